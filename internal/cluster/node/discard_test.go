@@ -155,11 +155,10 @@ func committedOffsets(t *testing.T, n *Node, topic string, names ...string) (off
 		all = all[h.Size:]
 	}
 	for _, name := range names {
-		groups.Committed(name, []store.Partition{{Topic: topic}}, func(c []store.Committed) {
-			if offsets = append(offsets, -1); c[0].Offset != nil {
-				offsets[len(offsets)-1] = c[0].Offset.Offset
-			}
-		})
+		c := groups.Committed(name, []store.Partition{{Topic: topic}})
+		if offsets = append(offsets, -1); c[0].Offset != nil {
+			offsets[len(offsets)-1] = c[0].Offset.Offset
+		}
 	}
 	return offsets
 }

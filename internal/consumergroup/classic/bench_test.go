@@ -73,11 +73,10 @@ func BenchmarkHeartbeat(b *testing.B) {
 	for b.Loop() {
 		i, now = (i+1)%len(members), now+store.Time(i&1)
 		g.Advance(now)
-		g.Heartbeat(now, members[i], func(err error) {
-			if err != nil {
-				b.Fatal(err)
-			}
-		})
+		err := g.Heartbeat(now, members[i])
+		if err != nil {
+			b.Fatal(err)
+		}
 	}
 }
 
@@ -89,11 +88,10 @@ func BenchmarkCommit(b *testing.B) {
 	for b.Loop() {
 		i++
 		offsets := []store.Commit{{Partition: store.Partition{Topic: "orders", Index: int32(i % 1000)}, Offset: store.Offset{Offset: int64(i), LeaderEpoch: 1}}}
-		g.Commit(5000, members[i%1000], offsets, func(errs []error) {
-			if errs[0] != nil {
-				b.Fatal(errs[0])
-			}
-		})
+		errs := g.Commit(5000, members[i%1000], offsets)
+		if errs[0] != nil {
+			b.Fatal(errs[0])
+		}
 		g.TakeRecords()
 	}
 }

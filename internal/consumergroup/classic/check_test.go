@@ -38,15 +38,11 @@ func check(g *Groups) string {
 			bytes += int64(len(name) + len(gr.record))
 		}
 	}
-	g.List(func(all []store.Listed) {
-		for _, one := range all {
-			g.Committed(one.Group, nil, func(offsets []store.Committed) {
-				for _, o := range offsets {
-					bytes += int64((&store.Commit{Partition: o.Partition, Offset: *o.Offset}).RecordBytes(one.Group))
-				}
-			})
+	for _, one := range g.List() {
+		for _, o := range g.Committed(one.Group, nil) {
+			bytes += int64((&store.Commit{Partition: o.Partition, Offset: *o.Offset}).RecordBytes(one.Group))
 		}
-	})
+	}
 	if total := bytes + memberBytes + int64(g.Len())<<10; bytes != g.Bytes() || total != g.StateBytes() {
 		return fmt.Sprintf("%d and %d bytes, counted %d and %d", g.Bytes(), g.StateBytes(), bytes, total)
 	}

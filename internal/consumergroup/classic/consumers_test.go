@@ -275,11 +275,9 @@ func (w *world) failover() {
 	}
 	w.start()
 	for _, group := range []string{"g", "h"} {
-		w.groups.Committed(group, []store.Partition{{Topic: "t", Index: 0}}, func(all []store.Committed) {
-			if o := all[0].Offset; w.offsets[group] > 0 && (o == nil || o.Offset < w.offsets[group]) {
-				w.fatalf("offset = %v, want at least %d", o, w.offsets[group])
-			}
-		})
+		if o := w.groups.Committed(group, []store.Partition{{Topic: "t", Index: 0}})[0].Offset; w.offsets[group] > 0 && (o == nil || o.Offset < w.offsets[group]) {
+			w.fatalf("offset = %v, want at least %d", o, w.offsets[group])
+		}
 	}
 }
 
@@ -342,19 +340,19 @@ func (w *world) act(c *consumerProcess) {
 		c.at = w.now + 1000
 		respond := w.ask(c)
 		if w.rng.IntN(3) > 0 {
-			w.groups.Heartbeat(w.now, me, func(err error) { respond(func() { w.handleError(c, err) }) })
+			err := w.groups.Heartbeat(w.now, me)
+			respond(func() { w.handleError(c, err) })
 			return
 		}
 		w.next++
 		next := w.next
-		w.groups.Commit(w.now, me, []store.Commit{{Partition: store.Partition{Topic: "t", Index: 0}, Offset: store.Offset{Offset: next}}}, func(errs []error) {
-			respond(func() {
-				if errs[0] == nil {
-					w.seen["committed"]++
-					w.offsets[c.group] = max(w.offsets[c.group], next)
-				}
-				w.handleError(c, errs[0])
-			})
+		errs := w.groups.Commit(w.now, me, []store.Commit{{Partition: store.Partition{Topic: "t", Index: 0}, Offset: store.Offset{Offset: next}}})
+		respond(func() {
+			if errs[0] == nil {
+				w.seen["committed"]++
+				w.offsets[c.group] = max(w.offsets[c.group], next)
+			}
+			w.handleError(c, errs[0])
 		})
 	}
 }
@@ -375,7 +373,8 @@ func (w *world) disturb(c *consumerProcess) {
 		if c.running && c.waits == nil {
 			w.seen["left"]++
 			respond := w.ask(c)
-			w.groups.Leave(w.now, c.group, []Leaving{{Member: c.id, Instance: c.instance}}, func([]error, error) { respond(func() {}) })
+			_, _ = w.groups.Leave(w.now, c.group, []Leaving{{Member: c.id, Instance: c.instance}})
+			respond(func() {})
 			c.stop()
 		}
 	default:

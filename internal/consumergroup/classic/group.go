@@ -254,8 +254,8 @@ func sameSubscription(protocolType string, a, b []byte) bool {
 // Description is a consumer group in a DescribeGroups response. Protocol is empty unless the group
 // is Stable.
 type Description struct {
-	Group, ProtocolType, Protocol, State string
-	Members                              []DescribedMember
+	ProtocolType, Protocol, State string
+	Members                       []DescribedMember
 }
 
 // DescribedMember is a member in a DescribeGroups response. Metadata is empty unless the group is
@@ -268,18 +268,16 @@ type DescribedMember struct {
 	Metadata, Assignment []byte
 }
 
-// Describe handles DescribeGroups for one group. It responds with nil if the group does not exist.
-func (g *Groups) Describe(group string, respond func(*Description)) {
+// Describe handles DescribeGroups for one group. It returns nil if the group does not exist.
+func (g *Groups) Describe(group string) *Description {
 	gr := g.groups[group]
 	switch {
 	case gr == nil && g.Has(group): // it has only offsets
-		respond(&Description{Group: group, State: store.Empty})
-		return
+		return &Description{State: store.Empty}
 	case gr == nil:
-		respond(nil)
-		return
+		return nil
 	}
-	d := &Description{Group: group, ProtocolType: gr.protocolType, State: gr.state, Members: make([]DescribedMember, 0, gr.members.len())}
+	d := &Description{ProtocolType: gr.protocolType, State: gr.state, Members: make([]DescribedMember, 0, gr.members.len())}
 	for m := range gr.members.all() {
 		described := DescribedMember{Member: m.id, Instance: m.instance, ClientID: m.clientID, ClientHost: m.clientHost, Assignment: m.assignment}
 		if gr.state == store.Stable {
@@ -287,5 +285,5 @@ func (g *Groups) Describe(group string, respond func(*Description)) {
 		}
 		d.Members = append(d.Members, described)
 	}
-	respond(d)
+	return d
 }

@@ -65,20 +65,18 @@ func TestNameLimits(t *testing.T) {
 			t.Errorf("%s: %+v", name, a)
 		}
 	}
-	g.Commit(1, store.Membership{Group: long, Generation: -1}, make([]store.Commit, 2), func(errs []error) {
-		if errs[0] != store.ErrInvalidGroupID || errs[1] != store.ErrInvalidGroupID || g.Len() > 0 {
-			t.Errorf("%v", errs)
-		}
-	})
+	errs := g.Commit(1, store.Membership{Group: long, Generation: -1}, make([]store.Commit, 2))
+	if errs[0] != store.ErrInvalidGroupID || errs[1] != store.ErrInvalidGroupID || g.Len() > 0 {
+		t.Errorf("%v", errs)
+	}
 	exact := long[1:]
 	if a := join(g, 1, Join{Group: exact, ClientID: exact, Instance: &exact, ProtocolType: exact, Protocols: protocols(exact)}); a.Err != nil {
 		t.Fatal(a.Err)
 	}
-	g.Commit(1, store.Membership{Group: exact, Generation: -1}, make([]store.Commit, 1), func(errs []error) {
-		if errs[0] != store.ErrUnknownMember {
-			t.Error(errs)
-		}
-	})
+	errs = g.Commit(1, store.Membership{Group: exact, Generation: -1}, make([]store.Commit, 1))
+	if errs[0] != store.ErrUnknownMember {
+		t.Error(errs)
+	}
 	if again := newGroups(); again.Replay(g.TakeRecords()[0]) != nil || len(again.groups[exact].members.order) != 1 {
 		t.Fatal("the record with maximum names does not replay")
 	}
@@ -163,8 +161,7 @@ func TestMemberIDsCountTowardTheRecord(t *testing.T) {
 func TestSoftLimitRejectsOnlyNewState(t *testing.T) {
 	g := newGroups()
 	commit := func(group string, index int32) (err error) {
-		g.Commit(1, store.Membership{Group: group, Generation: -1}, []store.Commit{{Partition: store.Partition{Topic: "t", Index: index}, Offset: store.Offset{}}}, func(errs []error) { err = errs[0] })
-		return err
+		return g.Commit(1, store.Membership{Group: group, Generation: -1}, []store.Commit{{Partition: store.Partition{Topic: "t", Index: index}, Offset: store.Offset{}}})[0]
 	}
 	if err := commit("g", 0); err != nil {
 		t.Fatal(err)
@@ -192,8 +189,7 @@ func TestCommitSizeLimit(t *testing.T) {
 	const fit = 4 << 20 / (store.NameMax - 256)
 	for n, want := range map[int]error{fit: nil, fit + 1: store.ErrCommitTooLarge} {
 		g := newGroups()
-		var errs []error
-		g.Commit(1, store.Membership{Group: name, Generation: -1}, make([]store.Commit, n), func(e []error) { errs = e })
+		errs := g.Commit(1, store.Membership{Group: name, Generation: -1}, make([]store.Commit, n))
 		if records := g.TakeRecords(); errs[0] != want || errs[n-1] != want || (len(records) > 0) != (want == nil) {
 			t.Errorf("%d offsets: %v, %d records", n, errs[0], len(records))
 		}
@@ -205,8 +201,7 @@ func TestCommitSizeLimit(t *testing.T) {
 func TestAllGrowthStopsAtStateLimit(t *testing.T) {
 	commit := func(g *Groups, group string, index, metadata int) (err error) {
 		c := store.Commit{Partition: store.Partition{Topic: "t", Index: int32(index)}, Offset: store.Offset{Metadata: strings.Repeat("m", metadata)}}
-		g.Commit(1, store.Membership{Group: group, Generation: -1}, []store.Commit{c}, func(errs []error) { err = errs[0] })
-		return err
+		return g.Commit(1, store.Membership{Group: group, Generation: -1}, []store.Commit{c})[0]
 	}
 	heap := func() int64 {
 		var stats runtime.MemStats

@@ -24,10 +24,6 @@ func (g *Groups) Replay(r store.Record) error {
 	if err := r.CheckValueVersion(); err != nil {
 		return err
 	}
-	return g.replayGroup(r)
-}
-
-func (g *Groups) replayGroup(r store.Record) error {
 	var key kmsg.GroupMetadataKey
 	if err := key.ReadFrom(r.Key); err != nil {
 		return fmt.Errorf("decode group key: %w", err)

@@ -76,11 +76,10 @@ func TestKafkaOffsets(t *testing.T) {
 		if version == 4 {
 			want.TopicID = [16]byte{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16}
 		}
-		g.Committed("g", []store.Partition{{Topic: "orders", Index: 3}, {Topic: "orders", Index: 4}}, func(all []store.Committed) {
-			if all[0].Offset == nil || *all[0].Offset != want || all[1].Offset != nil {
-				t.Errorf("version %d: %+v", version, all)
-			}
-		})
+		all := g.Committed("g", []store.Partition{{Topic: "orders", Index: 3}, {Topic: "orders", Index: 4}})
+		if all[0].Offset == nil || *all[0].Offset != want || all[1].Offset != nil {
+			t.Errorf("version %d: %+v", version, all)
+		}
 		records := live(g)
 		if version == 4 && hex.EncodeToString(records[0].Key)+hex.EncodeToString(records[0].Value) != kafkaOffsetKey+value {
 			t.Errorf("wrote %x %x, want Kafka's bytes", records[0].Key, records[0].Value)
@@ -188,8 +187,8 @@ func TestReplayAcceptsOldVersions(t *testing.T) {
 func TestLiveRecordsResumes(t *testing.T) {
 	g := newGroups()
 	for _, name := range []string{"c", "a", "", "b"} {
-		g.Commit(1, store.Membership{Group: name, Generation: -1}, make([]store.Commit, 1), func([]error) {})
-		g.Commit(1, store.Membership{Group: name, Generation: -1}, []store.Commit{{Partition: store.Partition{Topic: "t", Index: 1}}}, func([]error) {})
+		g.Commit(1, store.Membership{Group: name, Generation: -1}, make([]store.Commit, 1))
+		g.Commit(1, store.Membership{Group: name, Generation: -1}, []store.Commit{{Partition: store.Partition{Topic: "t", Index: 1}}})
 	}
 	var written []string
 	chunk := func(from string, more bool) string {
@@ -198,7 +197,7 @@ func TestLiveRecordsResumes(t *testing.T) {
 	if next := chunk("", false); next != "a" || len(written) != 2 {
 		t.Fatalf("next = %s, records = %q", next, written)
 	}
-	g.Delete(1, "a", func(error) {})
+	_ = g.Delete("a")
 	if next := chunk("a", false); next != "c" || len(written) != 4 {
 		t.Fatalf("next = %s, records = %q", next, written)
 	}
@@ -208,11 +207,10 @@ func TestLiveRecordsResumes(t *testing.T) {
 	if next := chunk("", true); next != "" || len(written) != 12 {
 		t.Fatalf("next = %s, records = %q", next, written)
 	}
-	g.Delete(1, "", func(err error) {
-		if err != nil || g.Has("") {
-			t.Errorf("deleting the group with an empty name: %v", err)
-		}
-	})
+	err := g.Delete("")
+	if err != nil || g.Has("") {
+		t.Errorf("deleting the group with an empty name: %v", err)
+	}
 }
 
 func TestSubscription(t *testing.T) {

@@ -97,7 +97,8 @@ func (s *scenario) run() {
 		s.sync()
 	case "heartbeat":
 		name, _ := s.client()
-		s.groups.Heartbeat(s.now, s.membership(), func(err error) { s.say("%s: %s", name, show(err)) })
+		err := s.groups.Heartbeat(s.now, s.membership())
+		s.say("%s: %s", name, show(err))
 	case "leave", "evict":
 		s.leave()
 	case "restart":
@@ -214,14 +215,13 @@ func (s *scenario) leave() {
 			defer func() { c.member = "" }()
 		}
 	}
-	s.groups.Leave(s.now, s.text("group", "g"), leaving, func(members []error, err error) {
-		if err != nil {
-			s.say("%s", show(err))
-		}
-		for i, err := range members {
-			s.say("%s: %s", s.d.CmdArgs[i].Key, show(err))
-		}
-	})
+	members, err := s.groups.Leave(s.now, s.text("group", "g"), leaving)
+	if err != nil {
+		s.say("%s", show(err))
+	}
+	for i, err := range members {
+		s.say("%s: %s", s.d.CmdArgs[i].Key, show(err))
+	}
 }
 
 // offsets executes the offset and group admin commands.
@@ -251,36 +251,32 @@ func (s *scenario) offsets() {
 				Lifetime: store.RetainFor(s.millis("retention", -1)),
 			}})
 		}
-		s.groups.Commit(s.now, s.membership(), offsets, func(partitions []error) { each(partitions, nil) })
+		each(s.groups.Commit(s.now, s.membership(), offsets), nil)
 	case "committed":
-		s.groups.Committed(group, nil, func(all []store.Committed) {
-			for _, c := range all {
-				s.say("%s/%d: %d", c.Topic, c.Index, c.Offset.Offset)
-			}
-		})
+		for _, c := range s.groups.Committed(group, nil) {
+			s.say("%s/%d: %d", c.Topic, c.Index, c.Offset.Offset)
+		}
 	case "delete-offsets":
-		s.groups.DeleteOffsets(s.now, group, []store.Partition{partition(s.d.CmdArgs[0].Key)}, each)
+		each(s.groups.DeleteOffsets(group, []store.Partition{partition(s.d.CmdArgs[0].Key)}))
 	case "delete-topic":
 		s.groups.DeleteTopicOffsets(map[store.Topic]bool{{Name: s.d.CmdArgs[0].Key, ID: [16]byte{byte(s.number("id", 0))}}: true})
 	case "delete":
-		s.groups.Delete(s.now, group, func(err error) { s.say("%s", show(err)) })
+		err := s.groups.Delete(group)
+		s.say("%s", show(err))
 	case "list":
-		s.groups.List(func(all []store.Listed) {
-			for _, l := range all {
-				s.say("%s: %s %s", l.Group, l.ProtocolType, l.State)
-			}
-		})
+		for _, l := range s.groups.List() {
+			s.say("%s: %s %s", l.Group, l.ProtocolType, l.State)
+		}
 	case "describe":
-		s.groups.Describe(group, func(d *Description) {
-			if d == nil {
-				s.say("none")
-				return
-			}
-			s.say("%s %s %s", d.ProtocolType, d.Protocol, d.State)
-			for _, m := range d.Members {
-				s.say("%s of %s at %s: %d bytes, assigned %q", m.Member, m.ClientID, m.ClientHost, len(m.Metadata), m.Assignment)
-			}
-		})
+		d := s.groups.Describe(group)
+		if d == nil {
+			s.say("none")
+			return
+		}
+		s.say("%s %s %s", d.ProtocolType, d.Protocol, d.State)
+		for _, m := range d.Members {
+			s.say("%s of %s at %s: %d bytes, assigned %q", m.Member, m.ClientID, m.ClientHost, len(m.Metadata), m.Assignment)
+		}
 	default:
 		s.d.Fatalf(s.t, "unknown command")
 	}

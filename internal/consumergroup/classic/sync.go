@@ -94,7 +94,7 @@ func (g *Groups) memberAt(m store.Membership) (*member, error) {
 }
 
 // Heartbeat handles Heartbeat.
-func (g *Groups) Heartbeat(now store.Time, m store.Membership, respond func(error)) {
+func (g *Groups) Heartbeat(now store.Time, m store.Membership) error {
 	found, err := g.memberAt(m)
 	if err == nil {
 		g.keepAlive(now, found)
@@ -102,7 +102,7 @@ func (g *Groups) Heartbeat(now store.Time, m store.Membership, respond func(erro
 			err = ErrRebalanceInProgress
 		}
 	}
-	respond(err)
+	return err
 }
 
 // keepAlive renews a member's session, except for a new member, which cannot know its ID yet.
@@ -119,11 +119,10 @@ type Leaving struct {
 	Reason   string
 }
 
-// Leave handles LeaveGroup. The response has one error, or nil, per member.
-func (g *Groups) Leave(now store.Time, group string, leaving []Leaving, respond func(members []error, err error)) {
+// Leave handles LeaveGroup. The result has one error, or nil, per member.
+func (g *Groups) Leave(now store.Time, group string, leaving []Leaving) ([]error, error) {
 	if group == "" {
-		respond(nil, store.ErrInvalidGroupID)
-		return
+		return nil, store.ErrInvalidGroupID
 	}
 	errs := make([]error, len(leaving))
 	gr, left := g.groups[group], false
@@ -151,5 +150,5 @@ func (g *Groups) Leave(now store.Time, group string, leaving []Leaving, respond 
 	if left {
 		g.rebalance(now, gr, cause)
 	}
-	respond(errs, nil)
+	return errs, nil
 }

@@ -90,8 +90,7 @@ func (s *setup) heartbeat(g *Groups, h Heartbeat) (a Heartbeated) {
 	if err != nil {
 		return Heartbeated{Err: err}
 	}
-	g.ConsumerHeartbeat(s.now, r, func(response Heartbeated) { a = response })
-	return a
+	return g.ConsumerHeartbeat(s.now, r)
 }
 
 // joining returns the first heartbeat of a member of group "g".

@@ -179,11 +179,10 @@ func (g *Groups) Sync(now store.Time, s *classic.Sync, respond func(classic.Sync
 }
 
 // Heartbeat handles Heartbeat.
-func (g *Groups) Heartbeat(now store.Time, sender store.Membership, respond func(error)) {
+func (g *Groups) Heartbeat(now store.Time, sender store.Membership) error {
 	gr := g.groups[sender.Group]
 	if gr == nil {
-		g.classic.Heartbeat(now, sender, respond)
-		return
+		return g.classic.Heartbeat(now, sender)
 	}
 	m, err := gr.classicMember(sender)
 	if err == nil {
@@ -195,16 +194,15 @@ func (g *Groups) Heartbeat(now store.Time, sender store.Membership, respond func
 			}
 		}
 	}
-	respond(err)
+	return err
 }
 
 // Leave handles LeaveGroup, with which an administrator can also remove members of the consumer
-// protocol. The response has one error, or nil, per member.
-func (g *Groups) Leave(now store.Time, name string, leaving []classic.Leaving, respond func(members []error, err error)) {
+// protocol. The result has one error, or nil, per member.
+func (g *Groups) Leave(now store.Time, name string, leaving []classic.Leaving) ([]error, error) {
 	gr := g.groups[name]
 	if gr == nil {
-		g.classic.Leave(now, name, leaving, respond)
-		return
+		return g.classic.Leave(now, name, leaving)
 	}
 	errs, left := make([]error, len(leaving)), false
 	for i, l := range leaving {
@@ -221,5 +219,5 @@ func (g *Groups) Leave(now store.Time, name string, leaving []classic.Leaving, r
 	if left {
 		gr.afterRemoval(now)
 	}
-	respond(errs, nil)
+	return errs, nil
 }

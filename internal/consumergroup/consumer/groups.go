@@ -180,7 +180,7 @@ func (g *Groups) start(t Task) {
 
 // Description is a group in a ConsumerGroupDescribe response.
 type Description struct {
-	Group, State           string
+	State                  string
 	Epoch, AssignmentEpoch Epoch
 	Assignor               string
 	Members                []DescribedMember // in the order in which they joined
@@ -201,13 +201,12 @@ type DescribedMember struct {
 
 // DescribeConsumer handles ConsumerGroupDescribe for one group. The error wraps
 // store.ErrGroupNotFound, also for a classic group.
-func (g *Groups) DescribeConsumer(name string, respond func(*Description, error)) {
+func (g *Groups) DescribeConsumer(name string) (*Description, error) {
 	gr := g.groups[name]
 	if gr == nil {
-		respond(nil, g.notFound(name))
-		return
+		return nil, g.notFound(name)
 	}
-	d := &Description{Group: name, State: gr.state(), Epoch: gr.epoch, AssignmentEpoch: gr.assignmentEpoch, Assignor: gr.assignor()}
+	d := &Description{State: gr.state(), Epoch: gr.epoch, AssignmentEpoch: gr.assignmentEpoch, Assignor: gr.assignor()}
 	for _, m := range gr.sortedMembers() {
 		d.Members = append(d.Members, DescribedMember{
 			Member: m.id, Instance: nullable(m.instance), Rack: nullable(m.rack), Epoch: m.epoch,
@@ -215,7 +214,7 @@ func (g *Groups) DescribeConsumer(name string, respond func(*Description, error)
 			Assignment: m.assigned.topics(), Target: m.target.topics(), Classic: m.isClassic(),
 		})
 	}
-	respond(d, nil)
+	return d, nil
 }
 
 // DescribeItems returns the approximate number of members, topic names and partitions in a group's
@@ -227,12 +226,10 @@ func (g *Groups) DescribeItems(name string) int {
 	return 0
 }
 
-// Describe handles DescribeGroups for one group. It responds with nil unless that is a classic
-// group.
-func (g *Groups) Describe(name string, respond func(*classic.Description)) {
+// Describe handles DescribeGroups for one group. It returns nil unless that is a classic group.
+func (g *Groups) Describe(name string) *classic.Description {
 	if g.IsConsumerGroup(name) {
-		respond(nil)
-		return
+		return nil
 	}
-	g.classic.Describe(name, respond)
+	return g.classic.Describe(name)
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // ConsumerHeartbeat handles ConsumerGroupHeartbeat. A rejected request changes nothing.
-func (g *Groups) ConsumerHeartbeat(now store.Time, r *Request, respond func(Heartbeated)) {
+func (g *Groups) ConsumerHeartbeat(now store.Time, r *Request) Heartbeated {
 	var a Heartbeated
 	var err error
 	switch h, gr := &r.heartbeat, g.groups[r.heartbeat.Group]; {
@@ -22,7 +22,7 @@ func (g *Groups) ConsumerHeartbeat(now store.Time, r *Request, respond func(Hear
 		a, err = gr.heartbeat(now, r)
 	}
 	a.Err = err
-	respond(a)
+	return a
 }
 
 // notFound returns the error for a name that is not a consumer group's.

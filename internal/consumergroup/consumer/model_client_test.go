@@ -128,7 +128,7 @@ func (c *modelClient) resubscribe() {
 func (c *modelClient) leave() {
 	c.note("%s leaves as %q", c.name, c.member)
 	if c.protocol != modern {
-		c.groups.Leave(c.now, "g", []classic.Leaving{{Member: c.member}}, func([]error, error) {})
+		_, _ = c.groups.Leave(c.now, "g", []classic.Leaving{{Member: c.member}})
 		return
 	}
 	h := Heartbeat{Group: "g", Member: c.member, Epoch: LeaveEpoch, Instance: c.instance}
@@ -199,7 +199,8 @@ func (c *modelClient) act() {
 	case c.sync:
 		c.classicSync()
 	default:
-		c.groups.Heartbeat(c.now, c.membership(), expect(c, func(err error) { c.failed(err) }))
+		respond := expect(c, func(err error) { c.failed(err) })
+		respond(c.groups.Heartbeat(c.now, c.membership()))
 	}
 }
 
@@ -225,11 +226,9 @@ func (c *modelClient) commitOffsets() {
 	for _, t := range c.owns.list() {
 		offsets = append(offsets, store.Commit{Partition: store.Partition{Topic: t.Name, Index: t.Partitions[0]}, Offset: store.Offset{TopicID: t.ID}})
 	}
-	c.groups.Commit(c.now, c.membership(), offsets, func(errs []error) {
-		if err := errors.Join(errs...); err != nil {
-			c.fatalf("%s cannot commit %v at epoch %d: %v", c.name, offsets, c.epoch, err)
-		}
-	})
+	if err := errors.Join(c.groups.Commit(c.now, c.membership(), offsets)...); err != nil {
+		c.fatalf("%s cannot commit %v at epoch %d: %v", c.name, offsets, c.epoch, err)
+	}
 	if c.groups.groups["g"].members[c.member].epoch != Epoch(c.epoch) {
 		c.seen["commit with an old epoch"]++
 	}

@@ -276,7 +276,7 @@ func (w *world) changeTopic() {
 }
 
 func (w *world) describe(g *Groups) (d *Description) {
-	g.DescribeConsumer("g", func(found *Description, _ error) { d = found })
+	d, _ = g.DescribeConsumer("g")
 	return d
 }
 
@@ -324,10 +324,8 @@ func (w *world) unconverged() string {
 		}
 	}
 	var listed store.Listed
-	w.groups.List(func(all []store.Listed) {
-		for _, listed = range all {
-		}
-	})
+	for _, listed = range w.groups.List() {
+	}
 	if gr := w.groups.groups["g"]; gr != nil && running > 0 {
 		for _, r := range gr.regexes {
 			if r.resolving || r.topicsVersion != w.groups.topicsVersion {

@@ -115,12 +115,12 @@ func (s *scenario) run() {
 		s.classicSync()
 	case "classic-heartbeat":
 		name, sender := s.sender()
-		s.groups.Heartbeat(s.now, sender, func(err error) { s.say("%s: %s", name, showError(err)) })
+		err := s.groups.Heartbeat(s.now, sender)
+		s.say("%s: %s", name, showError(err))
 	case "classic-leave":
 		name, sender := s.sender()
-		s.groups.Leave(s.now, "g", []classic.Leaving{{Member: sender.Member, Instance: sender.Instance}}, func(errs []error, _ error) {
-			s.say("%s: %s", name, showError(errs[0]))
-		})
+		errs, _ := s.groups.Leave(s.now, "g", []classic.Leaving{{Member: sender.Member, Instance: sender.Instance}})
+		s.say("%s: %s", name, showError(errs[0]))
 	case "describe":
 		s.describe()
 	default:
@@ -274,43 +274,39 @@ func (s *scenario) offsets() {
 	switch s.d.Cmd {
 	case "commit":
 		name, sender := s.sender()
-		s.groups.Commit(s.now, sender, commits, func(errs []error) { s.say("%s: %s", name, showError(errs[0])) })
+		errs := s.groups.Commit(s.now, sender, commits)
+		s.say("%s: %s", name, showError(errs[0]))
 	case "fetch":
 		name, sender := s.sender()
 		_, offsets := s.groups.Count("g")
 		s.say("%s: %s, %d offsets", name, showError(s.groups.MayFetch(sender)), offsets)
 	case "delete":
-		s.groups.Delete(s.now, "g", func(err error) { s.say("%s", showError(err)) })
+		err := s.groups.Delete("g")
+		s.say("%s", showError(err))
 	case "delete-offset":
-		s.groups.DeleteOffsets(s.now, "g", []store.Partition{commits[0].Partition}, func(errs []error, err error) {
-			s.say("%s", showError(cmp.Or(append(errs, err)...)))
-		})
+		errs, err := s.groups.DeleteOffsets("g", []store.Partition{commits[0].Partition})
+		s.say("%s", showError(cmp.Or(append(errs, err)...)))
 	default:
 		s.d.Fatalf(s.t, "unknown command")
 	}
 }
 
 func (s *scenario) describe() {
-	s.groups.List(func(all []store.Listed) {
-		for _, l := range all {
-			s.say("%s group, %s, %d members", l.Type, l.State, l.Members)
-		}
-	})
-	s.groups.DescribeConsumer("g", func(d *Description, err error) {
-		s.groups.Describe("g", func(other *classic.Description) {
-			if other != nil && d != nil {
-				s.d.Fatalf(s.t, "both protocols describe the group")
-			}
-		})
-		if err != nil {
-			s.say("%v", err)
-			return
-		}
-		s.say("epoch %d, assignment epoch %d, assignor %s", d.Epoch, d.AssignmentEpoch, d.Assignor)
-		for _, m := range d.Members {
-			s.say("  %s: epoch %d, has %s, target %s, classic %t", m.Member, m.Epoch, showPartitions(m.Assignment), showPartitions(m.Target), m.Classic)
-		}
-	})
+	for _, l := range s.groups.List() {
+		s.say("%s group, %s, %d members", l.Type, l.State, l.Members)
+	}
+	d, err := s.groups.DescribeConsumer("g")
+	if s.groups.Describe("g") != nil && d != nil {
+		s.d.Fatalf(s.t, "both protocols describe the group")
+	}
+	if err != nil {
+		s.say("%v", err)
+		return
+	}
+	s.say("epoch %d, assignment epoch %d, assignor %s", d.Epoch, d.AssignmentEpoch, d.Assignor)
+	for _, m := range d.Members {
+		s.say("  %s: epoch %d, has %s, target %s, classic %t", m.Member, m.Epoch, showPartitions(m.Assignment), showPartitions(m.Target), m.Classic)
+	}
 }
 
 func (s *scenario) say(format string, args ...any) { fmt.Fprintf(&s.out, format+"\n", args...) }

@@ -138,7 +138,7 @@ type bulk[I, V any] struct {
 	// cost returns the members and offsets that run will handle, and how many of them it will
 	// return although the request does not name them.
 	cost func(*consumer.Groups, I) (handled, gathered int)
-	run  func(*consumer.Groups, store.Time, I) Result[V]
+	run  func(*consumer.Groups, I) (V, error)
 }
 
 // gathering counts what a request has read. large is set once Caller.Large has admitted it.
@@ -207,8 +207,8 @@ func (b *bulk[I, V]) executeOn(s *shard, caller Caller, indexes []int, total *ga
 		// The step has its own variables, because it may still run after a canceled wait.
 		rest, after := indexes, *total
 		var done []Result[V]
-		last, err = start(s, caller, func(isLast bool) bool { return isLast }, func(g *consumer.Groups, now store.Time, respond func(bool)) {
-			done = b.step(g, now, rest, &after)
+		last, err = start(s, caller, func(isLast bool) bool { return isLast }, func(g *consumer.Groups, _ store.Time, respond func(bool)) {
+			done = b.step(g, rest, &after)
 			respond(len(done) == len(rest))
 		})
 		if err == nil {
@@ -236,7 +236,7 @@ func (b *bulk[I, V]) executeOn(s *shard, caller Caller, indexes []int, total *ga
 
 // step runs the first items and returns their results. It returns none if the first item needs
 // Caller.Large.
-func (b *bulk[I, V]) step(g *consumer.Groups, now store.Time, indexes []int, total *gathering) (done []Result[V]) {
+func (b *bulk[I, V]) step(g *consumer.Groups, indexes []int, total *gathering) (done []Result[V]) {
 	work := 0
 	for _, i := range indexes {
 		handled, gathered := b.cost(g, b.items[i])
@@ -249,7 +249,8 @@ func (b *bulk[I, V]) step(g *consumer.Groups, now store.Time, indexes []int, tot
 			continue
 		}
 		total.count += gathered
-		done = append(done, b.run(g, now, b.items[i]))
+		value, err := b.run(g, b.items[i])
+		done = append(done, Result[V]{value, err})
 	}
 	return done
 }

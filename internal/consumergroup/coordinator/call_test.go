@@ -84,9 +84,9 @@ func TestBulkReadLimits(t *testing.T) {
 		b := bulk[string, bool]{
 			items: make([]string, gatheredMax/perGroup+2), group: itself,
 			cost: func(*consumer.Groups, string) (int, int) { return perGroup, perGroup },
-			run:  func(*consumer.Groups, store.Time, string) Result[bool] { ran++; return Result[bool]{Value: true} },
+			run:  func(*consumer.Groups, string) (bool, error) { ran++; return true, nil },
 		}
-		if got := len(b.step(nil, 1, []int{0, 1, 2, 3, 4, 5}, &gathering{large: true})); got != 3 {
+		if got := len(b.step(nil, []int{0, 1, 2, 3, 4, 5}, &gathering{large: true})); got != 3 {
 			t.Errorf("a step ran %d items, want 3", got)
 		}
 		ran = 0

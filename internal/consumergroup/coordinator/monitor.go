@@ -64,10 +64,8 @@ func (c *Coordinator) Stats(caller Caller, offsetsMax int) Stats {
 
 // shardStats returns the metrics of one partition's groups.
 func shardStats(g *consumer.Groups, offsetsMax int) Stats {
-	var groups []store.Listed
-	g.List(func(all []store.Listed) { groups = all })
 	v := Stats{Groups: make(map[string]int64)}
-	for _, one := range groups {
+	for _, one := range g.List() {
 		v.Groups[one.State]++
 		_, count := g.Count(one.Group)
 		v.Unlisted += int64(count)
@@ -78,12 +76,11 @@ func shardStats(g *consumer.Groups, offsetsMax int) Stats {
 		if len(v.Committed) == offsetsMax {
 			continue
 		}
-		g.Committed(one.Group, nil, func(offsets []store.Committed) {
-			for _, o := range offsets[:min(count, offsetsMax-len(v.Committed))] {
-				v.Committed = append(v.Committed, GroupOffset{one.Group, o.Partition, o.Offset.Offset})
-				v.Unlisted--
-			}
-		})
+		offsets := g.Committed(one.Group, nil)
+		for _, o := range offsets[:min(count, offsetsMax-len(v.Committed))] {
+			v.Committed = append(v.Committed, GroupOffset{one.Group, o.Partition, o.Offset.Offset})
+			v.Unlisted--
+		}
 	}
 	return v
 }

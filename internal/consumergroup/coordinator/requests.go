@@ -35,7 +35,7 @@ func (c *Coordinator) Sync(caller Caller, s *classic.Sync) classic.Synced {
 
 // Heartbeat handles Heartbeat.
 func (c *Coordinator) Heartbeat(caller Caller, m store.Membership) error {
-	a, err := execute(c.shardForGroup, caller, m.Group, isError, func(g *consumer.Groups, now store.Time, respond func(error)) { g.Heartbeat(now, m, respond) })
+	a, err := execute(c.shardForGroup, caller, m.Group, isError, func(g *consumer.Groups, now store.Time, respond func(error)) { respond(g.Heartbeat(now, m)) })
 	return cmp.Or(err, a)
 }
 
@@ -56,7 +56,8 @@ func always[A any](A) bool { return true }
 // Leave handles LeaveGroup. Unless err is set, it returns one error, or nil, per member.
 func (c *Coordinator) Leave(caller Caller, groupID string, leaving []classic.Leaving) (members []error, err error) {
 	a, err := execute(c.shardForWrite, caller, groupID, rowResults.failed, func(g *consumer.Groups, now store.Time, respond func(rowResults)) {
-		g.Leave(now, groupID, leaving, func(members []error, err error) { respond(rowResults{members, err}) })
+		members, err := g.Leave(now, groupID, leaving)
+		respond(rowResults{members, err})
 	})
 	return a.rows, cmp.Or(err, a.err)
 }
@@ -91,12 +92,11 @@ func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[
 			_, offsets := g.Count(q.Group)
 			return offsets, offsets
 		},
-		run: func(g *consumer.Groups, _ store.Time, q OffsetQuery) (r Result[[]store.Committed]) {
-			r.Err = g.MayFetch(store.Membership{Group: q.Group, Member: q.Member, Generation: q.Epoch})
-			if r.Err == nil {
-				g.Committed(q.Group, q.Partitions, func(rows []store.Committed) { r.Value = rows })
+		run: func(g *consumer.Groups, q OffsetQuery) ([]store.Committed, error) {
+			if err := g.MayFetch(store.Membership{Group: q.Group, Member: q.Member, Generation: q.Epoch}); err != nil {
+				return nil, err
 			}
-			return r
+			return g.Committed(q.Group, q.Partitions), nil
 		},
 	}).execute(c, caller)
 	results := parts[:0]
@@ -123,10 +123,7 @@ func (c *Coordinator) Describe(caller Caller, groupIDs []string) []Result[*class
 			members, _ := g.Count(id)
 			return members, members
 		},
-		run: func(g *consumer.Groups, _ store.Time, id string) (r Result[*classic.Description]) {
-			g.Describe(id, func(d *classic.Description) { r.Value = d })
-			return r
-		},
+		run: func(g *consumer.Groups, id string) (*classic.Description, error) { return g.Describe(id), nil },
 	}).execute(c, caller)
 }
 
@@ -139,10 +136,7 @@ func (c *Coordinator) Delete(caller Caller, groupIDs []string) []Result[struct{}
 			_, offsets := g.Count(id)
 			return offsets, 0
 		},
-		run: func(g *consumer.Groups, now store.Time, id string) (r Result[struct{}]) {
-			g.Delete(now, id, func(err error) { r.Err = err })
-			return r
-		},
+		run: func(g *consumer.Groups, id string) (struct{}, error) { return struct{}{}, g.Delete(id) },
 	}).execute(c, caller)
 }
 
@@ -154,8 +148,8 @@ func (c *Coordinator) DeleteOffsets(caller Caller, groupID string, partitions []
 		return nil, err
 	}
 	next := func(first int) int { return min(first+stepItems, len(partitions)) }
-	return executeRows(s, caller, len(partitions), next, always, func(g *consumer.Groups, now store.Time, first, end int) (a rowResults) {
-		g.DeleteOffsets(now, groupID, partitions[first:end], func(rows []error, err error) { a = rowResults{rows, err} })
+	return executeRows(s, caller, len(partitions), next, always, func(g *consumer.Groups, _ store.Time, first, end int) (a rowResults) {
+		a.rows, a.err = g.DeleteOffsets(groupID, partitions[first:end])
 		if first > 0 && errors.Is(a.err, store.ErrGroupNotFound) { // it ended with its last offset
 			return rowResults{rows: make([]error, end-first)}
 		}
@@ -180,7 +174,7 @@ func (c *Coordinator) List(caller Caller) ([]store.Listed, error) {
 		if err != nil {
 			return nil, err
 		}
-		listed, err := executeOn(s, caller, always, func(g *consumer.Groups, _ store.Time, respond func([]store.Listed)) { g.List(respond) })
+		listed, err := executeOn(s, caller, always, func(g *consumer.Groups, _ store.Time, respond func([]store.Listed)) { respond(g.List()) })
 		if err != nil { // leadership moved; the new leader will list these groups
 			return nil, ErrLoading
 		}
@@ -210,7 +204,7 @@ func (c *Coordinator) ConsumerHeartbeat(caller Caller, h *consumer.Heartbeat) co
 	// does not change the member epoch.
 	needsReadIndex := func(a consumer.Heartbeated) bool { return a.Err != nil || a.Assignment != nil }
 	a, err := execute(find, caller, h.Group, needsReadIndex, func(g *consumer.Groups, now store.Time, respond func(consumer.Heartbeated)) {
-		g.ConsumerHeartbeat(now, r, respond)
+		respond(g.ConsumerHeartbeat(now, r))
 	})
 	a.Err = cmp.Or(err, a.Err)
 	return a
@@ -249,10 +243,7 @@ func (c *Coordinator) DescribeConsumer(caller Caller, groupIDs []string) []Resul
 			items := g.DescribeItems(id)
 			return items, items
 		},
-		run: func(g *consumer.Groups, _ store.Time, id string) (r Result[*consumer.Description]) {
-			g.DescribeConsumer(id, func(d *consumer.Description, err error) { r.Value, r.Err = d, err })
-			return r
-		},
+		run: (*consumer.Groups).DescribeConsumer,
 	}).execute(c, caller)
 }
 
@@ -277,7 +268,7 @@ func (c *Coordinator) Commit(caller Caller, m store.Membership, offsets []store.
 		var ordered []store.Commit
 		ordered, a.err = s.orderByTopicID(m.Group, offsets[first:end])
 		if a.err == nil {
-			g.Commit(now, m, ordered, func(rows []error) { a.rows = rows })
+			a.rows = g.Commit(now, m, ordered)
 		}
 		return a
 	})

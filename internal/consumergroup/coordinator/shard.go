@@ -218,9 +218,7 @@ func (s *shard) arm(timer *time.Timer) {
 // advance runs the timed work that is due.
 func (s *shard) advance() {
 	now := s.c.time()
-	if at := s.groups.Deadline(); at != 0 && at <= now {
-		s.groups.Advance(now)
-	}
+	s.groups.Advance(now)
 	if s.sweeping.due <= now {
 		s.sweep()
 	}

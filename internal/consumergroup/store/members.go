@@ -98,31 +98,31 @@ type Listed struct {
 }
 
 // List handles ListGroups. It returns all groups, sorted by name.
-func (s *Store) List(respond func([]Listed)) {
+func (s *Store) List() []Listed {
 	all := s.sorted()
 	listed := make([]Listed, len(all))
 	for i, gr := range all {
 		status := gr.members.Status()
 		listed[i] = Listed{gr.name, status.Type, status.ProtocolType, status.State, status.Members}
 	}
-	respond(listed)
+	return listed
 }
 
 // Delete handles DeleteGroups for one group, including its offsets.
-func (s *Store) Delete(_ Time, group string, respond func(error)) {
+func (s *Store) Delete(group string) error {
 	gr := s.groups[group]
 	switch {
 	case gr == nil:
-		respond(ErrGroupNotFound)
+		return ErrGroupNotFound
 	case gr.members.Status().State != Empty:
-		respond(ErrNonEmptyGroup)
+		return ErrNonEmptyGroup
 	default:
 		for _, p := range gr.partitions() {
 			s.deleteOffset(gr, p)
 		}
 		gr.members.Drop()
 		s.dropUnused(gr)
-		respond(nil)
+		return nil
 	}
 }
 

@@ -39,16 +39,15 @@ type Committed struct {
 	Offset *Offset
 }
 
-// Commit handles OffsetCommit. The response has one error, or nil, per offset. The caller must have
+// Commit handles OffsetCommit. The result has one error, or nil, per offset. The caller must have
 // checked that the topics exist.
-func (s *Store) Commit(now Time, m Membership, offsets []Commit, respond func(partitions []error)) {
+func (s *Store) Commit(now Time, m Membership, offsets []Commit) []error {
 	errs := make([]error, len(offsets))
 	if err := cmp.Or(CheckCommit(m.Group, len(offsets)), s.mayCommit(now, m, offsets)); err != nil {
 		for i := range errs {
 			errs[i] = err
 		}
-		respond(errs)
-		return
+		return errs
 	}
 	committed := s.clock.read(now)
 	for i, c := range offsets {
@@ -63,7 +62,7 @@ func (s *Store) Commit(now Time, m Membership, offsets []Commit, respond func(pa
 			s.records = append(s.records, offsetRecord(m.Group, c.Partition, o))
 		}
 	}
-	respond(errs)
+	return errs
 }
 
 // canStore reports whether an offset fits the state limits. Replacing an offset with one that is no
@@ -142,9 +141,9 @@ func (s *Store) MayFetch(m Membership) error {
 	return nil
 }
 
-// Committed handles OffsetFetch for one group. It responds with one entry per partition, or with
-// all offsets in order if partitions is nil.
-func (s *Store) Committed(group string, partitions []Partition, respond func([]Committed)) {
+// Committed handles OffsetFetch for one group. It returns one entry per partition, or all
+// offsets in order if partitions is nil.
+func (s *Store) Committed(group string, partitions []Partition) []Committed {
 	gr := s.groups[group]
 	if partitions == nil && gr != nil {
 		partitions = gr.partitions()
@@ -159,7 +158,7 @@ func (s *Store) Committed(group string, partitions []Partition, respond func([]C
 			all[i].Offset = new(o.Offset)
 		}
 	}
-	respond(all)
+	return all
 }
 
 // Stored returns the offset that a group has committed for a partition, if any.
@@ -190,20 +189,17 @@ func (gr *group) partitionsOf(topic string) []Partition {
 	return all
 }
 
-// DeleteOffsets handles OffsetDelete. The response has one error, or nil, per partition.
-func (s *Store) DeleteOffsets(_ Time, group string, partitions []Partition, respond func(partitions []error, err error)) {
+// DeleteOffsets handles OffsetDelete. The result has one error, or nil, per partition.
+func (s *Store) DeleteOffsets(group string, partitions []Partition) ([]error, error) {
 	gr := s.groups[group]
 	switch {
 	case group == "":
-		respond(nil, ErrInvalidGroupID)
-		return
+		return nil, ErrInvalidGroupID
 	case gr == nil:
-		respond(nil, ErrGroupNotFound)
-		return
+		return nil, ErrGroupNotFound
 	}
 	if status := gr.members.Status(); status.State != Empty && status.ProtocolType != ConsumerProtocolType {
-		respond(nil, ErrNonEmptyGroup)
-		return
+		return nil, ErrNonEmptyGroup
 	}
 	subscribed := gr.members.Subscription()
 	errs := make([]error, len(partitions))
@@ -215,7 +211,7 @@ func (s *Store) DeleteOffsets(_ Time, group string, partitions []Partition, resp
 		s.deleteOffset(gr, p)
 	}
 	s.dropUnused(gr)
-	respond(errs, nil)
+	return errs, nil
 }
 
 // Topic is a topic as recorded in a committed offset.

@@ -48,21 +48,6 @@ func (s *Store) Replay(r Record) error {
 	if err := r.CheckValueVersion(); err != nil {
 		return err
 	}
-	return s.replayOffset(r)
-}
-
-// FinishReplay ends the replay.
-func (s *Store) FinishReplay(now Time) { s.clock.begin(now) }
-
-// versionOf returns the version that starts a key or value, or -1 if b is too short.
-func versionOf(b []byte) int16 {
-	if len(b) < 2 {
-		return -1
-	}
-	return int16(binary.BigEndian.Uint16(b))
-}
-
-func (s *Store) replayOffset(r Record) error {
 	var key kmsg.OffsetCommitKey
 	if err := key.ReadFrom(r.Key); err != nil {
 		return fmt.Errorf("decode offset key: %w", err)
@@ -87,6 +72,17 @@ func (s *Store) replayOffset(r Record) error {
 		Instant{wall: Timestamp(value.CommitTimestamp)},
 	})
 	return nil
+}
+
+// FinishReplay ends the replay.
+func (s *Store) FinishReplay(now Time) { s.clock.begin(now) }
+
+// versionOf returns the version that starts a key or value, or -1 if b is too short.
+func versionOf(b []byte) int16 {
+	if len(b) < 2 {
+		return -1
+	}
+	return int16(binary.BigEndian.Uint16(b))
 }
 
 func offsetKey(group string, p Partition) []byte {

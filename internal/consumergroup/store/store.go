@@ -58,10 +58,10 @@ type Settings struct {
 // Store holds the consumer groups of one partition of __consumer_offsets. It is not safe for
 // concurrent use.
 //
-// Each request takes a respond callback that is called exactly once, during that call or a later
-// call of any method. The callback must not call the Store. The state runs ahead of the log, so the
-// caller may send a response only after all records that TakeRecords has returned up to then are
-// committed.
+// The state runs ahead of the log, so the caller may send a response only after all records that
+// TakeRecords has returned up to then are committed. Join and Sync of the protocols may have to
+// wait for other members. They take a respond callback that is called exactly once, during that
+// call or a later call of any method, and that must not call the Store.
 type Store struct {
 	settings   Settings
 	clock      clock

@@ -39,8 +39,8 @@ func TestNamesOfDeletedGroupsArePruned(t *testing.T) {
 	s := New(Settings{}, func() Timestamp { return 1 })
 	for i := range 5000 {
 		name := strconv.Itoa(i)
-		s.Commit(1, Membership{Group: name, Generation: -1}, make([]Commit, 1), func([]error) {})
-		s.Delete(1, name, func(error) {})
+		s.Commit(1, Membership{Group: name, Generation: -1}, make([]Commit, 1))
+		_ = s.Delete(name)
 	}
 	if len(s.names) > 1003 || s.StateBytes() != 0 {
 		t.Errorf("%d names and %d bytes without a group", len(s.names), s.StateBytes())

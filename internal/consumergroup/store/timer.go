@@ -16,10 +16,24 @@ type Timer struct {
 func (x *Timer) IsSet() bool { return x.heapIndex != 0 }
 
 // SetTimer starts a timer, or changes when it is due.
-func (s *Store) SetTimer(x *Timer, due Time) { s.timers.set(x, due) }
+func (s *Store) SetTimer(x *Timer, due Time) {
+	x.due = due
+	switch {
+	case x.heapIndex == 0:
+		x.at = due
+		heap.Push(&s.timers, x)
+	case due < x.at:
+		x.at = due
+		heap.Fix(&s.timers, x.heapIndex-1)
+	}
+}
 
 // StopTimer stops a timer if it is running.
-func (s *Store) StopTimer(x *Timer) { s.timers.stop(x) }
+func (s *Store) StopTimer(x *Timer) {
+	if x.heapIndex != 0 {
+		heap.Remove(&s.timers, x.heapIndex-1)
+	}
+}
 
 // Deadline returns the latest time at which Advance must be called, or 0 if no timer is set.
 func (s *Store) Deadline() Time {
@@ -29,43 +43,23 @@ func (s *Store) Deadline() Time {
 	return s.timers[0].at
 }
 
-// Advance fires the session and rebalance timeouts that are due.
-func (s *Store) Advance(now Time) { s.timers.advance(now) }
-
-// timers is a min-heap ordered by Timer.at.
-type timers []*Timer
-
-func (t *timers) set(x *Timer, due Time) {
-	x.due = due
-	switch {
-	case x.heapIndex == 0:
-		x.at = due
-		heap.Push(t, x)
-	case due < x.at:
-		x.at = due
-		heap.Fix(t, x.heapIndex-1)
-	}
-}
-
-func (t *timers) stop(x *Timer) {
-	if x.heapIndex != 0 {
-		heap.Remove(t, x.heapIndex-1)
-	}
-}
-
-// advance fires the timers that are due. A callback must not set a timer that is already due.
-func (t *timers) advance(now Time) {
-	for len(*t) > 0 && (*t)[0].at <= now {
-		x := (*t)[0]
+// Advance fires the session and rebalance timeouts that are due. A callback must not set a timer
+// that is already due.
+func (s *Store) Advance(now Time) {
+	for len(s.timers) > 0 && s.timers[0].at <= now {
+		x := s.timers[0]
 		if x.due > now {
 			x.at = x.due
-			heap.Fix(t, 0)
+			heap.Fix(&s.timers, 0)
 			continue
 		}
-		heap.Pop(t)
+		heap.Pop(&s.timers)
 		x.Expired(now)
 	}
 }
+
+// timers is a min-heap ordered by Timer.at.
+type timers []*Timer
 
 // The methods of heap.Interface.
 
