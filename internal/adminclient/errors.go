@@ -42,7 +42,7 @@ func Simplify(err error) error {
 		return ErrNoLeader
 	case errors.Is(err, context.Canceled):
 		return ErrInterrupted
-	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
+	case TimedOut(err):
 		return ErrTimedOut
 	}
 	if _, unavailable := errors.AsType[*net.OpError](err); unavailable {

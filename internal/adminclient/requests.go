@@ -21,8 +21,8 @@ type Paging struct {
 	Timeout time.Duration
 }
 
-// The smallest request limits are those of OnceMQ 0.1.0: 64 KiB for FindCoordinator, DescribeGroups
-// and DescribeProducers, and 512 KiB for other lists.
+// The pages fit a request limit of 64 KiB for FindCoordinator, DescribeGroups and
+// DescribeProducers, and of 512 KiB for other lists. Those are the lowest limits of any release.
 const (
 	ShortPageBytes = 48 << 10
 	LongPageBytes  = 448 << 10

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/tools/localcluster"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -110,7 +111,7 @@ func (s *scene) conclude(sc script) Result {
 	r.Copies = len(r.Offsets)
 	violations := s.violations
 	if r.Copies < sc.copies || r.Copies > sc.copies && !sc.orMore {
-		violations = append(violations, fmt.Sprintf("The log should hold %s.", count(sc.copies, "charge")))
+		violations = append(violations, fmt.Sprintf("The log should hold %s.", humanize.Count(int64(sc.copies), "charge")))
 	}
 	r.GuaranteesHeld = len(violations) == 0
 	s.emit(Event{Type: TypeResult, Text: describeResult(r, sc.lesson, violations), Result: &r})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -160,7 +161,7 @@ func (s *scene) sendAndDisconnect(producer string, batches []rawclient.Batch) er
 		return err
 	}
 	s.note("The connection closes with %s in flight. The window holds %s.",
-		count(len(inFlight), "request"), describeWindow(s.seen.producers[batches[0].ProducerID]))
+		humanize.Count(int64(len(inFlight)), "request"), describeWindow(s.seen.producers[batches[0].ProducerID]))
 	for _, request := range inFlight {
 		s.emitResponse(request, Response{Outcome: OutcomeDisconnected, Offset: -1})
 	}

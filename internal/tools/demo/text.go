@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -26,7 +27,7 @@ func rowOf(r *Request, response *Response, a Attempt, before, after observation)
 }
 
 func describeBatch(r *Request) string {
-	records := count(len(r.Payments), "record")
+	records := humanize.Count(int64(len(r.Payments)), "record")
 	if r.IdempotencyKey != "" {
 		records += ", key " + r.IdempotencyKey
 	}
@@ -123,7 +124,7 @@ func describeWindow(state producerState) string {
 }
 
 func describeResult(r Result, lesson string, violations []string) string {
-	text := fmt.Sprintf("%s of %s for %s", count(r.Copies, "charge"), r.Amount, r.Invoice)
+	text := fmt.Sprintf("%s of %s for %s", humanize.Count(int64(r.Copies), "charge"), r.Amount, r.Invoice)
 	separator := " (offsets "
 	if r.Copies == 1 {
 		separator = " (offset "
@@ -142,8 +143,8 @@ func describeResult(r Result, lesson string, violations []string) string {
 
 func describeSummary(s Summary, p Payment) string {
 	text := fmt.Sprintf("One invoice: %s of %s without idempotence, %d with it.",
-		count(s.CopiesWithoutIdempotence, "charge"), p.Amount, s.CopiesWithIdempotence)
-	text += fmt.Sprintf(" Sent again by applications: %s without idempotency keys, %d with them.", count(s.CopiesWithoutKeys, "charge"), s.CopiesWithKeys)
+		humanize.Count(int64(s.CopiesWithoutIdempotence), "charge"), p.Amount, s.CopiesWithIdempotence)
+	text += fmt.Sprintf(" Sent again by applications: %s without idempotency keys, %d with them.", humanize.Count(int64(s.CopiesWithoutKeys), "charge"), s.CopiesWithKeys)
 	if !s.GuaranteesHeld {
 		text += " The brokers broke a guarantee."
 	}
@@ -156,12 +157,4 @@ func span[N batch.Offset | batch.Sequence](first, last N) string {
 		return fmt.Sprint(first)
 	}
 	return fmt.Sprintf("%d-%d", first, last)
-}
-
-// count returns "1 record" or "3 records".
-func count(n int, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return fmt.Sprint(n, " ", noun)
 }

@@ -65,14 +65,6 @@ func (r Rates) check() error {
 // Counts holds how often each Fault has happened.
 type Counts [numFaults]int64
 
-// Plus returns the sum.
-func (c Counts) Plus(d Counts) Counts {
-	for f := range c {
-		c[f] += d[f]
-	}
-	return c
-}
-
 // String lists every fault with its count on one line.
 func (c Counts) String() string {
 	var parts []string

@@ -127,13 +127,7 @@ func (c *Client) ElectPreferredLeader(topic Topic, partition int32) error {
 // FindTopic looks up a topic's ID by name.
 func (c *Client) FindTopic(name string) (Topic, error) {
 	call := "find topic " + name
-	req := kmsg.NewPtrMetadataRequest()
-	req.Version = metadataVersion
-	req.AllowAutoTopicCreation = false
-	topic := kmsg.NewMetadataRequestTopic()
-	topic.Topic = &name
-	req.Topics = append(req.Topics, topic)
-	resp, err := Roundtrip[*kmsg.MetadataResponse](c, req)
+	resp, err := c.Metadata(name)
 	if err != nil {
 		return Topic{}, fmt.Errorf("%s: %w", call, err)
 	}
