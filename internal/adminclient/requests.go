@@ -81,7 +81,8 @@ func AskInPages[K comparable, V any](ctx context.Context, p Paging, keys []K, si
 			}
 			all[key], succeeded = r, succeeded || r.Err == nil
 		}
-		if keys = keys[n:]; err != nil && !succeeded {
+		keys = keys[n:]
+		if err != nil && !succeeded {
 			for _, key := range keys {
 				all[key] = Result[V]{Err: unsentError{err}}
 			}

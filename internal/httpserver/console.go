@@ -55,7 +55,8 @@ func (c *Console) Mount(others http.Handler, now func() time.Time) http.Handler 
 		}
 		countAsConsole(r.Context())
 		_ = http.NewResponseController(w).SetWriteDeadline(now().Add(consoleTimeout)) // else the write fails too
-		if r = r.WithContext(request.WithSession(r.Context(), caller)); isAPI {
+		r = r.WithContext(request.WithSession(r.Context(), caller))
+		if isAPI {
 			node.API.ServeHTTP(w, r)
 		} else {
 			node.Page.ServeHTTP(w, r)

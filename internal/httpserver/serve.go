@@ -29,7 +29,8 @@ const (
 // the returned server is closed. It takes ownership of l. secure is nil for plaintext.
 func Serve(l net.Listener, secure *tls.Config, handler http.Handler, log *slog.Logger) *http.Server {
 	limited := &limitListener{Listener: l}
-	if l = limited; secure != nil {
+	l = limited
+	if secure != nil {
 		l = tls.NewListener(l, secure)
 	}
 	web := &http.Server{

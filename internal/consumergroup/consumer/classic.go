@@ -189,7 +189,8 @@ func (g *Groups) Heartbeat(now store.Time, sender store.Membership) error {
 		m.renewSession(now)
 		gr.maybeAssign(now)
 		if m.epoch != gr.assignmentEpoch || len(m.revoking) > 0 || m.unreleased && !m.isWaiting() {
-			if err = classic.ErrRebalanceInProgress; !m.rebalance.IsSet() {
+			err = classic.ErrRebalanceInProgress
+			if !m.rebalance.IsSet() {
 				m.startRebalanceTimeout(now)
 			}
 		}

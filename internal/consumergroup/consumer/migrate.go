@@ -77,7 +77,8 @@ func (gr *group) checkUpgrade(old classic.Conversion, p *profile) (converts []co
 		replaces = replaces || i < len(converts) && (c.id == p.id || c.instance != "" && c.instance == p.instance)
 		values := len(c.profile.value()) + 2*len(c.held.value())
 		size += values + 4*len(gr.name) + headerBytes + c.memory() + (targetBytes+heldBytes)*len(c.held)
-		if largest = max(largest, values); !lists[c.topics.key] {
+		largest = max(largest, values)
+		if !lists[c.topics.key] {
 			size, lists[c.topics.key] = size+c.topics.memory(), true
 		}
 	}

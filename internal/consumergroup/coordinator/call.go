@@ -117,7 +117,8 @@ func executeRows(s *shard, caller Caller, n int, next func(first int) int, needs
 		if err = cmp.Or(err, a.err); err != nil {
 			return nil, err
 		}
-		if rows, needed = append(rows, a.rows...), needed || needsReadIndex(a); end == n {
+		rows, needed = append(rows, a.rows...), needed || needsReadIndex(a)
+		if end == n {
 			return rows, nil
 		}
 	}

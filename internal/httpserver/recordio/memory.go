@@ -67,7 +67,8 @@ type decompressor struct {
 // records returns the uncompressed records of batch b, which are valid until the next call or
 // release. An error other than errBusy means that the batch cannot be read.
 func (d *decompressor) records(ctx context.Context, b []byte, h batch.Header) (plain []byte, err error) {
-	if b = b[batch.HeaderSize:]; h.Codec() == 0 {
+	b = b[batch.HeaderSize:]
+	if h.Codec() == 0 {
 		return b, nil
 	}
 	if d.usual == nil {

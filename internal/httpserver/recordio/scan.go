@@ -142,7 +142,8 @@ func (n *nodeScanner) scan(ctx context.Context, t *topic, spans []*span, wait ti
 				sp.err = err
 			}
 		}
-		if advanced = advanced || moved; err != nil || !moved && !slices.ContainsFunc(spans, (*span).done) {
+		advanced = advanced || moved
+		if err != nil || !moved && !slices.ContainsFunc(spans, (*span).done) {
 			break
 		}
 	}
@@ -184,7 +185,8 @@ func (n *nodeScanner) fetch(ctx context.Context, t *topic, spans []*span, wait t
 		}
 		sp.until = min(sp.until, p.HighWatermark)
 		err = n.visitBatches(ctx, &d, sp, p.RecordBatches, visit)
-		if moved = moved || sp.next > from; err != nil {
+		moved = moved || sp.next > from
+		if err != nil {
 			return moved, err
 		}
 	}

@@ -56,7 +56,8 @@ func NewClient(o ClientOptions, more ...kgo.Opt) (*kgo.Client, error) {
 		}),
 		kgo.MetadataMinAge(o.Backoff),
 	}
-	if options = append(options, o.Security.Options()...); o.Dial != nil {
+	options = append(options, o.Security.Options()...)
+	if o.Dial != nil {
 		options = append(options, kgo.Dialer(o.Dial))
 	}
 	if o.ID != "" {

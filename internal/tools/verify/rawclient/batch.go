@@ -191,7 +191,8 @@ func readBatch(raw []byte, sparse bool) (Batch, error) {
 			return b, fmt.Errorf("offset %d record %d: %w", b.BaseOffset, i, err)
 		}
 		b.Records = append(b.Records, value)
-		if rest, previous = tail, at; sparse {
+		rest, previous = tail, at
+		if sparse {
 			b.Deltas = append(b.Deltas, int32(at))
 		}
 	}
