@@ -9,36 +9,65 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Commits holds the offset that each group has committed for one partition. It is built from the
-// records of __consumer_offsets without a coordinator, for commands that run on a stopped node.
+// CommitSet reads the committed offsets from the records of __consumer_offsets without a
+// coordinator. Commands that give up records use it to find the consumer groups that they affect.
+type CommitSet struct {
+	topicID     func(Partition) ([16]byte, bool)
+	byPartition map[Partition]*Commits
+}
+
+// NewCommitSet returns an empty set. topicID returns the ID of a partition's topic, or false if the
+// partition does not exist.
+func NewCommitSet(topicID func(Partition) ([16]byte, bool)) *CommitSet {
+	return &CommitSet{topicID: topicID, byPartition: map[Partition]*Commits{}}
+}
+
+// Replay applies the next record of the log. It skips a record that is unreadable or not an offset,
+// and does not retain r.
+func (s *CommitSet) Replay(r Record) {
+	var key kmsg.OffsetCommitKey
+	if version := versionOf(r.Key); version < 0 || version > offsetKeyVersion || key.ReadFrom(r.Key) != nil {
+		return
+	}
+	p := Partition{key.Topic, key.Partition}
+	if s.byPartition[p] == nil {
+		id, exists := s.topicID(p)
+		if !exists {
+			return
+		}
+		s.byPartition[p] = &Commits{partition: p, topicID: id, byGroup: map[string]kmsg.OffsetCommitValue{}}
+	}
+	s.byPartition[p].apply(key.Group, r)
+}
+
+// Partitions returns the partitions for which offsets were committed, by topic and index.
+func (s *CommitSet) Partitions() []Partition {
+	return slices.SortedFunc(maps.Keys(s.byPartition), func(a, b Partition) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
+	})
+}
+
+// Of returns the commits for one of Partitions.
+func (s *CommitSet) Of(p Partition) *Commits { return s.byPartition[p] }
+
+// Commits holds the offset that each group has committed for one partition.
 type Commits struct {
 	partition Partition
 	topicID   [16]byte
 	byGroup   map[string]kmsg.OffsetCommitValue
 }
 
-// NewCommits returns empty Commits for a partition of the topic with the given ID.
-func NewCommits(partition Partition, topicID [16]byte) *Commits {
-	return &Commits{partition: partition, topicID: topicID, byGroup: map[string]kmsg.OffsetCommitValue{}}
-}
-
-// Replay applies the next record of the log. Like Store.Replay, it skips an unreadable record.
-// It does not retain r.
-func (c *Commits) Replay(r Record) {
-	var key kmsg.OffsetCommitKey
-	version := versionOf(r.Key)
-	if version < 0 || version > offsetKeyVersion || key.ReadFrom(r.Key) != nil || (Partition{key.Topic, key.Partition}) != c.partition {
-		return
-	}
+// apply stores the value of a group's record for the partition.
+func (c *Commits) apply(group string, r Record) {
 	var value kmsg.OffsetCommitValue
-	switch version = versionOf(r.Value); {
+	switch version := versionOf(r.Value); {
 	case r.Value == nil:
-		delete(c.byGroup, key.Group)
+		delete(c.byGroup, group)
 	case version < 0 || version > valueVersionMax || value.ReadFrom(bytes.Clone(r.Value)) != nil:
 	case value.TopicID == c.topicID:
-		c.byGroup[key.Group] = value
+		c.byGroup[group] = value
 	default: // committed for another topic of the same name
-		delete(c.byGroup, key.Group)
+		delete(c.byGroup, group)
 	}
 }
 
@@ -70,57 +99,4 @@ func (c *Commits) Clamp(ignoreBelow, low, high int64) []Clamp {
 		})
 	}
 	return clamps
-}
-
-// CommitSet is Commits for all partitions.
-type CommitSet struct {
-	topicID     func(Partition) ([16]byte, bool)
-	byPartition map[Partition]*Commits
-}
-
-// NewCommitSet returns an empty set. topicID returns the ID of a partition's topic, or false if the
-// partition does not exist.
-func NewCommitSet(topicID func(Partition) ([16]byte, bool)) *CommitSet {
-	return &CommitSet{topicID: topicID, byPartition: map[Partition]*Commits{}}
-}
-
-// Replay is like Commits.Replay.
-func (s *CommitSet) Replay(r Record) {
-	var key kmsg.OffsetCommitKey
-	if version := versionOf(r.Key); version < 0 || version > offsetKeyVersion || key.ReadFrom(r.Key) != nil {
-		return
-	}
-	p := Partition{key.Topic, key.Partition}
-	if s.byPartition[p] == nil {
-		id, exists := s.topicID(p)
-		if !exists {
-			return
-		}
-		s.byPartition[p] = NewCommits(p, id)
-	}
-	s.byPartition[p].Replay(r)
-}
-
-// Partitions returns the partitions for which offsets were committed, by topic and index.
-func (s *CommitSet) Partitions() []Partition {
-	return slices.SortedFunc(maps.Keys(s.byPartition), func(a, b Partition) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
-	})
-}
-
-// Of returns the commits for one of Partitions.
-func (s *CommitSet) Of(p Partition) *Commits { return s.byPartition[p] }
-
-// CommitsByPartition is Commits for several partitions.
-type CommitsByPartition map[Partition]*Commits
-
-// Replay passes the next record of the log to the Commits of its partition, if there are any.
-func (c CommitsByPartition) Replay(r Record) {
-	var key kmsg.OffsetCommitKey
-	if version := versionOf(r.Key); version < 0 || version > offsetKeyVersion || key.ReadFrom(r.Key) != nil {
-		return
-	}
-	if commits, ok := c[Partition{key.Topic, key.Partition}]; ok {
-		commits.Replay(r)
-	}
 }

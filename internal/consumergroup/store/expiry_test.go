@@ -16,10 +16,11 @@ func TestLifetimeIsStoredInTaggedFields(t *testing.T) {
 		if err := v.ReadFrom(r.Value); err != nil || v.Version != 4 || v.TopicID != [16]byte{8} || v.Offset != 7 || v.CommitTimestamp != 1000 {
 			t.Errorf("value = %+v, %v", v, err)
 		}
-		commits, g := NewCommits(p, [16]byte{8}), New(Settings{}, nil)
+		commits := NewCommitSet(func(Partition) ([16]byte, bool) { return [16]byte{8}, true })
+		g := New(Settings{}, nil)
 		commits.Replay(r)
 		clear(r.Value)
-		if err := g.Replay(commits.Clamp(0, 0, 3)[0].Record); err != nil {
+		if err := g.Replay(commits.Of(p).Clamp(0, 0, 3)[0].Record); err != nil {
 			t.Fatal(err)
 		}
 		if got, _ := g.Stored("g", p); got.Offset != 3 || got.Lifetime != lifetime {
