@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -230,7 +231,7 @@ func (c *copier) beginSegment(ctx context.Context, first seglog.Index) error {
 	if encoded.Gone {
 		return errNoSnapshot
 	}
-	snap, err := raftlog.DecodeSnapshot("of the leader", encoded.Data)
+	snap, err := snapshot.Decode("of the leader", encoded.Data)
 	if err != nil {
 		return err
 	}

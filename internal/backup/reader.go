@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 const readBufferBytes = 256 << 10
@@ -20,7 +21,7 @@ const readBufferBytes = 256 << 10
 // logVisitor receives a copied log in order. Each item is valid and continues the log, but a
 // segment's checksum is verified only at its end.
 type logVisitor interface {
-	snapshot(raftlog.Snapshot) error
+	snapshot(snapshot.Snapshot) error
 	entry(seglog.Entry) error
 }
 
@@ -113,7 +114,7 @@ func decodeSegment(in io.Reader, s segment, end position, v logVisitor) error {
 	}
 }
 
-func decodeSnapshot(in io.Reader, s segment) (none raftlog.Snapshot, _ error) {
+func decodeSnapshot(in io.Reader, s segment) (none snapshot.Snapshot, _ error) {
 	var size uint32
 	if err := binary.Read(in, binary.BigEndian, &size); err != nil {
 		return none, err
@@ -125,7 +126,7 @@ func decodeSnapshot(in io.Reader, s segment) (none raftlog.Snapshot, _ error) {
 	if _, err := io.ReadFull(in, encoded); err != nil {
 		return none, err
 	}
-	snap, err := raftlog.DecodeSnapshot("at the start", encoded)
+	snap, err := snapshot.Decode("at the start", encoded)
 	if err != nil {
 		return none, err
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -230,7 +231,7 @@ func (r *restorer) restore(ctx context.Context) (err error) {
 	// A node that joins starts with empty metadata at index 1. The log starts later, so that such a
 	// node gets this snapshot.
 	w := &groupWriter{target: r.target, id: seglog.Identity{Partition: -1}}
-	if err := w.finish(w.snapshot(raftlog.Snapshot{Index: 2, Term: 2, Body: state.AppendTo(nil)})); err != nil {
+	if err := w.finish(w.snapshot(snapshot.Snapshot{Index: 2, Term: 2, Body: state.AppendTo(nil)})); err != nil {
 		return err
 	}
 	if err := forEach(ctx, len(r.manifest.Logs), r.restoreLog); err != nil {
@@ -261,9 +262,9 @@ func (r *restorer) replay(ctx context.Context, l *logCopy, v logVisitor) error {
 	if len(l.Segments) == 0 {
 		t, _ := r.state.View().ByID(l.TopicID)
 		floor := l.Prefix.Floor // salvage may leave only a prefix
-		return v.snapshot(raftlog.Snapshot{
+		return v.snapshot(snapshot.Snapshot{
 			Index: max(l.End.Index, 1), Term: max(l.End.Term, 1), NextOffset: l.End.Offset, Body: dedupe.New(t.Rules, t.ProducerIDFloor).AppendTo(nil),
-			Compaction: raftlog.Compaction{Floor: floor, Mark: floor, Target: l.Prefix.CleanPoint},
+			Compaction: snapshot.Compaction{Floor: floor, Mark: floor, Target: l.Prefix.CleanPoint},
 		})
 	}
 	var commits *commitReader
@@ -296,8 +297,8 @@ func logStartEntry(offset batch.Offset, term batch.Term) seglog.Entry {
 // discard is the logVisitor of a verification.
 type discard struct{}
 
-func (discard) snapshot(raftlog.Snapshot) error { return nil }
-func (discard) entry(seglog.Entry) error        { return nil }
+func (discard) snapshot(snapshot.Snapshot) error { return nil }
+func (discard) entry(seglog.Entry) error         { return nil }
 
 // commitReader collects the committed offsets in a partition of __consumer_offsets, as its
 // coordinator would, while it passes the log on.

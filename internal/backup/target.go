@@ -14,8 +14,9 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -45,7 +46,7 @@ type target struct {
 	dir     string
 	lock    io.Closer
 	cluster [16]byte
-	state   *raftlog.StateFile // in stagingName
+	state   *statefile.File // in stagingName
 }
 
 // openTarget creates and locks an empty data directory.
@@ -113,7 +114,7 @@ func (t *target) begin(ctx context.Context, random io.Reader, boot [16]byte) (di
 		return disk, err
 	}
 	t.cluster = identity.Cluster()
-	t.state, err = raftlog.CreateState(t.fs, t.staging(), raftlog.NodeIdentity{Cluster: t.cluster, Node: metadata.RestoredNode}, boot)
+	t.state, err = statefile.Create(t.fs, t.staging(), statefile.NodeIdentity{Cluster: t.cluster, Node: metadata.RestoredNode}, boot)
 	return identity.Disk(), err
 }
 
@@ -197,7 +198,7 @@ type groupWriter struct {
 	bytes    int // of pending
 }
 
-func (w *groupWriter) snapshot(snap raftlog.Snapshot) (err error) {
+func (w *groupWriter) snapshot(snap snapshot.Snapshot) (err error) {
 	dir := w.groupDir(w.id.Group)
 	if w.log == nil {
 		w.id.Cluster, w.id.Replica = w.cluster, restoredReplica
@@ -211,9 +212,9 @@ func (w *groupWriter) snapshot(snap raftlog.Snapshot) (err error) {
 		return err
 	}
 	w.term = snap.Term
-	snap.Cluster, snap.Group, snap.Members = w.cluster, w.id.Group, raftlog.Members{Voters: []uint64{uint64(restoredReplica)}}
+	snap.Cluster, snap.Group, snap.Members = w.cluster, w.id.Group, snapshot.Members{Voters: []uint64{uint64(restoredReplica)}}
 	snap.LogStart = min(w.logStart, snap.NextOffset)
-	return raftlog.WriteSnapshot(w.fs, dir, snap)
+	return snapshot.Write(w.fs, dir, snap)
 }
 
 func (w *groupWriter) entry(e seglog.Entry) error {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -213,10 +213,10 @@ func (c *copier) snapshotOf(ctx context.Context, s segment) ([]byte, error) {
 	return encoded.Data, err
 }
 
-func (d directory) readSnapshot(name string, s segment) (raftlog.Snapshot, error) {
+func (d directory) readSnapshot(name string, s segment) (snapshot.Snapshot, error) {
 	file, err := d.fs.Open(d.file(name))
 	if err != nil {
-		return raftlog.Snapshot{}, err
+		return snapshot.Snapshot{}, err
 	}
 	snap, err := decodeSnapshot(io.NewSectionReader(file, 0, s.Bytes), s)
 	return snap, errors.Join(err, file.Close())

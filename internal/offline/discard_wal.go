@@ -45,7 +45,7 @@ func (d *directory) discardWAL(confirm func(WALDiscardPlan) error) (plan WALDisc
 	if err != nil {
 		return plan, err
 	}
-	switch plan.Replay, err = d.State.PreviewWAL(); {
+	switch plan.Replay, err = raftlog.PreviewWAL(d.State); {
 	case err == nil:
 		return plan, errors.New("the write-ahead log is not corrupt: nothing to discard")
 	case !datadir.IsCorruptWAL(err):
@@ -63,7 +63,7 @@ func (d *directory) discardWAL(confirm func(WALDiscardPlan) error) (plan WALDisc
 	if _, err := d.OpenState(); err != nil {
 		return plan, err
 	}
-	return plan, d.State.DiscardWAL(d.GroupDir, func() error { return d.markPossibleLoss(view, plan.Partitions) })
+	return plan, raftlog.DiscardWAL(d.State, d.GroupDir, func() error { return d.markPossibleLoss(view, plan.Partitions) })
 }
 
 func (d *directory) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) error {

@@ -81,7 +81,7 @@ type GroupInspection struct {
 }
 
 // Inspect validates a whole data directory as a start would, without changing it. Corruption is reported in the result; the errors are datadir.ErrInUse,
-// raftlog.ErrNoState, datadir.ErrNewerFormat and those of the file system.
+// statefile.ErrNotExist, datadir.ErrNewerFormat and those of the file system.
 func Inspect(env Env, dir string) (Inspection, error) {
 	d := newDirectory(env, dir)
 	result, err := d.inspect()
@@ -113,7 +113,7 @@ func (d *directory) inspect() (Inspection, error) {
 	} else if identityErr != nil {
 		return result, identityErr
 	}
-	if result.Replay, err = d.State.PreviewWAL(); datadir.IsCorruption(err) {
+	if result.Replay, err = raftlog.PreviewWAL(d.State); datadir.IsCorruption(err) {
 		result.Problems, result.WALAdvice = []string{err.Error()}, d.CorruptWALAdvice()
 	} else if err != nil {
 		return result, err

@@ -54,7 +54,7 @@ func (d *directory) lockAndReadMetadata() (*metadata.View, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err = d.State.PreviewWAL(); datadir.IsCorruption(err) {
+	if _, err = raftlog.PreviewWAL(d.State); datadir.IsCorruption(err) {
 		err = fmt.Errorf("%w; %s", err, d.CorruptWALAdvice())
 	}
 	return view, err
@@ -88,7 +88,7 @@ func (d *directory) openForWriting() error {
 		return err
 	}
 	d.State.Claim() // the command's records must not hide a restored directory
-	_, err := d.State.ReplayWAL(d.GroupDir)
+	_, err := raftlog.ReplayWAL(d.State, d.GroupDir)
 	return err
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // MetadataRecovery describes what RecoverMetadata does.
@@ -127,7 +128,7 @@ func (d *directory) planMetadataRecovery(view *metadata.View, lost []int32) (pla
 	alive = slices.DeleteFunc(alive, func(s survey.Replica) bool { return slices.Contains(incomplete, metadata.NodeOf(s.ID)) })
 	// The last membership entry takes effect only if the members before it can commit it.
 	committed, err := raftlog.ReadCommittedMembers(d.MetadataConfig())
-	elects := func(m raftlog.Members) bool {
+	elects := func(m snapshot.Members) bool {
 		return survey.Members{Voters: datadir.AsReplicaIDs(m.Voters), Outgoing: datadir.AsReplicaIDs(m.Outgoing)}.HasMajority(alive, leaders.Fault.Votes)
 	}
 	if err == nil && elects(committed) && elects(last.Members) {

@@ -43,7 +43,7 @@ var storageBugs = []testedBug{
 			"w.sink.Flushed(m.GetResponses(), nil)\nreturn\n}\nif !w.mayFlushInMemory(m) {"},
 	}, "TestLaterFlushWaitsForFrame"},
 	{"wal: replay does not raise the recovery points", raftlogDir + "wal_replay.go", []edit{
-		{"r.state.endWAL(r.recoveryPoints()...)", "r.state.endWAL()"},
+		{"r.state.EndWAL(r.ends)", "r.state.EndWAL(nil)"},
 	}, "TestReplayedAndCheckpointedEntriesAreNeverTruncated"},
 	{"wal: a checkpoint does not wait for the segments", raftlogDir + "wal_checkpoint.go", []edit{
 		{"a.ring.Layout().Start, a.oldest()", "a.ring.Layout().Start, a.ring.Next()"},
@@ -55,7 +55,7 @@ var storageBugs = []testedBug{
 		{"group.Replica != record.Replica", "false"},
 	}, "TestNewReplicaIgnoresWALRecordsOfOld"},
 	{"wal: a failed segment sync releases the WAL", raftlogDir + "wal_checkpoint.go", []edit{
-		{"w.flushers.state.keepWAL(w.log.group, err)", "w.releaseWAL()"},
+		{"w.flushers.state.FailAndKeepWAL(w.log.group, err)", "w.releaseWAL()"},
 		{"w.flushers.failWAL()", ""},
 	}, "TestFailedCheckpointSyncKeepsWAL"},
 	{"wal: a parked writer keeps its records", raftlogDir + "flusher.go", []edit{

@@ -14,7 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
@@ -145,7 +145,7 @@ func TestLongPassesStarveNoSmallPartition(t *testing.T) {
 func TestFailedPassesBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newPoolFixture(t)
-		for name, err := range map[string]error{"broken": errors.New("broken"), "full": raftlog.ErrDiskFull} {
+		for name, err := range map[string]error{"broken": errors.New("broken"), "full": vfs.ErrDiskFull} {
 			f.due(name, 1000, 0, func(c *fakeCleanable) { c.err = err })
 		}
 		f.due("healthy", 1, 0, nil)

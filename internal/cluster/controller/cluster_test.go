@@ -16,6 +16,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
@@ -34,7 +36,7 @@ type metadataNode struct {
 	n        int
 	m        *Controller
 	log      *raftlog.Log
-	state    *raftlog.StateFile
+	state    *statefile.File
 	flushers *raftlog.Flushers
 	step     func() bool
 	jobs     []func()
@@ -48,15 +50,15 @@ func newMetadataCluster(t *testing.T) *metadataCluster {
 		fs := memfs.New()
 		must(t, fs.MkdirAll("data/groups"))
 		var err error
-		node.state, err = raftlog.CreateState(fs, "data", raftlog.NodeIdentity{Cluster: testCluster, Node: uint32(n)}, [16]byte{1})
+		node.state, err = statefile.Create(fs, "data", statefile.NodeIdentity{Cluster: testCluster, Node: uint32(n)}, [16]byte{1})
 		must(t, err)
 		cfg := raftlog.Config{
 			FS: fs, Dir: "data/groups/0", State: node.state, SameBoot: true, SegmentBytes: segmentBytes,
 			Identity: seglog.Identity{Cluster: testCluster, Replica: replicaOf(n), Partition: -1},
 		}
 		voters := []uint64{uint64(replicaOf(1)), uint64(replicaOf(2)), uint64(replicaOf(3))}
-		must(t, raftlog.CreateGroup(cfg, raftlog.Snapshot{
-			Cluster: testCluster, Index: 1, Term: 1, Members: raftlog.Members{Voters: voters}, Body: metadata.New().AppendTo(nil),
+		must(t, raftlog.CreateGroup(cfg, snapshot.Snapshot{
+			Cluster: testCluster, Index: 1, Term: 1, Members: snapshot.Members{Voters: voters}, Body: metadata.New().AppendTo(nil),
 		}))
 		node.log, _, err = raftlog.OpenGroup(cfg)
 		must(t, err)

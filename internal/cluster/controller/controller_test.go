@@ -18,6 +18,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
@@ -25,7 +27,7 @@ import (
 // metadataStack is a Controller on a real log, state file and flushers.
 type metadataStack struct {
 	t        *testing.T
-	state    *raftlog.StateFile
+	state    *statefile.File
 	flushers *raftlog.Flushers
 	log      *raftlog.Log
 	metadata *Controller
@@ -46,9 +48,9 @@ func openMetadataStack(t *testing.T, fs vfs.FS, fatal func(error)) *metadataStac
 func openMetadataFiles(t *testing.T, fs vfs.FS) *metadataStack {
 	t.Helper()
 	must(t, fs.MkdirAll("data/groups"))
-	state, _, err := raftlog.OpenState(fs, "data", [16]byte{1})
-	if errors.Is(err, raftlog.ErrNoState) {
-		state, err = raftlog.CreateState(fs, "data", raftlog.NodeIdentity{Cluster: testCluster, Node: 1}, [16]byte{1})
+	state, _, err := statefile.Open(fs, "data", [16]byte{1})
+	if errors.Is(err, statefile.ErrNotExist) {
+		state, err = statefile.Create(fs, "data", statefile.NodeIdentity{Cluster: testCluster, Node: 1}, [16]byte{1})
 	}
 	must(t, err)
 	cfg := raftlog.Config{
@@ -56,9 +58,9 @@ func openMetadataFiles(t *testing.T, fs vfs.FS) *metadataStack {
 		Identity: seglog.Identity{Cluster: testCluster, Replica: testReplica, Partition: -1},
 	}
 	if _, exists := state.Group(0); !exists {
-		must(t, raftlog.CreateGroup(cfg, raftlog.Snapshot{
+		must(t, raftlog.CreateGroup(cfg, snapshot.Snapshot{
 			Cluster: testCluster, Index: 1, Term: 1,
-			Members: raftlog.Members{Voters: []uint64{uint64(testReplica)}}, Body: metadata.New().AppendTo(nil),
+			Members: snapshot.Members{Voters: []uint64{uint64(testReplica)}}, Body: metadata.New().AppendTo(nil),
 		}))
 	}
 	log, _, err := raftlog.OpenGroup(cfg)

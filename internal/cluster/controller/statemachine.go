@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // stateMachine is the metadata group's raftgroup.StateMachine. The loop goroutine owns it.
@@ -158,11 +159,11 @@ func (m *stateMachine) drop(at int, reason error) {
 }
 
 // ParseSnapshot implements raftgroup.StateMachine.
-func (m *stateMachine) ParseSnapshot(b raftlog.Snapshot) (any, error) { return metadata.Parse(b.Body) }
+func (m *stateMachine) ParseSnapshot(b snapshot.Snapshot) (any, error) { return metadata.Parse(b.Body) }
 
 // Restore implements raftgroup.StateMachine. The Listener gets the difference between the two
 // states in place of the skipped entries.
-func (m *stateMachine) Restore(_ time.Time, b raftlog.Snapshot, parsed any) {
+func (m *stateMachine) Restore(_ time.Time, b snapshot.Snapshot, parsed any) {
 	m.history, m.restored = newCommandHistory(b.Index), true
 	before := m.state.View()
 	m.state = parsed.(*metadata.State)

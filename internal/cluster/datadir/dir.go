@@ -18,7 +18,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -41,7 +41,7 @@ type Dir struct {
 	// Identity is set by ReadIdentity, or by a starting node. State is set by OpenState, ReadState
 	// and CreateState. Most other methods need both.
 	Identity *bootstrap.Identity
-	State    *raftlog.StateFile
+	State    *statefile.File
 	// SameBoot reports that State records a complete recovery since the machine booted.
 	SameBoot bool
 
@@ -69,7 +69,7 @@ func (d *Dir) LockExisting() error {
 		return err
 	}
 	if !slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, "state-") }) {
-		return raftlog.ErrNoState
+		return statefile.ErrNotExist
 	}
 	if !slices.Contains(names, lockName) {
 		return nil
@@ -85,7 +85,7 @@ func (d *Dir) ReadIdentity() (err error) {
 
 // ReadState loads the state file without changing it.
 func (d *Dir) ReadState() error {
-	state, report, err := raftlog.ReadState(d.FS, d.Path, d.Boot)
+	state, report, err := statefile.Read(d.FS, d.Path, d.Boot)
 	if err == nil {
 		d.State, d.SameBoot = state, report.SameBoot
 	}
@@ -94,7 +94,7 @@ func (d *Dir) ReadState() error {
 
 // OpenState opens the state file for writing, and returns the size of the torn tail that it removed.
 func (d *Dir) OpenState() (truncatedBytes int64, _ error) {
-	state, report, err := raftlog.OpenState(d.FS, d.Path, d.Boot)
+	state, report, err := statefile.Open(d.FS, d.Path, d.Boot)
 	if err == nil {
 		d.State, d.SameBoot = state, report.SameBoot
 	}
@@ -102,8 +102,8 @@ func (d *Dir) OpenState() (truncatedBytes int64, _ error) {
 }
 
 // CreateState creates the state file of a new node.
-func (d *Dir) CreateState(identity raftlog.NodeIdentity) (err error) {
-	d.State, err = raftlog.CreateState(d.FS, d.Path, identity, d.Boot)
+func (d *Dir) CreateState(identity statefile.NodeIdentity) (err error) {
+	d.State, err = statefile.Create(d.FS, d.Path, identity, d.Boot)
 	d.SameBoot = true
 	return err
 }
@@ -140,14 +140,14 @@ func (d *Dir) Cluster() [16]byte {
 func (d *Dir) ReadClusterID() (id [16]byte, err error) {
 	// Without the lock, a running broker's writes to the state file could look like corruption.
 	err = d.LockExisting()
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, raftlog.ErrNoState) {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, statefile.ErrNotExist) {
 		// A founder stores the cluster id before it creates its state file.
 		return bootstrap.ReadClusterID(d.FS, d.Path)
 	}
 	if err != nil {
 		return id, err
 	}
-	state, _, err := raftlog.ReadState(d.FS, d.Path, d.Boot)
+	state, _, err := statefile.Read(d.FS, d.Path, d.Boot)
 	if err == nil {
 		id, err = bootstrap.ReadClusterID(d.FS, d.Path)
 		id = cmp.Or(id, state.Node().Cluster) // a single node at version 1 has no identity file

@@ -9,8 +9,9 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
@@ -42,14 +43,14 @@ func Classify(err error) error {
 
 // IsNewer reports whether err means that a newer release has written the data.
 func IsNewer(err error) bool {
-	return isA[*raftlog.NewerFormatError](err) || isA[*seglog.FormatError](err) || errors.Is(err, raftgroup.ErrNewerLog) ||
+	return isA[*seglog.NewerFormatError](err) || isA[*seglog.FormatError](err) || errors.Is(err, raftgroup.ErrNewerLog) ||
 		errors.Is(err, metadata.ErrNewerVersion) || errors.Is(err, bootstrap.ErrNewerFormat) || errors.Is(err, dedupe.ErrUnknownRules)
 }
 
 // IsCorruption reports whether err means that stored data differs from what was written.
 func IsCorruption(err error) bool {
 	return errors.Is(err, ErrCorrupt) ||
-		isA[*raftlog.StateCorruptionError](err) || isA[*raftlog.SnapshotCorruptionError](err) ||
+		isA[*statefile.CorruptionError](err) || isA[*snapshot.CorruptionError](err) ||
 		isA[*seglog.CorruptionError](err) || isA[*seglog.IdentityError](err) || IsCorruptWAL(err)
 }
 
@@ -65,7 +66,7 @@ func IsUnreadable(err error) bool {
 // IsDiskFull reports whether a retry may succeed once there is space. That is never so after a
 // failed sync, whatever its cause.
 func IsDiskFull(err error) bool {
-	return (errors.Is(err, raftlog.ErrDiskFull) || vfs.IsDiskFull(err)) && !errors.Is(err, seglog.ErrSync)
+	return (errors.Is(err, vfs.ErrDiskFull) || vfs.IsDiskFull(err)) && !errors.Is(err, vfs.ErrSync)
 }
 
 func isA[E error](err error) bool {

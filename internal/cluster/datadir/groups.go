@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // MetadataGroup is the ID of the Raft group that holds the cluster metadata. Logs call it raft0.
@@ -95,11 +96,11 @@ func (d *Dir) FoundingPlacement() metadata.Placement {
 // initialSnapshot returns the snapshot from which a Raft group starts. voters must be ascending. It
 // is the same on all replicas, since it derives from the metadata or, for the metadata group, from
 // the founding voters.
-func initialSnapshot(id seglog.Identity, voters []uint64, body []byte) *raftlog.Snapshot {
-	return &raftlog.Snapshot{
+func initialSnapshot(id seglog.Identity, voters []uint64, body []byte) *snapshot.Snapshot {
+	return &snapshot.Snapshot{
 		Cluster: id.Cluster, Group: id.Group,
 		Index: 1, Term: 1,
-		Members: raftlog.Members{Voters: voters},
+		Members: snapshot.Members{Voters: voters},
 		Body:    body,
 	}
 }

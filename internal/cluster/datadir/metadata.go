@@ -8,13 +8,14 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // ReadTopics replays the metadata log, up to the first corruption if there is any.
 func (d *Dir) ReadTopics() (*metadata.View, error) { return d.replayMetadata(raftlog.ReadGroup) }
 
 // replayMetadata replays the entries of the metadata log that read visits.
-func (d *Dir) replayMetadata(read func(raftlog.Config, func(seglog.Entry) error) (raftlog.Snapshot, error)) (*metadata.View, error) {
+func (d *Dir) replayMetadata(read func(raftlog.Config, func(seglog.Entry) error) (snapshot.Snapshot, error)) (*metadata.View, error) {
 	var commands [][]byte
 	base, err := read(d.MetadataConfig(), func(e seglog.Entry) error {
 		if e.Kind == seglog.KindCommand {
@@ -91,7 +92,7 @@ func (d *Dir) IsOnlyNode() bool {
 	}
 	cfg := d.MetadataConfig()
 	end, err := raftlog.ReadEnd(cfg)
-	if err != nil || !end.Members.Equal(raftlog.Members{Voters: []uint64{uint64(cfg.Identity.Replica)}}) || raftlog.Inspect(cfg).Err != nil {
+	if err != nil || !end.Members.Equal(snapshot.Members{Voters: []uint64{uint64(cfg.Identity.Replica)}}) || raftlog.Inspect(cfg).Err != nil {
 		return false
 	}
 	view, err := d.ReadTopics()

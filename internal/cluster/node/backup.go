@@ -14,8 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // ReadMetadata serves adminapi.ReadMetadata.
@@ -102,7 +102,7 @@ func (n *Node) ReadLog(ctx context.Context, a adminapi.ReadLogArguments) (none a
 	default:
 		whole, err = c.Log.Export(from, last)
 	}
-	_, corrupt := errors.AsType[*raftlog.SnapshotCorruptionError](err)
+	_, corrupt := errors.AsType[*snapshot.CorruptionError](err)
 	if errors.Is(err, seglog.ErrOutOfRange) || a.Snapshot && (errors.Is(err, fs.ErrNotExist) || corrupt) {
 		return adminapi.Chunk{Gone: true}, nil
 	} else if err != nil {

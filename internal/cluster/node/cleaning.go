@@ -16,7 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/cleanerpool"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/cleaner"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 const (
@@ -176,7 +176,7 @@ func (n *Node) claimForPass(bytes, kept int64) error {
 		return nil
 	}
 	if n.roomForPass()-bytes < kept || !n.space.Claim(bytes) {
-		return fmt.Errorf("no room for a rewritten file: %w", raftlog.ErrDiskFull)
+		return fmt.Errorf("no room for a rewritten file: %w", vfs.ErrDiskFull)
 	}
 	n.space.Spend(bytes)
 	return nil

@@ -21,6 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -310,7 +311,7 @@ func TestAcceptLossIgnoresUncommittedRecovery(t *testing.T) {
 		topic, cfg := m.topic(), m.nodes[1].dir.MetadataConfig()
 		m.stopAll()
 		corruptBatch(t, m.fs[1], topic, 1)
-		state, _, err := raftlog.OpenState(m.fs[1], config.Dir, env(t, m.fs[1], 0).Boot)
+		state, _, err := statefile.Open(m.fs[1], config.Dir, env(t, m.fs[1], 0).Boot)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -279,7 +280,7 @@ func TestOrphanedGroupIsNotRemoved(t *testing.T) {
 	create(t, n, "payments", 1)
 	cfg := n.dir.GroupConfig(77, [16]byte{1}, 0)
 	cfg.Identity.Replica = replicaOn(1)
-	cfg.InitialSnapshot = &raftlog.Snapshot{
+	cfg.InitialSnapshot = &snapshot.Snapshot{
 		Cluster: cfg.Identity.Cluster, Group: cfg.Identity.Group, Index: 1, Term: 1,
 		Body: dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil),
 	}

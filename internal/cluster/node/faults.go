@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 const (
@@ -221,7 +222,7 @@ func (n *Node) saveCorruption() {
 		case err == nil:
 			delete(n.faults.unsaved, s.id.Group)
 		case n.faults.unsaved[s.id.Group]:
-		case errors.Is(err, seglog.ErrSync):
+		case errors.Is(err, vfs.ErrSync):
 			n.faults.unsaved[s.id.Group] = true
 			n.env.Fatal(err)
 		default:

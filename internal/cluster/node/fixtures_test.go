@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/offline"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -82,7 +83,7 @@ func replayedDir(t *testing.T, fs vfs.FS, boot byte) *datadir.Dir {
 	_, err := d.OpenState()
 	mustSucceed(t, err)
 	d.State.Claim()
-	_, err = d.State.ReplayWAL(d.GroupDir)
+	_, err = raftlog.ReplayWAL(d.State, d.GroupDir)
 	mustSucceed(t, err)
 	return d
 }

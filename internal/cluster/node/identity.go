@@ -13,7 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 )
 
 // openIdentity loads or creates this node's identity and starts serving bootstrap requests.
@@ -62,7 +62,7 @@ func (n *Node) sendBootstrapQuery(ctx context.Context, address string, request [
 
 // newIdentity creates the cluster, alone or with the other founders, or gets this node admitted to
 // an existing one.
-func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
+func (n *Node) newIdentity(ctx context.Context) (statefile.NodeIdentity, error) {
 	defer n.reportWaiting("")
 	if l := n.cluster.listener; l != nil {
 		l.SetBlank(true)
@@ -71,7 +71,7 @@ func (n *Node) newIdentity(ctx context.Context) (raftlog.NodeIdentity, error) {
 	identity := n.dir.Identity
 	err := identity.Bootstrap(ctx, n.sendBootstrapQuery)
 	n.cluster.started = monotonic.Now() // the wait for the cluster is no slowStart
-	result := raftlog.NodeIdentity{Cluster: identity.Origin(), Node: identity.Node()}
+	result := statefile.NodeIdentity{Cluster: identity.Origin(), Node: identity.Node()}
 	if err == nil && !identity.Bootstrapped() { // a single node at version 1
 		if _, err := io.ReadFull(n.env.Random, result.Cluster[:]); err != nil {
 			return result, fmt.Errorf("generate cluster ID: %w", err)

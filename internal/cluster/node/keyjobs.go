@@ -28,7 +28,7 @@ const (
 // keyMergeStepBytes is about what a merge writes between two pauses.
 const keyMergeStepBytes = 2 << 20
 
-// errNoRoomToMerge is no raftlog.ErrDiskFull, which would make the node release its reserve.
+// errNoRoomToMerge is no vfs.ErrDiskFull, which would make the node release its reserve.
 var errNoRoomToMerge = errors.New("too little disk space to merge key runs")
 
 // keyWork is what the partitions with idempotency keys share on a node.

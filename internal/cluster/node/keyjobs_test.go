@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // Neither hung jobs of other kinds nor the slow reads of many other partitions delay a lookup.
@@ -40,7 +40,7 @@ func TestKeyMergeIsPaced(t *testing.T) {
 			t.Errorf("after 50 ms of work: rested for %v, %v", time.Since(began), err)
 		}
 		n.space.Spend(n.space.Room() - keyMergeStepBytes)
-		if err := pause(); err == nil || errors.Is(err, raftlog.ErrDiskFull) || n.space.Full() {
+		if err := pause(); err == nil || errors.Is(err, vfs.ErrDiskFull) || n.space.Full() {
 			t.Errorf("near the low-water mark: %v, and full = %t; want an error that leaves the disk usable", err, n.space.Full())
 		}
 	})

@@ -30,6 +30,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -759,9 +760,9 @@ func TestOfflineReplayMatchesTheReplicas(t *testing.T) {
 		cfg := l.nodes[0].repair.logs.get(1).cfg
 		l.stopAll()
 
-		snapshots := map[seglog.Index]raftlog.Snapshot{}
+		snapshots := map[seglog.Index]snapshot.Snapshot{}
 		for _, name := range filesOf(t, cfg.FS, 1, ".base") {
-			snap, err := raftlog.ReadSnapshot(cfg.FS, name)
+			snap, err := snapshot.Read(cfg.FS, name)
 			mustSucceed(t, err)
 			snapshots[snap.Index] = snap
 		}

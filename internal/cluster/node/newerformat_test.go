@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -51,12 +51,12 @@ func TestNewerSnapshotFailsWithNewerFormat(t *testing.T) {
 
 func rewriteSnapshot(t *testing.T, fs vfs.FS, dir string, change func([]byte) []byte) {
 	t.Helper()
-	base, err := raftlog.ReadSnapshot(fs, filepath.Join(dir, "00000000000000000002.base"))
+	base, err := snapshot.Read(fs, filepath.Join(dir, "00000000000000000002.base"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	base.Body = change(base.Body)
-	if err := raftlog.WriteSnapshot(fs, dir, base); err != nil {
+	if err := snapshot.Write(fs, dir, base); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -379,7 +380,7 @@ func (n *Node) openState(ctx context.Context) error {
 		}
 		return n.verifyIdentityOrClose()
 	}
-	if !errors.Is(err, raftlog.ErrNoState) {
+	if !errors.Is(err, statefile.ErrNotExist) {
 		return err
 	}
 	groups, err := n.env.FS.List(n.dir.GroupsDir())

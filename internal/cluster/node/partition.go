@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // runPlacer opens and closes queued replicas until the node is closed.
@@ -147,7 +148,7 @@ func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica
 		n.space.ReportFull(err)
 		n.placer.postpone(j)
 		err = fmt.Errorf("%w: %w", partition.ErrDiskFull, err)
-	case n.ready.Load() && !datadir.IsNewer(err) && !errors.Is(err, seglog.ErrSync):
+	case n.ready.Load() && !datadir.IsNewer(err) && !errors.Is(err, vfs.ErrSync):
 		// The replica has acknowledged nothing yet, so a retry is safe.
 		logger.Error("failed to open partition; it is offline and will be retried", "error", err)
 		n.placer.postpone(j)

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // removalBatch is the maximum number of Raft groups that share the syncs of one removal job.
@@ -61,7 +62,7 @@ func (n *Node) removeNext() {
 	for i, err := range n.removeGroups(groups, committed) {
 		switch {
 		case err == nil, errors.Is(err, context.Canceled):
-		case errors.Is(err, seglog.ErrSync):
+		case errors.Is(err, vfs.ErrSync):
 			n.env.Fatal(err)
 		case datadir.IsDiskFull(err):
 			n.space.ReportFull(err)

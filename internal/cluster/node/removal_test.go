@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -145,7 +146,7 @@ func crashDuringRemoval(t *testing.T, count int) {
 
 	begun := 0
 	for i, disk := range crashes {
-		state, _, err := raftlog.ReadState(disk, config.Dir, [16]byte{1})
+		state, _, err := statefile.Read(disk, config.Dir, [16]byte{1})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 const (
@@ -280,7 +281,7 @@ func (n *Node) patchClosedLog(ctx context.Context, s *storedLog, lenders []raftl
 
 // reportPatch logs and counts the result of a patch.
 func (n *Node) reportPatch(s *storedLog, patched raftlog.Patched, err error) {
-	if errors.Is(err, seglog.ErrSync) {
+	if errors.Is(err, vfs.ErrSync) {
 		n.env.Fatal(err)
 	}
 	if patched == (raftlog.Patched{}) {
@@ -395,7 +396,7 @@ func (n *Node) openMetadataLog(ctx context.Context, cfg raftlog.Config, logger *
 		b := n.borrowFrom(ctx, metadataGroup, n.replicaNodes(s))
 		patched, failed := n.patchClosedLog(ctx, s, b.lenders, nil)
 		n.reportPatch(s, patched, failed)
-		if errors.Is(failed, seglog.ErrSync) {
+		if errors.Is(failed, vfs.ErrSync) {
 			return nil, failed
 		}
 		if reason = cmp.Or(failed, errNoIntactEntryFollows); !slices.Contains(slices.Collect(maps.Values(b.silent)), true) {

@@ -20,8 +20,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -227,7 +227,7 @@ func (c *corruptible) diverge(victim int) {
 	t.Helper()
 	c.stop(victim)
 	names := filesOf(t, c.fs[victim], 1, ".base")
-	snap, err := raftlog.ReadSnapshot(c.fs[victim], names[len(names)-1])
+	snap, err := snapshot.Read(c.fs[victim], names[len(names)-1])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -237,7 +237,7 @@ func (c *corruptible) diverge(victim int) {
 	}
 	table.RaiseAllWatermarks()
 	snap.Body = table.AppendTo(nil)
-	if err := errors.Join(raftlog.WriteSnapshot(c.fs[victim], filepath.Dir(names[0]), snap), c.start(victim)); err != nil {
+	if err := errors.Join(snapshot.Write(c.fs[victim], filepath.Dir(names[0]), snap), c.start(victim)); err != nil {
 		t.Fatal(err)
 	}
 	c.awaitLeader(0)

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/reconciler"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // A replica of a live topic leaves this node in one of two ways. With a tombstone in the metadata,
@@ -97,7 +98,7 @@ func (n *Node) leaveSlot(j job, err error, logger *slog.Logger) error {
 	switch {
 	case err == nil:
 		n.placer.release(j)
-	case errors.Is(err, seglog.ErrSync):
+	case errors.Is(err, vfs.ErrSync):
 		return err
 	case datadir.IsCorruption(err):
 		logger.Error("orphaned partition directory; not removing it", "error", err)

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // scrubPrefixBase plus an offset is the scrubPosition.first of a pass that has finished a Raft group's
@@ -22,7 +23,7 @@ const scrubPrefixBase, scrubRunsBase = seglog.Index(1 << 63), seglog.Index(3 << 
 func (s *scrubber) scrubPrefix(stored *storedLog) {
 	n, store := s.node, stored.log.Prefix()
 	found, err := store.ScrubManifest()
-	if errors.Is(err, seglog.ErrSync) {
+	if errors.Is(err, vfs.ErrSync) {
 		n.env.Fatal(err)
 	}
 	s.report(stored, found, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 const (
@@ -200,7 +201,7 @@ func (n *Node) serveDeletedGroups(body []byte) (reply []byte, err error) {
 func (n *Node) createGroup(cfg raftlog.Config) (*raftlog.Log, error) {
 	if gate := cfg.Gate; gate != nil {
 		if !gate.BeginWrite(emptyReplicaBytes) {
-			return nil, fmt.Errorf("create group %d: %w", cfg.Identity.Group, raftlog.ErrDiskFull)
+			return nil, fmt.Errorf("create group %d: %w", cfg.Identity.Group, vfs.ErrDiskFull)
 		}
 		defer gate.EndWrite(emptyReplicaBytes)
 	}

@@ -12,7 +12,7 @@ const walDiskDivisor = 20
 
 // replayWAL writes back what a crash has left only in the WAL. It does so whatever wal.bytes is now.
 func (n *Node) replayWAL() error {
-	report, err := n.dir.State.ReplayWAL(n.dir.GroupDir)
+	report, err := raftlog.ReplayWAL(n.dir.State, n.dir.GroupDir)
 	if report.Groups > 0 {
 		n.env.Logger.Info("replayed write-ahead log", "partitions", report.Groups, "bytes", report.Bytes)
 	}

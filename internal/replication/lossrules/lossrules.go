@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // Rules are the rules for a topic.
@@ -40,7 +41,7 @@ func (r Rules) Empty() []byte {
 // Rewind implements raftlog.LossRules. It takes out of the later state what the entries add again:
 // their batches in the producers' windows, and the count of their idempotency keys. It also forgets the
 // producers that have only lost batches, before a later batch makes them stay.
-func (Rules) Rewind(later raftlog.Snapshot, start batch.Offset, loss raftlog.Loss, entries raftlog.EntryWalk) (body, keys []byte, err error) {
+func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Loss, entries raftlog.EntryWalk) (body, keys []byte, err error) {
 	s, err := load(later)
 	if err != nil {
 		return nil, nil, err

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // A new kind of entry must be added to the replay too, or accept-loss cannot finish on a log that has one.
@@ -17,7 +18,7 @@ func TestReplayKnowsEveryKindOfEntry(t *testing.T) {
 		e := seglog.Entry{Kind: kind, Version: 1, Term: 1}
 		want, known := e.Check(1) == nil && kind != seglog.KindCommand, false
 		for size := range 32 {
-			s, err := load(raftlog.Snapshot{Body: Rules{dedupe.RulesVersion}.Empty()})
+			s, err := load(snapshot.Snapshot{Body: Rules{dedupe.RulesVersion}.Empty()})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -47,7 +48,7 @@ func TestRewindForgetsProducersOfLostBatches(t *testing.T) {
 		table := dedupe.New(dedupe.RulesVersion, 0)
 		table.Record(first, 5)
 		noEntries := func(func(seglog.Entry, batch.Header) error) error { return nil }
-		body, _, err := Rules{}.Rewind(raftlog.Snapshot{Body: table.AppendTo(nil), NextOffset: 10}, 10, c.loss, noEntries)
+		body, _, err := Rules{}.Rewind(snapshot.Snapshot{Body: table.AppendTo(nil), NextOffset: 10}, 10, c.loss, noEntries)
 		if err == nil {
 			table, err = dedupe.Parse(body)
 		}
@@ -82,7 +83,7 @@ func TestRewindAndReplayKeepRemainingWindow(t *testing.T) {
 				}
 				return err
 			}
-			body, _, err := Rules{}.Rewind(raftlog.Snapshot{Body: table.AppendTo(nil), NextOffset: window}, batch.Offset(split), loss, replayed)
+			body, _, err := Rules{}.Rewind(snapshot.Snapshot{Body: table.AppendTo(nil), NextOffset: window}, batch.Offset(split), loss, replayed)
 			if err == nil {
 				table, err = dedupe.Parse(body)
 			}

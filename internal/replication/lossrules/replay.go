@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 var errUnknownEntry = errors.New("unknown entry")
@@ -25,9 +26,9 @@ type state struct {
 }
 
 // Load implements raftlog.LossRules.
-func (Rules) Load(snap raftlog.Snapshot) (raftlog.ReplayedState, error) { return load(snap) }
+func (Rules) Load(snap snapshot.Snapshot) (raftlog.ReplayedState, error) { return load(snap) }
 
-func load(snap raftlog.Snapshot) (*state, error) {
+func load(snap snapshot.Snapshot) (*state, error) {
 	table, err := dedupe.Parse(snap.Body)
 	if err != nil {
 		return nil, err

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // This file takes lost batches out of the producers' windows, so that their retries are not acknowledged.
@@ -20,7 +21,7 @@ import (
 // Every replica gets the same state from these entries, also one of release 0.2.0.
 
 // ForgetLost implements raftlog.LossRules.
-func (Rules) ForgetLost(snap raftlog.Snapshot, loss raftlog.Loss, entries raftlog.EntryWalk) ([]seglog.Entry, error) {
+func (Rules) ForgetLost(snap snapshot.Snapshot, loss raftlog.Loss, entries raftlog.EntryWalk) ([]seglog.Entry, error) {
 	s, err := load(snap)
 	if err != nil {
 		return nil, err

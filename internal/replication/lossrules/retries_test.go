@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 func walkOf(entries []seglog.Entry) raftlog.EntryWalk {
@@ -27,7 +28,7 @@ func walkOf(entries []seglog.Entry) raftlog.EntryWalk {
 // any entry returns just the rest.
 func afterLoss(t *testing.T, table *dedupe.Table, loss raftlog.Loss) *dedupe.Table {
 	t.Helper()
-	snap := raftlog.Snapshot{Body: table.AppendTo(nil), NextOffset: 1 << 20}
+	snap := snapshot.Snapshot{Body: table.AppendTo(nil), NextOffset: 1 << 20}
 	entries, err := Rules{}.ForgetLost(snap, loss, walkOf(nil))
 	if err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/cleaner"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // ErrInterrupted means that a pass ended early because the replica was closed, went offline,
@@ -203,7 +204,7 @@ func (p *Replica) passError(err error) error {
 	case errors.Is(err, prefix.ErrSuperseded), errors.Is(err, seglog.ErrOutOfRange),
 		errors.Is(err, ErrOutOfRange), errors.Is(err, raftgroup.ErrNotLeader): // as searchTime reports deleted records
 		return fmt.Errorf("%w: %w", ErrInterrupted, err)
-	case errors.Is(err, seglog.ErrSync):
+	case errors.Is(err, vfs.ErrSync):
 		p.loop.Post(func(time.Time) { p.loop.FailSync(err) })
 		return err
 	}

@@ -19,6 +19,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
@@ -70,7 +72,7 @@ type clusterNode struct {
 	n        int // node ID, from 1
 	disks    int // how often the disk was replaced
 	fs       *memfs.FS
-	state    *raftlog.StateFile
+	state    *statefile.File
 	flushers *raftlog.Flushers
 	log      *raftlog.Log
 	p        *Replica
@@ -114,9 +116,9 @@ func (n *clusterNode) start() {
 	t := n.c.t
 	t.Helper()
 	must(t, n.fs.MkdirAll("data/groups"))
-	state, _, err := raftlog.OpenState(n.fs, "data", [16]byte{1})
-	if errors.Is(err, raftlog.ErrNoState) {
-		state, err = raftlog.CreateState(n.fs, "data", raftlog.NodeIdentity{Cluster: testIdentity.Cluster, Node: uint32(n.n)}, [16]byte{1})
+	state, _, err := statefile.Open(n.fs, "data", [16]byte{1})
+	if errors.Is(err, statefile.ErrNotExist) {
+		state, err = statefile.Create(n.fs, "data", statefile.NodeIdentity{Cluster: testIdentity.Cluster, Node: uint32(n.n)}, [16]byte{1})
 	}
 	must(t, err)
 	identity := testIdentity
@@ -126,7 +128,7 @@ func (n *clusterNode) start() {
 		cfg.FS = n.c.wrap(n, n.fs)
 	}
 	if _, exists := state.Group(testGroup); !exists {
-		base := raftlog.Snapshot{Body: dedupe.New(cmp.Or(n.c.rules, dedupe.Rules2), n.c.expired).AppendTo(nil)}
+		base := snapshot.Snapshot{Body: dedupe.New(cmp.Or(n.c.rules, dedupe.Rules2), n.c.expired).AppendTo(nil)}
 		base.Cluster, base.Group, base.Index, base.Term = identity.Cluster, testGroup, 1, 1
 		for v := 1; v <= cmp.Or(n.c.founders, 3); v++ {
 			base.Members.Voters = append(base.Members.Voters, uint64(replicaOf(v)))

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // This file proposes and applies the compact entry. compactionrules.go decides what it holds.
@@ -111,7 +112,7 @@ func (p *stateMachine) proposeLowerCompactionMark(time.Time) {
 }
 
 // proposeCompaction proposes next, unless it is the applied state, after any staged entries.
-func (p *stateMachine) proposeCompaction(next raftlog.Compaction) {
+func (p *stateMachine) proposeCompaction(next snapshot.Compaction) {
 	if next != p.compaction {
 		p.stageCommand(compactCommand{next})
 	}
@@ -124,10 +125,10 @@ func (p *stateMachine) compactionInFlight() (found bool) {
 }
 
 // compactCommand sets the compaction target, the compaction mark and the tombstone floor.
-type compactCommand struct{ raftlog.Compaction }
+type compactCommand struct{ snapshot.Compaction }
 
 func decodeCompact(payload []byte) (command, error) {
-	c, err := raftlog.ParseCompaction(payload)
+	c, err := snapshot.ParseCompaction(payload)
 	if err != nil {
 		return nil, errPayload
 	}

@@ -8,7 +8,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // compactedCluster returns a cluster with cleanup.policy=compact, and its leader.
@@ -27,7 +28,7 @@ func (n *clusterNode) useCompaction() {
 }
 
 // decide runs a compaction check and lets the followers apply its result.
-func (n *clusterNode) decide() raftlog.Compaction {
+func (n *clusterNode) decide() snapshot.Compaction {
 	n.p.ApplyCompaction(math.MaxInt64, 0)
 	n.c.advance(500 * time.Millisecond)
 	return n.p.Status().Compaction
@@ -138,7 +139,7 @@ func TestSlowCleanerWithholdsBelowFloor(t *testing.T) {
 
 // A leader whose passes fail would withhold the offsets below the floor for good.
 func TestLeaderThatCannotCleanUpToFloorTransfersLeadership(t *testing.T) {
-	for _, failure := range []error{raftlog.ErrDiskFull, errors.New("too many open files")} {
+	for _, failure := range []error{vfs.ErrDiskFull, errors.New("too many open files")} {
 		c, l := compactedCluster(t)
 		slow, other := c.others(l)
 		failPass := func() {
@@ -178,7 +179,7 @@ func TestSlowCleanerLowersMarkAndServes(t *testing.T) {
 	l.decide()
 	l.transferTo(slow)
 	c.advance(3 * testDeleteRetention)
-	if got := slow.decide(); got != (raftlog.Compaction{Target: 3}) {
+	if got := slow.decide(); got != (snapshot.Compaction{Target: 3}) {
 		t.Errorf("compaction = %+v, want neither mark nor floor", got)
 	}
 	wantRecords(t, slow.p, "0:a=1 1:a 2:b=1")

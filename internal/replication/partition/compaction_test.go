@@ -18,6 +18,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/cleaner"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
@@ -111,7 +113,7 @@ func cleanFully(t testing.TB, p *Replica) {
 }
 
 // decide runs a compaction check that the other nodes do not limit.
-func (s *stack) decide() raftlog.Compaction {
+func (s *stack) decide() snapshot.Compaction {
 	s.t.Helper()
 	s.partition.ApplyCompaction(math.MaxInt64, 0)
 	s.settle()
@@ -263,8 +265,8 @@ func TestCompactionLagsOnIdlePartition(t *testing.T) {
 }
 
 func TestApplyRejectsImpossibleCompaction(t *testing.T) {
-	applied := raftlog.Compaction{Floor: 2, Mark: 4, Target: 6}
-	for _, c := range []raftlog.Compaction{
+	applied := snapshot.Compaction{Floor: 2, Mark: 4, Target: 6}
+	for _, c := range []snapshot.Compaction{
 		{Floor: 1, Mark: 4, Target: 6}, {Floor: 5, Mark: 4, Target: 6}, {Floor: 2, Mark: 7, Target: 6},
 		{Floor: 2, Mark: 4, Target: 5}, {Floor: 2, Mark: 4, Target: 9},
 	} {
@@ -527,7 +529,7 @@ func TestFailedSyncInPassIsFatal(t *testing.T) {
 	s.put("a=1", "a=2")
 	s.roll()
 	s.decide()
-	s.partition.passError(fmt.Errorf("sync directory: %w", seglog.ErrSync)) //nolint:errcheck // returns its argument
+	s.partition.passError(fmt.Errorf("sync directory: %w", vfs.ErrSync)) //nolint:errcheck // returns its argument
 	wait(t, "the fatal error", fatal)
 	_ = s.partition.Close()
 	s.flushers.Close()

@@ -18,8 +18,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -346,13 +346,13 @@ func checkRecording(t *testing.T, fs *hookFS, s *stack) {
 		must(t, err)
 		must(t, file.Close())
 	}
-	snapshots := map[seglog.Index]raftlog.Snapshot{}
+	snapshots := map[seglog.Index]snapshot.Snapshot{}
 	for name, content := range fs.snapshots {
-		b, err := raftlog.DecodeSnapshot(name, content)
+		b, err := snapshot.Decode(name, content)
 		must(t, err)
 		snapshots[b.Index] = b
 	}
-	r := rebuildFrom(t, raftlog.Snapshot{Index: 1, Term: 1, Body: initialSnapshot().Body})
+	r := rebuildFrom(t, snapshot.Snapshot{Index: 1, Term: 1, Body: initialSnapshot().Body})
 	compare := func() {
 		if b, is := snapshots[r.index]; is {
 			delete(snapshots, r.index)

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
@@ -215,7 +216,7 @@ func (o outage) restartWithout(t *testing.T, down int) {
 func (n *clusterNode) recover() {
 	t := n.c.t
 	t.Helper()
-	state, report, err := raftlog.OpenState(n.fs, "data", [16]byte{2})
+	state, report, err := statefile.Open(n.fs, "data", [16]byte{2})
 	must(t, err)
 	if report.SameBoot {
 		t.Error("state file mistakes a power loss for a process crash")

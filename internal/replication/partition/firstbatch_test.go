@@ -14,14 +14,14 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
 // openWithExpired opens a partition in which every producer below ID block 100 may have expired.
 func openWithExpired(t *testing.T, change func(*Settings)) *stack {
 	t.Helper()
-	s := openFilesWith(t, memfs.New(), 1, raftlog.Snapshot{Body: dedupe.New(dedupe.RulesVersion, 100).AppendTo(nil)})
+	s := openFilesWith(t, memfs.New(), 1, snapshot.Snapshot{Body: dedupe.New(dedupe.RulesVersion, 100).AppendTo(nil)})
 	change(s.settings)
 	return s.opened()
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
@@ -231,7 +231,7 @@ func TestCloseRejectsBlockedSubmitters(t *testing.T) {
 func TestLogTimeResumesFromSnapshot(t *testing.T) {
 	table := dedupe.New(dedupe.RulesVersion, 0)
 	table.SetClock(5000)
-	s := openFilesWith(t, memfs.New(), 1, raftlog.Snapshot{Body: table.AppendTo(nil)}).opened()
+	s := openFilesWith(t, memfs.New(), 1, snapshot.Snapshot{Body: table.AppendTo(nil)}).opened()
 	defer s.close()
 	must(t, s.produce(batchOf(7, 0, 0, 1, []byte("a"))).Err)
 	if got := s.clocks(); len(got) != 0 {
@@ -289,7 +289,7 @@ func TestBatchAtWrongOffsetIsAMismatch(t *testing.T) {
 }
 
 func TestResponsesIncludeLogStartOffset(t *testing.T) {
-	s := openFilesWith(t, memfs.New(), 1, raftlog.Snapshot{LogStart: 5, NextOffset: 5, Body: initialSnapshot().Body}).opened()
+	s := openFilesWith(t, memfs.New(), 1, snapshot.Snapshot{LogStart: 5, NextOffset: 5, Body: initialSnapshot().Body}).opened()
 	defer s.close()
 	for _, what := range []string{"batch", "retry"} {
 		if a := s.produce(batchOf(7, 0, 0, 3, nil)); a.Base != 5 || a.LogStart != 5 || a.Err != nil {

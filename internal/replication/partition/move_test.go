@@ -12,8 +12,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // moves start with node 1 as the leader.
@@ -307,7 +307,7 @@ func TestIsolatedLeaderProvesNothing(t *testing.T) {
 
 func hasChange(m *pb.Message, so func(*pb.ConfChangeV2) bool) bool {
 	return slices.ContainsFunc(m.GetEntries(), func(e *pb.Entry) bool {
-		change, err := raftlog.DecodeChange(e.GetData())
+		change, err := snapshot.DecodeChange(e.GetData())
 		return e.GetType() == pb.EntryConfChangeV2 && err == nil && so(change)
 	})
 }

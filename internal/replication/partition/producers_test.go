@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
@@ -126,7 +127,7 @@ func TestMassExpiryUsesSeveralEntries(t *testing.T) {
 	for id := range batch.ProducerID(many) {
 		table.Record(batch.Identity{ID: id}, batch.Offset(id))
 	}
-	s := openFilesWith(t, memfs.New(), 1, raftlog.Snapshot{LogStart: many, NextOffset: many, Body: table.AppendTo(nil)}).opened()
+	s := openFilesWith(t, memfs.New(), 1, snapshot.Snapshot{LogStart: many, NextOffset: many, Body: table.AppendTo(nil)}).opened()
 	defer s.close()
 	if n := s.host.counted(); n != many {
 		t.Fatalf("node counts %d producers, want %d", n, many)

@@ -9,8 +9,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -23,7 +23,7 @@ type rebuilt struct {
 }
 
 // rebuildFrom starts a replay at a snapshot.
-func rebuildFrom(t testing.TB, b raftlog.Snapshot) *rebuilt {
+func rebuildFrom(t testing.TB, b snapshot.Snapshot) *rebuilt {
 	t.Helper()
 	table, err := dedupe.Parse(b.Body)
 	must(t, err)
@@ -71,7 +71,7 @@ func (r *rebuilt) visit(index seglog.Index, e seglog.Entry, h batch.Header) erro
 }
 
 // differs describes how the state differs from the snapshot b, or returns "".
-func (r *rebuilt) differs(b raftlog.Snapshot) string {
+func (r *rebuilt) differs(b snapshot.Snapshot) string {
 	if r.index != b.Index || r.term != b.Term || r.logStart != b.LogStart || r.next != b.NextOffset {
 		return fmt.Sprintf("snapshot has index %d term %d log start %d next offset %d, replay has %d %d %d %d",
 			b.Index, b.Term, b.LogStart, b.NextOffset, r.index, r.term, r.logStart, r.next)
@@ -87,11 +87,11 @@ func (r *rebuilt) differs(b raftlog.Snapshot) string {
 func rebuild(t testing.TB, fsys vfs.FS) *rebuilt {
 	t.Helper()
 	cfg := stackConfig(fsys, nil, true)
-	snapshots := map[seglog.Index]raftlog.Snapshot{}
-	indexes, err := raftlog.ListSnapshots(fsys, cfg.Dir)
+	snapshots := map[seglog.Index]snapshot.Snapshot{}
+	indexes, err := snapshot.List(fsys, cfg.Dir)
 	must(t, err)
 	for _, index := range indexes {
-		b, err := raftlog.ReadSnapshot(fsys, filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", index+1)))
+		b, err := snapshot.Read(fsys, filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", index+1)))
 		must(t, err)
 		snapshots[index] = b
 	}
@@ -124,9 +124,9 @@ func rebuild(t testing.TB, fsys vfs.FS) *rebuilt {
 }
 
 // snapshot returns the state of a closed partition as a snapshot.
-func (s *stack) snapshot() raftlog.Snapshot {
+func (s *stack) snapshot() snapshot.Snapshot {
 	p := s.partition.sm
-	return raftlog.Snapshot{
+	return snapshot.Snapshot{
 		Index: p.raft.Applied(), Term: p.raft.TestHooks().AppliedTerm(), LogStart: p.logStart, NextOffset: p.highWatermark, Body: p.table.AppendTo(nil),
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -142,7 +143,7 @@ func (s *scripted) Done(a Ack) {
 
 func newReplay(t *testing.T, seed uint64) *replay {
 	r := &replay{t: t, rng: rand.New(rand.NewPCG(seed, 2)), now: time.UnixMilli(1_790_000_000_000), open: make(map[*scripted]bool)}
-	base := raftlog.Snapshot{Body: r.fresh().AppendTo(nil)}
+	base := snapshot.Snapshot{Body: r.fresh().AppendTo(nil)}
 	r.files = openFilesWith(t, memfs.New(), 1, base)
 	r.files.settings.ProducerExpiration, r.files.settings.ProducerEvictionMinAge = 40*time.Second, 15*time.Second
 	r.whole, r.table = r.fresh(), r.fresh()

@@ -8,8 +8,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -180,7 +180,7 @@ func TestRetryGetsOriginalAppendTime(t *testing.T) {
 }
 
 func TestRules1KeepsCreateTime(t *testing.T) {
-	s := openFilesWith(t, memfs.New(), 1, raftlog.Snapshot{Body: dedupe.New(dedupe.Rules1, 0).AppendTo(nil)})
+	s := openFilesWith(t, memfs.New(), 1, snapshot.Snapshot{Body: dedupe.New(dedupe.Rules1, 0).AppendTo(nil)})
 	s.settings.LogAppendTime = true
 	s.opened()
 	defer s.close()

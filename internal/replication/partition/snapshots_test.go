@@ -204,7 +204,7 @@ func TestFailedDirectoryFsyncIsFatal(t *testing.T) {
 	s.do(func(time.Time) { s.partition.sm.raft.RequestRoll() })
 	select {
 	case err := <-fatal:
-		if !errors.Is(err, seglog.ErrSync) || !errors.Is(err, syscall.EIO) {
+		if !errors.Is(err, vfs.ErrSync) || !errors.Is(err, syscall.EIO) {
 			t.Errorf("fatal: %v", err)
 		}
 	case <-time.After(30 * time.Second):

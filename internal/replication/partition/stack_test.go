@@ -19,6 +19,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
@@ -142,7 +144,7 @@ func (h *testHost) corruptions() []error {
 type stack struct {
 	t         testing.TB
 	fs        vfs.FS
-	state     *raftlog.StateFile
+	state     *statefile.File
 	flushers  *raftlog.Flushers
 	log       *raftlog.Log
 	clock     *replicatest.Clock
@@ -161,7 +163,7 @@ func setSegmentBytes(t testing.TB, n int64) {
 	t.Cleanup(func() { segmentBytes = before })
 }
 
-func stackConfig(fs vfs.FS, state *raftlog.StateFile, sameBoot bool) raftlog.Config {
+func stackConfig(fs vfs.FS, state *statefile.File, sameBoot bool) raftlog.Config {
 	return raftlog.Config{FS: fs, Dir: "data/groups/7", Identity: testIdentity, State: state, SameBoot: sameBoot, SegmentBytes: segmentBytes}
 }
 
@@ -187,37 +189,37 @@ func openFiles(t testing.TB, fs vfs.FS, boot byte) *stack {
 }
 
 // openFilesWith is openFiles, but creates a missing partition with the offsets and table of base.
-func openFilesWith(t testing.TB, fs vfs.FS, boot byte, base raftlog.Snapshot) *stack {
+func openFilesWith(t testing.TB, fs vfs.FS, boot byte, base snapshot.Snapshot) *stack {
 	t.Helper()
 	state, log, err := openLog(fs, boot, base)
 	must(t, err)
 	return newStack(t, fs, state, log)
 }
 
-func newStack(t testing.TB, fs vfs.FS, state *raftlog.StateFile, log *raftlog.Log) *stack {
+func newStack(t testing.TB, fs vfs.FS, state *statefile.File, log *raftlog.Log) *stack {
 	return &stack{t: t, fs: fs, state: state, log: log, clock: replicatest.NewClock(), settings: testSettings(), host: &testHost{}}
 }
 
 // initialSnapshot returns the snapshot of a partition without producers.
-func initialSnapshot() raftlog.Snapshot {
-	return raftlog.Snapshot{Body: dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil)}
+func initialSnapshot() snapshot.Snapshot {
+	return snapshot.Snapshot{Body: dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil)}
 }
 
 // openLog opens the files. On an error it closes what it has opened.
-func openLog(fs vfs.FS, boot byte, base raftlog.Snapshot) (_ *raftlog.StateFile, _ *raftlog.Log, err error) {
+func openLog(fs vfs.FS, boot byte, base snapshot.Snapshot) (_ *statefile.File, _ *raftlog.Log, err error) {
 	if err := errors.Join(fs.MkdirAll("data/groups"), fs.SyncDir("data"), fs.SyncDir(".")); err != nil {
 		return nil, nil, err
 	}
-	state, report, err := raftlog.OpenState(fs, "data", [16]byte{boot})
-	if errors.Is(err, raftlog.ErrNoState) {
+	state, report, err := statefile.Open(fs, "data", [16]byte{boot})
+	if errors.Is(err, statefile.ErrNotExist) {
 		report.SameBoot = true
-		state, err = raftlog.CreateState(fs, "data", raftlog.NodeIdentity{Cluster: testIdentity.Cluster, Node: 1}, [16]byte{boot})
+		state, err = statefile.Create(fs, "data", statefile.NodeIdentity{Cluster: testIdentity.Cluster, Node: 1}, [16]byte{boot})
 	}
 	if err != nil {
 		return nil, nil, err
 	}
 	cfg := stackConfig(fs, state, report.SameBoot)
-	if _, err := state.ReplayWAL(func(seglog.GroupID) string { return cfg.Dir }); err != nil {
+	if _, err := raftlog.ReplayWAL(state, func(seglog.GroupID) string { return cfg.Dir }); err != nil {
 		return nil, nil, errors.Join(err, state.Close())
 	}
 	if _, exists := state.Group(testGroup); !exists {

@@ -14,8 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // stateMachine is a partition's raftgroup.StateMachine. It decides on batches, proposes them and
@@ -38,7 +38,7 @@ type stateMachine struct {
 	// prefix and the segments when the log was opened.
 	logStart, proposedLogStart, firstRetained batch.Offset
 	// compaction comes from the latest applied compact entry.
-	compaction raftlog.Compaction
+	compaction snapshot.Compaction
 	// installs counts the installed snapshots. A running pass reads it.
 	installs atomic.Uint32
 	// leaderStart is the high watermark at which this replica last took over from another leader.
@@ -221,7 +221,7 @@ const (
 )
 
 // ParseSnapshot implements raftgroup.StateMachine.
-func (p *stateMachine) ParseSnapshot(b raftlog.Snapshot) (any, error) {
+func (p *stateMachine) ParseSnapshot(b snapshot.Snapshot) (any, error) {
 	if _, err := keyrules.ParseState(b.Keys); err != nil {
 		return nil, err
 	}
@@ -229,7 +229,7 @@ func (p *stateMachine) ParseSnapshot(b raftlog.Snapshot) (any, error) {
 }
 
 // Restore implements raftgroup.StateMachine.
-func (p *stateMachine) Restore(now time.Time, b raftlog.Snapshot, parsed any) {
+func (p *stateMachine) Restore(now time.Time, b snapshot.Snapshot, parsed any) {
 	p.table = parsed.(*dedupe.Table)
 	keys, err := keyrules.ParseState(b.Keys)
 	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)

@@ -11,6 +11,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -23,7 +25,7 @@ func newLog(t *testing.T) *raftlog.Log {
 	return log
 }
 
-func newLogAndState(t *testing.T) (*raftlog.Log, *raftlog.StateFile) {
+func newLogAndState(t *testing.T) (*raftlog.Log, *statefile.File) {
 	t.Helper()
 	must := func(err error) {
 		t.Helper()
@@ -33,14 +35,14 @@ func newLogAndState(t *testing.T) (*raftlog.Log, *raftlog.StateFile) {
 	}
 	fs, cluster := memfs.New(), [16]byte{1}
 	must(fs.MkdirAll("data/groups"))
-	state, err := raftlog.CreateState(fs, "data", raftlog.NodeIdentity{Cluster: cluster, Node: 1}, [16]byte{1})
+	state, err := statefile.Create(fs, "data", statefile.NodeIdentity{Cluster: cluster, Node: 1}, [16]byte{1})
 	must(err)
 	cfg := raftlog.Config{
 		FS: fs, Dir: "data/groups/0", State: state, SameBoot: true,
 		Identity: seglog.Identity{Cluster: cluster, Replica: 1<<32 | 1, Partition: -1},
 	}
-	must(raftlog.CreateGroup(cfg, raftlog.Snapshot{
-		Cluster: cluster, Index: 1, Term: 1, Members: raftlog.Members{Voters: []uint64{1<<32 | 1}},
+	must(raftlog.CreateGroup(cfg, snapshot.Snapshot{
+		Cluster: cluster, Index: 1, Term: 1, Members: snapshot.Members{Voters: []uint64{1<<32 | 1}},
 	}))
 	log, _, err := raftlog.OpenGroup(cfg)
 	must(err)

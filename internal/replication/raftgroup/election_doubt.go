@@ -9,13 +9,13 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 )
 
 // Raft assumes that a voter still has every entry that it has acknowledged. Suppose that A and B have
 // committed entry 9, C ends at 8, and A's disk then loses entry 9. A's vote would elect C, which would
-// overwrite the last copy, on B. So a replica in doubt (raftlog.Doubt) votes by stricter rules, until
+// overwrite the last copy, on B. So a replica in doubt (statefile.Doubt) votes by stricter rules, until
 // it has caught up with a leader:
 //
 //   - If it knows which entry it has lost, it ignores the candidates that lack that entry, and wins no
@@ -37,14 +37,14 @@ const (
 
 const metadataGroup seglog.GroupID = 0
 
-// unprovenVote is the context of a vote or pre-vote from a replica that is raftlog.Doubt.Unproven.
+// unprovenVote is the context of a vote or pre-vote from a replica that is statefile.Doubt.Unproven.
 // Raft and earlier releases ignore it.
 const unprovenVote = "unproven"
 
-// doubt is a replica's raftlog.Doubt, and what ends it.
+// doubt is a replica's statefile.Doubt, and what ends it.
 type doubt struct {
-	raftlog.Doubt
-	recorded raftlog.Doubt // as last passed to the log writer
+	statefile.Doubt
+	recorded statefile.Doubt // as last passed to the log writer
 	// completeIn is the term of a leader whose last message has shown that the log has all that this
 	// replica has acknowledged to it, or 0.
 	completeIn batch.Term
@@ -97,8 +97,8 @@ func (c *Core) recordForDoubt(m *pb.Message) {
 // recorded. An applied entry of the current term follows all that earlier leaders have committed.
 func (c *Core) updateDoubt() (changed bool) {
 	d := &c.doubt
-	if d.Doubt != (raftlog.Doubt{}) && c.appliedTerm == c.term && (c.termStart > 0 || d.completeIn == c.term) {
-		d.Doubt = raftlog.Doubt{}
+	if d.Doubt != (statefile.Doubt{}) && c.appliedTerm == c.term && (c.termStart > 0 || d.completeIn == c.term) {
+		d.Doubt = statefile.Doubt{}
 	}
 	changed, d.recorded = d.Doubt != d.recorded, d.Doubt
 	return changed

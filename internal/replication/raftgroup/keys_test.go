@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // appendOf returns a MsgApp after entry 1 with an entry for each letter: s, k and d are the frames of
@@ -128,7 +129,7 @@ func TestSnapshotIsWrittenOnlyAfterPrepare(t *testing.T) {
 		failure := c.failure
 		k.pending.add(2, 1, Snapshot{Keys: []byte("k"), Body: prefix.Manifest{}, Prepare: func() error {
 			if c.install {
-				k.pending.reset(raftlog.Snapshot{Index: 9})
+				k.pending.reset(snapshot.Snapshot{Index: 9})
 			}
 			return failure
 		}})

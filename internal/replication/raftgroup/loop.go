@@ -478,7 +478,7 @@ func (l *Loop[S]) Close() {
 	l.writer.Close()
 }
 
-// FailSync reports seglog.ErrSync from a write in the replica's directory that did not go through
+// FailSync reports vfs.ErrSync from a write in the replica's directory that did not go through
 // its log. It forces a log write, which fails and ends the process. It must be called on the loop
 // goroutine.
 func (l *Loop[S]) FailSync(err error) {

@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // Membership is the configuration of a Raft group. The lists are ascending and must not be modified.
@@ -83,7 +83,7 @@ func (c *Core) becomeReplicated() {
 
 // applyMembership applies a membership entry.
 func (c *Core) applyMembership(now time.Time, e *pb.Entry) error {
-	change, err := raftlog.DecodeChange(e.GetData())
+	change, err := snapshot.DecodeChange(e.GetData())
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNewerLog, err)
 	}
@@ -108,7 +108,7 @@ func (c *Core) applyMembership(now time.Time, e *pb.Entry) error {
 }
 
 // setMembers makes m the membership from index on, for everything but Raft.
-func (c *Core) setMembers(m raftlog.Members, index seglog.Index) {
+func (c *Core) setMembers(m snapshot.Members, index seglog.Index) {
 	c.pendingSnapshots.template.Members = m
 	c.members = Membership{Voters: replicaIDs(m.Voters), Outgoing: replicaIDs(m.Outgoing), Learners: replicaIDs(m.Learners), Index: index}
 	c.voters = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.Voters, m.Outgoing))))

@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 const (
@@ -161,7 +161,7 @@ func (c *Core) fitness(now time.Time, id uint64) fitness {
 // must be a ready leader that has applied all earlier ones.
 func (c *Core) proposeChange(change *pb.ConfChangeV2) bool {
 	c.becomeReplicated()
-	index, err := c.Propose([]*pb.Entry{{Type: pb.EntryConfChangeV2.Enum(), Data: raftlog.EncodeChange(change)}})
+	index, err := c.Propose([]*pb.Entry{{Type: pb.EntryConfChangeV2.Enum(), Data: snapshot.EncodeChange(change)}})
 	if err == nil {
 		c.reconciler.proposed = index
 	}

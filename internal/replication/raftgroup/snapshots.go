@@ -13,6 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 const (
@@ -29,7 +31,7 @@ const (
 // dropped. The segment that ends there can then be deleted only together with the next one.
 type pendingSnapshots struct {
 	// template has the fields that all snapshots of the Raft group share, and the applied membership.
-	template raftlog.Snapshot
+	template snapshot.Snapshot
 	queue    []pendingSnapshot // ascending by index
 	bytes    int
 }
@@ -37,17 +39,17 @@ type pendingSnapshots struct {
 type pendingSnapshot struct {
 	index   seglog.Index
 	term    batch.Term
-	members raftlog.Members
+	members snapshot.Members
 	state   Snapshot
 }
 
-func newPendingSnapshots(template raftlog.Snapshot) *pendingSnapshots {
+func newPendingSnapshots(template snapshot.Snapshot) *pendingSnapshots {
 	template.Body, template.Keys, template.Manifest = nil, nil, nil
 	return &pendingSnapshots{template: template}
 }
 
 // reset empties the queue after an installed snapshot has replaced the log.
-func (s *pendingSnapshots) reset(template raftlog.Snapshot) {
+func (s *pendingSnapshots) reset(template snapshot.Snapshot) {
 	*s = *newPendingSnapshots(template)
 }
 
@@ -85,7 +87,7 @@ func (s *pendingSnapshots) requeue(u pendingSnapshot) {
 }
 
 // encode fills the template b with the snapshot. It is slow, so it runs outside the loop.
-func (u pendingSnapshot) encode(b raftlog.Snapshot) raftlog.Snapshot {
+func (u pendingSnapshot) encode(b snapshot.Snapshot) snapshot.Snapshot {
 	b.Index, b.Term, b.Members = u.index, u.term, u.members
 	b.LogStart, b.NextOffset, b.Compaction = u.state.LogStart, u.state.NextOffset, u.state.Compaction
 	b.Keys, b.KeysNeeded = u.state.Keys, u.state.KeysNeeded
@@ -239,10 +241,10 @@ func (k *snapshotWriter) reportFailure(err error) {
 	if raftlog.IsCorruption(err) {
 		k.host.ReportCorruption(err)
 	}
-	if errors.Is(err, raftlog.ErrDiskFull) {
+	if errors.Is(err, vfs.ErrDiskFull) {
 		k.flushers.ReportFull(err)
 	}
-	if errors.Is(err, seglog.ErrSync) {
+	if errors.Is(err, vfs.ErrSync) {
 		k.flush()
 	}
 }
@@ -264,7 +266,7 @@ func (k *snapshotWriter) run(job func() error, ended func(error)) {
 	k.busy = true
 	k.host.Background(func() {
 		err := job()
-		if errors.Is(err, raftlog.ErrDiskFull) {
+		if errors.Is(err, vfs.ErrDiskFull) {
 			k.flushers.ReportFull(err)
 		}
 		k.post(func(time.Time) {
@@ -273,7 +275,7 @@ func (k *snapshotWriter) run(job func() error, ended func(error)) {
 				k.troubled.Store(true)
 			}
 			ended(err)
-			if errors.Is(err, seglog.ErrSync) {
+			if errors.Is(err, vfs.ErrSync) {
 				k.flush()
 			}
 		})
@@ -294,7 +296,7 @@ func dropBoundary(log *raftlog.Log, start batch.Offset, needed seglog.Index) (se
 
 // incomingSnapshot is a snapshot that the log writer is installing in place of the log.
 type incomingSnapshot struct {
-	snapshot raftlog.Snapshot
+	snapshot snapshot.Snapshot
 	parsed   any
 	// following holds the entries staged in the meantime. The log takes them after the install.
 	following [][]*pb.Entry

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // StateMachine is the replicated state of a Raft group, together with the requests that wait for
@@ -23,9 +24,9 @@ type StateMachine interface {
 	// and must be fast.
 	Snapshot() Snapshot
 	// ParseSnapshot decodes a snapshot's Body and Keys without side effects.
-	ParseSnapshot(b raftlog.Snapshot) (any, error)
+	ParseSnapshot(b snapshot.Snapshot) (any, error)
 	// Restore replaces the state with the result of ParseSnapshot for b.
-	Restore(now time.Time, b raftlog.Snapshot, parsed any)
+	Restore(now time.Time, b snapshot.Snapshot, parsed any)
 	// LogStart returns the offset below which the log is no longer needed.
 	LogStart() batch.Offset
 
@@ -45,8 +46,8 @@ type StateMachine interface {
 // Snapshot is a point-in-time copy of a StateMachine.
 type Snapshot struct {
 	LogStart, NextOffset batch.Offset
-	Compaction           raftlog.Compaction
-	// Keys and KeysNeeded are those of raftlog.Snapshot. Keys must not be modified afterward.
+	Compaction           snapshot.Compaction
+	// Keys and KeysNeeded are those of snapshot.Snapshot. Keys must not be modified afterward.
 	Keys       []byte
 	KeysNeeded batch.Offset
 	// Prepare, if set, is called on a background goroutine before the snapshot is written, to make the

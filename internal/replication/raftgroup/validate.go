@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // receive steps messages from other replicas. Raft trusts its peers and panics on impossible
@@ -167,10 +168,10 @@ func (c *Core) validateSnapshot(s *pb.Snapshot) error {
 	if err != nil {
 		return err
 	}
-	if !b.Members.Equal(raftlog.MembersOf(s.GetMetadata().GetConfState())) {
+	if !b.Members.Equal(snapshot.MembersOf(s.GetMetadata().GetConfState())) {
 		return fmt.Errorf("membership of the snapshot at index %d does not match its metadata", b.Index)
 	}
-	if err := cmp.Or(b.Members.Check(), b.CheckManifest()); err != nil {
+	if err := cmp.Or(b.Members.Check(), raftlog.CheckManifest(b)); err != nil {
 		return err
 	}
 	_, err = c.sm.ParseSnapshot(b)
@@ -178,8 +179,8 @@ func (c *Core) validateSnapshot(s *pb.Snapshot) error {
 }
 
 // decodeSnapshot decodes the snapshot in s. The result's body aliases s.
-func (c *Core) decodeSnapshot(s *pb.Snapshot) (raftlog.Snapshot, error) {
-	b, err := raftlog.DecodeSnapshot("received", s.GetData())
+func (c *Core) decodeSnapshot(s *pb.Snapshot) (snapshot.Snapshot, error) {
+	b, err := snapshot.Decode("received", s.GetData())
 	if err != nil {
 		return b, err
 	}

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -96,7 +96,7 @@ func TestErrorAtEachOperationLosesNoKeyAndLeaksNothing(t *testing.T) {
 				if !f.closed.Load() {
 					f.wantKeys(result.from, result.to, 60)
 				}
-				if !errors.Is(err, seglog.ErrSync) {
+				if !errors.Is(err, vfs.ErrSync) {
 					check(t, c.run(f))
 					wantAfterCrashes(t, f.disk, rng, []span{result}, c.name, injector, "retry")
 				}

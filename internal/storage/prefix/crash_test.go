@@ -8,7 +8,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -183,7 +182,7 @@ func checkRetry(t *testing.T, where string, c change, s *Store, failed errfs.Op,
 	t.Helper()
 	own := len(failed.Path) >= len(testDir) && failed.Path[:len(testDir)] == testDir
 	if own && (failed.Kind == errfs.OpSyncDir || failed.Kind == errfs.OpSyncData && !vfs.IsDiskFull(err)) {
-		if retry := s.Trim(1000); !errors.Is(err, seglog.ErrSync) || !errors.Is(retry, seglog.ErrSync) {
+		if retry := s.Trim(1000); !errors.Is(err, vfs.ErrSync) || !errors.Is(retry, vfs.ErrSync) {
 			t.Fatalf("%s, then %v; want ErrSync twice", where, retry)
 		}
 		return

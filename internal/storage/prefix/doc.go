@@ -31,7 +31,7 @@
 // # Errors
 //
 // Corruption is a *seglog.CorruptionError, and a file of a newer version a *seglog.FormatError.
-// After a failed fsync, every change fails with seglog.ErrSync. After any other error, such as a
+// After a failed fsync, every change fails with vfs.ErrSync. After any other error, such as a
 // full disk (vfs.IsDiskFull), readers see no change and the operation may be retried.
 //
 // # Use

@@ -7,7 +7,6 @@ import (
 	"hash"
 	"io/fs"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -85,7 +84,7 @@ func (o *output) write(parts ...[]byte) error {
 func (o *output) sync() error {
 	err := o.file.SyncData()
 	if err != nil && !vfs.IsDiskFull(err) {
-		return fmt.Errorf("%w: %w", seglog.ErrSync, err)
+		return fmt.Errorf("%w: %w", vfs.ErrSync, err)
 	}
 	o.synced = o.size
 	return err
@@ -146,7 +145,7 @@ func (o *output) abort(cause error) {
 	s := o.store
 	s.changeMu.Lock()
 	defer s.changeMu.Unlock()
-	if s.failed == nil && errors.Is(cause, seglog.ErrSync) {
+	if s.failed == nil && errors.Is(cause, vfs.ErrSync) {
 		s.failed = cause
 	}
 	o.discard()

@@ -233,7 +233,7 @@ func (s *Store) change(do func() error) error {
 		return s.failed
 	}
 	err := do()
-	if errors.Is(err, seglog.ErrSync) {
+	if errors.Is(err, vfs.ErrSync) {
 		s.failed = err
 	}
 	return err
@@ -294,7 +294,7 @@ func (s *Store) makeCurrent(m Manifest) {
 
 func (s *Store) syncDir() error {
 	if err := s.cfg.FS.SyncDir(s.cfg.Dir); err != nil {
-		return fmt.Errorf("sync directory: %w: %w", seglog.ErrSync, err)
+		return fmt.Errorf("sync directory: %w: %w", vfs.ErrSync, err)
 	}
 	return nil
 }

@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -18,19 +20,19 @@ import (
 // call DeleteGroups.
 func SetAside(cfg Config, dir string) error {
 	if err := setAside(cfg, dir); err != nil {
-		return fmt.Errorf("set aside group %d: %w", cfg.Identity.Group, asFull(err))
+		return fmt.Errorf("set aside group %d: %w", cfg.Identity.Group, vfs.WrapDiskFull(err))
 	}
 	return nil
 }
 
 func setAside(cfg Config, dir string) error {
 	g, state := cfg.Identity.Group, cfg.State
-	keep := state.undeleted(g)
-	var intents []stateRecord
+	keep := state.Undeleted(g)
+	var groups []seglog.GroupID
 	if keep {
-		intents = append(intents, stateRecord{recordType: recordIntent, group: g, intent: intentSetAside})
+		groups = append(groups, g)
 	}
-	if err := state.record(intents...); err != nil {
+	if err := state.Begin(statefile.Intent{Kind: statefile.IntentSetAside}, groups...); err != nil {
 		return err
 	}
 	if keep {
@@ -44,8 +46,8 @@ func setAside(cfg Config, dir string) error {
 	if err := cfg.FS.SyncDir(filepath.Dir(cfg.Dir)); err != nil {
 		return err
 	}
-	if tombstone, needed := state.tombstone(g); needed {
-		return state.record(tombstone)
+	if recorded := state.Recorded(g); recorded.Live {
+		return state.DeleteReplicas(statefile.Replica{Group: g, ID: recorded.Replica})
 	}
 	return nil
 }

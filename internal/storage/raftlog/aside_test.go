@@ -10,6 +10,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -39,7 +41,7 @@ func contentOf(t *testing.T, disk vfs.FS, dir string) map[string]string {
 }
 
 // replaceReplica gives group 1 its next replica ID, from wherever an earlier attempt has stopped.
-func replaceReplica(t *testing.T, disk vfs.FS, state *StateFile, snap Snapshot) Config {
+func replaceReplica(t *testing.T, disk vfs.FS, state *statefile.File, snap snapshot.Snapshot) Config {
 	t.Helper()
 	cfg := logConfig(disk, state, 1)
 	if known, _ := state.Group(1); known.Live && known.Replica == cfg.Identity.Replica {
@@ -90,11 +92,9 @@ func TestSetAsideAndDeleteCompleteEachOther(t *testing.T) {
 	disk := diskWithGroups(t, 2)
 	state, _ := openState(t, disk, boot1)
 	configs := configsUpTo(disk, state, 2)
-	must(t, state.record(
-		stateRecord{recordType: recordIntent, group: 1, intent: intentSetAside},
-		stateRecord{recordType: recordIntent, group: 2, intent: intentDelete},
-	))
-	forceRewrite(t, state)
+	must(t, state.Begin(statefile.Intent{Kind: statefile.IntentSetAside}, 1))
+	must(t, state.Begin(statefile.Intent{Kind: statefile.IntentDelete}, 2))
+	forceRewrite(t, disk, state)
 	if _, _, err := OpenGroup(configs[0]); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("opening a replica that is being set aside: %v, want fs.ErrNotExist", err)
 	}

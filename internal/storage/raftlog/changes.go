@@ -8,14 +8,15 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // change is an operation on the log between two entries of a flush: a truncation, a snapshot
 // install or, if neither is set, a roll.
 type change struct {
-	after        int          // number of the flush's entries to append first
-	truncateFrom seglog.Index // first entry to remove, or 0
-	snap         *Snapshot    // snapshot that replaces the whole log, or nil
+	after        int                // number of the flush's entries to append first
+	truncateFrom seglog.Index       // first entry to remove, or 0
+	snap         *snapshot.Snapshot // snapshot that replaces the whole log, or nil
 }
 
 // gather collects the entries, changes and responses of w.flushing.
@@ -62,15 +63,15 @@ func (w *Writer) gatherEntries(entries []*pb.Entry, next seglog.Index) seglog.In
 }
 
 // decodeSnapshot decodes a Raft snapshot that the receiver has already verified.
-func (w *Writer) decodeSnapshot(s *pb.Snapshot) Snapshot {
-	snap, err := DecodeSnapshot("received snapshot", s.GetData())
+func (w *Writer) decodeSnapshot(s *pb.Snapshot) snapshot.Snapshot {
+	snap, err := snapshot.Decode("received snapshot", s.GetData())
 	meta, identity := s.GetMetadata(), w.log.cfg.Identity
 	invariant.Check(err == nil, "snapshot of group %d was not verified: %v", w.log.group, err)
 	invariant.Check(snap.Cluster == identity.Cluster && snap.Group == identity.Group &&
 		uint64(snap.Index) == meta.GetIndex() && uint64(snap.Term) == meta.GetTerm(),
 		"group %d received a snapshot of group %d, index %d, term %d labeled as index %d, term %d",
 		identity.Group, snap.Group, snap.Index, snap.Term, meta.GetIndex(), meta.GetTerm())
-	return snap.asReceived()
+	return snap.AsReceived()
 }
 
 // write appends the remaining entries and executes each change at its position.
@@ -94,7 +95,7 @@ func (w *Writer) write() error {
 	}
 }
 
-// apply executes one change. After ErrDiskFull it resumes where it stopped.
+// apply executes one change. After vfs.ErrDiskFull it resumes where it stopped.
 func (w *Writer) apply(c change) error {
 	w.wal.bypass = true
 	if c.snap == nil && c.truncateFrom == 0 {

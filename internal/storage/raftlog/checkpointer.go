@@ -11,13 +11,15 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // checkpointer writes the recovery points of all Raft groups flushed within the last
 // checkpointInterval, and their changed doubts and commit indexes. No response waits for these, so
 // one goroutine and one write per group and interval are enough.
 type checkpointer struct {
-	state *StateFile
+	state *statefile.File
 	fatal func(error)
 
 	// taken before mu; held while a recovery point moves from pending to the state file
@@ -25,7 +27,7 @@ type checkpointer struct {
 
 	mu      sync.Mutex
 	pending map[seglog.GroupID]seglog.RecoveryPoint
-	doubts  []stateRecord // in order
+	doubts  []statefile.DoubtChange // in order
 	commits map[seglog.GroupID]seglog.Index
 
 	withCommits atomic.Bool // see Flushers.RecordCommits
@@ -35,7 +37,7 @@ type checkpointer struct {
 	done     sync.WaitGroup
 }
 
-func (m *checkpointer) init(state *StateFile, fatal func(error)) {
+func (m *checkpointer) init(state *statefile.File, fatal func(error)) {
 	m.state, m.fatal = state, fatal
 	m.pending, m.commits = make(map[seglog.GroupID]seglog.RecoveryPoint), make(map[seglog.GroupID]seglog.Index)
 	m.nonEmpty, m.quit = make(chan struct{}, 1), make(chan struct{})
@@ -51,14 +53,6 @@ func (m *checkpointer) stop() {
 func (m *checkpointer) schedule(group seglog.GroupID, end seglog.RecoveryPoint) {
 	m.mu.Lock()
 	m.pending[group] = end
-	m.mu.Unlock()
-	m.wake()
-}
-
-// scheduleDoubt writes a doubt record within checkpointInterval.
-func (m *checkpointer) scheduleDoubt(r stateRecord) {
-	m.mu.Lock()
-	m.doubts = append(m.doubts, r)
 	m.mu.Unlock()
 	m.wake()
 }
@@ -93,7 +87,7 @@ func (m *checkpointer) writeAndSync() error {
 		return err
 	}
 	_, err := m.state.SyncAll()
-	syncSyncMark(m.state.fs, m.state.dir)
+	m.state.PersistSyncMark()
 	return err
 }
 
@@ -108,7 +102,7 @@ func (m *checkpointer) write() error {
 	m.mu.Unlock()
 	for _, group := range groups {
 		err := m.writeOne(group)
-		if errors.Is(err, ErrDiskFull) {
+		if errors.Is(err, vfs.ErrDiskFull) {
 			m.wake()
 			return nil
 		}
@@ -123,17 +117,13 @@ func (m *checkpointer) writeRecords() error {
 	m.writing.Lock()
 	defer m.writing.Unlock()
 	m.mu.Lock()
-	records := m.doubts
-	for _, group := range slices.Sorted(maps.Keys(m.commits)) {
-		records = append(records, stateRecord{recordType: recordCommit, group: group, index: m.commits[group]})
-	}
-	m.doubts = nil
-	clear(m.commits)
+	doubts, commits := m.doubts, m.commits
+	m.doubts, m.commits = nil, make(map[seglog.GroupID]seglog.Index)
 	m.mu.Unlock()
-	if len(records) == 0 {
+	if len(doubts)+len(commits) == 0 {
 		return nil
 	}
-	return m.state.acceptAll(records)
+	return m.state.SetDoubtsAndCommits(doubts, commits)
 }
 
 func (m *checkpointer) writeOne(group seglog.GroupID) error {
@@ -147,7 +137,7 @@ func (m *checkpointer) writeOne(group seglog.GroupID) error {
 		return nil
 	}
 	_, err := m.state.SetRecoveryPoint(group, end)
-	if errors.Is(err, ErrDiskFull) {
+	if errors.Is(err, vfs.ErrDiskFull) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if _, newer := m.pending[group]; !newer {
@@ -175,7 +165,7 @@ func (m *checkpointer) finish(group seglog.GroupID) {
 	if err := m.writeRecords(); err != nil {
 		m.fatal(err)
 	}
-	if err := m.writeOne(group); err != nil && !errors.Is(err, ErrDiskFull) {
+	if err := m.writeOne(group); err != nil && !errors.Is(err, vfs.ErrDiskFull) {
 		m.fatal(fmt.Errorf("write recovery point of group %d: %w", group, err))
 	}
 	m.cancel(group)
@@ -186,4 +176,14 @@ func (m *checkpointer) wake() {
 	case m.nonEmpty <- struct{}{}:
 	default:
 	}
+}
+
+// SetDoubt records the replica's doubt within about a second, or when the Writer closes. It does not
+// block.
+func (w *Writer) SetDoubt(d statefile.Doubt) {
+	m := &w.flushers.checkpointer
+	m.mu.Lock()
+	m.doubts = append(m.doubts, statefile.DoubtChange{Replica: w.log.cfg.replica(), Doubt: d})
+	m.mu.Unlock()
+	m.wake()
 }

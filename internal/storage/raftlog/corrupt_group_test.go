@@ -9,6 +9,9 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
@@ -88,8 +91,8 @@ func TestCorruptionFailsOnlyItsGroup(t *testing.T) {
 func TestIsCorruptionExcludesFatalErrors(t *testing.T) {
 	corruption := &seglog.CorruptionError{File: "f"}
 	for err, want := range map[error]bool{
-		corruption: true, &seglog.FormatError{}: true, &SnapshotCorruptionError{}: true, errors.Join(errors.New("flush"), corruption): true,
-		errors.Join(seglog.ErrSync, corruption): false, seglog.ErrSync: false, syscall.EIO: false, &StateCorruptionError{}: false,
+		corruption: true, &seglog.FormatError{}: true, &snapshot.CorruptionError{}: true, errors.Join(errors.New("flush"), corruption): true,
+		errors.Join(vfs.ErrSync, corruption): false, vfs.ErrSync: false, syscall.EIO: false, &statefile.CorruptionError{}: false,
 	} {
 		if IsCorruption(err) != want {
 			t.Errorf("%v: %t", err, !want)

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -21,20 +22,20 @@ const emptySegmentBytes = seglog.HeaderBytes
 // replaced. A directory that holds entries was used and has lost its record: it is left unchanged,
 // and the error is a *seglog.CorruptionError.
 //
-// After ErrDiskFull the call may be retried, unless StateFile.Group already knows the group. In
+// After vfs.ErrDiskFull the call may be retried, unless statefile.File.Group already knows the group. In
 // that case the next write to the state file completes the creation, and the group can be opened.
-func CreateGroup(cfg Config, snap Snapshot) error {
+func CreateGroup(cfg Config, snap snapshot.Snapshot) error {
 	if err := createGroup(cfg, snap); err != nil {
-		return fmt.Errorf("create group %d: %w", cfg.Identity.Group, asFull(err))
+		return fmt.Errorf("create group %d: %w", cfg.Identity.Group, vfs.WrapDiskFull(err))
 	}
 	return nil
 }
 
-func createGroup(cfg Config, snap Snapshot) error {
+func createGroup(cfg Config, snap snapshot.Snapshot) error {
 	known, exists := cfg.State.Group(cfg.Identity.Group)
 	invariant.Check(!exists || !known.Live, "group %d is created twice", cfg.Identity.Group)
 	// If a crash undid an earlier replica's tombstone, its intent would take the new files too.
-	if err := cfg.State.syncInterrupted(cfg.Identity.Group); err != nil {
+	if err := cfg.State.SyncInterrupted(cfg.Identity.Group); err != nil {
 		return err
 	}
 	if err := removeUnused(cfg); err != nil {
@@ -43,7 +44,7 @@ func createGroup(cfg Config, snap Snapshot) error {
 	if err := cfg.FS.MkdirAll(cfg.Dir); err != nil {
 		return err
 	}
-	if err := WriteSnapshot(cfg.FS, cfg.Dir, snap); err != nil {
+	if err := snapshot.Write(cfg.FS, cfg.Dir, snap); err != nil {
 		return err
 	}
 	segments, err := seglog.Create(cfg.segments(), snap.Index+1, snap.Term, snap.NextOffset)

@@ -11,6 +11,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -104,19 +106,19 @@ func (c *Creator) update(change func()) {
 func (c *Creator) createInBulk(batch []*creation) {
 	first := batch[0].cfg
 	syncAll := vfs.BulkSync(first.FS, filepath.Dir(first.Dir))
-	var records []stateRecord
+	var replicas []statefile.NewReplica
 	for _, g := range batch {
 		if !g.alone && syncAll != nil {
 			g.log, _ = createUnsynced(g.cfg)
 		}
 		g.alone = true
 		if g.log != nil {
-			records = append(records, replicaRecords(g.log.group, g.cfg.Identity.Replica, uint64(g.log.snap.Term))...)
+			replicas = append(replicas, statefile.NewReplica{Replica: g.cfg.replica(), Term: uint64(g.log.snap.Term)})
 		}
 	}
 	var err error
-	if syncAll != nil && c.syncInTime(syncAll) && len(records) > 0 {
-		if err = first.State.record(records...); err == nil {
+	if syncAll != nil && c.syncInTime(syncAll) && len(replicas) > 0 {
+		if err = first.State.CreateReplicas(replicas); err == nil {
 			return
 		}
 	}
@@ -127,7 +129,7 @@ func (c *Creator) createInBulk(batch []*creation) {
 		_ = g.log.Close() // nothing in it was used
 		g.log = nil
 		if err != nil {
-			g.err = fmt.Errorf("create group %d: %w", g.cfg.Identity.Group, asFull(err))
+			g.err = fmt.Errorf("create group %d: %w", g.cfg.Identity.Group, vfs.WrapDiskFull(err))
 		}
 	}
 }
@@ -156,7 +158,7 @@ func (c *Creator) syncInTime(syncAll func() error) bool {
 // createUnsynced writes a new Raft group's files without syncing them, and returns its log.
 func createUnsynced(cfg Config) (*Log, error) {
 	snap := *cfg.InitialSnapshot
-	if err := cfg.State.syncInterrupted(cfg.Identity.Group); err != nil {
+	if err := cfg.State.SyncInterrupted(cfg.Identity.Group); err != nil {
 		return nil, err
 	}
 	if err := removeUnused(cfg); err != nil {
@@ -165,7 +167,7 @@ func createUnsynced(cfg Config) (*Log, error) {
 	if err := cfg.FS.MkdirAll(cfg.Dir); err != nil {
 		return nil, err
 	}
-	file, err := cfg.FS.Create(snapshotPath(cfg.Dir, snap.Index))
+	file, err := cfg.FS.Create(snapshot.Path(cfg.Dir, snap.Index))
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -42,11 +44,11 @@ func (d *bulkDisk) BulkSync(dir string) func() error {
 
 const bulkGroups = maxSingleCreations + minBulkCreations
 
-func bulkConfig(fsys vfs.FS, state *StateFile, g seglog.GroupID) Config {
+func bulkConfig(fsys vfs.FS, state *statefile.File, g seglog.GroupID) Config {
 	return Config{
 		FS: fsys, Dir: fmt.Sprint("data/groups/", g), State: state,
 		Identity:        seglog.Identity{Group: g, Replica: 1<<32 | 1},
-		InitialSnapshot: &Snapshot{Group: g, Index: 1, Term: 1, Members: Members{Voters: []uint64{1<<32 | 1}}, Body: []byte("state")},
+		InitialSnapshot: &snapshot.Snapshot{Group: g, Index: 1, Term: 1, Members: snapshot.Members{Voters: []uint64{1<<32 | 1}}, Body: []byte("state")},
 	}
 }
 
@@ -59,7 +61,7 @@ func createMany(t *testing.T, d *bulkDisk) (logs [bulkGroups]*Log) {
 		d.creator.After = func(delay time.Duration, f func()) { time.AfterFunc(delay, f) }
 	}
 	must(t, errors.Join(d.MkdirAll("data/groups"), d.FS.BulkSync("")()))
-	state, err := CreateState(d.FS, "data", NodeIdentity{Node: 1}, [16]byte{1})
+	state, err := statefile.Create(d.FS, "data", statefile.NodeIdentity{Node: 1}, [16]byte{1})
 	must(t, err)
 	var all sync.WaitGroup
 	for g := range logs {
@@ -80,7 +82,7 @@ func createMany(t *testing.T, d *bulkDisk) (logs [bulkGroups]*Log) {
 // number of those with one.
 func reopenAll(t *testing.T, fsys *memfs.FS) (recorded int) {
 	t.Helper()
-	state, _, err := OpenState(fsys, "data", [16]byte{2})
+	state, _, err := statefile.Open(fsys, "data", [16]byte{2})
 	must(t, err)
 	for g := range seglog.GroupID(bulkGroups) {
 		cfg := bulkConfig(fsys, state, g+1)

@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // removers is the number of directories that are removed in parallel. It matches the number of
@@ -30,7 +32,7 @@ func DeleteGroups(ctx context.Context, groups []Config) []error {
 			errs[i] = shared
 		}
 		if errs[i] != nil {
-			errs[i] = fmt.Errorf("delete group %d: %w", cfg.Identity.Group, asFull(errs[i]))
+			errs[i] = fmt.Errorf("delete group %d: %w", cfg.Identity.Group, vfs.WrapDiskFull(errs[i]))
 		}
 	}
 	return errs
@@ -42,25 +44,26 @@ func deleteGroups(ctx context.Context, groups []Config, errs []error) error {
 		return nil
 	}
 	state := groups[0].State
-	var intents, tombstones []stateRecord
+	var undeleted []seglog.GroupID
 	for _, cfg := range groups {
-		if g := cfg.Identity.Group; state.undeleted(g) {
-			intents = append(intents, stateRecord{recordType: recordIntent, group: g, intent: intentDelete})
+		if g := cfg.Identity.Group; state.Undeleted(g) {
+			undeleted = append(undeleted, g)
 		}
 	}
-	if err := state.record(intents...); err != nil {
+	if err := state.Begin(statefile.Intent{Kind: statefile.IntentDelete}, undeleted...); err != nil {
 		return err
 	}
 	removeDirectories(ctx, groups, errs)
+	var removed []statefile.Replica
 	for i, cfg := range groups {
-		if tombstone, needed := state.tombstone(cfg.Identity.Group); needed && errs[i] == nil {
-			tombstones = append(tombstones, tombstone)
+		if recorded := state.Recorded(cfg.Identity.Group); recorded.Live && errs[i] == nil {
+			removed = append(removed, statefile.Replica{Group: cfg.Identity.Group, ID: recorded.Replica})
 		}
 	}
 	if err := groups[0].FS.SyncDir(filepath.Dir(groups[0].Dir)); err != nil {
 		return err
 	}
-	return state.record(tombstones...)
+	return state.DeleteReplicas(removed...)
 }
 
 // removeDirectories removes the directories of groups in parallel and stores the results in errs.
@@ -83,7 +86,7 @@ func removeDirectories(ctx context.Context, groups []Config, errs []error) {
 // removed only under a delete intent.
 func removeDirectory(cfg Config) error {
 	remove := removeUnused
-	if active, _ := cfg.State.pendingIntent(cfg.Identity.Group); active.intent == intentDelete {
+	if active, _ := cfg.State.Pending(cfg.Identity.Group); active.Kind == statefile.IntentDelete {
 		remove = removeFiles
 	}
 	err := remove(cfg)
@@ -108,47 +111,3 @@ func removeFiles(cfg Config) error {
 	}
 	return nil
 }
-
-// HasReplica reports whether a group has a replica here that was fully created and is neither being
-// deleted nor being set aside.
-func (s *StateFile) HasReplica(g seglog.GroupID) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	state := s.table.groups[g]
-	return state.Live && state.created() && !s.table.intents[g].record.intent.endsReplica()
-}
-
-// undeleted is like HasReplica, but includes a replica that is being set aside.
-func (s *StateFile) undeleted(g seglog.GroupID) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	state := s.table.groups[g]
-	return state.Live && state.created() && s.table.intents[g].record.intent != intentDelete
-}
-
-// tombstone returns the record that marks a group's replica as deleted, if it is recorded as live.
-func (s *StateFile) tombstone(g seglog.GroupID) (r stateRecord, needed bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	state := s.table.groups[g]
-	return stateRecord{recordType: recordReplica, group: g, replica: state.Replica, life: replicaDeleted}, state.Live
-}
-
-// ReleaseTombstone lets the next rewrite of the state file drop a deleted group, from the file and
-// from memory. It does nothing unless the group's replica is deleted, and it does not survive a
-// restart.
-//
-// The tombstone is what stops a replica from being created again without its log and its vote. The
-// caller must have made sure by other durable means that this group is never created again.
-func (s *StateFile) ReleaseTombstone(g seglog.GroupID) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.table.release(g)
-	if !s.table.groups[g].Live {
-		delete(s.interrupted, g)
-	}
-}
-
-// AppliedIndex returns the index of the last applied entry. The log is durable and committed up to
-// it, so it is a valid argument of StateFile.SetCommit.
-func (l *Log) AppliedIndex() seglog.Index { return l.applied }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -29,19 +30,11 @@ func diskWithGroups(t *testing.T, last seglog.GroupID) *memfs.FS {
 }
 
 // configsUpTo returns the configurations of groups 1 to last.
-func configsUpTo(disk vfs.FS, state *StateFile, last seglog.GroupID) (configs []Config) {
+func configsUpTo(disk vfs.FS, state *statefile.File, last seglog.GroupID) (configs []Config) {
 	for g := range last {
 		configs = append(configs, logConfig(disk, state, g+1))
 	}
 	return configs
-}
-
-func forceRewrite(t *testing.T, s *StateFile) {
-	t.Helper()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.rewrite()
-	must(t, s.err)
 }
 
 func TestDeleteGroupsSharesSyncs(t *testing.T) {
@@ -78,8 +71,8 @@ func TestDeleteGroupsReportsEachGroup(t *testing.T) {
 		}
 		state.ReleaseTombstone(seglog.GroupID(i + 1))
 	}
-	forceRewrite(t, state)
-	if got := state.deleting(); !slices.Equal(got, []seglog.GroupID{2, 4}) || len(state.Groups()) != 3 {
+	forceRewrite(t, disk, state)
+	if got := deleting(state); !slices.Equal(got, []seglog.GroupID{2, 4}) || len(state.Groups()) != 3 {
 		t.Errorf("deleting %v of groups %v, want 2 and 4 of 0, 2 and 4", got, state.Groups())
 	}
 }
@@ -113,8 +106,8 @@ func TestDeleteGroupsAndDropTombstonesEveryCrash(t *testing.T) {
 			dropped = dropped || !exists
 		}
 		must(t, errors.Join(DeleteGroups(t.Context(), configs)...))
-		if left, _ := disk.List("groups"); len(left) != 1 || len(state.deleting()) > 0 {
-			t.Fatalf("before %v: directories %v and intents %v are left", op, left, state.deleting())
+		if left, _ := disk.List("groups"); len(left) != 1 || len(deleting(state)) > 0 {
+			t.Fatalf("before %v: directories %v and intents %v are left", op, left, deleting(state))
 		}
 	}
 	var mu sync.Mutex
@@ -137,7 +130,7 @@ func TestDeleteGroupsAndDropTombstonesEveryCrash(t *testing.T) {
 	for g := range seglog.GroupID(last + 1) {
 		state.ReleaseTombstone(g) // group 0 is live and stays
 	}
-	forceRewrite(t, state)
+	forceRewrite(t, mem, state)
 	// a late recovery point is ignored
 	_, err = state.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: 2, Segment: 2})
 	must(t, err)
@@ -163,20 +156,8 @@ func TestReleasedTombstonesDoNotAccumulate(t *testing.T) {
 		must(t, deleteOne(cfg))
 		state.ReleaseTombstone(g)
 	}
-	if kept := len(state.Groups()); kept > groups/4 || state.end > minStateRewriteBytes {
-		t.Errorf("%d groups and %d bytes are kept", kept, state.end)
+	_, content := stateContent(t, mem)
+	if kept := len(state.Groups()); kept > groups/4 || len(content) > stateRewriteBytes {
+		t.Errorf("%d groups and %d bytes are kept", kept, len(content))
 	}
-}
-
-// deleting returns the groups that have a delete intent, ascending.
-func (s *StateFile) deleting() []seglog.GroupID {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var groups []seglog.GroupID
-	for _, g := range s.table.groupIDs() {
-		if s.table.intents[g].record.intent == intentDelete {
-			groups = append(groups, g)
-		}
-	}
-	return groups
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -125,17 +126,17 @@ func TestFailedDirectorySyncIsPermanent(t *testing.T) {
 	must(t, c.close())
 	must(t, c.open(boot1))
 	armed = true
-	if err := c.log.AddSnapshot(c.snap(c.firsts()[1] - 1)); !errors.Is(err, seglog.ErrSync) || !errors.Is(err, syscall.EIO) {
+	if err := c.log.AddSnapshot(c.snap(c.firsts()[1] - 1)); !errors.Is(err, vfs.ErrSync) || !errors.Is(err, syscall.EIO) {
 		t.Errorf("AddSnapshot = %v, want ErrSync and EIO", err)
 	}
 	armed = false
-	if err := c.w.flushNow([]*pb.Message{nil}); !errors.Is(err, seglog.ErrSync) {
+	if err := c.w.flushNow([]*pb.Message{nil}); !errors.Is(err, vfs.ErrSync) {
 		t.Errorf("roll = %v, want ErrSync", err)
 	}
-	if err := c.log.segments.Append(nil); !errors.Is(err, seglog.ErrSync) {
+	if err := c.log.segments.Append(nil); !errors.Is(err, vfs.ErrSync) {
 		t.Errorf("Append = %v, want ErrSync", err)
 	}
-	if err := c.log.DropBefore(c.firsts()[0]); !errors.Is(err, seglog.ErrSync) {
+	if err := c.log.DropBefore(c.firsts()[0]); !errors.Is(err, vfs.ErrSync) {
 		t.Errorf("DropBefore = %v, want ErrSync", err)
 	}
 }

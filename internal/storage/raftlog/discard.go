@@ -8,6 +8,9 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // badSuffix is appended to the name of a snapshot that is kept only for the operator.
@@ -31,7 +34,7 @@ const badSuffix = ".bad"
 // fails until the call is repeated, and Inspect still shows the whole loss.
 func DiscardCorrupt(cfg Config, rules LossRules, confirmed Loss, report func() error) error {
 	if err := discardCorrupt(cfg, rules, confirmed, report); err != nil {
-		return fmt.Errorf("discard the corrupt part of group %d: %w", cfg.Identity.Group, asFull(err))
+		return fmt.Errorf("discard the corrupt part of group %d: %w", cfg.Identity.Group, vfs.WrapDiskFull(err))
 	}
 	return nil
 }
@@ -65,7 +68,7 @@ func (i *Inspection) discardHead(cfg Config, empty []byte) error {
 	}
 	if s.fresh {
 		s.snap.Body = empty
-		if err := WriteSnapshot(cfg.FS, cfg.Dir, s.snap); err != nil {
+		if err := snapshot.Write(cfg.FS, cfg.Dir, s.snap); err != nil {
 			return err
 		}
 	}
@@ -102,7 +105,7 @@ func (i *Inspection) unusableSnapshot(index seglog.Index) bool {
 
 // quarantineSnapshots durably renames the snapshots that which selects.
 func quarantineSnapshots(cfg Config, which func(seglog.Index) bool) error {
-	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
+	indexes, err := snapshot.List(cfg.FS, cfg.Dir)
 	if err != nil {
 		return err
 	}
@@ -110,7 +113,7 @@ func quarantineSnapshots(cfg Config, which func(seglog.Index) bool) error {
 		if !which(index) {
 			continue
 		}
-		path := snapshotPath(cfg.Dir, index)
+		path := snapshot.Path(cfg.Dir, index)
 		if err := cfg.FS.Rename(path, path+badSuffix); err != nil {
 			return fmt.Errorf("quarantine snapshot: %w", err)
 		}
@@ -131,7 +134,7 @@ func (i *Inspection) raiseLogStart(cfg Config) error {
 		snap, err := readGroupSnapshot(cfg, b.Index)
 		if err == nil {
 			snap.LogStart = start
-			err = WriteSnapshot(cfg.FS, cfg.Dir, snap)
+			err = snapshot.Write(cfg.FS, cfg.Dir, snap)
 		}
 		if err != nil {
 			return err
@@ -144,22 +147,22 @@ func (i *Inspection) raiseLogStart(cfg Config) error {
 // log start in its otherwise unused term field, because the entry that set it may be among them.
 func beginDiscard(cfg Config, from seglog.Index, logStart batch.Offset) error {
 	group := cfg.Identity.Group
-	intentRecord := stateRecord{recordType: recordIntent, group: group, intent: intentDiscard, index: from, term: uint64(logStart)}
-	if active, pending := cfg.State.pendingIntent(group); pending && active != intentRecord {
+	intent := statefile.Intent{Kind: statefile.IntentDiscard, Index: from, Term: uint64(logStart)}
+	if active, pending := cfg.State.Pending(group); pending && active != intent {
 		// The log was corrupted further since an interrupted attempt.
-		if err := cfg.State.finishIntent(group, seglog.RecoveryPoint{}); err != nil {
+		if err := cfg.State.Finish(group, seglog.RecoveryPoint{}); err != nil {
 			return err
 		}
 	}
-	return cfg.State.record(intentRecord)
+	return cfg.State.Begin(intent, group)
 }
 
 // logStartOfIntent returns the log start that beginDiscard recorded.
-func logStartOfIntent(r stateRecord) batch.Offset { return batch.Offset(r.term) }
+func logStartOfIntent(intent statefile.Intent) batch.Offset { return batch.Offset(intent.Term) }
 
 // executeDiscard executes the intent to remove the entries from index from on. It is idempotent.
 func executeDiscard(cfg Config, from seglog.Index) error {
-	active, _ := cfg.State.pendingIntent(cfg.Identity.Group)
+	active, _ := cfg.State.Pending(cfg.Identity.Group)
 	if err := seglog.DiscardCorrupt(cfg.segments(), from); err != nil {
 		return err
 	}
@@ -175,8 +178,7 @@ func executeDiscard(cfg Config, from seglog.Index) error {
 	if err = errors.Join(err, segments.Close()); err != nil {
 		return err
 	}
-	// The recovery point goes first: the old one may name a segment that is gone.
-	return cfg.State.record(recoveryPointRecord(cfg.Identity.Group, end), stateRecord{recordType: recordDone, group: cfg.Identity.Group})
+	return cfg.State.FinishDiscard(cfg.Identity.Group, end)
 }
 
 // appendClosingEntries durably restores the membership and the log start, and marks all producers as
@@ -207,7 +209,7 @@ func appendClosingEntries(cfg Config, segments *seglog.Log, logStart batch.Offse
 // rollToSnapshot starts a segment for a snapshot at the end of the log, whose own segment was
 // removed.
 func rollToSnapshot(cfg Config, segments *seglog.Log) error {
-	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
+	indexes, err := snapshot.List(cfg.FS, cfg.Dir)
 	if err == nil && slices.Contains(indexes, segments.LastIndex()) {
 		err = segments.Roll()
 	}

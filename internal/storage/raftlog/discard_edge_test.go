@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -84,7 +85,7 @@ func TestDiscardSkipsLeftoverSnapshot(t *testing.T) {
 	third := c.firsts()[2]
 	must(t, c.log.segments.DropBefore(third)) // the process crashes here
 	must(t, c.close())
-	must(t, mem.Remove(c.path(third, snapshotSuffix)))
+	must(t, mem.Remove(c.path(third, snapshot.Suffix)))
 	cfg := (&closedGroup{groupScript: c}).on(t, mem, boot1)
 	if i := Inspect(cfg); i.Loss.Records() > 0 {
 		t.Errorf("entries %d to %d are intact, but loss = %+v", third, c.last(), i.Loss)
@@ -103,7 +104,7 @@ func TestInspectReportsLossOfWholeLog(t *testing.T) {
 	second, third := c.firsts()[1], c.firsts()[2]
 	must(t, c.log.segments.DropBefore(third))
 	must(t, c.close())
-	must(t, mem.Remove(c.path(third, snapshotSuffix)))
+	must(t, mem.Remove(c.path(third, snapshot.Suffix)))
 	must(t, mem.Remove(c.path(third, ".idx")))
 	corruptByte(t, mem, c.path(third, ".log"), 5)
 	cfg := (&closedGroup{groupScript: c}).on(t, mem, boot1)

@@ -7,13 +7,15 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 )
 
 // discardPlan is the plan of DiscardCorrupt or Settle. A log cannot have gaps, so exactly one run of
 // valid entries stays.
 type discardPlan struct {
 	run  seglog.Run
-	snap Snapshot // the snapshot from which the run is replayed
+	snap snapshot.Snapshot // the snapshot from which the run is replayed
 	// fresh reports that no valid snapshot fits the run, so snap must be written without producers.
 	fresh bool
 	// trimsHead reports that something before the run must be removed or repaired.
@@ -35,7 +37,7 @@ type discardPlan struct {
 
 // planPrefixRepair is makePlan for a group whose only corruption is in its compacted prefix or its key
 // runs, or whose interrupted loss needs no more change of the entries.
-func (i *Inspection) planPrefixRepair(cfg Config, newest Snapshot) {
+func (i *Inspection) planPrefixRepair(cfg Config, newest snapshot.Snapshot) {
 	if i.PendingIntent != "" || i.Log.NextOffset < i.Prefix.CleanPoint { // the log must change too
 		i.makePlan(cfg)
 		return
@@ -56,9 +58,9 @@ func (i *Inspection) makePlan(cfg Config) {
 		return
 	}
 	runs := i.candidateRuns(cfg)
-	active, resuming := cfg.State.pendingIntent(cfg.Identity.Group)
+	active, resuming := cfg.State.Pending(cfg.Identity.Group)
 	if resuming {
-		runs = slices.DeleteFunc(runs, func(r seglog.Run) bool { return r.First > active.index })
+		runs = slices.DeleteFunc(runs, func(r seglog.Run) bool { return r.First > active.Index })
 	}
 	if len(runs) == 0 {
 		return
@@ -72,7 +74,7 @@ func (i *Inspection) makePlan(cfg Config) {
 	truncates := i.Loss.Truncates
 	i.planDerived(cfg, nil)
 	if resuming {
-		s.from = min(s.run.Next, active.index)
+		s.from = min(s.run.Next, active.Index)
 	} else if truncates || i.mustReplaceEnd() {
 		s.from = s.run.Next
 	}
@@ -84,7 +86,7 @@ func (i *Inspection) makePlan(cfg Config) {
 func (i *Inspection) mayDiscard(cfg Config) bool {
 	lostVote := func(r seglog.Run) bool { return uint64(r.LastTerm) > i.State.Term }
 	return cfg.Identity.Group != 0 && i.State.Term < math.MaxInt32 &&
-		(i.PendingIntent == "" || i.PendingIntent == intentNames[intentDiscard]) && (cfg.Alone || i.alwaysAlone(cfg)) &&
+		(i.PendingIntent == "" || i.PendingIntent == intentNames[statefile.IntentDiscard]) && (cfg.Alone || i.alwaysAlone(cfg)) &&
 		!slices.ContainsFunc(i.Log.Runs, lostVote) && !slices.ContainsFunc(i.Log.Findings, IsForeign)
 }
 
@@ -92,8 +94,8 @@ func (i *Inspection) mayDiscard(cfg Config) bool {
 // membership entry is recorded as committed.
 func (i *Inspection) alwaysAlone(cfg Config) bool {
 	self := uint64(cfg.Identity.Replica)
-	replicated := func(b SnapshotInspection) bool { return b.Err == nil && !b.snap.Members.only(self) }
-	return i.State.Commit == 0 && (cfg.InitialSnapshot == nil || cfg.InitialSnapshot.Members.only(self)) &&
+	replicated := func(b SnapshotInspection) bool { return b.Err == nil && !b.snap.Members.IsOnly(self) }
+	return i.State.Commit == 0 && (cfg.InitialSnapshot == nil || cfg.InitialSnapshot.Members.IsOnly(self)) &&
 		!slices.ContainsFunc(i.Snapshots, replicated)
 }
 
@@ -117,7 +119,7 @@ func (i *Inspection) candidateRuns(cfg Config) []seglog.Run {
 	return runs
 }
 
-func emptyRunAfter(b Snapshot) seglog.Run {
+func emptyRunAfter(b snapshot.Snapshot) seglog.Run {
 	return seglog.Run{
 		First: b.Index + 1, Next: b.Index + 1, FirstOffset: b.NextOffset, NextOffset: b.NextOffset,
 		PreviousTerm: b.Term, LastTerm: b.Term,
@@ -131,7 +133,7 @@ func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
 	s := &i.plan
 	k := len(runs) - 1
 	for ; k > 0; k-- {
-		if b, ok := i.snapshotIn(cfg, runs[k]); ok && slices.ContainsFunc(i.Log.Segments, b.matchesSegment) {
+		if b, ok := i.snapshotIn(cfg, runs[k]); ok && slices.ContainsFunc(i.Log.Segments, b.MatchesSegment) {
 			break
 		}
 	}
@@ -142,13 +144,13 @@ func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
 	// If nothing valid reaches the log start or the clean point, the log restarts there. Cutting the
 	// prefix instead would lose every key whose newest record is in the part that is cut.
 	if s.run.NextOffset < i.neededFrom() {
-		s.run = emptyRunAfter(Snapshot{Index: i.knownNext(), Term: s.run.LastTerm, NextOffset: i.neededFrom()})
+		s.run = emptyRunAfter(snapshot.Snapshot{Index: i.knownNext(), Term: s.run.LastTerm, NextOffset: i.neededFrom()})
 	}
 	snap, ok := i.snapshotIn(cfg, s.run)
 	if !ok {
-		snap = Snapshot{
+		snap = snapshot.Snapshot{
 			Cluster: cfg.Identity.Cluster, Group: cfg.Identity.Group, Index: s.run.First - 1, Term: s.run.PreviousTerm,
-			Members:  Members{Voters: []uint64{uint64(cfg.Identity.Replica)}},
+			Members:  snapshot.Members{Voters: []uint64{uint64(cfg.Identity.Replica)}},
 			LogStart: i.startBefore(s.run.FirstOffset), NextOffset: s.run.FirstOffset,
 		}
 	}
@@ -159,7 +161,7 @@ func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
 }
 
 // snapshotIn returns the newest valid snapshot from which a run can be replayed.
-func (i *Inspection) snapshotIn(cfg Config, run seglog.Run) (Snapshot, bool) {
+func (i *Inspection) snapshotIn(cfg Config, run seglog.Run) (snapshot.Snapshot, bool) {
 	for _, b := range slices.Backward(i.Snapshots) {
 		if i.isInside(b, run) {
 			return b.snap, true
@@ -169,7 +171,7 @@ func (i *Inspection) snapshotIn(cfg Config, run seglog.Run) (Snapshot, bool) {
 }
 
 // snapshotAtStart returns the valid snapshot of the state just before a run, if there is one.
-func (i *Inspection) snapshotAtStart(cfg Config, run seglog.Run) (Snapshot, bool) {
+func (i *Inspection) snapshotAtStart(cfg Config, run seglog.Run) (snapshot.Snapshot, bool) {
 	b, ok := i.validSnapshot(run.First - 1)
 	if initial := cfg.InitialSnapshot; !ok && initial != nil && initial.Index+1 == run.First {
 		b, ok = *initial, true
@@ -179,13 +181,13 @@ func (i *Inspection) snapshotAtStart(cfg Config, run seglog.Run) (Snapshot, bool
 }
 
 // validSnapshot returns the snapshot at an index, without its body, if it is valid.
-func (i *Inspection) validSnapshot(index seglog.Index) (Snapshot, bool) {
+func (i *Inspection) validSnapshot(index seglog.Index) (snapshot.Snapshot, bool) {
 	for _, b := range i.Snapshots {
 		if b.Index == index && b.Err == nil {
 			return b.snap, true
 		}
 	}
-	return Snapshot{}, false
+	return snapshot.Snapshot{}, false
 }
 
 // newestValid returns the index of the newest valid snapshot, or 0 if there is none.
@@ -215,7 +217,7 @@ func (i *Inspection) loss() Loss {
 	// A snapshot or a recovery point can name a later segment that is missing and may have had
 	// entries.
 	hasPoint := func(g seglog.SegmentInfo) bool { return g.First == i.State.RecoveryPoint.Segment }
-	lostSegment := newest.Index+1 >= s.run.Next && !slices.ContainsFunc(i.Log.Segments, newest.matchesSegment) ||
+	lostSegment := newest.Index+1 >= s.run.Next && !slices.ContainsFunc(i.Log.Segments, newest.MatchesSegment) ||
 		i.State.RecoveryPoint.Segment >= s.run.Next && !slices.ContainsFunc(i.Log.Segments, hasPoint)
 	loss.Truncates = loss.Tail.Len() > 0 || i.knownNext() > s.run.Next || !i.Log.EndsClean || lostSegment ||
 		!s.run.AtHeader && s.run.Next == s.run.First

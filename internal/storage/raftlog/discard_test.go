@@ -14,6 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -50,7 +52,7 @@ func (p *closedGroup) on(t testing.TB, fsys vfs.FS, boot [16]byte) Config {
 func (p *closedGroup) inspect(t testing.TB, disk *memfs.FS, boot [16]byte) Inspection {
 	t.Helper()
 	fsys := errfs.Wrap(disk, readOnly{t})
-	state, report, err := ReadState(fsys, stateDir, boot)
+	state, report, err := statefile.Read(fsys, stateDir, boot)
 	must(t, err)
 	cfg := p.cfg
 	cfg.FS, cfg.State, cfg.SameBoot = fsys, state, report.SameBoot
@@ -68,18 +70,20 @@ func (testRules) KeyRows(dst []keyindex.Row, frame []byte, h batch.Header) []key
 
 func (testRules) Empty() []byte { return []byte(emptyBody) }
 
-func (testRules) Rewind(later Snapshot, _ batch.Offset, _ Loss, entries EntryWalk) (body, keys []byte, _ error) {
+func (testRules) Rewind(later snapshot.Snapshot, _ batch.Offset, _ Loss, entries EntryWalk) (body, keys []byte, _ error) {
 	return []byte(emptyBody), later.Keys, entries(func(seglog.Entry, batch.Header) error { return nil })
 }
 
-func (testRules) Load(snap Snapshot) (ReplayedState, error) { return testState{snap.Keys}, nil }
+func (testRules) Load(snap snapshot.Snapshot) (ReplayedState, error) {
+	return testState{snap.Keys}, nil
+}
 
 type testState struct{ keys []byte }
 
 func (testState) Apply(seglog.Entry, batch.Header) error { return nil }
 func (s testState) Encode() (body, keys []byte)          { return []byte(emptyBody), s.keys }
 
-func (testRules) ForgetLost(_ Snapshot, _ Loss, entries EntryWalk) ([]seglog.Entry, error) {
+func (testRules) ForgetLost(_ snapshot.Snapshot, _ Loss, entries EntryWalk) ([]seglog.Entry, error) {
 	return nil, entries(func(seglog.Entry, batch.Header) error { return nil })
 }
 
@@ -261,9 +265,9 @@ func TestDiscardWithoutValidSnapshotKeepsLog(t *testing.T) {
 		for kept := range p.firsts {
 			disk := p.disk.KillClone()
 			for n, first := range p.firsts {
-				must(t, disk.Remove(p.path(first, snapshotSuffix)))
+				must(t, disk.Remove(p.path(first, snapshot.Suffix)))
 				if bad {
-					writeFile(t, disk, p.path(first, snapshotSuffix), []byte("OMQBASE1 no more"))
+					writeFile(t, disk, p.path(first, snapshot.Suffix), []byte("OMQBASE1 no more"))
 				}
 				if n < kept {
 					must(t, disk.Remove(p.path(first, ".log")))
@@ -273,7 +277,7 @@ func TestDiscardWithoutValidSnapshotKeepsLog(t *testing.T) {
 			if result := p.discardAndCheck(t, disk, boot1, fmt.Sprint("corrupt snapshots: ", bad)); !strings.HasSuffix(result, "end, empty state") {
 				t.Fatalf("corrupt snapshots %v, %d segments missing: unexpected outcome %s", bad, kept, result)
 			}
-			if _, there := filesOf(t, disk, p.cfg.Dir)[filepath.Base(p.path(p.firsts[2], snapshotSuffix))+badSuffix]; there != bad {
+			if _, there := filesOf(t, disk, p.cfg.Dir)[filepath.Base(p.path(p.firsts[2], snapshot.Suffix))+badSuffix]; there != bad {
 				t.Fatalf("corrupt snapshot quarantined = %v, want %v", there, bad)
 			}
 		}
@@ -368,7 +372,7 @@ func (p *closedGroup) cases(t testing.TB) []corruptCase {
 	segment := func(n int) string { return filepath.Base(p.path(p.firsts[n], ".log")) }
 	noSnapshots := p.disk.KillClone()
 	for _, first := range p.firsts {
-		must(t, noSnapshots.Remove(p.path(first, snapshotSuffix)))
+		must(t, noSnapshots.Remove(p.path(first, snapshot.Suffix)))
 	}
 	return []corruptCase{
 		{"an entry of the last segment", p, p.change(t, segment(2), flip(150))},
@@ -431,19 +435,19 @@ func TestDiscardRejectsUnsafeRepairs(t *testing.T) {
 			for _, first := range p.firsts {
 				snap := p.snap(first - 1)
 				snap.Members.Voters = []uint64{1, 2, uint64(logReplica)}
-				must(t, WriteSnapshot(disk, cfg.Dir, snap))
+				must(t, snapshot.Write(disk, cfg.Dir, snap))
 			}
 		},
 		"a learner": func(t *testing.T, disk *memfs.FS, cfg *Config) {
 			for _, first := range p.firsts {
 				snap := p.snap(first - 1)
 				snap.Members.Learners = []uint64{9}
-				must(t, WriteSnapshot(disk, cfg.Dir, snap))
+				must(t, snapshot.Write(disk, cfg.Dir, snap))
 			}
 		},
 		"three replicas in the metadata, and no valid snapshot": func(t *testing.T, disk *memfs.FS, cfg *Config) {
 			for _, first := range p.firsts {
-				corruptByte(t, disk, p.path(first, snapshotSuffix), 20)
+				corruptByte(t, disk, p.path(first, snapshot.Suffix), 20)
 			}
 			must(t, disk.Remove(p.path(p.firsts[0], ".log")))
 			cfg.InitialSnapshot = new(p.snap(1))
@@ -452,7 +456,7 @@ func TestDiscardRejectsUnsafeRepairs(t *testing.T) {
 		"another replica's files": func(t *testing.T, disk *memfs.FS, cfg *Config) { cfg.Identity.Replica++ },
 		"lost vote": func(t *testing.T, disk *memfs.FS, cfg *Config) {
 			must(t, cfg.State.Close())
-			must(t, disk.Remove(stateDir+"/"+stateName(1)))
+			must(t, disk.Remove(firstStatePath))
 			cfg.State = createState(t, disk)
 			must(t, cfg.State.CreateReplica(1, logReplica, 1))
 		},
@@ -487,10 +491,10 @@ func TestReadGroupReturnsReplayableState(t *testing.T) {
 	}{
 		{"whole", p.disk, p.last()},
 		{"corrupt end", p.change(t, filepath.Base(p.path(p.firsts[2], ".log")), func(b []byte) []byte { b[len(b)-1] ^= 1; return b }), p.last() - 1},
-		{"corrupt snapshot", p.change(t, filepath.Base(p.path(p.firsts[2], snapshotSuffix)), func(b []byte) []byte { return b[:9] }), p.last()},
+		{"corrupt snapshot", p.change(t, filepath.Base(p.path(p.firsts[2], snapshot.Suffix)), func(b []byte) []byte { return b[:9] }), p.last()},
 	} {
 		fsys := errfs.Wrap(test.disk, readOnly{t})
-		state, report, err := ReadState(fsys, stateDir, boot1)
+		state, report, err := statefile.Read(fsys, stateDir, boot1)
 		must(t, err)
 		cfg := p.cfg
 		cfg.FS, cfg.State, cfg.SameBoot = fsys, state, report.SameBoot

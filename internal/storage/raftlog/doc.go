@@ -25,7 +25,7 @@
 //     each batch header and each other entry in full, for all indexes in (applied, last].
 //  5. The last term in the log does not exceed the term in the state file. Otherwise a vote was
 //     lost, and the group is not opened.
-//  6. A full disk (ErrDiskFull) breaks nothing. Pending data is kept and written at the same
+//  6. A full disk (vfs.ErrDiskFull) breaks nothing. Pending data is kept and written at the same
 //     position once there is space, before any other write to that group or to the state file. It
 //     is not acknowledged until then.
 //  7. A snapshot is durable before the segments that it replaces are removed. A corrupt or missing
@@ -83,7 +83,7 @@
 //
 // # Startup
 //
-// OpenState reads the state file, and ReplayWAL writes the WAL back to the segments. For each group,
+// statefile.Open reads the state file, and ReplayWAL writes the WAL back to the segments. For each group,
 // OpenGroup completes a pending intent, finds the newest valid snapshot, verifies the segments after
 // it, and fills the ring with their entries.
 // Inspect reports corruption, and DiscardCorrupt removes it. Patch repairs it from other replicas,

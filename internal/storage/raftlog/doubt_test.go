@@ -3,12 +3,13 @@ package raftlog
 import (
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
 // doubtAfter returns the doubt with which group 1 opens on a disk.
-func doubtAfter(t *testing.T, disk *memfs.FS, boot [16]byte) Doubt {
+func doubtAfter(t *testing.T, disk *memfs.FS, boot [16]byte) statefile.Doubt {
 	t.Helper()
 	state, _, err := openReplayed(disk, boot)
 	must(t, err)
@@ -21,7 +22,7 @@ func TestOnlyPowerLossCausesDoubt(t *testing.T) {
 	n := startedWALNode(t, 1, 1<<20)
 	want := func(what string, disk *memfs.FS, boot [16]byte, unproven bool) {
 		t.Helper()
-		if got := doubtAfter(t, disk, boot); got != (Doubt{Unproven: unproven}) {
+		if got := doubtAfter(t, disk, boot); got != (statefile.Doubt{Unproven: unproven}) {
 			t.Errorf("%s: doubt = %+v, want unproven: %t", what, got, unproven)
 		}
 	}
@@ -56,10 +57,10 @@ func TestDoubtOutlastsRestarts(t *testing.T) {
 
 func TestDoubtIsRecordedForItsReplicaOnly(t *testing.T) {
 	n := startedWALNode(t, 1, 1<<20)
-	g, lost := n.groups[0], Doubt{Missing: 9, Term: 3}
+	g, lost := n.groups[0], statefile.Doubt{Missing: 9, Term: 3}
 	g.w.SetDoubt(lost)
 	n.flushers.WriteRecoveryPoints()
-	n.state.rewrite()
+	forceRewrite(t, n.mem, n.state)
 	if got := doubtAfter(t, n.mem.KillClone(), boot1); got != lost {
 		t.Errorf("doubt = %+v, want %+v", got, lost)
 	}
@@ -69,7 +70,7 @@ func TestDoubtIsRecordedForItsReplicaOnly(t *testing.T) {
 	must(t, g.open())
 	old.SetDoubt(lost)
 	n.flushers.WriteRecoveryPoints()
-	if got := g.log.Doubt(); got != (Doubt{}) {
+	if got := g.log.Doubt(); got != (statefile.Doubt{}) {
 		t.Errorf("the next replica has the doubt %+v", got)
 	}
 }

@@ -67,7 +67,7 @@ func (l *Log) Export(from, last seglog.Index) ([]byte, error) {
 }
 
 // ExportSnapshot returns the encoded snapshot of the segment that starts at first. It fails like
-// ReadSnapshot.
+// snapshot.Read.
 func (l *Log) ExportSnapshot(first seglog.Index) ([]byte, error) {
 	snap, err := readGroupSnapshot(l.cfg, first-1)
 	if err != nil {

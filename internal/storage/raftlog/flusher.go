@@ -10,6 +10,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -24,26 +26,13 @@ const (
 	proofSyncInterval = 10 * time.Second
 )
 
-// ErrDiskFull means that a write ran out of disk space. Nothing is lost: once there is space, a
-// retry resumes where the call stopped.
-var ErrDiskFull = errors.New("disk is full")
-
-// asFull wraps an out-of-space error in ErrDiskFull, unless it came from a sync, which leaves the
-// disk in an unknown state.
-func asFull(err error) error {
-	if vfs.IsDiskFull(err) && !errors.Is(err, seglog.ErrSync) {
-		return fmt.Errorf("%w: %w", ErrDiskFull, err)
-	}
-	return err
-}
-
 // IsCorruption reports whether an error of a Writer means that its Raft group's files are corrupt
 // or unreadable. Such an error is detected before any change and does not affect other groups.
 func IsCorruption(err error) bool {
 	_, log := errors.AsType[*seglog.CorruptionError](err)
 	_, format := errors.AsType[*seglog.FormatError](err)
-	_, snap := errors.AsType[*SnapshotCorruptionError](err)
-	return (log || format || snap) && !errors.Is(err, seglog.ErrSync)
+	_, snap := errors.AsType[*snapshot.CorruptionError](err)
+	return (log || format || snap) && !errors.Is(err, vfs.ErrSync)
 }
 
 // Events are the callbacks from the flushers to the node. They are called concurrently and must not
@@ -63,7 +52,7 @@ type Events struct {
 // parallel, each by one goroutine at a time. Everything queued for a group meanwhile shares its
 // next sync.
 type Flushers struct {
-	state  *StateFile
+	state  *statefile.File
 	events Events
 
 	mu      sync.Mutex
@@ -86,7 +75,7 @@ type job interface{ execute(*Flushers) }
 
 // NewFlushers starts n flushers over the node's state file. With n = 0 it starts no goroutines, and
 // the caller drives it with Step and WriteRecoveryPoints.
-func NewFlushers(n int, state *StateFile, events Events) *Flushers {
+func NewFlushers(n int, state *statefile.File, events Events) *Flushers {
 	f := &Flushers{state: state, events: events, stepped: n == 0}
 	f.work.L = &f.mu
 	f.meter.now.Store(1)
@@ -140,7 +129,7 @@ func (f *Flushers) Close() {
 		f.checkpointer.stop()
 	}
 	f.closeWAL()
-	f.state.endRun()
+	f.state.EndRun()
 }
 
 // Retry resumes all parked Raft groups; those that find the disk still full are parked again. It
@@ -234,7 +223,7 @@ func (f *Flushers) finishFlush(w *Writer, err error) {
 		err = fmt.Errorf("flush group %d: %w", w.log.group, cmp.Or(w.leaveWAL(), err))
 	}
 	f.mu.Lock()
-	switch full := errors.Is(err, ErrDiskFull); {
+	switch full := errors.Is(err, vfs.ErrDiskFull); {
 	case err == nil:
 		f.flushed(w)
 	case full && !w.closing && !f.closed:

@@ -18,6 +18,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -62,7 +64,8 @@ func TestRecoveryPointNeverExceedsDurableLog(t *testing.T) {
 			return
 		}
 		must(t, f.checkpointer.write())
-		must(t, f.state.file.SyncData())
+		_, err := f.state.SyncAll()
+		must(t, err)
 		disk := mem.CrashClone(0, nil)
 		state, _ := openState(t, disk, boot2)
 		l, _, err := OpenGroup(logConfig(disk, state, 1))
@@ -81,9 +84,9 @@ func TestRecoveryPointNeverExceedsDurableLog(t *testing.T) {
 	cfg.State, cfg.SegmentBytes = state, 1500
 	must(t, mem.MkdirAll("groups"))
 	must(t, mem.SyncDir("/"))
-	must(t, CreateGroup(cfg, Snapshot{
+	must(t, CreateGroup(cfg, snapshot.Snapshot{
 		Cluster: cfg.Identity.Cluster, Group: 1, Index: 1, Term: 1,
-		Members: Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
+		Members: snapshot.Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
 	}))
 	l, _, err := OpenGroup(cfg)
 	must(t, err)
@@ -170,9 +173,9 @@ func TestFlushRecordsNewestVoteOnce(t *testing.T) {
 	if s, _ := onDisk.Group(1); s.Term != 4 || s.Vote != 0 {
 		t.Fatalf("durable state at the response = %+v, want the newest term and vote", s)
 	}
-	written := state.written
+	written := state.Written()
 	must(t, w.flushNow([]*pb.Message{storageAppend(4, 0, 0), storageAppend(0, 0, 0)}))
-	if state.written != written {
+	if state.Written() != written {
 		t.Fatal("the same vote was recorded again")
 	}
 	must(t, w.flushNow([]*pb.Message{storageAppend(4, uint64(logReplica), 0)}))
@@ -314,7 +317,7 @@ func TestCreateGroupNeverReplacesEntries(t *testing.T) {
 	must(t, l.Close())
 	must(t, state.Close())
 	// like restoring an older state file that lacks the group
-	must(t, fs.Remove(stateDir+"/"+stateName(1)))
+	must(t, fs.Remove(firstStatePath))
 	state = createState(t, fs)
 	before, err := fs.List("groups/b")
 	must(t, err)
@@ -355,10 +358,10 @@ func TestCreateGroupSurvivesEveryCrash(t *testing.T) {
 		mem := newStateFS(t)
 		must(t, mem.MkdirAll("groups"))
 		must(t, mem.SyncDir("/"))
-		state := createState(t, mem)
-		snap := Snapshot{
+		must(t, createState(t, mem).Close())
+		snap := snapshot.Snapshot{
 			Cluster: testNode.Cluster, Group: 1, Index: 1, Term: 1,
-			Members: Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
+			Members: snapshot.Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
 		}
 		ended := false
 		crashCheck := func(op errfs.Op) {
@@ -382,7 +385,7 @@ func TestCreateGroupSurvivesEveryCrash(t *testing.T) {
 			must(t, state.Close())
 		}
 		fs := errfs.Wrap(mem, hook(crashCheck))
-		state.fs = fs
+		state, _ := openState(t, fs, boot1)
 		must(t, CreateGroup(logConfig(fs, state, 1), snap))
 		ended = true
 		crashCheck(errfs.Op{Path: "the end"})
@@ -449,7 +452,7 @@ func TestFailedRecoveryPointWriteIsFatal(t *testing.T) {
 
 // threeEntries creates a group whose log holds an empty entry and two batches, without a recovery
 // point.
-func threeEntries(t *testing.T, fs *memfs.FS, state *StateFile) {
+func threeEntries(t *testing.T, fs *memfs.FS, state *statefile.File) {
 	t.Helper()
 	l := newLog(t, fs, state, 1)
 	_, err := state.SetVote(1, 2, uint64(logReplica))
@@ -515,9 +518,9 @@ func TestRestartReplaysFromNewestSnapshot(t *testing.T) {
 	must(t, l.segments.Append([]seglog.Entry{{Kind: seglog.KindBatch, Term: 2, Data: storedBatch(1, 2, "second")}}))
 	must(t, l.segments.Sync())
 	cfg := logConfig(fs, state, 1)
-	must(t, l.AddSnapshot(Snapshot{
+	must(t, l.AddSnapshot(snapshot.Snapshot{
 		Cluster: cfg.Identity.Cluster, Group: 1, Index: 3, Term: 2, NextOffset: 1,
-		Members: Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("later"),
+		Members: snapshot.Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("later"),
 	}))
 	must(t, l.Close())
 	for _, commit := range []seglog.Index{3, 4} {

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -100,7 +102,7 @@ func followUntilError(t *testing.T, injector *errfs.Index, wal bool) {
 // The process crashes during a truncation or install, and the machine crashes while the next
 // process resumes it.
 func TestFollowerSurvivesCrashWhileResumingIntent(t *testing.T) {
-	seen := map[intent]int{}
+	seen := map[statefile.IntentKind]int{}
 	for seed := range uint64(*groupSeeds) {
 		mem := newStateFS(t)
 		var c *followerScript
@@ -126,7 +128,7 @@ func TestFollowerSurvivesCrashWhileResumingIntent(t *testing.T) {
 
 // resumeWithCrashes opens a group, simulates crashes before each modifying operation, and returns
 // the intent that was pending.
-func resumeWithCrashes(t *testing.T, c *followerScript, disk *memfs.FS) (intent, bool) {
+func resumeWithCrashes(t *testing.T, c *followerScript, disk *memfs.FS) (statefile.IntentKind, bool) {
 	t.Helper()
 	checking := false
 	cfg := c.cfg
@@ -143,16 +145,16 @@ func resumeWithCrashes(t *testing.T, c *followerScript, disk *memfs.FS) (intent,
 	}))
 	state, report, err := openReplayed(cfg.FS, boot1)
 	must(t, err)
-	active, pending := state.pendingIntent(1)
+	active, pending := state.Pending(1)
 	cfg.State, cfg.SameBoot = state, report.SameBoot
-	if i := Inspect(cfg); i.Err != nil || i.Salvageable || i.PendingIntent != intentNames[active.intent] {
+	if i := Inspect(cfg); i.Err != nil || i.Salvageable || i.PendingIntent != intentNames[active.Kind] {
 		t.Fatalf("Inspect = %+v, want only the pending intent", i)
 	}
 	l, _, err := OpenGroup(cfg)
 	must(t, err)
 	must(t, l.Close())
 	must(t, state.Close())
-	return active.intent, pending
+	return active.Kind, pending
 }
 
 // Snapshots are written and segments dropped in the background during an install.
@@ -166,7 +168,7 @@ func TestInstallRacesWithBackgroundSnapshots(t *testing.T) {
 		}
 		c.applied = c.now.last()
 		c.log.Applied(c.applied)
-		var snapshots []Snapshot
+		var snapshots []snapshot.Snapshot
 		for _, s := range c.log.Segments().Segments()[1:] {
 			snapshots = append(snapshots, c.snap(c.now, s.First-1))
 		}
@@ -186,7 +188,7 @@ func TestInstallRacesWithBackgroundSnapshots(t *testing.T) {
 			}
 		})
 		installed := c.snapshot(c.applied)
-		c.submit(installed.toRaft(), nil)
+		c.submit(installed.ToRaft(), nil)
 		for c.flush.Step() {
 		}
 		c.log.Restored(installed)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -87,11 +88,11 @@ func newFollowerScript(t testing.TB, seed uint64, mem *memfs.FS, fsys vfs.FS) *f
 	return c
 }
 
-func (c *followerScript) snap(b branch, index seglog.Index) Snapshot {
+func (c *followerScript) snap(b branch, index seglog.Index) snapshot.Snapshot {
 	s := b.at(index)
-	return Snapshot{
+	return snapshot.Snapshot{
 		Cluster: c.cfg.Identity.Cluster, Group: 1, Index: index, Term: batch.Term(s.term),
-		Members:  Members{Voters: []uint64{uint64(logReplica), uint64(logReplica) + 1<<32, uint64(logReplica) + 2<<32}},
+		Members:  snapshot.Members{Voters: []uint64{uint64(logReplica), uint64(logReplica) + 1<<32, uint64(logReplica) + 2<<32}},
 		LogStart: s.logStart, NextOffset: s.nextOffset, Body: s.body,
 	}
 }
@@ -158,7 +159,7 @@ func (c *followerScript) step(boot [16]byte) error {
 			return err
 		}
 		for {
-			if err := c.open(boot); !errors.Is(err, ErrDiskFull) {
+			if err := c.open(boot); !errors.Is(err, vfs.ErrDiskFull) {
 				return err
 			}
 			c.onFull()
@@ -169,7 +170,7 @@ func (c *followerScript) step(boot [16]byte) error {
 // write submits a few messages and flushes them.
 func (c *followerScript) write() error {
 	low, applied := c.now.last(), c.applied
-	var restored []Snapshot
+	var restored []snapshot.Snapshot
 	c.responses, c.expected, c.lastIsResponseOnly = nil, nil, false
 	for range c.rng.IntN(3) + 1 {
 		if c.rng.IntN(5) == 0 {
@@ -180,7 +181,7 @@ func (c *followerScript) write() error {
 		switch kind := c.rng.IntN(12); {
 		case kind == 0:
 			snap := c.snapshot(max(applied, c.applied))
-			snapshot, restored = snap.toRaft(), append(restored, snap)
+			snapshot, restored = snap.ToRaft(), append(restored, snap)
 			applied, low, from = snap.Index, snap.Index, snap.Index+1
 			c.possible = append(c.possible, possible{c.now, low})
 		case kind < 5 && c.now.last() > applied:
@@ -242,7 +243,7 @@ func (c *followerScript) checkResponses() error {
 
 // snapshot returns a snapshot beyond the applied index, from a log that this replica does not know,
 // and makes it the expected log.
-func (c *followerScript) snapshot(applied seglog.Index) Snapshot {
+func (c *followerScript) snapshot(applied seglog.Index) snapshot.Snapshot {
 	c.installs++
 	leader := c.now.before(applied + 1)
 	for range c.rng.IntN(8) + 1 {
@@ -317,7 +318,7 @@ func (c *followerScript) apply() error {
 			if err == nil {
 				break
 			}
-			if !errors.Is(err, ErrDiskFull) {
+			if !errors.Is(err, vfs.ErrDiskFull) {
 				return err
 			}
 			c.onFull()
@@ -350,7 +351,7 @@ func (c *followerScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) 
 	if len(found.CorruptSnapshots) > 0 {
 		t.Fatalf("corrupt snapshots = %v, want none", found.CorruptSnapshots)
 	}
-	if _, pending := state.pendingIntent(1); pending {
+	if _, pending := state.Pending(1); pending {
 		t.Fatal("an intent is still pending")
 	}
 	is := c.whichLog(t, l)

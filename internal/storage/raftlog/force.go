@@ -9,6 +9,9 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // ForcedTermJump puts a forced log's term above those that the lost replicas can have reached, so
@@ -36,7 +39,7 @@ func ForceSoleVoter(cfg Config, seen batch.Term) error {
 		err = force(cfg, max(l.hard.GetTerm(), uint64(max(seen, 0)))+ForcedTermJump)
 	}
 	if err != nil {
-		return fmt.Errorf("force group %d to one voter: %w", l.group, asFull(err))
+		return fmt.Errorf("force group %d to one voter: %w", l.group, vfs.WrapDiskFull(err))
 	}
 	return nil
 }
@@ -45,7 +48,7 @@ func force(cfg Config, term uint64) error {
 	if term >= math.MaxInt32-1 {
 		return fmt.Errorf("term %d leaves no room for an election: terms have 31 bits", term)
 	}
-	err := cfg.State.record(stateRecord{recordType: recordIntent, group: cfg.Identity.Group, intent: intentForce, term: term})
+	err := cfg.State.Begin(statefile.Intent{Kind: statefile.IntentForce, Term: term}, cfg.Identity.Group)
 	if err != nil {
 		return err
 	}
@@ -56,7 +59,7 @@ func force(cfg Config, term uint64) error {
 // prefix of the entries, after which the next one continues from the membership that it finds.
 func executeForce(cfg Config, term batch.Term) error {
 	group := cfg.Identity.Group
-	err := cfg.State.record(stateRecord{recordType: recordVote, group: group, term: uint64(term), vote: uint64(cfg.Identity.Replica)})
+	err := enterTerm(cfg, uint64(term))
 	if err != nil {
 		return err
 	}
@@ -74,8 +77,7 @@ func executeForce(cfg Config, term batch.Term) error {
 	if err = errors.Join(err, l.segments.Close()); err != nil {
 		return err
 	}
-	return cfg.State.record(recoveryPointRecord(group, end), stateRecord{recordType: recordCommit, group: group, index: end.Index},
-		stateRecord{recordType: recordDone, group: group})
+	return cfg.State.FinishForce(group, end)
 }
 
 // appendForced durably appends the entries that begin the term and remove the other members.
@@ -109,7 +111,7 @@ func AppendCommand(cfg Config, command []byte) error {
 		err = l.segments.Sync()
 	}
 	if err = errors.Join(err, l.Close()); err != nil {
-		return fmt.Errorf("append to group %d: %w", l.group, asFull(err))
+		return fmt.Errorf("append to group %d: %w", l.group, vfs.WrapDiskFull(err))
 	}
 	return nil
 }
@@ -118,7 +120,7 @@ func AppendCommand(cfg Config, command []byte) error {
 type End struct {
 	Index   seglog.Index
 	Term    batch.Term
-	Members Members
+	Members snapshot.Members
 }
 
 // ReadEnd returns the end of the log of a Raft group that is not open. It changes nothing.
@@ -129,7 +131,7 @@ func ReadEnd(cfg Config) (last End, _ error) {
 		if e.Kind != seglog.KindConfChangeV2 {
 			return nil
 		}
-		change, err := DecodeChange(e.Data)
+		change, err := snapshot.DecodeChange(e.Data)
 		changes = append(changes, change)
 		return err
 	})
@@ -137,6 +139,6 @@ func ReadEnd(cfg Config) (last End, _ error) {
 		return End{}, err
 	}
 	last.Index, last.Term = snap.Index+last.Index, max(snap.Term, last.Term)
-	last.Members, err = snap.Members.afterAll(changes)
+	last.Members, err = membersAfter(snap.Members, changes)
 	return last, err
 }

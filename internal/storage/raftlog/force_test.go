@@ -39,7 +39,7 @@ func TestForceSurvivesEveryCrash(t *testing.T) {
 			must(t, err)
 			end, err := l.segments.Entry(last)
 			must(t, err)
-			if !members.only(uint64(logReplica)) || l.hard.GetTerm() != 1007 || l.hard.GetCommit() != uint64(last) ||
+			if !members.IsOnly(uint64(logReplica)) || l.hard.GetTerm() != 1007 || l.hard.GetCommit() != uint64(last) ||
 				end.Term != 1007 || end.Kind != seglog.KindRaiseWatermarks {
 				t.Fatalf("%d steps, before %v: members %+v, state %v, entry %d is %+v", steps, op, members, l.hard, last, end)
 			}

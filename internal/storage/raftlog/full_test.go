@@ -15,6 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
@@ -91,8 +92,8 @@ func (e *events) events() Events {
 	return Events{
 		Fatal: func(err error) { e.t.Errorf("unexpected Fatal(%v)", err) },
 		Full: func(err error) {
-			if !errors.Is(err, ErrDiskFull) || !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "group") {
-				e.t.Errorf("Full(%v), want ErrDiskFull and ENOSPC with the group", err)
+			if !errors.Is(err, vfs.ErrDiskFull) || !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "group") {
+				e.t.Errorf("Full(%v), want vfs.ErrDiskFull and ENOSPC with the group", err)
 			}
 			e.mu.Lock()
 			e.full++
@@ -261,8 +262,8 @@ func TestCloseDoesNotWaitForDiskSpace(t *testing.T) {
 				if s.String() != want || f.Parked() != 0 {
 					t.Fatalf("sink = %v, want %s", s, want)
 				}
-				if s.failed != nil && !errors.Is(s.failed, ErrDiskFull) {
-					t.Fatalf("Failed(%v), want ErrDiskFull", s.failed)
+				if s.failed != nil && !errors.Is(s.failed, vfs.ErrDiskFull) {
+					t.Fatalf("Failed(%v), want vfs.ErrDiskFull", s.failed)
 				}
 				must(t, l.Close())
 				mem.SetCapacity(0)
@@ -354,7 +355,7 @@ func TestRollIsReportedAfterFullDisk(t *testing.T) {
 		w.flushing = []*pb.Message{
 			storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)), storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "a"))), nil,
 		}
-		for err = w.resumeFlush(); errors.Is(err, ErrDiskFull); err = w.resumeFlush() {
+		for err = w.resumeFlush(); errors.Is(err, vfs.ErrDiskFull); err = w.resumeFlush() {
 			if len(s.acked)+len(s.rolled) > 0 {
 				t.Fatalf("write %d: responded before the flush completed: %v", n, s)
 			}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // Gate keeps record batches from taking the last free space, which votes, other entries and
@@ -19,7 +20,7 @@ type gateState struct {
 	parked atomic.Bool // see BatchesParked
 }
 
-var errGateClosed = fmt.Errorf("%w: the remaining space is kept for votes, metadata and deletion", ErrDiskFull)
+var errGateClosed = fmt.Errorf("%w: the remaining space is kept for votes, metadata and deletion", vfs.ErrDiskFull)
 
 // appendGated appends entries like seglog.Log.Append, unless they include produced ones that
 // Config.Gate refuses.
@@ -43,8 +44,8 @@ func (l *Log) appendGated(entries []seglog.Entry) error {
 		return cmp.Or(l.segments.DiscardFailedWrite(), errGateClosed)
 	}
 	defer gate.EndWrite(bytes)
-	err := asFull(l.segments.Append(entries))
-	l.gate.parked.Store(errors.Is(err, ErrDiskFull))
+	err := vfs.WrapDiskFull(l.segments.Append(entries))
+	l.gate.parked.Store(errors.Is(err, vfs.ErrDiskFull))
 	return err
 }
 

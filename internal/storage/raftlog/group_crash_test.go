@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
@@ -85,7 +85,7 @@ func groupUntilError(t *testing.T, injector *errfs.Index, wal bool) {
 		if err != nil {
 			break
 		}
-		if err = c.step(boot1); err != nil && injector.Reached() && !errors.Is(err, seglog.ErrSync) {
+		if err = c.step(boot1); err != nil && injector.Reached() && !errors.Is(err, vfs.ErrSync) {
 			// AddSnapshot and DropBefore resume where they stopped.
 			if c.first > c.dropped {
 				must(t, c.log.DropBefore(c.first))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -70,11 +71,11 @@ func newGroupScript(t testing.TB, seed uint64, mem *memfs.FS, fs vfs.FS) *groupS
 }
 
 // snap returns the snapshot at index.
-func (c *groupScript) snap(index seglog.Index) Snapshot {
+func (c *groupScript) snap(index seglog.Index) snapshot.Snapshot {
 	s := c.states[index-1]
-	return Snapshot{
+	return snapshot.Snapshot{
 		Cluster: c.cfg.Identity.Cluster, Group: 1, Index: index, Term: batch.Term(s.term),
-		Members: Members{Voters: []uint64{uint64(logReplica)}}, LogStart: s.logStart, NextOffset: s.nextOffset, Body: s.body,
+		Members: snapshot.Members{Voters: []uint64{uint64(logReplica)}}, LogStart: s.logStart, NextOffset: s.nextOffset, Body: s.body,
 	}
 }
 
@@ -157,11 +158,11 @@ func (c *groupScript) flushAll(messages ...*pb.Message) error {
 	return c.failed
 }
 
-// repeat retries call while it fails with ErrDiskFull.
+// repeat retries call while it fails with vfs.ErrDiskFull.
 func (c *groupScript) repeat(call func() error) error {
 	for {
 		err := call()
-		if !errors.Is(err, ErrDiskFull) {
+		if !errors.Is(err, vfs.ErrDiskFull) {
 			return err
 		}
 		c.full++
@@ -298,7 +299,7 @@ func (c *groupScript) truncate(boot [16]byte) error {
 		return err
 	}
 	c.states = c.states[:from-1]
-	if _, pending := c.cfg.State.pendingIntent(1); pending {
+	if _, pending := c.cfg.State.Pending(1); pending {
 		return errors.New("intent is still pending after Truncate")
 	}
 	return errors.Join(c.close(), c.repeat(func() error { return c.open(boot) }))

@@ -8,12 +8,14 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 )
 
 // Inspection is the result of Inspect.
 type Inspection struct {
 	// State is the Raft group's entry in the state file.
-	State GroupState
+	State statefile.GroupState
 	// PendingIntent names the operation that a crash interrupted and the next startup completes:
 	// "truncate", "install", "delete", "force", "set aside", "give up" (DiscardCorrupt), or "".
 	PendingIntent string
@@ -51,38 +53,38 @@ type SnapshotInspection struct {
 	Path  string
 	Err   error // nil if the snapshot is valid
 
-	snap Snapshot
+	snap snapshot.Snapshot
 }
 
-var intentNames = map[intent]string{
-	intentTruncate: "truncate", intentInstall: "install", intentDelete: "delete", intentDiscard: "give up",
-	intentForce: "force", intentSetAside: "set aside",
+var intentNames = map[statefile.IntentKind]string{
+	statefile.IntentTruncate: "truncate", statefile.IntentInstall: "install", statefile.IntentDelete: "delete", statefile.IntentDiscard: "give up",
+	statefile.IntentForce: "force", statefile.IntentSetAside: "set aside",
 }
 
 // Inspect reports what OpenGroup would find in a Raft group that is not open. It changes nothing,
-// so the state file may come from ReadState.
+// so the state file may come from statefile.Read.
 func Inspect(cfg Config) Inspection {
 	var i Inspection
 	known, exists := cfg.State.Group(cfg.Identity.Group)
 	i.State = known
-	active, pending := cfg.State.pendingIntent(cfg.Identity.Group)
+	active, pending := cfg.State.Pending(cfg.Identity.Group)
 	if pending {
-		i.PendingIntent = intentNames[active.intent]
+		i.PendingIntent = intentNames[active.Kind]
 	}
 	if !exists || !known.Live {
 		i.Err = errors.New("node has no replica of this group")
 		return i
 	}
-	if pending && active.intent == intentInstall {
+	if pending && active.Kind == statefile.IntentInstall {
 		// The existing log will be removed whatever its state; only the received snapshot matters.
-		_, i.Err = readReceived(cfg, active.index)
+		_, i.Err = readReceived(cfg, active.Index)
 		return i
 	}
 	i.Err = i.readAll(cfg)
 	if i.Err != nil {
 		return i
 	}
-	if pending && active.intent == intentDiscard {
+	if pending && active.Kind == statefile.IntentDiscard {
 		i.LogStart = max(i.LogStart, logStartOfIntent(active))
 	}
 	found, err := findSnapshots(cfg)
@@ -99,7 +101,7 @@ func Inspect(cfg Config) Inspection {
 	if i.LacksStart {
 		first := i.Log.Segments[0]
 		i.Log.Findings = []seglog.Finding{{
-			File: snapshotPath(cfg.Dir, first.First-1), Offset: -1, Detail: "no valid snapshot precedes the first records of the log",
+			File: snapshot.Path(cfg.Dir, first.First-1), Offset: -1, Detail: "no valid snapshot precedes the first records of the log",
 		}}
 	}
 	if i.interrupted != nil {
@@ -110,7 +112,7 @@ func Inspect(cfg Config) Inspection {
 
 // readAll reads the loss file, the snapshots, the prefix and the log.
 func (i *Inspection) readAll(cfg Config) error {
-	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
+	indexes, err := snapshot.List(cfg.FS, cfg.Dir)
 	if err == nil {
 		i.interrupted, err = readLossFile(cfg)
 	}
@@ -126,7 +128,7 @@ func (i *Inspection) readAll(cfg Config) error {
 		if len(snap.Keys) > 0 && err == nil {
 			i.KeyState, i.hasKeys, snap.Keys = snap.Keys, true, nil
 		}
-		i.Snapshots = append(i.Snapshots, SnapshotInspection{Index: index, Path: snapshotPath(cfg.Dir, index), Err: err, snap: snap})
+		i.Snapshots = append(i.Snapshots, SnapshotInspection{Index: index, Path: snapshot.Path(cfg.Dir, index), Err: err, snap: snap})
 	}
 	if err := i.readPrefix(cfg); err != nil {
 		return err
@@ -144,7 +146,7 @@ func (i *Inspection) readAll(cfg Config) error {
 
 // checkOpenable returns the error that OpenGroup would return for the segments if snap were the
 // newest valid snapshot.
-func (i *Inspection) checkOpenable(cfg Config, snap Snapshot) error {
+func (i *Inspection) checkOpenable(cfg Config, snap snapshot.Snapshot) error {
 	found := logSummary{term: snap.Term, logStart: snap.LogStart, cleanPoint: i.Prefix.CleanPoint, keysEnd: i.Prefix.KeysEnd}
 	if i.Prefix.ManifestLost { // which is an error already, and no reason to change the log
 		found.keysEnd = snap.KeysNeeded
@@ -174,7 +176,7 @@ func firstFinding(log seglog.Inspection) error {
 
 // inspectFrom inspects the log as OpenGroup would read it from snap. It visits the entries after
 // snap in order, up to the end or the first corruption.
-func inspectFrom(cfg Config, snap Snapshot, visit func(seglog.Entry) error) (seglog.Inspection, error) {
+func inspectFrom(cfg Config, snap snapshot.Snapshot, visit func(seglog.Entry) error) (seglog.Inspection, error) {
 	known, _ := cfg.State.Group(cfg.Identity.Group)
 	next := snap.Index + 1
 	return seglog.Inspect(cfg.segments(), seglog.OpenOptions{
@@ -192,14 +194,14 @@ func inspectFrom(cfg Config, snap Snapshot, visit func(seglog.Entry) error) (seg
 // ReadGroup returns the newest valid snapshot of a Raft group that is not open, and calls visit
 // with the entries after it in order, up to the first corruption. visit gets the header of a batch
 // or the whole payload of a frame, valid only during the call; an error from it aborts the read.
-// ReadGroup changes nothing, so the state file may come from ReadState.
-func ReadGroup(cfg Config, visit func(seglog.Entry) error) (Snapshot, error) {
+// ReadGroup changes nothing, so the state file may come from statefile.Read.
+func ReadGroup(cfg Config, visit func(seglog.Entry) error) (snapshot.Snapshot, error) {
 	found, err := findSnapshots(cfg)
 	if err == nil {
 		_, err = inspectFrom(cfg, found.newest, visit)
 	}
 	if err != nil {
-		return Snapshot{}, fmt.Errorf("read group %d: %w", cfg.Identity.Group, err)
+		return snapshot.Snapshot{}, fmt.Errorf("read group %d: %w", cfg.Identity.Group, err)
 	}
 	return found.newest, nil
 }

@@ -9,6 +9,9 @@ import (
 
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // receivedSuffix marks a snapshot from another replica until it is installed, so that startup does
@@ -16,7 +19,7 @@ import (
 const receivedSuffix = ".arrived"
 
 func receivedPath(dir string, index seglog.Index) string {
-	return snapshotPath(dir, index) + receivedSuffix
+	return snapshot.Path(dir, index) + receivedSuffix
 }
 
 // install durably replaces the log with an empty one after snapshot b, and the prefix with that of
@@ -25,9 +28,9 @@ func receivedPath(dir string, index seglog.Index) string {
 //
 // It first writes b and its manifest under names that startup ignores, leaving the old log intact.
 // Once the intent is durable b is authoritative, and OpenGroup finishes the work after a crash.
-// After ErrDiskFull, repeat the call before any other write: it reuses the stored b, or writes it
+// After vfs.ErrDiskFull, repeat the call before any other write: it reuses the stored b, or writes it
 // again if it is missing or corrupt.
-func (l *Log) install(b Snapshot) error {
+func (l *Log) install(b snapshot.Snapshot) error {
 	if err := l.snapshots.lockFiles(); err != nil {
 		// AddSnapshot and DropBefore wait, and then find nothing to change
 		return err
@@ -37,25 +40,20 @@ func (l *Log) install(b Snapshot) error {
 		return err
 	}
 	b.Manifest = nil
-	intentRecord := stateRecord{
-		recordType: recordIntent, group: l.group, intent: intentInstall, index: b.Index, term: uint64(b.Term),
-	}
-	active, pending := l.cfg.State.pendingIntent(l.group)
-	resuming := pending && active == intentRecord
+	intent := statefile.Intent{Kind: statefile.IntentInstall, Index: b.Index, Term: uint64(b.Term)}
+	active, pending := l.cfg.State.Pending(l.group)
+	resuming := pending && active == intent
 	if resuming {
 		_, err := readReceived(l.cfg, b.Index)
 		resuming = err == nil
 	}
 	if !resuming {
-		file, err := writeDurable(l.cfg.FS, l.cfg.Dir, receivedPath(l.cfg.Dir, b.Index), b.AppendTo(nil))
-		if err == nil {
-			err = file.Close()
-		}
+		err := vfs.WriteDurable(l.cfg.FS, l.cfg.Dir, receivedPath(l.cfg.Dir, b.Index), b.AppendTo(nil))
 		if err != nil {
 			return fmt.Errorf("write received snapshot: %w", err)
 		}
 	}
-	if err := l.cfg.State.record(intentRecord); err != nil {
+	if err := l.cfg.State.Begin(intent, l.group); err != nil {
 		return err
 	}
 	l.snapshots.reset(b.Index)
@@ -69,7 +67,7 @@ func (l *Log) install(b Snapshot) error {
 	if err := l.installing.Promote(); err != nil {
 		return err
 	}
-	if err := l.cfg.State.finishIntent(l.group, seglog.RecoveryPoint{}); err != nil {
+	if err := l.cfg.State.Finish(l.group, seglog.RecoveryPoint{}); err != nil {
 		return err
 	}
 	l.installing = nil
@@ -99,34 +97,30 @@ func executeInstall(cfg Config, index seglog.Index) error {
 	if err := segments.Close(); err != nil {
 		return err
 	}
-	return cfg.State.finishIntent(cfg.Identity.Group, seglog.RecoveryPoint{})
+	return cfg.State.Finish(cfg.Identity.Group, seglog.RecoveryPoint{})
 }
 
 // readReceived reads the snapshot of a started install, under its temporary or its final name.
-func readReceived(cfg Config, index seglog.Index) (Snapshot, error) {
+func readReceived(cfg Config, index seglog.Index) (snapshot.Snapshot, error) {
 	snap, err := decodeReceived(cfg, index)
 	if errors.Is(err, fs.ErrNotExist) {
 		snap, err = readGroupSnapshot(cfg, index)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		err = &SnapshotCorruptionError{Path: snapshotPath(cfg.Dir, index), Detail: "missing while its install is pending"}
+		err = &snapshot.CorruptionError{Path: snapshot.Path(cfg.Dir, index), Detail: "missing while its install is pending"}
 	}
 	return snap, err
 }
 
-func decodeReceived(cfg Config, index seglog.Index) (Snapshot, error) {
+func decodeReceived(cfg Config, index seglog.Index) (snapshot.Snapshot, error) {
 	path := receivedPath(cfg.Dir, index)
 	file, err := cfg.FS.Open(path)
 	if err != nil {
-		return Snapshot{}, fmt.Errorf("read received snapshot: %w", err)
+		return snapshot.Snapshot{}, fmt.Errorf("read received snapshot: %w", err)
 	}
-	b, err := readSnapshotBytes(file, path)
-	if err = errors.Join(err, file.Close()); err != nil {
-		return Snapshot{}, fmt.Errorf("read snapshot %s: %w", path, err)
-	}
-	snap, err := DecodeSnapshot(path, b)
+	snap, err := snapshot.ReadAndClose(file, path)
 	if err == nil && (snap.Cluster != cfg.Identity.Cluster || snap.Group != cfg.Identity.Group || snap.Index != index) {
-		err = &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf(
+		err = &snapshot.CorruptionError{Path: path, Detail: fmt.Sprintf(
 			"belongs to cluster %x group %d index %d", snap.Cluster, snap.Group, snap.Index)}
 	}
 	return snap, err
@@ -135,7 +129,7 @@ func decodeReceived(cfg Config, index seglog.Index) (Snapshot, error) {
 // promoteReceived durably gives the received snapshot its final name and removes all other
 // snapshots, newest first. It removes nothing if the snapshot is missing under both names.
 func promoteReceived(cfg Config, index seglog.Index) error {
-	err := cfg.FS.Rename(receivedPath(cfg.Dir, index), snapshotPath(cfg.Dir, index))
+	err := cfg.FS.Rename(receivedPath(cfg.Dir, index), snapshot.Path(cfg.Dir, index))
 	if errors.Is(err, fs.ErrNotExist) { // it should already have its final name
 		_, err = readGroupSnapshot(cfg, index)
 	}
@@ -145,7 +139,7 @@ func promoteReceived(cfg Config, index seglog.Index) error {
 	if err := syncDir(cfg); err != nil {
 		return err
 	}
-	others, err := ListSnapshots(cfg.FS, cfg.Dir)
+	others, err := snapshot.List(cfg.FS, cfg.Dir)
 	if err != nil {
 		return err
 	}
@@ -153,7 +147,7 @@ func promoteReceived(cfg Config, index seglog.Index) error {
 		if other == index {
 			continue
 		}
-		if err := cfg.FS.Remove(snapshotPath(cfg.Dir, other)); err != nil {
+		if err := cfg.FS.Remove(snapshot.Path(cfg.Dir, other)); err != nil {
 			return fmt.Errorf("remove snapshot: %w", err)
 		}
 	}
@@ -163,7 +157,7 @@ func promoteReceived(cfg Config, index seglog.Index) error {
 // syncDir makes the entries of a Raft group's directory durable.
 func syncDir(cfg Config) error {
 	if err := cfg.FS.SyncDir(cfg.Dir); err != nil {
-		return fmt.Errorf("sync directory %s: %w: %w", filepath.Base(cfg.Dir), seglog.ErrSync, err)
+		return fmt.Errorf("sync directory %s: %w: %w", filepath.Base(cfg.Dir), vfs.ErrSync, err)
 	}
 	return nil
 }

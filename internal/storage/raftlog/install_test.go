@@ -9,6 +9,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -18,9 +20,9 @@ import (
 type parkedInstall struct {
 	*followerScript
 	mem       *memfs.FS
-	snapshots []Snapshot // one per later segment, ascending
-	armed     bool       // the snapshot was submitted
-	ended     bool       // the snapshot is installed
+	snapshots []snapshot.Snapshot // one per later segment, ascending
+	armed     bool                // the snapshot was submitted
+	ended     bool                // the snapshot is installed
 }
 
 func newParkedInstall(t *testing.T, seed uint64, injector errfs.Injector) *parkedInstall {
@@ -60,7 +62,7 @@ func (p *parkedInstall) runBackgroundWork(t *testing.T, what int) {
 	t.Helper()
 	b := p.snapshots[min(what, len(p.snapshots)-1)]
 	err := p.log.AddSnapshot(b)
-	for errors.Is(err, ErrDiskFull) {
+	for errors.Is(err, vfs.ErrDiskFull) {
 		err = p.log.AddSnapshot(b)
 	}
 	must(t, err)
@@ -79,14 +81,14 @@ func (p *parkedInstall) install(t *testing.T) {
 	installed := p.snapshot(p.applied)
 	p.possible = append(p.possible, possible{p.now, installed.Index})
 	p.armed = true
-	p.submit(installed.toRaft(), nil)
+	p.submit(installed.ToRaft(), nil)
 	for p.flush.Step() {
 	}
 	p.ended = true
 	must(t, p.failed)
 	p.possible = p.possible[1:]
 	p.log.Restored(installed)
-	if _, err := ReadSnapshot(p.mem, snapshotPath(p.cfg.Dir, installed.Index)); err != nil {
+	if _, err := snapshot.Read(p.mem, snapshot.Path(p.cfg.Dir, installed.Index)); err != nil {
 		t.Fatalf("acknowledged snapshot is not on disk: %v", err)
 	}
 	if _, err := p.log.Snapshot(); err != nil {
@@ -156,7 +158,7 @@ func TestParkedInstallRewritesLostSnapshot(t *testing.T) {
 				p = newParkedInstall(t, 7, injectEachIf(func(op errfs.Op) error {
 					arrived = arrived || op.Kind == errfs.OpRename
 					atIntent := arrived && op.Kind == errfs.OpWrite && strings.HasPrefix(op.Path, stateDir+"/state")
-					atRemove := op.Kind == errfs.OpRemove && strings.HasSuffix(op.Path, snapshotSuffix)
+					atRemove := op.Kind == errfs.OpRemove && strings.HasSuffix(op.Path, snapshot.Suffix)
 					if full && (suffix != "" && atIntent || suffix == "" && atRemove) {
 						return syscall.ENOSPC
 					}
@@ -164,7 +166,7 @@ func TestParkedInstallRewritesLostSnapshot(t *testing.T) {
 				}))
 				p.onFull = func() {
 					full = false
-					corruptByte(t, p, snapshotPath(p.cfg.Dir, p.now.first)+suffix)
+					corruptByte(t, p, snapshot.Path(p.cfg.Dir, p.now.first)+suffix)
 				}
 				p.install(t)
 				if p.full != 1 {
@@ -177,12 +179,12 @@ func TestParkedInstallRewritesLostSnapshot(t *testing.T) {
 
 func TestPromoteMissingSnapshotRemovesNothing(t *testing.T) {
 	p := newParkedInstall(t, 7, injectEachIf(func(errfs.Op) error { return nil }))
-	before, err := ListSnapshots(p.mem, p.cfg.Dir)
+	before, err := snapshot.List(p.mem, p.cfg.Dir)
 	must(t, err)
 	if err := promoteReceived(p.cfg, p.applied+seglog.Index(3)); err == nil {
 		t.Fatal("promoteReceived succeeded without a snapshot")
 	}
-	after, err := ListSnapshots(p.mem, p.cfg.Dir)
+	after, err := snapshot.List(p.mem, p.cfg.Dir)
 	if must(t, err); len(after) != len(before) || len(before) < 3 {
 		t.Fatalf("snapshots changed from %v to %v", before, after)
 	}

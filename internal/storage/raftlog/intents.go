@@ -7,31 +7,33 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // resumeIntent executes a pending intent that must complete before the log is opened. A pending
 // truncation is only noted, for finishTruncate.
 func (l *Log) resumeIntent() error {
-	active, pending := l.cfg.State.pendingIntent(l.group)
+	active, pending := l.cfg.State.Pending(l.group)
 	switch {
 	case !pending:
 		return nil
-	case active.intent == intentDiscard:
-		return executeDiscard(l.cfg, active.index)
-	case active.intent == intentInstall:
-		return executeInstall(l.cfg, active.index)
-	case active.intent == intentForce:
-		return executeForce(l.cfg, batch.Term(active.term))
-	case active.intent.endsReplica():
+	case active.Kind == statefile.IntentDiscard:
+		return executeDiscard(l.cfg, active.Index)
+	case active.Kind == statefile.IntentInstall:
+		return executeInstall(l.cfg, active.Index)
+	case active.Kind == statefile.IntentForce:
+		return executeForce(l.cfg, batch.Term(active.Term))
+	case active.Kind.EndsReplica():
 		return fmt.Errorf("group is being deleted: %w", fs.ErrNotExist)
 	}
-	l.truncateFrom = active.index
+	l.truncateFrom = active.Index
 	return nil
 }
 
 // Truncate durably removes the entries from index from on, which must be neither applied nor
 // covered by a snapshot. A crash or error leaves an intent for the next OpenGroup, and the log must
-// not be used until then, except that the call may be retried after ErrDiskFull. The log must have
+// not be used until then, except that the call may be retried after vfs.ErrDiskFull. The log must have
 // no Writer.
 func (l *Log) Truncate(from seglog.Index) error {
 	invariant.Check(from > l.applied, "truncation of group %d at applied index %d", l.group, from)
@@ -44,20 +46,20 @@ func (l *Log) Truncate(from seglog.Index) error {
 		err = l.finishTruncate()
 	}
 	if err != nil {
-		return fmt.Errorf("truncate group %d at entry %d: %w", l.group, from, asFull(err))
+		return fmt.Errorf("truncate group %d at entry %d: %w", l.group, from, vfs.WrapDiskFull(err))
 	}
 	return nil
 }
 
 // truncateWithIntent durably removes the entries from index from on and moves the recovery point to
 // the new end. The caller owns the log's writes and has canceled any scheduled recovery point. A
-// crash leaves a pending intent. After ErrDiskFull, repeat the call before any other write.
+// crash leaves a pending intent. After vfs.ErrDiskFull, repeat the call before any other write.
 func (l *Log) truncateWithIntent(from seglog.Index) error {
 	state, _ := l.cfg.State.Group(l.group)
 	newest := l.snapshots.newest()
 	invariant.Check(from > newest && from > state.Commit,
 		"truncation of group %d from entry %d conflicts with snapshot index %d or recorded commit index %d", l.group, from, newest, state.Commit)
-	err := l.cfg.State.record(stateRecord{recordType: recordIntent, group: l.group, intent: intentTruncate, index: from})
+	err := l.cfg.State.Begin(statefile.Intent{Kind: statefile.IntentTruncate, Index: from}, l.group)
 	if err != nil {
 		return err
 	}
@@ -75,7 +77,7 @@ func (l *Log) executeTruncate(from seglog.Index) error {
 	if err != nil {
 		return err
 	}
-	return l.cfg.State.finishIntent(l.group, l.segments.End())
+	return l.cfg.State.Finish(l.group, l.segments.End())
 }
 
 // finishTruncate executes a pending truncation, if any, and applies it to the ring.

@@ -3,7 +3,6 @@ package raftlog
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"slices"
 	"strings"
@@ -14,6 +13,9 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -21,14 +23,14 @@ import (
 func deleteOne(cfg Config) error { return DeleteGroups(context.Background(), []Config{cfg})[0] }
 
 // deleted checks that only the tombstone of group 1 remains.
-func deleted(t testing.TB, disk *memfs.FS, state *StateFile) {
+func deleted(t testing.TB, disk *memfs.FS, state *statefile.File) {
 	t.Helper()
 	if _, err := disk.List(logConfig(disk, state, 1).Dir); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("List of the directory = %v, want fs.ErrNotExist", err)
 	}
-	wantGroup(t, state, 1, GroupState{Replica: logReplica})
-	if len(state.deleting()) > 0 {
-		t.Fatalf("pending deletions = %v, want none", state.deleting())
+	wantGroup(t, state, 1, statefile.GroupState{Replica: logReplica})
+	if len(deleting(state)) > 0 {
+		t.Fatalf("pending deletions = %v, want none", deleting(state))
 	}
 	names, err := disk.List("groups/c")
 	must(t, err)
@@ -59,7 +61,7 @@ func TestDeleteSurvivesEveryCrash(t *testing.T) {
 		cfg := c.cfg
 		cfg.FS, cfg.State, cfg.SameBoot = disk, state, report.SameBoot
 		known, _ := state.Group(1)
-		switch pending := state.deleting(); {
+		switch pending := deleting(state); {
 		case !known.Live:
 			seen["deleted"] = true
 		case ended:
@@ -136,7 +138,7 @@ func TestDeleteCanBeRetriedAfterEveryError(t *testing.T) {
 			}
 			if err = deleteOne(cfg); err == nil {
 				deleted(t, mem, cfg.State)
-			} else if errors.Is(err, ErrDiskFull) {
+			} else if errors.Is(err, vfs.ErrDiskFull) {
 				t.Fatalf("%s, retry: %v", injector, err)
 			}
 			disk := mem.KillClone()
@@ -198,8 +200,7 @@ func TestTruncationIsFinishedAtOpen(t *testing.T) {
 		for c.last() < from+3 {
 			must(t, c.write())
 		}
-		intent := stateRecord{recordType: recordIntent, group: 1, intent: intentTruncate, index: from}
-		must(t, c.cfg.State.record(intent))
+		must(t, c.cfg.State.Begin(statefile.Intent{Kind: statefile.IntentTruncate, Index: from}, 1))
 		must(t, c.log.Close())
 		must(t, c.cfg.State.Close())
 		must(t, c.open(boot1))
@@ -210,7 +211,7 @@ func TestTruncationIsFinishedAtOpen(t *testing.T) {
 		if known, _ := c.cfg.State.Group(1); known.RecoveryPoint.Index >= from {
 			t.Fatalf("recovery point = %+v, want it below the truncation", known.RecoveryPoint)
 		}
-		if _, pending := c.cfg.State.pendingIntent(1); pending {
+		if _, pending := c.cfg.State.Pending(1); pending {
 			t.Fatal("intent is still pending")
 		}
 		must(t, c.log.Truncate(from)) // beyond the end
@@ -218,55 +219,6 @@ func TestTruncationIsFinishedAtOpen(t *testing.T) {
 		must(t, c.write())
 		must(t, c.close())
 	}
-}
-
-// A rewrite keeps pending intents under new sequences, and they can still be finished.
-func TestIntentsSurviveStateRewrite(t *testing.T) {
-	mem := newStateFS(t)
-	s := createState(t, mem)
-	for g := range seglog.GroupID(4) {
-		must(t, s.CreateReplica(g, 70, 1))
-	}
-	must(t, s.record(stateRecord{recordType: recordIntent, group: 1, intent: intentTruncate, index: 9}))
-	must(t, s.record(stateRecord{recordType: recordIntent, group: 2, intent: intentDelete}))
-	must(t, s.record(stateRecord{recordType: recordIntent, group: 3, intent: intentDiscard, index: 7}))
-	before := stateGroups(s)
-	for range 2 {
-		s.rewrite()
-		must(t, s.err)
-		if s.table.live != s.end {
-			t.Fatalf("live size %d, rewritten size %d", s.table.live, s.end)
-		}
-		must(t, s.Close())
-		s, _ = openState(t, mem, boot1)
-		if after := stateGroups(s); fmt.Sprint(after) != fmt.Sprint(before) {
-			t.Fatalf("groups changed from %v to %v", before, after)
-		}
-	}
-	wantPanic(t, "second intent while one is pending", func() {
-		s, _ := openState(t, mem.KillClone(), boot1)
-		_ = s.record(stateRecord{recordType: recordIntent, group: 1, intent: intentDiscard, index: 9})
-	})
-	s.rewrite()
-	must(t, s.finishIntent(1, seglog.RecoveryPoint{})) // under its new sequence
-	openState(t, mem.KillClone(), boot1)
-	must(t, s.finishIntent(1, seglog.RecoveryPoint{})) // again
-	// replaces the pending intent
-	must(t, s.record(stateRecord{recordType: recordIntent, group: 3, intent: intentDelete}))
-	if got := s.deleting(); !slices.Equal(got, []seglog.GroupID{2, 3}) {
-		t.Fatalf("pending deletions = %v, want [2 3]", got)
-	}
-	tombstone := stateRecord{recordType: recordReplica, group: 2, replica: 70, life: replicaDeleted}
-	must(t, s.record(tombstone))
-	must(t, s.record(tombstone)) // again
-	s.rewrite()
-	must(t, s.Close())
-	s, _ = openState(t, mem, boot1)
-	if _, pending := s.pendingIntent(1); pending || !slices.Equal(s.deleting(), []seglog.GroupID{3}) {
-		t.Fatalf("%v", stateGroups(s))
-	}
-	wantGroup(t, s, 2, GroupState{Replica: 70})
-	must(t, s.Close())
 }
 
 // CreateGroup hits a full disk at each operation and is retried as documented.
@@ -287,13 +239,13 @@ func TestCreateGroupCanBeRetriedAfterFullDisk(t *testing.T) {
 			state := createState(t, fs)
 			armed = true
 			cfg := logConfig(fs, state, 1)
-			snap := Snapshot{
+			snap := snapshot.Snapshot{
 				Cluster: cfg.Identity.Cluster, Group: 1, Index: 1, Term: 1,
-				Members: Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
+				Members: snapshot.Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
 			}
 			err := CreateGroup(cfg, snap)
 			armed = false
-			if injector.Reached() && !errors.Is(err, ErrDiskFull) {
+			if injector.Reached() && !errors.Is(err, vfs.ErrDiskFull) {
 				t.Fatalf("%s: %v", injector, err)
 			}
 			if _, exists := state.Group(1); !exists {

@@ -11,6 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // This file keeps the key runs of a Raft group that is not open in step with its records. A key that
@@ -34,7 +36,7 @@ type keyPlan struct {
 
 // planKeys plans the key runs for a log that keeps the entries of run and is replayed from snap. The
 // records at the ascending offsets in lost are gone, and no run has the keys of those in missing.
-func (i *Inspection) planKeys(run seglog.Run, snap Snapshot, lost, missing []OffsetRange) (p keyPlan) {
+func (i *Inspection) planKeys(run seglog.Run, snap snapshot.Snapshot, lost, missing []OffsetRange) (p keyPlan) {
 	found, end := i.Prefix, run.NextOffset
 	if !i.hasKeys && found.KeysEnd == 0 {
 		return p
@@ -132,7 +134,7 @@ func withoutKeys(keys *prefix.Keys, run *prefix.Run, removed []OffsetRange) (fil
 }
 
 // runOf returns the run of entries that follows a snapshot.
-func (i *Inspection) runOf(snap Snapshot) seglog.Run {
+func (i *Inspection) runOf(snap snapshot.Snapshot) seglog.Run {
 	for _, run := range i.Log.Runs {
 		if run.First <= snap.Index+1 && snap.Index < run.Next {
 			return run
@@ -153,7 +155,7 @@ func PatchKeyRuns(ctx context.Context, cfg Config, rows KeyRows, floor func([]by
 	if err == nil {
 		err = i.readPrefix(cfg)
 	}
-	if _, pending := cfg.State.pendingIntent(cfg.Identity.Group); err != nil || pending || len(i.Prefix.CorruptRuns) == 0 {
+	if _, pending := cfg.State.Pending(cfg.Identity.Group); err != nil || pending || len(i.Prefix.CorruptRuns) == 0 {
 		return 0, err
 	}
 	plan := keyPlan{needed: true, end: i.Prefix.KeysEnd, replayed: Subtract(i.corruptRuns(), []OffsetRange{{0, floor(found.newest.Keys)}})}
@@ -161,7 +163,7 @@ func PatchKeyRuns(ctx context.Context, cfg Config, rows KeyRows, floor func([]by
 		return 0, ErrKeysNotInLog
 	}
 	if err := guard(func() error { return i.salvage.RepairKeys(plan.rekey(ctx, cfg, rows)) }); err != nil {
-		return 0, asFull(err)
+		return 0, vfs.WrapDiskFull(err)
 	}
 	return len(i.Prefix.CorruptRuns), nil
 }

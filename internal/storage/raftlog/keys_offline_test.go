@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -44,7 +45,7 @@ func (s keyedShape) build(t *testing.T) *closedGroup {
 	mem := newStateFS(t)
 	c := &groupScript{crashRNG: rand.New(rand.NewPCG(1, 2)), term: 1, cfg: logConfig(mem, createState(t, mem), 1)}
 	p, cfg := &closedGroup{groupScript: c}, c.cfg
-	snap := Snapshot{Cluster: cfg.Identity.Cluster, Group: 1, Index: 9, Term: 1, Members: Members{Voters: []uint64{uint64(logReplica)}}}
+	snap := snapshot.Snapshot{Cluster: cfg.Identity.Cluster, Group: 1, Index: 9, Term: 1, Members: snapshot.Members{Voters: []uint64{uint64(logReplica)}}}
 	must(t, errors.Join(mem.MkdirAll(cfg.Dir), cfg.State.CreateReplica(1, logReplica, 1)))
 	log, err := seglog.Create(cfg.segments(), snap.Index+1, 1, 3)
 	must(t, err)
@@ -58,7 +59,7 @@ func (s keyedShape) build(t *testing.T) *closedGroup {
 		if offset%3 == 0 && offset <= s.keysEnd {
 			snap.Index, snap.NextOffset, snap.LogStart = log.LastIndex(), offset, min(offset, keyedLogStart)
 			snap.Keys, snap.KeysNeeded = []byte("key state"), offset
-			must(t, WriteSnapshot(mem, cfg.Dir, snap))
+			must(t, snapshot.Write(mem, cfg.Dir, snap))
 		}
 		if offset == 10 { // a frame that an election has left without its batch
 			must(t, log.Append([]seglog.Entry{frame(seglog.KindKeys, 99), frame(seglog.KindLogStart, keyedLogStart)}))

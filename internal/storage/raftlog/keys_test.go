@@ -2,7 +2,6 @@ package raftlog
 
 import (
 	"bytes"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -68,33 +68,13 @@ func describeKeys(m prefix.Manifest) (s string) {
 	return s
 }
 
-func sent(t testing.TB, l *Log) (OutgoingSnapshot, Snapshot) {
+func sent(t testing.TB, l *Log) (OutgoingSnapshot, snapshot.Snapshot) {
 	t.Helper()
 	out, err := l.PinSnapshot()
 	must(t, err)
-	b, err := DecodeSnapshot("sent", out.Snapshot.GetData())
-	must(t, errors.Join(err, b.CheckManifest()))
+	b, err := snapshot.Decode("sent", out.Snapshot.GetData())
+	must(t, errors.Join(err, CheckManifest(b)))
 	return out, b
-}
-
-// These bytes pin the on-disk format.
-func TestKeySectionGoldenBytes(t *testing.T) {
-	snap := compactedSnapshot()
-	snap.Compaction, snap.Manifest, snap.Keys, snap.KeysNeeded = Compaction{}, nil, []byte("k"), 1
-	b := snap.AppendTo(nil)
-	if got, want := hex.EncodeToString(b[sectionsAt:]), "0001"+"0003"+"00000009"+"0000000000000001"+"6b"+"62"; got != want {
-		t.Fatalf("sections = %s, want %s", got, want)
-	}
-	if got, err := DecodeSnapshot("x", b); err != nil || string(got.Keys) != "k" || got.KeysNeeded != 1 || string(got.Body) != "b" {
-		t.Fatalf("decoded %+v, %v", got, err)
-	}
-	for name, change := range map[string][2]int{"short": {7, 7}, "no state": {7, 8}, "negative": {8, 0xff}, "above the log": {8, 1}} {
-		b := snap.AppendTo(nil)
-		b[sectionsAt+change[0]] = byte(change[1])
-		if _, err := DecodeSnapshot("x", sealSnapshot(b)); !IsCorruption(err) {
-			t.Errorf("%s: error = %v, want corruption", name, err)
-		}
-	}
 }
 
 func TestSnapshotNeverLacksItsKeys(t *testing.T) {
@@ -105,13 +85,13 @@ func TestSnapshotNeverLacksItsKeys(t *testing.T) {
 	}
 	_, b := sent(t, l)
 	m := l.prefix.Manifest()
-	for name, change := range map[string]func(*Snapshot){
-		"no manifest":    func(b *Snapshot) { b.Manifest = nil },
-		"too few runs":   func(b *Snapshot) { b.Manifest = m.KeysBelow(5).AppendTo(nil) },
-		"missing prefix": func(b *Snapshot) { b.LogStart-- },
+	for name, change := range map[string]func(*snapshot.Snapshot){
+		"no manifest":    func(b *snapshot.Snapshot) { b.Manifest = nil },
+		"too few runs":   func(b *snapshot.Snapshot) { b.Manifest = m.KeysBelow(5).AppendTo(nil) },
+		"missing prefix": func(b *snapshot.Snapshot) { b.LogStart-- },
 	} {
 		changed := b
-		if change(&changed); changed.CheckManifest() == nil {
+		if change(&changed); CheckManifest(changed) == nil {
 			t.Errorf("%s: CheckManifest accepts the snapshot", name)
 		}
 	}
@@ -129,7 +109,7 @@ func TestSnapshotIsSentWithOnlyWhatItNeeds(t *testing.T) {
 	l := keyedLog(t, newStateFS(t))
 	publish(t, l, prefix.Change{CleanPoint: 4}, 1) // compaction ended before the log's start
 	out, b := sent(t, l)
-	m, err := b.decodeManifest()
+	m, err := decodeManifest(b)
 	if must(t, err); m.Compacted() || describeKeys(m) != " run 0-5 run 5-11 keys to 11" || out.LogStart != 9 || out.Files.Bytes() != 500 {
 		t.Errorf("sent %+v from offset %d", m, out.LogStart)
 	}

@@ -9,6 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // This file is the one procedure by which a partition gives up records (invariant 19). DiscardCorrupt
@@ -83,13 +85,13 @@ type LossRules interface {
 	Empty() []byte
 	// Rewind returns the Body and Keys of a snapshot at offset start. entries lead from there to the
 	// snapshot later, and must apply to the result.
-	Rewind(later Snapshot, start batch.Offset, loss Loss, entries EntryWalk) (body, keys []byte, err error)
+	Rewind(later snapshot.Snapshot, start batch.Offset, loss Loss, entries EntryWalk) (body, keys []byte, err error)
 	// Load returns the state in a snapshot.
-	Load(snap Snapshot) (ReplayedState, error)
+	Load(snap snapshot.Snapshot) (ReplayedState, error)
 	// ForgetLost returns the Kind and Data of the entries to append, so that the producers' windows have
 	// no lost batch. entries lead from snap to the end of the log, and may end with a part of the result
 	// of an earlier call.
-	ForgetLost(snap Snapshot, loss Loss, entries EntryWalk) ([]seglog.Entry, error)
+	ForgetLost(snap snapshot.Snapshot, loss Loss, entries EntryWalk) ([]seglog.Entry, error)
 }
 
 // ReplayedState is the part of a partition's state that is opaque here.
@@ -126,7 +128,7 @@ func Settle(cfg Config, rules LossRules, loss Loss, missing []OffsetRange) (forg
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("settle the state of group %d: %w", cfg.Identity.Group, asFull(err))
+		return nil, fmt.Errorf("settle the state of group %d: %w", cfg.Identity.Group, vfs.WrapDiskFull(err))
 	}
 	return i.Loss.Keys, nil
 }
@@ -153,7 +155,7 @@ func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) er
 	s := i.plan
 	err := writeLossFile(cfg, lossFile{loss: &i.Loss, term: max(s.term, i.State.Term), rewinds: s.rewinds, discards: s.discards})
 	if err == nil {
-		err = cfg.State.removeKept(cfg.Identity.Group)
+		err = cfg.State.RemoveKept(cfg.Identity.Group)
 	}
 	if err == nil {
 		err = enterTerm(cfg, s.term)
@@ -197,7 +199,11 @@ func enterTerm(cfg Config, term uint64) error {
 	if term == 0 {
 		return nil
 	}
-	return cfg.State.record(stateRecord{recordType: recordVote, group: cfg.Identity.Group, term: term, vote: uint64(cfg.Identity.Replica)})
+	position, err := cfg.State.SetVote(cfg.Identity.Group, term, uint64(cfg.Identity.Replica))
+	if err != nil {
+		return err
+	}
+	return cfg.State.Sync(position)
 }
 
 // settleProducers appends the entries by which the retry of a lost batch is not acknowledged as a duplicate.

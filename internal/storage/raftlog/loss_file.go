@@ -32,6 +32,8 @@ const (
 	lossFileBytesMax = 16 << 20
 )
 
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
 var lossMagic = [8]byte([]byte("OMQLOSS1"))
 
 // ErrLossUnfinished accompanies the *seglog.CorruptionError for which OpenGroup fails after an
@@ -77,7 +79,7 @@ func writeLossFile(cfg Config, f lossFile) error {
 	for _, r := range slices.Concat(l.Gaps, l.Keys) {
 		b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, uint64(r.First)), uint64(r.Next))
 	}
-	file, err := writeDurable(cfg.FS, cfg.Dir, lossPath(cfg), binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)))
+	file, err := vfs.CreateDurable(cfg.FS, cfg.Dir, lossPath(cfg), binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)))
 	if err != nil {
 		return fmt.Errorf("record the loss: %w", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -25,7 +26,7 @@ func TestSettleReplacesAllSnapshotsThroughEveryCrash(t *testing.T) {
 		must(t, err)
 		wantKeysAfter(t, cfg, fmt.Sprint("before ", op), Loss{Tail: OffsetRange{keyedLogEnd, keyedLogEnd}})
 		for name, content := range filesOf(t, disk, cfg.Dir) {
-			if strings.HasSuffix(name, snapshotSuffix) && !strings.HasSuffix(content, emptyBody) {
+			if strings.HasSuffix(name, snapshot.Suffix) && !strings.HasSuffix(content, emptyBody) {
 				t.Fatalf("before %v: %s does not follow from the first snapshot", op, name)
 			}
 		}
@@ -61,7 +62,7 @@ func TestUnreportedLossKeepsTheReplicaClosed(t *testing.T) {
 
 	// A release that ignores the file has elected the replica.
 	recorded, _ := cfg.State.Group(1)
-	must(t, cfg.State.record(stateRecord{recordType: recordVote, group: 1, term: recorded.Term + 1}))
+	synced(t, cfg.State)(cfg.State.SetVote(1, recorded.Term+1, 0))
 	wantKeysAfter(t, cfg, "outdated loss file", loss)
 }
 

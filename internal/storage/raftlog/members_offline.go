@@ -6,15 +6,16 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // ReadCommitted calls visit for the entries after the newest snapshot of a Raft group that the state
 // file records as committed. It returns that snapshot, and fails if one of them is unreadable. It
 // changes nothing.
-func ReadCommitted(cfg Config, visit func(seglog.Entry) error) (Snapshot, error) {
+func ReadCommitted(cfg Config, visit func(seglog.Entry) error) (snapshot.Snapshot, error) {
 	found, err := findSnapshots(cfg)
 	if err != nil {
-		return Snapshot{}, fmt.Errorf("read group %d: %w", cfg.Identity.Group, err)
+		return snapshot.Snapshot{}, fmt.Errorf("read group %d: %w", cfg.Identity.Group, err)
 	}
 	recorded, _ := cfg.State.Group(cfg.Identity.Group)
 	last := found.newest.Index
@@ -29,25 +30,25 @@ func ReadCommitted(cfg Config, visit func(seglog.Entry) error) (Snapshot, error)
 		err = fmt.Errorf("committed entry %d is unreadable", last+1)
 	}
 	if err != nil {
-		return Snapshot{}, fmt.Errorf("read group %d: %w", cfg.Identity.Group, err)
+		return snapshot.Snapshot{}, fmt.Errorf("read group %d: %w", cfg.Identity.Group, err)
 	}
 	return found.newest, nil
 }
 
 // ReadCommittedMembers returns the membership after the entries of ReadCommitted, which is the one
 // with which the replica starts (invariant 12).
-func ReadCommittedMembers(cfg Config) (Members, error) {
+func ReadCommittedMembers(cfg Config) (snapshot.Members, error) {
 	var changes []*pb.ConfChangeV2
 	snap, err := ReadCommitted(cfg, func(e seglog.Entry) error {
 		if e.Kind != seglog.KindConfChangeV2 {
 			return nil
 		}
-		change, err := DecodeChange(e.Data)
+		change, err := snapshot.DecodeChange(e.Data)
 		changes = append(changes, change)
 		return err
 	})
 	if err != nil {
-		return Members{}, err
+		return snapshot.Members{}, err
 	}
-	return snap.Members.afterAll(changes)
+	return membersAfter(snap.Members, changes)
 }

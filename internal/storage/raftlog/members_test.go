@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -48,7 +49,7 @@ func newMovedGroup(t *testing.T) *movedGroup {
 		FS: g.disk, Dir: stateDir + "/1", State: createState(t, g.disk), SameBoot: true,
 		Identity: seglog.Identity{Cluster: [16]byte{1}, Group: 1, Replica: logReplica},
 	}
-	must(t, CreateGroup(g.cfg, Snapshot{Cluster: [16]byte{1}, Group: 1, Index: 1, Term: 1, Members: Members{Voters: []uint64{otherReplica}}}))
+	must(t, CreateGroup(g.cfg, snapshot.Snapshot{Cluster: [16]byte{1}, Group: 1, Index: 1, Term: 1, Members: snapshot.Members{Voters: []uint64{otherReplica}}}))
 	g.open()
 	return g
 }
@@ -71,7 +72,7 @@ func (g *movedGroup) store(term, first, commit uint64, changes ...*pb.ConfChange
 	for i, change := range changes {
 		e := &pb.Entry{Index: new(first + uint64(i)), Term: &term}
 		if change != nil {
-			e.Type, e.Data = pb.EntryConfChangeV2.Enum(), EncodeChange(change)
+			e.Type, e.Data = pb.EntryConfChangeV2.Enum(), snapshot.EncodeChange(change)
 		}
 		m.Entries = append(m.Entries, e)
 	}
@@ -125,7 +126,7 @@ func TestDiscardLeavesMovedReplicaAlone(t *testing.T) {
 				corruptByte(t, g.disk, path(2+lost, ".log"), seglog.HeaderBytes+30)
 			},
 			"start": func(path func(seglog.Index, string) string) {
-				must(t, g.disk.Remove(path(2, snapshotSuffix)))
+				must(t, g.disk.Remove(path(2, snapshot.Suffix)))
 				for i := range lost {
 					must(t, errors.Join(g.disk.Remove(path(2+i, ".log")), g.disk.Remove(path(2+i, ".idx"))))
 				}
@@ -145,13 +146,13 @@ func TestDiscardLeavesMovedReplicaAlone(t *testing.T) {
 			commit, members := g.restart(g.disk.CrashClone(0, nil)), g.log.snap.Members
 			for _, e := range g.log.ring {
 				if e.GetType() == pb.EntryConfChangeV2 && e.GetIndex() <= commit {
-					change, err := DecodeChange(e.GetData())
+					change, err := snapshot.DecodeChange(e.GetData())
 					must(t, err)
 					members, err = members.After(change)
 					must(t, err)
 				}
 			}
-			if !members.only(uint64(logReplica)) {
+			if !members.IsOnly(uint64(logReplica)) {
 				t.Errorf("%s %d: committed membership = %+v, want only this replica", what, lost, members)
 			}
 		}
@@ -159,18 +160,18 @@ func TestDiscardLeavesMovedReplicaAlone(t *testing.T) {
 }
 
 func TestInvalidMembershipIsAnError(t *testing.T) {
-	if err := (Members{Voters: []uint64{1}, Learners: []uint64{1}}).Check(); err == nil {
+	if err := (snapshot.Members{Voters: []uint64{1}, Learners: []uint64{1}}).Check(); err == nil {
 		t.Error("a voter that is also a learner was accepted")
 	}
 	for _, change := range []*pb.ConfChangeV2{{}, {Changes: changeOf(pb.ConfChangeRemoveNode, 1)}, {Changes: changeOf(9, 2)}} {
-		if got, err := (Members{Voters: []uint64{1}}).After(change); err == nil {
+		if got, err := (snapshot.Members{Voters: []uint64{1}}).After(change); err == nil {
 			t.Errorf("After(%v) = %+v, want an error", change, got)
 		}
 	}
 	automatic := &pb.ConfChangeV2{Changes: moveHere()[1].GetChanges()}
-	for _, data := range [][]byte{{0xff}, {15 << 3, 1}, EncodeChange(automatic)} {
-		if got, err := DecodeChange(data); err == nil {
-			t.Errorf("DecodeChange(%x) = %v, want an error", data, got)
+	for _, data := range [][]byte{{0xff}, {15 << 3, 1}, snapshot.EncodeChange(automatic)} {
+		if got, err := snapshot.DecodeChange(data); err == nil {
+			t.Errorf("snapshot.DecodeChange(%x) = %v, want an error", data, got)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // ReadBatches calls visit with every batch in the segments of a Raft group that is not open, in
@@ -58,13 +59,13 @@ func appendAlone(cfg Config, entries []seglog.Entry) error {
 		return err
 	}
 	if err := errors.Join(l.appendAlone(entries), l.Close()); err != nil {
-		return fmt.Errorf("append to group %d: %w", l.group, asFull(err))
+		return fmt.Errorf("append to group %d: %w", l.group, vfs.WrapDiskFull(err))
 	}
 	return nil
 }
 
 func (l *Log) appendAlone(entries []seglog.Entry) error {
-	if !l.cfg.Alone && (!l.snap.Members.only(uint64(l.cfg.Identity.Replica)) || l.LastMembershipEntry() > 0) {
+	if !l.cfg.Alone && (!l.snap.Members.IsOnly(uint64(l.cfg.Identity.Replica)) || l.LastMembershipEntry() > 0) {
 		return errors.New("group has several replicas")
 	}
 	if err := l.cutToLog(); err != nil {

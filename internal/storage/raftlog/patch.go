@@ -3,7 +3,6 @@ package raftlog
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // Lender is another replica of the same Raft group, from which corrupt data is patched. Its results
@@ -51,20 +52,20 @@ func Patch(ctx context.Context, cfg Config, openErr error, lenders []Lender, gua
 	} else if failed, ok := errors.AsType[*fs.PathError](openErr); ok {
 		opt.Around = failed.Path
 	}
-	indexes, err := ListSnapshots(cfg.FS, cfg.Dir)
+	indexes, err := snapshot.List(cfg.FS, cfg.Dir)
 	if err != nil {
 		return Patched{}, err
 	}
 	for _, index := range indexes {
 		if snap, err := readGroupSnapshot(cfg, index); err == nil {
-			opt.From, opt.Starts = index+1, append(opt.Starts, snap.start())
+			opt.From, opt.Starts = index+1, append(opt.Starts, segmentAfter(snap))
 		}
 	}
 	if cfg.InitialSnapshot != nil {
-		opt.Starts = append(opt.Starts, cfg.InitialSnapshot.start())
+		opt.Starts = append(opt.Starts, segmentAfter(*cfg.InitialSnapshot))
 	}
 	var patched Patched
-	if patched.Patched, err = seglog.Patch(ctx, cfg.segments(), opt); errors.Is(err, seglog.ErrSync) {
+	if patched.Patched, err = seglog.Patch(ctx, cfg.segments(), opt); errors.Is(err, vfs.ErrSync) {
 		return patched, err
 	}
 	if _, snapErr := findSnapshots(cfg); snapErr != nil {
@@ -76,15 +77,15 @@ func Patch(ctx context.Context, cfg Config, openErr error, lenders []Lender, gua
 	return patched, err
 }
 
-// start describes the segment that follows the snapshot.
-func (b Snapshot) start() seglog.SegmentInfo {
+// segmentAfter describes the segment that follows the snapshot.
+func segmentAfter(b snapshot.Snapshot) seglog.SegmentInfo {
 	return seglog.SegmentInfo{First: b.Index + 1, FirstOffset: b.NextOffset, PreviousTerm: b.Term}
 }
 
 // borrowNewestSnapshot gives a closed log without a valid snapshot the newest one that a lender has
 // for any of its segments.
 func borrowNewestSnapshot(cfg Config, lenders []Lender, guard func(func() error) error) error {
-	if _, pending := cfg.State.pendingIntent(cfg.Identity.Group); pending {
+	if _, pending := cfg.State.Pending(cfg.Identity.Group); pending {
 		return errors.New("no valid snapshot, and an interrupted operation is pending")
 	}
 	store, err := prefix.Open(cfg.prefix(), nil)
@@ -93,51 +94,38 @@ func borrowNewestSnapshot(cfg Config, lenders []Lender, guard func(func() error)
 	}
 	starts, err := NewSalvage(cfg).Starts()
 	for _, s := range slices.Backward(starts) {
-		var snap Snapshot
+		var snap snapshot.Snapshot
 		if snap, err = borrowSnapshot(cfg, s, lenders); err == nil {
-			snap.raiseLogStart(coveredFrom(store.Manifest(), starts[0].FirstOffset))
-			return guard(func() error { return WriteSnapshot(cfg.FS, cfg.Dir, snap) })
+			raiseLogStart(&snap, coveredFrom(store.Manifest(), starts[0].FirstOffset))
+			return guard(func() error { return snapshot.Write(cfg.FS, cfg.Dir, snap) })
 		}
 	}
 	return cmp.Or(err, errors.New("no valid snapshot and no valid segment header"))
 }
 
 // raiseLogStart adapts a borrowed snapshot to a replica whose records start at first (invariant 11).
-func (b *Snapshot) raiseLogStart(first batch.Offset) {
+func raiseLogStart(b *snapshot.Snapshot, first batch.Offset) {
 	b.LogStart = max(b.LogStart, min(first, b.NextOffset))
 }
 
 // borrowSnapshot returns a lender's snapshot for the start of a segment. Two logs that have an
 // entry of the same index and term have the same state after it. A lender has such a snapshot only
 // if a segment of its own starts there.
-func borrowSnapshot(cfg Config, s seglog.SegmentInfo, lenders []Lender) (Snapshot, error) {
+func borrowSnapshot(cfg Config, s seglog.SegmentInfo, lenders []Lender) (snapshot.Snapshot, error) {
 	for _, lender := range lenders {
-		snap, err := DecodeSnapshot("", lender.wholeSnapshot(s.First-1))
-		if err == nil && snap.Cluster == cfg.Identity.Cluster && snap.Group == cfg.Identity.Group && snap.matchesSegment(s) {
+		encoded := snapshot.Assemble(func(skip int) ([]byte, error) { return lender.Snapshot(s.First-1, skip) })
+		snap, err := snapshot.Decode("", encoded)
+		if err == nil && snap.Cluster == cfg.Identity.Cluster && snap.Group == cfg.Identity.Group && snap.MatchesSegment(s) {
 			return snap, nil
 		}
 	}
-	return Snapshot{}, fmt.Errorf("no replica supplies the snapshot at entry %d", s.First-1)
-}
-
-// wholeSnapshot returns as much of a snapshot file as the lender supplies.
-func (l Lender) wholeSnapshot(index seglog.Index) (b []byte) {
-	for size := snapshotHeaderSize; len(b) < size && size <= maxSnapshotBytes; {
-		part, err := l.Snapshot(index, len(b))
-		if err != nil || len(part) == 0 {
-			break
-		}
-		if b = append(b, part...); len(b) >= snapshotHeaderSize {
-			size = 12 + int(binary.BigEndian.Uint32(b[8:]))
-		}
-	}
-	return b
+	return snapshot.Snapshot{}, fmt.Errorf("no replica supplies the snapshot at entry %d", s.First-1)
 }
 
 // LendSnapshot returns at most seglog.MaxLoanBytes of the snapshot file at index, without its first
 // skip bytes and unverified. The group may be open or not.
 func LendSnapshot(cfg Config, index seglog.Index, skip int) ([]byte, error) {
-	file, err := cfg.FS.Open(snapshotPath(cfg.Dir, index))
+	file, err := cfg.FS.Open(snapshot.Path(cfg.Dir, index))
 	if err != nil {
 		return nil, fmt.Errorf("lend snapshot: %w", err)
 	}
@@ -167,15 +155,15 @@ func (l *Log) Patch(ctx context.Context, lenders []Lender) (Patched, error) {
 }
 
 // ScrubSnapshot reads the snapshot of the segment that starts at first from the disk, after passing
-// its size to pace. It returns a *SnapshotCorruptionError if the snapshot is invalid or was lost,
+// its size to pace. It returns a *snapshot.CorruptionError if the snapshot is invalid or was lost,
 // and nil if the segment has none. It is safe for concurrent use.
 func (l *Log) ScrubSnapshot(first seglog.Index, pace func(bytes int) error) error {
-	path := snapshotPath(l.cfg.Dir, first-1)
+	path := snapshot.Path(l.cfg.Dir, first-1)
 	file, err := l.cfg.FS.Open(path)
 	if err == nil {
 		var size int64
 		if size, err = file.Size(); err == nil {
-			err = pace(int(min(size, maxSnapshotBytes)))
+			err = pace(int(min(size, snapshot.MaxBytes)))
 		}
 		file.DropCache(0, size)
 		err = errors.Join(err, file.Close())
@@ -187,7 +175,7 @@ func (l *Log) ScrubSnapshot(first seglog.Index, pace func(bytes int) error) erro
 		return err
 	}
 	if l.HasSnapshot(first) {
-		return &SnapshotCorruptionError{Path: path, Detail: "file is missing"}
+		return &snapshot.CorruptionError{Path: path, Detail: "file is missing"}
 	}
 	return nil
 }
@@ -202,12 +190,12 @@ func (l *Log) PatchSnapshot(first seglog.Index, lenders []Lender) error {
 		return nil
 	}
 	snap, err := borrowSnapshot(l.cfg, segments[k], lenders)
-	if initial := l.cfg.InitialSnapshot; err != nil && initial != nil && initial.matchesSegment(segments[k]) {
+	if initial := l.cfg.InitialSnapshot; err != nil && initial != nil && initial.MatchesSegment(segments[k]) {
 		snap, err = *initial, nil
 	}
 	switch {
 	case err == nil:
-		snap.raiseLogStart(l.FirstOffset())
+		raiseLogStart(&snap, l.FirstOffset())
 		if err = l.AddSnapshot(snap); err == nil {
 			l.snapshots.lost.CompareAndSwap(uint64(first), 0)
 		}
@@ -237,7 +225,7 @@ func (l *Log) removeSnapshot(index seglog.Index) error {
 		return fmt.Errorf("no replica supplies the snapshot at entry %d", index)
 	}
 	l.snapshots.remove(func(other seglog.Index) bool { return other == index })
-	if err := l.cfg.FS.Remove(snapshotPath(l.cfg.Dir, index)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := l.cfg.FS.Remove(snapshot.Path(l.cfg.Dir, index)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove corrupt snapshot: %w", err)
 	}
 	err := syncDir(l.cfg)

@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // A replica is rebuilt only under an intact leader, so a leader without its oldest snapshot must
@@ -16,7 +17,7 @@ func TestUnpatchedOldestSnapshotMakesLogCorrupt(t *testing.T) {
 	l := newLog(t, disk, createState(t, disk), 1)
 	file, err := LendSnapshot(l.cfg, 1, 0)
 	must(t, err)
-	must(t, disk.Remove(snapshotPath(l.cfg.Dir, 1)))
+	must(t, disk.Remove(snapshot.Path(l.cfg.Dir, 1)))
 	if err := l.PatchSnapshot(2, nil); err == nil || !l.Corrupt() {
 		t.Fatalf("without a lender: PatchSnapshot = %v, Corrupt = %t, want an error and true", err, l.Corrupt())
 	}
@@ -33,7 +34,7 @@ func TestRemovedSnapshotStaysRemovedAfterCrash(t *testing.T) {
 	second := c.firsts()[1]
 	must(t, c.log.AddSnapshot(c.snap(second-1)))
 	must(t, c.log.PatchSnapshot(second, nil))
-	left, err := ListSnapshots(disk.CrashClone(0, nil), c.log.cfg.Dir)
+	left, err := snapshot.List(disk.CrashClone(0, nil), c.log.cfg.Dir)
 	if err != nil || len(left) == 0 || slices.Contains(left, second-1) {
 		t.Fatalf("snapshots after a crash = %v, %v; want only those before index %d", left, err, second-1)
 	}

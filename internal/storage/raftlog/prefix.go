@@ -7,6 +7,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // prefix returns the configuration of the Raft group's compacted prefix, whose generation is in the
@@ -49,16 +51,16 @@ func (l *Log) TrimPrefix(start batch.Offset) error {
 }
 
 // PrefixError converts the error of a change to the prefix or the key runs: a full disk becomes
-// ErrDiskFull, and a failed fsync also fails the Writer. It is safe for concurrent use.
+// vfs.ErrDiskFull, and a failed fsync also fails the Writer. It is safe for concurrent use.
 func (l *Log) PrefixError(err error) error {
-	if errors.Is(err, seglog.ErrSync) {
+	if errors.Is(err, vfs.ErrSync) {
 		l.segments.Fail(err)
 	}
-	return asFull(err)
+	return vfs.WrapDiskFull(err)
 }
 
 // decodeManifest returns the snapshot's manifest, or the zero Manifest if it has none.
-func (b Snapshot) decodeManifest() (prefix.Manifest, error) {
+func decodeManifest(b snapshot.Snapshot) (prefix.Manifest, error) {
 	if len(b.Manifest) == 0 {
 		return prefix.Manifest{}, nil
 	}
@@ -67,8 +69,8 @@ func (b Snapshot) decodeManifest() (prefix.Manifest, error) {
 
 // CheckManifest returns an error if a received snapshot has an invalid manifest, one that would leave
 // a gap between the log start offset and the log (invariant 17), or lacks keys (invariant 18).
-func (b Snapshot) CheckManifest() error {
-	m, err := b.decodeManifest()
+func CheckManifest(b snapshot.Snapshot) error {
+	m, err := decodeManifest(b)
 	if err != nil {
 		return err
 	}
@@ -76,7 +78,7 @@ func (b Snapshot) CheckManifest() error {
 	if len(b.Manifest) > 0 && (!covered || m.Compacted() && m.CleanPoint < b.NextOffset) {
 		return fmt.Errorf("prefix from offset %d to %d does not cover %d to %d", m.Start, m.CleanPoint, b.LogStart, b.NextOffset)
 	}
-	return b.checkKeys(m.KeysEnd)
+	return b.CheckKeys(m.KeysEnd)
 }
 
 // CheckKeysWithinLog returns a *seglog.CorruptionError if the key runs reach beyond the log. Call it
@@ -86,15 +88,6 @@ func (l *Log) CheckKeysWithinLog() error {
 	if keysEnd, end := l.prefix.Manifest().KeysEnd, l.segments.NextOffset(); keysEnd > end {
 		return &seglog.CorruptionError{File: l.cfg.Dir, Detail: fmt.Sprintf(
 			"log ends at offset %d, but the key runs end at %d: committed records are missing", end, keysEnd)}
-	}
-	return nil
-}
-
-// checkKeys returns an error if key runs that end at offset keysEnd do not suffice for the snapshot.
-func (b Snapshot) checkKeys(keysEnd batch.Offset) error {
-	if keysEnd < b.KeysNeeded {
-		return fmt.Errorf("snapshot at index %d needs the idempotency keys below offset %d, but the key runs end at %d",
-			b.Index, b.KeysNeeded, keysEnd)
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // This file stores the prefix files and key runs of a received snapshot, which must all be here
@@ -49,7 +50,7 @@ func (l *Log) BeginDownload(manifest []byte) error {
 	if old != nil && bytes.Equal(old.manifest, manifest) {
 		return nil
 	}
-	r, err := l.receive(Snapshot{Manifest: manifest})
+	r, err := l.receive(snapshot.Snapshot{Manifest: manifest})
 	if err != nil {
 		return err
 	}
@@ -72,8 +73,8 @@ func (d *download) adoptPartial(old *download) {
 	}
 }
 
-func (l *Log) receive(b Snapshot) (*prefix.Receiver, error) {
-	m, err := b.decodeManifest()
+func (l *Log) receive(b snapshot.Snapshot) (*prefix.Receiver, error) {
+	m, err := decodeManifest(b)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +103,7 @@ func (d *download) next() FilePart {
 
 // WriteDownload appends data to a file, and verifies and syncs the file if that completes it. It
 // ignores any part but Missing.Next. After an error the file may have to start again. The errors
-// include ErrDiskFull and ErrFileMismatch; seglog.ErrSync is permanent and also fails the Writer.
+// include vfs.ErrDiskFull and ErrFileMismatch; vfs.ErrSync is permanent and also fails the Writer.
 func (l *Log) WriteDownload(part FilePart, data []byte) error {
 	l.downloads.mu.Lock()
 	defer l.downloads.mu.Unlock()
@@ -162,7 +163,7 @@ func (d *download) close() {
 
 // stagePrefix durably writes the manifest of b under a name that startup ignores. A snapshot without
 // a manifest stages an empty prefix. Repeated calls within one install use the same receiver.
-func (l *Log) stagePrefix(b Snapshot) (err error) {
+func (l *Log) stagePrefix(b snapshot.Snapshot) (err error) {
 	if l.installing == nil {
 		l.installing = l.downloads.receiverOf(b.Manifest)
 	}

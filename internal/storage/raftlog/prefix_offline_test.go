@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -138,7 +139,7 @@ func (p *closedGroup) compactedCases(t *testing.T) []compactedCase {
 func (p *closedGroup) withoutLogAfter(t *testing.T, n int) *memfs.FS {
 	disk := p.change(t, filepath.Base(p.path(p.firsts[n], ".log")), func(b []byte) []byte { return b[:seglog.HeaderBytes] })
 	for _, first := range p.firsts[n+1:] {
-		for _, suffix := range []string{".log", ".idx", snapshotSuffix} {
+		for _, suffix := range []string{".log", ".idx", snapshot.Suffix} {
 			must(t, disk.Remove(p.path(first, suffix)))
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // ErrNotPinned means that a FilePart is not within the files of a snapshot.
@@ -23,7 +24,7 @@ type FilePart struct {
 
 // OutgoingSnapshot is what a replica needs that is behind the start of the log.
 type OutgoingSnapshot struct {
-	// Snapshot is fully encoded, so that the receiver can verify it with DecodeSnapshot.
+	// Snapshot is fully encoded, so that the receiver can verify it with snapshot.Decode.
 	Snapshot *pb.Snapshot
 	// LogStart is the offset from which the receiver will have all records. It is above the log start
 	// offset if an older snapshot is corrupt.
@@ -42,9 +43,9 @@ func (l *Log) PinSnapshot() (OutgoingSnapshot, error) {
 	}
 	// The clean point rises before segments are dropped, and the keys are durable before their
 	// snapshot, so the manifest is read second.
-	if !b.reachedBy(l.prefix.Manifest()) && b.KeysNeeded == 0 {
-		b = b.asReceived()
-		return OutgoingSnapshot{Snapshot: b.toRaft(), LogStart: b.LogStart}, nil
+	if !prefixReaches(l.prefix.Manifest(), b) && b.KeysNeeded == 0 {
+		b = b.AsReceived()
+		return OutgoingSnapshot{Snapshot: b.ToRaft(), LogStart: b.LogStart}, nil
 	}
 	// After a loss the log may start with a batch whose keys frame is gone, and may have records below
 	// the clean point that were given up. Only the runs have the right keys for those.
@@ -55,22 +56,22 @@ func (l *Log) PinSnapshot() (OutgoingSnapshot, error) {
 		}
 	}
 	pin := l.prefix.PinPart(func(m prefix.Manifest) prefix.Manifest {
-		if !b.reachedBy(m) {
+		if !prefixReaches(m, b) {
 			m = prefix.Manifest{Generation: m.Generation, KeysEnd: m.KeysEnd, Runs: m.Runs}
 		}
 		return m.KeysBelow(min(max(needed, m.CleanPoint), m.KeysEnd))
 	})
 	m := pin.Manifest()
-	if err := b.checkKeys(m.KeysEnd); err != nil {
+	if err := b.CheckKeys(m.KeysEnd); err != nil {
 		pin.Release()
 		return OutgoingSnapshot{}, &seglog.CorruptionError{File: l.cfg.Dir, Detail: err.Error()}
 	}
 	b.Manifest, b.LogStart = m.AppendTo(nil), min(max(b.LogStart, coveredFrom(m, b.NextOffset)), b.NextOffset)
-	return OutgoingSnapshot{Snapshot: b.toRaft(), LogStart: b.LogStart, Files: &PinnedFiles{store: l.prefix, pin: pin}}, nil
+	return OutgoingSnapshot{Snapshot: b.ToRaft(), LogStart: b.LogStart, Files: &PinnedFiles{store: l.prefix, pin: pin}}, nil
 }
 
-// reachedBy reports whether m has a prefix that ends at or above the snapshot.
-func (b Snapshot) reachedBy(m prefix.Manifest) bool {
+// prefixReaches reports whether m has a prefix that ends at or above the snapshot.
+func prefixReaches(m prefix.Manifest, b snapshot.Snapshot) bool {
 	return m.Compacted() && m.CleanPoint >= b.NextOffset
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -81,8 +82,8 @@ func reopenLog(t testing.TB, fsys vfs.FS) (*Log, error) {
 // bytes that it has copied.
 func receiveSnapshot(t testing.TB, l *Log, out OutgoingSnapshot) (copied int, err error) {
 	t.Helper()
-	b, err := DecodeSnapshot("sent", out.Snapshot.GetData())
-	must(t, errors.Join(err, b.CheckManifest()))
+	b, err := snapshot.Decode("sent", out.Snapshot.GetData())
+	must(t, errors.Join(err, CheckManifest(b)))
 	if out.Files != nil && l.installing == nil {
 		must(t, l.BeginDownload(b.Manifest))
 	}
@@ -95,7 +96,7 @@ func receiveSnapshot(t testing.TB, l *Log, out OutgoingSnapshot) (copied int, er
 		}
 	}
 	if err := l.install(b); err != nil {
-		return copied, asFull(err)
+		return copied, vfs.WrapDiskFull(err)
 	}
 	l.EndDownload()
 	return copied, nil
@@ -112,11 +113,11 @@ func installCases(t *testing.T) map[string]OutgoingSnapshot {
 	t.Helper()
 	with, err := compactedLog(t, newStateFS(t), 9, 1, 6, 8).PinSnapshot()
 	must(t, err)
-	b, err := DecodeSnapshot("sent", with.Snapshot.GetData())
+	b, err := snapshot.Decode("sent", with.Snapshot.GetData())
 	must(t, err)
 	b.Manifest = nil
 	keyed, _ := sent(t, keyedLog(t, newStateFS(t)))
-	return map[string]OutgoingSnapshot{logAfter: with, keyedAfter: keyed, "index 10 from 9 with []": {Snapshot: b.asReceived().toRaft()}}
+	return map[string]OutgoingSnapshot{logAfter: with, keyedAfter: keyed, "index 10 from 9 with []": {Snapshot: b.AsReceived().ToRaft()}}
 }
 
 // wantAfterCrash checks that a crash now leaves one of the wanted logs, without stray files.
@@ -177,7 +178,7 @@ func TestTransferAndInstallSurviveEveryError(t *testing.T) {
 					break
 				}
 				wantAfterCrash(t, mem, rng, injector, logBefore, after)
-				if errors.Is(err, ErrDiskFull) {
+				if errors.Is(err, vfs.ErrDiskFull) {
 					_, err = receiveSnapshot(t, l, out)
 				}
 				if err == nil {
@@ -200,7 +201,7 @@ func TestDownloadKeepsFilesOfEarlierSnapshot(t *testing.T) {
 	must(t, err)
 
 	l := compactedLog(t, newStateFS(t), 4, 1, 3)
-	b, err := DecodeSnapshot("sent", first.Snapshot.GetData())
+	b, err := snapshot.Decode("sent", first.Snapshot.GetData())
 	must(t, errors.Join(err, l.BeginDownload(b.Manifest)))
 	for _, f := range files[1:] { // the second is there only because of the pin
 		data, err := first.Files.Read(FilePart{File: f.SHA256}, 1<<20)
@@ -254,13 +255,13 @@ func TestSnapshotHasManifestOnlyIfPrefixReachesIt(t *testing.T) {
 	if must(t, err); out.LogStart != 3 || out.Files == nil {
 		t.Errorf("snapshot = %+v, want one with files from offset 3", out)
 	}
-	b, err := DecodeSnapshot("sent", out.Snapshot.GetData())
-	must(t, errors.Join(err, b.CheckManifest()))
-	for _, change := range []func(*Snapshot){
-		func(b *Snapshot) { b.NextOffset++ }, func(b *Snapshot) { b.LogStart-- }, func(b *Snapshot) { b.Manifest = b.Manifest[1:] },
+	b, err := snapshot.Decode("sent", out.Snapshot.GetData())
+	must(t, errors.Join(err, CheckManifest(b)))
+	for _, change := range []func(*snapshot.Snapshot){
+		func(b *snapshot.Snapshot) { b.NextOffset++ }, func(b *snapshot.Snapshot) { b.LogStart-- }, func(b *snapshot.Snapshot) { b.Manifest = b.Manifest[1:] },
 	} {
 		changed := b
-		if change(&changed); changed.CheckManifest() == nil {
+		if change(&changed); CheckManifest(changed) == nil {
 			t.Errorf("CheckManifest accepts %+v", changed)
 		}
 	}
@@ -280,7 +281,7 @@ func TestBorrowedSnapshotKeepsPrefix(t *testing.T) {
 	for _, open := range []bool{true, false} {
 		mem := newStateFS(t)
 		l := compactedLog(t, mem, 4, 1, 3)
-		must(t, mem.Remove(snapshotPath(l.cfg.Dir, 5)))
+		must(t, mem.Remove(snapshot.Path(l.cfg.Dir, 5)))
 		if open {
 			must(t, l.PatchSnapshot(6, lenders))
 		} else {

@@ -26,7 +26,7 @@ type ReadOnlyLog struct {
 // It takes every entry for committed, which holds only in a group of one replica.
 func OpenReadOnly(cfg Config) (*ReadOnlyLog, error) {
 	group := cfg.Identity.Group
-	if _, pending := cfg.State.pendingIntent(group); pending {
+	if _, pending := cfg.State.Pending(group); pending {
 		return nil, fmt.Errorf("open group %d for reading: an interrupted operation is pending", group)
 	}
 	recorded, _ := cfg.State.Group(group)

@@ -9,12 +9,14 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // Reclaim is DropBefore for a log start offset that is committed but that this log has no entry
 // for. A log whose first segment starts above its recorded log start offset is corrupt, so Reclaim
 // first records the new one in the remaining snapshots (invariant 11). It needs space for one more
-// snapshot, and fails with ErrDiskFull otherwise. It is safe for concurrent use.
+// snapshot, and fails with vfs.ErrDiskFull otherwise. It is safe for concurrent use.
 func (l *Log) Reclaim(first seglog.Index) error {
 	if err := l.recordLogStart(first); err != nil {
 		return fmt.Errorf("record log start at entry %d of group %d: %w", first, l.group, err)
@@ -63,9 +65,9 @@ func (l *Log) recordLogStart(first seglog.Index) error {
 }
 
 // writeSnapshot writes a snapshot of this log. The caller must hold filesMu.
-func (l *Log) writeSnapshot(b Snapshot) error {
-	err := WriteSnapshot(l.cfg.FS, l.cfg.Dir, b)
-	if errors.Is(err, seglog.ErrSync) {
+func (l *Log) writeSnapshot(b snapshot.Snapshot) error {
+	err := snapshot.Write(l.cfg.FS, l.cfg.Dir, b)
+	if errors.Is(err, vfs.ErrSync) {
 		l.segments.Fail(err)
 	}
 	return err

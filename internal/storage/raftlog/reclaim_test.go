@@ -10,6 +10,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -82,7 +84,7 @@ func TestReclaimSurvivesCrashAtEveryOperation(t *testing.T) {
 	disk := r.mem.CrashClone(0, nil)
 	for i := 5; i >= 2; i-- {
 		r.checkOpens(t, disk, boot2, first)
-		must(t, disk.Remove(snapshotPath(r.cfg.Dir, r.segments[i].First-1)))
+		must(t, disk.Remove(snapshot.Path(r.cfg.Dir, r.segments[i].First-1)))
 	}
 	must(t, r.close())
 }
@@ -93,8 +95,8 @@ func TestReclaimWithoutSpaceRemovesNothing(t *testing.T) {
 	free, total, err := r.mem.Space("/")
 	must(t, err)
 	r.mem.SetCapacity(total - free)
-	if err := r.log.Reclaim(first); !errors.Is(err, ErrDiskFull) || r.log.Segments().FirstIndex() != 2 {
-		t.Fatalf("Reclaim = %v, first index %d; want ErrDiskFull and 2", err, r.log.Segments().FirstIndex())
+	if err := r.log.Reclaim(first); !errors.Is(err, vfs.ErrDiskFull) || r.log.Segments().FirstIndex() != 2 {
+		t.Fatalf("Reclaim = %v, first index %d; want vfs.ErrDiskFull and 2", err, r.log.Segments().FirstIndex())
 	}
 	must(t, r.log.ShedIndexes(first))
 	must(t, r.log.Reclaim(first))
@@ -113,11 +115,11 @@ func TestReopenSyncsInterruptedVote(t *testing.T) {
 		}
 		return nil
 	}
-	if _, err := r.cfg.State.SetVote(1, 9, 70); !errors.Is(err, ErrDiskFull) {
-		t.Fatalf("SetVote = %v, want ErrDiskFull", err)
+	if _, err := r.cfg.State.SetVote(1, 9, 70); !errors.Is(err, vfs.ErrDiskFull) {
+		t.Fatalf("SetVote = %v, want vfs.ErrDiskFull", err)
 	}
-	if _, _, err := OpenGroup(r.cfg); !errors.Is(err, ErrDiskFull) {
-		t.Fatalf("OpenGroup without space for the vote = %v, want ErrDiskFull", err)
+	if _, _, err := OpenGroup(r.cfg); !errors.Is(err, vfs.ErrDiskFull) {
+		t.Fatalf("OpenGroup without space for the vote = %v, want vfs.ErrDiskFull", err)
 	}
 	r.onOp = func(errfs.Op) error { return nil }
 	log, _, err := OpenGroup(r.cfg)
@@ -147,8 +149,8 @@ func TestReopenAfterSharedVoteSyncHitFullDisk(t *testing.T) {
 	}
 	vote := []*pb.Message{storageAppend(9, 70, 0)}
 	err := recordVotes(r.cfg.State, &Writer{log: r.log, flushing: vote}, &Writer{log: &Log{group: 2}, flushing: vote})
-	if !errors.Is(err, ErrDiskFull) {
-		t.Fatalf("recordVotes = %v, want ErrDiskFull", err)
+	if !errors.Is(err, vfs.ErrDiskFull) {
+		t.Fatalf("recordVotes = %v, want vfs.ErrDiskFull", err)
 	}
 	r.onOp = func(errfs.Op) error { return nil }
 	must(t, r.log.Close())

@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // This file gives a log that has lost its beginning a snapshot at its new start. Without one, no backup and
@@ -28,7 +29,7 @@ func (i *Inspection) hasStart(cfg Config, run seglog.Run) bool {
 
 // isInside reports whether b is the valid snapshot of a segment that starts after a run's first entry.
 func (i *Inspection) isInside(b SnapshotInspection, run seglog.Run) bool {
-	return b.Err == nil && run.First <= b.Index && b.Index < run.Next && slices.ContainsFunc(i.Log.Segments, b.snap.matchesSegment)
+	return b.Err == nil && run.First <= b.Index && b.Index < run.Next && slices.ContainsFunc(i.Log.Segments, b.snap.MatchesSegment)
 }
 
 // rewind writes the snapshot at the start of the kept run, unless an interrupted call has, and replaces
@@ -75,10 +76,10 @@ func (i *Inspection) writeRewound(cfg Config, rules LossRules, start seglog.Segm
 	snap.Body, snap.Keys, err = rules.Rewind(later, snap.NextOffset, i.Loss, func(visit func(seglog.Entry, batch.Header) error) error {
 		return walkEntries(cfg, start.First, last, func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
 			if e.Kind == seglog.KindCompact {
-				snap.Compaction = Compaction{} // to which any such entry applies
+				snap.Compaction = snapshot.Compaction{} // to which any such entry applies
 			}
 			if e.Kind == seglog.KindConfChangeV2 && !membersChange {
-				change, err := DecodeChange(e.Data)
+				change, err := snapshot.DecodeChange(e.Data)
 				if err != nil {
 					return err
 				}
@@ -90,7 +91,7 @@ func (i *Inspection) writeRewound(cfg Config, rules LossRules, start seglog.Segm
 	if err != nil {
 		return err
 	}
-	return WriteSnapshot(cfg.FS, cfg.Dir, snap)
+	return snapshot.Write(cfg.FS, cfg.Dir, snap)
 }
 
 // replaySnapshots replays the log from the snapshot at index from, and puts the resulting state and
@@ -107,7 +108,7 @@ func replaySnapshots(cfg Config, rules LossRules, from seglog.Index, later []seg
 	members := first.Members
 	return walkEntries(cfg, from+1, later[len(later)-1], func(index seglog.Index, e seglog.Entry, h batch.Header) error {
 		if e.Kind == seglog.KindConfChangeV2 {
-			change, err := DecodeChange(e.Data)
+			change, err := snapshot.DecodeChange(e.Data)
 			if err == nil {
 				members, err = members.After(change)
 			}
@@ -124,7 +125,7 @@ func replaySnapshots(cfg Config, rules LossRules, from seglog.Index, later []seg
 		}
 		snap.Members = members
 		snap.Body, snap.Keys = state.Encode()
-		return WriteSnapshot(cfg.FS, cfg.Dir, snap)
+		return snapshot.Write(cfg.FS, cfg.Dir, snap)
 	})
 }
 

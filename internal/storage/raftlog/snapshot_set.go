@@ -18,6 +18,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 const (
@@ -131,9 +133,9 @@ func (l *Log) HasSnapshot(first seglog.Index) bool { return l.snapshots.has(firs
 // AddSnapshot durably stores b as the snapshot of the segment that starts after b.Index, and panics
 // if b does not match that segment. It does nothing if the segment was dropped, truncated or
 // replaced by an installed snapshot. After an error the log is unchanged and the call may be
-// retried, except that seglog.ErrSync is permanent and also fails the log's Writer. It is safe for
+// retried, except that vfs.ErrSync is permanent and also fails the log's Writer. It is safe for
 // concurrent use.
-func (l *Log) AddSnapshot(b Snapshot) error {
+func (l *Log) AddSnapshot(b snapshot.Snapshot) error {
 	if err := l.snapshots.lockFiles(); err != nil {
 		return fmt.Errorf("add snapshot at index %d of group %d: %w", b.Index, l.group, err)
 	}
@@ -143,9 +145,9 @@ func (l *Log) AddSnapshot(b Snapshot) error {
 	if at < 0 {
 		return nil
 	}
-	invariant.Check(b.matchesSegment(segments[at]), "snapshot of group %d at index %d, term %d, next offset %d does not match segment %+v",
+	invariant.Check(b.MatchesSegment(segments[at]), "snapshot of group %d at index %d, term %d, next offset %d does not match segment %+v",
 		l.group, b.Index, b.Term, b.NextOffset, segments[at])
-	if err := b.checkKeys(l.prefix.Manifest().KeysEnd); err != nil {
+	if err := b.CheckKeys(l.prefix.Manifest().KeysEnd); err != nil {
 		return fmt.Errorf("add snapshot of group %d: %w", l.group, err)
 	}
 	b.LogStart = max(b.LogStart, min(l.snapshots.minLogStart, b.NextOffset))
@@ -191,8 +193,8 @@ func (l *Log) dropBefore(first seglog.Index) error {
 // files. It needs no sync: files that reappear are removed again.
 func removeOldSnapshots(cfg Config, first seglog.Index) error {
 	return removeMatching(cfg, func(name string) bool {
-		index, ok := parseSnapshotName(name)
-		return ok && index < first-1 || strings.HasSuffix(name, snapshotSuffix+temporarySuffix)
+		index, ok := snapshot.ParseName(name)
+		return ok && index < first-1 || strings.HasSuffix(name, snapshot.Suffix+vfs.TemporarySuffix)
 	})
 }
 
@@ -200,7 +202,7 @@ func removeOldSnapshots(cfg Config, first seglog.Index) error {
 // with no intent pending: at other times a received snapshot may be the only copy of the state.
 func removeReceived(cfg Config) error {
 	return removeMatching(cfg, func(name string) bool {
-		return strings.HasSuffix(name, receivedSuffix) || strings.HasSuffix(name, receivedSuffix+temporarySuffix)
+		return strings.HasSuffix(name, receivedSuffix) || strings.HasSuffix(name, receivedSuffix+vfs.TemporarySuffix)
 	})
 }
 
@@ -231,7 +233,7 @@ func (l *Log) Snapshot() (*pb.Snapshot, error) {
 }
 
 // oldestSnapshot reads the oldest valid snapshot. A corrupt one is skipped from then on.
-func (l *Log) oldestSnapshot() (Snapshot, error) {
+func (l *Log) oldestSnapshot() (snapshot.Snapshot, error) {
 	for {
 		oldest := l.snapshots.oldest()
 		snap, err := readGroupSnapshot(l.cfg, oldest)
@@ -241,30 +243,10 @@ func (l *Log) oldestSnapshot() (Snapshot, error) {
 		if l.snapshots.oldest() != oldest {
 			continue // DropBefore removed it meanwhile
 		}
-		if _, corrupt := errors.AsType[*SnapshotCorruptionError](err); !corrupt ||
+		if _, corrupt := errors.AsType[*snapshot.CorruptionError](err); !corrupt ||
 			!l.snapshots.remove(func(index seglog.Index) bool { return index == oldest }) {
-			return Snapshot{}, fmt.Errorf("read oldest snapshot of group %d: %w", l.group, err)
+			return snapshot.Snapshot{}, fmt.Errorf("read oldest snapshot of group %d: %w", l.group, err)
 		}
-	}
-}
-
-// asReceived returns the snapshot for a log that starts with it. Without a prefix, nothing earlier
-// is readable.
-func (b Snapshot) asReceived() Snapshot {
-	if len(b.Manifest) == 0 {
-		b.LogStart = b.NextOffset
-	}
-	return b
-}
-
-func (b Snapshot) toRaft() *pb.Snapshot {
-	return &pb.Snapshot{
-		Data: b.AppendTo(nil),
-		Metadata: &pb.SnapshotMetadata{
-			Index:     new(uint64(b.Index)),
-			Term:      new(uint64(b.Term)),
-			ConfState: b.Members.confState(),
-		},
 	}
 }
 
@@ -278,22 +260,22 @@ func (l *Log) readError(verb string, i uint64, err error) error {
 }
 
 // readGroupSnapshot reads the snapshot at index and checks that it belongs to the Raft group.
-func readGroupSnapshot(cfg Config, index seglog.Index) (Snapshot, error) {
-	path := snapshotPath(cfg.Dir, index)
-	snap, err := ReadSnapshot(cfg.FS, path)
+func readGroupSnapshot(cfg Config, index seglog.Index) (snapshot.Snapshot, error) {
+	path := snapshot.Path(cfg.Dir, index)
+	snap, err := snapshot.Read(cfg.FS, path)
 	if err == nil && (snap.Cluster != cfg.Identity.Cluster || snap.Group != cfg.Identity.Group) {
-		err = &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("belongs to cluster %x group %d", snap.Cluster, snap.Group)}
+		err = &snapshot.CorruptionError{Path: path, Detail: fmt.Sprintf("belongs to cluster %x group %d", snap.Cluster, snap.Group)}
 	}
 	return snap, err
 }
 
 // foundSnapshots describes the snapshots in a Raft group's directory.
 type foundSnapshots struct {
-	newest      Snapshot                   // the newest valid one
-	indexes     []seglog.Index             // ascending, up to newest
-	bad         []*SnapshotCorruptionError // errors of the newer ones, newest first
-	fromInitial bool                       // newest is Config.InitialSnapshot and is not on disk
-	names       []string                   // of all files in the directory
+	newest      snapshot.Snapshot           // the newest valid one
+	indexes     []seglog.Index              // ascending, up to newest
+	bad         []*snapshot.CorruptionError // errors of the newer ones, newest first
+	fromInitial bool                        // newest is Config.InitialSnapshot and is not on disk
+	names       []string                    // of all files in the directory
 }
 
 // findSnapshots finds the newest valid snapshot. If there is none, it uses Config.InitialSnapshot,
@@ -304,21 +286,21 @@ func findSnapshots(cfg Config) (foundSnapshots, error) {
 	if found.names, err = cfg.FS.List(cfg.Dir); err != nil {
 		return found, fmt.Errorf("list snapshots: %w", err)
 	}
-	indexes := snapshotIndexes(found.names)
+	indexes := snapshot.Indexes(found.names)
 	for n := len(indexes); n > 0; n-- {
 		found.newest, err = readGroupSnapshot(cfg, indexes[n-1])
 		if err == nil {
 			found.indexes = indexes[:n]
 			return found, nil
 		}
-		corruption, corrupt := errors.AsType[*SnapshotCorruptionError](err)
+		corruption, corrupt := errors.AsType[*snapshot.CorruptionError](err)
 		if !corrupt {
 			return found, err
 		}
 		found.bad = append(found.bad, corruption)
 	}
 	if len(indexes) == 0 {
-		found.bad = append(found.bad, &SnapshotCorruptionError{Path: cfg.Dir, Detail: "group has no snapshot"})
+		found.bad = append(found.bad, &snapshot.CorruptionError{Path: cfg.Dir, Detail: "group has no snapshot"})
 	}
 	if cfg.InitialSnapshot != nil {
 		segments, err := segmentNames(cfg)

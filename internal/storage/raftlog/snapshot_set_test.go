@@ -2,8 +2,10 @@ package raftlog
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"path/filepath"
 	"slices"
@@ -15,6 +17,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -58,12 +61,12 @@ func TestCorruptSnapshotFallsBackToOlder(t *testing.T) {
 	must(t, c.close())
 	firsts := c.firsts()
 	newest := firsts[2]
-	content := []byte(filesOf(t, mem, c.cfg.Dir)[filepath.Base(c.path(newest, snapshotSuffix))])
+	content := []byte(filesOf(t, mem, c.cfg.Dir)[filepath.Base(c.path(newest, snapshot.Suffix))])
 	corrupt := func(b []byte) {
 		t.Helper()
 		disk := mem.KillClone()
-		must(t, disk.Remove(c.path(newest, snapshotSuffix)))
-		writeFile(t, disk, c.path(newest, snapshotSuffix), b)
+		must(t, disk.Remove(c.path(newest, snapshot.Suffix)))
+		writeFile(t, disk, c.path(newest, snapshot.Suffix), b)
 		l := c.reopen(t, disk, func(r Report) bool { return len(r.CorruptSnapshots) == 1 })
 		if l.LoadedSnapshot().Index != firsts[1]-1 || !slices.Equal(l.MissingSnapshots(), []seglog.Index{newest}) || l.HasSnapshot(newest) {
 			t.Fatalf("loaded snapshot at %d, missing %v; want the previous one and the newest segment", l.LoadedSnapshot().Index, l.MissingSnapshots())
@@ -122,28 +125,29 @@ func TestUnreadableOrForeignSnapshotIsSkipped(t *testing.T) {
 	c := builtGroup(t, mem, mem, 2)
 	must(t, c.close())
 	newest := c.firsts()[1]
-	path := c.path(newest, snapshotSuffix)
+	path := c.path(newest, snapshot.Suffix)
 	unreadable := errfs.Wrap(mem.KillClone(), errfs.PathSuffix(filepath.Base(path), errfs.On(errfs.OpRead, errfs.EIO)))
 	must(t, c.reopen(t, unreadable, func(r Report) bool {
 		return len(r.CorruptSnapshots) == 1 && strings.Contains(r.CorruptSnapshots[0].Error(), path)
 	}).Close())
-	for _, change := range []func(*Snapshot){func(b *Snapshot) { b.Group++ }, func(b *Snapshot) { b.Cluster[3]++ }} {
+	for _, change := range []func(*snapshot.Snapshot){func(b *snapshot.Snapshot) { b.Group++ }, func(b *snapshot.Snapshot) { b.Cluster[3]++ }} {
 		disk, other := mem.KillClone(), c.snap(newest-1)
 		change(&other)
-		must(t, WriteSnapshot(disk, c.cfg.Dir, other))
+		must(t, snapshot.Write(disk, c.cfg.Dir, other))
 		must(t, c.reopen(t, disk, func(r Report) bool { return len(r.CorruptSnapshots) == 1 }).Close())
 	}
 	disk := mem.KillClone()
 	newer := c.snap(newest - 1).AppendTo(nil)
-	newer[17] = sectionsFormat + 1
+	newer[17] = 3 // the format, followed by a new CRC
+	binary.BigEndian.PutUint32(newer[12:], crc32.Checksum(slices.Concat(newer[:12], newer[16:]), castagnoli))
 	must(t, disk.Remove(path))
-	writeFile(t, disk, path, sealSnapshot(newer))
+	writeFile(t, disk, path, newer)
 	state, _ := openState(t, disk, boot1)
 	cfg := c.cfg
 	cfg.FS, cfg.State = disk, state
 	_, _, err := OpenGroup(cfg)
-	if _, newer := errors.AsType[*NewerFormatError](err); !newer {
-		t.Fatalf("newer snapshot: err = %v, want a *NewerFormatError", err)
+	if _, newer := errors.AsType[*seglog.NewerFormatError](err); !newer {
+		t.Fatalf("newer snapshot: err = %v, want a *seglog.NewerFormatError", err)
 	}
 }
 
@@ -156,9 +160,9 @@ func TestNoValidSnapshotNeedsInitialSnapshot(t *testing.T) {
 	for _, how := range []string{"bad", "missing"} {
 		disk := mem.KillClone()
 		for _, first := range c.firsts() {
-			must(t, disk.Remove(c.path(first, snapshotSuffix)))
+			must(t, disk.Remove(c.path(first, snapshot.Suffix)))
 			if how == "bad" {
-				writeFile(t, disk, c.path(first, snapshotSuffix), []byte("OMQBASE1 no more"))
+				writeFile(t, disk, c.path(first, snapshot.Suffix), []byte("OMQBASE1 no more"))
 			}
 		}
 		state, _ := openState(t, disk, boot1)
@@ -166,7 +170,7 @@ func TestNoValidSnapshotNeedsInitialSnapshot(t *testing.T) {
 		cfg.FS, cfg.State = disk, state
 		before := filesOf(t, disk, cfg.Dir)
 		_, _, err := OpenGroup(cfg)
-		if corruption, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || !strings.HasPrefix(corruption.Path, cfg.Dir) {
+		if corruption, ok := errors.AsType[*snapshot.CorruptionError](err); !ok || !strings.HasPrefix(corruption.Path, cfg.Dir) {
 			t.Fatalf("%s: %v", how, err)
 		}
 		if after := filesOf(t, disk, cfg.Dir); fmt.Sprint(after) != fmt.Sprint(before) {
@@ -184,7 +188,7 @@ func TestNoValidSnapshotNeedsInitialSnapshot(t *testing.T) {
 		must(t, c.reopen(t, disk, func(Report) bool { return true }).Close())
 
 		// The initial snapshot is useless for a log that starts later.
-		must(t, disk.Remove(c.path(2, snapshotSuffix)))
+		must(t, disk.Remove(c.path(2, snapshot.Suffix)))
 		must(t, disk.Rename(c.path(2, ".log"), c.path(2, ".gone")))
 		if _, _, err = OpenGroup(cfg); err == nil {
 			t.Fatalf("%s: opened although the first segment is missing", how)
@@ -204,17 +208,17 @@ func TestStorageStartsAtOldestSnapshot(t *testing.T) {
 		if first, err := l.FirstIndex(); err != nil || seglog.Index(first) != oldest+1 {
 			t.Fatalf("FirstIndex = %d, want %d (err = %v)", first, oldest+1, err)
 		}
-		snapshot, err := l.Snapshot()
+		sent, err := l.Snapshot()
 		must(t, err)
-		m := snapshot.GetMetadata()
-		snap, err := DecodeSnapshot("snapshot", snapshot.GetData())
+		m := sent.GetMetadata()
+		snap, err := snapshot.Decode("snapshot", sent.GetData())
 		must(t, err)
 		if snap.LogStart != snap.NextOffset {
 			t.Fatalf("log start offset in the snapshot = %d, want %d", snap.LogStart, snap.NextOffset)
 		}
 		if seglog.Index(m.GetIndex()) != oldest || m.GetTerm() != c.states[oldest-1].term || !bytes.Equal(snap.Body, c.states[oldest-1].body) ||
 			!slices.Equal(m.GetConfState().GetVoters(), []uint64{uint64(logReplica)}) {
-			t.Fatalf("Snapshot = %v, want index %d", snapshot, oldest)
+			t.Fatalf("Snapshot = %v, want index %d", sent, oldest)
 		}
 		if term, err := l.Term(uint64(oldest)); err != nil || term != c.states[oldest-1].term {
 			t.Fatalf("Term of the oldest snapshot = %d, %v, want its term", term, err)
@@ -242,10 +246,10 @@ func TestStorageStartsAtOldestSnapshot(t *testing.T) {
 	l.snap.Body = c.states[l.snap.Index-1].body // for checkLog
 
 	// When the oldest snapshot is corrupt, the next one takes its place.
-	must(t, mem.Remove(c.path(firsts[1], snapshotSuffix)))
-	writeFile(t, mem, c.path(firsts[1], snapshotSuffix), []byte("nothing"))
-	if snapshot, err := l.Snapshot(); err != nil || seglog.Index(snapshot.GetMetadata().GetIndex()) != firsts[2]-1 {
-		t.Fatalf("unexpected Snapshot = %v, %v", snapshot, err)
+	must(t, mem.Remove(c.path(firsts[1], snapshot.Suffix)))
+	writeFile(t, mem, c.path(firsts[1], snapshot.Suffix), []byte("nothing"))
+	if sent, err := l.Snapshot(); err != nil || seglog.Index(sent.GetMetadata().GetIndex()) != firsts[2]-1 {
+		t.Fatalf("unexpected Snapshot = %v, %v", sent, err)
 	}
 	check(firsts[2] - 1)
 	must(t, c.close())
@@ -290,8 +294,8 @@ func TestOpenRemovesLeftoverSnapshots(t *testing.T) {
 	firsts := c.firsts()
 	must(t, c.log.DropBefore(firsts[2]))
 	must(t, c.close())
-	left := []string{c.path(2, snapshotSuffix), c.path(firsts[1], snapshotSuffix), c.path(firsts[2], snapshotSuffix) + temporarySuffix}
-	stays := []string{c.path(2, snapshotSuffix) + badSuffix, c.path(9, ".cut"), filepath.Join(c.cfg.Dir, "note")}
+	left := []string{c.path(2, snapshot.Suffix), c.path(firsts[1], snapshot.Suffix), c.path(firsts[2], snapshot.Suffix) + vfs.TemporarySuffix}
+	stays := []string{c.path(2, snapshot.Suffix) + badSuffix, c.path(9, ".cut"), filepath.Join(c.cfg.Dir, "note")}
 	for _, name := range append(slices.Clone(left), stays...) {
 		writeFile(t, mem, name, []byte("x"))
 	}
@@ -385,8 +389,8 @@ func TestStorageReadsDuringBackgroundDrop(t *testing.T) {
 				t.Fatalf("entry %d: %v", i, err)
 			}
 		}
-		if snapshot, err := l.Snapshot(); err != nil || snapshot.GetMetadata().GetIndex() < first-1 {
-			t.Fatalf("unexpected Snapshot = %v, %v", snapshot, err)
+		if sent, err := l.Snapshot(); err != nil || sent.GetMetadata().GetIndex() < first-1 {
+			t.Fatalf("unexpected Snapshot = %v, %v", sent, err)
 		}
 	}
 	others.Wait()
@@ -406,14 +410,14 @@ func TestFailedAddSnapshotCanBeRetried(t *testing.T) {
 				return nil
 			}))), 2)
 			first := c.firsts()[1]
-			must(t, mem.Remove(c.path(first, snapshotSuffix)))
+			must(t, mem.Remove(c.path(first, snapshot.Suffix)))
 			c.log.snapshots.remove(func(index seglog.Index) bool { return index == first-1 })
 			armed = true
 			err := c.log.AddSnapshot(c.snap(first - 1))
-			if err == nil || errors.Is(err, ErrDiskFull) != vfs.IsDiskFull(err) || c.log.HasSnapshot(first) {
+			if err == nil || errors.Is(err, vfs.ErrDiskFull) != vfs.IsDiskFull(err) || c.log.HasSnapshot(first) {
 				t.Fatalf("%v %s: %v", failure, kind, err)
 			}
-			if _, left := filesOf(t, mem, c.cfg.Dir)[filepath.Base(c.path(first, snapshotSuffix))+temporarySuffix]; left && vfs.IsDiskFull(err) {
+			if _, left := filesOf(t, mem, c.cfg.Dir)[filepath.Base(c.path(first, snapshot.Suffix))+vfs.TemporarySuffix]; left && vfs.IsDiskFull(err) {
 				t.Fatalf("%v %s: temporary file is left on the full disk", failure, kind)
 			}
 			armed = false

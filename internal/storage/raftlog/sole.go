@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // soleVoterEntries returns the membership entries of a term that make this replica the only member
@@ -15,7 +16,7 @@ import (
 func soleVoterEntries(cfg Config, term batch.Term) ([]seglog.Entry, error) {
 	self := uint64(cfg.Identity.Replica)
 	members, changed, err := replayMembers(cfg)
-	if err != nil || !changed && members.only(self) {
+	if err != nil || !changed && members.IsOnly(self) {
 		return nil, err
 	}
 	single := func(kind pb.ConfChangeType, id uint64) *pb.ConfChangeSingle {
@@ -35,7 +36,7 @@ func soleVoterEntries(cfg Config, term batch.Term) ([]seglog.Entry, error) {
 	}
 	var entries []seglog.Entry
 	for _, change := range changes {
-		entries = append(entries, seglog.Entry{Kind: seglog.KindConfChangeV2, Version: payloadVersion, Term: term, Data: EncodeChange(change)})
+		entries = append(entries, seglog.Entry{Kind: seglog.KindConfChangeV2, Version: payloadVersion, Term: term, Data: snapshot.EncodeChange(change)})
 	}
 	return entries, nil
 }
@@ -45,46 +46,43 @@ func soleVoterEntries(cfg Config, term batch.Term) ([]seglog.Entry, error) {
 //
 // A snapshot that DiscardCorrupt has made up may not fit the entries after it. It is then rewritten
 // with placeholderMembers.
-func replayMembers(cfg Config) (_ Members, changed bool, _ error) {
+func replayMembers(cfg Config) (_ snapshot.Members, changed bool, _ error) {
 	var changes []*pb.ConfChangeV2
 	snap, err := ReadGroup(cfg, func(e seglog.Entry) error {
 		if e.Kind != seglog.KindConfChangeV2 {
 			return nil
 		}
-		change, err := DecodeChange(e.Data)
+		change, err := snapshot.DecodeChange(e.Data)
 		changes = append(changes, change)
 		return err
 	})
 	if err != nil {
-		return Members{}, false, err
+		return snapshot.Members{}, false, err
 	}
-	members, err := snap.Members.afterAll(changes)
+	members, err := membersAfter(snap.Members, changes)
 	if err == nil {
 		return members, len(changes) > 0, nil
 	}
 	snap.Members = placeholderMembers(cfg, changes[0])
-	if members, err = snap.Members.afterAll(changes); err != nil {
-		return Members{}, false, err
+	if members, err = membersAfter(snap.Members, changes); err != nil {
+		return snapshot.Members{}, false, err
 	}
-	return members, true, WriteSnapshot(cfg.FS, cfg.Dir, snap)
+	return members, true, snapshot.Write(cfg.FS, cfg.Dir, snap)
 }
 
 // placeholderMembers returns a membership that fits any entries, of which first is the first change. It has
 // one voter that no entry names, since no replica has incarnation 0.
-func placeholderMembers(cfg Config, first *pb.ConfChangeV2) Members {
-	m := Members{Voters: []uint64{uint64(cfg.Identity.Replica) >> 32 << 32}}
+func placeholderMembers(cfg Config, first *pb.ConfChangeV2) snapshot.Members {
+	m := snapshot.Members{Voters: []uint64{uint64(cfg.Identity.Replica) >> 32 << 32}}
 	if first.LeaveJoint() {
 		m.Outgoing = m.Voters
 	}
 	return m
 }
 
-func (m Members) afterAll(changes []*pb.ConfChangeV2) (_ Members, err error) {
+func membersAfter(m snapshot.Members, changes []*pb.ConfChangeV2) (_ snapshot.Members, err error) {
 	for i := 0; i < len(changes) && err == nil; i++ {
 		m, err = m.After(changes[i])
 	}
 	return m, err
 }
-
-// only reports whether id is the only member.
-func (m Members) only(id uint64) bool { return m.Equal(Members{Voters: []uint64{id}}) }

@@ -18,6 +18,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -27,13 +29,13 @@ type Config struct {
 	Dir      string // the Raft group's own directory
 	Identity seglog.Identity
 	// State is the node's state file, shared by all Raft groups.
-	State *StateFile
+	State *statefile.File
 	// SameBoot reports that the machine has not restarted since the last write, so at most the
 	// process has crashed.
 	SameBoot bool
 	// InitialSnapshot is the snapshot that the group was created with, or nil if unknown. It is
 	// used if no snapshot is valid and the log still starts there.
-	InitialSnapshot *Snapshot
+	InitialSnapshot *snapshot.Snapshot
 	// Alone, for DiscardCorrupt and AppendBatches, means that this replica is known to be the only
 	// member, whatever its snapshots and entries show. Otherwise they must show that it always was.
 	Alone bool
@@ -53,7 +55,7 @@ type Log struct {
 	cfg       Config
 	segments  *seglog.Log
 	group     seglog.GroupID
-	snap      Snapshot // see LoadedSnapshot
+	snap      snapshot.Snapshot // see LoadedSnapshot
 	snapshots snapshotSet
 	prefix    *prefix.Store
 	downloads downloads
@@ -81,7 +83,7 @@ type Report struct {
 	seglog.Report
 	// CorruptSnapshots holds the errors of the snapshots that were skipped, newest first.
 	// MissingSnapshots includes their segments. A lost initial snapshot has already been rewritten.
-	CorruptSnapshots []*SnapshotCorruptionError
+	CorruptSnapshots []*snapshot.CorruptionError
 }
 
 // OpenGroup opens a Raft group's newest valid snapshot and its segments, and scans the segments
@@ -89,9 +91,9 @@ type Report struct {
 // seglog.Open for torn tails. A pending intent is executed first. A group that is being deleted
 // fails with fs.ErrNotExist.
 //
-// Errors leave the files unchanged, except for such an intent and for ErrDiskFull: recovery
+// Errors leave the files unchanged, except for such an intent and for vfs.ErrDiskFull: recovery
 // rewrites data, which may need space, and the call may then be retried. A *seglog.CorruptionError,
-// which includes a lost vote, or a *SnapshotCorruptionError means that the group is unusable as it
+// which includes a lost vote, or a *snapshot.CorruptionError means that the group is unusable as it
 // is.
 func OpenGroup(cfg Config) (*Log, Report, error) {
 	l := &Log{cfg: cfg, group: cfg.Identity.Group}
@@ -100,7 +102,7 @@ func OpenGroup(cfg Config) (*Log, Report, error) {
 		if l.segments != nil {
 			err = errors.Join(err, l.segments.Close())
 		}
-		return nil, report, fmt.Errorf("open group %d: %w", l.group, asFull(err))
+		return nil, report, fmt.Errorf("open group %d: %w", l.group, vfs.WrapDiskFull(err))
 	}
 	return l, report, nil
 }
@@ -108,8 +110,8 @@ func OpenGroup(cfg Config) (*Log, Report, error) {
 func (l *Log) open() (Report, error) {
 	recorded, exists := l.cfg.State.Group(l.group)
 	invariant.Check(exists && recorded.Live, "group %d is opened but has no replica on this node", l.group)
-	l.cfg.State.checkReplayed()
-	if err := l.cfg.State.syncInterrupted(l.group); err != nil {
+	l.cfg.State.CheckReplayed()
+	if err := l.cfg.State.SyncInterrupted(l.group); err != nil {
 		return Report{}, err
 	}
 	if unfinished, err := readLossFile(l.cfg); unfinished != nil || err != nil {
@@ -157,7 +159,7 @@ func (l *Log) load() (Report, error) {
 	}
 	first := l.segments.FirstIndex()
 	l.snapshots.remove(func(index seglog.Index) bool { return index < first-1 })
-	if err := errors.Join(removeOldSnapshots(l.cfg, first), removeReceived(l.cfg), l.prefix.Recover(), l.cfg.State.removeKept(l.group)); err != nil {
+	if err := errors.Join(removeOldSnapshots(l.cfg, first), removeReceived(l.cfg), l.prefix.Recover(), l.cfg.State.RemoveKept(l.group)); err != nil {
 		return report, err
 	}
 	l.hard = &pb.HardState{
@@ -172,13 +174,13 @@ func (l *Log) load() (Report, error) {
 // or missing. Unlike a later one, no replay would rebuild it.
 func (l *Log) restoreInitialSnapshot(found foundSnapshots) error {
 	initial := l.cfg.InitialSnapshot
-	if initial == nil || !initial.matchesSegment(l.segments.Segments()[0]) || l.snap.Index == initial.Index && !found.fromInitial {
+	if initial == nil || !initial.MatchesSegment(l.segments.Segments()[0]) || l.snap.Index == initial.Index && !found.fromInitial {
 		return nil
 	}
 	if _, err := readGroupSnapshot(l.cfg, initial.Index); !IsCorruption(err) && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := WriteSnapshot(l.cfg.FS, l.cfg.Dir, *initial); err != nil {
+	if err := snapshot.Write(l.cfg.FS, l.cfg.Dir, *initial); err != nil {
 		return err
 	}
 	l.snapshots.add(initial.Index)
@@ -218,7 +220,7 @@ func logStartOf(entry seglog.Entry) batch.Offset {
 
 // checkOpened verifies the conditions that Raft assumes and would panic on, and that no segment is
 // missing.
-func (l *Log) checkOpened(recorded GroupState) error {
+func (l *Log) checkOpened(recorded statefile.GroupState) error {
 	last := l.segments.LastIndex()
 	term, err := l.segments.Term(last)
 	if err != nil {
@@ -244,13 +246,13 @@ type logSummary struct {
 
 // validateGroup checks that an intact snapshot, intact segments and the recorded state are
 // consistent.
-func validateGroup(dir string, snap Snapshot, recorded GroupState, f logSummary) error {
+func validateGroup(dir string, snap snapshot.Snapshot, recorded statefile.GroupState, f logSummary) error {
 	corruptf := func(format string, args ...any) error {
 		return &seglog.CorruptionError{File: dir, Detail: fmt.Sprintf(format, args...)}
 	}
-	switch missingKeys := snap.checkKeys(f.keysEnd); {
-	case !slices.ContainsFunc(f.segments, snap.matchesSegment):
-		return &SnapshotCorruptionError{Path: snapshotPath(dir, snap.Index), Detail: fmt.Sprintf(
+	switch missingKeys := snap.CheckKeys(f.keysEnd); {
+	case !slices.ContainsFunc(f.segments, snap.MatchesSegment):
+		return &snapshot.CorruptionError{Path: snapshot.Path(dir, snap.Index), Detail: fmt.Sprintf(
 			"no segment starts after entry %d of term %d at offset %d", snap.Index, snap.Term, snap.NextOffset)}
 	case f.cleanPoint > f.logStart && f.segments[0].FirstOffset > f.cleanPoint:
 		return corruptf("first segment starts at offset %d, but the compacted prefix ends at %d: segments are missing",
@@ -270,15 +272,10 @@ func validateGroup(dir string, snap Snapshot, recorded GroupState, f logSummary)
 	return nil
 }
 
-// matchesSegment reports whether s starts directly after the snapshot.
-func (b Snapshot) matchesSegment(s seglog.SegmentInfo) bool {
-	return s.First == b.Index+1 && s.FirstOffset == b.NextOffset && s.PreviousTerm == b.Term
-}
-
 // LoadedSnapshot returns the snapshot to rebuild the group's state from: the newest valid one at
 // open, or the last one passed to Restored. Its Body belongs to the log and is available until
 // ReleaseSnapshotBody.
-func (l *Log) LoadedSnapshot() Snapshot { return l.snap }
+func (l *Log) LoadedSnapshot() snapshot.Snapshot { return l.snap }
 
 // ReleaseSnapshotBody frees the Body, Keys and Manifest of LoadedSnapshot, which are nil from then on.
 func (l *Log) ReleaseSnapshotBody() { l.snap.Body, l.snap.Keys, l.snap.Manifest = nil, nil, nil }
@@ -288,7 +285,7 @@ func (l *Log) Segments() *seglog.Log { return l.segments }
 
 // InitialState implements raft.Storage. It returns the state recorded when the log was opened.
 func (l *Log) InitialState() (*pb.HardState, *pb.ConfState, error) {
-	return l.hard, l.snap.Members.confState(), nil
+	return l.hard, l.snap.Members.ConfState(), nil
 }
 
 // BeginReady and EndReady bracket a call of RawNode.Ready. In between, Entries returns stubs
@@ -413,7 +410,7 @@ func (l *Log) beginRestore(index seglog.Index, entries []*pb.Entry) {
 
 // Restored records that the writer has durably installed snapshot b, which is now the group's state
 // and its LoadedSnapshot. Entries staged after it stay in the ring.
-func (l *Log) Restored(b Snapshot) {
+func (l *Log) Restored(b snapshot.Snapshot) {
 	invariant.Check(b.Index > l.applied && b.Index <= l.ringBase, "group %d restored at entry %d, but %d is applied and %d is being installed",
 		l.group, b.Index, l.applied, l.ringBase)
 	l.snap, l.applied = b, b.Index
@@ -442,4 +439,18 @@ func (l *Log) Close() error {
 	l.downloads.end(true)
 	l.prefix.Close()
 	return l.segments.Close()
+}
+
+// Doubt returns the replica's recorded doubt. It may wait for the state file.
+func (l *Log) Doubt() statefile.Doubt {
+	recorded, _ := l.cfg.State.Group(l.group)
+	return recorded.Doubt
+}
+
+// AppliedIndex returns the index of the last applied entry. The log is durable and committed up to
+// it, so it is a valid argument of statefile.File.SetCommit.
+func (l *Log) AppliedIndex() seglog.Index { return l.applied }
+
+func (c Config) replica() statefile.Replica {
+	return statefile.Replica{Group: c.Identity.Group, ID: c.Identity.Replica}
 }

@@ -16,6 +16,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -23,7 +25,7 @@ import (
 
 const logReplica = seglog.ReplicaID(1<<32 | 1)
 
-func logConfig(fs vfs.FS, state *StateFile, group seglog.GroupID) Config {
+func logConfig(fs vfs.FS, state *statefile.File, group seglog.GroupID) Config {
 	return Config{
 		FS: fs, Dir: "groups/" + string(rune('a'+group)), State: state, SameBoot: true,
 		Identity: seglog.Identity{Cluster: testNode.Cluster, Group: group, Replica: logReplica},
@@ -31,13 +33,13 @@ func logConfig(fs vfs.FS, state *StateFile, group seglog.GroupID) Config {
 }
 
 // newLog creates and opens a group.
-func newLog(t testing.TB, fs vfs.FS, state *StateFile, group seglog.GroupID) *Log {
+func newLog(t testing.TB, fs vfs.FS, state *statefile.File, group seglog.GroupID) *Log {
 	t.Helper()
 	cfg := logConfig(fs, state, group)
 	must(t, fs.MkdirAll("groups"))
-	must(t, CreateGroup(cfg, Snapshot{
+	must(t, CreateGroup(cfg, snapshot.Snapshot{
 		Cluster: cfg.Identity.Cluster, Group: group, Index: 1, Term: 1,
-		Members: Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
+		Members: snapshot.Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("body"),
 	}))
 	l, _, err := OpenGroup(cfg)
 	must(t, err)
@@ -128,11 +130,11 @@ func TestStorageBoundsAndTerms(t *testing.T) {
 	if one, err := l.Entries(3, 5, 0); err != nil || len(one) != 1 {
 		t.Errorf("Entries with size 0 = %v, %v, want one entry", one, err)
 	}
-	snapshot, err := l.Snapshot()
+	sent, err := l.Snapshot()
 	must(t, err)
-	snap, err := DecodeSnapshot("snapshot", snapshot.GetData())
-	if err != nil || snapshot.GetMetadata().GetIndex() != 1 || snap.Index != 1 || string(snap.Body) != "body" {
-		t.Errorf("Snapshot = %v, %v, want the initial one", snapshot, err)
+	snap, err := snapshot.Decode("snapshot", sent.GetData())
+	if err != nil || sent.GetMetadata().GetIndex() != 1 || snap.Index != 1 || string(snap.Body) != "body" {
+		t.Errorf("Snapshot = %v, %v, want the initial one", sent, err)
 	}
 }
 
@@ -182,7 +184,7 @@ func TestEntriesInsideReadyReadNoFile(t *testing.T) {
 }
 
 // flushOne flushes one message and waits for its responses.
-func flushOne(t testing.TB, state *StateFile, l *Log, m *pb.Message) {
+func flushOne(t testing.TB, state *statefile.File, l *Log, m *pb.Message) {
 	t.Helper()
 	f := NewFlushers(1, state, fatalIn(t))
 	defer f.Close()

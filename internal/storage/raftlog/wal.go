@@ -104,9 +104,9 @@ type walUser struct {
 // EnableWAL lets small flushes share their syncs through a write-ahead log, whose files are created
 // in the background once they are needed. Call it at most once, before NewWriter.
 func (f *Flushers) EnableWAL(cfg WALConfig) {
-	f.state.checkReplayed()
+	f.state.CheckReplayed()
 	// The state file's position differs for each process that has had a WAL, even if Salt does not.
-	binary.BigEndian.PutUint64(cfg.Salt[:], binary.BigEndian.Uint64(cfg.Salt[:])^uint64(f.state.position()))
+	binary.BigEndian.PutUint64(cfg.Salt[:], binary.BigEndian.Uint64(cfg.Salt[:])^uint64(f.state.Written()))
 	if cfg.LargeFlushBytes == 0 {
 		cfg.LargeFlushBytes = defaultLargeFlushBytes
 	}
@@ -116,7 +116,7 @@ func (f *Flushers) EnableWAL(cfg WALConfig) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if ring := wal.NewRing(cfg.Salt, cfg.Bytes); ring != nil {
-		f.wal = &writeAhead{cfg: cfg, ring: ring, writer: wal.NewWriter(f.state.fs, f.state.dir, cfg.Salt)}
+		f.wal = &writeAhead{cfg: cfg, ring: ring, writer: wal.NewWriter(f.state.FS(), f.state.Dir(), cfg.Salt)}
 	}
 }
 
@@ -280,7 +280,7 @@ func (f *Flushers) abandonFrame(slot wal.Slot, err error) {
 		return
 	}
 	for _, w := range writers {
-		f.finishFlush(w, fmt.Errorf("%w: %w", seglog.ErrSync, err))
+		f.finishFlush(w, fmt.Errorf("%w: %w", vfs.ErrSync, err))
 	}
 }
 

@@ -19,7 +19,7 @@ const (
 )
 
 // renewBuffer gives a busy writer a new buffer if its flush suits the WAL and does not fit into the
-// present one. An error is seglog.ErrSync.
+// present one. An error is vfs.ErrSync.
 func (w *Writer) renewBuffer() error {
 	f, a, u, segments := w.flushers, w.flushers.wal, &w.wal, w.log.segments
 	if !w.suitsWAL() || len(w.changes) > 0 || u.joined < a.cfg.BufferAfter || segments.Buffers(w.entries) {

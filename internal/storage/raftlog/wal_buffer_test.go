@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
@@ -83,7 +83,7 @@ func TestFailedWriteOfIdleBufferKeepsWAL(t *testing.T) {
 		n.flushers.QueueIdleWork()
 		n.settle()
 	}
-	if !errors.Is(n.fatal, seglog.ErrSync) {
+	if !errors.Is(n.fatal, vfs.ErrSync) {
 		t.Errorf("fatal error = %v, want ErrSync", n.fatal)
 	}
 	_ = n.stop()
@@ -97,7 +97,7 @@ func TestFailedBufferWriteKeepsWAL(t *testing.T) {
 		n.flushers.CheckpointWAL()
 		n.settle()
 	}
-	if err := n.stop(); !errors.Is(n.fatal, seglog.ErrSync) || !errors.Is(err, syscall.EIO) {
+	if err := n.stop(); !errors.Is(n.fatal, vfs.ErrSync) || !errors.Is(err, syscall.EIO) {
 		t.Errorf("fatal error = %v, stop = %v; want ErrSync and EIO", n.fatal, err)
 	}
 	n.checkCrashes()
@@ -136,7 +136,7 @@ func TestAgeWALSyncsRecordsFromBeforePreviousCall(t *testing.T) {
 			t.Fatalf("after call %d: %d unsynced groups, want the newest %d", call, got, want)
 		}
 	}
-	if start := n.state.table.wal.layout.Start; start != 3 {
+	if start := n.state.WALLayout().Start; start != 3 {
 		t.Fatalf("the WAL starts at frame %d, want 3", start)
 	}
 }

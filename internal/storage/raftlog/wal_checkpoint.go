@@ -3,7 +3,7 @@ package raftlog
 import (
 	"errors"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
@@ -142,11 +142,11 @@ func (w *Writer) leaveWAL() error {
 		return nil
 	}
 	err := w.syncSegment()
-	if errors.Is(err, ErrDiskFull) {
+	if errors.Is(err, vfs.ErrDiskFull) {
 		return nil
 	}
 	if err != nil {
-		w.flushers.state.keepWAL(w.log.group, err)
+		w.flushers.state.FailAndKeepWAL(w.log.group, err)
 		w.flushers.failWAL()
 	}
 	return err
@@ -162,7 +162,7 @@ func (w *Writer) fenceWAL() error {
 
 // fenceRecords is fenceWAL for a writer that has left the WAL.
 func (w *Writer) fenceRecords() {
-	if f := w.flushers; w.wal.last > 0 && w.wal.element == nil && f.state.fenceWAL(w.log.group, w.wal.last) {
+	if f := w.flushers; w.wal.last > 0 && w.wal.element == nil && f.state.VoidWALRecords(w.log.group, w.wal.last) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.wal.stats.Fences++
@@ -196,9 +196,9 @@ func (keeperJob) execute(f *Flushers) {
 	}
 	if err == nil {
 		a.unrecorded = layout
-		err = f.state.record(stateRecord{recordType: recordWAL, wal: layout})
+		err = f.state.RecordWALLayout(layout)
 	}
-	fatal := errors.Is(err, seglog.ErrSync)
+	fatal := errors.Is(err, vfs.ErrSync)
 	f.mu.Lock()
 	a.keeping = false
 	switch {
@@ -227,7 +227,7 @@ func (f *Flushers) prepareWALFile(layout wal.Layout) error {
 	if mayGrow := f.wal.cfg.MayGrow; mayGrow != nil && !mayGrow(int64(layout.FileBytes)) {
 		return errNoWALSpace
 	}
-	return wal.Prepare(f.state.fs, f.state.dir, int(layout.Files), int64(layout.FileBytes))
+	return wal.Prepare(f.state.FS(), f.state.Dir(), int(layout.Files), int64(layout.FileBytes))
 }
 
 // closeWAL ends the WAL once the flushers have stopped, unless the next start must replay it.
@@ -238,10 +238,10 @@ func (f *Flushers) closeWAL() {
 	}
 	err := a.writer.Close()
 	if !a.failed && a.unsynced.Len() == 0 && a.demanded {
-		err = errors.Join(err, f.state.endWAL())
+		err = errors.Join(err, f.state.EndWAL(nil))
 	}
 	switch {
-	case errors.Is(err, seglog.ErrSync):
+	case errors.Is(err, vfs.ErrSync):
 		f.events.Fatal(err)
 	case err != nil:
 		a.warn(err)

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
@@ -98,7 +99,7 @@ func TestWALResumesAfterFullDisk(t *testing.T) {
 				return errfs.ShortWrite(c.crashRNG.IntN(300), syscall.ENOSPC).Inject(op)
 			}
 			c.run(600, func(err error) {
-				if c.fatal != nil || !errors.Is(err, ErrDiskFull) {
+				if c.fatal != nil || !errors.Is(err, vfs.ErrDiskFull) {
 					t.Fatal(err)
 				}
 			})

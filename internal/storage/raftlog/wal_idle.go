@@ -55,8 +55,8 @@ func (idleJob) execute(f *Flushers) {
 		err = errors.Join(err, segments.WriteBuffer())
 	}
 	if syncs {
-		_ = wal.SyncEnd(f.state.fs, f.state.dir) // an older mark is still true
-		syncSyncMark(f.state.fs, f.state.dir)    // the record of the layout may be the last
+		_ = wal.SyncEnd(f.state.FS(), f.state.Dir()) // an older mark is still true
+		f.state.PersistSyncMark()                    // the record of the layout may be the last
 	}
 
 	f.mu.Lock()

@@ -3,54 +3,53 @@ package raftlog
 import (
 	"errors"
 	"fmt"
-	"slices"
+	"maps"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
-// previewedRuns holds what PreviewWAL has replayed, by Raft group and segment.
-type previewedRuns map[seglog.GroupID]map[seglog.Index][]seglog.StoredRun
-
-// PreviewWAL replays the WAL in memory, for a state file from ReadState. Every function that reads a
+// PreviewWAL replays the WAL in memory, for a state file from statefile.Read. Every function that reads a
 // log with this state file then sees what it would after ReplayWAL. It changes nothing on disk, and
 // keeps up to the size of the WAL in memory.
 //
 // After a *wal.CorruptionError the report is valid, and the logs read as DiscardWAL would leave them.
-func (s *StateFile) PreviewWAL() (ReplayReport, error) {
-	invariant.Check(errors.Is(s.err, errStateReadOnly), "preview of the WAL with a writable state file")
-	r := s.newReplay(nil)
+func PreviewWAL(s *statefile.File) (ReplayReport, error) {
+	r := newReplay(s, nil)
 	corruption, err := r.gatherValid()
 	if err != nil {
 		return ReplayReport{}, err
 	}
-	s.previewed = previewedRuns{}
+	previewed := statefile.Replayed{}
 	for _, id := range r.segments() {
-		if s.previewed[id.group] == nil {
-			s.previewed[id.group] = map[seglog.Index][]seglog.StoredRun{}
+		if previewed[id.group] == nil {
+			previewed[id.group] = map[seglog.Index][]seglog.StoredRun{}
 		}
-		s.previewed[id.group][id.first] = r.runs[id]
+		previewed[id.group][id.first] = r.runs[id]
 	}
 	report := ReplayReport{Groups: len(r.ends), Bytes: r.bytes}
+	points := r.ends
+	if corruption != nil {
+		points = nil
+	}
+	if err := s.Preview(previewed, points); err != nil {
+		return ReplayReport{}, fmt.Errorf("read WAL: %w", err)
+	}
 	if corruption != nil {
 		return report, corruption
-	}
-	for _, point := range r.recoveryPoints() {
-		if err := s.table.apply(point, 0); err != nil {
-			return ReplayReport{}, fmt.Errorf("read WAL: %w", err)
-		}
 	}
 	return report, nil
 }
 
 // segmentFS returns the file system through which the group's segments are read.
 func (c Config) segmentFS() vfs.FS {
-	if c.State == nil || c.State.previewed[c.Identity.Group] == nil {
+	if c.State == nil || c.State.Previewed(c.Identity.Group) == nil {
 		return c.FS
 	}
-	return seglog.Overlay(c.FS, c.State.previewed[c.Identity.Group])
+	return seglog.Overlay(c.FS, c.State.Previewed(c.Identity.Group))
 }
 
 // gatherValid gathers the records of all valid frames, also of those after a lost one.
@@ -77,10 +76,9 @@ func (r *replay) gatherValid() (*wal.CorruptionError, error) {
 //
 // After an error or a crash the call must be repeated, unless the WAL has ended. Once repair has been
 // called, ReplayWAL fails until then, even if the lost files come back.
-func (s *StateFile) DiscardWAL(groupDir func(seglog.GroupID) string, repair func() error) error {
-	layout := s.table.wal.layout
-	invariant.Check(s.table.wal.inUse(), "data directory %s has no WAL to discard", s.dir)
-	r := s.newReplay(groupDir)
+func DiscardWAL(s *statefile.File, groupDir func(seglog.GroupID) string, repair func() error) error {
+	invariant.Check(s.WALLayout().Valid(), "data directory %s has no WAL to discard", s.Dir())
+	r := newReplay(s, groupDir)
 	_, err := r.gatherValid()
 	if err == nil {
 		err = r.restore()
@@ -89,19 +87,18 @@ func (s *StateFile) DiscardWAL(groupDir func(seglog.GroupID) string, repair func
 		err = r.keepMissing()
 	}
 	if err == nil {
-		ofMissing := slices.DeleteFunc(r.recoveryPoints(), func(p stateRecord) bool { return r.runs[segmentID{p.group, p.segment}] == nil })
-		layout.Start = wal.Discarding // voids all records, since the logs are about to change (invariant 14)
-		err = s.record(append(ofMissing, stateRecord{recordType: recordWAL, wal: layout})...)
+		ofMissing := maps.Clone(r.ends)
+		maps.DeleteFunc(ofMissing, func(g seglog.GroupID, end seglog.RecoveryPoint) bool { return r.runs[segmentID{g, end.Segment}] == nil })
+		err = s.BeginWALDiscard(ofMissing) // the logs are about to change (invariant 14)
 	}
 	if err == nil {
-		s.unreplayed.Store(false)
 		err = repair()
 	}
 	if err == nil {
-		err = s.endWAL()
+		err = s.EndWAL(nil)
 	}
 	if err != nil {
-		return fmt.Errorf("discard WAL: %w", asFull(err))
+		return fmt.Errorf("discard WAL: %w", vfs.WrapDiskFull(err))
 	}
 	return nil
 }

@@ -10,6 +10,8 @@ import (
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
@@ -29,13 +31,13 @@ type ReplayReport struct {
 }
 
 // ReplayWAL makes the appends that only the WAL has kept durable in their segments, raises the
-// recovery points over them, and removes the WAL. It must succeed after OpenState before a Raft
+// recovery points over them, and removes the WAL. It must succeed after statefile.Open before a Raft
 // group is opened or changed. groupDir returns a group's directory.
 //
 // A *wal.CorruptionError changes nothing, and means that the node must not start. After any other
-// error or a crash the WAL stays, and the call may be repeated, except after seglog.ErrSync.
-func (s *StateFile) ReplayWAL(groupDir func(seglog.GroupID) string) (ReplayReport, error) {
-	r := s.newReplay(groupDir)
+// error or a crash the WAL stays, and the call may be repeated, except after vfs.ErrSync.
+func ReplayWAL(s *statefile.File, groupDir func(seglog.GroupID) string) (ReplayReport, error) {
+	r := newReplay(s, groupDir)
 	contents, err := r.scan()
 	if err == nil && contents.Corruption != nil {
 		err = contents.Corruption
@@ -44,14 +46,14 @@ func (s *StateFile) ReplayWAL(groupDir func(seglog.GroupID) string) (ReplayRepor
 		err = r.run(contents)
 	}
 	if err != nil {
-		return ReplayReport{}, fmt.Errorf("replay WAL: %w", asFull(err))
+		return ReplayReport{}, fmt.Errorf("replay WAL: %w", vfs.WrapDiskFull(err))
 	}
 	return ReplayReport{Groups: len(r.ends), Bytes: r.bytes, Missing: len(r.runs)}, nil
 }
 
 // replay is the state of one read of the WAL. Nothing else uses the state file meanwhile.
 type replay struct {
-	state    *StateFile
+	state    *statefile.File
 	groupDir func(seglog.GroupID) string
 	runs     map[segmentID][]seglog.StoredRun        // yet to be written
 	ends     map[seglog.GroupID]seglog.RecoveryPoint // of each group's last record
@@ -66,7 +68,7 @@ type segmentID struct {
 	first seglog.Index
 }
 
-func (s *StateFile) newReplay(groupDir func(seglog.GroupID) string) *replay {
+func newReplay(s *statefile.File, groupDir func(seglog.GroupID) string) *replay {
 	return &replay{
 		state: s, groupDir: groupDir, missing: map[segmentID]bool{},
 		runs: map[segmentID][]seglog.StoredRun{}, ends: map[seglog.GroupID]seglog.RecoveryPoint{},
@@ -74,10 +76,14 @@ func (s *StateFile) newReplay(groupDir func(seglog.GroupID) string) *replay {
 }
 
 func (r *replay) scan() (*wal.Contents, error) {
-	if err := r.gatherKept(); err != nil {
+	err := r.state.VisitKept(func(g seglog.GroupID, record *wal.Record) {
+		id := segmentID{g, record.End.Segment}
+		r.runs[id] = append(r.runs[id], seglog.StoredRun{Position: record.Position(), Bytes: record.Data[0]})
+	})
+	if err != nil {
 		return nil, err
 	}
-	return wal.Scan(r.state.fs, r.state.dir, r.state.table.wal.layout)
+	return wal.Scan(r.state.FS(), r.state.Dir(), r.state.WALLayout())
 }
 
 func (r *replay) run(contents *wal.Contents) error {
@@ -97,14 +103,13 @@ func (r *replay) run(contents *wal.Contents) error {
 	if err != nil {
 		return err
 	}
-	return r.state.endWAL(r.recoveryPoints()...)
+	return r.state.EndWAL(r.ends)
 }
 
 // gather adds a record to runs, unless it is void or known to be durable in its segment.
 func (r *replay) gather(frame wal.Sequence, record *wal.Record) {
-	table := r.state.table
-	group := table.groups[record.Group]
-	if !group.Live || group.Replica != record.Replica || table.wal.voids(record.Group, frame) ||
+	group := r.state.Recorded(record.Group)
+	if !group.Live || group.Replica != record.Replica || r.state.Voids(record.Group, frame) ||
 		record.End.Index <= group.RecoveryPoint.Index {
 		return
 	}
@@ -161,13 +166,13 @@ func (r *replay) restore() error {
 // header. It is never missing if the replica has a later segment, because retention may have removed it.
 func (r *replay) restoreSegment(id segmentID) (missing bool, _ error) {
 	s, runs := r.state, r.runs[id]
-	group := s.table.groups[id.group]
+	group := s.Recorded(id.group)
 	isOwn := func(header seglog.Header, first seglog.Index) bool {
-		return header.Cluster == s.owner.Cluster && header.Group == id.group && header.Replica == group.Replica && header.First == first
+		return header.Cluster == s.Node().Cluster && header.Group == id.group && header.Replica == group.Replica && header.First == first
 	}
-	header, size, err := seglog.ReadHeader(s.fs, r.path(id))
+	header, size, err := seglog.ReadHeader(s.FS(), r.path(id))
 	if err == nil && (isOwn(header, id.first) || header == seglog.Header{}) {
-		err = seglog.Restore(s.fs, r.path(id), runs)
+		err = seglog.Restore(s.FS(), r.path(id), runs)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err
@@ -178,21 +183,33 @@ func (r *replay) restoreSegment(id segmentID) (missing bool, _ error) {
 	if isOwn(header, id.first) && !incomplete {
 		return false, nil
 	}
-	names, _ := s.fs.List(r.groupDir(id.group))
+	names, _ := s.FS().List(r.groupDir(id.group))
 	return !slices.ContainsFunc(names, func(name string) bool {
 		first, ok := parseSegmentName(name)
 		if !ok || first <= id.first {
 			return false
 		}
-		later, _, _ := seglog.ReadHeader(s.fs, r.path(segmentID{id.group, first}))
+		later, _, _ := seglog.ReadHeader(s.FS(), r.path(segmentID{id.group, first}))
 		return isOwn(later, first)
 	}), nil
 }
 
-// recoveryPoints returns the records that raise each group's recovery point to its last WAL record.
-func (r *replay) recoveryPoints() (records []stateRecord) {
-	for _, g := range slices.Sorted(maps.Keys(r.ends)) {
-		records = append(records, recoveryPointRecord(g, r.ends[g]))
+// keepMissing durably keeps the runs that restore has left, and removes the files of deleted replicas.
+func (r *replay) keepMissing() error {
+	s := r.state
+	for _, id := range r.segments() {
+		end := r.ends[id.group]
+		if end.Segment != id.first { // sealed, or kept already
+			continue
+		}
+		var records []*wal.Record
+		for _, run := range r.runs[id] {
+			end.Position = uint32(run.Position) + uint32(len(run.Bytes))
+			records = append(records, &wal.Record{Group: id.group, Replica: s.Recorded(id.group).Replica, End: end, Data: [][]byte{run.Bytes}})
+		}
+		if err := s.Keep(id.group, records); err != nil {
+			return err
+		}
 	}
-	return records
+	return s.RemoveKeptOfDeleted()
 }

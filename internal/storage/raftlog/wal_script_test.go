@@ -14,6 +14,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -28,12 +30,12 @@ func groupDir(g seglog.GroupID) string { return logConfig(nil, nil, g).Dir }
 func inWAL(op errfs.Op) bool { return strings.HasPrefix(op.Path, walDir+"/0") }
 
 // openReplayed opens the state file and replays the WAL.
-func openReplayed(fsys vfs.FS, boot [16]byte) (*StateFile, StateReport, error) {
-	state, report, err := OpenState(fsys, stateDir, boot)
+func openReplayed(fsys vfs.FS, boot [16]byte) (*statefile.File, statefile.Report, error) {
+	state, report, err := statefile.Open(fsys, stateDir, boot)
 	if err != nil {
 		return nil, report, err
 	}
-	if _, err := state.ReplayWAL(groupDir); err != nil {
+	if _, err := ReplayWAL(state, groupDir); err != nil {
 		return nil, report, errors.Join(err, state.Close())
 	}
 	return state, report, nil
@@ -134,7 +136,7 @@ func (g *walGroup) submit(kept int, sizes ...int) {
 // add submits a message that appends batches of the given sizes.
 func (g *walGroup) add(sizes ...int) { g.submit(len(g.newest().entries), sizes...) }
 
-func (g *walGroup) config(fsys vfs.FS, state *StateFile, sameBoot bool) Config {
+func (g *walGroup) config(fsys vfs.FS, state *statefile.File, sameBoot bool) Config {
 	cfg := logConfig(fsys, state, g.id)
 	cfg.Identity.Replica, cfg.SameBoot, cfg.SegmentBytes = g.replica, sameBoot, g.node.segmentBytes
 	return cfg
@@ -168,8 +170,8 @@ func (g *walGroup) open() error {
 		}
 		g.replica, g.versions = g.replica+1, []logVersion{{}}
 		cfg := g.config(n.fs, n.state, true)
-		err := CreateGroup(cfg, Snapshot{
-			Cluster: cfg.Identity.Cluster, Group: g.id, Index: 1, Term: 1, Members: Members{Voters: []uint64{uint64(g.replica)}},
+		err := CreateGroup(cfg, snapshot.Snapshot{
+			Cluster: cfg.Identity.Cluster, Group: g.id, Index: 1, Term: 1, Members: snapshot.Members{Voters: []uint64{uint64(g.replica)}},
 		})
 		if err != nil {
 			return err
@@ -183,7 +185,7 @@ func (g *walGroup) open() error {
 		}
 		g.log, g.term, g.versions = log, log.hard.GetTerm()+1, []logVersion{{entries: entries, serial: g.newest().serial}}
 		g.w = n.flushers.NewWriter(log, g)
-		g.w.SetDoubt(Doubt{}) // as a replica does that has caught up
+		g.w.SetDoubt(statefile.Doubt{}) // as a replica does that has caught up
 		return nil
 	})
 }
@@ -203,7 +205,7 @@ type walNode struct {
 	groups       []*walGroup
 
 	fs        vfs.FS
-	state     *StateFile
+	state     *statefile.File
 	sameBoot  bool
 	flushers  *Flushers
 	replaying bool
@@ -228,7 +230,7 @@ func newWALNode(t testing.TB, groups int) *walNode {
 // retry repeats a call while it finds the disk full.
 func (n *walNode) retry(call func() error) error {
 	for {
-		if err := call(); !errors.Is(err, ErrDiskFull) {
+		if err := call(); !errors.Is(err, vfs.ErrDiskFull) {
 			return err
 		}
 	}
@@ -241,13 +243,13 @@ func (n *walNode) start(flushers int, cfg WALConfig) error {
 	for _, g := range n.groups {
 		g.log = nil
 	}
-	state, report, err := OpenState(n.fs, stateDir, n.boot)
+	state, report, err := statefile.Open(n.fs, stateDir, n.boot)
 	if err != nil {
 		return err
 	}
-	n.state, n.sameBoot, n.replaying = state, report.SameBoot, state.table.wal.inUse()
+	n.state, n.sameBoot, n.replaying = state, report.SameBoot, state.WALLayout().Valid()
 	err = n.retry(func() error {
-		_, err := state.ReplayWAL(groupDir)
+		_, err := ReplayWAL(state, groupDir)
 		return err
 	})
 	if n.replaying = false; err != nil {
@@ -319,10 +321,10 @@ func (n *walNode) checkCrashes() {
 // checkNoWAL checks that the disk has neither WAL files nor state records that release 0.1.0 rejects.
 func (n *walNode) checkNoWAL() {
 	n.t.Helper()
-	state, _, err := ReadState(n.mem, stateDir, n.boot)
+	_, _, err := statefile.Read(n.mem, stateDir, n.boot)
 	must(n.t, err)
-	if names, err := n.mem.List(walDir); state.table.newerRecords || err == nil {
-		n.t.Fatalf("after a clean stop: WAL records in the state file: %t, WAL files: %v, %v", state.table.newerRecords, names, err)
+	if names, err := n.mem.List(walDir); hasNewerRecords(n.t, n.mem) || err == nil {
+		n.t.Fatalf("after a clean stop: WAL records in the state file: %t, WAL files: %v, %v", hasNewerRecords(n.t, n.mem), names, err)
 	}
 }
 
@@ -441,7 +443,7 @@ func (c *walScript) countCrash() {
 	}
 	c.count(seenCheckpointCrash, c.flushers.wal.target > c.flushers.wal.ring.Layout().Start)
 	for _, g := range c.groups {
-		c.count(seenFencedCrash, c.largeSince[g.id] && g.acked() && c.state.table.wal.fences[g.id] > 0)
+		c.count(seenFencedCrash, c.largeSince[g.id] && g.acked() && hasVoidRecord(c.state, g.id))
 		c.count(seenBufferedCrash, g.buffers() && g.acked())
 	}
 }
@@ -549,12 +551,12 @@ func (c *walScript) reopen(g *walGroup, replace bool) error {
 		return err
 	}
 	g.changing = replace
-	c.count(seenRecreated, replace && c.state.table.wal.fences[g.id] > 0)
+	c.count(seenRecreated, replace && hasVoidRecord(c.state, g.id))
 	return g.open()
 }
 
 func (c *walScript) stopAndStart() error {
-	used, faults := c.state.table.wal.inUse(), c.faults
+	used, faults := c.state.WALLayout().Valid(), c.faults
 	if err := errors.Join(c.stop(), c.fatal); err != nil || c.crashed != nil {
 		return err
 	}

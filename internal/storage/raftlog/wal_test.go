@@ -14,6 +14,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
@@ -163,7 +165,7 @@ func TestReplayedAndCheckpointedEntriesAreNeverTruncated(t *testing.T) {
 		}
 		end, disk := g.log.Segments().End(), n.mem.CrashClone(0, nil)
 		state, _ := openState(t, disk, boot2)
-		report, err := state.ReplayWAL(groupDir)
+		report, err := ReplayWAL(state, groupDir)
 		if must(t, err); (report.Groups == 0) != checkpoint {
 			t.Fatalf("checkpoint %t: replayed %+v", checkpoint, report)
 		}
@@ -186,7 +188,7 @@ func TestIncompleteSegmentKeepsRecordsOfEveryRound(t *testing.T) {
 	n.addToAll(100)
 	id, disk := segmentID{1, n.groups[0].log.Segments().End().Segment}, n.mem.CrashClone(0, nil)
 	state, _ := openState(t, disk, boot2)
-	r := state.newReplay(groupDir)
+	r := newReplay(state, groupDir)
 	segment, err := disk.Open(r.path(id))
 	must(t, err)
 	must(t, errors.Join(segment.Truncate(seglog.HeaderBytes), segment.Close()))
@@ -209,12 +211,12 @@ func TestReplayOfCorruptWALChangesNothing(t *testing.T) {
 	flipByte(t, disk, walDir+"/00000000", 100)
 	state, _ := openState(t, disk, boot2)
 	frames, segments := filesOf(t, disk, walDir), filesOf(t, disk, groupDir(1))
-	_, err := state.ReplayWAL(groupDir)
+	_, err := ReplayWAL(state, groupDir)
 	if _, corrupt := errors.AsType[*wal.CorruptionError](err); !corrupt {
 		t.Fatalf("ReplayWAL = %v, want corruption", err)
 	}
 	must(t, state.Close())
-	if state, _ = openState(t, disk, boot2); !state.table.wal.inUse() ||
+	if state, _ = openState(t, disk, boot2); !state.WALLayout().Valid() ||
 		!maps.Equal(frames, filesOf(t, disk, walDir)) || !maps.Equal(segments, filesOf(t, disk, groupDir(1))) {
 		t.Error("the failed replay has changed the disk")
 	}
@@ -230,7 +232,7 @@ func TestFailedCheckpointSyncKeepsWAL(t *testing.T) {
 		n.flushers.CheckpointWAL()
 		n.settle()
 	}
-	if !errors.Is(n.fatal, seglog.ErrSync) {
+	if !errors.Is(n.fatal, vfs.ErrSync) {
 		t.Fatalf("fatal error = %v, want ErrSync", n.fatal)
 	}
 	if err := n.groups[0].close(); err != nil || n.groups[0].open() == nil {
@@ -253,7 +255,7 @@ func TestFailedFrameIsFatalAndNotAcknowledged(t *testing.T) {
 	n.addToAll(100)
 	n.mem.FailSync(syscall.EIO)
 	n.addToAll(100)
-	if !errors.Is(n.fatal, seglog.ErrSync) || n.groups[0].acked() || n.groups[1].acked() {
+	if !errors.Is(n.fatal, vfs.ErrSync) || n.groups[0].acked() || n.groups[1].acked() {
 		t.Fatalf("fatal error = %v; want ErrSync and no response", n.fatal)
 	}
 	n.checkCrashes()
@@ -289,7 +291,7 @@ func TestLayoutIsRepeatedAfterFullDisk(t *testing.T) {
 	n.inject = on(errfs.OpWrite, statePrefix, func() error { return syscall.ENOSPC })
 	n.settle()
 	n.inject = func(errfs.Op) error { n.checkCrashes(); return nil }
-	must(t, n.state.record())
+	must(t, n.state.Begin(statefile.Intent{})) // without groups it only writes and syncs what is buffered
 	n.flushers.CheckpointWAL()
 	n.settle()
 	if n.addToAll(10); n.warnings != 1 || n.flushers.WALStats().Records != 1 {
@@ -305,7 +307,7 @@ func TestParkedAndClosedWritersDoNotBlockCheckpoint(t *testing.T) {
 	must(t, n.groups[1].close())
 	n.flushers.CheckpointWAL()
 	n.settle()
-	if start := n.state.table.wal.layout.Start; n.flushers.Parked() != 1 || start != 3 {
+	if start := n.state.WALLayout().Start; n.flushers.Parked() != 1 || start != 3 {
 		t.Fatalf("%d parked writers, the WAL starts at frame %d; want 1 and 3", n.flushers.Parked(), start)
 	}
 	n.checkCrashes()
@@ -413,4 +415,13 @@ func driveGroup(t *testing.T, g *walGroup, rng *rand.Rand) {
 			g.Flushed(next, nil)
 		}
 	}
+}
+
+func TestGroupsCannotBeUsedBeforeReplay(t *testing.T) {
+	n := startedWALNode(t, 1, 64<<10)
+	disk := n.mem.KillClone()
+	state, _ := openState(t, disk, boot1)
+	wantPanic(t, "OpenGroup", func() { _, _, _ = OpenGroup(n.groups[0].config(disk, state, true)) })
+	wantPanic(t, "EnableWAL", func() { NewFlushers(0, state, fatalIn(t)).EnableWAL(WALConfig{Bytes: 64 << 10}) })
+	wantPanic(t, "an intent", func() { _ = state.Begin(statefile.Intent{Kind: statefile.IntentDelete}, 1) })
 }

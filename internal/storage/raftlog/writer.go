@@ -10,6 +10,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // Sink receives the results of a Writer, from one goroutine at a time. Its methods must not block.
@@ -21,7 +23,7 @@ type Sink interface {
 	// index is reported again. responses is valid only during the call.
 	Flushed(responses []*pb.Message, rolled []seglog.Index)
 	// Failed reports that no more responses will be delivered. The cause is a failed write or sync,
-	// which is also Events.Fatal; ErrDiskFull if the disk was still full when the writer was
+	// which is also Events.Fatal; vfs.ErrDiskFull if the disk was still full when the writer was
 	// closed; or corruption of the group's own files (IsCorruption), which is reported only here.
 	Failed(error)
 }
@@ -144,7 +146,7 @@ func (w *Writer) drain() {
 // that carry only responses are coalesced.
 //
 // Entries that overlap the log truncate it first. A snapshot, which the receiver must have verified
-// with DecodeSnapshot, replaces the whole log. The writer owns it until its response is delivered,
+// with snapshot.Decode, replaces the whole log. The writer owns it until its response is delivered,
 // once it is durable; the loop then calls Log.Restored.
 func (w *Writer) Submit(m *pb.Message) {
 	invariant.Check(m.GetType() == pb.MsgStorageAppend, "not a storage message")
@@ -196,7 +198,7 @@ func (w *Writer) execute(f *Flushers) {
 // flush executes w.flushing: the vote, then changes and entries in order, the sync, the commit of a
 // membership entry, and the responses (invariant 1). A message with none of these causes no sync,
 // since it is queued after the writes that it depends on. If the entries have joined a WAL frame,
-// that takes the place of the sync and delivers the responses. After ErrDiskFull, flush resumes
+// that takes the place of the sync and delivers the responses. After vfs.ErrDiskFull, flush resumes
 // where it stopped.
 func (w *Writer) flush() (joined bool, err error) {
 	if _, _, changed := w.newVote(); changed {
@@ -210,7 +212,7 @@ func (w *Writer) flush() (joined bool, err error) {
 	}
 	before := w.log.segments.End()
 	if err := w.write(); err != nil {
-		return false, asFull(err)
+		return false, vfs.WrapDiskFull(err)
 	}
 	if w.joinFrame(before, true) {
 		return true, nil
@@ -232,10 +234,10 @@ func (w *Writer) flush() (joined bool, err error) {
 }
 
 // syncSegment syncs the segment and advances the recovery point. That much is done even after
-// ErrDiskFull, which comes from the index.
+// vfs.ErrDiskFull, which comes from the index.
 func (w *Writer) syncSegment() error {
-	err := asFull(w.log.segments.Sync())
-	if err != nil && !errors.Is(err, ErrDiskFull) {
+	err := vfs.WrapDiskFull(w.log.segments.Sync())
+	if err != nil && !errors.Is(err, vfs.ErrDiskFull) {
 		return err
 	}
 	if err := w.advanceRecoveryPoint(); err != nil {
@@ -258,8 +260,8 @@ func (w *Writer) respond() {
 
 // recordVotes durably records the new terms and votes of writers with one sync. After an error none
 // counts as recorded.
-func recordVotes(state *StateFile, writers ...*Writer) error {
-	var end StatePosition
+func recordVotes(state *statefile.File, writers ...*Writer) error {
+	var end statefile.Position
 	for _, w := range writers {
 		term, vote, _ := w.newVote()
 		position, err := state.SetVote(w.log.group, term, vote)
@@ -304,7 +306,7 @@ func (w *Writer) advanceRecoveryPoint() error {
 			w.bytesSinceCheckpoint = 0
 			return nil
 		}
-		if !errors.Is(err, ErrDiskFull) {
+		if !errors.Is(err, vfs.ErrDiskFull) {
 			return err
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // previous buffer holds. Only the appender may call it.
 //
 // It reserves the disk space first, so that a full disk cannot reject bytes that were acknowledged
-// meanwhile. If that fails, it returns false and appends go to the file. An error is ErrSync.
+// meanwhile. If that fails, it returns false and appends go to the file. An error is vfs.ErrSync.
 func (l *Log) Buffer(size int) (bool, error) {
 	s := l.active()
 	if l.appender.dirtyTail || l.appender.next != nil {
@@ -55,7 +55,7 @@ func (l *Log) Buffered() int64 {
 }
 
 // WriteBuffer writes the buffered entries to the segment file, without a sync. Any goroutine may call
-// it, also after Close. An error is ErrSync.
+// it, also after Close. An error is vfs.ErrSync.
 func (l *Log) WriteBuffer() error {
 	if err := l.flushBuffer(l.view()); err != nil {
 		return fmt.Errorf("log %s: %w", l.cfg.Dir, err)
@@ -64,7 +64,7 @@ func (l *Log) WriteBuffer() error {
 }
 
 // flushBuffer writes the buffered entries of v, for a caller that opens the files by name. An error
-// is ErrSync.
+// is vfs.ErrSync.
 func (l *Log) flushBuffer(v view) error {
 	if v.tail.entries > 0 {
 		return l.failSync(v.segments[len(v.segments)-1].buffered.flush())
@@ -77,7 +77,7 @@ type bufferedFile struct {
 	vfs.File
 
 	writing iolock.Mutex // taken before mu; held while buf is written
-	failed  error        // an ErrSync from flush; guarded by writing
+	failed  error        // an vfs.ErrSync from flush; guarded by writing
 
 	mu    sync.Mutex
 	start int64  // position of buf in the file
@@ -135,7 +135,7 @@ func (f *bufferedFile) flush() error {
 		return f.failed
 	}
 	if err := f.File.WriteVAt([][]byte{b}, start); err != nil {
-		f.failed = fmt.Errorf("write buffered entries: %w: %w", ErrSync, err)
+		f.failed = fmt.Errorf("write buffered entries: %w: %w", vfs.ErrSync, err)
 		return f.failed
 	}
 	f.mu.Lock()

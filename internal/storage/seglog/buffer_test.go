@@ -167,7 +167,7 @@ func TestBufferStaysWithinReservedSpace(t *testing.T) {
 	free, total, err = disk.Space(testDir)
 	must(t, err)
 	disk.SetCapacity(total - free)
-	if err := l.Append([]Entry{gen.batch(1, 60<<10)}); !vfs.IsDiskFull(err) || errors.Is(err, ErrSync) || l.Buffered() != 0 {
+	if err := l.Append([]Entry{gen.batch(1, 60<<10)}); !vfs.IsDiskFull(err) || errors.Is(err, vfs.ErrSync) || l.Buffered() != 0 {
 		t.Fatalf("Append beyond the buffer = %v; want a full disk after the buffer is written", err)
 	}
 }
@@ -199,8 +199,8 @@ func TestFailedBufferWriteFailsLog(t *testing.T) {
 		l := create(t, Config{FS: errfs.Wrap(newDisk(t), afterHeader), Dir: testDir, Identity: testIdentity})
 		want := gen.batch(1, 100)
 		appendBuffered(t, l, []Entry{want})
-		if err := write(l, gen); !errors.Is(err, ErrSync) || !errors.Is(l.Append(nil), ErrSync) {
-			t.Errorf("%s = %v; want ErrSync, and the same from Append", name, err)
+		if err := write(l, gen); !errors.Is(err, vfs.ErrSync) || !errors.Is(l.Append(nil), vfs.ErrSync) {
+			t.Errorf("%s = %v; want vfs.ErrSync, and the same from Append", name, err)
 		}
 		if got, err := l.Entry(2); err != nil || !bytes.Equal(got.Data, want.Data) {
 			t.Errorf("after %s the entry is unreadable or differs: %v", name, err)

@@ -70,6 +70,11 @@
 // everything for a snapshot. If Open finds corruption, Inspect reports its extent, and
 // BeginSegment, DiscardCorruptBefore and DiscardCorrupt reduce the log to one Run of valid entries.
 //
+// # Errors
+//
+// vfs.ErrSync means that an fsync failed (L8) or that TruncateSuffix did not complete. Any other
+// error leaves the log consistent, and the call may be retried.
+//
 // # Repair
 //
 // Scrub finds corruption before a read does. Patch replaces corrupt entries with those that other

@@ -9,15 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-var (
-	// ErrOutOfRange means that the log holds no such index or offset.
-	ErrOutOfRange = errors.New("out of range")
-	// ErrSync means that an fsync failed or TruncateSuffix did not complete. Writes since the last
-	// sync may be lost even though they are readable, and no later sync can detect that (L8), so
-	// the process must exit and reopen the log. Any other error leaves the log consistent, and the
-	// call may be retried.
-	ErrSync = errors.New("written data may not be on disk")
-)
+// ErrOutOfRange means that the log holds no such index or offset.
+var ErrOutOfRange = errors.New("out of range")
 
 // errSegmentRemoved means that a segment left the log during a read.
 var errSegmentRemoved = fmt.Errorf("segment removed during read: %w", ErrOutOfRange)
@@ -58,6 +51,17 @@ type FormatError struct {
 
 func (e *FormatError) Error() string {
 	return fmt.Sprintf("%s has a newer format at byte %d: %s; use the version that wrote it", e.File, e.Position, e.Detail)
+}
+
+// NewerFormatError reports a state file or snapshot that only a later version of OnceMQ can read.
+type NewerFormatError struct {
+	File     string
+	Position int64
+	Detail   string
+}
+
+func (e *NewerFormatError) Error() string {
+	return fmt.Sprintf("%s needs a newer version of oncemq, at byte %d: %s", e.File, e.Position, e.Detail)
 }
 
 // IdentityError reports a segment that belongs to another cluster, Raft group or replica. Nothing

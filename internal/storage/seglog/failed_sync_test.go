@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -34,8 +35,8 @@ func newUnsyncedTail(t *testing.T, syncFails bool) unsyncedTail {
 	}
 	if syncFails {
 		u.disk.FailSync(syscall.EIO)
-		if err := l.Sync(); !errors.Is(err, ErrSync) {
-			t.Fatalf("Sync = %v, want ErrSync", err)
+		if err := l.Sync(); !errors.Is(err, vfs.ErrSync) {
+			t.Fatalf("Sync = %v, want vfs.ErrSync", err)
 		}
 	}
 	u.disk = u.disk.KillClone()
@@ -88,7 +89,7 @@ func TestRecoveryIndexesTailOnlyAfterItsSync(t *testing.T) {
 			u.disk.FailSync(syscall.EIO)
 		}
 		_, report, err := Open(testConfig(u.disk), OpenOptions{SameBoot: true})
-		if errors.Is(err, ErrSync) != syncFails || len(report.RebuiltIndexes) > 0 {
+		if errors.Is(err, vfs.ErrSync) != syncFails || len(report.RebuiltIndexes) > 0 {
 			t.Fatalf("Open = %+v, %v with a failing sync: %v", report, err, syncFails)
 		}
 		u.disk = u.disk.KillClone()

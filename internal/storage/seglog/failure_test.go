@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -83,17 +84,17 @@ func (f *failingDriver) try(op operation) {
 	if f.failed || !errors.Is(err, syscall.EIO) && !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), testDir) {
 		f.t.Fatalf("%s: %v", where, err)
 	}
-	if f.failed = true; errors.Is(err, ErrSync) {
+	if f.failed = true; errors.Is(err, vfs.ErrSync) {
 		f.firstAtSyncFailure = f.first
 	}
 	f.crash(f.disk.KillClone(), true, where)
 	for _, percent := range []int{0, 50, 100} {
 		f.crash(f.disk.CrashClone(percent, f.m.rng), false, where)
 	}
-	if f.log != nil && errors.Is(err, ErrSync) {
+	if f.log != nil && errors.Is(err, vfs.ErrSync) {
 		for _, use := range []error{f.log.Append(nil), f.log.Sync(), f.log.Roll(), f.log.DropBefore(f.log.FirstIndex()), f.log.TruncateSuffix(f.last())} {
-			if !errors.Is(use, ErrSync) {
-				f.t.Fatalf("%s: after %v: err = %v, want ErrSync", where, err, use)
+			if !errors.Is(use, vfs.ErrSync) {
+				f.t.Fatalf("%s: after %v: err = %v, want vfs.ErrSync", where, err, use)
 			}
 		}
 		must(f.t, f.close())

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
@@ -46,7 +47,7 @@ func TestAppendResumesAfterFullDisk(t *testing.T) {
 				break
 			}
 			failures++
-			if !errors.Is(err, syscall.ENOSPC) || errors.Is(err, ErrSync) {
+			if !errors.Is(err, syscall.ENOSPC) || errors.Is(err, vfs.ErrSync) {
 				t.Fatalf("%s: %v", injector, err)
 			}
 			done := int(l.LastIndex() - l.FirstIndex() + 1)
@@ -201,11 +202,11 @@ func TestFailedSyncIsPermanentUntilReopen(t *testing.T) {
 	must(t, l.Append(some))
 	disk.FailSync(syscall.EIO)
 	for range 2 {
-		if err := l.Sync(); !errors.Is(err, ErrSync) || !errors.Is(err, syscall.EIO) {
-			t.Fatalf("Sync = %v, want ErrSync and EIO", err)
+		if err := l.Sync(); !errors.Is(err, vfs.ErrSync) || !errors.Is(err, syscall.EIO) {
+			t.Fatalf("Sync = %v, want vfs.ErrSync and EIO", err)
 		}
-		if err := l.Append(m.randomEntries(1, 10)); !errors.Is(err, ErrSync) {
-			t.Fatalf("Append = %v, want ErrSync", err)
+		if err := l.Append(m.randomEntries(1, 10)); !errors.Is(err, vfs.ErrSync) {
+			t.Fatalf("Append = %v, want vfs.ErrSync", err)
 		}
 	}
 	must(t, l.Close())
@@ -237,10 +238,10 @@ func TestFailedSyncInRollIsPermanent(t *testing.T) {
 		must(t, l.Append(entries))
 		more := m.randomEntries(1, 50)
 		for range 2 {
-			if err := l.Append(more); !errors.Is(err, ErrSync) || !errors.Is(err, syscall.EIO) {
+			if err := l.Append(more); !errors.Is(err, vfs.ErrSync) || !errors.Is(err, syscall.EIO) {
 				t.Fatalf("%s: %v", name, err)
 			}
-			if err := l.Sync(); !errors.Is(err, ErrSync) {
+			if err := l.Sync(); !errors.Is(err, vfs.ErrSync) {
 				t.Fatalf("%s: %v", name, err)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // Log is the log of one Raft group. Append, Sync, Roll, TruncateSuffix, Reset, End and Close belong
@@ -22,7 +23,7 @@ type Log struct {
 	mu sync.RWMutex // guards the fields below, and tail and records of the active segment
 	// oldest first, the last is active; only appended to or replaced, since readers share it
 	segments []*segment
-	failed   error // an ErrSync that blocks all further writes (L8)
+	failed   error // an vfs.ErrSync that blocks all further writes (L8)
 	closed   bool
 
 	marks        map[Index]mark // the corrupt segments, by first index (L11)
@@ -88,7 +89,7 @@ func Create(cfg Config, first Index, previous batch.Term, firstOffset batch.Offs
 // durable. It panics if their offsets or terms do not continue the log. It does not retain entries.
 //
 // After an error, a prefix of the entries may have been appended; see LastIndex. Unless the error
-// is ErrSync, the log is consistent and Append may be retried with the rest, for example once disk
+// is vfs.ErrSync, the log is consistent and Append may be retried with the rest, for example once disk
 // space is free.
 func (l *Log) Append(entries []Entry) error {
 	a := &l.appender
@@ -112,9 +113,9 @@ func (l *Log) Append(entries []Entry) error {
 	return nil
 }
 
-// failSync makes an ErrSync permanent (L8) and returns err.
+// failSync makes an vfs.ErrSync permanent (L8) and returns err.
 func (l *Log) failSync(err error) error {
-	if errors.Is(err, ErrSync) {
+	if errors.Is(err, vfs.ErrSync) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.failed = err
@@ -122,15 +123,15 @@ func (l *Log) failSync(err error) error {
 	return err
 }
 
-// Fail reports that another component failed to sync the log's directory; err must be ErrSync. As
+// Fail reports that another component failed to sync the log's directory; err must be vfs.ErrSync. As
 // after a failed Sync, all further writes fail, because the next directory sync would succeed
 // without the lost changes. Fail is safe for concurrent use.
 func (l *Log) Fail(err error) {
-	invariant.Check(errors.Is(err, ErrSync), "log %s failed with an error other than ErrSync: %v", l.cfg.Dir, err)
+	invariant.Check(errors.Is(err, vfs.ErrSync), "log %s failed with an error other than vfs.ErrSync: %v", l.cfg.Dir, err)
 	_ = l.failSync(err)
 }
 
-// failure returns the permanent ErrSync, or nil.
+// failure returns the permanent vfs.ErrSync, or nil.
 func (l *Log) failure() error {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -270,7 +271,7 @@ func (l *Log) syncAndIndex(s *segment) (err error) {
 
 // Roll seals the active segment, which makes all entries durable, and starts a new one; End then
 // returns its first index. Roll does nothing if the active segment is empty. After an error other
-// than ErrSync it may be retried; the log stays usable, and the next Append rolls first.
+// than vfs.ErrSync it may be retried; the log stays usable, and the next Append rolls first.
 //
 // If the last entry is a keys frame, Roll makes nothing durable, and Append rolls once it has written
 // the next entry (L14).
@@ -327,7 +328,7 @@ func (a *appender) finishRollStep() {
 	}
 }
 
-// Sync makes all appended entries durable and adds them to the index file. ErrSync is permanent.
+// Sync makes all appended entries durable and adds them to the index file. vfs.ErrSync is permanent.
 // After any other error, such as a full disk, the call may be retried.
 func (l *Log) Sync() error {
 	err := l.failure()

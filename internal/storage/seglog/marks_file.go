@@ -84,7 +84,7 @@ func (l *Log) loadMarks(unscanned []*segment) {
 }
 
 // SaveCorrupt makes CorruptSegments durable, so that the next Open restores them. It does nothing
-// if they have not changed. After an error other than ErrSync the call may be retried.
+// if they have not changed. After an error other than vfs.ErrSync the call may be retried.
 func (l *Log) SaveCorrupt() error {
 	l.removal.Lock() // Close waits, so no file is created in a directory that is being removed
 	defer l.removal.Unlock()

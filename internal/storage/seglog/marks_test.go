@@ -187,7 +187,7 @@ func TestMarkerSurvivesEveryCrash(t *testing.T) {
 		if reached = fault.Reached(); (err != nil) != reached {
 			t.Fatalf("%s: SaveCorrupt = %v", fault, err)
 		}
-		if !errors.Is(err, ErrSync) {
+		if !errors.Is(err, vfs.ErrSync) {
 			must(t, l.SaveCorrupt())
 			wantCorrupt(t, s.reopen(t, s.disk.CrashClone(0, nil)), 2, 10)
 		}

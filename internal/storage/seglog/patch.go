@@ -58,7 +58,7 @@ type PatchOptions struct {
 // Patch repairs what it can prove in the selected segments of a log that is not open, and returns
 // the first reason for which it left something corrupt. It writes only bytes that the log once had
 // in the same place, so a crash leaves no more corruption than before, and the call can be
-// repeated. After ErrSync the files may read as repaired although they are not.
+// repeated. After vfs.ErrSync the files may read as repaired although they are not.
 func Patch(ctx context.Context, cfg Config, opt PatchOptions) (Patched, error) {
 	firsts, err := listSegments(cfg)
 	if err != nil {
@@ -81,7 +81,7 @@ func Patch(ctx context.Context, cfg Config, opt PatchOptions) (Patched, error) {
 }
 
 // Patch is the function Patch for the corrupt segments of an open log. Appends and reads go on
-// meanwhile. The marks stay until VerifyCorrupt. ErrSync is permanent, as after Sync.
+// meanwhile. The marks stay until VerifyCorrupt. vfs.ErrSync is permanent, as after Sync.
 func (l *Log) Patch(ctx context.Context, lenders []Lender) (Patched, error) {
 	v, corrupt := l.view(), l.CorruptSegments()
 	if err := l.flushBuffer(v); err != nil {
@@ -143,7 +143,7 @@ func (p *patcher) run(ctx context.Context, selected func(k int) bool) (Patched, 
 			continue
 		}
 		err := p.patchSegment(ctx, k)
-		if left = cmp.Or(left, err); errors.Is(err, ErrSync) {
+		if left = cmp.Or(left, err); errors.Is(err, vfs.ErrSync) {
 			left = err
 			break
 		}
@@ -181,7 +181,7 @@ func (p *patcher) patchSegment(ctx context.Context, k int) (left error) {
 	tried := map[cursor]bool{}
 	for again := true; again; {
 		gaps, err := p.findGaps(ctx, k)
-		if errors.Is(err, ErrSync) {
+		if errors.Is(err, vfs.ErrSync) {
 			return err
 		}
 		again, left = false, cmp.Or(left, err)
@@ -191,7 +191,7 @@ func (p *patcher) patchSegment(ctx context.Context, k int) (left error) {
 			}
 			tried[gap] = true
 			switch err := p.fill(ctx, gap); {
-			case errors.Is(err, ErrSync):
+			case errors.Is(err, vfs.ErrSync):
 				return err
 			case err != nil:
 				left = cmp.Or(left, fmt.Errorf("segment %d at byte %d: %w", p.firsts[k], gap.position, err))

@@ -327,7 +327,7 @@ func TestPatchSurvivesCrashes(t *testing.T) {
 			if !fault.Reached() {
 				break
 			}
-			if err == nil || errors.Is(err, ErrSync) != (kind == errfs.OpSyncData) {
+			if err == nil || errors.Is(err, vfs.ErrSync) != (kind == errfs.OpSyncData) {
 				t.Fatalf("Patch with failed %s %d = %v", kind, n, err)
 			}
 			crashed := disk.CrashClone(50, rng)

@@ -68,7 +68,7 @@ func (r *recovery) mayHaveBeenComplete(s *segment) bool {
 }
 
 // isOutOfSpace reports whether err is a full disk that has left the files in a known state.
-func isOutOfSpace(err error) bool { return vfs.IsDiskFull(err) && !errors.Is(err, ErrSync) }
+func isOutOfSpace(err error) bool { return vfs.IsDiskFull(err) && !errors.Is(err, vfs.ErrSync) }
 
 // endsInside reports whether the segment in the window ends inside the entry that starts at
 // position at.

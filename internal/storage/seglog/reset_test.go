@@ -85,8 +85,8 @@ func TestFailedResetCanBeRetried(t *testing.T) {
 			must(t, err)
 			must(t, other.Close())
 		}
-		if again := l.Reset(12, 9, 7000); errors.Is(err, ErrSync) != errors.Is(again, ErrSync) {
-			t.Fatalf("%s: err = %v, retry = %v, want both or neither to be ErrSync", injector, err, again)
+		if again := l.Reset(12, 9, 7000); errors.Is(err, vfs.ErrSync) != errors.Is(again, vfs.ErrSync) {
+			t.Fatalf("%s: err = %v, retry = %v, want both or neither to be vfs.ErrSync", injector, err, again)
 		} else if again == nil {
 			must(t, l.Append([]Entry{{Kind: KindEmpty, Version: 1, Term: 10}}))
 			must(t, l.Sync())

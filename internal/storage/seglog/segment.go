@@ -143,7 +143,7 @@ func (s *segment) createIndex(cfg Config) error {
 
 func (s *segment) sync() error {
 	if err := s.file.SyncData(); err != nil {
-		return fmt.Errorf("sync segment: %w: %w", ErrSync, err)
+		return fmt.Errorf("sync segment: %w: %w", vfs.ErrSync, err)
 	}
 	return nil
 }
@@ -170,7 +170,7 @@ func (s *segment) indexed() int { return s.tail.entries - s.unindexed }
 
 func (s *segment) syncIndex() error {
 	if err := s.idx.SyncData(); err != nil {
-		return fmt.Errorf("sync index: %w: %w", ErrSync, err)
+		return fmt.Errorf("sync index: %w: %w", vfs.ErrSync, err)
 	}
 	return nil
 }
@@ -261,7 +261,7 @@ type Config struct {
 // syncDir makes the names of the log's files durable.
 func (c Config) syncDir() error {
 	if err := c.FS.SyncDir(c.Dir); err != nil {
-		return fmt.Errorf("sync directory: %w: %w", ErrSync, err)
+		return fmt.Errorf("sync directory: %w: %w", vfs.ErrSync, err)
 	}
 	return nil
 }

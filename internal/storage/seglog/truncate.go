@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // DropBefore removes all segments before the one that starts at first. They leave the log at once:
@@ -12,7 +14,7 @@ import (
 // durably, oldest first. A first below FirstIndex drops nothing new; any other index that starts no
 // segment is ErrOutOfRange.
 //
-// After an error other than ErrSync, files may remain. The next call removes them; otherwise they
+// After an error other than vfs.ErrSync, files may remain. The next call removes them; otherwise they
 // rejoin the log when it is reopened.
 func (l *Log) DropBefore(first Index) error {
 	l.removal.Lock()
@@ -79,7 +81,7 @@ func removeSegment(cfg Config, first Index) error {
 //
 // These errors change nothing: ErrOutOfRange if from is below FirstIndex, *CorruptionError if the
 // segment's entries before from are invalid or unreadable, and *FormatError if they have a newer
-// format. Any other error is ErrSync, whatever its cause: reopen the log and repeat the call.
+// format. Any other error is vfs.ErrSync, whatever its cause: reopen the log and repeat the call.
 func (l *Log) TruncateSuffix(from Index) error {
 	l.removal.Lock()
 	defer l.removal.Unlock()
@@ -115,7 +117,7 @@ func (l *Log) truncateSuffix(from Index) error {
 		removed = append(slices.Clone(removed), a.next)
 	}
 	if err := l.removeEnd(removed, kept); err != nil {
-		return fmt.Errorf("%w: %w", ErrSync, err)
+		return fmt.Errorf("%w: %w", vfs.ErrSync, err)
 	}
 	a.next, a.dirtyTail = nil, false
 	return nil

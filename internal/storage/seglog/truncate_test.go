@@ -71,7 +71,7 @@ func TestFailedRollCanBeRetried(t *testing.T) {
 				must(t, err)
 				return
 			}
-			if !errors.Is(err, syscall.ENOSPC) || errors.Is(err, ErrSync) || l.End() != s.point {
+			if !errors.Is(err, syscall.ENOSPC) || errors.Is(err, vfs.ErrSync) || l.End() != s.point {
 				t.Fatalf("%s: err = %v, End = %+v; want ENOSPC and an unchanged end", injector, err, l.End())
 			}
 			if again {
@@ -157,8 +157,8 @@ func TestFailedDropBeforeCanBeRetried(t *testing.T) {
 			t.Fatalf("%s: err = %v, FirstIndex = %d; want EIO and 18", injector, err, l.FirstIndex())
 		}
 		checkFrom(t, l, 18, s.entries, rand.New(rand.NewPCG(1, 1)))
-		if again := l.DropBefore(18); errors.Is(err, ErrSync) != errors.Is(again, ErrSync) {
-			t.Fatalf("%s: err = %v, retry = %v, want both or neither to be ErrSync", injector, err, again)
+		if again := l.DropBefore(18); errors.Is(err, vfs.ErrSync) != errors.Is(again, vfs.ErrSync) {
+			t.Fatalf("%s: err = %v, retry = %v, want both or neither to be vfs.ErrSync", injector, err, again)
 		} else if again == nil {
 			if names, err := s.disk.CrashClone(0, nil).List(testDir); err != nil || len(names) != 2 {
 				t.Fatalf("%s: files = %v, %v, want 2", injector, names, err)
@@ -329,7 +329,7 @@ func TestTruncateIntoCorruptSegmentChangesNothing(t *testing.T) {
 	before := files(t, s.disk, testDir)
 	err = l.TruncateSuffix(17)
 	checkCorruption(t, err, testDir)
-	if err == nil || errors.Is(err, ErrSync) || !mapsEqual(before, files(t, s.disk, testDir)) || l.LastIndex() != 24 {
+	if err == nil || errors.Is(err, vfs.ErrSync) || !mapsEqual(before, files(t, s.disk, testDir)) || l.LastIndex() != 24 {
 		t.Fatalf("err = %v, want corruption and no change", err)
 	}
 	must(t, l.TruncateSuffix(18)) // segment 18 stays, empty

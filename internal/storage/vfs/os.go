@@ -27,17 +27,6 @@ const maxIovecs = 1024
 // ErrNoSpace satisfies IsDiskFull, for a write that is refused before the file system sees it.
 const ErrNoSpace = unix.ENOSPC
 
-// IsDiskFull reports whether err means that the disk is full or the user's quota is exhausted.
-func IsDiskFull(err error) bool {
-	return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
-}
-
-// IsUnreadable reports whether err means that the disk or the file system has lost data: an I/O
-// error, or a failed checksum of its own.
-func IsUnreadable(err error) bool {
-	return errors.Is(err, unix.EIO) || errors.Is(err, unix.EBADMSG) || errors.Is(err, errFileSystemCorrupt)
-}
-
 // isTooManyOpenFiles reports whether err means that the process or system is at its open file
 // limit.
 func isTooManyOpenFiles(err error) bool {

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"path/filepath"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -22,7 +21,7 @@ func fileName(dataDir string, file int) string {
 
 // Prepare durably creates a file of the WAL in dataDir and fills it with zeros: a sync that
 // allocates no blocks is several times faster. File 0 comes with the end mark. The call may be
-// repeated, except after seglog.ErrSync.
+// repeated, except after vfs.ErrSync.
 func Prepare(fsys vfs.FS, dataDir string, file int, size int64) error {
 	var err error
 	if file == 0 {
@@ -59,7 +58,7 @@ func prepare(fsys vfs.FS, dataDir, name string, size int64) error {
 		return errors.Join(err, fsys.Remove(name))
 	}
 	if err := errors.Join(fsys.SyncDir(filepath.Dir(name)), fsys.SyncDir(dataDir)); err != nil {
-		return fmt.Errorf("%w: %w", seglog.ErrSync, err)
+		return fmt.Errorf("%w: %w", vfs.ErrSync, err)
 	}
 	return nil
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/cleaner"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -110,7 +109,7 @@ func (p *process) stepPass() {
 		return
 	case errors.Is(err, partition.ErrInterrupted):
 		w.counts[passesInterrupted]++
-	case vfs.IsDiskFull(err), errors.Is(err, raftlog.ErrDiskFull), errors.Is(err, errSync), m.expectedCorruption(err):
+	case vfs.IsDiskFull(err), errors.Is(err, vfs.ErrDiskFull), errors.Is(err, errSync), m.expectedCorruption(err):
 		w.counts[passesFailed]++
 	default:
 		w.fail("node %d group %d: pass: %v", n.id, m.spec.group, err)

@@ -12,8 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	kafkarecord "github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 )
 
@@ -46,7 +46,7 @@ type keyedRecord struct {
 }
 
 type compactionState struct {
-	raftlog.Compaction
+	snapshot.Compaction
 	seen time.Duration // when a replica first applied it
 }
 
@@ -54,7 +54,7 @@ func newKeyedLog() *keyedLog {
 	return &keyedLog{newest: map[string]batch.Offset{}, states: []compactionState{{}}}
 }
 
-func (k *keyedLog) state() raftlog.Compaction { return k.states[len(k.states)-1].Compaction }
+func (k *keyedLog) state() snapshot.Compaction { return k.states[len(k.states)-1].Compaction }
 
 // appendKeyed appends count records with recent keys. The first is never a tombstone, since its value
 // identifies them all.
@@ -107,7 +107,7 @@ func (k *keyedLog) asRead(from, to batch.Offset) history.Read {
 }
 
 // survives reports whether a record is left after cleaning up to a target with a floor.
-func (k *keyedLog) survives(at batch.Offset, c raftlog.Compaction) bool {
+func (k *keyedLog) survives(at batch.Offset, c snapshot.Compaction) bool {
 	r := k.records[at]
 	return r.end >= 0 && (r.end >= c.Target-1 || (r.next == 0 || r.next >= c.Target) && (r.value != nil || r.end >= c.Floor))
 }

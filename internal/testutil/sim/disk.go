@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 )
 
 // errBitRot is the cause for a replica that failed to open.
@@ -124,7 +125,7 @@ func (w *world) rotTail(n *node, spec *groupSpec) {
 // durable picks a file of a replica and returns how many of its bytes are certainly durable.
 // Corruption past that point may be mistaken for a torn write and truncated.
 func (n *node) durable(spec *groupSpec, target rotTarget) (id seglog.ReplicaID, name string, size int64) {
-	state, _, err := raftlog.OpenState(n.disk.KillClone(), dataDir, [16]byte{n.boot})
+	state, _, err := statefile.Open(n.disk.KillClone(), dataDir, [16]byte{n.boot})
 	if err != nil || !state.HasReplica(spec.group) {
 		return 0, "", 0
 	}

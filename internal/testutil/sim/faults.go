@@ -7,8 +7,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // errSync is the error of an injected fsync failure.
@@ -132,7 +132,7 @@ func (n *node) stop() {
 	}
 	p.flushers.Close()
 	errs = append(errs, p.state.Close())
-	if err := errors.Join(errs...); err != nil && !errors.Is(err, errSync) && !errors.Is(err, raftlog.ErrDiskFull) {
+	if err := errors.Join(errs...); err != nil && !errors.Is(err, errSync) && !errors.Is(err, vfs.ErrDiskFull) {
 		w.fail("node %d: close: %v", n.id, err)
 	}
 	if p.waiting > 0 {

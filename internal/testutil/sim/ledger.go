@@ -10,8 +10,8 @@ import (
 	kafkarecord "github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 )
 
@@ -55,7 +55,7 @@ type record struct {
 	sum            uint64 // checksum of kind, version, term and data
 	state          uint64 // checksum of the encoded state
 	logStart, high batch.Offset
-	compaction     raftlog.Compaction
+	compaction     snapshot.Compaction
 	keysHeld       int64
 }
 
@@ -176,8 +176,8 @@ func (l *ledger) applyKind(i seglog.Index, e seglog.Entry) (err error) {
 	case seglog.KindLogStart:
 		l.logStart = max(l.logStart, batch.Offset(number(e.Data)))
 	case seglog.KindCompact:
-		var c raftlog.Compaction
-		c, err = raftlog.ParseCompaction(e.Data)
+		var c snapshot.Compaction
+		c, err = snapshot.ParseCompaction(e.Data)
 		l.keyed.states = append(l.keyed.states, compactionState{Compaction: c})
 	default:
 		err = l.machine.command(e)
@@ -265,7 +265,7 @@ func number(payload []byte) int64 {
 
 // checkSnapshot compares a snapshot with the reference state. known is false if the replay has not
 // reached it. After a snapshot install, the log may start later than the leader's.
-func (l *ledger) checkSnapshot(b raftlog.Snapshot) (known bool, err error) {
+func (l *ledger) checkSnapshot(b snapshot.Snapshot) (known bool, err error) {
 	if b.Index == 1 {
 		return true, nil
 	}

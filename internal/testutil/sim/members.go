@@ -5,13 +5,13 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // configuration is a committed membership of a Raft group.
 type configuration struct {
-	raftlog.Members
+	snapshot.Members
 	index seglog.Index
 	high  batch.Offset // offset of the next batch
 }
@@ -53,7 +53,7 @@ func (l *ledger) membersAt(i seglog.Index) configuration {
 }
 
 func (l *ledger) applyChange(i seglog.Index, e seglog.Entry) error {
-	change, err := raftlog.DecodeChange(e.Data)
+	change, err := snapshot.DecodeChange(e.Data)
 	if err != nil {
 		return err
 	}

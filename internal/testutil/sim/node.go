@@ -15,6 +15,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -58,7 +61,7 @@ type process struct {
 	keyBudget *keyindex.Budget // nil until a replica needs it
 	pings     map[uint32]ping  // by node
 	mute      bool             // its Raft messages are lost
-	state     *raftlog.StateFile
+	state     *statefile.File
 	flushers  *raftlog.Flushers
 	replicas  map[seglog.GroupID]*member
 	// unopened has the errors of the replicas that corruption keeps from opening.
@@ -140,7 +143,7 @@ func (n *node) start() {
 			p.repair()
 		}
 		p.wake()
-	case errors.Is(err, raftlog.ErrDiskFull), errors.Is(err, errSync):
+	case errors.Is(err, vfs.ErrDiskFull), errors.Is(err, errSync):
 		n.disk = n.disk.KillClone() // the process exits
 		w.after(w.between(100*time.Millisecond, time.Second), n.restart)
 	default:
@@ -167,10 +170,10 @@ func (p *process) open() error {
 	}
 	p.stateFaults.process = p
 	disk := errfs.Wrap(n.disk, &p.stateFaults)
-	state, report, err := raftlog.OpenState(disk, dataDir, [16]byte{n.boot})
-	if errors.Is(err, raftlog.ErrNoState) {
+	state, report, err := statefile.Open(disk, dataDir, [16]byte{n.boot})
+	if errors.Is(err, statefile.ErrNotExist) {
 		report.SameBoot = true
-		state, err = raftlog.CreateState(disk, dataDir, raftlog.NodeIdentity{Cluster: clusterID, Node: n.id}, [16]byte{n.boot})
+		state, err = statefile.Create(disk, dataDir, statefile.NodeIdentity{Cluster: clusterID, Node: n.id}, [16]byte{n.boot})
 	}
 	if err != nil {
 		return err
@@ -244,8 +247,8 @@ func (p *process) logConfig(spec *groupSpec, id seglog.ReplicaID) raftlog.Config
 	return cfg
 }
 
-func (p *groupSpec) initialSnapshot() raftlog.Snapshot {
-	return raftlog.Snapshot{
+func (p *groupSpec) initialSnapshot() snapshot.Snapshot {
+	return snapshot.Snapshot{
 		Cluster: clusterID, Group: p.group, Index: 1, Term: 1, Members: p.ledger.configurations[0].Members,
 		Body: p.ledger.initial,
 	}

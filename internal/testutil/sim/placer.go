@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/reconciler"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // A process follows its own metadata, however old, with the decisions of package reconciler. A real
@@ -56,7 +57,7 @@ func (p *process) check(err error) {
 	switch {
 	case errors.Is(err, errSync):
 		p.fatal(err)
-	case err != nil && !errors.Is(err, raftlog.ErrDiskFull) && !errors.Is(err, syscall.ENOSPC):
+	case err != nil && !errors.Is(err, vfs.ErrDiskFull) && !errors.Is(err, syscall.ENOSPC):
 		p.node.world.fail("node %d: %v", p.node.id, err)
 	}
 }

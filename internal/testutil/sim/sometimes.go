@@ -6,8 +6,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // Counters of rare situations that some seeds must reach.
@@ -163,7 +163,7 @@ func (n *network) overtaken(from *process, group seglog.GroupID, m *pb.Message) 
 	if m.GetType() != pb.MsgSnap || from.ended {
 		return
 	}
-	snapshot, err := raftlog.DecodeSnapshot("sent", m.GetSnapshot().GetData())
+	snapshot, err := snapshot.Decode("sent", m.GetSnapshot().GetData())
 	if r := from.replicas[group]; err == nil && r != nil && r.partition != nil && r.partition.Status().LogStart > snapshot.NextOffset {
 		n.world.counts[snapshotOvertaken]++
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
@@ -64,7 +65,7 @@ func (p *process) replayWAL() error {
 	if names, _ := p.node.disk.List(dataDir + "/" + wal.DirName); len(names) > 0 && w.fault(10*w.swarm.WALFaults) {
 		p.wal.replayFault, p.wal.replayOps = []error{errSync, errSync, syscall.ENOSPC}[w.rng.IntN(3)], w.rng.IntN(8)
 	}
-	report, err := p.state.ReplayWAL(groupDir)
+	report, err := raftlog.ReplayWAL(p.state, groupDir)
 	p.wal.replayFault = nil
 	switch {
 	case errors.Is(err, errSync):
@@ -73,7 +74,7 @@ func (p *process) replayWAL() error {
 			n.disk = n.disk.CrashClone(w.swarm.Unsynced, w.rng)
 			n.boot++
 		}
-	case errors.Is(err, raftlog.ErrDiskFull):
+	case errors.Is(err, vfs.ErrDiskFull):
 		w.counts[walReplayFull]++
 	}
 	// The WAL's settings change with each start.

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // watched is what has been observed of one replica in one process.
@@ -191,7 +192,7 @@ func (m *member) obsolete(i seglog.Index) bool {
 // covers is committed.
 func (m *member) checkSnapshots() {
 	w, n := m.process.node.world, m.process.node
-	names, err := raftlog.ListSnapshots(n.disk, m.spec.dir())
+	names, err := snapshot.List(n.disk, m.spec.dir())
 	if err != nil {
 		w.fail("node %d group %d: %v", n.id, m.spec.group, err)
 		return
@@ -201,7 +202,7 @@ func (m *member) checkSnapshots() {
 			continue
 		}
 		m.compare(i)
-		snapshot, err := raftlog.ReadSnapshot(n.disk, snapshotFile(m.spec.dir(), i))
+		snapshot, err := snapshot.Read(n.disk, snapshotFile(m.spec.dir(), i))
 		if m.expectedCorruption(err) {
 			m.watched.snapshots[i] = true
 			continue

@@ -11,8 +11,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/testutil/keymodel"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -121,11 +121,11 @@ func (k *compacted) checkReplica(dir string) error {
 // openPrefix opens the compacted prefix in a Raft group's directory for reading.
 func openPrefix(dir string) (*prefix.Store, error) {
 	fsys := vfs.OSForReading()
-	snapshots, err := raftlog.ListSnapshots(fsys, dir)
+	snapshots, err := snapshot.List(fsys, dir)
 	if err != nil || len(snapshots) == 0 {
 		return nil, fmt.Errorf("no snapshot in %s: %w", dir, err)
 	}
-	b, err := raftlog.ReadSnapshot(fsys, filepath.Join(dir, fmt.Sprintf("%020d.base", snapshots[0]+1)))
+	b, err := snapshot.Read(fsys, filepath.Join(dir, fmt.Sprintf("%020d.base", snapshots[0]+1)))
 	if err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package raftlog
+package snapshot
 
 import (
 	"errors"
@@ -12,6 +12,29 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 )
+
+// Members is the membership of a Raft group, as strictly ascending replica IDs. Voters is never
+// empty; the other lists are empty except during a membership change.
+type Members struct {
+	Voters, Learners, Outgoing, LearnersNext []uint64
+	// AutoLeave makes the leader leave the joint configuration automatically.
+	AutoLeave bool
+}
+
+func (m Members) lists() [4][]uint64 {
+	return [4][]uint64{m.Voters, m.Learners, m.Outgoing, m.LearnersNext}
+}
+
+// ConfState returns the membership as a ConfState that shares the lists.
+func (m Members) ConfState() *pb.ConfState {
+	return &pb.ConfState{
+		Voters:         m.Voters,
+		Learners:       m.Learners,
+		VotersOutgoing: m.Outgoing,
+		LearnersNext:   m.LearnersNext,
+		AutoLeave:      new(m.AutoLeave),
+	}
+}
 
 // EncodeChange returns the data of a membership entry, whose type is EntryConfChangeV2.
 func EncodeChange(change *pb.ConfChangeV2) []byte {
@@ -63,7 +86,7 @@ func (m Members) Check() error {
 
 func (m Members) changer() (c confchange.Changer, err error) {
 	c.Tracker = tracker.MakeProgressTracker(1, 0)
-	if c.Tracker.Config, c.Tracker.Progress, err = confchange.Restore(c, m.confState()); err != nil {
+	if c.Tracker.Config, c.Tracker.Progress, err = confchange.Restore(c, m.ConfState()); err != nil {
 		return c, fmt.Errorf("invalid membership: %w", err)
 	}
 	if !m.Equal(MembersOf(c.Tracker.ConfState())) {
@@ -84,4 +107,9 @@ func MembersOf(s *pb.ConfState) Members {
 func (m Members) Equal(other Members) bool {
 	own, others := m.lists(), other.lists()
 	return m.AutoLeave == other.AutoLeave && slices.EqualFunc(own[:], others[:], slices.Equal)
+}
+
+// IsOnly reports whether id is the only member.
+func (m Members) IsOnly(id uint64) bool {
+	return m.Equal(Members{Voters: []uint64{id}})
 }

@@ -1,4 +1,4 @@
-package raftlog
+package snapshot
 
 import (
 	"encoding/binary"
@@ -78,7 +78,7 @@ func appendSections(dst []byte, list []section) []byte {
 }
 
 // readSections decodes the sections at the start of data into b, and returns what follows them. An
-// unknown tag is a *newerError: every section changes what the snapshot means.
+// unknown tag is an unknownSectionError: every section changes what the snapshot means.
 func (b *Snapshot) readSections(data []byte) (rest []byte, _ error) {
 	be := binary.BigEndian
 	if len(data) < 2 || be.Uint16(data) == 0 {
@@ -117,7 +117,14 @@ func (b *Snapshot) readSection(s section) (err error) {
 		}
 		b.KeysNeeded, b.Keys = batch.Offset(binary.BigEndian.Uint64(s.data)), s.data[8:]
 	default:
-		return &newerError{fmt.Sprintf("snapshot has the unknown section %d", s.tag)}
+		return unknownSectionError(s.tag)
 	}
 	return err
+}
+
+// unknownSectionError is the tag of a section that a later version has written.
+type unknownSectionError uint16
+
+func (e unknownSectionError) Error() string {
+	return fmt.Sprintf("snapshot has the unknown section %d", uint16(e))
 }

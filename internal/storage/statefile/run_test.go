@@ -1,4 +1,4 @@
-package raftlog
+package statefile
 
 import (
 	"math/rand/v2"
@@ -14,7 +14,7 @@ import (
 func TestSyncedPositionSurvivesPowerLoss(t *testing.T) {
 	mem, rng := newStateFS(t), rand.New(rand.NewPCG(1, 2))
 	s := createState(t, mem)
-	var last StatePosition
+	var last Position
 	for round := range 20 {
 		must(t, s.Advance())
 		if round%5 == 4 {
@@ -30,7 +30,7 @@ func TestSyncedPositionSurvivesPowerLoss(t *testing.T) {
 		}
 		must(t, s.Advance())
 		mem = mem.CrashClone(50, rng)
-		var report StateReport
+		var report Report
 		s, report = openState(t, mem, boot2)
 		last, err = s.SyncAll()
 		must(t, err)
@@ -60,7 +60,7 @@ func TestClaimLastsUntilConfirm(t *testing.T) {
 				must(t, ignoreFull(s.FinishRecovery()))
 			case 2:
 				must(t, s.BeginRun(true))
-				s.endRun()
+				s.EndRun()
 			case 3:
 				s.mu.Lock()
 				s.rewrite()

@@ -1,33 +1,24 @@
-package raftlog
+package statefile
 
 import (
 	"bytes"
 	"errors"
 	"fmt"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// StateCorruptionError reports a corrupt state file. A vote may have been lost, so the node must
+// CorruptionError reports a corrupt state file. A vote may have been lost, so the node must
 // not start.
-type StateCorruptionError struct {
+type CorruptionError struct {
 	File string
 	// Position is the byte at which reading stopped.
 	Position int64
 	Detail   string
 }
 
-func (e *StateCorruptionError) Error() string {
+func (e *CorruptionError) Error() string {
 	return fmt.Sprintf("state file %s is corrupt at byte %d: %s", e.File, e.Position, e.Detail)
-}
-
-// NewerFormatError reports a state file or snapshot that only a later version of OnceMQ can read.
-type NewerFormatError struct {
-	File     string
-	Position int64
-	Detail   string
-}
-
-func (e *NewerFormatError) Error() string {
-	return fmt.Sprintf("%s needs a newer version of oncemq, at byte %d: %s", e.File, e.Position, e.Detail)
 }
 
 // recovery is the result of reading a state file.
@@ -63,11 +54,11 @@ func recoverState(file string, b []byte, synced uint64, unmarked func(*stateTabl
 	r.last.durable = max(r.last.durable, durable)
 	if max(r.last.durable, synced) >= missing {
 		detail := fmt.Sprintf("record %d was durable and is now invalid", missing)
-		return r, &StateCorruptionError{File: file, Position: r.end, Detail: detail}
+		return r, &CorruptionError{File: file, Position: r.end, Detail: detail}
 	}
 	if validAfter && unmarked(r.table) {
 		detail := fmt.Sprintf("record %d is invalid, but a later one is valid and the machine has not restarted", missing)
-		return r, &StateCorruptionError{File: file, Position: r.end, Detail: detail}
+		return r, &CorruptionError{File: file, Position: r.end, Detail: detail}
 	}
 	r.unprovenFrom = r.end
 	if unproven := r.last.sequence - r.last.durable; unproven <= uint64(len(starts)) && unproven > 0 {
@@ -96,16 +87,16 @@ func (r *recovery) readChain(file string, b []byte) (starts []int64, err error) 
 			err = r.table.apply(record, at.sequence)
 		}
 		if newer, ok := errors.AsType[*newerError](err); ok {
-			return nil, &NewerFormatError{File: file, Position: r.end, Detail: newer.detail}
+			return nil, &seglog.NewerFormatError{File: file, Position: r.end, Detail: newer.detail}
 		}
 		if err != nil {
-			return nil, &StateCorruptionError{File: file, Position: r.end, Detail: err.Error()}
+			return nil, &CorruptionError{File: file, Position: r.end, Detail: err.Error()}
 		}
 		starts = append(starts, r.end)
 		r.last, r.sum, r.end = at, sum, r.end+int64(size)
 	}
 	if len(starts) == 0 {
-		return nil, &StateCorruptionError{File: file, Detail: "first record is invalid"}
+		return nil, &CorruptionError{File: file, Detail: "first record is invalid"}
 	}
 	return starts, nil
 }

@@ -1,4 +1,4 @@
-package raftlog
+package snapshot
 
 import (
 	"cmp"
@@ -6,16 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"path/filepath"
-	"strconv"
-	"strings"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // Snapshot file layout, big-endian:
@@ -31,42 +27,20 @@ import (
 //	44+8   index
 //	52+4   term
 //	56     voters, learners, outgoing, learners_next: each a u16 count and ascending u64 replica IDs
-//	then   log start i64, next offset i64, in format 2 sections (snapshot_sections.go), body
+//	then   log start i64, next offset i64, in format 2 sections (sections.go), body
 const (
 	snapshotMagic      = "OMQBASE1"
 	snapshotFormat     = 1
 	sectionsFormat     = 2
 	snapshotHeaderSize = 56
-	snapshotSuffix     = ".base"
-	// maxSnapshotBytes is the largest snapshot size, far above the state of a partition's 100,000
+	// MaxBytes is the largest snapshot size, far above the state of a partition's 100,000
 	// producers or of the largest cluster.
-	maxSnapshotBytes      = 1 << 30
+	MaxBytes              = 1 << 30
 	snapshotKindPartition = 1
 	snapshotKindMetadata  = 2
 )
 
-// Members is the membership of a Raft group, as strictly ascending replica IDs. Voters is never
-// empty; the other lists are empty except during a membership change.
-type Members struct {
-	Voters, Learners, Outgoing, LearnersNext []uint64
-	// AutoLeave makes the leader leave the joint configuration automatically.
-	AutoLeave bool
-}
-
-func (m Members) lists() [4][]uint64 {
-	return [4][]uint64{m.Voters, m.Learners, m.Outgoing, m.LearnersNext}
-}
-
-// confState returns the membership as a ConfState that shares the lists.
-func (m Members) confState() *pb.ConfState {
-	return &pb.ConfState{
-		Voters:         m.Voters,
-		Learners:       m.Learners,
-		VotersOutgoing: m.Outgoing,
-		LearnersNext:   m.LearnersNext,
-		AutoLeave:      new(m.AutoLeave),
-	}
-}
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Snapshot is the state of a Raft group after applying entry Index, which may no longer be in the
 // log.
@@ -84,7 +58,7 @@ type Snapshot struct {
 	// Keys is a partition's encoded state for idempotency keys, if it has any. It needs cluster
 	// version 2.
 	Keys []byte
-	// KeysNeeded is the offset below which the manifest's key runs must hold all keys (invariant 18).
+	// KeysNeeded is the offset below which the manifest's key runs must hold all keys.
 	// It is at most NextOffset, and 0 if no key counts or Keys is empty.
 	KeysNeeded batch.Offset
 	// Manifest is the encoded manifest of the sender's compacted prefix and key runs, if the snapshot
@@ -95,13 +69,13 @@ type Snapshot struct {
 	Body []byte
 }
 
-// SnapshotCorruptionError reports a snapshot that is invalid, unreadable or missing.
-type SnapshotCorruptionError struct {
+// CorruptionError reports a snapshot that is invalid, unreadable or missing.
+type CorruptionError struct {
 	Path   string
 	Detail string
 }
 
-func (e *SnapshotCorruptionError) Error() string {
+func (e *CorruptionError) Error() string {
 	return fmt.Sprintf("snapshot %s is corrupt: %s", e.Path, e.Detail)
 }
 
@@ -141,7 +115,7 @@ func (b Snapshot) kind() byte {
 	return snapshotKindPartition
 }
 
-// AppendTo appends the encoded snapshot to dst. It panics if DecodeSnapshot would reject it.
+// AppendTo appends the encoded snapshot to dst. It panics if Decode would reject it.
 func (b Snapshot) AppendTo(dst []byte) []byte {
 	if err := b.validate(); err != nil {
 		invariant.Bug("invalid snapshot of group %d: %v", b.Group, err)
@@ -176,7 +150,7 @@ func (b Snapshot) AppendTo(dst []byte) []byte {
 	}
 	dst = append(dst, b.Body...)
 	made := dst[start:]
-	invariant.Check(len(made) <= maxSnapshotBytes, "snapshot of group %d is too large: %d bytes", b.Group, len(made))
+	invariant.Check(len(made) <= MaxBytes, "snapshot of group %d is too large: %d bytes", b.Group, len(made))
 	be.PutUint32(made[8:], uint32(len(made)-12))
 	be.PutUint32(made[12:], snapshotCRC(made))
 	return dst
@@ -186,12 +160,12 @@ func snapshotCRC(b []byte) uint32 {
 	return crc32.Update(crc32.Update(0, castagnoli, b[:12]), castagnoli, b[16:])
 }
 
-// DecodeSnapshot decodes the output of AppendTo. The byte slices alias b. path is used only
-// in the errors, which are *SnapshotCorruptionError and *NewerFormatError.
-func DecodeSnapshot(path string, b []byte) (Snapshot, error) {
+// Decode decodes the output of AppendTo. The byte slices alias b. path is used only
+// in the errors, which are *CorruptionError and *seglog.NewerFormatError.
+func Decode(path string, b []byte) (Snapshot, error) {
 	be := binary.BigEndian
 	corruptf := func(format string, args ...any) (Snapshot, error) {
-		return Snapshot{}, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf(format, args...)}
+		return Snapshot{}, &CorruptionError{Path: path, Detail: fmt.Sprintf(format, args...)}
 	}
 	if len(b) < snapshotHeaderSize || string(b[:8]) != snapshotMagic {
 		return corruptf("does not start with %q", snapshotMagic)
@@ -205,7 +179,7 @@ func DecodeSnapshot(path string, b []byte) (Snapshot, error) {
 	format := be.Uint16(b[16:])
 	if format != snapshotFormat && format != sectionsFormat {
 		detail := fmt.Sprintf("snapshot has format %d, this version reads up to %d", format, sectionsFormat)
-		return Snapshot{}, &NewerFormatError{File: path, Position: 16, Detail: detail}
+		return Snapshot{}, &seglog.NewerFormatError{File: path, Position: 16, Detail: detail}
 	}
 	snap := Snapshot{
 		Group: seglog.GroupID(be.Uint64(b[36:])),
@@ -235,8 +209,8 @@ func DecodeSnapshot(path string, b []byte) (Snapshot, error) {
 	if format == sectionsFormat {
 		snap.Body, err = snap.readSections(snap.Body)
 	}
-	if newer, ok := errors.AsType[*newerError](err); ok {
-		return Snapshot{}, &NewerFormatError{File: path, Position: int64(len(b) - len(rest) + 16), Detail: newer.detail}
+	if newer, ok := errors.AsType[unknownSectionError](err); ok {
+		return Snapshot{}, &seglog.NewerFormatError{File: path, Position: int64(len(b) - len(rest) + 16), Detail: newer.Error()}
 	}
 	if err = cmp.Or(err, snap.validate()); err != nil {
 		return corruptf("%v", err)
@@ -259,85 +233,52 @@ func readIDs(b []byte) (ids []uint64, rest []byte, ok bool) {
 	return ids, b[8*n:], true
 }
 
-// snapshotPath returns the path of the snapshot at index. The file is named after the next entry.
-func snapshotPath(dir string, index seglog.Index) string {
-	return filepath.Join(dir, fmt.Sprintf("%020d%s", uint64(index)+1, snapshotSuffix))
+// AsReceived returns the snapshot for a log that starts with it. Without a prefix, nothing earlier
+// is readable.
+func (b Snapshot) AsReceived() Snapshot {
+	if len(b.Manifest) == 0 {
+		b.LogStart = b.NextOffset
+	}
+	return b
 }
 
-// WriteSnapshot atomically and durably writes a snapshot into its Raft group's directory, replacing
-// any at the same index.
-func WriteSnapshot(fsys vfs.FS, dir string, snap Snapshot) error {
-	path := snapshotPath(dir, snap.Index)
-	file, err := writeDurable(fsys, dir, path, snap.AppendTo(nil))
-	if err == nil {
-		err = file.Close()
+// ToRaft returns the encoded snapshot with the metadata that Raft needs. It panics like AppendTo.
+func (b Snapshot) ToRaft() *pb.Snapshot {
+	return &pb.Snapshot{
+		Data: b.AppendTo(nil),
+		Metadata: &pb.SnapshotMetadata{
+			Index:     new(uint64(b.Index)),
+			Term:      new(uint64(b.Term)),
+			ConfState: b.Members.ConfState(),
+		},
 	}
-	if err != nil {
-		return fmt.Errorf("write snapshot %s: %w", path, err)
+}
+
+// MatchesSegment reports whether s starts directly after the snapshot.
+func (b Snapshot) MatchesSegment(s seglog.SegmentInfo) bool {
+	return s.First == b.Index+1 && s.FirstOffset == b.NextOffset && s.PreviousTerm == b.Term
+}
+
+// CheckKeys returns an error if key runs that end at offset keysEnd do not suffice for the snapshot.
+func (b Snapshot) CheckKeys(keysEnd batch.Offset) error {
+	if keysEnd < b.KeysNeeded {
+		return fmt.Errorf("snapshot at index %d needs the idempotency keys below offset %d, but the key runs end at %d",
+			b.Index, b.KeysNeeded, keysEnd)
 	}
 	return nil
 }
 
-// ReadSnapshot reads a snapshot and checks that its index matches the file name. The errors are
-// *SnapshotCorruptionError, *NewerFormatError and those of the file system.
-func ReadSnapshot(fsys vfs.FS, path string) (Snapshot, error) {
-	file, err := fsys.Open(path)
-	if err != nil {
-		return Snapshot{}, fmt.Errorf("read snapshot: %w", err)
-	}
-	b, err := readSnapshotBytes(file, path)
-	if err = errors.Join(err, file.Close()); err != nil {
-		return Snapshot{}, fmt.Errorf("read snapshot %s: %w", path, err)
-	}
-	snap, err := DecodeSnapshot(path, b)
-	if err != nil {
-		return Snapshot{}, err
-	}
-	if index, ok := parseSnapshotName(filepath.Base(path)); !ok || index != snap.Index {
-		return Snapshot{}, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("index %d does not match the file name", snap.Index)}
-	}
-	return snap, nil
-}
-
-func readSnapshotBytes(file vfs.File, path string) ([]byte, error) {
-	size, err := file.Size()
-	if err != nil {
-		return nil, err
-	}
-	if size > maxSnapshotBytes {
-		return nil, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("too large: %d bytes", size)}
-	}
-	b := make([]byte, size)
-	if n, err := file.ReadAt(b, 0); n < len(b) {
-		return nil, &SnapshotCorruptionError{Path: path, Detail: fmt.Sprintf("unreadable: %v", err)}
-	}
-	return b, nil
-}
-
-// ListSnapshots returns the indexes of the snapshots in a Raft group's directory in ascending
-// order.
-func ListSnapshots(fsys vfs.FS, dir string) ([]seglog.Index, error) {
-	names, err := fsys.List(dir)
-	if err != nil {
-		return nil, fmt.Errorf("list snapshots: %w", err)
-	}
-	return snapshotIndexes(names), nil
-}
-
-func snapshotIndexes(names []string) (indexes []seglog.Index) {
-	for _, name := range names { // names have equal length, so they are sorted by index
-		if index, ok := parseSnapshotName(name); ok {
-			indexes = append(indexes, index)
+// Assemble returns as much of an encoded snapshot as read supplies, unverified. read returns some
+// of the bytes that follow the first skip bytes.
+func Assemble(read func(skip int) ([]byte, error)) (b []byte) {
+	for size := snapshotHeaderSize; len(b) < size && size <= MaxBytes; {
+		part, err := read(len(b))
+		if err != nil || len(part) == 0 {
+			break
+		}
+		if b = append(b, part...); len(b) >= snapshotHeaderSize {
+			size = 12 + int(binary.BigEndian.Uint32(b[8:]))
 		}
 	}
-	return indexes
-}
-
-func parseSnapshotName(name string) (seglog.Index, bool) {
-	digits, ok := strings.CutSuffix(name, snapshotSuffix)
-	first, err := strconv.ParseUint(digits, 10, 64)
-	if !ok || err != nil || len(digits) != 20 || first < 2 {
-		return 0, false
-	}
-	return seglog.Index(first - 1), true
+	return b
 }

@@ -1,4 +1,4 @@
-package raftlog
+package statefile
 
 import (
 	"errors"
@@ -6,15 +6,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
-	"time"
-
-	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -52,7 +48,7 @@ func stateOnFullDisk(t *testing.T, injector errfs.Injector, rewrites bool) {
 		}
 	}
 	c.state = createState(t, errfs.Wrap(mem, injector))
-	for err := c.state.CreateReplica(0, 70, 1); err != nil; err = c.state.record() {
+	for err := c.state.CreateReplica(0, 70, 1); err != nil; err = c.state.appendAndSync() {
 		c.full(err)
 	}
 	c.history = append(c.history, c.groups())
@@ -107,7 +103,7 @@ func TestRewriteIsPostponedOnFullDisk(t *testing.T) {
 	if grown := s.end - size; grown < minStateRewriteBytes || s.generation != 1 {
 		t.Fatalf("second attempt after %d bytes, generation %d; want minStateRewriteBytes and 1", grown, s.generation)
 	}
-	must(t, s.Sync(StatePosition(s.written)))
+	must(t, s.Sync(Position(s.written)))
 	mem.SetCapacity(0)
 	for s.generation == 1 {
 		_, err := s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: next, Segment: 2})
@@ -133,11 +129,11 @@ func TestBufferedRecordIsWrittenBeforeNext(t *testing.T) {
 		return nil
 	})
 	s := createState(t, errfs.Wrap(mem, full))
-	if err := s.CreateReplica(1, 70, 1); !errors.Is(err, ErrDiskFull) {
-		t.Fatalf("CreateReplica on a full disk = %v, want ErrDiskFull", err)
+	if err := s.CreateReplica(1, 70, 1); !errors.Is(err, vfs.ErrDiskFull) {
+		t.Fatalf("CreateReplica on a full disk = %v, want vfs.ErrDiskFull", err)
 	}
-	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, ErrDiskFull) {
-		t.Fatalf("SetVote on a full disk = %v, want ErrDiskFull", err)
+	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, vfs.ErrDiskFull) {
+		t.Fatalf("SetVote on a full disk = %v, want vfs.ErrDiskFull", err)
 	}
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1}) // the vote was rejected
 	failing = false
@@ -159,8 +155,8 @@ func TestRewriteIncludesBufferedRecords(t *testing.T) {
 	})))
 	must(t, s.CreateReplica(1, 70, 1))
 	failing = true
-	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, ErrDiskFull) {
-		t.Fatalf("SetVote on a full disk = %v, want ErrDiskFull", err)
+	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, vfs.ErrDiskFull) {
+		t.Fatalf("SetVote on a full disk = %v, want vfs.ErrDiskFull", err)
 	}
 	s.rewrite() // there is space for a new file
 	must(t, s.err)
@@ -173,34 +169,6 @@ func TestRewriteIncludesBufferedRecords(t *testing.T) {
 	}
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 2, Vote: 70})
 	wantGroup(t, s, 2, GroupState{Replica: 71, Live: true, Term: 1})
-}
-
-// A recovery point scheduled while an older one hits a full disk is not replaced by it.
-func TestRetriedRecoveryPointDoesNotReplaceNewer(t *testing.T) {
-	mem := newStateFS(t)
-	full := true
-	m := checkpointer{pending: map[seglog.GroupID]seglog.RecoveryPoint{}, nonEmpty: make(chan struct{}, 1)}
-	m.state = createState(t, errfs.Wrap(mem, injectEachIf(func(op errfs.Op) error {
-		if op.Kind != errfs.OpWrite || op.Off < 500 || !full {
-			return nil
-		}
-		m.schedule(2, seglog.RecoveryPoint{Index: 9, Segment: 2, Position: 900})
-		return syscall.ENOSPC
-	})))
-	for g := range seglog.GroupID(3) {
-		must(t, m.state.CreateReplica(g, 70, 1))
-	}
-	for g := range seglog.GroupID(3) {
-		m.schedule(g, seglog.RecoveryPoint{Index: 5, Segment: 2, Position: 500})
-	}
-	must(t, m.write())
-	full = false
-	must(t, m.write())
-	for g, want := range []seglog.Index{5, 5, 9} {
-		if s, _ := m.state.Group(seglog.GroupID(g)); s.RecoveryPoint.Index != want {
-			t.Errorf("group %d: unexpected recovery point %+v", g, s.RecoveryPoint)
-		}
-	}
 }
 
 // injectEachIf is an injector that returns the result of the function.
@@ -217,7 +185,7 @@ func TestCloseOnFullDiskDropsBufferedRecords(t *testing.T) {
 	var err error
 	s.file, err = errfs.Wrap(mem, errfs.On(errfs.OpWrite, errfs.ShortWrite(20, syscall.ENOSPC))).Open(s.name)
 	must(t, err)
-	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, ErrDiskFull) {
+	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, vfs.ErrDiskFull) {
 		t.Fatalf("unexpected SetVote result: %v", err)
 	}
 	must(t, s.Close())
@@ -228,53 +196,14 @@ func TestCloseOnFullDiskDropsBufferedRecords(t *testing.T) {
 	wantGroup(t, s, 1, GroupState{Replica: 70, Live: true, Term: 1})
 }
 
-// A full disk is not fatal for recovery points.
-func TestRecoveryPointsWaitForDiskSpace(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		mem := newStateFS(t)
-		var full atomic.Bool
-		fs := errfs.Wrap(mem, injectEachIf(func(op errfs.Op) error {
-			if full.Load() && op.Kind == errfs.OpWrite && strings.Contains(op.Path, statePrefix) {
-				return syscall.ENOSPC
-			}
-			return nil
-		}))
-		state := createState(t, fs)
-		f := NewFlushers(1, state, fatalIn(t))
-		defer f.Close()
-		var writers []*Writer
-		for g := range seglog.GroupID(3) {
-			w := f.NewWriter(newLog(t, fs, state, g), sink{func([]*pb.Message) {}, func(err error) { t.Error(err) }})
-			w.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
-			writers = append(writers, w)
-		}
-		synctest.Wait()
-		full.Store(true)
-		writers[0].Submit(storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "x"))))
-		synctest.Wait()
-		// makes this flush write the recovery point itself
-		writers[1].bytesSinceCheckpoint = checkpointBytes
-		writers[1].Submit(storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "x"))))
-		time.Sleep(10 * checkpointInterval) // virtual time
-		full.Store(false)
-		time.Sleep(2 * checkpointInterval)
-		synctest.Wait()
-		for g, want := range []seglog.Index{3, 3, 2} {
-			if s, _ := state.Group(seglog.GroupID(g)); s.RecoveryPoint.Index != want {
-				t.Errorf("group %d: unexpected recovery point %+v", g, s.RecoveryPoint)
-			}
-		}
-	})
-}
-
-// ReadState sees what OpenState would, but leaves the torn tail, older generations and temporary
+// Read sees what Open would, but leaves the torn tail, older generations and temporary
 // files in place.
 func TestReadStateChangesNothing(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
 	s.rewrite()
-	must(t, s.record(stateRecord{recordType: recordIntent, group: 1, intent: intentDelete}))
+	must(t, s.appendAndSync(stateRecord{recordType: recordIntent, group: 1, intent: IntentDelete}))
 	end := s.end
 	_, err := s.SetVote(1, 2, 70)
 	must(t, err)
@@ -284,13 +213,13 @@ func TestReadStateChangesNothing(t *testing.T) {
 	must(t, f.Truncate(end+40))
 	writeSyncMark(mem, stateDir, s.written-1)
 	must(t, f.Close())
-	for _, name := range []string{stateName(1), stateName(3) + temporarySuffix} {
+	for _, name := range []string{stateName(1), stateName(3) + vfs.TemporarySuffix} {
 		f, err := mem.Create(stateDir + "/" + name)
 		must(t, err)
 		must(t, f.Close())
 	}
 	before := fmt.Sprint(filesOf(t, mem, stateDir))
-	r, report, err := ReadState(errfs.Wrap(mem, readOnly{t}), stateDir, boot1)
+	r, report, err := Read(errfs.Wrap(mem, readOnly{t}), stateDir, boot1)
 	must(t, err)
 	if !report.SameBoot || report.TruncatedBytes == 0 || r.Node() != testNode || !slices.Equal(r.deleting(), []seglog.GroupID{1}) {
 		t.Fatalf("report %+v, node %+v, deleting %v", report, r.Node(), r.deleting())
@@ -301,10 +230,10 @@ func TestReadStateChangesNothing(t *testing.T) {
 	}
 	must(t, r.Close())
 	if after := fmt.Sprint(filesOf(t, mem, stateDir)); after != before {
-		t.Fatal("ReadState changed files")
+		t.Fatal("Read changed files")
 	}
-	if _, _, err := ReadState(mem, "/nowhere", boot1); !errors.Is(err, ErrNoState) {
-		t.Fatalf("missing directory: err = %v, want ErrNoState", err)
+	if _, _, err := Read(mem, "/nowhere", boot1); !errors.Is(err, ErrNotExist) {
+		t.Fatalf("missing directory: err = %v, want ErrNotExist", err)
 	}
 }
 

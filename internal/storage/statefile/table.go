@@ -1,4 +1,4 @@
-package raftlog
+package statefile
 
 import (
 	"fmt"
@@ -8,25 +8,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
-
-// GroupState is the state file's entry for one Raft group.
-type GroupState struct {
-	Replica seglog.ReplicaID
-	// Live is false once the replica is deleted. The fields below are then zero, and the ID is
-	// never reused.
-	Live bool
-	// Term is the newest Raft term seen, and Vote the replica voted for in it, or 0.
-	Term, Vote uint64
-	// Commit is a lower bound on the Raft commit index, or 0. It is recorded only where startup
-	// needs it.
-	Commit seglog.Index
-	// RecoveryPoint is a lower bound on what is durable. The zero value means unknown.
-	RecoveryPoint seglog.RecoveryPoint
-	// Manifest is a lower bound on the generation of the compacted prefix's manifest, or 0. It
-	// tells a lost or outdated manifest from a replica that has no prefix.
-	Manifest uint64
-	Doubt    Doubt
-}
 
 // stateTable is the state that the records of a state file add up to. Writing and recovery both use
 // apply, so a record that recovery would reject is never written.
@@ -47,13 +28,13 @@ type stateTable struct {
 	boot     [16]byte
 	groups   map[seglog.GroupID]GroupState
 	intents  map[seglog.GroupID]activeIntent
-	// released are the groups whose tombstones a rewrite drops; see StateFile.ReleaseTombstone.
+	// released are the groups whose tombstones a rewrite drops; see File.ReleaseTombstone.
 	released map[seglog.GroupID]bool
 	live     int64
 	wal      walState
 	// stopped is set if the last record is that of a clean stop.
 	stopped bool
-	claim   StatePosition // see StateFile.Claim; 0 if there is none
+	claim   Position // see File.Claim; 0 if there is none
 	// newerRecords is set if the file has a WAL or doubt record, which earlier releases cannot read.
 	newerRecords bool
 }
@@ -67,7 +48,7 @@ type activeIntent struct {
 func newStateTable() *stateTable {
 	return &stateTable{
 		groups: map[seglog.GroupID]GroupState{}, intents: map[seglog.GroupID]activeIntent{},
-		released: map[seglog.GroupID]bool{}, wal: walState{fences: map[seglog.GroupID]wal.Sequence{}},
+		released: map[seglog.GroupID]bool{}, wal: walState{voided: map[seglog.GroupID]wal.Sequence{}},
 	}
 }
 
@@ -110,15 +91,15 @@ func (t *stateTable) apply(r stateRecord, sequence uint64) error {
 	case recordNode:
 		return t.applyNode(r)
 	case recordBoot:
-		t.boot, t.claim = r.boot, StatePosition(r.group>>1)
+		t.boot, t.claim = r.boot, Position(r.group>>1)
 		return nil
 	case recordWAL:
 		return t.wal.applyLayout(r.wal)
-	case recordFence:
+	case recordVoid:
 		if !t.groups[r.group].Live {
 			return fmt.Errorf("group %d: fence for a replica that is not live", r.group)
 		}
-		return t.wal.applyFence(r.group, r.fence)
+		return t.wal.applyVoid(r.group, r.voidUpTo)
 	case recordIntent:
 		return t.applyIntent(r, sequence)
 	case recordDone:
@@ -136,7 +117,7 @@ func (t *stateTable) apply(r stateRecord, sequence uint64) error {
 	t.set(r.group, state)
 	if !state.Live {
 		t.endIntent(r.group)
-		delete(t.wal.fences, r.group)
+		delete(t.wal.voided, r.group)
 	}
 	return nil
 }
@@ -190,11 +171,11 @@ func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 		return fmt.Errorf("group %d: intent for a replica that is not live", r.group)
 	}
 	active, pending := t.intents[r.group]
-	if pending && !r.intent.endsReplica() {
+	if pending && !r.intent.EndsReplica() {
 		return fmt.Errorf("group %d: intent %d while intent %d is pending", r.group, sequence, active.sequence)
 	}
 	switch r.intent {
-	case intentTruncate, intentDiscard:
+	case IntentTruncate, IntentDiscard:
 		if r.index < 2 {
 			return fmt.Errorf("group %d: intent to truncate at invalid index %d", r.group, r.index)
 		}
@@ -206,14 +187,14 @@ func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 		}
 		state.Commit = min(state.Commit, r.index-1)
 		t.set(r.group, state)
-	case intentInstall:
+	case IntentInstall:
 		if r.index < 1 || r.index+1 == 0 {
 			return fmt.Errorf("group %d: intent to install a snapshot at invalid index %d", r.group, r.index)
 		}
 		// By the time the intent is done, the log is one segment with only its header.
 		state.RecoveryPoint = seglog.RecoveryPoint{Index: r.index, Segment: r.index + 1, Position: seglog.HeaderBytes}
 		t.set(r.group, state)
-	case intentDelete, intentForce, intentSetAside:
+	case IntentDelete, IntentForce, IntentSetAside:
 	default:
 		return &newerError{fmt.Sprintf("group %d: unknown intent %d", r.group, r.intent)}
 	}

@@ -1,9 +1,11 @@
-package raftlog
+package statefile
 
 import (
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -31,16 +33,16 @@ func newStateFS(t testing.TB) *memfs.FS {
 	return mem
 }
 
-func createState(t testing.TB, fsys vfs.FS) *StateFile {
+func createState(t testing.TB, fsys vfs.FS) *File {
 	t.Helper()
-	s, err := CreateState(fsys, stateDir, testNode, boot1)
+	s, err := Create(fsys, stateDir, testNode, boot1)
 	must(t, err)
 	return s
 }
 
-func openState(t testing.TB, fsys vfs.FS, boot [16]byte) (*StateFile, StateReport) {
+func openState(t testing.TB, fsys vfs.FS, boot [16]byte) (*File, Report) {
 	t.Helper()
-	s, report, err := OpenState(fsys, stateDir, boot)
+	s, report, err := Open(fsys, stateDir, boot)
 	must(t, err)
 	return s, report
 }
@@ -52,8 +54,8 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func synced(t testing.TB, s *StateFile) func(StatePosition, error) {
-	return func(pos StatePosition, err error) {
+func synced(t testing.TB, s *File) func(Position, error) {
+	return func(pos Position, err error) {
 		t.Helper()
 		must(t, err)
 		must(t, s.Sync(pos))
@@ -72,7 +74,7 @@ func wantPanic(t *testing.T, name string, f func()) {
 	f()
 }
 
-func wantGroup(t testing.TB, s *StateFile, g seglog.GroupID, want GroupState) {
+func wantGroup(t testing.TB, s *File, g seglog.GroupID, want GroupState) {
 	t.Helper()
 	if got, ok := s.Group(g); !ok || got != want {
 		t.Fatalf("group %d = %+v (known: %t), want %+v", g, got, ok, want)
@@ -81,11 +83,11 @@ func wantGroup(t testing.TB, s *StateFile, g seglog.GroupID, want GroupState) {
 
 func TestStateRoundTrip(t *testing.T) {
 	mem := newStateFS(t)
-	if _, _, err := OpenState(mem, stateDir, boot1); !errors.Is(err, ErrNoState) {
-		t.Fatalf("empty directory: err = %v, want ErrNoState", err)
+	if _, _, err := Open(mem, stateDir, boot1); !errors.Is(err, ErrNotExist) {
+		t.Fatalf("empty directory: err = %v, want ErrNotExist", err)
 	}
-	if _, _, err := OpenState(mem, "/nowhere", boot1); !errors.Is(err, ErrNoState) {
-		t.Fatalf("missing directory: err = %v, want ErrNoState", err)
+	if _, _, err := Open(mem, "/nowhere", boot1); !errors.Is(err, ErrNotExist) {
+		t.Fatalf("missing directory: err = %v, want ErrNotExist", err)
 	}
 	s := createState(t, mem)
 	must(t, s.CreateReplica(4, 70, 1))
@@ -102,11 +104,11 @@ func TestStateRoundTrip(t *testing.T) {
 		t.Fatalf("second Close = %v, want errStateClosed", err)
 	}
 
-	if _, err := CreateState(mem, stateDir, testNode, boot1); !errors.Is(err, fs.ErrExist) {
-		t.Fatalf("second CreateState = %v, want fs.ErrExist", err)
+	if _, err := Create(mem, stateDir, testNode, boot1); !errors.Is(err, fs.ErrExist) {
+		t.Fatalf("second Create = %v, want fs.ErrExist", err)
 	}
 	s, report := openState(t, mem, boot1)
-	if want := (StateReport{SameBoot: true}); report != want {
+	if want := (Report{SameBoot: true}); report != want {
 		t.Fatalf("unexpected report %+v", report)
 	}
 	if got := s.Node(); got != testNode {
@@ -236,15 +238,15 @@ func TestLostPageIsCorruptionUnlessUnsyncedAtCrash(t *testing.T) {
 
 	mem, _ := fill(t, true)
 	for _, boot := range [][16]byte{boot1, boot2} {
-		_, _, err := OpenState(mem, stateDir, boot)
-		if _, ok := errors.AsType[*StateCorruptionError](err); !ok {
-			t.Fatalf("lost synced page: err = %v, want a *StateCorruptionError", err)
+		_, _, err := Open(mem, stateDir, boot)
+		if _, ok := errors.AsType[*CorruptionError](err); !ok {
+			t.Fatalf("lost synced page: err = %v, want a *CorruptionError", err)
 		}
 	}
 	mem, _ = fill(t, false)
-	_, _, err := OpenState(mem, stateDir, boot1)
-	if _, ok := errors.AsType[*StateCorruptionError](err); !ok {
-		t.Fatalf("lost page without a machine crash: err = %v, want a *StateCorruptionError", err)
+	_, _, err := Open(mem, stateDir, boot1)
+	if _, ok := errors.AsType[*CorruptionError](err); !ok {
+		t.Fatalf("lost page without a machine crash: err = %v, want a *CorruptionError", err)
 	}
 	writeSyncMark(mem, stateDir, 0) // the machine crashed before the sync of Close
 	s, report := openState(t, mem, boot2)
@@ -291,7 +293,7 @@ func TestFailedStateWriteIsPermanent(t *testing.T) {
 	s := createState(t, mem)
 	must(t, s.CreateReplica(1, 70, 1))
 	must(t, s.Close())
-	// The first write is OpenState rewriting the last records.
+	// The first write is Open rewriting the last records.
 	second := errfs.OnIndex(1, errfs.ShortWrite(30, syscall.EIO))
 	s, _ = openState(t, errfs.Wrap(mem, errfs.On(errfs.OpWrite, exceptSyncMark{second})), boot1)
 	if _, err := s.SetVote(1, 2, 70); !errors.Is(err, syscall.EIO) {
@@ -321,7 +323,7 @@ func TestOpenStateRejectsNewerFormat(t *testing.T) {
 	readable.format = 2
 	replica := stateRecord{recordType: recordReplica, group: 1, replica: 70, life: replicaLive}
 	vote := stateRecord{recordType: recordVote, group: 1, term: 1}
-	intent := stateRecord{recordType: recordIntent, group: 1, intent: intentTruncate, index: 5}
+	intent := stateRecord{recordType: recordIntent, group: 1, intent: IntentTruncate, index: 5}
 	done := stateRecord{recordType: recordDone, group: 1, intentSequence: 5}
 	point := stateRecord{recordType: recordRecoveryPoint, group: 1, index: 5}
 	unknown := stateRecord{recordType: 99}
@@ -339,10 +341,10 @@ func TestOpenStateRejectsNewerFormat(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			mem := newStateFS(t)
 			writeRecords(t, mem, test.records)
-			s, _, err := OpenState(mem, stateDir, boot1)
-			newer, isNewer := errors.AsType[*NewerFormatError](err)
+			s, _, err := Open(mem, stateDir, boot1)
+			newer, isNewer := errors.AsType[*seglog.NewerFormatError](err)
 			if isNewer != test.rejected || err != nil && !isNewer {
-				t.Fatalf("unexpected OpenState result: %v", err)
+				t.Fatalf("unexpected Open result: %v", err)
 			}
 			if isNewer {
 				if newer.File == "" || newer.Detail == "" {
@@ -391,7 +393,7 @@ func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 		return stateRecord{recordType: recordRecoveryPoint, group: 1, index: index}
 	}
 	fence := func(frame wal.Sequence) stateRecord {
-		return stateRecord{recordType: recordFence, group: 1, fence: frame}
+		return stateRecord{recordType: recordVoid, group: 1, voidUpTo: frame}
 	}
 	commit := func(index seglog.Index) stateRecord {
 		return stateRecord{recordType: recordCommit, group: 1, index: index}
@@ -430,10 +432,10 @@ func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			mem := newStateFS(t)
 			writeRecords(t, mem, test.records)
-			_, _, err := OpenState(mem, stateDir, boot1)
-			corruption, isCorruption := errors.AsType[*StateCorruptionError](err)
+			_, _, err := Open(mem, stateDir, boot1)
+			corruption, isCorruption := errors.AsType[*CorruptionError](err)
 			if isCorruption == test.good || err != nil && !isCorruption {
-				t.Fatalf("unexpected OpenState result: %v", err)
+				t.Fatalf("unexpected Open result: %v", err)
 			}
 			if isCorruption && (corruption.File == "" || corruption.Detail == "") {
 				t.Fatalf("error lacks the file or detail: %v", err)
@@ -488,7 +490,7 @@ func TestOpenStateRemovesLeftovers(t *testing.T) {
 	s.rewrite()
 	must(t, s.err)
 	must(t, s.Close())
-	for _, name := range []string{stateName(1), stateName(3) + temporarySuffix, "state-1", "state-000000000000000A"} {
+	for _, name := range []string{stateName(1), stateName(3) + vfs.TemporarySuffix, "state-1", "state-000000000000000A"} {
 		f, err := mem.Create(stateDir + "/" + name)
 		must(t, err)
 		must(t, f.Close())
@@ -500,4 +502,100 @@ func TestOpenStateRemovesLeftovers(t *testing.T) {
 	if got := fmt.Sprint(names); got != fmt.Sprintf("[%s state-000000000000000A state-1 synced]", stateName(2)) {
 		t.Fatalf("files = %s, want the newest generation and the unrelated files", got)
 	}
+}
+
+func TestStateRecordGoldenBytes(t *testing.T) {
+	b, _ := appendRecord(nil, link{sequence: 5, durable: 4, previous: 0x01020304},
+		stateRecord{recordType: recordVote, group: 9, term: 3, vote: 1<<32 | 1})
+	want := "4f4d5331" + "0000001a" + "0000000000000005" + "0000000000000004" + "01020304" + "384cf310" +
+		"04" + "01" + "0000000000000009" + "0000000000000003" + "0000000100000001" + "000000000000"
+	if got := hex.EncodeToString(b); got != want {
+		t.Fatalf("got\n%s, want\n%s", got, want)
+	}
+}
+
+func TestManifestGenerationLastsAsLongAsItsReplica(t *testing.T) {
+	mem := newStateFS(t)
+	s := createState(t, mem)
+	must(t, s.CreateReplica(4, 70, 1))
+	must(t, s.RecordManifest(4, 70, 5))
+	must(t, s.RecordManifest(4, 70, 3))
+	must(t, s.RecordManifest(4, 69, 9)) // of an earlier replica
+	for _, rewrite := range []bool{false, true} {
+		if rewrite {
+			s.mu.Lock()
+			s.rewrite()
+			s.mu.Unlock()
+		}
+		must(t, s.Close())
+		s, _ = openState(t, mem, boot1)
+		wantGroup(t, s, 4, GroupState{Replica: 70, Live: true, Term: 1, Manifest: 5})
+	}
+	must(t, s.DeleteReplicas(Replica{Group: 4, ID: 70}))
+	must(t, s.CreateReplica(4, 71, 1))
+	must(t, s.RecordManifest(4, 70, 6))
+	wantGroup(t, s, 4, GroupState{Replica: 71, Live: true, Term: 1})
+	must(t, s.Close())
+}
+
+// A rewrite keeps pending intents under new sequences, and they can still be finished.
+func TestIntentsSurviveStateRewrite(t *testing.T) {
+	mem := newStateFS(t)
+	s := createState(t, mem)
+	for g := range seglog.GroupID(4) {
+		must(t, s.CreateReplica(g, 70, 1))
+	}
+	must(t, s.appendAndSync(stateRecord{recordType: recordIntent, group: 1, intent: IntentTruncate, index: 9}))
+	must(t, s.appendAndSync(stateRecord{recordType: recordIntent, group: 2, intent: IntentDelete}))
+	must(t, s.appendAndSync(stateRecord{recordType: recordIntent, group: 3, intent: IntentDiscard, index: 7}))
+	before := stateGroups(s)
+	for range 2 {
+		s.rewrite()
+		must(t, s.err)
+		if s.table.live != s.end {
+			t.Fatalf("live size %d, rewritten size %d", s.table.live, s.end)
+		}
+		must(t, s.Close())
+		s, _ = openState(t, mem, boot1)
+		if after := stateGroups(s); fmt.Sprint(after) != fmt.Sprint(before) {
+			t.Fatalf("groups changed from %v to %v", before, after)
+		}
+	}
+	wantPanic(t, "second intent while one is pending", func() {
+		s, _ := openState(t, mem.KillClone(), boot1)
+		_ = s.appendAndSync(stateRecord{recordType: recordIntent, group: 1, intent: IntentDiscard, index: 9})
+	})
+	s.rewrite()
+	must(t, s.Finish(1, seglog.RecoveryPoint{})) // under its new sequence
+	openState(t, mem.KillClone(), boot1)
+	must(t, s.Finish(1, seglog.RecoveryPoint{})) // again
+	// replaces the pending intent
+	must(t, s.appendAndSync(stateRecord{recordType: recordIntent, group: 3, intent: IntentDelete}))
+	if got := s.deleting(); !slices.Equal(got, []seglog.GroupID{2, 3}) {
+		t.Fatalf("pending deletions = %v, want [2 3]", got)
+	}
+	tombstone := stateRecord{recordType: recordReplica, group: 2, replica: 70, life: replicaDeleted}
+	must(t, s.appendAndSync(tombstone))
+	must(t, s.appendAndSync(tombstone)) // again
+	s.rewrite()
+	must(t, s.Close())
+	s, _ = openState(t, mem, boot1)
+	if _, pending := s.Pending(1); pending || !slices.Equal(s.deleting(), []seglog.GroupID{3}) {
+		t.Fatalf("%v", stateGroups(s))
+	}
+	wantGroup(t, s, 2, GroupState{Replica: 70})
+	must(t, s.Close())
+}
+
+// deleting returns the groups that have a delete intent, ascending.
+func (s *File) deleting() []seglog.GroupID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var groups []seglog.GroupID
+	for _, g := range s.table.groupIDs() {
+		if s.table.intents[g].record.intent == IntentDelete {
+			groups = append(groups, g)
+		}
+	}
+	return groups
 }

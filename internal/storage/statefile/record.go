@@ -1,4 +1,4 @@
-package raftlog
+package statefile
 
 import (
 	"encoding/binary"
@@ -45,24 +45,9 @@ const (
 	recordDone          recordType = 8
 	recordManifest      recordType = 9
 	recordWAL           recordType = 10
-	recordFence         recordType = 11
+	recordVoid          recordType = 11
 	recordDoubt         recordType = 12
 )
-
-// intent is the change that a recordIntent announces for a group's files.
-type intent uint8
-
-const (
-	intentTruncate intent = 1 // remove the entries from index on
-	intentInstall  intent = 2 // replace the log with the snapshot at index and term
-	intentDelete   intent = 3 // remove all files; ended by the replica's tombstone
-	intentDiscard  intent = 4 // quarantine the corrupt entries from index on
-	intentForce    intent = 5 // make the replica the only member, in a new term
-	intentSetAside intent = 6 // move all files to another directory; ended by the replica's tombstone
-)
-
-// endsReplica reports whether the replica never opens again once the intent is durable.
-func (i intent) endsReplica() bool { return i == intentDelete || i == intentSetAside }
 
 // The states in the body of a recordReplica.
 const (
@@ -85,10 +70,10 @@ type stateRecord struct {
 	index                seglog.Index     // commit, recovery point, intent
 	segment              seglog.Index     // recovery point
 	position             uint32           // recovery point
-	intent               intent           // intent
+	intent               IntentKind       // intent
 	intentSequence       uint64           // done
 	wal                  wal.Layout       // WAL
-	fence                wal.Sequence     // fence
+	voidUpTo             wal.Sequence     // fence
 	doubt                Doubt            // doubt
 }
 
@@ -162,8 +147,8 @@ func appendPayload(dst []byte, r stateRecord) []byte {
 		dst = be.AppendUint64(dst, uint64(r.wal.Start))
 		dst = be.AppendUint32(dst, r.wal.Files)
 		dst = be.AppendUint32(dst, r.wal.FileBytes)
-	case recordFence:
-		dst = be.AppendUint64(dst, uint64(r.fence))
+	case recordVoid:
+		dst = be.AppendUint64(dst, uint64(r.voidUpTo))
 	case recordDoubt:
 		dst = be.AppendUint64(dst, uint64(r.replica))
 		dst = be.AppendUint64(dst, uint64(r.doubt.Missing))
@@ -245,7 +230,7 @@ func parsePayload(p []byte) (stateRecord, error) {
 		r.index, r.segment = seglog.Index(be.Uint64(b)), seglog.Index(be.Uint64(b[8:]))
 		r.position = be.Uint32(b[16:])
 	case recordIntent:
-		r.intent, r.index, r.term = intent(b[0]), seglog.Index(be.Uint64(b[1:])), be.Uint64(b[9:])
+		r.intent, r.index, r.term = IntentKind(b[0]), seglog.Index(be.Uint64(b[1:])), be.Uint64(b[9:])
 	case recordDone:
 		r.intentSequence = be.Uint64(b)
 	case recordManifest:
@@ -254,8 +239,8 @@ func parsePayload(p []byte) (stateRecord, error) {
 		r.wal = wal.Layout{
 			Salt: wal.Salt(b), Start: wal.Sequence(be.Uint64(b[16:])), Files: be.Uint32(b[24:]), FileBytes: be.Uint32(b[28:]),
 		}
-	case recordFence:
-		r.fence = wal.Sequence(be.Uint64(b))
+	case recordVoid:
+		r.voidUpTo = wal.Sequence(be.Uint64(b))
 	case recordDoubt:
 		r.replica = seglog.ReplicaID(be.Uint64(b))
 		r.doubt = Doubt{Missing: seglog.Index(be.Uint64(b[8:])), Term: batch.Term(be.Uint32(b[16:])), Unproven: b[20] != 0}
@@ -275,6 +260,6 @@ var bodySizes = map[recordType]int{
 	recordDone:          8,
 	recordManifest:      16,
 	recordWAL:           32,
-	recordFence:         8,
+	recordVoid:          8,
 	recordDoubt:         21,
 }

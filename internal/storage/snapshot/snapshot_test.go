@@ -1,4 +1,4 @@
-package raftlog
+package snapshot
 
 import (
 	"bytes"
@@ -48,18 +48,8 @@ func TestSnapshotGoldenBytes(t *testing.T) {
 	}
 }
 
-func TestStateRecordGoldenBytes(t *testing.T) {
-	b, _ := appendRecord(nil, link{sequence: 5, durable: 4, previous: 0x01020304},
-		stateRecord{recordType: recordVote, group: 9, term: 3, vote: 1<<32 | 1})
-	want := "4f4d5331" + "0000001a" + "0000000000000005" + "0000000000000004" + "01020304" + "384cf310" +
-		"04" + "01" + "0000000000000009" + "0000000000000003" + "0000000100000001" + "000000000000"
-	if got := hex.EncodeToString(b); got != want {
-		t.Fatalf("got\n%s, want\n%s", got, want)
-	}
-}
-
 func TestSnapshotRoundTrip(t *testing.T) {
-	mem := newStateFS(t)
+	mem := newFS(t)
 	var want []seglog.Index
 	for _, snap := range testSnapshots() {
 		prefix := []byte("before")
@@ -67,42 +57,42 @@ func TestSnapshotRoundTrip(t *testing.T) {
 		if !bytes.HasPrefix(b, prefix) {
 			t.Fatal("AppendTo dropped the prefix")
 		}
-		got, err := DecodeSnapshot("x", b[len(prefix):])
+		got, err := Decode("x", b[len(prefix):])
 		must(t, err)
 		if !reflect.DeepEqual(got, snap) {
-			t.Fatalf("DecodeSnapshot = %+v, want %+v", got, snap)
+			t.Fatalf("Decode = %+v, want %+v", got, snap)
 		}
-		must(t, WriteSnapshot(mem, stateDir, snap))
-		got, err = ReadSnapshot(mem, snapshotPath(stateDir, snap.Index))
+		must(t, Write(mem, testDir, snap))
+		got, err = Read(mem, Path(testDir, snap.Index))
 		must(t, err)
 		if !reflect.DeepEqual(got, snap) {
-			t.Fatalf("ReadSnapshot = %+v, want %+v", got, snap)
+			t.Fatalf("Read = %+v, want %+v", got, snap)
 		}
 		if !slices.Contains(want, snap.Index) {
 			want = append(want, snap.Index)
 		}
 	}
 	for _, name := range []string{"00000000000000000002.log", "2.base", "00000000000000000001.base", "00000000000000000009.base.tmp"} {
-		f, err := mem.Create(stateDir + "/" + name)
+		f, err := mem.Create(testDir + "/" + name)
 		must(t, err)
 		must(t, f.Close())
 	}
-	indexes, err := ListSnapshots(mem, stateDir)
+	indexes, err := List(mem, testDir)
 	must(t, err)
 	if !slices.Equal(indexes, want) {
-		t.Fatalf("ListSnapshots = %v, want %v", indexes, want)
+		t.Fatalf("List = %v, want %v", indexes, want)
 	}
-	if got, want := snapshotPath("/g", 1), "/g/00000000000000000002.base"; got != want {
-		t.Fatalf("snapshotPath = %s, want %s", got, want)
+	if got, want := Path("/g", 1), "/g/00000000000000000002.base"; got != want {
+		t.Fatalf("Path = %s, want %s", got, want)
 	}
 }
 
 func TestMembersConvertToConfState(t *testing.T) {
 	m := testSnapshots()[1].Members
-	c := m.confState()
+	c := m.ConfState()
 	got := Members{c.GetVoters(), c.GetLearners(), c.GetVotersOutgoing(), c.GetLearnersNext(), c.GetAutoLeave()}
 	if !reflect.DeepEqual(got, m) {
-		t.Fatalf("confState = %+v, want %+v", got, m)
+		t.Fatalf("ConfState = %+v, want %+v", got, m)
 	}
 }
 
@@ -114,18 +104,18 @@ func TestDecodeSnapshotDetectsEveryFlippedByte(t *testing.T) {
 			for _, mask := range []byte{0x01, 0x80, 0xff} {
 				flipped := slices.Clone(b)
 				flipped[i] ^= mask
-				_, err := DecodeSnapshot("g/1.base", flipped)
-				if corruption, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || corruption.Path != "g/1.base" {
-					t.Fatalf("byte %d ^ %#x: err = %v, want a *SnapshotCorruptionError", i, mask, err)
+				_, err := Decode("g/1.base", flipped)
+				if corruption, ok := errors.AsType[*CorruptionError](err); !ok || corruption.Path != "g/1.base" {
+					t.Fatalf("byte %d ^ %#x: err = %v, want a *CorruptionError", i, mask, err)
 				}
 			}
 		}
 		for n := range b {
-			if _, err := DecodeSnapshot("x", b[:n]); err == nil {
+			if _, err := Decode("x", b[:n]); err == nil {
 				t.Fatalf("a prefix of %d bytes decoded as a snapshot", n)
 			}
 		}
-		if _, err := DecodeSnapshot("x", append(slices.Clone(b), 0)); err == nil {
+		if _, err := Decode("x", append(slices.Clone(b), 0)); err == nil {
 			t.Fatal("a trailing byte was not detected")
 		}
 	}
@@ -158,17 +148,17 @@ func TestInvalidSnapshotWithValidCRCIsRejected(t *testing.T) {
 	} {
 		b := good.AppendTo(nil)
 		change(b)
-		if _, err := DecodeSnapshot("x", sealSnapshot(b)); err == nil {
+		if _, err := Decode("x", sealSnapshot(b)); err == nil {
 			t.Errorf("%s was not detected", name)
-		} else if _, ok := errors.AsType[*SnapshotCorruptionError](err); !ok {
+		} else if _, ok := errors.AsType[*CorruptionError](err); !ok {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	b := good.AppendTo(nil)
 	b[17] = 3
-	_, err := DecodeSnapshot("x", sealSnapshot(b))
-	if _, ok := errors.AsType[*NewerFormatError](err); !ok {
-		t.Errorf("format 3: err = %v, want a *NewerFormatError", err)
+	_, err := Decode("x", sealSnapshot(b))
+	if _, ok := errors.AsType[*seglog.NewerFormatError](err); !ok {
+		t.Errorf("format 3: err = %v, want a *seglog.NewerFormatError", err)
 	}
 }
 
@@ -185,46 +175,46 @@ func sealSnapshot(b []byte) []byte {
 }
 
 func TestReadSnapshotRejectsWrongFileName(t *testing.T) {
-	mem := newStateFS(t)
-	must(t, WriteSnapshot(mem, stateDir, testSnapshots()[0]))
-	other := snapshotPath(stateDir, 8)
-	must(t, mem.Rename(snapshotPath(stateDir, 1), other))
-	_, err := ReadSnapshot(mem, other)
-	if corruption, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || !strings.Contains(corruption.Detail, "index 1") {
-		t.Fatalf("err = %v, want a *SnapshotCorruptionError with details", err)
+	mem := newFS(t)
+	must(t, Write(mem, testDir, testSnapshots()[0]))
+	other := Path(testDir, 8)
+	must(t, mem.Rename(Path(testDir, 1), other))
+	_, err := Read(mem, other)
+	if corruption, ok := errors.AsType[*CorruptionError](err); !ok || !strings.Contains(corruption.Detail, "index 1") {
+		t.Fatalf("err = %v, want a *CorruptionError with details", err)
 	}
 }
 
 // The machine crashes before each operation of replacing a snapshot. Either the old or the new one
-// survives intact, and the new one once WriteSnapshot has returned.
+// survives intact, and the new one once Write has returned.
 func TestWriteSnapshotIsAtomicAtEveryCrash(t *testing.T) {
 	older := testSnapshots()[0]
 	newer := older
 	newer.Body = bytes.Repeat([]byte("new"), 5000)
-	mem := newStateFS(t)
-	must(t, WriteSnapshot(mem, stateDir, older))
+	mem := newFS(t)
+	must(t, Write(mem, testDir, older))
 	rng := rand.New(rand.NewPCG(1, 1))
 	crashes := 0
 	crashCheck := func(errfs.Op) {
 		for _, percent := range []int{0, 30, 70, 100} {
 			crashes++
 			clone := mem.CrashClone(percent, rng)
-			got, err := ReadSnapshot(clone, snapshotPath(stateDir, 1))
+			got, err := Read(clone, Path(testDir, 1))
 			must(t, err)
 			if !reflect.DeepEqual(got, older) && !reflect.DeepEqual(got, newer) {
 				t.Fatal("snapshot is neither the old nor the new one")
 			}
-			must(t, WriteSnapshot(clone, stateDir, newer)) // despite leftovers
+			must(t, Write(clone, testDir, newer)) // despite leftovers
 		}
 	}
-	must(t, WriteSnapshot(errfs.Wrap(mem, hook(crashCheck)), stateDir, newer))
+	must(t, Write(errfs.Wrap(mem, hook(crashCheck)), testDir, newer))
 	if crashes < 20 {
 		t.Fatalf("only %d crashes", crashes)
 	}
-	got, err := ReadSnapshot(mem.CrashClone(0, nil), snapshotPath(stateDir, 1))
+	got, err := Read(mem.CrashClone(0, nil), Path(testDir, 1))
 	must(t, err)
 	if !reflect.DeepEqual(got, newer) {
-		t.Fatal("snapshot is not durable when WriteSnapshot returns")
+		t.Fatal("snapshot is not durable when Write returns")
 	}
 }
 
@@ -232,25 +222,25 @@ func TestSnapshotIOCanBeRetriedAfterEveryError(t *testing.T) {
 	snap := testSnapshots()[0]
 	for _, failure := range []errfs.Injector{errfs.EIO, errfs.ShortWrite(30, syscall.ENOSPC)} {
 		for n := 0; ; n++ {
-			mem := newStateFS(t)
+			mem := newFS(t)
 			injector := errfs.OnIndex(n, failure)
 			faulty := errfs.Wrap(mem, injector)
-			err := WriteSnapshot(faulty, stateDir, snap)
+			err := Write(faulty, testDir, snap)
 			if err == nil {
-				_, err = ReadSnapshot(faulty, snapshotPath(stateDir, 1))
+				_, err = Read(faulty, Path(testDir, 1))
 			}
 			if err == nil {
-				_, err = ListSnapshots(faulty, stateDir)
+				_, err = List(faulty, testDir)
 			}
 			if !injector.Reached() {
 				must(t, err)
 				break
 			}
-			if err == nil || !strings.Contains(err.Error(), stateDir) {
+			if err == nil || !strings.Contains(err.Error(), testDir) {
 				t.Fatalf("%s: err = %v, want an error with the path", injector, err)
 			}
-			must(t, WriteSnapshot(mem, stateDir, snap))
-			_, err = ReadSnapshot(mem, snapshotPath(stateDir, 1))
+			must(t, Write(mem, testDir, snap))
+			_, err = Read(mem, Path(testDir, 1))
 			must(t, err)
 		}
 	}
@@ -262,28 +252,28 @@ func FuzzDecodeSnapshot(f *testing.F) {
 	}
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if snap, err := DecodeSnapshot("x", b); err == nil && !bytes.Equal(snap.AppendTo(nil), b) {
+		if snap, err := Decode("x", b); err == nil && !bytes.Equal(snap.AppendTo(nil), b) {
 			t.Fatal("decoding and encoding changed the bytes")
 		}
 		b = sealSnapshot(slices.Clone(b))
-		if snap, err := DecodeSnapshot("x", b); err == nil && !bytes.Equal(snap.AppendTo(nil), b) {
+		if snap, err := Decode("x", b); err == nil && !bytes.Equal(snap.AppendTo(nil), b) {
 			t.Fatal("decoding and encoding changed the sealed bytes")
 		}
 	})
 }
 
-// A corrupt length must not make ReadSnapshot allocate.
+// A corrupt length must not make Read allocate.
 func TestReadSnapshotRejectsCorruptLength(t *testing.T) {
 	mem := memfs.New()
-	must(t, mem.MkdirAll(stateDir))
-	must(t, WriteSnapshot(mem, stateDir, testSnapshots()[0]))
-	path := snapshotPath(stateDir, 1)
+	must(t, mem.MkdirAll(testDir))
+	must(t, Write(mem, testDir, testSnapshots()[0]))
+	path := Path(testDir, 1)
 	f, err := mem.Open(path)
 	must(t, err)
 	must(t, f.WriteVAt([][]byte{{0xff, 0xff, 0xff, 0xff}}, 8))
 	must(t, f.Close())
-	_, err = ReadSnapshot(mem, path)
-	if corruption, ok := errors.AsType[*SnapshotCorruptionError](err); !ok || !strings.Contains(fmt.Sprint(corruption), path) {
-		t.Fatalf("err = %v, want a *SnapshotCorruptionError with details", err)
+	_, err = Read(mem, path)
+	if corruption, ok := errors.AsType[*CorruptionError](err); !ok || !strings.Contains(fmt.Sprint(corruption), path) {
+		t.Fatalf("err = %v, want a *CorruptionError with details", err)
 	}
 }

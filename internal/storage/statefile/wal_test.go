@@ -1,4 +1,4 @@
-package raftlog
+package statefile
 
 import (
 	"maps"
@@ -16,17 +16,17 @@ func layoutRecord(start wal.Sequence, files uint32) stateRecord {
 func TestWALRecordsSurviveRewrite(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
-	must(t, s.record(layoutRecord(1, 2)))
+	must(t, s.appendAndSync(layoutRecord(1, 2)))
 	for g, frame := range []wal.Sequence{4, 5, 1 << 40, 9} {
 		must(t, s.CreateReplica(seglog.GroupID(g), 70, 1))
-		s.fenceWAL(seglog.GroupID(g), frame)
+		s.VoidWALRecords(seglog.GroupID(g), frame)
 	}
-	must(t, s.record(layoutRecord(5, 3), stateRecord{recordType: recordReplica, group: 3, replica: 70, life: replicaDeleted}))
+	must(t, s.appendAndSync(layoutRecord(5, 3), stateRecord{recordType: recordReplica, group: 3, replica: 70, life: replicaDeleted}))
 	check := func() {
 		t.Helper()
 		read, _ := openState(t, mem.CrashClone(0, nil), boot2)
 		got, want := read.table.wal, map[seglog.GroupID]wal.Sequence{1: 5, 2: 1 << 40}
-		if got.layout != layoutRecord(5, 3).wal || !maps.Equal(got.fences, want) {
+		if got.layout != layoutRecord(5, 3).wal || !maps.Equal(got.voided, want) {
 			t.Fatalf("WAL state = %+v, want the last layout and fences %v", got, want)
 		}
 	}
@@ -40,13 +40,4 @@ func TestWALRecordsSurviveRewrite(t *testing.T) {
 	check()
 	must(t, s.Close())
 	check()
-}
-
-func TestGroupsCannotBeUsedBeforeReplay(t *testing.T) {
-	n := startedWALNode(t, 1, 64<<10)
-	disk := n.mem.KillClone()
-	state, _ := openState(t, disk, boot1)
-	wantPanic(t, "OpenGroup", func() { _, _, _ = OpenGroup(n.groups[0].config(disk, state, true)) })
-	wantPanic(t, "EnableWAL", func() { NewFlushers(0, state, fatalIn(t)).EnableWAL(WALConfig{Bytes: 64 << 10}) })
-	wantPanic(t, "an intent", func() { _ = state.record(stateRecord{recordType: recordIntent, group: 1, intent: intentDelete}) })
 }

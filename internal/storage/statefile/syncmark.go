@@ -1,4 +1,4 @@
-package raftlog
+package statefile
 
 import (
 	"encoding/binary"
@@ -53,9 +53,9 @@ func writeSyncMark(fsys vfs.FS, dir string, sequence uint64) {
 	}
 }
 
-// syncSyncMark makes the content of the sync mark durable. It ignores errors, like writeSyncMark.
-func syncSyncMark(fsys vfs.FS, dir string) {
-	if file, err := fsys.Open(filepath.Join(dir, syncMarkName)); err == nil {
+// PersistSyncMark makes the sync mark durable. It ignores errors, since an older one is still true.
+func (f *File) PersistSyncMark() {
+	if file, err := f.fs.Open(filepath.Join(f.dir, syncMarkName)); err == nil {
 		_, _ = file.SyncData(), file.Close()
 	}
 }

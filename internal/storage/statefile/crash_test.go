@@ -1,4 +1,4 @@
-package raftlog
+package statefile
 
 import (
 	"bytes"
@@ -31,7 +31,7 @@ type groupRecord struct {
 type stateScript struct {
 	rng      *rand.Rand // for the script
 	crashRNG *rand.Rand // for the crashes
-	state    *StateFile
+	state    *File
 	// history holds the expected groups after each call, including the running one.
 	history []map[seglog.GroupID]groupRecord
 	// synced is the last element of history that was synced.
@@ -67,9 +67,9 @@ func (c *stateScript) call() error {
 		now[g] = groupRecord{GroupState: GroupState{Replica: state.Replica + 70, Live: true, Term: 1}}
 		c.history = append(c.history, now)
 		err := c.state.CreateReplica(g, now[g].Replica, 1)
-		for errors.Is(err, ErrDiskFull) { // the next write completes it
+		for errors.Is(err, vfs.ErrDiskFull) { // the next write completes it
 			c.full(err)
-			err = c.state.record()
+			err = c.state.appendAndSync()
 		}
 		if err == nil {
 			c.synced = len(c.history) - 1
@@ -80,7 +80,7 @@ func (c *stateScript) call() error {
 	now[g] = state
 	c.history = append(c.history, now)
 	pos, err := call()
-	for errors.Is(err, ErrDiskFull) {
+	for errors.Is(err, vfs.ErrDiskFull) {
 		c.full(err)
 		pos, err = call()
 	}
@@ -93,7 +93,7 @@ func (c *stateScript) call() error {
 }
 
 // choose changes state and returns the call that makes the same change.
-func (c *stateScript) choose(g seglog.GroupID, state *groupRecord) func() (StatePosition, error) {
+func (c *stateScript) choose(g seglog.GroupID, state *groupRecord) func() (Position, error) {
 	switch c.rng.IntN(5) {
 	default:
 		if state.Vote != 0 || c.rng.IntN(2) == 0 {
@@ -101,31 +101,31 @@ func (c *stateScript) choose(g seglog.GroupID, state *groupRecord) func() (State
 		}
 		state.Vote = uint64(c.rng.IntN(3))
 		term, vote := state.Term, state.Vote
-		return func() (StatePosition, error) { return c.state.SetVote(g, term, vote) }
+		return func() (Position, error) { return c.state.SetVote(g, term, vote) }
 	case 2:
 		state.Commit += seglog.Index(c.rng.IntN(3))
 		commit := state.Commit
-		return func() (StatePosition, error) { return c.state.SetCommit(g, commit) }
+		return func() (Position, error) { return c.state.SetCommit(g, commit) }
 	case 3:
 		if d := seglog.Index(c.rng.IntN(3)); d > 0 {
 			state.RecoveryPoint = seglog.RecoveryPoint{Index: state.RecoveryPoint.Index + d, Segment: 2, Position: c.rng.Uint32()}
 		}
 		point := state.RecoveryPoint
-		return func() (StatePosition, error) { return c.state.SetRecoveryPoint(g, point) }
+		return func() (Position, error) { return c.state.SetRecoveryPoint(g, point) }
 	case 4:
 		record := c.chooseIntent(g, state)
-		return func() (StatePosition, error) { return c.state.append(record) }
+		return func() (Position, error) { return c.state.append(record) }
 	}
 }
 
 // chooseIntent starts an intent or ends the pending one. Group 0 is never deleted.
 func (c *stateScript) chooseIntent(g seglog.GroupID, state *groupRecord) stateRecord {
 	active := state.intent
-	if active.intent == intentDelete {
+	if active.intent == IntentDelete {
 		*state = groupRecord{GroupState: GroupState{Replica: state.Replica}}
 		return stateRecord{recordType: recordReplica, group: g, replica: state.Replica, life: replicaDeleted}
 	}
-	state.intent = stateRecord{recordType: recordIntent, group: g, intent: intentDelete}
+	state.intent = stateRecord{recordType: recordIntent, group: g, intent: IntentDelete}
 	if g > 0 && c.rng.IntN(3) == 0 {
 		return state.intent
 	}
@@ -133,7 +133,7 @@ func (c *stateScript) chooseIntent(g seglog.GroupID, state *groupRecord) stateRe
 		state.intent = stateRecord{}
 		return stateRecord{recordType: recordDone, group: g}
 	}
-	state.intent.intent = []intent{intentTruncate, intentDiscard}[c.rng.IntN(2)]
+	state.intent.intent = []IntentKind{IntentTruncate, IntentDiscard}[c.rng.IntN(2)]
 	state.intent.index = 2 + seglog.Index(c.rng.IntN(int(state.RecoveryPoint.Index)+3))
 	state.Commit = min(state.Commit, state.intent.index-1)
 	if state.RecoveryPoint.Index >= state.intent.index || state.RecoveryPoint.Segment >= state.intent.index {
@@ -144,12 +144,11 @@ func (c *stateScript) chooseIntent(g seglog.GroupID, state *groupRecord) stateRe
 
 func (c *stateScript) groups() map[seglog.GroupID]groupRecord { return stateGroups(c.state) }
 
-func stateGroups(s *StateFile) map[seglog.GroupID]groupRecord {
+func stateGroups(s *File) map[seglog.GroupID]groupRecord {
 	groups := map[seglog.GroupID]groupRecord{}
 	for _, g := range s.Groups() {
 		state, _ := s.Group(g)
-		intent, _ := s.pendingIntent(g)
-		groups[g] = groupRecord{state, intent}
+		groups[g] = groupRecord{state, s.table.intents[g].record}
 	}
 	for g, state := range s.table.groups {
 		if !state.created() && state.Replica > 70 {
@@ -161,7 +160,7 @@ func stateGroups(s *StateFile) map[seglog.GroupID]groupRecord {
 }
 
 // find returns the element of the history, at or after from, that the state file matches.
-func (c *stateScript) find(s *StateFile, from int) (int, bool) {
+func (c *stateScript) find(s *File, from int) (int, bool) {
 	groups := stateGroups(s)
 	for i := len(c.history) - 1; i >= from; i-- {
 		if maps.Equal(groups, c.history[i]) {
@@ -245,7 +244,7 @@ func TestStateSurvivesEveryCrash(t *testing.T) {
 	}
 }
 
-// A crash during CreateState leaves no state file or a complete one.
+// A crash during Create leaves no state file or a complete one.
 func TestCreateStateIsAtomic(t *testing.T) {
 	mem := newStateFS(t)
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -254,9 +253,9 @@ func TestCreateStateIsAtomic(t *testing.T) {
 		for _, percent := range []int{0, 50, 100} {
 			crashes++
 			clone := mem.CrashClone(percent, rng)
-			s, _, err := OpenState(clone, stateDir, boot2)
-			if errors.Is(err, ErrNoState) {
-				s, err = CreateState(clone, stateDir, testNode, boot2)
+			s, _, err := Open(clone, stateDir, boot2)
+			if errors.Is(err, ErrNotExist) {
+				s, err = Create(clone, stateDir, testNode, boot2)
 			}
 			must(t, err)
 			must(t, s.CreateReplica(1, 70, 1))
@@ -264,14 +263,14 @@ func TestCreateStateIsAtomic(t *testing.T) {
 		// After a process crash the next process sees the file, although its name is not durable.
 		// Once it has opened the file, the machine may crash.
 		clone := mem.KillClone()
-		if _, _, err := OpenState(clone, stateDir, boot1); err == nil {
+		if _, _, err := Open(clone, stateDir, boot1); err == nil {
 			openState(t, clone.CrashClone(0, nil), boot2)
 		}
 	}
 	createState(t, errfs.Wrap(mem, hook(crashCheck)))
 	crashCheck(errfs.Op{})
-	if _, _, err := OpenState(mem.CrashClone(0, nil), stateDir, boot2); err != nil {
-		t.Fatalf("the file is not durable when CreateState returns: %v", err)
+	if _, _, err := Open(mem.CrashClone(0, nil), stateDir, boot2); err != nil {
+		t.Fatalf("the file is not durable when Create returns: %v", err)
 	}
 	if crashes < 20 {
 		t.Fatalf("only %d crashes", crashes)
@@ -301,7 +300,7 @@ func TestStateRewriteSurvivesEveryCrash(t *testing.T) {
 		_, err := c.state.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: i, Segment: 2})
 		must(t, err)
 	}
-	must(t, c.state.Sync(StatePosition(c.state.written)))
+	must(t, c.state.Sync(Position(c.state.written)))
 	c.history = append(c.history, c.groups())
 	c.synced = len(c.history) - 1
 	armed = true
@@ -350,7 +349,7 @@ func stateUntilError(t *testing.T, injector *errfs.Index) {
 	faulty := errfs.Wrap(mem, injector)
 	c := newStateScript(3)
 	err := func() (err error) {
-		if c.state, err = CreateState(faulty, stateDir, testNode, boot1); err != nil {
+		if c.state, err = Create(faulty, stateDir, testNode, boot1); err != nil {
 			return err
 		}
 		if err := c.step(); err != nil {
@@ -376,15 +375,15 @@ func stateUntilError(t *testing.T, injector *errfs.Index) {
 		if err := c.state.Close(); err != nil {
 			return err
 		}
-		c.state, _, err = OpenState(faulty, stateDir, boot1)
+		c.state, _, err = Open(faulty, stateDir, boot1)
 		return err
 	}()
 	if err != nil && !strings.Contains(err.Error(), stateDir) {
 		t.Fatalf("%s: error %q has no path", injector, err)
 	}
 	for _, clone := range []*memfs.FS{mem.KillClone(), mem.CrashClone(0, nil), mem.CrashClone(100, nil)} {
-		s, _, err := OpenState(clone, stateDir, boot2)
-		if errors.Is(err, ErrNoState) && c.synced == 0 {
+		s, _, err := Open(clone, stateDir, boot2)
+		if errors.Is(err, ErrNotExist) && c.synced == 0 {
 			continue
 		}
 		must(t, err)
@@ -394,7 +393,7 @@ func stateUntilError(t *testing.T, injector *errfs.Index) {
 	}
 }
 
-// Each byte of a small file is flipped. OpenState reports corruption, ignores it (padding), or
+// Each byte of a small file is flipped. Open reports corruption, ignores it (padding), or
 // truncates: the last write, or after a machine crash the writes that no later record proves
 // durable.
 func TestFlippedByteNeverYieldsUnwrittenState(t *testing.T) {
@@ -415,8 +414,8 @@ func TestFlippedByteNeverYieldsUnwrittenState(t *testing.T) {
 				flipped[i] ^= mask
 				clone := newStateFS(t)
 				writeStateFile(t, clone, flipped)
-				s, report, err := OpenState(clone, stateDir, boot)
-				if _, corrupt := errors.AsType[*StateCorruptionError](err); corrupt {
+				s, report, err := Open(clone, stateDir, boot)
+				if _, corrupt := errors.AsType[*CorruptionError](err); corrupt {
 					outcomes["corrupt"]++
 					continue
 				}
@@ -457,8 +456,8 @@ func TestFlippedByteInRewrittenFileIsNeverTornTail(t *testing.T) {
 		flipped[i] ^= 0x10
 		clone := newStateFS(t)
 		writeStateFile(t, clone, flipped)
-		s, report, err := OpenState(clone, stateDir, boot2)
-		if _, corrupt := errors.AsType[*StateCorruptionError](err); corrupt {
+		s, report, err := Open(clone, stateDir, boot2)
+		if _, corrupt := errors.AsType[*CorruptionError](err); corrupt {
 			continue
 		}
 		must(t, err)
@@ -498,9 +497,9 @@ func FuzzOpenState(f *testing.F) {
 	f.Add(b, true)
 	f.Add(b[:len(b)-20], false)
 	f.Add([]byte{}, false)
-	must(f, s.record(layoutRecord(1, 2)))
-	s.fenceWAL(1, 5)
-	must(f, s.record())
+	must(f, s.appendAndSync(layoutRecord(1, 2)))
+	s.VoidWALRecords(1, 5)
+	must(f, s.appendAndSync())
 	f.Add([]byte(filesOf(f, mem, stateDir)[stateName(1)]), true)
 	f.Fuzz(func(t *testing.T, b []byte, repair bool) {
 		if repair {
@@ -509,10 +508,10 @@ func FuzzOpenState(f *testing.F) {
 		mem := newStateFS(t)
 		writeStateFile(t, mem, b)
 		for _, boot := range [][16]byte{boot1, boot2} {
-			s, _, err := OpenState(mem.KillClone(), stateDir, boot)
+			s, _, err := Open(mem.KillClone(), stateDir, boot)
 			if err != nil {
-				_, corruption := errors.AsType[*StateCorruptionError](err)
-				_, newer := errors.AsType[*NewerFormatError](err)
+				_, corruption := errors.AsType[*CorruptionError](err)
+				_, newer := errors.AsType[*seglog.NewerFormatError](err)
 				if !corruption && !newer {
 					t.Fatalf("unexpected error %v", err)
 				}

@@ -1,4 +1,4 @@
-package raftlog
+package statefile
 
 import (
 	"errors"
@@ -14,15 +14,14 @@ import (
 )
 
 const (
-	statePrefix     = "state-"
-	temporarySuffix = ".tmp"
-	// maxStateBytes limits what OpenState reads into memory: four times the live size of a million
+	statePrefix = "state-"
+	// maxStateBytes limits what Open reads into memory: four times the live size of a million
 	// groups.
 	maxStateBytes = 1 << 30
 )
 
-// StateReport describes what OpenState found.
-type StateReport struct {
+// Report describes what Open found.
+type Report struct {
 	// SameBoot reports that the machine has not restarted since the last FinishRecovery or the
 	// creation of the file, so at most the process has crashed.
 	SameBoot bool
@@ -35,9 +34,9 @@ func stateName(generation uint64) string {
 	return fmt.Sprintf("%s%016x", statePrefix, generation)
 }
 
-// CreateState durably creates the state file of a new node. dir must exist, and boot is the
+// Create durably creates the state file of a new node. dir must exist, and boot is the
 // machine's current boot ID.
-func CreateState(fsys vfs.FS, dir string, id NodeIdentity, boot [16]byte) (*StateFile, error) {
+func Create(fsys vfs.FS, dir string, id NodeIdentity, boot [16]byte) (*File, error) {
 	invariant.Check(id.Node > 0, "node ID is 0")
 	found, err := listState(fsys, dir)
 	if err != nil {
@@ -51,36 +50,36 @@ func CreateState(fsys vfs.FS, dir string, id NodeIdentity, boot [16]byte) (*Stat
 	}
 	// A mark of an earlier state file would claim records that this one never had.
 	_ = fsys.Remove(filepath.Join(dir, syncMarkName))
-	s := &StateFile{fs: fsys, dir: dir, boot: boot, owner: id, table: newStateTable()}
-	s.syncDone = sync.NewCond(&s.mu)
+	f := &File{fs: fsys, dir: dir, boot: boot, owner: id, table: newStateTable()}
+	f.syncDone = sync.NewCond(&f.mu)
 	node := stateRecord{recordType: recordNode, format: stateFormat, oldestReader: stateFormat, identity: id}
-	if err := s.table.apply(node, 0); err != nil {
+	if err := f.table.apply(node, 0); err != nil {
 		invariant.Bug("new state file: %v", err)
 	}
-	s.table.boot = boot
-	if err := s.writeGeneration(1); err != nil {
+	f.table.boot = boot
+	if err := f.writeGeneration(1); err != nil {
 		return nil, err
 	}
-	writeSyncMark(fsys, dir, s.durable)
-	return s, nil
+	writeSyncMark(fsys, dir, f.durable)
+	return f, nil
 }
 
-// OpenState opens the newest generation of the state file and makes its content durable. It
+// Open opens the newest generation of the state file and makes its content durable. It
 // truncates a torn tail and removes older generations and temporary files. boot is the machine's
 // current boot ID, which FinishRecovery records.
 //
-// These errors change nothing: ErrNoState, *NewerFormatError, and *StateCorruptionError, after
-// which a vote may be lost and the node must not start. After ErrDiskFull the call may be retried.
-func OpenState(fsys vfs.FS, dir string, boot [16]byte) (*StateFile, StateReport, error) {
+// These errors change nothing: ErrNotExist, *seglog.NewerFormatError, and *CorruptionError, after
+// which a vote may be lost and the node must not start. After vfs.ErrDiskFull the call may be retried.
+func Open(fsys vfs.FS, dir string, boot [16]byte) (*File, Report, error) {
 	found, err := listState(fsys, dir)
 	if err != nil {
-		return nil, StateReport{}, err
+		return nil, Report{}, err
 	}
-	s, read, err := readNewest(fsys, dir, boot, found)
+	f, read, err := readNewest(fsys, dir, boot, found)
 	if err != nil {
-		return nil, StateReport{}, err
+		return nil, Report{}, err
 	}
-	err = s.repairTail(read)
+	err = f.repairTail(read)
 	if err == nil {
 		// Sync before removing older generations: the newest may have been renamed just before a
 		// crash.
@@ -93,101 +92,101 @@ func OpenState(fsys vfs.FS, dir string, boot [16]byte) (*StateFile, StateReport,
 		err = removeAll(fsys, dir, found.temporary)
 	}
 	if err != nil {
-		return nil, StateReport{}, errors.Join(err, s.file.Close())
+		return nil, Report{}, errors.Join(err, f.file.Close())
 	}
-	writeSyncMark(fsys, dir, s.durable)
-	return s, read.report, nil
+	writeSyncMark(fsys, dir, f.durable)
+	return f, read.report, nil
 }
 
-// ReadState is a read-only OpenState with the same errors. Writes to the result fail, and its Close
+// Read is a read-only Open with the same errors. Writes to the result fail, and its Close
 // does nothing.
-func ReadState(fsys vfs.FS, dir string, boot [16]byte) (*StateFile, StateReport, error) {
+func Read(fsys vfs.FS, dir string, boot [16]byte) (*File, Report, error) {
 	found, err := listState(fsys, dir)
 	if err != nil {
-		return nil, StateReport{}, err
+		return nil, Report{}, err
 	}
-	s, read, err := readNewest(fsys, dir, boot, found)
+	f, read, err := readNewest(fsys, dir, boot, found)
 	if err != nil {
-		return nil, StateReport{}, err
+		return nil, Report{}, err
 	}
-	s.err = errStateReadOnly
-	if err := s.file.Close(); err != nil {
-		return nil, StateReport{}, fmt.Errorf("close state file: %w", err)
+	f.err = errStateReadOnly
+	if err := f.file.Close(); err != nil {
+		return nil, Report{}, fmt.Errorf("close state file: %w", err)
 	}
-	return s, read.report, nil
+	return f, read.report, nil
 }
 
 // stateContent is a state file as it was read.
 type stateContent struct {
 	recovery
-	report StateReport
+	report Report
 	bytes  []byte // padded with zeros to a multiple of 8
 	size   int64  // of the file
 }
 
 // readNewest opens the newest generation and recovers the state from it. It changes nothing.
-func readNewest(fsys vfs.FS, dir string, boot [16]byte, found stateFiles) (*StateFile, stateContent, error) {
+func readNewest(fsys vfs.FS, dir string, boot [16]byte, found stateFiles) (*File, stateContent, error) {
 	if len(found.generations) == 0 {
-		return nil, stateContent{}, fmt.Errorf("%s: %w", dir, ErrNoState)
+		return nil, stateContent{}, fmt.Errorf("%s: %w", dir, ErrNotExist)
 	}
-	s := &StateFile{fs: fsys, dir: dir, boot: boot, generation: found.generations[len(found.generations)-1]}
-	s.syncDone = sync.NewCond(&s.mu)
-	s.name = filepath.Join(dir, stateName(s.generation))
-	file, err := fsys.Open(s.name)
+	f := &File{fs: fsys, dir: dir, boot: boot, generation: found.generations[len(found.generations)-1]}
+	f.syncDone = sync.NewCond(&f.mu)
+	f.name = filepath.Join(dir, stateName(f.generation))
+	file, err := fsys.Open(f.name)
 	if err != nil {
 		return nil, stateContent{}, fmt.Errorf("open state file: %w", err)
 	}
-	s.file = file
-	read, err := s.read()
+	f.file = file
+	read, err := f.read()
 	if err != nil {
 		return nil, stateContent{}, errors.Join(err, file.Close())
 	}
-	return s, read, nil
+	return f, read, nil
 }
 
 // read recovers the state from the open file.
-func (s *StateFile) read() (read stateContent, err error) {
-	if read.size, err = s.file.Size(); err != nil {
+func (f *File) read() (read stateContent, err error) {
+	if read.size, err = f.file.Size(); err != nil {
 		return read, fmt.Errorf("read state file: %w", err)
 	}
 	if read.size > maxStateBytes {
-		return read, &StateCorruptionError{File: s.name, Position: maxStateBytes, Detail: "file is too large"}
+		return read, &CorruptionError{File: f.name, Position: maxStateBytes, Detail: "file is too large"}
 	}
 	read.bytes = make([]byte, aligned(int(read.size)))
-	if n, err := s.file.ReadAt(read.bytes[:read.size], 0); n < int(read.size) {
+	if n, err := f.file.ReadAt(read.bytes[:read.size], 0); n < int(read.size) {
 		return read, fmt.Errorf("read state file: %w", err)
 	}
-	sameBoot := func(t *stateTable) bool { return t.boot == s.boot }
-	synced, marked := readSyncMark(s.fs, s.dir)
+	sameBoot := func(t *stateTable) bool { return t.boot == f.boot }
+	synced, marked := readSyncMark(f.fs, f.dir)
 	unmarked := func(t *stateTable) bool { return !marked && sameBoot(t) }
-	if read.recovery, err = recoverState(s.name, read.bytes, synced, unmarked); err != nil {
+	if read.recovery, err = recoverState(f.name, read.bytes, synced, unmarked); err != nil {
 		return read, err
 	}
-	s.table, s.owner, s.end, s.sum = read.table, read.table.identity, read.end, read.sum
-	s.written, s.durable = read.last.sequence, read.last.sequence
-	s.unreplayed.Store(s.table.wal.inUse())
-	s.lostPower = !sameBoot(s.table) && !s.table.stopped
-	read.report = StateReport{SameBoot: sameBoot(read.table), TruncatedBytes: read.tornBytes}
+	f.table, f.owner, f.end, f.sum = read.table, read.table.identity, read.end, read.sum
+	f.written, f.durable = read.last.sequence, read.last.sequence
+	f.unreplayed.Store(f.table.wal.inUse())
+	f.lostPower = !sameBoot(f.table) && !f.table.stopped
+	read.report = Report{SameBoot: sameBoot(read.table), TruncatedBytes: read.tornBytes}
 	return read, nil
 }
 
 // repairTail truncates the torn tail and rewrites the records that the file does not prove durable.
 // After a failed sync the page cache marks unwritten bytes as clean, and no later sync would write
 // them.
-func (s *StateFile) repairTail(r stateContent) error {
+func (f *File) repairTail(r stateContent) error {
 	if r.end < r.size {
 		// Sync the truncation first, or part of the old tail could reappear after new records.
-		if err := errors.Join(s.file.Truncate(r.end), s.file.SyncData()); err != nil {
+		if err := errors.Join(f.file.Truncate(r.end), f.file.SyncData()); err != nil {
 			return fmt.Errorf("truncate state file at byte %d: %w", r.end, err)
 		}
 	}
 	if r.unprovenFrom == r.end {
 		return nil
 	}
-	if err := s.file.WriteVAt([][]byte{r.bytes[r.unprovenFrom:r.end]}, r.unprovenFrom); err != nil {
-		return fmt.Errorf("rewrite state file from byte %d: %w", r.unprovenFrom, asFull(err))
+	if err := f.file.WriteVAt([][]byte{r.bytes[r.unprovenFrom:r.end]}, r.unprovenFrom); err != nil {
+		return fmt.Errorf("rewrite state file from byte %d: %w", r.unprovenFrom, vfs.WrapDiskFull(err))
 	}
-	if err := s.file.SyncData(); err != nil {
+	if err := f.file.SyncData(); err != nil {
 		return fmt.Errorf("sync state file: %w", err)
 	}
 	return nil
@@ -202,21 +201,21 @@ type stateFiles struct {
 func listState(fsys vfs.FS, dir string) (stateFiles, error) {
 	names, err := fsys.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return stateFiles{}, fmt.Errorf("%s: %w", dir, ErrNoState)
+		return stateFiles{}, fmt.Errorf("%s: %w", dir, ErrNotExist)
 	}
 	if err != nil {
 		return stateFiles{}, fmt.Errorf("list state files: %w", err)
 	}
 	var found stateFiles
 	for _, name := range names { // names have equal length, so they are sorted by generation
-		if strings.HasPrefix(name, keptPrefix) && strings.HasSuffix(name, temporarySuffix) {
+		if strings.HasPrefix(name, keptPrefix) && strings.HasSuffix(name, vfs.TemporarySuffix) {
 			found.temporary = append(found.temporary, name)
 		}
 		hex, ok := strings.CutPrefix(name, statePrefix)
 		if !ok {
 			continue
 		}
-		hex, temporary := strings.CutSuffix(hex, temporarySuffix)
+		hex, temporary := strings.CutSuffix(hex, vfs.TemporarySuffix)
 		generation, err := strconv.ParseUint(hex, 16, 64)
 		if err != nil || generation == 0 || strings.TrimPrefix(stateName(generation), statePrefix) != hex {
 			continue

@@ -1,9 +1,11 @@
-package raftlog
+package snapshot
 
 import (
 	"encoding/hex"
 	"errors"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 func compactedSnapshot() Snapshot {
@@ -31,7 +33,7 @@ func TestInvalidSectionsAreRejected(t *testing.T) {
 	decode := func(change func([]byte)) error {
 		b := compactedSnapshot().AppendTo(nil)
 		change(b)
-		_, err := DecodeSnapshot("x", sealSnapshot(b))
+		_, err := Decode("x", sealSnapshot(b))
 		return err
 	}
 	for name, change := range map[string]func([]byte){
@@ -43,37 +45,32 @@ func TestInvalidSectionsAreRejected(t *testing.T) {
 		"empty section":   func(b []byte) { b[second+5] = 0 },
 		"negative floor":  func(b []byte) { b[sectionsAt+8] = 0xff },
 	} {
-		if _, ok := errors.AsType[*SnapshotCorruptionError](decode(change)); !ok {
-			t.Errorf("%s: err = %v, want a *SnapshotCorruptionError", name, decode(change))
+		if _, ok := errors.AsType[*CorruptionError](decode(change)); !ok {
+			t.Errorf("%s: err = %v, want a *CorruptionError", name, decode(change))
 		}
 	}
 	err := decode(func(b []byte) { b[second+1] = 4 })
-	if _, ok := errors.AsType[*NewerFormatError](err); !ok {
-		t.Errorf("unknown tag: err = %v, want a *NewerFormatError", err)
+	if _, ok := errors.AsType[*seglog.NewerFormatError](err); !ok {
+		t.Errorf("unknown tag: err = %v, want a *seglog.NewerFormatError", err)
 	}
 }
 
-func TestManifestGenerationLastsAsLongAsItsReplica(t *testing.T) {
-	mem := newStateFS(t)
-	s := createState(t, mem)
-	must(t, s.CreateReplica(4, 70, 1))
-	must(t, s.RecordManifest(4, 70, 5))
-	must(t, s.RecordManifest(4, 70, 3))
-	must(t, s.RecordManifest(4, 69, 9)) // of an earlier replica
-	for _, rewrite := range []bool{false, true} {
-		if rewrite {
-			s.mu.Lock()
-			s.rewrite()
-			s.mu.Unlock()
-		}
-		must(t, s.Close())
-		s, _ = openState(t, mem, boot1)
-		wantGroup(t, s, 4, GroupState{Replica: 70, Live: true, Term: 1, Manifest: 5})
+// These bytes pin the on-disk format.
+func TestKeySectionGoldenBytes(t *testing.T) {
+	snap := compactedSnapshot()
+	snap.Compaction, snap.Manifest, snap.Keys, snap.KeysNeeded = Compaction{}, nil, []byte("k"), 1
+	b := snap.AppendTo(nil)
+	if got, want := hex.EncodeToString(b[sectionsAt:]), "0001"+"0003"+"00000009"+"0000000000000001"+"6b"+"62"; got != want {
+		t.Fatalf("sections = %s, want %s", got, want)
 	}
-	tombstone, _ := s.tombstone(4)
-	must(t, s.record(tombstone))
-	must(t, s.CreateReplica(4, 71, 1))
-	must(t, s.RecordManifest(4, 70, 6))
-	wantGroup(t, s, 4, GroupState{Replica: 71, Live: true, Term: 1})
-	must(t, s.Close())
+	if got, err := Decode("x", b); err != nil || string(got.Keys) != "k" || got.KeysNeeded != 1 || string(got.Body) != "b" {
+		t.Fatalf("decoded %+v, %v", got, err)
+	}
+	for name, change := range map[string][2]int{"short": {7, 7}, "no state": {7, 8}, "negative": {8, 0xff}, "above the log": {8, 1}} {
+		b := snap.AppendTo(nil)
+		b[sectionsAt+change[0]] = byte(change[1])
+		if _, err := Decode("x", sealSnapshot(b)); !errors.As(err, new(*CorruptionError)) {
+			t.Errorf("%s: error = %v, want corruption", name, err)
+		}
+	}
 }

@@ -1,4 +1,4 @@
-package raftlog
+package statefile
 
 import (
 	"bytes"
@@ -34,31 +34,31 @@ func overwrite(t *testing.T, fsys vfs.FS, name string, at int64, b []byte) {
 }
 
 // Two votes share the last sync, and the first is lost without a reboot. That is corruption only if
-// the sync succeeded, or if the writer kept no sync mark. ReadState agrees with OpenState.
+// the sync succeeded, or if the writer kept no sync mark. Read agrees with Open.
 func TestLostVoteIsCorruptionOnlyIfSynced(t *testing.T) {
-	failSync := func(t *testing.T, mem *memfs.FS, s *StateFile) {
+	failSync := func(t *testing.T, mem *memfs.FS, s *File) {
 		mem.FailSync(syscall.EIO)
-		if err := s.Sync(StatePosition(s.written)); !errors.Is(err, seglog.ErrSync) {
+		if err := s.Sync(Position(s.written)); !errors.Is(err, vfs.ErrSync) {
 			t.Fatalf("Sync = %v, want ErrSync", err)
 		}
 	}
 	for _, c := range []struct {
 		name    string
-		end     func(t *testing.T, mem *memfs.FS, s *StateFile)
+		end     func(t *testing.T, mem *memfs.FS, s *File)
 		corrupt bool
 	}{
 		{"failed sync", failSync, false},
-		{"killed before the sync returns", func(*testing.T, *memfs.FS, *StateFile) {}, false},
-		{"failed sync and lost mark", func(t *testing.T, mem *memfs.FS, s *StateFile) {
+		{"killed before the sync returns", func(*testing.T, *memfs.FS, *File) {}, false},
+		{"failed sync and lost mark", func(t *testing.T, mem *memfs.FS, s *File) {
 			failSync(t, mem, s)
 			overwrite(t, mem, syncMarkPath, 0, make([]byte, syncMarkSize))
 		}, false},
-		{"synced", func(t *testing.T, _ *memfs.FS, s *StateFile) { must(t, s.Sync(StatePosition(s.written))) }, true},
-		{"synced by the next start", func(t *testing.T, mem *memfs.FS, s *StateFile) {
+		{"synced", func(t *testing.T, _ *memfs.FS, s *File) { must(t, s.Sync(Position(s.written))) }, true},
+		{"synced by the next start", func(t *testing.T, mem *memfs.FS, s *File) {
 			failSync(t, mem, s)
 			openState(t, mem, boot1)
 		}, true},
-		{"no mark", func(t *testing.T, mem *memfs.FS, _ *StateFile) { must(t, mem.Remove(syncMarkPath)) }, true},
+		{"no mark", func(t *testing.T, mem *memfs.FS, _ *File) { must(t, mem.Remove(syncMarkPath)) }, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			mem := newStateFS(t)
@@ -72,9 +72,9 @@ func TestLostVoteIsCorruptionOnlyIfSynced(t *testing.T) {
 			c.end(t, mem, s)
 			mem = mem.KillClone()
 			overwrite(t, mem, s.name, first, make([]byte, recordSize(recordVote)))
-			for _, open := range []func(vfs.FS, string, [16]byte) (*StateFile, StateReport, error){ReadState, OpenState} {
+			for _, open := range []func(vfs.FS, string, [16]byte) (*File, Report, error){Read, Open} {
 				s, _, err := open(mem, stateDir, boot1)
-				if _, corrupt := errors.AsType[*StateCorruptionError](err); corrupt != c.corrupt {
+				if _, corrupt := errors.AsType[*CorruptionError](err); corrupt != c.corrupt {
 					t.Fatalf("err = %v, want corruption: %v", err, c.corrupt)
 				}
 				if !c.corrupt {
@@ -83,25 +83,6 @@ func TestLostVoteIsCorruptionOnlyIfSynced(t *testing.T) {
 				}
 			}
 		})
-	}
-}
-
-// The last record has no successor to prove it. The sync mark does, after a power loss too once the
-// checkpointer has run.
-func TestCorruptLastRecordIsNoTornTail(t *testing.T) {
-	mem := newStateFS(t)
-	s := createState(t, mem)
-	must(t, errors.Join(s.CreateReplica(1, 70, 1), mem.SyncDir(stateDir)))
-	last := s.end
-	synced(t, s)(s.SetVote(1, 2, 70))
-	killed := mem.KillClone()
-	NewFlushers(0, s, Events{}).WriteRecoveryPoints()
-	for boot, disk := range map[[16]byte]*memfs.FS{boot1: killed, boot2: mem.CrashClone(0, nil)} {
-		flipByte(t, disk, s.name, last+stateHeaderSize)
-		_, _, err := OpenState(disk, stateDir, boot)
-		if _, corrupt := errors.AsType[*StateCorruptionError](err); !corrupt {
-			t.Errorf("boot %x: err = %v, want a *StateCorruptionError", boot, err)
-		}
 	}
 }
 

@@ -1,0 +1,117 @@
+package statefile
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/wal"
+)
+
+// A replay may find a group's last segment missing, for example because an operator has moved it.
+// The other groups must start, so the WAL is removed, but it may have the only copy of that segment's
+// end. The replay therefore keeps those bytes in a file of their own, and every later replay tries
+// them again. Earlier segments need no such file, because they were synced when they were sealed.
+//
+// The file counts only while it ends at the replica's recovery point, and it is removed when the log
+// opens or its loss is accepted. So it never overwrites newer entries.
+
+const keptPrefix = "unreplayed-"
+
+func (f *File) keptPath(g seglog.GroupID) string {
+	return filepath.Join(f.dir, fmt.Sprintf("%s%016x", keptPrefix, uint64(g)))
+}
+
+// VisitKept calls visit with the WAL records that earlier replays have kept and that still count. It
+// is the first step of a replay, and nothing else may use the File during the call.
+func (f *File) VisitKept(visit func(seglog.GroupID, *wal.Record)) error {
+	names, err := f.fs.List(f.dir)
+	f.kept = map[seglog.GroupID]bool{}
+	for _, name := range names {
+		hex, ok := strings.CutPrefix(name, keptPrefix)
+		number, err := strconv.ParseUint(hex, 16, 64)
+		if !ok || err != nil {
+			continue
+		}
+		g := seglog.GroupID(number)
+		f.kept[g] = true
+		records, err := f.readKept(g)
+		if err != nil && !vfs.IsUnreadable(err) && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		for _, record := range records {
+			visit(g, record)
+		}
+	}
+	return err
+}
+
+// readKept returns nil if the group's file is corrupt or no longer counts. The recovery point then
+// makes raftlog.OpenGroup report any entries that the segment lacks.
+func (f *File) readKept(g seglog.GroupID) (_ []*wal.Record, err error) {
+	file, err := f.fs.Open(f.keptPath(g))
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, file.Close()) }()
+	group := f.table.groups[g]
+	size, err := file.Size()
+	if err != nil || size > wal.FrameBytes(int64(group.RecoveryPoint.Position)) {
+		return nil, err
+	}
+	frame := make([]byte, size)
+	if n, err := file.ReadAt(frame, 0); n < len(frame) {
+		return nil, err
+	}
+	records := wal.DecodeRecords(frame, f.owner.Cluster)
+	if !slices.ContainsFunc(records, func(r *wal.Record) bool {
+		return r.Group == g && r.Replica == group.Replica && r.End == group.RecoveryPoint
+	}) {
+		return nil, nil
+	}
+	return records, nil
+}
+
+// Keep durably stores the WAL records of a Raft group's missing segment, in place of any earlier
+// ones. It must follow VisitKept, and nothing else may use the File during the call.
+func (f *File) Keep(g seglog.GroupID, records []*wal.Record) error {
+	if err := vfs.WriteDurable(f.fs, f.dir, f.keptPath(g), wal.EncodeRecords(records, f.owner.Cluster)); err != nil {
+		return err
+	}
+	f.kept[g] = true
+	return nil
+}
+
+// RemoveKept durably removes a group's file, if the replay has found or written one.
+func (f *File) RemoveKept(g seglog.GroupID) error {
+	if !f.kept[g] {
+		return nil
+	}
+	if err := f.fs.Remove(f.keptPath(g)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := f.fs.SyncDir(f.dir); err != nil {
+		return fmt.Errorf("%w: %w", vfs.ErrSync, err)
+	}
+	return nil
+}
+
+// RemoveKeptOfDeleted calls RemoveKept for the Raft groups without a live replica.
+func (f *File) RemoveKeptOfDeleted() error {
+	for _, g := range slices.Sorted(maps.Keys(f.kept)) {
+		if f.table.groups[g].Live {
+			continue
+		}
+		if err := f.RemoveKept(g); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,168 @@
+package statefile
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/wal"
+)
+
+// walState is what the state file says about the WAL.
+type walState struct {
+	layout wal.Layout
+	// fences holds for a live replica the sequence up to which its WAL records are void. Each is at
+	// least layout.Start.
+	voided map[seglog.GroupID]wal.Sequence
+}
+
+func (w *walState) inUse() bool { return w.layout.Files > 0 }
+
+// voids reports whether a group's records in a frame must not be replayed.
+func (w *walState) voids(g seglog.GroupID, frame wal.Sequence) bool {
+	return !w.inUse() || frame < w.layout.Start || frame <= w.voided[g]
+}
+
+func (w *walState) applyLayout(next wal.Layout) error {
+	old := w.layout
+	switch {
+	case next == wal.Layout{}:
+	case !next.Valid():
+		return fmt.Errorf("invalid WAL record: %d files of %d bytes, start %d", next.Files, next.FileBytes, next.Start)
+	case w.inUse() && (next.Salt != old.Salt || next.FileBytes != old.FileBytes || next.Files < old.Files || next.Start < old.Start):
+		return errors.New("WAL record does not continue the previous one")
+	}
+	w.layout = next
+	maps.DeleteFunc(w.voided, func(_ seglog.GroupID, fence wal.Sequence) bool { return !w.inUse() || fence < next.Start })
+	return nil
+}
+
+func (w *walState) applyVoid(g seglog.GroupID, fence wal.Sequence) error {
+	if w.voids(g, fence) {
+		return fmt.Errorf("group %d: fence at frame %d voids nothing", g, fence)
+	}
+	w.voided[g] = fence
+	return nil
+}
+
+// size returns the size in bytes of records.
+func (w *walState) size() int64 {
+	if !w.inUse() {
+		return 0
+	}
+	return recordSize(recordWAL) + int64(len(w.voided))*recordSize(recordVoid)
+}
+
+// records returns the shortest list of records that adds up to the state.
+func (w *walState) records() (list []stateRecord) {
+	if w.inUse() {
+		list = append(list, stateRecord{recordType: recordWAL, wal: w.layout})
+	}
+	for _, g := range slices.Sorted(maps.Keys(w.voided)) {
+		list = append(list, stateRecord{recordType: recordVoid, group: g, voidUpTo: w.voided[g]})
+	}
+	return list
+}
+
+// VoidWALRecords voids a group's WAL records up to a frame (invariant 14). Their segments must be synced.
+// The record is accepted even on a full disk. It is written before the next one, and synced before
+// the group is opened again.
+func (f *File) VoidWALRecords(g seglog.GroupID, frame wal.Sequence) (recorded bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.err != nil || !f.table.groups[g].Live || f.table.wal.voids(g, frame) {
+		return false
+	}
+	fence := stateRecord{recordType: recordVoid, group: g, voidUpTo: frame}
+	f.accept(fence)
+	f.markInterrupted([]stateRecord{fence})
+	return true
+}
+
+// FailAndKeepWAL fails the state file, because a group's segment could not be synced and the WAL has its
+// only durable copy. Neither an intent nor a new start can then void that copy.
+func (f *File) FailAndKeepWAL(g seglog.GroupID, cause error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.err == nil {
+		f.err = fmt.Errorf("group %d needs the WAL to be replayed: %w", g, cause)
+	}
+	f.markInterrupted([]stateRecord{{recordType: recordVoid, group: g}})
+}
+
+// WALLayout returns the written layout of the WAL, which is zero if there is no WAL.
+func (f *File) WALLayout() wal.Layout {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.table.wal.layout
+}
+
+// RecordWALLayout durably records a layout. It panics unless that continues the previous layout.
+func (f *File) RecordWALLayout(l wal.Layout) error {
+	return f.appendAndSync(stateRecord{recordType: recordWAL, wal: l})
+}
+
+// Voids reports whether a Raft group's records in a WAL frame must not be replayed.
+func (f *File) Voids(g seglog.GroupID, frame wal.Sequence) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.table.wal.voids(g, frame)
+}
+
+// EndWAL durably raises recovery points and records that there is no WAL, in one write, and then
+// removes the WAL's files. All segments must be synced.
+func (f *File) EndWAL(points map[seglog.GroupID]seglog.RecoveryPoint) error {
+	if err := f.endReplay(points, wal.Layout{}); err != nil {
+		return err
+	}
+	return wal.Remove(f.fs, f.dir)
+}
+
+// BeginWALDiscard durably raises recovery points and voids all records of a corrupt WAL, in one
+// write. The logs may then change. The WAL counts as corrupt until EndWAL.
+func (f *File) BeginWALDiscard(points map[seglog.GroupID]seglog.RecoveryPoint) error {
+	layout := f.WALLayout()
+	layout.Start = wal.Discarding
+	return f.endReplay(points, layout)
+}
+
+// endReplay durably records recovery points, followed by a layout that leaves nothing to replay.
+func (f *File) endReplay(points map[seglog.GroupID]seglog.RecoveryPoint, l wal.Layout) error {
+	var records []stateRecord
+	for _, g := range slices.Sorted(maps.Keys(points)) {
+		records = append(records, recoveryPointRecord(g, points[g]))
+	}
+	if err := f.appendAndSync(append(records, stateRecord{recordType: recordWAL, wal: l})...); err != nil {
+		return err
+	}
+	f.unreplayed.Store(false)
+	return nil
+}
+
+// Replayed holds the bytes that a replay of the WAL writes, by Raft group and segment.
+type Replayed map[seglog.GroupID]map[seglog.Index][]seglog.StoredRun
+
+// Preview raises recovery points in memory, as a replay of the WAL would. They are true only for
+// segments that are read with the replayed bytes, so the File keeps those too. The File must come
+// from Read, and nothing else may use it during the call.
+func (f *File) Preview(bytes Replayed, points map[seglog.GroupID]seglog.RecoveryPoint) error {
+	invariant.Check(errors.Is(f.err, errStateReadOnly), "preview of the WAL with a writable state file")
+	f.previewed = bytes
+	for _, g := range slices.Sorted(maps.Keys(points)) {
+		if err := f.table.apply(recoveryPointRecord(g, points[g]), 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Previewed returns a Raft group's bytes from Preview, or nil. The caller must not change them.
+func (f *File) Previewed(g seglog.GroupID) map[seglog.Index][]seglog.StoredRun { return f.previewed[g] }
+
+// CheckReplayed panics if the file is from a process whose WAL has not been replayed.
+func (f *File) CheckReplayed() {
+	invariant.Check(!f.unreplayed.Load(), "data directory %s is used before its WAL is replayed", f.dir)
+}

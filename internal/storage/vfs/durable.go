@@ -1,0 +1,88 @@
+package vfs
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+)
+
+// TemporarySuffix ends the name of a file until it is complete.
+const TemporarySuffix = ".tmp"
+
+// ReplaceFile creates a file or replaces its content atomically, by way of the file name + ".tmp".
+// Until the caller syncs the directory, a power loss may bring back the previous content.
+func ReplaceFile(fsys FS, name string, content []byte) error {
+	temporary := name + TemporarySuffix
+	if err := fsys.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	file, err := fsys.Create(temporary)
+	if err != nil {
+		return err
+	}
+	if _, err = file.WriteAt(content, 0); err == nil {
+		err = file.SyncData()
+	}
+	if err = errors.Join(err, file.Close()); err != nil {
+		return err
+	}
+	return fsys.Rename(temporary, name)
+}
+
+// SyncDirAndParents makes the entries of dir and of all its ancestors durable.
+func SyncDirAndParents(fsys FS, dir string) error {
+	for ; ; dir = filepath.Dir(dir) {
+		// A directory that this process cannot read was not created for this node.
+		if err := fsys.SyncDir(dir); err != nil && !errors.Is(err, fs.ErrPermission) {
+			return fmt.Errorf("sync directory: %w", err)
+		}
+		if dir == filepath.Dir(dir) {
+			return nil
+		}
+	}
+}
+
+// CreateDurable atomically and durably creates the file name in dir, replacing any existing file and
+// leftovers of an earlier attempt. After ErrDiskFull nothing has changed. ErrSync means that
+// the directory sync failed, and no later sync can tell what is on disk. The caller must close the
+// file.
+func CreateDurable(fsys FS, dir, name string, content []byte) (File, error) {
+	temporary := name + TemporarySuffix
+	if err := fsys.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	file, err := fsys.Create(temporary)
+	if err != nil {
+		return nil, WrapDiskFull(err)
+	}
+	err = file.WriteVAt([][]byte{content}, 0)
+	if err == nil {
+		err = file.SyncData()
+	}
+	if err == nil {
+		err = fsys.Rename(temporary, name)
+	}
+	if err != nil {
+		// The file is not in use yet, so a sync that runs out of space is no worse than such a
+		// write. On a full disk free the space now; otherwise the next attempt removes the file.
+		err = errors.Join(WrapDiskFull(err), file.Close())
+		if errors.Is(err, ErrDiskFull) {
+			err = errors.Join(err, fsys.Remove(temporary))
+		}
+		return nil, err
+	}
+	if err := fsys.SyncDir(dir); err != nil {
+		return nil, errors.Join(fmt.Errorf("%w: %w", ErrSync, err), file.Close())
+	}
+	return file, nil
+}
+
+// WriteDurable is CreateDurable for a file that need not stay open.
+func WriteDurable(fsys FS, dir, name string, content []byte) error {
+	file, err := CreateDurable(fsys, dir, name, content)
+	if err != nil {
+		return err
+	}
+	return file.Close()
+}

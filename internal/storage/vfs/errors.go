@@ -1,0 +1,37 @@
+package vfs
+
+import (
+	"errors"
+	"fmt"
+
+	"golang.org/x/sys/unix"
+)
+
+// ErrSync means that an fsync failed, or that a change of several steps stopped halfway. Writes
+// since the last sync may be lost even though they are readable, and no later sync can detect that,
+// so the process must exit and read its files again.
+var ErrSync = errors.New("written data may not be on disk")
+
+// ErrDiskFull means that a write ran out of disk space. Nothing is lost: once there is space, a
+// retry resumes where the call stopped.
+var ErrDiskFull = errors.New("disk is full")
+
+// WrapDiskFull wraps an out-of-space error in ErrDiskFull, unless it came from a sync, which leaves the
+// disk in an unknown state.
+func WrapDiskFull(err error) error {
+	if IsDiskFull(err) && !errors.Is(err, ErrSync) {
+		return fmt.Errorf("%w: %w", ErrDiskFull, err)
+	}
+	return err
+}
+
+// IsDiskFull reports whether err means that the disk is full or the user's quota is exhausted.
+func IsDiskFull(err error) bool {
+	return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
+}
+
+// IsUnreadable reports whether err means that the disk or the file system has lost data: an I/O
+// error, or a failed checksum of its own.
+func IsUnreadable(err error) bool {
+	return errors.Is(err, unix.EIO) || errors.Is(err, unix.EBADMSG) || errors.Is(err, errFileSystemCorrupt)
+}
