@@ -18,7 +18,7 @@ import (
 func TestRollbackAndUpgradeKeepsWideSettings(t *testing.T) {
 	t.Parallel()
 	const forever = "9223372036854775807"
-	released, data := buildFirstRelease(t), t.TempDir()
+	released, data := buildRelease(t, brokerproc.FirstRelease), t.TempDir()
 	start := func(binary string, set ...string) *settingEnv {
 		b, err := brokerproc.Start(brokerproc.Config{Binary: binary, Data: data, Set: append(set, frequentChecks...)})
 		if err != nil {

@@ -12,7 +12,7 @@ import (
 // The first release cannot replay the write-ahead log, so it must refuse a directory that has one.
 func TestRollbackAndUpgradeAfterCrash(t *testing.T) {
 	t.Parallel()
-	released, data := buildFirstRelease(t), t.TempDir()
+	released, data := buildRelease(t, brokerproc.FirstRelease), t.TempDir()
 	startReleased := func() *brokerproc.Broker {
 		b, err := brokerproc.Start(brokerproc.Config{Binary: released, Data: data, Set: withSmallReserve(nil)})
 		noError(t, err)

@@ -18,11 +18,30 @@ func startAtVersion1(t *testing.T, released string, cfg brokerproc.ClusterConfig
 	t.Helper()
 	cfg.Binary = released
 	c := startClusterWith(t, cfg)
-	for node := range c.Nodes() {
-		restartWith(t, c, node, oncemq(t))
-		awaitNodes(t, c)
-	}
+	restartAllWith(t, c, oncemq(t))
 	return c
+}
+
+// restartAllWith stops all nodes, and then starts them with a binary.
+func restartAllWith(t *testing.T, c *brokerproc.Cluster, binary string) {
+	t.Helper()
+	for node := range c.Nodes() {
+		terminate(t, c.Node(node))
+	}
+	for node := range c.Nodes() {
+		restartWith(t, c, node, binary)
+	}
+	awaitNodes(t, c)
+}
+
+// awaitUpgradeAdvice waits until the nodes have logged that the first release is too old a peer.
+func awaitUpgradeAdvice(t *testing.T, nodes ...*brokerproc.Broker) {
+	t.Helper()
+	for _, b := range nodes {
+		eventually(t, func() (bool, string) {
+			return strings.Contains(b.Output(), "upgrade all nodes to 0.2.0 first"), "no advice to upgrade:\n" + b.Output()
+		})
+	}
 }
 
 // restartWith stops a node if it runs, and starts it with a binary.
@@ -62,25 +81,21 @@ func wantVersion2SettingsRejected(t *testing.T, c *brokerproc.Cluster, topic str
 	}
 }
 
-// Founders of both releases create a cluster that can be rolled back until it is finalized. After
-// that the first release opens no data directory, and is no peer on the one that was skipped.
+// A node that skips release 0.2.0 in a rolling upgrade is told so, and can go back. A stopped cluster
+// can be upgraded and rolled back until it is finalized. After that the first release opens no data
+// directory, and is no peer on the one that was skipped.
 func TestRollbackAndUpgradeUntilFinalized(t *testing.T) {
 	t.Parallel()
-	released, current := buildFirstRelease(t), oncemq(t)
-	c, err := brokerproc.NewCluster(brokerproc.ClusterConfig{Binary: current, Dir: t.TempDir(), Nodes: 3, Set: withSmallReserve(nil)})
-	noError(t, err)
-	defer c.Close()
-	for node, binary := range []string{current, current, released} {
-		noError(t, c.StartWith(node, func(cfg *brokerproc.Config) { cfg.Binary = binary }))
-	}
-	awaitNodes(t, c)
+	released, current := buildRelease(t, brokerproc.FirstRelease), oncemq(t)
+	c := startClusterWith(t, brokerproc.ClusterConfig{Binary: released, Nodes: 3})
 	topic := replicatedTopic(t, c, nil)
+	restartWith(t, c, 2, current)
+	awaitUpgradeAdvice(t, c.Node(0), c.Node(2))
 	mustRun(t, c.Node(0), "before\n", "produce", topic.Name)
-	if e := runCLI(t, c.Node(0), nil, "cluster", "finalize", "--yes"); e.code == 0 || !strings.Contains(e.stderr, "node 3 runs release 0.1.0") {
-		t.Fatalf("finalize with the first release: code %d\n%s", e.code, e.stderr)
-	}
-	for _, binary := range []string{released, current} {
-		restartWith(t, c, 0, binary)
+	restartWith(t, c, 2, released)
+	awaitFullISR(t, c, topic)
+	for _, binary := range []string{current, released, current} {
+		restartAllWith(t, c, binary)
 		awaitFullISR(t, c, topic)
 		wantVersion2SettingsRejected(t, c, topic.Name)
 	}
@@ -88,9 +103,7 @@ func TestRollbackAndUpgradeUntilFinalized(t *testing.T) {
 	terminate(t, c.Node(2))
 	mustRun(t, c.Node(0), "", "cluster", "finalize", "--yes", "--without", "3")
 	restartWith(t, c, 2, released)
-	eventually(t, func() (bool, string) {
-		return strings.Contains(c.Node(2).Output(), "protocol"), "the skipped node was not rejected:\n" + c.Node(2).Output()
-	})
+	awaitUpgradeAdvice(t, c.Node(2))
 	restartWith(t, c, 2, current)
 	for node := range c.Nodes() {
 		awaitFullISR(t, c, topic)
@@ -107,7 +120,7 @@ func TestRollbackAndUpgradeUntilFinalized(t *testing.T) {
 // The first release opens a single node's directory until it is finalized, and never a new one.
 func TestRollbackAndUpgradeSingleNode(t *testing.T) {
 	t.Parallel()
-	released := buildFirstRelease(t)
+	released := buildRelease(t, brokerproc.FirstRelease)
 	upgraded := startAtVersion1(t, released, brokerproc.ClusterConfig{Nodes: 1})
 	for _, binary := range []string{released, oncemq(t)} {
 		restartWith(t, upgraded, 0, binary)

@@ -17,16 +17,11 @@ import (
 // above that release's limits. It replicates and rewrites both, and deletes neither.
 func TestRollbackAndUpgradeKeepGroupRecords(t *testing.T) {
 	t.Parallel()
-	released := buildFirstRelease(t)
+	released := buildRelease(t, brokerproc.FirstRelease)
 	c := startAtVersion1(t, released, brokerproc.ClusterConfig{Nodes: 3, Set: []string{
 		noLeaderRebalance, "offsets.topic.num.partitions=1", "offsets.retention.check.interval.ms=100", "group.initial.rebalance.delay.ms=0",
 	}})
 	topic := replicatedTopic(t, c, nil)
-	run := func(node int, binary string) {
-		terminate(t, c.Node(node))
-		noError(t, c.StartWith(node, func(cfg *brokerproc.Config) { cfg.Binary = binary }))
-		awaitFullISR(t, c, topic)
-	}
 	m := &rawMember{t: t, c: dial(t, c.Node(0)), group: "large", topic: topic}
 	roundtripAs[*kmsg.FindCoordinatorResponse](m, &kmsg.FindCoordinatorRequest{CoordinatorKey: m.group})
 	offsets, err := m.c.FindTopic("__consumer_offsets")
@@ -51,19 +46,15 @@ func TestRollbackAndUpgradeKeepGroupRecords(t *testing.T) {
 			t.Fatalf("%s: offsets = %+v and heartbeat code = %d, want offset 7 and 0", when, fetched, m.heartbeat())
 		}
 	}
-	for node := range c.Nodes() {
-		run(node, released)
-		check(fmt.Sprint(node+1, " nodes rolled back"))
-	}
+	restartAllWith(t, c, released)
+	check("after the rollback")
 	eventually(t, func() (bool, string) {
 		commitWithRetention(m, "filler", time.Hour, 100)
 		start, _, err := m.c.Offsets(offsets, 0)
 		return err == nil && start > 0, "the first release has not rewritten the log"
 	})
-	for node := range c.Nodes() {
-		run(node, oncemq(t))
-		check(fmt.Sprint(node+1, " nodes upgraded"))
-	}
+	restartAllWith(t, c, oncemq(t))
+	check("after the upgrade")
 }
 
 // formLargeGroup makes m the only member of a stable group with a record of 20 MiB.

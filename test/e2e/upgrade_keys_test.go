@@ -26,8 +26,7 @@ const accounts = 50
 // every mix each node leads some partitions, and the replicas of both releases must decide the same.
 func TestRollbackAndUpgradeFromSecondReleaseWithKeys(t *testing.T) {
 	t.Parallel()
-	released, err := brokerproc.BuildCommit(t.Context(), brokerproc.SecondRelease, t.TempDir())
-	noError(t, err)
+	released := buildRelease(t, brokerproc.SecondRelease)
 	c := startClusterWith(t, brokerproc.ClusterConfig{Binary: released, Nodes: 3, Set: []string{
 		"log.segment.entries=64", "log.cleaner.backoff.ms=100", "log.retention.check.interval.ms=200", "leader.imbalance.check.interval.seconds=1",
 	}})

@@ -15,12 +15,12 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
-// In every mix with the first release, a topic with values outside that release's ranges keeps its
+// After a rollback to the first release, a topic with values outside that release's ranges keeps its
 // records although the brokers' default would delete them. A retry is deduplicated by a leader of
 // the other release, whether its original was recompressed or has a format that is not accepted.
 func TestRollbackAndUpgradeDeduplicateWithWideSettings(t *testing.T) {
 	t.Parallel()
-	released, current := buildFirstRelease(t), oncemq(t)
+	released, current := buildRelease(t, brokerproc.FirstRelease), oncemq(t)
 	c := startAtVersion1(t, released, brokerproc.ClusterConfig{Nodes: 3, Set: []string{
 		noLeaderRebalance, "log.retention.check.interval.ms=50", "log.retention.ms=1",
 	}})
@@ -33,29 +33,28 @@ func TestRollbackAndUpgradeDeduplicateWithWideSettings(t *testing.T) {
 	untimed := replicatedTopic(t, c, map[string]string{"retention.ms": "100"})
 	variants := codectest.Variants()
 	legacy := variants[slices.IndexFunc(variants, func(v codectest.Variant) bool { return v.Name == "lz4: legacy frame" })]
-	binaries := []string{current, current, current}
-	restart := func(node int) {
-		terminate(t, c.Node(node))
-		noError(t, c.StartWith(node, func(cfg *brokerproc.Config) { cfg.Binary = binaries[node] }))
+	running := current
+	awaitISRs := func() {
 		awaitFullISR(t, c, p.topic)
 		awaitFullISR(t, c, untimed)
 	}
 	write := func() (leader int) {
 		leader = leaderOf(t, c, p.topic)
-		if raw := p.next(2); binaries[leader] == released {
+		if raw := p.next(2); running == released {
 			raw[1] = legacy.Compress(raw[1])
 		}
 		p.retry(t, min(len(p.sent), 4))
-		if node := leaderOf(t, c, untimed); binaries[node] == current {
-			expireUntimed(t, dialNode(t, c, node), untimed)
+		if running == current {
+			expireUntimed(t, dialNode(t, c, leaderOf(t, c, untimed)), untimed)
 		}
 		return leader
 	}
 	write()
-	for step, binary := range []string{released, released, released, current, current, current} {
-		binaries[step%3] = binary
-		restart(step % 3)
-		restart(write())
+	for _, running = range []string{released, current} {
+		restartAllWith(t, c, running)
+		awaitISRs()
+		restartWith(t, c, write(), running)
+		awaitISRs()
 		write()
 	}
 	got := mustRun(t, c.Node(0), "", "consume", p.topic.Name, "-e")

@@ -12,26 +12,23 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
-func buildFirstRelease(t *testing.T) string {
+func buildRelease(t *testing.T, commit string) string {
 	t.Helper()
-	binary, err := brokerproc.BuildFirstRelease(t.Context(), t.TempDir())
+	binary, err := brokerproc.BuildCommit(t.Context(), commit, t.TempDir())
 	noError(t, err)
 	return binary
 }
 
-// The nodes are rolled back to the first release one by one, and upgraded again. In every mix, each
-// node serves admin requests, producers and consumer groups, retention works, and nothing is lost.
+// The nodes of a cluster at version 1 are rolled back to the previous release one by one, and
+// upgraded again. In every mix, each node serves admin requests, producers and consumer groups,
+// retention works, and nothing is lost.
 func TestRollbackAndUpgrade(t *testing.T) {
 	t.Parallel()
-	released := buildFirstRelease(t)
-	c := startAtVersion1(t, released, brokerproc.ClusterConfig{Nodes: 3, Set: []string{"log.retention.check.interval.ms=200"}})
+	first, released := buildRelease(t, brokerproc.FirstRelease), buildRelease(t, brokerproc.SecondRelease)
+	c := startAtVersion1(t, first, brokerproc.ClusterConfig{Nodes: 3, Set: []string{"log.retention.check.interval.ms=200"}})
 	kept := replicatedTopic(t, c, nil)
 	for step, binary := range []string{released, released, released, oncemq(t), oncemq(t), oncemq(t)} {
-		node := step % 3
-		terminate(t, c.Node(node))
-		if err := c.StartWith(node, func(cfg *brokerproc.Config) { cfg.Binary = binary }); err != nil {
-			t.Fatal(err)
-		}
+		restartWith(t, c, step%3, binary)
 		awaitFullISR(t, c, kept)
 		for node := range c.Nodes() {
 			record := fmt.Sprintf("step %d node %d\n", step, node+1)

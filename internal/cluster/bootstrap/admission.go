@@ -191,7 +191,7 @@ func (a *applicant) chooseMembers(results []peerResult) ([]peerResult, error) {
 		return nil, err
 	}
 	members = slices.DeleteFunc(members, func(t peerResult) bool { return t.resp.Version < version2 })
-	old := slices.IndexFunc(results, func(t peerResult) bool { return t.knowsCluster() || isFirstRelease(t.err) })
+	old := slices.IndexFunc(results, func(t peerResult) bool { return t.knowsCluster() || t.err == errFirstRelease })
 	if len(members) == 0 && old >= 0 {
 		return nil, fmt.Errorf("%w: %s is at cluster version 1; upgrade all nodes and run `oncemq cluster finalize` first",
 			ErrJoin, results[old].address)

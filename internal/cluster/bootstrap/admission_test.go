@@ -1,7 +1,6 @@
 package bootstrap
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"strings"
@@ -10,15 +9,16 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// A founder of release 0.1.0 keeps the cluster at version 1, which admits no node.
+// A founder of release 0.1.0 neither helps to create a cluster nor admits a node.
 func TestFirstReleaseAmongFounders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestNetwork(t, 30)
 		send := func(ctx context.Context, address string, request []byte) ([]byte, error) {
-			if address == three[2] && !bytes.HasPrefix(request, []byte(`{"version":1,`)) {
+			if address == three[2] {
 				return []byte(`{"version":1,"refused":"question: it is of a newer version of oncemq: 2"}`), nil
 			}
 			return f.send(ctx, address, request)
@@ -26,16 +26,18 @@ func TestFirstReleaseAmongFounders(t *testing.T) {
 		first := reached(f.mustStart(memfs.New(), three[0]))
 		f.mustStart(memfs.New(), three[1])
 		f.mustStart(memfs.New(), three[2])
+		var waiting string
+		first.cfg.OnWaiting = func(reason string) { waiting = reason }
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if err := first.Bootstrap(ctx, send); err != nil || first.Finalized() {
-			t.Fatalf("Bootstrap = %v, Finalized = %t, want a cluster at version 1", err, first.Finalized())
+		if err := first.Bootstrap(ctx, send); err == nil || !strings.Contains(waiting, "upgrade all nodes to 0.2.0 first") {
+			t.Fatalf("Bootstrap = %v while %q, want it to wait for an upgrade", err, waiting)
 		}
 		cfg := f.config(memfs.New(), "h4:9192", nil)
 		cfg.Join = three[2:]
 		joiner, err := OpenIdentity(cfg)
 		if err == nil {
-			err = joiner.Bootstrap(ctx, send)
+			err = joiner.Bootstrap(t.Context(), send)
 		}
 		if !errors.Is(err, ErrJoin) || !strings.Contains(err.Error(), "oncemq cluster finalize") {
 			t.Errorf("join = %v, want ErrJoin that names finalize", err)
@@ -52,7 +54,7 @@ func TestFirstReleaseCannotAdoptVersion2(t *testing.T) {
 		if err := first.Bootstrap(t.Context(), f.send); err != nil || !first.CreatedFinalized() {
 			t.Fatalf("Bootstrap = %v, want a cluster at version 2", err)
 		}
-		want := `{"version":1,"refused":"the cluster is at version 2, which release 0.1.0 cannot join: upgrade this node"}`
+		want := `{"version":1,"refused":"node 2 runs ` + transport.FirstReleaseAdvice + `"}`
 		if got := first.HandleRequest(mustMarshal(second.record)); string(got) != want {
 			t.Errorf("response = %s, want %s", got, want)
 		}

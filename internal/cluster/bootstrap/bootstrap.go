@@ -39,8 +39,14 @@ type request struct {
 	Application *Application `json:"join,omitempty"`
 }
 
+// encodeRequest returns the request with which the node of this identity polls its peers.
+func (r identityRecord) encodeRequest() []byte {
+	r.Version = version2
+	return mustMarshal(r)
+}
+
 // response is the responder's identity, or its reason for rejecting the request. The version of a
-// blank identity is the highest that both nodes support.
+// blank identity is the one at which that node would create the cluster.
 type response struct {
 	identityRecord
 	Rejected string `json:"refused,omitempty"`
@@ -112,7 +118,7 @@ func (i *Identity) respondToFounder(requester *identityRecord) []byte {
 		if d := i.cfg.mayFound(); d != (standing.Decision{}) {
 			return reject(cmp.Or(d.Refusal, errors.New(d.Wait)), "")
 		}
-		resp.Version = min(requester.Version, i.cfg.version())
+		resp.Version = i.cfg.version()
 		if requester.Node == 1 {
 			i.blankReportedTo.add(requester.Disk)
 		}
@@ -156,8 +162,8 @@ func decodeRequest(b []byte) (*request, error) {
 
 func (i *Identity) checkRequester(requester *identityRecord) error {
 	switch {
-	case requester.Version < i.record.Version:
-		return errors.New("the cluster is at version 2, which release 0.1.0 cannot join: upgrade this node")
+	case requester.Version == version1:
+		return fmt.Errorf("node %d runs %s", requester.Node, transport.FirstReleaseAdvice)
 	case !slices.Equal(requester.Founders, i.record.Founders):
 		return fmt.Errorf("founder lists differ: node %d has %s, node %d has %s",
 			requester.Node, formatFounders(requester.Founders), i.record.Node, formatFounders(i.record.Founders))
@@ -194,7 +200,10 @@ func (i *Identity) logRejection(requester *identityRecord, reason string) {
 	i.cfg.Logger.Warn("rejected bootstrap request", "founder", node, "address", address, "reason", reason)
 }
 
-// parseResponse decodes and validates a response. A rejection is a *remoteError.
+// errFirstRelease means that a peer cannot decode requests of version 2.
+var errFirstRelease = errors.New("it runs " + transport.FirstReleaseAdvice)
+
+// parseResponse decodes and validates a response. A rejection is a *remoteError or errFirstRelease.
 func parseResponse(b []byte) (*identityRecord, error) {
 	if len(b) > identityBytesMax {
 		return nil, fmt.Errorf("response of %d bytes is too large", len(b))
@@ -202,6 +211,9 @@ func parseResponse(b []byte) (*identityRecord, error) {
 	var resp response
 	if err := decodeVersioned(b, &resp); err != nil {
 		return nil, fmt.Errorf("malformed response: %w", err)
+	}
+	if strings.HasSuffix(resp.Rejected, "a newer version of oncemq: 2") {
+		return nil, errFirstRelease
 	}
 	if resp.Rejected != "" {
 		return nil, fmt.Errorf("request rejected: %w", newRemoteError(resp.Rejected, resp.Code))
@@ -357,38 +369,24 @@ func stableCause(err error) error {
 func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResult {
 	i.mu.Lock()
 	i.blankReportedTo = firstFounderDisks{}
-	own := i.record
+	own := i.record.encodeRequest()
 	i.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	query := func(t *peerResult, version int) {
-		req := own
-		req.Version = version
-		if b, err := send(ctx, t.address, mustMarshal(req)); err != nil {
-			t.err = stableCause(err)
-		} else {
-			t.resp, t.err = i.decodeResponse(b, t.node)
-		}
-	}
 	results := i.cfg.seeds()
 	var all sync.WaitGroup
 	for at := range results {
 		t := &results[at]
 		all.Go(func() {
-			query(t, version2)
-			if t.node > 0 && isFirstRelease(t.err) {
-				query(t, version1)
+			if b, err := send(ctx, t.address, own); err != nil {
+				t.err = stableCause(err)
+			} else {
+				t.resp, t.err = i.decodeResponse(b, t.node)
 			}
 		})
 	}
 	all.Wait()
 	return results
-}
-
-// isFirstRelease reports whether err is how release 0.1.0 rejects a request of version 2.
-func isFirstRelease(err error) bool {
-	remote, ok := errors.AsType[*remoteError](err)
-	return ok && strings.HasSuffix(remote.text, "a newer version of oncemq: 2")
 }
 
 // decide creates or adopts the cluster if one round's results allow it. Otherwise it returns what

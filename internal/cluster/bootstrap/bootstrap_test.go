@@ -126,7 +126,7 @@ func (f *testNetwork) set(self string, i *Identity) {
 func reached(first *Identity) *Identity {
 	peer := first.read()
 	peer.Node = 2
-	first.HandleRequest(mustMarshal(peer))
+	first.HandleRequest(peer.encodeRequest())
 	return first
 }
 
@@ -450,7 +450,7 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		how(&r)
 		return mustMarshal(r)
 	}
-	long := append(mustMarshal(second.record), make([]byte, identityBytesMax)...)
+	long := append(second.record.encodeRequest(), make([]byte, identityBytesMax)...)
 	for _, c := range []struct {
 		request []byte
 		want    string
@@ -460,8 +460,8 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		{[]byte(`{"version":3}`), "by a newer version of oncemq: 3"},
 		{[]byte(`{"version":1,"color":1}`), "unknown field"},
 		{change(second.record, func(r *identityRecord) { r.Node = 4 }), "node 4 of 3 founders"},
-		{change(second.record, func(r *identityRecord) { r.Node = 1 }), "two nodes were started as founder 1"},
-		{change(second.record, func(r *identityRecord) { r.Founders = three[:2] }), "founder lists differ"},
+		{change(second.record, func(r *identityRecord) { r.Version, r.Node = version2, 1 }), "two nodes were started as founder 1"},
+		{change(second.record, func(r *identityRecord) { r.Version, r.Founders = version2, three[:2] }), "founder lists differ"},
 	} {
 		_, err := second.decodeResponse(first.HandleRequest(c.request), 1)
 		if err == nil || !strings.Contains(err.Error(), "request rejected") || !strings.Contains(err.Error(), c.want) {
@@ -529,7 +529,7 @@ func TestBootstrapResumesAfterFullDisk(t *testing.T) {
 func FuzzMessages(f *testing.F) {
 	n := newTestNetwork(f, 10)
 	first, second := n.mustStart(memfs.New(), three[0]), n.mustStart(memfs.New(), three[1])
-	request := mustMarshal(second.record)
+	request := second.record.encodeRequest()
 	f.Add(request)
 	f.Add(first.HandleRequest(request))
 	f.Add([]byte(`{"version":1,"refused":"no"}`))

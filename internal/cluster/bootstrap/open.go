@@ -29,7 +29,7 @@ type IdentityConfig struct {
 	Node uint32
 	// ClusterID, if set, is the only cluster that a blank node joins. It creates none.
 	ClusterID string
-	// Version1 makes a new cluster start at version 1, as it does if a founder runs release 0.1.0.
+	// Version1 makes a new cluster start at version 1, like one that release 0.1.0 created.
 	Version1 bool
 	// Admit decides on the application of another node. Its errors are sent to the applicant, which
 	// gives up on ErrJoin, ErrEmptied or a lasting ErrNodeRunning, and otherwise applies again.
@@ -162,7 +162,7 @@ func (i *Identity) openBlank(stored *identityRecord) (err error) {
 		i.record = *stored
 		return nil
 	}
-	// A blank founder stays at version 1, so that release 0.1.0 can take its place.
+	// A blank founder stays at version 1, because the cluster that it adopts may have that version.
 	blank := identityRecord{Version: version1, Node: cfg.position(), Founders: slices.Clone(cfg.Founders)}
 	if blank.Node == 0 {
 		blank = identityRecord{Version: version2}

@@ -113,13 +113,14 @@ func TestNewIdentityIsDurableBeforeItIsReported(t *testing.T) {
 		if err != nil {
 			continue
 		}
-		resp, err := first.decodeResponse(second.HandleRequest(mustMarshal(first.record)), 2)
+		resp, err := first.decodeResponse(second.HandleRequest(first.record.encodeRequest()), 2)
 		if err != nil {
 			rejections++
-			if resp, err = first.decodeResponse(second.HandleRequest(mustMarshal(first.record)), 2); err != nil {
+			if resp, err = first.decodeResponse(second.HandleRequest(first.record.encodeRequest()), 2); err != nil {
 				t.Fatalf("operation %d failed once: second request: %v", failing, err)
 			}
 		}
+		resp.Version = version1 // a blank founder reports the version that it supports, but stores this one
 		if got := identityFile(t, disk.CrashClone(0, nil)); !bytes.Equal(got, encodeIdentity(resp)) {
 			t.Errorf("operation %d failed once: after a power loss the file has %s, want %s", failing, got, encodeIdentity(resp))
 		}

@@ -81,12 +81,12 @@ func parseHello(head []byte) (h hello, err error) {
 
 // accept is the acceptor's response to a valid hello.
 type accept struct {
-	version      uint16
-	cluster      [16]byte
-	node         NodeID
-	disk         [16]byte
-	process      uint64
-	introduction // if version is at least Protocol2
+	version uint16
+	cluster [16]byte
+	node    NodeID
+	disk    [16]byte
+	process uint64
+	introduction
 }
 
 func (a accept) remote() remote { return remote{a.version, a.disk, a.process, a.introduction} }
@@ -98,10 +98,7 @@ func (a accept) append(dst []byte) []byte {
 	dst = order.AppendUint32(dst, uint32(a.node))
 	dst = append(dst, a.disk[:]...)
 	dst = order.AppendUint64(dst, a.process)
-	if a.version >= Protocol2 {
-		dst = a.introduction.append(dst)
-	}
-	return dst
+	return a.introduction.append(dst)
 }
 
 func parseAccept(head []byte) (a accept, err error) {
@@ -111,9 +108,7 @@ func parseAccept(head []byte) (a accept, err error) {
 	a.node = NodeID(f.u32())
 	a.disk = f.id()
 	a.process = f.u64()
-	if a.version >= Protocol2 {
-		a.introduction = f.introduction()
-	}
+	a.introduction = f.introduction()
 	if f.bad {
 		return accept{}, errHandshake
 	}
@@ -191,6 +186,8 @@ var (
 func (t *Transport) validateHello(h hello) (*peer, *rejection) {
 	r := h.remote()
 	switch {
+	case h.versionMax == Protocol1:
+		return nil, rejectf("node %d runs %s", h.from, FirstReleaseAdvice)
 	case r.version < max(h.versionMin, versionMin):
 		return nil, rejectf("node %d supports peer protocol versions %d to %d, node %d supports %d to %d",
 			h.from, h.versionMin, h.versionMax, t.config.Self, versionMin, versionMax)
@@ -204,9 +201,6 @@ func (t *Transport) validateHello(h hello) (*peer, *rejection) {
 		return nil, rejectf("node %d requested channel %d, but there are only %d", h.from, h.channel, channels)
 	}
 	p, rej := t.meet(h.from, r)
-	if rej == nil {
-		rej = t.checkProtocol(h.from, r.version)
-	}
 	if rej != nil {
 		return nil, rej
 	}

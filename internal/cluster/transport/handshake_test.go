@@ -67,7 +67,9 @@ func TestVersionNegotiation(t *testing.T) {
 			change func(*hello)
 			text   string
 		}{
-			{func(h *hello) { h.versionMin, h.versionMax = 3, 4 }, "node 1 supports peer protocol versions 3 to 4, node 2 supports 1 to 2"},
+			{func(h *hello) { h.versionMin, h.versionMax = 3, 4 }, "node 1 supports peer protocol versions 3 to 4, node 2 supports 2 to 2"},
+			{func(h *hello) { h.versionMin, h.versionMax = 1, 1 }, "upgrade all nodes to 0.2.0 first"},
+			{func(h *hello) { h.versionMin, h.versionMax = 1, 2 }, ""}, // release 0.2.0
 			{func(h *hello) { h.versionMin, h.versionMax = 0, 0 }, "node 1 supports peer protocol versions 0 to 0"},
 			{func(h *hello) { h.channel = 2 }, "requested channel 2"},
 			{func(h *hello) { h.versionMin, h.versionMax = 0, 9 }, ""},

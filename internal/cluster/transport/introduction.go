@@ -12,7 +12,7 @@ import (
 // AddressMax limits a peer address, in bytes. It is above the longest host name with a port.
 const AddressMax = 300
 
-// introduction ends a hello or accept of peer protocol 2. It is zero for protocol 1.
+// introduction ends a hello or accept.
 type introduction struct {
 	requires uint16 // the sender's Transport.RequireProtocol
 	admitted uint32 // of the sender's disk
@@ -86,10 +86,7 @@ func rejectionFor(reason string, verdict error) *rejection {
 // directories returns the peer's data directory as it is known, and as a process claims it to be.
 func (p *peer) directories(r remote) (known, claimed standing.Directory) {
 	k := p.known.Load()
-	known = standing.Directory{Disk: k.Disk, Admitted: k.Admitted, Removed: k.Removed, Process: k.Process}
-	if r.version >= Protocol2 {
-		known.Sequence = uint64(k.Durable)
-	}
+	known = standing.Directory{Disk: k.Disk, Admitted: k.Admitted, Removed: k.Removed, Sequence: uint64(k.Durable), Process: k.Process}
 	return known, standing.Directory{Disk: r.disk, Admitted: max(r.admitted, firstAdmission), Sequence: uint64(r.opened), Process: r.process}
 }
 
@@ -122,9 +119,6 @@ func (p *peer) noteEchoes() {
 func (p *peer) check(r remote, generation int64) *rejection {
 	if p.ctx.Err() != nil {
 		return stopping
-	}
-	if rej := p.t.checkProtocol(p.id, r.version); rej != nil {
-		return rej
 	}
 	known, claimed := p.directories(r)
 	if claimed.Admitted > known.Admitted {

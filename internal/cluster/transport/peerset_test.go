@@ -74,9 +74,6 @@ func (w *testNetwork) dialAs(t *testing.T, address string, h hello) (net.Conn, *
 	in.expect = kindSet(kindAccept, kindBegin, kindReject)
 	f, err := in.next()
 	if f.kind == kindAccept {
-		if want := len(accept{version: 1}.append(nil)); h.versionMax == Protocol1 && len(f.head) != want {
-			t.Errorf("accept for protocol 1 has %d bytes, want %d", len(f.head), want)
-		}
 		writeFrame(nc, kindBegin, nil, nil)
 		f, err = in.next()
 	}
@@ -89,33 +86,22 @@ func (w *testNetwork) dialAs(t *testing.T, address string, h hello) (net.Conn, *
 	return nc, nil
 }
 
-// A peer of protocol 1 is admitted, whatever is remembered of its sequence, until protocol 2 is
-// required.
-func TestRequireProtocol(t *testing.T) {
+// Nodes connect whether or not they are finalized, and the one that is not learns of the other.
+func TestPeerLearnsOfFinalization(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestNetwork(true)
-		a := w.newMember(t, 1, "a", Peer{ID: 2, Address: "b", Disk: diskOf(2), Durable: 50, Process: 5})
-		a.config.RequireProtocol = 0
+		a, b := w.newMember(t, 1, "a", founder(2, "b")), w.newMember(t, 2, "b", founder(1, "a"))
+		a.config.RequireProtocol, b.config.RequireProtocol = 0, 0
 		a.join()
-		old := hello{versionMin: 1, versionMax: 1, cluster: testCluster, from: 2, disk: diskOf(2), to: 1, process: 7}
-		if _, rej := w.dialAs(t, "a", old); rej != nil || a.transport.Protocol(2) != Protocol1 {
-			t.Fatalf("rejection = %v, protocol = %d; want none and 1", rej, a.transport.Protocol(2))
-		}
 		a.transport.RequireProtocol(Protocol2)
-		a.transport.RequireProtocol(Protocol1)
-		synctest.Wait()
-		if got := a.transport.Protocol(2); got != 0 {
-			t.Errorf("protocol = %d after RequireProtocol, want no connection", got)
-		}
-		if _, rej := w.dialAs(t, "a", old); rej == nil || !strings.Contains(rej.text, "upgrade oncemq on node 2") {
-			t.Errorf("rejection = %v, want one that asks for an upgrade", rej)
-		}
-		b := w.newMember(t, 2, "b", founder(1, "a"))
-		b.config.RequireProtocol, b.config.Sequence = 0, 50
 		b.join()
 		wantConnected(t, true, a, b)
-		if got := [3]uint16{a.transport.Protocol(2), a.transport.PeerRequires(2), b.transport.PeerRequires(1)}; got != [3]uint16{2, 1, 2} {
-			t.Errorf("protocol and the peers' requirements = %v, want 2, 1, 2", got)
+		if a.transport.PeerRequiresMore(2) || !b.transport.PeerRequiresMore(1) {
+			t.Error("want only node 2 to see a peer that was finalized before it")
+		}
+		b.transport.RequireProtocol(Protocol2)
+		if b.transport.PeerRequiresMore(1) {
+			t.Error("node 2 is finalized, but still sees node 1 as ahead of it")
 		}
 		closeAll(a.testNode, b.testNode)
 	})

@@ -7,9 +7,13 @@ const (
 	// Protocol2 adds an introduction to the handshake.
 	Protocol2 = 2
 
-	versionMin = Protocol1
+	versionMin = Protocol2
 	versionMax = Protocol2
 )
+
+// FirstReleaseAdvice completes "node N runs" for a peer that is too old.
+const FirstReleaseAdvice = "release 0.1.0, which cannot run beside this release: " +
+	"upgrade all nodes to 0.2.0 first, or stop all nodes and upgrade them together"
 
 // Protocol returns the protocol version in use with a node, or 0 if it has no connection. It is set
 // before the node's first message is delivered and before Handler.Up. It does not block.
@@ -40,24 +44,6 @@ func (t *Transport) RequireProtocol(version uint16) {
 	t.setMu.Lock()
 	defer t.setMu.Unlock()
 	t.required.Store(uint32(max(version, t.requires())))
-	for _, p := range t.peers.Load().list {
-		p.mu.Lock()
-		if r := p.current.Load(); r != nil {
-			if rej := t.checkProtocol(p.id, r.version); rej != nil {
-				p.closeAll(rej)
-			}
-		}
-		p.mu.Unlock()
-	}
 }
 
 func (t *Transport) requires() uint16 { return uint16(t.required.Load()) }
-
-// checkProtocol rejects a node whose protocol version is older than required.
-func (t *Transport) checkProtocol(node NodeID, version uint16) *rejection {
-	if version >= t.requires() {
-		return nil
-	}
-	return rejectf("node %d uses peer protocol %d, but node %d requires %d since the cluster was finalized: upgrade oncemq on node %d",
-		node, version, t.config.Self, t.requires(), node)
-}

@@ -10,7 +10,7 @@ import (
 const (
 	// notifyReceipt is the notification kind that the transport keeps for itself. Its body is the
 	// number of bytes, as u64, that the sender has read from the recipient's data connection since
-	// the handshake. Release 0.1.0 ignores receipts and sends none.
+	// the handshake.
 	notifyReceipt = 10
 	// receiptTicks is the interval between receipts: 1 s.
 	receiptTicks = 10

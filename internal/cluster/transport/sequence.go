@@ -11,7 +11,7 @@ import "encoding/binary"
 type Sequence uint64
 
 // notifySequence is a notification kind that the transport keeps for itself. Its body is the
-// sender's durable Sequence as u64. Release 0.1.0 ignores it.
+// sender's durable Sequence as u64.
 const notifySequence = 16
 
 // SetDurable tells the peers that this node's state file is durable up to sequence. It must not be

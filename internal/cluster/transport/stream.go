@@ -32,9 +32,6 @@ const (
 // error. ctx ends after 5 s.
 type StreamHandler func(ctx context.Context, head []byte, nc net.Conn) error
 
-// ErrNoStreams is the error of OpenStream for a peer of release 0.1.0.
-var ErrNoStreams = errors.New("peer runs release 0.1.0: upgrade oncemq on it")
-
 // streams are those of one peer. They are guarded by peer.mu.
 type streams struct {
 	open   [directions]int
@@ -58,7 +55,7 @@ type streamSlot struct {
 	release func()
 }
 
-// reserveStream fails with ErrNotConnected, ErrNoStreams or ErrBusy.
+// reserveStream fails with ErrNotConnected or ErrBusy.
 func (p *peer) reserveStream(direction int) (streamSlot, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,8 +63,6 @@ func (p *peer) reserveStream(direction int) (streamSlot, error) {
 	switch {
 	case attached == nil || p.known.Load().Removed || p.ctx.Err() != nil:
 		return streamSlot{}, ErrNotConnected
-	case attached.version < Protocol2:
-		return streamSlot{}, ErrNoStreams
 	case s.open[direction] >= streamsMax:
 		return streamSlot{}, ErrBusy
 	case s.ctx == nil:
@@ -84,8 +79,8 @@ func (p *peer) reserveStream(direction int) (streamSlot, error) {
 // OpenStream opens a stream to a peer, whose Config.Streams gets head, of at most 4 KiB. The caller
 // must close the stream. ctx limits only the opening, which takes at most 5 s.
 //
-// OpenStream fails at once with ErrNotConnected, ErrNoStreams, ErrTooLarge or, at 256 open streams,
-// ErrBusy. It returns a *RemoteError if the peer rejects the stream.
+// OpenStream fails at once with ErrNotConnected, ErrTooLarge or, at 256 open streams, ErrBusy.
+// It returns a *RemoteError if the peer rejects the stream.
 func (t *Transport) OpenStream(ctx context.Context, node NodeID, head []byte) (net.Conn, error) {
 	p := t.peer(node)
 	switch {

@@ -200,15 +200,3 @@ func TestStreamNeedsAnAttachedProcess(t *testing.T) {
 		}
 	})
 }
-
-func TestNoStreamToProtocol1(t *testing.T) {
-	withStreams(t, "", func(s streamTest) {
-		p := s.a.transport.peer(2)
-		old := *p.current.Load()
-		old.version = Protocol1
-		p.current.Store(&old)
-		if _, err := s.a.transport.OpenStream(s.Context(), 2, nil); err != ErrNoStreams {
-			s.Errorf("OpenStream = %v, want %v", err, ErrNoStreams)
-		}
-	})
-}

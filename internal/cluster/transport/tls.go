@@ -44,7 +44,6 @@ var (
 	errUnexpectedTLS = &TLSError{"the peer uses TLS, but this node has no --cluster-secret-file or has --peer-tls=off"}
 	errSecretRemoved = errors.New("cluster secret was removed")
 
-	// plaintextRejected is also read by release 0.1.0, which logs its text.
 	plaintextRejected = &rejection{rejectPlaintext, "the dialing node uses plaintext, but the listening node requires TLS: " +
 		"start both with the same --cluster-secret-file"}
 )

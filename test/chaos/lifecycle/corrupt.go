@@ -22,7 +22,7 @@ type flip struct {
 // corrupt leaves no intact copy of a sealed segment. No consumer reads that far back, so the
 // scrubber must find the corruption.
 func (c *lifecycle) corrupt(ctx context.Context) (string, error) {
-	if err := c.rollingRestart(ctx, "log.scrub.interval.ms=1000"); err != nil {
+	if err := c.rollingRestart(ctx, c.Binary, "log.scrub.interval.ms=1000"); err != nil {
 		return "", err
 	}
 	flips, err := c.chooseFlips()

@@ -5,7 +5,7 @@
 //
 // The steps run in this order, and each fails unless it had its effect:
 //
-//	upgrade       restart three nodes of the release --from with this build, one at a time
+//	upgrade       roll three nodes of the release --from through each later one to this build
 //	finalize      raise the cluster version
 //	replace       SIGKILL each node in turn, empty its disk, start it and wait only for /readyz
 //	grow          join two nodes, and wait until they hold their share of the replicas
@@ -41,24 +41,27 @@ import (
 
 // config holds the flags.
 type config struct {
-	steps            []string
-	rate             int
-	preloadMiB       int
-	catchUpMiB       int
-	baseline         time.Duration
-	checkTiming      bool
-	kcat             bool
-	binary, released string
-	from             release
+	steps       []string
+	rate        int
+	preloadMiB  int
+	catchUpMiB  int
+	baseline    time.Duration
+	checkTiming bool
+	kcat        bool
+	binary      string
+	from        release
 }
 
 // release is a release that the step upgrade can start from.
 type release struct {
-	commit         string
-	clusterVersion int16 // of a cluster that it creates
+	commits        []string // of this release and of each later one
+	clusterVersion int16    // of a cluster that it creates
 }
 
-var releases = map[string]release{"0.1.0": {brokerproc.FirstRelease, 1}, "0.2.0": {brokerproc.SecondRelease, 2}}
+var releases = map[string]release{
+	"0.1.0": {[]string{brokerproc.FirstRelease, brokerproc.SecondRelease}, 1},
+	"0.2.0": {[]string{brokerproc.SecondRelease}, 2},
+}
 
 func (cfg config) has(step string) bool { return slices.Contains(cfg.steps, step) }
 
@@ -78,7 +81,6 @@ func parseFlags(args []string) (config, error) {
 	flags.BoolVar(&cfg.kcat, "kcat", true, "also produce with kcat, which must be installed")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build it)")
 	from := flags.String("from", "0.1.0", "release to upgrade from: 0.1.0 or 0.2.0")
-	flags.StringVar(&cfg.released, "released", "", "binary of that release (default: build it from the git history)")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
@@ -90,7 +92,7 @@ func parseFlags(args []string) (config, error) {
 	}
 	moves := slices.ContainsFunc(steps, func(s step) bool { return s.moves && cfg.has(s.name) })
 	switch {
-	case cfg.from == release{}:
+	case cfg.from.commits == nil:
 		return cfg, fmt.Errorf("--from: %q is not a release", *from)
 	case cfg.has("finalize") && !cfg.has("upgrade"):
 		return cfg, errors.New("--steps: finalize needs upgrade")

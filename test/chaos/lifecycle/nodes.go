@@ -65,13 +65,13 @@ func (c *lifecycle) awaitReady(ctx context.Context, nodes ...int) error {
 	return nil
 }
 
-// rollingRestart restarts each node with this build, once the one before is in sync again.
-func (c *lifecycle) rollingRestart(ctx context.Context, settings ...string) error {
+// rollingRestart restarts each node with a binary, once the one before is in sync again.
+func (c *lifecycle) rollingRestart(ctx context.Context, binary string, settings ...string) error {
 	for _, node := range slices.Sorted(slices.Values(c.members)) {
 		if err := c.stop(ctx, node); err != nil {
 			return err
 		}
-		if err := c.start(node, c.Binary, settings...); err != nil {
+		if err := c.start(node, binary, settings...); err != nil {
 			return err
 		}
 		if err := c.awaitReady(ctx, node); err != nil {

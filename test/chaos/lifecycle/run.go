@@ -30,6 +30,7 @@ const (
 type lifecycle struct {
 	*harness.Harness
 	cfg       config
+	binaries  []string // the releases to upgrade through, and then this build
 	nodes     *brokerproc.Cluster
 	members   []int // the nodes that must be running
 	groups    []*group
@@ -75,10 +76,17 @@ func (c *lifecycle) findPrograms(ctx context.Context, dir string) (err error) {
 	if c.Binary, err = runner.Binary(ctx, c.cfg.binary, dir); err != nil {
 		return err
 	}
-	if c.cfg.has("upgrade") && c.cfg.released == "" {
-		c.cfg.released, err = brokerproc.BuildCommit(ctx, c.cfg.from.commit, filepath.Join(dir, "released"))
+	if c.cfg.has("upgrade") {
+		for _, commit := range c.cfg.from.commits {
+			binary, err := brokerproc.BuildCommit(ctx, commit, filepath.Join(dir, commit))
+			if err != nil {
+				return err
+			}
+			c.binaries = append(c.binaries, binary)
+		}
 	}
-	return err
+	c.binaries = append(c.binaries, c.Binary)
+	return nil
 }
 
 // timed runs a step within stepTimeout, and prints its result.
@@ -97,12 +105,8 @@ func (c *lifecycle) timed(ctx context.Context, name string, take func(*lifecycle
 
 // prepare starts the founders, and creates and fills the topic.
 func (c *lifecycle) prepare(ctx context.Context) (string, error) {
-	binary := c.Binary
-	if c.cfg.has("upgrade") {
-		binary = c.cfg.released
-	}
 	for node := range founders {
-		if err := c.start(node, binary); err != nil {
+		if err := c.start(node, c.binaries[0]); err != nil {
 			return "", err
 		}
 	}

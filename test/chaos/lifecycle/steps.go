@@ -46,8 +46,10 @@ func (c *lifecycle) upgrade(ctx context.Context) (string, error) {
 	if err := c.awaitGroups(ctx); err != nil {
 		return "", err
 	}
-	if err := c.rollingRestart(ctx); err != nil {
-		return "", err
+	for _, binary := range c.binaries[1:] {
+		if err := c.rollingRestart(ctx, binary); err != nil {
+			return "", err
+		}
 	}
 	version := c.cfg.from.clusterVersion
 	return fmt.Sprint("all nodes run this build, at cluster version ", version), c.checkVersion(ctx, version)
