@@ -24,7 +24,7 @@
 // plaintext by the first byte, and confirms the dialer's certificate by sending the magic.
 //
 // The set of peers changes (peerset.go), and this node may hear of a change from the peer itself
-// before its metadata shows it. Moved peers are found through seeds (seeds.go).
+// before its metadata shows it. Moved peers are found through seeds (see probeSeed).
 //
 // A frame is a 20-byte prefix, a head and a payload (frame.go). One CRC-32C covers the prefix and
 // head, and another the payload. The payload (entry data, a snapshot chunk or a call body) is
@@ -34,11 +34,11 @@
 //
 //  1. A peer is admitted only if it belongs to this cluster, meant to dial this node, was not
 //     removed, and has the newest known disk of its node or a newer one (introduction.go). That disk
-//     must not have gone back to an older state (sequence.go). A rejected process is sent the
+//     must not have gone back to an older state (see Sequence). A rejected process is sent the
 //     reason, and both sides log it once a minute. Only an acceptor that has passed the dialer's
 //     check can stop the dialer, and no dialer can stop an acceptor.
 //  2. Messages on one connection are delivered in order, and so are a Raft group's MsgApps, except
-//     that catch-up traffic can be overtaken (bulk.go).
+//     that catch-up traffic can be overtaken (see SendBulk).
 //  3. All connections attached to a peer belong to one of its processes. Down is called once per
 //     process, when its last connection has closed and its last message was delivered; only then is
 //     a later process attached. A second concurrent process is fenced (standing.Fence).
@@ -59,7 +59,7 @@
 // coalesces heartbeats into one frame, adds one chunk of any snapshot in flight, and issues one
 // writev (outbox.go). The peer's reader verifies and decodes each frame and calls Handler.Message
 // with entries that alias the frame's buffer (inbox.go). A small message for an idle connection
-// skips the queue and the writer (direct.go).
+// skips the queue and the writer (see writeDirectly).
 //
 // Failure detection: a killed process's connections close within milliseconds. A frozen or
 // partitioned one is detected by pings every 200 ms: after 3 s of silence on a control connection,
@@ -67,5 +67,5 @@
 // so that its own stall is not mistaken for a peer's failure. A data connection can stall
 // alone, as when a path loses large packets. Its acceptor therefore reports every second how many
 // bytes have arrived, and the dialer replaces it after 5 s without progress (receipt.go). The Raft
-// messages of a peer whose pings are more than 3 s late are discarded on arrival (lag.go).
+// messages of a peer whose pings are more than 3 s late are discarded on arrival (see checkLag).
 package transport

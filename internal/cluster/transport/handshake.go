@@ -8,7 +8,7 @@ import (
 	"net"
 )
 
-// anyNode is the addressee of a hello that only asks which node listens (seeds.go).
+// anyNode is the addressee of a hello that only asks which node listens (see probeSeed).
 const anyNode NodeID = 0
 
 // channel distinguishes the two connections that a node dials to each peer.

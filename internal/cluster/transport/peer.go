@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
 const (
@@ -47,7 +45,7 @@ type peer struct {
 	out [channels]atomic.Pointer[connection]
 
 	receivingUntil atomic.Int64 // tick at which Receiving stops being true
-	late           atomic.Bool  // its Raft messages are discarded (lag.go)
+	late           atomic.Bool  // its Raft messages are discarded (see checkLag)
 	slowPings      atomic.Int64 // in a row; see Transport.SlowLinks
 
 	tlsMismatch atomic.Pointer[TLSError] // of the last dial
@@ -258,133 +256,4 @@ func (p *peer) connected() bool {
 		}
 	}
 	return true
-}
-
-// keepDialing keeps one of the two dialed connections open until the peer is forgotten or the
-// transport stops.
-func (p *peer) keepDialing(ch channel) {
-	for wait, attempt := backoffMin, 0; ; wait = min(2*wait, backoffMax) {
-		attempt++
-		if !p.known.Load().Removed && p.connect(ch, p.addressFor(attempt-1)) {
-			wait, attempt = backoffMin, 0
-		}
-		timer := time.NewTimer(wait)
-		select {
-		case <-timer.C:
-		case <-p.retries[ch]:
-			wait = backoffMin
-		case <-p.ctx.Done():
-			timer.Stop()
-			return
-		}
-		timer.Stop()
-	}
-}
-
-// connect dials a connection and serves it until it closes. It reports whether it was attached.
-func (p *peer) connect(ch channel, address string) bool {
-	began := p.t.ticks.Load()
-	c, err := p.dial(ch, address)
-	mismatch, _ := errors.AsType[*TLSError](err)
-	p.tlsMismatch.Store(mismatch)
-	p.recordAnswer(ch, address, err, p.t.ticks.Load()-began)
-	if err != nil {
-		if p.ctx.Err() == nil {
-			p.logDialFailure(address, err)
-		}
-		return false
-	}
-	if rej := p.attach(c); rej != nil {
-		c.close(rej) // the peer gets the rejection on the next dial
-		return false
-	}
-	c.run()
-	return true
-}
-
-// logDialFailure logs a failed dial, unless it was a retriable rejection.
-func (p *peer) logDialFailure(address string, err error) {
-	var r *rejection
-	switch _, mismatch := errors.AsType[*TLSError](err); {
-	case mismatch:
-		p.t.log.warn("peer TLS settings do not match; retrying", "peer", p.id, "address", address, "reason", err)
-	case !errors.As(err, &r):
-		p.t.log.info("failed to connect to peer; retrying", "peer", p.id, "address", address, "error", cause(err))
-	case r.code == rejectFenced:
-		p.t.log.fail("fenced a duplicate peer process", "peer", p.id, "address", address, "reason", r.text)
-	case r.code != rejectRetry && r.code != rejectBlank:
-		p.t.log.warn("peer handshake rejected; retrying",
-			"peer", p.id, "address", address, "reason", r.text)
-	}
-}
-
-// cause strips addresses from a network error. Ports change on each attempt and would defeat log
-// rate limiting.
-func cause(err error) error {
-	if op := (*net.OpError)(nil); errors.As(err, &op) {
-		return op.Err
-	}
-	return err
-}
-
-// dial opens a connection and runs the handshake.
-func (p *peer) dial(ch channel, address string) (*connection, error) {
-	ctx, cancel := context.WithTimeout(p.ctx, handshakeTimeout)
-	defer cancel()
-	nc, err := p.t.config.Dial(ctx, address)
-	if err != nil {
-		return nil, err
-	}
-	free := context.AfterFunc(ctx, func() { nc.Close() })
-	c, err := p.handshake(nc, ch)
-	if _, reported := errors.AsType[*rejection](err); !free() && !reported {
-		err = errHandshakeTimeout
-	}
-	if err != nil {
-		nc.Close()
-		return nil, err
-	}
-	c.dialedAddress = address
-	return c, nil
-}
-
-// handshake runs the dialer's side of the handshake.
-func (p *peer) handshake(nc net.Conn, ch channel) (*connection, error) {
-	began := p.moment()
-	in := newFrameReader(rawsock.NewReader(nc), readAhead)
-	a, err := p.t.greet(nc, in, ch, p.id)
-	if err != nil {
-		return nil, err
-	}
-	rej := p.t.validateAccept(a, p.id)
-	if rej == nil {
-		rej = p.lockAndCheck(a.remote(), began.generation)
-	}
-	if rej != nil {
-		_ = reject(nc, rej.asOpinion())
-		return nil, rej
-	}
-	if err := p.begin(nc, in); err != nil {
-		return nil, err
-	}
-	return newConnection(p, nc, in, ch, true, a.remote(), began), nil
-}
-
-// begin sends begin and waits for the acceptor to attach the connection.
-func (p *peer) begin(nc net.Conn, in *frameReader) error {
-	if err := writeFrame(nc, kindBegin, nil, nil); err != nil {
-		return err
-	}
-	in.expect = kindSet(kindBegin, kindReject)
-	f, err := in.next()
-	if err != nil || f.kind == kindBegin {
-		return err
-	}
-	// This is the only place where a verdict counts: the acceptor is at the peer's address, and has
-	// passed this node's own check.
-	r := parseRejection(f.head)
-	if r.expulsion() != nil {
-		p.t.expel(p.id, r)
-	}
-	return r
 }
