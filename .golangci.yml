@@ -55,7 +55,7 @@ linters:
         randomness:
           files:
             - "**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,offline,backup,server,httpserver}/**"
-            - "**/internal/cli/*.go"
+            - "**/internal/cli/{clientconfig,clustercmd,consume,group,produce,topic}/*.go"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
           deny:
@@ -124,7 +124,7 @@ linters:
       - { path: _test\.go, linters: [funlen], text: 'too long \((\d\d|100) >' }
       - { path: _test\.go, linters: [revive], text: 'file length is ([5-7]\d\d|800) lines' }
       # Real clocks and global loggers belong to the outermost shell and to tests.
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools/(verify|bench|localcluster)|broker|cli/command))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools/(verify|bench|localcluster)|broker|cli/cmdutil))/'
         linters: [forbidigo]
         text: comes in through the constructor
       - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools|broker|cli|server|httpserver|adminclient|security/(audit|oauth)|consumergroup/coordinator|cluster/(admin|bootstrap|cleanerpool|metaclient|node|producerids|transport)))/'

@@ -11,7 +11,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -20,10 +19,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/cli"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -97,11 +95,25 @@ func fingerprint(t *testing.T, dir string) [sha256.Size]byte {
 	return [sha256.Size]byte(sum.Sum(nil))
 }
 
+// checkedData is a part of the output of check-data --json.
+type checkedData struct {
+	Sound      bool
+	Partitions []struct {
+		Sound, Opens bool
+		End          int64                   `json:"end_offset"`
+		Corruption   []struct{ File string } `json:"damage"`
+		Lost         *struct {
+			From    int64 `json:"first_offset"`
+			Records int64 `json:"records_at_least"`
+		} `json:"would_be_lost"`
+	}
+}
+
 func TestCheckDataReportsCorruptionWithoutWriting(t *testing.T) {
 	dir, _ := newDataDir(t)
 	before := fingerprint(t, dir)
 	var out bytes.Buffer
-	if err := checkData(cli.Env{Out: &out}, dir, false); err != nil {
+	if err := runIn(t.Context(), cmdutil.Env{Out: &out}, "check-data", dir); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"payments/0: sound\n    offsets 0 to 3; ", "payments/1: sound\n    no records, the next offset is 0; "} {
@@ -116,8 +128,8 @@ func TestCheckDataReportsCorruptionWithoutWriting(t *testing.T) {
 	file := corruptRecord(t, dir, "the record 2")
 	before = fingerprint(t, dir)
 	out.Reset()
-	err := checkData(cli.Env{Out: &out}, dir, false)
-	if code := exitCode(failed(err)); code != exitCorrupt || !strings.Contains(fmt.Sprint(err), "1 of 2 partitions") {
+	err := runIn(t.Context(), cmdutil.Env{Out: &out}, "check-data", dir)
+	if code := exitCode(err); code != exitCorrupt || !strings.Contains(fmt.Sprint(err), "1 of 2 partitions") {
 		t.Errorf("with corruption: exit code = %d, error = %v", code, err)
 	}
 	for _, want := range []string{
@@ -129,15 +141,16 @@ func TestCheckDataReportsCorruptionWithoutWriting(t *testing.T) {
 		}
 	}
 	out.Reset()
-	if err := checkData(cli.Env{Out: &out}, dir, true); !errors.Is(err, datadir.ErrCorrupt) {
+	if err := runIn(t.Context(), cmdutil.Env{Out: &out}, "check-data --json", dir); !errors.Is(err, datadir.ErrCorrupt) {
 		t.Errorf("with corruption and --json: error = %v", err)
 	}
-	var c checkReport
+	const lost = `"would_be_lost":{"first_offset":2,"records_at_least":2,"ranges":[{"first_offset":2,"records":2,"to_end":true}],"new_begin_offset":0,"new_end_offset":2}`
+	var c checkedData
 	if err := json.Unmarshal(out.Bytes(), &c); err != nil {
 		t.Fatal(err)
 	}
 	if len(c.Partitions) != 2 || c.Sound || c.Partitions[0].Sound || !c.Partitions[1].Sound ||
-		!reflect.DeepEqual(c.Partitions[0].Lost, &lossReport{2, 2, []lostRange{{2, 2, true}}, nil, 0, 2, nil}) || c.Partitions[0].Corruption[0].File != file {
+		c.Partitions[1].Lost != nil || !strings.Contains(out.String(), lost) || c.Partitions[0].Corruption[0].File != file {
 		t.Errorf("output = %s", out.String())
 	}
 	if fingerprint(t, dir) != before {
@@ -148,7 +161,7 @@ func TestCheckDataReportsCorruptionWithoutWriting(t *testing.T) {
 func TestCheckDataRejectsMissingOrLockedDirectory(t *testing.T) {
 	nothing := t.TempDir()
 	for _, dir := range []string{nothing, filepath.Join(nothing, "missing")} {
-		if err := checkData(cli.Env{Out: io.Discard}, dir, false); err == nil || exitCode(failed(err)) != exitFailure {
+		if err := runIn(t.Context(), cmdutil.Env{Out: io.Discard}, "check-data", dir); err == nil || exitCode(err) != exitFailure {
 			t.Errorf("%s: %v", dir, err)
 		}
 	}
@@ -160,10 +173,10 @@ func TestCheckDataRejectsMissingOrLockedDirectory(t *testing.T) {
 		if _, err := c.CreateTopic("payments", 1); err != nil { // waits until the broker is ready
 			t.Fatal(err)
 		}
-		if err := checkData(cli.Env{Out: io.Discard}, dir, false); exitCode(failed(err)) != exitInUse {
+		if err := runIn(t.Context(), cmdutil.Env{Out: io.Discard}, "check-data", dir); exitCode(err) != exitInUse {
 			t.Errorf("directory in use: error = %v", err)
 		}
-		if err := acceptLoss(cli.Env{}, dir, "payments/0", "lose", false); exitCode(failed(err)) != exitInUse {
+		if err := runIn(t.Context(), cmdutil.Env{}, "accept-loss", dir, "payments/0", "--confirm", "lose"); exitCode(err) != exitInUse {
 			t.Errorf("directory in use: error = %v", err)
 		}
 	})
@@ -173,13 +186,13 @@ func TestCorruptMetadataIsReportedAndNotRepairable(t *testing.T) {
 	dir, _ := newDataDir(t)
 	file := corruptRecord(t, filepath.Join(dir, "groups", "0000000000000000"), "payments")
 	var out bytes.Buffer
-	if err := checkData(cli.Env{Out: &out}, dir, false); exitCode(failed(err)) != exitCorrupt {
+	if err := runIn(t.Context(), cmdutil.Env{Out: &out}, "check-data", dir); exitCode(err) != exitCorrupt {
 		t.Errorf("%v", err)
 	}
 	if !strings.Contains(out.String(), "CORRUPT, no broker can start: ") || !strings.Contains(out.String(), file) {
 		t.Errorf("output:\n%s", out.String())
 	}
-	if err := acceptLoss(cli.Env{Out: &out}, dir, "payments/0", "lose payments/0 from 0", false); exitCode(failed(err)) != exitCorrupt {
+	if err := runIn(t.Context(), cmdutil.Env{Out: &out}, "accept-loss", dir, "payments/0", "--confirm", "lose payments/0 from 0"); exitCode(err) != exitCorrupt {
 		t.Errorf("accept-loss: %v", err)
 	}
 }
@@ -210,16 +223,16 @@ func TestCheckDataNeverAdvisesRestoringOneClusterNode(t *testing.T) {
 	dir := members[0].o.data
 	corruptRecord(t, dir, "the first record")
 	var out bytes.Buffer
-	if err := checkData(cli.Env{Out: &out}, dir, false); !errors.Is(err, datadir.ErrCorrupt) || !strings.Contains(out.String(), restoreWarning) {
+	if err := runIn(t.Context(), cmdutil.Env{Out: &out}, "check-data", dir); !errors.Is(err, datadir.ErrCorrupt) || !strings.Contains(out.String(), "never restore only one node of a cluster from a backup") {
 		t.Errorf("error = %v, output:\n%s", err, &out)
 	}
-	for _, text := range []string{out.String(), fmt.Sprint(acceptLoss(cli.Env{}, dir, "payments/0", "lose", false))} {
+	for _, text := range []string{out.String(), fmt.Sprint(runIn(t.Context(), cmdutil.Env{}, "accept-loss", dir, "payments/0", "--confirm", "lose"))} {
 		if !strings.Contains(text, "it repairs the replica from the others") || strings.Contains(text, "restore a backup") || strings.Contains(text, "has not been created yet") {
 			t.Errorf("output:\n%s", text)
 		}
 	}
 	corruptRecord(t, filepath.Join(dir, "groups", "0000000000000000"), "payments")
-	for _, err := range []error{checkData(cli.Env{Out: &out}, dir, false), acceptLoss(cli.Env{}, dir, "payments/0", "lose", false)} {
+	for _, err := range []error{runIn(t.Context(), cmdutil.Env{Out: &out}, "check-data", dir), runIn(t.Context(), cmdutil.Env{}, "accept-loss", dir, "payments/0", "--confirm", "lose")} {
 		if !errors.Is(err, datadir.ErrCorrupt) || !strings.Contains(err.Error(), "patches corrupt metadata from the other nodes") {
 			t.Errorf("with corrupt metadata: error = %v, want the advice to start the node", err)
 		}
@@ -245,8 +258,8 @@ func TestAcceptLossTruncatesOnlyAfterConfirmation(t *testing.T) {
 		{"no such topic", "orders/0", "lose orders/0 from 0", "", false, "partition orders/0 not found"},
 	} {
 		var out bytes.Buffer
-		err := acceptLoss(cli.Env{In: strings.NewReader(c.typed), InTerminal: c.terminal, Out: &out, Prompt: &out}, dir, c.name, c.confirm, false)
-		if code := exitCode(failed(err)); code != exitFailure || !strings.Contains(fmt.Sprint(err), c.want) {
+		err := runIn(t.Context(), cmdutil.Env{In: strings.NewReader(c.typed), InTerminal: c.terminal, Out: &out, Prompt: &out}, "accept-loss", dir, c.name, "--confirm", c.confirm)
+		if code := exitCode(err); code != exitFailure || !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: exit code = %d, error = %v, want %q", c.what, code, err, c.want)
 		}
 		if fingerprint(t, dir) != before {
@@ -254,14 +267,14 @@ func TestAcceptLossTruncatesOnlyAfterConfirmation(t *testing.T) {
 		}
 	}
 	var out bytes.Buffer
-	if err := acceptLoss(cli.Env{In: strings.NewReader(words + "\n"), InTerminal: true, Out: &out, Prompt: &out}, dir, "payments/0", "", false); err != nil {
+	if err := runIn(t.Context(), cmdutil.Env{In: strings.NewReader(words + "\n"), InTerminal: true, Out: &out, Prompt: &out}, "accept-loss", dir, "payments/0"); err != nil {
 		t.Fatal(err)
 	}
 	if !strings.Contains(out.String(), "would lose: offset 2 to the end of the log (at least 2 records)\n") ||
 		!strings.HasSuffix(out.String(), "payments/0 is repaired; lost: offset 2 to the end of the log (at least 2 records)\n") {
 		t.Errorf("output:\n%s", out.String())
 	}
-	if err := checkData(cli.Env{Out: io.Discard}, dir, false); err != nil {
+	if err := runIn(t.Context(), cmdutil.Env{Out: io.Discard}, "check-data", dir); err != nil {
 		t.Errorf("check-data after accept-loss: %v", err)
 	}
 	withBroker(t, dir, func(c *rawclient.Client, _ string) {
@@ -312,21 +325,25 @@ func TestAcceptLossInOldSegmentKeepsNewerRecords(t *testing.T) {
 	}, segmentBytes)
 	corruptRecord(t, dir, "the record 1. ")
 	var out bytes.Buffer
-	if err := checkData(cli.Env{Out: &out}, dir, false); exitCode(failed(err)) != exitCorrupt {
+	if err := runIn(t.Context(), cmdutil.Env{Out: &out}, "check-data", dir); exitCode(err) != exitCorrupt {
 		t.Errorf("%v", err)
 	}
-	c, err := inspect(cli.Env{}, dir)
-	if err != nil {
+	var report bytes.Buffer
+	if err := runIn(t.Context(), cmdutil.Env{Out: &report}, "check-data --json", dir); exitCode(err) != exitCorrupt {
+		t.Errorf("with --json: %v", err)
+	}
+	var c checkedData
+	if err := json.Unmarshal(report.Bytes(), &c); err != nil {
 		t.Fatal(err)
 	}
 	p := c.Partitions[0]
 	if !p.Opens || p.Sound || p.End != records || p.Lost == nil || p.Lost.Records >= records/2 || !strings.Contains(out.String(), "can be opened, but") {
 		t.Fatalf("output:\n%s", out.String())
 	}
-	if err := acceptLoss(cli.Env{Out: &out}, dir, "payments/0", fmt.Sprintf("lose payments/0 from %d", p.Lost.From), false); err != nil {
+	if err := runIn(t.Context(), cmdutil.Env{Out: &out}, "accept-loss", dir, "payments/0", "--confirm", fmt.Sprintf("lose payments/0 from %d", p.Lost.From)); err != nil {
 		t.Fatal(err)
 	}
-	if err := checkData(cli.Env{Out: &out}, dir, false); err != nil {
+	if err := runIn(t.Context(), cmdutil.Env{Out: &out}, "check-data", dir); err != nil {
 		t.Errorf("check-data after accept-loss: %v\n%s", err, out.String())
 	}
 	withBroker(t, dir, func(c *rawclient.Client, _ string) {
@@ -341,51 +358,4 @@ func TestAcceptLossInOldSegmentKeepsNewerRecords(t *testing.T) {
 			t.Errorf("next batch: code = %d, offset = %d", a.Code, a.Base)
 		}
 	}, segmentBytes)
-}
-
-func TestCheckDataProgressReachesTotal(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "data")
-	withBroker(t, dir, func(c *rawclient.Client, _ string) {
-		topic, err := c.CreateTopic("payments", 1)
-		if err != nil {
-			t.Fatal(err)
-		}
-		produceOne(t, c, topic, producerID, 0, strings.Repeat("x", 100_000))
-	})
-	dirEnv, err := offlineEnv()
-	if err != nil {
-		t.Fatal(err)
-	}
-	files := newProgressFS(dirEnv.FS, dir)
-	dirEnv.FS = files
-	if got := files.progress(time.Second); got != "0 bytes, 0 bytes/s" {
-		t.Errorf("progress before the check = %s", got)
-	}
-	if _, err := offline.Inspect(dirEnv, dir); err != nil {
-		t.Fatal(err)
-	}
-	if got := files.progress(time.Second); files.read != files.total || files.total < 100_000 || !strings.HasSuffix(got, ", 100 %, 0 s left") {
-		t.Errorf("progress after the check = %s, %d of %d bytes", got, files.read, files.total)
-	}
-}
-
-func TestParsePartition(t *testing.T) {
-	if topic, partition, err := parsePartition("a.b-c/12"); err != nil || topic != "a.b-c" || partition != 12 {
-		t.Errorf("%s, %d, %v", topic, partition, err)
-	}
-	for _, text := range []string{"", "a", "a/", "/0", "a/-1", "a/x", "a/0/0", "a/2147483648"} {
-		if topic, partition, err := parsePartition(text); err == nil {
-			t.Errorf("parsePartition(%q) = %s/%d, want an error", text, topic, partition)
-		}
-	}
-}
-
-func TestShellQuote(t *testing.T) {
-	for name, want := range map[string]string{
-		"billing.v-2": "billing.v-2", "": "''", "a b;$(c)": "'a b;$(c)'", "it's": `'it'\''s'`, "\x1b[\n": `$'\x1b\x5b\x0a'`, "\xff": `$'\xff'`,
-	} {
-		if got := shellQuote(name); got != want {
-			t.Errorf("shellQuote(%q) = %s, want %s", name, got, want)
-		}
-	}
 }

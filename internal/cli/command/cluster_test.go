@@ -14,9 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
-	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -24,7 +23,7 @@ import (
 
 // member is one broker of an in-process cluster.
 type member struct {
-	o     serveOptions
+	o     serveFlags
 	stop  context.CancelFunc
 	ended chan error
 }
@@ -32,7 +31,7 @@ type member struct {
 func (m *member) start(t *testing.T) {
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	m.stop, m.ended = stop, make(chan error, 1)
-	go func() { m.ended <- serve(ctx, m.o) }()
+	go func() { m.ended <- runServe(ctx, m.o) }()
 }
 
 func (m *member) shutdown(t *testing.T) {
@@ -53,18 +52,11 @@ func startCluster(t *testing.T) []*member {
 			t.Fatal(err)
 		}
 	}
-	settings, err := settings.ParseMap([]string{"disk.reserve.bytes=4096", "min.insync.replicas=2"})
-	if err != nil {
-		t.Fatal(err)
-	}
 	var members []*member
 	for i := range 3 {
-		peers, err := peerOptions{listen: addresses[3+i], founders: addresses[3:6]}.validate(true, (&config.Config{}).Source)
-		if err != nil {
-			t.Fatal(err)
-		}
-		m := &member{o: serveOptions{
-			data: filepath.Join(t.TempDir(), "data"), listen: addresses[i], http: addresses[6+i], rack: fmt.Sprint("r", i), peers: peers, settings: settings,
+		m := &member{o: serveFlags{
+			data: filepath.Join(t.TempDir(), "data"), listen: addresses[i], http: addresses[6+i], rack: fmt.Sprint("r", i),
+			peers: peerFlags(addresses[3+i], addresses[3:6]...), settings: []string{"disk.reserve.bytes=4096", "min.insync.replicas=2"},
 		}}
 		m.start(t)
 		members = append(members, m)
@@ -324,21 +316,55 @@ func TestWaitingFounderStopsAndAcceptsCorrectedList(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := serveOptions{data: filepath.Join(t.TempDir(), "data"), listen: "127.0.0.1:0", http: "127.0.0.1:0"}
-	o.peers = peerOptions{listen: address, advertise: address, founders: []string{address, absent}}
+	o := serveFlags{data: filepath.Join(t.TempDir(), "data"), listen: "127.0.0.1:0", http: "127.0.0.1:0"}
+	o.peers = peerFlags(address, address, absent)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := serve(ctx, o); err != nil {
+	if err := runServe(ctx, o); err != nil {
 		t.Error(err)
 	}
-	o.peers = peerOptions{}
-	if err := failed(serve(t.Context(), o)); exitCode(err) != exitUsage || err == nil {
+	o.peers = nil
+	if err := runServe(t.Context(), o); exitCode(err) != exitUsage || err == nil {
 		t.Errorf("without founders: error = %v, want a usage error", err)
 	}
-	o.peers = peerOptions{listen: address, advertise: address, founders: []string{address}}
+	o.peers = peerFlags(address, address)
 	withBrokerOptions(t, o, func(c *rawclient.Client, _ string) {
 		if _, _, err := c.InitProducerID(); err != nil {
 			t.Errorf("with the corrected list: %v", err)
 		}
 	})
+}
+
+// A node without a quorum fails a pending request with REQUEST_TIMED_OUT when it stops.
+func TestStopWithoutQuorumTimesOutPendingRequest(t *testing.T) {
+	members := startCluster(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	_, admin := newClient(t, kgo.SeedBrokers(members[0].o.listen))
+	awaitMetadata(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
+	members[1].shutdown(t)
+	members[2].shutdown(t)
+	waiting, other := dial(t, members[0].o.listen, members[0].ended), dial(t, members[0].o.listen, members[0].ended)
+	create := kmsg.NewPtrCreateTopicsRequest()
+	create.Version, create.TimeoutMillis = 5, 60_000
+	topic := kmsg.NewCreateTopicsRequestTopic()
+	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = "t", 1, 3
+	create.Topics = append(create.Topics, topic)
+	if err := waiting.Send(create); err != nil {
+		t.Fatal(err)
+	}
+	for range 20 { // give the broker time to read the request
+		if _, err := other.Metadata(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	members[0].stop()
+	response, err := waiting.Receive()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if code := response.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode; code != kerr.RequestTimedOut.Code {
+		t.Errorf("pending request: code = %d, want REQUEST_TIMED_OUT", code)
+	}
+	members[0].shutdown(t)
 }

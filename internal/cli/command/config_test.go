@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cli/serve"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
@@ -26,7 +27,7 @@ func readDoc(t *testing.T, name string) string {
 // docs/configuration.md lists exactly the flags of serve, with their defaults.
 func TestConfigDocListsServeFlags(t *testing.T) {
 	document := readDoc(t, "configuration.md")
-	flags := serveCommand().Flags()
+	flags := serve.Command(serve.Process{}).Flags()
 	written := map[string]bool{}
 	for _, row := range regexp.MustCompile("(?m)^\\| `--([a-z-]+)(?: [A-Z:=.]+)?` \\| (.*?) \\|").FindAllStringSubmatch(document, -1) {
 		name, value := row[1], row[2]
@@ -112,7 +113,7 @@ func TestConfigDocMatchesSettingsTable(t *testing.T) {
 			t.Errorf("docs/settings.md has\n%s\nwant\n%s", table, want)
 		}
 	}
-	if help := serveCommand().Long; !strings.HasSuffix(help, settings.Help()) {
+	if help := serve.Command(serve.Process{}).Long; !strings.HasSuffix(help, settings.Help()) {
 		t.Error("serve --help does not list the settings")
 	}
 }
@@ -135,7 +136,7 @@ func TestCheckConfigPrintsSourcesAndStartsNothing(t *testing.T) {
 	t.Setenv("ONCEMQ_LOG_LEVEL", "warn")
 	show := func() (string, error) {
 		var out strings.Builder
-		cmd := serveCommand()
+		cmd := serve.Command(serve.Process{})
 		cmd.SilenceErrors, cmd.SilenceUsage = true, true
 		cmd.SetOut(&out)
 		cmd.SetArgs([]string{"--rack", "r1", "--check-config"})
@@ -155,5 +156,20 @@ func TestCheckConfigPrintsSourcesAndStartsNothing(t *testing.T) {
 	t.Setenv("ONCEMQ_HTTP", "nowhere")
 	if _, err := show(); exitCode(err) != exitUsage || !strings.HasPrefix(err.Error(), `ONCEMQ_HTTP: "nowhere" is not HOST:PORT`) {
 		t.Errorf("invalid address in the environment: error = %v", err)
+	}
+}
+
+func TestInvalidSetFlagIsUsageError(t *testing.T) {
+	for _, args := range [][]string{
+		{"--set", "num.partitions"}, {"--set", "num.partitions=0"}, {"--set", "no.such.setting=1"}, {"--set", "num.partitions=1", "--set", "num.partitions=1"},
+	} {
+		dir := t.TempDir() + "/data"
+		cmd := serve.Command(serve.Process{})
+		cmd.SilenceErrors, cmd.SilenceUsage = true, true
+		cmd.SetArgs(append([]string{"--data", dir, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"}, args...))
+		if err := cmd.ExecuteContext(t.Context()); exitCode(err) != exitUsage {
+			t.Errorf("%v: %v", args, err)
+		}
+		mustNotExist(t, dir)
 	}
 }

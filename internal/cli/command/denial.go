@@ -9,11 +9,9 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
-
-// securityKey is the context key of the *clientsecurity.Config with which a command connects.
-type securityKey struct{}
 
 // rights are what a command needs on each type of resource, as flags of `oncemq acl allow`.
 type rights struct{ topic, group, cluster string }
@@ -60,7 +58,7 @@ func withDenialAdvice(cmd *cobra.Command, err error) error {
 	if !clientsecurity.Denied(err) { // also of a command that has not started, and has no context
 		return err
 	}
-	security, connected := cmd.Context().Value(securityKey{}).(*clientsecurity.Config)
+	security, connected := cmdutil.SecurityOf(cmd)
 	if !connected || strings.Contains(err.Error(), "oncemq acl allow") {
 		return err
 	}

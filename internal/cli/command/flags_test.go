@@ -14,7 +14,7 @@ import (
 // and the exit code.
 func parseOnly(t *testing.T, args ...string) (cmd *cobra.Command, stderr string, code int) {
 	t.Helper()
-	root := rootCommand()
+	root := rootCommand(nil)
 	for _, c := range commandTree(root) {
 		c.Args, c.PreRunE = cobra.ArbitraryArgs, nil
 		c.RunE = func(c *cobra.Command, _ []string) error { cmd = c; return nil }
@@ -34,7 +34,7 @@ func commandTree(root *cobra.Command) []*cobra.Command {
 }
 
 func TestHelpShowsNoEmptyDefault(t *testing.T) {
-	for _, cmd := range commandTree(rootCommand()) {
+	for _, cmd := range commandTree(rootCommand(nil)) {
 		if usage := cmd.LocalFlags().FlagUsages(); strings.Contains(usage, "(default )") || strings.Contains(usage, "(default [])") {
 			t.Errorf("%s:\n%s", cmd.CommandPath(), usage)
 		}
@@ -45,7 +45,7 @@ func TestHelpShowsNoEmptyDefault(t *testing.T) {
 // another name.
 func TestNoRepeatedFlagIsDroppedSilently(t *testing.T) {
 	checked := 0
-	for _, cmd := range commandTree(rootCommand()) {
+	for _, cmd := range commandTree(rootCommand(nil)) {
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			name := strings.TrimPrefix(f.Usage, "same as --")
 			if f.Value.Type() != "alias" {
@@ -111,7 +111,7 @@ func TestUnknownFlagsGetSuggestions(t *testing.T) {
 }
 
 func TestSuggestedFlagsAndCommandsExist(t *testing.T) {
-	root := rootCommand()
+	root := rootCommand(nil)
 	for foreign, replacements := range foreignFlags {
 		for _, replacement := range replacements {
 			name := strings.Fields(replacement)[0][len("--"):]
@@ -126,5 +126,35 @@ func TestSuggestedFlagsAndCommandsExist(t *testing.T) {
 				t.Errorf("%s: %q is not a command: %s", action, line, stderr)
 			}
 		}
+	}
+}
+
+func TestEveryIntegerFlagIsDecimal(t *testing.T) {
+	checked := 0
+	for commands := []*cobra.Command{rootCommand(nil)}; len(commands) > 0; commands = commands[1:] {
+		cmd := commands[0]
+		commands = append(commands, cmd.Commands()...)
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			if !strings.Contains(f.Value.Type(), "int") {
+				return
+			}
+			checked++
+			for text, want := range map[string]string{"010": "10", "+0010": "10", "0_10": "10", "09": "9", "00": "0", "100": "100", "0x10": "16"} {
+				err := f.Value.Set(text)
+				// a list flag appends
+				values := strings.Split(strings.Trim(f.Value.String(), "[]"), ",")
+				if err != nil || values[len(values)-1] != want {
+					t.Errorf("%s --%s %s = %s (%v), want %s", cmd.CommandPath(), f.Name, text, f.Value, err, want)
+				}
+			}
+			for _, text := range []string{"ten", "1.0", "", "99999999999999999999"} {
+				if f.Value.Set(text) == nil {
+					t.Errorf("%s --%s accepts %q", cmd.CommandPath(), f.Name, text)
+				}
+			}
+		})
+	}
+	if checked == 0 {
+		t.Error("found no integer flag")
 	}
 }

@@ -1,15 +1,27 @@
 package command
 
 import (
+	"context"
 	"os"
+	"strings"
 	"testing"
 
+	"go.uber.org/goleak"
+
 	"github.com/oncemq/oncemq/internal/broker/config"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
 // TestMain keeps the commands away from the developer's profiles.
 func TestMain(m *testing.M) {
 	_ = os.Setenv("XDG_CONFIG_HOME", os.DevNull)
 	_ = os.Unsetenv(config.ProfileEnv)
-	m.Run()
+	goleak.VerifyTestMain(m)
+}
+
+// runIn runs a command line in env. line is split at spaces, and each of more is one argument.
+func runIn(ctx context.Context, env cmdutil.Env, line string, more ...string) error {
+	root := rootCommand(nil)
+	root.SetArgs(append(strings.Fields(line), more...))
+	return root.ExecuteContext(cmdutil.WithEnv(ctx, env))
 }

@@ -42,7 +42,7 @@ func TestMetricsReflectTrafficAndMatchDoc(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	withBrokerOptions(t, serveOptions{data: t.TempDir(), http: httpAddr, pprof: true}, func(c *rawclient.Client, _ string) {
+	withBrokerOptions(t, serveFlags{data: t.TempDir(), http: httpAddr, pprof: true}, func(c *rawclient.Client, _ string) {
 		produceStoredDuplicateAndGap(t, c)
 		commitOffset(t, c)
 		_, text := get(t, "http://"+httpAddr+"/metrics")

@@ -14,7 +14,7 @@ import (
 func checkConfig(t *testing.T, args ...string) (stdout, stderr string, err error) {
 	t.Helper()
 	var out, log strings.Builder
-	root := rootCommand()
+	root := rootCommand(nil)
 	root.SetOut(&out)
 	root.SetErr(&log)
 	root.SetArgs(append([]string{"serve", "--check-config"}, args...))
@@ -75,7 +75,7 @@ func TestHomeIsExpandedInOtherCommands(t *testing.T) {
 		"check-data ~/missing", "accept-loss ~/missing t/0",
 		"produce t --file=~/missing -b " + unused, "topic list --command-config=~/missing -b " + unused,
 	} {
-		root := rootCommand()
+		root := rootCommand(nil)
 		root.SetArgs(strings.Fields(line))
 		if err := root.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), home+"/missing") {
 			t.Errorf("%s: error = %v, want one about %s/missing", line, err, home)

@@ -5,7 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/broker/config"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cli/serve"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 )
@@ -16,7 +17,7 @@ func TestBootstrapErrorsMapToExitCodes(t *testing.T) {
 		bootstrap.ErrFounders: exitUsage, bootstrap.ErrJoin: exitUsage, bootstrap.ErrEmptied: exitCorrupt, node.ErrRejected: exitCorrupt,
 		node.ErrSuperseded: exitInUse,
 	} {
-		if got := exitCode(failed(fmt.Errorf("open: %w", err))); got != want {
+		if got := exitCode(cmdutil.Failed(fmt.Errorf("open: %w", err))); got != want {
 			t.Errorf("%v: exit code = %d, want %d", err, got, want)
 		}
 	}
@@ -55,7 +56,7 @@ func TestInvalidPeerFlagsAreUsageErrors(t *testing.T) {
 		"--rack " + strings.Repeat("r", 256):                           "--rack: ",
 	} {
 		dir := t.TempDir() + "/data"
-		cmd := serveCommand()
+		cmd := serve.Command(serve.Process{})
 		cmd.SilenceErrors, cmd.SilenceUsage = true, true
 		cmd.SetArgs(append([]string{"--data", dir, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"}, strings.Split(flags, " ")...))
 		err := cmd.ExecuteContext(t.Context())
@@ -63,28 +64,5 @@ func TestInvalidPeerFlagsAreUsageErrors(t *testing.T) {
 			t.Errorf("%s: error = %v, want a usage error containing %q", flags, err, want)
 		}
 		mustNotExist(t, dir)
-	}
-}
-
-func TestPeerAdvertiseResolvesToFounderEntry(t *testing.T) {
-	three := []string{"a:9192", "[::1]:9192", "10.0.0.3:9192"}
-	for _, x := range []struct {
-		o    peerOptions
-		want string
-	}{
-		{peerOptions{}, ""},
-		{peerOptions{listen: "a:9192", founders: three}, "a:9192"},
-		{peerOptions{listen: "[::1]:9192", founders: three}, "[::1]:9192"},
-		{peerOptions{listen: ":9192", advertise: "10.0.0.3:9192", founders: three}, "10.0.0.3:9192"},
-		{peerOptions{listen: "d:9192", founders: three, join: three}, "d:9192"},
-		{peerOptions{listen: "127.0.0.1:9192,d:9192"}, "d:9192"},
-		// with port mapping
-		{peerOptions{listen: "0.0.0.0:1", advertise: "a:9192", founders: three}, "a:9192"},
-		{peerOptions{listen: "a:9192", founders: three[:1]}, "a:9192"},
-		{peerOptions{listen: "a:9192", founders: []string{"b:9192", " a:9192 "}}, "a:9192"},
-	} {
-		if o, err := x.o.validate(false, (&config.Config{}).Source); err != nil || o.advertise != x.want {
-			t.Errorf("%+v: %q, %v", x.o, o.advertise, err)
-		}
 	}
 }

@@ -2,40 +2,25 @@ package command
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"os"
-	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/broker/config"
-	"github.com/oncemq/oncemq/internal/cli"
+	"github.com/oncemq/oncemq/internal/cli/clientconfig"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/cli/profile"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
-
-// profileStore returns the user's profiles, where the XDG convention puts them.
-func profileStore() profile.Store {
-	base := os.Getenv("XDG_CONFIG_HOME")
-	if !filepath.IsAbs(base) {
-		home, err := os.UserHomeDir()
-		if err != nil {
-			return ""
-		}
-		base = filepath.Join(home, ".config")
-	}
-	return profile.Store(filepath.Join(base, "oncemq", "profiles"))
-}
-
-func completeProfiles(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-	names, _ := profileStore().Names()
-	return names, cobra.ShellCompDirectiveNoFileComp
-}
 
 func profileCommand() *cobra.Command {
 	cmd := &cobra.Command{
@@ -52,51 +37,57 @@ A command takes its connection from the first of:
 
 -b replaces the brokers of any of them. A profile is a client properties file that only you can
 read, in $XDG_CONFIG_HOME/oncemq/profiles or ~/.config/oncemq/profiles. You may edit it.`,
-		Args: rejectUnknownCommand,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(profileCreateCommand(), profileListCommand(), profileUseCommand(), profileDeleteCommand())
-	return cmd
+	return cmdutil.WithSubcommands(cmd, profileCreateCommand(), profileListCommand(), profileUseCommand(), profileDeleteCommand())
+}
+
+// createProfileOptions is the command line of `profile create`.
+type createProfileOptions struct {
+	name       string
+	properties map[string]string // with absolute paths
+	// check, if not nil, is the connection that Properties describe. It must work before they are saved.
+	check        *cmdutil.Brokers
+	replace, use bool
 }
 
 func profileCreateCommand() *cobra.Command {
-	var o cli.CreateProfileOptions
+	var o createProfileOptions
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Save a connection",
 		Long: `Save a connection from flags, from a client properties file, or from both. The profile holds a
 copy of the password, and the absolute paths of certificates and keys.
 
-` + clientHelp,
+` + cmdutil.ClientHelp,
 		Example: `  oncemq profile create dev -b localhost:9092
   oncemq profile create prod -b kafka.example.com:9094 --tls-ca ca.crt --user app --check --use
   oncemq profile create cloud --command-config client.properties`,
-		Args:              exactlyOne("profile name"),
+		Args:              cmdutil.ExactlyOne("profile name"),
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	readProperties := profileFlags(cmd)
 	check := cmd.Flags().Bool("check", false, "log in before saving; waits up to 30 s for brokers that are starting")
-	cmd.Flags().BoolVar(&o.Use, "use", false, "make it the current profile")
-	cmd.Flags().BoolVar(&o.Replace, "replace", false, "replace a profile of that name")
+	cmd.Flags().BoolVar(&o.use, "use", false, "make it the current profile")
+	cmd.Flags().BoolVar(&o.replace, "replace", false, "replace a profile of that name")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		o.Name = args[0]
-		if err := profile.CheckName(o.Name); err != nil {
+		o.name = args[0]
+		if err := profile.CheckName(o.name); err != nil {
 			return err
 		}
-		if o.Properties, err = readProperties(); err != nil {
+		if o.properties, err = readProperties(); err != nil {
 			return err
 		}
-		var brokers cli.Brokers
-		if brokers.Security, err = clientsecurity.Parse(o.Properties); err != nil {
+		var brokers cmdutil.Brokers
+		if brokers.Security, err = clientsecurity.Parse(o.properties); err != nil {
 			return err
 		}
-		if brokers.Addresses, err = producerconfig.ParseBrokerList(o.Properties["bootstrap.servers"], brokers.Security.Protocol()); err != nil {
+		if brokers.Addresses, err = producerconfig.ParseBrokerList(o.properties["bootstrap.servers"], brokers.Security.Protocol()); err != nil {
 			return fmt.Errorf("--bootstrap: %w", err)
 		}
 		if *check {
-			o.Check = &brokers
+			o.check = &brokers
 		}
-		return failed(cli.CreateProfile(cmd.Context(), environment(), profileStore(), o))
+		return cmdutil.Failed(createProfile(cmd.Context(), cmdutil.EnvOf(cmd), cmdutil.ProfileStore(), o))
 	}
 	return cmd
 }
@@ -107,7 +98,7 @@ func profileFlags(cmd *cobra.Command) (read func() (map[string]string, error)) {
 	flags := cmd.Flags()
 	bootstrap := flags.StringP("bootstrap", "b", "", "bootstrap brokers, `HOST:PORT[,...]`")
 	path := flags.StringP("command-config", "F", "", "copy the brokers and the security properties from `FILE`")
-	aliasFlag(cmd, "bootstrap", "bootstrap-server", "broker-list")
+	cmdutil.AliasFlag(cmd, "bootstrap", "bootstrap-server", "broker-list")
 	useTLS := flags.Bool("tls", false, "use TLS, and trust the system's CAs; implied by the other TLS flags")
 	files := map[string]*string{
 		"ssl.ca.location":          flags.String("tls-ca", "", "trust only the CA certificates in the PEM `FILE`"),
@@ -116,15 +107,15 @@ func profileFlags(cmd *cobra.Command) (read func() (map[string]string, error)) {
 	}
 	user := flags.String("user", "", "log in as `USER`, with a password")
 	mechanism := flags.String("mechanism", clientsecurity.SCRAMSHA512, "SASL `MECHANISM` of --user: SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN")
-	completeWord(cmd, "mechanism", clientsecurity.SCRAMSHA512, clientsecurity.SCRAMSHA256, clientsecurity.Plain)
-	readPassword := passwordFlag(cmd, false)
+	cmdutil.CompleteWord(cmd, "mechanism", clientsecurity.SCRAMSHA512, clientsecurity.SCRAMSHA256, clientsecurity.Plain)
+	readPassword := cmdutil.PasswordFlag(cmd, false)
 	return func() (_ map[string]string, err error) {
-		var file cli.ClientConfig
+		var file clientconfig.File
 		if flags.Changed("command-config") {
-			if file, err = parseFlag("--command-config", *path, readClientConfig); err != nil {
+			if file, err = cmdutil.ParseFlag("--command-config", *path, cmdutil.ReadClientConfig); err != nil {
 				return nil, err
 			}
-			printWarnings(cmd, file.Warnings)
+			cmdutil.PrintWarnings(cmd, file.Warnings)
 		}
 		p, protocol := file.ConnectionProperties(), file.Security.Protocol()
 		p["bootstrap.servers"] = cmp.Or(*bootstrap, strings.Join(file.Brokers, ","))
@@ -153,24 +144,54 @@ func profileFlags(cmd *cobra.Command) (read func() (map[string]string, error)) {
 			return nil, errors.New("--password-file and --mechanism require --user")
 		}
 		p["security.protocol"] = string(clientsecurity.ProtocolWith(protocol.UsesTLS() || *useTLS, protocol.UsesSASL() || *user != ""))
-		return p, makePathsAbsolute(p)
+		return p, cmdutil.MakePathsAbsolute(p)
 	}
 }
 
-// makePathsAbsolute lets a profile work in any directory.
-func makePathsAbsolute(properties map[string]string) (err error) {
-	for name, value := range properties {
-		if !clientsecurity.NamesFile(name, value) {
-			continue
-		}
-		if value, err = expandHome(value); err == nil {
-			properties[name], err = filepath.Abs(value)
-		}
-		if err != nil {
-			return err
+// createProfile saves a profile.
+func createProfile(ctx context.Context, env cmdutil.Env, store profile.Store, o createProfileOptions) error {
+	if o.check != nil {
+		if err := awaitLogin(ctx, env, *o.check); err != nil {
+			if refused, ok := errors.AsType[*cmdutil.RefusedError](err); ok {
+				refused.Hint = "this command sets TLS with --tls, --tls-ca, --tls-cert and --tls-key, and the login with --user, --password-file and --mechanism"
+			}
+			return fmt.Errorf("%w\nprofile %s was not saved", err, o.name)
 		}
 	}
-	return nil
+	if err := store.Write(o.name, o.properties, o.replace); err != nil {
+		return err
+	}
+	if !o.use {
+		return escape.Linef(env.Out, "saved profile %s in %s; select it with --profile %[1]s or `oncemq profile use %[1]s`", o.name, store.Path(o.name))
+	}
+	if err := store.Use(o.name); err != nil {
+		return err
+	}
+	return escape.Linef(env.Out, "saved profile %s in %s; it is now the current profile", o.name, store.Path(o.name))
+}
+
+// startupWait is how long awaitLogin waits for a cluster that is starting.
+const startupWait = 30 * time.Second
+
+// awaitLogin connects as any command would, but retries until a broker responds or refuses.
+func awaitLogin(ctx context.Context, env cmdutil.Env, brokers cmdutil.Brokers) error {
+	n, start := env.Reporter(), env.Now()
+	defer n.Watch(cmdutil.Waiting("waiting for a broker"))()
+	for {
+		c, err := cmdutil.ConnectToNodes(ctx, brokers, n)
+		if err == nil {
+			c.Close()
+			return nil
+		}
+		if _, refused := errors.AsType[*clientsecurity.Error](err); refused || env.Now().Sub(start) > startupWait {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return cmdutil.ErrInterrupted
+		case <-time.After(adminclient.RetryInterval):
+		}
+	}
 }
 
 func profileListCommand() *cobra.Command {
@@ -180,13 +201,58 @@ func profileListCommand() *cobra.Command {
 		Short:   "List the profiles",
 		Long:    "List the profiles, without their passwords.",
 		Example: `  oncemq profile list`,
-		Args:    noArguments,
+		Args:    cmdutil.NoArguments,
 	}
-	jsonFlag(cmd, &asJSON, jsonUsage)
-	cmd.RunE = func(*cobra.Command, []string) error {
-		return failed(cli.ListProfiles(environment(), profileStore(), readProfile, asJSON))
+	cmdutil.JSONFlag(cmd, &asJSON, cmdutil.JSONUsage)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		return cmdutil.Failed(listProfiles(cmdutil.EnvOf(cmd), cmdutil.ProfileStore(), asJSON))
 	}
 	return cmd
+}
+
+// profileSummary is what may be shown of a profile.
+type profileSummary struct {
+	Profile   string   `json:"profile"`
+	Current   bool     `json:"current"`
+	Brokers   []string `json:"brokers"`
+	Protocol  string   `json:"protocol,omitempty"`
+	Mechanism string   `json:"mechanism,omitempty"`
+	User      string   `json:"user,omitempty"`
+	Path      string   `json:"path"`
+	Error     string   `json:"error,omitempty"`
+}
+
+// listProfiles prints the profiles without their secrets.
+func listProfiles(env cmdutil.Env, store profile.Store, asJSON bool) error {
+	names, err := store.Names()
+	if err != nil {
+		return err
+	}
+	var list []profileSummary
+	t := cmdutil.NewTable("PROFILE", "CURRENT", "BROKERS", "PROTOCOL", "MECHANISM", "USER")
+	for _, name := range names {
+		p := profileSummary{Profile: name, Current: name == store.Current(), Brokers: append([]string{}, store.Brokers(name)...), Path: store.Path(name)}
+		if config, err := cmdutil.ReadProfile(name); err != nil {
+			p.Error = err.Error()
+			env.Reporter().Printf("warning: %v", err)
+		} else {
+			p.Protocol, p.User = string(config.Security.Protocol()), config.Security.User
+			if config.Security.SASL != nil {
+				p.Mechanism = config.Security.SASL.Name()
+			}
+		}
+		list = append(list, p)
+		t.Add(name, map[bool]string{true: "yes", false: "-"}[p.Current], cmp.Or(strings.Join(p.Brokers, ","), "-"),
+			cmp.Or(p.Protocol, "?"), cmp.Or(p.Mechanism, "-"), cmp.Or(p.User, "-"))
+	}
+	switch {
+	case asJSON:
+		return cmdutil.PrintJSON(env.Out, list...)
+	case len(list) == 0:
+		env.Reporter().Printf("no profiles; save one with `oncemq profile create NAME -b HOST:PORT`")
+		return nil
+	}
+	return t.Print(env.Out)
 }
 
 func profileUseCommand() *cobra.Command {
@@ -195,29 +261,29 @@ func profileUseCommand() *cobra.Command {
 		Short: "Select the profile for commands that name none",
 		Example: `  oncemq profile use prod
   oncemq profile use --none`,
-		ValidArgsFunction: firstArgOnly(completeProfiles),
+		ValidArgsFunction: cmdutil.FirstArgOnly(cmdutil.CompleteProfiles),
 	}
 	none := cmd.Flags().Bool("none", false, "use no profile")
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if *none {
-			return noArguments(cmd, args)
+			return cmdutil.NoArguments(cmd, args)
 		}
-		return exactlyOne("profile name")(cmd, args)
+		return cmdutil.ExactlyOne("profile name")(cmd, args)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		result := "no profile is current"
 		if *none {
-			err = profileStore().ClearCurrent()
+			err = cmdutil.ProfileStore().ClearCurrent()
 		} else {
-			result, err = "the current profile is "+args[0], profileStore().Use(args[0])
+			result, err = "the current profile is "+args[0], cmdutil.ProfileStore().Use(args[0])
 		}
 		if err != nil {
-			return failed(err)
+			return cmdutil.Failed(err)
 		}
 		if name := os.Getenv(config.ProfileEnv); name != "" {
-			printWarnings(cmd, []string{config.ProfileEnv + "=" + name + " takes precedence"})
+			cmdutil.PrintWarnings(cmd, []string{config.ProfileEnv + "=" + name + " takes precedence"})
 		}
-		return failed(escape.Linef(os.Stdout, "%s", result))
+		return cmdutil.Failed(escape.Linef(os.Stdout, "%s", result))
 	}
 	return cmd
 }
@@ -229,12 +295,27 @@ func profileDeleteCommand() *cobra.Command {
 		Short:             "Delete a profile",
 		Long:              "Delete a profile and the password in it. The user remains in the cluster.",
 		Example:           `  oncemq profile delete prod`,
-		Args:              exactlyOne("profile name"),
-		ValidArgsFunction: firstArgOnly(completeProfiles),
+		Args:              cmdutil.ExactlyOne("profile name"),
+		ValidArgsFunction: cmdutil.FirstArgOnly(cmdutil.CompleteProfiles),
 	}
-	yesFlag(cmd, &yes)
+	cmdutil.YesFlag(cmd, &yes)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return failed(cli.DeleteProfile(cmd.Context(), environment(), profileStore(), args[0], yes))
+		return cmdutil.Failed(deleteProfile(cmd.Context(), cmdutil.EnvOf(cmd), cmdutil.ProfileStore(), args[0], yes))
 	}
 	return cmd
+}
+
+// deleteProfile deletes a profile, after a confirmation unless yes is set.
+func deleteProfile(ctx context.Context, env cmdutil.Env, store profile.Store, name string, yes bool) error {
+	_, err := store.Read(name)
+	if err == nil && !yes {
+		err = env.Confirm(ctx, "Delete profile "+name+", which may have the only copy of its password?")
+	}
+	if err == nil {
+		err = store.Delete(name)
+	}
+	if err != nil {
+		return err
+	}
+	return escape.Linef(env.Out, "deleted profile %s", name)
 }

@@ -1,13 +1,18 @@
-// Package command defines the oncemq command line: subcommands, flags, help texts and exit codes.
+// Package command is the root of the oncemq command line. It assembles the commands, handles the
+// first signal, and turns an error into a message and an exit code. It also has `profile` and
+// `version`.
 //
-// It owns everything that is process-wide: signals, the standard streams, environment variables,
-// the file descriptor limit and the heap ballast. Package broker runs the server, and package cli
-// implements the client commands.
+// Every other family of commands has a package beside this one, in which a command's flags, help
+// and implementation share a file. The families do not import each other; what they share is in
+// package cmdutil. To add a command, write it in its family, and name the ACLs that it needs in
+// rightsOf. A new family also goes into rootCommand.
+//
+// The tests that run whole command lines are in this package, so that the families' tests need not
+// link a broker.
 package command
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -15,26 +20,19 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/oncemq/oncemq/internal/backup"
-	"github.com/oncemq/oncemq/internal/base/settings"
-	"github.com/oncemq/oncemq/internal/cli"
+	"github.com/oncemq/oncemq/internal/cli/access"
+	"github.com/oncemq/oncemq/internal/cli/backupcmd"
+	"github.com/oncemq/oncemq/internal/cli/clustercmd"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cli/consume"
 	"github.com/oncemq/oncemq/internal/cli/escape"
-	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
-	"github.com/oncemq/oncemq/internal/cluster/datadir"
-	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/cli/group"
+	"github.com/oncemq/oncemq/internal/cli/offlinecmd"
+	"github.com/oncemq/oncemq/internal/cli/produce"
+	"github.com/oncemq/oncemq/internal/cli/serve"
+	"github.com/oncemq/oncemq/internal/cli/toolscmd"
+	"github.com/oncemq/oncemq/internal/cli/topic"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
-)
-
-// Exit codes. They are a stable interface: scripts and service managers use them to decide whether
-// a restart can help.
-const (
-	exitFailure = 1
-	exitUsage   = 2
-	exitInUse   = 3
-	exitNewer   = 4
-	exitCorrupt = 5
-	// exitInterrupted is what a shell reports for a process that was killed by Ctrl-C.
-	exitInterrupted = 130
 )
 
 // Main runs the command line args, which exclude the program name, and returns the exit code. It
@@ -44,7 +42,7 @@ func Main(args []string) int { return MainWithFS(vfs.OS(), args) }
 // MainWithFS is Main with the file system on which `serve` keeps its data directory.
 func MainWithFS(fsys vfs.FS, args []string) int {
 	signaled, restore := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	ctx, cancel := context.WithCancelCause(context.WithValue(context.Background(), fsKey{}, fsys))
+	ctx, cancel := context.WithCancelCause(context.Background())
 	// A second signal kills the process. Restore the default action before the command sees the
 	// first signal: otherwise a second one, sent after the command logs that it is stopping, could
 	// still be caught and dropped.
@@ -52,20 +50,7 @@ func MainWithFS(fsys vfs.FS, args []string) int {
 		restore()
 		cancel(context.Cause(signaled))
 	})
-	return run(ctx, args)
-}
-
-// fsKey is the context key of the file system that MainWithFS passes to the commands.
-type fsKey struct{}
-
-// fileSystem returns the file system in ctx, or nil for the default.
-func fileSystem(ctx context.Context) vfs.FS {
-	fsys, _ := ctx.Value(fsKey{}).(vfs.FS)
-	return fsys
-}
-
-func run(ctx context.Context, args []string) int {
-	return execute(ctx, rootCommand(), args)
+	return execute(ctx, rootCommand(fsys), args)
 }
 
 // execute runs a command line, prints its error and returns the exit code.
@@ -79,7 +64,7 @@ func execute(ctx context.Context, root *cobra.Command, args []string) int {
 	return exitCode(err)
 }
 
-func rootCommand() *cobra.Command {
+func rootCommand(fsys vfs.FS) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "oncemq",
 		Short: "A Kafka-compatible message broker that deduplicates retries",
@@ -99,9 +84,16 @@ fsyncs before it acknowledges, and replicates with Raft.
 		SilenceUsage:  true,
 	}
 	runRoot(root)
-	root.AddCommand(serveCommand(), devCommand(), topicCommand(), produceCommand(), consumeCommand(), groupCommand(), producersCommand(),
-		nodeCommand(), clusterCommand(), secretCommand(), userCommand(), aclCommand(), quotaCommand(), profileCommand(), backupCommand(), restoreCommand(),
-		verifyCommand(), benchCommand(), checkDataCommand(), acceptLossCommand(), demoCommand(), versionCommand())
+	process := serve.Process{FS: fsys, Version: buildVersion(), Revision: revision(), Exit: exitOnFatal}
+	root.AddCommand(
+		serve.Command(process), serve.DevCommand(process.Version),
+		topic.Command(), topic.ProducersCommand(), produce.Command(), consume.Command(), group.Command(),
+		clustercmd.NodeCommand(), clustercmd.Command(offlinecmd.RecoverCommand(), offlinecmd.ForkCommand()),
+		access.SecretCommand(), access.UserCommand(), access.ACLCommand(), access.QuotaCommand(),
+		backupcmd.Command(), backupcmd.RestoreCommand(), offlinecmd.CheckDataCommand(), offlinecmd.AcceptLossCommand(),
+		toolscmd.VerifyCommand(), toolscmd.BenchCommand(), toolscmd.DemoCommand(),
+		profileCommand(), versionCommand(),
+	)
 	useDecimalFlags(root)
 	trackRepeatedFlags(root)
 	root.PersistentPreRun = warnRepeatedFlags
@@ -116,7 +108,7 @@ func runRoot(root *cobra.Command) {
 		if *version {
 			return nil
 		}
-		return rejectUnknownCommand(cmd, args)
+		return cmdutil.RejectUnknownCommand(cmd, args)
 	}
 	root.RunE = func(cmd *cobra.Command, _ []string) error {
 		if !*version {
@@ -124,55 +116,5 @@ func runRoot(root *cobra.Command) {
 		}
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), versionLine())
 		return err
-	}
-}
-
-// rejectUnknownCommand rejects any argument to a command that only groups subcommands.
-func rejectUnknownCommand(cmd *cobra.Command, args []string) error {
-	if len(args) == 0 {
-		return nil
-	}
-	var names []string
-	for _, c := range cmd.Commands() {
-		names = append(names, c.Name())
-	}
-	return fmt.Errorf("unknown command %q%s (`%s --help` lists them)", args[0], settings.Suggest(args[0], names), cmd.CommandPath())
-}
-
-// noArguments rejects positional arguments.
-func noArguments(cmd *cobra.Command, args []string) error {
-	if len(args) == 0 {
-		return nil
-	}
-	return fmt.Errorf("unexpected argument %q: %s takes only flags (see --help)", args[0], cmd.CommandPath())
-}
-
-// failure marks a runtime error. Any unmarked error is a usage error.
-type failure struct{ error }
-
-func (f failure) Unwrap() error { return f.error }
-
-func exitCode(err error) int {
-	if err == nil {
-		return 0
-	}
-	if _, ok := errors.AsType[failure](err); !ok {
-		return exitUsage
-	}
-	switch {
-	case errors.Is(err, cli.ErrInterrupted):
-		return exitInterrupted
-	case errors.Is(err, datadir.ErrInUse), errors.Is(err, node.ErrSuperseded), errors.Is(err, backup.ErrInUse):
-		return exitInUse
-	case errors.Is(err, datadir.ErrNewerFormat), errors.Is(err, backup.ErrNewerFormat):
-		return exitNewer
-	case errors.Is(err, datadir.ErrCorrupt), errors.Is(err, bootstrap.ErrEmptied), errors.Is(err, node.ErrNoCluster),
-		errors.Is(err, node.ErrRejected), errors.Is(err, backup.ErrCorrupt):
-		return exitCorrupt
-	case errors.Is(err, bootstrap.ErrFounders), errors.Is(err, bootstrap.ErrJoin), errors.Is(err, node.ErrWrongCluster),
-		errors.Is(err, node.ErrNeedsVersion2):
-		return exitUsage
-	default:
-		return exitFailure
 	}
 }

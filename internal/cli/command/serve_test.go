@@ -3,6 +3,7 @@ package command
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -10,9 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
-	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/broker/config"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -20,32 +19,19 @@ import (
 // A signal during startup exits with 0, so a service manager that cancels a start sees no failure.
 // A startup error is still reported.
 func TestStopBeforeReadySucceeds(t *testing.T) {
-	o := serveOptions{data: filepath.Join(t.TempDir(), "data"), listen: "127.0.0.1:0", http: "127.0.0.1:0"}
+	o := serveFlags{data: filepath.Join(t.TempDir(), "data"), listen: "127.0.0.1:0", http: "127.0.0.1:0"}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	for range 2 { // a new cluster, then an existing one
-		if err := serve(ctx, o); err != nil {
+		if err := runServe(ctx, o); err != nil {
 			t.Error(err)
 		}
 	}
 	if err := os.RemoveAll(filepath.Join(o.data, "groups", "0000000000000000")); err != nil {
 		t.Fatal(err)
 	}
-	if err := serve(ctx, o); err == nil {
+	if err := runServe(ctx, o); err == nil {
 		t.Error("serve succeeded although the metadata group is missing")
-	}
-}
-
-// An address that cannot be advertised is rejected before anything is created.
-func TestAdvertisedAddressIsValidated(t *testing.T) {
-	for address, ok := range map[string]bool{
-		"broker1.example.com:9092": true, "[::1]:9092": true, ":9092": true, "0.0.0.0:0": true, "localhost:0": true,
-		"two words:9092": false, "münchen:9092": false, strings.Repeat("n", 256) + ":9092": false, "tab\t:1": false,
-	} {
-		l := broker.ListenerConfig{Name: broker.DefaultListener, Listen: "127.0.0.1:0", Advertise: address}
-		if _, err := loadListeners(&config.Config{}, l); (err == nil) != ok {
-			t.Errorf("--advertise %q: %v", address, err)
-		}
 	}
 }
 
@@ -56,28 +42,46 @@ func mustNotExist(t *testing.T, path string) {
 	}
 }
 
+// serveFlags is the command line of a broker.
+type serveFlags struct {
+	data, listen, http, rack string
+	pprof                    bool
+	peers                    []string // from peerFlags
+	settings                 []string // NAME=VALUE
+}
+
+func peerFlags(listen string, founders ...string) []string {
+	return []string{"--peer-listen", listen, "--founders", strings.Join(founders, ",")}
+}
+
+// runServe runs a broker until ctx ends.
+func runServe(ctx context.Context, o serveFlags) error {
+	args := []string{"--data", o.data, "--listen", o.listen, "--http", o.http, "--rack", o.rack, fmt.Sprint("--pprof=", o.pprof)}
+	for _, setting := range o.settings {
+		args = append(args, "--set", setting)
+	}
+	return runIn(ctx, cmdutil.Env{}, "serve", append(args, o.peers...)...)
+}
+
 // withBroker runs a broker on dir while do runs.
 func withBroker(t *testing.T, dir string, do func(c *rawclient.Client, addr string), assignments ...string) {
 	t.Helper()
-	withBrokerOptions(t, serveOptions{data: dir, http: "127.0.0.1:0"}, do, assignments...)
+	withBrokerOptions(t, serveFlags{data: dir, http: "127.0.0.1:0"}, do, assignments...)
 }
 
 // withBrokerOptions runs a broker with o, on a free port instead of o.listen, while do runs.
-func withBrokerOptions(t *testing.T, o serveOptions, do func(c *rawclient.Client, addr string), assignments ...string) {
+func withBrokerOptions(t *testing.T, o serveFlags, do func(c *rawclient.Client, addr string), assignments ...string) {
 	t.Helper()
 	// small, because tests hash the whole directory
-	settings, err := settings.ParseMap(append(assignments, "disk.reserve.bytes=4096"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	o.settings = append(assignments, "disk.reserve.bytes=4096")
 	addr, err := brokerproc.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.listen, o.settings = addr, settings
+	o.listen = addr
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- serve(ctx, o) }()
+	go func() { ended <- runServe(ctx, o) }()
 	c := dial(t, addr, ended)
 	do(c, addr)
 	_ = c.Close()
@@ -111,12 +115,12 @@ func TestPortInUseErrorNamesFlag(t *testing.T) {
 	defer held.Close()
 	taken, free := held.Addr().String(), "127.0.0.1:0"
 	data := filepath.Join(t.TempDir(), "data")
-	for flag, o := range map[string]serveOptions{
+	for flag, o := range map[string]serveFlags{
 		"listen": {data: data, listen: taken, http: free}, "http": {data: data, listen: free, http: taken},
-		"peer-listen": {data: data, listen: free, http: free, peers: peerOptions{listen: taken, advertise: taken, founders: []string{taken}}},
+		"peer-listen": {data: data, listen: free, http: free, peers: peerFlags(taken, taken)},
 	} {
 		want := "--" + flag + ": " + taken + " is already in use"
-		if err := serve(t.Context(), o); err == nil || !strings.Contains(err.Error(), want) {
+		if err := runServe(t.Context(), o); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error = %v, want %q", err, want)
 		}
 	}

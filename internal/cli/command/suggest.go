@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
 // flagError rewords a flag parsing error of cmd: it removes the strconv details, suggests a
@@ -25,7 +26,7 @@ func flagError(cmd *cobra.Command, args []string, err error) error {
 			return fmt.Errorf("unknown flag: %s: use `%s` without it", action, strings.Join(commands, "` or `"))
 		}
 		if cmd.HasSubCommands() && cmd.Flags().NArg() > 0 { // the flag may belong to the intended command
-			return rejectUnknownCommand(cmd, cmd.Flags().Args())
+			return cmdutil.RejectUnknownCommand(cmd, cmd.Flags().Args())
 		}
 		text += suggestFlag(cmd, typed)
 	}

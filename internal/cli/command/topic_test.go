@@ -10,7 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cli"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cli/topic"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -29,11 +30,17 @@ func (got result) check(t *testing.T, what string, want result) {
 }
 
 func newResult(out *bytes.Buffer, err error) result {
-	s := result{out: out.String(), code: exitCode(failed(err))}
+	s := result{out: out.String(), code: exitCode(err)}
 	if err != nil {
 		s.err = err.Error()
 	}
 	return s
+}
+
+// runAt runs a command line against a broker. The result's output includes stderr.
+func runAt(t *testing.T, addr, line string) result {
+	var out bytes.Buffer
+	return newResult(&out, runIn(t.Context(), cmdutil.Env{Out: &out, Err: &out, Now: time.Now}, line, "-b", addr))
 }
 
 func TestTopicDelete(t *testing.T) {
@@ -43,19 +50,14 @@ func TestTopicDelete(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		deleted := func(o cli.DeleteTopicsOptions) result {
-			var out bytes.Buffer
-			o.Brokers = cli.Brokers{Addresses: []string{addr}}
-			return newResult(&out, cli.DeleteTopics(t.Context(), cli.Env{Out: &out, Err: &out}, o))
-		}
-		deleted(cli.DeleteTopicsOptions{Names: []string{"b", "a"}}).check(t, "two", result{out: "deleted topic b\ndeleted topic a\n"})
-		deleted(cli.DeleteTopicsOptions{Names: []string{"a"}}).check(t, "already deleted", result{err: "topic a was not deleted: it does not exist", code: exitFailure})
-		deleted(cli.DeleteTopicsOptions{Names: []string{"a"}, IfExists: true}).check(t, "if exists", result{out: "topic a does not exist\n"})
-		deleted(cli.DeleteTopicsOptions{Names: []string{"a", "c"}}).check(t, "one of two",
+		runAt(t, addr, "topic delete b a").check(t, "two", result{out: "deleted topic b\ndeleted topic a\n"})
+		runAt(t, addr, "topic delete a").check(t, "already deleted", result{err: "topic a was not deleted: it does not exist", code: exitFailure})
+		runAt(t, addr, "topic delete a --if-exists").check(t, "if exists", result{out: "topic a does not exist\n"})
+		runAt(t, addr, "topic delete a c").check(t, "one of two",
 			result{out: "deleted topic c\n", err: "topic a was not deleted: it does not exist", code: exitFailure})
-		deleted(cli.DeleteTopicsOptions{Names: []string{"d", "c"}, JSON: true}).check(t, "as JSON",
+		runAt(t, addr, "topic delete d c --json").check(t, "as JSON",
 			result{out: `{"topic":"d","deleted":true}` + "\n" + `{"topic":"c","deleted":false,"error":"it does not exist"}` + "\n", err: "topic c", code: exitFailure})
-		if s := deleted(cli.DeleteTopicsOptions{Names: []string{"__consumer_offsets"}}); !strings.Contains(s.out, "all their committed offsets") {
+		if s := runAt(t, addr, "topic delete __consumer_offsets"); !strings.Contains(s.out, "all their committed offsets") {
 			t.Errorf("deleting __consumer_offsets: result = %+v, want a warning", s)
 		}
 		if _, err := c.CreateTopic("a", 1); err != nil {
@@ -73,8 +75,8 @@ func TestTopicDeleteAtTerminalNeedsConfirmation(t *testing.T) {
 		}
 		asked := func(ctx context.Context, in io.Reader, yes bool) (result, string) {
 			var out, asked bytes.Buffer
-			env := cli.Env{In: in, InTerminal: true, Out: &out, Err: io.Discard, Prompt: &asked, Now: time.Now}
-			s := newResult(&out, cli.DeleteTopics(ctx, env, cli.DeleteTopicsOptions{Brokers: cli.Brokers{Addresses: []string{addr}}, Names: []string{"a"}, Yes: yes}))
+			env := cmdutil.Env{In: in, InTerminal: true, Out: &out, Err: io.Discard, Prompt: &asked, Now: time.Now}
+			s := newResult(&out, runIn(ctx, env, "topic delete a -b", addr, fmt.Sprint("--yes=", yes)))
 			return s, asked.String()
 		}
 		for _, typed := range []string{"n\n", "\n", "yess\n", ""} {
@@ -105,18 +107,13 @@ func TestTopicDeleteAtTerminalNeedsConfirmation(t *testing.T) {
 
 func TestTopicCreate(t *testing.T) {
 	withBroker(t, filepath.Join(t.TempDir(), "data"), func(c *rawclient.Client, addr string) {
-		created := func(o cli.CreateTopicOptions) result {
-			var out bytes.Buffer
-			o.Brokers = cli.Brokers{Addresses: []string{addr}}
-			return newResult(&out, cli.CreateTopic(t.Context(), cli.Env{Out: &out, Err: &out}, o))
-		}
-		created(cli.CreateTopicOptions{Name: "a", Partitions: 2, Replication: 1}).check(t, "one replica", result{out: "created topic a with 2 partitions\n"})
-		created(cli.CreateTopicOptions{Name: "b", Partitions: 1, Replication: cli.BrokerDefault, Configs: map[string]string{"retention.ms": "604800000"}}).
+		runAt(t, addr, "topic create a --partitions 2 --replication-factor 1").check(t, "one replica", result{out: "created topic a with 2 partitions\n"})
+		runAt(t, addr, "topic create b --partitions 1 --config retention.ms=604800000").
 			check(t, "a setting", result{out: "created topic b with 1 partition\n"})
-		created(cli.CreateTopicOptions{Name: "c", Partitions: 1, Replication: 3}).check(t, "too many replicas", result{err: "replication factor", code: exitFailure})
-		created(cli.CreateTopicOptions{Name: "c", Partitions: 1, Replication: 1, Configs: map[string]string{"retention.m": "1"}}).
+		runAt(t, addr, "topic create c --partitions 1 --replication-factor 3").check(t, "too many replicas", result{err: "replication factor", code: exitFailure})
+		runAt(t, addr, "topic create c --partitions 1 --replication-factor 1 --config retention.m=1").
 			check(t, "unknown setting", result{err: "did you mean retention.ms?", code: exitFailure})
-		created(cli.CreateTopicOptions{Name: "c", Partitions: 1, Replication: 1, Configs: map[string]string{"min.insync.replicas": "0"}}).
+		runAt(t, addr, "topic create c --partitions 1 --replication-factor 1 --config min.insync.replicas=0").
 			check(t, "invalid value", result{err: "min.insync.replicas", code: exitFailure})
 	})
 }
@@ -132,18 +129,13 @@ func TestTopicTrim(t *testing.T) {
 				t.Fatalf("error code = %d, want 0", a.Code)
 			}
 		}
-		trimmed := func(o cli.TrimTopicOptions) result {
-			var out bytes.Buffer
-			o.Brokers, o.Topic = cli.Brokers{Addresses: []string{addr}}, "a"
-			return newResult(&out, cli.TrimTopic(t.Context(), cli.Env{Out: &out, Err: &out, Now: time.Now}, o))
-		}
-		trimmed(cli.TrimTopicOptions{Partition: cli.AnyPartition, Before: 2}).check(t, "one partition has records",
+		runAt(t, addr, "topic trim a --before 2").check(t, "one partition has records",
 			result{out: "a/0 begins at offset 2\n", err: "a/1 was not trimmed: offset 2 is past the log end\na/2 was not trimmed", code: exitFailure})
-		trimmed(cli.TrimTopicOptions{Before: 1}).check(t, "back", result{out: "a/0 begins at offset 2\n"})
-		trimmed(cli.TrimTopicOptions{Partition: 3, Before: 0}).check(t, "no such partition", result{err: "topic a has no partition 3", code: exitFailure})
-		trimmed(cli.TrimTopicOptions{Before: 6, JSON: true}).check(t, "past the end", result{
+		runAt(t, addr, "topic trim a --before 1 --partition 0").check(t, "back", result{out: "a/0 begins at offset 2\n"})
+		runAt(t, addr, "topic trim a --partition 3 --before 0").check(t, "no such partition", result{err: "topic a has no partition 3", code: exitFailure})
+		runAt(t, addr, "topic trim a --before 6 --json --partition 0").check(t, "past the end", result{
 			out: `{"topic":"a","partition":0,"begin_offset":null,"error":"offset 6 is past the log end"}` + "\n", err: "past the log end", code: exitFailure})
-		trimmed(cli.TrimTopicOptions{Partition: cli.AnyPartition, Before: cli.TrimEnd, JSON: true}).check(t, "all", result{
+		runAt(t, addr, "topic trim a --before end --json").check(t, "all", result{
 			out: `{"topic":"a","partition":0,"begin_offset":5}
 {"topic":"a","partition":1,"begin_offset":0}
 {"topic":"a","partition":2,"begin_offset":0}
@@ -164,18 +156,18 @@ func TestInvalidTopicArgumentsAreUsageErrors(t *testing.T) {
 		"delete a -b http://x", "create a --replication-factor 0", "create a --replication-factor -1", "create a --replication-factor 32768",
 		"create a --config retention.ms", "create a --config a=1 --config a=2", "create a -p 0",
 	} {
-		cmd := topicCommand()
+		cmd := topic.Command()
 		cmd.SilenceErrors, cmd.SilenceUsage = true, true
 		cmd.SetArgs(strings.Fields(args))
 		if err := cmd.ExecuteContext(t.Context()); exitCode(err) != exitUsage {
 			t.Errorf("topic %s: %v", args, err)
 		}
 	}
-	cmd := topicDeleteCommand()
-	if err := atLeastOne("topic")(cmd, []string{"a", ""}); err == nil {
+	cmd := topic.Command()
+	if err := cmdutil.AtLeastOne("topic")(cmd, []string{"a", ""}); err == nil {
 		t.Error("an empty topic name was accepted")
 	}
-	if err := atLeastOne("topic")(cmd, []string{"b", "a"}); err != nil {
+	if err := cmdutil.AtLeastOne("topic")(cmd, []string{"b", "a"}); err != nil {
 		t.Error(err)
 	}
 }
@@ -185,20 +177,17 @@ func TestInvalidTopicArgumentsAreUsageErrors(t *testing.T) {
 func TestUnreachableMinISRIsWarnedAbout(t *testing.T) {
 	withBroker(t, t.TempDir(), func(_ *rawclient.Client, addr string) {
 		var stderr bytes.Buffer
-		env, brokers := cli.Env{Out: io.Discard, Err: &stderr}, cli.Brokers{Addresses: []string{addr}}
-		warned := func(want bool, err error) {
+		warned := func(want bool, line string) {
 			t.Helper()
+			err := runIn(t.Context(), cmdutil.Env{Out: io.Discard, Err: &stderr}, line, "-b", addr)
 			if err != nil || strings.Contains(stderr.String(), "exceeds the replication factor 1") != want {
 				t.Errorf("error = %v, stderr = %q", err, &stderr)
 			}
 			stderr.Reset()
 		}
-		alter := func(set map[string]string, reset ...string) error {
-			return cli.AlterTopic(t.Context(), env, cli.AlterTopicOptions{Brokers: brokers, Topic: "a", Partitions: cli.BrokerDefault, Set: set, Reset: reset})
-		}
-		warned(true, cli.CreateTopic(t.Context(), env, cli.CreateTopicOptions{Brokers: brokers, Name: "a", Partitions: 1, Replication: cli.BrokerDefault}))
-		warned(true, alter(map[string]string{"min.insync.replicas": "3"}))
-		warned(false, alter(map[string]string{"min.insync.replicas": "1"}))
-		warned(true, alter(nil, "min.insync.replicas"))
+		warned(true, "topic create a -p 1")
+		warned(true, "topic alter a --config min.insync.replicas=3")
+		warned(false, "topic alter a --config min.insync.replicas=1")
+		warned(true, "topic alter a --delete-config min.insync.replicas")
 	}, "min.insync.replicas=2")
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/oncemq/oncemq/internal/cli"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
 // version and commit are set by the linker in a release build; see .goreleaser.yaml.
@@ -18,10 +18,10 @@ func versionCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "version",
 		Short: "Print the version of this binary",
-		Args:  noArguments,
+		Args:  cmdutil.NoArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if asJSON {
-				return failed(cli.PrintJSON(cmd.OutOrStdout(), map[string]string{
+				return cmdutil.Failed(cmdutil.PrintJSON(cmd.OutOrStdout(), map[string]string{
 					"version": buildVersion(), "revision": revision(), "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
 				}))
 			}
@@ -29,7 +29,7 @@ func versionCommand() *cobra.Command {
 			return err
 		},
 	}
-	jsonFlag(cmd, &asJSON, jsonUsage)
+	cmdutil.JSONFlag(cmd, &asJSON, cmdutil.JSONUsage)
 	return cmd
 }
 

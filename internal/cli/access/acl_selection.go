@@ -1,0 +1,259 @@
+package access
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cli/escape"
+)
+
+const (
+	userPrefix = "User:"
+	wildcard   = "*"
+	// clusterName is the name of the cluster resource in Kafka's protocol.
+	clusterName = "kafka-cluster"
+)
+
+// aclResource is the topics, the consumer groups or the cluster that an ACL covers.
+type aclResource struct {
+	Type    kmsg.ACLResourceType        `json:"resource_type"`
+	Pattern kmsg.ACLResourcePatternType `json:"pattern_type"`
+	Name    string                      `json:"name"`
+}
+
+// String describes the resource in words.
+func (r aclResource) String() string {
+	kind := strings.ToLower(r.Type.String())
+	switch {
+	case r.Type == kmsg.ACLResourceTypeCluster:
+		return "the cluster"
+	case r.Pattern == kmsg.ACLResourcePatternTypePrefixed:
+		return kind + "s with prefix " + escape.Name(r.Name)
+	case r.Name == wildcard:
+		return "all " + kind + "s"
+	}
+	return kind + " " + escape.Name(r.Name)
+}
+
+// covers reports whether an ACL for r applies to everything in other.
+func (r aclResource) covers(other aclResource) bool {
+	if r.Pattern == kmsg.ACLResourcePatternTypePrefixed {
+		return r.Type == other.Type && strings.HasPrefix(other.Name, r.Name)
+	}
+	return r == other || r.Type == other.Type && r.Name == wildcard
+}
+
+// aclBinding is one ACL.
+type aclBinding struct {
+	Principal  string                 `json:"principal"`
+	Permission kmsg.ACLPermissionType `json:"permission"`
+	Operation  kmsg.ACLOperation      `json:"operation"`
+	aclResource
+	Host string `json:"host"`
+}
+
+func compareBindings(a, b aclBinding) int {
+	return cmp.Or(cmp.Compare(a.Principal, b.Principal), cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Pattern, b.Pattern),
+		cmp.Compare(a.Permission, b.Permission), cmp.Compare(a.Host, b.Host), cmp.Compare(a.Operation, b.Operation))
+}
+
+// String describes the ACL in words.
+func (a aclBinding) String() string {
+	text := fmt.Sprintf("%s %s %v on %v", strings.ToLower(a.Permission.String()), escape.Name(a.Principal), a.Operation, a.aclResource)
+	if a.Host != wildcard {
+		text += " from " + escape.Name(a.Host)
+	}
+	return text
+}
+
+// operationsOn returns the operations that requests need on a type of resource.
+func operationsOn(resource kmsg.ACLResourceType) []string {
+	common := []string{"DESCRIBE", "DESCRIBE_CONFIGS", "ALTER_CONFIGS", "ALL"}
+	switch resource {
+	case kmsg.ACLResourceTypeTopic:
+		return append([]string{"READ", "WRITE", "CREATE", "DELETE", "ALTER"}, common...)
+	case kmsg.ACLResourceTypeGroup:
+		return append([]string{"READ", "DELETE"}, common...)
+	}
+	return append([]string{"CREATE", "ALTER", "IDEMPOTENT_WRITE", "CLUSTER_ACTION"}, common...)
+}
+
+// aclOperations returns the values of --operation.
+func aclOperations() []string {
+	return slices.Compact(slices.Sorted(slices.Values(append(operationsOn(kmsg.ACLResourceTypeTopic), operationsOn(kmsg.ACLResourceTypeCluster)...))))
+}
+
+// aclFlags are the arguments and flags with which the acl commands describe ACLs.
+type aclFlags struct {
+	principals, hosts, operations                []string
+	topics, topicPrefixes, groups, groupPrefixes []string
+	cluster, produce, consume                    bool
+	permission                                   string // allow, deny or empty
+}
+
+// aclSelection is valid aclFlags. An empty part of it matches every ACL.
+type aclSelection struct {
+	principals, hosts []string
+	resources         []aclResource
+	operations        []kmsg.ACLOperation
+	produce, consume  bool
+	permission        kmsg.ACLPermissionType
+}
+
+// parse validates the flags. Its errors are usage errors.
+func (f aclFlags) parse() (s aclSelection, err error) {
+	s.produce, s.consume = f.produce, f.consume
+	for _, principal := range f.principals {
+		if !strings.Contains(principal, ":") {
+			principal = userPrefix + principal
+		}
+		if name, ok := strings.CutPrefix(principal, userPrefix); !ok || name == "" || name != strings.TrimSpace(name) {
+			return s, fmt.Errorf("invalid principal %q: must be User:NAME, or 'User:*' for everyone", principal)
+		}
+		s.principals = append(s.principals, principal)
+	}
+	for _, host := range f.hosts {
+		_, notRange := netip.ParsePrefix(host)
+		if _, err := netip.ParseAddr(host); err != nil && notRange != nil && host != wildcard { // a name would never match
+			return s, fmt.Errorf("--host: invalid value %q: must be an IP address, a CIDR range, or '*' for all", host)
+		}
+		s.hosts = append(s.hosts, host)
+	}
+	for _, text := range f.operations {
+		operation, err := kmsg.ParseACLOperation(text)
+		if err != nil || !slices.Contains(aclOperations(), operation.String()) {
+			return s, fmt.Errorf("--operation: invalid value %q: must be one of %s", text, strings.Join(aclOperations(), ", "))
+		}
+		s.operations = append(s.operations, operation)
+	}
+	if f.permission != "" {
+		s.permission, _ = kmsg.ParseACLPermissionType(f.permission)
+		if s.permission != kmsg.ACLPermissionTypeAllow && s.permission != kmsg.ACLPermissionTypeDeny {
+			return s, fmt.Errorf("--permission: invalid value %q: must be allow or deny", f.permission)
+		}
+	}
+	if f.cluster {
+		s.resources = append(s.resources, aclResource{kmsg.ACLResourceTypeCluster, kmsg.ACLResourcePatternTypeLiteral, clusterName})
+	}
+	return s, cmp.Or(s.addResources(kmsg.ACLResourceTypeTopic, f.topics, f.topicPrefixes), s.addResources(kmsg.ACLResourceTypeGroup, f.groups, f.groupPrefixes))
+}
+
+func (s *aclSelection) addResources(resource kmsg.ACLResourceType, names, prefixes []string) error {
+	flag := "--" + strings.ToLower(resource.String())
+	for _, name := range names {
+		if name == "" {
+			return fmt.Errorf("%s is empty; '*' stands for all", flag)
+		}
+		s.resources = append(s.resources, aclResource{resource, kmsg.ACLResourcePatternTypeLiteral, name})
+	}
+	for _, prefix := range prefixes {
+		if prefix == "" {
+			return fmt.Errorf("%s-prefix is empty; %[1]s '*' stands for all", flag)
+		}
+		s.resources = append(s.resources, aclResource{resource, kmsg.ACLResourcePatternTypePrefixed, prefix})
+	}
+	return nil
+}
+
+// operationsFor returns the selected operations on a type of resource. To allow, --produce and
+// --consume stand for the same as in kafka-acls, plus the DESCRIBE_CONFIGS with which OnceMQ's
+// producers size their batches. To deny, they leave out DESCRIBE, which the other one needs too.
+func (s aclSelection) operationsFor(resource kmsg.ACLResourceType, permission kmsg.ACLPermissionType) []kmsg.ACLOperation {
+	operations := slices.Clone(s.operations)
+	add := func(selected bool, more ...kmsg.ACLOperation) {
+		if selected {
+			operations = append(operations, more...)
+		}
+	}
+	topic, allow := resource == kmsg.ACLResourceTypeTopic, permission == kmsg.ACLPermissionTypeAllow
+	add(s.produce && topic, kmsg.ACLOperationWrite)
+	add(s.produce && topic && allow, kmsg.ACLOperationCreate, kmsg.ACLOperationDescribeConfigs)
+	add((s.produce || s.consume) && topic && allow, kmsg.ACLOperationDescribe)
+	add(s.consume && (topic || resource == kmsg.ACLResourceTypeGroup), kmsg.ACLOperationRead)
+	return operations
+}
+
+func (s aclSelection) selectsOperations() bool {
+	return s.produce || s.consume || len(s.operations) > 0
+}
+
+func (s aclSelection) has(resource kmsg.ACLResourceType) bool {
+	return slices.ContainsFunc(s.resources, func(r aclResource) bool { return r.Type == resource })
+}
+
+// checkNew rejects a selection that is incomplete, or would create an ACL without an effect. Its
+// errors are usage errors.
+func (s aclSelection) checkNew() error {
+	switch {
+	case len(s.resources) == 0:
+		return errors.New("a resource is required: --topic, --topic-prefix, --group, --group-prefix or --cluster")
+	case !s.selectsOperations():
+		return errors.New("--produce, --consume or --operation is required")
+	case s.produce && !s.has(kmsg.ACLResourceTypeTopic):
+		return errors.New("--produce requires --topic or --topic-prefix")
+	}
+	for _, r := range s.resources {
+		flag := "--" + strings.ToLower(r.Type.String())
+		if strings.Contains(r.Name, wildcard) && (r.Name != wildcard || r.Pattern == kmsg.ACLResourcePatternTypePrefixed) {
+			return fmt.Errorf("%q is not a pattern: use %s-prefix PREFIX without '*', or %[2]s '*' for all", r.Name, flag)
+		}
+		operations := s.operationsFor(r.Type, s.permission)
+		if len(operations) == 0 {
+			return fmt.Errorf("no operation applies to %v: add --operation, or leave %s out", r, flag)
+		}
+		for _, operation := range operations {
+			if valid := operationsOn(r.Type); !slices.Contains(valid, operation.String()) {
+				return fmt.Errorf("--operation: %v does not apply to %v: must be one of %s", operation, r, strings.Join(valid, ", "))
+			}
+		}
+	}
+	return nil
+}
+
+// bindings returns the ACLs of a selection that has passed checkNew, sorted.
+func (s aclSelection) bindings() (all []aclBinding) {
+	hosts := s.hosts
+	if len(hosts) == 0 {
+		hosts = []string{wildcard}
+	}
+	for _, principal := range s.principals {
+		for _, r := range s.resources {
+			for _, operation := range s.operationsFor(r.Type, s.permission) {
+				for _, host := range hosts {
+					all = append(all, aclBinding{principal, s.permission, operation, r, host})
+				}
+			}
+		}
+	}
+	slices.SortFunc(all, compareBindings)
+	return slices.Compact(all)
+}
+
+// checkNarrow rejects a selection with neither a principal nor a resource, as a usage error.
+func (s aclSelection) checkNarrow() error {
+	if len(s.principals) == 0 && len(s.resources) == 0 {
+		return errors.New("a principal or a resource is required (see --help)")
+	}
+	return nil
+}
+
+// matches reports whether the selection has an ACL. With wider it also has the ACLs whose wildcard,
+// prefix or operation ALL covers what is selected.
+func (s aclSelection) matches(a aclBinding, wider bool) bool {
+	sameHost := func(host string) bool {
+		ours, err := netip.ParseAddr(host)
+		theirs, _ := netip.ParseAddr(a.Host)
+		return host == a.Host || err == nil && ours == theirs || wider && a.Host == wildcard
+	}
+	return (s.permission == 0 || s.permission == a.Permission) &&
+		(len(s.principals) == 0 || slices.Contains(s.principals, a.Principal) || wider && a.Principal == userPrefix+wildcard) &&
+		(len(s.hosts) == 0 || slices.ContainsFunc(s.hosts, sameHost)) &&
+		(len(s.resources) == 0 || slices.Contains(s.resources, a.aclResource) || wider && slices.ContainsFunc(s.resources, a.covers)) &&
+		(!s.selectsOperations() || slices.Contains(s.operationsFor(a.Type, a.Permission), a.Operation) || wider && a.Operation == kmsg.ACLOperationAll)
+}

@@ -1,0 +1,141 @@
+package backupcmd
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/backup"
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// RestoreCommand returns `oncemq restore`.
+func RestoreCommand() *cobra.Command {
+	o := backup.RestoreOptions{BackupFS: vfs.OSForReading(), FS: vfs.OS(), Random: rand.Reader}
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "restore DIR --data NEW",
+		Short: "Create a new cluster of one node from a backup",
+		Long: `Verify the backup in DIR and write it into the empty data directory NEW, as node 1 of a cluster with
+a new ID. Topic IDs, configs, offsets and committed offsets stay the same, and every partition has
+one replica. To grow the cluster, start nodes with --join and run "oncemq topic alter
+--replication-factor". A restore that fails leaves nothing that a broker would start on.
+Run the command as the user that runs the broker.
+
+What may be lost
+  Records, commits and topic changes from after the start of the last backup run. New records reuse
+  the offsets of lost ones, and consumer groups read again what they processed after that time. A
+  committed offset beyond the end of its log is lowered to that end and listed.
+  Static settings and the dynamic configs of single nodes, so start the node with the old ones.
+  Those that keep data for longer than the defaults are listed and replace the defaults. A backup
+  of release 0.2.0 or earlier lacks the static ones, and retention applies at once.
+  With --skip-corrupt, the listed records: a partition keeps only its newest run of intact segment
+  files, and restarts at offset 0 if it has none. A committed offset among the records that are lost
+  at the beginning is raised and listed.
+
+Clients
+  Restart all producers and consumers. A producer that keeps running gets
+  OUT_OF_ORDER_SEQUENCE_NUMBER (45) if its last batches are lost.
+
+` + backupExitHelp,
+		Example: `  oncemq restore /mnt/backup/payments --data /var/lib/oncemq
+  oncemq restore /mnt/backup/payments --dry-run`,
+		Args: cmdutil.ExactlyOne("backup directory"),
+	}
+	data := cmd.Flags().String("data", "", "empty or missing data directory `NEW`")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "only verify the backup and show what it holds")
+	cmd.Flags().BoolVar(&o.SkipCorrupt, "skip-corrupt", false, "leave out corrupt or missing segment files and list the lost records, instead of failing")
+	cmdutil.JSONFlag(cmd, &asJSON, cmdutil.JSONUsage)
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if o.Dir, err = cmdutil.AbsolutePath(args[0]); err != nil {
+			return err
+		}
+		if *data == "" && !o.DryRun {
+			return errors.New("either --data or --dry-run is required")
+		}
+		if *data != "" {
+			if o.Data, err = cmdutil.AbsolutePath(*data); err != nil {
+				return err
+			}
+		}
+		if o.Boot, err = broker.BootID(); err != nil {
+			return cmdutil.Failed(err)
+		}
+		return cmdutil.Failed(restore(cmd.Context(), cmdutil.EnvOf(cmd), o, asJSON))
+	}
+	return cmd
+}
+
+// restore restores or verifies a backup, and prints what may be lost. It sets o.Progress.
+func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJSON bool) error {
+	o.Progress = &backup.Progress{}
+	end := showCopy(env.Reporter(), o.Progress)
+	r, err := backup.Restore(ctx, o)
+	end()
+	if err != nil && ctx.Err() != nil {
+		err = cmdutil.ErrInterrupted
+	}
+	switch {
+	case errors.Is(err, backup.ErrCorrupt) && !o.SkipCorrupt:
+		return fmt.Errorf("restore %s: %w\nuse another copy of the backup; if its manifest and metadata are intact, --skip-corrupt restores the rest", o.Dir, err)
+	case err != nil:
+		return fmt.Errorf("restore %s: %w", o.Dir, err)
+	case asJSON:
+		return cmdutil.PrintJSON(env.Out, r)
+	}
+	verdict := "is intact"
+	if o.SkipCorrupt {
+		verdict = "can be restored with --skip-corrupt"
+	}
+	lines := []string{fmt.Sprintf("the backup of cluster %s in %s %s: %s", r.Backup.ClusterID, o.Dir, verdict, describeBackup(r.Backup))}
+	if r.ClusterID != nil {
+		lines[0] = fmt.Sprintf("restored cluster %s to %s, as node 1 of the new cluster %s: %s", r.Backup.ClusterID, o.Data, *r.ClusterID, describeBackup(r.Backup))
+	}
+	lines = append(lines, describeCoverage(r.Backup)...)
+	lines = appendList(lines, "A restore also loses these records, because of corrupt or missing files:", describeSkipped(r.Skipped))
+	lines = appendList(lines, "A restore forgets the idempotency keys of these records, so their resends are stored again:",
+		describeSkipped(r.ForgottenKeys))
+	lines = appendList(lines, "These committed offsets are beyond the end of their log, so a restore lowers them:", describeMoved(r.Lowered))
+	lines = appendList(lines, "These committed offsets are among the lost records, so a restore raises them:", describeMoved(r.Raised))
+	if len(r.DroppedSettings) > 0 {
+		lines = append(lines, "The dynamic configs of "+cmdutil.NameNodes(r.DroppedSettings)+" are not restored; the cluster-wide ones are.")
+	}
+	var inherited []string
+	for _, name := range slices.Sorted(maps.Keys(r.InheritedSettings)) {
+		inherited = append(inherited, "  "+name+"="+r.InheritedSettings[name])
+	}
+	lines = appendList(lines, "These settings of the old nodes keep data for longer, and replace the defaults after a restore:", inherited)
+	if r.ClusterID != nil {
+		lines = append(lines,
+			"New records reuse the offsets after the end of the backup, and consumer groups read again what they processed since.",
+			"Next:",
+			"  1. Stop the old cluster's nodes, and all producers and consumers.",
+			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. Retention applies at once, and a backup of",
+			"     release 0.2.0 or earlier does not have the old nodes' retention.",
+			"  3. Restart all producers and consumers. A record that a restarted producer sends again is deduplicated only by an idempotency key.",
+			"  4. Every partition has one replica, and acknowledges with one copy whatever min.insync.replicas says. To grow, give this node",
+			"     --peer-listen, start others with --join, and run `oncemq topic alter TOPIC --replication-factor 3`.")
+	}
+	return printLines(env.Out, lines)
+}
+
+func describeMoved(offsets []backup.LoweredOffset) (lines []string) {
+	for _, o := range offsets {
+		lines = append(lines, fmt.Sprintf("  group %s, %s/%d: from %d to %d", o.Group, o.Topic, o.Partition, o.From, o.To))
+	}
+	return lines
+}
+
+func describeSkipped(ranges []backup.SkippedRecords) (lines []string) {
+	for _, s := range ranges {
+		lines = append(lines, fmt.Sprintf("  %s/%d: offsets %d to %d", s.Topic, s.Partition, s.From, s.To-1))
+	}
+	return lines
+}

@@ -1,0 +1,108 @@
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/base/humanize"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// rebalanceOptions is the command line of `cluster rebalance`.
+type rebalanceOptions struct {
+	// includePinned also moves the partitions that an operator has placed.
+	includePinned bool
+	dryRun        bool // only print the moves
+	wait          bool // until no partition is moving
+	json          bool
+}
+
+func rebalanceCommand() *cobra.Command {
+	var o rebalanceOptions
+	cmd := &cobra.Command{
+		Use:   "rebalance",
+		Short: "Even out the replicas over the nodes",
+		Long: `Move replicas so that each partition spans as many racks as possible and the nodes have about the
+same load. Partitions that are moving, have a replica on a node that is down, or were placed with
+kafka-reassign-partitions stay where they are. Clients keep working meanwhile, and
+replica.catchup.rate limits the copying.
+
+` + cmdutil.WaitHelp + "\n\n" + cmdutil.ClientHelp,
+		Example: `  # only print the moves
+  oncemq cluster rebalance --dry-run
+  oncemq cluster rebalance --wait`,
+		Args: cmdutil.NoArguments,
+	}
+	client := cmdutil.ClientFlags(cmd)
+	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "print the moves without starting them")
+	cmd.Flags().BoolVar(&o.includePinned, "include-pinned", false, "also move partitions that were placed with kafka-reassign-partitions")
+	cmdutil.WaitFlag(cmd, &o.wait, "no partition is moving")
+	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if err := cmdutil.ExclusiveFlags(cmd, "wait", "dry-run"); err != nil {
+			return err
+		}
+		return client.RunAdmin(o.run)
+	}
+	return cmd
+}
+
+// plannedMove is one line of the output of `cluster rebalance`.
+type plannedMove struct {
+	adminapi.Move
+	DryRun bool `json:"dry_run"`
+}
+
+// run starts and prints the moves that even out the replicas.
+func (o rebalanceOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.ClusterAdmin) error {
+	var plan adminapi.Plan
+	s, err := a.CurrentStatus(ctx, adminapi.StatusArguments{})
+	if err == nil {
+		plan, err = cmdutil.Change(ctx, a, adminapi.Rebalance, adminapi.RebalanceArguments{IncludePinned: o.includePinned, DryRun: o.dryRun})
+	}
+	if err != nil {
+		return fmt.Errorf("rebalance: %w", err)
+	}
+	if down := nodeIDs(s, func(n adminapi.Node) bool { return !n.Up }); len(down) > 0 {
+		env.Reporter().Printf("warning: no response from %s: partitions with a replica there are left out", cmdutil.NameNodes(down))
+	}
+	if plan.Pinned > 0 {
+		env.Reporter().Printf("leaving out %s placed with kafka-reassign-partitions; --include-pinned overrides that", cmdutil.FormatPartitions(plan.Pinned))
+	}
+	if err := o.print(env, plan, s.Moving); err != nil || !o.wait {
+		return err
+	}
+	if _, err := a.Wait(ctx, adminapi.StatusArguments{}, cmdutil.UntilMoved); err != nil || o.json || plan.Count+s.Moving == 0 {
+		return err
+	}
+	return escape.Linef(env.Out, "all moves are complete")
+}
+
+// print prints a plan. moving counts the partitions that were moving before.
+func (o rebalanceOptions) print(env cmdutil.Env, plan adminapi.Plan, moving int) error {
+	if len(plan.Moves) < plan.Count {
+		env.Reporter().Printf("listing only %s of %s moves", humanize.Int(int64(len(plan.Moves))), humanize.Int(int64(plan.Count)))
+	}
+	t := cmdutil.NewTable("TOPIC", "PARTITION", "FROM", "TO")
+	var lines []plannedMove
+	for _, m := range plan.Moves {
+		t.Add(m.Topic, m.Partition, cmdutil.FormatNodes(m.From), cmdutil.FormatNodes(m.To))
+		lines = append(lines, plannedMove{m, o.dryRun})
+	}
+	switch {
+	case o.json:
+		return cmdutil.PrintJSON(env.Out, lines...)
+	case plan.Count == 0 && moving > 0:
+		return escape.Linef(env.Out, "nothing more to move; %s still moving", humanize.Count(int64(moving), "partition"))
+	case plan.Count == 0:
+		return escape.Linef(env.Out, "nothing to move")
+	case o.dryRun:
+		return errors.Join(t.Print(env.Out), escape.Linef(env.Out, "would move %s", cmdutil.FormatPartitions(plan.Count)))
+	}
+	return errors.Join(t.Print(env.Out), escape.Linef(env.Out, "moving %s", cmdutil.FormatPartitions(plan.Count)))
+}

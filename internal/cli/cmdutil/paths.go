@@ -1,0 +1,71 @@
+package cmdutil
+
+import (
+	"fmt"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+)
+
+// ExpandHome replaces a leading ~, ~USER or $HOME by the home directory. No shell does that in a
+// file, in a variable or after --flag=. A path that exists as written is kept: release 0.1.0
+// created such data directories, and a broker must not leave one for a new, empty cluster.
+func ExpandHome(path string) (string, error) {
+	first, rest, _ := strings.Cut(path, "/")
+	if !strings.HasPrefix(first, "~") && first != "$HOME" && first != "${HOME}" || Exists(path) {
+		return path, nil
+	}
+	if name := strings.TrimPrefix(first, "~"); name != "" && name != first {
+		account, err := user.Lookup(name)
+		if err != nil {
+			return path, nil // an ordinary name, as in a shell
+		}
+		return filepath.Join(account.HomeDir, rest), nil
+	}
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return "", fmt.Errorf("expand %q: %w", path, err)
+	}
+	return filepath.Join(home, rest), nil
+}
+
+// OpenPath opens a file that the user has named, for reading.
+func OpenPath(path string) (*os.File, error) {
+	path, err := ExpandHome(path)
+	if err != nil {
+		return nil, err
+	}
+	return os.Open(path)
+}
+
+func Exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+func AbsolutePath(path string) (string, error) {
+	path, err := ExpandHome(path)
+	if err != nil {
+		return "", err
+	}
+	return filepath.Abs(path)
+}
+
+// MakePathsAbsolute lets a profile work in any directory.
+func MakePathsAbsolute(properties map[string]string) (err error) {
+	for name, value := range properties {
+		if !clientsecurity.NamesFile(name, value) {
+			continue
+		}
+		if value, err = ExpandHome(value); err == nil {
+			properties[name], err = filepath.Abs(value)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,69 @@
+//go:build integration
+
+package command
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
+)
+
+func TestUserAndACLCommandsWorkWithApacheKafka(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer cancel()
+	lib, err := apachekafka.Download(ctx, t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Set: []string{
+		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS",
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer kafka.Close()
+	if _, err := kafka.AwaitReady(ctx); err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	run := func(line string) error {
+		env := cmdutil.Env{In: strings.NewReader("p"), Out: &out, Err: &out, Now: time.Now}
+		return runIn(ctx, env, line, "-b", strings.Join(kafka.Addrs(), ","))
+	}
+	const acls = " app --consume --group g"
+	// Kafka's brokers apply a change after the controller has acknowledged it.
+	expectListed := func(change error, want ...string) {
+		t.Helper()
+		for out.Reset(); change == nil && (!strings.Contains(out.String(), want[0]) || !strings.Contains(out.String(), want[1])); {
+			out.Reset()
+			if change = run("user list"); change == nil {
+				change = run("acl list --permission allow" + acls)
+			}
+		}
+		if change != nil {
+			t.Fatalf("%v; listed %q, want %q", change, out.String(), want)
+		}
+	}
+	const both = "SCRAM-SHA-256,SCRAM-SHA-512"
+	expectListed(run("user create app"), both, "no ACLs")
+	expectListed(run("user password app"), both, "no ACLs")
+	expectListed(run("acl allow"+acls), both, "User:app")
+	expectListed(run("acl delete --permission allow --yes"+acls), both, "no ACLs")
+	expectListed(run("user delete app"), "no users", "no ACLs")
+
+	// Kafka skips OnceMQ's tagged fields.
+	if err := run("topic create t -p 1 --replication-factor 1"); err != nil {
+		t.Fatal(err)
+	}
+	for !strings.Contains(out.String(), `"end_offset":0`) && ctx.Err() == nil {
+		out.Reset()
+		err = run("topic describe t --json")
+	}
+	if text := out.String(); !strings.Contains(text, `"end_offset":0`) || strings.Contains(text, "dedup") {
+		t.Errorf("described topic = %q, %v; want its offsets and no idempotency keys", text, err)
+	}
+}

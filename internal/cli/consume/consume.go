@@ -1,0 +1,288 @@
+// Package consume implements `oncemq consume`, which prints the records of topics.
+//
+// consumer.startOffsets chooses where each partition starts and ends. consumer.handleRecord drops
+// the records outside that range and formats the others into a buffer of fixed size, which is
+// flushed whenever no more records are waiting.
+//
+// In a consumer group, the client calls consumer.resume for each new assignment. A record is
+// committed only after it was written to stdout and, if that is a pipe, read from it; commitTracker
+// explains how.
+package consume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
+	"github.com/oncemq/oncemq/internal/cli/clientconfig"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cli/recordfmt"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+)
+
+const consumeHelp = `Print the records of one or more topics, and follow them for new records until Ctrl-C. Records are
+in offset order within a partition; there is no order across partitions. -p selects partitions of
+each topic. --json and %t in a format name each record's topic.
+
+Start position (-o)
+  beginning   The oldest record. This is the default, as in kcat; Kafka's console consumer starts
+              at the end.
+  end         New records only.
+  N           Offset N, which need not exist yet.
+  -N          The last N records of each partition. Above 10,000, N counts offsets, also in gaps.
+  s@TIME      The first record at or after TIME.
+
+End position (whichever comes first)
+  -c N        After N records.
+  -e          At the offsets where the partitions ended when the command started.
+  -o e@TIME   Before the first record at or after TIME.
+
+TIME is Unix milliseconds, a local date such as 2026-01-31 or 2026-01-31T15:04, a date with a zone
+such as 2026-01-31T15:04:00Z, or -15m for 15 minutes ago.
+
+Output
+  By default each value is printed unchanged, followed by a newline or the -D delimiter. -K prints
+  the key and a separator first. A format (-f) adds no newline of its own and can contain:
+    %t topic   %p partition   %o offset   %T timestamp in Unix milliseconds
+    %k key     %s value       %h headers as NAME=VALUE,...
+    %K and %S  key and value length in bytes; -1 for null, which prints as nothing
+    %R         value length as a 32-bit big-endian integer
+    %%         a percent sign, and the escapes \n \r \t \\ \xHH
+
+  --json prints one object per line, with the field names of kcat -J: topic, partition, offset,
+  tstype, ts, headers (name, value, name, value, ...), key, payload. Text is a string, null is
+  null, and invalid UTF-8 is {"base64": "..."}, so "oncemq produce --json" recreates the records.
+
+Consumer groups
+  Without --group no offsets are committed. Consumers with the same --group share the partitions
+  and resume at the group's committed offsets. -o applies only to partitions without one, and that
+  starting offset is committed at once. If records were deleted or the log was truncated, the group
+  resumes at the first record that it has not read, with a warning. "oncemq group" shows and
+  changes the offsets.
+
+  Printed records are committed within a second and at exit, so a killed command skips nothing, but
+  may print its last records again.
+
+Properties
+  -F (or --consumer.config) reads a Kafka or kcat properties file. The command honors
+  bootstrap.servers, client.id, isolation.level, auto.offset.reset and, without -p, group.id. Flags
+  take precedence. TLS and SASL properties apply too, and tuning properties are ignored.
+  enable.auto.commit=false with a group is an error.
+
+Consumer groups with a pipe on stdout
+  - A record is committed only once the reader has read it, and the command waits for that before
+    it exits. A reader that exits early causes exit code 1.
+  - The first 100 records are written one at a time (for up to 3 s), so "| head" takes only what it
+    prints. After that, records that the reader has buffered count as read. Use -c to take an exact
+    number.
+  - A signal or a rebalance waits 2 s for the reader. Records still in the pipe are then printed
+    again, with a warning, unless this command keeps their partition.
+  - A program that reads only after the command has exited must redirect the output to a file. If
+    nothing is read for 30 s, the exit code is 1.
+
+`
+
+// options is the command line of `consume`.
+type options struct {
+	clientconfig.Consumer
+	brokers cmdutil.Brokers
+	topics  []string // distinct
+	count   int64    // stop after this many records; 0: no limit
+	toEnd   bool     // stop at the end offsets seen at startup; implied by Range.Until
+	format  *recordfmt.Format
+}
+
+// Command returns `oncemq consume`.
+func Command() *cobra.Command {
+	var o options
+	var format, separator, delimiter string
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "consume TOPIC...",
+		Short: "Print the records of topics",
+		Long:  consumeHelp + cmdutil.ClientHelp,
+		Example: `  # all existing records
+  oncemq consume payments -e
+  # new records, until Ctrl-C
+  oncemq consume payments -o end
+  # one record: payments/0 @ 0
+  oncemq consume payments -p 0 -o 0 -c 1
+  # the last hour
+  oncemq consume payments -o s@-1h -e
+  oncemq consume payments -o -10 -e -f '%p/%o %k: %s\n'
+  oncemq consume payments -e --json | jq -r .payload
+  # records since the previous run
+  oncemq consume payments --group billing -e
+  # copy a topic with its settings, partitions and timestamps
+  oncemq topic create copy --like payments
+  oncemq consume payments -e --json | oncemq produce copy --json --keep-partitions`,
+		Args:              cobra.ArbitraryArgs,
+		ValidArgsFunction: cmdutil.CompleteTopics,
+	}
+	flags := cmd.Flags()
+	client := cmdutil.ClientFlags(cmd)
+	topicsOf := cmdutil.TopicsFlag(cmd, "`TOPIC[,...]` to read, in addition to the arguments; may be repeated")
+	flags.Int32SliceVarP(&o.Partitions, "partition", "p", nil, "read partition `N[,...]` (default: all)")
+	cmd.Flag("partition").DefValue = "" // pflag would print it as []
+	checkGroup := groupFlag(cmd, &o.Group)
+	readRange := rangeFlags(cmd, &o)
+	flags.StringVarP(&format, "format", "f", "", "output `FORMAT` of each record")
+	flags.StringVarP(&separator, "key-separator", "K", "", "print the key and `SEPARATOR` before each value; accepts escapes such as \\t")
+	cmdutil.DelimiterFlag(cmd, &delimiter, "print `DELIMITER` after each value")
+	cmdutil.JSONFlag(cmd, &asJSON, cmdutil.JSONUsage)
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		o.topics = topicsOf(args)
+		if len(o.topics) == 0 || slices.Contains(o.topics, "") {
+			return fmt.Errorf("expected one or more topics: %s (see --help)", cmd.UseLine())
+		}
+		o.topics = slices.Compact(slices.Sorted(slices.Values(o.topics)))
+		if o.brokers, err = client.Load(); err != nil {
+			return err
+		}
+		if err := checkGroup(); err != nil {
+			return err
+		}
+		startGiven, err := readRange()
+		if err != nil {
+			return err
+		}
+		if err := client.Config.ConfigureConsumer(&o.Consumer, startGiven); err != nil {
+			return err
+		}
+		if o.format, err = consumeFormat(cmd, format, separator, delimiter, asJSON); err != nil {
+			return err
+		}
+		if o.Group != "" {
+			// Survive a second signal while leaving the group, because timeout(1) sends two at
+			// once. A third signal kills the process.
+			_, release := cmdutil.SecondSignal(cmd.Context())
+			defer release()
+			// When the reader exits, the command still has to commit and leave the group.
+			signal.Ignore(syscall.SIGPIPE)
+		}
+		return cmdutil.Failed(consume(cmd.Context(), cmdutil.EnvOf(cmd), o))
+	}
+	return cmd
+}
+
+// rangeFlags adds the flags that choose where to start and stop. The returned function validates
+// them and sets them in o after the flags are parsed, and reports whether one chose the start.
+func rangeFlags(cmd *cobra.Command, o *options) (read func() (startGiven bool, err error)) {
+	flags := cmd.Flags()
+	offsets := flags.StringArrayP("offset", "o", nil, "start `OFFSET`: beginning, end, N, -N or s@TIME; or e@TIME to stop at (default: beginning)")
+	fromBeginning := flags.Bool("from-beginning", false, "same as -o beginning")
+	flags.Int64VarP(&o.count, "count", "c", 0, "exit after `N` records; also --max-messages")
+	cmdutil.AliasFlag(cmd, "count", "max-messages")
+	flags.BoolVarP(&o.toEnd, "exit", "e", false, "exit at the offsets where the topics ended when the command started")
+	return func() (startGiven bool, err error) {
+		if o.Range, err = offsetspec.ParseRange(*offsets, cmdutil.EnvOf(cmd).Now()); err != nil {
+			return false, fmt.Errorf("--offset: %w", err)
+		}
+		startGiven = slices.ContainsFunc(*offsets, func(text string) bool { return !strings.HasPrefix(text, "e@") })
+		switch {
+		case startGiven && *fromBeginning:
+			return false, errors.New("--from-beginning and a start in --offset are mutually exclusive")
+		case flags.Changed("count") && o.count < 1:
+			return false, fmt.Errorf("--count: invalid value %d: must be at least 1", o.count)
+		}
+		return startGiven || *fromBeginning, nil
+	}
+}
+
+// groupFlag adds --group. The returned function validates it after the flags are parsed.
+func groupFlag(cmd *cobra.Command, to *string) (check func() error) {
+	cmd.Flags().StringVarP(to, "group", "G", "", "join consumer `GROUP` and resume at its committed offsets")
+	_ = cmd.RegisterFlagCompletionFunc("group", func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
+		return cmdutil.CompleteGroups(cmd, nil, typed)
+	})
+	return func() error {
+		if cmd.Flags().Changed("group") && *to == "" {
+			return errors.New("--group: a group name is required")
+		}
+		return cmdutil.ExclusiveFlags(cmd, "group", "partition")
+	}
+}
+
+// consumeFormat returns the output format that the flags select.
+func consumeFormat(cmd *cobra.Command, format, separator, delimiter string, asJSON bool) (*recordfmt.Format, error) {
+	if err := errors.Join(cmdutil.ExclusiveFlags(cmd, "json", "format", "key-separator", "delimiter"), cmdutil.ExclusiveFlags(cmd, "format", "key-separator", "delimiter")); err != nil {
+		return nil, err
+	}
+	switch {
+	case asJSON:
+		return recordfmt.JSON(), nil
+	case cmd.Flags().Changed("format"):
+		return cmdutil.ParseFlag("--format", format, recordfmt.ParseFormat)
+	}
+	terminator, err := cmdutil.ParseFlag("--delimiter", delimiter, recordfmt.Unescape)
+	if err != nil || !cmd.Flags().Changed("key-separator") {
+		return recordfmt.Values(nil, terminator), err
+	}
+	between, err := cmdutil.ParseFlag("--key-separator", separator, recordfmt.ParseSeparator)
+	return recordfmt.Values(between, terminator), err
+}
+
+// consume prints records to env.Out, in offset order within each partition, until the requested end
+// or until stop ends. The latter returns ErrInterrupted if an end was requested, and nil otherwise.
+func consume(stop context.Context, env cmdutil.Env, o options) error {
+	o.toEnd = o.toEnd || !o.Range.Until.IsZero()
+	n := env.Reporter()
+	run := newConsumer(env, o, n)
+	isolation := kgo.ReadUncommitted()
+	if o.ReadCommitted {
+		isolation = kgo.ReadCommitted()
+	}
+	c, err := cmdutil.ConnectToNodes(stop, o.brokers, n, append(run.groupOptions(),
+		kgo.ClientID(cmp.Or(o.ClientID, "oncemq")),
+		kgo.FetchIsolationLevel(isolation),
+		kgo.MetadataMinAge(cmdutil.MetadataMinAge),
+		kgo.RetryBackoffFn(producerconfig.Backoff(100*time.Millisecond, time.Second, env.Random)),
+		// an out-of-range offset is an error, never a silent jump
+		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
+		// a control record may hold the last offset before the end
+		kgo.KeepControlRecords(),
+	)...)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	l, err := topicLeaders(stop, c, env, o.topics)
+	if err != nil {
+		return err
+	}
+	partitions, err := chosenPartitions(l.Topics, o.Partitions)
+	if err != nil {
+		return err
+	}
+	run.cluster, run.client = c, c.Kafka
+	defer func() {
+		if run.prober != nil {
+			run.prober.Close()
+		}
+	}()
+	defer n.ClearStatus()
+	if o.Group != "" {
+		return run.runInGroup(stop, env)
+	}
+	starts, err := run.startOffsets(stop, l, partitions, nil)
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(starts, func(partition topicPartition, _ kgo.Offset) bool { return run.reading[partition] == nil })
+	if len(starts) > 0 {
+		c.Kafka.AddConsumePartitions(nestByTopic(starts))
+	}
+	run.positioned = true
+	return run.run(stop)
+}

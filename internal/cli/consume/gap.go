@@ -1,0 +1,181 @@
+package consume
+
+import (
+	"context"
+	"io"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// A log ends with a gap if the last records of its last batch were dropped as duplicates. The client
+// passes such a gap without telling, so a run with toEnd would wait for a record that never comes.
+// When no records arrive, the run therefore reads the next batch of each partition itself.
+
+// finishGaps finishes the partitions that have no record left before their end. After a failure the
+// next call tries again, and poll reports a stall.
+func (c *consumer) finishGaps(stop context.Context) {
+	positions := c.unprobed()
+	if len(positions) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(stop, cmdutil.OptionalTimeout)
+	defer cancel()
+	if c.prober == nil {
+		// On the consumer's own connections a probe would wait behind its long polls.
+		prober, err := cmdutil.ConnectToNodes(ctx, c.o.brokers, cmdutil.Env{Err: io.Discard}.Reporter(), kgo.ClientID(c.client.OptValue(kgo.ClientID).(string)))
+		if err != nil {
+			return
+		}
+		c.prober = prober
+	}
+	l, err := topicLeaders(ctx, c.prober, cmdutil.Env{Now: c.now}, c.o.topics)
+	if err != nil {
+		return
+	}
+	for _, partition := range slices.SortedFunc(maps.Keys(positions), comparePartitions) {
+		if ctx.Err() != nil || c.client.BufferedFetchRecords() > 0 {
+			return
+		}
+		if gap, ok := gapAt(ctx, l, partition, positions[partition]); ok && !c.passGap(partition, positions[partition], gap) {
+			return // the client is about to get a record
+		}
+	}
+}
+
+// unprobed returns the next offset of each partition that has not been probed there.
+func (c *consumer) unprobed() map[topicPartition]int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	positions := make(map[topicPartition]int64)
+	for partition, at := range c.reading {
+		if !at.probed {
+			positions[partition] = at.next
+		}
+	}
+	return positions
+}
+
+// passGap finishes a partition that is still at from, if the gap reaches its end.
+func (c *consumer) passGap(partition topicPartition, from int64, gapEnd kgo.EpochOffset) (finished bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	at := c.reading[partition]
+	if at == nil || at.next != from {
+		return false
+	}
+	at.probed = true
+	if gapEnd.Offset < at.end {
+		return false
+	}
+	c.offsetsDone += at.end - at.next
+	c.scheduleCommit(partition, kgo.EpochOffset{Epoch: gapEnd.Epoch, Offset: at.end})
+	c.finish(partition)
+	c.pauseFinished()
+	return true
+}
+
+// gapAt fetches one batch, and returns its first record at or after from, or else its end. ok is
+// false if the leader served no batch.
+func gapAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64) (end kgo.EpochOffset, ok bool) {
+	records, next, header, ok := fetchAt(ctx, l, partition, from, 1)
+	if len(records) > 0 {
+		next = records[0].Offset
+	}
+	// A commit before the batch must not have its epoch, which may be newer.
+	epoch := int32(noEpoch)
+	if int64(header.BaseOffset) < from {
+		epoch = int32(header.Term)
+	}
+	return kgo.EpochOffset{Epoch: epoch, Offset: next}, ok
+}
+
+// fetchAt fetches one batch, or as many as fit into maxBytes. It returns their records from offset
+// from, the offset after them and the first header. ok is false if the leader served no batch.
+func fetchAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64, maxBytes int32) (_ []*kgo.Record, next int64, first batch.Header, ok bool) {
+	wanted := kmsg.NewFetchRequestTopicPartition()
+	wanted.Partition, wanted.FetchOffset, wanted.PartitionMaxBytes = partition.Partition, from, maxBytes
+	request := kmsg.NewPtrFetchRequest()
+	request.MaxBytes, request.SessionEpoch = maxBytes, -1
+	request.Topics = []kmsg.FetchRequestTopic{{
+		Topic: partition.Topic, TopicID: l.Topics[partition.Topic].ID, Partitions: []kmsg.FetchRequestTopicPartition{wanted},
+	}}
+	if l.Of(partition) < 0 {
+		return nil, 0, first, false
+	}
+	response, err := request.RequestWith(ctx, l.Broker(partition))
+	if err != nil || len(response.Topics) != 1 || len(response.Topics[0].Partitions) != 1 {
+		return nil, 0, first, false
+	}
+	served := &response.Topics[0].Partitions[0]
+	first, ok = batch.ParseHeader(served.RecordBatches)
+	if !ok {
+		return nil, 0, first, false
+	}
+	fetched, next := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from, KeepControlRecords: true}, served, kgo.DefaultDecompressor(), nil)
+	return fetched.Records, next, first, fetched.Err == nil && next > from
+}
+
+// countedMax is the largest N for which -o -N counts records, which reads them twice. A larger N
+// counts offsets.
+const countedMax = 10_000
+
+// countLast returns where the last N records of partitions begin, if the range starts there. That is
+// more than N offsets before the end if there are gaps. Partitions that cannot be searched in time
+// have no result.
+func (c *consumer) countLast(ctx context.Context, l *adminclient.Leaders, partitions []topicPartition, all map[topicPartition]bounds) adminclient.Results[topicPartition, int64] {
+	n, _ := c.o.Range.Last()
+	if n == 0 || n > countedMax {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, cmdutil.OptionalTimeout)
+	defer cancel()
+	byLeader := make(map[int32][]topicPartition)
+	for _, at := range partitions {
+		if b := all[at]; b.end-n > b.log.begin {
+			byLeader[l.Of(at)] = append(byLeader[l.Of(at)], at)
+		}
+	}
+	return adminclient.AskNodes(byLeader, func(_ int32, led []topicPartition) adminclient.Results[topicPartition, int64] {
+		starts := make(adminclient.Results[topicPartition, int64])
+		for _, at := range led {
+			if start, ok := findLast(ctx, l, at, all[at].log.begin, all[at].end, int(n)); ok {
+				starts[at] = adminclient.Result[int64]{Value: start}
+			}
+		}
+		return starts
+	})
+}
+
+// findLast returns the offset of the nth record before end, or begin if there are fewer. It reads
+// backward in growing windows.
+func findLast(ctx context.Context, l *adminclient.Leaders, partition topicPartition, begin, end int64, n int) (int64, bool) {
+	const fetchBytes = 1 << 20
+	for width := int64(n); end > begin; width = min(width, 1<<59) * 8 {
+		from := max(end-width, begin)
+		var last []int64 // at most n
+		for at := from; at < end; {
+			var records []*kgo.Record
+			var ok bool
+			if records, at, _, ok = fetchAt(ctx, l, partition, at, fetchBytes); !ok {
+				return 0, false
+			}
+			for _, r := range records {
+				if r.Offset < end && !r.Attrs.IsControl() {
+					last = append(last[max(len(last)+1-n, 0):], r.Offset)
+				}
+			}
+		}
+		if len(last) == n {
+			return last[0], true
+		}
+		end, n = from, n-len(last)
+	}
+	return begin, true
+}

@@ -1,0 +1,172 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+)
+
+// deleteOptions is the command line of `group delete`.
+type deleteOptions struct {
+	names    []string // without duplicates
+	ifExists bool     // a missing group is not an error
+	yes      bool     // skip the confirmation prompt
+	json     bool
+}
+
+func deleteCommand() *cobra.Command {
+	var o deleteOptions
+	var topics []string
+	cmd := &cobra.Command{
+		Use:   "delete GROUP...",
+		Short: "Delete consumer groups or some of their offsets",
+		Long: `Delete consumer groups with all their committed offsets. This cannot be undone: if stdin is a
+terminal, the command asks for confirmation unless --yes is given. Consumers that join later start
+as a new group.
+
+A group with members cannot be deleted; stop them first. A failure does not affect the other groups.
+
+With --topic, only the group's offsets in those topics are deleted.
+
+` + cmdutil.ClientHelp,
+		Example: `  # the group no longer reads this topic
+  oncemq group delete billing --topic payments
+  # in a script that may run again
+  oncemq group delete billing --if-exists`,
+		Args:              cmdutil.AtLeastOne("group"),
+		ValidArgsFunction: cmdutil.CompleteGroups,
+	}
+	flags := cmd.Flags()
+	client := cmdutil.ClientFlags(cmd)
+	cmdutil.YesFlag(cmd, &o.yes)
+	topicFlag(cmd, &topics, "delete only offsets in `TOPIC[:PARTITION,...]`; may be repeated")
+	flags.BoolVar(&o.ifExists, "if-exists", false, "succeed if a group does not exist")
+	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		o.names = args
+		if _, err := client.Load(); err != nil {
+			return err
+		}
+		if len(topics) == 0 {
+			return client.Run(o.run)
+		}
+		if err := errors.Join(cmdutil.ExclusiveFlags(cmd, "topic", "if-exists"), cmdutil.ExactlyOne("group")(cmd, args)); err != nil {
+			return err
+		}
+		offsets := deleteOffsetsOptions{group: args[0], yes: o.yes, json: o.json}
+		if offsets.topics, err = cmdutil.ParseFlag("--topic", topics, parseTopicPartitions); err != nil {
+			return err
+		}
+		return client.Run(offsets.run)
+	}
+	return cmd
+}
+
+// run deletes consumer groups with their offsets and prints the result for each. A failure
+// does not stop the other deletions and is returned at the end.
+func (o deleteOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
+	if !o.yes {
+		if err := env.Confirm(ctx, "Permanently delete "+strings.Join(o.names, ", ")+" with all committed offsets?"); err != nil {
+			return err
+		}
+	}
+	set := adminclient.GroupSet{adminclient.AnyCoordinator: o.names}
+	responses := adminclient.AskCoordinators(ctx, c.Client, set, func(ctx context.Context, page []string) (adminclient.Results[string, string], error) {
+		got := make(adminclient.Results[string, string], len(page))
+		// Retry only the groups without a response: a second deletion would report a missing group.
+		_, err := cmdutil.WithRetry(ctx, func(ctx context.Context) (kadm.DeleteGroupResponses, error) {
+			page = slices.DeleteFunc(slices.Clone(page), func(name string) bool { _, done := got[name]; return done })
+			responses, err := c.Admin.DeleteGroups(ctx, page...)
+			for name, response := range responses {
+				got[name] = adminclient.Result[string]{Value: response.ErrMessage, Err: response.Err}
+			}
+			return responses, err
+		})
+		return got, err
+	})
+	list := make([]cmdutil.Deletion, 0, len(o.names))
+	for _, name := range o.names {
+		r := responses[name]
+		g := cmdutil.Deletion{Group: name, Deleted: r.Err == nil}
+		if !g.Deleted && !(o.ifExists && errors.Is(r.Err, kerr.GroupIDNotFound)) {
+			g.Err = groupError(r.Err, r.Value)
+		}
+		list = append(list, g)
+	}
+	return cmdutil.PrintDeleted(env, list, o.json)
+}
+
+// groupError explains why a group or offset was not deleted. text is the broker's error message.
+func groupError(err error, text string) error {
+	switch {
+	case errors.Is(err, kerr.GroupIDNotFound):
+		return adminclient.ErrNoGroup
+	case errors.Is(err, kerr.NonEmptyGroup):
+		return errors.New("it has active members; stop them first (`oncemq group describe` lists them)")
+	case errors.Is(err, kerr.GroupSubscribedToTopic):
+		return errors.New("the group is subscribed to the topic; stop its members first")
+	}
+	return adminclient.BrokerError(err, text)
+}
+
+// deleteOffsetsOptions is the command line of `group delete --topic`.
+type deleteOffsetsOptions struct {
+	group  string
+	topics []topicPartitions
+	yes    bool // skip the confirmation prompt
+	json   bool
+}
+
+// run deletes committed offsets of a group and prints the result for each. The group may
+// have members, but none that subscribe to the topic.
+func (o deleteOffsetsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
+	committed, err := fetchCommitted(ctx, c, o.group)
+	if err != nil {
+		return err
+	}
+	var set kadm.TopicsSet
+	for _, t := range o.topics {
+		if len(t.Partitions) == 0 {
+			t.Partitions = slices.Collect(maps.Keys(committed[t.Topic]))
+		}
+		if len(t.Partitions) == 0 {
+			return fmt.Errorf("group %s has no committed offset in topic %s: see `oncemq group describe %[1]s`", o.group, t.Topic)
+		}
+		set.Add(t.Topic, t.Partitions...)
+	}
+	if !o.yes {
+		if err := env.Confirm(ctx, fmt.Sprintf("Delete offsets of group %s in %s?", o.group, strings.Join(set.Sorted().Topics(), ", "))); err != nil {
+			return err
+		}
+	}
+	var partitions []adminclient.TopicPartition
+	for _, t := range set.Sorted() {
+		partitions = append(partitions, adminclient.PartitionsOf(t.Topic, t.Partitions)...)
+	}
+	responses := c.AskInCommitPages(ctx, o.group, partitions, func(ctx context.Context, page []adminclient.TopicPartition) (adminclient.Results[adminclient.TopicPartition, struct{}], error) {
+		responses, err := c.Admin.DeleteOffsets(ctx, o.group, adminclient.ByTopic(page).IntoSet())
+		got := make(adminclient.Results[adminclient.TopicPartition, struct{}], len(page))
+		for topic, errs := range responses {
+			for partition, err := range errs {
+				got[adminclient.TopicPartition{Topic: topic, Partition: partition}] = adminclient.Result[struct{}]{Err: err}
+			}
+		}
+		return got, err
+	})
+	list := make([]cmdutil.Deletion, len(partitions))
+	for i, p := range partitions {
+		err := responses[p].Err
+		list[i] = cmdutil.Deletion{Group: o.group, Topic: p.Topic, Partition: &p.Partition, Deleted: err == nil, Err: groupError(err, "")}
+	}
+	return cmdutil.PrintDeleted(env, list, o.json)
+}

@@ -1,0 +1,135 @@
+package group
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/humanize"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+)
+
+// describeOptions is the command line of `group describe`.
+type describeOptions struct {
+	names []string // empty: all groups
+	json  bool
+}
+
+func describeCommand() *cobra.Command {
+	var o describeOptions
+	cmd := &cobra.Command{
+		Use:   "describe [GROUP...]",
+		Short: "Show the offsets, lag and members of consumer groups",
+		Long: `Show the coordinator, total lag and partitions of the given consumer groups, or of all groups.
+
+  COMMITTED              Offset at which the group resumes; "-" if it has none.
+  END                    Offset of the next record.
+  LAG                    END minus COMMITTED.
+  CLIENT, HOST, MEMBER   Assigned member; "-" if there is none.
+
+Members without partitions are listed last. Unavailable values are "?", or null in JSON, and cause
+exit code 1 unless the partition does not exist.
+
+` + cmdutil.ClientHelp,
+		Example: `  oncemq group describe billing
+  # total lag of each group
+  oncemq group describe --json | jq -r '"\(.group) \(.lag)"'`,
+		Args: func(_ *cobra.Command, args []string) error { return cmdutil.RejectDuplicates("group", args) },
+
+		ValidArgsFunction: cmdutil.CompleteGroups,
+	}
+	client := cmdutil.ClientFlags(cmd)
+	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		o.names = args
+		return client.Run(o.run)
+	}
+	return cmd
+}
+
+// run prints consumer groups with their members, offsets and lag. A failure does not
+// stop the other groups and is returned at the end.
+func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
+	var missing adminclient.Failures
+	set := adminclient.GroupSet{adminclient.AnyCoordinator: o.names}
+	if len(o.names) == 0 {
+		listed := c.Leaders(env.Now).ListGroups(ctx, nil, &missing)
+		set = adminclient.ByCoordinator(listed)
+		for _, g := range listed {
+			o.names = append(o.names, g.Group)
+		}
+	}
+	if len(o.names) > 1 {
+		c.LearnTopicIDs(ctx)
+	}
+	groups := c.DescribeGroups(ctx, set)
+	var list []adminclient.Group
+	for _, name := range o.names {
+		if g := groups[name]; g.Err != nil {
+			missing.Add(g.Err, "describe group %s", escape.Name(name))
+		} else {
+			list = append(list, g.Value)
+		}
+	}
+	c.Leaders(env.Now).AddLag(ctx, list, metadata.CheckTopicName, &missing)
+	if ctx.Err() != nil {
+		return cmdutil.ErrInterrupted
+	}
+	return errors.Join(printDescribedGroups(env, list, o.json), missing.Err())
+}
+
+func printDescribedGroups(env cmdutil.Env, list []adminclient.Group, asJSON bool) error {
+	if asJSON {
+		return cmdutil.PrintJSON(env.Out, list...)
+	}
+	out := bufio.NewWriter(env.Out) // keeps the first error for Flush
+	for i, g := range list {
+		if i > 0 {
+			_ = out.WriteByte('\n')
+		}
+		about := []string{g.State, humanize.Count(int64(len(g.Members)), "member")}
+		if g.ProtocolType != "" {
+			about = append(about, "protocol "+escape.Name(strings.TrimSuffix(g.ProtocolType+"/"+g.Protocol, "/")))
+		}
+		if g.Epoch != nil {
+			about = append(about, fmt.Sprintf("type %s, epoch %d", g.Type, *g.Epoch))
+		}
+		lagText := "nothing committed"
+		if g.HasCommitted() {
+			lagText = "lag " + cmdutil.NumberOr(g.Lag, "?")
+		}
+		_ = escape.Linef(out, "%s: %s, coordinator %d, %s", escape.Name(g.Group), strings.Join(about, ", "), g.Coordinator, lagText)
+		if len(g.Partitions)+len(g.Members) > 0 {
+			_ = groupTable(&g).Print(out)
+		}
+	}
+	return out.Flush()
+}
+
+// groupTable returns a row for each partition, then one for each member without partitions.
+func groupTable(g *adminclient.Group) *cmdutil.Table {
+	t := cmdutil.NewTable("TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "CLIENT", "HOST", "MEMBER")
+	shown := make(map[*adminclient.Member]bool)
+	for _, p := range g.Partitions {
+		lagText, m := "-", cmp.Or(p.Reader, &adminclient.Member{ID: "-", Client: "-", Host: "-"})
+		if p.Committed != nil {
+			lagText = cmdutil.NumberOr(p.Lag, "?")
+		}
+		shown[p.Reader] = true
+		t.Add(p.Topic, p.Partition, cmdutil.NumberOr(p.Committed, "-"), cmdutil.NumberOr(p.End, "?"), lagText, m.Client, m.Host, m.ID)
+	}
+	for i := range g.Members {
+		if m := &g.Members[i]; !shown[m] {
+			t.Add("-", "-", "-", "-", "-", m.Client, m.Host, m.ID)
+		}
+	}
+	return t
+}

@@ -1,0 +1,90 @@
+// Package group implements `oncemq group`, which manages consumer groups.
+//
+// The commands request long lists in pages, from the coordinators (see package adminclient). They
+// print what they get, and return what is missing as one error at the end.
+package group
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cli/escape"
+)
+
+// Command returns `oncemq group`.
+func Command() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "group",
+		Short: "List, describe, reset and delete consumer groups",
+		Long: `Manage consumer groups. The members of a group share a topic's partitions: each partition is read by
+one member. The group commits its offset in each partition, so when a member stops, another resumes
+from there. "oncemq consume TOPIC --group GROUP" joins a group.
+
+A killed consumer remains a member until its session times out, after 45 s with most clients.`,
+	}
+	return cmdutil.WithSubcommands(cmd, listCommand(), withGroupFlag(describeCommand()), withGroupFlag(resetCommand()), withGroupFlag(deleteCommand()))
+}
+
+// withGroupFlag is withTopicFlag for --group.
+func withGroupFlag(cmd *cobra.Command) *cobra.Command {
+	names := cmd.Flags().StringArrayP("group", "G", nil, "`GROUP`, instead of the argument")
+	return cmdutil.WithArgumentFlag(cmd, "group", names)
+}
+
+// topicFlag adds --topic.
+func topicFlag(cmd *cobra.Command, to *[]string, usage string) {
+	cmd.Flags().StringArrayVarP(to, "topic", "t", nil, usage)
+	_ = cmd.RegisterFlagCompletionFunc("topic", func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
+		return cmdutil.CompleteTopics(cmd, *to, typed)
+	})
+}
+
+// topicPartitions selects partitions of a topic. If Partitions is empty, it selects all.
+type topicPartitions struct {
+	Topic      string
+	Partitions []int32
+}
+
+// parseTopicPartitions parses TOPIC or TOPIC:N,... and rejects duplicate topics. Its errors are
+// usage errors.
+func parseTopicPartitions(texts []string) ([]topicPartitions, error) {
+	var all []topicPartitions
+	seen := make(map[string]bool)
+	for _, text := range texts {
+		topic, numbers, some := strings.Cut(text, ":")
+		t := topicPartitions{Topic: topic}
+		if some {
+			for number := range strings.SplitSeq(numbers, ",") {
+				n, err := strconv.ParseInt(number, 10, 32)
+				if err != nil || n < 0 {
+					return nil, fmt.Errorf("%q is not TOPIC or TOPIC:PARTITION[,...]", text)
+				}
+				t.Partitions = append(t.Partitions, int32(n))
+			}
+		}
+		if topic == "" {
+			return nil, fmt.Errorf("%q has no topic name", text)
+		}
+		if seen[topic] {
+			return nil, fmt.Errorf("topic %s is given more than once", topic)
+		}
+		all, seen[topic] = append(all, t), true
+	}
+	return all, nil
+}
+
+// fetchCommitted returns one group's committed offsets.
+func fetchCommitted(ctx context.Context, c *cmdutil.Connection, name string) (kadm.OffsetResponses, error) {
+	offsets := c.CommittedOffsets(ctx, adminclient.GroupSet{adminclient.AnyCoordinator: {name}})[name]
+	if offsets.Err != nil {
+		return nil, fmt.Errorf("fetch offsets of group %s: %w", escape.Name(name), adminclient.Simplify(offsets.Err))
+	}
+	return offsets.Value, nil
+}

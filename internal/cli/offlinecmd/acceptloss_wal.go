@@ -1,0 +1,126 @@
+package offlinecmd
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/base/humanize"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/offline"
+)
+
+const walLossPhrase = "lose write-ahead log"
+
+// acceptedWALLoss is the output of accept-loss --wal.
+type acceptedWALLoss struct {
+	Corruption     string             `json:"damage"`
+	ReplayedBytes  int64              `json:"replayed_bytes"`
+	Partitions     []walPartitionLoss `json:"partitions"`
+	Corrupt        []string           `json:"corrupt_partitions"`
+	GroupsComplete bool               `json:"groups_complete"`
+}
+
+type walPartitionLoss struct {
+	Topic     string          `json:"topic"`
+	Partition int32           `json:"partition"`
+	Begin     int64           `json:"new_begin_offset"`
+	End       int64           `json:"new_end_offset"`
+	CutBytes  int64           `json:"cut_bytes"`
+	Groups    []affectedGroup `json:"groups"`
+	Keys      []lostGap       `json:"forgotten_keys,omitempty"`
+}
+
+func acceptWALLoss(env cmdutil.Env, dir, confirm string, asJSON bool) error {
+	out := env.Out
+	if asJSON {
+		env.Out = env.Err // keep the plan out of the JSON output
+	}
+	dirEnv, err := offlineEnv()
+	if err != nil {
+		return err
+	}
+	files := newProgressFS(dirEnv.FS, dir)
+	dirEnv.FS = files
+	stopProgress := sync.OnceFunc(env.Reporter().Watch(files.progress))
+	defer stopProgress()
+	plan, err := offline.DiscardWAL(dirEnv, dir, func(plan offline.WALDiscardPlan) error {
+		stopProgress()
+		if _, err := io.WriteString(env.Out, newAcceptedWALLoss(plan).preview()); err != nil {
+			return err
+		}
+		return requirePhrase(env, walLossPhrase, confirm)
+	})
+	if err != nil {
+		return err
+	}
+	result := newAcceptedWALLoss(plan)
+	if asJSON {
+		return cmdutil.PrintJSON(out, result)
+	}
+	_, err = io.WriteString(out, result.String())
+	return err
+}
+
+func newAcceptedWALLoss(plan offline.WALDiscardPlan) acceptedWALLoss {
+	a := acceptedWALLoss{
+		Corruption: plan.Corruption, ReplayedBytes: plan.Replay.Bytes, Partitions: []walPartitionLoss{}, Corrupt: []string{},
+		GroupsComplete: plan.GroupsComplete,
+	}
+	for _, p := range plan.Partitions {
+		loss := newAcceptedLoss(p)
+		a.Partitions = append(a.Partitions, walPartitionLoss{
+			loss.Topic, loss.Partition, loss.Lost.Begin, loss.Lost.End, p.Partition.TornBytes, loss.Groups, loss.Lost.Keys,
+		})
+	}
+	for _, p := range plan.Corrupt {
+		a.Corrupt = append(a.Corrupt, fmt.Sprintf("%s/%d", p.Topic, p.Partition))
+	}
+	return a
+}
+
+// preview describes the plan before the confirmation.
+func (a acceptedWALLoss) preview() string {
+	var b strings.Builder
+	_ = escape.Linef(&b, "%s", a.Corruption)
+	_ = escape.Linef(&b, "valid frames restore %s; every partition may lose acknowledged records after those it keeps", humanize.Count(a.ReplayedBytes, "byte"))
+	for _, p := range a.Partitions {
+		_ = escape.Linef(&b, "%s/%d would keep: %s", p.Topic, p.Partition, describeOffsets(p.Begin, p.End))
+		if len(p.Keys) > 0 {
+			_ = escape.Linef(&b, "    it would forget %s", describeForgottenKeys(p.Keys))
+		}
+		if p.CutBytes > 0 {
+			_ = escape.Linef(&b, "    %s after a gap would move to a quarantine file", humanize.Count(p.CutBytes, "byte"))
+		}
+		for _, g := range p.Groups {
+			_ = escape.Linef(&b, "    group %s has committed offset %d: it would be moved to %d", shellQuote(g.Group), g.Committed, g.NewOffset)
+		}
+	}
+	for _, name := range a.Corrupt {
+		_ = escape.Linef(&b, "%s has other corruption, which stays", name)
+	}
+	return b.String()
+}
+
+// String describes the result, and what the operator still has to do.
+func (a acceptedWALLoss) String() string {
+	var b strings.Builder
+	_ = escape.Linef(&b, "the write-ahead log is discarded; %s may have lost records at the end", humanize.Count(int64(len(a.Partitions)), "partition"))
+	for _, p := range a.Partitions {
+		for _, g := range p.Groups {
+			_ = escape.Linef(&b, "group %s: committed offset of %s/%d moved from %d to %d", shellQuote(g.Group), p.Topic, p.Partition, g.Committed, g.NewOffset)
+		}
+	}
+	if len(a.Corrupt) > 0 {
+		_ = escape.Linef(&b, "ACTION NEEDED: still corrupt (see `oncemq check-data`): %s", strings.Join(a.Corrupt, ", "))
+	}
+	if !a.GroupsComplete {
+		_ = escape.Linef(&b, "ACTION NEEDED: part of %s is corrupt, and consumers may skip records.", metadata.OffsetsTopic)
+		b.WriteString("Repair it and start the node. Before any producer or consumer starts again, find the offsets beyond\n" +
+			"a partition's end with `oncemq group describe`, and move them back with `oncemq group reset`.\n")
+	}
+	return b.String()
+}

@@ -1,0 +1,303 @@
+// Package produce implements `oncemq produce`, which sends lines of input as records.
+//
+// produceRun.scan splits the input into lines, and produceRun.parse turns each into a record.
+// produceRun.send passes the record to package producer, which copies it and blocks while its
+// buffer is full. produceRun.done counts the result.
+//
+// Each run has a new producer ID, so without idempotency keys a second run stores the same lines
+// again. A failed run must therefore say exactly what is stored. If lines 1 to 40 were acknowledged
+// and all later ones were rejected, it advises --from-line 41. If another partition has stored line
+// 42, or line 41 timed out and may be stored, no such line exists, and the run lists the lines to
+// check.
+//
+// Invariants:
+//
+//  1. A regular file is checked to its end before anything is sent. A stream can only be checked
+//     line by line.
+//  2. Every line that is sent ends up acknowledged, failed or unacknowledged, at the latest after
+//     delivery.timeout.ms, and the counts are reported at the end.
+//  3. Memory is limited even for endless input: two input buffers, one line up to the maximum
+//     record size, and the producer's buffer.
+//  4. Keys and values pass through unchanged, apart from the decoding of text input; see
+//     options.text and package recordfmt.
+package produce
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os/signal"
+	"syscall"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/cli/clientconfig"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cli/recordfmt"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/producer"
+)
+
+const produceHelp = `Send each line of stdin, or of a file, as a record to an existing topic.
+
+The exit code is 0 once every record is acknowledged, which means stored and fsynced. Ctrl-C stops
+the reading, waits for the records in flight and reports any that were not delivered. A second
+Ctrl-C aborts the wait.
+
+Input
+  A line ends at LF or CRLF. A leading byte order mark is dropped, and UTF-16 with one is converted
+  to UTF-8. Blank lines are skipped with -K and --json; otherwise an empty line is an empty value.
+  With -D a line ends at that delimiter and every other byte is kept, so use -D '\n' for binary
+  lines. With -D '' the whole input is one record.
+
+  A file is checked first, and nothing is sent if a line is invalid. From a pipe, the lines before
+  an invalid one are delivered. After any failure the error says which lines are stored, and
+  --from-line continues after them.
+
+Idempotence
+  This command is an idempotent producer by default. If a response is lost, because a connection
+  breaks or the broker is killed and restarted, the client resends the records with the same
+  sequence numbers, and the broker stores them once and in order.
+
+  That covers one run only, because each run has a new producer ID. After a failed run without
+  idempotency keys, send only the lines that were not stored.
+
+Idempotency keys
+  On a topic with dedup.by=header, either flag makes it safe to run the command again within the
+  topic's dedup.window.ms. On any other topic it is an error.
+
+  --idempotency-field NAME  The key is that field of the value, which must be a JSON object: a
+                            string or an integer, with a.b for a nested one. Lines with the same
+                            key are stored once. Blank lines are skipped.
+  --idempotency-run NAME    The key is NAME:LINE, so identical lines are all stored. Use a new name
+                            for each input, and add or remove no lines before a second run.
+
+  A record without a record key or partition goes to the partition of its idempotency key. The
+  summary and -v mark the duplicates that the responses reveal, which may not be all.
+
+Keys and partitions
+  -K   Split each line into key and value at the first separator. A line without one is an error.
+  -k   Use the same key for all records.
+  -p   Send all records to one partition.
+  -Z   Send an empty key or value as null. A key with a null value is a tombstone, which marks the
+       key as deleted.
+
+  Records with the same key go to the same partition, the one that the Java client would choose,
+  and stay in order. Records without a key fill batches for one partition at a time.
+
+JSON
+  With --json each line is an object with payload and optional key, headers and ts, as printed by
+  "oncemq consume --json" and kcat -J. Topic and offset are ignored, and so is partition unless
+  --keep-partitions is given.
+
+    {"key": "invoice-1", "payload": "40.00", "headers": ["source", "till 3"], "ts": 1769817600000}
+
+  A null payload is a tombstone, invalid UTF-8 is {"base64": "..."}, and any other object, array or
+  number is sent as its JSON text. value is another name for payload, and headers may be an object.
+  ts is in Unix milliseconds and defaults to now. Retention counts from ts, so the command warns
+  about records that are already older than the topic's retention.ms. -v prints objects too: topic,
+  partition, offset.
+
+Properties
+  --property NAME=VALUE takes Kafka's producer properties, also under kcat's names, with Kafka's
+  rules: acks=1, acks=0 or retries=0 turn idempotence off with a warning, and are errors with
+  enable.idempotence=true. An unknown or unsupported property is an error.
+
+  -F (or --producer.config) reads a properties file, which may also hold bootstrap.servers and the
+  properties of other clients. Those that only tune another client are ignored. Those that cannot be
+  honored, such as transactions or another partitioner, are errors.
+
+  The defaults are Kafka's, except for client.id, max.request.size and batch.size, which is the
+  topic's max.message.bytes:
+
+`
+
+// options is the command line of `produce`.
+type options struct {
+	brokers   cmdutil.Brokers
+	topic     string
+	partition int32 // or AnyPartition
+	input     recordfmt.Input
+	delimiter []byte // separates records in the input
+	// text reads the input as a text file: it is decoded by package textfile, CRLF ends a line, and
+	// blank lines are skipped where Input says so. Otherwise every byte is kept.
+	text      bool
+	skipLines int64              // lines at the start of the input that are not sent
+	headers   []kgo.RecordHeader // appended to every record's own headers
+	// keyRun, if not empty, gives each line the idempotency key keyRun:LINE. It excludes
+	// Input.KeyField.
+	keyRun     string
+	properties *producerconfig.Config
+	verbose    bool // print each record's partition and offset, as JSON if the input is JSON
+}
+
+// Command returns `oncemq produce`.
+func Command() *cobra.Command {
+	var o options
+	var file, codec string
+	var properties []string
+	cmd := &cobra.Command{
+		Use:   "produce TOPIC",
+		Short: "Send lines as records to a topic",
+		Long:  produceHelp + clientconfig.ProducerPropertiesHelp() + "\n" + cmdutil.ClientHelp,
+		Example: `  # keys and values; -v prints each record's partition and offset
+  printf 'invoice-1:40.00\ninvoice-2:12.50\n' | oncemq produce payments -K : -v
+  # a tombstone
+  echo 'invoice-1:' | oncemq produce payments -K : -Z
+  seq 100000 | oncemq produce payments -z zstd -X linger.ms=50
+  # safe to run again: each id is stored once
+  oncemq topic create refunds --config dedup.by=header
+  echo '{"id":"refund-1","amount":5}' | oncemq produce refunds --idempotency-field id`,
+		ValidArgsFunction: cmdutil.FirstArgOnly(cmdutil.CompleteTopics),
+	}
+	flags := cmd.Flags()
+	client := cmdutil.ClientFlags(cmd)
+	topicsOf := cmdutil.TopicsFlag(cmd, "`TOPIC` to send to, instead of the argument")
+	cmd.Args = func(cmd *cobra.Command, args []string) error { return cmdutil.ExactlyOne("topic")(cmd, topicsOf(args)) }
+	partition := flags.Int32P("partition", "p", 0, "send all records to partition `N`")
+	flags.StringVarP(&file, "file", "f", "-", "read lines from `FILE` (-: stdin)")
+	readInputFlags := inputFlags(cmd, &o)
+	flags.StringVarP(&codec, "compression", "z", "", "compress with `CODEC`: gzip, snappy, lz4 or zstd; same as -X compression.type=CODEC")
+	flags.StringArrayVarP(&properties, "property", "X", nil, "Kafka producer property, `NAME=VALUE`; may be repeated")
+	flags.BoolVarP(&o.verbose, "verbose", "v", false, "print TOPIC/PARTITION @ OFFSET for each acknowledged record")
+	cmdutil.AliasFlag(cmd, "property", "command-property", "producer-property")
+	_ = cmd.RegisterFlagCompletionFunc("property", completeProperty)
+	cmdutil.CompleteWord(cmd, "compression", "none", "gzip", "snappy", "lz4", "zstd")
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		o.topic = topicsOf(args)[0]
+		if err := readInputFlags(); err != nil {
+			return err
+		}
+		if o.partition, err = cmdutil.OptionalInt(cmd, "partition", *partition, 0, cmdutil.AnyPartition); err != nil {
+			return err
+		}
+		if o.brokers, err = client.Load(); err != nil {
+			return err
+		}
+		if codec != "" {
+			properties = append(properties, "compression.type="+codec)
+		}
+		if o.properties, err = clientconfig.ParseProducerProperties(client.Config, properties); err != nil {
+			return err
+		}
+		return cmdutil.Failed(produceFile(cmd, file, o))
+	}
+	return cmd
+}
+
+// inputFlags adds the flags that describe how lines become records. The returned function validates
+// them and sets them in o after the flags are parsed.
+func inputFlags(cmd *cobra.Command, o *options) (read func() error) {
+	var delimiter string
+	flags := cmd.Flags()
+	separator := flags.StringP("key-separator", "K", "", "split each line into key and value at `SEPARATOR`; accepts escapes such as \\t")
+	key := flags.StringP("key", "k", "", "`KEY` for all records")
+	cmdutil.DelimiterFlag(cmd, &delimiter, "`DELIMITER` between records; all other bytes are kept")
+	flags.BoolVarP(&o.input.EmptyIsNull, "null", "Z", false, "send an empty key or value as null")
+	headers := flags.StringArrayP("header", "H", nil, "header for all records, `NAME=VALUE`; may be repeated")
+	cmdutil.JSONFlag(cmd, &o.input.JSON, "read JSON objects in the format of consume --json")
+	flags.BoolVar(&o.input.KeepPartition, "keep-partitions", false, "with --json: send each record to the partition in its object")
+	fromLine := flags.Int64("from-line", 1, "start at line `N`, to continue a failed run or to skip a header")
+	flags.StringVar(&o.input.KeyField, "idempotency-field", "", "take each idempotency key from the JSON field `NAME` of the value")
+	flags.StringVar(&o.keyRun, "idempotency-run", "", "make each idempotency key from `NAME` and the line number")
+	return func() (err error) {
+		if err := checkInputFlags(cmd, o.input); err != nil {
+			return err
+		}
+		if *fromLine < 1 {
+			return fmt.Errorf("--from-line: invalid value %d: must be at least 1", *fromLine)
+		}
+		o.skipLines, o.text = *fromLine-1, !flags.Changed("delimiter")
+		if flags.Changed("key-separator") {
+			if o.input.Separator, err = cmdutil.ParseFlag("--key-separator", *separator, recordfmt.ParseSeparator); err != nil {
+				return err
+			}
+		}
+		if flags.Changed("key") {
+			o.input.Key = []byte(*key)
+		}
+		for _, text := range *headers {
+			h, err := cmdutil.ParseFlag("--header", text, recordfmt.ParseHeader)
+			if err != nil {
+				return err
+			}
+			o.headers = append(o.headers, h)
+		}
+		o.delimiter, err = cmdutil.ParseFlag("--delimiter", delimiter, recordfmt.Unescape)
+		return err
+	}
+}
+
+// checkInputFlags rejects flags that describe the input in conflicting ways.
+func checkInputFlags(cmd *cobra.Command, input recordfmt.Input) error {
+	if input.KeepPartition && !input.JSON {
+		return errors.New("--keep-partitions requires --json")
+	}
+	for _, name := range []string{"idempotency-field", "idempotency-run"} {
+		// An unset shell variable must not turn the keys off.
+		if f := cmd.Flag(name); f.Changed && f.Value.String() == "" {
+			return fmt.Errorf("--%s: the name is empty", name)
+		}
+	}
+	return cmp.Or(cmdutil.ExclusiveFlags(cmd, "idempotency-field", "idempotency-run"), cmdutil.ExclusiveFlags(cmd, "json", "key-separator", "key", "null", "delimiter"),
+		cmdutil.ExclusiveFlags(cmd, "key", "key-separator"), cmdutil.ExclusiveFlags(cmd, "keep-partitions", "partition"))
+}
+
+func produceFile(cmd *cobra.Command, file string, o options) error {
+	env := cmdutil.EnvOf(cmd)
+	if file != "-" {
+		f, err := cmdutil.OpenPath(file)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		env.SetInput(f)
+	}
+	// If the reader of -v's output exits, the records in flight must still be delivered. Let the
+	// write fail instead of dying of SIGPIPE.
+	signal.Ignore(syscall.SIGPIPE)
+	abort, cancel := cmdutil.SecondSignal(cmd.Context())
+	defer cancel()
+	return produce(cmd.Context(), abort, env, o)
+}
+
+// completeProperty completes the name of a producer property.
+func completeProperty(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+	return clientconfig.ProducerPropertyNames("="), cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveNoSpace
+}
+
+// produce sends each delimited line of env.In as a record. If env.In is a regular file with an
+// invalid line, it sends nothing. When stop ends, it stops reading and waits for the records in
+// flight; when abort ends, it stops waiting. The error says which lines are stored. It wraps
+// ErrInterrupted if stop ended the run and all records read were delivered.
+func produce(stop, abort context.Context, env cmdutil.Env, o options) error {
+	n := env.Reporter()
+	for _, warning := range o.properties.Warnings {
+		n.Printf("%s", warning.Text)
+	}
+	p := &produceRun{o: o, abort: abort, reporter: n, now: env.Now, inBytes: env.InBytes}
+	p.rejections = &rejectionReporter{reporter: n, retries: o.properties.Retries > 0}
+	option, err := p.prepare(stop, env.Random)
+	if err != nil {
+		return err
+	}
+	p.stop, p.cancel = context.WithCancel(stop)
+	defer p.cancel()
+	if err := p.checkFile(env.In); err != nil {
+		return err
+	}
+	if env.InTerminal {
+		n.Printf("type one record per line; press Ctrl-D to finish")
+	}
+	if p.producer, err = producer.New(nil, option); err != nil {
+		return err
+	}
+	p.started = env.Now()
+	defer context.AfterFunc(stop, p.reportWaiting)()
+	if o.verbose {
+		p.out = newOffsetPrinter(env.Out, o.input.JSON)
+	}
+	return p.run(env.In, !env.InTerminal && !(o.verbose && env.OutTerminal))
+}

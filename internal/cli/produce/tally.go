@@ -1,0 +1,97 @@
+package produce
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/humanize"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+)
+
+// tally counts produce results. It is safe for concurrent use.
+type tally struct {
+	mu         sync.Mutex
+	sent       counts
+	acked      counts
+	duplicates int64 // acknowledged records that are known to be dropped by idempotency key
+	lastAcked  int64 // highest line number that was acknowledged
+	// failed has the line numbers of the failed records. The first one stops the input, so the
+	// producer's buffer limits their number.
+	failed   []int64
+	unknown  int64 // failed records that may have been stored
+	first    int64 // lowest line number that failed
+	firstErr error
+}
+
+type counts struct{ records, bytes int64 }
+
+func (c *counts) add(bytes int) {
+	c.records++
+	c.bytes += int64(bytes)
+}
+
+func (t *tally) send(bytes int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.sent.add(bytes)
+}
+
+// withdraw undoes send.
+func (t *tally) withdraw(bytes int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.sent.records--
+	t.sent.bytes -= int64(bytes)
+}
+
+// ack counts an acknowledgment and reports whether no records remain in flight.
+func (t *tally) ack(line int64, bytes int, duplicate bool) (last bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.acked.add(bytes)
+	if duplicate {
+		t.duplicates++
+	}
+	t.lastAcked = max(t.lastAcked, line)
+	return t.waitingLocked() == 0
+}
+
+// fail counts a failed record.
+func (t *tally) fail(line int64, err error, unknown bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.failed = append(t.failed, line)
+	if unknown {
+		t.unknown++
+	}
+	if t.firstErr == nil || line < t.first {
+		t.first, t.firstErr = line, err
+	}
+}
+
+func (t *tally) waitingLocked() int64 { return t.sent.records - t.acked.records - int64(len(t.failed)) }
+
+// waiting returns the number of records in flight.
+func (t *tally) waiting() int64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.waitingLocked()
+}
+
+// progress returns the status line.
+func (t *tally) progress(took time.Duration) string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return fmt.Sprintf("%s, %s, %s waiting", cmdutil.FormatRecords(t.acked.records), cmdutil.FormatThroughput(t.acked.bytes, took), humanize.Int(t.waitingLocked()))
+}
+
+// summary formats the volume. It adds rates if the run lasted at least a second and averaged at
+// least one record per second.
+func (c counts) summary(took time.Duration) string {
+	if took < time.Second || float64(c.records) < took.Seconds() {
+		return cmdutil.FormatBytes(float64(c.bytes))
+	}
+	return fmt.Sprintf("%s in %.1f s: %s records/s, %s/s", cmdutil.FormatBytes(float64(c.bytes)), took.Seconds(),
+		humanize.Int(int64(float64(c.records)/took.Seconds())), cmdutil.FormatBytes(float64(c.bytes)/took.Seconds()))
+}

@@ -1,0 +1,158 @@
+package produce
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+)
+
+const (
+	// clockSkewMax is how far the clocks of client and broker may differ before a timestamp that the
+	// broker would accept is rejected here.
+	clockSkewMax = 24 * time.Hour
+	// A timestamp in this range is in early 1970, or between 1973 and 2286 if it is in seconds.
+	secondsMin, secondsMax = 100_000_000, 10_000_000_000
+)
+
+// timeLimits holds a topic's settings for timestamps, in milliseconds. A negative one is unlimited
+// or unknown.
+type timeLimits struct{ retention, before, after int64 }
+
+// loadTopic checks that the topic and the chosen partition exist, and reads the settings that can
+// reject or delete records. It returns the size up to which the topic accepts any batch.
+func (p *produceRun) loadTopic(ctx context.Context, c *cmdutil.Connection) (batchBytes int, err error) {
+	detail, err := c.LookupTopic(ctx, p.o.topic)
+	if missing, ok := errors.AsType[*cmdutil.MissingTopicError](err); ok && p.o.wantsKeys() {
+		missing.Flags = " --config dedup.by=header"
+	}
+	if err != nil {
+		return 0, err
+	}
+	p.partitions = len(detail.Partitions)
+	if _, err := cmdutil.SelectPartitions(detail, p.o.partition); err != nil {
+		return 0, err
+	}
+	configs, err := adminclient.Hedged(ctx, func(ctx context.Context) (map[string]*kadm.Config, error) { return c.TopicConfigs(ctx, p.o.topic) })
+	if errors.Is(err, cmdutil.ErrInterrupted) {
+		return 0, err
+	}
+	value := func(name string) string {
+		if config, ok := configs[name]; ok {
+			return config.MaybeValue()
+		}
+		return ""
+	}
+	if p.o.wantsKeys() {
+		if err := p.loadKeys(value, err); err != nil {
+			return 0, err
+		}
+	}
+	if err != nil && p.o.input.JSON { // a broker may let a client write to a topic but not read its settings
+		p.reporter.Printf("warning: cannot check for expired records: %v", err)
+	}
+	number := func(name string, applies bool) int64 {
+		if n, err := strconv.ParseInt(value(name), 10, 64); err == nil && applies {
+			return n
+		}
+		return -1
+	}
+	p.compacted = strings.Contains(value("cleanup.policy"), "compact")
+	createTime := value("message.timestamp.type") == "CreateTime"
+	p.times = timeLimits{
+		retention: number("retention.ms", strings.Contains(value("cleanup.policy"), "delete") && value("message.timestamp.type") != "LogAppendTime"),
+		before:    number("message.timestamp.before.max.ms", createTime),
+		after:     number("message.timestamp.after.max.ms", createTime),
+	}
+	config := p.o.properties
+	p.sizeLimit = config.RecordLimit(p.o.topic)
+	if batchBytes = int(number("max.message.bytes", true)); batchBytes < 0 {
+		return max(producerconfig.DefaultTopicBytes, config.BatchBytes), nil
+	}
+	if config.Codec == kgo.NoCompression() { // the topic's limit applies after compression
+		p.sizeLimit = p.sizeLimit.Tighten(producerconfig.SizeLimit{
+			Name: "max.message.bytes of topic " + p.o.topic, Bytes: batchBytes, Overhead: -producerconfig.LengthPrefixBytes,
+		})
+	}
+	return batchBytes, nil
+}
+
+// checkTimestamp rejects a timestamp that cannot be sent, or that the topic certainly rejects. A
+// zero t stands for the current time.
+func (p *produceRun) checkTimestamp(t time.Time) error {
+	ms := t.UnixMilli()
+	if t.IsZero() || ms == -1 { // -1 means that the record has none
+		return nil
+	}
+	if ms > producerconfig.TimestampMax || ms < -producerconfig.TimestampMax {
+		return fmt.Errorf("ts %d is out of range: must be Unix milliseconds, not microseconds or nanoseconds", ms)
+	}
+	ahead, skew := ms-p.now().UnixMilli(), clockSkewMax.Milliseconds()
+	switch {
+	case p.times.after >= 0 && ahead-skew > p.times.after:
+		return fmt.Errorf("ts %d is further in the future than message.timestamp.after.max.ms=%d of topic %s allows", ms, p.times.after, p.o.topic)
+	case p.times.before >= 0 && -ahead-skew > p.times.before:
+		return fmt.Errorf("ts %d is older than message.timestamp.before.max.ms=%d of topic %s allows", ms, p.times.before, p.o.topic)
+	}
+	return nil
+}
+
+// checkExpiry counts a record that is already older than the topic's retention, and warns at the
+// first one, while there is still time to change the setting.
+func (p *produceRun) checkExpiry(line int64, r *kgo.Record) {
+	// A record with a negative timestamp has none, so it ages from when it is stored.
+	ms := r.Timestamp.UnixMilli()
+	if p.times.retention < 0 || ms < 0 || p.now().UnixMilli()-ms <= p.times.retention {
+		return
+	}
+	p.expired++
+	if p.expired == 1 {
+		p.reporter.Printf("warning: line %d is older than retention.ms=%d of topic %s and can be deleted at the next retention check; "+
+			"to keep such records, run `oncemq topic alter %[3]s --config retention.ms=-1`", line, p.times.retention, p.o.topic)
+	}
+}
+
+// checkSeconds warns at the first timestamp that is probably in seconds.
+func (p *produceRun) checkSeconds(line int64, r *kgo.Record) {
+	if ms := r.Timestamp.UnixMilli(); ms >= secondsMin && ms < secondsMax && !p.warnedOfSeconds {
+		p.warnedOfSeconds = true
+		p.reporter.Printf("warning: ts %d of line %d is in 1970: ts is in milliseconds, not seconds", ms, line)
+	}
+}
+
+// keySettings holds a topic's dedup.header and dedup.window.ms.
+type keySettings struct{ header, window string }
+
+// wantsKeys reports whether each line gets an idempotency key.
+func (o *options) wantsKeys() bool { return o.keyRun != "" || o.input.KeyField != "" }
+
+// loadKeys checks that the topic uses idempotency keys, so that a mistake shows before the input is
+// read. The producer keeps checking. readErr is the failure to read the topic's settings.
+func (p *produceRun) loadKeys(setting func(name string) string, readErr error) (err error) {
+	switch {
+	case clientsecurity.Denied(readErr):
+		return fmt.Errorf("topic %s: %w", p.o.topic, producerconfig.KeysDenied(p.o.topic, p.o.brokers.Security, readErr))
+	case readErr != nil:
+		return readErr
+	}
+	if p.keys.header, err = producerconfig.KeyHeader(p.o.topic, setting(producerconfig.DedupBy), setting(producerconfig.DedupHeader)); err != nil {
+		return fmt.Errorf("topic %s: %w", p.o.topic, err)
+	}
+	for _, h := range p.o.headers {
+		if h.Key == p.keys.header {
+			return fmt.Errorf("--header %s conflicts with the idempotency keys, which topic %s reads from that header", h.Key, p.o.topic)
+		}
+	}
+	p.keys.window = setting("dedup.window.ms")
+	return nil
+}

@@ -1,0 +1,208 @@
+package topic
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cli/escape"
+)
+
+// describeOptions is the command line of `topic describe`.
+type describeOptions struct {
+	names []string // empty: all topics
+	// underReplicated selects partitions with a replica outside the ISR, and Unavailable those
+	// without a leader. If both are set, either condition selects a partition.
+	underReplicated, unavailable bool
+	json                         bool
+}
+
+func describeCommand() *cobra.Command {
+	var o describeOptions
+	cmd := &cobra.Command{
+		Use:   "describe [NAME...]",
+		Short: "Show the settings and partitions of topics",
+		Long: `Show the non-default settings and the partitions of the given topics, or of all topics.
+
+  LEADER     Broker that accepts and serves the partition's records.
+  REPLICAS   Brokers that store the partition, preferred leader first.
+  IN SYNC    Replicas that are up and have all acknowledged records (the ISR). Unknown without a
+             leader.
+  BEGIN      Log start offset: the oldest record that is still stored.
+  END        Offset of the next record. END minus BEGIN is the number of records, unless
+             compaction or idempotency keys have left gaps.
+  SIZE       Size of the leader's log on disk, including its idempotency keys.
+
+A topic with dedup.by has a second table:
+
+  KEYS HELD         Idempotency keys that the partition knows.
+  EFFECTIVE WINDOW  dedup.window.ms, or less if dedup.keys.max has evicted keys early.
+  DUPLICATES        Records that were acknowledged and not stored.
+  CONFLICTS         Records with a known key and another payload. Both count what the leader's
+                    node has found since it started.
+
+Unavailable values are "?", or null in JSON. For a partition without a leader that is a result: the
+command warns and exits with 0. If any other value is unavailable, the exit code is 1.
+
+` + cmdutil.ClientHelp,
+		Example: `  oncemq topic describe payments
+  # prints nothing if all partitions are healthy
+  oncemq topic describe --under-replicated --unavailable
+  # count the records of a topic that is not compacted
+  oncemq topic describe payments --json | jq '[.partitions[] | .end_offset - .begin_offset] | add'`,
+		Args: func(_ *cobra.Command, args []string) error { return cmdutil.RejectDuplicates("topic", args) },
+
+		ValidArgsFunction: cmdutil.CompleteTopics,
+	}
+	flags := cmd.Flags()
+	client := cmdutil.ClientFlags(cmd)
+	flags.BoolVar(&o.underReplicated, "under-replicated", false, "show only partitions with a replica that is not in sync")
+	flags.BoolVar(&o.unavailable, "unavailable", false, "show only partitions without a leader")
+	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		o.names = args
+		return client.Run(o.run)
+	}
+	return cmd
+}
+
+// run prints the current state of topics and their partitions. A partition without a
+// leader is a result that the output shows, so it causes only a warning, as do the missing settings
+// of a topic without any leader. Any other missing value is returned as an error at the end.
+func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
+	details, missing := topicsAfterLeaderWait(ctx, c, o.underReplicated || o.unavailable, o.names)
+	moves := c.MovesOf(ctx, details...)
+	var selected []adminclient.TopicPartition
+	for _, detail := range details {
+		for _, p := range detail.Partitions.Sorted() {
+			if at := (adminclient.TopicPartition{Topic: detail.Topic, Partition: p.Partition}); o.selects(p, moves[at]) {
+				selected = append(selected, at)
+			}
+		}
+	}
+	list, warnings := c.Leaders(env.Now, details...).Describe(ctx, moves, selected, missing)
+	if ctx.Err() != nil {
+		return cmdutil.ErrInterrupted
+	}
+	err := printDescribedTopics(env.Out, list, o.json)
+	for _, warning := range warnings {
+		env.Reporter().Printf("warning: %s", warning)
+	}
+	return errors.Join(err, missing.Err())
+}
+
+// selects reports whether a partition is to be printed.
+func (o describeOptions) selects(p kadm.PartitionDetail, m adminclient.Move) bool {
+	return !o.unavailable && !o.underReplicated || o.unavailable && p.Leader < 0 || o.underReplicated && m.UnderReplicated(p)
+}
+
+// leaderWait is how long to wait before reporting a partition as leaderless. It covers an election
+// and the propagation of its result, as for a topic just created through another broker.
+const leaderWait = time.Second
+
+// topicsAfterLeaderWait calls fetchTopics until all partitions have a leader or leaderWait has passed.
+func topicsAfterLeaderWait(ctx context.Context, c *cmdutil.Connection, internal bool, names []string) ([]kadm.TopicDetail, *adminclient.Failures) {
+	over := time.NewTimer(leaderWait)
+	defer over.Stop()
+	for {
+		missing := new(adminclient.Failures)
+		details := fetchTopics(ctx, c, internal, names, missing)
+		if !slices.ContainsFunc(details, hasLeaderless) {
+			return details, missing
+		}
+		select {
+		case <-over.C:
+		case <-ctx.Done():
+		case <-time.After(adminclient.RetryInterval):
+			continue
+		}
+		return details, missing
+	}
+}
+
+func hasLeaderless(topic kadm.TopicDetail) bool {
+	for _, p := range topic.Partitions {
+		if p.Leader < 0 {
+			return true
+		}
+	}
+	return false
+}
+
+func printDescribedTopics(w io.Writer, list []adminclient.Topic, asJSON bool) error {
+	if asJSON {
+		return cmdutil.PrintJSON(w, list...)
+	}
+	out := bufio.NewWriter(w) // keeps the first error for Flush
+	for i, t := range list {
+		if i > 0 {
+			_ = out.WriteByte('\n')
+		}
+		_ = escape.Linef(out, "%s: %s, replication factor %d", escape.Name(t.Topic), cmdutil.FormatPartitions(t.PartitionCount), t.ReplicationFactor)
+		for _, name := range slices.Sorted(maps.Keys(t.Configs)) {
+			_ = escape.Linef(out, "%s=%s", name, escape.Name(t.Configs[name]))
+		}
+		rows := cmdutil.NewTable("PARTITION", "LEADER", "REPLICAS", "IN SYNC", "BEGIN", "END", "SIZE")
+		for _, p := range t.Partitions {
+			size := "?"
+			if p.Bytes != nil {
+				size = cmdutil.FormatBytes(float64(*p.Bytes))
+			}
+			rows.Add(p.Partition, cmdutil.NumberOr(p.Leader, "none"), cmdutil.FormatNodes(p.Replicas), cmp.Or(cmdutil.FormatNodes(p.InSync), "?"), cmdutil.NumberOr(p.Begin, "?"), cmdutil.NumberOr(p.End, "?"), size)
+		}
+		_ = rows.Print(out)
+		printKeys(out, t.Partitions)
+		for _, p := range t.Partitions {
+			printCorruptReplicas(out, p)
+		}
+	}
+	return out.Flush()
+}
+
+// printCorruptReplicas prints a line for each corrupt replica of a partition.
+func printCorruptReplicas(out *bufio.Writer, p adminclient.Partition) {
+	for _, node := range p.Corrupt {
+		effect := "; it leads only if no other replica can"
+		switch {
+		case slices.Contains(p.Offline, node):
+			effect = " and offline"
+		case len(p.Replicas) == 1:
+			effect = "; its intact records are served"
+		}
+		_ = escape.Linef(out, "partition %d: the replica on node %d is corrupt%s", p.Partition, node, effect)
+	}
+}
+
+// printKeys prints a table of the partitions' idempotency keys, if any has some.
+func printKeys(out io.Writer, partitions []adminclient.Partition) {
+	if !slices.ContainsFunc(partitions, func(p adminclient.Partition) bool { return p.Keys != nil }) {
+		return
+	}
+	rows := cmdutil.NewTable("PARTITION", "KEYS HELD", "EFFECTIVE WINDOW", "DUPLICATES", "CONFLICTS")
+	for _, p := range partitions {
+		if k := p.Keys; k == nil {
+			rows.Add(p.Partition, "?", "?", "?", "?")
+		} else {
+			rows.Add(p.Partition, k.Held, formatWindow(k.Window), k.Duplicates, k.Conflicts)
+		}
+	}
+	_ = rows.Print(out) // the caller's buffer keeps the error
+}
+
+// formatWindow formats milliseconds as whole seconds without trailing zero units, such as 24h or
+// 1h30m.
+func formatWindow(millis int64) string {
+	text := (time.Duration(millis) * time.Millisecond).Truncate(time.Second).String()
+	return strings.Replace(strings.Replace(text, "h0m0s", "h", 1), "m0s", "m", 1)
+}

@@ -1,0 +1,113 @@
+package topic
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cli/escape"
+)
+
+// producersOptions is the command line of `producers`.
+type producersOptions struct {
+	topic     string
+	partition int32 // or AnyPartition for all
+	json      bool
+}
+
+// ProducersCommand returns `oncemq producers`.
+func ProducersCommand() *cobra.Command {
+	var o producersOptions
+	cmd := &cobra.Command{
+		Use:   "producers TOPIC",
+		Short: "Show the idempotent producer state of a topic",
+		Long: `Show the idempotent producer state of each partition of a topic.
+
+  PRODUCER ID, EPOCH  Producer identity. Each client instance has its own ID.
+  NEXT                Next expected sequence number. A gap is rejected with
+                      OUT_OF_ORDER_SEQUENCE_NUMBER (45).
+  IDLE                Time since the last batch. The state expires after
+                      producer.id.expiration.ms.
+  BATCHES             Sequences and offsets of the last five batches, used to
+                      deduplicate retries. "duplicates" is a batch without offsets,
+                      whose idempotency keys were all known. OnceMQ brokers only.
+
+` + cmdutil.ClientHelp,
+		Example: `  oncemq producers payments
+  oncemq producers payments -p 0 --json | jq 'select(.idle_ms > 3600000) | .producer_id'`,
+		Args:              cmdutil.ExactlyOne("topic"),
+		ValidArgsFunction: cmdutil.FirstArgOnly(cmdutil.CompleteTopics),
+	}
+	client := cmdutil.ClientFlags(cmd)
+	partition := cmd.Flags().Int32P("partition", "p", 0, "show only partition `N` (default: all)")
+	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		o.topic = args[0]
+		if o.partition, err = cmdutil.OptionalInt(cmd, "partition", *partition, 0, cmdutil.AnyPartition); err != nil {
+			return err
+		}
+		return client.Run(o.run)
+	}
+	return withTopicFlag(cmd)
+}
+
+// run prints the producer state that each partition's leader holds. A failure does not stop
+// the other partitions and is returned at the end.
+func (o producersOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
+	detail, err := c.LookupTopic(ctx, o.topic)
+	if err != nil {
+		return err
+	}
+	chosen, err := cmdutil.SelectPartitions(detail, o.partition)
+	if err != nil {
+		return err
+	}
+	out := bufio.NewWriter(env.Out)
+	if !o.json {
+		_ = escape.Linef(out, producerRow, "PARTITION", "PRODUCER ID", "EPOCH", "NEXT", "IDLE", "BATCHES (SEQUENCES @ OFFSET)")
+	}
+	var missing adminclient.Failures
+	for p, r := range c.Leaders(env.Now, detail).Producers(ctx, adminclient.PartitionsOf(o.topic, chosen)) {
+		if ctx.Err() != nil {
+			return errors.Join(cmdutil.ErrInterrupted, out.Flush())
+		}
+		missing.Add(r.Err, "describe producers of %v", p)
+		if err := printProducers(out, r.Value, o.json); err != nil {
+			return err
+		}
+	}
+	return errors.Join(out.Flush(), missing.Err())
+}
+
+// producerRow has fixed widths that fit the longest producer ID, so rows can be printed as they
+// arrive.
+const producerRow = "%-9v  %-19v  %-5v  %-10v  %-9v  %s"
+
+func printProducers(out io.Writer, list []adminclient.Producer, asJSON bool) error {
+	if asJSON {
+		return cmdutil.PrintJSON(out, list...)
+	}
+	for _, p := range list {
+		var batches []string
+		for _, b := range p.Batches {
+			if b.Offset < 0 {
+				batches = append(batches, fmt.Sprintf("%d-%d duplicates", b.First, b.Last))
+			} else {
+				batches = append(batches, fmt.Sprintf("%d-%d @ %d", b.First, b.Last, b.Offset))
+			}
+		}
+		idle := (time.Duration(p.Idle) * time.Millisecond).Truncate(time.Second)
+		if err := escape.Linef(out, producerRow, p.Partition, p.ID, p.Epoch, p.Next, idle, strings.Join(batches, ", ")); err != nil {
+			return err
+		}
+	}
+	return nil
+}
