@@ -11,6 +11,15 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
+// That a batch is a retry does not mean that its original is safe: the original may be only in this
+// leader's memory. So a batch and its retries wait in the same place, the original's inFlight. With
+// acks=all they wait until it is applied and fsynced on min.insync.replicas replicas, and with
+// acks=1 until the leader has fsynced it.
+//
+// A leader that steps down keeps its waiters. If it has proposed entry 9 in term 3 and applies that
+// entry as a follower, they succeed, provided that a majority is enough for them. If entry 9 of
+// term 4 replaces it, they get raftgroup.ErrLeadershipLost, and the producer asks the new leader.
+
 // response is an Ack that has not been delivered yet.
 type response struct {
 	done       Completion  // nil once the response is released
@@ -43,8 +52,8 @@ type waitingRetry struct {
 	index    seglog.Index
 }
 
-// wait holds w, a retry with the decision d, until its original satisfies w's acks. d.Base is -1 for
-// an applied batch whose offset is not known.
+// wait holds w, a retry with the decision d, until its original satisfies w's acks. d.Base is -1
+// for an applied batch whose offset is not known.
 func (p *stateMachine) wait(id batch.Identity, d dedupe.Decision, w response) {
 	f, onDisk := p.flight.find(d.Base)
 	if d.Dropped {

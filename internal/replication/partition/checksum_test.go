@@ -64,7 +64,7 @@ func TestFollowersDetectDivergedLeader(t *testing.T) {
 func TestNextMatchingChecksumClearsDivergence(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	p, now := c.nodes[1].p.sm, c.clock.Now()
-	must(t, checksumCommand{p.table.Checksum()+1}.apply(p, now))
+	must(t, checksumCommand{p.table.Checksum() + 1}.apply(p, now))
 	found := p.raft.Diverged()
 	if must(t, checksumCommand{p.table.Checksum()}.apply(p, now)); !found || p.raft.Diverged() {
 		t.Errorf("diverged = %v, then %v; want true, then false", found, p.raft.Diverged())

@@ -60,8 +60,8 @@ func (s *passes) close() {
 	defer s.running.Unlock()
 }
 
-// Cleaning returns the replica's progress in cleaning, or the zero value if it is offline or closed.
-// It does no I/O.
+// Cleaning returns the replica's progress in cleaning, or the zero value if it is offline or
+// closed. It does no I/O.
 func (p *Replica) Cleaning() Cleaning {
 	status := p.Status()
 	if status.Offline != nil || p.passes.closed.Load() {
@@ -94,8 +94,8 @@ func (p *Replica) reportCleaningDue() {
 //
 // A compact entry cannot be taken back, and a pass can start long after it. So the entry is only a
 // permission, and a replica removes records only while its current settings agree. The exception is
-// the mark: the leader has already removed those records, and this replica cannot serve the offsets
-// below it until it has done the same (invariant 15).
+// the compaction mark: the leader has already removed those records, and this replica cannot serve
+// the offsets below it until it has done the same (invariant 15).
 func goalOf(status *Status, compact bool) cleaner.Goal {
 	if !compact {
 		return cleaner.Goal{Start: status.LogStart, Target: status.Compaction.Mark}
@@ -115,8 +115,8 @@ func (p *Replica) passRules() passRules {
 	return passRules{compact: c.Compact && !stale, minLag: c.MinLag, deleteRetention: c.DeleteRetention}
 }
 
-// allowedGoal is goalOf with the target lowered to the first batch that is younger than the lag, and
-// the floor to the first that is younger than delete.retention.ms.
+// allowedGoal is goalOf with the target lowered to the first batch that is younger than the lag,
+// and the tombstone floor to the first that is younger than delete.retention.ms.
 func (p *Replica) allowedGoal(status *Status, manifest prefix.Manifest, rules passRules) (cleaner.Goal, error) {
 	goal, now := goalOf(status, rules.compact), p.clock.Now().UnixMilli()
 	var errs error
@@ -128,7 +128,8 @@ func (p *Replica) allowedGoal(status *Status, manifest prefix.Manifest, rules pa
 	if rules.minLag > 0 {
 		goal.Target = firstYounger(rules.minLag, max(manifest.CleanPoint, status.LogStart, status.Compaction.Mark), goal.Target)
 	}
-	// The leader has timed the floor by log time, so a timestamp in the future must not hold it up.
+	// The leader has timed the tombstone floor by log time, so a timestamp in the future must not
+	// hold it up.
 	from := max(manifest.Floor, status.LogStart)
 	if young := firstYounger(rules.deleteRetention, from, goal.Floor); young < firstYounger(0, from, goal.Floor) {
 		goal.Floor = young
@@ -143,9 +144,9 @@ func passDue(status *Status, manifest prefix.Manifest, goal cleaner.Goal) bool {
 		manifest.CleanPoint <= status.HighWatermark && cleaner.Due(manifest, goal)
 }
 
-// Clean runs one pass toward the applied target and floor on the caller's goroutine, if one is due.
-// A pass may end below the target; call Clean again while Cleaning.Due is set. Concurrent calls run
-// one after another, and Close waits for the current call of options.Pace.
+// Clean runs one pass toward the applied target and tombstone floor on the caller's goroutine, if
+// one is due. A pass may end below the target; call Clean again while Cleaning.Due is set.
+// Concurrent calls run one after another, and Close waits for the current call of options.Pace.
 //
 // It returns ErrInterrupted, the error of the context or of options.Pace, ErrCorrupt after it has
 // reported the corruption to the host, or the error of the disk. What the pass has published stays.

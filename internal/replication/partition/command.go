@@ -37,11 +37,11 @@ type command interface {
 	kind() seglog.Kind
 	// appendTo appends the payload to dst and returns the result.
 	appendTo(dst []byte) []byte
-	// track adds the command to the leader's pending state, so that later decisions count on it. It is
-	// called again whenever that state is rebuilt after resetPending.
+	// track adds the command to the leader's pending state, so that later decisions count on it. It
+	// is called again whenever that state is rebuilt after resetPending.
 	track(p *stateMachine)
-	// apply changes the committed state, in the same way on every replica. An error takes the replica
-	// offline, and must leave the state unchanged.
+	// apply changes the committed state, in the same way on every replica. An error takes the
+	// replica offline, and must leave the state unchanged.
 	apply(p *stateMachine, now time.Time) error
 }
 

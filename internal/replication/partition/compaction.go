@@ -32,9 +32,10 @@ type compactionCheck struct {
 }
 
 // ApplyCompaction has a leader apply the rules of log compaction: it rolls the active segment by
-// age, raises the target to at most limit, sets the mark, and raises the floor once the mark is as
-// old as both deleteRetention and its own delete.retention.ms. The caller derives limit from a
-// LogExtent. A call that finds nothing to do writes nothing and wakes no other replica.
+// age, raises the target to at most limit, sets the compaction mark, and raises the tombstone floor
+// once the compaction mark is as old as both deleteRetention and its own delete.retention.ms. The
+// caller derives limit from a LogExtent. A call that finds nothing to do writes nothing and wakes
+// no other replica.
 //
 // With a finite max.compaction.lag.ms it reads two batch headers. It does not wait for the result.
 func (p *Replica) ApplyCompaction(limit batch.Offset, deleteRetention time.Duration) {
@@ -103,8 +104,8 @@ func (p *stateMachine) checkCompaction(now time.Time, check compactionCheck) {
 	p.proposeCompaction(d.next)
 }
 
-// proposeLowerCompactionMark lets a new leader serve the offsets that it withholds but whose tombstones still
-// exist.
+// proposeLowerCompactionMark lets a new leader serve the offsets that it withholds but whose
+// tombstones still exist.
 func (p *stateMachine) proposeLowerCompactionMark(time.Time) {
 	if p.raft.Ready() && !p.compactionInFlight() {
 		p.proposeCompaction(lowerCompactionMark(p.compaction, p.cleaned()))
@@ -158,13 +159,14 @@ func (p *stateMachine) cleaned() batch.Offset {
 	return max(p.raft.Log().Prefix().Manifest().CleanPoint, p.LogStart())
 }
 
-// withholding reports whether reads below the mark must return nothing (invariant 15).
+// withholding reports whether reads below the compaction mark must return nothing (invariant 15).
 func (p *stateMachine) withholding() bool {
 	return p.compaction.Mark > 0 && p.cleaned() < p.compaction.Mark
 }
 
-// stuckBelowTombstoneFloor reports whether this replica cannot expect to serve its withheld offsets soon. A
-// leader can lower the mark, but not below the floor, so it then leaves leadership to another replica.
+// stuckBelowTombstoneFloor reports whether this replica cannot expect to serve its withheld offsets
+// soon. A leader can lower the compaction mark, but not below the tombstone floor, so it then
+// leaves leadership to another replica.
 func (p *stateMachine) stuckBelowTombstoneFloor() bool {
 	return p.passFailed && p.cleaned() < p.compaction.Floor
 }

@@ -8,10 +8,28 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
-// This file holds the leader's rules for log compaction, as pure functions.
+// This file holds the leader's rules for log compaction, as pure functions. The leader raises the
+// compaction target in a compact entry, and each replica then cleans its own files up to there, at
+// its own pace (clean.go). A pass drops the older values of each key, but keeps tombstones at
+// first.
+//
+// A consumer that has read a key's value must also get its tombstone. Suppose that the value is at
+// offset 10 and the tombstone at 90. A consumer could read offset 10 from a slow replica, move to
+// one that has dropped both, and keep the key forever. Tombstones are therefore removed in two
+// steps:
+//
+//  1. The leader sets the compaction mark to its clean point, say 100. A replica that has not
+//     cleaned up to 100 serves nothing below it, so no further consumer gets the value.
+//  2. After delete.retention.ms of log time, plus the time for which a replica may serve without
+//     knowing the compaction mark, the leader raises the tombstone floor to 100. Each replica's
+//     next pass drops the tombstones below it.
+//
+// A consumer that reaches the log end within delete.retention.ms of its start thus misses no
+// deletion. A new leader that has cleaned only up to 60 lowers the compaction mark to 60, so that
+// it can serve reads, but never below the tombstone floor.
 
-// While a mark waits, a clock entry is written at least every maxMarkClockInterval, since a restart
-// or failover loses the log time after the latest one.
+// While a compaction mark waits, a clock entry is written at least every maxMarkClockInterval,
+// since a restart or failover loses the log time after the latest one.
 const (
 	minMarkClockInterval = time.Second
 	maxMarkClockInterval = 10 * time.Minute
@@ -23,7 +41,8 @@ type compactionInput struct {
 	applied  snapshot.Compaction
 	// wall is the leader's clock in Unix milliseconds, and logTime the partition's time.
 	wall, logTime int64
-	// staleness is how long another replica may serve reads without having applied a new mark.
+	// staleness is how long another replica may serve reads without having applied a new compaction
+	// mark.
 	staleness time.Duration
 
 	segments                []seglog.SegmentInfo
@@ -36,8 +55,8 @@ type compactionInput struct {
 	// the active segment's first batch.
 	oldestDirty, oldestActive int64
 
-	// The leader's own prefix. tombstones means that it has cleaned up to the floor and still holds
-	// a tombstone.
+	// The leader's own prefix. tombstones means that it has cleaned up to the tombstone floor and
+	// still holds a tombstone.
 	cleanPoint  batch.Offset
 	prefixBytes int64
 	tombstones  bool
@@ -80,9 +99,9 @@ func decideCompaction(in compactionInput) compactionDecision {
 	return d
 }
 
-// lowerCompactionMark returns c with the mark lowered to cleaned, the offset up to which the leader has
-// cleaned, but not below the floor. The lower mark keeps its time: since then, no reader has got a
-// value that a tombstone below it replaces.
+// lowerCompactionMark returns c with the compaction mark lowered to cleaned, the offset up to which
+// the leader has cleaned, but not below the tombstone floor. The lower mark keeps its time: since
+// then, no reader has got a value that a tombstone below it replaces.
 func lowerCompactionMark(c snapshot.Compaction, cleaned batch.Offset) snapshot.Compaction {
 	c.Mark = max(min(c.Mark, cleaned), c.Floor)
 	if c.Mark == c.Floor {

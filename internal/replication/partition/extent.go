@@ -35,7 +35,8 @@ func (p *Replica) Extent() (e LogExtent, ok bool) {
 }
 
 // ExpiredBefore returns the offset below which a replica with these settings and this wall clock
-// considers the committed records expired. It may read the compacted prefix and the segments' indexes.
+// considers the committed records expired. It may read the compacted prefix and the segments'
+// indexes.
 func (e LogExtent) ExpiredBefore(s *Settings, now time.Time) batch.Offset {
 	end := s.expiredBefore(now.UnixMilli(), e.runs)
 	if s.RetentionBytes >= 0 && end > e.start { // smaller sizes can only expire less
@@ -52,9 +53,9 @@ type segmentVersion struct {
 }
 
 // withRecordBytes returns the runs with only the bytes that store records, which are those that
-// count toward the retention size. Duplicates would otherwise push out the records that they repeat.
-// Batches below the clean point count only in the prefix. A segment that cannot be measured counts as
-// empty, which deletes less.
+// count toward the retention size. Duplicates would otherwise push out the records that they
+// repeat. Batches below the clean point count only in the prefix. A segment that cannot be measured
+// counts as empty, which deletes less.
 func (e LogExtent) withRecordBytes() []seglog.SegmentInfo {
 	p, runs := e.replica, slices.Clone(e.runs)
 	p.mu.Lock()
@@ -79,10 +80,10 @@ func (e LogExtent) withRecordBytes() []seglog.SegmentInfo {
 	return runs
 }
 
-// expiredInFile returns the offset after the batches that exceed the retention time at wall, in Unix
-// milliseconds, from offset from on in the first prefix file that has such offsets. It returns 0 if
-// there are none or the file cannot be read. Passes merge new records into old files, so a whole
-// file may never expire.
+// expiredInFile returns the offset after the batches that exceed the retention time at wall, in
+// Unix milliseconds, from offset from on in the first prefix file that has such offsets. It returns
+// 0 if there are none or the file cannot be read. Passes merge new records into old files, so a
+// whole file may never expire.
 func (e LogExtent) expiredInFile(s *Settings, wall int64, from batch.Offset) batch.Offset {
 	at := slices.IndexFunc(e.runs[:e.files], func(f seglog.SegmentInfo) bool { return f.NextOffset > from })
 	if at < 0 || s.Retention < 0 || s.Compaction.NoDelete {

@@ -17,6 +17,12 @@ import (
 // This file keeps the batches of a partition with idempotency keys in order while jobs prepare
 // them. Only the first one is ever decided, so a job delays all behind it and reorders none. A job
 // gets copies of what it reads: its submissions can be rejected or canceled at any time.
+//
+// A job decides nothing, because the log moves on while it runs. For example, a job removes a
+// duplicate from a batch, and meanwhile a clock entry expires that key. So the decision starts over
+// after each job, and uses its result only if the scheme or the duplicates are still the same.
+// Undecided batches get a retriable error at a step-down, at a dropped proposal or, unless they are
+// retries of stored ones, after a failed lookup.
 
 const (
 	// A round takes no further batch once it has this many keys, or has copied this many bytes.
@@ -66,7 +72,8 @@ func (q *queued) closeLookup() {
 	}
 }
 
-// end follows the decision. A response that waits is not charged for the keys, and must not keep them.
+// end follows the decision. A response that waits is not charged for the keys, and must not keep
+// them.
 func (q *queued) end() {
 	q.closeLookup()
 	q.s.Keys = nil
@@ -125,8 +132,8 @@ func (p *stateMachine) decideQueued(now time.Time) {
 	}
 }
 
-// failQueued responds to the undecided submissions of a replica that has gone offline as to later ones.
-// ErrOffline would tell the client that a retry of a stored batch is not stored.
+// failQueued responds to the undecided submissions of a replica that has gone offline as to later
+// ones. ErrOffline would tell the client that a retry of a stored batch is not stored.
 func (p *stateMachine) failQueued() {
 	if p.keys == nil || errors.Is(p.raft.Offline(), raftgroup.ErrStopped) {
 		p.rejectQueued(raftgroup.ErrStopped)

@@ -14,8 +14,26 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// This file holds the state of idempotency keys, its life cycle, and the jobs that write and merge
-// its runs.
+// Sequences recognize a retry only from the same producer instance. An idempotency key also
+// recognizes a record that an application sends again after its own restart. A partition can have
+// more keys than fit in memory, so their fingerprints pass through three places: the leader's head
+// while their batch is unapplied, a memtable on every replica after the commit, and a key run once
+// a job has written that memtable. Clock entries and evictions later raise the key floor past them,
+// and a merge deletes them.
+//
+// Only the leader looks keys up, and only for a batch that the sequence rule would append. It drops
+// a record if an earlier record of its log, at or above the key floor, has the same fingerprint
+// (keydecide.go). Suppose that key A is stored:
+//
+//   - A batch with A and B is rewritten without A, and proposed behind a keys frame that lists B.
+//     Every replica takes B from that frame, if the batch is the next entry (keyapply.go).
+//   - A batch with only A becomes a duplicates frame, which advances the producer's sequence. It
+//     follows the original in the log, so invariants 3 and 6 cover its response.
+//
+// The key state depends on the log alone. The head is discarded together with the pending state, a
+// snapshot is written only after durable runs hold the keys before it, and a replica that finds a
+// corrupt run goes offline. While flushes are behind, a leader holds its queue, or rejects new keys
+// if they fail. A follower refuses batches after maxOverflowKeys more.
 
 // An empty head and the buffer for rows keep their memory up to these sizes, until the next
 // maintenance.

@@ -83,8 +83,8 @@ type KeyHost interface {
 	// RunKeyJob runs job once, soon, on another goroutine. A replica has at most one job of each
 	// kind at a time. Jobs of different kinds must not wait for each other.
 	RunKeyJob(kind KeyJob, job func())
-	// KeyMergePause returns the function that one KeyMerge job calls about every 2 MiB, or nil. That
-	// function may block. Its error aborts the merge, which is repeated later.
+	// KeyMergePause returns the function that one KeyMerge job calls about every 2 MiB, or nil.
+	// That function may block. Its error aborts the merge, which is repeated later.
 	KeyMergePause() func() error
 	// KeyBudget returns the node's memory budget (dedup.memory.bytes).
 	KeyBudget() *keyindex.Budget

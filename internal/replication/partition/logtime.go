@@ -11,8 +11,8 @@ import (
 // whose wall clock jumps a week ahead must not cause that, and all replicas must agree on what has
 // expired. So ages are measured in log time, which the leader writes into the log as clock entries.
 //
-// A clock entry precedes a batch whenever the latest one is an interval old, and a producer's time is
-// that of the clock entry before its last batch. Between clock entries the leader adds monotonic
+// A clock entry precedes a batch whenever the latest one is an interval old, and a producer's time
+// is that of the clock entry before its last batch. Between clock entries the leader adds monotonic
 // time, counted at most from when it started serving. Log time therefore stops while there is no
 // leader, and falls back to the latest clock entry on failover. Both only delay an expiry.
 //

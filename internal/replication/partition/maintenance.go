@@ -61,8 +61,8 @@ func (p *Replica) EvictIdle(idle time.Duration, most int) {
 
 // ApplyRetention schedules raftgroup.TaskRetention, and also advances the log start offset past the
 // records that are expired by the partition's own settings and clock, but never above limit. The
-// caller derives limit from a LogExtent. It may read the compacted prefix, and does not wait for the
-// result.
+// caller derives limit from a LogExtent. It may read the compacted prefix, and does not wait for
+// the result.
 func (p *Replica) ApplyRetention(limit batch.Offset) {
 	check := retentionCheck{limit: limit}
 	if e, leads := p.Extent(); leads && e.files > 0 {

@@ -13,14 +13,14 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// errWithheld fails a read below the mark that cannot be answered with "no records yet".
+// errWithheld fails a read below the compaction mark that cannot be answered with "no records yet".
 var errWithheld = fmt.Errorf("%w: this replica has yet to compact these offsets", raftgroup.ErrNotLeader)
 
-// Read appends to dst whole batches below the high watermark, up to maxBytes in total. It starts with
-// the first batch that ends at or above from, and stops at the end of the compacted prefix. With
-// minOne the first batch is returned even if it is larger. A read at the high watermark returns
-// nothing. So does a read of a leader's withheld records (Status.Withholding), and one during which
-// the high watermark rises and a pass removes all that was below it.
+// Read appends to dst whole batches below the high watermark, up to maxBytes in total. It starts
+// with the first batch that ends at or above from, and stops at the end of the compacted prefix.
+// With minOne the first batch is returned even if it is larger. A read at the high watermark
+// returns nothing. So does a read of a leader's withheld records (Status.Withholding), and one
+// during which the high watermark rises and a pass removes all that was below it.
 //
 // It returns dst unchanged with raftgroup.ErrNotLeader if the replica is neither ready nor a
 // follower that has committed up to from and does not withhold it, raftgroup.ErrOffline if it is
@@ -139,7 +139,8 @@ func (p *Replica) readable(from batch.Offset) (high batch.Offset, withheld bool,
 	return s.HighWatermark, withheld, nil
 }
 
-// withheldBelow returns the offset from which the replica serves records, or 0 if it withholds none.
+// withheldBelow returns the offset from which the replica serves records, or 0 if it withholds
+// none.
 func (s *Status) withheldBelow() batch.Offset {
 	if !s.Withholding {
 		return 0
@@ -147,9 +148,9 @@ func (s *Status) withheldBelow() batch.Offset {
 	return s.Compaction.Mark
 }
 
-// search covers the offsets [from, limit). It calls inPrefix with the end of the part below the clean
-// point, and unless that is done, inLog with the start of the rest. If a pass has replaced those
-// segments meanwhile, it starts again.
+// search covers the offsets [from, limit). It calls inPrefix with the end of the part below the
+// clean point, and unless that is done, inLog with the start of the rest. If a pass has replaced
+// those segments meanwhile, it starts again.
 func (p *Replica) search(from, limit batch.Offset, inPrefix func(limit batch.Offset) (done bool, err error), inLog func(from batch.Offset) error) error {
 	for from < limit {
 		cleanPoint := p.prefix.Manifest().CleanPoint

@@ -19,9 +19,10 @@ type readOnlyLog struct {
 	report func(error)
 }
 
-// OpenReadOnly returns the only replica of a partition whose log failed to open with err. It is like
-// one from OpenOffline, except that Read, Available, EpochEnd and ReadIndex work as on a leader in
-// term. A read that starts at a corrupt record fails with ErrCorrupt, and passes the cause to report.
+// OpenReadOnly returns the only replica of a partition whose log failed to open with err. It is
+// like one from OpenOffline, except that Read, Available, EpochEnd and ReadIndex work as on a
+// leader in term. A read that starts at a corrupt record fails with ErrCorrupt, and passes the
+// cause to report.
 func OpenReadOnly(id seglog.ReplicaID, term batch.Term, err error, log *raftlog.ReadOnlyLog, report func(error)) *Replica {
 	p := OpenOffline(term, err)
 	p.readOnly = &readOnlyLog{log, report}

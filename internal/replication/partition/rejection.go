@@ -12,6 +12,10 @@ import (
 // leader may have stored batches that this one does not know. In every group, the entries that the
 // decision depends on must be applied: if one were lost in a failover or a crash, the batch might
 // be valid after all.
+//
+// For example, a partitioned leader expects sequence 10, while its successor has stored 10-19. To
+// the old leader, sequence 20 looks like a gap. No majority confirms that leader, so the producer
+// gets a retriable error instead of OUT_OF_ORDER_SEQUENCE_NUMBER.
 type pendingRejection struct {
 	response  response
 	id        batch.Identity

@@ -193,8 +193,8 @@ func (p *Replica) Unwatch(w Watcher) {
 
 // Close stops accepting work, waits until every accepted batch is stored and has a response, and
 // closes the log. It interrupts Clean. It waits neither for disk space, nor for other replicas, nor
-// for key jobs: batches that cannot complete fail with raftgroup.ErrStopped. The flushers must still
-// be running or, for a stepped replica, have finished their work.
+// for key jobs: batches that cannot complete fail with raftgroup.ErrStopped. The flushers must
+// still be running or, for a stepped replica, have finished their work.
 func (p *Replica) Close() error {
 	if p.loop == nil {
 		return nil

@@ -20,8 +20,8 @@ func (p *stateMachine) LogStart() batch.Offset {
 // retentionCheck is the argument of a scheduled raftgroup.TaskRetention.
 type retentionCheck struct {
 	limit batch.Offset
-	// expired ends the batches of the prefix that are older than retention. Finding it takes a read,
-	// which the loop must not wait for.
+	// expired ends the batches of the prefix that are older than retention. Finding it takes a
+	// read, which the loop must not wait for.
 	expired   batch.Offset
 	retention time.Duration
 }

@@ -28,8 +28,8 @@ var (
 	// message.timestamp.after.max.ms, and the batch is not a retry of a stored batch (Kafka error
 	// code 32).
 	ErrTimestamp = errors.New("timestamp out of bounds")
-	// ErrKeyless means that the topic is compacted, Submission.Keyless is set, and the batch is not a
-	// retry of a stored batch (Kafka error code 87).
+	// ErrKeyless means that the topic is compacted, Submission.Keyless is set, and the batch is not
+	// a retry of a stored batch (Kafka error code 87).
 	ErrKeyless = errors.New("a compacted topic accepts no record without a key")
 	// ErrInvalid means that Submission.Invalid is set and the batch is not a retry of a stored
 	// batch. The submitter has the reason and the Kafka error code.
@@ -174,8 +174,8 @@ type Status struct {
 	Current uint64
 	// Compaction is the content of the last applied compact entry.
 	Compaction snapshot.Compaction
-	// Withholding means that this replica serves no records below Compaction.Mark until it has cleaned
-	// up to there.
+	// Withholding means that this replica serves no records below Compaction.Mark until it has
+	// cleaned up to there.
 	Withholding bool
 	// Compression is from the latest Settings. The submitter of a batch applies it.
 	Compression Compression
@@ -291,8 +291,8 @@ type Host interface {
 	// ProducerExpirationMin is how long a producer must be idle before it expires, if that is
 	// longer than Settings.ProducerExpiration: the other nodes may be configured differently.
 	ProducerExpirationMin() time.Duration
-	// RecoveringReplicas returns the replication factor of a partition that has not grown back to it
-	// since the recovery of a lost majority, and otherwise 0.
+	// RecoveringReplicas returns the replication factor of a partition that has not grown back to
+	// it since the recovery of a lost majority, and otherwise 0.
 	RecoveringReplicas() int
 	// Rules returns the newest version of the deduplication rules that every node of the cluster
 	// supports. A partition with an older one switches at its next batch.

@@ -9,6 +9,13 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
+// While nothing commits, clients time out and send more batches, and Raft keeps a copy of each. If
+// a timeout freed a batch's share of the memory limit, those copies would grow without bound. So
+// Cancel ends the response but never the entry, and a submission stays charged for what it keeps in
+// memory: for its batch until that is applied, truncated or found to need no entry, and for
+// submissionBytes while a response or an entry is left. A canceled batch of 1 MiB thus holds 1 MiB
+// until Raft has settled it, while its retry, which adds no entry, holds 512 bytes.
+
 // charge is the memory that a response or an entry in flight holds (invariant 13): bytes of the
 // mailbox, or of the submitter's claim.
 type charge struct {

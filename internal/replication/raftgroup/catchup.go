@@ -31,6 +31,12 @@ const (
 // can be sent. So storage gives it nothing for such a follower, and the Core sends the same
 // messages itself, in rounds that a CatchUpBudget grants and a background job reads. Raft sees only
 // the responses, and takes over when a round has reached the end of the log.
+//
+// Suppose that a node returns after an hour, behind in 1,000 partitions that this node leads. Raft
+// alone would read up to 8 MiB for each of them at once. With the budget, four rounds of 4 MiB are
+// under way to that node at a time, and the partitions whose writes wait for it go first. Nothing
+// is read for a follower that does not respond, and no entry is read again while it may be in
+// flight.
 type catchUp struct {
 	budget *CatchUpBudget
 	// background runs job on another goroutine, and then the task that it returns on the loop.
@@ -335,8 +341,9 @@ func (c *Core) beginRound(now time.Time, v *peerProgress, read func(limit int) *
 	})
 }
 
-// awaitsReads reports whether a follower's next round waits for this node's disk, in its own read or
-// behind those of other Raft groups. A wait behind rounds that the link does not deliver is not one.
+// awaitsReads reports whether a follower's next round waits for this node's disk, in its own read
+// or behind those of other Raft groups. A wait behind rounds that the link does not deliver is not
+// one.
 func (c *Core) awaitsReads(v *peerProgress) bool {
 	return v.claim != nil && !v.inRound && c.catchUp.budget.reading(v.claim)
 }
@@ -435,9 +442,9 @@ func (c *Core) sendCatchUp(v *peerProgress, m *pb.Message) {
 }
 
 // withholdsSnapshot reports whether this leader has no whole copy for v: its prefix is corrupt, or
-// its oldest valid snapshot is after both the log start offset and the clean point, because an older
-// one is corrupt. With that snapshot, v would count as a whole copy without having the first records.
-// Meanwhile this leader counts as Corrupt, so that another one takes over.
+// its oldest valid snapshot is after both the log start offset and the clean point, because an
+// older one is corrupt. With that snapshot, v would count as a whole copy without having the first
+// records. Meanwhile this leader counts as Corrupt, so that another one takes over.
 func (c *Core) withholdsSnapshot(now time.Time, v *peerProgress) bool {
 	if c.retainedOffset() <= c.obsoleteBefore() && c.log.Prefix().Corruption() == nil {
 		return false

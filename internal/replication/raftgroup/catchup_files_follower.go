@@ -17,8 +17,9 @@ const (
 	downloadRetry = time.Second
 )
 
-// download is a follower's state while it gets the prefix files of a snapshot. Background jobs write
-// them, one at a time. The files outlast the snapshot's leader, since the next one may have the same.
+// download is a follower's state while it gets the prefix files of a snapshot. Background jobs
+// write them, one at a time. The files outlast the snapshot's leader, since the next one may have
+// the same.
 type download struct {
 	// held is the MsgSnap that waits for the files. It is nil once its term is over or Raft has it.
 	held  *pb.Message

@@ -23,9 +23,10 @@ const (
 	minPartBytes = 4 << 10
 )
 
-// fileTransfer is a leader's state of a snapshot with a prefix, from its MsgSnap until the follower has
-// caught up. All that time the leader keeps the entries that the follower lacks. Otherwise a long
-// transfer would end behind the log, and start again with files that cleaning has since replaced.
+// fileTransfer is a leader's state of a snapshot with a prefix, from its MsgSnap until the follower
+// has caught up. All that time the leader keeps the entries that the follower lacks. Otherwise a
+// long transfer would end behind the log, and start again with files that cleaning has since
+// replaced.
 type fileTransfer struct {
 	files *raftlog.PinnedFiles // nil once the follower has installed the snapshot
 	index seglog.Index         // of the snapshot
@@ -34,8 +35,8 @@ type fileTransfer struct {
 	round uint64   // the latest one sent
 	want  fileNote // the follower's response to an earlier one
 
-	// least is the lowest distance so far, and progressAt its time. The distance is in bytes of files
-	// before the install, and in entries after it.
+	// least is the lowest distance so far, and progressAt its time. The distance is in bytes of
+	// files before the install, and in entries after it.
 	least      int64
 	progressAt time.Time
 }

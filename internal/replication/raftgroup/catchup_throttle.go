@@ -13,17 +13,19 @@ const (
 	maxLearners = 16
 	// slotTimeout is how long a learner keeps its slot without asking for a round.
 	slotTimeout = 10 * time.Second
-	// throttleBurst is for how long an unused rate adds up. Throttled learners may ask only once per
-	// tick.
+	// throttleBurst is for how long an unused rate adds up. Throttled learners may ask only once
+	// per tick.
 	throttleBurst = 2 * tickInterval
 	// throttleRetry is the minimum time until a throttled learner asks again.
 	throttleRetry = tickInterval / 10
 )
 
-// Throttle limits what a learner is sent to catch up, in bytes per second. As much as its Raft group
-// appends meanwhile comes on top, so that the learner catches up at any rate. 0 means no limit.
+// Throttle limits what a learner is sent to catch up, in bytes per second. As much as its Raft
+// group appends meanwhile comes on top, so that the learner catches up at any rate. 0 means no
+// limit.
 type Throttle struct {
-	// Rate is shared by the learners of all leaders on this node. It applies only if the others are 0.
+	// Rate is shared by the learners of all leaders on this node. It applies only if the others are
+	// 0.
 	Rate int64
 	// LeaderRate is shared by those that have one, and FollowerRate by those on one node.
 	LeaderRate, FollowerRate int64
@@ -48,7 +50,8 @@ type slot struct {
 	place  *list.Element
 }
 
-// bucket is a token bucket that may go into debt, since the size of a round is known only afterward.
+// bucket is a token bucket that may go into debt, since the size of a round is known only
+// afterward.
 type bucket struct {
 	bytes    float64
 	filledAt time.Time
@@ -178,8 +181,8 @@ func (b *bucket) fill(now time.Time, rate int64) {
 	}
 }
 
-// grantRound reports whether the next round may be read for a follower, and sets its grant. A leader
-// must ask again when woken and on every tick.
+// grantRound reports whether the next round may be read for a follower, and sets its grant. A
+// leader must ask again when woken and on every tick.
 func (c *Core) grantRound(now time.Time, v *peerProgress) (ok bool) {
 	k, l := &c.catchUp, &v.throttled
 	if !v.learner || k.throttle == nil {

@@ -56,7 +56,8 @@ type Core struct {
 	reads     readRounds
 	incoming  *incomingSnapshot // the snapshot being installed, or nil
 	download  *download         // nil unless prefix files are being received
-	// timeoutNow is a MsgTimeoutNow that waits for the committed entries to be applied in this turn.
+	// timeoutNow is a MsgTimeoutNow that waits for the committed entries to be applied in this
+	// turn.
 	timeoutNow *pb.Message
 
 	solo         solo
@@ -267,8 +268,8 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 	}
 }
 
-// actWhenIdle takes the steps that need all committed entries to be applied. It reports whether Raft
-// may have new output.
+// actWhenIdle takes the steps that need all committed entries to be applied. It reports whether
+// Raft may have new output.
 func (c *Core) actWhenIdle(now time.Time) (acted bool, err error) {
 	if c.election.opening {
 		return true, c.finishOpen()

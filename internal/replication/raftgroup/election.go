@@ -60,7 +60,8 @@ type election struct {
 	grant    *pb.Message
 	conceded bool
 
-	// waitingSince is when a majority first granted a ballot with a doubtful vote (election_doubt.go).
+	// waitingSince is when a majority first granted a ballot with a doubtful vote
+	// (election_doubt.go).
 	ballot       ballot
 	waitingSince time.Time
 	waitLogged   bool
@@ -154,9 +155,9 @@ func (c *Core) open(now time.Time, preferred bool) {
 	}
 }
 
-// openLate is open for a replica that has slept since it was opened. The other replicas have had time
-// to open, so the preferred leader campaigns at once. After a restart the others follow soon, because
-// a sleeping leader learns of their return from their pre-votes.
+// openLate is open for a replica that has slept since it was opened. The other replicas have had
+// time to open, so the preferred leader campaigns at once. After a restart the others follow soon,
+// because a sleeping leader learns of their return from their pre-votes.
 func (c *Core) openLate(now time.Time, preferred bool) {
 	c.election.opening = true
 	switch {

@@ -13,10 +13,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 )
 
-// Raft assumes that a voter still has every entry that it has acknowledged. Suppose that A and B have
-// committed entry 9, C ends at 8, and A's disk then loses entry 9. A's vote would elect C, which would
-// overwrite the last copy, on B. So a replica in doubt (statefile.Doubt) votes by stricter rules, until
-// it has caught up with a leader:
+// Raft assumes that a voter still has every entry that it has acknowledged. Suppose that A and B
+// have committed entry 9, C ends at 8, and A's disk then loses entry 9. A's vote would elect C,
+// which would overwrite the last copy, on B. So a replica in doubt (statefile.Doubt) votes by
+// stricter rules, until it has caught up with a leader:
 //
 //   - If it knows which entry it has lost, it ignores the candidates that lack that entry, and wins no
 //     election itself.
@@ -24,29 +24,30 @@ import (
 //     while it is in doubt itself, only if all voters have voted for it. It then has the longest log.
 //     In the example B rejects C, and B wins.
 //
-// A voter that is gone for good would block the second rule forever, and nothing tells it from one that
-// is slow to boot. So a candidate waits for the missing voters only for doubtfulVoteWait, and starts
-// over whenever a voter rejects it or its majority falls silent.
+// A voter that is gone for good would block the second rule forever, and nothing tells it from one
+// that is slow to boot. So a candidate waits for the missing voters only for doubtfulVoteWait, and
+// starts over whenever a voter rejects it or its majority falls silent.
 
 const (
 	// doubtfulVoteWait is how long a candidate that needs a doubtful vote waits for all voters.
 	doubtfulVoteWait = 20 * time.Second
-	// grantLifetime is how long a grant shows that its voter is present. It spans several campaigns.
+	// grantLifetime is how long a grant shows that its voter is present. It spans several
+	// campaigns.
 	grantLifetime = 10 * time.Second
 )
 
 const metadataGroup seglog.GroupID = 0
 
-// unprovenVote is the context of a vote or pre-vote from a replica that is statefile.Doubt.Unproven.
-// Raft and earlier releases ignore it.
+// unprovenVote is the context of a vote or pre-vote from a replica that is
+// statefile.Doubt.Unproven. Raft ignores it.
 const unprovenVote = "unproven"
 
 // doubt is a replica's statefile.Doubt, and what ends it.
 type doubt struct {
 	statefile.Doubt
 	recorded statefile.Doubt // as last passed to the log writer
-	// completeIn is the term of a leader whose last message has shown that the log has all that this
-	// replica has acknowledged to it, or 0.
+	// completeIn is the term of a leader whose last message has shown that the log has all that
+	// this replica has acknowledged to it, or 0.
 	completeIn batch.Term
 }
 
@@ -58,18 +59,19 @@ type ballot struct {
 	held   []*pb.Message // the grants that Raft has not seen
 }
 
-// LostEntries reports whether the log lacks entries that this replica has acknowledged, as a leader's
-// heartbeats have shown. That leader never sends them again.
+// LostEntries reports whether the log lacks entries that this replica has acknowledged, as a
+// leader's heartbeats have shown. That leader never sends them again.
 func (c *Core) LostEntries() bool { return c.doubt.Missing > c.lastIndex }
 
 // inDoubt reports whether the replica cannot prove that it has all that it has acknowledged.
 func (c *Core) inDoubt() bool { return c.doubt.Unproven || c.LostEntries() }
 
-// recordMissing handles a heartbeat whose commit index is past the end of the log. A leader sends no
-// higher one than the follower has acknowledged.
+// recordMissing handles a heartbeat whose commit index is past the end of the log. A leader sends
+// no higher one than the follower has acknowledged.
 //
-// Only the leader of a later term sends the entries again. A partition's replica is rebuilt instead,
-// but that of the metadata group cannot be, so it responds with a term that makes the leader step down.
+// Only the leader of a later term sends the entries again. A partition's replica is rebuilt
+// instead, but that of the metadata group cannot be, so it responds with a term that makes the
+// leader step down.
 func (c *Core) recordMissing(heartbeat *pb.Message) {
 	d := &c.doubt
 	d.Missing, d.Term, d.completeIn = max(d.Missing, seglog.Index(heartbeat.GetCommit())), batch.Term(heartbeat.GetTerm()), 0
@@ -80,9 +82,9 @@ func (c *Core) recordMissing(heartbeat *pb.Message) {
 	}
 }
 
-// recordForDoubt notes a valid message that shows no loss, since a leader appends behind all that the
-// follower has acknowledged. It also notes a rejected pre-vote: that voter is not absent, and may have
-// a longer log.
+// recordForDoubt notes a valid message that shows no loss, since a leader appends behind all that
+// the follower has acknowledged. It also notes a rejected pre-vote: that voter is not absent, and
+// may have a longer log.
 func (c *Core) recordForDoubt(m *pb.Message) {
 	if m.GetType() == pb.MsgPreVoteResp && m.GetReject() {
 		c.election.waitingSince = noTime
@@ -104,8 +106,8 @@ func (c *Core) updateDoubt() (changed bool) {
 	return changed
 }
 
-// checkCandidate rejects a request for a vote or pre-vote if the candidate may lack an entry that this
-// replica has lost.
+// checkCandidate rejects a request for a vote or pre-vote if the candidate may lack an entry that
+// this replica has lost.
 func (c *Core) checkCandidate(m *pb.Message) error {
 	term, missing := uint64(c.doubt.Term), uint64(c.doubt.Missing)
 	if c.LostEntries() && (m.GetLogTerm() < term || m.GetLogTerm() == term && m.GetIndex() < missing) {
@@ -190,8 +192,8 @@ func (c *Core) countsDoubtfulVotes(now time.Time) bool {
 	case e.waitingSince.IsZero():
 		e.waitingSince = now
 	case now.Sub(e.waitingSince) >= doubtfulVoteWait/2 && c.conditions()&MetadataStale != 0:
-		// A running node may learn of its replica only from a metadata leader, which takes as long to
-		// elect. The second half of the wait is for that replica.
+		// A running node may learn of its replica only from a metadata leader, which takes as long
+		// to elect. The second half of the wait is for that replica.
 		e.waitingSince = now.Add(-doubtfulVoteWait / 2)
 	case now.Sub(e.waitingSince) >= doubtfulVoteWait:
 		return true

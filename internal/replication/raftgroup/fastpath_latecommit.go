@@ -16,8 +16,7 @@ import (
 // Any other says so in its report, and its leader drops those appends: the next append or heartbeat
 // brings the commit index within 200 ms. To Raft that is a lost message.
 //
-// Only the commits of produced entries are late, and none for learners, the metadata group or
-// followers of release 0.1.0.
+// Only the commits of produced entries are late, and none for learners or the metadata group.
 
 // readTicks is how many ticks after its last read a follower still counts as read.
 const readTicks = 100

@@ -22,6 +22,10 @@ import (
 // Once the only member of a Raft group has elected itself, Raft has one rule left: an entry is
 // committed when it is durable. The Core then applies that rule itself, which saves most of a
 // turn's allocations. The log is the same, and Raft takes over again before another member joins.
+//
+// Suppose that entries up to 50 are applied and 51 is being written when a learner is to be added.
+// Raft has seen nothing since its election. endSolo builds a new Raft node that leads in the same
+// term with 50 applied, and proposes 51 to it without writing that entry again.
 
 // solo is the state of a leader that runs without Raft.
 type solo struct {

@@ -10,12 +10,15 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// wakeFilter describes the mail that can stay in the mailbox until the next turn, because no response
-// depends on it. Waking the loop costs more than the turn itself. The next turn is at most a tick
-// away: only a replica that is awake and takes late commits (fastpath_latecommit.go) has wakeFilter.
+// wakeFilter selects the mail that need not wake the loop: acknowledgments of applied entries, and
+// flushes that cannot advance the commit index. Waking the loop costs more than the turn itself.
+// The loop handles that mail by the next tick, because only a replica that is awake and takes late
+// commits (fastpath_latecommit.go) sets a filter. The zero value selects nothing.
 //
-// Each entry then costs the leader two turns instead of four, and a follower one instead of two.
-// The zero value lets nothing wait.
+// With three replicas, an entry would wake its leader four times: for the submission, for the
+// leader's flush, and for each follower's acknowledgment. The flush alone commits nothing, and the
+// second acknowledgment comes after the commit, so two turns remain. A follower needs one instead
+// of two.
 type wakeFilter struct {
 	// term is set on a leader. Its followers' acknowledgments up to applied change nothing.
 	term    uint64
@@ -30,13 +33,14 @@ type wakeFilter struct {
 const maxFilteredMessages = 64
 
 // coversMessage reports whether a peer message can wait.
-func (p wakeFilter) coversMessage(m *pb.Message) bool {
-	return p.term != 0 && isAck(m) && m.GetTerm() == p.term && seglog.Index(m.GetIndex()) <= p.applied
+func (f wakeFilter) coversMessage(m *pb.Message) bool {
+	return f.term != 0 && isAck(m) && m.GetTerm() == f.term && seglog.Index(m.GetIndex()) <= f.applied
 }
 
-// coversFlush reports whether the responses of a flush can wait, apart from those to other replicas.
-func (p wakeFilter) coversFlush(responses []*pb.Message) bool {
-	return p.flushes && !slices.ContainsFunc(responses, func(m *pb.Message) bool {
+// coversFlush reports whether the responses of a flush can wait, apart from those to other
+// replicas.
+func (f wakeFilter) coversFlush(responses []*pb.Message) bool {
+	return f.flushes && !slices.ContainsFunc(responses, func(m *pb.Message) bool {
 		return !isAck(m) && (m.GetType() != pb.MsgStorageAppendResp || m.GetSnapshot() != nil)
 	})
 }
@@ -50,7 +54,7 @@ func acksLeader(m *pb.Message) bool { return isAck(m) && m.GetTo() != m.GetFrom(
 // holds for the entries proposed up to the end of this turn.
 func (c *Core) AwaitFlush() { c.flushAwaited = true }
 
-// wakeFilter returns what can wait after a turn.
+// wakeFilter returns the filter for what can wait after a turn.
 func (c *Core) wakeFilter() wakeFilter {
 	switch {
 	case !c.late.allowed || c.offline != nil || c.leader == 0 || !c.IsReplicated():
@@ -61,16 +65,16 @@ func (c *Core) wakeFilter() wakeFilter {
 	c.flushAwaited = c.flushAwaited && c.followers.flushed < c.lastIndex
 	steady := len(c.voters) > 1 && c.Ready() && c.MajoritySuffices() && c.membershipIdle() && len(c.space.peers) == 0 &&
 		!c.transferring(c.now)
-	p := wakeFilter{term: uint64(c.term), applied: c.applied, flushes: !c.flushAwaited}
+	f := wakeFilter{term: uint64(c.term), applied: c.applied, flushes: !c.flushAwaited}
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, progress tracker.Progress) {
 		if id != uint64(c.id) {
 			v := c.followers.peer(id)
 			steady = steady && v != nil && c.takesLateCommits(v, progress)
-			p.flushes = p.flushes && seglog.Index(progress.Match) <= c.applied
+			f.flushes = f.flushes && seglog.Index(progress.Match) <= c.applied
 		}
 	})
 	if !steady {
 		return wakeFilter{}
 	}
-	return p
+	return f
 }

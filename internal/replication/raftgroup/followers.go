@@ -189,8 +189,8 @@ func (c *Core) unreachable(voter uint64) {
 	c.node.ReportUnreachable(voter)
 }
 
-// mayReadOnLoop reports whether Raft may read the entries from index from on the loop goroutine: for
-// a follower that has lost no message, has not been silent, and keeps up within
+// mayReadOnLoop reports whether Raft may read the entries from index from on the loop goroutine:
+// for a follower that has lost no message, has not been silent, and keeps up within
 // replica.lag.time.max.ms. Those entries were written recently.
 func (c *Core) mayReadOnLoop(from seglog.Index) (allowed bool) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
@@ -342,7 +342,8 @@ func nodeOf(replica uint64) uint32 { return uint32(replica >> 32) }
 const currentLagMax = time.Second
 
 // CurrentISR returns a set in which bit i is 1 if ISR()[i] is current: its process runs, and at the
-// leader's last check it had caught up within a second. A consumer that is sent there will not wait.
+// leader's last check it had caught up within a second. A consumer that is sent there will not
+// wait.
 func (c *Core) CurrentISR() (set uint64) {
 	own := c.followers.peer(uint64(c.id))
 	for i, id := range c.followers.isr {
@@ -363,8 +364,8 @@ type ReplicaProgress struct {
 	// BytesBehind estimates the size of the leader's stored entries after Match, and of the prefix
 	// files that the replica is yet to get.
 	BytesBehind int64
-	// LastContact is the time of the replica's last message, and LastCaughtUp the last time at which
-	// it had the whole log. They are zero if that has not happened in this term.
+	// LastContact is the time of the replica's last message, and LastCaughtUp the last time at
+	// which it had the whole log. They are zero if that has not happened in this term.
 	LastContact, LastCaughtUp time.Time
 }
 
@@ -395,8 +396,8 @@ func (c *Core) progress(now time.Time) (all []ReplicaProgress, _ error) {
 	return all, nil
 }
 
-// bytesAfter estimates the size of the entries after an index without a disk read, as if all entries
-// of a segment had the same size.
+// bytesAfter estimates the size of the entries after an index without a disk read, as if all
+// entries of a segment had the same size.
 func bytesAfter(segments []seglog.SegmentInfo, index seglog.Index) (bytes int64) {
 	for _, s := range segments {
 		if end := s.First + seglog.Index(s.Entries); s.Entries > 0 && end > index+1 {

@@ -34,8 +34,8 @@ const (
 // health tracks whether a replica of a replicated group is fit to lead.
 //
 // Heartbeats need neither a disk nor large packets, so Raft alone would keep a leader that cannot
-// commit. Such a leader resigns (health_resign.go). A leader under one of the Conditions only offers its
-// leadership to the others.
+// commit. Such a leader resigns (health_resign.go). A leader under one of the Conditions only
+// offers its leadership to the others.
 type health struct {
 	// measure returns the delay of the replica's writes, and disk is its result at the last tick.
 	measure func() raftlog.Delay
@@ -227,7 +227,7 @@ func (c *Core) transferCandidates(now time.Time) (candidates []uint64) {
 
 // report is what a replica tells others about its health. It travels in the commit index of
 // MsgHeartbeatResp and MsgTimeoutNow, which Raft does not use. The low 32 bits are the replica's
-// raftlog.Delay.Expected. Release 0.1.0 ignores reports and sends 0.
+// raftlog.Delay.Expected.
 type report uint64
 
 const (
@@ -248,7 +248,7 @@ const (
 	reportDelayMask = reportPresent - 1
 )
 
-// assumedDelay is the disk delay of a replica that sends no reports.
+// assumedDelay is the disk delay of a replica that has sent no report yet.
 const assumedDelay raftlog.Ticks = 3
 
 // delay returns how long the sender's disk takes for a flush.

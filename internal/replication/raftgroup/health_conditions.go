@@ -22,12 +22,13 @@ const (
 	Corrupt
 	// Diverged means that the state machine differed from the leader's at the last comparison.
 	Diverged
-	// Withholding means that the replica cannot serve a part of its log until it has compacted it, and
-	// that its last attempt has failed.
+	// Withholding means that the replica cannot serve a part of its log until it has compacted it,
+	// and that its last attempt has failed.
 	Withholding
-	// SlowLinks means that the node's round trips to all peers are too long for a leader. For example, a
-	// metadata lease takes up to three round trips of the metadata leader to renew. At 900 ms each, the
-	// other nodes would reject writes, while that leader's heartbeats still prevent an election.
+	// SlowLinks means that the node's round trips to all peers are too long for a leader. For
+	// example, a metadata lease takes up to three round trips of the metadata leader to renew. At
+	// 900 ms each, the other nodes would reject writes, while that leader's heartbeats still
+	// prevent an election.
 	SlowLinks
 	// Probation means that the node has had ReadsHung recently. It is weaker than the others: the
 	// replica declines only the transfers that are not urgent, and does not give up leadership.
@@ -35,8 +36,8 @@ const (
 )
 
 const (
-	// startupConditions can hold on every node, as after a restart or a lost majority, so elections must
-	// not wait for them. A leader transfers leadership when they have lasted for startupTicks.
+	// startupConditions can hold on every node, as after a restart or a lost majority, so elections
+	// must not wait for them. A leader transfers leadership when they have lasted for startupTicks.
 	startupConditions = NotReady | MetadataStale | SlowLinks
 	// replicaConditions make a replica leave campaigning to the others for a while, and make a
 	// leader transfer leadership at once, except for Diverged: the fault may have been its

@@ -9,6 +9,17 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
+// A leader whose disk hangs, or whose link drops large packets, still sends heartbeats, so Raft
+// never replaces it. A fixed time limit on commits would not do either: when all disks are slow, it
+// would only add elections. So the leader compares itself with its followers, which report their
+// disk delay and whether they are idle in each heartbeat response.
+//
+// Suppose that the leader's flush has been blocked for a second, and a follower has stored the
+// entry already. If both followers flush within a tick, the leader resigns. If they need 600 ms, it
+// waits until it has been blocked for 3 s (slowerThan). It first tries a leadership transfer, and
+// goes silent if that fails. All of this only drops messages and starts elections, so a wrong
+// judgment cannot lose a committed entry.
+
 // Stall is the reason why a leader makes no commit progress although the other replicas could.
 type Stall uint8
 
@@ -26,7 +37,8 @@ func (s Stall) String() string { return [Stalls]string{"disk stalled", "entries 
 
 // StallObserver is a Host that counts resignations.
 type StallObserver interface {
-	// Resigned is called when the replica gives up leadership because of a Stall. It must not block.
+	// Resigned is called when the replica gives up leadership because of a Stall. It must not
+	// block.
 	Resigned(Stall)
 }
 
@@ -43,8 +55,8 @@ const (
 	maxToleranceShift = 2
 )
 
-// slowerThan reports whether a disk delay is far above another replica's. One tick of other does not
-// count: the fastest flush measures that much if a tick happens to fall within it.
+// slowerThan reports whether a disk delay is far above another replica's. One tick of other does
+// not count: the fastest flush measures that much if a tick happens to fall within it.
 func slowerThan(delay, other raftlog.Ticks) bool {
 	return delay >= stallTicks+slowFactor*max(other-1, 0)
 }
@@ -65,9 +77,9 @@ type followerHealth struct {
 	report         report
 	reportValidFor int          // ticks; 0 if the follower does not respond to heartbeats
 	match          seglog.Index // at the last tick
-	// starvedFor rises in each tick in which the follower lacks entries and is idle, and falls while
-	// it is busy. It is not reset then, because each new connection carries a few bytes before it
-	// stalls too.
+	// starvedFor rises in each tick in which the follower lacks entries and is idle, and falls
+	// while it is busy. It is not reset then, because each new connection carries a few bytes
+	// before it stalls too.
 	starvedFor raftlog.Ticks
 }
 

@@ -44,33 +44,34 @@ type Config struct {
 	// CatchUp is the node's budget for lagging followers. If it is nil, the replica has one of its
 	// own and never waits for other Raft groups.
 	CatchUp *CatchUpBudget
-	// Throttle returns the limits for a learner on a node. It must not block. If it is nil, learners
-	// catch up like voters.
+	// Throttle returns the limits for a learner on a node. It must not block. If it is nil,
+	// learners catch up like voters.
 	Throttle func(node uint32) Throttle
 	// Go runs a read for a lagging follower on a new goroutine, so that a hung read delays nothing
 	// else. If it is nil, Host.Background is used.
 	Go func(read func())
-	// DiskLow, if not nil, reports that the disk is below its low-water mark. A leader then keeps no
-	// obsolete segments for its followers. It must not block.
+	// DiskLow, if not nil, reports that the disk is below its low-water mark. A leader then keeps
+	// no obsolete segments for its followers. It must not block.
 	DiskLow func() bool
 	// ClaimSpace reports whether a follower under the condition DiskFull may write this many bytes
 	// that its leader cannot commit otherwise. It must not block. nil allows everything.
 	ClaimSpace func(bytes int) bool
-	// SpendSpace, if not nil, is told of each other batch that a follower takes, and reports whether
-	// DiskFull may hold after it. It must not block.
+	// SpendSpace, if not nil, is told of each other batch that a follower takes, and reports
+	// whether DiskFull may hold after it. It must not block.
 	SpendSpace func(bytes int) (low bool)
 	// Preferred makes this replica of a replicated group campaign first when it is opened.
 	Preferred bool
 	// After calls f once on any goroutine after d, like time.AfterFunc. If it is nil, scheduled
 	// campaigns start at the next Tick.
 	After func(d time.Duration, f func())
-	// Scheduler, if set, ticks the replica and lets it sleep while its Raft group is idle. Otherwise
-	// the node must call Member.Tick, ReportNodeDown and ReportUnreachable itself.
+	// Scheduler, if set, ticks the replica and lets it sleep while its Raft group is idle.
+	// Otherwise the node must call Member.Tick, ReportNodeDown and ReportUnreachable itself.
 	Scheduler *Scheduler
 	// Watched, if not nil, reports whether clients wait for new entries. It must not block.
 	Watched func() bool
-	// LateCommits lets this replica, as a follower, learn of a commit up to 200 ms late while nothing
-	// calls Loop.ReportRead. The state machine must call Core.AwaitFlush where that applies.
+	// LateCommits lets this replica, as a follower, learn of a commit up to 200 ms late while
+	// nothing calls Loop.ReportRead. The state machine must call Core.AwaitFlush where that
+	// applies.
 	LateCommits bool
 	// Stepped is for simulations. If it is set, the Loop starts no goroutine and passes it a
 	// function that runs one turn and reports whether there was any work.
@@ -503,8 +504,8 @@ func Query[S, R any](ctx context.Context, l *Loop[S], read func() R) (R, error) 
 	})
 }
 
-// callLoop runs start on the loop goroutine, unless ctx has ended by then. It returns what is passed
-// to done, once that turn is published.
+// callLoop runs start on the loop goroutine, unless ctx has ended by then. It returns what is
+// passed to done, once that turn is published.
 func callLoop[S, R any](ctx context.Context, l *Loop[S], start func(now time.Time, done func(R, error))) (none R, _ error) {
 	type outcome struct {
 		result R

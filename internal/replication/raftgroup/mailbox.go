@@ -162,15 +162,16 @@ func (m *mailbox[S]) addFlushed(responses []*pb.Message, rolled []seglog.Index) 
 	return acks
 }
 
-// setWakeFilter lets the mail that p covers wait for other mail. The loop calls it after a turn.
-func (m *mailbox[S]) setWakeFilter(p wakeFilter) {
-	if p == (wakeFilter{}) {
+// setWakeFilter lets the mail that filter covers wait for other mail. The loop calls it after a
+// turn.
+func (m *mailbox[S]) setWakeFilter(filter wakeFilter) {
+	if filter == (wakeFilter{}) {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.closed && m.waiting.empty() {
-		m.wakeFilter = p
+		m.wakeFilter = filter
 	}
 }
 

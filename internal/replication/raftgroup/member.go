@@ -55,8 +55,8 @@ type Member interface {
 	// transferee has nearly caught up. Submissions wait for the transfer for at most 500 ms. The
 	// channel is closed when the attempt is over, whether or not leadership has moved.
 	TransferLeadership(to seglog.ReplicaID) <-chan struct{}
-	// ElectLeader is TransferLeadership on an operator's request. The transferee does not decline it
-	// because of earlier faults, only because of those that it still has.
+	// ElectLeader is TransferLeadership on an operator's request. The transferee does not decline
+	// it because of earlier faults, only because of those that it still has.
 	ElectLeader(to seglog.ReplicaID)
 	// ReadIndex returns nil if this replica was a ready leader at some time after the call.
 	// Everything committed by then is applied and published. It returns ErrNotLeader if the replica
@@ -67,9 +67,9 @@ type Member interface {
 	// Membership returns the Raft group's configuration as this replica has applied it.
 	Membership() Membership
 	// Reconcile takes at most one step towards target, and waits until that step is committed. It
-	// returns ErrNotLeader unless the replica is the ready leader of term, which the caller must have
-	// read before it confirmed that target is current. If prove is set and there is no step to take
-	// now, it commits one more entry to show that the membership is the newest. It fails like
+	// returns ErrNotLeader unless the replica is the ready leader of term, which the caller must
+	// have read before it confirmed that target is current. If prove is set and there is no step to
+	// take now, it commits one more entry to show that the membership is the newest. It fails like
 	// ReadIndex otherwise, and a step may take effect despite an error. A leader leaves a joint
 	// configuration without a call.
 	Reconcile(ctx context.Context, term batch.Term, target Target, prove bool) (Reconciled, error)

@@ -12,10 +12,12 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
-// Membership is the configuration of a Raft group. The lists are ascending and must not be modified.
+// Membership is the configuration of a Raft group. The lists are ascending and must not be
+// modified.
 type Membership struct {
-	// Voters are the voters, or the incoming ones of a joint configuration. Outgoing is empty unless
-	// the configuration is joint. A voter that is only in Outgoing becomes a learner afterward.
+	// Voters are the voters, or the incoming ones of a joint configuration. Outgoing is empty
+	// unless the configuration is joint. A voter that is only in Outgoing becomes a learner
+	// afterward.
 	Voters, Outgoing, Learners []seglog.ReplicaID
 	// Index is an applied index at which the configuration holds: that of its entry, or of a later
 	// snapshot. A later configuration has a higher Index on every replica.
@@ -74,8 +76,8 @@ func (c *Core) membershipIdle() bool {
 	return !c.members.Joint() && r.proposed <= c.applied && !c.now.Before(r.pursuedUntil)
 }
 
-// becomeReplicated makes a replica that has been alone exchange messages and take ticks, until it is
-// reopened.
+// becomeReplicated makes a replica that has been alone exchange messages and take ticks, until it
+// is reopened.
 func (c *Core) becomeReplicated() {
 	c.endSolo()
 	c.replicated.Store(true)
@@ -119,8 +121,8 @@ func (c *Core) setMembers(m snapshot.Members, index seglog.Index) {
 }
 
 // includeSelf adds this replica as a learner to the ConfState of a validated MsgSnap that omits it.
-// Raft would ignore that snapshot, but a leader sends its oldest one, which may predate the replica.
-// The snapshot's data, which is what gets stored, stays as it is.
+// Raft would ignore that snapshot, but a leader sends its oldest one, which may predate the
+// replica. The snapshot's data, which is what gets stored, stays as it is.
 func (c *Core) includeSelf(m *pb.Message) {
 	if m.GetType() != pb.MsgSnap {
 		return
@@ -160,8 +162,8 @@ func (l *Loop[S]) publishMembership() {
 //     the longer logs, they neither vote nor campaign.
 //   - A learner with the longest log does not know that it was promoted, and that the others need it.
 //
-// So pre-votes and their rejections name the sender's last applied entry: its index in Commit and its
-// term in RejectHint, which Raft does not use in those messages.
+// So pre-votes and their rejections name the sender's last applied entry: its index in Commit and
+// its term in RejectHint, which Raft does not use in those messages.
 
 func carriesCommitHint(m *pb.Message) bool {
 	return m.GetType() == pb.MsgPreVote || m.GetType() == pb.MsgPreVoteResp && m.GetReject()
@@ -187,8 +189,8 @@ func (c *Core) followCommitHint(m *pb.Message) error {
 	if term, err := c.log.Term(m.GetCommit()); err != nil || term != m.GetRejectHint() {
 		return nil //nolint:nilerr // the hint is for an entry that this replica lacks or cannot read
 	}
-	// Raft takes a commit index only from a leader, so the sender poses as one for a moment. Its term
-	// keeps out the earlier leaders, which may lack the entry. A pre-vote has the next term.
+	// Raft takes a commit index only from a leader, so the sender poses as one for a moment. Its
+	// term keeps out the earlier leaders, which may lack the entry. A pre-vote has the next term.
 	term := m.GetTerm()
 	if m.GetType() == pb.MsgPreVote {
 		term--

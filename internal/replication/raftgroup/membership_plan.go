@@ -23,6 +23,10 @@ const (
 //
 // A replica enters as a learner and leaves as one, and voters change only through a joint
 // configuration. So every step can be reversed until the replica is removed.
+//
+// A move from the voters A, B, C to A, B, D takes four entries. The first adds D as a learner. Once
+// D has caught up, the second enters the joint configuration, in which both sets need a majority.
+// The third leaves it, which makes C a learner (finishJoint), and the fourth removes C.
 type planner struct {
 	members   Membership
 	target    Target
@@ -76,8 +80,8 @@ func (p planner) unverified(step *pb.ConfChangeV2) []seglog.ReplicaID {
 	return slices.DeleteFunc(slices.Clone(voters), func(id seglog.ReplicaID) bool { return !p.isCurrent(uint64(id)) })
 }
 
-// exchange returns the learners to promote and the voters to demote. While other wanted voters still
-// catch up, the Raft group does not shrink: the move may be canceled.
+// exchange returns the learners to promote and the voters to demote. While other wanted voters
+// still catch up, the Raft group does not shrink: the move may be canceled.
 func (p planner) exchange() (promoted, demoted []seglog.ReplicaID) {
 	missing := without(p.target.Voters, p.members.Voters)
 	for _, id := range missing {

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// currentWithin is how recently a replica must have had the whole log for a membership change to
-	// rely on it.
+	// currentWithin is how recently a replica must have had the whole log for a membership change
+	// to rely on it.
 	currentWithin = 3 * time.Second
 	// An outgoing leader offers its leadership every offerInterval. After outgoingTimeout it
 	// leaves the joint configuration itself and steps down, which costs an election.
@@ -34,8 +34,9 @@ type Target struct {
 	// Repair means that the Raft group lacks redundancy, so its learners catch up first.
 	Repair bool
 	// Verify holds two kinds of steps back until a majority of the voters that they leave is in
-	// Verified, and so could repair the others. One demotes a voter, whose copy is deleted next. The
-	// other adds a learner to an only voter, which could then no longer discard corrupt entries.
+	// Verified, and so could repair the others. One demotes a voter, whose copy is deleted next.
+	// The other adds a learner to an only voter, which could then no longer discard corrupt
+	// entries.
 	Verify bool
 	// Verified are the replicas that have read back all their files and found them intact.
 	Verified []seglog.ReplicaID
@@ -186,8 +187,8 @@ func (c *Core) stopReconciling(err error) {
 	c.reconciler = reconciler{}
 }
 
-// finishJoint makes a leader leave a joint configuration, or transfer its leadership to a voter that
-// stays. Raft must have no output left. It reports whether Raft may have some now.
+// finishJoint makes a leader leave a joint configuration, or transfer its leadership to a voter
+// that stays. Raft must have no output left. It reports whether Raft may have some now.
 func (c *Core) finishJoint(now time.Time) (acted bool, err error) {
 	r := &c.reconciler
 	if !c.members.Joint() || !c.Ready() || r.proposed > c.applied || c.node.BasicStatus().LeadTransferee != 0 {

@@ -12,17 +12,18 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// An idle Raft group sleeps: its replicas get no ticks, and their nodes' pings stand in for the
-// heartbeats (sleep_scheduler.go). A sleeping replica still runs a turn for any other mail.
+// A node that leads 10,000 idle partitions with three replicas would send 100,000 heartbeats a
+// second. So an idle Raft group sleeps: its replicas get no ticks, and their nodes' pings stand in
+// for the heartbeats (sleep_scheduler.go). A sleeping replica still runs a turn for any other mail.
 //
 // An idle leader marks its heartbeats as offers. A follower that has applied the whole log accepts
 // in its response and sleeps. The leader sleeps when every follower that is not down has accepted.
 // Any other message wakes its recipient, and a replica that wakes for another reason tells the
 // others with an ordinary heartbeat or heartbeat response. Only entries make a leader wait before
 // its next offer, so any other wake-up costs one round of heartbeats. The heartbeats that confirm a
-// read wake nobody: monitoring tools list the offsets of all partitions at once. A new leader without
-// work makes its offer as soon as all have its first entry, and leaves the commit index to that
-// heartbeat, since thousands of Raft groups may elect at once.
+// read wake nobody: monitoring tools list the offsets of all partitions at once. A new leader
+// without work makes its offer as soon as all have its first entry, and leaves the commit index to
+// that heartbeat, since thousands of Raft groups may elect at once.
 //
 // To Raft, sleep is a stopped clock. It can delay an election, but cannot affect safety.
 
@@ -30,7 +31,8 @@ const (
 	// idleTicks is how long after its last entry a leader offers sleep.
 	idleTicks = 20
 	// ignoredPreVotes is how many pre-votes a sleeping follower ignores between two offers while
-	// its leader's node is live. A restarted replica sends one before the leader's heartbeat arrives.
+	// its leader's node is live. A restarted replica sends one before the leader's heartbeat
+	// arrives.
 	ignoredPreVotes = 2
 	// A leader stays awake this long for a follower that does not respond although its node does.
 	absentVoterTime, absentLearnerTime = 2 * time.Second, time.Minute
@@ -166,7 +168,8 @@ func (l *Loop[S]) screenMessage(now time.Time, m *pb.Message) bool {
 	return true
 }
 
-// countSleepersAsLive counts sleeping followers as responsive and caught up. Their nodes' pings have been.
+// countSleepersAsLive counts sleeping followers as responsive and caught up. Their nodes' pings
+// have been.
 func (c *Core) countSleepersAsLive(now time.Time, sleepers []uint64) {
 	for _, id := range sleepers {
 		if v := c.followers.peer(id); v != nil && !v.down {

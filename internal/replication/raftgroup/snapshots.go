@@ -30,7 +30,8 @@ const (
 // If segments roll faster than snapshots are written, or the disk is full, the oldest snapshot is
 // dropped. The segment that ends there can then be deleted only together with the next one.
 type pendingSnapshots struct {
-	// template has the fields that all snapshots of the Raft group share, and the applied membership.
+	// template has the fields that all snapshots of the Raft group share, and the applied
+	// membership.
 	template snapshot.Snapshot
 	queue    []pendingSnapshot // ascending by index
 	bytes    int
@@ -221,8 +222,8 @@ func (k *snapshotWriter) write(u pendingSnapshot) {
 	})
 }
 
-// trim removes the prefix files below start. The sweep goes on after a failure too, because deleting
-// segments may free the space that the new manifest needs.
+// trim removes the prefix files below start. The sweep goes on after a failure too, because
+// deleting segments may free the space that the new manifest needs.
 func (k *snapshotWriter) trim(start batch.Offset) {
 	k.run(func() error { return k.log.TrimPrefix(start) }, func(err error) {
 		k.sweep = true

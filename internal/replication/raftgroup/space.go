@@ -12,9 +12,15 @@ import (
 
 // space is the state of a replica's exchange about full disks (invariant 12).
 //
-// A follower under the condition DiskFull tells its leader so once a second, and stops taking
-// batches (space_follower.go). The leader removes it from the ISR, and responds with the log start
-// offset and with the entries that it needs the follower to take anyway (space_leader.go).
+// Records are deleted by a log entry. A follower with a full disk cannot store the batches before
+// that entry, so through Raft alone it would never learn that it may free space. It therefore
+// exchanges notes with its leader, outside the log.
+//
+// Suppose that A leads and C's disk fills up. C tells A so once a second, and refuses batches
+// before Raft sees them (space_follower.go). A removes C from the ISR, commits with B, and responds
+// with its log start offset (space_leader.go). Below that offset, C deletes the applied segments
+// that a durable snapshot replaces. If B fails too, A accepts no more batches, and its note asks C
+// to take the entries that A has accepted already.
 type space struct {
 	term     batch.Term // of follower and peers
 	follower fullFollower
@@ -36,7 +42,7 @@ const (
 )
 
 // spaceNote is what a full follower and its leader tell each other. It travels in the context of a
-// MsgAppResp that rejects index 0, which Raft never sends and a replica of release 0.1.0 ignores.
+// MsgAppResp that rejects index 0, which Raft never sends.
 type spaceNote struct {
 	// full is from the follower. The first note after its disk has recovered clears it.
 	full bool

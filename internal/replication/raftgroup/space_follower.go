@@ -84,13 +84,13 @@ func (c *Core) mayTake(now time.Time, index seglog.Index, bytes int) bool {
 	return false
 }
 
-// admitAppend cuts a MsgApp before the first new batch that this follower has no space for. To
-// Raft that is a shorter message, so the follower acknowledges what it has and learns the commit
-// index. Keys and duplicates frames count as batches. A keys frame is cut together with its batch: as
-// the last entry it would delay the roll that lets this follower delete its active segment.
+// admitAppend cuts a MsgApp before the first new batch that this follower has no space for. To Raft
+// that is a shorter message, so the follower acknowledges what it has and learns the commit index.
+// Keys and duplicates frames count as batches. A keys frame is cut together with its batch: as the
+// last entry it would delay the roll that lets this follower delete its active segment.
 //
 // Until the leader has sent a note, the messages that continue after a refused entry are dropped
-// without a response. A rejection would make release 0.1.0 send the entry again and again; without
+// without a response. A rejection would make the leader send the entry again and again; without
 // one, it stops when its window of messages in flight is full.
 func (c *Core) admitAppend(now time.Time, m *pb.Message) bool {
 	f, full := &c.space.follower, c.diskFull()

@@ -17,8 +17,8 @@ import (
 // its entries. A Core calls its methods on the loop goroutine only.
 type StateMachine interface {
 	// Apply applies the next committed entry. For a record batch, e.Data may hold only the header,
-	// and is valid only during the call. An error takes the replica offline: a newer version wrote the
-	// entry (ErrNewerLog), or the entry contradicts the state.
+	// and is valid only during the call. An error takes the replica offline: a newer version wrote
+	// the entry (ErrNewerLog), or the entry contradicts the state.
 	Apply(now time.Time, e *pb.Entry) error
 	// Snapshot returns the state after the last applied entry. It is called at segment boundaries
 	// and must be fast.
@@ -50,9 +50,9 @@ type Snapshot struct {
 	// Keys and KeysNeeded are those of snapshot.Snapshot. Keys must not be modified afterward.
 	Keys       []byte
 	KeysNeeded batch.Offset
-	// Prepare, if set, is called on a background goroutine before the snapshot is written, to make the
-	// keys below KeysNeeded durable. It may block. After an error the snapshot is tried again later,
-	// unless an install has replaced its log. It may be called several times, or never.
+	// Prepare, if set, is called on a background goroutine before the snapshot is written, to make
+	// the keys below KeysNeeded durable. It may block. After an error the snapshot is tried again
+	// later, unless an install has replaced its log. It may be called several times, or never.
 	Prepare func() error
 	// Body appends the canonical encoding. It is called on a background goroutine, so it must share
 	// no mutable state with the StateMachine.
@@ -81,8 +81,8 @@ var (
 	ErrNewerLog = errors.New("log was written by a newer version")
 )
 
-// The following are the methods of Core that a StateMachine calls, apart from Propose, ReadIndex and
-// UpdateISR. All of them must be called on the loop goroutine, or before the loop starts.
+// The following are the methods of Core that a StateMachine calls, apart from Propose, ReadIndex
+// and UpdateISR. All of them must be called on the loop goroutine, or before the loop starts.
 
 // Log returns the replica's log.
 func (c *Core) Log() *raftlog.Log { return c.log }
@@ -183,8 +183,9 @@ func (c *Core) SetDiverged(diverged bool) { c.health.diverged = diverged }
 // Defer runs f on the loop goroutine in the next turn, unless the replica is offline or closed.
 func (c *Core) Defer(f func(now time.Time)) { c.deferred = append(c.deferred, f) }
 
-// ReportFileError reports the error of a job that has read or written the replica's key runs. A full
-// disk releases the node's reserve, corruption goes to the host, and a failed fsync ends the process.
+// ReportFileError reports the error of a job that has read or written the replica's key runs. A
+// full disk releases the node's reserve, corruption goes to the host, and a failed fsync ends the
+// process.
 func (c *Core) ReportFileError(err error) { c.catchUp.jobFailed(c.log.PrefixError(err)) }
 
 // RequestRoll rolls the active segment after this turn, unless the segment is empty.

@@ -147,9 +147,9 @@ func (t *storedTerms) add(run raftlog.TermRun, stable seglog.Index) {
 	t.runs = append(t.runs, run)
 }
 
-// stableIndex returns an index up to which the disk is known to hold this leader's entries. A replica
-// can be elected before its last writes are done, and the disk may then lack later entries or hold
-// those that they replace.
+// stableIndex returns an index up to which the disk is known to hold this leader's entries. A
+// replica can be elected before its last writes are done, and the disk may then lack later entries
+// or hold those that they replace.
 func (c *Core) stableIndex() seglog.Index { return max(c.applied, c.followers.flushed) }
 
 // knownTerm returns the term of a leader's stored entry if that takes no disk read.

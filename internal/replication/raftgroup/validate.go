@@ -195,8 +195,8 @@ func (c *Core) decodeSnapshot(s *pb.Snapshot) (snapshot.Snapshot, error) {
 }
 
 // ErrContradicted takes a replica offline whose leader was elected without entries that the replica
-// knows to be committed. That takes a voter which has lost them unnoticed, as one on a restored data
-// directory has. Raft would acknowledge the leader's entries without storing them, and only an
+// knows to be committed. That takes a voter which has lost them unnoticed, as one on a restored
+// data directory has. Raft would acknowledge the leader's entries without storing them, and only an
 // operator can choose between the two histories.
 var ErrContradicted = errors.New("leader's log contradicts committed entries")
 
@@ -223,9 +223,10 @@ func (c *Core) checkCommitted(m *pb.Message) error {
 	return nil
 }
 
-// recordCommit has the last applied index written to the state file, so that checkCommitted protects
-// those entries after a restart too. The only member has no leader to contradict it. Its recorded
-// index stays at the last membership entry, which proves to accept-loss that it has remained alone.
+// recordCommit has the last applied index written to the state file, so that checkCommitted
+// protects those entries after a restart too. The only member has no leader to contradict it. Its
+// recorded index stays at the last membership entry, which proves to accept-loss that it has
+// remained alone.
 func (l *Loop[S]) recordCommit() {
 	if c := l.core; c.applied > l.recordedCommit && !c.members.alone(c.id) && l.writer.SetCommit(c.applied) {
 		l.recordedCommit = c.applied

@@ -4,11 +4,22 @@
 // previous leader, the later ones arrive with a gap. OUT_OF_ORDER_SEQUENCE_NUMBER would be correct
 // but harmful: some clients give up, and librdkafka bumps its epoch for all partitions and
 // renumbers its unacknowledged batches, which writes duplicates (confluentinc/librdkafka issue
-// 4953). The leader returns a retriable error instead, and the client resends in order. The package
-// also recognizes the retry of a batch that an earlier leader stored and that later batches have
-// pushed out of the window.
+// 4953). The leader returns a retriable error instead, and the client resends in order.
 //
-// Invariants:
+// Suppose that A, B and C are in flight, and A is rejected because too few replicas are in sync. A
+// follower catches up before B arrives, and by the sequence rule B is out of order. Gaps remembers
+// that A is expected again, so B and C get retriable errors too. If A has not come after
+// RetryTimeout, it counts as lost, and B gets the sequence error. A new leader cannot know what was
+// sent to the old one, so for some minutes it gives each gap a GracePeriod.
+//
+// A failover can also make a batch arrive too late: the old leader has stored A, and the client
+// retries it only after later batches have pushed it out of the window of five. PriorTermWindows
+// keeps the windows as earlier leaders left them, so that this retry still gets its offset.
+//
+// None of this can be in package dedupe, whose decisions every replica must repeat from the log. It
+// depends on time and on rejected batches, which the log does not record.
+//
+// # Invariants
 //
 //  1. It never causes a batch to be stored that package dedupe would reject, and never acknowledges
 //     a batch unless an applied table has held it at that offset.

@@ -20,8 +20,8 @@ const (
 	// trusts its metadata for 5 minutes (metadata.max.age.ms) and waits another minute for the
 	// response.
 	failoverWindow = 6 * time.Minute
-	// gapTTL is how long an entry outlasts its deadline, to keep the place of a first batch. Clients
-	// retry for 2 minutes by default (delivery.timeout.ms).
+	// gapTTL is how long an entry outlasts its deadline, to keep the place of a first batch.
+	// Clients retry for 2 minutes by default (delivery.timeout.ms).
 	gapTTL = 5 * time.Minute
 	// maxGaps limits the entries, about 100 bytes each. At the limit, the half with the earliest
 	// deadlines is dropped.
@@ -86,8 +86,8 @@ func (g *Gaps) BeginFailover(now time.Time) {
 // Check also changes d to a gap if s would start its producer ahead of a missing batch, which could
 // then never be stored.
 //
-// The batch may have waited since it arrived. Its arrival must meet the deadlines, and a new one runs
-// from now, when the producer gets the error.
+// The batch may have waited since it arrived. Its arrival must meet the deadlines, and a new one
+// runs from now, when the producer gets the error.
 func (g *Gaps) Check(d *dedupe.Decision, s batch.Identity, arrived, now time.Time) Cause {
 	if !d.AddsProducer() && (d.Outcome != dedupe.OutOfOrder || d.Reason == dedupe.Stale) {
 		return None
