@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -163,7 +164,7 @@ func (c *Core) writeParts() {
 
 func (c *Core) downloadFailed(now time.Time, err error) {
 	d := c.download
-	d.retryAt, d.mismatch = now.Add(downloadRetry), errors.Is(err, raftlog.ErrFileMismatch)
+	d.retryAt, d.mismatch = now.Add(downloadRetry), errors.Is(err, prefix.ErrMismatch)
 	c.catchUp.jobFailed(err)
 	if suppressed, ok := c.catchUp.lossLog.Allow(now); ok {
 		c.logger.Warn("failed to store a snapshot file from the leader; will retry", "error", err, "suppressed", suppressed)

@@ -42,7 +42,7 @@ type commitRecorder struct {
 }
 
 func newCommitRecorder(l *Log) commitRecorder {
-	r := commitRecorder{commit: seglog.Index(l.hard.GetCommit())}
+	r := commitRecorder{commit: l.CommitAtOpen()}
 	if len(l.membershipEntries) > 0 {
 		recorded, _ := l.cfg.State.Group(l.group)
 		r.unrecorded = slices.DeleteFunc(slices.Clone(l.membershipEntries), func(i seglog.Index) bool { return i <= recorded.Commit })

@@ -14,9 +14,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// emptySegmentBytes is the size of a segment without entries.
-const emptySegmentBytes = seglog.HeaderBytes
-
 // CreateGroup durably writes a new Raft group's snapshot, its first segment and its replica record,
 // in that order. Files left by a crash have no record in the state file, were never used, and are
 // replaced. A directory that holds entries was used and has lost its record: it is left unchanged,
@@ -34,14 +31,7 @@ func CreateGroup(cfg Config, snap snapshot.Snapshot) error {
 func createGroup(cfg Config, snap snapshot.Snapshot) error {
 	known, exists := cfg.State.Group(cfg.Identity.Group)
 	invariant.Check(!exists || !known.Live, "group %d is created twice", cfg.Identity.Group)
-	// If a crash undid an earlier replica's tombstone, its intent would take the new files too.
-	if err := cfg.State.SyncInterrupted(cfg.Identity.Group); err != nil {
-		return err
-	}
-	if err := removeUnused(cfg); err != nil {
-		return err
-	}
-	if err := cfg.FS.MkdirAll(cfg.Dir); err != nil {
+	if err := makeEmptyDir(cfg); err != nil {
 		return err
 	}
 	if err := snapshot.Write(cfg.FS, cfg.Dir, snap); err != nil {
@@ -58,6 +48,18 @@ func createGroup(cfg Config, snap snapshot.Snapshot) error {
 		return err
 	}
 	return cfg.State.CreateReplica(cfg.Identity.Group, cfg.Identity.Replica, uint64(snap.Term))
+}
+
+// makeEmptyDir prepares the directory of a new replica, without syncing it.
+func makeEmptyDir(cfg Config) error {
+	// If a crash undid an earlier replica's tombstone, its intent would take the new files too.
+	if err := cfg.State.SyncInterrupted(cfg.Identity.Group); err != nil {
+		return err
+	}
+	if err := removeUnused(cfg); err != nil {
+		return err
+	}
+	return cfg.FS.MkdirAll(cfg.Dir)
 }
 
 // removeUnused removes the leftovers of an earlier attempt. Writing the snapshot syncs the
@@ -100,8 +102,8 @@ func checkUnused(fsys vfs.FS, path string) error {
 	if err = errors.Join(err, file.Close()); err != nil {
 		return err
 	}
-	if size > emptySegmentBytes {
-		return &seglog.CorruptionError{File: path, Position: emptySegmentBytes, Detail: "segment holds entries, but the state file has no record of its replica"}
+	if size > seglog.HeaderBytes {
+		return &seglog.CorruptionError{File: path, Position: seglog.HeaderBytes, Detail: "segment holds entries, but the state file has no record of its replica"}
 	}
 	return nil
 }

@@ -158,13 +158,7 @@ func (c *Creator) syncInTime(syncAll func() error) bool {
 // createUnsynced writes a new Raft group's files without syncing them, and returns its log.
 func createUnsynced(cfg Config) (*Log, error) {
 	snap := *cfg.InitialSnapshot
-	if err := cfg.State.SyncInterrupted(cfg.Identity.Group); err != nil {
-		return nil, err
-	}
-	if err := removeUnused(cfg); err != nil {
-		return nil, err
-	}
-	if err := cfg.FS.MkdirAll(cfg.Dir); err != nil {
+	if err := makeEmptyDir(cfg); err != nil {
 		return nil, err
 	}
 	file, err := cfg.FS.Create(snapshot.Path(cfg.Dir, snap.Index))

@@ -296,10 +296,10 @@ func TestCreateGroupNeverReplacesEntries(t *testing.T) {
 	l := newLog(t, fs, state, 1)
 	empty, err := fs.Open("groups/b/00000000000000000002.log")
 	must(t, err)
-	if size, err := empty.Size(); err != nil || size != emptySegmentBytes {
-		t.Fatalf("empty segment size = %d, %v, want emptySegmentBytes", size, err)
+	if size, err := empty.Size(); err != nil || size != seglog.HeaderBytes {
+		t.Fatalf("empty segment size = %d, %v, want seglog.HeaderBytes", size, err)
 	}
-	header := make([]byte, emptySegmentBytes)
+	header := make([]byte, seglog.HeaderBytes)
 	_, err = empty.ReadAt(header, 0)
 	must(t, err)
 	if previous := binary.BigEndian.Uint32(header[12:]); previous != uint32(l.snap.Term) {

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"math"
 
-	pb "go.etcd.io/raft/v3/raftpb"
-
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -125,20 +123,15 @@ type End struct {
 
 // ReadEnd returns the end of the log of a Raft group that is not open. It changes nothing.
 func ReadEnd(cfg Config) (last End, _ error) {
-	var changes []*pb.ConfChangeV2
+	var changes memberChanges
 	snap, err := ReadGroup(cfg, func(e seglog.Entry) error {
 		last.Index, last.Term = last.Index+1, e.Term
-		if e.Kind != seglog.KindConfChangeV2 {
-			return nil
-		}
-		change, err := snapshot.DecodeChange(e.Data)
-		changes = append(changes, change)
-		return err
+		return changes.add(e)
 	})
 	if err != nil {
 		return End{}, err
 	}
 	last.Index, last.Term = snap.Index+last.Index, max(snap.Term, last.Term)
-	last.Members, err = membersAfter(snap.Members, changes)
+	last.Members, err = changes.applyTo(snap.Members)
 	return last, err
 }

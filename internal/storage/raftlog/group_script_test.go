@@ -13,6 +13,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -295,7 +296,7 @@ func (c *groupScript) truncate(boot [16]byte) error {
 	}
 	from := newest + 1 + seglog.Index(c.rng.IntN(int(c.last()-newest)))
 	c.acked = min(c.acked, from-1)
-	if err := c.repeat(func() error { return c.log.Truncate(from) }); err != nil {
+	if err := c.repeat(func() error { return c.log.truncateNow(from) }); err != nil {
 		return err
 	}
 	c.states = c.states[:from-1]
@@ -393,4 +394,24 @@ func (c *groupScript) checkLog(t testing.TB, l *Log) seglog.Index {
 
 func (c *groupScript) String() string {
 	return fmt.Sprintf("%d entries, acked %d, first %d to %d, snapshots %v", c.last(), c.acked, c.dropped, c.first, c.snapshotted)
+}
+
+// truncateNow durably removes the entries from index from on, which must be neither applied nor
+// covered by a snapshot. A crash or error leaves an intent for the next OpenGroup, and the log must
+// not be used until then, except that the call may be retried after vfs.ErrDiskFull. The log must have
+// no Writer.
+func (l *Log) truncateNow(from seglog.Index) error {
+	invariant.Check(from > l.applied, "truncation of group %d at applied index %d", l.group, from)
+	if l.truncateFrom == 0 && from > l.segments.LastIndex() {
+		return nil
+	}
+	l.truncateFrom = from
+	err := l.truncateWithIntent(from)
+	if err == nil {
+		err = l.finishTruncate()
+	}
+	if err != nil {
+		return fmt.Errorf("truncate group %d at entry %d: %w", l.group, from, vfs.WrapDiskFull(err))
+	}
+	return nil
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
-	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // resumeIntent executes a pending intent that must complete before the log is opened. A pending
@@ -28,26 +27,6 @@ func (l *Log) resumeIntent() error {
 		return fmt.Errorf("group is being deleted: %w", fs.ErrNotExist)
 	}
 	l.truncateFrom = active.Index
-	return nil
-}
-
-// Truncate durably removes the entries from index from on, which must be neither applied nor
-// covered by a snapshot. A crash or error leaves an intent for the next OpenGroup, and the log must
-// not be used until then, except that the call may be retried after vfs.ErrDiskFull. The log must have
-// no Writer.
-func (l *Log) Truncate(from seglog.Index) error {
-	invariant.Check(from > l.applied, "truncation of group %d at applied index %d", l.group, from)
-	if l.truncateFrom == 0 && from > l.segments.LastIndex() {
-		return nil
-	}
-	l.truncateFrom = from
-	err := l.truncateWithIntent(from)
-	if err == nil {
-		err = l.finishTruncate()
-	}
-	if err != nil {
-		return fmt.Errorf("truncate group %d at entry %d: %w", l.group, from, vfs.WrapDiskFull(err))
-	}
 	return nil
 }
 

@@ -166,7 +166,7 @@ func TestDeleteUnrecordedGroupOnlyIfEmpty(t *testing.T) {
 		t.Fatalf("List of the directory = %v, want fs.ErrNotExist", err)
 	}
 	must(t, mem.MkdirAll(cfg.Dir))
-	writeFile(t, mem, cfg.Dir+"/00000000000000000002.log", make([]byte, emptySegmentBytes+1))
+	writeFile(t, mem, cfg.Dir+"/00000000000000000002.log", make([]byte, seglog.HeaderBytes+1))
 	if err := deleteOne(cfg); err == nil {
 		t.Fatal("entries without a replica record were deleted")
 	}
@@ -214,8 +214,8 @@ func TestTruncationIsFinishedAtOpen(t *testing.T) {
 		if _, pending := c.cfg.State.Pending(1); pending {
 			t.Fatal("intent is still pending")
 		}
-		must(t, c.log.Truncate(from)) // beyond the end
-		wantPanic(t, "truncation of applied entries", func() { _ = c.log.Truncate(c.log.applied) })
+		must(t, c.log.truncateNow(from)) // beyond the end
+		wantPanic(t, "truncation of applied entries", func() { _ = c.log.truncateNow(c.log.applied) })
 		must(t, c.write())
 		must(t, c.close())
 	}

@@ -3,8 +3,6 @@ package raftlog
 import (
 	"fmt"
 
-	pb "go.etcd.io/raft/v3/raftpb"
-
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
@@ -38,17 +36,10 @@ func ReadCommitted(cfg Config, visit func(seglog.Entry) error) (snapshot.Snapsho
 // ReadCommittedMembers returns the membership after the entries of ReadCommitted, which is the one
 // with which the replica starts (invariant 12).
 func ReadCommittedMembers(cfg Config) (snapshot.Members, error) {
-	var changes []*pb.ConfChangeV2
-	snap, err := ReadCommitted(cfg, func(e seglog.Entry) error {
-		if e.Kind != seglog.KindConfChangeV2 {
-			return nil
-		}
-		change, err := snapshot.DecodeChange(e.Data)
-		changes = append(changes, change)
-		return err
-	})
+	var changes memberChanges
+	snap, err := ReadCommitted(cfg, changes.add)
 	if err != nil {
 		return snapshot.Members{}, err
 	}
-	return membersAfter(snap.Members, changes)
+	return changes.applyTo(snap.Members)
 }

@@ -14,9 +14,6 @@ import (
 // before the snapshot goes to the Writer. The methods may be called on any goroutine, but not between
 // Writer.Submit of that snapshot and its response.
 
-// ErrFileMismatch means that a received prefix file differs from its SHA-256. It was removed.
-var ErrFileMismatch = prefix.ErrMismatch
-
 // Missing is what a download still lacks.
 type Missing struct {
 	Next  FilePart // the only part that WriteDownload takes
@@ -103,7 +100,7 @@ func (d *download) next() FilePart {
 
 // WriteDownload appends data to a file, and verifies and syncs the file if that completes it. It
 // ignores any part but Missing.Next. After an error the file may have to start again. The errors
-// include vfs.ErrDiskFull and ErrFileMismatch; vfs.ErrSync is permanent and also fails the Writer.
+// include vfs.ErrDiskFull and prefix.ErrMismatch; vfs.ErrSync is permanent and also fails the Writer.
 func (l *Log) WriteDownload(part FilePart, data []byte) error {
 	l.downloads.mu.Lock()
 	defer l.downloads.mu.Unlock()

@@ -207,8 +207,8 @@ func TestDownloadKeepsFilesOfEarlierSnapshot(t *testing.T) {
 		data, err := first.Files.Read(FilePart{File: f.SHA256}, 1<<20)
 		must(t, err)
 		data[70] ^= 1
-		if err := l.WriteDownload(FilePart{File: f.SHA256}, data); !errors.Is(err, ErrFileMismatch) {
-			t.Fatalf("write of a changed file = %v, want ErrFileMismatch", err)
+		if err := l.WriteDownload(FilePart{File: f.SHA256}, data); !errors.Is(err, prefix.ErrMismatch) {
+			t.Fatalf("write of a changed file = %v, want prefix.ErrMismatch", err)
 		}
 		data[70] ^= 1
 		must(t, l.WriteDownload(FilePart{File: f.SHA256, Position: 1}, data[1:])) // out of order

@@ -47,24 +47,17 @@ func soleVoterEntries(cfg Config, term batch.Term) ([]seglog.Entry, error) {
 // A snapshot that DiscardCorrupt has made up may not fit the entries after it. It is then rewritten
 // with placeholderMembers.
 func replayMembers(cfg Config) (_ snapshot.Members, changed bool, _ error) {
-	var changes []*pb.ConfChangeV2
-	snap, err := ReadGroup(cfg, func(e seglog.Entry) error {
-		if e.Kind != seglog.KindConfChangeV2 {
-			return nil
-		}
-		change, err := snapshot.DecodeChange(e.Data)
-		changes = append(changes, change)
-		return err
-	})
+	var changes memberChanges
+	snap, err := ReadGroup(cfg, changes.add)
 	if err != nil {
 		return snapshot.Members{}, false, err
 	}
-	members, err := membersAfter(snap.Members, changes)
+	members, err := changes.applyTo(snap.Members)
 	if err == nil {
 		return members, len(changes) > 0, nil
 	}
 	snap.Members = placeholderMembers(cfg, changes[0])
-	if members, err = membersAfter(snap.Members, changes); err != nil {
+	if members, err = changes.applyTo(snap.Members); err != nil {
 		return snapshot.Members{}, false, err
 	}
 	return members, true, snapshot.Write(cfg.FS, cfg.Dir, snap)
@@ -80,9 +73,24 @@ func placeholderMembers(cfg Config, first *pb.ConfChangeV2) snapshot.Members {
 	return m
 }
 
-func membersAfter(m snapshot.Members, changes []*pb.ConfChangeV2) (_ snapshot.Members, err error) {
-	for i := 0; i < len(changes) && err == nil; i++ {
-		m, err = m.After(changes[i])
+// memberChanges collects the membership changes in a part of a log.
+type memberChanges []*pb.ConfChangeV2
+
+// add must be called with each entry, in order.
+func (c *memberChanges) add(e seglog.Entry) error {
+	if e.Kind != seglog.KindConfChangeV2 {
+		return nil
+	}
+	change, err := snapshot.DecodeChange(e.Data)
+	*c = append(*c, change)
+	return err
+}
+
+func (c *memberChanges) applyTo(m snapshot.Members) (_ snapshot.Members, err error) {
+	for _, change := range *c {
+		if m, err = m.After(change); err != nil {
+			break
+		}
 	}
 	return m, err
 }

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"math"
 	"slices"
+	"sync/atomic"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -46,7 +47,7 @@ type Config struct {
 	SegmentBytes   int64
 	SegmentEntries int
 	// Gate, if set, admits the writes of batches, their keys, received files and merged key runs.
-	Gate Gate
+	Gate prefix.Gate
 }
 
 // Log is the Raft log of one group and implements raft.Storage. Unless noted, its methods may be
@@ -73,7 +74,7 @@ type Log struct {
 	// during open: the highest log start offset in the snapshot and entries
 	logStart batch.Offset
 
-	gate gateState
+	batchesParked atomic.Bool // see BatchesParked
 	// installing is the prefix of an unfinished install, or nil. The Writer owns it.
 	installing *prefix.Receiver
 }

@@ -218,7 +218,7 @@ func TestOpenRemovesUnfinishedQuarantineFile(t *testing.T) {
 	}
 	at := parseRecord(s.file(t, s.last+indexSuffix)[3*recordSize:]).position
 	name := quarantineNameOf(t, s, 18, int64(at))
-	again := s.with(t, name+tmpSuffix, []byte("some"))
+	again := s.with(t, name+vfs.TemporarySuffix, []byte("some"))
 	must(t, DiscardCorrupt(again.cfg, 21))
 	if got := again.file(t, name); !bytes.Equal(got, s.file(t, s.last+logSuffix)[at:]) || len(again.quarantineFiles(t)) != 1 {
 		t.Errorf("%s has %d bytes, want the end of the segment in a single quarantine file", name, len(got))

@@ -164,7 +164,7 @@ func (r *recovery) list() error {
 	}
 	for _, name := range names {
 		first, ok := parseName(name, indexSuffix)
-		if ok && !exists[first] || strings.HasSuffix(name, quarantineSuffix+tmpSuffix) {
+		if ok && !exists[first] || strings.HasSuffix(name, quarantineSuffix+vfs.TemporarySuffix) {
 			r.leftover = append(r.leftover, name)
 		}
 	}

@@ -13,11 +13,7 @@ import (
 
 // A quarantine file holds data removed from a log. It is named after the segment, the position and
 // a counter, and this package never touches it again.
-const (
-	quarantineSuffix = ".cut"
-	// tmpSuffix is appended to a quarantine file's name until its content is durable.
-	tmpSuffix = ".tmp"
-)
+const quarantineSuffix = ".cut"
 
 // quarantineName returns the first unused quarantine file name for a position, so earlier files are
 // kept.
@@ -49,7 +45,7 @@ func copyToQuarantine(cfg Config, s *segment, start, size int64) (string, error)
 // copyToFile creates a durable file from a header and a byte range of another file. The file gets
 // its name when it is complete; Open removes an unfinished one.
 func copyToFile(cfg Config, name string, header []byte, from vfs.File, start, end int64) error {
-	unfinished := strings.TrimSuffix(name, quarantineSuffix) + quarantineSuffix + tmpSuffix
+	unfinished := strings.TrimSuffix(name, quarantineSuffix) + quarantineSuffix + vfs.TemporarySuffix
 	if err := cfg.FS.Remove(unfinished); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove unfinished file: %w", err)
 	}
