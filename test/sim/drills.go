@@ -24,7 +24,7 @@ var drillBugs = []drillBug{
 			"t.expel(p.id, &rejection{code: rejectRestored})\nreturn nil, parseRejection(f.head).asOpinion()"}},
 	}, "a node with an intact directory exited", 20}},
 	{"corruption of a single node", nodeBug{"nodes: drill: idempotency keys outlive an accepted loss", overlay{
-		raftlogDir + "loss.go": {{"i.planKeys(s.run, s.snap, i.Loss.skipped(),", "i.planKeys(s.run, s.snap, nil,"}},
+		raftlogDir + "offline_loss.go": {{"i.planKeys(s.run, s.snap, i.Loss.skipped(),", "i.planKeys(s.run, s.snap, nil,"}},
 	}, "a record was deleted before it expired", 100}},
 	{"move of a corrupt only replica", nodeBug{"nodes: drill: a move keeps accept-loss from an only replica", overlay{
 		"internal/cluster/datadir/metadata.go": {{"case p.Settled():", "case !p.Settled():\nreturn false\ncase true:"}},

@@ -1,7 +1,7 @@
 package main
 
 const (
-	forceFile    = raftlogDir + "force.go"
+	forceFile    = raftlogDir + "offline_force.go"
 	recoveryFile = "internal/cluster/metadata/recovery.go"
 	nodeDir      = "internal/cluster/node/"
 )

@@ -24,10 +24,10 @@ var replicaBugs = []replicaBug{
 	{"a retry is acknowledged before its original is committed", partitionDir + "acks.go", []edit{
 		{"case f != nil && (w.all || !onDisk):", "case f != nil && !w.all && !onDisk:"},
 	}, 50},
-	{"appends are not fsynced", "internal/storage/raftlog/writer.go", []edit{
+	{"appends are not fsynced", "internal/storage/raftlog/flush.go", []edit{
 		{"w.log.segments.Sync()", "error(nil)"},
 	}, 50},
-	{"votes are not persisted", "internal/storage/raftlog/writer.go", []edit{
+	{"votes are not persisted", "internal/storage/raftlog/flush.go", []edit{
 		{"SetVote(w.log.group, term, vote)", "SetVote(w.log.group, term, vote*0)"},
 	}, 500},
 	{"a leader serves before it has applied the entries of earlier terms", raftgroupDir + "statemachine.go", []edit{

@@ -25,7 +25,7 @@ var walBugs = []replicaBug{
 // storageBugs need named tests: in the replica simulation the other replicas can hide the loss, and
 // few crashes hit the right moment.
 var storageBugs = []testedBug{
-	{"wal: a truncation has no fence", raftlogDir + "changes.go", []edit{
+	{"wal: a truncation has no fence", raftlogDir + "flush.go", []edit{
 		{"err := w.fenceWAL()", "err := w.leaveWAL()"},
 	}, "TestWALSurvivesEveryCrash"},
 	{"wal: a fence precedes the segment's sync", raftlogDir + "wal_checkpoint.go", []edit{

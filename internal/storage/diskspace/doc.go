@@ -7,7 +7,7 @@
 // occupies space, and has the writer retry. Everything resumes by itself when space is freed.
 //
 // Consumer groups must keep reading below the low-water mark, so their writes continue down to the
-// floor, a quarter of the mark (floor.go). The rest is left to votes, metadata and deletion.
+// floor, a quarter of the mark. The rest is left to votes, metadata and deletion.
 //
 // Invariants:
 //
@@ -21,5 +21,5 @@
 //  5. The Monitor's own I/O errors are logged. They never make the disk count as full.
 //  6. Claims never take the free space below half the floor, and fail while writes fail.
 //  7. On a full disk, writes that pass BeginWrite leave half the floor free, also of a released
-//     reserve (gate.go).
+//     reserve.
 package diskspace

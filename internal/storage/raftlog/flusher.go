@@ -253,3 +253,6 @@ func (f *Flushers) enqueue(w *Writer) {
 	}
 	f.work.Signal()
 }
+
+// ReportFull passes on to Events.Full that a write outside the flushers ran out of space.
+func (f *Flushers) ReportFull(err error) { f.events.Full(err) }

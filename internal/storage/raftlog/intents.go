@@ -1,13 +1,19 @@
 package raftlog
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // resumeIntent executes a pending intent that must complete before the log is opened. A pending
@@ -69,5 +75,153 @@ func (l *Log) finishTruncate() error {
 	}
 	l.truncateRing(max(l.truncateFrom, l.ringBase+1))
 	l.truncateFrom = 0
+	return nil
+}
+
+// receivedSuffix marks a snapshot from another replica until it is installed, so that startup does
+// not take it for a snapshot of the old log.
+const receivedSuffix = ".arrived"
+
+func receivedPath(dir string, index seglog.Index) string {
+	return snapshot.Path(dir, index) + receivedSuffix
+}
+
+// install durably replaces the log with an empty one after snapshot b, and the prefix with that of
+// b, whose files must be here. The caller owns the log's writes and has canceled any scheduled
+// recovery point.
+//
+// It first writes b and its manifest under names that startup ignores, leaving the old log intact.
+// Once the intent is durable b is authoritative, and OpenGroup finishes the work after a crash.
+// After vfs.ErrDiskFull, repeat the call before any other write: it reuses the stored b, or writes it
+// again if it is missing or corrupt.
+func (l *Log) install(b snapshot.Snapshot) error {
+	if err := l.snapshots.lockFiles(); err != nil {
+		// AddSnapshot and DropBefore wait, and then find nothing to change
+		return err
+	}
+	defer l.snapshots.filesMu.Unlock()
+	if err := l.stagePrefix(b); err != nil {
+		return err
+	}
+	b.Manifest = nil
+	intent := statefile.Intent{Kind: statefile.IntentInstall, Index: b.Index, Term: uint64(b.Term)}
+	active, pending := l.cfg.State.Pending(l.group)
+	resuming := pending && active == intent
+	if resuming {
+		_, err := readReceived(l.cfg, b.Index)
+		resuming = err == nil
+	}
+	if !resuming {
+		err := vfs.WriteDurable(l.cfg.FS, l.cfg.Dir, receivedPath(l.cfg.Dir, b.Index), b.AppendTo(nil))
+		if err != nil {
+			return fmt.Errorf("write received snapshot: %w", err)
+		}
+	}
+	if err := l.cfg.State.Begin(intent, l.group); err != nil {
+		return err
+	}
+	l.snapshots.reset(b.Index)
+	if err := promoteReceived(l.cfg, b.Index); err != nil {
+		return err
+	}
+	if err := l.segments.Reset(b.Index+1, b.Term, b.NextOffset); err != nil {
+		return err
+	}
+	// Last, so that no pass that has read the old log can publish.
+	if err := l.installing.Promote(); err != nil {
+		return err
+	}
+	if err := l.cfg.State.Finish(l.group, seglog.RecoveryPoint{}); err != nil {
+		return err
+	}
+	l.installing = nil
+	return nil
+}
+
+// executeInstall executes the install intent for the snapshot at index. It is idempotent, and
+// removes nothing unless the snapshot is valid.
+func executeInstall(cfg Config, index seglog.Index) error {
+	snap, err := readReceived(cfg, index)
+	if err != nil {
+		return err
+	}
+	if err := promoteReceived(cfg, index); err != nil {
+		return err
+	}
+	if err := prefix.PromoteReceived(cfg.prefix()); err != nil {
+		return err
+	}
+	if err := seglog.Erase(cfg.segments()); err != nil {
+		return err
+	}
+	segments, err := seglog.Create(cfg.segments(), snap.Index+1, snap.Term, snap.NextOffset)
+	if err != nil {
+		return err
+	}
+	if err := segments.Close(); err != nil {
+		return err
+	}
+	return cfg.State.Finish(cfg.Identity.Group, seglog.RecoveryPoint{})
+}
+
+// readReceived reads the snapshot of a started install, under its temporary or its final name.
+func readReceived(cfg Config, index seglog.Index) (snapshot.Snapshot, error) {
+	snap, err := decodeReceived(cfg, index)
+	if errors.Is(err, fs.ErrNotExist) {
+		snap, err = readGroupSnapshot(cfg, index)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		err = &snapshot.CorruptionError{Path: snapshot.Path(cfg.Dir, index), Detail: "missing while its install is pending"}
+	}
+	return snap, err
+}
+
+func decodeReceived(cfg Config, index seglog.Index) (snapshot.Snapshot, error) {
+	path := receivedPath(cfg.Dir, index)
+	file, err := cfg.FS.Open(path)
+	if err != nil {
+		return snapshot.Snapshot{}, fmt.Errorf("read received snapshot: %w", err)
+	}
+	snap, err := snapshot.ReadAndClose(file, path)
+	if err == nil && (snap.Cluster != cfg.Identity.Cluster || snap.Group != cfg.Identity.Group || snap.Index != index) {
+		err = &snapshot.CorruptionError{Path: path, Detail: fmt.Sprintf(
+			"belongs to cluster %x group %d index %d", snap.Cluster, snap.Group, snap.Index)}
+	}
+	return snap, err
+}
+
+// promoteReceived durably gives the received snapshot its final name and removes all other
+// snapshots, newest first. It removes nothing if the snapshot is missing under both names.
+func promoteReceived(cfg Config, index seglog.Index) error {
+	err := cfg.FS.Rename(receivedPath(cfg.Dir, index), snapshot.Path(cfg.Dir, index))
+	if errors.Is(err, fs.ErrNotExist) { // it should already have its final name
+		_, err = readGroupSnapshot(cfg, index)
+	}
+	if err != nil {
+		return fmt.Errorf("rename received snapshot: %w", err)
+	}
+	if err := syncDir(cfg); err != nil {
+		return err
+	}
+	others, err := snapshot.List(cfg.FS, cfg.Dir)
+	if err != nil {
+		return err
+	}
+	for _, other := range slices.Backward(others) {
+		if other == index {
+			continue
+		}
+		if err := cfg.FS.Remove(snapshot.Path(cfg.Dir, other)); err != nil {
+			return fmt.Errorf("remove snapshot: %w", err)
+		}
+	}
+	return syncDir(cfg)
+}
+
+// syncDir makes the entries of a Raft group's directory durable.
+func syncDir(cfg Config) error {
+	if err := cfg.FS.SyncDir(cfg.Dir); err != nil {
+		return fmt.Errorf("sync directory %s: %w: %w", filepath.Base(cfg.Dir), vfs.ErrSync, err)
+	}
 	return nil
 }

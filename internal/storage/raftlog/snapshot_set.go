@@ -11,7 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
@@ -198,14 +197,6 @@ func removeOldSnapshots(cfg Config, first seglog.Index) error {
 	})
 }
 
-// removeReceived removes received snapshots whose install never started. Call it only at startup
-// with no intent pending: at other times a received snapshot may be the only copy of the state.
-func removeReceived(cfg Config) error {
-	return removeMatching(cfg, func(name string) bool {
-		return strings.HasSuffix(name, receivedSuffix) || strings.HasSuffix(name, receivedSuffix+vfs.TemporarySuffix)
-	})
-}
-
 // removeMatching removes the files in a Raft group's directory whose names which selects.
 func removeMatching(cfg Config, which func(name string) bool) error {
 	names, err := cfg.FS.List(cfg.Dir)
@@ -250,15 +241,6 @@ func (l *Log) oldestSnapshot() (snapshot.Snapshot, error) {
 	}
 }
 
-// readError converts an error from reading entry i. An entry that DropBefore removed meanwhile is
-// raft.ErrCompacted.
-func (l *Log) readError(verb string, i uint64, err error) error {
-	if errors.Is(err, seglog.ErrOutOfRange) {
-		return raft.ErrCompacted
-	}
-	return fmt.Errorf("%s %d of group %d: %w", verb, i, l.group, err)
-}
-
 // readGroupSnapshot reads the snapshot at index and checks that it belongs to the Raft group.
 func readGroupSnapshot(cfg Config, index seglog.Index) (snapshot.Snapshot, error) {
 	path := snapshot.Path(cfg.Dir, index)
@@ -267,52 +249,6 @@ func readGroupSnapshot(cfg Config, index seglog.Index) (snapshot.Snapshot, error
 		err = &snapshot.CorruptionError{Path: path, Detail: fmt.Sprintf("belongs to cluster %x group %d", snap.Cluster, snap.Group)}
 	}
 	return snap, err
-}
-
-// foundSnapshots describes the snapshots in a Raft group's directory.
-type foundSnapshots struct {
-	newest      snapshot.Snapshot           // the newest valid one
-	indexes     []seglog.Index              // ascending, up to newest
-	bad         []*snapshot.CorruptionError // errors of the newer ones, newest first
-	fromInitial bool                        // newest is Config.InitialSnapshot and is not on disk
-	names       []string                    // of all files in the directory
-}
-
-// findSnapshots finds the newest valid snapshot. If there is none, it uses Config.InitialSnapshot,
-// provided that the log still starts there.
-func findSnapshots(cfg Config) (foundSnapshots, error) {
-	var found foundSnapshots
-	var err error
-	if found.names, err = cfg.FS.List(cfg.Dir); err != nil {
-		return found, fmt.Errorf("list snapshots: %w", err)
-	}
-	indexes := snapshot.Indexes(found.names)
-	for n := len(indexes); n > 0; n-- {
-		found.newest, err = readGroupSnapshot(cfg, indexes[n-1])
-		if err == nil {
-			found.indexes = indexes[:n]
-			return found, nil
-		}
-		corruption, corrupt := errors.AsType[*snapshot.CorruptionError](err)
-		if !corrupt {
-			return found, err
-		}
-		found.bad = append(found.bad, corruption)
-	}
-	if len(indexes) == 0 {
-		found.bad = append(found.bad, &snapshot.CorruptionError{Path: cfg.Dir, Detail: "group has no snapshot"})
-	}
-	if cfg.InitialSnapshot != nil {
-		segments, err := segmentNames(cfg)
-		if err != nil {
-			return found, err
-		}
-		if len(segments) == 0 || segments[0] == cfg.InitialSnapshot.Index+1 {
-			found.newest, found.indexes, found.fromInitial = *cfg.InitialSnapshot, []seglog.Index{cfg.InitialSnapshot.Index}, true
-			return found, nil
-		}
-	}
-	return found, fmt.Errorf("no valid snapshot: %w", found.bad[0])
 }
 
 // segmentNames returns the first indexes of the segment files in a Raft group's directory in

@@ -1,8 +1,7 @@
 package raftlog
 
 import (
-	"cmp"
-	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -10,8 +9,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/statefile"
-	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // Sink receives the results of a Writer, from one goroutine at a time. Its methods must not block.
@@ -185,131 +182,60 @@ func (w *Writer) queue(m *pb.Message) {
 	}
 }
 
-// execute implements job.
-func (w *Writer) execute(f *Flushers) {
-	if _, _, changed := w.newVote(); changed && !f.stepped {
-		w.withdraw()
-		f.shareVoteSync(w)
-	} else if joined, err := w.flush(); !joined {
-		f.finishFlush(w, err)
+// coalesce adds m, or a roll if m is nil, to the messages of the next flush, which writes all their
+// data before it delivers any response. On a full disk that can take days, while Raft keeps
+// producing messages: a leader sends an empty MsgApp for each heartbeat response, replicas request
+// votes, and terms rise. So each message that changes the log is followed by at most one that does
+// not and at most one roll; later ones are merged into these.
+func coalesce(pending []*pb.Message, m *pb.Message) []*pb.Message {
+	if changesLog(m) {
+		return append(pending, m)
 	}
-}
-
-// flush executes w.flushing: the vote, then changes and entries in order, the sync, the commit of a
-// membership entry, and the responses (invariant 1). A message with none of these causes no sync,
-// since it is queued after the writes that it depends on. If the entries have joined a WAL frame,
-// that takes the place of the sync and delivers the responses. After vfs.ErrDiskFull, flush resumes
-// where it stopped.
-func (w *Writer) flush() (joined bool, err error) {
-	if _, _, changed := w.newVote(); changed {
-		if err := recordVotes(w.flushers.state, w); err != nil {
-			return false, err
+	for _, p := range slices.Backward(pending) {
+		switch {
+		case changesLog(p):
+			return append(pending, m)
+		case m == nil && p == nil: // no entries since the last roll
+			return pending
+		case m != nil && p != nil:
+			mergeInto(p, m)
+			return pending
 		}
 	}
-	w.gather()
-	if err := w.renewBuffer(); err != nil {
-		return false, err
-	}
-	before := w.log.segments.End()
-	if err := w.write(); err != nil {
-		return false, vfs.WrapDiskFull(err)
-	}
-	if w.joinFrame(before, true) {
-		return true, nil
-	}
-	w.withdraw()
-	switch {
-	case len(w.entries) > 0:
-		err = w.syncSegment()
-	case w.wal.bypass:
-		err = w.leaveWAL()
-	}
-	if err == nil {
-		err = w.recordCommit()
-	}
-	if err == nil {
-		w.respond()
-	}
-	return false, err
+	return append(pending, m)
 }
 
-// syncSegment syncs the segment and advances the recovery point. That much is done even after
-// vfs.ErrDiskFull, which comes from the index.
-func (w *Writer) syncSegment() error {
-	err := vfs.WrapDiskFull(w.log.segments.Sync())
-	if err != nil && !errors.Is(err, vfs.ErrDiskFull) {
-		return err
+// changesLog reports whether m carries entries or a snapshot.
+func changesLog(m *pb.Message) bool { return m.GetSnapshot() != nil || len(m.GetEntries()) > 0 }
+
+// mergeInto merges m into an earlier message. Neither may change the log.
+func mergeInto(earlier, m *pb.Message) {
+	if m.GetTerm() != 0 { // the newest wins, as in newVote
+		earlier.Term, earlier.Vote, earlier.Commit = m.Term, m.Vote, m.Commit
 	}
-	if err := w.advanceRecoveryPoint(); err != nil {
-		return err
+	for _, r := range m.GetResponses() {
+		earlier.Responses = addResponse(earlier.Responses, r)
 	}
-	w.releaseWAL()
-	return err
 }
 
-// respond delivers the responses of a flush that is durable. A flush for a checkpoint has no messages.
-func (w *Writer) respond() {
-	if len(w.flushing) > 0 {
-		w.sink.Flushed(w.responses, w.rolled())
+// addResponse adds r to responses that are delivered together, and removes the one that r
+// supersedes. Apart from those of the first message, each replica gets at most one response and one
+// rejection per type. The remaining responses keep their order.
+//
+// This is safe because a response to another replica could as well be lost in the network, and the
+// newest is always kept. A response to the local replica reports that its log or vote is durable:
+// the newest of a term subsumes the others, and those of older terms are ignored.
+func addResponse(responses []*pb.Message, r *pb.Message) []*pb.Message {
+	at := slices.IndexFunc(responses, func(old *pb.Message) bool {
+		return old.GetType() == r.GetType() && old.GetTo() == r.GetTo() && old.GetReject() == r.GetReject()
+	})
+	if at < 0 {
+		return append(responses, r)
 	}
-	clear(w.entries)
-	clear(w.responses)
-	clear(w.wal.record.Data)
-	w.gathered, w.wal.bypass = false, false
-}
-
-// recordVotes durably records the new terms and votes of writers with one sync. After an error none
-// counts as recorded.
-func recordVotes(state *statefile.File, writers ...*Writer) error {
-	var end statefile.Position
-	for _, w := range writers {
-		term, vote, _ := w.newVote()
-		position, err := state.SetVote(w.log.group, term, vote)
-		if err != nil {
-			// The earlier votes are in the table, where a reopened log takes them for durable.
-			return cmp.Or(state.Sync(end), err)
-		}
-		end = position
+	// A response to a late message or a probe may acknowledge less than the one already queued.
+	old := responses[at]
+	if r.GetType() == pb.MsgAppResp && !r.GetReject() && old.GetTerm() == r.GetTerm() && old.GetIndex() > r.GetIndex() {
+		return responses
 	}
-	if err := state.Sync(end); err != nil {
-		return err
-	}
-	for _, w := range writers {
-		w.term, w.vote, _ = w.newVote()
-	}
-	return nil
-}
-
-// rolled returns the first indexes of the existing segments that were started since the last call.
-func (w *Writer) rolled() []seglog.Index {
-	newest := w.log.segments.End().Segment
-	if newest == w.segment {
-		return nil
-	}
-	var started []seglog.Index
-	for _, s := range w.log.segments.Segments() {
-		if s.First > w.segment {
-			started = append(started, s.First)
-		}
-	}
-	w.segment = newest
-	return started
-}
-
-// advanceRecoveryPoint moves the recovery point to the flushed end of the log, now or on schedule.
-// On a full disk the older one stays.
-func (w *Writer) advanceRecoveryPoint() error {
-	end := w.log.segments.End()
-	if w.bytesSinceCheckpoint >= checkpointBytes {
-		_, err := w.flushers.state.SetRecoveryPoint(w.log.group, end)
-		if err == nil {
-			w.bytesSinceCheckpoint = 0
-			return nil
-		}
-		if !errors.Is(err, vfs.ErrDiskFull) {
-			return err
-		}
-	}
-	w.flushers.checkpointer.schedule(w.log.group, end)
-	return nil
+	return append(slices.Delete(responses, at, at+1), r)
 }

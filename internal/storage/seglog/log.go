@@ -85,6 +85,23 @@ func Create(cfg Config, first Index, previous batch.Term, firstOffset batch.Offs
 	return &Log{cfg: cfg, segments: []*segment{s}, marks: map[Index]mark{}}, nil
 }
 
+// CreateUnsynced is like Create, but syncs nothing, and cfg.Dir must hold no segment. The caller
+// must make the files and their names durable before it appends to the log (L3).
+func CreateUnsynced(cfg Config, first Index, previous batch.Term, firstOffset batch.Offset) (*Log, error) {
+	cfg, err := cfg.withDefaults()
+	s := newSegment(cfg.Dir, logPosition{index: first, offset: firstOffset, term: previous})
+	if err == nil {
+		err = s.writeHeader(cfg)
+	}
+	if err == nil {
+		err = s.createIndex(cfg)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("create log %s: %w", cfg.Dir, errors.Join(err, s.close()))
+	}
+	return &Log{cfg: cfg, segments: []*segment{s}, marks: map[Index]mark{}}, nil
+}
+
 // Append writes entries at the end of the log and publishes them to readers; Sync makes them
 // durable. It panics if their offsets or terms do not continue the log. It does not retain entries.
 //
@@ -269,65 +286,6 @@ func (l *Log) syncAndIndex(s *segment) (err error) {
 	return err
 }
 
-// Roll seals the active segment, which makes all entries durable, and starts a new one; End then
-// returns its first index. Roll does nothing if the active segment is empty. After an error other
-// than vfs.ErrSync it may be retried; the log stays usable, and the next Append rolls first.
-//
-// If the last entry is a keys frame, Roll makes nothing durable, and Append rolls once it has written
-// the next entry (L14).
-func (l *Log) Roll() error {
-	err := l.failure()
-	switch s := l.active(); {
-	case err != nil:
-	case s.mayEnd():
-		err = l.failSync(l.roll())
-	case s.tail.entries > 0:
-		l.appender.rollPutOff = true
-	}
-	if err != nil {
-		return fmt.Errorf("roll log %s: %w", l.cfg.Dir, err)
-	}
-	return nil
-}
-
-// roll seals the active segment and activates a new one.
-func (l *Log) roll() error {
-	old, a := l.active(), &l.appender
-	a.dirtyTail = a.dirtyTail || old.buffered.reserved > old.tail.position // the truncation frees it
-	if err := l.truncateDirtyTail(old); err != nil {
-		return err
-	}
-	if err := l.syncAndIndex(old); err != nil { // (L4)
-		return err
-	}
-	a.finishRollStep()
-	if err := old.syncIndex(); err != nil { // Open may use it without a scan
-		return err
-	}
-	a.finishRollStep()
-	if a.next == nil {
-		a.next = newSegment(l.cfg.Dir, old.next())
-	}
-	if err := a.next.create(l.cfg); err != nil {
-		return err
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.segments = append(l.segments, a.next)
-	old.records, a.next, a.rollPutOff = nil, nil, false
-	return nil
-}
-
-// OnRollStep makes each roll, also one by Append, call done when the old segment is durable, and
-// again when its index is. It must not be called concurrently with a change of the log.
-func (l *Log) OnRollStep(done func()) { l.appender.onRollStep = done }
-
-func (a *appender) finishRollStep() {
-	if a.onRollStep != nil {
-		a.onRollStep()
-	}
-}
-
 // Sync makes all appended entries durable and adds them to the index file. vfs.ErrSync is permanent.
 // After any other error, such as a full disk, the call may be retried.
 func (l *Log) Sync() error {
@@ -381,4 +339,29 @@ func checkEmpty(cfg Config) error {
 		}
 	}
 	return nil
+}
+
+// DiscardFailedWrite durably removes what a failed Append left after the last entry, which the next
+// Append does otherwise. Only the appender may call it.
+func (l *Log) DiscardFailedWrite() error {
+	err := l.failure()
+	if err == nil {
+		err = l.failSync(l.truncateDirtyTail(l.active()))
+	}
+	if err != nil {
+		return fmt.Errorf("truncate log %s: %w", l.cfg.Dir, err)
+	}
+	return nil
+}
+
+// SyncSize makes it durable that the log ends where it does, even after an earlier process has
+// shortened it and its sync has failed. Only the appender may call it. Errors are those of Append.
+func (l *Log) SyncSize() error {
+	s := l.active()
+	l.appender.dirtyTail = true
+	// The file system writes a size only if it has changed. A trailing zero is a clean end.
+	if err := s.file.Truncate(s.tail.position + 1); err != nil {
+		return fmt.Errorf("truncate log %s: %w", l.cfg.Dir, err)
+	}
+	return l.DiscardFailedWrite()
 }

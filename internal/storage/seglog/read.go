@@ -1,7 +1,6 @@
 package seglog
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -227,270 +226,140 @@ func (s *segment) headerAt(r record, i Index) (batch.Header, error) {
 	return h, s.withPosition(int64(r.position), r.checkHeader(b, i))
 }
 
-// Range is a run of consecutive batches in one segment. It is valid until the log is closed or the
-// segment is removed.
-type Range struct {
-	segment  *segment
-	Position int64 // in bytes
-	Length   int   // of the batches, in bytes
-	skipped  int   // bytes of the frames between the batches (read_frames.go)
-	first    batch.Offset
-	next     batch.Offset // offset after the last batch
-	term     batch.Term   // shared by all batches, since the term increases only at a frame
-	request  request
-}
-
-// request holds the arguments of Locate.
-type request struct {
-	from, limit batch.Offset
-	maxBytes    int
-	minOne      bool
-}
-
-// Locate appends to dst the ranges of consecutive batches, starting with the batch that holds
-// offset from. It stops before a batch that reaches limit or would exceed maxBytes in total; with
-// minOne, the first batch may exceed maxBytes. A segment boundary starts a new range, and so does
-// a frame, except between small batches with idempotency keys. Locate finds nothing at or after limit
-// or the end of the log, and returns ErrOutOfRange if from is below FirstOffset.
-func (l *Log) Locate(from, limit batch.Offset, maxBytes int, minOne bool, dst []Range) ([]Range, error) {
-	ranges := dst
-	err := l.retryRead(func() (err error) {
-		ranges, err = l.locate(request{from: from, limit: limit, maxBytes: maxBytes, minOne: minOne}, dst)
-		return err
+// EndOfTerm returns the offset after the last batch with a term of at most t, and that batch's
+// term, or 0 if the log no longer has such a batch. A consumer whose position in term t is beyond
+// end has read data that was truncated since.
+func (l *Log) EndOfTerm(t batch.Term) (end batch.Offset, last batch.Term, err error) {
+	err = l.retryRead(func() (err error) {
+		v := l.view()
+		if end, err = v.endOfTerm(t); err == nil && end > v.segments[0].firstOffset {
+			last, err = v.termAt(end - 1)
+		}
+		return l.checkRemoved(err, v.segments[0], v.segments[len(v.segments)-1])
 	})
 	if err != nil {
-		return dst, fmt.Errorf("locate offset %d in log %s: %w", from, l.cfg.Dir, err)
+		return 0, 0, fmt.Errorf("find end of term %d in log %s: %w", t, l.cfg.Dir, err)
 	}
-	return ranges, nil
+	return end, last, nil
 }
 
-func (l *Log) locate(q request, dst []Range) ([]Range, error) {
-	v := l.view()
-	q.limit = min(q.limit, v.tail.offset)
-	if q.from < v.segments[0].firstOffset {
-		return dst, ErrOutOfRange
+// endOfTerm returns the offset of the first entry with a term above t. That entry is a frame, so it
+// has the offset of the next batch.
+func (v view) endOfTerm(t batch.Term) (end batch.Offset, err error) {
+	k := sort.Search(len(v.segments), func(k int) bool { return v.tailOf(k).term > t })
+	if k == len(v.segments) {
+		return v.tail.offset, nil
 	}
-	if q.from >= q.limit {
-		return dst, nil
-	}
-	k := sort.Search(len(v.segments), func(k int) bool { return v.segments[k].firstOffset > q.from }) - 1
-	n, err := v.search(k, q.from)
-	c := collector{request: q, ranges: dst}
-	for ; err == nil && k < len(v.segments) && !c.full; k, n = k+1, 0 {
-		err = c.addSegment(v, k, n)
-	}
-	return c.ranges, l.checkRemoved(err, v.segments[0], v.segments[len(v.segments)-1])
-}
-
-// search returns the number of the last record in segment k whose offset is at most from. If from
-// is below the end of the log, that is the batch that holds it, because a frame has the offset of
-// the batch after it.
-func (v view) search(k int, from batch.Offset) (int, error) {
-	n, err := v.firstRecord(k, func(r record) bool { return r.offset > from })
-	return max(n-1, 0), err
-}
-
-// firstRecord returns the number of the first record in segment k that satisfies the monotonic
-// predicate is, or the number of records if none does.
-func (v view) firstRecord(k int, is func(record) bool) (int, error) {
-	records, first := v.records, 0
-	if k < len(v.segments)-1 {
-		var err error
-		if records, first, err = v.segments[k].searchChunk(is); err != nil {
-			return 0, err
-		}
-	}
-	return first + sort.Search(len(records), func(n int) bool { return is(records[n]) }), nil
-}
-
-// searchChunk narrows the search of firstRecord in a sealed segment to one chunk, and returns the
-// chunk and the number of its first record. The result is in the chunk or directly after it.
-func (s *segment) searchChunk(is func(record) bool) ([]record, int, error) {
-	var probe [1]record
-	low, high := 0, s.tail.entries // the result is in [low, high]
-	for high-low > recordsPerRead {
-		middle := low + (high-low)/2
-		if err := s.readRecords(middle, probe[:]); err != nil {
-			return nil, 0, err
-		}
-		if is(probe[0]) {
-			high = middle
-		} else {
-			low = middle + 1
-		}
-	}
-	chunk := make([]record, high-low)
-	return chunk, low, s.readRecords(low, chunk)
-}
-
-// collector builds ranges from index records.
-type collector struct {
-	request
-	ranges []Range
-	bytes  int // total size of ranges
-	full   bool
-	keyed  bool // a frame of idempotency keys has followed the last batch
-}
-
-// addSegment adds the batches of segment k, starting at record n. Each record is added once the
-// next one, which holds its end offset, is known.
-func (c *collector) addSegment(v view, k, n int) error {
-	s, end := v.segments[k], v.tailOf(k).offset
-	var waiting record
-	var bad error
-	isWaiting := false
-	add := func(next batch.Offset) bool {
-		if isWaiting && next > end {
-			bad = s.corruptionAt(int64(waiting.position), fmt.Sprintf(
-				"index has next offset %d here, but the segment ends at offset %d", next, end))
-		} else if isWaiting {
-			bad = c.add(s, waiting, next)
-		}
-		return bad == nil && !c.full
-	}
-	err := v.each(k, n, func(r record) bool {
-		more := add(r.offset)
-		waiting, isWaiting = r, more
-		return more
-	})
-	if err == nil && bad == nil && !c.full {
-		add(end)
-	}
-	return cmp.Or(err, bad)
-}
-
-// add adds the batch of r, or sets c.full if it exceeds a limit. It skips frames.
-func (c *collector) add(s *segment, r record, next batch.Offset) error {
-	isBatch, isFirst := r.kind == KindBatch, c.bytes == 0
-	follows := r.offset <= c.from && next > c.from
-	if !isFirst {
-		follows = r.offset == c.ranges[len(c.ranges)-1].next
-	}
-	if isBatch != (next > r.offset) || isBatch && !follows {
-		return s.corruptionAt(int64(r.position), fmt.Sprintf(
-			"index has kind %d, offset %d, next offset %d here, which is inconsistent with a read from offset %d",
-			r.kind, r.offset, next, c.from))
-	}
-	if !isBatch {
-		c.keyed = c.keyed || r.kind == KindKeys || r.kind == KindDuplicates
-		return nil
-	}
-	if next > c.limit || c.bytes+int(r.length) > c.maxBytes && (!isFirst || !c.minOne) {
-		c.full = true
-		return nil
-	}
-	c.bytes += int(r.length)
-	keyed := c.keyed
-	c.keyed = false
-	if !isFirst && c.ranges[len(c.ranges)-1].extend(s, r, next, keyed) {
-		return nil
-	}
-	c.ranges = append(c.ranges, Range{
-		segment: s, Position: int64(r.position), Length: int(r.length), first: r.offset, next: next, term: r.term,
-		request: c.request,
-	})
-	return nil
-}
-
-// extend adds the batch of record b in segment s to the range if it can, and reports whether it did.
-// keyed means that a frame of idempotency keys precedes the batch.
-func (r *Range) extend(s *segment, b record, next batch.Offset, keyed bool) bool {
-	gap := int64(b.position) - r.Position - int64(r.Length+r.skipped)
-	plain := gap == 0 && r.skipped == 0
-	if r.segment != s || !plain && !r.maySkipTo(b, gap, keyed) {
-		return false
-	}
-	r.Length, r.skipped, r.next = r.Length+int(b.length), r.skipped+int(gap), next
-	return true
-}
-
-// Read appends to dst the batches in ranges, which must come from one Locate. Each batch is
-// verified as in Open and against its indexed offset and term. If the index was wrong or segments
-// were removed, Read repeats the Locate, after rebuilding a wrong index.
-//
-// Valid batches before corruption are returned without an error, so the next read starts at the
-// corruption. Read returns a *CorruptionError if the first batch is corrupt, and ErrOutOfRange if
-// the data was removed.
-func (l *Log) Read(dst []byte, ranges []Range) ([]byte, error) {
-	if len(ranges) == 0 {
-		return dst, nil
-	}
-	out, again, asked := dst, false, ranges[0].request
-	err := l.retryRead(func() (err error) {
-		if again {
-			ranges, err = l.locate(asked, nil)
-			if err == nil && len(ranges) == 0 {
-				err = fmt.Errorf("read offset %d of log %s: %w", asked.from, l.cfg.Dir, ErrOutOfRange)
-			}
-		}
-		if err == nil {
-			out, err = l.read(dst, ranges)
-		}
-		again = true
-		return err
-	})
-	return out, err
-}
-
-func (l *Log) read(dst []byte, ranges []Range) ([]byte, error) {
-	out := dst
-	for _, r := range ranges {
-		out = slices.Grow(out, r.Length)
-		b := out[len(out) : len(out)+r.Length]
-		complete, err := r.readInto(b)
-		out = out[:len(out)+complete]
-		err = l.checkRemoved(err, r.segment)
-		if _, corrupt := errors.AsType[*CorruptionError](err); corrupt && len(out) > len(dst) {
-			break // the next read starts at the corruption
-		} else if err != nil {
-			return dst, fmt.Errorf("read offset %d: %w", r.first, err)
-		}
-	}
-	return out, nil
-}
-
-// readInto reads the range into b, which has its length, and returns the length of the valid
-// prefix.
-func (r Range) readInto(b []byte) (complete int, err error) {
-	if r.skipped > 0 {
-		return r.readAroundFrames(b)
-	}
-	n, err := r.segment.readPrefix(b, r.Position)
-	complete, bad := r.check(b[:n])
-	return complete, cmp.Or(err, bad)
-}
-
-// check verifies the batches in b and returns the length of the valid prefix. Offsets have no gaps,
-// so a walk that ends at the expected byte and offset has found every batch where the index has it.
-func (r Range) check(b []byte) (complete int, err error) {
-	offset := r.first
-	for at := 0; at < len(b); {
-		h, err := r.checkBatch(b, at, offset)
+	end = v.tailOf(k).offset // for an empty segment
+	sort.Search(v.tailOf(k).entries, func(n int) bool {
 		if err != nil {
-			return at, err
+			return true
 		}
-		at += h.Size
-		offset = h.NextOffset()
-	}
-	if offset != r.next {
-		return 0, r.wrongEnd(offset)
-	}
-	return len(b), nil
+		var r record
+		_, r, err = v.findVerified(v.segments[k].first + Index(n))
+		if r.term > t {
+			end = r.offset
+		}
+		return r.term > t
+	})
+	return end, err
 }
 
-// checkBatch verifies the batch at byte at of the range's stored bytes, which must have an offset.
-func (r Range) checkBatch(stored []byte, at int, offset batch.Offset) (batch.Header, error) {
-	h, err := batch.CheckCompacted(stored[at:]) // (L14)
-	if err == nil && (h.BaseOffset != offset || h.Term != r.term) {
-		err = invalidEntryError(fmt.Sprintf("batch has offset %d, term %d", h.BaseOffset, h.Term))
-	}
+// termAt returns the term of the batch that holds offset, which must be in the log.
+func (v view) termAt(offset batch.Offset) (batch.Term, error) {
+	k := sort.Search(len(v.segments), func(k int) bool { return v.segments[k].firstOffset > offset }) - 1
+	n, err := v.search(k, offset)
 	if err != nil {
-		return h, r.segment.corruptionAt(r.Position+int64(at), fmt.Sprintf(
-			"expected the indexed batch at offset %d, term %d: %v", offset, r.term, err))
+		return 0, err
 	}
-	return h, nil
+	_, r, err := v.findVerified(v.segments[k].first + Index(n))
+	return r.term, err
 }
 
-func (r Range) wrongEnd(offset batch.Offset) error {
-	return r.segment.corruptionAt(r.Position, fmt.Sprintf("batches end at offset %d, index has %d", offset, r.next))
+// RecordBytes returns the size of a segment's batches and their keys frames from an offset on, without
+// the entries that store no record. of comes from Segments, and later entries are not counted. It reads
+// the segment's index, and returns ErrOutOfRange if the log no longer has the segment.
+func (l *Log) RecordBytes(of SegmentInfo, from batch.Offset) (bytes int64, err error) {
+	err = l.retryRead(func() error {
+		v := l.view()
+		k := v.segmentOf(of.First)
+		if k < 0 || v.segments[k].first != of.First {
+			return ErrOutOfRange
+		}
+		bytes = 0
+		return l.checkRemoved(v.each(k, 0, func(r record) bool {
+			if r.offset >= from && r.end() <= of.Bytes && (r.kind == KindBatch || r.kind == KindKeys) {
+				bytes += int64(r.length)
+			}
+			return true
+		}), v.segments[k])
+	})
+	if err != nil {
+		return 0, fmt.Errorf("measure segment %d of log %s: %w", of.First, l.cfg.Dir, err)
+	}
+	return min(bytes, of.Bytes), nil // the index has no checksum
+}
+
+// maxReadRestarts limits how often one read restarts because its segments were removed.
+const maxReadRestarts = 8
+
+// retryRead calls read, and retries once for each segment whose index is rebuilt because of
+// corruption that read hit. It also retries if a segment was removed or truncated meanwhile: the
+// data may be in the part that remains, and otherwise the retry finds it out of range. Every
+// read goes through it, so it is where corruption that remains marks its segment (L11).
+func (l *Log) retryRead(read func() error) error {
+	err := read()
+	removals := 0
+	for tried := []*segment(nil); ; err = read() {
+		if errors.Is(err, errSegmentRemoved) {
+			removals++
+			if removals == maxReadRestarts {
+				return err
+			}
+			continue
+		}
+		corruption, ok := errors.AsType[*CorruptionError](err)
+		if !ok {
+			return err
+		}
+		s, failed := l.rebuildIndex(corruption)
+		if s == nil || slices.Contains(tried, s) {
+			l.markCorrupt(corruption)
+			return errors.Join(err, failed)
+		}
+		tried = append(tried, s)
+	}
+}
+
+// rebuildIndex handles corruption that a read hit, which may be only in the index, since that has
+// no checksum. It rescans the sealed segment and rewrites its index as far as the segment is valid.
+// Each segment is rescanned at most once while the log is open. It returns the segment, or nil if
+// no sealed segment matches, and the error of the rebuild.
+func (l *Log) rebuildIndex(corruption *CorruptionError) (*segment, error) {
+	l.removal.Lock() // keeps the segment in the log; other readers wait for the rebuild
+	defer l.removal.Unlock()
+	v := l.view()
+	k := slices.IndexFunc(v.segments, func(s *segment) bool { return s.name == corruption.File })
+	if k < 0 || k == len(v.segments)-1 || l.failure() != nil { // (L8)
+		return nil, nil
+	}
+	s := v.segments[k]
+	if s.rescanned {
+		return s, s.rebuildErr
+	}
+	s.rescanned = true
+	_, err := s.writeIndex(&window{})
+	var unwritten []record
+	if isOutOfSpace(err) { // the next scrub writes the file
+		_ = s.idx.Truncate(0) // a part of it would only use up the space that deletions need
+		_, err = s.scanTo(&window{}, s.tail.entries, func(r record) error {
+			unwritten = append(unwritten, r)
+			return nil
+		})
+	}
+	s.unwritten.Store(&unwritten)
+	if _, bad := errors.AsType[*CorruptionError](err); err != nil && !bad {
+		s.rebuildErr = fmt.Errorf("rebuild index of %s: %w", s.name, err)
+	}
+	return s, s.rebuildErr
 }

@@ -187,3 +187,20 @@ func (w *Writer) SetDoubt(d statefile.Doubt) {
 	m.mu.Unlock()
 	m.wake()
 }
+
+// RecordCommits makes Writer.SetCommit take effect, which needs cluster version 2.
+func (f *Flushers) RecordCommits() { f.checkpointer.withCommits.Store(true) }
+
+// SetCommit records within about a second, or when the Writer closes, that the log is committed up to
+// an applied index. It does not block. Before Flushers.RecordCommits it only returns false.
+func (w *Writer) SetCommit(applied seglog.Index) bool {
+	m := &w.flushers.checkpointer
+	if !m.withCommits.Load() {
+		return false
+	}
+	m.mu.Lock()
+	m.commits[w.log.group] = applied
+	m.mu.Unlock()
+	m.wake()
+	return true
+}

@@ -1,6 +1,9 @@
 package seglog
 
-import "cmp"
+import (
+	"cmp"
+	"fmt"
+)
 
 // This file decides where segments end.
 
@@ -64,4 +67,63 @@ func (l *Log) keysFit(bytes int64) bool {
 	}
 	c.records = len(s.records)
 	return c.bytes+bytes <= cmp.Or(l.cfg.SegmentKeyBytes, defaultSegmentKeyBytes)
+}
+
+// Roll seals the active segment, which makes all entries durable, and starts a new one; End then
+// returns its first index. Roll does nothing if the active segment is empty. After an error other
+// than vfs.ErrSync it may be retried; the log stays usable, and the next Append rolls first.
+//
+// If the last entry is a keys frame, Roll makes nothing durable, and Append rolls once it has written
+// the next entry (L14).
+func (l *Log) Roll() error {
+	err := l.failure()
+	switch s := l.active(); {
+	case err != nil:
+	case s.mayEnd():
+		err = l.failSync(l.roll())
+	case s.tail.entries > 0:
+		l.appender.rollPutOff = true
+	}
+	if err != nil {
+		return fmt.Errorf("roll log %s: %w", l.cfg.Dir, err)
+	}
+	return nil
+}
+
+// roll seals the active segment and activates a new one.
+func (l *Log) roll() error {
+	old, a := l.active(), &l.appender
+	a.dirtyTail = a.dirtyTail || old.buffered.reserved > old.tail.position // the truncation frees it
+	if err := l.truncateDirtyTail(old); err != nil {
+		return err
+	}
+	if err := l.syncAndIndex(old); err != nil { // (L4)
+		return err
+	}
+	a.finishRollStep()
+	if err := old.syncIndex(); err != nil { // Open may use it without a scan
+		return err
+	}
+	a.finishRollStep()
+	if a.next == nil {
+		a.next = newSegment(l.cfg.Dir, old.next())
+	}
+	if err := a.next.create(l.cfg); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.segments = append(l.segments, a.next)
+	old.records, a.next, a.rollPutOff = nil, nil, false
+	return nil
+}
+
+// OnRollStep makes each roll, also one by Append, call done when the old segment is durable, and
+// again when its index is. It must not be called concurrently with a change of the log.
+func (l *Log) OnRollStep(done func()) { l.appender.onRollStep = done }
+
+func (a *appender) finishRollStep() {
+	if a.onRollStep != nil {
+		a.onRollStep()
+	}
 }

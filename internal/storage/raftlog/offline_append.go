@@ -9,29 +9,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// ReadBatches calls visit with every batch in the segments of a Raft group that is not open, in
-// order, including those below the log start and those that are not committed. The bytes are valid
-// during the call. It changes nothing, and returns a *seglog.CorruptionError if the log is corrupt.
-func ReadBatches(cfg Config, visit func(b []byte, h batch.Header) error) error {
-	known, _ := cfg.State.Group(cfg.Identity.Group)
-	log, err := seglog.Inspect(cfg.segments(), seglog.OpenOptions{
-		RecoveryPoint: known.RecoveryPoint, SameBoot: cfg.SameBoot, WholeBatches: true,
-		Visit: func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
-			if e.Kind != seglog.KindBatch {
-				return nil
-			}
-			return visit(e.Data, h)
-		},
-	})
-	if err == nil {
-		err = firstFinding(log)
-	}
-	if err != nil {
-		return fmt.Errorf("read group %d: %w", cfg.Identity.Group, err)
-	}
-	return nil
-}
-
 // AppendBatches durably appends batches without a producer ID to a Raft group that is not open,
 // and sets their offsets and terms. It rejects a group with several members: only a single voter
 // commits everything in its log when it starts. A crash leaves a prefix of the batches.
@@ -85,4 +62,24 @@ func (l *Log) appendAlone(entries []seglog.Entry) error {
 		}
 	}
 	return l.segments.Sync()
+}
+
+// AppendCommand durably appends a metadata command to a Raft group that is not open, and whose only
+// member is this replica. It takes effect at the next start.
+func AppendCommand(cfg Config, command []byte) error {
+	l, _, err := OpenGroup(cfg)
+	if err != nil {
+		return err
+	}
+	term, err := l.segments.Term(l.segments.LastIndex())
+	if err == nil {
+		err = l.segments.Append([]seglog.Entry{{Kind: seglog.KindCommand, Version: payloadVersion, Term: term, Data: command}})
+	}
+	if err == nil {
+		err = l.segments.Sync()
+	}
+	if err = errors.Join(err, l.Close()); err != nil {
+		return fmt.Errorf("append to group %d: %w", l.group, vfs.WrapDiskFull(err))
+	}
+	return nil
 }

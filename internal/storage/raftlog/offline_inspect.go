@@ -3,7 +3,6 @@ package raftlog
 import (
 	"cmp"
 	"errors"
-	"fmt"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -172,38 +171,6 @@ func firstFinding(log seglog.Inspection) error {
 	}
 	f := log.Findings[0]
 	return &seglog.CorruptionError{File: f.File, Position: f.Position, Detail: f.Detail}
-}
-
-// inspectFrom inspects the log as OpenGroup would read it from snap. It visits the entries after
-// snap in order, up to the end or the first corruption.
-func inspectFrom(cfg Config, snap snapshot.Snapshot, visit func(seglog.Entry) error) (seglog.Inspection, error) {
-	known, _ := cfg.State.Group(cfg.Identity.Group)
-	next := snap.Index + 1
-	return seglog.Inspect(cfg.segments(), seglog.OpenOptions{
-		RecoveryPoint: known.RecoveryPoint, SameBoot: cfg.SameBoot, From: next,
-		Visit: func(index seglog.Index, e seglog.Entry, _ batch.Header) error {
-			if index != next { // the entry follows corruption
-				return nil
-			}
-			next++
-			return visit(e)
-		},
-	})
-}
-
-// ReadGroup returns the newest valid snapshot of a Raft group that is not open, and calls visit
-// with the entries after it in order, up to the first corruption. visit gets the header of a batch
-// or the whole payload of a frame, valid only during the call; an error from it aborts the read.
-// ReadGroup changes nothing, so the state file may come from statefile.Read.
-func ReadGroup(cfg Config, visit func(seglog.Entry) error) (snapshot.Snapshot, error) {
-	found, err := findSnapshots(cfg)
-	if err == nil {
-		_, err = inspectFrom(cfg, found.newest, visit)
-	}
-	if err != nil {
-		return snapshot.Snapshot{}, fmt.Errorf("read group %d: %w", cfg.Identity.Group, err)
-	}
-	return found.newest, nil
 }
 
 // endOf returns the index of the last entry in segments.

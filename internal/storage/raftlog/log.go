@@ -1,14 +1,11 @@
 package raftlog
 
 import (
-	"bytes"
-	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io/fs"
 	"math"
 	"slices"
+	"sort"
 	"sync/atomic"
 
 	"go.etcd.io/raft/v3"
@@ -50,6 +47,16 @@ type Config struct {
 	Gate prefix.Gate
 }
 
+func (c Config) segments() seglog.Config {
+	return seglog.Config{
+		FS: c.segmentFS(), Dir: c.Dir, Identity: c.Identity, SegmentBytes: c.SegmentBytes, SegmentEntries: c.SegmentEntries,
+	}
+}
+
+func (c Config) replica() statefile.Replica {
+	return statefile.Replica{Group: c.Identity.Group, ID: c.Identity.Replica}
+}
+
 // Log is the Raft log of one group and implements raft.Storage. Unless noted, its methods may be
 // called only from the group's loop.
 type Log struct {
@@ -77,200 +84,6 @@ type Log struct {
 	batchesParked atomic.Bool // see BatchesParked
 	// installing is the prefix of an unfinished install, or nil. The Writer owns it.
 	installing *prefix.Receiver
-}
-
-// Report describes what OpenGroup found and repaired.
-type Report struct {
-	seglog.Report
-	// CorruptSnapshots holds the errors of the snapshots that were skipped, newest first.
-	// MissingSnapshots includes their segments. A lost initial snapshot has already been rewritten.
-	CorruptSnapshots []*snapshot.CorruptionError
-}
-
-// OpenGroup opens a Raft group's newest valid snapshot and its segments, and scans the segments
-// after the snapshot. The recovery point in the state file determines what must be intact; see
-// seglog.Open for torn tails. A pending intent is executed first. A group that is being deleted
-// fails with fs.ErrNotExist.
-//
-// Errors leave the files unchanged, except for such an intent and for vfs.ErrDiskFull: recovery
-// rewrites data, which may need space, and the call may then be retried. A *seglog.CorruptionError,
-// which includes a lost vote, or a *snapshot.CorruptionError means that the group is unusable as it
-// is.
-func OpenGroup(cfg Config) (*Log, Report, error) {
-	l := &Log{cfg: cfg, group: cfg.Identity.Group}
-	report, err := l.open()
-	if err != nil {
-		if l.segments != nil {
-			err = errors.Join(err, l.segments.Close())
-		}
-		return nil, report, fmt.Errorf("open group %d: %w", l.group, vfs.WrapDiskFull(err))
-	}
-	return l, report, nil
-}
-
-func (l *Log) open() (Report, error) {
-	recorded, exists := l.cfg.State.Group(l.group)
-	invariant.Check(exists && recorded.Live, "group %d is opened but has no replica on this node", l.group)
-	l.cfg.State.CheckReplayed()
-	if err := l.cfg.State.SyncInterrupted(l.group); err != nil {
-		return Report{}, err
-	}
-	if unfinished, err := readLossFile(l.cfg); unfinished != nil || err != nil {
-		return Report{}, cmp.Or(err, errLossUnfinished(l.cfg))
-	}
-	if err := l.resumeIntent(); err != nil {
-		return Report{}, err
-	}
-	return l.load()
-}
-
-// load opens the snapshot and the segments, once no intent stands in the way.
-func (l *Log) load() (Report, error) {
-	recorded, _ := l.cfg.State.Group(l.group)
-	found, err := findSnapshots(l.cfg)
-	report := Report{CorruptSnapshots: found.bad}
-	if err != nil {
-		return report, err
-	}
-	if l.prefix, err = prefix.Open(l.cfg.prefix(), found.names); err != nil {
-		return report, err
-	}
-	l.snap, l.snapshots.indexes = found.newest, found.indexes
-	l.applied, l.ringBase, l.logStart = l.snap.Index, l.snap.Index, l.snap.LogStart
-	l.segments, report.Report, err = seglog.Open(l.cfg.segments(), seglog.OpenOptions{
-		RecoveryPoint: recorded.RecoveryPoint,
-		SameBoot:      l.cfg.SameBoot,
-		From:          l.snap.Index + 1,
-		Visit:         l.visitRecovered,
-	})
-	if err != nil {
-		if len(found.bad) > 0 {
-			err = fmt.Errorf("%w; after skipping a snapshot: %w", err, found.bad[0])
-		}
-		return report, err
-	}
-	if err := l.finishTruncate(); err != nil {
-		return report, err
-	}
-	if err := l.checkOpened(recorded); err != nil {
-		return report, err
-	}
-	if err := l.restoreInitialSnapshot(found); err != nil {
-		return report, err
-	}
-	first := l.segments.FirstIndex()
-	l.snapshots.remove(func(index seglog.Index) bool { return index < first-1 })
-	if err := errors.Join(removeOldSnapshots(l.cfg, first), removeReceived(l.cfg), l.prefix.Recover(), l.cfg.State.RemoveKept(l.group)); err != nil {
-		return report, err
-	}
-	l.hard = &pb.HardState{
-		Term:   new(recorded.Term),
-		Vote:   new(recorded.Vote),
-		Commit: new(uint64(l.initialCommit(recorded.Commit))),
-	}
-	return report, nil
-}
-
-// restoreInitialSnapshot writes the initial snapshot again if the log still starts there, and it is corrupt
-// or missing. Unlike a later one, no replay would rebuild it.
-func (l *Log) restoreInitialSnapshot(found foundSnapshots) error {
-	initial := l.cfg.InitialSnapshot
-	if initial == nil || !initial.MatchesSegment(l.segments.Segments()[0]) || l.snap.Index == initial.Index && !found.fromInitial {
-		return nil
-	}
-	if _, err := readGroupSnapshot(l.cfg, initial.Index); !IsCorruption(err) && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if err := snapshot.Write(l.cfg.FS, l.cfg.Dir, *initial); err != nil {
-		return err
-	}
-	l.snapshots.add(initial.Index)
-	return nil
-}
-
-func (c Config) segments() seglog.Config {
-	return seglog.Config{
-		FS: c.segmentFS(), Dir: c.Dir, Identity: c.Identity, SegmentBytes: c.SegmentBytes, SegmentEntries: c.SegmentEntries,
-	}
-}
-
-// visitRecovered adds a recovered entry to the ring. The entry's data is valid only during the
-// call.
-func (l *Log) visitRecovered(index seglog.Index, entry seglog.Entry, _ batch.Header) error {
-	if index <= l.applied {
-		return nil
-	}
-	l.logStart = max(l.logStart, logStartOf(entry))
-	if entry.Kind == seglog.KindConfChangeV2 {
-		l.membershipEntries = append(l.membershipEntries, index)
-	}
-	if entry.Kind <= seglog.KindConfChangeV2 { // fromLog copies the others
-		entry.Data = bytes.Clone(entry.Data)
-	}
-	l.ring = append(l.ring, fromLog(index, entry))
-	return nil
-}
-
-// logStartOf returns the log start offset that an entry sets, or 0.
-func logStartOf(entry seglog.Entry) batch.Offset {
-	if entry.Kind != seglog.KindLogStart || len(entry.Data) != 8 {
-		return 0
-	}
-	return batch.Offset(binary.BigEndian.Uint64(entry.Data))
-}
-
-// checkOpened verifies the conditions that Raft assumes and would panic on, and that no segment is
-// missing.
-func (l *Log) checkOpened(recorded statefile.GroupState) error {
-	last := l.segments.LastIndex()
-	term, err := l.segments.Term(last)
-	if err != nil {
-		return err
-	}
-	return validateGroup(l.cfg.Dir, l.snap, recorded, logSummary{
-		segments: l.segments.Segments(), last: last, term: term, logStart: l.logStart,
-		cleanPoint: l.prefix.Manifest().CleanPoint, keysEnd: l.prefix.Manifest().KeysEnd,
-	})
-}
-
-// logSummary is the result of reading a group's log.
-type logSummary struct {
-	segments []seglog.SegmentInfo
-	last     seglog.Index // last index of the log
-	term     batch.Term   // term of the last entry
-	logStart batch.Offset
-	// cleanPoint is where the compacted prefix ends, or 0.
-	cleanPoint batch.Offset
-	// keysEnd is the offset below which the key runs hold all keys.
-	keysEnd batch.Offset
-}
-
-// validateGroup checks that an intact snapshot, intact segments and the recorded state are
-// consistent.
-func validateGroup(dir string, snap snapshot.Snapshot, recorded statefile.GroupState, f logSummary) error {
-	corruptf := func(format string, args ...any) error {
-		return &seglog.CorruptionError{File: dir, Detail: fmt.Sprintf(format, args...)}
-	}
-	switch missingKeys := snap.CheckKeys(f.keysEnd); {
-	case !slices.ContainsFunc(f.segments, snap.MatchesSegment):
-		return &snapshot.CorruptionError{Path: snapshot.Path(dir, snap.Index), Detail: fmt.Sprintf(
-			"no segment starts after entry %d of term %d at offset %d", snap.Index, snap.Term, snap.NextOffset)}
-	case f.cleanPoint > f.logStart && f.segments[0].FirstOffset > f.cleanPoint:
-		return corruptf("first segment starts at offset %d, but the compacted prefix ends at %d: segments are missing",
-			f.segments[0].FirstOffset, f.cleanPoint)
-	case f.segments[0].FirstOffset > max(f.logStart, f.cleanPoint):
-		return corruptf("first segment starts at offset %d, but the log start offset is %d: segments are missing",
-			f.segments[0].FirstOffset, f.logStart)
-	case missingKeys != nil:
-		return corruptf("%v", missingKeys)
-	case recorded.Commit > f.last:
-		return corruptf("log ends at index %d, but %d is recorded as committed", f.last, recorded.Commit)
-	case recorded.Term >= math.MaxInt32:
-		return corruptf("state file records term %d, which leaves no room for an election: terms have 31 bits", recorded.Term)
-	case uint64(f.term) > recorded.Term:
-		return corruptf("log ends in term %d, but the state file records term %d: a vote was lost", f.term, recorded.Term)
-	}
-	return nil
 }
 
 // LoadedSnapshot returns the snapshot to rebuild the group's state from: the newest valid one at
@@ -452,6 +265,76 @@ func (l *Log) Doubt() statefile.Doubt {
 // it, so it is a valid argument of statefile.File.SetCommit.
 func (l *Log) AppliedIndex() seglog.Index { return l.applied }
 
-func (c Config) replica() statefile.Replica {
-	return statefile.Replica{Group: c.Identity.Group, ID: c.Identity.Replica}
+// The following reads are for other replicas. All of them are safe for concurrent use.
+
+// RetainedFrom returns the first entry that can be sent to another replica. A replica that needs an
+// earlier one must get Snapshot.
+func (l *Log) RetainedFrom() seglog.Index { return l.snapshots.oldest() + 1 }
+
+// ReadEntries returns at least one of the stored entries in [lo, hi), and more as far as they are
+// in the same segment and fit into maxBytes. Unlike Entries it returns all that it reads. The error
+// is raft.ErrCompacted if the entries were removed.
+func (l *Log) ReadEntries(lo, hi seglog.Index, maxBytes int) ([]*pb.Entry, error) {
+	run, err := l.segments.Entries(lo, hi, int64(maxBytes))
+	if err != nil {
+		return nil, l.readError("read entry", uint64(lo), err)
+	}
+	entries := make([]*pb.Entry, len(run))
+	for i, entry := range run {
+		entries[i] = fromLog(lo+seglog.Index(i), entry)
+	}
+	return entries, nil
+}
+
+// TermRun says that the entries from First to Last have Term.
+type TermRun struct {
+	First, Last seglog.Index
+	Term        batch.Term
+}
+
+// KnownTermRun returns a run that includes entry i, if that takes no disk read: in the active
+// segment, at the end of a segment, and in a segment within which the term does not change.
+func (l *Log) KnownTermRun(i seglog.Index) (_ TermRun, ok bool) {
+	segments := l.segments.Segments()
+	k := sort.Search(len(segments), func(k int) bool { return segments[k].First > i })
+	if k == len(segments) {
+		term, err := l.segments.Term(i)
+		return TermRun{i, i, term}, err == nil
+	}
+	end := segments[k]
+	run := TermRun{end.First - 1, end.First - 1, end.PreviousTerm}
+	if k > 0 && segments[k-1].PreviousTerm == run.Term {
+		run.First = segments[k-1].First - 1
+	}
+	return run, run.First <= i
+}
+
+// ReadTermRun returns the run of entry i within its segment, by binary search on disk. It fails
+// like Term for entry i; another unreadable entry only shortens the run.
+func (l *Log) ReadTermRun(i seglog.Index) (TermRun, error) {
+	term, err := l.Term(uint64(i))
+	if err != nil {
+		return TermRun{}, err
+	}
+	differs := func(other seglog.Index) bool {
+		t, err := l.Term(uint64(other))
+		return err != nil || t != term
+	}
+	run := TermRun{i, i, batch.Term(term)}
+	for _, s := range l.segments.Segments() {
+		if end := s.First + seglog.Index(s.Entries); s.First <= i && i < end {
+			run.First -= seglog.Index(sort.Search(int(i-s.First), func(n int) bool { return differs(i - 1 - seglog.Index(n)) }))
+			run.Last += seglog.Index(sort.Search(int(end-1-i), func(n int) bool { return differs(i + 1 + seglog.Index(n)) }))
+		}
+	}
+	return run, nil
+}
+
+// readError converts an error from reading entry i. An entry that DropBefore removed meanwhile is
+// raft.ErrCompacted.
+func (l *Log) readError(verb string, i uint64, err error) error {
+	if errors.Is(err, seglog.ErrOutOfRange) {
+		return raft.ErrCompacted
+	}
+	return fmt.Errorf("%s %d of group %d: %w", verb, i, l.group, err)
 }

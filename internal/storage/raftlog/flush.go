@@ -1,0 +1,353 @@
+package raftlog
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// execute implements job.
+func (w *Writer) execute(f *Flushers) {
+	if _, _, changed := w.newVote(); changed && !f.stepped {
+		w.withdraw()
+		f.shareVoteSync(w)
+	} else if joined, err := w.flush(); !joined {
+		f.finishFlush(w, err)
+	}
+}
+
+// flush executes w.flushing: the vote, then changes and entries in order, the sync, the commit of a
+// membership entry, and the responses (invariant 1). A message with none of these causes no sync,
+// since it is queued after the writes that it depends on. If the entries have joined a WAL frame,
+// that takes the place of the sync and delivers the responses. After vfs.ErrDiskFull, flush resumes
+// where it stopped.
+func (w *Writer) flush() (joined bool, err error) {
+	if _, _, changed := w.newVote(); changed {
+		if err := recordVotes(w.flushers.state, w); err != nil {
+			return false, err
+		}
+	}
+	w.gather()
+	if err := w.renewBuffer(); err != nil {
+		return false, err
+	}
+	before := w.log.segments.End()
+	if err := w.write(); err != nil {
+		return false, vfs.WrapDiskFull(err)
+	}
+	if w.joinFrame(before, true) {
+		return true, nil
+	}
+	w.withdraw()
+	switch {
+	case len(w.entries) > 0:
+		err = w.syncSegment()
+	case w.wal.bypass:
+		err = w.leaveWAL()
+	}
+	if err == nil {
+		err = w.recordCommit()
+	}
+	if err == nil {
+		w.respond()
+	}
+	return false, err
+}
+
+// syncSegment syncs the segment and advances the recovery point. That much is done even after
+// vfs.ErrDiskFull, which comes from the index.
+func (w *Writer) syncSegment() error {
+	err := vfs.WrapDiskFull(w.log.segments.Sync())
+	if err != nil && !errors.Is(err, vfs.ErrDiskFull) {
+		return err
+	}
+	if err := w.advanceRecoveryPoint(); err != nil {
+		return err
+	}
+	w.releaseWAL()
+	return err
+}
+
+// respond delivers the responses of a flush that is durable. A flush for a checkpoint has no messages.
+func (w *Writer) respond() {
+	if len(w.flushing) > 0 {
+		w.sink.Flushed(w.responses, w.rolled())
+	}
+	clear(w.entries)
+	clear(w.responses)
+	clear(w.wal.record.Data)
+	w.gathered, w.wal.bypass = false, false
+}
+
+// rolled returns the first indexes of the existing segments that were started since the last call.
+func (w *Writer) rolled() []seglog.Index {
+	newest := w.log.segments.End().Segment
+	if newest == w.segment {
+		return nil
+	}
+	var started []seglog.Index
+	for _, s := range w.log.segments.Segments() {
+		if s.First > w.segment {
+			started = append(started, s.First)
+		}
+	}
+	w.segment = newest
+	return started
+}
+
+// advanceRecoveryPoint moves the recovery point to the flushed end of the log, now or on schedule.
+// On a full disk the older one stays.
+func (w *Writer) advanceRecoveryPoint() error {
+	end := w.log.segments.End()
+	if w.bytesSinceCheckpoint >= checkpointBytes {
+		_, err := w.flushers.state.SetRecoveryPoint(w.log.group, end)
+		if err == nil {
+			w.bytesSinceCheckpoint = 0
+			return nil
+		}
+		if !errors.Is(err, vfs.ErrDiskFull) {
+			return err
+		}
+	}
+	w.flushers.checkpointer.schedule(w.log.group, end)
+	return nil
+}
+
+// change is an operation on the log between two entries of a flush: a truncation, a snapshot
+// install or, if neither is set, a roll.
+type change struct {
+	after        int                // number of the flush's entries to append first
+	truncateFrom seglog.Index       // first entry to remove, or 0
+	snap         *snapshot.Snapshot // snapshot that replaces the whole log, or nil
+}
+
+// gather collects the entries, changes and responses of w.flushing.
+func (w *Writer) gather() {
+	if w.gathered {
+		return
+	}
+	w.gathered = true
+	w.entries, w.changes, w.responses = w.entries[:0], w.changes[:0], w.responses[:0]
+	w.appended, w.size = 0, 0
+	next := w.log.segments.LastIndex() + 1
+	for _, m := range w.flushing {
+		if m == nil {
+			w.changes = append(w.changes, change{after: len(w.entries)})
+			continue
+		}
+		if s := m.GetSnapshot(); s != nil {
+			snap := w.decodeSnapshot(s)
+			w.changes = append(w.changes, change{after: len(w.entries), snap: &snap})
+			next = snap.Index + 1
+		}
+		w.commits.observe(m)
+		next = w.gatherEntries(m.GetEntries(), next)
+		w.responses = append(w.responses, m.GetResponses()...)
+	}
+	w.bytesSinceCheckpoint += w.size
+}
+
+// gatherEntries collects the entries of one message. next is the log's next index before them, and
+// the result is the next index after them.
+func (w *Writer) gatherEntries(entries []*pb.Entry, next seglog.Index) seglog.Index {
+	for i, e := range entries {
+		index := seglog.Index(e.GetIndex())
+		if i == 0 && index < next {
+			w.changes = append(w.changes, change{after: len(w.entries), truncateFrom: index})
+			next = index
+		}
+		invariant.Check(index == next, "group %d stores entry %d, expected %d", w.log.group, index, next)
+		next++
+		w.entries = append(w.entries, toLog(e))
+		w.size += int64(len(e.GetData()))
+	}
+	return next
+}
+
+// decodeSnapshot decodes a Raft snapshot that the receiver has already verified.
+func (w *Writer) decodeSnapshot(s *pb.Snapshot) snapshot.Snapshot {
+	snap, err := snapshot.Decode("received snapshot", s.GetData())
+	meta, identity := s.GetMetadata(), w.log.cfg.Identity
+	invariant.Check(err == nil, "snapshot of group %d was not verified: %v", w.log.group, err)
+	invariant.Check(snap.Cluster == identity.Cluster && snap.Group == identity.Group &&
+		uint64(snap.Index) == meta.GetIndex() && uint64(snap.Term) == meta.GetTerm(),
+		"group %d received a snapshot of group %d, index %d, term %d labeled as index %d, term %d",
+		identity.Group, snap.Group, snap.Index, snap.Term, meta.GetIndex(), meta.GetTerm())
+	return snap.AsReceived()
+}
+
+// write appends the remaining entries and executes each change at its position.
+func (w *Writer) write() error {
+	segments := w.log.segments
+	for {
+		end := len(w.entries)
+		if len(w.changes) > 0 {
+			end = w.changes[0].after
+		}
+		last := segments.LastIndex()
+		err := w.log.appendGated(w.entries[w.appended:end])
+		w.appended += int(segments.LastIndex() - last)
+		if err != nil || len(w.changes) == 0 {
+			return err
+		}
+		if err := w.apply(w.changes[0]); err != nil {
+			return err
+		}
+		w.changes = slices.Delete(w.changes, 0, 1)
+	}
+}
+
+// apply executes one change. After vfs.ErrDiskFull it resumes where it stopped.
+func (w *Writer) apply(c change) error {
+	w.wal.bypass = true
+	if c.snap == nil && c.truncateFrom == 0 {
+		return w.log.segments.Roll()
+	}
+	err := w.fenceWAL()
+	if err != nil {
+		return err
+	}
+	// Cancel before the intent: a recovery point written after it would name removed data.
+	w.flushers.checkpointer.cancel(w.log.group)
+	if c.snap != nil {
+		err = w.log.install(*c.snap)
+	} else {
+		err = w.log.truncateWithIntent(c.truncateFrom)
+	}
+	if err != nil {
+		return fmt.Errorf("truncate log or install snapshot: %w", err)
+	}
+	// The sink may know segments that were removed, and an installed snapshot's segment needs no
+	// report.
+	w.segment = min(w.segment, w.log.segments.End().Segment)
+	if c.snap != nil {
+		w.segment = c.snap.Index + 1
+	}
+	return nil
+}
+
+var errGateClosed = fmt.Errorf("%w: the remaining space is kept for votes, metadata and deletion", vfs.ErrDiskFull)
+
+// appendGated appends entries like seglog.Log.Append, unless they include produced ones that
+// Config.Gate refuses.
+func (l *Log) appendGated(entries []seglog.Entry) error {
+	var bytes int64
+	for i := range entries {
+		if entries[i].Kind.IsProduced() {
+			bytes += int64(len(entries[i].Data))
+		}
+	}
+	gate := l.cfg.Gate
+	if gate == nil || bytes == 0 {
+		err := l.segments.Append(entries)
+		if err == nil && gate != nil {
+			l.batchesParked.Store(false) // a roll behind the batches may have hit the full disk
+		}
+		return err
+	}
+	if !gate.BeginWrite(bytes) {
+		l.batchesParked.Store(true)
+		return cmp.Or(l.segments.DiscardFailedWrite(), errGateClosed)
+	}
+	defer gate.EndWrite(bytes)
+	err := vfs.WrapDiskFull(l.segments.Append(entries))
+	l.batchesParked.Store(errors.Is(err, vfs.ErrDiskFull))
+	return err
+}
+
+// BatchesParked reports whether batches wait for disk space, and with them all later writes of the
+// Raft group. It is always false without Config.Gate. It is safe for concurrent use.
+func (l *Log) BatchesParked() bool { return l.batchesParked.Load() }
+
+// newVote returns the newest term and vote in w.flushing, and whether they are yet to be recorded.
+// The commit index needs a record only at membership entries (commit.go): a single voter commits its
+// whole log again, and otherwise the leader resends it.
+func (w *Writer) newVote() (term, vote uint64, changed bool) {
+	term, vote = w.term, w.vote
+	for _, m := range w.flushing {
+		if m.GetTerm() != 0 {
+			term, vote = m.GetTerm(), m.GetVote()
+		}
+	}
+	return term, vote, term != w.term || vote != w.vote
+}
+
+// onlyVotes reports whether w's next flush holds a vote or pre-vote and does not change the log.
+// Such a flush skips the queue: if votes take longer than the spread of the election timeouts, every
+// replica campaigns before it hears of the others, and no candidate wins.
+func (w *Writer) onlyVotes() bool {
+	if len(w.flushing) > 0 || len(w.pending) != 1 || changesLog(w.pending[0]) {
+		return false
+	}
+	return slices.ContainsFunc(w.pending[0].GetResponses(), func(r *pb.Message) bool {
+		return r.GetType() == pb.MsgVoteResp || r.GetType() == pb.MsgPreVoteResp
+	})
+}
+
+// shareVoteSync records the vote of w, which the caller has taken from the queue, and then puts w
+// back at the front. One flusher does that for all writers with a vote, while the others go on. So
+// any number of elections share a sync, and a hung state file holds only one flusher.
+func (f *Flushers) shareVoteSync(w *Writer) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.voting = append(f.voting, w)
+	m := &f.meter
+	if m.votingSince.Load() != 0 {
+		return
+	}
+	for len(f.voting) > 0 {
+		writers := f.voting
+		f.voting = nil
+		m.votingSince.Store(m.now.Load())
+		f.mu.Unlock()
+		err := recordVotes(f.state, writers...)
+		if err != nil {
+			for _, w := range writers {
+				f.finishFlush(w, err)
+			}
+		}
+		f.mu.Lock()
+		if err == nil {
+			m.record(m.since(&m.votingSince))
+			voted := make([]job, len(writers))
+			for i, w := range writers {
+				w.flushingSince.Store(0)
+				voted[i] = w
+			}
+			f.waiting = append(voted, f.waiting...)
+			f.work.Broadcast()
+		}
+	}
+	m.votingSince.Store(0)
+}
+
+// recordVotes durably records the new terms and votes of writers with one sync. After an error none
+// counts as recorded.
+func recordVotes(state *statefile.File, writers ...*Writer) error {
+	var end statefile.Position
+	for _, w := range writers {
+		term, vote, _ := w.newVote()
+		position, err := state.SetVote(w.log.group, term, vote)
+		if err != nil {
+			// The earlier votes are in the table, where a reopened log takes them for durable.
+			return cmp.Or(state.Sync(end), err)
+		}
+		end = position
+	}
+	if err := state.Sync(end); err != nil {
+		return err
+	}
+	for _, w := range writers {
+		w.term, w.vote, _ = w.newVote()
+	}
+	return nil
+}

@@ -1,0 +1,402 @@
+package seglog
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// Range is a run of consecutive batches in one segment. It is valid until the log is closed or the
+// segment is removed.
+type Range struct {
+	segment  *segment
+	Position int64 // in bytes
+	Length   int   // of the batches, in bytes
+	skipped  int   // bytes of the frames between the batches (read_frames.go)
+	first    batch.Offset
+	next     batch.Offset // offset after the last batch
+	term     batch.Term   // shared by all batches, since the term increases only at a frame
+	request  request
+}
+
+// request holds the arguments of Locate.
+type request struct {
+	from, limit batch.Offset
+	maxBytes    int
+	minOne      bool
+}
+
+// Locate appends to dst the ranges of consecutive batches, starting with the batch that holds
+// offset from. It stops before a batch that reaches limit or would exceed maxBytes in total; with
+// minOne, the first batch may exceed maxBytes. A segment boundary starts a new range, and so does
+// a frame, except between small batches with idempotency keys. Locate finds nothing at or after limit
+// or the end of the log, and returns ErrOutOfRange if from is below FirstOffset.
+func (l *Log) Locate(from, limit batch.Offset, maxBytes int, minOne bool, dst []Range) ([]Range, error) {
+	ranges := dst
+	err := l.retryRead(func() (err error) {
+		ranges, err = l.locate(request{from: from, limit: limit, maxBytes: maxBytes, minOne: minOne}, dst)
+		return err
+	})
+	if err != nil {
+		return dst, fmt.Errorf("locate offset %d in log %s: %w", from, l.cfg.Dir, err)
+	}
+	return ranges, nil
+}
+
+func (l *Log) locate(q request, dst []Range) ([]Range, error) {
+	v := l.view()
+	q.limit = min(q.limit, v.tail.offset)
+	if q.from < v.segments[0].firstOffset {
+		return dst, ErrOutOfRange
+	}
+	if q.from >= q.limit {
+		return dst, nil
+	}
+	k := sort.Search(len(v.segments), func(k int) bool { return v.segments[k].firstOffset > q.from }) - 1
+	n, err := v.search(k, q.from)
+	c := collector{request: q, ranges: dst}
+	for ; err == nil && k < len(v.segments) && !c.full; k, n = k+1, 0 {
+		err = c.addSegment(v, k, n)
+	}
+	return c.ranges, l.checkRemoved(err, v.segments[0], v.segments[len(v.segments)-1])
+}
+
+// search returns the number of the last record in segment k whose offset is at most from. If from
+// is below the end of the log, that is the batch that holds it, because a frame has the offset of
+// the batch after it.
+func (v view) search(k int, from batch.Offset) (int, error) {
+	n, err := v.firstRecord(k, func(r record) bool { return r.offset > from })
+	return max(n-1, 0), err
+}
+
+// firstRecord returns the number of the first record in segment k that satisfies the monotonic
+// predicate is, or the number of records if none does.
+func (v view) firstRecord(k int, is func(record) bool) (int, error) {
+	records, first := v.records, 0
+	if k < len(v.segments)-1 {
+		var err error
+		if records, first, err = v.segments[k].searchChunk(is); err != nil {
+			return 0, err
+		}
+	}
+	return first + sort.Search(len(records), func(n int) bool { return is(records[n]) }), nil
+}
+
+// searchChunk narrows the search of firstRecord in a sealed segment to one chunk, and returns the
+// chunk and the number of its first record. The result is in the chunk or directly after it.
+func (s *segment) searchChunk(is func(record) bool) ([]record, int, error) {
+	var probe [1]record
+	low, high := 0, s.tail.entries // the result is in [low, high]
+	for high-low > recordsPerRead {
+		middle := low + (high-low)/2
+		if err := s.readRecords(middle, probe[:]); err != nil {
+			return nil, 0, err
+		}
+		if is(probe[0]) {
+			high = middle
+		} else {
+			low = middle + 1
+		}
+	}
+	chunk := make([]record, high-low)
+	return chunk, low, s.readRecords(low, chunk)
+}
+
+// collector builds ranges from index records.
+type collector struct {
+	request
+	ranges []Range
+	bytes  int // total size of ranges
+	full   bool
+	keyed  bool // a frame of idempotency keys has followed the last batch
+}
+
+// addSegment adds the batches of segment k, starting at record n. Each record is added once the
+// next one, which holds its end offset, is known.
+func (c *collector) addSegment(v view, k, n int) error {
+	s, end := v.segments[k], v.tailOf(k).offset
+	var waiting record
+	var bad error
+	isWaiting := false
+	add := func(next batch.Offset) bool {
+		if isWaiting && next > end {
+			bad = s.corruptionAt(int64(waiting.position), fmt.Sprintf(
+				"index has next offset %d here, but the segment ends at offset %d", next, end))
+		} else if isWaiting {
+			bad = c.add(s, waiting, next)
+		}
+		return bad == nil && !c.full
+	}
+	err := v.each(k, n, func(r record) bool {
+		more := add(r.offset)
+		waiting, isWaiting = r, more
+		return more
+	})
+	if err == nil && bad == nil && !c.full {
+		add(end)
+	}
+	return cmp.Or(err, bad)
+}
+
+// add adds the batch of r, or sets c.full if it exceeds a limit. It skips frames.
+func (c *collector) add(s *segment, r record, next batch.Offset) error {
+	isBatch, isFirst := r.kind == KindBatch, c.bytes == 0
+	follows := r.offset <= c.from && next > c.from
+	if !isFirst {
+		follows = r.offset == c.ranges[len(c.ranges)-1].next
+	}
+	if isBatch != (next > r.offset) || isBatch && !follows {
+		return s.corruptionAt(int64(r.position), fmt.Sprintf(
+			"index has kind %d, offset %d, next offset %d here, which is inconsistent with a read from offset %d",
+			r.kind, r.offset, next, c.from))
+	}
+	if !isBatch {
+		c.keyed = c.keyed || r.kind == KindKeys || r.kind == KindDuplicates
+		return nil
+	}
+	if next > c.limit || c.bytes+int(r.length) > c.maxBytes && (!isFirst || !c.minOne) {
+		c.full = true
+		return nil
+	}
+	c.bytes += int(r.length)
+	keyed := c.keyed
+	c.keyed = false
+	if !isFirst && c.ranges[len(c.ranges)-1].extend(s, r, next, keyed) {
+		return nil
+	}
+	c.ranges = append(c.ranges, Range{
+		segment: s, Position: int64(r.position), Length: int(r.length), first: r.offset, next: next, term: r.term,
+		request: c.request,
+	})
+	return nil
+}
+
+// extend adds the batch of record b in segment s to the range if it can, and reports whether it did.
+// keyed means that a frame of idempotency keys precedes the batch.
+func (r *Range) extend(s *segment, b record, next batch.Offset, keyed bool) bool {
+	gap := int64(b.position) - r.Position - int64(r.Length+r.skipped)
+	plain := gap == 0 && r.skipped == 0
+	if r.segment != s || !plain && !r.maySkipTo(b, gap, keyed) {
+		return false
+	}
+	r.Length, r.skipped, r.next = r.Length+int(b.length), r.skipped+int(gap), next
+	return true
+}
+
+// Read appends to dst the batches in ranges, which must come from one Locate. Each batch is
+// verified as in Open and against its indexed offset and term. If the index was wrong or segments
+// were removed, Read repeats the Locate, after rebuilding a wrong index.
+//
+// Valid batches before corruption are returned without an error, so the next read starts at the
+// corruption. Read returns a *CorruptionError if the first batch is corrupt, and ErrOutOfRange if
+// the data was removed.
+func (l *Log) Read(dst []byte, ranges []Range) ([]byte, error) {
+	if len(ranges) == 0 {
+		return dst, nil
+	}
+	out, again, asked := dst, false, ranges[0].request
+	err := l.retryRead(func() (err error) {
+		if again {
+			ranges, err = l.locate(asked, nil)
+			if err == nil && len(ranges) == 0 {
+				err = fmt.Errorf("read offset %d of log %s: %w", asked.from, l.cfg.Dir, ErrOutOfRange)
+			}
+		}
+		if err == nil {
+			out, err = l.read(dst, ranges)
+		}
+		again = true
+		return err
+	})
+	return out, err
+}
+
+func (l *Log) read(dst []byte, ranges []Range) ([]byte, error) {
+	out := dst
+	for _, r := range ranges {
+		out = slices.Grow(out, r.Length)
+		b := out[len(out) : len(out)+r.Length]
+		complete, err := r.readInto(b)
+		out = out[:len(out)+complete]
+		err = l.checkRemoved(err, r.segment)
+		if _, corrupt := errors.AsType[*CorruptionError](err); corrupt && len(out) > len(dst) {
+			break // the next read starts at the corruption
+		} else if err != nil {
+			return dst, fmt.Errorf("read offset %d: %w", r.first, err)
+		}
+	}
+	return out, nil
+}
+
+// readInto reads the range into b, which has its length, and returns the length of the valid
+// prefix.
+func (r Range) readInto(b []byte) (complete int, err error) {
+	if r.skipped > 0 {
+		return r.readAroundFrames(b)
+	}
+	n, err := r.segment.readPrefix(b, r.Position)
+	complete, bad := r.check(b[:n])
+	return complete, cmp.Or(err, bad)
+}
+
+// check verifies the batches in b and returns the length of the valid prefix. Offsets have no gaps,
+// so a walk that ends at the expected byte and offset has found every batch where the index has it.
+func (r Range) check(b []byte) (complete int, err error) {
+	offset := r.first
+	for at := 0; at < len(b); {
+		h, err := r.checkBatch(b, at, offset)
+		if err != nil {
+			return at, err
+		}
+		at += h.Size
+		offset = h.NextOffset()
+	}
+	if offset != r.next {
+		return 0, r.wrongEnd(offset)
+	}
+	return len(b), nil
+}
+
+// checkBatch verifies the batch at byte at of the range's stored bytes, which must have an offset.
+func (r Range) checkBatch(stored []byte, at int, offset batch.Offset) (batch.Header, error) {
+	h, err := batch.CheckCompacted(stored[at:]) // (L14)
+	if err == nil && (h.BaseOffset != offset || h.Term != r.term) {
+		err = invalidEntryError(fmt.Sprintf("batch has offset %d, term %d", h.BaseOffset, h.Term))
+	}
+	if err != nil {
+		return h, r.segment.corruptionAt(r.Position+int64(at), fmt.Sprintf(
+			"expected the indexed batch at offset %d, term %d: %v", offset, r.term, err))
+	}
+	return h, nil
+}
+
+func (r Range) wrongEnd(offset batch.Offset) error {
+	return r.segment.corruptionAt(r.Position, fmt.Sprintf("batches end at offset %d, index has %d", offset, r.next))
+}
+
+// On a topic with idempotency keys a frame precedes each batch. A range for each would cost a read
+// each, so a range of small batches includes the frames between them, and Read leaves those out.
+const (
+	// smallBytes is the size below which a batch, or a series of frames, is cheaper to copy than to
+	// give a system call of its own.
+	smallBytes = 64 << 10
+	// maxFramedBytes limits a range with frames, including those.
+	maxFramedBytes = 256 << 10
+)
+
+var framedBuffers = sync.Pool{New: func() any { return new([maxFramedBytes]byte) }}
+
+// maySkipTo reports whether the range may take the batch of record b, after gap bytes of frames.
+func (r *Range) maySkipTo(b record, gap int64, keyed bool) bool {
+	return (r.skipped > 0 || keyed && r.Length < smallBytes) && b.term == r.term &&
+		0 <= gap && gap < smallBytes && b.length < smallBytes && b.end()-r.Position <= maxFramedBytes
+}
+
+// readAroundFrames is readInto for a range with frames. A corrupt frame ends the valid prefix. It
+// fails no read, since the next one starts at the batch behind it.
+func (r Range) readAroundFrames(b []byte) (complete int, _ error) {
+	buffer := framedBuffers.Get().(*[maxFramedBytes]byte)
+	defer framedBuffers.Put(buffer)
+	n, unreadable := r.segment.readPrefix(buffer[:r.Length+r.skipped], r.Position)
+	stored, offset := buffer[:n], r.first
+	for at := 0; complete < len(b); at += framesLength(stored[at:]) {
+		h, err := r.checkBatch(stored, at, offset)
+		if err != nil {
+			return complete, cmp.Or(unreadable, err)
+		}
+		offset, at = h.NextOffset(), at+h.Size
+		if h.Size > len(b)-complete || offset > r.next {
+			return 0, r.wrongEnd(offset)
+		}
+		complete += copy(b[complete:], stored[at-h.Size:at])
+	}
+	if offset != r.next {
+		return 0, r.wrongEnd(offset)
+	}
+	return complete, nil
+}
+
+// framesLength returns the total length of the valid frames at the start of b.
+func framesLength(b []byte) (n int) {
+	for len(b)-n >= prefixSize && isFrame(b[n:]) {
+		length, err := entryLength(b[n:])
+		if err != nil || length > int64(len(b)-n) {
+			break
+		}
+		if _, err := parseFrame(b[n : n+int(length)]); err != nil {
+			break
+		}
+		n += int(length)
+	}
+	return n
+}
+
+// FreshFor is the longest time after an append for which a batch is served without verifying its
+// checksum again; the shortest is half of it. The batch was verified on arrival and, given enough
+// memory, is still in the page cache, untouched by the disk.
+const FreshFor = time.Minute
+
+// Freshness tracks the recently written end of a log as two samples of time and log end offset,
+// oldest first. Everything at or after a sample's offset was written after its time, even if the
+// log was truncated or reset since. In the zero value nothing is fresh.
+type Freshness [2]struct {
+	at  time.Time
+	end batch.Offset
+}
+
+// Due reports whether a sample should be recorded before the next write.
+func (f *Freshness) Due(now time.Time) bool { return now.Sub(f[1].at) >= FreshFor/2 }
+
+// Record adds a sample. end is Log.NextOffset, read no earlier than now.
+func (f *Freshness) Record(now time.Time, end batch.Offset) {
+	f[0] = f[1]
+	f[1].at, f[1].end = now, end
+}
+
+// Covers reports whether everything from offset from on was written within FreshFor.
+func (f *Freshness) Covers(now time.Time, from batch.Offset) bool {
+	for _, moment := range f {
+		if from >= moment.end && now.Sub(moment.at) < FreshFor {
+			return true
+		}
+	}
+	return false
+}
+
+// Offsets returns the offset of the range's first record and the offset after its last.
+func (r Range) Offsets() (first, next batch.Offset) { return r.first, r.next }
+
+// HeaderMatches reports whether the range may be used with Send and ReadAt: it includes no frames,
+// and the batch header at its start agrees with the index. If not, use Read.
+func (r Range) HeaderMatches() bool {
+	var header [batch.HeaderSize]byte
+	if r.skipped > 0 || readFull(r.segment.file, header[:], r.Position) != nil {
+		return false
+	}
+	h, ok := batch.ParseHeader(header[:])
+	return ok && h.BaseOffset == r.first && h.Term == r.term && h.Size <= r.Length
+}
+
+// Send writes the range, starting at byte from, to a socket as vfs.File.SendAt does, and returns
+// the number of bytes sent. Unlike Read it verifies nothing. It fails if the segment was removed.
+func (r Range) Send(socket uintptr, from int) (int, error) {
+	n, err := r.segment.file.SendAt(socket, r.Position+int64(from), r.Length-from)
+	if err != nil {
+		return n, fmt.Errorf("send offset %d from %s: %w", r.first, r.segment.name, err)
+	}
+	return n, nil
+}
+
+// ReadAt fills b from the range, starting at byte from. Like Send it verifies nothing.
+func (r Range) ReadAt(b []byte, from int) error {
+	if err := readFull(r.segment.file, b, r.Position+int64(from)); err != nil {
+		return fmt.Errorf("read offset %d from %s: %w", r.first, r.segment.name, err)
+	}
+	return nil
+}
