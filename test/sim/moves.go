@@ -104,7 +104,7 @@ var moveBugs = []replicaBug{
 		{"case !p.keepsMajority([]int32{node}):", "case false:"},
 	}, 200},
 	{"moves: a replica inherits its predecessor's recovery point", "internal/storage/raftlog/writer.go", []edit{
-		{"w.flushers.checkpointer.finish(w.log.group)", ""},
+		{"w.flushers.recorder.finish(w.log.group)", ""},
 	}, 600},
 	{"moves: a patch needs no intact entry after it", patchFile, []edit{
 		{"anchored || err != nil {", "anchored || err != nil || len(proven) > 0 {"},

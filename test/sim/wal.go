@@ -25,15 +25,15 @@ var walBugs = []replicaBug{
 // storageBugs need named tests: in the replica simulation the other replicas can hide the loss, and
 // few crashes hit the right moment.
 var storageBugs = []testedBug{
-	{"wal: a truncation has no fence", raftlogDir + "flush.go", []edit{
-		{"err := w.fenceWAL()", "err := w.leaveWAL()"},
+	{"wal: a truncation voids no records", raftlogDir + "flush.go", []edit{
+		{"err := w.syncAndVoidWALRecords()", "err := w.leaveWAL()"},
 	}, "TestWALSurvivesEveryCrash"},
-	{"wal: a fence precedes the segment's sync", raftlogDir + "wal_checkpoint.go", []edit{
+	{"wal: records are voided before the segment's sync", raftlogDir + "wal_checkpoint.go", []edit{
 		{"err := w.leaveWAL()", "var err error\n\tw.releaseWAL()"},
-	}, "TestTruncationFencesWALRecords"},
-	{"wal: a closed writer leaves no fence", raftlogDir + "writer.go", []edit{
-		{"w.fenceRecords()", ""},
-	}, "TestClosedWriterFencesWALRecords"},
+	}, "TestTruncationVoidsWALRecords"},
+	{"wal: a closed writer voids no records", raftlogDir + "writer.go", []edit{
+		{"w.voidWALRecords()", ""},
+	}, "TestClosedWriterVoidsWALRecords"},
 	{"wal: a flush is acknowledged before its frame is durable", raftlogDir + "wal.go", []edit{
 		{"for _, w := range a.batch {\n\t\tw.respond()", "for _, w := range a.batch {\n\t\tw.gathered = false"},
 		{"err = a.writer.Write(", "for _, w := range a.batch { w.sink.Flushed(w.responses, w.rolled()) }\n\t\terr = a.writer.Write("},
@@ -49,7 +49,7 @@ var storageBugs = []testedBug{
 		{"a.ring.Layout().Start, a.oldest()", "a.ring.Layout().Start, a.ring.Next()"},
 	}, "TestWALSurvivesEveryCrash"},
 	{"wal: a checkpoint does not raise the recovery points", raftlogDir + "wal_checkpoint.go", []edit{
-		{"err = f.checkpointer.write()", ""},
+		{"err = f.recorder.write()", ""},
 	}, "TestReplayedAndCheckpointedEntriesAreNeverTruncated"},
 	{"wal: replay ignores the replica ID", raftlogDir + "wal_replay.go", []edit{
 		{"group.Replica != record.Replica", "false"},

@@ -246,7 +246,7 @@ func (l *Loop[S]) steps() func() bool {
 
 func (l *Loop[S]) work(in *mail[S]) {
 	l.turn(in)
-	l.writer.Settle()
+	l.writer.EndExpect()
 	l.publish()
 	l.startDeferred()
 	if !l.sleep.asleep {

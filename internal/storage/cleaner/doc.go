@@ -16,15 +16,17 @@
 //
 // # Invariants
 //
-//  1. Only records below the target are removed. A record goes only because of a newer record of its
-//     key below the target, because of the log start offset, or as a tombstone below the floor.
+//  1. Only records below the target are removed. A record goes only because of a newer record of
+//     its key below the target, because of the log start offset, or as a tombstone below the
+//     tombstone floor.
 //  2. A tombstone goes only with or after all older records of its key, even if a pass fails or the
 //     machine crashes: below the clean point no key occurs twice.
-//  3. The newest record below the target stays, even if it is a tombstone below the floor or the log
-//     starts in a gap behind it, and a batch that keeps its last record keeps its end. So consumers
-//     reach the end of the log.
+//  3. The newest record below the target stays, even if it is a tombstone below the tombstone floor
+//     or the log starts in a gap behind it, and a batch that keeps its last record keeps its end.
+//     So consumers reach the end of the log.
 //  4. Records without a key, and batches that do not parse, stay.
 //  5. Once nothing is Due, the records from the log start offset depend only on the log, the target
-//     and the floor, however the passes were cut. The files and their compression may differ.
+//     and the tombstone floor, however the passes were cut. The files and their compression may
+//     differ.
 //  6. Besides the map, a pass holds a few copies of one batch and about 1 MiB of buffers.
 package cleaner

@@ -59,8 +59,8 @@ func Due(m prefix.Manifest, goal Goal) bool {
 		slices.ContainsFunc(m.Files, func(f prefix.File) bool { return isExpired(f.OldestTombstone, goal.Floor, newest) })
 }
 
-// newestOffset returns the position of the record that invariant 3 protects. The prefix may be ahead
-// of the target, after a restart or a snapshot.
+// newestOffset returns the position of the record that invariant 3 protects. The prefix may be
+// ahead of the target, after a restart or a snapshot.
 func newestOffset(m prefix.Manifest, goal Goal) batch.Offset {
 	if m.CleanPoint < goal.Target || len(m.Files) == 0 {
 		return goal.Target - 1
@@ -196,9 +196,9 @@ func (p *pass) finishRound() error {
 	return err
 }
 
-// positions returns a function that must be called with each record of a batch, in order. A record's
-// position is its offset, but the last record stands for the end of its batch: a repair, a cut or a
-// dropped duplicate can leave a gap behind it.
+// positions returns a function that must be called with each record of a batch, in order. A
+// record's position is its offset, but the last record stands for the end of its batch: a repair, a
+// cut or a dropped duplicate can leave a gap behind it.
 func positions(h batch.Header) func(*record.Record) batch.Offset {
 	left := h.Count
 	return func(r *record.Record) batch.Offset {

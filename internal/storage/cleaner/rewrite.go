@@ -10,8 +10,8 @@ import (
 // neighbor even if it is unchanged. A merged file may exceed FileBytes by as much.
 const smallFileDivisor = 4
 
-// filterPrefix filters the files of the prefix, oldest first. It leaves the last output unpublished,
-// so that the log's survivors can join it.
+// filterPrefix filters the files of the prefix, oldest first. It leaves the last output
+// unpublished, so that the log's survivors can join it.
 func (p *pass) filterPrefix() error {
 	files, small := p.store.Manifest().Files, p.FileBytes/smallFileDivisor
 	for i, f := range files {
@@ -124,7 +124,7 @@ func (p *pass) write(h batch.Header, b []byte) error {
 }
 
 // publish replaces the rewritten files by the output and raises the clean point, if that changes
-// anything. Only the end of a pass raises the floor of an otherwise unchanged manifest.
+// anything. Only the end of a pass raises the tombstone floor of an otherwise unchanged manifest.
 func (p *pass) publish(cleanPoint batch.Offset) error {
 	m := p.store.Manifest()
 	c := prefix.Change{Remove: p.replaced, Start: p.Start, CleanPoint: cleanPoint, Pause: p.flushPace}

@@ -6,18 +6,18 @@ import (
 	"sync"
 )
 
-// floorDivisor is the ratio of the low-water mark to the floor. A mark above the default does not
-// raise the floor: it is meant to stop producers earlier.
+// floorDivisor is the ratio of the low-water mark to the free space floor. A low-water mark above
+// the default does not raise the free space floor: it is meant to stop producers earlier.
 const floorDivisor = 4
 
 // allowance is the space for writes that continue below the low-water mark. It counts them as they
-// are admitted, because they could use up the floor between two checks.
+// are admitted, because they could use up the free space floor between two checks.
 type allowance struct {
 	mu    sync.Mutex
 	floor int64
-	// headroom is the free space above the floor, less the bytes claimed since the check before the
-	// last one. Those of the earlier interval may not have been written when the space was
-	// measured.
+	// headroom is the free space above the free space floor, less the bytes claimed since the
+	// check before the last one. Those of the earlier interval may not have been written when the
+	// space was measured.
 	headroom int64
 	claimed  int64 // since the last check
 }
@@ -39,8 +39,8 @@ func (a *allowance) exhaust() {
 	a.headroom = -a.floor
 }
 
-// Headroom returns the free bytes above the floor. At 0 or less, no new work may start that needs
-// Claim. It does no I/O.
+// Headroom returns the free bytes above the free space floor. At 0 or less, no new work may start
+// that needs Claim. It does no I/O.
 func (m *Monitor) Headroom() int64 {
 	m.allowance.mu.Lock()
 	defer m.allowance.mu.Unlock()
@@ -55,7 +55,8 @@ func (m *Monitor) Floor() int64 {
 }
 
 // Claim reports whether bytes may be written although the disk may be Full, and counts them as
-// used. It grants up to half the floor, so that work that has started can finish. It does no I/O.
+// used. It grants up to half the free space floor, so that work that has started can finish. It
+// does no I/O.
 func (m *Monitor) Claim(bytes int64) bool {
 	a := &m.allowance
 	a.mu.Lock()
@@ -68,7 +69,7 @@ func (m *Monitor) Claim(bytes int64) bool {
 	return true
 }
 
-// floorOf returns the floor of a disk of total bytes.
+// floorOf returns the free space floor of a disk of total bytes.
 func (m *Monitor) floorOf(total int64) int64 {
 	mark := defaultLowWater(total)
 	return min(cmp.Or(m.configuredMark, mark), mark) / floorDivisor
@@ -99,9 +100,9 @@ func (m *Monitor) updateFloor(free, total int64, failing bool) {
 }
 
 // BeginWrite reports whether accepted batches of this many bytes may be written. While the disk is
-// Full they must leave half the floor free, so that they cannot use up a released reserve. It then
-// measures the free space, since the last check may predate the filling of the disk. After true,
-// call EndWrite when the write has returned.
+// Full they must leave half the free space floor free, so that they cannot use up a released
+// reserve. It then measures the free space, since the last check may predate the filling of the
+// disk. After true, call EndWrite when the write has returned.
 func (m *Monitor) BeginWrite(bytes int64) bool {
 	writing := m.writing.Add(bytes)
 	if !m.Full() {

@@ -7,19 +7,20 @@
 // occupies space, and has the writer retry. Everything resumes by itself when space is freed.
 //
 // Consumer groups must keep reading below the low-water mark, so their writes continue down to the
-// floor, a quarter of the mark. The rest is left to votes, metadata and deletion.
+// free space floor, a quarter of the low-water mark. The rest is left to votes, metadata and
+// deletion.
 //
 // Invariants:
 //
 //  1. Each check finds the disk full if a writer is parked, if the free space is below the
 //     low-water mark, or if a write failed within MinFullDuration. ReportFull takes effect at once,
-//     and so does a Spend that reaches the mark.
+//     and so does a Spend that reaches the low-water mark.
 //  2. A full disk recovers only at 10% above the low-water mark.
 //  3. Parked writers are retried at every check until they succeed, whatever the free space says.
 //  4. The reserve is created only after EnableReserve, and only if it leaves 10% more than the
 //     low-water mark free.
 //  5. The Monitor's own I/O errors are logged. They never make the disk count as full.
-//  6. Claims never take the free space below half the floor, and fail while writes fail.
-//  7. On a full disk, writes that pass BeginWrite leave half the floor free, also of a released
-//     reserve.
+//  6. Claims never take the free space below half the free space floor, and fail while writes fail.
+//  7. On a full disk, writes that pass BeginWrite leave half the free space floor free, also of a
+//     released reserve.
 package diskspace

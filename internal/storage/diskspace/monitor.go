@@ -17,7 +17,8 @@ import (
 
 const (
 	// The polling intervals. fastInterval applies when less than fastMargin bytes are free above
-	// the low-water mark and the reserve, so that no disk can use up the mark between two checks.
+	// the low-water mark and the reserve, so that no disk can use up the low-water mark between
+	// two checks.
 	slowInterval, fastInterval = time.Second, 100 * time.Millisecond
 	fastMargin                 = 1 << 30
 	// MinFullDuration is how long the disk counts as full after a write failed for lack of space.
@@ -72,7 +73,7 @@ type Monitor struct {
 	// Owned by Run, and by New before that.
 	fullUntil          time.Time // the disk counts as full at least until then
 	reserveUnsupported bool      // the file system cannot preallocate
-	belowFloor         bool      // the measured free space is at or below the floor
+	belowFloor         bool      // the measured free space is at or below the free space floor
 	loggedFull         bool      // the state of full that was last logged
 	loggedParked       bool      // parked writers were logged
 	// parked writers were just retried; the next check shows the result

@@ -7,9 +7,9 @@ import (
 
 // Budget limits the memory of a node's indexes. It is safe for concurrent use.
 //
-// Tags that are cached or being loaded get at most seven eighths of the limit, and memtables the rest.
-// Beyond the limit, a merge takes up to 12 MiB for the tags of its run, and a lookup holds evicted tags
-// until it ends.
+// Tags that are cached or being loaded get at most seven eighths of the limit, and memtables the
+// rest. Beyond the limit, a merge takes up to 12 MiB for the tags of its run, and a lookup holds
+// evicted tags until it ends.
 type Budget struct {
 	limit         atomic.Int64
 	tagBytes      atomic.Int64 // cached or not
@@ -43,8 +43,8 @@ type cacheEntry struct {
 type Stats struct {
 	// Bytes is the memory of memtables and tags.
 	Bytes int64
-	// NewKeys counts the keys that were looked up and are in no run, and NewKeysRead those of them that
-	// needed a read of a run.
+	// NewKeys counts the keys that were looked up and are in no run, and NewKeysRead those of them
+	// that needed a read of a run.
 	NewKeys, NewKeysRead int64
 }
 
@@ -72,8 +72,8 @@ func (b *Budget) Stats() Stats {
 	return Stats{Bytes: b.tagBytes.Load() + b.memtableBytes.Load(), NewKeys: b.newKeys.Load(), NewKeysRead: b.newKeysRead.Load()}
 }
 
-// exceededBy reports whether the memtables are over their part of the limit, and one of this size has
-// more than an equal share of that part.
+// exceededBy reports whether the memtables are over their part of the limit, and one of this size
+// has more than an equal share of that part.
 func (b *Budget) exceededBy(memtableBytes int64) bool {
 	part := b.limit.Load() - b.cachedBytes.Load()
 	return b.memtableBytes.Load() > part && memtableBytes*b.memtables.Load() > part
@@ -117,16 +117,16 @@ func (b *Budget) use(dst []*tags, runs []*run) []*tags {
 	return dst
 }
 
-// tagBytesPerDiskKey is about how many bytes of tags can be loaded for the cost of looking up one key
-// on disk.
+// tagBytesPerDiskKey is about how many bytes of tags can be loaded for the cost of looking up one
+// key on disk.
 const tagBytesPerDiskKey = 1 << 10
 
-// admit reports whether a lookup of keys should load tags of this size. If so, their room is reserved
-// until cache or loaded.
+// admit reports whether a lookup of keys should load tags of this size. If so, their room is
+// reserved until cache or loaded.
 //
-// Without room, the run uses the disk until that has cost as much as loading. It may then evict tags
-// that were not used meanwhile, or are much larger and so save fewer reads per byte. Busy runs that do
-// not all fit therefore do not evict each other in turn.
+// Without room, the run uses the disk until that has cost as much as loading. It may then evict
+// tags that were not used meanwhile, or are much larger and so save fewer reads per byte. Busy runs
+// that do not all fit therefore do not evict each other in turn.
 func (b *Budget) admit(e *cacheEntry, bytes int64, keys int) bool {
 	var evicted []*tags
 	defer func() { releaseTags(evicted) }()

@@ -64,8 +64,8 @@ func (x *Index) writeMemtables(tables []*memtable, floor, end batch.Offset) erro
 	return x.publish(nil, w, end)
 }
 
-// publish replaces old by the run of w, which may be nil, and raises the end of the runs. It changes
-// first the manifest and then the index.
+// publish replaces old by the run of w, which may be nil, and raises the end of the runs. It
+// changes first the manifest and then the index.
 func (x *Index) publish(old []*run, w *writer, end batch.Offset) error {
 	change := prefix.KeyChange{End: end}
 	for _, r := range old {
@@ -101,8 +101,8 @@ func (x *Index) publish(old []*run, w *writer, end batch.Offset) error {
 	return err
 }
 
-// loadSpilled loads the tags of a merged run, now that those of the replaced runs are freed. Meanwhile
-// lookups read them from disk.
+// loadSpilled loads the tags of a merged run, now that those of the replaced runs are freed.
+// Meanwhile lookups read them from disk.
 func (x *Index) loadSpilled(r *run) error {
 	defer x.budget.loaded(&r.cache)
 	x.mu.Lock()

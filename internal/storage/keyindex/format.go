@@ -89,8 +89,8 @@ func (l *layout) blockCRC(number int64, block []byte) uint32 {
 	return crc32.Update(l.seed+uint32(number), castagnoli, block)
 }
 
-// header returns the start of the file. Every version has the magic, the version and the CRC in these
-// places, so that a newer format differs from corruption.
+// header returns the start of the file. Every version has the magic, the version and the CRC in
+// these places, so that a newer format differs from corruption.
 func (l *layout) header() []byte {
 	b := be.AppendUint16(append(make([]byte, 0, headerSize), runMagic...), runVersion)
 	b = be.AppendUint32(be.AppendUint16(b, l.tagMask), uint32(l.buckets))

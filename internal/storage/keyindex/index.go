@@ -29,8 +29,8 @@ type Options struct {
 
 // Index holds the keys of one replica.
 //
-// Flush, Merge, Lookup.Run and the functions that Seal and Close return wait for the disk, and may run
-// on any goroutine. All other methods belong to one goroutine, the loop.
+// Flush, Merge, Lookup.Run and the functions that Seal and Close return wait for the disk, and may
+// run on any goroutine. All other methods belong to one goroutine, the loop.
 type Index struct {
 	keys         *prefix.Keys
 	budget       *Budget
@@ -76,8 +76,8 @@ func (r *run) open() (*runFile, error) {
 	return f, err
 }
 
-// Open returns the index of the runs in the current manifest. It does not touch the disk. The caller
-// must call Close.
+// Open returns the index of the runs in the current manifest. It does not touch the disk. The
+// caller must call Close.
 func Open(keys *prefix.Keys, budget *Budget, o Options) *Index {
 	x := &Index{
 		keys: keys, budget: budget,
@@ -96,8 +96,8 @@ func Open(keys *prefix.Keys, budget *Budget, o Options) *Index {
 	return x
 }
 
-// Add copies applied rows, which are in offset order. It skips those that the index has, so the log may
-// be replayed from any earlier entry.
+// Add copies applied rows, which are in offset order. It skips those that the index has, so the log
+// may be replayed from any earlier entry.
 func (x *Index) Add(rows []Row) {
 	if x.closed.Load() {
 		return
@@ -229,8 +229,8 @@ func (x *Index) DropTags() {
 	releaseTags(evicted)
 }
 
-// Close frees the memory, and makes jobs fail with fs.ErrClosed. The result removes the files that only
-// the index has kept. It need not be called if the store is closed too.
+// Close frees the memory, and makes jobs fail with fs.ErrClosed. The result removes the files that
+// only the index has kept. It need not be called if the store is closed too.
 func (x *Index) Close() (release func()) {
 	x.seal()
 	x.mu.Lock()

@@ -12,8 +12,9 @@ import (
 // inMemoryKeysMax limits the time that TryInMemory takes from the loop to about 0.1 ms.
 const inMemoryKeysMax = 256
 
-// Lookup finds the rows of one list of fingerprints. TryInMemory or Run searches the runs, and Find adds
-// the memtables. The result stays exact until Close, whatever is added, flushed or merged meanwhile.
+// Lookup finds the rows of one list of fingerprints. TryInMemory or Run searches the runs, and Find
+// adds the memtables. The result stays exact until Close, whatever is added, flushed or merged
+// meanwhile.
 type Lookup struct {
 	index *Index
 	end   batch.Offset // of the runs when the lookup was opened
@@ -47,8 +48,8 @@ func (l *Lookup) Close() {
 	}
 }
 
-// Find returns the newest row of fp at or above the floor. fp is element i of the fingerprints for which
-// TryInMemory or Run has succeeded.
+// Find returns the newest row of fp at or above the key floor. fp is element i of the fingerprints
+// for which TryInMemory or Run has succeeded.
 func (l *Lookup) Find(i int, fp Fingerprint) (Row, bool) {
 	x := l.index
 	var row *Row
@@ -69,8 +70,8 @@ func (l *Lookup) Find(i int, fp Fingerprint) (Row, bool) {
 
 func (l *Lookup) has(key int32) bool { return l.found != nil && l.found[key].ok }
 
-// TryInMemory reports whether the tags in memory show that no run has any of fps. Otherwise, and for
-// many fingerprints, the caller must use Run.
+// TryInMemory reports whether the tags in memory show that no run has any of fps. Otherwise, and
+// for many fingerprints, the caller must use Run.
 func (l *Lookup) TryInMemory(fps []Fingerprint) bool {
 	x := l.index
 	var space [32]*tags

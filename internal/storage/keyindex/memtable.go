@@ -7,8 +7,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// A slot of a memtable has a row's number plus 1 in its low bits. The others come from the fingerprint,
-// so that a miss rarely reads a row.
+// A slot of a memtable has a row's number plus 1 in its low bits. The others come from the
+// fingerprint, so that a miss rarely reads a row.
 const (
 	slotRowBits     = 20
 	slotRowMask     = 1<<slotRowBits - 1
@@ -54,7 +54,8 @@ func (m *memtable) find(fp *Fingerprint) *Row {
 	return nil
 }
 
-// slot returns the slot that has a fingerprint or is free for it, and the fingerprint's bits of a slot.
+// slot returns the slot that has a fingerprint or is free for it, and the fingerprint's bits of a
+// slot.
 func (m *memtable) slot(fp *Fingerprint) (slot *uint32, check uint32) {
 	hash := fp.high() ^ fp.low()
 	check = uint32(hash>>32) &^ slotRowMask

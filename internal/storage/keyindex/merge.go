@@ -16,9 +16,9 @@ func (x *Index) MergeDue() bool {
 	return !x.closed.Load() && (x.mergeDue || slices.ContainsFunc(x.retired, unread))
 }
 
-// Merge does one merge or drops the expired runs, and then removes the replaced files in steps. It calls
-// pause, which may be nil, about every 2 MiB. pause may sleep. Its error ends a merge, but only hurries
-// a removal: the disk may be full.
+// Merge does one merge or drops the expired runs, and then removes the replaced files in steps. It
+// calls pause, which may be nil, about every 2 MiB. pause may sleep. Its error ends a merge, but
+// only hurries a removal: the disk may be full.
 func (x *Index) Merge(pause func() error) error {
 	x.mergeMu.Lock()
 	defer x.mergeMu.Unlock()
@@ -185,7 +185,8 @@ const mergeRunsMin, mergeRunsMax = 4, 8
 // planMerge notes whether runs and floor call for a merge. The caller holds mu.
 func (x *Index) planMerge() { x.mergeDue = len(x.plan(x.runs, x.floor)) > 0 }
 
-// plan returns the neighbors to replace next, or nil. Expired runs come first, since they cost nothing.
+// plan returns the neighbors to replace next, or nil. Expired runs come first, since they cost
+// nothing.
 func (x *Index) plan(runs []*run, floor batch.Offset) []*run {
 	if n := countExpired(runs, floor); n > 0 {
 		return runs[:n]
@@ -213,8 +214,9 @@ func level(r *run) int { return bits.Len64(uint64(r.Records)) / 2 }
 // cheapestGroup returns the neighbors with the fewest rows that should merge, or nil.
 //
 // A run with more than half the limit of rows is full, and never merges. Between full runs, a group
-// reaches from the oldest run to the last one of the highest level, and the rest is divided likewise.
-// So small runs between larger ones merge too, and each level has at most three runs when none is due.
+// reaches from the oldest run to the last one of the highest level, and the rest is divided
+// likewise. So small runs between larger ones merge too, and each level has at most three runs when
+// none is due.
 func cheapestGroup(runs []*run, limit int64) (cheapest []*run) {
 	full := func(r *run) bool { return r.Records > limit/2 }
 	for len(runs) > 0 {

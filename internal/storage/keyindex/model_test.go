@@ -160,7 +160,7 @@ func (m *model) restart(cut bool) {
 	m.Add(slices.DeleteFunc(slices.Clone(m.log), func(r Row) bool { return r.Offset < m.base }))
 }
 
-// cut gives up the end of the log, but no row that has replaced another one above the floor.
+// cut gives up the end of the log, but no row that has replaced another one above the key floor.
 func (m *model) cut() {
 	end := m.floor + batch.Offset(m.rng.Int64N(int64(m.next-m.floor)+1))
 	clear(m.newest)

@@ -9,8 +9,8 @@ import (
 
 // The functions in this file need no Index. Those that publish must not be used while one is open.
 
-// ReadRun verifies a whole run, and passes its rows to visit in the order of fingerprints. visit may be
-// nil. The rows that it got before an error are intact.
+// ReadRun verifies a whole run, and passes its rows to visit in the order of fingerprints. visit
+// may be nil. The rows that it got before an error are intact.
 func ReadRun(run *prefix.Run, visit func(Row) error) error {
 	f, err := openRun(run, nil)
 	if err != nil {
@@ -67,9 +67,9 @@ func verifyTags(f *runFile) error {
 	return nil
 }
 
-// WriteRun writes rows, which may be in any order, as a run of the offsets from first to below next. Of
-// equal fingerprints it keeps the newest. It returns nil for no rows. The caller publishes and releases
-// the run.
+// WriteRun writes rows, which may be in any order, as a run of the offsets from first to below
+// next. Of equal fingerprints it keeps the newest. It returns nil for no rows. The caller publishes
+// and releases the run.
 func WriteRun(keys *prefix.Keys, first, next batch.Offset, rows []Row) (*prefix.Run, error) {
 	for i := range rows {
 		if offset := rows[i].Offset; offset < first || offset >= next {
@@ -106,8 +106,8 @@ func FilterRun(keys *prefix.Keys, run *prefix.Run, first, next batch.Offset) (*p
 	return w.finish()
 }
 
-// Cut atomically removes all rows at or above end, and lowers the end of the runs to it. It reads only a
-// run that has offsets on both sides.
+// Cut atomically removes all rows at or above end, and lowers the end of the runs to it. It reads
+// only a run that has offsets on both sides.
 func Cut(keys *prefix.Keys, end batch.Offset) error {
 	runs, keysEnd := keys.Hold()
 	for _, r := range runs {

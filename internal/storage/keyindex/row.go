@@ -56,8 +56,8 @@ func (f *Fingerprint) bucket(n int) int {
 	return int(b)
 }
 
-// sortRows returns the rows of all parts that are at or above floor in the order of fingerprints. Of
-// rows with the same fingerprint it keeps the newest.
+// sortRows returns the rows of all parts that are at or above floor in the order of fingerprints.
+// Of rows with the same fingerprint it keeps the newest.
 func sortRows(floor batch.Offset, parts ...[]Row) []Row {
 	total := 0
 	for _, rows := range parts {

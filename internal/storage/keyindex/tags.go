@@ -106,7 +106,8 @@ type candidate struct{ key, row int32 }
 
 // match appends the candidates for fps.
 func (t *tags) match(dst []candidate, l *layout, fps []Fingerprint) []candidate {
-	// Each key costs two cache misses. In separate passes without branches, those of many keys overlap.
+	// Each key costs two cache misses. In separate passes without branches, those of many keys
+	// overlap.
 	var entries [64]uint64
 	for base := 0; base < len(fps); base += len(entries) {
 		chunk := fps[base:min(base+len(entries), len(fps))]
@@ -138,8 +139,8 @@ func (t *tags) match(dst []candidate, l *layout, fps []Fingerprint) []candidate 
 	return dst
 }
 
-// matchOnDisk is like tags.match for the fingerprints that order names. In ascending order, neighbors
-// share the blocks that they read.
+// matchOnDisk is like tags.match for the fingerprints that order names. In ascending order,
+// neighbors share the blocks that they read.
 func matchOnDisk(dst []candidate, f *runFile, fps []Fingerprint, order []int32) ([]candidate, error) {
 	directory, highs, lows := window{file: f}, window{file: f}, window{file: f}
 	for _, key := range order {

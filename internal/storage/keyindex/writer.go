@@ -8,7 +8,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 )
 
-// writer writes a run. The tags follow the rows in the file, so it collects them in memory or in a spill.
+// writer writes a run. The tags follow the rows in the file, so it collects them in memory or in a
+// spill.
 type writer struct {
 	layout layout // with the limit of rows, until finish
 	out    *prefix.RunWriter
@@ -150,8 +151,8 @@ func (w *writer) addAll(sorted []Row) error {
 	return nil
 }
 
-// spill is a temporary file for the tags of a large run, which follow its rows. In memory they would
-// double the tags of the merged runs.
+// spill is a temporary file for the tags of a large run, which follow its rows. In memory they
+// would double the tags of the merged runs.
 type spill struct {
 	out  *prefix.RunWriter
 	file *prefix.Run // nil until replay
@@ -177,8 +178,8 @@ func (s *spill) flush() error {
 	return err
 }
 
-// replay passes the high bytes and then the low bytes of all tags to write. After an error they may have
-// been wrong.
+// replay passes the high bytes and then the low bytes of all tags to write. After an error they may
+// have been wrong.
 func (s *spill) replay(l *layout, write func([]byte) error) (err error) {
 	if err := s.flush(); err != nil {
 		return err

@@ -8,10 +8,10 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// Cut durably removes the batches whose last offset is at least end, and lowers the start, the clean
-// point and the floor to at most end. The last batch that is left is extended to the new clean point,
-// and without one the start moves there; see Pass.extend. Cut does nothing if no field is above end.
-// Repeat it after an error or a crash.
+// Cut durably removes the batches whose last offset is at least end, and lowers the start, the
+// clean point and the tombstone floor to at most end. The last batch that is left is extended to
+// the new clean point, and without one the start moves there; see Pass.extend. Cut does nothing if
+// no field is above end. Repeat it after an error or a crash.
 func (s *Store) Cut(end batch.Offset) error {
 	if err := s.cut(end); err != nil {
 		return fmt.Errorf("cut compacted prefix at offset %d: %w", end, err)
@@ -19,8 +19,8 @@ func (s *Store) Cut(end batch.Offset) error {
 	return nil
 }
 
-// CheckCut writes and removes the files that Cut would write, so that a caller finds corruption or a
-// full disk before it commits to the cut.
+// CheckCut writes and removes the files that Cut would write, so that a caller finds corruption or
+// a full disk before it commits to the cut.
 func (s *Store) CheckCut(end batch.Offset) error {
 	p := s.BeginPass()
 	defer p.Close()
@@ -77,9 +77,9 @@ func (p *Pass) prepareCut(end batch.Offset) (Manifest, error) {
 	return p.extend(m.trimmed(m.Start))
 }
 
-// extend returns m with a last batch that ends at the clean point, or with the start there if it has
-// no batch. A consumer advances only by batches, so it would otherwise wait before the end of the log
-// until a new record arrives.
+// extend returns m with a last batch that ends at the clean point, or with the start there if it
+// has no batch. A consumer advances only by batches, so it would otherwise wait before the end of
+// the log until a new record arrives.
 func (p *Pass) extend(m Manifest) (Manifest, error) {
 	n := len(m.Files) - 1
 	if n < 0 {

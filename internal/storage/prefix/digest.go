@@ -9,10 +9,10 @@ import (
 )
 
 // Digest returns the SHA-256 of the records at or above offset from, in the batches that end below
-// limit. It covers each record's offset, timestamp, key, value and headers, and its batch's term and
-// producer. It does not depend on files, blocks or compression, so replicas that have cleaned to the
-// same target, floor and log start have the same digest. It decompresses one batch at a time, to at
-// most 128 MiB; a batch that does not parse counts with its bytes.
+// limit. It covers each record's offset, timestamp, key, value and headers, and its batch's term
+// and producer. It does not depend on files, blocks or compression, so replicas that have cleaned
+// to the same target, tombstone floor and log start have the same digest. It decompresses one batch
+// at a time, to at most 128 MiB; a batch that does not parse counts with its bytes.
 func (s *Store) Digest(from, limit batch.Offset) ([sha256.Size]byte, error) {
 	from = max(from, s.Manifest().Start)
 	d, decompressor := digester{hash: sha256.New()}, record.NewDecompressor(record.WindowMax)

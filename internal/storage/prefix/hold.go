@@ -84,8 +84,8 @@ func (s *Store) lockAndRelease(files *[]File) {
 	*files = nil
 }
 
-// Pin keeps the files of one manifest on disk, for a transfer or a backup. It is safe for concurrent
-// use.
+// Pin keeps the files of one manifest on disk, for a transfer or a backup. It is safe for
+// concurrent use.
 type Pin struct {
 	store    *Store
 	manifest Manifest
@@ -107,8 +107,8 @@ func (s *Store) PinPart(part func(Manifest) Manifest) *Pin {
 	return &Pin{store: s, manifest: m, held: files}
 }
 
-// Outdated reports whether a pinned file has left the store's manifest, and so takes extra space. It
-// does not wait for the disk.
+// Outdated reports whether a pinned file has left the store's manifest, and so takes extra space.
+// It does not wait for the disk.
 func (p *Pin) Outdated() bool {
 	current := p.store.Manifest()
 	unlisted := func(f File) bool { return !current.lists(f) }
@@ -119,9 +119,9 @@ func (p *Pin) Outdated() bool {
 // Manifest returns the pinned manifest.
 func (p *Pin) Manifest() Manifest { return p.manifest }
 
-// ReadAt fills b with the raw bytes of a pinned file from a position on. It does not verify them: the
-// recipient checks the SHA-256, and after a mismatch the sender should call Store.VerifyFile. It
-// fails with fs.ErrClosed once Release has begun, which may have removed the file.
+// ReadAt fills b with the raw bytes of a pinned file from a position on. It does not verify them:
+// the recipient checks the SHA-256, and after a mismatch the sender should call Store.VerifyFile.
+// It fails with fs.ErrClosed once Release has begun, which may have removed the file.
 func (p *Pin) ReadAt(f File, b []byte, position int64) error {
 	s := p.store
 	if !p.manifest.lists(f) || position < 0 || int64(len(b)) > f.Bytes-position {
@@ -139,8 +139,8 @@ func (p *Pin) ReadAt(f File, b []byte, position int64) error {
 	return err
 }
 
-// Release ends the pin, and removes the files that only it has kept. It may wait for the disk, and may
-// be called again.
+// Release ends the pin, and removes the files that only it has kept. It may wait for the disk, and
+// may be called again.
 func (p *Pin) Release() {
 	p.released.Store(true)
 	p.store.lockAndRelease(&p.held)
@@ -159,8 +159,8 @@ func (m Manifest) lists(f File) bool {
 // on a file system that discards blocks, and the syncs of produce requests wait behind it.
 const shrinkStepBytes = 2 << 20
 
-// releaseGradually ends the caller's hold on a replaced file. If that is the last one, it shrinks the
-// file in steps before it removes it, and calls pause between them. After an error of pause it
+// releaseGradually ends the caller's hold on a replaced file. If that is the last one, it shrinks
+// the file in steps before it removes it, and calls pause between them. After an error of pause it
 // removes the rest at once.
 func (s *Store) releaseGradually(f File, pause func() error) (err error) {
 	path, ok := s.releaseToTemporary(f)
@@ -180,8 +180,9 @@ func (s *Store) releaseGradually(f File, pause func() error) (err error) {
 	return err
 }
 
-// releaseToTemporary is like release, but gives the file a temporary name instead of removing it, so
-// that no part of a file exists under the name of the whole. ok is false if nothing is left to remove.
+// releaseToTemporary is like release, but gives the file a temporary name instead of removing it,
+// so that no part of a file exists under the name of the whole. ok is false if nothing is left to
+// remove.
 func (s *Store) releaseToTemporary(f File) (path string, ok bool) {
 	s.changeMu.Lock()
 	defer s.changeMu.Unlock()

@@ -99,15 +99,16 @@ func (c KeyChange) apply(m Manifest) (Manifest, error) {
 	return m, m.validate()
 }
 
-// Run is a hold on a key run: the file stays on disk, even if it leaves the manifest. It is safe for
-// concurrent use.
+// Run is a hold on a key run: the file stays on disk, even if it leaves the manifest. It is safe
+// for concurrent use.
 type Run struct {
 	File
 	store    *Store
 	released atomic.Bool
 }
 
-// Hold returns another hold on the run, which must not be released yet. It does not wait for the disk.
+// Hold returns another hold on the run, which must not be released yet. It does not wait for the
+// disk.
 func (r *Run) Hold() *Run {
 	s := r.store
 	s.mu.Lock()
@@ -117,12 +118,12 @@ func (r *Run) Hold() *Run {
 	return &Run{File: r.File, store: s}
 }
 
-// Release ends the hold, and may be called again. If nothing else holds or lists the run, it removes
-// the file; only then does it wait for the disk.
+// Release ends the hold, and may be called again. If nothing else holds or lists the run, it
+// removes the file; only then does it wait for the disk.
 func (r *Run) Release() { _ = r.ReleaseGradually(func() error { return nil }) } // only pause can fail
 
-// ReleaseGradually is Release, and calls pause between the steps in which a large file is freed. pause
-// may sleep. After its error, which is returned, the rest of the file is removed at once.
+// ReleaseGradually is Release, and calls pause between the steps in which a large file is freed.
+// pause may sleep. After its error, which is returned, the rest of the file is removed at once.
 func (r *Run) ReleaseGradually(pause func() error) error {
 	s := r.store
 	switch {
@@ -141,7 +142,8 @@ func (r *Run) Corruptf(position int64, format string, args ...any) error {
 	return r.failure(corruptf(r.store.cfg.path(r.Name()), position, format, args...))
 }
 
-// failure records the error of a read. Without the hold the file may be gone, which is no corruption.
+// failure records the error of a read. Without the hold the file may be gone, which is no
+// corruption.
 func (r *Run) failure(err error) error {
 	if r.released.Load() || r.store.closed.Load() {
 		return fs.ErrClosed
@@ -167,8 +169,8 @@ func (r *Run) Open() (*RunReader, error) {
 }
 
 // ReadAt fills p from a position on, unverified. A missing, short or unreadable file is a
-// *seglog.CorruptionError, which Store.Corruption then reports. Once the Run is released or the store
-// closed, a failure is fs.ErrClosed.
+// *seglog.CorruptionError, which Store.Corruption then reports. Once the Run is released or the
+// store closed, a failure is fs.ErrClosed.
 func (r *RunReader) ReadAt(p []byte, position int64) error {
 	if err := r.file.readAt(p, position); err != nil {
 		return r.run.failure(err)
@@ -189,8 +191,8 @@ type Gate interface {
 
 var errGateClosed = fmt.Errorf("the remaining space is kept for votes, metadata and deletion: %w", vfs.ErrNoSpace)
 
-// RunWriter writes one key run, whose bytes are opaque to this package. After an error it has removed
-// the file, and all calls fail. It is not safe for concurrent use.
+// RunWriter writes one key run, whose bytes are opaque to this package. After an error it has
+// removed the file, and all calls fail. It is not safe for concurrent use.
 type RunWriter struct {
 	store *Store
 	gate  Gate    // may be nil
@@ -199,12 +201,12 @@ type RunWriter struct {
 }
 
 // NewWriter starts a run that may take the last free space: a snapshot may wait for it, and the
-// deletion of segments for that snapshot. It does not touch the disk. The caller must call Finish or
-// Abort.
+// deletion of segments for that snapshot. It does not touch the disk. The caller must call Finish
+// or Abort.
 func (k *Keys) NewWriter() *RunWriter { return &RunWriter{store: k.store} }
 
-// NewMergeWriter is NewWriter for a run that nothing waits for. A write that Config.Gate refuses fails
-// as on a full disk.
+// NewMergeWriter is NewWriter for a run that nothing waits for. A write that Config.Gate refuses
+// fails as on a full disk.
 func (k *Keys) NewMergeWriter() *RunWriter { return &RunWriter{store: k.store, gate: k.store.cfg.Gate} }
 
 // Write implements io.Writer. It does not buffer.

@@ -40,8 +40,8 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 // Generation numbers the manifests of one replica in the order of their writing. 0 means none.
 type Generation uint64
 
-// Manifest describes a prefix and the key runs. The zero value is that of a partition that was never
-// compacted and never had idempotency keys.
+// Manifest describes a prefix and the key runs. The zero value is that of a partition that was
+// never compacted and never had idempotency keys.
 type Manifest struct {
 	Generation Generation
 	// Start is the log start offset. The first file may hold batches below it, which are hidden.
@@ -107,8 +107,8 @@ func (f File) valid() bool {
 		f.MaxTimestamp >= -1 && (f.OldestTombstone == -1 || f.First <= f.OldestTombstone && f.OldestTombstone < f.Next)
 }
 
-// Compacted reports whether the manifest describes a prefix. One that has only key runs says nothing
-// about the offsets at which records start.
+// Compacted reports whether the manifest describes a prefix. One that has only key runs says
+// nothing about the offsets at which records start.
 func (m Manifest) Compacted() bool { return m.CleanPoint > 0 }
 
 // Bytes returns the total size of the prefix files, without the key runs.

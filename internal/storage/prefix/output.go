@@ -80,7 +80,8 @@ func (o *output) write(parts ...[]byte) error {
 	return o.sync()
 }
 
-// sync makes the content durable. A full disk is no failed fsync, because a retry writes a new file.
+// sync makes the content durable. A full disk is no failed fsync, because a retry writes a new
+// file.
 func (o *output) sync() error {
 	err := o.file.SyncData()
 	if err != nil && !vfs.IsDiskFull(err) {

@@ -10,8 +10,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Every read covers the batches in an offset range [from, limit): it starts at the first batch whose
-// last offset is at least from, and stops before the first whose last offset is at least limit.
+// Every read covers the batches in an offset range [from, limit): it starts at the first batch
+// whose last offset is at least from, and stops before the first whose last offset is at least
+// limit.
 
 // errStop ends a walk without an error.
 var errStop = errors.New("stop")
@@ -32,8 +33,8 @@ type Extent struct {
 // Read appends to dst the whole batches in the offset range [from, limit) that fit into maxBytes.
 // With minOne, it appends the first batch even if that is larger. Gaps are skipped, so the result
 // may be empty. It returns seglog.ErrOutOfRange if from is below the manifest's start, and dst
-// unchanged with any error. Corruption after the first batch only ends the result, and fails the next
-// read. Beyond dst it uses memory for one index and 64 KiB.
+// unchanged with any error. Corruption after the first batch only ends the result, and fails the
+// next read. Beyond dst it uses memory for one index and 64 KiB.
 func (s *Store) Read(dst []byte, from, limit batch.Offset, maxBytes int, minOne bool) ([]byte, Extent, error) {
 	c := collector{from: from, limit: limit, maxBytes: maxBytes, minOne: minOne, copies: true}
 	if err := s.collect(&c, dst); err != nil {
@@ -197,9 +198,10 @@ func (r *reader) eachTime(b block, from, limit batch.Offset, yield func(batch.Of
 }
 
 // EachBatch calls yield with each batch in the offset range [from, limit), in order, and returns
-// yield's first error unchanged. The data is valid only during the call. Batches below the manifest's
-// start are skipped. The prefix may change meanwhile, also through yield: each batch then comes from
-// a manifest that was current during the call. It uses memory for one index and one block or batch.
+// yield's first error unchanged. The data is valid only during the call. Batches below the
+// manifest's start are skipped. The prefix may change meanwhile, also through yield: each batch
+// then comes from a manifest that was current during the call. It uses memory for one index and one
+// block or batch.
 func (s *Store) EachBatch(from, limit batch.Offset, yield func(h batch.Header, data []byte) error) error {
 	var stopped error
 	last := batch.Offset(-1) // base offset of the last batch yielded
@@ -256,13 +258,13 @@ func (s *Store) withManifest(do func(*Manifest) error) error {
 	return fs.ErrClosed
 }
 
-// sameList reports whether two manifests share their list of files. Equal lists prove less: a file is
-// named after its content, so it may have been removed and written again in between.
+// sameList reports whether two manifests share their list of files. Equal lists prove less: a file
+// is named after its content, so it may have been removed and written again in between.
 func sameList(a, b []File) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
-// walk calls visit with each block that may have batches in the offset range [from, limit), until it
-// returns an error or errStop. It skips the files for which wanted returns false. A block of a single
-// batch is visited only if that batch is in the range.
+// walk calls visit with each block that may have batches in the offset range [from, limit), until
+// it returns an error or errStop. It skips the files for which wanted returns false. A block of a
+// single batch is visited only if that batch is in the range.
 func (s *Store) walk(m *Manifest, from, limit batch.Offset, wanted func(File) bool, visit func(*reader, block) error) error {
 	for _, f := range m.filesFrom(from) {
 		if max(from, f.First) >= limit {

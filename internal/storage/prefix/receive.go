@@ -11,9 +11,9 @@ import (
 // file is corrupt, and this replica is not.
 var ErrMismatch = errors.New("received prefix file does not match its size and SHA-256")
 
-// Receiver replaces a prefix with that of another replica or a backup. The caller writes the missing
-// files, calls Stage, makes its install intent durable, and calls Promote. After a crash with that
-// intent it calls PromoteReceived. A Receiver is safe for concurrent use.
+// Receiver replaces a prefix with that of another replica or a backup. The caller writes the
+// missing files, calls Stage, makes its install intent durable, and calls Promote. After a crash
+// with that intent it calls PromoteReceived. A Receiver is safe for concurrent use.
 type Receiver struct {
 	store    *Store
 	manifest Manifest
@@ -25,11 +25,13 @@ type Receiver struct {
 	closed     bool
 }
 
-// Receive starts to receive the prefix m, whose generation is replaced by the store's next one. For a
-// snapshot without a prefix m is the zero Manifest, and the receiver removes any prefix that is here.
+// Receive starts to receive the prefix m, whose generation is replaced by the store's next one. For
+// a snapshot without a prefix m is the zero Manifest, and the receiver removes any prefix that is
+// here.
 //
 // Files that are already here are reused. To keep those of an interrupted transfer, close its
-// receiver after starting the new one. Receive does not wait for the disk. The caller must call Close.
+// receiver after starting the new one. Receive does not wait for the disk. The caller must call
+// Close.
 func (s *Store) Receive(m Manifest) (*Receiver, error) {
 	if err := m.validate(); err != nil {
 		return nil, fmt.Errorf("receive compacted prefix: %w", err)
@@ -130,8 +132,8 @@ func (in *Incoming) fail(err error) error {
 	return fmt.Errorf("receive %s: %w", in.file.Name(), err)
 }
 
-// Stage durably writes the manifest under a name that Open ignores. No file may be missing. It writes
-// nothing if neither side has a manifest, and may be repeated.
+// Stage durably writes the manifest under a name that Open ignores. No file may be missing. It
+// writes nothing if neither side has a manifest, and may be repeated.
 //
 // From then on Trim, Cut and Publish fail with ErrSuperseded until a receiver is promoted, and the
 // files stay even after Close, because the caller's intent may be durable.
@@ -168,7 +170,8 @@ func (r *Receiver) stage() error {
 }
 
 // Promote durably makes the staged manifest the current one, and removes the files that it does not
-// list. It may be repeated. It fails with ErrSuperseded unless r was the last receiver to be staged.
+// list. It may be repeated. It fails with ErrSuperseded unless r was the last receiver to be
+// staged.
 func (r *Receiver) Promote() error {
 	s, m := r.store, r.manifest
 	err := s.change(func() error {
@@ -212,8 +215,8 @@ func (s *Store) promote(generation Generation) error {
 	return s.record(generation)
 }
 
-// Close removes the received files, unless they were staged or another receiver has them. It may wait
-// for the disk, and may be called again.
+// Close removes the received files, unless they were staged or another receiver has them. It may
+// wait for the disk, and may be called again.
 func (r *Receiver) Close() {
 	r.store.changeMu.Lock()
 	defer r.store.changeMu.Unlock()

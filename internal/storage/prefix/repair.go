@@ -21,9 +21,10 @@ const (
 
 // Repair durably replaces the manifest with one that lists only intact batches, so that the gaps of
 // Inspect look like those of compaction. It raises the start and the clean point to at least the
-// given offsets, and extends the last batch as Store.Cut does. Each corrupt file is first copied to a
-// quarantine file. The same manifest has the key runs of rekey, or the intact ones if that is nil. The
-// Salvage must not be used afterward. After an error or a crash all is either repaired or as it was.
+// given offsets, and extends the last batch as Store.Cut does. Each corrupt file is first copied to
+// a quarantine file. The same manifest has the key runs of rekey, or the intact ones if that is
+// nil. The Salvage must not be used afterward. After an error or a crash all is either repaired or
+// as it was.
 func (s *Salvage) Repair(start, cleanPoint batch.Offset, rekey Rekey) error {
 	if err := s.repair(start, cleanPoint, rekey); err != nil {
 		return fmt.Errorf("repair compacted prefix: %w", err)
@@ -79,8 +80,8 @@ func commitRepair(pass *Pass, m Manifest) error {
 	})
 }
 
-// repairFile returns the file itself if it is intact, and otherwise a copy of its intact batches, if
-// there are any.
+// repairFile returns the file itself if it is intact, and otherwise a copy of its intact batches,
+// if there are any.
 func (s *Salvage) repairFile(pass *Pass, v survey) ([]File, error) {
 	if len(v.findings) == 0 && v.from <= v.file.First {
 		return []File{v.file}, nil
@@ -150,8 +151,8 @@ func (s *Store) quarantine(name string) (err error) {
 // IsRunName reports whether a name or path is that of a key run.
 func IsRunName(name string) bool { return strings.HasSuffix(name, runSuffix) }
 
-// Rekey returns the key runs and the KeysEnd of a repaired manifest, given the intact runs. It writes
-// new runs through keys, and must neither publish nor release any.
+// Rekey returns the key runs and the KeysEnd of a repaired manifest, given the intact runs. It
+// writes new runs through keys, and must neither publish nor release any.
 type Rekey func(keys *Keys, intact []*Run) ([]File, batch.Offset, error)
 
 // verifyRuns returns the corruption of each key run that has any. It reads them once.

@@ -29,8 +29,8 @@ type Salvage struct {
 	badRuns map[File]*seglog.CorruptionError
 }
 
-// OpenSalvage reads the manifest. If that is corrupt, missing or stale, it reads all prefix files and
-// derives one from them. Corruption is no error here; see Inspect.
+// OpenSalvage reads the manifest. If that is corrupt, missing or stale, it reads all prefix files
+// and derives one from them. Corruption is no error here; see Inspect.
 func OpenSalvage(cfg Config) (*Salvage, error) {
 	s := &Salvage{cfg: cfg}
 	names, err := cfg.FS.List(cfg.Dir)
@@ -51,8 +51,9 @@ func OpenSalvage(cfg Config) (*Salvage, error) {
 	return s, nil
 }
 
-// discover surveys the files in the directory and sets the clean point to their end. Files overlap if
-// a change was interrupted. Each then has all survivors of its range, so any one of them will do.
+// discover surveys the files in the directory and sets the clean point to their end. Files overlap
+// if a change was interrupted. Each then has all survivors of its range, so any one of them will
+// do.
 func (s *Salvage) discover(names []string) error {
 	var found []survey
 	for _, name := range names {

@@ -100,8 +100,8 @@ func (v *survey) checkBlocks(r *reader, intact bool) error {
 	return nil
 }
 
-// scanBlocks finds the intact blocks before position end by their headers. It steps over a bad block
-// only if an intact one follows at once: a search could take a record's content for a block.
+// scanBlocks finds the intact blocks before position end by their headers. It steps over a bad
+// block only if an intact one follows at once: a search could take a record's content for a block.
 func (v *survey) scanBlocks(r *reader, end int64) error {
 	next, skipped := v.file.First, false
 	position := int64(fileHeaderSize)
@@ -128,8 +128,8 @@ func (v *survey) scanBlocks(r *reader, end int64) error {
 	return nil
 }
 
-// scanBlock reads the block at a position without the index. If only its batches are bad, the result
-// has the position and the size.
+// scanBlock reads the block at a position without the index. If only its batches are bad, the
+// result has the position and the size.
 func (r *reader) scanBlock(position, end int64) (block, error) {
 	var header [blockHeaderSize]byte
 	if err := r.readAt(header[:], position); err != nil {
@@ -151,8 +151,8 @@ func (r *reader) scanBlock(position, end int64) (block, error) {
 	return found, nil
 }
 
-// surveyUnlisted reads all of a file whose manifest is lost. The SHA-256 in its name proves an intact
-// one. The result has no blocks if the file belongs to another partition.
+// surveyUnlisted reads all of a file whose manifest is lost. The SHA-256 in its name proves an
+// intact one. The result has no blocks if the file belongs to another partition.
 func (c *Config) surveyUnlisted(name string) (survey, error) {
 	v := survey{name: name, done: true}
 	r, err := openReader(c.FS, c.path(name))

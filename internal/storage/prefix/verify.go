@@ -113,9 +113,9 @@ func (r *reader) locateCorruption(f File) error {
 	return corruptf(r.path, 0, "SHA-256 mismatch outside the batches")
 }
 
-// Corruption returns the latest corruption that any read has found in a file of the current manifest,
-// or nil. It ends when that file leaves the manifest, is received again or passes VerifyFile. It does
-// not wait for the disk.
+// Corruption returns the latest corruption that any read has found in a file of the current
+// manifest, or nil. It ends when that file leaves the manifest, is received again or passes
+// VerifyFile. It does not wait for the disk.
 func (s *Store) Corruption() *seglog.CorruptionError {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -151,9 +151,9 @@ func (s *Store) forgetCorruption(f File) {
 	}
 }
 
-// ScrubManifest reads the manifest from the disk. If it is corrupt, missing or outdated, ScrubManifest
-// returns that as found and writes it again from memory. It does nothing without a manifest, or during
-// an install.
+// ScrubManifest reads the manifest from the disk. If it is corrupt, missing or outdated,
+// ScrubManifest returns that as found and writes it again from memory. It does nothing without a
+// manifest, or during an install.
 func (s *Store) ScrubManifest() (found, err error) {
 	err = s.change(func() error {
 		current := s.Manifest()

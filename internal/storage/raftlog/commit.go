@@ -21,9 +21,9 @@ func (l *Log) LastMembershipEntry() seglog.Index {
 	return l.membershipEntries[len(l.membershipEntries)-1]
 }
 
-// initialCommit returns the commit index that Raft starts with. A leader proposes a membership entry
-// only after it has applied the previous one, so all but the last are committed, even if a crash
-// came before their record.
+// initialCommit returns the commit index that Raft starts with. A leader proposes a membership
+// entry only after it has applied the previous one, so all but the last are committed, even if a
+// crash came before their record.
 func (l *Log) initialCommit(recorded seglog.Index) seglog.Index {
 	commit := max(l.snap.Index, recorded)
 	if n := len(l.membershipEntries); n > 1 {
@@ -35,14 +35,14 @@ func (l *Log) initialCommit(recorded seglog.Index) seglog.Index {
 // CommitAtOpen returns the commit index that Raft starts with.
 func (l *Log) CommitAtOpen() seglog.Index { return seglog.Index(l.hard.GetCommit()) }
 
-// commitRecorder tracks the membership entries whose commit a Writer has yet to record.
-type commitRecorder struct {
+// commitTracker tracks the membership entries whose commit a Writer has yet to record.
+type commitTracker struct {
 	unrecorded []seglog.Index // ascending
 	commit     seglog.Index   // the newest in any storage message
 }
 
-func newCommitRecorder(l *Log) commitRecorder {
-	r := commitRecorder{commit: l.CommitAtOpen()}
+func newCommitTracker(l *Log) commitTracker {
+	r := commitTracker{commit: l.CommitAtOpen()}
 	if len(l.membershipEntries) > 0 {
 		recorded, _ := l.cfg.State.Group(l.group)
 		r.unrecorded = slices.DeleteFunc(slices.Clone(l.membershipEntries), func(i seglog.Index) bool { return i <= recorded.Commit })
@@ -51,7 +51,7 @@ func newCommitRecorder(l *Log) commitRecorder {
 }
 
 // observe must be called with each storage message, in order.
-func (r *commitRecorder) observe(m *pb.Message) {
+func (r *commitTracker) observe(m *pb.Message) {
 	r.commit = max(r.commit, seglog.Index(m.GetCommit()))
 	if m.GetSnapshot() != nil {
 		r.unrecorded = nil
@@ -68,7 +68,7 @@ func (r *commitRecorder) observe(m *pb.Message) {
 }
 
 // due returns how many of the unrecorded entries are committed.
-func (r *commitRecorder) due() int {
+func (r *commitTracker) due() int {
 	committed, _ := slices.BinarySearch(r.unrecorded, r.commit+1)
 	return committed
 }

@@ -24,8 +24,9 @@ import (
 // replaced. A directory that holds entries was used and has lost its record: it is left unchanged,
 // and the error is a *seglog.CorruptionError.
 //
-// After vfs.ErrDiskFull the call may be retried, unless statefile.File.Group already knows the group. In
-// that case the next write to the state file completes the creation, and the group can be opened.
+// After vfs.ErrDiskFull the call may be retried, unless statefile.File.Group already knows the
+// group. In that case the next write to the state file completes the creation, and the group can be
+// opened.
 func CreateGroup(cfg Config, snap snapshot.Snapshot) error {
 	if err := createGroup(cfg, snap); err != nil {
 		return fmt.Errorf("create group %d: %w", cfg.Identity.Group, vfs.WrapDiskFull(err))
@@ -90,8 +91,8 @@ func removeUnused(cfg Config) error {
 	return nil
 }
 
-// checkUnused rejects a segment that holds more than its header, and the files of a compacted prefix,
-// which may hold all of a partition's records.
+// checkUnused rejects a segment that holds more than its header, and the files of a compacted
+// prefix, which may hold all of a partition's records.
 func checkUnused(fsys vfs.FS, path string) error {
 	if prefix.OwnsFile(filepath.Base(path)) {
 		return &seglog.CorruptionError{File: path, Detail: "partition was compacted, but the state file has no record of its replica"}

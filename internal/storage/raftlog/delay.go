@@ -98,8 +98,8 @@ func (w *Writer) restartMeasurement() {
 }
 
 // pauseMeasurement stops the clock of a flush that waits for a WAL frame. That wait grows with the
-// load: the frame needs a flusher, and so does the flush again if the WAL is full by then. The caller
-// must hold flushers.mu.
+// load: the frame needs a flusher, and so does the flush again if the WAL is full by then. The
+// caller must hold flushers.mu.
 func (w *Writer) pauseMeasurement() {
 	w.measured = w.flushers.meter.since(&w.flushingSince)
 	w.flushingSince.Store(0)

@@ -21,7 +21,7 @@ func cleanGroup(t *testing.T, n int) (*groupScript, *memfs.FS) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, n)
 	c.put(t, logStartAt(batch.Offset(c.states[len(c.states)-1].nextOffset)))
-	must(t, c.flush.checkpointer.write())
+	must(t, c.flush.recorder.write())
 	return c, mem
 }
 
@@ -95,7 +95,7 @@ func TestDropAfterKilledAddSnapshotSurvivesCrash(t *testing.T) {
 	c := builtGroup(t, mem, mem, 1)
 	must(t, c.w.flushNow([]*pb.Message{nil}))
 	c.put(t, logStartAt(c.states[len(c.states)-1].nextOffset))
-	must(t, c.flush.checkpointer.write())
+	must(t, c.flush.recorder.write())
 	second := c.firsts()[1]
 	disk := killBefore(mem, errfs.OpSyncDir, 1, func(i errfs.Injector, arm func()) {
 		c.fs = errfs.Wrap(mem, i)

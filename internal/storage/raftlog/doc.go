@@ -1,15 +1,48 @@
-// Package raftlog turns a segment log into the Raft log of a partition or of the metadata group.
+// Package raftlog is the disk of Raft: it stores the log of a partition or of the metadata group,
+// and tells Raft when a write is durable. In this package "group" always means a Raft group.
 //
-// It combines three things on disk: the segments (package seglog); the node's state file, which
-// holds the terms, votes, recovery points and pending intents of all Raft groups; and snapshots,
-// each of which holds the state just before a segment's first entry. Log implements raft.Storage on
-// top of them. Flushers perform Raft's writes and then deliver its responses. In this package
-// "group" always means a Raft group.
+// A Log implements raft.Storage with the group's entries (package seglog), its snapshots (package
+// snapshot), its compacted records (package prefix), and its term and vote, which are in a file
+// that all groups of the node share (package statefile). Each of those packages keeps its own files
+// intact. This package orders the writes between them, so that they agree after any crash.
 //
-//	00000000000000000002.base  initial snapshot: the state after entry 1
-//	00000000000000000002.log   entries 2 to 99
-//	00000000000000000100.base  state after entry 99, written in the background once 99 is applied
-//	00000000000000000100.log   entries from 100
+// # Writing
+//
+// A group's loop must not wait for the disk, so a fixed pool of Flushers writes for all groups.
+// Suppose that Raft asks a follower to store entry 90 and then to acknowledge it:
+//
+//   - The loop calls Log.Staged. That keeps what is needed to apply the entry in memory, in the
+//     ring. The loop then passes Raft's message to Writer.Submit, and goes on.
+//   - A flusher takes all messages that the Writer has by then. It records a new vote, appends the
+//     entries and makes them durable. This is one flush.
+//   - The flusher hands Raft's responses to the Writer's Sink. Only now can the leader learn that
+//     the follower has entry 90.
+//   - Once the entry is committed, the loop applies it from the ring and calls Log.Applied.
+//
+// A large flush syncs its segment. For a thousand groups with one small batch each, that would take
+// a thousand syncs. So a small flush puts a copy of its bytes into the next frame of the node's
+// write-ahead log (WAL), which has one sync for all groups (wal.go). A checkpoint syncs the
+// segments later (wal_checkpoint.go). A busy group even appends to a buffer in memory, which Submit
+// does without a flusher (wal_buffer.go).
+//
+// # Removing
+//
+// After applying the last entry before a new segment, the loop has a snapshot written in the
+// background (Log.AddSnapshot). Retention can then remove the earlier segments (Log.DropBefore).
+//
+// A follower truncates entries that conflict with its leader's, and replaces its whole log when it
+// receives a snapshot (Log.Restored). Such a change takes several file operations, so it is
+// announced by a statefile.Intent, and finished after a crash.
+//
+// # Starting and repairing
+//
+// After statefile.Open, ReplayWAL writes the WAL back to the segments. For each group, OpenGroup
+// then completes a pending intent, finds the newest valid snapshot, verifies the segments after it,
+// and fills the ring with their entries.
+//
+// Patch repairs corruption from other replicas. The files offline_*.go work on a group that is not
+// open: Inspect reports corruption, OpenReadOnly reads around it, and DiscardCorrupt gives up the
+// records that it has destroyed.
 //
 // # Invariants
 //
@@ -19,8 +52,8 @@
 //  2. A group's storage messages are executed in the order in which Raft produced them, for any
 //     number of flushers.
 //  3. A group's recovery point is a lower bound on what is durable: it is written only after the
-//     segment's sync. Before entries are removed, a scheduled recovery point is canceled and the intent
-//     lowers the stored one.
+//     segment's sync. Before entries are removed, a scheduled recovery point is canceled and the
+//     intent lowers the stored one.
 //  4. No payload is read between BeginReady and EndReady. Entries is served from a ring that holds
 //     each batch header and each other entry in full, for all indexes in (applied, last].
 //  5. The last term in the log does not exceed the term in the state file. Otherwise a vote was
@@ -40,11 +73,12 @@
 //  11. The first segment never starts above both the clean point and the log start offset that any
 //     snapshot and the entries after it record. A log start offset that has no entry here is
 //     therefore written into the snapshots before a segment is removed for it (reclaim.go).
-//  12. When the commit index passes a membership entry, that is recorded after the entries and before
-//     any response. At startup, all membership entries but the last count as committed (commit.go).
+//  12. When the commit index passes a membership entry, that is recorded after the entries and
+//     before any response. At startup, all membership entries but the last count as committed
+//     (commit.go).
 //  13. Replay of the WAL is idempotent, and precedes every other use of a group (wal_replay.go).
 //  14. Replay never changes a byte that was written after the record. So before a log changes other
-//     than by an append, and when its Writer closes, its segment is synced and a fence in the state
+//     than by an append, and when its Writer closes, its segment is synced and the state
 //     file voids its WAL records.
 //  15. The start of the WAL passes a record only after its segment is synced and the recovery point
 //     written. Nothing waits for space in the WAL: a flush then syncs its segment.
@@ -53,39 +87,11 @@
 //  17. The compacted prefix (package prefix) belongs to the snapshots. One that is sent carries the
 //     manifest if the prefix reaches it, and an install replaces snapshot, prefix and log under one
 //     intent, after all files have arrived (prefix_download.go). The prefix may end above the log.
-//  18. The key runs belong to the snapshots too. A snapshot is written, loaded, sent and installed only
-//     with a manifest whose runs hold all keys below its KeysNeeded. The runs may end above the
-//     snapshot and, after an install, above the log; but not above that of a leader that serves.
-//  19. A partition gives up records by one procedure (loss.go), and does not open until that has ended.
-//     It then has a snapshot at the start of its log, from which the later ones follow (rewind.go), and
-//     no idempotency key of a lost record.
-//
-// # Data path
-//
-// The replica's loop takes a MsgStorageAppend from Ready and calls Log.Staged, which fills the
-// ring, and Writer.Submit. A flusher writes and syncs, and passes the responses and newly started
-// segments to the writer's Sink, which forwards them to the loop's mailbox. The loop applies
-// committed entries from the ring and calls Log.Applied.
-//
-// A small flush does not sync its segment. Its bytes join the next frame of the node's write-ahead
-// log (WAL), which has one sync for all groups (wal.go). The segments are synced later, by a
-// checkpoint (wal_checkpoint.go). A busy group appends to a buffer in memory, which Submit does
-// without a flusher (wal_buffer.go). A frame waits briefly for the groups that are about to append
-// (wal_gather.go).
-//
-// A follower's entries may conflict with its log: Staged then truncates the ring, and the writer
-// truncates the log first. A snapshot makes the writer reset the log, and the loop continues from
-// it with Log.Restored.
-//
-// After applying the last entry before a new segment, the loop has a snapshot written in the
-// background (Log.AddSnapshot). Segments below the log start offset are also removed in the
-// background (Log.DropBefore).
-//
-// # Startup
-//
-// statefile.Open reads the state file, and ReplayWAL writes the WAL back to the segments. For each group,
-// OpenGroup completes a pending intent, finds the newest valid snapshot, verifies the segments after
-// it, and fills the ring with their entries.
-// Inspect reports corruption, and DiscardCorrupt removes it. Patch repairs it from other replicas,
-// and OpenReadOnly reads around it.
+//  18. The key runs belong to the snapshots too. A snapshot is written, loaded, sent and installed
+//     only with a manifest whose runs hold all keys below its KeysNeeded. The runs may end above
+//     the snapshot and, after an install, above the log; but not above that of a leader that
+//     serves.
+//  19. A partition gives up records by one procedure (offline_loss.go), and does not open until
+//     that has ended. It then has a snapshot at the start of its log, from which the later ones
+//     follow (offline_rewind.go), and no idempotency key of a lost record.
 package raftlog

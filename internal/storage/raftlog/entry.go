@@ -14,10 +14,10 @@ import (
 )
 
 // A command (a clock entry, a metadata command and so on) travels through Raft as an entry whose
-// Data starts with commandMark. No batch starts with that byte, because its base offset is not
+// Data starts with commandTag. No batch starts with that byte, because its base offset is not
 // negative.
 const (
-	commandMark       = 0xff
+	commandTag        = 0xff
 	commandHeaderSize = 4
 	payloadVersion    = 1
 )
@@ -36,14 +36,14 @@ func EncodeCommand(kind seglog.Kind, payload []byte) []byte {
 }
 
 func appendCommand(dst []byte, kind seglog.Kind, version uint16, payload []byte) []byte {
-	dst = append(dst, commandMark, byte(kind))
+	dst = append(dst, commandTag, byte(kind))
 	dst = binary.BigEndian.AppendUint16(dst, version)
 	return append(dst, payload...)
 }
 
 // DecodeCommand decodes the output of EncodeCommand. ok is false for a batch or an empty entry.
 func DecodeCommand(data []byte) (c Command, ok bool) {
-	if len(data) < commandHeaderSize || data[0] != commandMark {
+	if len(data) < commandHeaderSize || data[0] != commandTag {
 		return Command{}, false
 	}
 	return Command{
@@ -127,7 +127,7 @@ func fromLog(index seglog.Index, entry seglog.Entry) *pb.Entry {
 // aliases e.Data.
 func stub(e *pb.Entry) *pb.Entry {
 	data := e.GetData()
-	if e.GetType() != pb.EntryNormal || len(data) <= batch.HeaderSize || data[0] == commandMark {
+	if e.GetType() != pb.EntryNormal || len(data) <= batch.HeaderSize || data[0] == commandTag {
 		return e
 	}
 	return &pb.Entry{Type: e.Type, Index: e.Index, Term: e.Term, Data: data[:batch.HeaderSize:batch.HeaderSize]}

@@ -94,7 +94,7 @@ func FuzzEntry(f *testing.F) {
 	f.Add(uint8(pb.EntryNormal), EncodeCommand(seglog.KindClock, make([]byte, 8)))
 	f.Add(uint8(pb.EntryNormal), EncodeCommand(seglog.KindCommand, []byte("\x00\x01{}")))
 	f.Add(uint8(pb.EntryNormal), EncodeCommand(seglog.KindRaiseWatermarks, nil))
-	f.Add(uint8(pb.EntryNormal), []byte{commandMark, 17, 0})
+	f.Add(uint8(pb.EntryNormal), []byte{commandTag, 17, 0})
 	f.Add(uint8(pb.EntryNormal), make([]byte, batch.HeaderSize+30))
 	f.Add(uint8(pb.EntryConfChange), []byte{8, 1})
 	f.Add(uint8(pb.EntryConfChangeV2), []byte{})

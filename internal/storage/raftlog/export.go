@@ -76,8 +76,8 @@ func (l *Log) ExportSnapshot(first seglog.Index) ([]byte, error) {
 	return snap.AppendTo(nil), nil
 }
 
-// ExportStart returns the first index of the newest segment from which a copy of the log up to entry
-// last has a snapshot and all records from offset from on, or 0 if there is none.
+// ExportStart returns the first index of the newest segment from which a copy of the log up to
+// entry last has a snapshot and all records from offset from on, or 0 if there is none.
 func (l *Log) ExportStart(from batch.Offset, last seglog.Index) seglog.Index {
 	for _, s := range slices.Backward(l.segments.Segments()) {
 		if s.FirstOffset <= from && s.First <= last+1 && l.HasSnapshot(s.First) {

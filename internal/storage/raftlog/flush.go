@@ -18,7 +18,7 @@ import (
 // execute implements job.
 func (w *Writer) execute(f *Flushers) {
 	if _, _, changed := w.newVote(); changed && !f.stepped {
-		w.withdraw()
+		w.skipFrame()
 		f.shareVoteSync(w)
 	} else if joined, err := w.flush(); !joined {
 		f.finishFlush(w, err)
@@ -47,7 +47,7 @@ func (w *Writer) flush() (joined bool, err error) {
 	if w.joinFrame(before, true) {
 		return true, nil
 	}
-	w.withdraw()
+	w.skipFrame()
 	switch {
 	case len(w.entries) > 0:
 		err = w.syncSegment()
@@ -77,7 +77,8 @@ func (w *Writer) syncSegment() error {
 	return err
 }
 
-// respond delivers the responses of a flush that is durable. A flush for a checkpoint has no messages.
+// respond delivers the responses of a flush that is durable. A flush for a checkpoint has no
+// messages.
 func (w *Writer) respond() {
 	if len(w.flushing) > 0 {
 		w.sink.Flushed(w.responses, w.rolled())
@@ -108,17 +109,17 @@ func (w *Writer) rolled() []seglog.Index {
 // On a full disk the older one stays.
 func (w *Writer) advanceRecoveryPoint() error {
 	end := w.log.segments.End()
-	if w.bytesSinceCheckpoint >= checkpointBytes {
+	if w.uncoveredBytes >= recoveryPointBytes {
 		_, err := w.flushers.state.SetRecoveryPoint(w.log.group, end)
 		if err == nil {
-			w.bytesSinceCheckpoint = 0
+			w.uncoveredBytes = 0
 			return nil
 		}
 		if !errors.Is(err, vfs.ErrDiskFull) {
 			return err
 		}
 	}
-	w.flushers.checkpointer.schedule(w.log.group, end)
+	w.flushers.recorder.schedule(w.log.group, end)
 	return nil
 }
 
@@ -153,7 +154,7 @@ func (w *Writer) gather() {
 		next = w.gatherEntries(m.GetEntries(), next)
 		w.responses = append(w.responses, m.GetResponses()...)
 	}
-	w.bytesSinceCheckpoint += w.size
+	w.uncoveredBytes += w.size
 }
 
 // gatherEntries collects the entries of one message. next is the log's next index before them, and
@@ -212,12 +213,12 @@ func (w *Writer) apply(c change) error {
 	if c.snap == nil && c.truncateFrom == 0 {
 		return w.log.segments.Roll()
 	}
-	err := w.fenceWAL()
+	err := w.syncAndVoidWALRecords()
 	if err != nil {
 		return err
 	}
 	// Cancel before the intent: a recovery point written after it would name removed data.
-	w.flushers.checkpointer.cancel(w.log.group)
+	w.flushers.recorder.cancel(w.log.group)
 	if c.snap != nil {
 		err = w.log.install(*c.snap)
 	} else {
@@ -269,8 +270,8 @@ func (l *Log) appendGated(entries []seglog.Entry) error {
 func (l *Log) BatchesParked() bool { return l.batchesParked.Load() }
 
 // newVote returns the newest term and vote in w.flushing, and whether they are yet to be recorded.
-// The commit index needs a record only at membership entries (commit.go): a single voter commits its
-// whole log again, and otherwise the leader resends it.
+// The commit index needs a record only at membership entries (commit.go): a single voter commits
+// its whole log again, and otherwise the leader resends it.
 func (w *Writer) newVote() (term, vote uint64, changed bool) {
 	term, vote = w.term, w.vote
 	for _, m := range w.flushing {
@@ -282,8 +283,8 @@ func (w *Writer) newVote() (term, vote uint64, changed bool) {
 }
 
 // onlyVotes reports whether w's next flush holds a vote or pre-vote and does not change the log.
-// Such a flush skips the queue: if votes take longer than the spread of the election timeouts, every
-// replica campaigns before it hears of the others, and no candidate wins.
+// Such a flush skips the queue: if votes take longer than the spread of the election timeouts,
+// every replica campaigns before it hears of the others, and no candidate wins.
 func (w *Writer) onlyVotes() bool {
 	if len(w.flushing) > 0 || len(w.pending) != 1 || changesLog(w.pending[0]) {
 		return false

@@ -19,8 +19,8 @@ const (
 	// A recovery point is recorded this long after the first flush that it does not cover, or after
 	// this many flushed bytes. That limits how much a restart must treat as possibly torn and
 	// rewrite.
-	checkpointInterval = time.Second
-	checkpointBytes    = 64 << 20
+	recorderInterval   = time.Second
+	recoveryPointBytes = 64 << 20
 	// What only proves earlier writes durable is synced when writes pause, and otherwise this often.
 	// More frequent syncs would show in the latency of the writes.
 	proofSyncInterval = 10 * time.Second
@@ -65,12 +65,12 @@ type Flushers struct {
 	stepped bool // there are no goroutines; immutable
 	done    sync.WaitGroup
 
-	checkpointer checkpointer
-	meter        diskMeter
-	wal          *writeAhead // nil without a WAL
+	recorder recorder
+	meter    diskMeter
+	wal      *writeAhead // nil without a WAL
 }
 
-// job is the work of one flusher at a time: a *Writer, frameJob, keeperJob or idleJob.
+// job is the work of one flusher at a time: a *Writer, frameJob, walLayoutJob or idleJob.
 type job interface{ execute(*Flushers) }
 
 // NewFlushers starts n flushers over the node's state file. With n = 0 it starts no goroutines, and
@@ -79,9 +79,9 @@ func NewFlushers(n int, state *statefile.File, events Events) *Flushers {
 	f := &Flushers{state: state, events: events, stepped: n == 0}
 	f.work.L = &f.mu
 	f.meter.now.Store(1)
-	f.checkpointer.init(state, events.Fatal)
+	f.recorder.init(state, events.Fatal)
 	if !f.stepped {
-		f.checkpointer.done.Go(f.checkpointer.run)
+		f.recorder.done.Go(f.recorder.run)
 	}
 	for range n {
 		f.done.Go(f.run)
@@ -102,17 +102,18 @@ func (f *Flushers) Step() bool {
 	return j != nil
 }
 
-// WriteRecoveryPoints writes and syncs the scheduled recovery points, which a timer does otherwise. It is
-// only for Flushers without goroutines, and for one caller at a time.
+// WriteRecoveryPoints writes and syncs the scheduled recovery points, which a timer does otherwise.
+// It is only for Flushers without goroutines, and for one caller at a time.
 func (f *Flushers) WriteRecoveryPoints() {
 	invariant.Check(f.stepped, "WriteRecoveryPoints called on flushers with goroutines")
-	if err := f.checkpointer.writeAndSync(); err != nil {
+	if err := f.recorder.writeAndSync(); err != nil {
 		f.events.Fatal(err)
 	}
 }
 
 // Close flushes everything submitted, writes the scheduled recovery points, ends the WAL and stops
-// the flushers. Writes that still find the disk full fail through their Sink. No Writer may be used afterward.
+// the flushers. Writes that still find the disk full fail through their Sink. No Writer may be used
+// afterward.
 func (f *Flushers) Close() {
 	f.mu.Lock()
 	f.closed = true
@@ -126,7 +127,7 @@ func (f *Flushers) Close() {
 		f.WriteRecoveryPoints()
 	} else {
 		f.done.Wait()
-		f.checkpointer.stop()
+		f.recorder.stop()
 	}
 	f.closeWAL()
 	f.state.EndRun()
@@ -218,7 +219,7 @@ func (f *Flushers) flushed(w *Writer) {
 // finishFlush sets the writer's next state after a flush and runs the callbacks.
 func (f *Flushers) finishFlush(w *Writer, err error) {
 	if err != nil {
-		w.withdraw()
+		w.skipFrame()
 		w.wal.bypass = true
 		err = fmt.Errorf("flush group %d: %w", w.log.group, cmp.Or(w.leaveWAL(), err))
 	}

@@ -50,8 +50,8 @@ func (w *Writer) resumeFlush() error {
 	return err
 }
 
-// The recovery point never exceeds the durable log, in any interleaving of checkpointer and
-// flushers and across rolls. Before each file operation the checkpointer writes, and the worst
+// The recovery point never exceeds the durable log, in any interleaving of recorder and
+// flushers and across rolls. Before each file operation the recorder writes, and the worst
 // machine crash is simulated: the whole state file survives, but only the durable part of the log.
 // The log must open with all acknowledged entries.
 func TestRecoveryPointNeverExceedsDurableLog(t *testing.T) {
@@ -63,7 +63,7 @@ func TestRecoveryPointNeverExceedsDurableLog(t *testing.T) {
 		if f == nil || !strings.Contains(op.Path, "groups") {
 			return
 		}
-		must(t, f.checkpointer.write())
+		must(t, f.recorder.write())
 		_, err := f.state.SyncAll()
 		must(t, err)
 		disk := mem.CrashClone(0, nil)
@@ -92,7 +92,7 @@ func TestRecoveryPointNeverExceedsDurableLog(t *testing.T) {
 	must(t, err)
 	defer l.Close()
 
-	f = &Flushers{state: state, checkpointer: checkpointer{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+	f = &Flushers{state: state, recorder: recorder{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 	w := f.NewWriter(l, sink{func(responses []*pb.Message) {
 		if n := len(responses); n > 0 {
 			acked = seglog.Index(responses[n-1].GetIndex())
@@ -114,7 +114,7 @@ func TestRecoveryPointNeverExceedsDurableLog(t *testing.T) {
 		}
 		if rng.IntN(3) == 0 {
 			// makes this flush write the recovery point itself
-			w.bytesSinceCheckpoint = checkpointBytes
+			w.uncoveredBytes = recoveryPointBytes
 		}
 		must(t, w.flushNow(messages))
 	}
@@ -124,7 +124,7 @@ func TestRecoveryPointNeverExceedsDurableLog(t *testing.T) {
 	f = nil
 }
 
-// A recovery point is written within checkpointInterval, or at once after checkpointBytes, but not
+// A recovery point is written within recorderInterval, or at once after recoveryPointBytes, but not
 // on every flush.
 func TestRecoveryPointIsWrittenLazily(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -145,14 +145,14 @@ func TestRecoveryPointIsWrittenLazily(t *testing.T) {
 		point(0)
 		w.Submit(storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "x"))))
 		point(0)
-		time.Sleep(checkpointInterval) // virtual time
+		time.Sleep(recorderInterval) // virtual time
 		point(3)
-		w.bytesSinceCheckpoint = checkpointBytes - 1
+		w.uncoveredBytes = recoveryPointBytes - 1
 		w.Submit(storageAppend(0, 0, 4, entry(4, 2, storedBatch(1, 2, "x"))))
 		point(4)
 		w.Submit(storageAppend(0, 0, 5, entry(5, 2, storedBatch(2, 2, "x"))))
 		point(4)
-		time.Sleep(2 * checkpointInterval)
+		time.Sleep(2 * recorderInterval)
 		point(5)
 	})
 }
@@ -443,7 +443,7 @@ func TestFailedRecoveryPointWriteIsFatal(t *testing.T) {
 		w.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
 		w.drain()
 		failing.Store(true)
-		time.Sleep(2 * checkpointInterval) // virtual time
+		time.Sleep(2 * recorderInterval) // virtual time
 		if fatal.Load() != 1 {
 			t.Fatalf("Fatal calls = %d, want 1", fatal.Load())
 		}

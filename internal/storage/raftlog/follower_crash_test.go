@@ -33,8 +33,8 @@ func TestFollowerSurvivesEveryCrash(t *testing.T) {
 					return
 				}
 				if c.writing && removes(op) && c.crashRNG.IntN(2) == 0 {
-					// the checkpointer may run at any moment
-					must(t, c.flush.checkpointer.write())
+					// the recorder may run at any moment
+					must(t, c.flush.recorder.write())
 				}
 				if operations%*groupStride != 0 {
 					return

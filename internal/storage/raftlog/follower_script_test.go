@@ -405,7 +405,7 @@ func (c *followerScript) differs(l *Log, p possible) string {
 	s := p.at(first - 1)
 	for i := first; i <= last; i++ {
 		want := p.at(i)
-		entries, err := l.readEntries(uint64(i), uint64(i)+1, 1)
+		entries, err := l.entriesUpToSize(uint64(i), uint64(i)+1, 1)
 		if err != nil {
 			return err.Error()
 		}
@@ -415,7 +415,7 @@ func (c *followerScript) differs(l *Log, p possible) string {
 		}
 		s = s.after(entries[0])
 	}
-	run, err := l.readEntries(uint64(first), uint64(last)+1, 1<<62)
+	run, err := l.entriesUpToSize(uint64(first), uint64(last)+1, 1<<62)
 	if err != nil || len(run) != int(last+1-first) || s.nextOffset != l.Segments().NextOffset() || !bytes.Equal(s.body, p.at(last).body) {
 		return fmt.Sprintf("%d entries in runs, next offset %d, %v", len(run), l.Segments().NextOffset(), err)
 	}

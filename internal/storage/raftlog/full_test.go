@@ -349,7 +349,7 @@ func TestRollIsReportedAfterFullDisk(t *testing.T) {
 		l, _, err := OpenGroup(cfg)
 		must(t, err)
 		armed = true
-		f := &Flushers{state: state, checkpointer: checkpointer{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+		f := &Flushers{state: state, recorder: recorder{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 		s := &collector{}
 		w := f.NewWriter(l, s)
 		w.flushing = []*pb.Message{

@@ -115,7 +115,7 @@ func (c *groupScript) open(boot [16]byte) error {
 		return errors.Join(err, log.Close(), state.Close())
 	}
 	c.cfg, c.log, c.rolled = cfg, log, nil
-	c.flush = &Flushers{state: state, checkpointer: checkpointer{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+	c.flush = &Flushers{state: state, recorder: recorder{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 	if c.wal {
 		c.flush = NewFlushers(0, state, Events{Fatal: c.Failed, Full: func(error) {
 			c.full++
@@ -142,7 +142,7 @@ func (c *groupScript) close() error {
 		c.w.Close()
 		c.flush.Close()
 	}
-	return errors.Join(c.failed, c.flush.checkpointer.write(), c.log.Close(), c.cfg.State.Close())
+	return errors.Join(c.failed, c.flush.recorder.write(), c.log.Close(), c.cfg.State.Close())
 }
 
 // flushAll flushes messages, of which nil means a roll.
@@ -184,7 +184,7 @@ func (c *groupScript) step(boot [16]byte) error {
 		return c.drop()
 	case 10:
 		c.flush.CheckpointWAL() // the next flush runs it
-		return c.flush.checkpointer.write()
+		return c.flush.recorder.write()
 	case 11:
 		if err := c.close(); err != nil {
 			return err
@@ -333,7 +333,7 @@ func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 	for _, first := range l.MissingSnapshots() {
 		must(t, l.AddSnapshot(c.snap(first-1)))
 	}
-	f := &Flushers{state: state, checkpointer: checkpointer{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+	f := &Flushers{state: state, recorder: recorder{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 	hard, _, err := l.InitialState()
 	must(t, err)
 	term := hard.GetTerm() + 1

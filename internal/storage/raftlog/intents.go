@@ -92,8 +92,8 @@ func receivedPath(dir string, index seglog.Index) string {
 //
 // It first writes b and its manifest under names that startup ignores, leaving the old log intact.
 // Once the intent is durable b is authoritative, and OpenGroup finishes the work after a crash.
-// After vfs.ErrDiskFull, repeat the call before any other write: it reuses the stored b, or writes it
-// again if it is missing or corrupt.
+// After vfs.ErrDiskFull, repeat the call before any other write: it reuses the stored b, or writes
+// it again if it is missing or corrupt.
 func (l *Log) install(b snapshot.Snapshot) error {
 	if err := l.snapshots.lockFiles(); err != nil {
 		// AddSnapshot and DropBefore wait, and then find nothing to change

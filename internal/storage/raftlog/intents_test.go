@@ -195,7 +195,7 @@ func TestTruncationIsFinishedAtOpen(t *testing.T) {
 	for _, kept := range []int{1, 3, 5} {
 		mem := newStateFS(t)
 		c := builtGroup(t, mem, mem, 2)
-		must(t, c.flush.checkpointer.write())
+		must(t, c.flush.recorder.write())
 		from := c.log.snap.Index + seglog.Index(kept) + 8
 		for c.last() < from+3 {
 			must(t, c.write())
@@ -254,7 +254,7 @@ func TestCreateGroupCanBeRetriedAfterFullDisk(t *testing.T) {
 			}
 			l, _, err := OpenGroup(cfg)
 			must(t, err)
-			f := &Flushers{state: state, checkpointer: checkpointer{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+			f := &Flushers{state: state, recorder: recorder{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
 			s := &collector{}
 			must(t, f.NewWriter(l, s).flushNow([]*pb.Message{storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil))}))
 			must(t, l.Close())

@@ -37,8 +37,8 @@ type Config struct {
 	// Alone, for DiscardCorrupt and AppendBatches, means that this replica is known to be the only
 	// member, whatever its snapshots and entries show. Otherwise they must show that it always was.
 	Alone bool
-	// ForceDue, for DiscardCorrupt and RaiseWatermarks, means that ForceSoleVoter follows and raises the
-	// term. An earlier jump would make the caller take the replica for forced.
+	// ForceDue, for DiscardCorrupt and RaiseWatermarks, means that ForceSoleVoter follows and
+	// raises the term. An earlier jump would make the caller take the replica for forced.
 	ForceDue bool
 	// SegmentBytes and SegmentEntries limit a segment; 0 selects the seglog default.
 	SegmentBytes   int64
@@ -91,7 +91,8 @@ type Log struct {
 // ReleaseSnapshotBody.
 func (l *Log) LoadedSnapshot() snapshot.Snapshot { return l.snap }
 
-// ReleaseSnapshotBody frees the Body, Keys and Manifest of LoadedSnapshot, which are nil from then on.
+// ReleaseSnapshotBody frees the Body, Keys and Manifest of LoadedSnapshot, which are nil from then
+// on.
 func (l *Log) ReleaseSnapshotBody() { l.snap.Body, l.snap.Keys, l.snap.Manifest = nil, nil, nil }
 
 // Segments returns the segment log for reading, which is safe concurrently with the appender.
@@ -121,11 +122,12 @@ func (l *Log) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	if l.inReady {
 		return l.stubs(lo, hi, maxSize), nil
 	}
-	return l.readEntries(lo, hi, maxSize)
+	return l.entriesUpToSize(lo, hi, maxSize)
 }
 
-// readEntries reads the longest prefix of [lo, hi) that fits into maxSize, and at least one entry.
-func (l *Log) readEntries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
+// entriesUpToSize reads the longest prefix of [lo, hi) that fits into maxSize, and at least one
+// entry.
+func (l *Log) entriesUpToSize(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	var entries []*pb.Entry
 	for size := uint64(0); lo < hi && (len(entries) == 0 || size < maxSize); {
 		budget := int64(min(maxSize-size, math.MaxInt64))

@@ -315,7 +315,7 @@ func TestFlushSyncsVoteThenEntriesThenResponds(t *testing.T) {
 	if got := o.take(); !slices.Equal(got, []string{"write segment", "sync segment", "respond"}) {
 		t.Errorf("steps for an entry of the same term = %v", got)
 	}
-	w.bytesSinceCheckpoint = checkpointBytes
+	w.uncoveredBytes = recoveryPointBytes
 	w.Submit(storageAppend(2, uint64(logReplica), 4, entry(4, 2, storedBatch(1, 2, "x"))))
 	<-done
 	if got := o.take(); !slices.Equal(got, []string{"write segment", "sync segment", "write state", "respond"}) {

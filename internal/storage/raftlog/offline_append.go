@@ -21,8 +21,8 @@ func AppendBatches(cfg Config, batches [][]byte) error {
 }
 
 // RaiseWatermarks durably marks all producers of a partition that is not open as possibly expired,
-// because the end of its log may be lost. The term jumps as after DiscardCorrupt. Like AppendBatches, it
-// rejects a group with several members.
+// because the end of its log may be lost. The term jumps as after DiscardCorrupt. Like
+// AppendBatches, it rejects a group with several members.
 func RaiseWatermarks(cfg Config) error {
 	if err := appendAlone(cfg, []seglog.Entry{{Kind: seglog.KindRaiseWatermarks, Version: payloadVersion}}); err != nil {
 		return err

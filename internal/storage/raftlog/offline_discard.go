@@ -19,19 +19,19 @@ const badSuffix = ".bad"
 // DiscardCorrupt removes the corruption from the log of a partition with one replica, at the cost
 // of Inspection.Loss. The Raft group must not be open. Removed entries are kept in .cut files and
 // unusable snapshots and corrupt prefix files in .bad files. The log start offset is preserved or
-// raised. Every intact batch of a compacted prefix stays. All that is derived from the log then agrees
-// with what remains, as after Settle.
+// raised. Every intact batch of a compacted prefix stays. All that is derived from the log then
+// agrees with what remains, as after Settle.
 //
 // If the end of the log is removed, or the snapshot at its start is made up, an entry of
 // KindRaiseWatermarks follows what is left, because an unknown producer may have written the lost
-// batches. If any record is lost, the term rises by ForcedTermJump, by which a backup tells the loss from
-// retention.
+// batches. If any record is lost, the term rises by ForcedTermJump, by which a backup tells the
+// loss from retention.
 //
-// confirmed is the Inspection.Loss that the operator has seen. The call changes nothing if it would now
-// lose more, as after a read error that comes and goes.
+// confirmed is the Inspection.Loss that the operator has seen. The call changes nothing if it would
+// now lose more, as after a read error that comes and goes.
 //
-// report, if set, is called when the log is repaired. After a crash or an error up to its end, OpenGroup
-// fails until the call is repeated, and Inspect still shows the whole loss.
+// report, if set, is called when the log is repaired. After a crash or an error up to its end,
+// OpenGroup fails until the call is repeated, and Inspect still shows the whole loss.
 func DiscardCorrupt(cfg Config, rules LossRules, confirmed Loss, report func() error) error {
 	if err := discardCorrupt(cfg, rules, confirmed, report); err != nil {
 		return fmt.Errorf("discard the corrupt part of group %d: %w", cfg.Identity.Group, vfs.WrapDiskFull(err))
@@ -58,9 +58,9 @@ func discardCorrupt(cfg Config, rules LossRules, confirmed Loss, report func() e
 	return Inspect(cfg).Err
 }
 
-// discardHead removes what precedes the kept run, and records the intent to remove what follows it. The
-// log start is made durable, in the snapshots and the intent, before any file that records it is
-// quarantined. empty is the body of a fresh snapshot.
+// discardHead removes what precedes the kept run, and records the intent to remove what follows it.
+// The log start is made durable, in the snapshots and the intent, before any file that records it
+// is quarantined. empty is the body of a fresh snapshot.
 func (i *Inspection) discardHead(cfg Config, empty []byte) error {
 	s := i.plan
 	if err := quarantineSnapshots(cfg, i.unusableSnapshot); err != nil {
@@ -122,8 +122,8 @@ func quarantineSnapshots(cfg Config, which func(seglog.Index) bool) error {
 }
 
 // raiseLogStart rewrites the snapshots of the kept run whose log start is below that run. Otherwise
-// OpenGroup would report missing segments. After a prefix they get the log start as it is, since the
-// entry that set it may be removed.
+// OpenGroup would report missing segments. After a prefix they get the log start as it is, since
+// the entry that set it may be removed.
 func (i *Inspection) raiseLogStart(cfg Config) error {
 	s, start := i.plan, i.startBefore(i.plan.run.FirstOffset)
 	for _, b := range i.Snapshots {
@@ -181,8 +181,8 @@ func executeDiscard(cfg Config, from seglog.Index) error {
 	return cfg.State.FinishDiscard(cfg.Identity.Group, end)
 }
 
-// appendClosingEntries durably restores the membership and the log start, and marks all producers as
-// possibly expired.
+// appendClosingEntries durably restores the membership and the log start, and marks all producers
+// as possibly expired.
 func appendClosingEntries(cfg Config, segments *seglog.Log, logStart batch.Offset) error {
 	term, err := segments.Term(segments.LastIndex())
 	if err != nil {

@@ -157,7 +157,7 @@ func TestDiscardClearsRecoveryPointInRemovedSegment(t *testing.T) {
 		c.states = append(c.states, c.states[len(c.states)-1].after(e))
 		c.log.Staged([]*pb.Entry{e})
 		must(t, c.w.flushNow([]*pb.Message{storageAppend(c.term, uint64(logReplica), uint64(c.last()), e), nil}))
-		must(t, c.flush.checkpointer.write()) // one second later
+		must(t, c.flush.recorder.write()) // one second later
 		for range 3 {
 			c.put(t, []byte(EncodeCommand(17, make([]byte, 8))))
 		}

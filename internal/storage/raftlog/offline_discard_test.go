@@ -312,7 +312,7 @@ func TestDiscardDetectsLostLastSegmentBySnapshot(t *testing.T) {
 	mem := newStateFS(t)
 	c := builtGroup(t, mem, mem, 3)
 	p := &closedGroup{groupScript: c, disk: mem, firsts: c.firsts()}
-	clear(c.flush.checkpointer.pending) // no recovery point was written yet
+	clear(c.flush.recorder.pending) // no recovery point was written yet
 	must(t, c.close())
 	must(t, mem.Remove(p.path(p.firsts[2], ".log")))
 	if result := p.discardAndCheck(t, mem, boot1, "no recovery point"); result != "end" {

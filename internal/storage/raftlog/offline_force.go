@@ -25,8 +25,8 @@ const ForcedTermJump = 1000
 //
 // The new term is 1,000 above both the replica's own and seen, the highest that the caller knows
 // of. A partition's log ends with an entry of KindRaiseWatermarks, because an unknown producer may
-// have written the lost batches. A compacted prefix and key runs that are ahead of the log are cut. Call
-// Settle first, so that a corrupt run cannot stop that.
+// have written the lost batches. A compacted prefix and key runs that are ahead of the log are cut.
+// Call Settle first, so that a corrupt run cannot stop that.
 //
 // It returns the errors of OpenGroup, and writes an intent that release 0.1.0 cannot read. After a
 // crash or an error the group is either unchanged, or OpenGroup finishes the work. Repeating the
@@ -98,8 +98,8 @@ func (l *Log) appendForced(term batch.Term) error {
 }
 
 // soleVoterEntries returns the membership entries of a term that make this replica the only member
-// at the end of its log, or none if it has always been since the newest snapshot. Discarding the end
-// of a log may have removed the entries by which the Raft group shrank to this replica.
+// at the end of its log, or none if it has always been since the newest snapshot. Discarding the
+// end of a log may have removed the entries by which the Raft group shrank to this replica.
 func soleVoterEntries(cfg Config, term batch.Term) ([]seglog.Entry, error) {
 	self := uint64(cfg.Identity.Replica)
 	members, changed, err := replayMembers(cfg)
@@ -150,8 +150,8 @@ func replayMembers(cfg Config) (_ snapshot.Members, changed bool, _ error) {
 	return members, true, snapshot.Write(cfg.FS, cfg.Dir, snap)
 }
 
-// placeholderMembers returns a membership that fits any entries, of which first is the first change. It has
-// one voter that no entry names, since no replica has incarnation 0.
+// placeholderMembers returns a membership that fits any entries, of which first is the first
+// change. It has one voter that no entry names, since no replica has incarnation 0.
 func placeholderMembers(cfg Config, first *pb.ConfChangeV2) snapshot.Members {
 	m := snapshot.Members{Voters: []uint64{uint64(cfg.Identity.Replica) >> 32 << 32}}
 	if first.LeaveJoint() {

@@ -29,8 +29,9 @@ type Inspection struct {
 	LogStart batch.Offset
 	// Err is the error that OpenGroup would return, or nil.
 	Err error
-	// LacksStart reports that no valid snapshot precedes the first records of the log, so that they can
-	// be neither backed up nor replicated. Log.Findings then has that as its only finding.
+	// LacksStart reports that no valid snapshot precedes the first records of the log, so that
+	// they can be neither backed up nor replicated. Log.Findings then has that as its only
+	// finding.
 	LacksStart bool
 	// Salvageable reports that there is corruption or an unfinished loss, and that DiscardCorrupt can
 	// remove it, at the cost of Loss. That includes what an interrupted call has already given up.

@@ -16,9 +16,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// This file keeps the key runs of a Raft group that is not open in step with its records. A key that
-// outlived its lost record would suppress the resend. Replay adds only the keys from the manifest's
-// KeysEnd on, so a repair raises that above the lost records, and lowers it to the end of the log.
+// This file keeps the key runs of a Raft group that is not open in step with its records. A key
+// that outlived its lost record would suppress the resend. Replay adds only the keys from the
+// manifest's KeysEnd on, so a repair raises that above the lost records, and lowers it to the end
+// of the log.
 
 // KeyRows appends the rows of a keys frame's payload to dst, if the frame belongs to the batch h.
 type KeyRows func(dst []keyindex.Row, frame []byte, h batch.Header) []keyindex.Row
@@ -35,8 +36,9 @@ type keyPlan struct {
 	forgotten []OffsetRange
 }
 
-// planKeys plans the key runs for a log that keeps the entries of run and is replayed from snap. The
-// records at the ascending offsets in lost are gone, and no run has the keys of those in missing.
+// planKeys plans the key runs for a log that keeps the entries of run and is replayed from snap.
+// The records at the ascending offsets in lost are gone, and no run has the keys of those in
+// missing.
 func (i *Inspection) planKeys(run seglog.Run, snap snapshot.Snapshot, lost, missing []OffsetRange) (p keyPlan) {
 	found, end := i.Prefix, run.NextOffset
 	if !i.hasKeys && found.KeysEnd == 0 {
@@ -56,8 +58,8 @@ func (i *Inspection) planKeys(run seglog.Run, snap snapshot.Snapshot, lost, miss
 	p.removed = append(lost, OffsetRange{p.end, math.MaxInt64})
 	p.needed = len(lost)+len(missing) > 0 || found.KeysEnd > end
 
-	// A segment may still have records that an earlier repair has given up, but only below the log start
-	// or the clean point, and never above the KeysEnd that it left.
+	// A segment may still have records that an earlier repair has given up, but only below the log
+	// start or the clean point, and never above the KeysEnd that it left.
 	readable, unflushed := i.firstHeaderIn(run), OffsetRange{known, p.end}
 	restorable := []OffsetRange{{max(readable, i.neededFrom()), end}}
 	if !found.ManifestLost {
@@ -69,8 +71,8 @@ func (i *Inspection) planKeys(run seglog.Run, snap snapshot.Snapshot, lost, miss
 	return p
 }
 
-// keysNeededUpTo returns the highest KeysNeeded of the valid snapshots that a log can keep if it ends
-// at offset end.
+// keysNeededUpTo returns the highest KeysNeeded of the valid snapshots that a log can keep if it
+// ends at offset end.
 func (i *Inspection) keysNeededUpTo(end batch.Offset) (needed batch.Offset) {
 	for _, b := range i.Snapshots {
 		if b.Err == nil && b.snap.NextOffset <= end {
@@ -115,8 +117,8 @@ func (p keyPlan) rekey(ctx context.Context, cfg Config, rows KeyRows) prefix.Rek
 	}
 }
 
-// withoutKeys returns run itself if it has none of the removed offsets, and otherwise new runs with its
-// other rows.
+// withoutKeys returns run itself if it has none of the removed offsets, and otherwise new runs with
+// its other rows.
 func withoutKeys(keys *prefix.Keys, run *prefix.Run, removed []OffsetRange) (files []prefix.File, _ error) {
 	whole := OffsetRange{run.First, run.Next}
 	for _, kept := range Subtract([]OffsetRange{whole}, removed) {
@@ -147,9 +149,10 @@ func (i *Inspection) runOf(snap snapshot.Snapshot) seglog.Run {
 // ErrKeysNotInLog means that the log no longer has all the keys of a corrupt key run.
 var ErrKeysNotInLog = errors.New("the log no longer has the keys of the corrupt key run")
 
-// PatchKeyRuns writes the corrupt and missing key runs of a Raft group that is not open again from its
-// log, atomically, and returns their number. It forgets no key, so any replica may use it. floor returns
-// the key floor in a Snapshot.Keys. guard is as for Patch. After ErrKeysNotInLog the runs are as before.
+// PatchKeyRuns writes the corrupt and missing key runs of a Raft group that is not open again from
+// its log, atomically, and returns their number. It forgets no key, so any replica may use it.
+// floor returns the key floor in a Snapshot.Keys. guard is as for Patch. After ErrKeysNotInLog the
+// runs are as before.
 func PatchKeyRuns(ctx context.Context, cfg Config, rows KeyRows, floor func([]byte) batch.Offset, guard func(func() error) error) (int, error) {
 	var i Inspection
 	found, err := findSnapshots(cfg)
@@ -181,8 +184,8 @@ const replayedRunRows = 1 << 20
 
 var errReplayed = errors.New("all keys were read")
 
-// replayKeys writes runs with the keys at the wanted offsets, which ascend, from the keys frames of a
-// log that is not open. It fails with ErrKeysNotInLog unless intact entries cover them.
+// replayKeys writes runs with the keys at the wanted offsets, which ascend, from the keys frames of
+// a log that is not open. It fails with ErrKeysNotInLog unless intact entries cover them.
 func replayKeys(ctx context.Context, cfg Config, keys *prefix.Keys, frameRows KeyRows, wanted []OffsetRange) ([]prefix.File, error) {
 	if len(wanted) == 0 {
 		return nil, nil

@@ -14,8 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// This file is the one procedure by which a partition gives up records (invariant 19). DiscardCorrupt
-// plans it for a corrupt log, and Settle for one whose entries stay.
+// This file is the one procedure by which a partition gives up records (invariant 19).
+// DiscardCorrupt plans it for a corrupt log, and Settle for one whose entries stay.
 
 // Loss describes the records that a partition gives up. Records below the log start were already
 // deleted and do not count.
@@ -89,9 +89,9 @@ type LossRules interface {
 	Rewind(later snapshot.Snapshot, start batch.Offset, loss Loss, entries EntryWalk) (body, keys []byte, err error)
 	// Load returns the state in a snapshot.
 	Load(snap snapshot.Snapshot) (ReplayedState, error)
-	// ForgetLost returns the Kind and Data of the entries to append, so that the producers' windows have
-	// no lost batch. entries lead from snap to the end of the log, and may end with a part of the result
-	// of an earlier call.
+	// ForgetLost returns the Kind and Data of the entries to append, so that the producers'
+	// windows have no lost batch. entries lead from snap to the end of the log, and may end with a
+	// part of the result of an earlier call.
 	ForgetLost(snap snapshot.Snapshot, loss Loss, entries EntryWalk) ([]seglog.Entry, error)
 }
 
@@ -103,14 +103,14 @@ type ReplayedState interface {
 	Encode() (body, keys []byte)
 }
 
-// Settle makes all that is derived from the log of a partition that is not open agree with its entries,
-// which stay. The caller has left out the records of loss, if any, and the key runs for the offsets in
-// missing. Settle reads those keys and the ones of corrupt runs from the log again, and returns the
-// offsets for which the log has none any more. It writes nothing if all agrees.
+// Settle makes all that is derived from the log of a partition that is not open agree with its
+// entries, which stay. The caller has left out the records of loss, if any, and the key runs for
+// the offsets in missing. Settle reads those keys and the ones of corrupt runs from the log again,
+// and returns the offsets for which the log has none any more. It writes nothing if all agrees.
 //
-// The newest snapshot, the segments after it and the manifest must be intact; DiscardCorrupt handles the
-// other cases. The replica must be the only member, or be forced before it runs again. After a crash or
-// an error, repeat the call.
+// The newest snapshot, the segments after it and the manifest must be intact; DiscardCorrupt
+// handles the other cases. The replica must be the only member, or be forced before it runs again.
+// After a crash or an error, repeat the call.
 func Settle(cfg Config, rules LossRules, loss Loss, missing []OffsetRange) (forgotten []OffsetRange, err error) {
 	i := Inspection{Loss: loss}
 	i.State, _ = cfg.State.Group(cfg.Identity.Group)
@@ -149,9 +149,9 @@ func (i *Inspection) planDerived(cfg Config, missingKeys []OffsetRange) {
 	}
 }
 
-// giveUp executes the plan. Each step can be repeated, and the loss file keeps the replica from opening
-// between two of them. report, if set, runs before that file is removed, so that an interruption cannot
-// hide what was lost.
+// giveUp executes the plan. Each step can be repeated, and the loss file keeps the replica from
+// opening between two of them. report, if set, runs before that file is removed, so that an
+// interruption cannot hide what was lost.
 func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) error {
 	s := i.plan
 	err := writeLossFile(cfg, lossFile{loss: &i.Loss, term: max(s.term, i.State.Term), rewinds: s.rewinds, discards: s.discards})
@@ -185,8 +185,8 @@ func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) er
 	return removeLossFile(cfg)
 }
 
-// termAfterLoss returns the term by which a backup can tell that the replica has given up records. It
-// returns 0 if the term is to stay.
+// termAfterLoss returns the term by which a backup can tell that the replica has given up records.
+// It returns 0 if the term is to stay.
 func termAfterLoss(cfg Config) uint64 {
 	recorded, _ := cfg.State.Group(cfg.Identity.Group)
 	if term := recorded.Term + ForcedTermJump; !cfg.ForceDue && term < math.MaxInt32-1 {
@@ -207,7 +207,8 @@ func enterTerm(cfg Config, term uint64) error {
 	return cfg.State.Sync(position)
 }
 
-// settleProducers appends the entries by which the retry of a lost batch is not acknowledged as a duplicate.
+// settleProducers appends the entries by which the retry of a lost batch is not acknowledged as a
+// duplicate.
 func (i *Inspection) settleProducers(cfg Config, rules LossRules) error {
 	skips := len(i.Loss.skipped()) > 0
 	if !skips && !i.plan.raisesWatermarks {
@@ -248,8 +249,8 @@ func (r OffsetRange) overlaps(other OffsetRange) bool {
 	return max(r.First, other.First) < min(r.Next, other.Next)
 }
 
-// Subtract returns the offsets that are in one of ranges and in none of holes, as the fewest ascending
-// ranges. The arguments may be unordered, overlap and have empty ranges.
+// Subtract returns the offsets that are in one of ranges and in none of holes, as the fewest
+// ascending ranges. The arguments may be unordered, overlap and have empty ranges.
 func Subtract(ranges, holes []OffsetRange) (rest []OffsetRange) {
 	byFirst := func(a, b OffsetRange) int { return cmp.Compare(a.First, b.First) }
 	add := func(r OffsetRange) {

@@ -15,8 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// The loss file is in a partition's directory while it gives up records. A repaired log no longer shows
-// what was lost, so a repeated command reads that here. Its layout, big-endian:
+// The loss file is in a partition's directory while it gives up records. A repaired log no longer
+// shows what was lost, so a repeated command reads that here. Its layout, big-endian:
 //
 //	 0+8   "OMQLOSS1"
 //	 8+8   the replica's term during the repair
@@ -93,8 +93,8 @@ func removeLossFile(cfg Config) error {
 	return syncDir(cfg)
 }
 
-// readLossFile returns nil if no loss is unfinished. A file of an earlier term does not count: a release
-// that ignores the file has run the replica since, and may have reused the offsets.
+// readLossFile returns nil if no loss is unfinished. A file of an earlier term does not count: a
+// release that ignores the file has run the replica since, and may have reused the offsets.
 func readLossFile(cfg Config) (*lossFile, error) {
 	file, err := cfg.FS.Open(lossPath(cfg))
 	if errors.Is(err, fs.ErrNotExist) {

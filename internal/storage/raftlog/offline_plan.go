@@ -11,8 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 )
 
-// discardPlan is the plan of DiscardCorrupt or Settle. A log cannot have gaps, so exactly one run of
-// valid entries stays.
+// discardPlan is the plan of DiscardCorrupt or Settle. A log cannot have gaps, so exactly one run
+// of valid entries stays.
 type discardPlan struct {
 	run  seglog.Run
 	snap snapshot.Snapshot // the snapshot from which the run is replayed
@@ -24,9 +24,11 @@ type discardPlan struct {
 	from seglog.Index
 	// keepsEntries reports that no entry is removed, so that fresh, trimsHead and from are not set.
 	keepsEntries bool
-	// rewinds reports that the run needs a snapshot at its start, from which the later ones are replayed.
+	// rewinds reports that the run needs a snapshot at its start, from which the later ones are
+	// replayed.
 	rewinds bool
-	// discards reports that the plan is that of DiscardCorrupt, which alone replaces corrupt prefix files.
+	// discards reports that the plan is that of DiscardCorrupt, which alone replaces corrupt
+	// prefix files.
 	discards bool
 	// raisesWatermarks reports that the end of the log was lost before the plan was made.
 	raisesWatermarks bool
@@ -35,8 +37,8 @@ type discardPlan struct {
 	keys keyPlan
 }
 
-// planPrefixRepair is makePlan for a group whose only corruption is in its compacted prefix or its key
-// runs, or whose interrupted loss needs no more change of the entries.
+// planPrefixRepair is makePlan for a group whose only corruption is in its compacted prefix or its
+// key runs, or whose interrupted loss needs no more change of the entries.
 func (i *Inspection) planPrefixRepair(cfg Config, newest snapshot.Snapshot) {
 	if i.PendingIntent != "" || i.Log.NextOffset < i.Prefix.CleanPoint { // the log must change too
 		i.makePlan(cfg)
@@ -90,8 +92,8 @@ func (i *Inspection) mayDiscard(cfg Config) bool {
 		!slices.ContainsFunc(i.Log.Runs, lostVote) && !slices.ContainsFunc(i.Log.Findings, IsForeign)
 }
 
-// alwaysAlone reports whether the initial snapshot and every valid one list only this replica, and no
-// membership entry is recorded as committed.
+// alwaysAlone reports whether the initial snapshot and every valid one list only this replica, and
+// no membership entry is recorded as committed.
 func (i *Inspection) alwaysAlone(cfg Config) bool {
 	self := uint64(cfg.Identity.Replica)
 	replicated := func(b SnapshotInspection) bool { return b.Err == nil && !b.snap.Members.IsOnly(self) }

@@ -10,10 +10,11 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 )
 
-// This file holds what the operations on a Raft group that is not open do with its compacted prefix.
+// This file holds what the operations on a Raft group that is not open do with its compacted
+// prefix.
 
-// DigestPrefix returns the digest of the records in the compacted prefix of a Raft group that is not
-// open; see prefix.Store.Digest. It changes nothing.
+// DigestPrefix returns the digest of the records in the compacted prefix of a Raft group that is
+// not open; see prefix.Store.Digest. It changes nothing.
 func DigestPrefix(cfg Config) ([sha256.Size]byte, error) {
 	store, err := prefix.Open(cfg.prefix(), nil)
 	if err != nil {
@@ -54,8 +55,8 @@ func (i *Inspection) headBefore(first batch.Offset) OffsetRange {
 	return OffsetRange{i.LogStart, max(i.neededFrom(), first)}
 }
 
-// gapsBefore returns the offsets that the prefix loses, and those between it and segments that start
-// at offset first.
+// gapsBefore returns the offsets that the prefix loses, and those between it and segments that
+// start at offset first.
 func (i *Inspection) gapsBefore(first batch.Offset) (gaps []OffsetRange) {
 	if !i.hasPrefix() {
 		return nil
@@ -78,7 +79,8 @@ func (i *Inspection) gapsBefore(first batch.Offset) (gaps []OffsetRange) {
 }
 
 // repairPrefix removes the corruption from the prefix, and extends it up to the kept run. The same
-// manifest gives up the keys of all lost records, so that no crash can hide a loss and keep its keys.
+// manifest gives up the keys of all lost records, so that no crash can hide a loss and keep its
+// keys.
 func (i *Inspection) repairPrefix(cfg Config, rows KeyRows) error {
 	cleanPoint, rekey := i.Prefix.CleanPoint, i.plan.keys.rekey(context.Background(), cfg, rows)
 	if i.hasPrefix() {
@@ -93,8 +95,9 @@ func (i *Inspection) repairPrefix(cfg Config, rows KeyRows) error {
 	return nil
 }
 
-// cutToLog removes what the prefix and the key runs have beyond the end of the log, whose offsets new
-// records will take. They are ahead of it after an install, and after the loss of a part of the WAL.
+// cutToLog removes what the prefix and the key runs have beyond the end of the log, whose offsets
+// new records will take. They are ahead of it after an install, and after the loss of a part of the
+// WAL.
 func (l *Log) cutToLog() error {
 	if err := l.prefix.Cut(l.prefixCut()); err != nil {
 		return err
@@ -102,10 +105,10 @@ func (l *Log) cutToLog() error {
 	return keyindex.Cut(l.prefix.Keys(), l.segments.NextOffset())
 }
 
-// prefixCut returns the offset at which to cut the prefix, so that the log's next records can take the
-// offsets after its end. A prefix is ahead of its log after an install, until the entries have
-// followed. It then gives way to all of the segments, which still have the records that were removed
-// for the newer ones beyond the end.
+// prefixCut returns the offset at which to cut the prefix, so that the log's next records can take
+// the offsets after its end. A prefix is ahead of its log after an install, until the entries have
+// followed. It then gives way to all of the segments, which still have the records that were
+// removed for the newer ones beyond the end.
 func (l *Log) prefixCut() batch.Offset {
 	m, end := l.prefix.Manifest(), l.segments.NextOffset()
 	if m.CleanPoint <= end {

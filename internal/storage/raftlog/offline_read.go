@@ -110,9 +110,9 @@ func (c *memberChanges) applyTo(m snapshot.Members) (_ snapshot.Members, err err
 	return m, err
 }
 
-// ReadCommitted calls visit for the entries after the newest snapshot of a Raft group that the state
-// file records as committed. It returns that snapshot, and fails if one of them is unreadable. It
-// changes nothing.
+// ReadCommitted calls visit for the entries after the newest snapshot of a Raft group that the
+// state file records as committed. It returns that snapshot, and fails if one of them is
+// unreadable. It changes nothing.
 func ReadCommitted(cfg Config, visit func(seglog.Entry) error) (snapshot.Snapshot, error) {
 	found, err := findSnapshots(cfg)
 	if err != nil {
@@ -198,9 +198,10 @@ func OpenReadOnly(cfg Config) (*ReadOnlyLog, error) {
 	return l, nil
 }
 
-// Read appends to dst whole batches from the first that ends at or above offset from, up to maxBytes
-// in total, and stops before corruption. With minOne the first batch may exceed maxBytes. If that
-// batch may be corrupt, it returns a *seglog.CorruptionError that names the next intact offset.
+// Read appends to dst whole batches from the first that ends at or above offset from, up to
+// maxBytes in total, and stops before corruption. With minOne the first batch may exceed maxBytes.
+// If that batch may be corrupt, it returns a *seglog.CorruptionError that names the next intact
+// offset.
 func (l *ReadOnlyLog) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
 	if _, cleanPoint := l.prefix.Bounds(); from < cleanPoint {
 		read, extent, err := l.prefix.Read(dst, from, maxBytes, minOne)

@@ -10,16 +10,18 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
-// This file gives a log that has lost its beginning a snapshot at its new start. Without one, no backup and
-// no new replica could get its first records.
+// This file gives a log that has lost its beginning a snapshot at its new start. Without one, no
+// backup and no new replica could get its first records.
 //
-// Suppose that entry 150 is corrupt, and that the snapshots are those after entries 99, 199 and 299. The
-// state after entry 150 is lost with the entries before it, so it is derived from the snapshot at 199. A
-// replay from there does not quite give that snapshot again: a producer's window lacks the batches before
-// entry 151, for example. A new replica would thus differ from one that has loaded the snapshot at 299. So
-// the snapshots at 199 and 299 are replaced with the results of that replay.
+// Suppose that entry 150 is corrupt, and that the snapshots are those after entries 99, 199 and
+// 299. The state after entry 150 is lost with the entries before it, so it is derived from the
+// snapshot at 199. A replay from there does not quite give that snapshot again: a producer's window
+// lacks the batches before entry 151, for example. A new replica would thus differ from one that
+// has loaded the snapshot at 299. So the snapshots at 199 and 299 are replaced with the results of
+// that replay.
 
-// hasStart reports whether a valid snapshot precedes all the records of a run that the log has to supply.
+// hasStart reports whether a valid snapshot precedes all the records of a run that the log has to
+// supply.
 func (i *Inspection) hasStart(cfg Config, run seglog.Run) bool {
 	_, atStart := i.snapshotAtStart(cfg, run)
 	return atStart || slices.ContainsFunc(i.Snapshots, func(b SnapshotInspection) bool {
@@ -27,13 +29,14 @@ func (i *Inspection) hasStart(cfg Config, run seglog.Run) bool {
 	})
 }
 
-// isInside reports whether b is the valid snapshot of a segment that starts after a run's first entry.
+// isInside reports whether b is the valid snapshot of a segment that starts after a run's first
+// entry.
 func (i *Inspection) isInside(b SnapshotInspection, run seglog.Run) bool {
 	return b.Err == nil && run.First <= b.Index && b.Index < run.Next && slices.ContainsFunc(i.Log.Segments, b.snap.MatchesSegment)
 }
 
-// rewind writes the snapshot at the start of the kept run, unless an interrupted call has, and replaces
-// the later ones. The run must start a segment.
+// rewind writes the snapshot at the start of the kept run, unless an interrupted call has, and
+// replaces the later ones. The run must start a segment.
 func (i *Inspection) rewind(cfg Config, rules LossRules) error {
 	run := i.plan.run
 	starts, err := NewSalvage(cfg).Starts()
@@ -131,8 +134,8 @@ func replaySnapshots(cfg Config, rules LossRules, from seglog.Index, later []seg
 
 var errWalked = errors.New("all entries were visited")
 
-// walkEntries visits the entries from first, which starts a segment, through last. It fails unless all of
-// them are intact.
+// walkEntries visits the entries from first, which starts a segment, through last. It fails unless
+// all of them are intact.
 func walkEntries(cfg Config, first, last seglog.Index, visit func(seglog.Index, seglog.Entry, batch.Header) error) error {
 	if last < first {
 		return nil

@@ -12,11 +12,12 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
-// PreviewWAL replays the WAL in memory, for a state file from statefile.Read. Every function that reads a
-// log with this state file then sees what it would after ReplayWAL. It changes nothing on disk, and
-// keeps up to the size of the WAL in memory.
+// PreviewWAL replays the WAL in memory, for a state file from statefile.Read. Every function that
+// reads a log with this state file then sees what it would after ReplayWAL. It changes nothing on
+// disk, and keeps up to the size of the WAL in memory.
 //
-// After a *wal.CorruptionError the report is valid, and the logs read as DiscardWAL would leave them.
+// After a *wal.CorruptionError the report is valid, and the logs read as DiscardWAL would leave
+// them.
 func PreviewWAL(s *statefile.File) (ReplayReport, error) {
 	r := newReplay(s, nil)
 	corruption, err := r.gatherValid()
@@ -71,11 +72,11 @@ func (r *replay) gatherValid() (*wal.CorruptionError, error) {
 // DiscardWAL replaces ReplayWAL for a corrupt WAL, on a node whose partitions have no other
 // replicas. It writes the valid frames back, calls repair, which may open and change the logs, and
 // removes the WAL. The recovery points stay, so OpenGroup ends a log at the first gap that a lost
-// frame has left, and quarantines the rest as a torn tail. Only those in missing segments rise, so that
-// the kept records count.
+// frame has left, and quarantines the rest as a torn tail. Only those in missing segments rise, so
+// that the kept records count.
 //
-// After an error or a crash the call must be repeated, unless the WAL has ended. Once repair has been
-// called, ReplayWAL fails until then, even if the lost files come back.
+// After an error or a crash the call must be repeated, unless the WAL has ended. Once repair has
+// been called, ReplayWAL fails until then, even if the lost files come back.
 func DiscardWAL(s *statefile.File, groupDir func(seglog.GroupID) string, repair func() error) error {
 	invariant.Check(s.WALLayout().Valid(), "data directory %s has no WAL to discard", s.Dir())
 	r := newReplay(s, groupDir)

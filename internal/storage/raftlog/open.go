@@ -114,8 +114,8 @@ func (l *Log) load() (Report, error) {
 	return report, nil
 }
 
-// restoreInitialSnapshot writes the initial snapshot again if the log still starts there, and it is corrupt
-// or missing. Unlike a later one, no replay would rebuild it.
+// restoreInitialSnapshot writes the initial snapshot again if the log still starts there, and it is
+// corrupt or missing. Unlike a later one, no replay would rebuild it.
 func (l *Log) restoreInitialSnapshot(found foundSnapshots) error {
 	initial := l.cfg.InitialSnapshot
 	if initial == nil || !initial.MatchesSegment(l.segments.Segments()[0]) || l.snap.Index == initial.Index && !found.fromInitial {

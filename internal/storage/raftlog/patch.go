@@ -103,7 +103,8 @@ func borrowNewestSnapshot(cfg Config, lenders []Lender, guard func(func() error)
 	return cmp.Or(err, errors.New("no valid snapshot and no valid segment header"))
 }
 
-// raiseLogStart adapts a borrowed snapshot to a replica whose records start at first (invariant 11).
+// raiseLogStart adapts a borrowed snapshot to a replica whose records start at first (invariant
+// 11).
 func raiseLogStart(b *snapshot.Snapshot, first batch.Offset) {
 	b.LogStart = max(b.LogStart, min(first, b.NextOffset))
 }
@@ -143,9 +144,9 @@ func LendSnapshot(cfg Config, index seglog.Index, skip int) ([]byte, error) {
 // NewSalvage returns a reader of the intact entries of a group that OpenGroup rejects.
 func NewSalvage(cfg Config) *seglog.Salvage { return seglog.NewSalvage(cfg.segments()) }
 
-// Patch repairs what it can of the segments that are marked as corrupt, and removes the marks of
-// those that are then intact. It is safe for concurrent use with everything but another Patch or
-// VerifyCorrupt.
+// Patch repairs what it can of the segments that are marked as corrupt, and removes the corruption
+// marks of those that are then intact. It is safe for concurrent use with everything but another
+// Patch or VerifyCorrupt.
 func (l *Log) Patch(ctx context.Context, lenders []Lender) (Patched, error) {
 	patched, err := l.segments.Patch(ctx, entryLenders(lenders))
 	for range 2 { // the first verification may have to rebuild an index
@@ -207,8 +208,8 @@ func (l *Log) PatchSnapshot(first seglog.Index, lenders []Lender) error {
 	return err
 }
 
-// Corrupt reports whether a segment or prefix file is marked as corrupt, or a segment has a snapshot
-// that PatchSnapshot could neither replace nor do without. It is safe for concurrent use.
+// Corrupt reports whether a segment or prefix file is marked as corrupt, or a segment has a
+// snapshot that PatchSnapshot could neither replace nor do without. It is safe for concurrent use.
 func (l *Log) Corrupt() bool {
 	lost := seglog.Index(l.snapshots.lost.Load())
 	return l.segments.Corrupt() || l.prefix.Corruption() != nil || lost > 0 && lost >= l.segments.FirstIndex()

@@ -67,8 +67,9 @@ func decodeManifest(b snapshot.Snapshot) (prefix.Manifest, error) {
 	return prefix.DecodeManifest("received manifest", b.Manifest)
 }
 
-// CheckManifest returns an error if a received snapshot has an invalid manifest, one that would leave
-// a gap between the log start offset and the log (invariant 17), or lacks keys (invariant 18).
+// CheckManifest returns an error if a received snapshot has an invalid manifest, one that would
+// leave a gap between the log start offset and the log (invariant 17), or lacks keys (invariant
+// 18).
 func CheckManifest(b snapshot.Snapshot) error {
 	m, err := decodeManifest(b)
 	if err != nil {
@@ -81,9 +82,9 @@ func CheckManifest(b snapshot.Snapshot) error {
 	return b.CheckKeys(m.KeysEnd)
 }
 
-// CheckKeysWithinLog returns a *seglog.CorruptionError if the key runs reach beyond the log. Call it
-// when the log has all committed entries. Runs have only committed keys, so the log has then lost its
-// end, and the keys of the lost records would make their resends count as duplicates.
+// CheckKeysWithinLog returns a *seglog.CorruptionError if the key runs reach beyond the log. Call
+// it when the log has all committed entries. Runs have only committed keys, so the log has then
+// lost its end, and the keys of the lost records would make their resends count as duplicates.
 func (l *Log) CheckKeysWithinLog() error {
 	if keysEnd, end := l.prefix.Manifest().KeysEnd, l.segments.NextOffset(); keysEnd > end {
 		return &seglog.CorruptionError{File: l.cfg.Dir, Detail: fmt.Sprintf(

@@ -11,8 +11,8 @@ import (
 )
 
 // This file stores the prefix files and key runs of a received snapshot, which must all be here
-// before the snapshot goes to the Writer. The methods may be called on any goroutine, but not between
-// Writer.Submit of that snapshot and its response.
+// before the snapshot goes to the Writer. The methods may be called on any goroutine, but not
+// between Writer.Submit of that snapshot and its response.
 
 // Missing is what a download still lacks.
 type Missing struct {
@@ -34,9 +34,9 @@ type download struct {
 	partial  *prefix.Incoming // of missing[0], or nil
 }
 
-// BeginDownload starts to receive the files of a snapshot's manifest, in place of any other download.
-// It keeps the files that are already here, and the part of one. It does nothing if that download has
-// begun.
+// BeginDownload starts to receive the files of a snapshot's manifest, in place of any other
+// download. It keeps the files that are already here, and the part of one. It does nothing if that
+// download has begun.
 func (l *Log) BeginDownload(manifest []byte) error {
 	l.downloads.mu.Lock()
 	defer l.downloads.mu.Unlock()
@@ -59,7 +59,8 @@ func (l *Log) BeginDownload(manifest []byte) error {
 }
 
 // adoptPartial takes over the unfinished file of old, which may be nil, if d lacks that file. Each
-// lost round brings a new manifest while keys are flushed, so a large run might otherwise never arrive.
+// lost round brings a new manifest while keys are flushed, so a large run might otherwise never
+// arrive.
 func (d *download) adoptPartial(old *download) {
 	if old == nil || old.partial == nil {
 		return
@@ -100,7 +101,8 @@ func (d *download) next() FilePart {
 
 // WriteDownload appends data to a file, and verifies and syncs the file if that completes it. It
 // ignores any part but Missing.Next. After an error the file may have to start again. The errors
-// include vfs.ErrDiskFull and prefix.ErrMismatch; vfs.ErrSync is permanent and also fails the Writer.
+// include vfs.ErrDiskFull and prefix.ErrMismatch; vfs.ErrSync is permanent and also fails the
+// Writer.
 func (l *Log) WriteDownload(part FilePart, data []byte) error {
 	l.downloads.mu.Lock()
 	defer l.downloads.mu.Unlock()
@@ -158,8 +160,9 @@ func (d *download) close() {
 	d.receiver.Close()
 }
 
-// stagePrefix durably writes the manifest of b under a name that startup ignores. A snapshot without
-// a manifest stages an empty prefix. Repeated calls within one install use the same receiver.
+// stagePrefix durably writes the manifest of b under a name that startup ignores. A snapshot
+// without a manifest stages an empty prefix. Repeated calls within one install use the same
+// receiver.
 func (l *Log) stagePrefix(b snapshot.Snapshot) (err error) {
 	if l.installing == nil {
 		l.installing = l.downloads.receiverOf(b.Manifest)

@@ -33,9 +33,9 @@ type OutgoingSnapshot struct {
 	Files *PinnedFiles
 }
 
-// PinSnapshot returns the oldest valid snapshot, with the prefix if that reaches it and with the key
-// runs that it needs. The receiver's log then starts where this one does, and gives it all later
-// keys. It is safe for concurrent use.
+// PinSnapshot returns the oldest valid snapshot, with the prefix if that reaches it and with the
+// key runs that it needs. The receiver's log then starts where this one does, and gives it all
+// later keys. It is safe for concurrent use.
 func (l *Log) PinSnapshot() (OutgoingSnapshot, error) {
 	b, err := l.oldestSnapshot()
 	if err != nil {
@@ -102,7 +102,8 @@ func (p *PinnedFiles) Read(part FilePart, maxBytes int) ([]byte, error) {
 }
 
 // Verify checks a file that has not arrived intact. Corruption also makes Log.Corrupt true. It
-// returns ErrNotPinned if the prefix no longer has the file, since a newer snapshot does without it.
+// returns ErrNotPinned if the prefix no longer has the file, since a newer snapshot does without
+// it.
 func (p *PinnedFiles) Verify(file [sha256.Size]byte) error {
 	f, err := p.find(FilePart{File: file})
 	if err != nil || !slices.Contains(p.store.Manifest().AllFiles(), f) {

@@ -21,7 +21,7 @@ import (
 func TestRetriedRecoveryPointDoesNotReplaceNewer(t *testing.T) {
 	mem := newStateFS(t)
 	full := true
-	m := checkpointer{pending: map[seglog.GroupID]seglog.RecoveryPoint{}, nonEmpty: make(chan struct{}, 1)}
+	m := recorder{pending: map[seglog.GroupID]seglog.RecoveryPoint{}, nonEmpty: make(chan struct{}, 1)}
 	m.state = createState(t, errfs.Wrap(mem, injectEachIf(func(op errfs.Op) error {
 		if op.Kind != errfs.OpWrite || op.Off < 500 || !full {
 			return nil
@@ -70,11 +70,11 @@ func TestRecoveryPointsWaitForDiskSpace(t *testing.T) {
 		writers[0].Submit(storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "x"))))
 		synctest.Wait()
 		// makes this flush write the recovery point itself
-		writers[1].bytesSinceCheckpoint = checkpointBytes
+		writers[1].uncoveredBytes = recoveryPointBytes
 		writers[1].Submit(storageAppend(0, 0, 3, entry(3, 2, storedBatch(0, 2, "x"))))
-		time.Sleep(10 * checkpointInterval) // virtual time
+		time.Sleep(10 * recorderInterval) // virtual time
 		full.Store(false)
-		time.Sleep(2 * checkpointInterval)
+		time.Sleep(2 * recorderInterval)
 		synctest.Wait()
 		for g, want := range []seglog.Index{3, 3, 2} {
 			if s, _ := state.Group(seglog.GroupID(g)); s.RecoveryPoint.Index != want {
@@ -85,7 +85,7 @@ func TestRecoveryPointsWaitForDiskSpace(t *testing.T) {
 }
 
 // The last record has no successor to prove it. The sync mark does, after a power loss too once the
-// checkpointer has run.
+// recorder has run.
 func TestCorruptLastRecordIsNoTornTail(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)

@@ -115,8 +115,9 @@ func (l *Log) MissingSnapshots() []seglog.Index {
 	return want
 }
 
-// LacksStart reports whether no snapshot precedes the first records of a log that was just opened; see
-// Inspection.LacksStart. Unless verify is set it reads nothing, and so takes a corrupt snapshot for valid.
+// LacksStart reports whether no snapshot precedes the first records of a log that was just opened;
+// see Inspection.LacksStart. Unless verify is set it reads nothing, and so takes a corrupt snapshot
+// for valid.
 func (l *Log) LacksStart(verify bool) bool {
 	if verify {
 		_, _ = l.oldestSnapshot() // which drops the corrupt ones from the set

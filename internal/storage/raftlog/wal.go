@@ -46,7 +46,7 @@ type WALStats struct {
 	Records     int64 // flushes that the frames made durable
 	Bypassed    int64 // small flushes that synced their segments because the WAL had no space
 	Checkpoints int64 // times that the start of the WAL has advanced
-	Fences      int64 // times that a group's records were voided
+	Voids       int64 // times that a group's records were voided
 }
 
 // writeAhead schedules the work on a node's WAL. It is guarded by Flushers.mu, except that the
@@ -74,14 +74,14 @@ type writeAhead struct {
 	unsynced list.List
 	// Segments with a record below frame target are synced even without credit, one at a time. aged is
 	// the next target.
-	target, aged wal.Sequence
-	credit       int64 // bytes of frames that no sync has been started for; see bytesPerSync
-	syncing      int   // writers with syncDue
-	keeping      bool  // a keeperJob is queued or running
-	demanded     bool  // a flush has asked for the WAL
-	paused       bool  // no file is added and no layout recorded until AgeWAL
+	target, aged   wal.Sequence
+	credit         int64 // bytes of frames that no sync has been started for; see bytesPerSync
+	syncing        int   // writers with syncDue
+	changingLayout bool  // a walLayoutJob is queued or running
+	demanded       bool  // a flush has asked for the WAL
+	paused         bool  // no file is added and no layout recorded until AgeWAL
 	// unrecorded is a layout whose record hit a full disk, or zero. The state file may write it at any
-	// time, so no other layout may follow until it is durable. The running keeperJob owns it.
+	// time, so no other layout may follow until it is durable. The running walLayoutJob owns it.
 	unrecorded wal.Layout
 	// resumeAt is above a frame that may be invalid. No frame is written until the start is there.
 	resumeAt wal.Sequence
@@ -143,8 +143,9 @@ func (w *Writer) suitsWAL() bool {
 		w.size < a.cfg.LargeFlushBytes && u.bytes+w.size <= maxUnsyncedBytes && w.commits.due() == 0
 }
 
-// joinFrame queues the appended entries of the current flush for the next frame, and reports whether
-// it did. The frameJob then owns the writer. before is the end of the log without the entries.
+// joinFrame queues the appended entries of the current flush for the next frame, and reports
+// whether it did. The frameJob then owns the writer. before is the end of the log without the
+// entries.
 func (w *Writer) joinFrame(before seglog.RecoveryPoint, byFlusher bool) bool {
 	f, a, u, end := w.flushers, w.flushers.wal, &w.wal, w.log.segments.End()
 	if !w.suitsWAL() || end.Segment != before.Segment {
@@ -170,8 +171,8 @@ func (w *Writer) joinFrame(before seglog.RecoveryPoint, byFlusher bool) bool {
 	u.bytes, u.joined = u.bytes+w.size, min(u.joined+1, a.cfg.BufferAfter)
 	a.logging = append(a.logging, w)
 	w.pauseMeasurement()
-	w.arrive()
-	if byFlusher || !u.expected.Load() { // otherwise Settle follows
+	w.unblockFrame()
+	if byFlusher || !u.expected.Load() { // otherwise EndExpect follows
 		f.queueFrame(byFlusher)
 	}
 	return true
@@ -304,16 +305,17 @@ const (
 	gatherTimeout = time.Millisecond
 )
 
-// Expect announces that the group's loop has work that probably ends in a Submit. The loop must call
-// Settle after its next turn. Expect is safe for concurrent use, and takes no lock.
+// Expect announces that the group's loop has work that probably ends in a Submit. The loop must
+// call EndExpect after its next turn. Expect is safe for concurrent use, and takes no lock.
 func (w *Writer) Expect() {
 	if f := w.flushers; f.wal != nil && !f.stepped && !w.wal.expected.Swap(true) {
 		f.wal.expected.Add(1)
 	}
 }
 
-// Settle ends the effect of Expect, if there is any.
-func (w *Writer) Settle() {
+// EndExpect reports that the group's loop has submitted all that it announced, so that the next WAL
+// frame no longer waits for the loop. It does nothing without an earlier Expect.
+func (w *Writer) EndExpect() {
 	if f := w.flushers; w.wal.expected.Swap(false) {
 		f.wal.expected.Add(-1)
 		f.mu.Lock()
@@ -322,8 +324,8 @@ func (w *Writer) Settle() {
 	}
 }
 
-// expectFlush lets the next frame wait for w, which is being queued, if its flush is likely to join.
-// The caller must hold f.mu.
+// expectFlush lets the next frame wait for w, which is being queued, if its flush is likely to
+// join. The caller must hold f.mu.
 func (f *Flushers) expectFlush(w *Writer) {
 	u := &w.wal
 	if f.wal == nil || f.stepped || u.awaited || u.bypass || u.syncDue || w.log.group == 0 {
@@ -345,28 +347,28 @@ func entryBytes(messages []*pb.Message) (size int64) {
 	return size
 }
 
-// arrive ends the effect of expectFlush, if there is any. The caller must hold flushers.mu, and call
-// queueFrame.
-func (w *Writer) arrive() {
+// unblockFrame stops the next WAL frame from waiting for this writer. The caller must hold
+// flushers.mu, and then call queueFrame.
+func (w *Writer) unblockFrame() {
 	if w.wal.awaited {
 		w.wal.awaited = false
 		w.flushers.wal.expected.Add(-1)
 	}
 }
 
-// withdraw is arrive for a flush that will not join the next frame.
-func (w *Writer) withdraw() {
+// skipFrame reports that this flush will not join the next WAL frame, which may then start.
+func (w *Writer) skipFrame() {
 	if f := w.flushers; w.wal.awaited {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		w.arrive()
+		w.unblockFrame()
 		f.queueFrame(false)
 	}
 }
 
-// queueFrame queues a frameJob, unless there is one or more records are expected. The job goes behind
-// the waiting writers, which can then join it. If the caller is a flusher, no other is woken. The
-// caller must hold f.mu.
+// queueFrame queues a frameJob, unless there is one or more records are expected. The job goes
+// behind the waiting writers, which can then join it. If the caller is a flusher, no other is
+// woken. The caller must hold f.mu.
 func (f *Flushers) queueFrame(byFlusher bool) {
 	switch a := f.wal; {
 	case a.writing || len(a.logging) == 0:

@@ -55,8 +55,8 @@ func (w *Writer) mayFlushInMemory(m *pb.Message) bool {
 	return w.state == writerIdle && w.wal.buffer > 0 && len(m.GetEntries()) > 0 && m.GetSnapshot() == nil
 }
 
-// flushInMemory does as much of w.flushing as needs no I/O, and reports whether the flush has joined
-// a frame. Otherwise a flusher must resume it.
+// flushInMemory does as much of w.flushing as needs no I/O, and reports whether the flush has
+// joined a frame. Otherwise a flusher must resume it.
 func (w *Writer) flushInMemory() bool {
 	w.gather()
 	segments := w.log.segments
@@ -79,10 +79,12 @@ const idleInterval = 500 * time.Millisecond
 
 // idleJob protects the newest records against corruption of the WAL once no more follow. It writes
 // the buffers of idle Raft groups to their segments, so that the WAL does not hold the only copy
-// until the next checkpoint. It also syncs the marks that prove the WAL's end after a power loss.
+// until the next checkpoint. It also syncs the end mark and the sync mark, which prove the WAL's
+// end after a power loss.
 type idleJob struct{}
 
-// scheduleIdleJob queues an idleJob after idleInterval, unless one is due. The caller must hold f.mu.
+// scheduleIdleJob queues an idleJob after idleInterval, unless one is due. The caller must hold
+// f.mu.
 func (f *Flushers) scheduleIdleJob() {
 	if a := f.wal; !a.idleDue && !f.stepped {
 		a.idleDue = true
@@ -121,7 +123,7 @@ func (idleJob) execute(f *Flushers) {
 		err = errors.Join(err, segments.WriteBuffer())
 	}
 	if syncs {
-		_ = wal.SyncEnd(f.state.FS(), f.state.Dir()) // an older mark is still true
+		_ = wal.SyncEnd(f.state.FS(), f.state.Dir()) // an older end mark is still true
 		f.state.PersistSyncMark()                    // the record of the layout may be the last
 	}
 

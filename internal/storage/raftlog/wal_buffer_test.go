@@ -172,7 +172,7 @@ func TestFrameWaitsForExpectedGroups(t *testing.T) {
 				}
 				for _, g := range groups {
 					g.add(100)
-					g.w.Settle()
+					g.w.EndExpect()
 					synctest.Wait()
 				}
 				return n.flushers.WALStats().Frames - before
@@ -194,7 +194,7 @@ func TestFrameWaitsForExpectedGroups(t *testing.T) {
 				}
 			}
 			turns(n.groups[:1])
-			hung.w.Settle() // without an append
+			hung.w.EndExpect() // without an append
 			if synctest.Wait(); !first.acked() {
 				t.Fatal("the frame waits although nothing is expected")
 			}

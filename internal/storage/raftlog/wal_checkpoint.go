@@ -10,11 +10,18 @@ import (
 // A checkpoint has the segments with old WAL records synced, and then records a later start, which
 // frees the files before it. Each Writer syncs its own segment: another goroutine could race with a
 // truncation, or consume the error of a failed sync.
+//
+// For example, frames 1 to 30 fill the first file. Group A has records in frames 2 and 40, and
+// group B only in frame 35. Frame 2 is the oldest that is still needed, so A syncs its segment,
+// which covers both of its records. The oldest needed frame is then 35. A walLayoutJob writes the
+// recovery point of A and then the start 35 to the state file. Once that is durable, new frames may
+// overwrite the first file.
 
 const (
-	// While the WAL is written, checkpoints are continuous: the segment with the oldest record is synced
-	// for every so many bytes of frames, or more often if the WAL would otherwise exceed 5/8 of its
-	// limit. A burst of syncs would delay the frames, and a WAL for few groups stays small.
+	// While the WAL is written, checkpoints are continuous: the segment with the oldest record is
+	// synced for every so many bytes of frames, or more often if the WAL would otherwise exceed
+	// 5/8 of its limit. A burst of syncs would delay the frames, and a WAL for few groups stays
+	// small.
 	bytesPerSync = 768 << 10
 	// maxSyncs limits the concurrent syncs of checkpoints that have fallen behind.
 	maxSyncs = 8
@@ -31,7 +38,7 @@ func (f *Flushers) AgeWAL() {
 	}
 }
 
-// CheckpointWAL is AgeWAL for all records so far.
+// CheckpointWAL starts a checkpoint of all records so far. It does not block.
 func (f *Flushers) CheckpointWAL() {
 	f.AgeWAL()
 	f.AgeWAL()
@@ -45,7 +52,7 @@ func (a *writeAhead) oldest() wal.Sequence {
 	return a.ring.Next()
 }
 
-// advanceWAL starts the segment syncs and the keeperJob that are due. The caller must hold f.mu.
+// advanceWAL starts the segment syncs and the walLayoutJob that are due. The caller must hold f.mu.
 func (f *Flushers) advanceWAL() {
 	a := f.wal
 	if a.failed || f.closed {
@@ -59,9 +66,9 @@ func (f *Flushers) advanceWAL() {
 			f.requestSync(w)
 		}
 	}
-	if !a.keeping && !a.paused && (a.nextStart() > a.ring.Layout().Start || a.demanded && a.ring.WantsFile()) {
-		a.keeping = true
-		f.waiting = append(f.waiting, keeperJob{})
+	if !a.changingLayout && !a.paused && (a.nextStart() > a.ring.Layout().Start || a.demanded && a.ring.WantsFile()) {
+		a.changingLayout = true
+		f.waiting = append(f.waiting, walLayoutJob{})
 		f.work.Signal()
 	}
 }
@@ -92,7 +99,8 @@ func (a *writeAhead) nextStart() wal.Sequence {
 	return start
 }
 
-// requestSync makes w sync its segment soon if the WAL has records of it. The caller must hold f.mu.
+// requestSync makes w sync its segment soon if the WAL has records of it. The caller must hold
+// f.mu.
 func (f *Flushers) requestSync(w *Writer) {
 	if u := &w.wal; u.element != nil && !u.syncDue {
 		u.syncDue = true
@@ -152,20 +160,21 @@ func (w *Writer) leaveWAL() error {
 	return err
 }
 
-// fenceWAL voids the writer's WAL records, before its log is changed other than by an append
-// (invariant 14).
-func (w *Writer) fenceWAL() error {
+// syncAndVoidWALRecords makes the segment independent of the WAL, before the log changes other than
+// by an append (invariant 14). statefile.File.VoidWALRecords explains why.
+func (w *Writer) syncAndVoidWALRecords() error {
 	err := w.leaveWAL()
-	w.fenceRecords()
+	w.voidWALRecords()
 	return err
 }
 
-// fenceRecords is fenceWAL for a writer that has left the WAL.
-func (w *Writer) fenceRecords() {
+// voidWALRecords tells the state file that the writer's WAL records must not be replayed. It does
+// nothing while the segment still lacks a sync for one of them.
+func (w *Writer) voidWALRecords() {
 	if f := w.flushers; w.wal.last > 0 && w.wal.element == nil && f.state.VoidWALRecords(w.log.group, w.wal.last) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.wal.stats.Fences++
+		f.wal.stats.Voids++
 	}
 }
 
@@ -175,10 +184,10 @@ func (f *Flushers) failWAL() {
 	f.wal.failed = true
 }
 
-// keeperJob adds a file to the WAL or advances its start, and records the new layout.
-type keeperJob struct{}
+// walLayoutJob adds a file to the WAL or advances its start, and records the new layout.
+type walLayoutJob struct{}
 
-func (keeperJob) execute(f *Flushers) {
+func (walLayoutJob) execute(f *Flushers) {
 	a := f.wal
 	f.mu.Lock()
 	layout, start := a.ring.Layout(), a.nextStart()
@@ -189,7 +198,7 @@ func (keeperJob) execute(f *Flushers) {
 		layout = a.unrecorded
 	case start > layout.Start:
 		layout.Start = start
-		err = f.checkpointer.write() // (invariant 15)
+		err = f.recorder.write() // (invariant 15)
 	default:
 		err = f.prepareWALFile(layout)
 		layout.Files++
@@ -200,7 +209,7 @@ func (keeperJob) execute(f *Flushers) {
 	}
 	fatal := errors.Is(err, vfs.ErrSync)
 	f.mu.Lock()
-	a.keeping = false
+	a.changingLayout = false
 	switch {
 	case fatal:
 		a.failed = true

@@ -26,13 +26,14 @@ const (
 type ReplayReport struct {
 	Groups int
 	Bytes  int64
-	// Missing is the number of segments that were not found whole. A later replay completes those that return.
+	// Missing is the number of segments that were not found whole. A later replay completes those
+	// that return.
 	Missing int
 }
 
 // ReplayWAL makes the appends that only the WAL has kept durable in their segments, raises the
-// recovery points over them, and removes the WAL. It must succeed after statefile.Open before a Raft
-// group is opened or changed. groupDir returns a group's directory.
+// recovery points over them, and removes the WAL. It must succeed after statefile.Open before a
+// Raft group is opened or changed. groupDir returns a group's directory.
 //
 // A *wal.CorruptionError changes nothing, and means that the node must not start. After any other
 // error or a crash the WAL stays, and the call may be repeated, except after vfs.ErrSync.
@@ -161,9 +162,10 @@ func (r *replay) restore() error {
 	return errors.Join(errs...)
 }
 
-// restoreSegment writes the runs of one segment, unless its file is absent or holds another segment.
-// The segment counts as missing in those cases, and also if its file is too short or has no valid
-// header. It is never missing if the replica has a later segment, because retention may have removed it.
+// restoreSegment writes the runs of one segment, unless its file is absent or holds another
+// segment. The segment counts as missing in those cases, and also if its file is too short or has
+// no valid header. It is never missing if the replica has a later segment, because retention may
+// have removed it.
 func (r *replay) restoreSegment(id segmentID) (missing bool, _ error) {
 	s, runs := r.state, r.runs[id]
 	group := s.Recorded(id.group)
@@ -194,7 +196,8 @@ func (r *replay) restoreSegment(id segmentID) (missing bool, _ error) {
 	}), nil
 }
 
-// keepMissing durably keeps the runs that restore has left, and removes the files of deleted replicas.
+// keepMissing durably keeps the runs that restore has left, and removes the files of deleted
+// replicas.
 func (r *replay) keepMissing() error {
 	s := r.state
 	for _, id := range r.segments() {

@@ -150,7 +150,7 @@ func (g *walGroup) load(cfg Config) (*Log, []*pb.Entry, error) {
 	}
 	var entries []*pb.Entry
 	if last := uint64(log.Segments().LastIndex()); last > 1 {
-		if entries, err = log.readEntries(2, last+1, 1<<62); err != nil {
+		if entries, err = log.entriesUpToSize(2, last+1, 1<<62); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -332,7 +332,7 @@ func (n *walNode) checkNoWAL() {
 const (
 	seenReplayCrash     = "crash during a replay"
 	seenCheckpointCrash = "crash during a checkpoint"
-	seenFencedCrash     = "crash after a truncation and a large flush"
+	seenVoidedCrash     = "crash after a truncation and a large flush"
 	seenTornThenCrash   = "torn frame, then a second crash"
 	seenReuse           = "reused file"
 	seenRecreated       = "replica with WAL records replaced"
@@ -443,7 +443,7 @@ func (c *walScript) countCrash() {
 	}
 	c.count(seenCheckpointCrash, c.flushers.wal.target > c.flushers.wal.ring.Layout().Start)
 	for _, g := range c.groups {
-		c.count(seenFencedCrash, c.largeSince[g.id] && g.acked() && hasVoidRecord(c.state, g.id))
+		c.count(seenVoidedCrash, c.largeSince[g.id] && g.acked() && hasVoidRecord(c.state, g.id))
 		c.count(seenBufferedCrash, g.buffers() && g.acked())
 	}
 }

@@ -108,7 +108,7 @@ func TestLaterFlushWaitsForFrame(t *testing.T) {
 }
 
 // Replay would write the overwritten entries over the new ones, which only the segment has.
-func TestTruncationFencesWALRecords(t *testing.T) {
+func TestTruncationVoidsWALRecords(t *testing.T) {
 	n := startedWALNode(t, 1, 1<<20)
 	g := n.groups[0]
 	for range 5 {
@@ -120,13 +120,13 @@ func TestTruncationFencesWALRecords(t *testing.T) {
 	g.submit(3, 3000)
 	n.settle()
 	n.checkCrashes()
-	if stats := n.flushers.WALStats(); !g.acked() || stats.Records != 5 || stats.Fences != 1 {
-		t.Fatalf("acknowledged: %t, %+v; want 5 records and one fence", g.acked(), stats)
+	if stats := n.flushers.WALStats(); !g.acked() || stats.Records != 5 || stats.Voids != 1 {
+		t.Fatalf("acknowledged: %t, %+v; want 5 records and one void record", g.acked(), stats)
 	}
 }
 
 // A new Writer does not know the records of the one before it.
-func TestClosedWriterFencesWALRecords(t *testing.T) {
+func TestClosedWriterVoidsWALRecords(t *testing.T) {
 	n := startedWALNode(t, 1, 1<<20)
 	g := n.groups[0]
 	for range 5 {
@@ -138,7 +138,7 @@ func TestClosedWriterFencesWALRecords(t *testing.T) {
 	n.checkCrashes()
 }
 
-// The tombstone drops the fence, and the new replica has a segment of the same name.
+// The tombstone drops the void record, and the new replica has a segment of the same name.
 func TestNewReplicaIgnoresWALRecordsOfOld(t *testing.T) {
 	n := startedWALNode(t, 1, 1<<20)
 	g := n.groups[0]
@@ -383,8 +383,8 @@ func TestConcurrentGroupsShareWAL(t *testing.T) {
 			groups.Wait()
 			synctest.Wait()
 			n.check(n.mem.CrashClone(0, nil), boot2)
-			if stats := n.flushers.WALStats(); stats.Records <= stats.Frames || stats.Checkpoints == 0 || stats.Fences == 0 {
-				t.Errorf("%+v, want shared frames, checkpoints and fences", stats)
+			if stats := n.flushers.WALStats(); stats.Records <= stats.Frames || stats.Checkpoints == 0 || stats.Voids == 0 {
+				t.Errorf("%+v, want shared frames, checkpoints and void records", stats)
 			}
 			must(t, errors.Join(n.stop(), n.fatal))
 			n.checkNoWAL()

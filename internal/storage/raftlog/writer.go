@@ -55,17 +55,17 @@ type Writer struct {
 	waitingSince, flushingSince atomic.Int64
 
 	// Owned by the flusher that is flushing this writer.
-	flushing             []*pb.Message // messages of the current flush; empty if there is none
-	gathered             bool          // the fields from here to responses reflect flushing
-	entries              []seglog.Entry
-	appended             int      // number of entries already in the log
-	changes              []change // remaining changes, in order
-	size                 int64    // of entries, in bytes
-	responses            []*pb.Message
-	term, vote           uint64       // as recorded in the state file
-	segment              seglog.Index // newest segment reported to sink
-	bytesSinceCheckpoint int64        // bytes that the recovery point does not cover
-	commits              commitRecorder
+	flushing       []*pb.Message // messages of the current flush; empty if there is none
+	gathered       bool          // the fields from here to responses reflect flushing
+	entries        []seglog.Entry
+	appended       int      // number of entries already in the log
+	changes        []change // remaining changes, in order
+	size           int64    // of entries, in bytes
+	responses      []*pb.Message
+	term, vote     uint64       // as recorded in the state file
+	segment        seglog.Index // newest segment reported to sink
+	uncoveredBytes int64        // bytes that the recovery point does not cover
+	commits        commitTracker
 
 	wal walUser
 }
@@ -75,7 +75,7 @@ func (f *Flushers) NewWriter(log *Log, sink Sink) *Writer {
 	w := &Writer{
 		flushers: f, log: log, sink: sink,
 		term: log.hard.GetTerm(), vote: log.hard.GetVote(),
-		segment: log.segments.End().Segment, commits: newCommitRecorder(log),
+		segment: log.segments.End().Segment, commits: newCommitTracker(log),
 	}
 	w.stateChanged.L = &f.mu
 	log.segments.OnRollStep(w.restartMeasurement)
@@ -118,12 +118,13 @@ func (w *Writer) BeginClose() {
 	f.unpark(func(parked *Writer) bool { return parked == w })
 }
 
-// Close waits until no submitted message is in flight and the segment is synced, so that the log can
-// be closed. It does not wait for disk space. Nothing may be submitted afterward, and no recovery point is written.
+// Close waits until no submitted message is in flight and the segment is synced, so that the log
+// can be closed. It does not wait for disk space. Nothing may be submitted afterward, and no
+// recovery point is written.
 func (w *Writer) Close() {
 	w.drain()
-	w.flushers.checkpointer.finish(w.log.group)
-	w.fenceRecords()
+	w.flushers.recorder.finish(w.log.group)
+	w.voidWALRecords()
 }
 
 func (w *Writer) drain() {

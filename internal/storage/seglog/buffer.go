@@ -54,8 +54,8 @@ func (l *Log) Buffered() int64 {
 	return end - start
 }
 
-// WriteBuffer writes the buffered entries to the segment file, without a sync. Any goroutine may call
-// it, also after Close. An error is vfs.ErrSync.
+// WriteBuffer writes the buffered entries to the segment file, without a sync. Any goroutine may
+// call it, also after Close. An error is vfs.ErrSync.
 func (l *Log) WriteBuffer() error {
 	if err := l.flushBuffer(l.view()); err != nil {
 		return fmt.Errorf("log %s: %w", l.cfg.Dir, err)
@@ -123,8 +123,8 @@ func (f *bufferedFile) release() error {
 	return err
 }
 
-// flush writes the buffer. Its bytes may have been acknowledged, so a failure is permanent, like that
-// of a sync.
+// flush writes the buffer. Its bytes may have been acknowledged, so a failure is permanent, like
+// that of a sync.
 func (f *bufferedFile) flush() error {
 	f.writing.Lock()
 	defer f.writing.Unlock()

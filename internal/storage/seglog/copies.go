@@ -29,8 +29,8 @@ type Header struct {
 	First Index
 }
 
-// ReadHeader returns the header of the segment file name, and the file's size in bytes. The header is
-// zero if it is unreadable or corrupt, which Open reports.
+// ReadHeader returns the header of the segment file name, and the file's size in bytes. The header
+// is zero if it is unreadable or corrupt, which Open reports.
 func ReadHeader(fsys vfs.FS, name string) (_ Header, size int64, _ error) {
 	file, err := fsys.Open(name)
 	if err != nil {

@@ -15,8 +15,8 @@ var ErrOutOfRange = errors.New("out of range")
 // errSegmentRemoved means that a segment left the log during a read.
 var errSegmentRemoved = fmt.Errorf("segment removed during read: %w", ErrOutOfRange)
 
-// CorruptionError reports that stored data differs from what was written, or that an open log cannot
-// read it. No segment was changed.
+// CorruptionError reports that stored data differs from what was written, or that an open log
+// cannot read it. No segment was changed.
 type CorruptionError struct {
 	File     string
 	Position int64 // byte at which the corruption starts

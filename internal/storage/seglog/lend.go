@@ -49,9 +49,9 @@ func (l *loan) encode(skip int) []byte {
 
 // Lend returns verified entries from index from on, for another replica's Patch: the term of entry
 // from-1 as u32, or 0 if it is unknown, and then whole entries as a segment stores them, up to the
-// first corrupt one. An entry that exceeds MaxLoanBytes is returned in parts, and skip is the number
-// of its bytes that the caller has. The result describes the log at one time, whatever is truncated
-// meanwhile. The errors are those of Entries.
+// first corrupt one. An entry that exceeds MaxLoanBytes is returned in parts, and skip is the
+// number of its bytes that the caller has. The result describes the log at one time, whatever is
+// truncated meanwhile. The errors are those of Entries.
 func (l *Log) Lend(from Index, skip int) ([]byte, error) {
 	var result loan
 	err := l.retryRead(func() (err error) {

@@ -18,7 +18,7 @@ type Range struct {
 	segment  *segment
 	Position int64 // in bytes
 	Length   int   // of the batches, in bytes
-	skipped  int   // bytes of the frames between the batches (read_frames.go)
+	skipped  int   // bytes of the frames between the batches (readAroundFrames)
 	first    batch.Offset
 	next     batch.Offset // offset after the last batch
 	term     batch.Term   // shared by all batches, since the term increases only at a frame
@@ -34,8 +34,8 @@ type request struct {
 
 // Locate appends to dst the ranges of consecutive batches, starting with the batch that holds
 // offset from. It stops before a batch that reaches limit or would exceed maxBytes in total; with
-// minOne, the first batch may exceed maxBytes. A segment boundary starts a new range, and so does
-// a frame, except between small batches with idempotency keys. Locate finds nothing at or after limit
+// minOne, the first batch may exceed maxBytes. A segment boundary starts a new range, and so does a
+// frame, except between small batches with idempotency keys. Locate finds nothing at or after limit
 // or the end of the log, and returns ErrOutOfRange if from is below FirstOffset.
 func (l *Log) Locate(from, limit batch.Offset, maxBytes int, minOne bool, dst []Range) ([]Range, error) {
 	ranges := dst
@@ -177,8 +177,8 @@ func (c *collector) add(s *segment, r record, next batch.Offset) error {
 	return nil
 }
 
-// extend adds the batch of record b in segment s to the range if it can, and reports whether it did.
-// keyed means that a frame of idempotency keys precedes the batch.
+// extend adds the batch of record b in segment s to the range if it can, and reports whether it
+// did. keyed means that a frame of idempotency keys precedes the batch.
 func (r *Range) extend(s *segment, b record, next batch.Offset, keyed bool) bool {
 	gap := int64(b.position) - r.Position - int64(r.Length+r.skipped)
 	plain := gap == 0 && r.skipped == 0

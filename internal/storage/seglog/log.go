@@ -26,10 +26,10 @@ type Log struct {
 	failed   error // an vfs.ErrSync that blocks all further writes (L8)
 	closed   bool
 
-	marks        map[Index]mark // the corrupt segments, by first index (L11)
-	marksUnsaved bool           // the corruption marker differs from marks
-	marksChanged func()         // see OnCorruptionChange
-	corrupt      atomic.Bool    // marks is not empty; read without mu
+	marks        map[Index]corruptionMark // the corrupt segments, by first index (L11)
+	marksUnsaved bool                     // the corruption marker differs from marks
+	marksChanged func()                   // see OnCorruptionChange
+	corrupt      atomic.Bool              // marks is not empty; read without mu
 
 	removal iolock.Mutex // taken before mu; serializes segment removal, index rebuilds and Close
 	dropped []*segment   // detached and closed segments whose files still exist, oldest first
@@ -82,7 +82,7 @@ func Create(cfg Config, first Index, previous batch.Term, firstOffset batch.Offs
 	if err := s.create(cfg); err != nil {
 		return nil, fmt.Errorf("create log %s: %w", cfg.Dir, errors.Join(err, s.close()))
 	}
-	return &Log{cfg: cfg, segments: []*segment{s}, marks: map[Index]mark{}}, nil
+	return &Log{cfg: cfg, segments: []*segment{s}, marks: map[Index]corruptionMark{}}, nil
 }
 
 // CreateUnsynced is like Create, but syncs nothing, and cfg.Dir must hold no segment. The caller
@@ -99,15 +99,15 @@ func CreateUnsynced(cfg Config, first Index, previous batch.Term, firstOffset ba
 	if err != nil {
 		return nil, fmt.Errorf("create log %s: %w", cfg.Dir, errors.Join(err, s.close()))
 	}
-	return &Log{cfg: cfg, segments: []*segment{s}, marks: map[Index]mark{}}, nil
+	return &Log{cfg: cfg, segments: []*segment{s}, marks: map[Index]corruptionMark{}}, nil
 }
 
 // Append writes entries at the end of the log and publishes them to readers; Sync makes them
 // durable. It panics if their offsets or terms do not continue the log. It does not retain entries.
 //
 // After an error, a prefix of the entries may have been appended; see LastIndex. Unless the error
-// is vfs.ErrSync, the log is consistent and Append may be retried with the rest, for example once disk
-// space is free.
+// is vfs.ErrSync, the log is consistent and Append may be retried with the rest, for example once
+// disk space is free.
 func (l *Log) Append(entries []Entry) error {
 	a := &l.appender
 	if err := l.failure(); err != nil {
@@ -140,8 +140,8 @@ func (l *Log) failSync(err error) error {
 	return err
 }
 
-// Fail reports that another component failed to sync the log's directory; err must be vfs.ErrSync. As
-// after a failed Sync, all further writes fail, because the next directory sync would succeed
+// Fail reports that another component failed to sync the log's directory; err must be vfs.ErrSync.
+// As after a failed Sync, all further writes fail, because the next directory sync would succeed
 // without the lost changes. Fail is safe for concurrent use.
 func (l *Log) Fail(err error) {
 	invariant.Check(errors.Is(err, vfs.ErrSync), "log %s failed with an error other than vfs.ErrSync: %v", l.cfg.Dir, err)
@@ -286,8 +286,8 @@ func (l *Log) syncAndIndex(s *segment) (err error) {
 	return err
 }
 
-// Sync makes all appended entries durable and adds them to the index file. vfs.ErrSync is permanent.
-// After any other error, such as a full disk, the call may be retried.
+// Sync makes all appended entries durable and adds them to the index file. vfs.ErrSync is
+// permanent. After any other error, such as a full disk, the call may be retried.
 func (l *Log) Sync() error {
 	err := l.failure()
 	if err == nil {

@@ -21,8 +21,8 @@ type CorruptSegment struct {
 	Position int64
 }
 
-// mark records that a segment is corrupt.
-type mark struct {
+// corruptionMark records that a segment is corrupt.
+type corruptionMark struct {
 	position int64
 	// failedAt is the tail before the entry at which the last verification failed. It is zero if
 	// there was none.
@@ -63,7 +63,7 @@ func (l *Log) markCorrupt(corruption *CorruptionError) {
 		return
 	}
 	if _, known := l.marks[l.segments[k].first]; !known {
-		l.marks[l.segments[k].first] = mark{position: corruption.Position}
+		l.marks[l.segments[k].first] = corruptionMark{position: corruption.Position}
 		l.publishMarks()
 	}
 }
@@ -71,7 +71,7 @@ func (l *Log) markCorrupt(corruption *CorruptionError) {
 // dropRemovedMarks forgets the segments that have left the log. The caller must hold mu.
 func (l *Log) dropRemovedMarks() {
 	before := len(l.marks)
-	maps.DeleteFunc(l.marks, func(first Index, _ mark) bool {
+	maps.DeleteFunc(l.marks, func(first Index, _ corruptionMark) bool {
 		return !slices.ContainsFunc(l.segments, func(s *segment) bool { return s.first == first })
 	})
 	if len(l.marks) < before {
@@ -180,7 +180,7 @@ const (
 	maxMarkerBytes = 16 << 20 // more than a million segments
 )
 
-func encodeMarker(marks map[Index]mark) []byte {
+func encodeMarker(marks map[Index]corruptionMark) []byte {
 	b := []byte(markerMagic)
 	for _, first := range slices.Sorted(maps.Keys(marks)) {
 		b = binary.BigEndian.AppendUint64(b, uint64(first))
@@ -190,25 +190,25 @@ func encodeMarker(marks map[Index]mark) []byte {
 }
 
 // parseMarker returns the marks in b, or nil if b is invalid.
-func parseMarker(b []byte) map[Index]mark {
+func parseMarker(b []byte) map[Index]corruptionMark {
 	end := len(b) - crc32.Size
 	if end < len(markerMagic) || string(b[:len(markerMagic)]) != markerMagic || (end-len(markerMagic))%markerRowSize != 0 ||
 		binary.BigEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], castagnoli) {
 		return nil
 	}
-	marks, previous := map[Index]mark{}, Index(0)
+	marks, previous := map[Index]corruptionMark{}, Index(0)
 	for row := range slices.Chunk(b[len(markerMagic):end], markerRowSize) {
 		first := Index(binary.BigEndian.Uint64(row))
 		if first <= previous {
 			return nil
 		}
-		marks[first], previous = mark{position: int64(binary.BigEndian.Uint32(row[8:]))}, first
+		marks[first], previous = corruptionMark{position: int64(binary.BigEndian.Uint32(row[8:]))}, first
 	}
 	return marks
 }
 
 // readMarker returns the marks in the file, or nil if it is invalid or unreadable.
-func readMarker(cfg Config) map[Index]mark {
+func readMarker(cfg Config) map[Index]corruptionMark {
 	file, err := cfg.FS.Open(filepath.Join(cfg.Dir, markerName))
 	if err != nil {
 		return nil
@@ -263,7 +263,7 @@ func (l *Log) SaveCorrupt() error {
 }
 
 // writeMarker atomically and durably replaces the marker, or removes it if there are no marks.
-func writeMarker(cfg Config, marks map[Index]mark) error {
+func writeMarker(cfg Config, marks map[Index]corruptionMark) error {
 	name := filepath.Join(cfg.Dir, markerName)
 	if len(marks) > 0 {
 		return copyToFile(cfg, name, encodeMarker(marks), nil, 0, 0)

@@ -256,7 +256,7 @@ func (f badPage) ReadAt(b []byte, off int64) (int, error) {
 // FuzzMarker checks that only the encoding of a set of marks is accepted.
 func FuzzMarker(f *testing.F) {
 	f.Add(encodeMarker(nil))
-	f.Add(encodeMarker(map[Index]mark{2: {position: 96}, 100: {}}))
+	f.Add(encodeMarker(map[Index]corruptionMark{2: {position: 96}, 100: {}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if marks := parseMarker(b); marks != nil && !bytes.Equal(encodeMarker(marks), b) {
 			t.Fatalf("%x was read as %v", b, marks)

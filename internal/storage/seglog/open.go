@@ -80,7 +80,7 @@ func Open(cfg Config, opt OpenOptions) (*Log, Report, error) {
 	if err != nil {
 		return nil, r.report, fmt.Errorf("open log %s: %w", cfg.Dir, errors.Join(err, r.close()))
 	}
-	l := &Log{cfg: cfg, segments: r.segments, marks: map[Index]mark{}}
+	l := &Log{cfg: cfg, segments: r.segments, marks: map[Index]corruptionMark{}}
 	if r.hasMarker {
 		l.loadMarks(r.segments[:r.firstScanned])
 	}

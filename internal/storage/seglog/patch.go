@@ -81,7 +81,8 @@ func Patch(ctx context.Context, cfg Config, opt PatchOptions) (Patched, error) {
 }
 
 // Patch is the function Patch for the corrupt segments of an open log. Appends and reads go on
-// meanwhile. The marks stay until VerifyCorrupt. vfs.ErrSync is permanent, as after Sync.
+// meanwhile. The corruption marks stay until VerifyCorrupt. vfs.ErrSync is permanent, as after
+// Sync.
 func (l *Log) Patch(ctx context.Context, lenders []Lender) (Patched, error) {
 	v, corrupt := l.view(), l.CorruptSegments()
 	if err := l.flushBuffer(v); err != nil {
@@ -383,8 +384,8 @@ func (p *patcher) write(k int, b []byte, position int64, last bool) error {
 	})
 }
 
-// withFile durably creates a file if it is missing, and passes a handle of its own to use, which may
-// be nil. The log's handle of the active segment belongs to the appender.
+// withFile durably creates a file if it is missing, and passes a handle of its own to use, which
+// may be nil. The log's handle of the active segment belongs to the appender.
 func (p *patcher) withFile(name string, use func(vfs.File) error) error {
 	file, err := p.cfg.FS.Open(name)
 	missing := errors.Is(err, fs.ErrNotExist)

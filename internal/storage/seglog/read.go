@@ -276,9 +276,10 @@ func (v view) termAt(offset batch.Offset) (batch.Term, error) {
 	return r.term, err
 }
 
-// RecordBytes returns the size of a segment's batches and their keys frames from an offset on, without
-// the entries that store no record. of comes from Segments, and later entries are not counted. It reads
-// the segment's index, and returns ErrOutOfRange if the log no longer has the segment.
+// RecordBytes returns the size of a segment's batches and their keys frames from an offset on,
+// without the entries that store no record. of comes from Segments, and later entries are not
+// counted. It reads the segment's index, and returns ErrOutOfRange if the log no longer has the
+// segment.
 func (l *Log) RecordBytes(of SegmentInfo, from batch.Offset) (bytes int64, err error) {
 	err = l.retryRead(func() error {
 		v := l.view()

@@ -17,8 +17,8 @@ import (
 //
 // Segments are removed newest first, and the new one is durable on return. A crash in between
 // leaves no valid log, so the caller must record that a reset has started and recover with Erase
-// and Create. After an error other than vfs.ErrSync, repeat the call with the same arguments before any
-// other write. Once Reset is called, earlier recovery points must not be passed to Open.
+// and Create. After an error other than vfs.ErrSync, repeat the call with the same arguments before
+// any other write. Once Reset is called, earlier recovery points must not be passed to Open.
 func (l *Log) Reset(first Index, previous batch.Term, firstOffset batch.Offset) error {
 	invariant.Check(first > 0 && firstOffset >= 0 && previous <= math.MaxInt32,
 		"reset log %s to invalid index %d, term %d, offset %d", l.cfg.Dir, first, previous, firstOffset)

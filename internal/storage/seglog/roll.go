@@ -17,8 +17,8 @@ func (l *Log) maxSegmentBytes() int64 { return cmp.Or(l.segmentBytes.Load(), l.c
 
 // entriesThatFit returns how many of the entries fit into the active segment. Any one entry fits
 // into an empty segment or behind a keys frame, and a keys frame goes to the segment of the entry
-// after it if that is known (L14). None fits after a failed roll, because the new segment is already
-// named after the next index, even if the caller retries with a smaller entry.
+// after it if that is known (L14). None fits after a failed roll, because the new segment is
+// already named after the next index, even if the caller retries with a smaller entry.
 func (l *Log) entriesThatFit(staged []record) int {
 	if l.appender.next != nil {
 		return 0
@@ -73,8 +73,8 @@ func (l *Log) keysFit(bytes int64) bool {
 // returns its first index. Roll does nothing if the active segment is empty. After an error other
 // than vfs.ErrSync it may be retried; the log stays usable, and the next Append rolls first.
 //
-// If the last entry is a keys frame, Roll makes nothing durable, and Append rolls once it has written
-// the next entry (L14).
+// If the last entry is a keys frame, Roll makes nothing durable, and Append rolls once it has
+// written the next entry (L14).
 func (l *Log) Roll() error {
 	err := l.failure()
 	switch s := l.active(); {

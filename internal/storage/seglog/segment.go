@@ -43,7 +43,8 @@ type segment struct {
 	// For a sealed segment, guarded by Log.removal.
 	rescanned  bool  // a read hit corruption and the segment was rescanned
 	rebuildErr error // why the index rebuild failed, other than corruption
-	// unwritten stands in for an index that a full disk has kept from being rebuilt. Readers need no lock.
+	// unwritten stands in for an index that a full disk has kept from being rebuilt. Readers need
+	// no lock.
 	unwritten atomic.Pointer[[]record]
 }
 

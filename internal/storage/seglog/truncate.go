@@ -14,8 +14,8 @@ import (
 // durably, oldest first. A first below FirstIndex drops nothing new; any other index that starts no
 // segment is ErrOutOfRange.
 //
-// After an error other than vfs.ErrSync, files may remain. The next call removes them; otherwise they
-// rejoin the log when it is reopened.
+// After an error other than vfs.ErrSync, files may remain. The next call removes them; otherwise
+// they rejoin the log when it is reopened.
 func (l *Log) DropBefore(first Index) error {
 	l.removal.Lock()
 	defer l.removal.Unlock()

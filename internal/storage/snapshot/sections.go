@@ -10,9 +10,10 @@ import (
 
 // A snapshot of format 2 has tagged sections between its offsets and its body: a u16 count of at
 // least 1, and for each section a u16 tag, a u32 length and the data. Tags ascend, and a section
-// with a zero value is omitted. A snapshot without sections has format 1, which release 0.1.0 reads.
+// with a zero value is omitted. A snapshot without sections has format 1, which release 0.1.0
+// reads.
 const (
-	sectionCompaction = 1 // floor, mark, target, mark time: four i64
+	sectionCompaction = 1 // the fields of Compaction: four i64
 	sectionManifest   = 2 // only in a MsgSnap
 	sectionKeys       = 3 // keys needed i64, then at least one byte of key state
 
@@ -23,7 +24,8 @@ const (
 // Compaction is a partition's applied compaction state: the content of its last compact entry. The
 // zero value is that of a partition that was never compacted.
 type Compaction struct {
-	// Replicas clean up to Target, and drop the tombstones below Floor. Mark is the next floor.
+	// Replicas clean up to Target, and drop the tombstones below Floor, the tombstone floor. Mark is
+	// the compaction mark, which becomes the next tombstone floor.
 	Floor, Mark, Target batch.Offset
 	// MarkTime is the log time at which Mark was set, in milliseconds, or 0 if Mark equals Floor.
 	MarkTime int64

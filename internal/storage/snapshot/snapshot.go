@@ -259,7 +259,8 @@ func (b Snapshot) MatchesSegment(s seglog.SegmentInfo) bool {
 	return s.First == b.Index+1 && s.FirstOffset == b.NextOffset && s.PreviousTerm == b.Term
 }
 
-// CheckKeys returns an error if key runs that end at offset keysEnd do not suffice for the snapshot.
+// CheckKeys returns an error if key runs that end at offset keysEnd do not suffice for the
+// snapshot.
 func (b Snapshot) CheckKeys(keysEnd batch.Offset) error {
 	if keysEnd < b.KeysNeeded {
 		return fmt.Errorf("snapshot at index %d needs the idempotency keys below offset %d, but the key runs end at %d",

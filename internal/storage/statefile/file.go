@@ -41,9 +41,9 @@ type Position uint64
 //
 // All methods are safe for concurrent use. The first write or sync error is permanent: every later
 // write or sync returns it (vfs.ErrSync), because the file's content is unknown until a restart
-// reads it back. A full disk is the exception. The call returns vfs.ErrDiskFull but its records count
-// as accepted, and the next write first completes them with the same bytes at the same position, so
-// a partial record is never continued by other data.
+// reads it back. A full disk is the exception. The call returns vfs.ErrDiskFull but its records
+// count as accepted, and the next write first completes them with the same bytes at the same
+// position, so a partial record is never continued by other data.
 //
 // Invariants, under mu:
 //
@@ -165,7 +165,7 @@ func (f *File) append(records ...stateRecord) (Position, error) {
 		}
 	}
 	if err := f.writeBuffered(); err != nil {
-		f.markInterrupted(records)
+		f.noteInterrupted(records)
 		return 0, err
 	}
 	if f.mustRewrite() && !f.syncing {
@@ -199,9 +199,9 @@ func (f *File) accept(r stateRecord) {
 	f.buf, f.nextLink.previous = appendRecord(f.buf, f.nextLink, r)
 }
 
-// markInterrupted records that the table is ahead of the disk for the groups of records. Lower
+// noteInterrupted records that the table is ahead of the disk for the groups of records. Lower
 // bounds do not count. The caller must hold mu.
-func (f *File) markInterrupted(records []stateRecord) {
+func (f *File) noteInterrupted(records []stateRecord) {
 	for _, r := range records {
 		if r.recordType == recordRecoveryPoint || r.recordType == recordCommit || r.recordType == recordBoot ||
 			r.recordType == recordWAL {
@@ -214,8 +214,9 @@ func (f *File) markInterrupted(records []stateRecord) {
 	}
 }
 
-// SyncInterrupted makes a group's records durable if one of them hit a full disk. A log that is
-// opened by the same process must not act on a vote or an intent that a crash would undo.
+// SyncInterrupted makes a group's records durable if a full disk or VoidWALRecords has left one of
+// them only in memory. Call it before a log is opened or created, which must not act on a vote or
+// an intent that a crash would undo.
 func (f *File) SyncInterrupted(g seglog.GroupID) error {
 	f.mu.Lock()
 	interrupted := f.interrupted[g]

@@ -392,7 +392,7 @@ func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 	point := func(index seglog.Index) stateRecord {
 		return stateRecord{recordType: recordRecoveryPoint, group: 1, index: index}
 	}
-	fence := func(frame wal.Sequence) stateRecord {
+	void := func(frame wal.Sequence) stateRecord {
 		return stateRecord{recordType: recordVoid, group: 1, voidUpTo: frame}
 	}
 	commit := func(index seglog.Index) stateRecord {
@@ -423,10 +423,10 @@ func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 		{"WAL without files", []stateRecord{node, layoutRecord(1, 0)}, false},
 		{"WAL loses a file", []stateRecord{node, layoutRecord(1, 2), layoutRecord(1, 1)}, false},
 		{"WAL start decreases", []stateRecord{node, layoutRecord(9, 1), layoutRecord(8, 1)}, false},
-		{"fences", []stateRecord{node, replica, vote(1, 0), layoutRecord(3, 1), fence(3), fence(4)}, true},
-		{"fence decreases", []stateRecord{node, replica, vote(1, 0), layoutRecord(3, 1), fence(4), fence(3)}, false},
-		{"fence without a WAL", []stateRecord{node, replica, vote(1, 0), fence(3)}, false},
-		{"fence without a replica", []stateRecord{node, layoutRecord(3, 1), fence(3)}, false},
+		{"void records", []stateRecord{node, replica, vote(1, 0), layoutRecord(3, 1), void(3), void(4)}, true},
+		{"void record decreases", []stateRecord{node, replica, vote(1, 0), layoutRecord(3, 1), void(4), void(3)}, false},
+		{"void record without a WAL", []stateRecord{node, replica, vote(1, 0), void(3)}, false},
+		{"void record without a replica", []stateRecord{node, layoutRecord(3, 1), void(3)}, false},
 		{"done without an intent", []stateRecord{node, replica, vote(1, 0), {recordType: recordDone, group: 1, intentSequence: 2}}, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {

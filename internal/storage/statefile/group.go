@@ -29,15 +29,15 @@ type GroupState struct {
 }
 
 // Doubt says why a replica may lack entries that it has acknowledged. The zero value means that it
-// has them all. A doubt restricts the replica's votes (package raftgroup), and lasts across restarts
-// until the replica has caught up with a leader.
+// has them all. A doubt restricts the replica's votes (package raftgroup), and lasts across
+// restarts until the replica has caught up with a leader.
 type Doubt struct {
-	// Unproven is set after a power loss. The marks that say which writes were durable are synced up
+	// Unproven is set after a power loss. The recovery points and the WAL's end mark are synced up
 	// to 10 s late, so a write of that time that the disk has lost or corrupted looks like one
 	// that the power loss interrupted.
 	Unproven bool
-	// Missing, unless 0, is a committed entry that the replica has acknowledged and lost, as the leader
-	// of Term has shown.
+	// Missing, unless 0, is a committed entry that the replica has acknowledged and lost, as the
+	// leader of Term has shown.
 	Missing seglog.Index
 	Term    batch.Term
 }
@@ -91,7 +91,8 @@ func (f *File) HasReplica(g seglog.GroupID) bool {
 	return state.Live && state.created() && !f.table.intents[g].record.intent.EndsReplica()
 }
 
-// Undeleted is like HasReplica, but includes a replica that is being set aside.
+// Undeleted reports whether a group has a live replica here that was fully created and whose
+// deletion has not begun. That includes a replica that is being set aside.
 func (f *File) Undeleted(g seglog.GroupID) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -16,12 +16,13 @@ import (
 )
 
 // A replay may find a group's last segment missing, for example because an operator has moved it.
-// The other groups must start, so the WAL is removed, but it may have the only copy of that segment's
-// end. The replay therefore keeps those bytes in a file of their own, and every later replay tries
-// them again. Earlier segments need no such file, because they were synced when they were sealed.
+// The other groups must start, so the WAL is removed, but it may have the only copy of that
+// segment's end. The replay therefore keeps those bytes in a file of their own, and every later
+// replay tries them again. Earlier segments need no such file, because they were synced when they
+// were sealed.
 //
-// The file counts only while it ends at the replica's recovery point, and it is removed when the log
-// opens or its loss is accepted. So it never overwrites newer entries.
+// The file counts only while it ends at the replica's recovery point, and it is removed when the
+// log opens or its loss is accepted. So it never overwrites newer entries.
 
 const keptPrefix = "unreplayed-"
 
@@ -29,8 +30,8 @@ func (f *File) keptPath(g seglog.GroupID) string {
 	return filepath.Join(f.dir, fmt.Sprintf("%s%016x", keptPrefix, uint64(g)))
 }
 
-// VisitKept calls visit with the WAL records that earlier replays have kept and that still count. It
-// is the first step of a replay, and nothing else may use the File during the call.
+// VisitKept calls visit with the WAL records that earlier replays have kept and that still count.
+// It is the first step of a replay, and nothing else may use the File during the call.
 func (f *File) VisitKept(visit func(seglog.GroupID, *wal.Record)) error {
 	names, err := f.fs.List(f.dir)
 	f.kept = map[seglog.GroupID]bool{}

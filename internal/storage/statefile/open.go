@@ -48,7 +48,7 @@ func Create(fsys vfs.FS, dir string, id NodeIdentity, boot [16]byte) (*File, err
 	if err := removeAll(fsys, dir, found.temporary); err != nil {
 		return nil, err
 	}
-	// A mark of an earlier state file would claim records that this one never had.
+	// A sync mark of an earlier state file would claim records that this one never had.
 	_ = fsys.Remove(filepath.Join(dir, syncMarkName))
 	f := &File{fs: fsys, dir: dir, boot: boot, owner: id, table: newStateTable()}
 	f.syncDone = sync.NewCond(&f.mu)
@@ -69,7 +69,8 @@ func Create(fsys vfs.FS, dir string, id NodeIdentity, boot [16]byte) (*File, err
 // current boot ID, which FinishRecovery records.
 //
 // These errors change nothing: ErrNotExist, *seglog.NewerFormatError, and *CorruptionError, after
-// which a vote may be lost and the node must not start. After vfs.ErrDiskFull the call may be retried.
+// which a vote may be lost and the node must not start. After vfs.ErrDiskFull the call may be
+// retried.
 func Open(fsys vfs.FS, dir string, boot [16]byte) (*File, Report, error) {
 	found, err := listState(fsys, dir)
 	if err != nil {

@@ -73,7 +73,7 @@ type stateRecord struct {
 	intent               IntentKind       // intent
 	intentSequence       uint64           // done
 	wal                  wal.Layout       // WAL
-	voidUpTo             wal.Sequence     // fence
+	voidUpTo             wal.Sequence     // void
 	doubt                Doubt            // doubt
 }
 

@@ -40,7 +40,7 @@ type recovery struct {
 
 // recoverState recovers the state from the content b of a state file, whose length is a multiple of
 // 8. synced is the sequence in the sync mark, and unmarked reports whether a process that writes no
-// mark has used the file in this boot.
+// sync mark has used the file in this boot.
 //
 // The state is the prefix of valid records, chained by sequence and CRC. A machine crash or a
 // failed sync loses unsynced pages in any order, so a later write may survive alone; that is not
@@ -124,8 +124,8 @@ func searchRecords(b []byte, from uint64) (found bool, durable uint64) {
 }
 
 // The sync mark is a file with the sequence up to which the state file was synced. It is written
-// after each successful sync, before that sync is reported. It is synced only in the background,
-// so a power loss may leave an older one. A failed sync needs no record, which the disk might reject:
+// after each successful sync, before that sync is reported. It is synced only in the background, so
+// a power loss may leave an older one. A failed sync needs no record, which the disk might reject:
 // what it may have lost is above the mark.
 //
 //	at  size  field

@@ -20,10 +20,11 @@ func (f *File) Advance() error {
 
 // Claim returns the sequence that a starting node reports to its peers. Call it before any write.
 //
-// A start that reaches no peer raises the sequence too, so a directory that was restored from an older
-// copy would catch up with what a peer remembers. Claim therefore returns the same sequence until
-// Confirm, across restarts. It writes nothing itself: a boot record with the claim precedes the next
-// record. Release 0.2.0 ends the claim with the boot record that it writes at each successful start.
+// A start that reaches no peer raises the sequence too, so a directory that was restored from an
+// older copy would catch up with what a peer remembers. Claim therefore returns the same sequence
+// until Confirm, across restarts. It writes nothing itself: a boot record with the claim precedes
+// the next record. Release 0.2.0 ends the claim with the boot record that it writes at each
+// successful start.
 func (f *File) Claim() Position {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -33,8 +34,9 @@ func (f *File) Claim() Position {
 	return f.table.claim
 }
 
-// Confirm ends the claim, and is otherwise SyncAll. No later Claim is below the result, so the peers
-// may learn it. After vfs.ErrDiskFull the claim may still be on disk, and the call must be repeated.
+// Confirm ends the claim, makes all written records durable and returns their position. No later
+// Claim is below the result, so the peers may learn it. After vfs.ErrDiskFull the claim may still
+// be on disk, and the call must be repeated.
 func (f *File) Confirm() (Position, error) {
 	f.mu.Lock()
 	if f.err == nil && f.table.claim != 0 {
@@ -53,14 +55,14 @@ func (t *stateTable) withClaim(r stateRecord) stateRecord {
 	return r
 }
 
-// stoppedCleanly is set in the group of a boot record that a clean stop has written. Earlier releases
-// ignore the group. The record counts only while it is the last one.
+// stoppedCleanly is set in the group of a boot record that a clean stop has written. Earlier
+// releases ignore the group. The record counts only while it is the last one.
 const stoppedCleanly seglog.GroupID = 1
 
 // BeginRun puts the replicas in doubt if a power loss has ended the previous run, and withdraws the
-// record of a clean stop. Call it once, before any replica runs and before FinishRecovery. Until that
-// record, which follows these, the next start finds the same power loss. A node without peers needs
-// no doubts, since no election depends on its votes.
+// record of a clean stop. Call it once, before any replica runs and before FinishRecovery. Until
+// that record, which follows these, the next start finds the same power loss. A node without peers
+// needs no doubts, since no election depends on its votes.
 func (f *File) BeginRun(hasPeers bool) (err error) {
 	switch {
 	case f.lostPower && hasPeers:

@@ -14,7 +14,7 @@ import (
 // walState is what the state file says about the WAL.
 type walState struct {
 	layout wal.Layout
-	// fences holds for a live replica the sequence up to which its WAL records are void. Each is at
+	// voided holds for a live replica the sequence up to which its WAL records are void. Each is at
 	// least layout.Start.
 	voided map[seglog.GroupID]wal.Sequence
 }
@@ -36,15 +36,15 @@ func (w *walState) applyLayout(next wal.Layout) error {
 		return errors.New("WAL record does not continue the previous one")
 	}
 	w.layout = next
-	maps.DeleteFunc(w.voided, func(_ seglog.GroupID, fence wal.Sequence) bool { return !w.inUse() || fence < next.Start })
+	maps.DeleteFunc(w.voided, func(_ seglog.GroupID, upTo wal.Sequence) bool { return !w.inUse() || upTo < next.Start })
 	return nil
 }
 
-func (w *walState) applyVoid(g seglog.GroupID, fence wal.Sequence) error {
-	if w.voids(g, fence) {
-		return fmt.Errorf("group %d: fence at frame %d voids nothing", g, fence)
+func (w *walState) applyVoid(g seglog.GroupID, upTo wal.Sequence) error {
+	if w.voids(g, upTo) {
+		return fmt.Errorf("group %d: fence at frame %d voids nothing", g, upTo)
 	}
-	w.voided[g] = fence
+	w.voided[g] = upTo
 	return nil
 }
 
@@ -67,30 +67,39 @@ func (w *walState) records() (list []stateRecord) {
 	return list
 }
 
-// VoidWALRecords voids a group's WAL records up to a frame (invariant 14). Their segments must be synced.
-// The record is accepted even on a full disk. It is written before the next one, and synced before
-// the group is opened again.
+// VoidWALRecords records that a Raft group's WAL records up to a frame must not be replayed, and
+// reports whether that needed a new record. Their segments must be synced.
+//
+// A WAL record holds bytes for a position in a segment, so it is right only while the log just
+// grows. Suppose that frame 7 has a follower's entry 90, and that a new leader replaces this entry
+// with a large one, which is synced in the segment and never enters the WAL. After a crash, a
+// replay of frame 7 would write the old entry over the acknowledged new one. So the follower voids
+// its records up to frame 7 before it truncates its log.
+//
+// The call does no I/O, and so works on a full disk. Its record precedes the next one in the file,
+// such as the intent of the truncation, and SyncInterrupted syncs it before the log is opened
+// again.
 func (f *File) VoidWALRecords(g seglog.GroupID, frame wal.Sequence) (recorded bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.err != nil || !f.table.groups[g].Live || f.table.wal.voids(g, frame) {
 		return false
 	}
-	fence := stateRecord{recordType: recordVoid, group: g, voidUpTo: frame}
-	f.accept(fence)
-	f.markInterrupted([]stateRecord{fence})
+	void := stateRecord{recordType: recordVoid, group: g, voidUpTo: frame}
+	f.accept(void)
+	f.noteInterrupted([]stateRecord{void})
 	return true
 }
 
-// FailAndKeepWAL fails the state file, because a group's segment could not be synced and the WAL has its
-// only durable copy. Neither an intent nor a new start can then void that copy.
+// FailAndKeepWAL fails the state file, because a group's segment could not be synced and the WAL
+// has its only durable copy. Neither an intent nor a new start can then void that copy.
 func (f *File) FailAndKeepWAL(g seglog.GroupID, cause error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.err == nil {
 		f.err = fmt.Errorf("group %d needs the WAL to be replayed: %w", g, cause)
 	}
-	f.markInterrupted([]stateRecord{{recordType: recordVoid, group: g}})
+	f.noteInterrupted([]stateRecord{{recordType: recordVoid, group: g}})
 }
 
 // WALLayout returns the written layout of the WAL, which is zero if there is no WAL.

@@ -12,7 +12,7 @@ func layoutRecord(start wal.Sequence, files uint32) stateRecord {
 	return stateRecord{recordType: recordWAL, wal: wal.Layout{Salt: wal.Salt{7, 15: 8}, Start: start, Files: files, FileBytes: 1 << 20}}
 }
 
-// A rewrite keeps the layout and the fences that still void a frame of a live replica.
+// A rewrite keeps the layout and the void records that still void a frame of a live replica.
 func TestWALRecordsSurviveRewrite(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
@@ -27,7 +27,7 @@ func TestWALRecordsSurviveRewrite(t *testing.T) {
 		read, _ := openState(t, mem.CrashClone(0, nil), boot2)
 		got, want := read.table.wal, map[seglog.GroupID]wal.Sequence{1: 5, 2: 1 << 40}
 		if got.layout != layoutRecord(5, 3).wal || !maps.Equal(got.voided, want) {
-			t.Fatalf("WAL state = %+v, want the last layout and fences %v", got, want)
+			t.Fatalf("WAL state = %+v, want the last layout and void frames %v", got, want)
 		}
 	}
 	check()

@@ -43,8 +43,8 @@ func SyncDirAndParents(fsys FS, dir string) error {
 	}
 }
 
-// CreateDurable atomically and durably creates the file name in dir, replacing any existing file and
-// leftovers of an earlier attempt. After ErrDiskFull nothing has changed. ErrSync means that
+// CreateDurable atomically and durably creates the file name in dir, replacing any existing file
+// and leftovers of an earlier attempt. After ErrDiskFull nothing has changed. ErrSync means that
 // the directory sync failed, and no later sync can tell what is on disk. The caller must close the
 // file.
 func CreateDurable(fsys FS, dir, name string, content []byte) (File, error) {

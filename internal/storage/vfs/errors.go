@@ -1,3 +1,5 @@
+//go:build linux || darwin
+
 package vfs
 
 import (
@@ -12,12 +14,13 @@ import (
 // so the process must exit and read its files again.
 var ErrSync = errors.New("written data may not be on disk")
 
-// ErrDiskFull means that a write ran out of disk space. Nothing is lost: once there is space, a
-// retry resumes where the call stopped.
+// ErrDiskFull means that a write ran out of disk space, or was refused to save the last of it.
+// Nothing is lost: once there is space, a retry resumes where the call stopped. IsDiskFull, which
+// recognizes the errors of the operating system, makes no such promise.
 var ErrDiskFull = errors.New("disk is full")
 
-// WrapDiskFull wraps an out-of-space error in ErrDiskFull, unless it came from a sync, which leaves the
-// disk in an unknown state.
+// WrapDiskFull wraps an out-of-space error in ErrDiskFull, unless it came from a sync, which leaves
+// the disk in an unknown state.
 func WrapDiskFull(err error) error {
 	if IsDiskFull(err) && !errors.Is(err, ErrSync) {
 		return fmt.Errorf("%w: %w", ErrDiskFull, err)

@@ -33,8 +33,8 @@ func (f *watchedFile) mapStart(size int) []byte { return mapStart(f.File, size) 
 func (f *timedFile) mapStart(size int) []byte   { return mapStart(f.File, size) }
 
 // Overwriter rewrites the first bytes of a file very often, for one caller at a time. Where
-// SyncShortcuts holds it stores them in a memory mapping, which needs no system call. As with WriteAt,
-// they survive a process crash, and SyncData makes them durable.
+// SyncShortcuts holds it stores them in a memory mapping, which needs no system call. As with
+// WriteAt, they survive a process crash, and SyncData makes them durable.
 type Overwriter struct {
 	file   File
 	mapped []byte // nil without a mapping

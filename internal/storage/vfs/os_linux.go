@@ -45,7 +45,8 @@ func dropCache(fd int, off, n int64) error {
 	return unix.Fadvise(fd, off-before, before+n+int64(unix.Getpagesize())-1, unix.FADV_DONTNEED)
 }
 
-// allowsShortcuts reports whether f is on a file system that is known to honor RWF_DSYNC and syncfs.
+// allowsShortcuts reports whether f is on a file system that is known to honor RWF_DSYNC and
+// syncfs.
 //
 // No probe can find that out, because a file system that ignores them reports success. FUSE, for
 // example, completes an asynchronous direct write without a sync, whatever its flags.

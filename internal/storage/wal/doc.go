@@ -1,13 +1,26 @@
-// Package wal holds the files of a node's write-ahead log (WAL).
+// Package wal holds the files of a node's write-ahead log (WAL), which lets many Raft groups share
+// one sync.
 //
-// Segments are the store. The WAL has copies of recent small appends to them, so that one sync makes
-// the appends of all Raft groups durable. Package raftlog decides what is copied, when segments are
-// synced and what is replayed. This package has the format (frame.go), the reuse of files (ring.go),
-// their I/O (files.go), the end mark (end.go) and the reader (read.go).
+// A batch is acknowledged only when it is durable, and each partition has its own segment files. A
+// request with small batches for 50 partitions would thus need 50 syncs. Instead, each append is
+// copied into a Record, which names its segment and its position there. The 50 records form one
+// frame, which takes one write and one sync. Consumers and followers never read the WAL. After a
+// crash, its records are written back to their segments.
+//
+// The files are filled in advance and used again, because a sync that allocates no blocks is
+// faster:
 //
 //	wal/00000000   frame 41 | frame 42 | frame 43 | frame 4, obsolete
 //	wal/00000001   frame 38 | frame 39 | frame 40
 //	wal/end        43
+//
+// If the Layout in the state file has the start 39, a restart replays frames 39 to 43, and the
+// second file is free once the start has passed 40. A torn frame 44 was never acknowledged, and is
+// ignored. An invalid frame 42 is corruption, because frame 43 was written only after it was
+// durable. The end mark proves the same for frame 43.
+//
+// A Ring assigns frames to files, a Writer writes them, and Scan finds them again. Package raftlog
+// decides what is copied, when segments are synced and what is replayed.
 //
 // # Invariants
 //

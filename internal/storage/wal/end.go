@@ -11,9 +11,9 @@ import (
 )
 
 // An invalid frame is proved corrupt by the valid frame after it. The last frame has none, so it
-// would pass for an interrupted write, and its acknowledged records would vanish. The end mark takes
-// the place of that next frame: it names the last frame, and is written after the frame is durable
-// and before its records are acknowledged.
+// would pass for an interrupted write, and its acknowledged records would vanish. The end mark
+// takes the place of that next frame: it names the last frame, and is written after the frame is
+// durable and before its records are acknowledged.
 //
 // A second sync would double the latency, so the mark is synced only in the background. It
 // always survives a process crash. A power loss may leave an older one, which is still true.
@@ -37,8 +37,8 @@ func appendEndMark(b []byte, salt Salt, last Sequence) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// readEndMark returns a frame that was durable, or 0 if there is no valid mark with the salt. Release
-// 0.2.0 writes none.
+// readEndMark returns a frame that was durable, or 0 if there is no valid mark with the salt.
+// Release 0.2.0 writes none.
 func readEndMark(fsys vfs.FS, dataDir string, salt Salt) Sequence {
 	file, err := fsys.Open(endMarkPath(dataDir))
 	if err != nil {

@@ -109,7 +109,8 @@ func parseFrame(b []byte, salt Salt) (sequence Sequence, records []byte, ok bool
 	return Sequence(be.Uint64(b[24:])), b[frameHeaderBytes:end], true
 }
 
-// parseRecord decodes the first record of b into r, whose Data then aliases b, and returns the rest.
+// parseRecord decodes the first record of b into r, whose Data then aliases b, and returns the
+// rest.
 func parseRecord(b []byte, r *Record) (rest []byte, ok bool) {
 	be := binary.BigEndian
 	if len(b) < recordHeaderBytes {
@@ -130,8 +131,8 @@ func parseRecord(b []byte, r *Record) (rest []byte, ok bool) {
 // EncodeRecords returns a frame for storage outside the WAL. It may exceed MaxFrameBytes.
 func EncodeRecords(records []*Record, salt Salt) []byte { return appendFrame(nil, salt, 0, records) }
 
-// DecodeRecords reverses EncodeRecords, and the records' Data aliases frame. It returns nil if the frame
-// is corrupt or has another salt.
+// DecodeRecords reverses EncodeRecords, and the records' Data aliases frame. It returns nil if the
+// frame is corrupt or has another salt.
 func DecodeRecords(frame []byte, salt Salt) (records []*Record) {
 	_, rest, ok := parseFrame(frame, salt)
 	for ok && len(rest) > 0 {

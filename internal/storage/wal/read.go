@@ -24,8 +24,8 @@ func (e *CorruptionError) Error() string {
 	return fmt.Sprintf("write-ahead log is corrupt: %s: %s", e.File, e.Detail)
 }
 
-// Discarding is the Layout.Start of a corrupt WAL whose loss is being accepted. It makes every frame
-// obsolete, and the WAL stays corrupt whatever its files hold.
+// Discarding is the Layout.Start of a corrupt WAL whose loss is being accepted. It makes every
+// frame obsolete, and the WAL stays corrupt whatever its files hold.
 const Discarding Sequence = math.MaxUint64
 
 // Contents describes the frames of a WAL from its start on.

@@ -90,8 +90,8 @@ func (r *Ring) Take(frameBytes int64) Slot {
 	return slot
 }
 
-// FullBytes returns the size of the files, other than the one being written, that have a frame at or
-// after from.
+// FullBytes returns the size of the files, other than the one being written, that have a frame at
+// or after from.
 func (r *Ring) FullBytes(from Sequence) (bytes int64) {
 	for file, newest := range r.newest {
 		if newest >= from && file != r.next.File {

@@ -152,14 +152,14 @@ func (p *process) stepFlushers() bool {
 	counts[walFrames] += int(now.Frames - before.Frames)
 	counts[walBypassed] += int(now.Bypassed - before.Bypassed)
 	counts[walCheckpoints] += int(now.Checkpoints - before.Checkpoints)
-	counts[walVoided] += int(now.Fences - before.Fences)
+	counts[walVoided] += int(now.Voids - before.Voids)
 	if now.Records-before.Records > now.Frames-before.Frames {
 		counts[walShared]++
 	}
 	for log, segment := range buffering {
 		switch {
 		case log.Buffered() > 0:
-		case now.Fences > before.Fences:
+		case now.Voids > before.Voids:
 			counts[walBufferTruncated]++
 		case log.End().Segment > segment:
 			counts[walBufferRolled]++
