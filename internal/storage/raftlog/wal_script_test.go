@@ -443,9 +443,16 @@ func (c *walScript) countCrash() {
 	}
 	c.count(seenCheckpointCrash, c.flushers.wal.target > c.flushers.wal.ring.Layout().Start)
 	for _, g := range c.groups {
-		c.count(seenVoidedCrash, c.largeSince[g.id] && g.acked() && hasVoidRecord(c.state, g.id))
+		c.count(seenVoidedCrash, c.largeSince[g.id] && g.acked() && hasVoidRecord(c.writtenState(), g.id))
 		c.count(seenBufferedCrash, g.buffers() && g.acked())
 	}
+}
+
+// writtenState reads the state file from the disk. The open one is locked during its own writes.
+func (c *walScript) writtenState() *statefile.File {
+	state, _, err := statefile.Read(c.mem, stateDir, c.boot)
+	must(c.t, err)
+	return state
 }
 
 // crash ends the process or the machine now.
