@@ -21,10 +21,10 @@
 // After a crash, invalid bytes may be a write that was interrupted and never acknowledged, or
 // acknowledged data that the disk has damaged. The first must be cut off, and cutting off the
 // second would lose records silently. Open therefore looks for proof that the bytes were once
-// durable: a later segment, an index record, or the caller's recovery point. Suppose that the
-// recovery point is after entry 120. An invalid entry 118 is then corruption, and Open fails
-// without changing anything. Half an entry 123 at the end of the file, without an index record, is
-// a torn tail, and Open truncates it.
+// durable: a later segment, the caller's recovery point or, if the machine has not restarted, an
+// index record. Suppose that the recovery point is after entry 120. An invalid entry 118 is then
+// corruption, and Open fails without changing anything. Half an entry 123 at the end of the file,
+// without an index record, is a torn tail, and Open truncates it.
 //
 // # Data path
 //
