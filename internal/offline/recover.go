@@ -125,7 +125,7 @@ func (d *directory) planMetadataRecovery(view *metadata.View, lost []int32) (pla
 		return plan, err
 	}
 	incomplete := []int32{d.Referrer(end), d.ReferredBy(end)}
-	alive = slices.DeleteFunc(alive, func(s survey.Replica) bool { return slices.Contains(incomplete, metadata.NodeOf(s.ID)) })
+	alive = slices.DeleteFunc(alive, func(s survey.Replica) bool { return slices.Contains(incomplete, s.ID.Node()) })
 	// The last membership entry takes effect only if the members before it can commit it.
 	committed, err := raftlog.ReadCommittedMembers(d.MetadataConfig())
 	elects := func(m snapshot.Members) bool {

@@ -95,7 +95,7 @@ var moveBugs = []replicaBug{
 		{"if !p.keepsMajority(gone) &&", "if len(gone) == 0 &&"},
 	}, 200},
 	{"moves: admission forgets the disks retired before", placementFile, []edit{
-		{"return !slices.Contains(p.Lost, r) && !slices.Contains(gone, NodeOf(r))", "return !slices.Contains(gone, NodeOf(r))"},
+		{"return !slices.Contains(p.Lost, r) && !slices.Contains(gone, r.Node())", "return !slices.Contains(gone, r.Node())"},
 	}, 600},
 	{"moves: admission forgets an unreported move to fewer voters", placementFile, []edit{
 		{"cmp.Or(p.Fewest, len(p.Voters))", "cmp.Or(len(p.Voters))"},

@@ -240,7 +240,7 @@ func (a *Admin) findCommitsBeyond(ctx context.Context, r *recovery, ends []surve
 	byNode := map[int32][]int32{}
 	for i := range int32(len(offsets.Partitions)) {
 		if replicas := r.Replicas[metadata.PartitionID{Topic: offsets.ID, Partition: i}]; len(replicas) > 0 {
-			node := metadata.NodeOf(newestReplica(replicas).ID)
+			node := newestReplica(replicas).ID.Node()
 			byNode[node] = append(byNode[node], i)
 		}
 	}

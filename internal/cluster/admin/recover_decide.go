@@ -56,7 +56,7 @@ func (r *recovery) decide(kept map[metadata.PartitionID]int32, epoch func(*metad
 				p.goOnWith(t, chosen)
 				p.warning = warnIfBehind(chosen, replicas)
 			case offline >= 0:
-				p.outcome, p.Node = adminapi.RecoveryBlocked, metadata.NodeOf(replicas[offline].ID)
+				p.outcome, p.Node = adminapi.RecoveryBlocked, replicas[offline].ID.Node()
 				p.remedy = adviseOnBlocked(t, id.Partition, members, replicas, replicas[offline])
 			case len(replicas) == 0:
 				p.outcome, p.Node = adminapi.RecoveryEmpty, r.leastLoaded(loads)
@@ -74,7 +74,7 @@ func (r *recovery) decide(kept map[metadata.PartitionID]int32, epoch func(*metad
 
 // goOnWith makes a replica the survivor.
 func (p *recoveredPartition) goOnWith(t *metadata.Topic, s survey.Replica) {
-	p.outcome, p.Node = adminapi.RecoveryForced, metadata.NodeOf(s.ID)
+	p.outcome, p.Node = adminapi.RecoveryForced, s.ID.Node()
 	p.lostFrom, p.next = s.HighWatermark, s.Next
 	if s.Offline {
 		p.outcome, p.remedy = adminapi.RecoveryCorrupt, advice.AcceptLoss(t.Name, p.Partition, p.Node)
@@ -89,7 +89,7 @@ func (p *recoveredPartition) goOnWith(t *metadata.Topic, s survey.Replica) {
 func warnIfBehind(chosen survey.Replica, replicas []survey.Replica) string {
 	if newest := newestReplica(replicas); chosen.Offline && !newest.Offline {
 		return fmt.Sprintf("keeping the corrupt replica on node %d deletes the one on node %d, which is running and has the offsets below %d",
-			metadata.NodeOf(chosen.ID), metadata.NodeOf(newest.ID), newest.Next)
+			chosen.ID.Node(), newest.ID.Node(), newest.Next)
 	}
 	ahead := chosen
 	for _, s := range replicas {
@@ -101,28 +101,28 @@ func warnIfBehind(chosen survey.Replica, replicas []survey.Replica) string {
 		return ""
 	}
 	return fmt.Sprintf("keeping node %d loses the committed offsets %d to %d, which node %d has",
-		metadata.NodeOf(chosen.ID), chosen.Next, ahead.HighWatermark-1, metadata.NodeOf(ahead.ID))
+		chosen.ID.Node(), chosen.Next, ahead.HighWatermark-1, ahead.ID.Node())
 }
 
 // adviseOnBlocked prefers a voter that runs to the offline replica, because the plan can say what
 // that choice loses.
 func adviseOnBlocked(t *metadata.Topic, partition int32, members survey.Members, replicas []survey.Replica, offline survey.Replica) string {
-	node := metadata.NodeOf(offline.ID)
+	node := offline.ID.Node()
 	running := slices.DeleteFunc(slices.Clone(replicas), func(s survey.Replica) bool { return s.Offline || !members.Votes(s.ID) })
 	removeCause := fmt.Sprintf("remove the cause that the log of node %d names, and run this command again", node)
 	switch corrupt := offline.Fault&leaders.Corrupt != 0; {
 	case corrupt && len(running) == 0:
 		return advice.OnCorrupt(t, partition, node)
 	case corrupt:
-		return advice.Keep(t.Name, partition, metadata.NodeOf(newestReplica(running).ID))
+		return advice.Keep(t.Name, partition, newestReplica(running).ID.Node())
 	case len(running) == 0:
 		return removeCause
 	}
-	return removeCause + "; as a last resort, " + advice.Keep(t.Name, partition, metadata.NodeOf(newestReplica(running).ID))
+	return removeCause + "; as a last resort, " + advice.Keep(t.Name, partition, newestReplica(running).ID.Node())
 }
 
 func replicaOnNode(replicas []survey.Replica, node int32) (survey.Replica, bool) {
-	if at := slices.IndexFunc(replicas, func(s survey.Replica) bool { return metadata.NodeOf(s.ID) == node }); at >= 0 {
+	if at := slices.IndexFunc(replicas, func(s survey.Replica) bool { return s.ID.Node() == node }); at >= 0 {
 		return replicas[at], true
 	}
 	return survey.Replica{}, false

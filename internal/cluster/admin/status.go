@@ -201,9 +201,9 @@ func describePartition(p metadata.Partition, known leaders.Leadership, reports n
 		if slices.Contains(placement.Voters, r) {
 			continue
 		}
-		row.Adding = append(row.Adding, metadata.NodeOf(r))
-		if slices.Contains(metadata.NodesOf(placement.Lost), metadata.NodeOf(r)) {
-			row.Rebuilding = append(row.Rebuilding, metadata.NodeOf(r))
+		row.Adding = append(row.Adding, r.Node())
+		if slices.Contains(metadata.NodesOf(placement.Lost), r.Node()) {
+			row.Rebuilding = append(row.Rebuilding, r.Node())
 		}
 	}
 	row.WaitsFor = waitsFor(row, known, reports)

@@ -43,7 +43,7 @@ func ForPartition(t *metadata.Topic, partition int32, table *leaders.Table, up f
 	p := t.Partitions[partition].Placement()
 	var intact, corrupt []int32
 	for _, voter := range p.Voters {
-		node := metadata.NodeOf(voter)
+		node := voter.Node()
 		switch fault := table.Fault(uint32(node), seglog.GroupID(t.Partitions[partition].Group)); {
 		case slices.Contains(p.Lost, voter):
 		case fault.Intact():

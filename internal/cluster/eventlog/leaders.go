@@ -102,7 +102,7 @@ func (r *Replica) Observe(now raftgroup.Leadership) {
 		}
 		return
 	}
-	leader := metadata.NodeOf(now.Leader)
+	leader := now.Leader.Node()
 	if leader != r.leader || now.Term != r.term {
 		r.logLeader(leader, now.Term)
 		r.leader, r.term, r.isr, r.isrSettled = leader, now.Term, r.staying(), false

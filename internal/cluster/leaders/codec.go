@@ -67,7 +67,7 @@ func ParseRows(from uint32, body []byte) ([]GroupRow, error) {
 		r.Ready = flags == flagReady
 		leads := r.Leader != 0
 		if flags > flagReady || r.Group == metadataGroup || r.Term == 0 || r.Term > maxTerm ||
-			leads && nodeOf(r.Leader) != from || !leads && (r.Ready || count > 0) ||
+			leads && uint32(r.Leader.Node()) != from || !leads && (r.Ready || count > 0) ||
 			count > inSyncMax || len(body) < 8*count {
 			return nil, errMalformedRow
 		}

@@ -57,9 +57,6 @@ type Row struct {
 	InSync []seglog.ReplicaID // ascending
 }
 
-// nodeOf returns the node that hosts a replica.
-func nodeOf(r seglog.ReplicaID) uint32 { return uint32(r >> 32) }
-
 // New returns an empty table for the node with ID self.
 func New(self uint32) *Table {
 	return &Table{
@@ -84,12 +81,12 @@ func (t *Table) ApplyLocal(g seglog.GroupID, r Row) {
 		return
 	}
 	t.merge(t.self, g, r)
-	if _, led := t.local[g]; led || nodeOf(r.Leader) == t.self {
-		if was := t.local[g]; r.Ready && nodeOf(r.Leader) == t.self && (!was.Ready || was.Term != r.Term) {
+	if _, led := t.local[g]; led || uint32(r.Leader.Node()) == t.self {
+		if was := t.local[g]; r.Ready && uint32(r.Leader.Node()) == t.self && (!was.Ready || was.Term != r.Term) {
 			t.electionsWon++
 		}
 		t.local[g] = r
-		if nodeOf(r.Leader) != t.self {
+		if uint32(r.Leader.Node()) != t.self {
 			t.local[g] = Row{Term: r.Term} // the new leader announces itself
 		}
 		t.unsent[g] = struct{}{}
@@ -121,7 +118,7 @@ func (r Row) supersedes(known Row, from uint32) bool {
 	switch {
 	case r.Term != known.Term:
 		return r.Term > known.Term
-	case nodeOf(r.Leader) == from || nodeOf(known.Leader) == from:
+	case uint32(r.Leader.Node()) == from || uint32(known.Leader.Node()) == from:
 		return true
 	}
 	return known.Leader == 0 && r.Leader != 0
@@ -134,7 +131,7 @@ func (t *Table) NodeDown(node uint32) {
 	defer t.mu.Unlock()
 	delete(t.faults, node)
 	for g, r := range t.rows {
-		if r.Ready && nodeOf(r.Leader) == node {
+		if r.Ready && uint32(r.Leader.Node()) == node {
 			r.Ready = false
 			t.rows[g] = r
 		}
@@ -260,7 +257,7 @@ func (t *Table) Leadership(p *metadata.Partition) Leadership {
 	known.Offline, known.Corrupt = t.faultyLocked(p, Offline), t.faultyLocked(p, Corrupt)
 	t.mu.Unlock()
 	// Never send clients to a node without a replica, whatever it claims.
-	if leader := int32(nodeOf(r.Leader)); r.Ready && slices.Contains(p.Replicas, leader) {
+	if leader := r.Leader.Node(); r.Ready && slices.Contains(p.Replicas, leader) {
 		known.Leader, known.Ready = leader, true
 		// During a move, the leader's members may be ahead of or behind this node's metadata.
 		known.InSync = slices.DeleteFunc(metadata.NodesOf(r.InSync), func(node int32) bool { return !slices.Contains(p.Replicas, node) })

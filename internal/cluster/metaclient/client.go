@@ -149,7 +149,7 @@ func (c *Client) gaveUp(cause, last error) error {
 
 // Leader returns the node that leads the metadata group; 0 if none is known.
 func (c *Client) Leader() transport.NodeID {
-	return transport.NodeOf(c.replica.Leadership().Leader)
+	return transport.NodeID(c.replica.Leadership().Leader.Node())
 }
 
 // callMetadata calls the metadata leader, and waits until this node has applied everything that the

@@ -155,11 +155,11 @@ func (c *Rebuild) edit(e *edit) error {
 	if !ok || c.PartitionID == MetadataGroup {
 		return fmt.Errorf("%w: cannot rebuild a replica of %s", ErrUnknownTopic, e.describe(c.PartitionID))
 	}
-	node := NodeOf(c.Replica)
+	node := c.Replica.Node()
 	switch current, _ := p.On(node); {
 	case current != c.Replica:
 		return nil
-	case slices.ContainsFunc(p.Lost, func(r seglog.ReplicaID) bool { return NodeOf(r) != node }):
+	case slices.ContainsFunc(p.Lost, func(r seglog.ReplicaID) bool { return r.Node() != node }):
 		return fmt.Errorf("%w: another replica of %s is being rebuilt", ErrMajorityAtRisk, e.describe(c.PartitionID))
 	case !p.keepsMajority([]int32{node}):
 		return fmt.Errorf("%w: %s needs its replica on node %d", ErrMajorityAtRisk, e.describe(c.PartitionID), node)

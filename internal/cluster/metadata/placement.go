@@ -16,9 +16,6 @@ func ReplicaID(node int32, incarnation uint32) seglog.ReplicaID {
 	return seglog.ReplicaID(node)<<32 | seglog.ReplicaID(incarnation)
 }
 
-// NodeOf returns the node of a replica.
-func NodeOf(replica seglog.ReplicaID) int32 { return int32(replica >> 32) }
-
 // IncarnationOf returns the incarnation of a replica.
 func IncarnationOf(replica seglog.ReplicaID) uint32 { return uint32(replica) }
 
@@ -26,8 +23,8 @@ func IncarnationOf(replica seglog.ReplicaID) uint32 { return uint32(replica) }
 func NodesOf(replicas []seglog.ReplicaID) []int32 {
 	nodes := make([]int32, 0, len(replicas))
 	for _, r := range replicas {
-		if !slices.Contains(nodes, NodeOf(r)) {
-			nodes = append(nodes, NodeOf(r))
+		if !slices.Contains(nodes, r.Node()) {
+			nodes = append(nodes, r.Node())
 		}
 	}
 	return nodes
@@ -98,7 +95,7 @@ func (p Placement) Repairing() bool { return len(p.Lost) > 0 }
 // On returns the replica that a node should run: the one that is live and not lost.
 func (p Placement) On(node int32) (seglog.ReplicaID, bool) {
 	for _, r := range p.Live {
-		if NodeOf(r) == node && !slices.Contains(p.Lost, r) {
+		if r.Node() == node && !slices.Contains(p.Lost, r) {
 			return r, true
 		}
 	}
@@ -156,7 +153,7 @@ func (p *Placement) replace(node int32, incarnation uint32) {
 func (p Placement) keepsMajority(gone []int32) bool {
 	candidates := slices.Concat(p.Voters, p.Interim, p.Wanted)
 	missing := len(NodesOf(slices.DeleteFunc(candidates, func(r seglog.ReplicaID) bool {
-		return !slices.Contains(p.Lost, r) && !slices.Contains(gone, NodeOf(r))
+		return !slices.Contains(p.Lost, r) && !slices.Contains(gone, r.Node())
 	})))
 	voters := min(p.fewestVoters(), len(p.Wanted))
 	return voters-missing > voters/2

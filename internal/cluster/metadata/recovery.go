@@ -180,7 +180,7 @@ func (p *Placement) force(f Forced) {
 // isSpare reports whether the files of a lost replica are kept because a forced group has not grown
 // back yet.
 func (v *View) isSpare(p Placement, lost seglog.ReplicaID) bool {
-	n, _ := v.Node(NodeOf(lost))
+	n, _ := v.Node(lost.Node())
 	return p.Forced.Replica != 0 && IncarnationOf(lost) >= n.Admitted
 }
 
@@ -197,7 +197,7 @@ func (c *ResetMetadata) apply(s *State) Result {
 	if e.nextIncarnation > math.MaxUint32-2*counterJump || e.nextBlock > ProducerIDBlockMax-counterJump {
 		return Result{Rejected: fmt.Errorf("%w: replica IDs or producer ID blocks are exhausted", ErrInvalidCluster)}
 	}
-	if !slices.Contains(e.quorum.Live, c.Forced.Replica) || slices.Contains(c.Lost, NodeOf(c.Forced.Replica)) {
+	if !slices.Contains(e.quorum.Live, c.Forced.Replica) || slices.Contains(c.Lost, c.Forced.Replica.Node()) {
 		return Result{Rejected: fmt.Errorf("%w: this data directory is not a surviving member of the metadata group", ErrCannotRecover)}
 	}
 	e.skips = append(slices.Clip(e.skips), skip{s.nextGroup, e.nextIncarnation})

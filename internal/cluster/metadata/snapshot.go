@@ -360,7 +360,7 @@ func (v *View) checkPlacement(p Placement) error {
 		return errors.New("reported members contradict the wanted or live replicas")
 	}
 	for _, r := range p.Live {
-		if _, known := v.Node(NodeOf(r)); !known || IncarnationOf(r) < FirstIncarnation || IncarnationOf(r) >= v.nextIncarnation {
+		if _, known := v.Node(r.Node()); !known || IncarnationOf(r) < FirstIncarnation || IncarnationOf(r) >= v.nextIncarnation {
 			return fmt.Errorf("replica %x was never issued", uint64(r))
 		}
 	}

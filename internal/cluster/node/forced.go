@@ -91,7 +91,7 @@ func (n *Node) withoutNewerMetadata(ctx context.Context, target raftgroup.Target
 		return target
 	}
 	unsafe := func(r seglog.ReplicaID) bool {
-		node := metadata.NodeOf(r)
+		node := r.Node()
 		if members.Contains(r) || !n.Up(node) {
 			return !members.Contains(r)
 		}
@@ -112,5 +112,5 @@ func (n *Node) withoutNewerMetadata(ctx context.Context, target raftgroup.Target
 // isNewlyForced reports whether a change of a partition makes the local replica its only voter.
 func (p *placer) isNewlyForced(before, now *metadata.Partition) bool {
 	forced := now.Placement().Forced
-	return metadata.NodeOf(forced.Replica) == p.node && forced != before.Placement().Forced
+	return forced.Replica.Node() == p.node && forced != before.Placement().Forced
 }

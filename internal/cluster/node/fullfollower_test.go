@@ -295,7 +295,7 @@ func TestFullFollowerKeepsReserveForVotes(t *testing.T) {
 		c.kill(c.lead)
 		eventually(t, "a leader that the full follower has voted for", func() bool {
 			p, _ := full.Partition(c.topic.ID, 0)
-			return nodeOf(p.Status().Leader) == uint32(3-c.lead-c.follower)+1
+			return p.Status().Leader.Node() == int32(3-c.lead-c.follower)+1
 		})
 		if err := full.DeleteTopic(t.Context(), c.topic); err != nil { // needs its metadata log
 			t.Fatal(err)

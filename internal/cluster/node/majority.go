@@ -126,10 +126,10 @@ func (n *Node) reachesMajority(voters []seglog.ReplicaID) bool {
 	reached := 0
 	for _, r := range voters {
 		admitted := n.dir.Identity.Admitted()
-		if p, ok := n.cluster.transport.Peer(transport.NodeOf(r)); ok {
+		if p, ok := n.cluster.transport.Peer(transport.NodeID(r.Node())); ok {
 			admitted = p.Admitted
 		}
-		if n.Up(metadata.NodeOf(r)) && metadata.IncarnationOf(r) >= admitted {
+		if n.Up(r.Node()) && metadata.IncarnationOf(r) >= admitted {
 			reached++
 		}
 	}

@@ -111,7 +111,7 @@ var _ transport.Handler = peerHandler{}
 // sender is not on the node that sent it, or this node must be finalized first. Raft resends
 // whatever still matters.
 func (p peerHandler) Message(from transport.NodeID, group seglog.GroupID, m *pb.Message) {
-	if nodeOf(seglog.ReplicaID(m.GetFrom())) != uint32(from) || p.node.mustFinalizeFor(from) {
+	if seglog.ReplicaID(m.GetFrom()).Node() != int32(from) || p.node.mustFinalizeFor(from) {
 		return
 	}
 	if r, ok := p.node.members.addressee(group, seglog.ReplicaID(m.GetTo())); ok {

@@ -34,7 +34,7 @@ func (m *movingPartition) wantOneMetadataGroup(recovered int32) {
 	m.t.Helper()
 	var ids []batch.ProducerID
 	for _, n := range m.nodes[:2] {
-		if quorum, _ := n.Topics().Placement(metadata.MetadataGroup); metadata.NodeOf(quorum.Forced.Replica) != recovered {
+		if quorum, _ := n.Topics().Placement(metadata.MetadataGroup); quorum.Forced.Replica.Node() != recovered {
 			m.t.Errorf("node %d follows the recovery of replica %x, want node %d", n.NodeID(), quorum.Forced.Replica, recovered)
 		}
 		ids = append(ids, producerID(m.t, n))

@@ -56,7 +56,9 @@ func (p metadataPeers) Send(group seglog.GroupID, messages []*pb.Message) {
 // Receiving implements raftgroup.LinkMonitor. Relayed messages do not count.
 func (p metadataPeers) Receiving(node uint32) bool { return p.node.cluster.transport.Receiving(node) }
 
-func targetOf(m *pb.Message) transport.NodeID { return transport.NodeOf(seglog.ReplicaID(m.GetTo())) }
+func targetOf(m *pb.Message) transport.NodeID {
+	return transport.NodeID(seglog.ReplicaID(m.GetTo()).Node())
+}
 
 // relayMessage sends a Raft message through another node without blocking, and reports whether it
 // took the message. Raft retries what is lost afterwards.
@@ -135,7 +137,7 @@ func (n *Node) receiveRelayed(encoded []byte) {
 		n.cluster.transport.Notify(target, notifyRaftMessage, encoded)
 		return
 	}
-	peerHandler{n}.Message(transport.NodeOf(seglog.ReplicaID(m.GetFrom())), metadataGroup, m)
+	peerHandler{n}.Message(transport.NodeID(seglog.ReplicaID(m.GetFrom()).Node()), metadataGroup, m)
 }
 
 func (n *Node) serveRaftChunk(body []byte) error {

@@ -68,12 +68,12 @@ func (n *Node) LocalQuorum() adminapi.Quorum {
 	l, m := n.metadata.Leadership(), n.metadata.Membership()
 	q := adminapi.Quorum{Term: int64(l.Term), Applied: int64(n.metadata.Applied()), Members: []adminapi.QuorumMember{}}
 	if l.Leader != 0 {
-		q.Leader = new(metadata.NodeOf(l.Leader))
+		q.Leader = new(l.Leader.Node())
 	}
 	all := slices.Concat(m.Voters, m.Outgoing, m.Learners)
 	slices.Sort(all)
 	for _, id := range slices.Compact(all) {
-		q.Members = append(q.Members, adminapi.QuorumMember{Node: metadata.NodeOf(id), Voter: m.Votes(id)})
+		q.Members = append(q.Members, adminapi.QuorumMember{Node: id.Node(), Voter: m.Votes(id)})
 	}
 	return q
 }
@@ -99,7 +99,7 @@ func (n *Node) leaderQuorum(ctx context.Context) *adminapi.Quorum {
 	q.Members = nil
 	for _, p := range progress {
 		m := adminapi.QuorumMember{
-			Node: metadata.NodeOf(p.ID), Voter: !p.Learner, SilentMillis: age(p.LastContact, p.Leader), BehindMillis: age(p.LastCaughtUp, p.Leader),
+			Node: p.ID.Node(), Voter: !p.Learner, SilentMillis: age(p.LastContact, p.Leader), BehindMillis: age(p.LastCaughtUp, p.Leader),
 		}
 		if p.Match > 0 {
 			m.Match = new(int64(p.Match))

@@ -67,7 +67,7 @@ func (n *Node) throttledLeaders(view *metadata.View) map[int32][]int32 {
 		for i := 0; listed != "" && i < len(t.Partitions); i++ {
 			placement := t.Partitions[i].Placement()
 			for _, replica := range placement.Wanted {
-				node := metadata.NodeOf(replica)
+				node := replica.Node()
 				if slices.Contains(placement.Voters, replica) || !settings.Throttles(listed, int32(i), node) {
 					continue
 				}

@@ -136,10 +136,10 @@ func (n *Node) transferees(l raftgroup.Leadership) []int32 {
 	}
 	var nodes []int32
 	for _, id := range l.InSync {
-		node := nodeOf(id)
-		if !n.isLocal(id) && n.cluster.transport.Connected(transport.NodeID(node)) && !n.leaders.Draining(node) &&
-			!n.avoidsLeadership(int32(node)) {
-			nodes = append(nodes, int32(node))
+		node := id.Node()
+		if !n.isLocal(id) && n.cluster.transport.Connected(transport.NodeID(node)) && !n.leaders.Draining(uint32(node)) &&
+			!n.avoidsLeadership(node) {
+			nodes = append(nodes, node)
 		}
 	}
 	return nodes

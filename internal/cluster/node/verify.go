@@ -59,7 +59,7 @@ func (d *reconcileDriver) verifiedAmong(replicas []seglog.ReplicaID, id metadata
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(replicas), func(r seglog.ReplicaID) bool {
-		rows, err := survey.Ask(ctx, d.node, metadata.NodeOf(r), survey.Request{Partitions: []metadata.PartitionID{id}, Verify: revision})
+		rows, err := survey.Ask(ctx, d.node, r.Node(), survey.Request{Partitions: []metadata.PartitionID{id}, Verify: revision})
 		return err != nil || rows[0].ID != r || rows[0].Unverified || !rows[0].Fault.Intact()
 	})
 }

@@ -35,7 +35,7 @@ func (l *layout) evacuate(c Cluster) {
 	for _, p := range l.partitions {
 		up := 0
 		for _, replica := range p.placement.Voters {
-			if c.Nodes[metadata.NodeOf(replica)].Up {
+			if c.Nodes[replica.Node()].Up {
 				up++
 			}
 		}
@@ -96,7 +96,7 @@ func Reroute(c Cluster) []metadata.Move {
 			continue
 		}
 		for _, voter := range p.placement.Voters {
-			n := l.nodes[metadata.NodeOf(voter)]
+			n := l.nodes[voter.Node()]
 			intact := slices.Contains(l.targets, n) && !slices.Contains(p.faulty, n.id) && !slices.Contains(p.placement.Lost, voter)
 			if len(faulty) > 0 && intact && !p.isOn(n) {
 				p.move(faulty[0], n)

@@ -78,7 +78,7 @@ func (r Round) Plan(p metadata.Placement, members raftgroup.Membership) (_ Step,
 // disk deletes nothing, and does not wait for it unless only one voter is left.
 func NeedsVerification(v *metadata.View, p metadata.Placement, members raftgroup.Membership) bool {
 	return len(members.Voters) == 1 || slices.ContainsFunc(members.Voters, func(r seglog.ReplicaID) bool {
-		node, _ := v.Node(metadata.NodeOf(r))
+		node, _ := v.Node(r.Node())
 		return !slices.Contains(p.Wanted, r) && metadata.IncarnationOf(r) >= node.Admitted
 	})
 }

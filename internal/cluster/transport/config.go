@@ -14,9 +14,6 @@ import (
 // NodeID identifies a node. It is the upper half of the node's replica IDs. 0 means none.
 type NodeID uint32
 
-// NodeOf returns the node of a replica.
-func NodeOf(replica seglog.ReplicaID) NodeID { return NodeID(replica >> 32) }
-
 // Peer is another node of the cluster.
 type Peer struct {
 	ID      NodeID

@@ -84,7 +84,7 @@ func (c *connection) receiveHeartbeats(head []byte) error {
 // and the peer is not late.
 func (c *connection) deliver(m *received) {
 	t, to, from := c.p.t, replicaID(m.message.GetTo()), replicaID(m.message.GetFrom())
-	if NodeOf(to) != t.config.Self || NodeOf(from) != c.p.id {
+	if NodeID(to.Node()) != t.config.Self || NodeID(from.Node()) != c.p.id {
 		t.warnGroup(m.group, "dropped misaddressed Raft messages",
 			"peer", c.p.id, "from", from, "to", to)
 		return

@@ -195,7 +195,7 @@ type bulkItem struct {
 // that were passed to Send before.
 func (t *Transport) SendBulk(group seglog.GroupID, messages []*pb.Message) {
 	for _, m := range messages {
-		p := t.peer(NodeOf(replicaOf(m)))
+		p := t.peer(NodeID(replicaOf(m).Node()))
 		if p == nil || m.GetType() != pb.MsgApp {
 			t.send(group, m)
 			continue

@@ -86,7 +86,7 @@ func (t *Transport) Send(group seglog.GroupID, messages []*pb.Message) {
 }
 
 func (t *Transport) send(group seglog.GroupID, m *pb.Message) {
-	p, snapshot := t.peer(NodeOf(replicaOf(m))), m.GetType() == pb.MsgSnap
+	p, snapshot := t.peer(NodeID(replicaOf(m).Node())), m.GetType() == pb.MsgSnap
 	if p == nil {
 		if snapshot {
 			t.failures.add(group, replicaOf(m))

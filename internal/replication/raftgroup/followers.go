@@ -335,7 +335,7 @@ func (c *Core) voter(node uint32) uint64 {
 	return 0
 }
 
-func nodeOf(replica uint64) uint32 { return uint32(replica >> 32) }
+func nodeOf(replica uint64) uint32 { return uint32(seglog.ReplicaID(replica).Node()) }
 
 // currentLagMax is the lag up to which a follower is current. The ISR allows far more, so that a
 // brief stall does not reject writes.

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -42,7 +41,7 @@ func (p *fetchedPartition) preferredReplica(h *Handler, rack consumerRack, statu
 	}
 	for i := range status.InSync {
 		at := (i + int(p.index)) % len(status.InSync)
-		node := metadata.NodeOf(status.InSync[at])
+		node := status.InSync[at].Node()
 		if status.Current>>at&1 == 0 || h.rackOf(node) != rack.name || !h.Node.ServesAsFollower(node) ||
 			h.LacksListener(node, rack.listener) {
 			continue

@@ -146,7 +146,7 @@ func (p *fetchedPartition) load(h *Handler, rack consumerRack) {
 			p.watch(replica)
 		}
 		status, code = request.CheckLeader(replica, p.epoch)
-		p.lastLeader = metadata.NodeOf(status.LastLeader)
+		p.lastLeader = status.LastLeader.Node()
 		p.following = rack.local && p.servesAsFollower(h, &status)
 		if p.following {
 			code = request.CheckEpoch(status.Term, p.epoch)

@@ -19,6 +19,9 @@ type GroupID uint64
 // disk generation in the lower 32. It is never reused.
 type ReplicaID uint64
 
+// Node returns the ID of the node that hosts the replica.
+func (r ReplicaID) Node() int32 { return int32(r >> 32) }
+
 // Entry is a Raft entry in the form in which the log stores it.
 type Entry struct {
 	Kind    Kind

@@ -38,7 +38,7 @@ func newNetwork(w *world) *network {
 
 func (n *network) link(from, to uint32) *link { return n.links[[2]uint32{from, to}] }
 
-func nodeOf(id uint64) uint32 { return uint32(id >> 32) }
+func nodeOf(id uint64) uint32 { return uint32(seglog.ReplicaID(id).Node()) }
 
 // peers implements raftgroup.Peers for one process.
 type peers struct{ process *process }
