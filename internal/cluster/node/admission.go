@@ -21,19 +21,29 @@ import (
 // learns of further peers from the metadata.
 const admissionPeersMax = 100
 
+// admitter decides whether an empty data directory may join the cluster, and as which node.
+//
+// An empty directory at the address of node 3 may be a new disk, or a volume that is not mounted. It
+// has forgotten the votes and entries of node 3, so it never continues that node's replicas. Instead
+// the old disk is retired for good, and the new one gets replicas with new IDs. That cannot be undone,
+// so it is allowed only if node 3 is connected to no node, and each of its Raft groups keeps a majority
+// of intact replicas or an operator has given the disk up.
+type admitter struct{ node *Node }
+
 // admit decides on a blank node's application; see bootstrap.IdentityConfig.Admit.
-func (n *Node) admit(a bootstrap.Application) (bootstrap.Admission, error) {
+func (ad admitter) admit(a bootstrap.Application) (bootstrap.Admission, error) {
+	n := ad.node
 	if !n.metadataOpen.Load() {
 		return bootstrap.Admission{}, errors.New("this node is starting or shutting down")
 	}
 	ctx, cancel := context.WithTimeout(n.running, bootstrap.AdmitTimeout)
 	defer cancel()
-	if err := n.confirmForAdmission(ctx); err != nil {
+	if err := ad.confirmMetadata(ctx); err != nil {
 		return bootstrap.Admission{}, err
 	}
-	command, err := n.admissionCommand(ctx, n.metadata.View(), a)
+	command, err := ad.command(ctx, n.metadata.View(), a)
 	if err == nil && command != nil {
-		err = n.commitAdmission(ctx, command)
+		err = ad.commit(ctx, command)
 	}
 	if err != nil {
 		return bootstrap.Admission{}, err
@@ -49,22 +59,22 @@ func (n *Node) admit(a bootstrap.Application) (bootstrap.Admission, error) {
 	case *metadata.ReplaceDisk:
 		n.env.Logger.Warn("admitted an empty data directory and retired the node's old one", "peer", node.ID, "address", a.Address)
 	}
-	return bootstrap.Admission{Node: uint32(node.ID), Admitted: node.Admitted, Peers: n.peersOf(view, node.ID)}, nil
+	return bootstrap.Admission{Node: uint32(node.ID), Admitted: node.Admitted, Peers: ad.peersOf(view, node.ID)}, nil
 }
 
-// confirmForAdmission confirms the metadata, or says what would give it a majority.
-func (n *Node) confirmForAdmission(ctx context.Context) error {
+// confirmMetadata confirms the metadata, or says what would give it a majority.
+func (ad admitter) confirmMetadata(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, metaclient.ConfirmTimeout)
 	defer cancel()
-	if n.client.ReadIndex(ctx) == nil {
+	if ad.node.client.ReadIndex(ctx) == nil {
 		return nil
 	}
 	return fmt.Errorf("the metadata group has no majority (not connected: %s); start the nodes that are down; if their disks were "+
-		"emptied, put one back or run `oncemq cluster recover`", cmp.Or(strings.Join(n.reachVoters().missing, ", "), "none"))
+		"emptied, put one back or run `oncemq cluster recover`", cmp.Or(strings.Join(ad.node.reachVoters().missing, ", "), "none"))
 }
 
-// admissionCommand returns the command that admits an applicant, or nil if it is admitted already.
-func (n *Node) admissionCommand(ctx context.Context, view *metadata.View, a bootstrap.Application) (metadata.Command, error) {
+// command returns the command that admits an applicant, or nil if it is admitted already.
+func (ad admitter) command(ctx context.Context, view *metadata.View, a bootstrap.Application) (metadata.Command, error) {
 	wanted := int32(a.Node)
 	switch node, admitted := view.NodeByDisk(a.Disk); {
 	case view.Version() < metadata.Version2:
@@ -84,12 +94,12 @@ func (n *Node) admissionCommand(ctx context.Context, view *metadata.View, a boot
 	case exists && claimed.State == metadata.NodeRemoved:
 		return nil, fmt.Errorf("%w: node %d was decommissioned, and its ID cannot be used again; leave out --node-id", bootstrap.ErrJoin, wanted)
 	case exists:
-		return n.replacement(ctx, view, claimed, a)
+		return ad.replacement(ctx, view, claimed, a)
 	case a.ReplaceOnly:
 		return nil, fmt.Errorf("%w: cluster %s exists and has no node with the peer address %s; add a node with --join, "+
-			"or replace one with --node-id", bootstrap.ErrJoin, n.ClusterID(), a.Address)
+			"or replace one with --node-id", bootstrap.ErrJoin, ad.node.ClusterID(), a.Address)
 	}
-	return &metadata.JoinNode{Disk: a.Disk, Address: a.Address, Node: wanted}, n.dir.Identity.MarkGrown()
+	return &metadata.JoinNode{Disk: a.Disk, Address: a.Address, Node: wanted}, ad.node.dir.Identity.MarkGrown()
 }
 
 // claimedNode returns the ID that an applicant has asked for or that its peer address implies, or 0.
@@ -114,8 +124,8 @@ func claimedNode(view *metadata.View, a bootstrap.Application) (int32, error) {
 
 // replacement returns the command that gives a silent node the applicant's disk. The empty disk may
 // be an unmounted volume, so only intact replicas count toward the majorities that must remain.
-func (n *Node) replacement(ctx context.Context, view *metadata.View, claimed metadata.Node, a bootstrap.Application) (metadata.Command, error) {
-	running, err := n.RunningNodes(ctx)
+func (ad admitter) replacement(ctx context.Context, view *metadata.View, claimed metadata.Node, a bootstrap.Application) (metadata.Command, error) {
+	running, err := ad.node.RunningNodes(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -128,12 +138,12 @@ func (n *Node) replacement(ctx context.Context, view *metadata.View, claimed met
 		return command, nil // an operator has given up the old disk
 	}
 	var faulty map[uint64][]int32
-	command.Down, faulty = n.findFaults(ctx, view, claimed.ID)
+	command.Down, faulty = ad.findFaults(ctx, view, claimed.ID)
 	if view.CheckReplacement(claimed.ID, command.Down, faulty, nil) == nil {
 		return command, nil
 	}
-	err = n.retireIfNotVoting(ctx, view, claimed.ID, command.Down, faulty)
-	vacant, _ := n.Topics().Node(claimed.ID)
+	err = ad.retireIfNotVoting(ctx, view, claimed.ID, command.Down, faulty)
+	vacant, _ := ad.node.Topics().Node(claimed.ID)
 	if err == nil && vacant.Loss == "" {
 		err = errAdmissionOvertaken
 	}
@@ -143,14 +153,14 @@ func (n *Node) replacement(ctx context.Context, view *metadata.View, claimed met
 
 // findFaults asks all nodes but one for their faulty replicas. It returns the nodes that do not
 // respond, and for each Raft group the others whose replica is faulty.
-func (n *Node) findFaults(ctx context.Context, view *metadata.View, except int32) (down []int32, faulty map[uint64][]int32) {
+func (ad admitter) findFaults(ctx context.Context, view *metadata.View, except int32) (down []int32, faulty map[uint64][]int32) {
 	nodes := slices.DeleteFunc(slices.Clone(view.Nodes()), func(node metadata.Node) bool { return node.ID == except || node.State == metadata.NodeRemoved })
 	groups, responded := make([][]uint64, len(nodes)), make([]bool, len(nodes))
 	var calls sync.WaitGroup
 	for i, node := range nodes {
-		if n.Up(node.ID) {
+		if ad.node.Up(node.ID) {
 			calls.Go(func() {
-				found, err := peercall.Ask[[]uint64](ctx, n, node.ID, peercall.FaultyReplicas, n.metadata.Applied())
+				found, err := peercall.Ask[[]uint64](ctx, ad.node, node.ID, peercall.FaultyReplicas, ad.node.metadata.Applied())
 				groups[i], responded[i] = found, err == nil
 			})
 		}
@@ -168,14 +178,14 @@ func (n *Node) findFaults(ctx context.Context, view *metadata.View, except int32
 	return down, faulty
 }
 
-// commitAdmission proposes a JoinNode or a ReplaceDisk.
-func (n *Node) commitAdmission(ctx context.Context, command metadata.Command) error {
+// commit proposes a JoinNode or a ReplaceDisk.
+func (ad admitter) commit(ctx context.Context, command metadata.Command) error {
 	if replace, ok := command.(*metadata.ReplaceDisk); ok {
-		if err := n.InheritSettings(ctx, replace.Node); err != nil {
+		if err := ad.node.InheritSettings(ctx, replace.Node); err != nil {
 			return err
 		}
 	}
-	result, err := n.client.Propose(ctx, command)
+	result, err := ad.node.client.Propose(ctx, command)
 	if errors.Is(result.Rejected, metadata.ErrInvalidNode) {
 		return fmt.Errorf("%w: %w", bootstrap.ErrJoin, result.Rejected)
 	}
@@ -183,14 +193,14 @@ func (n *Node) commitAdmission(ctx context.Context, command metadata.Command) er
 }
 
 // peersOf returns the nodes other than the given one, with their latest known addresses.
-func (n *Node) peersOf(view *metadata.View, self int32) (peers []bootstrap.Peer) {
+func (ad admitter) peersOf(view *metadata.View, self int32) (peers []bootstrap.Peer) {
 	for _, node := range view.Nodes() {
-		if node.ID == self || node.State == metadata.NodeRemoved || len(peers) >= admissionPeersMax && node.ID != n.NodeID() {
+		if node.ID == self || node.State == metadata.NodeRemoved || len(peers) >= admissionPeersMax && node.ID != ad.node.NodeID() {
 			continue
 		}
-		if node.ID == n.NodeID() {
-			node.Address = n.cfg.PeerAddress
-		} else if known, ok := n.cluster.transport.Peer(transport.NodeID(node.ID)); ok && known.Disk == node.Disk {
+		if node.ID == ad.node.NodeID() {
+			node.Address = ad.node.cfg.PeerAddress
+		} else if known, ok := ad.node.cluster.transport.Peer(transport.NodeID(node.ID)); ok && known.Disk == node.Disk {
 			node.Address = known.Address
 		}
 		peers = append(peers, bootstrap.Peer{Node: uint32(node.ID), Address: node.Address, Disk: node.Disk, Admitted: node.PeerAdmitted()})

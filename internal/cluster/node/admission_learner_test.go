@@ -13,7 +13,7 @@ func TestOvertakenApplicationRetiresNoNewDisk(t *testing.T) {
 		m.moveTo()
 		m.returnEmpty(1)
 		admitted, _ := n.Topics().Node(2)
-		err := n.retireIfNotVoting(t.Context(), old, 2, nil, nil)
+		err := (admitter{n}).retireIfNotVoting(t.Context(), old, 2, nil, nil)
 		if n.Topics().DiskRetired(admitted.Disk) || err == nil || err.Error() != "another disk was admitted at the same time" {
 			t.Errorf("retireIfNotVoting on outdated metadata = %v, want a refusal that leaves the new disk alone", err)
 		}

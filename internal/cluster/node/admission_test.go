@@ -319,7 +319,7 @@ func TestEmptiedSoleFounderCreatesNoSecondCluster(t *testing.T) {
 			defer joiner.stop()
 			joiner.wantNode(int32(i) + 2)
 		}
-		eventually(t, "three voters", func() bool { return len(n.metadataVoters()) == 3 })
+		eventually(t, "three voters", func() bool { return len(n.moves.metadataVoters()) == 3 })
 		cluster, disk := n.ClusterID(), memfs.New()
 		founder.stop()
 		advance(time.Minute) // the others dial at their lowest rate

@@ -83,7 +83,7 @@ func (n *Node) ReadLog(ctx context.Context, a adminapi.ReadLogArguments) (none a
 	if pin := n.backupPins.renew(a.LogID); a.File != nil {
 		chunk, err := pin.read(*a.File)
 		if errors.Is(err, partition.ErrCorrupt) {
-			n.reportCorruptPrefix(seglog.GroupID(topic.Partitions[a.Partition].Group))
+			n.repair.reportCorruptPrefix(seglog.GroupID(topic.Partitions[a.Partition].Group))
 		}
 		return chunk, err
 	}

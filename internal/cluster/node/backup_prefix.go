@@ -121,9 +121,9 @@ func (p *backupPin) file(sum [sha256.Size]byte) (prefix.File, bool) {
 }
 
 // reportCorruptPrefix hands a replica whose prefix a backup has found corrupt to the repairer.
-func (n *Node) reportCorruptPrefix(g seglog.GroupID) {
-	if s := n.repair.logs.get(g); s != nil && s.log != nil {
-		n.faults.add(newSuspect(s.cfg.Identity, s.log, s.logger))
-		n.members.scheduler.Wake(g) // a corrupt leader transfers leadership
+func (r *repairer) reportCorruptPrefix(g seglog.GroupID) {
+	if s := r.logs.get(g); s != nil && s.log != nil {
+		r.node.faults.add(newSuspect(s.cfg.Identity, s.log, s.logger))
+		r.node.members.scheduler.Wake(g) // a corrupt leader transfers leadership
 	}
 }

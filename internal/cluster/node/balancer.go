@@ -25,8 +25,10 @@ const (
 	settleMax = time.Minute
 )
 
-// balancer triggers leader balancing.
+// balancer returns the leadership of partitions to their preferred replicas.
 type balancer struct {
+	node *Node
+
 	woken       chan struct{}
 	connections sync.Map // from a peer's transport.NodeID to its peerConnection
 }
@@ -68,9 +70,10 @@ func (c peerConnection) settled() bool {
 // led here.
 func (b *balancer) nodeUp() { workqueue.Signal(b.woken) }
 
-// balance transfers leadership to the preferred replicas, periodically and after a node returns,
+// run transfers leadership to the preferred replicas, periodically and after a node returns,
 // until the node is closed.
-func (n *Node) balance() {
+func (b *balancer) run() {
+	n := b.node
 	ticker := time.NewTicker(n.cfg.Settings.LeaderBalanceInterval)
 	defer ticker.Stop()
 	settled := time.NewTimer(rebalanceDelay)
@@ -80,7 +83,7 @@ func (n *Node) balance() {
 		select {
 		case <-n.running.Done():
 			return
-		case <-n.balancer.woken:
+		case <-b.woken:
 			settled.Reset(rebalanceDelay)
 			continue
 		case <-settled.C:
@@ -93,13 +96,14 @@ func (n *Node) balance() {
 		}
 		postponements = 0
 		if !n.draining.Load() {
-			n.transferAll(n.running, n.withoutUnfitPeers(n.balanceTransfers()), balanceConcurrency)
+			n.transferAll(n.running, b.withoutUnfitPeers(b.transfers()), balanceConcurrency)
 		}
 	}
 }
 
-// balanceTransfers returns the partitions led here whose preferred replica could take over.
-func (n *Node) balanceTransfers() []plannedTransfer {
+// transfers returns the partitions led here whose preferred replica could take over.
+func (b *balancer) transfers() []plannedTransfer {
+	n := b.node
 	var list []plannedTransfer
 	for _, t := range n.placer.all() {
 		for _, i := range t.occupied() {
@@ -121,23 +125,23 @@ func (n *Node) balanceTransfers() []plannedTransfer {
 // withoutUnfitPeers removes the transfers to peers that have not settled or do not respond to a call
 // within an election timeout, and has the balancer try those again. Such a peer can be in the ISR,
 // but its campaign would only depose a leader that works.
-func (n *Node) withoutUnfitPeers(transfers []plannedTransfer) []plannedTransfer {
+func (b *balancer) withoutUnfitPeers(transfers []plannedTransfer) []plannedTransfer {
 	unfit := map[int32]bool{}
 	return slices.DeleteFunc(transfers, func(t plannedTransfer) bool {
 		if _, known := unfit[t.to]; !known {
 			peer := transport.NodeID(t.to)
-			unfit[t.to] = !n.balancer.connection(peer).settled() || !n.responds(peer)
+			unfit[t.to] = !b.connection(peer).settled() || !b.responds(peer)
 			if unfit[t.to] {
-				n.balancer.nodeUp()
+				b.nodeUp()
 			}
 		}
 		return unfit[t.to]
 	})
 }
 
-func (n *Node) responds(peer transport.NodeID) bool {
-	ctx, cancel := context.WithTimeout(n.running, transferTimeout)
+func (b *balancer) responds(peer transport.NodeID) bool {
+	ctx, cancel := context.WithTimeout(b.node.running, transferTimeout)
 	defer cancel()
-	_, err := n.fetchStatus(ctx, peer, 0)
+	_, err := b.node.peers.fetchStatus(ctx, peer, 0)
 	return err == nil
 }

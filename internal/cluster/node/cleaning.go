@@ -51,6 +51,8 @@ type CleanerStats struct {
 
 // cleaning is the state of log compaction on a node.
 type cleaning struct {
+	node *Node
+
 	pool cleanerpool.Pool
 	// backoffChanged wakes runCompactionChecks. Its capacity is 1.
 	backoffChanged chan struct{}
@@ -106,7 +108,7 @@ func (c replicaCleaner) Clean(ctx context.Context, mapBytes int64) error {
 	n, began := c.node, monotonic.Now()
 	n.cleaning.running.Add(1)
 	defer n.cleaning.running.Add(-1)
-	pace := n.newPassPace()
+	pace := n.cleaning.newPassPace()
 	o := cleaner.Options{
 		MapBytes: mapBytes, FileBytes: min(max((pace.room-pace.kept)/2, prefixFileBytesMin), prefixFileBytesMax),
 		StepBytes: func() int { return int(min(n.settings().CleanerRate/cleanStepsPerSecond+1, cleanStepBytes)) },
@@ -115,7 +117,7 @@ func (c replicaCleaner) Clean(ctx context.Context, mapBytes int64) error {
 				return err
 			}
 			paused := monotonic.Now()
-			err := n.pacePass(ctx, read, written)
+			err := n.cleaning.pacePass(ctx, read, written)
 			pace.rested = pace.rested.Add(monotonic.Since(paused))
 			return err
 		},
@@ -143,14 +145,14 @@ type passPace struct {
 	rested     time.Time
 }
 
-func (n *Node) newPassPace() *passPace {
-	room := max(n.roomForPass(), 0)
-	return &passPace{node: n, room: room, kept: max(room/roomKeptDivisor, n.space.Floor()/floorKeptDivisor), rested: monotonic.Now()}
+func (c *cleaning) newPassPace() *passPace {
+	room := max(c.roomForPass(), 0)
+	return &passPace{node: c.node, room: room, kept: max(room/roomKeptDivisor, c.node.space.Floor()/floorKeptDivisor), rested: monotonic.Now()}
 }
 
 // step claims the space for written bytes, and rests if that is due.
 func (p *passPace) step(ctx context.Context, written int64) error {
-	if err := p.node.claimForPass(written, p.kept); err != nil {
+	if err := p.node.cleaning.claimForPass(written, p.kept); err != nil {
 		return err
 	}
 	if worked := monotonic.Since(p.rested); worked >= workBeforeRest {
@@ -163,32 +165,31 @@ func (p *passPace) step(ctx context.Context, written int64) error {
 // roomForPass returns the bytes that passes may write. They never take the disk below the low-water
 // mark, which would stop all producers. Once it is there they may go on to the floor, because they may
 // be the only way to free space, but they never touch a released reserve.
-func (n *Node) roomForPass() int64 {
-	if n.space.Full() {
-		return n.space.Headroom()
+func (c *cleaning) roomForPass() int64 {
+	if c.node.space.Full() {
+		return c.node.space.Headroom()
 	}
-	return min(n.space.Room(), n.space.Headroom())
+	return min(c.node.space.Room(), c.node.space.Headroom())
 }
 
 // claimForPass admits a write of a pass if it leaves kept bytes of roomForPass.
-func (n *Node) claimForPass(bytes, kept int64) error {
+func (c *cleaning) claimForPass(bytes, kept int64) error {
 	if bytes == 0 {
 		return nil
 	}
-	if n.roomForPass()-bytes < kept || !n.space.Claim(bytes) {
+	if c.roomForPass()-bytes < kept || !c.node.space.Claim(bytes) {
 		return fmt.Errorf("no room for a rewritten file: %w", vfs.ErrDiskFull)
 	}
-	n.space.Spend(bytes)
+	c.node.space.Spend(bytes)
 	return nil
 }
 
 // pacePass counts a step of a pass, and waits until all passes together are within their rate.
-func (n *Node) pacePass(ctx context.Context, read, written int) error {
-	c := &n.cleaning
+func (c *cleaning) pacePass(ctx context.Context, read, written int) error {
 	c.read.Add(int64(read))
 	c.written.Add(int64(written))
 	runtime.Gosched() // requests must not wait until the scheduler preempts a pass
-	rate := n.settings().CleanerRate
+	rate := c.node.settings().CleanerRate
 	if rate == settings.Unthrottled {
 		return ctx.Err()
 	}
@@ -213,13 +214,12 @@ func pausePass(ctx context.Context, d time.Duration) {
 	}
 }
 
-func (n *Node) cleanerStats() CleanerStats {
-	c := &n.cleaning
+func (c *cleaning) stats() CleanerStats {
 	v := CleanerStats{
 		Passes: c.passes.Load(), Failures: c.failures.Load(), ReadBytes: c.read.Load(), WrittenBytes: c.written.Load(),
 		Running: c.running.Load(),
 	}
-	for _, set := range n.compactedTopics() {
+	for _, set := range c.compactedTopics() {
 		for _, i := range set.occupied() {
 			if r := set.slot(i).replica.Load(); r != nil {
 				s := r.Cleaning()

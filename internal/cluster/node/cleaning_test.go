@@ -416,7 +416,7 @@ func TestLoweredCleanerRateLeavesNoDebt(t *testing.T) {
 		n, _ := openCleaning(t, memfs.New(), config, map[string]string{"log.cleaner.io.max.bytes.per.second": "1000"})
 		defer closeNode(t, n)
 		began := time.Now()
-		if err := n.pacePass(t.Context(), cleanStepBytes, 0); err != nil || time.Since(began) > time.Second {
+		if err := n.cleaning.pacePass(t.Context(), cleanStepBytes, 0); err != nil || time.Since(began) > time.Second {
 			t.Errorf("the step took %v, %v", time.Since(began), err)
 		}
 	})

@@ -14,31 +14,29 @@ const compactionCheckIntervalMin = 50 * time.Millisecond
 
 // startCompactionChecks starts runCompactionChecks unless it runs. Call it after the placer has got
 // the settings of a compacted topic.
-func (n *Node) startCompactionChecks() {
-	c := &n.cleaning
+func (c *cleaning) startCompactionChecks() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wanted = true
 	if !c.deciding {
 		c.deciding = true
-		c.pool.Go(n.runCompactionChecks)
+		c.pool.Go(c.runCompactionChecks)
 	}
 }
 
 // runCompactionChecks calls applyCompaction every log.cleaner.backoff.ms, until no topic is
 // compacted or the node is closed.
-func (n *Node) runCompactionChecks() {
-	c := &n.cleaning
+func (c *cleaning) runCompactionChecks() {
 	for deciding := true; deciding; {
 		select {
-		case <-n.running.Done():
+		case <-c.node.running.Done():
 			return
 		case <-c.backoffChanged:
-		case <-time.After(max(n.settings().CleanerBackoff, compactionCheckIntervalMin)):
+		case <-time.After(max(c.node.settings().CleanerBackoff, compactionCheckIntervalMin)):
 		}
-		topics := n.compactedTopics()
-		if n.ready.Load() && cleanerpool.Threads(n.settings()) > 0 {
-			n.applyCompaction(topics)
+		topics := c.compactedTopics()
+		if c.node.ready.Load() && cleanerpool.Threads(c.node.settings()) > 0 {
+			c.applyCompaction(topics)
 		}
 		c.mu.Lock()
 		deciding = len(topics) > 0 || c.wanted
@@ -47,15 +45,15 @@ func (n *Node) runCompactionChecks() {
 	}
 }
 
-func (n *Node) compactedTopics() []*partitionSet {
-	return slices.DeleteFunc(n.placer.all(), func(set *partitionSet) bool {
+func (c *cleaning) compactedTopics() []*partitionSet {
+	return slices.DeleteFunc(c.node.placer.all(), func(set *partitionSet) bool {
 		return set.deleted.Load() || !set.settings.Load().Compaction.Compact
 	})
 }
 
 // applyCompaction lets the local leaders raise their targets and floors, as far as a poll allows. As
 // in applyRetention, the logs are read before the metadata is confirmed.
-func (n *Node) applyCompaction(topics []*partitionSet) {
+func (c *cleaning) applyCompaction(topics []*partitionSet) {
 	var led []ledPartition
 	for _, set := range topics {
 		for _, index := range set.occupied() {
@@ -69,9 +67,9 @@ func (n *Node) applyCompaction(topics []*partitionSet) {
 	if len(led) == 0 {
 		return
 	}
-	p, err := n.takePoll(n.running)
+	p, err := c.node.takePoll(c.node.running)
 	if err != nil {
-		n.env.Logger.Debug("compaction check skipped", "error", err)
+		c.node.env.Logger.Debug("compaction check skipped", "error", err)
 		return
 	}
 	for _, l := range led {
@@ -79,7 +77,7 @@ func (n *Node) applyCompaction(topics []*partitionSet) {
 		if !exists || slices.Contains(eachNodeFor(p, topic, func(s *partition.Settings) bool { return s.Compaction.Compact }), false) {
 			continue
 		}
-		if now, ok := p.now(n.deciders(p, topic, l.index)); ok {
+		if now, ok := p.now(c.node.deciders(p, topic, l.index)); ok {
 			limits := eachNodeFor(p, topic, func(s *partition.Settings) batch.Offset { return l.extent.CleanableBefore(s, now) })
 			retentions := eachNodeFor(p, topic, func(s *partition.Settings) time.Duration { return s.Compaction.DeleteRetention })
 			l.replica.ApplyCompaction(slices.Min(limits), slices.Max(retentions))

@@ -359,7 +359,7 @@ func TestDiskOfGrowingMetadataGroupIsReplaced(t *testing.T) {
 		third := c.launch(memfs.New(), Config{PeerAddress: "node3:9192", Join: c.founders})
 		defer third.stop()
 		third.wantNode(3)
-		eventually(t, "node 3 votes", func() bool { return slices.Equal(n.metadataVoters(), []int32{1, 3}) })
+		eventually(t, "node 3 votes", func() bool { return slices.Equal(n.moves.metadataVoters(), []int32{1, 3}) })
 		second = c.launch(memfs.New(), flags)
 		defer second.stop()
 		second.wantNode(2)

@@ -11,7 +11,8 @@ import (
 )
 
 // deleteReplica closes a replica of a deleted topic and queues its files for removal.
-func (n *Node) deleteReplica(j job) {
+func (w placerWorker) deleteReplica(j job) {
+	n := w.node
 	t := j.topic.topic
 	if err := j.topic.slot(j.partition).close(); err != nil {
 		n.env.Logger.Warn("failed to close partition of deleted topic", "topic", t.Name, "partition", j.partition, "error", err)
@@ -19,7 +20,7 @@ func (n *Node) deleteReplica(j job) {
 	group := seglog.GroupID(t.Partitions[j.partition].Group)
 	n.members.remove(group) // after close, since a concurrent open may have just added it
 	n.partitionLimit.free(1)
-	n.remove(group)
+	n.removal.add(group)
 	if j.topic.unclosed.Add(-1) == 0 {
 		n.placer.markClosed(j.topic)
 	}
@@ -60,21 +61,21 @@ func (n *Node) findStoredGroups() error {
 
 // resumeDeletions finishes the deletions of earlier runs and lets the placer create replicas. The
 // View must include everything that was committed before this run started.
-func (n *Node) resumeDeletions() error {
-	groups, _, err := n.storedGroups()
+func (r *removal) resumeDeletions() error {
+	groups, _, err := r.node.storedGroups()
 	if err != nil {
 		return err
 	}
-	view := n.Topics()
+	view := r.node.Topics()
 	live := datadir.LiveGroups(view)
-	for _, t := range n.placer.endReplay() {
+	for _, t := range r.node.placer.endReplay() {
 		for _, p := range t.Partitions {
 			live[seglog.GroupID(p.Group)] = true // removed when its replica is closed
 		}
 	}
 	for _, g := range groups {
-		if n.mayRemove(g, view, live) {
-			n.remove(g)
+		if r.mayRemove(g, view, live) {
+			r.add(g)
 		}
 	}
 	return nil
@@ -83,8 +84,8 @@ func (n *Node) resumeDeletions() error {
 // mayRemove reports whether a Raft group with local files or a state file record is to be removed:
 // only if its removal had started or the metadata has a tombstone for it. An unknown group is
 // logged and kept, since the metadata may be what has lost data.
-func (n *Node) mayRemove(g seglog.GroupID, view *metadata.View, live map[seglog.GroupID]bool) bool {
-	group, exists := n.dir.State.Group(g)
+func (r *removal) mayRemove(g seglog.GroupID, view *metadata.View, live map[seglog.GroupID]bool) bool {
+	group, exists := r.node.dir.State.Group(g)
 	switch {
 	case live[g]:
 		return false
@@ -92,9 +93,9 @@ func (n *Node) mayRemove(g seglog.GroupID, view *metadata.View, live map[seglog.
 		return true // even if only its tombstone is left, which is then released
 	case exists && !group.Live:
 		return false
-	case exists && !n.dir.State.HasReplica(g):
+	case exists && !r.node.dir.State.HasReplica(g):
 		return true // it has a delete intent
 	}
-	n.env.Logger.Error("orphaned partition directory; not removing it", "dir", n.dir.GroupConfig(g, [16]byte{}, -1).Dir)
+	r.node.env.Logger.Error("orphaned partition directory; not removing it", "dir", r.node.dir.GroupDir(g))
 	return false
 }

@@ -3,7 +3,6 @@ package node
 import (
 	"encoding/binary"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -26,9 +25,6 @@ const (
 
 var errDiverged = errors.New("producer state differs from that of a majority of the replicas")
 
-// comparisonRequests has the Raft groups in which a peer has reported a mismatch.
-type comparisonRequests struct{ groups sync.Map }
-
 func appendComparison(b []byte, c partition.Comparison) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Offset))
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, c.Leader), c.Own)
@@ -42,17 +38,18 @@ func parseComparison(b []byte) partition.Comparison {
 
 // compareProducers has a replica rebuilt if a majority of the voters agree on another producer state.
 // It withdraws that request once the state was replaced, or a majority agrees with it.
-func (n *Node) compareProducers(s *storedLog) {
+func (r *repairer) compareProducers(s *storedLog) {
+	n := r.node
 	id := s.cfg.Identity
-	_, requested := n.repair.comparison.groups.LoadAndDelete(id.Group)
+	_, requested := r.mismatches.LoadAndDelete(id.Group)
 	p, ok := n.Partition(id.Topic, id.Partition)
 	if !ok {
 		return
 	}
 	local := p.Status().Comparison
-	pending := errors.Is(n.rebuildReason(s.partition()), errDiverged)
+	pending := errors.Is(n.moves.rebuilds.reason(s.partition()), errDiverged)
 	if pending && local == (partition.Comparison{}) { // by a snapshot or a reopening
-		n.cancelRebuild(s.partition())
+		n.moves.rebuilds.cancel(s.partition())
 		return
 	}
 	if local.Own == local.Leader && !requested && !pending {
@@ -77,29 +74,29 @@ func (n *Node) compareProducers(s *storedLog) {
 		switch {
 		case count <= len(placement.Voters)/2:
 		case checksum != local.Own:
-			n.rebuildReplica(s.partition(), errDiverged)
+			n.moves.rebuilds.request(s.partition(), errDiverged)
 		case pending:
-			n.cancelRebuild(s.partition())
+			n.moves.rebuilds.cancel(s.partition())
 		}
 	}
 }
 
 // serveCompareProducers serves peercall.CompareProducers.
-func (n *Node) serveCompareProducers(body []byte) ([]byte, error) {
+func (r *repairer) serveCompareProducers(body []byte) ([]byte, error) {
 	if len(body) != 8+comparisonBytes {
 		return nil, peercall.ErrMalformed
 	}
 	group, theirs := seglog.GroupID(binary.BigEndian.Uint64(body)), parseComparison(body[8:])
-	s := n.repair.logs.get(group)
+	s := r.logs.get(group)
 	if s == nil {
 		return nil, nil
 	}
-	p, ok := n.Partition(s.cfg.Identity.Topic, s.cfg.Identity.Partition)
+	p, ok := r.node.Partition(s.cfg.Identity.Topic, s.cfg.Identity.Partition)
 	if !ok {
 		return nil, nil
 	}
 	if theirs.Own != theirs.Leader {
-		n.repair.comparison.groups.Store(group, true)
+		r.mismatches.Store(group, true)
 	}
 	return appendComparison(nil, p.Status().Comparison), nil
 }

@@ -22,9 +22,9 @@ type Drift struct {
 	DifferingSettings []string
 }
 
-func (n *Node) compare(node transport.NodeID, status peerStatus) Drift {
-	v := Drift{Node: int32(node), ClockSkew: status.clock().Sub(n.env.Clock.Now()).Round(time.Millisecond)}
-	own := n.cfg.Settings.Expiry()
+func (p *peerStatuses) compare(node transport.NodeID, status peerStatus) Drift {
+	v := Drift{Node: int32(node), ClockSkew: status.clock().Sub(p.node.env.Clock.Now()).Round(time.Millisecond)}
+	own := p.node.cfg.Settings.Expiry()
 	for _, name := range slices.Sorted(maps.Keys(own)) {
 		if status.Settings[name] != own[name] {
 			v.DifferingSettings = append(v.DifferingSettings, name)
@@ -37,7 +37,7 @@ func (n *Node) drift() []Drift {
 	all := []Drift{{Node: n.NodeID()}}
 	for _, p := range n.Peers() {
 		if status, ok := n.peers.recent(p.ID); ok {
-			all = append(all, n.compare(p.ID, status))
+			all = append(all, n.peers.compare(p.ID, status))
 		}
 	}
 	return all
@@ -45,15 +45,15 @@ func (n *Node) drift() []Drift {
 
 // logDifferences compares a peer with this node, logs what has changed since the comparison before,
 // and returns the new one.
-func (n *Node) logDifferences(before Drift, node transport.NodeID, status peerStatus) Drift {
-	now, logger := n.compare(node, status), n.env.Logger
+func (p *peerStatuses) logDifferences(before Drift, node transport.NodeID, status peerStatus) Drift {
+	now, logger := p.compare(node, status), p.node.env.Logger
 	switch was, is := before.ClockSkew.Abs() > clockSkewMax, now.ClockSkew.Abs() > clockSkewMax; {
 	case is && !was:
 		logger.Warn("wall clock differs from a peer's", "peer", node, "peer_ahead_by", now.ClockSkew)
 	case was && !is:
 		logger.Info("wall clock matches a peer's again", "peer", node)
 	}
-	own := n.cfg.Settings.Expiry()
+	own := p.node.cfg.Settings.Expiry()
 	for _, name := range now.DifferingSettings {
 		if !slices.Contains(before.DifferingSettings, name) {
 			logger.Warn("setting differs from a peer's",

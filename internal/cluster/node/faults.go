@@ -32,6 +32,8 @@ const (
 // faultTracker tracks the local replicas that are not intact. Three tasks work on it, so that a
 // slow disk does not delay the report and a long repair does not delay the marker.
 type faultTracker struct {
+	node *Node
+
 	mu sync.Mutex
 	// suspects are the replicas that have had a fault since the node started. Healthy replicas cost
 	// nothing.
@@ -120,25 +122,25 @@ func (f *faultTracker) peerUp(peer transport.NodeID) {
 	workqueue.Signal(f.report)
 }
 
-// startFaultTasks runs the tasks of n.faults until the node is closed, except for the repair.
-func (n *Node) startFaultTasks() {
-	n.tasks.Go(func() { n.repeatWhileSuspect(n.faults.report, n.reportFaults) })
-	n.tasks.Go(func() {
-		n.repeatWhileSuspect(n.faults.save, n.saveCorruption)
-		n.saveCorruption()
+// start runs the tasks of n.faults until the node is closed, except for the repair.
+func (f *faultTracker) start() {
+	f.node.tasks.Go(func() { f.repeatWhileSuspect(f.report, f.reportFaults) })
+	f.node.tasks.Go(func() {
+		f.repeatWhileSuspect(f.save, f.saveCorruption)
+		f.saveCorruption()
 	})
 }
 
 // repeatWhileSuspect runs a task whenever trigger is signaled, and every faultInterval while there
 // are suspects, until the node is closed.
-func (n *Node) repeatWhileSuspect(trigger <-chan struct{}, task func()) {
+func (f *faultTracker) repeatWhileSuspect(trigger <-chan struct{}, task func()) {
 	for {
 		var due <-chan time.Time
-		if len(n.faults.all()) > 0 {
+		if len(f.all()) > 0 {
 			due = time.After(faultInterval)
 		}
 		select {
-		case <-n.running.Done():
+		case <-f.node.running.Done():
 			return
 		case <-due:
 		case <-trigger:
@@ -149,8 +151,9 @@ func (n *Node) repeatWhileSuspect(trigger <-chan struct{}, task func()) {
 
 // reportFaults logs changes of the local replicas' faults, and passes them to the leader table and
 // the peers.
-func (n *Node) reportFaults() {
-	f, found := &n.faults, leaders.Faults{}
+func (f *faultTracker) reportFaults() {
+	n := f.node
+	found := leaders.Faults{}
 	for _, s := range f.all() {
 		group, id := s.id.Group, partitionOf(s.id)
 		if group != metadataGroup && n.placer.replicaID(id) != s.id.Replica {
@@ -161,7 +164,7 @@ func (n *Node) reportFaults() {
 			f.mu.Unlock()
 			continue
 		}
-		fault := n.faultOf(group, id)
+		fault := f.faultOf(group, id)
 		if fault != 0 {
 			found[group] = fault
 		}
@@ -202,31 +205,31 @@ func (s suspect) logChange(before, now leaders.Fault) {
 }
 
 // receiveFaults applies a peer's notifyFaults message.
-func (n *Node) receiveFaults(from uint32, body []byte) {
+func (f *faultTracker) receiveFaults(from uint32, body []byte) {
 	faults, err := leaders.ParseFaults(body)
 	if err != nil {
-		n.events.Warn("ignoring list of faulty replicas in an unknown format", "peer", from, "error", err)
+		f.node.events.Warn("ignoring list of faulty replicas in an unknown format", "peer", from, "error", err)
 		return
 	}
-	n.leaders.SetFaults(from, faults)
+	f.node.leaders.SetFaults(from, faults)
 }
 
 // saveCorruption writes the corruption markers that have changed. A replica whose marker cannot be
 // written still avoids leadership until the node stops.
-func (n *Node) saveCorruption() {
-	for _, s := range n.faults.all() {
+func (f *faultTracker) saveCorruption() {
+	for _, s := range f.all() {
 		if s.log == nil {
 			continue
 		}
 		switch err := s.log.SaveCorrupt(); {
 		case err == nil:
-			delete(n.faults.unsaved, s.id.Group)
-		case n.faults.unsaved[s.id.Group]:
+			delete(f.unsaved, s.id.Group)
+		case f.unsaved[s.id.Group]:
 		case errors.Is(err, vfs.ErrSync):
-			n.faults.unsaved[s.id.Group] = true
-			n.env.Fatal(err)
+			f.unsaved[s.id.Group] = true
+			f.node.env.Fatal(err)
 		default:
-			n.faults.unsaved[s.id.Group] = true
+			f.unsaved[s.id.Group] = true
 			s.logger.Warn("failed to save corruption marker; retrying", "error", err)
 		}
 	}

@@ -20,24 +20,24 @@ import (
 // replica has been forced, so neither a crash nor a replay of old metadata forces it twice.
 
 // forcingDue returns the request to force a job's replica, if that has not happened yet.
-func (n *Node) forcingDue(j job, id seglog.ReplicaID) (_ metadata.Forced, due bool) {
+func (w placerWorker) forcingDue(j job, id seglog.ReplicaID) (_ metadata.Forced, due bool) {
 	p := j.topic.partition(j.partition)
 	if p.Settled() {
 		return metadata.Forced{}, false
 	}
 	forced := p.Placement().Forced
-	recorded, _ := n.dir.State.Group(j.group())
+	recorded, _ := w.node.dir.State.Group(j.group())
 	return forced, id != 0 && forced.Replica == id && (recorded.Replica != id || !datadir.IsForced(forced, batch.Term(recorded.Term)))
 }
 
 // closeForForcing closes the slot's replica if it is to be forced. The caller must hold the slot's
 // lock.
-func (n *Node) closeForForcing(j job, id seglog.ReplicaID, logger *slog.Logger) {
-	if _, due := n.forcingDue(j, id); !due {
+func (w placerWorker) closeForForcing(j job, id seglog.ReplicaID, logger *slog.Logger) {
+	if _, due := w.forcingDue(j, id); !due {
 		return
 	}
 	if r := j.slot().replica.Swap(nil); r != nil {
-		n.members.remove(j.group())
+		w.node.members.remove(j.group())
 		if err := r.Close(); err != nil {
 			logger.Warn("failed to close replica", "error", err)
 		}
@@ -45,9 +45,9 @@ func (n *Node) closeForForcing(j job, id seglog.ReplicaID, logger *slog.Logger) 
 }
 
 // openForced is openGroup, and forces the log if that is due.
-func (n *Node) openForced(j job, cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
-	log, err := n.openGroup(cfg, logger)
-	forced, due := n.forcingDue(j, cfg.Identity.Replica)
+func (w placerWorker) openForced(j job, cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
+	log, err := w.node.openGroup(cfg, logger)
+	forced, due := w.forcingDue(j, cfg.Identity.Replica)
 	if !due {
 		return log, err
 	}
@@ -63,7 +63,7 @@ func (n *Node) openForced(j job, cfg raftlog.Config, logger *slog.Logger) (*raft
 		err = raftlog.ForceSoleVoter(cfg, forced.Term)
 	}
 	if err == nil {
-		log, err = n.openGroup(cfg, logger)
+		log, err = w.node.openGroup(cfg, logger)
 	}
 	if err != nil {
 		return nil, err

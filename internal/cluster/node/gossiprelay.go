@@ -18,15 +18,16 @@ import (
 // gossipRelayInterval is how often the rows are repeated.
 const gossipRelayInterval = time.Second
 
-// relayRows exchanges rows with the disconnected peers until the node is closed.
-func (n *Node) relayRows() {
+// exchangeRows exchanges rows with the disconnected peers until the node is closed.
+func (r *relay) exchangeRows() {
+	n := r.node
 	workqueue.Repeat(n.running, gossipRelayInterval, nil, func() {
 		for _, p := range n.Peers() {
-			if via, ok := n.relayFor(p.ID); ok {
+			if via, ok := r.via(p.ID); ok {
 				route := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, uint32(n.NodeID())), uint32(p.ID))
 				n.sendRows(via, notifyRelayedLeaders, route, n.leaders.LocalRows())
 			} else {
-				n.endRelayedRows(p.ID)
+				r.endRelayedRows(p.ID)
 			}
 		}
 	})
@@ -34,21 +35,22 @@ func (n *Node) relayRows() {
 
 // endRelayedRows asks a peer whose rows were relayed for all of them. While that is not possible,
 // because the third node has lost the peer too, its partitions have no known leader.
-func (n *Node) endRelayedRows(peer transport.NodeID) {
-	senders := &n.relay.rowSenders
+func (r *relay) endRelayedRows(peer transport.NodeID) {
+	senders := &r.rowSenders
 	if _, relayed := senders.Load(peer); !relayed {
 		return
 	}
-	if n.cluster.transport.Connected(peer) && n.cluster.transport.Notify(peer, notifyLeaders, nil) {
+	if r.node.cluster.transport.Connected(peer) && r.node.cluster.transport.Notify(peer, notifyLeaders, nil) {
 		senders.Delete(peer)
 	} else if senders.CompareAndSwap(peer, true, false) {
-		n.leaders.NodeDown(uint32(peer))
+		r.node.leaders.NodeDown(uint32(peer))
 	}
 }
 
 // receiveRelayedRows applies a notifyRelayedLeaders message, or passes it on if it is for another
 // node. Rows that can arrive directly are ignored, since they may have been overtaken.
-func (n *Node) receiveRelayedRows(body []byte) {
+func (r *relay) receiveRelayedRows(body []byte) {
+	n := r.node
 	if len(body) < 8 || !n.metadataOpen.Load() {
 		return
 	}
@@ -61,8 +63,8 @@ func (n *Node) receiveRelayedRows(body []byte) {
 		return
 	}
 	status, recent := n.peers.recent(sender)
-	if _, ok := n.relayFor(sender); ok || recent && !slices.Contains(status.Connected, target) {
+	if _, ok := r.via(sender); ok || recent && !slices.Contains(status.Connected, target) {
 		n.receiveRows(uint32(sender), body[8:])
-		n.relay.rowSenders.Store(sender, true)
+		r.rowSenders.Store(sender, true)
 	}
 }

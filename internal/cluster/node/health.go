@@ -10,14 +10,14 @@ import (
 // faultOf returns the verdict on the health of this node's replica of a Raft group. No other code
 // judges a replica. The planner and rebuilds read the verdicts from the leader table (faults.go),
 // and admission, verification and recovery, which must not act on old ones, ask for them.
-func (n *Node) faultOf(group seglog.GroupID, id metadata.PartitionID) (fault leaders.Fault) {
-	if s := n.repair.logs.get(group); s != nil && s.log != nil && s.log.Corrupt() {
+func (f *faultTracker) faultOf(group seglog.GroupID, id metadata.PartitionID) (fault leaders.Fault) {
+	if s := f.node.repair.logs.get(group); s != nil && s.log != nil && s.log.Corrupt() {
 		fault = leaders.Corrupt
 	}
 	if id == metadata.MetadataGroup {
 		return fault
 	}
-	p, open := n.Partition(id.Topic, id.Partition)
+	p, open := f.node.Partition(id.Topic, id.Partition)
 	if !open {
 		return fault | leaders.Incomplete
 	}

@@ -70,7 +70,7 @@ func (h *host) NewKeySecret() (s keyrules.Secret) {
 // KeyMergePause implements partition.KeyHost. A merge rests and claims disk space like a cleaner
 // pass, but ignores the cleaner's settings: lookups get slower while runs pile up.
 func (h *host) KeyMergePause() func() error {
-	pace := h.node.newPassPace()
+	pace := h.node.cleaning.newPassPace()
 	return func() error {
 		if h.node.running.Err() != nil {
 			return fs.ErrClosed

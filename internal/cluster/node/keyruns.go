@@ -29,13 +29,13 @@ func (s *storedLog) hasCorruptRun() bool {
 // openVerified is raftlog.OpenGroup, which reads no key run. If the last attempt has found one corrupt,
 // it verifies them all. The replica then stays unopened, and is rebuilt or served for reading, instead
 // of going offline again at the next lookup.
-func (n *Node) openVerified(cfg raftlog.Config) (*raftlog.Log, raftlog.Report, error) {
+func (r *repairer) openVerified(cfg raftlog.Config) (*raftlog.Log, raftlog.Report, error) {
 	log, report, err := raftlog.OpenGroup(cfg)
-	if err != nil || !n.repair.logs.get(cfg.Identity.Group).hasCorruptRun() {
+	if err != nil || !r.logs.get(cfg.Identity.Group).hasCorruptRun() {
 		return log, report, err
 	}
 	for _, f := range log.Prefix().Manifest().Runs {
-		if err := log.Prefix().VerifyFile(f, func(int) error { return n.running.Err() }); err != nil {
+		if err := log.Prefix().VerifyFile(f, func(int) error { return r.node.running.Err() }); err != nil {
 			return nil, report, errors.Join(fmt.Errorf("verify key runs: %w", err), log.Close())
 		}
 	}
@@ -43,13 +43,13 @@ func (n *Node) openVerified(cfg raftlog.Config) (*raftlog.Log, raftlog.Report, e
 }
 
 // patchKeyRuns writes the corrupt key runs of the offline replica p again from its log, and reopens it.
-func (n *Node) patchKeyRuns(s *storedLog, p *partition.Replica) error {
-	runs, err := raftlog.PatchKeyRuns(n.running, s.cfg, keyrules.AppendFrameRows, datadir.KeyFloor, func(change func() error) error {
-		return n.whileInSlot(s, p, func(job) error { return change() })
+func (r *repairer) patchKeyRuns(s *storedLog, p *partition.Replica) error {
+	runs, err := raftlog.PatchKeyRuns(r.node.running, s.cfg, keyrules.AppendFrameRows, datadir.KeyFloor, func(change func() error) error {
+		return r.whileInSlot(s, p, func(job) error { return change() })
 	})
 	if runs > 0 {
 		s.logger.Warn("wrote corrupt key runs again from the log; check this disk", "runs", runs)
-		s.reopening = n.reopenOffline(s, p) == nil
+		s.reopening = r.reopenOffline(s, p) == nil
 	}
 	return err
 }

@@ -107,13 +107,13 @@ const lendRequestBytes = 20
 
 // serveLend serves peercall.LendEntries and peercall.LendSnapshot. It needs no metadata, since that may be
 // what is corrupt.
-func (n *Node) serveLend(method uint8, body []byte) ([]byte, error) {
+func (r *repairer) serveLend(method uint8, body []byte) ([]byte, error) {
 	if len(body) != lendRequestBytes {
 		return nil, peercall.ErrMalformed
 	}
 	group, index := seglog.GroupID(binary.BigEndian.Uint64(body)), seglog.Index(binary.BigEndian.Uint64(body[8:]))
 	skip := int(binary.BigEndian.Uint32(body[16:]))
-	s := n.repair.logs.get(group)
+	s := r.logs.get(group)
 	if s == nil {
 		return nil, fmt.Errorf("no replica of Raft group %d", group)
 	}
@@ -125,7 +125,7 @@ func (n *Node) serveLend(method uint8, body []byte) ([]byte, error) {
 	}
 	loan, err := s.log.Segments().Lend(index, skip)
 	if err != nil {
-		if aside := n.salvageAside(s); aside != nil {
+		if aside := r.salvageAside(s); aside != nil {
 			return aside.Lend(index, skip)
 		}
 	}
@@ -134,7 +134,8 @@ func (n *Node) serveLend(method uint8, body []byte) ([]byte, error) {
 
 // salvageAside returns the reader of the replica that s is being rebuilt to replace, or nil. The leader
 // may lack entries that only those files have, and could then never complete the rebuild.
-func (n *Node) salvageAside(s *storedLog) *seglog.Salvage {
+func (r *repairer) salvageAside(s *storedLog) *seglog.Salvage {
+	n := r.node
 	if !n.moves.hasAside.Load() {
 		return nil
 	}
@@ -163,29 +164,29 @@ var errLenderSilent = errors.New("node does not respond")
 const slowLoan = peercall.Timeout / 3
 
 // borrowFrom returns lenders of a Raft group on the given nodes, other than this one.
-func (n *Node) borrowFrom(ctx context.Context, group seglog.GroupID, nodes []int32) borrowing {
+func (r *repairer) borrowFrom(ctx context.Context, group seglog.GroupID, nodes []int32) borrowing {
 	b := borrowing{silent: map[int32]bool{}}
 	var fast, slow []int32
 	for _, node := range nodes {
-		if was, _ := n.repair.slowLenders.Load(node); was == true {
+		if was, _ := r.slowLenders.Load(node); was == true {
 			slow = append(slow, node)
 		} else {
 			fast = append(fast, node)
 		}
 	}
 	for _, node := range slices.Concat(fast, slow) {
-		if node == n.NodeID() {
+		if node == r.node.NodeID() {
 			continue
 		}
-		b.silent[node] = !n.Up(node)
+		b.silent[node] = !r.node.Up(node)
 		lend := func(method uint8) func(seglog.Index, int) ([]byte, error) {
 			return func(index seglog.Index, skip int) (reply []byte, err error) {
 				if err = errLenderSilent; !b.silent[node] {
 					request := binary.BigEndian.AppendUint64(nil, uint64(group))
 					request = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(request, uint64(index)), uint32(skip))
 					asked := monotonic.Now()
-					reply, err = n.Call(ctx, node, method, request)
-					n.repair.slowLenders.Store(node, monotonic.Since(asked) >= slowLoan)
+					reply, err = r.node.Call(ctx, node, method, request)
+					r.slowLenders.Store(node, monotonic.Since(asked) >= slowLoan)
 				}
 				if err != nil {
 					_, responded := errors.AsType[*transport.RemoteError](err)

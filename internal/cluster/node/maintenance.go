@@ -37,7 +37,7 @@ func (n *Node) runMaintenance() {
 			n.scheduleOnAll(raftgroup.TaskRetrySnapshots)
 			n.maintainKeys()
 			n.flushers.AgeWAL()
-			n.pruneLeaders()
+			n.leaders.DropDeleted(n.Topics().GroupDeleted)
 			n.deletions.prune()
 			n.resume()
 		case now := <-eviction.C:

@@ -26,7 +26,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	logger := n.env.Logger.With("raft_group", "raft0")
 	var log *raftlog.Log
 	err := n.retryWithSpace(ctx, func() (err error) {
-		log, err = n.openMetadataLog(ctx, cfg, logger)
+		log, err = n.repair.openMetadataLog(ctx, cfg, logger)
 		return err
 	})
 	if err != nil {
@@ -88,7 +88,7 @@ func (n *Node) metadataListener(log *raftlog.Log) controller.Listener {
 		},
 		Membership: func(view *metadata.View) {
 			n.quorumChanged(view)
-			n.nodesChanged(view)
+			n.roster.nodesChanged(view)
 			n.moves.announce(log.AppliedIndex())
 		},
 		Snapshot: n.deletions.recordSnapshot,

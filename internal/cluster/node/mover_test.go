@@ -209,7 +209,7 @@ func TestDecommissionPassesOverSuccessorThatIsDown(t *testing.T) {
 		fifth := c.launch(memfs.New(), Config{PeerAddress: "node5:9192", Join: c.founders})
 		defer fifth.stop()
 		fifth.wantNode(5)
-		eventually(t, "node 3 has left the quorum", func() bool { return slices.Equal(n.metadataVoters(), []int32{1, 2, 5}) })
+		eventually(t, "node 3 has left the quorum", func() bool { return slices.Equal(n.moves.metadataVoters(), []int32{1, 2, 5}) })
 	})
 }
 

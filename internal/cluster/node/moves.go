@@ -20,7 +20,7 @@ type moves struct {
 	// hasAside is set. Their capacity is 1.
 	changed, sweep chan struct{}
 	hasAside       atomic.Bool
-	rebuilds       rebuildRequests
+	rebuilds       rebuilder
 	verifier       verifier
 	// rebuilt and removed count local replicas for Stats.
 	rebuilt, removed atomic.Int64
@@ -59,16 +59,16 @@ func (n *Node) quorumChanged(view *metadata.View) {
 	n.events.Metadata.QuorumMoved(*n.moves.quorum.Swap(&p), p)
 }
 
-// metadataVoters returns the nodes that vote in the metadata group, as last reported.
-func (n *Node) metadataVoters() []int32 { return metadata.NodesOf(n.moves.quorum.Load().Voters) }
-
 // startMoveTasks runs the tasks of n.moves until the node is closed.
 func (n *Node) startMoveTasks() {
 	d := &reconcileDriver{node: n, groups: map[seglog.GroupID]*unsettledGroup{}, reported: make(chan struct{}, 1)}
 	d.verifyCalls = make(chan struct{}, verifyCallsMax)
 	n.tasks.Go(d.run)
 	n.tasks.Go(d.runReports)
-	n.tasks.Go(n.runRebuilds)
-	n.tasks.Go(n.runVerifier)
+	n.tasks.Go(n.moves.rebuilds.run)
+	n.tasks.Go(n.moves.verifier.run)
 	n.tasks.Go(n.runSweeps)
 }
+
+// metadataVoters returns the nodes that vote in the metadata group, as last reported.
+func (m *moves) metadataVoters() []int32 { return metadata.NodesOf(m.quorum.Load().Voters) }

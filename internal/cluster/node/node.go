@@ -108,63 +108,72 @@ type Config struct {
 	Settings settings.Values
 }
 
-// Node is a running node.
+// Node is a running node. Its methods are safe for concurrent use.
 type Node struct {
 	env       Env
 	cfg       Config
 	effective atomic.Pointer[settings.Values] // see Node.settings
-	dir       *datadir.Dir
+	// events is Env.Logger for the replica loops and the transport, which must not wait for it.
+	events *eventlog.Log
+
+	// The disk.
+	dir      *datadir.Dir
+	flushers *raftlog.Flushers
+	space    *diskspace.Monitor
+	reads    readHealth
 	// recovered is set once the state file records that all logs were read back since the machine
 	// booted. unreadable is set if a log could not be read.
 	recovered, unreadable atomic.Bool
-	flushers              *raftlog.Flushers
-	cluster               cluster
-	members               memberSet
-	leaders               *leaders.Table
-	faults                faultTracker
-	repair                repairer
-	balancer              balancer
-	backupPins            backupPins
-	client                *metaclient.Client
-	deletions             recentDeletions
-	peers                 peerStatuses
-	roster                roster
-	peerFile              peerFile
-	expulsion             expulsion
-	relay                 relay
-	streams               atomic.Pointer[transport.StreamHandler] // see ServeStreams
-	reads                 readHealth
-	metadata              *controller.Controller
-	// events is Env.Logger for the replica loops and the transport, which must not wait for it.
-	events *eventlog.Log
-	// transferCalls holds a token for each peercall.Transfer in flight.
-	transferCalls chan struct{}
+
+	// The other nodes.
+	cluster   cluster
+	roster    roster
+	peerFile  peerFile
+	peers     peerStatuses
+	relay     relay
+	expulsion expulsion
+	streams   atomic.Pointer[transport.StreamHandler] // see ServeStreams
+
+	// The metadata and the topics.
+	metadata       *controller.Controller
+	metadataOpen   atomic.Bool // set while the metadata group can serve peers
+	client         *metaclient.Client
+	producerIDs    *producerids.Issuer
+	deletions      recentDeletions
+	pending        pendingPartitions
+	partitionLimit partitionLimit
+
+	// The local replicas, and the background work on them.
+	placer     placer
+	members    memberSet
+	removal    removal
+	moves      moves
+	faults     faultTracker
+	repair     repairer
+	jobs       workqueue.Queue
+	cleaning   cleaning
+	keys       keyWork
+	backupPins backupPins
+
+	// Leadership.
+	leaders       *leaders.Table
+	balancer      balancer
+	transferCalls chan struct{} // holds a token for each peercall.Transfer in flight
+	draining      atomic.Bool   // set by Drain
+	drained       atomic.Bool   // by an operator; see followNodeState
+
 	// retentionRequested triggers a retention check before the next regular one. Its capacity is 1.
 	retentionRequested chan struct{}
 	// producerExpirationMin is the time.Duration that all nodes last agreed on.
 	producerExpirationMin atomic.Int64
-	// metadataOpen is set while the metadata group is open and can serve peers. draining is set by
-	// Drain.
-	metadataOpen, draining atomic.Bool
-	producerIDs            *producerids.Issuer
-	drained                atomic.Bool // by an operator; see followNodeState
-	partitionLimit         partitionLimit
-	pending                pendingPartitions
-	placer                 placer
-	removal                removal
-	moves                  moves
-	space                  *diskspace.Monitor
-	jobs                   workqueue.Queue
-	cleaning               cleaning
-	keys                   keyWork
 	// producers is the number of producers in the state of all local partitions; see host.
 	producers atomic.Int64
-	// expired and evicted count removed producers for Stats.
-	expired, evicted atomic.Int64
-	reopened         atomic.Int64                   // for Stats
-	resignations     [raftgroup.Stalls]atomic.Int64 // for Stats
-	ready            atomic.Bool                    // set between Open and Close
 
+	// Counters for Stats.
+	expired, evicted, reopened atomic.Int64
+	resignations               [raftgroup.Stalls]atomic.Int64
+
+	ready atomic.Bool // set between Open and Close
 	// running is canceled by Close, which then waits for tasks.
 	running context.Context
 	stop    context.CancelFunc
@@ -197,6 +206,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n.cluster.started = monotonic.Now()
 	n.expulsion.machine.Dir = cfg.Dir
 	n.events = eventlog.New(env.Logger)
+	n.connectParts()
 	n.effective.Store(&cfg.Settings)
 	n.cleaning.init(n.settings)
 	n.keys.init(cfg.Settings.KeyMemoryBytes)
@@ -206,6 +216,13 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n.ready.Store(true)
 	n.announceStatus()
 	return n, nil
+}
+
+// connectParts gives the parts that call each other their way back to the node.
+func (n *Node) connectParts() {
+	n.roster.node, n.peerFile.node, n.peers.node, n.relay.node = n, n, n, n
+	n.faults.node, n.repair.node, n.moves.rebuilds.node, n.moves.verifier.node = n, n, n, n
+	n.balancer.node, n.removal.node, n.cleaning.node = n, n, n
 }
 
 func (n *Node) open(ctx context.Context) error {
@@ -247,7 +264,7 @@ func (n *Node) open(ctx context.Context) error {
 	}
 	n.space.EnableReserve()
 	n.tasks.Go(n.runRescue)
-	n.startFaultTasks()
+	n.faults.start()
 	if err := n.openPartitions(ctx); err != nil {
 		return err
 	}
@@ -255,7 +272,7 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	n.startMoveTasks()
-	n.startRepairTasks()
+	n.repair.start()
 	n.tasks.Go(n.runMaintenance)
 	n.tasks.Go(n.watchReads)
 	if n.cluster.multiNode() {
@@ -275,7 +292,7 @@ func (n *Node) open(ctx context.Context) error {
 func (n *Node) openPartitions(ctx context.Context) error {
 	n.placer.start()
 	if !n.cluster.multiNode() {
-		if err := n.resumeDeletions(); err != nil {
+		if err := n.removal.resumeDeletions(); err != nil {
 			return err
 		}
 	}
@@ -291,7 +308,7 @@ func (n *Node) openPartitions(ctx context.Context) error {
 	if err := n.announceStart(ctx); err != nil {
 		return err
 	}
-	return n.resumeDeletions()
+	return n.removal.resumeDeletions()
 }
 
 func (n *Node) initPartitions() {
@@ -328,7 +345,7 @@ func (n *Node) resume() {
 		return // still starting
 	}
 	n.placer.resume()
-	n.resumeRemoval()
+	n.removal.resume()
 	if err := n.finishRecovery(); err != nil {
 		n.env.Fatal(err)
 	}

@@ -23,10 +23,14 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
+// placerWorker carries out the placer's jobs. It holds a slot's lock while it changes that slot.
+type placerWorker struct{ node *Node }
+
 // runPlacer opens and closes queued replicas until the node is closed.
 func (n *Node) runPlacer() {
 	stopped := context.AfterFunc(n.running, n.placer.close)
 	defer stopped()
+	w := placerWorker{n}
 	var workers sync.WaitGroup
 	creating := make(chan struct{}, placerCreations)
 	for range placerWorkers {
@@ -38,14 +42,14 @@ func (n *Node) runPlacer() {
 				}
 				switch {
 				case j.kind == closeAndDelete:
-					n.deleteReplica(j)
+					w.deleteReplica(j)
 				case n.dir.State.HasReplica(j.group()):
-					n.openReplica(j)
+					w.openReplica(j)
 				default:
 					creating <- struct{}{}
 					workers.Go(func() {
 						defer func() { <-creating }()
-						n.openReplica(j)
+						w.openReplica(j)
 					})
 				}
 			}
@@ -58,8 +62,9 @@ func (n *Node) runPlacer() {
 var errHeld = errors.New("job is held")
 
 // openReplica runs a job other than closeAndDelete. An error fails the start, or is fatal after it.
-func (n *Node) openReplica(j job) {
-	err := n.openSlot(j)
+func (w placerWorker) openReplica(j job) {
+	n := w.node
+	err := w.openSlot(j)
 	if errors.Is(err, errHeld) {
 		return
 	}
@@ -84,14 +89,14 @@ func (n *Node) openReplica(j job) {
 
 // openSlot fills a slot and waits until its replica is ready or offline. It returns only errors
 // that are fatal for the node, so that one failed partition does not affect the others.
-func (n *Node) openSlot(j job) error {
+func (w placerWorker) openSlot(j job) error {
 	s := j.topic.slot(j.partition)
-	logger := n.env.Logger.With("topic", j.topic.topic.Name, "partition", j.partition)
-	p, err := n.fillSlot(s, j, logger)
+	logger := w.node.env.Logger.With("topic", j.topic.topic.Name, "partition", j.partition)
+	p, err := w.fillSlot(s, j, logger)
 	if p == nil || err != nil {
 		return err
 	}
-	if err := p.WaitOpen(n.running); datadir.IsNewer(err) {
+	if err := p.WaitOpen(w.node.running); datadir.IsNewer(err) {
 		return err
 	}
 	return nil // an offline replica has logged the reason itself
@@ -103,14 +108,15 @@ func (n *Node) openSlot(j job) error {
 //
 // While old metadata is replayed, only existing replicas are opened. A missing one may have been
 // moved away or deleted by a later entry, and must be neither created nor reported as corrupt.
-func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica, error) {
+func (w placerWorker) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica, error) {
+	n := w.node
 	s.busy.Lock()
 	defer s.busy.Unlock()
 	if j.topic.deleted.Load() {
 		return nil, nil
 	}
 	id := n.placer.wanted(j)
-	n.closeForForcing(j, id, logger)
+	w.closeForForcing(j, id, logger)
 	if p := s.replica.Load(); p != nil && s.id.Load() == uint64(id) && (j.kind != openRetry || !s.waiting.Load()) {
 		return p, nil // another job was first
 	}
@@ -118,17 +124,17 @@ func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica
 		return nil, errHeld
 	}
 	s.waiting.Store(false)
-	err := n.vacate(j, id, logger)
+	err := w.vacate(j, id, logger)
 	switch {
 	case err != nil && (errors.Is(err, errTopicDeleted) || n.running.Err() != nil):
 		return nil, nil
 	case id == 0:
-		return nil, n.leaveSlot(j, err, logger)
+		return nil, w.leaveSlot(j, err, logger)
 	}
 	var p *partition.Replica
 	settings := j.topic.settings.Load()
 	if err == nil {
-		p, err = n.openPartition(j, id, settings, logger)
+		p, err = w.openPartition(j, id, settings, logger)
 	}
 	switch {
 	case err == nil:
@@ -163,7 +169,8 @@ func (n *Node) fillSlot(s *slot, j job, logger *slog.Logger) (*partition.Replica
 	return nil, nil
 }
 
-func (n *Node) openPartition(j job, id seglog.ReplicaID, settings *partition.Settings, logger *slog.Logger) (*partition.Replica, error) {
+func (w placerWorker) openPartition(j job, id seglog.ReplicaID, settings *partition.Settings, logger *slog.Logger) (*partition.Replica, error) {
+	n := w.node
 	t := j.topic.topic
 	if !dedupe.SupportsRules(t.Rules) { // a newer version created the topic
 		return nil, fmt.Errorf("create partition with rules version %d: %w", t.Rules, dedupe.ErrUnknownRules)
@@ -173,7 +180,7 @@ func (n *Node) openPartition(j job, id seglog.ReplicaID, settings *partition.Set
 	if n.cluster.multiNode() { // a standalone node has no votes to keep its reserve for
 		cfg.Gate = n.space
 	}
-	log, err := n.openForced(j, cfg, logger)
+	log, err := w.openForced(j, cfg, logger)
 	if err != nil {
 		return nil, err
 	}
@@ -219,7 +226,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 		}
 		return log, err
 	}
-	log, report, err := n.openVerified(cfg)
+	log, report, err := n.repair.openVerified(cfg)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w: replica is in the state file but its files are missing: %w", datadir.ErrCorrupt, err)
 	}
@@ -235,7 +242,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	if log.LacksStart(false) {
 		logger.Error("first segment has no snapshot, so the replica can be neither backed up nor copied; " +
 			"if it is the only one, stop the broker and run `oncemq accept-loss`, which then loses no records")
-		n.setBadSnapshot(n.repair.logs.get(cfg.Identity.Group), log.Segments().FirstIndex(), true)
+		n.repair.logs.setBadSnapshot(n.repair.logs.get(cfg.Identity.Group), log.Segments().FirstIndex(), true)
 		n.faults.add(newSuspect(cfg.Identity, log, logger))
 	}
 	return log, nil
@@ -270,7 +277,9 @@ func logRecovery(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logger 
 func (n *Node) replicaConfig(log *raftlog.Log, id seglog.ReplicaID, p metadata.Placement, logger *slog.Logger) raftgroup.Config {
 	cfg := raftgroup.Config{
 		Log: log, Flushers: n.flushers, Clock: n.env.Clock, Logger: logger,
-		Conditions: n.conditions, ClaimSpace: n.claimSpace, SpendSpace: n.spendSpace,
+		Conditions: n.conditions,
+		ClaimSpace: func(bytes int) bool { return n.space.Claim(int64(bytes)) },
+		SpendSpace: func(bytes int) bool { return n.space.Spend(int64(bytes)) },
 	}
 	if n.cluster.multiNode() {
 		cfg.Peers, cfg.After = n.cluster.transport, afterFunc

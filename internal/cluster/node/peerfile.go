@@ -19,43 +19,45 @@ const peersSaveInterval = 10 * time.Second
 
 // peerFile is the state of the peers file.
 type peerFile struct {
+	node *Node
+
 	mu     iolock.Mutex
 	saved  datadir.PeersRecord
 	failed bool // the last write failed, and that was logged
 }
 
-// loadPeers reads the peers file. It returns an empty record if the file is unusable.
-func (n *Node) loadPeers() datadir.PeersRecord {
-	r, err := n.dir.ReadPeers()
+// load reads the peers file. It returns an empty record if the file is unusable.
+func (f *peerFile) load() datadir.PeersRecord {
+	r, err := f.node.dir.ReadPeers()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		n.env.Logger.Warn("ignoring unreadable peers file", "file", n.dir.PeersPath(), "error", err)
+		f.node.env.Logger.Warn("ignoring unreadable peers file", "file", f.node.dir.PeersPath(), "error", err)
 	}
-	n.peerFile.saved = r
+	f.saved = r
 	return r
 }
 
-// keepPeers saves the peers whenever they change, until the node is closed.
-func (n *Node) keepPeers() {
+// run saves the peers whenever they change, until the node is closed.
+func (f *peerFile) run() {
 	silentSince := map[transport.NodeID]time.Time{}
-	save := func() { n.savePeers(silentSince) }
-	workqueue.Repeat(n.running, peersSaveInterval, n.roster.changed, save)
+	save := func() { f.save(silentSince) }
+	workqueue.Repeat(f.node.running, peersSaveInterval, f.node.roster.changed, save)
 	save()
 }
 
-// savePeers writes the peers file if it is out of date. A full disk's space is left to the logs.
-func (n *Node) savePeers(silentSince map[transport.NodeID]time.Time) {
-	if n.space.Full() || n.expulsion.cause() != nil {
+// save writes the peers file if it is out of date. A full disk's space is left to the logs.
+func (f *peerFile) save(silentSince map[transport.NodeID]time.Time) {
+	if f.node.space.Full() || f.node.expulsion.cause() != nil {
 		return
 	}
-	listed := n.listedPeers()
-	n.updatePeerFile(func(r *datadir.PeersRecord) {
+	listed := f.node.roster.listedPeers()
+	f.update(func(r *datadir.PeersRecord) {
 		var peers []datadir.PeerRecord
 		for _, p := range listed {
 			record := datadir.PeerRecord{
 				ID: p.ID, Address: p.Address, Disk: p.Disk, Admitted: p.Admitted, Removed: p.Removed,
 				Durable: p.Durable, Process: p.Process, GoneAt: r.Peer(p.ID).GoneAt,
 			}
-			record.GoneAt = n.goneAt(record, silentSince)
+			record.GoneAt = f.goneAt(record, silentSince)
 			peers = append(peers, record)
 		}
 		r.Peers = peers
@@ -65,27 +67,26 @@ func (n *Node) savePeers(silentSince map[transport.NodeID]time.Time) {
 // goneAt returns the new GoneAt of a peer. A peer is gone once neither this node nor those that it
 // reaches have been connected to it for standing.PeerWait. Only a node with a majority can tell.
 // Otherwise each restart would stop a cluster of three for that long while one machine is dead.
-func (n *Node) goneAt(p datadir.PeerRecord, silentSince map[transport.NodeID]time.Time) int64 {
-	if _, relayed := n.relayFor(p.ID); relayed || p.Removed || n.Up(int32(p.ID)) {
+func (f *peerFile) goneAt(p datadir.PeerRecord, silentSince map[transport.NodeID]time.Time) int64 {
+	if _, relayed := f.node.relay.via(p.ID); relayed || p.Removed || f.node.Up(int32(p.ID)) {
 		delete(silentSince, p.ID)
 		return 0
 	}
-	if !n.client.LeaseValid() {
+	if !f.node.client.LeaseValid() {
 		delete(silentSince, p.ID)
 		return p.GoneAt
 	}
 	if silentSince[p.ID].IsZero() {
 		silentSince[p.ID] = monotonic.Now()
 	}
-	if now := n.env.Clock.Now(); p.WasGone(now) || monotonic.Since(silentSince[p.ID]) >= standing.PeerWait {
+	if now := f.node.env.Clock.Now(); p.WasGone(now) || monotonic.Since(silentSince[p.ID]) >= standing.PeerWait {
 		return now.UnixMilli()
 	}
 	return 0
 }
 
-// updatePeerFile writes a change of the peers file. A failure is only logged.
-func (n *Node) updatePeerFile(change func(*datadir.PeersRecord)) {
-	f := &n.peerFile
+// update writes a change of the peers file. A failure is only logged.
+func (f *peerFile) update(change func(*datadir.PeersRecord)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	next := f.saved
@@ -93,11 +94,11 @@ func (n *Node) updatePeerFile(change func(*datadir.PeersRecord)) {
 	if slices.Equal(next.Peers, f.saved.Peers) && next.Restored == f.saved.Restored {
 		return
 	}
-	err := n.dir.WritePeers(next)
+	err := f.node.dir.WritePeers(next)
 	if err == nil {
 		f.saved = next
 	} else if !f.failed {
-		n.env.Logger.Warn("failed to write peers file", "file", n.dir.PeersPath(), "error", err)
+		f.node.env.Logger.Warn("failed to write peers file", "file", f.node.dir.PeersPath(), "error", err)
 	}
 	f.failed = err != nil
 }

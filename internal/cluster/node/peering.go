@@ -36,7 +36,7 @@ func (c *cluster) multiNode() bool { return c.listener != nil }
 // joinPeers starts the transport, and lets the peers reject this data directory before
 // any replica is opened. From then on messages can arrive, even for replicas that are not open yet.
 func (n *Node) joinPeers(ctx context.Context) error {
-	saved := n.loadPeers()
+	saved := n.peerFile.load()
 	if saved.Restored {
 		return n.decide(standing.Rejected{Verdict: fmt.Errorf("%w, as an earlier start found", standing.ErrRestored)}).Refusal
 	}
@@ -57,25 +57,25 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	n.client = n.newClient(n.cluster.transport)
 	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport)
 	n.cluster.listener.Start(n.cluster.transport)
-	n.publishPeers(cfg.Peers)
+	n.roster.publish(cfg.Peers)
 	if err := n.awaitPeers(ctx, saved); err != nil {
 		return err
 	}
 	n.stopTicks = make(chan struct{})
 	n.ticking.Go(func() { n.tick(n.stopTicks) })
 	n.tasks.Go(n.gossip)
-	n.tasks.Go(n.relayRows)
-	n.tasks.Go(n.watchPeers)
-	n.tasks.Go(n.keepPeers)
+	n.tasks.Go(n.relay.exchangeRows)
+	n.tasks.Go(n.peers.watchPeers)
+	n.tasks.Go(n.peerFile.run)
 	if n.cfg.Settings.LeaderBalance {
-		n.tasks.Go(n.balance)
+		n.tasks.Go(n.balancer.run)
 	}
 	return nil
 }
 
 // announceStart follows the registration of a node with a peer listener.
 func (n *Node) announceStart(ctx context.Context) error {
-	n.confirmPeers()
+	n.roster.confirm()
 	if err := n.advanceSequence(); err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (p peerHandler) Message(from transport.NodeID, group seglog.GroupID, m *pb.
 // Unreachable implements transport.Handler.
 func (p peerHandler) Unreachable(node transport.NodeID) {
 	p.node.members.scheduler.Unreachable(uint32(node))
-	_, relayed := p.node.relayFor(node)
+	_, relayed := p.node.relay.via(node)
 	if r, ok := p.node.members.get(metadataGroup); ok && !relayed && p.node.isLocal(r.Leadership().Leader) {
 		r.ReportUnreachable(uint32(node))
 	}
@@ -164,16 +164,16 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 		p.node.events.Info("peer is shutting down", "peer", from)
 		p.node.leaders.SetDraining(uint32(from), true)
 	case notifyRelayedLeaders:
-		p.node.receiveRelayedRows(body)
+		p.node.relay.receiveRelayedRows(body)
 	case notifyStatusChanged:
 		p.node.peers.wake(from)
 		workqueue.Signal(p.node.roster.changed) // if it has just started, it has advanced its state sequence
 		p.node.balancer.nodeUp()
 	case notifyFaults:
-		p.node.receiveFaults(uint32(from), body)
+		p.node.faults.receiveFaults(uint32(from), body)
 	case notifyRaftMessage:
 		if !p.node.mustFinalizeFor(from) {
-			p.node.receiveRelayed(body)
+			p.node.relay.receive(body)
 		}
 	}
 }
@@ -181,7 +181,7 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 // Call implements transport.Handler.
 func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uint8, body []byte) ([]byte, error) {
 	if method == peercall.LendEntries || method == peercall.LendSnapshot {
-		return p.node.serveLend(method, body)
+		return p.node.repair.serveLend(method, body)
 	}
 	if !p.node.metadataOpen.Load() { // starting or shutting down
 		if method == peercall.MetadataEnd {
@@ -200,12 +200,12 @@ func (n *Node) serve(ctx context.Context, from transport.NodeID, method uint8, b
 	case peercall.ReadIndex, peercall.ProposeOnce:
 		return n.client.Serve(ctx, method, body)
 	case peercall.Relay:
-		return n.serveRelay(ctx, body)
+		return n.relay.serveCall(ctx, body)
 	case peercall.RaftChunk:
 		if n.mustFinalizeFor(from) {
 			return nil, errors.New("node is not finalized yet")
 		}
-		return nil, n.serveRaftChunk(body)
+		return nil, n.relay.serveRaftChunk(body)
 	case peercall.Status:
 		return n.serveStatus(ctx, body)
 	case peercall.NodeReport:
@@ -217,7 +217,7 @@ func (n *Node) serve(ctx context.Context, from transport.NodeID, method uint8, b
 	case peercall.Finalize:
 		return nil, n.finalizeIdentity()
 	case peercall.CompareProducers:
-		return n.serveCompareProducers(body)
+		return n.repair.serveCompareProducers(body)
 	case peercall.Survey, peercall.CommitsBeyond, peercall.MetadataEnd, peercall.FaultyReplicas:
 		return n.serveSurvey(ctx, method, body)
 	case peercall.ReplicaSizes:

@@ -19,8 +19,10 @@ import (
 // may be older than those files, so it only adds to them. The transport keeps the newest disk and
 // address of each node.
 type roster struct {
+	node *Node
+
 	current atomic.Pointer[[]transport.Peer] // see Node.Peers
-	changed chan struct{}                    // triggers savePeers; capacity 1
+	changed chan struct{}                    // triggers peerFile.save; capacity 1
 
 	mu     sync.Mutex
 	listed []transport.NodeID // ascending, with the removed nodes
@@ -45,7 +47,8 @@ func (n *Node) isPeer(node transport.NodeID) bool {
 }
 
 // nodesChanged follows the nodes of the metadata. It does not block.
-func (n *Node) nodesChanged(view *metadata.View) {
+func (r *roster) nodesChanged(view *metadata.View) {
+	n := r.node
 	if !n.cluster.multiNode() || view.Version() < metadata.Version2 {
 		return
 	}
@@ -56,26 +59,25 @@ func (n *Node) nodesChanged(view *metadata.View) {
 			n.expel(fmt.Errorf("%w: %s", verdict, reason))
 		}
 	}
-	n.roster.mu.Lock()
-	defer n.roster.mu.Unlock()
-	n.roster.nodes = view.Nodes()
-	n.followNodes()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.nodes = view.Nodes()
+	r.followNodes()
 }
 
-// confirmPeers drops the peers that the metadata does not list, which happens only if the metadata
+// confirm drops the peers that the metadata does not list, which happens only if the metadata
 // was recovered from an older replica. The node must have applied its own registration.
-func (n *Node) confirmPeers() {
-	n.roster.mu.Lock()
-	defer n.roster.mu.Unlock()
-	n.roster.confirmed = true
-	if n.roster.nodes != nil {
-		n.followNodes()
+func (r *roster) confirm() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.confirmed = true
+	if r.nodes != nil {
+		r.followNodes()
 	}
 }
 
 // followNodes passes roster.nodes to the transport. roster.mu must be held.
-func (n *Node) followNodes() {
-	r := &n.roster
+func (r *roster) followNodes() {
 	var peers []transport.Peer
 	for _, node := range r.nodes {
 		peers = append(peers, transport.Peer{
@@ -85,18 +87,19 @@ func (n *Node) followNodes() {
 	}
 	for _, id := range r.listed {
 		if !r.confirmed && !containsPeer(peers, id) {
-			known, _ := n.cluster.transport.Peer(id)
+			known, _ := r.node.cluster.transport.Peer(id)
 			peers = append(peers, known)
 		}
 	}
-	n.cluster.transport.SetPeers(peers)
-	n.publishPeers(peers)
+	r.node.cluster.transport.SetPeers(peers)
+	r.publish(peers)
 }
 
-// publishPeers updates Peers and what depends on it, after the transport was given these peers.
+// publish updates Peers and what depends on it, after the transport was given these peers.
 // roster.mu must be held once the metadata group is open.
-func (n *Node) publishPeers(peers []transport.Peer) {
-	r, before := &n.roster, n.Peers()
+func (r *roster) publish(peers []transport.Peer) {
+	n := r.node
+	before := n.Peers()
 	var current []transport.Peer
 	r.listed = nil
 	for _, p := range slices.SortedFunc(slices.Values(peers), func(a, b transport.Peer) int { return cmp.Compare(a.ID, b.ID) }) {
@@ -130,11 +133,11 @@ func containsPeer(peers []transport.Peer, node transport.NodeID) bool {
 }
 
 // listedPeers returns what the transport knows now of the listed peers, including removed ones.
-func (n *Node) listedPeers() (peers []transport.Peer) {
-	n.roster.mu.Lock()
-	defer n.roster.mu.Unlock()
-	for _, id := range n.roster.listed {
-		known, _ := n.cluster.transport.Peer(id)
+func (r *roster) listedPeers() (peers []transport.Peer) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, id := range r.listed {
+		known, _ := r.node.cluster.transport.Peer(id)
 		peers = append(peers, known)
 	}
 	return peers

@@ -59,6 +59,8 @@ func (s peerStatus) clock() time.Time {
 
 // peerStatuses holds the latest status of every peer.
 type peerStatuses struct {
+	node *Node
+
 	peersChanged chan struct{} // triggers watchPeers; capacity 1
 
 	mu sync.Mutex
@@ -156,20 +158,20 @@ func (p *peerStatuses) awaitedIndex() seglog.Index {
 }
 
 // watchPeers runs a watchPeer for each peer until the node is closed.
-func (n *Node) watchPeers() {
+func (p *peerStatuses) watchPeers() {
 	var watched map[transport.NodeID]chan struct{}
 	for {
 		select {
-		case <-n.running.Done():
+		case <-p.node.running.Done():
 			return
-		case <-n.peers.peersChanged:
+		case <-p.peersChanged:
 		}
-		n.peers.mu.Lock()
-		wakers := maps.Clone(n.peers.wakers)
-		n.peers.mu.Unlock()
+		p.mu.Lock()
+		wakers := maps.Clone(p.wakers)
+		p.mu.Unlock()
 		for node, waker := range wakers {
 			if watched[node] != waker {
-				n.tasks.Go(func() { n.watchPeer(node, waker) })
+				p.node.tasks.Go(func() { p.watchPeer(node, waker) })
 			}
 		}
 		watched = wakers
@@ -177,13 +179,13 @@ func (n *Node) watchPeers() {
 }
 
 // watchPeer asks a peer for its status, and logs how it differs, until waker or the node is closed.
-func (n *Node) watchPeer(node transport.NodeID, waker <-chan struct{}) {
+func (p *peerStatuses) watchPeer(node transport.NodeID, waker <-chan struct{}) {
 	ticker := time.NewTicker(statusInterval)
 	defer ticker.Stop()
 	var logged Drift
 	for {
 		select {
-		case <-n.running.Done():
+		case <-p.node.running.Done():
 			return
 		case <-ticker.C:
 		case _, listed := <-waker:
@@ -191,21 +193,21 @@ func (n *Node) watchPeer(node transport.NodeID, waker <-chan struct{}) {
 				return
 			}
 		}
-		n.followFinalizedPeer(node)
-		status, err := n.fetchStatus(n.running, node, n.peers.awaitedIndex())
+		p.node.followFinalizedPeer(node)
+		status, err := p.fetchStatus(p.node.running, node, p.awaitedIndex())
 		if err != nil {
 			continue
 		}
-		n.peers.record(node, status)
-		logged = n.logDifferences(logged, node, status)
+		p.record(node, status)
+		logged = p.logDifferences(logged, node, status)
 	}
 }
 
 // fetchStatus calls a peer, which first waits up to statusInterval to apply a metadata index.
-func (n *Node) fetchStatus(ctx context.Context, node transport.NodeID, index seglog.Index) (peerStatus, error) {
+func (p *peerStatuses) fetchStatus(ctx context.Context, node transport.NodeID, index seglog.Index) (peerStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	reply, err := n.cluster.transport.Call(ctx, node, peercall.Status, binary.BigEndian.AppendUint64(nil, uint64(index)))
+	reply, err := p.node.cluster.transport.Call(ctx, node, peercall.Status, binary.BigEndian.AppendUint64(nil, uint64(index)))
 	status := peerStatus{received: monotonic.Now()}
 	if err == nil {
 		err = json.Unmarshal(reply, &status.statusReport)
@@ -235,14 +237,14 @@ func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
 	return json.Marshal(report)
 }
 
-// relayFor returns a node that can pass messages on to a peer that this node is not connected to.
-func (n *Node) relayFor(target transport.NodeID) (via transport.NodeID, ok bool) {
-	if n.cluster.transport.Connected(target) {
+// via returns a node that can pass messages on to a peer that this node is not connected to.
+func (r *relay) via(target transport.NodeID) (via transport.NodeID, ok bool) {
+	if r.node.cluster.transport.Connected(target) {
 		return 0, false
 	}
-	for _, p := range n.Peers() {
-		status, recent := n.peers.recent(p.ID)
-		if recent && slices.Contains(status.Connected, target) && n.cluster.transport.Connected(p.ID) {
+	for _, p := range r.node.Peers() {
+		status, recent := r.node.peers.recent(p.ID)
+		if recent && slices.Contains(status.Connected, target) && r.node.cluster.transport.Connected(p.ID) {
 			return p.ID, true
 		}
 	}
@@ -254,7 +256,7 @@ func (n *Node) Reachable(node int32) bool {
 	if n.Up(node) || !n.cluster.multiNode() {
 		return n.Up(node)
 	}
-	_, relayed := n.relayFor(transport.NodeID(node))
+	_, relayed := n.relay.via(transport.NodeID(node))
 	return relayed
 }
 
@@ -267,7 +269,7 @@ func (n *Node) RunningNodes(ctx context.Context) (map[int32]bool, error) {
 	for i, node := range nodes {
 		if n.Up(int32(node.ID)) {
 			running[int32(node.ID)] = true
-			calls.Go(func() { statuses[i], errs[i] = n.fetchStatus(ctx, node.ID, 0) })
+			calls.Go(func() { statuses[i], errs[i] = n.peers.fetchStatus(ctx, node.ID, 0) })
 		}
 	}
 	calls.Wait()

@@ -257,7 +257,7 @@ func TestRebuildSetsReplicaAside(t *testing.T) {
 		n, old := m.nodes[2], m.nodes[2].placer.replicaID(m.id)
 		m.stop(1)
 		advance(time.Second)
-		n.rebuildReplica(m.id, errors.New("test"))
+		n.moves.rebuilds.request(m.id, errors.New("test"))
 		if advance(10 * time.Second); !m.placement().Settled() || n.placer.replicaID(m.id) != old {
 			t.Fatal("the replica was given up while another one was down")
 		}
@@ -446,5 +446,5 @@ func TestCrashWhileReplicaIsRemoved(t *testing.T) {
 }
 
 func TestCrashWhileReplicaIsRebuilt(t *testing.T) {
-	crashDuring(t, func(m *movingPartition) { m.nodes[2].rebuildReplica(m.id, errors.New("test")) }, 1, 2, 3)
+	crashDuring(t, func(m *movingPartition) { m.nodes[2].moves.rebuilds.request(m.id, errors.New("test")) }, 1, 2, 3)
 }

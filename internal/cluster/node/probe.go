@@ -28,13 +28,14 @@ type diskProbe struct {
 }
 
 // startProbe writes the probe file and watches the result until the node is closed.
-func (n *Node) startProbe() {
-	p := &n.repair.probe
+func (r *repairer) startProbe() {
+	n := r.node
+	p := &r.probe
 	var written uint64
 	n.tasks.Go(func() {
 		workqueue.Repeat(n.running, probeInterval, nil, func() {
 			written++
-			switch err := n.writeProbe(written); {
+			switch err := r.writeProbe(written); {
 			case datadir.IsDiskFull(err):
 				n.space.ReportFull(err)
 			case err != nil:
@@ -61,8 +62,8 @@ func (n *Node) startProbe() {
 }
 
 // writeProbe makes a new content of the probe file durable.
-func (n *Node) writeProbe(count uint64) error {
-	file, err := openOrCreate(n.env.FS, filepath.Join(n.cfg.Dir, probeName))
+func (r *repairer) writeProbe(count uint64) error {
+	file, err := openOrCreate(r.node.env.FS, filepath.Join(r.node.cfg.Dir, probeName))
 	if err != nil {
 		return err
 	}

@@ -13,14 +13,15 @@ import (
 // serveReadOnly lets consumers read the intact records of a partition whose only replica is too
 // corrupt to open. With other replicas, nothing here would tell which entries are committed. The
 // consumer offsets are excluded, because a coordinator must write.
-func (n *Node) serveReadOnly(s *storedLog) {
+func (r *repairer) serveReadOnly(s *storedLog) {
+	n := r.node
 	if s.log != nil || s.readOnly {
 		return
 	}
 	id, view := s.cfg.Identity, n.Topics()
 	topic, exists := view.ByID(id.Topic)
 	placement, _ := view.Placement(s.partition())
-	p, offline := n.offlineByCorruption(s)
+	p, offline := r.offlineByCorruption(s)
 	if !exists || !offline || topic.Name == metadata.OffsetsTopic || len(placement.Voters)+len(placement.Learners) != 1 {
 		return
 	}
@@ -33,7 +34,7 @@ func (n *Node) serveReadOnly(s *storedLog) {
 		s.logger.Warn("corrupt partition cannot be read either", "error", err)
 		return
 	}
-	_ = n.whileInSlot(s, p, func(j job) error {
+	_ = r.whileInSlot(s, p, func(j job) error {
 		status := p.Status()
 		if isCorruptRun(s.openErr) {
 			status.Offline = fmt.Errorf("%w: %w", partition.ErrKeysCorrupt, s.openErr)

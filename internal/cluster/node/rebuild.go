@@ -25,8 +25,10 @@ var (
 	errLostEntries        = errors.New("log lacks entries that this replica has acknowledged")
 )
 
-// rebuildRequests are the local replicas that wait for the metadata to grant their rebuild.
-type rebuildRequests struct {
+// rebuilder holds the local replicas that wait for the metadata to grant their rebuild.
+type rebuilder struct {
+	node *Node
+
 	mu      sync.Mutex
 	pending map[metadata.PartitionID]*rebuildRequest
 	added   chan struct{} // capacity 1
@@ -35,20 +37,20 @@ type rebuildRequests struct {
 type rebuildRequest struct {
 	replica seglog.ReplicaID
 	why     error
-	// obstacle is the reason for waiting that was last logged. It belongs to runRebuilds.
+	// obstacle is the reason for waiting that was last logged. It belongs to rebuilder.run.
 	obstacle string
 }
 
-func (r *rebuildRequests) init() {
+func (r *rebuilder) init() {
 	r.pending, r.added = map[metadata.PartitionID]*rebuildRequest{}, make(chan struct{}, 1)
 }
 
-// rebuildReplica asks for a partition's current local replica to be replaced by a new one, which
+// request asks for a partition's current local replica to be replaced by a new one, which
 // copies the leader's log. It does not block, and may be called repeatedly. The request stays until
 // it is granted, which takes cluster version 2 and a majority of the other replicas in sync. The old
 // files are kept until the new replica votes.
-func (n *Node) rebuildReplica(id metadata.PartitionID, why error) {
-	replica, r := n.placer.replicaID(id), &n.moves.rebuilds
+func (r *rebuilder) request(id metadata.PartitionID, why error) {
+	replica := r.node.placer.replicaID(id)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if known := r.pending[id]; replica != 0 && (known == nil || known.replica != replica) {
@@ -57,17 +59,15 @@ func (n *Node) rebuildReplica(id metadata.PartitionID, why error) {
 	}
 }
 
-// cancelRebuild withdraws a request of rebuildReplica, unless it is being granted already.
-func (n *Node) cancelRebuild(id metadata.PartitionID) {
-	r := &n.moves.rebuilds
+// cancel withdraws a request of rebuilder.request, unless it is being granted already.
+func (r *rebuilder) cancel(id metadata.PartitionID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.pending, id)
 }
 
-// rebuildReason returns the reason of a pending request of rebuildReplica, or nil.
-func (n *Node) rebuildReason(id metadata.PartitionID) error {
-	r := &n.moves.rebuilds
+// reason returns the reason of a pending request of rebuilder.request, or nil.
+func (r *rebuilder) reason(id metadata.PartitionID) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if request := r.pending[id]; request != nil {
@@ -78,28 +78,28 @@ func (n *Node) rebuildReason(id metadata.PartitionID) error {
 
 // checkLostEntries has a replica rebuilt that lacks entries which it has acknowledged. It withdraws
 // that request once a later leader has sent them again.
-func (n *Node) checkLostEntries(s *storedLog) {
+func (r *repairer) checkLostEntries(s *storedLog) {
+	n := r.node
 	p, ok := n.Partition(s.cfg.Identity.Topic, s.cfg.Identity.Partition)
 	switch {
 	case !ok || s.log == nil:
 	case p.Status().LostEntries:
 		n.faults.add(newSuspect(s.cfg.Identity, s.log, s.logger))
-		n.rebuildReplica(s.partition(), errLostEntries)
-	case errors.Is(n.rebuildReason(s.partition()), errLostEntries):
-		n.cancelRebuild(s.partition())
+		n.moves.rebuilds.request(s.partition(), errLostEntries)
+	case errors.Is(n.moves.rebuilds.reason(s.partition()), errLostEntries):
+		n.moves.rebuilds.cancel(s.partition())
 	}
 }
 
-// runRebuilds proposes the requested rebuilds until the node is closed.
-func (n *Node) runRebuilds() {
-	r := &n.moves.rebuilds
+// run proposes the requested rebuilds until the node is closed.
+func (r *rebuilder) run() {
 	for {
 		r.mu.Lock()
 		pending := maps.Clone(r.pending)
 		r.mu.Unlock()
 		var due <-chan time.Time
 		for id, request := range pending {
-			if !n.tryRebuild(id, request) {
+			if !r.try(id, request) {
 				due = time.After(rebuildInterval)
 				continue
 			}
@@ -110,7 +110,7 @@ func (n *Node) runRebuilds() {
 			r.mu.Unlock()
 		}
 		select {
-		case <-n.running.Done():
+		case <-r.node.running.Done():
 			return
 		case <-r.added:
 		case <-due:
@@ -118,8 +118,9 @@ func (n *Node) runRebuilds() {
 	}
 }
 
-// tryRebuild reports whether a request is granted or obsolete.
-func (n *Node) tryRebuild(id metadata.PartitionID, request *rebuildRequest) bool {
+// try reports whether a request is granted or obsolete.
+func (r *rebuilder) try(id metadata.PartitionID, request *rebuildRequest) bool {
+	n := r.node
 	view, err := n.announcedView()
 	if err != nil {
 		return false
@@ -133,7 +134,7 @@ func (n *Node) tryRebuild(id metadata.PartitionID, request *rebuildRequest) bool
 	switch {
 	case view.Version() < metadata.Version2:
 		err = metadata.ErrNotFinalized
-	case !n.ledWithoutThisNode(topic, id.Partition):
+	case !r.ledWithoutThisNode(topic, id.Partition):
 		err = errRebuildNeedsLeader
 		if remedy := advice.ForPartition(topic, id.Partition, n.leaders, n.Up); remedy != "" {
 			err = fmt.Errorf("%w; otherwise %s", err, remedy)
@@ -160,12 +161,12 @@ func (r *rebuildRequest) log(logger *slog.Logger, obstacle error) {
 // ledWithoutThisNode reports whether a partition would keep its leader and a majority in sync if
 // the local replica stopped. A local leader counts, since any follower in the ISR can succeed it. One
 // of the others must be intact, or the local replica may hold the only good copy of an entry.
-func (n *Node) ledWithoutThisNode(t *metadata.Topic, partition int32) bool {
-	l := n.Leadership(t, partition)
+func (r *rebuilder) ledWithoutThisNode(t *metadata.Topic, partition int32) bool {
+	l := r.node.Leadership(t, partition)
 	fault := func(node int32) leaders.Fault {
-		return n.leaders.Fault(uint32(node), seglog.GroupID(t.Partitions[partition].Group))
+		return r.node.leaders.Fault(uint32(node), seglog.GroupID(t.Partitions[partition].Group))
 	}
-	others := slices.DeleteFunc(slices.Clone(l.InSync), func(node int32) bool { return node == n.NodeID() || !n.Up(node) || !fault(node).Votes() })
+	others := slices.DeleteFunc(slices.Clone(l.InSync), func(node int32) bool { return node == r.node.NodeID() || !r.node.Up(node) || !fault(node).Votes() })
 	intact := slices.ContainsFunc(others, func(node int32) bool { return fault(node).Intact() })
 	return l.Ready && intact && len(others) > len(t.Partitions[partition].Placement().Voters)/2
 }

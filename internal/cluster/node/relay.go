@@ -28,8 +28,10 @@ const (
 	relayMessageMax = 256 << 20
 )
 
-// relay is the state of the large Raft messages that are relayed in chunks.
+// relay sends, receives and passes on what goes through a third node.
 type relay struct {
+	node *Node
+
 	// rowSenders holds the transport.NodeID of each peer whose leaders are known through a third node.
 	// The value is false once they have been dropped.
 	rowSenders sync.Map
@@ -46,8 +48,8 @@ type metadataPeers struct{ node *Node }
 func (p metadataPeers) Send(group seglog.GroupID, messages []*pb.Message) {
 	n := p.node
 	for i, m := range messages {
-		via, relayed := n.relayFor(targetOf(m))
-		if !relayed || !n.relayMessage(via, m) {
+		via, relayed := n.relay.via(targetOf(m))
+		if !relayed || !n.relay.send(via, m) {
 			n.cluster.transport.Send(group, messages[i:i+1]) // which reports what it drops
 		}
 	}
@@ -60,26 +62,26 @@ func targetOf(m *pb.Message) transport.NodeID {
 	return transport.NodeID(seglog.ReplicaID(m.GetTo()).Node())
 }
 
-// relayMessage sends a Raft message through another node without blocking, and reports whether it
+// send sends a Raft message through another node without blocking, and reports whether it
 // took the message. Raft retries what is lost afterwards.
-func (n *Node) relayMessage(via transport.NodeID, m *pb.Message) bool {
+func (r *relay) send(via transport.NodeID, m *pb.Message) bool {
 	target, snapshot := targetOf(m), m.GetType() == pb.MsgSnap
 	chunked := snapshot || proto.Size(m) > relayChunkBytes
-	if chunked && !n.relay.beginSending(target) {
+	if chunked && !r.beginSending(target) {
 		return false
 	}
 	encoded, err := proto.Marshal(m)
 	if !chunked {
-		return err == nil && n.cluster.transport.Notify(via, notifyRaftMessage, encoded)
+		return err == nil && r.node.cluster.transport.Notify(via, notifyRaftMessage, encoded)
 	}
 	// The ticking goroutines outlive the metadata replica, so this cannot race with their Wait.
-	n.ticking.Go(func() {
+	r.node.ticking.Go(func() {
 		if err == nil {
-			err = n.sendChunks(via, target, encoded)
+			err = r.sendChunks(via, target, encoded)
 		}
-		n.relay.endSending(target)
+		r.endSending(target)
 		if snapshot {
-			peerHandler{n}.SnapshotSent(metadataGroup, seglog.ReplicaID(m.GetTo()), err == nil)
+			peerHandler{r.node}.SnapshotSent(metadataGroup, seglog.ReplicaID(m.GetTo()), err == nil)
 		}
 	})
 	return true
@@ -111,14 +113,14 @@ func (r *relay) forget(sender transport.NodeID) {
 	delete(r.received, sender)
 }
 
-func (n *Node) sendChunks(via, target transport.NodeID, encoded []byte) error {
+func (r *relay) sendChunks(via, target transport.NodeID, encoded []byte) error {
 	offset := 0
 	for chunk := range slices.Chunk(encoded, relayChunkBytes) {
 		var request []byte
-		for _, field := range []int{int(n.NodeID()), offset, len(encoded)} {
+		for _, field := range []int{int(r.node.NodeID()), offset, len(encoded)} {
 			request = binary.BigEndian.AppendUint32(request, uint32(field))
 		}
-		_, err := n.Call(n.running, int32(via), peercall.Relay, peercall.RelayRequest(target, peercall.RaftChunk, append(request, chunk...)))
+		_, err := r.node.Call(r.node.running, int32(via), peercall.Relay, peercall.RelayRequest(target, peercall.RaftChunk, append(request, chunk...)))
 		if err != nil {
 			return err
 		}
@@ -127,30 +129,30 @@ func (n *Node) sendChunks(via, target transport.NodeID, encoded []byte) error {
 	return nil
 }
 
-// receiveRelayed delivers an encoded Raft message, or passes it on if it is for another node.
-func (n *Node) receiveRelayed(encoded []byte) {
+// receive delivers an encoded Raft message, or passes it on if it is for another node.
+func (r *relay) receive(encoded []byte) {
 	m := new(pb.Message)
-	if !n.metadataOpen.Load() || proto.Unmarshal(encoded, m) != nil {
+	if !r.node.metadataOpen.Load() || proto.Unmarshal(encoded, m) != nil {
 		return
 	}
-	if target := targetOf(m); target != transport.NodeID(n.NodeID()) {
-		n.cluster.transport.Notify(target, notifyRaftMessage, encoded)
+	if target := targetOf(m); target != transport.NodeID(r.node.NodeID()) {
+		r.node.cluster.transport.Notify(target, notifyRaftMessage, encoded)
 		return
 	}
-	peerHandler{n}.Message(transport.NodeID(seglog.ReplicaID(m.GetFrom()).Node()), metadataGroup, m)
+	peerHandler{r.node}.Message(transport.NodeID(seglog.ReplicaID(m.GetFrom()).Node()), metadataGroup, m)
 }
 
-func (n *Node) serveRaftChunk(body []byte) error {
+func (r *relay) serveRaftChunk(body []byte) error {
 	if len(body) < 12 {
 		return peercall.ErrMalformed
 	}
 	sender, offset, size := binary.BigEndian.Uint32(body), binary.BigEndian.Uint32(body[4:]), binary.BigEndian.Uint32(body[8:])
-	if !n.isPeer(transport.NodeID(sender)) || size > relayMessageMax {
+	if !r.node.isPeer(transport.NodeID(sender)) || size > relayMessageMax {
 		return peercall.ErrMalformed
 	}
-	encoded, err := n.relay.addChunk(transport.NodeID(sender), int(offset), int(size), body[12:])
+	encoded, err := r.addChunk(transport.NodeID(sender), int(offset), int(size), body[12:])
 	if encoded != nil {
-		n.receiveRelayed(encoded)
+		r.receive(encoded)
 	}
 	return err
 }
@@ -177,22 +179,22 @@ func (r *relay) addChunk(sender transport.NodeID, offset, size int, chunk []byte
 	return nil, nil
 }
 
-// serveRelay passes a call on over the direct link, so a call takes at most two hops.
-func (n *Node) serveRelay(ctx context.Context, body []byte) ([]byte, error) {
+// serveCall passes a call on over the direct link, so a call takes at most two hops.
+func (r *relay) serveCall(ctx context.Context, body []byte) ([]byte, error) {
 	if len(body) < 5 {
 		return nil, peercall.ErrMalformed
 	}
 	target, method, request := transport.NodeID(binary.BigEndian.Uint32(body)), body[4], body[5:]
 	switch {
 	case target == peercall.ToLeader && (method == peercall.ReadIndex || method == peercall.ProposeOnce):
-		switch target = n.client.Leader(); target {
+		switch target = r.node.client.Leader(); target {
 		case 0:
 			return nil, metaclient.ErrNoLeader
-		case transport.NodeID(n.NodeID()):
-			return n.client.Serve(ctx, method, request)
+		case transport.NodeID(r.node.NodeID()):
+			return r.node.client.Serve(ctx, method, request)
 		}
 	case method != peercall.RaftChunk:
 		return nil, fmt.Errorf("%w: method %d is not relayed", peercall.ErrMalformed, method)
 	}
-	return n.cluster.transport.Call(ctx, target, method, request)
+	return r.node.cluster.transport.Call(ctx, target, method, request)
 }

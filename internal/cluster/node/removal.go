@@ -22,6 +22,8 @@ const removalBatch = 256
 // start applies the metadata up to that index before it opens a partition, so it never sees these
 // groups as live again. That makes their tombstones unnecessary.
 type removal struct {
+	node *Node
+
 	mu        sync.Mutex
 	groups    []seglog.GroupID
 	running   bool             // a job is queued or running
@@ -37,21 +39,20 @@ func (r *removal) recordDeletion(applied seglog.Index) {
 	r.committed = applied
 }
 
-// remove queues closed Raft groups for removal.
-func (n *Node) remove(groups ...seglog.GroupID) {
-	r := &n.removal
+// add queues closed Raft groups for removal.
+func (r *removal) add(groups ...seglog.GroupID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.groups = append(r.groups, groups...)
 	if !r.running && len(r.groups) > 0 {
 		r.running = true
-		n.jobs.Add(n.removeNext)
+		r.node.jobs.Add(r.removeNext)
 	}
 }
 
 // removeNext removes one batch and schedules the next.
-func (n *Node) removeNext() {
-	r := &n.removal
+func (r *removal) removeNext() {
+	n := r.node
 	r.mu.Lock()
 	groups := slices.Clone(r.groups[:min(len(r.groups), removalBatch)])
 	r.groups = r.groups[len(groups):]
@@ -59,7 +60,7 @@ func (n *Node) removeNext() {
 	r.mu.Unlock()
 
 	var postponed []seglog.GroupID
-	for i, err := range n.removeGroups(groups, committed) {
+	for i, err := range r.removeGroups(groups, committed) {
 		switch {
 		case err == nil, errors.Is(err, context.Canceled):
 		case errors.Is(err, vfs.ErrSync):
@@ -70,7 +71,7 @@ func (n *Node) removeNext() {
 			postponed = append(postponed, groups[i])
 		default:
 			n.env.Logger.Error("failed to remove files of deleted topic; retrying at next start",
-				"dir", n.dir.GroupConfig(groups[i], [16]byte{}, -1).Dir, "error", err)
+				"dir", n.dir.GroupDir(groups[i]), "error", err)
 		}
 	}
 
@@ -79,34 +80,34 @@ func (n *Node) removeNext() {
 	r.postponed = append(r.postponed, postponed...)
 	r.running = len(r.groups) > 0
 	if r.running {
-		n.jobs.Add(n.removeNext)
+		n.jobs.Add(r.removeNext)
 	}
 }
 
 // removeGroups deletes Raft groups and returns one result for each. committed is a metadata index
 // that covers the deletion of their topics.
-func (n *Node) removeGroups(groups []seglog.GroupID, committed seglog.Index) []error {
-	if _, err := n.dir.State.SetCommit(metadataGroup, committed); err != nil {
+func (r *removal) removeGroups(groups []seglog.GroupID, committed seglog.Index) []error {
+	if _, err := r.node.dir.State.SetCommit(metadataGroup, committed); err != nil {
 		return slices.Repeat([]error{err}, len(groups))
 	}
 	configs := make([]raftlog.Config, len(groups))
 	for i, g := range groups {
-		configs[i] = n.dir.GroupConfig(g, [16]byte{}, -1)
+		configs[i] = r.node.dir.GroupConfig(g, [16]byte{}, -1)
 	}
-	errs := raftlog.DeleteGroups(n.running, configs)
+	errs := raftlog.DeleteGroups(r.node.running, configs)
 	for i, g := range groups {
 		if errs[i] == nil {
-			n.dir.State.ReleaseTombstone(g)
+			r.node.dir.State.ReleaseTombstone(g)
 		}
 	}
 	return errs
 }
 
-// resumeRemoval retries the removals that failed because the disk was full.
-func (n *Node) resumeRemoval() {
-	n.removal.mu.Lock()
-	postponed := n.removal.postponed
-	n.removal.postponed = nil
-	n.removal.mu.Unlock()
-	n.remove(postponed...)
+// resume retries the removals that failed because the disk was full.
+func (r *removal) resume() {
+	r.mu.Lock()
+	postponed := r.postponed
+	r.postponed = nil
+	r.mu.Unlock()
+	r.add(postponed...)
 }

@@ -42,15 +42,18 @@ const (
 // repairer patches the corrupt local replicas from their peers, and has those rebuilt that it cannot
 // patch.
 type repairer struct {
+	node *Node
+
 	logs storedLogs
 	// connects counts the connections to peers. A new one ends all backoffs.
 	connects atomic.Int64
 	// ranges, entries and snapshots count what was patched.
 	ranges, entries, snapshots atomic.Int64
 
-	scrub      scrubProgress
-	probe      diskProbe
-	comparison comparisonRequests
+	scrub scrubProgress
+	probe diskProbe
+	// mismatches has the Raft groups in which a peer has reported a differing producer state.
+	mismatches sync.Map
 
 	steps chan struct{} // a semaphore of maxRepairSteps
 	// slowLenders tells for each node ID whether its latest loan took slowLoan or longer.
@@ -85,38 +88,38 @@ type repairCase struct {
 	escalated bool
 }
 
-// startRepairTasks runs until the node is closed. All logs must have been opened, and the metadata
+// start runs until the node is closed. All logs must have been opened, and the metadata
 // must be current.
-func (n *Node) startRepairTasks() {
-	n.repair.cases, n.repair.rebuilds = map[seglog.GroupID]*repairCase{}, map[seglog.GroupID]int{}
-	n.repair.steps = make(chan struct{}, maxRepairSteps)
+func (r *repairer) start() {
+	n := r.node
+	r.cases, r.rebuilds = map[seglog.GroupID]*repairCase{}, map[seglog.GroupID]int{}
+	r.steps = make(chan struct{}, maxRepairSteps)
 	for _, s := range n.faults.all() {
-		if stored := n.repair.logs.get(s.id.Group); stored != nil {
-			n.serveReadOnly(stored)
+		if stored := r.logs.get(s.id.Group); stored != nil {
+			r.serveReadOnly(stored)
 		}
 	}
-	n.tasks.Go(func() { n.repeatWhileSuspect(n.faults.repair, n.repairReplicas) })
+	n.tasks.Go(func() { n.faults.repeatWhileSuspect(n.faults.repair, r.repairReplicas) })
 	n.tasks.Go(func() {
 		workqueue.Repeat(n.running, comparisonInterval, nil, func() {
-			for _, g := range n.repair.logs.groups() {
-				if stored := n.repair.logs.get(g); stored != nil { // get also forgets deleted replicas
-					n.compareProducers(stored)
-					n.checkLostEntries(stored)
+			for _, g := range r.logs.groups() {
+				if stored := r.logs.get(g); stored != nil { // get also forgets deleted replicas
+					r.compareProducers(stored)
+					r.checkLostEntries(stored)
 				}
 			}
 		})
 	})
 	if n.cfg.Settings.ScrubRate > 0 {
-		n.tasks.Go(n.runScrubber)
+		n.tasks.Go(r.runScrubber)
 	}
 	if n.cluster.multiNode() {
-		n.startProbe()
+		r.startProbe()
 	}
 }
 
 // repairReplicas starts the next step for each corrupt replica whose previous step has ended.
-func (n *Node) repairReplicas() {
-	r := &n.repair
+func (r *repairer) repairReplicas() {
 	maps.DeleteFunc(r.cases, func(g seglog.GroupID, c *repairCase) bool {
 		if c.busy.Load() {
 			return false
@@ -128,10 +131,10 @@ func (n *Node) repairReplicas() {
 		}
 		return ended || c.repaired
 	})
-	for _, suspect := range n.faults.all() {
+	for _, suspect := range r.node.faults.all() {
 		group := suspect.id.Group
 		s, c := r.logs.get(group), r.cases[group]
-		if s == nil || c == nil && n.findings(s) == 0 {
+		if s == nil || c == nil && r.findings(s) == 0 {
 			continue
 		}
 		if c == nil {
@@ -142,10 +145,10 @@ func (n *Node) repairReplicas() {
 			continue
 		}
 		c.busy.Store(true)
-		n.tasks.Go(func() {
+		r.node.tasks.Go(func() {
 			r.steps <- struct{}{}
-			if n.running.Err() == nil {
-				n.repairReplica(s, c)
+			if r.node.running.Err() == nil {
+				r.repairReplica(s, c)
 			}
 			<-r.steps
 			c.busy.Store(false)
@@ -155,23 +158,23 @@ func (n *Node) repairReplicas() {
 
 // findings returns the number of a log's files that are known to be corrupt, and at least 1 if its
 // replica is offline because of corruption.
-func (n *Node) findings(s *storedLog) int {
+func (r *repairer) findings(s *storedLog) int {
 	if s.log == nil {
 		return 1
 	}
-	count := len(s.log.Segments().CorruptSegments()) + len(n.badSnapshots(s))
+	count := len(s.log.Segments().CorruptSegments()) + len(r.logs.badSnapshots(s))
 	if s.log.Prefix().Corruption() != nil {
 		count++
 	}
-	if _, offline := n.offlineByCorruption(s); offline {
+	if _, offline := r.offlineByCorruption(s); offline {
 		return max(count, 1)
 	}
 	return count
 }
 
 // offlineByCorruption returns a partition's replica, and whether corruption keeps it offline.
-func (n *Node) offlineByCorruption(s *storedLog) (*partition.Replica, bool) {
-	p, ok := n.Partition(s.cfg.Identity.Topic, s.cfg.Identity.Partition)
+func (r *repairer) offlineByCorruption(s *storedLog) (*partition.Replica, bool) {
+	p, ok := r.node.Partition(s.cfg.Identity.Topic, s.cfg.Identity.Partition)
 	if !ok {
 		return nil, false
 	}
@@ -180,64 +183,64 @@ func (n *Node) offlineByCorruption(s *storedLog) (*partition.Replica, bool) {
 }
 
 // repairReplica takes the next step of a case.
-func (n *Node) repairReplica(s *storedLog, c *repairCase) {
+func (r *repairer) repairReplica(s *storedLog, c *repairCase) {
 	if c.unopened && s.log != nil { // the earlier attempts concerned only what kept it from opening
 		c.failures, c.backoff, c.due = 0, 0, time.Time{}
 	}
 	c.unopened = s.log == nil
 	if !c.unopened && monotonic.Since(c.verified) >= verifyInterval {
 		c.verified = monotonic.Now()
-		s.log.Segments().VerifyCorrupt(n.running)
+		s.log.Segments().VerifyCorrupt(r.node.running)
 	}
-	n.serveReadOnly(s)
-	if findings := n.findings(s); findings > 0 {
-		if connects := n.repair.connects.Load(); connects != c.connects || findings > c.findings {
+	r.serveReadOnly(s)
+	if findings := r.findings(s); findings > 0 {
+		if connects := r.connects.Load(); connects != c.connects || findings > c.findings {
 			c.connects, c.backoff, c.due = connects, 0, time.Time{}
 		}
-		if leader := n.intactLeader(s); leader != 0 && leader != c.leader || !monotonic.Now().Before(c.due) {
+		if leader := r.intactLeader(s); leader != 0 && leader != c.leader || !monotonic.Now().Before(c.due) {
 			c.leader = leader
-			n.attemptPatch(s, c)
+			r.attemptPatch(s, c)
 		}
 	}
 	if s.reopening {
 		return
 	}
-	c.findings = n.findings(s)
-	n.escalate(s, c)
+	c.findings = r.findings(s)
+	r.escalate(s, c)
 	c.repaired = c.findings == 0
 }
 
 // attemptPatch patches what it can of a log, and reopens a replica that may then work again.
-func (n *Node) attemptPatch(s *storedLog, c *repairCase) {
-	b := n.borrowFrom(n.running, s.cfg.Identity.Group, n.replicaNodes(s))
-	p, offline := n.offlineByCorruption(s)
+func (r *repairer) attemptPatch(s *storedLog, c *repairCase) {
+	b := r.borrowFrom(r.node.running, s.cfg.Identity.Group, r.replicaNodes(s))
+	p, offline := r.offlineByCorruption(s)
 	var patched raftlog.Patched
 	var err error
 	switch {
 	case s.log != nil:
-		patched, err = n.patchOpenLog(s, b.lenders)
+		patched, err = r.patchOpenLog(s, b.lenders)
 	case len(b.lenders) == 0 || !offline: // left untouched for accept-loss, or still being opened
 		return
 	default:
-		patched, err = n.patchClosedLog(n.running, s, b.lenders, func(change func() error) error {
-			return n.whileInSlot(s, p, func(job) error { return change() })
+		patched, err = r.patchClosedLog(r.node.running, s, b.lenders, func(change func() error) error {
+			return r.whileInSlot(s, p, func(job) error { return change() })
 		})
 		if isCorruptRun(s.openErr) {
-			err = n.patchKeyRuns(s, p)
+			err = r.patchKeyRuns(s, p)
 		}
 	}
-	n.reportPatch(s, patched, err)
+	r.reportPatch(s, patched, err)
 	c.backoff = min(max(2*c.backoff, faultInterval), patchBackoffMax)
 	c.due, c.silent, c.reason = monotonic.Now().Add(c.backoff), b.silent, cmp.Or(err, s.openErr, errNoIntactEntryFollows)
 	if !datadir.IsDiskFull(err) {
 		c.failures++
 	}
 	switch {
-	case n.running.Err() != nil || s.reopening:
+	case r.node.running.Err() != nil || s.reopening:
 	case offline && (s.log != nil || patched != raftlog.Patched{} || err == nil && datadir.IsUnreadable(s.openErr)):
-		s.reopening = n.reopenOffline(s, p) == nil
-	case n.findings(s) > 0:
-		n.members.scheduler.Wake(s.cfg.Identity.Group) // a corrupt leader transfers leadership
+		s.reopening = r.reopenOffline(s, p) == nil
+	case r.findings(s) > 0:
+		r.node.members.scheduler.Wake(s.cfg.Identity.Group) // a corrupt leader transfers leadership
 		if c.failures == 1 && len(b.lenders) > 0 {
 			s.logger.Warn("failed to patch corrupt replica from its peers; retrying", "error", c.reason)
 		}
@@ -247,31 +250,31 @@ func (n *Node) attemptPatch(s *storedLog, c *repairCase) {
 var errNoIntactEntryFollows = errors.New("the end of the log is corrupt, or the disk does not keep what is written")
 
 // replicaNodes returns the nodes that may have a replica of a log's Raft group.
-func (n *Node) replicaNodes(s *storedLog) (nodes []int32) {
+func (r *repairer) replicaNodes(s *storedLog) (nodes []int32) {
 	if s.cfg.Identity.Group != metadataGroup {
-		placement, _ := n.Topics().Placement(s.partition())
+		placement, _ := r.node.Topics().Placement(s.partition())
 		return metadata.NodesOf(placement.Live)
 	}
-	for _, peer := range n.Peers() {
+	for _, peer := range r.node.Peers() {
 		nodes = append(nodes, int32(peer.ID))
 	}
 	return nodes
 }
 
-func (n *Node) patchOpenLog(s *storedLog, lenders []raftlog.Lender) (raftlog.Patched, error) {
-	patched, err := s.log.Patch(n.running, lenders)
-	err = errors.Join(err, recheckPrefix(n.running, s.log.Prefix()))
-	for _, first := range n.badSnapshots(s) {
+func (r *repairer) patchOpenLog(s *storedLog, lenders []raftlog.Lender) (raftlog.Patched, error) {
+	patched, err := s.log.Patch(r.node.running, lenders)
+	err = errors.Join(err, recheckPrefix(r.node.running, s.log.Prefix()))
+	for _, first := range r.logs.badSnapshots(s) {
 		failed := s.log.PatchSnapshot(first, lenders)
 		if err = errors.Join(err, failed); failed == nil {
-			n.setBadSnapshot(s, first, false)
+			r.logs.setBadSnapshot(s, first, false)
 			patched.Snapshots++
 		}
 	}
 	return patched, err
 }
 
-func (n *Node) patchClosedLog(ctx context.Context, s *storedLog, lenders []raftlog.Lender, guard func(func() error) error) (raftlog.Patched, error) {
+func (r *repairer) patchClosedLog(ctx context.Context, s *storedLog, lenders []raftlog.Lender, guard func(func() error) error) (raftlog.Patched, error) {
 	patched, err := raftlog.Patch(ctx, s.cfg, s.openErr, lenders, guard)
 	if patched != (raftlog.Patched{}) {
 		s.salvage.Store(raftlog.NewSalvage(s.cfg))
@@ -280,16 +283,16 @@ func (n *Node) patchClosedLog(ctx context.Context, s *storedLog, lenders []raftl
 }
 
 // reportPatch logs and counts the result of a patch.
-func (n *Node) reportPatch(s *storedLog, patched raftlog.Patched, err error) {
+func (r *repairer) reportPatch(s *storedLog, patched raftlog.Patched, err error) {
 	if errors.Is(err, vfs.ErrSync) {
-		n.env.Fatal(err)
+		r.node.env.Fatal(err)
 	}
 	if patched == (raftlog.Patched{}) {
 		return
 	}
-	n.repair.ranges.Add(int64(patched.Ranges))
-	n.repair.entries.Add(int64(patched.Entries))
-	n.repair.snapshots.Add(int64(patched.Snapshots))
+	r.ranges.Add(int64(patched.Ranges))
+	r.entries.Add(int64(patched.Entries))
+	r.snapshots.Add(int64(patched.Snapshots))
 	s.logger.Warn("patched corrupt data; check this disk", "ranges", patched.Ranges, "entries", patched.Entries, "snapshots", patched.Snapshots)
 }
 
@@ -297,43 +300,43 @@ var errReplicaReplaced = errors.New("replica was closed or replaced")
 
 // whileInSlot runs f if p is still the replica of a log's partition, and keeps it from being replaced
 // meanwhile.
-func (n *Node) whileInSlot(s *storedLog, p *partition.Replica, f func(job) error) error {
+func (r *repairer) whileInSlot(s *storedLog, p *partition.Replica, f func(job) error) error {
 	id := s.partition()
-	set, ok := n.placer.find(id.Topic, id.Partition)
+	set, ok := r.node.placer.find(id.Topic, id.Partition)
 	if !ok {
 		return errReplicaReplaced
 	}
 	slot := set.slot(id.Partition)
 	slot.busy.Lock()
 	defer slot.busy.Unlock()
-	if set.deleted.Load() || slot.replica.Load() != p || n.repair.logs.get(s.cfg.Identity.Group) != s {
+	if set.deleted.Load() || slot.replica.Load() != p || r.logs.get(s.cfg.Identity.Group) != s {
 		return errReplicaReplaced
 	}
 	return f(job{topic: set, partition: id.Partition})
 }
 
 // reopenOffline closes the offline replica p and has the placer open it again.
-func (n *Node) reopenOffline(s *storedLog, p *partition.Replica) error {
-	return n.whileInSlot(s, p, func(j job) error {
+func (r *repairer) reopenOffline(s *storedLog, p *partition.Replica) error {
+	return r.whileInSlot(s, p, func(j job) error {
 		status := p.Status()
-		n.members.remove(s.cfg.Identity.Group)
+		r.node.members.remove(s.cfg.Identity.Group)
 		j.topic.slot(j.partition).replica.Store(partition.OpenOffline(status.Term, status.Offline))
 		if err := p.Close(); err != nil {
 			s.logger.Warn("failed to close replica", "error", err)
 		}
 		s.logger.Info("reopening offline replica")
-		n.placer.postpone(j)
-		n.placer.resume()
+		r.node.placer.postpone(j)
+		r.node.placer.resume()
 		return nil
 	})
 }
 
 // intactLeader returns the other node that leads a log's partition and knows of no corruption in its
 // own replica, or 0.
-func (n *Node) intactLeader(s *storedLog) int32 {
+func (r *repairer) intactLeader(s *storedLog) int32 {
 	id := s.partition()
-	if topic, ok := n.Topics().ByID(id.Topic); ok {
-		if l := n.Leadership(topic, id.Partition); l.Ready && l.Leader != n.NodeID() && !slices.Contains(l.Corrupt, l.Leader) {
+	if topic, ok := r.node.Topics().ByID(id.Topic); ok {
+		if l := r.node.Leadership(topic, id.Partition); l.Ready && l.Leader != r.node.NodeID() && !slices.Contains(l.Corrupt, l.Leader) {
 			return l.Leader
 		}
 	}
@@ -343,7 +346,7 @@ func (n *Node) intactLeader(s *storedLog) int32 {
 // escalate requests the rebuild of a replica that patching does not repair, for as long as an
 // intactLeader exists that already led during the last attempt and responded to it. Without one,
 // this replica may hold the only intact copy of some entries.
-func (n *Node) escalate(s *storedLog, c *repairCase) {
+func (r *repairer) escalate(s *storedLog, c *repairCase) {
 	hopeless := c.findings > 0 && c.failures >= patchAttempts*(1+c.rebuilds)
 	if s.cfg.Identity.Group == metadataGroup {
 		if hopeless && !c.escalated && len(c.silent) > 0 && !slices.Contains(slices.Collect(maps.Values(c.silent)), true) {
@@ -353,14 +356,14 @@ func (n *Node) escalate(s *storedLog, c *repairCase) {
 		return
 	}
 	id := s.partition()
-	if silent, asked := c.silent[c.leader]; hopeless && asked && !silent && c.leader == n.intactLeader(s) {
+	if silent, asked := c.silent[c.leader]; hopeless && asked && !silent && c.leader == r.intactLeader(s) {
 		c.escalated = true
-		n.rebuildReplica(id, c.reason)
+		r.node.moves.rebuilds.request(id, c.reason)
 		return
 	}
 	if c.escalated {
 		c.escalated = false
-		n.cancelRebuild(id)
+		r.node.moves.rebuilds.cancel(id)
 	}
 }
 
@@ -377,15 +380,15 @@ func (n *Node) withRepairAdvice(err error) error {
 
 // openMetadataLog opens the log of the metadata group. If it is corrupt, it first patches the log
 // from the peers, and lends to them meanwhile.
-func (n *Node) openMetadataLog(ctx context.Context, cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
-	log, err := n.openGroup(cfg, logger)
-	s := n.repair.logs.get(metadataGroup)
-	if err == nil || s == nil || len(n.replicaNodes(s)) == 0 {
+func (r *repairer) openMetadataLog(ctx context.Context, cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
+	log, err := r.node.openGroup(cfg, logger)
+	s := r.logs.get(metadataGroup)
+	if err == nil || s == nil || len(r.replicaNodes(s)) == 0 {
 		return log, err
 	}
 	logger.Error("metadata group is corrupt; patching it from the other nodes", "error", err)
-	n.reportWaiting("patching the corrupt metadata from the other nodes")
-	defer n.reportWaiting("")
+	r.node.reportWaiting("patching the corrupt metadata from the other nodes")
+	defer r.node.reportWaiting("")
 	reason := err
 	for failures, since := 0, monotonic.Now(); failures < startupPatchAttempts && monotonic.Since(since) < startupPatchTimeout; {
 		select {
@@ -393,9 +396,9 @@ func (n *Node) openMetadataLog(ctx context.Context, cfg raftlog.Config, logger *
 			return nil, context.Cause(ctx)
 		case <-time.After(faultInterval):
 		}
-		b := n.borrowFrom(ctx, metadataGroup, n.replicaNodes(s))
-		patched, failed := n.patchClosedLog(ctx, s, b.lenders, nil)
-		n.reportPatch(s, patched, failed)
+		b := r.borrowFrom(ctx, metadataGroup, r.replicaNodes(s))
+		patched, failed := r.patchClosedLog(ctx, s, b.lenders, nil)
+		r.reportPatch(s, patched, failed)
 		if errors.Is(failed, vfs.ErrSync) {
 			return nil, failed
 		}
@@ -406,10 +409,10 @@ func (n *Node) openMetadataLog(ctx context.Context, cfg raftlog.Config, logger *
 			continue
 		}
 		before := err
-		if log, err = n.openGroup(cfg, logger); !datadir.IsCorruption(err) && !datadir.IsUnreadable(err) {
+		if log, err = r.node.openGroup(cfg, logger); !datadir.IsCorruption(err) && !datadir.IsUnreadable(err) {
 			return log, err
 		}
-		if s = n.repair.logs.get(metadataGroup); err.Error() != before.Error() {
+		if s = r.logs.get(metadataGroup); err.Error() != before.Error() {
 			failures, since = 0, monotonic.Now()
 		}
 	}

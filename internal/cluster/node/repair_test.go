@@ -435,7 +435,7 @@ func TestRebuildOfDivergedReplicaIsWithdrawnAfterSnapshot(t *testing.T) {
 	runCorruptibleWith(t, atVersion1, func(t *testing.T, c *corruptible) {
 		c.diverge(2)
 		n, id := c.nodes[2], metadata.PartitionID{Topic: c.topic.ID}
-		if reason := n.rebuildReason(id); !errors.Is(reason, errDiverged) {
+		if reason := n.moves.rebuilds.reason(id); !errors.Is(reason, errDiverged) {
 			t.Fatalf("reason of the pending rebuild = %v, want errDiverged", reason)
 		}
 		c.net.Isolate(c.founders[2])
@@ -449,7 +449,7 @@ func TestRebuildOfDivergedReplicaIsWithdrawnAfterSnapshot(t *testing.T) {
 		c.stop(0) // a leader keeps the segments that a follower needs
 		c.set(2, n)
 		c.net.Reconnect(c.founders[2])
-		if advance(comparisonInterval + 5*time.Second); n.rebuildReason(id) != nil {
+		if advance(comparisonInterval + 5*time.Second); n.moves.rebuilds.reason(id) != nil {
 			t.Errorf("the rebuild is still requested:\n%s", &c.logs[2])
 		}
 	})

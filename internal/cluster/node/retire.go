@@ -30,7 +30,8 @@ var errUnknownReplica = errors.New("the metadata does not know the local replica
 
 // vacate closes a slot's replica and retires its files, unless its ID is next. next is 0 if the node
 // is to have none. The caller must hold the slot's lock.
-func (n *Node) vacate(j job, next seglog.ReplicaID, logger *slog.Logger) error {
+func (w placerWorker) vacate(j job, next seglog.ReplicaID, logger *slog.Logger) error {
+	n := w.node
 	s, group := j.slot(), j.group()
 	if seglog.ReplicaID(s.id.Swap(uint64(next))) != next {
 		if r := s.replica.Swap(nil); r != nil {
@@ -48,7 +49,7 @@ func (n *Node) vacate(j job, next seglog.ReplicaID, logger *slog.Logger) error {
 	cfg := n.dir.GroupConfig(group, j.topic.topic.ID, j.partition)
 	switch {
 	case recorded.Live && recorded.Replica != next:
-		return n.retire(j.id(), cfg)
+		return w.retire(j.id(), cfg)
 	case !recorded.Live && next == 0: // a crash may have interrupted its creation
 		return raftlog.DeleteGroups(n.running, []raftlog.Config{cfg})[0]
 	}
@@ -56,7 +57,8 @@ func (n *Node) vacate(j job, next seglog.ReplicaID, logger *slog.Logger) error {
 }
 
 // retire deletes a closed replica or sets it aside, as the metadata says.
-func (n *Node) retire(id metadata.PartitionID, cfg raftlog.Config) error {
+func (w placerWorker) retire(id metadata.PartitionID, cfg raftlog.Config) error {
+	n := w.node
 	view, err := n.announcedView()
 	if err != nil {
 		return err
@@ -94,20 +96,20 @@ var errTopicDeleted = errors.New("topic was deleted")
 
 // leaveSlot ends the job of a partition that this node is to have no replica of. err is the result of
 // vacate. It returns only errors that are fatal for the node.
-func (n *Node) leaveSlot(j job, err error, logger *slog.Logger) error {
+func (w placerWorker) leaveSlot(j job, err error, logger *slog.Logger) error {
 	switch {
 	case err == nil:
-		n.placer.release(j)
+		w.node.placer.release(j)
 	case errors.Is(err, vfs.ErrSync):
 		return err
 	case datadir.IsCorruption(err):
 		logger.Error("orphaned partition directory; not removing it", "error", err)
 	case !errors.Is(err, context.Canceled):
 		if datadir.IsDiskFull(err) {
-			n.space.ReportFull(err)
+			w.node.space.ReportFull(err)
 		}
 		logger.Error("failed to remove replica that has left its partition; retrying", "error", err)
-		n.placer.postpone(j)
+		w.node.placer.postpone(j)
 	}
 	return nil
 }

@@ -97,7 +97,8 @@ type scrubber struct {
 }
 
 // runScrubber runs until the node is closed.
-func (n *Node) runScrubber() {
+func (r *repairer) runScrubber() {
+	n := r.node
 	s := &scrubber{node: n, rate: n.cfg.Settings.ScrubRate}
 	if file, err := n.env.FS.Open(filepath.Join(n.cfg.Dir, scrubName)); err == nil {
 		var b [scrubPositionBytes]byte
@@ -105,7 +106,7 @@ func (n *Node) runScrubber() {
 		_ = file.Close()
 		s.at = parseScrubPosition(b)
 	}
-	n.repair.scrub.completed.Store(s.at.completed)
+	r.scrub.completed.Store(s.at.completed)
 	interval := n.cfg.Settings.ScrubInterval
 	workqueue.Repeat(n.running, min(scrubCheckInterval, interval), nil, func() {
 		// A start in the future is from a wrong clock, and must not delay the next pass.
@@ -146,7 +147,7 @@ func (s *scrubber) scrubLog(stored *storedLog) {
 		if segment.First < s.at.first {
 			continue
 		}
-		if s.verifying > 0 && s.node.isVerificationObsolete(stored, s.verifying) {
+		if s.verifying > 0 && s.node.moves.verifier.isObsolete(stored, s.verifying) {
 			s.incomplete = true
 			return
 		}
@@ -182,7 +183,7 @@ func (s *scrubber) scrub(stored *storedLog, first seglog.Index) {
 	}
 	s.report(stored, segmentErr, snapshotErr)
 	if datadir.IsCorruption(snapshotErr) {
-		n.setBadSnapshot(stored, first, true)
+		n.repair.logs.setBadSnapshot(stored, first, true)
 		n.faults.add(newSuspect(stored.cfg.Identity, stored.log, stored.logger))
 	}
 }
@@ -249,15 +250,15 @@ func openOrCreate(fsys vfs.FS, name string) (vfs.File, error) {
 }
 
 // badSnapshots returns the first indexes of the segments whose snapshots are known to be corrupt.
-func (n *Node) badSnapshots(s *storedLog) []seglog.Index {
-	n.repair.logs.mu.Lock()
-	defer n.repair.logs.mu.Unlock()
+func (l *storedLogs) badSnapshots(s *storedLog) []seglog.Index {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	return slices.Clone(s.badSnapshots)
 }
 
-func (n *Node) setBadSnapshot(s *storedLog, first seglog.Index, bad bool) {
-	n.repair.logs.mu.Lock()
-	defer n.repair.logs.mu.Unlock()
+func (l *storedLogs) setBadSnapshot(s *storedLog, first seglog.Index, bad bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	s.badSnapshots = slices.DeleteFunc(s.badSnapshots, func(other seglog.Index) bool { return other == first })
 	if bad {
 		s.badSnapshots = append(s.badSnapshots, first)

@@ -39,7 +39,7 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 	s.KeysRevision, s.Keys.SourceRevision = t.SettingsRevision, keySourceRevision(t)
 	n.placer.add(t, s)
 	if s.Compaction.Compact {
-		n.startCompactionChecks()
+		n.cleaning.startCompactionChecks()
 	}
 	n.leaders.WakeWatchers() // a leader counts only once the metadata lists its node
 	if n.events.Metadata.Live.Load() {

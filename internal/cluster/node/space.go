@@ -207,9 +207,3 @@ func (n *Node) createGroup(cfg raftlog.Config) (*raftlog.Log, error) {
 	}
 	return n.placer.creator.Create(cfg)
 }
-
-// claimSpace is raftgroup.Config.ClaimSpace.
-func (n *Node) claimSpace(bytes int) bool { return n.space.Claim(int64(bytes)) }
-
-// spendSpace is raftgroup.Config.SpendSpace.
-func (n *Node) spendSpace(bytes int) bool { return n.space.Spend(int64(bytes)) }

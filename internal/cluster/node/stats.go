@@ -73,7 +73,7 @@ func (n *Node) Stats() Stats {
 		Expired: n.expired.Load(), Evicted: n.evicted.Load(), ElectionsWon: n.leaders.ElectionsWon(),
 		DiskFull: n.space.Full(), Parked: n.flushers.Parked(), Reopened: n.reopened.Load(),
 		MetadataCurrent: n.client.LeaseValid(), Drift: n.drift(), ReadsHung: n.reads.failing.Load() || n.reads.probation.Load(),
-		CatchUp: n.cluster.catchUp.Stats(), Cleaner: n.cleanerStats(), Keys: n.keyStats(),
+		CatchUp: n.cluster.catchUp.Stats(), Cleaner: n.cleaning.stats(), Keys: n.keyStats(),
 		DiskResignations: n.resignations[raftgroup.DiskStall].Load(), LinkResignations: n.resignations[raftgroup.LinkStall].Load(),
 		FlushDelay: time.Duration(n.flushers.ExpectedDelay()) * tickInterval, WAL: n.flushers.WALStats(),
 	}

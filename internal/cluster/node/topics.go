@@ -323,6 +323,3 @@ func (n *Node) topicDeleted(t *metadata.Topic) {
 	n.placer.remove(t)
 	n.leaders.WakeWatchers()
 }
-
-// pruneLeaders drops deleted Raft groups from the leader table.
-func (n *Node) pruneLeaders() { n.leaders.DropDeleted(n.Topics().GroupDeleted) }

@@ -228,6 +228,6 @@ func (n *Node) drainTransfers(round int) []plannedTransfer {
 			}
 		}
 	}
-	add(metadataGroup, n.metadata, n.metadataVoters())
+	add(metadataGroup, n.metadata, n.moves.metadataVoters())
 	return list
 }

@@ -28,6 +28,8 @@ const (
 // verifier queues the local logs that wait for their verification. They are read one at a time,
 // smallest first, so that a small rebuild does not wait for all the moves of a balancing.
 type verifier struct {
+	node *Node
+
 	mu    sync.Mutex
 	queue []*storedLog  // each at most once
 	added chan struct{} // capacity 1
@@ -66,8 +68,8 @@ func (d *reconcileDriver) verifiedAmong(replicas []seglog.ReplicaID, id metadata
 
 // verify reports whether a local log has been read back for a revision, with all its snapshots
 // intact. Other corruption shows in faultOf. A log that has not been read yet is queued.
-func (n *Node) verify(group seglog.GroupID, revision uint64) bool {
-	s, v := n.repair.logs.get(group), &n.moves.verifier
+func (v *verifier) verify(group seglog.GroupID, revision uint64) bool {
+	s := v.node.repair.logs.get(group)
 	if s == nil || s.log == nil {
 		return false
 	}
@@ -85,23 +87,22 @@ func (n *Node) verify(group seglog.GroupID, revision uint64) bool {
 	}
 	state.requested = max(state.requested, revision)
 	v.mu.Unlock()
-	return done && len(n.badSnapshots(s)) == 0
+	return done && len(v.node.repair.logs.badSnapshots(s)) == 0
 }
 
-// runVerifier verifies the queued logs until the node is closed.
-func (n *Node) runVerifier() {
-	v := &n.moves.verifier
+// run verifies the queued logs until the node is closed.
+func (v *verifier) run() {
 	for {
 		select {
-		case <-n.running.Done():
+		case <-v.node.running.Done():
 			return
 		case <-v.added:
 		}
 		for s, revision := v.next(); s != nil; s, revision = v.next() {
-			reader := scrubber{node: n, rate: max(verifyRate, n.settings().CatchUpRate), verifying: revision}
+			reader := scrubber{node: v.node, rate: max(verifyRate, v.node.settings().CatchUpRate), verifying: revision}
 			reader.scrubLog(s)
 			v.mu.Lock()
-			if !reader.incomplete && n.running.Err() == nil {
+			if !reader.incomplete && v.node.running.Err() == nil {
 				s.verification.done = revision
 			}
 			s.verification.requested = s.verification.done
@@ -122,8 +123,8 @@ func (v *verifier) next() (*storedLog, uint64) {
 	return s, s.verification.requested
 }
 
-// isVerificationObsolete reports whether the move with a revision has ended, or was canceled or replaced.
-func (n *Node) isVerificationObsolete(s *storedLog, revision uint64) bool {
-	p, exists := n.Topics().Placement(s.partition())
+// isObsolete reports whether the move with a revision has ended, or was canceled or replaced.
+func (v *verifier) isObsolete(s *storedLog, revision uint64) bool {
+	p, exists := v.node.Topics().Placement(s.partition())
 	return !exists || p.Revision > revision || p.Revision == revision && p.Settled()
 }
