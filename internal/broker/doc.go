@@ -11,5 +11,5 @@
 //  2. All listeners are bound before the data directory is touched.
 //  3. The HTTP server runs while the node opens, and /readyz reports 503 with the reason until
 //     Start returns and from the moment Close is called.
-//  4. Close stops the parts in reverse order: Kafka listener, coordinator, node, HTTP server.
+//  4. Close stops the parts in reverse order: Kafka listener, coordinator, mover, node, HTTP server.
 package broker

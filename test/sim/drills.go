@@ -17,7 +17,7 @@ var drillBugs = []drillBug{
 		"internal/replication/raftgroup/election_doubt.go": {{"case len(absent) == 0:", "case true:"}},
 	}, "an acknowledged record is lost", 40}},
 	{"nodes join with other defaults", nodeBug{"nodes: drill: retention follows a default that another node contradicts", overlay{
-		nodeDir + "poll.go": ownSettingsOnly,
+		nodeDir + "expiry_poll.go": ownSettingsOnly,
 	}, "a record was deleted before it expired", 10}},
 	{"copy of the cluster", nodeBug{"nodes: drill: a node obeys the verdict of a copy", overlay{
 		"internal/cluster/transport/listener.go": {{"return nil, parseRejection(f.head).asOpinion()",

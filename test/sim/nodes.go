@@ -25,39 +25,39 @@ var ownSettingsOnly = []edit{{"range p.settings {", "range p.settings[:1] {"}}
 
 var nodeBugs = []nodeBug{
 	{"nodes: retention acts on unconfirmed metadata", overlay{
-		"internal/cluster/node/poll.go": {{"n.client.Confirm(ctx)", "error(nil)"}},
-		partitionDir + "retention.go":   {{"if p.raft.Ready() && !p.host.MetadataStale() {", "if p.raft.Ready() {"}},
+		"internal/cluster/node/expiry_poll.go": {{"n.client.Confirm(ctx)", "error(nil)"}},
+		partitionDir + "retention.go":          {{"if p.raft.Ready() && !p.host.MetadataStale() {", "if p.raft.Ready() {"}},
 	}, "a record was deleted before it expired", 30},
 	{"nodes: a node without a metadata lease acknowledges writes", overlay{
-		"internal/cluster/node/host.go": {{"n.cluster.multiNode() && (!n.client.LeaseValid() ||", "false && (!n.client.LeaseValid() ||"}},
+		"internal/cluster/node/replica_host.go": {{"n.cluster.multiNode() && (!n.client.LeaseValid() ||", "false && (!n.client.LeaseValid() ||"}},
 	}, "a write to a deleted topic was acknowledged", 30},
 	{"nodes: a topic deletion does not wait for the other nodes", overlay{
-		"internal/cluster/node/fence.go": noDeletionWait,
+		"internal/cluster/node/metadata_barrier.go": noDeletionWait,
 	}, "a write to a deleted topic was acknowledged", 30},
 	// The wait for the other nodes also keeps coordinators up to date, so it is removed too.
 	// Removing only the wait does not cause this violation.
 	{"nodes: offset requests use unconfirmed metadata", overlay{
-		"internal/cluster/node/fence.go":         noDeletionWait,
-		"internal/server/groups/offsetcommit.go": {{"find := c.ConfirmedResolver(c.Ctx)", "find := c.Resolver(c.Ctx)"}},
-		"internal/server/groups/offsetfetch.go":  {{"find := c.ConfirmedResolver(c.Ctx)", "find := c.Resolver(c.Ctx)"}},
+		"internal/cluster/node/metadata_barrier.go": noDeletionWait,
+		"internal/server/groups/offsetcommit.go":    {{"find := c.ConfirmedResolver(c.Ctx)", "find := c.Resolver(c.Ctx)"}},
+		"internal/server/groups/offsetfetch.go":     {{"find := c.ConfirmedResolver(c.Ctx)", "find := c.Resolver(c.Ctx)"}},
 	}, "OffsetFetch returned an offset of a deleted topic", 30},
 	{"nodes: a retried config change is applied again", overlay{
 		"internal/cluster/controller/statemachine.go": {{"if p.after == 0 {", "if true {"}},
 	}, "the config history is not linearizable", 30},
 	{"nodes: retention follows the leader's clock and settings", overlay{
-		"internal/cluster/node/retention.go": {{"voters := n.deciders(p, topic, l.index)", "voters := []int32{p.self}"}},
-		"internal/cluster/node/poll.go":      ownSettingsOnly,
+		"internal/cluster/node/expiry_retention.go": {{"voters := n.deciders(p, topic, l.index)", "voters := []int32{p.self}"}},
+		"internal/cluster/node/expiry_poll.go":      ownSettingsOnly,
 	}, "a record was deleted before it expired", 30},
 	{"nodes: retention of an unreplicated partition follows its node alone", overlay{
-		"internal/cluster/node/retention.go": {{"if len(voters) == 1 {", "if false {"}},
-		"internal/cluster/node/poll.go":      ownSettingsOnly,
+		"internal/cluster/node/expiry_retention.go": {{"if len(voters) == 1 {", "if false {"}},
+		"internal/cluster/node/expiry_poll.go":      ownSettingsOnly,
 	}, "a record was deleted before it expired", 30},
 	{"nodes: retention ignores the settings of a node that is down", overlay{
-		"internal/cluster/node/poll.go": {{"v.static = settings.NotedExpiry(p.view.Settings(node))", "continue"}},
+		"internal/cluster/node/expiry_poll.go": {{"v.static = settings.NotedExpiry(p.view.Settings(node))", "continue"}},
 	}, "a record was deleted before it expired", 30},
 	{"nodes: offsets expire by the coordinator's clock and settings", overlay{
-		"internal/cluster/node/retention.go": {{"p.now(n.electorate(p))", "p.now([]int32{p.self})"}},
-		"internal/cluster/node/poll.go":      ownSettingsOnly,
+		"internal/cluster/node/expiry_retention.go": {{"p.now(n.electorate(p))", "p.now([]int32{p.self})"}},
+		"internal/cluster/node/expiry_poll.go":      ownSettingsOnly,
 	}, "a committed offset is lost", 30},
 }
 
@@ -85,7 +85,7 @@ var livenessBugs = []livenessBug{
 			"if _, note := parseSpaceNote(m); !c.filterForFileTransfer(now, m) || note ||"}},
 	}, "a full follower did not get its space back", 30}},
 	{nodeBug{"nodes: liveness: a starting node accepts leadership", overlay{
-		"internal/cluster/node/conditions.go": {{"raftgroup.NotReady.If(!n.ready.Load())", "raftgroup.NotReady.If(false)"}},
+		"internal/cluster/node/health.go": {{"raftgroup.NotReady.If(!n.ready.Load())", "raftgroup.NotReady.If(false)"}},
 	}, "a partition did not commit in time", 20}},
 }
 

@@ -51,7 +51,7 @@ var recoveryBugs = []testedBug{
 	{"recovery: an offline survivor is ignored", "internal/cluster/admin/recover_decide.go", []edit{
 		{"case offline >= 0:", "case offline >= len(replicas):"},
 	}, nodeDir + "TestRecoverLeavesOfflineSurvivorAlone"},
-	{"recovery: a node with newer metadata rejoins", nodeDir + "forced.go", []edit{
+	{"recovery: a node with newer metadata rejoins", nodeDir + "replica_forced.go", []edit{
 		{"return err != nil || newer", "return err != nil"},
 	}, "TestRecoveredMetadataAdmitsOnlyOlderSurvivors"},
 	{"recovery: a node that finalize skipped takes entries", nodeDir + "finalize.go", []edit{

@@ -22,16 +22,16 @@
 //  7. An accepted batch is eventually written, however long the disk is full. Batches that would
 //     not fit are rejected beforehand.
 //  8. A node is a member only with the data directory that was last admitted for it (package
-//     bootstrap, peerlist.go). It opens no replica until package standing lets that directory act,
-//     and stops if it is refused later (expulsion.go).
+//     bootstrap, peer_roster.go). It opens no replica until package standing lets that directory act,
+//     and stops if it is refused later (start_standing.go).
 //  9. A Raft message reaches a replica only from the node that hosts its sender, and only if it is
 //     addressed to that replica's ID.
 //  10. Whatever all nodes must agree on is decided when a metadata command is applied, independently
 //     of node-local state. The leader table is node-local and decides nothing.
 //  11. A partition accepts writes only while the node holds its metadata lease (lease.go). A topic
-//     deletion completes only when no lease predates it (fence.go).
+//     deletion completes only when no lease predates it (metadata_barrier.go).
 //  12. Records, producers and committed offsets expire only under confirmed metadata, and only by a
-//     majority's clocks and every node's settings (poll.go, retention.go).
+//     majority's clocks and every node's settings (expiry_poll.go, expiry_retention.go).
 //  13. A forwarded command takes effect at most once (forward.go).
 //  14. A disk never opens a replica ID from before its admission, or below the one in its state file.
 //
@@ -40,25 +40,25 @@
 // node's placer, which creates and opens the local replicas. CreateTopic returns when each
 // partition has a ready leader. A creation interrupted by a crash resumes when the next start
 // replays the metadata log. DeleteTopic also proposes a command, and returns when the placer has
-// closed the local replicas. The worker pool then removes their files in batches (removal.go),
+// closed the local replicas. The worker pool then removes their files in batches (replica_removal.go),
 // resuming after a restart.
 //
 // Moves. The placer also gives each partition the replica that its placement has for this node, and
-// deletes or sets aside the previous one (retire.go). The leader of each unsettled Raft group changes
-// the members and reports them (reconcile.go). A corrupt replica asks for a new ID (rebuild.go).
+// deletes or sets aside the previous one (replica_retire.go). The leader of each unsettled Raft group changes
+// the members and reports them (move.go). A corrupt replica asks for a new ID (repair_rebuild.go).
 //
-// Leadership. Replicas report leader changes to the node (host.go), which keeps them in a
-// leaders.Table and sends its own to the peers (gossip.go). Clients are directed by that table.
+// Leadership. Replicas report leader changes to the node (replica_host.go), which keeps them in a
+// leaders.Table and sends its own to the peers (leader_gossip.go). Clients are directed by that table.
 // Leadership is transferred to the preferred replica when it returns, and to other replicas before
-// a shutdown (balancer.go, transfer.go).
+// a shutdown (leader_balancer.go, leader_transfer.go).
 //
-// Raft messages. The transport passes them to peerHandler.Message (peering.go), which looks the
-// replica up in the memberSet (members.go). That set holds the replicas of replicated Raft groups,
+// Raft messages. The transport passes them to peerHandler.Message (peer.go), which looks the
+// replica up in the memberSet (replica_members.go). That set holds the replicas of replicated Raft groups,
 // and the raftgroup.Scheduler that ticks the partitions and lets the idle ones sleep.
 //
-// Corruption. faults.go tracks and reports corrupt replicas, and scrub.go looks for more. repair.go
-// patches them with what the peers lend (lend.go), and has them rebuilt if that fails or if their
-// producer state is wrong (diverged.go). readonly.go serves what is left of an only replica.
+// Corruption. repair_faults.go tracks and reports corrupt replicas, and repair_scrub.go looks for more. repair.go
+// patches them with what the peers lend (repair_lend.go), and has them rebuilt if that fails or if their
+// producer state is wrong (repair_rebuild.go). repair_offline.go serves what is left of an only replica.
 //
 // Operator log. leaderlog.go logs leader, ISR and quorum changes, and metadatalog.go topic and
 // config changes. They, the replicas and the transport log through a loglimit.Summarizer

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
 )
 
 // ErrCannotFinalize means that Finalize changed nothing, because a node is not ready for it.
@@ -154,4 +155,31 @@ func (n *Node) settleVersion(ctx context.Context) error {
 		return n.commitVersion(ctx)
 	}
 	return nil
+}
+
+// ErrNeedsVersion2 is the error of Open for Config.NeedsVersion2 at cluster version 1.
+var ErrNeedsVersion2 = fmt.Errorf("%w; start without it until then", metadata.ErrNotFinalized)
+
+// checkStartVersion fails with ErrNeedsVersion2 if the node's configuration needs more than
+// the cluster's version. It runs before the node registers, because a registration with listeners
+// needs version 2.
+func (n *Node) checkStartVersion(ctx context.Context) error {
+	if n.cfg.NeedsVersion2 == "" || n.Topics().Version() >= metadata.Version2 {
+		return nil
+	}
+	if err := n.client.ConfirmRetrying(ctx); err != nil {
+		return fmt.Errorf("confirm the cluster version: %w", err)
+	}
+	if n.Topics().Version() >= metadata.Version2 {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", n.cfg.NeedsVersion2, ErrNeedsVersion2)
+}
+
+// rules returns the newest version of the deduplication rules that the cluster version allows.
+func (n *Node) rules() uint16 {
+	if n.Topics().Version() < metadata.Version2 {
+		return dedupe.Rules1
+	}
+	return dedupe.Rules2
 }

@@ -166,20 +166,6 @@ func (n *Node) Brokers() []metadata.Broker {
 	return slices.DeleteFunc(slices.Clone(brokers), n.dir.IsOfOriginal)
 }
 
-// Up reports whether a node is this one or is connected to it.
-func (n *Node) Up(node int32) bool {
-	return node == n.NodeID() || n.cluster.multiNode() && n.cluster.transport.Connected(transport.NodeID(node))
-}
-
-// Space returns the free and total bytes of the data directory's file system.
-// It fails while reads hang, since the query may be one of them.
-func (n *Node) Space() (free, total int64, err error) {
-	if n.ReadsHung() {
-		return 0, 0, errors.New("disk reads are hung")
-	}
-	return n.env.FS.Space(n.cfg.Dir)
-}
-
 // Topics returns this node's current view of the metadata.
 func (n *Node) Topics() *metadata.View { return n.metadata.View() }
 

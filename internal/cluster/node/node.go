@@ -4,11 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io"
-	"io/fs"
 	"log/slog"
-	"net"
 	"sync"
 	"sync/atomic"
 
@@ -20,14 +16,11 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/eventlog"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/producerids"
-	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -37,76 +30,6 @@ const flusherCount = 16
 
 // firstNode is the ID of a standalone node.
 const firstNode = 1
-
-// Env holds a node's external dependencies.
-type Env struct {
-	FS     vfs.FS
-	Clock  raftgroup.Clock
-	Random io.Reader // cryptographically secure
-	Logger *slog.Logger
-	// Dial connects to another node. nil means TCP.
-	Dial func(ctx context.Context, address string) (net.Conn, error)
-	// Boot is the machine's boot ID.
-	Boot [16]byte
-	// Fatal is called after a failed write or fsync, which leaves the disk contents unknown, or
-	// with ErrSuperseded or ErrRejected. The process must then exit. Fatal may be called repeatedly
-	// and concurrently.
-	Fatal func(error)
-}
-
-// Config is a node's static configuration. Fields without a stated default are required.
-type Config struct {
-	// Dir is the data directory.
-	Dir string
-	// ClusterID, if set, is the cluster that Dir must already belong to, formatted like
-	// Node.ClusterID. Open fails with ErrNoCluster or ErrWrongCluster otherwise. With Join, Dir may
-	// be empty, and the node joins only this cluster.
-	ClusterID string
-	// Host and Port are the address advertised to clients.
-	Host string
-	Port int32
-	// Listeners is metadata.Broker.Listeners, and may be empty. With any, NeedsVersion2 must be set.
-	Listeners []metadata.Listener
-	// NeedsVersion2, if set, names a part of the broker's configuration that needs cluster version
-	// 2. Open then fails with metadata.ErrNotFinalized at version 1.
-	NeedsVersion2 string
-
-	// Founders are the peer addresses of the founding voters, the same on all of them. Join are
-	// peer addresses of an existing cluster. With neither, an empty Dir becomes a single-node
-	// cluster. See bootstrap.IdentityConfig.
-	Founders, Join []string
-	// NodeID, unless 0, is the ID that this node must have, take or replace.
-	NodeID int32
-	// Version1 makes a new cluster start at cluster version 1. It is for tests of the upgrade.
-	Version1 bool
-	// NewAddresses promises that no other cluster has a node at the founders' addresses, so they need
-	// not listen for one before they create theirs.
-	NewAddresses bool
-	// PeerAddress is the address at which peers reach PeerListener.
-	PeerAddress string
-	// PeerListener accepts connections from peers, and the node closes it. Only a single node runs
-	// without one.
-	PeerListener net.Listener
-	// PeerTLS secures the connections to and from peers. nil means plaintext.
-	PeerTLS *transport.TLS
-	// OnWaiting, if set, is called about once a second while Open waits for other nodes, with a
-	// line that names them, and with "" when the wait ends. It must not block.
-	OnWaiting func(reason string)
-	// Rack is broker.rack, and may be empty. A partition's replicas are spread over racks.
-	Rack string
-
-	// PartitionsMax is the number of local replicas beyond which this node creates no topics. 0
-	// means partition.max.per.node. A limit below the existing replicas does not prevent a start.
-	PartitionsMax int
-	// OpenFiles limits the open files of the data directory, not counting those currently in use;
-	// see vfs.LimitOpenFiles. 0 means no limit.
-	OpenFiles int
-
-	// FindCommits reads committed offsets for the report of a recovery.
-	FindCommits survey.CommitFinder
-	// Settings are the static broker settings, which dynamic settings override.
-	Settings settings.Values
-}
 
 // Node is a running node. Its methods are safe for concurrent use.
 type Node struct {
@@ -349,85 +272,6 @@ func (n *Node) resume() {
 	if err := n.finishRecovery(); err != nil {
 		n.env.Fatal(err)
 	}
-}
-
-func (n *Node) initSpace() {
-	n.space = diskspace.New(diskspace.Config{
-		FS: n.env.FS, Dir: n.cfg.Dir, Now: n.env.Clock.Now, Logger: n.env.Logger,
-		LowWaterBytes: n.cfg.Settings.DiskLowWaterBytes, ReserveBytes: n.cfg.Settings.DiskReserveBytes,
-		Parked: func() int {
-			if n.flushers == nil {
-				return 0 // still starting
-			}
-			return n.flushers.Parked()
-		},
-		Retry: func() { n.flushers.Retry() },
-		OnFull: func() {
-			if n.ready.Load() {
-				workqueue.Signal(n.retentionRequested) // expired records may free space
-			}
-		},
-		OnRecovered: n.resume,
-	})
-}
-
-func (n *Node) openDirectory() error {
-	if err := n.checkClusterID(); err != nil {
-		return err
-	}
-	if err := n.env.FS.MkdirAll(n.cfg.Dir); err != nil {
-		return fmt.Errorf("create data directory: %w", err)
-	}
-	if err := n.dir.Lock(); err != nil {
-		return fmt.Errorf("lock data directory %s: %w", n.cfg.Dir, err)
-	}
-	return n.dir.CheckResetFinished()
-}
-
-// openState opens the state file, or creates it at the first start. Raft group directories without
-// a state file mean that the file and its votes were lost, which is corruption.
-func (n *Node) openState(ctx context.Context) error {
-	if err := n.openIdentity(ctx); err != nil {
-		return err
-	}
-	truncated, err := n.dir.OpenState()
-	if err == nil {
-		if truncated > 0 {
-			n.env.Logger.Info("truncated torn tail of state file", "bytes", truncated)
-		}
-		return n.verifyIdentityOrClose()
-	}
-	if !errors.Is(err, statefile.ErrNotExist) {
-		return err
-	}
-	groups, err := n.env.FS.List(n.dir.GroupsDir())
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("list Raft group directories: %w", err)
-	}
-	if len(groups) > 0 {
-		return fmt.Errorf("%w: %s contains Raft groups, but %s has no state file", datadir.ErrCorrupt, n.dir.GroupsDir(), n.cfg.Dir)
-	}
-	return n.createState(ctx)
-}
-
-// createState bootstraps a new node and creates its state file, after making the parent directories
-// durable.
-func (n *Node) createState(ctx context.Context) error {
-	if err := n.env.FS.MkdirAll(n.dir.GroupsDir()); err != nil {
-		return fmt.Errorf("create Raft groups directory: %w", err)
-	}
-	if err := vfs.SyncDirAndParents(n.env.FS, n.cfg.Dir); err != nil {
-		return err
-	}
-	identity, err := n.newIdentity(ctx)
-	if err != nil {
-		return err
-	}
-	if err := n.dir.CreateState(identity); err != nil {
-		return err
-	}
-	n.logFirstStart()
-	return n.verifyIdentityOrClose()
 }
 
 // Close stops the node after storing and acknowledging all accepted batches. Close the client

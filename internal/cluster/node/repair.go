@@ -17,7 +17,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -172,16 +171,6 @@ func (r *repairer) findings(s *storedLog) int {
 	return count
 }
 
-// offlineByCorruption returns a partition's replica, and whether corruption keeps it offline.
-func (r *repairer) offlineByCorruption(s *storedLog) (*partition.Replica, bool) {
-	p, ok := r.node.Partition(s.cfg.Identity.Topic, s.cfg.Identity.Partition)
-	if !ok {
-		return nil, false
-	}
-	err := p.Status().Offline
-	return p, datadir.IsCorruption(err) || datadir.IsUnreadable(err)
-}
-
 // repairReplica takes the next step of a case.
 func (r *repairer) repairReplica(s *storedLog, c *repairCase) {
 	if c.unopened && s.log != nil { // the earlier attempts concerned only what kept it from opening
@@ -294,41 +283,6 @@ func (r *repairer) reportPatch(s *storedLog, patched raftlog.Patched, err error)
 	r.entries.Add(int64(patched.Entries))
 	r.snapshots.Add(int64(patched.Snapshots))
 	s.logger.Warn("patched corrupt data; check this disk", "ranges", patched.Ranges, "entries", patched.Entries, "snapshots", patched.Snapshots)
-}
-
-var errReplicaReplaced = errors.New("replica was closed or replaced")
-
-// whileInSlot runs f if p is still the replica of a log's partition, and keeps it from being replaced
-// meanwhile.
-func (r *repairer) whileInSlot(s *storedLog, p *partition.Replica, f func(job) error) error {
-	id := s.partition()
-	set, ok := r.node.placer.find(id.Topic, id.Partition)
-	if !ok {
-		return errReplicaReplaced
-	}
-	slot := set.slot(id.Partition)
-	slot.busy.Lock()
-	defer slot.busy.Unlock()
-	if set.deleted.Load() || slot.replica.Load() != p || r.logs.get(s.cfg.Identity.Group) != s {
-		return errReplicaReplaced
-	}
-	return f(job{topic: set, partition: id.Partition})
-}
-
-// reopenOffline closes the offline replica p and has the placer open it again.
-func (r *repairer) reopenOffline(s *storedLog, p *partition.Replica) error {
-	return r.whileInSlot(s, p, func(j job) error {
-		status := p.Status()
-		r.node.members.remove(s.cfg.Identity.Group)
-		j.topic.slot(j.partition).replica.Store(partition.OpenOffline(status.Term, status.Offline))
-		if err := p.Close(); err != nil {
-			s.logger.Warn("failed to close replica", "error", err)
-		}
-		s.logger.Info("reopening offline replica")
-		r.node.placer.postpone(j)
-		r.node.placer.resume()
-		return nil
-	})
 }
 
 // intactLeader returns the other node that leads a log's partition and knows of no corruption in its

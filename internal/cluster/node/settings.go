@@ -2,12 +2,15 @@ package node
 
 import (
 	"context"
-	"fmt"
+	"maps"
 	"math"
+	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/clienterr"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
@@ -153,60 +156,48 @@ func (n *Node) AlterNodes(ctx context.Context, node int32, change metadata.Chang
 	return n.Execute(ctx, &metadata.AlterNodes{Node: node, Change: change})
 }
 
-// AddPartitions extends a topic from a View to count partitions, and returns when each new one has
-// a ready leader. assignment lists the nodes of each new partition, preferred leader first; if it
-// is nil, they are assigned as for a new topic. With validateOnly nothing is changed. Errors are
-// those of CreateTopic and metadata.ErrUnknownTopic.
-func (n *Node) AddPartitions(ctx context.Context, topic *metadata.Topic, count int32, assignment [][]int32, validateOnly bool) error {
-	if err := ctx.Err(); err != nil {
-		return err
+var errKeySettingsNotFenced = clienterr.New("an unreachable node may still accept writes under the old dedup settings")
+
+// touchesKeys reports whether a change may affect a topic's idempotency keys. It does not compare
+// values: the retry of a change that timed out must wait for the other nodes too.
+func touchesKeys(topic *metadata.Topic, change metadata.Change) bool {
+	names := slices.AppendSeq(slices.Clone(change.Unset), maps.Keys(change.Set))
+	if change.Replace {
+		names = slices.AppendSeq(names, maps.Keys(topic.Settings))
 	}
-	if err := n.client.ConfirmRetrying(ctx); err != nil { // see partitions added through other nodes
-		return err
-	}
-	command, err := n.planPartitions(topic, count, assignment)
-	if err != nil {
-		return err
-	}
-	if !validateOnly {
-		err = n.proposePartitions(ctx, command.ID, command.Partitions, command)
-	}
-	n.pending.remove(command.Name, command.From)
-	if err != nil || validateOnly {
-		return err
-	}
-	grown, ok := n.Topics().ByID(command.ID)
-	if !ok { // deleted in the meantime
-		return nil
-	}
-	return n.awaitPartitions(ctx, grown, int32(command.From))
+	return slices.ContainsFunc(names, settings.IsKeySetting)
 }
 
-// planPartitions validates an AddPartitions request and returns its command. Its partitions are
-// pending; see assignPending.
-func (n *Node) planPartitions(topic *metadata.Topic, count int32, assignment [][]int32) (*metadata.AddPartitions, error) {
-	topic, ok := n.Topics().ByID(topic.ID)
-	if !ok {
-		return nil, fmt.Errorf("%w: topic was deleted", metadata.ErrUnknownTopic)
+var keySources = [...]keyrules.By{
+	settings.KeyByHeader: keyrules.ByHeader, settings.KeyByKey: keyrules.ByKey, settings.KeyByContent: keyrules.ByContent,
+}
+
+// keySettings converts a topic's settings of idempotency keys to those of its replicas.
+func keySettings(k settings.Keys) keyrules.Settings {
+	if k.By == settings.KeyByNone {
+		return keyrules.Settings{}
 	}
-	have, replication := len(topic.Partitions), topic.Partitions[0].ReplicationFactor()
-	more := int(count) - have
-	switch {
-	case more <= 0:
-		return nil, fmt.Errorf("%w: topic %q already has %d partitions and can only grow, requested %d",
-			metadata.ErrInvalidPartitions, topic.Name, have, count)
-	case count > metadata.PartitionsPerTopicMax:
-		return nil, fmt.Errorf("%w: %d, must be at most %d", metadata.ErrInvalidPartitions, count, metadata.PartitionsPerTopicMax)
-	case assignment != nil && len(assignment) != more:
-		return nil, fmt.Errorf("%w: adding %d partitions, but the assignment has %d",
-			metadata.ErrInvalidAssignment, more, len(assignment))
-	case assignment != nil && len(assignment[0]) > 0 && len(assignment[0]) != replication:
-		return nil, fmt.Errorf("%w: topic %q has replication factor %d, but the assignment has %d",
-			metadata.ErrInvalidAssignment, topic.Name, replication, len(assignment[0]))
+	s := keyrules.Settings{By: keySources[k.By], Header: k.Header, Window: k.Window, WindowMin: k.WindowMin, KeysMax: k.Max}
+	if k.RejectMissing {
+		s.Missing = keyrules.MissingReject
 	}
-	partitions, err := n.assignPending(NewTopic{Name: topic.Name, Partitions: int32(more), Replication: int16(replication), Assignment: assignment}, have)
-	if err != nil {
-		return nil, err
+	if k.RejectConflict {
+		s.Conflict = keyrules.ConflictReject
 	}
-	return &metadata.AddPartitions{Name: topic.Name, ID: topic.ID, From: have, Partitions: partitions}, nil
+	return s
+}
+
+func withoutCompaction(policy settings.List) settings.List {
+	if policy.Contains(settings.PolicyDelete) {
+		return settings.PolicyDelete
+	}
+	return ""
+}
+
+func (n *Node) warnIfKeysPreventCompaction(t *metadata.Topic) {
+	if broker := n.settings(); broker.CleanupPolicy.Contains(settings.PolicyCompact) {
+		if v := broker.ForTopic(t.Settings); v.Keys.ForbidsCompaction() && v.CleanupPolicy.Contains(settings.PolicyCompact) {
+			n.events.Warn("topic is not compacted, because its dedup.by would drop updates; set its cleanup.policy", "topic", t.Name)
+		}
+	}
 }

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -206,4 +208,33 @@ func (n *Node) createGroup(cfg raftlog.Config) (*raftlog.Log, error) {
 		defer gate.EndWrite(emptyReplicaBytes)
 	}
 	return n.placer.creator.Create(cfg)
+}
+
+func (n *Node) initSpace() {
+	n.space = diskspace.New(diskspace.Config{
+		FS: n.env.FS, Dir: n.cfg.Dir, Now: n.env.Clock.Now, Logger: n.env.Logger,
+		LowWaterBytes: n.cfg.Settings.DiskLowWaterBytes, ReserveBytes: n.cfg.Settings.DiskReserveBytes,
+		Parked: func() int {
+			if n.flushers == nil {
+				return 0 // still starting
+			}
+			return n.flushers.Parked()
+		},
+		Retry: func() { n.flushers.Retry() },
+		OnFull: func() {
+			if n.ready.Load() {
+				workqueue.Signal(n.retentionRequested) // expired records may free space
+			}
+		},
+		OnRecovered: n.resume,
+	})
+}
+
+// Space returns the free and total bytes of the data directory's file system.
+// It fails while reads hang, since the query may be one of them.
+func (n *Node) Space() (free, total int64, err error) {
+	if n.ReadsHung() {
+		return 0, 0, errors.New("disk reads are hung")
+	}
+	return n.env.FS.Space(n.cfg.Dir)
 }

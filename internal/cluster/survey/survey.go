@@ -29,7 +29,7 @@ type Request struct {
 	// Applied is the metadata index that the node must apply first.
 	Applied    seglog.Index           `json:"applied"`
 	Partitions []metadata.PartitionID `json:"partitions"`
-	// Verify, unless 0, has the replicas verified for this metadata.Placement.Revision; see verify.go.
+	// Verify, unless 0, has the replicas verified for this metadata.Placement.Revision.
 	// A verification for an earlier revision may be of any age, and does not count.
 	Verify uint64 `json:"verify,omitempty"`
 }

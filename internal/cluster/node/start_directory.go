@@ -1,0 +1,269 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/standing"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// Errors of Open when Config.ClusterID is set. The data directory was neither created nor changed.
+var (
+	// ErrNoCluster means that the data directory is missing or holds no cluster.
+	ErrNoCluster = standing.ErrNoCluster
+	// ErrWrongCluster means that the data directory belongs to another cluster.
+	ErrWrongCluster = standing.ErrWrongCluster
+)
+
+// checkClusterID verifies that the data directory belongs to Config.ClusterID, if that is set. It
+// only reads, so the mount point of an unmounted volume stays empty.
+func (n *Node) checkClusterID() error {
+	if n.cfg.ClusterID == "" {
+		return nil
+	}
+	stored, err := n.dir.ReadClusterID()
+	if err != nil {
+		return fmt.Errorf("read the cluster id in %s: %w", n.cfg.Dir, err)
+	}
+	pinned := standing.Pinned{Want: n.cfg.ClusterID, Path: n.absoluteDir(), Joins: len(n.cfg.Join) > 0, Founds: len(n.cfg.Founders) > 0}
+	if stored != [16]byte{} {
+		pinned.Stored = bootstrap.FormatClusterID(stored)
+	}
+	return n.decide(pinned).Refusal
+}
+
+// logFirstStart logs a warning, because an unmounted volume looks exactly like a first start.
+func (n *Node) logFirstStart() {
+	if n.dir.Identity.Admitted() > metadata.FirstIncarnation {
+		n.env.Logger.Warn("joined a cluster with an empty data directory", "cluster", n.ClusterID(), "data", n.absoluteDir(), "node", n.NodeID())
+		return
+	}
+	n.env.Logger.Warn("created a new cluster in an empty data directory",
+		"cluster", n.ClusterID(), "data", n.absoluteDir(), "node", n.NodeID(), "nodes", max(1, len(n.cfg.Founders)),
+		"hint", "restart with --cluster-id="+n.ClusterID()+" to reject an empty or wrong data directory")
+}
+
+// absoluteDir returns the data directory for messages, where a relative path would hide a wrong
+// working directory.
+func (n *Node) absoluteDir() string {
+	if dir, err := filepath.Abs(n.cfg.Dir); err == nil {
+		return dir
+	}
+	return n.cfg.Dir
+}
+
+func (n *Node) openDirectory() error {
+	if err := n.checkClusterID(); err != nil {
+		return err
+	}
+	if err := n.env.FS.MkdirAll(n.cfg.Dir); err != nil {
+		return fmt.Errorf("create data directory: %w", err)
+	}
+	if err := n.dir.Lock(); err != nil {
+		return fmt.Errorf("lock data directory %s: %w", n.cfg.Dir, err)
+	}
+	return n.dir.CheckResetFinished()
+}
+
+// openState opens the state file, or creates it at the first start. Raft group directories without
+// a state file mean that the file and its votes were lost, which is corruption.
+func (n *Node) openState(ctx context.Context) error {
+	if err := n.openIdentity(ctx); err != nil {
+		return err
+	}
+	truncated, err := n.dir.OpenState()
+	if err == nil {
+		if truncated > 0 {
+			n.env.Logger.Info("truncated torn tail of state file", "bytes", truncated)
+		}
+		return n.verifyIdentityOrClose()
+	}
+	if !errors.Is(err, statefile.ErrNotExist) {
+		return err
+	}
+	groups, err := n.env.FS.List(n.dir.GroupsDir())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("list Raft group directories: %w", err)
+	}
+	if len(groups) > 0 {
+		return fmt.Errorf("%w: %s contains Raft groups, but %s has no state file", datadir.ErrCorrupt, n.dir.GroupsDir(), n.cfg.Dir)
+	}
+	return n.createState(ctx)
+}
+
+// createState bootstraps a new node and creates its state file, after making the parent directories
+// durable.
+func (n *Node) createState(ctx context.Context) error {
+	if err := n.env.FS.MkdirAll(n.dir.GroupsDir()); err != nil {
+		return fmt.Errorf("create Raft groups directory: %w", err)
+	}
+	if err := vfs.SyncDirAndParents(n.env.FS, n.cfg.Dir); err != nil {
+		return err
+	}
+	identity, err := n.newIdentity(ctx)
+	if err != nil {
+		return err
+	}
+	if err := n.dir.CreateState(identity); err != nil {
+		return err
+	}
+	n.logFirstStart()
+	return n.verifyIdentityOrClose()
+}
+
+// openIdentity loads or creates this node's identity and starts serving bootstrap requests.
+func (n *Node) openIdentity(ctx context.Context) error {
+	if n.dir.Identity != nil {
+		return nil // this is a retry after a full disk
+	}
+	cfg := bootstrap.IdentityConfig{
+		FS: n.env.FS, Dir: n.cfg.Dir, Random: n.env.Random, Founders: n.cfg.Founders, Join: n.cfg.Join, Node: uint32(n.cfg.NodeID),
+		ClusterID: n.cfg.ClusterID, Version1: n.cfg.Version1, Admit: admitter{n}.admit, Logger: n.env.Logger, OnWaiting: n.reportWaiting,
+	}
+	listening := make(chan struct{}) // a request can arrive before Listen has returned
+	if began := monotonic.Now(); !n.cfg.NewAddresses {
+		cfg.MayFound = func() standing.Decision {
+			<-listening
+			return n.decide(standing.Listened{For: monotonic.Since(began), Dialers: n.cluster.listener.Dialers(), Founders: n.cfg.Founders})
+		}
+	}
+	if n.cfg.PeerListener != nil {
+		cfg.Self = n.cfg.PeerAddress
+	} else if len(cfg.Founders)+len(cfg.Join) > 0 {
+		return fmt.Errorf("%w: no peer listener", bootstrap.ErrFounders)
+	}
+	if n.dir.HasLostIdentity() {
+		return n.errIdentityLost()
+	}
+	identity, err := bootstrap.OpenIdentity(cfg)
+	if err != nil {
+		return err
+	}
+	n.dir.Identity = identity
+	if n.cfg.PeerListener == nil {
+		return nil
+	}
+	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.cfg.PeerTLS, n.env.Logger, identity.HandleRequest)
+	close(listening)
+	_, err = n.pass(ctx, "waiting for the nodes to join", nil, func(time.Duration) (standing.Evidence, error) {
+		return identity.ProbeSeeds(ctx, n.sendBootstrapQuery)
+	})
+	return err
+}
+
+func (n *Node) sendBootstrapQuery(ctx context.Context, address string, request []byte) ([]byte, error) {
+	return transport.BootstrapQuery(ctx, n.cfg.PeerTLS.Dialer(n.env.Dial), address, request)
+}
+
+// newIdentity creates the cluster, alone or with the other founders, or gets this node admitted to
+// an existing one.
+func (n *Node) newIdentity(ctx context.Context) (statefile.NodeIdentity, error) {
+	defer n.reportWaiting("")
+	if l := n.cluster.listener; l != nil {
+		l.SetBlank(true)
+		defer l.SetBlank(false)
+	}
+	identity := n.dir.Identity
+	err := identity.Bootstrap(ctx, n.sendBootstrapQuery)
+	n.cluster.started = monotonic.Now() // the wait for the cluster is no slowStart
+	result := statefile.NodeIdentity{Cluster: identity.Origin(), Node: identity.Node()}
+	if err == nil && !identity.Bootstrapped() { // a single node at version 1
+		if _, err := io.ReadFull(n.env.Random, result.Cluster[:]); err != nil {
+			return result, fmt.Errorf("generate cluster ID: %w", err)
+		}
+	}
+	return result, err
+}
+
+// verifyIdentityOrClose calls adoptIdentity, and closes the state file if that fails.
+func (n *Node) verifyIdentityOrClose() error {
+	err := n.adoptIdentity(n.dir.Identity)
+	if err != nil {
+		err = errors.Join(err, n.dir.State.Close())
+		n.dir.State = nil
+	}
+	return err
+}
+
+// adoptIdentity checks that the state file matches the identity, takes the peers from the identity,
+// and marks it as started.
+func (n *Node) adoptIdentity(identity *bootstrap.Identity) error {
+	stored := n.dir.State.Node()
+	switch {
+	case !identity.Bootstrapped() && stored.Node == firstNode:
+		return nil // a single node at version 1
+	case !identity.Bootstrapped():
+		return n.errIdentityLost()
+	case stored.Cluster != identity.Origin() || stored.Node != identity.Node():
+		return fmt.Errorf("%w: the state file in %s belongs to node %d of cluster %s, but the identity file to node %d of cluster %s",
+			datadir.ErrCorrupt,
+			n.cfg.Dir, stored.Node, bootstrap.FormatClusterID(stored.Cluster), identity.Node(), bootstrap.FormatClusterID(identity.Origin()))
+	}
+	n.cluster.peers = nil
+	for _, p := range identity.Peers() {
+		n.cluster.peers = append(n.cluster.peers, transport.Peer{ID: transport.NodeID(p.Node), Address: p.Address, Disk: p.Disk, Admitted: p.Admitted})
+	}
+	return identity.MarkStarted()
+}
+
+func (n *Node) errIdentityLost() error {
+	return fmt.Errorf("%w: %s has lost its identity file", datadir.ErrCorrupt, n.cfg.Dir)
+}
+
+// seeds returns the configured addresses at which other nodes of the cluster may listen.
+func (n *Node) seeds() []string {
+	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(n.cfg.Founders, n.cfg.Join))))
+	return slices.DeleteFunc(all, func(address string) bool { return address == n.cfg.PeerAddress })
+}
+
+// walDiskDivisor limits the WAL to 5% of the disk.
+const walDiskDivisor = 20
+
+// replayWAL writes back what a crash has left only in the WAL. It does so whatever wal.bytes is now.
+func (n *Node) replayWAL() error {
+	report, err := raftlog.ReplayWAL(n.dir.State, n.dir.GroupDir)
+	if report.Groups > 0 {
+		n.env.Logger.Info("replayed write-ahead log", "partitions", report.Groups, "bytes", report.Bytes)
+	}
+	if report.Missing > 0 {
+		n.env.Logger.Warn("segments are missing or incomplete, so their records from the write-ahead log are kept; "+
+			"if they were moved, put them back and restart",
+			"segments", report.Missing)
+	}
+	return err
+}
+
+// enableWAL gives the flushers a WAL, unless wal.bytes is 0.
+func (n *Node) enableWAL() error {
+	cfg := raftlog.WALConfig{
+		Bytes: n.cfg.Settings.WALBytes, MayGrow: n.space.Spare,
+		Warn: func(err error) {
+			n.env.Logger.Warn("write-ahead log is degraded; partitions sync their own segments", "error", err)
+		},
+	}
+	if cfg.Bytes == 0 {
+		return nil
+	}
+	if _, size, err := n.Space(); err == nil {
+		cfg.Bytes = min(cfg.Bytes, size/walDiskDivisor)
+	}
+	if _, err := io.ReadFull(n.env.Random, cfg.Salt[:]); err != nil {
+		return fmt.Errorf("generate WAL salt: %w", err)
+	}
+	n.flushers.EnableWAL(cfg)
+	return nil
+}

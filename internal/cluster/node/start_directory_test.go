@@ -1,0 +1,176 @@
+package node
+
+import (
+	"errors"
+	iofs "io/fs"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
+)
+
+func TestFoundersLogAndPinTheClusterID(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		otherID := c.nodes[0].ClusterID()
+		c.stopAll()
+		for i := range c.fs {
+			c.fs[i] = memfs.New()
+		}
+		c.logs = make([]logtest.Buffer, 3)
+		c.startAll()
+		id := c.nodes[0].ClusterID()
+		c.stopAll()
+		for i := range c.logs {
+			if log := c.logs[i].String(); !strings.Contains(log, `new cluster in an empty data directory" cluster=`+id) {
+				t.Errorf("node %d did not log the new cluster:\n%s", i+1, log)
+			}
+		}
+
+		c.configure = func(cfg *Config) { cfg.ClusterID = otherID }
+		if err := c.start(0); !errors.Is(err, ErrWrongCluster) {
+			t.Errorf("start with another cluster's id: %v, want ErrWrongCluster", err)
+		}
+		c.configure = func(cfg *Config) { cfg.ClusterID = id }
+		c.startAll()
+		c.stopAll()
+
+		// All volumes are unmounted, so no other founder could reject the empty directories.
+		for i := range c.fs {
+			c.fs[i] = memfs.New()
+			if err := c.start(i); !errors.Is(err, ErrNoCluster) {
+				t.Errorf("node %d on an empty disk: %v, want ErrNoCluster", i+1, err)
+			}
+			if names, err := c.fs[i].List("."); err != nil || len(names) > 0 {
+				t.Errorf("node %d left %v on the empty disk (%v)", i+1, names, err)
+			}
+		}
+	})
+}
+
+// A founder that crashed after storing the cluster id, but before creating its state file, still
+// belongs to that cluster.
+func TestClusterIDOfFounderWithoutStateFile(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 1)
+		c.stopAll()
+		c.fs[0] = memfs.New()
+		e := env(t, c.fs[0], 0)
+		identity, err := bootstrap.OpenIdentity(bootstrap.IdentityConfig{
+			FS: e.FS, Dir: config.Dir, Random: e.Random, Self: c.founders[0], Founders: c.founders, Logger: e.Logger,
+		})
+		if err == nil {
+			err = identity.Bootstrap(t.Context(), nil)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.configure = func(cfg *Config) { cfg.ClusterID = bootstrap.FormatClusterID(identity.Cluster()) }
+		c.startAll()
+		c.stopAll()
+	})
+}
+
+// A node that has lost its identity file is corrupt with any flags, and not a single node with the
+// wrong ones.
+func TestClusterNodeWithoutIdentityFileIsCorrupt(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		c.stopAll()
+		for i, address := range c.founders {
+			disk := c.fs[i].(*memfs.FS)
+			if err := disk.Remove(config.Dir + "/identity"); err != nil {
+				t.Fatal(err)
+			}
+			for _, flags := range []Config{
+				{PeerAddress: address, Founders: c.founders},
+				{PeerAddress: address, Join: c.founders},
+				{PeerAddress: address, Join: c.founders, NodeID: int32(i) + 1},
+			} {
+				c.launch(disk.KillClone(), flags).wantError(datadir.ErrCorrupt, "lost its identity file")
+			}
+		}
+	})
+}
+
+// A snapshot that only a newer version can read is reported as such, not as corruption or a generic
+// error.
+func TestNewerSnapshotFailsWithNewerFormat(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name, group string
+		newer       func(body []byte) []byte
+	}{
+		{"deduplication rules", "0000000000000001", func(b []byte) []byte { b[1] = 99; return b }},
+		{"metadata field", "0000000000000000", func(b []byte) []byte {
+			return []byte(strings.Replace(string(b), "{", `{"colour":1,`, 1))
+		}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			fs := memfs.New()
+			n := open(t, fs, 1)
+			create(t, n, "payments", 1)
+			closeNode(t, n)
+			rewriteSnapshot(t, fs, filepath.Join(config.Dir, "groups", c.group), c.newer)
+			reserve := filepath.Join(config.Dir, diskspace.ReserveFile)
+			if err := fs.Remove(reserve); err != nil && !errors.Is(err, iofs.ErrNotExist) {
+				t.Fatal(err)
+			}
+			if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, datadir.ErrNewerFormat) {
+				t.Errorf("Open = %v, want ErrNewerFormat", err)
+			}
+			if _, err := fs.Open(reserve); c.group == datadir.GroupName(metadataGroup) && !errors.Is(err, iofs.ErrNotExist) {
+				t.Errorf("reserve was created in a newer version's directory: %v", err)
+			}
+		})
+	}
+}
+
+func rewriteSnapshot(t *testing.T, fs vfs.FS, dir string, change func([]byte) []byte) {
+	t.Helper()
+	base, err := snapshot.Read(fs, filepath.Join(dir, "00000000000000000002.base"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	base.Body = change(base.Body)
+	if err := snapshot.Write(fs, dir, base); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// A newer version created a topic but stopped before creating its partition. This version fails
+// with the error that tells the operator to upgrade.
+func TestTopicWithNewerRulesFailsWithNewerFormat(t *testing.T) {
+	t.Parallel()
+	fs := memfs.New()
+	e := env(t, fs, 1)
+	fatal := make(chan error, 1)
+	e.Fatal = func(err error) { fatal <- err }
+	n, err := Open(t.Context(), e, config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	newer := &metadata.CreateTopic{Name: "payments", ID: metadata.ID{1}, Partitions: [][]int32{{1}}, Rules: dedupe.Rules2 + 1}
+	if result, err := n.metadata.Propose(t.Context(), newer); err != nil || result.Rejected != nil {
+		t.Fatal(err, result.Rejected)
+	}
+	if err := <-fatal; !errors.Is(err, dedupe.ErrUnknownRules) {
+		t.Errorf("fatal: %v, want ErrUnknownRules", err)
+	}
+	closeNode(t, n)
+	if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, datadir.ErrNewerFormat) {
+		t.Errorf("Open = %v, want ErrNewerFormat", err)
+	}
+}

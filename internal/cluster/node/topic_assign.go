@@ -1,0 +1,207 @@
+package node
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+)
+
+// pendingPartitions holds the partitions that this node has assigned but that may not be in the
+// metadata yet. Without it, topics that are created concurrently would all go to the same nodes,
+// and could exceed their partition limits.
+type pendingPartitions struct {
+	// assigning is held from reading the loads until the new partitions are added.
+	assigning sync.Mutex
+
+	mu       sync.Mutex
+	assigned map[partitionRange]*pendingRange
+}
+
+// partitionRange names the partitions of a topic from index first on.
+type partitionRange struct {
+	topic string
+	first int
+}
+
+// pendingRange is the load of a partitionRange. Of several requests for it, only one can succeed,
+// and only the first is counted.
+type pendingRange struct {
+	loads    metadata.Loads
+	requests int
+}
+
+func (p *pendingPartitions) add(key partitionRange, loads metadata.Loads) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.assigned[key] == nil {
+		p.assigned[key] = &pendingRange{loads: loads}
+	}
+	p.assigned[key].requests++
+}
+
+// remove ends a request that assignPending has accepted.
+func (p *pendingPartitions) remove(topic string, first int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	key := partitionRange{topic, first}
+	p.assigned[key].requests--
+	if p.assigned[key].requests == 0 {
+		delete(p.assigned, key)
+	}
+}
+
+// loads returns the loads of view, plus the pending partitions that it lacks, other than except.
+func (p *pendingPartitions) loads(view *metadata.View, except partitionRange) metadata.Loads {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	loads := view.Loads()
+	for key, pending := range p.assigned {
+		if t, ok := view.ByName(key.topic); key == except || ok && len(t.Partitions) > key.first {
+			continue
+		}
+		for node, more := range pending.loads {
+			loads[node] = metadata.Load{Replicas: loads[node].Replicas + more.Replicas, Leaders: loads[node].Leaders + more.Leaders}
+		}
+	}
+	return loads
+}
+
+// assignPending returns the replica assignment of a topic's new partitions, which start at index
+// first. It is balanced against the existing and the pending partitions, and leaves out nodes that
+// would exceed their partition limit if the others suffice. The partitions are pending until the
+// caller calls pendingPartitions.remove.
+func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
+	n.pending.assigning.Lock()
+	defer n.pending.assigning.Unlock()
+	view, key := n.Topics(), partitionRange{t.Name, first}
+	if err := n.checkReplicas(t, view.StayingBrokers()); err != nil {
+		return nil, err
+	}
+	loads, candidates := n.pending.loads(view, key), view.StayingBrokers()
+	for {
+		partitions, err := n.assign(t, candidates, loads)
+		if err != nil {
+			return nil, err
+		}
+		added := metadata.Loads{}
+		for _, replicas := range partitions {
+			added.Add(replicas, 1)
+		}
+		full, err := n.CheckPartitionLimits(loads, added)
+		if err != nil && t.Assignment == nil && len(candidates) > int(n.replication(t)) {
+			candidates = slices.DeleteFunc(candidates, func(b metadata.Broker) bool { return b.ID == full })
+			continue
+		}
+		if err == nil {
+			err = n.checkDiskSpace(t.Name, added[n.NodeID()].Replicas)
+		}
+		if err != nil {
+			return nil, err
+		}
+		n.pending.add(key, added)
+		return partitions, nil
+	}
+}
+
+// assign places new partitions on the available candidates, or on all if those are too few. Nodes
+// that are down create their replicas when they return.
+func (n *Node) assign(t NewTopic, candidates []metadata.Broker, loads metadata.Loads) ([][]int32, error) {
+	if t.Assignment != nil {
+		return t.Assignment, nil
+	}
+	replication := n.replication(t)
+	available := slices.DeleteFunc(slices.Clone(candidates), func(b metadata.Broker) bool { return !n.Available(b.ID) })
+	if len(available) >= int(replication) {
+		candidates = available
+	}
+	return metadata.Assign(candidates, loads, t.Partitions, replication)
+}
+
+// CheckPartitionLimits returns the first node whose partition limit the added replicas would
+// exceed, and the error.
+func (n *Node) CheckPartitionLimits(loads, added metadata.Loads) (node int32, err error) {
+	for _, node := range slices.Sorted(maps.Keys(added)) {
+		limit := n.PartitionsMax(node)
+		if free := max(limit-loads[node].Replicas, 0); limit > 0 && added[node].Replicas > free {
+			return node, partitionLimitError(node, added[node].Replicas, free)
+		}
+	}
+	return 0, nil
+}
+
+// PartitionsMax returns a node's partition limit. A peer's is the one that it last reported, even
+// if it is down, or 0 if it has reported none.
+func (n *Node) PartitionsMax(node int32) int {
+	if node == n.NodeID() {
+		return n.cfg.PartitionsMax
+	}
+	status, _ := n.peers.recent(transport.NodeID(node))
+	return status.PartitionsMax
+}
+
+func partitionLimitError(node int32, partitions, free int) error {
+	return fmt.Errorf("%w: %d, but node %d can open only %d more: raise its partition.max.per.node and restart it",
+		metadata.ErrInvalidPartitions, partitions, node, free)
+}
+
+// partitionLimit counts how many more replicas this node may have. The node creates no topic whose
+// local replicas exceed the limit, and other nodes check it too (topic_assign.go). Topics that exceed it
+// anyway, because several nodes created them at once, are opened regardless.
+//
+// Invariant: remaining is the limit minus the existing replicas and the reservations.
+type partitionLimit struct {
+	mu        sync.Mutex
+	remaining int
+	reserved  map[[16]byte]int // by ID of a topic that is being created or extended
+}
+
+func (r *partitionLimit) init(partitionsMax int) {
+	r.remaining, r.reserved = partitionsMax, make(map[[16]byte]int)
+}
+
+// available returns the number of replicas that can still be added, at least 0.
+func (r *partitionLimit) available() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return max(r.remaining, 0)
+}
+
+// reserve reserves capacity for a topic's new replicas. It fails if there is too little, or if the
+// topic already has a reservation.
+func (r *partitionLimit) reserve(topic [16]byte, partitions int) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, taken := r.reserved[topic]; taken || partitions > max(r.remaining, 0) {
+		return false
+	}
+	r.reserved[topic] = partitions
+	r.remaining -= partitions
+	return true
+}
+
+// release cancels a topic's reservation, if it has one.
+func (r *partitionLimit) release(topic [16]byte) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.remaining += r.reserved[topic]
+	delete(r.reserved, topic)
+}
+
+// commit counts a topic's new replicas in place of its reservation, if it has one.
+func (r *partitionLimit) commit(topic [16]byte, partitions int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.remaining += r.reserved[topic] - partitions
+	delete(r.reserved, topic)
+}
+
+// free returns the capacity of deleted replicas.
+func (r *partitionLimit) free(partitions int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.remaining += partitions
+}

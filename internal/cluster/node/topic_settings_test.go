@@ -1,0 +1,266 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
+)
+
+// alterTopic sets NAME=VALUE overrides in their stored form.
+func alterTopic(t *testing.T, n *Node, topic *metadata.Topic, assignments ...string) {
+	t.Helper()
+	change := metadata.Change{Set: metadata.Settings{}}
+	for _, a := range assignments {
+		name, value, _ := strings.Cut(a, "=")
+		settings.Store(change.Set, name, value)
+	}
+	if err := n.AlterTopic(t.Context(), topic, change); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestCompressionSettingsReachPartitionStatus(t *testing.T) {
+	t.Parallel()
+	n := open(t, memfs.New(), 1)
+	defer closeNode(t, n)
+	topic := create(t, n, "payments", 1)
+	replica, _ := n.Partition(topic.ID, 0)
+	alterTopic(t, n, topic, "compression.gzip.level=2", "compression.lz4.level=17", "compression.zstd.level=-7")
+	for name, want := range map[string]partition.Compression{
+		"producer": {}, "uncompressed": {Enforced: true}, "gzip": {Enforced: true, Codec: 1, Level: 2},
+		"snappy": {Enforced: true, Codec: 2}, "lz4": {Enforced: true, Codec: 3, Level: 17}, "zstd": {Enforced: true, Codec: 4, Level: -7},
+	} {
+		alterTopic(t, n, topic, "compression.type="+name)
+		if want.Enforced {
+			want.MaxBatchBytes = 1048588
+		}
+		if got := replica.Status().Compression; got != want {
+			t.Errorf("compression.type=%s: Status has %+v, want %+v", name, got, want)
+		}
+	}
+}
+
+func TestExtremeRetentionHasItsEffect(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		brief := config
+		brief.Settings.Retention = time.Hour
+		n := openWith(t, memfs.New(), brief)
+		defer closeNode(t, n)
+		for i, c := range []struct {
+			set     []string
+			after   time.Duration
+			deleted bool
+		}{
+			{[]string{"retention.ms=9223372036854775807", "segment.ms=9223372036854775807", "retention.bytes=-9"}, 3 * time.Hour, false},
+			{[]string{"retention.ms=0"}, 10 * time.Minute, true},
+			{[]string{"retention.ms=-1", "retention.bytes=0"}, 10 * time.Minute, true},
+		} {
+			topic := create(t, n, string(rune('a'+i)), 1)
+			alterTopic(t, n, topic, c.set...)
+			if a := produceAt(t, n, topic, 0, 1<<40, 0); a.Err != nil {
+				t.Fatal(a.Err)
+			}
+			advance(c.after)
+			if replica, _ := n.Partition(topic.ID, 0); (replica.Status().LogStart == 1) != c.deleted {
+				t.Errorf("%v: log start offset = %d, want deleted = %v", c.set, replica.Status().LogStart, c.deleted)
+			}
+		}
+	})
+}
+
+func TestLimitsForClientsDoNotApplyToOffsetsTopic(t *testing.T) {
+	t.Parallel()
+	strict := config
+	strict.Settings = strict.Settings.With(map[string]string{
+		"message.max.bytes": "0", "log.retention.ms": "1", "log.retention.bytes": "0", "offsets.topic.num.partitions": "1",
+		"log.message.timestamp.before.max.ms": "0", "log.message.timestamp.after.max.ms": "0",
+	})
+	n := openWith(t, memfs.New(), strict)
+	defer closeNode(t, n)
+	if a := produceAt(t, n, create(t, n, "payments", 1), 0, 1<<40, 0); !errors.Is(a.Err, partition.ErrTooLarge) {
+		t.Errorf("batch for an ordinary topic = %+v, want ErrTooLarge", a)
+	}
+	offsets, err := n.OffsetsTopic(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := n.AlterTopic(t.Context(), offsets, metadata.Change{Unset: []string{"max.message.bytes"}}); err != nil {
+		t.Fatal(err)
+	}
+	if a := produceAt(t, n, offsets, 0, 1<<40, 0); a.Err != nil {
+		t.Errorf("batch for %s: %v", offsets.Name, a.Err)
+	}
+	if got := n.OffsetsBatchLimit(); got != 1048588 {
+		t.Errorf("limit on a group's record = %d, want the default max.message.bytes", got)
+	}
+	if s := effectiveSettingsOf(n, offsets); s.Retention >= 0 || s.RetentionBytes >= 0 || s.TimestampBeforeMax == 0 || s.TimestampAfterMax == 0 {
+		t.Errorf("settings of %s = %+v, want no retention and no timestamp limits", offsets.Name, s)
+	}
+}
+
+func TestMinISRAboveReplicationFactorIsCappedWithWarning(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const warning = `acks=all waits for all replicas" topic=payments min_insync_replicas=2147483647 replication_factor=1`
+		var logs logtest.Buffer
+		fs := memfs.New()
+		n := openWithLog(t, fs, config, &logs)
+		topic, repaired := create(t, n, "payments", 1), create(t, n, "repaired", 1)
+		alterTopic(t, n, repaired, "min.insync.replicas=2")
+		alterTopic(t, n, repaired, "min.insync.replicas=1")
+		logs.Take()
+		alterTopic(t, n, topic, "min.insync.replicas=2147483647")
+		logtest.WantOnly(t, logs.Take(), "config=min.insync.replicas value=2147483647 previous=(default)", warning)
+		if a := produceAt(t, n, topic, 0, 1<<40, 0); a.Err != nil {
+			t.Errorf("acks=all: %v", a.Err)
+		}
+		closeNode(t, n)
+		n = openWithLog(t, fs, config, &logs)
+		defer closeNode(t, n)
+		logtest.WantOnly(t, logs.Take(), warning)
+	})
+}
+
+// A node's default cleanup policy changes nothing about the keys of a topic.
+func TestKeysOverrideAnInheritedCompaction(t *testing.T) {
+	for policy, deletes := range map[string]bool{"compact": false, "compact,delete": true} {
+		broker := settings.Defaults().With(map[string]string{"log.cleanup.policy": policy})
+		for by, compacts := range map[string]bool{"header": true, "key": false, "content": false} {
+			v := topicSettings(broker, &metadata.Topic{Name: "t", Settings: metadata.Settings{"dedup.by": by}})
+			if c := compaction(v); v.Keys.By == settings.KeyByNone || c.Compact != compacts || c.NoDelete == deletes {
+				t.Errorf("dedup.by=%s under log.cleanup.policy=%s: %+v and %+v", by, policy, v.Keys, c)
+			}
+		}
+	}
+	if v := topicSettings(settings.Defaults(), &metadata.Topic{Name: metadata.OffsetsTopic, Settings: metadata.Settings{"dedup.by": "key"}}); v.Keys.By != settings.KeyByNone {
+		t.Errorf("%s has idempotency keys: %+v", metadata.OffsetsTopic, v.Keys)
+	}
+}
+
+// Once a change of dedup.by has succeeded, no node writes under the old settings. That takes no
+// time while all nodes respond.
+func TestChangeOfKeysFencesAnIsolatedNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		leader, follower, _ := c.roles()
+		n, topic := c.nodes[follower], c.createOn("payments", nil, follower)
+		id, began := producerID(t, n), time.Now()
+		set := func(ctx context.Context, by string) error {
+			return c.nodes[leader].AlterTopic(ctx, topic, metadata.Change{Set: metadata.Settings{"dedup.by": by}})
+		}
+		err := set(t.Context(), "content")
+		if seen, _ := n.Topics().ByID(topic.ID); err != nil || seen.Settings["dedup.by"] != "content" || time.Since(began) >= statusInterval {
+			t.Fatalf("with all nodes up: %v after %v, and the leader has %v", err, time.Since(began), seen.Settings)
+		}
+
+		c.net.Isolate(c.founders[follower])
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := set(short, "none"); !errors.Is(err, errKeySettingsNotFenced) {
+			t.Fatalf("within the isolated node's lease: %v, want a timeout", err)
+		}
+		if err := set(t.Context(), "none"); err != nil {
+			t.Fatal(err)
+		}
+		if a := produceAt(t, n, topic, 0, id, 0); !errors.Is(a.Err, raftgroup.ErrNotLeader) {
+			t.Errorf("write under the old settings: %+v", a)
+		}
+		c.net.Reconnect(c.founders[follower])
+	})
+}
+
+// A topic forgets its keys if their source has changed, even if it changed back before any partition
+// noticed. Other changes keep the keys.
+func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
+	t.Parallel()
+	set := func(name, value string) metadata.Change { return metadata.Change{Set: metadata.Settings{name: value}} }
+	off, on := set("dedup.by", "none"), set("dedup.by", "key")
+	replace := metadata.Change{Replace: true, Set: on.Set}
+	for name, test := range map[string]struct {
+		changes []metadata.Change
+		forgets bool
+	}{
+		"off and on":            {[]metadata.Change{off, on}, true},
+		"unset and on":          {[]metadata.Change{{Unset: []string{"dedup.by"}}, on}, true},
+		"another source":        {[]metadata.Change{set("dedup.by", "content"), on}, true},
+		"replaced twice":        {[]metadata.Change{{Replace: true}, replace}, true},
+		"replaced afterward":    {[]metadata.Change{off, on, replace}, true},
+		"longer window":         {[]metadata.Change{off, set("dedup.window.ms", "90000000"), on}, true},
+		"the same source again": {[]metadata.Change{on, replace}, false},
+		"an unused header":      {[]metadata.Change{set("dedup.header", "a"), set("dedup.header", "b")}, false},
+		"other settings":        {[]metadata.Change{set("retention.ms", "-1"), set("dedup.keys.max", "1000")}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := startCluster(t, 3)
+				defer c.stopAll()
+				topic := c.createOn("payments", on.Set, 0, 1, 2)
+				putKeys(t, c.nodes[0], topic, 0, 2, []byte("wrong"))
+				for _, change := range test.changes {
+					if err := c.nodes[1].AlterTopic(t.Context(), topic, change); err != nil {
+						t.Fatal(err)
+					}
+				}
+				want := []batch.Offset{0, 1}
+				if test.forgets {
+					want = append(want, 2, 3)
+				}
+				for range 2 { // the keys are forgotten only once
+					c.stopAll()
+					c.startAll()
+					leader := c.nodes[c.leader(topic, 0)]
+					putKeys(t, leader, topic, 0, 2, []byte("corrected"))
+					checkStored(t, leader, topic, want...)
+				}
+			})
+		})
+	}
+}
+
+func TestCompactionSettingsReachPartitions(t *testing.T) {
+	broker := settings.Defaults().With(map[string]string{
+		"log.cleanup.policy": "compact", "log.retention.ms": "7", "log.retention.bytes": "8",
+		"log.cleaner.delete.retention.ms": "1000", "log.cleaner.min.compaction.lag.ms": "2000",
+		"log.cleaner.max.compaction.lag.ms": "3000", "log.cleaner.min.cleanable.ratio": "0.25",
+	})
+	of := func(name string, own metadata.Settings) *partition.Settings {
+		return partitionSettings(topicSettings(broker, &metadata.Topic{Name: name, Settings: own}))
+	}
+	want := partition.Compaction{
+		Compact: true, NoDelete: true, DeleteRetention: time.Second, MinLag: 2 * time.Second, MaxLag: 3 * time.Second, MinDirtyRatio: 0.25,
+	}
+	if got := of("t", nil).Compaction; got != want {
+		t.Errorf("broker settings: got %+v, want %+v", got, want)
+	}
+	want.DeleteRetention, want.MinLag, want.MaxLag, want.MinDirtyRatio = 0, time.Minute, time.Minute, 1
+	own := metadata.Settings{"delete.retention.ms": "0", "min.compaction.lag.ms": "60000", "min.cleanable.dirty.ratio": "1.0"}
+	if got := of("t", own).Compaction; got != want {
+		t.Errorf("topic settings: got %+v, want %+v", got, want)
+	}
+	for policy, want := range map[string]struct{ compact, deletes bool }{
+		"": {}, "compact": {true, false}, "delete": {false, true}, "compact,delete": {true, true}, "delete,compact": {true, true},
+	} {
+		s := of("t", metadata.Settings{"cleanup.policy": policy})
+		if s.Compaction.Compact != want.compact || s.Compaction.NoDelete == want.deletes ||
+			(s.Retention >= 0) != want.deletes || (s.RetentionBytes >= 0) != want.deletes {
+			t.Errorf("cleanup.policy=%s: got %+v, want %+v", policy, s, want)
+		}
+	}
+	if got := of(metadata.OffsetsTopic, nil).Compaction; got.Compact || got.NoDelete {
+		t.Errorf("%s inherits the broker's policy: %+v", metadata.OffsetsTopic, got)
+	}
+}
