@@ -62,8 +62,8 @@ type Core struct {
 	stopMover context.CancelFunc
 }
 
-// OpenCore opens the node, waiting as node.Open does, and starts its mover and group coordinator. Clients are
-// not served before Serve. The caller must call Close.
+// OpenCore opens the node, waiting as node.Open does, and starts its mover and group coordinator.
+// Clients are not served before Serve. The caller must call Close.
 func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) {
 	env.Logger = loglimit.Bound(env.Logger)
 	cfg.Node.Settings = settings.Defaults().With(cfg.Settings)

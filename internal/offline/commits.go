@@ -34,8 +34,8 @@ type offsetsWrite struct {
 
 var errOffsetsCorrupt = errors.New("is corrupt too, so committed offsets cannot be clamped: run accept-loss on it first")
 
-// planClamps adds the affected groups of one partition of __consumer_offsets to the plans. It reports
-// whether that partition could be read, and has no other replica.
+// planClamps adds the affected groups of one partition of __consumer_offsets to the plans. It
+// reports whether that partition could be read, and has no other replica.
 func (d *directory) planClamps(plans []*DiscardPlan, offsets *metadata.Topic, index int32) (complete bool, _ error) {
 	cfg, writable := d.logConfig(offsets, index), d.HoldsOnlyReplica(offsets, index)
 	if _, exists := d.State.Group(cfg.Identity.Group); !exists { // on other nodes, or still empty
@@ -92,8 +92,8 @@ func (d *directory) clampOffsets(plan DiscardPlan) error {
 	return nil
 }
 
-// replayCommits returns a function that reads the batches of __consumer_offsets from logStart on, as
-// a coordinator would.
+// replayCommits returns a function that reads the batches of __consumer_offsets from logStart on,
+// as a coordinator would.
 func replayCommits(commits *store.CommitSet, logStart batch.Offset) func([]byte, batch.Header) error {
 	return func(b []byte, h batch.Header) error {
 		if h.NextOffset() <= logStart || h.Codec() != 0 {

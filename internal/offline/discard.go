@@ -29,8 +29,8 @@ type DiscardPlan struct {
 //
 // It changes nothing if the partition does not exist (metadata.ErrUnknownTopic), is not corrupt,
 // has several replicas or cannot be repaired, or if the metadata or the write-ahead log is corrupt
-// (datadir.ErrCorrupt). After any other error or a crash, repeat the call unless Inspect finds the partition
-// intact. Its plan then includes what the interrupted call has given up.
+// (datadir.ErrCorrupt). After any other error or a crash, repeat the call unless Inspect finds the
+// partition intact. Its plan then includes what the interrupted call has given up.
 //
 // report gets the executed plan. The repair counts as interrupted until report has succeeded,
 // because the operator may have to reset consumer groups.

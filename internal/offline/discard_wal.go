@@ -13,24 +13,24 @@ import (
 type WALDiscardPlan struct {
 	Corruption string
 	Replay     raftlog.ReplayReport // of the valid frames
-	// Partitions are those that may lose records from Loss.Tail.First on, by topic and index. One that
-	// is Salvageable is repaired too.
+	// Partitions are those that may lose records from Loss.Tail.First on, by topic and index. One
+	// that is Salvageable is repaired too.
 	Partitions []DiscardPlan
-	// Corrupt are the partitions that have other corruption, for DiscardCorrupt to remove afterward.
-	// Those that open are in Partitions too.
+	// Corrupt are the partitions that have other corruption, for DiscardCorrupt to remove
+	// afterward. Those that open are in Partitions too.
 	Corrupt []GroupInspection
 	// GroupsComplete reports that all of __consumer_offsets could be read.
 	GroupsComplete bool
 }
 
-// DiscardWAL accepts the loss of the invalid frames of a corrupt write-ahead log, on the only node of
-// a cluster. Nothing shows whose records they held. So every partition that opens marks its producers
-// as possibly expired, and committed offsets beyond its end move back. It passes the plan to confirm,
-// and executes it if that returns nil.
+// DiscardWAL accepts the loss of the invalid frames of a corrupt write-ahead log, on the only node
+// of a cluster. Nothing shows whose records they held. So every partition that opens marks its
+// producers as possibly expired, and committed offsets beyond its end move back. It passes the plan
+// to confirm, and executes it if that returns nil.
 //
-// It changes nothing if the WAL is not corrupt, or with datadir.ErrCorrupt if the cluster has other nodes or
-// the metadata is corrupt. After any other error or a crash, repeat the call unless Inspect finds
-// the WAL intact.
+// It changes nothing if the WAL is not corrupt, or with datadir.ErrCorrupt if the cluster has other
+// nodes or the metadata is corrupt. After any other error or a crash, repeat the call unless
+// Inspect finds the WAL intact.
 func DiscardWAL(env Env, dir string, confirm func(WALDiscardPlan) error) (WALDiscardPlan, error) {
 	d := newDirectory(env, dir)
 	plan, err := d.discardWAL(confirm)
@@ -106,8 +106,8 @@ func (d *directory) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) er
 }
 
 // losesNoStoredRecord reports whether the partition needs a repair that keeps all its entries. It
-// does if a lost frame had the entry that moved the log start past segments that are now removed, and if
-// a key run is corrupt: that could not be cut at the end of the log.
+// does if a lost frame had the entry that moved the log start past segments that are now removed,
+// and if a key run is corrupt: that could not be cut at the end of the log.
 func (p GroupInspection) losesNoStoredRecord() bool {
 	return p.Salvageable && len(p.Findings) == len(p.Prefix.CorruptRuns) && !p.Loss.Truncates && len(p.Loss.Gaps) == 0
 }

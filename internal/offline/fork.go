@@ -6,8 +6,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 )
 
-// ForkPlan describes what Fork does. The cluster IDs are formatted like Node.ClusterID, and are equal
-// if the directory belongs to that fork already.
+// ForkPlan describes what Fork does. The cluster IDs are formatted like Node.ClusterID, and are
+// equal if the directory belongs to that fork already.
 type ForkPlan struct {
 	Node     int32
 	From, To string
@@ -15,8 +15,8 @@ type ForkPlan struct {
 
 // Fork moves the data directory of a stopped node to a new cluster, whose nodes reject the
 // original's and are rejected by them. The directories of one cluster that are forked with the same
-// name belong to the same new cluster. Fork passes the plan to confirm, and executes it atomically if
-// that returns nil.
+// name belong to the same new cluster. Fork passes the plan to confirm, and executes it atomically
+// if that returns nil.
 func Fork(env Env, dir, name string, confirm func(ForkPlan) error) (plan ForkPlan, err error) {
 	d := newDirectory(env, dir)
 	defer func() {

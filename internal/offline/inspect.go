@@ -66,7 +66,8 @@ type GroupInspection struct {
 	Bytes               int64 // total size of the segments
 	TornBytes           int64 // size of a torn tail that a start would truncate
 	// Prefix describes the compacted prefix and the key runs, whose corruption is in Findings too.
-	// PrefixDigest is the digest of the prefix's records, or nil if there is no prefix or it is corrupt.
+	// PrefixDigest is the digest of the prefix's records, or nil if there is no prefix or it is
+	// corrupt.
 	Prefix       prefix.Inspection
 	PrefixDigest []byte
 	// Unfinished lists the operations that a crash interrupted and the next start completes:
@@ -80,8 +81,9 @@ type GroupInspection struct {
 	wholeLoss raftlog.Loss
 }
 
-// Inspect validates a whole data directory as a start would, without changing it. Corruption is reported in the result; the errors are datadir.ErrInUse,
-// statefile.ErrNotExist, datadir.ErrNewerFormat and those of the file system.
+// Inspect validates a whole data directory as a start would, without changing it. Corruption is
+// reported in the result; the errors are datadir.ErrInUse, statefile.ErrNotExist,
+// datadir.ErrNewerFormat and those of the file system.
 func Inspect(env Env, dir string) (Inspection, error) {
 	d := newDirectory(env, dir)
 	result, err := d.inspect()

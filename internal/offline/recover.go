@@ -26,8 +26,8 @@ type MetadataRecovery struct {
 	// Term and Index are the position of the last metadata entry. Later changes are lost.
 	Term  batch.Term
 	Index seglog.Index
-	// Voters are the nodes that voted on the metadata, and Others the nodes besides this one that are
-	// not lost. Both are ascending.
+	// Voters are the nodes that voted on the metadata, and Others the nodes besides this one that
+	// are not lost. Both are ascending.
 	Voters, Others []int32
 	Topics         int
 }
@@ -35,8 +35,8 @@ type MetadataRecovery struct {
 // RecoverMetadata makes a stopped node the only voter of a metadata group that has no majority
 // without the lost nodes, and retires their disks. It passes the plan to confirm, and executes it
 // if that returns nil. It changes no partition:
-// admin.Admin.Recover follows. If other nodes survive, the change takes effect at the next start, and only
-// if they agree (datadir.RecoveryOrder).
+// admin.Admin.Recover follows. If other nodes survive, the change takes effect at the next start,
+// and only if they agree (datadir.RecoveryOrder).
 //
 // It changes nothing if it fails with metadata.ErrCannotRecover or an error of View.CheckLost.
 // After another error or a crash, the node may refuse to start until the call is repeated.
@@ -67,7 +67,8 @@ func RecoverMetadata(ctx context.Context, env Env, dir string, lost []int32, con
 
 // checkNotRunning fails if a lost node responds at a peer address. The recovered node would make
 // it exit, and so could take down a majority that still serves. Without the cluster secret,
-// any node that requires TLS counts as the lost one, unless a fork has that address from its original.
+// any node that requires TLS counts as the lost one, unless a fork has that address from its
+// original.
 func (d *directory) checkNotRunning(ctx context.Context, view *metadata.View, lost []int32) error {
 	var plaintext *transport.TLS
 	query := func(ctx context.Context, address string, request []byte) ([]byte, error) {
@@ -106,7 +107,7 @@ func (d *directory) planMetadataRecovery(view *metadata.View, lost []int32) (pla
 	if err != nil {
 		return plan, err
 	}
-	end, resuming, err := d.FindResetMark()
+	end, resuming, err := d.FindResetIntent()
 	if !resuming {
 		end = datadir.LogEnd{Term: last.Term, Index: last.Index}
 	}
@@ -139,10 +140,11 @@ func (d *directory) planMetadataRecovery(view *metadata.View, lost []int32) (pla
 	return plan, err
 }
 
-// executeMetadataRecovery resets the metadata, or leaves an order if other survivors must agree first.
+// executeMetadataRecovery resets the metadata, or leaves an order if other survivors must agree
+// first.
 func (d *directory) executeMetadataRecovery(plan MetadataRecovery, lost []int32) error {
 	end := datadir.LogEnd{Term: plan.Term, Index: plan.Index}
-	_, resuming, err := d.FindResetMark()
+	_, resuming, err := d.FindResetIntent()
 	if err != nil {
 		return err
 	}

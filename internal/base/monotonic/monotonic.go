@@ -1,5 +1,5 @@
-// Package monotonic measures durations on the clock that drives Go's timers. Leases and backoffs use
-// it instead of the injected wall clock, which may step.
+// Package monotonic measures durations on the clock that drives Go's timers. Leases and backoffs
+// use it instead of the injected wall clock, which may step.
 //
 // Invariants:
 //

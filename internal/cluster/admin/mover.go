@@ -18,11 +18,11 @@ import (
 )
 
 const (
-	// moverInterval is the time of one round. The mover counts rounds instead of reading a clock, so
-	// that its own pause makes no node look dead.
+	// moverInterval is the time of one round. The mover counts rounds instead of reading a clock,
+	// so that its own pause makes no node look dead.
 	moverInterval = time.Second
-	// joinQuiet is how long no node must have joined or returned before balancing, so that nodes that
-	// are started together are balanced once.
+	// joinQuiet is how long no node must have joined or returned before balancing, so that nodes
+	// that are started together are balanced once.
 	joinQuiet = 10 * time.Second
 	// replicaBalanceInterval is the interval of replica.balance=always.
 	replicaBalanceInterval = 5 * time.Minute

@@ -33,8 +33,8 @@ func (a *Admin) Reassign(ctx context.Context, moves []metadata.Move) error {
 	return nil
 }
 
-// ChangeNodeState changes a node's state. from is metadata.SetNodeState.From, and may be empty. Errors
-// are the rejections of that command, and ctx's, after which the state may change anyway.
+// ChangeNodeState changes a node's state. from is metadata.SetNodeState.From, and may be empty.
+// Errors are the rejections of that command, and ctx's, after which the state may change anyway.
 func (a *Admin) ChangeNodeState(ctx context.Context, node int32, from, to metadata.NodeState) error {
 	if err := a.requireVersion2(ctx); err != nil {
 		return err

@@ -37,13 +37,14 @@ type recovery struct {
 type recoveredPartition struct {
 	metadata.Survivor
 	outcome adminapi.RecoveryOutcome
-	// Between lostFrom and next, the replica may have other records than the lost ones acknowledged.
+	// Between lostFrom and next, the replica may have other records than the lost ones
+	// acknowledged.
 	lostFrom, next  batch.Offset
 	remedy, warning string
 }
 
-// id returns adminapi.Recovery.PlanID. It leaves out the offsets, which keep rising in a partition that
-// is corrupt but still accepts writes.
+// id returns adminapi.Recovery.PlanID. It leaves out the offsets, which keep rising in a partition
+// that is corrupt but still accepts writes.
 func (r *recovery) id() string {
 	sum := sha256.New()
 	for _, p := range r.partitions {
@@ -202,9 +203,9 @@ func (a *Admin) describeRecovery(ctx context.Context, r *recovery) adminapi.Reco
 }
 
 // earlierEnds returns the ends of the partitions that an earlier run has forced and that have not
-// grown back, so that a repeated command still names the consumer groups to reset. It leaves out those
-// that have resumed, and reports whether there are any. A reset to their end would skip the new
-// records, and one to their old end would rewind the groups that have read them.
+// grown back, so that a repeated command still names the consumer groups to reset. It leaves out
+// those that have resumed, and reports whether there are any. A reset to their end would skip the
+// new records, and one to their old end would rewind the groups that have read them.
 func (r *recovery) earlierEnds() (ends []survey.PartitionEnd, resumed bool) {
 	planned := map[metadata.PartitionID]bool{}
 	for _, p := range r.partitions {
@@ -258,8 +259,8 @@ func (a *Admin) findCommitsBeyond(ctx context.Context, r *recovery, ends []surve
 	return beyond, complete
 }
 
-// announceCorruptSurvivors surveys each survivor of a recovery that needs accept-loss. Its node then
-// has applied the recovery, and can be stopped at once.
+// announceCorruptSurvivors surveys each survivor of a recovery that needs accept-loss. Its node
+// then has applied the recovery, and can be stopped at once.
 func (a *Admin) announceCorruptSurvivors(ctx context.Context, r *recovery) error {
 	for _, p := range r.partitions {
 		if p.outcome != adminapi.RecoveryCorrupt {

@@ -37,8 +37,8 @@ func (r *recovery) resolveKept(keep []adminapi.KeptReplica) (map[metadata.Partit
 	return kept, nil
 }
 
-// decide chooses the outcome of each partition that cannot elect a leader, and of those in kept that
-// cannot repair themselves. epoch returns the highest leader epoch that clients may have seen.
+// decide chooses the outcome of each partition that cannot elect a leader, and of those in kept
+// that cannot repair themselves. epoch returns the highest leader epoch that clients may have seen.
 func (r *recovery) decide(kept map[metadata.PartitionID]int32, epoch func(*metadata.Partition) batch.Term) {
 	loads := r.View.Loads()
 	for _, t := range r.View.All() {
@@ -84,8 +84,8 @@ func (p *recoveredPartition) goOnWith(t *metadata.Topic, s survey.Replica) {
 	}
 }
 
-// warnIfBehind names the committed records that another replica has beyond the end of the chosen one.
-// An offline replica reports no log, so it may lack any record of one that runs.
+// warnIfBehind names the committed records that another replica has beyond the end of the chosen
+// one. An offline replica reports no log, so it may lack any record of one that runs.
 func warnIfBehind(chosen survey.Replica, replicas []survey.Replica) string {
 	if newest := newestReplica(replicas); chosen.Offline && !newest.Offline {
 		return fmt.Sprintf("keeping the corrupt replica on node %d deletes the one on node %d, which is running and has the offsets below %d",

@@ -104,7 +104,8 @@ func (a *Admin) explainDecommissions(nodes []adminapi.Node, reports nodeReports)
 	}
 }
 
-// describeQuorum returns the metadata group as its leader reports it, or else as this node knows it.
+// describeQuorum returns the metadata group as its leader reports it, or else as this node knows
+// it.
 func (a *Admin) describeQuorum(view *metadata.View, reports nodeReports) adminapi.Quorum {
 	q := a.node.LocalQuorum()
 	for _, r := range reports {

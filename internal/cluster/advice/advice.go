@@ -1,7 +1,7 @@
 // Package advice tells an operator what to do about corruption that the cluster cannot repair.
 //
-// The cluster status, rebuilds, recovery and accept-loss all take their advice from here, so that none
-// of them names a command that would refuse to run.
+// The cluster status, rebuilds, recovery and accept-loss all take their advice from here, so that
+// none of them names a command that would refuse to run.
 package advice
 
 import (
@@ -37,8 +37,9 @@ func OnCorrupt(t *metadata.Topic, partition, node int32) string {
 	return Keep(t.Name, partition, node)
 }
 
-// ForPartition returns what an operator can do if patching does not repair a partition, by the leader
-// table. It returns "" if the partition needs no operator, or if corruption is not the only cause.
+// ForPartition returns what an operator can do if patching does not repair a partition, by the
+// leader table. It returns "" if the partition needs no operator, or if corruption is not the only
+// cause.
 func ForPartition(t *metadata.Topic, partition int32, table *leaders.Table, up func(node int32) bool) string {
 	p := t.Partitions[partition].Placement()
 	var intact, corrupt []int32

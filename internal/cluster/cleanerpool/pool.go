@@ -1,11 +1,11 @@
 // Package cleanerpool decides which of a node's replicas is compacted next.
 //
-// Replicas whose readers wait come first. The others are served in rounds, the dirtiest first within
-// a round, so a busy partition cannot put a quiet one off forever.
+// Replicas whose readers wait come first. The others are served in rounds, the dirtiest first
+// within a round, so a busy partition cannot put a quiet one off forever.
 //
-// A pass over a large partition may take an hour. With one cleaner thread, a partition of 1 MiB would
-// wait that long. So once all threads have been busy for 5 s, one extra thread with an eighth of the
-// memory serves the small partitions and those whose readers wait.
+// A pass over a large partition may take an hour. With one cleaner thread, a partition of 1 MiB
+// would wait that long. So once all threads have been busy for 5 s, one extra thread with an eighth
+// of the memory serves the small partitions and those whose readers wait.
 package cleanerpool
 
 import (
@@ -32,7 +32,8 @@ const (
 	smallPassBytes, smallPassDivisor = 256 << 20, 8
 	// extraMapDivisor divides log.cleaner.dedupe.buffer.size to give the extra thread's share.
 	extraMapDivisor = 8
-	// The delay after a failed pass starts at log.cleaner.backoff.ms and doubles, within these limits.
+	// The delay after a failed pass starts at log.cleaner.backoff.ms and doubles, within these
+	// limits.
 	passRetryMin, passRetryMax = 100 * time.Millisecond, 10 * time.Minute
 	// postponedRetry is the delay after a pass that could not start yet.
 	postponedRetry = time.Second

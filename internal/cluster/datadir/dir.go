@@ -1,9 +1,9 @@
 // Package datadir knows the layout of one node's data directory: the lock, the identity, the state
 // file, a directory for each Raft group, and the small files that outlast a restart.
 //
-// A running node and the commands of package offline both go through a Dir, so they agree on where a
-// log is and which snapshot it starts from. A Dir starts no replica and talks to no peer. Its answers
-// come from the stored metadata, which may be older than the cluster's.
+// A running node and the commands of package offline both go through a Dir, so they agree on where
+// a log is and which snapshot it starts from. A Dir starts no replica and talks to no peer. Its
+// answers come from the stored metadata, which may be older than the cluster's.
 package datadir
 
 import (
@@ -92,7 +92,8 @@ func (d *Dir) ReadState() error {
 	return err
 }
 
-// OpenState opens the state file for writing, and returns the size of the torn tail that it removed.
+// OpenState opens the state file for writing, and returns the size of the torn tail that it
+// removed.
 func (d *Dir) OpenState() (truncatedBytes int64, _ error) {
 	state, report, err := statefile.Open(d.FS, d.Path, d.Boot)
 	if err == nil {
@@ -164,8 +165,8 @@ func (d *Dir) IsOfOriginal(b metadata.Broker) bool {
 	return !bytes.HasPrefix(b.Nonce[:], d.ForkNoncePrefix())
 }
 
-// ForkNoncePrefix returns the bytes with which the nodes of a fork begin the nonces of their registrations,
-// or nil if this cluster is no fork.
+// ForkNoncePrefix returns the bytes with which the nodes of a fork begin the nonces of their
+// registrations, or nil if this cluster is no fork.
 func (d *Dir) ForkNoncePrefix() []byte {
 	if id := d.Cluster(); id != d.State.Node().Cluster {
 		return slices.Clone(id[:len(id)/2])

@@ -60,8 +60,8 @@ func (d *Dir) IsOnlyMember(t *metadata.Topic, partition int32) bool {
 	return slices.Equal(AsReplicaIDs(slices.Concat(members.Voters, members.Outgoing, members.Learners)), p.Voters)
 }
 
-// HoldsOnlyReplica reports whether a stopped node may change its log of a partition, because no other
-// replica will ever compare entries with it. Besides for the only member, that holds for the
+// HoldsOnlyReplica reports whether a stopped node may change its log of a partition, because no
+// other replica will ever compare entries with it. Besides for the only member, that holds for the
 // survivor of a recovery that has not been forced yet.
 func (d *Dir) HoldsOnlyReplica(t *metadata.Topic, partition int32) bool {
 	forced := t.Partitions[partition].Placement().Forced
@@ -69,8 +69,8 @@ func (d *Dir) HoldsOnlyReplica(t *metadata.Topic, partition int32) bool {
 	if !own.Live || forced.Replica != own.Replica || IsForced(forced, batch.Term(own.Term)) {
 		return d.IsOnlyMember(t, partition)
 	}
-	// The end of the metadata log may hold a recovery that was never committed, unless this node is the
-	// only voter. That commits all of its log, and records no commit index for it.
+	// The end of the metadata log may hold a recovery that was never committed, unless this node is
+	// the only voter. That commits all of its log, and records no commit index for it.
 	cfg := d.MetadataConfig()
 	members, err := raftlog.ReadCommittedMembers(cfg)
 	if err == nil && slices.Equal(slices.Concat(members.Voters, members.Outgoing), []uint64{uint64(cfg.Identity.Replica)}) {

@@ -71,7 +71,8 @@ func (r PeersRecord) ForTransport() (peers []transport.Peer) {
 // PeersPath returns the path of the peers file.
 func (d *Dir) PeersPath() string { return filepath.Join(d.Path, peersName) }
 
-// ReadPeers returns a record without peers if the file is unreadable, or of another cluster or disk.
+// ReadPeers returns a record without peers if the file is unreadable, or of another cluster or
+// disk.
 func (d *Dir) ReadPeers() (PeersRecord, error) {
 	empty := PeersRecord{Cluster: d.Cluster(), Disk: d.Identity.Disk()}
 	var r PeersRecord
@@ -85,8 +86,9 @@ func (d *Dir) ReadPeers() (PeersRecord, error) {
 // WritePeers replaces the peers file atomically. A power loss may bring back the previous one.
 func (d *Dir) WritePeers(r PeersRecord) error { return writeChecked(d.FS, d.PeersPath(), r) }
 
-// HasLostIdentity reports whether the directory has a peers file but no identity. It would otherwise
-// pass for that of a single node at version 1, and the operator would be told to change the flags.
+// HasLostIdentity reports whether the directory has a peers file but no identity. It would
+// otherwise pass for that of a single node at version 1, and the operator would be told to change
+// the flags.
 func (d *Dir) HasLostIdentity() bool {
 	if names, _ := d.FS.List(d.Path); !slices.Contains(names, peersName) {
 		return false

@@ -34,14 +34,15 @@ func EndOfLog(log *seglog.Log) (end LogEnd, err error) {
 // IsForced reports whether a replica in a term has carried out f.
 func IsForced(f metadata.Forced, term batch.Term) bool { return term >= f.Term+raftlog.ForcedTermJump }
 
-// resetMarkFormat names the empty file that keeps a node from starting between forcing its metadata
-// and resetting the counters. The name has the term and index at which the log ended before.
-const resetMarkFormat = "recovering-%d-%d"
+// resetIntentFormat names the empty file that keeps a node from starting between forcing its
+// metadata and resetting the counters. The name has the term and index at which the log ended
+// before.
+const resetIntentFormat = "recovering-%d-%d"
 
 // ResetMetadata makes this node the only voter of the metadata group, whose log has the given end.
 func (d *Dir) ResetMetadata(end LogEnd, lost []int32) error {
-	fsys, mark := d.FS, filepath.Join(d.Path, fmt.Sprintf(resetMarkFormat, end.Term, end.Index))
-	if err := d.createResetMark(mark); err != nil {
+	fsys, intent := d.FS, filepath.Join(d.Path, fmt.Sprintf(resetIntentFormat, end.Term, end.Index))
+	if err := d.createResetIntent(intent); err != nil {
 		return err
 	}
 	cfg := d.MetadataConfig()
@@ -55,14 +56,14 @@ func (d *Dir) ResetMetadata(end LogEnd, lost []int32) error {
 	if err := d.RemoveOrder(); err != nil {
 		return err
 	}
-	if err := fsys.Remove(mark); err != nil {
+	if err := fsys.Remove(intent); err != nil {
 		return err
 	}
 	return fsys.SyncDir(d.Path)
 }
 
-func (d *Dir) createResetMark(path string) error {
-	_, exists, err := d.FindResetMark()
+func (d *Dir) createResetIntent(path string) error {
+	_, exists, err := d.FindResetIntent()
 	if err != nil {
 		return err
 	}
@@ -78,20 +79,20 @@ func (d *Dir) createResetMark(path string) error {
 	return d.FS.SyncDir(d.Path)
 }
 
-// FindResetMark returns the position that an unfinished RecoverMetadata has recorded.
-func (d *Dir) FindResetMark() (end LogEnd, found bool, _ error) {
+// FindResetIntent returns the position that an unfinished offline.RecoverMetadata has recorded.
+func (d *Dir) FindResetIntent() (end LogEnd, found bool, _ error) {
 	names, err := d.FS.List(d.Path)
 	for _, name := range names {
-		if _, err := fmt.Sscanf(name, resetMarkFormat, &end.Term, &end.Index); err == nil {
+		if _, err := fmt.Sscanf(name, resetIntentFormat, &end.Term, &end.Index); err == nil {
 			return end, true, nil
 		}
 	}
 	return LogEnd{}, false, err
 }
 
-// CheckResetFinished fails if RecoverMetadata was interrupted.
+// CheckResetFinished fails if offline.RecoverMetadata was interrupted.
 func (d *Dir) CheckResetFinished() error {
-	_, found, err := d.FindResetMark()
+	_, found, err := d.FindResetIntent()
 	if found {
 		return fmt.Errorf("%w: `oncemq cluster recover --data %s` was interrupted; run it again", ErrCorrupt, d.Path)
 	}
@@ -99,9 +100,9 @@ func (d *Dir) CheckResetFinished() error {
 }
 
 // Two survivors that each made themselves the only metadata voter would issue the same producer
-// IDs. A stopped node cannot know what was done on the others, so RecoverMetadata only leaves an
-// order in its directory if there are any. At its next start the node asks all other survivors, and
-// carries the order out if standing.Ordered lets it.
+// IDs. A stopped node cannot know what was done on the others, so offline.RecoverMetadata only
+// leaves an order in its directory if there are any. At its next start the node asks all other
+// survivors, and carries the order out if standing.Ordered lets it.
 
 const (
 	orderName     = "recovery"
@@ -142,9 +143,9 @@ func (d *Dir) RemoveOrder() error {
 }
 
 // A survivor that has lost committed metadata votes for no other that lacks it too, which a stopped
-// node cannot know. If its order is canceled in favor of a survivor with a longer log, that one would
-// count its vote and refuse the recovery. So it names itself in its questions about the order, and the
-// others record that in a referral.
+// node cannot know. If its order is canceled in favor of a survivor with a longer log, that one
+// would count its vote and refuse the recovery. So it names itself in its questions about the
+// order, and the others record that in a referral.
 
 const referralName = "referral"
 
@@ -154,8 +155,9 @@ type referral struct {
 	From int32  `json:"from"` // the node that has lost entries
 }
 
-// Referrer returns the request of peercall.MetadataEnd: this node's ID if its metadata log, which has the
-// given end, lacks committed entries, and otherwise 0. Release 0.2.0 sends null and ignores it.
+// Referrer returns the request of peercall.MetadataEnd: this node's ID if its metadata log, which
+// has the given end, lacks committed entries, and otherwise 0. Release 0.2.0 sends null and ignores
+// it.
 func (d *Dir) Referrer(end LogEnd) int32 {
 	if recorded, _ := d.State.Group(MetadataGroup); recorded.Doubt.Missing > end.Index {
 		return d.NodeID()
@@ -172,7 +174,8 @@ func (d *Dir) ReferredBy(end LogEnd) int32 {
 	return r.From
 }
 
-// WriteReferral records that a node has lost entries, while the local metadata log has the given end.
+// WriteReferral records that a node has lost entries, while the local metadata log has the given
+// end.
 func (d *Dir) WriteReferral(end LogEnd, from int32) error {
 	return writeChecked(d.FS, filepath.Join(d.Path, referralName), referral{end, from})
 }

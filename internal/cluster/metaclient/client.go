@@ -2,15 +2,16 @@
 //
 // Every node has a replica of the metadata group, but only the leader can commit a command or know
 // that nothing newer is committed. A Client therefore calls the leader, through a third node if the
-// direct link is down or slow, and then waits until the local replica has caught up with the response.
+// direct link is down or slow, and then waits until the local replica has caught up with the
+// response.
 //
 // # A command takes effect once
 //
-// A call whose response is lost must be repeated, and a blind repeat can undo a later change. Suppose
-// node 2 forwards retention.ms=1000, which commits at index 41, and the response is lost. Another
-// client sets -1 at index 42. A second copy at index 43 would delete records that are to be kept. So
-// Propose first confirms the commit index, here 40, and sends it with every copy. A leader that has
-// applied the same bytes after index 40 returns that result and proposes nothing.
+// A call whose response is lost must be repeated, and a blind repeat can undo a later change.
+// Suppose node 2 forwards retention.ms=1000, which commits at index 41, and the response is lost.
+// Another client sets -1 at index 42. A second copy at index 43 would delete records that are to be
+// kept. So Propose first confirms the commit index, here 40, and sends it with every copy. A leader
+// that has applied the same bytes after index 40 returns that result and proposes nothing.
 //
 // # The lease
 //

@@ -28,8 +28,9 @@ func (c *Client) Propose(ctx context.Context, command metadata.Command) (metadat
 	return c.ProposeIf(ctx, command, nil)
 }
 
-// ProposeIf is Propose in a cluster. The command is rejected with the error of check, which may be nil
-// and gets confirmed metadata. An identical command that commits after the check stands in for this one.
+// ProposeIf is Propose in a cluster. The command is rejected with the error of check, which may be
+// nil and gets confirmed metadata. An identical command that commits after the check stands in for
+// this one.
 func (c *Client) ProposeIf(ctx context.Context, command metadata.Command, check func(*metadata.View) error) (metadata.Result, error) {
 	f := forwardedCommand{command: command, encoded: metadata.Encode(command), check: check}
 	var response leaderResponse

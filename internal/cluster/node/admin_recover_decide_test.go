@@ -19,8 +19,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
-// Node 2 has lost an entry that node 3 never got, and node 1 is gone. The two are no majority, because
-// node 2 votes only for a log with that entry.
+// Node 2 has lost an entry that node 3 never got, and node 1 is gone. The two are no majority,
+// because node 2 votes only for a log with that entry.
 func TestReplicaThatLostEntriesCountsTowardNoMajority(t *testing.T) {
 	t.Parallel()
 	runWithFollowerThatLostEntry(t, func(t *testing.T, c *corruptible) {
@@ -30,8 +30,8 @@ func TestReplicaThatLostEntriesCountsTowardNoMajority(t *testing.T) {
 	})
 }
 
-// One of two replicas is intact, but cannot be opened for a while. Neither a recovery nor the status
-// gives it up unasked, least of all in favor of a corrupt one.
+// One of two replicas is intact, but cannot be opened for a while. Neither a recovery nor the
+// status gives it up unasked, least of all in favor of a corrupt one.
 func TestRecoverLeavesIntactOfflineReplicaAlone(t *testing.T) {
 	t.Parallel()
 	runCorruptible(t, func(t *testing.T, c *corruptible) {

@@ -248,8 +248,8 @@ func withFiveNodes(t *testing.T, nodes []int32, test func(*movingPartition)) {
 	})
 }
 
-// The metadata keeps its majority. The survivor with the longer log goes on, and the other one keeps
-// its files until the partition has grown back, which here takes a decommission.
+// The metadata keeps its majority. The survivor with the longer log goes on, and the other one
+// keeps its files until the partition has grown back, which here takes a decommission.
 func TestRecoverChoosesNewestSurvivor(t *testing.T) {
 	t.Parallel()
 	withFiveNodes(t, []int32{2, 1, 4, 5}, func(m *movingPartition) {

@@ -25,11 +25,11 @@ const admissionPeersMax = 100
 
 // admitter decides whether an empty data directory may join the cluster, and as which node.
 //
-// An empty directory at the address of node 3 may be a new disk, or a volume that is not mounted. It
-// has forgotten the votes and entries of node 3, so it never continues that node's replicas. Instead
-// the old disk is retired for good, and the new one gets replicas with new IDs. That cannot be undone,
-// so it is allowed only if node 3 is connected to no node, and each of its Raft groups keeps a majority
-// of intact replicas or an operator has given the disk up.
+// An empty directory at the address of node 3 may be a new disk, or a volume that is not mounted.
+// It has forgotten the votes and entries of node 3, so it never continues that node's replicas.
+// Instead the old disk is retired for good, and the new one gets replicas with new IDs. That cannot
+// be undone, so it is allowed only if node 3 is connected to no node, and each of its Raft groups
+// keeps a majority of intact replicas or an operator has given the disk up.
 type admitter struct{ node *Node }
 
 // admit decides on a blank node's application; see bootstrap.IdentityConfig.Admit.
@@ -104,8 +104,8 @@ func (ad admitter) command(ctx context.Context, view *metadata.View, a bootstrap
 	return &metadata.JoinNode{Disk: a.Disk, Address: a.Address, Node: wanted}, ad.node.dir.Identity.MarkGrown()
 }
 
-// claimedNode returns the ID that an applicant has asked for or that its peer address implies, or 0.
-// Several nodes have one address if a node has moved to that of a dead one.
+// claimedNode returns the ID that an applicant has asked for or that its peer address implies, or
+// 0. Several nodes have one address if a node has moved to that of a dead one.
 func claimedNode(view *metadata.View, a bootstrap.Application) (int32, error) {
 	var owners []int32
 	for _, node := range view.Nodes() {
@@ -210,14 +210,14 @@ func (ad admitter) peersOf(view *metadata.View, self int32) (peers []bootstrap.P
 	return peers
 }
 
-// The metadata must assume that a wanted replica may vote already, so it rejects the replacement of a
-// disk that has died while its replicas were catching up. The other replicas know better. If they
+// The metadata must assume that a wanted replica may vote already, so it rejects the replacement of
+// a disk that has died while its replicas were catching up. The other replicas know better. If they
 // show that no Raft group needs the disk, it is retired as by a recovery, which then loses nothing.
 
 var errAdmissionOvertaken = errors.New("another disk was admitted at the same time")
 
-// retireIfNotVoting retires a node's disk if it has no vote in the Raft groups for which the metadata
-// has rejected its replacement. Otherwise it returns the reason why the disk is needed.
+// retireIfNotVoting retires a node's disk if it has no vote in the Raft groups for which the
+// metadata has rejected its replacement. Otherwise it returns the reason why the disk is needed.
 func (ad admitter) retireIfNotVoting(ctx context.Context, view *metadata.View, node int32, down []int32, faulty map[uint64][]int32) error {
 	unreported := func(_ metadata.PartitionID, p metadata.Placement) bool {
 		own, _ := p.On(node)
@@ -252,8 +252,8 @@ func (ad admitter) retireIfNotVoting(ctx context.Context, view *metadata.View, n
 	return err
 }
 
-// retireSurveyedDisk retires the disk that a node has in view. The command names only the node, which
-// another application may have given a new disk during the surveys.
+// retireSurveyedDisk retires the disk that a node has in view. The command names only the node,
+// which another application may have given a new disk during the surveys.
 func (ad admitter) retireSurveyedDisk(ctx context.Context, view *metadata.View, node int32) error {
 	surveyed, _ := view.Node(node)
 	retired := errors.New("the disk is retired already")

@@ -429,7 +429,8 @@ func TestAdmissionSurvivesCrashes(t *testing.T) {
 	})
 }
 
-// A replica whose node runs does not stand in for an unmounted volume while it is offline or corrupt.
+// A replica whose node runs does not stand in for an unmounted volume while it is offline or
+// corrupt.
 func TestDiskIsNotReplacedBesideFaultyReplica(t *testing.T) {
 	t.Parallel()
 	for _, offline := range []bool{true, false} {

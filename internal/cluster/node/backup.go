@@ -178,8 +178,8 @@ type backupPin struct {
 	timer *time.Timer
 }
 
-// pin keeps a store's key runs, and its prefix files if withPrefix is set, and returns their manifest.
-// It ends any earlier pin of the partition.
+// pin keeps a store's key runs, and its prefix files if withPrefix is set, and returns their
+// manifest. It ends any earlier pin of the partition.
 func (b *backupPins) pin(log adminapi.LogID, store *prefix.Store, withPrefix bool) prefix.Manifest {
 	pin := store.PinPart(func(m prefix.Manifest) prefix.Manifest {
 		if !withPrefix {

@@ -27,12 +27,13 @@ const (
 	// A pass yields the CPU after each step of at most cleanStepBytes. Under a rate limit a step
 	// also takes at most 1/cleanStepsPerSecond, so that a closing replica never waits long.
 	cleanStepBytes, cleanStepsPerSecond = 256 << 10, 20
-	// After at least workBeforeRest a pass rests as long as it has worked, up to restMax. A pass that
-	// saturated the disk or a CPU would make produce requests queue for it.
+	// After at least workBeforeRest a pass rests as long as it has worked, up to restMax. A pass
+	// that saturated the disk or a CPU would make produce requests queue for it.
 	workBeforeRest, restMax = 2 * time.Millisecond, 100 * time.Millisecond
-	// A pass leaves a share of its room to other writes, and at least a share of the floor. The files
-	// that a failed pass has published stay, so a share of the room alone would shrink with every retry.
-	roomKeptDivisor, floorKeptDivisor = 8, 4
+	// A pass leaves a share of its room to other writes, and at least a share of the free space
+	// floor. The files that a failed pass has published stay, so a share of the room alone would
+	// shrink with every retry.
+	roomKeptDivisor, freeSpaceFloorDivisor = 8, 4
 	// stepCostMax limits the time that a step is charged under the rate limit. Only a step that was
 	// sized before the rate was lowered can cost more.
 	stepCostMax = time.Second
@@ -43,7 +44,8 @@ type CleanerStats struct {
 	// DirtyBytes is the size of the logs above their clean points, in the replicas of compacted
 	// topics. Backlog is the sum of their targets minus their clean points, in offsets.
 	DirtyBytes, Backlog int64
-	// Passes counts the completed passes and Failures the failed ones. An interrupted pass is neither.
+	// Passes counts the completed passes and Failures the failed ones. An interrupted pass is
+	// neither.
 	Passes, Failures int64
 	// ReadBytes and WrittenBytes count the I/O of all passes.
 	ReadBytes, WrittenBytes int64
@@ -149,7 +151,7 @@ type passPace struct {
 
 func (c *cleaning) newPassPace() *passPace {
 	room := max(c.roomForPass(), 0)
-	return &passPace{node: c.node, room: room, kept: max(room/roomKeptDivisor, c.node.space.Floor()/floorKeptDivisor), rested: monotonic.Now()}
+	return &passPace{node: c.node, room: room, kept: max(room/roomKeptDivisor, c.node.space.Floor()/freeSpaceFloorDivisor), rested: monotonic.Now()}
 }
 
 // step claims the space for written bytes, and rests if that is due.
@@ -165,8 +167,8 @@ func (p *passPace) step(ctx context.Context, written int64) error {
 }
 
 // roomForPass returns the bytes that passes may write. They never take the disk below the low-water
-// mark, which would stop all producers. Once it is there they may go on to the floor, because they may
-// be the only way to free space, but they never touch a released reserve.
+// mark, which would stop all producers. Once it is there they may go on to the free space floor,
+// because they may be the only way to free space, but they never touch a released reserve.
 func (c *cleaning) roomForPass() int64 {
 	if c.node.space.Full() {
 		return c.node.space.Headroom()
@@ -233,7 +235,8 @@ func (c *cleaning) stats() CleanerStats {
 	return v
 }
 
-// compactionCheckIntervalMin keeps a tiny log.cleaner.backoff.ms from flooding the peers with polls.
+// compactionCheckIntervalMin keeps a tiny log.cleaner.backoff.ms from flooding the peers with
+// polls.
 const compactionCheckIntervalMin = 50 * time.Millisecond
 
 // startCompactionChecks starts runCompactionChecks unless it runs. Call it after the placer has got
@@ -275,8 +278,8 @@ func (c *cleaning) compactedTopics() []*partitionSet {
 	})
 }
 
-// applyCompaction lets the local leaders raise their targets and floors, as far as a poll allows. As
-// in applyRetention, the logs are read before the metadata is confirmed.
+// applyCompaction lets the local leaders raise their targets and tombstone floors, as far as a poll
+// allows. As in applyRetention, the logs are read before the metadata is confirmed.
 func (c *cleaning) applyCompaction(topics []*partitionSet) {
 	var led []ledPartition
 	for _, set := range topics {

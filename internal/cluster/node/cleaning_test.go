@@ -286,7 +286,8 @@ func TestPassStaysAboveLowWaterMark(t *testing.T) {
 	}
 }
 
-// Compaction removes records only by the broker settings of all nodes, and by the clocks of a majority.
+// Compaction removes records only by the broker settings of all nodes, and by the clocks of a
+// majority.
 func TestCompactionNeedsAllSettingsAndAMajorityOfClocks(t *testing.T) {
 	t.Parallel()
 	const long = "86400000"
@@ -422,8 +423,8 @@ func TestLoweredCleanerRateLeavesNoDebt(t *testing.T) {
 	})
 }
 
-// Tombstones whose removal is ordered but not done stay if delete.retention.ms is raised, also across
-// a restart, until they have reached it.
+// Tombstones whose removal is ordered but not done stay if delete.retention.ms is raised, also
+// across a restart, until they have reached it.
 func TestWithdrawnTombstoneRemovalWaits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -454,8 +455,8 @@ func TestWithdrawnTombstoneRemovalWaits(t *testing.T) {
 	})
 }
 
-// The last batch ends in a duplicate, and the log starts after its last record. A consumer must still
-// get a batch that takes it to the log end.
+// The last batch ends in a duplicate, and the log starts after its last record. A consumer must
+// still get a batch that takes it to the log end.
 func TestCompactedLogThatStartsAtADuplicateCanBeReadToItsEnd(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startClusterWith(t, 1, func(cfg *Config) { cfg.Settings.CleanerBackoff = time.Second })

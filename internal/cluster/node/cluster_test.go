@@ -248,7 +248,8 @@ func testBootstrap(t *testing.T, count int) {
 	}
 }
 
-// A stopped member's directory is intact, and offline.DiscardCorrupt rejects its replicated partitions.
+// A stopped member's directory is intact, and offline.DiscardCorrupt rejects its replicated
+// partitions.
 func TestInspectClusterMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

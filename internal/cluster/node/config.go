@@ -41,7 +41,8 @@ type Config struct {
 	// Host and Port are the address advertised to clients.
 	Host string
 	Port int32
-	// Listeners is metadata.Broker.Listeners, and may be empty. With any, NeedsVersion2 must be set.
+	// Listeners is metadata.Broker.Listeners, and may be empty. With any, NeedsVersion2 must be
+	// set.
 	Listeners []metadata.Listener
 	// NeedsVersion2, if set, names a part of the broker's configuration that needs cluster version
 	// 2. Open then fails with metadata.ErrNotFinalized at version 1.
@@ -55,8 +56,8 @@ type Config struct {
 	NodeID int32
 	// Version1 makes a new cluster start at cluster version 1. It is for tests of the upgrade.
 	Version1 bool
-	// NewAddresses promises that no other cluster has a node at the founders' addresses, so they need
-	// not listen for one before they create theirs.
+	// NewAddresses promises that no other cluster has a node at the founders' addresses, so they
+	// need not listen for one before they create theirs.
 	NewAddresses bool
 	// PeerAddress is the address at which peers reach PeerListener.
 	PeerAddress string

@@ -97,8 +97,9 @@ func createFilledTopics(t testing.TB, fs vfs.FS, cfg Config) (id batch.ProducerI
 	return id
 }
 
-// A corrupt partition rejects writes and reports the location, while the node and its other partition
-// serve. After offline.DiscardCorrupt it serves again and accepts an unknown producer at any sequence.
+// A corrupt partition rejects writes and reports the location, while the node and its other
+// partition serve. After offline.DiscardCorrupt it serves again and accepts an unknown producer at
+// any sequence.
 func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 	t.Parallel()
 	fs := memfs.New()

@@ -367,8 +367,8 @@ func TestDiskOfGrowingMetadataGroupIsReplaced(t *testing.T) {
 	})
 }
 
-// While the metadata group exchanges the voter of a replaced disk, a second disk is lost. The leader
-// has the entry that ends the joint configuration, and cannot commit it.
+// While the metadata group exchanges the voter of a replaced disk, a second disk is lost. The
+// leader has the entry that ends the joint configuration, and cannot commit it.
 func TestRecoverFromLossInJointConfiguration(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

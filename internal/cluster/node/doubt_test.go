@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Node 1 has lost the newest record, and node 3 never had it. The two have been waiting for the intact
-// node 2 for long enough to elect a metadata leader, but the partition must wait longer.
+// Node 1 has lost the newest record, and node 3 never had it. The two have been waiting for the
+// intact node 2 for long enough to elect a metadata leader, but the partition must wait longer.
 func TestWaitForAbsentVoterNeedsMetadataAndMajority(t *testing.T) {
 	t.Parallel()
 	for name, meanwhile := range map[string]func(*corruptible){

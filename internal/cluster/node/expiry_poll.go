@@ -13,16 +13,20 @@ import (
 )
 
 // poll holds the clocks and settings of the nodes at one moment, under confirmed metadata. Data
-// expires only by the clocks of a majority and by the settings of every node. A majority can outvote
-// a wrong clock, but it cannot tell which of two settings was meant: nodes that were started without
-// a setting would outvote the one that was told to keep everything.
+// expires only by the clocks of a majority and by the settings of every node. A majority can
+// outvote a wrong clock, but it cannot tell which of two settings was meant: nodes that were
+// started without a setting would outvote the one that was told to keep everything.
+//
+// For example, three nodes have a retention of 1, 1 and 7 days, and the leader's clock is a year
+// ahead. The time that counts is the later of the two other clocks, and the retention is 7 days,
+// even while the node with that setting is down.
 type poll struct {
 	view   *metadata.View
 	self   int32
 	voters map[int32]voter // the nodes that responded, and this one
-	// settings are the distinct effective broker settings of all nodes, this node's first, each also
-	// with the inherited settings in place of its defaults. A node that did not respond counts with the
-	// static settings of its last start.
+	// settings are the distinct effective broker settings of all nodes, this node's first, each
+	// also with the inherited settings in place of its defaults. A node that did not respond counts
+	// with the static settings of its last start.
 	settings []settings.Values
 	// sources names for each of the settings who has them, for the log.
 	sources []string

@@ -25,8 +25,8 @@ type ledPartition struct {
 }
 
 // applyRetention deletes the records that are expired according to a poll. The logs are read before
-// the metadata is confirmed, so a record that was written after a change of settings is never judged
-// by the old ones.
+// the metadata is confirmed, so a record that was written after a change of settings is never
+// judged by the old ones.
 func (n *Node) applyRetention() {
 	// rolling and removing segments must not wait for other nodes
 	n.scheduleOnAll(raftgroup.TaskRetention)

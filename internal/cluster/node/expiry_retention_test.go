@@ -190,8 +190,8 @@ func TestJoinedNodesDoNotOutvoteAStaticRetention(t *testing.T) {
 	})
 }
 
-// The only node with a longer retention leaves, and the default of the others still deletes nothing.
-// The leader logs why, and a retention that is set applies.
+// The only node with a longer retention leaves, and the default of the others still deletes
+// nothing. The leader logs why, and a retention that is set applies.
 func TestDefaultDoesNotReplaceTheRetentionOfANodeThatIsGone(t *testing.T) {
 	t.Parallel()
 	decommission := func(t *testing.T, c *testCluster) {

@@ -114,9 +114,9 @@ func (n *Node) requiredProtocol() uint16 {
 	return transport.Protocol1
 }
 
-// mustFinalizeFor reports whether a peer is finalized and this node is not. This node must then take
-// no entries from that peer: it can still be rolled back to a release that cannot read them. It does
-// not block.
+// mustFinalizeFor reports whether a peer is finalized and this node is not. This node must then
+// take no entries from that peer: it can still be rolled back to a release that cannot read them.
+// It does not block.
 func (n *Node) mustFinalizeFor(node transport.NodeID) bool {
 	return n.cluster.transport.PeerRequiresMore(node)
 }

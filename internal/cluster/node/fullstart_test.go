@@ -16,8 +16,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// fillsUp is a disk on which every operation that may need space fails, after the first allowed ones
-// and until a given time. Releasing the reserve does not help.
+// fillsUp is a disk on which every operation that may need space fails, after the first allowed
+// ones and until a given time. Releasing the reserve does not help.
 type fillsUp struct {
 	allowed atomic.Int64
 	until   time.Time
@@ -41,8 +41,8 @@ func (*fillsUp) String() string { return "fills up" }
 
 func (f *fillsUp) wasFull() bool { return f.allowed.Load() < 0 }
 
-// killedWithWAL returns the disk of a node that was killed with acknowledged batches in its WAL, and
-// a check that a node has them all.
+// killedWithWAL returns the disk of a node that was killed with acknowledged batches in its WAL,
+// and a check that a node has them all.
 func killedWithWAL(t *testing.T) (*memfs.FS, func(*Node)) {
 	const batches = 20
 	mem := memfs.New()

@@ -137,8 +137,8 @@ func (n *Node) isBehind(known Leadership, voters []int32) bool {
 }
 
 // MissingRedundancy returns a line that says in how many Raft groups a voter on an earlier disk of
-// this node has not been replaced yet, or "" if there is none. Stopping another node meanwhile would
-// cost those groups their majority.
+// this node has not been replaced yet, or "" if there is none. Stopping another node meanwhile
+// would cost those groups their majority.
 func (n *Node) MissingRedundancy() string {
 	if n.dir.Identity.Admitted() == metadata.FirstIncarnation {
 		return ""

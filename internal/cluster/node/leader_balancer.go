@@ -59,15 +59,16 @@ func (b *balancer) connection(node transport.NodeID) peerConnection {
 	return c
 }
 
-// settled reports whether the peer has stayed connected long enough to get leadership back. From its
-// second break on, each one doubles that time, since it would probably lose its leadership again.
+// settled reports whether the peer has stayed connected long enough to get leadership back. From
+// its second break on, each one doubles that time, since it would probably lose its leadership
+// again.
 func (c peerConnection) settled() bool {
 	doublings := min(max(c.breaks, 1)-1, 4)
 	return monotonic.Since(c.at) >= min(rebalanceDelay<<doublings, settleMax)
 }
 
-// nodeUp reports that a node has connected or recovered. It may be the preferred leader of partitions
-// led here.
+// nodeUp reports that a node has connected or recovered. It may be the preferred leader of
+// partitions led here.
 func (b *balancer) nodeUp() { workqueue.Signal(b.woken) }
 
 // run transfers leadership to the preferred replicas, periodically and after a node returns,
@@ -122,9 +123,9 @@ func (b *balancer) transfers() []plannedTransfer {
 	return list
 }
 
-// withoutUnfitPeers removes the transfers to peers that have not settled or do not respond to a call
-// within an election timeout, and has the balancer try those again. Such a peer can be in the ISR,
-// but its campaign would only depose a leader that works.
+// withoutUnfitPeers removes the transfers to peers that have not settled or do not respond to a
+// call within an election timeout, and has the balancer try those again. Such a peer can be in the
+// ISR, but its campaign would only depose a leader that works.
 func (b *balancer) withoutUnfitPeers(transfers []plannedTransfer) []plannedTransfer {
 	unfit := map[int32]bool{}
 	return slices.DeleteFunc(transfers, func(t plannedTransfer) bool {

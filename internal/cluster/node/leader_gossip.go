@@ -19,7 +19,8 @@ const (
 	// notifyDraining announces that the sender is shutting down and accepts no leadership
 	// transfers.
 	notifyDraining = 2
-	// notifyRaftMessage carries a message of the metadata group through a third node; see peer_relay.go.
+	// notifyRaftMessage carries a message of the metadata group through a third node; see
+	// peer_relay.go.
 	notifyRaftMessage = 3
 	// notifyFaults carries all of the sender's corrupt and offline replicas, as leaders.Faults
 	// encodes them.
@@ -116,9 +117,9 @@ func (n *Node) receiveRows(from uint32, body []byte) {
 
 // When the link between two nodes is down, clients can still reach both. Each therefore sends the
 // other its rows of the leader table through a third node, and repeats them since nothing confirms
-// their arrival. A link may be down in one direction only. The node that can still send then does not
-// notice that its peer drops its rows or replaces them with older ones, so that peer asks for all
-// rows again once it is connected.
+// their arrival. A link may be down in one direction only. The node that can still send then does
+// not notice that its peer drops its rows or replaces them with older ones, so that peer asks for
+// all rows again once it is connected.
 
 // gossipRelayInterval is how often the rows are repeated.
 const gossipRelayInterval = time.Second

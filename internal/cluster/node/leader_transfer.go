@@ -106,8 +106,8 @@ func (n *Node) requestTransfer(ctx context.Context, t *metadata.Topic, partition
 	return nil
 }
 
-// serveTransfer serves a peercall.Transfer. The request is the Raft group as u64 and the transferee's
-// node as u32.
+// serveTransfer serves a peercall.Transfer. The request is the Raft group as u64 and the
+// transferee's node as u32.
 func (n *Node) serveTransfer(body []byte) error {
 	if len(body) != 12 {
 		return fmt.Errorf("invalid transfer request of %d bytes", len(body))

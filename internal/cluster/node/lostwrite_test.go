@@ -35,7 +35,8 @@ var diskCorruptions = map[string]diskCorruption{
 	},
 }
 
-// corruptNewest corrupts the copies of newestRecord in the WAL, and optionally those in the segments.
+// corruptNewest corrupts the copies of newestRecord in the WAL, and optionally those in the
+// segments.
 func corruptNewest(t *testing.T, fs vfs.FS, corrupt diskCorruption, segments bool) {
 	t.Helper()
 	var files []string
@@ -103,8 +104,8 @@ func (c *testCluster) startUnlessCorrupt(nodes ...int) (wait func()) {
 	return all.Wait
 }
 
-// Nodes 1 and 2 have the newest record, and node 3 is behind. All crash, and node 1 loses the record.
-// It must not elect a leader with node 3 while node 2 is still starting.
+// Nodes 1 and 2 have the newest record, and node 3 is behind. All crash, and node 1 loses the
+// record. It must not elect a leader with node 3 while node 2 is still starting.
 func TestLostNewestWriteOverwritesNoIntactCopy(t *testing.T) {
 	t.Parallel()
 	for name, corrupt := range diskCorruptions {
@@ -131,8 +132,8 @@ func TestLostNewestWriteOverwritesNoIntactCopy(t *testing.T) {
 	}
 }
 
-// Nodes 1, 4 and 5 have the newest record. After a power loss node 1 has lost it and node 5 is gone.
-// Nodes 1 to 3 are a majority, but node 4 has answered and has the longer log.
+// Nodes 1, 4 and 5 have the newest record. After a power loss node 1 has lost it and node 5 is
+// gone. Nodes 1 to 3 are a majority, but node 4 has answered and has the longer log.
 func TestWaitForAbsentVoterEndsWithLongestLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -156,8 +157,8 @@ func TestWaitForAbsentVoterEndsWithLongestLog(t *testing.T) {
 	})
 }
 
-// runWithFollowerThatLostEntry runs a test in which node 1 is down, node 2 knows that it has lost the
-// newest record, and node 3 never got it.
+// runWithFollowerThatLostEntry runs a test in which node 1 is down, node 2 knows that it has lost
+// the newest record, and node 3 never got it.
 func runWithFollowerThatLostEntry(t *testing.T, test func(*testing.T, *corruptible)) {
 	t.Helper()
 	oneSegment := func(cfg *Config) { cfg.Settings.SegmentEntries, cfg.Settings.WALBytes = 1000, 0 }
@@ -179,8 +180,8 @@ func runWithFollowerThatLostEntry(t *testing.T, test func(*testing.T, *corruptib
 	})
 }
 
-// A follower knows from its leader that it has lost a committed entry. Neither time nor a restart lets
-// it elect the replica that never had the entry.
+// A follower knows from its leader that it has lost a committed entry. Neither time nor a restart
+// lets it elect the replica that never had the entry.
 func TestFollowerThatLostEntriesElectsOnlyCompleteLog(t *testing.T) {
 	t.Parallel()
 	runWithFollowerThatLostEntry(t, func(t *testing.T, c *corruptible) {
@@ -244,8 +245,8 @@ func TestRestartOfAllNodesNeedsNoOperator(t *testing.T) {
 	}
 }
 
-// A corrupt partition never catches up, and a doubt about it would keep earlier releases from opening
-// the directory. On a single node no vote depends on it.
+// A corrupt partition never catches up, and a doubt about it would keep earlier releases from
+// opening the directory. On a single node no vote depends on it.
 func TestSingleNodeRecordsNoDoubt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -266,8 +267,8 @@ func TestSingleNodeRecordsNoDoubt(t *testing.T) {
 	})
 }
 
-// The last frame of an idle node's WAL is corrupted. That is reported, and accepting the loss of the WAL
-// loses no record if the machine kept running.
+// The last frame of an idle node's WAL is corrupted. That is reported, and accepting the loss of
+// the WAL loses no record if the machine kept running.
 func TestCorruptLastFrameOfIdleNodeIsReported(t *testing.T) {
 	t.Parallel()
 	const records = 200

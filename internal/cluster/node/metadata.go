@@ -156,8 +156,8 @@ func (n *Node) registerProcess(ctx context.Context) (block uint32, _ error) {
 	return result.ProducerIDBlock, nil
 }
 
-// Brokers returns the nodes of the cluster. In a fork it omits those that have registered only in the
-// original, because their addresses would lead clients there.
+// Brokers returns the nodes of the cluster. In a fork it omits those that have registered only in
+// the original, because their addresses would lead clients there.
 func (n *Node) Brokers() []metadata.Broker {
 	brokers := n.metadata.View().Brokers()
 	if n.dir.ForkNoncePrefix() == nil {
@@ -180,9 +180,9 @@ func (n *Node) ProducerIDFor(ctx context.Context, p security.Principal) (batch.P
 	return n.producerIDs.For(ctx, p)
 }
 
-// Execute commits a command that needs nothing more from the node, and returns once Topics shows it.
-// Errors are the command's rejection, those of Controller.Propose, and ctx's, after which the command
-// may still take effect.
+// Execute commits a command that needs nothing more from the node, and returns once Topics shows
+// it. Errors are the command's rejection, those of Controller.Propose, and ctx's, after which the
+// command may still take effect.
 func (n *Node) Execute(ctx context.Context, command metadata.Command) error {
 	if err := ctx.Err(); err != nil {
 		return err

@@ -13,18 +13,27 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// fenceDelay is how long after a commit all leases that predate it have expired. The margin allows
-// for clocks that run at different rates.
-const fenceDelay = metaclient.LeaseDuration + metaclient.LeaseDuration/10
+// The metadata barrier waits until no node accepts writes under older metadata.
+//
+// Committing a topic's deletion is not enough to report it as done. Suppose node 3 has the only
+// replica of a partition and is cut off from its peers, but not from its clients. It would go on
+// acknowledging records, and delete them when it returns. Its lease limits that to 5 s after the
+// commit. So the node that reports the deletion waits until each peer has either applied it, which
+// normally takes one round trip, or cannot hold a lease from before it. Creating a topic of the
+// same name, and changing a topic's idempotency keys, wait in the same way.
 
-// errNotFenced explains why a wait for the fence timed out.
-var errNotFenced = clienterr.New("an unreachable node may still accept writes to a deleted topic")
+// barrierDelay is how long after a commit all leases that predate it have expired. The margin
+// allows for clocks that run at different rates.
+const barrierDelay = metaclient.LeaseDuration + metaclient.LeaseDuration/10
+
+// errDeletionPending explains why a wait at the metadata barrier timed out.
+var errDeletionPending = clienterr.New("an unreachable node may still accept writes to a deleted topic")
 
 // anyTopic stands for all names, and is not a valid name itself.
 const anyTopic = ""
 
 // recentDeletions records when this node applied topic deletions, by the monotonic clock. A
-// deletion is committed before it is applied, so no node accepts writes to the topic fenceDelay
+// deletion is committed before it is applied, so no node accepts writes to the topic barrierDelay
 // later.
 type recentDeletions struct {
 	mu     sync.Mutex
@@ -53,18 +62,18 @@ func (d *recentDeletions) recordSnapshot() {
 func (d *recentDeletions) prune() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	maps.DeleteFunc(d.byName, func(_ string, applied time.Time) bool { return monotonic.Since(applied) > fenceDelay })
+	maps.DeleteFunc(d.byName, func(_ string, applied time.Time) bool { return monotonic.Since(applied) > barrierDelay })
 }
 
-// fencedAt returns the time from which no lease predates the deletions of a name.
-func (d *recentDeletions) fencedAt(name string) time.Time {
+// leasesEnd returns the time from which no lease predates the deletions of a name.
+func (d *recentDeletions) leasesEnd(name string) time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	applied := d.byName[name]
 	if d.snapshot.After(applied) {
 		applied = d.snapshot
 	}
-	return applied.Add(fenceDelay)
+	return applied.Add(barrierDelay)
 }
 
 // AwaitDeletions waits until no node accepts writes to any topic that Topics shows as deleted. That
@@ -78,13 +87,13 @@ func (n *Node) awaitDeletion(ctx context.Context, name string) error {
 	if _, deleted := n.Topics().DeletedAt(name); !deleted && name != anyTopic || !n.cluster.multiNode() {
 		return nil
 	}
-	return n.awaitFence(ctx, n.deletions.fencedAt(name), errNotFenced)
+	return n.awaitBarrier(ctx, n.deletions.leasesEnd(name), errDeletionPending)
 }
 
-// awaitFence waits until each peer has applied the metadata that this node has, or until fencedAt.
-// reason explains why ctx has ended first.
-func (n *Node) awaitFence(ctx context.Context, fencedAt time.Time, reason error) error {
-	remaining := -monotonic.Since(fencedAt)
+// awaitBarrier waits until each peer has applied the metadata that this node has, or until
+// leasesEnd. reason explains why ctx has ended first.
+func (n *Node) awaitBarrier(ctx context.Context, leasesEnd time.Time, reason error) error {
+	remaining := -monotonic.Since(leasesEnd)
 	if remaining <= 0 {
 		return nil
 	}

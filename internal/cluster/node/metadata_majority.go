@@ -28,7 +28,8 @@ func (n *Node) reportWaiting(reason string) {
 	}
 }
 
-// logWhileWaiting periodically logs and reports the disconnected voters, with any TLS mismatch until stop is called.
+// logWhileWaiting periodically logs and reports the disconnected voters, with any TLS mismatch
+// until stop is called.
 func (n *Node) logWhileWaiting() (stop func()) {
 	ctx, cancel := context.WithCancel(n.running)
 	if !n.cluster.multiNode() {

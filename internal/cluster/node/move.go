@@ -79,8 +79,8 @@ func (n *Node) startMoveTasks() {
 func (m *moves) metadataVoters() []int32 { return metadata.NodesOf(m.quorum.Load().Voters) }
 
 const (
-	// reconcileInterval is how often rounds start while a Raft group is unsettled. The pause after a
-	// round that changes nothing doubles from there to reconcilePauseMax.
+	// reconcileInterval is how often rounds start while a Raft group is unsettled. The pause after
+	// a round that changes nothing doubles from there to reconcilePauseMax.
 	reconcileInterval, reconcilePauseMax = 50 * time.Millisecond, time.Second
 	// reconcileTimeout limits one step of a Raft group, and one proposal of reports.
 	reconcileTimeout = 5 * time.Second
@@ -88,8 +88,8 @@ const (
 	reportsMax = 1024
 )
 
-// reconcileDriver runs the rounds of package reconciler for the unsettled Raft groups that this node
-// leads. The groups share metadata confirmations and proposals, but each takes its steps on a
+// reconcileDriver runs the rounds of package reconciler for the unsettled Raft groups that this
+// node leads. The groups share metadata confirmations and proposals, but each takes its steps on a
 // goroutine of its own, so none waits for another. It does nothing while all groups are settled.
 type reconcileDriver struct {
 	node *Node

@@ -13,7 +13,8 @@ import (
 // senderCountAge is how long a count of the nodes that send to throttled learners is reused.
 const senderCountAge = time.Second
 
-// throttledSenders caches, for each node, the leaders of its learners that have a follower throttle.
+// throttledSenders caches, for each node, the leaders of its learners that have a follower
+// throttle.
 type throttledSenders struct {
 	mu        sync.Mutex
 	leaders   map[int32][]int32

@@ -12,16 +12,17 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// A replica can be in sync and corrupt, because nothing has read its old records for days. So before
-// a move gives up a copy, the leader has the replicas that stay read all their files back from
-// their disks; see raftgroup.Target.Verify. What they find is patched from the copies that are
+// A replica can be in sync and corrupt, because nothing has read its old records for days. So
+// before a move gives up a copy, the leader has the replicas that stay read all their files back
+// from their disks; see raftgroup.Target.Verify. What they find is patched from the copies that are
 // still there.
 
 const (
 	// verifyRate is the speed of a verification in bytes per second, unless replica.catchup.rate is
 	// higher. A lower rate would spare only the network, which a verification does not use.
 	verifyRate = 256 << 20
-	// verifyCallsMax limits a leader's requests for verification in flight, to leave room for other calls.
+	// verifyCallsMax limits a leader's requests for verification in flight, to leave room for other
+	// calls.
 	verifyCallsMax = 4
 )
 
@@ -45,8 +46,9 @@ type verification struct {
 // verifiedAmong returns those of a partition's replicas that are verified for a revision, and has
 // the others verified.
 //
-// It waits for its turn once, and the wait does not count against the calls or the step that follows.
-// Otherwise each of many simultaneous moves would use up its time in the queue, and none would end.
+// It waits for its turn once, and the wait does not count against the calls or the step that
+// follows. Otherwise each of many simultaneous moves would use up its time in the queue, and none
+// would end.
 func (d *reconcileDriver) verifiedAmong(replicas []seglog.ReplicaID, id metadata.PartitionID, revision uint64) []seglog.ReplicaID {
 	if len(replicas) == 0 {
 		return nil

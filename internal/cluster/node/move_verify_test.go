@@ -106,8 +106,8 @@ func TestMoveToCorruptReplicaWaitsForItsRepair(t *testing.T) {
 	})
 }
 
-// A move waits for a corrupt replica that cannot be rebuilt while it is the only one that is to stay.
-// The status advises to cancel the move, and the replica is then rebuilt.
+// A move waits for a corrupt replica that cannot be rebuilt while it is the only one that is to
+// stay. The status advises to cancel the move, and the replica is then rebuilt.
 func TestCanceledMoveLetsCorruptReplicaBeRebuilt(t *testing.T) {
 	t.Parallel()
 	runCorruptible(t, func(t *testing.T, c *corruptible) {
@@ -145,8 +145,8 @@ func TestCanceledMoveVerifiesNothingAgain(t *testing.T) {
 	})
 }
 
-// The leader cannot ask for all these verifications within reconcileTimeout. The slow link stands in
-// for thousands of partitions on a fast one.
+// The leader cannot ask for all these verifications within reconcileTimeout. The slow link stands
+// in for thousands of partitions on a fast one.
 func TestManySimultaneousMovesAreAllVerified(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -169,8 +169,8 @@ func TestManySimultaneousMovesAreAllVerified(t *testing.T) {
 	})
 }
 
-// Node 2 reads two large logs slowly. When the first one's move is canceled, it stops reading that log
-// and takes a small one that was queued last.
+// Node 2 reads two large logs slowly. When the first one's move is canceled, it stops reading that
+// log and takes a small one that was queued last.
 func TestVerifierDropsCanceledMoveAndTakesSmallestLog(t *testing.T) {
 	t.Parallel()
 	runCorruptible(t, func(t *testing.T, c *corruptible) {

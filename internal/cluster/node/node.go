@@ -133,7 +133,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n.effective.Store(&cfg.Settings)
 	n.cleaning.init(n.settings)
 	n.keys.init(cfg.Settings.KeyMemoryBytes)
-	if err := n.expulsion.during(ctx, n.open); err != nil {
+	if err := n.expulsion.during(ctx, n.startParts); err != nil {
 		return nil, errors.Join(n.withRepairAdvice(datadir.Classify(err)), n.Close())
 	}
 	n.ready.Store(true)
@@ -148,7 +148,7 @@ func (n *Node) connectParts() {
 	n.balancer.node, n.removal.node, n.cleaning.node = n, n, n
 }
 
-func (n *Node) open(ctx context.Context) error {
+func (n *Node) startParts(ctx context.Context) error {
 	if err := n.openDirectory(); err != nil {
 		return err
 	}
@@ -306,9 +306,9 @@ func (n *Node) NodeID() int32 { return n.dir.NodeID() }
 // ClusterID returns the cluster ID as Kafka prints it: 22 characters of URL-safe base64.
 func (n *Node) ClusterID() string { return n.dir.ClusterID() }
 
-// backgroundWorkers is the number of concurrent jobs that no request waits for. They write snapshots
-// and remove the files of deleted topics, in parallel with the flushers. A replica queues at most two
-// jobs, and the removal one. The next start finds the work of those that Close drops.
+// backgroundWorkers is the number of concurrent jobs that no request waits for. They write
+// snapshots and remove the files of deleted topics, in parallel with the flushers. A replica queues
+// at most two jobs, and the removal one. The next start finds the work of those that Close drops.
 const backgroundWorkers = 4
 
 // Events returns the operator log, which does not block and summarizes bursts.

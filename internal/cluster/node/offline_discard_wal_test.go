@@ -113,8 +113,8 @@ func TestInspectReplaysWALInMemory(t *testing.T) {
 			t.Error("Inspect changed files")
 		}
 
-		// The segment has lost its last synced entry. The plan counts the records and the commit that
-		// only the WAL has.
+		// The segment has lost its last synced entry. The plan counts the records and the commit
+		// that only the WAL has.
 		rewriteFile(t, c.fs, filesOf(t, c.fs, seglog.GroupID(c.topics["gap"].Partitions[0].Group), ".log")[0], func(b []byte) []byte {
 			return bytes.Replace(b, []byte("gap 1"), []byte("GAP 1"), 1)
 		})
@@ -251,7 +251,8 @@ func TestDiscardWALSurvivesEveryCrash(t *testing.T) {
 	})
 }
 
-// Once a log has changed, the frames must not be replayed, even if their file turns out to be intact.
+// Once a log has changed, the frames must not be replayed, even if their file turns out to be
+// intact.
 func TestInterruptedDiscardWALOutlastsCorruption(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -269,7 +270,8 @@ func TestInterruptedDiscardWALOutlastsCorruption(t *testing.T) {
 	})
 }
 
-// Corruption in a segment is left to offline.DiscardCorrupt, whose loss the operator confirms separately.
+// Corruption in a segment is left to offline.DiscardCorrupt, whose loss the operator confirms
+// separately.
 func TestDiscardWALLeavesOtherCorruption(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -40,8 +40,8 @@ import (
 
 // These tests apply one check, wantOrdinary, after each command that gives up records.
 
-// A ledger has one batch of one record at each offset below ledgerEnd. Its log starts at ledgerStart,
-// and it is compacted below ledgerClean if its kind says so.
+// A ledger has one batch of one record at each offset below ledgerEnd. Its log starts at
+// ledgerStart, and it is compacted below ledgerClean if its kind says so.
 const ledgerStart, ledgerClean, ledgerEnd = 2, 20, 64
 
 // ledgerProbe stands for the offset of a record that is no part of the history.
@@ -62,8 +62,8 @@ type ledger struct {
 	*testCluster
 	ledgerKind
 	topic *metadata.Topic
-	// producers has the producer of each offset. One has written the offsets in ledgerSpread, another
-	// all other even offsets, and each of the rest one odd offset.
+	// producers has the producer of each offset. One has written the offsets in ledgerSpread,
+	// another all other even offsets, and each of the rest one odd offset.
 	producers []batch.ProducerID
 	served    []batch.Offset
 }
@@ -218,7 +218,8 @@ type namedLoss struct {
 	records, keys []raftlog.OffsetRange
 	// groups are the committed offsets that were moved, or that the operator is to move.
 	groups map[string]batch.Offset
-	// noProducers is set if no snapshot fits the remaining records, so their producers are forgotten.
+	// noProducers is set if no snapshot fits the remaining records, so their producers are
+	// forgotten.
 	noProducers bool
 }
 
@@ -264,9 +265,9 @@ func (l *ledger) wantOrdinary(loss namedLoss, from, to int) {
 	l.wantTruthfulRetries(loss, l.nodes[to], status.HighWatermark)
 }
 
-// wantTruthfulRetries retries a window of which a part may be lost. No retry is acknowledged with a lost
-// record, and one of a remaining batch gets its offset, unless a later batch is lost. end is where the log
-// ended after the loss.
+// wantTruthfulRetries retries a window of which a part may be lost. No retry is acknowledged with a
+// lost record, and one of a remaining batch gets its offset, unless a later batch is lost. end is
+// where the log ended after the loss.
 func (l *ledger) wantTruthfulRetries(loss namedLoss, n *Node, end batch.Offset) {
 	l.t.Helper()
 	lost := func(offset batch.Offset) bool { return within(loss.records, offset) }
@@ -325,9 +326,9 @@ func (l *ledger) wantSameState(what string, places ...int) {
 	}
 }
 
-// wantResendsStored checks that a record is stored again if and only if it is lost, or may be if its
-// key or its producer was named as forgotten. It retries the batches at odd offsets, and resends the other
-// records of a keyed topic without a producer.
+// wantResendsStored checks that a record is stored again if and only if it is lost, or may be if
+// its key or its producer was named as forgotten. It retries the batches at odd offsets, and
+// resends the other records of a keyed topic without a producer.
 func (l *ledger) wantResendsStored(loss namedLoss, n *Node) {
 	l.t.Helper()
 	p, _ := n.Partition(l.topic.ID, 0)
@@ -427,7 +428,8 @@ func withoutFiles(suffix string) func(*testing.T, vfs.FS) {
 	}
 }
 
-// withoutStart removes the snapshot of the first segment, which accept-loss of release 0.2.0 did not write.
+// withoutStart removes the snapshot of the first segment, which accept-loss of release 0.2.0 did
+// not write.
 func withoutStart(t *testing.T, fs vfs.FS) { removeFirst(t, fs, ".base") }
 
 var ledgerFaults = []ledgerFault{
@@ -526,8 +528,8 @@ func TestMissingFirstSnapshotIsReportedAndRepaired(t *testing.T) {
 	})
 }
 
-// The process or the machine stops before an operation. The repeated command names the same loss and
-// the same groups, and leaves the same files.
+// The process or the machine stops before an operation. The repeated command names the same loss
+// and the same groups, and leaves the same files.
 func TestInterruptedAcceptLossNamesTheSameLoss(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		intact, rng := newLedger(t, ledgerKind{keyed: true, compacted: true}, nil, 0), mathrand.New(mathrand.NewPCG(1, 1))
@@ -692,8 +694,9 @@ func TestRecoverLeavesOrdinaryPartition(t *testing.T) {
 	})
 }
 
-// Both replicas are corrupt. accept-loss on the chosen one is interrupted, and must not pass for the
-// recovery that is still due. Neither must the high term that the first round leaves to the second.
+// Both replicas are corrupt. accept-loss on the chosen one is interrupted, and must not pass for
+// the recovery that is still due. Neither must the high term that the first round leaves to the
+// second.
 func TestInterruptedAcceptLossOnKeptSurvivor(t *testing.T) {
 	t.Parallel()
 	withMovingPartition(t, []int32{2, 3}, func(t *testing.T, m *movingPartition) {

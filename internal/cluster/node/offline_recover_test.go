@@ -92,7 +92,8 @@ func TestLateRecoveryOfSecondSurvivorIsCanceled(t *testing.T) {
 	})
 }
 
-// The disk fills up at each write of a start in turn, until one comes after the order was carried out.
+// The disk fills up at each write of a start in turn, until one comes after the order was carried
+// out.
 func TestRecoveryOrderWaitsForSpaceAtEveryStep(t *testing.T) {
 	t.Parallel()
 	withFiveNodes(t, []int32{1, 2, 3}, func(m *movingPartition) {

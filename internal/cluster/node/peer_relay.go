@@ -32,8 +32,8 @@ const (
 type relay struct {
 	node *Node
 
-	// rowSenders holds the transport.NodeID of each peer whose leaders are known through a third node.
-	// The value is false once they have been dropped.
+	// rowSenders holds the transport.NodeID of each peer whose leaders are known through a third
+	// node. The value is false once they have been dropped.
 	rowSenders sync.Map
 
 	mu       sync.Mutex

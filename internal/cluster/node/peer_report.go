@@ -13,8 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// nodeReportTimeout limits how long a node asks its replicas for a peercall.Report. It leaves time for
-// the response within the second that admin.Admin.Status waits.
+// nodeReportTimeout limits how long a node asks its replicas for a peercall.Report. It leaves time
+// for the response within the second that admin.Admin.Status waits.
 const nodeReportTimeout = 500 * time.Millisecond
 
 func (n *Node) localReport(ctx context.Context) peercall.Report {
@@ -44,8 +44,8 @@ func (n *Node) copyProgress(ctx context.Context) (lefts, totals map[seglog.Group
 	return lefts, totals
 }
 
-// bytesToCopy returns what the wanted replicas that do not vote yet lack, and the size of a copy for
-// each of them. ok is false unless this node leads the partition.
+// bytesToCopy returns what the wanted replicas that do not vote yet lack, and the size of a copy
+// for each of them. ok is false unless this node leads the partition.
 func (n *Node) bytesToCopy(ctx context.Context, t *metadata.Topic, partition int32) (left, total int64, ok bool) {
 	r, ok := n.Partition(t.ID, partition)
 	if !ok || !r.Leadership().Ready {

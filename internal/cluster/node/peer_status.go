@@ -28,7 +28,8 @@ const (
 	statusAgeMax = 10 * time.Second
 )
 
-// statusReport is the response to a peercall.Status. Unknown fields are ignored, so versions can mix.
+// statusReport is the response to a peercall.Status. Unknown fields are ignored, so versions can
+// mix.
 type statusReport struct {
 	// Applied is the last metadata entry that the node has applied.
 	Applied seglog.Index `json:"applied"`

@@ -18,7 +18,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// serveSurvey serves peercall.Survey, peercall.CommitsBeyond, peercall.MetadataEnd and peercall.FaultyReplicas.
+// serveSurvey serves peercall.Survey, peercall.CommitsBeyond, peercall.MetadataEnd and
+// peercall.FaultyReplicas.
 func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]byte, error) {
 	var request survey.Request
 	var commits survey.CommitsRequest

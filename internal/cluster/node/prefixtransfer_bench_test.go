@@ -37,8 +37,8 @@ func openOnLoopback(b *testing.B, join ...string) *Node {
 }
 
 // BenchmarkPrefixTransfer adds a replica to a partition with a prefix of 256 MiB. It measures from
-// the replica's creation until it has installed the snapshot. heap-MiB is the peak growth of the heap
-// that both nodes share, garbage included.
+// the replica's creation until it has installed the snapshot. heap-MiB is the peak growth of the
+// heap that both nodes share, garbage included.
 func BenchmarkPrefixTransfer(b *testing.B) {
 	const batches, perBatch, valueBytes = 512, 512, 1 << 10
 	leader := openOnLoopback(b)

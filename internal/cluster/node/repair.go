@@ -26,8 +26,9 @@ const (
 	// patchBackoffMax limits the time between attempts to patch a replica, which starts at
 	// faultInterval and doubles. An attempt reads the corrupt segments.
 	patchBackoffMax = time.Hour
-	// patchAttempts is how often patching fails before a replica is rebuilt. Each further rebuild of
-	// the same partition takes that many more, so that a failing disk does not copy it without pause.
+	// patchAttempts is how often patching fails before a replica is rebuilt. Each further rebuild
+	// of the same partition takes that many more, so that a failing disk does not copy it without
+	// pause.
 	patchAttempts = 3
 	// maxRepairSteps is how many replicas are patched or verified at once, so that one with a slow
 	// lender or much corruption does not delay the others.
@@ -38,8 +39,13 @@ const (
 	startupPatchTimeout  = 30 * time.Second
 )
 
-// repairer patches the corrupt local replicas from their peers, and has those rebuilt that it cannot
-// patch.
+// repairer patches the corrupt local replicas from their peers, and has those rebuilt that it
+// cannot patch.
+//
+// A rebuild copies the leader's log, which helps only if that log is intact. If entry 10 is corrupt
+// here and entry 20 on the leader, each needs the other's copy. So the repairer first borrows just
+// the corrupt entries from any replica that has them, and lends its own intact ones meanwhile. It
+// asks for a rebuild only after patchAttempts failures, and only while an intact leader responds.
 type repairer struct {
 	node *Node
 
@@ -285,8 +291,8 @@ func (r *repairer) reportPatch(s *storedLog, patched raftlog.Patched, err error)
 	s.logger.Warn("patched corrupt data; check this disk", "ranges", patched.Ranges, "entries", patched.Entries, "snapshots", patched.Snapshots)
 }
 
-// intactLeader returns the other node that leads a log's partition and knows of no corruption in its
-// own replica, or 0.
+// intactLeader returns the other node that leads a log's partition and knows of no corruption in
+// its own replica, or 0.
 func (r *repairer) intactLeader(s *storedLog) int32 {
 	id := s.partition()
 	if topic, ok := r.node.Topics().ByID(id.Topic); ok {

@@ -100,8 +100,8 @@ func (c *corruptible) corruptLeader(disks []vfs.FS, k int) {
 	}
 }
 
-// failPatches makes the writes to the sealed segments of node i fail, so that their corruption stays.
-// The node must be stopped.
+// failPatches makes the writes to the sealed segments of node i fail, so that their corruption
+// stays. The node must be stopped.
 func (c *corruptible) failPatches(i int) {
 	logs := filesOf(c.t, c.fs[i], 1, ".log")
 	faults := new(errfs.Faults)

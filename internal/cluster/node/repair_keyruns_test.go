@@ -27,8 +27,8 @@ func dedupByHeader() map[string]string { return map[string]string{"dedup.by": "h
 
 func shortSegments(cfg *Config) { cfg.Settings.SegmentEntries = 16 }
 
-// sendNumbered submits one batch without a producer ID. Each number is a record's idempotency key, and
-// modulo 5 its record key.
+// sendNumbered submits one batch without a producer ID. Each number is a record's idempotency key,
+// and modulo 5 its record key.
 func sendNumbered(t *testing.T, n *Node, topic *metadata.Topic, numbers ...int) partition.Ack {
 	t.Helper()
 	b := make([]byte, batch.HeaderSize)
@@ -187,8 +187,8 @@ func TestKeyRunIsPatchedFromOwnLog(t *testing.T) {
 	})
 }
 
-// A keys frame and a batch with gaps are patched like any entry, in a sealed segment and in one that
-// keeps the replica from opening.
+// A keys frame and a batch with gaps are patched like any entry, in a sealed segment and in one
+// that keeps the replica from opening.
 func TestKeysFramesArePatched(t *testing.T) {
 	runDeduplicated(t, dedupByHeader(), scrubOften, func(c *corruptible) {
 		for _, keys := range [][]int{{30, 1, 31, 2}, {32, 3, 33, 4}} {
@@ -346,8 +346,8 @@ func TestDiscardWALRemovesKeysOfLostRecords(t *testing.T) {
 	})
 }
 
-// The survivor misses the last keys and a change of the settings, and has corrupt runs that nothing has
-// read yet.
+// The survivor misses the last keys and a change of the settings, and has corrupt runs that nothing
+// has read yet.
 func TestRecoveredPartitionKeepsTheKeysOfItsRecords(t *testing.T) {
 	t.Parallel()
 	for name, compacted := range map[string]bool{"plain, with corrupt runs": false, "compacted": true} {

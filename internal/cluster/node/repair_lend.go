@@ -105,8 +105,8 @@ func (l *storedLogs) groups() []seglog.GroupID {
 // lendRequestBytes is the size of a request of peercall.LendEntries or peercall.LendSnapshot.
 const lendRequestBytes = 20
 
-// serveLend serves peercall.LendEntries and peercall.LendSnapshot. It needs no metadata, since that may be
-// what is corrupt.
+// serveLend serves peercall.LendEntries and peercall.LendSnapshot. It needs no metadata, since that
+// may be what is corrupt.
 func (r *repairer) serveLend(method uint8, body []byte) ([]byte, error) {
 	if len(body) != lendRequestBytes {
 		return nil, peercall.ErrMalformed
@@ -132,8 +132,8 @@ func (r *repairer) serveLend(method uint8, body []byte) ([]byte, error) {
 	return loan, err
 }
 
-// salvageAside returns the reader of the replica that s is being rebuilt to replace, or nil. The leader
-// may lack entries that only those files have, and could then never complete the rebuild.
+// salvageAside returns the reader of the replica that s is being rebuilt to replace, or nil. The
+// leader may lack entries that only those files have, and could then never complete the rebuild.
 func (r *repairer) salvageAside(s *storedLog) *seglog.Salvage {
 	n := r.node
 	if !n.moves.hasAside.Load() {

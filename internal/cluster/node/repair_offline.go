@@ -28,9 +28,9 @@ func (s *storedLog) hasCorruptRun() bool {
 	return s != nil && (isCorruptRun(s.openErr) || s.log != nil && isCorruptRun(s.log.Prefix().Corruption()))
 }
 
-// openVerified is raftlog.OpenGroup, which reads no key run. If the last attempt has found one corrupt,
-// it verifies them all. The replica then stays unopened, and is rebuilt or served for reading, instead
-// of going offline again at the next lookup.
+// openVerified is raftlog.OpenGroup, which reads no key run. If the last attempt has found one
+// corrupt, it verifies them all. The replica then stays unopened, and is rebuilt or served for
+// reading, instead of going offline again at the next lookup.
 func (r *repairer) openVerified(cfg raftlog.Config) (*raftlog.Log, raftlog.Report, error) {
 	log, report, err := raftlog.OpenGroup(cfg)
 	if err != nil || !r.logs.get(cfg.Identity.Group).hasCorruptRun() {
@@ -44,7 +44,8 @@ func (r *repairer) openVerified(cfg raftlog.Config) (*raftlog.Log, raftlog.Repor
 	return log, report, nil
 }
 
-// patchKeyRuns writes the corrupt key runs of the offline replica p again from its log, and reopens it.
+// patchKeyRuns writes the corrupt key runs of the offline replica p again from its log, and reopens
+// it.
 func (r *repairer) patchKeyRuns(s *storedLog, p *partition.Replica) error {
 	runs, err := raftlog.PatchKeyRuns(r.node.running, s.cfg, keyrules.AppendFrameRows, datadir.KeyFloor, func(change func() error) error {
 		return r.whileInSlot(s, p, func(job) error { return change() })
@@ -68,8 +69,8 @@ func (r *repairer) offlineByCorruption(s *storedLog) (*partition.Replica, bool) 
 
 var errReplicaReplaced = errors.New("replica was closed or replaced")
 
-// whileInSlot runs f if p is still the replica of a log's partition, and keeps it from being replaced
-// meanwhile.
+// whileInSlot runs f if p is still the replica of a log's partition, and keeps it from being
+// replaced meanwhile.
 func (r *repairer) whileInSlot(s *storedLog, p *partition.Replica, f func(job) error) error {
 	id := s.partition()
 	set, ok := r.node.placer.find(id.Topic, id.Partition)

@@ -59,7 +59,8 @@ func (k *keyedTopic) write(n *Node, batches int) {
 	}
 }
 
-// awaitCompacted waits until all records of these nodes are in their prefixes only, and checks them.
+// awaitCompacted waits until all records of these nodes are in their prefixes only, and checks
+// them.
 func (k *keyedTopic) awaitCompacted(nodes ...*Node) {
 	k.t.Helper()
 	for _, n := range nodes {
@@ -206,8 +207,8 @@ func reassign(t testing.TB, n *Node, topic *metadata.Topic, nodes ...int32) {
 	})
 }
 
-// The partition starts on a single node, grows to three replicas, loses each disk in turn, and moves
-// to a fourth node.
+// The partition starts on a single node, grows to three replicas, loses each disk in turn, and
+// moves to a fourth node.
 func TestCompactedPartitionOutlivesAllItsDisks(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := &testCluster{t: t, net: memnet.New(), nodes: make([]*Node, 4)}

@@ -51,8 +51,8 @@ func (r *rebuilder) init() {
 
 // request asks for a partition's current local replica to be replaced by a new one, which
 // copies the leader's log. It does not block, and may be called repeatedly. The request stays until
-// it is granted, which takes cluster version 2 and a majority of the other replicas in sync. The old
-// files are kept until the new replica votes.
+// it is granted, which takes cluster version 2 and a majority of the other replicas in sync. The
+// old files are kept until the new replica votes.
 func (r *rebuilder) request(id metadata.PartitionID, why error) {
 	replica := r.node.placer.replicaID(id)
 	r.mu.Lock()
@@ -148,8 +148,8 @@ func (r *rebuildRequest) log(logger *slog.Logger, obstacle error) {
 }
 
 // ledWithoutThisNode reports whether a partition would keep its leader and a majority in sync if
-// the local replica stopped. A local leader counts, since any follower in the ISR can succeed it. One
-// of the others must be intact, or the local replica may hold the only good copy of an entry.
+// the local replica stopped. A local leader counts, since any follower in the ISR can succeed it.
+// One of the others must be intact, or the local replica may hold the only good copy of an entry.
 func (r *rebuilder) ledWithoutThisNode(t *metadata.Topic, partition int32) bool {
 	l := r.node.Leadership(t, partition)
 	fault := func(node int32) leaders.Fault {
@@ -160,9 +160,9 @@ func (r *rebuilder) ledWithoutThisNode(t *metadata.Topic, partition int32) bool 
 	return l.Ready && intact && len(others) > len(t.Partitions[partition].Placement().Voters)/2
 }
 
-// A checksum entry shows that a replica's producer state differs from the leader's, but not which of
-// them is wrong. So such a replica asks the voters for their results at the same entry. That makes
-// the leader ask too, and whichever replica a majority contradicts is rebuilt.
+// A checksum entry shows that a replica's producer state differs from the leader's, but not which
+// of them is wrong. So such a replica asks the voters for their results at the same entry. That
+// makes the leader ask too, and whichever replica a majority contradicts is rebuilt.
 
 const (
 	// comparisonInterval is how often the replicas are checked for a mismatch.
@@ -184,8 +184,8 @@ func parseComparison(b []byte) partition.Comparison {
 	}
 }
 
-// compareProducers has a replica rebuilt if a majority of the voters agree on another producer state.
-// It withdraws that request once the state was replaced, or a majority agrees with it.
+// compareProducers has a replica rebuilt if a majority of the voters agree on another producer
+// state. It withdraws that request once the state was replaced, or a majority agrees with it.
 func (r *repairer) compareProducers(s *storedLog) {
 	n := r.node
 	id := s.cfg.Identity

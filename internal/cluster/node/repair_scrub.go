@@ -28,9 +28,9 @@ const (
 	scrubCheckInterval = time.Minute
 	// scrubSaveInterval is the minimum time between writes of the position during a pass.
 	scrubSaveInterval = 10 * time.Second
-	// scrubSegmentCost is the bytes that a segment counts for besides its size, so that the rate also
-	// limits how many small files are read. Opening them takes CPU time, which an idle node with
-	// thousands of partitions would notice.
+	// scrubSegmentCost is the bytes that a segment counts for besides its size, so that the rate
+	// also limits how many small files are read. Opening them takes CPU time, which an idle node
+	// with thousands of partitions would notice.
 	scrubSegmentCost = 1 << 20
 	// scrubMinPause is the shortest sleep of the scrubber.
 	scrubMinPause = 20 * time.Millisecond
@@ -53,10 +53,11 @@ type scrubProgress struct{ bytes, findings, completed atomic.Int64 }
 //	28     8  first
 //	36     4  CRC-32C of all earlier bytes
 type scrubPosition struct {
-	// started is when the latest pass began, and completed when one last ended, in Unix milliseconds.
+	// started is when the latest pass began, and completed when one last ended, in Unix
+	// milliseconds.
 	started, completed int64
-	// The pass continues with the segments of this Raft group that start at first or later. first is 0
-	// between passes; see also scrubPrefixBase.
+	// The pass continues with the segments of this Raft group that start at first or later. first
+	// is 0 between passes; see also scrubPrefixBase.
 	group seglog.GroupID
 	first seglog.Index
 }
@@ -252,13 +253,13 @@ func openOrCreate(fsys vfs.FS, name string) (vfs.File, error) {
 	return file, err
 }
 
-// scrubPrefixBase plus an offset is the scrubPosition.first of a pass that has finished a Raft group's
-// segments, and continues with the prefix files that end above that offset.
-// scrubRunsBase is the same for the key runs, which come last.
+// scrubPrefixBase plus an offset is the scrubPosition.first of a pass that has finished a Raft
+// group's segments, and continues with the prefix files that end above that offset. scrubRunsBase
+// is the same for the key runs, which come last.
 const scrubPrefixBase, scrubRunsBase = seglog.Index(1 << 63), seglog.Index(3 << 62)
 
-// scrubPrefix verifies a log's manifest, prefix files and key runs, and hands a corrupt replica to the
-// repairer.
+// scrubPrefix verifies a log's manifest, prefix files and key runs, and hands a corrupt replica to
+// the repairer.
 func (s *scrubber) scrubPrefix(stored *storedLog) {
 	n, store := s.node, stored.log.Prefix()
 	found, err := store.ScrubManifest()

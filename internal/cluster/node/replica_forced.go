@@ -72,8 +72,9 @@ func (w placerWorker) openForced(j job, cfg raftlog.Config, logger *slog.Logger)
 	return log, nil
 }
 
-// settleBeforeForcing replaces the corrupt key runs and the missing first snapshot of a replica that is to
-// be forced. As the only voter it could no longer be rebuilt, and no other replica could be built from it.
+// settleBeforeForcing replaces the corrupt key runs and the missing first snapshot of a replica
+// that is to be forced. As the only voter it could no longer be rebuilt, and no other replica could
+// be built from it.
 func settleBeforeForcing(cfg raftlog.Config, t *metadata.Topic, logger *slog.Logger) error {
 	forgotten, err := raftlog.Settle(cfg, lossrules.Rules{Version: t.Rules}, raftlog.Loss{}, nil)
 	for _, r := range forgotten {

@@ -26,7 +26,8 @@ func TestKeyLookupsWaitForNoOtherJob(t *testing.T) {
 	})
 }
 
-// A merge rests as long as it has worked, and ends before it takes the disk below its low-water mark.
+// A merge rests as long as it has worked, and ends before it takes the disk below its low-water
+// mark.
 func TestKeyMergeIsPaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

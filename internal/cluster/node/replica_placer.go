@@ -31,8 +31,8 @@ type placer struct {
 	node int32 // this node
 	// admitted is the first incarnation that this disk may open.
 	admitted uint32
-	// stored are the Raft groups that had files or a live record at the start, and that the metadata
-	// has not shown yet.
+	// stored are the Raft groups that had files or a live record at the start, and that the
+	// metadata has not shown yet.
 	stored  map[seglog.GroupID]bool
 	limit   *partitionLimit
 	creator raftlog.Creator
@@ -83,7 +83,8 @@ type slot struct {
 	// busy is held while a worker opens or closes the replica. A topic can be deleted while it is
 	// being created, and the close must then wait for the open.
 	busy iolock.Mutex
-	// id is the seglog.ReplicaID that the slot holds or is about to, or 0. It is set with busy held.
+	// id is the seglog.ReplicaID that the slot holds or is about to, or 0. It is set with busy
+	// held.
 	id atomic.Uint64
 	// waiting is set while replica is a placeholder for a postponed job to replace.
 	waiting atomic.Bool
@@ -200,7 +201,8 @@ func (p *placer) followMoves(set *partitionSet, t *metadata.Topic) {
 	p.addQueue(jobs)
 }
 
-// wanted returns the replica that a job's slot is to hold, or 0. The slot stays local until release.
+// wanted returns the replica that a job's slot is to hold, or 0. The slot stays local until
+// release.
 func (p *placer) wanted(j job) seglog.ReplicaID {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -219,8 +221,8 @@ func (p *placer) release(j job) {
 	}
 }
 
-// replicaID returns the ID of a partition's local replica, which may be offline or still opening, or
-// 0 if there is none.
+// replicaID returns the ID of a partition's local replica, which may be offline or still opening,
+// or 0 if there is none.
 func (p *placer) replicaID(id metadata.PartitionID) seglog.ReplicaID {
 	if set, ok := p.find(id.Topic, id.Partition); ok {
 		return seglog.ReplicaID(set.slot(id.Partition).id.Load())
@@ -230,8 +232,8 @@ func (p *placer) replicaID(id metadata.PartitionID) seglog.ReplicaID {
 
 func (t *partitionSet) slot(partition int32) *slot { return &t.partitions[partition-t.first] }
 
-// occupied returns the partitions that have or are to get a replica on this node, ascending. The caller
-// must not modify the slice.
+// occupied returns the partitions that have or are to get a replica on this node, ascending. The
+// caller must not modify the slice.
 func (t *partitionSet) occupied() []int32 { return *t.occupiedList.Load() }
 
 // partition returns the newest version of a partition.

@@ -238,7 +238,8 @@ func TestReturningNodeFollowsMissedMoves(t *testing.T) {
 	}
 }
 
-// A rebuild waits for a majority of the others, and keeps the old files until the new replica votes.
+// A rebuild waits for a majority of the others, and keeps the old files until the new replica
+// votes.
 func TestRebuildSetsReplicaAside(t *testing.T) {
 	t.Parallel()
 	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
@@ -274,7 +275,8 @@ func TestRebuildSetsReplicaAside(t *testing.T) {
 	})
 }
 
-// A node that catches up from a metadata snapshot never sees the move, only that its replica is gone.
+// A node that catches up from a metadata snapshot never sees the move, only that its replica is
+// gone.
 func TestTombstoneArrivesInMetadataSnapshot(t *testing.T) {
 	t.Parallel()
 	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
@@ -308,8 +310,8 @@ func TestTombstoneArrivesInMetadataSnapshot(t *testing.T) {
 	})
 }
 
-// An emptied disk opens none of its node's earlier replicas, and reports the missing redundancy while
-// its new one cannot vote.
+// An emptied disk opens none of its node's earlier replicas, and reports the missing redundancy
+// while its new one cannot vote.
 func TestReplacedDiskGetsNewReplicas(t *testing.T) {
 	t.Parallel()
 	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {

@@ -18,9 +18,9 @@ import (
 )
 
 // A replica of a live topic leaves this node in one of two ways. With a tombstone in the metadata,
-// its files are deleted. If it is rebuilt, they are set aside until it has one. The state file keeps
-// the replica's ID either way, for as long as the topic exists, so no start opens or creates that
-// replica again, however old its metadata is.
+// its files are deleted. If it is rebuilt, they are set aside until it has one. The state file
+// keeps the replica's ID either way, for as long as the topic exists, so no start opens or creates
+// that replica again, however old its metadata is.
 
 // asideFormat names the directory of a replica that is set aside, by Raft group and incarnation.
 const asideFormat = "%016x.aside-%d"
@@ -28,8 +28,8 @@ const asideFormat = "%016x.aside-%d"
 // errUnknownReplica means that the metadata neither wants a local replica nor has given it up.
 var errUnknownReplica = errors.New("the metadata does not know the local replica")
 
-// vacate closes a slot's replica and retires its files, unless its ID is next. next is 0 if the node
-// is to have none. The caller must hold the slot's lock.
+// vacate closes a slot's replica and retires its files, unless its ID is next. next is 0 if the
+// node is to have none. The caller must hold the slot's lock.
 func (w placerWorker) vacate(j job, next seglog.ReplicaID, logger *slog.Logger) error {
 	n := w.node
 	s, group := j.slot(), j.group()
@@ -94,8 +94,8 @@ func (w placerWorker) retire(id metadata.PartitionID, cfg raftlog.Config) error 
 // errTopicDeleted means that a job is obsolete: the deletion of its topic takes over.
 var errTopicDeleted = errors.New("topic was deleted")
 
-// leaveSlot ends the job of a partition that this node is to have no replica of. err is the result of
-// vacate. It returns only errors that are fatal for the node.
+// leaveSlot ends the job of a partition that this node is to have no replica of. err is the result
+// of vacate. It returns only errors that are fatal for the node.
 func (w placerWorker) leaveSlot(j job, err error, logger *slog.Logger) error {
 	switch {
 	case err == nil:

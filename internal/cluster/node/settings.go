@@ -147,7 +147,7 @@ func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change met
 	if err != nil || !n.cluster.multiNode() || !touchesKeys(topic, change) {
 		return err
 	}
-	return n.awaitFence(ctx, monotonic.Now().Add(fenceDelay), errKeySettingsNotFenced)
+	return n.awaitBarrier(ctx, monotonic.Now().Add(barrierDelay), errKeySettingsPending)
 }
 
 // AlterNodes is like AlterTopic for the broker settings of one node or of metadata.AllNodes.
@@ -156,7 +156,7 @@ func (n *Node) AlterNodes(ctx context.Context, node int32, change metadata.Chang
 	return n.Execute(ctx, &metadata.AlterNodes{Node: node, Change: change})
 }
 
-var errKeySettingsNotFenced = clienterr.New("an unreachable node may still accept writes under the old dedup settings")
+var errKeySettingsPending = clienterr.New("an unreachable node may still accept writes under the old dedup settings")
 
 // touchesKeys reports whether a change may affect a topic's idempotency keys. It does not compare
 // values: the retry of a change that timed out must wait for the other nodes too.

@@ -13,8 +13,8 @@ import (
 )
 
 // A note is a fact that the metadata stores among the settings of a node, the cluster or a topic,
-// under a name with a colon. Every release replicates such a name and ignores it, so a note needs no
-// cluster version. Clients can neither see nor change it. There are two: settings.ExpiryNote and
+// under a name with a colon. Every release replicates such a name and ignores it, so a note needs
+// no cluster version. Clients can neither see nor change it. There are two: settings.ExpiryNote and
 // keySourceNote.
 
 // keySourceNote holds a topic's keyrules.Settings.SourceRevision.
@@ -89,10 +89,10 @@ func (n *Node) InheritSettings(ctx context.Context, node int32) error {
 // source of the idempotency keys.
 //
 // A partition writes its key settings to its log only at the next batch or maintenance. When
-// dedup.by goes from key to none and back before that, the settings look unchanged, and only the note
-// tells the partition to forget its keys. If other changes overtake this one, the noted revision is
-// below the one that this change gets. It is still above that of every change that the proposer has
-// seen, such as the one to none, and so above that of the partition's last entry.
+// dedup.by goes from key to none and back before that, the settings look unchanged, and only the
+// note tells the partition to forget its keys. If other changes overtake this one, the noted
+// revision is below the one that this change gets. It is still above that of every change that the
+// proposer has seen, such as the one to none, and so above that of the partition's last entry.
 func noteKeySource(topic *metadata.Topic, change metadata.Change) metadata.Change {
 	after, err := change.Apply(topic.Settings)
 	if err != nil || keySettings(settings.TopicKeys(after)).SameSource(keySettings(settings.TopicKeys(topic.Settings))) {

@@ -91,8 +91,8 @@ func TestIdlePartitionsSleepUntilWritten(t *testing.T) {
 	})
 }
 
-// More replicas than may start at once. Only those whose first offer crosses another message wait for
-// the next heartbeat.
+// More replicas than may start at once. Only those whose first offer crosses another message wait
+// for the next heartbeat.
 func TestNewPartitionsSleepOnceElected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
-// Links slow down in steps that cause no election. A majority with fast links keeps its leases, and the
-// metadata leader is replaced only if that helps.
+// Links slow down in steps that cause no election. A majority with fast links keeps its leases, and
+// the metadata leader is replaced only if that helps.
 func TestSlowLinksStopNoMajority(t *testing.T) {
 	t.Parallel()
 	const leader, follower, third = 0, 1, 2

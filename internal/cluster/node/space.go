@@ -199,7 +199,8 @@ func (n *Node) serveDeletedGroups(body []byte) (reply []byte, err error) {
 	return reply, nil
 }
 
-// createGroup creates and opens a Raft group's log. Its files must pass the same gate as its batches.
+// createGroup creates and opens a Raft group's log. Its files must pass the same gate as its
+// batches.
 func (n *Node) createGroup(cfg raftlog.Config) (*raftlog.Log, error) {
 	if gate := cfg.Gate; gate != nil {
 		if !gate.BeginWrite(emptyReplicaBytes) {

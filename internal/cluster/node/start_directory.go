@@ -159,7 +159,7 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	}
 	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.cfg.PeerTLS, n.env.Logger, identity.HandleRequest)
 	close(listening)
-	_, err = n.pass(ctx, "waiting for the nodes to join", nil, func(time.Duration) (standing.Evidence, error) {
+	_, err = n.awaitStanding(ctx, "waiting for the nodes to join", nil, func(time.Duration) (standing.Evidence, error) {
 		return identity.ProbeSeeds(ctx, n.sendBootstrapQuery)
 	})
 	return err
@@ -233,7 +233,8 @@ func (n *Node) seeds() []string {
 // walDiskDivisor limits the WAL to 5% of the disk.
 const walDiskDivisor = 20
 
-// replayWAL writes back what a crash has left only in the WAL. It does so whatever wal.bytes is now.
+// replayWAL writes back what a crash has left only in the WAL. It does so whatever wal.bytes is
+// now.
 func (n *Node) replayWAL() error {
 	report, err := raftlog.ReplayWAL(n.dir.State, n.dir.GroupDir)
 	if report.Groups > 0 {

@@ -70,9 +70,9 @@ func (n *Node) decide(evidence standing.Evidence) standing.Decision {
 	return d
 }
 
-// pass repeats a step of the start, every second and whenever changed is signaled, until the node
-// may go on or is refused. It reports a longer wait under the message waiting.
-func (n *Node) pass(ctx context.Context, waiting string, changed <-chan struct{},
+// awaitStanding repeats a step of the start, every second and whenever changed is signaled, until
+// the node may go on or is refused. It reports a longer wait under the message waiting.
+func (n *Node) awaitStanding(ctx context.Context, waiting string, changed <-chan struct{},
 	gather func(waited time.Duration) (standing.Evidence, error),
 ) (standing.Decision, error) {
 	defer n.reportWaiting("")
@@ -104,7 +104,7 @@ func (n *Node) pass(ctx context.Context, waiting string, changed <-chan struct{}
 // awaitPeers gives the peers time to reject this data directory.
 func (n *Node) awaitPeers(ctx context.Context, saved datadir.PeersRecord) error {
 	t := n.cluster.transport
-	_, err := n.pass(ctx, "waiting for the peers", t.Answered(), func(waited time.Duration) (standing.Evidence, error) {
+	_, err := n.awaitStanding(ctx, "waiting for the peers", t.Answered(), func(waited time.Duration) (standing.Evidence, error) {
 		polled := standing.Polled{For: waited, Unused: !n.dir.State.HasReplica(metadataGroup)}
 		for _, p := range n.Peers() {
 			answer := t.Answer(p.ID)
@@ -188,7 +188,7 @@ func (n *Node) settleOrder(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("%w: read %s: %w; run `oncemq cluster recover --data %s` again", datadir.ErrCorrupt, n.dir.OrderPath(), err, n.cfg.Dir)
 	}
-	d, err := n.pass(ctx, "waiting for the other survivors of the recovery", nil, func(time.Duration) (standing.Evidence, error) {
+	d, err := n.awaitStanding(ctx, "waiting for the other survivors of the recovery", nil, func(time.Duration) (standing.Evidence, error) {
 		return n.askSurvivors(ctx, o), nil
 	})
 	switch {

@@ -62,8 +62,8 @@ func TestCopiesCannotStopTheOriginals(t *testing.T) {
 	}
 }
 
-// Node 2 is put back to an older state, and node 3 has missed what came later. Node 2 must not elect
-// node 3 while node 1, which has it all, is paused.
+// Node 2 is put back to an older state, and node 3 has missed what came later. Node 2 must not
+// elect node 3 while node 1, which has it all, is paused.
 func TestRestoredNodeWaitsForPausedPeer(t *testing.T) {
 	t.Parallel()
 	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
@@ -107,8 +107,8 @@ func TestSilentPeerDelaysStartWithinLimits(t *testing.T) {
 	}
 }
 
-// Node 1 is dead and refuses nothing. Node 2 does not wait for it again at each restart, unless node 1
-// may have run with a later state of node 2's directory.
+// Node 1 is dead and refuses nothing. Node 2 does not wait for it again at each restart, unless
+// node 1 may have run with a later state of node 2's directory.
 func TestRestartDoesNotWaitForPeerThatWasGone(t *testing.T) {
 	t.Parallel()
 	const outage = standing.PeerWait + 3*peersSaveInterval

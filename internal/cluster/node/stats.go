@@ -17,8 +17,8 @@ type Stats struct {
 	Producers, ProducersMax int64
 	// Expired and Evicted count the producers removed by partitions while this node led them.
 	Expired, Evicted int64
-	// AwakeReplicas and SleepingReplicas count the partitions' local replicas that do and do not get
-	// ticks. Both are 0 on a node without a peer listener.
+	// AwakeReplicas and SleepingReplicas count the partitions' local replicas that do and do not
+	// get ticks. Both are 0 on a node without a peer listener.
 	AwakeReplicas, SleepingReplicas int
 	// ElectionsWon counts how often a local replica became its partition's leader.
 	ElectionsWon int64
@@ -58,8 +58,8 @@ type Stats struct {
 	ReassigningBytes int64
 	// ReplicasAdding is the number of replicas that are wanted here and do not vote yet.
 	ReplicasAdding int
-	// ReplicasRebuilt and ReplicasRemoved count the local replicas that were set aside for a rebuild,
-	// and those that were deleted after they had left their partition.
+	// ReplicasRebuilt and ReplicasRemoved count the local replicas that were set aside for a
+	// rebuild, and those that were deleted after they had left their partition.
 	ReplicasRebuilt, ReplicasRemoved int64
 	// Drift has this node and the peers that have reported their clocks and settings recently.
 	Drift []Drift
@@ -90,7 +90,8 @@ func (n *Node) Stats() Stats {
 	return v
 }
 
-// Repairs returns the counters of the repairs of local replicas. Unlike Stats, it visits no partition.
+// Repairs returns the counters of the repairs of local replicas. Unlike Stats, it visits no
+// partition.
 func (n *Node) Repairs() adminapi.Repairs {
 	return adminapi.Repairs{
 		PatchedRanges: n.repair.ranges.Load(), PatchedSnapshots: n.repair.snapshots.Load(), RebuiltReplicas: n.moves.rebuilt.Load(),

@@ -42,11 +42,11 @@ func (n *Node) CreateTopic(ctx context.Context, t NewTopic, validateOnly bool) (
 	if err := metadata.CheckReserved(t.Name); err != nil {
 		return nil, err
 	}
-	return n.createTopic(ctx, t, validateOnly)
+	return n.createWithAnyName(ctx, t, validateOnly)
 }
 
-// createTopic is CreateTopic without the check for reserved names.
-func (n *Node) createTopic(ctx context.Context, t NewTopic, validateOnly bool) (*metadata.Topic, error) {
+// createWithAnyName is CreateTopic without the check for reserved names.
+func (n *Node) createWithAnyName(ctx context.Context, t NewTopic, validateOnly bool) (*metadata.Topic, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}

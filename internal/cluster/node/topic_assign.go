@@ -149,8 +149,8 @@ func partitionLimitError(node int32, partitions, free int) error {
 }
 
 // partitionLimit counts how many more replicas this node may have. The node creates no topic whose
-// local replicas exceed the limit, and other nodes check it too (topic_assign.go). Topics that exceed it
-// anyway, because several nodes created them at once, are opened regardless.
+// local replicas exceed the limit, and other nodes check it too (topic_assign.go). Topics that
+// exceed it anyway, because several nodes created them at once, are opened regardless.
 //
 // Invariant: remaining is the limit minus the existing replicas and the reservations.
 type partitionLimit struct {

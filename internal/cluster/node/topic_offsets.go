@@ -30,7 +30,7 @@ func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 	if replication < 0 {
 		replication = n.defaultReplication()
 	}
-	topic, err := n.createTopic(ctx, NewTopic{
+	topic, err := n.createWithAnyName(ctx, NewTopic{
 		Name: metadata.OffsetsTopic, Partitions: settings.OffsetsPartitions, Replication: replication,
 		Settings: map[string]string{
 			"retention.ms": "-1", "retention.bytes": "-1",

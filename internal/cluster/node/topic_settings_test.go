@@ -170,7 +170,7 @@ func TestChangeOfKeysFencesAnIsolatedNode(t *testing.T) {
 		c.net.Isolate(c.founders[follower])
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := set(short, "none"); !errors.Is(err, errKeySettingsNotFenced) {
+		if err := set(short, "none"); !errors.Is(err, errKeySettingsPending) {
 			t.Fatalf("within the isolated node's lease: %v, want a timeout", err)
 		}
 		if err := set(t.Context(), "none"); err != nil {
@@ -183,8 +183,8 @@ func TestChangeOfKeysFencesAnIsolatedNode(t *testing.T) {
 	})
 }
 
-// A topic forgets its keys if their source has changed, even if it changed back before any partition
-// noticed. Other changes keep the keys.
+// A topic forgets its keys if their source has changed, even if it changed back before any
+// partition noticed. Other changes keep the keys.
 func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
 	t.Parallel()
 	set := func(name, value string) metadata.Change { return metadata.Change{Set: metadata.Settings{name: value}} }

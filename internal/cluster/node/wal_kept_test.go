@@ -38,8 +38,8 @@ func (m movedSegment) rename(fs vfs.FS, from, to string) {
 
 func (m movedSegment) putBack(fs vfs.FS) { m.rename(fs, m.segment+".bak", m.segment) }
 
-// crashesOfReplay starts a node on m.fs, and returns its disk after a kill and after a power loss at
-// each step of the replay.
+// crashesOfReplay starts a node on m.fs, and returns its disk after a kill and after a power loss
+// at each step of the replay.
 func (m movedSegment) crashesOfReplay() (disks []*memfs.FS) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	fs := errfs.Wrap(m.fs, onOp(func(op errfs.Op) {
@@ -91,8 +91,8 @@ func TestMovedSegmentGetsItsWALRecordsAfterEveryCrash(t *testing.T) {
 	})
 }
 
-// putOther puts an empty segment with a changed identity into the log's directory, under the name of
-// the index namedAs, and checks that a start leaves it alone. It returns the segment's path.
+// putOther puts an empty segment with a changed identity into the log's directory, under the name
+// of the index namedAs, and checks that a start leaves it alone. It returns the segment's path.
 func (m movedSegment) putOther(first, namedAs seglog.Index, change func(*seglog.Identity)) string {
 	t := m.t
 	header, _, err := seglog.ReadHeader(m.fs, m.segment+".bak")
@@ -173,7 +173,8 @@ func TestRecordsBeforeLostFrameAreKept(t *testing.T) {
 	})
 }
 
-// A corrupt file is a loss like any other. Once that is accepted, even an intact copy changes nothing.
+// A corrupt file is a loss like any other. Once that is accepted, even an intact copy changes
+// nothing.
 func TestCorruptOrOutdatedKeptRecordsAreNotReplayed(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		m := crashAndMoveSegment(t)
@@ -193,7 +194,8 @@ func TestCorruptOrOutdatedKeptRecordsAreNotReplayed(t *testing.T) {
 	})
 }
 
-// A log that opens without another replay may be truncated, and later reach the same recovery point.
+// A log that opens without another replay may be truncated, and later reach the same recovery
+// point.
 func TestOpenLogHasNoKeptRecords(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		m := crashAndMoveSegment(t)

@@ -35,8 +35,8 @@ const (
 	// RaftChunk carries a part of a large message of the metadata group. The request is the
 	// sending node, the part's offset and the message's size, each as u32, then the bytes.
 	RaftChunk = 6
-	// Status asks for a node's clock, settings and connections. The request is a metadata index as u64, which the
-	// node waits a moment to apply.
+	// Status asks for a node's clock, settings and connections. The request is a metadata index as
+	// u64, which the node waits a moment to apply.
 	Status = 7
 	// DeletedGroups asks which Raft groups belong to deleted topics. The request and the
 	// response are lists of u64.
@@ -48,8 +48,8 @@ const (
 	// NodeReport asks for a node's Report. The request is empty.
 	NodeReport = 17
 	// LendEntries and LendSnapshot read a replica's files for another one's patch. The request
-	// is the Raft group and an index as u64, and the bytes to skip as u32. The responses are those of
-	// seglog.Log.Lend and raftlog.LendSnapshot.
+	// is the Raft group and an index as u64, and the bytes to skip as u32. The responses are those
+	// of seglog.Log.Lend and raftlog.LendSnapshot.
 	LendEntries  = 14
 	LendSnapshot = 15
 	// CompareProducers exchanges the last partition.Comparison of two replicas.

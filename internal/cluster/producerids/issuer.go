@@ -32,14 +32,15 @@ const (
 	// ownedBlocksMax limits the principals for which a node keeps a block, about 100 bytes each.
 	// Beyond it an arbitrary one loses its block, and gets another for its next producer.
 	ownedBlocksMax = 50_000
-	// allocationTimeout limits the wait for a block, so that a node without a quorum responds before
-	// clients time out.
+	// allocationTimeout limits the wait for a block, so that a node without a quorum responds
+	// before clients time out.
 	allocationTimeout = 5 * time.Second
 
 	// A partition keeps expiry watermarks for 1,024 blocks, and lets the producers of all lower
-	// blocks start at any sequence. A block is therefore replaced once blockLagMax newer ones exist,
-	// or its new producers would lose the check of their first batch. A principal keeps its block for
-	// at least ownedBlockAgeMin, since many principals would otherwise displace each other forever.
+	// blocks start at any sequence. A block is therefore replaced once blockLagMax newer ones
+	// exist, or its new producers would lose the check of their first batch. A principal keeps its
+	// block for at least ownedBlockAgeMin, since many principals would otherwise displace each
+	// other forever.
 	blockLagMax      = 512
 	ownedBlockAgeMin = time.Hour
 )
@@ -118,9 +119,9 @@ func (s *Issuer) nextUnownedID() (batch.ProducerID, error) {
 	return id, nil
 }
 
-// For returns a producer ID that is unique for the lifetime of the cluster and belongs to p. A principal's first call on
-// this node waits up to 5 s for the metadata group. The IDs of anonymous clients, and all IDs at
-// cluster version 1, have no owner. Every error is retriable.
+// For returns a producer ID that is unique for the lifetime of the cluster and belongs to p. A
+// principal's first call on this node waits up to 5 s for the metadata group. The IDs of anonymous
+// clients, and all IDs at cluster version 1, have no owner. Every error is retriable.
 func (s *Issuer) For(ctx context.Context, p security.Principal) (batch.ProducerID, error) {
 	if p == security.Anonymous || s.cfg.Metadata.View().Version() < metadata.Version2 {
 		return s.nextUnownedID()

@@ -40,8 +40,8 @@ func (m Members) IsBlockedBy(s Replica, replicas []Replica) bool {
 	return s.Offline && (s.Fault&leaders.Corrupt == 0 || !m.hasAllCommitted(replicas))
 }
 
-// hasAllCommitted reports whether each majority includes one of the replicas that can vote, as one of
-// two does. The newest log among them then has every committed entry.
+// hasAllCommitted reports whether each majority includes one of the replicas that can vote, as one
+// of two does. The newest log among them then has every committed entry.
 func (m Members) hasAllCommitted(replicas []Replica) bool {
 	return m.inEachSet(replicas, leaders.Fault.Votes, func(count, voters int) bool { return 2*count >= voters })
 }

@@ -70,8 +70,8 @@ type PartitionEnd struct {
 	Next batch.Offset `json:"next"`
 }
 
-// CommitFinder returns up to adminapi.ListedMax committed offsets above the given ends. read has the
-// batches of __consumer_offsets, whose format only the layers above the cluster know.
+// CommitFinder returns up to adminapi.ListedMax committed offsets above the given ends. read has
+// the batches of __consumer_offsets, whose format only the layers above the cluster know.
 type CommitFinder func(view *metadata.View, ends []PartitionEnd, read BatchReader) ([]adminapi.CommitBeyond, error)
 
 // BatchReader passes stored batches to visit in log order, and stops at the first error.
@@ -100,8 +100,9 @@ func NewResult(view *metadata.View) Result {
 	return Result{View: view, Replicas: map[metadata.PartitionID][]Replica{}}
 }
 
-// Add adds the replicas of a node, once that has applied a metadata index. It calls the node even if there are none, since
-// every node must have fenced the lost disks. Errors wrap metadata.ErrCannotRecover.
+// Add adds the replicas of a node, once that has applied a metadata index. It calls the node even
+// if there are none, since every node must have fenced the lost disks. Errors wrap
+// metadata.ErrCannotRecover.
 func (r *Result) Add(ctx context.Context, n Asker, node int32, applied seglog.Index) error {
 	var ids []metadata.PartitionID
 	for _, t := range r.View.All() {
