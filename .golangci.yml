@@ -71,7 +71,7 @@ linters:
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
             - "!**/internal/kafka/clientsecurity/**"
-            - "!**/vfs/{direct,os,os_linux,os_darwin,owner}.go"
+            - "!**/vfs/{cache,errors,os,os_linux,os_darwin,owner}.go"
           deny:
             - { pkg: os, desc: files come in as a vfs.FS }
             - { pkg: syscall, desc: system calls go through vfs }

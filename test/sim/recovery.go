@@ -31,7 +31,7 @@ var recoveryBugs = []testedBug{
 		{"if l.group != 0 {", "if false {"},
 	}, "TestForceSurvivesEveryCrash"},
 	{"recovery: a forced log is not committed", forceFile, []edit{
-		{" stateRecord{recordType: recordCommit, group: group, index: end.Index},", ""},
+		{"cfg.State.FinishForce(", "cfg.State.FinishDiscard("}, // the same write without the commit
 	}, "TestForceSurvivesEveryCrash"},
 	{"recovery: forced metadata issues producer IDs again", recoveryFile, []edit{
 		{"e.nextBlock += counterJump", ""},

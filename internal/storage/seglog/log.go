@@ -144,7 +144,7 @@ func (l *Log) failSync(err error) error {
 // As after a failed Sync, all further writes fail, because the next directory sync would succeed
 // without the lost changes. Fail is safe for concurrent use.
 func (l *Log) Fail(err error) {
-	invariant.Check(errors.Is(err, vfs.ErrSync), "log %s failed with an error other than vfs.ErrSync: %v", l.cfg.Dir, err)
+	invariant.Check(errors.Is(err, vfs.ErrSync), "log %s failed with an error other than ErrSync: %v", l.cfg.Dir, err)
 	_ = l.failSync(err)
 }
 
