@@ -55,18 +55,6 @@ func NewBudget(limit int64) *Budget {
 	return b
 }
 
-// SetLimit changes the limit, and evicts the tags that exceed it.
-func (b *Budget) SetLimit(limit int64) {
-	b.mu.Lock()
-	b.limit.Store(limit)
-	var evicted []*tags
-	for !b.fits(0) && len(b.cached) > 0 {
-		evicted = append(evicted, b.evict(b.cached[len(b.cached)-1]))
-	}
-	b.mu.Unlock()
-	releaseTags(evicted)
-}
-
 // Stats returns the current figures.
 func (b *Budget) Stats() Stats {
 	return Stats{Bytes: b.tagBytes.Load() + b.memtableBytes.Load(), NewKeys: b.newKeys.Load(), NewKeysRead: b.newKeysRead.Load()}

@@ -37,7 +37,7 @@ func TestOnlyLookupsKeepTagsInMemory(t *testing.T) {
 	wantNoMemory(t, f.budget)
 
 	f.readsForNewKeys()
-	f.budget.SetLimit(0)
+	f.budget.setLimit(0)
 	wantNoMemory(t, f.budget)
 	f.wantKeys(0, 5000, 5100)
 	wantNoMemory(t, f.budget)

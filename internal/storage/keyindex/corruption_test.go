@@ -96,12 +96,12 @@ func TestMergeOfACorruptRunPublishesNothing(t *testing.T) {
 	f.wantOnlyListed()
 
 	// Only the keys of the dropped run are lost.
-	check(t, Drop(f.store.Keys(), f.store.Manifest().Runs[2]))
+	check(t, f.store.Keys().Publish(prefix.KeyChange{Remove: f.store.Manifest().Runs[2:3]}))
 	f.Index = Open(f.store.Keys(), f.budget, tiny)
 	f.Add(rowRange(0, 41))
 	rows, err := f.lookUp(keyRange(0, 60))
 	if want := slices.Concat(rowRange(0, 20), rowRange(30, 41)); err != nil || !slices.Equal(rows, want) {
-		t.Fatalf("after Drop: offsets %v, %v; want %v", offsets(rows), err, offsets(want))
+		t.Fatalf("after the removal: offsets %v, %v; want %v", offsets(rows), err, offsets(want))
 	}
 	f.wantOnlyListed()
 }

@@ -208,3 +208,15 @@ func wantNoMemory(t testing.TB, b *Budget) {
 		t.Fatalf("budget still has %d bytes, %d cached runs and %d memtables", s.Bytes, len(b.cached), b.memtables.Load())
 	}
 }
+
+// setLimit changes the limit, and evicts the tags that exceed it.
+func (b *Budget) setLimit(limit int64) {
+	b.mu.Lock()
+	b.limit.Store(limit)
+	var evicted []*tags
+	for !b.fits(0) && len(b.cached) > 0 {
+		evicted = append(evicted, b.evict(b.cached[len(b.cached)-1]))
+	}
+	b.mu.Unlock()
+	releaseTags(evicted)
+}

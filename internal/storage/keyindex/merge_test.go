@@ -75,7 +75,7 @@ func TestLargeRunsCrossAllBufferSizes(t *testing.T) {
 	f.wantKeys(floor, rows, rows+100) // with the merge's tags
 	f.DropTags()
 	f.wantKeys(floor, rows, rows+100) // with loaded tags
-	f.budget.SetLimit(0)
+	f.budget.setLimit(0)
 	f.wantKeys(floor, rows, rows+100)
 	wantNoMemory(t, f.budget)
 }

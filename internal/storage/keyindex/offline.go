@@ -136,8 +136,3 @@ func Cut(keys *prefix.Keys, end batch.Offset) error {
 	}
 	return keys.Publish(change)
 }
-
-// Drop removes a run, which may be corrupt. Records with its keys are then stored again.
-func Drop(keys *prefix.Keys, run prefix.File) error {
-	return keys.Publish(prefix.KeyChange{Remove: []prefix.File{run}})
-}

@@ -104,9 +104,6 @@ func (c *Contents) load(number int) error {
 	return nil
 }
 
-// Frames returns the number of valid frames.
-func (c *Contents) Frames() int { return len(c.frames) }
-
 // Visit reads the valid frames again, and calls visit with their records in order. A record has one
 // Data slice, and is valid only during the call. An error from visit ends the read.
 func (c *Contents) Visit(visit func(Sequence, *Record) error) error {

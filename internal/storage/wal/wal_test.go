@@ -329,7 +329,7 @@ func FuzzScan(f *testing.F) {
 			records = append(records, &Record{r.Group, r.Replica, r.End, [][]byte{slices.Clone(r.Data[0])}})
 			return nil
 		})
-		if _, corrupt := errors.AsType[*CorruptionError](err); corrupt || contents.Frames() != 1 {
+		if _, corrupt := errors.AsType[*CorruptionError](err); corrupt || len(contents.frames) != 1 {
 			return
 		}
 		must(t, err)
