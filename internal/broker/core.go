@@ -183,10 +183,6 @@ func (n serverNode) Partition(topic [16]byte, index int32) (request.Partition, b
 	return p, true
 }
 
-func (n serverNode) Leadership(topic *metadata.Topic, partition int32) request.Leadership {
-	return request.Leadership(n.Node.Leadership(topic, partition))
-}
-
 func (n serverNode) CreateTopic(ctx context.Context, topic request.NewTopic, validateOnly bool) (*metadata.Topic, error) {
 	return n.Node.CreateTopic(ctx, node.NewTopic(topic), validateOnly)
 }

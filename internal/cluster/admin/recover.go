@@ -248,7 +248,8 @@ func (a *Admin) findCommitsBeyond(ctx context.Context, r *recovery, ends []surve
 	complete = true
 	for _, node := range slices.Sorted(maps.Keys(byNode)) {
 		for some := range slices.Chunk(ends, adminapi.ListedMax) {
-			found, err := peercall.Ask[[]adminapi.CommitBeyond](ctx, a.node, node, peercall.CommitsBeyond, survey.CommitsRequest{Offsets: byNode[node], Ends: some})
+			request := survey.CommitsRequest{Offsets: byNode[node], Ends: some}
+			found, err := peercall.Ask[[]adminapi.CommitBeyond](ctx, a.node, node, peercall.CommitsBeyond, request)
 			if beyond = append(beyond, found...); err != nil {
 				a.node.Events().Warn("failed to read the committed offsets on a node", "peer", node, "error", err)
 				complete = false
@@ -266,7 +267,8 @@ func (a *Admin) announceCorruptSurvivors(ctx context.Context, r *recovery) error
 		if p.outcome != adminapi.RecoveryCorrupt {
 			continue
 		}
-		if _, err := survey.Ask(ctx, a.node, p.Node, survey.Request{Applied: a.client.Applied(), Partitions: []metadata.PartitionID{p.PartitionID}}); err != nil {
+		request := survey.Request{Applied: a.client.Applied(), Partitions: []metadata.PartitionID{p.PartitionID}}
+		if _, err := survey.Ask(ctx, a.node, p.Node, request); err != nil {
 			return fmt.Errorf("%w: node %d has not confirmed the recovery; run the command again", metadata.ErrConflict, p.Node)
 		}
 	}

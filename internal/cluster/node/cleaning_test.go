@@ -90,7 +90,7 @@ func setPolicy(t *testing.T, n *Node, topic *metadata.Topic, policy string) {
 func cleanerGoroutines() int {
 	buf := make([]byte, 4<<20)
 	stacks := string(buf[:runtime.Stack(buf, true)])
-	return strings.Count(stacks, "node.(*cleanerPool).dispatch(") + strings.Count(stacks, "node.(*Node).runCompactionChecks(")
+	return strings.Count(stacks, "cleanerpool.(*Pool).dispatch(") + strings.Count(stacks, "node.(*cleaning).runCompactionChecks(")
 }
 
 // The test is not parallel, because it counts goroutines.

@@ -92,7 +92,7 @@ func (n *Node) checkFinalize(ctx context.Context, without []int32) (ready []tran
 	return ready, nil
 }
 
-// finalizeIdentity makes release 0.1.0 reject this data directory, and rejects it as a peer.
+// finalizeIdentity makes release 0.1.0 reject this data directory, and tells the peers so.
 func (n *Node) finalizeIdentity() error {
 	if !n.dir.Identity.Finalized() {
 		if err := n.dir.Identity.Finalize(n.dir.State.Node().Cluster); err != nil {

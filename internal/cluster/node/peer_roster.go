@@ -61,7 +61,8 @@ func (r *roster) nodesChanged(view *metadata.View) {
 	n.flushers.RecordCommits()
 	if self, listed := view.Node(n.NodeID()); listed {
 		known := standing.Directory{Disk: self.Disk, Admitted: self.PeerAdmitted(), Removed: self.State == metadata.NodeRemoved}
-		if reason, verdict := standing.Judge(uint32(self.ID), known, standing.Directory{Disk: n.dir.Identity.Disk(), Admitted: n.dir.Identity.Admitted()}); verdict != nil {
+		own := standing.Directory{Disk: n.dir.Identity.Disk(), Admitted: n.dir.Identity.Admitted()}
+		if reason, verdict := standing.Judge(uint32(self.ID), known, own); verdict != nil {
 			n.expel(fmt.Errorf("%w: %s", verdict, reason))
 		}
 	}

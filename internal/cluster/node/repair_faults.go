@@ -238,9 +238,8 @@ func (f *faultTracker) saveCorruption() {
 }
 
 // faultOf returns the verdict on the health of this node's replica of a Raft group. No other code
-// judges a replica. The planner and rebuilds read the verdicts from the leader table
-// (repair_faults.go), and admission, verification and recovery, which must not act on old ones, ask
-// for them.
+// judges a replica. The planner and rebuilds read the verdicts from the leader table.
+// Admission, verification and recovery must not act on old ones, and ask for them.
 func (f *faultTracker) faultOf(group seglog.GroupID, id metadata.PartitionID) (fault leaders.Fault) {
 	if s := f.node.repair.logs.get(group); s != nil && s.log != nil && s.log.Corrupt() {
 		fault = leaders.Corrupt

@@ -149,7 +149,7 @@ func partitionLimitError(node int32, partitions, free int) error {
 }
 
 // partitionLimit counts how many more replicas this node may have. The node creates no topic whose
-// local replicas exceed the limit, and other nodes check it too (topic_assign.go). Topics that
+// local replicas exceed the limit, and other nodes check it too (assignPending). Topics that
 // exceed it anyway, because several nodes created them at once, are opened regardless.
 //
 // Invariant: remaining is the limit minus the existing replicas and the reservations.

@@ -75,7 +75,7 @@ const Timeout = 3 * time.Second
 // ErrMalformed means that a request or a response cannot be decoded.
 var ErrMalformed = errors.New("malformed peer request")
 
-// ToLeader, as the target of a Relay, is the metadata leader that the relaying node knows.
+// ToLeader is the target of a Relay for the metadata leader that the relaying node knows.
 const ToLeader transport.NodeID = 0
 
 // RelayRequest encodes the request of a Relay.

@@ -3,6 +3,7 @@ package request
 import (
 	"context"
 
+	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -50,19 +51,7 @@ type Disk struct {
 }
 
 // Leadership is a node's view of a partition's leader, which may be on another node.
-type Leadership struct {
-	// Leader is the ID of the serving leader, or -1 if none is known.
-	Leader int32
-	// Epoch is the latest known leader epoch. It starts at 1 and never decreases.
-	Epoch int32
-	// InSync is the ISR, a subset of the replicas. It must not be modified.
-	InSync []int32
-	// Ready reports whether there is a Leader.
-	Ready bool
-	// Offline and Corrupt are the running nodes that report their replica as such, in assignment
-	// order. A corrupt replica that is not offline follows and votes.
-	Offline, Corrupt []int32
-}
+type Leadership = leaders.Leadership
 
 // NewTopic describes a topic to create.
 type NewTopic struct {
