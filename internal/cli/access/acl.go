@@ -124,7 +124,8 @@ func permissionFlag(cmd *cobra.Command, f *aclFlags) {
 	cmdutil.CompleteWord(cmd, "permission", "allow", "deny")
 }
 
-// addACLFlags adds the flags that describe ACLs, and makes cmd pass a selection that check accepts to run.
+// addACLFlags adds the flags that describe ACLs, and makes cmd pass a selection that check accepts
+// to run.
 func addACLFlags(cmd *cobra.Command, f *aclFlags, check func(aclSelection) error, run func(aclOptions, context.Context, cmdutil.Env, *cmdutil.Connection) error) *aclOptions {
 	o, flags := new(aclOptions), cmd.Flags()
 	client := cmdutil.ClientFlags(cmd)

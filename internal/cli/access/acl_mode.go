@@ -62,7 +62,7 @@ then set enforce.
 	return cmd
 }
 
-// run prints the cluster's ACL mode, after changing it if o.Mode is set.
+// run prints the cluster's ACL mode, after changing it if o.mode is set.
 func (o aclModeOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.ClusterAdmin) error {
 	state, err := adminclient.Call(ctx, a.Node(), adminapi.DescribeACLMode, struct{}{}, cmdutil.RequestTimeout)
 	if err != nil {

@@ -118,7 +118,7 @@ func quotaDeleteCommand() *cobra.Command {
 
 // quotaFlags adds the flags of all quota commands. The returned function checks them and then
 // calls Client.Run.
-func quotaFlags(cmd *cobra.Command, o *quotaOptions, needsEntity bool) func(func(context.Context, cmdutil.Env, *cmdutil.Connection) error) error {
+func quotaFlags(cmd *cobra.Command, o *quotaOptions, needsEntity bool) func(cmdutil.Work) error {
 	flags := cmd.Flags()
 	client := cmdutil.ClientFlags(cmd)
 	flags.StringVar(&o.entity.User.Name, "user", "", "user `NAME`, without \"User:\"; ANONYMOUS for clients without a login")
@@ -126,7 +126,7 @@ func quotaFlags(cmd *cobra.Command, o *quotaOptions, needsEntity bool) func(func
 	flags.StringVar(&o.entity.ClientID.Name, "client-id", "", "client `ID`, the client.id of Kafka clients")
 	flags.BoolVar(&o.entity.ClientID.Default, "default-client-id", false, "the default for all client IDs")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
-	return func(run func(context.Context, cmdutil.Env, *cmdutil.Connection) error) (err error) {
+	return func(run cmdutil.Work) (err error) {
 		for _, name := range []string{quota.TypeUser, quota.TypeClientID} {
 			if err := cmdutil.ExclusiveFlags(cmd, name, "default-"+name); err != nil {
 				return err
@@ -203,8 +203,8 @@ func (o quotaOptions) set(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 	return o.alter(ctx, env, c, o.rates, false)
 }
 
-// delete deletes the quotas of an entity that have one of the keys, or all without keys, and
-// prints them. It changes nothing if there is none for a key, unless ifExists is set.
+// delete deletes the quotas of an entity that have one of the keys, or all without keys, and prints
+// them. It changes nothing if there is none for a key, unless ifExists is set.
 func (o quotaOptions) delete(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	found, err := o.describe(ctx, c, true)
 	if err != nil {
@@ -262,7 +262,7 @@ func (o quotaOptions) alter(ctx context.Context, env cmdutil.Env, c *cmdutil.Con
 	return escape.Linef(env.Out, "%s %s for %s", done, strings.Join(changed, ", "), escape.Name(e.name()))
 }
 
-// list prints the quotas of the entities that have the parts of o.Entity.
+// list prints the quotas of the entities that have the parts of o.entity.
 func (o quotaOptions) list(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	list, err := o.describe(ctx, c, false)
 	if err != nil {
@@ -280,7 +280,7 @@ func (o quotaOptions) list(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	return t.Print(env.Out)
 }
 
-// describe returns the entities that have the parts of o.Entity, sorted by name. With strict they
+// describe returns the entities that have the parts of o.entity, sorted by name. With strict they
 // have no other part.
 func (o quotaOptions) describe(ctx context.Context, c *cmdutil.Connection, strict bool) ([]entityQuotas, error) {
 	req := kmsg.DescribeClientQuotasRequest{Strict: strict}

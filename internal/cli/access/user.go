@@ -204,8 +204,8 @@ command asks for confirmation; deleting the user that it logs in as always needs
 	return cmd
 }
 
-// run deletes users and prints the result for each. A failure does not stop the other
-// deletions and is returned at the end.
+// run deletes users and prints the result for each. A failure does not stop the other deletions and
+// is returned at the end.
 func (o deleteUsersOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	existing, err := fetchUsers(ctx, c, o.names...)
 	if err != nil {

@@ -171,8 +171,8 @@ certificate: if the listener requires one, add ssl.certificate.location and ssl.
 	return cmd
 }
 
-// run creates a user. Kafka's API cannot make that conditional, so the later of two
-// concurrent calls sets the password.
+// run creates a user. Kafka's API cannot make that conditional, so the later of two concurrent
+// calls sets the password.
 func (o createUserOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	var result struct {
 		user

@@ -143,7 +143,8 @@ func (c File) ConnectionProperties() map[string]string {
 	return properties
 }
 
-// Over returns the connection of base, with the other properties of both. Those of c take precedence.
+// Over returns the connection of base, with the other properties of both. Those of c take
+// precedence.
 func (c File) Over(base File) File {
 	base.assignments = maps.Clone(base.assignments)
 	maps.Copy(base.assignments, c.assignments)
@@ -151,8 +152,8 @@ func (c File) Over(base File) File {
 	return base
 }
 
-// checkNames rejects misspelled names, and returns the other unknown ones. Those get only a warning,
-// as in Kafka, because applications keep their own properties in the same file.
+// checkNames rejects misspelled names, and returns the other unknown ones. Those get only a
+// warning, as in Kafka, because applications keep their own properties in the same file.
 func (c File) checkNames() (ignored []string, err error) {
 	known := slices.Concat(ProducerPropertyNames(""), checkedProperties, slices.Sorted(maps.Keys(producerconfig.KafkaNames)))
 	for _, r := range slices.Concat(rejectedProperties, producerRequirements) {

@@ -10,7 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
-// WithSubcommands makes cmd a command that only groups others, and prints its help if none is named.
+// WithSubcommands makes cmd a command that only groups others, and prints its help if none is
+// named.
 func WithSubcommands(cmd *cobra.Command, subcommands ...*cobra.Command) *cobra.Command {
 	cmd.Args = RejectUnknownCommand
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
@@ -58,6 +59,7 @@ func AtLeastOne(what string) cobra.PositionalArgs {
 	}
 }
 
+// RejectDuplicates returns an error if a name occurs twice. what says what it names.
 func RejectDuplicates(what string, names []string) error {
 	seen := make(map[string]bool, len(names))
 	for _, name := range names {

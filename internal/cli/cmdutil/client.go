@@ -62,9 +62,12 @@ func (c *Client) Load() (Brokers, error) {
 	return brokers, nil
 }
 
+// Work is what a command does once it is connected.
+type Work func(context.Context, Env, *Connection) error
+
 // Run calls Load, connects, and calls run with the connection, which it closes afterward. It
 // applies Failed to all errors but those of Load.
-func (c *Client) Run(run func(context.Context, Env, *Connection) error) error {
+func (c *Client) Run(run Work) error {
 	brokers, err := c.Load()
 	if err != nil {
 		return err
@@ -106,6 +109,7 @@ func SecurityOf(cmd *cobra.Command) (security *clientsecurity.Config, loaded boo
 	return security, loaded
 }
 
+// PrintWarnings prints each warning as an escaped line on the command's stderr.
 func PrintWarnings(cmd *cobra.Command, warnings []string) {
 	for _, warning := range warnings {
 		cmd.PrintErrln("oncemq: warning: " + escape.Message(warning))
@@ -172,6 +176,7 @@ func selectProfile(cmd *cobra.Command, file clientconfig.File) (name string, sav
 	return name, saved, err
 }
 
+// ReadProfile reads and parses the user's profile of that name.
 func ReadProfile(name string) (clientconfig.File, error) {
 	data, err := ProfileStore().Read(name)
 	if err != nil {
@@ -180,6 +185,7 @@ func ReadProfile(name string) (clientconfig.File, error) {
 	return clientconfig.Parse(ProfileStore().Path(name), data, ExpandHome)
 }
 
+// ReadClientConfig reads and parses a properties file of at most profile.BytesMax bytes.
 func ReadClientConfig(path string) (clientconfig.File, error) {
 	f, err := OpenPath(path)
 	if err != nil {

@@ -23,6 +23,7 @@ const (
 	OperationTimeout = 20 * time.Second
 )
 
+// ErrNoMajority means that nodes respond, but none knows that its metadata is current.
 var ErrNoMajority = errors.New("no node can confirm the metadata: a majority of the metadata voters must be up; see `oncemq cluster status`")
 
 // ClusterAdmin sends the operations of package adminapi. It is not safe for concurrent use.
@@ -30,11 +31,11 @@ type ClusterAdmin struct {
 	// nodes are the bootstrap brokers and then the cluster's nodes. The first one gave the latest
 	// status.
 	nodes []*kgo.Broker
-	// reporter shows the progress of wait. Whatever else writes to stderr meanwhile must share it.
+	// reporter shows the progress of Wait. Whatever else writes to stderr meanwhile must share it.
 	reporter *Reporter
 }
 
-// NewClusterAdmin needs a connection with adminclient.Options.
+// NewClusterAdmin returns an admin on a connection of Client.Run, which must stay open.
 func NewClusterAdmin(c *Connection) *ClusterAdmin {
 	return &ClusterAdmin{nodes: slices.Concat(c.Kafka.SeedBrokers(), c.Kafka.DiscoveredBrokers()), reporter: c.Reach.reporter}
 }
@@ -52,7 +53,7 @@ func Change[Arguments, Result any](ctx context.Context, a *ClusterAdmin, o admin
 	return result, err
 }
 
-// CurrentStatus is status from a node whose metadata is current. It outlasts an election.
+// CurrentStatus is Status from a node whose metadata is current. It outlasts an election.
 func (a *ClusterAdmin) CurrentStatus(ctx context.Context, arguments adminapi.StatusArguments) (adminapi.Status, error) {
 	electing := time.After(electionWait)
 	for {
@@ -68,8 +69,8 @@ func (a *ClusterAdmin) CurrentStatus(ctx context.Context, arguments adminapi.Sta
 	}
 }
 
-// status returns the first status that a node gives. It asks the next node as soon as one fails or
-// is slow.
+// Status returns the first status that a node gives. It asks the next node as soon as one fails or
+// is slow. With mustBeCurrent it passes over outdated nodes, and may return ErrNoMajority.
 func (a *ClusterAdmin) Status(ctx context.Context, arguments adminapi.StatusArguments, mustBeCurrent bool) (adminapi.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()

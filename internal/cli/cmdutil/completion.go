@@ -20,6 +20,7 @@ import (
 // completionTimeout limits how long shell completion waits for a broker.
 const completionTimeout = time.Second
 
+// FirstArgOnly restricts a completion to the command's first argument.
 func FirstArgOnly(complete cobra.CompletionFunc) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
@@ -83,6 +84,7 @@ func CompleteWord(cmd *cobra.Command, flag string, words ...string) {
 	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
 }
 
+// CompleteProfiles completes the name of a profile.
 func CompleteProfiles(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	names, _ := ProfileStore().Names()
 	return names, cobra.ShellCompDirectiveNoFileComp

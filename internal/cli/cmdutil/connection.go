@@ -49,7 +49,8 @@ func (b Brokers) startingAt(i int) Brokers {
 	return b
 }
 
-// Connection is a client of a cluster that has responded at least once.
+// Connection is a client of a cluster that has responded at least once. Its creator must
+// call Close.
 type Connection struct {
 	*adminclient.Client
 	// Brokers and Reach let a second client connect and report as the first does.
@@ -57,7 +58,7 @@ type Connection struct {
 	Reach   *Reachability
 }
 
-// ConnectToNodes is connect for a command that sends requests to particular nodes. It also checks
+// ConnectToNodes is Connect for a command that sends requests to particular nodes. It also checks
 // the advertised address of the broker that responds.
 func ConnectToNodes(ctx context.Context, brokers Brokers, n *Reporter, options ...kgo.Opt) (*Connection, error) {
 	first, node, err := firstResponder(ctx, brokers.probe, brokers.Addresses)
@@ -102,6 +103,7 @@ func newConnection(ctx context.Context, brokers Brokers, n *Reporter, options ..
 	return &Connection{adminclient.New(client, timeouts), brokers, reach}, nil
 }
 
+// Close closes the client and fails its requests in flight.
 func (c *Connection) Close() { c.Kafka.Close() }
 
 // LoggedInAs reports whether the connection logs in with the password of that user.
@@ -127,8 +129,8 @@ type Reachability struct {
 // refusalsMax outlasts a node that has not learned of a new password yet.
 const refusalsMax = 5
 
-// UntilRefused returns a context that ends when a broker keeps refusing the client, with that as its
-// cause. The client itself would retry forever.
+// UntilRefused returns a context that ends when a broker keeps refusing the client, with that as
+// its cause. The client itself would retry forever.
 func (r *Reachability) UntilRefused(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	r.mu.Lock()

@@ -171,8 +171,13 @@ func connectError(brokers []string, failures []error) error {
 }
 
 // checkAdvertised returns an error if the node that responded at seed cannot be reached at the
-// address that it advertises. A node that is restarting or has failed is unreachable at both
-// addresses, so a failure counts only if the same node responds at seed before and after it.
+// address that it advertises.
+//
+// Clients send most requests to the advertised address. If a node in a container responds at
+// localhost:9092 but advertises oncemq:9092, which only other containers resolve, a command would
+// connect and then retry until its timeout. A node that is restarting or has failed is unreachable
+// at both addresses, so a failure counts only if the same node responds at seed before and after
+// it.
 func checkAdvertised(ctx context.Context, probe probeFunc, seed string, node nodeIdentity) error {
 	if node.advertised == "" || node.advertised == seed {
 		return nil

@@ -39,6 +39,8 @@ type Env struct {
 	Dial clientsecurity.DialFunc
 }
 
+// Reporter returns a new Reporter on Err. While one shows a status line, all messages must go
+// through that one.
 func (e Env) Reporter() *Reporter { return &Reporter{w: e.Err, Terminal: e.ErrTerminal, now: e.Now} }
 
 // envKey is the context key of the Env that replaces that of the process.

@@ -26,6 +26,7 @@ type Table struct {
 	widths []int
 }
 
+// NewTable returns a table with the given column headings.
 func NewTable(head ...any) *Table {
 	t := &Table{widths: make([]int, len(head))}
 	t.Add(head...)
@@ -44,6 +45,7 @@ func (t *Table) Add(cells ...any) {
 	t.rows = append(t.rows, row)
 }
 
+// Print writes the table and returns the first write error.
 func (t *Table) Print(w io.Writer) error {
 	const gap = 2
 	out := bufio.NewWriter(w) // keeps the first error for Flush
@@ -128,8 +130,10 @@ func FormatBytes(bytes float64) string {
 	return fmt.Sprintf("%.1f %s", bytes, unit)
 }
 
+// FormatRecords returns "1 record" or "1,200 records".
 func FormatRecords(n int64) string { return humanize.Count(n, "record") }
 
+// FormatPartitions returns "1 partition" or "1200 partitions".
 func FormatPartitions(n int) string {
 	if n == 1 {
 		return "1 partition"

@@ -16,8 +16,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/secret"
 )
 
-// PasswordFlag adds --password-file. The returned function reads the password from that file, or else
-// from stdin.
+// PasswordFlag adds --password-file. The returned function reads the password from that file, or
+// else from stdin.
 func PasswordFlag(cmd *cobra.Command, isNew bool) (read func(user string) (secret.Value, error)) {
 	path := cmd.Flags().String("password-file", "-", "read the password from `FILE` (-: stdin, with a prompt on a terminal)")
 	return func(user string) (password secret.Value, err error) {
@@ -36,6 +36,7 @@ func PasswordFlag(cmd *cobra.Command, isNew bool) (read func(user string) (secre
 	}
 }
 
+// ReadPasswordFile reads a password. If the file cannot be opened, the error omits the path.
 func ReadPasswordFile(path string) (secret.Value, error) {
 	f, err := OpenPath(path)
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok { // the argument may be the password itself

@@ -41,11 +41,13 @@ func OpenPath(path string) (*os.File, error) {
 	return os.Open(path)
 }
 
+// Exists reports whether a file, directory or symbolic link is known to be at path.
 func Exists(path string) bool {
 	_, err := os.Lstat(path)
 	return err == nil
 }
 
+// AbsolutePath applies ExpandHome and makes the result absolute.
 func AbsolutePath(path string) (string, error) {
 	path, err := ExpandHome(path)
 	if err != nil {

@@ -45,6 +45,7 @@ func readerClosed(fd int) bool {
 	}
 }
 
+// ErrWriteAbandoned means that a PipeWriter gave up on a full pipe.
 var ErrWriteAbandoned = errors.New("the reader did not take the output in time")
 
 // PipeWriteBytes is the size of a write to a watched pipe. A blocked write counts as unread, so
@@ -81,9 +82,9 @@ func (p pipeWriter) Write(text []byte) (written int, err error) {
 // blockBytes is the size of one read from the input.
 const blockBytes = 64 << 10
 
-// ReadBlocks calls visit for every block until EOF, a read or visit error, or the end of ctx, whose cause
-// it then returns. A block is valid only during the call. Data that was read before ctx ended is
-// still visited.
+// ReadBlocks calls visit for every block until EOF, a read or visit error, or the end of ctx, whose
+// cause it then returns. A block is valid only during the call. Data that was read before ctx ended
+// is still visited.
 //
 // A read from a terminal or pipe cannot be canceled, so another goroutine reads, one block ahead.
 // That goroutine outlives the call until its pending read returns.

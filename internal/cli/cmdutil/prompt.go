@@ -14,7 +14,8 @@ import (
 // ErrNotConfirmed means that the user declined a confirmation prompt.
 var ErrNotConfirmed = errors.New("not confirmed: nothing was changed")
 
-// Confirm asks a yes/no question if stdin is a terminal. Otherwise it assumes yes.
+// Confirm asks a yes/no question if stdin is a terminal. Otherwise it assumes yes. It returns
+// ErrNotConfirmed for any other answer than yes, and ErrInterrupted if ctx ends first.
 func (e Env) Confirm(ctx context.Context, question string) error {
 	if !e.InTerminal {
 		return nil
@@ -26,7 +27,7 @@ func (e Env) Confirm(ctx context.Context, question string) error {
 	return err
 }
 
-// ConfirmAlways prints what a command is about to do and asks for confirmation. Unlike confirm, it
+// ConfirmAlways prints what a command is about to do and asks for confirmation. Unlike Confirm, it
 // fails if there is no terminal to ask on.
 func (e Env) ConfirmAlways(ctx context.Context, consequences, question string) error {
 	e.Reporter().Printf("%s", consequences)
@@ -42,7 +43,7 @@ func (e Env) Ask(ctx context.Context, prompt string) (string, error) {
 	return strings.TrimSpace(line), err
 }
 
-// askLine is ask that removes only the line ending.
+// askLine is Ask that removes only the line ending.
 func (e Env) askLine(ctx context.Context, prompt string) (string, error) {
 	if _, err := io.WriteString(e.Prompt, prompt); err != nil {
 		return "", err

@@ -73,7 +73,7 @@ func (n *Reporter) Watch(text func(took time.Duration) string) (end func()) {
 	return Every(ProgressInterval, func() { n.SetStatus(text(n.now().Sub(start))) }, n.ClearStatus)
 }
 
-// Waiting returns a status text for watch: the operation and the elapsed time.
+// Waiting returns a status text for Reporter.Watch: the operation and the elapsed time.
 func Waiting(what string) func(time.Duration) string {
 	return func(took time.Duration) string { return fmt.Sprintf("%s: %.0f s", what, took.Seconds()) }
 }

@@ -10,8 +10,9 @@ import (
 // SecondSignal returns a context that ends at the second signal from now. The first signal ends ctx
 // and starts a graceful stop; the second aborts it.
 //
-// It subscribes immediately. Main restores the default action just before ctx ends, so with a later
-// subscription a quick second signal would kill the process before it reports undelivered records.
+// It subscribes immediately. command.Main restores the default action just before ctx ends, so with
+// a later subscription a quick second signal would kill the process before it reports undelivered
+// records.
 func SecondSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 	second, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	signals := make(chan os.Signal, 2)

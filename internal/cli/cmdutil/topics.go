@@ -95,7 +95,7 @@ func ExistingTopics(names []string, found adminclient.Results[string, kadm.Topic
 	return details
 }
 
-// MissingTopicError means that a topic does not exist. flags are those with which to create it.
+// MissingTopicError means that a topic does not exist. Flags are those with which to create it.
 type MissingTopicError struct{ name, Flags string }
 
 func (e *MissingTopicError) Error() string {

@@ -22,7 +22,7 @@ const (
 	barWidth  = 20
 )
 
-// WorkLeft is what remains of an operation. It is complete when steps is 0.
+// WorkLeft is what remains of an operation. It is complete when Steps is 0.
 type WorkLeft struct {
 	Steps int
 	Bytes int64
@@ -32,6 +32,7 @@ type WorkLeft struct {
 // Goal derives the remaining work from a status. An error means that the goal will not be reached.
 type Goal func(adminapi.Status) (WorkLeft, error)
 
+// UntilMoved is the Goal that no partition is moving.
 func UntilMoved(s adminapi.Status) (WorkLeft, error) {
 	return WorkLeft{Steps: s.Moving, Bytes: s.BytesLeft, Text: humanize.Count(int64(s.Moving), "partition") + " moving"}, nil
 }

@@ -220,8 +220,8 @@ func TestWaitEndsWithoutItsGoal(t *testing.T) {
 	}
 }
 
-// A moving partition lists its old and its new replicas, but has neither a higher replication factor
-// nor too few replicas in sync.
+// A moving partition lists its old and its new replicas, but has neither a higher replication
+// factor nor too few replicas in sync.
 func TestReplicationFactorDuringMove(t *testing.T) {
 	node := adminNode(t, adminapi.NodeActive)
 	node.Mu.Lock()

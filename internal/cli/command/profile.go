@@ -45,7 +45,7 @@ read, in $XDG_CONFIG_HOME/oncemq/profiles or ~/.config/oncemq/profiles. You may 
 type createProfileOptions struct {
 	name       string
 	properties map[string]string // with absolute paths
-	// check, if not nil, is the connection that Properties describe. It must work before they are saved.
+	// check, if not nil, is the connection that properties describe. It must work before they are saved.
 	check        *cmdutil.Brokers
 	replace, use bool
 }

@@ -101,7 +101,8 @@ fsyncs before it acknowledges, and replicates with Raft.
 }
 
 // runRoot makes the root command print its help, or its version for --version. Cobra's own flag
-// needs a template for this output, and text/template keeps the linker from removing unused methods.
+// needs a template for this output, and text/template keeps the linker from removing unused
+// methods.
 func runRoot(root *cobra.Command) {
 	version := root.Flags().BoolP("version", "v", false, "version for oncemq")
 	root.Args = func(cmd *cobra.Command, args []string) error {

@@ -272,7 +272,8 @@ func (c *consumer) pauseFinished() {
 	c.finished = nil
 }
 
-// scheduleCommit schedules a group commit of offset for when the reader has taken all output so far.
+// scheduleCommit schedules a group commit of offset for when the reader has taken all output so
+// far.
 func (c *consumer) scheduleCommit(partition topicPartition, offset kgo.EpochOffset) {
 	if c.commits != nil {
 		c.commits.add(partition, offset)

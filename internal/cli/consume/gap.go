@@ -14,9 +14,13 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// A log ends with a gap if the last records of its last batch were dropped as duplicates. The client
-// passes such a gap without telling, so a run with toEnd would wait for a record that never comes.
-// When no records arrive, the run therefore reads the next batch of each partition itself.
+// A log ends with a gap if the last records of its last batch were dropped as duplicates. The
+// client passes such a gap without telling, so a run with toEnd would wait for a record that never
+// comes. When no records arrive, the run therefore reads the next batch of each partition itself.
+//
+// For example, a batch has the offsets 5 to 7, but 6 and 7 were duplicates. After record 5 the run
+// waits at offset 6 for the end offset 8. A fetch at 6 returns that batch, which has no record from
+// there on and ends at 8, so the partition is finished.
 
 // finishGaps finishes the partitions that have no record left before their end. After a failure the
 // next call tries again, and poll reports a stall.
@@ -126,9 +130,9 @@ func fetchAt(ctx context.Context, l *adminclient.Leaders, partition topicPartiti
 // counts offsets.
 const countedMax = 10_000
 
-// countLast returns where the last N records of partitions begin, if the range starts there. That is
-// more than N offsets before the end if there are gaps. Partitions that cannot be searched in time
-// have no result.
+// countLast returns where the last N records of partitions begin, if the range starts there. That
+// is more than N offsets before the end if there are gaps. Partitions that cannot be searched in
+// time have no result.
 func (c *consumer) countLast(ctx context.Context, l *adminclient.Leaders, partitions []topicPartition, all map[topicPartition]bounds) adminclient.Results[topicPartition, int64] {
 	n, _ := c.o.Range.Last()
 	if n == 0 || n > countedMax {

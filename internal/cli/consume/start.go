@@ -167,8 +167,8 @@ func (c *consumer) startOffsets(ctx context.Context, l *adminclient.Leaders, par
 // noEpoch is the leader epoch of an offset that cannot be checked for log truncation.
 const noEpoch = -1
 
-// fetchEpochEnds returns, for each committed offset that has a leader epoch, where that epoch ends in
-// the leader's log. The offset of the end is negative if the leader does not know the epoch.
+// fetchEpochEnds returns, for each committed offset that has a leader epoch, where that epoch ends
+// in the leader's log. The offset of the end is negative if the leader does not know the epoch.
 //
 // The client runs the same check, but only when it fetches. --exit needs the result earlier to
 // decide whether there is anything to fetch.

@@ -72,8 +72,8 @@ With --topic, only the group's offsets in those topics are deleted.
 	return cmd
 }
 
-// run deletes consumer groups with their offsets and prints the result for each. A failure
-// does not stop the other deletions and is returned at the end.
+// run deletes consumer groups with their offsets and prints the result for each. A failure does not
+// stop the other deletions and is returned at the end.
 func (o deleteOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	if !o.yes {
 		if err := env.Confirm(ctx, "Permanently delete "+strings.Join(o.names, ", ")+" with all committed offsets?"); err != nil {
@@ -127,8 +127,8 @@ type deleteOffsetsOptions struct {
 	json   bool
 }
 
-// run deletes committed offsets of a group and prints the result for each. The group may
-// have members, but none that subscribe to the topic.
+// run deletes committed offsets of a group and prints the result for each. The group may have
+// members, but none that subscribe to the topic.
 func (o deleteOffsetsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	committed, err := fetchCommitted(ctx, c, o.group)
 	if err != nil {

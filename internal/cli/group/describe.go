@@ -55,8 +55,8 @@ exit code 1 unless the partition does not exist.
 	return cmd
 }
 
-// run prints consumer groups with their members, offsets and lag. A failure does not
-// stop the other groups and is returned at the end.
+// run prints consumer groups with their members, offsets and lag. A failure does not stop the other
+// groups and is returned at the end.
 func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	var missing adminclient.Failures
 	set := adminclient.GroupSet{adminclient.AnyCoordinator: o.names}

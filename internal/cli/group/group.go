@@ -32,7 +32,7 @@ A killed consumer remains a member until its session times out, after 45 s with 
 	return cmdutil.WithSubcommands(cmd, listCommand(), withGroupFlag(describeCommand()), withGroupFlag(resetCommand()), withGroupFlag(deleteCommand()))
 }
 
-// withGroupFlag is withTopicFlag for --group.
+// withGroupFlag lets --group stand for the arguments of cmd, as in Kafka's tools.
 func withGroupFlag(cmd *cobra.Command) *cobra.Command {
 	names := cmd.Flags().StringArrayP("group", "G", nil, "`GROUP`, instead of the argument")
 	return cmdutil.WithArgumentFlag(cmd, "group", names)

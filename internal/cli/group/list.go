@@ -71,8 +71,8 @@ func parseGroupStates(names []string) ([]string, error) {
 	return states, nil
 }
 
-// run prints the consumer groups sorted by name. If a coordinator fails, it prints what is
-// known and then returns an error.
+// run prints the consumer groups sorted by name. If a coordinator fails, it prints what is known
+// and then returns an error.
 func (o listOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	var missing adminclient.Failures
 	list := c.Leaders(env.Now).ListGroups(ctx, o.states, &missing)

@@ -93,8 +93,8 @@ nothing is changed.
 	return cmd
 }
 
-// run commits new offsets for a group without members and prints them next to the old ones.
-// The group need not exist. Nothing is committed unless the new offset of every partition is known.
+// run commits new offsets for a group without members and prints them next to the old ones. The
+// group need not exist. Nothing is committed unless the new offset of every partition is known.
 // Rejected commits are returned as an error at the end.
 func (o resetOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	n := env.Reporter()

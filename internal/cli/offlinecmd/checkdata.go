@@ -118,8 +118,8 @@ type progressFS struct {
 	read   int64            // sum of readTo
 }
 
-// isLog reports whether name is a segment, a compacted file or a key run, the only kinds that can be
-// large.
+// isLog reports whether name is a segment, a compacted file or a key run, the only kinds that can
+// be large.
 func isLog(name string) bool {
 	return slices.Contains([]string{".log", ".prefix", ".keys"}, filepath.Ext(name))
 }

@@ -47,7 +47,7 @@ type produceRun struct {
 	tally  tally
 	read   atomic.Int64   // input bytes read
 	line   int64          // number of the last line sent or skipped, starting at 1
-	out    *offsetPrinter // nil unless Verbose is set
+	out    *offsetPrinter // nil unless --verbose is set
 	failed atomic.Bool    // a record was not acknowledged, or its offset could not be printed
 	// withdrawn means that the current line was not sent, because an earlier one has failed.
 	withdrawn bool
@@ -177,11 +177,11 @@ func (p *offsetPrinter) print(r producer.Metadata, last bool) error {
 	if r.Offset < 0 {
 		offset = p.unknown
 	}
-	mark := ""
+	suffix := ""
 	if r.Duplicate {
-		mark = p.duplicate
+		suffix = p.duplicate
 	}
-	_, err := fmt.Fprintf(p.w, p.format, r.Topic, r.Partition, offset, mark)
+	_, err := fmt.Fprintf(p.w, p.format, r.Topic, r.Partition, offset, suffix)
 	if err == nil && last {
 		err = p.w.Flush()
 	}

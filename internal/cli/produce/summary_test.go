@@ -56,7 +56,8 @@ func TestSummarySaysWhichLinesAreStored(t *testing.T) {
 	}
 }
 
-// A rerun that ends among the stored lines has not seen the new ones. Its user must keep the run name.
+// A rerun that ends among the stored lines has not seen the new ones. Its user must keep the run
+// name.
 func TestOnlyCompleteRerunFindsNothingNew(t *testing.T) {
 	for readErr, want := range map[error]string{nil: "nothing new", cmdutil.ErrInterrupted: "at least 1 duplicate"} {
 		var out strings.Builder

@@ -1,5 +1,5 @@
-// Package profile stores named connections, each as a client properties file that only its owner can
-// read. A change replaces a whole file, so concurrent commands see the old or the new one.
+// Package profile stores named connections, each as a client properties file that only its owner
+// can read. A change replaces a whole file, so concurrent commands see the old or the new one.
 package profile
 
 import (

@@ -2,11 +2,18 @@ package recordfmt
 
 import (
 	"bytes"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/base/textfile"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 )
 
 // Input describes how an input line maps to a record.
@@ -72,4 +79,75 @@ func ParseHeader(text string) (kgo.RecordHeader, error) {
 		return kgo.RecordHeader{}, fmt.Errorf("%q is not NAME=VALUE", text)
 	}
 	return kgo.RecordHeader{Key: string(name), Value: value}, nil
+}
+
+// inputEnvelope is a parsed envelope. Of the record's original position, only Partition is used.
+type inputEnvelope struct {
+	Topic, Partition, Offset, TSType, Broker json.RawMessage
+
+	TS      *int64             `json:"ts"`
+	Headers recordjson.Headers `json:"headers"`
+	Key     recordjson.Bytes   `json:"key"`
+	Payload json.RawMessage    `json:"payload"` // nil if missing, as opposed to null
+	Value   json.RawMessage    `json:"value"`   // another name for Payload
+}
+
+// parseJSON parses the output of appendJSON. Without ts, the client sets the current time.
+func parseJSON(line []byte, r *kgo.Record, keepPartition bool) error {
+	if err := recordjson.CheckText(line); err != nil {
+		return err
+	}
+	var e inputEnvelope
+	decoder := json.NewDecoder(bytes.NewReader(line))
+	decoder.DisallowUnknownFields()
+	err := decoder.Decode(&e)
+	if err == nil {
+		if _, end := decoder.Token(); !errors.Is(end, io.EOF) {
+			err = errors.New("unexpected data after the object")
+		}
+	}
+	if _, invalid := errors.AsType[recordjson.FieldError](err); invalid {
+		return err
+	}
+	if err != nil {
+		return fmt.Errorf("%s (expected an object with payload and optional key, headers and ts)", describeDecodeError(err))
+	}
+	if keepPartition {
+		n, err := strconv.ParseUint(string(e.Partition), 10, 31)
+		if err != nil {
+			return errors.New("partition is missing or not a partition number")
+		}
+		r.Partition = int32(n)
+	}
+	return e.record(r)
+}
+
+// describeDecodeError rewords a JSON decoding error without Go terms.
+func describeDecodeError(err error) string {
+	switch typeErr, _ := errors.AsType[*json.UnmarshalTypeError](err); {
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), typeErr != nil && typeErr.Field == "":
+		return "not a complete JSON object; convert indented JSON with `jq -c .`, an array with `jq -c .[]`"
+	case typeErr != nil:
+		return fmt.Sprintf("%s cannot be of type %s", typeErr.Field, typeErr.Value)
+	}
+	return strings.TrimPrefix(err.Error(), "json: ")
+}
+
+func (e *inputEnvelope) record(r *kgo.Record) error {
+	switch {
+	case e.Payload != nil && e.Value != nil:
+		return errors.New("payload and value are two names for one field: write only one")
+	case e.Value != nil:
+		e.Payload = e.Value
+	case e.Payload == nil:
+		return errors.New("missing payload: write \"payload\": null for a tombstone")
+	}
+	if err := json.Unmarshal(e.Payload, (*recordjson.Bytes)(&r.Value)); err != nil {
+		return err
+	}
+	r.Key, r.Headers = e.Key, e.Headers
+	if e.TS != nil {
+		r.Timestamp = time.UnixMilli(*e.TS)
+	}
+	return nil
 }

@@ -29,9 +29,9 @@ func keepHeapBallast() (release func()) {
 	}
 }
 
-// The garbage that the ballast permits does take memory. Each byte of arrays outside the heap beyond
-// offHeapFreeBytes takes a byte of that away, down to garbageMinBytes. A node with 100 million
-// idempotency keys thus collects about three times as often, and is 50 MiB smaller.
+// The garbage that the ballast permits does take memory. Each byte of arrays outside the heap
+// beyond offHeapFreeBytes takes a byte of that away, down to garbageMinBytes. A node with 100
+// million idempotency keys thus collects about three times as often, and is 50 MiB smaller.
 const offHeapFreeBytes, garbageMinBytes = 128 << 20, 12 << 20
 
 // releaseStepBytes is the loss of permitted garbage at which the heap's spare memory is released.

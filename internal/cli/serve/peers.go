@@ -78,7 +78,8 @@ func (o peerOptions) resolveAdvertise(source func(flag string) string) (peerOpti
 	return o, nil
 }
 
-// parsePeerList returns a list of at most limit distinct peer addresses, without spaces around them.
+// parsePeerList returns a list of at most limit distinct peer addresses, without spaces around
+// them.
 func parsePeerList(list []string, limit int) (addresses []string, err error) {
 	if len(list) > limit {
 		return nil, fmt.Errorf("%d nodes, at most %d are allowed", len(list), limit)

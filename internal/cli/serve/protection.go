@@ -15,7 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/security/certfile"
 )
 
-// protectionOptions holds the flags of serve that secure the peer and HTTP ports, and the audit log.
+// protectionOptions holds the flags of serve that secure the peer and HTTP ports, and the audit
+// log.
 type protectionOptions struct {
 	clusterSecretFile string
 	peerTLS           broker.PeerTLS

@@ -242,8 +242,8 @@ func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
 	return err
 }
 
-// validate checks the HTTP address, rack, cluster ID and data directory. source names where a flag's
-// value was set.
+// validate checks the HTTP address, rack, cluster ID and data directory. source names where a
+// flag's value was set.
 func (o *serveOptions) validate(source func(flag string) string) error {
 	if err := broker.CheckAddresses(broker.SplitList(o.http)...); err != nil {
 		return fmt.Errorf("%s: %w", source("http"), err)
@@ -311,8 +311,8 @@ func checkNotKafkaDirectory(dir string) error {
 	return nil
 }
 
-// checkNoDataLeftBehind rejects dir if defaultDir, which may be "", is another directory and holds a
-// node's data. The systemd unit of release 0.1.0 overrode "data" in the file, so after an upgrade
+// checkNoDataLeftBehind rejects dir if defaultDir, which may be "", is another directory and holds
+// a node's data. The systemd unit of release 0.1.0 overrode "data" in the file, so after an upgrade
 // that key may name a directory that the node never used.
 func checkNoDataLeftBehind(dir, defaultDir string) error {
 	defaultDir, err := cmdutil.ExpandHome(defaultDir)

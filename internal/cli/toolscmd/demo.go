@@ -172,7 +172,7 @@ func webFlags(cmd *cobra.Command) *webOptions {
 	return &w
 }
 
-// serve runs the demo as Demo does, and serves its page until ctx ends. It returns the run's
+// serve runs the demo as runDemo does, and serves its page until ctx ends. It returns the run's
 // error, so Ctrl-C after a successful run is a success.
 func (w *webOptions) serve(ctx context.Context, env cmdutil.Env, o demoOptions) error {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", w.listen)

@@ -13,8 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
-// runWithCleanup runs a command so that neither a closed pipe nor a closed terminal ends the process
-// before it has deleted its topic. The first signal ends ctx, and the second ends abort.
+// runWithCleanup runs a command so that neither a closed pipe nor a closed terminal ends the
+// process before it has deleted its topic. The first signal ends ctx, and the second ends abort.
 func runWithCleanup(cmd *cobra.Command, run func(ctx, abort context.Context) error) error {
 	ctx := cmd.Context()
 	abort, release := cmdutil.SecondSignal(ctx)

@@ -106,8 +106,9 @@ func checkVerifyFlags(cmd *cobra.Command, o verifyOptions, seed int64) error {
 	return nil
 }
 
-// runVerify checks that a cluster stores each record exactly once, and prints a report. It returns nil
-// only if the run passed. The end of ctx ends the load early, and the end of abort ends the run.
+// runVerify checks that a cluster stores each record exactly once, and prints a report. It returns
+// nil only if the run passed. The end of ctx ends the load early, and the end of abort ends the
+// run.
 func runVerify(ctx, abort context.Context, env cmdutil.Env, o verifyOptions) error {
 	n := env.Reporter()
 	// This explains a wrong address at once, where the run would retry until its timeout.

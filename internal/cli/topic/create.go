@@ -155,7 +155,7 @@ func (o createOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	return made.print(env.Out, o.json, response.Err != nil)
 }
 
-// inherit fills in what o leaves open from the topic o.Like. Broker defaults are not copied, so
+// inherit fills in what o leaves open from the topic o.like. Broker defaults are not copied, so
 // both topics keep following them.
 func inherit(ctx context.Context, c *cmdutil.Connection, o *createOptions) error {
 	source, err := c.LookupTopic(ctx, o.like)

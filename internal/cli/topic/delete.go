@@ -54,8 +54,8 @@ failure does not affect the other topics.
 	return cmd
 }
 
-// run deletes topics and prints the result for each. A failure does not stop the other
-// deletions and is returned at the end.
+// run deletes topics and prints the result for each. A failure does not stop the other deletions
+// and is returned at the end.
 func (o deleteOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	n := env.Reporter()
 	if slices.Contains(o.names, adminclient.OffsetsTopic) {

@@ -77,9 +77,9 @@ command warns and exits with 0. If any other value is unavailable, the exit code
 	return cmd
 }
 
-// run prints the current state of topics and their partitions. A partition without a
-// leader is a result that the output shows, so it causes only a warning, as do the missing settings
-// of a topic without any leader. Any other missing value is returned as an error at the end.
+// run prints the current state of topics and their partitions. A partition without a leader is a
+// result that the output shows, so it causes only a warning, as do the missing settings of a topic
+// without any leader. Any other missing value is returned as an error at the end.
 func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	details, missing := topicsAfterLeaderWait(ctx, c, o.underReplicated || o.unavailable, o.names)
 	moves := c.MovesOf(ctx, details...)
@@ -111,7 +111,8 @@ func (o describeOptions) selects(p kadm.PartitionDetail, m adminclient.Move) boo
 // and the propagation of its result, as for a topic just created through another broker.
 const leaderWait = time.Second
 
-// topicsAfterLeaderWait calls fetchTopics until all partitions have a leader or leaderWait has passed.
+// topicsAfterLeaderWait calls fetchTopics until all partitions have a leader or leaderWait has
+// passed.
 func topicsAfterLeaderWait(ctx context.Context, c *cmdutil.Connection, internal bool, names []string) ([]kadm.TopicDetail, *adminclient.Failures) {
 	over := time.NewTimer(leaderWait)
 	defer over.Stop()

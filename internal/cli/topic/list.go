@@ -64,8 +64,9 @@ func listTopics(ctx context.Context, env cmdutil.Env, brokers cmdutil.Brokers, a
 	return errors.Join(out.Flush(), missing.Err())
 }
 
-// fetchTopics returns the metadata of the named topics. Without names it returns all topics sorted by
-// name, including internal topics if internal is set. It adds those that it cannot get to missing.
+// fetchTopics returns the metadata of the named topics. Without names it returns all topics sorted
+// by name, including internal topics if internal is set. It adds those that it cannot get to
+// missing.
 func fetchTopics(ctx context.Context, c *cmdutil.Connection, internal bool, names []string, missing *adminclient.Failures) []kadm.TopicDetail {
 	if len(names) > 0 {
 		return cmdutil.ExistingTopics(names, c.LookupTopics(ctx, names), missing)

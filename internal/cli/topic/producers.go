@@ -59,8 +59,8 @@ func ProducersCommand() *cobra.Command {
 	return withTopicFlag(cmd)
 }
 
-// run prints the producer state that each partition's leader holds. A failure does not stop
-// the other partitions and is returned at the end.
+// run prints the producer state that each partition's leader holds. A failure does not stop the
+// other partitions and is returned at the end.
 func (o producersOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	detail, err := c.LookupTopic(ctx, o.topic)
 	if err != nil {

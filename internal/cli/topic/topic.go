@@ -82,8 +82,8 @@ const (
 	createWaitMax = 5 * time.Minute
 )
 
-// waitForPartitions sets the timeout that c sends with its changes to suit that many new partitions.
-// The returned context outlasts it, so that the broker can say what is unfinished.
+// waitForPartitions sets the timeout that c sends with its changes to suit that many new
+// partitions. The returned context outlasts it, so that the broker can say what is unfinished.
 func waitForPartitions(ctx context.Context, c *cmdutil.Connection, partitions int32) (context.Context, context.CancelFunc) {
 	wait := min(createWait+time.Duration(max(partitions, 0))*partitionWait, createWaitMax)
 	c.Admin.SetTimeoutMillis(int32(wait.Milliseconds()))

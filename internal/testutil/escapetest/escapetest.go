@@ -11,7 +11,8 @@ import (
 // Hostile has each kind of character that a terminal or a line-based reader would act on.
 const Hostile = "\x1b[2J\t\r\x7f\u009b\xff\u202e\nforged"
 
-// CheckEscaped fails the test unless text has Hostile in its escaped form, and only printable lines.
+// CheckEscaped fails the test unless text has Hostile in its escaped form, and only printable
+// lines.
 func CheckEscaped(t *testing.T, name, text string) {
 	t.Helper()
 	if !strings.Contains(text, `\nforged`) {
