@@ -50,7 +50,8 @@ func TestPipelineRetriedAfterFailoverIsStoredOnce(t *testing.T) {
 	} {
 		leader := leaderOf(t, c, topic)
 		conn := dialNode(t, c, leader)
-		if err := conn.SendAll(p.requests(p.next(5))...); err != nil {
+		p.next(5)
+		if err := conn.SendAll(p.Last(5)...); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 2 {

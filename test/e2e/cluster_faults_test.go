@@ -242,7 +242,7 @@ func TestResumedNodeServesNoStaleMetadata(t *testing.T) {
 		}
 		p := newClusterProducer(t, c, created)
 		p.retry(t, len(p.next(1)), frozen) // the topic exists and holds a record
-		err = conn.SendAll(metadataRequest(created.Name), metadataRequest(before.Name), p.requests(p.sent)[0],
+		err = conn.SendAll(metadataRequest(created.Name), metadataRequest(before.Name), p.Last(len(p.log))[0],
 			rawclient.FetchRequest(rawclient.FetchVersion, created, 0, 0, 0))
 		if err != nil {
 			t.Fatal(err)

@@ -243,7 +243,7 @@ func TestPipelineToDeposedLeaderIsRetriable(t *testing.T) {
 	c := startCluster(t)
 	p := newClusterProducer(t, c, replicatedTopic(t, c, nil))
 	for range 3 {
-		old := leaderOf(t, c, p.topic)
+		old := leaderOf(t, c, p.Topic)
 		conn := dialNode(t, c, old)
 		p.store(t, conn)
 		if err := c.Node(old).Pause(); err != nil {
@@ -252,7 +252,7 @@ func TestPipelineToDeposedLeaderIsRetriable(t *testing.T) {
 		p.retry(t, len(p.next(1)), old) // forces a failover
 		p.next(5)
 		// The old leader reads these on resuming, possibly before it learns of the new leader.
-		if err := conn.SendAll(p.requests(p.sent[len(p.sent)-5:])...); err != nil {
+		if err := conn.SendAll(p.Last(5)...); err != nil {
 			t.Fatal(err)
 		}
 		if err := c.Node(old).Resume(); err != nil {
@@ -265,7 +265,7 @@ func TestPipelineToDeposedLeaderIsRetriable(t *testing.T) {
 			}
 		}
 		p.retry(t, 5)
-		awaitFullISR(t, c, p.topic)
+		awaitFullISR(t, c, p.Topic)
 		pipelineToAFollower(t, p, old)
 		p.mustHold(t)
 	}
@@ -274,15 +274,16 @@ func TestPipelineToDeposedLeaderIsRetriable(t *testing.T) {
 // pipelineToAFollower sends five new batches to a node that knows it is no longer the leader.
 func pipelineToAFollower(t *testing.T, p *clusterProducer, old int) {
 	t.Helper()
-	_, term := leaderAndTerm(t, p.c, p.topic, old)
+	_, term := leaderAndTerm(t, p.c, p.Topic, old)
 	at := &producer{t: t, c: dialNode(t, p.c, old)}
-	if err := at.c.SendAll(p.requests(p.next(5))...); err != nil {
+	p.next(5)
+	if err := at.c.SendAll(p.Last(5)...); err != nil {
 		t.Fatal(err)
 	}
 	got := codes(at.responses(5))
 	p.retry(t, 5)
-	awaitFullISR(t, p.c, p.topic)
-	if leader, now := leaderAndTerm(t, p.c, p.topic, old); leader == old || now != term {
+	awaitFullISR(t, p.c, p.Topic)
+	if leader, now := leaderAndTerm(t, p.c, p.Topic, old); leader == old || now != term {
 		t.Logf("leader changed again: codes %d", got)
 	} else if !slices.Equal(got, slices.Repeat([]int16{codeNotLeader}, 5)) {
 		t.Errorf("codes from a follower = %d, want NOT_LEADER_OR_FOLLOWER for all", got)
@@ -297,7 +298,7 @@ func TestResumedLeaderServesNoStaleResponses(t *testing.T) {
 	c := startCluster(t)
 	const notAvailable = 78
 	p := newClusterProducer(t, c, replicatedTopic(t, c, nil))
-	old := leaderOf(t, c, p.topic)
+	old := leaderOf(t, c, p.Topic)
 	conn, ends := dialNode(t, c, old), dialNode(t, c, old)
 	p.store(t, conn)
 	if err := c.Node(old).Pause(); err != nil {
@@ -306,15 +307,15 @@ func TestResumedLeaderServesNoStaleResponses(t *testing.T) {
 	for range 8 { // more than the deduplication window
 		p.retry(t, len(p.next(1)), old)
 	}
-	end := batch.Offset(len(p.sent))
+	end := batch.Offset(len(p.log))
 	var asked sync.WaitGroup
 	asked.Go(func() {
-		if _, got, err := ends.Offsets(p.topic, 0); err == nil && got < end || err != nil && !slices.Contains([]int16{codeNotLeader, notAvailable}, codeOf(err)) {
+		if _, got, err := ends.Offsets(p.Topic, 0); err == nil && got < end || err != nil && !slices.Contains([]int16{codeNotLeader, notAvailable}, codeOf(err)) {
 			t.Errorf("end offset is %d, but the deposed leader reports %d, %v", end, got, err)
 		}
 	})
-	newest := rawclient.ProduceRequest(rawclient.ProduceVersion, p.topic, 0, p.sent[end-1])
-	err := conn.SendAll(newest, rawclient.FetchRequest(rawclient.FetchVersion, p.topic, 0, end, 0))
+	newest := p.Last(1)[0]
+	err := conn.SendAll(newest, rawclient.FetchRequest(rawclient.FetchVersion, p.Topic, 0, end, 0))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -332,7 +333,7 @@ func TestResumedLeaderServesNoStaleResponses(t *testing.T) {
 		t.Errorf("fetch at the end offset = %+v, %v", f, err)
 	}
 	asked.Wait()
-	awaitFullISR(t, c, p.topic)
+	awaitFullISR(t, c, p.Topic)
 	p.mustHold(t)
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 const (
@@ -216,52 +217,39 @@ func replicatedTopic(t *testing.T, c *brokerproc.Cluster, settings map[string]st
 	return topic
 }
 
-// clusterProducer is an idempotent producer of one-record batches on partition 0. Batch n has
-// sequence n and belongs at offset n.
+// clusterProducer is the only producer of its partition, so batch n belongs at offset n.
 type clusterProducer struct {
-	c     *brokerproc.Cluster
-	topic rawclient.Topic
-	id    batch.ProducerID
-	sent  [][]byte // encoded batches
-	log   [][]byte // record values
+	*rawproducer.Serial
+	c   *brokerproc.Cluster
+	log [][]byte // record values
 }
 
 func newClusterProducer(t *testing.T, c *brokerproc.Cluster, topic rawclient.Topic) *clusterProducer {
 	t.Helper()
-	return &clusterProducer{c: c, topic: topic, id: newProducerID(t, dialNode(t, c, 0))}
+	return &clusterProducer{Serial: newSerial(t, dialNode(t, c, 0), topic), c: c}
 }
 
-// next builds the next n batches.
-func (p *clusterProducer) next(n int) (raw [][]byte) {
-	for range n {
-		sequence := batch.Sequence(len(p.sent))
-		payload := fmt.Appendf(nil, "payment %d", sequence)
-		p.sent = append(p.sent, rawclient.Idempotent(p.id, 0, sequence, payload).Bytes())
-		p.log = append(p.log, payload)
+// next builds the next count batches.
+func (p *clusterProducer) next(count int) (raw [][]byte) {
+	for range count {
+		n := p.Next()
+		raw, p.log = append(raw, p.Batch(n)), append(p.log, p.Value(n))
 	}
-	return p.sent[len(p.sent)-n:]
-}
-
-func (p *clusterProducer) requests(raw [][]byte) []kmsg.Request {
-	var reqs []kmsg.Request
-	for _, r := range raw {
-		reqs = append(reqs, rawclient.ProduceRequest(rawclient.ProduceVersion, p.topic, 0, r))
-	}
-	return reqs
+	return raw
 }
 
 // retry pipelines the last n batches to the current leader until all succeed at their offsets. Only
 // retriable errors are allowed, or OUT_OF_ORDER_SEQUENCE_NUMBER after a failed batch.
 func (p *clusterProducer) retry(t *testing.T, n int, down ...int) {
 	t.Helper()
-	first := len(p.sent) - n
+	first := len(p.log) - n
 	eventually(t, func() (bool, string) {
-		conn, err := rawclient.Dial(p.c.Addr(leaderOf(t, p.c, p.topic, down...)), rawclient.Options{Timeout: 5 * time.Second})
+		conn, err := rawclient.Dial(p.c.Addr(leaderOf(t, p.c, p.Topic, down...)), rawclient.Options{Timeout: 5 * time.Second})
 		if err != nil {
 			return false, err.Error()
 		}
 		defer conn.Close()
-		if err := conn.SendAll(p.requests(p.sent[first:])...); err != nil {
+		if err := conn.SendAll(p.Last(n)...); err != nil {
 			return false, err.Error()
 		}
 		failed := false
@@ -291,13 +279,13 @@ var retriableCodes = []int16{codeNotLeader, codeTimedOut, codeNotEnoughReplicas,
 func (p *clusterProducer) store(t *testing.T, conn *rawclient.Client) {
 	t.Helper()
 	raw := p.next(1)[0]
-	mustStore(t, conn, p.topic, raw, batch.Offset(len(p.sent)-1))
+	mustStore(t, conn, p.Topic, raw, batch.Offset(len(p.log)-1))
 }
 
 // mustHold checks that the leader serves every sent record once, in order.
 func (p *clusterProducer) mustHold(t *testing.T) {
 	t.Helper()
-	mustHold(t, dialNode(t, p.c, leaderOf(t, p.c, p.topic)), p.topic, p.log)
+	mustHold(t, dialNode(t, p.c, leaderOf(t, p.c, p.Topic)), p.Topic, p.log)
 }
 
 // A topic created through any node appears on all nodes with the same leaders, and franz-go can

@@ -99,11 +99,7 @@ func TestPipelinedBatchesAreStoredInOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 10 {
-			resp, err := c.Receive()
-			if err != nil {
-				t.Fatal(err)
-			}
-			a, err := rawclient.ProduceResultOf(resp)
+			a, err := c.ReceiveProduce()
 			if err != nil {
 				t.Fatal(err)
 			}

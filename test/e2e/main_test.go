@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 // waitTimeout limits every wait for a broker. It only ends hangs, so it is generous.
@@ -214,6 +215,13 @@ func newProducerID(t *testing.T, c *rawclient.Client) batch.ProducerID {
 		t.Fatalf("InitProducerId = ID %d epoch %d, want a nonnegative ID with epoch 0", id, epoch)
 	}
 	return id
+}
+
+// newSerial returns a producer with a new ID for partition 0.
+func newSerial(t *testing.T, c *rawclient.Client, topic rawclient.Topic) *rawproducer.Serial {
+	t.Helper()
+	value := func(n int) []byte { return fmt.Appendf(nil, "payment %d", n) }
+	return &rawproducer.Serial{ID: newProducerID(t, c), Topic: topic, Value: value}
 }
 
 // produce sends one batch to partition 0 and returns the response.

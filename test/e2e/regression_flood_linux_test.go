@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"os"
@@ -16,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 // flood is the number of one-shot producers. A million takes several minutes.
@@ -70,21 +72,29 @@ func (f *floodCase) run(t *testing.T) {
 			t.Fatalf("first batch: %+v, %v", a, err)
 		}
 	}
-	stop, stopped := make(chan struct{}), make(chan struct{})
-	steady := &steadyProducer{t: t, c: dial(t, b), topic: topic}
-	go func() { defer close(stopped); steady.run(stop) }()
+	steady, steadyConn := newSerial(t, c, topic), dial(t, b)
+	flooding, stop := context.WithCancel(t.Context())
+	var producing sync.WaitGroup
+	producing.Go(func() {
+		for flooding.Err() == nil {
+			if err := steady.Send(steadyConn, steady.Next()); err != nil {
+				t.Errorf("steady producer: %v", err)
+				return
+			}
+		}
+	})
 	half := f.runOneShots(t, b, topic, f.producers/2)
 	now := f.runOneShots(t, b, topic, f.producers-f.producers/2)
-	close(stop)
-	<-stopped
+	stop()
+	producing.Wait()
 	t.Logf("%d producers, %d rejections at the limit, %d steady batches; RSS %d MiB halfway, %d MiB at the end",
-		f.producers, f.rejections.Load(), steady.sent, half>>20, now>>20)
+		f.producers, f.rejections.Load(), len(steady.Offsets), half>>20, now>>20)
 	if most := half + half/10; f.producers >= 500_000 && now > most {
 		// with fewer producers, garbage dominates
 		t.Errorf("final RSS = %d bytes, want at most %d", now, most)
 	}
 	// The active producer is still known. The first producers are evicted and can continue.
-	steady.mustDeduplicate(c)
+	mustResendWindow(t, c, steady)
 	evicted := 0
 	for partition, first := range firsts {
 		if f.wasEvicted(t, c, topic, int32(partition), first) {
@@ -98,7 +108,7 @@ func (f *floodCase) run(t *testing.T) {
 	b = restart(t, b, syscall.SIGKILL)
 	t.Logf("restart: %v", time.Since(began))
 	c = dial(t, b)
-	steady.mustDeduplicate(c)
+	mustResendWindow(t, c, steady)
 	if f.producers >= floodedPartitions*6000 { // enough for a snapshot of a partition at its limit
 		checkSnapshotSizes(t, b.Config().Data, 1000)
 	}
@@ -173,11 +183,7 @@ func (f *floodCase) oneShots(c *rawclient.Client, topic rawclient.Topic, partiti
 		}
 		var again []kmsg.Request
 		for _, req := range reqs {
-			resp, err := c.Receive()
-			if err != nil {
-				return err
-			}
-			a, err := rawclient.ProduceResultOf(resp)
+			a, err := c.ReceiveProduce()
 			if err != nil || a.Code != 0 && a.Code != codeNotEnoughReplicas || a.Code != 0 && time.Since(began) > waitTimeout {
 				return fmt.Errorf("one-shot batch: code %d (%s), %w", a.Code, a.Text, err)
 			}
@@ -195,46 +201,13 @@ func (f *floodCase) oneShots(c *rawclient.Client, topic rawclient.Topic, partiti
 	return nil
 }
 
-// steadyProducer produces continuously to partition 0.
-type steadyProducer struct {
-	t     *testing.T
-	c     *rawclient.Client
-	topic rawclient.Topic
-	id    batch.ProducerID
-	sent  batch.Sequence
-	bases []batch.Offset
-}
-
-func (s *steadyProducer) raw(sequence batch.Sequence) []byte {
-	return rawclient.Idempotent(s.id, 0, sequence, fmt.Append(nil, "steady ", sequence)).Bytes()
-}
-
-func (s *steadyProducer) run(stop <-chan struct{}) {
-	var err error
-	if s.id, _, err = s.c.InitProducerID(); err != nil {
-		s.t.Error(err)
-		return
-	}
-	for ; ; s.sent++ {
-		select {
-		case <-stop:
-			return
-		default:
+// mustResendWindow checks that retries of the last batches get their original offsets.
+func mustResendWindow(t *testing.T, c *rawclient.Client, p *rawproducer.Serial) {
+	t.Helper()
+	for back := range min(inFlightMax, len(p.Offsets)) {
+		if err := p.Send(c, len(p.Offsets)-1-back); err != nil {
+			t.Fatal(err)
 		}
-		a, err := s.c.Produce(rawclient.ProduceVersion, s.topic, 0, s.raw(s.sent))
-		if err != nil || a.Code != 0 {
-			s.t.Errorf("batch %d of the steady producer: %+v, %v", s.sent, a, err)
-			return
-		}
-		s.bases = append(s.bases, a.Base)
-	}
-}
-
-// mustDeduplicate checks that retries of the last batches get their original offsets.
-func (s *steadyProducer) mustDeduplicate(c *rawclient.Client) {
-	s.t.Helper()
-	for back := batch.Sequence(1); back <= min(inFlightMax, s.sent); back++ {
-		mustStore(s.t, c, s.topic, s.raw(s.sent-back), s.bases[s.sent-back])
 	}
 }
 

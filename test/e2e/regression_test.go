@@ -138,11 +138,7 @@ func (p *producer) rejected(epoch batch.Epoch, sequence batch.Sequence, n int, c
 func (p *producer) responses(n int) (all []rawclient.ProduceResult) {
 	p.t.Helper()
 	for range n {
-		resp, err := p.c.Receive()
-		if err != nil {
-			p.t.Fatal(err)
-		}
-		a, err := rawclient.ProduceResultOf(resp)
+		a, err := p.c.ReceiveProduce()
 		if err != nil {
 			p.t.Fatal(err)
 		}

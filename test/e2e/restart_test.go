@@ -3,7 +3,6 @@ package e2e
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -14,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 // After a clean stop or a kill, all data keeps its offsets, each producer's last five batches are
@@ -131,72 +131,33 @@ func TestRestartAtTheSameAddress(t *testing.T) {
 	mustHold(t, dial(t, ownBroker(t, b.Config())), topic, [][]byte{[]byte("x")})
 }
 
-// writer is an idempotent producer of one-record batches on partition 0. Record n has sequence n.
+// writer is a producer that records its batches in a history.
 type writer struct {
-	name   int32
-	id     batch.ProducerID
-	topic  rawclient.Topic
-	log    *history.History
-	number int64
-	last   []written // the last batches, at most inFlightMax
+	*rawproducer.Serial
+	name  int32
+	log   *history.History
+	sends []history.SendID // by batch
 }
 
-type written struct {
-	raw []byte
-	id  history.SendID
-}
-
-const inFlightMax = 5
-
-func (w *writer) next() written {
-	value := history.AppendPayload(nil, history.Value{Producer: w.name, Number: w.number}, 200)
-	s := written{
-		raw: rawclient.Idempotent(w.id, 0, batch.Sequence(w.number), value).Bytes(),
-		id:  w.log.Invoke(w.name, w.number, 1),
-	}
-	w.number++
-	if w.last = append(w.last, s); len(w.last) > inFlightMax {
-		w.last = w.last[1:]
-	}
-	return s
-}
-
-func (w *writer) send(c *rawclient.Client, s written) error {
-	return c.Send(rawclient.ProduceRequest(rawclient.ProduceVersion, w.topic, 0, s.raw))
-}
-
-func (w *writer) receive(c *rawclient.Client, s written) error {
-	resp, err := c.Receive()
-	if err != nil {
-		return err
-	}
-	a, err := rawclient.ProduceResultOf(resp)
-	if err == nil && a.Code != 0 {
-		err = fmt.Errorf("error code %d %s", a.Code, a.Text)
-	}
-	if err == nil {
-		w.log.Stored(s.id, a.Base)
-	}
-	return err
-}
+const inFlightMax = rawproducer.Window
 
 // load produces until the connection fails. It calls started after 100 responses, or on return.
 func (w *writer) load(c *rawclient.Client, started func()) {
 	started = sync.OnceFunc(started)
 	defer started()
-	received := 0
-	for n := 0; ; n++ {
-		if err := w.send(c, w.next()); err != nil {
+	first := len(w.sends)
+	for oldest := first; ; oldest++ {
+		for len(w.sends) < oldest+inFlightMax {
+			w.sends = append(w.sends, w.log.Invoke(w.name, int64(w.Next()), 1))
+			if c.SendAll(w.Last(1)...) != nil {
+				return
+			}
+		}
+		if w.Receive(c, oldest) != nil {
 			return
 		}
-		if n-received < inFlightMax-1 {
-			continue
-		}
-		oldest := w.last[len(w.last)-1-(n-received)]
-		if err := w.receive(c, oldest); err != nil {
-			return
-		}
-		if received++; received == 100 {
+		w.log.Stored(w.sends[oldest], w.Offsets[oldest])
+		if oldest+1 == first+100 {
 			started()
 		}
 	}
@@ -211,7 +172,11 @@ func TestStopUnderLoad(t *testing.T) {
 	log := history.New()
 	var writers []*writer
 	for name := range int32(4) {
-		writers = append(writers, &writer{name: name, id: newProducerID(t, dial(t, b)), topic: topic, log: log})
+		w := &writer{Serial: newSerial(t, dial(t, b), topic), name: name, log: log}
+		w.Value = func(n int) []byte {
+			return history.AppendPayload(nil, history.Value{Producer: name, Number: int64(n)}, 200)
+		}
+		writers = append(writers, w)
 	}
 	for range 3 {
 		var started, ended sync.WaitGroup
@@ -226,10 +191,11 @@ func TestStopUnderLoad(t *testing.T) {
 		b = ownBroker(t, brokerproc.Config{Data: b.Config().Data})
 		for _, w := range writers {
 			c := dial(t, b)
-			for _, s := range w.last {
-				if err := errors.Join(w.send(c, s), w.receive(c, s)); err != nil {
+			for n := max(0, len(w.sends)-inFlightMax); n < len(w.sends); n++ {
+				if err := w.Send(c, n); err != nil {
 					t.Fatalf("retry of a batch of producer %d: %v", w.name, err)
 				}
+				log.Stored(w.sends[n], w.Offsets[n])
 			}
 		}
 	}

@@ -35,15 +35,15 @@ func TestRollbackAndUpgradeDeduplicateWithWideSettings(t *testing.T) {
 	legacy := variants[slices.IndexFunc(variants, func(v codectest.Variant) bool { return v.Name == "lz4: legacy frame" })]
 	running := current
 	awaitISRs := func() {
-		awaitFullISR(t, c, p.topic)
+		awaitFullISR(t, c, p.Topic)
 		awaitFullISR(t, c, untimed)
 	}
 	write := func() (leader int) {
-		leader = leaderOf(t, c, p.topic)
+		leader = leaderOf(t, c, p.Topic)
 		if raw := p.next(2); running == released {
 			raw[1] = legacy.Compress(raw[1])
 		}
-		p.retry(t, min(len(p.sent), 4))
+		p.retry(t, min(len(p.log), 4))
 		if running == current {
 			expireUntimed(t, dialNode(t, c, leaderOf(t, c, untimed)), untimed)
 		}
@@ -57,13 +57,13 @@ func TestRollbackAndUpgradeDeduplicateWithWideSettings(t *testing.T) {
 		awaitISRs()
 		write()
 	}
-	got := mustRun(t, c.Node(0), "", "consume", p.topic.Name, "-e")
-	if n := strings.Count(got, "\n"); n != len(p.sent) {
-		t.Errorf("%d records, want %d", n, len(p.sent))
+	got := mustRun(t, c.Node(0), "", "consume", p.Topic.Name, "-e")
+	if n := strings.Count(got, "\n"); n != len(p.log) {
+		t.Errorf("%d records, want %d", n, len(p.log))
 	}
 	s := &settingEnv{t: t, c: dialNode(t, c, 0)}
 	for name, want := range wide {
-		got := s.describedOf(kmsg.ConfigResourceTypeTopic, p.topic.Name, name)
+		got := s.describedOf(kmsg.ConfigResourceTypeTopic, p.Topic.Name, name)
 		s.must(got == want, "after the upgrade: %s=%s, want %s", name, got, want)
 	}
 }

@@ -5,6 +5,7 @@ package partialfailure
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -14,23 +15,21 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 // producer is an idempotent producer for one partition, with one record per batch and one batch in
 // flight. It follows the leader, and resends a batch until it is acknowledged.
 type producer struct {
-	// RecordBytes is the size of a record, at least 32. Timeout is the request timeout, after which
-	// the producer reconnects and resends. Set them before the first batch.
+	rawproducer.Serial
+	// RecordBytes is the size of a record, at least 32. Set it and Timeout, after which the producer
+	// reconnects and resends, before the first batch.
 	RecordBytes int
-	Timeout     time.Duration
 
-	c         *cluster
-	topic     topic
-	partition int
-	id        batch.ProducerID
-	conn      *rawclient.Client // to the last known leader, or nil
-	offsets   []batch.Offset    // of the acknowledged records, by sequence
-	acked     atomic.Int64      // len(offsets), for other goroutines
+	c     *cluster
+	topic topic
+	conn  *rawclient.Client // to the last known leader, or nil
+	acked atomic.Int64
 }
 
 // NewProducer returns a producer with records of 100 bytes and a request timeout of 2 s. Node 0
@@ -41,13 +40,14 @@ func (c *cluster) NewProducer(t topic, partition int) *producer {
 	defer conn.Close()
 	id, _, err := conn.InitProducerID()
 	c.Must(err)
-	p := &producer{RecordBytes: 100, Timeout: 2 * time.Second, c: c, topic: t, partition: partition, id: id}
+	p := &producer{RecordBytes: 100, c: c, topic: t}
+	p.Serial = rawproducer.Serial{ID: id, Topic: t.Topic, Partition: int32(partition), Value: p.record, Timeout: 2 * time.Second, Stamped: true}
 	c.t.Cleanup(p.disconnect)
 	return p
 }
 
 func (p *producer) record(sequence int) []byte {
-	return fmt.Appendf(make([]byte, 0, p.RecordBytes), "%d/%d", p.id, sequence)[:p.RecordBytes]
+	return fmt.Appendf(make([]byte, 0, p.RecordBytes), "%d/%d", p.ID, sequence)[:p.RecordBytes]
 }
 
 func (p *producer) disconnect() {
@@ -57,7 +57,7 @@ func (p *producer) disconnect() {
 	}
 }
 
-// Try sends the next unacknowledged batch once. An error code is returned as a *kerr.Error.
+// Try sends the next unacknowledged batch once. It fails like Serial.Send.
 func (p *producer) Try() (err error) {
 	defer func() {
 		if err != nil {
@@ -65,7 +65,7 @@ func (p *producer) Try() (err error) {
 		}
 	}()
 	if p.conn == nil {
-		leader := p.c.Partitions(p.topic)[p.partition].Leader
+		leader := p.c.Partitions(p.topic)[p.Partition].Leader
 		if leader == noNode {
 			return kerr.LeaderNotAvailable
 		}
@@ -73,22 +73,12 @@ func (p *producer) Try() (err error) {
 			return err
 		}
 	}
-	sequence := len(p.offsets)
-	b := rawclient.Idempotent(p.id, 0, batch.Sequence(sequence), p.record(sequence))
-	b.Timestamp = time.Now().UnixMilli()
-	req := rawclient.ProduceRequest(rawclient.ProduceVersion, p.topic.Topic, int32(p.partition), b.Bytes())
-	req.TimeoutMillis = int32(p.Timeout.Milliseconds())
-	if err := p.conn.Send(req); err != nil {
+	if p.Acked() == len(p.Offsets) {
+		p.Next()
+	}
+	if err := p.Send(p.conn, p.Acked()); err != nil {
 		return err
 	}
-	result, err := p.conn.ReceiveProduce()
-	if err != nil {
-		return err
-	}
-	if result.Code != 0 {
-		return kerr.ErrorForCode(result.Code)
-	}
-	p.offsets = append(p.offsets, result.Base)
 	p.acked.Add(1)
 	return nil
 }
@@ -97,7 +87,7 @@ func (p *producer) Try() (err error) {
 func (p *producer) store(ctx context.Context) error {
 	for {
 		err := p.Try()
-		if code, ok := err.(*kerr.Error); err == nil || ok && !code.Retriable {
+		if code, ok := errors.AsType[*kerr.Error](err); err == nil || errors.Is(err, rawproducer.ErrInvalidResponse) || ok && !code.Retriable {
 			return err
 		}
 		select {
@@ -116,7 +106,7 @@ func (p *producer) Produce(n int) {
 		err := p.store(ctx)
 		cancel()
 		if err != nil {
-			p.c.t.Fatalf("produce to %s/%d: %v", p.topic.Name, p.partition, err)
+			p.c.t.Fatalf("produce to %s/%d: %v", p.topic.Name, p.Partition, err)
 		}
 	}
 }
@@ -130,7 +120,7 @@ func (p *producer) Run(pause time.Duration) (stop func()) {
 		defer p.disconnect()
 		for ctx.Err() == nil {
 			if err := p.store(ctx); err != nil && ctx.Err() == nil {
-				p.c.t.Errorf("produce to %s/%d: %v", p.topic.Name, p.partition, err)
+				p.c.t.Errorf("produce to %s/%d: %v", p.topic.Name, p.Partition, err)
 				return
 			}
 			select {
@@ -154,7 +144,7 @@ func (p *producer) Acked() int { return int(p.acked.Load()) }
 func (p *producer) AwaitProgress(n int) {
 	p.c.t.Helper()
 	want := p.Acked() + n
-	p.c.Await(fmt.Sprintf("%d acknowledgments from %s/%d", n, p.topic.Name, p.partition), func() error {
+	p.c.Await(fmt.Sprintf("%d acknowledgments from %s/%d", n, p.topic.Name, p.Partition), func() error {
 		if missing := want - p.Acked(); missing > 0 {
 			return fmt.Errorf("%d are missing", missing)
 		}
@@ -168,33 +158,33 @@ func (p *producer) Verify() {
 	p.c.t.Helper()
 	var log []rawclient.Batch
 	var next batch.Offset // the first offset that was read
-	p.c.Await(fmt.Sprintf("the log of %s/%d", p.topic.Name, p.partition), func() error {
-		conn := p.c.Dial(p.c.AwaitLeader(p.topic, p.partition, 0, 1, 2))
+	p.c.Await(fmt.Sprintf("the log of %s/%d", p.topic.Name, p.Partition), func() error {
+		conn := p.c.Dial(p.c.AwaitLeader(p.topic, int(p.Partition), 0, 1, 2))
 		defer conn.Close()
 		var err error
-		log, next, err = conn.ReadLog(rawclient.FetchVersion, p.topic.Topic, int32(p.partition))
+		log, next, err = conn.ReadLog(rawclient.FetchVersion, p.topic.Topic, p.Partition)
 		return err
 	})
 	if len(log) > 0 {
 		next = log[0].BaseOffset
 	}
 	sequence := 0
-	for sequence < len(p.offsets) && p.offsets[sequence] < next {
+	for sequence < p.Acked() && p.Offsets[sequence] < next {
 		sequence++
 	}
 	for _, b := range log {
-		if b.ProducerID != p.id {
+		if b.ProducerID != p.ID {
 			continue
 		}
-		if sequence > len(p.offsets) || len(b.Records) != 1 || !bytes.Equal(b.Records[0], p.record(sequence)) {
-			p.c.t.Fatalf("offset %d has sequence %d, want the record with sequence %d of %d", b.BaseOffset, b.Sequence, sequence, len(p.offsets))
+		if sequence > p.Acked() || len(b.Records) != 1 || !bytes.Equal(b.Records[0], p.record(sequence)) {
+			p.c.t.Fatalf("offset %d has sequence %d, want the record with sequence %d of %d", b.BaseOffset, b.Sequence, sequence, p.Acked())
 		}
-		if sequence < len(p.offsets) && b.BaseOffset != p.offsets[sequence] {
-			p.c.t.Fatalf("sequence %d is at offset %d, but was acknowledged at %d", sequence, b.BaseOffset, p.offsets[sequence])
+		if sequence < p.Acked() && b.BaseOffset != p.Offsets[sequence] {
+			p.c.t.Fatalf("sequence %d is at offset %d, but was acknowledged at %d", sequence, b.BaseOffset, p.Offsets[sequence])
 		}
 		sequence++
 	}
-	if sequence < len(p.offsets) {
-		p.c.t.Fatalf("the log ends before sequence %d, but %d records were acknowledged", sequence, len(p.offsets))
+	if sequence < p.Acked() {
+		p.c.t.Fatalf("the log ends before sequence %d, but %d records were acknowledged", sequence, p.Acked())
 	}
 }

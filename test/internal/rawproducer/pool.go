@@ -13,6 +13,7 @@
 //
 // Every send and acknowledgment is also recorded in the partition's history. Producer.Run
 // generates continuous load. A test that sets its own pace uses Next, SendUnacked and VerifyAcked.
+// A test without a harness uses Serial.
 package rawproducer
 
 import (

@@ -222,13 +222,17 @@ func (p *Producer) resend(conn *rawclient.Client, batches []*Batch) error {
 func (p *Producer) requests(batches ...*Batch) []kmsg.Request {
 	var reqs []kmsg.Request
 	for _, b := range batches {
-		req := rawclient.ProduceRequest(rawclient.ProduceVersion, b.stream.Topic, b.stream.Index, b.bytes)
-		if timeout := p.pool.cfg.ProduceTimeout; timeout > 0 {
-			req.TimeoutMillis = int32(timeout.Milliseconds())
-		}
-		reqs = append(reqs, req)
+		reqs = append(reqs, produceRequest(b.stream.Topic, b.stream.Index, b.bytes, p.pool.cfg.ProduceTimeout))
 	}
 	return reqs
+}
+
+func produceRequest(topic rawclient.Topic, partition int32, raw []byte, timeout time.Duration) kmsg.Request {
+	req := rawclient.ProduceRequest(rawclient.ProduceVersion, topic, partition, raw)
+	if timeout > 0 {
+		req.TimeoutMillis = int32(timeout.Milliseconds())
+	}
+	return req
 }
 
 // mayHaveExpired reports whether the partition is allowed to have expired the producer by now.
