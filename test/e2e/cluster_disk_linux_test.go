@@ -17,6 +17,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/stats"
 )
 
 // strace returns the path of strace.
@@ -241,10 +242,10 @@ func TestSlowFollowerDiskDoesNotDelayProduce(t *testing.T) {
 			p.store(t, conn)
 			took = append(took, time.Since(began))
 		}
-		median, p95 := quantile(took, 50), quantile(took, 95)
-		t.Logf("min.insync.replicas=%s: median %v, p95 %v", minInSync, median, p95)
-		if median > late/4 || p95 > late {
-			tooSlow(t, "min.insync.replicas=%s: produce latency with a slow follower disk = %v (p95 %v)", minInSync, median, p95)
+		median, p96 := stats.Median(took), stats.Percentile(took, 96)
+		t.Logf("min.insync.replicas=%s: median %v, p96 %v", minInSync, median, p96)
+		if median > late/4 || p96 > late {
+			tooSlow(t, "min.insync.replicas=%s: produce latency with a slow follower disk = %v (p96 %v)", minInSync, median, p96)
 		}
 		awaitFullISR(t, c, topic)
 		p.mustHold(t)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/stats"
 )
 
 // Regression test for redpanda-data/redpanda issue 9718. A follower behind a throttled link with
@@ -40,12 +41,12 @@ func TestSlowFollowerDoesNotDelayProduce(t *testing.T) {
 			}
 		}
 		c.Links.Heal(slow)
-		median, p99 := quantile(took[1], 50), quantile(took[1], 99)
-		healthyMedian, healthyP99 := quantile(took[0], 50), quantile(took[0], 99)
-		t.Logf("min.insync.replicas=%s: median %v, p99 %v; with a slow follower %v, %v", minInSync, healthyMedian, healthyP99, median, p99)
-		if median > 2*healthyMedian+late/50 || p99 > max(2*healthyP99, late/2) {
-			tooSlow(t, "min.insync.replicas=%s: produce latency = %v (p99 %v) with a slow follower, %v (p99 %v) without",
-				minInSync, median, p99, healthyMedian, healthyP99)
+		median, tail := stats.Median(took[1]), stats.Percentile(took[1], 99.5)
+		healthyMedian, healthyTail := stats.Median(took[0]), stats.Percentile(took[0], 99.5)
+		t.Logf("min.insync.replicas=%s: median %v, p99.5 %v; with a slow follower %v, %v", minInSync, healthyMedian, healthyTail, median, tail)
+		if median > 2*healthyMedian+late/50 || tail > max(2*healthyTail, late/2) {
+			tooSlow(t, "min.insync.replicas=%s: produce latency = %v (p99.5 %v) with a slow follower, %v (p99.5 %v) without",
+				minInSync, median, tail, healthyMedian, healthyTail)
 		}
 		awaitFullISR(t, c, topic)
 		p.mustHold(t)

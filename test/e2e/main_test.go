@@ -303,9 +303,3 @@ func codeOf(err error) int16 {
 	}
 	return 0
 }
-
-// quantile returns the given percentile of the durations.
-func quantile(all []time.Duration, percent int) time.Duration {
-	sorted := slices.Sorted(slices.Values(all))
-	return sorted[min(len(sorted)-1, len(sorted)*percent/100)]
-}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/stats"
 )
 
 const (
@@ -83,12 +84,11 @@ func TestFetchWaitsOnlyWhenThereIsNoData(t *testing.T) {
 		})
 	}
 	polls.Wait()
-	if median := quantile(empty, 50); median > 2*fetchMaxWait {
+	if median := stats.Median(empty); median > 2*fetchMaxWait {
 		tooSlow(t, "median empty fetch = %v of %v, with a maximum wait of %v", median, empty, fetchMaxWait)
 	}
 	for what, all := range map[string][]time.Duration{"available data": there, "new data": fresh} {
-		slices.Sort(all)
-		if median := all[len(all)/2]; median > fetchLatencyMax {
+		if median := stats.Median(all); median > fetchLatencyMax {
 			tooSlow(t, "%s: median latency = %v of %v, want at most %v", what, median, all, fetchLatencyMax)
 		}
 	}

@@ -10,7 +10,8 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"slices"
+
+	"github.com/oncemq/oncemq/test/internal/stats"
 )
 
 // A subject is what a row measures: a broker, a reference, or a point of a plot.
@@ -68,8 +69,7 @@ func median(xs []float64) float64 {
 	if len(xs) == 0 {
 		return math.NaN()
 	}
-	xs = slices.Sorted(slices.Values(xs))
-	return (xs[(len(xs)-1)/2] + xs[len(xs)/2]) / 2
+	return stats.Median(xs)
 }
 
 // result is the latest measurement of a row.

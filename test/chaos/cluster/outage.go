@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/oncemq/oncemq/test/internal/stats"
 )
 
 // role says how a partition relates to the faulty node.
@@ -44,11 +46,6 @@ const slowFailoverLimit = 10 * time.Second
 // slowFailover reports whether slowFailoverLimit applies to the fault instead of --p99 and --worst.
 func (k kind) slowFailover() bool { return k == largePackets || k == slowDisks }
 
-// percentile returns the nearest-rank percentile of sorted, which must not be empty.
-func percentile(sorted []time.Duration, of int) time.Duration {
-	return sorted[max((len(sorted)*of+99)/100, 1)-1]
-}
-
 // String formats the outages as a table.
 func (o *outages) String() string {
 	var b strings.Builder
@@ -68,8 +65,8 @@ func (o *outages) String() string {
 
 func (o *outages) line(b *strings.Builder, fault, role string, all []time.Duration) {
 	sorted := slices.Sorted(slices.Values(all))
-	fmt.Fprintf(b, "%-13s %-36s %6d %9v %9v %9v\n", fault, role, len(sorted), rounded(percentile(sorted, 50)),
-		rounded(percentile(sorted, 99)), rounded(sorted[len(sorted)-1]))
+	fmt.Fprintf(b, "%-13s %-36s %6d %9v %9v %9v\n", fault, role, len(sorted), rounded(stats.Percentile(sorted, 50)),
+		rounded(stats.Percentile(sorted, 99)), rounded(sorted[len(sorted)-1]))
 }
 
 // failovers returns the outages to which --p99 applies: those of the faulty node's partitions while
@@ -92,8 +89,8 @@ const minPercentileSamples = 100
 // up, and is raised to slowFailoverLimit for some faults.
 func (o *outages) checkLimits(p99, worst time.Duration) error {
 	var errs []error
-	if led := slices.Sorted(slices.Values(o.failovers())); p99 > 0 && len(led) >= minPercentileSamples && percentile(led, 99) > p99 {
-		errs = append(errs, fmt.Errorf("p99 outage is %v, limit %v", rounded(percentile(led, 99)), p99))
+	if led := o.failovers(); p99 > 0 && len(led) >= minPercentileSamples && stats.Percentile(led, 99) > p99 {
+		errs = append(errs, fmt.Errorf("p99 outage is %v, limit %v", rounded(stats.Percentile(led, 99)), p99))
 	}
 	for _, k := range kinds {
 		limit := worst

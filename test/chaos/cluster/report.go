@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/stats"
 )
 
 // written returns the number of records acknowledged to the raw producers and franz-go.
@@ -115,7 +116,7 @@ func (c *chaosTest) report(replicas string) {
 	fmt.Fprintln(c.Out, c.elections)
 	shutdownTimes := slices.Sorted(slices.Values(c.shutdownTimes))
 	if len(shutdownTimes) > 0 {
-		fmt.Fprintf(c.Out, "SIGTERM to exit: median %v, max %v\n", rounded(percentile(shutdownTimes, 50)), rounded(shutdownTimes[len(shutdownTimes)-1]))
+		fmt.Fprintf(c.Out, "SIGTERM to exit: median %v, max %v\n", rounded(stats.Percentile(shutdownTimes, 50)), rounded(shutdownTimes[len(shutdownTimes)-1]))
 	}
 	for _, f := range c.externals {
 		fmt.Fprintf(c.Out, "%s: %d records acknowledged\n", f.title, len(f.sent)-f.unacked)

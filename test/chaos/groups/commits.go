@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/oncemq/oncemq/test/internal/stats"
 )
 
 const (
@@ -55,7 +57,7 @@ func (c *chaosTest) commitThroughKills(parent context.Context) error {
 	slices.Sort(failover)
 	fmt.Fprintf(c.out, "%d kills: %d commits acknowledged, %d interrupted, %d reads; no offset regressed or was lost, no member was evicted\n",
 		c.kills, c.counters.commits.Load(), c.counters.unknown.Load(), c.counters.reads.Load())
-	fmt.Fprintf(c.out, "coordinator failover: median %d ms, max %d ms\n", failover[len(failover)/2].Milliseconds(), failover[len(failover)-1].Milliseconds())
+	fmt.Fprintf(c.out, "coordinator failover: median %d ms, max %d ms\n", stats.Median(failover).Milliseconds(), failover[len(failover)-1].Milliseconds())
 	return nil
 }
 

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/oncemq/oncemq/test/internal/stats"
 )
 
 const (
@@ -73,10 +75,6 @@ func (l *latencies) during(periods ...period) []time.Duration {
 	return sorted
 }
 
-func percentile(sorted []time.Duration, of int) time.Duration {
-	return sorted[(len(sorted)*of+99)/100-1]
-}
-
 // report prints the latencies. With enforce, it fails unless the p99 of the moves is at most twice
 // the baseline's.
 func (l *latencies) report(out io.Writer, enforce bool) error {
@@ -85,7 +83,7 @@ func (l *latencies) report(out io.Writer, enforce bool) error {
 	fmt.Fprintf(out, "\n%-16s %8s %9s %9s %9s\n", "produce latency", "records", "p50", "p99", "worst")
 	row := func(name string, sorted []time.Duration) {
 		if len(sorted) > 0 {
-			at := func(of int) float64 { return percentile(sorted, of).Seconds() * 1000 }
+			at := func(of float64) float64 { return stats.Percentile(sorted, of).Seconds() * 1000 }
 			fmt.Fprintf(out, "%-16s %8d %6.1f ms %6.1f ms %6.0f ms\n", name, len(sorted), at(50), at(99), at(100))
 		}
 	}
@@ -104,7 +102,7 @@ func (l *latencies) report(out io.Writer, enforce bool) error {
 		}
 		return nil
 	}
-	ratio := float64(percentile(moves, 99)) / float64(percentile(baseline, 99))
+	ratio := float64(stats.Percentile(moves, 99)) / float64(stats.Percentile(baseline, 99))
 	fmt.Fprintf(out, "p99 during moves is %.2f times the baseline's\n", ratio)
 	if enforce && ratio > 2 {
 		return fmt.Errorf("produce p99 during moves is %.2f times the baseline's, want at most 2", ratio)
