@@ -168,7 +168,7 @@ soak-planted:
 # Needs the git history and an idle machine.
 soak-cleaner:
 	go test -tags soak -count 1 ./internal/storage/cleaner -seeds 1000
-	go run ./test/bench/compaction --check
+	go run ./test/bench/compare compaction --check
 
 # Needs the git history, an idle machine and 25 GiB of disk.
 soak-keys: tools
@@ -178,7 +178,7 @@ soak-keys: tools
 	go test ./internal/replication/keyrules -run NONE -fuzz FuzzExtractAndRewrite -fuzztime 30s
 	go test -count 1 ./internal/replication/partition -run 'KeyDecisions|KeepsKeysExact' -keys.seeds 1000
 	go run ./test/chaos/cluster --keys --duration 30m
-	go run ./test/bench/keys --check
+	go run ./test/bench/compare keys --check
 
 soak-producer:
 	go test -count 1 -timeout 30m ./producer -run Truthful -seeds 500 -faults 8 -parallel 8

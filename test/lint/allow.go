@@ -68,8 +68,6 @@ var exceptions = []exception{
 
 	{"sleep", "internal/testutil/replicatest/replicatest.go:WaitFor", "polls a condition that has no channel"},
 	{"sleep", "internal/replication/partition/stack_test.go:settle", "polls a condition that has no channel"},
-	{"sleep", "test/bench/keys/fill.go:fill", "backs off after a retriable error"},
-	{"sleep", "test/bench/keys/produce.go:measure", "samples the memory of another process"},
 	{"sleep", "test/compat/probe_commands.go:probeGroupMember", "polls another process"},
 	{"sleep", "test/conformance/go/kafkago/main.go:connect", "polls until the client has metadata"},
 	{"sleep", "test/compat/generate/workload.go:fill", "lets a released binary write its recovery points"},

@@ -37,9 +37,9 @@ func writeDurably(file *os.File, block []byte, at int64) error {
 }
 
 // rawRate measures the disk's durable rate: concurrent appends to several files, with an fdatasync
-// for each MiB.
-func rawRate(ctx context.Context, dir string, files int, warmup, duration time.Duration) (sample, error) {
-	block := make([]byte, 1<<20)
+// for each block.
+func rawRate(ctx context.Context, dir string, files, blockBytes int, warmup, duration time.Duration) (sample, error) {
+	block := make([]byte, blockBytes)
 	rand.Read(block) // a virtual disk may skip zeros
 	from := time.Now().Add(warmup)
 	until := from.Add(duration)

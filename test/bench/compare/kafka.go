@@ -141,7 +141,7 @@ func (t *pairTopic) delete(ctx context.Context) error {
 	if err := t.deleteTopic(name); err != nil {
 		return err
 	}
-	err := await(ctx, "the deletion of "+name, func() (bool, error) {
+	err := await(ctx, "the deletion of "+name, scrapeInterval, func() (bool, error) {
 		left, err := filepath.Glob(filepath.Join(t.pair.kafka.Data(0), "data", name+"-*"))
 		return len(left) == 0, err
 	})
@@ -172,7 +172,7 @@ func (l load) onOneNode(s *session, ctx context.Context, v values) error {
 	}
 	if l.withRawDisk {
 		contenders = append(contenders, contender{rawDisk, func() (sample, error) {
-			return rawRate(ctx, s.dir, l.partitions, warmup, s.cfg.duration)
+			return rawRate(ctx, s.dir, l.partitions, mib, warmup, s.cfg.duration)
 		}})
 	}
 	err = s.alternate(ctx, v, contenders...)

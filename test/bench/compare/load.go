@@ -13,6 +13,9 @@ import (
 // recordBytes is the size of a record's value, unless a row says otherwise.
 const recordBytes = 1 << 10
 
+// topicName is the topic of a suite that needs only one.
+const topicName = "bench"
+
 // load is a produce load from the engine of `oncemq bench`, with acks=all and idempotence.
 type load struct {
 	rate                              int // records per second; 0: flat out

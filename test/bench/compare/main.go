@@ -10,10 +10,15 @@
 //
 // Each row is saved in docs/benchmarks.json as soon as it is measured, and the page and its plots
 // are generated from that file. So a run of some rows keeps the others. The exit status is 1 if a
-// row could not be measured; a missed target is only reported.
+// row could not be measured; a missed target is only reported, unless --check is set.
 //
 // A full run takes about 13 minutes. It needs Linux, an idle machine, a JDK, Maven, the git
 // history, an open file limit of 20,000 and 10 GiB of disk.
+//
+// A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys or
+// compaction. A suite prints its results and saves nothing. It has further flags, which -h lists.
+//
+//	go run ./test/bench/compare keys --only held --keys 1000000 --check
 package main
 
 import (
@@ -22,8 +27,10 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -33,48 +40,91 @@ import (
 // config holds the flags.
 type config struct {
 	rows             []row
+	publish          bool // save the results and write the page
+	check            bool
 	rounds           int
 	duration, warmup time.Duration
 	binary, baseline string
 	dir, docs        string
 }
 
+// suite is a list of rows, with its defaults of --rounds and --duration.
+type suite struct {
+	// define adds the suite's own flags, and returns rows that read them when they are measured.
+	define   func(*flag.FlagSet) []row
+	rounds   int
+	duration time.Duration
+}
+
+// suites holds the suites by name. The one without a name makes the page.
+var suites = map[string]suite{
+	"":           {func(*flag.FlagSet) []row { return rows() }, 3, 4 * time.Second},
+	"cluster":    {clusterRows, 3, 5 * time.Second},
+	"follower":   {followerRows, 1, 5 * time.Second},
+	"idle":       {idleRows, 1, time.Minute},
+	"startup":    {startupRows, 5, time.Second},
+	"tls":        {tlsRows, 3, 2 * time.Second},
+	"keys":       {keysRows, 5, 3 * time.Second},
+	"compaction": {compactionRows, 5, 3 * time.Second},
+}
+
 func parseFlags(args []string) (cfg config, err error) {
+	name := ""
+	if len(args) > 0 && !strings.HasPrefix(args[0], "-") {
+		name, args = args[0], args[1:]
+	}
+	suite, ok := suites[name]
+	if !ok {
+		return cfg, fmt.Errorf("unknown suite %q: must be one of %s", name, strings.Join(slices.Sorted(maps.Keys(suites))[1:], ", "))
+	}
+	cfg.publish = name == ""
 	flags := flag.NewFlagSet("bench/compare", flag.ContinueOnError)
-	only := flags.String("only", "", "rows to measure, or none to only generate the page (default: all): "+rowNames())
-	flags.IntVar(&cfg.rounds, "rounds", 3, "runs of each broker per row, 1 to 100")
-	flags.DurationVar(&cfg.duration, "duration", 4*time.Second, "measured time of each run, 100ms to 30s")
+	all := suite.define(flags)
+	only := flags.String("only", "", "rows to measure, or none to only generate the page (default: all): "+rowNames(all))
+	intFlag(flags, &cfg.rounds, "rounds", suite.rounds, 1, 100, "runs of each subject per row")
+	flags.DurationVar(&cfg.duration, "duration", suite.duration, "measured time of each run, at least 100ms; without a suite at most 30s")
 	flags.DurationVar(&cfg.warmup, "warmup", time.Minute, "load on Apache Kafka before its first run, 1s to 5m")
+	flags.BoolVar(&cfg.check, "check", false, "fail unless all targets of the measured rows hold")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq); disk faults always come from a build of this tree")
-	flags.StringVar(&cfg.baseline, "baseline", "", "binary to compare three nodes with (default: build release 0.1.0)")
+	flags.StringVar(&cfg.baseline, "baseline", "", "binary to compare with (default: build release 0.1.0, or the commit before a suite's feature)")
 	flags.StringVar(&cfg.dir, "dir", "", "parent of the working directory, on the disk to measure (default: the temporary directory)")
 	flags.StringVar(&cfg.docs, "docs", "docs", "directory of benchmarks.md, benchmarks.json and images/")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
 	switch {
-	case cfg.rounds < 1 || cfg.rounds > 100:
-		return cfg, fmt.Errorf("--rounds %d is outside 1 to 100", cfg.rounds)
-	case cfg.duration < 100*time.Millisecond || cfg.duration > 30*time.Second:
-		return cfg, fmt.Errorf("--duration %v is outside 100ms to 30s", cfg.duration)
+	case cfg.duration < 100*time.Millisecond || cfg.publish && cfg.duration > 30*time.Second:
+		return cfg, fmt.Errorf("--duration %v must be at least 100ms, and without a suite at most 30s", cfg.duration)
 	case cfg.warmup < time.Second || cfg.warmup > 5*time.Minute:
 		return cfg, fmt.Errorf("--warmup %v is outside 1s to 5m", cfg.warmup)
 	}
-	cfg.rows, err = selectRows(*only)
+	cfg.rows, err = selectRows(all, *only)
 	return cfg, err
 }
 
-func rowNames() string {
+// intFlag defines a flag that accepts the numbers from least to most.
+func intFlag(flags *flag.FlagSet, value *int, name string, initial, least, most int, usage string) {
+	*value = initial
+	flags.Func(name, fmt.Sprintf("%s, %d to %d (default %d)", usage, least, most, initial), func(text string) error {
+		n, err := strconv.Atoi(text)
+		if err != nil || n < least || n > most {
+			return fmt.Errorf("must be %d to %d", least, most)
+		}
+		*value = n
+		return nil
+	})
+}
+
+func rowNames(all []row) string {
 	var names []string
-	for _, r := range rows() {
+	for _, r := range all {
 		names = append(names, r.name)
 	}
 	return strings.Join(names, ", ")
 }
 
 // selectRows returns the rows that --only names, in the order of the table.
-func selectRows(only string) ([]row, error) {
-	all := rows()
+func selectRows(all []row, only string) ([]row, error) {
 	switch only {
 	case "":
 		return all, nil
@@ -84,7 +134,7 @@ func selectRows(only string) ([]row, error) {
 	names := strings.Split(only, ",")
 	for _, name := range names {
 		if !slices.ContainsFunc(all, func(r row) bool { return r.name == name }) {
-			return nil, fmt.Errorf("unknown row %q in --only: must be none, or among %s", name, rowNames())
+			return nil, fmt.Errorf("unknown row %q in --only: must be none, or among %s", name, rowNames(all))
 		}
 	}
 	return slices.DeleteFunc(all, func(r row) bool { return !slices.Contains(names, r.name) }), nil
@@ -93,15 +143,17 @@ func selectRows(only string) ([]row, error) {
 func main() { runner.Main("bench/compare", parseFlags, run) }
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
-	saved, err := loadResults(cfg.docs)
-	if err != nil {
-		return err
-	}
-	if _, _, err := readPage(cfg.docs); err != nil { // fail now, not after the first row
-		return err
-	}
-	if len(cfg.rows) == 0 {
-		return writePage(cfg.docs, saved)
+	var saved results
+	if cfg.publish {
+		if saved, err = loadResults(cfg.docs); err != nil {
+			return err
+		}
+		if _, _, err := readPage(cfg.docs); err != nil { // fail now, not after the first row
+			return err
+		}
+		if len(cfg.rows) == 0 {
+			return writePage(cfg.docs, saved)
+		}
 	}
 	s, err := newSession(ctx, cfg, out)
 	if err != nil {
@@ -121,11 +173,21 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 			fmt.Fprintf(out, "  FAILED: %v\n", err)
 			res.Failed, failures = true, append(failures, fmt.Errorf("%s: %w", r.name, err))
 		}
+		if !cfg.publish {
+			fmt.Fprintln(out, "  medians:")
+			res.Values.print(out)
+		}
 		for _, t := range r.targets {
 			measured, verdict := t.judge(res)
 			fmt.Fprintf(out, "  %s %s: %s, %s\n", t.name, t.bound(), measured, verdict)
+			if cfg.check && !res.Failed && verdict != holds {
+				failures = append(failures, fmt.Errorf("%s: %s is %s, want %s", r.name, t.name, measured, t.bound()))
+			}
 		}
 		fmt.Fprintf(out, "  took %.0f s\n", time.Since(started).Seconds())
+		if !cfg.publish {
+			continue
+		}
 		saved[r.name] = res
 		if err := errors.Join(saved.save(cfg.docs), writePage(cfg.docs, saved)); err != nil {
 			return err

@@ -73,7 +73,7 @@ func flood(ctx context.Context, n *nodes, duration time.Duration) (sample, error
 // peakMemory waits until the broker has stopped reading for lack of memory, and returns its peak
 // resident memory after duration more.
 func peakMemory(ctx context.Context, n *nodes, duration time.Duration) (sample, error) {
-	err := await(ctx, "the requests to fill their memory budget", func() (bool, error) {
+	err := await(ctx, "the requests to fill their memory budget", scrapeInterval, func() (bool, error) {
 		metrics, err := n.Node(0).Metrics(ctx)
 		used, _ := metrics.Sum("oncemq_request_memory_bytes", `budget="produce"`)
 		limit, _ := metrics.Sum("oncemq_request_memory_max_bytes", `budget="produce"`)

@@ -174,7 +174,7 @@ func (p *page) section(heading string, s section, measures []string) {
 func cell(v values, subject, measure string) string {
 	runs := v[subject][measure]
 	text := number(median(runs))
-	if len(runs) > 0 && slices.Max(runs) > 1.5*slices.Min(runs) {
+	if len(runs) > 1 && slices.Max(runs) > 1.5*slices.Min(runs) {
 		text += fmt.Sprintf(" (%s to %s)", number(slices.Min(runs)), number(slices.Max(runs)))
 	}
 	return text

@@ -137,7 +137,11 @@ func TestExponentSeesGrowthBehindAFixedCost(t *testing.T) {
 }
 
 func TestInvalidFlagsAreRejected(t *testing.T) {
-	for _, args := range []string{"--only latency,typo", "--rounds 0", "--duration 0s", "--warmup 1h", "latency"} {
+	for _, args := range []string{
+		"--only latency,typo", "--rounds 0", "--duration 0s", "--warmup 1h", "latency",
+		"cluster --partitions 10001", "cluster --producers 0", "cluster --batch 1023", "cluster --rate 0", "cluster --duration 99ms",
+		"cluster surplus", "startup --producers -1", "startup --batches 6", "startup --log-partitions 0", "tls --only latency",
+	} {
 		if _, err := parseFlags(strings.Fields(args)); err == nil {
 			t.Errorf("%q was accepted", args)
 		}

@@ -57,7 +57,7 @@ func (s *session) restart(ctx context.Context, v values) error {
 			if err := errors.Join(fillWAL(ctx, n, log), n.Node(0).Kill()); err != nil {
 				return err
 			}
-			size, err := directorySize(filepath.Join(n.Config(0).Data, "wal"))
+			size, _, err := directorySize(filepath.Join(n.Config(0).Data, "wal"))
 			if err != nil {
 				return err
 			}
@@ -147,17 +147,17 @@ func checkStored(e endpoint, log *sender) error {
 	return nil
 }
 
-func directorySize(dir string) (bytes int64, err error) {
+func directorySize(dir string) (bytes int64, files int, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	for _, entry := range entries {
 		info, err := entry.Info()
 		if err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 		bytes += info.Size()
 	}
-	return bytes, nil
+	return bytes, len(entries), nil
 }

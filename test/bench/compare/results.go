@@ -6,10 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/oncemq/oncemq/test/internal/stats"
 )
@@ -42,10 +45,21 @@ const (
 	readyTime    = "ready, ms"
 	resident     = "resident memory, MiB"
 	walSize      = "WAL, MiB"
+	diskSize     = "on disk, MiB"
+	fileCount    = "files"
+	elapsedTime  = "time, s"
+	clientCPU    = "client CPU, s/GiB"
 )
 
 // sample is one run's value of each measure.
 type sample map[string]float64
+
+// raiseTo gives each measure the higher of its values in s and other.
+func (s sample) raiseTo(other sample) {
+	for measure, x := range other {
+		s[measure] = max(s[measure], x)
+	}
+}
 
 // values holds one value per run, by subject and measure.
 type values map[string]map[string][]float64
@@ -70,6 +84,17 @@ func median(xs []float64) float64 {
 		return math.NaN()
 	}
 	return stats.Median(xs)
+}
+
+// print writes a line with the medians of each subject.
+func (v values) print(out io.Writer) {
+	for _, subject := range slices.Sorted(maps.Keys(v)) {
+		fmt.Fprintf(out, "  %-24s", subject)
+		for _, measure := range slices.Sorted(maps.Keys(v[subject])) {
+			fmt.Fprintf(out, " [%s] %s", measure, cell(v, subject, measure))
+		}
+		fmt.Fprintln(out)
+	}
 }
 
 // result is the latest measurement of a row.

@@ -28,7 +28,8 @@ func (r row) isFlatOut() bool { return strings.HasPrefix(r.title, "flat out") }
 type section int
 
 const (
-	againstKafka section = iota
+	notOnPage section = iota
+	againstKafka
 	threeNodes
 	resources
 	scaling
@@ -43,8 +44,8 @@ var (
 	largeBatches   = load{partitions: 6, producers: 1, batchBytes: 64 << 10, withRawDisk: true}
 )
 
-// rows returns all rows in the order in which they run. Those against Kafka are adjacent, because
-// they share its warm-up.
+// rows returns the rows of the page in the order in which they run. Those against Kafka are
+// adjacent, because they share its warm-up.
 func rows() []row {
 	const kafkas, baselines = "× Kafka", "× baseline"
 	return []row{
@@ -104,9 +105,24 @@ func rows() []row {
 // figure computes a number from a row's values. It returns NaN if they lack a measure.
 type figure func(values) float64
 
+// medianOf is a subject's median.
+func medianOf(subject, measure string) figure {
+	return func(v values) float64 { return v.median(subject, measure) }
+}
+
 // own is OnceMQ's median.
-func own(measure string) figure {
-	return func(v values) float64 { return v.median(oncemq, measure) }
+func own(measure string) figure { return medianOf(oncemq, measure) }
+
+// pairedRatio is the median ratio of two subjects' runs in the same round, which had about the same
+// background load.
+func pairedRatio(measure, subject, other string) figure {
+	return func(v values) float64 {
+		var ratios []float64
+		for round := range min(len(v[subject][measure]), len(v[other][measure])) {
+			ratios = append(ratios, v[subject][measure][round]/v[other][measure][round])
+		}
+		return median(ratios)
+	}
 }
 
 // ratio is OnceMQ's median divided by that of another subject.

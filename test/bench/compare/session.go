@@ -17,8 +17,16 @@ import (
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
-// waitTimeout limits a start, each response, and each wait for a condition.
-const waitTimeout = 2 * time.Minute
+const (
+	// waitTimeout limits a start, a stop and each response.
+	waitTimeout = 2 * time.Minute
+	// awaitTimeout limits each wait for a condition, such as the end of the largest merge of key runs.
+	awaitTimeout = 5 * time.Minute
+	// A condition is checked every pollInterval, or every scrapeInterval if the check is work for a broker.
+	pollInterval, scrapeInterval = 20 * time.Millisecond, 100 * time.Millisecond
+
+	mib = 1 << 20
+)
 
 // session holds what the rows of one invocation share.
 type session struct {
@@ -44,7 +52,9 @@ func newSession(ctx context.Context, cfg config, out io.Writer) (*session, error
 	if s.dir, err = os.MkdirTemp(parent, "oncemq-bench-compare-"); err != nil {
 		return nil, fmt.Errorf("create working directory: %w", err)
 	}
-	s.conditions = currentConditions(ctx, cfg, s.dir)
+	if cfg.publish {
+		s.conditions = currentConditions(ctx, cfg, s.dir)
+	}
 	if s.cfg.binary, err = runner.Binary(ctx, cfg.binary, s.dir); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(s.dir))
 	}
@@ -96,13 +106,9 @@ func (s *session) alternate(ctx context.Context, v values, contenders ...contend
 // record adds a run to v, and prints it.
 func (s *session) record(v values, subject string, got sample) {
 	v.add(subject, got)
-	fmt.Fprintf(s.out, "  %-24s", subject)
-	for _, measure := range columns {
-		if x, ok := got[measure]; ok {
-			fmt.Fprintf(s.out, " [%s] %s", measure, number(x))
-		}
-	}
-	fmt.Fprintln(s.out)
+	single := values{}
+	single.add(subject, got)
+	single.print(s.out)
 }
 
 // nodes is a OnceMQ cluster, possibly of one node, in a directory of its own.
@@ -129,9 +135,7 @@ func (s *session) startNodes(ctx context.Context, cfg brokerproc.ClusterConfig) 
 	if n.Cluster, err = brokerproc.StartCluster(cfg); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
-	defer cancel()
-	if n.startup, err = n.AwaitReady(ctx); err != nil {
+	if err := n.awaitReady(ctx); err != nil {
 		return nil, errors.Join(err, n.remove())
 	}
 	return n, nil
@@ -149,6 +153,29 @@ func (s *session) withNodes(ctx context.Context, cfg brokerproc.ClusterConfig, f
 // oneNode returns the configuration of a single broker with the given settings.
 func (s *session) oneNode(set ...string) brokerproc.ClusterConfig {
 	return brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: 1, Set: set}
+}
+
+// awaitReady waits for all nodes, and sets startup to the longest time that one took.
+func (n *nodes) awaitReady(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+	defer cancel()
+	n.startup, err = n.AwaitReady(ctx)
+	return err
+}
+
+// start starts a node again, under a wrapper command if one is given, and waits until it is ready.
+func (n *nodes) start(ctx context.Context, node int, wrapper ...string) error {
+	if err := n.StartWithWrapper(node, wrapper); err != nil {
+		return err
+	}
+	return n.awaitReady(ctx)
+}
+
+// stop shuts all nodes down gracefully.
+func (n *nodes) stop(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+	defer cancel()
+	return n.Terminate(ctx)
 }
 
 // remove kills the nodes and deletes their data.
@@ -184,7 +211,7 @@ func (e endpoint) createTopic(ctx context.Context, name string, partitions int, 
 	if err != nil {
 		return topic, err
 	}
-	return topic, await(ctx, "the leaders of "+name, func() (bool, error) {
+	return topic, await(ctx, "the leaders of "+name, scrapeInterval, func() (bool, error) {
 		resp, err := c.Metadata(name)
 		if err != nil || len(resp.Topics) != 1 {
 			return false, err
@@ -235,13 +262,13 @@ func (e endpoint) cpuDuring(f func() error) (time.Duration, error) {
 }
 
 // await polls until done returns true or an error.
-func await(ctx context.Context, what string, done func() (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+func await(ctx context.Context, what string, interval time.Duration, done func() (bool, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, awaitTimeout)
 	defer cancel()
 	for {
 		ok, err := done()
 		if err == nil && !ok {
-			err = pause(ctx, 100*time.Millisecond)
+			err = pause(ctx, interval)
 		}
 		if err != nil {
 			return fmt.Errorf("wait for %s: %w", what, err)
@@ -265,4 +292,4 @@ func millis(d time.Duration) float64 { return d.Seconds() * 1000 }
 
 func micros(d time.Duration) float64 { return d.Seconds() * 1e6 }
 
-func mebibytes(bytes int64) float64 { return float64(bytes) / (1 << 20) }
+func mebibytes(bytes int64) float64 { return float64(bytes) / mib }

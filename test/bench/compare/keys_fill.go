@@ -1,9 +1,12 @@
+//go:build linux
+
 package main
 
 import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"time"
 
@@ -11,11 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/targets"
 )
 
 const (
-	produceVersion = 9
 	// The fill has fillInFlight batches of fillBatchKeys in flight.
 	fillBatchKeys, fillInFlight = 4096, 4
 	// sampleKeys of the filled keys are sent again after a restart.
@@ -48,8 +49,8 @@ func tinyBatch(first, step, count int) []byte {
 }
 
 // fill stores the keys from 0 to below keys, and returns how many batches it had to send again.
-func (n *node) fill(ctx context.Context, keys int) (retries int, err error) {
-	conn, err := n.dial()
+func (n *keyedNode) fill(ctx context.Context, keys int) (retries int, err error) {
+	conn, err := n.endpoint().dial()
 	if err != nil {
 		return 0, err
 	}
@@ -57,7 +58,7 @@ func (n *node) fill(ctx context.Context, keys int) (retries int, err error) {
 	var inFlight [][]byte
 	send := func(batch []byte) error {
 		inFlight = append(inFlight, batch)
-		return conn.Send(rawclient.ProduceRequest(produceVersion, n.keyed, 0, batch))
+		return conn.Send(rawclient.ProduceRequest(rawclient.ProduceVersion, n.keyed, 0, batch))
 	}
 	progress := time.Now()
 	for next := 0; (next < keys || len(inFlight) > 0) && err == nil; {
@@ -74,10 +75,9 @@ func (n *node) fill(ctx context.Context, keys int) (retries int, err error) {
 		switch inFlight = inFlight[1:]; {
 		case result.Code == 0:
 			progress = time.Now()
-		case retriable(result) && time.Since(progress) < targets.WaitTimeout:
+		case retriable(result) && time.Since(progress) < awaitTimeout:
 			retries++
-			time.Sleep(pollInterval)
-			err = send(batch)
+			err = errors.Join(pause(ctx, pollInterval), send(batch))
 		default:
 			err = &rawclient.CodeError{Call: "produce", Code: result.Code, Text: result.Text}
 		}
@@ -96,8 +96,8 @@ func retriable(r rawclient.ProduceResult) bool { return kerr.IsRetriable(kerr.Er
 
 // resendSample sends keys from all over the filled ones until the broker acknowledges them, and checks
 // that it has stored none.
-func (n *node) resendSample(ctx context.Context, keys int) error {
-	conn, err := n.dial()
+func (n *keyedNode) resendSample(ctx context.Context, keys int) error {
+	conn, err := n.endpoint().dial()
 	if err != nil {
 		return err
 	}
@@ -105,8 +105,8 @@ func (n *node) resendSample(ctx context.Context, keys int) error {
 	count := min(sampleKeys, keys)
 	step := keys / count
 	var result rawclient.ProduceResult
-	err = targets.Await(ctx, "an acknowledgment", time.Millisecond, func() (_ bool, err error) {
-		result, err = conn.Produce(produceVersion, n.keyed, 0, tinyBatch(keys-1, -step, count))
+	err = await(ctx, "an acknowledgment", time.Millisecond, func() (_ bool, err error) {
+		result, err = conn.Produce(rawclient.ProduceVersion, n.keyed, 0, tinyBatch(keys-1, -step, count))
 		return !retriable(result), err
 	})
 	if err != nil || result.Code != 0 {

@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -10,23 +12,18 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-
-	"github.com/oncemq/oncemq/test/internal/targets"
 )
 
 const (
-	endlessKeys, endlessValueBytes   = 1000, 16
-	endlessBytesMax, endlessFilesMax = 64 * mib, 20
-	killEvery                        = 20
-	// recordBytes is the size of key and value in the parts disk and pass.
-	recordBytes = 1 << 10
-	// The part disk updates diskSteps times 1/diskStepDivisor of its keys, enough for two passes.
+	endlessKeys, endlessValueBytes = 1000, 16
+	killEvery                      = 20
+	// The row disk updates diskSteps times 1/diskStepDivisor of its keys, enough for two passes.
 	diskSteps, diskStepDivisor = 18, 8
 )
 
 // endless updates few keys many times, with elections spread over the updates.
-func (b *benchmark) endless(ctx context.Context) error {
-	return b.withCompactedTopic(ctx, 3, nil, func(c *cluster) error {
+func (b *compactionSuite) endless(s *session, ctx context.Context, v values) error {
+	return b.withCompactedTopic(s, ctx, 3, nil, func(c *compacted) error {
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		began, due, elected := time.Now(), make(chan struct{}), make(chan struct{})
@@ -52,7 +49,7 @@ func (b *benchmark) endless(ctx context.Context) error {
 			return err
 		}
 		took := time.Since(began)
-		u, err := c.atRest(ctx)
+		size, err := c.atRest(ctx)
 		if err != nil {
 			return err
 		}
@@ -65,34 +62,34 @@ func (b *benchmark) endless(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		b.report.Add(u.Bytes <= endlessBytesMax && u.Files <= endlessFilesMax, "endless updates", "64 MiB and 20 files",
-			"%d keys, %d updates and %d elections in %.0f s leave %.1f MiB in %d files",
-			endlessKeys, b.updates, elections.Load(), took.Seconds(), float64(u.Bytes)/mib, u.Files)
+		size[elapsedTime], size["elections"] = took.Seconds(), float64(elections.Load())
+		s.record(v, oncemq, size)
 		return nil
 	})
 }
 
 // changeLeader causes an election, by a kill and restart or by a leadership transfer.
-func (c *cluster) changeLeader(ctx context.Context, kill bool) error {
+func (c *compacted) changeLeader(ctx context.Context, kill bool) error {
 	var before kadm.PartitionDetail
 	describe := func() (kadm.PartitionDetail, bool) {
 		topics, err := c.admin.ListTopics(ctx, topicName)
 		p, found := topics[topicName].Partitions[0]
 		return p, err == nil && found && p.Leader > 0
 	}
-	err := targets.Await(ctx, "a leader with all replicas in sync", pollInterval, func() (ok bool, _ error) {
+	err := await(ctx, "a leader with all replicas in sync", pollInterval, func() (ok bool, _ error) {
 		before, ok = describe()
 		return ok && len(before.ISR) == c.Nodes(), nil
 	})
 	if err == nil && kill {
-		err = c.restart(ctx, before.Leader)
+		node := int(before.Leader) - 1
+		err = errors.Join(c.Node(node).Kill(), c.start(ctx, node))
 	}
 	if err != nil {
 		return err
 	}
 	at := slices.Index(before.Replicas, before.Leader) + 1
 	rotated := slices.Concat(before.Replicas[at:], before.Replicas[:at])
-	return targets.Await(ctx, "an election", pollInterval, func() (bool, error) {
+	return await(ctx, "an election", pollInterval, func() (bool, error) {
 		if !kill { // the next poll repeats what has failed
 			_, _ = c.admin.AlterPartitionAssignments(ctx, kadm.AlterPartitionAssignmentsReq{topicName: {0: rotated}})
 			_, _ = c.admin.ElectLeaders(ctx, kadm.ElectPreferredReplica, kadm.TopicsSet{topicName: {0: {}}})
@@ -102,40 +99,28 @@ func (c *cluster) changeLeader(ctx context.Context, kill bool) error {
 	})
 }
 
-// restart kills the node with a broker ID and starts it again.
-func (c *cluster) restart(ctx context.Context, id int32) error {
-	cluster, err := c.admin.BrokerMetadata(ctx)
-	for _, broker := range cluster.Brokers {
-		if node := slices.Index(c.Addrs(), fmt.Sprintf("%s:%d", broker.Host, broker.Port)); broker.NodeID == id && node >= 0 {
-			return errors.Join(c.Node(node).Kill(), c.Start(node), targets.AwaitReady(ctx, c.Cluster))
-		}
-	}
-	return errors.Join(fmt.Errorf("broker %d is not listed", id), err)
-}
-
 // disk updates random keys in steps, and takes the largest size at rest between them.
-func (b *benchmark) disk(ctx context.Context) error {
-	return b.withCompactedTopic(ctx, 1, nil, func(c *cluster) error {
+func (b *compactionSuite) disk(s *session, ctx context.Context, v values) error {
+	return b.withCompactedTopic(s, ctx, 1, nil, func(c *compacted) error {
 		keys, rng := b.liveMiB*mib/recordBytes, rand.New(rand.NewPCG(1, 2))
 		if err := c.write(ctx, keys, recordBytes-keyBytes, func(i int) int { return i }); err != nil {
 			return err
 		}
-		var largest int64
+		largest := sample{}
 		for range diskSteps {
 			if err := c.write(ctx, keys/diskStepDivisor, recordBytes-keyBytes, func(int) int { return rng.IntN(keys) }); err != nil {
 				return err
 			}
-			u, err := c.atRest(ctx)
-			if largest = max(largest, u.Bytes); err != nil {
+			size, err := c.atRest(ctx)
+			if err != nil {
 				return err
 			}
+			largest.raiseTo(size)
 		}
 		if last, err := c.readBack(ctx, keys+keys/diskStepDivisor*diskSteps); err != nil || len(last) != keys {
 			return errors.Join(fmt.Errorf("read %d of %d keys", len(last), keys), err)
 		}
-		limit := int64(2*b.liveMiB*mib + 2*b.segmentBytes)
-		b.report.Add(largest <= limit, "disk at rest", fmt.Sprintf("%d MiB, twice the live data and two segments", limit/mib),
-			"at most %.1f MiB for %d MiB of keys and values", float64(largest)/mib, b.liveMiB)
+		s.record(v, oncemq, largest)
 		return nil
 	})
 }

@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -17,7 +19,6 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/test/internal/targets"
 )
 
 // natsModule is installed on its own, so that it is no dependency of this module.
@@ -89,14 +90,14 @@ func startNATS(ctx context.Context, binary, parent, setting string) (s *natsServ
 func (s *natsServer) setUp(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	err := targets.Await(ctx, "a connection", pollInterval, func() (bool, error) {
+	err := await(ctx, "a connection", pollInterval, func() (bool, error) {
 		s.conn, _ = net.Dial("tcp", addr) // fails until the server listens
 		return s.conn != nil, nil
 	})
 	if err != nil {
 		return err
 	}
-	if err := s.conn.SetDeadline(time.Now().Add(targets.WaitTimeout)); err != nil {
+	if err := s.conn.SetDeadline(time.Now().Add(awaitTimeout)); err != nil {
 		return err
 	}
 	s.in, s.out = bufio.NewReaderSize(s.conn, 64<<10), bufio.NewWriterSize(s.conn, 64<<10)
@@ -185,10 +186,10 @@ func (s *natsServer) receiveAck(wantDuplicate bool) error {
 
 // publish is a publisher.
 func (s *natsServer) publish(ctx context.Context, deadline time.Time) (records int, err error) {
-	if err := s.conn.SetDeadline(deadline.Add(targets.WaitTimeout)); err != nil {
+	if err := s.conn.SetDeadline(deadline.Add(awaitTimeout)); err != nil {
 		return 0, err
 	}
-	pending, received := make(chan struct{}, inFlight), make(chan error, 1)
+	pending, received := make(chan struct{}, publisherInFlight), make(chan error, 1)
 	go func() {
 		var err error
 		for range pending {

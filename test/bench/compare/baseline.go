@@ -1,0 +1,156 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/tools/bench"
+)
+
+// buildBaseline builds a commit as the baseline, unless the session has one.
+func (s *session) buildBaseline(ctx context.Context, commit string) (err error) {
+	if s.cfg.baseline == "" {
+		s.cfg.baseline, err = brokerproc.BuildCommit(ctx, commit, filepath.Join(s.dir, "baseline"))
+	}
+	return err
+}
+
+// onThreeNodes measures a load on three nodes of this build and of the baseline. Each run has a
+// new cluster, because an idle cluster of release 0.1.0 takes CPU time from the other.
+func (l load) onThreeNodes(s *session, ctx context.Context, v values) error {
+	if err := s.buildBaseline(ctx, brokerproc.FirstRelease); err != nil {
+		return err
+	}
+	of := func(binary string) func() (sample, error) {
+		return func() (got sample, err error) {
+			err = s.withNodes(ctx, brokerproc.ClusterConfig{Binary: binary, Nodes: 3}, func(n *nodes) error {
+				topic, err := n.endpoint().createTopic(ctx, "bench", l.partitions, nil)
+				if err == nil {
+					got, err = l.produce(ctx, n.endpoint(), topic.Name, s.cfg.duration/2, s.cfg.duration)
+				}
+				return err
+			})
+			return got, err
+		}
+	}
+	return s.alternate(ctx, v, contender{oncemq, of(s.cfg.binary)}, contender{baseline, of(s.cfg.baseline)})
+}
+
+// othersRow compares a topic without a feature on this build and on the last commit before it.
+func othersRow(feature, commit string) row {
+	same := func(measure, unit string) target {
+		difference := func(v values) float64 { return math.Abs(v.median(oncemq, measure) - v.median(baseline, measure)) }
+		return atMost("difference on disk", difference, 0, unit)
+	}
+	// The noise can exceed the target, so only a cost that stands out from it is a miss.
+	beyondNoise := func(v values) float64 { return v.median(oncemq, extraCPU) - v.median(oncemq, extraCPUMargin) }
+	return row{name: "others", title: "a topic without " + feature + ", against the build before",
+		measure: func(s *session, ctx context.Context, v values) error { return s.otherTopics(ctx, v, commit) },
+		targets: []target{same(diskSize, "MiB"), same(fileCount, "files"), atMost("CPU beyond the noise", beyondNoise, 1, "% more")}}
+}
+
+// The mean of the rounds' extra CPU time, and its margin, which needs two rounds.
+const extraCPU, extraCPUMargin = "extra CPU, %", "two standard errors, %"
+
+func (s *session) otherTopics(ctx context.Context, v values, commit string) error {
+	if err := s.buildBaseline(ctx, commit); err != nil {
+		return err
+	}
+	builds := [2]brokerproc.ClusterConfig{{Binary: s.cfg.baseline, Nodes: 1}, s.oneNode()}
+	for i, subject := range []string{baseline, oncemq} {
+		err := s.withNodes(ctx, builds[i], func(n *nodes) error {
+			size, err := sizeOfFixedBatches(ctx, n)
+			s.record(v, subject, size)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	var sum, squares float64
+	for round := range s.cfg.rounds {
+		first, second := round%2, 1-round%2
+		cpu, err := s.cpuSideBySide(ctx, builds[first], builds[second])
+		if err != nil {
+			return err
+		}
+		before, now := cpu[first], cpu[second]
+		s.record(v, baseline, sample{cpuPerRecord: before})
+		s.record(v, oncemq, sample{cpuPerRecord: now})
+		extra := 100 * (now/before - 1)
+		sum, squares = sum+extra, squares+extra*extra
+	}
+	n := float64(s.cfg.rounds)
+	mean := sum / n
+	s.record(v, oncemq, sample{extraCPU: mean, extraCPUMargin: 2 * math.Sqrt(max(squares-n*mean*mean, 0)/(n-1)/n)})
+	return nil
+}
+
+// sizeOfFixedBatches writes batches of one record each, stops the node and measures the partition.
+// The batches fill three segments, so that snapshots are compared too.
+func sizeOfFixedBatches(ctx context.Context, n *nodes) (sample, error) {
+	topic, err := n.endpoint().createTopic(ctx, "fixed", 1, map[string]string{"segment.bytes": fmt.Sprint(mib)})
+	if err != nil {
+		return nil, err
+	}
+	client, err := kgo.NewClient(kgo.SeedBrokers(n.Addrs()...), kgo.DefaultProduceTopic(topic.Name),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordDeliveryTimeout(waitTimeout))
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	for i := 0; i < 100 && err == nil; i++ {
+		err = client.ProduceSync(ctx, &kgo.Record{Value: make([]byte, 30_000)}).FirstErr()
+	}
+	if err = errors.Join(err, n.stop(ctx)); err != nil {
+		return nil, err
+	}
+	return n.largestReplica()
+}
+
+// largestReplica returns the most space and files that a node has for the cluster's only partition.
+func (n *nodes) largestReplica() (sample, error) {
+	largest := sample{}
+	for i := range n.Nodes() {
+		bytes, files, err := directorySize(filepath.Join(n.Config(i).Data, "groups", "0000000000000001"))
+		if err != nil {
+			return nil, err
+		}
+		largest.raiseTo(sample{diskSize: mebibytes(bytes), fileCount: float64(files)})
+	}
+	return largest, nil
+}
+
+// cpuSideBySide returns the CPU time per record of two new brokers, in microseconds. They run at
+// the same time, so that they share the machine's disturbances.
+func (s *session) cpuSideBySide(ctx context.Context, a, b brokerproc.ClusterConfig) (cpu [2]float64, err error) {
+	err = s.withNodes(ctx, a, func(first *nodes) error {
+		return s.withNodes(ctx, b, func(second *nodes) error {
+			var errs [2]error
+			var both sync.WaitGroup
+			for i, c := range []*nodes{first, second} {
+				both.Go(func() {
+					cfg := bench.Defaults()
+					cfg.Brokers, cfg.Mode, cfg.KeepTopic = c.Addrs(), bench.EndToEnd, true
+					cfg.Load = bench.Load{Rate: 10_000, Burst: 10, Warmup: s.cfg.duration / 4, Duration: s.cfg.duration, PIDs: []int{c.Node(0).PID()}}
+					result, err := bench.Run(ctx, cfg)
+					if errs[i] = err; err == nil {
+						cpu[i] = result.Brokers.CPUMicrosPerRecord
+					}
+				})
+			}
+			both.Wait()
+			return errors.Join(errs[:]...)
+		})
+	})
+	return cpu, err
+}

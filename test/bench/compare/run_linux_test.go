@@ -1,0 +1,32 @@
+//go:build integration
+
+package main
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// A minimal run reports on each target, and leaves no files behind.
+func TestSuitesRun(t *testing.T) {
+	for args, targets := range map[string]int{
+		"cluster --partitions 3 --producers 1":                                           6,
+		"startup --producers 500 --producer-partitions 3 --log-mib 8 --log-partitions 2": 3,
+	} {
+		dir := t.TempDir()
+		cfg, err := parseFlags(append(strings.Fields(args), "--rounds", "1", "--duration", "100ms", "--dir", dir))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var out strings.Builder
+		err = run(t.Context(), cfg, &out)
+		if verdicts := regexp.MustCompile(`[≤≥].*: `).FindAllString(out.String(), -1); err != nil || len(verdicts) != targets {
+			t.Errorf("%s: error %v, want none and %d verdicts; printed:\n%s", args, err, targets, &out)
+		}
+		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+			t.Errorf("%s left behind: %v, %v", args, left, err)
+		}
+	}
+}

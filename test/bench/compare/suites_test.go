@@ -1,0 +1,113 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/tools/bench"
+)
+
+func TestSuiteFlags(t *testing.T) {
+	cfg, err := parseFlags(strings.Fields("cluster --rounds 2 --only dead --batch 2000 --record 1001"))
+	if err != nil || cfg.rounds != 2 || cfg.duration != 5*time.Second || len(cfg.rows) != 1 || cfg.publish {
+		t.Fatalf("parseFlags = %+v, %v", cfg, err)
+	}
+	if err := cfg.rows[0].measure(nil, t.Context(), nil); err == nil {
+		t.Error("a record of more than half a batch was accepted")
+	}
+}
+
+func TestCheckFailsOnEachMissedTarget(t *testing.T) {
+	for _, test := range []struct {
+		suite, subject, measure string
+		runs                    []float64
+		missed                  string
+	}{
+		{"cluster", degraded, throughput, []float64{18, 17, 18}, ""},
+		{"cluster", rawDisk, throughput, []float64{101}, "all replicas is 0.594"},
+		{"cluster", degraded, throughput, []float64{17}, "degraded throughput is 0.850"},
+		{"cluster", degraded, p99, []float64{21}, "degraded p99 is 2.10"},
+		{"cluster", healthy, p99, []float64{0}, "degraded p99 is –"},
+		{"cluster", healthy, p99, nil, "degraded p99 is –"},
+		{"follower", afterFrozen, p99, []float64{21}, ""},
+		{"follower", whileFrozen, p99, []float64{21}, "frozen: p99 is 2.10"},
+		{"follower", whileFrozen, worstSecond, []float64{9.8}, "worst second is 0.490"},
+		{"follower", whileFrozen, longestGap, []float64{6000}, "longest gap is 6,000"},
+	} {
+		atTheLimits := func(_ *session, _ context.Context, v values) error {
+			for range 3 {
+				v.add(rawDisk, sample{throughput: 100})
+				v.add(healthy, sample{throughput: 20, p99: 10})
+				for _, subject := range []string{degraded, whileFrozen, afterFrozen, whileSlow, afterSlow, whileStopped, afterStopped, whileLeading} {
+					v.add(subject, sample{throughput: 18, p99: 20, worstSecond: 10, longestGap: 5000, electionTime: 5000})
+				}
+			}
+			v[test.subject][test.measure] = test.runs
+			return nil
+		}
+		page, err := runWith(t, newDocs(t), func(cfg *config) {
+			for i := range cfg.rows {
+				cfg.rows[i].measure = atTheLimits
+			}
+		}, test.suite, "--check", "--binary", "true")
+		if (err == nil) != (test.missed == "") || !strings.Contains(fmt.Sprint(err), test.missed) {
+			t.Errorf("%+v: run = %v", test, err)
+		}
+		wantLines(t, page, "outdated") // a suite leaves the page alone
+	}
+}
+
+// A bad second shows despite a good mean.
+func TestSummarizeFindsWorstSecond(t *testing.T) {
+	got := summarizePhase(&bench.Result{DurationMs: 2500, RecordBytes: 1 << 10, Produce: &bench.Stream{
+		MiBPerSecond: 1, Timeline: []int64{2000, 256}, LongestGapMs: 900, Latency: bench.Latency{P99Ms: 9},
+	}})
+	if want := (sample{elapsedTime: 2.5, throughput: 1, worstSecond: 0.25, p99: 9, longestGap: 900}); !maps.Equal(got, want) {
+		t.Errorf("summarizePhase = %v, want %v", got, want)
+	}
+}
+
+func TestStartupFiles(t *testing.T) {
+	data := t.TempDir()
+	var want []string
+	for name, read := range map[string]bool{
+		"groups/0/02.base": true, "groups/0/02.log": true, "groups/0/02.idx": false,
+		"groups/1/02.base": false, "groups/1/02.log": false, "groups/1/10.base": true, "groups/1/10.log": true, "groups/1/20.log": true,
+		"state-1": false,
+	} {
+		path := filepath.Join(data, name)
+		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, []byte("12345"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if read {
+			want = append(want, path)
+		}
+	}
+	got, err := startupFiles(data)
+	slices.Sort(got)
+	slices.Sort(want)
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %q, %v, want %q", got, err, want)
+	}
+	if size, err := readFiles(got); err != nil || size != 25 {
+		t.Errorf("read %d bytes, %v, want 25", size, err)
+	}
+	if err := os.Remove(filepath.Join(data, "groups/0/02.base")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := startupFiles(data); err == nil {
+		t.Error("startupFiles accepted a Raft group without a snapshot")
+	}
+}
