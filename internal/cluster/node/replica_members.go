@@ -78,7 +78,7 @@ func (n *Node) tick(stop <-chan struct{}) {
 		}
 		live, peers = n.cluster.transport.AppendLive(live[:0]), peers[:0]
 		for _, p := range live {
-			peers = append(peers, raftgroup.LivePeer{Node: uint32(p.Node), Process: p.Process, Sleeps: p.Protocol >= transport.Protocol2})
+			peers = append(peers, raftgroup.LivePeer{Node: uint32(p.Node), Process: p.Process})
 		}
 		n.members.scheduler.Tick(peers, n.conditions()|
 			raftgroup.DiskFull.If(n.space.Full())|raftgroup.MetadataStale.If(!n.client.LeaseValid()))

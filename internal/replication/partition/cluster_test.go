@@ -284,7 +284,7 @@ func (n *clusterNode) tick() {
 	var live []raftgroup.LivePeer
 	for _, o := range n.c.nodes {
 		if o != n && !o.stopped && !n.c.cut[[2]int{n.n, o.n}] && !n.c.cut[[2]int{o.n, n.n}] {
-			live = append(live, raftgroup.LivePeer{Node: uint32(o.n), Sleeps: true})
+			live = append(live, raftgroup.LivePeer{Node: uint32(o.n)})
 		}
 	}
 	n.scheduler.Tick(live, 0)

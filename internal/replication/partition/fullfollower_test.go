@@ -125,13 +125,20 @@ func TestFullFollowerReplacesStalledOne(t *testing.T) {
 	l.commitLogStart(2)
 }
 
-// A leader of release 0.1.0 sends no notes. Full followers cannot tell what it needs, and take all.
-func TestFullFollowersOfLeaderWithoutNotesKeepCommitting(t *testing.T) {
+// Full followers take a batch only once a note says that the leader needs it.
+func TestFullFollowersCommitAfterLostNotes(t *testing.T) {
 	c := newCluster(t, 5, nil)
 	l, a, b := startInSync(c, 1)
 	c.lose = isSpaceNote
 	a.full.Store(true)
 	b.full.Store(true)
-	l.stored(largeBatch(1))
-	l.commitLogStart(2)
+	waiting := l.submit(largeBatch(1), -1)
+	c.advance(4 * time.Second)
+	if waiting.ended() {
+		t.Fatalf("without notes: response = %+v, want none", waiting.ack)
+	}
+	c.lose = nil
+	c.until("a response", waiting.ended)
+	must(t, waiting.ack.Err)
+	c.leader().commitLogStart(2)
 }

@@ -69,8 +69,7 @@ type sleepNote struct {
 	index seglog.Index // the end of the leader's log
 }
 
-// An encoded note is sleepMagic, the kind and the index. A follower that does not know notes echoes
-// the offer, which is no acceptance.
+// An encoded note is sleepMagic, the kind and the index.
 const (
 	sleepMagic     = "sleep"
 	sleepNoteBytes = len(sleepMagic) + 1 + 8
@@ -345,7 +344,7 @@ func (c *Core) leaderIdle(now time.Time) bool {
 }
 
 // followersIdle reports whether each follower is either down, or has the whole log on a node that
-// can sleep. It marks the followers as down that are silent and out of the ISR: at once if their
+// is live. It marks the followers as down that are silent and out of the ISR: at once if their
 // node is silent too. A voter that returns asks for a pre-vote; a learner gets more time, since it
 // must wait for a heartbeat.
 func (c *Core) followersIdle(now time.Time, nodes *Scheduler) bool {
@@ -364,9 +363,7 @@ func (c *Core) followersIdle(now time.Time, nodes *Scheduler) bool {
 		if !inSync && !v.down && !v.responsive(now) && (!node.live || min(now.Sub(v.heardAt), now.Sub(f.electedAt)) > absentAfter) {
 			c.removeFromISR(id)
 		}
-		if node.live && !node.Sleeps {
-			idle = false
-		} else if !v.down {
+		if !v.down {
 			complete := p.State == tracker.StateReplicate && seglog.Index(p.Match) == c.lastIndex && !v.behind
 			idle = idle && node.live && complete && (inSync || p.IsLearner)
 		}
@@ -380,7 +377,7 @@ func (l *Loop[S]) acceptSleep() bool {
 	c, s := l.core, &l.sleep
 	idle := func() bool {
 		return c.leader != 0 && c.applied == c.lastIndex && c.incoming == nil && c.download == nil && c.election.campaignAt.IsZero() &&
-			c.space.follower.reportedAt.IsZero() && !c.diskFull()
+			!c.space.follower.reported && !c.diskFull()
 	}
 	if !slices.ContainsFunc(c.out, func(m *pb.Message) bool { return !confirmsRead(m) }) {
 		return s.asleep && !s.wakeUp && idle()

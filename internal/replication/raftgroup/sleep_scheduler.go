@@ -37,8 +37,6 @@ type LivePeer struct {
 	Node uint32
 	// Process changes when the node restarts.
 	Process uint64
-	// Sleeps means that the node's release lets idle Raft groups sleep.
-	Sleeps bool
 }
 
 // Scheduler ticks a node's replicas that are awake, and watches the other nodes on behalf of those
@@ -231,7 +229,7 @@ func (s *Scheduler) observePeers(live []LivePeer) {
 			}
 		} else if p := live[at]; !w.live || p != w.LivePeer {
 			changed = true
-			if p.Process == w.Process || !p.Sleeps {
+			if p.Process == w.Process {
 				returned, w.returnedIn = true, s.epoch+1
 			}
 			w.LivePeer, w.live, w.silentFor = p, true, 0

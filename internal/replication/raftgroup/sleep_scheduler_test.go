@@ -14,7 +14,7 @@ type sleepers struct {
 	woken   []seglog.GroupID
 }
 
-var leaderNode = LivePeer{Node: 2, Process: 7, Sleeps: true}
+var leaderNode = LivePeer{Node: 2, Process: 7}
 
 // newSleepers puts groups 0 to count-1 to sleep. The last one has clients.
 func newSleepers(t *testing.T, count int) *sleepers {

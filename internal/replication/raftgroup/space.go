@@ -37,7 +37,7 @@ type space struct {
 const (
 	// noteTicks is the interval between a full follower's notes.
 	noteTicks = 10
-	// noteTimeout is how long a note is valid, and how long a follower waits for the first one.
+	// noteTimeout is how long a note is valid.
 	noteTimeout = 3 * time.Second
 )
 
@@ -117,7 +117,7 @@ func (c *Core) tickSpace(now time.Time) {
 	if c.termStart > 0 {
 		c.tickFullPeers(now)
 	} else {
-		c.tickFullFollower(now)
+		c.tickFullFollower()
 	}
 }
 

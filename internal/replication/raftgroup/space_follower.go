@@ -19,9 +19,9 @@ const (
 
 // fullFollower is the state of a follower with a full disk, within one term.
 type fullFollower struct {
-	reportedAt time.Time // of the first note; zero unless the last one said that the disk is full
-	note       spaceNote // the leader's latest
-	answered   bool      // note is set
+	reported bool      // this follower's last note said that the disk is full
+	note     spaceNote // the leader's latest
+	answered bool      // note is set
 
 	refused    seglog.Index // the entry that was refused last, or 0
 	claimAfter time.Time    // see claimPause
@@ -32,10 +32,10 @@ type fullFollower struct {
 
 // tickFullFollower reports a full disk periodically, and a refusal or a recovery at once. The Raft
 // groups take turns.
-func (c *Core) tickFullFollower(now time.Time) {
+func (c *Core) tickFullFollower() {
 	f := &c.space.follower
 	due := (c.space.ticks+uint(c.group()))%noteTicks == 0
-	reported := !f.reportedAt.IsZero()
+	reported := f.reported
 	if c.leader == 0 || !due && !reported && f.refused == 0 {
 		return
 	}
@@ -46,7 +46,7 @@ func (c *Core) tickFullFollower(now time.Time) {
 			c.sendSpaceNote(uint64(c.leader), spaceNote{})
 		}
 	case !reported:
-		f.reportedAt = now
+		f.reported = true
 		fallthrough
 	case due:
 		c.sendSpaceNote(uint64(c.leader), spaceNote{full: true})
@@ -55,7 +55,7 @@ func (c *Core) tickFullFollower(now time.Time) {
 
 func (c *Core) receiveLeaderNote(note spaceNote) {
 	f := &c.space.follower
-	if f.reportedAt.IsZero() {
+	if !f.reported {
 		return // the disk has recovered
 	}
 	if note.logStart != f.note.logStart {
@@ -64,11 +64,9 @@ func (c *Core) receiveLeaderNote(note spaceNote) {
 	f.note, f.answered, f.reclaimDue = note, true, true
 }
 
-// needs reports whether the leader needs this follower to take an entry despite its full disk. A
-// leader that sends no notes is of release 0.1.0 and may need any.
+// needs reports whether the leader needs this follower to take an entry despite its full disk.
 func (f *fullFollower) needs(now time.Time, index seglog.Index) bool {
-	legacy := !f.answered && !f.reportedAt.IsZero() && now.Sub(f.reportedAt) >= noteTimeout
-	return (legacy || index <= f.note.needed) && !now.Before(f.claimAfter)
+	return index <= f.note.needed && !now.Before(f.claimAfter)
 }
 
 // mayTake reports whether a full follower takes bytes for the entry or snapshot at index.
@@ -97,7 +95,7 @@ func (c *Core) admitAppend(now time.Time, m *pb.Message) bool {
 	afterRefused := full && f.refused > c.lastIndex && seglog.Index(m.GetIndex()) >= f.refused
 	if afterRefused && m.GetTerm() == uint64(c.term) {
 		m.Entries = nil
-		return f.answered || f.needs(now, f.refused)
+		return f.answered
 	}
 	for i, e := range m.GetEntries() {
 		index, data := seglog.Index(e.GetIndex()), e.GetData()

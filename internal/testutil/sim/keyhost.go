@@ -25,7 +25,7 @@ func (w *world) deduplicating() bool { return w.swarm.Resend > 0 }
 func (d drawer) keys(s *Swarm) {
 	s.Resend, s.KeyFaults, s.KeyMemory = 100+d.IntN(500), d.rate(20), []int64{1, 4 << 10, 512 << 20}[d.IntN(3)]
 	s.Reconfigure = d.maybe(500*time.Millisecond, 4*time.Second)
-	s.Think, s.Untimed, s.Sleepless, s.Upgrade, s.Rules = max(s.Think, 30*time.Millisecond), false, 0, 0, 0
+	s.Think, s.Untimed, s.Upgrade, s.Rules = max(s.Think, 30*time.Millisecond), false, 0, 0
 	s.Safety = s.Safety * 7 / 10 // so that the seed takes no longer than without keys
 	if s.Leap == 0 && s.Rest == 0 {
 		s.Rest = d.span(2*time.Second, 8*time.Second)

@@ -44,8 +44,7 @@ func (p *process) livePeers() (live []raftgroup.LivePeer) {
 			continue
 		}
 		if p.pings[n.id] = last; last.age < liveTicks {
-			old := w.swarm.Sleepless == self || w.swarm.Sleepless == n.id
-			live = append(live, raftgroup.LivePeer{Node: n.id, Process: last.process, Sleeps: !old})
+			live = append(live, raftgroup.LivePeer{Node: n.id, Process: last.process})
 		}
 	}
 	return live
@@ -72,7 +71,7 @@ func (p *process) countSleep(situation string) {
 // drill checks invariant 10. It lets the healed cluster fall asleep, injects one fault, and requires
 // that the Raft groups respond to the fault and to its end without any client to wake them.
 func (w *world) drill() {
-	if w.swarm.Sleepless != 0 || slices.ContainsFunc(w.partitions, func(p *groupSpec) bool { return p.corruptNode != 0 || p.newer() || len(p.nodes) < 3 }) {
+	if slices.ContainsFunc(w.partitions, func(p *groupSpec) bool { return p.corruptNode != 0 || p.newer() || len(p.nodes) < 3 }) {
 		return
 	}
 	// The timers that end the faults of the safety phase would also end the drill's.

@@ -15,8 +15,6 @@ import (
 // fault is absent in about half of the seeds, so that no fault hides another.
 type Swarm struct {
 	Nodes, Partitions, Replicas, MinInSync int
-	// Sleepless is a node whose release does not let Raft groups sleep, or 0.
-	Sleepless uint32
 	// Founders is the number of nodes that found a cluster whose replicas move; the others join. With
 	// 0 they never move. FewestReplicas is the lowest replication factor of a move.
 	Founders, FewestReplicas int
@@ -189,12 +187,12 @@ func (d drawer) sleep(s *Swarm) {
 		s.Safety *= 2
 	}
 	if d.IntN(10) == 0 {
-		s.Sleepless = 1 + d.Uint32N(uint32(s.Nodes))
+		d.Uint32N(uint32(s.Nodes)) // unused; without these two draws every seed would change
 	}
 }
 
 func (d drawer) moves(s *Swarm) {
-	s.Nodes, s.Replicas, s.Rules, s.Sleepless, s.MinInSync = 3+d.IntN(3), 1+d.IntN(3), 0, 0, 1+d.IntN(3)
+	s.Nodes, s.Replicas, s.Rules, s.MinInSync = 3+d.IntN(3), 1+d.IntN(3), 0, 1+d.IntN(3)
 	s.Founders, s.FewestReplicas = []int{1, 3, 3}[d.IntN(3)], []int{1, 1, 3}[d.IntN(3)]
 	s.Think = max(s.Think, 15*time.Millisecond)
 	s.Move, s.MoveMetadata = d.span(300*time.Millisecond, 3*time.Second), d.maybe(time.Second, 6*time.Second)
@@ -252,7 +250,7 @@ func (d drawer) compaction(s *Swarm) {
 	s.Compact, s.Restore = d.span(30*time.Millisecond, 200*time.Millisecond), 150*time.Millisecond
 	s.SlowCleaner = d.maybe(time.Second, 4*time.Second)
 	s.PassStep, s.PassFaults, s.Keys = d.span(200*time.Microsecond, 5*time.Millisecond), d.rate(4), 3+d.Int64N(30)
-	s.Think, s.Untimed, s.Sleepless = max(s.Think, 15*time.Millisecond), false, 0
+	s.Think, s.Untimed = max(s.Think, 15*time.Millisecond), false
 	c := &s.Settings.Compaction
 	c.Compact, c.DeleteRetention, c.MinDirtyRatio = true, d.span(100*time.Millisecond, time.Second), d.Float64()/3
 	c.MinLag = d.maybe(time.Millisecond, 300*time.Millisecond)
