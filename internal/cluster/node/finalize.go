@@ -106,7 +106,7 @@ func (n *Node) finalizeIdentity() error {
 	return nil
 }
 
-// requiredProtocol returns the oldest peer protocol that this node accepts.
+// requiredProtocol returns the value by which a handshake shows whether this node is finalized.
 func (n *Node) requiredProtocol() uint16 {
 	if n.dir.Identity.Finalized() {
 		return transport.Protocol2

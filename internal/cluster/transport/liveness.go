@@ -6,9 +6,8 @@ const liveTicks = 10
 // Liveness is what the pings say about a node.
 type Liveness struct {
 	Node NodeID
-	// Process and Protocol are those of the node's connections.
-	Process  uint64
-	Protocol uint16
+	// Process is that of the node's connections.
+	Process uint64
 }
 
 // AppendLive appends the nodes that are connected and whose pings and pongs arrive in time.
@@ -18,7 +17,7 @@ func (t *Transport) AppendLive(nodes []Liveness) []Liveness {
 	for _, p := range t.peers.Load().list {
 		p.mu.Lock()
 		if c := p.attached[dialed][control]; heard(c) && heard(p.attached[accepted][control]) && !p.late.Load() {
-			nodes = append(nodes, Liveness{Node: p.id, Process: c.process, Protocol: t.Protocol(p.id)})
+			nodes = append(nodes, Liveness{Node: p.id, Process: c.process})
 		}
 		p.mu.Unlock()
 	}

@@ -15,31 +15,23 @@ const (
 const FirstReleaseAdvice = "release 0.1.0, which cannot run beside this release: " +
 	"upgrade all nodes to 0.2.0 first, or stop all nodes and upgrade them together"
 
-// Protocol returns the protocol version in use with a node, or 0 if it has no connection. It is set
-// before the node's first message is delivered and before Handler.Up. It does not block.
-func (t *Transport) Protocol(node NodeID) uint16 { return t.attachedAs(node).version }
-
-// PeerRequires returns the protocol version that a node required when it last connected, or 0 if it
-// has no connection or uses Protocol1. It does not block.
-func (t *Transport) PeerRequires(node NodeID) uint16 { return t.attachedAs(node).requires }
-
 // PeerRequiresMore reports whether a node required a newer protocol version when it connected than
 // this node requires now. It does not block.
 func (t *Transport) PeerRequiresMore(node NodeID) bool {
-	return t.requires() < versionMax && t.PeerRequires(node) > t.requires()
-}
-
-func (t *Transport) attachedAs(node NodeID) remote {
-	if p := t.peer(node); p != nil {
-		if r := p.current.Load(); r != nil {
-			return *r
-		}
+	if t.requires() >= versionMax {
+		return false
 	}
-	return remote{}
+	p := t.peer(node)
+	if p == nil {
+		return false
+	}
+	attached := p.current.Load()
+	return attached != nil && attached.requires > t.requires()
 }
 
-// RequireProtocol disconnects the peers that use an older protocol version, and rejects them from
-// now on. The required version never decreases. The Handler must not call RequireProtocol.
+// RequireProtocol raises the version that later handshakes announce as required. Peers take
+// Protocol2 to mean that this node is finalized. It rejects no peer, since all of them support that
+// version. The Handler must not call RequireProtocol.
 func (t *Transport) RequireProtocol(version uint16) {
 	t.setMu.Lock()
 	defer t.setMu.Unlock()
