@@ -90,6 +90,17 @@ func TestFailedWriteOfIdleBufferKeepsWAL(t *testing.T) {
 	n.checkCrashes()
 }
 
+func TestFailedFrameOfBufferedAppendIsNotAcknowledged(t *testing.T) {
+	n := bufferingWALNode(t, 1)
+	n.inject = on(errfs.OpSyncData, walDir, func() error { return syscall.EIO })
+	n.addToAll(100)
+	if n.groups[0].acked() || !errors.Is(n.fatal, vfs.ErrSync) || n.failed == nil {
+		t.Fatalf("acknowledged: %t, fatal error: %v, sink's error: %v; want false, ErrSync and an error",
+			n.groups[0].acked(), n.fatal, n.failed)
+	}
+	n.checkCrashes()
+}
+
 func TestFailedBufferWriteKeepsWAL(t *testing.T) {
 	n := bufferingWALNode(t, 1)
 	n.inject = on(errfs.OpWrite, groupDir(1), func() error { n.inject = healthy; return syscall.EIO })
