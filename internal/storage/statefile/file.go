@@ -39,11 +39,13 @@ type Position uint64
 // fdatasync. A Set method writes records, which then survive a process crash, and Sync makes them
 // durable. A response that depends on a record must wait for its Sync.
 //
-// All methods are safe for concurrent use. The first write or sync error is permanent: every later
-// write or sync returns it (vfs.ErrSync), because the file's content is unknown until a restart
-// reads it back. A full disk is the exception. The call returns vfs.ErrDiskFull but its records
-// count as accepted, and the next write first completes them with the same bytes at the same
-// position, so a partial record is never continued by other data.
+// The methods are safe for concurrent use, except for the steps of a WAL replay that say otherwise.
+//
+// The first write or sync error is permanent: every later write or sync returns it (vfs.ErrSync),
+// because the file's content is unknown until a restart reads it back. A full disk is the
+// exception. The call returns vfs.ErrDiskFull but its records count as accepted, and the next write
+// first completes them with the same bytes at the same position, so a partial record is never
+// continued by other data.
 //
 // Invariants, under mu:
 //

@@ -63,8 +63,8 @@ func (f *File) Finish(g seglog.GroupID, point seglog.RecoveryPoint) error {
 	return f.appendAndSync(records...)
 }
 
-// FinishDiscard is Finish for IntentDiscard. A torn write never ends the intent without the new
-// recovery point, because the old one may name a segment that is gone.
+// FinishDiscard is Finish for IntentDiscard. It writes the new recovery point first, so that a torn
+// write never ends the intent without it.
 func (f *File) FinishDiscard(g seglog.GroupID, end seglog.RecoveryPoint) error {
 	return f.appendAndSync(recoveryPointRecord(g, end), stateRecord{recordType: recordDone, group: g})
 }

@@ -104,7 +104,8 @@ func (f *File) RemoveKept(g seglog.GroupID) error {
 	return nil
 }
 
-// RemoveKeptOfDeleted calls RemoveKept for the Raft groups without a live replica.
+// RemoveKeptOfDeleted calls RemoveKept for the Raft groups without a live replica. Nothing else may
+// use the File during the call.
 func (f *File) RemoveKeptOfDeleted() error {
 	for _, g := range slices.Sorted(maps.Keys(f.kept)) {
 		if f.table.groups[g].Live {
