@@ -9,7 +9,6 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -105,17 +104,6 @@ type Run struct {
 	File
 	store    *Store
 	released atomic.Bool
-}
-
-// Hold returns another hold on the run, which must not be released yet. It does not wait for the
-// disk.
-func (r *Run) Hold() *Run {
-	s := r.store
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	invariant.Check(!r.released.Load(), "key run is held again after its release")
-	s.holds[r.File]++
-	return &Run{File: r.File, store: s}
 }
 
 // Release ends the hold, and may be called again. If nothing else holds or lists the run, it

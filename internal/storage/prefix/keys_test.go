@@ -134,7 +134,9 @@ func TestHeldRunOutlivesItsManifestAndAnInstall(t *testing.T) {
 	s := openOn(t, disk)
 	k := s.Keys()
 	runs, end := k.Hold()
-	again, pin := runs[0].Hold(), s.Pin()
+	again, _ := k.Hold()
+	again[1].Release()
+	pin := s.Pin()
 	check(t, flush(s, 80, 90))
 	if end != 80 || pin.Outdated() {
 		t.Fatalf("end = %d, outdated = %v; want 80, and a pin that a flush leaves current", end, pin.Outdated())
@@ -148,7 +150,7 @@ func TestHeldRunOutlivesItsManifestAndAnInstall(t *testing.T) {
 	wantError(t, replaceRuns(k, KeyChange{}, 90, 100), ErrSuperseded)
 	runs[0].Release()
 	runs[0].Release()
-	for _, r := range []*Run{again, runs[1]} {
+	for _, r := range []*Run{again[0], runs[1]} {
 		b, err := readRun(r)
 		if check(t, err); !bytes.Equal(b, runContent(r.First)) {
 			t.Fatalf("run %s has %q", r.Name(), b)

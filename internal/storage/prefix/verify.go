@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// verifyChunk is the number of bytes that Verify reads at a time.
+// verifyChunk is the number of bytes that VerifyFile reads at a time.
 const verifyChunk = 256 << 10
 
 // Verify calls VerifyFile for each file of the current manifest, and returns the first error.

@@ -50,7 +50,6 @@ type Inspection struct {
 // SnapshotInspection describes one snapshot file.
 type SnapshotInspection struct {
 	Index seglog.Index
-	Path  string
 	Err   error // nil if the snapshot is valid
 
 	snap snapshot.Snapshot
@@ -128,7 +127,7 @@ func (i *Inspection) readAll(cfg Config) error {
 		if len(snap.Keys) > 0 && err == nil {
 			i.KeyState, i.hasKeys, snap.Keys = snap.Keys, true, nil
 		}
-		i.Snapshots = append(i.Snapshots, SnapshotInspection{Index: index, Path: snapshot.Path(cfg.Dir, index), Err: err, snap: snap})
+		i.Snapshots = append(i.Snapshots, SnapshotInspection{Index: index, Err: err, snap: snap})
 	}
 	if err := i.readPrefix(cfg); err != nil {
 		return err
