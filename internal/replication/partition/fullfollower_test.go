@@ -142,3 +142,31 @@ func TestFullFollowersCommitAfterLostNotes(t *testing.T) {
 	must(t, waiting.ack.Err)
 	c.leader().commitLogStart(2)
 }
+
+// A new leader sends notes before it is ready, since its first entry follows a refused batch.
+func TestNewLeaderBecomesReadyWithFullFollower(t *testing.T) {
+	c := newCluster(t, 6, nil)
+	l, full, _ := startInSync(c, 1)
+	full.full.Store(true)
+	l.stored(largeBatch(1))
+	l.kill(true)
+	c.leader().commitLogStart(2)
+}
+
+// A full follower misses the membership changes after the batch that it has refused. It must still
+// take the notes of a leader that has joined since.
+func TestFullFollowerHelpsLeaderThatItDoesNotKnow(t *testing.T) {
+	m := newMover(t, 3, nil)
+	l, full, _ := startInSync(m.cluster, 0)
+	full.full.Store(true)
+	m.fill(1)
+	m.want(slices.Sorted(slices.Values([]int{l.n, full.n, 4}))...)
+	m.turnsUntil("the target membership", m.reached)
+	joined := m.node(4)
+	if voters := full.p.Membership().Voters; slices.Contains(voters, joined.id()) {
+		t.Fatalf("the full follower's voters = %x, want those before the move", voters)
+	}
+	l.kill(true)
+	m.until("a ready leader", func() bool { return joined.p.Status().Ready })
+	joined.commitLogStart(1)
+}

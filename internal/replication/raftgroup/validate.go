@@ -70,9 +70,17 @@ var errCommitPastEnd = errors.New("commit index is past the end of the log")
 //
 // Requests from unknown replicas must reach Raft, since this replica's membership may be stale. A
 // removed replica still disturbs nobody: it lacks committed entries, and so wins no pre-vote.
+//
+// The leader's spaceNote counts as a request, although it has the type of a response. A follower
+// with a full disk may lack the entry that added its leader, and catches up only after such a note.
 func (c *Core) outdatedByMove(m *pb.Message) bool {
-	return m.GetTo() != uint64(c.id) && nodeOf(m.GetTo()) == nodeOf(uint64(c.id)) ||
-		raft.IsResponseMsg(m.GetType()) && c.followers.peer(m.GetFrom()) == nil
+	if m.GetTo() != uint64(c.id) && nodeOf(m.GetTo()) == nodeOf(uint64(c.id)) {
+		return true
+	}
+	if _, isNote := parseSpaceNote(m); isNote && m.GetFrom() == uint64(c.leader) {
+		return false
+	}
+	return raft.IsResponseMsg(m.GetType()) && c.followers.peer(m.GetFrom()) == nil
 }
 
 // validReplica reports whether id has a possible node ID, unlike Raft's own special IDs.
