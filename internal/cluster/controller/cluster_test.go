@@ -162,13 +162,13 @@ func TestDeposedLeaderCatchesUpBySnapshot(t *testing.T) {
 		c.apply(topicCommand(i + 2))
 	}
 	for range 2 {
-		next.m.loop.Post(func(time.Time) { next.m.sm.RequestRoll() })
+		next.m.loop.Post(func(time.Time) { next.m.sm.raft.RequestRoll() })
 		c.apply(registerCommand(uint32(next.m.Applied())))
 	}
 	next.m.ScheduleMaintenance(raftgroup.TaskRetrySnapshots)
 	deletable := c.clock.Now()
 	c.until("the catch-up timeout", func() bool { return c.clock.Now().Sub(deletable) > raftgroup.TestCatchUpTimeout })
-	c.until("old segments to be deleted", func() bool { return next.log.Segments().FirstIndex() > old.m.sm.LastIndex() })
+	c.until("old segments to be deleted", func() bool { return next.log.Segments().FirstIndex() > old.m.sm.raft.LastIndex() })
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := old.m.WaitApplied(ctx, next.m.Applied()); !errors.Is(err, context.Canceled) {

@@ -80,7 +80,7 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, listener Listener) (*Contro
 	}
 	m.notifySnapshot()
 	m.publishView()
-	m.loop = raftgroup.NewLoop(cfg, sm.Core, (*handler)(m))
+	m.loop = raftgroup.NewLoop(cfg, sm.raft, (*handler)(m))
 	m.loop.Start()
 	return m, nil
 }
@@ -105,10 +105,10 @@ func (m *Controller) publishView() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.view.Store(m.sm.state.View())
-	if m.sm.Applied() == m.applied {
+	if m.sm.raft.Applied() == m.applied {
 		return
 	}
-	m.applied = m.sm.Applied()
+	m.applied = m.sm.raft.Applied()
 	if m.appliedChanged != nil {
 		close(m.appliedChanged)
 		m.appliedChanged = nil
@@ -207,7 +207,7 @@ func (m *Controller) runMaintenance(time.Time) {
 // The flushers must still be running.
 func (m *Controller) Close() error {
 	m.loop.Close()
-	return m.sm.Log().Close()
+	return m.sm.raft.Log().Close()
 }
 
 // Export returns the applied metadata as metadata.Parse reads it. It fails like raftgroup.Query.
@@ -216,7 +216,7 @@ func (m *Controller) Export(ctx context.Context) ([]byte, error) {
 }
 
 // Segments returns the stored log for reading, including entries that are not committed.
-func (m *Controller) Segments() *seglog.Log { return m.sm.Log().Segments() }
+func (m *Controller) Segments() *seglog.Log { return m.sm.raft.Log().Segments() }
 
 var _ raftgroup.Member = (*Controller)(nil)
 
@@ -289,7 +289,7 @@ func (h *handler) Publish() {
 	m.sm.changes = nil
 	m.notifySnapshot()
 	m.publishView()
-	if err := m.sm.Offline(); err != nil {
+	if err := m.sm.raft.Offline(); err != nil {
 		m.offline.Store(new(err))
 	}
 	released := 0

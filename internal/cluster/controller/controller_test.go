@@ -241,7 +241,7 @@ func TestErrorsDistinguishUnknownOutcomeFromNotAccepted(t *testing.T) {
 
 // An unknown command stops the replica, because skipping it would make the metadata diverge.
 func TestUnknownCommandFailsApply(t *testing.T) {
-	m := &stateMachine{Core: &raftgroup.Core{}, state: metadata.New()}
+	m := &stateMachine{raft: &raftgroup.Core{}, state: metadata.New()}
 	for name, data := range map[string][]byte{
 		"a batch":            replicatest.Batch(-1, -1, -1, 1, nil),
 		"a clock entry":      raftlog.EncodeCommand(seglog.KindClock, make([]byte, 8)),

@@ -19,7 +19,7 @@ import (
 
 // stateMachine is the metadata group's raftgroup.StateMachine. The loop goroutine owns it.
 type stateMachine struct {
-	*raftgroup.Core
+	raft      *raftgroup.Core
 	state     *metadata.State
 	history   commandHistory
 	flight    []inFlight // this replica's unapplied proposals, in log order
@@ -49,14 +49,14 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config) (*stateMachine, 
 		return nil, fmt.Errorf("read metadata snapshot at index %d: %w", snapshot.Index, err)
 	}
 	m := &stateMachine{state: state, history: newCommandHistory(snapshot.Index), restored: true}
-	if m.Core, err = raftgroup.NewCore(id, cfg.Log, cfg.Logger, m); err != nil {
+	if m.raft, err = raftgroup.NewCore(id, cfg.Log, cfg.Logger, m); err != nil {
 		return nil, err
 	}
 	return m, nil
 }
 
 func (m *stateMachine) proposeAll(proposals []*Proposal) {
-	if err := m.CheckReady(); err != nil {
+	if err := m.raft.CheckReady(); err != nil {
 		m.completeAll(proposals, outcome{err: err})
 		return
 	}
@@ -67,13 +67,13 @@ func (m *stateMachine) proposeAll(proposals []*Proposal) {
 			m.complete(p, outcome{result: metadata.Result{Rejected: metadata.ErrNotFinalized}})
 		} else if !m.deduplicate(p) {
 			entries = append(entries, &pb.Entry{Data: p.command})
-			m.flight = append(m.flight, inFlight{index: m.LastIndex() + seglog.Index(len(entries)), term: m.Term(), proposals: []*Proposal{p}})
+			m.flight = append(m.flight, inFlight{index: m.raft.LastIndex() + seglog.Index(len(entries)), term: m.raft.Term(), proposals: []*Proposal{p}})
 		}
 	}
 	if len(entries) == 0 {
 		return
 	}
-	if _, err := m.Propose(entries); err != nil {
+	if _, err := m.raft.Propose(entries); err != nil {
 		m.drop(before, fmt.Errorf("%w: %w", raftgroup.ErrNotLeader, err))
 	}
 }
