@@ -14,7 +14,9 @@ const (
 	Version1 Version = 1
 	// Version2 adds changes of nodes and replicas.
 	Version2 Version = 2
-	// VersionMax is the highest version that this release supports.
+	// VersionMax is the highest version that this release supports. A further version needs
+	// more than a constant: Finalize and node/finalize.go know only the step from Version1 to
+	// Version2, which records the founders.
 	VersionMax = Version2
 )
 
