@@ -169,7 +169,7 @@ func (c *connection) stopReading() {
 
 // read serves requests until the connection must close, and returns the reason.
 func (c *connection) read() closeReason {
-	if e := (closeReason{}); errors.As(c.login(), &e) {
+	if e, ok := errors.AsType[closeReason](c.login()); ok {
 		return e
 	}
 	for {
@@ -177,7 +177,7 @@ func (c *connection) read() closeReason {
 		if err == nil {
 			err = c.serveRequest(size)
 		}
-		if e := (closeReason{}); errors.As(err, &e) {
+		if e, ok := errors.AsType[closeReason](err); ok {
 			return e
 		}
 		if errors.Is(err, request.ErrAborted) {
