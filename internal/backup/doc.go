@@ -8,9 +8,10 @@
 //
 // The cluster keeps running, so each partition is copied at another moment, and the order matters.
 // Suppose that a topic were copied up to offset 100, and __consumer_offsets later, when a consumer
-// group had reached 120. After a restore, the group would skip the next 20 records. In the opposite
-// order it can only read some records again. For a similar reason the metadata comes last: a
-// restored cluster must not issue a producer ID that the copied logs already contain.
+// group had reached 120. The backup would have a commit for 20 records that it lacks, and Restore
+// would have to lower it to keep the group from skipping 20 new ones. In the opposite order the
+// group only reads some records again. For a similar reason the metadata comes last: a restored
+// cluster must not issue a producer ID that the copied logs already contain.
 //
 // Invariants:
 //

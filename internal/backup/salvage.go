@@ -75,7 +75,7 @@ func (r *restorer) settle(l *restoredLog, w *groupWriter) error {
 func (r *restorer) newestIntact(ctx context.Context, l logCopy) (logCopy, error) {
 	kept, err := r.newestSegments(ctx, l)
 	cleanPoint := l.Prefix.CleanPoint
-	kept.Prefix = (prefixCopy{})
+	kept.Prefix = prefixCopy{}
 	if err != nil || l.Prefix.IsZero() || kept.LogStart > cleanPoint {
 		return kept, err
 	}

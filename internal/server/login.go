@@ -182,7 +182,7 @@ func (c *connection) beginSession(mechanism string, id sasl.Identity) (time.Dura
 	if left := max(id.Expiry.Sub(now), time.Millisecond); !id.Expiry.IsZero() && (lifetime == 0 || left < lifetime) {
 		lifetime = left
 	}
-	c.sasl.mechanism, c.session.Expiry = mechanism, (time.Time{})
+	c.sasl.mechanism, c.session.Expiry = mechanism, time.Time{}
 	if lifetime > 0 {
 		c.session.Expiry = now.Add(lifetime)
 	}

@@ -81,7 +81,7 @@ func getStats(c *call) (any, error) {
 	for i, id := range local.Up {
 		asking.Go(func() {
 			s, err := adminclient.Call(ctx, c.client.Broker(int(id)), adminapi.DescribeStats, struct{}{}, partialTimeout)
-			nodes[i] = (nodeStats{Node: id, err: err})
+			nodes[i] = nodeStats{Node: id, err: err}
 			if err == nil {
 				nodes[i].Counters = &s.Counters
 			}

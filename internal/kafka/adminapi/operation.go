@@ -2,7 +2,7 @@
 // for which Kafka has no request. The server and the command line share these definitions.
 //
 // To add an operation, declare it here with its argument and result types, and add it to the table
-// in server/admin/adminapi.go. The command line calls it through cli.clusterAdmin.
+// in server/admin/adminapi.go. The command line calls it through adminclient.Call.
 //
 // Invariants:
 //

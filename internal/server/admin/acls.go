@@ -158,7 +158,7 @@ func (h *Handler) CreateACLs(c *request.Call, req *kmsg.CreateACLsRequest) error
 			Resource: acl.Resource{Type: acl.ResourceType(r.ResourceType), Name: r.ResourceName}, Pattern: aclPattern(c.Version(), r.ResourcePatternType),
 			Principal: security.Principal(r.Principal), Host: r.Host, Operation: acl.Operation(r.Operation), Permission: acl.Permission(r.PermissionType),
 		}
-		changes[i] = (aclChange{a, whole})
+		changes[i] = aclChange{a, whole}
 		if whole.code == errcode.None {
 			changes[i].result = h.aclResultOf(a.Check())
 		}

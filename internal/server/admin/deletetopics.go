@@ -161,9 +161,9 @@ func (d *topicDeletion) execute(ctx context.Context, h *Handler) {
 	}
 }
 
-// awaitMetadataBarrier waits, once per request, until no node accepts writes to the topics that the response
-// reports as deleted. That includes unknown topics: the request may be a retry of one that timed
-// out during this wait.
+// awaitMetadataBarrier waits, once per request, until no node accepts writes to the topics that the
+// response reports as deleted. That includes unknown topics: the request may be a retry of one that
+// timed out during this wait.
 func (h *Handler) awaitMetadataBarrier(ctx context.Context, deletions []topicDeletion) {
 	deleted := func(d topicDeletion) bool {
 		return d.code == errcode.None || d.code == errcode.UnknownTopicOrPartition || d.code == errcode.UnknownTopicID
