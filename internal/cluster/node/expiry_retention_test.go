@@ -379,7 +379,7 @@ func TestOneNodeDrifts(t *testing.T) {
 	})
 }
 
-func TestAgree(t *testing.T) {
+func TestPollAgreesOnTheTime(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		votes map[int32]int64
@@ -417,7 +417,7 @@ func TestRecreationWithAPeersClockAhead(t *testing.T) {
 		n, topic := c.nodes[0], c.createOn("payments", nil, 0)
 		id := producerID(t, n)
 		c.kill(2)
-		if err := deleteAndFence(t.Context(), n, topic); err != nil {
+		if err := deleteAndAwait(t.Context(), n, topic); err != nil {
 			t.Fatal(err)
 		}
 		c.clocks[1].ahead.Store(int64(8 * day))

@@ -165,24 +165,24 @@ func TestLeaseOutlastsMetadataFailover(t *testing.T) {
 	}
 }
 
-func deleteAndFence(ctx context.Context, n *Node, topic *metadata.Topic) error {
+func deleteAndAwait(ctx context.Context, n *Node, topic *metadata.Topic) error {
 	return errors.Join(n.DeleteTopic(ctx, topic), n.AwaitDeletions(ctx))
 }
 
 // When the deletion of a topic, or the creation of its successor, has been acknowledged, an
 // isolated node accepts no more writes to it, not even in the moment when it rejoins.
-func TestDeletionFencesAnIsolatedNode(t *testing.T) {
+func TestDeletionWaitsForAnIsolatedNode(t *testing.T) {
 	t.Parallel()
 	for name, replace := range map[string]func(c *testCluster, i int, topic *metadata.Topic){
 		"deletion": func(c *testCluster, i int, topic *metadata.Topic) {
-			if err := deleteAndFence(c.t.Context(), c.nodes[i], topic); err != nil {
+			if err := deleteAndAwait(c.t.Context(), c.nodes[i], topic); err != nil {
 				c.t.Fatal(err)
 			}
 		},
 		"creation after a deletion that timed out": func(c *testCluster, i int, topic *metadata.Topic) {
 			ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
 			defer cancel()
-			if err := deleteAndFence(ctx, c.nodes[i], topic); !errors.Is(err, context.DeadlineExceeded) {
+			if err := deleteAndAwait(ctx, c.nodes[i], topic); !errors.Is(err, context.DeadlineExceeded) {
 				c.t.Fatalf("deletion: %v, want a timeout", err)
 			}
 			c.createOn(topic.Name, nil, i)
@@ -222,7 +222,7 @@ func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
 		c.roles()
 		for i := range 6 {
 			start := time.Now()
-			if err := deleteAndFence(t.Context(), c.nodes[i%3], c.createOn("payments", nil, i%3)); err != nil {
+			if err := deleteAndAwait(t.Context(), c.nodes[i%3], c.createOn("payments", nil, i%3)); err != nil {
 				t.Fatal(err)
 			}
 			for _, n := range c.nodes {

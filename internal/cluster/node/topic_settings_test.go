@@ -151,7 +151,7 @@ func TestKeysOverrideAnInheritedCompaction(t *testing.T) {
 
 // Once a change of dedup.by has succeeded, no node writes under the old settings. That takes no
 // time while all nodes respond.
-func TestChangeOfKeysFencesAnIsolatedNode(t *testing.T) {
+func TestChangeOfKeysWaitsForAnIsolatedNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)

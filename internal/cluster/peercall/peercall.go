@@ -98,7 +98,8 @@ type Report struct {
 
 // Caller is a node that makes calls.
 type Caller interface {
-	// Call makes one call, within Timeout. The node may be the caller itself.
+	// Call makes one call, within Timeout. The node may be the caller itself, except for
+	// LendEntries and LendSnapshot.
 	Call(ctx context.Context, node int32, method uint8, request []byte) ([]byte, error)
 }
 
