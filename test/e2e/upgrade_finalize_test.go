@@ -81,7 +81,7 @@ func wantVersion2SettingsRejected(t *testing.T, c *brokerproc.Cluster, topic str
 	}
 }
 
-// A node that skips release 0.2.0 in a rolling upgrade is told so, and can go back. A stopped cluster
+// A node that skips release 0.2.0 in a rolling upgrade is told so, and can then run it. A stopped cluster
 // can be upgraded and rolled back until it is finalized. After that the first release opens no data
 // directory, and is no peer on the one that was skipped.
 func TestRollbackAndUpgradeUntilFinalized(t *testing.T) {
@@ -92,7 +92,7 @@ func TestRollbackAndUpgradeUntilFinalized(t *testing.T) {
 	restartWith(t, c, 2, current)
 	awaitUpgradeAdvice(t, c.Node(0), c.Node(2))
 	mustRun(t, c.Node(0), "before\n", "produce", topic.Name)
-	restartWith(t, c, 2, released)
+	restartWith(t, c, 2, buildRelease(t, brokerproc.SecondRelease))
 	awaitFullISR(t, c, topic)
 	for _, binary := range []string{current, released, current} {
 		restartAllWith(t, c, binary)

@@ -94,6 +94,7 @@ func TestPeerLearnsOfFinalization(t *testing.T) {
 		a.config.RequireProtocol, b.config.RequireProtocol = 0, 0
 		a.join()
 		a.transport.RequireProtocol(Protocol2)
+		a.transport.RequireProtocol(Protocol1) // has no effect
 		b.join()
 		wantConnected(t, true, a, b)
 		if a.transport.PeerRequiresMore(2) || !b.transport.PeerRequiresMore(1) {

@@ -172,7 +172,7 @@ func (s *Salvage) list() error {
 		if err != nil {
 			return err
 		}
-		segments[k] = (salvagedSegment{first: first, firstOffset: -1})
+		segments[k] = salvagedSegment{first: first, firstOffset: -1}
 		if file.placed {
 			segments[k].firstOffset, segments[k].previousTerm = file.firstOffset, file.previousTerm
 		}
