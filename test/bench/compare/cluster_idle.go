@@ -35,7 +35,8 @@ func idleRows(flags *flag.FlagSet) []row {
 		atMost("CPU per node", medianOf(healthy, cpuShare), 5, "% of a core"),
 		atMost("memory per node", medianOf(healthy, resident), 400, "MiB"),
 		atMost("failover", medianOf(failover, elapsedTime), 5, "s"),
-		atMost("CPU per node with one dead", medianOf(degraded, cpuShare), 5, "% of a core")}}}
+		atMost("CPU per node with one dead", medianOf(degraded, cpuShare), 5, "% of a core"),
+		atMost("memory per node with one dead", medianOf(degraded, resident), 400, "MiB")}}}
 }
 
 func (p *replicated) idle(s *session, ctx context.Context, v values) error {

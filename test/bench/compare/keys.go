@@ -43,7 +43,7 @@ func keysRows(flags *flag.FlagSet) []row {
 	b := new(keysSuite)
 	intFlag(flags, &b.keys, "keys", 100_000_000, 1, keysMax/2, "keys to fill the partition with")
 	intFlag(flags, &b.batchBytes, "batch-bytes", 64<<10, 2*recordBytes, mib, "size limit of the Kafka client's batches")
-	flags.StringVar(&b.nats, "nats", "", "nats-server binary to compare with, or none (default: build "+natsModule+")")
+	flags.StringVar(&b.nats, "nats", "", "nats-server binary to compare with, or none, which fails --check (default: build "+natsModule+")")
 	flags.StringVar(&b.profiles, "profiles", "", "directory for the broker's CPU and heap profiles of an extra round with keys")
 	const memoryMax = 300
 	peak := func(v values) float64 { return slices.Max(append(v[oncemq][peakResident], 0)) }

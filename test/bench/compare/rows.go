@@ -114,14 +114,17 @@ func medianOf(subject, measure string) figure {
 func own(measure string) figure { return medianOf(oncemq, measure) }
 
 // pairedRatio is the median ratio of two subjects' runs in the same round, which had about the same
-// background load.
+// background load. A ratio of 0 means that the subject measured nothing, so it meets no target.
 func pairedRatio(measure, subject, other string) figure {
 	return func(v values) float64 {
 		var ratios []float64
 		for round := range min(len(v[subject][measure]), len(v[other][measure])) {
 			ratios = append(ratios, v[subject][measure][round]/v[other][measure][round])
 		}
-		return median(ratios)
+		if x := median(ratios); x > 0 {
+			return x
+		}
+		return math.NaN()
 	}
 }
 

@@ -38,10 +38,13 @@ func TestCheckFailsOnEachMissedTarget(t *testing.T) {
 		{"cluster", degraded, p99, []float64{21}, "degraded p99 is 2.10"},
 		{"cluster", healthy, p99, []float64{0}, "degraded p99 is –"},
 		{"cluster", healthy, p99, nil, "degraded p99 is –"},
+		{"cluster", degraded, p99, []float64{0}, "degraded p99 is –"},
+		{"follower", whileFrozen, p99, []float64{0}, "frozen: p99 is –"},
 		{"follower", afterFrozen, p99, []float64{21}, ""},
 		{"follower", whileFrozen, p99, []float64{21}, "frozen: p99 is 2.10"},
 		{"follower", whileFrozen, worstSecond, []float64{9.8}, "worst second is 0.490"},
 		{"follower", whileFrozen, longestGap, []float64{6000}, "longest gap is 6,000"},
+		{"idle", degraded, resident, []float64{401}, "memory per node with one dead is 401"},
 	} {
 		atTheLimits := func(_ *session, _ context.Context, v values) error {
 			for range 3 {
