@@ -55,7 +55,8 @@ linters:
         randomness:
           files:
             - "**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,offline,backup,server,httpserver}/**"
-            - "**/internal/cli/{clientconfig,clustercmd,consume,group,produce,topic}/*.go"
+            - "**/internal/cli/**"
+            - "!**/internal/cli/{cmdutil/env,access/secret,access/user_password,backupcmd/restore,toolscmd/verify}.go"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
           deny:
@@ -124,7 +125,7 @@ linters:
       - { path: _test\.go, linters: [funlen], text: 'too long \((\d\d|100) >' }
       - { path: _test\.go, linters: [revive], text: 'file length is ([5-7]\d\d|800) lines' }
       # Real clocks and global loggers belong to the outermost shell and to tests.
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools/(verify|bench|localcluster)|broker|cli/cmdutil))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools/(verify|bench|localcluster)|broker))/|^internal/cli/cmdutil/env\.go'
         linters: [forbidigo]
         text: comes in through the constructor
       - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools|broker|cli|server|httpserver|adminclient|security/(audit|oauth)|consumergroup/coordinator|cluster/(admin|bootstrap|cleanerpool|metaclient|node|producerids|transport)))/'

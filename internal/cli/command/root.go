@@ -7,8 +7,8 @@
 // package cmdutil. To add a command, write it in its family, and name the ACLs that it needs in
 // rightsOf. A new family also goes into rootCommand.
 //
-// The tests that run whole command lines are in this package, so that the families' tests need not
-// link a broker.
+// The tests that run whole command lines are in this package, so that the tests of most families
+// need not link a broker.
 package command
 
 import (
