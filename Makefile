@@ -17,7 +17,8 @@ CONCURRENT := base/loglimit base/memlimit broker cluster/bootstrap cluster/contr
 # goroutines. All of them would take as long as the other packages together.
 NODE_RACE := RollingFaultsLoseNothing DivergedReplicaIsRebuilt \
 	BadDiskLosesLeadershipUntilHealed IdlePartitionsSleepUntilWritten ReturningNodeFollowsMissedMoves \
-	RetentionNeedsAllSettings MetadataIsRelayed RebuildSetsReplicaAside FullDiskTriggersRetention
+	RetentionNeedsAllSettingsAndAMajorityOfClocks MetadataIsRelayed RebuildSetsReplicaAside \
+	FullDiskTriggersRetention
 
 # Slow enumerations and tests of bulk data, in which the race detector has little to find.
 # `make test` runs them, and soak-race runs them with the detector.
