@@ -1,366 +1,402 @@
 package seglog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"sort"
+	"sync"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// view is an immutable snapshot of the log for readers (L6). It needs no lock, because the appender
-// only adds data after its ends.
-type view struct {
-	segments []*segment
-	tail     tail     // of the last segment
-	records  []record // of the last segment
+// Range is a run of consecutive batches in one segment. It is valid until the log is closed or the
+// segment is removed.
+type Range struct {
+	segment  *segment
+	Position int64 // in bytes
+	Length   int   // of the batches, in bytes
+	skipped  int   // bytes of the frames between the batches (readAroundFrames)
+	first    batch.Offset
+	next     batch.Offset // offset after the last batch
+	term     batch.Term   // shared by all batches, since the term increases only at a frame
+	request  request
 }
 
-func (l *Log) view() view {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	s := l.segments[len(l.segments)-1]
-	return view{segments: l.segments, tail: s.tail, records: s.records}
+// request holds the arguments of Locate.
+type request struct {
+	from, limit batch.Offset
+	maxBytes    int
+	minOne      bool
 }
 
-// tailOf returns the tail of segment k.
-func (v view) tailOf(k int) tail {
-	if k == len(v.segments)-1 {
-		return v.tail
-	}
-	return v.segments[k].tail // sealed
-}
-
-func (v view) firstIndex() Index { return v.segments[0].first }
-
-func (v view) lastIndex() Index {
-	return v.segments[len(v.segments)-1].first + Index(v.tail.entries) - 1
-}
-
-// each calls yield with the records of segment k, starting at record n, until it returns false.
-func (v view) each(k, n int, yield func(record) bool) error {
-	if k == len(v.segments)-1 {
-		for _, r := range v.records[n:] {
-			if !yield(r) {
-				return nil
-			}
-		}
-		return nil
-	}
-	s := v.segments[k]
-	chunk := make([]record, min(recordsPerRead, s.tail.entries-n))
-	for n < s.tail.entries {
-		chunk = chunk[:min(len(chunk), s.tail.entries-n)]
-		if err := s.readRecords(n, chunk); err != nil {
-			return err
-		}
-		for _, r := range chunk {
-			if !yield(r) {
-				return nil
-			}
-		}
-		n += len(chunk)
-	}
-	return nil
-}
-
-// readRecords reads index records of a sealed segment. The file has no checksum and may have been
-// corrupted since Open or Append, so records that point outside the segment are rejected.
-func (s *segment) readRecords(n int, dst []record) error {
-	if records := s.unwritten.Load(); records != nil && n+len(dst) <= len(*records) {
-		copy(dst, (*records)[n:])
-		return nil
-	}
-	if err := readRecords(s.idx, n, dst); err != nil {
-		return s.readFailure(0, err)
-	}
-	for i, r := range dst {
-		if r.position < headerSize || r.length < frameHeaderSize || r.end() > s.tail.position {
-			return s.corruptionAt(int64(r.position), fmt.Sprintf(
-				"index has entry %d here with %d bytes, outside the segment's entries", s.first+Index(n+i), r.length))
-		}
-	}
-	return nil
-}
-
-// segmentOf returns the number of the segment for index i, which must not be below the first index.
-func (v view) segmentOf(i Index) int {
-	return sort.Search(len(v.segments), func(k int) bool { return v.segments[k].first > i }) - 1
-}
-
-// readRecord reads index record n of a sealed segment. A batch does not store its Raft index, so
-// only the positions of its neighbors show that the record does not describe another batch.
-func (s *segment) readRecord(n int) (record, error) {
-	var around [3]record
-	low, high := max(n-1, 0), min(n+2, s.tail.entries)
-	records := around[:high-low]
-	if err := s.readRecords(low, records); err != nil {
-		return record{}, err
-	}
-	r, start, end := records[n-low], int64(headerSize), s.tail.position
-	if n > 0 {
-		start = records[0].end()
-	}
-	if n+1 < s.tail.entries {
-		end = int64(records[n-low+1].position)
-	}
-	if int64(r.position) != start || r.end() != end {
-		return record{}, s.corruptionAt(int64(r.position), fmt.Sprintf(
-			"index has entry %d here with %d bytes, but its neighbors leave bytes %d to %d",
-			s.first+Index(n), r.length, start, end))
-	}
-	return r, nil
-}
-
-// find returns the segment and record of entry i, which must be in the log.
-func (v view) find(i Index) (*segment, record, error) {
-	k := v.segmentOf(i)
-	s := v.segments[k]
-	if k == len(v.segments)-1 {
-		return s, v.records[i-s.first], nil
-	}
-	r, err := s.readRecord(int(i - s.first))
-	return s, r, err
-}
-
-// checkRemoved replaces a read error with errSegmentRemoved if one of segments was removed or
-// truncated during the read, since the error is then not corruption. Segments leave only from the
-// ends of the log, so the first and last segment read are enough.
-func (l *Log) checkRemoved(err error, segments ...*segment) error {
-	if err == nil {
-		return nil
-	}
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	for _, s := range segments {
-		if !slices.Contains(l.segments, s) {
-			return errSegmentRemoved
-		}
-	}
-	return err
-}
-
-// Segments describes the log's segments, oldest first. The last one is active.
-func (l *Log) Segments() []SegmentInfo {
-	v := l.view()
-	list := make([]SegmentInfo, len(v.segments))
-	for k, s := range v.segments {
-		list[k] = s.info(v.tailOf(k))
-	}
-	return list
-}
-
-// info describes the segment, given its tail.
-func (s *segment) info(t tail) SegmentInfo {
-	return SegmentInfo{
-		First: s.first, FirstOffset: s.firstOffset, PreviousTerm: s.previousTerm, NextOffset: t.offset,
-		Entries: t.entries, Bytes: t.position, MaxTimestamp: t.maxTimestamp,
-	}
-}
-
-// FirstIndex returns the index of the first entry, or of the next one if the log is empty.
-func (l *Log) FirstIndex() Index { return l.view().firstIndex() }
-
-// LastIndex returns the index of the last entry, or FirstIndex-1 if the log is empty.
-func (l *Log) LastIndex() Index { return l.view().lastIndex() }
-
-// FirstOffset returns the offset of the first batch, or of the next one if there is none.
-func (l *Log) FirstOffset() batch.Offset { return l.view().segments[0].firstOffset }
-
-// ActiveOffset returns the offset at which the active segment starts.
-func (l *Log) ActiveOffset() batch.Offset {
-	segments := l.view().segments
-	return segments[len(segments)-1].firstOffset
-}
-
-// NextOffset returns the offset of the next batch to be appended.
-func (l *Log) NextOffset() batch.Offset { return l.view().tail.offset }
-
-// Term returns the term of entry i, which may be FirstIndex-1. It returns ErrOutOfRange for any
-// other index outside the log.
-func (l *Log) Term(i Index) (batch.Term, error) {
-	var term batch.Term
+// Locate appends to dst the ranges of consecutive batches, starting with the batch that holds
+// offset from. It stops before a batch that reaches limit or would exceed maxBytes in total; with
+// minOne, the first batch may exceed maxBytes. A segment boundary starts a new range, and so does a
+// frame, except between small batches with idempotency keys. Locate finds nothing at or after limit
+// or the end of the log, and returns ErrOutOfRange if from is below FirstOffset.
+func (l *Log) Locate(from, limit batch.Offset, maxBytes int, minOne bool, dst []Range) ([]Range, error) {
+	ranges := dst
 	err := l.retryRead(func() (err error) {
-		term, err = l.term(i)
+		ranges, err = l.locate(request{from: from, limit: limit, maxBytes: maxBytes, minOne: minOne}, dst)
 		return err
 	})
 	if err != nil {
-		return 0, fmt.Errorf("find term of entry %d in log %s: %w", i, l.cfg.Dir, err)
+		return dst, fmt.Errorf("locate offset %d in log %s: %w", from, l.cfg.Dir, err)
 	}
-	return term, nil
+	return ranges, nil
 }
 
-func (l *Log) term(i Index) (batch.Term, error) {
+func (l *Log) locate(q request, dst []Range) ([]Range, error) {
 	v := l.view()
-	switch {
-	case i == v.firstIndex()-1:
-		return v.segments[0].previousTerm, nil
-	case i < v.firstIndex() || i > v.lastIndex():
-		return 0, ErrOutOfRange
-	case i == v.segments[len(v.segments)-1].first-1: // after a roll; needs no index file
-		return v.segments[len(v.segments)-1].previousTerm, nil
+	q.limit = min(q.limit, v.tail.offset)
+	if q.from < v.segments[0].firstOffset {
+		return dst, ErrOutOfRange
 	}
-	s, r, err := v.findVerified(i)
-	return r.term, l.checkRemoved(err, s)
+	if q.from >= q.limit {
+		return dst, nil
+	}
+	k := sort.Search(len(v.segments), func(k int) bool { return v.segments[k].firstOffset > q.from }) - 1
+	n, err := v.search(k, q.from)
+	c := collector{request: q, ranges: dst}
+	for ; err == nil && k < len(v.segments) && !c.full; k, n = k+1, 0 {
+		err = c.addSegment(v, k, n)
+	}
+	return c.ranges, l.checkRemoved(err, v.segments[0], v.segments[len(v.segments)-1])
 }
 
-// findVerified is find, with the record verified against its entry.
-func (v view) findVerified(i Index) (*segment, record, error) {
-	s, r, err := v.find(i)
-	if err == nil && s != v.segments[len(v.segments)-1] {
-		_, err = s.headerAt(r, i) // a sealed segment's record comes from a file without a checksum
-	}
-	return s, r, err
+// search returns the number of the last record in segment k whose offset is at most from. If from
+// is below the end of the log, that is the batch that holds it, because a frame has the offset of
+// the batch after it.
+func (v view) search(k int, from batch.Offset) (int, error) {
+	n, err := v.firstRecord(k, func(r record) bool { return r.offset > from })
+	return max(n-1, 0), err
 }
 
-// headerAt reads the header of entry i and verifies it against r. The result is meaningful only for
-// a batch.
-func (s *segment) headerAt(r record, i Index) (batch.Header, error) {
-	var buf [batch.HeaderSize]byte
-	b := buf[:min(len(buf), int(r.length))]
-	if err := readFull(s.file, b, int64(r.position)); err != nil {
-		return batch.Header{}, s.readFailure(int64(r.position), err)
-	}
-	h, _ := batch.ParseHeader(b)
-	return h, s.withPosition(int64(r.position), r.checkHeader(b, i))
-}
-
-// EndOfTerm returns the offset after the last batch with a term of at most t, and that batch's
-// term, or 0 if the log no longer has such a batch. A consumer whose position in term t is beyond
-// end has read data that was truncated since.
-func (l *Log) EndOfTerm(t batch.Term) (end batch.Offset, last batch.Term, err error) {
-	err = l.retryRead(func() (err error) {
-		v := l.view()
-		if end, err = v.endOfTerm(t); err == nil && end > v.segments[0].firstOffset {
-			last, err = v.termAt(end - 1)
+// firstRecord returns the number of the first record in segment k that satisfies the monotonic
+// predicate is, or the number of records if none does.
+func (v view) firstRecord(k int, is func(record) bool) (int, error) {
+	records, first := v.records, 0
+	if k < len(v.segments)-1 {
+		var err error
+		if records, first, err = v.segments[k].searchChunk(is); err != nil {
+			return 0, err
 		}
-		return l.checkRemoved(err, v.segments[0], v.segments[len(v.segments)-1])
-	})
-	if err != nil {
-		return 0, 0, fmt.Errorf("find end of term %d in log %s: %w", t, l.cfg.Dir, err)
 	}
-	return end, last, nil
+	return first + sort.Search(len(records), func(n int) bool { return is(records[n]) }), nil
 }
 
-// endOfTerm returns the offset of the first entry with a term above t. That entry is a frame, so it
-// has the offset of the next batch.
-func (v view) endOfTerm(t batch.Term) (end batch.Offset, err error) {
-	k := sort.Search(len(v.segments), func(k int) bool { return v.tailOf(k).term > t })
-	if k == len(v.segments) {
-		return v.tail.offset, nil
+// searchChunk narrows the search of firstRecord in a sealed segment to one chunk, and returns the
+// chunk and the number of its first record. The result is in the chunk or directly after it.
+func (s *segment) searchChunk(is func(record) bool) ([]record, int, error) {
+	var probe [1]record
+	low, high := 0, s.tail.entries // the result is in [low, high]
+	for high-low > recordsPerRead {
+		middle := low + (high-low)/2
+		if err := s.readRecords(middle, probe[:]); err != nil {
+			return nil, 0, err
+		}
+		if is(probe[0]) {
+			high = middle
+		} else {
+			low = middle + 1
+		}
 	}
-	end = v.tailOf(k).offset // for an empty segment
-	sort.Search(v.tailOf(k).entries, func(n int) bool {
+	chunk := make([]record, high-low)
+	return chunk, low, s.readRecords(low, chunk)
+}
+
+// collector builds ranges from index records.
+type collector struct {
+	request
+	ranges []Range
+	bytes  int // total size of ranges
+	full   bool
+	keyed  bool // a frame of idempotency keys has followed the last batch
+}
+
+// addSegment adds the batches of segment k, starting at record n. Each record is added once the
+// next one, which holds its end offset, is known.
+func (c *collector) addSegment(v view, k, n int) error {
+	s, end := v.segments[k], v.tailOf(k).offset
+	var waiting record
+	var bad error
+	isWaiting := false
+	add := func(next batch.Offset) bool {
+		if isWaiting && next > end {
+			bad = s.corruptionAt(int64(waiting.position), fmt.Sprintf(
+				"index has next offset %d here, but the segment ends at offset %d", next, end))
+		} else if isWaiting {
+			bad = c.add(s, waiting, next)
+		}
+		return bad == nil && !c.full
+	}
+	err := v.each(k, n, func(r record) bool {
+		more := add(r.offset)
+		waiting, isWaiting = r, more
+		return more
+	})
+	if err == nil && bad == nil && !c.full {
+		add(end)
+	}
+	return cmp.Or(err, bad)
+}
+
+// add adds the batch of r, or sets c.full if it exceeds a limit. It skips frames.
+func (c *collector) add(s *segment, r record, next batch.Offset) error {
+	isBatch, isFirst := r.kind == KindBatch, c.bytes == 0
+	follows := r.offset <= c.from && next > c.from
+	if !isFirst {
+		follows = r.offset == c.ranges[len(c.ranges)-1].next
+	}
+	if isBatch != (next > r.offset) || isBatch && !follows {
+		return s.corruptionAt(int64(r.position), fmt.Sprintf(
+			"index has kind %d, offset %d, next offset %d here, which is inconsistent with a read from offset %d",
+			r.kind, r.offset, next, c.from))
+	}
+	if !isBatch {
+		c.keyed = c.keyed || r.kind == KindKeys || r.kind == KindDuplicates
+		return nil
+	}
+	if next > c.limit || c.bytes+int(r.length) > c.maxBytes && (!isFirst || !c.minOne) {
+		c.full = true
+		return nil
+	}
+	c.bytes += int(r.length)
+	keyed := c.keyed
+	c.keyed = false
+	if !isFirst && c.ranges[len(c.ranges)-1].extend(s, r, next, keyed) {
+		return nil
+	}
+	c.ranges = append(c.ranges, Range{
+		segment: s, Position: int64(r.position), Length: int(r.length), first: r.offset, next: next, term: r.term,
+		request: c.request,
+	})
+	return nil
+}
+
+// extend adds the batch of record b in segment s to the range if it can, and reports whether it
+// did. keyed means that a frame of idempotency keys precedes the batch.
+func (r *Range) extend(s *segment, b record, next batch.Offset, keyed bool) bool {
+	gap := int64(b.position) - r.Position - int64(r.Length+r.skipped)
+	plain := gap == 0 && r.skipped == 0
+	if r.segment != s || !plain && !r.maySkipTo(b, gap, keyed) {
+		return false
+	}
+	r.Length, r.skipped, r.next = r.Length+int(b.length), r.skipped+int(gap), next
+	return true
+}
+
+// Read appends to dst the batches in ranges, which must come from one Locate. Each batch is
+// verified as in Open and against its indexed offset and term. If the index was wrong or segments
+// were removed, Read repeats the Locate, after rebuilding a wrong index.
+//
+// Valid batches before corruption are returned without an error, so the next read starts at the
+// corruption. Read returns a *CorruptionError if the first batch is corrupt, and ErrOutOfRange if
+// the data was removed.
+func (l *Log) Read(dst []byte, ranges []Range) ([]byte, error) {
+	if len(ranges) == 0 {
+		return dst, nil
+	}
+	out, again, asked := dst, false, ranges[0].request
+	err := l.retryRead(func() (err error) {
+		if again {
+			ranges, err = l.locate(asked, nil)
+			if err == nil && len(ranges) == 0 {
+				err = fmt.Errorf("read offset %d of log %s: %w", asked.from, l.cfg.Dir, ErrOutOfRange)
+			}
+		}
+		if err == nil {
+			out, err = l.read(dst, ranges)
+		}
+		again = true
+		return err
+	})
+	return out, err
+}
+
+func (l *Log) read(dst []byte, ranges []Range) ([]byte, error) {
+	out := dst
+	for _, r := range ranges {
+		out = slices.Grow(out, r.Length)
+		b := out[len(out) : len(out)+r.Length]
+		complete, err := r.readInto(b)
+		out = out[:len(out)+complete]
+		err = l.checkRemoved(err, r.segment)
+		if _, corrupt := errors.AsType[*CorruptionError](err); corrupt && len(out) > len(dst) {
+			break // the next read starts at the corruption
+		} else if err != nil {
+			return dst, fmt.Errorf("read offset %d: %w", r.first, err)
+		}
+	}
+	return out, nil
+}
+
+// readInto reads the range into b, which has its length, and returns the length of the valid
+// prefix.
+func (r Range) readInto(b []byte) (complete int, err error) {
+	if r.skipped > 0 {
+		return r.readAroundFrames(b)
+	}
+	n, err := r.segment.readPrefix(b, r.Position)
+	complete, bad := r.check(b[:n])
+	return complete, cmp.Or(err, bad)
+}
+
+// check verifies the batches in b and returns the length of the valid prefix. Offsets have no gaps,
+// so a walk that ends at the expected byte and offset has found every batch where the index has it.
+func (r Range) check(b []byte) (complete int, err error) {
+	offset := r.first
+	for at := 0; at < len(b); {
+		h, err := r.checkBatch(b, at, offset)
 		if err != nil {
+			return at, err
+		}
+		at += h.Size
+		offset = h.NextOffset()
+	}
+	if offset != r.next {
+		return 0, r.wrongEnd(offset)
+	}
+	return len(b), nil
+}
+
+// checkBatch verifies the batch at byte at of the range's stored bytes, which must have an offset.
+func (r Range) checkBatch(stored []byte, at int, offset batch.Offset) (batch.Header, error) {
+	h, err := batch.CheckCompacted(stored[at:]) // (L14)
+	if err == nil && (h.BaseOffset != offset || h.Term != r.term) {
+		err = invalidEntryError(fmt.Sprintf("batch has offset %d, term %d", h.BaseOffset, h.Term))
+	}
+	if err != nil {
+		return h, r.segment.corruptionAt(r.Position+int64(at), fmt.Sprintf(
+			"expected the indexed batch at offset %d, term %d: %v", offset, r.term, err))
+	}
+	return h, nil
+}
+
+func (r Range) wrongEnd(offset batch.Offset) error {
+	return r.segment.corruptionAt(r.Position, fmt.Sprintf("batches end at offset %d, index has %d", offset, r.next))
+}
+
+// On a topic with idempotency keys a frame precedes each batch. A range for each would cost a read
+// each, so a range of small batches includes the frames between them, and Read leaves those out.
+const (
+	// smallBytes is the size below which a batch, or a series of frames, is cheaper to copy than to
+	// give a system call of its own.
+	smallBytes = 64 << 10
+	// maxFramedBytes limits a range with frames, including those.
+	maxFramedBytes = 256 << 10
+)
+
+var framedBuffers = sync.Pool{New: func() any { return new([maxFramedBytes]byte) }}
+
+// maySkipTo reports whether the range may take the batch of record b, after gap bytes of frames.
+func (r *Range) maySkipTo(b record, gap int64, keyed bool) bool {
+	return (r.skipped > 0 || keyed && r.Length < smallBytes) && b.term == r.term &&
+		0 <= gap && gap < smallBytes && b.length < smallBytes && b.end()-r.Position <= maxFramedBytes
+}
+
+// readAroundFrames is readInto for a range with frames. A corrupt frame ends the valid prefix. It
+// fails no read, since the next one starts at the batch behind it.
+func (r Range) readAroundFrames(b []byte) (complete int, _ error) {
+	buffer := framedBuffers.Get().(*[maxFramedBytes]byte)
+	defer framedBuffers.Put(buffer)
+	n, unreadable := r.segment.readPrefix(buffer[:r.Length+r.skipped], r.Position)
+	stored, offset := buffer[:n], r.first
+	for at := 0; complete < len(b); at += framesLength(stored[at:]) {
+		h, err := r.checkBatch(stored, at, offset)
+		if err != nil {
+			return complete, cmp.Or(unreadable, err)
+		}
+		offset, at = h.NextOffset(), at+h.Size
+		if h.Size > len(b)-complete || offset > r.next {
+			return 0, r.wrongEnd(offset)
+		}
+		complete += copy(b[complete:], stored[at-h.Size:at])
+	}
+	if offset != r.next {
+		return 0, r.wrongEnd(offset)
+	}
+	return complete, nil
+}
+
+// framesLength returns the total length of the valid frames at the start of b.
+func framesLength(b []byte) (n int) {
+	for len(b)-n >= prefixSize && isFrame(b[n:]) {
+		length, err := entryLength(b[n:])
+		if err != nil || length > int64(len(b)-n) {
+			break
+		}
+		if _, err := parseFrame(b[n : n+int(length)]); err != nil {
+			break
+		}
+		n += int(length)
+	}
+	return n
+}
+
+// FreshFor is the longest time after an append for which a batch is served without verifying its
+// checksum again; the shortest is half of it. The batch was verified on arrival and, given enough
+// memory, is still in the page cache, untouched by the disk.
+const FreshFor = time.Minute
+
+// Freshness tracks the recently written end of a log as two samples of time and log end offset,
+// oldest first. Everything at or after a sample's offset was written after its time, even if the
+// log was truncated or reset since. In the zero value nothing is fresh.
+type Freshness [2]struct {
+	at  time.Time
+	end batch.Offset
+}
+
+// Due reports whether a sample should be recorded before the next write.
+func (f *Freshness) Due(now time.Time) bool { return now.Sub(f[1].at) >= FreshFor/2 }
+
+// Record adds a sample. end is Log.NextOffset, read no earlier than now.
+func (f *Freshness) Record(now time.Time, end batch.Offset) {
+	f[0] = f[1]
+	f[1].at, f[1].end = now, end
+}
+
+// Covers reports whether everything from offset from on was written within FreshFor.
+func (f *Freshness) Covers(now time.Time, from batch.Offset) bool {
+	for _, moment := range f {
+		if from >= moment.end && now.Sub(moment.at) < FreshFor {
 			return true
 		}
-		var r record
-		_, r, err = v.findVerified(v.segments[k].first + Index(n))
-		if r.term > t {
-			end = r.offset
-		}
-		return r.term > t
-	})
-	return end, err
+	}
+	return false
 }
 
-// termAt returns the term of the batch that holds offset, which must be in the log.
-func (v view) termAt(offset batch.Offset) (batch.Term, error) {
-	k := sort.Search(len(v.segments), func(k int) bool { return v.segments[k].firstOffset > offset }) - 1
-	n, err := v.search(k, offset)
+// Offsets returns the offset of the range's first record and the offset after its last.
+func (r Range) Offsets() (first, next batch.Offset) { return r.first, r.next }
+
+// HeaderMatches reports whether the range may be used with Send and ReadAt: it includes no frames,
+// and the batch header at its start agrees with the index. If not, use Read.
+func (r Range) HeaderMatches() bool {
+	var header [batch.HeaderSize]byte
+	if r.skipped > 0 || readFull(r.segment.file, header[:], r.Position) != nil {
+		return false
+	}
+	h, ok := batch.ParseHeader(header[:])
+	return ok && h.BaseOffset == r.first && h.Term == r.term && h.Size <= r.Length
+}
+
+// Send writes the range, starting at byte from, to a socket as vfs.File.SendAt does, and returns
+// the number of bytes sent. Unlike Read it verifies nothing. It fails if the segment was removed.
+func (r Range) Send(socket uintptr, from int) (int, error) {
+	n, err := r.segment.file.SendAt(socket, r.Position+int64(from), r.Length-from)
 	if err != nil {
-		return 0, err
+		return n, fmt.Errorf("send offset %d from %s: %w", r.first, r.segment.name, err)
 	}
-	_, r, err := v.findVerified(v.segments[k].first + Index(n))
-	return r.term, err
+	return n, nil
 }
 
-// RecordBytes returns the size of a segment's batches and their keys frames from an offset on,
-// without the entries that store no record. of comes from Segments, and later entries are not
-// counted. It reads the segment's index, and returns ErrOutOfRange if the log no longer has the
-// segment.
-func (l *Log) RecordBytes(of SegmentInfo, from batch.Offset) (bytes int64, err error) {
-	err = l.retryRead(func() error {
-		v := l.view()
-		k := v.segmentOf(of.First)
-		if k < 0 || v.segments[k].first != of.First {
-			return ErrOutOfRange
-		}
-		bytes = 0
-		return l.checkRemoved(v.each(k, 0, func(r record) bool {
-			if r.offset >= from && r.end() <= of.Bytes && (r.kind == KindBatch || r.kind == KindKeys) {
-				bytes += int64(r.length)
-			}
-			return true
-		}), v.segments[k])
-	})
-	if err != nil {
-		return 0, fmt.Errorf("measure segment %d of log %s: %w", of.First, l.cfg.Dir, err)
+// ReadAt fills b from the range, starting at byte from. Like Send it verifies nothing.
+func (r Range) ReadAt(b []byte, from int) error {
+	if err := readFull(r.segment.file, b, r.Position+int64(from)); err != nil {
+		return fmt.Errorf("read offset %d from %s: %w", r.first, r.segment.name, err)
 	}
-	return min(bytes, of.Bytes), nil // the index has no checksum
-}
-
-// maxReadRestarts limits how often one read restarts because its segments were removed.
-const maxReadRestarts = 8
-
-// retryRead calls read, and retries once for each segment whose index is rebuilt because of
-// corruption that read hit. It also retries if a segment was removed or truncated meanwhile: the
-// data may be in the part that remains, and otherwise the retry finds it out of range. Every
-// read goes through it, so it is where corruption that remains marks its segment (L11).
-func (l *Log) retryRead(read func() error) error {
-	err := read()
-	removals := 0
-	for tried := []*segment(nil); ; err = read() {
-		if errors.Is(err, errSegmentRemoved) {
-			removals++
-			if removals == maxReadRestarts {
-				return err
-			}
-			continue
-		}
-		corruption, ok := errors.AsType[*CorruptionError](err)
-		if !ok {
-			return err
-		}
-		s, failed := l.rebuildIndex(corruption)
-		if s == nil || slices.Contains(tried, s) {
-			l.markCorrupt(corruption)
-			return errors.Join(err, failed)
-		}
-		tried = append(tried, s)
-	}
-}
-
-// rebuildIndex handles corruption that a read hit, which may be only in the index, since that has
-// no checksum. It rescans the sealed segment and rewrites its index as far as the segment is valid.
-// Each segment is rescanned at most once while the log is open. It returns the segment, or nil if
-// no sealed segment matches, and the error of the rebuild.
-func (l *Log) rebuildIndex(corruption *CorruptionError) (*segment, error) {
-	l.removal.Lock() // keeps the segment in the log; other readers wait for the rebuild
-	defer l.removal.Unlock()
-	v := l.view()
-	k := slices.IndexFunc(v.segments, func(s *segment) bool { return s.name == corruption.File })
-	if k < 0 || k == len(v.segments)-1 || l.failure() != nil { // (L8)
-		return nil, nil
-	}
-	s := v.segments[k]
-	if s.rescanned {
-		return s, s.rebuildErr
-	}
-	s.rescanned = true
-	_, err := s.writeIndex(&window{})
-	var unwritten []record
-	if isOutOfSpace(err) { // the next scrub writes the file
-		_ = s.idx.Truncate(0) // a part of it would only use up the space that deletions need
-		_, err = s.scanTo(&window{}, s.tail.entries, func(r record) error {
-			unwritten = append(unwritten, r)
-			return nil
-		})
-	}
-	s.unwritten.Store(&unwritten)
-	if _, bad := errors.AsType[*CorruptionError](err); err != nil && !bad {
-		s.rebuildErr = fmt.Errorf("rebuild index of %s: %w", s.name, err)
-	}
-	return s, s.rebuildErr
+	return nil
 }

@@ -1,0 +1,89 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// VersionFeature is the feature (KIP-584) whose level is the cluster version. It is not Kafka's
+// metadata.version, from whose levels clients and tools infer what a broker can do.
+const VersionFeature = "oncemq.version"
+
+// UpdateFeatures handles UpdateFeatures v0-2 (KIP-584). Raising VersionFeature finalizes the cluster
+// version, with all nodes. As in Kafka 4, the updates succeed or fail together.
+func (h *Handler) UpdateFeatures(c *request.Call, req *kmsg.UpdateFeaturesRequest) error {
+	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
+	defer cancel()
+	code, text := h.raiseVersion(ctx, req)
+	const fixed = 16 // upper bound on the fixed part of a row and of the response
+	size := fixed + len(text)
+	for _, u := range req.FeatureUpdates {
+		size += fixed + len(u.Feature)
+	}
+	return c.Reply(size, func() kmsg.Response {
+		resp := &kmsg.UpdateFeaturesResponse{ErrorCode: int16(code), ErrorMessage: errorMessage(code, text)}
+		for i := 0; code == errcode.None && i < len(req.FeatureUpdates); i++ {
+			resp.Results = append(resp.Results, kmsg.UpdateFeaturesResponseResult{Feature: req.FeatureUpdates[i].Feature})
+		}
+		return resp
+	})
+}
+
+func (h *Handler) raiseVersion(ctx context.Context, req *kmsg.UpdateFeaturesRequest) (errcode.Code, string) {
+	for _, u := range req.FeatureUpdates {
+		if u.Feature != VersionFeature {
+			return errcode.InvalidUpdateVersion, fmt.Sprintf("unsupported feature %.100q: the only feature is %s", u.Feature, VersionFeature)
+		}
+	}
+	if len(req.FeatureUpdates) != 1 {
+		return errcode.InvalidRequest, "expected one update of " + VersionFeature
+	}
+	if h.Node.Refresh(ctx) != nil {
+		return errcode.RequestTimedOut, msgUnconfirmed
+	}
+	var err error
+	switch level, current := req.FeatureUpdates[0].MaxVersionLevel, int16(h.Node.Topics().Version()); {
+	case level < current:
+		return errcode.InvalidUpdateVersion, fmt.Sprintf("cluster version %d cannot be lowered", current)
+	case level > int16(metadata.VersionMax):
+		return errcode.InvalidUpdateVersion, fmt.Sprintf("node %d supports cluster versions up to %d", h.Node.NodeID(), metadata.VersionMax)
+	case level > current && req.ValidateOnly:
+		return h.validateVersion(ctx, level)
+	case level > current:
+		err = h.Node.Finalize(ctx, nil)
+	}
+	if err == nil {
+		return errcode.None, ""
+	}
+	code, text := h.changeFailure(err, "the version may still be raised")
+	if code == errcode.UnknownServerError {
+		code = errcode.FeatureUpdateFailed
+	}
+	return code, text
+}
+
+// validateVersion checks that all nodes are up and support a cluster version.
+func (h *Handler) validateVersion(ctx context.Context, level int16) (errcode.Code, string) {
+	release, ok := h.admit(ctx, reads)
+	if !ok {
+		return errcode.RequestTimedOut, msgBusy
+	}
+	defer release()
+	s, err := h.Node.Status(ctx, adminapi.StatusArguments{})
+	if err != nil {
+		return h.changeFailure(err, "nothing was changed")
+	}
+	for _, n := range s.Nodes {
+		if n.State != adminapi.NodeRemoved && (n.VersionMax == nil || *n.VersionMax < level) {
+			return errcode.FeatureUpdateFailed, fmt.Sprintf("node %d is down or does not support cluster version %d", n.ID, level)
+		}
+	}
+	return errcode.None, ""
+}
