@@ -9,7 +9,7 @@
 // A request that writes nothing has no commit to prove that this node still leads. Suppose that
 // node 1 is partitioned while a consumer group is at offset 100, and that node 2 takes over and
 // commits offset 150. If node 1 responded to an OffsetFetch from its memory, the consumer would
-// process 50 records again. So such a response waits for a ReadIndex round, which node 1 cannot
+// process 50 records again. So reads and rejections wait for a ReadIndex round, which node 1 cannot
 // complete.
 //
 // Request path: connection goroutine (requests.go) → shard queue → consumer.Groups → records,

@@ -45,7 +45,7 @@
 // A producer ID consists of a producer ID block (upper 32 bits) and a counter (lower 32 bits).
 // Counters increase within a block, so one watermark per block, the highest expired counter, covers
 // all its expired IDs. Blocks increase too, so beyond maxWatermarks the lowest ones merge into a
-// floor, below which every ID counts as possibly expired.
+// producer ID floor, below which every ID counts as possibly expired.
 //
 // # Invariants
 //

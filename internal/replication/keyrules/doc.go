@@ -10,7 +10,7 @@
 //  1. [State.Reconfigure] and [State.ClockDue], which say whether a settings entry or a clock
 //     entry must come first.
 //  2. [State.Decide], which finds the duplicates.
-//  3. [State.Admit]. After an eviction the batch is decided again, because the floor has risen.
+//  3. [State.Admit]. After an eviction the batch is decided again, because the key floor has risen.
 //
 // It then proposes a keys frame and the batch, without its duplicates ([Rewrite]), or a
 // [Duplicates] frame if no record is left. Every replica applies the entries with [State.Apply],
@@ -27,10 +27,10 @@
 // # Invariants
 //
 //  1. A record is dropped only if its fingerprint is that of an earlier record of its batch, or of
-//     a stored record at or above the floor.
+//     a stored record at or above the key floor.
 //  2. A response names the offsets of the records' originals, or negative ones.
-//  3. The floor never falls. It passes a key only if the key is older than the window, is evicted,
-//     or was stored before the last change of dedup.by or dedup.header.
+//  3. The key floor never falls. It passes a key only if the key is older than the window, is
+//     evicted, or was stored before the last change of dedup.by or dedup.header.
 //  4. No key is evicted that is younger than dedup.window.min.ms.
 //  5. A leader proposes no settings from older metadata than those in its log.
 package keyrules

@@ -25,7 +25,7 @@ func (s *State) Size() int {
 // AppendTo appends the state's canonical encoding to dst and returns the result. It contains the
 // secret. A nil State appends nothing.
 //
-//	the payload of a settings entry with the current floor,
+//	the payload of a settings entry with the current key floor,
 //	log time of the newest removed span i64 (-1: none),
 //	u32 count, spans oldest first {log time i64, end offset i64, keys i64}
 func (s *State) AppendTo(dst []byte) []byte {

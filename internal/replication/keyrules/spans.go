@@ -73,7 +73,7 @@ func (s *State) Expire(clock int64) (removed int64) {
 	return s.removeWhile(func(oldest span) bool { return oldest.minAge(clock) >= s.last.Settings.Window })
 }
 
-// removeWhile removes the oldest span and raises the floor over it, as long as goes accepts it.
+// removeWhile removes the oldest span and raises the key floor over it, as long as goes accepts it.
 func (s *State) removeWhile(goes func(oldest span) bool) (removed int64) {
 	for s.Held() > 0 && goes(s.span(0)) {
 		oldest := s.span(0)

@@ -14,7 +14,7 @@ type Change struct {
 	// Revision is the topic's settings revision in the metadata. It rises with every change.
 	Revision uint64
 	Secret   Secret
-	// Floor is the offset below which keys no longer count.
+	// Floor is the key floor: the offset below which keys no longer count.
 	Floor batch.Offset
 }
 

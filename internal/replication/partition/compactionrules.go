@@ -21,8 +21,8 @@ import (
 //  1. The leader sets the compaction mark to its clean point, say 100. A replica that has not
 //     cleaned up to 100 serves nothing below it, so no further consumer gets the value.
 //  2. After delete.retention.ms of log time, plus the time for which a replica may serve without
-//     knowing the compaction mark, the leader raises the tombstone floor to 100. Each replica's
-//     next pass drops the tombstones below it.
+//     knowing the compaction mark (at most delete.retention.ms again), the leader raises the
+//     tombstone floor to 100. Each replica's next pass drops the tombstones below it.
 //
 // A consumer that reaches the log end within delete.retention.ms of its start thus misses no
 // deletion. A new leader that has cleaned only up to 60 lowers the compaction mark to 60, so that

@@ -23,7 +23,7 @@ type Goal struct {
 	Start batch.Offset
 	// Target is where the clean point is to be. A batch of the log must end there.
 	Target batch.Offset
-	// Floor is the offset below which tombstones are removed. It is at most Target.
+	// Floor is the tombstone floor: tombstones below it are removed. It is at most Target.
 	Floor batch.Offset
 }
 

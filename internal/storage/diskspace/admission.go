@@ -47,7 +47,7 @@ func (m *Monitor) Headroom() int64 {
 	return m.allowance.headroom
 }
 
-// Floor returns the free bytes at which Headroom is 0. It does no I/O.
+// Floor returns the free space floor: the free bytes at which Headroom is 0. It does no I/O.
 func (m *Monitor) Floor() int64 {
 	m.allowance.mu.Lock()
 	defer m.allowance.mu.Unlock()

@@ -49,7 +49,7 @@ type Manifest struct {
 	// CleanPoint is the offset at which the prefix ends and the Raft log takes over. It is at least
 	// Start.
 	CleanPoint batch.Offset
-	// Floor is the offset below which tombstones may have been removed.
+	// Floor is the tombstone floor: tombstones below it may have been removed.
 	Floor batch.Offset
 	// Files is in offset order. It is shared and must not be modified.
 	Files []File

@@ -126,7 +126,7 @@ func searchRecords(b []byte, from uint64) (found bool, durable uint64) {
 // The sync mark is a file with the sequence up to which the state file was synced. It is written
 // after each successful sync, before that sync is reported. It is synced only in the background, so
 // a power loss may leave an older one. A failed sync needs no record, which the disk might reject:
-// what it may have lost is above the mark.
+// what it may have lost is above the sync mark.
 //
 //	at  size  field
 //	 0     4  magic "OMY1"

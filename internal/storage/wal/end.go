@@ -15,7 +15,7 @@ import (
 // takes the place of that next frame: it names the last frame, and is written after the frame is
 // durable and before its records are acknowledged.
 //
-// A second sync would double the latency, so the mark is synced only in the background. It
+// A second sync would double the latency, so the end mark is synced only in the background. It
 // always survives a process crash. A power loss may leave an older one, which is still true.
 //
 //	 0+4   "OME1"
