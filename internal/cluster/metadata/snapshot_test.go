@@ -4,8 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/security/quota"
 )
 
 // checkParse checks that a snapshot round-trips if want is set, and is rejected otherwise.
@@ -120,6 +124,33 @@ func TestDecodeErrorNamesProblem(t *testing.T) {
 	} {
 		if _, err := Decode(c.command); !errors.Is(err, ErrNewerVersion) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("Decode(%x) = %v, want %s", c.command, err, c.want)
+		}
+	}
+}
+
+// State that a snapshot omits is lost only once the log is truncated, which few tests reach.
+func TestSnapshotKeepsEveryField(t *testing.T) {
+	c := newTestCluster(t, 3)
+	c.create("kept", 1, 2, 3)
+	mustCreate(t, c.State, "deleted", 1000, 1)
+	mustDelete(t, c.State, "deleted", 1000, 1)
+	c.ok(c.replaceDisk(3))
+	c.ok(&AlterNodes{Node: 1, Change: Change{Set: Settings{"x": "1"}}})
+	c.ok(&AlterGroup{"g", Change{Set: Settings{"x": "1"}}})
+	c.ok(&AlterQuotas{[]quota.Change{{Entity: quota.Entity{User: quota.Part{Name: "a"}}, Rates: map[string]float64{"producer_byte_rate": 1}}}})
+	c.ok(&AllocateBlocks{Owners: []ID{number(1)}})
+	c.ok(&CreateFirstAdmin{*setPassword("admin", 1)})
+	c.ok(&CreateACLs{[]acl.ACL{clusterACL("User:admin", acl.All, acl.Allow)}})
+	c.ok(&SetACLMode{Mode: acl.Off})
+	c.ok(&ResetMetadata{Forced: Forced{Replica: ReplicaID(1, 1), Term: 2, Index: 9}, Lost: []int32{2, 3}})
+
+	parsed, err := Parse(c.AppendTo(nil))
+	must(t, err)
+	for _, part := range []any{parsed, parsed.view} {
+		for field, value := range reflect.ValueOf(part).Elem().Fields() {
+			if value.IsZero() {
+				t.Errorf("%T.%s is zero after a snapshot: set it with a command above, and store it in snapshot.go", part, field.Name)
+			}
 		}
 	}
 }
