@@ -11,7 +11,8 @@ MODULES := . test/conformance/go
 CONCURRENT := base/loglimit base/memlimit broker cluster/bootstrap cluster/controller \
 	cluster/transport consumergroup/coordinator httpserver tools/localcluster replication/partition \
 	replication/raftgroup security/audit security/oauth server server/fetch server/groups \
-	server/request server/sasl base/workqueue cluster/cleanerpool cluster/metaclient
+	server/request server/sasl base/workqueue cluster/cleanerpool cluster/metaclient \
+	cluster/producerids
 
 # The tests of cluster/node that `make race` runs: whole clusters, which reach most of its
 # goroutines. All of them would take as long as the other packages together.

@@ -40,7 +40,7 @@
 //  3. A retry is never acknowledged before its original could be. It gets the same offset and log
 //     append time, or neither if only its sequences are known to be stored.
 //  4. Every replica repeats the decision when it applies a batch. On another outcome it goes
-//     offline with a MismatchError, and acknowledges nothing that was not already certain.
+//     offline with a MismatchError, and the requests that wait for that entry or a later one fail.
 //  5. The high watermark is the offset after the last applied batch. It is published before the
 //     responses, so a read that starts after an acks=all response finds the record.
 //  6. Once Raft has accepted a batch, the batch and its recognized retries end in success,
@@ -50,7 +50,8 @@
 //  8. The node's producer count matches the pending state after every turn, until Close.
 //  9. A sequence gap that a retriable error or a failover may have caused gets a retriable error
 //     for a while, and no later batch takes the place of a producer's first (package reorder).
-//  10. A fatal error is returned only once nothing can invalidate it (rejection.go).
+//  10. A producer gets an error that it will not retry only when neither another leader nor a lost
+//     proposal can make that error false (rejection.go).
 //  11. In a replicated group, a checksum precedes each clock entry. A replica that differs keeps
 //     replicating and voting, but avoids leadership until a later checksum matches.
 //  12. While the node's metadata is stale, a leader rejects batches with a retriable error, expires

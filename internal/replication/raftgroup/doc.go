@@ -33,7 +33,7 @@
 //   - space: a follower with a full disk stops taking batches, but still learns what it may delete.
 //   - membership: replicas move between nodes in steps that keep the Raft group available.
 //   - sleep: a replicated group gets a tick every 100 ms, but none while it is idle.
-//   - fastpath: a Raft group of one member commits without Raft, and a busy one saves the messages
+//   - fastpath: a Raft group of one member commits without Raft, and a busy one skips the messages
 //     and turns that no response depends on.
 //
 // # Invariants
@@ -45,7 +45,8 @@
 //  4. A segment is deleted only when all of it is below the log start offset or the clean point,
 //     and the next has a durable snapshot. A leader keeps it for a while if a follower needs it.
 //  5. A message that no correct replica sends is dropped before Raft can panic on it. A replica in
-//     doubt helps to elect no candidate that lacks an entry which a reachable voter has.
+//     doubt may have lost entries, so its vote must not elect a candidate whose log is behind that
+//     of a reachable voter.
 //  6. A received snapshot is validated before Raft sees it, and becomes the state once installed.
 //  7. An offline replica neither ticks nor responds.
 //  8. A leader resigns only while it makes no commit progress and a majority without it could.

@@ -22,7 +22,7 @@
 // # Invariants
 //
 //  1. It never causes a batch to be stored that package dedupe would reject, and never acknowledges
-//     a batch unless an applied table has held it at that offset.
+//     a batch unless the committed producer state has held it at that offset.
 //  2. Its data is local to one replica and not replicated. Losing an entry only brings back the
 //     plain decision of package dedupe.
 //  3. Entries are limited in number and lifetime, so a producer that really lost a batch eventually

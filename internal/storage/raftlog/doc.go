@@ -70,8 +70,8 @@
 //     overwritten.
 //  10. A received snapshot is durable under a name that startup ignores before its install intent
 //     is written, and the old log is untouched until then.
-//  11. The first segment never starts above both the clean point and the log start offset that any
-//     snapshot and the entries after it record. A log start offset that has no entry here is
+//  11. The first segment starts at or below the clean point or the log start offset, whichever
+//     snapshot a start recovers that offset from. A log start offset that has no entry here is
 //     therefore written into the snapshots before a segment is removed for it (reclaim.go).
 //  12. When the commit index passes a membership entry, that is recorded after the entries and
 //     before any response. At startup, all membership entries but the last count as committed
@@ -89,8 +89,8 @@
 //     intent, after all files have arrived (prefix_download.go). The prefix may end above the log.
 //  18. The key runs belong to the snapshots too. A snapshot is written, loaded, sent and installed
 //     only with a manifest whose runs hold all keys below its KeysNeeded. The runs may end above
-//     the snapshot and, after an install, above the log; but not above that of a leader that
-//     serves.
+//     the snapshot and, after an install, above the log. On a leader that serves clients, they
+//     never end above the log.
 //  19. A partition gives up records by one procedure (offline_loss.go), and does not open until
 //     that has ended. It then has a snapshot at the start of its log, from which the later ones
 //     follow (offline_rewind.go), and no idempotency key of a lost record.

@@ -28,7 +28,7 @@
 //  2. Frames have consecutive sequence numbers, and each is durable before the next is written. So
 //     an invalid frame ends the WAL, unless a later frame or the end mark proves corruption.
 //  3. A file is overwritten only when all its frames are below the recorded Layout.Start.
-//  4. Every frame has the salt of its process. Clients never see it, so neither their data nor the
-//     frames of an earlier process can pass as a frame.
+//  4. Every frame has a salt, a random value that each process chooses. Clients never see it, so
+//     neither their data nor the frames of an earlier process can pass as a frame.
 //  5. A file has its full size and a durable name before Layout.Files counts it.
 package wal
