@@ -203,7 +203,12 @@ func TestDiscardClampsCommittedOffsets(t *testing.T) {
 		}
 	}))
 	plan, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "payments", 0, confirmed, confirmed)
-	want := []offline.AffectedGroup{{"at-02", 2, 3, true}, {"at-08", 8, 7, true}, {"at-09", 9, 7, true}, {"at-10", 10, 7, true}}
+	want := []offline.AffectedGroup{
+		{Name: "at-02", Committed: 2, Resume: 3, Clamped: true},
+		{Name: "at-08", Committed: 8, Resume: 7, Clamped: true},
+		{Name: "at-09", Committed: 9, Resume: 7, Clamped: true},
+		{Name: "at-10", Committed: 10, Resume: 7, Clamped: true},
+	}
 	if err != nil || !slices.Equal(plan.Groups, want) || !plan.GroupsComplete {
 		t.Fatalf("plan = %+v, %v, want groups %v", plan, err, want)
 	}

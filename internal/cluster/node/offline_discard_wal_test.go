@@ -119,7 +119,7 @@ func TestInspectReplaysWALInMemory(t *testing.T) {
 			return bytes.Replace(b, []byte("gap 1"), []byte("GAP 1"), 1)
 		})
 		plan, err := offline.DiscardCorrupt(offlineEnv(c.fs, 2), config.Dir, "gap", 0, confirmed, confirmed)
-		if err != nil || plan.Partition.Loss.First() != 1 || !slices.Equal(plan.Groups, []offline.AffectedGroup{{"billing", 6, 1, true}}) {
+		if err != nil || plan.Partition.Loss.First() != 1 || !slices.Equal(plan.Groups, []offline.AffectedGroup{{Name: "billing", Committed: 6, Resume: 1, Clamped: true}}) {
 			t.Fatalf("DiscardCorrupt = %+v, %v", plan, err)
 		}
 		n := open(t, c.fs, 2)
@@ -223,7 +223,7 @@ func TestDiscardWALSurvivesEveryCrash(t *testing.T) {
 		}))
 		plan, err := offline.DiscardWAL(offlineEnv(fs, 2), config.Dir, confirmedWAL)
 		if err != nil || len(plan.Partitions) != 4 || len(plan.Corrupt) > 0 || !plan.GroupsComplete ||
-			!slices.Equal(plan.Partitions[1].Groups, []offline.AffectedGroup{{"billing", 6, 3, true}}) || plan.Partitions[1].Partition.TornBytes == 0 {
+			!slices.Equal(plan.Partitions[1].Groups, []offline.AffectedGroup{{Name: "billing", Committed: 6, Resume: 3, Clamped: true}}) || plan.Partitions[1].Partition.TornBytes == 0 {
 			t.Fatalf("plan = %+v, %v", plan, err)
 		}
 		for i, at := range append(crashes, crash{c.fs.CrashClone(0, rng), 3}) {
