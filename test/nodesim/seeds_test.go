@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -186,4 +187,9 @@ func (c *cluster) awaitLogs(topic *op, what string, accept func(read *op) bool) 
 			})
 		})
 	}
+}
+
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(400) // the simulated nodes have small heaps, and would be collected constantly
+	m.Run()
 }

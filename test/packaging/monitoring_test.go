@@ -127,7 +127,7 @@ func startMonitoredCluster(t *testing.T) *monitoredCluster {
 	var all sync.WaitGroup
 	for i := range c.brokers {
 		cfg := broker.Config{
-			Dir: t.TempDir(), Listen: "127.0.0.1:0", HTTP: "127.0.0.1:0", Founders: founders, PeerListen: founders[i],
+			Dir: t.TempDir(), Listen: "127.0.0.1:0", HTTP: "127.0.0.1:0", Founders: founders, PeerListen: founders[i], NewAddresses: true,
 			Listeners: []broker.ListenerConfig{{Name: "secure", Listen: "127.0.0.1:0", TLS: certfile.Files{Cert: cert, Key: key}}},
 			AuditLog:  filepath.Join(t.TempDir(), "audit"), DiskReserveBytes: 1 << 20, OnFatal: func(err error) { t.Error(err) },
 			Settings: map[string]string{"offsets.topic.num.partitions": "1"},

@@ -102,7 +102,7 @@ func startNodes(t *testing.T, configure func(node int, cfg *broker.Config)) *clu
 	for i := range c.nodes {
 		starting.Go(func() {
 			cfg := broker.Config{
-				Dir: "/data", FS: memfs.New(), Listen: "127.0.0.1:0", Founders: founders, PeerListen: founders[i],
+				Dir: "/data", FS: memfs.New(), Listen: "127.0.0.1:0", Founders: founders, PeerListen: founders[i], NewAddresses: true,
 				Bind: func(address netip.AddrPort) (net.Listener, error) {
 					if l, ok := peers[address.String()]; ok {
 						return l, nil
