@@ -6,6 +6,7 @@ import (
 	"math"
 	"net"
 	"runtime"
+	"runtime/debug"
 	"runtime/metrics"
 	"testing"
 	"time"
@@ -40,6 +41,7 @@ func openOnLoopback(b *testing.B, join ...string) *Node {
 // the replica's creation until it has installed the snapshot. heap-MiB is the peak growth of the
 // heap that both nodes share, garbage included.
 func BenchmarkPrefixTransfer(b *testing.B) {
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // TestMain raises it, which would inflate heap-MiB
 	const batches, perBatch, valueBytes = 512, 512, 1 << 10
 	leader := openOnLoopback(b)
 	follower := openOnLoopback(b, leader.cfg.PeerAddress)
