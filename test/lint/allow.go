@@ -26,6 +26,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/replication/raftgroup/loop.go", "starts the replica's goroutine and publishes its leader"},
 	{"concurrency", "internal/replication/raftgroup/mailbox.go", "the only way into the loop, for any goroutine"},
 	{"concurrency", "internal/replication/raftgroup/maintenance.go", "the node's goroutines queue tasks for the loop"},
+	{"concurrency", "internal/replication/raftgroup/fastpath_solo.go", "all loops share the pools, which change no result"},
 	{"concurrency", "internal/replication/raftgroup/sleep_scheduler.go", "all replicas of a node share its ticks and its view of the peers"},
 	{"concurrency", "internal/replication/raftgroup/snapshots.go", "the node asks whether a background job has failed"},
 	{"concurrency", "internal/replication/raftgroup/catchup_throttle.go", "all leaders of a node share the learners' slots and rates"},

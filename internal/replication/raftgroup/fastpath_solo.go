@@ -5,13 +5,17 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math/bits"
 	"slices"
+	"sync"
 	"time"
+	"unsafe"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -62,7 +66,7 @@ func (c *Core) proposeSolo(entries []*pb.Entry) {
 		invariant.Check(proposed.GetType() == pb.EntryNormal, "membership entry proposed without Raft")
 		a.last++
 		e := &soloEntry{index: a.last}
-		e.Index, e.Term, e.Data = &e.index, &a.term, bytes.Clone(proposed.GetData())
+		e.Index, e.Term, e.Data = &e.index, &a.term, copyPayload(proposed)
 		a.store.Entries[i] = &e.Entry
 	}
 	a.ack.Type, a.ack.From, a.ack.To, a.ack.Term, a.ack.Index = &a.ackType, &a.self, &a.self, &a.term, &a.last
@@ -87,6 +91,9 @@ func (c *Core) commitSolo(now time.Time, responses []*pb.Message) error {
 	c.now = now
 	if err := c.apply(now, c.solo.entries[:durable]); err != nil {
 		return err
+	}
+	for _, e := range c.solo.entries[:durable] {
+		recyclePayload(e)
 	}
 	c.solo.entries = slices.Delete(c.solo.entries, 0, durable)
 	return nil
@@ -155,4 +162,44 @@ func (c *Core) replayElection(log *switchedStorage) (*raft.RawNode, error) {
 		err = fmt.Errorf("election ends as %s of term %d at index %d", s.RaftState, s.GetTerm(), s.Applied)
 	}
 	return node, err
+}
+
+// A solo leader sends its entries to no peer, so nothing refers to a batch once it is applied. Its
+// buffer is then reused, which halves an overloaded node's peak memory.
+
+// Batches of more than 512 bytes and up to 2 MiB are pooled, in eight sizes per power of two.
+const pooledMinBits, pooledMaxBits, pooledStepBits = 9, 21, 3
+
+// payloadPools hold pointers to the first bytes of buffers, since a slice would need an allocation.
+var payloadPools [(pooledMaxBits - pooledMinBits) << pooledStepBits]sync.Pool
+
+// payloadPool returns the pool for the data of e and the size of its buffers, or nil.
+func payloadPool(e *pb.Entry) (_ *sync.Pool, size int) {
+	n := len(e.GetData())
+	if n <= 1<<pooledMinBits || n > 1<<pooledMaxBits || raftlog.KindOf(e) != seglog.KindBatch {
+		return nil, 0
+	}
+	power := bits.Len(uint(n-1)) - 1
+	shift := power - pooledStepBits
+	step := (n - 1 - 1<<power) >> shift
+	return &payloadPools[(power-pooledMinBits)<<pooledStepBits+step], 1<<power + (step+1)<<shift
+}
+
+// copyPayload returns a copy of the data of e.
+func copyPayload(e *pb.Entry) []byte {
+	pool, size := payloadPool(e)
+	if pool == nil {
+		return bytes.Clone(e.GetData())
+	}
+	if first, ok := pool.Get().(*byte); ok {
+		return append(unsafe.Slice(first, size)[:0], e.GetData()...)
+	}
+	return append(make([]byte, 0, size), e.GetData()...)
+}
+
+// recyclePayload releases the data of e, which must be from copyPayload.
+func recyclePayload(e *pb.Entry) {
+	if pool, _ := payloadPool(e); pool != nil {
+		pool.Put(&e.Data[0])
+	}
 }

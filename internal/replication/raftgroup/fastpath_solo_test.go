@@ -158,3 +158,23 @@ func TestSoloEndsLikeRaft(t *testing.T) {
 		}
 	}
 }
+
+// A pooled buffer is rebuilt from its first byte, so all sizes of a pool must have the same capacity.
+func TestPayloadPoolsHaveOneSizeEach(t *testing.T) {
+	data := bytes.Repeat([]byte{1}, 1<<pooledMaxBits+1)
+	sizes := make(map[any]int)
+	for n := 1<<pooledMinBits + 1; n < len(data); n++ {
+		pool, size := payloadPool(&pb.Entry{Data: data[:n]})
+		if known, ok := sizes[pool]; pool == nil || ok && known != size || size < n || size > n+n/8 {
+			t.Fatalf("%d bytes get a buffer of %d, in a pool of %d", n, size, known)
+		}
+		sizes[pool] = size
+	}
+	command := raftlog.EncodeCommand(seglog.KindKeys, data[:4096]) // state machines keep these
+	for _, unpooled := range [][]byte{nil, data[:1<<pooledMinBits], data, command} {
+		e := &pb.Entry{Data: unpooled}
+		if pool, _ := payloadPool(e); pool != nil || !bytes.Equal(copyPayload(e), unpooled) {
+			t.Errorf("entry of %d bytes is pooled or copied wrongly", len(unpooled))
+		}
+	}
+}
