@@ -133,8 +133,8 @@ soak-packages: packages
 	test/install-tools packages
 	go test -tags soak -count 1 -timeout 30m -run 'TestRelease|TestImage' ./test/packaging
 
-# Rolls a cluster back to release 0.1.0 and forward again, and upgrades one of release 0.2.0 under
-# load. Needs the git history.
+# Takes a stopped cluster back to release 0.1.0 and forward again, and upgrades one of release 0.2.0
+# under load. Needs the git history.
 soak-upgrade: tools
 	go test -tags soak -count 1 -timeout 30m -run TestRollbackAndUpgrade ./test/e2e
 	go run ./test/chaos/lifecycle --from 0.2.0 --steps upgrade,backup

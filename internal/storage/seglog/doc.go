@@ -19,7 +19,7 @@
 // # Torn or corrupt
 //
 // After a crash, invalid bytes may be a write that was interrupted and never acknowledged, or
-// acknowledged data that the disk has damaged. The first must be cut off, and cutting off the
+// acknowledged data that has become corrupt. The first must be truncated, but truncating the
 // second would lose records silently. Open therefore looks for proof that the bytes were once
 // durable: a later segment, the caller's recovery point or, if the machine has not restarted, an
 // index record. Suppose that the recovery point is after entry 120. An invalid entry 118 is then
