@@ -117,4 +117,4 @@ release:
   prerelease: auto
   header: |
     [Changes](https://github.com/oncemq/oncemq/blob/{{ .Tag }}/CHANGELOG.md) ·
-    [Installation](https://github.com/oncemq/oncemq/blob/{{ .Tag }}/docs/install.md)
+    [Installation](https://github.com/oncemq/oncemq/blob/{{ .Tag }}/docs/deploy.md)

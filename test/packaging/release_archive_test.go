@@ -94,7 +94,7 @@ func TestReleaseArchivesMatchTheirPlatforms(t *testing.T) {
 	}
 }
 
-// Installs the archive as docs/install.md says, below a temporary root.
+// Installs the archive as docs/deploy.md says, below a temporary root.
 func TestReleaseArchiveServes(t *testing.T) {
 	dir, root := releaseUnpack(t, "linux", runtime.GOARCH), t.TempDir()
 	binary := root + "/usr/local/bin/oncemq"

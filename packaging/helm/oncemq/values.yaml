@@ -23,7 +23,7 @@ storage:
   # Empty: the default class.
   className: ""
 
-# Broker settings, such as `log.retention.ms: 30d`. See docs/configuration.md.
+# Broker settings, such as `log.retention.ms: 30d`. See docs/reference/settings.md.
 settings: {}
 # Further arguments of `oncemq serve`, such as --log-format=json. $(POD_NAME) is expanded.
 extraArgs: []
@@ -38,6 +38,7 @@ clusterSecret:
   secretName: ""
 # TLS on the Kafka and HTTP ports, from the keys tls.crt and tls.key. The certificate must name the
 # client Service and the pods: NAME.NAMESPACE.svc.DOMAIN and *.NAME-nodes.NAMESPACE.svc.DOMAIN.
+# Add localhost to open the console through `kubectl port-forward`.
 tls:
   secretName: ""
 sasl:
