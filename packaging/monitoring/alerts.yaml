@@ -10,7 +10,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} is down
           description: Prometheus cannot scrape the node. One more failure may stop its partitions.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#node-failures
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-node-is-down
 
       - alert: OnceMQNodeMissing
         expr: max by (job) (kafka_brokers) > count by (job) (up{job=~".*oncemq.*"})
@@ -21,7 +21,7 @@ groups:
           description: >-
             The cluster has more nodes than Prometheus knows. A pod cannot be scheduled, or a node
             was removed without a decommission.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/cluster.md#drain-or-remove-a-node
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-node-is-down
 
       - alert: OnceMQNoTargets
         expr: absent(up{job=~".*oncemq.*"})
@@ -30,7 +30,7 @@ groups:
         annotations:
           summary: Prometheus scrapes no OnceMQ node
           description: All nodes are gone, or no scrape job has "oncemq" in its name.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/deploy.md#prometheus-and-grafana
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/deploy.md#set-up-monitoring
 
       - alert: OnceMQNodeNotStarted
         expr: oncemq_build_info unless on (job, instance) oncemq_metadata_current
@@ -41,7 +41,7 @@ groups:
           description: >-
             The node recovers its logs, reaches no majority, or waits for admission. /readyz gives
             the reason.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/cluster.md#readiness
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-node-is-not-ready
 
       - alert: OnceMQMetadataStale
         expr: oncemq_metadata_current == 0
@@ -52,7 +52,7 @@ groups:
           description: >-
             The node has no metadata lease, because it reaches no majority or its disk is stalled or
             full.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#stale-metadata
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-node-is-not-ready
 
       - alert: OnceMQPartitionsWithoutLeader
         expr: max by (job) (oncemq_partitions_without_leader) > 0
@@ -63,7 +63,7 @@ groups:
           description: >-
             The partitions cannot be written or read, because nodes are down. `oncemq cluster
             status` lists them.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#node-failures
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-node-is-down
 
       - alert: OnceMQPartitionsUnderReplicated
         expr: sum by (job) (oncemq_partitions_under_replicated) > 0
@@ -72,7 +72,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} are under-replicated"
           description: A replica is behind or down. One more failure may stop the partition.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#partial-failures
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-node-is-down
 
       - alert: OnceMQLeadersResigning
         expr: increase(oncemq_leader_resignations_total[5m]) > 0
@@ -80,7 +80,7 @@ groups:
         annotations:
           summary: Leaders on {{ $labels.instance }} resign
           description: The node's {{ $labels.cause }} is failing.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#when-a-leader-resigns
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-slow-disk-or-link
 
       - alert: OnceMQReassignmentStuck
         expr: >-
@@ -92,7 +92,7 @@ groups:
           description: >-
             A new replica's node is down or full, or the catch-up rate is too low. `oncemq cluster
             status` says what each move waits for.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/cluster.md#move-replicas
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operate.md#move-replicas
 
       - alert: OnceMQClockSkew
         expr: abs(oncemq_node_clock_skew_seconds) > 10
@@ -101,7 +101,7 @@ groups:
         annotations:
           summary: The clocks of {{ $labels.instance }} and node {{ $labels.node }} differ
           description: One of the two has a wrong clock, which can delay retention and expiry.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operations.md#retention-in-a-cluster
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operate.md#records-are-not-deleted
 
       - alert: OnceMQSettingsDiffer
         expr: oncemq_node_settings_differing > 0
@@ -111,7 +111,7 @@ groups:
           summary: >-
             The retention settings of {{ $labels.instance }} and node {{ $labels.node }} differ
           description: The log names the setting.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operations.md#retention-in-a-cluster
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operate.md#records-are-not-deleted
 
       - alert: OnceMQConnectionsRejected
         expr: increase(oncemq_connections_refused_total[5m]) > 0
@@ -119,7 +119,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} rejects connections
           description: max.connections or `ulimit -n` is too low.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operations.md#open-files
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#connection-errors
 
   - name: oncemq-storage
     rules:
@@ -129,7 +129,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is full
           description: New batches are rejected. Delete records or topics, or enlarge the disk.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#a-full-disk
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-full-disk
 
       - alert: OnceMQDiskAlmostFull
         expr: oncemq_disk_free_bytes / oncemq_disk_size_bytes < 0.15
@@ -138,7 +138,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is almost full
           description: "{{ $value | humanizePercentage }} of the disk is free."
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#a-full-disk
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-full-disk
 
       - alert: OnceMQDiskHung
         expr: oncemq_disk_reads_hung + oncemq_disk_writes_hung > 0
@@ -146,7 +146,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} hangs
           description: The disk is failing, and the node avoids leadership. Replace the disk.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#partial-failures
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-slow-disk-or-link
 
       - alert: OnceMQDiskSlow
         expr: histogram_quantile(0.99, rate(oncemq_fsync_duration_seconds_bucket[5m])) > 0.05
@@ -157,7 +157,7 @@ groups:
           description: >-
             The p99 of fsync is {{ $value | humanizeDuration }}, and every acknowledgment waits for
             one.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#partial-failures
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-slow-disk-or-link
 
       - alert: OnceMQReplicaCorrupt
         expr: oncemq_replicas_corrupt > 0 or oncemq_replicas_offline > 0
@@ -167,7 +167,7 @@ groups:
           description: >-
             The log names the file. A replicated partition repairs itself, but the disk needs a
             check.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/recovery.md#corruption
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#corruption
 
       - alert: OnceMQReplicaDiverged
         expr: oncemq_replicas_diverged > 0
@@ -176,7 +176,7 @@ groups:
           summary: >-
             The producer state of a replica on {{ $labels.instance }} differs from its leader's
           description: The cause is bad memory or a bug. Please report it.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/recovery.md#bugs-that-the-broker-detects
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
       - alert: OnceMQScrubOverdue
         expr: time() - (oncemq_scrub_completed_timestamp_seconds > 0) > 14 * 86400
@@ -185,7 +185,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} has not verified its data for two weeks
           description: That is twice the default of log.scrub.interval.ms. Raise log.scrub.rate.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/recovery.md#detection
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
       # The records are skipped at startup, so increase() would miss the counter's first value.
       - alert: OnceMQGroupRecordsSkipped
@@ -196,7 +196,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} cannot read records of __consumer_offsets
           description: Consumer groups may have lost offsets. The log names the first record.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/recovery.md#corruption
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
       - alert: OnceMQWriteAheadLogBypassed
         expr: rate(oncemq_wal_bypasses_total[5m]) > 0
@@ -205,7 +205,7 @@ groups:
         annotations:
           summary: The write-ahead log of {{ $labels.instance }} has no space
           description: That slows producers. Raise wal.bytes, or free disk space.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operations.md#the-write-ahead-log
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
       - alert: OnceMQCompactionFailing
         expr: increase(oncemq_cleaner_failed_passes_total[15m]) > 0
@@ -213,7 +213,7 @@ groups:
         annotations:
           summary: Compaction fails on {{ $labels.instance }}
           description: Compacted topics grow. The log names the partition and the cause.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/compaction.md#the-cleaner
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operate.md#compaction
 
       - alert: OnceMQCompactionBehind
         expr: oncemq_cleaner_backlog_offsets > 0
@@ -222,7 +222,7 @@ groups:
         annotations:
           summary: Compaction does not keep up on {{ $labels.instance }}
           description: Raise log.cleaner.threads, or the cleaner's memory or rate.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/compaction.md#the-cleaner
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operate.md#compaction
 
   - name: oncemq-producers
     rules:
@@ -234,7 +234,7 @@ groups:
             Node {{ $labels.instance }} rejects batches that are out of order ({{ $labels.cause }})
           description: >-
             A producer lost a batch, or two producers share an ID. Check the application's errors.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operations.md#rejected-batches
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#error-45
 
       - alert: OnceMQBatchesPostponed
         expr: rate(oncemq_batches_total{verdict="postponed"}[2m]) > 0
@@ -243,7 +243,7 @@ groups:
         annotations:
           summary: Producers keep getting retriable errors from {{ $labels.instance }}
           description: The cause is {{ $labels.cause }}.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/metrics.md#batch-outcomes
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-produce-errors
 
       - alert: OnceMQProducersNearLimit
         expr: oncemq_producers / oncemq_producers_max > 0.9
@@ -252,7 +252,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} will evict producer state
           description: Many producers are short-lived, or producer.id.max.per.node is too low.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/idempotence.md#expiry-and-eviction
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
       - alert: OnceMQIdempotencyKeysEvicted
         expr: increase(oncemq_dedup_early_evictions_total[15m]) > 0
@@ -260,7 +260,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} evicts idempotency keys early
           description: Keys last less than dedup.window.ms. Raise dedup.keys.max.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/idempotency-keys.md#limits
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
       - alert: OnceMQIdempotencyKeyConflicts
         expr: increase(oncemq_dedup_conflicts_total[15m]) > 0
@@ -268,7 +268,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} gets known idempotency keys with other payloads
           description: A producer reuses its keys. The log names the partition.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/idempotency-keys.md#choosing-a-mode
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
   - name: oncemq-security
     rules:
@@ -280,7 +280,7 @@ groups:
             The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires
             within a week
           description: Replace the files. The broker reloads them.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/security.md#listeners-and-tls
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/security.md#rotate-credentials
 
       - alert: OnceMQCertificateReloadFailing
         expr: rate(oncemq_tls_reload_failures_total[2m]) > 0
@@ -291,7 +291,7 @@ groups:
             Node {{ $labels.instance }} cannot load the new TLS files of listener {{
             $labels.listener }}
           description: The previous files stay in use until the next start. The log gives the cause.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/security.md#listeners-and-tls
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
       - alert: OnceMQAuditEventsDropped
         expr: increase(oncemq_audit_events_dropped_total[15m]) > 0
@@ -299,4 +299,4 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} drops audit events
           description: The audit log's disk is slow or full, or its file is not writable.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/security.md#the-audit-log
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts

@@ -15,7 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// In these episodes the operator follows docs/backup.md. Each ends with the loss of all nodes and a
+// In these episodes the operator follows docs/operate.md. Each ends with the loss of all nodes and a
 // restore, so that the checker judges what the backup holds.
 
 const (

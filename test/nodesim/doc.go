@@ -10,8 +10,8 @@
 // link hangs, crawls or fails, while a majority stays healthy. The checker then also limits how
 // long clients wait and how often leaders change.
 //
-// A third kind, a drill, has storage faults and an operator who follows docs/recovery.md. A record
-// may then disappear only if the operator has confirmed a command that names its offset.
+// A third kind, a drill, has storage faults and an operator who follows docs/troubleshooting.md.
+// A record may then disappear only if the operator has confirmed a command that names its offset.
 //
 //	go test ./test/nodesim                                             # scenarios and a few seeds
 //	go test ./test/nodesim -run TestSeeds -seeds 500 -first-seed 1000  # a long run

@@ -1,5 +1,5 @@
 // Command lifecycle takes a cluster through the operations of its life, under load and with the
-// command line, as docs/cluster.md describes them.
+// command line, as docs/operate.md describes them.
 //
 //	go run ./test/chaos/lifecycle
 //

@@ -17,7 +17,7 @@ tests:
             exp_annotations:
               summary: Node b is down
               description: Prometheus cannot scrape the node. One more failure may stop its partitions.
-              runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/failures.md#node-failures
+              runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-node-is-down
 
   - name: one pod is gone, and another does not finish starting
     interval: 1m
