@@ -4,7 +4,7 @@
 // A backup has the metadata and, for each partition, the committed entries of its Raft log with the
 // snapshots at which its segments start. Of a compacted partition it has the files of one replica's
 // prefix, and the log from there on. With idempotency keys it has one replica's key runs. The
-// manifest lists the files with their sizes and checksums. docs/formats.md describes them.
+// manifest lists the files with their sizes and checksums. docs/design/formats.md describes them.
 //
 // The cluster keeps running, so each partition is copied at another moment, and the order matters.
 // Suppose that a topic were copied up to offset 100, and __consumer_offsets later, when a consumer

@@ -46,7 +46,7 @@ type Command interface {
 //
 //  1. Define its struct, with JSON tags and an apply method. AlterQuotas is a short example.
 //  2. Append its row here, with the next number.
-//  3. Describe it under "Metadata commands" in docs/formats.md.
+//  3. Describe it under "Metadata commands" in docs/design/formats.md.
 //
 // The tests in command_test.go fail until all three are done. State that the command adds to the
 // View also needs a place in the snapshot (snapshot.go).

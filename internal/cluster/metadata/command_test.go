@@ -67,7 +67,7 @@ func TestCommandRowsAreComplete(t *testing.T) {
 }
 
 func TestEveryCommandIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/formats.md")
+	page, err := os.ReadFile("../../../docs/design/formats.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +75,7 @@ func TestEveryCommandIsDocumented(t *testing.T) {
 	section, _, _ = strings.Cut(section, "\n#")
 	for _, row := range commands {
 		if n := strings.Count(section, fmt.Sprintf("\n| %d |", row.number)); n != 1 {
-			t.Errorf(`type %d (%T) has %d rows under "Metadata commands" in docs/formats.md, want 1`, row.number, row.of, n)
+			t.Errorf(`type %d (%T) has %d rows under "Metadata commands" in docs/design/formats.md, want 1`, row.number, row.of, n)
 		}
 	}
 }

@@ -22,17 +22,17 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
-var updateFormats = flag.Bool("update", false, "rewrite the dumps in docs/formats.md")
+var updateFormats = flag.Bool("update", false, "rewrite the dumps in docs/design/formats.md")
 
-const formatsDocument = "../../../docs/formats.md"
+const formatsDocument = "../../../docs/design/formats.md"
 
 // fixedClock always returns the same time.
 type fixedClock time.Time
 
 func (c fixedClock) Now() time.Time { return time.Time(c) }
 
-// A deterministic node writes a small data directory, and the dumps in docs/formats.md must equal
-// its files. Any change to the on-disk bytes fails here, as a prompt to review the document.
+// A deterministic node writes a small data directory, and the dumps in docs/design/formats.md must
+// equal its files. Any change to the on-disk bytes fails here, as a prompt to review the document.
 func TestFormatsDocument(t *testing.T) {
 	var fsys *memfs.FS
 	// In virtual time the recovery points are not due until everything else is written.
@@ -56,7 +56,7 @@ func TestFormatsDocument(t *testing.T) {
 		return
 	}
 	if !*updateFormats {
-		t.Fatalf("the dumps in docs/formats.md differ from the written files; if that is intended, update the text and run\n" +
+		t.Fatalf("the dumps in docs/design/formats.md differ from the written files; if that is intended, update the text and run\n" +
 			"go test ./internal/cluster/node -run TestFormatsDocument -update")
 	}
 	if err := os.WriteFile(formatsDocument, want, 0o644); err != nil {
@@ -133,7 +133,7 @@ func replaceDump(t *testing.T, document []byte, name, dump string) []byte {
 	before, after, ok := strings.Cut(string(document), begin)
 	_, after, closed := strings.Cut(after, fence)
 	if !ok || !closed {
-		t.Fatalf("docs/formats.md has no block that starts with\n%s", begin)
+		t.Fatalf("docs/design/formats.md has no block that starts with\n%s", begin)
 	}
 	return []byte(before + begin + dump + fence + after)
 }

@@ -1,7 +1,8 @@
 // Package peercall numbers the methods that nodes call on each other.
 //
 // To add a call, give it a number here, a case in Node.serve of package node, and a row in
-// docs/formats.md. During a rolling upgrade, a peer of the previous release responds with an error.
+// docs/design/formats.md. During a rolling upgrade, a peer of the previous release responds with an
+// error.
 package peercall
 
 import (

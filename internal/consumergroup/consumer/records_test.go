@@ -29,7 +29,7 @@ func sampleLog() []store.Record {
 	return live(g)
 }
 
-// The bytes follow docs/formats.md.
+// The bytes follow docs/design/formats.md.
 func TestRecordFormat(t *testing.T) {
 	const topic = "02 00010000000000000000000000000000 0274 02"
 	want := []string{

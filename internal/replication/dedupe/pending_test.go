@@ -364,7 +364,7 @@ func TestPendingStateReleasesMemory(t *testing.T) {
 	}
 }
 
-// checksumOf computes the checksum from a table's encoding, as specified in docs/formats.md.
+// checksumOf computes the checksum from a table's encoding, as specified in docs/design/formats.md.
 func checksumOf(table []byte) uint64 {
 	n, rules2 := tableBytes, binary.BigEndian.Uint16(table) == Rules2
 	if rules2 {

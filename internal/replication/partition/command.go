@@ -27,7 +27,7 @@ import (
 //  2. Write its type and its decode function. leaderChangeCommand is a short example.
 //  3. Add its row to decoders.
 //  4. Add its case to the simulator's model, table.command in testutil/sim/ledger.go.
-//  5. Describe its payload in docs/formats.md.
+//  5. Describe its payload in docs/design/formats.md.
 //
 // An older release drops appends with a kind that it does not know, and cannot open a log that has
 // one. So the leader must not stage a new kind before the cluster version says that all nodes know

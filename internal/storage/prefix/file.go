@@ -13,8 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// The layout of a prefix file; docs/formats.md has the fields. A block's header repeats the size
-// and the CRC from the index, so that the blocks can be salvaged without it.
+// The layout of a prefix file; docs/design/formats.md has the fields. A block's header repeats the
+// size and the CRC from the index, so that the blocks can be salvaged without it.
 const (
 	fileMagic       = "OMQPFXDT"
 	fileVersion     = 1

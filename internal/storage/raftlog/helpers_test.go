@@ -17,7 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// The names and sizes of the state file, as docs/formats.md defines them.
+// The names and sizes of the state file, as docs/design/formats.md defines them.
 const (
 	stateDir          = "/data"
 	statePrefix       = "state-"

@@ -8,7 +8,7 @@ import (
 )
 
 func TestFormatsListEveryKindOfFrame(t *testing.T) {
-	text, err := os.ReadFile("../../../docs/formats.md")
+	text, err := os.ReadFile("../../../docs/design/formats.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,7 +23,7 @@ func TestFormatsListEveryKindOfFrame(t *testing.T) {
 	for k := range len(kinds) {
 		inDocs, inCode := documented[strconv.Itoa(k)], Kind(k).isEntry() || Kind(k) == kindHeader
 		if inDocs != inCode {
-			t.Errorf("kind %d: has a row in docs/formats.md = %t, in kinds = %t", k, inDocs, inCode)
+			t.Errorf("kind %d: has a row in docs/design/formats.md = %t, in kinds = %t", k, inDocs, inCode)
 		}
 	}
 }
