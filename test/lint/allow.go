@@ -5,6 +5,8 @@ const inBubble = "runs only inside synctest.Test, in virtual time"
 var exceptions = []exception{
 	{"invariants", "internal/base/invariant", "it has no state"},
 
+	{"links", "test/lint/rules_test.go", "names the pages of made-up trees"},
+
 	{"concurrency", "internal/base/iolock/mutex.go", "implements a lock"},
 	{"concurrency", "internal/base/loglimit/limiter.go", "any goroutine logs"},
 	{"concurrency", "internal/base/loglimit/summarizer.go", "any goroutine logs"},

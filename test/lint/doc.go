@@ -6,7 +6,8 @@
 //   - conditions: in the product, no if or switch statement hides a change before its condition.
 //   - layers: a subsystem imports only the subsystems below it.
 //   - sleep: tests call time.Sleep only in virtual time.
-//   - links: the files, headings and Go files that a Markdown document refers to exist.
+//   - links: the files, headings and Go files that a Markdown document refers to exist, and so do
+//     the pages that messages, comments and packaging files refer to.
 //
 // Each exception in allow.go needs a reason, and is reported once it is unused.
 package lint

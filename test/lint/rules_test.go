@@ -56,6 +56,10 @@ func TestEachRuleFindsItsViolation(t *testing.T) {
 		{"links", "docs/a.md:1", "docs/b.md", files{"docs/a.md": "[b](b.md)", "b.md": ""}},
 		{"links", "docs/a.md:1", "b.md#two", files{"docs/a.md": "[b](../b.md#two)", "b.md": "# One"}},
 		{"links", "a.md:2", "a.md#two", files{"a.md": "# One\n[two](#two)"}},
+		{"links", "a.md:1", "a.md#comment", files{"a.md": "[a](#comment)\n```sh\n# comment\n```"}},
+		{"links", coreFile + ":5", "docs/b.md", files{coreFile: coreHeader + `const hint = "see docs/b.md"`}},
+		{"links", "alerts.yaml:1", "docs/b.md#two",
+			files{"alerts.yaml": "url: https://example.com/docs/b.md#two", "docs/b.md": "# One"}},
 	} {
 		tested[c.rule] = true
 		got := checkFiles(t, c.sources)

@@ -15,14 +15,17 @@ import (
 const module = "github.com/oncemq/oncemq"
 
 // skippedDirs hold no sources of this project. Hidden directories are skipped too.
-var skippedDirs = []string{"oncemq-data", "node_modules", "testdata"}
+var skippedDirs = []string{"oncemq-data", "node_modules", "testdata", "third_party", "dist"}
+
+// textExtensions are those of the files that may refer to the docs.
+var textExtensions = []string{".go", ".md", ".js", ".html", ".json", ".yaml", ".toml", ".txt", ".service"}
 
 // tree is the parsed repository.
 type tree struct {
-	fsys      fs.FS
-	fset      *token.FileSet
-	packages  []*pkg
-	documents map[string]string // Markdown by path
+	fsys     fs.FS
+	fset     *token.FileSet
+	packages []*pkg
+	texts    map[string]string // the contents of the text files, by path
 }
 
 // pkg is the Go files of one directory.
@@ -39,19 +42,15 @@ type file struct {
 }
 
 func load(fsys fs.FS) (*tree, error) {
-	t := &tree{fsys: fsys, fset: token.NewFileSet(), documents: map[string]string{}}
+	t := &tree{fsys: fsys, fset: token.NewFileSet(), texts: map[string]string{}}
 	err := fs.WalkDir(fsys, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil || name == ".":
 			return err
 		case entry.IsDir() && (entry.Name()[0] == '.' || slices.Contains(skippedDirs, entry.Name())):
 			return fs.SkipDir
-		case path.Ext(name) == ".go":
-			return t.parse(name)
-		case path.Ext(name) == ".md":
-			content, err := fs.ReadFile(fsys, name)
-			t.documents[name] = string(content)
-			return err
+		case name == "Makefile" || slices.Contains(textExtensions, path.Ext(name)):
+			return t.read(name)
 		}
 		return nil
 	})
@@ -61,10 +60,14 @@ func load(fsys fs.FS) (*tree, error) {
 	return t, nil
 }
 
-func (t *tree) parse(name string) error {
+func (t *tree) read(name string) error {
 	content, err := fs.ReadFile(t.fsys, name)
 	if err != nil {
 		return err
+	}
+	t.texts[name] = string(content)
+	if path.Ext(name) != ".go" {
+		return nil
 	}
 	syntax, err := parser.ParseFile(t.fset, name, content, parser.ParseComments|parser.SkipObjectResolution)
 	if err != nil {
