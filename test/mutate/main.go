@@ -23,10 +23,10 @@
 // Mutants that behave like the original are listed with a reason in equivalent.txt (equivalent.go).
 // An entry that matches no mutant, or whose mutant is killed, is an error.
 //
-// The default packages have about 300 mutants and take 60 CPU seconds on each of two CPUs. Packages
-// with slower tests take seconds per mutant: --only selects files, functions or mutations, and
-// --sample takes a random subset of the selection across all packages. Survivors are printed with
-// file and line. The status is 1 if there are any, and 2 if the check could not run.
+// The default packages take minutes in all. Packages with slower tests take seconds per mutant:
+// --only selects files, functions or mutations, and --sample takes a random subset of the selection
+// across all packages. Survivors are printed with file and line. The status is 1 if there are any,
+// and 2 if the check could not run.
 package main
 
 import (

@@ -28,8 +28,7 @@ type Scale int
 
 // The scales. A point outside a scale's domain is left out.
 const (
-	Linear      Scale = iota // values from 0
-	Logarithmic              // values above 0
+	Logarithmic Scale = iota // values above 0
 	Percentiles              // values from 0 to below 100; each further nine gets the same room
 )
 
@@ -63,11 +62,8 @@ func LatencyPlot(title string, series ...Series) Plot {
 
 // position returns where a value lies, in the scale's own unit, and whether it is in the domain.
 func (s Scale) position(value float64) (float64, bool) {
-	at := value
-	switch s {
-	case Logarithmic:
-		at = math.Log10(value)
-	case Percentiles:
+	at := math.Log10(value)
+	if s == Percentiles {
 		at = -math.Log10(1 - value/100)
 	}
 	return at, value >= 0 && !math.IsInf(at, 0) && !math.IsNaN(at)
@@ -86,19 +82,10 @@ func (s Scale) ticks(low, high float64) (ticks []tick) {
 		ticks = append(ticks, tick{at, strconv.FormatFloat(value, 'f', max(decimals, 0), 64)})
 	}
 	const rounding = 1e-6
-	if low > high || s == Linear && high == 0 { // nothing to enclose
+	if low > high { // nothing to enclose
 		low, high = 0, 1
 	}
 	switch s {
-	case Linear:
-		power := math.Floor(math.Log10(high / 2))
-		step := math.Pow(10, power)
-		if high/step > 10 {
-			step *= 2
-		}
-		for i := 0.0; i <= math.Ceil(high/step-rounding); i++ {
-			add(i*step, -int(power))
-		}
 	case Logarithmic:
 		first := math.Floor(low)
 		last := max(math.Ceil(high-rounding), first+1)

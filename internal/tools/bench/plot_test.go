@@ -21,10 +21,10 @@ func TestPlot(t *testing.T) {
 		},
 		{LatencyPlot(title, Series{Name: title}), "", "0 50 90 99 1 2 5 10"},
 		{
-			Plot{title, Axis{Scale: Logarithmic}, Axis{}, line(XY{1, 0}, XY{0, 1}, XY{10, math.NaN()}, XY{10_000, 30})},
-			"80.0,350.0 725.0,50.0", "1 10 100 1000 10000 0 10 20 30",
+			Plot{title, Axis{Scale: Logarithmic}, Axis{Scale: Logarithmic}, line(XY{1, 1}, XY{0, 1}, XY{10, math.NaN()}, XY{10_000, 10})},
+			"80.0,350.0 725.0,50.0", "1 10 100 1000 10000 1 2 5 10",
 		},
-		{Plot{title, Axis{Scale: Logarithmic}, Axis{}, line(XY{1, 0})}, "80.0,350.0", "1 2 5 10 0.0 0.1"},
+		{Plot{title, Axis{Scale: Logarithmic}, Axis{Scale: Logarithmic}, line(XY{1, 1})}, "80.0,350.0", "1 2 5 10 1 2 5 10"},
 	} {
 		var out bytes.Buffer
 		var svg struct {

@@ -25,7 +25,7 @@ func (s *session) buildBaseline(ctx context.Context, commit string) (err error) 
 }
 
 // onThreeNodes measures a load on three nodes of this build and of the baseline. Each run has a
-// new cluster, because an idle cluster of release 0.1.0 takes CPU time from the other.
+// new cluster, because an idle cluster of the first release takes CPU time from the other.
 func (l load) onThreeNodes(s *session, ctx context.Context, v values) error {
 	if err := s.buildBaseline(ctx, brokerproc.FirstRelease); err != nil {
 		return err

@@ -16,11 +16,10 @@ import (
 
 // conditions describes how a row was measured. It holds no paths, because it is published.
 type conditions struct {
-	Date     string `json:"date"`
-	Build    string `json:"build"`
-	Baseline string `json:"baseline"`
-	Machine  string `json:"machine"`
-	Flags    string `json:"flags"`
+	Date    string `json:"date"`
+	Build   string `json:"build"`
+	Machine string `json:"machine"`
+	Flags   string `json:"flags"`
 }
 
 func currentConditions(ctx context.Context, cfg config, dir string) conditions {
@@ -34,16 +33,12 @@ func currentConditions(ctx context.Context, cfg config, dir string) conditions {
 		return line
 	}
 	c := conditions{
-		Date:     time.Now().UTC().Format(time.DateOnly),
-		Build:    "commit " + output("git", "rev-parse", "--short", "HEAD"),
-		Baseline: "release 0.1.0",
-		Flags:    fmt.Sprintf("--rounds %d --duration %v --warmup %v", cfg.rounds, cfg.duration, cfg.warmup),
+		Date:  time.Now().UTC().Format(time.DateOnly),
+		Build: "commit " + output("git", "rev-parse", "--short", "HEAD"),
+		Flags: fmt.Sprintf("--rounds %d --duration %v --warmup %v", cfg.rounds, cfg.duration, cfg.warmup),
 	}
 	if cfg.binary != "" {
 		c.Build = output(cfg.binary, "--version")
-	}
-	if cfg.baseline != "" {
-		c.Baseline = output(cfg.baseline, "--version")
 	}
 	model := "unknown"
 	info, _ := os.ReadFile("/proc/cpuinfo") // only some architectures name the model

@@ -39,7 +39,7 @@ func (l load) produce(ctx context.Context, e endpoint, topic string, warmup, dur
 	}
 	got := sample{
 		recordRate: r.Produce.RecordsPerSecond, throughput: r.Produce.MiBPerSecond,
-		p50: latency.P50Ms, p90: latency.P90Ms, p99: latency.P99Ms, p999: latency.P999Ms, cpuShare: r.Brokers.CPUPercent,
+		p50: latency.P50Ms, p99: latency.P99Ms, p999: latency.P999Ms, cpuShare: r.Brokers.CPUPercent,
 	}
 	if r.Produce.Records > 0 { // all acknowledgments can come after the measured time
 		got[cpuPerGiB], got[cpuPerRecord] = r.Brokers.CPUSecondsPerGiB, r.Brokers.CPUMicrosPerRecord

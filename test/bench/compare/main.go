@@ -1,18 +1,18 @@
 //go:build linux
 
-// Command compare measures OnceMQ against Apache Kafka, release 0.1.0, a bare WAL and the bare disk,
-// checks the performance targets, and writes the measured part of docs/benchmarks.md. `make bench`
-// runs it.
+// Command compare measures OnceMQ against Apache Kafka, its own first release, a bare WAL and the
+// bare disk. It prints whether the performance targets hold, and writes the generated tables of
+// docs/evidence.md and docs/design/benchmarks.md. `make bench` runs it.
 //
 //	go run ./test/bench/compare
 //	go run ./test/bench/compare --only latency,fetch --rounds 5
 //	go run ./test/bench/compare --only none
 //
-// Each row is saved in docs/benchmarks.json as soon as it is measured, and the page and its plots
-// are generated from that file. So a run of some rows keeps the others. The exit status is 1 if a
+// Each row is saved in docs/benchmarks.json as soon as it is measured, and the tables are
+// generated from that file. So a run of some rows keeps the others. The exit status is 1 if a
 // row could not be measured; a missed target is only reported, unless --check is set.
 //
-// A full run takes about 13 minutes. It needs Linux, an idle machine, a JDK, Maven, the git
+// A full run takes about 15 minutes. It needs Linux, an idle machine, a JDK, Maven, the git
 // history, an open file limit of 20,000 and 10 GiB of disk.
 //
 // A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys or
@@ -40,7 +40,7 @@ import (
 // config holds the flags.
 type config struct {
 	rows             []row
-	publish          bool // save the results and write the page
+	publish          bool // save the results and write the pages
 	check            bool
 	rounds           int
 	duration, warmup time.Duration
@@ -56,7 +56,7 @@ type suite struct {
 	duration time.Duration
 }
 
-// suites holds the suites by name. The one without a name makes the page.
+// suites holds the suites by name. The one without a name makes the pages.
 var suites = map[string]suite{
 	"":           {func(*flag.FlagSet) []row { return rows() }, 3, 4 * time.Second},
 	"cluster":    {clusterRows, 3, 5 * time.Second},
@@ -80,15 +80,15 @@ func parseFlags(args []string) (cfg config, err error) {
 	cfg.publish = name == ""
 	flags := flag.NewFlagSet("bench/compare", flag.ContinueOnError)
 	all := suite.define(flags)
-	only := flags.String("only", "", "rows to measure, or none to only generate the page (default: all): "+rowNames(all))
+	only := flags.String("only", "", "rows to measure, or none to only generate the pages (default: all): "+rowNames(all))
 	intFlag(flags, &cfg.rounds, "rounds", suite.rounds, 1, 100, "runs of each subject per row")
 	flags.DurationVar(&cfg.duration, "duration", suite.duration, "measured time of each run, at least 100ms; without a suite at most 30s")
 	flags.DurationVar(&cfg.warmup, "warmup", time.Minute, "load on Apache Kafka before its first run, 1s to 5m")
 	flags.BoolVar(&cfg.check, "check", false, "fail unless all targets of the measured rows hold")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq); disk faults always come from a build of this tree")
-	flags.StringVar(&cfg.baseline, "baseline", "", "binary to compare with (default: build release 0.1.0, or the commit before a suite's feature)")
+	flags.StringVar(&cfg.baseline, "baseline", "", "binary to compare with (default: build the first release, or the commit before a suite's feature)")
 	flags.StringVar(&cfg.dir, "dir", "", "parent of the working directory, on the disk to measure (default: the temporary directory)")
-	flags.StringVar(&cfg.docs, "docs", "docs", "directory of benchmarks.md, benchmarks.json and images/")
+	flags.StringVar(&cfg.docs, "docs", "docs", "directory of benchmarks.json, evidence.md and design/benchmarks.md")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
@@ -148,11 +148,9 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		if saved, err = loadResults(cfg.docs); err != nil {
 			return err
 		}
-		if _, _, err := readPage(cfg.docs); err != nil { // fail now, not after the first row
+		// A page without its markers must fail now, not after the first row.
+		if err := writePages(cfg.docs, saved); err != nil || len(cfg.rows) == 0 {
 			return err
-		}
-		if len(cfg.rows) == 0 {
-			return writePage(cfg.docs, saved)
 		}
 	}
 	s, err := newSession(ctx, cfg, out)
@@ -188,8 +186,9 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		if !cfg.publish {
 			continue
 		}
+		delete(res.Values, baseline) // only the verdicts need it
 		saved[r.name] = res
-		if err := errors.Join(saved.save(cfg.docs), writePage(cfg.docs, saved)); err != nil {
+		if err := errors.Join(saved.save(cfg.docs), writePages(cfg.docs, saved)); err != nil {
 			return err
 		}
 	}

@@ -16,35 +16,50 @@ import (
 
 const pageBefore, pageAfter = "# Benchmarks\n\n", "\n## Failover\n"
 
-// newDocs returns a directory with a page whose generated part is outdated.
+// newDocs returns a directory with pages whose generated parts are outdated.
 func newDocs(t *testing.T) string {
 	docs := t.TempDir()
-	if err := os.WriteFile(pageFile(docs), []byte(pageBefore+beginMarker+"outdated\n"+endMarker+pageAfter), 0o644); err != nil {
-		t.Fatal(err)
+	for page, parts := range pages {
+		var text strings.Builder
+		for part := range parts {
+			begin, end := markers(part)
+			text.WriteString(pageBefore + begin + "outdated\n" + end + pageAfter)
+		}
+		file := filepath.Join(docs, page)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(text.String()), 0o644)); err != nil {
+			t.Fatal(err)
+		}
 	}
 	return docs
 }
 
-func runWith(t *testing.T, docs string, change func(*config), args ...string) (page string, err error) {
+func readPage(t *testing.T, docs, page string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(docs, page))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// runWith returns the text of both pages after a run, and what the run printed.
+func runWith(t *testing.T, docs string, change func(*config), args ...string) (page, printed string, err error) {
 	t.Helper()
 	cfg, err := parseFlags(append(args, "--docs", docs, "--dir", t.TempDir()))
 	if err != nil {
 		t.Fatal(err)
 	}
 	change(&cfg)
-	err = run(t.Context(), cfg, io.Discard)
-	text, readErr := os.ReadFile(pageFile(docs))
-	if readErr != nil {
-		t.Fatal(readErr)
-	}
-	return string(text), err
+	var out strings.Builder
+	err = run(t.Context(), cfg, &out)
+	return readPage(t, docs, evidencePage) + readPage(t, docs, designPage), out.String(), err
 }
 
 func wantLines(t *testing.T, page string, lines ...string) {
 	t.Helper()
 	for _, line := range lines {
 		if !strings.Contains(page, line) {
-			t.Errorf("page lacks %q", line)
+			t.Errorf("text lacks %q", line)
 		}
 	}
 	if t.Failed() {
@@ -52,30 +67,64 @@ func wantLines(t *testing.T, page string, lines ...string) {
 	}
 }
 
-func TestPageShowsMediansVerdictsAndLosses(t *testing.T) {
-	docs, v := newDocs(t), values{}
-	for _, x := range []float64{9, 1, 2} {
-		v.add(oncemq, sample{p50: x, p90: 6, p99: 8, p999: 9, cpuPerGiB: 6})
-		v.add(kafka, sample{p50: 1, p90: 9, p99: 10, p999: 12, cpuPerGiB: 10})
-	}
-	if err := (results{"many-partitions": {Values: v}}).save(docs); err != nil {
+func TestPagesMatchSavedResults(t *testing.T) {
+	const docs = "../../../docs"
+	saved, err := loadResults(docs)
+	if err != nil {
 		t.Fatal(err)
 	}
-	page, err := runWith(t, docs, func(*config) {}, "--only", "none")
-	if err != nil || !strings.HasPrefix(page, pageBefore+beginMarker) || !strings.HasSuffix(page, endMarker+pageAfter) || strings.Contains(page, "outdated") {
-		t.Errorf("error %v; want a page with only its generated part replaced", err)
+	for page := range pages {
+		if want, err := renderPage(docs, page, saved); err != nil || want != readPage(t, docs, page) {
+			t.Errorf("%s is out of date (error %v): run go run ./test/bench/compare --only none", page, err)
+		}
 	}
-	wantLines(t, page,
-		"| p50 | ≤ 1 × Kafka | 2.00 × Kafka | **missed** |",
-		"| p99 | ≤ 5 ms or ≤ 1 × Kafka | 8.00 ms, 0.800 × Kafka | holds |",
-		"| CPU | ≤ 0.7 × Kafka | 0.600 × Kafka | holds |",
-		"| start | ≤ 30 ms | – | not measured |",
-		"| Kafka | p50, ms | 2.00 | 1.00 | 2.00 |\n\n", // the only loss
-		"| 2.00 (1.00 to 9.00) |",
-		"(images/bench-many-partitions.svg)")
-	if _, err := os.Stat(filepath.Join(docs, "images", "bench-many-partitions.svg")); err != nil {
-		t.Error(err)
+}
+
+func TestPagesShowMediansAndWorstLosses(t *testing.T) {
+	docs := newDocs(t)
+	if err := (results{
+		"many-partitions": {Values: values{oncemq: {p50: {9, 1, 2}, p99: {8}}, kafka: {p50: {1}, p99: {10}}}},
+		"latency":         {Values: values{oncemq: {p50: {3}}, kafka: {p50: {2}}}},
+		"small-batches":   {Values: values{oncemq: {throughput: {1}, p50: {50}}, kafka: {throughput: {4}, p50: {1}}}},
+		"large-batches":   {Values: values{oncemq: {throughput: {3}}, kafka: {throughput: {4}}}},
+	}).save(docs); err != nil {
+		t.Fatal(err)
 	}
+	page, _, err := runWith(t, docs, func(*config) {}, "--only", "none")
+	if err != nil || strings.Contains(page, "outdated") || strings.Count(page, "| 2.00 (1.00 to 9.00) |") != 1 {
+		t.Errorf("error %v; want every generated part replaced, and the median once", err)
+	}
+	for _, parts := range pages {
+		for part := range parts {
+			begin, end := markers(part)
+			wantLines(t, page, pageBefore+begin, end+pageAfter)
+		}
+	}
+	wantLines(t, page, "---|\n"+
+		"| MiB/s | 0.250 × Kafka | flat out, 100 partitions, 16 KiB batches |\n"+
+		"| p50, ms | 2.00 × Kafka | 10,000 records/s, 1,000 partitions |\n\n")
+}
+
+func TestVerdictsArePrintedButNotPublished(t *testing.T) {
+	page, printed, err := runWith(t, newDocs(t), func(cfg *config) {
+		for i := range cfg.rows {
+			cfg.rows[i].measure = func(_ *session, _ context.Context, v values) error {
+				v.add(oncemq, sample{p50: 2, p99: 8, cpuPerGiB: 6})
+				v.add(kafka, sample{p50: 1, p99: 10, cpuPerGiB: 10})
+				v.add(baseline, sample{p50: 100})
+				return nil
+			}
+		}
+	}, "--only", "many-partitions,cluster-partitions,start", "--binary", "true")
+	if err != nil || strings.Contains(page, "≤") || strings.Contains(page, baseline) {
+		t.Errorf("error %v; want pages without targets and the baseline:\n%s", err, page)
+	}
+	wantLines(t, printed,
+		"p50 ≤ 1 × Kafka: 2.00 × Kafka, MISSED",
+		"p99 ≤ 5 ms or ≤ 1 × Kafka: 8.00 ms, 0.800 × Kafka, holds",
+		"CPU ≤ 0.7 × Kafka: 0.600 × Kafka, holds",
+		"0.0200 × baseline, holds",
+		"start ≤ 30 ms: –, not measured")
 }
 
 func TestFailedRowKeepsSavedAndLaterRows(t *testing.T) {
@@ -84,7 +133,7 @@ func TestFailedRowKeepsSavedAndLaterRows(t *testing.T) {
 		t.Fatal(err)
 	}
 	broken := errors.New("broken")
-	page, err := runWith(t, docs, func(cfg *config) {
+	page, printed, err := runWith(t, docs, func(cfg *config) {
 		for i, failure := range []error{broken, nil} {
 			cfg.rows[i].measure = func(_ *session, _ context.Context, v values) error {
 				v.add(oncemq, sample{readyTime: 20, resident: 800})
@@ -95,7 +144,8 @@ func TestFailedRowKeepsSavedAndLaterRows(t *testing.T) {
 	if !errors.Is(err, broken) {
 		t.Errorf("run = %v, want the row's error", err)
 	}
-	wantLines(t, page, "| 20.0 ms | **run failed** |", "| 1,234 ms | holds |", "| 800 MiB | **missed** |", "--only start,overload")
+	wantLines(t, page, "(RUN FAILED) | ready, ms | 20.0 |", "| ready, ms | 1,234 |", "connections | ready, ms | 20.0 |", "--only start`", "--only overload`")
+	wantLines(t, printed, "20.0 ms, RUN FAILED", "800 MiB, MISSED")
 }
 
 func TestAlternateRotatesAndDropsAFailedContender(t *testing.T) {

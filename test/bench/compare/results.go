@@ -17,7 +17,7 @@ import (
 	"github.com/oncemq/oncemq/test/internal/stats"
 )
 
-// A subject is what a row measures: a broker, a reference, or a point of a plot.
+// A subject is what a row measures: a broker, a reference, or a point of an axis.
 const (
 	oncemq       = "OnceMQ"
 	kafka        = "Kafka"
@@ -34,7 +34,6 @@ const (
 	recordRate   = "records/s"
 	throughput   = "MiB/s"
 	p50          = "p50, ms"
-	p90          = "p90, ms"
 	p99          = "p99, ms"
 	p999         = "p99.9, ms"
 	cpuShare     = "CPU, % of a core"

@@ -18,13 +18,21 @@ type row struct {
 	measure func(*session, context.Context, values) error
 	targets []target
 	points  []int // of a row of the section scaling
+	// published lists the measures that the page shows for a row of the section paths.
+	published []string
 }
 
-// isFlatOut reports whether the row's load has no fixed rate. Its latency then only shows how much
-// the client keeps in flight.
-func (r row) isFlatOut() bool { return strings.HasPrefix(r.title, "flat out") }
+// shows reports whether a measure says something about the broker under the row's produce load. At
+// a fixed rate, the throughput is that rate. Flat out, the latency only shows how much the client
+// keeps in flight.
+func (r row) shows(measure string) bool {
+	if strings.HasPrefix(r.title, "flat out") {
+		return measure != p50 && measure != p99 && measure != p999
+	}
+	return measure != throughput
+}
 
-// section is the part of the page that shows a row.
+// section selects the tables that show a row.
 type section int
 
 const (
@@ -32,6 +40,7 @@ const (
 	againstKafka
 	threeNodes
 	resources
+	paths
 	scaling
 )
 
@@ -44,7 +53,7 @@ var (
 	largeBatches   = load{partitions: 6, producers: 1, batchBytes: 64 << 10, withRawDisk: true}
 )
 
-// rows returns the rows of the page in the order in which they run. Those against Kafka are
+// rows returns the rows of the pages in the order in which they run. Those against Kafka are
 // adjacent, because they share its warm-up.
 func rows() []row {
 	const kafkas, baselines = "× Kafka", "× baseline"
@@ -77,23 +86,23 @@ func rows() []row {
 		{name: "cluster-partitions", title: "three nodes, 5,000 records/s, 300 partitions", section: threeNodes,
 			measure: load{rate: 5000, partitions: 300, producers: 1, batchBytes: 16 << 10}.onThreeNodes, targets: []target{
 				atMost("p50", ratio(p50, baseline), 1.0/30, baselines)}},
-		{name: "slow-disk", title: "2 ms per sync, 5,000 records/s, 1,000 partitions", section: resources,
+		{name: "slow-disk", title: "2 ms per sync, 5,000 records/s, 1,000 partitions", section: paths, published: []string{syncTime, p50, p99},
 			measure: (*session).slowDisk, targets: []target{
 				atMost("p99", inUnitsOf(p99, syncTime), 5, "syncs")}},
-		{name: "idempotence", title: "cost of idempotence", section: resources,
+		{name: "idempotence", title: "cost of idempotence", section: paths, published: []string{cpuPerRecord},
 			measure: (*session).idempotence, targets: []target{
 				atMost("CPU", func(v values) float64 { return 100 * (ratio(cpuPerRecord, notIdem)(v) - 1) }, 2, "% more")}},
-		{name: "fetch", title: "fetch of recent batches", section: resources,
+		{name: "fetch", title: "fetch of recent batches", section: paths, published: []string{throughput, cpuPerGiB},
 			measure: (*session).fetch, targets: []target{
 				atMost("CPU per GiB", ratio(cpuPerGiB, bareSendfile), 1.3, "× bare sendfile")}},
 		{name: "start", title: "empty node", section: resources,
 			measure: (*session).emptyStart, targets: []target{
 				atMost("start", own(readyTime), 30, "ms"),
 				atMost("idle memory", own(resident), 25, "MiB")}},
-		{name: "restart", title: "`kill -9` with a full WAL", section: resources,
+		{name: "restart", title: "restart after `kill -9`, with a full write-ahead log", section: resources,
 			measure: (*session).restart, targets: []target{
 				atMost("restart", own(readyTime), 2000, "ms")}},
-		{name: "overload", title: "overload", section: resources,
+		{name: "overload", title: "overload from 256 connections", section: resources,
 			measure: (*session).overload, targets: []target{
 				atMost("peak memory", own(resident), overloadMiB, "MiB")}},
 		partitionsAxis.row("partitions", "1 to 10,000 partitions"),
@@ -177,9 +186,9 @@ func (t target) bound() string {
 // The verdicts on a target.
 const (
 	holds       = "holds"
-	missed      = "**missed**"
+	missed      = "MISSED"
 	notMeasured = "not measured"
-	runFailed   = "**run failed**"
+	runFailed   = "RUN FAILED"
 )
 
 // judge returns the measured figure with its unit, and the verdict.

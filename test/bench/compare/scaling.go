@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// axis is a quantity against which the costs of a node are plotted.
+// axis is a quantity against which the costs of a node are measured.
 type axis struct {
 	points []int
 	// shape returns the numbers of partitions and connections for n producers.

@@ -57,7 +57,7 @@ func TestCheckFailsOnEachMissedTarget(t *testing.T) {
 			v[test.subject][test.measure] = test.runs
 			return nil
 		}
-		page, err := runWith(t, newDocs(t), func(cfg *config) {
+		page, _, err := runWith(t, newDocs(t), func(cfg *config) {
 			for i := range cfg.rows {
 				cfg.rows[i].measure = atTheLimits
 			}
@@ -65,7 +65,7 @@ func TestCheckFailsOnEachMissedTarget(t *testing.T) {
 		if (err == nil) != (test.missed == "") || !strings.Contains(fmt.Sprint(err), test.missed) {
 			t.Errorf("%+v: run = %v", test, err)
 		}
-		wantLines(t, page, "outdated") // a suite leaves the page alone
+		wantLines(t, page, "outdated") // a suite leaves the pages alone
 	}
 }
 
