@@ -86,7 +86,7 @@ func newKeyModel(w *world, l *ledger) *keyModel {
 
 func (k *keyModel) held() int64 { return int64(len(k.keys) - k.live) }
 
-// decide applies the rules of docs/idempotency-keys.md to a batch at a position.
+// decide applies the rules of docs/duplicates.md to a batch at a position.
 func (k *keyModel) decide(messages []*message, at position) *verdict {
 	v := &verdict{position: at, response: at.next}
 	var originals []batch.Offset
