@@ -11,13 +11,14 @@ import (
 
 // GroupPartition is a group's position in one partition.
 type GroupPartition struct {
-	Topic     string  `json:"topic"`
-	Partition int32   `json:"partition"`
-	Committed *int64  `json:"committed_offset"` // null if there is none
-	End       *int64  `json:"end_offset"`
-	Lag       *int64  `json:"lag"`
-	Member    *string `json:"member_id"` // null if the partition is unassigned
-	Reader    *Member `json:"-"`         // the assigned member, or nil
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	// Committed is the offset at which the group resumes, or null if it has none.
+	Committed *int64  `json:"committed_offset"`
+	End       *int64  `json:"end_offset"` // the offset of the next record
+	Lag       *int64  `json:"lag"`        // the number of offsets left to read
+	Member    *string `json:"member_id"`  // the assigned member, or null
+	Reader    *Member `json:"-"`          // the assigned member, or nil
 }
 
 // LearnTopicIDs must precede a request for the committed offsets of many groups. OffsetFetch returns

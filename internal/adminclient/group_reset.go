@@ -32,10 +32,10 @@ type ResetPartition struct {
 	Group     string `json:"group"`
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	Committed *int64 `json:"committed_offset"` // null if there is none
-	New       int64  `json:"new_offset"`
-	DryRun    bool   `json:"dry_run"`
-	Error     string `json:"error,omitempty"`
+	Committed *int64 `json:"committed_offset"` // the offset before the reset, or null
+	New       int64  `json:"new_offset"`       // the offset after the reset
+	DryRun    bool   `json:"dry_run"`          // true if this is only a preview
+	Error     string `json:"error,omitempty"`  // why the offset was not reset
 }
 
 // PlanReset computes the new offset of each partition, and adds those that it cannot to missing. It

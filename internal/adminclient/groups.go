@@ -23,27 +23,33 @@ const (
 
 // Group is a consumer group of either type. Unknown values are null.
 type Group struct {
-	Group        string           `json:"group"`
-	Type         string           `json:"type"`
-	Epoch        *int32           `json:"group_epoch"` // null for a classic group
-	State        string           `json:"state"`
-	ProtocolType string           `json:"protocol_type"` // such as "consumer"; empty if it never had members
-	Protocol     string           `json:"protocol"`      // partition assignor
-	Coordinator  int32            `json:"coordinator"`
-	Lag          *int64           `json:"lag"` // sum over the partitions with a committed offset
-	Members      []Member         `json:"members"`
-	Partitions   []GroupPartition `json:"partitions"`
+	Group string `json:"group"`
+	Type  string `json:"type"`        // "classic" or "consumer"
+	Epoch *int32 `json:"group_epoch"` // null for a classic group
+	State string `json:"state"`       // the state, such as "Stable"
+	// ProtocolType is usually "consumer", and empty if the group never had members.
+	ProtocolType string `json:"protocol_type"`
+	Protocol     string `json:"protocol"`    // the partition assignor
+	Coordinator  int32  `json:"coordinator"` // the coordinator's node ID
+	// Lag is the total lag, or null if it is unknown or nothing is committed.
+	Lag     *int64   `json:"lag"`
+	Members []Member `json:"members"`
+	// Partitions holds the partitions with a committed offset or an assigned member.
+	Partitions []GroupPartition `json:"partitions"`
 }
 
 // Member is a member of a consumer group.
 type Member struct {
-	ID       string         `json:"member_id"`
-	Instance *string        `json:"instance_id"` // null unless the member is static
-	Client   string         `json:"client_id"`
-	Host     string         `json:"host"`
-	Type     string         `json:"type"`         // empty if the broker does not report it
-	Epoch    *int32         `json:"member_epoch"` // null in a classic group
-	Assigned kadm.TopicsSet `json:"-"`            // nil if the member is not a consumer
+	ID       string  `json:"member_id"`   // the ID that the member has in the group
+	Instance *string `json:"instance_id"` // null unless the member is static
+	Client   string  `json:"client_id"`   // the member's client.id
+	Host     string  `json:"host"`        // the member's address
+	// Type is "classic" or "consumer", or empty if the broker does not report it.
+	Type string `json:"type"`
+	// Epoch is the group epoch that the member has reached. It is -2 for a static member that is
+	// away, and null in a classic group.
+	Epoch    *int32         `json:"member_epoch"`
+	Assigned kadm.TopicsSet `json:"-"` // nil if the member is not a consumer
 }
 
 // ErrNoGroup means that a consumer group does not exist.
@@ -149,11 +155,12 @@ func consumerTypeGroup(g kmsg.ConsumerGroupDescribeResponseGroup, coordinator in
 
 // ListedGroup is the summary of a consumer group.
 type ListedGroup struct {
-	Group        string `json:"group"`
-	State        string `json:"state"`
+	Group string `json:"group"`
+	State string `json:"state"` // the state, such as "Stable"
+	// ProtocolType is usually "consumer", and empty if the group never had members.
 	ProtocolType string `json:"protocol_type"`
-	Members      *int   `json:"member_count"` // null if unknown
-	Type         string `json:"type"`
+	Members      *int   `json:"member_count"` // the number of members
+	Type         string `json:"type"`         // "classic" or "consumer"
 	Coordinator  int32  `json:"-"`
 }
 

@@ -20,19 +20,19 @@ import (
 type Producer struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	ID        int64  `json:"producer_id"`
-	Epoch     int32  `json:"epoch"`
-	Next      int32  `json:"next_sequence"`
-	Idle      int64  `json:"idle_ms"`
-	// Batches is the deduplication window, oldest first. It is null unless the broker is OnceMQ.
+	ID        int64  `json:"producer_id"`   // the producer ID
+	Epoch     int32  `json:"epoch"`         // the producer epoch
+	Next      int32  `json:"next_sequence"` // the sequence at which the next batch must start
+	Idle      int64  `json:"idle_ms"`       // the time since the last batch
+	// Batches holds the last stored batches, oldest first. It is null unless the broker is OnceMQ.
 	Batches []Batch `json:"batches"`
 }
 
 // Batch is a batch in a producer's window.
 type Batch struct {
-	First  int32 `json:"first_sequence"`
-	Last   int32 `json:"last_sequence"`
-	Offset int64 `json:"offset"` // base offset; -1 if all its records were duplicates
+	First  int32 `json:"first_sequence"` // the sequence of the first record
+	Last   int32 `json:"last_sequence"`  // the sequence of the last record
+	Offset int64 `json:"offset"`         // the base offset, or -1 if all records were duplicates
 }
 
 // producerPages are short, because a partition can have 100,000 producers.

@@ -197,20 +197,21 @@ func (m *manifest) check() error {
 
 // Summary describes a backup. `oncemq backup --json` prints it, so its field names are stable.
 type Summary struct {
-	ClusterID string `json:"cluster_id"`
+	ClusterID string `json:"cluster_id"` // the cluster that was backed up
 	// AsOf is the time before which all acknowledged records and committed offsets are included,
 	// except in the partitions that have an earlier one.
 	AsOf time.Time `json:"as_of"`
-	// Topics, PartitionCount and Records do not count __consumer_offsets. Bytes counts all files.
-	Topics         int         `json:"topics"`
-	PartitionCount int         `json:"partition_count"`
-	Records        int64       `json:"records"`
-	Bytes          int64       `json:"bytes"`
-	Partitions     []Partition `json:"partitions"`
-	// DroppedTopics are the deleted topics that a run has removed from the backup. Only Run sets it.
+	// Topics is the number of topics. Like the next two counts, it leaves out __consumer_offsets.
+	Topics         int `json:"topics"`
+	PartitionCount int `json:"partition_count"` // the number of partitions
+	// Records is the number of records, including the offsets that duplicates left unused.
+	Records    int64       `json:"records"`
+	Bytes      int64       `json:"bytes"` // the size of all files
+	Partitions []Partition `json:"partitions"`
+	// DroppedTopics holds the deleted topics that this run removed from the backup.
 	DroppedTopics []string `json:"dropped_topics,omitzero"`
-	// CorruptFiles are the files of earlier runs that a run has found corrupt, and has copied again or
-	// no longer needs. Only Run sets it.
+	// CorruptFiles holds the files of earlier runs that this run found corrupt, and copied again or
+	// dropped.
 	CorruptFiles []string `json:"corrupt_files,omitzero"`
 }
 
@@ -218,9 +219,10 @@ type Summary struct {
 type Partition struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	LogStart  int64  `json:"start_offset"`
-	End       int64  `json:"end_offset"`
-	// AsOf is nil if the partition was never copied, and so is restored empty.
+	LogStart  int64  `json:"start_offset"` // the first offset in the backup
+	End       int64  `json:"end_offset"`   // the first offset that may be missing
+	// AsOf is the start of the last run that copied the partition. If it is null, the partition is
+	// restored empty.
 	AsOf *time.Time `json:"as_of"`
 	// Stale means that the last run did not copy the partition.
 	Stale bool `json:"stale"`

@@ -51,17 +51,17 @@ type RestoreOptions struct {
 // Restored describes a restored cluster. `oncemq restore --json` prints it, so its field names are
 // stable.
 type Restored struct {
-	// ClusterID is nil if the backup was only verified.
+	// ClusterID is the ID of the new cluster, or null if the backup was only verified.
 	ClusterID *string `json:"cluster_id"`
 	Backup    Summary `json:"backup"`
 	// Lowered are the committed offsets that were beyond the end of their log.
 	Lowered []LoweredOffset `json:"lowered_offsets"`
-	// Raised are those that were among the records that RestoreOptions.SkipCorrupt leaves out at the
-	// start.
+	// Raised holds the committed offsets that pointed to skipped records at the start of a log.
 	Raised []LoweredOffset `json:"raised_offsets,omitempty"`
-	// Skipped are the records that RestoreOptions.SkipCorrupt leaves out. Backup does not count them.
+	// Skipped holds the records that --skip-corrupt leaves out. The backup's totals do not count
+	// them.
 	Skipped []SkippedRecords `json:"skipped_records"`
-	// ForgottenKeys are other records, whose idempotency keys SkipCorrupt leaves out.
+	// ForgottenKeys holds the restored records whose idempotency keys --skip-corrupt leaves out.
 	ForgottenKeys []SkippedRecords `json:"forgotten_keys,omitempty"`
 	// DroppedSettings are the nodes whose own dynamic settings were not restored.
 	DroppedSettings []int32 `json:"nodes_with_dropped_configs"`
@@ -75,8 +75,8 @@ type LoweredOffset struct {
 	Group     string `json:"group"`
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	From      int64  `json:"from"`
-	To        int64  `json:"to"`
+	From      int64  `json:"from"` // the committed offset in the backup
+	To        int64  `json:"to"`   // the committed offset after the restore
 }
 
 // restorer is the state of one call of Restore.

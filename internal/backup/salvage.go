@@ -17,9 +17,8 @@ import (
 type SkippedRecords struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	// From is the first offset that is left out, and To is the one after the last.
-	From int64 `json:"from"`
-	To   int64 `json:"to"`
+	From      int64  `json:"from"` // the first offset of the range
+	To        int64  `json:"to"`   // the offset after the range
 }
 
 // salvage narrows the manifest's logs to what is intact, and adds what that leaves out to result.

@@ -42,7 +42,7 @@ func (b *Broker) openTLS(listener string, files certfile.Files) (*tls.Config, er
 	b.metrics.Add(
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "oncemq_tls_certificate_expiry_timestamp_seconds", ConstLabels: labels,
-			Help: "Unix time at which the listener's certificate expires.",
+			Help: "Unix time at which the listener's certificate expires. The HTTP port is the listener http.",
 		}, func() float64 { return float64(r.Certificate().NotAfter.Unix()) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "oncemq_tls_reload_failures_total", ConstLabels: labels,

@@ -92,7 +92,7 @@ var (
 	walFrames      = counter("oncemq_wal_frames_total", "Writes to the write-ahead log, each with one fsync.")
 
 	cleanerDirty    = gauge("oncemq_cleaner_dirty_bytes", "Bytes of the local replicas of compacted topics that are not compacted yet, including their active segments.")
-	cleanerBacklog  = gauge("oncemq_cleaner_backlog_offsets", "Offsets that the local replicas have been told to compact by their leaders, and have not yet.")
+	cleanerBacklog  = gauge("oncemq_cleaner_backlog_offsets", "Offsets that are due for compaction on this node.")
 	cleanerRunning  = gauge("oncemq_cleaner_passes_running", "Compaction passes in progress.")
 	cleanerPasses   = counter("oncemq_cleaner_passes_total", "Completed compaction passes.")
 	cleanerFailures = counter("oncemq_cleaner_failed_passes_total", "Compaction passes that failed, for example on a full disk. They are retried.")
@@ -106,10 +106,10 @@ var (
 	catchUpReplicas = gauge("oncemq_catchup_replicas", "Lagging followers that this node is reading for (active) or that wait for their turn (waiting).", "state")
 	catchUpRead     = counter("oncemq_catchup_read_bytes_total", "Bytes of entries and snapshots that this node read for lagging followers.")
 	catchUpStalls   = counter("oncemq_catchup_stalls_total", "Catch-up rounds that were lost or made no progress for 2 s.")
-	catchUpCutoffs  = counter("oncemq_catchup_cutoffs_total", "Times that this node deleted expired segments which a follower still needed, so that it gets a snapshot.")
+	catchUpCutoffs  = counter("oncemq_catchup_cutoffs_total", "Times that retention deleted segments which a lagging follower still needed. The follower then gets a snapshot.")
 
-	readsHung       = gauge("oncemq_disk_reads_hung", "1 from a disk read that takes more than 3 s until a minute after it returns, else 0. The node avoids leadership meanwhile.")
-	metadataCurrent = gauge("oncemq_metadata_current", "1 while this node holds a metadata lease and accepts writes, else 0.")
+	readsHung       = gauge("oncemq_disk_reads_hung", "1 if a disk read has taken more than 3 s within the last minute, else 0. The node avoids leadership meanwhile.")
+	metadataCurrent = gauge("oncemq_metadata_current", "1 while this node knows that its metadata is up to date, else 0. At 0 it rejects writes.")
 	clockSkew       = gauge("oncemq_node_clock_skew_seconds", "How far each node's wall clock is ahead of this node's.", "node")
 	settingsDiffer  = gauge("oncemq_node_settings_differing", "Static retention and expiration settings of each node that differ from this node's.", "node")
 
@@ -289,7 +289,7 @@ var (
 	scrubbedBytes  = counter("oncemq_scrub_bytes_total", "Bytes that the scrubber has read.")
 	scrubFindings  = counter("oncemq_scrub_corrupt_files_total", "Corrupt segments and snapshots that the scrubber has found.")
 	scrubCompleted = gauge("oncemq_scrub_completed_timestamp_seconds", "Unix time at which the scrubber last finished a pass, or 0.")
-	writesHung     = gauge("oncemq_disk_writes_hung", "1 while the probe file could not be written and synced for 5 s, else 0. The node avoids leadership meanwhile.")
+	writesHung     = gauge("oncemq_disk_writes_hung", "1 while the node's test write to its disk has not succeeded for 5 s, else 0. The node avoids leadership meanwhile.")
 )
 
 func (s sink) putRepair(v node.RepairStats) {
@@ -312,7 +312,7 @@ var (
 	keyMemory        = gauge("oncemq_dedup_memory_bytes", "Memory of the idempotency keys on this node, which dedup.memory.bytes limits.")
 	keyDisk          = gauge("oncemq_dedup_disk_bytes", "Size of the files with idempotency keys on this node.")
 	newKeys          = counter("oncemq_dedup_new_keys_total", "Idempotency keys that were looked up and found in no file.")
-	newKeyDiskReads  = counter("oncemq_dedup_new_key_disk_reads_total", "Those of oncemq_dedup_new_keys_total whose lookup read the disk. If they exceed 1%, raise dedup.memory.bytes.")
+	newKeyDiskReads  = counter("oncemq_dedup_new_key_disk_reads_total", "Lookups of new idempotency keys that read the disk. Above 1% of oncemq_dedup_new_keys_total, raise dedup.memory.bytes.")
 	keysHeld         = gauge("oncemq_dedup_keys", "Idempotency keys that the partitions of a topic hold. Each node reports those that it leads.", "topic")
 	keyWindowSeconds = gauge("oncemq_dedup_effective_window_seconds", "Shortest time for which a partition of a topic holds its keys: dedup.window.ms, or less after early evictions. Each node reports those that it leads.", "topic")
 )

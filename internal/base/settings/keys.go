@@ -47,9 +47,9 @@ type Keys struct {
 
 // keySettings are the topic settings behind Keys, sorted by name.
 var keySettings = []Setting{
-	{KeyBySetting, text, "none", 0, 0, dynamic, "", "Idempotency key of a record. header: the header named by dedup.header. key: the record key. content: record key and value. A compacted topic allows only header. Needs cluster version 2.",
+	{KeyBySetting, text, "none", 0, 0, dynamic, "", "Idempotency key of a record. A partition drops a record whose key it knows. header: the header named by dedup.header. key: the record key, so later records with that key are dropped. content: record key and value. A compacted topic allows only header. Needs cluster version 2.",
 		putNumber(func(v *Values) *int { return &v.Keys.By })},
-	{"dedup.conflict", text, "drop", 0, 0, dynamic, "", "What happens to a record with a known idempotency key and another payload. drop: it is a duplicate. reject: its batch fails with INVALID_RECORD (87).",
+	{"dedup.conflict", text, "drop", 0, 0, dynamic, "", "What happens to a record with a known idempotency key and another payload. drop: it is acknowledged and not stored. reject: its batch fails with INVALID_RECORD (87).",
 		func(v *Values, n int64) { v.Keys.RejectConflict = n == 1 }},
 	{keyHeaderSetting, text, "idempotency-key", 0, 0, dynamic, "", "Name of the header with the idempotency key. The last header of this name counts.",
 		func(*Values, int64) {}}, // see Setting.set
@@ -57,7 +57,7 @@ var keySettings = []Setting{
 		putNumber(func(v *Values) *int64 { return &v.Keys.Max })},
 	{"dedup.missing", text, "store", 0, 0, dynamic, "", "What happens to a record whose idempotency key is absent or empty. store: it is stored unchecked. reject: its batch fails with INVALID_RECORD (87).",
 		func(v *Values, n int64) { v.Keys.RejectMissing = n == 1 }},
-	{KeyWindowMinSetting, long, "900000", 0, keyWindowMaxMillis, dynamic, "", "Minimum age of a key that dedup.keys.max may evict. While all keys are younger, new ones get NOT_ENOUGH_REPLICAS (19). At most dedup.window.ms, which also caps the default.",
+	{KeyWindowMinSetting, long, "900000", 0, keyWindowMaxMillis, dynamic, "", "Minimum age of a key that dedup.keys.max may evict. While all keys are younger, new ones get NOT_ENOUGH_REPLICAS (19). It cannot exceed dedup.window.ms.",
 		putDuration(func(v *Values) *time.Duration { return &v.Keys.WindowMin }, time.Millisecond)},
 	{KeyWindowSetting, long, "86400000", 60_000, keyWindowMaxMillis, dynamic, "", "Time for which a partition holds an idempotency key, not counting downtime.",
 		putDuration(func(v *Values) *time.Duration { return &v.Keys.Window }, time.Millisecond)},

@@ -13,9 +13,9 @@ import (
 
 // Value is the effective value of a key, with its source.
 type Value struct {
-	Key    string `json:"key"`
-	Value  any    `json:"value"`
-	Source string `json:"source"`
+	Key    string `json:"key"`    // a flag name, listener.NAME.FLAG or broker.SETTING
+	Value  any    `json:"value"`  // a string, number, boolean or array of strings
+	Source string `json:"source"` // the flag, variable or file that set it, or "default"
 }
 
 // Values returns the whole configuration, flags first. Keys with no value and no default are

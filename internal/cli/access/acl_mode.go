@@ -83,10 +83,7 @@ func (o aclModeOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.Clu
 	}
 	switch {
 	case o.json:
-		return cmdutil.PrintJSON(env.Out, struct {
-			adminapi.ACLMode
-			Changed bool `json:"changed"`
-		}{state, state.Mode != before})
+		return cmdutil.PrintJSON(env.Out, aclModeResult{state, state.Mode != before})
 	case state.Mode != before:
 		return escape.Linef(env.Out, "changed the ACL mode from %s to %s", before, state.Mode)
 	}
@@ -112,4 +109,10 @@ func warnUnlessEnforced(ctx context.Context, env cmdutil.Env, c *cmdutil.Connect
 	if err == nil && state.Mode != aclsEnforced {
 		env.Reporter().Printf("warning: the ACL mode is %s, so no request is denied until `oncemq acl mode enforce`", state.Mode)
 	}
+}
+
+// aclModeResult is the output of `acl mode`.
+type aclModeResult struct {
+	adminapi.ACLMode
+	Changed bool `json:"changed"` // true if this command changed the mode
 }

@@ -22,9 +22,9 @@ const (
 
 // aclResource is the topics, the consumer groups or the cluster that an ACL covers.
 type aclResource struct {
-	Type    kmsg.ACLResourceType        `json:"resource_type"`
-	Pattern kmsg.ACLResourcePatternType `json:"pattern_type"`
-	Name    string                      `json:"name"`
+	Type    kmsg.ACLResourceType        `json:"resource_type"` // for example "TOPIC"
+	Pattern kmsg.ACLResourcePatternType `json:"pattern_type"`  // "LITERAL" or "PREFIXED"
+	Name    string                      `json:"name"`          // the resource's name or prefix
 }
 
 // String describes the resource in words.
@@ -51,11 +51,11 @@ func (r aclResource) covers(other aclResource) bool {
 
 // aclBinding is one ACL.
 type aclBinding struct {
-	Principal  string                 `json:"principal"`
-	Permission kmsg.ACLPermissionType `json:"permission"`
-	Operation  kmsg.ACLOperation      `json:"operation"`
+	Principal  string                 `json:"principal"`  // for example "User:app"
+	Permission kmsg.ACLPermissionType `json:"permission"` // "ALLOW" or "DENY"
+	Operation  kmsg.ACLOperation      `json:"operation"`  // for example "WRITE"
 	aclResource
-	Host string `json:"host"`
+	Host string `json:"host"` // the client address, or "*" for all
 }
 
 func compareBindings(a, b aclBinding) int {

@@ -46,9 +46,11 @@ it is delayed; no record is rejected.
   producer_ids_rate          First batches of idempotent producers, one for each partition.
 
 A quota belongs to an entity: a user, a client ID, or a client ID of a user. All connections of the
-entity share it. A default gives every user or client ID a quota of its own. For each key, the first
-match applies: the user, the default user, no user; and within each the client ID, the default client
-ID, no client ID. Clients choose their client IDs, so only a user's quota holds against their will.`,
+entity share it. A default gives every user or client ID a quota of its own. The most specific quota
+applies. A named user comes before the default user, and that before a quota without a user. Among
+those, client IDs rank in the same way.
+
+Clients choose their client IDs, so they can evade any quota but a user's.`,
 	}
 	return cmdutil.WithSubcommands(cmd, quotaSetCommand(), quotaListCommand(), quotaDeleteCommand())
 }
@@ -152,7 +154,9 @@ func quotaFlags(cmd *cobra.Command, o *quotaOptions, needsEntity bool) func(cmdu
 
 // entityQuotas is the output for one entity. Other brokers have further entity types and keys.
 type entityQuotas struct {
-	Entity map[string]*string `json:"entity"` // names by type; null is the default
+	// Entity holds the names under "user" and "client-id". A null name stands for the default.
+	Entity map[string]*string `json:"entity"`
+	// Quotas holds the rates per second and node, by key, such as "producer_byte_rate".
 	Quotas map[string]float64 `json:"quotas"`
 }
 

@@ -52,7 +52,7 @@ func completeUsers(cmd *cobra.Command, args []string, _ string) ([]string, cobra
 // user is a user and the SCRAM mechanisms for which it has a password.
 type user struct {
 	Name       string   `json:"user"`
-	Mechanisms []string `json:"mechanisms"`
+	Mechanisms []string `json:"mechanisms"` // the SCRAM mechanisms that have a password
 	mechanisms []scram.Mechanism
 }
 

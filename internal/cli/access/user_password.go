@@ -171,14 +171,17 @@ certificate: if the listener requires one, add ssl.certificate.location and ssl.
 	return cmd
 }
 
+// createdUser is the output of `user create`.
+type createdUser struct {
+	user
+	Created bool   `json:"created"`                // false if the user already existed
+	Profile string `json:"profile_path,omitempty"` // the file that --save-profile wrote
+}
+
 // run creates a user. Kafka's API cannot make that conditional, so the later of two concurrent
 // calls sets the password.
 func (o createUserOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
-	var result struct {
-		user
-		Created bool   `json:"created"`
-		Profile string `json:"profile_path,omitempty"`
-	}
+	var result createdUser
 	name := escape.Name(o.user)
 	text := "user " + name + " already exists"
 	switch existing, err := fetchUsers(ctx, c, o.user); {

@@ -59,7 +59,7 @@ one again. "oncemq restore DIR --dry-run" verifies all of them at once.
 	}
 	client := cmdutil.ClientFlags(cmd)
 	cmd.Flags().DurationVar(&o.timeout, "timeout", 30*time.Second, "how long a partition may be unavailable before the backup fails")
-	cmd.Flags().BoolVar(&o.skipUnavailable, "skip-unavailable", false, "keep the previous copy of such a partition and list it, instead of failing")
+	cmd.Flags().BoolVar(&o.skipUnavailable, "skip-unavailable", false, "keep the previous copy of an unavailable partition and list it, instead of failing")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.timeout <= 0 {
@@ -78,8 +78,8 @@ one again. "oncemq restore DIR --dry-run" verifies all of them at once.
 
 // backedUp is the output of `backup`.
 type backedUp struct {
-	Directory   string `json:"directory"`
-	CopiedBytes int64  `json:"copied_bytes"`
+	Directory   string `json:"directory"`    // the backup directory
+	CopiedBytes int64  `json:"copied_bytes"` // what this run added
 	backup.Summary
 }
 

@@ -33,9 +33,10 @@ What may be lost
   Records, commits and topic changes from after the start of the last backup run. New records reuse
   the offsets of lost ones, and consumer groups read again what they processed after that time. A
   committed offset beyond the end of its log is lowered to that end and listed.
-  Static settings and the dynamic configs of single nodes, so start the node with the old ones.
-  Those that keep data for longer than the defaults are listed and replace the defaults. A backup
-  of release 0.2.0 or earlier lacks the static ones, and retention applies at once.
+  Static settings and the dynamic configs of single nodes, so give the new node the old settings.
+  Settings that keep data for longer than the defaults are an exception: they are restored and
+  listed. A backup made by release 0.2.0 has no static settings, so the default retention applies
+  as soon as the node starts unless you set another.
   With --skip-corrupt, the listed records: a partition keeps only its newest run of intact segment
   files, and restarts at offset 0 if it has none. A committed offset among the records that are lost
   at the beginning is raised and listed.

@@ -54,8 +54,8 @@ If the command fails halfway, run it again.
 
 // finalized is the output of `cluster finalize`.
 type finalized struct {
-	Version int16 `json:"cluster_version"`
-	Changed bool  `json:"changed"`
+	Version int16 `json:"cluster_version"` // the version after the command
+	Changed bool  `json:"changed"`         // false if the cluster already had that version
 }
 
 // run raises the cluster version. A cluster that already has the newest one is no error.

@@ -62,7 +62,7 @@ func nodeListCommand() *cobra.Command {
 // listedNode is one line of the output of `node list`.
 type listedNode struct {
 	adminapi.Node
-	MetadataRole string `json:"metadata_role"`
+	MetadataRole string `json:"metadata_role"` // "leader", "voter", "observer" or "none"
 }
 
 // run prints the nodes of a cluster.
@@ -173,8 +173,8 @@ func withNodeState(cmd *cobra.Command, o *nodeStateOptions, state adminapi.NodeS
 // changedNode is the output of `node drain` and `node decommission`.
 type changedNode struct {
 	Node    int32              `json:"node"`
-	State   adminapi.NodeState `json:"state"`
-	Changed bool               `json:"changed"`
+	State   adminapi.NodeState `json:"state"`   // the node's state when the command ends
+	Changed bool               `json:"changed"` // false if there was nothing to do
 }
 
 // run takes the node to o.state, or with --cancel out of it. Repeating it is no error.

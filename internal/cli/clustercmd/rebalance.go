@@ -55,7 +55,7 @@ replica.catchup.rate limits the copying.
 // plannedMove is one line of the output of `cluster rebalance`.
 type plannedMove struct {
 	adminapi.Move
-	DryRun bool `json:"dry_run"`
+	DryRun bool `json:"dry_run"` // true if this is only a preview
 }
 
 // run starts and prints the moves that even out the replicas.

@@ -37,7 +37,7 @@ list the partitions that are leaderless, under-replicated or moving, in that ord
   WAITS FOR         What must happen next.
 
 The command also responds when nodes are down or frozen. Without a majority it warns that the result
-may be outdated. An unhealthy cluster is a result, so the exit code is 0.
+may be outdated. The exit code is 0 even if the cluster is unhealthy.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq cluster status

@@ -38,7 +38,7 @@ func ClientFlags(cmd *cobra.Command) *Client {
 	flags.StringP("bootstrap", "b", cmp.Or(os.Getenv(config.BootstrapEnv), DefaultBroker),
 		"bootstrap brokers, `HOST:PORT[,...]`; also --bootstrap-server; "+config.BootstrapEnv+" changes the default")
 	flags.StringP("command-config", "F", "", "read Kafka or kcat client properties, such as TLS and SASL, from `FILE`; flags take precedence")
-	flags.String("profile", "", "connect as the profile `NAME` says; see oncemq profile")
+	flags.String("profile", "", "connect with the profile `NAME`; see oncemq profile")
 	_ = cmd.RegisterFlagCompletionFunc("profile", CompleteProfiles)
 	AliasFlag(cmd, "bootstrap", "bootstrap-server", "broker-list")
 	AliasFlag(cmd, "command-config", "producer.config", "consumer.config")

@@ -12,10 +12,10 @@ type Deletion struct {
 	User      string `json:"user,omitempty"`
 	Group     string `json:"group,omitempty"`
 	Topic     string `json:"topic,omitempty"`
-	Partition *int32 `json:"partition,omitempty"`
-	Deleted   bool   `json:"deleted"`
-	Error     string `json:"error,omitempty"` // set by PrintDeleted
-	Err       error  `json:"-"`               // why the deletion failed; nil if it did not
+	Partition *int32 `json:"partition,omitempty"` // the partition of a deleted offset
+	Deleted   bool   `json:"deleted"`             // true if this command deleted it
+	Error     string `json:"error,omitempty"`     // why the deletion failed
+	Err       error  `json:"-"`                   // PrintDeleted sets Error from it
 }
 
 // String names the object of the deletion.

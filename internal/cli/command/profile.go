@@ -36,7 +36,8 @@ A command takes its connection from the first of:
   4. the current profile, unless -b or ` + config.BootstrapEnv + ` names a broker that it does not list
 
 -b replaces the brokers of any of them. A profile is a client properties file that only you can
-read, in $XDG_CONFIG_HOME/oncemq/profiles or ~/.config/oncemq/profiles. You may edit it.`,
+read, in $XDG_CONFIG_HOME/oncemq/profiles or ~/.config/oncemq/profiles. You may edit it. It holds
+the password unencrypted.`,
 	}
 	return cmdutil.WithSubcommands(cmd, profileCreateCommand(), profileListCommand(), profileUseCommand(), profileDeleteCommand())
 }
@@ -212,14 +213,14 @@ func profileListCommand() *cobra.Command {
 
 // profileSummary is what may be shown of a profile.
 type profileSummary struct {
-	Profile   string   `json:"profile"`
-	Current   bool     `json:"current"`
-	Brokers   []string `json:"brokers"`
-	Protocol  string   `json:"protocol,omitempty"`
-	Mechanism string   `json:"mechanism,omitempty"`
+	Profile   string   `json:"profile"`             // the profile's name
+	Current   bool     `json:"current"`             // true if `oncemq profile use` selected it
+	Brokers   []string `json:"brokers"`             // the bootstrap brokers
+	Protocol  string   `json:"protocol,omitempty"`  // its security.protocol
+	Mechanism string   `json:"mechanism,omitempty"` // its SASL mechanism
 	User      string   `json:"user,omitempty"`
-	Path      string   `json:"path"`
-	Error     string   `json:"error,omitempty"`
+	Path      string   `json:"path"`            // the profile's file
+	Error     string   `json:"error,omitempty"` // why the profile is invalid
 }
 
 // listProfiles prints the profiles without their secrets.

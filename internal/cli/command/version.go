@@ -13,6 +13,15 @@ import (
 // version and commit are set by the linker in a release build; see .goreleaser.yaml.
 var version, commit string
 
+// versionInfo is the output of `version`.
+type versionInfo struct {
+	Arch     string `json:"arch"`     // the CPU architecture
+	Go       string `json:"go"`       // the Go version
+	OS       string `json:"os"`       // the operating system
+	Revision string `json:"revision"` // the commit of the build, or "commit unknown"
+	Version  string `json:"version"`  // the release, the module version or "dev"
+}
+
 func versionCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
@@ -21,8 +30,8 @@ func versionCommand() *cobra.Command {
 		Args:  cmdutil.NoArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if asJSON {
-				return cmdutil.Failed(cmdutil.PrintJSON(cmd.OutOrStdout(), map[string]string{
-					"version": buildVersion(), "revision": revision(), "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
+				return cmdutil.Failed(cmdutil.PrintJSON(cmd.OutOrStdout(), versionInfo{
+					Version: buildVersion(), Revision: revision(), Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH,
 				}))
 			}
 			_, err := fmt.Fprintln(cmd.OutOrStdout(), versionLine())
@@ -45,7 +54,7 @@ func buildVersion() string {
 }
 
 // chooseVersion returns the version set by the linker, else the module version that the go command
-// recorded (as "go install ...@v0.1.0" does), else "dev". info may be nil.
+// recorded (as "go install ...@VERSION" does), else "dev". info may be nil.
 func chooseVersion(linked string, info *debug.BuildInfo) string {
 	switch {
 	case linked != "":

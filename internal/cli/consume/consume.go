@@ -33,14 +33,15 @@ import (
 
 const consumeHelp = `Print the records of one or more topics, and follow them for new records until Ctrl-C. Records are
 in offset order within a partition; there is no order across partitions. -p selects partitions of
-each topic. --json and %t in a format name each record's topic.
+each topic. --json and %t in a format name each record's topic. Without --group, the command does
+not see partitions that are added while it runs.
 
 Start position (-o)
   beginning   The oldest record. This is the default, as in kcat; Kafka's console consumer starts
               at the end.
   end         New records only.
   N           Offset N, which need not exist yet.
-  -N          The last N records of each partition. Above 10,000, N counts offsets, also in gaps.
+  -N          The last N records of each partition. Above 10,000, the last N offsets.
   s@TIME      The first record at or after TIME.
 
 End position (whichever comes first)

@@ -53,7 +53,7 @@ Compacted partitions
   stays. A key whose newest record or tombstone is lost is then missing, or has an older value.
 
 Idempotency keys
-  The keys of lost records are removed, so that their resends are stored. A corrupt key run is
+  The keys of lost records are removed, so that their resends are stored. A corrupt key file is
   written again from the log. The command prints the offsets of any other records whose keys are
   lost. A resend of those is stored a second time.
 
@@ -207,21 +207,24 @@ func promptForPhrase(env cmdutil.Env, phrase string) (string, error) {
 
 // acceptedLoss is the output of accept-loss.
 type acceptedLoss struct {
-	Topic          string          `json:"topic"`
-	Partition      int32           `json:"partition"`
-	Lost           lossReport      `json:"lost"`
-	Groups         []affectedGroup `json:"groups"`
-	GroupsComplete bool            `json:"groups_complete"`
+	Topic     string     `json:"topic"`
+	Partition int32      `json:"partition"`
+	Lost      lossReport `json:"lost"`
+	// Groups holds the consumer groups whose committed offset is outside the kept records.
+	Groups []affectedGroup `json:"groups"`
+	// GroupsComplete is true if this node has the only replica of all of __consumer_offsets and can
+	// read it. Otherwise the list of groups may be incomplete or outdated.
+	GroupsComplete bool `json:"groups_complete"`
 
 	compacted bool
 }
 
 type affectedGroup struct {
 	Group     string `json:"group"`
-	Committed int64  `json:"committed"`
-	NewOffset int64  `json:"new_offset"`
-	Clamped   bool   `json:"clamped"`
-	Command   string `json:"command,omitempty"` // empty if Clamped
+	Committed int64  `json:"committed"`         // the group's old offset
+	NewOffset int64  `json:"new_offset"`        // the nearest kept offset
+	Clamped   bool   `json:"clamped"`           // true if the new offset was committed
+	Command   string `json:"command,omitempty"` // the command that commits it otherwise
 }
 
 func newAcceptedLoss(plan offline.DiscardPlan) acceptedLoss {

@@ -17,21 +17,28 @@ const walLossPhrase = "lose write-ahead log"
 
 // acceptedWALLoss is the output of accept-loss --wal.
 type acceptedWALLoss struct {
-	Corruption     string             `json:"damage"`
-	ReplayedBytes  int64              `json:"replayed_bytes"`
-	Partitions     []walPartitionLoss `json:"partitions"`
-	Corrupt        []string           `json:"corrupt_partitions"`
-	GroupsComplete bool               `json:"groups_complete"`
+	Corruption string `json:"damage"` // a description of the corruption
+	// ReplayedBytes is the size of what was restored from the intact part.
+	ReplayedBytes int64 `json:"replayed_bytes"`
+	// Partitions holds the partitions that may have lost their newest records.
+	Partitions []walPartitionLoss `json:"partitions"`
+	// Corrupt holds each TOPIC/PARTITION that has other corruption and needs its own accept-loss.
+	Corrupt []string `json:"corrupt_partitions"`
+	// GroupsComplete is false if some groups were not checked because __consumer_offsets is corrupt.
+	GroupsComplete bool `json:"groups_complete"`
 }
 
 type walPartitionLoss struct {
-	Topic     string          `json:"topic"`
-	Partition int32           `json:"partition"`
-	Begin     int64           `json:"new_begin_offset"`
-	End       int64           `json:"new_end_offset"`
-	CutBytes  int64           `json:"cut_bytes"`
-	Groups    []affectedGroup `json:"groups"`
-	Keys      []lostGap       `json:"forgotten_keys,omitempty"`
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Begin     int64  `json:"new_begin_offset"` // the log start offset
+	End       int64  `json:"new_end_offset"`   // the offset of the next record
+	// CutBytes is the size of the data that was moved to a quarantine file.
+	CutBytes int64 `json:"cut_bytes"`
+	// Groups holds the consumer groups whose committed offset was moved.
+	Groups []affectedGroup `json:"groups"`
+	// Keys holds the kept records whose idempotency keys are lost.
+	Keys []lostGap `json:"forgotten_keys,omitempty"`
 }
 
 func acceptWALLoss(env cmdutil.Env, dir, confirm string, asJSON bool) error {

@@ -16,12 +16,12 @@ import (
 
 // checkReport is the output of check-data.
 type checkReport struct {
-	Directory  string            `json:"directory"`
-	Cluster    string            `json:"cluster"`
-	Sound      bool              `json:"sound"`
-	Corruption []string          `json:"damage"` // node-wide corruption, which prevents startup
-	Notes      []string          `json:"notes"`
-	WAL        walReport         `json:"wal"`
+	Directory  string            `json:"directory"` // the data directory
+	Cluster    string            `json:"cluster"`   // its cluster ID
+	Sound      bool              `json:"sound"`     // true if nothing is corrupt
+	Corruption []string          `json:"damage"`    // corruption that prevents startup
+	Notes      []string          `json:"notes"`     // warnings for the operator
+	WAL        walReport         `json:"wal"`       // the write-ahead log
 	Partitions []partitionReport `json:"partitions"`
 
 	multiNode bool
@@ -29,52 +29,56 @@ type checkReport struct {
 
 // walReport describes the write-ahead log.
 type walReport struct {
-	Sound      bool   `json:"sound"`
-	Partitions int    `json:"replay_partitions"`
-	Bytes      int64  `json:"replay_bytes"`
-	Advice     string `json:"advice,omitempty"` // set if it is corrupt
+	Sound      bool   `json:"sound"`             // true if it is not corrupt
+	Partitions int    `json:"replay_partitions"` // the number of partitions that startup replays
+	Bytes      int64  `json:"replay_bytes"`      // the size of what startup replays
+	Advice     string `json:"advice,omitempty"`  // what to do if it is corrupt
 }
 
 type partitionReport struct {
 	Topic      string         `json:"topic"`
 	Partition  int32          `json:"partition"`
-	Directory  string         `json:"directory"`
-	Sound      bool           `json:"sound"`
-	Opens      bool           `json:"opens"`
-	WhyNot     string         `json:"why_not,omitempty"`
-	Begin      int64          `json:"begin_offset"`
-	End        int64          `json:"end_offset"`
-	Segments   int            `json:"segments"`
-	Bytes      int64          `json:"bytes"`
-	Compacted  *prefixReport  `json:"compacted,omitempty"`
-	Keys       *keyRunsReport `json:"key_runs,omitempty"`
-	Corruption []corruption   `json:"damage"`
-	Lost       *lossReport    `json:"would_be_lost"`
-	// set if it is corrupt and accept-loss does not apply
-	Advice     string   `json:"advice,omitempty"`
-	TornBytes  int64    `json:"torn_bytes"`
+	Directory  string         `json:"directory"`           // the directory of its log
+	Sound      bool           `json:"sound"`               // true if it is not corrupt
+	Opens      bool           `json:"opens"`               // true if a broker would serve it
+	WhyNot     string         `json:"why_not,omitempty"`   // why it would not open
+	Begin      int64          `json:"begin_offset"`        // the log start offset
+	End        int64          `json:"end_offset"`          // the offset of the next record
+	Segments   int            `json:"segments"`            // the number of segments
+	Bytes      int64          `json:"bytes"`               // the size of the segments
+	Compacted  *prefixReport  `json:"compacted,omitempty"` // the compacted part of the log
+	Keys       *keyRunsReport `json:"key_runs,omitempty"`  // the files of idempotency keys
+	Corruption []corruption   `json:"damage"`              // the corrupt places
+	Lost       *lossReport    `json:"would_be_lost"`       // what accept-loss would discard
+	// Advice is what to do if it is corrupt and accept-loss does not apply.
+	Advice string `json:"advice,omitempty"`
+	// TornBytes is the size of a write that a crash interrupted. Startup truncates it.
+	TornBytes int64 `json:"torn_bytes"`
+	// Unfinished holds the operations that a crash interrupted. Startup completes them.
 	Unfinished []string `json:"unfinished"`
-	Notes      []string `json:"notes"`
+	Notes      []string `json:"notes"` // warnings for the operator
 
 	onlyRunsCorrupt, onlyLacksStart bool
 }
 
 // prefixReport describes the compacted prefix of a partition.
 type prefixReport struct {
-	CleanPoint     int64  `json:"clean_offset"`
-	TombstoneFloor int64  `json:"tombstone_floor"`
-	Files          int    `json:"files"`
-	Bytes          int64  `json:"bytes"`
-	Records        int64  `json:"records"`
-	Digest         string `json:"digest,omitempty"` // of the records; absent if any is corrupt
+	CleanPoint     int64 `json:"clean_offset"`    // the offset at which the compacted part ends
+	TombstoneFloor int64 `json:"tombstone_floor"` // the offset below which tombstones are removed
+	Files          int   `json:"files"`           // the number of files
+	Bytes          int64 `json:"bytes"`           // the size of the files
+	Records        int64 `json:"records"`         // the number of records
+	// Digest is the SHA-256 of the records, if all are intact. Replicas with the same begin_offset,
+	// clean_offset and tombstone_floor have the same digest.
+	Digest string `json:"digest,omitempty"`
 }
 
 // keyRunsReport describes the files with the idempotency keys of a partition.
 type keyRunsReport struct {
-	End   int64 `json:"end_offset"` // later keys are in the log
-	Files int   `json:"files"`
-	Bytes int64 `json:"bytes"`
-	Keys  int64 `json:"keys"` // expired ones too, until a merge drops them
+	End   int64 `json:"end_offset"` // the offset below which the files hold the keys
+	Files int   `json:"files"`      // the number of files
+	Bytes int64 `json:"bytes"`      // the size of the files
+	Keys  int64 `json:"keys"`       // the number of keys, including expired ones
 }
 
 func newKeyRunsReport(found prefix.Inspection) *keyRunsReport {
@@ -89,33 +93,39 @@ func newKeyRunsReport(found prefix.Inspection) *keyRunsReport {
 }
 
 type corruption struct {
-	File   string `json:"file"`
-	Byte   int64  `json:"byte"`
-	Detail string `json:"detail"`
+	File   string `json:"file"`   // the corrupt file
+	Byte   int64  `json:"byte"`   // the position in the file
+	Detail string `json:"detail"` // what is wrong
 }
 
 // lossReport describes the records that accept-loss discards.
 type lossReport struct {
-	From    int64       `json:"first_offset"` // the log start offset if no record is lost
-	Records int64       `json:"records_at_least"`
-	Ranges  []lostRange `json:"ranges"`
-	Gaps    []lostGap   `json:"gaps,omitempty"`
-	Begin   int64       `json:"new_begin_offset"`
-	End     int64       `json:"new_end_offset"`
+	// From is the first lost offset, or the log start offset if no record is lost.
+	From int64 `json:"first_offset"`
+	// Records is the sum of the ranges, including the offsets that duplicates left unused.
+	Records int64 `json:"records_at_least"`
+	// Ranges holds the lost offsets: at most one range at each end of the log.
+	Ranges []lostRange `json:"ranges"`
+	// Gaps holds the lost offsets in a compacted part, which records_at_least does not count.
+	Gaps  []lostGap `json:"gaps,omitempty"`
+	Begin int64     `json:"new_begin_offset"` // the new log start offset
+	End   int64     `json:"new_end_offset"`   // the offset of the next record
 	// Keys are the offsets of records that are not lost, but whose idempotency keys are.
 	Keys []lostGap `json:"forgotten_keys,omitempty"`
 }
 
 type lostRange struct {
-	From    int64 `json:"first_offset"`
-	Records int64 `json:"records"`
-	ToEnd   bool  `json:"to_end"` // unreadable entries at the end may hold more than Records
+	From    int64 `json:"first_offset"` // the start of the range
+	Records int64 `json:"records"`      // the length of the range
+	// ToEnd is true if the range reaches the end of the log, where unreadable batches may have held
+	// more records.
+	ToEnd bool `json:"to_end"`
 }
 
 // lostGap is a range in which not every offset had a record, or a key.
 type lostGap struct {
-	From int64 `json:"first_offset"`
-	To   int64 `json:"last_offset"`
+	From int64 `json:"first_offset"` // the start of the range
+	To   int64 `json:"last_offset"`  // the end of the range, inclusive
 }
 
 func newLossReport(loss raftlog.Loss) lossReport {

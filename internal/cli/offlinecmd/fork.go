@@ -24,8 +24,8 @@ Both clusters issue the same producer IDs, so restart a producer that you move t
 // forkedDirectory is the output of cluster fork.
 type forkedDirectory struct {
 	Node     int32  `json:"node"`
-	Cluster  string `json:"cluster"`
-	Previous string `json:"previous_cluster"`
+	Cluster  string `json:"cluster"`          // the new cluster ID
+	Previous string `json:"previous_cluster"` // the old cluster ID
 }
 
 // ForkCommand returns `oncemq cluster fork`.

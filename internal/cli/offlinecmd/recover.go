@@ -131,7 +131,7 @@ func parseKeptReplicas(texts []string) (kept []adminapi.KeptReplica, _ error) {
 // recovered is the output of `cluster recover`.
 type recovered struct {
 	adminapi.Recovery
-	Executed bool `json:"executed"`
+	Executed bool `json:"executed"` // false without --execute
 }
 
 // run prints the plan for the partitions that have lost their majority, and may execute it.
@@ -285,15 +285,15 @@ func (r recovered) withLost(format string) string {
 
 // recoveredMetadata is the output of cluster recover --data.
 type recoveredMetadata struct {
-	Cluster  string  `json:"cluster"`
+	Cluster  string  `json:"cluster"` // the cluster ID
 	Node     int32   `json:"node"`
-	Term     int64   `json:"term"`
-	Index    int64   `json:"index"`
-	Topics   int     `json:"topics"`
-	Voters   []int32 `json:"voters"`
-	Lost     []int32 `json:"lost"`
-	Others   []int32 `json:"other_survivors"`
-	Executed bool    `json:"executed"`
+	Term     int64   `json:"term"`            // the term of the last metadata entry
+	Index    int64   `json:"index"`           // the index of the last metadata entry
+	Topics   int     `json:"topics"`          // the number of topics
+	Voters   []int32 `json:"voters"`          // the metadata voters before the recovery
+	Lost     []int32 `json:"lost"`            // the lost nodes
+	Others   []int32 `json:"other_survivors"` // the other nodes that are not lost
+	Executed bool    `json:"executed"`        // false without --execute
 }
 
 // errOnlyPlanned ends a recovery without --execute.

@@ -142,13 +142,15 @@ func length(b []byte) int64 {
 type envelope struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	Offset    int64  `json:"offset"`
+	Offset    int64  `json:"offset"` // the record's offset
 	// TimestampType is "create" for the producer's time and "logappend" for the broker's.
-	TimestampType string             `json:"tstype"`
-	Timestamp     int64              `json:"ts"`                // Unix milliseconds
-	Headers       []recordjson.Bytes `json:"headers,omitempty"` // name, value, name, value, ...
-	Key           recordjson.Bytes   `json:"key"`
-	Payload       recordjson.Bytes   `json:"payload"`
+	TimestampType string `json:"tstype"`
+	Timestamp     int64  `json:"ts"` // the timestamp in Unix milliseconds
+	// Headers holds the headers as name, value, name, value and so on.
+	Headers []recordjson.Bytes `json:"headers,omitempty"`
+	Key     recordjson.Bytes   `json:"key"` // the record key
+	// Payload is the record value, or null for a tombstone.
+	Payload recordjson.Bytes `json:"payload"`
 }
 
 func appendJSON(dst []byte, r *kgo.Record) []byte {

@@ -59,13 +59,13 @@ that an unmounted volume or a wrong --data is an error instead of a new, empty c
 Listeners
   --tls-cert and --tls-key turn on TLS for --listen, and --tls-client-ca or --sasl make its clients
   authenticate. Named listeners serve other networks, each with its own address and security. A
-  client is given the addresses of the listener that it came by, so use the same names on all nodes:
+  client is given the addresses of the listener that it used, so use the same names on all nodes:
 
     oncemq serve --listen :9092 --advertise oncemq:9092 \
       --listener host.listen=:29092 --listener host.advertise=localhost:29092
 
-  A listener's keys are the flags of --listen, which beside named listeners opens only if it is
-  given. In the file they go under [listener.NAME]. Named listeners and SASL need cluster version 2.
+  A listener's keys are named like the flags above, and go under [listener.NAME] in the file. With
+  named listeners, --listen opens only if you give it. They and SASL need cluster version 2.
 
   Give the founders of a cluster with SASL --bootstrap-user and --bootstrap-password-file. That user
   may do everything, and creates the others with "oncemq user create".
@@ -98,15 +98,15 @@ Clusters
 
   To replace a dead disk, run the same command on an empty one. It takes the place of the silent
   node that has its peer address, or --node-id. With --cluster-id, that needs --join. A cluster
-  that release 0.1.0 created needs "oncemq cluster finalize" before it can add or replace a node.
+  at cluster version 1 needs "oncemq cluster finalize" before it can add or replace a node.
 
 Exit codes
   1  failure
   2  usage error, or the flags do not match the data directory, the cluster or its version
   3  another process is using the data directory or a copy of it
   4  the data directory has a newer format
-  5  the data directory has node-wide corruption, or is retired or out of date; also if it is
-     empty, at cluster version 1 or with --cluster-id
+  5  the data directory has node-wide corruption, was replaced or is out of date; or it is empty,
+     which cluster version 1 and --cluster-id without --join do not allow
 
 Configuration
   A flag can also be set by an environment variable (ONCEMQ_ and the flag in upper case, such as
@@ -170,7 +170,7 @@ func Command(process Process) *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVar(&o.data, "data", "oncemq-data", "data directory; created if it does not exist")
 	flags.StringVar(&o.defaultData, config.DefaultDataFlag, "", "data directory `DIR` if no flag, variable or file sets --data; for service managers")
-	flags.StringVar(&o.clusterID, "cluster-id", "", "`ID` of the cluster that --data must belong to; a foreign data directory is then an error, and without --join a missing or empty one")
+	flags.StringVar(&o.clusterID, "cluster-id", "", "`ID` of the cluster that --data must belong to; an empty data directory is then an error, except with --join")
 	o.defaultListener = broker.ListenerConfig{Name: broker.DefaultListener, Listen: "127.0.0.1:9092"}
 	config.AddListenerFlags(flags, listenerFlags(&o.defaultListener))
 	o.firstAdmin.addFlags(flags)

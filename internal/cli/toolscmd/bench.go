@@ -29,6 +29,14 @@ With --rate, latency counts from the time at which a record was due, so a stall 
 record that it delays. "send delay" is the part of it before the record reached the client. Without
 --rate the producers run flat out, which can write gigabytes, and latency is mostly queueing.
 
+Reading the result
+  Values are random letters, or random words with --compression. MiB/s counts them uncompressed.
+  A failover shows as latency, because the client retries. A JVM broker needs a --warmup of a minute
+  or more. Consume mode mostly reads the page cache, and a small --fill understates its throughput.
+
+  The command reports its own CPU time. If it and the brokers use the whole machine, run it on
+  another one. --pid works on Linux, and does not count the kernel's own threads.
+
 Sizes take a unit, as in 16KiB. Ctrl-C ends the run early and prints what was measured.
 
 Exit codes: 0 success; 1 failed records or another failure; 2 usage error; 130 interrupted.`

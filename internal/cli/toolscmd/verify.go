@@ -44,6 +44,13 @@ batches that it has already stored. Other clients are not affected.
 With --idempotency-keys the topic has dedup.by=header. The producers send the same keys, send them
 twice and are restarted, and each key must be stored once. A cluster without that feature fails.
 
+The command needs the rights to create, write, read and delete topics named oncemq-verify-*. To test
+failover, kill and restart brokers during the run. --seed repeats the faults but not their timing.
+docs/reference/json.md#oncemq-verify explains each kind of violation.
+
+A run that proves nothing is inconclusive, and says why. For example, records stayed unacknowledged,
+a partition could not be read to its end, or a producer got OUT_OF_ORDER_SEQUENCE_NUMBER (45).
+
 A run writes about 500,000 records of 100 bytes at most; a long one lowers its rate. Ctrl-C ends
 the writing early and checks what was written. A second Ctrl-C skips the check.
 

@@ -23,50 +23,52 @@ const (
 
 // verifyResult is the output of `verify`.
 type verifyResult struct {
-	Result       string   `json:"result"`
-	Inconclusive []string `json:"inconclusive"`
-	Interrupted  bool     `json:"interrupted"`
+	Result       string   `json:"result"`       // "passed", "failed" or "inconclusive"
+	Inconclusive []string `json:"inconclusive"` // the reasons why the run is inconclusive
+	Interrupted  bool     `json:"interrupted"`  // true if a signal ended the writing early
 
 	Topic        string `json:"topic"`
-	Partitions   int32  `json:"partition_count"`
-	Replication  int16  `json:"replication_factor"`
-	MinInSync    int16  `json:"min_insync_replicas"`
-	TopicDeleted bool   `json:"topic_deleted"`
-	DurationMs   int64  `json:"duration_ms"`
-	Chaos        bool   `json:"chaos"`
-	Seed         uint64 `json:"seed"`
-	Keys         bool   `json:"idempotency_keys"`
+	Partitions   int32  `json:"partition_count"`     // the number of partitions
+	Replication  int16  `json:"replication_factor"`  // the number of replicas
+	MinInSync    int16  `json:"min_insync_replicas"` // the topic's min.insync.replicas
+	TopicDeleted bool   `json:"topic_deleted"`       // false if the topic was left behind
+	DurationMs   int64  `json:"duration_ms"`         // the time spent writing
+	Chaos        bool   `json:"chaos"`               // true with --chaos
+	Seed         uint64 `json:"seed"`                // the seed of the faults
+	Keys         bool   `json:"idempotency_keys"`    // true with --idempotency-keys
 
-	Sent          int64 `json:"sent"`
-	Acknowledged  int64 `json:"acknowledged"`
-	Read          int64 `json:"read"`
-	Repeats       int64 `json:"repeated_keys"`
-	Faults        int64 `json:"faults"`
-	Retries       int   `json:"retries"`
-	StoredRetries int   `json:"retries_of_stored"`
-	Deduplicated  int   `json:"deduplicated"`
+	Sent          int64 `json:"sent"`              // records sent
+	Acknowledged  int64 `json:"acknowledged"`      // records acknowledged
+	Read          int64 `json:"read"`              // records read back
+	Repeats       int64 `json:"repeated_keys"`     // records whose key was acknowledged before
+	Faults        int64 `json:"faults"`            // faults injected
+	Retries       int   `json:"retries"`           // batches sent again
+	StoredRetries int   `json:"retries_of_stored"` // retries of an acknowledged batch
+	Deduplicated  int   `json:"deduplicated"`      // retries that the broker recognized
 
-	Lost         int `json:"lost"`
-	Duplicated   int `json:"duplicated"`
-	Reordered    int `json:"reordered"`
-	WrongOffset  int `json:"wrong_offset"`
-	Corrupt      int `json:"corrupt"`
-	Gaps         int `json:"gaps"`
-	Phantom      int `json:"phantom"`
-	Divergent    int `json:"divergent"`
-	Contradicted int `json:"contradicted"`
-	Stale        int `json:"stale"`
+	Lost         int `json:"lost"`         // acknowledged records that are not in the log
+	Duplicated   int `json:"duplicated"`   // records that are at two offsets
+	Reordered    int `json:"reordered"`    // records that follow a later one of their producer
+	WrongOffset  int `json:"wrong_offset"` // records that are not at the acknowledged offset
+	Corrupt      int `json:"corrupt"`      // records with a wrong checksum or content
+	Gaps         int `json:"gaps"`         // offsets that are missing or out of order
+	Phantom      int `json:"phantom"`      // records that were never sent to their partition
+	Divergent    int `json:"divergent"`    // offsets that two records share
+	Contradicted int `json:"contradicted"` // retries that were acknowledged at another offset
+	// Stale is the number of records that precede one that was acknowledged before they were sent.
+	Stale int `json:"stale"`
 
-	Evidence []verifyEvidence `json:"evidence"`
+	Evidence []verifyEvidence `json:"evidence"` // up to five examples of each violation
 }
 
 type verifyEvidence struct {
-	Violation  string            `json:"violation"`
-	Partition  int32             `json:"partition"`
-	Offsets    []batch.Offset    `json:"offsets"`
+	Violation string         `json:"violation"` // the name of the count, such as "lost"
+	Partition int32          `json:"partition"`
+	Offsets   []batch.Offset `json:"offsets"` // the offsets that the text names
+	// ProducerID is null for a gap, a corrupt record or an idempotency key.
 	ProducerID *batch.ProducerID `json:"producer_id"`
-	Sequence   *batch.Sequence   `json:"sequence"`
-	Text       string            `json:"text"`
+	Sequence   *batch.Sequence   `json:"sequence"` // the record's sequence
+	Text       string            `json:"text"`     // a description
 }
 
 // violationCount links a kind of violation to its field.

@@ -109,13 +109,16 @@ func checkAlterFlags(cmd *cobra.Command, o alterOptions) error {
 
 // alteredTopic is the output of `topic alter`.
 type alteredTopic struct {
-	Topic       string            `json:"topic"`
-	Partitions  *int32            `json:"partition_count,omitempty"`
-	Replication int16             `json:"replication_factor,omitempty"`
-	Moves       *int              `json:"moves,omitempty"`
-	Set         map[string]string `json:"set,omitempty"`
-	Reset       []string          `json:"reset,omitempty"`
-	DryRun      bool              `json:"dry_run"`
+	Topic       string `json:"topic"`
+	Partitions  *int32 `json:"partition_count,omitempty"`    // the new number of partitions
+	Replication int16  `json:"replication_factor,omitempty"` // the new replication factor
+	// Moves is the number of partitions that start to move.
+	Moves *int `json:"moves,omitempty"`
+	// Set holds the settings of --config, by name.
+	Set   map[string]string `json:"set,omitempty"`
+	Reset []string          `json:"reset,omitempty"` // the names of --delete-config
+	// DryRun is true if this is only a preview.
+	DryRun bool `json:"dry_run"`
 }
 
 // run has the broker validate all changes, then applies and prints them.

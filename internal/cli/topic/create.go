@@ -98,9 +98,9 @@ topic, but no records. The other flags override them.
 // createdTopic is the output of `topic create`.
 type createdTopic struct {
 	Topic      string `json:"topic"`
-	Partitions int    `json:"partition_count"`
-	Created    bool   `json:"created"`
-	DryRun     bool   `json:"dry_run"`
+	Partitions int    `json:"partition_count"` // the number of partitions
+	Created    bool   `json:"created"`         // false if it already existed, or with --dry-run
+	DryRun     bool   `json:"dry_run"`         // true if this is only a preview
 }
 
 // run creates a topic and prints the result.

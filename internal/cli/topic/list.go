@@ -42,7 +42,7 @@ func listCommand() *cobra.Command {
 // listedTopic is the JSON output for one topic.
 type listedTopic struct {
 	Topic          string `json:"topic"`
-	PartitionCount int    `json:"partition_count"`
+	PartitionCount int    `json:"partition_count"` // the number of partitions
 }
 
 // listTopics prints the topic names in sorted order.

@@ -92,8 +92,8 @@ func parseTrimOffset(text string) (int64, error) {
 type trimmedPartition struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	Begin     *int64 `json:"begin_offset"` // null if Error is set
-	Error     string `json:"error,omitempty"`
+	Begin     *int64 `json:"begin_offset"`    // the new log start offset, or null after an error
+	Error     string `json:"error,omitempty"` // why the partition was not trimmed
 }
 
 // run deletes the records before an offset and prints each partition's log start offset. A

@@ -180,14 +180,16 @@ func (s *Store) MayGrow(group string) bool {
 	return s.StateBytes() <= softLimitBytes || s.StateBytes() <= StateBytesMax && s.Has(group)
 }
 
+// excessNameBytesMax limits what a group ID longer than ordinaryNameBytes adds to one commit.
+const ordinaryNameBytes, excessNameBytesMax = 256, 4 << 20
+
 // CheckCommit validates the size of a whole OffsetCommit request with n offsets. Each of its
 // records repeats the group ID, so with a very long one they would dwarf the request.
 func CheckCommit(group string, n int) error {
-	const ordinaryName, excessMax = 256, 4 << 20
 	switch {
 	case len(group) > NameMax:
 		return ErrInvalidGroupID
-	case int64(len(group)-ordinaryName)*int64(n) > excessMax:
+	case int64(len(group)-ordinaryNameBytes)*int64(n) > excessNameBytesMax:
 		return ErrCommitTooLarge
 	}
 	return nil

@@ -14,9 +14,8 @@ type ACLModeArguments struct {
 
 // ACLMode is the state of the cluster's authorization.
 type ACLMode struct {
-	Mode string `json:"mode"`
-	ACLs int    `json:"acls"`
-	// Principal is the caller's, and SuperUser its status on the node that responds.
-	Principal string `json:"principal"`
-	SuperUser bool   `json:"super_user"`
+	Mode      string `json:"mode"`       // "off", "audit" or "enforce"
+	ACLs      int    `json:"acls"`       // the number of ACLs
+	Principal string `json:"principal"`  // the caller
+	SuperUser bool   `json:"super_user"` // true if the caller is a super user on that node
 }

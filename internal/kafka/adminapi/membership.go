@@ -71,8 +71,8 @@ type Plan struct {
 type Move struct {
 	Topic     string  `json:"topic"`
 	Partition int32   `json:"partition"`
-	From      []int32 `json:"from"`
-	To        []int32 `json:"to"`
+	From      []int32 `json:"from"` // the old replicas, preferred leader first
+	To        []int32 `json:"to"`   // the new replicas, preferred leader first
 }
 
 // The operations that bring back the partitions that have lost their majority. They need a metadata
@@ -108,16 +108,15 @@ type Recovery struct {
 	PlanID string `json:"plan_id,omitempty"`
 	// Lost are the given nodes and those of an unfinished recovery, ascending.
 	Lost []int32 `json:"lost"`
-	// Count is the number of partitions without a majority, of which Empty restart empty and Blocked
-	// stay as they are. Partitions lists the first ListedMax, starting with those two kinds.
-	Count      int                  `json:"count"`
-	Empty      int                  `json:"empty"`
-	Blocked    int                  `json:"blocked"`
+	// Count is the number of partitions without a majority.
+	Count   int `json:"count"`
+	Empty   int `json:"empty"`   // how many of them restart empty
+	Blocked int `json:"blocked"` // how many of them stay unavailable
+	// Partitions holds those partitions, the empty and blocked ones first. A long list is cut off.
 	Partitions []RecoveredPartition `json:"partitions"`
-	// Groups are the commits beyond the surviving records, at most ListedMax. GroupsComplete is false
-	// if there may be more.
+	// Groups holds the committed offsets that are beyond the surviving records.
 	Groups         []CommitBeyond `json:"groups"`
-	GroupsComplete bool           `json:"groups_complete"`
+	GroupsComplete bool           `json:"groups_complete"` // false if there may be more such offsets
 }
 
 // RecoveryOutcome is what a recovery does with a partition.
@@ -141,18 +140,16 @@ const (
 type RecoveredPartition struct {
 	Topic     string          `json:"topic"`
 	Partition int32           `json:"partition"`
-	Outcome   RecoveryOutcome `json:"outcome"`
-	// Node has the replica that goes on, or the offline one.
-	Node int32 `json:"node"`
-	// LostFrom is the offset from which acknowledged records may be lost, and NextOffset is the one
-	// that the next record gets. The records between them are kept but not known to be committed, so
-	// a later leader may have acknowledged others there. Both are nil for RecoveryBlocked, and
-	// NextOffset is nil for RecoveryCorrupt.
-	LostFrom   *int64 `json:"lost_from"`
+	Outcome   RecoveryOutcome `json:"outcome"` // "forced", "empty", "blocked" or "corrupt"
+	Node      int32           `json:"node"`    // the node whose replica goes on, or is offline
+	// LostFrom is the offset from which acknowledged records may be lost, or null if blocked. Later
+	// records are kept, but a lost leader may have acknowledged others at their offsets.
+	LostFrom *int64 `json:"lost_from"`
+	// NextOffset is the offset of the next record, or null if blocked or corrupt.
 	NextOffset *int64 `json:"next_offset"`
-	// Remedy says what to do next, for RecoveryBlocked and if the replica that goes on is corrupt.
+	// Remedy is what to do next if the partition is blocked or its survivor is corrupt.
 	Remedy string `json:"remedy,omitempty"`
-	// Warning names the committed records that another replica has beyond the end of a KeptReplica.
+	// Warning is present if another replica has committed records that the kept one lacks.
 	Warning string `json:"warning,omitempty"`
 }
 
@@ -162,6 +159,6 @@ type CommitBeyond struct {
 	Group      string `json:"group"`
 	Topic      string `json:"topic"`
 	Partition  int32  `json:"partition"`
-	Committed  int64  `json:"committed"`
-	NextOffset int64  `json:"next_offset"`
+	Committed  int64  `json:"committed"`   // the group's offset
+	NextOffset int64  `json:"next_offset"` // the offset to reset it to
 }

@@ -13,20 +13,23 @@ type StatusArguments struct {
 // Status is the state of a cluster as one node sees it. `oncemq cluster status --json` prints it,
 // so its field names are stable. A nil pointer is an unknown value.
 type Status struct {
-	ClusterID string `json:"cluster_id"`
-	Version   int16  `json:"cluster_version"`
-	// ReportedBy is the node that responded. Current is false if that node could not confirm its
-	// metadata with a majority, so that everything else may be outdated.
-	ReportedBy int32  `json:"reported_by"`
-	Current    bool   `json:"current"`
-	Nodes      []Node `json:"nodes"` // ascending, including removed nodes
-	Quorum     Quorum `json:"metadata_quorum"`
+	ClusterID  string `json:"cluster_id"`      // the cluster ID
+	Version    int16  `json:"cluster_version"` // the cluster version
+	ReportedBy int32  `json:"reported_by"`     // the node that responded
+	// Current is false if that node could not confirm its metadata with a majority, so that
+	// everything else may be outdated.
+	Current bool   `json:"current"`
+	Nodes   []Node `json:"nodes"` // all nodes by ID, including removed ones
+	Quorum  Quorum `json:"metadata_quorum"`
 
-	PartitionCount  int `json:"partition_count"`
-	Leaderless      int `json:"leaderless"`
-	UnderReplicated int `json:"under_replicated"` // not counting the leaderless
-	Moving          int `json:"moving"`
-	// Affected counts the partitions that are any of these.
+	PartitionCount int `json:"partition_count"` // all partitions, also internal ones
+	Leaderless     int `json:"leaderless"`      // partitions without a leader
+	// UnderReplicated is the number of partitions that have a leader, and a replica that is out of
+	// sync or corrupt.
+	UnderReplicated int `json:"under_replicated"`
+	// Moving is the number of partitions whose replicas are being added, removed or rebuilt.
+	Moving int `json:"moving"`
+	// Affected is the number of partitions that are leaderless, under-replicated or moving.
 	Affected int `json:"affected"`
 	// BytesLeft is what the moves have yet to copy, as far as their leaders reported it.
 	BytesLeft int64 `json:"bytes_left"`
@@ -36,42 +39,43 @@ type Status struct {
 
 // Node is the state of a node.
 type Node struct {
-	ID          int32     `json:"node"`
-	Address     string    `json:"address"`
-	PeerAddress string    `json:"peer_address"`
-	Rack        string    `json:"rack"`
-	State       NodeState `json:"state"`
+	ID          int32  `json:"node"`
+	Address     string `json:"address"`      // the address for clients
+	PeerAddress string `json:"peer_address"` // the address for other nodes, or empty
+	Rack        string `json:"rack"`         // the node's rack, or empty
+	// State is "active", "drained", "decommissioning" or "removed".
+	State NodeState `json:"state"`
 	// Up means that the node responded just now.
 	Up bool `json:"up"`
 	// VersionMax is the highest cluster version that the node's binary supports.
 	VersionMax *int16 `json:"max_cluster_version"`
-	// Replicas includes those that are being added or removed.
+	// Replicas is the number of its replicas, including those being added or removed.
 	Replicas int `json:"replicas"`
-	// Leaders counts the partitions that the node leads. SoleLeaders are those that a drain cannot
-	// move, because no other active node has a replica.
-	Leaders     int    `json:"leaders"`
+	Leaders  int `json:"leaders"` // the number of partitions that the node leads
+	// SoleLeaders is how many of them a drain cannot move, because no other active node has a
+	// replica.
 	SoleLeaders int    `json:"sole_leaders"`
-	FreeBytes   *int64 `json:"free_bytes"`
+	FreeBytes   *int64 `json:"free_bytes"` // the free space on its disk
 	// WaitsFor says in words what holds up the node's decommission, or is empty.
 	WaitsFor string `json:"waits_for"`
 }
 
 // Quorum is the state of the metadata group.
 type Quorum struct {
-	Leader *int32 `json:"leader"`
-	Term   int64  `json:"term"`
+	Leader *int32 `json:"leader"` // the metadata leader's node ID
+	Term   int64  `json:"term"`   // the Raft term
 	// Applied is the index of the last entry that the leader has applied, or else the reporting
 	// node.
 	Applied int64 `json:"applied_index"`
 	// Moving means that the voters or observers are being changed.
 	Moving  bool           `json:"moving"`
-	Members []QuorumMember `json:"members"` // ascending
+	Members []QuorumMember `json:"members"` // the members by node ID
 }
 
 // QuorumMember is a replica of the metadata group.
 type QuorumMember struct {
 	Node  int32 `json:"node"`
-	Voter bool  `json:"voter"`
+	Voter bool  `json:"voter"` // false for an observer
 	// Match is the last index that the leader knows to be on the replica's disk.
 	Match *int64 `json:"match_index"`
 	// SilentMillis is the time since the leader last heard from the replica.
@@ -84,11 +88,11 @@ type QuorumMember struct {
 type Partition struct {
 	Topic     string  `json:"topic"`
 	Partition int32   `json:"partition"`
-	Leader    *int32  `json:"leader"`
-	Replicas  []int32 `json:"replicas"`
-	InSync    []int32 `json:"in_sync_replicas"` // nil without a leader
-	Adding    []int32 `json:"adding_replicas"`
-	Removing  []int32 `json:"removing_replicas"`
+	Leader    *int32  `json:"leader"`            // the leader's node ID
+	Replicas  []int32 `json:"replicas"`          // the node IDs of the replicas
+	InSync    []int32 `json:"in_sync_replicas"`  // the ISR, or null without a leader
+	Adding    []int32 `json:"adding_replicas"`   // the replicas that a move adds
+	Removing  []int32 `json:"removing_replicas"` // the replicas that a move removes
 	// BytesLeft is what the replicas that are being added have yet to copy.
 	BytesLeft *int64 `json:"bytes_left"`
 	// WaitsFor says in words what must happen next.

@@ -75,6 +75,8 @@ type Config struct {
 // DefaultPendingLogins is the default of Config.PendingLoginsMax.
 const DefaultPendingLogins = 1024
 
+const defaultAutoCreateTimeout = 10 * time.Second
+
 // unlimitedBytes is more memory than any machine has.
 const unlimitedBytes = 1 << 60
 
@@ -121,7 +123,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.ConnectionIdleMax = 10 * time.Minute
 	}
 	if c.AutoCreateTimeout <= 0 {
-		c.AutoCreateTimeout = 10 * time.Second
+		c.AutoCreateTimeout = defaultAutoCreateTimeout
 	}
 	if c.StopTimeout <= 0 {
 		c.StopTimeout = 10 * time.Second

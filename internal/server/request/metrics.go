@@ -65,14 +65,14 @@ func NewMetrics(keys []wire.Key) *Metrics {
 		ConnsRejected:  counter("oncemq_connections_refused_total", "Connections rejected because max.connections was reached."),
 		Preempted:      counter("oncemq_requests_preempted_total", "Stalled requests that were ended early because others waited for their memory."),
 		HandshakeFailures: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_tls_handshake_failures_total",
-			Help: "Failed TLS handshakes, including those sent to a plaintext listener."}, []string{"listener"}),
+			Help: "Failed TLS handshakes, including those sent to a plaintext listener. Appears with the first failure."}, []string{"listener"}),
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_request_errors_total",
 			Help: "Error codes in responses, counted per occurrence, by API and Kafka error name."}, []string{"api", "error"}),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "oncemq_request_duration_seconds",
 			Help:    "Time from reading a request to responding, by API. For Fetch it includes the long poll.",
 			Buckets: []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}}, []string{"api"}),
 		denials: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_acl_denials_total",
-			Help: "Operations that the ACLs do not allow, by API and ACL mode. In audit mode they are performed. A denied producer ID counts as enforce."}, []string{"api", "mode"}),
+			Help: "Operations that the ACLs do not allow, by API and ACL mode. In audit mode they are performed. The use of another principal's producer ID is always counted under enforce."}, []string{"api", "mode"}),
 		apis: make(map[wire.Key]apiMetrics),
 	}
 	m.initBatches()

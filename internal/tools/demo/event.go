@@ -9,18 +9,21 @@ import "github.com/oncemq/oncemq/internal/kafka/batch"
 // attempt is a TypeRequest, a TypeResponse and a TypeAttempt event; several can be in flight.
 // TypeCluster and TypeNote events occur anywhere in a scene. TypeSummary ends the run.
 type Event struct {
+	// Type is "scene", "cluster", "note", "request", "response", "attempt", "result" or "summary".
 	Type Type `json:"type"`
-	// Scene is set in all events but the summary.
+	// Scene is "without_idempotence", "with_idempotence", "without_keys", "with_keys",
+	// "kill_leader", "overflow_window", "two_sends", "restarted_producer" or "two_producers". The
+	// summary has none.
 	Scene Scene  `json:"scene,omitempty"`
-	Title string `json:"title,omitempty"`
-	// Text describes the event in full sentences. A TypeCluster event has none.
+	Title string `json:"title,omitempty"` // the title of a scene that starts
+	// Text is the event in full sentences. A cluster event has none.
 	Text string `json:"text,omitempty"`
 
-	Cluster  *Cluster  `json:"cluster,omitempty"`
-	Request  *Request  `json:"request,omitempty"`
-	Response *Response `json:"response,omitempty"`
-	Attempt  *Attempt  `json:"attempt,omitempty"`
-	Result   *Result   `json:"result,omitempty"`
+	Cluster  *Cluster  `json:"cluster,omitempty"`  // in cluster events
+	Request  *Request  `json:"request,omitempty"`  // in request, response and attempt events
+	Response *Response `json:"response,omitempty"` // in response events
+	Attempt  *Attempt  `json:"attempt,omitempty"`  // in attempt events
+	Result   *Result   `json:"result,omitempty"`   // in result events, which end a scene
 	*Summary
 }
 
@@ -61,15 +64,15 @@ type Cluster struct {
 	Nodes []Node `json:"nodes"` // ascending by ID
 	// HighWatermark is the offset after the last record that a majority has on disk.
 	HighWatermark batch.Offset `json:"high_watermark"`
-	// Log holds the records below HighWatermark, as last fetched from the leader.
+	// Log holds the records below the high watermark, as last fetched from the leader.
 	Log []Record `json:"log"`
 }
 
 // Node is a broker and its replica of the partition.
 type Node struct {
-	ID    int   `json:"id"` // from 1
-	Role  Role  `json:"role"`
-	State State `json:"state"`
+	ID    int   `json:"id"`    // the node ID, from 1
+	Role  Role  `json:"role"`  // "leader" or "follower"
+	State State `json:"state"` // "up", "slow" or "down"
 	// LogEnd is the offset after the last committed record that the replica has on disk. For a node
 	// that is down it is the last value read.
 	LogEnd batch.Offset `json:"log_end"`
@@ -96,17 +99,16 @@ const (
 
 // Payment is the content of a record.
 type Payment struct {
-	Invoice string `json:"invoice"`
-	Amount  string `json:"amount"` // such as "40.00"
+	Invoice string `json:"invoice"` // the invoice that is paid
+	Amount  string `json:"amount"`  // for example "40.00"
 }
 
 // Record is a payment in the log.
 type Record struct {
-	Offset batch.Offset `json:"offset"`
+	Offset batch.Offset `json:"offset"` // the record's offset
 	Payment
-	// ProducerID and Sequence are -1 without idempotence.
-	ProducerID batch.ProducerID `json:"producer_id"`
-	Sequence   batch.Sequence   `json:"sequence"`
+	ProducerID batch.ProducerID `json:"producer_id"` // -1 without idempotence
+	Sequence   batch.Sequence   `json:"sequence"`    // -1 without idempotence
 	// Duplicate means that the same payment is also at a lower offset.
 	Duplicate bool `json:"duplicate"`
 }
@@ -119,20 +121,19 @@ type Request struct {
 	Producer string `json:"producer"`
 	Node     int    `json:"node"` // the receiver
 	// Retry means that the producer has sent the same batch before.
-	Retry bool `json:"retry"`
-	// ProducerID, Epoch and Sequence are -1 without idempotence.
-	ProducerID batch.ProducerID `json:"producer_id"`
-	Epoch      batch.Epoch      `json:"epoch"`
-	Sequence   batch.Sequence   `json:"sequence"` // of the first record
-	Payments   []Payment        `json:"payments"`
-	// IdempotencyKey is that of the first record, or empty.
-	IdempotencyKey string `json:"idempotency_key,omitempty"`
+	Retry          bool             `json:"retry"`
+	ProducerID     batch.ProducerID `json:"producer_id"` // -1 without idempotence
+	Epoch          batch.Epoch      `json:"epoch"`       // -1 without idempotence
+	Sequence       batch.Sequence   `json:"sequence"`    // the first record's sequence, or -1
+	Payments       []Payment        `json:"payments"`
+	IdempotencyKey string           `json:"idempotency_key,omitempty"` // the first record's idempotency key
 }
 
 // Response is how a request ended for its producer.
 type Response struct {
+	// Outcome is "acknowledged", "timed_out", "disconnected" or "rejected".
 	Outcome Outcome      `json:"outcome"`
-	Offset  batch.Offset `json:"offset"`          // -1 unless the outcome is OutcomeAcknowledged
+	Offset  batch.Offset `json:"offset"`          // -1 unless acknowledged
 	Error   string       `json:"error,omitempty"` // Kafka's name of the error code
 }
 
@@ -153,7 +154,8 @@ type Attempt struct {
 	// ExpectedSequence is the next sequence in the leader's state for the producer before the
 	// request: 0 if it had no state, and -1 without idempotence.
 	ExpectedSequence batch.Sequence `json:"expected_sequence"`
-	Action           Action         `json:"action"`
+	// Action is "appended", "deduplicated" (a retry), "dropped" (by idempotency key) or "rejected".
+	Action Action `json:"action"`
 	// Offset is where the batch was appended, where the leader's window has it, or where the record
 	// with its idempotency key is; otherwise -1.
 	Offset batch.Offset `json:"offset"`
@@ -162,7 +164,8 @@ type Attempt struct {
 	// Window holds the first sequences of the producer's batches that the leader remembers after
 	// the request, oldest first.
 	Window []batch.Sequence `json:"window"`
-	Row    Row              `json:"row"`
+	// Row is the attempt in words, as the demo's table shows it.
+	Row Row `json:"row"`
 }
 
 // Action is what a leader did with a batch.
@@ -178,28 +181,28 @@ const (
 
 // Row holds the cells of an attempt's row in the table, as short phrases.
 type Row struct {
-	Attempt       string `json:"attempt"`
-	BatchCarries  string `json:"batch_carries"`
-	LeaderExpects string `json:"leader_expects"`
-	LeaderDoes    string `json:"leader_does"`
-	LogAfter      string `json:"log_after"`
+	Attempt       string `json:"attempt"`        // which attempt it is
+	BatchCarries  string `json:"batch_carries"`  // what the batch carries
+	LeaderExpects string `json:"leader_expects"` // what the leader expects
+	LeaderDoes    string `json:"leader_does"`    // what the leader does
+	LogAfter      string `json:"log_after"`      // the log afterward
 }
 
 // Result counts the copies of the scene's first payment in the log.
 type Result struct {
 	Payment
-	Copies  int            `json:"copies"`
-	Offsets []batch.Offset `json:"offsets"`
+	Copies  int            `json:"copies"`  // how often the log holds the first payment
+	Offsets []batch.Offset `json:"offsets"` // where the log holds it
 	// GuaranteesHeld is false if the brokers broke a guarantee in this scene.
 	GuaranteesHeld bool `json:"guarantees_held"`
 }
 
 // Summary compares the first four scenes.
 type Summary struct {
-	CopiesWithoutIdempotence int `json:"copies_without_idempotence"`
-	CopiesWithIdempotence    int `json:"copies_with_idempotence"`
-	CopiesWithoutKeys        int `json:"copies_without_keys"`
-	CopiesWithKeys           int `json:"copies_with_keys"`
-	// GuaranteesHeld is false if it is false in any Result.
+	CopiesWithoutIdempotence int `json:"copies_without_idempotence"` // copies in scene 1
+	CopiesWithIdempotence    int `json:"copies_with_idempotence"`    // copies in scene 2
+	CopiesWithoutKeys        int `json:"copies_without_keys"`        // copies in scene 3
+	CopiesWithKeys           int `json:"copies_with_keys"`           // copies in scene 4
+	// GuaranteesHeld is false if the brokers broke a guarantee in any scene.
 	GuaranteesHeld bool `json:"guarantees_held"`
 }
