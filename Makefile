@@ -46,7 +46,7 @@ CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer
 SOAK := soak-build soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
 	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle
 
-.PHONY: build packages test lint race sim tools integration-core integration test-monitoring chaos bench soak $(SOAK)
+.PHONY: build docs packages test lint race sim tools integration-core integration test-monitoring chaos bench soak $(SOAK)
 
 build:
 	go build -o oncemq ./cmd/oncemq
@@ -60,6 +60,11 @@ packages:
 
 test:
 	$(GO_TEST) ./...
+
+# Rewrites the generated parts of docs/reference. `make test` fails while they are out of date.
+docs:
+	UPDATE_DOCS=1 $(GO_TEST) -count 1 -run '^TestReference' \
+		$(sort $(dir $(shell grep -rl --include='*_test.go' 'docgen\.Check' ./internal ./test)))
 
 # The analyzers trade memory for CPU time with a higher GOGC. Each checkout has its own cache, because
 # cached findings keep their paths, and the exclusions do not match the paths of another checkout.
@@ -118,7 +123,7 @@ chaos: tools
 	go run ./test/chaos/groups --kills 6 --nodes 3 --groups 200
 	go run ./test/chaos/cluster --duration 45s --faults $(CI_FAULTS)
 
-# Rewrites the generated part of docs/benchmarks.md. Needs the git history and an idle machine.
+# Rewrites the generated part of docs/evidence.md. Needs the git history and an idle machine.
 # Without cgo, the broker is static like a release.
 bench:
 	CGO_ENABLED=0 go run ./test/bench/compare $(BENCH_FLAGS)

@@ -96,8 +96,16 @@ func TestLostFactsReportsChangesButNotAdditions(t *testing.T) {
 }
 
 func TestSettingLimitsOfEveryReleaseAreAccepted(t *testing.T) {
+	next, err := compat.SettingLimits("../../docs")
+	if err != nil {
+		t.Fatal(err)
+	}
+	byRelease := map[string][]string{"the next release": next}
 	for _, release := range releases(t) {
-		for _, limit := range readLines(t, filepath.Join(release, "limits.txt")) {
+		byRelease[release] = readLines(t, filepath.Join(release, "limits.txt"))
+	}
+	for release, limits := range byRelease {
+		for _, limit := range limits {
 			name, value, _ := strings.Cut(limit, "=")
 			s, err := settings.Broker(name)
 			if err != nil { // some settings exist only per topic

@@ -3,6 +3,8 @@ package e2e
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,15 +14,35 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/docgen"
 )
 
-// docs/json.md lists exactly the fields that the commands print.
-func TestJSONDocument(t *testing.T) {
+// unprintedFields holds the prefixes of the fields that appear only in situations which
+// TestJSONOutputMatchesReference does not set up. * stands for all fields.
+var unprintedFields = map[string]string{
+	"accept-loss":       "lost.gaps lost.forgotten_keys groups[]",
+	"accept-loss --wal": "partitions[].groups[] partitions[].forgotten_keys",
+	"backup":            "corrupt_files",
+	"bench":             "brokers. processes[] generator.pid",
+	"check-data": "wal.advice partitions[].why_not partitions[].compacted partitions[].key_runs " +
+		"partitions[].damage[] partitions[].would_be_lost. partitions[].advice",
+	"cluster rebalance":      "*",
+	"cluster recover":        "partitions[] groups[]",
+	"cluster recover --data": "*",
+	"cluster status":         "partitions[]",
+	"group describe":         "members[]",
+	"group reset":            "error",
+	"produce -v":             "duplicate",
+	"profile list":           "mechanism user error",
+	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys inherited_configs",
+	"topic describe":         "partitions[].dedup",
+	"user create":            "profile_path",
+	"verify":                 "evidence[]",
+}
+
+// The commands print exactly the fields and types that docs/reference/json.md is generated from.
+func TestJSONOutputMatchesReference(t *testing.T) {
 	t.Parallel()
-	document, err := os.ReadFile("../../docs/json.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
 	printed := make(map[string]string)
 	run := func(args string) {
@@ -55,51 +77,55 @@ func TestJSONDocument(t *testing.T) {
 	printed["accept-loss"] = loseLastRecord(t, b.Config().Data)
 	printed["accept-loss --wal"] = loseWAL(t)
 
-	for _, section := range strings.Split(string(document), "\n## `oncemq ")[1:] {
-		command, rows, _ := strings.Cut(section, "`")
-		var documented, sometimes []string
-		for row := range strings.Lines(rows) {
-			columns := strings.Split(row, "|")
-			if len(columns) < 3 {
-				continue
-			}
-			for _, name := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(columns[1], -1) {
-				documented = append(documented, name[1])
-				if strings.HasPrefix(columns[2], " only ") {
-					sometimes = append(sometimes, name[1])
-				}
-			}
-		}
-		found := make(map[string]bool)
-		for line := range strings.Lines(printed[command]) {
-			var object map[string]any
-			if err := json.Unmarshal([]byte(line), &object); err != nil {
-				t.Fatalf("%s printed %s: %v", command, line, err)
-			}
-			if _, nested := object["backup"]; nested {
-				object["backup"] = nil // its fields are those of the command
-			}
-			if command == "bench" { // a test of package bench checks their fields
-				object["produce"], object["consume"], object["send_delay"], object["generator"] = nil, nil, nil, nil
-			}
-			fields("", object, found)
-		}
-		delete(printed, command)
-		for name := range found {
-			inside := func(other string) bool { return strings.HasPrefix(other, name+"[].") }
-			if !slices.Contains(documented, name) && !slices.ContainsFunc(documented, inside) && !strings.HasPrefix(name, "configs.") && !strings.HasPrefix(name, "set.") {
-				t.Errorf("%s prints field %s, which docs/json.md does not list", command, name)
-			}
-		}
-		for _, name := range documented {
-			if !found[name] && !slices.Contains(sometimes, name) {
-				t.Errorf("docs/json.md lists field %s, which %s does not print", name, command)
-			}
-		}
+	source := docgen.NewSource(t)
+	for _, o := range jsonOutputs {
+		checkPrinted(t, o.command, printed[o.command], o.fields(t, source))
+		delete(printed, o.command)
 	}
 	for command := range printed {
-		t.Errorf("docs/json.md has no section for %s", command)
+		t.Errorf("jsonOutputs lacks %s", command)
 	}
+}
+
+// checkPrinted compares the output of a command with its documented fields.
+func checkPrinted(t *testing.T, command, output string, documented []docgen.Field) {
+	t.Helper()
+	found := make(map[string][]any)
+	for line := range strings.Lines(output) {
+		var object map[string]any
+		if err := json.Unmarshal([]byte(line), &object); err != nil {
+			t.Fatalf("%s printed %s: %v", command, line, err)
+		}
+		fields("", object, found)
+	}
+	for _, f := range documented {
+		excused := slices.ContainsFunc(strings.Fields(unprintedFields[command]), func(name string) bool {
+			return name == "*" || strings.HasPrefix(f.Name, name)
+		})
+		if found[f.Name] == nil && !excused {
+			t.Errorf("%s does not print field %s", command, f.Name)
+		}
+		for _, value := range found[f.Name] {
+			if !regexp.MustCompile(documentedTypes[fmt.Sprintf("%T", value)] + "|^bytes|^any").MatchString(f.Type) {
+				t.Errorf("%s: field %s = %#v, want type %s", command, f.Name, value, f.Type)
+			}
+		}
+		// The keys of a map are the names of settings, or else its meaning must quote them.
+		maps.DeleteFunc(found, func(name string, _ []any) bool {
+			key, nested := strings.CutPrefix(name, f.Name+".")
+			return name == f.Name || nested && strings.HasPrefix(f.Type, "map") &&
+				(strings.Contains(f.Meaning, "settings") || strings.Contains(f.Meaning, `"`+key+`"`))
+		})
+	}
+	for name := range found {
+		t.Errorf("%s prints field %s, which the reference does not list", command, name)
+	}
+}
+
+// documentedTypes has a pattern of docgen.Field.Type for each type that package json decodes to.
+var documentedTypes = map[string]string{
+	"<nil>": "or null$", "bool": "^boolean", "float64": "^number", "string": "^string|^time",
+	"[]interface {}": "^array", "map[string]interface {}": "^object|^map",
 }
 
 // loseLastRecord corrupts the only record of b/0, runs accept-loss and returns its stdout.
@@ -124,12 +150,12 @@ func loseLastRecord(t *testing.T, data string) string {
 	return string(out)
 }
 
-// fields collects all field names in v. Nested fields are named "parent.child" or "parent[].child".
-func fields(within string, v any, found map[string]bool) {
+// fields collects the values in v by field. Nested fields are "parent.child" or "parent[].child".
+func fields(within string, v any, found map[string][]any) {
 	switch v := v.(type) {
 	case map[string]any:
 		for name, field := range v {
-			found[within+name] = true
+			found[within+name] = append(found[within+name], field)
 			fields(within+name+".", field, found)
 		}
 	case []any:

@@ -2,10 +2,8 @@ package command
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -35,9 +33,8 @@ func get(t *testing.T, url string) (status int, body string) {
 	return response.StatusCode, string(content)
 }
 
-// After a stored, a duplicate and a rejected batch, the metrics show each of them. docs/metrics.md
-// lists exactly the exported metrics, verbatim.
-func TestMetricsReflectTrafficAndMatchDoc(t *testing.T) {
+// After a stored, a duplicate and a rejected batch, the metrics show each of them.
+func TestMetricsReflectTraffic(t *testing.T) {
 	httpAddr, err := brokerproc.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
@@ -82,7 +79,6 @@ func TestMetricsReflectTrafficAndMatchDoc(t *testing.T) {
 		if t.Failed() {
 			t.Log(text)
 		}
-		checkMetricsDoc(t, text)
 		if status, body := get(t, "http://"+httpAddr+"/debug/pprof/goroutine?debug=1"); status != http.StatusOK || !strings.Contains(body, "goroutine profile") {
 			t.Errorf("pprof: status = %d, body = %s", status, body)
 		}
@@ -167,38 +163,5 @@ func commitOffset(t *testing.T, c *rawclient.Client) {
 		if code = a.Topics[0].Partitions[0].ErrorCode; code != 0 && code != 14 {
 			t.Fatalf("commit: code = %d, want 0", code)
 		}
-	}
-}
-
-// checkMetricsDoc compares docs/metrics.md with a scrape. It skips the go_ and process_ metrics,
-// which the page only summarizes.
-func checkMetricsDoc(t *testing.T, text string) {
-	t.Helper()
-	kinds, labels := map[string]string{}, map[string][]string{}
-	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`).FindAllStringSubmatch(text, -1) {
-		kinds[m[1]] = m[2]
-	}
-	for _, m := range regexp.MustCompile(`(?m)^(\w+)\{(.*)\} `).FindAllStringSubmatch(text, -1) {
-		name := regexp.MustCompile(`_(bucket|sum|count)$`).ReplaceAllString(m[1], "")
-		for _, l := range regexp.MustCompile(`(\w+)="`).FindAllStringSubmatch(m[2], -1) {
-			if l[1] != "le" && !slices.Contains(labels[name], "`"+l[1]+"`") {
-				labels[name] = append(labels[name], "`"+l[1]+"`")
-			}
-		}
-	}
-	var want strings.Builder
-	for _, m := range regexp.MustCompile(`(?m)^# HELP (\w+) (.*)$`).FindAllStringSubmatch(text, -1) {
-		if !strings.HasPrefix(m[1], "go_") && !strings.HasPrefix(m[1], "process_") {
-			fmt.Fprintf(&want, "| `%s` | %s | %s | %s |\n", m[1], kinds[m[1]], strings.Join(labels[m[1]], ", "), m[2])
-		}
-	}
-	document, err := os.ReadFile("../../../docs/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, table, _ := strings.Cut(string(document), "| Metric | Type | Labels | Description |\n|---|---|---|---|\n")
-	table, _, _ = strings.Cut(table, "\n\n")
-	if strings.TrimSpace(table) != strings.TrimSpace(want.String()) {
-		t.Errorf("docs/metrics.md has\n%s\nwant\n%s", table, want.String())
 	}
 }

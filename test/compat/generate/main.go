@@ -63,7 +63,7 @@ func generate(binary, docs, out string) (err error) {
 			err = errors.Join(err, os.RemoveAll(out))
 		}
 	}()
-	limits, err := settingLimits(filepath.Join(docs, "settings.md"))
+	limits, err := compat.SettingLimits(docs)
 	if err != nil {
 		return err
 	}
@@ -106,28 +106,7 @@ func (f fixture) write(ctx context.Context, binary, base string) error {
 var (
 	offsetObject = regexp.MustCompile(`\{\s+"offset":[^{}]*\}`)
 	lineBreak    = regexp.MustCompile(`\n\t*`)
-	// settingRow matches "| `NAME` | DEFAULT | ALLOWED |", where ALLOWED is like "-1, 1 to 100".
-	settingRow   = regexp.MustCompile("(?m)^\\| `([a-z.]+)` \\|[^|]*\\| ((?:-?\\d+|true|false|, | to )+) \\|")
-	settingValue = regexp.MustCompile(`-?\d+|true|false`)
 )
-
-// settingLimits returns NAME=VALUE for each value in the "allowed" column of the settings table.
-func settingLimits(page string) ([]string, error) {
-	text, err := os.ReadFile(page)
-	if err != nil {
-		return nil, err
-	}
-	var limits []string
-	for _, row := range settingRow.FindAllStringSubmatch(string(text), -1) {
-		for _, value := range settingValue.FindAllString(row[2], -1) {
-			limits = append(limits, row[1]+"="+value)
-		}
-	}
-	if len(limits) == 0 {
-		return nil, fmt.Errorf("no settings table in %s", page)
-	}
-	return limits, nil
-}
 
 func writeLines(path string, lines []string) error {
 	return os.WriteFile(path, []byte(strings.Join(lines, "\n")+"\n"), 0o644)

@@ -1,0 +1,149 @@
+package e2e
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/docgen"
+)
+
+// jsonOutput is what a command prints with --json.
+type jsonOutput struct {
+	command string
+	goType  string // for docgen.Source.Lookup
+	never   string // the fields of that type which this command does not print
+}
+
+var jsonOutputs = []jsonOutput{
+	{"accept-loss", "cli/offlinecmd.acceptedLoss", ""},
+	{"accept-loss --wal", "cli/offlinecmd.acceptedWALLoss", ""},
+	{"acl allow", "cli/access.aclBinding", ""},
+	{"acl delete", "cli/access.aclBinding", ""},
+	{"acl deny", "cli/access.aclBinding", ""},
+	{"acl list", "cli/access.aclBinding", ""},
+	{"acl mode", "cli/access.aclModeResult", ""},
+	{"backup", "cli/backupcmd.backedUp", ""},
+	{"bench", "tools/bench.Result", ""},
+	{"check-data", "cli/offlinecmd.checkReport", ""},
+	{"cluster finalize", "cli/clustercmd.finalized", ""},
+	{"cluster fork", "cli/offlinecmd.forkedDirectory", ""},
+	{"cluster rebalance", "cli/clustercmd.plannedMove", ""},
+	{"cluster recover", "cli/offlinecmd.recovered", ""},
+	{"cluster recover --data", "cli/offlinecmd.recoveredMetadata", ""},
+	{"cluster status", "kafka/adminapi.Status", "rebuilding_replicas corrupt_replicas bytes_total"},
+	{"consume", "cli/recordfmt.envelope", ""},
+	{"demo", "tools/demo.Event", ""},
+	{"group delete", "cli/cmdutil.Deletion", "user"},
+	{"group describe", "adminclient.Group", ""},
+	{"group list", "adminclient.ListedGroup", ""},
+	{"group reset", "adminclient.ResetPartition", ""},
+	{"node decommission", "cli/clustercmd.changedNode", ""},
+	{"node drain", "cli/clustercmd.changedNode", ""},
+	{"node list", "cli/clustercmd.listedNode", ""},
+	{"produce -v", "", ""},
+	{"producers", "adminclient.Producer", ""},
+	{"profile list", "cli/command.profileSummary", ""},
+	{"quota delete", "cli/access.entityQuotas", ""},
+	{"quota list", "cli/access.entityQuotas", ""},
+	{"quota set", "cli/access.entityQuotas", ""},
+	{"restore", "backup.Restored", "dropped_topics corrupt_files"},
+	{"serve --check-config", "broker/config.Value", ""},
+	{"topic alter", "cli/topic.alteredTopic", ""},
+	{"topic create", "cli/topic.createdTopic", ""},
+	{"topic delete", "cli/cmdutil.Deletion", "user group partition"},
+	{"topic describe", "adminclient.Topic", ""},
+	{"topic list", "cli/topic.listedTopic", ""},
+	{"topic trim", "cli/topic.trimmedPartition", ""},
+	{"user create", "cli/access.createdUser", ""},
+	{"user delete", "cli/cmdutil.Deletion", "group topic partition"},
+	{"user list", "cli/access.user", ""},
+	{"user password", "cli/access.user", ""},
+	{"verify", "cli/toolscmd.verifyResult", ""},
+	{"version", "cli/command.versionInfo", ""},
+}
+
+// producedFields are those of `produce -v`, which formats its lines without a Go type.
+var producedFields = []docgen.Field{
+	{Name: "topic", Type: "string"},
+	{Name: "partition", Type: "number"},
+	{Name: "offset", Type: "number or null", Meaning: "Null if the response has no offset, or with acks=0. A duplicate may get the original's offset or an unused one."},
+	{Name: "duplicate", Type: "boolean", Optional: true, Meaning: "True if the record is known to have been dropped because of its idempotency key."},
+}
+
+// usualMeanings describes the fields that need no comment in Go.
+var usualMeanings = map[string]string{
+	"topic": "The topic name.", "partition": "The partition number.", "group": "The consumer group.",
+	"node": "The node ID.", "user": "The user name.",
+}
+
+// fields returns all fields of the output, with nested ones named "parent.child" or "parent[].child".
+func (o jsonOutput) fields(t *testing.T, source *docgen.Source) []docgen.Field {
+	t.Helper()
+	if o.goType == "" {
+		return o.flatten("", producedFields)
+	}
+	declared, err := source.Lookup(o.goType)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return o.flatten("", source.Fields(declared.Type()))
+}
+
+func (o jsonOutput) flatten(prefix string, fields []docgen.Field) (all []docgen.Field) {
+	for _, f := range fields {
+		if slices.Contains(strings.Fields(o.never), f.Name) {
+			continue
+		}
+		f.Name, f.Meaning = prefix+f.Name, cmp.Or(f.Meaning, usualMeanings[f.Name])
+		separator := "."
+		if strings.HasPrefix(f.Type, "array") {
+			separator = "[]."
+		}
+		all = append(append(all, f), o.flatten(f.Name+separator, f.Fields)...)
+	}
+	return all
+}
+
+// isInside reports whether the field name is nested in the field parent.
+func isInside(name, parent string) bool {
+	return strings.HasPrefix(name, parent+".") || strings.HasPrefix(name, parent+"[].")
+}
+
+func TestReferenceJSON(t *testing.T) {
+	t.Parallel()
+	source := docgen.NewSource(t)
+	var page strings.Builder
+	shown := map[string]string{} // where the page first lists a set of fields
+	for _, o := range jsonOutputs {
+		fmt.Fprintf(&page, "\n## `oncemq %s`\n\n", o.command)
+		link := fmt.Sprintf("[%s](#oncemq-%s)", o.command, strings.ReplaceAll(o.command, " ", "-"))
+		if first, ok := shown[o.goType+o.never]; ok {
+			fmt.Fprintf(&page, "The fields are those of %s.\n", first)
+			continue
+		}
+		shown[o.goType+o.never] = link
+		page.WriteString(docgen.Header("Field", "Type", "Meaning"))
+		var repeated string // an object whose fields are listed elsewhere
+		for _, f := range o.fields(t, source) {
+			if isInside(f.Name, repeated) {
+				continue
+			}
+			switch nested := fmt.Sprint(f.Fields); {
+			case shown[nested] != "":
+				repeated, f.Meaning = f.Name, strings.TrimSpace(f.Meaning+" For the fields, see "+shown[nested]+".")
+			case f.Fields != nil:
+				shown[nested] = docgen.Code(f.Name) + " in " + link
+			case f.Meaning == "":
+				t.Errorf("%s: field %s needs a comment", o.goType, f.Name)
+			}
+			if f.Optional {
+				f.Type += ", optional"
+			}
+			page.WriteString(docgen.Row(docgen.Code(f.Name), f.Type, f.Meaning))
+		}
+	}
+	docgen.Check(t, "../../docs/reference/json.md", "json", page.String())
+}
