@@ -28,7 +28,7 @@ const (
 	endsTrustAge = time.Minute
 )
 
-// keyView is what the producer knew at one time of a topic with dedup.by=header. A record keeps the
+// keyView is what the producer knew at one time of a topic with dedup.by. A record keeps the
 // view that was current when it was sent. Producer.mu guards ends, and the rest never changes.
 type keyView struct {
 	header  string
@@ -72,6 +72,19 @@ func (p *Producer) awaitKeys(ctx context.Context, name string, deadline time.Tim
 		return nil, err
 	}
 	return l.view, nil
+}
+
+// optionalView returns a recent view of a topic if FindDuplicates is set, or nil. Only
+// Metadata.Duplicate depends on that view, so a failure fails no record and is not tried again.
+func (p *Producer) optionalView(ctx context.Context, name string) *keyView {
+	if !p.options.FindDuplicates || p.viewFailed.Load() {
+		return nil
+	}
+	view, err := p.awaitKeys(ctx, name, time.Now().Add(keysTimeout))
+	if err != nil {
+		p.viewFailed.Store(true)
+	}
+	return view
 }
 
 // startKeyLookup is startLookup for a keyView. p.mu must be held.
@@ -136,20 +149,27 @@ func (p *Producer) adoptKeyView(name string, l *keyLookup) (resized bool) {
 	return false
 }
 
-// loadKeyView asks the brokers about a topic, without creating it.
-func (p *Producer) loadKeyView(client *kgo.Client, name string) (*keyView, error) {
+// loadKeyHeader returns the dedup.header of a topic with dedup.by=header.
+func (p *Producer) loadKeyHeader(client *kgo.Client, name string) (string, error) {
 	settings, err := describeTopic(p.closing, client, name, keysTimeout, producerconfig.DedupBy, producerconfig.DedupHeader)
 	switch {
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
-		return nil, fmt.Errorf("%w: the topic does not exist; run `oncemq topic create %s --config dedup.by=header`: %w", ErrKeyIgnored, name, err)
+		return "", fmt.Errorf("%w: the topic does not exist; run `oncemq topic create %s --config dedup.by=header`: %w", ErrKeyIgnored, name, err)
 	case clientsecurity.Denied(err):
-		return nil, producerconfig.KeysDenied(name, p.config.Security, err)
+		return "", producerconfig.KeysDenied(name, p.config.Security, err)
 	case err != nil:
-		return nil, err
+		return "", err
 	}
-	view := new(keyView)
-	if view.header, err = producerconfig.KeyHeader(name, settings[producerconfig.DedupBy], settings[producerconfig.DedupHeader]); err != nil {
-		return nil, err
+	return producerconfig.KeyHeader(name, settings[producerconfig.DedupBy], settings[producerconfig.DedupHeader])
+}
+
+// loadKeyView asks the brokers about a topic, without creating it.
+func (p *Producer) loadKeyView(client *kgo.Client, name string) (view *keyView, err error) {
+	view = new(keyView)
+	if !p.options.FindDuplicates {
+		if view.header, err = p.loadKeyHeader(client, name); err != nil {
+			return nil, err
+		}
 	}
 	topic, err := p.topicMetadata(client, name, false)
 	if err != nil {
@@ -190,7 +210,7 @@ func highWatermarks(ctx context.Context, client *kgo.Client, name string, partit
 // isDuplicate reports whether the offset of an acknowledged record proves that it was not stored
 // again. It must be called in the order of each partition. p.mu must be held.
 func (p *Producer) isDuplicate(s *send) bool {
-	r, view := &s.record, s.keys
+	r, view := &s.record, s.view
 	switch {
 	case p.config.Acks == producerconfig.AcksNone, r.Offset == unknown:
 		return false

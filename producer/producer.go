@@ -30,6 +30,8 @@ type Producer struct {
 	sent         atomic.Uint64  // number of the last record that entered the buffer; set under mu
 	// topicNames maps the IDs in produce requests to names, for the topics that were looked up.
 	topicNames sync.Map
+	// viewFailed means that optionalView has given up.
+	viewFailed atomic.Bool
 
 	mu      sync.Mutex
 	lanes   [laneCount]*client // nil until needed
@@ -112,6 +114,12 @@ func parse(properties map[string]string, built clientsecurity.Layers, logger *sl
 // If ctx ends before the record has entered the buffer, the error matches [ErrNotStored]. If it
 // ends later, the error matches [ErrInDoubt], and the producer keeps trying to deliver the record.
 // Neither affects other records.
+//
+// On a topic with idempotency keys, success can also mean that the broker has dropped the record as
+// a duplicate or a conflict.
+//
+// Each call waits for linger.ms and a round trip. For throughput, use SendAsync or several
+// goroutines.
 func (p *Producer) Send(ctx context.Context, r Record) (Metadata, error) {
 	finished := make(chan struct{})
 	s, err := p.start(ctx, r, nil, finished)
@@ -167,6 +175,7 @@ type send struct {
 	number uint64 // see Producer.sent
 	topic  *topic
 	keys   *keyView // nil without an idempotency key, which is otherwise the last header
+	view   *keyView // keys, or else the result of optionalView
 	client *client
 	cohort *cohort
 
@@ -216,7 +225,7 @@ func (p *Producer) start(ctx context.Context, r Record, done func(Metadata, erro
 		s, err = newSend(p.config, r, keys)
 	}
 	if err == nil {
-		s.done, s.finished = done, finished
+		s.done, s.finished, s.view = done, finished, cmp.Or(keys, p.optionalView(ctx, r.Topic))
 		err = p.admit(ctx, s, deadline)
 	}
 	if err != nil {

@@ -73,6 +73,32 @@ func TestProduceTakesKeysFromField(t *testing.T) {
 	}
 }
 
+// Without an idempotency flag, a second run still shows what the topic has dropped. A conflict
+// succeeds like a duplicate, which the help text must say.
+func TestProduceMarksDuplicatesInEveryMode(t *testing.T) {
+	t.Parallel()
+	b := sharedBroker(t)
+	const stored, dropped = "0 @ 0\n", "0 @ 0 duplicate\n"
+	for by, want := range map[string][]string{
+		"none":    {stored, "0 @ 1\n", "0 @ 2\n"},
+		"header":  {stored, dropped, dropped},
+		"key":     {stored, dropped, dropped},
+		"content": {stored, dropped, "0 @ 1\n"},
+	} {
+		topic := freshName()
+		mustRun(t, b, "", "topic", "create", topic, "-p", "1", "--config", "dedup.by="+by)
+		for i, value := range []string{"40.00", "40.00", "99.00"} {
+			e := runCLI(t, b, strings.NewReader(value), "produce", topic, "-k", "a", "-H", "idempotency-key=a", "-v")
+			if e.code != 0 || e.stdout != topic+"/"+want[i] || strings.Contains(e.stderr, "nothing new") != (want[i] == dropped) {
+				t.Errorf("dedup.by=%s, run %d: %+v, want %q", by, i+1, e, want[i])
+			}
+		}
+	}
+	if _, help := runToEnd(t, "help", "produce"); !strings.Contains(help, "acknowledged and dropped") {
+		t.Errorf("the help text does not say that an acknowledged record can be dropped:\n%s", help)
+	}
+}
+
 // Duplicates at the end of the last batch leave offsets for which no record ever comes.
 func TestConsumeExitsAtTrailingGap(t *testing.T) {
 	t.Parallel()

@@ -42,19 +42,22 @@ import (
 
 const produceHelp = `Send each line of stdin, or of a file, as a record to an existing topic.
 
-The exit code is 0 once every record is acknowledged, which means stored and fsynced. Ctrl-C stops
-the reading, waits for the records in flight and reports any that were not delivered. A second
-Ctrl-C aborts the wait.
+The exit code is 0 once every record is acknowledged. With the default acks=all, the record is then
+stored and fsynced, unless the topic has dedup.by and already knows the record's idempotency key.
+Such a record is acknowledged and dropped, by default even if its value differs.
+
+Ctrl-C stops the reading, waits for the records in flight and reports any that were not delivered.
+A second Ctrl-C aborts the wait.
 
 Input
   A line ends at LF or CRLF. A leading byte order mark is dropped, and UTF-16 with one is converted
-  to UTF-8. Blank lines are skipped with -K and --json; otherwise an empty line is an empty value.
-  With -D a line ends at that delimiter and every other byte is kept, so use -D '\n' for binary
-  lines. With -D '' the whole input is one record.
+  to UTF-8. Other UTF-16, UTF-32 and CR line ends are errors. Blank lines are skipped with -K and
+  --json; otherwise an empty line is an empty value. With -D a line ends at that delimiter and every
+  other byte is kept, so use -D '\n' for binary lines. With -D '' the whole input is one record.
 
-  A file is checked first, and nothing is sent if a line is invalid. From a pipe, the lines before
-  an invalid one are delivered. After any failure the error says which lines are stored, and
-  --from-line continues after them.
+  A file is checked first, and nothing is sent if a line is invalid or too large. From a pipe, the
+  lines before an invalid one are delivered. After any failure the error says which lines are
+  stored, and --from-line continues after them.
 
 Idempotence
   This command is an idempotent producer by default. If a response is lost, because a connection
@@ -68,14 +71,26 @@ Idempotency keys
   On a topic with dedup.by=header, either flag makes it safe to run the command again within the
   topic's dedup.window.ms. On any other topic it is an error.
 
-  --idempotency-field NAME  The key is that field of the value, which must be a JSON object: a
-                            string or an integer, with a.b for a nested one. Lines with the same
-                            key are stored once. Blank lines are skipped.
+  --idempotency-field NAME  The key is that field of the value, which must be a JSON object. The
+                            field is a string or an integer, and 42 is the same key as "42". Write
+                            a.b for a nested field. Lines may be added, removed and moved between
+                            runs. Blank lines are skipped.
   --idempotency-run NAME    The key is NAME:LINE, so identical lines are all stored. Use a new name
-                            for each input, and add or remove no lines before a second run.
+                            for each input, and only append lines between runs. Do not load a file
+                            that is still being written: a line that is cut short uses up its key.
 
-  A record without a record key or partition goes to the partition of its idempotency key. The
-  summary and -v mark the duplicates that the responses reveal, which may not be all.
+  Each partition has its own keys, so a line that goes to another partition is stored again. Keep
+  the record keys, -p and the topic's partition count the same. With these flags, a record without
+  a record key or partition goes to the partition of its idempotency key, so add -k or -p to keep
+  the lines in order. A key that is given with -H does not select the partition.
+
+Duplicates
+  On a topic with dedup.by, -v adds "duplicate" to a record that is known to be dropped, and the
+  summary counts these records. The offset is then the original's, or "?". A record without the mark
+  can also be a duplicate: the response does not reveal those in a batch with new records.
+
+  A conflict is a known idempotency key with another record key or value. It looks like any other
+  duplicate, unless the topic has dedup.conflict=reject. "oncemq topic describe" counts conflicts.
 
 Keys and partitions
   -K   Split each line into key and value at the first separator. A line without one is an error.
@@ -98,7 +113,7 @@ JSON
   number is sent as its JSON text. value is another name for payload, and headers may be an object.
   ts is in Unix milliseconds and defaults to now. Retention counts from ts, so the command warns
   about records that are already older than the topic's retention.ms. -v prints objects too: topic,
-  partition, offset.
+  partition, offset, and duplicate if it is known to be true.
 
 Properties
   --property NAME=VALUE takes Kafka's producer properties, also under kcat's names, with Kafka's
@@ -149,7 +164,10 @@ func Command() *cobra.Command {
   seq 100000 | oncemq produce payments -z zstd -X linger.ms=50
   # safe to run again: each id is stored once
   oncemq topic create refunds --config dedup.by=header
-  echo '{"id":"refund-1","amount":5}' | oncemq produce refunds --idempotency-field id`,
+  echo '{"id":"refund-1","amount":5}' | oncemq produce refunds --idempotency-field id
+  # copy a topic's settings and records; the offsets of the copy start at 0
+  oncemq topic create refunds-copy --like refunds
+  oncemq consume refunds -e --json | oncemq produce refunds-copy --json --keep-partitions`,
 		ValidArgsFunction: cmdutil.FirstArgOnly(cmdutil.CompleteTopics),
 	}
 	flags := cmd.Flags()

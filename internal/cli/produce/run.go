@@ -37,6 +37,7 @@ type produceRun struct {
 
 	keys        keySettings // empty unless the lines get idempotency keys
 	keysIgnored atomic.Bool // the topic stopped using them during the run
+	topicDedups bool        // the topic is known to have dedup.by
 
 	warnedOfSeconds bool
 
@@ -74,6 +75,7 @@ func (p *produceRun) prepare(ctx context.Context, random func() float64) (option
 		o.Config, o.Topics, o.Random = &config, map[string]int{p.o.topic: topicBytes}, random
 		o.Client = []kgo.Opt{kgo.WithHooks(c.Reach), kgo.MetadataMinAge(min(config.MetadataAge, cmdutil.MetadataMinAge))}
 		o.StopAtFailure, o.OnResponse = true, p.rejections.note
+		o.FindDuplicates = p.topicDedups && !p.o.wantsKeys()
 		o.OnResize = func(partitions int) {
 			p.reporter.Printf("warning: topic %s now has %d partitions, so a line that was stored before can be stored again", p.o.topic, partitions)
 		}

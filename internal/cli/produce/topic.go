@@ -1,6 +1,7 @@
 package produce
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,6 +68,7 @@ func (p *produceRun) loadTopic(ctx context.Context, c *cmdutil.Connection) (batc
 		}
 		return -1
 	}
+	p.topicDedups = cmp.Or(value(producerconfig.DedupBy), "none") != "none"
 	p.compacted = strings.Contains(value("cleanup.policy"), "compact")
 	createTime := value("message.timestamp.type") == "CreateTime"
 	p.times = timeLimits{

@@ -31,6 +31,9 @@ type Options struct {
 	Client []kgo.Opt
 	// StopAtFailure fails every record that is sent after one has failed in the client.
 	StopAtFailure bool
+	// FindDuplicates looks up the high watermarks, by which the producer recognizes duplicates, for
+	// topics that find the idempotency key in the record itself. No record may set IdempotencyKey.
+	FindDuplicates bool
 	// OnResponse, if not nil, gets the broker's error for each batch, or nil if it was stored, and
 	// the broker's message, which may be empty. Calls for different brokers are concurrent.
 	OnResponse func(err *kerr.Error, reason string)
