@@ -16,11 +16,14 @@ import (
 
 // Topic describes one topic.
 type Topic struct {
-	Topic             string `json:"topic"`
-	ID                string `json:"topic_id"`
-	PartitionCount    int    `json:"partition_count"`
-	ReplicationFactor int    `json:"replication_factor"`
-	// non-default settings; null if unavailable
+	Topic string `json:"topic"`
+	// ID is the topic ID, which changes if the topic is created again.
+	ID             string `json:"topic_id"`
+	PartitionCount int    `json:"partition_count"` // the number of partitions
+	// ReplicationFactor is the number of replicas of partition 0, including old and new ones during
+	// a move.
+	ReplicationFactor int `json:"replication_factor"`
+	// Configs holds the non-default settings by name, or null if they are unavailable.
 	Configs    map[string]string `json:"configs"`
 	Partitions []Partition       `json:"partitions"`
 }
@@ -28,25 +31,35 @@ type Topic struct {
 // Partition describes one partition. Unknown values are null.
 type Partition struct {
 	Partition int32   `json:"partition"`
-	Leader    *int32  `json:"leader"`
-	Replicas  []int32 `json:"replicas"`
-	InSync    []int32 `json:"in_sync_replicas"`
-	Begin     *int64  `json:"begin_offset"`
-	End       *int64  `json:"end_offset"`
-	Bytes     *int64  `json:"bytes"` // size of the leader's log
-	// replicas whose node is down or that are out of service; replicas with corrupt data
+	Leader    *int32  `json:"leader"`   // the leader's node ID
+	Replicas  []int32 `json:"replicas"` // the node IDs of the replicas
+	// InSync holds the replicas that are up and in sync, or null without a leader.
+	InSync []int32 `json:"in_sync_replicas"`
+	Begin  *int64  `json:"begin_offset"` // the log start offset
+	End    *int64  `json:"end_offset"`   // the offset of the next record
+	// Bytes is the size of the leader's log, including its idempotency keys.
+	Bytes *int64 `json:"bytes"`
+	// Offline holds the replicas that are out of service or whose node is down.
 	Offline []int32 `json:"offline_replicas"`
+	// Corrupt holds the replicas with corrupt data on nodes that are up, or null if the broker does
+	// not report them.
 	Corrupt []int32 `json:"corrupt_replicas"`
-	// absent if the topic has no idempotency keys, or the offsets are unknown
+	// Keys is present if the topic has dedup.by and the partition has a leader.
 	Keys *KeyStats `json:"dedup,omitempty"`
 }
 
 // KeyStats describes the idempotency keys of one partition.
 type KeyStats struct {
-	Held       int64 `json:"keys_held"`
-	Window     int64 `json:"effective_window_ms"`
+	// Held is the number of idempotency keys that the partition knows.
+	Held int64 `json:"keys_held"`
+	// Window is the topic's dedup.window.ms, or less if keys were evicted early.
+	Window int64 `json:"effective_window_ms"`
+	// Duplicates is the number of records that were acknowledged and not stored, including dropped
+	// conflicts. Each node counts from its last start.
 	Duplicates int64 `json:"duplicates"`
-	Conflicts  int64 `json:"conflicts"`
+	// Conflicts is the number of records with a known key and another payload, whether dropped or
+	// rejected.
+	Conflicts int64 `json:"conflicts"`
 }
 
 // NewTopic describes a topic, without its settings and partitions.
@@ -96,6 +109,7 @@ func (l *Leaders) DescribePartitions(ctx context.Context, selected []TopicPartit
 	l.SkipLeaderless = true
 	begins := l.Offsets(ctx, selected, LogStart)
 	ends, keys := l.logEnds(ctx, selected)
+	warnings = l.sumKeyCounts(ctx, keys)
 	sizes := l.Sizes(ctx, selected)
 	var leaderless int64
 	list = make([]Partition, len(selected))

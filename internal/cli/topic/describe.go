@@ -48,9 +48,11 @@ A topic with dedup.by has a second table:
 
   KEYS HELD         Idempotency keys that the partition knows.
   EFFECTIVE WINDOW  dedup.window.ms, or less if dedup.keys.max has evicted keys early.
-  DUPLICATES        Records that were acknowledged and not stored.
-  CONFLICTS         Records with a known key and another payload. Both count what the leader's
-                    node has found since it started.
+  DUPLICATES        Records that were acknowledged and not stored, including dropped conflicts.
+  CONFLICTS         Records with a known key and another payload, whether dropped or rejected.
+
+The last two add up what the nodes of the partition's replicas have counted in memory. They fall
+when one of those nodes stops, or its replica moves away.
 
 Unavailable values are "?", or null in JSON. For a partition without a leader that is a result: the
 command warns and exits with 0. If any other value is unavailable, the exit code is 1.

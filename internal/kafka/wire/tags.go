@@ -165,10 +165,11 @@ func CorruptReplicas(p *kmsg.MetadataResponseTopicPartition) []int32 {
 // keyStatsTag is a OnceMQ tagged field of ListOffsets v6 and later, which goes to the leader and
 // needs only the right to describe the topic. In a request it is empty and asks for KeyStats. In a
 // response partition it holds, each a big-endian i64: keys held, effective window in milliseconds,
-// duplicates and conflicts. Readers ignore further bytes.
+// duplicates and conflicts. Readers ignore further bytes. A partition with an error, as on a
+// follower, has only the last two.
 const keyStatsTag = 20303
 
-const keyStatsValueBytes = 4 * 8
+const keyStatsValueBytes, keyCountsValueBytes = 4 * 8, 2 * 8
 
 // KeyStatsBytes is the most that SetKeyStats adds to a partition.
 const KeyStatsBytes = 8 + keyStatsValueBytes
@@ -178,7 +179,8 @@ type KeyStats struct {
 	Held int64
 	// Window is dedup.window.ms, or less after keys were evicted early.
 	Window time.Duration
-	// Duplicates and Conflicts count the records that the leader's node has found since it started.
+	// Duplicates and Conflicts count the records that the node has found as the partition's leader,
+	// since the node started.
 	Duplicates, Conflicts int64
 }
 
@@ -214,6 +216,21 @@ func KeyStatsOf(p *kmsg.ListOffsetsResponseTopicPartition) *KeyStats {
 		return nil
 	}
 	return &KeyStats{Held: field(0), Window: time.Duration(window) * time.Millisecond, Duplicates: field(2), Conflicts: field(3)}
+}
+
+// SetKeyCounts attaches only the node's own counts to a response partition.
+func SetKeyCounts(p *kmsg.ListOffsetsResponseTopicPartition, duplicates, conflicts int64) {
+	b := binary.BigEndian.AppendUint64(nil, uint64(duplicates))
+	p.UnknownTags.Set(keyStatsTag, binary.BigEndian.AppendUint64(b, uint64(conflicts)))
+}
+
+// KeyCountsOf is like KeyStatsOf, but also accepts the result of SetKeyCounts. Only Duplicates and
+// Conflicts are valid.
+func KeyCountsOf(p *kmsg.ListOffsetsResponseTopicPartition) *KeyStats {
+	if b, _ := findTag(&p.UnknownTags, keyStatsTag); len(b) == keyCountsValueBytes {
+		return &KeyStats{Duplicates: int64(binary.BigEndian.Uint64(b)), Conflicts: int64(binary.BigEndian.Uint64(b[8:]))}
+	}
+	return KeyStatsOf(p)
 }
 
 // keySourceTag is a OnceMQ tagged field with which a client that may only write to a topic makes

@@ -206,17 +206,22 @@ func (l *lookup) row() kmsg.ListOffsetsResponseTopicPartition {
 	return p
 }
 
-// addKeyStats describes the idempotency keys of a partition whose lookup has succeeded, if its topic
-// has any.
+// addKeyStats describes the idempotency keys of a partition, if its topic has any. A node that does
+// not lead the partition reports only what it counted while it did.
 func (h *Handler) addKeyStats(row *kmsg.ListOffsetsResponseTopicPartition, l *lookup) {
-	if l.code != errcode.None {
+	if l.topic == nil { // unknown, or hidden by the ACLs
 		return
 	}
 	configured := settings.TopicKeys(l.topic.Settings)
 	if configured.By == settings.KeyByNone {
 		return
 	}
-	status, counts := l.leader.Status(), h.Node.KeyCounts(l.topic.ID, l.requested.Partition)
+	counts := h.Node.KeyCounts(l.topic.ID, l.requested.Partition)
+	if l.code != errcode.None {
+		wire.SetKeyCounts(row, counts.Duplicates, counts.Conflicts)
+		return
+	}
+	status := l.leader.Status()
 	if status.ReadOnly { // the replica has not loaded its keys, which is not the same as holding none
 		return
 	}

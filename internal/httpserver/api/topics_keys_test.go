@@ -1,0 +1,68 @@
+package api_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// Each node leads in turn, and drops one copy and one conflict.
+func TestKeyCountsSurviveLeaderChanges(t *testing.T) {
+	t.Parallel()
+	c, ctx := shared(t), testContext(t)
+	const topic, record = "key-counts", `{"key":"a","value":"1"}`
+	_, err := c.admin.CreateTopic(ctx, 1, 3, map[string]*string{"dedup.by": new("key")}, topic)
+	must(t, err)
+	c.wantStored(t, topic, record, 0, false)
+	wantCounts := func(c *cluster, nodes int64, warnings ...string) {
+		t.Helper()
+		page := c.topicPage(t, topic)
+		if k := page.Partitions[0].Keys; k == nil || k.Held != 1 || k.Duplicates != 2*nodes || k.Conflicts != nodes || !slices.Equal(page.Warnings, warnings) {
+			t.Errorf("keys = %+v with warnings %q, want the counts of %d nodes and %q", k, page.Warnings, nodes, warnings)
+		}
+	}
+	for i, replicas := range [][]int32{{3, 1, 2}, {2, 3, 1}, {1, 2, 3}} {
+		moved, err := c.admin.AlterPartitionAssignments(ctx, kadm.AlterPartitionAssignmentsReq{topic: {0: replicas}})
+		must(t, errors.Join(err, moved.Error()))
+		eventually(t, func() bool {
+			_, err := c.admin.ElectLeaders(ctx, kadm.ElectPreferredReplica, kadm.TopicsSet{topic: {0: {}}})
+			must(t, err)
+			p := c.topicPage(t, topic).Partitions[0]
+			return p.Keys != nil && p.Leader != nil && *p.Leader == replicas[0]
+		})
+		c.wantStored(t, topic, record, 0, true)
+		c.wantStored(t, topic, `{"key":"a","value":"2"}`, 0, true)
+		wantCounts(c, int64(i+1))
+	}
+
+	wantCounts(c.withDial(t, func(ctx context.Context, s *request.Session, address string) (net.Conn, error) {
+		if address == request.NodeAddress(3) {
+			return nil, errors.New("no route to node 3")
+		}
+		return c.nodes[0].Dial(ctx, s, address)
+	}), 2, "duplicates and conflicts lack the counts of node 3")
+
+	// Counts accompany errors, but not the error that denies the topic.
+	nobody := request.NewHTTPSession("User:nobody", netip.MustParseAddr("127.0.0.1"))
+	client := c.client(t, kgo.Dialer(func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return c.nodes[0].Dial(ctx, nobody, request.NodeAddress(2))
+	}))
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{kmsg.NewListOffsetsRequestTopicPartition()}}}
+	wire.RequestKeyStats(req)
+	resp, err := req.RequestWith(ctx, client.SeedBrokers()[0])
+	must(t, err)
+	if counts := wire.KeyCountsOf(&resp.Topics[0].Partitions[0]); counts != nil {
+		t.Errorf("a principal without DESCRIBE got the counts %+v", counts)
+	}
+}
