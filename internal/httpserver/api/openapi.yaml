@@ -15,7 +15,7 @@ paths:
   /v1/openapi.yaml:
     get:
       operationId: getDescription
-      summary: This description
+      summary: The OpenAPI description
       responses:
         "200": {description: OK, content: {application/yaml: {schema: {type: object}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -53,6 +53,7 @@ paths:
     get:
       operationId: listGroups
       summary: Consumer groups, by name
+      description: The list lacks the groups whose coordinator is unreachable, and then has `warnings`.
       parameters:
         - $ref: "#/components/parameters/search"
         - $ref: "#/components/parameters/offset"
@@ -189,14 +190,16 @@ paths:
       operationId: produceRecord
       summary: Produce one record
       description: |
-        The response is 200 only after an acknowledgment with acks=all. Of the errors, only
+        The response is 200 only after an acknowledgment with acks=all. The record is then stored,
+        unless `duplicate` is true. Of the errors, only
         OUTCOME_UNKNOWN (504) means that the record may be stored. Retry that and NOT_STORED (503).
       parameters:
         - name: Idempotency-Key
           in: header
           description: |
-            Makes a retry safe on a topic with idempotency keys. On other topics it is an error. Up to
-            1024 printable ASCII characters, bare or as a quoted string. A comma needs the quotes.
+            Makes a retry to the same partition safe. The topic needs `dedup.by=header`, or
+            `dedup.by=key` and an equal record key. The header has up to 1024 printable ASCII
+            characters, bare or as a quoted string. A comma needs the quotes.
           schema: {type: string}
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/NewRecord"}}}}
       responses:
@@ -250,7 +253,7 @@ components:
           properties:
             code: {type: string, description: Kafka's error name where one fits., example: TOPIC_AUTHORIZATION_FAILED}
             message: {type: string, description: The wording may change.}
-    Warnings: {type: array, items: {type: string}, description: Only if the result is partial. Says what is missing.}
+    Warnings: {type: array, items: {type: string}, description: An array of strings that say what is missing. It is present only if the result is partial.}
     Total: {type: integer, description: The number of items on all pages.}
     NodeIDs: {type: array, items: {type: integer}}
     NodeIDsOrNull: {type: array, items: {type: integer}, nullable: true}
@@ -285,7 +288,7 @@ components:
         leaderless: {type: integer}
         under_replicated: {type: integer}
         moving: {type: integer}
-        affected: {type: integer, description: Partitions that are any of the three.}
+        affected: {type: integer, description: "Partitions that are leaderless, under-replicated or moving."}
         bytes_left: {type: integer, description: What all moves have yet to copy.}
         partitions: {type: array, items: {$ref: "#/components/schemas/AffectedPartition"}}
         total: {type: integer, description: "The affected partitions that can be listed, at most 10,000."}
@@ -354,7 +357,7 @@ components:
       properties:
         node: {type: integer}
         time_ms: {type: integer, nullable: true, description: "When the counters were read, by the node's clock."}
-        started_ms: {type: integer, nullable: true, description: When they were zero.}
+        started_ms: {type: integer, nullable: true, description: When the node started to count.}
         stored_records: {type: integer, nullable: true, description: "As the leader, without duplicates."}
         stored_bytes: {type: integer, nullable: true}
         fetched_records: {type: integer, nullable: true}
@@ -375,7 +378,7 @@ components:
         duplicates:
           type: array
           nullable: true
-          description: What was acknowledged without being stored again.
+          description: What was acknowledged without being stored.
           items:
             type: object
             required: [cause, batches, records]
@@ -385,7 +388,7 @@ components:
                 description: |
                   `in_window` is a retry of one of a producer's last five batches,
                   `before_leader_change` an older retry after a failover, and `known_keys` a known
-                  idempotency key.
+                  idempotency key, even with another payload.
               batches: {type: integer, description: Batches of which no record was stored.}
               records: {type: integer}
         repairs:
@@ -428,7 +431,7 @@ components:
         protocol_type: {type: string}
         protocol: {type: string, description: The partition assignor.}
         coordinator: {type: integer}
-        lag: {type: integer, nullable: true, description: Of all pages. Also null if nothing is committed.}
+        lag: {type: integer, nullable: true, description: The sum over all pages. Also null if nothing is committed.}
         members:
           type: array
           items:
@@ -467,7 +470,7 @@ components:
         offsets:
           type: array
           minItems: 1
-          description: An offset outside its log is 409 OFFSET_OUT_OF_RANGE, whereas `to` is moved into the log.
+          description: An offset outside its log is 409 OFFSET_OUT_OF_RANGE, whereas `to` moves to the nearest end of the log.
           items:
             type: object
             required: [partition, offset]
@@ -560,13 +563,13 @@ components:
         corrupt_replicas: {$ref: "#/components/schemas/NodeIDsOrNull"}
         dedup:
           type: object
-          description: Only with `dedup.by` and a leader.
+          description: Only with `dedup.by` and a leader. The counts are those of the replicas' nodes, since each started.
           required: [keys_held, effective_window_ms, duplicates, conflicts]
           properties:
             keys_held: {type: integer}
             effective_window_ms: {type: integer}
-            duplicates: {type: integer}
-            conflicts: {type: integer}
+            duplicates: {type: integer, description: "Records acknowledged and not stored, including dropped conflicts."}
+            conflicts: {type: integer, description: "Records with a known key and another payload, dropped or rejected."}
     Configs:
       type: object
       required: [configs]
@@ -621,7 +624,7 @@ components:
     # Records
 
     Bytes:
-      description: A string, null, or base64 for invalid UTF-8.
+      description: 'A string, or `{"base64":"..."}` if the bytes are not valid UTF-8. Null stands for Kafka''s null.'
       nullable: true
       oneOf:
         - {type: string, nullable: true}
@@ -631,7 +634,7 @@ components:
       required: [records, cursor, more]
       properties:
         records: {type: array, items: {$ref: "#/components/schemas/Record"}}
-        cursor: {type: string, description: Reads what follows.}
+        cursor: {type: string, description: Pass it as `cursor` to read the next page.}
         more: {type: boolean, description: Whether the log continues after the cursor. A page can end before `limit`.}
         warnings: {$ref: "#/components/schemas/Warnings"}
     Record:
@@ -661,12 +664,12 @@ components:
         idempotency_key: {$ref: "#/components/schemas/Bytes"}
     NewRecord:
       type: object
-      description: As a line of `oncemq produce --json`.
+      description: The fields take the same forms as in a line of `oncemq produce --json`.
       required: [value]
       properties:
-        key: {nullable: true, description: "Bytes, or any other JSON value, which is sent as written."}
-        value: {nullable: true, description: As `key`.}
-        headers: {description: "An object, an array of name, value, name, value, or an array as in Record."}
+        key: {nullable: true, description: It takes the same forms as `value`.}
+        value: {nullable: true, description: 'A string is sent as its text, `{"base64":"..."}` as those bytes, and null as null. Other JSON is sent as written.'}
+        headers: {description: "An object, an array in which names and values alternate, or an array as in Record."}
         partition: {type: integer}
     ProducedRecord:
       type: object
@@ -675,4 +678,4 @@ components:
         topic: {type: string}
         partition: {type: integer}
         offset: {type: integer, nullable: true, description: "The original's for a duplicate. Null if the partition no longer knows it."}
-        duplicate: {type: boolean, description: "Whether the idempotency key was known, so that nothing was stored."}
+        duplicate: {type: boolean, description: "Whether the idempotency key was known, so that nothing was stored. The value may differ from the original's."}
