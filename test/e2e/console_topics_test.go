@@ -36,7 +36,7 @@ func (c *console) checkCreateTopic() {
 	c.awaitSetting("payments", "retention.ms", "86400000")
 }
 
-// checkProduce sends one record twice.
+// checkProduce sends one record twice, and then another value with the same idempotency key.
 func (c *console) checkProduce() {
 	const value = `{"amount": 40.00}`
 	c.Click("button", "Produce record")
@@ -48,7 +48,13 @@ func (c *console) checkProduce() {
 	c.submit("Produce")
 	c.shows("dialog .notice", "Stored in partition 1 at offset 0.")
 	c.Press(browser.Enter)
-	c.shows("dialog .notice", "Duplicate, not stored again. The original is in partition 1 at offset 0.")
+	const dropped = "Not stored: the idempotency key is known. The first record with it is in partition 1 at offset 0."
+	c.shows("dialog .notice", dropped)
+	c.Fill("dialog [name=value]", "99.00")
+	c.shows("dialog .notice")
+	c.submit("Produce")
+	c.shows("dialog .notice", dropped)
+	c.mentions("dialog", "Keys count per partition")
 	c.inspect("produce")
 	c.Click("dialog button", "Close")
 	c.shows(column("#records", 5), value)
@@ -64,8 +70,9 @@ func (c *console) checkProduce() {
 	consumer.Close()
 
 	c.Click(".tabs a", "Idempotency keys")
-	c.shows("#keys tbody tr", "0 0 1 d 0 0", "1 1 1 d 1 0", "2 0 1 d 0 0")
+	c.shows("#keys tbody tr", "0 0 1 d 0 0", "1 1 1 d 2 1", "2 0 1 d 0 0")
 	c.mentions("#keys header", "the header idempotency-key")
+	c.mentions("#keys", "including dropped conflicts")
 	c.inspect("keys")
 	c.Click(".tabs a", "Partitions")
 	c.shows(column("#partitions", 6), "0", "1", "0")
@@ -118,12 +125,14 @@ func (c *console) checkProducersAndDuplicates() {
 	c.inspect("keys-off")
 	c.Click("button", "Turn on keys")
 	c.Click("[name=by] option", "By record key")
+	c.mentions("dialog", "later records are dropped")
 	c.submit("Turn on")
 	c.mentions("#keys header", "its record key")
 	c.awaitSetting(topic.Name, "dedup.by", "key")
 
 	c.Click("aside a", "Overview")
-	c.shows(".causes b", "2", "0", "1")
+	c.shows(".causes b", "2", "0", "2")
+	c.mentions("[data-cause=known_keys]", "or a conflict")
 	c.Click("#throughput a", "Bytes")
 	c.mentions("#throughput .legend", "B/s")
 	c.inspect("overview")

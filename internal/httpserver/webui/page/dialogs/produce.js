@@ -28,7 +28,7 @@ export function openProduce({ topic, partition_count, configs }) {
         field(
           "Key",
           input("key", { placeholder: "None" }),
-          by === "key" && "Also the idempotency key.",
+          by === "key" && "Also the idempotency key: a second record with this key is not stored.",
         ),
         field(
           "Partition",
@@ -63,7 +63,7 @@ export function openProduce({ topic, partition_count, configs }) {
             title: "Only printable ASCII characters",
             placeholder: "invoice-1042",
           }),
-          "Records with the same idempotency key are stored once, so it is safe to send again.",
+          "Makes it safe to send this form again. Keys count per partition, so a copy that goes to another partition is stored there too.",
         ),
     ],
     result: last?.values === values && outcome(last.produced),
@@ -96,6 +96,10 @@ function outcome({ partition, offset, duplicate }) {
   const place =
     offset === null ? `in partition ${partition}` : `in partition ${partition} at offset ${offset}`;
   return duplicate
-    ? notice("info", h("b", {}, "Duplicate, not stored again."), ` The original is ${place}.`)
+    ? notice(
+        "info",
+        h("b", {}, "Not stored: the idempotency key is known."),
+        ` The first record with it is ${place}.`,
+      )
     : notice("good", h("b", {}, "Stored"), ` ${place}.`);
 }

@@ -18,9 +18,9 @@ export function keyModeHint(by) {
   if (by === "header")
     return "Producers name each operation, as with a payment ID. Prefer this mode.";
   if (by === "key")
-    return "Each record key is stored once, so a second update for a customer is dropped.";
+    return "Only for record keys that occur once. With a customer ID as the key, that customer's later records are dropped.";
   if (by === "content") return "Two real payments that look alike are stored once.";
-  return "Keys also stop the duplicates from an application that sends a record twice.";
+  return "With keys, a partition also drops a record that an application sends twice.";
 }
 
 /** @param {string} topic */

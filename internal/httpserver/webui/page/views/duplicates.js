@@ -33,7 +33,7 @@ const causes = [
     label: "Known idempotency key",
     short: "Known key",
     color: "violet",
-    text: "An application sent the same record again, for example after a restart.",
+    text: "A resend, or a conflict: the same key with another payload.",
   },
 ];
 
@@ -43,7 +43,7 @@ const chart = new Chart();
 export function duplicatesCard(stats) {
   const missing = stats.data?.missing ?? [];
   const note = [
-    "Records that were acknowledged but not stored again, since each node started.",
+    "Records recognized by their sequence or key, since each node started.",
     missing.length > 0 &&
       ` ${nodeList(missing)} did not respond and ${missing.length === 1 ? "is" : "are"} not counted.`,
   ];

@@ -35,7 +35,7 @@ function keys(topic) {
     return empty(
       "key",
       "Idempotency keys are off",
-      "An idempotent producer covers only its own retries. With keys, a record that an application sends twice, even after a restart, is stored once.",
+      "An idempotent producer covers only its own retries. With keys, a partition also drops a record whose idempotency key it has stored, by default for 24 hours.",
       `oncemq topic alter ${shellWord(topic.topic)} --config dedup.by=header`,
       button("key", "Turn on keys", () => openTurnOnKeys(topic.topic), { class: "primary" }),
     );
@@ -47,7 +47,17 @@ function keys(topic) {
     h(
       "header",
       {},
-      h("div", {}, h("h2", {}, "Idempotency keys"), configs && h("p.muted", {}, rules(configs))),
+      h(
+        "div",
+        {},
+        h("h2", {}, "Idempotency keys"),
+        configs && h("p.muted", {}, rules(configs)),
+        h(
+          "p.muted",
+          {},
+          "Duplicates and conflicts are what the replicas' nodes have counted since each started.",
+        ),
+      ),
     ),
     figures([
       ["Keys held", count(sum(partitions, (p) => p.dedup?.keys_held)), scope],
@@ -59,7 +69,7 @@ function keys(topic) {
       [
         "Duplicates",
         count(sum(partitions, (p) => p.dedup?.duplicates)),
-        "since the leaders' nodes started",
+        "including dropped conflicts",
       ],
       [
         "Conflicts",
