@@ -147,8 +147,8 @@ func Setting(name, value string) Option {
 }
 
 // Stop shuts a node down as SIGTERM does: the node transfers its leaderships and completes the
-// requests in flight. Connections to it are then refused. Stopping a node that is down does
-// nothing.
+// requests in flight, for up to 10 seconds. Connections to it are then refused. Stopping a node
+// that is down does nothing.
 func (c *Cluster) Stop(node int) {
 	c.helper()
 	c.call(fmt.Sprintf("Stop(%d)", node), func(context.Context) error { return c.local.Stop(node) })
@@ -175,7 +175,7 @@ func (c *Cluster) Restart(node int) {
 //
 // A slow leader delays its producers, but with a delay of about a second or more it hands over to a
 // faster replica if there is one. A slow follower of three replicas delays producers only if
-// min.insync.replicas is 3.
+// min.insync.replicas is 3. Once it has left the ISR, new batches then get NOT_ENOUGH_REPLICAS.
 func (c *Cluster) Slow(node int, delay time.Duration) {
 	c.helper()
 	c.call(fmt.Sprintf("Slow(%d, %v)", node, delay), func(context.Context) error { return c.local.Slow(node, delay) })

@@ -14,17 +14,41 @@
 //   - [ErrInDoubt]: the record may be in the log, now or later. Sending it again can create a
 //     duplicate, unless it has an idempotency key.
 //
-// A producer remains usable after any failure.
+// A record is not stored if it never entered the buffer, or if every attempt was rejected or could
+// not be written. A broker that has expired the producer can store a batch behind a rejected one,
+// so the producer reports a rejection only after the responses to the partition's later batches.
+//
+// A record is in doubt if an attempt got no response, or an error that can follow the append, and
+// no retry succeeded. The producer does not know which records such a request held, so another
+// batch of the same partition can put a failed record in doubt. Without idempotence, that is usual
+// for rejections under load.
+//
+// A producer remains usable after any failure. After OUT_OF_ORDER_SEQUENCE_NUMBER or
+// UNKNOWN_PRODUCER_ID it fails its buffered records and takes a new producer ID, because resending
+// them under a new epoch could store them twice. It also takes a new ID when a topic was deleted
+// and created again. The records buffered for the old topic, or else the next record, then fail
+// with UNKNOWN_TOPIC_ID.
+//
+// Keep delivery.timeout.ms well below the broker's producer.id.expiration.ms. The broker cannot
+// recognize the retry of a producer that has expired.
 //
 // # Idempotency keys
 //
-// On a OnceMQ topic with dedup.by=header, a record with an IdempotencyKey is stored once, however
-// often and by whichever producer it is sent within the topic's dedup.window.ms. Each partition has
-// its own keys, so every send must have the same Key and Partition, and the partition count must
-// stay the same. [Metadata] tells a duplicate where the protocol allows it.
+// On a OnceMQ topic with dedup.by=header, a partition stores only the first record with a given
+// IdempotencyKey within the topic's dedup.window.ms, whichever producer sends it. Each partition
+// has its own keys, so every send must have the same Key and Partition, other clients must use the
+// same partitioner, and the partition count must stay the same. [Metadata] reports a duplicate
+// where the protocol allows it.
 //
-// The send fails with [ErrKeyIgnored] on any other topic or broker. The producer reads the topic's
-// settings again every 5 seconds while it sends, and relies on none that are older than 15.
+// A record with a known IdempotencyKey and a different payload is a conflict. By default the broker
+// acknowledges and drops it, so the send succeeds although that payload is not stored. With
+// dedup.conflict=reject the send fails instead.
+//
+// The send fails with [ErrKeyIgnored] if the topic lacks dedup.by=header. While it sends, the
+// producer reads the topic's settings every 5 seconds, and relies on none older than 15 seconds. A
+// lower metadata.max.age.ms shortens both times. If dedup.by is removed from the topic, keys are
+// ignored without an error until the producer notices, and for records already in the buffer.
+// Reading the settings needs DESCRIBE_CONFIGS, which `oncemq acl allow --produce` grants.
 //
 // # Order
 //
@@ -61,6 +85,9 @@
 // enable.idempotence=false. Any other property is a [*ConfigError] unless its value describes what
 // the producer does anyway. Transactions are not supported.
 //
+// delivery.timeout.ms must be at least linger.ms plus request.timeout.ms. If it is not set, the
+// producer raises the default as needed and logs a warning.
+//
 // # Security
 //
 // TLS and SASL take the properties of the Java client or of librdkafka:
@@ -72,8 +99,40 @@
 //	sasl.password.file=app.pw
 //
 // sasl.password, sasl.jaas.config, client certificates in PEM and OAUTHBEARER work too. A program
-// that has the values at hand uses [WithTLS], [WithPassword] and [WithToken] instead.
+// that has the values at hand uses [WithTLS], [WithPassword] and [WithToken] instead. An ssl.*
+// or sasl.* property that security.protocol does not use is an error.
+//
+// Certificate and password files are read once. To renew a client certificate while the program
+// runs, pass a GetClientCertificate function to [WithTLS].
 //
 // A send fails with [ErrAuthentication] without waiting for a timeout if every broker refuses the
-// connection, and with [ErrAuthorization] if the ACLs deny it.
+// connection, and with [ErrAuthorization] if the ACLs deny it. While any broker works, or while
+// a token endpoint is down, the producer retries until delivery.timeout.ms.
+//
+// # Differences from the Java client
+//
+// Timeouts and retries:
+//
+//   - linger.ms is at most 1 minute, connections.max.idle.ms 15 minutes and metadata.max.age.ms
+//     1 hour. A larger value is lowered with a warning. request.timeout.ms is at least 100.
+//   - The broker gets request.timeout.ms. The producer waits as long again, up to 10 seconds,
+//     before it closes the connection.
+//   - If a broker does not respond, a record can outlast delivery.timeout.ms, as [Producer.Send]
+//     describes. If it is still stuck then, all buffered records of its producer ID fail.
+//   - A failed connection attempt counts toward retries. Leave retries at its default, and limit
+//     the attempts with delivery.timeout.ms.
+//
+// Batches and memory:
+//
+//   - buffer.memory counts keys, values and headers. The buffer also holds at most 50,000 records.
+//   - A topic's first record above batch.size (at least 512 bytes) waits for the earlier records.
+//     The topic then uses a second producer ID, with batches of up to max.request.size. If the
+//     topic's max.message.bytes is lower, the producer buffers only that many bytes for it, and
+//     returns to the first ID when none are buffered. Raise batch.size to avoid both waits.
+//   - max.request.size limits each batch. If batches may be larger than a fifth of it, a request
+//     with several batches can exceed it by up to 1.4 MB.
+//   - A rejected batch is not split. The producer reads max.message.bytes at its first record for
+//     a topic and keeps batches within it. Create a new producer after lowering that setting.
+//   - Records without a key change partition every 64 KiB.
+//   - The producer keeps the metadata of every topic that it has sent to until it is closed.
 package producer

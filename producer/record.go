@@ -52,6 +52,8 @@ type Metadata struct {
 	Offset int64
 	// Duplicate means that the record was not stored because its idempotency key already is. False
 	// proves nothing: the protocol does not tell duplicates in a batch that also has new records.
+	// It is true if the broker returns a negative offset for a batch of duplicates, or if a record
+	// with an IdempotencyKey gets an offset that was committed before it was sent.
 	Duplicate bool
 }
 
