@@ -45,12 +45,12 @@ func checkRules(apis []api) error {
 //  3. Add its row here, with Kafka's ACL rule.
 //  4. Add a request of variable size to sizedAPIs in limits_requests_test.go.
 //  5. Add a case to cases.go in test/conformance/access, and its request to requests.go.
-//  6. Regenerate the table in docs/compatibility.md, and record Apache Kafka's responses to the new
-//     case, which needs a JDK and Maven.
+//  6. Regenerate the table in docs/reference/apis.md, and record Apache Kafka's responses to the
+//     new case, which needs a JDK and Maven.
 //
 // The first two commands below do the last step, and the third fails until all steps are done:
 //
-//	go test ./internal/server -run TestCompatibilityDocument -update
+//	make docs
 //	go run ./test/conformance/access --write
 //	go test ./internal/kafka/wire ./internal/server ./test/conformance/access
 func (s *Server) dispatchTable() []api {

@@ -1,52 +1,24 @@
 package server
 
 import (
-	"cmp"
-	"flag"
 	"fmt"
-	"os"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/testutil/docgen"
 )
 
-var update = flag.Bool("update", false, "rewrite the API table in docs/compatibility.md")
-
-// The API table in docs/compatibility.md is generated, except for its notes, which are kept by key.
-func TestCompatibilityDocument(t *testing.T) {
-	const path, header = "../../docs/compatibility.md", "| Key | API | Versions | Notes |\n|---|---|---|---|\n"
-	document, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	before, rest, _ := strings.Cut(string(document), header)
-	table, after, found := strings.Cut(rest, "\n\n")
-	if !found {
-		t.Fatalf("%s has no table with the header\n%s", path, header)
-	}
-	notes := map[string]string{}
-	for _, row := range regexp.MustCompile(`(?m)^\| (\d+) \|.*?\|.*?\|(.*)\|$`).FindAllStringSubmatch(table, -1) {
-		notes[row[1]] = row[2]
-	}
-	var rows []string
+func TestReferenceAPIs(t *testing.T) {
+	var table strings.Builder
+	table.WriteString("| Key | API | Versions |\n|---|---|---|\n")
 	for _, a := range apis {
-		key := strconv.Itoa(int(a.key))
-		rows = append(rows, fmt.Sprintf("| %s | %s | %d-%d |%s|", key, a.key, a.min, a.max, cmp.Or(notes[key], " ")))
+		fmt.Fprintf(&table, "| %d | %s | %d-%d |\n", a.key, a.key, a.min, a.max)
 	}
-	want := strings.Join(rows, "\n")
-	if *update {
-		if err := os.WriteFile(path, []byte(before+header+want+"\n\n"+after), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	} else if table != want {
-		t.Errorf("the API table in docs/compatibility.md is out of date: run go test ./internal/server -run %s -update", t.Name())
-	}
+	docgen.Check(t, "../../docs/reference/apis.md", "apis", table.String())
 }
 
 func TestDispatchTableMatchesWire(t *testing.T) {

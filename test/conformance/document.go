@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -31,39 +30,24 @@ func writeBetween(path, begin, generated string) error {
 	return nil
 }
 
-func tables(results []result) string {
+// clientTable has a row for each client, which names the steps that it has failed or cannot run.
+func clientTable(results []result) string {
 	var t strings.Builder
-	t.WriteString("| client |")
-	for _, s := range script {
-		fmt.Fprintf(&t, " %s |", s.name)
-	}
-	fmt.Fprintf(&t, "\n|%s\n", strings.Repeat("---|", 1+len(script)))
+	t.WriteString("| Client | Result | Not tested, because the client lacks it |\n|---|---|---|\n")
 	for _, r := range results {
-		fmt.Fprintf(&t, "| %s %s |", r.client, r.version)
-		for _, err := range r.steps {
-			word := "yes"
-			if errors.Is(err, errUnsupported) {
-				word = "–"
-			} else if err != nil {
-				word = "no"
-			}
-			fmt.Fprintf(&t, " %s |", word)
-		}
-		t.WriteString("\n")
-	}
-	t.WriteString("\n")
-	for _, r := range results {
+		var failed, lacks []string
 		for i, err := range r.steps {
-			if err != nil && err != errUnsupported { // the error has details
-				fmt.Fprintf(&t, "- %s, %s: %v\n", r.client, script[i].name, err)
+			if isFailure(err) {
+				failed = append(failed, script[i].name)
+			} else if err != nil {
+				lacks = append(lacks, script[i].name)
 			}
 		}
-	}
-	t.WriteString("\nThe error that a producer with a `transactional.id` gets, and its latency:\n\n| client | latency | error |\n|---|---|---|\n")
-	for _, r := range results {
-		if r.txnError != "" {
-			fmt.Fprintf(&t, "| %s | %d ms | %s |\n", r.client, r.txnLatency.Milliseconds(), r.txnError)
+		outcome := "passes"
+		if len(failed) > 0 {
+			outcome = "fails: " + strings.Join(failed, ", ")
 		}
+		fmt.Fprintf(&t, "| %s %s | %s | %s |\n", r.client, r.version, outcome, strings.Join(lacks, ", "))
 	}
 	return t.String()
 }

@@ -21,8 +21,8 @@
 // consumer group. tools.txt has the tool commands and their expected output. Other brokers run
 // without the proxy. A missing program, including Java, fails the run.
 //
-// Against OnceMQ the clients run concurrently, except with --write or --check-timing. The latter
-// also requires the transaction to be rejected within 1 s.
+// Against OnceMQ the clients run concurrently, except with --check-timing, which also requires
+// the transaction to be rejected within 1 s.
 //
 // With --security, five clients run the steps in security.go with each mechanism, and the tools run
 // securitytools.txt. Adding --clients or --tools selects only those.

@@ -96,7 +96,7 @@ func runClients(ctx context.Context, cfg config, t *target, root, dir string, ou
 	}
 	// Latencies are only meaningful without competing clients.
 	slots := make(chan struct{}, 1)
-	if cfg.startsOnceMQ() && !cfg.checkTiming && cfg.write == "" {
+	if cfg.startsOnceMQ() && !cfg.checkTiming {
 		slots = make(chan struct{}, maxParallel)
 	}
 	results := make([]result, len(cfg.clients))
@@ -121,7 +121,7 @@ func runClients(ctx context.Context, cfg config, t *target, root, dir string, ou
 		return errors.Join(err, mixedErr)
 	}
 	if cfg.write != "" {
-		if err := writeBetween(cfg.write, documentBegin, tables(results)); err != nil {
+		if err := writeBetween(cfg.write, documentBegin, clientTable(results)); err != nil {
 			return errors.Join(err, mixedErr)
 		}
 	}
@@ -174,6 +174,9 @@ func (r result) String() string {
 		}
 		fmt.Fprintf(&steps, "  %s: %s, %.1f s\n", script[i].name, status, r.took[i].Seconds())
 		total += r.took[i]
+	}
+	if r.txnError != "" {
+		fmt.Fprintf(&steps, "  error for a transaction, after %d ms: %s\n", r.txnLatency.Milliseconds(), r.txnError)
 	}
 	if r.failures() > 0 {
 		steps.WriteString(r.logs)

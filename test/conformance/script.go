@@ -47,7 +47,7 @@ type session struct {
 	logs string
 }
 
-// step is one step of the script, and a column of the compatibility table.
+// step is one step of the script.
 type step struct {
 	name string
 	do   func(*session) error
@@ -55,7 +55,7 @@ type step struct {
 
 // script lists the steps that each client runs, in order.
 var script = []step{
-	{"every codec, with lost responses", (*session).produce},
+	{"idempotent produce", (*session).produce},
 	{"consume by offset", (*session).read},
 	{"consume by timestamp", (*session).readByTime},
 	{"single group member", (*session).singleMember},

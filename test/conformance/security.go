@@ -111,7 +111,7 @@ func (r *secureRun) cell() string {
 }
 
 func securityTable(runs []*secureRun, clients []string) string {
-	table := "| client | " + strings.Join(mechanisms, " | ") + " |\n|" + strings.Repeat("---|", 1+len(mechanisms)) + "\n"
+	table := "| Client | " + strings.Join(mechanisms, " | ") + " |\n|" + strings.Repeat("---|", 1+len(mechanisms)) + "\n"
 	for _, client := range clients {
 		version, cells := "", ""
 		for _, r := range runs {

@@ -70,7 +70,7 @@ func rejectsTransactionalIDs(t *testing.T, c *rawclient.Client) {
 	}
 	for version := int16(1); version < 7; version++ {
 		want, what := int16(codeTransactionalDenied), transactionsHint
-		switch { // see docs/compatibility.md
+		switch { // see docs/reference/apis.md#transactions
 		case version > 3:
 			want = codeUnsupportedVersion
 		case version == 3: // returns a node, which then rejects InitProducerId

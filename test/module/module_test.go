@@ -69,8 +69,8 @@ func runGo(t *testing.T, dir string, args ...string) string {
 	return string(stdout)
 }
 
-// readmeHeader is what a reader adds to the README's test to make it a file.
-const readmeHeader = `package shop
+// exampleHeader is what a reader adds to the manual's test to make it a file.
+const exampleHeader = `package shop
 
 import (
 	"testing"
@@ -82,18 +82,18 @@ import (
 `
 
 var (
-	goBlock  = regexp.MustCompile("(?s)```go\n(.*?)```")
-	testFunc = regexp.MustCompile(`(?m)^func (Test\w*)\(`)
+	testBlock = regexp.MustCompile("(?s)```go\n(func Test.*?)```")
+	testFunc  = regexp.MustCompile(`(?m)^func (Test\w*)\(`)
 )
 
-func TestREADMEAndUserCodeRunInAnotherModule(t *testing.T) {
+func TestManualAndUserCodeRunInAnotherModule(t *testing.T) {
 	t.Parallel()
 	dir := newShop(t)
-	block := goBlock.FindStringSubmatch(readFile(t, root, "README.md"))
+	block := testBlock.FindStringSubmatch(readFile(t, root, "docs", "clients.md"))
 	if block == nil || !testFunc.MatchString(block[1]) {
-		t.Fatalf("first Go block of README.md = %q, want a test", block)
+		t.Fatalf("Go test block of docs/clients.md = %q, want a test", block)
 	}
-	writeFile(t, readmeHeader+block[1], dir, "readme_test.go")
+	writeFile(t, exampleHeader+block[1], dir, "manual_test.go")
 	tests := block[1] + readFile(t, dir, "shop_test.go")
 	output := runGo(t, dir, "test", "-count=1", "-v", "-vet=off", "-timeout=5m", ".")
 	for _, match := range testFunc.FindAllStringSubmatch(tests, -1) {

@@ -29,7 +29,7 @@ const (
 	mirrorCheckpoints = "old.checkpoints.internal"
 )
 
-// migration follows docs/migration.md from Apache Kafka to OnceMQ and back, with the page's own
+// migration follows docs/from-kafka.md from Apache Kafka to OnceMQ and back, with the page's own
 // MirrorMaker configuration and commands.
 type migration struct {
 	f        *fixture
@@ -98,7 +98,7 @@ func (m *migration) reverse(ctx context.Context) error {
 	return errors.Join(err, deleted.Error())
 }
 
-// manualBlocks returns the code blocks of docs/migration.md in a language, with the clusters'
+// manualBlocks returns the code blocks of docs/from-kafka.md in a language, with the clusters'
 // addresses in place of the page's.
 func (m *migration) manualBlocks(language string) ([]string, error) {
 	page, err := m.f.manual()
@@ -111,14 +111,14 @@ func (m *migration) manualBlocks(language string) ([]string, error) {
 		blocks = append(blocks, addresses.Replace(match[1]))
 	}
 	if len(blocks) == 0 {
-		return nil, fmt.Errorf("docs/migration.md has no %s block", language)
+		return nil, fmt.Errorf("docs/from-kafka.md has no %s block", language)
 	}
 	return blocks, nil
 }
 
-// manual returns the text of docs/migration.md.
+// manual returns the text of docs/from-kafka.md.
 func (f *fixture) manual() (string, error) {
-	page, err := os.ReadFile(filepath.Join(f.root, "docs", "migration.md"))
+	page, err := os.ReadFile(filepath.Join(f.root, "docs", "from-kafka.md"))
 	return string(page), err
 }
 

@@ -44,10 +44,13 @@ func (f *fixture) streams(ctx context.Context, extra ...string) ([]string, error
 
 func springSteps(f *fixture) []step {
 	w := &wordCount{f: f, inputs: []string{textTopic}, changelog: "totals", tuneChangelog: true}
-	w.command = func(ctx context.Context) ([]string, error) {
-		return f.java(ctx, "spring", append([]string{f.source("spring/WordCount.java"),
-			"--spring.kafka.bootstrap-servers=" + f.oncemq.bootstrap(), "--spring.kafka.consumer.auto-offset-reset=earliest",
-		}, longSession("--spring.kafka.consumer.properties.")...)...)
-	}
+	w.command = func(ctx context.Context) ([]string, error) { return f.spring(ctx) }
 	return w.steps()
+}
+
+// spring returns the command of the Spring Boot program, followed by extra arguments.
+func (f *fixture) spring(ctx context.Context, extra ...string) ([]string, error) {
+	return f.java(ctx, "spring", slices.Concat([]string{f.source("spring/WordCount.java"),
+		"--spring.kafka.bootstrap-servers=" + f.oncemq.bootstrap(), "--spring.kafka.consumer.auto-offset-reset=earliest",
+	}, longSession("--spring.kafka.consumer.properties."), extra)...)
 }

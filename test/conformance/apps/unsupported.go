@@ -6,13 +6,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 )
 
 // unsupportedSteps runs the modes that OnceMQ does not support. Each must report the error that
-// docs/migration.md shows for it.
+// docs/from-kafka.md shows for it.
 func unsupportedSteps(f *fixture) []step {
 	fails := func(setting string, command func(context.Context, ...string) ([]string, error)) step {
 		return step{setting, func(ctx context.Context) error {
@@ -32,8 +33,14 @@ func unsupportedSteps(f *fixture) []step {
 		return []string{"java", "-cp", filepath.Join(lib, "*"), "org.apache.kafka.tools.consumer.ConsoleShareConsumer",
 			"--bootstrap-server", f.oncemq.bootstrap(), "--topic", textTopic}, err
 	}
+	spring := &wordCount{
+		f: f, counts: make(map[string]int),
+		command: func(ctx context.Context) ([]string, error) { return f.spring(ctx) },
+	}
 	return []step{
 		{"create topics", f.createWordTopics},
+		{springTransactions + ": the listener skips records", spring.skipInTransactions},
+		{"restart without it: the skipped records arrive", sequence(spring.start, spring.verify, spring.kill)},
 		fails("processing.guarantee=exactly_once_v2", f.streams),
 		fails("group.protocol=streams", f.streams),
 		fails("exactly.once.source.support=enabled", (&worker{f: f, project: "connect"}).command),
@@ -42,30 +49,93 @@ func unsupportedSteps(f *fixture) []step {
 	}
 }
 
-// awaitDocumentedError runs a command until it prints the error in the manual's table row that has
-// the setting. The error is the row's last code span.
-func (f *fixture) awaitDocumentedError(ctx context.Context, setting string, command []string) (err error) {
-	page, err := f.manual()
+const springTransactions = "spring.kafka.producer.transaction-id-prefix"
+
+// skipInTransactions checks the manual's warning about Spring Kafka with transactions: the program
+// keeps running and gives up on every record, but commits no offset.
+func (w *wordCount) skipInTransactions(ctx context.Context) error {
+	want, err := w.f.documentedError(springTransactions)
 	if err != nil {
 		return err
+	}
+	command, err := w.f.spring(ctx, "--"+springTransactions+"=tx-")
+	if err != nil {
+		return err
+	}
+	if w.program, err = w.f.start("transactions", command...); err != nil {
+		return err
+	}
+	// With more records than partitions, the listener must move past one to reach another.
+	lines := []string{"one", "two", "three", "four"}
+	if err := w.sendLines(ctx, lines); err != nil {
+		return err
+	}
+	partitions, err := w.f.oncemq.read(ctx, textTopic)
+	if err != nil {
+		return err
+	}
+	messages := []string{want}
+	for _, r := range slices.Concat(partitions...) {
+		messages = append(messages, fmt.Sprintf("exhausted for %s-%d@%d", r.Topic, r.Partition, r.Offset))
+	}
+	if err := awaitLogged(ctx, w.f.path("transactions.log"), messages...); err != nil {
+		return err
+	}
+	ends, err := w.f.oncemq.endOffsets(ctx, countsTopic)
+	if err != nil {
+		return err
+	}
+	committed, err := w.f.oncemq.admin.FetchOffsets(ctx, countGroup)
+	if err != nil {
+		return err
+	}
+	if ends[0].Offset != 0 || len(committed) != 0 {
+		return fmt.Errorf("got %d results and the committed offsets %v, want neither", ends[0].Offset, committed)
+	}
+	return w.kill(ctx)
+}
+
+// documentedError returns the last code span of the manual's table row that has the setting.
+func (f *fixture) documentedError(setting string) (string, error) {
+	page, err := f.manual()
+	if err != nil {
+		return "", err
 	}
 	_, rest, _ := strings.Cut(page, "| `"+setting+"` |")
 	row, _, _ := strings.Cut(rest, "\n")
 	spans := strings.Split(row, "`")
 	if len(spans) < 3 {
-		return fmt.Errorf("docs/migration.md shows no error for %s", setting)
+		return "", fmt.Errorf("docs/from-kafka.md shows no error for %s", setting)
 	}
-	want, log := spans[len(spans)-2], f.path(setting+".log")
+	return spans[len(spans)-2], nil
+}
+
+// awaitDocumentedError runs a command until it prints the manual's error for the setting.
+func (f *fixture) awaitDocumentedError(ctx context.Context, setting string, command []string) error {
+	want, err := f.documentedError(setting)
+	if err != nil {
+		return err
+	}
+	log := f.path(setting + ".log")
 	process, err := apachekafka.StartProcess(log, command[0], command[1:]...)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, process.Kill()) }()
+	return errors.Join(awaitLogged(ctx, log, want), process.Kill())
+}
+
+// awaitLogged waits until a log file contains all the messages.
+func awaitLogged(ctx context.Context, log string, messages ...string) error {
 	return await(ctx, func() error {
 		printed, err := os.ReadFile(log)
-		if err == nil && !strings.Contains(string(printed), want) {
-			err = fmt.Errorf("%s lacks %q", log, want)
+		if err != nil {
+			return err
 		}
-		return err
+		for _, want := range messages {
+			if !strings.Contains(string(printed), want) {
+				return fmt.Errorf("%s lacks %q", log, want)
+			}
+		}
+		return nil
 	})
 }
