@@ -20,8 +20,8 @@ type Topic struct {
 	// ID is the topic ID, which changes if the topic is created again.
 	ID             string `json:"topic_id"`
 	PartitionCount int    `json:"partition_count"` // the number of partitions
-	// ReplicationFactor is the number of replicas of partition 0, including old and new ones during
-	// a move.
+	// ReplicationFactor is the number of replicas of partition 0. During a move, it is the number
+	// that the partition will have afterward.
 	ReplicationFactor int `json:"replication_factor"`
 	// Configs holds the non-default settings by name, or null if they are unavailable.
 	Configs    map[string]string `json:"configs"`
@@ -55,7 +55,7 @@ type KeyStats struct {
 	// Window is the topic's dedup.window.ms, or less if keys were evicted early.
 	Window int64 `json:"effective_window_ms"`
 	// Duplicates is the number of records that were acknowledged and not stored, including dropped
-	// conflicts. Each node counts from its last start.
+	// conflicts. It is the sum of what the replicas' nodes have counted since they started.
 	Duplicates int64 `json:"duplicates"`
 	// Conflicts is the number of records with a known key and another payload, whether dropped or
 	// rejected.

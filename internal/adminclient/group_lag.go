@@ -16,7 +16,7 @@ type GroupPartition struct {
 	// Committed is the offset at which the group resumes, or null if it has none.
 	Committed *int64  `json:"committed_offset"`
 	End       *int64  `json:"end_offset"` // the offset of the next record
-	Lag       *int64  `json:"lag"`        // the number of offsets left to read
+	Lag       *int64  `json:"lag"`        // the offsets left to read, or null without a commit
 	Member    *string `json:"member_id"`  // the assigned member, or null
 	Reader    *Member `json:"-"`          // the assigned member, or nil
 }

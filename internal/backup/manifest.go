@@ -198,8 +198,8 @@ func (m *manifest) check() error {
 // Summary describes a backup. `oncemq backup --json` prints it, so its field names are stable.
 type Summary struct {
 	ClusterID string `json:"cluster_id"` // the cluster that was backed up
-	// AsOf is the time before which all acknowledged records and committed offsets are included,
-	// except in the partitions that have an earlier one.
+	// AsOf is the start of the last run, by the clock of its machine. The backup has all that was
+	// acknowledged with acks=all before then, except in stale partitions.
 	AsOf time.Time `json:"as_of"`
 	// Topics is the number of topics. Like the next two counts, it leaves out __consumer_offsets.
 	Topics         int `json:"topics"`

@@ -33,13 +33,18 @@ What may be lost
   Records, commits and topic changes from after the start of the last backup run. New records reuse
   the offsets of lost ones, and consumer groups read again what they processed after that time. A
   committed offset beyond the end of its log is lowered to that end and listed.
-  Static settings and the dynamic configs of single nodes, so give the new node the old settings.
-  Settings that keep data for longer than the defaults are an exception: they are restored and
-  listed. A backup made by release 0.2.0 has no static settings, so the default retention applies
-  as soon as the node starts unless you set another.
+
   With --skip-corrupt, the listed records: a partition keeps only its newest run of intact segment
   files, and restarts at offset 0 if it has none. A committed offset among the records that are lost
   at the beginning is raised and listed.
+
+Settings and retention
+  Give the new node the old static settings and the dynamic configs of single nodes. The command
+  restores only those that keep data for longer than the defaults, and lists them. A backup made by
+  release 0.2.0 has no static settings.
+
+  The node deletes expired records at its first retention check. That is 5 minutes after it starts
+  (log.retention.check.interval.ms), or sooner if its disk is full.
 
 Clients
   Restart all producers and consumers. A producer that keeps running gets
@@ -118,8 +123,8 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 			"New records reuse the offsets after the end of the backup, and consumer groups read again what they processed since.",
 			"Next:",
 			"  1. Stop the old cluster's nodes, and all producers and consumers.",
-			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. Retention applies at once, and a backup of",
-			"     release 0.2.0 or earlier does not have the old nodes' retention.",
+			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. A backup of release 0.2.0 or earlier lacks",
+			"     the old nodes' retention. Expired records are deleted at the first retention check, by default after 5 minutes.",
 			"  3. Restart all producers and consumers. A record that a restarted producer sends again is deduplicated only by an idempotency key.",
 			"  4. Every partition has one replica, and acknowledges with one copy whatever min.insync.replicas says. To grow, give this node",
 			"     --peer-listen, start others with --join, and run `oncemq topic alter TOPIC --replication-factor 3`.")

@@ -32,7 +32,8 @@ func statusCommand() *cobra.Command {
 list the partitions that are leaderless, under-replicated or moving, in that order.
 
   REPLICAS          Nodes that store the partition, including those being added or removed.
-  IN SYNC           Replicas that are up and have all acknowledged records.
+  IN SYNC           Replicas that are up and have caught up within replica.lag.time.max.ms. They
+                    may lack the newest acknowledged records.
   ADDING, REMOVING  Replicas of a move that is in progress.
   WAITS FOR         What must happen next.
 

@@ -79,6 +79,7 @@ func TestMetricsReflectTraffic(t *testing.T) {
 		if t.Failed() {
 			t.Log(text)
 		}
+		checkDefaultMetrics(t, text)
 		if status, body := get(t, "http://"+httpAddr+"/debug/pprof/goroutine?debug=1"); status != http.StatusOK || !strings.Contains(body, "goroutine profile") {
 			t.Errorf("pprof: status = %d, body = %s", status, body)
 		}

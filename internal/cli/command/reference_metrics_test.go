@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -80,6 +81,13 @@ var memoryBudgets = map[string]string{
 
 func TestReferenceMetrics(t *testing.T) {
 	const page = referenceDir + "metrics.md"
+	// The developer's own settings must not change the page.
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "ONCEMQ_") {
+			t.Setenv(name, "") // restores the value afterward
+			_ = os.Unsetenv(name)
+		}
+	}
 	scrape := scrapeAllMetrics(t)
 	lines := func(pattern string) [][]string {
 		return regexp.MustCompile("(?m)^"+pattern).FindAllStringSubmatch(scrape, -1)
@@ -116,6 +124,27 @@ func TestReferenceMetrics(t *testing.T) {
 	docgen.Check(t, page, "metrics", metrics)
 	docgen.Check(t, page, "outcomes", docgen.Header("`verdict`", "`cause`", "Meaning")+strings.Join(outcomes, ""))
 	docgen.Check(t, page, "budgets", budgets)
+}
+
+// checkDefaultMetrics checks that a broker without optional features exports exactly the metrics of
+// the reference that need none.
+func checkDefaultMetrics(t *testing.T, scrape string) {
+	t.Helper()
+	page, err := os.ReadFile(referenceDir + "metrics.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	names := func(before, text string) (all []string) {
+		for _, m := range regexp.MustCompile("(?m)^"+before+`((?:oncemq|kafka)_\w+)`).FindAllStringSubmatch(text, -1) {
+			all = append(all, m[1])
+		}
+		return all
+	}
+	optional := regexp.MustCompile(`^oncemq_(tls_|cluster_secret_|audit_|dedup_keys$|dedup_effective_window_)`)
+	want := slices.DeleteFunc(names("[|] `", string(page)), optional.MatchString)
+	if got := names("# HELP ", scrape); !slices.Equal(got, want) {
+		t.Errorf("metrics without optional features = %v, want %v", got, want)
+	}
 }
 
 // scrapeAllMetrics scrapes a broker that has used every feature with metrics of its own.

@@ -125,7 +125,8 @@ func Command() *cobra.Command {
   oncemq consume payments -e --json | jq -r .payload
   # records since the previous run
   oncemq consume payments --group billing -e
-  # copy a topic with its settings, partitions and timestamps
+  # copy a topic with its settings, partitions and timestamps; if it has dedup.by, the copy drops
+  # records that repeat an idempotency key
   oncemq topic create copy --like payments
   oncemq consume payments -e --json | oncemq produce copy --json --keep-partitions`,
 		Args:              cobra.ArbitraryArgs,

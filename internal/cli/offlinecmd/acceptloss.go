@@ -224,7 +224,7 @@ type affectedGroup struct {
 	Committed int64  `json:"committed"`         // the group's old offset
 	NewOffset int64  `json:"new_offset"`        // the nearest kept offset
 	Clamped   bool   `json:"clamped"`           // true if the new offset was committed
-	Command   string `json:"command,omitempty"` // the command that commits it otherwise
+	Command   string `json:"command,omitempty"` // the command to run if clamped is false
 }
 
 func newAcceptedLoss(plan offline.DiscardPlan) acceptedLoss {

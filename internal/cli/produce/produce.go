@@ -76,8 +76,9 @@ Idempotency keys
                             a.b for a nested field. Lines may be added, removed and moved between
                             runs. Blank lines are skipped.
   --idempotency-run NAME    The key is NAME:LINE, so identical lines are all stored. Use a new name
-                            for each input, and only append lines between runs. Do not load a file
-                            that is still being written: a line that is cut short uses up its key.
+                            for each input, and only append lines between runs, because a changed
+                            line is dropped. Do not load a file that is still being written: a line
+                            that is cut short uses up its key.
 
   Each partition has its own keys, so a line that goes to another partition is stored again. Keep
   the record keys, -p and the topic's partition count the same. With these flags, a record without
@@ -165,7 +166,8 @@ func Command() *cobra.Command {
   # safe to run again: each id is stored once
   oncemq topic create refunds --config dedup.by=header
   echo '{"id":"refund-1","amount":5}' | oncemq produce refunds --idempotency-field id
-  # copy a topic's settings and records; the offsets of the copy start at 0
+  # copy a topic's settings and records; the offsets of the copy start at 0, and with dedup.by it
+  # drops records that repeat an idempotency key
   oncemq topic create refunds-copy --like refunds
   oncemq consume refunds -e --json | oncemq produce refunds-copy --json --keep-partitions`,
 		ValidArgsFunction: cmdutil.FirstArgOnly(cmdutil.CompleteTopics),

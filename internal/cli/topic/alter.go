@@ -47,6 +47,9 @@ all changes first; if one is invalid, nothing is changed.
 Partitions can be added but not removed. Existing records stay in place, and a key may map to another
 partition afterward, so its records are not ordered across the change.
 
+On a topic with idempotency keys, a resend that goes to another partition is stored again. Changing
+dedup.by, or the dedup.header in use, makes the topic forget all its keys.
+
 --replication-factor adds or removes replicas in the background, while clients keep working. Lowering
 it deletes copies, so the command asks for confirmation; without a terminal, --yes is required.
 ` + cmdutil.WaitHelp + "\n\n" + cmdutil.ClientHelp,

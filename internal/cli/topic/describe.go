@@ -37,8 +37,8 @@ func describeCommand() *cobra.Command {
 
   LEADER     Broker that accepts and serves the partition's records.
   REPLICAS   Brokers that store the partition, preferred leader first.
-  IN SYNC    Replicas that are up and have all acknowledged records (the ISR). Unknown without a
-             leader.
+  IN SYNC    Replicas that are up and have caught up within replica.lag.time.max.ms (the ISR). They
+             may lack the newest acknowledged records. Unknown without a leader.
   BEGIN      Log start offset: the oldest record that is still stored.
   END        Offset of the next record. END minus BEGIN is the number of records, unless
              compaction or idempotency keys have left gaps.
@@ -61,7 +61,7 @@ command warns and exits with 0. If any other value is unavailable, the exit code
 		Example: `  oncemq topic describe payments
   # prints nothing if all partitions are healthy
   oncemq topic describe --under-replicated --unavailable
-  # count the records of a topic that is not compacted
+  # count the records of a topic without compaction or idempotency keys
   oncemq topic describe payments --json | jq '[.partitions[] | .end_offset - .begin_offset] | add'`,
 		Args: func(_ *cobra.Command, args []string) error { return cmdutil.RejectDuplicates("topic", args) },
 

@@ -17,5 +17,5 @@ type ACLMode struct {
 	Mode      string `json:"mode"`       // "off", "audit" or "enforce"
 	ACLs      int    `json:"acls"`       // the number of ACLs
 	Principal string `json:"principal"`  // the caller
-	SuperUser bool   `json:"super_user"` // true if the caller is a super user on that node
+	SuperUser bool   `json:"super_user"` // true for a super user of the node that responded
 }

@@ -33,7 +33,8 @@ type Status struct {
 	Affected int `json:"affected"`
 	// BytesLeft is what the moves have yet to copy, as far as their leaders reported it.
 	BytesLeft int64 `json:"bytes_left"`
-	// Partitions lists the leaderless partitions, then the under-replicated, then the moving ones.
+	// Partitions holds the leaderless partitions, then the under-replicated, then the moving ones.
+	// The list ends at the requested limit.
 	Partitions []Partition `json:"partitions"`
 }
 
@@ -56,7 +57,7 @@ type Node struct {
 	// replica.
 	SoleLeaders int    `json:"sole_leaders"`
 	FreeBytes   *int64 `json:"free_bytes"` // the free space on its disk
-	// WaitsFor says in words what holds up the node's decommission, or is empty.
+	// WaitsFor is what holds up the node's decommission, or empty.
 	WaitsFor string `json:"waits_for"`
 }
 
@@ -95,7 +96,7 @@ type Partition struct {
 	Removing  []int32 `json:"removing_replicas"` // the replicas that a move removes
 	// BytesLeft is what the replicas that are being added have yet to copy.
 	BytesLeft *int64 `json:"bytes_left"`
-	// WaitsFor says in words what must happen next.
+	// WaitsFor is what must happen next.
 	WaitsFor string `json:"waits_for"`
 	// PartitionDetails is nil without StatusArguments.Details.
 	*PartitionDetails
