@@ -46,6 +46,7 @@ func runTests(m *testing.M) (code int) {
 			code = 1
 		}
 	}()
+	brokerproc.ClearEnv()
 	if err := hideProfiles(); err != nil {
 		fmt.Fprintln(os.Stderr, "e2e:", err)
 		return 1
@@ -59,7 +60,7 @@ func hideProfiles() error {
 	if dir, err := os.UserConfigDir(); err == nil && os.Getenv("GOENV") == "" {
 		_ = os.Setenv("GOENV", filepath.Join(dir, "go", "env"))
 	}
-	return errors.Join(os.Setenv("XDG_CONFIG_HOME", filepath.Join(workDir, "config")), os.Unsetenv("ONCEMQ_PROFILE"))
+	return os.Setenv("XDG_CONFIG_HOME", filepath.Join(workDir, "config"))
 }
 
 // buildOnce builds the binary for the first test that needs it.

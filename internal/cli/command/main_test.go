@@ -8,14 +8,14 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// TestMain keeps the commands away from the developer's profiles.
+// TestMain keeps the commands away from the developer's profiles and settings.
 func TestMain(m *testing.M) {
 	_ = os.Setenv("XDG_CONFIG_HOME", os.DevNull)
-	_ = os.Unsetenv(config.ProfileEnv)
+	brokerproc.ClearEnv()
 	goleak.VerifyTestMain(m)
 }
 

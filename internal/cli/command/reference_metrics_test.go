@@ -81,13 +81,6 @@ var memoryBudgets = map[string]string{
 
 func TestReferenceMetrics(t *testing.T) {
 	const page = referenceDir + "metrics.md"
-	// The developer's own settings must not change the page.
-	for _, variable := range os.Environ() {
-		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "ONCEMQ_") {
-			t.Setenv(name, "") // restores the value afterward
-			_ = os.Unsetenv(name)
-		}
-	}
 	scrape := scrapeAllMetrics(t)
 	lines := func(pattern string) [][]string {
 		return regexp.MustCompile("(?m)^"+pattern).FindAllStringSubmatch(scrape, -1)

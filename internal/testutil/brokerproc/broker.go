@@ -289,3 +289,13 @@ func (t *tail) String() string {
 	defer t.mu.Unlock()
 	return string(t.buf)
 }
+
+// ClearEnv removes all ONCEMQ_ variables from this process. Call it from TestMain: with a
+// developer's ONCEMQ_BOOTSTRAP or ONCEMQ_DATA, a test could change a real cluster.
+func ClearEnv() {
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "ONCEMQ_") {
+			_ = os.Unsetenv(name)
+		}
+	}
+}
