@@ -125,6 +125,7 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 			"  1. Stop the old cluster's nodes, and all producers and consumers.",
 			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. A backup of release 0.2.0 or earlier lacks",
 			"     the old nodes' retention. Expired records are deleted at the first retention check, by default after 5 minutes.",
+			"     Leave out --founders, and change any --cluster-id to the new ID.",
 			"  3. Restart all producers and consumers. A record that a restarted producer sends again is deduplicated only by an idempotency key.",
 			"  4. Every partition has one replica, and acknowledges with one copy whatever min.insync.replicas says. To grow, give this node",
 			"     --peer-listen, start others with --join, and run `oncemq topic alter TOPIC --replication-factor 3`.")

@@ -77,8 +77,8 @@ Console
 
 Clusters
   Without --founders or --join the broker is a single-node cluster. Three nodes store each record
-  three times and tolerate one failure; five nodes tolerate two. Start every node with the same
-  founding voters, in the same order:
+  three times and tolerate one failure. Five nodes with five replicas tolerate two. Start every node
+  with the same founding voters, in the same order:
 
     host a:  oncemq serve --listen a:9092 --peer-listen a:9192 --founders a:9192,b:9192,c:9192
     host b:  oncemq serve --listen b:9092 --peer-listen b:9192 --founders a:9192,b:9192,c:9192

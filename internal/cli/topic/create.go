@@ -42,7 +42,8 @@ func createCommand() *cobra.Command {
 
 A name has 1 to 249 letters, digits, dots, underscores and hyphens. Partitions can be added later,
 but that changes which partition a key maps to. Each partition has --replication-factor replicas on
-different brokers; with three, one broker can fail without data loss or an outage.
+different brokers. With three replicas and the default min.insync.replicas, one broker can fail
+without an outage or the loss of acks=all records.
 
 With --config min.insync.replicas=N, an acks=all request succeeds once N replicas have fsynced its
 records. A majority is always required.
