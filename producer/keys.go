@@ -80,7 +80,7 @@ func (p *Producer) optionalView(ctx context.Context, name string) *keyView {
 	if !p.options.FindDuplicates || p.viewFailed.Load() {
 		return nil
 	}
-	view, err := p.awaitKeys(ctx, name, time.Now().Add(keysTimeout))
+	view, err := p.awaitKeys(ctx, name, time.Now().Add(min(keysTimeout, p.config.MaxBlock)))
 	if err != nil {
 		p.viewFailed.Store(true)
 	}

@@ -75,7 +75,7 @@ func (p *produceRun) prepare(ctx context.Context, random func() float64) (option
 		o.Config, o.Topics, o.Random = &config, map[string]int{p.o.topic: topicBytes}, random
 		o.Client = []kgo.Opt{kgo.WithHooks(c.Reach), kgo.MetadataMinAge(min(config.MetadataAge, cmdutil.MetadataMinAge))}
 		o.StopAtFailure, o.OnResponse = true, p.rejections.note
-		o.FindDuplicates = p.topicDedups && !p.o.wantsKeys()
+		o.FindDuplicates = p.topicDedups && !p.o.wantsKeys() && config.Acks != producerconfig.AcksNone
 		o.OnResize = func(partitions int) {
 			p.reporter.Printf("warning: topic %s now has %d partitions, so a line that was stored before can be stored again", p.o.topic, partitions)
 		}
