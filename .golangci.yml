@@ -8,9 +8,6 @@ issues:
   max-issues-per-linter: 0
   max-same-issues: 0
 
-formatters:
-  enable: [gofmt]
-
 linters:
   default: none
   enable:

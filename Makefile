@@ -58,6 +58,9 @@ packages:
 	GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=remote.origin.url GIT_CONFIG_VALUE_0=https://github.com/oncemq/oncemq \
 		goreleaser release --snapshot --clean --parallelism 1
 
+# Tests have small heaps, and would spend a fifth of their CPU time on garbage collection.
+test race sim lint: export GOGC := 400
+
 test:
 	$(GO_TEST) ./...
 
@@ -66,12 +69,12 @@ docs:
 	UPDATE_DOCS=1 $(GO_TEST) -count 1 -run '^TestReference' \
 		$(sort $(dir $(shell grep -rl --include='*_test.go' 'docgen\.Check' ./internal ./test)))
 
-# The analyzers trade memory for CPU time with a higher GOGC. Each checkout has its own cache, because
-# cached findings keep their paths, and the exclusions do not match the paths of another checkout.
+# Each checkout has its own cache, because cached findings keep their paths, and the exclusions do
+# not match the paths of another checkout.
 lint: export GOLANGCI_LINT_CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/oncemq-lint$(CURDIR)
 lint:
 	@! gofmt -l . | sed 's/$$/: not formatted/' | grep .
-	set -e; export GOGC=300; for module in $(MODULES); do (cd $$module && \
+	set -e; for module in $(MODULES); do (cd $$module && \
 		go mod tidy -diff && go vet -tags integration,soak ./... && $(GOLANGCI_LINT) run ./...); done
 	$(GO_TEST) ./test/lint
 
@@ -81,9 +84,11 @@ race:
 		$(addprefix ./internal/,$(CONCURRENT)) ./producer
 	GORACE=atexit_sleep_ms=50 $(GO_TEST) -race -run "^Test($$(echo $(NODE_RACE) | tr ' ' '|'))$$" ./internal/cluster/node
 
+# `make test` runs the node simulation with seeds 3 to 5, and with shorter sequences of faults.
 sim:
 	go run ./test/sim
-	$(GO_TEST) -timeout 30m ./test/nodesim -run 'Seeds|Drill' -seeds 6 -partial-seeds 2 -drill-seeds 2 -episodes 3
+	$(GO_TEST) -timeout 30m ./test/nodesim -run 'Seeds|Drill' -skip 'PartialSeeds|DrillSeeds' -first-seed 6
+	$(GO_TEST) -timeout 30m ./test/nodesim -run 'PartialSeeds|DrillSeeds' -partial-seeds 2 -drill-seeds 2 -episodes 3
 
 tools:
 	@test/install-tools

@@ -47,6 +47,7 @@ func runTests(m *testing.M) (code int) {
 		}
 	}()
 	brokerproc.ClearEnv()
+	_ = os.Unsetenv("GOGC") // `make test` raises it, but real brokers must run as they do for users
 	if err := hideProfiles(); err != nil {
 		fmt.Fprintln(os.Stderr, "e2e:", err)
 		return 1
