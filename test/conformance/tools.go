@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	_ "embed"
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -155,5 +156,20 @@ func (b toolbox) runStandalone(ctx context.Context, class string, args []string)
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	cmd.Stdin = input
 	out, err := cmd.CombinedOutput()
-	return strings.FieldsFunc(string(out), func(r rune) bool { return r == '\n' }), err
+	lines := strings.FieldsFunc(string(out), func(r rune) bool { return r == '\n' })
+	for i, line := range lines {
+		lines[i] = sortJSONFields(line)
+	}
+	return lines, err
+}
+
+// sortJSONFields sorts the fields of a JSON object, and leaves other text alone. The verifiable
+// tools print their fields in the order of Java's reflection, which differs between runs.
+func sortJSONFields(line string) string {
+	var object map[string]any
+	if json.Unmarshal([]byte(line), &object) != nil {
+		return line
+	}
+	sorted, _ := json.Marshal(object) // cannot fail for decoded JSON
+	return string(sorted)
 }
