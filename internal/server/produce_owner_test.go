@@ -84,3 +84,42 @@ func TestUnissuedProducerIDIsDeniedOnlyUnderEnforce(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyANamedSuccessorUsesAnotherPrincipalsProducerID(t *testing.T) {
+	successor := acl.ACL{
+		Resource: acl.Resource{Type: acl.UserType, Name: "User:alice"}, Pattern: acl.Literal,
+		Principal: "User:bob", Host: "*", Operation: acl.CreateTokens, Permission: acl.Allow,
+	}
+	runSASL(t, server.Config{}, func(t *testing.T, s *saslServer) {
+		alice, bob := s.logIn(as("alice")), s.logIn(as("bob"))
+		newID := func(c *kafkatest.Client) batch.ProducerID {
+			return batch.ProducerID(kafkatest.Ask[*kmsg.InitProducerIDResponse](c, kmsg.NewPtrInitProducerIDRequest()).ProducerID)
+		}
+		create := func(change func(*acl.ACL)) {
+			a := successor
+			change(&a)
+			s.Node.Apply(&metadata.CreateACLs{ACLs: []acl.ACL{a}})
+		}
+		id := newID(alice)
+		create(func(a *acl.ACL) { a.Name = "User:carol" })
+		create(func(a *acl.ACL) { a.Name = acl.Wildcard })
+		create(func(a *acl.ACL) { a.Pattern = acl.Prefixed })
+		create(func(a *acl.ACL) { a.Principal = acl.Everyone })
+		create(func(a *acl.ACL) { a.Host = "192.0.2.99" })
+		create(func(a *acl.ACL) { a.Operation = acl.DescribeTokens })
+		wantProduceCode(t, bob, id, 0, errcode.ClusterAuthorizationFailed)
+
+		// The denial is fatal, so a node must not base it on metadata that may lack the ACL.
+		s.setRefresh(func() error { return errors.New("no quorum") })
+		wantProduceCode(t, bob, id, 0, errcode.NotLeaderOrFollower)
+		s.setRefresh(func() error {
+			create(func(*acl.ACL) {})
+			return nil
+		})
+		wantProduceCode(t, bob, id, 0, errcode.None)
+		wantProduceCode(t, alice, newID(bob), 0, errcode.ClusterAuthorizationFailed)
+
+		create(func(a *acl.ACL) { a.Name, a.Permission = acl.Wildcard, acl.Deny })
+		wantProduceCode(t, bob, id, 1, errcode.ClusterAuthorizationFailed)
+	})
+}

@@ -2,11 +2,13 @@ package server
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -56,22 +58,35 @@ func (k *ownerCheck) check(p *producedPartition) rejection {
 		return rejection{}
 	}
 	block := uint32(p.id.ID >> 32)
-	if block >= k.view.NextProducerIDBlock() { // another node may just have issued it
-		k.confirm()
+	if block < k.view.NextProducerIDBlock() && !k.foreign(block) {
+		return rejection{}
 	}
-	owner, owned := k.view.BlockOwner(block)
-	unissued := block >= k.view.NextProducerIDBlock()
+	// Another node may just have issued the ID, or created the ACL that names a successor.
+	confirmed := k.confirm()
+	unissued, foreign := block >= k.view.NextProducerIDBlock(), k.foreign(block)
 	switch {
-	case owned && owner != k.c.ownerID():
-		return k.deny(p.id.ID, "belongs to another principal")
-	case unissued && !k.confirmed:
+	case (unissued || foreign) && !confirmed:
 		// The partition learns of the gap only from a later batch that passes this check.
 		k.c.noteFirstSkipped(p.key, p.id)
-		return reject(errcode.NotLeaderOrFollower, "this node cannot confirm who owns the producer ID: retry later")
+		return reject(errcode.NotLeaderOrFollower, "this node cannot confirm who may use the producer ID: retry later")
+	case foreign:
+		return k.deny(p.id.ID, "belongs to another principal",
+			"create a new producer, or allow a change of user with `oncemq acl allow NEW --successor-of OLD`")
 	case unissued && k.view.ACLMode() == acl.Enforce: // it could be another principal's next ID
-		return k.deny(p.id.ID, "was not issued by this cluster")
+		return k.deny(p.id.ID, "was not issued by this cluster", "create a new producer")
 	}
 	return rejection{}
+}
+
+// foreign reports whether a block belongs to a principal that is neither the connection's own nor
+// one of its predecessors.
+func (k *ownerCheck) foreign(block uint32) bool {
+	owner, owned := k.view.BlockOwner(block)
+	if !owned || owner == k.c.ownerID() {
+		return false
+	}
+	predecessors := k.view.ACLs().Predecessors(acl.Client{Principal: k.c.session.Principal, Address: k.c.session.Address})
+	return !slices.ContainsFunc(predecessors, func(p security.Principal) bool { return metadata.OwnerID(p) == owner })
 }
 
 // confirm confirms the metadata, once per request, and reports whether that succeeded.
@@ -83,9 +98,9 @@ func (k *ownerCheck) confirm() bool {
 	return k.confirmed
 }
 
-func (k *ownerCheck) deny(id batch.ProducerID, reason string) rejection {
-	k.c.server.RecordProducerIDDenial(k.c.session, id, reason)
-	return reject(errcode.ClusterAuthorizationFailed, fmt.Sprintf("producer ID %d %s: create a new producer", id, reason))
+func (k *ownerCheck) deny(id batch.ProducerID, reason, advice string) rejection {
+	k.c.server.RecordProducerIDDenial(k.c.session, id, reason, advice)
+	return reject(errcode.ClusterAuthorizationFailed, fmt.Sprintf("producer ID %d %s: %s", id, reason, advice))
 }
 
 // ownerID returns the metadata.OwnerID of the connection's principal.

@@ -1,7 +1,11 @@
 package e2e
 
 import (
+	"context"
+	"errors"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -48,4 +52,44 @@ func TestForeignBatchCannotReplaceAUsersRecord(t *testing.T) {
 		noError(t, producer.ProduceSync(t.Context(), kgo.StringRecord("second")).FirstErr())
 		mustHold(t, other, topic, [][]byte{[]byte("first"), []byte(x.second)})
 	}
+}
+
+func TestProducerKeepsItsIDWhenItsUserHasASuccessor(t *testing.T) {
+	t.Parallel()
+	address, err := brokerproc.FreeAddr()
+	noError(t, err)
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Args: []string{
+		"--listener", "secure.listen=" + address, "--listener", "secure.sasl=SCRAM-SHA-256",
+	}})
+	admin := dial(t, b)
+	for _, name := range []string{"old", "new"} {
+		_, err = rawclient.Roundtrip[kmsg.Response](admin, kafkatest.SetPassword(name, "correct horse", scram.SHA256))
+		noError(t, err)
+	}
+	var user atomic.Value
+	user.Store("old")
+	topic := newTopic(t, admin, 1)
+	producer, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.DefaultProduceTopic(topic.Name),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(100*time.Millisecond),
+		kgo.SASL(franzscram.Sha256(func(context.Context) (franzscram.Auth, error) {
+			return franzscram.Auth{User: user.Load().(string), Pass: "correct horse"}, nil
+		})))
+	noError(t, err)
+	defer producer.Close()
+	first, err := producer.ProduceSync(t.Context(), kgo.StringRecord("first")).First()
+	noError(t, err)
+
+	mustRun(t, b, "", "acl", "allow", "new", "--successor-of", "old")
+	user.Store("new")
+	mustRun(t, b, "", "user", "delete", "old", "--yes") // closes the producer's connections
+	second, err := producer.ProduceSync(t.Context(), kgo.StringRecord("second")).First()
+	if err != nil || second.ProducerID != first.ProducerID {
+		t.Fatalf("as the successor: producer ID %d, error %v; want ID %d", second.ProducerID, err, first.ProducerID)
+	}
+
+	mustRun(t, b, "", "acl", "delete", "new", "--successor-of", "old", "--yes")
+	if err := producer.ProduceSync(t.Context(), kgo.StringRecord("third")).FirstErr(); !errors.Is(err, kerr.ClusterAuthorizationFailed) {
+		t.Errorf("without the ACL: error %v, want CLUSTER_AUTHORIZATION_FAILED", err)
+	}
+	mustHold(t, admin, topic, [][]byte{[]byte("first"), []byte("second")})
 }

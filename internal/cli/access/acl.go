@@ -45,9 +45,14 @@ func aclAllowCommand() *cobra.Command {
   --produce  WRITE, CREATE, DESCRIBE and DESCRIBE_CONFIGS on the topics; covers idempotence
   --consume  READ and DESCRIBE on the topics, and READ on the groups
 
+A producer ID belongs to the user that obtained it. Before running producers change their user, name
+the new one with --successor-of. That grants CREATE_TOKENS on the old user, which applies in every
+ACL mode. It passes on neither the old user's ACLs nor the producer IDs of earlier users.
+
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq acl allow User:app --produce --topic-prefix pay
   oncemq acl allow User:billing --consume --topic payments --group billing
+  oncemq acl allow User:app2 --successor-of User:app
   oncemq acl allow User:ops --operation all --cluster --topic '*' --group '*'`,
 	})
 }
@@ -135,6 +140,7 @@ func addACLFlags(cmd *cobra.Command, f *aclFlags, check func(aclSelection) error
 	flags.StringArrayVarP(&f.groups, "group", "g", nil, "consumer `GROUP`, or '*' for all; may be repeated")
 	flags.StringArrayVar(&f.groupPrefixes, "group-prefix", nil, "all consumer groups that start with `PREFIX`; may be repeated")
 	flags.BoolVar(&f.cluster, "cluster", false, "the cluster, which covers users, ACLs, quotas, nodes and broker settings")
+	flags.StringArrayVar(&f.predecessors, "successor-of", nil, "the producer IDs of `PRINCIPAL`; may be repeated")
 	flags.BoolVar(&f.produce, "produce", false, "the operations of a producer")
 	flags.BoolVar(&f.consume, "consume", false, "the operations of a consumer")
 	flags.StringArrayVar(&f.operations, "operation", nil, "Kafka's `OPERATION[,...]`, such as read, write, describe or all; may be repeated")
@@ -235,7 +241,9 @@ func (o aclOptions) create(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	if s := o.selection; s.consume && s.permission == kmsg.ACLPermissionTypeAllow && !s.has(kmsg.ACLResourceTypeGroup) {
 		env.Reporter().Printf("to join a consumer group, the user also needs --consume with --group or --group-prefix")
 	}
-	warnUnlessEnforced(ctx, env, c)
+	if !o.selection.namesOnlySuccessors() {
+		warnUnlessEnforced(ctx, env, c)
+	}
 	return nil
 }
 

@@ -20,7 +20,7 @@ const (
 	clusterName = "kafka-cluster"
 )
 
-// aclResource is the topics, the consumer groups or the cluster that an ACL covers.
+// aclResource is the topics, the consumer groups, the user or the cluster that an ACL covers.
 type aclResource struct {
 	Type    kmsg.ACLResourceType        `json:"resource_type"` // for example "TOPIC"
 	Pattern kmsg.ACLResourcePatternType `json:"pattern_type"`  // "LITERAL" or "PREFIXED"
@@ -80,6 +80,8 @@ func operationsOn(resource kmsg.ACLResourceType) []string {
 		return append([]string{"READ", "WRITE", "CREATE", "DELETE", "ALTER"}, common...)
 	case kmsg.ACLResourceTypeGroup:
 		return append([]string{"READ", "DELETE"}, common...)
+	case kmsg.ACLResourceTypeUser:
+		return []string{"CREATE_TOKENS", "ALL"}
 	}
 	return append([]string{"CREATE", "ALTER", "IDEMPOTENT_WRITE", "CLUSTER_ACTION"}, common...)
 }
@@ -91,7 +93,7 @@ func aclOperations() []string {
 
 // aclFlags are the arguments and flags with which the acl commands describe ACLs.
 type aclFlags struct {
-	principals, hosts, operations                []string
+	principals, predecessors, hosts, operations  []string
 	topics, topicPrefixes, groups, groupPrefixes []string
 	cluster, produce, consume                    bool
 	permission                                   string // allow, deny or empty
@@ -109,14 +111,15 @@ type aclSelection struct {
 // parse validates the flags. Its errors are usage errors.
 func (f aclFlags) parse() (s aclSelection, err error) {
 	s.produce, s.consume = f.produce, f.consume
-	for _, principal := range f.principals {
-		if !strings.Contains(principal, ":") {
-			principal = userPrefix + principal
-		}
-		if name, ok := strings.CutPrefix(principal, userPrefix); !ok || name == "" || name != strings.TrimSpace(name) {
-			return s, fmt.Errorf("invalid principal %q: must be User:NAME, or 'User:*' for everyone", principal)
-		}
-		s.principals = append(s.principals, principal)
+	if s.principals, err = parsePrincipals(f.principals); err != nil {
+		return s, err
+	}
+	predecessors, err := parsePrincipals(f.predecessors)
+	if err != nil {
+		return s, fmt.Errorf("--successor-of: %w", err)
+	}
+	for _, name := range predecessors {
+		s.resources = append(s.resources, aclResource{kmsg.ACLResourceTypeUser, kmsg.ACLResourcePatternTypeLiteral, name})
 	}
 	for _, host := range f.hosts {
 		_, notRange := netip.ParsePrefix(host)
@@ -142,6 +145,20 @@ func (f aclFlags) parse() (s aclSelection, err error) {
 		s.resources = append(s.resources, aclResource{kmsg.ACLResourceTypeCluster, kmsg.ACLResourcePatternTypeLiteral, clusterName})
 	}
 	return s, cmp.Or(s.addResources(kmsg.ACLResourceTypeTopic, f.topics, f.topicPrefixes), s.addResources(kmsg.ACLResourceTypeGroup, f.groups, f.groupPrefixes))
+}
+
+// parsePrincipals takes a name without a colon for User:NAME.
+func parsePrincipals(names []string) (principals []string, err error) {
+	for _, principal := range names {
+		if !strings.Contains(principal, ":") {
+			principal = userPrefix + principal
+		}
+		if name, ok := strings.CutPrefix(principal, userPrefix); !ok || name == "" || name != strings.TrimSpace(name) {
+			return nil, fmt.Errorf("invalid principal %q: must be User:NAME, or 'User:*' for everyone", principal)
+		}
+		principals = append(principals, principal)
+	}
+	return principals, nil
 }
 
 func (s *aclSelection) addResources(resource kmsg.ACLResourceType, names, prefixes []string) error {
@@ -176,11 +193,18 @@ func (s aclSelection) operationsFor(resource kmsg.ACLResourceType, permission km
 	add(s.produce && topic && allow, kmsg.ACLOperationCreate, kmsg.ACLOperationDescribeConfigs)
 	add((s.produce || s.consume) && topic && allow, kmsg.ACLOperationDescribe)
 	add(s.consume && (topic || resource == kmsg.ACLResourceTypeGroup), kmsg.ACLOperationRead)
+	add(resource == kmsg.ACLResourceTypeUser && s.has(resource), kmsg.ACLOperationCreateTokens)
 	return operations
 }
 
 func (s aclSelection) selectsOperations() bool {
 	return s.produce || s.consume || len(s.operations) > 0
+}
+
+// namesOnlySuccessors reports whether all resources come from --successor-of. Such ACLs need no
+// operation, and apply in every ACL mode.
+func (s aclSelection) namesOnlySuccessors() bool {
+	return !slices.ContainsFunc(s.resources, func(r aclResource) bool { return r.Type != kmsg.ACLResourceTypeUser })
 }
 
 func (s aclSelection) has(resource kmsg.ACLResourceType) bool {
@@ -192,15 +216,19 @@ func (s aclSelection) has(resource kmsg.ACLResourceType) bool {
 func (s aclSelection) checkNew() error {
 	switch {
 	case len(s.resources) == 0:
-		return errors.New("a resource is required: --topic, --topic-prefix, --group, --group-prefix or --cluster")
-	case !s.selectsOperations():
+		return errors.New("a resource is required: --topic, --topic-prefix, --group, --group-prefix, --cluster or --successor-of")
+	case !s.selectsOperations() && !s.namesOnlySuccessors():
 		return errors.New("--produce, --consume or --operation is required")
 	case s.produce && !s.has(kmsg.ACLResourceTypeTopic):
 		return errors.New("--produce requires --topic or --topic-prefix")
 	}
 	for _, r := range s.resources {
 		flag := "--" + strings.ToLower(r.Type.String())
-		if strings.Contains(r.Name, wildcard) && (r.Name != wildcard || r.Pattern == kmsg.ACLResourcePatternTypePrefixed) {
+		if r.Type == kmsg.ACLResourceTypeUser { // the subject of a certificate may contain '*'
+			if strings.HasSuffix(r.Name, wildcard) || slices.Contains(s.principals, userPrefix+wildcard) {
+				return errors.New("--successor-of needs the full names of both users, without a wildcard")
+			}
+		} else if strings.Contains(r.Name, wildcard) && (r.Name != wildcard || r.Pattern == kmsg.ACLResourcePatternTypePrefixed) {
 			return fmt.Errorf("%q is not a pattern: use %s-prefix PREFIX without '*', or %[2]s '*' for all", r.Name, flag)
 		}
 		operations := s.operationsFor(r.Type, s.permission)

@@ -149,3 +149,21 @@ func (s *Set) AllowsAny(c Client, op Operation, t ResourceType) bool {
 	}
 	return found(own) || found(s.everyone)
 }
+
+// Predecessors returns the principals whose producer IDs a client may use. The client needs
+// CreateTokens on their user resource, which in Kafka is the right to act on their behalf. The ACL
+// must name both principals, because the owner of a producer ID is known only by its hash.
+func (s *Set) Predecessors(c Client) (predecessors []security.Principal) {
+	if s == nil {
+		return nil
+	}
+	if own := s.principals.get(string(c.Principal)); own != nil {
+		own.names[UserType].each(func(p *patterns) bool {
+			if p.literal.at(c.Address).allowed().Has(CreateTokens) && s.Allowed(c, Resource{UserType, p.name}).Has(CreateTokens) {
+				predecessors = append(predecessors, security.Principal(p.name))
+			}
+			return true
+		})
+	}
+	return predecessors
+}

@@ -216,7 +216,7 @@ func (g *Guard) recordDenial(n *need) {
 }
 
 // RecordProducerIDDenial is recordDenial for a producer ID that a session must not use, in any mode.
-func (e *Env) RecordProducerIDDenial(s *Session, id batch.ProducerID, reason string) {
+func (e *Env) RecordProducerIDDenial(s *Session, id batch.ProducerID, reason, advice string) {
 	action, resource := wire.KeyProduce.String(), fmt.Sprintf("ProducerId:%d", id)
 	e.Metrics.denials.WithLabelValues(action, string(acl.Enforce)).Inc()
 	key, now := denial{who: acl.Client{Principal: s.Principal, Address: s.Address}, action: action, resource: acl.Resource{Name: resource}}, e.Now()
@@ -226,7 +226,7 @@ func (e *Env) RecordProducerIDDenial(s *Session, id batch.ProducerID, reason str
 	e.Audit(s, audit.Event{Kind: audit.Denial, Action: action, Resource: resource, Result: "producer ID " + reason})
 	if suppressed, ok := e.denials.log.Allow(now); ok {
 		e.Log.Warn("producer ID denied", "principal", loglimit.Text(string(s.Principal)), "address", s.Address,
-			"producer_id", int64(id), "reason", reason, "suppressed", suppressed)
+			"producer_id", int64(id), "reason", reason, "advice", advice, "suppressed", suppressed)
 	}
 }
 
