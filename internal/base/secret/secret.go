@@ -80,3 +80,19 @@ func (Value) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, Hidden) }
 
 // MarshalText implements encoding.TextMarshaler, which JSON and log/slog use.
 func (Value) MarshalText() ([]byte, error) { return []byte(Hidden), nil }
+
+// HideInURL replaces the credentials and the query of a URL with Hidden. It also handles a malformed
+// URL, which errors quote. Any other text is returned unchanged.
+func HideInURL(text string) string {
+	scheme, rest, isURL := strings.Cut(text, "://")
+	if !isURL {
+		return text
+	}
+	if before, _, hasQuery := strings.Cut(rest, "?"); hasQuery {
+		rest = before + "?" + Hidden
+	}
+	if at := strings.LastIndexByte(rest, '@'); at >= 0 && !strings.Contains(rest[:at], "/") {
+		rest = Hidden + rest[at:]
+	}
+	return scheme + "://" + rest
+}

@@ -22,6 +22,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/secret"
 )
 
 // Values holds the effective settings of a broker, all within their limits.
@@ -162,8 +164,11 @@ func ParseMap(assignments []string) (map[string]string, error) {
 		if err == nil {
 			given[name], err = s.Canonical(plain)
 		}
+		if err != nil && s.Type.Sensitive() {
+			return nil, fmt.Errorf("%s: %s", name, s.Help)
+		}
 		if err != nil {
-			return nil, fmt.Errorf("invalid value %q for %s: %w", value, name, err)
+			return nil, fmt.Errorf("invalid value %q for %s: %w", secret.HideInURL(value), name, err)
 		}
 	}
 	return given, nil
@@ -204,6 +209,9 @@ func (v Values) apply(table []Setting, set map[string]string) Values {
 func Cut(assignment string) (name, value string, err error) {
 	name, value, ok := strings.Cut(assignment, "=")
 	if !ok {
+		if at := strings.IndexAny(assignment, ": "); at >= 0 { // a password may follow
+			assignment = assignment[:at+1] + secret.Hidden
+		}
 		return "", "", fmt.Errorf("%q is not NAME=VALUE", assignment)
 	}
 	return strings.TrimSpace(name), strings.TrimSpace(value), nil

@@ -133,7 +133,7 @@ func (c *Config) addTable(l layer, file, path string, table map[string]any) erro
 		}
 		value, wantType := c.flagText(key, table[name])
 		if wantType != "" {
-			return fmt.Errorf("%s: must be %s, got %#v", source, wantType, table[name])
+			return fmt.Errorf("%s: must be %s", source, wantType)
 		}
 		l[key] = entry{value, source}
 		if err := c.validate(key, l[key]); err != nil {

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf16"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
 // loadFile loads a file of any name, and returns "KEY=VALUE" for all that is set, and the warnings.
@@ -121,4 +123,31 @@ func TestKafkaVariablesAreReportedAndNotApplied(t *testing.T) {
 			t.Errorf("%s: values %q, warnings %q, error %v, want only the warnings %q", environment, values, warnings, err, want)
 		}
 	}
+}
+
+func TestNoSourcePrintsASecret(t *testing.T) {
+	const url = "https://user:hunter2@issuer.example/keys?key=hunter2"
+	check := func(name, content, command, environment string) {
+		t.Helper()
+		values, warnings, err := loadFile(t, name, content, command, environment)
+		if printed := fmt.Sprint(values, warnings, err); strings.Contains(printed, "hunter2") {
+			t.Errorf("%s%s%s: printed %s", content, command, environment, printed)
+		}
+	}
+	for _, s := range settings.Brokers() {
+		value := "hunter2"
+		if strings.HasSuffix(s.Name, ".url") {
+			value = url
+		} else if !strings.HasSuffix(s.Name, "password") && !s.Type.Sensitive() {
+			continue
+		}
+		check("f.toml", "", "--set "+s.Name+"="+value, "")
+		check("f.toml", "", "--set "+s.Name+":hunter2", "")
+		check("f.toml", "", "", EnvName(settingsPrefix+s.Name)+"="+value)
+		check("f.toml", fmt.Sprintf("broker.%s = %q", s.Name, value), "", "")
+		check("f.toml", fmt.Sprintf("broker.%s = [%q]", s.Name, value), "", "")
+		check("f.properties", s.Name+"="+value+" # comment", "", "")
+	}
+	check("f.toml", "", "--oauth-jwks "+url, "")
+	check("f.toml", "", "--listener a.oauth-jwks="+url+" --listener a.oauth-jwks="+url+"3", "")
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
@@ -129,7 +130,7 @@ func (c *Config) addListenerArguments(l layer) error {
 		}
 		if earlier, ok := l[key]; ok && earlier.value != value {
 			c.warnings = append(c.warnings, Warning{"a listener's key is given more than once; using the last value",
-				[]any{"key", name, "value", value, "ignored", earlier.value}})
+				[]any{"key", name, "value", secret.HideInURL(value), "ignored", secret.HideInURL(earlier.value)}})
 		}
 		l[key] = entry{value, source}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 	"github.com/spf13/pflag"
 
+	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
@@ -19,7 +20,7 @@ type Value struct {
 }
 
 // Values returns the whole configuration, flags first. Keys with no value and no default are
-// omitted.
+// omitted, and so are the parts of a URL that may be secret.
 func (c *Config) Values() []Value {
 	var values []Value
 	defaultUnused := len(c.Listeners()) > 0 && !c.IsSet("listen")
@@ -49,6 +50,11 @@ func (c *Config) Values() []Value {
 			values = append(values, Value{key, settingValue(plain), t.source})
 		} else if s.Default != "" && !configured[trimTimeUnit(key)] {
 			values = append(values, Value{key, settingValue(s.Default), "default"})
+		}
+	}
+	for i, v := range values {
+		if text, ok := v.Value.(string); ok {
+			values[i].Value = secret.HideInURL(text)
 		}
 	}
 	return values

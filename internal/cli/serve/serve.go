@@ -14,8 +14,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -331,33 +329,4 @@ func isSameFile(a, b string) bool {
 	infoA, errA := os.Stat(a)
 	infoB, errB := os.Stat(b)
 	return a == b || errA == nil && errB == nil && os.SameFile(infoA, infoB)
-}
-
-// logOptions holds the logging flags.
-type logOptions struct{ format, level string }
-
-var logFormats, logLevels = []string{"text", "json"}, []string{"debug", "info", "warn", "error"}
-
-// validate checks the flags. source names where a flag's value was set.
-func (o logOptions) validate(source func(flag string) string) error {
-	for _, f := range []struct {
-		flag, value string
-		allowed     []string
-	}{{"log-format", o.format, logFormats}, {"log-level", o.level, logLevels}} {
-		if !slices.Contains(f.allowed, f.value) {
-			return fmt.Errorf("%s: must be one of %s, got %q", source(f.flag), strings.Join(f.allowed, ", "), f.value)
-		}
-	}
-	return nil
-}
-
-// logger returns a logger that writes to out. Empty options select the defaults.
-func (o logOptions) logger(out io.Writer) *slog.Logger {
-	var level slog.Level // defaults to info
-	_ = level.UnmarshalText([]byte(o.level))
-	options := &slog.HandlerOptions{Level: level}
-	if o.format == "json" {
-		return slog.New(slog.NewJSONHandler(out, options))
-	}
-	return slog.New(slog.NewTextHandler(out, options))
 }

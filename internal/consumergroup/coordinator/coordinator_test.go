@@ -437,12 +437,12 @@ func TestStatsLimit(t *testing.T) {
 		n := c.nodes[0]
 		c.elect(n, 0)
 		synctest.Wait()
-		for _, name := range []string{"a\xff", "b", "c", "d"} {
+		for _, name := range []string{"a\xff", "a\x1b", "a\x7f", "a\u009b", "a\u202e", "b", "c", "d"} {
 			if err := n.commitOffset(name, 1); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if v := n.groups.Stats(Caller{}, 2); len(v.Listed) != 2 || v.Listed[0].Group != "b" || len(v.Committed) != 2 || v.Unlisted != 2 {
+		if v := n.groups.Stats(Caller{}, 2); len(v.Listed) != 2 || v.Listed[0].Group != "b" || len(v.Committed) != 2 || v.Unlisted != 6 {
 			t.Errorf("%+v", v)
 		}
 	})

@@ -3,6 +3,8 @@ package coordinator
 import (
 	"cmp"
 	"slices"
+	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
@@ -69,7 +71,7 @@ func shardStats(g *consumer.Groups, offsetsMax int) Stats {
 		v.Groups[one.State]++
 		_, count := g.Count(one.Group)
 		v.Unlisted += int64(count)
-		if !utf8.ValidString(one.Group) {
+		if !isLabelValue(one.Group) {
 			continue
 		}
 		v.Listed = append(v.Listed, one)
@@ -152,4 +154,12 @@ func (s *shard) logMove(msg string) {
 	if groups := s.groups.Len(); groups > 0 {
 		s.c.events.Info(msg, "topic", metadata.OffsetsTopic, "partition", s.id.index, "leader_epoch", int64(s.term), "groups", groups)
 	}
+}
+
+// isLabelValue reports whether a group ID can label a metric. Prometheus's text format cannot escape
+// the characters that a terminal acts on, and a replacement could collide with another group's ID.
+func isLabelValue(id string) bool {
+	return utf8.ValidString(id) && !strings.ContainsFunc(id, func(r rune) bool {
+		return unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
+	})
 }
