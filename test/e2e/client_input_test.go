@@ -43,6 +43,7 @@ func TestProduceFilesAsPeopleSaveThem(t *testing.T) {
 		{"invalid last line", "-K :", "a:1\n\ntotal 1\n", "", `line 3: missing key separator ":"; nothing was sent`},
 		{"microseconds", "--json", `{"payload":"1"}` + "\n" + `{"payload":"2","ts":1769817600000000}`, "", "line 2: ts 1769817600000000 is out of range"},
 		{"next year", "--json", `{"payload":"1"}` + "\n" + fmt.Sprintf(`{"payload":"2","ts":%d}`, future), "", "message.timestamp.after.max.ms"},
+		{"quoted CSV", "-K ,", `"a, b",1`, `"a= b",1/5;`, "-K does not parse CSV"},
 		{"start past the end", "--from-line 4", "a\nb", "", "the input has only 2 lines"},
 	} {
 		topic := newTopic(t, c, 1).Name

@@ -88,20 +88,28 @@ func wholeNumber(n *big.Rat, unit string) (int64, error) {
 	return n.Num().Int64(), nil
 }
 
-// ExpandUnits returns the plain number for a duration or size with a unit, such as 604800000 for
-// retention.ms=7d. Only plain numbers may be stored or sent, because Kafka's clients parse them.
-// The name of the setting or client property tells its unit. Other values are returned unchanged.
+// ExpandUnits converts a value that a person wrote to the form that Kafka's protocol requires. A
+// duration or size with a unit becomes a plain number, such as 604800000 for retention.ms=7d, and a
+// choice gets Kafka's case. The name of the setting or client property tells its unit. Other values
+// are returned unchanged.
 func ExpandUnits(name, value string) (string, error) {
 	var n int64
 	var err error
 	switch unit := timeUnit(name); {
 	case !strings.ContainsFunc(value, isLetter):
 		return value, nil
+	case lists[name].field != nil:
+		return strings.ToLower(value), nil
 	case unit != 0:
 		n, err = ParseDuration(value, unit)
 	case isSize(name):
 		n, err = ParseSize(value)
 	default:
+		for _, choice := range choices[name] {
+			if strings.EqualFold(choice, value) {
+				return choice, nil
+			}
+		}
 		return value, nil
 	}
 	if err != nil {

@@ -1,8 +1,11 @@
 package textfile
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
@@ -16,6 +19,9 @@ type Property struct {
 	// Value keeps its trailing whitespace, as in Java. Kafka trims it when it parses the value.
 	Value string
 	Line  int // where the assignment begins, starting at 1
+	// Warning says why Value is probably not what its author meant, if so. It quotes nothing, because
+	// Value may be a password.
+	Warning string
 }
 
 // blanks are the whitespace characters of a properties file.
@@ -89,8 +95,18 @@ func parseAssignment(line string) (p Property, err error) {
 	if p.Name, err = unescape(line[:end]); err == nil {
 		p.Value, err = unescape(value)
 	}
+	switch {
+	case strings.Contains(value, " #") || strings.Contains(value, "\t#"):
+		p.Warning = `the text after # is part of the value; put a comment on its own line, or write \# to keep it`
+	case windowsPath.MatchString(strings.ReplaceAll(value, `\\`, "/")):
+		p.Warning = `a single backslash is not kept in the value; write \\ or / in a path`
+	}
 	return p, err
 }
+
+// windowsPath matches a backslash before a letter or digit that is no escape. It also matches one
+// after a drive or a leading dot, where the \t of C:\temp is not meant as a tab.
+var windowsPath = regexp.MustCompile(`\\[^\Wtnfru]|^([A-Za-z]\\?:|\.\.?)\\`)
 
 // unescape replaces \t, \n, \f, \r and \uXXXX, and drops the backslash before any other character.
 // text must not end in an unpaired backslash.
@@ -143,4 +159,19 @@ func unicodeEscape(text string) (c rune, size int, err error) {
 		return 0, 0, errors.New(`unpaired surrogate in a \u escape`)
 	}
 	return c, 2 * length, nil
+}
+
+// yamlStructure matches the start of a YAML document, or a key with indented lines below it.
+var yamlStructure = regexp.MustCompile(`(?m)^---\s*$|^[\w.-]+:[ \r]*\n +\S`)
+
+// OtherFormat returns "JSON" or "YAML" if a file's name or content suggests that format, and ""
+// otherwise. It is only a hint for messages, because flat YAML is also a valid properties file.
+func OtherFormat(name string, content []byte) string {
+	switch extension := strings.ToLower(filepath.Ext(name)); {
+	case extension == ".json" || bytes.HasPrefix(bytes.TrimSpace(content), []byte("{")):
+		return "JSON"
+	case extension == ".yaml" || extension == ".yml" || yamlStructure.Match(content):
+		return "YAML"
+	}
+	return ""
 }

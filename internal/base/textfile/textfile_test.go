@@ -76,7 +76,12 @@ func TestReaderReturnsALineWithoutReadingFurther(t *testing.T) {
 }
 
 func TestParseProperties(t *testing.T) {
-	for in, want := range map[string][]Property{
+	type assignment struct {
+		name, value string
+		line        int
+	}
+	same := func(p Property, a assignment) bool { return a == assignment{p.Name, p.Value, p.Line} }
+	for in, want := range map[string][]assignment{
 		"":                                 nil,
 		"a=1\r\nb:2\rc 3\n\n \td\f = : 4 ": {{"a", "1", 1}, {"b", "2", 2}, {"c", "3", 3}, {"d", ": 4 ", 5}},
 		"# c\\\n ! d\na=1 # e\na\n=x":      {{"a", "1 # e", 3}, {"a", "", 4}, {"", "x", 5}},
@@ -88,7 +93,7 @@ func TestParseProperties(t *testing.T) {
 		BOM + "a=é":                        {{"a", "é", 1}},
 		le(BOM + "#\r\na=é\r\n"):           {{"a", "é", 2}},
 	} {
-		if got, err := ParseProperties([]byte(in)); err != nil || !slices.Equal(got, want) {
+		if got, err := ParseProperties([]byte(in)); err != nil || !slices.EqualFunc(got, want, same) {
 			t.Errorf("ParseProperties(%q) = %+v, %v, want %+v", in, got, err, want)
 		}
 	}
@@ -100,6 +105,21 @@ func TestParseProperties(t *testing.T) {
 	} {
 		if _, err := ParseProperties([]byte(in)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("ParseProperties(%q): error = %v, want %q", in, err, want)
+		}
+	}
+}
+
+func TestLikelyMistakesInPropertiesGetAWarning(t *testing.T) {
+	for value, want := range map[string]bool{
+		"a # b": true, "a\t#b": true, `C:\kafka\data`: true, `C:\temp`: true, `.\run`: true, `\\host\Share`: true,
+		"a#b": false, `a \# b`: false, `C\:\\kafka`: false, `a\nb\u00e9\=`: false, "a,\\\n b": false,
+	} {
+		got, err := ParseProperties([]byte("name=" + value))
+		if err != nil || (got[0].Warning != "") != want {
+			t.Errorf("%s: got %+v, %v; want a warning: %t", value, got, err, want)
+		}
+		if got, _ := ParseProperties(FormatProperties(map[string]string{"name": value})); got[0].Warning != "" {
+			t.Errorf("%s: got a warning about a generated file: %+v", value, got)
 		}
 	}
 }

@@ -12,7 +12,7 @@ func FuzzFormattedPropertiesAreReadBack(f *testing.F) {
 	f.Fuzz(func(t *testing.T, name, value string) {
 		name = "a." + name
 		got, err := ParseProperties(FormatProperties(map[string]string{name: value}))
-		if utf8.ValidString(name) && utf8.ValidString(value) && (err != nil || len(got) != 1 || got[0] != Property{name, value, 1}) {
+		if utf8.ValidString(name) && utf8.ValidString(value) && (err != nil || len(got) != 1 || got[0].Name != name || got[0].Value != value || got[0].Line != 1) {
 			t.Errorf("read back %+v, %v", got, err)
 		}
 	})

@@ -52,7 +52,7 @@ type Config struct {
 	emptyVariables map[string]string
 }
 
-// Warning is a log line about input that has no effect.
+// Warning is a log line about input that has no effect, or probably not the intended one.
 type Warning struct {
 	Message string
 	Attrs   []any // alternating keys and values, as in log/slog
@@ -101,6 +101,9 @@ func Load(flags *pflag.FlagSet, environment []string, readFile func(name string)
 		if err := c.finishProperties(); err != nil {
 			return nil, err
 		}
+	}
+	if id, _ := flags.GetInt32("node-id"); id == 0 && c.IsSet("node-id") { // valid in Kafka
+		c.warnings = append(c.warnings, Warning{"ignoring node ID 0, because node IDs start at 1", []any{"source", c.Source("node-id")}})
 	}
 	c.warnings = append(c.warnings, c.kafkaVariableWarnings(environment)...)
 	return c, nil

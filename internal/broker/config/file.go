@@ -38,9 +38,13 @@ func (c *Config) file(command, variables layer, read func(string) ([]byte, error
 	if content, err = textfile.Decode(content); err != nil {
 		return nil, fmt.Errorf("%s: %w", named.value, err)
 	}
-	return c.parseFile(named.value, content, func(key string) bool {
+	l, err := c.parseFile(named.value, content, func(key string) bool {
 		return command[key] != entry{} || variables[key] != entry{}
 	})
+	if format := textfile.OtherFormat(named.value, content); err != nil && format != "" {
+		return nil, fmt.Errorf("%s: %s is not supported; use TOML or Kafka's server.properties", named.value, format)
+	}
+	return l, err
 }
 
 // parseFile reads a valid TOML configuration as such, whatever its name. Otherwise the extension
@@ -59,6 +63,12 @@ func (c *Config) parseFile(name string, content []byte, overridden func(key stri
 		return nil, tomlErr
 	case extension == ".toml":
 		return nil, fmt.Errorf("%w; if this file is in Kafka's format, give it the extension .properties", tomlErr)
+	}
+	for _, a := range assignments {
+		if a.Warning != "" {
+			c.warnings = append(c.warnings, Warning{"a value is probably not what was meant",
+				[]any{"file", name, "line", a.Line, "reason", a.Warning}})
+		}
 	}
 	c.properties = newProperties(name, assignments)
 	return c.mapProperties(overridden)

@@ -49,7 +49,7 @@ then set enforce.
 		ValidArgs: modes,
 	}
 	cmd.Args = func(_ *cobra.Command, args []string) error {
-		o.mode = strings.Join(args, " ")
+		o.mode = strings.ToLower(strings.Join(args, " "))
 		if len(args) > 0 && !slices.Contains(modes, o.mode) {
 			return fmt.Errorf("invalid mode %q: must be enforce, audit or off", o.mode)
 		}

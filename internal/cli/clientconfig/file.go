@@ -100,6 +100,9 @@ func Parse(path string, data []byte, resolve func(path string) (string, error)) 
 				a.value = resolved
 			}
 		}
+		if p.Warning != "" {
+			c.Warnings = append(c.Warnings, a.origin+p.Warning)
+		}
 		a.line = p.Line
 		c.assignments[a.name] = a
 	}
@@ -112,6 +115,9 @@ func Parse(path string, data []byte, resolve func(path string) (string, error)) 
 	}
 	if ignored = append(ignored, c.Security.Unused...); len(ignored) > 0 {
 		c.Warnings = append(c.Warnings, fmt.Sprintf("%s: ignoring unknown or unused properties: %s", path, strings.Join(ignored, ", ")))
+		if format := textfile.OtherFormat(path, data); format != "" {
+			c.Warnings = append(c.Warnings, fmt.Sprintf("%s: %s is not supported; use Kafka's client properties", path, format))
+		}
 	}
 	if a, ok := c.assignments["bootstrap.servers"]; ok {
 		if c.Brokers, err = producerconfig.ParseBrokerList(a.value, c.Security.Protocol()); err != nil {

@@ -116,6 +116,10 @@ func (p *produceRun) parse(line []byte) (*kgo.Record, error) {
 	if err := p.o.input.Parse(line, record); err != nil {
 		return nil, err
 	}
+	if !p.warnedOfCSV && p.o.input.LooksLikeCSV(record) {
+		p.warnedOfCSV = true
+		p.reporter.Printf("warning: line %d has a quoted field, but -K does not parse CSV: it splits at the first separator and keeps the quotes", p.line+1)
+	}
 	if int(record.Partition) >= p.partitions {
 		return nil, fmt.Errorf("topic %s has no partition %d", p.o.topic, record.Partition)
 	}

@@ -39,7 +39,7 @@ type produceRun struct {
 	keysIgnored atomic.Bool // the topic stopped using them during the run
 	topicDedups bool        // the topic is known to have dedup.by
 
-	warnedOfSeconds bool
+	warnedOfSeconds, warnedOfCSV bool
 
 	inBytes int64 // total input size; 0 if unknown
 

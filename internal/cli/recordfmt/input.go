@@ -38,6 +38,16 @@ func (in *Input) Blank(line []byte) bool {
 	return (in.linesAreJSON() || in.Separator != nil) && len(bytes.TrimSpace(line)) == 0
 }
 
+// LooksLikeCSV reports whether a record from Parse seems to have the quotes of a CSV field. With
+// another separator than CSV's, balanced quotes are more likely those of a JSON string.
+func (in *Input) LooksLikeCSV(r *kgo.Record) bool {
+	quote := []byte{'"'}
+	if string(in.Separator) == "," || string(in.Separator) == ";" {
+		return bytes.HasPrefix(r.Key, quote) || bytes.HasPrefix(r.Value, quote)
+	}
+	return in.Separator != nil && bytes.HasPrefix(r.Key, quote) && !bytes.HasSuffix(r.Key, quote)
+}
+
 func (in *Input) linesAreJSON() bool { return in.JSON || in.KeyField != "" && in.Separator == nil }
 
 // trimBOM removes the byte order mark that begins each part of concatenated files.

@@ -21,7 +21,7 @@ func (o logOptions) validate(source func(flag string) string) error {
 		flag, value string
 		allowed     []string
 	}{{"log-format", o.format, logFormats}, {"log-level", o.level, logLevels}} {
-		if !slices.Contains(f.allowed, f.value) {
+		if !slices.Contains(f.allowed, strings.ToLower(f.value)) {
 			return fmt.Errorf("%s: must be one of %s, got %q", source(f.flag), strings.Join(f.allowed, ", "), f.value)
 		}
 	}
@@ -33,7 +33,7 @@ func (o logOptions) logger(out io.Writer) *slog.Logger {
 	var level slog.Level // defaults to info
 	_ = level.UnmarshalText([]byte(o.level))
 	options := &slog.HandlerOptions{Level: level}
-	if o.format == "json" {
+	if strings.EqualFold(o.format, "json") {
 		return slog.New(slog.NewJSONHandler(escapingWriter{out, escape.JSON}, options))
 	}
 	return slog.New(slog.NewTextHandler(escapingWriter{out, escape.Text}, options))

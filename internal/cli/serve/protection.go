@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -78,6 +79,7 @@ func (o *serveOptions) applyProtection(cfg *config.Config) (err error) {
 // through which anyone could bypass the login.
 func (o *serveOptions) checkPeerTLS(cfg *config.Config) error {
 	p := &o.protection
+	p.peerTLS = broker.PeerTLS(strings.ToLower(string(p.peerTLS)))
 	if err := p.peerTLS.Check(p.clusterSecretFile); err != nil {
 		return fmt.Errorf("%s: %w", cfg.Source("peer-tls"), err)
 	}

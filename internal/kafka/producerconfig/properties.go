@@ -188,7 +188,7 @@ func setCompression(c *Config, value string) error {
 	codec, ok := map[string]kgo.CompressionCodec{
 		"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
 		"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
-	}[value]
+	}[strings.ToLower(value)]
 	if !ok {
 		return errors.New("must be none, gzip, snappy, lz4 or zstd")
 	}
