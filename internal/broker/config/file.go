@@ -143,7 +143,11 @@ func (c *Config) addTable(l layer, file, path string, table map[string]any) erro
 		}
 		value, wantType := c.flagText(key, table[name])
 		if wantType != "" {
-			return fmt.Errorf("%s: must be %s", source, wantType)
+			got := fmt.Sprintf("%#v", table[name])
+			if _, isArray := table[name].([]any); isArray { // its elements may be secrets
+				got = "[...]"
+			}
+			return fmt.Errorf("%s: must be %s, got %s", source, wantType, got)
 		}
 		l[key] = entry{value, source}
 		if err := c.validate(key, l[key]); err != nil {
