@@ -8,11 +8,11 @@ import (
 
 // FormatProperties returns a file from which ParseProperties reads the same properties.
 func FormatProperties(properties map[string]string) []byte {
-	inValue := strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`, "\t", `\t`, "\f", `\f`, "\x00", `\u0000`, " #", ` \#`)
+	inValue := strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`, "\t", `\t`, "\f", `\f`, "\x00", `\u0000`)
 	inName := strings.NewReplacer(" ", `\ `, "=", `\=`, ":", `\:`, "#", `\#`, "!", `\!`)
 	var file []byte
 	for _, name := range slices.Sorted(maps.Keys(properties)) {
-		value := inValue.Replace(properties[name])
+		value := strings.ReplaceAll(inValue.Replace(properties[name]), " #", ` \#`) // see Property.Warning
 		if strings.HasPrefix(value, " ") {
 			value = `\` + value
 		}
