@@ -3,6 +3,8 @@ package e2e
 import (
 	"context"
 	"errors"
+	"net"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -66,11 +68,19 @@ func TestProducerKeepsItsIDWhenItsUserHasASuccessor(t *testing.T) {
 		_, err = rawclient.Roundtrip[kmsg.Response](admin, kafkatest.SetPassword(name, "correct horse", scram.SHA256))
 		noError(t, err)
 	}
+	var connections sync.Map
 	var user atomic.Value
 	user.Store("old")
 	topic := newTopic(t, admin, 1)
 	producer, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.DefaultProduceTopic(topic.Name),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(100*time.Millisecond),
+		kgo.Dialer(func(ctx context.Context, network, host string) (net.Conn, error) {
+			c, err := new(net.Dialer).DialContext(ctx, network, host)
+			if err == nil {
+				connections.Store(c, true)
+			}
+			return c, err
+		}),
 		kgo.SASL(franzscram.Sha256(func(context.Context) (franzscram.Auth, error) {
 			return franzscram.Auth{User: user.Load().(string), Pass: "correct horse"}, nil
 		})))
@@ -79,9 +89,13 @@ func TestProducerKeepsItsIDWhenItsUserHasASuccessor(t *testing.T) {
 	first, err := producer.ProduceSync(t.Context(), kgo.StringRecord("first")).First()
 	noError(t, err)
 
+	mustRun(t, b, "", "acl", "mode", "off")
 	mustRun(t, b, "", "acl", "allow", "new", "--successor-of", "old")
 	user.Store("new")
-	mustRun(t, b, "", "user", "delete", "old", "--yes") // closes the producer's connections
+	mustRun(t, b, "", "user", "delete", "old", "--yes")
+	for c := range connections.Range {
+		_ = c.(net.Conn).Close() // the broker would do so within a second
+	}
 	second, err := producer.ProduceSync(t.Context(), kgo.StringRecord("second")).First()
 	if err != nil || second.ProducerID != first.ProducerID {
 		t.Fatalf("as the successor: producer ID %d, error %v; want ID %d", second.ProducerID, err, first.ProducerID)

@@ -146,7 +146,7 @@ func TestParseRejectsInvalidSettings(t *testing.T) {
 		"log.retention.ms=0":                  `invalid value "0" for log.retention.ms: must be an integer from -9223372036854775808 to 9223372036854775807, except 0`,
 		"log.retention.hours=2147483648":      "to 2147483647, except 0",
 		"compression.gzip.level=0":            "from -1 to 9, except 0",
-		"compression.type=GZIP":               "must be one of producer, uncompressed, gzip, snappy, lz4, zstd",
+		"compression.type=bzip":               "must be one of producer, uncompressed, gzip, snappy, lz4, zstd",
 		"log.cleaner.min.cleanable.ratio=NaN": "must be a number from 0 to 1",
 		"log.cleanup.policy=compact,":         "must be a list of any of compact, delete",
 		"auto.create.topics.enable=yes":       `invalid value "yes" for auto.create.topics.enable: must be true or false`,
