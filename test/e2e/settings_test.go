@@ -216,6 +216,7 @@ var testedElsewhere = map[string]string{
 	"log.cleaner.min.cleanable.ratio":           "internal/cluster/node/topic_settings_test.go:TestCompactionSettingsReachPartitions",
 	"log.cleaner.min.compaction.lag.ms":         "internal/cluster/node/topic_settings_test.go:TestCompactionSettingsReachPartitions",
 	"log.cleaner.threads":                       "internal/cluster/cleanerpool/pool_test.go:TestLongPassesStarveNoSmallPartition",
+	"log.erase.interval.ms":                     "internal/cluster/node/erase_test.go:TestDeletedDataLeavesEveryFile",
 	"log.scrub.interval.ms":                     "internal/cluster/node/repair_test.go:TestScrubberAndPatchHealAllCopies",
 	"log.scrub.rate":                            "internal/cluster/node/repair_test.go:TestScrubberContinuesAcrossRestarts",
 	"node.dead.ms":                              "internal/cluster/node/admin_mover_test.go:TestReplicasLeaveOnlyDeadNodes",

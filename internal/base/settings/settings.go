@@ -79,6 +79,7 @@ type Values struct {
 	RetentionBytes         int64         // log.retention.bytes; negative: no limit
 	RetentionInterval      time.Duration // log.retention.check.interval.ms
 	SegmentAge             time.Duration // log.roll.ms or log.roll.hours
+	EraseInterval          time.Duration // log.erase.interval.ms
 	ScrubInterval          time.Duration // log.scrub.interval.ms
 	ScrubRate              int64         // log.scrub.rate, in bytes per second; 0: no scrubbing
 	SegmentBytes           int64         // log.segment.bytes

@@ -16,7 +16,7 @@ import (
 func TestDefaults(t *testing.T) {
 	want := Values{
 		AutoCreateTopics: true, CompressedCheck: true, ConnectionIdleMax: 10 * time.Minute, Connections: 10_000, FetchBytes: 55 << 20, FetchSessions: 1000,
-		FollowerFetching: true, PartitionsPerNode: 200_000, ScrubInterval: 7 * 24 * time.Hour, ScrubRate: 8 << 20,
+		FollowerFetching: true, PartitionsPerNode: 200_000, ScrubInterval: 7 * 24 * time.Hour, ScrubRate: 8 << 20, EraseInterval: 30 * time.Minute,
 		GzipLevel: -1, LZ4Level: 9, ZstdLevel: 3, NodeDead: 30 * time.Minute, ReplicaBalance: BalanceOnJoin,
 		LeaderBalance: true, LeaderBalanceInterval: 5 * time.Minute, MessageBytes: 1048588, MinInSync: 1, ReplicaLagMax: 30 * time.Second, Replication: -1,
 		NumPartitions: 1, ProducerEvictionMinAge: 15 * time.Minute, ProducerExpiration: 24 * time.Hour, ProducerExpiryInterval: 10 * time.Minute,

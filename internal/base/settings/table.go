@@ -197,6 +197,8 @@ var table = []Setting{
 		clamped(0, 64, putNumber(func(v *Values) *int { return &v.CleanerThreads }))},
 	{"log.cleanup.policy", list, "delete", 0, 0, dynamic, "", "How old records are removed. delete: by retention time and size. compact: all but the newest record of each key. Empty: never. Any value but delete needs cluster version 2.",
 		putList},
+	{"log.erase.interval.ms", long, "1800000", 1, math.MaxInt64, static, "", "Interval between rounds that erase deleted records and credentials from files that are still in use. A round copies up to one segment for each partition with such records.",
+		putDuration(func(v *Values) *time.Duration { return &v.EraseInterval }, time.Millisecond)},
 	{"log.message.compressed.check.enable", boolean, "true", 0, 0, static, "", "Decompress produced batches to validate their records. If false, malformed records reach the consumers, and timestamps come from the batch header.",
 		func(v *Values, n int64) { v.CompressedCheck = n == 1 }},
 	{"log.message.timestamp.after.max.ms", long, "3600000", 0, math.MaxInt64, dynamic, "", "Maximum time by which a record's timestamp may be ahead of the broker's clock.",
