@@ -15,6 +15,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"maps"
@@ -35,6 +36,9 @@ import (
 // own timeout.
 const requestTimeout = 25 * time.Second
 
+// MemoryBytesDefault is the default of Config.MemoryBytes.
+const MemoryBytesDefault = 256 << 20
+
 // Config configures an API.
 type Config struct {
 	// Dial opens a Kafka connection with the caller's session. The address is Seed, or one from a
@@ -48,6 +52,10 @@ type Config struct {
 
 	NodeID             int32
 	ClusterID, Version string
+
+	// MemoryBytes limits the request bodies and fetched batches of all requests together, or is 0 for
+	// the default. A body or batch that exceeds its part of the limit is handled alone.
+	MemoryBytes int64
 
 	Now func() time.Time
 }
@@ -67,7 +75,8 @@ type API struct {
 
 // New returns an API. It starts nothing. The caller must call Close.
 func New(cfg Config) *API {
-	a := &API{cfg: cfg, clients: newPool(cfg), records: recordio.New(cfg.NodeID, cfg.Now)}
+	eighth := cmp.Or(cfg.MemoryBytes, MemoryBytesDefault) / 8
+	a := &API{cfg: cfg, clients: newPool(cfg), records: recordio.New(cfg.NodeID, 5*eighth, cfg.Now)}
 	a.mux = sync.OnceValue(a.newMux)
 	a.running, a.stop = context.WithCancel(context.Background())
 	return a

@@ -105,7 +105,7 @@ func send(nc net.Conn, req kmsg.Request) (bodyBytes int, err error) {
 		return 0, err
 	}
 	bodyBytes = int(binary.BigEndian.Uint32(header[:])) - len(header[4:])
-	if bodyBytes < 0 || bodyBytes > largeFramesBytes || header[8] != 0 {
+	if bodyBytes < 0 || bodyBytes > frameBytesMax || header[8] != 0 {
 		return 0, fmt.Errorf("invalid response header %x", header)
 	}
 	return bodyBytes, nil

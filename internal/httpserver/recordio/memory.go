@@ -13,10 +13,8 @@ import (
 const (
 	// smallFrameBytesMax is above any fetch response that has no batch larger than fetchBytes.
 	smallFrameBytesMax = 2 * fetchBytes
-	// largeFramesBytes admits two batches of the largest size that a topic can allow.
-	smallFramesBytes, largeFramesBytes = 32 << 20, 130 << 20
-	// usualDecompressors is how many batches of up to 8 MiB are decompressed at a time.
-	usualDecompressors = 4
+	// frameBytesMax is above a response with the largest batch that a topic can allow.
+	frameBytesMax = 130 << 20
 )
 
 // errBusy means that an operation ran out of time while others held the memory that it needs.
@@ -30,10 +28,11 @@ type memory struct {
 	usual, large             memlimit.Budget // decompressors
 }
 
-func (m *memory) setLimits() {
-	m.smallFrames.SetLimit(smallFramesBytes)
-	m.largeFrames.SetLimit(largeFramesBytes)
-	m.usual.SetLimit(usualDecompressors)
+func (m *memory) setLimits(bytes int64) {
+	fifth := max(bytes/5, 1)
+	m.smallFrames.SetLimit(fifth)
+	m.largeFrames.SetLimit(2 * fifth)
+	m.usual.SetLimit(max(fifth/request.DecompressedBytesUsual, 1))
 	m.large.SetLimit(1)
 }
 

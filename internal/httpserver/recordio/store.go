@@ -45,10 +45,10 @@ type Store struct {
 	turn      atomic.Uint32 // chooses the partition of a record without any key
 }
 
-// New returns a Store that gets its metadata from the given node. now is the clock.
-func New(node int32, now func() time.Time) *Store {
+// New returns a Store that gets its metadata from the given node, and reads within memoryBytes.
+func New(node int32, memoryBytes int64, now func() time.Time) *Store {
 	s := &Store{node: node, now: now}
-	s.memory.setLimits()
+	s.memory.setLimits(memoryBytes)
 	return s
 }
 
