@@ -173,6 +173,47 @@ func TestNoRecordGoesToADeletedTopic(t *testing.T) {
 	}
 }
 
+// A deletion waits for as long as an unreachable node's lease can be valid, and no longer.
+func TestDeletionWaitsOnlyForAValidLease(t *testing.T) {
+	t.Parallel()
+	for _, x := range []struct {
+		name             string
+		relayed, leads   bool // how the victim has got its last lease
+		silence, waitMax time.Duration
+	}{
+		{name: "expired", silence: 6 * time.Second, waitMax: 500 * time.Millisecond},
+		{name: "relayed", relayed: true, silence: 3 * time.Second, waitMax: 3 * time.Second},
+		{name: "from the previous metadata leader", leads: true, silence: 3 * time.Second, waitMax: 6 * time.Second},
+	} {
+		runScenario(t, x.name, func(s *scenario) {
+			third := slices.DeleteFunc(s.victim.others(), func(id nodeID) bool { return id == s.leader })[0]
+			if x.leads {
+				s.leader, s.victim = s.victim, s.leader
+			}
+			s.create(forever, 1)
+			r := s.freshRecord(0)
+			if x.relayed {
+				s.breakLinks(linkFault{cut: true}, both(s.victim, s.leader))
+			}
+			pause(staleMax)
+			s.breakLinks(linkFault{cut: true}, linksOf(s.victim))
+			s.write(0)
+			pause(x.silence)
+			if o := s.must(s.deleteTopic(third, s.topic)); o.end-o.start > x.waitMax {
+				s.t.Errorf("%v, want a response within %v", o, x.waitMax)
+			}
+			// The held messages then arrive, as at the end of a pause.
+			for range 20 {
+				if o := s.produce(s.victim, s.topic, 0, r); o.ok() {
+					s.t.Fatalf("after the deletion: %v", o)
+				}
+				s.net.set(linkFault{}, linksOf(s.victim)...)
+				pause(20 * time.Millisecond)
+			}
+		})
+	}
+}
+
 // A coordinator that lags behind the metadata does not confuse two topics of the same name.
 func TestOffsetsFollowARecreatedTopic(t *testing.T) {
 	t.Parallel()

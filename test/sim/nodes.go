@@ -19,7 +19,7 @@ type nodeBug struct {
 // livenessBug is a nodeBug that only partial failures reveal.
 type livenessBug struct{ nodeBug }
 
-var noDeletionWait = []edit{{"if remaining <= 0 {", "if true {"}}
+var noDeletionWait = []edit{{"if monotonic.Since(leasesEnd) >= 0 {", "if true {"}}
 
 var ownSettingsOnly = []edit{{"range p.settings {", "range p.settings[:1] {"}}
 
@@ -33,6 +33,9 @@ var nodeBugs = []nodeBug{
 	}, "a write to a deleted topic was acknowledged", 30},
 	{"nodes: a topic deletion does not wait for the other nodes", overlay{
 		"internal/cluster/node/metadata_barrier.go": noDeletionWait,
+	}, "a write to a deleted topic was acknowledged", 30},
+	{"nodes: the metadata leader does not record the leases that it grants", overlay{
+		"internal/cluster/metaclient/confirm.go": {{"c.grants.record(request)", "_ = request"}},
 	}, "a write to a deleted topic was acknowledged", 30},
 	// The wait for the other nodes also keeps coordinators up to date, so it is removed too.
 	// Removing only the wait does not cause this violation.

@@ -17,7 +17,8 @@
 //
 // A node that is cut off from the metadata leader can still lead partitions, and would go on
 // acknowledging writes to a topic that has been deleted. So a node accepts writes only for
-// LeaseDuration from the moment at which it asked for its last successful confirmation.
+// LeaseDuration from the moment at which it asked for its last successful confirmation. The leader
+// knows which nodes have stopped asking; see grants.
 package metaclient
 
 import (
@@ -72,6 +73,7 @@ type Client struct {
 	cfg     Config
 	replica Replica
 	lease   lease
+	grants  grants
 	rounds  rounds
 	// forwarding holds a token for each command that is being forwarded to the metadata leader.
 	forwarding chan struct{}
@@ -120,6 +122,8 @@ type leaderResponse struct {
 	ProducerIDBlock uint32 `json:"start_number,omitempty"`
 	// Unknown stands for controller.ErrOutcomeUnknown, in the response to a peercall.ProposeOnce.
 	Unknown bool `json:"unknown,omitempty"`
+	// Silences is set in the response to a peercall.ReadIndex, except by older releases.
+	Silences Silences `json:"silent_ns,omitempty"`
 }
 
 // retryAtLeader repeats an attempt until it succeeds or ctx ends.
@@ -242,13 +246,10 @@ func (c *Client) routesToLeader(leader transport.NodeID, method uint8, body []by
 // Serve serves a peercall.ReadIndex or peercall.ProposeOnce. It fails unless this node
 // leads the metadata group.
 func (c *Client) Serve(ctx context.Context, method uint8, body []byte) ([]byte, error) {
-	var result metadata.Result
-	var err error
 	if method == peercall.ReadIndex {
-		err = c.replica.ReadIndex(ctx)
-	} else {
-		result, err = c.serveProposal(ctx, body)
+		return c.serveReadIndex(ctx, body)
 	}
+	result, err := c.serveProposal(ctx, body)
 	unknown := errors.Is(err, controller.ErrOutcomeUnknown)
 	if err != nil && !unknown {
 		return nil, err

@@ -2,6 +2,7 @@ package metaclient
 
 import (
 	"context"
+	"encoding/json"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -25,30 +26,38 @@ type rounds struct {
 	next    *round // requested but not started; nil if nobody waits
 }
 
-// round is one ReadIndex round. err is set before done is closed.
+// round is one ReadIndex round. Its results are set before done is closed.
 type round struct {
-	done chan struct{}
-	err  error
+	done     chan struct{}
+	silences Silences
+	err      error
 }
 
 // Confirm waits until View shows everything that was committed before the call. It waits at most
 // 2 s, and returns at once on a single node. It fails if ctx ends or the metadata leader cannot
 // confirm, for example without a quorum.
 func (c *Client) Confirm(ctx context.Context) error {
+	_, err := c.ConfirmSilences(ctx)
+	return err
+}
+
+// ConfirmSilences is Confirm, and also returns the minimum ages of the leases whose holders may
+// lack a change that was committed before the call.
+func (c *Client) ConfirmSilences(ctx context.Context) (Silences, error) {
 	if c.cfg.Transport == nil {
-		return nil
+		return Silences{}, nil
 	}
 	if c.cfg.Running.Err() != nil {
-		return raftgroup.ErrStopped
+		return nil, raftgroup.ErrStopped
 	}
 	ctx, cancel := context.WithTimeout(ctx, ConfirmTimeout)
 	defer cancel()
 	round := c.joinRound()
 	select {
 	case <-round.done:
-		return round.err
+		return round.silences, round.err
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return nil, context.Cause(ctx)
 	}
 }
 
@@ -84,7 +93,7 @@ func (c *Client) runRounds() {
 			return
 		}
 		ctx, cancel := context.WithTimeout(c.cfg.Running, ConfirmTimeout)
-		round.err = c.ReadIndex(ctx)
+		round.silences, round.err = c.readIndex(ctx)
 		cancel()
 		close(round.done)
 	}
@@ -96,14 +105,34 @@ func (c *Client) ReadIndex(ctx context.Context) error {
 	if c.cfg.Transport == nil {
 		return nil
 	}
-	return c.retryAtLeader(ctx, func(ctx context.Context) error {
+	_, err := c.readIndex(ctx)
+	return err
+}
+
+func (c *Client) readIndex(ctx context.Context) (silences Silences, err error) {
+	err = c.retryAtLeader(ctx, func(ctx context.Context) error {
 		asked := monotonic.Now()
-		_, err := c.callMetadata(ctx, peercall.ReadIndex, nil)
+		response, err := c.callMetadata(ctx, peercall.ReadIndex, leaseRequest(c.cfg.Self))
 		if err == nil {
 			c.lease.extend(asked)
+			silences = response.Silences
 		}
 		return err
 	})
+	return silences, err
+}
+
+func (c *Client) serveReadIndex(ctx context.Context, request []byte) ([]byte, error) {
+	c.grants.record(request)
+	if err := c.replica.ReadIndex(ctx); err != nil {
+		return nil, err
+	}
+	response := leaderResponse{Index: uint64(c.replica.Applied())}
+	// A replica that has stepped down since may be in a term that it has yet to win.
+	if l := c.replica.Leadership(); l.Ready {
+		response.Silences = c.grants.silences(l.Term, c.cfg.Peers())
+	}
+	return json.Marshal(response)
 }
 
 const (

@@ -237,6 +237,28 @@ func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
 	})
 }
 
+// A node of an older release does not name itself when it asks for a lease. Its relayed request
+// must not count for the relaying node alone.
+func TestDeletionWaitsForARelayedLeaseOfAnOlderRelease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		leader, follower, third := c.roles()
+		topic := c.createOn("payments", nil, follower)
+		c.stop(follower)
+		advance(2 * barrierDelay)
+		asked, request := time.Now(), peercall.RelayRequest(peercall.ToLeader, peercall.ReadIndex, nil)
+		if _, err := (peerHandler{c.nodes[third]}).Call(t.Context(), transport.NodeID(follower+1), peercall.Relay, request); err != nil {
+			t.Fatal(err)
+		}
+		advance(2 * time.Second)
+		if err := deleteAndAwait(t.Context(), c.nodes[leader], topic); err != nil || time.Since(asked) < barrierDelay {
+			t.Errorf("deletion returned %v, %v after the lease began; want at least %v", err, time.Since(asked), barrierDelay)
+		}
+	})
+}
+
 // lossyTransport calls fail before the first proposal. It loses the response to each proposal that
 // is sent before retry is closed, and reports that only then.
 type lossyTransport struct {

@@ -21,9 +21,12 @@ import (
 // commit. So the node that reports the deletion waits until each peer has either applied it, which
 // normally takes one round trip, or cannot hold a lease from before it. Creating a topic of the
 // same name, and changing a topic's idempotency keys, wait in the same way.
+//
+// The metadata leader knows when each node last asked for a lease, so a node that has been down for
+// longer than a lease delays nothing. Without that knowledge, the lease counts from the commit.
 
-// barrierDelay is how long after a commit all leases that predate it have expired. The margin
-// allows for clocks that run at different rates.
+// barrierDelay is the age at which a lease has certainly expired. The margin allows for
+// clocks that run at different rates.
 const barrierDelay = metaclient.LeaseDuration + metaclient.LeaseDuration/10
 
 // errDeletionPending explains why a wait at the metadata barrier timed out.
@@ -77,7 +80,8 @@ func (d *recentDeletions) leasesEnd(name string) time.Time {
 }
 
 // AwaitDeletions waits until no node accepts writes to any topic that Topics shows as deleted. That
-// takes up to 5.5 s while a node is unreachable. Errors are ctx's and raftgroup.ErrStopped.
+// takes up to 5.5 s after a node has become unreachable. Errors are ctx's and
+// raftgroup.ErrStopped.
 func (n *Node) AwaitDeletions(ctx context.Context) error { return n.awaitDeletion(ctx, anyTopic) }
 
 // awaitDeletion waits until each peer has applied the deletions of a name, or its lease has
@@ -90,25 +94,33 @@ func (n *Node) awaitDeletion(ctx context.Context, name string) error {
 	return n.awaitBarrier(ctx, n.deletions.leasesEnd(name), errDeletionPending)
 }
 
-// awaitBarrier waits until each peer has applied the metadata that this node has, or until
-// leasesEnd. reason explains why ctx has ended first.
+// awaitBarrier waits until each peer has applied the metadata that this node has or has lost its
+// lease, at most until leasesEnd. reason explains why ctx has ended first.
 func (n *Node) awaitBarrier(ctx context.Context, leasesEnd time.Time, reason error) error {
-	remaining := -monotonic.Since(leasesEnd)
-	if remaining <= 0 {
+	if monotonic.Since(leasesEnd) >= 0 {
 		return nil
 	}
-	expired := time.NewTimer(remaining)
-	defer expired.Stop()
 	index := n.metadata.Applied()
+	if behind, _ := n.peers.behind(index); len(behind) == 0 {
+		return nil
+	}
+	asking, cancel := context.WithDeadline(ctx, leasesEnd)
+	defer cancel()
+	silences, _ := n.client.ConfirmSilences(asking) // after an error, no node counts as silent
+	confirmed := monotonic.Now()
 	for {
-		applied, changed := n.peers.haveApplied(index)
-		if applied {
+		behind, changed := n.peers.behind(index)
+		youngest := barrierDelay
+		for _, node := range behind {
+			youngest = min(youngest, silences[node])
+		}
+		remaining := min(barrierDelay-youngest-monotonic.Since(confirmed), -monotonic.Since(leasesEnd))
+		if remaining <= 0 {
 			return nil
 		}
 		select {
 		case <-changed:
-		case <-expired.C:
-			return nil
+		case <-time.After(remaining):
 		case <-n.running.Done():
 			return raftgroup.ErrStopped
 		case <-ctx.Done():

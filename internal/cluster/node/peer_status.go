@@ -68,7 +68,7 @@ type peerStatuses struct {
 	// wakers has the trigger of each peer's watchPeer, which is closed when the peer leaves.
 	wakers  map[transport.NodeID]chan struct{}
 	latest  map[transport.NodeID]peerStatus
-	awaited seglog.Index  // the highest index that haveApplied was asked for
+	awaited seglog.Index  // the highest index that behind was asked for
 	changed chan struct{} // closed at the next response or change of peers; nil if nobody waits
 }
 
@@ -114,7 +114,7 @@ func (p *peerStatuses) record(node transport.NodeID, status peerStatus) {
 	p.notify()
 }
 
-// notify wakes the callers of haveApplied. p.mu must be held.
+// notify wakes the callers of behind. p.mu must be held.
 func (p *peerStatuses) notify() {
 	if p.changed != nil {
 		close(p.changed)
@@ -130,17 +130,16 @@ func (p *peerStatuses) recent(node transport.NodeID) (status peerStatus, ok bool
 	return status, monotonic.Since(status.received) <= statusAgeMax
 }
 
-// haveApplied reports whether all peers have applied a metadata index. If not, it triggers status
-// requests and returns a channel that is closed at the next response.
-func (p *peerStatuses) haveApplied(index seglog.Index) (bool, <-chan struct{}) {
+// behind returns the peers that are not known to have applied a metadata index. It triggers status
+// requests to them, and returns a channel that is closed at the next response.
+func (p *peerStatuses) behind(index seglog.Index) (nodes []transport.NodeID, changed <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	all := true
 	for node, waker := range p.wakers {
 		if p.latest[node].Applied >= index {
 			continue
 		}
-		all = false
+		nodes = append(nodes, node)
 		if index > p.awaited {
 			workqueue.Signal(waker)
 		}
@@ -149,7 +148,7 @@ func (p *peerStatuses) haveApplied(index seglog.Index) (bool, <-chan struct{}) {
 	if p.changed == nil {
 		p.changed = make(chan struct{})
 	}
-	return all, p.changed
+	return nodes, p.changed
 }
 
 func (p *peerStatuses) awaitedIndex() seglog.Index {

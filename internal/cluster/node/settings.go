@@ -138,7 +138,7 @@ func compression(v settings.Values) partition.Compression {
 // change may still take effect.
 //
 // After a change of idempotency keys, it also waits until no node accepts writes under the old
-// settings. That takes up to 5.5 s while a node is unreachable.
+// settings. That takes up to 5.5 s after a node has become unreachable.
 func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change metadata.Change) error {
 	if current, exists := n.Topics().ByID(topic.ID); exists {
 		topic = current

@@ -21,8 +21,9 @@ import (
 // The methods that nodes call on each other. Integers are big-endian. A number is never
 // reused: 1 belonged to release 0.1.0.
 const (
-	// ReadIndex asks the metadata leader for its commit index. The request is empty. The
-	// response to this and to ProposeOnce is JSON; see package metaclient.
+	// ReadIndex asks the metadata leader for its commit index. The request is the asking node as
+	// u32, or empty from older releases. The response to this and to ProposeOnce is JSON; see
+	// package metaclient.
 	ReadIndex = 2
 	// Transfer asks a leader to transfer a partition's leadership. The request is the Raft
 	// group as u64 and the transferee's node as u32.
