@@ -276,7 +276,7 @@ func (w *world) changeTopic() {
 }
 
 func (w *world) describe(g *Groups) (d *Description) {
-	d, _ = g.DescribeConsumer("g")
+	d, _ = g.DescribeConsumer("g", w.topics)
 	return d
 }
 

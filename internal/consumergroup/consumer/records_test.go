@@ -122,7 +122,7 @@ func FuzzReplay(f *testing.F) {
 		g.Sync(s.now, &classic.Sync{Membership: store.Membership{Group: "g", Member: "b", Generation: 4}}, func(classic.Synced) {})
 		for now := s.now; now < 1<<33; now *= 4 {
 			g.Advance(now)
-			_, _ = g.DescribeConsumer("g")
+			_, _ = g.DescribeConsumer("g", g.topics)
 		}
 		members, _ := g.Count("g")
 		if _, err := s.load(append(log, g.TakeRecords()...)); err != nil || members > 0 {

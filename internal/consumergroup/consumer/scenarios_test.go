@@ -295,7 +295,7 @@ func (s *scenario) describe() {
 	for _, l := range s.groups.List() {
 		s.say("%s group, %s, %d members", l.Type, l.State, l.Members)
 	}
-	d, err := s.groups.DescribeConsumer("g")
+	d, err := s.groups.DescribeConsumer("g", s.topics)
 	if s.groups.Describe("g") != nil && d != nil {
 		s.d.Fatalf(s.t, "both protocols describe the group")
 	}

@@ -243,7 +243,9 @@ func (c *Coordinator) DescribeConsumer(caller Caller, groupIDs []string) []Resul
 			items := g.DescribeItems(id)
 			return items, items
 		},
-		run: (*consumer.Groups).DescribeConsumer,
+		run: func(g *consumer.Groups, id string) (*consumer.Description, error) {
+			return g.DescribeConsumer(id, viewTopics{c.node.Topics()})
+		},
 	}).execute(c, caller)
 }
 
