@@ -24,8 +24,9 @@ type producer struct {
 	first   batch.Sequence            // first sequence of the oldest batch
 	last    [windowMax]batch.Sequence // last sequence of each batch
 	run     run
+	arrival uint32                  // milliseconds from clock to the last batch; see arrival.go
 	base    [windowMax]batch.Offset // base offset of each batch
-	clock   int64                   // log time of the last batch
+	clock   int64                   // log time of the clock entry before the last batch
 }
 
 // next returns the next expected sequence. The window must not be empty.

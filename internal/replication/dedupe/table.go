@@ -21,8 +21,8 @@ const (
 // SupportsRules reports whether this build implements a rules version.
 func SupportsRules(version uint16) bool { return version >= Rules1 && version <= Rules2 }
 
-// Table is the producer state of one partition. It depends only on the partition's committed
-// entries. It is not safe for concurrent use.
+// Table is the producer state of one partition. Apart from the arrivals, it depends only on the
+// partition's committed entries. It is not safe for concurrent use.
 type Table struct {
 	rules      uint16
 	clock      int64

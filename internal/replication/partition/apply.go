@@ -62,6 +62,7 @@ func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.Ke
 	}
 	p.savePriorWindow(now, e, id)
 	p.table.RecordWithTime(id, h.BaseOffset, h.AppendTime())
+	p.table.NoteArrival(id.ID, p.logTime(now))
 	p.gaps.Applied(id)
 	p.highWatermark = h.NextOffset()
 	p.next = max(p.next, p.highWatermark)

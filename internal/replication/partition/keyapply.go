@@ -76,6 +76,7 @@ func (p *stateMachine) applyDuplicates(now time.Time, e *pb.Entry, c raftlog.Com
 	}
 	p.savePriorWindow(now, e, id)
 	p.table.RecordDuplicates(id, p.highWatermark, frame.Response)
+	p.table.NoteArrival(id.ID, p.logTime(now))
 	p.gaps.Applied(id)
 	return nil
 }

@@ -37,7 +37,7 @@ type producerScan struct {
 }
 
 // Producers returns each producer's state as of some time after the call, including all batches
-// committed before it. It fails with raftgroup.ErrNotLeader, ErrOffline or ErrStopped, or the
+// that this replica has applied before it. It fails with raftgroup.ErrOffline or ErrStopped, or the
 // context's error.
 func (p *Replica) Producers(ctx context.Context) (Producers, error) {
 	if p.loop == nil {
@@ -86,8 +86,9 @@ func (p *Replica) scanProducers(now time.Time) {
 		return
 	}
 	l := s.current
-	l.err = p.sm.raft.CheckReady()
-	if l.err == nil {
+	if p.sm.raft.Offline() != nil {
+		l.err = p.sm.raft.OfflineError()
+	} else {
 		l.producers.List, s.from = p.sm.table.AppendProducerStates(l.producers.List, s.from)
 	}
 	if l.err != nil || s.from == 0 {

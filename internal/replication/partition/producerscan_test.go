@@ -83,3 +83,37 @@ func TestCloseEndsProducerScans(t *testing.T) {
 		asking.Wait()
 	}
 }
+
+// An idle time counts from the last batch on every replica, although the clock entry before that
+// batch is older. It keeps growing after a failover, at which log time falls back.
+func TestIdleTimeCountsFromTheLastBatch(t *testing.T) {
+	c := newCluster(t, 205, nil)
+	wantIdle := func(n *clusterNode, want ...time.Duration) {
+		t.Helper()
+		scan := n.p.scanner.join(0, func() bool { return n.p.loop.Post(n.p.scanProducers) })
+		c.run()
+		if scan.err != nil || len(scan.producers.List) != len(want) {
+			t.Fatalf("node %d: %d producers, %v; want %d", n.n, len(scan.producers.List), scan.err, len(want))
+		}
+		for _, r := range scan.producers.List {
+			if idle := time.Duration(r.Idle(scan.producers.LogTime)) * time.Millisecond; idle.Round(time.Second) != want[r.ID] {
+				t.Errorf("node %d: producer %d is idle for %v, want %v", n.n, r.ID, idle, want[r.ID])
+			}
+		}
+	}
+	l := c.leader()
+	l.stored(next(0, 0))
+	l.stored(next(1, 0))
+	c.advance(45 * time.Second)
+	l.stored(next(1, 1))
+	c.advance(time.Second)
+	follower, _ := c.others(l)
+	wantIdle(l, 46*time.Second, time.Second)
+	wantIdle(follower, 46*time.Second, time.Second)
+
+	l.kill(true)
+	l = c.leader(l.n)
+	c.advance(10 * time.Second)
+	l.stored(next(0, 1))
+	wantIdle(l, 0, 10*time.Second)
+}

@@ -155,6 +155,7 @@ func (p *stateMachine) StartServing() {
 	p.resetPendingKeys()
 	p.resetPending()
 	p.clockApplied = p.raft.Now()
+	p.table.RewindArrivals()
 	p.firstRetained = p.raft.Log().FirstOffset() // a full follower deletes ahead of its log
 	p.compactionChanged = true
 	if p.withholding() {

@@ -24,10 +24,10 @@ var msgTooManyProducers = fmt.Sprintf("a response holds at most %d producers: re
 // are confirmed at a time. With 100,000 partitions the total stays below the clients' 30 s.
 const confirmTimePerPartition = 200 * time.Microsecond
 
-// DescribeProducers handles DescribeProducers v0 (KIP-664). It returns the producer state of
-// partitions that this node leads. LastTimestamp is the log time of the producer's last batch, on
-// which expiry is based. OnceMQ's clients can also request each producer's recent batches
-// (wire.ProducerWindow), and only some producers (wire.ProducerRange).
+// DescribeProducers handles DescribeProducers v0 (KIP-664). It returns the producer state of this
+// node's replicas. OnceMQ's clients can also request each producer's recent batches
+// (wire.ProducerWindow), and only some producers (wire.ProducerRange). They want the current state,
+// so a follower rejects a request for batches with NOT_LEADER_OR_FOLLOWER.
 func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducersRequest) error {
 	partitions := 0
 	for i := range req.Topics {
@@ -39,7 +39,8 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 	// upper bounds on the fixed parts; a partition's includes the message of an error in row
 	const response, topic, partition, producer = 16, 16, 128 + wire.ProducerCountBytes, 40
 	size, bytes, only := response, producer, wire.RequestedProducerRange(req)
-	if wire.RequestsProducerWindows(req) {
+	windows := wire.RequestsProducerWindows(req)
+	if windows {
 		bytes += wire.ProducerWindowBytes
 	}
 	requested := make([]producerQuery, 0, partitions)
@@ -50,7 +51,7 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 			requested = append(requested, producerQuery{topic: found, code: find.Failure(found, errcode.NotLeaderOrFollower), index: index, only: only})
 		}
 	}
-	request.Parallel(len(requested), func(i int) { requested[i].find(ctx, h) })
+	request.Parallel(len(requested), func(i int) { requested[i].find(ctx, h, windows) })
 	producers := 0
 	for i := range requested {
 		if producers > 0 && producers+requested[i].producers > producersMax {
@@ -67,7 +68,7 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 			topic.Topic = req.Topics[i].Topic
 			topic.Partitions = make([]kmsg.DescribeProducersResponseTopicPartition, len(req.Topics[i].Partitions))
 			for j := range topic.Partitions {
-				topic.Partitions[j] = requested[j].row(ctx, h, wire.RequestsProducerWindows(req))
+				topic.Partitions[j] = requested[j].row(ctx, h, windows)
 			}
 			requested = requested[len(topic.Partitions):]
 		}
@@ -80,7 +81,7 @@ type producerQuery struct {
 	topic     *metadata.Topic // nil if not found
 	index     int32
 	only      *wire.ProducerRange // nil for all producers
-	leader    request.Partition
+	replica   request.Partition
 	known     int // approximate count of all producers
 	producers int // approximate count of those in the response
 	code      errcode.Code
@@ -93,9 +94,9 @@ func (a *producerQuery) reject(c errcode.Code, text string) { a.code, a.text, a.
 // group, so a client can ask for all partitions of a wide topic.
 func (a *producerQuery) countsOnly() bool { return a.only != nil && a.only.Limit == 0 }
 
-// find resolves the partition and confirms its leadership, since a deposed leader has stale
-// producer state.
-func (a *producerQuery) find(ctx context.Context, h *Handler) {
+// find resolves the partition. A leader confirms its leadership, since clients would take a deposed
+// leader's stale producer state for the current one.
+func (a *producerQuery) find(ctx context.Context, h *Handler, leaderOnly bool) {
 	if a.code != errcode.None { // the topic was not found but may exist
 		a.text = errcode.MsgTopicUnconfirmed
 		if a.code == errcode.TopicAuthorizationFailed {
@@ -103,11 +104,14 @@ func (a *producerQuery) find(ctx context.Context, h *Handler) {
 		}
 		return
 	}
-	leader, status, code := h.LeaderPartition(a.topic, a.index, -1)
-	if code == errcode.None && !a.countsOnly() {
-		status, code = h.ConfirmLeader(ctx, leader, a.topic, a.index, -1)
+	replica, status, code := h.LeaderPartition(a.topic, a.index, -1)
+	switch {
+	case status.Following && !leaderOnly:
+		code = errcode.None
+	case code == errcode.None && !a.countsOnly():
+		status, code = h.ConfirmLeader(ctx, replica, a.topic, a.index, -1)
 	}
-	a.leader, a.known, a.producers = leader, status.Producers, status.Producers
+	a.replica, a.known, a.producers = replica, status.Producers, status.Producers
 	if a.only != nil {
 		from, to := a.only.Bounds(a.known)
 		a.producers = to - from
@@ -133,7 +137,7 @@ func (a *producerQuery) row(ctx context.Context, h *Handler, windows bool) kmsg.
 	}
 	if a.code == errcode.None {
 		var err error
-		if state, err = a.leader.Producers(ctx); err != nil {
+		if state, err = a.replica.Producers(ctx); err != nil {
 			code := errcode.OfRead(err)
 			a.reject(code, h.ErrorMessage(code, err))
 		}
@@ -149,14 +153,16 @@ func (a *producerQuery) row(ctx context.Context, h *Handler, windows bool) kmsg.
 	}
 	row.ActiveProducers = make([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, len(state.List))
 	var details []byte
+	now := h.Now() // log time falls behind it with every restart and failover
 	for i := range state.List {
 		r := &state.List[i]
 		p := kmsg.NewDescribeProducersResponseTopicPartitionActiveProducer()
 		p.ProducerID, p.ProducerEpoch, p.CoordinatorEpoch = int64(r.ID), int32(r.Epoch()), -1
-		p.LastSequence, p.LastTimestamp = int32(r.LastSequence()), r.Clock()
+		idle := time.Duration(r.Idle(state.LogTime)) * time.Millisecond
+		p.LastSequence, p.LastTimestamp = int32(r.LastSequence()), now.Add(-idle).UnixMilli()
 		row.ActiveProducers[i] = p
 		if windows {
-			details = appendWindow(details, r, state.LogTime)
+			details = appendWindow(details, r, idle)
 		}
 	}
 	if windows {
@@ -165,12 +171,12 @@ func (a *producerQuery) row(ctx context.Context, h *Handler, windows bool) kmsg.
 	return row
 }
 
-// appendWindow appends a producer's recent batches and its idle time as of logTime.
-func appendWindow(dst []byte, r *dedupe.ProducerState, logTime int64) []byte {
+// appendWindow appends a producer's recent batches and its idle time.
+func appendWindow(dst []byte, r *dedupe.ProducerState, idle time.Duration) []byte {
 	var batches [wire.WindowMax]wire.WindowBatch
 	for i := range r.Batches() {
 		batches[i].First, batches[i].Last, batches[i].Base = r.Batch(i)
 	}
-	w := wire.ProducerWindow{Idle: time.Duration(max(logTime-r.Clock(), 0)) * time.Millisecond, Batches: batches[:r.Batches()]}
+	w := wire.ProducerWindow{Idle: idle, Batches: batches[:r.Batches()]}
 	return w.AppendTo(dst)
 }

@@ -28,7 +28,7 @@ func TestDescribeProducers(t *testing.T) {
 			resp := kafkatest.Ask[*kmsg.DescribeProducersResponse](c, kafkatest.DescribeProducers(windows, "t", 0, 1, 2))
 			rows := resp.Topics[0].Partitions
 			for i, p := range rows[0].ActiveProducers {
-				if got := fmt.Sprint(p.ProducerID, p.ProducerEpoch, p.LastSequence, p.LastTimestamp, p.CoordinatorEpoch, p.CurrentTxnStartOffset); got != fmt.Sprint(i, " 2 69 1700000000000 -1 -1") {
+				if got := fmt.Sprint(p.ProducerID, p.ProducerEpoch, p.LastSequence, time.Now().UnixMilli()-p.LastTimestamp, p.CoordinatorEpoch, p.CurrentTxnStartOffset); got != fmt.Sprint(i, " 2 69 90000 -1 -1") {
 					t.Errorf("producer %d: unexpected fields %s", i, got)
 				}
 			}
@@ -42,6 +42,20 @@ func TestDescribeProducers(t *testing.T) {
 			if windows && (len(details) != 2 || details[1].Idle != 90*time.Second ||
 				fmt.Sprint(details[1].Batches) != "[{20 29 90} {30 39 100} {40 49 110} {50 59 120} {60 69 130}]") {
 				t.Errorf("windows = %+v, want the last five batches and 90s idle", details)
+			}
+		}
+	})
+}
+
+func TestFollowerDescribesProducers(t *testing.T) {
+	node := fakenode.TwoPartitions()
+	node.At("t", 0).SetProducers(2)
+	node.At("t", 0).SetStatus(func(s *partition.Status) { s.Ready, s.Following = false, true })
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
+		for windows, want := range map[bool]string{false: "error 0, 2 producers", true: "error 6, 0 producers"} {
+			row := kafkatest.Ask[*kmsg.DescribeProducersResponse](c, kafkatest.DescribeProducers(windows, "t", 0)).Topics[0].Partitions[0]
+			if got := fmt.Sprintf("error %d, %d producers", row.ErrorCode, len(row.ActiveProducers)); got != want {
+				t.Errorf("windows = %t: %s, want %s", windows, got, want)
 			}
 		}
 	})

@@ -133,7 +133,7 @@ type Partition interface {
 	// ReadIndex returns nil if this replica was the serving leader at some point after the call.
 	// Status then reflects everything committed at that point.
 	ReadIndex(ctx context.Context) error
-	// Producers returns the producer state, including everything committed before the call. It must
+	// Producers returns the producer state, including everything applied before the call. It must
 	// not be modified.
 	Producers(ctx context.Context) (partition.Producers, error)
 	// Size returns the replica's size on disk in bytes.
