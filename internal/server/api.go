@@ -80,6 +80,7 @@ func (s *Server) dispatchTable() []api {
 		route(s.admin.DeleteACLs, rule{Cluster: acl.Alter, Changes: true}),
 		route(s.admin.DescribeConfigs, rule{Topics: acl.DescribeConfigs}),
 		route(s.admin.AlterConfigs, rule{Topics: acl.AlterConfigs, Changes: true}),
+		route(s.admin.AlterReplicaLogDirs, rule{Cluster: acl.Alter, Changes: true}),
 		route(s.admin.DescribeLogDirs, rule{Cluster: acl.Describe}),
 		route(saslAuthenticate, rule{Open: true}),
 		route(s.admin.CreatePartitions, rule{Topics: acl.Alter, Changes: true}),

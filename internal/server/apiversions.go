@@ -13,12 +13,12 @@ import (
 
 // Upper bounds on the encoded size of an ApiVersions response: the fixed part and each row.
 const (
-	apiVersionsBytes    = 80
+	apiVersionsBytes    = 120
 	apiVersionsRowBytes = 8
 )
 
 // apiVersions handles ApiVersions v0-4 (KIP-35) from the dispatch table. From v3 it reports the
-// cluster version as a feature (KIP-584).
+// cluster version and the consumer protocol as features (KIP-584).
 func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) error {
 	return c.Reply(apiVersionsBytes+len(s.apis)*apiVersionsRowBytes, func() kmsg.Response {
 		resp := kmsg.NewPtrApiVersionsResponse()
@@ -36,9 +36,14 @@ func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) erro
 		version := int16(clusterVersion)
 		resp.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{
 			{Name: admin.VersionFeature, MinVersion: int16(metadata.Version1), MaxVersion: int16(metadata.VersionMax)},
+			{Name: admin.GroupFeature, MinVersion: 1, MaxVersion: 1},
 		}
 		resp.FinalizedFeaturesEpoch = int64(version)
 		resp.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{{Name: admin.VersionFeature, MinVersionLevel: version, MaxVersionLevel: version}}
+		if clusterVersion >= metadata.Version2 {
+			resp.FinalizedFeatures = append(resp.FinalizedFeatures,
+				kmsg.ApiVersionsResponseFinalizedFeature{Name: admin.GroupFeature, MinVersionLevel: 1, MaxVersionLevel: 1})
+		}
 		return resp
 	})
 }

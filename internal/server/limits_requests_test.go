@@ -179,6 +179,12 @@ var sizedAPIs = map[kmsg.Key]sizedAPI{
 			return kmsg.AlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t, Configs: configs}
 		})}
 	}, perTopic, errcode.None},
+	kmsg.AlterReplicaLogDirs: {func(w workload) kmsg.Request {
+		topics := each(w.topics, func(t string) kmsg.AlterReplicaLogDirsRequestDirTopic {
+			return kmsg.AlterReplicaLogDirsRequestDirTopic{Topic: t, Partitions: w.partitions}
+		})
+		return &kmsg.AlterReplicaLogDirsRequest{Version: 2, Dirs: []kmsg.AlterReplicaLogDirsRequestDir{{Dir: "/data", Topics: topics}}}
+	}, perPartition, errcode.None},
 	kmsg.DescribeLogDirs: {func(w workload) kmsg.Request {
 		return &kmsg.DescribeLogDirsRequest{Version: 4, Topics: each(w.topics, func(t string) kmsg.DescribeLogDirsRequestTopic {
 			return kmsg.DescribeLogDirsRequestTopic{Topic: t, Partitions: w.partitions}

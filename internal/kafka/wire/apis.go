@@ -250,6 +250,12 @@ var apis = [...]*api{
 		},
 		rejection: layout{throttle, rows(errorCode, nullText, resourceType, name)},
 	},
+	kmsg.AlterReplicaLogDirs: {
+		name: "AlterReplicaLogDirs", min: 1, max: 2, flexible: 2, bytesMax: FrameBytesMax,
+		request: layout{entries[kmsg.AlterReplicaLogDirsRequestDir](text,
+			entries[kmsg.AlterReplicaLogDirsRequestDirTopic](name, entries[int32](index)))},
+		rejection: layout{throttle, innerRows(name, rows(index, errorCode))},
+	},
 	kmsg.DescribeLogDirs: {
 		name: "DescribeLogDirs", min: 1, max: 4, flexible: 2, bytesMax: FrameBytesMax,
 		request:   layout{entries[kmsg.DescribeLogDirsRequestTopic](name, entries[int32](index))},

@@ -18,6 +18,7 @@ type field struct {
 	size     int    // kindFixed: bytes on the wire; kindArray: bytes of a decoded element
 	element  layout // kindArray, kindOptional
 	untagged bool   // kindArray: the elements are strings or numbers, not structs
+	inner    bool   // kindArray: see innerRows
 	// In a response, a field without a role is a constant, encoded as classic or compact (KIP-482).
 	classic, compact []byte
 }
@@ -104,6 +105,13 @@ func entries[T any](element ...field) field {
 // rows is an array in a response with one element for each of the request's entries.
 func rows(element ...field) field {
 	return field{kind: kindArray, role: roleEntries, element: element}.from(0)
+}
+
+// innerRows is like rows, with one element for each entry of each of the request's entries.
+func innerRows(element ...field) field {
+	f := rows(element...)
+	f.inner = true
+	return f
 }
 
 func constant(classic, compact []byte) field {

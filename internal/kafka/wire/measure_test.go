@@ -184,6 +184,8 @@ func TestRejectionsMatchKmsg(t *testing.T) {
 			want = []int{1 + 2*3} // as in Kafka
 		} else if whole {
 			want = []int{1}
+		} else if p.Key == Key(kmsg.AlterReplicaLogDirs) {
+			want = []int{2 * 3 * 3} // the topics of each directory
 		}
 		if ok && !slices.Contains(want, codes) {
 			t.Errorf("%s v%d: %d error codes in %+v", p.Key, p.Version, codes, resp)

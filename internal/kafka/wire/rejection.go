@@ -42,10 +42,9 @@ func (w *rejectionWriter) write(b []byte) {
 	}
 }
 
-// row reads one element of the request's array from s, and writes the response struct for it.
-func (w *rejectionWriter) row(s *scanner, array *field, response layout) {
-	var encoded [roles][]byte // the element's fields
-	var nested *field
+// element reads one element of a request's array. It returns the element's fields by role, and the
+// layout of its own entries.
+func (w *rejectionWriter) element(s *scanner, array *field) (encoded [roles][]byte, nested *field) {
 	for i := range array.element {
 		if f, start := &array.element[i], s.src; f.presentIn(w.Version) {
 			s.field(f)
@@ -58,9 +57,17 @@ func (w *rejectionWriter) row(s *scanner, array *field, response layout) {
 	if !array.untagged {
 		s.tags()
 	}
+	return encoded, nested
+}
+
+// row reads one element of the request's array from s, and writes the response struct for it.
+func (w *rejectionWriter) row(s *scanner, array *field, response layout) {
+	encoded, nested := w.element(s, array)
 	for i := range response {
 		switch f := &response[i]; {
 		case !f.presentIn(w.Version):
+		case f.inner:
+			w.innerRows(encoded[roleEntries], nested, f.element)
 		case f.role == roleEntries:
 			w.rows(encoded[roleEntries], nested, f.element)
 		case f.role == roleCode:
@@ -87,5 +94,25 @@ func (w *rejectionWriter) rows(encoded []byte, array *field, row layout) {
 	w.write(appendArrayLength(length[:0], n, s.flexible))
 	for range n {
 		w.row(&s, array, row)
+	}
+}
+
+// innerRows writes one response array for the entries of all elements of the request's array.
+func (w *rejectionWriter) innerRows(encoded []byte, array *field, row layout) {
+	s, n := w.scanner(encoded), 0
+	for range s.elements() {
+		fields, _ := w.element(&s, array)
+		inner := w.scanner(fields[roleEntries])
+		n += inner.elements()
+	}
+	var length [binary.MaxVarintLen32]byte
+	w.write(appendArrayLength(length[:0], n, s.flexible))
+	s = w.scanner(encoded)
+	for range s.elements() {
+		fields, nested := w.element(&s, array)
+		inner := w.scanner(fields[roleEntries])
+		for range inner.elements() {
+			w.row(&inner, nested, row)
+		}
 	}
 }

@@ -83,6 +83,29 @@ func TestDescribeLogDirs(t *testing.T) {
 	})
 }
 
+func TestAlterReplicaLogDirs(t *testing.T) {
+	node := fakenode.ThreeNodes()
+	node.At("t", 3).SetStatus(func(s *partition.Status) { s.Offline = fakenode.ErrDisk })
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
+		type topics = []kmsg.AlterReplicaLogDirsRequestDirTopic
+		for v := int16(1); v <= 2; v++ {
+			req := &kmsg.AlterReplicaLogDirsRequest{Version: v, Dirs: []kmsg.AlterReplicaLogDirsRequestDir{
+				{Dir: "/data/", Topics: topics{{Topic: "t", Partitions: []int32{0, 1, 2, 3, 5, -1}}, {Topic: "u", Partitions: []int32{0}}}},
+				{Dir: "/other", Topics: topics{{Topic: "t", Partitions: []int32{4}}}},
+			}}
+			var got []string
+			for _, topic := range kafkatest.Ask[*kmsg.AlterReplicaLogDirsResponse](c, req).Topics {
+				for _, p := range topic.Partitions {
+					got = append(got, fmt.Sprintf("%s/%d:%d", topic.Topic, p.Partition, p.ErrorCode))
+				}
+			}
+			if want := "t/0:0 t/1:9 t/2:0 t/3:56 t/5:3 t/-1:3 u/0:3 t/4:57"; strings.Join(got, " ") != want {
+				t.Errorf("v%d: %s, want %s", v, got, want)
+			}
+		}
+	})
+}
+
 func TestListPartitionReassignments(t *testing.T) {
 	servertest.Run(t, request.Config{}, fakenode.TwoPartitions(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		req := kmsg.NewPtrListPartitionReassignmentsRequest()

@@ -10,9 +10,11 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// electPreferred is the preferred leader election type (KIP-460). The other type, unclean election,
-// could lose acknowledged records and is not supported.
-const electPreferred = 0
+// The election types (KIP-460).
+const electPreferred, electUnclean = 0, 1
+
+const msgNoUncleanElection = "unclean election is not supported, because it can lose acknowledged records: " +
+	"start a majority of the partition's replicas, or see `oncemq cluster recover --help`"
 
 // ElectLeaders handles ElectLeaders v0-2 (KIP-183). Each partition is handled independently, and
 // succeeds once its preferred leader leads. As in Kafka, a request for all partitions omits those
@@ -21,14 +23,15 @@ func (h *Handler) ElectLeaders(c *request.Call, req *kmsg.ElectLeadersRequest) e
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
 	elections, names := h.elections(ctx, c, req)
+	// Kafka's admin client drops the partitions' messages if the whole request has an error.
 	whole := errcode.None
-	if req.ElectionType != electPreferred {
+	if req.ElectionType != electPreferred && req.ElectionType != electUnclean {
 		whole = errcode.InvalidRequest
 		for i := range elections {
-			elections[i].code, elections[i].text = whole, "only preferred leader election is supported: other elections can lose records"
+			elections[i].code, elections[i].text = whole, "unknown election type"
 		}
 	} else {
-		request.Parallel(len(elections), func(i int) { elections[i].execute(ctx, h) })
+		request.Parallel(len(elections), func(i int) { elections[i].execute(ctx, h, req.ElectionType) })
 	}
 	const response, topic, partition = 32, 16, 16 // upper bounds on the fixed parts
 	size := response
@@ -56,7 +59,7 @@ func (h *Handler) ElectLeaders(c *request.Call, req *kmsg.ElectLeadersRequest) e
 	})
 }
 
-// election is the preferred leader election of one partition.
+// election is the leader election of one partition.
 type election struct {
 	topicRow int             // index of the topic in the response
 	topic    *metadata.Topic // nil if not found
@@ -69,7 +72,7 @@ type election struct {
 
 // elections returns the requested elections and the topic names of the response.
 func (h *Handler) elections(ctx context.Context, c *request.Call, req *kmsg.ElectLeadersRequest) (elections []election, names []string) {
-	if req.Topics == nil && req.ElectionType == electPreferred {
+	if req.Topics == nil {
 		return h.allElections(h.Node.Topics())
 	}
 	find := c.Resolver(ctx)
@@ -100,13 +103,20 @@ func (h *Handler) allElections(view *metadata.View) (elections []election, names
 	return elections, names
 }
 
-func (e *election) execute(ctx context.Context, h *Handler) {
+func (e *election) execute(ctx context.Context, h *Handler, electionType int8) {
 	if e.unconfirmed {
 		e.code, e.text = errcode.RequestTimedOut, errcode.MsgTopicUnconfirmed
 		return
 	}
 	if e.topic == nil || e.index < 0 || int(e.index) >= len(e.topic.Partitions) {
 		e.code, e.text = errcode.UnknownTopicOrPartition, "partition does not exist"
+		return
+	}
+	if electionType == electUnclean {
+		e.code, e.text = errcode.InvalidRequest, msgNoUncleanElection
+		if h.Node.Leadership(e.topic, e.index).Ready {
+			e.code, e.text = errcode.ElectionNotNeeded, "partition has a leader"
+		}
 		return
 	}
 	err := h.Node.ElectLeader(ctx, e.topic, e.index)

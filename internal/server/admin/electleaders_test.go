@@ -83,14 +83,17 @@ func TestElectLeaders(t *testing.T) {
 			if v == 0 {
 				continue
 			}
-			// Unclean elections are rejected.
+			// An unclean election is rejected for each partition that would need it.
 			node.Elected = nil
-			unclean := electRequest(v, 0, 1)
-			unclean.ElectionType = 1
-			all := electRequest(v)
-			all.ElectionType = 2
-			if got := formatElections(ask(unclean)) + ", " + formatElections(ask(all)); got != "42 t/0:42 t/1:42, 42" || len(node.Elected) > 0 {
-				t.Errorf("v%d: unclean: response = %s, elected = %v; want error 42 and no election", v, got, node.Elected)
+			unclean, all, invalid := electRequest(v, 3, 0, 5), electRequest(v), electRequest(v, 0)
+			unclean.ElectionType, all.ElectionType, invalid.ElectionType = 1, 1, 2
+			for req, want := range map[*kmsg.ElectLeadersRequest]string{unclean: "0 t/3:42 t/0:84 t/5:3", all: "0 t/3:42", invalid: "42 t/0:42"} {
+				if got := formatElections(ask(req)); got != want || len(node.Elected) > 0 {
+					t.Errorf("v%d: type %d: response = %s, elected = %v; want %s and no election", v, req.ElectionType, got, node.Elected, want)
+				}
+			}
+			if text := *ask(unclean).Topics[0].Partitions[0].ErrorMessage; !strings.Contains(text, "can lose acknowledged records") {
+				t.Errorf("v%d: unclean election: message = %q, want the reason", v, text)
 			}
 		}
 	})

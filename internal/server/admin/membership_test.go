@@ -171,6 +171,34 @@ func TestUpdateFeaturesFinalizes(t *testing.T) {
 	})
 }
 
+// Kafka's features can be set to the levels that the cluster version implies, and to no others.
+func TestKafkaFeaturesFollowTheClusterVersion(t *testing.T) {
+	servertest.Run(t, request.Config{}, fakenode.ThreeNodes(), func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
+		for _, x := range []struct {
+			updates          string
+			code, groupLevel int16
+		}{
+			{"group.version=1", 95, 0}, {"group.version=0", 0, 0}, {"oncemq.version=2 share.version=1", 95, 0},
+			{"group.version=1 oncemq.version=2", 0, 1}, {"group.version=1", 0, 1}, {"share.version=0", 0, 1},
+			{"group.version=0", 95, 1}, {"group.version=2", 95, 1}, {"group.version=1 group.version=1", 42, 1},
+		} {
+			req := &kmsg.UpdateFeaturesRequest{Version: 2}
+			for update := range strings.FieldsSeq(x.updates) {
+				feature, level, _ := strings.Cut(update, "=")
+				req.FeatureUpdates = append(req.FeatureUpdates, kmsg.UpdateFeaturesRequestFeatureUpdate{Feature: feature, MaxVersionLevel: int16(level[0] - '0')})
+			}
+			code, levels := kafkatest.Ask[*kmsg.UpdateFeaturesResponse](c, req).ErrorCode, map[string]int16{}
+			versions := kafkatest.Ask[*kmsg.ApiVersionsResponse](c, &kmsg.ApiVersionsRequest{Version: 4, ClientSoftwareName: "a", ClientSoftwareVersion: "1"})
+			for _, f := range versions.FinalizedFeatures {
+				levels[f.Name] = f.MaxVersionLevel
+			}
+			if code != x.code || levels["group.version"] != x.groupLevel {
+				t.Errorf("%+v: code %d, finalized levels %v", x, code, levels)
+			}
+		}
+	})
+}
+
 func TestDescribeQuorum(t *testing.T) {
 	runFinalized(t, func(t *testing.T, node *fakenode.Node, c *kafkatest.Client) {
 		describe := func(topic string) (kmsg.DescribeQuorumResponseTopicPartition, []kmsg.DescribeQuorumResponseNode) {

@@ -16,12 +16,16 @@ import (
 // metadata.version, from whose levels clients and tools infer what a broker can do.
 const VersionFeature = "oncemq.version"
 
+// GroupFeature is Kafka's feature whose level 1 enables the consumer protocol (KIP-848). Its level
+// follows from the cluster version.
+const GroupFeature = "group.version"
+
 // UpdateFeatures handles UpdateFeatures v0-2 (KIP-584). Raising VersionFeature finalizes the cluster
 // version, with all nodes. As in Kafka 4, the updates succeed or fail together.
 func (h *Handler) UpdateFeatures(c *request.Call, req *kmsg.UpdateFeaturesRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
-	code, text := h.raiseVersion(ctx, req)
+	code, text := h.updateFeatures(ctx, req)
 	const fixed = 16 // upper bound on the fixed part of a row and of the response
 	size := fixed + len(text)
 	for _, u := range req.FeatureUpdates {
@@ -36,25 +40,54 @@ func (h *Handler) UpdateFeatures(c *request.Call, req *kmsg.UpdateFeaturesReques
 	})
 }
 
-func (h *Handler) raiseVersion(ctx context.Context, req *kmsg.UpdateFeaturesRequest) (errcode.Code, string) {
+func (h *Handler) updateFeatures(ctx context.Context, req *kmsg.UpdateFeaturesRequest) (errcode.Code, string) {
+	levels := make(map[string]int16)
 	for _, u := range req.FeatureUpdates {
-		if u.Feature != VersionFeature {
-			return errcode.InvalidUpdateVersion, fmt.Sprintf("unsupported feature %.100q: the only feature is %s", u.Feature, VersionFeature)
-		}
+		levels[u.Feature] = u.MaxVersionLevel
 	}
-	if len(req.FeatureUpdates) != 1 {
-		return errcode.InvalidRequest, "expected one update of " + VersionFeature
+	if len(levels) == 0 || len(levels) != len(req.FeatureUpdates) {
+		return errcode.InvalidRequest, "expected at least one update, and at most one for each feature"
 	}
 	if h.Node.Refresh(ctx) != nil {
 		return errcode.RequestTimedOut, msgUnconfirmed
 	}
+	version, named := levels[VersionFeature]
+	if !named {
+		version = int16(h.Node.Topics().Version())
+	}
+	for _, u := range req.FeatureUpdates {
+		if text := featureRejection(u.Feature, u.MaxVersionLevel, version); text != "" {
+			return errcode.InvalidUpdateVersion, text
+		}
+	}
+	return h.raiseVersion(ctx, version, req.ValidateOnly)
+}
+
+// featureRejection returns why a feature cannot have a level at a cluster version, or "". Level 0
+// disables a feature, and so is true of those that OnceMQ lacks.
+func featureRejection(feature string, level, version int16) string {
+	switch {
+	case feature == GroupFeature && version >= int16(metadata.Version2):
+		if level != 1 {
+			return GroupFeature + " must be 1: the consumer protocol is always enabled"
+		}
+	case feature == VersionFeature, level == 0:
+	case feature == GroupFeature:
+		return GroupFeature + " is 0 at cluster version 1: run `oncemq cluster finalize` to raise it to 1"
+	default:
+		return fmt.Sprintf("unsupported feature %.100q: the features are %s and %s", feature, GroupFeature, VersionFeature)
+	}
+	return ""
+}
+
+func (h *Handler) raiseVersion(ctx context.Context, level int16, validateOnly bool) (errcode.Code, string) {
 	var err error
-	switch level, current := req.FeatureUpdates[0].MaxVersionLevel, int16(h.Node.Topics().Version()); {
+	switch current := int16(h.Node.Topics().Version()); {
 	case level < current:
 		return errcode.InvalidUpdateVersion, fmt.Sprintf("cluster version %d cannot be lowered", current)
 	case level > int16(metadata.VersionMax):
 		return errcode.InvalidUpdateVersion, fmt.Sprintf("node %d supports cluster versions up to %d", h.Node.NodeID(), metadata.VersionMax)
-	case level > current && req.ValidateOnly:
+	case level > current && validateOnly:
 		return h.validateVersion(ctx, level)
 	case level > current:
 		err = h.Node.Finalize(ctx, nil)

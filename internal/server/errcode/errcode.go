@@ -49,6 +49,7 @@ const (
 	LeaderNotAvailable         Code = 5
 	NotLeaderOrFollower        Code = 6
 	RequestTimedOut            Code = 7
+	ReplicaNotAvailable        Code = 9
 	MessageTooLarge            Code = 10
 	OffsetMetadataTooLarge     Code = 12
 	CoordinatorLoadInProgress  Code = 14
@@ -86,6 +87,7 @@ const (
 	TransactionalIDNotAllowed  Code = 53 // TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 	SecurityDisabled           Code = 54
 	StorageError               Code = 56
+	LogDirNotFound             Code = 57
 	SaslAuthenticationFailed   Code = 58
 	ReassignmentInProgress     Code = 60
 	NonEmptyGroup              Code = 68

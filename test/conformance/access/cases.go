@@ -126,6 +126,7 @@ var changingCases = []testCase{
 	{kmsg.IncrementalAlterConfigs, "brokers", 0, needs(onCluster(alterConfigs)), func(*fixture) kmsg.Request { return setConfigs(brokerConfigs) }},
 	{kmsg.ElectLeaders, "", 0, needs(onCluster(alter)), electLeaders},
 	{kmsg.AlterPartitionAssignments, "", 0, needs(onCluster(alter)), reassign},
+	{kmsg.AlterReplicaLogDirs, "", 0, needs(onCluster(alter)), alterReplicaLogDirs},
 	{kmsg.UpdateFeatures, "", 0, needs(onCluster(alter)), updateFeatures},
 	{kmsg.UnregisterBroker, "", 0, needs(onCluster(alter)), func(*fixture) kmsg.Request { return &kmsg.UnregisterBrokerRequest{BrokerID: 99} }},
 

@@ -188,6 +188,13 @@ func describeLogDirs(f *fixture) kmsg.Request {
 	})}
 }
 
+func alterReplicaLogDirs(f *fixture) kmsg.Request {
+	return &kmsg.AlterReplicaLogDirsRequest{Dirs: each(f.topics(), func(t topic) kmsg.AlterReplicaLogDirsRequestDir {
+		topics := []kmsg.AlterReplicaLogDirsRequestDirTopic{{Topic: t.Name, Partitions: firstPartition}}
+		return kmsg.AlterReplicaLogDirsRequestDir{Dir: "/missing/" + t.Name, Topics: topics}
+	})}
+}
+
 func describeQuorum(*fixture) kmsg.Request {
 	return &kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{
 		{Topic: "__cluster_metadata", Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}}},
