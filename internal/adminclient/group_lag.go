@@ -14,11 +14,13 @@ type GroupPartition struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	// Committed is the offset at which the group resumes, or null if it has none.
-	Committed *int64  `json:"committed_offset"`
-	End       *int64  `json:"end_offset"` // the offset of the next record
-	Lag       *int64  `json:"lag"`        // the offsets left to read, or null without a commit
-	Member    *string `json:"member_id"`  // the assigned member, or null
-	Reader    *Member `json:"-"`          // the assigned member, or nil
+	Committed *int64 `json:"committed_offset"`
+	End       *int64 `json:"end_offset"` // the offset of the next record
+	Lag       *int64 `json:"lag"`        // the offsets left to read, or null without a commit
+	// Missed is the number of offsets after the commit that are deleted, or null without a commit.
+	Missed *int64  `json:"missed"`
+	Member *string `json:"member_id"` // the assigned member, or null
+	Reader *Member `json:"-"`         // the assigned member, or nil
 }
 
 // LearnTopicIDs must precede a request for the committed offsets of many groups. OffsetFetch returns
@@ -74,8 +76,14 @@ func (l *Leaders) AddLag(ctx context.Context, groups []Group, checkTopic func(st
 	for _, p := range partitions {
 		missing.Add(ends[p].Err, "get the end offset of %v", p)
 	}
+	// Do not wait for a failed leader twice.
+	partitions = slices.DeleteFunc(partitions, func(p TopicPartition) bool { return ends[p].Err != nil })
+	starts := l.Offsets(ctx, partitions, LogStart)
+	for _, p := range partitions {
+		missing.Add(starts[p].Err, "get the start offset of %v", p)
+	}
 	for i := range groups {
-		groups[i].SetLag(ends)
+		groups[i].SetLag(starts, ends)
 	}
 }
 
@@ -101,23 +109,27 @@ func (g *Group) SetPartitions(committed kadm.OffsetResponses) {
 	})
 }
 
-// SetLag fills in the end offsets and the lag. The total stays unknown if any part of it is.
-func (g *Group) SetLag(ends Results[TopicPartition, int64]) {
-	total, known := int64(0), g.HasCommitted()
+// SetLag fills in the end offsets, the lag and the missed offsets. A total stays unknown if any part
+// of it is.
+func (g *Group) SetLag(starts, ends Results[TopicPartition, int64]) {
+	var lag, missed int64
+	known := g.HasCommitted()
 	for i := range g.Partitions {
 		r := &g.Partitions[i]
-		r.End = ends.Known(TopicPartition{Topic: r.Topic, Partition: r.Partition})
-		switch {
+		at := TopicPartition{Topic: r.Topic, Partition: r.Partition}
+		r.End = ends.Known(at)
+		switch start := starts.Known(at); {
 		case r.Committed == nil:
-		case r.End == nil:
+		case r.End == nil || start == nil:
 			known = false
 		default:
-			r.Lag = new(max(*r.End-*r.Committed, 0)) // the commit may be newer than the end offset
-			total += *r.Lag
+			next := max(*r.Committed, *start) // either may be newer than the end offset
+			r.Lag, r.Missed = new(max(*r.End-next, 0)), new(next-*r.Committed)
+			lag, missed = lag+*r.Lag, missed+*r.Missed
 		}
 	}
 	if known {
-		g.Lag = &total
+		g.Lag, g.Missed = &lag, &missed
 	}
 }
 

@@ -362,7 +362,7 @@ var (
 	groupSkipped   = counter("oncemq_group_records_skipped_total", "Records in __consumer_offsets that were skipped as corrupt or of an unknown type.")
 	groupsUnlisted = gauge("oncemq_group_offsets_unlisted", "Committed offsets without their own series, because of the series limit or a group name that is not valid text.")
 	groupOffset    = gauge("kafka_consumergroup_current_offset", "Committed offset of a consumer group. Reported by the coordinator.", "consumergroup", "topic", "partition")
-	groupLag       = gauge("kafka_consumergroup_lag", "Lag of a consumer group in records. Reported by the coordinator if it has an in-sync replica.", "consumergroup", "topic", "partition")
+	groupLag       = gauge("kafka_consumergroup_lag", "Lag of a consumer group in records, without those before the log start offset. Reported by the coordinator if it has an in-sync replica.", "consumergroup", "topic", "partition")
 	groupMembers   = gauge("kafka_consumergroup_members", "Members of a consumer group. Reported by the coordinator.", "consumergroup")
 )
 
@@ -397,8 +397,8 @@ func (c groupCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(groupsUnlisted, v.Unlisted)
 	for _, o := range v.Committed {
 		s.put(groupOffset, o.Offset, o.Group, o.Topic, strconv.Itoa(int(o.Index)))
-		if end, known := c.highWatermark(o.Topic, o.Index); known && o.Offset >= 0 {
-			s.put(groupLag, max(end-o.Offset, 0), o.Group, o.Topic, strconv.Itoa(int(o.Index)))
+		if lag, known := c.lag(o.Topic, o.Index, o.Offset); known && o.Offset >= 0 {
+			s.put(groupLag, lag, o.Group, o.Topic, strconv.Itoa(int(o.Index)))
 		}
 	}
 	for _, g := range v.Listed {
@@ -406,9 +406,9 @@ func (c groupCollector) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// highWatermark returns a partition's high watermark from the local replica. known is false unless
+// lag returns the offsets that the local replica has after a commit. known is false unless
 // that replica is in sync, because a lagging replica would understate consumer lag.
-func (c groupCollector) highWatermark(name string, index int32) (offset int64, known bool) {
+func (c groupCollector) lag(name string, index int32, committed int64) (offsets int64, known bool) {
 	topic, ok := c.node.Topics().ByName(name)
 	if !ok || index < 0 || int(index) >= len(topic.Partitions) {
 		return 0, false
@@ -418,5 +418,5 @@ func (c groupCollector) highWatermark(name string, index int32) (offset int64, k
 		return 0, false
 	}
 	status := p.Status()
-	return int64(status.HighWatermark), status.Offline == nil
+	return max(int64(status.HighWatermark)-max(committed, int64(status.LogStart)), 0), status.Offline == nil
 }

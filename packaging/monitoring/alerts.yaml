@@ -224,6 +224,19 @@ groups:
           description: Raise log.cleaner.threads, or the cleaner's memory or rate.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operate.md#compaction
 
+      # The start offset is the older sample, because the two come from different nodes' scrapes.
+      - alert: OnceMQGroupMissedRecords
+        expr: >-
+          sum by (job, consumergroup, topic) (
+          max by (job, topic, partition) (kafka_topic_partition_oldest_offset{job=~".*oncemq.*"} offset 2m)
+          - on (job, topic, partition) group_right ()
+          max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset >= 0) > 0)
+        labels: {severity: warning}
+        annotations:
+          summary: Group {{ $labels.consumergroup }} has missed records of {{ $labels.topic }}
+          description: Retention or a trim deleted them before the group committed them.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
+
   - name: oncemq-producers
     rules:
       - alert: OnceMQBatchesOutOfOrder

@@ -85,3 +85,17 @@ func (c *console) checkResetOffsets() {
 	c.shows(column("#offsets", 5), "5", "0")
 	committed("[300 0]")
 }
+
+// checkMissedOffsets needs the 305 records of the topic orders, and the group ".." at offset 290.
+func (c *console) checkMissedOffsets() {
+	var starts kadm.Offsets
+	starts.AddOffset("orders", 0, 294, -1)
+	_, err := c.admin.DeleteRecords(c.ctx, starts)
+	noError(c.t, err)
+	c.Click("aside a", "Groups")
+	c.shows(column("#groups", 5), "5", "11 4 missed")
+	c.Click("#groups a", "..")
+	c.shows("#summary .badge", "Empty", "4 missed")
+	c.shows(column("#offsets", 5), "11 4 missed")
+	c.inspect("group-missed")
+}

@@ -42,6 +42,7 @@ func TestConsole(t *testing.T) {
 		{"large record", c.checkLargeRecord},
 		{"group members", c.checkGroupMembers},
 		{"reset offsets", c.checkResetOffsets},
+		{"missed offsets", c.checkMissedOffsets},
 		{"reassignment", c.checkReassignment},
 		{"paging", func() { c.checkPaging(120) }},
 		{"delete topic", c.checkDeleteTopic},

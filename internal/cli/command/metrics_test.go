@@ -87,6 +87,7 @@ func TestMetricsReflectTraffic(t *testing.T) {
 }
 
 // A coordinator reports lag only for partitions of which it has a replica, leader or follower.
+// Deleted records are not lag.
 func TestCoordinatorReportsLagOnlyForLocalReplicas(t *testing.T) {
 	members := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -104,7 +105,7 @@ func TestCoordinatorReportsLagOnlyForLocalReplicas(t *testing.T) {
 		offsets.AddOffset("t", i%3, 1, -1)
 	}
 	awaitMetadata(ctx, t, admin, func(kadm.Metadata) bool { return admin.CommitAllOffsets(ctx, "g", offsets) == nil })
-	awaitMetadata(ctx, t, admin, func(kadm.Metadata) bool {
+	reported := func(want string) bool {
 		var lags []string
 		for _, m := range members {
 			_, text := get(t, "http://"+m.o.http+"/metrics")
@@ -112,7 +113,15 @@ func TestCoordinatorReportsLagOnlyForLocalReplicas(t *testing.T) {
 				lags = append(lags, found[1])
 			}
 		}
-		return slices.Equal(lags, []string{"3", "3"}) // each node has two of the three partitions
+		return slices.Equal(lags, []string{want, want}) // each node has two of the three partitions
+	}
+	awaitMetadata(ctx, t, admin, func(kadm.Metadata) bool { return reported("3") })
+	for i := range int32(3) {
+		offsets.AddOffset("t", i, 3, -1)
+	}
+	awaitMetadata(ctx, t, admin, func(kadm.Metadata) bool {
+		_, err := admin.DeleteRecords(ctx, offsets)
+		return err == nil && reported("1")
 	})
 	for _, m := range members {
 		m.shutdown(t)

@@ -32,8 +32,11 @@ func describeCommand() *cobra.Command {
 
   COMMITTED              Offset at which the group resumes; "-" if it has none.
   END                    Offset of the next record.
-  LAG                    END minus COMMITTED.
+  LAG                    Offsets from COMMITTED to END that are not deleted.
   CLIENT, HOST, MEMBER   Assigned member; "-" if there is none.
+
+A "missed" line names the offsets that retention or a trim deleted before the group committed them.
+It is shown until the group commits a later offset.
 
 Members without partitions are listed last. Unavailable values are "?", or null in JSON, and cause
 exit code 1 unless the partition does not exist.
@@ -106,9 +109,18 @@ func printDescribedGroups(env cmdutil.Env, list []adminclient.Group, asJSON bool
 		if g.HasCommitted() {
 			lagText = "lag " + cmdutil.NumberOr(g.Lag, "?")
 		}
+		if g.Missed != nil && *g.Missed > 0 {
+			lagText += fmt.Sprintf(", missed %d", *g.Missed)
+		}
 		_ = escape.Linef(out, "%s: %s, coordinator %d, %s", escape.Name(g.Group), strings.Join(about, ", "), g.Coordinator, lagText)
 		if len(g.Partitions)+len(g.Members) > 0 {
 			_ = groupTable(&g).Print(out)
+		}
+		for _, p := range g.Partitions {
+			if p.Missed != nil && *p.Missed > 0 {
+				_ = escape.Linef(out, "missed: offsets %d to %d of %s/%d were deleted before the group committed them",
+					*p.Committed, *p.Committed+*p.Missed-1, escape.Name(p.Topic), p.Partition)
+			}
 		}
 	}
 	return out.Flush()

@@ -42,6 +42,7 @@ func TestParseGroupStates(t *testing.T) {
 // partitions.
 func TestDescribeGroupListsPartitionsAndIdleMembers(t *testing.T) {
 	var committed kadm.OffsetResponses
+	starts := adminclient.Results[adminclient.TopicPartition, int64]{{Topic: "a"}: {Value: 5}, {Topic: "a", Partition: 1}: {}}
 	ends := make(adminclient.Results[adminclient.TopicPartition, int64])
 	commit := func(topic string, partition int32, at int64) {
 		committed.Add(kadm.OffsetResponse{Offset: kadm.Offset{Topic: topic, Partition: partition, At: at}})
@@ -52,7 +53,7 @@ func TestDescribeGroupListsPartitionsAndIdleMembers(t *testing.T) {
 	describe := func(name string, g adminclient.Group, committed kadm.OffsetResponses) adminclient.Group {
 		g.Group = name
 		g.SetPartitions(committed)
-		g.SetLag(ends)
+		g.SetLag(starts, ends)
 		return g
 	}
 	reader := adminclient.Member{ID: "m1", Client: "c", Host: "/h"}
@@ -84,6 +85,13 @@ b      0          -          ?    -    -          -     -
 	if got := show(describe("g", g, committed)); got != want {
 		t.Errorf("output:\n%swant:\n%s", got, want)
 	}
+	commit("a", 0, 1) // before the start offset
+	want = strings.NewReplacer("lag 3", "lag 3, missed 4", " 5 ", " 1 ").Replace(want) +
+		"missed: offsets 1 to 4 of a/0 were deleted before the group committed them\n"
+	if got := show(describe("g", g, committed)); got != want {
+		t.Errorf("output:\n%swant:\n%s", got, want)
+	}
+	commit("a", 0, 5)
 	end("a", 1, 0, kerr.NotLeaderForPartition)
 	if d := describe("g", g, committed); d.Lag != nil || d.Partitions[1].Lag != nil || *d.Partitions[0].Lag != 3 {
 		t.Errorf("with an unknown end offset: group = %+v", d)

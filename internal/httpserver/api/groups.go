@@ -52,7 +52,8 @@ func withOwnClient(handle func(*call) (any, error)) func(*call) (any, error) {
 
 type listedGroup struct {
 	adminclient.ListedGroup
-	Lag *int64 `json:"lag"`
+	Lag    *int64 `json:"lag"`
+	Missed *int64 `json:"missed"`
 }
 
 // listGroups gets the names of all groups, but members and lag only for the page.
@@ -90,7 +91,7 @@ func listGroups(c *call) (any, error) {
 		}
 		leaders.AddLag(ctx, groups, metadata.CheckTopicName, &missing)
 		for i, g := range chunk {
-			rows = append(rows, listedGroup{g, groups[i].Lag})
+			rows = append(rows, listedGroup{g, groups[i].Lag, groups[i].Missed})
 		}
 	}
 	return struct {

@@ -43,7 +43,7 @@ func (c *cluster) commitOffsets(t *testing.T, group, topic string, offsets ...in
 type groupList struct {
 	Groups []struct {
 		adminclient.ListedGroup
-		Lag *int64
+		Lag, Missed *int64
 	}
 	Total    int
 	Warnings []string
@@ -95,11 +95,30 @@ func TestGroupsAreSearchedAndPagedWithTheirLag(t *testing.T) {
 
 	var g groupPage
 	c.getWhole(t, "/v1/groups/Paged-01?offset=1&limit=1", &g)
-	want := `[{"topic":"paged-groups","partition":1,"committed_offset":4,"end_offset":4,"lag":0,"member_id":null}]`
+	want := `[{"topic":"paged-groups","partition":1,"committed_offset":4,"end_offset":4,"lag":0,"missed":0,"member_id":null}]`
 	if got := asJSON(t, g.Partitions); got != want || g.Total != 2 || *g.Lag != 3 {
 		t.Errorf("page %s of %d with lag %d, want %s of 2 with the lag of both", got, g.Total, *g.Lag, want)
 	}
 	c.do(t, "GET", "/v1/groups/unknown", "").wantError(t, 404, "GROUP_ID_NOT_FOUND")
+}
+
+func TestDeletedRecordsAreMissedAndNotLag(t *testing.T) {
+	c := shared(t)
+	c.fillForGroups(t, "trimmed-groups")
+	c.commitOffsets(t, "trimmed", "trimmed-groups", 1, 4)
+	var starts kadm.Offsets
+	starts.AddOffset("trimmed-groups", 0, 3, -1)
+	deleted, err := c.admin.DeleteRecords(testContext(t), starts)
+	must(t, err)
+	must(t, deleted.Error())
+	var list groupList
+	var g groupPage
+	c.getWhole(t, "/v1/groups?search=trimmed", &list)
+	c.getWhole(t, "/v1/groups/trimmed", &g)
+	got := asJSON(t, []*int64{list.Groups[0].Lag, list.Groups[0].Missed, g.Lag, g.Missed, g.Partitions[0].Lag, g.Partitions[0].Missed})
+	if want := "[1,2,1,2,1,2]"; got != want {
+		t.Errorf("lag and missed offsets of the list, the group and the partition = %s, want %s", got, want)
+	}
 }
 
 func TestAnyGroupNameWorks(t *testing.T) {

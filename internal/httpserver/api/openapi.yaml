@@ -410,7 +410,7 @@ components:
           type: array
           items:
             type: object
-            required: [group, state, type, protocol_type, member_count, lag]
+            required: [group, state, type, protocol_type, member_count, lag, missed]
             properties:
               group: {type: string}
               state: {type: string, example: Stable}
@@ -418,11 +418,12 @@ components:
               protocol_type: {type: string}
               member_count: {type: integer, nullable: true}
               lag: {type: integer, nullable: true, description: Also null if nothing is committed.}
+              missed: {type: integer, nullable: true, description: Offsets that were deleted before the group committed them.}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
     Group:
       type: object
-      required: [group, type, group_epoch, state, protocol_type, protocol, coordinator, lag, members, member_count, partitions, total]
+      required: [group, type, group_epoch, state, protocol_type, protocol, coordinator, lag, missed, members, member_count, partitions, total]
       properties:
         group: {type: string}
         type: {type: string, enum: [classic, consumer]}
@@ -432,6 +433,7 @@ components:
         protocol: {type: string, description: The partition assignor.}
         coordinator: {type: integer}
         lag: {type: integer, nullable: true, description: The sum over all pages. Also null if nothing is committed.}
+        missed: {type: integer, nullable: true, description: The sum over all pages.}
         members:
           type: array
           items:
@@ -449,13 +451,14 @@ components:
           type: array
           items:
             type: object
-            required: [topic, partition, committed_offset, end_offset, lag, member_id]
+            required: [topic, partition, committed_offset, end_offset, lag, missed, member_id]
             properties:
               topic: {type: string}
               partition: {type: integer}
               committed_offset: {type: integer, nullable: true, description: Null if there is none.}
               end_offset: {type: integer, nullable: true}
               lag: {type: integer, nullable: true}
+              missed: {type: integer, nullable: true, description: Offsets that were deleted before the group committed them. They are not lag.}
               member_id: {type: string, nullable: true, description: Null if the partition is unassigned.}
         total: {type: integer, description: The number of partitions on all pages.}
         warnings: {$ref: "#/components/schemas/Warnings"}

@@ -62,3 +62,16 @@ tests:
         exp_samples:
           - {labels: '{alertname="OnceMQBatchesPostponed", instance="b"}', value: 1}
           - {labels: '{alertname="OnceMQReassignmentStuck", instance="b"}', value: 1}
+
+  - name: retention overtakes a stopped group, but not one whose commit is scraped late
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="a"}', values: 1x10}
+      - {series: 'kafka_topic_partition_oldest_offset{job="oncemq", topic="t", partition="0"}', values: 10+10x10}
+      - {series: 'kafka_consumergroup_current_offset{job="oncemq", consumergroup="stopped", topic="t", partition="0"}', values: 50x10}
+      - {series: 'kafka_consumergroup_current_offset{job="oncemq", consumergroup="running", topic="t", partition="0"}', values: 0+10x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m}
+      - expr: count by (alertname, consumergroup) (ALERTS)
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="OnceMQGroupMissedRecords", consumergroup="stopped"}', value: 1}]

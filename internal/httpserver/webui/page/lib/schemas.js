@@ -144,6 +144,7 @@
  * @property {string} type
  * @property {number | null} member_count
  * @property {number | null} lag
+ * @property {number | null} missed
  */
 
 /**
@@ -162,6 +163,7 @@
  * @property {number | null} committed_offset
  * @property {number | null} end_offset
  * @property {number | null} lag
+ * @property {number | null} missed
  * @property {string | null} member_id
  */
 

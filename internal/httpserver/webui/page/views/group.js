@@ -13,7 +13,7 @@ import { count } from "../lib/format.js";
 import { refreshMs, useLoader } from "../lib/resources.js";
 import { link } from "../lib/router.js";
 import { name } from "../lib/text.js";
-import { groupState } from "./groups.js";
+import { groupLag, groupState } from "./groups.js";
 import { topicLink } from "./topics.js";
 
 /** @typedef {import("../lib/schemas.js").ListedGroup & import("../lib/schemas.js").GroupDetail} Group */
@@ -59,7 +59,7 @@ function summary(group) {
   return figures([
     ["State", groupState(group.state)],
     ["Members", count(group.member_count)],
-    ["Lag", count(group.lag)],
+    ["Lag", groupLag(group)],
     ["Protocol", group.type, group.protocol && ["assignor ", name(group.protocol)]],
     ["Coordinator", `Node ${group.coordinator}`],
   ]);
@@ -113,7 +113,7 @@ function offsets({ partitions, members, total }) {
           cell: committed,
         },
         { title: "End offset", class: "number optional", cell: (p) => count(p.end_offset) },
-        { title: "Lag", class: "number", cell: (p) => count(p.lag) },
+        { title: "Lag", class: "number", cell: groupLag },
         {
           title: "Relative lag",
           class: "optional",

@@ -54,7 +54,7 @@ function list({ groups, total }) {
           title: "Lag",
           class: "number",
           hint: "Offsets that the group has yet to read",
-          cell: (g) => count(g.lag),
+          cell: groupLag,
         },
       ],
       groups,
@@ -67,4 +67,11 @@ function list({ groups, total }) {
 /** @param {string} state */
 export function groupState(state) {
   return badge(state === "Stable" ? "good" : state === "Empty" ? "neutral" : "warning", state);
+}
+
+/** @param {{ lag: number | null, missed: number | null }} position of a group or in one partition */
+export function groupLag({ lag, missed }) {
+  if (!missed) return count(lag);
+  const title = "Offsets that were deleted before the group committed them";
+  return [count(lag), " ", h("span", { title }, badge("warning", [count(missed), " missed"]))];
 }
