@@ -125,13 +125,14 @@ func (b *balancer) transfers() []plannedTransfer {
 
 // withoutUnfitPeers removes the transfers to peers that have not settled or do not respond to a
 // call within an election timeout, and has the balancer try those again. Such a peer can be in the
-// ISR, but its campaign would only depose a leader that works.
+// ISR, but its campaign would only depose a leader that works. It does the same for a peer that
+// clients may not find in DNS yet.
 func (b *balancer) withoutUnfitPeers(transfers []plannedTransfer) []plannedTransfer {
 	unfit := map[int32]bool{}
 	return slices.DeleteFunc(transfers, func(t plannedTransfer) bool {
 		if _, known := unfit[t.to]; !known {
 			peer := transport.NodeID(t.to)
-			unfit[t.to] = !b.connection(peer).settled() || !b.responds(peer)
+			unfit[t.to] = !b.connection(peer).settled() || b.node.cluster.transport.NameMayBeStale(peer) || !b.responds(peer)
 			if unfit[t.to] {
 				b.nodeUp()
 			}

@@ -39,10 +39,13 @@ func (p *peer) connect(ch channel, address string) bool {
 	mismatch, _ := errors.AsType[*TLSError](err)
 	p.tlsMismatch.Store(mismatch)
 	p.recordAnswer(ch, address, err, p.t.ticks.Load()-began)
-	if err != nil {
-		if p.ctx.Err() == nil {
-			p.logDialFailure(address, err)
+	if err != nil && p.ctx.Err() == nil {
+		p.logDialFailure(address, err)
+		if _, rejected := errors.AsType[*rejection](err); !rejected && mismatch == nil {
+			c = p.dialSource(ch)
 		}
+	}
+	if c == nil {
 		return false
 	}
 	if rej := p.attach(c); rej != nil {
@@ -60,7 +63,11 @@ func (p *peer) logDialFailure(address string, err error) {
 	case mismatch:
 		p.t.log.warn("peer TLS settings do not match; retrying", "peer", p.id, "address", address, "reason", err)
 	case !errors.As(err, &r):
-		p.t.log.info("failed to connect to peer; retrying", "peer", p.id, "address", address, "error", cause(err))
+		attrs := []any{"peer", p.id, "address", address, "error", cause(err)}
+		if op, ok := errors.AsType[*net.OpError](err); ok && op.Addr != nil && op.Addr.String() != address {
+			attrs = append(attrs, "resolved", op.Addr.String())
+		}
+		p.t.log.info("failed to connect to peer; retrying", attrs...)
 	case r.code == rejectFenced:
 		p.t.log.fail("fenced a duplicate peer process", "peer", p.id, "address", address, "reason", r.text)
 	case r.code != rejectRetry && r.code != rejectBlank:

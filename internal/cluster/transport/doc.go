@@ -24,7 +24,8 @@
 // plaintext by the first byte, and confirms the dialer's certificate by sending the magic.
 //
 // The set of peers changes (peerset.go), and this node may hear of a change from the peer itself
-// before its metadata shows it. Moved peers are found through seeds (see probeSeed).
+// before its metadata shows it. Moved peers are found through seeds (see probeSeed), and those
+// with an outdated DNS record through their own connections (stalename.go).
 //
 // A frame is a 20-byte prefix, a head and a payload (frame.go). One CRC-32C covers the prefix and
 // head, and another the payload. The payload (entry data, a snapshot chunk or a call body) is

@@ -45,6 +45,7 @@ type peer struct {
 	out [channels]atomic.Pointer[connection]
 
 	receivingUntil atomic.Int64 // tick at which Receiving stops being true
+	staleNameUntil atomic.Int64 // tick at which NameMayBeStale stops being true
 	late           atomic.Bool  // its Raft messages are discarded (see checkLag)
 	slowPings      atomic.Int64 // in a row; see Transport.SlowLinks
 
@@ -64,6 +65,7 @@ type peer struct {
 	// other addresses to try: from SetPeers, and the seed at which the peer last responded
 	listedAddress, seedAddress string
 	lastNeeded                 int64 // last tick at which the peer was listed or had a connection
+	oneWayTicks                int   // see checkDialedBack
 }
 
 // failures are dropped snapshots that SnapshotSent has not reported yet. There is at most one per
@@ -236,6 +238,7 @@ func (p *peer) tick(now int64) {
 func (p *peer) watch(now int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.checkDialedBack()
 	for _, both := range p.attached {
 		for _, c := range both {
 			if c == nil || c.closed() {
