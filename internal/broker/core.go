@@ -22,11 +22,13 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// A node of a cluster stops within 10 s: drainTimeout to transfer its leaderships, then
-// stopTimeout for the requests in flight.
+// A stopping node has drainTimeout to transfer its leaderships, then stopTimeout for the requests in
+// flight, and shutdownTimeout for both. That leaves time to close its files before Docker kills it,
+// 10 s after SIGTERM.
 const (
-	drainTimeout = 6 * time.Second
-	stopTimeout  = 4 * time.Second
+	drainTimeout    = 6 * time.Second
+	stopTimeout     = 4 * time.Second
+	shutdownTimeout = 8 * time.Second
 )
 
 // CoreConfig is the static configuration of a Core.
@@ -125,6 +127,7 @@ func (c *Core) Serve(ctx context.Context, stopping func(), listeners ...net.List
 	cancelDrain := context.AfterFunc(ctx, func() {
 		defer close(drained)
 		defer end()
+		time.AfterFunc(shutdownTimeout, c.Abort)
 		stopping()
 		c.Server.BeginStop()
 		draining, cancel := context.WithTimeout(serving, drainTimeout)

@@ -3,6 +3,7 @@ package broker_test
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"log/slog"
 	"sync"
 	"testing"
@@ -60,6 +61,36 @@ func runCores(t *testing.T) (kafka []*memnet.Listener, stop []func()) {
 	}
 	opened.Wait()
 	return kafka, stop
+}
+
+// Docker kills a container 10 s after SIGTERM. The pause stands for slow leadership transfers.
+func TestUnreadResponseDoesNotOutlastDockersStopTimeout(t *testing.T) {
+	for pause, want := range map[time.Duration]time.Duration{0: 5 * time.Second, 6 * time.Second: 9 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			core, err := broker.OpenCore(t.Context(), node.Env{
+				FS: memfs.New(), Clock: bubbleClock{}, Random: rand.Reader, Boot: [16]byte{1},
+				Logger: slog.New(slog.DiscardHandler), Fatal: func(err error) { t.Error(err) },
+			}, broker.CoreConfig{Settings: map[string]string{"disk.reserve.bytes": "4096"}, Node: node.Config{Dir: "/data", Host: "localhost", Port: 9092}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			ctx, stop := context.WithCancel(t.Context())
+			l, served := memnet.NewListener(), make(chan error)
+			go func() { served <- core.Serve(ctx, func() { time.Sleep(pause) }, l) }()
+			client := rawclient.New(l.Dial(), rawclient.Options{})
+			defer client.Close()
+			if err := client.Send(&kmsg.MetadataRequest{Version: 4}); err != nil {
+				t.Error(err)
+			}
+			synctest.Wait()
+
+			start := time.Now()
+			stop()
+			if err := errors.Join(<-served, core.Close()); err != nil || time.Since(start) > want {
+				t.Errorf("shutdown = %v after %v, want at most %v", err, time.Since(start), want)
+			}
+		})
+	}
 }
 
 // Without a quorum there is no transferee and no pending request can succeed, so shutdown waits for

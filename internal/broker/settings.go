@@ -30,9 +30,7 @@ func (c *CoreConfig) serverConfig(n *node.Node, random io.Reader) server.Config 
 		}
 		config.MaxConnections = min(config.MaxConnections, max(c.ConnectionsMax-config.PendingLoginsMax, 1))
 	}
-	if c.Node.PeerListener != nil {
-		config.StopTimeout = stopTimeout
-	}
+	config.StopTimeout = stopTimeout
 	return config
 }
 
