@@ -26,7 +26,7 @@ spec:
   # Nothing in the template depends on replicas, so scaling restarts no pod.
   template:
     metadata:
-      labels: {{- merge (include "oncemq.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      labels: {{- merge (include "oncemq.selector" . | fromYaml) (dict "oncemq/anti-affinity" .Values.antiAffinity) .Values.podLabels | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -57,6 +57,10 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {{- include "oncemq.selector" . | nindent 18 }}
+                # A running pod's rule also binds new pods. Without this exception, pods that are
+                # added with "preferred" would stay pending, and block the update of the old ones.
+                matchExpressions:
+                  - {key: oncemq/anti-affinity, operator: NotIn, values: [preferred]}
           {{- end }}
           preferredDuringSchedulingIgnoredDuringExecution:
             {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
