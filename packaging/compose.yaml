@@ -18,9 +18,9 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # The image has no shell. A node responds to Kafka requests only once it has started.
+  # A node is healthy while it is ready, which needs a majority. Podman drops the image's own check.
   healthcheck:
-    test: [CMD, /oncemq, node, list]
+    test: [CMD, /oncemq, health]
     interval: 5s
     timeout: 5s
     start_period: 5m
@@ -34,7 +34,7 @@ x-environment: &environment
   # Connections to a published port do not arrive on the container's loopback interface. This lets
   # everyone who reaches the port read and change all data, so publish it only on 127.0.0.1.
   ONCEMQ_HTTP_ALLOW_ANONYMOUS: "true"
-  # For the health check and `docker compose exec node1 /oncemq ...`.
+  # For `docker compose exec node1 /oncemq ...`.
   ONCEMQ_BOOTSTRAP: 127.0.0.1:19092
 
 services:

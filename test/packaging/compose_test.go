@@ -3,6 +3,7 @@
 package packaging_test
 
 import (
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -89,4 +90,11 @@ func testCompose(t *testing.T, network *localNetwork) {
 	if out, err := nodes[2].tryExec(nil, file.Services[names[2]].Healthcheck.Test[2:]...); err == nil {
 		t.Errorf("health check of a stopped node passed: %s", out)
 	}
+	nodes[1].stop()
+	await(t, "health check without a majority", func() error {
+		if _, err := nodes[0].tryExec(nil, file.Services[names[0]].Healthcheck.Test[2:]...); !strings.Contains(fmt.Sprint(err), "waiting for a majority") {
+			return fmt.Errorf("got %q, want a failure with the reason", fmt.Sprint(err))
+		}
+		return nil
+	})
 }

@@ -80,12 +80,10 @@ func Load(flags *pflag.FlagSet, environment []string, readFile func(name string)
 	if err != nil {
 		return nil, err
 	}
-	if dir, ok := command[DefaultDataFlag]; ok {
-		c.entries["data"] = dir
-	}
 	for _, l := range []layer{file, variables, command} {
 		c.overlay(l)
 	}
+	c.applyDefaults()
 	if err := c.checkEmptyVariables(); err != nil {
 		return nil, err
 	}

@@ -39,7 +39,7 @@ var launcherVariable = regexp.MustCompile(`^KAFKA_((\w+_)?OPTS|HOME|VERSION|DEBU
 func (c *Config) environment(all []string) (layer, error) {
 	byVariable := map[string]string{EnvName(FileFlag): FileFlag}
 	known := []string{EnvName(FileFlag)}
-	for _, key := range c.keys() {
+	for _, key := range append(c.keys(), defaultKeys...) {
 		byVariable[EnvName(key)] = key
 		known = append(known, EnvName(key))
 	}

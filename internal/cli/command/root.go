@@ -86,7 +86,7 @@ fsyncs before it acknowledges, and replicates with Raft.
 	runRoot(root)
 	process := serve.Process{FS: fsys, Version: buildVersion(), Revision: revision(), Exit: exitOnFatal}
 	root.AddCommand(
-		serve.Command(process), serve.DevCommand(process.Version),
+		serve.Command(process), serve.DevCommand(process.Version), serve.HealthCommand(),
 		topic.Command(), topic.ProducersCommand(), produce.Command(), consume.Command(), group.Command(),
 		clustercmd.NodeCommand(), clustercmd.Command(offlinecmd.RecoverCommand(), offlinecmd.ForkCommand()),
 		access.SecretCommand(), access.UserCommand(), access.ACLCommand(), access.QuotaCommand(),
