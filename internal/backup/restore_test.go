@@ -40,8 +40,8 @@ func TestRestoreKeepsEverythingInANewCluster(t *testing.T) {
 		restored, r := startRestored(t, disk)
 		wantContents(t, restored, n.contents())
 		view := restored.Node().Topics()
-		if id := restored.Node().ClusterID(); id != *r.ClusterID || id == n.Node().ClusterID() || view.Version() != metadata.Version2 {
-			t.Fatalf("cluster %s at version %d, want the new cluster %s at version 2", id, view.Version(), *r.ClusterID)
+		if id := restored.Node().ClusterID(); id != *r.ClusterID || id == n.Node().ClusterID() || view.Version() != metadata.VersionMax {
+			t.Fatalf("cluster %s at version %d, want the new cluster %s at the newest version", id, view.Version(), *r.ClusterID)
 		}
 		if len(settings.Load(view.Settings(metadata.AllNodes))) != 1 || len(view.Settings(1)) != 0 || !slices.Equal(r.DroppedSettings, []int32{1}) {
 			t.Fatalf("settings = %v and %v, dropped for %v; want only the cluster's", view.Settings(metadata.AllNodes), view.Settings(1), r.DroppedSettings)

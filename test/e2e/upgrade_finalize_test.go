@@ -3,6 +3,8 @@
 package e2e
 
 import (
+	"os"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -130,5 +132,44 @@ func TestRollbackAndUpgradeSingleNode(t *testing.T) {
 	for _, c := range []*brokerproc.Cluster{upgraded, startClusterWith(t, brokerproc.ClusterConfig{Nodes: 1})} {
 		restartWith(t, c, 0, released)
 		wantExit(t, c.Node(0), exitNewerFormat, "newer format")
+	}
+}
+
+// Founders of both releases create a cluster at version 2. It cannot be finalized while release 0.2.0
+// runs. Afterward that release opens no data directory, and is no peer on the one that was skipped.
+func TestRollbackAndUpgradeFromSecondReleaseUntilFinalized(t *testing.T) {
+	t.Parallel()
+	released, current := buildRelease(t, brokerproc.SecondRelease), oncemq(t)
+	for _, old := range []int{0, 2} { // the first founder chooses the version
+		c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3})
+		for node := range c.Nodes() {
+			terminate(t, c.Node(node))
+			noError(t, os.RemoveAll(c.Config(node).Data))
+		}
+		restartWith(t, c, old, released)
+		restartWith(t, c, 1, current)
+		restartWith(t, c, 2-old, current)
+		awaitNodes(t, c)
+		topic := replicatedTopic(t, c, nil)
+		awaitFullISR(t, c, topic)
+		resp, err := rawclient.Roundtrip[*kmsg.UpdateFeaturesResponse](dialNode(t, c, 1), &kmsg.UpdateFeaturesRequest{Version: 1,
+			FeatureUpdates: []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: "oncemq.version", MaxVersionLevel: 3, UpgradeType: 1}}})
+		noError(t, err)
+		if resp.ErrorCode == 0 || !strings.Contains(*resp.ErrorMessage, "upgrade it first") {
+			t.Fatalf("finalizing beside release 0.2.0: %+v, want the advice to upgrade", resp)
+		}
+
+		terminate(t, c.Node(old))
+		mustRun(t, c.Node(1), "", "cluster", "finalize", "--yes", "--without", strconv.Itoa(old+1))
+		restartWith(t, c, old, released)
+		eventually(t, func() (bool, string) {
+			return strings.Contains(c.Node(old).Output(), "upgrade oncemq on node"), "no advice to upgrade:\n" + c.Node(old).Output()
+		})
+		restartWith(t, c, old, current)
+		awaitNodes(t, c)
+		for node := range c.Nodes() {
+			restartWith(t, c, node, released)
+			wantExit(t, c.Node(node), exitNewerFormat, "newer format")
+		}
 	}
 }

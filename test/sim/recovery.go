@@ -58,7 +58,7 @@ var recoveryBugs = []testedBug{
 		{"return n.cluster.transport.PeerRequiresMore(node)", "return false"},
 	}, "TestSkippedNodeTakesNoEntriesUntilFinalized"},
 	{"recovery: finalize skips a connected node", nodeDir + "finalize.go", []edit{
-		{"if len(ready) == len(n.dir.Identity.Peers()) {", "if true {"},
+		{"if len(skipped) == 0 {", "if true {"},
 	}, "TestFinalizeSkipsNoNodeThatIsConnectedToAPeer"},
 	{"recovery: the version is committed before all nodes are finalized", nodeDir + "finalize.go", []edit{
 		{"for _, node := range peers {", "for _, node := range peers[:0] {"},

@@ -222,15 +222,13 @@ var fixedBrokerSettings = []fixedGroup{
 		{"remote.log.storage.manager.impl.prefix", text, "rsm.config."},
 		{"remote.log.storage.system.enable", boolean, "false"},
 	}},
-	{"quota windows are fixed, and there are no connection quotas or callbacks", []fixedSetting{
+	{"quota windows are fixed, there are no callbacks, and connection rates are limited per IP address", []fixedSetting{
 		{"alter.log.dirs.replication.quota.window.num", integer, "11"},
 		{"alter.log.dirs.replication.quota.window.size.seconds", integer, "1"},
 		{"client.quota.callback.class", class, ""},
 		{"controller.quota.window.num", integer, "11"},
 		{"controller.quota.window.size.seconds", integer, "1"},
 		{"max.connection.creation.rate", integer, "2147483647"},
-		{"max.connections.per.ip", integer, "2147483647"},
-		{"max.connections.per.ip.overrides", text, ""},
 		{"quota.window.num", integer, "11"},
 		{"quota.window.size.seconds", integer, "1"},
 		{"replication.quota.window.num", integer, "11"},

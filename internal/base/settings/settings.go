@@ -117,6 +117,9 @@ type Values struct {
 	SuperUsers          string        // super.users; see SplitSuperUsers
 	ReauthenticationMax time.Duration // connections.max.reauth.ms; 0: no limit
 
+	ConnectionsPerIP    int    // max.connections.per.ip
+	ConnectionOverrides string // max.connections.per.ip.overrides; see ParseConnectionOverrides
+
 	Keys Keys // dedup.*, which only ForTopic changes
 }
 
@@ -180,7 +183,7 @@ func (v Values) Check() error {
 	if !v.RebalanceProtocols.Contains(ProtocolClassic) {
 		return errors.New("group.coordinator.rebalance.protocols must include classic")
 	}
-	return cmp.Or(v.CheckCompactionLags(), v.checkTimeouts("group."))
+	return cmp.Or(v.CheckCompactionLags(), v.CheckConnectionLimits(), v.checkTimeouts("group."))
 }
 
 // With returns v with the given broker settings applied. It ignores unknown names and invalid

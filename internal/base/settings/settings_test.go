@@ -15,7 +15,7 @@ import (
 
 func TestDefaults(t *testing.T) {
 	want := Values{
-		AutoCreateTopics: true, CompressedCheck: true, ConnectionIdleMax: 10 * time.Minute, Connections: 10_000, FetchBytes: 55 << 20, FetchSessions: 1000,
+		AutoCreateTopics: true, CompressedCheck: true, ConnectionIdleMax: 10 * time.Minute, ConnectionsPerIP: math.MaxInt32, Connections: 10_000, FetchBytes: 55 << 20, FetchSessions: 1000,
 		FollowerFetching: true, PartitionsPerNode: 200_000, ScrubInterval: 7 * 24 * time.Hour, ScrubRate: 8 << 20, EraseInterval: 30 * time.Minute,
 		GzipLevel: -1, LZ4Level: 9, ZstdLevel: 3, NodeDead: 30 * time.Minute, ReplicaBalance: BalanceOnJoin,
 		LeaderBalance: true, LeaderBalanceInterval: 5 * time.Minute, MessageBytes: 1048588, MinInSync: 1, ReplicaLagMax: 30 * time.Second, Replication: -1,
@@ -52,6 +52,8 @@ func TestEachSettingChangesOnlyItsField(t *testing.T) {
 		}
 		if s.Name == superUsers {
 			value = "User:a"
+		} else if s.Name == connectionOverrides {
+			value = "10.0.0.1:5"
 		} else if s.Type == list {
 			value = lists[s.Name].items[0]
 		} else if s.Type == text {

@@ -98,9 +98,21 @@ func Load(stored map[string]string) map[string]string {
 	return set
 }
 
-// NeedsVersion2 reports whether a canonical value needs cluster version 2, because release 0.1.0
-// would ignore it. Under any other cleanup policy than delete, it would delete by retention.
-func (s Setting) NeedsVersion2(value string) bool {
+// MinVersion returns the cluster version from which the metadata may store a canonical value. Older
+// releases would ignore it.
+func (s Setting) MinVersion(value string) int {
+	switch {
+	case IsConnectionLimit(s.Name):
+		return 3
+	case s.needsVersion2(value):
+		return 2
+	}
+	return 1
+}
+
+// needsVersion2 reports whether release 0.1.0 would ignore a canonical value. Under any other cleanup
+// policy than delete, it would delete by retention.
+func (s Setting) needsVersion2(value string) bool {
 	switch s.Name {
 	case "cleanup.policy", "log.cleanup.policy":
 		return value != PolicyDelete

@@ -229,8 +229,11 @@ var table = []Setting{
 		putNumber(func(v *Values) *int64 { return &v.SegmentBytes })},
 	{"log.segment.entries", integer, "262144", 16, 1 << 20, static, "", "Maximum number of batches in a segment. Limits how much of each partition a restart reads.",
 		putNumber(func(v *Values) *int { return &v.SegmentEntries })},
-	{"max.connections", integer, "10000", 0, math.MaxInt32, static, "", "Maximum number of client connections. Further connections are closed on accept.",
+	{"max.connections", integer, "10000", 0, math.MaxInt32, dynamic, "", "Maximum number of client connections. Further connections are closed.",
 		clamped(0, 1<<30, putNumber(func(v *Values) *int { return &v.Connections }))},
+	{"max.connections.per.ip", integer, "2147483647", 0, math.MaxInt32, dynamic, "", "Maximum number of connections from one IP address to the Kafka listeners. 0 needs overrides.",
+		putNumber(func(v *Values) *int { return &v.ConnectionsPerIP })},
+	{connectionOverrides, text, "", 0, 0, dynamic, "", "Limits that replace max.connections.per.ip for single IP addresses.", func(*Values, int64) {}}, // see Setting.set
 	{"max.incremental.fetch.session.cache.slots", integer, "1000", 0, math.MaxInt32, static, "", "Maximum number of fetch sessions. A consumer without one lists all its partitions in every fetch.",
 		func(v *Values, n int64) { v.FetchSessions = cmp.Or(int(n), -1) }},
 	{"message.max.bytes", integer, "1048588", 0, math.MaxInt32, dynamic, "", "Maximum size of a record batch, after compression, capped at 64 MiB.",

@@ -64,6 +64,8 @@ func (s Setting) Allowed() string {
 		return "true, false"
 	case s.Name == superUsers:
 		return "principals such as User:alice"
+	case s.Name == connectionOverrides:
+		return connectionOverridesAllowed
 	case s.Name == keyHeaderSetting:
 		return keyHeaderAllowed
 	case lists[s.Name].field != nil:
@@ -99,6 +101,8 @@ func (s Setting) set(v *Values, value string) error {
 		return err
 	case s.Name == superUsers:
 		v.SuperUsers = canonical
+	case s.Name == connectionOverrides:
+		v.ConnectionOverrides = canonical
 	case s.Name == keyHeaderSetting:
 		v.Keys.Header = canonical
 	case lists[s.Name].field != nil:
@@ -124,6 +128,9 @@ func (s Setting) parse(value string) (canonical string, n int64, err error) {
 		return value, 0, checkKeyHeader(value)
 	case len(value) > valueBytesMax:
 		return "", 0, fmt.Errorf("must be at most %d bytes long", valueBytesMax)
+	case s.Name == connectionOverrides:
+		_, err = ParseConnectionOverrides(value)
+		return value, 0, err
 	case !s.Effective() && !s.Harmless():
 		if !s.isDefault(value) {
 			return "", 0, fmt.Errorf("must be %q: %s", s.Default, s.Help)

@@ -3,6 +3,7 @@ package bootstrap
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,16 +14,33 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
+// withOlderRelease returns a RequestFunc with which one node rejects requests above a version.
+func (f *testNetwork) withOlderRelease(older string, version int) RequestFunc {
+	return func(ctx context.Context, address string, request []byte) ([]byte, error) {
+		if req, err := decodeRequest(request); err == nil && address == older && req.Version > version {
+			return fmt.Appendf(nil, `{"version":1,"refused":"question: it is of a newer version of oncemq: %d"}`, req.Version), nil
+		}
+		return f.send(ctx, address, request)
+	}
+}
+
+func TestSecondReleaseAmongFoundersKeepsVersion2(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newTestNetwork(t, 32)
+		first := reached(f.mustStart(memfs.New(), three[0]))
+		f.mustStart(memfs.New(), three[1])
+		f.mustStart(memfs.New(), three[2])
+		if err := first.Bootstrap(t.Context(), f.withOlderRelease(three[2], version2)); err != nil || first.Version() != version2 {
+			t.Errorf("Bootstrap = %v at version %d, want version 2", err, first.Version())
+		}
+	})
+}
+
 // A founder of release 0.1.0 neither helps to create a cluster nor admits a node.
 func TestFirstReleaseAmongFounders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestNetwork(t, 30)
-		send := func(ctx context.Context, address string, request []byte) ([]byte, error) {
-			if address == three[2] {
-				return []byte(`{"version":1,"refused":"question: it is of a newer version of oncemq: 2"}`), nil
-			}
-			return f.send(ctx, address, request)
-		}
+		send := f.withOlderRelease(three[2], version1)
 		first := reached(f.mustStart(memfs.New(), three[0]))
 		f.mustStart(memfs.New(), three[1])
 		f.mustStart(memfs.New(), three[2])

@@ -40,9 +40,26 @@ type request struct {
 }
 
 // encodeRequest returns the request with which the node of this identity polls its peers.
-func (r identityRecord) encodeRequest() []byte {
-	r.Version = version2
+func (r identityRecord) encodeRequest(version int) []byte {
+	r.Version = version
 	return mustMarshal(r)
+}
+
+// poll sends the identity r to a peer and returns the response. A peer of an older release gets the
+// request again, with a version that it can decode.
+func (r identityRecord) poll(ctx context.Context, send RequestFunc, address string) ([]byte, error) {
+	for version := versionMax; ; version-- {
+		b, err := send(ctx, address, r.encodeRequest(version))
+		var resp rejection
+		if err != nil || version == version2 || json.Unmarshal(b, &resp) != nil || !rejectsVersion(resp.Rejected, version) {
+			return b, err
+		}
+	}
+}
+
+// rejectsVersion reports whether the reason for a rejection is that a version is too new.
+func rejectsVersion(reason string, version int) bool {
+	return strings.HasSuffix(reason, fmt.Sprint("a newer version of oncemq: ", version))
 }
 
 // response is the responder's identity, or its reason for rejecting the request. The version of a
@@ -118,7 +135,7 @@ func (i *Identity) respondToFounder(requester *identityRecord) []byte {
 		if d := i.cfg.mayFound(); d != (standing.Decision{}) {
 			return reject(cmp.Or(d.Refusal, errors.New(d.Wait)), "")
 		}
-		resp.Version = i.cfg.version()
+		resp.Version = min(i.cfg.version(), requester.Version)
 		if requester.Node == 1 {
 			i.blankReportedTo.add(requester.Disk)
 		}
@@ -212,7 +229,7 @@ func parseResponse(b []byte) (*identityRecord, error) {
 	if err := decodeVersioned(b, &resp); err != nil {
 		return nil, fmt.Errorf("malformed response: %w", err)
 	}
-	if strings.HasSuffix(resp.Rejected, "a newer version of oncemq: 2") {
+	if rejectsVersion(resp.Rejected, version2) {
 		return nil, errFirstRelease
 	}
 	if resp.Rejected != "" {
@@ -303,7 +320,7 @@ func (i *Identity) createAlone() (err error) {
 	if i.cfg.Version1 {
 		return nil
 	}
-	next := identityRecord{Version: version2, Node: 1}
+	next := identityRecord{Version: versionMax, Node: 1}
 	if next.Disk, err = i.randomID(); err != nil {
 		return err
 	}
@@ -369,7 +386,7 @@ func stableCause(err error) error {
 func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResult {
 	i.mu.Lock()
 	i.blankReportedTo = firstFounderDisks{}
-	own := i.record.encodeRequest()
+	own := i.record
 	i.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -378,7 +395,7 @@ func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResul
 	for at := range results {
 		t := &results[at]
 		all.Go(func() {
-			if b, err := send(ctx, t.address, own); err != nil {
+			if b, err := own.poll(ctx, send, t.address); err != nil {
 				t.err = stableCause(err)
 			} else {
 				t.resp, t.err = i.decodeResponse(b, t.node)

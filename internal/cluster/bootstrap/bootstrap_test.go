@@ -126,7 +126,7 @@ func (f *testNetwork) set(self string, i *Identity) {
 func reached(first *Identity) *Identity {
 	peer := first.read()
 	peer.Node = 2
-	first.HandleRequest(peer.encodeRequest())
+	first.HandleRequest(peer.encodeRequest(versionMax))
 	return first
 }
 
@@ -450,14 +450,14 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		how(&r)
 		return mustMarshal(r)
 	}
-	long := append(second.record.encodeRequest(), make([]byte, identityBytesMax)...)
+	long := append(second.record.encodeRequest(versionMax), make([]byte, identityBytesMax)...)
 	for _, c := range []struct {
 		request []byte
 		want    string
 	}{
 		{long, "request of"},
 		{nil, "unexpected end"},
-		{[]byte(`{"version":3}`), "by a newer version of oncemq: 3"},
+		{[]byte(`{"version":99}`), "by a newer version of oncemq: 99"},
 		{[]byte(`{"version":1,"color":1}`), "unknown field"},
 		{change(second.record, func(r *identityRecord) { r.Node = 4 }), "node 4 of 3 founders"},
 		{change(second.record, func(r *identityRecord) { r.Version, r.Node = version2, 1 }), "two nodes were started as founder 1"},
@@ -529,7 +529,7 @@ func TestBootstrapResumesAfterFullDisk(t *testing.T) {
 func FuzzMessages(f *testing.F) {
 	n := newTestNetwork(f, 10)
 	first, second := n.mustStart(memfs.New(), three[0]), n.mustStart(memfs.New(), three[1])
-	request := second.record.encodeRequest()
+	request := second.record.encodeRequest(versionMax)
 	f.Add(request)
 	f.Add(first.HandleRequest(request))
 	f.Add([]byte(`{"version":1,"refused":"no"}`))

@@ -100,8 +100,11 @@ func (i *Identity) MultiNode() bool {
 // Finalized reports whether release 0.1.0 rejects the data directory.
 func (i *Identity) Finalized() bool { return i.read().Version >= version2 }
 
-// CreatedFinalized reports whether the cluster was created at version 2, so that none of its nodes
-// has ever run release 0.1.0.
+// Version returns the cluster version that a release must support to open the data directory.
+func (i *Identity) Version() metadata.Version { return metadata.Version(i.read().Version) }
+
+// CreatedFinalized reports whether the cluster was created at Version, and above version 1. None of
+// its nodes has then ever run a release without that version.
 func (i *Identity) CreatedFinalized() bool {
 	r := i.read()
 	return r.Version >= version2 && !r.Upgraded
@@ -127,13 +130,13 @@ func (i *Identity) Peers() []Peer {
 	return peers
 }
 
-// Finalize durably raises the identity to version 2, which cannot be undone. It does nothing the
+// Finalize durably raises the identity to a version, which cannot be undone. It does nothing the
 // second time. The state file must exist, and cluster is its cluster ID.
-func (i *Identity) Finalize(cluster [16]byte) (err error) {
+func (i *Identity) Finalize(version metadata.Version, cluster [16]byte) (err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	next := i.record
-	if next.Version >= version2 {
+	if next.Version >= int(version) {
 		return nil
 	}
 	if !next.bootstrapped() { // a single node, which has had no identity file
@@ -142,7 +145,7 @@ func (i *Identity) Finalize(cluster [16]byte) (err error) {
 		}
 		next.Cluster, next.Disks, next.Started = cluster, []metadata.ID{next.Disk}, true
 	}
-	next.Version, next.Upgraded = version2, true
+	next.Version, next.Upgraded = int(version), true
 	return i.write(next)
 }
 

@@ -115,7 +115,7 @@ func TestCorruptIdentityIsDetected(t *testing.T) {
 		change func(r *identityRecord)
 		want   error
 	}{
-		{func(r *identityRecord) { r.Version = 3 }, ErrNewerFormat},
+		{func(r *identityRecord) { r.Version = versionMax + 1 }, ErrNewerFormat},
 		{func(r *identityRecord) { r.Admitted = 2 }, ErrCorrupt},
 		{func(r *identityRecord) { r.Version = 0 }, ErrCorrupt},
 		{func(r *identityRecord) { r.Node = 4 }, ErrCorrupt},

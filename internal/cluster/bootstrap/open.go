@@ -60,7 +60,7 @@ func (cfg *IdentityConfig) version() int {
 	if cfg.Version1 {
 		return version1
 	}
-	return version2
+	return versionMax
 }
 
 func (cfg *IdentityConfig) check() error {

@@ -26,10 +26,12 @@ const (
 	statePrefix     = "state-" // prefix of the state file's name
 )
 
-// The versions of the identity file and of bootstrap messages. Release 0.1.0 rejects version2.
+// The versions of the identity file and of bootstrap messages. They are cluster versions, and a
+// release rejects those that it does not support.
 const (
-	version1 = 1
-	version2 = 2
+	version1   = 1
+	version2   = 2
+	versionMax = int(metadata.VersionMax)
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -50,7 +52,7 @@ type identityRecord struct {
 
 	// The remaining fields need version2.
 
-	// Upgraded means that the cluster was created at version 1.
+	// Upgraded means that the cluster was created at a lower version.
 	Upgraded bool `json:"upgraded,omitempty"`
 	// Grown means that this node may have admitted another one.
 	Grown bool `json:"grown,omitempty"`
@@ -210,7 +212,7 @@ func decodeVersioned(b []byte, v any) error {
 	if err := json.Unmarshal(b, &version); err != nil {
 		return err
 	}
-	if version.Version > version2 {
+	if version.Version > versionMax {
 		return fmt.Errorf("%w: %d", errNewerVersion, version.Version)
 	}
 	if version.Version < version1 {

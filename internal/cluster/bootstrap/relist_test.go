@@ -113,10 +113,10 @@ func TestNewIdentityIsDurableBeforeItIsReported(t *testing.T) {
 		if err != nil {
 			continue
 		}
-		resp, err := first.decodeResponse(second.HandleRequest(first.record.encodeRequest()), 2)
+		resp, err := first.decodeResponse(second.HandleRequest(first.record.encodeRequest(versionMax)), 2)
 		if err != nil {
 			rejections++
-			if resp, err = first.decodeResponse(second.HandleRequest(first.record.encodeRequest()), 2); err != nil {
+			if resp, err = first.decodeResponse(second.HandleRequest(first.record.encodeRequest(versionMax)), 2); err != nil {
 				t.Fatalf("operation %d failed once: second request: %v", failing, err)
 			}
 		}

@@ -63,8 +63,8 @@ func (m *stateMachine) proposeAll(proposals []*Proposal) {
 	before := len(m.flight)
 	var entries []*pb.Entry
 	for _, p := range proposals {
-		if p.version > m.state.View().Version() {
-			m.complete(p, outcome{result: metadata.Result{Rejected: metadata.ErrNotFinalized}})
+		if err := m.state.View().Version().Require(p.version); err != nil {
+			m.complete(p, outcome{result: metadata.Result{Rejected: err}})
 		} else if !m.deduplicate(p) {
 			entries = append(entries, &pb.Entry{Data: p.command})
 			m.flight = append(m.flight, inFlight{index: m.raft.LastIndex() + seglog.Index(len(entries)), term: m.raft.Term(), proposals: []*Proposal{p}})

@@ -72,11 +72,13 @@ func (c *Client) attempt(ctx context.Context, f *forwardedCommand) (leaderRespon
 		}
 		f.after = c.replica.Applied()
 	}
-	if f.check != nil {
-		f.rejected = f.check(c.replica.View())
-		if f.rejected != nil {
-			return leaderResponse{}, nil // a rejection ends the retries
-		}
+	// The leader checks the version too, but one of an older release cannot know what a command needs.
+	view := c.replica.View()
+	if f.rejected = view.Version().Require(metadata.MinVersion(f.command)); f.rejected == nil && f.check != nil {
+		f.rejected = f.check(view)
+	}
+	if f.rejected != nil {
+		return leaderResponse{}, nil // a rejection ends the retries
 	}
 	if c.Leader() != c.cfg.Self {
 		select {

@@ -51,9 +51,8 @@ type Command interface {
 // The tests in command_test.go fail until all three are done. State that the command adds to the
 // View also needs a place in the snapshot (snapshot.go).
 //
-// A new command works with since set to Version2, but must not be released that way: a node of
-// release 0.2.0 has that version too, and would stop at the command. No test checks this. Before
-// the release, add a cluster version (see VersionMax) and put it into the row.
+// A node stops at a command or field that it does not know, so since must be a version that is not
+// released yet. A new field of a released command needs a case in MinVersion.
 var commands = []commandInfo{
 	{number: 1, since: Version1, retry: safeToRepeat, of: &CreateCluster{}},
 	{number: 2, since: Version1, retry: safeToRepeat, of: &RegisterNode{}},

@@ -85,15 +85,25 @@ func TestCommandsWaitForTheirClusterVersion(t *testing.T) {
 	if err := rejectionOf(t, s, &CreateCluster{ID: ID{1}, FirstProducerIDBlock: 1}); err != nil {
 		t.Fatal(err)
 	}
-	for _, row := range commands {
-		if err := rejectionOf(t, s, row.of); errors.Is(err, ErrNotFinalized) != (row.since > Version1) {
-			t.Errorf("%T of cluster version %d: rejection at version 1 = %v", row.of, row.since, err)
+	for version := Version1; version <= VersionMax; version++ {
+		if err := rejectionOf(t, s, &Finalize{version, []Founder{{Node: 1, Disk: ID{1}}}}); err != nil || s.View().Version() != version {
+			t.Fatalf("Finalize = %v, version = %d, want %d", err, s.View().Version(), version)
+		}
+		for _, row := range commands {
+			restarted, err := Parse(s.AppendTo(nil))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := rejectionOf(t, restarted, row.of); errors.Is(err, ErrNotFinalized) != (row.since > version) {
+				t.Errorf("%T of cluster version %d: rejection at version %d = %v", row.of, row.since, version, err)
+			}
 		}
 	}
 }
 
-// The logs and peers of release 0.2.0 depend on these rows. A new command needs no entry here.
-func TestReleasedCommandsKeepTheirRows(t *testing.T) {
+// The logs and peers of release 0.2.0 depend on these rows. Its nodes would stop at any other
+// command. Add the commands of a cluster version here only when it is released.
+func TestReleasedVersionsKeepTheirCommands(t *testing.T) {
 	released := map[uint16]Command{
 		1: &CreateCluster{}, 2: &RegisterNode{}, 3: &CreateTopic{}, 4: &DeleteTopic{},
 		5: &AlterTopic{}, 6: &AlterNodes{}, 7: &AddPartitions{}, 8: &Finalize{},
@@ -102,6 +112,11 @@ func TestReleasedCommandsKeepTheirRows(t *testing.T) {
 		17: &Force{}, 18: &ResetMetadata{}, 20: &AlterUser{}, 21: &CreateFirstAdmin{},
 		22: &CreateACLs{}, 23: &DeleteACLs{}, 24: &SetACLMode{}, 25: &AllocateBlocks{},
 		26: &AlterQuotas{}, 28: &AlterGroup{},
+	}
+	for _, row := range commands {
+		if row.since <= Version2 && released[row.number] == nil {
+			t.Errorf("%T: since = %d, but that cluster version was released without the command", row.of, row.since)
+		}
 	}
 	notRepeatable := []uint16{5, 6, 12, 13, 20, 21, 22, 23, 24, 26, 28}
 	for number, c := range released {

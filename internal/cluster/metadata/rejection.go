@@ -34,7 +34,8 @@ var (
 
 // The reasons for rejecting a change of nodes or replicas. Result.Rejected wraps them with details.
 var (
-	ErrNotFinalized = errors.New("this needs cluster version 2: upgrade all nodes, then run `oncemq cluster finalize`")
+	// ErrNotFinalized means that the cluster version is too low. Its own text names Version2.
+	ErrNotFinalized = error(versionError(Version2))
 	ErrUnknownNode  = errors.New("unknown node")
 	ErrDiskRetired  = errors.New("data directory is retired")
 	// ErrMajorityAtRisk means that giving up a disk or a replica could lose acknowledged records.

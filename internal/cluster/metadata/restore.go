@@ -9,8 +9,8 @@ import (
 // RestoredNode is the only node of a restored cluster.
 const RestoredNode = 1
 
-// Restored returns the state of a new cluster at Version2 whose only node has the given disk and all
-// of s's partitions. It keeps the topics, the deletions and the cluster-wide settings, and skips
+// Restored returns the state of a new cluster at VersionMax whose only node has the given disk and
+// all of s's partitions. It keeps the topics, the deletions and the cluster-wide settings, and skips
 // the next skipBlocks producer ID blocks, which the old cluster may have issued since.
 func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
 	if uint64(s.view.nextBlock)+uint64(skipBlocks) >= ProducerIDBlockMax {
@@ -25,7 +25,7 @@ func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
 	// A replica needs a registered node. The node registers its own address before it serves clients.
 	b.Nodes = []snapshotNode{{ID: RestoredNode, Host: "localhost", Port: 9092, Nonce: disk, ProducerIDBlock: block}}
 	b.snapshotMembership = snapshotMembership{
-		Version: Version2, NextIncarnation: FirstIncarnation + 1,
+		Version: VersionMax, NextIncarnation: FirstIncarnation + 1,
 		Members: []Node{{ID: RestoredNode, Disk: disk, Admitted: FirstIncarnation, State: NodeActive}},
 		Quorum:  new(initialPlacement([]seglog.ReplicaID{ReplicaID(RestoredNode, FirstIncarnation)})),
 	}

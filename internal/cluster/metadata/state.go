@@ -78,8 +78,8 @@ func (s *State) Apply(encoded []byte) (Result, error) {
 	if _, creates := c.(*CreateCluster); !creates && s.view.nextBlock == 0 {
 		return Result{Rejected: ErrNoCluster}, nil
 	}
-	if s.view.Version() < infoOf(c).since {
-		return Result{Rejected: ErrNotFinalized}, nil
+	if err := s.view.Version().Require(infoOf(c).since); err != nil {
+		return Result{Rejected: err}, nil
 	}
 	return c.apply(s), nil
 }

@@ -14,11 +14,30 @@ const (
 	Version1 Version = 1
 	// Version2 adds changes of nodes and replicas.
 	Version2 Version = 2
-	// VersionMax is the highest version that this release supports. A further version needs
-	// more than a constant: Finalize and node/finalize.go know only the step from Version1 to
-	// Version2, which records the founders.
-	VersionMax = Version2
+	// Version3 adds request_percentage, quotas of IP addresses and dynamic connection limits. It is
+	// not released yet, so further features can join it.
+	Version3 Version = 3
+	// VersionMax is the highest version that this release supports. The identity file and the peer
+	// protocol have the same version numbers, so raise versionMax of package transport with it.
+	VersionMax = Version3
 )
+
+// Require returns an error that matches ErrNotFinalized and names the remedy if v is below needed.
+func (v Version) Require(needed Version) error {
+	if v < needed {
+		return versionError(needed)
+	}
+	return nil
+}
+
+// versionError is the cluster version that a rejected change needs.
+type versionError Version
+
+func (e versionError) Error() string {
+	return fmt.Sprintf("this needs cluster version %d: upgrade all nodes, then run `oncemq cluster finalize`", Version(e))
+}
+
+func (e versionError) Is(target error) bool { return target == ErrNotFinalized }
 
 // Version returns the cluster version.
 func (v *View) Version() Version { return max(v.version, Version1) }
@@ -30,8 +49,8 @@ type Founder struct {
 	Address string `json:"address,omitempty"`
 }
 
-// Finalize raises the cluster version and records the founders, who are the metadata group's
-// voters. It does nothing if the cluster has that version.
+// Finalize raises the cluster version, and does nothing if the cluster has that version. When it
+// leaves Version1, it records the founders, who are the metadata group's voters.
 type Finalize struct {
 	Version  Version   `json:"version"`
 	Founders []Founder `json:"founders"`
@@ -42,6 +61,9 @@ func (c *Finalize) apply(s *State) Result { return s.applyEdit(c.edit) }
 func (c *Finalize) edit(e *edit) error {
 	switch {
 	case c.Version <= e.Version():
+		return nil
+	case e.Version() >= Version2:
+		e.version, e.membership = c.Version, true
 		return nil
 	case len(c.Founders) == 0:
 		return fmt.Errorf("%w: no founders", ErrInvalidCluster)

@@ -15,66 +15,74 @@ import (
 // ErrCannotFinalize means that Finalize changed nothing, because a node is not ready for it.
 var ErrCannotFinalize = clienterr.New("nothing was changed")
 
-// Finalize raises the cluster to version 2, after which no node can return to release 0.1.0. It
-// does nothing at that version. All nodes must be connected and run this release, except for a
-// minority in without, which follow when they next connect. After any error but ErrCannotFinalize,
-// some nodes may be finalized; calling Finalize again, on any node, completes the change.
+// Finalize is FinalizeTo with the highest version that this release supports.
 func (n *Node) Finalize(ctx context.Context, without []int32) error {
+	return n.FinalizeTo(ctx, metadata.VersionMax, without)
+}
+
+// FinalizeTo raises the cluster version, after which no node can return to a release without it. It
+// does nothing at that version. All nodes must be connected and support the version, except for a
+// minority in without, which follow when they next connect. After any error but ErrCannotFinalize,
+// some nodes may be finalized; calling FinalizeTo again, on any node, completes the change.
+func (n *Node) FinalizeTo(ctx context.Context, version metadata.Version, without []int32) error {
 	if err := n.client.ConfirmRetrying(ctx); err != nil {
 		return err
 	}
-	if n.metadata.View().Version() >= metadata.Version2 {
+	if n.metadata.View().Version() >= version {
 		return nil
 	}
-	peers, err := n.checkFinalize(ctx, without)
+	peers, err := n.checkFinalize(ctx, version, without)
 	if err != nil {
 		return err
 	}
 	// No node may commit the version while one that gets the entry can still be rolled back.
-	if err := n.finalizeIdentity(); err != nil {
+	if err := n.finalizeIdentity(version); err != nil {
 		return err
 	}
 	for _, node := range peers {
-		if _, err := n.Call(ctx, int32(node), peercall.Finalize, nil); err != nil {
+		if _, err := n.Call(ctx, int32(node), peercall.Finalize, peercall.EncodeVersion(version)); err != nil {
 			return fmt.Errorf("%w: %w", clienterr.New("node %d was not finalized; run `oncemq cluster finalize` again", node), err)
 		}
 	}
 	if node := n.connectedSkippedNode(ctx, peers); node != 0 {
 		return clienterr.New("node %d has connected meanwhile; run `oncemq cluster finalize` again", node)
 	}
-	return n.commitVersion(ctx)
+	return n.commitVersion(ctx, version)
 }
 
 // connectedSkippedNode returns a node that is not ready but may be connected to one that is, or 0.
 // Only a handshake tells a skipped node that its peer is finalized, so it must have no connection
 // from before that.
 func (n *Node) connectedSkippedNode(ctx context.Context, ready []transport.NodeID) int32 {
-	if len(ready) == len(n.dir.Identity.Peers()) {
+	skipped := slices.DeleteFunc(slices.Clone(n.Peers()), func(p transport.Peer) bool { return slices.Contains(ready, p.ID) })
+	if len(skipped) == 0 {
 		return 0
 	}
 	running, err := n.RunningNodes(ctx)
-	for _, p := range n.dir.Identity.Peers() {
-		if !slices.Contains(ready, transport.NodeID(p.Node)) && (err != nil || running[int32(p.Node)]) {
-			return int32(p.Node)
+	for _, p := range skipped {
+		if err != nil || running[int32(p.ID)] {
+			return int32(p.ID)
 		}
 	}
 	return 0
 }
 
 // checkFinalize asks all other nodes whether they can be finalized, and returns those that can.
-func (n *Node) checkFinalize(ctx context.Context, without []int32) (ready []transport.NodeID, err error) {
+func (n *Node) checkFinalize(ctx context.Context, version metadata.Version, without []int32) (ready []transport.NodeID, err error) {
 	reject := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %w", ErrCannotFinalize, clienterr.New(format, args...))
 	}
-	founders := n.dir.Founders()
+	peers := n.Peers()
 	for _, node := range without {
-		if !slices.Contains(founders, node) {
-			return nil, reject("--without names node %d, but the nodes are 1 to %d", node, len(founders))
+		if _, listed := n.Topics().Node(node); !listed && !slices.Contains(n.dir.Founders(), node) {
+			return nil, reject("--without names node %d, which is not in the cluster", node)
 		}
 	}
-	for _, p := range n.dir.Identity.Peers() {
-		node := transport.NodeID(p.Node)
-		switch _, err := n.Call(ctx, int32(node), peercall.CanFinalize, nil); {
+	for _, p := range peers {
+		node := p.ID
+		switch supported, err := n.Call(ctx, int32(node), peercall.CanFinalize, nil); {
+		case err == nil && peercall.DecodeVersion(supported) < version:
+			return nil, reject("node %d does not support cluster version %d; upgrade it first", node, version)
 		case err == nil:
 			ready = append(ready, node)
 		case ctx.Err() != nil:
@@ -83,8 +91,8 @@ func (n *Node) checkFinalize(ctx context.Context, without []int32) (ready []tran
 			return nil, reject("node %d does not respond to node %d; start it, or skip it with --without %[1]d", node, n.NodeID())
 		}
 	}
-	if len(ready)+1 <= len(founders)/2 {
-		return nil, reject("only %d of %d nodes respond, and a majority must", len(ready)+1, len(founders))
+	if len(ready)+1 <= (len(peers)+1)/2 {
+		return nil, reject("only %d of %d nodes respond, and a majority must", len(ready)+1, len(peers)+1)
 	}
 	if node := n.connectedSkippedNode(ctx, ready); node != 0 {
 		return nil, reject("node %d does not respond to node %d, but is still connected to the cluster; stop it, or repair its links", node, n.NodeID())
@@ -92,29 +100,25 @@ func (n *Node) checkFinalize(ctx context.Context, without []int32) (ready []tran
 	return ready, nil
 }
 
-// finalizeIdentity makes release 0.1.0 reject this data directory, and tells the peers so.
-func (n *Node) finalizeIdentity() error {
-	if !n.dir.Identity.Finalized() {
-		if err := n.dir.Identity.Finalize(n.dir.State.Node().Cluster); err != nil {
+// finalizeIdentity makes the releases without a version reject this data directory, and tells the
+// peers so.
+func (n *Node) finalizeIdentity(version metadata.Version) error {
+	if version > metadata.VersionMax { // this node may have been rolled back since it was asked
+		return fmt.Errorf("node %d does not support cluster version %d", n.NodeID(), version)
+	}
+	if n.dir.Identity.Version() < version {
+		if err := n.dir.Identity.Finalize(version, n.dir.State.Node().Cluster); err != nil {
 			return fmt.Errorf("finalize node %d: %w", n.NodeID(), err)
 		}
-		n.env.Logger.Info("finalized the data directory; release 0.1.0 can no longer open it", "cluster_version", metadata.Version2)
+		n.env.Logger.Info("finalized the data directory; older releases can no longer open it", "cluster_version", version)
 	}
 	if n.cluster.transport != nil {
-		n.cluster.transport.RequireProtocol(transport.Protocol2)
+		n.cluster.transport.RequireProtocol(uint16(version))
 	}
 	return nil
 }
 
-// requiredProtocol returns the value by which a handshake shows whether this node is finalized.
-func (n *Node) requiredProtocol() uint16 {
-	if n.dir.Identity.Finalized() {
-		return transport.Protocol2
-	}
-	return transport.Protocol1
-}
-
-// mustFinalizeFor reports whether a peer is finalized and this node is not. This node must then
+// mustFinalizeFor reports whether a peer is finalized to a higher version. This node must then
 // take no entries from that peer: it can still be rolled back to a release that cannot read them.
 // It does not block.
 func (n *Node) mustFinalizeFor(node transport.NodeID) bool {
@@ -126,33 +130,36 @@ func (n *Node) followFinalizedPeer(node transport.NodeID) {
 	if !n.mustFinalizeFor(node) {
 		return
 	}
-	if err := n.finalizeIdentity(); err != nil {
+	if err := n.finalizeIdentity(metadata.Version(n.cluster.transport.PeerRequires(node))); err != nil {
 		n.events.Error("failed to finalize the data directory; retrying", "error", err)
 	}
 }
 
-// commitVersion commits version 2 with the founders' disks and addresses.
-func (n *Node) commitVersion(ctx context.Context) error {
-	identity := n.dir.Identity
-	founders := []metadata.Founder{{Node: n.NodeID(), Disk: identity.Disk(), Address: n.cfg.PeerAddress}}
-	for _, p := range identity.Peers() {
-		founders = append(founders, metadata.Founder{Node: int32(p.Node), Disk: p.Disk, Address: p.Address})
+// commitVersion commits a version. A cluster at version 1 also gets the founders' disks and addresses.
+func (n *Node) commitVersion(ctx context.Context, version metadata.Version) error {
+	command := &metadata.Finalize{Version: version}
+	if identity := n.dir.Identity; n.metadata.View().Version() == metadata.Version1 {
+		command.Founders = []metadata.Founder{{Node: n.NodeID(), Disk: identity.Disk(), Address: n.cfg.PeerAddress}}
+		for _, p := range identity.Peers() {
+			command.Founders = append(command.Founders, metadata.Founder{Node: int32(p.Node), Disk: p.Disk, Address: p.Address})
+		}
 	}
-	if err := n.client.Execute(ctx, &metadata.Finalize{Version: metadata.Version2, Founders: founders}); err != nil {
+	if err := n.client.Execute(ctx, command); err != nil {
 		return fmt.Errorf("commit cluster version: %w", err)
 	}
 	return nil
 }
 
-// settleVersion runs before the node registers. It commits the version of a cluster that was
-// created at version 2, so that no client sees version 1.
+// settleVersion runs before the node registers. It commits the version at which the cluster was
+// created, so that no client sees version 1.
 func (n *Node) settleVersion(ctx context.Context) error {
 	identity := n.dir.Identity
+	created := identity.Version() // read first: Finalize may raise it, and then ends CreatedFinalized
 	switch version := n.metadata.View().Version(); {
 	case version >= metadata.Version2 && !identity.Bootstrapped():
 		return n.errIdentityLost()
 	case version < metadata.Version2 && identity.CreatedFinalized() && n.dir.Identity.Admitted() == metadata.FirstIncarnation:
-		return n.commitVersion(ctx)
+		return n.commitVersion(ctx, created)
 	}
 	return nil
 }

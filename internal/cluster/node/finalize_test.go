@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
@@ -24,21 +25,21 @@ func finalize(t *testing.T, n *Node, without ...int32) error {
 }
 
 // wantVersion checks the confirmed cluster version, and that of the node's identity.
-func wantVersion(t *testing.T, n *Node, want metadata.Version, finalized bool) {
+func wantVersion(t *testing.T, n *Node, want, finalized metadata.Version) {
 	t.Helper()
 	nodesOf(t, n)
-	if got, identity := n.Topics().Version(), n.dir.Identity.Finalized(); got != want || identity != finalized {
-		t.Errorf("node %d: version = %d, finalized identity = %t, want %d and %t", n.NodeID(), got, identity, want, finalized)
+	if got, identity := n.Topics().Version(), n.dir.Identity.Version(); got != want || identity != finalized {
+		t.Errorf("node %d: version = %d, identity = %d, want %d and %d", n.NodeID(), got, identity, want, finalized)
 	}
 }
 
 // One founder that supports only version 1 keeps a new cluster at that version.
 func TestNewClusterVersion(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		for old, want := range map[string]metadata.Version{"": metadata.Version2, "node1:9192": metadata.Version1, "node3:9192": metadata.Version1} {
+		for old, want := range map[string]metadata.Version{"": metadata.VersionMax, "node1:9192": metadata.Version1, "node3:9192": metadata.Version1} {
 			c := startClusterWith(t, 3, func(cfg *Config) { cfg.Version1 = cfg.PeerAddress == old })
 			for _, n := range c.nodes {
-				wantVersion(t, n, want, want == metadata.Version2)
+				wantVersion(t, n, want, want)
 			}
 			c.stopAll()
 		}
@@ -61,14 +62,14 @@ func TestFinalizeWithoutDeadNode(t *testing.T) {
 			}
 		}
 		for _, n := range c.nodes[:2] {
-			wantVersion(t, n, metadata.Version1, false)
+			wantVersion(t, n, metadata.Version1, metadata.Version1)
 		}
 		if err := errors.Join(finalize(t, c.nodes[0], 3), finalize(t, c.nodes[1]), c.start(2)); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "node 3 follows", c.nodes[2].dir.Identity.Finalized)
 		for _, n := range c.nodes {
-			wantVersion(t, n, metadata.Version2, true)
+			wantVersion(t, n, metadata.VersionMax, metadata.VersionMax)
 			if node, _ := c.nodes[0].Topics().Node(n.NodeID()); node.Disk != n.dir.Identity.Disk() || node.Address != n.cfg.PeerAddress {
 				t.Errorf("node %d is recorded as %+v", n.NodeID(), node)
 			}
@@ -82,9 +83,7 @@ func TestFinalizeWithoutDeadNode(t *testing.T) {
 // The version is not committed while a node has failed to write its identity, nor by a restart.
 // Running Finalize again completes it.
 func TestInterruptedFinalizeIsRepeated(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startClusterWith(t, 3, atVersion1)
-		defer c.stopAll()
+	atEachOlderVersion(t, func(t *testing.T, c *testCluster, old metadata.Version) {
 		c.stop(2)
 		disk := c.fs[2]
 		c.fs[2] = errfs.Wrap(disk, errfs.PathSuffix("identity.tmp", errfs.EIO))
@@ -98,13 +97,13 @@ func TestInterruptedFinalizeIsRepeated(t *testing.T) {
 		c.stopAll()
 		c.fs[2] = disk
 		c.startAll()
-		wantVersion(t, c.nodes[0], metadata.Version1, true)
+		wantVersion(t, c.nodes[0], old, metadata.VersionMax)
 		eventually(t, "all are connected", func() bool { return c.nodes[1].Up(1) && c.nodes[1].Up(3) })
 		if err := finalize(t, c.nodes[1]); err != nil {
 			t.Fatal(err)
 		}
 		for _, n := range c.nodes {
-			wantVersion(t, n, metadata.Version2, true)
+			wantVersion(t, n, metadata.VersionMax, metadata.VersionMax)
 		}
 	})
 }
@@ -118,7 +117,7 @@ func TestFinalizeSingleNode(t *testing.T) {
 		closeNode(t, openWith(t, disk, cfg))
 		c.launch(disk, Config{PeerAddress: "a:9192"}).wantError(bootstrap.ErrJoin, "oncemq cluster finalize")
 		n := open(t, disk, 0)
-		wantVersion(t, n, metadata.Version1, false)
+		wantVersion(t, n, metadata.Version1, metadata.Version1)
 		if err := finalize(t, n); err != nil {
 			t.Fatal(err)
 		}
@@ -126,7 +125,7 @@ func TestFinalizeSingleNode(t *testing.T) {
 		closeNode(t, n)
 		s := c.launch(crashed, Config{PeerAddress: "a:9192"})
 		defer s.stop()
-		wantVersion(t, s.wantNode(1), metadata.Version2, true)
+		wantVersion(t, s.wantNode(1), metadata.VersionMax, metadata.VersionMax)
 
 		if err := disk.Remove(config.Dir + "/identity"); err != nil {
 			t.Fatal(err)
@@ -135,12 +134,10 @@ func TestFinalizeSingleNode(t *testing.T) {
 	})
 }
 
-// Release 0.1.0 can open the directory of a skipped node until its identity is written, so no entry
+// An older release can open the directory of a skipped node until its identity is written, so no entry
 // may arrive before that.
 func TestSkippedNodeTakesNoEntriesUntilFinalized(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startClusterWith(t, 3, atVersion1)
-		defer c.stopAll()
+	atEachOlderVersion(t, func(t *testing.T, c *testCluster, _ metadata.Version) {
 		c.stop(2)
 		if err := finalize(t, c.nodes[0], 3); err != nil {
 			t.Fatal(err)
@@ -151,23 +148,59 @@ func TestSkippedNodeTakesNoEntriesUntilFinalized(t *testing.T) {
 		started := failing.endsWithin(10 * time.Second)
 		failing.stop()
 		if started || !slices.EqualFunc(before, contents(t, disk, metadataGroup, ".log"), bytes.Equal) {
-			t.Fatalf("the metadata log has changed under an identity of version 1; Open = %v", failing.err)
+			t.Fatalf("the metadata log has changed under the old identity; Open = %v", failing.err)
 		}
 		if err := c.start(2); err != nil {
 			t.Fatal(err)
 		}
-		wantVersion(t, c.nodes[2], metadata.Version2, true)
+		wantVersion(t, c.nodes[2], metadata.VersionMax, metadata.VersionMax)
 	})
 }
 
 func TestFinalizeSkipsNoNodeThatIsConnectedToAPeer(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startClusterWith(t, 3, atVersion1)
-		defer c.stopAll()
+	atEachOlderVersion(t, func(t *testing.T, c *testCluster, old metadata.Version) {
 		defer c.net.Hold(c.founders[0], c.founders[2])()
 		defer c.net.Hold(c.founders[2], c.founders[0])()
 		eventually(t, "node 1 loses node 3", func() bool { return !c.nodes[0].Up(3) })
 		wantErrorText(t, finalize(t, c.nodes[0], 3), ErrCannotFinalize, "still connected")
-		wantVersion(t, c.nodes[0], metadata.Version1, false)
+		wantVersion(t, c.nodes[0], old, old)
+	})
+}
+
+// atEachOlderVersion runs a test with three nodes at each version below the newest.
+func atEachOlderVersion(t *testing.T, test func(*testing.T, *testCluster, metadata.Version)) {
+	t.Parallel()
+	for old := metadata.Version1; old < metadata.VersionMax; old++ {
+		synctest.Test(t, func(t *testing.T) {
+			c := startClusterWith(t, 3, atVersion1)
+			defer c.stopAll()
+			if err := c.nodes[0].FinalizeTo(t.Context(), old, nil); err != nil {
+				t.Fatal(err)
+			}
+			for _, n := range c.nodes {
+				wantVersion(t, n, old, old)
+			}
+			test(t, c, old)
+		})
+	}
+}
+
+func TestFinalizeIncludesJoinedNodes(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 3, atVersion1)
+		defer c.stopAll()
+		if err := c.nodes[0].FinalizeTo(t.Context(), metadata.Version2, nil); err != nil {
+			t.Fatal(err)
+		}
+		s := c.launch(memfs.New(), Config{PeerAddress: "node4:9192", Join: c.founders})
+		defer s.stop()
+		joined := s.wantNode(4)
+		wantVersion(t, joined, metadata.Version2, metadata.Version2)
+		eventually(t, "node 4 is connected", func() bool { return c.nodes[0].Up(4) })
+		wantErrorText(t, c.nodes[0].FinalizeTo(t.Context(), metadata.VersionMax+1, nil), ErrCannotFinalize, "upgrade it first")
+		if err := finalize(t, c.nodes[0]); err != nil {
+			t.Fatal(err)
+		}
+		wantVersion(t, joined, metadata.VersionMax, metadata.VersionMax)
 	})
 }

@@ -148,7 +148,7 @@ func TestClusterIDIsKnownWhileIdentityIsWritten(t *testing.T) {
 		defer all.Wait()
 		defer close(release)
 		all.Go(func() {
-			if err := c.nodes[0].finalizeIdentity(); err != nil {
+			if err := c.nodes[0].finalizeIdentity(metadata.VersionMax); err != nil {
 				t.Error(err)
 			}
 		})

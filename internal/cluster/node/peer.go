@@ -14,6 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -47,7 +48,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	cfg := transport.Config{
 		Cluster: n.dir.Cluster(), Self: transport.NodeID(n.NodeID()), Disk: n.dir.Identity.Disk(),
 		Address: n.cfg.PeerAddress, Admitted: n.dir.Identity.Admitted(), Sequence: transport.Sequence(n.dir.State.Claim()),
-		Peers: slices.Concat(saved.ForTransport(), others), Seeds: n.seeds(), RequireProtocol: n.requiredProtocol(),
+		Peers: slices.Concat(saved.ForTransport(), others), Seeds: n.seeds(), RequireProtocol: uint16(n.dir.Identity.Version()),
 		Dial: n.cfg.PeerTLS.Dialer(n.env.Dial), Logger: n.events.Logger, GroupAttrs: n.groupAttrs, Handler: peerHandler{n}, Expelled: n.expel,
 		Streams: n.serveStream,
 	}
@@ -214,9 +215,9 @@ func (n *Node) serve(ctx context.Context, from transport.NodeID, method uint8, b
 	case peercall.DeletedGroups:
 		return n.serveDeletedGroups(body)
 	case peercall.CanFinalize:
-		return nil, nil
+		return peercall.EncodeVersion(metadata.VersionMax), nil
 	case peercall.Finalize:
-		return nil, n.finalizeIdentity()
+		return nil, n.finalizeIdentity(peercall.DecodeVersion(body))
 	case peercall.CompareProducers:
 		return n.repair.serveCompareProducers(body)
 	case peercall.Survey, peercall.CommitsBeyond, peercall.MetadataEnd, peercall.FaultyReplicas:

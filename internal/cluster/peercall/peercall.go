@@ -43,8 +43,8 @@ const (
 	// DeletedGroups asks which Raft groups belong to deleted topics. The request and the
 	// response are lists of u64.
 	DeletedGroups = 9
-	// CanFinalize succeeds on a node that supports cluster version 2, and Finalize makes
-	// that node's identity version 2. Requests and responses are empty.
+	// CanFinalize asks for the highest cluster version that a node supports. Finalize raises the
+	// node's identity to the version in the request. See EncodeVersion for both.
 	CanFinalize = 10
 	Finalize    = 11
 	// NodeReport asks for a node's Report. The request is empty.
@@ -83,6 +83,17 @@ const ToLeader transport.NodeID = 0
 // RelayRequest encodes the request of a Relay.
 func RelayRequest(target transport.NodeID, method uint8, body []byte) []byte {
 	return append(append(binary.BigEndian.AppendUint32(nil, uint32(target)), method), body...)
+}
+
+// EncodeVersion encodes a cluster version as u16.
+func EncodeVersion(v metadata.Version) []byte { return binary.BigEndian.AppendUint16(nil, uint16(v)) }
+
+// DecodeVersion reverses EncodeVersion. Release 0.2.0 sends no bytes, and means version 2.
+func DecodeVersion(b []byte) metadata.Version {
+	if len(b) < 2 {
+		return metadata.Version2
+	}
+	return metadata.Version(binary.BigEndian.Uint16(b))
 }
 
 // Report is what only one node knows of the cluster's status, and the response to a

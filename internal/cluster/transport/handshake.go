@@ -201,6 +201,9 @@ func (t *Transport) validateHello(h hello) (*peer, *rejection) {
 		return nil, rejectf("node %d requested channel %d, but there are only %d", h.from, h.channel, channels)
 	}
 	p, rej := t.meet(h.from, r)
+	if rej == nil {
+		rej = t.checkProtocol(h.from, r.version)
+	}
 	if rej != nil {
 		return nil, rej
 	}

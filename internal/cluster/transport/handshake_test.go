@@ -67,7 +67,7 @@ func TestVersionNegotiation(t *testing.T) {
 			change func(*hello)
 			text   string
 		}{
-			{func(h *hello) { h.versionMin, h.versionMax = 3, 4 }, "node 1 supports peer protocol versions 3 to 4, node 2 supports 2 to 2"},
+			{func(h *hello) { h.versionMin, h.versionMax = 4, 5 }, "node 1 supports peer protocol versions 4 to 5, node 2 supports 2 to 3"},
 			{func(h *hello) { h.versionMin, h.versionMax = 1, 1 }, "upgrade all nodes to 0.2.0 first"},
 			{func(h *hello) { h.versionMin, h.versionMax = 1, 2 }, ""}, // release 0.2.0
 			{func(h *hello) { h.versionMin, h.versionMax = 0, 0 }, "node 1 supports peer protocol versions 0 to 0"},
@@ -88,8 +88,8 @@ func TestVersionNegotiation(t *testing.T) {
 			case err != nil:
 				t.Error(err)
 			case c.text == "":
-				if got, err := parseAccept(f.head); f.kind != kindAccept || err != nil || got.version != 2 || got.disk != diskOf(2) {
-					t.Errorf("response to a newer build = %d, %+v, %v; want accept with version 2", f.kind, got, err)
+				if got, err := parseAccept(f.head); f.kind != kindAccept || err != nil || got.version != min(h.versionMax, versionMax) || got.disk != diskOf(2) {
+					t.Errorf("response to a newer build = %d, %+v, %v; want accept with the highest common version", f.kind, got, err)
 				}
 			case f.kind != kindReject || !strings.Contains(parseRejection(f.head).text, c.text):
 				t.Errorf("versions %d to %d: unexpected response %q", h.versionMin, h.versionMax, f.head)

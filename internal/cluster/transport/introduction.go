@@ -120,6 +120,9 @@ func (p *peer) check(r remote, generation int64) *rejection {
 	if p.ctx.Err() != nil {
 		return stopping
 	}
+	if rej := p.t.checkProtocol(p.id, r.version); rej != nil {
+		return rej
+	}
 	known, claimed := p.directories(r)
 	if claimed.Admitted > known.Admitted {
 		p.merge(Peer{ID: p.id, Address: r.address, Disk: r.disk, Admitted: r.admitted})

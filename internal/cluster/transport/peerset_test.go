@@ -256,3 +256,24 @@ func TestIntroductionRejectsBadAddresses(t *testing.T) {
 		}
 	}
 }
+
+func TestFinalizedNodeRejectsOlderRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestNetwork(true)
+		a := w.newMember(t, 1, "a", founder(2, "b"))
+		a.join()
+		defer closeAll(a.testNode)
+		old := hello{Protocol1, Protocol2, control, testCluster, 2, diskOf(2), 1, 7, introduction{requires: Protocol2}}
+		_, rej := w.dialAs(t, "a", old)
+		if synctest.Wait(); rej != nil || a.transport.PeerRequires(2) != Protocol2 {
+			t.Fatalf("before finalizing: rejection = %v, want a connection", rej)
+		}
+		a.transport.RequireProtocol(Protocol3)
+		if synctest.Wait(); a.transport.PeerRequires(2) != 0 {
+			t.Error("the older node is still connected")
+		}
+		if _, rej := w.dialAs(t, "a", old); rej == nil || !strings.Contains(rej.text, "upgrade oncemq on node 2") {
+			t.Errorf("after finalizing: rejection = %v, want the advice to upgrade", rej)
+		}
+	})
+}

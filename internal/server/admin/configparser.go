@@ -67,8 +67,8 @@ func (p *configParser) topicSettings(configs []kmsg.CreateTopicsRequestTopicConf
 // value that the cluster version does not allow.
 func canonicalValue(s settings.Setting, value string, version metadata.Version) (string, error) {
 	canonical, err := s.Canonical(value)
-	if err == nil && s.NeedsVersion2(canonical) && version < metadata.Version2 {
-		err = metadata.ErrNotFinalized
+	if err == nil {
+		err = version.Require(metadata.Version(s.MinVersion(canonical)))
 	}
 	if err != nil {
 		return "", fmt.Errorf("%s=%.100s: %w", s.Name, strings.TrimSpace(value), err)

@@ -158,8 +158,9 @@ func TestUpdateFeaturesFinalizes(t *testing.T) {
 			validateOnly       bool
 			code, levelAfterIt int16
 		}{
-			{"metadata.version", 2, false, 95, 1}, {"oncemq.version", 3, false, 95, 1}, {"oncemq.version", 1, false, 0, 1},
+			{"metadata.version", 2, false, 95, 1}, {"oncemq.version", 99, false, 95, 1}, {"oncemq.version", 1, false, 0, 1},
 			{"oncemq.version", 2, true, 96, 1}, {"oncemq.version", 2, false, 0, 2}, {"oncemq.version", 1, false, 95, 2},
+			{"oncemq.version", 3, false, 0, 3},
 		} {
 			resp := kafkatest.Ask[*kmsg.UpdateFeaturesResponse](c, &kmsg.UpdateFeaturesRequest{Version: 1, ValidateOnly: x.validateOnly,
 				FeatureUpdates: []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: x.feature, MaxVersionLevel: x.level, UpgradeType: 1}}})

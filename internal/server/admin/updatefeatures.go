@@ -90,7 +90,7 @@ func (h *Handler) raiseVersion(ctx context.Context, level int16, validateOnly bo
 	case level > current && validateOnly:
 		return h.validateVersion(ctx, level)
 	case level > current:
-		err = h.Node.Finalize(ctx, nil)
+		err = h.Node.FinalizeTo(ctx, metadata.Version(level), nil)
 	}
 	if err == nil {
 		return errcode.None, ""

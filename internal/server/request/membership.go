@@ -16,8 +16,9 @@ type Membership interface {
 	// Repairs does not block.
 	Repairs() adminapi.Repairs
 	// Finalize raises the cluster version to metadata.VersionMax, if all nodes but those in without
-	// support it.
+	// support it. FinalizeTo does so for any version.
 	Finalize(ctx context.Context, without []int32) error
+	FinalizeTo(ctx context.Context, version metadata.Version, without []int32) error
 	// ChangeNodeState drains or decommissions a node, or makes it active again. If from is set, a node
 	// in a third state is a metadata.ErrConflict.
 	ChangeNodeState(ctx context.Context, node int32, from, to metadata.NodeState) error

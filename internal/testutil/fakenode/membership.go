@@ -18,9 +18,14 @@ func (n *Node) Status(context.Context, adminapi.StatusArguments) (adminapi.Statu
 // Repairs implements request.Node. The fake has no files to repair.
 func (n *Node) Repairs() adminapi.Repairs { return adminapi.Repairs{} }
 
-// Finalize implements request.Node. All brokers become founders.
-func (n *Node) Finalize(context.Context, []int32) error {
-	c := &metadata.Finalize{Version: metadata.VersionMax}
+// Finalize implements request.Node.
+func (n *Node) Finalize(ctx context.Context, without []int32) error {
+	return n.FinalizeTo(ctx, metadata.VersionMax, without)
+}
+
+// FinalizeTo implements request.Node. All brokers become founders.
+func (n *Node) FinalizeTo(_ context.Context, version metadata.Version, _ []int32) error {
+	c := &metadata.Finalize{Version: version}
 	for _, b := range n.Brokers() {
 		c.Founders = append(c.Founders, metadata.Founder{Node: b.ID, Disk: metadata.ID{byte(b.ID)}, Address: fmt.Sprintf("%s:9192", b.Host)})
 	}
