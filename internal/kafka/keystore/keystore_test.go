@@ -1,0 +1,168 @@
+package keystore
+
+import (
+	"bytes"
+	"crypto/x509"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/base/secret"
+)
+
+// password protects the files that testdata/generate makes with keytool and openssl.
+const password = "hunter2"
+
+const fullChain = "leaf issuer root"
+
+func read(t testing.TB, name string) []byte {
+	data, err := os.ReadFile(filepath.Join("testdata", name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data
+}
+
+func names(all []*x509.Certificate) string {
+	var names []string
+	for _, cert := range all {
+		names = append(names, cert.Subject.CommonName)
+	}
+	return strings.Join(names, " ")
+}
+
+// presented returns the names in the chain of a key, or else the error's text.
+func presented(certData, keyData []byte, storePassword, keyPassword string) string {
+	certFile, certErr := Decode(certData, secret.New(storePassword))
+	keyFile, keyErr := Decode(keyData, secret.New(storePassword))
+	if err := errors.Join(certErr, keyErr); err != nil {
+		return strings.Split(err.Error(), "\n")[0]
+	}
+	key, err := keyFile.Key(secret.New(keyPassword))
+	if err != nil {
+		return err.Error()
+	}
+	pair, err := certFile.Pair(key)
+	if err != nil {
+		return err.Error()
+	}
+	chain, _ := parseCertificates(pair.Certificate)
+	return names(chain)
+}
+
+func TestPairsFromKeytoolAndOpenSSL(t *testing.T) {
+	for _, c := range []struct {
+		cert, key string
+		encrypted bool
+		want      string
+	}{
+		{"converted.pem", "converted.pem", false, fullChain},
+		{"keytool.jks", "keytool.jks", true, fullChain},
+		{"keytool.p12", "keytool.p12", true, fullChain},
+		{"openssl.p12", "openssl.p12", true, fullChain},
+		{"legacy.p12", "legacy.p12", true, fullChain},
+		{"pem.p7b", "leaf.key", false, fullChain},
+		{"der.p7b", "sec1.der", false, fullChain},
+		{"chain.pem", "leaf-aes256.key", true, fullChain},
+		{"chain.pem", "leaf-aes128-sha1-der.key", true, fullChain},
+		{"chain.pem", "leaf-aes192-sha512.key", true, fullChain},
+		{"chain.pem", "leaf-sha1-3des.key", true, fullChain},
+		{"chain.pem", "leaf-md5-des.key", true, fullChain},
+		{"chain.pem", "leaf-traditional.key", true, fullChain},
+		{"other.crt", "other.key", true, "other"},
+		{"other.der", "pkcs1.der", false, "other"},
+		{"edwards.crt", "edwards.key", false, "edwards"},
+		{"chain.pem", "edwards.key", false, ErrMismatch.Error()},
+		{"chain.pem", "scrypt.key", false, errEncryption.Error()},
+		{"chain.pem", "trust.p12", true, ErrNoKey.Error()},
+		{"chain.pem", "two-keys.jks", false, errSeveralKeys.Error()},
+		{"chain.pem", "two-keys.p12", false, errSeveralKeys.Error()},
+		{"chain.pem", "key-password.jks", true, ErrPassword.Error()},
+		{"trust.jceks", "leaf.key", false, "a JCEKS store is not supported; " + convertStore},
+	} {
+		cert, key := read(t, c.cert), read(t, c.key)
+		if got := presented(cert, key, password, password); got != c.want {
+			t.Errorf("%s with %s: got %q, want %q", c.cert, c.key, got, c.want)
+		}
+		if got := presented(cert, key[:len(key)/2], password, password); !strings.Contains(got, "incomplete") && c.cert != "trust.jceks" {
+			t.Errorf("the first half of %s: got %q", c.key, got)
+		}
+		if !c.encrypted {
+			continue
+		}
+		for _, wrong := range []string{"", "wrong"} {
+			if got := presented(cert, key, wrong, wrong); got != ErrPassword.Error() {
+				t.Errorf("%s with the password %q: got %q", c.key, wrong, got)
+			}
+		}
+	}
+}
+
+func TestKeyMayHaveItsOwnPassword(t *testing.T) {
+	store := read(t, "key-password.jks")
+	if got := presented(store, store, password, "hunter2-schlüssel"); got != fullChain {
+		t.Errorf("got %q, want %q", got, fullChain)
+	}
+}
+
+func TestEncryptedKeysSurviveOtherLineBreaks(t *testing.T) {
+	for _, name := range []string{"leaf-traditional.key", "leaf-aes256.key"} {
+		for _, lineBreak := range []string{" ", "\r\n", "\r", "\n  "} {
+			key := bytes.ReplaceAll(read(t, name), []byte("\n"), []byte(lineBreak))
+			if got := presented(read(t, "chain.pem"), key, "", password); got != fullChain {
+				t.Errorf("%s with %q: got %q", name, lineBreak, got)
+			}
+		}
+	}
+}
+
+func TestTrustedCertificates(t *testing.T) {
+	for _, c := range []struct {
+		file, password string
+		purpose        Purpose
+		want           string
+	}{
+		{"trust.jks", password, Clients, "other root"},
+		{"trust.jks", "", Clients, "other root"},
+		{"trust.p12", password, Clients, "other root"},
+		{"unprotected.p12", "changeit", Clients, "other root"},
+		{"keytool.jks", password, Clients, "leaf other root"},
+		{"keytool.p12", password, Clients, "leaf other root"},
+		{"openssl.p12", password, Clients, "leaf"},
+		{"key-password.jks", password, Clients, "leaf"},
+		{"der.p7b", "", Servers, "issuer leaf root"},
+		{"trusted.pem", "", Servers, "root"},
+		{"trusted.pem", "", Clients, "other"},
+	} {
+		f, err := Decode(read(t, c.file), secret.New(c.password))
+		if err != nil {
+			t.Fatalf("%s: %v", c.file, err)
+		}
+		cas, skipped, err := f.CAs(c.purpose)
+		if got := strings.Join(slices.Sorted(strings.FieldsSeq(names(cas))), " "); got != c.want || skipped != nil {
+			t.Errorf("%s: CAs = %q, %v, %v; want %q", c.file, got, skipped, err, c.want)
+		}
+	}
+}
+
+func TestBundleSkipsCommentsAndReportsCorruptBlocks(t *testing.T) {
+	other := string(read(t, "other.crt"))
+	f, _ := Decode([]byte("# "+strings.ReplaceAll(other, "\n", "\n# ")+"\n"+other[:200]+"\n"+string(read(t, "root.crt"))), secret.Value{})
+	if cas, skipped, err := f.CAs(Servers); names(cas) != "root" || len(skipped) != 1 {
+		t.Errorf("CAs = %q, %v, %v; want root and one skipped block", names(cas), skipped, err)
+	}
+}
+
+func FuzzErrorsOmitThePassword(f *testing.F) {
+	for _, name := range []string{"converted.pem", "keytool.jks", "unprotected.p12", "der.p7b", "leaf-aes128-sha1-der.key", "leaf-traditional.key"} {
+		f.Add(read(f, name))
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		if got := presented(data, data, "", password); strings.Contains(got, password) {
+			t.Errorf("error = %s", got)
+		}
+	})
+}
