@@ -12,6 +12,7 @@ import (
 	"unicode"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/security/oauth"
 	"github.com/oncemq/oncemq/internal/server"
@@ -39,6 +40,8 @@ type ListenerConfig struct {
 	OAuth oauth.Config
 	// PrincipalPrefix is put before the subjects of certificates and tokens.
 	PrincipalPrefix string
+	// PrincipalRules map the subjects of certificates. See security.ParseMappingRules.
+	PrincipalRules string
 }
 
 // ListenerConfigError reports an invalid ListenerConfig.
@@ -79,11 +82,18 @@ func (l ListenerConfig) check() (key string, err error) {
 	case l.Listen == "":
 		return "listen", errors.New("HOST:PORT is required")
 	case l.TLS.Cert == "" && l.TLS != certfile.Files{}:
-		return "tls-cert", errors.New("a certificate file is required with tls-key or tls-client-ca")
+		return "tls-cert", errors.New("a certificate file is required with the other tls keys")
 	case l.TLS.Key == "" && l.TLS.Cert != "":
 		return "tls-key", errors.New("a key file is required with tls-cert; it may be the same file")
+	case l.TLS.ClientCA == "" && l.TLS.ClientCAPassword.File != "":
+		return "tls-client-ca", errors.New("a CA file is required with tls-client-ca-password-file")
+	case l.PrincipalRules != "" && (l.TLS.ClientCA == "" || len(l.SASL) > 0):
+		return "principal-mapping-rules", errors.New("has no effect unless the listener has tls-client-ca and no sasl")
 	case len(l.PrincipalPrefix) > principalPrefixMax || strings.ContainsFunc(l.PrincipalPrefix, func(c rune) bool { return !unicode.IsPrint(c) }):
 		return "principal-prefix", fmt.Errorf("must be at most %d bytes of printable text", principalPrefixMax)
+	}
+	if _, err := security.ParseMappingRules(l.PrincipalRules); err != nil {
+		return "principal-mapping-rules", err
 	}
 	if err := CheckAddresses(SplitList(l.Listen)...); err != nil {
 		return "listen", err
@@ -175,6 +185,9 @@ func (l ListenerConfig) protocol() string {
 func (b *Broker) listenForClients(ctx context.Context, config ListenerConfig) (err error) {
 	l := &kafkaListener{config: config, advertised: metadata.Listener{Name: config.Name}}
 	l.served = &request.Listener{Name: config.Name, SASL: config.SASL, PrincipalPrefix: config.PrincipalPrefix}
+	if l.served.PrincipalRules, err = security.ParseMappingRules(config.PrincipalRules); err != nil {
+		return err
+	}
 	if config.TLS.Cert != "" {
 		if l.served.TLS, err = b.openTLS(config.Name, config.TLS); err != nil {
 			return err

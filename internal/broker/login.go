@@ -22,8 +22,9 @@ func (l ListenerConfig) checkSASL() (key string, err error) {
 		key, value string
 		required   bool
 	}{
-		{"oauth-jwks", l.OAuth.JWKS, true}, {"oauth-issuer", l.OAuth.Issuer, true}, {"oauth-audience", l.OAuth.Audience, true},
-		{"oauth-ca", l.OAuth.CAFile, false}, {"oauth-subject-claim", l.OAuth.SubjectClaim, false},
+		{"oauth-jwks", l.OAuth.JWKS, true}, {"oauth-issuer", l.OAuth.Issuer, true}, {"oauth-audience", l.OAuth.Audience, false},
+		{"oauth-ca", l.OAuth.CAFile, false}, {"oauth-ca-password-file", l.OAuth.CAPassword.File, false},
+		{"oauth-subject-claim", l.OAuth.SubjectClaim, false},
 	} {
 		switch {
 		case enabled && k.required && k.value == "":
@@ -31,6 +32,12 @@ func (l ListenerConfig) checkSASL() (key string, err error) {
 		case !enabled && k.value != "":
 			return k.key, errors.New("has no effect unless sasl includes OAUTHBEARER")
 		}
+	}
+	switch unverified := l.OAuth.AllowUnverifiedAudience; {
+	case enabled && !unverified && l.OAuth.Audience == "":
+		return "oauth-audience", errors.New("a value is required with OAUTHBEARER, unless oauth-allow-unverified-audience is set")
+	case !enabled && unverified:
+		return "oauth-allow-unverified-audience", errors.New("has no effect unless sasl includes OAUTHBEARER")
 	}
 	return "", nil
 }
@@ -41,6 +48,11 @@ func (b *Broker) openTokens(ctx context.Context, l ListenerConfig) (*oauth.Valid
 	tokens, err := oauth.New(context.WithoutCancel(ctx), l.OAuth)
 	if err != nil {
 		return nil, &ListenerConfigError{l.Name, "oauth-jwks", err}
+	}
+	if l.OAuth.Audience == "" {
+		l.OAuth.Logger.Warn("token audiences are not verified, so the issuer's tokens for any other service can log in")
+	} else if l.OAuth.AllowUnverifiedAudience {
+		l.OAuth.Logger.Warn("oauth-allow-unverified-audience has no effect while oauth-audience is set")
 	}
 	b.cleanups = append(b.cleanups, tokens.Close)
 	return tokens, nil
@@ -68,9 +80,16 @@ func (b *Broker) warnOfUnusableListener(l *kafkaListener) {
 	}
 }
 
-// warnOfSharedPrincipals logs if the token issuer can name the cluster's own users, such as its admin.
+// warnOfSharedPrincipals logs if a token issuer or CA can name the cluster's users, such as its admin.
 func (b *Broker) warnOfSharedPrincipals(l ListenerConfig) {
-	if slices.Contains(l.SASL, sasl.OAuthBearer) && l.PrincipalPrefix == "" && b.core.Node.Topics().Users() != nil {
+	if l.PrincipalPrefix != "" || b.core.Node.Topics().Users() == nil {
+		return
+	}
+	if l.PrincipalRules != "" {
+		b.cfg.Logger.Warn("a certificate that is mapped to a user's name has that user's rights",
+			"listener", l.Name, "hint", "set principal-prefix: see docs/security.md")
+	}
+	if slices.Contains(l.SASL, sasl.OAuthBearer) {
 		b.cfg.Logger.Warn("a token whose subject is a user's name has that user's rights",
 			"listener", l.Name, "hint", "set principal-prefix: see docs/security.md")
 	}

@@ -42,8 +42,9 @@ func (b *Broker) openTLS(listener string, files certfile.Files) (*tls.Config, er
 	b.metrics.Add(
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "oncemq_tls_certificate_expiry_timestamp_seconds", ConstLabels: labels,
-			Help: "Unix time at which the listener's certificate expires. The HTTP port is the listener http.",
-		}, func() float64 { return float64(r.Certificate().NotAfter.Unix()) }),
+			Help: "Unix time at which the listener's certificate, one of its intermediates or a client CA expires, whichever is first. " +
+				"An expired client CA does not count beside a valid one. The HTTP port is the listener http.",
+		}, func() float64 { return float64(r.Expiry().Unix()) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "oncemq_tls_reload_failures_total", ConstLabels: labels,
 			Help: "Reloads that found an unusable certificate, key or client CA file, and kept the previous one.",

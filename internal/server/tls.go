@@ -54,7 +54,12 @@ func (c *connection) handshakeTLS() error {
 	if err != nil {
 		return c.handshakeFailure(err)
 	}
-	c.session.Principal = security.User(l.PrincipalPrefix + subject)
+	principal, err := l.PrincipalRules.Principal(l.PrincipalPrefix, subject)
+	if err != nil {
+		c.server.Audit(c.session, audit.Event{Kind: audit.Login, Action: "SSL", Result: err.Error()})
+		return c.handshakeFailure(err)
+	}
+	c.session.Principal = principal
 	c.server.Audit(c.session, audit.Event{Kind: audit.Login, Action: "SSL", Result: audit.OK})
 	return nil
 }

@@ -84,6 +84,9 @@ func Load(flags *pflag.FlagSet, environment []string, readFile func(name string)
 		c.overlay(l)
 	}
 	c.applyDefaults()
+	if c.properties != nil {
+		c.addPrincipalRules()
+	}
 	if err := c.checkEmptyVariables(); err != nil {
 		return nil, err
 	}

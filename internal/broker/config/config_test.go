@@ -19,7 +19,7 @@ func flagSet() *pflag.FlagSet {
 	listener := pflag.NewFlagSet("", pflag.ContinueOnError)
 	listener.String("listen", "here:1", "")
 	listener.StringSlice("sasl", nil, "")
-	for _, flag := range []string{"advertise", "tls-cert", "tls-key", "tls-client-ca"} {
+	for _, flag := range []string{"advertise", "tls-cert", "tls-key", "tls-client-ca", "principal-mapping-rules"} {
 		listener.String(flag, "", "")
 	}
 	for _, name := range []string{"oauth-jwks", "oauth-issuer", "oauth-audience", "oauth-subject-claim"} {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -161,6 +162,8 @@ func (c *Config) listenerValues() (values []Value) {
 		v := Value{key, t.value, t.source}
 		if list := splitList(t.value); c.flagOf(key).Value.Type() == "stringSlice" || isList(c.flagOf(key)) && len(list) > 1 {
 			v.Value = append([]string{}, list...)
+		} else if c.flagOf(key).Value.Type() == "bool" {
+			v.Value, _ = strconv.ParseBool(t.value) // LoadListener rejects any other value
 		}
 		values = append(values, v)
 	}

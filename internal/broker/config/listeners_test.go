@@ -79,6 +79,10 @@ func TestKafkaListenersAreMapped(t *testing.T) {
 			"listener.name.out.ssl.keystore.location=/out.pem listener.name.out.sasl.enabled.mechanisms=SCRAM-SHA-512 " +
 			"listener.name.out.scram-sha-512.sasl.jaas.config=secret", "",
 			"listen=:1 listener.out.listen=:2 listener.out.sasl=[SCRAM-SHA-512] listener.out.tls-cert=/out.pem listener.out.tls-key=/out.pem"},
+		{"stores and mapping rules", "listeners=SSL://:1 ssl.keystore.location=/k.jks ssl.key.password=secret ssl.principal.mapping.rules=RULE:a/b/",
+			"--tls-client-ca ca", "listen=:1 principal-mapping-rules=RULE:a/b/ tls-cert=/k.jks tls-client-ca=ca tls-key=/k.jks"},
+		{"mapping rules without client certificates", "listeners=SSL://:1 ssl.principal.mapping.rules=RULE:a/b/ " + pemKeystore, "",
+			"listen=:1 tls-cert=/k.pem tls-key=/k.pem"},
 		{"flags in place of JKS", "listeners=SSL://:1 ssl.keystore.location=/k.jks ssl.keystore.password=secret tls-key=k", "--tls-cert c",
 			"listen=:1 tls-cert=c tls-key=k"},
 		{"secure controller of a single node", "listeners=PLAINTEXT://:1,CONTROLLER://:2 listener.security.protocol.map=CONTROLLER:SSL", "", "listen=:1"},
@@ -92,9 +96,9 @@ func TestKafkaListenersAreMapped(t *testing.T) {
 func TestKafkaListenersAreNeverLessProtected(t *testing.T) {
 	for _, c := range []struct{ file, command, want string }{
 		{"listeners=PLAINTEXT://:1,SSL://:2", "", "listener SSL uses SSL and needs listener.ssl.tls-cert, but the value is missing"},
-		{"listeners=SSL://:1 ssl.keystore.location=/k.jks ssl.keystore.password=secret", "", "a JKS store is not supported; convert it"},
+		{"listeners=SSL://:1 ssl.keystore.location=/k ssl.keystore.type=JCEKS ssl.keystore.password=secret", "", "a JCEKS store is not supported; convert it"},
 		{"listeners=SSL://:1 ssl.keystore.type=PEM ssl.keystore.key=secret", "", "move the PEM text to a file"},
-		{"listeners=SSL://:1 ssl.client.auth=required ssl.truststore.location=/t ssl.truststore.type=PKCS12 " + pemKeystore, "", "a PKCS12 store"},
+		{"listeners=SSL://:1 ssl.client.auth=required ssl.truststore.location=/t ssl.truststore.type=BCFKS " + pemKeystore, "", "a BCFKS store"},
 		{"listeners=SSL://:1 ssl.client.auth=required " + pemKeystore, "", "needs tls-client-ca"},
 		{"listeners=SSL://:1 ssl.client.auth=requested " + pemKeystore, "", "must be required or none"},
 		{"listeners=SSL://:1 ssl.enabled.protocols=TLSv1.3 " + pemKeystore, "", "not safe to ignore"},

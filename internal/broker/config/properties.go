@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/textfile"
 )
@@ -55,6 +56,11 @@ type properties struct {
 	ignoredPrefixes []string
 	// required holds the keys that a secure listener needs, each with the error for its absence.
 	required map[string]error
+	// passwords holds those of the stores, by the key of their file. They are not entries, which
+	// --check-config prints.
+	passwords map[string]*secret.Value
+	// principalRules holds ssl.principal.mapping.rules by listener.
+	principalRules map[string]entry
 	// securePeers is a listener between Kafka's nodes that is not plaintext, if there is one.
 	securePeers endpoint
 	// withoutClientAuth holds the SASL_SSL listeners to which the file's ssl.client.auth does not apply.
@@ -62,7 +68,10 @@ type properties struct {
 }
 
 func newProperties(file string, assignments []textfile.Property) *properties {
-	p := &properties{file: file, values: map[string]string{}, mapped: map[string]bool{}, required: map[string]error{}}
+	p := &properties{
+		file: file, values: map[string]string{}, mapped: map[string]bool{}, required: map[string]error{},
+		passwords: map[string]*secret.Value{}, principalRules: map[string]entry{},
+	}
 	for _, a := range assignments {
 		p.values[a.Name] = strings.TrimSpace(a.Value) // container images append their overrides
 	}
@@ -110,7 +119,8 @@ func (c *Config) mapProperties(overridden func(key string) bool) (layer, error) 
 		case kafkaFlags[name] != "" || slices.Contains(topologyProperties, name) || p.mapped[name]:
 		case c.flagOf(name) != nil && c.isKey(name):
 			key := c.canonical(name)
-			if other, mapped := l[key]; mapped && key != "advertise" { // advertise picks one of several
+			// advertise picks one of several addresses, and a TLS file replaces one of Kafka's stores.
+			if other, mapped := l[key]; mapped && key != "advertise" && !strings.HasPrefix(c.flagOf(name).Name, "tls-") {
 				return nil, fmt.Errorf("%s and %s set the same value; remove one", other.source, name)
 			}
 			l[key] = t

@@ -1,11 +1,12 @@
 package config
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/oncemq/oncemq/internal/base/secret"
 )
 
 // storeProperties say where Kafka finds keys and certificates, and whether it asks for a client's.
@@ -73,6 +74,16 @@ func (s securedListener) mapSecurity() error {
 	problem := s.storeProblem("ssl.keystore", "key")
 	s.require("tls-cert", "ssl.keystore.location", problem)
 	s.require("tls-key", "ssl.keystore.location", problem)
+	for flag, property := range map[string]string{
+		"tls-cert": "ssl.keystore.password", "tls-key": "ssl.key.password", "tls-client-ca": "ssl.truststore.password",
+	} {
+		if _, value := s.get(property); value != "" {
+			s.p.passwords[ListenerKey(s.name, flag)] = new(secret.New(value))
+		}
+	}
+	if name, rules := s.get("ssl.principal.mapping.rules"); s.kafka.protocol == "SSL" && rules != "" && rules != "DEFAULT" {
+		s.p.principalRules[s.name] = entry{rules, s.p.source(name)}
+	}
 	switch name, value := s.get("ssl.client.auth"); {
 	case s.kafka.protocol == "SASL_SSL" && name == "ssl.client.auth": // only the listener's own applies (KIP-684)
 		if value != "" && !strings.EqualFold(value, "none") {
@@ -86,18 +97,37 @@ func (s securedListener) mapSecurity() error {
 	return nil
 }
 
-// storeProblem says why a key store or trust store is not a PEM file, if it is not. inline is the
+// storeProblem says why a key store or trust store cannot be read, if it cannot. inline is the
 // property that would hold its content.
 func (s securedListener) storeProblem(store, inline string) string {
 	_, kind := s.get(store + ".type")
 	if _, content := s.get(store + "." + inline); content != "" {
 		return fmt.Sprintf("%s.%s is not supported; move the PEM text to a file, and name that here", store, inline)
 	}
-	if _, location := s.get(store + ".location"); location == "" || strings.EqualFold(kind, "PEM") {
+	if _, location := s.get(store + ".location"); location == "" || slices.Contains([]string{"", "JKS", "PKCS12", "PEM"}, strings.ToUpper(kind)) {
 		return ""
 	}
-	return fmt.Sprintf("a %.20s store is not supported; convert it with `keytool -importkeystore -deststoretype PKCS12` "+
-		"and `openssl pkcs12 -nodes`, and set %s.type=PEM", cmp.Or(kind, "JKS"), store)
+	return fmt.Sprintf("a %.20s store is not supported; convert it with `keytool -importkeystore -deststoretype PKCS12`, "+
+		"and set %s.type=PKCS12", kind, store)
+}
+
+// Password returns the password that a server.properties file has for the file of a listener's
+// flag, or nil.
+func (c *Config) Password(listener, flag string) *secret.Value {
+	if c.properties == nil {
+		return nil
+	}
+	return c.properties.passwords[ListenerKey(listener, flag)]
+}
+
+// addPrincipalRules gives Kafka's mapping rules to the listeners for which any source requires
+// client certificates. In Kafka, the rules are usually set for all listeners.
+func (c *Config) addPrincipalRules() {
+	for listener, rules := range c.properties.principalRules {
+		if key := ListenerKey(listener, "principal-mapping-rules"); !c.IsSet(key) && c.IsSet(ListenerKey(listener, "tls-client-ca")) {
+			c.entries[key] = rules
+		}
+	}
 }
 
 // ignoreListener ignores the properties of one listener that start with prefix.
@@ -136,6 +166,7 @@ func (s securedListener) mapOAuth() error {
 	for flag, property := range map[string]string{
 		"oauth-jwks": "jwks.endpoint.url", "oauth-issuer": "expected.issuer",
 		"oauth-audience": "expected.audience", "oauth-subject-claim": "sub.claim.name",
+		"oauth-allow-unverified-audience": "allow.unverified.audience",
 	} {
 		name, value := s.getForOAuth("sasl.oauthbearer." + property)
 		if flag == "oauth-audience" && strings.Contains(value, ",") {

@@ -102,9 +102,9 @@ func profileFlags(cmd *cobra.Command) (read func() (map[string]string, error)) {
 	cmdutil.AliasFlag(cmd, "bootstrap", "bootstrap-server", "broker-list")
 	useTLS := flags.Bool("tls", false, "use TLS, and trust the system's CAs; implied by the other TLS flags")
 	files := map[string]*string{
-		"ssl.ca.location":          flags.String("tls-ca", "", "trust only the CA certificates in the PEM `FILE`"),
-		"ssl.certificate.location": flags.String("tls-cert", "", "client certificate for mutual TLS, a PEM `FILE`"),
-		"ssl.key.location":         flags.String("tls-key", "", "private key of --tls-cert, a PEM `FILE`"),
+		"ssl.ca.location":          flags.String("tls-ca", "", "trust only the CA certificates in `FILE`"),
+		"ssl.certificate.location": flags.String("tls-cert", "", "`FILE` with the client certificate for mutual TLS"),
+		"ssl.key.location":         flags.String("tls-key", "", "`FILE` with the key of --tls-cert; if it is encrypted, set ssl.key.password in --command-config"),
 	}
 	user := flags.String("user", "", "log in as `USER`, with a password")
 	mechanism := flags.String("mechanism", clientsecurity.SCRAMSHA512, "SASL `MECHANISM` of --user: SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN")

@@ -71,7 +71,7 @@ func TestProtectionFlags(t *testing.T) {
 		peers + "--cluster-secret-file " + key:                            "secret 1 is not 256 bits",
 		httpTLS:                                                           "",
 		"--http-tls-cert " + cert:                                         "must be given together",
-		"--http-tls-cert " + cert + " --http-tls-key key":                 "key file key: no PEM data",
+		"--http-tls-cert " + cert + " --http-tls-key key":                 "key file key: expected PEM",
 		"--http-auth":                                                     "",
 		"--http-auth --http :0 " + httpTLS:                                "",
 		"--http-auth --http localhost:0,:0":                               "--http-auth: HTTP logins would send passwords",

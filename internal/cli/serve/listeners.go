@@ -23,17 +23,29 @@ func listenerFlags(l *broker.ListenerConfig) *pflag.FlagSet {
 	flags := pflag.NewFlagSet(l.Name, pflag.ContinueOnError)
 	listenFlag(flags, &l.Listen, "listen", l.Listen, "address to listen on for Kafka clients, or a comma-separated list; if not given, also [::1]")
 	flags.StringVar(&l.Advertise, "advertise", "", "address that clients are given to connect to (default: the last --listen, with the hostname in place of a wildcard)")
-	flags.StringVar(&l.TLS.Cert, "tls-cert", "", "PEM `FILE` with the certificate chain for --listen, which turns on TLS; reloaded when it changes")
-	flags.StringVar(&l.TLS.Key, "tls-key", "", "PEM `FILE` with the unencrypted key of --tls-cert")
-	flags.StringVar(&l.TLS.ClientCA, "tls-client-ca", "", "PEM `FILE` with CAs; clients of --listen then need a certificate from one of them")
+	certificateFlags(flags, &l.TLS, "", "listen")
+	flags.StringVar(&l.TLS.ClientCA, "tls-client-ca", "", "`FILE` with CAs; clients of --listen then need a certificate from one of them")
+	flags.StringVar(&l.TLS.ClientCAPassword.File, "tls-client-ca-password-file", "", "`FILE` with the password of the store in --tls-client-ca")
 	flags.StringSliceVar(&l.SASL, "sasl", nil, "SASL `MECHANISMS` with which clients of --listen must log in: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER")
 	flags.StringVar(&l.OAuth.JWKS, "oauth-jwks", "", "https `URL` or file of the key set that signs the tokens of OAUTHBEARER")
-	flags.StringVar(&l.OAuth.CAFile, "oauth-ca", "", "PEM `FILE` with the CAs that verify --oauth-jwks (default: the system's)")
+	flags.StringVar(&l.OAuth.CAFile, "oauth-ca", "", "`FILE` with the CAs that verify --oauth-jwks (default: the system's)")
+	flags.StringVar(&l.OAuth.CAPassword.File, "oauth-ca-password-file", "", "`FILE` with the password of the store in --oauth-ca")
 	flags.StringVar(&l.OAuth.Issuer, "oauth-issuer", "", "`ISSUER` that a token must have")
 	flags.StringVar(&l.OAuth.Audience, "oauth-audience", "", "`AUDIENCE` that a token must include")
+	flags.BoolVar(&l.OAuth.AllowUnverifiedAudience, "oauth-allow-unverified-audience", false, "without --oauth-audience, accept tokens with any audience or none")
 	flags.StringVar(&l.OAuth.SubjectClaim, "oauth-subject-claim", "", "`NAME` of the token's claim that identifies the client (default: sub)")
 	flags.StringVar(&l.PrincipalPrefix, "principal-prefix", "", "`TEXT` that is put before the subjects of certificates and tokens, so that they cannot pose as local users")
+	flags.StringVar(&l.PrincipalRules, "principal-mapping-rules", "", "`RULES` that turn a certificate's subject into a user name, as in Kafka's ssl.principal.mapping.rules")
 	return flags
+}
+
+// certificateFlags defines the flags for the certificate and key of the port that addressFlag binds.
+func certificateFlags(flags *pflag.FlagSet, files *certfile.Files, prefix, addressFlag string) {
+	cert, key := prefix+"tls-cert", prefix+"tls-key"
+	flags.StringVar(&files.Cert, cert, "", "PEM, DER, PKCS #12 or JKS `FILE` with the certificate chain for --"+addressFlag+", which turns on TLS; reloaded when it changes")
+	flags.StringVar(&files.Key, key, "", "`FILE` with the key of --"+cert+"; may be the same file")
+	flags.StringVar(&files.CertPassword.File, cert+"-password-file", "", "`FILE` with the password of the store in --"+cert+" (default: that of the key)")
+	flags.StringVar(&files.KeyPassword.File, key+"-password-file", "", "`FILE` with the password of the key in --"+key+" (default: that of the store)")
 }
 
 // applyListeners stores the Kafka listeners in o, in the form of broker.Config.
@@ -98,9 +110,12 @@ func checkDefaultListenerUnused(cfg *config.Config) (err error) {
 	return err
 }
 
-// normalizeListener expands the paths of l and puts its mechanisms in upper case. An empty value of
-// a key that protects the listener is an error, since it often comes from an unset shell variable.
+// normalizeListener expands the paths of l, adds its passwords and puts its mechanisms in upper case.
+// An empty value of a key that protects the listener is an error, since it often comes from an unset
+// shell variable.
 func normalizeListener(cfg *config.Config, l *broker.ListenerConfig) (err error) {
+	l.TLS.CertPassword.Value, l.TLS.KeyPassword.Value = cfg.Password(l.Name, "tls-cert"), cfg.Password(l.Name, "tls-key")
+	l.TLS.ClientCAPassword.Value = cfg.Password(l.Name, "tls-client-ca")
 	for i, mechanism := range l.SASL {
 		l.SASL[i] = strings.ToUpper(strings.TrimSpace(mechanism))
 	}
@@ -110,7 +125,11 @@ func normalizeListener(cfg *config.Config, l *broker.ListenerConfig) (err error)
 	for _, file := range []struct {
 		flag string
 		path *string
-	}{{"tls-cert", &l.TLS.Cert}, {"tls-key", &l.TLS.Key}, {"tls-client-ca", &l.TLS.ClientCA}, {"oauth-jwks", &l.OAuth.JWKS}, {"oauth-ca", &l.OAuth.CAFile}} {
+	}{
+		{"tls-cert", &l.TLS.Cert}, {"tls-key", &l.TLS.Key}, {"tls-client-ca", &l.TLS.ClientCA}, {"oauth-jwks", &l.OAuth.JWKS}, {"oauth-ca", &l.OAuth.CAFile},
+		{"tls-cert-password-file", &l.TLS.CertPassword.File}, {"tls-key-password-file", &l.TLS.KeyPassword.File},
+		{"tls-client-ca-password-file", &l.TLS.ClientCAPassword.File}, {"oauth-ca-password-file", &l.OAuth.CAPassword.File},
+	} {
 		key := config.ListenerKey(l.Name, file.flag)
 		if cfg.IsSet(key) && *file.path == "" {
 			return fmt.Errorf("%s: empty file name", cfg.Source(key))

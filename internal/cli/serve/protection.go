@@ -31,8 +31,7 @@ func (o *protectionOptions) addFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&o.clusterSecretFile, "cluster-secret-file", "", "`FILE` from \"oncemq secret new\", the same on all nodes, which turns on mutual TLS between them; reloaded when it changes")
 	flags.StringVar((*string)(&o.peerTLS), "peer-tls", "", "`MODE` of TLS between nodes: required, off, or optional during a migration (default: required with --cluster-secret-file, else off)")
-	flags.StringVar(&o.httpTLS.Cert, "http-tls-cert", "", "PEM `FILE` with the certificate chain for --http, which turns on TLS; reloaded when it changes")
-	flags.StringVar(&o.httpTLS.Key, "http-tls-key", "", "PEM `FILE` with the unencrypted key of --http-tls-cert")
+	certificateFlags(flags, &o.httpTLS, "http-", "http")
 	flags.BoolVar(&o.httpAuth, "http-auth", false, "require a user's password on --http, except for /livez and /readyz; needs TLS or loopback")
 	flags.BoolVar(&o.console.AllowAnonymous, "http-allow-anonymous", false, "open the console and the HTTP API to every client that reaches --http, as User:ANONYMOUS, not only to loopback")
 	flags.StringSliceVar(&o.console.Hosts, "http-hosts", nil, "host names under which --http-allow-anonymous serves, `NAME[,...]`, besides IP addresses, localhost and the node's own")
@@ -47,7 +46,10 @@ func (o *serveOptions) applyProtection(cfg *config.Config) (err error) {
 	for _, file := range []struct {
 		flag string
 		path *string
-	}{{"cluster-secret-file", &p.clusterSecretFile}, {"http-tls-cert", &p.httpTLS.Cert}, {"http-tls-key", &p.httpTLS.Key}, {"audit-log", &p.auditLog}} {
+	}{
+		{"cluster-secret-file", &p.clusterSecretFile}, {"http-tls-cert", &p.httpTLS.Cert}, {"http-tls-key", &p.httpTLS.Key}, {"audit-log", &p.auditLog},
+		{"http-tls-cert-password-file", &p.httpTLS.CertPassword.File}, {"http-tls-key-password-file", &p.httpTLS.KeyPassword.File},
+	} {
 		if cfg.IsSet(file.flag) && *file.path == "" { // often an unset shell variable
 			return fmt.Errorf("%s: empty file name", cfg.Source(file.flag))
 		}
@@ -58,7 +60,7 @@ func (o *serveOptions) applyProtection(cfg *config.Config) (err error) {
 	if err := o.checkPeerTLS(cfg); err != nil {
 		return err
 	}
-	if (p.httpTLS.Cert == "") != (p.httpTLS.Key == "") {
+	if p.httpTLS != (certfile.Files{}) && (p.httpTLS.Cert == "" || p.httpTLS.Key == "") {
 		return errors.New("--http-tls-cert and --http-tls-key must be given together; they may be the same file")
 	}
 	if err := (broker.Config{HTTP: o.http, HTTPTLS: p.httpTLS, HTTPAuth: p.httpAuth}).CheckHTTPAuth(); err != nil {

@@ -57,7 +57,7 @@ type Config struct {
 	Layers
 	// Unused has the names of the properties for a layer that security.protocol does not have.
 	Unused []string
-	// Warnings describe the properties that turn a check off.
+	// Warnings describe the properties that turn a check off, and the CAs that were skipped.
 	Warnings []PropertyError
 
 	// quotedPassword is valid, but the likely cause if the login fails.
@@ -206,8 +206,9 @@ func Names() []string {
 		sasl.oauthbearer.client.id sasl.oauthbearer.client.secret sasl.oauthbearer.extensions sasl.oauthbearer.header.urlencode
 		sasl.oauthbearer.scope sasl.oauthbearer.token.endpoint.url sasl.password sasl.password.file sasl.username
 		security.protocol ssl.ca.location ssl.ca.pem ssl.certificate.location ssl.certificate.pem ssl.enabled.protocols
-		ssl.endpoint.identification.algorithm ssl.key.location ssl.key.pem ssl.keystore.certificate.chain ssl.keystore.key
-		ssl.keystore.location ssl.truststore.certificates ssl.truststore.location`)
+		ssl.endpoint.identification.algorithm ssl.key.location ssl.key.password ssl.key.pem ssl.keystore.certificate.chain
+		ssl.keystore.key ssl.keystore.location ssl.keystore.password ssl.truststore.certificates ssl.truststore.location
+		ssl.truststore.password`)
 }
 
 // harmlessNames tune another client, or describe a file whose content already tells. A name that
@@ -216,9 +217,9 @@ const harmlessNames = `
 	enable.sasl.queue sasl.kerberos. sasl.login.connect.timeout.ms sasl.login.read.timeout.ms sasl.login.refresh.
 	sasl.login.retry. sasl.oauthbearer.clock.skew.seconds sasl.oauthbearer.expected. sasl.oauthbearer.jwks.
 	sasl.oauthbearer.jwt.validator.class sasl.oauthbearer.method sasl.oauthbearer.scope.claim.name
-	sasl.oauthbearer.sub.claim.name ssl.ca.certificate.stores ssl.key.password ssl.keymanager.algorithm
-	ssl.keystore.password ssl.keystore.type ssl.protocol ssl.provider ssl.secure.random.implementation
-	ssl.trustmanager.algorithm ssl.truststore.password ssl.truststore.type`
+	sasl.oauthbearer.sub.claim.name ssl.ca.certificate.stores ssl.keymanager.algorithm
+	ssl.keystore.type ssl.protocol ssl.provider ssl.secure.random.implementation
+	ssl.trustmanager.algorithm ssl.truststore.type`
 
 // Owns reports whether a property belongs to this package. Its value may be a secret.
 func Owns(name string) bool {

@@ -40,6 +40,8 @@ func firstMessage(t *testing.T, c *Config) (string, error) {
 }
 
 const (
+	// stores has files that keytool and openssl have made.
+	stores      = "../keystore/testdata/"
 	plainLogin  = "security.protocol=sasl_plaintext|sasl.mechanism=PLAIN|"
 	plainModule = "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required "
 )
@@ -110,10 +112,10 @@ func TestInvalidPropertiesAreExplainedWithoutSecrets(t *testing.T) {
 		ssl + "ssl.certificate.location=" + cert:                         "needs the certificate's private key",
 		ssl + "ssl.key.pem=hunter2|ssl.certificate.location=" + cert:     "ssl.key.pem: expected PEM",
 
-		ssl + "ssl.certificate.location=" + cert + "|ssl.key.location=" + otherKey:            "does not match",
-		ssl + "ssl.truststore.location=" + file("t.jks", "\xFE\xED\xFE\xED\x00\x00"):          "`keytool -importkeystore -srckeystore " + dir,
-		ssl + "ssl.keystore.location=" + file("k.p12", "\x30\x82\x09\x00\x02\x01\x03"):        "`openssl pkcs12 -in " + dir,
-		ssl + "ssl.keystore.location=" + file("k.pem", "-----BEGIN ENCRYPTED PRIVATE KEY---"): "`openssl pkey",
+		ssl + "ssl.certificate.location=" + cert + "|ssl.key.location=" + otherKey:                 "does not match",
+		ssl + "ssl.truststore.password=hunter22|ssl.truststore.location=" + stores + "trust.jks":   "check ssl.truststore.password",
+		ssl + "ssl.keystore.location=" + stores + "openssl.p12":                                    "check ssl.keystore.password",
+		ssl + "ssl.keystore.password=hunter2|ssl.keystore.location=" + stores + "key-password.jks": "check ssl.key.password",
 	} {
 		c, err := parse(text)
 		if _, ok := errors.AsType[*PropertyError](err); !ok || c != nil || !strings.Contains(err.Error(), want) || strings.Contains(strings.ToLower(err.Error()), "hunter2") {
@@ -154,6 +156,19 @@ func TestCertificatesInEveryForm(t *testing.T) {
 	} {
 		c := mustParse(t, "security.protocol=SSL|"+text).TLS
 		if !c.RootCAs.Equal(ca.ClientConfig().RootCAs) || len(c.Certificates) != 1 || c.Certificates[0].Leaf.Subject.CommonName != "app" || c.InsecureSkipVerify {
+			t.Errorf("%s: TLS configuration = %+v", text, c)
+		}
+	}
+}
+
+func TestStoresAndEncryptedKeys(t *testing.T) {
+	for _, text := range []string{
+		"ssl.truststore.location=@trust.jks|ssl.keystore.location=@key-password.jks|ssl.keystore.password=hunter2|ssl.key.password=hunter2-schlüssel",
+		"ssl.truststore.location=@trust.p12|ssl.truststore.password=hunter2|ssl.keystore.location=@keytool.p12|ssl.keystore.password=hunter2",
+		"ssl.ca.location=@root.crt|ssl.certificate.location=@converted.pem|ssl.key.location=@leaf-aes256.key|ssl.key.password=hunter2",
+	} {
+		c := mustParse(t, "security.protocol=SSL|"+strings.ReplaceAll(text, "@", stores)).TLS
+		if c.RootCAs == nil || len(c.Certificates[0].Certificate) != 3 || c.Certificates[0].Leaf.Subject.CommonName != "leaf" {
 			t.Errorf("%s: TLS configuration = %+v", text, c)
 		}
 	}

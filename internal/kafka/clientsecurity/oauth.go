@@ -92,9 +92,9 @@ func (c *Config) parseEndpoint(p, jaas properties, endpoint *url.URL) (func(cont
 	if strings.EqualFold(p[prefix+"header.urlencode"], "true") {
 		id, clientSecret = url.QueryEscape(id), url.QueryEscape(clientSecret)
 	}
-	roots, err := p.roots("https.ca.location", "https.ca.pem")
+	roots, err := c.roots(p, "https.ca.location", "https.ca.pem")
 	if roots == nil && err == nil {
-		if roots, err = jaas.roots("ssl.truststore.location", "ssl.truststore.certificates"); err != nil {
+		if roots, err = c.roots(jaas, "ssl.truststore.location", "ssl.truststore.certificates"); err != nil {
 			err = invalid(jaasKey, "%v", err)
 		}
 	}

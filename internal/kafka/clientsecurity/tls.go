@@ -1,29 +1,27 @@
 package clientsecurity
 
 import (
-	"bytes"
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/base64"
-	"encoding/pem"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/base/settings"
-	"github.com/oncemq/oncemq/internal/base/textfile"
+	"github.com/oncemq/oncemq/internal/kafka/keystore"
 )
 
 // systemRoots is librdkafka's value of ssl.ca.location for the operating system's certificates.
 const systemRoots = "probe"
 
 // parseTLS sets c.TLS. A file that Java and librdkafka share may name a store for each, and
-// librdkafka's comes first because it is always PEM.
+// librdkafka's comes first.
 func (c *Config) parseTLS(p properties) (err error) {
 	c.TLS = &tls.Config{MinVersion: tls.VersionTLS12}
-	if c.TLS.RootCAs, err = p.roots("ssl.ca.location", "ssl.ca.pem", "ssl.truststore.location", "ssl.truststore.certificates"); err != nil {
+	if c.TLS.RootCAs, err = c.roots(p, "ssl.ca.location", "ssl.ca.pem", "ssl.truststore.location", "ssl.truststore.certificates"); err != nil {
 		return err
 	}
 	if c.TLS.Certificates, err = p.clientCertificate(); err != nil {
@@ -43,26 +41,49 @@ func (c *Config) parseTLS(p properties) (err error) {
 }
 
 // roots returns the certificates of the first of keys that is set, or nil for the system's.
-func (p properties) roots(keys ...string) (*x509.CertPool, error) {
+func (c *Config) roots(p properties, keys ...string) (*x509.CertPool, error) {
 	key := p.first(keys...)
 	if key == "" || p[key] == systemRoots {
 		return nil, nil
 	}
-	blocks, err := p.blocks(key)
+	if info, err := os.Stat(p[key]); err == nil && info.IsDir() && strings.HasSuffix(key, ".ca.location") {
+		return directoryRoots(key, p[key])
+	}
+	file, err := p.decode(key, "ssl.truststore.password")
 	if err != nil {
 		return nil, err
 	}
-	pool, found := x509.NewCertPool(), false
-	for _, block := range blocks {
-		if certificate, err := x509.ParseCertificate(block.Bytes); err == nil {
-			pool.AddCert(certificate)
-			found = true
+	cas, skipped, err := file.CAs(keystore.Servers)
+	if err != nil {
+		return nil, invalid(key, "%v", err)
+	}
+	for _, err := range skipped {
+		c.warn(key, "skipped "+err.Error())
+	}
+	return keystore.Pool(cas), nil
+}
+
+// directoryRoots reads a directory of certificates as OpenSSL keeps it, which has other files too.
+func directoryRoots(key, dir string) (*x509.CertPool, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, invalid(key, "%v", err)
+	}
+	var all []*x509.Certificate
+	for _, entry := range entries {
+		path := filepath.Join(dir, entry.Name())
+		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+			continue
+		}
+		if file, err := (properties{key: path}).decode(key, ""); err == nil && !file.IsStore {
+			cas, _, _ := file.CAs(keystore.Servers)
+			all = append(all, cas...)
 		}
 	}
-	if !found {
+	if len(all) == 0 {
 		return nil, invalid(key, "contains no certificate")
 	}
-	return pool, nil
+	return keystore.Pool(all), nil
 }
 
 // clientCertificate returns the certificate for mutual TLS, if there is one. One file may hold both
@@ -76,31 +97,27 @@ func (p properties) clientCertificate() ([]tls.Certificate, error) {
 	case chainKey == "":
 		return nil, invalid(keyKey, "needs the key's certificate: set ssl.certificate.location")
 	}
-	chain, err := p.encodedBlocks(chainKey)
+	storePassword := cmp.Or(p.first("ssl.keystore.password", "ssl.key.password"), "ssl.keystore.password")
+	chain, err := p.decode(chainKey, storePassword)
+	keyFile := chain
+	if err == nil && keyKey != "" {
+		keyFile, err = p.decode(keyKey, storePassword)
+	}
 	if err != nil {
 		return nil, err
 	}
-	key := chain
-	if keyKey != "" {
-		if key, err = p.encodedBlocks(keyKey); err != nil {
-			return nil, err
-		}
-	} else if !strings.Contains(string(chain), "PRIVATE KEY") {
+	key, err := keyFile.Key(secret.New(cmp.Or(p["ssl.key.password"], p[storePassword])))
+	switch {
+	case errors.Is(err, keystore.ErrNoKey) && keyKey == "":
 		return nil, invalid(chainKey, "needs the certificate's private key: set ssl.key.location")
+	case err != nil:
+		return nil, decodeError(cmp.Or(keyKey, chainKey), "ssl.key.password", err)
 	}
-	pair, err := tls.X509KeyPair(chain, key)
+	pair, err := chain.Pair(key)
 	if err != nil {
-		return nil, invalid(chainKey, "%s", strings.TrimPrefix(err.Error(), "tls: "))
+		return nil, invalid(chainKey, "%v", err)
 	}
-	return []tls.Certificate{pair}, nil
-}
-
-func (p properties) encodedBlocks(key string) (text []byte, err error) {
-	blocks, err := p.blocks(key)
-	for _, block := range blocks {
-		text = append(text, pem.EncodeToMemory(block)...)
-	}
-	return text, err
+	return []tls.Certificate{*pair}, nil
 }
 
 // parseVerification applies the properties that turn checks of the broker's certificate off.
@@ -142,75 +159,24 @@ func verifyChain(roots *x509.CertPool) func(tls.ConnectionState) error {
 	}
 }
 
-// blocks returns the PEM blocks in the file that the property key names, or else in its value.
-func (p properties) blocks(key string) (blocks []*pem.Block, err error) {
-	switch info, statErr := os.Stat(p[key]); {
-	case !NamesFile(key, p[key]):
-		blocks, err = parsePEM(p[key])
-	case statErr == nil && info.IsDir() && strings.HasSuffix(key, ".ca.location"):
-		blocks, err = readPEMDirectory(p[key])
-	default:
-		blocks, err = readPEMFile(p[key])
+// decode parses the file that the property key names, or else its value.
+func (p properties) decode(key, passwordKey string) (file *keystore.File, err error) {
+	data := []byte(p[key])
+	if NamesFile(key, p[key]) {
+		data, err = readFile(p[key])
+	}
+	if err == nil {
+		file, err = keystore.Decode(data, secret.New(p[passwordKey]))
 	}
 	if err != nil {
-		return nil, invalid(key, "%v", err)
+		return nil, decodeError(key, passwordKey, err)
 	}
-	return blocks, nil
+	return file, nil
 }
 
-// readPEMDirectory reads a directory of certificates as OpenSSL keeps it, which has other files too.
-func readPEMDirectory(dir string) (all []*pem.Block, err error) {
-	entries, err := os.ReadDir(dir)
-	for _, entry := range entries {
-		path := filepath.Join(dir, entry.Name())
-		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
-			blocks, _ := readPEMFile(path)
-			all = append(all, blocks...)
-		}
+func decodeError(key, passwordKey string, err error) error {
+	if errors.Is(err, keystore.ErrPassword) {
+		return invalid(key, "%v: check %s", err, passwordKey)
 	}
-	return all, err
-}
-
-// readPEMFile also takes a certificate in DER, and explains how to convert Java's key stores.
-func readPEMFile(path string) ([]*pem.Block, error) {
-	data, err := readFile(path)
-	if err != nil {
-		return nil, err
-	}
-	switch _, notDER := x509.ParseCertificate(data); {
-	case notDER == nil:
-		return []*pem.Block{{Type: "CERTIFICATE", Bytes: data}}, nil
-	case bytes.HasPrefix(data, []byte{0xFE, 0xED, 0xFE, 0xED}):
-		return nil, fmt.Errorf("%s is a JKS store, but PEM is needed: convert it with `keytool -importkeystore -srckeystore %[1]s "+
-			"-destkeystore store.p12 -deststoretype PKCS12 && openssl pkcs12 -in store.p12 -nodes -out store.pem`", path)
-	case len(data) > 1 && data[0] == 0x30 && data[1] >= 0x80: // a long ASN.1 sequence
-		return nil, fmt.Errorf("%s looks like a PKCS12 store, but PEM is needed: convert it with `openssl pkcs12 -in %[1]s -nodes -out store.pem`", path)
-	}
-	if data, err = textfile.Decode(data); err != nil {
-		return nil, err
-	}
-	return parsePEM(string(data))
-}
-
-var errEncryptedKey = errors.New("the private key is encrypted, which is not supported: decrypt it with `openssl pkey -in FILE -out key.pem`")
-
-// parsePEM parses PEM with any whitespace, because a value that is continued over several lines of a
-// properties file loses its line breaks.
-func parsePEM(text string) (blocks []*pem.Block, err error) {
-	for _, part := range strings.Split(text, "-----BEGIN ")[1:] {
-		label, rest, _ := strings.Cut(part, "-----")
-		body, _, ended := strings.Cut(rest, "-----END ")
-		if strings.HasPrefix(label, "ENCRYPTED") || strings.Contains(body, "Proc-Type:") {
-			return nil, errEncryptedKey
-		}
-		der, err := base64.StdEncoding.DecodeString(strings.Join(strings.Fields(body), ""))
-		if err != nil || !ended {
-			return nil, fmt.Errorf("PEM block %d is incomplete or not valid base64", len(blocks)+1)
-		}
-		blocks = append(blocks, &pem.Block{Type: label, Bytes: der})
-	}
-	if len(blocks) == 0 {
-		return nil, errors.New("expected PEM, which has a line that starts with -----BEGIN")
-	}
-	return blocks, nil
+	return invalid(key, "%v", err)
 }

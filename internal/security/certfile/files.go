@@ -1,5 +1,5 @@
-// Package certfile turns PEM files into the TLS configuration of a server, and follows changes of
-// the files.
+// Package certfile turns certificate and key files into the TLS configuration of a server, and
+// follows changes of the files.
 //
 // Invariants:
 //
@@ -7,33 +7,62 @@
 //  2. Files that cannot be used never replace what is in use. The certificate with its key, and the
 //     client CAs, are replaced independently, so that a bad pair does not keep a CA trusted.
 //  3. Sessions with client certificates are not resumed, so a removed CA admits nobody new.
-//  4. No error or log line contains any part of a key.
+//  4. No error or log line contains a password or any part of a key.
 package certfile
 
 import (
 	"bytes"
+	"cmp"
+	"crypto"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"strings"
+	"slices"
 
-	"github.com/oncemq/oncemq/internal/base/textfile"
+	"github.com/oncemq/oncemq/internal/base/secret"
+	"github.com/oncemq/oncemq/internal/kafka/keystore"
 )
 
 // FileBytesMax limits each file.
 const FileBytesMax = 1 << 20
 
-// Files names the PEM files of a server. The zero value means no TLS.
+// Files names the files of a server, in any format of package keystore. The zero value means no TLS.
 type Files struct {
-	// Cert holds the server's certificate, followed by any intermediates. Key holds its unencrypted
-	// private key, and may be the same file.
+	// Cert holds the server's certificate and any intermediates. Key holds its private key, and may
+	// be the same file.
 	Cert, Key string
 	// ClientCA, if set, holds the CAs of which one must have issued each client's certificate.
 	ClientCA string
+	// CertPassword opens a store, and KeyPassword decrypts the key. Each is the default of the other.
+	CertPassword, KeyPassword Password
+	ClientCAPassword          Password
+}
+
+// Password says where a password is. The zero value means that there is none.
+type Password struct {
+	// File is read at each reload, so that a password can change with its store.
+	File string
+	// Value applies if there is no File.
+	Value *secret.Value
+}
+
+// Read returns the password. Its error omits the path, which may be the password by mistake.
+func (p Password) Read(open Opener) (password secret.Value, err error) {
+	if p.File == "" {
+		return *cmp.Or(p.Value, &password), nil
+	}
+	file, err := open(p.File)
+	if err == nil {
+		defer file.Close()
+		password, err = secret.Read(file)
+	}
+	if err != nil {
+		return password, fmt.Errorf("read its password file: %w", withoutPath(err))
+	}
+	return password, nil
 }
 
 // Opener opens a file for reading.
@@ -41,126 +70,111 @@ type Opener func(path string) (io.ReadCloser, error)
 
 // Check returns an error unless all files can be used now.
 func (f Files) Check(open Opener) error {
-	_, err := f.readPair(open)
+	r := reader{Files: f, open: open}
+	_, _, err := r.pair()
 	if err == nil && f.ClientCA != "" {
-		_, err = readCertificates(open, "client CA", f.ClientCA)
+		_, err = r.clientCAs()
 	}
 	return err
 }
 
-// readPair reads the certificate chain and its key.
-func (f Files) readPair(open Opener) (*tls.Certificate, error) {
-	chain, err := readCertificates(open, "certificate", f.Cert)
-	if err != nil {
-		return nil, err
-	}
-	key, err := readKey(open, f.Key)
-	if err != nil {
-		return nil, fileError("key", f.Key, err)
-	}
-	var chainPEM []byte
-	for _, cert := range chain {
-		chainPEM = append(chainPEM, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})...)
-	}
-	pair, err := tls.X509KeyPair(chainPEM, pem.EncodeToMemory(key))
-	if err != nil {
-		return nil, fmt.Errorf("key file %s does not fit the first certificate in %s: %w", f.Key, f.Cert, err)
-	}
-	pair.Leaf = chain[0]
-	return &pair, nil
+// reader reads Files. It decrypts only what has changed, because that is slow by design.
+type reader struct {
+	Files
+	open          Opener
+	cert, key, ca decoded
 }
 
-// readCertificates returns at least one certificate. role names the file in an error.
-func readCertificates(open Opener, role, path string) ([]*x509.Certificate, error) {
-	blocks, err := readBlocks(open, path)
-	if err != nil {
-		return nil, fileError(role, path, err)
-	}
-	var all []*x509.Certificate
-	for _, block := range blocks {
-		if block.Type != "CERTIFICATE" {
-			continue
-		}
-		cert, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return nil, fileError(role, path, fmt.Errorf("certificate %d: %w", len(all)+1, err))
-		}
-		all = append(all, cert)
-	}
-	if len(all) == 0 {
-		return nil, fileError(role, path, fmt.Errorf("found %.40q, but no certificate", blocks[0].Type))
-	}
-	return all, nil
+// decoded is the last usable content of a file.
+type decoded struct {
+	content  []byte
+	password secret.Value
+	file     *keystore.File
+	// signer, if set, is the key of file, which keyPassword has decrypted.
+	signer      crypto.Signer
+	keyPassword secret.Value
 }
 
-func readKey(open Opener, path string) (*pem.Block, error) {
-	blocks, err := readBlocks(open, path)
-	if err != nil {
-		return nil, err
+// pair returns the key with its certificate chain, and that chain in parsed form.
+func (r *reader) pair() (pair *tls.Certificate, chain certificates, err error) {
+	if err := r.decode(&r.cert, r.Cert, cmp.Or(r.CertPassword, r.KeyPassword)); err != nil {
+		return nil, nil, fileError("certificate", r.Cert, err)
 	}
-	for _, block := range blocks {
-		switch {
-		case block.Type == "ENCRYPTED PRIVATE KEY" || strings.Contains(block.Headers["Proc-Type"], "ENCRYPTED"):
-			return nil, errors.New("the key is encrypted; decrypt it with `openssl pkey -in OLD -out NEW`")
-		case strings.HasSuffix(block.Type, "PRIVATE KEY"):
-			return block, nil
-		}
+	if err := r.decodeKey(); err != nil {
+		return nil, nil, fileError("key", r.Key, err)
 	}
-	return nil, fmt.Errorf("found %.40q, but no private key", blocks[0].Type)
-}
-
-// readBlocks returns the PEM blocks of a file, as editors save it. There is at least one.
-func readBlocks(open Opener, path string) ([]*pem.Block, error) {
-	file, err := open(path)
-	if err != nil {
-		return nil, err
+	if pair, err = r.cert.file.Pair(r.key.signer); err == nil {
+		chain, err = x509.ParseCertificates(slices.Concat(pair.Certificate...))
 	}
-	defer file.Close()
-	content, err := io.ReadAll(io.LimitReader(file, FileBytesMax+1))
 	switch {
+	case errors.Is(err, keystore.ErrMismatch):
+		return nil, nil, fmt.Errorf("key file %s does not fit any certificate in %s", r.Key, r.Cert)
 	case err != nil:
-		return nil, err
-	case len(content) > FileBytesMax:
-		return nil, fmt.Errorf("larger than %d bytes", FileBytesMax)
-	case bytes.HasPrefix(content, []byte{0xfe, 0xed, 0xfe, 0xed}):
-		return nil, errors.New("a Java keystore (JKS) is not supported; convert it to PKCS #12 with " +
-			"`keytool -importkeystore`, and that to PEM with `openssl pkcs12 -nodes`")
-	case len(content) > 1 && content[0] == 0x30 && content[1] > 0x80: // an ASN.1 sequence
-		return nil, errors.New("DER and PKCS #12 are not supported; convert it to PEM with " +
-			"`openssl x509 -inform der`, `openssl pkey -inform der` or `openssl pkcs12 -nodes`")
+		return nil, nil, fileError("certificate", r.Cert, err)
 	}
-	if content, err = textfile.Decode(content); err != nil {
-		return nil, err
-	}
-	return decodePEM(content)
+	return pair, chain, nil
 }
 
-// decodePEM accepts indentation and any line ending. Unlike pem.Decode it does not skip a corrupt
-// block, which is what a file looks like while it is written.
-func decodePEM(content []byte) (blocks []*pem.Block, err error) {
-	var text []byte
-	// Files without a final line break may have been concatenated.
-	content = bytes.ReplaceAll(content, []byte("----------BEGIN"), []byte("-----\n-----BEGIN"))
-	for line := range bytes.FieldsFuncSeq(content, func(c rune) bool { return c == '\n' || c == '\r' || c == '\ufeff' }) {
-		if line = bytes.TrimSpace(line); len(line) > 0 && line[0] != '#' {
-			text = append(append(text, line...), '\n')
-		}
+func (r *reader) decodeKey() error {
+	if err := r.decode(&r.key, r.Key, cmp.Or(r.CertPassword, r.KeyPassword)); err != nil {
+		return err
 	}
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		blocks = append(blocks, block)
+	password, err := cmp.Or(r.KeyPassword, r.CertPassword).Read(r.open)
+	if err == nil && (r.key.signer == nil || password.Reveal() != r.key.keyPassword.Reveal()) {
+		r.key.keyPassword = password
+		r.key.signer, err = r.key.file.Key(password)
 	}
-	switch begun := bytes.Count(text, []byte("-----BEGIN")); {
-	case begun == 0:
-		return nil, errors.New("no PEM data: expected a line that starts with -----BEGIN")
-	case begun != len(blocks):
-		return nil, errors.New("a PEM block is incomplete or corrupt")
-	}
-	return blocks, nil
+	return err
 }
 
+// clientCAs rejects a bundle with a corrupt certificate, whose clients would be locked out.
+func (r *reader) clientCAs() (certificates, error) {
+	if err := r.decode(&r.ca, r.ClientCA, r.ClientCAPassword); err != nil {
+		return nil, fileError("client CA", r.ClientCA, err)
+	}
+	cas, skipped, err := r.ca.file.CAs(keystore.Clients)
+	return cas, fileError("client CA", r.ClientCA, cmp.Or(err, cmp.Or(skipped...)))
+}
+
+// decode brings d up to date with a file.
+func (r *reader) decode(d *decoded, path string, p Password) error {
+	in, err := r.open(path)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	content, err := io.ReadAll(io.LimitReader(in, FileBytesMax+1))
+	if err != nil {
+		return err
+	}
+	if len(content) > FileBytesMax {
+		return fmt.Errorf("larger than %d bytes", FileBytesMax)
+	}
+	password, err := p.Read(r.open)
+	if err != nil || d.file != nil && bytes.Equal(content, d.content) && password.Reveal() == d.password.Reveal() {
+		return err
+	}
+	file, err := keystore.Decode(content, password)
+	if err == nil {
+		*d = decoded{content: content, password: password, file: file}
+	}
+	return err
+}
+
+// fileError names the file in err, unless err is nil.
 func fileError(role, path string, err error) error {
-	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
-		err = pathErr.Err
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, keystore.ErrPassword):
+		err = fmt.Errorf("%w; see the -password-file flags in `oncemq help serve`", err)
 	}
-	return fmt.Errorf("%s file %s: %w", role, path, err)
+	return fmt.Errorf("%s file %s: %w", role, path, withoutPath(err))
+}
+
+func withoutPath(err error) error {
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		return pathErr.Err
+	}
+	return err
 }

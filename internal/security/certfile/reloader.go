@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/keystore"
 )
 
 // ReloadInterval is how often the owner of a Reloader calls Reload.
@@ -17,35 +19,34 @@ const ReloadInterval = 5 * time.Second
 // Reloader holds the TLS configuration that was last read from Files. Its methods are safe for
 // concurrent use, except that one goroutine calls Reload.
 type Reloader struct {
-	files Files
-	open  Opener
+	files reader
 	log   *slog.Logger
 	now   func() time.Time
 
 	current  atomic.Pointer[tls.Config]
+	expiry   atomic.Pointer[time.Time]
 	failures atomic.Int64
 
-	pair      *tls.Certificate
-	clientCAs []*x509.Certificate
-	// pairError and caError are the errors of the last Reload, so that each is logged once.
-	pairError, caError string
-	warned             bool // that pair is not valid now
+	pair             *tls.Certificate
+	chain, clientCAs certificates
+	// The errors of the last Reload, so that each is logged once.
+	pairError, caError, pairInvalid, caInvalid, noValidCA string
 }
 
 // NewReloader reads the files. A certificate that is not valid now is only logged, because the
 // clock may be wrong and the broker may have other listeners.
 func NewReloader(files Files, open Opener, log *slog.Logger, now func() time.Time) (_ *Reloader, err error) {
-	r := &Reloader{files: files, open: open, log: log, now: now}
-	if r.pair, err = files.readPair(open); err != nil {
+	r := &Reloader{files: reader{Files: files, open: open}, log: log, now: now}
+	if r.pair, r.chain, err = r.files.pair(); err != nil {
 		return nil, err
 	}
 	if files.ClientCA != "" {
-		if r.clientCAs, err = readCertificates(open, "client CA", files.ClientCA); err != nil {
+		if r.clientCAs, err = r.files.clientCAs(); err != nil {
 			return nil, err
 		}
 	}
 	r.publish()
-	r.warnIfInvalid()
+	r.checkDates()
 	return r, nil
 }
 
@@ -58,8 +59,9 @@ func (r *Reloader) Config() *tls.Config {
 	}
 }
 
-// Certificate returns the server's certificate, which must not be modified.
-func (r *Reloader) Certificate() *x509.Certificate { return r.current.Load().Certificates[0].Leaf }
+// Expiry returns when the server's certificate, one of its intermediates or a client CA expires,
+// whichever is first. An expired client CA does not count beside a valid one.
+func (r *Reloader) Expiry() time.Time { return *r.expiry.Load() }
 
 // Failures returns how often a Reload has found a file that it could not use.
 func (r *Reloader) Failures() int64 { return r.failures.Load() }
@@ -70,26 +72,34 @@ func (r *Reloader) Reload() {
 	if r.files.ClientCA != "" {
 		r.report(&r.caError, r.reloadClientCAs())
 	}
-	r.warnIfInvalid()
+	r.checkDates()
 }
 
 func (r *Reloader) reloadPair() error {
-	pair, err := r.files.readPair(r.open)
+	pair, chain, err := r.files.pair()
 	if err != nil || slices.EqualFunc(pair.Certificate, r.pair.Certificate, bytes.Equal) {
 		return err
 	}
-	if err := r.checkValidity(pair.Leaf); err != nil && r.checkValidity(r.pair.Leaf) == nil {
-		return err
+	// An invalid certificate that is already in use must not block a renewal. It may be a
+	// cross-signed root that no client needs.
+	now := r.now()
+	inUse := r.chain.path(now)
+	added := chain.path(now).filter(func(cert *x509.Certificate) bool { return !slices.ContainsFunc(inUse, cert.Equal) })
+	if err := added.check(now); err != nil && checkValidity(r.pair.Leaf, now) == nil {
+		return fileError("certificate", r.files.Cert, err)
 	}
-	r.pair, r.warned = pair, false
+	r.pair, r.chain = pair, chain
 	r.publish()
 	r.log.Info("TLS certificate reloaded", "file", r.files.Cert, "expires", pair.Leaf.NotAfter)
 	return nil
 }
 
 func (r *Reloader) reloadClientCAs() error {
-	cas, err := readCertificates(r.open, "client CA", r.files.ClientCA)
+	cas, err := r.files.clientCAs()
 	if err != nil || slices.EqualFunc(cas, r.clientCAs, (*x509.Certificate).Equal) {
+		return err
+	}
+	if err := r.checkAnyValid(cas); err != nil && r.checkAnyValid(r.clientCAs) == nil {
 		return err
 	}
 	r.clientCAs = cas
@@ -98,35 +108,44 @@ func (r *Reloader) reloadClientCAs() error {
 	return nil
 }
 
+func (r *Reloader) checkAnyValid(cas certificates) error {
+	now := r.now()
+	return fileError("client CA", r.files.ClientCA, checkValidity(cas.best(now), now))
+}
+
 // report counts err, and logs it unless it is the same as last time.
 func (r *Reloader) report(last *string, err error) {
-	if err == nil {
-		*last = ""
-		return
+	if err != nil {
+		r.failures.Add(1)
 	}
-	r.failures.Add(1)
-	if err.Error() != *last {
-		*last = err.Error()
+	if isNew(last, err) {
 		r.log.Warn("failed to reload TLS files; keeping the previous ones", "error", err)
 	}
 }
 
-func (r *Reloader) checkValidity(cert *x509.Certificate) error {
-	switch now := r.now(); {
-	case now.After(cert.NotAfter):
-		return fileError("certificate", r.files.Cert, fmt.Errorf("expired at %s", cert.NotAfter.Format(time.RFC3339)))
-	case now.Before(cert.NotBefore):
-		return fileError("certificate", r.files.Cert, fmt.Errorf("not valid before %s", cert.NotBefore.Format(time.RFC3339)))
-	}
-	return nil
+// isNew stores err in last, and reports whether it is an error that differs from the previous one.
+func isNew(last *string, err error) bool {
+	previous := *last
+	*last = fmt.Sprint(err)
+	return err != nil && *last != previous
 }
 
-func (r *Reloader) warnIfInvalid() {
-	err := r.checkValidity(r.pair.Leaf)
-	if err != nil && !r.warned {
+// checkDates updates Expiry, and logs the certificates in use that are not valid.
+func (r *Reloader) checkDates() {
+	now := r.now()
+	needed := r.chain.path(now)
+	if err := fileError("certificate", r.files.Cert, needed.check(now)); isNew(&r.pairInvalid, err) {
 		r.log.Error("TLS certificate is not valid now; clients will reject it", "error", err)
 	}
-	r.warned = err != nil
+	if len(r.clientCAs) > 0 {
+		needed = append(needed, r.clientCAs.nextExpiry(now))
+		if err := r.checkAnyValid(r.clientCAs); isNew(&r.noValidCA, err) {
+			r.log.Error("no TLS client CA is valid now; all clients will be rejected", "error", err)
+		} else if invalid := r.clientCAs.check(now); err == nil && isNew(&r.caInvalid, invalid) {
+			r.log.Warn("a TLS client CA is not valid now; using the others", "file", r.files.ClientCA, "error", invalid)
+		}
+	}
+	r.expiry.Store(&slices.MinFunc(needed, byExpiry).NotAfter)
 }
 
 func (r *Reloader) publish() {
@@ -136,11 +155,8 @@ func (r *Reloader) publish() {
 		DynamicRecordSizingDisabled: true,
 	}
 	if len(r.clientCAs) > 0 {
-		config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, x509.NewCertPool()
+		config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, keystore.Pool(r.clientCAs)
 		config.SessionTicketsDisabled = true
-		for _, ca := range r.clientCAs {
-			config.ClientCAs.AddCert(ca)
-		}
 	}
 	r.current.Store(config)
 }

@@ -31,6 +31,8 @@ type keyCache struct {
 	wanted chan struct{} // asks for a fetch; capacity 1
 	stop   context.CancelFunc
 	done   chan struct{}
+	// skipped is the result of the last load, so that each key is logged once.
+	skipped []skippedKey
 
 	mu   sync.Mutex
 	keys keySet    // nil before the first successful fetch
@@ -154,7 +156,7 @@ func (c *keyCache) load(ctx context.Context) error {
 		return err
 	}
 	defer r.Close()
-	keys, err := readKeySet(r)
+	keys, skipped, err := readKeySet(r)
 	if err != nil {
 		return err
 	}
@@ -162,6 +164,12 @@ func (c *keyCache) load(ctx context.Context) error {
 	changed := !slices.Equal(c.keys.ids(), keys.ids())
 	c.keys, c.asOf = keys, started
 	c.mu.Unlock()
+	for _, key := range skipped {
+		if !slices.Contains(c.skipped, key) {
+			c.logger.Warn("skipping a key of the JWKS", "position", key.position, "key_id", key.id, "reason", key.reason)
+		}
+	}
+	c.skipped = skipped
 	if len(keys) == 0 {
 		return errNoUsableKey
 	}

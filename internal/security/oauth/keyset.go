@@ -1,7 +1,6 @@
 package oauth
 
 import (
-	"crypto/rsa"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,53 +14,52 @@ import (
 const (
 	keySetBytesMax = 1 << 20
 	keysMax        = 256
-	// RSA keys outside these sizes are too weak, or too slow to verify before a login.
-	rsaBitsMin = 2048
-	rsaBitsMax = 8192
 )
 
 // keySet holds the public keys that may sign tokens. It is immutable.
 type keySet []jose.JSONWebKey
 
+// skippedKey is a key of a JWKS that cannot be used.
+type skippedKey struct {
+	position   int // from 1
+	id, reason string
+}
+
 // readKeySet parses a JWKS. As RFC 7517 asks, it skips the keys that it cannot use, so the result
 // may be empty. Its errors contain nothing of the input, which could be a private key by mistake.
-func readKeySet(r io.Reader) (keySet, error) {
+func readKeySet(r io.Reader) (set keySet, skipped []skippedKey, err error) {
 	data, err := io.ReadAll(io.LimitReader(textfile.NewReader(r), keySetBytesMax+1))
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if len(data) > keySetBytesMax {
-		return nil, fmt.Errorf("key set is above the limit of %d bytes", keySetBytesMax)
+		return nil, nil, fmt.Errorf("key set is above the limit of %d bytes", keySetBytesMax)
 	}
 	var document struct {
 		Keys []json.RawMessage `json:"keys"`
 	}
 	err = json.Unmarshal(data, &document)
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return nil, fmt.Errorf(`not a JWKS: invalid JSON at byte %d; expected {"keys": [...]}`, syntax.Offset)
+		return nil, nil, fmt.Errorf(`not a JWKS: invalid JSON at byte %d; expected {"keys": [...]}`, syntax.Offset)
 	}
 	if err != nil || document.Keys == nil {
-		return nil, errors.New(`not a JWKS: expected {"keys": [...]}`)
+		return nil, nil, errors.New(`not a JWKS: expected {"keys": [...]}`)
 	}
 	if len(document.Keys) > keysMax {
-		return nil, fmt.Errorf("key set has %d keys, above the limit of %d", len(document.Keys), keysMax)
+		return nil, nil, fmt.Errorf("key set has %d keys, above the limit of %d", len(document.Keys), keysMax)
 	}
-	set := keySet{}
-	for _, raw := range document.Keys {
-		var key jose.JSONWebKey
-		if key.UnmarshalJSON(raw) == nil && verifiesSignatures(key.Public()) {
-			set = append(set, key.Public())
+	set = keySet{}
+	for i, raw := range document.Keys {
+		var members map[string]any
+		_ = json.Unmarshal(raw, &members) // anything but an object has no members, and is skipped
+		if key, err := parseKey(members); err != nil {
+			id, _ := members["kid"].(string)
+			skipped = append(skipped, skippedKey{i + 1, fmt.Sprintf("%.200s", id), err.Error()})
+		} else {
+			set = append(set, key)
 		}
 	}
-	return set, nil
-}
-
-// verifiesSignatures is false for the public part of a symmetric key, which is invalid.
-func verifiesSignatures(key jose.JSONWebKey) bool {
-	if public, ok := key.Key.(*rsa.PublicKey); ok && (public.N.BitLen() < rsaBitsMin || public.N.BitLen() > rsaBitsMax) {
-		return false
-	}
-	return key.Valid() && (key.Use == "" || key.Use == "sig")
+	return set, skipped, nil
 }
 
 // find returns the keys with an ID. A token without one may use the only key.

@@ -12,7 +12,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/oncemq/oncemq/internal/base/textfile"
+	"github.com/oncemq/oncemq/internal/kafka/keystore"
 )
 
 const (
@@ -28,9 +28,10 @@ type source struct {
 	open  func(context.Context) (io.ReadCloser, error)
 }
 
-func newSource(location, caFile string) (source, error) {
+func newSource(cfg Config) (source, error) {
+	location := cfg.JWKS
 	if !strings.Contains(location, "://") {
-		if caFile != "" {
+		if cfg.CAFile != "" {
 			return source{}, errors.New("a CA file for the JWKS needs an https URL, not a file")
 		}
 		return source{location, true, func(context.Context) (io.ReadCloser, error) { return os.Open(location) }}, nil
@@ -42,7 +43,7 @@ func newSource(location, caFile string) (source, error) {
 	if u.User != nil {
 		return source{}, errors.New("invalid JWKS location: must not contain a user or password")
 	}
-	roots, err := readRoots(caFile)
+	roots, err := readRoots(cfg)
 	if err != nil {
 		return source{}, fmt.Errorf("read the CA file for the JWKS: %w", err)
 	}
@@ -60,24 +61,35 @@ func newSource(location, caFile string) (source, error) {
 }
 
 // readRoots returns nil, which selects the system's roots, if there is no file.
-func readRoots(file string) (*x509.CertPool, error) {
-	if file == "" {
+func readRoots(cfg Config) (*x509.CertPool, error) {
+	if cfg.CAFile == "" {
 		return nil, nil
 	}
-	f, err := os.Open(file)
+	f, err := os.Open(cfg.CAFile)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(textfile.NewReader(f), caFileBytesMax))
+	data, err := io.ReadAll(io.LimitReader(f, caFileBytesMax))
 	if err != nil {
 		return nil, err
 	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(data) {
-		return nil, fmt.Errorf("%s contains no PEM certificate", file)
+	password, err := cfg.CAPassword.Read(func(path string) (io.ReadCloser, error) { return os.Open(path) })
+	if err != nil {
+		return nil, err
 	}
-	return roots, nil
+	file, err := keystore.Decode(data, password)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", cfg.CAFile, err)
+	}
+	cas, skipped, err := file.CAs(keystore.Servers)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", cfg.CAFile, err)
+	}
+	for _, err := range skipped {
+		cfg.Logger.Warn("skipping a CA for the JWKS", "file", cfg.CAFile, "error", err)
+	}
+	return keystore.Pool(cas), nil
 }
 
 func checkRedirect(next *http.Request, via []*http.Request) error {

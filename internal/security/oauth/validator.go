@@ -16,6 +16,8 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
+
+	"github.com/oncemq/oncemq/internal/security/certfile"
 )
 
 const (
@@ -44,7 +46,7 @@ var (
 	ErrUnknownKey  = errors.New("token's key ID is not in the issuer's key set")
 	ErrSignature   = errors.New("token signature is invalid")
 	ErrIssuer      = errors.New("token is from another issuer")
-	ErrAudience    = errors.New("token is for another audience")
+	ErrAudience    = errors.New("token is for another audience, or has none")
 	ErrNoExpiry    = errors.New("token has no expiry time")
 	ErrExpired     = errors.New("token has expired")
 	ErrNotYetValid = errors.New("token is not valid yet")
@@ -55,13 +57,17 @@ var (
 type Config struct {
 	// JWKS is an https URL or the path of a file.
 	JWKS string
-	// CAFile holds the PEM certificates that verify the URL's server. Empty means the system's.
-	CAFile string
+	// CAFile holds the certificates that verify the URL's server. Empty means the system's.
+	CAFile     string
+	CAPassword certfile.Password
 	// Issuer must equal a token's "iss", and Audience must be in its "aud".
 	Issuer, Audience string
+	// AllowUnverifiedAudience permits an empty Audience, which accepts any "aud" or none. As in
+	// Kafka, an Audience that is set is still verified.
+	AllowUnverifiedAudience bool
 	// SubjectClaim names the claim that identifies the client. Default "sub".
 	SubjectClaim string
-	// Logger gets a line when the keys change or cannot be fetched. Nil discards them.
+	// Logger gets a line when the keys change, are skipped or cannot be fetched. Nil discards them.
 	Logger *slog.Logger
 	// Now is the wall clock. Nil means the system's.
 	Now func() time.Time
@@ -103,7 +109,7 @@ func unstarted(ctx context.Context, cfg Config) (*Validator, error) {
 		return nil, errors.New("the JWKS URL or file is required")
 	case cfg.Issuer == "":
 		return nil, errors.New("the token issuer is required")
-	case cfg.Audience == "":
+	case cfg.Audience == "" && !cfg.AllowUnverifiedAudience:
 		return nil, errors.New("the token audience is required")
 	}
 	if cfg.SubjectClaim == "" {
@@ -115,7 +121,7 @@ func unstarted(ctx context.Context, cfg Config) (*Validator, error) {
 	if cfg.Now == nil {
 		cfg.Now = time.Now //nolint:forbidigo // the default of the injected clock
 	}
-	src, err := newSource(cfg.JWKS, cfg.CAFile)
+	src, err := newSource(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -181,7 +187,7 @@ func (v *Validator) checkClaims(token *jwt.JSONWebToken) (Identity, error) {
 	switch now := v.config.Now(); {
 	case claims.Issuer != v.config.Issuer:
 		return Identity{}, ErrIssuer
-	case !claims.Audience.Contains(v.config.Audience):
+	case v.config.Audience != "" && !claims.Audience.Contains(v.config.Audience):
 		return Identity{}, ErrAudience
 	case claims.Expiry == nil:
 		return Identity{}, ErrNoExpiry

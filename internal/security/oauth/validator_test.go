@@ -168,6 +168,23 @@ func TestKeyTypes(t *testing.T) {
 	}
 }
 
+func TestAudienceIsUnverifiedOnlyIfNoneIsExpected(t *testing.T) {
+	issuer := testissuer.New(t)
+	for expected, want := range map[string]error{"": nil, testissuer.Audience: oauth.ErrAudience} {
+		cfg := issuer.FileConfig()
+		cfg.Audience, cfg.AllowUnverifiedAudience = expected, true
+		claims := testissuer.Claims("app", time.Now().Add(time.Hour))
+		claims["aud"] = "another"
+		other := issuer.Sign(claims)
+		delete(claims, "aud")
+		for _, token := range []string{other, issuer.Sign(claims)} {
+			if _, err := open(t, cfg).Validate(t.Context(), token); err != want {
+				t.Errorf("expected audience %q: Validate = %v, want %v", expected, err, want)
+			}
+		}
+	}
+}
+
 func write(t *testing.T, path, text string) {
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -186,7 +203,7 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 		"must be an https:// URL": func(c *oauth.Config) { c.JWKS = strings.Replace(online.JWKS, "https", "http", 1) },
 		"no such file":            func(c *oauth.Config) { c.JWKS += ".missing" },
 		"needs an https URL":      func(c *oauth.Config) { c.CAFile = online.CAFile },
-		"no PEM certificate":      func(c *oauth.Config) { c.JWKS, c.CAFile = online.JWKS, c.JWKS },
+		"expected PEM":            func(c *oauth.Config) { c.JWKS, c.CAFile = online.JWKS, c.JWKS },
 		"invalid JSON at byte":    content("-----BEGIN PUBLIC KEY-----"),
 		`expected {"keys"`:        content(`{"jwks_uri":"x"}`),
 		"no key for signatures":   content(`{"keys":[{"kty":"oct","k":"c2VjcmV0"}]}`),

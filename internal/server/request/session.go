@@ -30,6 +30,8 @@ type Listener struct {
 	// PrincipalPrefix is put before the subjects of tokens and certificates, so that they cannot
 	// pose as local users.
 	PrincipalPrefix string
+	// PrincipalRules map the subjects of certificates.
+	PrincipalRules security.MappingRules
 }
 
 // Session is the identity of one connection. Its fields, except Revoked and Expiry, do not change

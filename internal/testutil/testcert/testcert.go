@@ -45,6 +45,14 @@ func NewCA() *CA {
 	return &CA{PEM: encode("CERTIFICATE", der), cert: must(x509.ParseCertificate(der)), key: key}
 }
 
+// Certify returns a version of the certificate of subject that ca has signed. It is an intermediate,
+// or a root if subject is ca.
+func (ca *CA) Certify(subject *CA, notAfter time.Time) []byte {
+	template := *subject.cert
+	template.SerialNumber, template.NotAfter = nil, notAfter
+	return encode("CERTIFICATE", must(x509.CreateCertificate(rand.Reader, &template, ca.cert, subject.key.Public(), ca.key)))
+}
+
 // Server issues a server certificate for names or IP addresses, by default those of loopback.
 func (ca *CA) Server(hosts ...string) Pair { return ca.Issue(ServerTemplate(hosts...)) }
 
