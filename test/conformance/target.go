@@ -37,6 +37,8 @@ type target struct {
 	proxy     *faultproxy.Proxy // nil if there is none
 	metrics   string            // URL; set if there is a proxy
 	stop      func() error
+	// actions are the commands of a tools script that are not among Kafka's tools.
+	actions map[string]action
 }
 
 // startsOnceMQ reports whether the run starts its own OnceMQ brokers.

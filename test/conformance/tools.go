@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"encoding/json"
@@ -78,12 +79,18 @@ func parseTools(text string) (calls []*toolCall) {
 	return calls
 }
 
+// action runs a command of a script, and returns its output.
+type action func(ctx context.Context, args []string) (lines []string, err error)
+
 // toolbox runs the tools in one JVM, because starting a JVM takes longer than running a tool.
 type toolbox struct {
 	*program
-	java   []string // the java command with the common options
-	broker string   // HOST:PORT
-	input  string   // path
+	java    []string // the java command with the common options
+	broker  string   // HOST:PORT
+	input   string   // path
+	actions map[string]action
+	// captured has what the named groups of earlier outputs have matched.
+	captured map[string]string
 }
 
 // standaloneTools finish their work in JVM shutdown hooks, and so need their own JVM.
@@ -91,7 +98,7 @@ var standaloneTools = []string{"kafka-console-producer", "kafka-verifiable-consu
 
 // runTools runs every command of a script in the format of tools.txt.
 func runTools(ctx context.Context, t *target, script, root, dir, lib string, out io.Writer) error {
-	b := toolbox{broker: t.bootstrap, input: filepath.Join(dir, "input"),
+	b := toolbox{broker: t.bootstrap, input: filepath.Join(dir, "input"), actions: t.actions, captured: map[string]string{},
 		java: []string{"java", "-Dorg.apache.logging.log4j.level=OFF", "-cp", filepath.Join(lib, "*")}}
 	var err error
 	if b.program, err = startProgram(ctx, append(b.java, filepath.Join(root, "test", "conformance", "java", "Tools.java")), ""); err != nil {
@@ -119,14 +126,17 @@ func runTools(ctx context.Context, t *target, script, root, dir, lib string, out
 
 // check runs a command and compares its output with tools.txt.
 func (b toolbox) check(ctx context.Context, call *toolCall) error {
-	if err := os.WriteFile(b.input, []byte(strings.Join(call.input, "\n")), 0o644); err != nil {
+	input := strings.Join(call.input, "\n")
+	if err := os.WriteFile(b.input, []byte(cmp.Or(b.captured[input], input)), 0o644); err != nil {
 		return fmt.Errorf("write the input: %w", err)
 	}
 	words := strings.Fields(strings.NewReplacer("BROKER", b.broker, "INPUT", b.input).Replace(call.command))
 	class, args := "org.apache.kafka.tools."+toolClasses[words[0]], words[1:]
 	var lines []string
 	var err error
-	if slices.Contains(standaloneTools, words[0]) {
+	if act := b.actions[words[0]]; act != nil {
+		lines, err = act(ctx, args)
+	} else if slices.Contains(standaloneTools, words[0]) {
 		lines, err = b.runStandalone(ctx, class, args)
 	} else {
 		lines, err = b.call(commandTimeout, strings.Join(append([]string{class, b.input}, args...), "\t"))
@@ -140,8 +150,15 @@ func (b toolbox) check(ctx context.Context, call *toolCall) error {
 	if err != nil {
 		fmt.Fprintln(&got, err)
 	}
-	if !regexp.MustCompile(`^(?:` + call.output.String() + `)$`).MatchString(got.String()) {
+	want := regexp.MustCompile(`^(?:` + call.output.String() + `)$`)
+	match := want.FindStringSubmatch(got.String())
+	if match == nil {
 		return fmt.Errorf("got output\n%swant:\n%s", got.String(), call.output.String())
+	}
+	for i, name := range want.SubexpNames() {
+		if name != "" {
+			b.captured[name] = match[i]
+		}
 	}
 	return nil
 }
