@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // A classic member of a consumer group sees its member epoch as the generation, and never leads.
@@ -92,7 +93,7 @@ const idSuffixMax = 64
 // ok is false if the metadata of its first protocol is not a consumer's, or is too large.
 func classicProfile(j *classic.Join) (p profile, owned []store.Partition, ok bool) {
 	var metadata kmsg.ConsumerMemberMetadata
-	if b := j.Protocols[0].Metadata; len(b) > topicListBytesMax || metadata.ReadFrom(b) != nil || metadata.Version < 0 ||
+	if b := j.Protocols[0].Metadata; len(b) > topicListBytesMax || !wire.DecodeSubscription(b, &metadata) || metadata.Version < 0 ||
 		namesBytes(metadata.Topics) > topicListBytesMax || len(text(metadata.Rack)) > store.NameMax {
 		return profile{}, nil, false
 	}

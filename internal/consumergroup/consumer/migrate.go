@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // create returns a new consumer group for a joining member with profile p. It takes the place of a
@@ -108,7 +109,7 @@ func (g *Groups) convert(members []classic.ConvertedMember) ([]convert, error) {
 		var a kmsg.ConsumerMemberAssignment
 		var ok bool
 		c := &converts[i]
-		if c.profile, owned[i], ok = classicProfile(&m.Join); !ok || len(m.Assignment) > 0 && a.ReadFrom(m.Assignment) != nil {
+		if c.profile, owned[i], ok = classicProfile(&m.Join); !ok || len(m.Assignment) > 0 && !wire.DecodeAssignment(m.Assignment, &a) {
 			return nil, errors.New("a member's subscription or assignment is malformed")
 		}
 		if len(a.UserData) > 0 {
