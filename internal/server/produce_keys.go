@@ -81,13 +81,19 @@ func (p *producedPartition) finishKeys(env *request.Env) {
 	p.call.recordErrors += len(k.missing)
 }
 
+// mixed reports whether the HTTP API will send the batch again in parts, which is routine.
+func (p *producedPartition) mixed() bool {
+	return p.acked.Load() && errors.Is(p.ack.Err, partition.ErrKeysMixed)
+}
+
 // recordErrors returns the records for which the partition has rejected the batch with
 // INVALID_RECORD.
 func (p *producedPartition) recordErrors() wire.RecordErrors {
-	if conflict, ok := errors.AsType[*partition.KeyConflictError](p.ack.Err); ok {
-		return wire.RecordErrors{Indexes: []int32{conflict.Delta}, Message: errcode.MsgKeyConflict}
-	}
-	switch {
+	switch named, ok := errors.AsType[*partition.RecordsError](p.ack.Err); {
+	case ok && p.mixed():
+		return wire.RecordErrors{Indexes: named.Deltas, Message: errcode.MsgKeyDuplicate}
+	case ok:
+		return wire.RecordErrors{Indexes: named.Deltas, Message: errcode.MsgKeyConflict}
 	case errors.Is(p.ack.Err, partition.ErrKeyless):
 		return wire.RecordErrors{Indexes: p.keyless, Message: msgKeyless}
 	case errors.Is(p.ack.Err, partition.ErrKeyMissing) && p.keys != nil:

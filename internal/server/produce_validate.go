@@ -43,6 +43,9 @@ type partitionKey struct {
 }
 
 func (k *produceCheck) run() {
+	if k.req.KeySource != nil && k.owners.c.session.Listener.Name != request.HTTPListener {
+		k.req.KeySource.Unmixed = false // a response could name far more than recordErrorsMax records
+	}
 	whole := validateRequest(&k.req)
 	i := 0
 	for cursor := k.req.Cursor(); ; {

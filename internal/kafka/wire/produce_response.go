@@ -3,6 +3,8 @@ package wire
 import (
 	"cmp"
 	"encoding/binary"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // ProduceResult is one partition of a Produce response.
@@ -23,6 +25,8 @@ type ProduceResult struct {
 	RecordErrors RecordErrors
 	// Duplicate is what IsDuplicate returns (v9+).
 	Duplicate bool
+	// Originals is what the function Originals returns, if Duplicate is set.
+	Originals []batch.Offset
 }
 
 // RecordErrors are the invalid records of a batch, counted from 0, which all get one message.
@@ -80,7 +84,7 @@ func (e *ProduceEncoder) Partition(r ProduceResult) {
 		return
 	}
 	if r.Duplicate && e.flexible() {
-		e.Dst = appendDuplicateTag(dst)
+		e.Dst = appendDuplicateTag(dst, r.Originals)
 		return
 	}
 	e.Dst = appendNoTags(dst, e.flexible())

@@ -239,7 +239,7 @@ func KeyCountsOf(p *kmsg.ListOffsetsResponseTopicPartition) *KeyStats {
 //	Metadata request             one byte; 1 makes the node confirm its metadata first
 //	Metadata response topic      the topic's KeySource
 //	Produce request              the KeySource that the partitions must have; empty: any
-//	Produce response partition   empty; present if all records were duplicates
+//	Produce response partition   present if all records were duplicates; see Originals
 //
 // A KeySource is encoded as By, a zero byte and Header. A response has the field only if its request
 // does.
@@ -252,7 +252,14 @@ const KeySourceBytes = 288
 type KeySource struct {
 	By     string // dedup.by
 	Header string // dedup.header; it matters only if By is "header"
+	// Unmixed, in a Produce request of an HTTP session, makes the response true for each record. The
+	// partition rejects a batch that has both new records and duplicates with INVALID_RECORD, and names
+	// the duplicates. A rejection for conflicts names all of them. It needs cluster version 3.
+	Unmixed bool
 }
+
+// unmixedTag is an empty OnceMQ tagged field of a Produce request that sets KeySource.Unmixed.
+const unmixedTag = 20306
 
 func (s KeySource) encode() []byte {
 	if s.By == "" {
@@ -263,7 +270,7 @@ func (s KeySource) encode() []byte {
 
 func parseKeySource(b []byte) KeySource {
 	by, header, _ := bytes.Cut(b, []byte{0})
-	return KeySource{string(by), string(header)}
+	return KeySource{By: string(by), Header: string(header)}
 }
 
 // RequestKeySources makes req ask for the KeySource of each topic. With confirmed, the topics that
@@ -297,6 +304,9 @@ func KeySourceOf(t *kmsg.MetadataResponseTopic) KeySource {
 // another KeySource rejects a new batch with NOT_LEADER_OR_FOLLOWER, as for any stale metadata.
 func RequireKeySource(req *kmsg.ProduceRequest, s KeySource) {
 	req.UnknownTags.Set(keySourceTag, s.encode())
+	if s.Unmixed {
+		req.UnknownTags.Set(unmixedTag, nil)
+	}
 }
 
 // IsDuplicate reports whether a batch was acknowledged but not stored, because its idempotency keys
@@ -306,18 +316,37 @@ func IsDuplicate(p *kmsg.ProduceResponseTopicPartition) bool {
 	return found
 }
 
+// Originals returns the offset of each record's original, which the tagged field holds as a
+// big-endian i64. A response has them for a batch of duplicates with KeySource.Unmixed, unless that
+// is a retry.
+func Originals(p *kmsg.ProduceResponseTopicPartition) (offsets []int64) {
+	for b, _ := findTag(&p.UnknownTags, keySourceTag); len(b) >= 8; b = b[8:] {
+		offsets = append(offsets, int64(binary.BigEndian.Uint64(b)))
+	}
+	return offsets
+}
+
 // appendDuplicateTag appends a partition's tagged fields, with keySourceTag as the only one.
-func appendDuplicateTag(dst []byte) []byte {
-	return append(binary.AppendUvarint(append(dst, 1), keySourceTag), 0)
+func appendDuplicateTag(dst []byte, originals []batch.Offset) []byte {
+	dst = binary.AppendUvarint(binary.AppendUvarint(append(dst, 1), keySourceTag), uint64(8*len(originals)))
+	for _, offset := range originals {
+		dst = binary.BigEndian.AppendUint64(dst, uint64(offset))
+	}
+	return dst
 }
 
 // keySource reads the tagged fields of a Produce request. It returns nil if keySourceTag is absent.
 func (r *reader) keySource() (s *KeySource) {
+	unmixed := false
 	for n := r.uvarint(); n > 0 && !r.bad; n-- {
 		tag := r.uvarint()
 		if value := r.span(int(r.uvarint())); tag == keySourceTag && s == nil {
 			s = new(parseKeySource(value[:min(len(value), KeySourceBytes)]))
 		}
+		unmixed = unmixed || tag == unmixedTag
+	}
+	if s != nil {
+		s.Unmixed = unmixed
 	}
 	return s
 }

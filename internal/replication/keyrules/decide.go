@@ -46,6 +46,10 @@ type Verdict struct {
 	Added []Key
 	// Dropped holds the offset deltas of the duplicates, ascending.
 	Dropped []int32
+	// Originals holds the offset of each duplicate's original, or -1 if that is in the same batch.
+	Originals []batch.Offset
+	// Conflicting is the part of Dropped that Conflicts counts.
+	Conflicting []int32
 	// Conflicts counts the duplicates that differ from their originals. FirstConflict is the offset
 	// delta of the first, and ConflictWith the offset of its original, or -1 if that is in the
 	// same batch.
@@ -140,8 +144,9 @@ func (v *Verdict) drop(k *Keys, i int, original keyindex.Row) {
 	} else if original.Offset != v.Response+batch.Offset(key.Delta) {
 		v.Response = NoOffset
 	}
-	v.Dropped = append(v.Dropped, key.Delta)
+	v.Dropped, v.Originals = append(v.Dropped, key.Delta), append(v.Originals, original.Offset)
 	if key.CRC != original.CRC {
+		v.Conflicting = append(v.Conflicting, key.Delta)
 		v.Conflicts++
 		if v.Conflicts == 1 {
 			v.FirstConflict, v.ConflictWith = key.Delta, original.Offset

@@ -110,6 +110,8 @@ func (p *stateMachine) judge(now time.Time, q *queued, d dedupe.Decision, behind
 		v, err := k.pending.Decide(q.keys, func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool) { return k.find(q, i, fp) })
 		evicted := false
 		switch {
+		case v.Outcome == keyrules.Mixed && q.s.unmixed():
+			err = &RecordsError{v.Dropped, ErrKeysMixed}
 		case err != nil:
 		case len(v.Added) > 0 && behind, k.uncharged >= maxUnchargedBytes:
 			p.rejectRetriable(q.s, ErrKeysBehind)
@@ -123,7 +125,7 @@ func (p *stateMachine) judge(now time.Time, q *queued, d dedupe.Decision, behind
 			return v, false
 		case err != nil:
 			p.countRejected(now, q, &v, err)
-			p.rejectInvalid(now, q.s, d, fatalKeyError(&v, err))
+			p.rejectInvalid(now, q.s, d, fatalKeyError(q.s, &v, err))
 			return v, false
 		case !evicted: // otherwise a duplicate may have become new
 			return v, true
@@ -132,12 +134,14 @@ func (p *stateMachine) judge(now time.Time, q *queued, d dedupe.Decision, behind
 }
 
 // fatalKeyError translates an error of package keyrules for Ack.Err.
-func fatalKeyError(v *keyrules.Verdict, err error) error {
+func fatalKeyError(s *Submission, v *keyrules.Verdict, err error) error {
 	switch {
 	case errors.Is(err, keyrules.ErrTooManyKeys):
 		return fmt.Errorf("%w: %w", ErrTooLarge, err)
+	case errors.Is(err, ErrKeyConflict) && s.unmixed():
+		return &RecordsError{v.Conflicting, err}
 	case errors.Is(err, ErrKeyConflict):
-		return &KeyConflictError{Delta: v.FirstConflict, err: err}
+		return &RecordsError{[]int32{v.FirstConflict}, err}
 	default:
 		return err
 	}
@@ -178,10 +182,14 @@ func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v
 	p.stageRules(id)
 	if v.Outcome == keyrules.DuplicatesOnly {
 		p.staged = append(p.staged, s)
+		ack := Ack{Base: v.Response, Decision: d, Duplicates: int32(len(v.Dropped))}
+		if s.unmixed() {
+			ack.Originals = v.Originals
+		}
 		frame := keyrules.Duplicates{Identity: id, Response: v.Response}
 		p.stage(frame.AppendTo(raftlog.EncodeCommand(seglog.KindDuplicates, nil)), inFlight{
 			base: p.next, next: p.next, id: id, keyed: &keyedBatch{response: v.Response},
-			response: responseTo(s, Ack{Base: v.Response, Decision: d, Duplicates: int32(len(v.Dropped))}), held: chargeOf(s),
+			response: responseTo(s, ack), held: chargeOf(s),
 		})
 		return
 	}

@@ -160,7 +160,7 @@ func TestRejectionsForKeysAreConfirmedAndSpareRetries(t *testing.T) {
 			t.Fatalf("ack = %+v, want %v", a, k.want)
 		}
 	}
-	if conflict, ok := errors.AsType[*KeyConflictError](l.produce(cases[0].batch).Err); !ok || conflict.Delta != 1 {
+	if conflict, ok := errors.AsType[*RecordsError](l.produce(cases[0].batch).Err); !ok || conflict.Deltas[0] != 1 {
 		t.Errorf("conflict = %+v, want one in record 1", conflict)
 	}
 	wantAck(t, l.produce(stored), 0, 0)

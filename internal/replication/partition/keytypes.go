@@ -16,6 +16,8 @@ var (
 	// ErrKeyConflict means that a key was stored with another payload and dedup.conflict is reject
 	// (Kafka error code 87).
 	ErrKeyConflict = keyrules.ErrConflict
+	// ErrKeysMixed comes from wire.KeySource.Unmixed (INVALID_RECORD, 87).
+	ErrKeysMixed = errors.New("batch has both new records and duplicates")
 	// ErrKeyRecords means that the batch's records are malformed (Kafka error code 87).
 	ErrKeyRecords = errors.New("cannot read the idempotency keys of the batch")
 	// ErrTooManyKeys means that the partition is at dedup.keys.max and its oldest keys are younger
@@ -26,16 +28,16 @@ var (
 	ErrKeysBehind = errors.New("idempotency keys arrive faster than the disk handles them")
 )
 
-// KeyConflictError is an ErrKeyConflict that names the record.
-type KeyConflictError struct {
-	// Delta is the offset delta of the batch's first conflicting record.
-	Delta int32
-	err   error
+// RecordsError is an ErrKeyConflict or ErrKeysMixed that names the records.
+type RecordsError struct {
+	// Deltas are ascending offset deltas. Without wire.KeySource.Unmixed, there is only the first.
+	Deltas []int32
+	err    error
 }
 
-func (e *KeyConflictError) Error() string { return e.err.Error() }
+func (e *RecordsError) Error() string { return e.err.Error() }
 
-func (e *KeyConflictError) Unwrap() error { return e.err }
+func (e *RecordsError) Unwrap() error { return e.err }
 
 // NoOffset is Ack.Base for a batch that had only duplicates, unless their originals are consecutive
 // and in order. It stays negative when a client adds the index of a record.

@@ -102,6 +102,8 @@ type Submission struct {
 	canceled atomic.Bool
 }
 
+func (s *Submission) unmixed() bool { return s.KeySource != nil && s.KeySource.Unmixed }
+
 // submissionBytes approximates a submission's overhead in the mailbox, in Raft and in flight.
 // Without it, tiny batches would use many times raftgroup.MaxHeldBytes.
 const submissionBytes = 512
@@ -130,6 +132,9 @@ type Ack struct {
 	// Duplicates is the number of records that were dropped for their idempotency keys. It is 0 for
 	// a retry.
 	Duplicates int32
+	// Originals has the offset of each record's original, if all were dropped and the submission has
+	// wire.KeySource.Unmixed. It is nil for a retry.
+	Originals []batch.Offset
 	// Err is nil or an error of this package or of raftgroup, possibly wrapped.
 	Err error
 }

@@ -139,6 +139,7 @@ var errorCodes = []struct {
 	{partition.ErrInvalid, InvalidRecord},
 	{partition.ErrKeyMissing, InvalidRecord},
 	{partition.ErrKeyConflict, InvalidRecord},
+	{partition.ErrKeysMixed, InvalidRecord},
 	{partition.ErrKeyRecords, InvalidRecord},
 	{keyrules.ErrTooManyKeys, MessageTooLarge},
 	{partition.ErrTooManyKeys, NotEnoughReplicas},

@@ -105,6 +105,7 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"partition.ErrKeyless":             {partition.ErrKeyless, 87},
 		"partition.ErrKeyMissing":          {partition.ErrKeyMissing, 87},
 		"partition.ErrKeyConflict":         {partition.ErrKeyConflict, 87},
+		"partition.ErrKeysMixed":           {partition.ErrKeysMixed, 87},
 		"partition.ErrKeyRecords":          {partition.ErrKeyRecords, 87},
 		"partition.ErrTooManyKeys":         {partition.ErrTooManyKeys, 19},
 		"partition.ErrKeysBehind":          {partition.ErrKeysBehind, 19},

@@ -150,6 +150,9 @@ func missingRecords(from, to batch.Sequence) string {
 	return "1 record before it is missing"
 }
 
+// MsgKeyDuplicate is the record error of partition.ErrKeysMixed.
+const MsgKeyDuplicate = "this record is a duplicate"
+
 // MsgKeyConflict is the record error that tells a conflict from other causes of INVALID_RECORD.
 const MsgKeyConflict = "this record's idempotency key was used with another record key or value"
 
