@@ -26,7 +26,7 @@ type Broker struct {
 	http        *http.Server // nil if Config.HTTP is empty
 	httpSockets *listenerSet
 	httpAddr    string
-	httpLogin   *httpserver.Login   // nil without Config.HTTPAuth
+	httpGate    httpGate            // nil without Config.HTTP
 	console     *httpserver.Console // nil if it is off
 	api         *api.API            // nil until the console is open
 	core        *Core               // set before started
@@ -138,7 +138,7 @@ func (b *Broker) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.openHTTPLogin()
+	b.openHTTPGate()
 	b.core.Server.DropProduceResponse = cfg.DropProduceResponse
 	metrics.AddNode(b.core.Node)
 	metrics.AddGroups(b.core.Groups, b.core.Node)

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -9,9 +10,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/httpserver"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/webui"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -22,7 +26,8 @@ type ConsoleConfig struct {
 	Off bool
 	// AllowAnonymous admits every client that reaches the port, as User:ANONYMOUS.
 	AllowAnonymous bool
-	// Hosts are the host names that AllowAnonymous accepts, besides those of the node.
+	// Hosts are the host names that AllowAnonymous accepts, and /metrics on loopback, besides those
+	// of the node.
 	Hosts []string
 }
 
@@ -31,8 +36,8 @@ func (c ConsoleConfig) Check(httpAuth bool) (key string, err error) {
 	switch {
 	case c.AllowAnonymous && httpAuth:
 		return "http-allow-anonymous", errors.New("cannot be combined with --http-auth")
-	case len(c.Hosts) > 0 && !c.AllowAnonymous:
-		return "http-hosts", errors.New("has no effect without --http-allow-anonymous")
+	case len(c.Hosts) > 0 && httpAuth:
+		return "http-hosts", errors.New("has no effect with --http-auth")
 	}
 	for _, host := range c.Hosts {
 		if host == "" || strings.Trim(strings.ToLower(host), "abcdefghijklmnopqrstuvwxyz0123456789.-_") != "" {
@@ -42,8 +47,8 @@ func (c ConsoleConfig) Check(httpAuth bool) (key string, err error) {
 	return "", nil
 }
 
-// newConsole returns the console's access rules, after the Kafka listeners are bound.
-func (b *Broker) newConsole() *httpserver.Console {
+// httpHosts returns the names of the HTTP port, after the Kafka listeners are bound.
+func (b *Broker) httpHosts() []string {
 	hosts := slices.Clone(b.cfg.Console.Hosts)
 	if name, err := os.Hostname(); err == nil {
 		hosts = append(hosts, name)
@@ -56,7 +61,7 @@ func (b *Broker) newConsole() *httpserver.Console {
 			hosts = append(hosts, host)
 		}
 	}
-	return &httpserver.Console{Access: httpserver.Access{Login: b.httpLogin, AllowAnonymous: b.cfg.Console.AllowAnonymous, Hosts: hosts}}
+	return hosts
 }
 
 // openConsole starts to serve the console and the API once the core is open.
@@ -66,11 +71,33 @@ func (b *Broker) openConsole() {
 	}
 	n := b.core.Node
 	b.api = api.New(api.Config{
-		Dial: b.core.Dial, Seed: request.NodeAddress(n.NodeID()), Caller: request.SessionFrom,
+		Node: b, Dial: b.core.Dial, Seed: request.NodeAddress(n.NodeID()), Caller: request.SessionFrom,
 		NodeID: n.NodeID(), ClusterID: n.ClusterID(), Version: b.cfg.Version,
 		Now: time.Now,
 	})
 	b.console.Open(httpserver.ConsoleNode{Page: webui.Handler(), API: b.api, LoginOnly: b.loginOnly()})
+}
+
+// Authorize implements api.Node. It records only a denial that takes effect, because the Kafka
+// request that follows records any other.
+func (b *Broker) Authorize(ctx context.Context, caller *request.Session, action string, op acl.Operation, r acl.Resource) error {
+	switch g := b.core.Server.Guard(ctx, request.Access{Session: caller, Action: action}); {
+	case g.Allows(op, r) || g.Authorize(op, r):
+		return nil
+	case g.Unconfirmed:
+		return request.ErrUnconfirmed
+	}
+	return request.ErrDenied
+}
+
+// Batching implements api.Node.
+func (b *Broker) Batching(topic string) recordio.Batching {
+	view := b.core.Node.Topics()
+	t, ok := view.ByName(topic)
+	if !ok {
+		return recordio.Batching{}
+	}
+	return recordio.Batching{BytesMax: b.core.Node.BatchBytesMax(t), Unmixed: view.Version() >= metadata.Version3}
 }
 
 // loginOnly reports whether the clients of every Kafka listener must authenticate.

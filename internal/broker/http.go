@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"net/http"
 	"slices"
 	"time"
 
@@ -40,23 +41,33 @@ func (b *Broker) serveHTTP(ctx context.Context) (err error) {
 	}
 	handler := httpserver.Handler(b.Ready, b.metrics, cfg.Pprof)
 	handler = httpserver.WithCaughtUp(handler, b.Ready, func() string { return b.core.Node.CatchingUp() })
+	access := httpserver.Access{AllowAnonymous: cfg.Console.AllowAnonymous, Hosts: b.httpHosts()}
+	b.httpGate = &httpserver.Anonymous{Loopback: !l.isPublic(), Hosts: access.Hosts}
 	if cfg.HTTPAuth {
-		b.httpLogin = httpserver.NewLogin(cfg.Logger, time.Now)
-		handler = b.httpLogin.Protect(handler)
+		access.Login = httpserver.NewLogin(cfg.Logger, time.Now)
+		b.httpGate = access.Login
 	}
+	handler = b.httpGate.Protect(handler)
 	if !cfg.Console.Off {
-		b.console = b.newConsole()
+		b.console = &httpserver.Console{Access: access}
 		handler = b.console.Mount(handler, time.Now)
 	}
 	b.httpSockets, b.httpAddr = l, l.Addr().String()
-	b.http = httpserver.Serve(l, secure, handler, cfg.Logger)
+	// The shares of the open file limit leave half as many files as Kafka connections get.
+	b.http = httpserver.Serve(l, handler, httpserver.Options{TLS: secure, Connections: cfg.Files.Connections / 8 * 3, Log: cfg.Logger, Now: time.Now})
 	return nil
 }
 
-// openHTTPLogin lets users log in once the core is open.
-func (b *Broker) openHTTPLogin() {
-	if b.httpLogin != nil {
-		b.httpLogin.Open(httpAccounts{b.core.Server.Env, b.core.Server.Logins})
+// httpGate decides who may read /metrics and pprof.
+type httpGate interface {
+	Protect(next http.Handler) http.Handler
+	Open(httpserver.Accounts)
+}
+
+// openHTTPGate applies the users and ACLs once the core is open.
+func (b *Broker) openHTTPGate() {
+	if b.httpGate != nil {
+		b.httpGate.Open(httpAccounts{b.core.Server.Env, b.core.Server.Logins})
 	}
 }
 

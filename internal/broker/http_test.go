@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -102,5 +103,44 @@ func TestHTTPLoginNeedsVersion2(t *testing.T) {
 	cfg.HTTPAuth, cfg.Version1 = true, true
 	if _, err := broker.Start(t.Context(), cfg); !errors.Is(err, metadata.ErrNotFinalized) {
 		t.Errorf("Start = %v, want %v", err, metadata.ErrNotFinalized)
+	}
+}
+
+func TestMetricsAndProfilesWithoutLogin(t *testing.T) {
+	t.Parallel()
+	const prometheus = "X-Prometheus-Scrape-Timeout-Seconds"
+	for enforced, profiles := range map[bool]int{false: 200, true: 403} {
+		cfg := testConfig(t)
+		if cfg.Pprof, cfg.Console.Hosts = true, []string{"alias.example"}; enforced {
+			cfg.Listeners = []broker.ListenerConfig{{Name: broker.DefaultListener, SASL: []string{"PLAIN"}}}
+			cfg.FirstAdmin = broker.FirstAdmin{Name: "admin", Password: secret.New("hunter1")}
+		}
+		b := start(t, cfg)
+		for _, tc := range []struct {
+			host, path string
+			header     http.Header
+			want       int
+		}{
+			{"foreign.example", "/metrics", nil, 403},
+			{"foreign.example", "/debug/pprof/cmdline", nil, 403},
+			{"foreign.example", "/metrics", http.Header{prometheus: {"10"}, "Accept-Encoding": {"gzip, deflate"}}, 403},
+			{"foreign.example", "/metrics", http.Header{prometheus: {"10"}, "Range": {"bytes=0-"}}, 403},
+			{"foreign.example", "/metrics", http.Header{prometheus: {"10"}}, 200},
+			{"foreign.example", "/livez", nil, 200},
+			{"alias.example:1", "/metrics", nil, 200},
+			{"host.docker.internal", "/metrics", nil, 200},
+			{"192.0.2.1:9644", "/metrics", nil, 200},
+			{"localhost", "/debug/pprof/cmdline", nil, profiles},
+		} {
+			response, err := http.DefaultClient.Do(&http.Request{
+				URL: &url.URL{Scheme: "http", Host: b.HTTPAddr(), Path: tc.path}, Host: tc.host, Header: tc.header, Close: true,
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if response.Body.Close(); response.StatusCode != tc.want {
+				t.Errorf("ACLs enforced = %v: %+v got %s", enforced, tc, response.Status)
+			}
+		}
 	}
 }

@@ -49,11 +49,13 @@ func (c *Console) Mount(others http.Handler, now func() time.Time) http.Handler 
 		}
 		node := c.node.Load()
 		caller, no := c.Access.admit(r, node)
+		if no == nil && !holdConnection(r.Context(), api.OwnerOf(caller)) {
+			no = &refusal{http.StatusServiceUnavailable, "TOO_MANY_REQUESTS", "too many requests are waiting on this node"}
+		}
 		if no != nil {
 			no.write(w, isAPI)
 			return
 		}
-		countAsConsole(r.Context())
 		_ = http.NewResponseController(w).SetWriteDeadline(now().Add(consoleTimeout)) // else the write fails too
 		r = r.WithContext(request.WithSession(r.Context(), caller))
 		if isAPI {
@@ -109,11 +111,10 @@ func (a *Access) checkClient(r *http.Request) *refusal {
 		return nil
 	}
 	host := hostOf(r)
-	address, err := netip.ParseAddr(host)
-	switch isAddress := err == nil; {
+	switch address, _ := netip.ParseAddr(host); {
 	case a.AllowAnonymous:
-		if !isAddress && host != "localhost" && !slices.ContainsFunc(a.Hosts, func(h string) bool { return strings.EqualFold(h, host) }) {
-			return forbidden("unknown host name: use the node's IP address, or add the name to --http-hosts")
+		if !isKnownHost(host, a.Hosts) {
+			return forbidden(unknownHost)
 		}
 	case !clientOf(r).IsLoopback():
 		return forbidden("the console and the API serve only clients on the node's own machine: " + useFlags)
@@ -123,6 +124,14 @@ func (a *Access) checkClient(r *http.Request) *refusal {
 		return forbidden("the console and the API serve only the host name localhost and loopback addresses: " + useFlags)
 	}
 	return nil
+}
+
+const unknownHost = "unknown host name: use the node's IP address, or add the name to --http-hosts"
+
+// isKnownHost reports whether host is an IP address, localhost or one of names.
+func isKnownHost(host string, names []string) bool {
+	_, err := netip.ParseAddr(host)
+	return err == nil || host == "localhost" || slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, host) })
 }
 
 // hostOf returns the Host header in lower case, without its port and brackets.

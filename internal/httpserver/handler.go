@@ -8,7 +8,8 @@
 //  3. A request reaches the console or the API only with the session that Access has given it.
 //
 // A request passes through limitListener.Accept, TLS and Console.Mount, which keeps those for the
-// console and the API. The others go through Login.Protect to Handler, which calls into the node.
+// console and the API. The others go through Login.Protect or Anonymous.Protect to Handler, which
+// calls into the node.
 package httpserver
 
 import (
@@ -18,6 +19,11 @@ import (
 	"net/http/pprof"
 	"sync/atomic"
 )
+
+// symbolBytesMax limits the addresses to look up, whose names pprof collects in memory.
+const symbolBytesMax = 256 << 10
+
+func isProbe(r *http.Request) bool { return r.URL.Path == "/livez" || r.URL.Path == "/readyz" }
 
 // Handler returns the HTTP routes. GET /livez always responds with 200. GET /readyz responds with
 // 200 while ready returns nil, and otherwise with 503 and the error on a second line. GET /metrics
@@ -35,7 +41,7 @@ func Handler(ready func() error, metrics *Metrics, profiles bool) http.Handler {
 		mux.HandleFunc("/debug/pprof/", pprof.Index)
 		mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
 		mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
-		mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
+		mux.Handle("/debug/pprof/symbol", http.MaxBytesHandler(http.HandlerFunc(pprof.Symbol), symbolBytesMax))
 		mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
 	}
 	return mux

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/httpserver/turns"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/audit"
@@ -26,12 +27,10 @@ const (
 	// loginTimeout limits the wait for the metadata leader and for a hashing slot.
 	loginTimeout = 5 * time.Second
 	// checksMax limits concurrent password checks, which outlive a closed connection.
-	checksMax = connectionsMax
+	checksMax = 64
 	// verifiedMax limits the users whose passwords are remembered.
 	verifiedMax = 1024
 )
-
-var errTooManyChecks = errors.New("too many password checks in progress")
 
 // Accounts are the users of a cluster and their rights.
 type Accounts interface {
@@ -52,7 +51,7 @@ type Login struct {
 	now      func() time.Time
 	accounts atomic.Pointer[Accounts]
 	failures loglimit.Limiter
-	checks   atomic.Int32 // password checks in progress
+	checks   *turns.Queue[netip.Prefix] // so that wrong passwords delay only their own network
 
 	mu sync.Mutex
 	// verified spares frequent scrapes the password hashing. An entry counts only while its user is
@@ -67,7 +66,7 @@ type verifiedPassword struct {
 
 // NewLogin returns a Login that responds with 503 until Open is called.
 func NewLogin(log *slog.Logger, now func() time.Time) *Login {
-	return &Login{log: log, now: now, verified: make(map[string]verifiedPassword)}
+	return &Login{log: log, now: now, checks: turns.New[netip.Prefix](checksMax), verified: make(map[string]verifiedPassword)}
 }
 
 // Open admits the users of accounts.
@@ -78,7 +77,7 @@ func (l *Login) Open(accounts Accounts) { l.accounts.Store(&accounts) }
 // closed by default.
 func (l *Login) Protect(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/livez" || r.URL.Path == "/readyz" {
+		if isProbe(r) {
 			next.ServeHTTP(w, r)
 			return
 		}
@@ -157,7 +156,18 @@ func (l *Login) logIn(ctx context.Context, r *http.Request) (*request.Session, *
 	if l.remembers(name, entry) {
 		return session, entry.user, nil
 	}
-	err := l.authenticate(ctx, *accounts, session, name, secret.New(password))
+	waiting, cancel := context.WithTimeout(r.Context(), loginTimeout)
+	defer cancel()
+	release, err := l.checks.Take(waiting, security.Network(session.Address), 1)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer release()
+	entry.user = (*accounts).User(name)
+	if l.remembers(name, entry) { // from a request that had its turn meanwhile
+		return session, entry.user, nil
+	}
+	err = l.authenticate(ctx, *accounts, session, name, secret.New(password))
 	if err == nil {
 		l.remember(name, entry)
 	}
@@ -166,10 +176,6 @@ func (l *Login) logIn(ctx context.Context, r *http.Request) (*request.Session, *
 
 // authenticate checks a password, and audits the result.
 func (l *Login) authenticate(ctx context.Context, accounts Accounts, s *request.Session, name string, password secret.Value) error {
-	defer l.checks.Add(-1)
-	if l.checks.Add(1) > checksMax {
-		return errTooManyChecks
-	}
 	event := audit.Event{Kind: audit.Login, Action: "HTTP Basic", Result: audit.OK}
 	err := accounts.CheckPassword(ctx, s.Address, name, password)
 	if err != nil {

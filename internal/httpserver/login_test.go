@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -133,32 +134,38 @@ func TestUndecidedLoginIsRetriable(t *testing.T) {
 	}
 }
 
-func TestPasswordChecksAreLimited(t *testing.T) {
+func TestWrongPasswordsDelayOnlyTheirOwnAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLoginTest(t)
-		l.login.Open(l.oneUser)
-		l.get("/metrics", "app:hunter2", 200)
-		release := make(chan struct{})
-		l.login.Open(stalledChecks{l.oneUser, release})
-		for range checksMax {
+		accounts := stalledChecks{l.oneUser, make(chan struct{}), new(atomic.Int32)}
+		l.login.Open(accounts)
+		for range 2 * checksMax {
 			go l.get("/metrics", "app:wrong", 401)
 		}
+		if synctest.Wait(); accounts.begun.Load() != checksMax/2 {
+			t.Errorf("%d checks for one address, want %d", accounts.begun.Load(), checksMax/2)
+		}
+		r := requestFrom("192.0.2.2:1", "GET", "/metrics")
+		r.SetBasicAuth("app", "hunter2")
+		if err := l.login.admit(r); err != nil {
+			t.Errorf("login from another address: %v", err)
+		}
+		close(accounts.release)
 		synctest.Wait()
-		l.get("/metrics", "app:wrong", 503)
-		l.get("/metrics", "app:hunter2", 200)
-		close(release)
-		synctest.Wait()
-		l.get("/metrics", "app:wrong", 401)
 	})
 }
 
-// stalledChecks fails each password check once release is closed.
+// stalledChecks fails the check of a wrong password once release is closed.
 type stalledChecks struct {
 	*oneUser
 	release chan struct{}
+	begun   *atomic.Int32
 }
 
-func (s stalledChecks) CheckPassword(context.Context, netip.Addr, string, secret.Value) error {
+func (s stalledChecks) CheckPassword(_ context.Context, _ netip.Addr, _ string, password secret.Value) error {
+	if s.begun.Add(1); password.Reveal() == s.password {
+		return nil
+	}
 	<-s.release
 	return sasl.ErrFailed
 }

@@ -2,11 +2,14 @@ package httpserver
 
 import (
 	"bufio"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,7 +22,8 @@ func withServer(t *testing.T, check func(p *memnet.Listener)) {
 		p := memnet.NewListener()
 		console := &Console{Access: Access{AllowAnonymous: true}}
 		console.Open(ConsoleNode{Page: naming("page"), API: http.HandlerFunc(longPoll)})
-		server := Serve(p, nil, console.Mount(Handler(func() error { return nil }, NewMetrics("1.2.3", "abc"), true), time.Now), slog.New(slog.DiscardHandler))
+		server := Serve(p, console.Mount(Handler(func() error { return nil }, NewMetrics("1.2.3", "abc"), true), time.Now),
+			Options{Connections: connectionsMin, Log: slog.New(slog.DiscardHandler), Now: time.Now})
 		check(p)
 		if err := server.Close(); err != nil {
 			t.Error(err)
@@ -72,77 +76,73 @@ func mustCloseWithin(t *testing.T, c net.Conn, within time.Duration) {
 // A flood of connections in any state closes only its own oldest ones.
 func TestFloodsDoNotBlockProbes(t *testing.T) {
 	const request = "GET /readyz HTTP/1.1\r\nHost: h\r\n"
-	send := func(text string) func(net.Conn) {
-		return func(c net.Conn) { _, _ = io.WriteString(c, text) }
-	}
-	for name, flood := range map[string]struct {
-		begin        func(net.Conn)
-		sparesOthers bool
-	}{
-		"silent":            {func(net.Conn) {}, true},
-		"incomplete header": {send(request), true},
-		"missing body":      {send(request + "Content-Length: 1\r\n\r\n"), true},
-		"unread response":   {send(request + "\r\n"), true},
-		"idle":              {func(c net.Conn) { getReadyz(t, c) }, false},
+	for name, text := range map[string]string{
+		"silent": "", "incomplete header": request, "missing body": request + "Content-Length: 1\r\n\r\n", "unread response": request + "\r\n",
 	} {
 		t.Log(name)
 		withServer(t, func(p *memnet.Listener) {
-			scraper := p.Dial()
+			scraper, poll, start := p.Dial(), p.Dial(), time.Now()
 			getReadyz(t, scraper)
-			var conns []net.Conn
-			grow := func(count int) {
-				for range count {
-					synctest.Wait()
-					conns = append(conns, p.Dial())
-					flood.begin(conns[len(conns)-1])
+			sendGet(t, poll, "/v1/poll")
+			var flood []net.Conn
+			for range connectionsMin + 20 {
+				c := p.Dial()
+				if flood = append(flood, c); text != "" {
+					_, _ = io.WriteString(c, text)
 				}
 				synctest.Wait()
 			}
-			grow(2 * connectionsMax)
-			probes := []net.Conn{p.Dial()}
-			grow(connectionsMax / 4) // before the probe has sent its request
-			if flood.sparesOthers {
-				probes = append(probes, scraper)
+			if probe, scrape := getReadyz(t, p.Dial()), getReadyz(t, scraper); probe != 200 || scrape != 200 || time.Since(start) > evictAfter {
+				t.Errorf("statuses %d and %d after %v, want 200 within %v", probe, scrape, time.Since(start), evictAfter)
 			}
-			for _, c := range probes {
-				if status := getReadyz(t, c); status != http.StatusOK {
-					t.Errorf("status = %d, want 200", status)
-				}
-			}
-			for _, c := range conns[:len(conns)-connectionsMax+len(probes)] {
-				mustCloseWithin(t, c, 0)
+			mustCloseWithin(t, flood[0], 0)
+			if status := readStatus(t, poll); status != http.StatusOK {
+				t.Errorf("status of the long poll = %d, want 200", status)
 			}
 		})
 	}
 }
 
-func TestConsoleAndProbesDoNotCloseEachOther(t *testing.T) {
-	withServer(t, func(p *memnet.Listener) {
-		open := func(path string) net.Conn {
-			c := p.Dial()
-			if sendGet(t, c, path); path != "/v1/poll" {
-				readStatus(t, c)
+// Twice as many callers as the server has places connect, and only then send their requests.
+func TestEveryCallerGetsAResponse(t *testing.T) {
+	for path, served := range map[string]int32{"/readyz": 2 * connectionsMin, "/v1/poll": connectionsMin / 4 * 3} {
+		withServer(t, func(p *memnet.Listener) {
+			var callers sync.WaitGroup
+			var ok atomic.Int32
+			for range 2 * connectionsMin {
+				callers.Go(func() {
+					c := p.Dial()
+					<-time.After(evictAfter / 2)
+					if sendGet(t, c, path); readStatus(t, c) == http.StatusOK {
+						ok.Add(1)
+					}
+				})
 			}
-			synctest.Wait()
-			return c
-		}
-		scraper, poll, oldestTab := open("/readyz"), open("/v1/poll"), open("/")
-		for range 2 * consoleConnectionsMax {
-			open("/")
-		}
-		mustCloseWithin(t, oldestTab, 0)
-		getReadyz(t, scraper)
+			<-time.After(consoleTimeout / 2)
+			probe := getReadyz(t, p.Dial())
+			if callers.Wait(); probe != http.StatusOK || ok.Load() != served {
+				t.Errorf("%s: %d requests were served and a probe got %d, want %d and 200", path, ok.Load(), probe, served)
+			}
+		})
+	}
+}
 
-		tab := open("/")
-		for range 2 * connectionsMax {
-			open("/readyz")
-			sendGet(t, p.Dial(), "/readyz") // never reads the response
-		}
-		sendGet(t, tab, "/")
-		if page, polled := readStatus(t, tab), readStatus(t, poll); page != http.StatusOK || polled != http.StatusOK {
-			t.Errorf("status of the page = %d, of the long poll = %d; want 200", page, polled)
-		}
-	})
+func TestHeaderLinesAreLimited(t *testing.T) {
+	const start = "GET /readyz HTTP/1.1\r\nHost: h\r\n"
+	var lines string
+	for i := range headerLinesMax + 1 {
+		lines += fmt.Sprintf("%d:\n", i)
+	}
+	for text, want := range map[string]int{
+		start + lines: 400, start + lines + "\n": 431, start + "Content-Length: 9000\r\n\r\n" + strings.Repeat("\n", 9000): 200,
+	} {
+		withServer(t, func(p *memnet.Listener) {
+			c := p.Dial()
+			if _, _ = io.WriteString(c, text); readStatus(t, c) != want {
+				t.Errorf("a request of %d bytes did not get status %d", len(text), want)
+			}
+		})
+	}
 }
 
 func TestIdleAndSlowConnectionsTimeOut(t *testing.T) {

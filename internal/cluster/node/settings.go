@@ -70,6 +70,11 @@ func topicSettings(broker settings.Values, t *metadata.Topic) settings.Values {
 	return v
 }
 
+// BatchBytesMax returns a topic's max.message.bytes on this node.
+func (n *Node) BatchBytesMax(t *metadata.Topic) int {
+	return topicSettings(*n.settings(), t).MessageBytes
+}
+
 // warnAboutSettings logs the warnings that topicChanged omits while old metadata is replayed.
 func (n *Node) warnAboutSettings() {
 	for _, t := range n.Topics().All() {

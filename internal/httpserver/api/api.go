@@ -1,14 +1,14 @@
 // Package api serves the HTTP API under /v1, which openapi.yaml describes.
 //
-// The API is a Kafka client without access to the node. Its connections carry the caller's session,
-// so ACLs, quotas and the audit log apply as on a Kafka listener. Package httpserver decides who
-// may call at all.
+// The API is a Kafka client. Its connections carry the caller's session, so ACLs, quotas and the
+// audit log apply as on a Kafka listener. Package httpserver decides who may call at all, and limits
+// the requests that wait.
 //
 // Invariants:
 //
 //  1. Without requests, there is no goroutine, timer or client once clientIdleTimeout has passed.
-//  2. Requests in flight, their bodies and their duration are limited.
-//  3. A request has its Kafka client to itself, so no request waits behind another.
+//  2. Running requests, their memory and their duration are limited. Further ones wait their turn.
+//  3. A Kafka client serves one caller, and one request or batch at a time.
 //  4. An unknown parameter or field is an error.
 //
 // To add a route, list it in routes and describe it in openapi.yaml.
@@ -25,10 +25,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/turns"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -39,8 +40,17 @@ const requestTimeout = 25 * time.Second
 // MemoryBytesDefault is the default of Config.MemoryBytes.
 const MemoryBytesDefault = 256 << 20
 
+// Node lets the API avoid work that the Kafka server would reject. It gives no access to any data.
+type Node interface {
+	// Authorize returns request.ErrDenied or request.ErrUnconfirmed unless the ACLs allow op. action
+	// names the request in the audit log.
+	Authorize(ctx context.Context, caller *request.Session, action string, op acl.Operation, r acl.Resource) error
+	Batching(topic string) recordio.Batching
+}
+
 // Config configures an API.
 type Config struct {
+	Node Node
 	// Dial opens a Kafka connection with the caller's session. The address is Seed, or one from a
 	// Metadata or FindCoordinator response.
 	Dial func(ctx context.Context, caller *request.Session, address string) (net.Conn, error)
@@ -62,12 +72,15 @@ type Config struct {
 
 // API is the handler of all paths under /v1/. It is safe for concurrent use.
 type API struct {
-	cfg     Config
-	mux     func() *http.ServeMux
-	clients *pool
-	records *recordio.Store
-	// downloads counts the downloads in flight.
-	downloads atomic.Int32
+	cfg       Config
+	mux       func() *http.ServeMux
+	clients   *pool
+	records   *recordio.Store
+	produce   *producePools
+	downloads *turns.Queue[Owner]
+	// These count bytes. A holder of either kind of body may wait for decoding, but never the other
+	// way around.
+	smallBodies, largeBodies, decoding *turns.Queue[Owner]
 
 	running context.Context // ends at Close
 	stop    context.CancelFunc
@@ -76,7 +89,11 @@ type API struct {
 // New returns an API. It starts nothing. The caller must call Close.
 func New(cfg Config) *API {
 	eighth := cmp.Or(cfg.MemoryBytes, MemoryBytesDefault) / 8
-	a := &API{cfg: cfg, clients: newPool(cfg), records: recordio.New(cfg.NodeID, 5*eighth, cfg.Now)}
+	a := &API{
+		cfg: cfg, clients: newPool(cfg), produce: &producePools{cfg: cfg, byNode: make(map[int32]*pool)},
+		records: recordio.New(cfg.NodeID, 5*eighth, cfg.Node.Batching, cfg.Now), downloads: turns.New[Owner](downloadsMax),
+		smallBodies: turns.New[Owner](eighth), largeBodies: turns.New[Owner](eighth), decoding: turns.New[Owner](eighth),
+	}
 	a.mux = sync.OnceValue(a.newMux)
 	a.running, a.stop = context.WithCancel(context.Background())
 	return a
@@ -96,6 +113,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (a *API) Close() {
 	a.stop()
 	a.clients.close()
+	a.produce.close()
 }
 
 // serve runs one request of a route.
@@ -108,16 +126,14 @@ func (a *API) serve(rt route, w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	client, release, err := a.clients.acquire(caller)
-	if err != nil {
-		return err
+	if a.running.Err() != nil {
+		return errShuttingDown
 	}
-	release = sync.OnceFunc(release)
-	defer release() // after the response, so that the limits also cover its memory
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 	defer context.AfterFunc(a.running, cancel)()
-	c := &call{api: a, ctx: ctx, w: w, r: r, caller: caller, query: query, status: http.StatusOK, client: client, releaseClient: release}
+	c := &call{api: a, ctx: ctx, w: w, r: r, caller: caller, query: query, status: http.StatusOK}
+	defer c.release() // after the response, so that the limits also cover its memory
 	result, err := rt.handle(c)
 	if err != nil || result == nil {
 		return err
@@ -139,11 +155,24 @@ type route struct {
 func routes() []route {
 	return slices.Concat(
 		[]route{{http.MethodGet, "/v1/openapi.yaml", nil, getDescription}},
-		clusterRoutes(),
-		groupRoutes(),
-		topicRoutes(),
+		withClient(clusterRoutes()),
+		withClient(groupRoutes()),
+		withClient(topicRoutes()),
 		recordRoutes(),
 	)
+}
+
+// withClient makes each route wait for a Kafka client before its handler runs.
+func withClient(routes []route) []route {
+	for i, rt := range routes {
+		routes[i].handle = func(c *call) (any, error) {
+			if err := c.awaitClient(); err != nil {
+				return nil, err
+			}
+			return rt.handle(c)
+		}
+	}
+	return routes
 }
 
 func getDescription(c *call) (any, error) {
@@ -171,6 +200,7 @@ func (a *API) newMux() *http.ServeMux {
 				w.Header().Set("Allow", allowed)
 				WriteError(w, http.StatusMethodNotAllowed, "METHOD_NOT_ALLOWED", "the method must be one of "+allowed)
 			} else if err := a.serve(rt, w, r); err != nil {
+				discardBody(r)
 				e := classify(err)
 				WriteError(w, e.status, e.code, e.message)
 			}

@@ -1,26 +1,24 @@
 package api
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"math"
-	"mime"
 	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/base/textfile"
-	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/httpserver/turns"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -43,8 +41,46 @@ type call struct {
 	// client belongs to this call until it returns, and then serves the caller's next one. So a
 	// handler only sends requests with it, and neither produces nor consumes.
 	client *kgo.Client
-	// releaseClient gives up client early, and with it the call's place among the requests in flight.
-	releaseClient func()
+	// held has a function that ends each of the call's turns.
+	held []func()
+}
+
+// await waits for a turn, which lasts until release.
+func (c *call) await(q *turns.Queue[Owner], amount int64) error {
+	release, err := awaitTurn(c.ctx, q, c.caller, amount)
+	if err == nil {
+		c.held = append(c.held, release)
+	}
+	return err
+}
+
+// awaitClient sets c.client, which is valid until release.
+func (c *call) awaitClient() error {
+	client, release, err := c.api.clients.acquire(c.ctx, c.caller)
+	if err == nil {
+		c.client, c.held = client, append(c.held, release)
+	}
+	return err
+}
+
+func (c *call) release() {
+	for _, release := range c.held {
+		release()
+	}
+	c.client, c.held = nil, nil
+}
+
+// authorize rejects a call before its body is read, if the ACLs would deny its Kafka request.
+func (c *call) authorize(api kmsg.Key, op acl.Operation, r acl.Resource) error {
+	switch err := c.api.cfg.Node.Authorize(c.ctx, c.caller, api.Name(), op, r); {
+	case err == nil:
+		return nil
+	case !errors.Is(err, request.ErrDenied):
+		return rejection(kerr.BrokerNotAvailable, err.Error())
+	case r.Type == acl.TopicType:
+		return rejection(kerr.TopicAuthorizationFailed, request.MsgTopicDenied)
+	}
+	return rejection(kerr.GroupAuthorizationFailed, "the ACLs do not allow this operation on the group")
 }
 
 // admin returns the client with timeouts at which an unreachable leader costs about partialTimeout.
@@ -115,43 +151,6 @@ func (c *call) page() (page, error) {
 func paged[T any](p page, all []T) []T {
 	all = all[min(p.offset, len(all)):]
 	return append([]T{}, all[:min(p.limit, len(all))]...)
-}
-
-// decode reads the body, which must be one JSON object of at most bytesMax bytes. The content type
-// is required because a form on another site cannot send it.
-func (c *call) decode(into any, bytesMax int64) error {
-	if kind, _, _ := mime.ParseMediaType(c.r.Header.Get("Content-Type")); kind != "application/json" {
-		return newError(http.StatusUnsupportedMediaType, "UNSUPPORTED_MEDIA_TYPE", "Content-Type must be application/json")
-	}
-	body, err := io.ReadAll(http.MaxBytesReader(c.w, c.r.Body, bytesMax))
-	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
-		return newError(http.StatusRequestEntityTooLarge, "MESSAGE_TOO_LARGE", "the body exceeds the limit of %d bytes", bytesMax)
-	}
-	if err != nil { // the client may retry a body that was too slow or cut off
-		return newError(http.StatusRequestTimeout, "BODY_INCOMPLETE", "read the body: %v", err)
-	}
-	if body, err = textfile.Decode(body); err == nil { // Windows tools write a BOM or UTF-16
-		err = recordjson.CheckText(body)
-	}
-	if err != nil {
-		return badRequest("invalid body: %v", err)
-	}
-	if body = bytes.TrimSpace(body); !bytes.HasPrefix(body, []byte("{")) {
-		return badRequest("the body must be a JSON object")
-	}
-	decoder := json.NewDecoder(bytes.NewReader(body))
-	decoder.DisallowUnknownFields()
-	err = decoder.Decode(into)
-	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return badRequest("invalid body: %s cannot be a JSON %.100s", wrong.Field, wrong.Value)
-	}
-	if err != nil {
-		return badRequest("invalid body: %s", strings.TrimPrefix(err.Error(), "json: "))
-	}
-	if decoder.InputOffset() < int64(len(body)) {
-		return badRequest("invalid body: data after the JSON object")
-	}
-	return nil
 }
 
 // protect keeps browsers from storing a response, or from taking it for a page or a script.

@@ -34,6 +34,8 @@ func newError(status int, code, format string, args ...any) error {
 	return &httpError{status, code, fmt.Sprintf(format, args...)}
 }
 
+var errShuttingDown = newError(http.StatusServiceUnavailable, kerr.BrokerNotAvailable.Message, "the node is shutting down")
+
 func badRequest(format string, args ...any) error {
 	return newError(http.StatusBadRequest, kerr.InvalidRequest.Message, format, args...)
 }

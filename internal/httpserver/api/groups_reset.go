@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
 const (
@@ -71,6 +73,13 @@ func (q *resetRequest) parse(now time.Time) (r adminclient.Reset, err error) {
 }
 
 func resetGroup(c *call) (any, error) {
+	group, err := c.groupName()
+	if err != nil {
+		return nil, err
+	}
+	if err := c.authorize(kmsg.DescribeGroups, acl.Describe, acl.Group(group)); err != nil {
+		return nil, err
+	}
 	var q resetRequest
 	if err := c.decode(&q, resetBytesMax); err != nil {
 		return nil, err
@@ -79,9 +88,7 @@ func resetGroup(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.Group, err = c.groupName(); err != nil {
-		return nil, err
-	}
+	r.Group = group
 	admin := c.admin()
 	admin.Timeouts.Request = resetTimeout
 	list, err := planReset(c, admin, q.Topic, r)

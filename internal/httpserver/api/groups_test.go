@@ -244,5 +244,5 @@ func TestGroupsObeyACLs(t *testing.T) {
 	const path = "/v1/groups/guarded-seen/reset"
 	c.do(t, "POST", path, `{"topic":"guarded","to":"end"}`, asHeader, viewer).want(t, 200, nil)
 	c.do(t, "POST", path, `{"topic":"guarded","to":"end","execute":true}`, asHeader, viewer).wantError(t, 403, "GROUP_AUTHORIZATION_FAILED")
-	c.do(t, "POST", path, `{"topic":"guarded","to":"end"}`, asHeader, "User:nobody").wantError(t, 403, "TOPIC_AUTHORIZATION_FAILED")
+	c.do(t, "POST", path, `{"topic":"guarded","to":"end"}`, asHeader, "User:nobody").wantError(t, 403, "GROUP_AUTHORIZATION_FAILED")
 }

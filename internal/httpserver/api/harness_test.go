@@ -22,8 +22,10 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -44,6 +46,8 @@ type cluster struct {
 	http  *http.Client
 	// responsesToDrop is how many of the next successful produce responses the nodes drop.
 	responsesToDrop atomic.Int32
+	// batching, if set, replaces that of the node.
+	batching atomic.Pointer[recordio.Batching]
 }
 
 var (
@@ -138,7 +142,7 @@ type dialFunc = func(context.Context, *request.Session, string) (net.Conn, error
 // serve starts the API of node 1.
 func (c *cluster) serve(dial dialFunc) {
 	c.api = api.New(api.Config{
-		Dial: dial, Seed: request.NodeAddress(1), Caller: request.SessionFrom, NodeID: 1, ClusterID: c.nodes[0].Node().ClusterID(),
+		Node: c, Dial: dial, Seed: request.NodeAddress(1), Caller: request.SessionFrom, NodeID: 1, ClusterID: c.nodes[0].Node().ClusterID(),
 		Version: "1.2.3", Now: time.Now,
 	})
 	c.web = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -147,6 +151,14 @@ func (c *cluster) serve(dial dialFunc) {
 		c.api.ServeHTTP(w, r.WithContext(request.WithSession(r.Context(), session)))
 	}))
 	c.url, c.http = c.web.URL, c.web.Client()
+}
+
+func (c *cluster) Authorize(ctx context.Context, s *request.Session, action string, op acl.Operation, r acl.Resource) error {
+	return c.nodes[0].Authorize(ctx, s, action, op, r)
+}
+
+func (c *cluster) Batching(topic string) recordio.Batching {
+	return *cmp.Or(c.batching.Load(), new(c.nodes[0].Batching(topic)))
 }
 
 // withDial returns the same nodes behind another API, whose Kafka connections come from dial.

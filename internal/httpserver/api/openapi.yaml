@@ -526,7 +526,7 @@ components:
         topic: {type: string}
         partition_count: {type: integer, description: The broker's default if absent.}
         replication_factor: {type: integer, description: The broker's default if absent.}
-        configs: {type: object, additionalProperties: {type: string}}
+        configs: {type: object, additionalProperties: {$ref: "#/components/schemas/ConfigValue"}}
     CreatedTopic:
       type: object
       required: [topic, topic_id, partition_count, replication_factor]
@@ -592,10 +592,13 @@ components:
               is_default: {type: boolean}
               read_only: {type: boolean}
               documentation: {type: string, nullable: true}
+    ConfigValue:
+      description: A string, a number or a boolean.
+      oneOf: [{type: string}, {type: number}, {type: boolean}]
     ConfigChange:
       type: object
       properties:
-        set: {type: object, additionalProperties: {type: string}}
+        set: {type: object, additionalProperties: {$ref: "#/components/schemas/ConfigValue"}}
         reset: {type: array, items: {type: string}}
     ProducerList:
       type: object

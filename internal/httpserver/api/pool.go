@@ -12,37 +12,42 @@ import (
 	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/turns"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 const (
-	// clientsMax limits the Kafka clients, and so the requests in flight.
+	// clientsMax limits the Kafka clients of a pool.
 	clientsMax = 32
-	// callerRequestsMax limits the requests in flight of one caller.
-	callerRequestsMax = 16
-	// The last reservedRequests are for principals with fewer than reservedPerPrincipal in flight, so
-	// that a few busy or slow users do not shut out the others.
-	reservedRequests, reservedPerPrincipal = 8, 2
 	// clientIdleTimeout is how long an unused client is kept. It outlasts the console's polling.
 	clientIdleTimeout = 30 * time.Second
 	// dialTimeout leaves time to report an unreachable node within partialTimeout.
 	dialTimeout = time.Second
 )
 
-// callerKey identifies the callers that may use the same Kafka connections.
-type callerKey struct {
-	principal security.Principal
-	address   netip.Addr
-	login     metadata.ID // differs for a user that was deleted and created again
+func identityOf(s *request.Session) recordio.Identity {
+	return recordio.Identity{Principal: string(s.Principal), Address: s.Address, Login: s.Login}
 }
 
-func keyOf(s *request.Session) callerKey { return callerKey{s.Principal, s.Address, s.Login} }
+// Owner identifies the callers that have one share of each limit.
+type Owner struct {
+	principal security.Principal
+	network   netip.Prefix
+}
+
+// OwnerOf returns the Owner of a caller. Only their addresses tell anonymous clients apart.
+func OwnerOf(s *request.Session) Owner {
+	if s.Principal == security.Anonymous {
+		return Owner{network: security.Network(s.Address)}
+	}
+	return Owner{principal: s.Principal}
+}
 
 // pool lends each request a Kafka client of its caller.
 //
@@ -50,7 +55,8 @@ func keyOf(s *request.Session) callerKey { return callerKey{s.Principal, s.Addre
 // it is canceled. On a shared client, a long poll would delay the caller's other requests, and a
 // hang-up would fail them. So a caller has as many clients as requests in flight.
 type pool struct {
-	cfg Config
+	cfg   Config
+	turns *turns.Queue[Owner]
 
 	mu      sync.Mutex
 	clients []*pooledClient // least recently released first
@@ -59,23 +65,38 @@ type pool struct {
 
 type pooledClient struct {
 	*kgo.Client
-	caller callerKey
+	caller recordio.Identity
 	idle   *time.Timer // nil while a request has the client
 }
 
-func newPool(cfg Config) *pool { return &pool{cfg: cfg} }
+func newPool(cfg Config) *pool { return &pool{cfg: cfg, turns: turns.New[Owner](clientsMax)} }
 
-// acquire returns a client that nobody else uses until release is called. It never waits: at a limit
-// it returns the error to respond with.
-func (p *pool) acquire(caller *request.Session) (client *kgo.Client, release func(), err error) {
+// acquire waits for a client that nobody else uses until release is called.
+func (p *pool) acquire(ctx context.Context, caller *request.Session) (client *kgo.Client, release func(), err error) {
+	endTurn, err := awaitTurn(ctx, p.turns, caller, 1)
+	if err != nil {
+		return nil, nil, err
+	}
 	c, evicted, err := p.take(caller)
 	if evicted != nil {
 		evicted.Close()
 	}
 	if err != nil {
+		endTurn()
 		return nil, nil, err
 	}
-	return c.Client, func() { p.release(c) }, nil
+	return c.Client, sync.OnceFunc(func() {
+		p.release(c)
+		endTurn()
+	}), nil
+}
+
+// awaitTurn is Queue.Take with the error to respond with.
+func awaitTurn(ctx context.Context, q *turns.Queue[Owner], caller *request.Session, amount int64) (release func(), err error) {
+	if release, err = q.Take(ctx, OwnerOf(caller), amount); err != nil {
+		return nil, newError(http.StatusServiceUnavailable, "TOO_MANY_REQUESTS", "the node is busy, and the request did not get its turn in time")
+	}
+	return release, nil
 }
 
 // take is acquire under the lock. evicted is an idle client that has made room, and must be closed.
@@ -83,12 +104,9 @@ func (p *pool) take(caller *request.Session) (c, evicted *pooledClient, err erro
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
-		return nil, nil, newError(http.StatusServiceUnavailable, kerr.BrokerNotAvailable.Message, "the node is shutting down")
+		return nil, nil, errShuttingDown
 	}
-	key := keyOf(caller)
-	if err := p.checkLimits(key); err != nil {
-		return nil, nil, err
-	}
+	key := identityOf(caller)
 	for _, c := range slices.Backward(p.clients) { // the latest, so that those of a burst expire
 		if c.caller == key && c.idle != nil {
 			c.stopIdling()
@@ -107,33 +125,6 @@ func (p *pool) take(caller *request.Session) (c, evicted *pooledClient, err erro
 	c = &pooledClient{Client: client, caller: key}
 	p.clients = append(p.clients, c)
 	return c, evicted, nil
-}
-
-// checkLimits returns an error if a caller may not start another request. It requires p.mu.
-func (p *pool) checkLimits(key callerKey) error {
-	var ofNode, ofPrincipal, ofCaller int // requests in flight
-	for _, c := range p.clients {
-		if c.idle != nil {
-			continue
-		}
-		ofNode++
-		if c.caller == key {
-			ofCaller++
-		}
-		// Only their addresses tell anonymous clients apart.
-		if c.caller == key || c.caller.principal == key.principal && key.principal != security.Anonymous {
-			ofPrincipal++
-		}
-	}
-	switch {
-	case ofCaller == callerRequestsMax:
-		return newError(http.StatusTooManyRequests, "TOO_MANY_REQUESTS", "the caller has %d requests in flight, which is the limit", ofCaller)
-	case ofNode == clientsMax:
-		return newError(http.StatusServiceUnavailable, "TOO_MANY_REQUESTS", "the node has %d requests in flight, which is the limit", ofNode)
-	case ofNode >= clientsMax-reservedRequests && ofPrincipal >= reservedPerPrincipal:
-		return newError(http.StatusTooManyRequests, "TOO_MANY_REQUESTS", "the node is busy, and the caller has %d requests in flight", ofPrincipal)
-	}
-	return nil
 }
 
 func (p *pool) release(c *pooledClient) {
@@ -184,6 +175,50 @@ func (p *pool) close() {
 	for _, c := range clients {
 		c.Close()
 	}
+}
+
+// producePools has a pool for each argument of recordio.Caller.Borrow, so that records wait neither
+// for other requests nor for a frozen node that does not lead their partition.
+type producePools struct {
+	cfg Config
+
+	mu     sync.Mutex
+	byNode map[int32]*pool // nil once closed
+}
+
+// borrow is recordio.Caller.Borrow.
+func (ps *producePools) borrow(ctx context.Context, caller *request.Session, node int32) (kmsg.Requestor, func(), error) {
+	p := ps.of(node)
+	if p == nil {
+		return nil, nil, errShuttingDown
+	}
+	client, release, err := p.acquire(ctx, caller)
+	if err != nil {
+		return nil, nil, err
+	}
+	return client.SeedBrokers()[0], release, nil
+}
+
+func (ps *producePools) of(node int32) *pool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if ps.byNode != nil && ps.byNode[node] == nil {
+		cfg := ps.cfg
+		if node != recordio.ForMetadata {
+			cfg.Seed = request.NodeAddress(node)
+		}
+		ps.byNode[node] = newPool(cfg)
+	}
+	return ps.byNode[node]
+}
+
+func (ps *producePools) close() {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for _, p := range ps.byNode {
+		p.close()
+	}
+	ps.byNode = nil
 }
 
 // newClient returns a client with the caller's rights, which connects at its first request. It never

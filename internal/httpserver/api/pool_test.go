@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -29,7 +30,7 @@ func sessionOf(user any) *request.Session {
 
 func borrow(t *testing.T, p *pool, s *request.Session) (*kgo.Client, func()) {
 	t.Helper()
-	client, release, err := p.acquire(s)
+	client, release, err := p.acquire(t.Context(), s)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +39,9 @@ func borrow(t *testing.T, p *pool, s *request.Session) (*kgo.Client, func()) {
 
 func wantRejected(t *testing.T, p *pool, s *request.Session, status int) {
 	t.Helper()
-	if _, _, err := p.acquire(s); err == nil || classify(err).status != status {
+	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
+	defer cancel()
+	if _, _, err := p.acquire(ctx, s); err == nil || classify(err).status != status {
 		t.Errorf("acquire: error %v, want status %d", err, status)
 	}
 }
@@ -65,18 +68,18 @@ func TestClientServesOneRequestOfOneCallerAtATime(t *testing.T) {
 	})
 }
 
-func TestRequestsInFlightAreLimited(t *testing.T) {
+func TestRequestsBeyondTheLimitWait(t *testing.T) {
 	testPool(t, func(t *testing.T, p *pool) {
 		first, release := borrow(t, p, sessionOf("a"))
-		for range callerRequestsMax - 1 {
+		for range clientsMax/2 - 1 {
 			borrow(t, p, sessionOf("a"))
 		}
-		wantRejected(t, p, sessionOf("a"), http.StatusTooManyRequests)
-		for i := range clientsMax - callerRequestsMax {
+		wantRejected(t, p, sessionOf("a"), http.StatusServiceUnavailable)
+		for i := range clientsMax / 2 {
 			borrow(t, p, sessionOf(i))
 		}
 		wantRejected(t, p, sessionOf("b"), http.StatusServiceUnavailable)
-		release()
+		time.AfterFunc(time.Second, release)
 		if borrow(t, p, sessionOf("b")); !isClosed(first) || len(p.clients) != clientsMax {
 			t.Errorf("idle client closed: %v, with %d clients; want it to make room", isClosed(first), len(p.clients))
 		}
@@ -88,12 +91,11 @@ func TestBusyUsersLeaveRoomForOthers(t *testing.T) {
 		for i := range 4 * clientsMax {
 			busy := sessionOf(i % 2)
 			busy.Address = netip.AddrFrom4([4]byte{127, 0, 0, byte(i)})
-			if _, _, err := p.acquire(busy); (err == nil) != (i < clientsMax-reservedRequests) {
-				t.Fatalf("request %d of two users: %v", i, err)
-			}
+			go p.acquire(t.Context(), busy)
 		}
-		for i := range reservedRequests {
-			borrow(t, p, sessionOf(fmt.Sprint("other", i/reservedPerPrincipal)))
+		synctest.Wait()
+		for i := range clientsMax / 4 {
+			borrow(t, p, sessionOf(fmt.Sprint("other", i/2)))
 		}
 	})
 }

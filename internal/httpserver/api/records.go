@@ -15,17 +15,21 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 const (
 	// waitMillisMax leaves a long poll time for its last fetch within requestTimeout.
 	waitMillisMax = 20_000
-	// downloadsMax limits the downloads in flight, which do not count as requests.
+	// pollPause is how long a long poll leaves its Kafka client to the requests that wait.
+	pollPause = time.Second
+	// downloadsMax limits the downloads in flight.
 	downloadsMax = 64
 	// downloadPauseMax is how long a client may take for each part of a download.
 	downloadPauseMax = 30 * time.Second
@@ -41,7 +45,10 @@ func recordRoutes() []route {
 
 func (c *call) recordCaller() *recordio.Caller {
 	return &recordio.Caller{
-		Principal: string(c.caller.Principal), Client: c.admin(),
+		Identity: identityOf(c.caller),
+		Borrow: func(ctx context.Context, node int32) (kmsg.Requestor, func(), error) {
+			return c.api.produce.borrow(ctx, c.caller, node)
+		},
 		Dial: func(ctx context.Context, node int32) (net.Conn, error) {
 			conn, err := c.api.cfg.Dial(ctx, c.caller, request.NodeAddress(node))
 			if err != nil {
@@ -83,7 +90,7 @@ func readRecords(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	page, err := c.api.records.Read(c.ctx, c.recordCaller(), q)
+	page, err := c.poll(q)
 	if err != nil {
 		return nil, recordError(err)
 	}
@@ -93,6 +100,30 @@ func readRecords(c *call) (any, error) {
 		More     bool                `json:"more"`
 		Warnings []string            `json:"warnings,omitempty"`
 	}{page.Records, page.Cursor.String(), page.More, warnings(page.Incomplete)}, nil
+}
+
+// poll reads a page. While it has no records and other requests wait for a Kafka client, it waits
+// without one.
+func (c *call) poll(q recordio.Query) (*recordio.Page, error) {
+	caller, end := c.recordCaller(), c.api.cfg.Now().Add(q.Wait)
+	for {
+		if err := c.awaitClient(); err != nil {
+			return nil, err
+		}
+		caller.Client, q.Wait, q.Yield = c.admin(), end.Sub(c.api.cfg.Now()), c.api.clients.turns.Contended
+		page, err := c.api.records.Read(c.ctx, caller, q)
+		left := end.Sub(c.api.cfg.Now())
+		if err != nil || len(page.Records) > 0 || page.Incomplete != nil || left <= 0 {
+			return page, err
+		}
+		c.release()
+		select {
+		case <-time.After(min(left, pollPause)):
+			q.Cursor = page.Cursor
+		case <-c.ctx.Done():
+			return page, nil
+		}
+	}
 }
 
 func (c *call) recordQuery() (q recordio.Query, err error) {
@@ -141,8 +172,7 @@ func recordStart(text string, now time.Time) (recordio.Start, error) {
 	return recordio.Start{Kind: recordio.StartFirst}, nil
 }
 
-// downloadValue lasts as long as its client keeps reading, so it leaves the limit on requests in
-// flight for one of its own.
+// downloadValue lasts as long as its client keeps reading, so downloads have a limit of their own.
 func downloadValue(c *call) (any, error) {
 	topic := c.r.PathValue("topic")
 	partition, partitionErr := strconv.ParseUint(c.r.PathValue("partition"), 10, 31)
@@ -150,18 +180,14 @@ func downloadValue(c *call) (any, error) {
 	if partitionErr != nil || offsetErr != nil {
 		return nil, badRequest("the partition and the offset must be numbers of at least 0")
 	}
-	defer c.api.downloads.Add(-1)
-	if c.api.downloads.Add(1) > downloadsMax {
-		return nil, newError(http.StatusServiceUnavailable, "TOO_MANY_REQUESTS", "the node has %d downloads in flight, which is the limit", downloadsMax)
+	if err := c.await(c.api.downloads, 1); err != nil {
+		return nil, err
 	}
-	caller := c.recordCaller()
-	caller.Client = nil
-	c.releaseClient()
 	ctx, cancel := context.WithCancel(c.r.Context())
 	defer cancel()
 	defer context.AfterFunc(c.api.running, cancel)()
 	var begun bool
-	err := c.api.records.CopyValue(ctx, caller, topic, int32(partition), int64(offset), func(size int) io.Writer {
+	err := c.api.records.CopyValue(ctx, c.recordCaller(), topic, int32(partition), int64(offset), func(size int) io.Writer {
 		begun = true
 		c.w.Header().Set("Content-Type", "application/octet-stream")
 		c.w.Header().Set("Content-Length", strconv.Itoa(size))
@@ -203,6 +229,8 @@ const (
 	// recordBodyBytesMax admits the 1 MiB that a topic accepts by default, in base64 or with every
 	// non-ASCII character escaped.
 	recordBodyBytesMax = 4 << 20
+	// headersMax limits the headers of a record, each of which costs far more than its JSON text.
+	headersMax = 10_000
 	// idempotencyKeyBytesMax is the longest key that a preview shows whole.
 	idempotencyKeyBytesMax = 1024
 )
@@ -212,29 +240,48 @@ func produceRecord(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	var body struct {
-		Key       recordjson.Bytes   `json:"key"`
-		Value     json.RawMessage    `json:"value"` // nil if missing, as opposed to null
-		Headers   recordjson.Headers `json:"headers"`
-		Partition *int32             `json:"partition"`
-	}
-	switch err := c.decode(&body, recordBodyBytesMax); {
-	case err != nil:
+	r := &recordio.Record{Topic: c.r.PathValue("topic"), IdempotencyKey: key}
+	if err := c.authorize(kmsg.Produce, acl.Write, acl.Topic(r.Topic)); err != nil {
 		return nil, err
-	case body.Value == nil:
-		return nil, badRequest(`invalid body: missing value; write "value": null for a tombstone`)
-	case body.Partition != nil && *body.Partition < 0:
-		return nil, badRequest("invalid body: partition must be at least 0")
 	}
-	r := &recordio.Record{Topic: c.r.PathValue("topic"), Partition: body.Partition, Key: body.Key, Headers: body.Headers, IdempotencyKey: key}
-	if err := json.Unmarshal(body.Value, (*recordjson.Bytes)(&r.Value)); err != nil {
-		return nil, badRequest("invalid body: %v", err)
+	if err := c.withBody(recordBodyBytesMax, func(body []byte) error { return decodeRecord(body, r) }); err != nil {
+		return nil, err
 	}
 	stored, err := c.api.records.Produce(c.ctx, c.recordCaller(), r)
 	if err != nil {
 		return nil, recordError(err)
 	}
 	return stored, nil
+}
+
+// decodeRecord sets the fields of r that come from the body.
+func decodeRecord(text []byte, r *recordio.Record) error {
+	// Raw fields are parsed once, however often the body repeats them.
+	body := struct {
+		Key       json.RawMessage `json:"key"`
+		Value     json.RawMessage `json:"value"` // nil if missing, as opposed to null
+		Headers   json.RawMessage `json:"headers"`
+		Partition *int32          `json:"partition"`
+	}{Key: []byte("null")}
+	err := decodeObject(text, &body)
+	switch {
+	case err != nil:
+		return err
+	case body.Value == nil:
+		return badRequest(`invalid body: missing value; write "value": null for a tombstone`)
+	case body.Partition != nil && *body.Partition < 0:
+		return badRequest("invalid body: partition must be at least 0")
+	case body.Headers != nil:
+		err = (*recordjson.Headers)(&r.Headers).Parse(body.Headers, headersMax)
+	}
+	if errors.Is(err, recordjson.ErrTooManyHeaders) {
+		return tooLarge(headersMax, "headers")
+	}
+	r.Partition = body.Partition
+	if err = cmp.Or(err, (*recordjson.Bytes)(&r.Key).UnmarshalJSON(body.Key), (*recordjson.Bytes)(&r.Value).UnmarshalJSON(body.Value)); err != nil {
+		return badRequest("invalid body: %v", err)
+	}
+	return nil
 }
 
 // idempotencyKey returns the key in the header Idempotency-Key, or "" if there is no such header.

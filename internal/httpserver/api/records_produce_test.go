@@ -190,34 +190,6 @@ func TestRecordRoutesNeedOnlyWriteOrRead(t *testing.T) {
 	}
 }
 
-// Some requests conflict, and each of the others sends a key that several share.
-func TestConcurrentRequestsHaveTheirOwnOutcomes(t *testing.T) {
-	c := shared(t)
-	c.recordTopic(t, "concurrent", [][]int32{{2}}, "dedup.by=header", "dedup.conflict=reject")
-	c.wantStored(t, "concurrent", `{"value":"taken"}`, 0, false, keyHeader, "taken")
-	var outcomes [12]outcome
-	var requests sync.WaitGroup
-	for i := range outcomes {
-		requests.Go(func() {
-			outcomes[i] = c.post(t.Context(), "concurrent", fmt.Sprintf(`{"value":%d}`, i%3), []string{"taken", "1", "2"}[i%3])
-		})
-	}
-	requests.Wait()
-	records, originals := c.readAll(t, "concurrent", 100), 0
-	for i, o := range outcomes {
-		switch {
-		case i%3 == 0 && o.status == 422:
-		case i%3 == 0 || o.status != 200 || string(records[*o.Offset].Value) != fmt.Sprint(i%3):
-			t.Errorf("request %d: %+v", i, o)
-		case !o.Duplicate:
-			originals++
-		}
-	}
-	if len(records) != 3 || originals != 2 {
-		t.Errorf("%d records and %d responses without duplicate, want 3 and 2", len(records), originals)
-	}
-}
-
 func TestHangUpDoesNotAffectTheNextRecord(t *testing.T) {
 	ctx, hangUp := context.WithCancel(t.Context())
 	defer hangUp()
@@ -275,26 +247,28 @@ func TestStalledPartitionDelaysNoOther(t *testing.T) {
 		t.Run(tc.topic, func(t *testing.T) {
 			t.Parallel()
 			shared(t).recordTopic(t, tc.topic, [][]int32{{2}, {3}})
+			ctx, giveUp := context.WithCancel(t.Context())
+			defer giveUp()
 			var healed atomic.Bool
 			c := shared(t).withHook(t, func(address string, key kmsg.Key, _ []byte) error {
 				if !healed.Load() && address == request.NodeAddress(2) && key == tc.breaks {
+					giveUp()
 					return errBroken
 				}
 				return nil
 			})
-			const waiting, requests = 8, 9
-			outcomes := make(chan outcome, requests)
-			for range requests {
-				go func() { outcomes <- c.post(t.Context(), tc.topic, `{"partition":0,"value":1}`, "") }()
+			const body, waiting = `{"partition":0,"value":1}`, 40
+			if o := <-c.begin(ctx, anonymous, tc.topic, body, ""); o.status != tc.status || o.Error.Code != tc.code {
+				t.Errorf("the request that gave up got %+v, want %d %s", o, tc.status, tc.code)
 			}
-			if o := <-outcomes; o.status != tc.status || o.Error.Code != tc.code {
-				t.Errorf("the request without a place got %+v, want %d %s", o, tc.status, tc.code)
+			var outcomes []chan outcome
+			for range waiting {
+				outcomes = append(outcomes, c.begin(t.Context(), anonymous, tc.topic, body, ""))
 			}
-			c.do(t, "POST", "/v1/topics/"+tc.topic+"/records", `{"partition":0,"value":1}`).wantError(t, 503, "NOT_STORED")
 			c.wantStored(t, tc.topic, `{"partition":1,"value":1}`, 0, false)
 			healed.Store(true)
-			for range waiting {
-				if o := <-outcomes; o.status != 200 {
+			for _, done := range outcomes {
+				if o := <-done; o.status != 200 {
 					t.Errorf("a request that waited got %+v", o)
 				}
 			}
@@ -329,7 +303,7 @@ func TestRetriesStoreEachRecordOnce(t *testing.T) {
 		topics, err := c.admin.ListTopics(testContext(t))
 		return err == nil && topics["plain"].Partitions[0].Leader == 2 && topics["keyed"].Partitions[0].Leader == 2
 	})
-	const clients, each = 6, 20
+	const clients, each = 40, 6
 	var acknowledged sync.Map // topic and value to offset
 	var count atomic.Int32
 	var requests sync.WaitGroup

@@ -35,17 +35,17 @@ type createdTopic struct {
 func createTopic(c *call) (any, error) {
 	const brokerDefault = -1
 	body := struct {
-		Topic             string             `json:"topic"`
-		PartitionCount    int32              `json:"partition_count"`
-		ReplicationFactor int16              `json:"replication_factor"`
-		Configs           map[string]*string `json:"configs"`
+		Topic             string                 `json:"topic"`
+		PartitionCount    int32                  `json:"partition_count"`
+		ReplicationFactor int16                  `json:"replication_factor"`
+		Configs           map[string]*configText `json:"configs"`
 	}{PartitionCount: brokerDefault, ReplicationFactor: brokerDefault}
 	if err := c.decode(&body, settingsBytesMax); err != nil {
 		return nil, err
 	}
 	topic := kmsg.CreateTopicsRequestTopic{Topic: body.Topic, NumPartitions: body.PartitionCount, ReplicationFactor: body.ReplicationFactor}
 	for _, name := range slices.Sorted(maps.Keys(body.Configs)) {
-		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: body.Configs[name]})
+		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: (*string)(body.Configs[name])})
 	}
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics, req.TimeoutMillis = []kmsg.CreateTopicsRequestTopic{topic}, changeTimeoutMillis

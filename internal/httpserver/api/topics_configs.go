@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
 type configList struct {
@@ -39,9 +40,12 @@ func alterTopicConfigs(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := c.authorize(kmsg.IncrementalAlterConfigs, acl.AlterConfigs, acl.Topic(name)); err != nil {
+		return nil, err
+	}
 	var body struct {
-		Set   map[string]*string `json:"set"`
-		Reset []string           `json:"reset"`
+		Set   map[string]*configText `json:"set"`
+		Reset []string               `json:"reset"`
 	}
 	if err := c.decode(&body, settingsBytesMax); err != nil {
 		return nil, err
@@ -52,7 +56,7 @@ func alterTopicConfigs(c *call) (any, error) {
 	type change = kmsg.IncrementalAlterConfigsRequestResourceConfig
 	topic := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name}
 	for _, setting := range slices.Sorted(maps.Keys(body.Set)) {
-		topic.Configs = append(topic.Configs, change{Name: setting, Op: kmsg.IncrementalAlterConfigOpSet, Value: body.Set[setting]})
+		topic.Configs = append(topic.Configs, change{Name: setting, Op: kmsg.IncrementalAlterConfigOpSet, Value: (*string)(body.Set[setting])})
 	}
 	for _, setting := range body.Reset {
 		topic.Configs = append(topic.Configs, change{Name: setting, Op: kmsg.IncrementalAlterConfigOpDelete})

@@ -12,12 +12,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
-	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
 // deliveryTimeout covers the failover from a frozen leader several times.
@@ -27,8 +25,8 @@ const deliveryTimeout = 10 * time.Second
 // that is only slow loses nothing: the next attempt waits for the same entry.
 const attemptTimeout = 3 * time.Second
 
-// The values of dedup.by with which a client can name the idempotency key.
-const byHeader, byKey = "header", "key"
+// Values of dedup.by.
+const byNone, byHeader, byKey = "none", "header", "key"
 
 // Errors of Produce. Only ErrOutcomeUnknown means that the record may be stored.
 var (
@@ -60,44 +58,32 @@ type Stored struct {
 	Duplicate bool `json:"duplicate"`
 }
 
-// delivery is one call of Produce.
-type delivery struct {
-	store  *Store
-	caller *Caller
-	record *Record
-	began  time.Time
-	// producer and to are chosen once. They change only while no copy of the batch can be stored.
-	producer *producer
-	to       partitionID
-	// uncertain means that an attempt may have stored the batch, or may yet.
-	uncertain bool
+// Batching says which records of a topic can share a batch.
+type Batching struct {
+	// BytesMax is the topic's max.message.bytes.
+	BytesMax int
+	// Unmixed means that all nodes obey wire.KeySource.Unmixed. Otherwise each record with an
+	// idempotency key needs a batch of its own.
+	Unmixed bool
 }
 
+// batchBytesMax limits a shared batch.
+const batchBytesMax = 128 << 10
+
 // Produce stores a record with acks=all, and retries for up to deliveryTimeout. It never creates
-// the topic. The error wraps one of this package or else the *kerr.Error of a final rejection.
-func (s *Store) Produce(ctx context.Context, caller *Caller, r *Record) (stored *Stored, err error) {
-	d := delivery{store: s, caller: caller, record: r, began: s.now()}
+// the topic. The error wraps one of this package or else the *kerr.Error of a final rejection. r
+// must not be modified afterward.
+func (s *Store) Produce(ctx context.Context, caller *Caller, r *Record) (*Stored, error) {
 	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
 	defer cancel()
-	defer s.stalls.leave(&d)
-	defer func() {
-		if d.producer != nil {
-			s.producers.put(d.producer, err == nil)
-		}
-	}()
-	for {
-		if stored, err = d.attempt(ctx); err == nil {
-			return stored, nil
-		}
-		final := isFinal(err)
-		switch {
-		case !final && d.mayRetry(err) && pause(ctx):
-		case d.uncertain:
-			return nil, fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
-		case !final:
+	for alone := false; ; {
+		switch stored, err := s.post(ctx, caller, r, alone); {
+		case err == nil || isFinal(err):
+			return stored, err
+		case errors.Is(err, errSendAlone):
+			alone = true
+		case !pause(ctx):
 			return nil, fmt.Errorf("%w: %w", ErrNotStored, err)
-		default:
-			return nil, err
 		}
 	}
 }
@@ -109,248 +95,146 @@ var errProducerLost = errors.New("the producer state is lost")
 // isFinal reports whether another attempt would fail in the same way.
 func isFinal(err error) bool {
 	is := func(target error) bool { return errors.Is(err, target) }
-	if slices.ContainsFunc([]error{ErrKeyIgnored, ErrKeyConflict, ErrNoPartition, ErrRecreated, ErrNoTopic}, is) {
+	if slices.ContainsFunc([]error{ErrOutcomeUnknown, ErrKeyIgnored, ErrKeyConflict, ErrNoPartition, ErrRecreated, ErrNoTopic}, is) {
 		return true
 	}
 	code, ok := errors.AsType[*kerr.Error](err)
 	return ok && !code.Retriable && !is(errProducerLost)
 }
 
-// attempt looks up the topic and sends the batch once.
-func (d *delivery) attempt(ctx context.Context) (*Stored, error) {
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
-	defer cancel()
-	r, local := d.record, d.caller.Client.Kafka.SeedBrokers()[0]
+// post adds r to the next batch of its route, and waits for the outcome.
+func (s *Store) post(ctx context.Context, caller *Caller, r *Record, alone bool) (*Stored, error) {
 	// All nodes must choose the same partition for an idempotency key, and ErrKeyIgnored is final.
-	t, err := lookUp(ctx, local, r.Topic, r.IdempotencyKey != "")
+	t, err := s.sharedLookUp(ctx, caller, r.Topic, r.IdempotencyKey != "")
 	if err != nil {
 		return nil, err
 	}
-	headers, required, err := r.keyed(t)
-	if err != nil {
+	p := &posting{key: r.Key, value: r.Value}
+	if p.headers, err = r.headersFor(t); err != nil {
 		return nil, err
 	}
-	if err := d.choosePartition(t, headers); err != nil {
+	index := s.choosePartition(t, r, p.headers)
+	if err := t.checkPartition(index); err != nil {
 		return nil, err
 	}
-	if d.store.stalls.sheds(d) {
-		return nil, fmt.Errorf("partition %d: %w", d.to.index, errShed)
+	to := route{
+		caller: caller.Identity, topic: t.name, partition: partitionID{t.id, index}, leader: t.leaders[index],
+		keys: t.keys, idempotent: p.hasIdempotencyKey(t.keys), nullKey: r.Key == nil,
 	}
-	if d.producer == nil {
-		d.producer = d.store.producers.take(d.caller.Principal)
+	size, limit := p.size(), min(t.batching.BytesMax, batchBytesMax)-batch.HeaderSize
+	if alone || size > limit || to.idempotent && !t.batching.Unmixed {
+		to.alone, limit = true, 0
 	}
-	if d.producer == nil {
-		if d.producer, err = newProducer(ctx, local, d.caller.Principal); err != nil {
-			return nil, err
-		}
+	taken := s.batches.do(ctx, to, p, size, limit, func(ctx context.Context, seal func() []*posting) {
+		d := delivery{store: s, caller: caller, to: to, postings: sync.OnceValue(seal)}
+		d.run(ctx)
+	})
+	switch o := p.outcome.Load(); {
+	case o != nil:
+		return o.stored, o.err
+	case taken:
+		return nil, fmt.Errorf("%w: partition %d: %w", ErrOutcomeUnknown, index, adminclient.Simplify(ctx.Err()))
 	}
-	req := kmsg.NewPtrProduceRequest()
-	req.Acks, req.TimeoutMillis = -1, int32(attemptTimeout.Milliseconds())
-	req.Topics = []kmsg.ProduceRequestTopic{{Topic: t.name, TopicID: t.id, Partitions: []kmsg.ProduceRequestTopicPartition{
-		{Partition: d.to.index, Records: d.encode(headers)},
-	}}}
-	wire.RequireKeySource(req, required)
-	stored, err := d.send(ctx, t.leaders[d.to.index], req)
-	if err != nil {
-		return nil, fmt.Errorf("partition %d: %w", d.to.index, err)
-	}
-	return stored, nil
+	return nil, fmt.Errorf("partition %d: wait for earlier records: %w", index, adminclient.Simplify(ctx.Err()))
 }
 
-// keyed returns the headers to send to t, and the settings on which the idempotency key depends.
-func (r *Record) keyed(t *topic) ([]kgo.RecordHeader, wire.KeySource, error) {
+// headersFor returns the headers to send to t, or ErrKeyIgnored.
+func (r *Record) headersFor(t *topic) ([]kgo.RecordHeader, error) {
 	var reason string
 	switch by := t.keys.By; {
 	case r.IdempotencyKey == "":
-		return r.Headers, wire.KeySource{}, nil
+		return r.Headers, nil
 	case by == byHeader: // the last header of this name counts
-		return append(slices.Clip(r.Headers), kgo.RecordHeader{Key: t.keys.Header, Value: []byte(r.IdempotencyKey)}), t.keys, nil
+		return append(slices.Clip(r.Headers), kgo.RecordHeader{Key: t.keys.Header, Value: []byte(r.IdempotencyKey)}), nil
 	case by == byKey && bytes.Equal(r.Key, []byte(r.IdempotencyKey)):
-		return r.Headers, t.keys, nil
+		return r.Headers, nil
 	case by == byKey:
 		reason = "with dedup.by=key, the record key must equal it"
 	default:
 		reason = fmt.Sprintf("it has dedup.by=%s; run `oncemq topic alter %s --config dedup.by=header`", by, t.name)
 	}
-	return nil, wire.KeySource{}, fmt.Errorf("%w: %s", ErrKeyIgnored, reason)
+	return nil, fmt.Errorf("%w: %s", ErrKeyIgnored, reason)
 }
 
-// choosePartition sets d.to, which stays while a copy of the batch may be stored there.
-func (d *delivery) choosePartition(t *topic, headers []kgo.RecordHeader) error {
-	if d.uncertain {
-		if d.to.topic != t.id {
-			return ErrRecreated
+// lastHeader returns the value of the header that counts for dedup.by=header, or nil.
+func lastHeader(headers []kgo.RecordHeader, keys wire.KeySource) []byte {
+	for _, h := range slices.Backward(headers) {
+		if keys.By == byHeader && h.Key == keys.Header {
+			return h.Value
 		}
-		return nil
 	}
-	r, index := d.record, int32(0)
+	return nil
+}
+
+// hasIdempotencyKey reports whether a partition with these settings checks the record for a
+// duplicate.
+func (p *posting) hasIdempotencyKey(keys wire.KeySource) bool {
+	switch keys.By {
+	case byNone:
+		return false
+	case byHeader:
+		return len(lastHeader(p.headers, keys)) > 0
+	case byKey:
+		return len(p.key) > 0
+	}
+	return len(p.key)+len(p.value) > 0
+}
+
+// choosePartition returns the partition of r, which may not exist.
+func (s *Store) choosePartition(t *topic, r *Record, headers []kgo.RecordHeader) (index int32) {
 	key := r.Key
-	for _, h := range headers {
-		if r.Key == nil && t.keys.By == byHeader && h.Key == t.keys.Header {
-			key = h.Value
-		}
+	if key == nil {
+		key = lastHeader(headers, t.keys)
 	}
 	switch {
 	case r.Partition != nil:
-		index = *r.Partition
+		return *r.Partition
 	case key != nil:
-		index = int32(kgo.StickyKeyPartitioner(nil).ForTopic(t.name).Partition(&kgo.Record{Key: key}, len(t.leaders)))
-	default: // the partitions that have a leader take turns
-		for range t.leaders {
-			if index = int32(d.store.turn.Add(1) % uint32(len(t.leaders))); t.leaders[index] >= 0 {
-				break
-			}
+		return int32(kgo.StickyKeyPartitioner(nil).ForTopic(t.name).Partition(&kgo.Record{Key: key}, len(t.leaders)))
+	}
+	for range t.leaders { // the partitions that have a leader take turns
+		if index = int32(s.turn.Add(1) % uint32(len(t.leaders))); t.leaders[index] >= 0 {
+			break
 		}
 	}
-	d.to = partitionID{t.id, index}
-	return t.checkPartition(index)
+	return index
 }
 
-// encode returns the batch of the record.
-func (d *delivery) encode(headers []kgo.RecordHeader) []byte {
-	r := kmsg.Record{Key: d.record.Key, Value: d.record.Value}
-	for _, h := range headers {
-		r.Headers = append(r.Headers, kmsg.Header(h))
-	}
-	r.Length = int32(len(r.AppendTo(nil)) - 1) // a length of 0 takes one byte
-	b := (&kmsg.RecordBatch{
-		Magic: 2, FirstTimestamp: d.began.UnixMilli(), MaxTimestamp: d.began.UnixMilli(), NumRecords: 1, Records: r.AppendTo(nil),
-		ProducerID: d.producer.id, ProducerEpoch: d.producer.epoch, FirstSequence: int32(d.producer.sequences[d.to]),
-	}).AppendTo(nil)
-	batch.SetCodec(b, 0) // for the length and the CRC
-	return b
+// lookupKey identifies the calls that can share a Metadata request.
+type lookupKey struct {
+	caller    Identity
+	topic     string
+	confirmed bool
 }
 
-// countedRequest counts how often franz-go encodes a request, which it does only to write it to an
-// open connection. That tells a leader that was not reached from one that did not respond.
-type countedRequest struct {
-	*kmsg.ProduceRequest
-	writes atomic.Int32
+type lookupResult struct {
+	topic *topic
+	err   error
 }
 
-// AppendTo implements kmsg.Request.
-func (r *countedRequest) AppendTo(dst []byte) []byte {
-	r.writes.Add(1)
-	return r.ProduceRequest.AppendTo(dst)
-}
-
-// send sends req to the leader, and updates the producer and d.uncertain.
-func (d *delivery) send(ctx context.Context, leader int32, req *kmsg.ProduceRequest) (*Stored, error) {
-	if leader < 0 {
-		return nil, adminclient.ErrNoLeader
-	}
-	counted := &countedRequest{ProduceRequest: req}
-	response, err := d.caller.Client.Kafka.Broker(int(leader)).Request(ctx, counted)
-	resp, _ := response.(*kmsg.ProduceResponse)
-	if err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1) {
-		err = adminclient.ErrMissingResult
-	}
-	if err != nil {
-		d.uncertain = d.uncertain || counted.writes.Load() > 0
-		return nil, adminclient.Simplify(err)
-	}
-	d.uncertain = d.uncertain || counted.writes.Load() > 1
-	result := &resp.Topics[0].Partitions[0]
-	if code := kerr.ErrorForCode(result.ErrorCode); code != nil && code != kerr.DuplicateSequenceNumber {
-		return nil, d.rejected(code, result)
-	}
-	d.producer.sequences[d.to] = batch.AddSequence(d.producer.sequences[d.to], 1)
-	stored := &Stored{Topic: d.record.Topic, Partition: d.to.index, Duplicate: wire.IsDuplicate(result)}
-	if result.BaseOffset >= 0 {
-		stored.Offset = &result.BaseOffset
-	}
-	return stored, nil
-}
-
-// rejected returns the error for a response with an error code.
-func (d *delivery) rejected(code error, result *kmsg.ProduceResponseTopicPartition) error {
-	err := code
-	if result.ErrorMessage != nil {
-		err = &rejection{code, *result.ErrorMessage}
-	}
-	switch code {
-	case kerr.RequestTimedOut, kerr.NotEnoughReplicasAfterAppend, kerr.UnknownServerError:
-		d.uncertain = true
-	case kerr.OutOfOrderSequenceNumber, kerr.InvalidProducerEpoch, kerr.UnknownProducerID, kerr.ClusterAuthorizationFailed:
-		d.producer = nil
-		if !d.uncertain { // otherwise the error is final: a new identity could store a copy
-			return fmt.Errorf("%w: %w", errProducerLost, err)
+// sharedLookUp is lookUp with one request for concurrent calls. That request is sent after they have
+// all begun, so the result is as current as that of a call's own. It must not be modified.
+func (s *Store) sharedLookUp(ctx context.Context, caller *Caller, name string, confirmed bool) (*topic, error) {
+	type slot = atomic.Pointer[lookupResult]
+	var own slot
+	s.lookups.do(ctx, lookupKey{caller.Identity, name, confirmed}, &own, 0, 1, func(ctx context.Context, seal func() []*slot) {
+		local, release, err := caller.Borrow(ctx, ForMetadata)
+		slots, result := seal(), &lookupResult{err: err}
+		if err == nil {
+			defer release()
+			ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+			defer cancel()
+			result.topic, result.err = lookUp(ctx, local, name, confirmed)
 		}
-	case kerr.InvalidRecord:
-		if len(result.ErrorRecords) == 1 && result.ErrorRecords[0].ErrorMessage != nil && *result.ErrorRecords[0].ErrorMessage == errcode.MsgKeyConflict {
-			return ErrKeyConflict
+		if result.err == nil {
+			result.topic.batching = s.batching(name)
 		}
-	}
-	return err
-}
-
-const (
-	// stallAfter is when a delivery counts as stalled. The failover from a killed leader is faster.
-	stallAfter = time.Second
-	// The limits are half of the requests that a node and one caller may have in flight.
-	stalledMax, principalStalledMax = 16, 8
-)
-
-var errShed = errors.New("too many earlier records are waiting for it")
-
-// stalls limits the deliveries that wait for stalled partitions. Otherwise they would fill the
-// API's limit on requests in flight, and the records for all other partitions would be rejected.
-type stalls struct {
-	mu      sync.Mutex
-	waiting map[*delivery]partitionID
-}
-
-// mayRetry reports whether d may go on after a retriable error.
-func (d *delivery) mayRetry(err error) bool {
-	return !errors.Is(err, errShed) && (d.store.now().Sub(d.began) < stallAfter || d.store.stalls.enter(d))
-}
-
-// enter reports whether d has a place among the stalled deliveries.
-func (s *stalls) enter(d *delivery) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.hasPlace(d) {
-		return false
-	}
-	if s.waiting == nil {
-		s.waiting = make(map[*delivery]partitionID)
-	}
-	s.waiting[d] = d.to
-	return true
-}
-
-// hasPlace reports whether d has a place or could take one. It requires s.mu.
-func (s *stalls) hasPlace(d *delivery) bool {
-	own := 0
-	for other := range s.waiting {
-		if other == d {
-			return true
+		for _, slot := range slots {
+			slot.Store(result)
 		}
-		if other.caller.Principal == d.caller.Principal {
-			own++
-		}
+	})
+	if ctx.Err() != nil {
+		return nil, adminclient.Simplify(ctx.Err())
 	}
-	return own < principalStalledMax && len(s.waiting) < stalledMax
-}
-
-func (s *stalls) leave(d *delivery) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.waiting, d)
-}
-
-// sheds reports whether d must fail at once: its partition is stalled, and no place is left. Only
-// its own principal's deliveries show that, because another's may be waiting for a quota.
-func (s *stalls) sheds(d *delivery) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.hasPlace(d) {
-		return false
-	}
-	for other, to := range s.waiting {
-		if to == d.to && other.caller.Principal == d.caller.Principal {
-			return true
-		}
-	}
-	return false
+	return own.Load().topic, own.Load().err
 }

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// idleProducersMax limits the producers that wait for a request, of all principals together.
+	// idleProducersMax limits the producers that wait for a batch, of all principals together.
 	idleProducersMax = 256
 	// sequencesMax limits the partitions for which a producer keeps a sequence in one epoch.
 	sequencesMax = 1024
@@ -27,8 +27,8 @@ type partitionID struct {
 	index int32
 }
 
-// producer is the state of one producer ID. One request at a time uses it, so no batch depends on
-// the outcome of another request's.
+// producer is the state of one producer ID. One delivery at a time uses it, so no batch depends on
+// the outcome of another.
 type producer struct {
 	principal string
 	id        int64
@@ -50,11 +50,19 @@ func newProducer(ctx context.Context, node kmsg.Requestor, principal string) (*p
 	return &producer{principal, resp.ProducerID, resp.ProducerEpoch, make(map[partitionID]batch.Sequence)}, nil
 }
 
-// producerPool keeps producers between requests, so a node needs only as many producer IDs as a
-// principal has requests in flight.
+// producerPool keeps producers between deliveries, so a node needs only as many producer IDs as a
+// principal has batches in flight.
 type producerPool struct {
 	mu   sync.Mutex
 	idle []*producer // the most recently used is last
+}
+
+// get returns an idle producer of a principal, or else a new one from node.
+func (p *producerPool) get(ctx context.Context, node kmsg.Requestor, principal string) (*producer, error) {
+	if idle := p.take(principal); idle != nil {
+		return idle, nil
+	}
+	return newProducer(ctx, node, principal)
 }
 
 // take returns an idle producer of a principal, or nil.

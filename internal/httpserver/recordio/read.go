@@ -35,6 +35,8 @@ type Query struct {
 	Limit int
 	// Wait is how long to wait while there is no record.
 	Wait time.Duration
+	// Yield ends the wait early by returning true.
+	Yield func() bool
 }
 
 // Page is the result of a Query.
@@ -77,7 +79,7 @@ func (s *Store) Read(ctx context.Context, caller *Caller, q Query) (*Page, error
 			return nil, err
 		}
 		waited := s.now().Sub(began)
-		if len(page.Records) > 0 || waited >= q.Wait && (len(r.failures) == 0 || waited >= leaderWait) {
+		if len(page.Records) > 0 || (waited >= q.Wait || q.Yield()) && (len(r.failures) == 0 || waited >= leaderWait) {
 			return page, nil
 		}
 		if (wait > 0 || len(r.failures) > 0) && !pause(ctx) { // a fetch with an error does not wait

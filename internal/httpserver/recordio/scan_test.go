@@ -23,7 +23,7 @@ func twoRecords(base batch.Offset, codec int8) []byte {
 // A broker stores such a batch if its check of compressed batches is off.
 func TestUndecodableBatchNeitherVanishesNorBlocks(t *testing.T) {
 	var n nodeScanner
-	d := decompressor{memory: &New(1, 160<<20, nil).memory}
+	d := decompressor{memory: &New(1, 160<<20, nil, nil).memory}
 	sp, m := &span{next: 1, until: math.MaxInt64}, newMerger(10, wire.KeySource{})
 	if err := n.visitBatches(t.Context(), &d, sp, append(twoRecords(0, 1), twoRecords(2, 0)...), m.add); err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func TestUndecodableBatchNeitherVanishesNorBlocks(t *testing.T) {
 
 func TestScanWithoutMemoryKeepsItsPosition(t *testing.T) {
 	var n nodeScanner
-	d := decompressor{memory: &New(1, 160<<20, nil).memory}
+	d := decompressor{memory: &New(1, 160<<20, nil, nil).memory}
 	d.memory.usual.Reserve(d.memory.usual.Limit(), nil, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -1,8 +1,7 @@
 // Package recordio reads and writes records for the HTTP API, as a Kafka client of the cluster.
 //
 // It uses neither franz-go's consumer nor its producer. The consumer allocates whatever a broker
-// sends and hides offset gaps. The producer puts the records of different callers into one batch,
-// which fails as a whole, and cannot tell a duplicate.
+// sends and hides offset gaps. The producer fails a batch as a whole, and cannot tell a duplicate.
 //
 // Invariants:
 //
@@ -10,10 +9,12 @@
 //     and in offset order within its partition.
 //  2. Fetched and decompressed batches stay within the budgets of their Store, and no HTTP client
 //     can keep them from being released.
-//  3. Each call of Produce sends one batch with one identity, however often it retries, and
-//     succeeds only on an acknowledgment with acks=all.
+//  3. A call of Produce stores its record at most once, and succeeds only on an acknowledgment with
+//     acks=all.
 //  4. A record with an idempotency key is stored only by a partition that reads this key. The
 //     partition checks that as it decides on the batch.
+//  5. Calls share a Kafka request only if they have the same Identity. No call fails because of
+//     another's record, or because another has ended.
 package recordio
 
 import (
@@ -21,6 +22,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -34,42 +36,60 @@ import (
 // retryPause is the time between two attempts at a partition without a working leader.
 const retryPause = 100 * time.Millisecond
 
-// Store holds what all requests share. It is safe for concurrent use, and has no goroutine or
-// connection of its own.
+// Store holds what all requests share. It is safe for concurrent use, has no connection of its
+// own, and has goroutines only during calls.
 type Store struct {
 	node      int32
 	now       func() time.Time
 	memory    memory
 	producers producerPool
-	stalls    stalls
+	batching  func(topic string) Batching
+	lookups   gatherer[lookupKey, atomic.Pointer[lookupResult]]
+	batches   gatherer[route, posting]
 	turn      atomic.Uint32 // chooses the partition of a record without any key
 }
 
 // New returns a Store that gets its metadata from the given node, and reads within memoryBytes.
-func New(node int32, memoryBytes int64, now func() time.Time) *Store {
-	s := &Store{node: node, now: now}
+func New(node int32, memoryBytes int64, batching func(topic string) Batching, now func() time.Time) *Store {
+	s := &Store{node: node, batching: batching, now: now}
 	s.memory.setLimits(memoryBytes)
 	return s
 }
 
-// Caller is the user on whose behalf an operation runs.
-type Caller struct {
+// Identity is all that a caller's rights and quotas depend on.
+type Identity struct {
 	// Principal owns the producer IDs that the caller uses.
 	Principal string
+	Address   netip.Addr
+	// Login differs for a user that was deleted and created again.
+	Login [16]byte
+}
+
+// ForMetadata is the argument of Caller.Borrow for a connection to the Store's node that carries no
+// batches, so that no partition or quota delays it.
+const ForMetadata = -1
+
+// Caller is the user on whose behalf an operation runs.
+type Caller struct {
+	Identity
 	// Client has the Store's node as its seed. It must not serve another operation meanwhile: a node
-	// responds in order on each connection, so a stalled partition would delay both. CopyValue does
-	// not use it.
+	// responds in order on each connection, so a stalled partition would delay both. Only Read
+	// uses it.
 	Client *adminclient.Client
 	// Dial opens a Kafka connection to a node.
 	Dial func(ctx context.Context, node int32) (net.Conn, error)
+	// Borrow waits for a connection to a node, which nobody else uses until release. Produce may call
+	// it for other calls with the same Identity, even after this caller's has returned.
+	Borrow func(ctx context.Context, node int32) (_ kmsg.Requestor, release func(), err error)
 }
 
 // topic is a topic's metadata at one time.
 type topic struct {
-	name    string
-	id      [16]byte
-	leaders []int32 // by partition; -1 without a leader
-	keys    wire.KeySource
+	name     string
+	id       [16]byte
+	leaders  []int32 // by partition; -1 without a leader
+	keys     wire.KeySource
+	batching Batching // set only by sharedLookUp
 }
 
 // lookUp asks a node for a topic's metadata, and never creates the topic. With confirmed, the

@@ -9,10 +9,13 @@ package recordjson
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"strconv"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -75,12 +78,31 @@ func (d *Bytes) UnmarshalJSON(text []byte) error {
 
 // base64Field returns the value in text if that is an object whose only field is base64.
 func base64Field(text []byte) (json.RawMessage, bool) {
-	var fields map[string]json.RawMessage
-	if text[0] != '{' || json.Unmarshal(text, &fields) != nil {
-		return nil, false
+	encoded, ok := exactFields(text, "base64")["base64"]
+	return encoded, ok
+}
+
+// exactFields returns the fields of text if that is an object with each of the names once and no
+// others, or else nil. It stops at the first other field, so a large object costs nothing.
+func exactFields(text []byte, names ...string) map[string]json.RawMessage {
+	if text[0] != '{' {
+		return nil
 	}
-	encoded, ok := fields["base64"]
-	return encoded, ok && len(fields) == 1
+	decoder, fields := json.NewDecoder(bytes.NewReader(text)), make(map[string]json.RawMessage)
+	_, _ = decoder.Token() // the brace
+	for range names {
+		token, _ := decoder.Token()
+		name, _ := token.(string)
+		var value json.RawMessage
+		if !slices.Contains(names, name) || fields[name] != nil || decoder.Decode(&value) != nil {
+			return nil
+		}
+		fields[name] = value
+	}
+	if decoder.More() {
+		return nil
+	}
+	return fields
 }
 
 // Headers is the input form of a record's headers: an object, an array in which names and values
@@ -89,7 +111,13 @@ func base64Field(text []byte) (json.RawMessage, bool) {
 type Headers []kgo.RecordHeader
 
 // UnmarshalJSON implements json.Unmarshaler.
-func (h *Headers) UnmarshalJSON(text []byte) error {
+func (h *Headers) UnmarshalJSON(text []byte) error { return h.Parse(text, math.MaxInt) }
+
+// ErrTooManyHeaders means that Parse has stopped at its limit.
+var ErrTooManyHeaders = errors.New("too many headers")
+
+// Parse is UnmarshalJSON for at most limit headers.
+func (h *Headers) Parse(text []byte, limit int) error {
 	const forms = `headers must be {"name": "value", ...} or ["name", "value", ...]`
 	*h = nil
 	decoder := json.NewDecoder(bytes.NewReader(text))
@@ -101,6 +129,9 @@ func (h *Headers) UnmarshalJSON(text []byte) error {
 		return FieldError(forms)
 	}
 	for decoder.More() {
+		if len(*h) == limit {
+			return ErrTooManyHeaders
+		}
 		var name Bytes
 		if first == json.Delim('{') {
 			token, err := decoder.Token()
@@ -142,15 +173,13 @@ func (h *Headers) UnmarshalJSON(text []byte) error {
 // namedValue parses text if that is an object with exactly the fields name and value, and a name that
 // is not null.
 func namedValue(text []byte) (h kgo.RecordHeader, ok bool, err error) {
-	var fields map[string]Bytes
-	if text[0] != '{' {
+	fields := exactFields(text, "name", "value")
+	if fields == nil {
 		return h, false, nil
 	}
-	if err := json.Unmarshal(text, &fields); err != nil {
-		return h, false, err
-	}
-	value, ok := fields["value"]
-	return kgo.RecordHeader{Key: string(fields["name"]), Value: value}, ok && fields["name"] != nil && len(fields) == 2, nil
+	var name, value Bytes
+	err = cmp.Or(name.UnmarshalJSON(fields["name"]), value.UnmarshalJSON(fields["value"]))
+	return kgo.RecordHeader{Key: string(name), Value: value}, name != nil, err
 }
 
 // CheckText returns an error if decoding the JSON text would alter one of its strings.

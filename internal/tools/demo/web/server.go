@@ -36,7 +36,7 @@ const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 
 // takes ownership of l, and applies the limits of httpserver.Serve.
 func Serve(l net.Listener, feed *Feed, log *slog.Logger) *http.Server {
 	addr, _ := l.Addr().(*net.TCPAddr)
-	return httpserver.Serve(l, nil, handler(feed, addr != nil && addr.IP.IsLoopback()), log)
+	return httpserver.Serve(l, handler(feed, addr != nil && addr.IP.IsLoopback()), httpserver.Options{Log: log, Now: feed.now})
 }
 
 // handler returns the routes. With localOnly it rejects requests for other host names: they come

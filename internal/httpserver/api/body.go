@@ -1,0 +1,163 @@
+package api
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"math"
+	"mime"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/textfile"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+)
+
+const (
+	// bodyTimeout is how long a client may take to send its body once the node reads it.
+	bodyTimeout = 10 * time.Second
+	// headBytes of a body are read without a reservation. An ordinary body ends within them, so its
+	// size is known even without Content-Length, and a slow sender holds no budget.
+	headBytes = 4 << 10
+	// Larger bodies than this have their own budget, so that no ordinary one waits behind them.
+	smallBodyBytesMax = 64 << 10
+	// A request holds at most bodyCopies times its body: the body, its decoded form and the Kafka
+	// request. Decoding needs decodingCopies more, and itemBytes for each element or field.
+	bodyCopies, decodingCopies, itemBytes = 4, 4, 128
+	// itemsMax limits the elements and fields of a body. It admits the offsets of 100,000 partitions.
+	itemsMax = 250_000
+)
+
+func tooLarge(limit int64, unit string) error {
+	return newError(http.StatusRequestEntityTooLarge, "MESSAGE_TOO_LARGE", "the body exceeds the limit of %d %s", limit, unit)
+}
+
+// decode reads the body, which must be one JSON object of at most bytesMax bytes.
+func (c *call) decode(into any, bytesMax int64) error {
+	return c.withBody(bytesMax, func(body []byte) error {
+		if countItems(body) > itemsMax {
+			return tooLarge(itemsMax, "elements and fields")
+		}
+		return decodeObject(body, into)
+	})
+}
+
+// countItems estimates the elements and fields of a JSON text without parsing it.
+func countItems(text []byte) int { return bytes.Count(text, []byte(",")) + 1 }
+
+// withBody calls decode with the body in UTF-8, once there is memory for both. The content type is
+// required because a form on another site cannot send it.
+func (c *call) withBody(bytesMax int64, decode func(body []byte) error) error {
+	if kind, _, _ := mime.ParseMediaType(c.r.Header.Get("Content-Type")); kind != "application/json" {
+		return newError(http.StatusUnsupportedMediaType, "UNSUPPORTED_MEDIA_TYPE", "Content-Type must be application/json")
+	}
+	body, err := c.readBody(bytesMax)
+	if err != nil {
+		return err
+	}
+	release, err := awaitTurn(c.ctx, c.api.decoding, c.caller, int64(decodingCopies*len(body)+itemBytes*countItems(body)))
+	if err != nil {
+		return err
+	}
+	defer release()
+	if body, err = textfile.Decode(body); err == nil { // Windows tools write a BOM or UTF-16
+		err = recordjson.CheckText(body)
+	}
+	if err != nil {
+		return badRequest("invalid body: %v", err)
+	}
+	return decode(body)
+}
+
+// readBody returns the body, and reserves its memory until the call ends. A body of unknown size is
+// taken for a small one until it proves larger.
+func (c *call) readBody(bytesMax int64) (body []byte, err error) {
+	if c.r.ContentLength > bytesMax {
+		return nil, tooLarge(bytesMax, "bytes")
+	}
+	if body, err = c.readUpTo(nil, headBytes); err != nil {
+		return nil, err
+	}
+	if len(body) < headBytes {
+		return body, c.await(c.api.smallBodies, bodyCopies*int64(len(body)))
+	}
+	sizes := []int64{c.r.ContentLength}
+	if c.r.ContentLength < 0 {
+		sizes = slices.Compact([]int64{min(smallBodyBytesMax, bytesMax), bytesMax})
+	}
+	for _, size := range sizes {
+		budget := c.api.smallBodies
+		if size > smallBodyBytesMax {
+			budget = c.api.largeBodies
+		}
+		if err := c.await(budget, bodyCopies*size); err != nil {
+			return nil, err
+		}
+		if body, err = c.readUpTo(body, size+1); err != nil || int64(len(body)) <= size {
+			return body, err
+		}
+	}
+	return nil, tooLarge(bytesMax, "bytes")
+}
+
+// readUpTo continues a body that begins with start, until its end or until it has size bytes.
+func (c *call) readUpTo(start []byte, size int64) ([]byte, error) {
+	control := http.NewResponseController(c.w)
+	_ = control.SetReadDeadline(c.api.cfg.Now().Add(bodyTimeout)) // else the read fails too
+	body, err := io.ReadAll(io.LimitReader(io.MultiReader(bytes.NewReader(start), c.r.Body), size))
+	if err != nil { // the client may retry a body that was too slow or cut off
+		return nil, newError(http.StatusRequestTimeout, "BODY_INCOMPLETE", "read the body: %v", err)
+	}
+	// After the body's end, net/http would take an earlier timeout for a hang-up.
+	deadline, _ := c.ctx.Deadline()
+	_ = control.SetReadDeadline(deadline.Add(time.Second))
+	return body, nil
+}
+
+// discardBody reads what is left of a rejected request. Otherwise net/http would close the
+// connection, and a client that is still sending would miss the response.
+func discardBody(r *http.Request) {
+	if r.Header.Get("Expect") == "" {
+		_, _ = io.CopyN(io.Discard, r.Body, 2*recordBodyBytesMax)
+	}
+}
+
+// decodeObject decodes exactly one JSON object without unknown fields.
+func decodeObject(body []byte, into any) error {
+	if body = bytes.TrimSpace(body); !bytes.HasPrefix(body, []byte("{")) {
+		return badRequest("the body must be a JSON object")
+	}
+	decoder := json.NewDecoder(bytes.NewReader(body))
+	decoder.DisallowUnknownFields()
+	err := decoder.Decode(into)
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return badRequest("invalid body: %s cannot be a JSON %.100s", wrong.Field, wrong.Value)
+	}
+	if err != nil {
+		return badRequest("invalid body: %s", strings.TrimPrefix(err.Error(), "json: "))
+	}
+	if decoder.InputOffset() < int64(len(body)) {
+		return badRequest("invalid body: data after the JSON object")
+	}
+	return nil
+}
+
+// configText is the value of a setting. A number or boolean stands for its JSON text.
+type configText string
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (v *configText) UnmarshalJSON(text []byte) error {
+	if strings.IndexByte(`"[{`, text[0]) >= 0 {
+		return json.Unmarshal(text, (*string)(v))
+	}
+	*v = configText(text)
+	// Some encoders write a whole number as 86400000.0 or 8.64e7, which no integer setting accepts.
+	if n, err := strconv.ParseFloat(string(text), 64); err == nil && math.Abs(n) < 1<<53 && n == math.Trunc(n) {
+		*v = configText(strconv.FormatInt(int64(n), 10))
+	}
+	return nil
+}

@@ -1,0 +1,194 @@
+package api_test
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http/httptest"
+	"net/netip"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+var anonymous = request.NewHTTPSession(security.Anonymous, netip.MustParseAddr("127.0.0.1"))
+
+// call runs a request without a connection, so there is a response even if ctx ends.
+func (c *cluster) call(ctx context.Context, s *request.Session, method, path string, body io.Reader, key string) (o outcome) {
+	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(request.WithSession(ctx, s), method, path, body)
+	if r.Header.Set("Content-Type", "application/json"); key != "" {
+		r.Header.Set(keyHeader, key)
+	}
+	if c.api.ServeHTTP(w, r); json.Unmarshal(w.Body.Bytes(), &o) == nil {
+		o.status = w.Code
+	}
+	return o
+}
+
+// begin produces a record in the background.
+func (c *cluster) begin(ctx context.Context, s *request.Session, topic, body, key string) chan outcome {
+	done := make(chan outcome, 1)
+	go func() { done <- c.call(ctx, s, "POST", "/v1/topics/"+topic+"/records", strings.NewReader(body), key) }()
+	return done
+}
+
+// lossyConn loses the response to each request for which lose returns true.
+type lossyConn struct {
+	net.Conn
+	lose func(frame []byte) bool
+	lost atomic.Bool
+}
+
+func (c *lossyConn) Write(b []byte) (int, error) {
+	c.lost.Store(c.lose(b))
+	return c.Conn.Write(b)
+}
+
+func (c *lossyConn) Read(b []byte) (int, error) {
+	if n, err := c.Conn.Read(b); !c.lost.Load() {
+		return n, err
+	}
+	return 0, errBroken
+}
+
+// checkMixedRequests posts all kinds of records at once. With lossy, the first response to each
+// batch is lost.
+func checkMixedRequests(t *testing.T, topic string, batching *recordio.Batching, lossy bool) {
+	base := shared(t)
+	base.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.conflict=reject", "max.message.bytes=4000")
+	for i := range 5 {
+		base.wantStored(t, topic, fmt.Sprintf(`{"value":"old%d"}`, i), int64(i), false, keyHeader, fmt.Sprint("old", i))
+	}
+	var seen sync.Map
+	c := base.withDial(t, func(ctx context.Context, s *request.Session, address string) (net.Conn, error) {
+		conn, err := base.nodes[0].Dial(ctx, s, address)
+		return &lossyConn{Conn: conn, lose: func(frame []byte) bool {
+			_, again := seen.LoadOrStore(string(frame[12:]), true) // after the correlation ID
+			return lossy && kmsg.Key(frame[5]) == kmsg.Produce && !again
+		}}, err
+	})
+	c.batching.Store(batching)
+	type sent struct {
+		value, key string
+		status     int
+	}
+	requests := make(map[chan outcome]sent)
+	for i := range 20 {
+		old, fresh, twin := fmt.Sprint("old", i*3%5), fmt.Sprint("new", i), fmt.Sprint("twin", i/2)
+		for _, s := range []sent{
+			{old, old, 200}, {fresh, fresh, 200}, {twin, twin, 200}, {fmt.Sprint("plain", i), "", 200},
+			{"conflict", old, 422}, {strings.Repeat("x", 4000), "", 413},
+		} {
+			requests[c.begin(t.Context(), anonymous, topic, `{"value":"`+s.value+`"}`, s.key)] = s
+		}
+	}
+	told, originals := make(map[int64]string), make(map[string]int)
+	for done, s := range requests {
+		switch o := <-done; {
+		case s.status != 200 && (o.status == s.status || lossy && o.status == 504):
+		case s.status != 200 || o.status != 200 || cmp.Or(told[*o.Offset], s.value) != s.value:
+			t.Fatalf("%.20s with key %q: %+v, want status %d and an offset of its own", s.value, s.key, o, s.status)
+		default:
+			if told[*o.Offset] = s.value; !o.Duplicate {
+				originals[s.value]++
+			}
+		}
+	}
+	records := c.readAll(t, topic, 1000)
+	for _, r := range records {
+		if n := originals[string(r.Value)]; told[r.Offset] != string(r.Value) || n > 1 || (n == 0) != (r.Offset < 5) {
+			t.Errorf("offset %d has %s, but was reported for %q, %d times as new", r.Offset, r.Value, told[r.Offset], n)
+		}
+	}
+	if len(records) != 55 || len(told) != 55 {
+		t.Errorf("%d records and %d reported offsets, want 55", len(records), len(told))
+	}
+}
+
+func TestConcurrentRequestsHaveTheirOwnOutcomes(t *testing.T) {
+	t.Parallel()
+	for name, batching := range map[string]*recordio.Batching{
+		"shared": nil, "lossy": nil, "version-2": {BytesMax: 4000}, "stale-limit": {BytesMax: 1 << 20, Unmixed: true},
+	} {
+		t.Run(name, func(t *testing.T) { checkMixedRequests(t, "outcomes-"+name, batching, name == "lossy") })
+	}
+}
+
+// Each value names its caller, and must appear only on that caller's connections.
+func TestOnlyRecordsOfOneCallerShareBatches(t *testing.T) {
+	const topic, each = "callers", 100
+	base := shared(t)
+	base.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header")
+	_, err := base.admin.CreateACLs(testContext(t), kadm.NewACLs().Allow("User:one", "User:two").Topics(topic).Operations(kadm.OpWrite).ResourcePatternType(kadm.ACLPatternLiteral))
+	must(t, err)
+	name := func(s *request.Session) string { return fmt.Sprint("from ", s.Principal, " ", s.Address) }
+	var batches atomic.Int32
+	c := base.withDial(t, func(ctx context.Context, s *request.Session, address string) (net.Conn, error) {
+		conn, err := base.nodes[0].Dial(ctx, s, address)
+		return hookedConn{conn, func(frame []byte) error {
+			if all := bytes.Count(frame, []byte("from User:")); all != bytes.Count(frame, []byte(name(s))) {
+				t.Errorf("a request %s has another caller's record", name(s))
+			} else if all > 0 {
+				batches.Add(1)
+			}
+			return nil
+		}}, err
+	})
+	var outcomes []chan outcome
+	for range each {
+		for _, s := range []*request.Session{
+			request.NewHTTPSession("User:one", anonymous.Address), request.NewHTTPSession("User:two", anonymous.Address),
+			request.NewHTTPSession("User:one", netip.IPv6Loopback()),
+		} {
+			outcomes = append(outcomes, c.begin(t.Context(), s, topic, `{"value":"`+name(s)+`"}`, fmt.Sprint(len(outcomes))))
+		}
+	}
+	for _, done := range outcomes {
+		if o := <-done; o.status != 200 || o.Duplicate {
+			t.Errorf("outcome = %+v, want a new record", o)
+		}
+	}
+	if int(batches.Load()) >= len(outcomes) {
+		t.Errorf("%d records took %d batches", len(outcomes), batches.Load())
+	}
+}
+
+func TestLongPollsLeaveClientsToOtherRequests(t *testing.T) {
+	t.Parallel()
+	const polls = 40
+	base := shared(t)
+	base.recordTopic(t, "polls", [][]int32{{1}})
+	var fetching sync.Map // by session
+	var count, ended atomic.Int32
+	c := base.withDial(t, func(ctx context.Context, s *request.Session, address string) (net.Conn, error) {
+		if _, again := fetching.LoadOrStore(s, true); !again {
+			count.Add(1)
+		}
+		return base.nodes[0].Dial(ctx, s, address)
+	})
+	for range polls {
+		go func() {
+			if o := c.call(t.Context(), new(*anonymous), "GET", "/v1/topics/polls/records?from=0&wait_ms=20000", nil, ""); o.status != 200 {
+				t.Errorf("a long poll got %+v", o)
+			}
+			ended.Add(1)
+		}()
+	}
+	if eventually(t, func() bool { return count.Load() == polls }); ended.Load() > 0 {
+		t.Errorf("%d long polls ended before all had begun", ended.Load())
+	}
+	c.wantStored(t, "polls", `{"value":1}`, 0, false)
+	eventually(t, func() bool { return ended.Load() == polls })
+}

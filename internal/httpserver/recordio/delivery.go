@@ -1,0 +1,272 @@
+package recordio
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+)
+
+// route is what the records of a batch have in common.
+type route struct {
+	caller    Identity
+	topic     string
+	partition partitionID
+	leader    int32
+	keys      wire.KeySource
+	// A topic may reject the records without an idempotency key or without a record key, so those
+	// share batches only with their own kind.
+	idempotent, nullKey bool
+	alone               bool // each batch has one record
+}
+
+// posting is a record that waits for the outcome of its batch.
+type posting struct {
+	key, value []byte
+	headers    []kgo.RecordHeader
+	outcome    atomic.Pointer[outcome]
+}
+
+type outcome struct {
+	stored *Stored
+	err    error
+}
+
+// size returns an upper bound on the bytes of the record in a batch.
+func (p *posting) size() int {
+	const perRecord, perHeader = 32, 10
+	size := perRecord + len(p.key) + len(p.value)
+	for _, h := range p.headers {
+		size += perHeader + len(h.Key) + len(h.Value)
+	}
+	return size
+}
+
+// errSendAlone means that a record was not stored, and that only a batch of its own can show why.
+var errSendAlone = errors.New("the record needs a batch of its own")
+
+// delivery sends one batch, and gives each of its records an outcome. It retries only while the
+// batch may be stored. After any other failure each record is routed again by its own call.
+type delivery struct {
+	store  *Store
+	caller *Caller
+	to     route
+	// postings returns the records. Others can join until its first call.
+	postings func() []*posting
+	// producer and encoded are set once, so every attempt sends the same batch.
+	producer *producer
+	encoded  []byte
+	// uncertain means that an attempt may have stored the records, or may yet.
+	uncertain bool
+}
+
+type produceResult = kmsg.ProduceResponseTopicPartition
+
+func (d *delivery) run(ctx context.Context) {
+	result, err := d.attempt(ctx)
+	for err != nil && d.uncertain && !isFinal(err) && pause(ctx) {
+		if err = d.findLeader(ctx); err == nil {
+			result, err = d.attempt(ctx)
+		}
+	}
+	if d.producer != nil {
+		d.store.producers.put(d.producer, err == nil)
+	}
+	if err == nil {
+		d.succeed(result)
+		return
+	}
+	forContent := errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.MessageTooLarge)
+	switch named, others, reason := d.split(result); {
+	case reason == errcode.MsgKeyConflict:
+		d.fail(named, ErrKeyConflict)
+		d.resend(ctx, others)
+	case reason == errcode.MsgKeyDuplicate && len(others) > 0:
+		d.resend(ctx, others) // first, because it may have the originals
+		d.resend(ctx, named)
+	case forContent && len(d.postings()) > 1 && !d.uncertain:
+		d.fail(d.postings(), errSendAlone)
+	default:
+		d.fail(d.postings(), err)
+	}
+}
+
+// split returns the records that a rejection names, the others, and the reason. result may be nil.
+func (d *delivery) split(result *produceResult) (named, others []*posting, reason string) {
+	if result == nil {
+		return nil, nil, ""
+	}
+	rows := result.ErrorRecords // ascending
+	for i, p := range d.postings() {
+		if len(rows) > 0 && int(rows[0].RelativeOffset) == i && rows[0].ErrorMessage != nil {
+			named, reason, rows = append(named, p), *rows[0].ErrorMessage, rows[1:]
+		} else {
+			others = append(others, p)
+		}
+	}
+	return named, others, reason
+}
+
+// resend delivers a part of a rejected batch as a new one. The records have idempotency keys, so not
+// even a late copy of the rejected batch can store them twice.
+func (d *delivery) resend(ctx context.Context, part []*posting) {
+	if len(part) > 0 {
+		next := delivery{store: d.store, caller: d.caller, to: d.to, uncertain: d.uncertain, postings: func() []*posting { return part }}
+		next.run(ctx)
+	}
+}
+
+func (d *delivery) fail(postings []*posting, err error) {
+	err = fmt.Errorf("partition %d: %w", d.to.partition.index, err)
+	if d.uncertain {
+		err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
+	}
+	for _, p := range postings {
+		p.outcome.Store(&outcome{err: err})
+	}
+}
+
+// succeed sets the outcomes of an acknowledged batch, whose records are all new or all duplicates.
+func (d *delivery) succeed(result *produceResult) {
+	postings, duplicate, originals := d.postings(), wire.IsDuplicate(result), wire.Originals(result)
+	for i, p := range postings {
+		o := &outcome{stored: &Stored{Topic: d.to.topic, Partition: d.to.partition.index, Duplicate: duplicate}}
+		switch {
+		case result.BaseOffset >= 0:
+			o.stored.Offset = new(result.BaseOffset + int64(i))
+		case len(originals) == len(postings):
+			o.stored.Offset = &originals[i]
+		case duplicate && len(postings) > 1: // only the first response has the originals
+			o = &outcome{err: errSendAlone}
+		}
+		p.outcome.Store(o)
+	}
+}
+
+func (d *delivery) findLeader(ctx context.Context) error {
+	t, err := d.store.sharedLookUp(ctx, d.caller, d.to.topic, false)
+	if err != nil {
+		return err
+	}
+	if t.id != d.to.partition.topic {
+		return ErrRecreated
+	}
+	d.to.leader = t.leaders[d.to.partition.index]
+	return nil
+}
+
+// attempt sends the batch once. The result is nil without a response.
+func (d *delivery) attempt(ctx context.Context) (*produceResult, error) {
+	if d.to.leader < 0 {
+		return nil, adminclient.ErrNoLeader
+	}
+	leader, release, err := d.caller.Borrow(ctx, d.to.leader)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	if d.producer == nil {
+		if d.producer, err = d.store.producers.get(ctx, leader, d.caller.Principal); err != nil {
+			return nil, err
+		}
+		if len(d.postings()) == 0 {
+			return nil, context.Canceled
+		}
+		d.encoded = d.encode()
+	}
+	req := kmsg.NewPtrProduceRequest()
+	req.Acks, req.TimeoutMillis = -1, int32(attemptTimeout.Milliseconds())
+	req.Topics = []kmsg.ProduceRequestTopic{{Topic: d.to.topic, TopicID: d.to.partition.topic, Partitions: []kmsg.ProduceRequestTopicPartition{
+		{Partition: d.to.partition.index, Records: d.encoded},
+	}}}
+	required := d.to.keys
+	required.Unmixed = d.to.idempotent && len(d.postings()) > 1
+	wire.RequireKeySource(req, required)
+	return d.send(ctx, leader, req)
+}
+
+// encode returns the batch.
+func (d *delivery) encode() []byte {
+	var records []byte
+	for i, p := range d.postings() {
+		r := kmsg.Record{OffsetDelta: int32(i), Key: p.key, Value: p.value}
+		for _, h := range p.headers {
+			r.Headers = append(r.Headers, kmsg.Header(h))
+		}
+		start := len(records)
+		records = r.AppendTo(records)
+		r.Length = int32(len(records) - start - 1) // a length of 0 takes one byte
+		records = r.AppendTo(records[:start])
+	}
+	count, now := int32(len(d.postings())), d.store.now().UnixMilli()
+	b := (&kmsg.RecordBatch{
+		Magic: 2, FirstTimestamp: now, MaxTimestamp: now, NumRecords: count, LastOffsetDelta: count - 1, Records: records,
+		ProducerID: d.producer.id, ProducerEpoch: d.producer.epoch, FirstSequence: int32(d.producer.sequences[d.to.partition]),
+	}).AppendTo(nil)
+	batch.SetCodec(b, 0) // for the length and the CRC
+	return b
+}
+
+// countedRequest counts how often franz-go encodes a request, which it does only to write it to an
+// open connection. That tells a leader that was not reached from one that did not respond.
+type countedRequest struct {
+	*kmsg.ProduceRequest
+	writes atomic.Int32
+}
+
+// AppendTo implements kmsg.Request.
+func (r *countedRequest) AppendTo(dst []byte) []byte {
+	r.writes.Add(1)
+	return r.ProduceRequest.AppendTo(dst)
+}
+
+// send sends req to the leader, and updates the producer and d.uncertain.
+func (d *delivery) send(ctx context.Context, leader kmsg.Requestor, req *kmsg.ProduceRequest) (*produceResult, error) {
+	counted := &countedRequest{ProduceRequest: req}
+	response, err := leader.Request(ctx, counted)
+	resp, _ := response.(*kmsg.ProduceResponse)
+	if err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1) {
+		err = adminclient.ErrMissingResult
+	}
+	if err != nil {
+		d.uncertain = d.uncertain || counted.writes.Load() > 0
+		return nil, adminclient.Simplify(err)
+	}
+	d.uncertain = d.uncertain || counted.writes.Load() > 1
+	result := &resp.Topics[0].Partitions[0]
+	if code := kerr.ErrorForCode(result.ErrorCode); code != nil && code != kerr.DuplicateSequenceNumber {
+		return result, d.rejected(code, result)
+	}
+	next := d.producer.sequences
+	next[d.to.partition] = batch.AddSequence(next[d.to.partition], int32(len(d.postings())))
+	return result, nil
+}
+
+// rejected returns the error for a response with an error code.
+func (d *delivery) rejected(code error, result *produceResult) error {
+	err := code
+	if result.ErrorMessage != nil {
+		err = &rejection{code, *result.ErrorMessage}
+	}
+	switch code {
+	case kerr.RequestTimedOut, kerr.NotEnoughReplicasAfterAppend, kerr.UnknownServerError:
+		d.uncertain = true
+	case kerr.OutOfOrderSequenceNumber, kerr.InvalidProducerEpoch, kerr.UnknownProducerID, kerr.ClusterAuthorizationFailed:
+		d.producer = nil
+		if !d.uncertain { // otherwise the error is final: a new identity could store a copy
+			return fmt.Errorf("%w: %w", errProducerLost, err)
+		}
+	}
+	return err
+}
