@@ -145,5 +145,17 @@ func (c container) exec(stdin string, args ...string) (string, error) {
 // awaitReady waits until the broker in the container serves clients.
 func (c container) awaitReady(t *testing.T) {
 	t.Helper()
-	await(t, "readiness", func() error { _, err := c.exec("", "node", "list"); return err })
+	c.awaitHealth(t, "healthy")
+}
+
+func (c container) awaitHealth(t *testing.T, want string) {
+	t.Helper()
+	await(t, "health check", func() error { return contains(c.inspect(t, "json .State.Health"), `"Status":"`+want) })
+}
+
+func contains(text, want string) error {
+	if !strings.Contains(text, want) {
+		return fmt.Errorf("%q is missing in:\n%s", want, text)
+	}
+	return nil
 }

@@ -21,6 +21,8 @@ var workDir = os.Getenv("CONTAINERS_DIR")
 // it. It hides the sockets, settings and name servers of the machine, and runs its arguments.
 const namespaceScript = `
 ip link set lo up
+mkdir -p "$DOCKER_CONFIG/cli-plugins"
+ln -s "$(command -v docker-compose)" "$DOCKER_CONFIG/cli-plugins/"
 echo nameserver 172.30.0.1 >"$CONTAINERS_DIR/resolv.conf"
 mount --bind "$CONTAINERS_DIR/resolv.conf" /etc/resolv.conf
 mount -t tmpfs tmpfs /run
@@ -65,7 +67,7 @@ func runInNamespaces() error {
 
 	unshare := []string{"--net", "--mount", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", namespaceScript, "sh"}
 	cmd := exec.Command("unshare", append(unshare, os.Args...)...)
-	cmd.Env = append(slices.DeleteFunc(os.Environ(), regexp.MustCompile(`(?i)^(DOCKER_|COMPOSE_|BUILDX_|ONCEMQ_|\w+_PROXY=)`).MatchString),
+	cmd.Env = append(slices.DeleteFunc(os.Environ(), regexp.MustCompile(`(?i)^(DOCKER_|COMPOSE_|BUILDX_|ONCEMQ_|HELM_|KUBE|ETCD|\w+_PROXY=)`).MatchString),
 		"CONTAINERS_DIR="+dir, "CONTAINERS_CGROUP="+cgroup, "CGO_ENABLED=0", "GOPROXY=off",
 		"DOCKER_HOST=unix://"+dir+"/docker.sock", "DOCKER_CONFIG="+dir+"/client", "DOCKER_BUILDKIT=1")
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
