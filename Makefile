@@ -100,7 +100,7 @@ integration-core: tools
 	go run ./test/conformance --tools
 
 integration: tools
-	@test/install-tools helm docker
+	@test/install-tools helm docker kubernetes
 	@$(call integration_tests,.)
 	go run ./test/conformance
 	go run ./test/conformance --tools
@@ -153,7 +153,7 @@ soak-backup:
 	go test -tags soak -count 1 -run TestBackupRestoresAndGrows ./test/e2e
 
 soak-race: tools
-	@test/install-tools helm docker
+	@test/install-tools helm docker kubernetes
 	go test -race -tags integration -timeout 30m ./...
 
 # The tag soak turns on the latency limits of the end-to-end tests. Needs an idle machine.
