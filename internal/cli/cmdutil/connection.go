@@ -39,12 +39,17 @@ type Brokers struct {
 	Security  *clientsecurity.Config // nil for plaintext
 	// Flags select the same connection in a command that an error suggests.
 	Flags string
+	// DialTimeout replaces clientsecurity.DialTimeout if it is not 0.
+	DialTimeout time.Duration
 
 	dial clientsecurity.DialFunc // Env.Dial
 }
 
-// startingAt returns b with its addresses rotated.
-func (b Brokers) startingAt(i int) Brokers {
+// startingAt returns b with its addresses rotated, after node has responded at address i.
+func (b Brokers) startingAt(i int, node nodeIdentity) Brokers {
+	if node.needsRedirect(b.Addresses[i]) {
+		b.Security = b.Security.Redirect(node.advertised, b.Addresses[i])
+	}
 	b.Addresses = slices.Concat(b.Addresses[i:], b.Addresses[:i])
 	return b
 }
@@ -68,17 +73,17 @@ func ConnectToNodes(ctx context.Context, brokers Brokers, n *Reporter, options .
 	if err := checkAdvertised(ctx, brokers.probe, brokers.Addresses[first], node); err != nil {
 		return nil, err
 	}
-	return newConnection(ctx, brokers.startingAt(first), n, options...)
+	return newConnection(ctx, brokers.startingAt(first, node), n, options...)
 }
 
 // Connect creates a client and waits until a bootstrap broker responds, which is enough for
 // Metadata requests. The client then reconnects by itself and reports connection problems to n.
 func Connect(ctx context.Context, brokers Brokers, n *Reporter, options ...kgo.Opt) (*Connection, error) {
-	first, _, err := firstResponder(ctx, brokers.probe, brokers.Addresses)
+	first, node, err := firstResponder(ctx, brokers.probe, brokers.Addresses)
 	if err != nil {
 		return nil, err
 	}
-	return newConnection(ctx, brokers.startingAt(first), n, options...)
+	return newConnection(ctx, brokers.startingAt(first, node), n, options...)
 }
 
 // newConnection creates a client and gets the list of nodes, asking brokers in order.
@@ -88,6 +93,8 @@ func newConnection(ctx context.Context, brokers Brokers, n *Reporter, options ..
 	options = append([]kgo.Opt{kgo.SeedBrokers(brokers.Addresses...), kgo.WithHooks(reach), kgo.MetadataMinAge(adminclient.RetryInterval)}, options...)
 	if brokers.dial != nil {
 		options = append(options, kgo.Dialer(brokers.dial))
+	} else if brokers.DialTimeout != 0 {
+		options = append(options, kgo.Dialer(brokers.Security.Dialer(brokers.DialTimeout)))
 	}
 	client, err := kgo.NewClient(append(brokers.Security.Options(), options...)...)
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
@@ -38,6 +40,18 @@ type nodeIdentity struct {
 	cluster    string
 	id         int32
 	advertised string // empty if it is unknown which node of the cluster responded
+	alone      bool   // the cluster lists no other node
+}
+
+// needsRedirect reports whether the command uses seed in place of the advertised address. A node in a
+// container advertises the port that is published on the host, which need not exist inside. That
+// cannot be corrected for the other nodes of a cluster.
+func (n nodeIdentity) needsRedirect(seed string) bool { return n.alone && inContainerOf(seed) }
+
+// inContainerOf reports whether the command runs in the image, beside the node at seed.
+func inContainerOf(seed string) bool {
+	host, _, _ := net.SplitHostPort(seed)
+	return os.Getenv(config.DefaultListenEnv) != "" && (host == "localhost" || net.ParseIP(host).IsLoopback())
 }
 
 // probeFunc asks the node at address for its identity. It returns errSilent if the connection was
@@ -80,7 +94,7 @@ func (b Brokers) probe(ctx context.Context, address string) (nodeIdentity, error
 		return nodeIdentity{}, err
 	}
 	// A OnceMQ node reports itself as the controller. Kafka reports any broker.
-	identity := nodeIdentity{id: response.ControllerID}
+	identity := nodeIdentity{id: response.ControllerID, alone: len(response.Brokers) == 1}
 	if response.ClusterID != nil {
 		identity.cluster = *response.ClusterID
 	}
@@ -179,7 +193,7 @@ func connectError(brokers []string, failures []error) error {
 // at both addresses, so a failure counts only if the same node responds at seed before and after
 // it.
 func checkAdvertised(ctx context.Context, probe probeFunc, seed string, node nodeIdentity) error {
-	if node.advertised == "" || node.advertised == seed {
+	if node.advertised == "" || node.advertised == seed || node.needsRedirect(seed) {
 		return nil
 	}
 	attempts, cancel := context.WithTimeout(ctx, advertisedTimeout)
@@ -202,8 +216,11 @@ func checkAdvertised(ctx context.Context, probe probeFunc, seed string, node nod
 			case <-attempts.Done():
 			}
 		}
-		return fmt.Errorf("node %d responds at %s, but tells clients to connect to %s: %w\n"+
-			"restart the node with --advertise HOST:PORT set to an address at which clients reach it",
-			node.id, seed, node.advertised, errors.New(adminclient.NetworkCause(err)))
+		advice := "restart the node with --advertise HOST:PORT set to an address at which clients reach it"
+		if inContainerOf(seed) {
+			advice = "if that is a published port, run this command on the host, or give the nodes a --listener for containers and pass it to -b"
+		}
+		return fmt.Errorf("node %d responds at %s, but tells clients to connect to %s: %w\n%s",
+			node.id, seed, node.advertised, errors.New(adminclient.NetworkCause(err)), advice)
 	}
 }

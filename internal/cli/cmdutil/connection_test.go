@@ -80,7 +80,7 @@ func TestConnectReportsANodeThatDoesNotRespondYet(t *testing.T) {
 }
 
 func TestCheckAdvertised(t *testing.T) {
-	node := nodeIdentity{"cluster", 2, "advertised:1"}
+	node := nodeIdentity{"cluster", 2, "advertised:1", false}
 	type behavior = func(ctx context.Context, since time.Duration) (nodeIdentity, error)
 	responds := func(as nodeIdentity) behavior {
 		return func(context.Context, time.Duration) (nodeIdentity, error) { return as, nil }
@@ -105,7 +105,7 @@ func TestCheckAdvertised(t *testing.T) {
 		"another name for the node":   {up, up, ""},
 		"the node fails":              {down, down, ""},
 		"the node's machine fails":    {dropsPackets, dropsPackets, ""},
-		"a load balancer fails over":  {responds(nodeIdentity{"cluster", 3, "third:1"}), down, ""},
+		"a load balancer fails over":  {responds(nodeIdentity{"cluster", 3, "third:1", false}), down, ""},
 		"a proxy follows the restart": {up, refusesUntil(time.Second), ""},
 		"the node is slow":            {up, func(ctx context.Context, _ time.Duration) (nodeIdentity, error) { return silent(ctx) }, ""},
 		"wrong port":                  {up, down, "connection refused"},

@@ -57,8 +57,8 @@ type produceRun struct {
 // prepare checks the cluster and the topic, and returns the option that configures the producer.
 func (p *produceRun) prepare(ctx context.Context, random func() float64) (option producer.Option, err error) {
 	config := *p.o.properties
-	c, err := cmdutil.ConnectToNodes(ctx, p.o.brokers, p.reporter,
-		kgo.ClientID(config.ClientID), kgo.Dialer(p.o.brokers.Security.Dialer(config.ConnectionSetup)), kgo.DisableClientMetrics())
+	p.o.brokers.DialTimeout = config.ConnectionSetup
+	c, err := cmdutil.ConnectToNodes(ctx, p.o.brokers, p.reporter, kgo.ClientID(config.ClientID), kgo.DisableClientMetrics())
 	if err != nil {
 		return option, err
 	}

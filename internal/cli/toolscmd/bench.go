@@ -240,7 +240,7 @@ func runBench(ctx, abort context.Context, env cmdutil.Env, o benchOptions) error
 		return err
 	}
 	c.Close()
-	o.Brokers, o.ClientOptions = o.cluster.Addresses, o.cluster.Security.Options()
+	o.Brokers, o.ClientOptions = o.cluster.Addresses, c.Brokers.Security.Options()
 
 	if o.Mode == bench.Consume && o.Topic == "" {
 		n.Printf("filling a topic with %s", cmdutil.FormatBytes(float64(o.FillBytes)))

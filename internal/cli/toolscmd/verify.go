@@ -124,7 +124,7 @@ func runVerify(ctx, abort context.Context, env cmdutil.Env, o verifyOptions) err
 		return err
 	}
 	c.Close()
-	o.Brokers, o.Security = o.cluster.Addresses, o.cluster.Security
+	o.Brokers, o.Security = o.cluster.Addresses, c.Brokers.Security
 
 	o.Topic.Name = fmt.Sprintf("oncemq-verify-%s-%012x", env.Now().UTC().Format("20060102-150405"), int64(env.Random()*(1<<48)))
 	o.Logf = n.Printf

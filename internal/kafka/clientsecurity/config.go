@@ -62,6 +62,8 @@ type Config struct {
 
 	// quotedPassword is valid, but the likely cause if the login fails.
 	quotedPassword bool
+	// redirects maps a broker's address to the one that is dialed in its place.
+	redirects map[string]string
 }
 
 // Layers are the parts of a secure connection.

@@ -1,6 +1,7 @@
 package clientsecurity
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"net"
@@ -31,12 +32,22 @@ func (c *Config) Dialer(timeout time.Duration) DialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
+		if c != nil {
+			address = cmp.Or(c.redirects[address], address)
+		}
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
 		return c.Secure(ctx, conn, address)
 	}
+}
+
+// Redirect returns a copy of c whose Dialer connects to the address to in place of from.
+func (c *Config) Redirect(from, to string) *Config {
+	redirected := *cmp.Or(c, new(Config))
+	redirected.redirects = map[string]string{from: to}
+	return &redirected
 }
 
 // Secure adds the TLS layer, if there is one, to a connection to the broker at address. After an
