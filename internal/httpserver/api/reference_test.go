@@ -118,6 +118,12 @@ func typeName(ref *openapi3.SchemaRef) (name string) {
 	switch {
 	case ref.Ref != "" && hasSection(s):
 		return fmt.Sprintf("[%s](#%s)", path.Base(ref.Ref), strings.ToLower(path.Base(ref.Ref)))
+	case len(s.OneOf) > 0 && !slices.ContainsFunc(s.OneOf, func(r *openapi3.SchemaRef) bool { return r.Value.Type.Is("object") }):
+		var names []string
+		for _, one := range s.OneOf {
+			names = append(names, typeName(one))
+		}
+		name = strings.Join(names, " or ")
 	case s.Type == nil:
 		return "any JSON value"
 	case s.Items != nil:
