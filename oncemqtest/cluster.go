@@ -222,7 +222,16 @@ type Header struct {
 func (c *Cluster) CreateTopic(name string, partitions int) {
 	c.helper()
 	c.call(fmt.Sprintf("CreateTopic(%q, %d)", name, partitions), func(ctx context.Context) error {
-		return c.local.CreateTopic(ctx, name, partitions)
+		return c.local.CreateTopic(ctx, name, partitions, nil)
+	})
+}
+
+// CreateTopicWithConfigs is [Cluster.CreateTopic] for a topic with configs, such as "dedup.by" or
+// "cleanup.policy". It fails on an unknown name or an invalid value.
+func (c *Cluster) CreateTopicWithConfigs(name string, partitions int, configs map[string]string) {
+	c.helper()
+	c.call(fmt.Sprintf("CreateTopicWithConfigs(%q, %d)", name, partitions), func(ctx context.Context) error {
+		return c.local.CreateTopic(ctx, name, partitions, configs)
 	})
 }
 

@@ -142,6 +142,9 @@ func TestMisuseFailsTestAndShowsBrokerLog(t *testing.T) {
 		`CreateTopic("payments", 1): topic already exists`:  func(c *oncemqtest.Cluster) { c.CreateTopic(topic, 1) },
 		`CreateTopic("t", 0): invalid number of partitions`: func(c *oncemqtest.Cluster) { c.CreateTopic("t", 0) },
 		"DropNextProduceResponse(): cluster is closed":      func(c *oncemqtest.Cluster) { _ = c.Close(); c.DropNextProduceResponse() },
+		`CreateTopicWithConfigs("t", 1): dedup.by=typo`: func(c *oncemqtest.Cluster) {
+			c.CreateTopicWithConfigs("t", 1, map[string]string{"dedup.by": "typo"})
+		},
 	} {
 		f := runFakeTest(func(fake testing.TB) {
 			c := oncemqtest.Start(fake)

@@ -63,6 +63,19 @@ func (p *configParser) topicSettings(configs []kmsg.CreateTopicsRequestTopicConf
 	return own, nil
 }
 
+// ParseTopicConfigs validates a new topic's configs as CreateTopics does, for a caller in the
+// process of a broker with the given static settings. It returns them as the metadata stores them.
+func ParseTopicConfigs(configs, static map[string]string, view *metadata.View) (map[string]string, error) {
+	var list []kmsg.CreateTopicsRequestTopicConfig
+	for _, name := range slices.Sorted(maps.Keys(configs)) {
+		list = append(list, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: new(configs[name])})
+	}
+	p := configParser{layers: func(view *metadata.View) settings.Layers {
+		return settings.Layers{settings.FromCluster: view.Settings(metadata.AllNodes), settings.FromStatic: static}
+	}}
+	return p.topicSettings(list, view)
+}
+
 // canonicalValue is Setting.Canonical with an error that is meant for the user. It also rejects a
 // value that the cluster version does not allow.
 func canonicalValue(s settings.Setting, value string, version metadata.Version) (string, error) {

@@ -110,7 +110,7 @@ func TestMethodsDoNotWaitForSlowNode(t *testing.T) {
 	must(t, c.Stop(1))
 	must(t, c.Restart(ctx, 1)) // the other nodes now lead
 	must(t, c.Slow(1, time.Hour))
-	must(t, c.CreateTopic(ctx, "orders", 1))
+	must(t, c.CreateTopic(ctx, "orders", 1, nil))
 	must(t, c.Restart(ctx, 1))
 }
 
@@ -143,6 +143,6 @@ func TestConcurrentFaultsLeaveClusterUsable(t *testing.T) {
 			must(t, c.Restart(ctx, node))
 		}
 	}
-	must(t, c.CreateTopic(ctx, "orders", 3))
+	must(t, c.CreateTopic(ctx, "orders", 3, nil))
 	must(t, c.Close())
 }

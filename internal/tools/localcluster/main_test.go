@@ -37,7 +37,7 @@ func startWithTopic(t *testing.T, cfg Config) *Cluster {
 	c, err := Start(testContext(t), cfg)
 	must(t, err)
 	t.Cleanup(func() { _ = c.Close() }) // the tests that expect a result call Close themselves
-	must(t, c.CreateTopic(testContext(t), topicName, 1))
+	must(t, c.CreateTopic(testContext(t), topicName, 1, nil))
 	return c
 }
 

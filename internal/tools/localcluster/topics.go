@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/server/admin"
 )
 
 // confirmTimeout limits the wait for a node that may have lost its leadership without knowing it.
@@ -20,13 +21,17 @@ const confirmTimeout = time.Second
 
 // CreateTopic creates a topic with the default replication factor, and returns when all running
 // nodes know the leader of each partition. It fails if no majority of the nodes is running.
-func (c *Cluster) CreateTopic(ctx context.Context, name string, partitions int) error {
+func (c *Cluster) CreateTopic(ctx context.Context, name string, partitions int, configs map[string]string) error {
 	if partitions < 1 || partitions > metadata.PartitionsPerTopicMax {
 		return fmt.Errorf("invalid number of partitions %d: must be from 1 to %d", partitions, metadata.PartitionsPerTopicMax)
 	}
 	attempts := 0
 	err := c.atAnyNode(ctx, "create topic", func(ctx context.Context, n *node.Node) error {
-		_, err := n.CreateTopic(ctx, node.NewTopic{Name: name, Partitions: int32(partitions), Replication: -1}, false)
+		own, err := admin.ParseTopicConfigs(configs, c.cfg.Settings, n.Topics())
+		if err != nil {
+			return err
+		}
+		_, err = n.CreateTopic(ctx, node.NewTopic{Name: name, Partitions: int32(partitions), Replication: -1, Settings: own}, false)
 		attempts++
 		if attempts > 1 && errors.Is(err, metadata.ErrTopicExists) {
 			return nil // created through a node that has stopped since

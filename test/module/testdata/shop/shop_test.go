@@ -1,11 +1,20 @@
 package shop
 
 import (
+	"context"
 	"errors"
+	"io"
 	"testing"
 
 	"github.com/oncemq/oncemq/oncemqtest"
 	"github.com/oncemq/oncemq/producer"
+)
+
+// A variadic parameter or another result type would keep calls compiling, but not these uses.
+var (
+	_ interface{ CreateTopic(string, int) }           = (*oncemqtest.Cluster)(nil)
+	_ func(*producer.Producer, context.Context) error = (*producer.Producer).Flush
+	_ io.Closer                                       = (*producer.Producer)(nil)
 )
 
 func TestChargesSurviveFaults(t *testing.T) {
