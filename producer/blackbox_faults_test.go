@@ -53,6 +53,44 @@ func TestResultsAreTruthfulUnderFaults(t *testing.T) {
 	}
 }
 
+// A stalled broker holds a few batches when the producer gives up, and stores them afterward. The
+// records that waited behind those batches are not in doubt.
+func TestResultsAreTruthfulBehindStalledBatches(t *testing.T) {
+	t.Parallel()
+	const records, batchBytes, recordBytes, inFlight = 2000, 1000, 100, 5
+	for _, property := range []string{"enable.idempotence=true", "enable.idempotence=false", "compression.type=lz4"} {
+		t.Run(property, func(t *testing.T) {
+			t.Parallel()
+			r := &faultRun{t: t, nodes: 1, cluster: oncemqtest.Start(t)}
+			r.topic = nameTopic(t, r.cluster.BootstrapServers()).create(1)
+			proxy := startLossyProxy(t, faultproxy.Options{Broker: r.topic.bootstrap})
+			r.producer = newProducer(t, proxy.Addr(), property, fmt.Sprint("batch.size=", batchBytes))
+			r.sendUntil(0, nil)
+			r.slowAll(time.Hour)
+			for number := range int64(records) {
+				record, done := r.newAttempt(history.Value{Number: number}, 0, recordBytes)
+				r.producer.SendAsync(t.Context(), record, done)
+			}
+			retryUntilNil(t, "wait for a stalled batch", func(context.Context) error {
+				if proxy.requests.Load() < 2 {
+					return errors.New("none was written")
+				}
+				return nil
+			})
+			ended, cancel := context.WithCancel(t.Context())
+			cancel()
+			_ = r.producer.Shutdown(ended) // reports only that the context has ended
+			r.awaitCallbacks()
+			r.slowAll(0)
+			r.producer = newProducer(t, r.topic.bootstrap)
+			r.sendUntil(1, nil)
+			if inDoubt, most := r.check(), inFlight*batchBytes/recordBytes; inDoubt == 0 || inDoubt > most {
+				t.Errorf("%d of %d records are in doubt, want 1 to %d", inDoubt, records, most)
+			}
+		})
+	}
+}
+
 // faultRun is one cluster, one producer and what happened to its records.
 type faultRun struct {
 	t      *testing.T
@@ -172,7 +210,11 @@ func (r *faultRun) run() {
 	stop()
 	r.mustReturn("a sender", senders.Wait)
 	heal()
-	// Shutdown does not wait for all callbacks once its context has ended.
+	r.awaitCallbacks()
+}
+
+// awaitCallbacks waits for all results, which Shutdown does not once its context has ended.
+func (r *faultRun) awaitCallbacks() {
 	retryUntilNil(r.t, "wait for callbacks", func(context.Context) error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -273,7 +315,7 @@ func (r *faultRun) sendUntil(step int32, want error) {
 func (r *faultRun) sendRandomly(ctx context.Context, id int32) {
 	random := rand.New(rand.NewPCG(r.seed, 1+uint64(id)))
 	// Records above batch.size make the producer wait for the others, so some runs have none.
-	sizes := []int{300}
+	sizes, start := []int{300}, time.Now()
 	if r.seed%3 > 0 {
 		sizes = []int{2000, 3900, 5000, 9000} // the last two exceed the topic's and the producer's limit
 	}
@@ -283,6 +325,9 @@ func (r *faultRun) sendRandomly(ctx context.Context, id int32) {
 			size = oneOf(random, sizes...)
 		}
 		record, done := r.newAttempt(history.Value{Producer: id, Number: number}, random.Int32N(faultPartitions), size)
+		if r.seed%4 == 1 { // only their content tells the batches apart
+			record.Timestamp = start
+		}
 		if r.seed%7 < 3 && random.IntN(100) == 0 { // the broker rejects the whole batch, while others are in flight
 			record.Timestamp = time.Now().AddDate(1, 0, 0)
 		}
@@ -304,20 +349,28 @@ func (r *faultRun) sendRandomly(ctx context.Context, id int32) {
 	}
 }
 
-func (r *faultRun) check() {
-	logs := map[int32][]history.Record{}
+// check compares all results with the log, and returns the number of records in doubt.
+func (r *faultRun) check() (inDoubt int) {
+	logs, inLog := map[int32][]history.Record{}, map[history.Value]bool{}
 	for _, stored := range r.cluster.Records(r.topic.name) {
 		value, err := history.ParsePayload(stored.Value)
 		if err != nil {
 			r.t.Fatalf("partition %d, offset %d: %v", stored.Partition, stored.Offset, err)
 		}
+		inLog[value] = true
 		logs[stored.Partition] = append(logs[stored.Partition], history.Record{Offset: batch.Offset(stored.Offset), Value: value})
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	counts := map[string]int{}
+	counts, storedInDoubt := map[string]int{}, 0
 	for _, a := range r.attempts {
 		counts[summarize(a.err)]++
+		if errors.Is(a.err, producer.ErrInDoubt) {
+			inDoubt++
+			if inLog[a.value] {
+				storedInDoubt++
+			}
+		}
 		if a.results != 1 {
 			r.t.Errorf("%v has %d results, want 1", a.value, a.results)
 		}
@@ -334,6 +387,8 @@ func (r *faultRun) check() {
 	for partition := range int32(faultPartitions) {
 		r.checkPartition(partition, logs[partition])
 	}
+	r.t.Logf("%d failed, %d in doubt, %d of those stored", len(r.attempts)-counts[summarize(nil)], inDoubt, storedInDoubt)
+	return inDoubt
 }
 
 // checkPartition compares the results for one partition with its log. r.mu must be held.

@@ -17,7 +17,8 @@ import (
 // lossyProxy relays to one broker, and closes the connection in place of some produce responses.
 type lossyProxy struct {
 	*faultproxy.Proxy
-	drops atomic.Int64 // how many of the next produce responses are lost
+	drops    atomic.Int64 // how many of the next produce responses are lost
+	requests atomic.Int64 // produce requests so far
 }
 
 // startLossyProxy starts a proxy with the options' faults. It sets their callbacks.
@@ -36,6 +37,7 @@ func startLossyProxy(t *testing.T, options faultproxy.Options) *lossyProxy {
 	options.OnRequest = func(conn uint64, frame []byte) {
 		if prefix := wire.ParsePrefix([wire.PrefixSize]byte(frame[wire.LengthSize:])); int16(prefix.Key) == kmsg.Produce.Int16() {
 			produces.Store(request{conn, prefix.CorrelationID}, true)
+			p.requests.Add(1)
 		}
 	}
 	// The broker is shared and advertises its own address, which would bypass the proxy.

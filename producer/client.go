@@ -38,6 +38,8 @@ type client struct {
 	closed   error // why the client was closed; nil while it is open
 	// held has the results that wait because they, or earlier ones of their partition, are undecided.
 	held map[partitionName][]*send
+	// lastCompleted is the partition of the latest result.
+	lastCompleted partitionName
 }
 
 // clientOf returns the client that takes a lane's new records. p.mu must be held.
@@ -57,7 +59,7 @@ func (p *Producer) clientOf(l lane) (*client, error) {
 		kgo.BrokerMaxWriteBytes(int32(p.writeBytesMax(l))),
 		kgo.Dialer(p.dialer(c.ledger)),
 		kgo.ProducerBatchMaxBytesFn(func(name string) int32 { return int32(p.batchBytesMax(l, name)) }),
-		kgo.WithCompressor(countingCompressor{compressor, c.ledger}),
+		kgo.WithCompressor(watchingCompressor{compressor, c.ledger}),
 		kgo.WithHooks(c.ledger, newRefusals(p, c)),
 	}, p.options.Client)...)
 	if err != nil {
@@ -182,6 +184,7 @@ func (p *Producer) closeClient(c *client, reason error) {
 		return
 	}
 	c.closed = reason
+	c.ledger.stopWaiting()
 	p.retire(c)
 	p.clients = slices.DeleteFunc(p.clients, func(other *client) bool { return other == c })
 	p.background.Go(c.kafka.Close)

@@ -1,6 +1,7 @@
 package producer
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -29,13 +30,13 @@ type conn struct {
 	ledger     *ledger
 	config     *producerconfig.Config
 	onResponse func(*kerr.Error, string) // may be nil
+	ready      bytes.Buffer              // whole responses that Read has yet to return; only Read uses it
 
-	mu        sync.Mutex
-	room      sync.Cond        // signals a change of inFlight
-	inFlight  []produceRequest // oldest first
-	received  []byte           // the part of the oldest one's response that has been read
-	responded bool             // a produce response has been read
-	broken    error
+	mu       sync.Mutex
+	room     sync.Cond        // signals a change of inFlight
+	inFlight []produceRequest // oldest first
+	received []byte           // the part of the oldest one's response that has been read
+	broken   error
 }
 
 func newConn(c net.Conn, l *ledger, config *producerconfig.Config, onResponse func(*kerr.Error, string)) *conn {
@@ -92,7 +93,9 @@ func parseRequest(frame []byte) (r produceRequest, err error) {
 			if !whole {
 				return r, errors.New("not a record batch")
 			}
-			r.batches[partitionID{string(topic.Name), topic.ID, partition.Index}] = header.Identity()
+			r.batches[partitionID{string(topic.Name), topic.ID, partition.Index}] = &requestBatch{
+				timestamp: header.BaseTimestamp, payload: addChecksum(0, partition.Records[batch.HeaderSize:]),
+			}
 		}
 	}
 	return r, nil
@@ -110,20 +113,27 @@ func (c *conn) beginRequest(r produceRequest) error {
 	}
 	switch {
 	case c.broken != nil:
-		c.ledger.endRequest(r.batches)
+		c.ledger.endRequest(r.batches, notStored, nil)
 	case c.config.Acks == producerconfig.AcksNone:
-		c.ledger.loseRequest(r.batches, nil)
+		c.ledger.endRequest(r.batches, inDoubt, nil)
 	default:
 		c.inFlight = append(c.inFlight, r)
 	}
 	return c.broken
 }
 
-// Read implements net.Conn.
-func (c *conn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	if invalid := c.receive(p[:n]); invalid != nil {
-		n, err = 0, invalid
+// Read implements net.Conn. It holds a produce response back until all of it has arrived.
+func (c *conn) Read(p []byte) (n int, err error) {
+	for n == 0 && err == nil && len(p) > 0 {
+		if c.ready.Len() > 0 {
+			return c.ready.Read(p)
+		}
+		n, err = c.Conn.Read(p)
+		if taken, invalid := c.receive(p[:n]); invalid != nil {
+			n, err = 0, fmt.Errorf("invalid produce response: %w", invalid)
+		} else if taken {
+			n, err = 0, nil // the next read repeats an error that came with data
+		}
 	}
 	// With acks=0 franz-go reads only to notice a closed connection, and survives the timeout.
 	if err != nil && (c.config.Acks != producerconfig.AcksNone || !errors.Is(err, os.ErrDeadlineExceeded)) {
@@ -132,57 +142,82 @@ func (c *conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// receive passes each response that data completes to the ledger. franz-go limits their size.
-func (c *conn) receive(data []byte) error {
+// responseBytesMax is franz-go's limit for a response.
+const responseBytesMax = 100 << 20
+
+// receive takes data if it belongs to produce responses, and passes each whole one to the ledger
+// and then to c.ready.
+func (c *conn) receive(data []byte) (taken bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.inFlight) == 0 {
-		return nil
+	if len(c.inFlight) == 0 || len(data) == 0 {
+		// After a failure, data may be the rest of a response whose start was dropped.
+		return c.broken != nil && len(data) > 0, nil
 	}
 	c.received = append(c.received, data...)
-	for len(c.inFlight) > 0 && len(c.received) >= wire.LengthSize {
-		end := wire.LengthSize + int(binary.BigEndian.Uint32(c.received))
+	for len(c.received) >= wire.LengthSize {
+		size := binary.BigEndian.Uint32(c.received)
+		if len(c.inFlight) == 0 || size > responseBytesMax {
+			return true, fmt.Errorf("unexpected frame of %d bytes", size)
+		}
+		end := wire.LengthSize + int(size)
 		if len(c.received) < end {
 			break
 		}
-		if err := c.noteResponse(c.inFlight[0], c.received[wire.LengthSize:end]); err != nil {
-			return fmt.Errorf("invalid produce response: %w", err)
+		frame, err := c.noteResponse(c.inFlight[0], c.received[wire.LengthSize:end])
+		if err != nil {
+			return true, err
 		}
-		c.ledger.endRequest(c.inFlight[0].batches)
+		c.ready.Write(kbin.AppendBytes(c.ready.AvailableBuffer(), frame))
+		c.ledger.endRequest(c.inFlight[0].batches, inDoubt, nil) // those that the response omits
 		c.inFlight, c.received = c.inFlight[1:], append(c.received[:0], c.received[end:]...)
-		c.responded = true
 		c.room.Signal()
 	}
-	return nil
+	return true, nil
 }
 
-func (c *conn) noteResponse(request produceRequest, frame []byte) error {
+// noteResponse removes the batches that have a result in frame from request, and returns the frame
+// for franz-go.
+//
+// That frame has no log start offset beside an error. If the log starts after its last acknowledged
+// record, franz-go takes a sequence error for harmless, whatever its options say, and resends the
+// batch under a new epoch. That stores the batch twice if an earlier attempt succeeded.
+func (c *conn) noteResponse(request produceRequest, frame []byte) ([]byte, error) {
 	response := kmsg.ProduceResponse{Version: request.Version}
 	header := kbin.Reader{Src: frame}
 	if header.Int32() != request.CorrelationID {
-		return errors.New("wrong correlation ID")
+		return nil, errors.New("wrong correlation ID")
 	}
 	if response.IsFlexible() {
 		kmsg.SkipTags(&header)
 	}
 	if err := response.ReadFrom(header.Src); err != nil {
-		return err
+		return nil, err
 	}
+	changed := false
 	for _, t := range response.Topics {
-		for _, partition := range t.Partitions {
+		for i, partition := range t.Partitions {
 			err := kerr.TypedErrorForCode(partition.ErrorCode)
 			if partition.ErrorCode == kerr.DuplicateSequenceNumber.Code {
 				err = nil // stored, at an offset that the broker no longer knows
 			}
+			if err != nil && partition.LogStartOffset > 0 {
+				t.Partitions[i].LogStartOffset, changed = unknown, true
+			}
 			reason := reasonOf(partition.ErrorMessage)
-			id := partitionID{t.Topic, t.TopicID, partition.Partition}
-			c.ledger.noteResponse(id, request.batches[id], err, reason)
+			if id := (partitionID{t.Topic, t.TopicID, partition.Partition}); request.batches[id] != nil {
+				c.ledger.noteResponse(id, request.batches[id], err, reason)
+				delete(request.batches, id)
+			}
 			if c.onResponse != nil {
 				c.onResponse(err, reason)
 			}
 		}
 	}
-	return nil
+	if changed {
+		frame = response.AppendTo(bytes.Clone(frame[:len(frame)-len(header.Src)]))
+	}
+	return frame, nil
 }
 
 // Close implements net.Conn.
@@ -200,10 +235,7 @@ func (c *conn) fail(err error) {
 		if errors.Is(err, net.ErrClosed) { // the client's own doing
 			problem = nil
 		}
-		c.ledger.loseRequest(r.batches, problem)
-	}
-	if c.responded { // the response may still be in franz-go's read buffer
-		c.ledger.noteIgnored()
+		c.ledger.endRequest(r.batches, inDoubt, problem)
 	}
 	c.broken, c.inFlight, c.received = err, nil, nil
 	c.room.Broadcast()

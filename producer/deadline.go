@@ -58,7 +58,7 @@ func (s *send) leaveCohort() {
 
 // expire makes franz-go fail the records of h. p.mu must be held.
 func (p *Producer) expire(c *client, h *cohort, cancel context.CancelFunc) {
-	c.ledger.noteIgnored() // cancel may interrupt a request
+	c.ledger.stopWaiting()
 	cancel()
 	p.closeIfStuck(c, h, expiryGraceMax)
 }

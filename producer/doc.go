@@ -14,14 +14,14 @@
 //   - [ErrInDoubt]: the record may be in the log, now or later. Sending it again can create a
 //     duplicate, unless it has an idempotency key.
 //
-// A record is not stored if it never entered the buffer, or if every attempt was rejected or could
-// not be written. A broker that has expired the producer can store a batch behind a rejected one,
-// so the producer reports a rejection only after the responses to the partition's later batches.
+// A record is not stored if it was never written to a connection, or if every attempt was rejected.
+// A broker that has expired the producer can store a batch behind a rejected one, so the producer
+// waits for that batch's response before it reports its records.
 //
-// A record is in doubt if an attempt got no response, or an error that can follow the append, and
-// no retry succeeded. The producer does not know which records such a request held, so another
-// batch of the same partition can put a failed record in doubt. Without idempotence, that is usual
-// for rejections under load.
+// A record is in doubt if an attempt of its batch was not rejected: it got no response, an error
+// that can follow the append, or a success after an earlier batch had failed. The producer
+// recognizes a batch by its first record, so a record with the same partition, timestamp and
+// content can put itself and one batch's worth of later records in doubt too.
 //
 // A producer remains usable after any failure. After OUT_OF_ORDER_SEQUENCE_NUMBER or
 // UNKNOWN_PRODUCER_ID it fails its buffered records and takes a new producer ID, because resending

@@ -18,9 +18,9 @@ type flush struct {
 // Flush sends the buffered records without waiting for linger.ms, and waits until each record that
 // was sent before the call has its result and its callback has returned.
 //
-// Flush reports the records without a callback that have failed since the last report. That error
-// wraps the [*SendError] of one of them, which is in doubt if any of them is. If ctx ends first,
-// Flush returns its error and the records stay in the buffer. After Close it returns [ErrClosed].
+// Flush returns a [*FlushError] with the records without a callback that have failed since the last
+// report. If ctx ends first, Flush returns its error and the records stay in the buffer. After
+// Close it returns [ErrClosed].
 func (p *Producer) Flush(ctx context.Context) error {
 	if p.closing.Err() != nil {
 		return ErrClosed
@@ -91,12 +91,6 @@ func (p *Producer) awaitResults(ctx context.Context) error {
 		return fmt.Errorf("stopped waiting for records and callbacks (%d left): %w", f.open, ctx.Err())
 	}
 	return nil
-}
-
-func (p *Producer) takeFailures() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.results.unreported.take()
 }
 
 // lingerSuspension suspends linger.ms while a flush or a blocked send waits for buffered records.

@@ -1,10 +1,10 @@
 package producer
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"slices"
 	"strconv"
@@ -46,50 +46,70 @@ const (
 // ledger decides whether a failed record is certainly not stored. franz-go's error cannot tell,
 // because it describes only the last attempt of the partition's first batch.
 //
-// The ledger sees the partitions of every produce request and response, but not their records. So
-// it assumes that an attempt may hold any record of its partition that entered the buffer before
-// the attempt ended. It is safe for concurrent use.
+// The ledger sees every batch when it is encoded, when it is written and when its response arrives.
+// franz-go does not say which batch held a record, but it fails the records of a batch together and
+// in order. So a failed record that has the batchKey of a batch of n records shares that batch's
+// outcome with the next n-1 failed records of its partition. Any other record was never written.
 //
-// By that rule alone, every rejection in a busy partition would be in doubt, because earlier
-// batches are stored while a record waits. With idempotence the ledger knows more. Say that batches
-// A, B and C are in flight, and the broker stores A and rejects B. franz-go fails the records of B
-// and C at once, and ignores the response for C. C is out of sequence, but a broker that has
-// expired or evicted the producer accepts any sequence. So the records are undecided until that
-// response arrives, and not stored if it is a rejection too.
+// Say that batches A and B are in flight, C is buffered, and the broker rejects A. franz-go fails
+// all three at once, and ignores the response for B. A and C are not stored. B is out of sequence,
+// but a broker that has expired or evicted the producer accepts any sequence. So B is undecided
+// until its response arrives.
+//
+// A batch can hold only records that have entered the buffer before it was written, so the ledger
+// keeps times as record numbers. It is safe for concurrent use.
 type ledger struct {
 	lastSent   func() uint64 // number of the last record that entered the buffer
 	topicNames *sync.Map     // see Producer.topicNames
 
 	batchesStored atomic.Uint64
 
-	mu            sync.Mutex
-	changed       sync.Cond // signals an event that may decide an outcome
-	missedRequest bool      // see doubtAll
-	unwritten     int       // batches that are encoded, but not passed to a connection yet
-	ignored       uint64    // lastSent when franz-go may last have dropped a response
-	byID          map[partitionID]*attempts
-	byName        map[partitionName][]*attempts
-	problem       error // the last failure since a batch was stored
+	mu        sync.Mutex
+	changed   sync.Cond // signals an event that may decide an outcome
+	missed    uint64    // records up to this number may be in a batch that the ledger has missed
+	impatient uint64    // records up to this number wait for no response
+	// encoded has the batches that are not passed to a connection yet, by their payload's checksum.
+	encoded map[uint32]encodedBatch
+	byID    map[partitionID]*attempts
+	byName  map[partitionName][]*attempts
+	doubts  map[partitionName]doubt
+	// batches counts the entries of all attempts.batches, and swept is that count after a sweep.
+	batches, swept int
+	problem        error // the last failure since a batch was stored
+}
+
+// encodedBatch stands for the encoded batches that have one payload.
+type encodedBatch struct {
+	batchContent
+	copies int
+	last   uint64 // lastSent at the latest encoding
 }
 
 // attempts summarizes the attempts to store batches in one partition.
 type attempts struct {
-	inFlight int
-	doubtful uint64 // lastSent when an attempt last ended with an unknown outcome
-	stored   uint64 // lastSent when a batch was last stored
-	problem  error  // the last failure since then
-	invalid  error  // the last INVALID_RECORD, which the responses for later batches do not replace
-	// next is the first batch that is not acknowledged. franz-go ignores responses for any other.
-	next position
-	// failed is set from an error until next is stored or a new epoch starts.
-	failed bool
+	batches   map[batchKey]*writtenBatch
+	inFlight  int
+	completed uint64 // number of a recent record that has its result
+	forgotten uint64 // the highest writtenBatch.doubtful that sweep has removed
+	stored    uint64 // lastSent when a batch was last stored
+	problem   error  // the last failure since then
+	invalid   error  // the last INVALID_RECORD, which the responses for later batches do not replace
 }
 
-// position is the place of a batch in the sequence of a producer epoch.
-type position struct {
-	id       batch.ProducerID
-	epoch    batch.Epoch
-	sequence batch.Sequence
+// writtenBatch summarizes the attempts to store one batch.
+type writtenBatch struct {
+	records  int
+	inFlight int
+	last     uint64 // lastSent at the latest write
+	// doubtful is last as of the latest attempt that was not rejected. A success counts too, because
+	// franz-go may drop or ignore its response and fail the records.
+	doubtful uint64
+}
+
+// doubt covers the next failed records of a partition, which are the rest of a batch in doubt.
+type doubt struct {
+	records int
+	last    uint64 // no record with a higher number is in that batch
 }
 
 // partitionID names a partition as a request does: by the topic's name or by its ID.
@@ -100,7 +120,14 @@ type partitionID struct {
 }
 
 // requestBatches are the batches of one produce request.
-type requestBatches map[partitionID]batch.Identity
+type requestBatches map[partitionID]*requestBatch
+
+// requestBatch is one attempt to store a batch.
+type requestBatch struct {
+	timestamp int64         // of the first record
+	payload   uint32        // checksum of what follows the header
+	written   *writtenBatch // set by beginRequest
+}
 
 // partitionName names a partition as a record does. The topic is empty if only its ID is known.
 type partitionName struct {
@@ -112,6 +139,7 @@ func newLedger(lastSent func() uint64, topicNames *sync.Map) *ledger {
 	l := &ledger{
 		lastSent: lastSent, topicNames: topicNames,
 		byID: make(map[partitionID]*attempts), byName: make(map[partitionName][]*attempts),
+		encoded: make(map[uint32]encodedBatch), doubts: make(map[partitionName]doubt),
 	}
 	l.changed.L = &l.mu
 	return l
@@ -125,7 +153,7 @@ func (l *ledger) attemptsOf(id partitionID) *attempts {
 		if topic, ok := l.topicNames.Load(id.topicID); ok && id.topic == "" {
 			name.topic = topic.(string)
 		}
-		a = new(attempts)
+		a = &attempts{batches: make(map[batchKey]*writtenBatch)}
 		l.byID[id], l.byName[name] = a, append(l.byName[name], a)
 	}
 	return a
@@ -136,21 +164,20 @@ func (l *ledger) candidates(name partitionName) []*attempts {
 	return slices.Concat(l.byName[name], l.byName[partitionName{"", name.index}])
 }
 
-// outcomeOf returns the outcome of the record with the given number, which franz-go has failed with
-// err.
-func (l *ledger) outcomeOf(partition partitionName, number uint64, err error) outcome {
+// outcomeOf returns the outcome of a record that franz-go has failed. Each failed record must get
+// one decided outcome, in the order of its partition.
+func (l *ledger) outcomeOf(s *send) outcome {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.decide(partition, number, err)
+	return l.decide(s)
 }
 
-// awaitOutcome is outcomeOf, but waits while the record is undecided. delivery.timeout.ms ends the
-// wait through noteIgnored.
-func (l *ledger) awaitOutcome(partition partitionName, number uint64, err error) outcome {
+// awaitOutcome is outcomeOf, but waits while the record is undecided, at most until stopWaiting.
+func (l *ledger) awaitOutcome(s *send) outcome {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for {
-		if o := l.decide(partition, number, err); o != undecided {
+		if o := l.decide(s); o != undecided {
 			return o
 		}
 		l.changed.Wait()
@@ -158,29 +185,72 @@ func (l *ledger) awaitOutcome(partition partitionName, number uint64, err error)
 }
 
 // decide is outcomeOf with l.mu held.
-func (l *ledger) decide(partition partitionName, number uint64, err error) outcome {
-	if l.missedRequest {
-		return inDoubt
-	}
-	// Every attempt since the record entered the buffer, if there was any, has been rejected.
-	allRejected := l.unwritten == 0
-	// The record was in the rejected batch or behind it, and no earlier attempt has stored it.
-	behindRejection := isOneOf(err, batchErrors) && number > l.ignored
-	responsesMissing := false
-	for _, a := range l.candidates(partition) {
-		if number <= a.doubtful {
-			return inDoubt
-		}
-		allRejected = allRejected && a.inFlight == 0 && number > a.stored
-		responsesMissing = responsesMissing || a.failed && a.inFlight+l.unwritten > 0
-	}
-	switch {
-	case allRejected, behindRejection && !responsesMissing:
+func (l *ledger) decide(s *send) outcome {
+	if s.record.Partition == unknown { // franz-go sets it before it adds the record to a batch
 		return notStored
-	case behindRejection:
+	}
+	name := s.partitionName()
+	d, untracked, open := l.doubts[name], s.number <= l.missed, false
+	for _, b := range l.encoded {
+		if b.first == s.key.content && s.number <= b.last {
+			d, open = doubt{max(d.records, b.records), max(d.last, b.last)}, true
+		}
+	}
+	for _, a := range l.candidates(name) {
+		untracked = untracked || s.number <= a.forgotten
+		if b := a.batches[s.key]; b != nil && (s.number <= b.doubtful || s.number <= b.last && b.inFlight > 0) {
+			d, open = doubt{max(d.records, b.records), max(d.last, b.last)}, open || s.number > b.doubtful
+		}
+	}
+	// Only a broker that has just rejected a batch can be expected to respond soon.
+	if open && !untracked && s.number > l.impatient && isOneOf(s.failure, rejections) {
 		return undecided
 	}
-	return inDoubt
+	if d.records > 1 {
+		l.doubts[name] = doubt{d.records - 1, d.last}
+	} else {
+		delete(l.doubts, name)
+	}
+	if untracked || s.number <= d.last {
+		return inDoubt
+	}
+	return notStored
+}
+
+// noteCompleted notes that a record has its result, as have those before it in its partition.
+func (l *ledger) noteCompleted(partition partitionName, number uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, a := range l.candidates(partition) {
+		a.completed = number
+	}
+}
+
+const (
+	// sweepBatchesMin is how many batches the ledger gains at least between two sweeps.
+	sweepBatchesMin = 1024
+	// keptBatchesMax limits the batches of idle partitions, which no later result clears.
+	keptBatchesMax = 2 * bufferedRecordsMax
+)
+
+// sweep removes the batches whose records have their results, and above keptBatchesMax all that are
+// not in flight. Removing a batch too early can only add doubt. l.mu must be held.
+func (l *ledger) sweep() {
+	all := l.swept > keptBatchesMax
+	l.batches = 0
+	for _, a := range l.byID {
+		kept := make(map[batchKey]*writtenBatch) // a map does not shrink
+		for key, b := range a.batches {
+			if b.inFlight > 0 || b.doubtful > a.completed && !all {
+				kept[key] = b
+			} else {
+				a.forgotten = max(a.forgotten, b.doubtful)
+			}
+		}
+		a.batches = kept
+		l.batches += len(kept)
+	}
+	l.swept = l.batches
 }
 
 // storedIn reports whether a partition has acknowledged a batch since the record with the given
@@ -192,47 +262,66 @@ func (l *ledger) storedIn(partition partitionID, number uint64) bool {
 	return a != nil && a.stored >= number
 }
 
-// beginRequest notes that a request is about to be written.
+// noteEncoded notes that a batch is encoded, and that its payload has the given checksum.
+func (l *ledger) noteEncoded(payload uint32, content batchContent) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	other := l.encoded[payload]
+	if other.copies > 0 && other.batchContent != content { // the checksums collide
+		l.missed = max(l.missed, l.lastSent())
+	}
+	l.encoded[payload] = encodedBatch{content, other.copies + 1, l.lastSent()}
+}
+
+// beginRequest notes that a request is about to be written. Each of its batches must then be passed
+// to noteResponse or endRequest.
 func (l *ledger) beginRequest(batches requestBatches) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.changed.Broadcast()
-	l.unwritten -= len(batches)
-	if l.unwritten < 0 { // a batch was not counted when it was encoded
-		l.missedRequest = true
-	}
 	for id, b := range batches {
-		a := l.attemptsOf(id)
-		switch sameEpoch := b.ID == a.next.id && b.Epoch == a.next.epoch; {
-		case sameEpoch && b.First.Precedes(a.next.sequence): // franz-go has dropped the response
-			a.next.sequence, a.doubtful = b.First, max(a.doubtful, a.stored)
-		case !sameEpoch && a.inFlight == 0:
-			a.next, a.failed = position{b.ID, b.Epoch, 0}, false
+		encoded := l.encoded[b.payload]
+		switch encoded.copies--; encoded.copies {
+		case -1: // the compressor has not seen the batch
+			l.missed = math.MaxUint64
+		case 0:
+			delete(l.encoded, b.payload)
+		default:
+			l.encoded[b.payload] = encoded
 		}
+		a, key := l.attemptsOf(id), batchKey{b.timestamp, encoded.first}
+		if b.written = a.batches[key]; b.written == nil {
+			b.written = new(writtenBatch)
+			a.batches[key] = b.written
+			l.batches++
+		}
+		b.written.records, b.written.last = max(b.written.records, encoded.records), l.lastSent()
+		b.written.inFlight++
 		a.inFlight++
 	}
-}
-
-// endRequest follows the calls of noteResponse for all batches of a request.
-func (l *ledger) endRequest(batches requestBatches) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.changed.Broadcast()
-	for id := range batches {
-		l.attemptsOf(id).inFlight--
+	if l.batches > l.swept+max(l.swept/2, sweepBatchesMin) {
+		l.sweep()
 	}
 }
 
-// loseRequest ends a request that gets no response. problem may be nil.
-func (l *ledger) loseRequest(batches requestBatches, problem error) {
+// endAttempt gives an attempt its outcome, and returns its partition's entry. l.mu must be held.
+func (l *ledger) endAttempt(partition partitionID, b *requestBatch, o outcome) *attempts {
+	l.changed.Broadcast()
+	a := l.attemptsOf(partition)
+	a.inFlight--
+	b.written.inFlight--
+	if o == inDoubt {
+		b.written.doubtful = b.written.last
+	}
+	return a
+}
+
+// endRequest gives an outcome to the attempts that get no response. problem may be nil.
+func (l *ledger) endRequest(batches requestBatches, o outcome, problem error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.changed.Broadcast()
-	for id := range batches {
-		a := l.attemptsOf(id)
-		a.inFlight--
-		a.doubtful = l.lastSent()
-		if problem != nil {
+	for id, b := range batches {
+		if a := l.endAttempt(id, b, o); problem != nil {
 			a.problem, l.problem = problem, problem
 		}
 	}
@@ -243,41 +332,37 @@ func (l *ledger) doubtAll() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.changed.Broadcast()
-	l.missedRequest = true
+	l.missed = math.MaxUint64
 }
 
-// noteIgnored notes that franz-go may retry batches without looking at their responses.
-func (l *ledger) noteIgnored() {
+// stopWaiting puts the records so far in doubt where they would be undecided.
+func (l *ledger) stopWaiting() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.changed.Broadcast()
-	l.ignored = l.lastSent()
+	l.impatient = l.lastSent()
 }
 
 // noteResponse records the broker's response for one batch. err is nil if it was stored.
 // reason is the broker's message, or empty.
-func (l *ledger) noteResponse(partition partitionID, b batch.Identity, err *kerr.Error, reason string) {
+func (l *ledger) noteResponse(partition partitionID, b *requestBatch, err *kerr.Error, reason string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a := l.attemptsOf(partition)
+	o := inDoubt
+	// After a failover, OnceMQ rejects a sequence gap with NOT_LEADER_OR_FOLLOWER.
+	if err != nil && (slices.Contains(rejections, err) || strings.HasSuffix(reason, batch.GapAdvice)) {
+		o = notStored
+	}
+	a := l.endAttempt(partition, b, o)
 	if err == nil {
 		a.stored, a.problem, l.problem = l.lastSent(), nil, nil
-		if b.ID >= 0 && a.next == (position{b.ID, b.Epoch, b.First}) {
-			a.next.sequence, a.failed = batch.AddSequence(b.Last, 1), false
-		} else { // franz-go may fail its records although they are stored
-			a.doubtful = a.stored
-		}
 		l.batchesStored.Add(1)
 		return
 	}
 	problem := withReason(err, reason)
-	a.failed, a.problem, l.problem = true, problem, problem
+	a.problem, l.problem = problem, problem
 	if err == kerr.InvalidRecord {
 		a.invalid = problem
-	}
-	// After a failover, OnceMQ rejects a sequence gap with NOT_LEADER_OR_FOLLOWER.
-	if !slices.Contains(rejections, err) && !strings.HasSuffix(reason, batch.GapAdvice) {
-		a.doubtful = l.lastSent()
 	}
 }
 
@@ -345,24 +430,4 @@ func (l *ledger) invalidRecord(partition partitionName) error {
 		}
 	}
 	return kerr.InvalidRecord
-}
-
-// countingCompressor tells the ledger of each batch that franz-go encodes. franz-go calls it under
-// the lock that it needs to fail the batch, so no record can fail unnoticed between encoding and
-// the write.
-type countingCompressor struct {
-	codec  kgo.Compressor // nil without compression
-	ledger *ledger
-}
-
-// Compress implements kgo.Compressor.
-func (c countingCompressor) Compress(dst *bytes.Buffer, src []byte, flags ...kgo.CompressFlag) ([]byte, kgo.CompressionCodecType) {
-	codec := kgo.CodecNone
-	if c.codec != nil {
-		src, codec = c.codec.Compress(dst, src, flags...)
-	}
-	c.ledger.mu.Lock()
-	defer c.ledger.mu.Unlock()
-	c.ledger.unwritten++ // after the compression, for which undecided records need not wait
-	return src, codec
 }

@@ -75,6 +75,7 @@ func TestOutcomeOfAttempts(t *testing.T) {
 		"unknown server error":           {"", []*kerr.Error{kerr.UnknownServerError}, ErrInDoubt},
 		"sequence error":                 {"", []*kerr.Error{kerr.OutOfOrderSequenceNumber}, ErrNotStored},
 		"sequence error for a retry":     {"", []*kerr.Error{lost, kerr.OutOfOrderSequenceNumber}, ErrInDoubt},
+		"old epoch for a retry":          {"", []*kerr.Error{lost, kerr.InvalidProducerEpoch}, ErrInDoubt},
 		"unknown producer for a retry":   {"", []*kerr.Error{lost, kerr.UnknownProducerID}, ErrInDoubt},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -131,17 +132,6 @@ func TestDuplicateSequenceIsSuccessWithoutOffset(t *testing.T) {
 	}
 }
 
-// A retry can be rejected although the first attempt was stored, if franz-go dropped that response.
-func TestRejectionAfterIgnoredResponseIsInDoubt(t *testing.T) {
-	l := newLedger(func() uint64 { return 1 }, new(sync.Map))
-	l.noteResponse(partitionID{}, batch.Identity{}, nil, "")
-	l.noteIgnored()
-	l.noteResponse(partitionID{}, batch.Identity{}, kerr.MessageTooLarge, "")
-	if l.outcomeOf(partitionName{}, 1, kerr.MessageTooLarge) != inDoubt {
-		t.Error("the record is not in doubt")
-	}
-}
-
 // An attempt puts only the records of its own partition in doubt. A topic ID whose name is unknown
 // may be that of any topic.
 func TestDoubtIsLimitedToThePartition(t *testing.T) {
@@ -157,19 +147,16 @@ func TestDoubtIsLimitedToThePartition(t *testing.T) {
 		{topicID: [16]byte{2}}:           true,
 		{topicID: [16]byte{3}}:           false,
 	} {
-		for state, end := range map[string]func(*ledger){
-			"in flight": func(*ledger) {},
-			"lost":      func(l *ledger) { l.loseRequest(requestBatches{id: {}}, nil) },
-			"stored": func(l *ledger) {
-				l.noteResponse(id, batch.Identity{}, nil, "")
-				l.endRequest(requestBatches{id: {}})
-			},
+		for state, end := range map[string]func(*traffic){
+			"in flight": func(*traffic) {},
+			"lost":      func(tr *traffic) { tr.respond(lost) },
+			"stored":    func(tr *traffic) { tr.respond(nil) },
 		} {
-			l := newLedger(func() uint64 { return 1 }, &names)
-			l.unwritten = 1
-			l.beginRequest(requestBatches{id: {}})
-			end(l)
-			if got := l.outcomeOf(partitionName{topic: "t"}, 1, context.Canceled) == notStored; got != want {
+			tr := newTraffic()
+			tr.topicNames, tr.partition = &names, id
+			tr.send("a")
+			end(tr)
+			if got := tr.inDoubt("a") == ""; got != want {
 				t.Errorf("attempt for %v %s: notStored = %v, want %v", id, state, got, want)
 			}
 		}
@@ -194,37 +181,52 @@ func TestRejectedRecordIsNotStoredWhileAnotherTopicStores(t *testing.T) {
 // A later franz-go may write or encode requests in another way.
 func TestUnexpectedTrafficPutsRecordsInDoubt(t *testing.T) {
 	request := kmsg.ProduceRequest{Version: 9, Acks: -1, Topics: []kmsg.ProduceRequestTopic{
-		{Topic: "other", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: make([]byte, batch.HeaderSize)}}},
+		{Topic: "other", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: append(make([]byte, batch.HeaderSize), encodeRecords("a")...)}}},
 	}}
 	frame := kmsg.NewRequestFormatter().AppendRequest(nil, &request, 0)
 	for name, c := range map[string]struct {
-		encoded int
+		encoded string
 		written []byte
 		want    bool
 	}{
-		"as expected":       {1, frame, true},
-		"part of a request": {1, frame[:20], false},
-		"uncounted batch":   {0, frame, false},
+		"as expected":        {"a", frame, true},
+		"part of a request":  {"a", frame[:20], false},
+		"unseen batch":       {"b", frame, false},
+		"unreadable records": {"", frame, false},
 	} {
-		l := newLedger(func() uint64 { return 1 }, new(sync.Map))
-		l.unwritten = c.encoded
+		tr := newTraffic()
+		tr.encode(c.encoded)
 		client, broker := net.Pipe()
 		broker.Close()
-		_, _ = newConn(client, l, producerconfig.Default(), nil).Write(c.written)
-		if got := l.outcomeOf(partitionName{topic: "t"}, 1, kerr.InvalidRecord) == notStored; got != c.want {
+		_, _ = newConn(client, tr.ledger, producerconfig.Default(), nil).Write(c.written)
+		if got := tr.inDoubt("z") == ""; got != c.want {
 			t.Errorf("%s: notStored = %v, want %v", name, got, c.want)
 		}
 	}
 }
 
-func TestRecordBetweenEncodingAndWriteIsInDoubt(t *testing.T) {
-	l := newLedger(func() uint64 { return 1 }, new(sync.Map))
-	if l.outcomeOf(partitionName{}, 1, context.Canceled) != notStored {
-		t.Error("before encoding: the record may be stored")
-	}
-	countingCompressor{ledger: l}.Compress(nil, nil)
-	if l.outcomeOf(partitionName{}, 1, context.Canceled) != inDoubt {
-		t.Error("after encoding: the record is not in doubt")
+// The ledger must recognize any first record of a batch, or it would report the batch as not stored.
+func TestResultsAreTruthfulForEveryFormOfRecord(t *testing.T) {
+	t.Parallel()
+	for _, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
+		b := startScripted(t)
+		p := open(t, b.addr(), eager+"retries=0;compression.type="+codec)
+		for i, r := range []Record{
+			{},
+			{Key: []byte{}, Value: []byte{}, Headers: []Header{{}}},
+			{Key: []byte("k"), Value: make([]byte, 5000), Headers: []Header{{"a", []byte("1")}, {"a", nil}, {"b", []byte("2")}}},
+			{Timestamp: time.Unix(-5, 123_456_789)},
+			{Timestamp: timestampMin},
+			{Timestamp: timestampMax},
+		} {
+			r.Topic = "t"
+			for response, want := range map[*kerr.Error]error{kerr.KafkaStorageError: ErrInDoubt, kerr.InvalidRecord: ErrNotStored} {
+				go func() { (<-b.attempts).respond(response) }()
+				if _, err := p.Send(t.Context(), r); !errors.Is(err, want) {
+					t.Errorf("%s, record %d: error = %v, want %v", codec, i, err, want)
+				}
+			}
+		}
 	}
 }
 
@@ -288,7 +290,7 @@ func TestStuckClientStaysOpenWhileItStores(t *testing.T) {
 			var waited time.Duration
 			for ; stuck.closed == nil; waited += expiryGrace {
 				if waited < storing {
-					stuck.ledger.noteResponse(partitionID{}, batch.Identity{}, nil, "")
+					stuck.ledger.batchesStored.Add(1)
 				}
 				sleep(expiryGrace)
 			}

@@ -145,7 +145,7 @@ func (p *Producer) Send(ctx context.Context, r Record) (Metadata, error) {
 // max.message.bytes is below max.request.size.
 //
 // done is called exactly once, with the result that [Producer.Send] would return. If done is nil,
-// the next [Producer.Flush] or [Producer.Close] reports a failure.
+// the next [Producer.Flush] or [Producer.Close] reports a failure in a [*FlushError].
 //
 // For a record that does not enter the buffer, done is called before SendAsync returns. All other
 // callbacks run one at a time on a goroutine of the producer, in the order of each partition. A
@@ -160,7 +160,7 @@ func (p *Producer) SendAsync(ctx context.Context, r Record, done func(Metadata, 
 	default:
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.results.unreported.add(err)
+		p.addFailure(r, err)
 	}
 }
 
@@ -182,7 +182,7 @@ type send struct {
 	done      func(Metadata, error) // for SendAsync
 	finished  chan struct{}         // for Send
 	failure   *SendError
-	undecided bool // failure.InDoubt is not final
+	key       batchKey // set with failure
 	duplicate bool
 }
 

@@ -112,6 +112,22 @@ func newSend(config *producerconfig.Config, r Record, keys *keyView) (*send, err
 	return s, nil
 }
 
+// original reverses newSend. The result shares its bytes with s.
+func (s *send) original() Record {
+	r := Record{Topic: s.record.Topic, Key: s.record.Key, Value: s.record.Value, Timestamp: s.record.Timestamp}
+	if s.partition != unknown {
+		r.Partition = new(s.partition)
+	}
+	for i, h := range s.record.Headers {
+		if s.keys != nil && i == len(s.record.Headers)-1 {
+			r.IdempotencyKey = string(h.Value)
+		} else {
+			r.Headers = append(r.Headers, Header(h))
+		}
+	}
+	return r
+}
+
 // copyBytes moves the slices of r into one allocation. It keeps nil and empty slices apart.
 func copyBytes(r *kgo.Record, bytes int) {
 	all := make([]byte, 0, bytes)

@@ -2,14 +2,10 @@ package producer
 
 import (
 	"context"
-	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-
-	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // rejection is a producer whose broker has rejected a batch, and has not yet responded to the batch
@@ -71,9 +67,8 @@ func TestOutcomeBehindRejectedBatch(t *testing.T) {
 			t.Parallel()
 			r := startRejection(t, c.properties)
 			c.then(r)
-			for _, result := range r.results {
-				wantOutcome(t, <-result, c.want, kerr.InvalidRecord)
-			}
+			wantOutcome(t, <-r.results[0], ErrNotStored, kerr.InvalidRecord)
+			wantOutcome(t, <-r.results[1], c.want, kerr.InvalidRecord)
 		})
 	}
 }
@@ -97,95 +92,5 @@ func TestResultsBehindUndecidedRecordsKeepTheirOrder(t *testing.T) {
 	r.behind.respond(kerr.OutOfOrderSequenceNumber)
 	if !<-inOrder {
 		t.Error("the later record got its result first")
-	}
-}
-
-// traffic shows a ledger the requests and responses of one partition.
-type traffic struct {
-	*ledger
-	inFlight []batch.Identity
-}
-
-func (tr *traffic) encode() { countingCompressor{ledger: tr.ledger}.Compress(nil, nil) }
-
-// write writes the batch that was encoded, which has one record.
-func (tr *traffic) write(epoch batch.Epoch, sequence batch.Sequence) {
-	b := batch.Identity{Epoch: epoch, First: sequence, Last: sequence}
-	tr.inFlight = append(tr.inFlight, b)
-	tr.beginRequest(requestBatches{{}: b})
-}
-
-func (tr *traffic) send(epoch batch.Epoch, sequence batch.Sequence) {
-	tr.encode()
-	tr.write(epoch, sequence)
-}
-
-func (tr *traffic) respond(responses ...*kerr.Error) {
-	for _, err := range responses {
-		tr.noteResponse(partitionID{}, tr.inFlight[0], err, "")
-		tr.endRequest(requestBatches{{}: tr.inFlight[0]})
-		tr.inFlight = tr.inFlight[1:]
-	}
-}
-
-// A record fails after batch 1 is rejected, while another batch is encoded but not yet written.
-func TestUndecidedRecordAwaitsEveryBatchBehindTheRejection(t *testing.T) {
-	gap := kerr.OutOfOrderSequenceNumber
-	for name, c := range map[string]struct {
-		then func(*traffic)
-		want outcome
-	}{
-		"not written":              {func(*traffic) {}, undecided},
-		"in flight":                {func(tr *traffic) { tr.write(0, 2) }, undecided},
-		"rejected":                 {func(tr *traffic) { tr.write(0, 2); synctest.Wait(); tr.respond(gap) }, notStored},
-		"stored":                   {func(tr *traffic) { tr.write(0, 2); tr.respond(nil) }, inDoubt},
-		"second of two stored":     {func(tr *traffic) { tr.write(0, 2); tr.send(0, 3); tr.respond(gap, nil) }, inDoubt},
-		"of another partition":     {func(tr *traffic) { tr.beginRequest(requestBatches{{index: 1}: {}}) }, notStored},
-		"of a new epoch":           {func(tr *traffic) { tr.write(1, 0); tr.respond(nil); tr.send(1, 1) }, notStored},
-		"new epoch behind the old": {func(tr *traffic) { tr.write(0, 2); tr.send(1, 0) }, undecided},
-		"delivery timeout":         {func(tr *traffic) { tr.noteIgnored() }, inDoubt},
-		"unexpected traffic":       {func(tr *traffic) { tr.doubtAll() }, inDoubt},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			tr := &traffic{ledger: newLedger(func() uint64 { return 1 }, new(sync.Map))}
-			defer tr.doubtAll()
-			tr.send(0, 0)
-			tr.send(0, 1)
-			tr.respond(nil, kerr.InvalidRecord)
-			tr.encode()
-			got := undecided
-			go func() { got = tr.awaitOutcome(partitionName{}, 1, kerr.InvalidRecord) }()
-			synctest.Wait()
-			c.then(tr)
-			if synctest.Wait(); got != c.want {
-				t.Errorf("%s: outcome = %v, want %v", name, got, c.want)
-			}
-		})
-	}
-}
-
-// A retry is rejected, which fails the record in batch 1.
-func TestOutcomeBehindRetriedBatch(t *testing.T) {
-	retriable, gap, invalid := kerr.NotEnoughReplicas, kerr.OutOfOrderSequenceNumber, kerr.InvalidTimestamp
-	for name, c := range map[string]struct {
-		sent      []batch.Sequence
-		responses []*kerr.Error
-		want      outcome
-	}{
-		"rejected behind an error":           {[]batch.Sequence{0, 1, 0, 1}, []*kerr.Error{retriable, gap, nil, invalid}, notStored},
-		"stored behind an error":             {[]batch.Sequence{0, 1, 0, 1}, []*kerr.Error{retriable, nil, nil, invalid}, inDoubt},
-		"rejected behind an unwritten batch": {[]batch.Sequence{1, 0, 1}, []*kerr.Error{gap, nil, invalid}, notStored},
-		"stored behind an unwritten batch":   {[]batch.Sequence{1, 0}, []*kerr.Error{nil, invalid}, inDoubt},
-		"stored before a needless retry":     {[]batch.Sequence{0, 1, 0}, []*kerr.Error{nil, nil, invalid}, inDoubt},
-		"stored behind a needless retry":     {[]batch.Sequence{0, 0, 1}, []*kerr.Error{nil, invalid, nil}, inDoubt},
-	} {
-		tr := &traffic{ledger: newLedger(func() uint64 { return 1 }, new(sync.Map))}
-		for i, sequence := range c.sent {
-			tr.send(0, sequence)
-			tr.respond(c.responses[i])
-		}
-		if got := tr.outcomeOf(partitionName{}, 1, invalid); got != c.want {
-			t.Errorf("%s: outcome = %v, want %v", name, got, c.want)
-		}
 	}
 }

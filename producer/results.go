@@ -15,7 +15,7 @@ type results struct {
 	callbacks  []*send // finished records whose callback has not started
 	calling    bool    // runCallbacks is running
 	flushes    []*flush
-	unreported failures
+	unreported FlushError
 }
 
 // deliver notes that the result of the record with that number has reached its caller.
@@ -31,32 +31,6 @@ func (r *results) deliver(number uint64) {
 	}
 }
 
-// failures summarizes the failed records that had no callback.
-type failures struct {
-	count   int
-	example *SendError // the first one in doubt, or else the first one
-}
-
-func (f *failures) add(err *SendError) {
-	f.count++
-	if f.example == nil || err.InDoubt && !f.example.InDoubt {
-		f.example = err
-	}
-}
-
-// take returns the failures as one error, or nil, and forgets them.
-func (f *failures) take() error {
-	taken := *f
-	*f = failures{}
-	switch taken.count {
-	case 0:
-		return nil
-	case 1:
-		return taken.example
-	}
-	return fmt.Errorf("%d records failed, including: %w", taken.count, taken.example)
-}
-
 // finish is franz-go's promise for every record. It never blocks and runs no callback, because
 // franz-go finishes no other record meanwhile.
 func (p *Producer) finish(r *kgo.Record, err error) {
@@ -64,7 +38,9 @@ func (p *Producer) finish(r *kgo.Record, err error) {
 	if s.noPartition {
 		s.client.kafka.ForceMetadataRefresh() // the partition may be new
 	}
-	r.Key, r.Value, r.Headers = nil, nil, nil
+	if err != nil {
+		s.key = keyOf(r)
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err != nil {
@@ -77,13 +53,19 @@ func (p *Producer) finish(r *kgo.Record, err error) {
 	switch held, holding := c.held[name]; {
 	case holding:
 		c.held[name] = append(held, s)
-	case s.undecided:
+	case err != nil && !s.setOutcome(c.ledger.outcomeOf(s)):
 		c.held[name] = []*send{s}
 		go p.completeHeld(c, name)
 	default:
 		p.complete(s)
 		p.closeIfUnused(c)
 	}
+}
+
+// setOutcome puts the outcome into a failed record's error, and reports whether it is decided.
+func (s *send) setOutcome(o outcome) bool {
+	s.failure.InDoubt = o != notStored
+	return o != undecided
 }
 
 // completeHeld completes the held records of a partition in order, each once it is decided.
@@ -93,9 +75,9 @@ func (p *Producer) completeHeld(c *client, name partitionName) {
 	for len(c.held[name]) > 0 {
 		s := c.held[name][0]
 		c.held[name] = c.held[name][1:]
-		if s.undecided {
+		if s.failure != nil {
 			p.mu.Unlock()
-			s.failure.InDoubt = c.ledger.awaitOutcome(name, s.number, s.failure) == inDoubt
+			s.setOutcome(c.ledger.awaitOutcome(s))
 			p.mu.Lock()
 		}
 		p.complete(s)
@@ -104,13 +86,21 @@ func (p *Producer) completeHeld(c *client, name partitionName) {
 	p.closeIfUnused(c)
 }
 
+// completedInterval is how many consecutive results of a partition share a call to the ledger.
+const completedInterval = 64
+
 // complete removes a record from the buffer and passes its result on. p.mu must be held.
 func (p *Producer) complete(s *send) {
+	if c, name := s.client, s.partitionName(); name != c.lastCompleted || s.number%completedInterval == 0 {
+		c.lastCompleted = name
+		c.ledger.noteCompleted(name, s.number)
+	}
 	s.leaveCohort()
 	s.topic.batchBytes -= s.batchBytes
 	p.buffer.bytes -= s.bytes
 	p.buffer.wake()
 	if s.done != nil {
+		s.record.Key, s.record.Value, s.record.Headers = nil, nil, nil // they have left the buffer
 		p.results.callbacks = append(p.results.callbacks, s)
 		if !p.results.calling {
 			p.results.calling = true
@@ -125,18 +115,14 @@ func (p *Producer) complete(s *send) {
 		return
 	}
 	if s.failure != nil {
-		p.results.unreported.add(s.failure)
+		p.addFailure(s.original(), s.failure)
 	}
 	s.release()
 }
 
 // fail sets the error of a record that franz-go has failed with err. p.mu must be held.
 func (p *Producer) fail(s *send, err error) {
-	o := notStored
-	if s.record.Partition != unknown { // franz-go sets it before it adds the record to a batch
-		o = s.client.ledger.outcomeOf(s.partitionName(), s.number, err)
-	}
-	s.failure, s.undecided = newSendError(s.record.Topic, o != notStored, p.explain(s, err)), o == undecided
+	s.failure = newSendError(s.record.Topic, true, p.explain(s, err))
 	p.buffer.stopped = p.options.StopAtFailure
 	if isOneOf(err, clientEndingErrors) {
 		p.retire(s.client)

@@ -78,6 +78,7 @@ func (b *scriptedBroker) queue(conn net.Conn, topic kmsg.ProduceRequestTopic, re
 	answer := func(code int16, base int64) {
 		partition := kmsg.NewProduceResponseTopicPartition()
 		partition.Partition, partition.ErrorCode, partition.BaseOffset = a.partition, code, base
+		partition.LogStartOffset = 1 << 40 // retention has deleted every acknowledged record
 		response.Topics = []kmsg.ProduceResponseTopic{{Topic: topic.Topic, TopicID: topic.TopicID, Partitions: []kmsg.ProduceResponseTopicPartition{partition}}}
 		write()
 	}
