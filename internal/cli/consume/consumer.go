@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
@@ -23,6 +24,10 @@ type topicPartition = adminclient.TopicPartition
 
 // fetchStallTimeout limits the wait for a record that is known to exist.
 const fetchStallTimeout = 60 * time.Second
+
+// unreadableTimeout replaces fetchStallTimeout after a storage error of a partition's only replica,
+// which no other replica can repair or replace.
+const unreadableTimeout = 3 * time.Second
 
 // consumer is the state of one run of the command.
 type consumer struct {
@@ -72,6 +77,9 @@ type partitionState struct {
 	next   int64
 	end    int64 // end offset at startup, or the offset of Range.Until
 	probed bool  // a record is known to lie between next and end
+	// code is the error of the latest probe, or nil, and replicas the replica count at that time.
+	code     *kerr.Error
+	replicas int
 }
 
 // run polls and prints records until the requested end.
@@ -179,14 +187,28 @@ func (c *consumer) poll(stop context.Context) (kgo.Fetches, error) {
 				return nil, err
 			}
 		case errors.Is(e.Err, context.DeadlineExceeded):
-			if c.o.toEnd && c.now().Sub(c.lastFetch) >= fetchStallTimeout {
-				return nil, fmt.Errorf("no records received for %v; still waiting for %s", fetchStallTimeout, c.missing())
+			if limit := c.stallTimeout(); c.o.toEnd && c.now().Sub(c.lastFetch) >= limit {
+				return nil, fmt.Errorf("no records received for %v; still waiting for %s", limit, c.missing())
 			}
 		default:
 			return nil, fmt.Errorf("fetch %s/%d: %w", e.Topic, e.Partition, e.Err)
 		}
 	}
 	return fetches, nil
+}
+
+// stallTimeout returns how long the remaining partitions may yield no record.
+func (c *consumer) stallTimeout() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	limit := fetchStallTimeout
+	for _, at := range c.reading {
+		if at.code != kerr.KafkaStorageError || at.replicas > 1 {
+			return fetchStallTimeout
+		}
+		limit = unreadableTimeout
+	}
+	return limit
 }
 
 // missingListedMax limits the partitions that missing names.
@@ -203,7 +225,11 @@ func (c *consumer) missing() string {
 	var listed []string
 	for _, partition := range partitions[:min(len(partitions), missingListedMax)] {
 		r := c.reading[partition]
-		listed = append(listed, fmt.Sprintf("%v (offsets %d to %d)", partition, r.next, r.end-1))
+		text := fmt.Sprintf("%v (offsets %d to %d)", partition, r.next, r.end-1)
+		if r.code != nil {
+			text += fmt.Sprintf(": %s (%d)", r.code.Message, r.code.Code)
+		}
+		listed = append(listed, text)
 	}
 	if more := len(partitions) - len(listed); more > 0 {
 		listed = append(listed, "and "+humanize.Count(int64(more), "other partition"))
@@ -232,7 +258,7 @@ func (c *consumer) handleRecord(stop context.Context, r *kgo.Record) error {
 		return nil
 	}
 	c.offsetsDone += r.Offset + 1 - at.next
-	at.next, at.probed = r.Offset+1, false
+	at.next, at.probed, at.code = r.Offset+1, false, nil
 	if c.o.toEnd && at.next >= at.end {
 		c.finish(partition)
 	}

@@ -1,11 +1,14 @@
 package consume
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"io"
 	"maps"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -47,10 +50,27 @@ func (c *consumer) finishGaps(stop context.Context) {
 		if ctx.Err() != nil || c.client.BufferedFetchRecords() > 0 {
 			return
 		}
-		if gap, ok := gapAt(ctx, l, partition, positions[partition]); ok && !c.passGap(partition, positions[partition], gap) {
+		gap, err := gapAt(ctx, l, partition, positions[partition])
+		c.noteProbe(partition, err, len(l.Topics[partition.Topic].Partitions[partition.Partition].Replicas))
+		if err == nil && !c.passGap(partition, positions[partition], gap) {
 			return // the client is about to get a record
 		}
 	}
+}
+
+// noteProbe keeps the error code of a probe. The client retries most codes without reporting them.
+func (c *consumer) noteProbe(partition topicPartition, err error, replicas int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	at := c.reading[partition]
+	if at == nil {
+		return
+	}
+	code, _ := errors.AsType[*kerr.Error](err)
+	if code == kerr.KafkaStorageError && at.code != code {
+		c.reporter.Printf("%v is corrupt or offline at offset %d: %s (%d); see the broker's log", partition, at.next, code.Message, code.Code)
+	}
+	at.code, at.replicas = code, replicas
 }
 
 // unprobed returns the next offset of each partition that has not been probed there.
@@ -85,10 +105,9 @@ func (c *consumer) passGap(partition topicPartition, from int64, gapEnd kgo.Epoc
 	return true
 }
 
-// gapAt fetches one batch, and returns its first record at or after from, or else its end. ok is
-// false if the leader served no batch.
-func gapAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64) (end kgo.EpochOffset, ok bool) {
-	records, next, header, ok := fetchAt(ctx, l, partition, from, 1)
+// gapAt fetches one batch, and returns its first record at or after from, or else its end.
+func gapAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64) (end kgo.EpochOffset, err error) {
+	records, next, header, err := fetchAt(ctx, l, partition, from, 1)
 	if len(records) > 0 {
 		next = records[0].Offset
 	}
@@ -97,12 +116,14 @@ func gapAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition
 	if int64(header.BaseOffset) < from {
 		epoch = int32(header.Term)
 	}
-	return kgo.EpochOffset{Epoch: epoch, Offset: next}, ok
+	return kgo.EpochOffset{Epoch: epoch, Offset: next}, err
 }
 
+var errNoBatch = errors.New("the leader served no batch")
+
 // fetchAt fetches one batch, or as many as fit into maxBytes. It returns their records from offset
-// from, the offset after them and the first header. ok is false if the leader served no batch.
-func fetchAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64, maxBytes int32) (_ []*kgo.Record, next int64, first batch.Header, ok bool) {
+// from, the offset after them and the first header.
+func fetchAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64, maxBytes int32) (_ []*kgo.Record, next int64, first batch.Header, err error) {
 	wanted := kmsg.NewFetchRequestTopicPartition()
 	wanted.Partition, wanted.FetchOffset, wanted.PartitionMaxBytes = partition.Partition, from, maxBytes
 	request := kmsg.NewPtrFetchRequest()
@@ -111,19 +132,22 @@ func fetchAt(ctx context.Context, l *adminclient.Leaders, partition topicPartiti
 		Topic: partition.Topic, TopicID: l.Topics[partition.Topic].ID, Partitions: []kmsg.FetchRequestTopicPartition{wanted},
 	}}
 	if l.Of(partition) < 0 {
-		return nil, 0, first, false
+		return nil, 0, first, errNoBatch
 	}
 	response, err := request.RequestWith(ctx, l.Broker(partition))
 	if err != nil || len(response.Topics) != 1 || len(response.Topics[0].Partitions) != 1 {
-		return nil, 0, first, false
+		return nil, 0, first, errNoBatch
 	}
 	served := &response.Topics[0].Partitions[0]
-	first, ok = batch.ParseHeader(served.RecordBatches)
+	first, ok := batch.ParseHeader(served.RecordBatches)
 	if !ok {
-		return nil, 0, first, false
+		return nil, 0, first, cmp.Or(kerr.ErrorForCode(served.ErrorCode), errNoBatch)
 	}
 	fetched, next := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from, KeepControlRecords: true}, served, kgo.DefaultDecompressor(), nil)
-	return fetched.Records, next, first, fetched.Err == nil && next > from
+	if fetched.Err != nil || next <= from {
+		return nil, 0, first, errNoBatch
+	}
+	return fetched.Records, next, first, nil
 }
 
 // countedMax is the largest N for which -o -N counts records, which reads them twice. A larger N
@@ -166,8 +190,8 @@ func findLast(ctx context.Context, l *adminclient.Leaders, partition topicPartit
 		var last []int64 // at most n
 		for at := from; at < end; {
 			var records []*kgo.Record
-			var ok bool
-			if records, at, _, ok = fetchAt(ctx, l, partition, at, fetchBytes); !ok {
+			var err error
+			if records, at, _, err = fetchAt(ctx, l, partition, at, fetchBytes); err != nil {
 				return 0, false
 			}
 			for _, r := range records {

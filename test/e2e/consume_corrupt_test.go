@@ -1,0 +1,35 @@
+package e2e
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokershim"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+)
+
+func TestConsumeNamesAStorageError(t *testing.T) {
+	t.Parallel()
+	addr := shimmed(t, brokershim.OnFetched(func(p *kmsg.FetchResponseTopicPartition) {
+		p.ErrorCode, p.RecordBatches = kerr.KafkaStorageError.Code, nil
+	}))
+	c, err := rawclient.Dial(addr, rawclient.Options{Timeout: waitTimeout})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if _, err := c.CreateTopic("unreadable", 1); err != nil {
+		t.Fatal(err)
+	}
+	produce := exec.CommandContext(t.Context(), oncemq(t), "produce", "unreadable", "-b", addr)
+	produce.Stdin = strings.NewReader("a\n")
+	if out, err := produce.CombinedOutput(); err != nil {
+		t.Fatalf("produce: %v: %s", err, out)
+	}
+	startTool(t, "consume", addr, "unreadable -e").finish(exitFailure, "unreadable/0 is corrupt or offline at offset 0",
+		`for 3s; still waiting for unreadable/0 \(offsets 0 to 0\): KAFKA_STORAGE_ERROR \(56\)`)
+}
