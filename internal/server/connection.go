@@ -42,6 +42,7 @@ type closeMode uint8
 
 const (
 	closeLogged closeMode = iota // close immediately and log a warning
+	closeNoted                   // close immediately and log at the level info
 	closeQuiet                   // close immediately
 	closeDrain                   // stop reading, but respond to in-flight requests
 )
@@ -137,9 +138,11 @@ func (c *connection) run() {
 	}
 	c.abort(quiet(e))
 	level, what := slog.LevelDebug, []any{"remote", c.nc.RemoteAddr().String(), "reason", c.closeReason.err}
-	if c.closeReason.mode == closeLogged {
-		if suppressed, ok := c.server.closeLog.Allow(c.server.Now()); ok {
-			level = slog.LevelWarn
+	if mode := c.closeReason.mode; mode == closeLogged || mode == closeNoted {
+		if suppressed, ok := c.server.closeLog.AllowKey(c.server.Now(), mode); ok {
+			if level = slog.LevelInfo; mode == closeLogged {
+				level = slog.LevelWarn
+			}
 			if suppressed > 0 {
 				what = append(what, "suppressed", suppressed)
 			}
@@ -262,7 +265,9 @@ func (c *connection) readFailure(err error, midFrame bool) error {
 		if err == io.EOF {
 			err = io.ErrUnexpectedEOF
 		}
-		return fmt.Errorf("truncated request: %w", err)
+		// This is no cause for a warning: any client can exit or lose its network while it writes,
+		// and nothing of the request was executed.
+		return closeReason{fmt.Errorf("truncated request: %w", err), closeNoted}
 	case err == io.EOF:
 		return drain(errClientClosed)
 	default:

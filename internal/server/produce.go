@@ -3,11 +3,13 @@ package server
 import (
 	"errors"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -38,6 +40,8 @@ type produceCall struct {
 	size    int            // frame size in bytes
 	frame   *request.Frame // nil once all batches are submitted
 	metrics *request.Metrics
+	// fromVerify means that the request has the client ID of `oncemq verify`.
+	fromVerify bool
 	// meter and mutes are those of the connection when the request was read.
 	meter *quota.Meter
 	mutes int
@@ -140,10 +144,18 @@ func (p *producedPartition) ReleaseBuffer() {
 	p.call.buffers.Add(-1)
 }
 
+// provoked reports whether ack is a sequence or epoch error that `oncemq verify` has caused in its
+// own topic. The command judges those itself, and they say nothing about any application.
+func (p *producedPartition) provoked(ack *partition.Ack) bool {
+	return p.call.fromVerify && errors.Is(ack.Err, partition.ErrRejected) && strings.HasPrefix(p.topic, adminapi.VerifyTopicPrefix)
+}
+
 // Done implements partition.Completion.
 func (p *producedPartition) Done(ack partition.Ack) {
 	if errors.Is(ack.Err, partition.ErrInvalid) {
 		p.call.metrics.CountRejectedBatch(p.invalid.code)
+	} else if p.provoked(&ack) {
+		p.call.metrics.CountProvokedBatch()
 	} else {
 		p.call.metrics.CountBatch(&p.submission.Header, &ack)
 	}
@@ -238,7 +250,7 @@ func (c *connection) produce(size int) error {
 
 // newProduceCall parses a request and validates all that does not depend on partition state.
 func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, error) {
-	_, body, err := c.prefix.ParseHeader(f.Buf[:size])
+	clientID, body, err := c.prefix.ParseHeader(f.Buf[:size])
 	if err != nil {
 		return nil, err
 	}
@@ -255,6 +267,7 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, e
 	}
 	call := c.server.newProduceCall(&req)
 	call.prefix, call.acks, call.size, call.frame, call.callMem = c.prefix, req.Acks, size, f, producing
+	call.fromVerify = string(clientID) == adminapi.VerifyClientID
 	call.timeout = time.Duration(req.TimeoutMillis) * time.Millisecond
 	if call.timeout <= 0 {
 		call.timeout = defaultProduceTimeout

@@ -298,6 +298,9 @@ func (c *connection) logRejection(topic string, p *producedPartition, result wir
 		// logged as a denial
 		return
 	}
+	if p.provoked(&p.ack) {
+		return
+	}
 	s := c.server
 	if suppressed, ok := s.rejectionLog.AllowKey(s.Now(), rejectionCause{code, p.ack.Decision.Reason}); ok {
 		s.Log.Warn("batch rejected", "topic", loglimit.Text(topic), "partition", result.Index, "code", code.Name(), "reason", result.Message,

@@ -242,6 +242,7 @@ func TestVerifyNeedsChaosToFindMissingDeduplication(t *testing.T) {
 	addr := shimmed(t, withoutDeduplication)
 	startVerify(t, addr, "--duration 1ns --chaos").finish(exitFailure, `(?m)^lost +0$`,
 		`(?m)^duplicated +[1-9].*\n +partition \d: producer ID \d+ sequence 0 is at offsets \d+ and \d+$`,
+		`(?m)^gap accepted +6\n +partition 0: producer ID \d+ sequence 2 was acknowledged, but`, `(?m)^unfenced +6$`,
 		`(?m)^contradicted +[1-9].*\n +partition \d: producer ID \d+ sequence 0 was acknowledged at offset \d+, its retry at \d+$`,
 		`(?m)^result +FAILED$`)
 

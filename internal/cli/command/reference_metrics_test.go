@@ -57,6 +57,7 @@ var batchCauses = map[string]string{
 	"denied":                  "The ACLs do not allow the client to write to the topic.",
 	"transactional":           "The producer uses transactions.",
 	"invalid_request":         "The `acks` value, the Produce version or the topic is not allowed.",
+	"verify":                  "`oncemq verify --chaos` sent a sequence gap or a stale epoch to its own topic.",
 	"leadership_lost":         "The node lost its leadership before the batch was committed.",
 	"stopped":                 "The replica stopped before the batch was committed.",
 	"timed_out":               "The request timed out, or its client disconnected.",

@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/tools/verify"
 )
 
@@ -39,7 +40,8 @@ offset. The command creates a topic of its own, writes to it with idempotent pro
 back and deletes it. It prints lost, duplicated and reordered records with evidence.
 
 With --chaos it drops responses and breaks its own connections, so that the cluster gets retries of
-batches that it has already stored. Other clients are not affected.
+batches that it has already stored. It also sends each partition a sequence gap and a stale epoch,
+which the cluster must reject. Other clients are not affected.
 
 With --idempotency-keys the topic has dedup.by=header. The producers send the same keys, send them
 twice and are restarted, and each key must be stored once. A cluster without that feature fails.
@@ -126,7 +128,7 @@ func runVerify(ctx, abort context.Context, env cmdutil.Env, o verifyOptions) err
 	c.Close()
 	o.Brokers, o.Security = o.cluster.Addresses, c.Brokers.Security
 
-	o.Topic.Name = fmt.Sprintf("oncemq-verify-%s-%012x", env.Now().UTC().Format("20060102-150405"), int64(env.Random()*(1<<48)))
+	o.Topic.Name = fmt.Sprintf("%s%s-%012x", adminapi.VerifyTopicPrefix, env.Now().UTC().Format("20060102-150405"), int64(env.Random()*(1<<48)))
 	o.Logf = n.Printf
 	var progress verify.Progress
 	endProgress := showVerifyProgress(n, env.Now, o.Duration, &progress)

@@ -52,11 +52,14 @@ type verifyResult struct {
 	WrongOffset  int `json:"wrong_offset"` // records that are not at the acknowledged offset
 	Corrupt      int `json:"corrupt"`      // records with a wrong checksum or content
 	Gaps         int `json:"gaps"`         // offsets that are missing or out of order
-	Phantom      int `json:"phantom"`      // records that were never sent to their partition
+	Phantom      int `json:"phantom"`      // records that were rejected, or never sent to their partition
 	Divergent    int `json:"divergent"`    // offsets that two records share
 	Contradicted int `json:"contradicted"` // retries that were acknowledged at another offset
 	// Stale is the number of records that precede one that was acknowledged before they were sent.
 	Stale int `json:"stale"`
+
+	AcceptedGaps int `json:"gap_accepted"` // acknowledged batches that skip a sequence number
+	Unfenced     int `json:"unfenced"`     // acknowledged batches with a stale epoch
 
 	Evidence []verifyEvidence `json:"evidence"` // up to five examples of each violation
 }
@@ -93,6 +96,8 @@ func (v *verifyResult) counts() []violationCount {
 		{history.Divergent, "divergent", &v.Divergent},
 		{history.Contradicted, "contradicted", &v.Contradicted},
 		{history.Stale, "stale", &v.Stale},
+		{verify.AcceptedGap, "gap_accepted", &v.AcceptedGaps},
+		{verify.AcceptedStaleEpoch, "unfenced", &v.Unfenced},
 	}
 }
 

@@ -268,12 +268,20 @@ var (
 // knownKeys labels a batch whose records all have known idempotency keys.
 var knownKeys = batchLabels{"duplicate", "known_keys"}
 
+// provoked labels a sequence or epoch error of `oncemq verify`, which must not trigger an alert.
+var provoked = batchLabels{"refused", "verify"}
+
+// CountProvokedBatch counts a sequence or epoch error of `oncemq verify`.
+func (m *Metrics) CountProvokedBatch() {
+	m.batches.WithLabelValues(provoked.verdict, provoked.cause).Inc()
+}
+
 // initBatches creates every series of oncemq_batches_total, so that its first increase shows.
 func (m *Metrics) initBatches() {
 	for reason, l := range reasonLabels {
 		m.byReason[reason] = m.batches.WithLabelValues(l.verdict, l.cause)
 	}
-	all := slices.AppendSeq([]batchLabels{otherError, otherRejection, knownKeys}, maps.Values(rejectionLabels))
+	all := slices.AppendSeq([]batchLabels{otherError, otherRejection, knownKeys, provoked}, maps.Values(rejectionLabels))
 	for _, e := range errorLabels {
 		all = append(all, e.batchLabels)
 	}

@@ -14,13 +14,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 const (
-	clientID = "oncemq-verify"
+	clientID = adminapi.VerifyClientID
 	// responseTimeout limits a dial, and a request that depends only on one broker.
 	responseTimeout = 3 * time.Second
 	// retryInterval is the wait before a request is repeated.

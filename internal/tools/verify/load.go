@@ -98,7 +98,7 @@ func (r *run) load(ctx, stop context.Context) (took time.Duration, writable bool
 		}
 	}
 	if r.Chaos {
-		err = r.retryWindows(ctx)
+		err = r.sendScripted(ctx)
 	}
 	return took, true, err
 }

@@ -107,10 +107,10 @@ func (r *run) report() *Report {
 		return "the log was not read to its end: " + p.log.err.Error()
 	})
 	r.doubtPartitions(func(p *partition) string {
-		if p.windowErr == nil {
+		if p.scriptedErr == nil {
 			return ""
 		}
-		return p.windowErr.Error()
+		return p.scriptedErr.Error()
 	})
 	if r.Chaos && report.Traffic.Deduplicated+report.Traffic.Contradicted == 0 {
 		r.doubt("no retry of a stored batch was acknowledged")
@@ -153,6 +153,10 @@ func (r *run) checkPartition(p *partition, report *Report) {
 				e.ProducerID = id
 			}
 		}
+		report.show(e)
+	}
+	for _, e := range p.accepted {
+		report.count(e.Kind, 1)
 		report.show(e)
 	}
 	for _, s := range p.log.skipped {

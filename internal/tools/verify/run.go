@@ -54,7 +54,7 @@ type Options struct {
 	Duration  time.Duration // of the load
 	Rate      int           // records per second, at most
 	Timeout   time.Duration // of each wait for acknowledgments or records
-	Chaos     bool          // inject network faults into the producers' connections
+	Chaos     bool          // inject network faults, and send batches that must be rejected
 	Keys      bool          // give the topic and the records idempotency keys, and send the keys repeatedly
 	Seed      uint64        // of the faults and the choice of partitions
 	// Logf gets the steps of the run and warnings, from any goroutine.
@@ -90,7 +90,8 @@ type partition struct {
 	keys               *history.KeyHistory // replaces Target.History in a run with keys
 	sent, acknowledged atomic.Int64        // records of the load
 	forcedRetry        atomic.Bool         // an acknowledgment was dropped on purpose
-	windowErr          error               // the outcome of retryWindow
+	scriptedErr        error               // the outcome of sendScripted
+	accepted           []Evidence          // of the probes that were not rejected
 	log                logReader
 }
 

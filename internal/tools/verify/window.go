@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -18,39 +19,44 @@ import (
 // partition. A broker must recognize a retry of any of them.
 const windowBatches = producerconfig.InFlightMax
 
-// retryWindows writes a full window to each partition and sends it again, as a producer does that
-// has lost all its responses. Random faults rarely hit more than a producer's last batch. The
-// requests pass through the proxy, so that the wiretap counts and compares the responses.
-func (r *run) retryWindows(ctx context.Context) error {
+// sendScripted sends each partition the batches that random faults rarely or never cause: those of
+// retryWindow and of sendProbes.
+func (r *run) sendScripted(ctx context.Context) error {
 	c, err := newCluster(r.Options, r.proxy.Dial, r.cluster.timeout)
 	if err != nil {
 		return err
 	}
 	defer c.client.Close()
 	name := r.names.Add(1)
-	first, err := r.cluster.initProducer(ctx)
-	if err != nil {
-		r.doubt("%v", err)
-		return nil
+	var retrying, probing rawclient.Batch
+	for _, b := range []*rawclient.Batch{&retrying, &probing} {
+		if *b, err = r.cluster.initProducer(ctx); err != nil {
+			r.doubt("%v", err)
+			return nil
+		}
+		b.Timestamp = time.Now().UnixMilli() // a broker may reject old records
 	}
-	r.setID(name, first.ProducerID)
-	first.Timestamp = time.Now().UnixMilli() // a broker may reject old records
+	r.setID(name, retrying.ProducerID)
 	var running sync.WaitGroup
 	for _, p := range r.partitions {
-		running.Go(func() { p.windowErr = r.retryWindow(ctx, c, p, name, first) })
+		running.Go(func() {
+			p.scriptedErr = cmp.Or(r.retryWindow(ctx, c, p, name, retrying), r.sendProbes(ctx, p, probing))
+		})
 	}
 	running.Wait()
 	return nil
 }
 
-// retryWindow sends windowBatches batches of one record twice, with the producer ID and epoch of b.
+// retryWindow sends windowBatches batches of one record twice, with the producer ID and epoch of b,
+// as a producer does that has lost all its responses. The requests of c pass through the proxy, so
+// that the wiretap counts and compares the responses.
 func (r *run) retryWindow(ctx context.Context, c *cluster, p *partition, name int32, b rawclient.Batch) error {
 	var window [][]byte
 	for number := range int64(windowBatches) {
 		value := history.Value{Producer: name, Number: number}
 		b.Sequence, b.Records = batch.Sequence(number), [][]byte{history.AppendPayload(nil, value, recordBytes)}
 		window = append(window, b.Bytes())
-		acknowledged := p.invoke(value)
+		acknowledged, _ := p.invoke(value)
 		r.progress.Sent.Add(1)
 		offset, err := c.produce(ctx, p.Target, window[number])
 		if err != nil {
@@ -67,15 +73,15 @@ func (r *run) retryWindow(ctx context.Context, c *cluster, p *partition, name in
 	return nil
 }
 
-// invoke enters the only send of a value in the partition's history, and returns the function that
-// enters its acknowledgment.
-func (p *partition) invoke(v history.Value) func(batch.Offset) {
+// invoke enters the only send of a value in the partition's history, and returns the functions that
+// enter its outcome.
+func (p *partition) invoke(v history.Value) (acknowledged func(batch.Offset), rejected func()) {
 	if p.keys != nil {
 		p.keys.Invoke(v)
-		return func(offset batch.Offset) { p.keys.Acknowledged(v, offset) }
+		return func(offset batch.Offset) { p.keys.Acknowledged(v, offset) }, func() { p.keys.Rejected(v) }
 	}
 	id := p.History.Invoke(v.Producer, v.Number, 1)
-	return func(offset batch.Offset) { acknowledge(p.History, id, offset) }
+	return func(offset batch.Offset) { acknowledge(p.History, id, offset) }, func() { p.History.Rejected(id) }
 }
 
 // produce sends an encoded batch with acks=all until it is acknowledged, and returns its offset, or

@@ -1,0 +1,133 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/testutil/brokershim"
+	"github.com/oncemq/oncemq/internal/tools/localcluster"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+)
+
+// Each broker deduplicates and loses nothing, but mishandles the batches that it must reject.
+func TestBrokerMustRejectGapsAndStaleEpochs(t *testing.T) {
+	t.Parallel()
+	type counts = map[history.Kind]int
+	gap, stale := kerr.OutOfOrderSequenceNumber.Code, kerr.InvalidProducerEpoch.Code
+	for name, test := range map[string]struct {
+		correct, given int16
+		stores         bool
+		want           counts // nil: inconclusive
+	}{
+		"accepts a gap":           {gap, 0, true, counts{AcceptedGap: 1}},
+		"accepts a stale epoch":   {stale, 0, true, counts{AcceptedStaleEpoch: 1}},
+		"takes a gap for a retry": {gap, kerr.DuplicateSequenceNumber.Code, false, counts{AcceptedGap: 1, history.Lost: 1}},
+		"stores what it rejects":  {stale, stale, true, counts{history.Phantom: 1}},
+		"gives another error":     {stale, gap, false, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o := shortRun(t, shimmed(t, brokershim.OnBatch(func(b rawclient.Batch, store storeFunc) brokershim.Result {
+				result := store(b)
+				if result.ErrorCode == test.correct {
+					if test.stores {
+						result = store(rawclient.Plain(b.Records...))
+					}
+					result.ErrorCode = test.given
+				}
+				return result
+			})))
+			o.Chaos = true
+			if report := mustRun(t, o); !maps.Equal(report.Violations, test.want) || len(report.Inconclusive) > 0 != (test.want == nil) {
+				t.Errorf("report = %+v, want %v", report, test.want)
+			}
+		})
+	}
+}
+
+func TestOnlyAnApplicationsGapRaisesAlarms(t *testing.T) {
+	t.Parallel()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	must(err)
+	defer log.Close()
+	local, err := localcluster.Start(t.Context(), localcluster.Config{NoSync: true, HTTP: true, Logger: slog.New(slog.NewTextHandler(log, nil))})
+	must(err)
+	defer local.Close()
+	logged := func(text string) bool {
+		all, err := os.ReadFile(log.Name())
+		must(err)
+		return strings.Contains(string(all), text)
+	}
+
+	// The run lasts until the broker has seen a truncated request.
+	stop, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	go func() {
+		for ; stop.Err() == nil; sleep(stop, 10*time.Millisecond) {
+			if all, _ := os.ReadFile(log.Name()); strings.Contains(string(all), "truncated request") {
+				cancel()
+			}
+		}
+	}()
+	o := shortRun(t, local.Addrs()...)
+	o.Topic.Name, o.Chaos, o.KeepTopic, o.Duration = adminapi.VerifyTopicPrefix+"1", true, true, 5*time.Minute
+	report, err := Run(t.Context(), stop, o, new(Progress))
+	must(err)
+	mustPass(t, report)
+	for _, text := range []string{`WARN msg="connection closed"`, `WARN msg="batch rejected"`, "missing"} {
+		if logged(text) {
+			t.Errorf("a passing run has logged %s", text)
+		}
+	}
+
+	// Neither the client ID nor the topic is enough to silence the broker.
+	must(local.CreateTopic(t.Context(), "payments", 1, nil))
+	for id, topic := range map[string]string{"app": o.Topic.Name, clientID: "payments"} {
+		client, err := kgo.NewClient(kgo.SeedBrokers(o.Brokers...), kgo.ClientID(id))
+		must(err)
+		defer client.Close()
+		c := &cluster{client, time.Minute}
+		b, err := c.initProducer(t.Context())
+		must(err)
+		b.Records = [][]byte{nil}
+		_, err = c.produce(t.Context(), Target{Topic: topic}, b.Bytes())
+		must(err)
+		b.Sequence = 2
+		if _, err := c.produce(t.Context(), Target{Topic: topic}, b.Bytes()); !errors.Is(err, kerr.OutOfOrderSequenceNumber) {
+			t.Fatalf("gap of %s: error = %v", id, err)
+		}
+	}
+	if !logged(`WARN msg="batch rejected"`) || !logged("1 record before it is missing") {
+		t.Error("an application's gap has logged no warning")
+	}
+	resp, err := http.Get("http://" + local.HTTPAddrs()[0] + "/metrics")
+	must(err)
+	defer resp.Body.Close()
+	metrics, err := io.ReadAll(resp.Body)
+	must(err)
+	for _, want := range []string{`{cause="gap",verdict="out_of_order"} 2`, `{cause="old_epoch",verdict="fenced"} 0`} {
+		if !strings.Contains(string(metrics), "oncemq_batches_total"+want+"\n") {
+			t.Errorf("the metrics lack oncemq_batches_total%s", want)
+		}
+	}
+}
