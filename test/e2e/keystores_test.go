@@ -40,7 +40,7 @@ super.users=User:leaf@shop`)
 	w.save("other.properties", trust+"ssl.certificate.location=other.der\nssl.key.location=other.key")
 	w.save("store.pw", plantedPassword+"\n")
 	w.expect(exitFailure, "oncemq topic list -b $BROKER -F other.properties")
-	w.expect(0, "oncemq profile create leaf -b $BROKER -F leaf.properties --use && oncemq acl mode enforce && oncemq topic create pay")
+	w.expect(0, "oncemq profile create leaf -b $BROKER -F leaf.properties --use && oncemq acl mode enforce --yes && oncemq topic create pay")
 	w.expect(0, "oncemq profile list --json")
 	w.expect(0, "oncemq serve --config server.properties --check-config --http-tls-cert legacy.p12 --http-tls-key legacy.p12 "+
 		"--http-tls-key-password-file store.pw", "key-password.jks")
