@@ -28,7 +28,7 @@ func (c *CoreConfig) serverConfig(n *node.Node, random io.Reader) server.Config 
 		if c.Logins {
 			config.PendingLoginsMax = min(request.DefaultPendingLogins, max(c.ConnectionsMax/4, 1))
 		}
-		config.MaxConnections = min(config.MaxConnections, max(c.ConnectionsMax-config.PendingLoginsMax, 1))
+		config.ConnectionsCap = max(c.ConnectionsMax-config.PendingLoginsMax, 1)
 	}
 	config.StopTimeout = stopTimeout
 	return config

@@ -81,7 +81,8 @@ type connection struct {
 	out      []byte // reused for small responses
 	ticks    *atomic.Int64
 	group    *connections
-	pending  *pendingLogin // nil on a listener without TLS and SASL
+	pending  *pendingLogin // nil on a listener without TLS and SASL, except in the reserve
+	exceeds  error         // the limit for which it is in the reserve; set before run
 	sasl     saslSession
 	admitted bool         // counts for max.connections; guarded by group.mu
 	owner    metadata.ID  // see ownerID
@@ -225,7 +226,10 @@ func (c *connection) readHead() (int, error) {
 		return 0, err
 	}
 	c.prefix = wire.ParsePrefix(c.head)
-	return length - wire.PrefixSize, nil
+	if c.exceeds != nil {
+		err = c.checkReserve(length - wire.PrefixSize)
+	}
+	return length - wire.PrefixSize, err
 }
 
 // startRead tells the reaper that the connection is waiting for the rest of a request while holding

@@ -21,12 +21,14 @@ type connections struct {
 	handlerCtx context.Context
 	stopping   <-chan struct{}
 
-	mu       sync.Mutex
-	stopped  bool
-	open     map[*connection]struct{}
-	admitted int // the open connections that have a principal
-	pending  pendingLogins
-	running  sync.WaitGroup
+	mu        sync.Mutex
+	stopped   bool
+	open      map[*connection]struct{}
+	admitted  int // the open connections that have a principal
+	pending   pendingLogins
+	reserve   pendingLogins      // see reserveMax
+	byAddress map[netip.Addr]int // the open connections outside the reserve, by limitedAddress
+	running   sync.WaitGroup
 	// sasl is closed by watchUsers.
 	sasl     chan struct{}
 	saslOnce sync.Once
@@ -35,51 +37,75 @@ type connections struct {
 }
 
 func newConnections() *connections {
-	g := &connections{open: make(map[*connection]struct{}), sasl: make(chan struct{})}
+	g := &connections{open: make(map[*connection]struct{}), byAddress: make(map[netip.Addr]int), sasl: make(chan struct{})}
 	g.ticks.Store(1)
 	return g
 }
 
-// start runs c. It fails with errServerStopping after stop, or with errMaxConnections if limit
-// connections are already admitted. If c needs a login, it is pending until admit, and may evict
-// another pending connection.
-func (g *connections) start(c *connection, limit int) error {
-	g.mu.Lock()
-	if g.stopped {
-		g.mu.Unlock()
-		return errServerStopping
+// start runs c, or fails with errServerStopping or the limit that c exceeds. A connection that needs a
+// login is pending until admit. It may evict another pending one, as may one that enters the reserve.
+func (g *connections) start(c *connection) error {
+	evicted, err := g.add(c, c.server.connectionLimits(c.limitedAddress()))
+	if c.exceeds != nil {
+		c.server.rejectConnection(c, c.exceeds)
+	} else if err == nil {
+		c.server.Metrics.ConnsAccepted.Inc()
 	}
-	if g.admitted >= limit {
-		g.mu.Unlock()
-		return errMaxConnections
-	}
-	var evicted *pendingLogin
-	if c.needsLogin() {
-		c.pending = &pendingLogin{conn: c}
-		c.pending.ctx, c.pending.cancel = context.WithCancelCause(c.ctx)
-		evicted = g.pending.add(c.pending, c.session.Address, c.server.Config.PendingLoginsMax)
-	} else {
-		c.admitted, g.admitted = true, g.admitted+1
-	}
-	g.open[c] = struct{}{}
-	g.running.Go(func() {
-		c.run()
-		g.remove(c)
-	})
-	g.mu.Unlock()
 	if evicted != nil {
 		evicted.cancel(errEvicted)
 		evicted.conn.abort(quiet(errEvicted)) // frees its file descriptor before the next Accept
 	}
-	return nil
+	return err
 }
 
-// admit ends the pending login of c. It fails with errEvicted, or with errMaxConnections if limit
-// connections are already admitted.
-func (g *connections) admit(c *connection, limit int) error {
+// add is the part of start that needs the lock.
+func (g *connections) add(c *connection, limits connectionLimits) (evicted *pendingLogin, _ error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	address, delay := c.limitedAddress(), time.Duration(0)
+	switch {
+	case g.stopped:
+		return nil, errServerStopping
+	case g.admitted >= limits.total:
+		c.exceeds = errMaxConnections
+	case !address.IsValid():
+	case g.byAddress[address] >= limits.perIP:
+		c.exceeds = errConnectionsPerIP
+	default:
+		var ok bool
+		if delay, ok = c.server.throttling.limiter.Connect(address); !ok {
+			c.exceeds, limits.dynamic = errConnectionRate, true
+		}
+	}
+	switch {
+	case c.exceeds != nil && (!limits.dynamic || !address.IsValid()):
+		return nil, c.exceeds
+	case c.exceeds != nil:
+		evicted = g.reserve.add(c.makePending(), address, reserveMax)
+	case c.needsLogin():
+		evicted = g.pending.add(c.makePending(), address, c.server.Config.PendingLoginsMax)
+		g.byAddress[address]++
+	default:
+		c.admitted, g.admitted = true, g.admitted+1
+		g.byAddress[address]++
+	}
+	g.open[c] = struct{}{}
+	g.running.Go(func() {
+		c.runAfter(delay)
+		g.remove(c)
+	})
+	return evicted, nil
+}
+
+// admit ends the pending login of c, unless it is in the reserve. It fails with errEvicted or
+// errMaxConnections.
+func (g *connections) admit(c *connection) error {
+	limit := c.server.connectionLimits(c.limitedAddress()).total
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
+	case c.exceeds != nil:
+		return nil
 	case !g.pending.remove(c.pending):
 		return errEvicted
 	case g.admitted >= limit:
@@ -93,10 +119,18 @@ func (g *connections) remove(c *connection) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.open, c)
-	if c.admitted {
+	switch {
+	case c.exceeds != nil:
+		g.reserve.remove(c.pending)
+		return
+	case c.admitted:
 		g.admitted--
-	} else {
+	default:
 		g.pending.remove(c.pending)
+	}
+	address := c.limitedAddress()
+	if g.byAddress[address]--; g.byAddress[address] == 0 {
+		delete(g.byAddress, address)
 	}
 }
 
@@ -157,7 +191,8 @@ func wait(done, abort <-chan struct{}, timeout time.Duration) bool {
 	}
 }
 
-// pendingLogin is a connection to a TLS or SASL listener that has no principal yet.
+// pendingLogin is a connection to a TLS or SASL listener that has no principal yet, or one in the
+// reserve.
 type pendingLogin struct {
 	conn *connection
 	// ctx ends, with errEvicted, when the login is evicted.
@@ -166,6 +201,13 @@ type pendingLogin struct {
 	// spoke is set once the client has completed a TLS handshake or a request.
 	spoke  atomic.Bool
 	source *loginSource
+}
+
+// makePending sets c.pending and returns it.
+func (c *connection) makePending() *pendingLogin {
+	c.pending = &pendingLogin{conn: c}
+	c.pending.ctx, c.pending.cancel = context.WithCancelCause(c.ctx)
+	return c.pending
 }
 
 // loginSource counts the pending logins of one IPv4 address or IPv6 /64 network.

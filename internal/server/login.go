@@ -22,8 +22,6 @@ import (
 // loginTimeout limits the time from accepting a connection to its principal.
 const loginTimeout = 10 * time.Second
 
-var errMaxConnections = errors.New("max.connections reached")
-
 // needsLogin reports whether the connection starts as a pendingLogin.
 func (c *connection) needsLogin() bool {
 	return c.session.Listener.TLS != nil || len(c.session.Listener.SASL) > 0
@@ -59,9 +57,9 @@ func (c *connection) admit() error {
 	if c.tls != nil {
 		c.tls.socket.admitted = true
 	}
-	err := c.group.admit(c, c.server.Config.MaxConnections)
+	err := c.group.admit(c)
 	if err == errMaxConnections {
-		c.server.rejectConnection(c.nc)
+		c.server.rejectConnection(c, err)
 		return quiet(err)
 	}
 	return err

@@ -125,6 +125,7 @@ func (p *producedPartition) claimBytes() int64 {
 func (p *producedPartition) takeBuffer(env *request.Env) {
 	s := &p.submission
 	if request.MustRecompress(s.Header, p.compression) {
+		defer p.call.meter.StartWork().End()
 		r, err := env.Recompress(s.Batch, s.Header, p.plainBytes, p.compression)
 		if err == nil {
 			s.Batch, s.Header, p.frame, p.mem = r.Frame.Buf[:r.Header.Size], r.Header, r.Frame, r.Mem
@@ -281,6 +282,7 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, e
 	check := produceCheck{server: c.server, topics: c.server.Resolver(c.ctx, access), call: call, req: req, seen: c.seenPartitions}
 	check.owners = ownerCheck{c: c, view: check.topics.View}
 	check.run()
+	c.meter.ChargeRequest()
 	if len(c.seenPartitions) > partitionsKept {
 		c.seenPartitions = make(map[partitionKey]int)
 	}

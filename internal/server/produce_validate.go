@@ -166,6 +166,7 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 // and the check can be turned off. Only the partition knows, so such a batch is submitted as
 // invalid.
 func (k *produceCheck) records(p *producedPartition, topic *metadata.Topic, replica request.Partition, records []byte, header batch.Header) {
+	defer k.call.meter.StartWork().End()
 	status := replica.Status()
 	scheme := status.KeyScheme
 	if scheme != nil {

@@ -51,7 +51,7 @@ type Server struct {
 	aborted      chan struct{}               // closed by Abort
 	abortOnce    sync.Once
 
-	// Log rate limiters for connections rejected at max.connections, connections closed because
+	// Log rate limiters for connections rejected at a limit, connections closed because
 	// of the client's behavior, and Accept errors.
 	connLimitLog, closeLog, acceptErrorLog loglimit.Limiter
 	// handshakeLog rate-limits log lines about failed TLS handshakes, by listener.
@@ -132,12 +132,9 @@ func (s *Server) Serve(ctx context.Context, listeners ...net.Listener) error {
 	var watching sync.WaitGroup
 	watching.Go(func() { (&connReaper{server: s, connections: group}).run(ctx) })
 	err := s.acceptAll(ctx, listeners, func(nc net.Conn, l *request.Listener) {
-		if group.start(newConnection(s, group, nc, l, handlerCtx, ctx.Done()), s.Config.MaxConnections) == nil {
-			s.Metrics.ConnsAccepted.Inc()
-			return
+		if group.start(newConnection(s, group, nc, l, handlerCtx, ctx.Done())) != nil {
+			nc.Close()
 		}
-		nc.Close()
-		s.rejectConnection(nc)
 	})
 	end()
 	watching.Wait()
@@ -146,15 +143,6 @@ func (s *Server) Serve(ctx context.Context, listeners ...net.Listener) error {
 			"connections", aborted, "after", s.Config.StopTimeout, "waiting_for_partition", waiting)
 	}
 	return err
-}
-
-// rejectConnection counts and logs a connection that is closed at max.connections.
-func (s *Server) rejectConnection(nc net.Conn) {
-	s.Metrics.ConnsRejected.Inc()
-	if suppressed, ok := s.connLimitLog.Allow(s.Now()); ok {
-		s.Log.Warn("connections rejected: max.connections reached", "max_connections", s.Config.MaxConnections,
-			"remote", nc.RemoteAddr().String(), "suppressed", suppressed)
-	}
 }
 
 // Abort makes Serve, once its context has ended, close the connections without waiting for their
@@ -254,13 +242,9 @@ func (s *Server) ServeConn(ctx context.Context, nc net.Conn, session *request.Se
 		c.identity.Store(&id)
 		g.watchUsers()
 	}
-	if err := g.start(c, s.Config.MaxConnections); err != nil {
-		if err == errMaxConnections {
-			s.rejectConnection(c.nc)
-		}
+	if err := g.start(c); err != nil {
 		return err
 	}
-	s.Metrics.ConnsAccepted.Inc()
 	// closeRevoked may have seen a deletion before the connection was listed.
 	if id.Revoked(s.Node.Topics().Users()) {
 		c.abort(quiet(errUserDeleted))

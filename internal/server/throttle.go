@@ -44,7 +44,7 @@ var (
 	throttledDesc = prometheus.NewDesc("oncemq_quota_exceeded_total", "Times that a client exceeded a quota, by key.", []string{"quota"}, nil)
 	mutedDesc     = prometheus.NewDesc("oncemq_quota_muted_connections", "Connections with a request that waits for a quota.", nil, nil)
 	mutedForDesc  = prometheus.NewDesc("oncemq_quota_muted_seconds_total", "Time that requests have waited for quotas.", nil, nil)
-	bucketsDesc   = prometheus.NewDesc("oncemq_quota_buckets", "Token buckets of the users and client IDs with a quota.", nil, nil)
+	bucketsDesc   = prometheus.NewDesc("oncemq_quota_buckets", "Token buckets of the users, client IDs and IP addresses with a quota.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.
@@ -83,6 +83,7 @@ func (c *connection) awaitQuota(size int) error {
 	if err := c.mute(awaited); err != nil {
 		return err
 	}
+	c.meter.Join(quota.RequestTime)
 	switch {
 	case c.prefix.Key == wire.KeyProduce:
 		c.meter.Join(quota.ProducedBytes)
@@ -91,8 +92,6 @@ func (c *connection) awaitQuota(size int) error {
 		c.meter.Join(quota.FetchedBytes)
 	case request.DelaysMutations(c.prefix):
 		c.meter.Join(quota.Mutations)
-	default:
-		return nil
 	}
 	return c.mute(awaited)
 }
@@ -147,12 +146,13 @@ func (c *connection) throttleMillis(meter *quota.Meter) int32 {
 	return int32(delay.Milliseconds())
 }
 
-// throttleResponse charges a fetch response, and puts the throttle time into a response other than
-// Produce.
+// throttleResponse charges a request other than Produce, and puts the throttle time into its
+// response.
 func (c *connection) throttleResponse(call *request.Call) {
 	if call.Meter == nil || len(call.Out) == 0 {
 		return
 	}
+	call.Meter.ChargeRequest()
 	if call.Prefix.Key == wire.KeyFetch {
 		call.Meter.Charge(quota.FetchedBytes, wire.FrameSize(call.Out))
 	}

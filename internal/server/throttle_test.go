@@ -445,3 +445,30 @@ func TestUsersHaveSeparateQuotas(t *testing.T) {
 		}
 	})
 }
+
+// In virtual time each request takes only quota.RequestOverhead.
+func TestRequestPercentage(t *testing.T) {
+	const perSecond = 5
+	for _, req := range []kmsg.Request{kafkatest.Metadata(9), kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "x"))} {
+		for _, reconnect := range []bool{false, true} {
+			runWithQuota(t, server.Config{}, quota.RequestTime, 100*perSecond*quota.RequestOverhead.Seconds(), func(t *testing.T, s quotaServer, _ *kafkatest.Client) {
+				var served atomic.Int64
+				defer s.repeat(2, reconnect, func(c *kafkatest.Client) {
+					kafkatest.RoundTrip(c, req)
+					served.Add(1)
+				})()
+				wantRate(t, perSecond, func() int { return int(served.Load()) })
+			})
+		}
+	}
+}
+
+func TestRequestPercentageIgnoresLongPolls(t *testing.T) {
+	runWithQuota(t, server.Config{}, quota.RequestTime, 1, func(t *testing.T, _ quotaServer, c *kafkatest.Client) {
+		req, start := kafkatest.Fetch(11, 0), time.Now()
+		req.MinBytes, req.MaxWaitMillis = 1, 5000
+		if resp := kafkatest.Ask[*kmsg.FetchResponse](c, req); resp.ThrottleMillis != 0 || time.Since(start) != 5*time.Second {
+			t.Errorf("throttle time = %d ms after %v, want none after 5s", resp.ThrottleMillis, time.Since(start))
+		}
+	})
+}

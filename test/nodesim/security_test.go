@@ -236,8 +236,9 @@ func runSecuritySeed(t *testing.T, seed uint64) {
 	defer c.finish(t, fmt.Sprint("security seed ", seed))
 	c.secure("alice", "bob", "carol", "mallory")
 	c.onAnyNode("the topic exists", func(to nodeID) *op { return c.createTopic(to, securedTopic, forever, nodes) })
-	limit := quota.Change{Entity: quota.Entity{User: quota.Part{Name: "bob"}}, Rates: map[string]float64{"producer_byte_rate": 100}}
-	c.change(&metadata.AlterQuotas{Changes: []quota.Change{limit}})
+	limit := quota.Change{Entity: quota.Entity{User: quota.Part{Name: "bob"}}, Rates: map[string]float64{"producer_byte_rate": 100, "request_percentage": 0.01}}
+	perIP := quota.Change{Entity: quota.Entity{IP: quota.Part{Default: true}}, Rates: map[string]float64{"connection_creation_rate": 1000}}
+	c.change(&metadata.AlterQuotas{Changes: []quota.Change{limit, perIP}})
 	r := &securityRun{workload: &workload{cluster: c, until: c.now() + securityPeriod}}
 	r.next.Store(&batch.Identity{ID: 1 << 62})
 	for _, name := range []string{"alice", "bob"} {
@@ -268,10 +269,10 @@ func runSecuritySeed(t *testing.T, seed uint64) {
 		t.Errorf("log %q after %d denials and %d revocations, want no forged record and some of each", log, r.denials.Load(), r.revoked.Load())
 	}
 	for _, id := range nodes {
-		c.eventually("the owner and the quota have survived on "+id.String(), func() bool {
+		c.eventually("the owner and the quotas have survived on "+id.String(), func() bool {
 			resp, _ := c.roundtrip(id, &kmsg.DescribeClientQuotasRequest{})
 			quotas, ok := resp.(*kmsg.DescribeClientQuotasResponse)
-			return ok && len(quotas.Entries) == 1 && mallory.forge(id, *r.next.Load())
+			return ok && len(quotas.Entries) == 2 && mallory.forge(id, *r.next.Load())
 		})
 	}
 }

@@ -44,34 +44,38 @@ it is delayed; no record is rejected.
   consumer_byte_rate         Bytes of fetch responses.
   controller_mutation_rate   Partitions created or deleted.
   producer_ids_rate          First batches of idempotent producers, one for each partition.
+  request_percentage         Time spent on requests, in percent of one CPU. Waiting does not count.
+  connection_creation_rate   New connections. Those that would wait more than a second are closed.
 
-A quota belongs to an entity: a user, a client ID, or a client ID of a user. All connections of the
-entity share it. A default gives every user or client ID a quota of its own. The most specific quota
-applies. A named user comes before the default user, and that before a quota without a user. Among
-those, client IDs rank in the same way.
+A quota belongs to an entity: a user, a client ID, or a client ID of a user. Only
+connection_creation_rate belongs to an IP address. All connections of the entity share the quota. A
+default gives every user, client ID or address a quota of its own. The most specific quota applies.
+A named user comes before the default user, and that before a quota without a user. Among those,
+client IDs rank in the same way.
 
-Clients choose their client IDs, so they can evade any quota but a user's.`,
+Clients choose their client IDs, so they can evade the quota of a client ID.`,
 	}
 	return cmdutil.WithSubcommands(cmd, quotaSetCommand(), quotaListCommand(), quotaDeleteCommand())
 }
 
 func quotaSetCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "set (--user NAME | --client-id ID) KEY=RATE...",
-		Short: "Set quotas of a user or client ID",
+		Use:   "set (--user NAME | --client-id ID | --ip ADDRESS) KEY=RATE...",
+		Short: "Set quotas of a user, client ID or IP address",
 		Long: `Set quotas of an entity, and keep its others. They apply to open connections too. "oncemq quota --help"
 lists the keys. A byte rate may have a unit, such as KiB or MiB.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq quota set --user app producer_byte_rate=10MiB consumer_byte_rate=20MiB
   # for each user without a quota of its own
-  oncemq quota set --default-user producer_ids_rate=100`,
+  oncemq quota set --default-user producer_ids_rate=100
+  oncemq quota set --ip 192.0.2.7 connection_creation_rate=20`,
 		Args: cmdutil.AtLeastOne("KEY=RATE"),
 	}
 	var o quotaOptions
 	run := quotaFlags(cmd, &o, true)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if o.rates, err = parseQuotas(args); err != nil {
+		if o.rates, err = parseQuotas(o.entity, args); err != nil {
 			return err
 		}
 		return run(o.set)
@@ -83,8 +87,8 @@ func quotaListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List client quotas",
-		Long: `List the quotas of all entities, or of those with the given user or client ID. A user's list does not
-include the defaults that apply to it.
+		Long: `List the quotas of all entities, or of those with the given user, client ID or IP address. A user's
+list does not include the defaults that apply to it.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq quota list
@@ -99,8 +103,8 @@ include the defaults that apply to it.
 
 func quotaDeleteCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "delete (--user NAME | --client-id ID) [KEY...]",
-		Short: "Delete quotas of a user or client ID",
+		Use:   "delete (--user NAME | --client-id ID | --ip ADDRESS) [KEY...]",
+		Short: "Delete quotas of a user, client ID or IP address",
 		Long: `Delete the given quotas of an entity, or all of them, and print their rates. Defaults then apply again.
 
 ` + cmdutil.ClientHelp,
@@ -127,9 +131,11 @@ func quotaFlags(cmd *cobra.Command, o *quotaOptions, needsEntity bool) func(cmdu
 	flags.BoolVar(&o.entity.User.Default, "default-user", false, "the default for all users")
 	flags.StringVar(&o.entity.ClientID.Name, "client-id", "", "client `ID`, the client.id of Kafka clients")
 	flags.BoolVar(&o.entity.ClientID.Default, "default-client-id", false, "the default for all client IDs")
+	flags.StringVar(&o.entity.IP.Name, "ip", "", "IP `ADDRESS` of clients")
+	flags.BoolVar(&o.entity.IP.Default, "default-ip", false, "the default for all IP addresses")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	return func(run cmdutil.Work) (err error) {
-		for _, name := range []string{quota.TypeUser, quota.TypeClientID} {
+		for _, name := range quota.Types {
 			if err := cmdutil.ExclusiveFlags(cmd, name, "default-"+name); err != nil {
 				return err
 			}
@@ -143,7 +149,7 @@ func quotaFlags(cmd *cobra.Command, o *quotaOptions, needsEntity bool) func(cmdu
 		if o.entity != (quota.Entity{}) {
 			err = o.entity.Check()
 		} else if needsEntity {
-			err = errors.New("--user, --default-user, --client-id or --default-client-id is required")
+			err = errors.New("--user, --default-user, --client-id, --default-client-id, --ip or --default-ip is required")
 		}
 		if err != nil {
 			return err
@@ -152,9 +158,9 @@ func quotaFlags(cmd *cobra.Command, o *quotaOptions, needsEntity bool) func(cmdu
 	}
 }
 
-// entityQuotas is the output for one entity. Other brokers have further entity types and keys.
+// entityQuotas is the output for one entity.
 type entityQuotas struct {
-	// Entity holds the names under "user" and "client-id". A null name stands for the default.
+	// Entity holds the names under "user", "client-id" and "ip". A null name stands for the default.
 	Entity map[string]*string `json:"entity"`
 	// Quotas holds the rates per second and node, by key, such as "producer_byte_rate".
 	Quotas map[string]float64 `json:"quotas"`
@@ -172,14 +178,14 @@ func (e entityQuotas) name() string {
 func formatRate(rate float64) string { return strconv.FormatFloat(rate, 'f', -1, 64) }
 
 // parseQuotas parses arguments of the form KEY=RATE. A byte rate may have a unit, as in 10MiB.
-func parseQuotas(args []string) (map[string]float64, error) {
+func parseQuotas(entity quota.Entity, args []string) (map[string]float64, error) {
 	rates := make(map[string]float64)
 	for _, arg := range args {
 		key, text, ok := strings.Cut(arg, "=")
 		if !ok {
 			return nil, fmt.Errorf("invalid argument %q: must be KEY=RATE, such as producer_byte_rate=10MiB", arg)
 		}
-		kind, err := quota.ParseKind(key)
+		kind, err := entity.Kind(key)
 		if err != nil {
 			return nil, err
 		}

@@ -125,8 +125,13 @@ func Repeatable(c Command) bool { return infoOf(c).retry == safeToRepeat }
 // MinVersion returns the cluster version below which a command must not enter the log, because some
 // node may be unable to read it. For Finalize its proposer must ensure that.
 func MinVersion(c Command) Version {
-	if r, ok := c.(*RegisterNode); ok && len(r.Listeners) > 0 {
-		return Version2
+	switch c := c.(type) {
+	case *RegisterNode:
+		if len(c.Listeners) > 0 {
+			return Version2
+		}
+	case *AlterQuotas:
+		return c.minVersion()
 	}
 	return infoOf(c).since
 }

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/security/quota"
 )
 
 // findInSource returns the first group of each match of a pattern in this package, without its tests.
@@ -127,6 +129,31 @@ func TestReleasedVersionsKeepTheirCommands(t *testing.T) {
 		repeatable := !slices.Contains(notRepeatable, number)
 		if infoOf(c).number != number || MinVersion(c) != since || Repeatable(c) != repeatable {
 			t.Errorf("%T: row = %+v, want number %d, since %d, repeatable %t", c, infoOf(c), number, since, repeatable)
+		}
+	}
+}
+
+// Release 0.2.0 rejects a whole command for a key that it does not know, even in a removal.
+func TestNewQuotasNeedUnreleasedVersion(t *testing.T) {
+	for kind := range quota.Kinds {
+		entity := quota.Entity{User: quota.Part{Default: true}}
+		if kind == quota.Connections {
+			entity = quota.Entity{IP: quota.Part{Name: "::1"}}
+		}
+		released := kind <= quota.ProducerIDs
+		for _, rate := range []float64{0, 5} {
+			c := &AlterQuotas{[]quota.Change{{Entity: entity, Rates: map[string]float64{kind.String(): rate}}}}
+			s := stateForUsers(t, Version2)
+			if err := rejectionOf(t, s, c); errors.Is(err, ErrNotFinalized) == released || (MinVersion(c) == Version2) != released {
+				t.Errorf("%s=%v at version 2: rejection = %v, MinVersion = %d", kind, rate, err, MinVersion(c))
+			}
+			if err := errors.Join(rejectionOf(t, s, &Finalize{Version: VersionMax}), rejectionOf(t, s, c)); err != nil {
+				t.Fatal(err)
+			}
+			restored, err := s.Restored(ID{8}, ID{9}, 1)
+			if err != nil || restored.View().Quotas().Rates(entity)[kind] != rate {
+				t.Errorf("%s=%v is not restored: %v", kind, rate, err)
+			}
 		}
 	}
 }

@@ -2,6 +2,7 @@ package quota
 
 import (
 	"math"
+	"net/netip"
 	"sync"
 	"time"
 )
@@ -14,10 +15,13 @@ const (
 	sweepMin = 1024
 	// DelayMax limits a delay to what throttle_time_ms can hold.
 	DelayMax = math.MaxInt32 * time.Millisecond
+	// ShortDelayMax limits a delay for RequestTime or Connections, as Kafka's quota window does. No
+	// request_percentage can therefore end a consumer's session, or block the request that removes it.
+	ShortDelayMax = time.Second
 )
 
-// burstSeconds is how much unused quota a bucket keeps. Counts get Kafka's window of 11 s.
-var burstSeconds = [Kinds]float64{ProducedBytes: 1, FetchedBytes: 1, Mutations: 11, ProducerIDs: 11}
+// burstSeconds is how much unused quota a bucket keeps. Rare events get Kafka's window of 11 s.
+var burstSeconds = [Kinds]float64{ProducedBytes: 1, FetchedBytes: 1, Mutations: 11, ProducerIDs: 11, RequestTime: 1, Connections: 1}
 
 // bucket is a token bucket that can go into debt. It keeps totals and no balance, so that a charge
 // is a position in a queue: later charges do not delay it, and a new rate applies to it at once.
@@ -61,6 +65,7 @@ type ticket struct {
 	entity   Entity
 	bucket   *bucket // nil if no quota applied
 	position float64
+	issued   time.Time
 }
 
 // Limiter measures the clients of one node. It is safe for concurrent use.
@@ -87,6 +92,28 @@ func (l *Limiter) Stats() (buckets int, throttled [Kinds]int64) {
 	l.lock()
 	defer l.mu.Unlock()
 	return len(l.buckets), l.throttled
+}
+
+// Connect charges a new connection from an address, and returns how long it must wait before it is
+// served. If that would exceed ShortDelayMax, Connect charges nothing and reports false.
+func (l *Limiter) Connect(address netip.Addr) (delay time.Duration, ok bool) {
+	if !l.quotas().has(Connections) {
+		return 0, true
+	}
+	now := l.lock()
+	defer l.mu.Unlock()
+	t := l.find(Client{ip: address.String()}, Connections, now)
+	if t.bucket == nil {
+		return 0, true
+	}
+	if delay = t.bucket.until(t.position + 1); delay > 0 {
+		l.throttled[Connections]++
+	}
+	if delay > ShortDelayMax {
+		return ShortDelayMax, false
+	}
+	t.bucket.charged++
+	return delay, true
 }
 
 // lock locks mu, applies a change of the quotas to the buckets, and returns the time.
@@ -123,7 +150,10 @@ func (l *Limiter) find(c Client, kind Kind, now time.Time) ticket {
 	if entity.ClientID.Default {
 		key.client.ID = c.ID
 	}
-	t := ticket{client: c, entity: entity, bucket: l.buckets[key]}
+	if entity.IP.Default {
+		key.client.ip = c.ip
+	}
+	t := ticket{client: c, entity: entity, bucket: l.buckets[key], issued: now}
 	if t.bucket == nil && key.client != (Client{}) && !l.makeRoom(now) {
 		key.client, key.shared = Client{}, true
 		t.bucket = l.buckets[key]
@@ -164,5 +194,8 @@ func (l *Limiter) remaining(t *ticket, kind Kind, now time.Time) time.Duration {
 		return 0
 	}
 	t.bucket.refill(kind, now)
+	if kind == RequestTime {
+		return min(t.bucket.until(t.position), max(ShortDelayMax-now.Sub(t.issued).Abs().Truncate(time.Millisecond), 0))
+	}
 	return t.bucket.until(t.position)
 }

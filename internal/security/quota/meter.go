@@ -2,6 +2,7 @@ package quota
 
 import (
 	"math"
+	"sync/atomic"
 	"time"
 )
 
@@ -10,13 +11,19 @@ import (
 // use, and a nil Meter has no quotas.
 type Meter struct {
 	limiter *Limiter
-	tickets *[Kinds]ticket // of the connection, shared by its Meters
 	client  Client
+	*usage
+}
+
+// usage is the state of a connection, which its Meters share.
+type usage struct {
+	tickets [Kinds]ticket
+	worked  atomic.Int64 // the time.Duration that ChargeRequest has yet to charge
 }
 
 // NewMeter returns the meter of a new connection.
 func (l *Limiter) NewMeter(c Client) *Meter {
-	return &Meter{limiter: l, tickets: new([Kinds]ticket), client: c}
+	return &Meter{limiter: l, usage: new(usage), client: c}
 }
 
 // WithID returns the connection's meter for requests with a client ID. The pause stays.
@@ -24,12 +31,15 @@ func (m *Meter) WithID(id []byte) *Meter {
 	if m.client.ID == string(id) {
 		return m
 	}
-	return &Meter{m.limiter, m.tickets, Client{m.client.User, string(id)}}
+	return &Meter{m.limiter, Client{User: m.client.User, ID: string(id)}, m.usage}
 }
 
 // Join makes a connection that is new to its bucket pause for the bucket's debt. Otherwise a client
 // could escape its quota by reconnecting. It does nothing while the connection pauses for that kind.
 func (m *Meter) Join(kind Kind) {
+	if !m.limits(kind) {
+		return
+	}
 	l := m.limiter
 	now := l.lock()
 	defer l.mu.Unlock()
@@ -41,9 +51,15 @@ func (m *Meter) Join(kind Kind) {
 
 // Charge records n units. If they exceed the quota, the connection must pause.
 func (m *Meter) Charge(kind Kind, n int) {
-	if m == nil {
-		return
+	if m.limits(kind) {
+		m.charge(kind, float64(n))
 	}
+}
+
+// limits reports whether a quota of a kind may apply. It takes no lock.
+func (m *Meter) limits(kind Kind) bool { return m != nil && m.limiter.quotas().has(kind) }
+
+func (m *Meter) charge(kind Kind, n float64) {
 	l := m.limiter
 	now := l.lock()
 	defer l.mu.Unlock()
@@ -51,12 +67,49 @@ func (m *Meter) Charge(kind Kind, n int) {
 	if t.bucket == nil {
 		return
 	}
-	t.bucket.charged += float64(n)
+	t.bucket.charged += n
+	if kind == RequestTime { // no connection would wait for more debt
+		t.bucket.charged = min(t.bucket.charged, t.bucket.paid+t.bucket.rate*ShortDelayMax.Seconds())
+	}
 	t.position = t.bucket.charged
 	if t.position > t.bucket.paid {
 		l.throttled[kind]++
 	}
 	m.tickets[kind] = t
+}
+
+// RequestOverhead is the RequestTime of the system calls and scheduling for one request, which
+// Work cannot tell from waiting for the client.
+const RequestOverhead = 20 * time.Microsecond
+
+// Work measures a step of a request for RequestTime. Goroutines have no CPU clock, so it takes the
+// elapsed time, and the step must not wait for records, for other nodes or for the client.
+type Work struct {
+	meter *Meter // nil if nothing is measured
+	start time.Time
+}
+
+// StartWork starts to measure a step.
+func (m *Meter) StartWork() Work {
+	if !m.limits(RequestTime) {
+		return Work{}
+	}
+	return Work{m, m.limiter.now()}
+}
+
+// End adds the step to the connection's next ChargeRequest.
+func (w Work) End() {
+	if w.meter != nil {
+		w.meter.worked.Add(int64(max(w.meter.limiter.now().Sub(w.start), 0)))
+	}
+}
+
+// ChargeRequest charges the RequestTime of one request: RequestOverhead, and the Work that has ended
+// since the last call.
+func (m *Meter) ChargeRequest() {
+	if m.limits(RequestTime) {
+		m.charge(RequestTime, 100*(RequestOverhead+time.Duration(m.worked.Swap(0))).Seconds())
+	}
 }
 
 // TryCharge records n units and reports true, unless the bucket is already in debt. It causes no

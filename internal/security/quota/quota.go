@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"net/netip"
 	"strings"
 	"unicode/utf8"
 )
@@ -29,10 +30,15 @@ const (
 	FetchedBytes              // bytes of fetch responses
 	Mutations                 // partitions created or deleted (KIP-599)
 	ProducerIDs               // batches that add a producer to a partition's producer state
+	RequestTime               // percent of one CPU that requests take (KIP-124)
+	Connections               // new connections of an IP address (KIP-612)
 	Kinds                     // the number of kinds
 )
 
-var keys = [Kinds]string{"producer_byte_rate", "consumer_byte_rate", "controller_mutation_rate", "producer_ids_rate"}
+var keys = [Kinds]string{
+	"producer_byte_rate", "consumer_byte_rate", "controller_mutation_rate", "producer_ids_rate",
+	"request_percentage", "connection_creation_rate",
+}
 
 // String returns the kind's key in Kafka's APIs.
 func (k Kind) String() string { return keys[k] }
@@ -53,7 +59,9 @@ func (k Kind) Check(rate float64) error {
 	switch {
 	case !(rate > 0 && rate <= math.MaxInt64):
 		return fmt.Errorf("%w: %s is %v, must be above 0 and at most 2^63", ErrInvalid, k, rate)
-	case k.CountsBytes() && rate != math.Trunc(rate):
+	case k == Connections && rate > math.MaxInt32:
+		return fmt.Errorf("%w: %s is %v, must be at most %d", ErrInvalid, k, rate, math.MaxInt32)
+	case (k.CountsBytes() || k == Connections) && rate != math.Trunc(rate):
 		return fmt.Errorf("%w: %s is %v, must be a whole number", ErrInvalid, k, rate)
 	}
 	return nil
@@ -66,13 +74,16 @@ func (k Kind) CountsBytes() bool { return k == ProducedBytes || k == FetchedByte
 const (
 	TypeUser     = "user"
 	TypeClientID = "client-id"
-	TypeIP       = "ip" // has no quotas in OnceMQ
+	TypeIP       = "ip"
 )
+
+// Types lists the entity types.
+var Types = []string{TypeUser, TypeClientID, TypeIP}
 
 // NameBytesMax limits the name of a user or client ID in an Entity.
 const NameBytesMax = 255
 
-// Part is the user or the client ID of an Entity: a name, the default, or absent if it is zero.
+// Part is the user, client ID or address of an Entity: a name, the default, or absent if it is zero.
 type Part struct {
 	Name    string `json:"name,omitempty"`
 	Default bool   `json:"default,omitempty"`
@@ -104,23 +115,50 @@ func (p Part) compare(other Part) int {
 	return -1
 }
 
-// Entity is who a quota applies to: a user, a client ID, or a client ID of a user.
+// Entity is who a quota applies to: a user, a client ID, a client ID of a user, or an IP address.
 type Entity struct {
 	User     Part `json:"user,omitzero"`
 	ClientID Part `json:"client_id,omitzero"`
+	IP       Part `json:"ip,omitzero"` // a name is a result of CanonicalIP
 }
 
 // Check validates the entity. The error wraps ErrInvalid.
 func (e Entity) Check() error {
-	if e == (Entity{}) {
-		return fmt.Errorf("%w: the entity must have a user, a client-id or both", ErrInvalid)
+	switch {
+	case e == Entity{}:
+		return fmt.Errorf("%w: the entity must have a user, a client-id or both, or an ip", ErrInvalid)
+	case e.IP.IsSet() && e != Entity{IP: e.IP}:
+		return fmt.Errorf("%w: ip cannot be combined with user or client-id", ErrInvalid)
+	case e.IP.Name != "":
+		if _, err := netip.ParseAddr(e.IP.Name); err != nil {
+			return fmt.Errorf("%w: ip %.64q is not an IP address", ErrInvalid, e.IP.Name)
+		}
 	}
-	return cmp.Or(e.User.check(TypeUser), e.ClientID.check(TypeClientID))
+	return cmp.Or(e.User.check(TypeUser), e.ClientID.check(TypeClientID), e.IP.check(TypeIP))
 }
 
-// Compare orders entities by user, and then by client ID.
+// Kind is ParseKind for a key that must suit the entity.
+func (e Entity) Kind(key string) (Kind, error) {
+	kind, err := ParseKind(key)
+	if err == nil && (kind == Connections) != e.IP.IsSet() {
+		err = fmt.Errorf("%w: %s is the only key of an ip, and no other entity has it", ErrInvalid, Connections)
+	}
+	return kind, err
+}
+
+// CanonicalIP returns the one spelling of an IP address that entities have, such as ::1 for
+// 0:0:0:0:0:0:0:1. It returns any other text unchanged.
+func CanonicalIP(name string) string {
+	address, err := netip.ParseAddr(strings.Trim(name, "[]"))
+	if err != nil {
+		return name
+	}
+	return address.Unmap().WithZone("").String()
+}
+
+// Compare orders entities by IP address, user and client ID.
 func (e Entity) Compare(other Entity) int {
-	return cmp.Or(e.User.compare(other.User), e.ClientID.compare(other.ClientID))
+	return cmp.Or(e.IP.compare(other.IP), e.User.compare(other.User), e.ClientID.compare(other.ClientID))
 }
 
 // Part returns the part with an entity type, or nil if there is no such type.
@@ -130,6 +168,8 @@ func (e *Entity) Part(entityType string) *Part {
 		return &e.User
 	case TypeClientID:
 		return &e.ClientID
+	case TypeIP:
+		return &e.IP
 	}
 	return nil
 }
@@ -139,13 +179,15 @@ func (e *Entity) Part(entityType string) *Part {
 func (e *Entity) SetPart(entityType string, name *string) error {
 	switch part := e.Part(entityType); {
 	case part == nil:
-		return fmt.Errorf("%w: OnceMQ has no quotas for entity type %.64q: must be user or client-id", ErrInvalid, entityType)
+		return fmt.Errorf("%w: OnceMQ has no quotas for entity type %.64q: must be user, client-id or ip", ErrInvalid, entityType)
 	case part.IsSet():
 		return fmt.Errorf("%w: duplicate entity type %s", ErrInvalid, entityType)
 	case name == nil:
 		part.Default = true
 	case *name == "":
 		return fmt.Errorf("%w: empty %s", ErrInvalid, entityType)
+	case entityType == TypeIP:
+		part.Name = CanonicalIP(*name)
 	default:
 		part.Name = *name
 	}
@@ -155,7 +197,7 @@ func (e *Entity) SetPart(entityType string, name *string) error {
 // Parts yields the entity type and name of each part that is set, in the form that SetPart takes.
 func (e Entity) Parts() iter.Seq2[string, *string] {
 	return func(yield func(string, *string) bool) {
-		for _, entityType := range []string{TypeUser, TypeClientID} {
+		for _, entityType := range Types {
 			part := e.Part(entityType)
 			name := &part.Name
 			if part.Default {

@@ -13,7 +13,7 @@ import (
 var anyone = Part{Default: true}
 
 func rate(user, id Part, kind Kind, rate float64) Change {
-	return Change{Entity{user, id}, map[string]float64{kind.String(): rate}}
+	return Change{Entity{User: user, ClientID: id}, map[string]float64{kind.String(): rate}}
 }
 
 // node is a Limiter with quotas and a clock that the test controls.
@@ -41,7 +41,7 @@ func (n *node) alter(changes ...Change) {
 
 // charge charges a new connection and returns its meter.
 func (n *node) charge(user, id string, bytes int) *Meter {
-	m := n.NewMeter(Client{user, id})
+	m := n.NewMeter(Client{User: user, ID: id})
 	m.Charge(ProducedBytes, bytes)
 	return m
 }
@@ -60,8 +60,8 @@ func TestPrecedenceAndSharing(t *testing.T) {
 		entity             Entity
 		otherID, otherUser bool // shares the bucket
 	}{
-		{Entity{u, c}, false, false}, {Entity{u, anyone}, false, false}, {Entity{User: u}, true, false},
-		{Entity{anyone, c}, false, false}, {Entity{anyone, anyone}, false, false}, {Entity{User: anyone}, true, false},
+		{Entity{User: u, ClientID: c}, false, false}, {Entity{User: u, ClientID: anyone}, false, false}, {Entity{User: u}, true, false},
+		{Entity{User: anyone, ClientID: c}, false, false}, {Entity{User: anyone, ClientID: anyone}, false, false}, {Entity{User: anyone}, true, false},
 		{Entity{ClientID: c}, false, true}, {Entity{ClientID: anyone}, false, true},
 	}
 	for first, want := range levels {
@@ -85,7 +85,7 @@ func TestInvalidChangesAreRejected(t *testing.T) {
 		rate(Part{}, Part{}, Mutations, 1), rate(Part{"u", true}, Part{}, Mutations, 1),
 		rate(u, Part{Name: strings.Repeat("x", NameBytesMax+1)}, Mutations, 1), rate(u, Part{Name: "\xff"}, Mutations, 1),
 		rate(u, u, Mutations, -1), rate(u, u, Mutations, math.NaN()), rate(u, u, Mutations, math.Inf(1)), rate(u, u, FetchedBytes, 1.5),
-		{Entity{User: u}, map[string]float64{"request_percentage": 10}},
+		{Entity{User: u}, map[string]float64{"unknown": 10}},
 	} {
 		if _, err := (*Set)(nil).With([]Change{c}); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%+v: error = %v, want ErrInvalid", c, err)
@@ -165,5 +165,34 @@ func TestChargingDoesNotAllocate(t *testing.T) {
 		m.Delay()
 	}); allocs != 0 {
 		t.Errorf("%v allocations per request, want 0", allocs)
+	}
+}
+
+func TestRequestTimeDelaysForAtMostOneSecond(t *testing.T) {
+	for _, x := range []struct {
+		percent, lowered float64
+		work, delay      time.Duration
+	}{
+		{10, 10, 100 * time.Millisecond, 0},
+		{10, 10, 150 * time.Millisecond, 500 * time.Millisecond},
+		{10, 10, time.Hour, ShortDelayMax},
+		{10, math.SmallestNonzeroFloat64, 150 * time.Millisecond, ShortDelayMax},
+	} {
+		var set *Set
+		setTo := func(percent float64) {
+			set, _ = set.With([]Change{{Entity{User: Part{Default: true}}, map[string]float64{RequestTime.String(): percent}}})
+		}
+		now := time.Unix(1, 0)
+		setTo(x.percent)
+		m := NewLimiter(func() *Set { return set }, func() time.Time { return now }).NewMeter(Client{User: "a"})
+		work := m.StartWork()
+		now = now.Add(x.work - RequestOverhead)
+		work.End()
+		m.ChargeRequest()
+		setTo(x.lowered)
+		delay := m.Delay()
+		if now = now.Add(delay); delay != x.delay || m.Delay() != 0 {
+			t.Errorf("%+v: delay = %v, and then %v", x, delay, m.Delay())
+		}
 	}
 }

@@ -22,6 +22,7 @@ type Change struct {
 // Set is an immutable set of quotas. The empty set is nil.
 type Set struct {
 	rates map[Entity]Rates // none is zero
+	kinds [Kinds]bool      // those that some entity has
 }
 
 // With returns the set after the changes. The error wraps ErrInvalid.
@@ -46,15 +47,24 @@ func (s *Set) With(changes []Change) (*Set, error) {
 	case len(next) == 0:
 		return nil, nil
 	}
-	return &Set{next}, nil
+	set := &Set{rates: next}
+	for _, rates := range next {
+		for kind, rate := range rates {
+			set.kinds[kind] = set.kinds[kind] || rate != 0
+		}
+	}
+	return set, nil
 }
+
+// has reports whether any entity has a quota of a kind.
+func (s *Set) has(kind Kind) bool { return s != nil && s.kinds[kind] }
 
 func (c Change) apply(rates Rates) (Rates, error) {
 	if err := c.Check(); err != nil {
 		return rates, err
 	}
 	for _, key := range slices.Sorted(maps.Keys(c.Rates)) { // every node reports the same error
-		kind, err := ParseKind(key)
+		kind, err := c.Kind(key)
 		if err == nil && c.Rates[key] != 0 {
 			err = kind.Check(c.Rates[key])
 		}
@@ -100,12 +110,21 @@ func (s *Set) Changes() []Change {
 // Client is who sent a request. User is its principal without the type.
 type Client struct {
 	User, ID string
+	ip       string // only for Connections
 }
 
 // match returns the entity whose quota of a kind applies to a client, by Kafka's precedence, and
 // its rate. The rate is 0 if there is none.
 func (s *Set) match(c Client, kind Kind) (Entity, float64) {
-	if s == nil {
+	if !s.has(kind) {
+		return Entity{}, 0
+	}
+	if kind == Connections {
+		for _, e := range [...]Entity{{IP: Part{Name: c.ip}}, {IP: Part{Default: true}}} {
+			if rate := s.rates[e][kind]; rate != 0 {
+				return e, rate
+			}
+		}
 		return Entity{}, 0
 	}
 	for _, user := range [...]Part{{Name: c.User}, {Default: true}, {}} {
@@ -113,7 +132,7 @@ func (s *Set) match(c Client, kind Kind) (Entity, float64) {
 			if i == 0 && c.ID == "" {
 				continue // it would stand for the absent part, ahead of the default
 			}
-			if e := (Entity{user, id}); s.rates[e][kind] != 0 {
+			if e := (Entity{User: user, ClientID: id}); s.rates[e][kind] != 0 {
 				return e, s.rates[e][kind]
 			}
 		}

@@ -107,19 +107,23 @@ func (a *alteration) audit(c *request.Call) {
 	c.AuditChange(resource, strings.Join(names, ", "), a.code)
 }
 
-// protectOffsetsTopic rejects retention, compaction and idempotency keys on __consumer_offsets,
-// which would delete live consumer groups; the coordinators remove outdated records themselves.
+// protectOffsetsTopic rejects retention and idempotency keys on __consumer_offsets, which would
+// delete live consumer groups. Kafka's cleanup.policy=compact is already true of the topic: its
+// replicas ignore the policy, and the coordinators remove outdated records.
 func (a *alteration) protectOffsetsTopic() {
 	if a.target.topic == nil || !metadata.IsInternal(a.target.topic.Name) {
 		return
 	}
-	if policy, set := a.change.Set["cleanup.policy"]; set && policy != settings.PolicyDelete {
-		a.reject(errcode.InvalidConfig, fmt.Errorf("cleanup.policy of %s must be delete: its coordinators remove outdated records", a.target.topic.Name))
+	if policy, set := a.change.Set["cleanup.policy"]; set && policy == "" {
+		a.reject(errcode.InvalidConfig, fmt.Errorf("cleanup.policy of %s must not be empty: its coordinators remove outdated records", a.target.topic.Name))
 	}
 	if settings.TopicKeys(a.change.Set).By != settings.KeyByNone {
 		a.reject(errcode.InvalidConfig, fmt.Errorf("%s of %s must be none", settings.KeyBySetting, a.target.topic.Name))
 	}
 	for _, name := range []string{"retention.ms", "retention.bytes"} {
+		if _, set := a.change.Set[name]; !set && a.change.Replace && a.change.Set[topicPolicy] == settings.PolicyCompact {
+			a.change.Set[name] = "-1" // that policy has no retention
+		}
 		value, set := a.change.Set[name]
 		if set && value != "-1" || !set && (a.change.Replace || slices.Contains(a.change.Unset, name)) {
 			a.reject(errcode.InvalidConfig, fmt.Errorf("%s of %s must be -1", name, a.target.topic.Name))

@@ -25,16 +25,21 @@ func (h *Handler) DescribeClientQuotas(c *request.Call, req *kmsg.DescribeClient
 		code, text = errcode.RequestTimedOut, "this node cannot confirm that its metadata is current"
 	}
 	resp := kmsg.NewPtrDescribeClientQuotasResponse()
-	const response, entry = 32, 192 // upper bounds on the fixed parts
+	const response, entry = 32, 256 // upper bounds on the fixed parts
 	if code != errcode.None {
 		resp.ErrorCode, resp.ErrorMessage = int16(code), &text
 		return c.Reply(response+len(text), func() kmsg.Response { return resp })
+	}
+	for _, f := range req.Components {
+		if f.EntityType == quota.TypeIP && f.Match != nil {
+			*f.Match = quota.CanonicalIP(*f.Match)
+		}
 	}
 	quotas := h.Node.Topics().Quotas()
 	entities := slices.DeleteFunc(quotas.Entities(), func(e quota.Entity) bool { return !matchesQuotaFilter(e, req) })
 	size := response
 	for _, e := range entities {
-		size += entry + len(e.User.Name) + len(e.ClientID.Name)
+		size += entry + len(e.User.Name) + len(e.ClientID.Name) + len(e.IP.Name)
 	}
 	return c.Reply(size, func() kmsg.Response {
 		resp.Entries = make([]kmsg.DescribeClientQuotasResponseEntry, len(entities))
@@ -54,8 +59,8 @@ func checkQuotaFilter(components []kmsg.DescribeClientQuotasRequestComponent) (e
 			return errcode.InvalidRequest, "empty entity type"
 		case seen[f.EntityType]:
 			return errcode.InvalidRequest, "duplicate entity type " + f.EntityType
-		case f.EntityType != quota.TypeUser && f.EntityType != quota.TypeClientID && f.EntityType != quota.TypeIP:
-			return errcode.UnsupportedVersion, fmt.Sprintf("unknown entity type %.64q: must be user or client-id", f.EntityType)
+		case !slices.Contains(quota.Types, f.EntityType):
+			return errcode.UnsupportedVersion, fmt.Sprintf("unknown entity type %.64q: must be user, client-id or ip", f.EntityType)
 		case f.MatchType < kmsg.QuotasMatchTypeExact || f.MatchType > kmsg.QuotasMatchTypeAny:
 			return errcode.InvalidRequest, fmt.Sprintf("unknown match type %d", f.MatchType)
 		case (f.MatchType == kmsg.QuotasMatchTypeExact) != (f.Match != nil):
@@ -74,7 +79,7 @@ func checkQuotaFilter(components []kmsg.DescribeClientQuotasRequestComponent) (e
 func matchesQuotaFilter(e quota.Entity, req *kmsg.DescribeClientQuotasRequest) bool {
 	for _, f := range req.Components {
 		part := e.Part(f.EntityType)
-		if part == nil || !part.IsSet() || f.MatchType == kmsg.QuotasMatchTypeDefault && !part.Default ||
+		if !part.IsSet() || f.MatchType == kmsg.QuotasMatchTypeDefault && !part.Default ||
 			f.Match != nil && *part != (quota.Part{Name: *f.Match}) {
 			return false
 		}
@@ -112,7 +117,10 @@ func (h *Handler) AlterClientQuotas(c *request.Call, req *kmsg.AlterClientQuotas
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
 	alterations := listQuotaAlterations(req)
-	valid := slices.DeleteFunc(slices.Clone(alterations), func(a *quotaAlteration) bool { return a.code != errcode.None })
+	h.fitQuotasToVersion(ctx, alterations)
+	valid := slices.DeleteFunc(slices.Clone(alterations), func(a *quotaAlteration) bool {
+		return a.code != errcode.None || len(a.change.Rates) == 0
+	})
 	for chunk := range slices.Chunk(valid, quotaChangesMax) {
 		h.alterQuotas(ctx, chunk, req.ValidateOnly)
 	}
@@ -166,6 +174,30 @@ func listQuotaAlterations(req *kmsg.AlterClientQuotasRequest) (alterations []*qu
 	return alterations
 }
 
+// fitQuotasToVersion rejects the alterations that set a quota which the cluster version does not
+// have. It drops removals of such quotas, which cannot be set, so that the other keys still change.
+func (h *Handler) fitQuotasToVersion(ctx context.Context, alterations []*quotaAlteration) {
+	if h.Node.Topics().Version() == metadata.VersionMax {
+		return
+	}
+	unconfirmed := h.Node.Refresh(ctx) != nil // the cluster may have been finalized
+	version := h.Node.Topics().Version()
+	for _, a := range alterations {
+		for _, key := range slices.Sorted(maps.Keys(a.change.Rates)) {
+			single := quota.Change{Entity: a.change.Entity, Rates: map[string]float64{key: a.change.Rates[key]}}
+			switch err := version.Require(metadata.MinVersion(&metadata.AlterQuotas{Changes: []quota.Change{single}})); {
+			case err == nil || a.code != errcode.None:
+			case unconfirmed:
+				a.code, a.text = errcode.RequestTimedOut, msgUnconfirmed
+			case a.change.Rates[key] == 0:
+				delete(a.change.Rates, key)
+			default:
+				a.code, a.text = errcode.UnsupportedVersion, key+": "+err.Error()
+			}
+		}
+	}
+}
+
 // alterQuotas applies valid alterations with one command, or only checks that it would succeed.
 func (h *Handler) alterQuotas(ctx context.Context, alterations []*quotaAlteration, validateOnly bool) {
 	var command metadata.AlterQuotas
@@ -173,12 +205,10 @@ func (h *Handler) alterQuotas(ctx context.Context, alterations []*quotaAlteratio
 		command.Changes = append(command.Changes, a.change)
 	}
 	var err error
-	if !validateOnly {
-		err = h.Node.Execute(ctx, &command)
-	} else if view := h.Node.Topics(); view.Version() < metadata.Version2 {
-		err = metadata.ErrNotFinalized
+	if validateOnly {
+		err = command.Validate(h.Node.Topics())
 	} else {
-		_, err = view.Quotas().With(command.Changes)
+		err = h.Node.Execute(ctx, &command)
 	}
 	if err == nil {
 		return
@@ -201,7 +231,10 @@ func (a *quotaAlteration) parseEntity() error {
 func (a *quotaAlteration) parseRates() error {
 	a.change.Rates = make(map[string]float64)
 	for _, op := range a.requested.Ops {
-		kind, err := quota.ParseKind(op.Key)
+		kind, err := a.change.Kind(op.Key)
+		if err != nil && op.Remove {
+			continue // the entity cannot have this quota
+		}
 		if err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
@@ -17,7 +18,10 @@ import (
 
 type quotaOp = kmsg.AlterClientQuotasRequestEntryOp
 
-var oneByteRate = quotaOp{Key: "producer_byte_rate", Value: 1}
+var (
+	oneByteRate   = quotaOp{Key: "producer_byte_rate", Value: 1}
+	oneConnection = quotaOp{Key: "connection_creation_rate", Value: 1}
+)
 
 // quotaEntry builds an entry from words: "user=a" is a name, and "user" the default.
 func quotaEntry(entity string, ops ...quotaOp) kmsg.AlterClientQuotasRequestEntry {
@@ -91,9 +95,10 @@ func TestClientQuotas(t *testing.T) {
 		}
 		for _, invalid := range []kmsg.AlterClientQuotasRequestEntry{
 			quotaEntry("", oneByteRate), quotaEntry("user=", oneByteRate), quotaEntry("user=a user=b", oneByteRate),
-			quotaEntry("group=a", oneByteRate), quotaEntry("ip=192.0.2.1", quotaOp{Key: "connection_creation_rate", Value: 1}),
+			quotaEntry("group=a", oneByteRate), quotaEntry("ip=example.com", oneConnection), quotaEntry("ip user", oneConnection),
+			quotaEntry("ip", quotaOp{Key: oneConnection.Key, Value: 0.5}), quotaEntry("ip", quotaOp{Key: oneConnection.Key, Value: 1 << 31}),
 			quotaEntry("user="+strings.Repeat("x", 256), oneByteRate), quotaEntry("user", oneByteRate, oneByteRate),
-			quotaEntry("user", oneByteRate, quotaOp{Key: "request_percentage", Value: 50}),
+			quotaEntry("user", oneByteRate, quotaOp{Key: "unknown", Value: 50}), quotaEntry("user", oneConnection),
 			quotaEntry("user", quotaOp{Key: "consumer_byte_rate"}), quotaEntry("user", quotaOp{Key: "consumer_byte_rate", Value: 1.5}),
 			quotaEntry("user", quotaOp{Key: "producer_ids_rate", Value: math.NaN()}),
 		} {
@@ -126,5 +131,36 @@ func TestClientQuotas(t *testing.T) {
 			quotaEntry("user", remove), quotaEntry("user=missing", remove)), "[0 0 0]")
 		want(audited.Resource+" "+audited.Detail+" "+audited.Result, "ClientQuota:user=missing producer_byte_rate=0 ok")
 		want(describeQuotas(c, "user=*", true), "user=a controller_mutation_rate:0.5")
+	})
+}
+
+// Strimzi sends all of Kafka's keys for a user, and removes those that it does not set.
+func TestRemovingUnsetQuotasSucceedsAtEveryVersion(t *testing.T) {
+	node := fakenode.New()
+	servertest.Run(t, server.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
+		var removals []quotaOp
+		for _, key := range []string{"consumer_byte_rate", "request_percentage", "controller_mutation_rate", oneConnection.Key, "unknown"} {
+			removals = append(removals, quotaOp{Key: key, Remove: true})
+		}
+		entries := []kmsg.AlterClientQuotasRequestEntry{
+			quotaEntry("user", removals...), quotaEntry("ip", removals...), quotaEntry("user=a", append(removals, oneByteRate)...),
+			quotaEntry("user=b", quotaOp{Key: "request_percentage", Value: 12.5}), quotaEntry("ip=0:0:0:0:0:0:0:1", oneConnection),
+		}
+		for i, want := range []struct{ codes, quotas string }{
+			{"[0 0 35 35 35]", ""},
+			{"[0 0 0 35 35]", "user=a"},
+			{"[0 0 0 0 0]", "user=a, user=b request_percentage:12.5, ip=::1 connection_creation_rate:1"},
+		} {
+			if err := node.FinalizeTo(t.Context(), metadata.Version(i+1), nil); err != nil {
+				t.Fatal(err)
+			}
+			validated, codes, quotas := alterQuotas(c, true, entries...), alterQuotas(c, false, entries...), describeQuotas(c, "", false)
+			if validated != want.codes || codes != want.codes || quotas != want.quotas {
+				t.Errorf("version %d: validated %s, altered %s, described %q; want %+v", i+1, validated, codes, quotas, want)
+			}
+		}
+		if got := describeQuotas(c, "ip=0::1", true); got != "ip=::1 connection_creation_rate:1" {
+			t.Errorf("another spelling of the address has the quotas %q", got)
+		}
 	})
 }

@@ -106,9 +106,7 @@ func (p *configParser) edit(a *alteration, view *metadata.View) configEdit {
 		e.find, e.before = settings.Topic, settings.Load(a.target.topic.Settings)
 	case a.target.group != "":
 		e.find, e.before = settings.Group, view.GroupSettings(a.target.group)
-		if view.Version() < metadata.Version2 {
-			a.reject(errcode.InvalidConfig, fmt.Errorf("group configs: %w", metadata.ErrNotFinalized))
-		} else if err := metadata.CheckConfiguredGroup(a.target.group); err != nil {
+		if err := metadata.CheckConfiguredGroup(a.target.group); err != nil {
 			a.reject(errcode.InvalidRequest, err)
 		}
 	}
@@ -164,27 +162,49 @@ func (e *configEdit) layers() settings.Layers {
 	return layers
 }
 
+// source returns the layer that a change of broker configs edits.
+func (e *configEdit) source() settings.Source {
+	if e.target.node == metadata.AllNodes {
+		return settings.FromCluster
+	}
+	return settings.FromNode
+}
+
 // finish rejects a change whose values are valid one by one, but conflict.
 func (e *configEdit) finish() {
+	if e.target.group != "" && e.view.Version() < metadata.Version2 {
+		if len(e.change.Set) > 0 {
+			e.reject(errcode.InvalidConfig, fmt.Errorf("group configs: %w", metadata.ErrNotFinalized))
+		}
+		e.change = metadata.Change{} // there is nothing to remove
+	}
 	if e.code == errcode.None && e.target.group == "" {
 		e.finishKeys()
 	}
-	if e.code != errcode.None || e.target.group == "" && !namesCompactionLag(e.named) {
+	if e.code != errcode.None {
+		return
+	}
+	lags := namesCompactionLag(e.named)
+	connections := e.target.isBroker() && slices.ContainsFunc(slices.Collect(maps.Keys(e.named)), settings.IsConnectionLimit)
+	if e.target.group == "" && !lags && !connections {
 		return
 	}
 	after, err := e.change.Apply(e.before)
 	switch layers := e.layers(); {
 	case err != nil:
+	case maps.Equal(after, e.before): // an existing conflict must not fail the removal of an unset config
 	case e.target.group != "":
 		err = layers.Values().CheckGroup(after)
 	case e.target.topic != nil:
 		err = layers.Values().ForTopic(after).CheckCompactionLags()
-	case e.target.node == metadata.AllNodes:
-		layers[settings.FromCluster] = after
-		err = layers.Values().CheckCompactionLags()
 	default:
-		layers[settings.FromNode] = after
-		err = layers.Values().CheckCompactionLags()
+		layers[e.source()] = after
+		if lags {
+			err = layers.Values().CheckCompactionLags()
+		}
+		if connections && err == nil {
+			err = layers.Values().CheckConnectionLimits()
+		}
 	}
 	if err != nil {
 		e.reject(errcode.InvalidConfig, err)
@@ -333,12 +353,9 @@ func (e *configEdit) checkTopicKeys(after metadata.Settings) error {
 // checkDefaultPolicy returns an error if new broker configs would make a topic inherit a cleanup
 // policy that its idempotency keys forbid.
 func (e *configEdit) checkDefaultPolicy(after metadata.Settings) error {
-	layers, source := e.layers(), settings.FromNode
-	if e.target.node == metadata.AllNodes {
-		source = settings.FromCluster
-	}
+	layers := e.layers()
 	before := layers.Values()
-	layers[source] = after
+	layers[e.source()] = after
 	now := layers.Values()
 	if now.CleanupPolicy == before.CleanupPolicy || !now.CleanupPolicy.Contains(settings.PolicyCompact) {
 		return nil

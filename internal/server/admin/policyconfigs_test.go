@@ -2,11 +2,14 @@ package admin_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
@@ -51,6 +54,7 @@ func finalize(t *testing.T, h *servertest.Harness) {
 }
 
 func TestCompactionConfigs(t *testing.T) {
+	offsets := configResource{ofTopic, "__consumer_offsets"}
 	orders, other := configResource{ofTopic, "orders"}, configResource{ofTopic, "other"}
 	self, all := configResource{ofBroker, "7"}, configResource{ofBroker, ""}
 	node := fakenode.New()
@@ -83,7 +87,10 @@ func TestCompactionConfigs(t *testing.T) {
 
 			{all, opSet, "log.cleanup.policy=compact", "0", "compact 3:"},
 			{other, opAppend, "cleanup.policy=compact", "0", "compact 1:cleanup.policy=compact 3:log.cleanup.policy=compact 5:"},
-			{configResource{ofTopic, "__consumer_offsets"}, opSet, "cleanup.policy=compact", "40 cleanup.policy of __consumer_offsets must be delete", ""},
+			{offsets, opSet, "cleanup.policy=compact", "0", "compact 1:"},
+			{offsets, opSet, "cleanup.policy=", "40 cleanup.policy of __consumer_offsets must not be empty", "compact 1:"},
+			{offsets, nil, "cleanup.policy=compact", "0", "compact 1:"},
+			{offsets, opDelete, "retention.ms=", "40 retention.ms of __consumer_offsets must be -1", "-1 1:"},
 
 			{orders, opSet, "min.compaction.lag.ms=10|max.compaction.lag.ms=9", fmt.Sprintf(conflict, 9, 10), "0 5:"},
 			{orders, opSet, "min.compaction.lag.ms=10|max.compaction.lag.ms=10", "0", "10 1:"},
@@ -214,6 +221,54 @@ func TestIdempotencyKeyConfigs(t *testing.T) {
 		}}
 		if row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, create).Topics[0]; row.ErrorCode != 40 {
 			t.Errorf("new topic with dedup.by=key that inherits compaction: code %d, want 40", row.ErrorCode)
+		}
+	})
+}
+
+func TestConnectionLimitConfigs(t *testing.T) {
+	self, all := configResource{ofBroker, "7"}, configResource{ofBroker, ""}
+	servertest.Run(t, request.Config{}, fakenode.New(), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		if err := h.Node.FinalizeTo(t.Context(), metadata.Version2, nil); err != nil {
+			t.Fatal(err)
+		}
+		const overrides = "max.connections.per.ip.overrides"
+		for _, change := range []string{"max.connections=5", "max.connections.per.ip=5", overrides + "=::1:5"} {
+			const needsFinalize = ": this needs cluster version 3: upgrade all nodes, then run `oncemq cluster finalize`"
+			runConfigSteps(t, c, []configStep{{all, opSet, change, "40 " + change + needsFinalize, "missing"}})
+		}
+		finalize(t, h)
+		runConfigSteps(t, c, []configStep{
+			{all, opSet, "max.connections=5", "0", "5 3:"},
+			{self, opSet, "max.connections=6", "0", "6 2:"},
+			{all, opSet, overrides + "=example.com:5", "40 " + overrides + "=example.com:5: invalid item", "missing"},
+			{all, opSet, overrides + "=10.0.0.1", "40", "missing"},
+			{all, opSet, overrides + "=10.0.0.1:-1", "40", "missing"},
+			{all, opSet, "max.connections.per.ip=0", "40 max.connections.per.ip can be 0 only with", "missing"},
+			{all, opSet, "max.connections.per.ip=0|" + overrides + "=10.0.0.1:5, [::1]:0", "0", "0 3:"},
+			{all, opDelete, overrides + "=", "40 max.connections.per.ip can be 0 only with", "10.0.0.1:5"},
+		})
+	})
+}
+
+func TestRemovingUnsetConfigsSucceedsAtEveryVersion(t *testing.T) {
+	node := fakenode.New()
+	node.AddTopic("orders", 1)
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
+		removals := []string{"unknown="}
+		for _, s := range slices.Concat(settings.Brokers(), settings.Topics(), settings.Groups()) {
+			if !slices.Contains(removals, s.Name+"=") {
+				removals = append(removals, s.Name+"=")
+			}
+		}
+		for version := metadata.Version1; version <= metadata.VersionMax; version++ {
+			if err := node.FinalizeTo(t.Context(), version, nil); err != nil {
+				t.Fatal(err)
+			}
+			for _, on := range []configResource{{ofTopic, "orders"}, {ofBroker, "7"}, {ofBroker, ""}, {ofGroup, "g"}} {
+				if got := alter(c, on, opDelete, false, removals...); !strings.HasPrefix(got, "0") {
+					t.Errorf("%v at version %d: response %q, want success", on, version, got)
+				}
+			}
 		}
 	})
 }

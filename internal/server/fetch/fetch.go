@@ -315,6 +315,7 @@ func (f *fetchCall) reject(c *request.Call, code errcode.Code) {
 
 // respond encodes the response, with the records or their file ranges.
 func (f *fetchCall) respond(c *request.Call) {
+	defer c.Meter.StartWork().End()
 	included := f.partitions
 	if !f.full {
 		included = nil

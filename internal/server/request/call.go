@@ -150,6 +150,7 @@ func (c *Call) Decode(req kmsg.Request) (bool, error) {
 	if c.DecodedMem, ok = bySize(memory, &budgets.Decoded, &budgets.DecodedLarge).Reserve(memory, c.Closed, nil); !ok {
 		return false, ErrAborted
 	}
+	defer c.Meter.StartWork().End()
 	c.Holdings.Add(c.DecodedMem)
 	if copied {
 		c.ClientID, c.Body = bytes.Clone(c.ClientID), bytes.Clone(c.Body)
@@ -193,6 +194,7 @@ func (c *Call) Reply(size int, body func() kmsg.Response) error {
 	if err := c.beginReply(size, ResponseAmplification*int64(size)); err != nil {
 		return err
 	}
+	defer c.Meter.StartWork().End()
 	response := body()
 	c.auditResponse(response)
 	c.Env.Metrics.countResponseErrors(c.Prefix.Key, response)
@@ -209,6 +211,7 @@ func ReplyRows[Row any](c *Call, size int, response kmsg.Response, rows *[]Row, 
 	if err := c.beginReply(size, 0); err != nil {
 		return err
 	}
+	defer c.Meter.StartWork().End()
 	response.SetVersion(c.Version())
 	c.change.responded = true
 	return c.endEncodedReply(wire.AppendRows(c.Out, response, rows, n, func(i int) {

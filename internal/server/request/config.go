@@ -12,9 +12,11 @@ import (
 
 // Config holds the broker settings that the server uses. A zero field selects the default.
 type Config struct {
-	// MaxConnections is max.connections. Further connections are closed on accept. Default 10,000.
+	// MaxConnections is the static max.connections. Further connections are closed. Default 10,000.
 	// Kafka has no default limit; an idle connection was measured at about 14 KiB.
 	MaxConnections int
+	// ConnectionsCap, if set, caps max.connections, also after a dynamic change.
+	ConnectionsCap int
 	// NoConnections is max.connections=0, and overrides MaxConnections.
 	NoConnections bool
 	// PendingLoginsMax limits the connections to TLS and SASL listeners that have not authenticated.
@@ -50,7 +52,8 @@ type Config struct {
 	NumPartitions int32
 	// NoAutoCreateTopics is the inverse of auto.create.topics.enable.
 	NoAutoCreateTopics bool
-	// StaticConfig holds the settings given at startup, by name, for DescribeConfigs.
+	// StaticConfig holds the settings given at startup, by name, for DescribeConfigs and the
+	// connection limits per IP address.
 	StaticConfig map[string]string
 	// DerivedConfig, if set, returns settings that follow the cluster's size, for DescribeConfigs.
 	// StaticConfig overrides them. The caller owns the map.

@@ -62,7 +62,7 @@ func NewMetrics(keys []wire.Key) *Metrics {
 		SendfileBytes:  counter("oncemq_fetched_sendfile_bytes_total", "Bytes of batches sent to consumers with sendfile."),
 		ProducerIDs:    counter("oncemq_producer_ids_total", "Producer IDs allocated."),
 		ConnsAccepted:  counter("oncemq_connections_accepted_total", "Kafka client connections accepted."),
-		ConnsRejected:  counter("oncemq_connections_refused_total", "Connections rejected because max.connections was reached."),
+		ConnsRejected:  counter("oncemq_connections_refused_total", "Connections rejected by max.connections, max.connections.per.ip or connection_creation_rate."),
 		Preempted:      counter("oncemq_requests_preempted_total", "Stalled requests that were ended early because others waited for their memory."),
 		HandshakeFailures: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_tls_handshake_failures_total",
 			Help: "Failed TLS handshakes, including those sent to a plaintext listener. Appears with the first failure."}, []string{"listener"}),

@@ -4,12 +4,21 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"strconv"
+	"strings"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
+
+// newQuotas are commands that need cluster version 3. The quotas are too high to delay the clients.
+var newQuotas = [][]string{
+	{"quota", "set", "--default-ip", "connection_creation_rate=10000"},
+	{"quota", "set", "--default-user", "request_percentage=10000"},
+}
 
 // backUp takes a backup twice and restores it beside the running cluster. The restored logs enter
 // the histories, so they must be prefixes of the original ones.
@@ -17,6 +26,12 @@ func (c *lifecycle) backUp(ctx context.Context) (string, error) {
 	dir := filepath.Join(c.Data, "backup")
 	if err := c.admin(ctx, nil, "backup", dir); err != nil {
 		return "", err
+	}
+	// After upgrade without finalize, the backup spans two cluster versions.
+	for _, command := range append([][]string{{"cluster", "finalize", "--yes"}}, newQuotas...) {
+		if err := c.admin(ctx, nil, command...); err != nil {
+			return "", err
+		}
 	}
 	// These offsets are reached after the first backup, so the second must add to it.
 	if err := c.awaitGroups(ctx); err != nil {
@@ -60,7 +75,8 @@ func (c *lifecycle) backUp(ctx context.Context) (string, error) {
 		c.stop(ctx, restoredNode)
 }
 
-// restore starts restoredNode from a backup, and checks that it is another cluster.
+// restore starts restoredNode from a backup, and checks that it is another cluster with the same
+// version and quotas.
 func (c *lifecycle) restore(ctx context.Context, dir string) error {
 	if err := c.oncemq(ctx, nil, "restore", dir, "--data", c.nodes.Config(restoredNode).Data); err != nil {
 		return err
@@ -81,6 +97,18 @@ func (c *lifecycle) restore(ctx context.Context, dir string) error {
 	}
 	if restored.ClusterID == original.ClusterID || restored.PartitionCount != original.PartitionCount {
 		return fmt.Errorf("want a new cluster ID and %d partitions, got %+v", original.PartitionCount, restored)
+	}
+	if original.Version != int16(metadata.VersionMax) || restored.Version != original.Version {
+		return fmt.Errorf("cluster version %d is restored as %d, want %d for both", original.Version, restored.Version, metadata.VersionMax)
+	}
+	for _, command := range newQuotas {
+		var listed struct{ Quotas map[string]int }
+		if err := c.oncemq(ctx, &listed, "quota", "list", command[2], "-b", c.nodes.Addr(restoredNode)); err != nil {
+			return err
+		}
+		if key, rate, _ := strings.Cut(command[3], "="); strconv.Itoa(listed.Quotas[key]) != rate {
+			return fmt.Errorf("restored quotas are %v, want %s", listed.Quotas, command[3])
+		}
 	}
 	return nil
 }

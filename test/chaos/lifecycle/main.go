@@ -11,7 +11,7 @@
 //	grow          join two nodes, and wait until they hold their share of the replicas
 //	decommission  remove nodes 1 and 2 at once, which are voters of the metadata group
 //	corrupt       flip a bit in each copy of a segment, in different batches, for the scrubber
-//	backup        take a backup, add to it, and restore it as a new cluster
+//	backup        take a backup, finalize and set quotas, add to the backup, and restore it
 //
 // Idempotent franz-go and kcat (librdkafka) producers write to one topic throughout, and two
 // consumer groups read it. One member of each group is replaced after every step. No client may get

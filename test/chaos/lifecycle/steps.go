@@ -7,8 +7,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
@@ -52,6 +54,9 @@ func (c *lifecycle) upgrade(ctx context.Context) (string, error) {
 		}
 	}
 	version := c.cfg.from.clusterVersion
+	if err := c.admin(ctx, nil, newQuotas[0]...); err == nil || !strings.Contains(err.Error(), "oncemq cluster finalize") {
+		return "", errors.Join(fmt.Errorf("%v at cluster version %d: want the advice to finalize", newQuotas[0], version), err)
+	}
 	return fmt.Sprint("all nodes run this build, at cluster version ", version), c.checkVersion(ctx, version)
 }
 
@@ -59,16 +64,16 @@ func (c *lifecycle) finalize(ctx context.Context) (string, error) {
 	if err := c.admin(ctx, nil, "cluster", "finalize", "--yes"); err != nil {
 		return "", err
 	}
-	return "cluster version 2", c.checkVersion(ctx, 2)
+	return fmt.Sprint("cluster version ", metadata.VersionMax), c.checkVersion(ctx, int16(metadata.VersionMax))
 }
 
-// checkVersion checks the cluster version, and that all nodes support version 2.
+// checkVersion checks the cluster version, and that all nodes support the newest one.
 func (c *lifecycle) checkVersion(ctx context.Context, want int16) error {
 	s, err := c.settled(ctx)
 	if err != nil {
 		return err
 	}
-	old := func(n adminapi.Node) bool { return n.VersionMax == nil || *n.VersionMax < 2 }
+	old := func(n adminapi.Node) bool { return n.VersionMax == nil || *n.VersionMax < int16(metadata.VersionMax) }
 	if s.Version != want || len(s.Nodes) != founders || slices.ContainsFunc(s.Nodes, old) {
 		return fmt.Errorf("want cluster version %d and %d upgraded nodes, got %+v", want, founders, s)
 	}
