@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io"
@@ -64,10 +65,10 @@ func (c *call) withBody(bytesMax int64, decode func(body []byte) error) error {
 		return err
 	}
 	defer release()
-	if body, err = textfile.Decode(body); err == nil { // Windows tools write a BOM or UTF-16
-		err = recordjson.CheckText(body)
+	if !bytes.HasPrefix(body, []byte(`{"`)) { // Windows tools write a BOM or UTF-16
+		body, err = textfile.Decode(body)
 	}
-	if err != nil {
+	if err = cmp.Or(err, recordjson.CheckText(body)); err != nil {
 		return badRequest("invalid body: %v", err)
 	}
 	return decode(body)

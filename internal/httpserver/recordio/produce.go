@@ -190,7 +190,7 @@ func (s *Store) choosePartition(t *topic, r *Record, headers []kgo.RecordHeader)
 	case r.Partition != nil:
 		return *r.Partition
 	case key != nil:
-		return int32(kgo.StickyKeyPartitioner(nil).ForTopic(t.name).Partition(&kgo.Record{Key: key}, len(t.leaders)))
+		return int32(s.keyHash.Partition(&kgo.Record{Key: key}, len(t.leaders)))
 	}
 	for range t.leaders { // the partitions that have a leader take turns
 		if index = int32(s.turn.Add(1) % uint32(len(t.leaders))); t.leaders[index] >= 0 {

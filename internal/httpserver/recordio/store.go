@@ -27,6 +27,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
@@ -46,12 +47,13 @@ type Store struct {
 	batching  func(topic string) Batching
 	lookups   gatherer[lookupKey, atomic.Pointer[lookupResult]]
 	batches   gatherer[route, posting]
-	turn      atomic.Uint32 // chooses the partition of a record without any key
+	keyHash   kgo.TopicPartitioner // only for records with a key, for which it has no state
+	turn      atomic.Uint32        // chooses the partition of a record without any key
 }
 
 // New returns a Store that gets its metadata from the given node, and reads within memoryBytes.
 func New(node int32, memoryBytes int64, batching func(topic string) Batching, now func() time.Time) *Store {
-	s := &Store{node: node, batching: batching, now: now}
+	s := &Store{node: node, batching: batching, now: now, keyHash: kgo.StickyKeyPartitioner(nil).ForTopic("")}
 	s.memory.setLimits(memoryBytes)
 	return s
 }
