@@ -214,11 +214,13 @@ func (w *produceWriter) respond(call *produceCall) {
 				w.c.abort(logged(fmt.Errorf("topic %q partition %d: %w", loglimit.Text(topic.name), result.Index, err)))
 				return
 			}
-			w.c.logRejection(topic.name, &partitions[j], result)
+			if !partitions[j].mixed() {
+				w.c.logRejection(topic.name, &partitions[j], result)
+				w.c.server.Metrics.CountError(wire.KeyProduce, result.Code)
+			}
 			if wire.KeyProduce.HasLeader(e.Version) && result.Code != int16(errcode.None) {
 				result.Leader = leaders.For(topic.topic, result.Index, errcode.Code(result.Code))
 			}
-			w.c.server.Metrics.CountError(wire.KeyProduce, result.Code)
 			e.Partition(result)
 			acknowledged = acknowledged || stored
 		}
@@ -268,6 +270,7 @@ func (p *producedPartition) result() (wire.ProduceResult, error) {
 	switch code {
 	case errcode.None:
 		r.BaseOffset, r.LogStartOffset, r.AppendTime = int64(p.ack.Base), int64(p.ack.LogStart), p.ack.Decision.AppendTime
+		r.Originals = p.ack.Originals
 		r.Duplicate = p.submission.KeySource != nil && (p.ack.Decision.Dropped || p.ack.Duplicates == p.submission.Header.Count)
 	case errcode.InvalidRecord:
 		r.LogStartOffset, r.RecordErrors = int64(p.ack.LogStart), p.recordErrors()

@@ -302,6 +302,7 @@ func (m *Metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
 		} else {
 			m.CountStored(*h)
 		}
+	case errors.Is(ack.Err, partition.ErrKeysMixed): // its parts count
 	case errors.Is(ack.Err, partition.ErrRejected):
 		m.byReason[ack.Decision.Reason].Inc()
 	default:
