@@ -129,7 +129,7 @@ func (b *Broker) open(ctx context.Context) error {
 			Listeners: b.namedListeners(), NeedsVersion2: b.needsVersion2(),
 			Founders: cfg.Founders, Join: cfg.Join, NodeID: cfg.NodeID, Version1: cfg.Version1, NewAddresses: cfg.NewAddresses,
 			PeerAddress: cfg.PeerAdvertise, PeerListener: peers, PeerTLS: peerTLS,
-			OpenFiles: cfg.Files.Data,
+			OpenFiles: cfg.Files.Data, Memory: cfg.Memory,
 			OnWaiting: func(reason string) { b.waiting.Store(&reason) },
 		},
 		Settings: cfg.Settings, ListenerSettings: b.describeListeners(), ConnectionsMax: cfg.Files.Connections,

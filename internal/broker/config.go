@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"strconv"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -88,6 +89,8 @@ type Config struct {
 	DiskReserveBytes int64
 	// Files limits the broker's file descriptors.
 	Files FileShares
+	// Memory sizes the memory budgets, except for those that Settings has.
+	Memory memlimit.Plan
 
 	// Version and Revision label the oncemq_build_info metric.
 	Version, Revision string

@@ -68,7 +68,7 @@ type Core struct {
 // Clients are not served before Serve. The caller must call Close.
 func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) {
 	env.Logger = loglimit.Bound(env.Logger)
-	cfg.Node.Settings = settings.Defaults().With(cfg.Settings)
+	cfg.Node.Settings = settings.Defaults().With(cfg.Node.Memory.Settings()).With(cfg.Settings)
 	if err := cfg.Node.Settings.Check(); err != nil {
 		return nil, err
 	}

@@ -21,9 +21,13 @@ import (
 // serverConfig returns the configuration of the request handlers of a node.
 func (c *CoreConfig) serverConfig(n *node.Node, random io.Reader) server.Config {
 	config := serverSettings(c.Node.Settings)
-	config.Random, config.Audit = random, c.Audit
+	config.Random, config.Audit, config.Memory = random, c.Audit, c.Node.Memory
 	config.StaticConfig = c.staticConfig(n.NodeID())
-	config.DerivedConfig = func() map[string]string { return c.replicationConfig(n.Topics()) }
+	config.DerivedConfig = func() map[string]string {
+		derived := c.Node.Memory.Settings()
+		maps.Copy(derived, c.replicationConfig(n.Topics()))
+		return derived
+	}
 	if c.ConnectionsMax > 0 {
 		if c.Logins {
 			config.PendingLoginsMax = min(request.DefaultPendingLogins, max(c.ConnectionsMax/4, 1))

@@ -116,6 +116,10 @@ func newConnection(s *Server, g *connections, nc net.Conn, l *request.Listener, 
 		watch:          callWatch{aborted: make(chan struct{})},
 		aborted:        make(chan struct{}),
 	}
+	if tcp, ok := nc.(*net.TCPConn); ok && s.Config.Memory.SocketBuffer() > 0 {
+		bytes := int(s.Config.Memory.SocketBuffer())
+		_, _ = tcp.SetReadBuffer(bytes), tcp.SetWriteBuffer(bytes) // the connection also works without
+	}
 	if l.TLS != nil {
 		c.tls = newTLSConn(nc, l.TLS)
 		c.in, c.socket = bufio.NewReaderSize(c.tls, readAhead), c.tls

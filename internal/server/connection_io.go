@@ -14,17 +14,16 @@ import (
 	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
-// readFrame reads the rest of a Produce request after its head. The buffer grows as data arrives,
-// so a client that announces much and sends little costs only firstStep bytes, which mem covers.
-// readFrame takes ownership of mem. The returned frame has a reservation for its full size.
+// readFrame reads the rest of a Produce request after its head. The whole buffer is allocated only
+// after firstStep bytes have arrived, which mem covers, so a client that announces much and sends
+// little costs no more. readFrame takes ownership of mem. The returned frame has a reservation for
+// its full size.
 func (c *connection) readFrame(size int, mem memlimit.Reservation) (*request.Frame, error) {
 	f := c.server.Frames.Get(min(size, firstStep))
 	f.Mem = mem
-	return c.fillFrame(f, size, func(full *request.Frame, _ int) (memlimit.Reservation, error) {
-		if full.Mem.Budget() == &c.server.Budgets.ProduceLargeStart {
-			return c.reserveMemory(&c.server.Budgets.ProduceLarge, request.BufferSize(size))
-		}
-		return takeMemory(full), nil
+	return c.fillFrame(f, size, func(int) (int, memlimit.Reservation, error) {
+		mem, err := c.reserveMemory(&c.server.Budgets.ProduceLarge, request.BufferSize(size))
+		return size, mem, err
 	})
 }
 
@@ -35,31 +34,21 @@ func (c *connection) readFrame(size int, mem memlimit.Reservation) (*request.Fra
 // step by step only within one half of the budget. Beyond that a frame waits once, for its whole
 // size, which the other half can hold.
 func (c *connection) readMeteredFrame(size int) (*request.Frame, error) {
-	budget, whole := c.server.Budgets.ForFrame(size), false
+	budget := c.server.Budgets.ForFrame(size)
 	f := c.server.Frames.Get(min(size, request.UnmeteredBytes))
-	return c.fillFrame(f, size, func(full *request.Frame, next int) (memlimit.Reservation, error) {
-		if whole {
-			return takeMemory(full), nil
-		}
-		half := budget.Limit() / 2
+	return c.fillFrame(f, size, func(have int) (int, memlimit.Reservation, error) {
+		next, half := min(size, 2*have), budget.Limit()/2
 		if mem, ok := budget.ReserveBelow(int64(request.BufferSize(next)-request.UnmeteredBytes), half); ok {
-			return mem, nil
+			return next, mem, nil
 		}
-		whole = true
-		return c.reserveMemory(budget, min(request.BufferSize(size)-request.UnmeteredBytes, int(half)))
+		mem, err := c.reserveMemory(budget, min(request.BufferSize(size)-request.UnmeteredBytes, int(half)))
+		return size, mem, err
 	})
 }
 
-// takeMemory removes the reservation from f and returns it.
-func takeMemory(f *request.Frame) memlimit.Reservation {
-	mem := f.Mem
-	f.Mem = memlimit.Reservation{}
-	return mem
-}
-
-// fillFrame reads size bytes into f, which it owns. It replaces a full frame with one of twice the
-// size, whose reservation it gets from reserve.
-func (c *connection) fillFrame(f *request.Frame, size int, reserve func(full *request.Frame, next int) (memlimit.Reservation, error)) (*request.Frame, error) {
+// fillFrame reads size bytes into f, which it owns. It replaces a full frame with a larger one,
+// whose size and reservation it gets from grow.
+func (c *connection) fillFrame(f *request.Frame, size int, grow func(have int) (int, memlimit.Reservation, error)) (*request.Frame, error) {
 	for have := 0; ; {
 		n := min(size, len(f.Buf))
 		c.startRead(f.Mem.Budget())
@@ -69,9 +58,9 @@ func (c *connection) fillFrame(f *request.Frame, size int, reserve func(full *re
 			return f, nil
 		}
 		var mem memlimit.Reservation
-		next := min(size, 2*have)
+		var next int
 		if err == nil {
-			mem, err = reserve(f, next)
+			next, mem, err = grow(have)
 		}
 		if err != nil {
 			f.Release()

@@ -93,6 +93,10 @@ func dev(cmd *cobra.Command, cfg localcluster.Config) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	cfg.OnFailure = func(error) { cancel() } // Close returns the error
+	if memory := memoryPlan(cfg.Logger); memory.Limit > 0 {
+		defer manageHeap(memory)()
+		cfg.Memory.Limit = memory.Limit / int64(cfg.Nodes)
+	}
 	cluster, err := localcluster.Start(ctx, cfg)
 	switch {
 	case errors.Is(err, localcluster.ErrHTTPPort):

@@ -1,11 +1,13 @@
 package serve
 
 import (
+	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/sys/offheap"
 )
 
@@ -16,13 +18,20 @@ import (
 // its CPU time.
 const heapBallastBytes = 64 << 20
 
-// keepHeapBallast allocates the ballast and keeps it alive until the returned function is called.
-// Until then it also trims the heap of an idle process.
-func keepHeapBallast() (release func()) {
+// manageHeap allocates the ballast and keeps it alive until the returned function is called.
+// Until then it also trims the heap of an idle process, and keeps the runtime's memory limit at what
+// plan allows, unless GOMEMLIMIT is set.
+func manageHeap(plan memlimit.Plan) (release func()) {
+	setLimit := func(offHeap int64) {
+		if plan.Limit > 0 && os.Getenv("GOMEMLIMIT") == "" {
+			debug.SetMemoryLimit(plan.Runtime(offHeap) + heapBallastBytes) // the runtime counts the ballast
+		}
+	}
+	setLimit(0)
 	ballast := make([]byte, heapBallastBytes)
 	stop := make(chan struct{})
 	go trimHeapWhenIdle(stop)
-	go shareBallast(stop)
+	go followOffHeap(stop, setLimit)
 	return func() {
 		close(stop)
 		runtime.KeepAlive(ballast)
@@ -48,15 +57,17 @@ func gcPercent(configured int, live, offHeap int64) int {
 	return max(int(int64(configured)*(live-withheldBytes(offHeap))/live), min(configured, 1))
 }
 
-// shareBallast applies gcPercent until stop is closed. It leaves GOGC=off alone.
-func shareBallast(stop <-chan struct{}) {
+// followOffHeap applies gcPercent, and calls changed with each new size of the arrays outside the
+// heap, until stop is closed. It leaves GOGC=off alone.
+func followOffHeap(stop <-chan struct{}, changed func(offHeap int64)) {
 	samples := []metrics.Sample{{Name: "/gc/gogc:percent"}, {Name: "/gc/heap/live:bytes"}}
 	metrics.Read(samples)
 	configured := int(samples[0].Value.Uint64())
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	var released int64 // withheld at the last release, or less since
-	for current := configured; configured > 0; {
+	var offHeap int64
+	for current := configured; ; {
 		select {
 		case <-stop:
 			debug.SetGCPercent(configured)
@@ -64,8 +75,14 @@ func shareBallast(stop <-chan struct{}) {
 		case <-ticker.C:
 		case <-offheap.Grown():
 		}
+		if mapped := offheap.MappedBytes(); mapped != offHeap {
+			offHeap = mapped
+			changed(offHeap)
+		}
+		if configured <= 0 {
+			continue
+		}
 		metrics.Read(samples)
-		offHeap := offheap.MappedBytes()
 		if want := gcPercent(configured, int64(samples[1].Value.Uint64()), offHeap); want != current {
 			debug.SetGCPercent(want)
 			current = want

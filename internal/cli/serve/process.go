@@ -8,8 +8,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/sys/cgroup"
 )
 
 // The eighths of RLIMIT_NOFILE for client connections and for the data directory.
@@ -24,6 +26,15 @@ func fileShares() (broker.FileShares, error) {
 	}
 	files := int(min(limit.Cur, 1<<30)) // the Go runtime has already raised the soft limit
 	return broker.FileShares{Connections: files * connectionEighths / 8, Data: files / 8 * dataEighths}, nil
+}
+
+// memoryPlan returns the plan for the memory limit of the process's cgroup.
+func memoryPlan(logger *slog.Logger) memlimit.Plan {
+	limit := cgroup.MemoryLimit(os.DirFS("/"))
+	if limit > 0 {
+		logger.Info("sizing memory budgets by the cgroup limit", "limit_bytes", limit)
+	}
+	return memlimit.Plan{Limit: limit}
 }
 
 // warnIfConnectionsCapped warns if the open file limit lowers a non-default max.connections.

@@ -2,7 +2,7 @@
 //
 // It checks the whole configuration before it creates a file or opens a port, and then starts
 // package broker. It also sets up what belongs to the process and not to a broker: the shares of
-// the open file limit, the heap ballast and the messages to systemd.
+// the open file limit, the memory limit, the heap ballast and the messages to systemd.
 package serve
 
 import (
@@ -262,8 +262,9 @@ func (o *serveOptions) validate(source func(flag string) string) error {
 
 // serve runs a broker until ctx ends.
 func serve(ctx context.Context, process Process, o serveOptions) error {
-	defer keepHeapBallast()()
 	logger := o.log.logger(os.Stderr)
+	memory := memoryPlan(logger)
+	defer manageHeap(memory)()
 	files, err := fileShares()
 	if err != nil {
 		return err
@@ -276,7 +277,7 @@ func serve(ctx context.Context, process Process, o serveOptions) error {
 		PeerListen: o.peers.listen, PeerAdvertise: o.peers.advertise,
 		ClusterSecretFile: o.protection.clusterSecretFile, PeerTLS: o.protection.peerTLS,
 		HTTPTLS: o.protection.httpTLS, HTTPAuth: o.protection.httpAuth, Console: o.protection.console, AuditLog: o.protection.auditLog,
-		Settings: o.settings, Files: files, Version: process.Version, Revision: process.Revision,
+		Settings: o.settings, Files: files, Memory: memory, Version: process.Version, Revision: process.Revision,
 		Logger: logger, OnReady: systemdNotifier(logger), OnFatal: func(err error) { process.Exit(logger, err) },
 	})
 	if errors.Is(err, context.Canceled) {

@@ -1,11 +1,14 @@
 package serve
 
 import (
+	"runtime/debug"
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/broker/config"
+	"github.com/oncemq/oncemq/internal/sys/offheap"
 )
 
 func TestLargeArraysOutsideTheHeapTakeOnlyTheBallastsGarbage(t *testing.T) {
@@ -84,5 +87,34 @@ func TestAdvertisedAddressIsValidated(t *testing.T) {
 		if _, err := loadListeners(&config.Config{}, l); (err == nil) != ok {
 			t.Errorf("--advertise %q: %v", address, err)
 		}
+	}
+}
+
+func TestRuntimeLimitFollowsPlanUnlessSet(t *testing.T) {
+	const before = 1 << 50
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(before))
+	for _, c := range []struct {
+		variable    string
+		limit, want int64
+	}{{"", 0, before}, {"off", 1000 << 20, before}, {"1GiB", 1000 << 20, before}, {"", 1000 << 20, 860<<20 + heapBallastBytes}} {
+		t.Setenv("GOMEMLIMIT", c.variable)
+		manageHeap(memlimit.Plan{Limit: c.limit})()
+		if got := debug.SetMemoryLimit(before); got != c.want {
+			t.Errorf("%+v: got %d", c, got)
+		}
+	}
+}
+
+func TestArraysOutsideTheHeapLowerTheRuntimeLimit(t *testing.T) {
+	stop, limits := make(chan struct{}), make(chan int64, 2)
+	defer close(stop)
+	go followOffHeap(stop, func(offHeap int64) { limits <- memlimit.Plan{Limit: 1000 << 20}.Runtime(offHeap) })
+	array, err := offheap.New(10 << 20)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer array.Free()
+	if got := <-limits; got != 850<<20 {
+		t.Errorf("limit = %d, want 850 MiB", got)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
@@ -78,6 +79,8 @@ type Config struct {
 	// OpenFiles limits the open files of the data directory, not counting those currently in use;
 	// see vfs.LimitOpenFiles. 0 means no limit.
 	OpenFiles int
+	// Memory sizes the memory budgets that have no setting. By default there is no memory limit.
+	Memory memlimit.Plan
 
 	// FindCommits reads committed offsets for the report of a recovery.
 	FindCommits survey.CommitFinder

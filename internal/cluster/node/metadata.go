@@ -42,7 +42,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	replicaConfig.Host = n.newHost(metadataGroup, logger, leaderLog)
 	if n.cluster.multiNode() {
 		replicaConfig.Peers = metadataPeers{n}
-		replicaConfig.CatchUp, replicaConfig.DiskLow = nil, n.space.Full // it never waits for partitions
+		replicaConfig.CatchUp, replicaConfig.Backlog, replicaConfig.DiskLow = nil, nil, n.space.Full // it never waits for partitions
 	}
 	n.metadata, err = controller.Open(cfg.Identity.Replica, replicaConfig, n.metadataListener(log))
 	if err != nil {

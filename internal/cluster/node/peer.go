@@ -27,6 +27,7 @@ type cluster struct {
 	listener  *transport.Listener
 	transport *transport.Transport
 	catchUp   *raftgroup.CatchUpBudget // of the partitions; nil until the transport has started
+	backlog   raftgroup.BacklogBudget  // of the partitions
 	started   time.Time                // by the monotonic clock; see slowStart
 	// peers are the other nodes as the identity has them; see Node.Peers for the current ones.
 	peers []transport.Peer
@@ -50,14 +51,15 @@ func (n *Node) joinPeers(ctx context.Context) error {
 		Address: n.cfg.PeerAddress, Admitted: n.dir.Identity.Admitted(), Sequence: transport.Sequence(n.dir.State.Claim()),
 		Peers: slices.Concat(saved.ForTransport(), others), Seeds: n.seeds(), RequireProtocol: uint16(n.dir.Identity.Version()),
 		Dial: n.cfg.PeerTLS.Dialer(n.env.Dial), Logger: n.events.Logger, GroupAttrs: n.groupAttrs, Handler: peerHandler{n}, Expelled: n.expel,
-		Streams: n.serveStream,
+		Streams: n.serveStream, Memory: n.cfg.Memory,
 	}
 	n.peers.init()
 	n.roster.changed = make(chan struct{}, 1)
 	n.producerExpirationMin.Store(math.MaxInt64) // until the first poll
 	n.cluster.transport = n.cluster.listener.NewTransport(cfg)
 	n.client = n.newClient(n.cluster.transport)
-	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport)
+	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport, n.cfg.Memory)
+	n.cluster.backlog.Limit = n.cfg.Memory.Backlog()
 	n.cluster.listener.Start(n.cluster.transport)
 	n.roster.publish(cfg.Peers)
 	if err := n.awaitPeers(ctx, saved); err != nil {

@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -38,10 +39,10 @@ type keyWork struct {
 	counts keyCounters
 }
 
-func (w *keyWork) init(memoryBytes int64) {
+func (w *keyWork) init(memoryBytes int64, plan memlimit.Plan) {
 	w.budget = keyindex.NewBudget(memoryBytes)
 	w.queues[partition.KeyLookup].Limit = keyLookupsMax
-	w.queues[partition.KeyRewrite].Limit = max(runtime.GOMAXPROCS(0), 2) // each holds an uncompressed batch
+	w.queues[partition.KeyRewrite].Limit = max(plan.Decompressors(runtime.GOMAXPROCS(0)), 2) // each holds an uncompressed batch
 	w.queues[partition.KeyFlush].Limit = keyFlushesMax
 	w.queues[partition.KeyMerge].Limit = keyMergesMax
 }

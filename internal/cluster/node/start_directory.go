@@ -251,7 +251,7 @@ func (n *Node) replayWAL() error {
 // enableWAL gives the flushers a WAL, unless wal.bytes is 0.
 func (n *Node) enableWAL() error {
 	cfg := raftlog.WALConfig{
-		Bytes: n.cfg.Settings.WALBytes, MayGrow: n.space.Spare,
+		Bytes: n.cfg.Settings.WALBytes, MayGrow: n.space.Spare, Memory: n.cfg.Memory,
 		Warn: func(err error) {
 			n.env.Logger.Warn("write-ahead log is degraded; partitions sync their own segments", "error", err)
 		},

@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -48,6 +49,8 @@ type Config struct {
 	// Expelled, if not nil, is called once if a peer rejects this process for good. The error wraps a
 	// verdict of package standing. The transport then sends and receives nothing, and calls no Down.
 	Expelled func(error)
+	// Memory sizes the send queues.
+	Memory memlimit.Plan
 	// Dial opens a connection; nil means TCP. The context carries the timeout.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Logger gets a line for each connection and disconnection of a peer, which the caller should

@@ -76,7 +76,7 @@ func newConnection(p *peer, nc net.Conn, in *frameReader, ch channel, dialed boo
 	size := controlQueueMax
 	switch {
 	case ch == data:
-		size = dataQueueMax
+		size = int(p.t.config.Memory.PeerQueue())
 		in.expect = dataIn
 		if dialed {
 			in.expect = 0

@@ -10,7 +10,6 @@ import (
 
 const (
 	controlQueueMax = 8 * mib
-	dataQueueMax    = 64 * mib
 	// repliesMax fits a maximum-size reply for every concurrent call.
 	repliesMax = callsMax*callMax + mib
 

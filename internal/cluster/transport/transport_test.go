@@ -272,8 +272,8 @@ func TestStalledPeer(t *testing.T) {
 		synctest.Wait()
 		q := a.transport.peer(2).out[data].Load().queue
 		q.mu.Lock()
-		if q.bytes > dataQueueMax || q.bytes < dataQueueMax-4*mib {
-			t.Errorf("queued bytes = %d, want just under dataQueueMax", q.bytes)
+		if q.bytes > 64*mib || q.bytes < 60*mib {
+			t.Errorf("queued bytes = %d, want just under 64 MiB", q.bytes)
 		}
 		q.mu.Unlock()
 		began := time.Now()

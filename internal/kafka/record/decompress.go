@@ -54,6 +54,12 @@ type Decompressor struct {
 // demand.
 func NewDecompressor(limit int) *Decompressor { return &Decompressor{limit: limit} }
 
+// NewDecompressorInto returns a Decompressor that writes to buf instead of growing a buffer. buf
+// must be larger than limit.
+func NewDecompressorInto(buf []byte, limit int) *Decompressor {
+	return &Decompressor{limit: limit, buf: buf[:0]}
+}
+
 // DecompressProduced is like Decompress for a new batch that has passed CheckFormat. It also
 // rejects records after the first gzip member, which librdkafka does not read.
 func (d *Decompressor) DecompressProduced(h batch.Header, compressed []byte) ([]byte, error) {

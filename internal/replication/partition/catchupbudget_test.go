@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
@@ -17,7 +18,7 @@ type sharedBudget struct {
 }
 
 func newSharedBudget(t *testing.T, partitions int) *sharedBudget {
-	s := &sharedBudget{budget: raftgroup.NewCatchUpBudget(nil), reads: make([][]func(), partitions), hung: make([]bool, partitions)}
+	s := &sharedBudget{budget: raftgroup.NewCatchUpBudget(nil, memlimit.Plan{}), reads: make([][]func(), partitions), hung: make([]bool, partitions)}
 	for i := range partitions {
 		c := newCluster(t, 210, func(c *cluster) {
 			if c.budget = s.budget; i > 0 {

@@ -84,6 +84,7 @@ type clusterNode struct {
 	// frozen stalls the disk; stopped stops the process.
 	frozen, stopped bool
 	led             []raftgroup.Leadership
+	backlog         *raftgroup.BacklogBudget
 	scheduler       *raftgroup.Scheduler // nil unless cluster.sleeps
 }
 
@@ -153,9 +154,11 @@ func (n *clusterNode) start() {
 	if n.c.sleeps {
 		n.scheduler = &raftgroup.Scheduler{}
 	}
+	n.backlog = &raftgroup.BacklogBudget{Limit: 1 << 30}
 	n.p, err = Open(n.id(), raftgroup.Config{
 		Log: n.log, Flushers: n.flushers, Clock: n.c.clock, Logger: quiet(), Peers: n, CatchUp: budget, Throttle: n.c.throttle,
 		Preferred: n.n == 1, After: n.c.after, Scheduler: n.scheduler, Stepped: func(step func() bool) { n.step = step },
+		Backlog: n.backlog,
 	}, n, settings)
 	must(t, err)
 	n.stopped = false
@@ -458,6 +461,9 @@ func (c *cluster) close() {
 		for n.flushers.Step() {
 		}
 		must(c.t, n.p.Close())
+		if held := n.backlog.Held(); held != 0 {
+			c.t.Errorf("node %d: backlog after Close = %d bytes, want 0", n.n, held)
+		}
 		n.flushers.Close()
 		must(c.t, n.state.Close())
 	}

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -106,7 +107,7 @@ type round struct {
 
 func (l *Loop[S]) newCatchUp(budget *CatchUpBudget, spawn func(func())) catchUp {
 	if budget == nil {
-		budget = NewCatchUpBudget(nil)
+		budget = NewCatchUpBudget(nil, memlimit.Plan{})
 	}
 	if spawn == nil {
 		spawn = func(job func()) { l.host.Background(job) }

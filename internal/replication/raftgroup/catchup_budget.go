@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -15,8 +16,6 @@ const (
 	// roundBytes is how much a leader reads for a follower at a time. The last message of a round
 	// may exceed it, and so may a snapshot.
 	roundBytes = 4 << 20
-	// peerBudgetBytes limits the rounds that are being read or are unacknowledged, for one peer.
-	peerBudgetBytes = 4 * roundBytes
 	// minRoundBytes is the least that a round is charged, which limits the number of small rounds.
 	minRoundBytes = 128 << 10
 	// claimTimeout is how long a round keeps its share of the budget without progress.
@@ -44,6 +43,8 @@ type BulkPeers interface {
 // Learners are also throttled (catchup_throttle.go). It is safe for concurrent use.
 type CatchUpBudget struct {
 	bulk BulkPeers
+	// peerBytes limits the rounds that are being read or are unacknowledged, for one peer.
+	peerBytes int
 
 	mu    sync.Mutex
 	peers []*peerBudget
@@ -88,8 +89,11 @@ type claim struct {
 
 // NewCatchUpBudget returns a budget whose traffic goes through bulk, or through each replica's
 // Config.Peers if bulk is nil.
-func NewCatchUpBudget(bulk BulkPeers) *CatchUpBudget {
-	return &CatchUpBudget{bulk: bulk, learners: learnerThrottle{followers: map[uint32]*bucket{}}}
+func NewCatchUpBudget(bulk BulkPeers, memory memlimit.Plan) *CatchUpBudget {
+	return &CatchUpBudget{
+		bulk: bulk, peerBytes: max(int(memory.CatchUp()), roundBytes),
+		learners: learnerThrottle{followers: map[uint32]*bucket{}},
+	}
 }
 
 // Stats returns the current statistics, or zeros for a nil budget.
@@ -233,6 +237,6 @@ func (b *CatchUpBudget) grant(now time.Time, p *peerBudget) {
 // hasRoom reports whether another round fits. On a slow link the bytes of expired claims are still
 // in the transport.
 func (b *CatchUpBudget) hasRoom(p *peerBudget) bool {
-	return p.bytes+roundBytes <= peerBudgetBytes && p.reads < maxReads &&
-		(b.bulk == nil || b.bulk.BulkBytes(p.node) < peerBudgetBytes)
+	return p.bytes+roundBytes <= b.peerBytes && p.reads < maxReads &&
+		(b.bulk == nil || b.bulk.BulkBytes(p.node) < b.peerBytes)
 }

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 )
 
 // queuedBytes is a BulkPeers with a fixed queue size.
@@ -15,8 +17,8 @@ type queuedBytes struct {
 func (q *queuedBytes) BulkBytes(uint32) int { return q.bytes }
 
 func TestBudgetGrantsUrgentClaimsFirstWithoutStarvingOthers(t *testing.T) {
-	now, queue := time.Unix(1, 0), &queuedBytes{bytes: peerBudgetBytes}
-	b := NewCatchUpBudget(queue)
+	now, queue := time.Unix(1, 0), &queuedBytes{bytes: 4 * roundBytes}
+	b := NewCatchUpBudget(queue, memlimit.Plan{})
 	var claims []*claim
 	var order []int
 	for i := range 12 {
@@ -40,7 +42,7 @@ func TestBudgetGrantsUrgentClaimsFirstWithoutStarvingOthers(t *testing.T) {
 
 func TestBudgetChargesWhatWasRead(t *testing.T) {
 	for bytes, want := range map[int]int{100: 97, roundBytes: 4, 20 << 20: 1} {
-		now, b := time.Unix(1, 0), NewCatchUpBudget(nil)
+		now, b := time.Unix(1, 0), NewCatchUpBudget(nil, memlimit.Plan{})
 		for range 200 {
 			if c := b.claim(now, 2, false, func() {}); b.beginRead(now, c, false) {
 				b.endRead(now, c, bytes)
@@ -57,7 +59,7 @@ func TestBudgetChargesWhatWasRead(t *testing.T) {
 
 // Claims expire while their reads hang, but the reads' buffers stay limited.
 func TestBudgetLimitsHungReads(t *testing.T) {
-	now, b, reads := time.Unix(1, 0), NewCatchUpBudget(nil), 0
+	now, b, reads := time.Unix(1, 0), NewCatchUpBudget(nil, memlimit.Plan{}), 0
 	for range 100 {
 		if now = now.Add(time.Second); b.beginRead(now, b.claim(now, 2, false, func() {}), false) {
 			reads++

@@ -3,10 +3,12 @@ package raftgroup
 import (
 	"testing"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 )
 
 func TestThrottleAdmitsSixteenLearnersRepairsFirst(t *testing.T) {
-	throttle, now, woken := &NewCatchUpBudget(nil).learners, time.Unix(1, 0), map[int]bool{}
+	throttle, now, woken := &NewCatchUpBudget(nil, memlimit.Plan{}).learners, time.Unix(1, 0), map[int]bool{}
 	var slots []*slot
 	for i := range maxLearners + 2 {
 		slots = append(slots, &slot{wake: func() { woken[i] = true }})
@@ -40,7 +42,7 @@ func TestThrottleSharesRates(t *testing.T) {
 		"the lower of Kafka's rates": {[2]Throttle{{LeaderRate: rate, FollowerRate: 9 * rate}, {LeaderRate: rate}}, false, rate},
 		"Kafka's rate is separate":   {[2]Throttle{{Rate: rate, LeaderRate: 2 * rate}, {Rate: rate}}, false, 3 * rate},
 	} {
-		throttle, now, read := &NewCatchUpBudget(nil).learners, time.Unix(1, 0), [2]float64{}
+		throttle, now, read := &NewCatchUpBudget(nil, memlimit.Plan{}).learners, time.Unix(1, 0), [2]float64{}
 		for range 1000 {
 			now = now.Add(tickInterval)
 			for i, limits := range c.limits {

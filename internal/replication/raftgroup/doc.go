@@ -30,6 +30,7 @@
 //     voter that may have lost entries votes by stricter rules.
 //   - health: a leader that still sends heartbeats but cannot commit gives way.
 //   - catchup: followers that are far behind are served outside the loop, within a shared budget.
+//   - backlog: a node whose disk falls behind drops appends instead of holding them in memory.
 //   - space: a follower with a full disk stops taking batches, but still learns what it may delete.
 //   - membership: replicas move between nodes in steps that keep the Raft group available.
 //   - sleep: a replicated group gets a tick every 100 ms, but none while it is idle.

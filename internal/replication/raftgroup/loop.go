@@ -44,6 +44,8 @@ type Config struct {
 	// CatchUp is the node's budget for lagging followers. If it is nil, the replica has one of its
 	// own and never waits for other Raft groups.
 	CatchUp *CatchUpBudget
+	// Backlog is the node's budget for received appends. If it is nil, only Raft limits them.
+	Backlog *BacklogBudget
 	// Throttle returns the limits for a learner on a node. It must not block. If it is nil,
 	// learners catch up like voters.
 	Throttle func(node uint32) Throttle
@@ -139,7 +141,7 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 	}
 	c.space.claim, c.space.spend = cfg.ClaimSpace, cfg.SpendSpace
 	c.late.allowed = cfg.LateCommits && cfg.Peers != nil
-	l.box.peers, l.box.group = cfg.Peers, c.group()
+	l.box.peers, l.box.group, l.box.backlog.budget = cfg.Peers, c.group(), cfg.Backlog
 	l.writer = cfg.Flushers.NewWriter(cfg.Log, l.box)
 	l.box.expect = l.writer.Expect
 	c.health.measure = l.writer.Delay
@@ -245,11 +247,13 @@ func (l *Loop[S]) steps() func() bool {
 }
 
 func (l *Loop[S]) work(in *mail[S]) {
+	l.box.backlog.beginTurn(in.backlogBytes, in.responses)
 	l.turn(in)
+	l.box.backlog.endTurn(l.core.offline != nil)
 	l.writer.EndExpect()
 	l.publish()
 	l.startDeferred()
-	if !l.sleep.asleep {
+	if !l.sleep.asleep && !l.box.backlog.urgent() {
 		l.box.setWakeFilter(l.core.wakeFilter())
 	}
 }
@@ -263,6 +267,7 @@ func (l *Loop[S]) finish() {
 	l.recordCommit()
 	l.resume(l.clock.Now())
 	l.publish()
+	l.box.backlog.endTurn(true)
 	close(l.done)
 }
 
@@ -423,6 +428,7 @@ func (l *Loop[S]) advance(now time.Time) error {
 	l.updateSleep(now)
 	l.send()
 	for _, m := range store {
+		l.box.backlog.store(m)
 		l.writer.Submit(m)
 	}
 	clear(store)

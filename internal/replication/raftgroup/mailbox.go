@@ -26,6 +26,7 @@ type mailbox[S any] struct {
 	held    int          // bytes put and not yet released
 	blocked []*sync.Cond // callers of put that wait for space, in arrival order
 	closed  bool
+	backlog backlog
 	// resume is set while the loop has no goroutine; see park.
 	resume func()
 
@@ -48,6 +49,8 @@ type mail[S any] struct {
 	received      []*pb.Message
 	receivedBytes int
 	ticked, woken bool
+	// backlogBytes is what the backlog has charged for received.
+	backlogBytes int64
 	// rolled holds the first indexes of the segments created by the same flushes.
 	rolled []seglog.Index
 	// tasks run in order. Their senders limit their number.
@@ -210,6 +213,11 @@ func (m *mailbox[S]) receive(message *pb.Message) {
 	if m.closed || full || len(m.waiting.received) == maxReceived {
 		return
 	}
+	charged, ok := m.backlog.admit(message, int64(size))
+	if !ok {
+		return
+	}
+	m.waiting.backlogBytes += charged
 	m.waiting.received = append(m.waiting.received, message)
 	m.waiting.receivedBytes += size
 	if !m.wakeFilter.coversMessage(message) || len(m.waiting.received) > maxFilteredMessages {

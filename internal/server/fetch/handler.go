@@ -30,7 +30,7 @@ type Handler struct {
 // New returns a Handler with an empty fetch session cache.
 func New(env *request.Env) *Handler {
 	h := &Handler{Env: env}
-	h.sessions.init(env.Config.FetchSessionsMax)
+	h.sessions.init(env.Config.FetchSessionsMax, env.Config.Memory)
 	return h
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/fetch/session"
@@ -173,8 +174,8 @@ type fetchSessions struct {
 	cache *session.Cache[*sessionPartitions]
 }
 
-func (s *fetchSessions) init(sessions int) {
-	limits := session.Limits{Sessions: sessions, Bytes: sessionsBytesMax}
+func (s *fetchSessions) init(sessions int, plan memlimit.Plan) {
+	limits := session.Limits{Sessions: sessions, Bytes: plan.Requests(sessionsBytesMax)}
 	s.cache = session.New[*sessionPartitions](limits, func() int32 { return 1 + rand.Int32N(math.MaxInt32) })
 }
 

@@ -21,14 +21,13 @@ const (
 	smallMemoryBytesMax = 8 << 20
 )
 
-// Limits of the budgets that are not configurable.
+// Limits of the budgets that are not configurable. A memory limit lowers them.
 const (
 	producePartitionsBytesMax = 128 << 20
 	recompressedBytesMax      = 128 << 20
 	requestsBytesMax          = 64 << 20
 	decodedBytesMax           = 64 << 20
 	decodedLargeBytesMax      = 128 << 20
-	responsesBytesMax         = 128 << 20
 )
 
 // ResponseBytesMax limits a response other than Produce and Fetch, so that it fits its budget.
@@ -90,20 +89,20 @@ func bySize(bytes int64, small, large *memlimit.Budget) *memlimit.Budget {
 
 // setLimits sets all limits. The first three budgets share queued bytes, and Partitions gets
 // half as much again.
-func (b *Budgets) setLimits(queued int64) {
+func (b *Budgets) setLimits(queued int64, plan memlimit.Plan) {
 	eighth := max(queued/8, 1)
 	b.Produce.SetLimit(4 * eighth)
 	b.ProduceLargeStart.SetLimit(eighth)
 	b.ProduceLarge.SetLimit(3 * eighth)
-	b.ProducePartitions.SetLimit(producePartitionsBytesMax)
+	b.ProducePartitions.SetLimit(plan.Requests(producePartitionsBytesMax))
 	b.Partitions.SetLimits(4*eighth, raftgroup.MaxHeldBytes, UnmeteredBytes)
-	b.Recompressed.SetLimit(recompressedBytesMax)
-	b.Requests.SetLimit(requestsBytesMax)
-	b.RequestsLarge.SetLimit(2 * int64(BufferSize(wire.FrameBytesMax)))
-	b.Decoded.SetLimit(decodedBytesMax)
-	b.DecodedLarge.SetLimit(decodedLargeBytesMax)
-	b.Responses.SetLimit(responsesBytesMax)
-	b.ResponsesLarge.SetLimit(ResponseBytesMax)
+	b.Recompressed.SetLimit(plan.Requests(recompressedBytesMax))
+	b.Requests.SetLimit(plan.Requests(requestsBytesMax))
+	b.RequestsLarge.SetLimit(plan.Requests(2 * int64(BufferSize(wire.FrameBytesMax))))
+	b.Decoded.SetLimit(plan.Requests(decodedBytesMax))
+	b.DecodedLarge.SetLimit(plan.Requests(decodedLargeBytesMax))
+	b.Responses.SetLimit(plan.Responses())
+	b.ResponsesLarge.SetLimit(plan.Requests(ResponseBytesMax))
 }
 
 // holdTicks is how long a request may keep a budget from others while it waits. It is the default of

@@ -6,6 +6,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/audit"
 )
@@ -39,6 +40,8 @@ type Config struct {
 	// a single request is always admitted. Accepted batches may take half as much again until they
 	// commit. Default 256 MiB; negative means unlimited.
 	QueuedRequestBytesMax int64
+	// Memory sizes the other memory budgets.
+	Memory memlimit.Plan
 	// FetchBytesMax is fetch.max.bytes, the limit on the records in one fetch response. A single
 	// larger batch is still returned. Default 55 MiB.
 	FetchBytesMax int
@@ -55,8 +58,8 @@ type Config struct {
 	// StaticConfig holds the settings given at startup, by name, for DescribeConfigs and the
 	// connection limits per IP address.
 	StaticConfig map[string]string
-	// DerivedConfig, if set, returns settings that follow the cluster's size, for DescribeConfigs.
-	// StaticConfig overrides them. The caller owns the map.
+	// DerivedConfig, if set, returns settings that follow the cluster's size or the memory limit, for
+	// DescribeConfigs. StaticConfig overrides them. The caller owns the map.
 	DerivedConfig func() map[string]string
 	// NoCompressedCheck is the inverse of log.message.compressed.check.enable. If set, the records
 	// of compressed batches are not validated.

@@ -4,6 +4,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
@@ -12,7 +13,7 @@ import (
 
 // Concurrent callers get correct results and none blocks forever.
 func TestConcurrentDecompression(t *testing.T) {
-	f := newDecompressors()
+	f := newDecompressors(memlimit.Plan{})
 	var group sync.WaitGroup
 	for i := range 16 {
 		group.Go(func() {
@@ -44,5 +45,17 @@ func TestValidateRecordsAllocatesNothing(t *testing.T) {
 		}
 	}); n != 0 {
 		t.Errorf("allocations = %v, want 0", n)
+	}
+}
+
+// A memory limit changes how a large batch is decompressed, but not whether it is accepted.
+func TestHugeBatchIsDecompressedIntoOneBuffer(t *testing.T) {
+	f := newDecompressors(memlimit.Plan{Limit: 64 << 20})
+	raw := kafkatest.Zeros(rawclient.Codecs[1], 9<<20)
+	h, _ := batch.ParseHeader(raw)
+	var size, room int
+	err := f.Decompress(raw, h, func(plain []byte) error { size, room = len(plain), cap(plain); return nil })
+	if err != nil || size < 9<<20 || room <= DecompressedBytesMax {
+		t.Errorf("decompressed %d bytes into a buffer of %d: %v", size, room, err)
 	}
 }

@@ -47,10 +47,11 @@ func NewEnv(config Config, node Node, log *slog.Logger, now func() time.Time) (*
 	if err != nil {
 		return nil, err
 	}
-	e := &Env{Config: config, Node: node, Log: log, Now: now, Decompressors: newDecompressors()}
+	e := &Env{Config: config, Node: node, Log: log, Now: now, Decompressors: newDecompressors(config.Memory)}
 	e.changeCtx, e.cancelChanges = context.WithCancel(context.Background())
 	e.denials.log.Lines = denialLogLines
-	e.Budgets.setLimits(config.QueuedRequestBytesMax)
+	e.Budgets.setLimits(config.QueuedRequestBytesMax, config.Memory)
+	e.Frames.hugeBytes = config.Memory.HugeBuffer()
 	return e, nil
 }
 

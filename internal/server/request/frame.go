@@ -2,6 +2,7 @@ package request
 
 import (
 	"math/bits"
+	"runtime"
 	"sync"
 	"sync/atomic"
 
@@ -29,7 +30,7 @@ func classOf(size int) int {
 	return class
 }
 
-// BufferSize returns the size of the buffer that FramePool.Get returns for size bytes.
+// BufferSize returns the size of the largest buffer that FramePool.Get returns for size bytes.
 func BufferSize(size int) int {
 	if class := classOf(size); class <= classMax {
 		return classSize(class)
@@ -50,11 +51,15 @@ func BufferWithin(size int) int {
 // FramePool recycles buffers for requests and responses. The garbage collector frees buffers that
 // stay unused for two cycles. The zero value is ready to use.
 type FramePool struct {
-	classes [classMax - classMin + 1]sync.Pool
+	classes   [classMax - classMin + 1]sync.Pool
+	hugeBytes int64 // see memlimit.Plan.HugeBuffer
 }
 
 // Get returns a frame of at least size bytes with one reference. The buffer is not zeroed.
 func (p *FramePool) Get(size int) *Frame {
+	if p.hugeBytes > 0 && int64(BufferSize(size)) > p.hugeBytes {
+		return hugeFrame(size)
+	}
 	class := classOf(size)
 	if class > classMax {
 		return unpooledFrame(size)
@@ -65,6 +70,13 @@ func (p *FramePool) Get(size int) *Frame {
 	}
 	f.refs.Store(1)
 	return f
+}
+
+// hugeFrame is unpooledFrame after a garbage collection. The runtime would collect only after the
+// allocation, when the previous huge buffer and this one may already exceed the memory limit.
+func hugeFrame(size int) *Frame {
+	runtime.GC()
+	return unpooledFrame(size)
 }
 
 // unpooledFrame returns a frame of exactly size bytes with one reference.

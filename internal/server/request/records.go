@@ -1,6 +1,7 @@
 package request
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -30,11 +31,14 @@ const (
 type Decompressors struct {
 	usual chan *record.Decompressor
 	large *sync.Mutex
+	// grownBytes limits a buffer that grows with its batch, which takes several times its final size.
+	grownBytes int
 }
 
-func newDecompressors() Decompressors {
-	n := runtime.GOMAXPROCS(0)
+func newDecompressors(plan memlimit.Plan) Decompressors {
+	n := plan.Decompressors(runtime.GOMAXPROCS(0))
 	f := Decompressors{usual: make(chan *record.Decompressor, n), large: new(sync.Mutex)}
+	f.grownBytes = int(min(cmp.Or(plan.HugeBuffer(), DecompressedBytesMax), DecompressedBytesMax))
 	for range n {
 		f.usual <- record.NewDecompressor(DecompressedBytesUsual)
 	}
@@ -69,7 +73,11 @@ func (f *Decompressors) run(decode decodeFunc, b []byte, h batch.Header, use fun
 	}
 	f.large.Lock()
 	defer f.large.Unlock()
-	if err = attempt(record.NewDecompressor(DecompressedBytesMax)); errors.Is(err, record.ErrTooLarge) {
+	err = attempt(record.NewDecompressor(f.grownBytes))
+	if errors.Is(err, record.ErrTooLarge) && f.grownBytes < DecompressedBytesMax {
+		err = attempt(record.NewDecompressorInto(hugeFrame(BufferSize(DecompressedBytesMax)).Buf, DecompressedBytesMax))
+	}
+	if errors.Is(err, record.ErrTooLarge) {
 		return fmt.Errorf("%w: more than %d bytes, which clients cannot read", err, DecompressedBytesMax)
 	}
 	return err

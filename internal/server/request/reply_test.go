@@ -7,12 +7,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 func newCall(key wire.Key) *Call {
 	env := &Env{Metrics: NewMetrics([]wire.Key{key})}
-	env.Budgets.setLimits(1 << 20)
+	env.Budgets.setLimits(1<<20, memlimit.Plan{})
 	return &Call{Env: env, Prefix: wire.Prefix{Key: key}}
 }
 

@@ -123,12 +123,18 @@ func fromLog(index seglog.Index, entry seglog.Entry) *pb.Entry {
 	return e
 }
 
-// stub returns the entry as it is applied: the header of a batch, or all of any other entry. It
-// aliases e.Data.
+// stub returns the entry as it is applied: the header of a batch, or all of any other entry. The
+// header is a copy, so that a written batch does not stay in memory until its commit is known.
 func stub(e *pb.Entry) *pb.Entry {
 	data := e.GetData()
 	if e.GetType() != pb.EntryNormal || len(data) <= batch.HeaderSize || data[0] == commandTag {
 		return e
 	}
-	return &pb.Entry{Type: e.Type, Index: e.Index, Term: e.Term, Data: data[:batch.HeaderSize:batch.HeaderSize]}
+	s := &struct {
+		pb.Entry
+		index, term uint64
+		header      [batch.HeaderSize]byte
+	}{index: e.GetIndex(), term: e.GetTerm(), header: [batch.HeaderSize]byte(data)}
+	s.Index, s.Term, s.Data = &s.index, &s.term, s.header[:]
+	return &s.Entry
 }

@@ -187,9 +187,7 @@ func (l *Log) FirstIndex() (uint64, error) { return uint64(l.snapshots.oldest())
 
 // Staged adds the entries of a MsgStorageAppend to the ring, from which they are applied. Call it
 // before Writer.Submit. Entries that overlap the ring truncate it, and must not replace applied
-// ones. Entries that start beyond its end follow the snapshot in their message. A batch's stub
-// keeps Raft's copy of the payload alive until it is applied; the partition's limit on accepted
-// bytes covers that memory.
+// ones. Entries that start beyond its end follow the snapshot in their message.
 func (l *Log) Staged(entries []*pb.Entry) {
 	if len(entries) == 0 {
 		return

@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
@@ -33,6 +34,8 @@ type WALConfig struct {
 	// BufferAfter is the number of a Raft group's flushes through the WAL after which its appends are
 	// buffered in memory. 0 means 8.
 	BufferAfter int
+	// Memory limits the buffers of all Raft groups together.
+	Memory memlimit.Plan
 	// MayGrow, if set, reports whether the disk has space for another file or buffer. It may do I/O.
 	MayGrow func(bytes int64) bool
 	// Warn, if set, gets the errors after which flushes sync their segments until AgeWAL.
@@ -98,7 +101,7 @@ type walUser struct {
 
 	expected    atomic.Bool   // see Expect
 	awaited     bool          // see expectFlush
-	buffer      int64         // bytes of bufferBudgetBytes that its segment may hold
+	buffer      int64         // bytes of the buffers' budget that its segment may hold
 	element     *list.Element // in writeAhead.unsynced, or nil
 	first, last wal.Sequence  // the first frame since that sync, and the newest ever
 	syncDue     bool          // a checkpoint waits for the segment

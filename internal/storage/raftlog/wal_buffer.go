@@ -18,8 +18,7 @@ import (
 const (
 	// defaultBufferAfter is the number of flushes through the WAL from which a group counts as busy.
 	defaultBufferAfter = 8
-	// bufferBudgetBytes limits the buffers of all groups. Each gets an equal share, within the bounds.
-	bufferBudgetBytes              = 32 << 20
+	// Each group gets an equal share of the buffers' budget, within these bounds.
 	minBufferBytes, maxBufferBytes = 16 << 10, 256 << 10
 )
 
@@ -30,11 +29,12 @@ func (w *Writer) renewBuffer() error {
 	if !w.suitsWAL() || len(w.changes) > 0 || u.joined < a.cfg.BufferAfter || segments.Buffers(w.entries) {
 		return nil
 	}
+	budget := a.cfg.Memory.WALBuffers()
 	f.mu.Lock()
 	// The disk space for the buffer may never be used, so it is at most a quarter of the segment.
-	size := min(bufferBudgetBytes/int64(a.unsynced.Len()+1), int64(segments.End().Position)/4, maxBufferBytes)
+	size := min(budget/int64(a.unsynced.Len()+1), int64(segments.End().Position)/4, maxBufferBytes)
 	size = 1 << (bits.Len64(uint64(max(size, minBufferBytes))) - 1)
-	if size < 2*w.size || a.buffered-u.buffer+size > bufferBudgetBytes {
+	if size < 2*w.size || a.buffered-u.buffer+size > budget {
 		size = 0
 	}
 	a.buffered, u.buffer = a.buffered-u.buffer+size, size

@@ -118,7 +118,9 @@ func TestAppendsGoToSegmentWithoutBuffer(t *testing.T) {
 	for name, deny := range map[string]func(*walNode){
 		"no spare space": func(n *walNode) { n.flushers.wal.cfg.MayGrow = func(int64) bool { return false } },
 		"no reservation": func(n *walNode) { n.inject = on(errfs.OpAllocate, "", func() error { return syscall.ENOSPC }) },
-		"no budget":      func(n *walNode) { n.flushers.wal.buffered = bufferBudgetBytes - minBufferBytes + 1 },
+		"no budget": func(n *walNode) {
+			n.flushers.wal.buffered = n.flushers.wal.cfg.Memory.WALBuffers() - minBufferBytes + 1
+		},
 	} {
 		n := startedWALNode(t, 1, 1<<20)
 		deny(n)

@@ -135,6 +135,9 @@ func (n *node) stop() {
 	if err := errors.Join(errs...); err != nil && !errors.Is(err, errSync) && !errors.Is(err, vfs.ErrDiskFull) {
 		w.fail("node %d: close: %v", n.id, err)
 	}
+	if held := p.appends.Held(); held != 0 {
+		w.fail("node %d stopped with a backlog of %d bytes", n.id, held)
+	}
 	if p.waiting > 0 {
 		w.fail("node %d stopped with %d batches still waiting for a response", n.id, p.waiting)
 	}

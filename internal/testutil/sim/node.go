@@ -58,6 +58,7 @@ type process struct {
 	node      *node
 	id        uint64
 	scheduler raftgroup.Scheduler
+	appends   raftgroup.BacklogBudget
 	keyBudget *keyindex.Budget // nil until a replica needs it
 	pings     map[uint32]ping  // by node
 	mute      bool             // its Raft messages are lost
@@ -128,6 +129,7 @@ func (n *node) start() {
 	w := n.world
 	w.processes++
 	p := &process{node: n, id: w.processes, replicas: map[seglog.GroupID]*member{}, pings: map[uint32]ping{}}
+	p.appends.Limit = w.swarm.BacklogBytes
 	p.unopened, p.replayTo = map[seglog.GroupID]error{}, w.metadataGroup.ledger.last()
 	err := p.open()
 	w.trace.add(w.now, "node %d starts: %v", n.id, err)
@@ -293,7 +295,7 @@ func (m *member) openWith(cfg raftgroup.Config) (err error) {
 		m.raft = m.metadata
 		return err
 	}
-	cfg.Scheduler = &m.process.scheduler
+	cfg.Scheduler, cfg.Backlog = &m.process.scheduler, &m.process.appends
 	m.partition, err = partition.Open(m.id, cfg, &host{m}, m.process.node.settings())
 	m.raft = m.partition
 	return err

@@ -56,6 +56,9 @@ type Swarm struct {
 	WALBytes  int64
 	WALFaults int
 
+	// BacklogBytes limits the appends that a node has received and not written.
+	BacklogBytes int64
+
 	SegmentBytes   int64
 	SegmentEntries int
 	// mean intervals of retention, expiry and DeleteRecords
@@ -118,6 +121,10 @@ func draw(rng *rand.Rand, seed uint64) *Swarm {
 	}
 	if deduplicates(seed) {
 		d.keys(s)
+	}
+	s.BacklogBytes = math.MaxInt64
+	if seed%11 == 10 {
+		s.BacklogBytes = 2 << 10
 	}
 	return s
 }

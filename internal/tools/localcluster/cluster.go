@@ -103,7 +103,7 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 func (c *Cluster) startNode(node int) *process {
 	cfg := broker.Config{
 		Dir: filepath.Join(c.dir, fmt.Sprint("node", node)), Listen: c.kafka[node-1].address.String(),
-		Settings: c.cfg.Settings, Files: broker.FileShares{Data: openFiles(c.cfg.Nodes)},
+		Settings: c.cfg.Settings, Memory: c.cfg.Memory, Files: broker.FileShares{Data: openFiles(c.cfg.Nodes)},
 		Logger: c.cfg.Logger.With("broker", node), DropProduceResponse: c.drops.take,
 		NewAddresses: true, // all nodes of the cluster are founders
 	}

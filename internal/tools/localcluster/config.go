@@ -8,6 +8,7 @@ import (
 	"math"
 	"syscall"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -33,6 +34,8 @@ type Config struct {
 	// Settings are static broker settings by Kafka name, for all nodes. They override
 	// defaultSettings.
 	Settings map[string]string
+	// Memory sizes the memory budgets of each node.
+	Memory memlimit.Plan
 	// NoSync skips fsyncs. Data then survives Kill, but not a crash of the machine. Slow still
 	// applies.
 	NoSync bool

@@ -1,0 +1,89 @@
+package memlimit
+
+import (
+	"strconv"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+)
+
+const mib = 1 << 20
+
+// Plan sizes all memory budgets of a broker, in bytes. Each budget is a fraction of the memory limit,
+// up to the size that it has without one. The zero value has no limit.
+//
+// The budgets that producers, consumers and replication fill together take about half of the limit.
+// The other half is for the state of partitions and clients, for garbage, for the kernel, and for
+// the budgets of features that few loads use at the same time.
+type Plan struct {
+	// Limit is the memory that the broker may use, or 0.
+	Limit int64
+}
+
+// share returns Limit/divisor, and at most ceiling.
+func (p Plan) share(divisor, ceiling int64) int64 {
+	if p.Limit == 0 {
+		return ceiling
+	}
+	return min(max(p.Limit/divisor, mib), ceiling)
+}
+
+// Settings returns the broker settings whose defaults the limit lowers.
+func (p Plan) Settings() map[string]string {
+	lowered, defaults := map[string]string{}, settings.Defaults()
+	lower := func(name string, divisor, ceiling int64) {
+		if bytes := p.share(divisor, ceiling); bytes < ceiling {
+			lowered[name] = strconv.FormatInt(bytes, 10)
+		}
+	}
+	lower("queued.max.request.bytes", 8, defaults.QueuedRequestBytes)
+	lower("dedup.memory.bytes", 8, defaults.KeyMemoryBytes)
+	lower("log.cleaner.dedupe.buffer.size", 16, defaults.CleanerMapBytes)
+	return lowered
+}
+
+// Requests sizes one of the server's minor budgets, which has ceiling bytes without a limit.
+func (p Plan) Requests(ceiling int64) int64 { return p.share(32, ceiling) }
+
+// Responses sizes the budget of fetch responses.
+func (p Plan) Responses() int64 { return p.share(16, 128*mib) }
+
+// HTTP sizes the budget of the HTTP API, which has ceiling bytes without a limit.
+func (p Plan) HTTP(ceiling int64) int64 { return p.share(8, ceiling) }
+
+// Decompressors returns how many batches are decompressed at a time, at most one for each CPU.
+func (p Plan) Decompressors(cpus int) int {
+	const each = 8 * mib
+	return int(max(p.share(16, int64(cpus)*each)/each, 1))
+}
+
+// WALBuffers sizes the buffers of appends that only the WAL has on disk.
+func (p Plan) WALBuffers() int64 { return p.share(32, 32*mib) }
+
+// PeerQueue sizes the queue of appends for each peer. The queues mostly share their entries.
+func (p Plan) PeerQueue() int64 { return p.share(12, 64*mib) }
+
+// CatchUp sizes what is read for each lagging peer.
+func (p Plan) CatchUp() int64 { return p.share(32, 16*mib) }
+
+// Backlog sizes the appends that followers have received and not yet written.
+func (p Plan) Backlog() int64 { return p.share(8, 1024*mib) }
+
+// HugeBuffer returns the size above which one allocation on top of a full heap could exceed the
+// limit, or 0 without a limit.
+func (p Plan) HugeBuffer() int64 { return p.Limit / 15 }
+
+// SocketBuffer returns the size of each kernel buffer of a client connection, or 0 to leave it to
+// the kernel. Cgroup v2 charges these buffers, and the kernel grows each to several MiB, which a
+// producer fills as soon as the broker stops reading.
+func (p Plan) SocketBuffer() int64 {
+	if p.Limit == 0 || p.Limit >= 2048*mib {
+		return 0
+	}
+	return max(p.Limit/2048, 128<<10)
+}
+
+// Runtime returns the memory limit of the Go runtime while offHeap bytes are mapped outside it. The
+// rest is for the program's code, the kernel and the page cache. Limit must not be 0.
+func (p Plan) Runtime(offHeap int64) int64 {
+	return max(p.Limit-p.Limit/10-40*mib-offHeap, p.Limit/4)
+}

@@ -1,0 +1,93 @@
+//go:build integration && linux
+
+package containers_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// startLimited starts a cluster whose nodes each have a memory limit and no swap. The test fails if
+// a node has exited by its end.
+func startLimited(t *testing.T, count int, limit string) (nodes []container) {
+	t.Helper()
+	var peers []string
+	for i := range count {
+		peers = append(peers, fmt.Sprint("127.0.0.1:", 9192+i))
+	}
+	for i, peer := range peers {
+		args := []string{
+			"--memory", limit, "--memory-swap", limit, "--network=host",
+			"-e", fmt.Sprint("ONCEMQ_LISTEN=127.0.0.1:", 9092+i), "-e", fmt.Sprint("ONCEMQ_HTTP=127.0.0.1:", 9644+i),
+		}
+		if count > 1 {
+			args = append(args, "-e", "ONCEMQ_PEER_LISTEN="+peer, "-e", "ONCEMQ_FOUNDERS="+strings.Join(peers, ","))
+		}
+		c := start(t, append(args, image)...)
+		t.Cleanup(func() {
+			if c.inspect(t, ".State.Running") != "true" || c.inspect(t, ".State.OOMKilled") != "false" {
+				t.Errorf("node %d did not survive", i+1)
+			}
+		})
+		nodes = append(nodes, c)
+	}
+	for i := range nodes {
+		await(t, "readiness", func() error {
+			_, err := try("", hostBinary, "node", "list", "-b", fmt.Sprint("127.0.0.1:", 9092+i))
+			return err
+		})
+	}
+	return nodes
+}
+
+// Each load runs with consumers. In a cluster, one node is paused for a part of it, and catches up.
+func TestLoadStaysWithinMemoryLimit(t *testing.T) {
+	for _, load := range []struct{ name, limit, partitions, flags string }{
+		{"many partitions", "256m", "1000", ""},
+		{"large batches", "256m", "6", "--producers 16 --batch-size 1000KB"},
+		{"many producers", "512m", "1000", "--producers 32"},
+		{"largest requests", "256m", "400", "--batch-size 1000KB --record-size 100KB --in-flight 4000"},
+	} {
+		for _, count := range []int{1, 3} {
+			t.Run(fmt.Sprintf("%s on %d", load.name, count), func(t *testing.T) {
+				nodes := startLimited(t, count, load.limit)
+				run(t, "", hostBinary, "topic", "create", "load", "-p", load.partitions)
+				done := make(chan error, 1)
+				go func() {
+					_, err := try("", hostBinary, strings.Fields("bench e2e -t load --consumers 3 --warmup 0s --timeout 3m "+load.flags)...)
+					done <- err
+				}()
+				if count > 1 {
+					for _, command := range []string{"pause", "unpause"} {
+						<-time.After(4 * time.Second)
+						docker(t, command, string(nodes[2]))
+					}
+				}
+				if err := <-done; err != nil {
+					t.Error(err)
+				}
+			})
+		}
+	}
+}
+
+func TestLargestCompressedBatchesStayWithinMemoryLimit(t *testing.T) {
+	startLimited(t, 1, "256m")
+	run(t, "", hostBinary, "topic", "create", "load")
+	for _, codec := range []kgo.CompressionCodec{kgo.GzipCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
+		client, err := kgo.NewClient(kgo.ProducerBatchCompression(codec), kgo.ProducerBatchMaxBytes(200<<20),
+			kgo.BrokerMaxWriteBytes(256<<20), kgo.AllowIdempotentProduceCancellation(), kgo.RecordDeliveryTimeout(time.Minute))
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = client.ProduceSync(t.Context(), &kgo.Record{Topic: "load", Value: make([]byte, 127<<20)}).FirstErr()
+		client.Close()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
