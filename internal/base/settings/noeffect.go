@@ -376,7 +376,7 @@ var harmlessBrokerSettings = []harmlessGroup{
 	{"a node has one data directory, so no replica moves between directories", []harmlessSetting{
 		{"replica.alter.log.dirs.io.max.bytes.per.second", long, "9223372036854775807", 0, math.MaxInt64, dynamic},
 	}},
-	{"the operating system sizes the socket buffers", []harmlessSetting{
+	{"socket buffers are sized automatically", []harmlessSetting{
 		{"socket.receive.buffer.bytes", integer, "102400", math.MinInt32, math.MaxInt32, static},
 		{"socket.send.buffer.bytes", integer, "102400", math.MinInt32, math.MaxInt32, static},
 	}},

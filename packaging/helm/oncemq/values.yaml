@@ -74,7 +74,8 @@ monitoring:
     labels:
       grafana_dashboard: "1"
 
-# There is no memory limit by default, because the page cache counts toward it.
+# There is no memory limit by default, because the page cache counts toward it. The broker adapts to
+# a limit, which should be at least 256Mi.
 resources:
   requests:
     cpu: 500m
