@@ -3,6 +3,7 @@ package oauth
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -170,10 +171,12 @@ func (c *keyCache) load(ctx context.Context) error {
 		}
 	}
 	c.skipped = skipped
-	if len(keys) == 0 {
+	switch {
+	case len(keys) == 0 && len(skipped) > 0:
+		return fmt.Errorf("%w; key 1: %s", errNoUsableKey, skipped[0].reason)
+	case len(keys) == 0:
 		return errNoUsableKey
-	}
-	if changed {
+	case changed:
 		c.logger.Info("loaded token signing keys", "key_ids", keys.ids())
 	}
 	return nil

@@ -207,6 +207,7 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 		"invalid JSON at byte":    content("-----BEGIN PUBLIC KEY-----"),
 		`expected {"keys"`:        content(`{"jwks_uri":"x"}`),
 		"no key for signatures":   content(`{"keys":[{"kty":"oct","k":"c2VjcmV0"}]}`),
+		"key 1: RSA key has 17":   content(`{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}`),
 		"above the limit of 256":  content(`{"keys":[` + strings.Repeat("{},", 256) + "{}]}"),
 	} {
 		cfg := issuer.FileConfig()
