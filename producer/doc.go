@@ -98,9 +98,10 @@
 //	sasl.username=app
 //	sasl.password.file=app.pw
 //
-// sasl.password, sasl.jaas.config, client certificates in PEM and OAUTHBEARER work too. A program
+// sasl.password, sasl.jaas.config, PEM, PKCS #12 or JKS stores and OAUTHBEARER work too. A program
 // that has the values at hand uses [WithTLS], [WithPassword] and [WithToken] instead. An ssl.*
-// or sasl.* property that security.protocol does not use is an error.
+// or sasl.* property that security.protocol does not use is an error. For certificates with a
+// negative serial number, add "godebug x509negativeserial=1" to your go.mod.
 //
 // Certificate and password files are read once. To renew a client certificate while the program
 // runs, pass a GetClientCertificate function to [WithTLS].

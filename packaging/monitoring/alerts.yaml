@@ -292,7 +292,7 @@ groups:
           summary: >-
             The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires
             within a week
-          description: Replace the files. The broker reloads them.
+          description: It may be an intermediate or a client CA. Replace the files, which the broker reloads.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/security.md#rotate-credentials
 
       - alert: OnceMQCertificateReloadFailing
