@@ -110,13 +110,12 @@ var settingCases = map[string]settingCase{
 	"log.roll.hours": {"1", nil, func(s *settingEnv) { // the log.roll.ms case covers the effect
 		s.must(s.described("log.roll.ms") == "3600000", "log.roll.ms is %s", s.described("log.roll.ms"))
 	}},
-	"log.roll.ms":         {"1", nil, func(s *settingEnv) { s.send(1, 10, time.Now()); s.awaitSegments(2) }},
-	"log.segment.bytes":   {"65536", nil, func(s *settingEnv) { s.send(4, 40_000, time.Now()); s.awaitSegments(4) }},
-	"log.segment.entries": {"16", nil, func(s *settingEnv) { s.send(40, 10, time.Now()); s.awaitSegments(3) }},
-	"max.connections": {"1", nil, func(s *settingEnv) {
-		further, err := rawclient.Dial(s.b.Addr(), rawclient.Options{Timeout: waitTimeout})
-		s.must(err == nil && further.AwaitClose() == nil, "extra connection was not closed: %v", err)
-	}},
+	"log.roll.ms":                      {"1", nil, func(s *settingEnv) { s.send(1, 10, time.Now()); s.awaitSegments(2) }},
+	"log.segment.bytes":                {"65536", nil, func(s *settingEnv) { s.send(4, 40_000, time.Now()); s.awaitSegments(4) }},
+	"log.segment.entries":              {"16", nil, func(s *settingEnv) { s.send(40, 10, time.Now()); s.awaitSegments(3) }},
+	"max.connections":                  {"1", nil, (*settingEnv).wantNoFurtherConnection},
+	"max.connections.per.ip":           {"1", nil, (*settingEnv).wantNoFurtherConnection},
+	"max.connections.per.ip.overrides": {"127.0.0.1:1", nil, (*settingEnv).wantNoFurtherConnection},
 	"max.incremental.fetch.session.cache.slots": {"1", nil, func(s *settingEnv) {
 		first, second := beginSession(s.t, s.c, s.topic), beginSession(s.t, s.c, s.topic)
 		s.must(first > 0 && second == 0, "sessions %d and %d", first, second)
@@ -402,6 +401,15 @@ func TestEverySupportedSettingTakesEffect(t *testing.T) {
 			})
 		}
 	}
+}
+
+func (s *settingEnv) wantNoFurtherConnection() {
+	further, err := rawclient.Dial(s.b.Addr(), rawclient.Options{Timeout: waitTimeout})
+	s.must(err == nil, "%v", err)
+	defer further.Close()
+	_, _, err = further.InitProducerID()
+	s.must(err != nil, "a further connection is served")
+	s.send(1, 10, time.Now())
 }
 
 // run checks a case on a new broker with the static settings, after calling set.
