@@ -201,7 +201,7 @@ func (b *Broker) HTTPAddr() string { return b.httpAddr }
 func (b *Broker) Done() <-chan struct{} { return b.done }
 
 // Close shuts the broker down gracefully. It transfers the node's leaderships, waits for requests
-// in flight (up to 10 s for both), and closes the data directory. Later calls return the first
+// in flight (up to 8 s for both), and closes the data directory. Later calls return the first
 // result.
 func (b *Broker) Close() error { return b.close() }
 
