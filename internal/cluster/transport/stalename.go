@@ -55,7 +55,10 @@ func (t *Transport) NameMayBeStale(node NodeID) bool {
 func (p *peer) checkDialedBack() {
 	if p.attached[dialed][control] == nil || p.attached[accepted][control] != nil {
 		p.oneWayTicks = 0
-	} else if p.oneWayTicks++; p.oneWayTicks%oneWayTicksMax == 0 {
+		return
+	}
+	p.oneWayTicks++
+	if p.oneWayTicks%oneWayTicksMax == 0 {
 		p.t.log.warn("peer has not connected back to this node", "peer", p.id, "advertised", p.t.config.Address,
 			"hint", "the peer may have an outdated DNS record; otherwise check --peer-advertise and firewalls")
 	}
