@@ -15,7 +15,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // with the same key for attempts of one batch, which can only add doubt.
 type batchKey struct {
 	timestamp int64  // Unix milliseconds
-	content   uint32 // checksum of the key, the value and the headers
+	content   uint32 // checksum of the key, the value and the headers' values
 }
 
 // keyOf returns the key of a batch that starts with r.

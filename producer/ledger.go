@@ -281,7 +281,8 @@ func (l *ledger) beginRequest(batches requestBatches) {
 	l.changed.Broadcast()
 	for id, b := range batches {
 		encoded := l.encoded[b.payload]
-		switch encoded.copies--; encoded.copies {
+		encoded.copies--
+		switch encoded.copies {
 		case -1: // the compressor has not seen the batch
 			l.missed = math.MaxUint64
 		case 0:
@@ -290,7 +291,8 @@ func (l *ledger) beginRequest(batches requestBatches) {
 			l.encoded[b.payload] = encoded
 		}
 		a, key := l.attemptsOf(id), batchKey{b.timestamp, encoded.first}
-		if b.written = a.batches[key]; b.written == nil {
+		b.written = a.batches[key]
+		if b.written == nil {
 			b.written = new(writtenBatch)
 			a.batches[key] = b.written
 			l.batches++
