@@ -2,6 +2,7 @@ package faultproxy
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -25,7 +26,9 @@ func TestDialRelaysUntilAResponseMustBeDropped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	conn, err := p.Dial(t.Context(), "tcp", echo.Addr().String())
+	ended, cancel := context.WithCancel(t.Context())
+	cancel() // a client that is closing must not abandon its handshake
+	conn, err := p.Dial(ended, "tcp", echo.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}

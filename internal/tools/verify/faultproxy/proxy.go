@@ -205,8 +205,11 @@ func (p *Proxy) serve(client, broker net.Conn) {
 
 // Dial connects to the broker at address, and returns a connection that passes through the proxy.
 // It returns net.ErrClosed after Close.
+//
+// The end of ctx does not interrupt it, because a broker takes an abandoned TLS handshake for a
+// sign that the client does not trust its certificate, and logs a warning.
 func (p *Proxy) Dial(ctx context.Context, network, address string) (net.Conn, error) {
-	broker, err := p.opt.Security.Dialer(dialTimeout)(ctx, network, address)
+	broker, err := p.opt.Security.Dialer(dialTimeout)(context.WithoutCancel(ctx), network, address)
 	if err != nil {
 		return nil, err
 	}
