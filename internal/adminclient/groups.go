@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // The types of consumer groups and of their members, named after the protocol that they use.
@@ -76,15 +78,12 @@ func AskCoordinators[V any](ctx context.Context, c *Client, set GroupSet, ask fu
 func (c *Client) GroupMembers(ctx context.Context, set GroupSet) Results[string, Group] {
 	return AskCoordinators(ctx, c, set, func(ctx context.Context, page []string) (Results[string, Group], error) {
 		// Retry, because the cluster's first group request creates the offsets topic.
-		classic, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (kadm.DescribedGroups, error) { return c.Admin.DescribeGroups(ctx, page...) })
-		got := make(Results[string, Group], len(page))
+		got, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (Results[string, Group], error) { return c.describeClassicType(ctx, page) })
 		var others []string
-		for name, g := range classic {
-			if g.Err == nil && g.State == "Dead" || errors.Is(g.Err, kerr.GroupIDNotFound) {
-				g.Err = ErrNoGroup
+		for name, g := range got {
+			if errors.Is(g.Err, ErrNoGroup) {
 				others = append(others, name)
 			}
-			got[name] = Result[Group]{Value: classicGroup(g), Err: g.Err}
 		}
 		if len(others) > 0 {
 			c.describeConsumerType(ctx, others, got)
@@ -105,18 +104,49 @@ func (c *Client) CommittedOffsets(ctx context.Context, set GroupSet) Results[str
 	})
 }
 
-func classicGroup(g kadm.DescribedGroup) Group {
+// describeClassicType does not use kadm, which decodes whatever the members have sent without a limit.
+func (c *Client) describeClassicType(ctx context.Context, names []string) (Results[string, Group], error) {
+	got, failed := make(Results[string, Group], len(names)), kadm.ShardErrors{Name: kmsg.DescribeGroups.Name()}
+	for _, shard := range c.Kafka.RequestSharded(ctx, &kmsg.DescribeGroupsRequest{Groups: names}) {
+		if shard.Err != nil {
+			failed.Errs = append(failed.Errs, kadm.ShardError{Req: shard.Req, Err: shard.Err, Broker: shard.Meta})
+			continue
+		}
+		for _, g := range shard.Resp.(*kmsg.DescribeGroupsResponse).Groups {
+			err := kerr.ErrorForCode(g.ErrorCode)
+			if err == nil && g.State == "Dead" || errors.Is(err, kerr.GroupIDNotFound) {
+				err = ErrNoGroup
+			}
+			got[g.Group] = Result[Group]{Value: classicGroup(g, shard.Meta.NodeID), Err: err}
+		}
+	}
+	if len(failed.Errs) > 0 {
+		return got, &failed
+	}
+	return got, nil
+}
+
+func classicGroup(g kmsg.DescribeGroupsResponseGroup, coordinator int32) Group {
 	members := make([]Member, len(g.Members))
 	for i, m := range g.Members {
 		members[i] = Member{ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost, Type: classicType}
-		if assignment, ok := m.Assigned.AsConsumer(); ok {
-			for _, t := range assignment.Topics {
-				members[i].Assigned.Add(t.Topic, t.Partitions...)
-			}
+		var assignment kmsg.ConsumerMemberAssignment
+		if g.ProtocolType == "consumer" {
+			_ = wire.DecodeAssignment(m.MemberAssignment, &assignment) // the topics count even if what follows is malformed
+		}
+		for _, t := range assignment.Topics {
+			members[i].Assigned.Add(t.Topic, t.Partitions...)
 		}
 	}
+	order := func(m Member) string { // static members first
+		if m.Instance != nil {
+			return "0" + *m.Instance
+		}
+		return "1" + m.ID
+	}
+	slices.SortFunc(members, func(a, b Member) int { return cmp.Compare(order(a), order(b)) })
 	return Group{Group: g.Group, Type: classicType, State: g.State, ProtocolType: g.ProtocolType, Protocol: g.Protocol,
-		Coordinator: g.Coordinator.NodeID, Members: members}
+		Coordinator: coordinator, Members: members}
 }
 
 // describeConsumerType updates got for groups that are not classic ones. It does not use kadm,
