@@ -30,11 +30,12 @@ func ReplaceFile(fsys FS, name string, content []byte) error {
 	return fsys.Rename(temporary, name)
 }
 
-// SyncDirAndParents makes the entries of dir and of all its ancestors durable.
+// SyncDirAndParents makes the entries of dir and of all its ancestors durable. It skips an ancestor
+// that this process cannot open, or whose file system cannot sync directories, such as squashfs.
+// Such an ancestor was not created together with dir.
 func SyncDirAndParents(fsys FS, dir string) error {
-	for ; ; dir = filepath.Dir(dir) {
-		// A directory that this process cannot read was not created for this node.
-		if err := fsys.SyncDir(dir); err != nil && !errors.Is(err, fs.ErrPermission) {
+	for ancestor := false; ; dir, ancestor = filepath.Dir(dir), true {
+		if err := fsys.SyncDir(dir); err != nil && (!ancestor || !isUnsyncable(err)) {
 			return fmt.Errorf("sync directory: %w", err)
 		}
 		if dir == filepath.Dir(dir) {

@@ -5,6 +5,8 @@ package vfs
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"slices"
 
 	"golang.org/x/sys/unix"
 )
@@ -37,4 +39,11 @@ func IsDiskFull(err error) bool {
 // error, or a failed checksum of its own.
 func IsUnreadable(err error) bool {
 	return errors.Is(err, unix.EIO) || errors.Is(err, unix.EBADMSG) || errors.Is(err, errFileSystemCorrupt)
+}
+
+// isUnsyncable reports whether FS.SyncDir has failed because the directory is closed to this process
+// or its file system has no such call, and not because a write was lost.
+func isUnsyncable(err error) bool {
+	causes := []error{fs.ErrPermission, fs.ErrNotExist, errors.ErrUnsupported, unix.EINVAL, unix.EROFS, unix.EBADF, unix.ENOTTY}
+	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }
