@@ -191,14 +191,18 @@ func (p *Proposal) Wait(ctx context.Context) (metadata.Result, error) {
 	}
 }
 
-// ScheduleMaintenance runs raftgroup.TaskRetrySnapshots soon on the loop goroutine and ignores
-// other tasks. It does not block.
+// ScheduleMaintenance runs raftgroup.TaskRetrySnapshots and raftgroup.TaskErase soon on the loop
+// goroutine and ignores other tasks. It does not block.
 func (m *Controller) ScheduleMaintenance(tasks raftgroup.MaintenanceTask) {
 	m.tasks.Add(tasks, func() bool { return m.loop.Post(m.runMaintenance) })
 }
 
 func (m *Controller) runMaintenance(time.Time) {
-	if m.tasks.Take()&raftgroup.TaskRetrySnapshots != 0 {
+	tasks := m.tasks.Take()
+	if tasks&raftgroup.TaskErase != 0 && m.sm.usersAltered {
+		m.sm.raft.RequestRoll() // the new segment's snapshot replaces all earlier files
+	}
+	if tasks&raftgroup.TaskRetrySnapshots != 0 {
 		m.loop.RetrySnapshots()
 	}
 }

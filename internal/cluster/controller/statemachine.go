@@ -28,6 +28,9 @@ type stateMachine struct {
 	changes []metadata.Result
 	// restored is set if a snapshot has replaced the state since the last Publish.
 	restored bool
+	// usersAltered is set if an AlterUser, even a rejected one, was applied since the last snapshot.
+	// The files may then hold credentials that the state does not.
+	usersAltered bool
 }
 
 type inFlight struct {
@@ -119,6 +122,10 @@ func (m *stateMachine) Apply(_ time.Time, e *pb.Entry) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", raftgroup.ErrNewerLog, err)
 	}
+	if !m.usersAltered {
+		command, _ := metadata.Decode(c.Payload) // Apply has accepted it
+		_, m.usersAltered = command.(*metadata.AlterUser)
+	}
 	m.changes = append(m.changes, result)
 	m.history.record(sha256.Sum256(e.GetData()), seglog.Index(e.GetIndex()), result)
 	if len(m.flight) > 0 && m.flight[0].index == seglog.Index(e.GetIndex()) {
@@ -183,6 +190,7 @@ func (m *stateMachine) Restore(_ time.Time, b snapshot.Snapshot, parsed any) {
 
 // Snapshot implements raftgroup.StateMachine. The metadata is small, so it is encoded immediately.
 func (m *stateMachine) Snapshot() raftgroup.Snapshot {
+	m.usersAltered = false
 	body := encodedState(m.state.AppendTo(nil))
 	return raftgroup.Snapshot{Body: body, Size: len(body)}
 }

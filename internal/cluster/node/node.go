@@ -197,6 +197,7 @@ func (n *Node) startParts(ctx context.Context) error {
 	n.startMoveTasks()
 	n.repair.start()
 	n.tasks.Go(n.runMaintenance)
+	n.tasks.Go(n.runErasing)
 	n.tasks.Go(n.watchReads)
 	if n.cluster.multiNode() {
 		n.tasks.Go(func() { workqueue.Repeat(n.running, eventlog.CheckInterval, nil, n.events.Leaders.Check) })

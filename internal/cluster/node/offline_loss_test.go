@@ -769,7 +769,7 @@ func TestOfflineReplayMatchesTheReplicas(t *testing.T) {
 			mustSucceed(t, err)
 			snapshots[snap.Index] = snap
 		}
-		state, err := lossrules.Rules{}.Load(snapshots[1])
+		state, err := lossrules.Rules{}.Load(snapshots[slices.Min(slices.Collect(maps.Keys(snapshots)))])
 		mustSucceed(t, err)
 		seen, compared := map[seglog.Kind]bool{}, map[seglog.Kind]bool{}
 		_, err = seglog.Inspect(seglog.Config{FS: l.fs[0], Dir: cfg.Dir, Identity: cfg.Identity}, seglog.OpenOptions{

@@ -1,5 +1,6 @@
 // Package lossrules derives a partition's state for the records that remain after an operator has
-// given up others. It is pure, and implements raftlog.LossRules.
+// given up others. It is pure, and implements raftlog.LossRules. Its replay also gives
+// raftlog.Log.Trim the state in the middle of a segment.
 //
 // # Invariants
 //

@@ -35,6 +35,9 @@ func (p *Replica) ScheduleMaintenance(tasks raftgroup.MaintenanceTask) {
 	if !p.loop.SnapshotsFailed() { // spare the idle replicas a turn
 		tasks &^= raftgroup.TaskRetrySnapshots
 	}
+	if tasks&raftgroup.TaskErase != 0 && p.obsoleteBefore() <= p.log.ActiveOffset() {
+		tasks &^= raftgroup.TaskErase
+	}
 	p.tasks.Add(tasks, func() bool { return p.loop.Post(p.runMaintenance) })
 }
 
@@ -110,6 +113,9 @@ func (p *Replica) runMaintenance(now time.Time) {
 		if check != nil {
 			p.sm.checkCompaction(now, *check)
 		}
+	}
+	if tasks&raftgroup.TaskErase != 0 {
+		p.sm.raft.RequestRoll()
 	}
 	if tasks&raftgroup.TaskRetrySnapshots != 0 {
 		p.loop.RetrySnapshots()

@@ -120,6 +120,7 @@ type Loop[S any] struct {
 	leadership atomic.Pointer[Leadership] // published, for other goroutines
 	membership atomic.Pointer[Membership] // likewise
 	read       atomic.Bool                // ReportRead was called since the last tick
+	sendsFiles atomic.Bool                // see SendsFiles
 
 	openDone bool          // opened is closed
 	opened   chan struct{} // closed when WaitOpen may return
@@ -197,6 +198,10 @@ func (l *Loop[S]) Post(f func(now time.Time)) bool { return l.box.post(f) }
 // RetrySnapshots retries failed snapshot writes and segment deletions after this turn. It must be
 // called on the loop goroutine.
 func (l *Loop[S]) RetrySnapshots() { l.snapshots.retry() }
+
+// SendsFiles reports whether a follower is getting a snapshot with files, or catching up after one.
+// Removing entries could make it start over.
+func (l *Loop[S]) SendsFiles() bool { return l.sendsFiles.Load() }
 
 // Done returns a channel that is closed when the loop has ended.
 func (l *Loop[S]) Done() <-chan struct{} { return l.done }
@@ -386,6 +391,9 @@ func (l *Loop[S]) startDeferred() {
 	if !l.core.IsReplicated() {
 		l.snapshots.startNext(l.core.sm.LogStart(), MaxIndex)
 		return
+	}
+	if sends := l.core.catchUp.active && l.core.hasFileTransfers(); sends != l.sendsFiles.Load() {
+		l.sendsFiles.Store(sends)
 	}
 	needed := MaxIndex
 	if l.core.holdCheckDue(l.core.now) {

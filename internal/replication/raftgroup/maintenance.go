@@ -14,6 +14,8 @@ const (
 	TaskRetention
 	// TaskRetrySnapshots retries failed snapshot writes and segment deletions.
 	TaskRetrySnapshots
+	// TaskErase rolls the active segment if it holds deleted data (log.erase.interval.ms).
+	TaskErase
 )
 
 // TaskQueue collects maintenance tasks until the loop runs them, so that they take at most one

@@ -68,11 +68,11 @@ func (s *Store) unholdShared(f File) bool {
 	return true
 }
 
-// remove removes a file that nothing needs. The caller holds changeMu. If the removal fails or is
-// lost in a crash, Recover repeats it.
+// remove removes a file that nothing needs. The caller holds changeMu. EraseHidden repeats a removal
+// that fails, and Recover one that is lost in a crash.
 func (s *Store) remove(path string) {
-	if !s.closed.Load() {
-		_ = s.cfg.FS.Remove(path)
+	if !s.closed.Load() && s.cfg.FS.Remove(path) != nil {
+		s.unremoved = append(s.unremoved, path)
 	}
 }
 

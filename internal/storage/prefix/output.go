@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash"
 	"io/fs"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -119,6 +120,7 @@ func (o *output) keep(f File, held func()) error {
 			return err
 		}
 		o.path = ""
+		s.unremoved = slices.DeleteFunc(s.unremoved, func(path string) bool { return path == s.cfg.path(f.Name()) })
 		if err := s.syncDir(); err != nil {
 			return err
 		}

@@ -67,6 +67,7 @@ type Store struct {
 	pendingTrim batch.Offset // the start for the first manifest
 	staged      *Receiver    // whose install has begun
 	leftovers   []string     // found by Open, for Recover
+	unremoved   []string     // the paths whose removal has failed
 	temporaries int          // the number of temporary names used
 	failed      error        // the first failed fsync
 

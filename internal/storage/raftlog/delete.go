@@ -82,8 +82,8 @@ func removeDirectories(ctx context.Context, groups []Config, errs []error) {
 	workers.Wait()
 }
 
-// removeDirectory removes a group's directory and its files, without a sync. Log entries are
-// removed only under a delete intent.
+// removeDirectory removes a group's directory and its files, without a sync, and the WAL records
+// that a replay has kept for it. Log entries are removed only under a delete intent.
 func removeDirectory(cfg Config) error {
 	remove := removeUnused
 	if active, _ := cfg.State.Pending(cfg.Identity.Group); active.Kind == statefile.IntentDelete {
@@ -93,10 +93,10 @@ func removeDirectory(cfg Config) error {
 	if err == nil {
 		err = cfg.FS.Remove(cfg.Dir)
 	}
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
-	return err
+	return cfg.State.RemoveKept(cfg.Identity.Group)
 }
 
 func removeFiles(cfg Config) error {

@@ -29,6 +29,7 @@
 //
 // After applying the last entry before a new segment, the loop has a snapshot written in the
 // background (Log.AddSnapshot). Retention can then remove the earlier segments (Log.DropBefore).
+// Log.Trim removes a part of a segment, and Flushers.EraseWAL the copies in the WAL.
 //
 // A follower truncates entries that conflict with its leader's, and replaces its whole log when it
 // receives a snapshot (Log.Restored). Such a change takes several file operations, so it is

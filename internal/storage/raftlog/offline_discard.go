@@ -40,6 +40,9 @@ func DiscardCorrupt(cfg Config, rules LossRules, confirmed Loss, report func() e
 }
 
 func discardCorrupt(cfg Config, rules LossRules, confirmed Loss, report func() error) error {
+	if err := settleTrims(cfg); err != nil {
+		return err
+	}
 	i := Inspect(cfg)
 	switch {
 	case i.Err == nil && !i.Salvageable:

@@ -100,24 +100,17 @@ func (i *Inspection) writeRewound(cfg Config, rules LossRules, start seglog.Segm
 // replaySnapshots replays the log from the snapshot at index from, and puts the resulting state and
 // membership into the snapshots at the ascending indexes later.
 func replaySnapshots(cfg Config, rules LossRules, from seglog.Index, later []seglog.Index) error {
-	first, err := readGroupSnapshot(cfg, from)
+	replayed, err := readGroupSnapshot(cfg, from)
 	if err != nil {
 		return err
 	}
-	state, err := rules.Load(first)
+	state, err := rules.Load(replayed)
 	if err != nil {
 		return err
 	}
-	members := first.Members
 	return walkEntries(cfg, from+1, later[len(later)-1], func(index seglog.Index, e seglog.Entry, h batch.Header) error {
-		if e.Kind == seglog.KindConfChangeV2 {
-			change, err := snapshot.DecodeChange(e.Data)
-			if err == nil {
-				members, err = members.After(change)
-			}
-			if err != nil {
-				return err
-			}
+		if err := advanceSnapshot(&replayed, e, h); err != nil {
+			return err
 		}
 		if err := state.Apply(e, h); err != nil || index != later[0] {
 			return err
@@ -126,7 +119,7 @@ func replaySnapshots(cfg Config, rules LossRules, from seglog.Index, later []seg
 		if later = later[1:]; err != nil {
 			return err
 		}
-		snap.Members = members
+		snap.Members = replayed.Members
 		snap.Body, snap.Keys = state.Encode()
 		return snapshot.Write(cfg.FS, cfg.Dir, snap)
 	})

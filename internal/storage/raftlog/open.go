@@ -32,8 +32,8 @@ type Report struct {
 
 // OpenGroup opens a Raft group's newest valid snapshot and its segments, and scans the segments
 // after the snapshot. The recovery point in the state file determines what must be intact; see
-// seglog.Open for torn tails. A pending intent is executed first. A group that is being deleted
-// fails with fs.ErrNotExist.
+// seglog.Open for torn tails. A pending intent or Trim is finished first. A group that is being
+// deleted fails with fs.ErrNotExist.
 //
 // Errors leave the files unchanged, except for such an intent and for vfs.ErrDiskFull: recovery
 // rewrites data, which may need space, and the call may then be retried. A *seglog.CorruptionError,
@@ -69,6 +69,9 @@ func (l *Log) open() (Report, error) {
 
 // load opens the snapshot and the segments, once no intent stands in the way.
 func (l *Log) load() (Report, error) {
+	if err := settleTrims(l.cfg); err != nil {
+		return Report{}, err
+	}
 	recorded, _ := l.cfg.State.Group(l.group)
 	found, err := findSnapshots(l.cfg)
 	report := Report{CorruptSnapshots: found.bad}

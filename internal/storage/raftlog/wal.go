@@ -38,7 +38,8 @@ type WALConfig struct {
 	Memory memlimit.Plan
 	// MayGrow, if set, reports whether the disk has space for another file or buffer. It may do I/O.
 	MayGrow func(bytes int64) bool
-	// Warn, if set, gets the errors after which flushes sync their segments until AgeWAL.
+	// Warn, if set, gets the errors after which flushes sync their segments until AgeWAL, and
+	// those of EraseWAL.
 	Warn func(error)
 }
 
@@ -50,6 +51,7 @@ type WALStats struct {
 	Bypassed    int64 // small flushes that synced their segments because the WAL had no space
 	Checkpoints int64 // times that the start of the WAL has advanced
 	Voids       int64 // times that a group's records were voided
+	Erased      int64 // times that a file was overwritten with zeros
 }
 
 // writeAhead schedules the work on a node's WAL. It is guarded by Flushers.mu, except that the

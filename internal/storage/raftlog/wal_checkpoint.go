@@ -52,11 +52,15 @@ func (a *writeAhead) oldest() wal.Sequence {
 	return a.ring.Next()
 }
 
-// advanceWAL starts the segment syncs and the walLayoutJob that are due. The caller must hold f.mu.
+// advanceWAL starts the segment syncs and the jobs that are due. The caller must hold f.mu.
 func (f *Flushers) advanceWAL() {
 	a := f.wal
 	if a.failed || f.closed {
 		return
+	}
+	if file, ok := a.ring.BeginErase(); ok {
+		f.waiting = append(f.waiting, walEraseJob{file, int64(a.ring.Layout().FileBytes)})
+		f.work.Signal()
 	}
 	for e := a.unsynced.Front(); e != nil && a.syncing < maxSyncs; e = e.Next() {
 		if w := e.Value.(*Writer); !w.wal.syncDue {

@@ -47,7 +47,7 @@ func TestWALSurvivesEveryCrash(t *testing.T) {
 			c.finish()
 		})
 	}
-	wantSeen(t, seen, seenReplayCrash, seenCheckpointCrash, seenVoidedCrash, seenTornThenCrash, seenReuse,
+	wantSeen(t, seen, seenReplayCrash, seenCheckpointCrash, seenVoidedCrash, seenTornThenCrash, seenReuse, seenErased,
 		seenRecreated, seenShared, seenCleanStop, seenInMemory, seenBufferedCrash, seenBufferedCut, seenBufferedRoll)
 }
 

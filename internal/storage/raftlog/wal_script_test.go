@@ -334,6 +334,7 @@ const (
 	seenCheckpointCrash = "crash during a checkpoint"
 	seenVoidedCrash     = "crash after a truncation and a large flush"
 	seenTornThenCrash   = "torn frame, then a second crash"
+	seenErased          = "a file was erased"
 	seenReuse           = "reused file"
 	seenRecreated       = "replica with WAL records replaced"
 	seenShared          = "frame with several groups"
@@ -528,7 +529,11 @@ func (c *walScript) step() error {
 	case kind < 51 || kind > 95 && g.buffers():
 		g.w.Roll()
 	case kind < 54:
+		if kind > 51 {
+			c.flushers.EraseWAL()
+		}
 		c.flushers.CheckpointWAL()
+		c.count(seenErased, c.flushers.WALStats().Erased > 0)
 	case kind > 90 && kind < 95:
 		c.flushers.QueueIdleWork()
 	case kind < 55:

@@ -38,9 +38,9 @@
 // Locate finds the batches in an offset range, FindTime finds a batch by timestamp, and Read copies
 // and verifies batches. Sealed segments (all but the last) keep no index in memory.
 //
-// In normal operation only three calls remove data: DropBefore removes whole segments from the
-// start, TruncateSuffix removes entries that conflict with a new leader's, and Reset removes
-// everything for a snapshot. If Open finds corruption, Inspect reports its extent, and
+// In normal operation only four calls remove data: DropBefore removes whole segments from the
+// start, Trim.Commit a part of one, TruncateSuffix the entries that conflict with a new leader's,
+// and Reset everything for a snapshot. If Open finds corruption, Inspect reports its extent, and
 // BeginSegment, DiscardCorruptBefore and DiscardCorrupt reduce the log to one Run of valid entries.
 //
 // # Errors

@@ -263,7 +263,7 @@ func TestInspectReportsMissingFiles(t *testing.T) {
 	if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != 18 || f.LostEntries != 7 || f.LostOffsets != 0 {
 		t.Errorf("last segment: %+v", got.Findings)
 	}
-	got = s.with(t, storedNames[0]+logSuffix, nil).inspected(t, OpenOptions{RecoveryPoint: RecoveryPoint{Index: 10, Segment: 2, Position: 200}})
+	got = s.with(t, storedNames[0]+logSuffix, nil).inspected(t, OpenOptions{RecoveryPoint: RecoveryPoint{Index: 18, Segment: 2, Position: 200}})
 	if f := got.Findings[0]; len(got.Findings) != 1 || f.Index != 0 || f.Offset != -1 {
 		t.Errorf("first segment: %+v", got.Findings)
 	}

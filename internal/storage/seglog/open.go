@@ -137,7 +137,7 @@ func (r *recovery) close() error {
 
 // list finds the files of the log.
 func (r *recovery) list() error {
-	names, err := r.cfg.FS.List(r.cfg.Dir)
+	names, err := listUntrimmed(r.cfg)
 	if err != nil {
 		return fmt.Errorf("list directory: %w", err)
 	}

@@ -152,7 +152,13 @@ func (s *segment) scanTo(w *window, n int, yield func(record) error) (tail, erro
 		return tail{}, fmt.Errorf("stat segment: %w", err)
 	}
 	c := scanner{s: s, w: w, tail: s.start()}
-	for c.tail.entries < n {
+	err := c.scanTo(n, yield)
+	return c.tail, err
+}
+
+// scanTo is segment.scanTo from the scanner's tail on.
+func (c *scanner) scanTo(n int, yield func(record) error) error {
+	for s := c.s; c.tail.entries < n; {
 		more, err := c.next()
 		switch {
 		case err == nil && more:
@@ -165,10 +171,10 @@ func (s *segment) scanTo(w *window, n int, yield func(record) error) (tail, erro
 			err = fmt.Errorf("read segment %s: %w", s.name, err)
 		}
 		if err != nil {
-			return c.tail, err
+			return err
 		}
 	}
-	return c.tail, nil
+	return nil
 }
 
 // readCandidate returns the bytes that the entry at position at claims as its own, or nil at the

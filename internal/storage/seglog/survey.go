@@ -166,7 +166,7 @@ func (s *suspectSegment) surveyFrom(ctx context.Context, t tail, v *survey) (tai
 // listSegments returns the first indexes of a log's segments, ascending. An index file between two
 // segments shows that its segment is missing, which is then listed too.
 func listSegments(cfg Config) ([]Index, error) {
-	names, err := cfg.FS.List(cfg.Dir)
+	names, err := listUntrimmed(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("list directory: %w", err)
 	}

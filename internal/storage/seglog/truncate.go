@@ -48,8 +48,13 @@ func (l *Log) detachBefore(first Index) error {
 		l.mu.Unlock()
 		return err
 	}
+	return l.detachAndUnlock(n)
+}
+
+// detachAndUnlock replaces the first n segments, and closes them after it has unlocked l.mu.
+func (l *Log) detachAndUnlock(n int, replacement ...*segment) (err error) {
 	removed := l.segments[:n]
-	l.segments = slices.Clone(l.segments[n:])
+	l.segments = slices.Concat(replacement, l.segments[n:])
 	l.dropRemovedMarks()
 	l.mu.Unlock()
 	for _, s := range removed {

@@ -189,13 +189,15 @@ func (r *recovery) validateEnd() error {
 	}
 	point, from, last := r.opt.RecoveryPoint, r.segments[r.firstScanned].first, r.segments[len(r.segments)-1]
 	known := point.Segment >= from
+	// A trim may have replaced the segment of the recovery point with the first one, which is sealed.
+	trimmed := len(r.segments) > 1 && point.Segment < r.segments[0].first && point.Index < r.segments[1].first
 	ends := "log ends here"
 	if r.bad != nil {
 		ends = r.bad.Error()
 	}
 	detail := ""
 	switch next := last.next().index; {
-	case !known && point.Index >= from:
+	case !known && !trimmed && point.Index >= from:
 		return r.reportCorruption(Finding{
 			File: segmentName(r.cfg.Dir, point.Segment, logSuffix), Offset: -1,
 			Detail: fmt.Sprintf("segment of the recovery point is missing or does not hold entry %d", point.Index),

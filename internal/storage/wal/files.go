@@ -12,7 +12,7 @@ import (
 // DirName is the name of the WAL's directory in the data directory.
 const DirName = "wal"
 
-// fillBytes is how much of a new file is written per sync. The syncs of frames wait for as much.
+// fillBytes is how much of a file is filled with zeros per sync. Frames wait for as much.
 const fillBytes = 256 << 10
 
 func fileName(dataDir string, file int) string {
@@ -47,6 +47,16 @@ func prepare(fsys vfs.FS, dataDir, name string, size int64) error {
 	if err != nil {
 		return err
 	}
+	if err := fillAndClose(file, size); err != nil {
+		return errors.Join(err, fsys.Remove(name))
+	}
+	if err := errors.Join(fsys.SyncDir(filepath.Dir(name)), fsys.SyncDir(dataDir)); err != nil {
+		return fmt.Errorf("%w: %w", vfs.ErrSync, err)
+	}
+	return nil
+}
+
+func fillAndClose(file vfs.File, size int64) (err error) {
 	file.BypassCache()
 	zeros := vfs.AlignedBuffer(int(min(size, fillBytes)))
 	for at := int64(0); at < size && err == nil; at += int64(len(zeros)) {
@@ -54,11 +64,17 @@ func prepare(fsys vfs.FS, dataDir, name string, size int64) error {
 			err = file.SyncData()
 		}
 	}
-	if err = errors.Join(err, file.Close()); err != nil {
-		return errors.Join(err, fsys.Remove(name))
+	return errors.Join(err, file.Close())
+}
+
+// Erase durably overwrites a prepared file with zeros. All its frames must be obsolete (invariant 3).
+func Erase(fsys vfs.FS, dataDir string, number int, size int64) error {
+	file, err := fsys.Open(fileName(dataDir, number))
+	if err == nil {
+		err = fillAndClose(file, size)
 	}
-	if err := errors.Join(fsys.SyncDir(filepath.Dir(name)), fsys.SyncDir(dataDir)); err != nil {
-		return fmt.Errorf("%w: %w", vfs.ErrSync, err)
+	if err != nil {
+		return fmt.Errorf("erase WAL file: %w", err)
 	}
 	return nil
 }

@@ -33,7 +33,9 @@ type Ring struct {
 	layout   Layout // as recorded durably
 	maxFiles int
 	newest   []Sequence // the last frame of each file, or 0
-	next     Slot       // File is -1 before the first frame
+	next     Slot       // File is -1 while no file is being written
+	unerased []int      // the files that RequestErase has found with frames, until their BeginErase
+	erasing  int        // the file between BeginErase and EndErase, or -1
 }
 
 // NewRing returns a Ring without files, for files of at most limit bytes in total. It returns nil
@@ -47,6 +49,7 @@ func NewRing(salt Salt, limit int64) *Ring {
 		layout:   Layout{Salt: salt, Start: 1, FileBytes: uint32(fileBytes)},
 		maxFiles: int(limit / fileBytes),
 		next:     Slot{Sequence: 1, File: -1, Position: fileBytes},
+		erasing:  -1,
 	}
 }
 
@@ -106,9 +109,60 @@ func (r *Ring) WantsFile() bool {
 	return len(r.newest) < r.maxFiles && r.FullBytes(r.layout.Start) >= int64(len(r.newest)-1)*r.fileBytes()
 }
 
-// freeFile returns a file that has only obsolete frames (invariant 3), or -1.
+// freeFile returns a file that has only obsolete frames (invariant 3), or -1. It prefers one that
+// does not wait to be erased.
 func (r *Ring) freeFile() int {
-	return slices.IndexFunc(r.newest, func(newest Sequence) bool { return newest < r.layout.Start })
+	found := -1
+	for file := range r.newest {
+		if !r.isFree(file) {
+			continue
+		}
+		if found = file; !slices.Contains(r.unerased, file) {
+			break
+		}
+	}
+	return found
+}
+
+func (r *Ring) isFree(file int) bool { return r.newest[file] < r.layout.Start && file != r.erasing }
+
+// RequestErase makes BeginErase return each file that has frames, once they are obsolete.
+func (r *Ring) RequestErase() {
+	for file, newest := range r.newest {
+		if newest > 0 && file != r.erasing && !slices.Contains(r.unerased, file) {
+			r.unerased = append(r.unerased, file)
+		}
+	}
+}
+
+// BeginErase returns a file to erase, which gets no frame until EndErase. There is one such file at
+// a time. Call it after each change of the Ring, and not between Room and Take.
+func (r *Ring) BeginErase() (file int, ok bool) {
+	if len(r.unerased) == 0 || r.erasing >= 0 {
+		return 0, false
+	}
+	// Occasional frames would keep the file being written from ever becoming obsolete. So it is left
+	// once an erased file can follow it, or if there is no other.
+	if current := r.next.File; slices.Contains(r.unerased, current) {
+		if free := r.freeFile(); r.isFree(current) || len(r.newest) == 1 || free >= 0 && !slices.Contains(r.unerased, free) {
+			r.next.File, r.next.Position = -1, r.fileBytes()
+		}
+	}
+	at := slices.IndexFunc(r.unerased, r.isFree)
+	if at < 0 {
+		return 0, false
+	}
+	r.erasing = r.unerased[at]
+	r.unerased = slices.Delete(r.unerased, at, at+1)
+	return r.erasing, true
+}
+
+// EndErase frees the file of BeginErase. Unless it was erased, the next RequestErase includes it.
+func (r *Ring) EndErase(erased bool) {
+	if erased {
+		r.newest[r.erasing] = 0
+	}
+	r.erasing = -1
 }
 
 func (r *Ring) fileBytes() int64 { return int64(r.layout.FileBytes) }

@@ -339,3 +339,46 @@ func FuzzScan(f *testing.F) {
 		}
 	})
 }
+
+// However many files there are, and whether or not frames keep coming, all earlier frames are
+// erased, and never one that is needed.
+func TestRingErasesOnlyObsoleteFrames(t *testing.T) {
+	for seed := range uint64(200) {
+		rng, r := rand.New(rand.NewPCG(seed, 1)), NewRing(Salt{}, 8<<20)
+		layout := r.Layout()
+		layout.Files = 1 + rng.Uint32N(4)
+		r.Recorded(layout)
+		frames, erasing := make([][]Sequence, layout.Files), -1
+		size, perStep := int64(BlockBytes)<<rng.IntN(9), rng.IntN(4)
+		write := func(count int) {
+			for ; count > 0 && r.Room(size) > 0; count-- {
+				slot := r.Take(size)
+				if slot.File == erasing {
+					t.Fatalf("seed %d: %+v is in the file being erased", seed, slot)
+				}
+				frames[slot.File] = append(frames[slot.File], slot.Sequence)
+			}
+		}
+		write(1 + rng.IntN(20))
+		requested := r.Next()
+		r.RequestErase()
+		for range 12 {
+			start := r.Next()
+			write(perStep)
+			layout.Start = start
+			r.Recorded(layout)
+			if file, ok := r.BeginErase(); ok {
+				if slices.Max(frames[file]) >= start {
+					t.Fatalf("seed %d: erasing frames %v with the start %d", seed, frames[file], start)
+				}
+				erasing = file
+				write(perStep)
+				frames[file], erasing = nil, -1
+				r.EndErase(true)
+			}
+		}
+		if slices.ContainsFunc(slices.Concat(frames...), func(s Sequence) bool { return s < requested }) {
+			t.Fatalf("seed %d: frames %v remain, want none below %d", seed, frames, requested)
+		}
+	}
+}

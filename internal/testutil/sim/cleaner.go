@@ -17,10 +17,11 @@ const cleanerBackoff = 100 * time.Millisecond
 
 var errPassStopped = errors.New("pass stopped by the simulator")
 
-// pass is a call of Replica.Clean. It is a coroutine that returns to the event queue at each call of
-// Options.Pace, so that anything can happen between its steps.
+// pass is a call of Replica.Clean or Replica.Erase. It is a coroutine that returns to the event
+// queue at each call of Options.Pace, so that anything can happen between its steps.
 type pass struct {
 	member *member
+	erases bool
 	step   func() (_ struct{}, more bool)
 	stop   func()
 	err    error // the result, once step has no more
@@ -58,7 +59,7 @@ func (p *process) beginPass() {
 	w, members := p.node.world, p.ordered()
 	for _, at := range w.rng.Perm(len(members)) {
 		m := members[at]
-		if m.cleaningDue = m.cleaningDue && m.partition.Cleaning().Due; !m.cleaningDue {
+		if m.cleaningDue = m.cleaningDue && m.partition.Cleaning().Due; !m.cleaningDue && !m.eraseDue {
 			continue
 		}
 		// Small maps and files, drawn anew, cut each replica's passes differently.
@@ -67,7 +68,7 @@ func (p *process) beginPass() {
 			MapBytes: 256 << w.rng.IntN(7), FileBytes: 1024 << w.rng.IntN(6), Salt: [16]byte{byte(w.rng.Uint32())},
 			StepBytes: func() int { return stepBytes },
 		}
-		p.pass = &pass{member: m}
+		p.pass, m.eraseDue = &pass{member: m, erases: m.eraseDue}, false
 		begun := p.pass
 		begun.step, begun.stop = iter.Pull(func(yield func(struct{}) bool) {
 			options.Pace = func(int, int) error {
@@ -76,7 +77,11 @@ func (p *process) beginPass() {
 				}
 				return nil
 			}
-			_, begun.err = m.partition.Clean(context.Background(), options)
+			if begun.erases {
+				begun.err = m.erase(func() error { return options.Pace(0, 0) })
+			} else {
+				_, begun.err = m.partition.Clean(context.Background(), options)
+			}
 		})
 		w.passes = append(w.passes, begun)
 		p.clean(0)
@@ -104,7 +109,9 @@ func (p *process) stepPass() {
 	w.trace.add(w.now, "node %d g%d: cleaned up to %d: %v", n.id, m.spec.group, m.log.Prefix().Manifest().CleanPoint, err)
 	switch {
 	case err == nil:
-		w.counts[passesDone]++
+		if !running.erases {
+			w.counts[passesDone]++
+		}
 		p.clean(0)
 		return
 	case errors.Is(err, partition.ErrInterrupted):

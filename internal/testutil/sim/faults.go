@@ -56,6 +56,7 @@ func (w *world) plan() {
 	w.every(s.Rest, w.rest)
 	w.every(s.Lull, w.lull)
 	w.every(s.Compact, w.checkCompaction)
+	onOne(2*time.Second, (*node).erase)
 	w.every(s.SlowCleaner, w.slowCleaner)
 	if w.deduplicating() {
 		w.every(s.Reconfigure, w.reconfigure)

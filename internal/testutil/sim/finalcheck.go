@@ -23,6 +23,7 @@ func (w *world) checkFinalState() {
 	if w.failed() {
 		return
 	}
+	w.checkErased()
 	w.checkProducerStates()
 }
 

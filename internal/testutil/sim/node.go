@@ -110,6 +110,7 @@ type member struct {
 	closed      bool // while its process runs
 	reconciling bool // a round is in progress
 	cleaningDue bool // the replica has called CleaningDue
+	eraseDue    bool // a round of erasing has begun
 	watched     watched
 }
 

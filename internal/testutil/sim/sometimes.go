@@ -65,6 +65,7 @@ const (
 
 // Counters of the situations of compaction that some seeds must reach.
 const (
+	segmentsTrimmed   = "segments trimmed to erase deleted records"
 	passesDone        = "cleaner passes completed"
 	passesInterrupted = "cleaner passes interrupted by a snapshot or a deletion"
 	passesFailed      = "cleaner passes failed by the disk"
@@ -118,6 +119,7 @@ var Sometimes = slices.Concat([]string{
 	promotions, grownFromOne, shrunkToOne, metadataGrown, metadataMoved, movesCanceled, jointInherited,
 	leadersOvertaken, reportsOutdated, staleMetadata, replicasDeleted, replicasSetAside, nodesRemoved, disksReplaced, disksRejected, disksReturned,
 	disksExpelled, entriesPatched, snapshotsPatched, rebuildsAsked, allCopiesCorrupt,
+	segmentsTrimmed,
 	passesDone, passesInterrupted, passesFailed, passesCrashed, marksLowered, readsWithheld, restoresAcross, ledAfterEntries, ledAfterPrefix,
 	stepCreate, stepPropose, stepApplied, stepRecord, stepReport, stepRetire, stepPatch,
 }, walSituations, keySituations)

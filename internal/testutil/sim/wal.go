@@ -22,6 +22,7 @@ const (
 	walReused          = "WAL files reused"
 	walBypassed        = "small flushes that bypassed the WAL"
 	walCheckpoints     = "WAL checkpoints"
+	walErased          = "WAL files erased"
 	walVoided          = "changes that voided WAL records"
 	walReplayed        = "starts that replayed WAL records"
 	walReplayedOff     = "starts that replayed WAL records and disabled the WAL"
@@ -40,7 +41,7 @@ const (
 )
 
 var walSituations = []string{
-	walFrames, walShared, walReused, walBypassed, walCheckpoints, walVoided, walReplayed, walReplayedOff,
+	walFrames, walShared, walReused, walBypassed, walCheckpoints, walErased, walVoided, walReplayed, walReplayedOff,
 	walReplayCrashed, walReplayFull, walWriteCut, walCheckpointCut, walWriteFailed, walWriteFull,
 	walInMemory, walBufferKilled, walBufferCut, walBufferTruncated, walBufferRolled, walBufferFull,
 }
@@ -152,6 +153,7 @@ func (p *process) stepFlushers() bool {
 	counts[walFrames] += int(now.Frames - before.Frames)
 	counts[walBypassed] += int(now.Bypassed - before.Bypassed)
 	counts[walCheckpoints] += int(now.Checkpoints - before.Checkpoints)
+	counts[walErased] += int(now.Erased - before.Erased)
 	counts[walVoided] += int(now.Voids - before.Voids)
 	if now.Records-before.Records > now.Frames-before.Frames {
 		counts[walShared]++

@@ -1,0 +1,316 @@
+package node
+
+import (
+	"bytes"
+	cryptorand "crypto/rand"
+	"encoding/base64"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/offline"
+	"github.com/oncemq/oncemq/internal/security/scram"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// The markers are valid base64, so that a credential's salt can be stored as one.
+const deletedMarker, keptMarker = "DeletedDeletedDeleted000", "KeptKeptKeptKeptKeptKept"
+
+// filesWith returns the files at and below path that contain a marker.
+func filesWith(t *testing.T, fs vfs.FS, path, marker string) (found []string) {
+	names, err := fs.List(path)
+	if err != nil && bytes.Contains(content(t, fs, path), []byte(marker)) {
+		return []string{path}
+	}
+	for _, name := range names {
+		found = append(found, filesWith(t, fs, filepath.Join(path, name), marker)...)
+	}
+	return found
+}
+
+func wantErased(t *testing.T, fs vfs.FS) {
+	t.Helper()
+	if files := filesWith(t, fs, config.Dir, deletedMarker); len(files) > 0 {
+		t.Fatalf("deleted data is in %q", files)
+	}
+}
+
+// setSalt sets a user's credential, or deletes the user if marker is empty.
+func setSalt(t *testing.T, n *Node, user, marker string) {
+	c, err := metadata.NewAlterUser(user, cryptorand.Reader)
+	mustSucceed(t, err)
+	if salt, _ := base64.StdEncoding.DecodeString(marker); marker == "" {
+		c.Delete = []scram.Mechanism{scram.SHA256}
+	} else {
+		c.Set = []scram.Credential{scram.NewCredential(scram.SHA256, make([]byte, 32), salt, scram.DefaultIterations)}
+	}
+	mustSucceed(t, n.Execute(t.Context(), c))
+}
+
+func eraseConfig(cfg *Config) {
+	cfg.Settings.CleanerBackoff, cfg.Settings.RetentionInterval, cfg.Settings.WALBytes = 2*time.Second, 5*time.Second, 64<<10
+}
+
+// deleteEveryWay writes deletedMarker and keptMarker, and deletes the former in every way. It returns
+// the producer of the topic "trimmed".
+func deleteEveryWay(t *testing.T, n *Node, leader func(*metadata.Topic) *Node) batch.ProducerID {
+	create := func(name string, settings map[string]string) *metadata.Topic {
+		topic, err := n.CreateTopic(t.Context(), NewTopic{Name: name, Partitions: 1, Replication: -1, Settings: settings}, false)
+		mustSucceed(t, err)
+		return topic
+	}
+	put := func(topic *metadata.Topic, key int, value string) {
+		putKeys(t, leader(topic), topic, key, key+1, []byte(value))
+	}
+	deleteBefore := func(topic *metadata.Topic, offset batch.Offset) {
+		p, _ := leader(topic).Partition(topic.ID, 0)
+		_, err := p.DeleteRecords(t.Context(), offset)
+		mustSucceed(t, err)
+	}
+	deleted, trimmed, compacted := create("deleted", nil), create("trimmed", nil), create("compacted", compactedSoon())
+	for range 8 { // to fill several files of the WAL
+		put(deleted, 0, deletedMarker)
+	}
+	put(create("expired", map[string]string{"retention.ms": "1000"}), 0, deletedMarker)
+	id := producerID(t, n)
+	for sequence, text := range []string{deletedMarker, deletedMarker, keptMarker, keptMarker} {
+		d := make(done, 1)
+		submit(t, leader(trimmed), trimmed, submissionOf(t, id, batch.Sequence(sequence), d, text))
+		mustSucceed(t, (<-d).Err)
+	}
+	put(compacted, 0, deletedMarker)
+	put(compacted, 1, deletedMarker)
+	put(compacted, 1, keptMarker)
+	advance(10 * time.Second)
+	deleteBefore(compacted, 1) // within a prefix file
+	deleteBefore(trimmed, 2)
+	mustSucceed(t, n.DeleteTopic(t.Context(), deleted))
+	for user, last := range map[string]string{"deleted": "", "changed": keptMarker} {
+		setSalt(t, n, user, deletedMarker)
+		setSalt(t, n, user, last)
+	}
+	return id
+}
+
+// wantKept checks that a node has all that deleteEveryWay has left.
+func wantKept(t *testing.T, n *Node, id batch.ProducerID) {
+	t.Helper()
+	compacted, _ := n.Topics().ByName("compacted")
+	checkStored(t, n, compacted, 2)
+	trimmed, _ := n.Topics().ByName("trimmed")
+	p, _ := n.Partition(trimmed.ID, 0)
+	if b, err := p.Read(nil, 2, 1<<20, true); bytes.Count(b, []byte(keptMarker)) != 2 || p.Status().LogStart != 2 {
+		t.Fatalf("read %q, %v, with status %+v, want both kept records from offset 2", b, err, p.Status())
+	}
+	if p.Status().Ready {
+		if a := produce(t, n, trimmed, id, 1); a.Err != nil || a.Base != 1 {
+			t.Fatalf("retry of a deleted batch: %+v, want offset 1", a)
+		}
+	}
+	if users := n.Topics().Users(); users.ByName("changed") == nil || users.ByName("deleted") != nil {
+		t.Fatal("the users have changed")
+	}
+}
+
+func changesDisk(op errfs.Op) bool {
+	return slices.Contains([]errfs.Kind{errfs.OpCreate, errfs.OpWrite, errfs.OpSyncData, errfs.OpSyncDir, errfs.OpRename, errfs.OpRemove}, op.Kind)
+}
+
+// With the default interval, deleted data is in no file after an hour, and an idle node then stops
+// writing.
+func TestDeletedDataLeavesEveryFile(t *testing.T) {
+	t.Parallel()
+	for _, activity := range []string{"quiet", "busy", "killed"} {
+		t.Run(activity, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				var changes atomic.Int64
+				mem, cfg := memfs.New(), config
+				eraseConfig(&cfg)
+				cfg.Settings.WALBytes = 8 << 20 // the writes below do not fill one file
+				n := openWith(t, errfs.Wrap(mem, onOp(func(op errfs.Op) {
+					if changesDisk(op) {
+						changes.Add(1)
+					}
+				})), cfg)
+				defer func() { closeNode(t, n) }()
+				advance(5 * time.Minute) // past the first round
+				id := deleteEveryWay(t, n, func(*metadata.Topic) *Node { return n })
+				if files := filesWith(t, mem, config.Dir, deletedMarker); len(files) < 4 {
+					t.Fatalf("the marker is in %q, want the WAL, the metadata log, a segment and a prefix file", files)
+				}
+				trimmed, _ := n.Topics().ByName("trimmed")
+				for step := range 120 {
+					advance(30 * time.Second)
+					if activity == "busy" {
+						putKeys(t, n, trimmed, 0, 1, []byte("other"))
+					} else if activity == "killed" && step%20 == 0 {
+						mem = mem.KillClone()
+						closeNode(t, n)
+						n = openWith(t, mem, cfg)
+					}
+				}
+				wantErased(t, mem)
+				wantErasedAfterRestart(t, mem.CrashClone(0, nil), id, "power loss")
+				if before := changes.Load(); activity == "quiet" {
+					if advance(time.Hour); changes.Load() != before {
+						t.Errorf("an idle node changed its disk %d times", changes.Load()-before)
+					}
+				}
+				wantKept(t, n, id)
+			})
+		})
+	}
+}
+
+// Followers erase too. One that was down meanwhile catches up from the trimmed logs.
+func TestDeletedDataLeavesEveryNode(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 3, eraseConfig)
+		defer c.stopAll()
+		id := deleteEveryWay(t, c.nodes[0], func(topic *metadata.Topic) *Node { return c.nodes[c.leader(topic, 0)] })
+		late := c.create(0, newTopic("late", 1, 3))
+		putKeys(t, c.nodes[c.leader(late, 0)], late, 0, 1, []byte(deletedMarker))
+		c.kill(2)
+		leader := c.nodes[c.leader(late, 0)]
+		putKeys(t, leader, late, 0, 1, []byte(deletedMarker))
+		putKeys(t, leader, late, 0, 1, []byte(keptMarker))
+		p, _ := leader.Partition(late.ID, 0)
+		_, err := p.DeleteRecords(t.Context(), 2)
+		mustSucceed(t, err)
+		advance(2 * eraseDelay)
+		mustSucceed(t, c.start(2))
+		advance(3 * eraseDelay)
+		for i, n := range c.nodes {
+			wantErased(t, c.fs[i])
+			wantKept(t, n, id)
+			checkStored(t, n, late, 2)
+		}
+	})
+}
+
+// The power fails before each change that a round makes. The directory
+// is intact, nothing is lost, and the next process finishes the erasing.
+func TestErasingSurvivesEveryCrash(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		var mu sync.Mutex
+		var erasing atomic.Bool
+		crashes := map[string]*memfs.FS{}
+		mem, cfg, rng := memfs.New(), config, rand.New(rand.NewPCG(1, 1))
+		eraseConfig(&cfg)
+		n := openWith(t, errfs.Wrap(mem, onOp(func(op errfs.Op) {
+			mu.Lock()
+			defer mu.Unlock()
+			if erasing.Load() && changesDisk(op) {
+				for _, percent := range []int{0, 50, 100} {
+					crashes[fmt.Sprint(len(crashes), ": ", percent, "% before ", op)] = mem.CrashClone(percent, rng)
+				}
+			}
+		})), cfg)
+		id := deleteEveryWay(t, n, func(*metadata.Topic) *Node { return n })
+		erasing.Store(true)
+		advance(5 * time.Minute)
+		erasing.Store(false)
+		wantErased(t, mem)
+		closeNode(t, n)
+		for what, fs := range crashes {
+			wantErasedAfterRestart(t, fs, id, what)
+		}
+	})
+}
+
+func wantErasedAfterRestart(t *testing.T, fs *memfs.FS, id batch.ProducerID, what string) {
+	defer func() {
+		if t.Failed() {
+			t.Fatal(what)
+		}
+	}()
+	found, err := offline.Inspect(offlineEnv(fs, 2), config.Dir)
+	mustSucceed(t, err)
+	for _, g := range found.Groups {
+		if !g.Opens && !g.Deleted || len(g.Findings) > 0 {
+			t.Fatalf("Inspect = %+v, want an intact Raft group", g)
+		}
+	}
+	cfg := config
+	cfg.Settings.EraseInterval = time.Second
+	n, err := Open(t.Context(), env(t, fs, 2), cfg)
+	mustSucceed(t, err)
+	defer closeNode(t, n)
+	advance(2 * time.Second)
+	wantErased(t, fs)
+	wantKept(t, n, id)
+}
+
+// Each operation of the copying fails once. The next round finishes it, unless the error was fatal.
+func TestErasingSurvivesEveryError(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		sealed, cfg := memfs.New(), config
+		eraseConfig(&cfg)
+		n := openWith(t, sealed, cfg)
+		id := deleteEveryWay(t, n, func(*metadata.Topic) *Node { return n })
+		advance(eraseDelay)
+		closeNode(t, n)
+		for _, failure := range []errfs.Injector{errfs.EIO, errfs.ENOSPC} {
+			for at, reached := 0, true; reached; at++ {
+				var fatal atomic.Bool
+				mem, index := sealed.KillClone(), errfs.OnIndex(at, failure)
+				injector := &armedInjector{Injector: index}
+				e := env(t, errfs.Wrap(mem, injector), 1)
+				e.Fatal = func(error) { fatal.Store(true) }
+				n, err := Open(t.Context(), e, config)
+				mustSucceed(t, err)
+				advance(0)
+				injector.armed.Store(true)
+				n.erasePartitions()
+				injector.armed.Store(false)
+				if advance(0); !fatal.Load() {
+					n.erasePartitions()
+					wantErased(t, mem)
+					wantKept(t, n, id)
+				}
+				crashed := mem.CrashClone(0, nil)
+				_ = n.Close() // it returns a fatal error again
+				wantErasedAfterRestart(t, crashed, id, index.String())
+				if reached = index.Reached(); !reached && at < 20 {
+					t.Fatalf("only %d operations", at)
+				}
+			}
+		}
+	})
+}
+
+// armedInjector passes the changes of the disk to its Injector while it is armed.
+type armedInjector struct {
+	errfs.Injector
+	armed atomic.Bool
+}
+
+func (a *armedInjector) Inject(op errfs.Op) error {
+	if !a.armed.Load() || !changesDisk(op) {
+		return nil
+	}
+	return a.Injector.Inject(op)
+}
+
+func TestTopicDeletionRemovesKeptWALRecords(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		m := crashAndMoveSegment(t)
+		n := open(t, m.fs, 2)
+		defer closeNode(t, n)
+		content(t, m.fs, m.kept)
+		mustSucceed(t, n.DeleteTopic(t.Context(), m.topics["whole"]))
+		advance(time.Minute)
+		if _, err := m.fs.Open(m.kept); err == nil {
+			t.Errorf("%s still exists", m.kept)
+		}
+	})
+}

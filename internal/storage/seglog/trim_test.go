@@ -1,0 +1,34 @@
+package seglog
+
+import (
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// The stored recovery point may still name the segment that a trim has replaced, and a crash may
+// leave that segment beside its copy.
+func TestTrimmedLogOpensWithEarlierRecoveryPoint(t *testing.T) {
+	mem := memfs.New()
+	cfg := Config{FS: mem, Dir: "/"}
+	l, err := Create(cfg, 1, 0, 0)
+	must(t, err)
+	must(t, l.Append([]Entry{{Kind: KindEmpty, Version: 1, Term: 1}, {Kind: KindEmpty, Version: 1, Term: 2}}))
+	must(t, l.Sync())
+	point := l.End()
+	must(t, l.Roll())
+	trim, err := l.BeginTrim(2, func(int) error { return nil })
+	must(t, err)
+	must(t, trim.Commit(func() {}))
+	overlapping := mem.CrashClone(0, nil)
+	must(t, l.SettleTrims(".base"))
+	must(t, l.Close())
+	for _, cfg.FS = range []*memfs.FS{overlapping, mem.CrashClone(0, nil)} {
+		l, report, err := Open(cfg, OpenOptions{RecoveryPoint: point})
+		must(t, err)
+		if s := l.Segments()[0]; s.First != 2 || s.Entries != 1 || s.PreviousTerm != 1 {
+			t.Errorf("first segment = %+v after %+v, want entry 2 after term 1", s, report)
+		}
+		must(t, l.Close())
+	}
+}
