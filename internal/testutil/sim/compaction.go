@@ -193,7 +193,8 @@ func (m *member) checkInstalled() {
 func (m *member) checkPrefix() {
 	store, k := m.log.Prefix(), m.spec.ledger.keyed
 	manifest, goal := store.Manifest(), k.state()
-	if int(manifest.CleanPoint) > len(k.records) {
+	unread := m.spec.corrupt(m.id) && m.watched.seen < m.log.AppliedIndex()
+	if int(manifest.CleanPoint) > len(k.records) || unread && manifest.CleanPoint > goal.Target {
 		return // only a corrupt replica has had these entries
 	}
 	status := m.partition.Status()
