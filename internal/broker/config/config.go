@@ -80,6 +80,9 @@ func Load(flags *pflag.FlagSet, environment []string, readFile func(name string)
 	if err != nil {
 		return nil, err
 	}
+	if dir, ok := command[DefaultDataFlag]; ok {
+		c.entries["data"] = dir
+	}
 	for _, l := range []layer{file, variables, command} {
 		c.overlay(l)
 	}

@@ -16,13 +16,14 @@ func setImageEnvironment(t *testing.T, others string) {
 	t.Chdir(t.TempDir())
 }
 
-func TestImageVariablesAreOnlyDefaults(t *testing.T) {
+func TestImageAddressesAreOnlyDefaults(t *testing.T) {
 	const named = "[listener.a]\nlisten = ':9094'\n"
 	const secured = named + "sasl = ['SCRAM-SHA-512']"
 	for _, c := range []struct{ name, variables, file, want, wantErr string }{
 		{name: "no file", want: "data 0.0.0.0:9644 0.0.0.0:9092"},
-		{name: "file", file: "data = 'd'\nhttp = 'localhost:1'\nlisten = 'localhost:2'", want: "d localhost:1 localhost:2"},
-		{name: "Kafka's file", file: "listeners=PLAINTEXT://:19092", want: "data 0.0.0.0:9644 :19092"},
+		{name: "file", file: "data = 'd'\nhttp = 'localhost:1'\nlisten = 'localhost:2'", want: "data localhost:1 localhost:2"},
+		{name: "Kafka's file", file: "listeners=PLAINTEXT://:19092\nlog.dirs=d", want: "data 0.0.0.0:9644 :19092"},
+		{name: "own login", variables: "ONCEMQ_SASL=SCRAM-SHA-512", file: secured, want: "data 0.0.0.0:9644 0.0.0.0:9092 :9094"},
 		{name: "empty variables", variables: "ONCEMQ_LISTEN= ONCEMQ_HTTP=", want: "data 127.0.0.1:9644 127.0.0.1:9092"},
 		{name: "secured listener", file: secured, want: "data 0.0.0.0:9644 :9094"},
 		{name: "named listener", file: named, want: "data 0.0.0.0:9644 :9094"},
