@@ -29,7 +29,7 @@
 {{- /*
 A decommissioned node exits, so a pod that stays ready is still a member. Kubernetes takes several
 seconds to report the exit, so a ready pod is polled for 20 s. Templates have neither a while loop
-nor sleep, and bcrypt spaces the requests instead. `helm template` finds no pods.
+nor sleep, so each lookup follows the previous one. `helm template` finds no pods.
 */ -}}
 {{- $name := include "oncemq.name" . -}}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 -}}
@@ -37,13 +37,12 @@ nor sleep, and bcrypt spaces the requests instead. `helm template` finds no pods
 {{- range $i := untilStep (int $v.replicas) (int $running) 1 -}}
   {{- $pod := printf "%s-%d" $name $i -}}
   {{- $ready := true -}}
-  {{- range until 1000 -}}
+  {{- range until 100000 -}}
     {{- $ready = false -}}
     {{- range lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "conditions" list -}}
       {{- $ready = or $ready (and (eq .type "Ready") (eq .status "True")) -}}
     {{- end -}}
     {{- if or (not $ready) (now.After $deadline) }}{{ break }}{{ end -}}
-    {{- $_ := bcrypt "" -}}
   {{- end -}}
   {{- if $ready -}}
     {{- fail (printf "pod %s is still a node of the cluster: run `oncemq node decommission` before you lower replicas" $pod) -}}
