@@ -42,7 +42,7 @@ func (p *peer) connect(ch channel, address string) bool {
 	if err != nil && p.ctx.Err() == nil {
 		p.logDialFailure(address, err)
 		if _, rejected := errors.AsType[*rejection](err); !rejected && mismatch == nil {
-			c = p.dialSource(ch)
+			c = p.dialSource(ch, resolvedAddress(err))
 		}
 	}
 	if c == nil {
@@ -64,8 +64,8 @@ func (p *peer) logDialFailure(address string, err error) {
 		p.t.log.warn("peer TLS settings do not match; retrying", "peer", p.id, "address", address, "reason", err)
 	case !errors.As(err, &r):
 		attrs := []any{"peer", p.id, "address", address, "error", cause(err)}
-		if op, ok := errors.AsType[*net.OpError](err); ok && op.Addr != nil && op.Addr.String() != address {
-			attrs = append(attrs, "resolved", op.Addr.String())
+		if resolved := resolvedAddress(err); resolved != "" && resolved != address {
+			attrs = append(attrs, "resolved", resolved)
 		}
 		p.t.log.info("failed to connect to peer; retrying", attrs...)
 	case r.code == rejectFenced:

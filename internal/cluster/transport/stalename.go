@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"errors"
 	"net"
 	"net/netip"
 )
@@ -13,13 +14,13 @@ const (
 	oneWayTicksMax = 70
 )
 
-// dialSource dials the IP address from which the peer is connected, after its host name has failed.
-// It returns nil if there is no such address, or the dial fails.
+// dialSource dials the IP address from which the peer is connected, after its host name has failed
+// at the address resolved. It returns nil if there is no other address, or the dial fails.
 //
 // A recreated pod keeps its name and gets a new IP address. It reaches its peers at once, but is
 // useless until they reach it too, and their resolvers still have the old address or none. The
 // handshake verifies the peer as at any other address. Behind a NAT the dial just fails.
-func (p *peer) dialSource(ch channel) *connection {
+func (p *peer) dialSource(ch channel, resolved string) *connection {
 	p.mu.Lock()
 	in := p.attached[accepted][control]
 	p.mu.Unlock()
@@ -32,6 +33,9 @@ func (p *peer) dialSource(ch channel) *connection {
 		return nil
 	}
 	source := net.JoinHostPort(ip.String(), port)
+	if source == resolved { // the name is right, and the peer has returned during the dial
+		return nil
+	}
 	c, err := p.dial(ch, source)
 	if err != nil {
 		return nil
@@ -41,6 +45,14 @@ func (p *peer) dialSource(ch channel) *connection {
 	p.t.log.info("peer's DNS record may be outdated; using the address from which it connected",
 		"peer", p.id, "address", p.address(), "source", source)
 	return c
+}
+
+// resolvedAddress returns the IP address and port at which a dial has failed, or "" if it is unknown.
+func resolvedAddress(err error) string {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Addr != nil {
+		return op.Addr.String()
+	}
+	return ""
 }
 
 // NameMayBeStale reports whether a running peer was recently unreachable under its host name, as it
