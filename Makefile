@@ -101,7 +101,7 @@ integration-core: tools
 
 integration: tools
 	@test/install-tools helm docker kubernetes
-	@$(call integration_tests,.)
+	@$(call integration_tests,.) -timeout 30m
 	go run ./test/conformance
 	go run ./test/conformance --tools
 	go run ./test/conformance --cluster-tools
