@@ -12,7 +12,10 @@ var walBugs = []replicaBug{
 			"_, err := w.file.WriteAt(appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position)\nreturn err"},
 	}, 100},
 	{"wal: a file is reused before its checkpoint", walDir + "ring.go", []edit{
-		{"return newest < r.layout.Start", "return newest < r.layout.Start || newest+1 < r.next.Sequence"},
+		{"if !r.isFree(file) {", "if !r.isFree(file) && (r.newest[file]+1 >= r.next.Sequence || file == r.erasing) {"},
+	}, 100},
+	{"wal: a file is erased before its checkpoint", walDir + "ring.go", []edit{
+		{"slices.IndexFunc(r.unerased, r.isFree)", "slices.IndexFunc(r.unerased, func(file int) bool { return file != r.next.File })"},
 	}, 100},
 	{"wal: replay does not sync the segments", "internal/storage/seglog/copies.go", []edit{
 		{"err = (&segment{file: file}).sync()", ""},
