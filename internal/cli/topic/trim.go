@@ -40,8 +40,8 @@ func trimCommand() *cobra.Command {
 if stdin is a terminal, the command asks for confirmation unless --yes is given.
 
 The record at OFFSET is the first one kept; "end" deletes all records. Offsets and producer state do
-not change, so a retry of a deleted batch is still deduplicated. Disk space is freed by whole
-segments, once all records in a segment are deleted and a newer segment exists.
+not change, so a retry of a deleted batch is still deduplicated. Whole segments are freed first, and
+the other deleted batches normally leave the disk within an hour.
 
 ` + cmdutil.ClientHelp,
 		Example: `  # move the log start offset of payments/0 to 1
