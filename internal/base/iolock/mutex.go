@@ -37,6 +37,17 @@ func (m *Mutex) Lock() {
 	m.handOver.Wait() // returns only after a Signal
 }
 
+// TryLock takes m unless it is held, and reports whether it did.
+func (m *Mutex) TryLock() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.users > 0 {
+		return false
+	}
+	m.users++
+	return true
+}
+
 // Unlock releases m. It panics if m is not locked.
 func (m *Mutex) Unlock() {
 	m.mu.Lock()

@@ -138,6 +138,7 @@ func (c replicaCleaner) Clean(ctx context.Context, mapBytes int64) error {
 		c.events.Debug("compacted partition", "clean_point", stats.CleanPoint, "keys", stats.Keys,
 			"read_bytes", stats.ReadBytes, "written_bytes", stats.WrittenBytes, "duration", monotonic.Since(began))
 	}
+	c.eraseIfDue()
 	return err
 }
 

@@ -15,6 +15,8 @@ import (
 // snapshot is written and fetches stop using sendfile on it.
 const eraseDelay = seglog.FreshFor
 
+const eraseFailed = "failed to erase deleted records; will retry"
+
 // runErasing removes deleted data from the files that are still in use, every log.erase.interval.ms
 // until the node is closed. The copying has its own goroutine, so that it delays neither the WAL nor
 // the metadata log.
@@ -45,9 +47,19 @@ func (n *Node) erasePartitions() {
 				continue
 			}
 			if err := n.eraseReplica(r); cleanerpool.IsFailure(err) {
-				n.events.Warn("failed to erase deleted records; will retry", "topic", set.topic.Name, "partition", index, "error", err)
+				n.events.Warn(eraseFailed, "topic", set.topic.Name, "partition", index, "error", err)
 			}
 		}
+	}
+}
+
+// eraseIfDue makes up for a round that has skipped the replica during its pass.
+func (c replicaCleaner) eraseIfDue() {
+	if !c.replica.EraseDue() {
+		return
+	}
+	if err := c.node.eraseReplica(c.replica); cleanerpool.IsFailure(err) {
+		c.events.Warn(eraseFailed, "error", err)
 	}
 }
 

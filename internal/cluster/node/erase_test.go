@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/security/scram"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -311,6 +313,83 @@ func TestTopicDeletionRemovesKeptWALRecords(t *testing.T) {
 		advance(time.Minute)
 		if _, err := m.fs.Open(m.kept); err == nil {
 			t.Errorf("%s still exists", m.kept)
+		}
+	})
+}
+
+// A cleaner pass can take hours. It delays the erasing of its own partition only, and only until it
+// ends.
+func TestLongCleanerPassDelaysNoOtherErasing(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		var slow atomic.Bool
+		mem, cfg := memfs.New(), config
+		eraseConfig(&cfg)
+		n := openWith(t, errfs.Wrap(mem, onOp(func(op errfs.Op) {
+			if op.Kind == errfs.OpWrite && strings.HasSuffix(op.Path, ".prefix.tmp") && slow.Swap(false) {
+				<-time.After(70 * time.Minute)
+			}
+		})), cfg)
+		defer closeNode(t, n)
+		write := func(name string, settings map[string]string, first string) *partition.Replica {
+			topic, err := n.CreateTopic(t.Context(), NewTopic{Name: name, Partitions: 1, Replication: -1, Settings: settings}, false)
+			mustSucceed(t, err)
+			putKeys(t, n, topic, 0, 1, []byte(first))
+			putKeys(t, n, topic, 1, 2, []byte(keptMarker))
+			p, _ := n.Partition(topic.ID, 0)
+			return p
+		}
+		compacted := write("compacted", compactedSoon(), "DeletedDuringThePass")
+		advance(3 * time.Minute) // past the first round
+		slow.Store(true)
+		topic, _ := n.Topics().ByName("compacted")
+		putKeys(t, n, topic, 2, 3, []byte(keptMarker))
+		advance(time.Minute)
+		for _, p := range []*partition.Replica{compacted, write("trimmed", nil, deletedMarker)} {
+			_, err := p.DeleteRecords(t.Context(), 1)
+			mustSucceed(t, err)
+		}
+		if advance(time.Hour); !compacted.Cleaning().Due {
+			t.Fatal("the pass has ended")
+		}
+		wantErased(t, mem)
+		advance(10 * time.Minute) // past the end of the pass, but not up to the next round
+		if files := filesWith(t, mem, config.Dir, "DeletedDuringThePass"); len(files) > 0 {
+			t.Errorf("deleted data is in %q", files)
+		}
+	})
+}
+
+// A crash leaves a trim marker, and the segments with the kept records are then lost. That is
+// reported, and accept-loss repairs it.
+func TestLostSegmentIsReportedDespiteTrimMarker(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		var crashes []*memfs.FS
+		mem, dir := memfs.New(), filepath.Join(config.Dir, "groups", "0000000000000002")
+		cfg := config
+		eraseConfig(&cfg)
+		n := openWith(t, errfs.Wrap(mem, onOp(func(op errfs.Op) {
+			if op.Kind == errfs.OpSyncDir && op.Path == dir && len(filesOf(t, mem, 2, ".trim")) > 0 {
+				crashes = append(crashes, mem.KillClone())
+			}
+		})), cfg)
+		deleteEveryWay(t, n, func(*metadata.Topic) *Node { return n })
+		advance(5 * time.Minute)
+		closeNode(t, n)
+		if len(crashes) < 4 {
+			t.Fatalf("only %d crashes leave a marker", len(crashes))
+		}
+		for i, fs := range append(crashes, mem) {
+			for _, name := range filesWith(t, fs, dir, keptMarker) {
+				mustSucceed(t, fs.Remove(name))
+			}
+			if _, err := offline.DiscardCorrupt(offlineEnv(fs, 2), config.Dir, "trimmed", 0, confirmed, confirmed); err != nil {
+				t.Fatalf("crash %d: DiscardCorrupt = %v", i, err)
+			}
+			n := open(t, fs, 2)
+			trimmed, _ := n.Topics().ByName("trimmed")
+			putKeys(t, n, trimmed, 0, 1, []byte("new"))
+			checkStored(t, n, trimmed, 4)
+			closeNode(t, n)
 		}
 	})
 }

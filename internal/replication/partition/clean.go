@@ -49,8 +49,9 @@ type Cleaning struct {
 
 // passes lets Close end a running pass.
 type passes struct {
-	running iolock.Mutex
-	closed  atomic.Bool
+	running  iolock.Mutex
+	closed   atomic.Bool
+	eraseDue atomic.Bool // see EraseDue
 }
 
 // close returns when no pass runs, and none can start.

@@ -16,15 +16,24 @@ func (p *Replica) obsoleteBefore() batch.Offset {
 	return max(p.Status().LogStart, p.prefix.Manifest().CleanPoint)
 }
 
+// EraseDue reports whether a pass has kept Erase from running. The caller of Clean then calls Erase.
+func (p *Replica) EraseDue() bool { return p.passes.eraseDue.Load() }
+
 // Erase removes deleted batches from the sealed files that also hold other batches, on the caller's
 // goroutine. It writes nothing if there are none. pace is called for each entry with the bytes to
-// be written, and may sleep. Erase runs in turn with Clean, and fails like it.
+// be written, and may sleep. Erase fails like Clean.
+//
+// A pass of Clean may take hours, so Erase does not wait for one, and returns ErrInterrupted.
 func (p *Replica) Erase(pace func(written int) error) error {
 	if p.loop == nil {
 		return nil
 	}
-	p.passes.running.Lock()
+	p.passes.eraseDue.Store(true) // first, so that a pass that is just ending sees it
+	if !p.passes.running.TryLock() {
+		return ErrInterrupted
+	}
 	defer p.passes.running.Unlock()
+	p.passes.eraseDue.Store(false)
 	log := p.sm.raft.Log()
 	interrupted := func() bool {
 		return p.passes.closed.Load() || p.offline() != nil || log.Corrupt() || p.loop.SendsFiles()
