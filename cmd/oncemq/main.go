@@ -1,3 +1,6 @@
+// This repeats the setting in go.mod, which workspaces and `go install ...@VERSION` ignore.
+//go:debug x509negativeserial=1
+
 // Command oncemq is a Kafka-compatible message broker and its command-line client.
 package main
 

@@ -120,3 +120,14 @@ func TestProducerLinksNothingOfTheBroker(t *testing.T) {
 		}
 	}
 }
+
+// Like `go install ...@VERSION`, another module ignores the godebug line of this module's go.mod.
+func TestCommandAcceptsNegativeSerialNumbersInAnyBuild(t *testing.T) {
+	t.Parallel()
+	dir := newShop(t)
+	runGo(t, dir, "mod", "edit", "-dropgodebug=x509negativeserial")
+	got := runGo(t, dir, "list", "-f", "{{.DefaultGODEBUG}}", modulePath+"/cmd/oncemq")
+	if !strings.Contains(got, "x509negativeserial=1") {
+		t.Errorf("default GODEBUG = %q, want x509negativeserial=1", got)
+	}
+}
