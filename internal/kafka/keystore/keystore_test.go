@@ -108,6 +108,15 @@ func TestKeyMayHaveItsOwnPassword(t *testing.T) {
 	}
 }
 
+func TestUnsupportedJKSPasswordIsNotCalledWrong(t *testing.T) {
+	store := read(t, "keytool.jks")
+	for _, got := range []string{presented(store, store, "€", password), presented(store, store, password, "€")} {
+		if !strings.Contains(got, "Latin-1") {
+			t.Errorf("got %q, want an error that names Latin-1", got)
+		}
+	}
+}
+
 func TestEncryptedKeysSurviveOtherLineBreaks(t *testing.T) {
 	for _, name := range []string{"leaf-traditional.key", "leaf-aes256.key"} {
 		for _, lineBreak := range []string{" ", "\r\n", "\r", "\n  "} {
@@ -132,6 +141,7 @@ func TestTrustedCertificates(t *testing.T) {
 		{"keytool.jks", password, Clients, "leaf other root"},
 		{"keytool.p12", password, Clients, "leaf other root"},
 		{"openssl.p12", password, Clients, "leaf"},
+		{"extra-cas.p12", password, Clients, "leaf"},
 		{"key-password.jks", password, Clients, "leaf"},
 		{"der.p7b", "", Servers, "issuer leaf root"},
 		{"trusted.pem", "", Servers, "root"},

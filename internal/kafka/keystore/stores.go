@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode"
 
 	jks "github.com/pavlo-v-chernykh/keystore-go/v4"
 	"software.sslmate.com/src/go-pkcs12"
@@ -35,7 +36,7 @@ func (f *File) addJKS(data []byte, password string) error {
 	store := jks.New(jks.WithOrderedAliases(), jks.WithCaseExactAliases())
 	if err := store.Load(bytes.NewReader(data), latin1(password)); err != nil {
 		if strings.Contains(err.Error(), "invalid digest") {
-			return ErrPassword
+			return jksPasswordError(password)
 		}
 		return errCorrupt
 	}
@@ -58,7 +59,7 @@ func (f *File) addJKS(data []byte, password string) error {
 			}
 			entry, err := store.GetPrivateKeyEntry(alias, latin1(password))
 			if err != nil {
-				return nil, ErrPassword
+				return nil, jksPasswordError(password)
 			}
 			return parseKey(entry.PrivateKey)
 		}
@@ -74,6 +75,14 @@ func latin1(password string) (encoded []byte) {
 	return encoded
 }
 
+// jksPasswordError explains a failed password, which may be correct if latin1 cannot encode it.
+func jksPasswordError(password string) error {
+	if strings.ContainsFunc(password, func(c rune) bool { return c > unicode.MaxLatin1 }) {
+		return errors.New("a JKS password must have only Latin-1 characters; change it with `keytool -storepasswd` or `keytool -keypasswd`")
+	}
+	return ErrPassword
+}
+
 // addPKCS12 adds a store with one key, or a trust store as Java writes it.
 func (f *File) addPKCS12(data []byte, password string) error {
 	f.IsStore = true
@@ -83,6 +92,9 @@ func (f *File) addPKCS12(data []byte, password string) error {
 	switch {
 	case err == nil:
 		all = f.addKeyEntry(key, slices.Insert(all, 0, first))
+		if len(all) > 1 && !hasTrustedEntries(data, password) {
+			all = slices.DeleteFunc(all, func(cert *x509.Certificate) bool { return !matches(key, cert) })
+		}
 	case errors.Is(err, pkcs12.ErrIncorrectPassword):
 		return ErrPassword
 	case failed("exactly one key bag"):
@@ -101,9 +113,16 @@ func (f *File) addPKCS12(data []byte, password string) error {
 	return nil
 }
 
-// addKeyEntry adds the key of a PKCS #12 store with its chain, and returns the certificates to trust.
-// The library does not report which are marked as trusted, but keytool stores an issuer of the key a
-// second time if it is.
+// hasTrustedEntries reports whether Java has marked any certificate of a PKCS #12 store as trusted.
+// The library reveals that only through ToPEM, which rejects the attribute.
+func hasTrustedEntries(data []byte, password string) bool {
+	const oidTrustedKeyUsage = "2.16.840.1.113894.746875.1.1"
+	_, err := pkcs12.ToPEM(data, password) //nolint:staticcheck // its mislabeled blocks are not used
+	return err != nil && strings.Contains(err.Error(), oidTrustedKeyUsage)
+}
+
+// addKeyEntry adds the key of a PKCS #12 store with its chain. It returns the key's certificate and
+// those outside its chain. keytool stores an issuer of the key a second time if it is also trusted.
 func (f *File) addKeyEntry(key crypto.PrivateKey, all []*x509.Certificate) []*x509.Certificate {
 	f.key = func(string) (crypto.PrivateKey, error) { return key, nil }
 	for i, cert := range chainOf(key, all) {
