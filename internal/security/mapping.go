@@ -7,6 +7,9 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"golang.org/x/text/cases"
+	"golang.org/x/text/language"
 )
 
 // MappingRules turn a certificate's subject into a user name, like Kafka's
@@ -123,11 +126,12 @@ func (r mappingRule) apply(subject string) string {
 		copied, base = end, end-context
 	}
 	text := string(name) + subject[copied:]
+	// Package strings differs from Java: it would turn ADMİN into admin.
 	switch r.letterCase {
 	case "L":
-		return strings.ToLower(text)
+		return cases.Lower(language.English).String(text)
 	case "U":
-		return strings.ToUpper(text)
+		return cases.Upper(language.English).String(text)
 	}
 	return text
 }
