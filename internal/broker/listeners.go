@@ -258,7 +258,27 @@ func (b *Broker) describeListeners() map[string]string {
 	if len(mechanisms) > 0 {
 		described["sasl.enabled.mechanisms"] = strings.Join(slices.Compact(mechanisms), ",")
 	}
+	b.describeAuthentication(described)
 	return described
+}
+
+// describeAuthentication adds the settings that have one value for all listeners. Where listeners
+// differ, it reports the weakest checks and the first mapping rules.
+func (b *Broker) describeAuthentication(described map[string]string) {
+	var mutual, oneWay bool
+	for _, l := range slices.Backward(b.kafka) {
+		c := l.config
+		mutual, oneWay = mutual || c.TLS.ClientCA != "", oneWay || c.TLS.Cert != "" && c.TLS.ClientCA == ""
+		if c.PrincipalRules != "" {
+			described["ssl.principal.mapping.rules"] = c.PrincipalRules
+		}
+		if c.OAuth.AllowUnverifiedAudience {
+			described["sasl.oauthbearer.allow.unverified.audience"] = "true"
+		}
+	}
+	if mutual && !oneWay {
+		described["ssl.client.auth"] = "required"
+	}
 }
 
 func (b *Broker) endpoints() (all []net.Listener) {

@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
+	"github.com/oncemq/oncemq/internal/testutil/testissuer"
 )
 
 func serverFiles(t *testing.T, ca *testcert.CA) (files certfile.Files) {
@@ -69,6 +70,38 @@ func TestListenersServeOneLog(t *testing.T) {
 	const expiry = `oncemq_tls_certificate_expiry_timestamp_seconds{listener="mutual"} 4.0709088e+09`
 	if _, metrics := httpGet(t, b, "/metrics"); !strings.Contains(metrics, expiry) {
 		t.Errorf("/metrics lacks %s", expiry)
+	}
+}
+
+func TestAuthenticationSettingsAreDescribed(t *testing.T) {
+	ca, tokens := testcert.NewCA(), testissuer.New(t).FileConfig()
+	mutual := serverFiles(t, ca)
+	mutual.ClientCA = ca.Write(t.TempDir(), "ca")
+	tokens.Audience, tokens.AllowUnverifiedAudience = "", true
+	cfg := testConfig(t)
+	cfg.Listeners = []broker.ListenerConfig{
+		{Name: "mutual", Listen: "127.0.0.1:0", TLS: mutual, PrincipalRules: "RULE:a/b/"},
+		{Name: "tokens", Listen: "127.0.0.1:0", SASL: []string{"OAUTHBEARER"}, OAuth: tokens},
+	}
+	client, err := kgo.NewClient(kgo.SeedBrokers(start(t, cfg).ListenerAddr("default")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	configs, err := kadm.NewClient(client).DescribeBrokerConfigs(t.Context(), 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	described := map[string]string{}
+	for _, c := range configs[0].Configs {
+		described[c.Key] = c.MaybeValue()
+	}
+	for name, want := range map[string]string{
+		"ssl.client.auth": "required", "ssl.principal.mapping.rules": "RULE:a/b/", "sasl.oauthbearer.allow.unverified.audience": "true",
+	} {
+		if described[name] != want {
+			t.Errorf("%s = %q, want %q", name, described[name], want)
+		}
 	}
 }
 
