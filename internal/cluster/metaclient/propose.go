@@ -74,7 +74,8 @@ func (c *Client) attempt(ctx context.Context, f *forwardedCommand) (leaderRespon
 	}
 	// The leader checks the version too, but one of an older release cannot know what a command needs.
 	view := c.replica.View()
-	if f.rejected = view.Version().Require(metadata.MinVersion(f.command)); f.rejected == nil && f.check != nil {
+	f.rejected = view.Version().Require(metadata.MinVersion(f.command))
+	if f.rejected == nil && f.check != nil {
 		f.rejected = f.check(view)
 	}
 	if f.rejected != nil {
