@@ -17,8 +17,8 @@ func (t *Table) NoteArrival(id batch.ProducerID, logTime int64) {
 	}
 }
 
-// RewindArrivals moves the arrivals after the last clock entry back to it, as a new leader does with
-// log time. A producer that has stopped would otherwise appear active until log time caught up.
+// RewindArrivals moves the arrivals after the last clock entry back to it, for when log time falls
+// back. A producer that has stopped would otherwise appear active until log time caught up.
 func (t *Table) RewindArrivals() {
 	for _, p := range t.producers.all {
 		p.arrival = uint32(min(int64(p.arrival), t.clock-p.clock))

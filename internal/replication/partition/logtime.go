@@ -95,6 +95,9 @@ func (c clockCommand) track(p *stateMachine) {
 }
 
 func (c clockCommand) apply(p *stateMachine, now time.Time) error {
+	if p.logTime(now)-c.ms > maxClockInterval.Milliseconds() { // a follower has counted through a failover
+		p.table.RewindArrivals()
+	}
 	p.table.SetClock(c.ms)
 	p.appliedKeys().Expire(p.table.Clock())
 	p.clockApplied = now

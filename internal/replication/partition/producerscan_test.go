@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -107,13 +108,27 @@ func TestIdleTimeCountsFromTheLastBatch(t *testing.T) {
 	c.advance(45 * time.Second)
 	l.stored(next(1, 1))
 	c.advance(time.Second)
-	follower, _ := c.others(l)
+	follower, third := c.others(l)
 	wantIdle(l, 46*time.Second, time.Second)
 	wantIdle(follower, 46*time.Second, time.Second)
 
+	c.advance(3 * time.Minute)
 	l.kill(true)
 	l = c.leader(l.n)
 	c.advance(10 * time.Second)
 	l.stored(next(0, 1))
 	wantIdle(l, 0, 10*time.Second)
+
+	// The remaining follower has counted the time before the failover, until the next clock entry.
+	if follower == l {
+		follower = third
+	}
+	c.advance(2 * time.Minute)
+	l.stored(next(1, 2))
+	c.advance(time.Second)
+	wantIdle(l, 121*time.Second, time.Second)
+	wantIdle(follower, 131*time.Second, time.Second)
+	if got, want := follower.p.sm.table.AppendTo(nil), l.p.sm.table.AppendTo(nil); !bytes.Equal(got, want) {
+		t.Errorf("with different idle times: follower's encoded state = %x, want the leader's %x", got, want)
+	}
 }
