@@ -129,7 +129,8 @@ func (g *connections) remove(c *connection) {
 		g.pending.remove(c.pending)
 	}
 	address := c.limitedAddress()
-	if g.byAddress[address]--; g.byAddress[address] == 0 {
+	g.byAddress[address]--
+	if g.byAddress[address] == 0 {
 		delete(g.byAddress, address)
 	}
 }
