@@ -41,6 +41,23 @@ func TestFlushAndCloseReturnTheFailedRecords(t *testing.T) {
 	}
 }
 
+func TestFlushReturnsASingleFailureAsItsSendError(t *testing.T) {
+	t.Parallel()
+	p := newProducer(t, oncemqtest.Start(t).BootstrapServers())
+	p.SendAsync(t.Context(), producer.Record{Value: []byte("v")}, nil) // no topic
+	err := p.Flush(t.Context())
+	if reflect.TypeOf(err) != reflect.TypeFor[*producer.SendError]() {
+		t.Errorf("Flush() returned a %T, want a *SendError", err)
+	}
+	failures, ok := errors.AsType[*producer.FlushError](err)
+	if !ok || len(failures.Failed) != 1 || string(failures.Failed[0].Record.Value) != "v" {
+		t.Fatalf("error = %v, want a FlushError with the record", err)
+	}
+	if errors.As(failures.Failed[0].Err, &failures) {
+		t.Error("a record's own error has a FlushError")
+	}
+}
+
 func TestFailedRecordsAreLimitedLikeTheBuffer(t *testing.T) {
 	t.Parallel()
 	p := newProducer(t, oncemqtest.Start(t).BootstrapServers(), "buffer.memory=100000")

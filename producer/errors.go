@@ -65,6 +65,8 @@ type SendError struct {
 	Code int16
 	// Err is the cause.
 	Err error
+
+	report *FlushError // set if a flush returns this error as its only failure
 }
 
 func newSendError(topic string, inDoubt bool, cause error) *SendError {
@@ -84,6 +86,16 @@ func (e *SendError) Error() string {
 // [ErrAuthorization].
 func (e *SendError) Is(target error) bool {
 	return target == e.outcome() || target == ErrAuthentication && isRefusal(e.Err) || target == ErrAuthorization && clientsecurity.Denied(e.Err)
+}
+
+// As lets [errors.As] find the [*FlushError] if e is the only failure that a flush reports.
+func (e *SendError) As(target any) bool {
+	report, ok := target.(**FlushError)
+	if !ok || e.report == nil {
+		return false
+	}
+	*report = e.report
+	return true
 }
 
 // Unwrap returns the cause.

@@ -75,5 +75,10 @@ func (p *Producer) takeFailures() error {
 	}
 	taken := p.results.unreported
 	p.results.unreported = FlushError{}
-	return &taken
+	if len(taken.Failed)+taken.Omitted > 1 {
+		return &taken
+	}
+	only := *taken.example // callers may assert the type *SendError
+	only.report = &taken
+	return &only
 }

@@ -18,9 +18,11 @@ type flush struct {
 // Flush sends the buffered records without waiting for linger.ms, and waits until each record that
 // was sent before the call has its result and its callback has returned.
 //
-// Flush returns a [*FlushError] with the records without a callback that have failed since the last
-// report. If ctx ends first, Flush returns its error and the records stay in the buffer. After
-// Close it returns [ErrClosed].
+// Flush returns an error if records without a callback have failed since the last report. For one
+// record, that is its [*SendError]. For any number, [errors.As] finds a [*FlushError] with them.
+//
+// If ctx ends first, Flush returns its error and the records stay in the buffer. After Close it
+// returns [ErrClosed].
 func (p *Producer) Flush(ctx context.Context) error {
 	if p.closing.Err() != nil {
 		return ErrClosed
