@@ -301,10 +301,14 @@ func (c *connection) logRejection(topic string, p *producedPartition, result wir
 		// logged as a denial
 		return
 	}
-	if p.provoked(&p.ack) {
+	s := c.server
+	if p.provoked(&p.ack) { // its own key keeps it from suppressing an application's warning
+		if suppressed, ok := s.rejectionLog.AllowKey(s.Now(), code); ok {
+			s.Log.Info("test batch of oncemq verify rejected", "topic", topic, "partition", result.Index, "code", code.Name(),
+				"producer_id", int64(p.id.ID), "sequence", int64(p.id.First), "remote", c.nc.RemoteAddr().String(), "suppressed", suppressed)
+		}
 		return
 	}
-	s := c.server
 	if suppressed, ok := s.rejectionLog.AllowKey(s.Now(), rejectionCause{code, p.ack.Decision.Reason}); ok {
 		s.Log.Warn("batch rejected", "topic", loglimit.Text(topic), "partition", result.Index, "code", code.Name(), "reason", result.Message,
 			"remote", c.nc.RemoteAddr().String(), "suppressed", suppressed)

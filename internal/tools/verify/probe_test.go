@@ -99,8 +99,11 @@ func TestOnlyAnApplicationsGapRaisesAlarms(t *testing.T) {
 			t.Errorf("a passing run has logged %s", text)
 		}
 	}
+	if !logged(`INFO msg="test batch of oncemq verify rejected"`) {
+		t.Error("the log has no trace of the rejected probes")
+	}
 
-	// Neither the client ID nor the topic is enough to silence the broker.
+	// Neither the client ID nor the topic is enough to prevent the warning.
 	must(local.CreateTopic(t.Context(), "payments", 1, nil))
 	for id, topic := range map[string]string{"app": o.Topic.Name, clientID: "payments"} {
 		client, err := kgo.NewClient(kgo.SeedBrokers(o.Brokers...), kgo.ClientID(id))
