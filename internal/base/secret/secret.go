@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/url"
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/textfile"
@@ -87,6 +88,9 @@ func HideInURL(text string) string {
 	scheme, rest, isURL := strings.Cut(text, "://")
 	if !isURL {
 		return text
+	}
+	if _, err := url.Parse(text); err != nil && strings.Contains(rest, "@") {
+		return scheme + "://" + Hidden // the password may contain / or ?
 	}
 	if before, _, hasQuery := strings.Cut(rest, "?"); hasQuery {
 		rest = before + "?" + Hidden

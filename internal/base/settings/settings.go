@@ -212,7 +212,7 @@ func (v Values) apply(table []Setting, set map[string]string) Values {
 // Cut splits NAME=VALUE and trims white space around both parts.
 func Cut(assignment string) (name, value string, err error) {
 	name, value, ok := strings.Cut(assignment, "=")
-	if !ok {
+	if !ok || strings.Contains(name, ":") {
 		if at := strings.IndexAny(assignment, ": "); at >= 0 { // a password may follow
 			assignment = assignment[:at+1] + secret.Hidden
 		}

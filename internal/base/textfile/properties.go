@@ -96,7 +96,7 @@ func parseAssignment(line string) (p Property, err error) {
 		p.Value, err = unescape(value)
 	}
 	switch {
-	case strings.Contains(value, " #") || strings.Contains(value, "\t#"):
+	case strings.Contains(line[end:], " #") || strings.Contains(line[end:], "\t#"):
 		p.Warning = `the text after # is part of the value; put a comment on its own line, or write \# to keep it`
 	case windowsPath.MatchString(strings.ReplaceAll(value, `\\`, "/")):
 		p.Warning = `a single backslash is not kept in the value; write \\ or / in a path`
@@ -170,7 +170,7 @@ func OtherFormat(name string, content []byte) string {
 	switch extension := strings.ToLower(filepath.Ext(name)); {
 	case extension == ".json" || bytes.HasPrefix(bytes.TrimSpace(content), []byte("{")):
 		return "JSON"
-	case extension == ".yaml" || extension == ".yml" || yamlStructure.Match(content):
+	case extension == ".yaml" || extension == ".yml" || extension != ".properties" && yamlStructure.Match(content):
 		return "YAML"
 	}
 	return ""

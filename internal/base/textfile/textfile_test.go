@@ -111,7 +111,7 @@ func TestParseProperties(t *testing.T) {
 
 func TestLikelyMistakesInPropertiesGetAWarning(t *testing.T) {
 	for value, want := range map[string]bool{
-		"a # b": true, "a\t#b": true, `C:\kafka\data`: true, `C:\temp`: true, `.\run`: true, `\\host\Share`: true,
+		"a # b": true, " # b": true, "a\t#b": true, `C:\kafka\data`: true, `C:\temp`: true, `.\run`: true, `\\host\Share`: true,
 		"a#b": false, `a \# b`: false, `C\:\\kafka`: false, `a\nb\u00e9\=`: false, "a,\\\n b": false,
 	} {
 		got, err := ParseProperties([]byte("name=" + value))

@@ -149,5 +149,8 @@ func TestNoSourcePrintsASecret(t *testing.T) {
 		check("f.properties", s.Name+"="+value+" # comment", "", "")
 	}
 	check("f.toml", "", "--oauth-jwks "+url, "")
+	check("f.toml", "", "--set sasl.oauthbearer.jwks.endpoint.url=https://user:hunter2/+@issuer.example", "")
+	check("f.toml", "", "--set ssl.key.password:hunter2==", "")
+	check("f.toml", "", "--listener a.oauth-jwks:https://issuer.example/keys?hunter2", "")
 	check("f.toml", "", "--listener a.oauth-jwks="+url+" --listener a.oauth-jwks="+url+"3", "")
 }

@@ -120,7 +120,7 @@ func (c *Config) addListenerArguments(l layer) error {
 		name, value, assigns := strings.Cut(argument, "=")
 		name, value = strings.TrimSpace(name), strings.TrimSpace(value)
 		if !assigns {
-			return fmt.Errorf("--%s: %.100q is not NAME.KEY=VALUE, such as public.listen=:9094", ListenerFlag, argument)
+			return fmt.Errorf("--%s: %.100q is not NAME.KEY=VALUE, such as public.listen=:9094", ListenerFlag, secret.HideInURL(argument))
 		}
 		if !c.isKey(listenerPrefix + name) {
 			return c.listenerKeyError("--"+ListenerFlag, name)

@@ -102,6 +102,7 @@ func Parse(path string, data []byte, resolve func(path string) (string, error)) 
 		}
 		if p.Warning != "" {
 			c.Warnings = append(c.Warnings, a.origin+p.Warning)
+			a.origin = fmt.Sprintf("%s: line %d (%s): ", path, p.Line, p.Warning) // it may explain an error
 		}
 		a.line = p.Line
 		c.assignments[a.name] = a

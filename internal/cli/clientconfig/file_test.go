@@ -104,3 +104,10 @@ func TestConsumerFlagsOverrideClientConfig(t *testing.T) {
 		}
 	}
 }
+
+func TestErrorAboutAWindowsPathNamesTheLostBackslashes(t *testing.T) {
+	_, err := Parse("f", []byte("security.protocol=SSL\n"+`ssl.ca.location=C:\kafka\ca.pem`), filepath.Abs)
+	if err == nil || !strings.Contains(err.Error(), "backslash") {
+		t.Errorf("error = %v, want one that mentions the backslashes", err)
+	}
+}

@@ -16,6 +16,8 @@ func TestOrdinaryConfigFilesAreAcceptedOrExplained(t *testing.T) {
 	}{
 		{"a.properties", "\nbroker.rack=a # zone", true, []string{"rack = 'a # zone'", "line=2", "part of the value"}},
 		{"a.properties", `log.dirs=C:\kafka\data`, true, []string{"data = 'C:kafkadata'", "line=1", "backslash"}},
+		{"a.properties", "listeners=SSL://:9093\n" + `ssl.keystore.location=C:\kafka\k.jks`, false, []string{"line=2", "backslash"}},
+		{"a.properties", "broker.rack:\n  num.partitions=x", false, []string{`invalid value "x"`}},
 		{"a.toml", "log-level = 'INFO'\nlog-format = 'JSON'\npeer-tls = 'Off'\nnode-id = 0", true, []string{`"msg":"ignoring node ID 0`}},
 		{"a.toml", "[broker]\nlog.cleanup.policy = 'Compact'\nlog.message.timestamp.type = 'LOGAPPENDTIME'", true, []string{"= 'compact'", "= 'LogAppendTime'"}},
 		{"a.yaml", "num.partitions: 3", true, []string{"num.partitions = 3"}},

@@ -146,13 +146,13 @@ func Command(process Process) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := o.applyConfig(cfg); err != nil {
-				return err
-			}
-			for _, w := range cfg.Warnings() {
+			err = o.applyConfig(cfg)
+			for _, w := range cfg.Warnings() { // they may explain err
 				o.log.logger(cmd.ErrOrStderr()).Warn(w.Message, w.Attrs...)
 			}
 			switch {
+			case err != nil:
+				return err
 			case check && asJSON:
 				return cmdutil.Failed(cmdutil.PrintJSON(cmd.OutOrStdout(), cfg.Values()...))
 			case asJSON:
