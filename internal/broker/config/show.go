@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -64,8 +65,13 @@ func (c *Config) Values() []Value {
 func (c *Config) String() string {
 	var flags, broker strings.Builder
 	var table string
-	for _, v := range c.Values() {
+	values := c.Values()
+	for _, v := range values {
 		if name, ok := strings.CutPrefix(v.Key, settingsPrefix); ok {
+			// Without quotes, max.connections.per.ip would redefine max.connections as a table.
+			if slices.ContainsFunc(values, func(other Value) bool { return strings.HasPrefix(v.Key, other.Key+".") }) {
+				name = strconv.Quote(name)
+			}
 			writeLine(&broker, name, v.Value, v.Source)
 		} else if listener, flag, ok := c.cutListenerKey(v.Key); ok {
 			if listener != table {
