@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net/http"
+	"os"
 	"slices"
 	"time"
 
@@ -42,7 +43,8 @@ func (b *Broker) serveHTTP(ctx context.Context) (err error) {
 	handler := httpserver.Handler(b.Ready, b.metrics, cfg.Pprof)
 	handler = httpserver.WithCaughtUp(handler, b.Ready, func() string { return b.core.Node.CatchingUp() })
 	access := httpserver.Access{AllowAnonymous: cfg.Console.AllowAnonymous, Hosts: b.httpHosts()}
-	b.httpGate = &httpserver.Anonymous{Loopback: !l.isPublic(), Hosts: access.Hosts}
+	hostsFile, _ := os.ReadFile("/etc/hosts") // without it there are no aliases
+	b.httpGate = &httpserver.Anonymous{Loopback: !l.isPublic(), Hosts: append(httpserver.LoopbackAliases(string(hostsFile)), access.Hosts...)}
 	if cfg.HTTPAuth {
 		access.Login = httpserver.NewLogin(cfg.Logger, time.Now)
 		b.httpGate = access.Login

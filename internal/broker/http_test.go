@@ -129,6 +129,8 @@ func TestMetricsAndProfilesWithoutLogin(t *testing.T) {
 			{"foreign.example", "/livez", nil, 200},
 			{"alias.example:1", "/metrics", nil, 200},
 			{"host.docker.internal", "/metrics", nil, 200},
+			{"oncemq:9644", "/metrics", nil, 200},
+			{"oncemq.default.svc.cluster.local.", "/metrics", nil, 200},
 			{"192.0.2.1:9644", "/metrics", nil, 200},
 			{"localhost", "/debug/pprof/cmdline", nil, profiles},
 		} {

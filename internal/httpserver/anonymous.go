@@ -2,7 +2,9 @@ package httpserver
 
 import (
 	"errors"
+	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -37,7 +39,7 @@ func (a *Anonymous) Protect(next http.Handler) http.Handler {
 
 func (a *Anonymous) admit(r *http.Request) *refusal {
 	accounts := a.accounts.Load()
-	switch host := hostOf(r); {
+	switch host := strings.TrimSuffix(hostOf(r), "."); {
 	case isProbe(r):
 		return nil
 	case a.Loopback && !isKnownHost(host, a.Hosts) && !isPrivateName(host) && !isScraper(r):
@@ -59,9 +61,22 @@ func (a *Anonymous) admit(r *http.Request) *refusal {
 }
 
 // isPrivateName reports whether no public web site can have a host name, such as
-// host.docker.internal. An HTTP/1.0 client may send none.
+// host.docker.internal or the name of a container or a Kubernetes service.
 func isPrivateName(host string) bool {
-	return host == "" || strings.HasSuffix(host, ".internal") || strings.HasSuffix(host, ".localhost")
+	return !strings.Contains(host, ".") || slices.ContainsFunc(
+		[]string{".internal", ".localhost", ".localdomain", ".local", ".lan", ".home.arpa", ".test", ".svc"},
+		func(suffix string) bool { return strings.HasSuffix(host, suffix) })
+}
+
+// LoopbackAliases returns the names that the text of a hosts file gives to loopback addresses.
+func LoopbackAliases(hostsFile string) (names []string) {
+	for line := range strings.Lines(hostsFile) {
+		line, _, _ = strings.Cut(line, "#")
+		if fields := strings.Fields(line); len(fields) > 1 && net.ParseIP(fields[0]).IsLoopback() {
+			names = append(names, fields[1:]...)
+		}
+	}
+	return names
 }
 
 // isScraper reports whether a request comes from Prometheus or its like, which may know the node by
