@@ -33,6 +33,8 @@ type limitConn struct {
 	member  *list.Element // in its crowd, or nil
 	since   time.Time     // of joining the crowd
 	owner   *api.Owner    // of the admitted request, or nil
+	running bool          // that request does not wait
+	wake    chan struct{} // closed when a waiting request starts
 	dropped bool
 }
 

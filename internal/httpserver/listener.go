@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -19,12 +20,19 @@ import (
 // evictAfter is how long a connection must make no progress before it is closed for a new one.
 const evictAfter = time.Second
 
+// turnoverMax is how long it may take to start requests for half of the places. If that takes
+// longer, requests are rejected instead of queued, because probes would wait behind them to connect.
+const turnoverMax = 2 * time.Second
+
 // limitListener limits the number of open connections.
 //
 // Near the limit, each response asks its client to close the connection. At the limit, new clients
 // wait. So that silent, idle or slow clients cannot fail a health check, the listener then closes
 // connections of the largest crowd. A connection with an admitted request for the console or the API
-// is in no crowd, and such connections never take all places.
+// is in no crowd.
+//
+// Those requests run on up to three quarters of the places, and on another eighth if their owner has
+// no more than a browser sends. Further ones wait; see turnoverMax.
 type limitListener struct {
 	net.Listener
 	options    Options
@@ -35,8 +43,11 @@ type limitListener struct {
 
 	mu       sync.Mutex
 	crowds   map[crowd]*list.List // of *limitConn, in the order of their last progress
-	requests map[api.Owner]int    // the admitted ones
-	admitted int
+	requests map[api.Owner]int    // the running ones
+	running  int
+	waiting  []*limitConn // in arrival order
+	turnover time.Time    // when starts last reached half of the places
+	starts   int          // of requests since then
 }
 
 // crowd is the connections from one network in one state.
@@ -99,6 +110,9 @@ func (l *limitListener) awaitPlace() bool {
 func (l *limitListener) evict() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.options.Now().Sub(l.turnover) < turnoverMax { // responses free places fast enough
+		return
+	}
 	var victim *limitConn
 	most := 0
 	for _, members := range l.crowds {
@@ -129,12 +143,10 @@ func (l *limitListener) unlist(c *limitConn) {
 			delete(l.crowds, c.crowd)
 		}
 	}
-	if c.owner != nil {
-		l.admitted--
-		l.requests[*c.owner]--
-		if l.requests[*c.owner] == 0 {
-			delete(l.requests, *c.owner)
-		}
+	if c.running {
+		l.finish(c)
+	} else if c.owner != nil {
+		l.waiting = slices.DeleteFunc(l.waiting, func(other *limitConn) bool { return other == c })
 	}
 	c.member, c.owner = nil, nil
 }
@@ -146,6 +158,11 @@ func (l *limitListener) noteState(conn net.Conn, state http.ConnState) {
 	c.inHeader.Store(state != http.StateActive)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.enlist(c, state)
+}
+
+// enlist moves c to the end of the crowd for state. It requires l.mu.
+func (l *limitListener) enlist(c *limitConn, state http.ConnState) {
 	if c.dropped {
 		return
 	}
@@ -178,9 +195,8 @@ func withConn(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, conn)
 }
 
-// holdConnection keeps the connection of a request open until its response is written. If it returns
-// false, the request must not run. Requests may take three quarters of the places, and another
-// eighth if their owner has no more than a browser sends.
+// holdConnection waits until a request may run, and keeps its connection open until the response is
+// written. If it returns false, the request must not run.
 func holdConnection(ctx context.Context, owner api.Owner) bool {
 	const browserRequests = 6
 	c, ok := ctx.Value(connKey{}).(*limitConn)
@@ -190,13 +206,65 @@ func holdConnection(ctx context.Context, owner api.Owner) bool {
 	l := c.listener
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	eighth := cap(l.places) / 8
-	if c.dropped || l.admitted >= 7*eighth || l.admitted >= 6*eighth && l.requests[owner] >= browserRequests {
+	if c.dropped {
 		return false
 	}
 	l.unlist(c)
 	c.owner = &owner
-	l.admitted++
-	l.requests[owner]++
-	return true
+	if l.running < 6*l.eighth() || l.running < 7*l.eighth() && l.requests[owner] < browserRequests {
+		l.start(c)
+		return true
+	}
+	l.awaitStart(c)
+	if !c.running {
+		l.enlist(c, http.StateActive)
+	}
+	return c.running
+}
+
+func (l *limitListener) eighth() int { return cap(l.places) / 8 }
+
+// awaitStart queues the request of c until it starts or the queue stalls. It requires l.mu, which it
+// releases meanwhile.
+func (l *limitListener) awaitStart(c *limitConn) {
+	l.waiting, c.wake = append(l.waiting, c), make(chan struct{})
+	for !c.running && !c.dropped {
+		left := l.turnover.Add(turnoverMax).Sub(l.options.Now())
+		if left <= 0 {
+			return
+		}
+		l.mu.Unlock()
+		select {
+		case <-c.wake:
+		case <-time.After(left):
+		}
+		l.mu.Lock()
+	}
+}
+
+// start lets the request of c run. It requires l.mu.
+func (l *limitListener) start(c *limitConn) {
+	c.running = true
+	l.running++
+	l.requests[*c.owner]++
+	l.starts = (l.starts + 1) % (4 * l.eighth())
+	if l.starts == 0 {
+		l.turnover = l.options.Now()
+	}
+}
+
+// finish ends the running request of c, and starts the next one. It requires l.mu.
+func (l *limitListener) finish(c *limitConn) {
+	c.running = false
+	l.running--
+	l.requests[*c.owner]--
+	if l.requests[*c.owner] == 0 {
+		delete(l.requests, *c.owner)
+	}
+	if len(l.waiting) > 0 && l.running < 6*l.eighth() {
+		next := l.waiting[0]
+		l.waiting = l.waiting[1:]
+		l.start(next)
+		close(next.wake)
+	}
 }

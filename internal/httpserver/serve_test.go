@@ -31,10 +31,14 @@ func withServer(t *testing.T, check func(p *memnet.Listener)) {
 	})
 }
 
-// longPoll responds just before the console's timeout.
+// longPoll responds just before the console's timeout, or soon for /v1/quick.
 func longPoll(w http.ResponseWriter, r *http.Request) {
+	wait := consoleTimeout - time.Second
+	if r.URL.Path == "/v1/quick" {
+		wait = turnoverMax / 2
+	}
 	select {
-	case <-time.After(consoleTimeout - time.Second):
+	case <-time.After(wait):
 	case <-r.Context().Done():
 		w.WriteHeader(http.StatusGatewayTimeout)
 	}
@@ -103,13 +107,14 @@ func TestFloodsDoNotBlockProbes(t *testing.T) {
 	}
 }
 
-// Twice as many callers as the server has places connect, and only then send their requests.
+// Far more callers than the server has places connect, and only then send their requests.
 func TestEveryCallerGetsAResponse(t *testing.T) {
-	for path, served := range map[string]int32{"/readyz": 2 * connectionsMin, "/v1/poll": connectionsMin / 4 * 3} {
+	const all = 4 * connectionsMin
+	for path, served := range map[string]int32{"/readyz": all, "/v1/quick": all, "/v1/poll": connectionsMin / 4 * 3} {
 		withServer(t, func(p *memnet.Listener) {
 			var callers sync.WaitGroup
 			var ok atomic.Int32
-			for range 2 * connectionsMin {
+			for range all {
 				callers.Go(func() {
 					c := p.Dial()
 					<-time.After(evictAfter / 2)
@@ -119,7 +124,11 @@ func TestEveryCallerGetsAResponse(t *testing.T) {
 				})
 			}
 			<-time.After(consoleTimeout / 2)
+			start := time.Now()
 			probe := getReadyz(t, p.Dial())
+			if took := time.Since(start); took > evictAfter {
+				t.Errorf("%s: a probe took %v", path, took)
+			}
 			if callers.Wait(); probe != http.StatusOK || ok.Load() != served {
 				t.Errorf("%s: %d requests were served and a probe got %d, want %d and 200", path, ok.Load(), probe, served)
 			}
