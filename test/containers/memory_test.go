@@ -46,16 +46,17 @@ func startLimited(t *testing.T, count int, limit string) (nodes []container) {
 
 // Each load runs with consumers. In a cluster, one node is paused for a part of it, and catches up.
 func TestLoadStaysWithinMemoryLimit(t *testing.T) {
-	for _, load := range []struct{ name, limit, partitions, flags string }{
-		{"many partitions", "256m", "1000", ""},
-		{"large batches", "256m", "6", "--producers 16 --batch-size 1000KB"},
-		{"many producers", "512m", "1000", "--producers 32"},
-		{"largest requests", "256m", "400", "--batch-size 1000KB --record-size 100KB --in-flight 4000"},
+	for _, load := range []struct{ name, limit, topic, flags string }{
+		{"many partitions", "256m", "-p 1000", ""},
+		{"large batches", "256m", "-p 6", "--producers 16 --batch-size 1000KB"},
+		{"many producers", "512m", "-p 1000", "--producers 32"},
+		{"largest requests", "256m", "-p 400", "--batch-size 1000KB --record-size 100KB --in-flight 4000"},
+		{"idempotency keys", "256m", "-p 1000 --config dedup.by=content", "--record-size 40 --producers 2"},
 	} {
 		for _, count := range []int{1, 3} {
 			t.Run(fmt.Sprintf("%s on %d", load.name, count), func(t *testing.T) {
 				nodes := startLimited(t, count, load.limit)
-				run(t, "", hostBinary, "topic", "create", "load", "-p", load.partitions)
+				run(t, "", hostBinary, strings.Fields("topic create load "+load.topic)...)
 				done := make(chan error, 1)
 				go func() {
 					_, err := try("", hostBinary, strings.Fields("bench e2e -t load --consumers 3 --warmup 0s --timeout 3m "+load.flags)...)

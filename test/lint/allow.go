@@ -18,6 +18,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/replication/keyrules/rewrite.go", "concurrent jobs share a pool of codecs"},
 	{"concurrency", "internal/replication/keyrules/scheme.go", "all connections share a pool of hashers"},
 	{"concurrency", "internal/replication/partition/clean.go", "Close interrupts a pass on a cleaner's goroutine"},
+	{"concurrency", "internal/replication/partition/keys.go", "all loops share the pools, which change no result"},
 	{"concurrency", "internal/replication/partition/maintenance.go", "the node's goroutines wait for tasks"},
 	{"concurrency", "internal/replication/partition/statemachine.go", "a running pass notices an installed snapshot"},
 	{"concurrency", "internal/replication/partition/producerscan.go", "concurrent callers share one scan"},

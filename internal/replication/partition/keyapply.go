@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -100,10 +101,8 @@ func (p *stateMachine) addKeys(frame keyrules.KeysFrame, h batch.Header) {
 	if k.index.Behind() {
 		k.overflow += frame.Len()
 	}
-	rows := frame.AppendRows(k.rows[:0])
-	k.index.Add(rows)
-	if cap(rows) <= keptRows {
-		k.rows = rows
-	}
+	rows := spareRows.Get().(*[keptRows]keyindex.Row)
+	k.index.Add(frame.AppendRows(rows[:0]))
+	spareRows.Put(rows)
 	k.applied.AddKeys(p.table.Clock(), frame.Len(), h.NextOffset())
 }

@@ -221,7 +221,7 @@ func (p *stateMachine) trackKeyed(f *inFlight) {
 	k, added := p.keys, f.keyed.added
 	k.pending.AddKeys(p.pending.Clock(), len(added), f.next)
 	if k.head == nil {
-		k.head = make(map[keyindex.Fingerprint]headRow, len(added))
+		k.head = spareHeads.Get().(map[keyindex.Fingerprint]headRow)
 	}
 	for _, key := range added {
 		k.head[key.Fingerprint] = headRow{f.base + batch.Offset(key.Delta), key.CRC}
@@ -237,7 +237,10 @@ func (k *keyState) untrack(f *inFlight) {
 			delete(k.head, key.Fingerprint)
 		}
 	}
-	if len(k.head) == 0 && k.headPeak > keptHeadKeys {
+	if k.head != nil && len(k.head) == 0 {
+		if k.headPeak <= keptHeadKeys {
+			spareHeads.Put(k.head)
+		}
 		k.head, k.headPeak = nil, 0
 	}
 	k.uncharged -= f.keyed.uncharged
@@ -251,10 +254,6 @@ func (p *stateMachine) maintainKeys(now time.Time) {
 	k := p.keys
 	if k == nil {
 		return
-	}
-	k.rows = nil
-	if len(k.head) == 0 {
-		k.head, k.headPeak = nil, 0
 	}
 	// On a full disk, the entries of at most one call wait.
 	if !p.raft.Ready() || p.host.MetadataStale() || k.pending.Held() == 0 || p.raft.Applied() < p.raft.LastIndex() {

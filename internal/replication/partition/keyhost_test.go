@@ -67,7 +67,7 @@ func (c *cluster) compareKeys(l *clusterNode) {
 		if !bytes.Equal(n.p.sm.appliedKeys().AppendTo(nil), l.p.sm.appliedKeys().AppendTo(nil)) {
 			c.t.Errorf("nodes %d and %d have different key states", n.n, l.n)
 		}
-		if k := n.p.sm.keys; k != nil && (len(k.queue) > 0 || len(k.head) > 0 || k.uncharged != 0) {
+		if k := n.p.sm.keys; k != nil && (len(k.queue) > 0 || k.head != nil || k.uncharged != 0) {
 			c.t.Errorf("node %d: %d queued batches, %d keys in the head, %d uncharged bytes", n.n, len(k.queue), len(k.head), k.uncharged)
 		}
 	}

@@ -3,6 +3,7 @@ package partition
 import (
 	"errors"
 	"io/fs"
+	"sync"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
@@ -35,8 +36,14 @@ import (
 // corrupt run goes offline. While flushes are behind, a leader holds its queue, or rejects new keys
 // if they fail. A follower refuses batches after maxOverflowKeys more.
 
-// An empty head and the buffer for rows keep their memory up to these sizes, until the next
-// maintenance.
+// All partitions share the empty heads and the buffers for rows, since no budget would cover a
+// spare one in each partition.
+var (
+	spareHeads = sync.Pool{New: func() any { return map[keyindex.Fingerprint]headRow{} }}
+	spareRows  = sync.Pool{New: func() any { return new([keptRows]keyindex.Row) }}
+)
+
+// The largest head and buffer that are reused.
 const (
 	keptHeadKeys = 1 << 15
 	keptRows     = 1 << 11
@@ -57,7 +64,6 @@ type keyState struct {
 	// frame is the last applied entry if that is a keys frame, and frameIndex its index, or 0.
 	frame      keyrules.KeysFrame
 	frameIndex seglog.Index
-	rows       []keyindex.Row // the buffer of addKeys
 
 	// queue holds the undecided submissions in call order. Their charges bound it.
 	queue []*queued
