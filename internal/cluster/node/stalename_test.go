@@ -39,6 +39,7 @@ func TestNodeWithOutdatedDNSRecordRejoins(t *testing.T) {
 				topic := cluster.create(0, newTopic("payments", 1, 3))
 				moved := int(topic.Partitions[0].Replicas[0]) - 1
 				cluster.stop(moved)
+				cluster.leader(topic, 0) // without a failover, the node could win an election on its return
 				cluster.logs = make([]logtest.Buffer, 3)
 				cluster.configure = func(cfg *Config) {
 					var old *memnet.Listener
