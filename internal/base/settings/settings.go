@@ -164,7 +164,7 @@ func ParseMap(assignments []string) (map[string]string, error) {
 		if _, duplicate := given[name]; duplicate {
 			return nil, fmt.Errorf("%s is set more than once", name)
 		}
-		plain, err := ExpandUnits(name, value)
+		plain, err := Normalize(name, value)
 		if err == nil {
 			given[name], err = s.Canonical(plain)
 		}

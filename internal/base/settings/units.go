@@ -88,11 +88,11 @@ func wholeNumber(n *big.Rat, unit string) (int64, error) {
 	return n.Num().Int64(), nil
 }
 
-// ExpandUnits converts a value that a person wrote to the form that Kafka's protocol requires. A
+// Normalize converts a value that a person wrote to the form that Kafka's protocol requires. A
 // duration or size with a unit becomes a plain number, such as 604800000 for retention.ms=7d, and a
 // choice gets Kafka's case. The name of the setting or client property tells its unit. Other values
 // are returned unchanged.
-func ExpandUnits(name, value string) (string, error) {
+func Normalize(name, value string) (string, error) {
 	var n int64
 	var err error
 	switch unit := timeUnit(name); {

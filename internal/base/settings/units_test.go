@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestExpandUnits(t *testing.T) {
+func TestNormalize(t *testing.T) {
 	for given, want := range map[string]string{
 		"retention.ms=7d": "604800000", "retention.ms=12h": "43200000", "retention.ms=500ms": "500",
 		"retention.ms=1h30m": "5400000", "retention.ms=1.5 h": "5400000", "retention.ms=2w": "1209600000",
@@ -24,7 +24,7 @@ func TestExpandUnits(t *testing.T) {
 		"retention.ms=99999999999999d": errTooLarge.Error(), "retention.bytes=8388608TiB": errTooLarge.Error(),
 	} {
 		name, value, _ := strings.Cut(given, "=")
-		got, err := ExpandUnits(name, value)
+		got, err := Normalize(name, value)
 		if err != nil {
 			got = err.Error()
 		}

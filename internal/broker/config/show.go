@@ -47,7 +47,7 @@ func (c *Config) Values() []Value {
 	for _, s := range settings.Supported() {
 		key := settingsPrefix + s.Name
 		if t, ok := c.entries[key]; ok {
-			plain, _ := settings.ExpandUnits(s.Name, t.value) // Load has validated the value
+			plain, _ := settings.Normalize(s.Name, t.value) // Load has validated the value
 			values = append(values, Value{key, settingValue(plain), t.source})
 		} else if s.Default != "" && !configured[trimTimeUnit(key)] {
 			values = append(values, Value{key, settingValue(s.Default), "default"})

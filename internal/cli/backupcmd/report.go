@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/backup"
+	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
-	"github.com/oncemq/oncemq/internal/cli/escape"
 )
 
 // listedLinesMax limits each list in the text output of backup and restore.

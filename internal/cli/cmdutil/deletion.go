@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/base/escape"
 )
 
 // Deletion is the result of deleting a topic, a consumer group, a committed offset or a user.

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/text/width"
 
+	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/humanize"
-	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 )
 

@@ -8,7 +8,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/base/escape"
 )
 
 // ErrNotConfirmed means that the user declined a confirmation prompt.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/base/escape"
 )
 
 // ProgressInterval is the time between status line updates.

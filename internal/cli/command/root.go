@@ -20,12 +20,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/cli/access"
 	"github.com/oncemq/oncemq/internal/cli/backupcmd"
 	"github.com/oncemq/oncemq/internal/cli/clustercmd"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cli/consume"
-	"github.com/oncemq/oncemq/internal/cli/escape"
 	"github.com/oncemq/oncemq/internal/cli/group"
 	"github.com/oncemq/oncemq/internal/cli/offlinecmd"
 	"github.com/oncemq/oncemq/internal/cli/produce"

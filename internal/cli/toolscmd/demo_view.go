@@ -3,7 +3,7 @@ package toolscmd
 import (
 	"strings"
 
-	"github.com/oncemq/oncemq/internal/cli/escape"
+	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/tools/demo"
 )
 

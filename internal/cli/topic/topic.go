@@ -63,7 +63,7 @@ func parseConfigs(assignments []string) (map[string]string, error) {
 		if _, duplicate := configs[name]; duplicate {
 			return nil, fmt.Errorf("%s is set more than once", name)
 		}
-		if configs[name], err = settings.ExpandUnits(name, value); err != nil {
+		if configs[name], err = settings.Normalize(name, value); err != nil {
 			// The exit code is that of a value which the broker rejects.
 			return nil, cmdutil.Failed(fmt.Errorf("invalid value %q for %s: %w", value, name, err))
 		}

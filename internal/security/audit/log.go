@@ -13,9 +13,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
-	"unicode"
-	"unicode/utf16"
 
+	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/security"
 )
@@ -157,18 +156,9 @@ func (l *Log) timestamp() string { return l.now().UTC().Format(timeLayout) }
 
 // encode returns a line of JSON. It also escapes the characters that JSON allows but a terminal
 // acts on, such as C1 controls and changes of direction.
-func encode(value any) (line []byte) {
+func encode(value any) []byte {
 	text, _ := json.Marshal(value) // strings, numbers and addresses always encode
-	for _, r := range string(text) {
-		if unicode.IsPrint(r) {
-			line = append(line, string(r)...)
-			continue
-		}
-		for _, unit := range utf16.AppendRune(nil, r) {
-			line = fmt.Appendf(line, `\u%04x`, unit)
-		}
-	}
-	return append(line, '\n')
+	return []byte(escape.JSON(string(text)) + "\n")
 }
 
 // markGap queues a line for the events that were dropped since the last one. l.mu must be held.
