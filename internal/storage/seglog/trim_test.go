@@ -1,6 +1,7 @@
 package seglog
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -31,4 +32,43 @@ func TestTrimmedLogOpensWithEarlierRecoveryPoint(t *testing.T) {
 		}
 		must(t, l.Close())
 	}
+}
+
+func (c *logCopy) trim(first Index) {
+	c.t.Helper()
+	trim, err := c.BeginTrim(first, func(int) error { return nil })
+	must(c.t, err)
+	must(c.t, trim.Commit(func() {}))
+	must(c.t, c.SettleTrims(".base"))
+	c.want = segmentFiles(c.t, c.disk)
+}
+
+func TestPatchRepairsTrimmedSegmentFromTrimmedLender(t *testing.T) {
+	entries := newEntryGen(3).randomEntries(40, 200)
+	c, lender := newCopy(t, entries, 10), newCopy(t, entries, 7)
+	c.trim(5)
+	lender.trim(5)
+	c.corruptEntries(5, 11)
+	c.scrubAll()
+	_, err := c.Patch(t.Context(), []Lender{lender.Lend})
+	must(t, err)
+	c.wantIntact(c.disk)
+}
+
+// A patch creates missing files, but must not bring back a segment that a trim has replaced.
+func TestTrimDuringPatchLeavesOnlyTheCopy(t *testing.T) {
+	entries := newEntryGen(3).randomEntries(40, 200)
+	c, lender := newCopy(t, entries, 10), newCopy(t, entries, 7)
+	c.corruptEntries(3)
+	c.scrubAll()
+	_, err := c.Patch(t.Context(), []Lender{func(from Index, skip int) ([]byte, error) {
+		if c.FirstIndex() < 6 {
+			c.trim(6)
+		}
+		return lender.Lend(from, skip)
+	}})
+	if !errors.Is(err, ErrOutOfRange) || c.Corrupt() {
+		t.Errorf("Patch = %v and Corrupt = %t, want %v and false", err, c.Corrupt(), ErrOutOfRange)
+	}
+	c.wantIntact(c.disk)
 }
