@@ -25,7 +25,8 @@
 // the transaction to be rejected within 1 s.
 //
 // With --security, five clients run the steps in security.go with each mechanism, and the tools run
-// securitytools.txt. Adding --clients or --tools selects only those.
+// securitytools.txt. confluent-kafka also changes the user of a running producer, in rotation.go.
+// Adding --clients or --tools selects only those.
 //
 // A client program gets the broker's HOST:PORT as its argument, and with --security the path of a
 // properties file in CLIENT_PROPERTIES. It reads one command per line, with words separated by
@@ -37,6 +38,7 @@
 //	create TOPIC PARTITIONS
 //	produce TOPIC PARTITION CODEC FILE  produce each line idempotently, flushing every 100
 //	        [PAUSE]                     and then waiting PAUSE ms (only with --security)
+//	        [USER]                      switch to USER after the first flush (only confluent-kafka)
 //	send TOPIC PARTITION CODEC FILE     produce each KEY:VALUE line in batches of exactly 4, with KEY
 //	     idempotent|plain               also as header idempotency-key; each reported offset
 //	read TOPIC PARTITION OFFSET COUNT   OFFSET TIMESTAMP VALUE of each record

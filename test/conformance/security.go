@@ -92,6 +92,9 @@ func runSecurity(ctx context.Context, cfg config, root, dir, lib string, out io.
 			err = errors.Join(err, fmt.Errorf("%s failed with %s", r.client, r.mechanism))
 		}
 	}
+	if command := commands[rotatingClient]; command != nil {
+		err = errors.Join(err, runRotation(ctx, b, command, out))
+	}
 	if cfg.write != "" {
 		err = errors.Join(err, writeBetween(cfg.write, securityMarker, securityTable(runs, cfg.clients)))
 	}
@@ -205,9 +208,11 @@ func (r *secureRun) checkReport(reason *regexp.Regexp, err error) error {
 }
 
 // produceSlowly produces for two session lifetimes, and checks that one idempotent producer did.
-func (r *secureRun) produceSlowly(file string) error {
+// Any options follow the pause in the produce command.
+func (r *secureRun) produceSlowly(file string, options ...any) error {
 	const flushes = 10
-	if err := r.expect(nil, "produce", r.topic, 0, "none", file, 2*sessionLifetime.Milliseconds()/flushes); err != nil {
+	words := []any{"produce", r.topic, 0, "none", file, 2 * sessionLifetime.Milliseconds() / flushes}
+	if err := r.expect(nil, append(words, options...)...); err != nil {
 		return fmt.Errorf("produce: %w", err)
 	}
 	described, err := r.broker.admin.DescribeProducers(r.ctx, map[string]map[int32]struct{}{r.topic: {0: {}}})

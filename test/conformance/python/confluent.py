@@ -24,7 +24,7 @@ def create(topic, partitions):
     admin.create_topics([NewTopic(topic, int(partitions))])[topic].result()
 
 
-def produce(topic, partition, codec, path, pause=0):
+def produce(topic, partition, codec, path, pause=0, user=None):
     # By default librdkafka waits up to 10 s before it reconnects.
     producer = Producer({**broker, "enable.idempotence": True, "compression.type": codec, "reconnect.backoff.max.ms": 500})
     errors = []
@@ -34,6 +34,8 @@ def produce(topic, partition, codec, path, pause=0):
         producer.flush()
         if errors:
             raise RuntimeError(errors[0])
+        if user:
+            producer.set_sasl_credentials(user, broker["sasl.password"])
         time.sleep(int(pause) / 1000)
 
 
