@@ -194,8 +194,11 @@ func parseQuotas(entity quota.Entity, args []string) (map[string]float64, error)
 		}
 		rate, err := strconv.ParseFloat(text, 64)
 		if err != nil {
+			if !kind.CountsBytes() {
+				return nil, fmt.Errorf("invalid value %q for %s: must be a number without a unit", text, key)
+			}
 			size, err := settings.ParseSize(text)
-			if err != nil || !kind.CountsBytes() {
+			if err != nil {
 				return nil, fmt.Errorf("invalid value %q for %s: must be a number per second; bytes may have a unit, as in 10MiB", text, key)
 			}
 			rate = float64(size)

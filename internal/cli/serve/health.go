@@ -32,7 +32,8 @@ func HealthCommand() *cobra.Command {
 code 1 and the reason. This is the health check of the container image, and needs no login.
 
 The HTTP port and its use of TLS are found as "oncemq serve" finds them: in the environment, in the
-file that ONCEMQ_CONFIG names, and with --pid in the broker's flags.`,
+file that ONCEMQ_CONFIG names, and with --pid in the broker's flags. If the broker's --config is a
+relative path, run this command in the broker's working directory.`,
 		Example: `  ONCEMQ_CONFIG=/etc/oncemq.toml oncemq health
   oncemq health --pid 1`,
 		Args: cmdutil.NoArguments,
