@@ -59,12 +59,15 @@ func metadataRole(q adminapi.Quorum, node int32) string {
 	return "observer"
 }
 
-// newestVersion returns the highest cluster version that the reporting node supports.
+// newestVersion returns the highest cluster version that a running node supports.
 func newestVersion(s adminapi.Status) int16 {
-	if n, ok := findNode(s, s.ReportedBy); ok && n.VersionMax != nil {
-		return *n.VersionMax
+	newest := s.Version
+	for _, n := range s.Nodes {
+		if n.VersionMax != nil {
+			newest = max(newest, *n.VersionMax)
+		}
 	}
-	return s.Version
+	return newest
 }
 
 func warnIfOutdated(env cmdutil.Env, s adminapi.Status) {

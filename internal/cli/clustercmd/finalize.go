@@ -26,8 +26,8 @@ func finalizeCommand() *cobra.Command {
 		Use:   "finalize",
 		Short: "Raise the cluster version after an upgrade",
 		Long: `Raise the cluster version, once all nodes run the new release. Until then the nodes write only the
-old formats, so each can be rolled back, and nodes cannot be added, replaced or removed. New clusters
-start at the newest version.
+old formats, so each can be rolled back, and features that need the new formats are unavailable. New
+clusters start at the newest version.
 
 This cannot be undone: an older release can then neither open a data directory nor join the cluster.
 If the command fails halfway, run it again.
@@ -82,14 +82,18 @@ func (o finalizeOptions) finalize(ctx context.Context, env cmdutil.Env, a *cmdut
 			return finalized{}, unknownNodeError(s, id)
 		}
 	}
-	f := finalized{Version: max(newestVersion(s), s.Version)}
+	f := finalized{Version: newestVersion(s)}
 	f.Changed = f.Version > s.Version
 	if !f.Changed {
 		return f, nil
 	}
+	// A node of an older release would report success for the version that it knows.
+	if old := nodeIDs(s, func(n adminapi.Node) bool { return n.VersionMax != nil && *n.VersionMax < f.Version }); len(old) > 0 {
+		return f, fmt.Errorf("version %d is not supported by %s: upgrade first", f.Version, cmdutil.NameNodes(old))
+	}
 	if !o.yes {
 		// The node checks this too. Checking here avoids a question that cannot lead anywhere.
-		if err := o.checkNodes(s, f.Version); err != nil {
+		if err := o.checkNodes(s); err != nil {
 			return f, err
 		}
 		consequences := fmt.Sprintf("this raises the cluster version from %d to %d and cannot be undone: "+
@@ -106,11 +110,8 @@ func (o finalizeOptions) finalize(ctx context.Context, env cmdutil.Env, a *cmdut
 	return f, err
 }
 
-// checkNodes returns an error if a node that is not left out cannot agree to a version.
-func (o finalizeOptions) checkNodes(s adminapi.Status, version int16) error {
-	if old := nodeIDs(s, func(n adminapi.Node) bool { return n.VersionMax != nil && *n.VersionMax < version }); len(old) > 0 {
-		return fmt.Errorf("version %d is not supported by %s: upgrade first", version, cmdutil.NameNodes(old))
-	}
+// checkNodes returns an error if a node that is not left out is down.
+func (o finalizeOptions) checkNodes(s adminapi.Status) error {
 	if down := nodeIDs(s, func(n adminapi.Node) bool { return !n.Up && !slices.Contains(o.without, n.ID) }); len(down) > 0 {
 		return fmt.Errorf("no response from %s: start every node, or leave out a dead one with --without %s", cmdutil.NameNodes(down), cmdutil.FormatNodes(down))
 	}

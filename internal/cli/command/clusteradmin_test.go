@@ -252,3 +252,17 @@ func TestReplicationFactorDuringMove(t *testing.T) {
 		t.Errorf("alter: %v, stderr %q; want a warning about min.insync.replicas", err, stderr.String())
 	}
 }
+
+// The node that responds has not been upgraded, so it takes the cluster version for the newest.
+func TestFinalizeThroughOutdatedNodeFails(t *testing.T) {
+	node := adminNode(t, adminapi.NodeActive)
+	for i, version := range []int16{2, 3, 3} {
+		node.ClusterStatus.Nodes[i].Up, node.ClusterStatus.Nodes[i].VersionMax = true, &version
+	}
+	address, _ := serveAdmin(t, node)
+	env, stdout, _ := adminEnv("")
+	err := runIn(t.Context(), env, "cluster finalize --yes -b", address)
+	if want := "version 3 is not supported by node 7"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("error %v, stdout %q; want %q", err, stdout, want)
+	}
+}
