@@ -472,3 +472,16 @@ func TestRequestPercentageIgnoresLongPolls(t *testing.T) {
 		}
 	})
 }
+
+func TestRequestPercentageSetsThrottleTime(t *testing.T) {
+	runWithQuota(t, server.Config{}, quota.RequestTime, 1e-6, func(t *testing.T, _ quotaServer, c *kafkatest.Client) {
+		for req, want := range map[kmsg.Request]int32{
+			kafkatest.Metadata(2): 0, kafkatest.Metadata(3): 1000, kafkatest.Metadata(12): 1000,
+			&kmsg.ListOffsetsRequest{Version: 6}: 1000, &kmsg.ApiVersionsRequest{Version: 2}: 0,
+		} {
+			if got, _ := kafkatest.RoundTrip(c, req).(kmsg.ThrottleResponse).Throttle(); got != want {
+				t.Errorf("%T v%d: throttle time = %d ms, want %d", req, req.GetVersion(), got, want)
+			}
+		}
+	})
+}

@@ -130,16 +130,28 @@ func (p Prefix) Peek(start []byte) (clientID []byte, awaited bool) {
 	return clientID, !r.bad && len(r.src) >= 2 && binary.BigEndian.Uint16(r.src) != 0
 }
 
-// SetThrottleTime sets throttle_time_ms in a response frame of Fetch, CreateTopics, DeleteTopics or
-// CreatePartitions, whose bodies start with it. It leaves other responses, and versions without the
-// field, as they are.
+// SetThrottleTime sets throttle_time_ms in a response frame whose body starts with that field, as
+// most do. It leaves other responses as they are.
 func (p Prefix) SetThrottleTime(frame []byte, millis int32) {
-	switch k := p.Key; {
-	case k == KeyFetch && p.Version >= 1, k == KeyCreateTopics && p.Version >= 2,
-		k == KeyDeleteTopics && p.Version >= 1, k == KeyCreatePartitions:
+	if millis > 0 && p.startsWithThrottleTime() {
 		var header [16]byte
 		binary.BigEndian.PutUint32(frame[len(p.BeginResponse(header[:0])):], uint32(millis))
 	}
+}
+
+// startsWithThrottleTime encodes an empty response to find out whether its first field is
+// throttle_time_ms.
+func (p Prefix) startsWithThrottleTime() bool {
+	const marker = 0x12345678
+	resp := kmsg.ResponseForKey(int16(p.Key))
+	throttled, ok := resp.(kmsg.SetThrottleResponse)
+	if !ok {
+		return false
+	}
+	resp.SetVersion(p.Version)
+	throttled.SetThrottle(marker)
+	body := kbin.Reader{Src: resp.AppendTo(nil)}
+	return body.Int32() == marker
 }
 
 // FrameSize returns the size of a complete frame by its length field, which counts spliced records
