@@ -118,7 +118,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Node {{ $labels.instance }} rejects connections
-          description: max.connections or `ulimit -n` is too low.
+          description: The log names the connection limit or quota that was reached.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#connection-errors
 
   - name: oncemq-storage
