@@ -90,15 +90,22 @@ func (c *connection) runAfter(delay time.Duration) {
 // just read. The client ID is no secret. It only keeps the retries of producers and consumers from
 // filling the reserve.
 func (c *connection) checkReserve(size int) error {
-	switch kmsg.Key(c.prefix.Key) {
-	case kmsg.ApiVersions, kmsg.SASLHandshake, kmsg.SASLAuthenticate, kmsg.Metadata, kmsg.DescribeCluster,
-		kmsg.DescribeConfigs, kmsg.AlterConfigs, kmsg.IncrementalAlterConfigs, kmsg.ListConfigResources,
-		kmsg.DescribeClientQuotas, kmsg.AlterClientQuotas:
-		start, err := c.in.Peek(min(size, peekBytes))
-		if id, _ := c.prefix.Peek(start); err == nil && (string(id) == "oncemq" || bytes.HasPrefix(id, []byte("adminclient-"))) {
-			c.pending.spoke.Store(true)
-			return nil
-		}
+	start, err := c.in.Peek(min(size, peekBytes))
+	if id, _ := c.prefix.Peek(start); err != nil || !reserveServes(kmsg.Key(c.prefix.Key), id) {
+		return quiet(c.exceeds)
 	}
-	return quiet(c.exceeds)
+	c.pending.spoke.Store(true)
+	return nil
+}
+
+func reserveServes(key kmsg.Key, clientID []byte) bool {
+	adminTool := string(clientID) == "oncemq" || bytes.HasPrefix(clientID, []byte("adminclient-"))
+	switch key {
+	case kmsg.ApiVersions, kmsg.SASLHandshake, kmsg.SASLAuthenticate:
+		return adminTool || len(clientID) == 0 // Java's admin client logs in without its generated ID
+	case kmsg.Metadata, kmsg.DescribeCluster, kmsg.DescribeConfigs, kmsg.AlterConfigs, kmsg.IncrementalAlterConfigs,
+		kmsg.ListConfigResources, kmsg.DescribeClientQuotas, kmsg.AlterClientQuotas:
+		return adminTool
+	}
+	return false
 }

@@ -145,12 +145,15 @@ func TestReserveNeedsLogin(t *testing.T) {
 		}
 		c := s.connect()
 		for _, req := range []kmsg.Request{
+			&kmsg.ApiVersionsRequest{},
 			&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"}, &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00alice\x00right")},
-			&kmsg.IncrementalAlterConfigsRequest{},
 		} {
-			if !responds(c, "oncemq", req) {
+			if !responds(c, "", req) { // as kafka-configs logs in
 				t.Fatalf("%T has no response", req)
 			}
+		}
+		if !responds(c, "adminclient-1", &kmsg.IncrementalAlterConfigsRequest{}) {
+			t.Error("the limit cannot be changed after a login")
 		}
 	})
 }
