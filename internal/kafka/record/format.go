@@ -27,7 +27,7 @@ func CheckFormat(h batch.Header, compressed []byte) error {
 	case codecLZ4:
 		err = checkLZ4(compressed)
 	case codecZstd:
-		err = checkZstd(compressed)
+		_, err = checkZstd(compressed)
 	}
 	if err != nil {
 		return formatError(h.Codec(), err)
@@ -141,38 +141,51 @@ func checkSnappyBlock(b []byte) error {
 	return nil
 }
 
+// IsZstdWithin reports whether the records of a batch are in zstd and have too few blocks to exceed
+// limit bytes, whatever window they declare.
+func IsZstdWithin(h batch.Header, compressed []byte, limit int) bool {
+	if h.Codec() != codecZstd {
+		return false
+	}
+	contentMax, err := checkZstd(compressed)
+	return err == nil && contentMax <= uint64(limit)
+}
+
 // checkZstd validates the frames and block sizes. Both clients read several frames and skippable
-// ones.
-func checkZstd(b []byte) error {
+// ones. It returns an upper bound on the decompressed size.
+func checkZstd(b []byte) (contentMax uint64, _ error) {
 	for first := true; first || len(b) > 0; first = false {
 		var h zstd.Header
 		rest, err := h.DecodeAndStrip(b)
 		switch {
 		case err != nil:
-			return fmt.Errorf("frame header: %w", truncatedAtEOF(err))
+			return 0, fmt.Errorf("frame header: %w", truncatedAtEOF(err))
 		case h.Skippable && int64(h.SkippableSize) > int64(len(rest)):
-			return errTruncated
+			return 0, errTruncated
 		case h.Skippable:
 			b = rest[h.SkippableSize:]
 		case h.DictionaryID != 0:
-			return errors.New("the frame needs a dictionary")
+			return 0, errors.New("the frame needs a dictionary")
 		case h.WindowSize > WindowMax:
-			return fmt.Errorf("expected a window of at most %d bytes, got %d", WindowMax, h.WindowSize)
+			return 0, fmt.Errorf("expected a window of at most %d bytes, got %d", WindowMax, h.WindowSize)
 		default:
-			if b, err = skipZstdBlocks(rest, &h); err != nil {
-				return err
+			var frameMax uint64
+			if b, frameMax, err = skipZstdBlocks(rest, &h); err != nil {
+				return 0, err
 			}
+			contentMax += frameMax
 		}
 	}
-	return nil
+	return contentMax, nil
 }
 
-// skipZstdBlocks returns what follows the blocks and checksum of a frame. The Java client's
-// decoder limits each block to the window, which for a single segment is the content size.
+// skipZstdBlocks returns what follows the blocks and checksum of a frame, and the most that the
+// blocks can hold. The Java client's decoder limits each block to the window, which for a single
+// segment is the content size.
 //
 // A content size that the blocks cannot reach is rejected here, because the decoder would allocate
 // it first.
-func skipZstdBlocks(b []byte, h *zstd.Header) ([]byte, error) {
+func skipZstdBlocks(b []byte, h *zstd.Header) ([]byte, uint64, error) {
 	const headerBytes, checksumBytes = 3, 4
 	const typeRLE, typeCompressed = 1, 2
 	limit := min(h.WindowSize, 128<<10)
@@ -182,12 +195,12 @@ func skipZstdBlocks(b []byte, h *zstd.Header) ([]byte, error) {
 	var contentMax uint64
 	for last := false; !last; {
 		if len(b) < headerBytes {
-			return nil, errTruncated
+			return nil, 0, errTruncated
 		}
 		header := int(b[0]) | int(b[1])<<8 | int(b[2])<<16
 		size := header >> 3
 		if uint64(size) > limit {
-			return nil, errBlockSize
+			return nil, 0, errBlockSize
 		}
 		switch header >> 1 & 3 {
 		case typeCompressed:
@@ -201,12 +214,12 @@ func skipZstdBlocks(b []byte, h *zstd.Header) ([]byte, error) {
 			size += checksumBytes
 		}
 		if size > len(b)-headerBytes {
-			return nil, errTruncated
+			return nil, 0, errTruncated
 		}
 		b = b[headerBytes+size:]
 	}
 	if h.FrameContentSize > contentMax {
-		return nil, fmt.Errorf("expected a content size of at most %d bytes, got %d", contentMax, h.FrameContentSize)
+		return nil, 0, fmt.Errorf("expected a content size of at most %d bytes, got %d", contentMax, h.FrameContentSize)
 	}
-	return b, nil
+	return b, contentMax, nil
 }

@@ -1,6 +1,7 @@
 package request
 
 import (
+	"slices"
 	"sync"
 	"testing"
 
@@ -57,5 +58,20 @@ func TestHugeBatchIsDecompressedIntoOneBuffer(t *testing.T) {
 	err := f.Decompress(raw, h, func(plain []byte) error { size, room = len(plain), cap(plain); return nil })
 	if err != nil || size < 9<<20 || room <= DecompressedBytesMax {
 		t.Errorf("decompressed %d bytes into a buffer of %d: %v", size, room, err)
+	}
+}
+
+// At its highest level zstd declares a window of 128 MiB, however small the batch.
+func TestSmallBatchWithLargeWindowGetsSmallBuffer(t *testing.T) {
+	raw := kafkatest.Zeros(rawclient.Codec{Attributes: 4, Pack: func(plain []byte) []byte {
+		const magic, window = "\x28\xb5\x2f\xfd", (27 - 10) << 3
+		lastRawBlock := []byte{byte(len(plain)<<3 | 1), 0, 0}
+		return slices.Concat([]byte(magic), []byte{0, window}, lastRawBlock, plain)
+	}}, 10)
+	h, _ := batch.ParseHeader(raw)
+	f, room := newDecompressors(memlimit.Plan{Limit: 256 << 20}), 0
+	err := f.Decompress(raw, h, func(plain []byte) error { room = cap(plain); return nil })
+	if err != nil || room > 1<<20 {
+		t.Errorf("decompressed into a buffer of %d bytes, want at most 1 MiB; error: %v", room, err)
 	}
 }

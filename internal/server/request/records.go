@@ -73,8 +73,12 @@ func (f *Decompressors) run(decode decodeFunc, b []byte, h batch.Header, use fun
 	}
 	f.large.Lock()
 	defer f.large.Unlock()
-	err = attempt(record.NewDecompressor(f.grownBytes))
-	if errors.Is(err, record.ErrTooLarge) && f.grownBytes < DecompressedBytesMax {
+	limit := f.grownBytes
+	if record.IsZstdWithin(h, b[batch.HeaderSize:], limit) {
+		limit = DecompressedBytesMax // the decoder also applies the limit to the declared window
+	}
+	err = attempt(record.NewDecompressor(limit))
+	if errors.Is(err, record.ErrTooLarge) && limit < DecompressedBytesMax {
 		err = attempt(record.NewDecompressorInto(hugeFrame(BufferSize(DecompressedBytesMax)).Buf, DecompressedBytesMax))
 	}
 	if errors.Is(err, record.ErrTooLarge) {
