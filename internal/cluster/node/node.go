@@ -237,7 +237,7 @@ func (n *Node) openPartitions(ctx context.Context) error {
 
 func (n *Node) initPartitions() {
 	n.partitionLimit.init(n.cfg.PartitionsMax)
-	n.members.init()
+	n.members.init(n.cfg.Memory.Backlog())
 	n.leaders = leaders.New(n.dir.State.Node().Node)
 	n.events.Leaders.Init(n.NodeID(), n.Up, n.members.scheduler.Starting)
 	n.balancer.init()

@@ -27,7 +27,6 @@ type cluster struct {
 	listener  *transport.Listener
 	transport *transport.Transport
 	catchUp   *raftgroup.CatchUpBudget // of the partitions; nil until the transport has started
-	backlog   raftgroup.BacklogBudget  // of the partitions
 	started   time.Time                // by the monotonic clock; see slowStart
 	// peers are the other nodes as the identity has them; see Node.Peers for the current ones.
 	peers []transport.Peer
@@ -59,7 +58,6 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	n.cluster.transport = n.cluster.listener.NewTransport(cfg)
 	n.client = n.newClient(n.cluster.transport)
 	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport, n.cfg.Memory)
-	n.cluster.backlog.Limit = n.cfg.Memory.Backlog()
 	n.cluster.listener.Start(n.cluster.transport)
 	n.roster.publish(cfg.Peers)
 	if err := n.awaitPeers(ctx, saved); err != nil {

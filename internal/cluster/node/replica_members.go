@@ -21,11 +21,14 @@ type memberSet struct {
 
 	// scheduler ticks the partitions. The metadata group never sleeps: it confirms the leases.
 	scheduler raftgroup.Scheduler
+	// backlog limits the appends that the partitions have received and not yet written.
+	backlog raftgroup.BacklogBudget
 
 	throttledSenders throttledSenders
 }
 
-func (m *memberSet) init() {
+func (m *memberSet) init(backlogBytes int64) {
+	m.backlog.Limit = backlogBytes
 	m.byGroup, m.ids = make(map[seglog.GroupID]raftgroup.Member), make(map[seglog.GroupID]seglog.ReplicaID)
 }
 

@@ -285,7 +285,7 @@ func (n *Node) replicaConfig(log *raftlog.Log, id seglog.ReplicaID, p metadata.P
 		cfg.Peers, cfg.After = n.cluster.transport, afterFunc
 		cfg.Preferred = p.Wanted[0] == id && slices.Contains(p.Voters, id)
 		cfg.CatchUp, cfg.Go = n.cluster.catchUp, func(read func()) { go read() }
-		cfg.Backlog = &n.cluster.backlog
+		cfg.Backlog = &n.members.backlog
 	}
 	return cfg
 }
