@@ -8,8 +8,8 @@ import (
 
 const mib = 1 << 20
 
-// Plan sizes all memory budgets of a broker, in bytes. Each budget is a fraction of the memory limit,
-// up to the size that it has without one. The zero value has no limit.
+// Plan sizes all memory budgets of a broker, in bytes. Each budget is a fraction of the memory
+// limit, up to the size that it has without one. The zero value has no limit.
 //
 // The budgets that producers, consumers and replication fill together take about half of the limit.
 // The other half is for the state of partitions and clients, for garbage, for the kernel, and for
