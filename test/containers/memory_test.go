@@ -63,9 +63,10 @@ func TestLoadStaysWithinMemoryLimit(t *testing.T) {
 					done <- err
 				}()
 				if count > 1 {
-					for _, command := range []string{"pause", "unpause"} {
+					// With cgroup v1, `docker pause` can fail to freeze a busy container.
+					for _, signal := range []string{"STOP", "CONT"} {
 						<-time.After(4 * time.Second)
-						docker(t, command, string(nodes[2]))
+						docker(t, "kill", "--signal", signal, string(nodes[2]))
 					}
 				}
 				if err := <-done; err != nil {
