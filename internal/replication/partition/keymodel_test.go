@@ -15,6 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -29,6 +30,7 @@ type keyedSend struct {
 	first     batch.Sequence
 	words     []string
 	responses []*pending
+	unmixed   bool // sent with wire.KeySource.Unmixed
 }
 
 func (s *keyedSend) acknowledged() bool {
@@ -89,9 +91,20 @@ func (m *keyModel) decide(id batch.Identity) (stored []batch.Offset, response ba
 			}
 		}
 	}
+	if s.unmixed {
+		m.checkUnmixed(s, stored, originals)
+	}
 	m.decided[s] = response
 	m.outcomes[fmt.Sprintf("stored=%v dropped=%v", stored != nil, originals != nil)]++
 	return stored, response
+}
+
+// checkUnmixed checks that the response to a batch in the log is true for each of its records.
+func (m *keyModel) checkUnmixed(s *keyedSend, stored, originals []batch.Offset) {
+	if p := s.responses[0]; stored != nil && originals != nil ||
+		p.ended() && (errors.Is(p.ack.Err, ErrKeysMixed) || p.ack.Err == nil && !slices.Equal(p.ack.Originals, originals)) {
+		m.t.Errorf("unmixed batch %v has new records at %v and originals at %v, but ack = %+v", s.words, stored, originals, p.ack)
+	}
 }
 
 func (m *keyModel) visit(e seglog.Entry) {
@@ -178,11 +191,27 @@ func (s *keyScript) produce() {
 	}
 }
 
+// produceUnmixed sends a batch like those that HTTP requests share, from a new producer.
+func (s *keyScript) produceUnmixed(n *clusterNode) {
+	k, p := len(s.model.sends), newPending()
+	send := &keyedSend{id: batch.ProducerID(1000 + k), unmixed: true, responses: []*pending{p}}
+	for _, k := range []int{k + 3, k, k + s.rng.IntN(30)} {
+		send.words = append(send.words, fmt.Sprintf("%d/k%d=0", k/2, k))
+	}
+	s.model.sends[[2]int64{int64(send.id), 0}] = send
+	p.batch = recordsOf(send.id, 0, strings.Join(send.words, " "))
+	header, _ := batch.CheckProduce(p.batch)
+	must(s.t, n.p.Submit(&Submission{Batch: p.batch, Header: header, Acks: -1, KeySource: &wire.KeySource{Unmixed: true}, Done: p}))
+	s.open = append(s.open, p)
+}
+
 func (s *keyScript) turn() {
 	n := s.nodes[s.rng.IntN(3)]
 	switch k := s.rng.IntN(100); {
 	case n.stopped:
 		n.start()
+	case k < 20 && n.p.Status().Ready:
+		s.produceUnmixed(n)
 	case k < 68:
 		s.produce()
 	case k < 80:
