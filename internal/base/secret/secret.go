@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/textfile"
@@ -82,21 +81,18 @@ func (Value) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, Hidden) }
 // MarshalText implements encoding.TextMarshaler, which JSON and log/slog use.
 func (Value) MarshalText() ([]byte, error) { return []byte(Hidden), nil }
 
-// HideInURL replaces the credentials and the query of a URL with Hidden. It also handles a malformed
-// URL, which errors quote. Any other text is returned unchanged.
+// HideInURL replaces the query of a URL with Hidden, or all but the scheme if the URL may have
+// credentials. The URL may be malformed. Any other text is returned unchanged.
 func HideInURL(text string) string {
 	scheme, rest, isURL := strings.Cut(text, "://")
 	if !isURL {
 		return text
 	}
-	if _, err := url.Parse(text); err != nil && strings.Contains(rest, "@") {
-		return scheme + "://" + Hidden // the password may contain / or ?
+	if strings.Contains(rest, "@") {
+		return scheme + "://" + Hidden // a password before it may contain / or ?
 	}
 	if before, _, hasQuery := strings.Cut(rest, "?"); hasQuery {
 		rest = before + "?" + Hidden
-	}
-	if at := strings.LastIndexByte(rest, '@'); at >= 0 && !strings.Contains(rest[:at], "/") {
-		rest = Hidden + rest[at:]
 	}
 	return scheme + "://" + rest
 }
