@@ -1,8 +1,13 @@
 // Package escape makes text safe to print to a terminal.
 //
 // Group IDs, client IDs, assignments and a broker's error messages can hold any bytes. Printed as
-// they are, they could move the cursor, forge a line or reorder the text around them. Every line
-// that a command prints passes through Text, except the records that consume writes to stdout.
+// they are, they could move the cursor, forge a line or reorder the text around them.
+//
+// Invariants:
+//
+//  1. Every line that a command prints or a broker logs passes through this package, except the
+//     records that consume writes to stdout.
+//  2. Escaping JSON does not change its value.
 package escape
 
 import (

@@ -69,3 +69,13 @@ func TestConfigValuesMayBeNumbersAndBooleans(t *testing.T) {
 		c.do(t, "PATCH", path, `{"set":{"retention.ms":`+value+`}}`).wantError(t, 400, "INVALID_REQUEST")
 	}
 }
+
+func TestResponsesEscapeControlCharacters(t *testing.T) {
+	const value = `"\u001b\u007f\u009b\u202e"`
+	c := shared(t)
+	c.recordTopic(t, "escapes", [][]int32{{1}})
+	c.wantStored(t, "escapes", `{"value":`+value+`}`, 0, false)
+	if r := c.do(t, "GET", "/v1/topics/escapes/records", ""); !strings.Contains(string(r.body), value) {
+		t.Errorf("got %q, want the value %s", r.body, value)
+	}
+}
