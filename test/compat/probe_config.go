@@ -143,6 +143,9 @@ func configFile(values map[string]any) string {
 	top, table := "", "[broker]\n"
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		if setting, ok := strings.CutPrefix(key, "broker."); ok {
+			if strings.HasPrefix(setting, "max.connections.") { // TOML would redefine max.connections
+				setting = toJSON(setting)
+			}
 			table += setting + " = " + toJSON(values[key]) + "\n"
 		} else {
 			top += key + " = " + toJSON(values[key]) + "\n"

@@ -96,7 +96,7 @@ func (c *Config) parseTOML(file string, content []byte) (layer, error) {
 	if err := toml.Unmarshal(content, &table); err != nil {
 		if at, ok := errors.AsType[*toml.DecodeError](err); ok {
 			line, column := at.Position()
-			return nil, fmt.Errorf("%s:%d:%d: %w%s", file, line, column, err, syntaxHint(content, line))
+			return nil, fmt.Errorf("%s:%d:%d: %w%s", file, line, column, err, syntaxHint(err, content, line))
 		}
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
@@ -108,11 +108,13 @@ func (c *Config) parseTOML(file string, content []byte) (layer, error) {
 var unquotedValue = regexp.MustCompile(`^[^=#]+=\s*[^\s"'\[{#]`)
 
 // syntaxHint returns a suffix for a syntax error in a line, from 1, if the cause is a common one.
-func syntaxHint(content []byte, line int) string {
+func syntaxHint(err error, content []byte, line int) string {
 	lines := bytes.Split(content, []byte("\n"))
 	switch text := lines[min(line, len(lines))-1]; {
 	case bytes.ContainsRune(text, '\u00a0'):
 		return " (the line has a non-breaking space)"
+	case strings.Contains(err.Error(), "already"):
+		return ` (set each key once, and quote a name that extends another, as in "max.connections.per.ip")`
 	case unquotedValue.Match(text):
 		return ` (a value other than an integer, true or false needs straight quotes, as in "7d")`
 	}

@@ -83,6 +83,8 @@ func TestTOMLErrorsSayWhereKeysBelong(t *testing.T) {
 		"[listeners.public]\nlisten = 'a:1'":                "did you mean [listener.public]?",
 		"listeners = 'a:1'":                                 "unknown key listeners: use listen",
 		"[broker]\nlog.retention.ms = 7d":                   "needs straight quotes",
+		"[broker]\na.b = 1\na.b.c = 1":                      "quote a name that extends another",
+		"[broker]\na.b.c = 1\na.b = 1":                      "quote a name that extends another",
 		"listen = “a:1”":                                    "needs straight quotes",
 		"listen\u00a0= 'a:1'":                               "non-breaking space",
 		"listeners=PLAINTEXT://:9092":                       "give it the extension .properties",
