@@ -122,10 +122,7 @@ func (m *stateMachine) Apply(_ time.Time, e *pb.Entry) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", raftgroup.ErrNewerLog, err)
 	}
-	if !m.usersAltered {
-		command, _ := metadata.Decode(c.Payload) // Apply has accepted it
-		_, m.usersAltered = command.(*metadata.AlterUser)
-	}
+	m.usersAltered = m.usersAltered || metadata.AltersUser(c.Payload)
 	m.changes = append(m.changes, result)
 	m.history.record(sha256.Sum256(e.GetData()), seglog.Index(e.GetIndex()), result)
 	if len(m.flight) > 0 && m.flight[0].index == seglog.Index(e.GetIndex()) {

@@ -145,6 +145,11 @@ func Encode(c Command) []byte {
 	return append(binary.BigEndian.AppendUint16(nil, infoOf(c).number), text...)
 }
 
+// AltersUser reports whether an encoded command is an AlterUser, without decoding it.
+func AltersUser(b []byte) bool {
+	return len(b) >= 2 && binary.BigEndian.Uint16(b) == infoOf((*AlterUser)(nil)).number
+}
+
 // Decode decodes the result of Encode. Every error is an ErrNewerVersion: the log's CRC protects
 // the bytes, so only another version can have written what this one cannot read.
 func Decode(b []byte) (Command, error) {
