@@ -54,14 +54,7 @@ func TestListenersServeOneLog(t *testing.T) {
 		if records := client.PollRecords(t.Context(), 1).Records(); len(records) != 1 || string(records[0].Value) != value+"mutual" {
 			t.Fatalf("listener %s: %d records, want the first one", l.name, len(records))
 		}
-		configs, err := kadm.NewClient(client).DescribeBrokerConfigs(t.Context(), 1)
-		if err != nil {
-			t.Fatal(err)
-		}
-		described := map[string]string{}
-		for _, c := range configs[0].Configs {
-			described[c.Key] = c.MaybeValue()
-		}
+		described := brokerConfigs(t, client)
 		if got := described["listener.security.protocol.map"]; got != "DEFAULT:SSL,MUTUAL:SSL,PLAIN:PLAINTEXT" ||
 			!strings.Contains(described["advertised.listeners"], strings.ToUpper(l.name)+"://"+b.ListenerAddr(l.name)) {
 			t.Errorf("protocols %s, advertised %s", got, described["advertised.listeners"])
@@ -71,6 +64,20 @@ func TestListenersServeOneLog(t *testing.T) {
 	if _, metrics := httpGet(t, b, "/metrics"); !strings.Contains(metrics, expiry) {
 		t.Errorf("/metrics lacks %s", expiry)
 	}
+}
+
+// brokerConfigs returns the settings that node 1 describes, by name.
+func brokerConfigs(t *testing.T, client *kgo.Client) map[string]string {
+	t.Helper()
+	configs, err := kadm.NewClient(client).DescribeBrokerConfigs(t.Context(), 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	described := map[string]string{}
+	for _, c := range configs[0].Configs {
+		described[c.Key] = c.MaybeValue()
+	}
+	return described
 }
 
 func TestAuthenticationSettingsAreDescribed(t *testing.T) {
@@ -88,14 +95,7 @@ func TestAuthenticationSettingsAreDescribed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	configs, err := kadm.NewClient(client).DescribeBrokerConfigs(t.Context(), 1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	described := map[string]string{}
-	for _, c := range configs[0].Configs {
-		described[c.Key] = c.MaybeValue()
-	}
+	described := brokerConfigs(t, client)
 	for name, want := range map[string]string{
 		"ssl.client.auth": "required", "ssl.principal.mapping.rules": "RULE:a/b/", "sasl.oauthbearer.allow.unverified.audience": "true",
 	} {
