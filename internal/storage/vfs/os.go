@@ -85,16 +85,25 @@ func (osFS) Lock(name string) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = control(f, "flock", func(fd int) error {
-		return ignoringInterrupts(func() error { return unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB) })
-	})
-	if err == nil {
-		return f, nil
+	if err = flock(f, unix.LOCK_EX|unix.LOCK_NB); err == nil {
+		return osLock{f}, nil
 	}
 	if errors.Is(err, unix.EWOULDBLOCK) {
 		err = &fs.PathError{Op: "lock", Path: name, Err: ErrLocked}
 	}
 	return nil, errors.Join(err, f.Close())
+}
+
+type osLock struct{ file *os.File }
+
+// Close unlocks the file first. Otherwise a child process that another goroutine is starting would
+// hold the lock, through its copy of the file descriptor, until it executes its program.
+func (l osLock) Close() error { return errors.Join(flock(l.file, unix.LOCK_UN), l.file.Close()) }
+
+func flock(f *os.File, how int) error {
+	return control(f, "flock", func(fd int) error {
+		return ignoringInterrupts(func() error { return unix.Flock(fd, how) })
+	})
 }
 
 func (osFS) Space(dir string) (free, total int64, err error) {

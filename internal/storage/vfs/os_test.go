@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -108,6 +109,35 @@ func TestOSErrorsIncludePath(t *testing.T) {
 		var pathErr *fs.PathError
 		if !errors.As(err, &pathErr) || pathErr.Path != name {
 			t.Errorf("error %v does not include the path", err)
+		}
+	}
+}
+
+// A child process has copies of its parent's file descriptors until it executes its program.
+func TestClosedLockIsFreeWhileProcessesStart(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "LOCK")
+	done := make(chan struct{})
+	defer func() { <-done }()
+	go func() {
+		defer close(done)
+		for range 50 {
+			if err := exec.Command("true").Run(); err != nil {
+				t.Error(err)
+			}
+		}
+	}()
+	for {
+		lock, err := OS().Lock(name)
+		if err == nil {
+			err = lock.Close()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		select {
+		case <-done:
+			return
+		default:
 		}
 	}
 }

@@ -2,7 +2,6 @@ package localcluster
 
 import (
 	"errors"
-	"io"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -94,10 +93,6 @@ func (d *disk) wrap(f vfs.File, err error) (vfs.File, error) {
 		return nil, err
 	}
 	return file{f, d}, nil
-}
-
-func (d *disk) Lock(name string) (io.Closer, error) {
-	return reacquire(vfs.ErrLocked, func() (io.Closer, error) { return d.FS.Lock(name) })
 }
 
 func (d *disk) Remove(name string) error {

@@ -142,12 +142,11 @@ func (m mutedAfterKill) WithGroup(name string) slog.Handler {
 	return mutedAfterKill{m.Handler.WithGroup(name), m.killed}
 }
 
-// reacquireTimeout limits the wait for a port or lock that a node's previous process has released.
+// reacquireTimeout limits the wait for a port that a node's previous process has released.
 const reacquireTimeout = 2 * time.Second
 
 // reacquire calls acquire until its error is not busy, or for reacquireTimeout. A closed listener
-// or lock can outlive its node: a child that any goroutine forks holds all descriptors until its
-// exec.
+// can outlive its node: a child that any goroutine forks holds all descriptors until its exec.
 func reacquire[T any](busy error, acquire func() (T, error)) (T, error) {
 	for start := time.Now(); ; time.Sleep(pollMax) {
 		resource, err := acquire()
