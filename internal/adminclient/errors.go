@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"strings"
@@ -45,7 +46,8 @@ func Simplify(err error) error {
 	case TimedOut(err):
 		return ErrTimedOut
 	}
-	if _, unavailable := errors.AsType[*net.OpError](err); unavailable {
+	_, closed := errors.AsType[*kgo.ErrFirstReadEOF](err)
+	if _, network := errors.AsType[*net.OpError](err); network || closed {
 		return fmt.Errorf("%w: %s", ErrUnreachable, NetworkCause(err))
 	}
 	return err
@@ -101,7 +103,9 @@ func NetworkCause(err error) string {
 	case dns != nil:
 		return "cannot resolve " + dns.Name
 	case closed != nil:
-		return "connection closed immediately; the node may not be ready, or the port may require TLS or a login"
+		return "connection closed immediately; the node may be starting or at a connection limit, or the port may require TLS or a login"
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
+		return "the node closed the connection; it may be restarting or at a connection limit"
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "connection refused"
 	case TimedOut(err):

@@ -33,7 +33,7 @@ const (
 )
 
 // errSilent describes a node that has bound its port, but does not serve clients.
-var errSilent = errors.New("the connection is accepted, but the node does not respond yet: it is starting or waiting for its peers")
+var errSilent = errors.New("the connection is accepted, but the node does not respond yet: it is starting, waiting for its peers or at a connection limit")
 
 // nodeIdentity is what a node reports about itself.
 type nodeIdentity struct {

@@ -74,7 +74,7 @@ func TestConnectReportsANodeThatDoesNotRespondYet(t *testing.T) {
 			_, _ = conn.Read(make([]byte, 1))
 		}
 	}()
-	if _, err := Connect(expiring{ctx}, Brokers{Addresses: []string{l.Addr().String()}}, nil); err == nil || !strings.Contains(err.Error(), "starting or waiting for its peers") {
+	if _, err := Connect(expiring{ctx}, Brokers{Addresses: []string{l.Addr().String()}}, nil); err == nil || !strings.Contains(err.Error(), "starting, waiting for its peers") {
 		t.Errorf("error = %v, want one about a starting node", err)
 	}
 }
