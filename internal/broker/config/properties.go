@@ -165,12 +165,15 @@ func (c *Config) checkIgnorable(name string, t entry) error {
 	return nil
 }
 
-// finishProperties makes the checks that depend on all sources, and adds the file's one warning.
+// finishProperties makes the checks that depend on all sources, and adds the file's warnings.
 func (c *Config) finishProperties() error {
 	p := c.properties
 	for _, name := range []string{"log.dirs", "log.dir"} {
 		if dirs := p.list(name); len(dirs) > 1 && c.Source("data") == p.source(name) {
 			return p.errorf(name, "%d directories, but a node has one data directory", len(dirs))
+		}
+		if _, named := p.values[name]; named && !c.IsSet("data") {
+			c.warnings = append(c.warnings, Warning{"using the default data directory, because the setting is empty", []any{"setting", p.source(name)}})
 		}
 	}
 	if err := c.checkSecurity(); err != nil {

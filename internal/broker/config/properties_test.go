@@ -49,6 +49,8 @@ func TestKafkaPropertiesAreMapped(t *testing.T) {
 		{"IPv6", "listeners=PLAINTEXT://[::1]:1, broker.rack=r1", "", "listen=[::1]:1 rack=r1", ""},
 		{"last one wins", "num.partitions=2 log.dir=/a log.dirs=/b num.partitions=3", "", "data=/b num.partitions=3", ""},
 		{"supported with an ignored prefix", "replica.lag.time.max.ms=5 replica.fetch.max.bytes=9", "", "replica.lag.time.max.ms=5", "replica.fetch.max.bytes"},
+		{"empty data directory", "log.dirs=", "", "", "log.dirs"},
+		{"empty data directory with a flag", "log.dirs=", "--data d", "data=d", ""},
 		{"already true", "delete.topic.enable=true", "", "", "delete.topic.enable"},
 		{"ACLs", "super.users=User:a;User:CN=b,O=c authorizer.class.name= allow.everyone.if.no.acl.found=false", "",
 			"allow.everyone.if.no.acl.found=false authorizer.class.name= super.users=User:a;User:CN=b,O=c", ""},
