@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
@@ -52,7 +53,8 @@ func (n *Node) DescribeLog(ctx context.Context, a adminapi.DescribeLogArguments)
 	m := c.Log.Prefix().Manifest()
 	newPrefix := m.CleanPoint > c.LogStart && cmp.Or(cmp.Compare(int64(m.CleanPoint), a.CleanPoint), cmp.Compare(int64(m.Floor), a.TombstoneFloor)) > 0
 	if newPrefix || m.KeysEnd > 0 {
-		pinned := n.backupPins.pin(a.LogID, c.Log.Prefix(), newPrefix)
+		pin := n.backupPins.pin(a.LogID, c.Log.Prefix(), newPrefix)
+		pinned := pin.Manifest()
 		if pinned.KeysEnd > 0 {
 			r.Keys = prefix.Manifest{KeysEnd: pinned.KeysEnd, Runs: pinned.Runs}.AppendTo(nil)
 		}
@@ -64,6 +66,7 @@ func (n *Node) DescribeLog(ctx context.Context, a adminapi.DescribeLogArguments)
 		if c, err = n.committed(ctx, a.LogID); err != nil {
 			return adminapi.LogRange{}, err
 		}
+		pin.end.Store(uint64(c.Last))
 	}
 	r.Start, r.End = uint64(c.Log.ExportStart(max(c.LogStart, m.CleanPoint), c.Last)), uint64(c.Last)
 	r.LogStart, r.HighWatermark = int64(c.LogStart), int64(c.HighWatermark)
@@ -84,7 +87,7 @@ func (n *Node) ReadLog(ctx context.Context, a adminapi.ReadLogArguments) (none a
 	if err != nil {
 		return none, err
 	}
-	if pin := n.backupPins.renew(a.LogID); a.File != nil {
+	if pin := n.backupPins.renew(a); a.File != nil {
 		chunk, err := pin.read(*a.File)
 		if errors.Is(err, partition.ErrCorrupt) {
 			n.repair.reportCorruptPrefix(seglog.GroupID(topic.Partitions[a.Partition].Group))
@@ -156,7 +159,7 @@ func exportError(err error) error {
 }
 
 const (
-	// backupPinTimeout is how long a pin outlasts the last read of its partition.
+	// backupPinTimeout is how long a pin outlasts the last read of its backup run.
 	backupPinTimeout = 2 * time.Minute
 	// backupPinsMax limits the pins of a node. At the limit the least recently used one ends.
 	backupPinsMax = 256
@@ -176,11 +179,12 @@ type backupPin struct {
 	log   adminapi.LogID
 	store *prefix.Store
 	timer *time.Timer
+	end   atomic.Uint64 // the last entry that its backup run copies
 }
 
-// pin keeps a store's key runs, and its prefix files if withPrefix is set, and returns their
-// manifest. It ends any earlier pin of the partition.
-func (b *backupPins) pin(log adminapi.LogID, store *prefix.Store, withPrefix bool) prefix.Manifest {
+// pin keeps a store's key runs, and its prefix files if withPrefix is set. It ends any earlier pin
+// of the partition.
+func (b *backupPins) pin(log adminapi.LogID, store *prefix.Store, withPrefix bool) *backupPin {
 	pin := store.PinPart(func(m prefix.Manifest) prefix.Manifest {
 		if !withPrefix {
 			m.Files = nil
@@ -200,7 +204,7 @@ func (b *backupPins) pin(log adminapi.LogID, store *prefix.Store, withPrefix boo
 	if replaced != nil {
 		b.release(replaced)
 	}
-	return pin.Manifest()
+	return p
 }
 
 func (b *backupPins) find(log adminapi.LogID) int {
@@ -216,12 +220,13 @@ func (b *backupPins) release(p *backupPin) {
 	p.Release()
 }
 
-// renew restarts the timeout of a partition's pin and returns the pin, or nil if there is none.
-func (b *backupPins) renew(log adminapi.LogID) *backupPin {
+// renew restarts the timeout of the pin for a read and returns the pin, or nil if there is none.
+// The reads of later runs do not count, or frequent backups would keep deleted records forever.
+func (b *backupPins) renew(a adminapi.ReadLogArguments) *backupPin {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	i := b.find(log)
-	if i < 0 {
+	i := b.find(a.LogID)
+	if i < 0 || max(a.From, a.To) > b.pins[i].end.Load() {
 		return nil
 	}
 	p := b.pins[i]

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -391,5 +392,43 @@ func TestLostSegmentIsReportedDespiteTrimMarker(t *testing.T) {
 			checkStored(t, n, trimmed, 4)
 			closeNode(t, n)
 		}
+	})
+}
+
+// The first run of a backup pins the prefix. Later runs, which read only new entries, must not keep
+// that pin alive.
+func TestFrequentBackupsKeepNoDeletedData(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		mem, cfg := memfs.New(), config
+		eraseConfig(&cfg)
+		cfg.Settings.EraseInterval = time.Minute
+		n := openWith(t, mem, cfg)
+		defer closeNode(t, n)
+		topic, err := n.CreateTopic(t.Context(), NewTopic{Name: "compacted", Partitions: 1, Replication: -1, Settings: compactedSoon()}, false)
+		mustSucceed(t, err)
+		putKeys(t, n, topic, 0, 1, []byte(deletedMarker))
+		advance(10 * time.Second)
+		p, _ := n.Partition(topic.ID, 0)
+		log := adminapi.LogID{Cluster: n.dir.Cluster(), Topic: topic.ID}
+		// run deletes all records, and then reads the last entry once a minute.
+		run := func(minutes int) {
+			r, err := n.DescribeLog(t.Context(), adminapi.DescribeLogArguments{LogID: log})
+			mustSucceed(t, err)
+			putKeys(t, n, topic, 1, 2, []byte("other"))
+			_, err = p.DeleteRecords(t.Context(), p.Status().HighWatermark)
+			mustSucceed(t, err)
+			for range minutes {
+				_, err = n.ReadLog(t.Context(), adminapi.ReadLogArguments{LogID: log, From: r.End, To: r.End})
+				mustSucceed(t, err)
+				advance(time.Minute)
+			}
+		}
+		if run(5); len(filesWith(t, mem, config.Dir, deletedMarker)) != 1 {
+			t.Fatal("the prefix file is not kept for the run that has pinned it")
+		}
+		for range 5 {
+			run(1)
+		}
+		wantErased(t, mem)
 	})
 }
