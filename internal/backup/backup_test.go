@@ -100,6 +100,16 @@ func TestClusterChangesDuringARun(t *testing.T) {
 			n.produce("orders", 30)
 			n.trim(48, 35)
 		},
+		"erasing replaces the segment being copied": func(n *testNode) {
+			n.produce("orders", 30)
+			n.trim(18, 2)
+			topic, _ := n.Node().Topics().ByName("orders")
+			p, _ := n.Node().Partition(topic.ID, 0)
+			noError(n.t, p.Erase(func(int) error { return nil }))
+			if first := p.Segments().FirstOffset(); first != 18 {
+				n.t.Errorf("segments start at offset %d, want 18", first)
+			}
+		},
 		"topic is created": func(n *testNode) {
 			n.create("late", 1)
 			n.produce("late", 2)

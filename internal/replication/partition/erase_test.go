@@ -1,7 +1,9 @@
 package partition
 
 import (
+	"bytes"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 )
@@ -52,5 +54,59 @@ func TestFollowerWithinTrimmedEntriesGetsSnapshot(t *testing.T) {
 	wantRecords(t, absent.p, "1:b=1 2:a=2 3:c=1")
 	if a := absent.produce(original); a.Err != nil || a.Base != 0 {
 		t.Errorf("retry of a trimmed batch = %+v, want offset 0", a)
+	}
+}
+
+// A follower installs a snapshot with files at each step of its own trim.
+func TestInstallOvertakesFollowersTrim(t *testing.T) {
+	for at := 0; ; at++ {
+		c, l := compactedCluster(t)
+		f, _ := c.others(l)
+		l.cleanWithinSegment("a=1", "b=1")
+		c.clean(f)
+		c.isolate(f, true)
+		l.cleanWithinSegment("a=2", "c=1")
+		c.clock.Advance(11 * time.Minute) // the leader stops keeping segments
+		c.advance(2 * time.Second)
+		must(t, l.erase())
+		steps := 0
+		err := f.p.Erase(func(int) error {
+			if steps++; steps == at+1 {
+				c.isolate(f, false)
+				c.until("the install", func() bool { return f.p.sm.installs.Load() == 1 })
+			}
+			return nil
+		})
+		if steps <= at && at >= 3 {
+			break
+		}
+		if !errors.Is(err, ErrInterrupted) {
+			t.Fatalf("step %d: Erase = %v, want %v", at, err, ErrInterrupted)
+		}
+		names, err := f.fs.List("data/groups/7")
+		if all := strings.Join(names, " "); err != nil || strings.Contains(all, ".tmp") || strings.Contains(all, ".trim") {
+			t.Errorf("step %d: files = %s, %v, want none of the trim", at, all, err)
+		}
+		f.cutPower()
+		f.start()
+		l.transferTo(f)
+		wantRecords(t, f.p, "1:b=1 2:a=2 3:c=1")
+	}
+}
+
+// A fetch has located its batches when their segment is replaced.
+func TestReadOutlastsTrim(t *testing.T) {
+	_, l := compactedCluster(t)
+	l.cleanWithinSegment("a=1", "b=1")
+	log := l.log.Segments()
+	ranges, err := log.Locate(1, 2, 1<<20, true, nil)
+	must(t, err)
+	want, err := log.Read(nil, ranges)
+	must(t, errors.Join(err, l.erase()))
+	if got, err := log.Read(nil, ranges); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("Read = %q, %v, want %q", got, err, want)
+	}
+	if ranges[0].ReadAt(want, 0) == nil {
+		t.Error("an unverified read of the replaced segment succeeded")
 	}
 }
