@@ -146,7 +146,7 @@ func TestStaleRetentionDeletesNothing(t *testing.T) {
 	}
 }
 
-// Once a deletion is acknowledged, no node acknowledges a record into the deleted topic.
+// Once a deletion is acknowledged, no node accepts a record into the deleted topic.
 func TestNoRecordGoesToADeletedTopic(t *testing.T) {
 	t.Parallel()
 	for _, stale := range staleness {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,7 +15,9 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
 // roles waits until the nodes have exchanged their status, and returns the indexes of the metadata
@@ -399,6 +402,50 @@ func TestRefreshFailsInTime(t *testing.T) {
 		c.stopAll()
 		if err := n.Refresh(t.Context()); !errors.Is(err, raftgroup.ErrStopped) {
 			t.Errorf("Refresh after Close = %v, want ErrStopped", err)
+		}
+	})
+}
+
+// A deletion does not wait for the fsync of a batch on another node. That batch precedes the deletion
+// even if it is acknowledged later, and nothing that is sent after the deletion shares its result.
+func TestBatchStalledAcrossDeletionStaysInItsTopic(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		leader, follower, _ := c.roles()
+		var stall atomic.Bool
+		c.stop(follower)
+		c.fs[follower] = errfs.Wrap(c.fs[follower], onOp(func(op errfs.Op) {
+			if op.Kind == errfs.OpSyncData && stall.Swap(false) {
+				<-time.After(8 * time.Second)
+			}
+		}))
+		mustSucceed(t, c.start(follower))
+		n, old := c.nodes[follower], c.createOn("payments", nil, follower)
+		id := producerID(t, n)
+		mustSucceed(t, produceAt(t, n, old, 0, id, 0).Err)
+		replica, _ := n.Partition(old.ID, 0)
+		stall.Store(true)
+		stalled := make(done, 1)
+		submit(t, n, old, submission(t, id, 1, stalled))
+		synctest.Wait()
+		mustSucceed(t, deleteAndAwait(t.Context(), c.nodes[leader], old))
+		created := c.createOn("payments", nil, leader)
+		if len(stalled) > 0 {
+			t.Fatalf("the batch did not stall: %+v", <-stalled)
+		}
+		for _, sequence := range []batch.Sequence{1, 2} { // a retry and a new batch
+			late := make(done, 1)
+			if replica.Submit(submission(t, id, sequence, late)) == nil && (<-late).Err == nil {
+				t.Errorf("the deleted topic accepted sequence %d", sequence)
+			}
+		}
+		if a := <-stalled; a.Err != nil || a.Base != 1 {
+			t.Errorf("stalled batch = %+v, want offset 1 of the deleted topic", a)
+		}
+		if a := produceAt(t, c.nodes[leader], created, 0, id, 2); a.Err != nil || a.Base != 0 {
+			t.Errorf("next batch = %+v, want offset 0 of the new topic", a)
 		}
 	})
 }
