@@ -79,6 +79,10 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 		cfg.Node.NeedsVersion2 = "log.cleanup.policy=" + string(policy)
 	}
 	cfg.Node.FindCommits = offline.CommitsBeyond
+	decompressors := request.NewDecompressors(cfg.Node.Memory)
+	if cfg.Node.Memory.Limit > 0 { // without a limit, producers need not wait for the log cleaner
+		cfg.Node.DecompressLarge = decompressors.DecompressLarge
+	}
 	n, err := node.Open(ctx, env, cfg.Node)
 	if err != nil {
 		return nil, err
@@ -109,7 +113,9 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	}
 	c.Groups = coordinator.New(groupsConfig(cfg.Node.Settings), groupsNode{n}, env.Random, env.Logger, env.Clock.Now)
 	c.Groups.Start()
-	c.Server, err = server.New(cfg.serverConfig(n, env.Random), serverNode{Node: n, Admin: operator, dir: dir}, c.Groups, env.Logger, env.Clock.Now)
+	serverConfig := cfg.serverConfig(n, env.Random)
+	serverConfig.Decompressors = decompressors
+	c.Server, err = server.New(serverConfig, serverNode{Node: n, Admin: operator, dir: dir}, c.Groups, env.Logger, env.Clock.Now)
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}

@@ -115,7 +115,8 @@ func (c replicaCleaner) Clean(ctx context.Context, mapBytes int64) error {
 	pace := n.cleaning.newPassPace()
 	o := cleaner.Options{
 		MapBytes: mapBytes, FileBytes: min(max((pace.room-pace.kept)/2, prefixFileBytesMin), prefixFileBytesMax),
-		StepBytes: func() int { return int(min(n.settings().CleanerRate/cleanStepsPerSecond+1, cleanStepBytes)) },
+		DecompressLarge: n.cfg.DecompressLarge,
+		StepBytes:       func() int { return int(min(n.settings().CleanerRate/cleanStepsPerSecond+1, cleanStepBytes)) },
 		Pace: func(read, written int) error {
 			if err := pace.step(ctx, int64(written)); err != nil {
 				return err

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -81,6 +82,8 @@ type Config struct {
 	OpenFiles int
 	// Memory sizes the memory budgets that have no setting. By default there is no memory limit.
 	Memory memlimit.Plan
+	// DecompressLarge, if set, decompresses large batches for the log cleaner.
+	DecompressLarge record.SharedDecompressor
 
 	// FindCommits reads committed offsets for the report of a recovery.
 	FindCommits survey.CommitFinder

@@ -30,6 +30,9 @@ var codecNames = [...]string{"uncompressed", "gzip", "snappy", "lz4", "zstd"}
 // client's batches, however small, a Decompressor needs at least this limit.
 const WindowMax = 128 << 20
 
+// UsualBytesMax is the uncompressed size that almost no batch exceeds.
+const UsualBytesMax = 8 << 20
+
 // maxRetainedBuffer is the largest buffer, in bytes, that a Decompressor keeps for reuse. Default
 // client batches fit in it.
 const maxRetainedBuffer = 2 << 20

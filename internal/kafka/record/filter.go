@@ -12,6 +12,10 @@ import (
 // defaultLevels are Kafka's default compression levels by codec. A batch does not record its level.
 var defaultLevels = [...]int{0, -1, 0, 9, 3}
 
+// SharedDecompressor returns the uncompressed records of batch b, up to WindowMax bytes, in memory
+// that other callers wait for. The caller must call release, also after an error.
+type SharedDecompressor func(b []byte, h batch.Header) (plain []byte, release func(), err error)
+
 // Filter removes records from one batch at a time, reusing its codecs and buffer. The other records
 // keep their bytes, and so their offsets and timestamps.
 type Filter struct {
@@ -20,6 +24,8 @@ type Filter struct {
 
 	limit        int
 	decompressor *Decompressor
+	shared       SharedDecompressor // for batches above limit; may be nil
+	release      func()             // of shared, or nil
 	compressors  [len(defaultLevels)]*Compressor
 	out          []byte
 	record       Record // passed to callbacks, which would otherwise allocate it
@@ -28,12 +34,35 @@ type Filter struct {
 // NewFilter returns a Filter for batches of up to limit uncompressed bytes.
 func NewFilter(limit int) *Filter { return &Filter{limit: limit, decompressor: NewDecompressor(limit)} }
 
+// NewSharingFilter returns a Filter for batches of up to WindowMax uncompressed bytes. It leaves
+// those above UsualBytesMax to shared, unless that is nil.
+func NewSharingFilter(shared SharedDecompressor) *Filter {
+	if shared == nil {
+		return NewFilter(WindowMax)
+	}
+	f := NewFilter(UsualBytesMax)
+	f.shared = shared
+	return f
+}
+
+// Release ends the use of the result of Parse.
+func (f *Filter) Release() {
+	f.record = Record{} // it points into the records
+	if f.release != nil {
+		f.release()
+		f.release = nil
+	}
+}
+
 // Parse returns the uncompressed records of batch b, which are valid until the next call. It fails
-// if they are malformed or too large.
+// if they are malformed or too large. With a SharedDecompressor, the next call must be Release.
 func (f *Filter) Parse(b []byte, h batch.Header) ([]byte, error) {
 	plain, err := f.decompressor.Decompress(h, b[batch.HeaderSize:])
 	if errors.Is(err, ErrTooLarge) {
 		f.Parsed += int64(f.limit)
+		if f.shared != nil {
+			plain, f.release, err = f.shared(b, h)
+		}
 	}
 	f.Parsed += int64(len(plain))
 	if err == nil {
@@ -44,6 +73,7 @@ func (f *Filter) Parse(b []byte, h batch.Header) ([]byte, error) {
 
 // RemovesAny reports whether Compact would change a batch.
 func (f *Filter) RemovesAny(b []byte, h batch.Header, keep func(*Record) bool) bool {
+	defer f.Release()
 	plain, err := f.Parse(b, h)
 	if err != nil {
 		return false
@@ -75,6 +105,7 @@ func (f *Filter) Drop(b []byte, h batch.Header, keep func(*Record) bool) ([]byte
 
 // filter removes records from b. The batch ends at its last record, but not before the offset last.
 func (f *Filter) filter(b []byte, h batch.Header, keep func(*Record) bool, last batch.Offset) ([]byte, error) {
+	defer f.Release()
 	plain, err := f.Parse(b, h)
 	if err != nil {
 		return nil, err
@@ -100,7 +131,6 @@ func (f *Filter) filter(b []byte, h batch.Header, keep func(*Record) bool, last 
 			changed, kept = true, f.out
 		}
 	}
-	f.record = Record{} // it may point into b
 	switch {
 	case !changed:
 		return b, nil

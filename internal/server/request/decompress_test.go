@@ -14,7 +14,7 @@ import (
 
 // Concurrent callers get correct results and none blocks forever.
 func TestConcurrentDecompression(t *testing.T) {
-	f := newDecompressors(memlimit.Plan{})
+	f := NewDecompressors(memlimit.Plan{})
 	var group sync.WaitGroup
 	for i := range 16 {
 		group.Go(func() {
@@ -51,7 +51,7 @@ func TestValidateRecordsAllocatesNothing(t *testing.T) {
 
 // A memory limit changes how a large batch is decompressed, but not whether it is accepted.
 func TestHugeBatchIsDecompressedIntoOneBuffer(t *testing.T) {
-	f := newDecompressors(memlimit.Plan{Limit: 64 << 20})
+	f := NewDecompressors(memlimit.Plan{Limit: 64 << 20})
 	raw := kafkatest.Zeros(rawclient.Codecs[1], 9<<20)
 	h, _ := batch.ParseHeader(raw)
 	var size, room int
@@ -69,7 +69,7 @@ func TestSmallBatchWithLargeWindowGetsSmallBuffer(t *testing.T) {
 		return slices.Concat([]byte(magic), []byte{0, window}, lastRawBlock, plain)
 	}}, 10)
 	h, _ := batch.ParseHeader(raw)
-	f, room := newDecompressors(memlimit.Plan{Limit: 256 << 20}), 0
+	f, room := NewDecompressors(memlimit.Plan{Limit: 256 << 20}), 0
 	err := f.Decompress(raw, h, func(plain []byte) error { room = cap(plain); return nil })
 	if err != nil || room > 1<<20 {
 		t.Errorf("decompressed into a buffer of %d bytes, want at most 1 MiB; error: %v", room, err)

@@ -25,7 +25,7 @@ type Env struct {
 
 	Frames        FramePool
 	Budgets       Budgets
-	Decompressors Decompressors
+	Decompressors *Decompressors
 	compressors   compressors
 	// Metrics is set by the server, which knows the APIs, before the first request.
 	Metrics *Metrics
@@ -47,7 +47,10 @@ func NewEnv(config Config, node Node, log *slog.Logger, now func() time.Time) (*
 	if err != nil {
 		return nil, err
 	}
-	e := &Env{Config: config, Node: node, Log: log, Now: now, Decompressors: newDecompressors(config.Memory)}
+	e := &Env{Config: config, Node: node, Log: log, Now: now, Decompressors: config.Decompressors}
+	if e.Decompressors == nil {
+		e.Decompressors = NewDecompressors(config.Memory)
+	}
 	e.changeCtx, e.cancelChanges = context.WithCancel(context.Background())
 	e.denials.log.Lines = denialLogLines
 	e.Budgets.setLimits(config.QueuedRequestBytesMax, config.Memory)

@@ -21,7 +21,7 @@ import (
 // consumers fail above 100 MB (receive.message.max.bytes), so such a batch could be stored but
 // never read. 8 MiB is also zstd's window up to level 19.
 const (
-	DecompressedBytesUsual = 8 << 20
+	DecompressedBytesUsual = record.UsualBytesMax
 	DecompressedBytesMax   = record.WindowMax
 )
 
@@ -30,14 +30,15 @@ const (
 // time, so decompression bombs occupy at most one CPU.
 type Decompressors struct {
 	usual chan *record.Decompressor
-	large *sync.Mutex
+	large sync.Mutex
 	// grownBytes limits a buffer that grows with its batch, which takes several times its final size.
 	grownBytes int
 }
 
-func newDecompressors(plan memlimit.Plan) Decompressors {
+// NewDecompressors returns the Decompressors of one broker.
+func NewDecompressors(plan memlimit.Plan) *Decompressors {
 	n := plan.Decompressors(runtime.GOMAXPROCS(0))
-	f := Decompressors{usual: make(chan *record.Decompressor, n), large: new(sync.Mutex)}
+	f := &Decompressors{usual: make(chan *record.Decompressor, n)}
 	f.grownBytes = int(min(cmp.Or(plan.HugeBuffer(), DecompressedBytesMax), DecompressedBytesMax))
 	for range n {
 		f.usual <- record.NewDecompressor(DecompressedBytesUsual)
@@ -58,33 +59,45 @@ func (f *Decompressors) run(decode decodeFunc, b []byte, h batch.Header, use fun
 	if h.Codec() == 0 {
 		return use(b[batch.HeaderSize:])
 	}
-	attempt := func(decompressor *record.Decompressor) error {
-		plain, err := decode(decompressor, h, b[batch.HeaderSize:])
-		if err != nil {
-			return err
-		}
-		return use(plain)
-	}
 	usual := <-f.usual
-	err := attempt(usual)
+	plain, err := decode(usual, h, b[batch.HeaderSize:])
+	if err == nil {
+		err = use(plain)
+	}
 	f.usual <- usual
 	if !errors.Is(err, record.ErrTooLarge) {
 		return err
 	}
 	f.large.Lock()
 	defer f.large.Unlock()
+	if plain, err = f.decodeLarge(decode, h, b[batch.HeaderSize:]); err != nil {
+		return err
+	}
+	return use(plain)
+}
+
+// DecompressLarge is a record.SharedDecompressor.
+func (f *Decompressors) DecompressLarge(b []byte, h batch.Header) (plain []byte, release func(), err error) {
+	f.large.Lock()
+	plain, err = f.decodeLarge((*record.Decompressor).Decompress, h, b[batch.HeaderSize:])
+	return plain, f.large.Unlock, err
+}
+
+// decodeLarge decodes into a new buffer. The caller holds f.large while it uses the result.
+func (f *Decompressors) decodeLarge(decode decodeFunc, h batch.Header, compressed []byte) ([]byte, error) {
 	limit := f.grownBytes
-	if record.IsZstdWithin(h, b[batch.HeaderSize:], limit) {
+	if record.IsZstdWithin(h, compressed, limit) {
 		limit = DecompressedBytesMax // the decoder also applies the limit to the declared window
 	}
-	err = attempt(record.NewDecompressor(limit))
+	plain, err := decode(record.NewDecompressor(limit), h, compressed)
 	if errors.Is(err, record.ErrTooLarge) && limit < DecompressedBytesMax {
-		err = attempt(record.NewDecompressorInto(hugeFrame(BufferSize(DecompressedBytesMax)).Buf, DecompressedBytesMax))
+		buf := hugeFrame(BufferSize(DecompressedBytesMax)).Buf
+		plain, err = decode(record.NewDecompressorInto(buf, DecompressedBytesMax), h, compressed)
 	}
 	if errors.Is(err, record.ErrTooLarge) {
-		return fmt.Errorf("%w: more than %d bytes, which clients cannot read", err, DecompressedBytesMax)
+		return nil, fmt.Errorf("%w: more than %d bytes, which clients cannot read", err, DecompressedBytesMax)
 	}
-	return err
+	return plain, err
 }
 
 // Validated describes a batch that has passed ValidateRecords.

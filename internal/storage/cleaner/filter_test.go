@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -146,4 +147,31 @@ func FuzzFilter(f *testing.F) {
 			checkFilter(t, filter, b, mask)
 		}
 	})
+}
+
+// Producers wait for the shared decompressor, so a pass must not hold it while it rests.
+func TestLargeBatchesUseTheSharedDecompressor(t *testing.T) {
+	h := newHistory(t, memfs.New(), "/log")
+	h.store(snappy.Compress(encode(0, keyed(0, 2, make([]byte, record.UsualBytesMax/2))...)))
+	h.store(snappy.Compress(encode(2, keyed(0, 2, []byte("new"))...)))
+	r, uses, held := newReplica(h), 0, false
+	o := Options{MapBytes: 1, FileBytes: 1 << 20} // one key per round
+	o.DecompressLarge = func(b []byte, header batch.Header) ([]byte, func(), error) {
+		if held || header.BaseOffset != 0 {
+			t.Errorf("call for the batch at offset %d, held = %t", header.BaseOffset, held)
+		}
+		uses, held = uses+1, true
+		plain, err := record.NewDecompressor(record.WindowMax).Decompress(header, b[batch.HeaderSize:])
+		return plain, func() { clear(plain); held = false }, err
+	}
+	o.Pace = func(int, int) error {
+		if held {
+			t.Error("the shared decompressor is held during Pace")
+		}
+		return nil
+	}
+	r.clean(Goal{Target: 4}, o)
+	if got := offsetsOf(r.read(0)); !slices.Equal(got, []batch.Offset{2, 3}) || uses == 0 || held {
+		t.Errorf("offsets = %v after %d uses, held = %t; want 2 and 3 after some, released", got, uses, held)
+	}
 }

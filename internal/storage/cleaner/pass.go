@@ -33,6 +33,8 @@ type Options struct {
 	MapBytes int64
 	// FileBytes is the size at which a new file is finished. A merged one may be a quarter larger.
 	FileBytes int64
+	// DecompressLarge, if set, decompresses the large batches. It is released before each Pace.
+	DecompressLarge record.SharedDecompressor
 	// Salt must be secret and random.
 	Salt [16]byte
 	// Pace, if set, is told the bytes that the pass has read and is about to write. It may sleep,
@@ -121,7 +123,7 @@ func Run(store *prefix.Store, log *seglog.Log, goal Goal, o Options) (Stats, err
 	from := max(m.CleanPoint, goal.Start)
 	p := &pass{
 		Options: o, Goal: goal, store: store, changes: changes, log: log,
-		keys: newKeyMap(o.MapBytes, o.Salt), filter: record.NewFilter(record.WindowMax), newest: newestOffset(m, goal),
+		keys: newKeyMap(o.MapBytes, o.Salt), filter: record.NewSharingFilter(o.DecompressLarge), newest: newestOffset(m, goal),
 		from: from, end: from, unmapped: goal.Target - 1, out: changes.NewWriter(),
 	}
 	err := p.run()
@@ -152,6 +154,7 @@ func (p *pass) run() error {
 // offset of the first record that did not fit.
 func (p *pass) mapLog(next batch.Offset) (batch.Offset, error) {
 	err := p.eachLogBatch(p.from, p.Target, func(h batch.Header, b []byte) error {
+		defer p.filter.Release()
 		plain, err := p.filter.Parse(b, h)
 		if err != nil {
 			p.unmapped, p.end = min(p.unmapped, h.BaseOffset), h.NextOffset()
@@ -184,6 +187,7 @@ func (p *pass) finishRound() error {
 		if p.superseded == nil {
 			p.superseded, p.supersededBase, p.unmapped = make([]uint64, h.LastOffsetDelta/64+1), h.BaseOffset, p.from
 		}
+		defer p.filter.Release()
 		plain, _ := p.filter.Parse(b, h) // mapLog has parsed it
 		for r := range record.All(plain, h) {
 			if i := r.Offset - h.BaseOffset; r.Key != nil && p.keys.supersedes(r.Key, r.Offset) {
