@@ -73,7 +73,7 @@ func (b *Broker) openConsole() {
 	b.api = api.New(api.Config{
 		Node: b, Dial: b.core.Dial, Seed: request.NodeAddress(n.NodeID()), Caller: request.SessionFrom,
 		NodeID: n.NodeID(), ClusterID: n.ClusterID(), Version: b.cfg.Version,
-		Now: time.Now, MemoryBytes: b.cfg.Memory.HTTP(api.MemoryBytesDefault),
+		Now: time.Now, MemoryBytes: b.cfg.Memory.HTTP(api.MemoryBytesDefault), Decompressors: b.core.Server.Config.Decompressors,
 	})
 	b.console.Open(httpserver.ConsoleNode{Page: webui.Handler(), API: b.api, LoginOnly: b.loginOnly()})
 }

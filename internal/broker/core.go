@@ -79,8 +79,9 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 		cfg.Node.NeedsVersion2 = "log.cleanup.policy=" + string(policy)
 	}
 	cfg.Node.FindCommits = offline.CommitsBeyond
-	decompressors := request.NewDecompressors(cfg.Node.Memory)
-	if cfg.Node.Memory.Limit > 0 { // without a limit, producers need not wait for the log cleaner
+	var decompressors *request.Decompressors
+	if cfg.Node.Memory.Limit > 0 { // without a limit, producers need not wait for other work
+		decompressors = request.NewDecompressors(cfg.Node.Memory)
 		cfg.Node.DecompressLarge = decompressors.DecompressLarge
 	}
 	n, err := node.Open(ctx, env, cfg.Node)

@@ -82,7 +82,7 @@ type Config struct {
 	OpenFiles int
 	// Memory sizes the memory budgets that have no setting. By default there is no memory limit.
 	Memory memlimit.Plan
-	// DecompressLarge, if set, decompresses large batches for the log cleaner.
+	// DecompressLarge, if set, decompresses large batches for the log cleaner and for deduplication.
 	DecompressLarge record.SharedDecompressor
 
 	// FindCommits reads committed offsets for the report of a recovery.

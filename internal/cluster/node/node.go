@@ -132,7 +132,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n.connectParts()
 	n.effective.Store(&cfg.Settings)
 	n.cleaning.init(n.settings)
-	n.keys.init(cfg.Settings.KeyMemoryBytes, cfg.Memory)
+	n.keys.init(cfg.Settings.KeyMemoryBytes, cfg.Memory, cfg.DecompressLarge)
 	if err := n.expulsion.during(ctx, n.startParts); err != nil {
 		return nil, errors.Join(n.withRepairAdvice(datadir.Classify(err)), n.Close())
 	}

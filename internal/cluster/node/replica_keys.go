@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -36,11 +37,12 @@ var errNoRoomToMerge = errors.New("too little disk space to merge key runs")
 type keyWork struct {
 	budget *keyindex.Budget
 	queues [partition.KeyMerge + 1]workqueue.Queue // by partition.KeyJob
+	codecs keyrules.Codecs
 	counts keyCounters
 }
 
-func (w *keyWork) init(memoryBytes int64, plan memlimit.Plan) {
-	w.budget = keyindex.NewBudget(memoryBytes)
+func (w *keyWork) init(memoryBytes int64, plan memlimit.Plan, large record.SharedDecompressor) {
+	w.budget, w.codecs.DecompressLarge = keyindex.NewBudget(memoryBytes), large
 	w.queues[partition.KeyLookup].Limit = keyLookupsMax
 	w.queues[partition.KeyRewrite].Limit = max(plan.Decompressors(runtime.GOMAXPROCS(0)), 2) // each holds an uncompressed batch
 	w.queues[partition.KeyFlush].Limit = keyFlushesMax
@@ -59,6 +61,9 @@ func (h *host) RunKeyJob(kind partition.KeyJob, job func()) { h.node.keys.queues
 
 // KeyBudget implements partition.KeyHost.
 func (h *host) KeyBudget() *keyindex.Budget { return h.node.keys.budget }
+
+// KeyCodecs implements partition.KeyHost.
+func (h *host) KeyCodecs() *keyrules.Codecs { return &h.node.keys.codecs }
 
 // NewKeySecret implements partition.KeyHost. Without randomness the node cannot go on.
 func (h *host) NewKeySecret() (s keyrules.Secret) {

@@ -15,7 +15,7 @@ func TestKeyLookupsWaitForNoOtherJob(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h, hung := &host{node: new(Node)}, make(chan struct{})
-		h.node.keys.init(1<<20, h.node.cfg.Memory)
+		h.node.keys.init(1<<20, h.node.cfg.Memory, nil)
 		for _, kind := range []partition.KeyJob{partition.KeyMerge, partition.KeyFlush, partition.KeyRewrite, partition.KeyLookup} {
 			for range 100 {
 				h.RunKeyJob(kind, func() { <-hung })

@@ -66,6 +66,8 @@ type Config struct {
 	// MemoryBytes limits the request bodies and fetched batches of all requests together, or is 0 for
 	// the default. A body or batch that exceeds its part of the limit is handled alone.
 	MemoryBytes int64
+	// Decompressors, if set, makes reads of large batches take turns with the rest of the broker.
+	Decompressors *request.Decompressors
 
 	Now func() time.Time
 }
@@ -91,7 +93,7 @@ func New(cfg Config) *API {
 	eighth := cmp.Or(cfg.MemoryBytes, MemoryBytesDefault) / 8
 	a := &API{
 		cfg: cfg, clients: newPool(cfg), produce: &producePools{cfg: cfg, byNode: make(map[int32]*pool)},
-		records: recordio.New(cfg.NodeID, 5*eighth, cfg.Node.Batching, cfg.Now), downloads: turns.New[Owner](downloadsMax),
+		records: recordio.New(cfg.NodeID, 5*eighth, cfg.Decompressors, cfg.Node.Batching, cfg.Now), downloads: turns.New[Owner](downloadsMax),
 		smallBodies: turns.New[Owner](eighth), largeBodies: turns.New[Owner](eighth), decoding: turns.New[Owner](eighth),
 	}
 	a.mux = sync.OnceValue(a.newMux)

@@ -26,6 +26,9 @@ var errBusy = errors.New("too many large batches are being read")
 type memory struct {
 	smallFrames, largeFrames memlimit.Budget // bytes
 	usual, large             memlimit.Budget // decompressors
+	// shared decompresses the large batches. Only the holder of large uses it, so a producer waits
+	// for at most one read.
+	shared *request.Decompressors
 }
 
 func (m *memory) setLimits(bytes int64) {
@@ -38,7 +41,7 @@ func (m *memory) setLimits(bytes int64) {
 
 // wanted reports whether an operation is waiting for memory.
 func (m *memory) wanted() bool {
-	return m.smallFrames.Waiters()+m.largeFrames.Waiters()+m.usual.Waiters()+m.large.Waiters() > 0
+	return m.smallFrames.Waiters()+m.largeFrames.Waiters()+m.usual.Waiters()+m.large.Waiters() > 0 || m.shared.LargeWanted()
 }
 
 func (m *memory) reserveFrame(ctx context.Context, bytes int64) (memlimit.Reservation, error) {
@@ -58,17 +61,17 @@ func reserve(ctx context.Context, b *memlimit.Budget, n int64) (memlimit.Reserva
 
 // decompressor decompresses the batches of one fetch response. It must be released.
 type decompressor struct {
-	memory   *memory
-	usual    *record.Decompressor // nil unless reserved is from memory.usual
-	reserved memlimit.Reservation
+	memory        *memory
+	usual         *record.Decompressor // nil unless reserved is from memory.usual
+	reserved      memlimit.Reservation
+	releaseShared func() // nil unless reserved is from memory.large
 }
 
 // records returns the uncompressed records of batch b, which are valid until the next call or
 // release. An error other than errBusy means that the batch cannot be read.
 func (d *decompressor) records(ctx context.Context, b []byte, h batch.Header) (plain []byte, err error) {
-	b = b[batch.HeaderSize:]
 	if h.Codec() == 0 {
-		return b, nil
+		return b[batch.HeaderSize:], nil
 	}
 	if d.usual == nil {
 		d.release()
@@ -77,17 +80,21 @@ func (d *decompressor) records(ctx context.Context, b []byte, h batch.Header) (p
 		}
 		d.usual = record.NewDecompressor(request.DecompressedBytesUsual)
 	}
-	if plain, err = d.usual.Decompress(h, b); !errors.Is(err, record.ErrTooLarge) {
+	if plain, err = d.usual.Decompress(h, b[batch.HeaderSize:]); !errors.Is(err, record.ErrTooLarge) {
 		return plain, err
 	}
 	d.release()
 	if d.reserved, err = reserve(ctx, &d.memory.large, 1); err != nil {
 		return nil, err
 	}
-	return record.NewDecompressor(request.DecompressedBytesMax).Decompress(h, b)
+	plain, d.releaseShared, err = d.memory.shared.DecompressLarge(b, h)
+	return plain, err
 }
 
 func (d *decompressor) release() {
-	d.usual = nil
+	if d.releaseShared != nil {
+		d.releaseShared()
+	}
+	d.usual, d.releaseShared = nil, nil
 	d.reserved.Release()
 }

@@ -3,12 +3,18 @@ package recordio
 import (
 	"context"
 	"errors"
+	"io"
 	"math"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // twoRecords returns a batch that claims a codec, although its records are not compressed.
@@ -23,7 +29,7 @@ func twoRecords(base batch.Offset, codec int8) []byte {
 // A broker stores such a batch if its check of compressed batches is off.
 func TestUndecodableBatchNeitherVanishesNorBlocks(t *testing.T) {
 	var n nodeScanner
-	d := decompressor{memory: &New(1, 160<<20, nil, nil).memory}
+	d := decompressor{memory: &New(1, 160<<20, nil, nil, nil).memory}
 	sp, m := &span{next: 1, until: math.MaxInt64}, newMerger(10, wire.KeySource{})
 	if err := n.visitBatches(t.Context(), &d, sp, append(twoRecords(0, 1), twoRecords(2, 0)...), m.add); err != nil {
 		t.Fatal(err)
@@ -39,7 +45,7 @@ func TestUndecodableBatchNeitherVanishesNorBlocks(t *testing.T) {
 
 func TestScanWithoutMemoryKeepsItsPosition(t *testing.T) {
 	var n nodeScanner
-	d := decompressor{memory: &New(1, 160<<20, nil, nil).memory}
+	d := decompressor{memory: &New(1, 160<<20, nil, nil, nil).memory}
 	d.memory.usual.Reserve(d.memory.usual.Limit(), nil, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -48,4 +54,34 @@ func TestScanWithoutMemoryKeepsItsPosition(t *testing.T) {
 	if !errors.Is(err, errBusy) || sp.next != 2 || len(m.previews()) != 2 {
 		t.Errorf("error %v, next offset %d and %d previews, want errBusy, 2 and 2", err, sp.next, len(m.previews()))
 	}
+}
+
+// A download shares the memory for a large batch with producers, and gives way to them.
+func TestStalledDownloadYieldsToProducer(t *testing.T) {
+	b := make([]byte, batch.HeaderSize)
+	b = record.Append(b, 0, nil, make([]byte, record.UsualBytesMax))
+	batch.PutHeader(b, 1, 1)
+	b = rawclient.Codecs[1].Compress(b)
+	h, _ := batch.ParseHeader(b)
+	synctest.Test(t, func(t *testing.T) {
+		shared := request.NewDecompressors(memlimit.Plan{})
+		store := New(1, 160<<20, shared, nil, nil)
+		client, w := io.Pipe()
+		defer client.Close()
+		time.AfterFunc(time.Minute, func() { client.Close() })
+		go func() {
+			dl := download{scanner: scanner{store: store}, open: func(int) io.Writer { return w }}
+			d := decompressor{memory: &store.memory}
+			defer d.release()
+			if err := new(nodeScanner).visitBatches(t.Context(), &d, &span{until: 1}, b, dl.write); err != nil {
+				t.Error(err)
+			}
+		}()
+		synctest.Wait()
+		began := time.Now()
+		err := shared.Decompress(b, h, func([]byte) error { return nil })
+		if waited := time.Since(began); err != nil || waited != holdTurn {
+			t.Errorf("the producer waited %v, want %v; error: %v", waited, holdTurn, err)
+		}
+	})
 }

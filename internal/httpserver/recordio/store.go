@@ -18,6 +18,7 @@
 package recordio
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +32,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 // retryPause is the time between two attempts at a partition without a working leader.
@@ -52,9 +55,11 @@ type Store struct {
 }
 
 // New returns a Store that gets its metadata from the given node, and reads within memoryBytes.
-func New(node int32, memoryBytes int64, batching func(topic string) Batching, now func() time.Time) *Store {
+// Large batches are decompressed by shared, unless that is nil.
+func New(node int32, memoryBytes int64, shared *request.Decompressors, batching func(topic string) Batching, now func() time.Time) *Store {
 	s := &Store{node: node, batching: batching, now: now, keyHash: kgo.StickyKeyPartitioner(nil).ForTopic("")}
 	s.memory.setLimits(memoryBytes)
+	s.memory.shared = cmp.Or(shared, request.NewDecompressors(memlimit.Plan{}))
 	return s
 }
 

@@ -17,6 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
+var testCodecs Codecs
+
 // store stands in for the key index.
 type store map[keyindex.Fingerprint]keyindex.Row
 
@@ -121,7 +123,7 @@ func checkRewrite(t *testing.T, b []byte, dropped []int32) []byte {
 	}
 	input := slices.Clone(b)
 	all, h := decode(b)
-	out, header, err := Rewrite(input, h, dropped, 1<<30)
+	out, header, err := Rewrite(&testCodecs, input, h, dropped, 1<<30)
 	must(t, err)
 	must(t, record.CheckFormat(header, out[batch.HeaderSize:]))
 	got, stored := decode(out)
@@ -171,7 +173,7 @@ func TestRewrittenBatchMayGrowUpToTheLimit(t *testing.T) {
 	if out := checkRewrite(t, b, []int32{0}); len(out) <= len(b) {
 		t.Fatalf("%d bytes became %d, want more", len(b), len(out))
 	}
-	if _, _, err := Rewrite(b, h, []int32{0}, len(b)); !errors.Is(err, record.ErrNoRoom) {
+	if _, _, err := Rewrite(&testCodecs, b, h, []int32{0}, len(b)); !errors.Is(err, record.ErrNoRoom) {
 		t.Errorf("above the limit: error = %v, want ErrNoRoom", err)
 	}
 }

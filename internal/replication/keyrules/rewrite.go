@@ -10,8 +10,26 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 )
 
-// filters reuses codecs, which take up to tens of MiB. The garbage collector frees idle ones.
-var filters = sync.Pool{New: func() any { return record.NewFilter(record.WindowMax) }}
+// Codecs reuses codecs, which take up to tens of MiB. The garbage collector frees idle ones. The zero
+// value is ready for concurrent use.
+type Codecs struct {
+	// DecompressLarge, if set, decompresses the large batches.
+	DecompressLarge record.SharedDecompressor
+
+	filters sync.Pool
+}
+
+func (c *Codecs) get() *record.Filter {
+	if f, ok := c.filters.Get().(*record.Filter); ok {
+		return f
+	}
+	return record.NewSharingFilter(c.DecompressLarge)
+}
+
+func (c *Codecs) put(f *record.Filter) {
+	f.Release()
+	c.filters.Put(f)
+}
 
 // Rewrite returns a copy of the mixed batch b without the records of Verdict.Dropped. The codec,
 // the offset deltas, the last offset delta and the sequences stay. The max timestamp becomes that
@@ -20,12 +38,12 @@ var filters = sync.Pool{New: func() any { return record.NewFilter(record.WindowM
 //
 // The copy is larger than b if the client compressed much better. Above limit bytes, the error
 // wraps record.ErrNoRoom. Any other error means malformed records.
-func Rewrite(b []byte, h batch.Header, dropped []int32, limit int) ([]byte, batch.Header, error) {
+func Rewrite(codecs *Codecs, b []byte, h batch.Header, dropped []int32, limit int) ([]byte, batch.Header, error) {
 	if len(dropped) == 0 || len(dropped) >= int(h.Count) {
 		invariant.Bug("rewrite a batch of %d records without %d", h.Count, len(dropped))
 	}
-	f := filters.Get().(*record.Filter)
-	defer filters.Put(f)
+	f := codecs.get()
+	defer codecs.put(f)
 	rest := dropped
 	out, err := f.Drop(b, h, func(r *record.Record) bool {
 		if len(rest) > 0 && r.Offset == h.BaseOffset+batch.Offset(rest[0]) {

@@ -95,9 +95,9 @@ func (s *Scheme) Extract(plain []byte, h batch.Header) (Keys, error) {
 
 // ExtractBatch is Extract for the whole batch b, in any codec. It also fails if the records cannot
 // be decompressed to at most record.WindowMax bytes.
-func (s *Scheme) ExtractBatch(b []byte, h batch.Header) (Keys, error) {
-	f := filters.Get().(*record.Filter)
-	defer filters.Put(f)
+func (s *Scheme) ExtractBatch(codecs *Codecs, b []byte, h batch.Header) (Keys, error) {
+	f := codecs.get()
+	defer codecs.put(f)
 	plain, err := f.Parse(b, h)
 	if err != nil {
 		return Keys{}, err

@@ -99,7 +99,7 @@ func TestKeysPerBatchAreLimited(t *testing.T) {
 		b = record.Append(b, i, order.AppendUint32(nil, uint32(i/2)), nil)
 	}
 	h := batch.PutHeader(b, MaxKeysPerBatch, 0)
-	k, err := s.Scheme().ExtractBatch(b, h)
+	k, err := s.Scheme().ExtractBatch(&testCodecs, b, h)
 	if err != nil || k.TooMany || k.Bytes() != KeysBytesMax(h.Count) || len(AppendKeys(nil, h, k.List)) != KeysPayloadMax {
 		t.Fatalf("at the limit: %d keys in %d bytes, error %v", len(k.List), k.Bytes(), err)
 	}
@@ -109,7 +109,7 @@ func TestKeysPerBatchAreLimited(t *testing.T) {
 		}
 	}
 	b = record.Append(b, MaxKeysPerBatch, []byte("x"), nil)
-	k, err = s.Scheme().ExtractBatch(b, batch.PutHeader(b, MaxKeysPerBatch+1, 0))
+	k, err = s.Scheme().ExtractBatch(&testCodecs, b, batch.PutHeader(b, MaxKeysPerBatch+1, 0))
 	must(t, err)
 	if _, err := s.Decide(&k, nil); !errors.Is(err, ErrTooManyKeys) || k.Bytes() != 0 {
 		t.Errorf("above the limit: %d bytes, error %v", k.Bytes(), err)
@@ -147,7 +147,7 @@ func FuzzExtractAndRewrite(f *testing.F) {
 		if fault != batch.FaultNone {
 			return
 		}
-		k, err := s.Scheme().ExtractBatch(b, h)
+		k, err := s.Scheme().ExtractBatch(&testCodecs, b, h)
 		if err != nil {
 			return
 		}
@@ -177,5 +177,22 @@ func BenchmarkExtract(b *testing.B) {
 			}
 			b.ReportMetric(float64(b.Elapsed())/float64(b.N*len(records)), "ns/record")
 		})
+	}
+}
+
+func TestLargeBatchUsesTheSharedDecompressor(t *testing.T) {
+	b, _ := encode(t, payment("a", string(make([]byte, record.UsualBytesMax))), payment("b", "1"))
+	b = rawclient.Codecs[1].Compress(b)
+	h, _ := batch.ParseHeader(b)
+	releases := 0
+	codecs := &Codecs{DecompressLarge: func(b []byte, h batch.Header) ([]byte, func(), error) {
+		plain, err := record.NewDecompressor(record.WindowMax).Decompress(h, b[batch.HeaderSize:])
+		return plain, func() { clear(plain); releases++ }, err
+	}}
+	if k, err := stateWith(testSettings()).Scheme().ExtractBatch(codecs, b, h); err != nil || len(k.List) != 2 || releases != 1 {
+		t.Errorf("ExtractBatch: %d keys and %d releases, want 2 and 1; error: %v", len(k.List), releases, err)
+	}
+	if _, out, err := Rewrite(codecs, b, h, []int32{0}, len(b)); err != nil || out.Count != 1 || releases != 2 {
+		t.Errorf("Rewrite: %d records and %d releases, want 1 and 2; error: %v", out.Count, releases, err)
 	}
 }

@@ -19,6 +19,10 @@ func (h *testHost) RunKeyJob(_ KeyJob, job func()) { go job() }
 
 func (h *testHost) KeyMergePause() func() error { return nil }
 
+var testCodecs keyrules.Codecs
+
+func (h *testHost) KeyCodecs() *keyrules.Codecs { return &testCodecs }
+
 func (h *testHost) KeyBudget() *keyindex.Budget {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -152,7 +156,7 @@ func (n *clusterNode) submitKeyed(b []byte, acks int16) *pending {
 	s := &Submission{Batch: p.batch, Acks: acks, Done: p}
 	s.Header, _ = batch.CheckProduce(b)
 	if scheme := n.p.Status().KeyScheme; scheme != nil {
-		keys, err := scheme.ExtractBatch(b, s.Header)
+		keys, err := scheme.ExtractBatch(&testCodecs, b, s.Header)
 		must(n.c.t, err)
 		s.Keys = &keys
 	}

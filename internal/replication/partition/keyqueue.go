@@ -224,7 +224,7 @@ func (p *stateMachine) startRound() {
 		kind = KeyRewrite
 	}
 	var err error
-	p.runQueueJob(kind, func() { err = runRound(round, scheme) }, func(now time.Time) {
+	p.runQueueJob(kind, func() { err = runRound(round, scheme, p.host.KeyCodecs()) }, func(now time.Time) {
 		for _, item := range round {
 			item.deliver()
 		}
@@ -235,11 +235,11 @@ func (p *stateMachine) startRound() {
 }
 
 // runRound does the work of a round up to the first failed lookup.
-func runRound(round []roundItem, scheme *keyrules.Scheme) error {
+func runRound(round []roundItem, scheme *keyrules.Scheme, codecs *keyrules.Codecs) error {
 	for i := range round {
 		item := &round[i]
 		if item.keys == nil {
-			keys, err := scheme.ExtractBatch(item.data, item.header)
+			keys, err := scheme.ExtractBatch(codecs, item.data, item.header)
 			item.data = nil
 			if err != nil {
 				item.invalid = fmt.Errorf("%w: %w", ErrKeyRecords, err)
@@ -270,7 +270,7 @@ func (p *stateMachine) startRewrite(q *queued) {
 	data, header, dropped := bytes.Clone(q.s.Batch), q.s.Header, q.dropped
 	var err error
 	q.busy = true
-	p.runQueueJob(KeyRewrite, func() { data, _, err = keyrules.Rewrite(data, header, dropped, maxRewrittenBytes) }, func(time.Time) {
+	p.runQueueJob(KeyRewrite, func() { data, _, err = keyrules.Rewrite(p.host.KeyCodecs(), data, header, dropped, maxRewrittenBytes) }, func(time.Time) {
 		q.busy = false
 		switch {
 		case errors.Is(err, record.ErrNoRoom):

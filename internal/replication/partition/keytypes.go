@@ -90,6 +90,8 @@ type KeyHost interface {
 	KeyMergePause() func() error
 	// KeyBudget returns the node's memory budget (dedup.memory.bytes).
 	KeyBudget() *keyindex.Budget
+	// KeyCodecs returns the codecs of the KeyRewrite jobs.
+	KeyCodecs() *keyrules.Codecs
 	// NewKeySecret returns an unpredictable secret for a partition's fingerprints.
 	NewKeySecret() keyrules.Secret
 	// CountKeys adds to the node's counters.

@@ -42,7 +42,7 @@ type Config struct {
 	QueuedRequestBytesMax int64
 	// Memory sizes the other memory budgets.
 	Memory memlimit.Plan
-	// Decompressors, if set, are shared with the log cleaner.
+	// Decompressors, if set, are shared with the node and the HTTP API.
 	Decompressors *Decompressors
 	// FetchBytesMax is fetch.max.bytes, the limit on the records in one fetch response. A single
 	// larger batch is still returned. Default 55 MiB.

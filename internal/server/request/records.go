@@ -30,7 +30,7 @@ const (
 // time, so decompression bombs occupy at most one CPU.
 type Decompressors struct {
 	usual chan *record.Decompressor
-	large sync.Mutex
+	large memlimit.Budget // of one batch
 	// grownBytes limits a buffer that grows with its batch, which takes several times its final size.
 	grownBytes int
 }
@@ -40,6 +40,7 @@ func NewDecompressors(plan memlimit.Plan) *Decompressors {
 	n := plan.Decompressors(runtime.GOMAXPROCS(0))
 	f := &Decompressors{usual: make(chan *record.Decompressor, n)}
 	f.grownBytes = int(min(cmp.Or(plan.HugeBuffer(), DecompressedBytesMax), DecompressedBytesMax))
+	f.large.SetLimit(1)
 	for range n {
 		f.usual <- record.NewDecompressor(DecompressedBytesUsual)
 	}
@@ -68,8 +69,8 @@ func (f *Decompressors) run(decode decodeFunc, b []byte, h batch.Header, use fun
 	if !errors.Is(err, record.ErrTooLarge) {
 		return err
 	}
-	f.large.Lock()
-	defer f.large.Unlock()
+	turn, _ := f.large.Reserve(1, nil, nil)
+	defer turn.Release()
 	if plain, err = f.decodeLarge(decode, h, b[batch.HeaderSize:]); err != nil {
 		return err
 	}
@@ -78,10 +79,13 @@ func (f *Decompressors) run(decode decodeFunc, b []byte, h batch.Header, use fun
 
 // DecompressLarge is a record.SharedDecompressor.
 func (f *Decompressors) DecompressLarge(b []byte, h batch.Header) (plain []byte, release func(), err error) {
-	f.large.Lock()
+	turn, _ := f.large.Reserve(1, nil, nil)
 	plain, err = f.decodeLarge((*record.Decompressor).Decompress, h, b[batch.HeaderSize:])
-	return plain, f.large.Unlock, err
+	return plain, turn.Release, err
 }
+
+// LargeWanted reports whether a large batch is waiting for the release of another.
+func (f *Decompressors) LargeWanted() bool { return f.large.Waiters() > 0 }
 
 // decodeLarge decodes into a new buffer. The caller holds f.large while it uses the result.
 func (f *Decompressors) decodeLarge(decode decodeFunc, h batch.Header, compressed []byte) ([]byte, error) {

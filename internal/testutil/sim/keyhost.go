@@ -96,7 +96,7 @@ func (w *world) extractKeys(replica *partition.Replica, s *partition.Submission)
 	if scheme == nil || w.chance(100) {
 		return
 	}
-	keys, err := scheme.ExtractBatch(s.Batch, s.Header)
+	keys, err := scheme.ExtractBatch(&keyCodecs, s.Batch, s.Header)
 	if s.Keys = &keys; err != nil {
 		w.fail("extract keys: %v", err)
 	}
@@ -159,6 +159,11 @@ func (w *world) strikeFrame(from *process, m *pb.Message) {
 		w.after(0, from.node.powerOff)
 	}
 }
+
+var keyCodecs keyrules.Codecs
+
+// KeyCodecs implements partition.KeyHost.
+func (h *host) KeyCodecs() *keyrules.Codecs { return &keyCodecs }
 
 // KeyMergePause implements partition.KeyHost.
 func (h *host) KeyMergePause() func() error { return nil }
