@@ -67,8 +67,9 @@ func TestStalledDownloadYieldsToProducer(t *testing.T) {
 		shared := request.NewDecompressors(memlimit.Plan{})
 		store := New(1, 160<<20, shared, nil, nil)
 		client, w := io.Pipe()
-		defer client.Close()
-		time.AfterFunc(time.Minute, func() { client.Close() })
+		disconnect := func() { _ = client.Close() }
+		defer disconnect()
+		time.AfterFunc(time.Minute, disconnect)
 		go func() {
 			dl := download{scanner: scanner{store: store}, open: func(int) io.Writer { return w }}
 			d := decompressor{memory: &store.memory}
