@@ -86,6 +86,9 @@ func (c *copier) catchUp(ctx context.Context) error {
 	for len(l.Segments) > 1 && l.Segments[1].Start.Offset <= l.logNeededFrom() {
 		l.Segments = l.Segments[1:]
 	}
+	if err := c.replaceCorruptStart(ctx, start); err != nil {
+		return err
+	}
 	if err := c.copyKeys(ctx); err != nil {
 		return err
 	}

@@ -71,6 +71,14 @@ type logCopy struct {
 // logNeededFrom returns the offset from which only the segments have the records.
 func (l *logCopy) logNeededFrom() batch.Offset { return max(l.LogStart, l.Prefix.CleanPoint) }
 
+// segmentEnd returns the position after segment i.
+func (l *logCopy) segmentEnd(i int) position {
+	if i+1 < len(l.Segments) {
+		return l.Segments[i+1].Start
+	}
+	return l.End
+}
+
 // isComplete reports whether the prefix and the segments cover all offsets from the log start, and
 // the key runs suffice for the snapshots.
 func (l *logCopy) isComplete() bool {

@@ -67,17 +67,13 @@ func (d directory) readMetadata(m *manifest) (*metadata.State, error) {
 // readLog passes a copied log to v and verifies it.
 func (d directory) readLog(ctx context.Context, l *logCopy, progress *Progress, v logVisitor) error {
 	for i, s := range l.Segments {
-		end := l.End
-		if i+1 < len(l.Segments) {
-			end = l.Segments[i+1].Start
-		}
 		path := d.file(segmentName(l.Group, s))
 		file, err := d.fs.Open(path)
 		if err != nil {
 			return err
 		}
 		in := &checkedReader{ctx: ctx, in: io.NewSectionReader(file, 0, s.Bytes), progress: progress}
-		err = decodeSegment(bufio.NewReaderSize(in, int(min(s.Bytes, readBufferBytes))), s, end, v)
+		err = decodeSegment(bufio.NewReaderSize(in, int(min(s.Bytes, readBufferBytes))), s, l.segmentEnd(i), v)
 		if _, invalid := errors.AsType[invalidError](err); invalid || err == nil {
 			err = in.verdict(path, s.content, err)
 		}

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -147,15 +148,37 @@ func (r *run) replace(name string, fill func(vfs.File) error) error {
 	return err
 }
 
+// replaceCorruptStart replaces a corrupt first segment with new files that begin at the leader's entry
+// start, if that is inside it. The leader may have erased the entries before, so repairSegments could
+// not copy the whole segment again.
+func (c *copier) replaceCorruptStart(ctx context.Context, start seglog.Index) error {
+	l := &c.log
+	first, end := l.Segments[0], l.segmentEnd(0)
+	if !c.isCorrupt(segmentName(l.Group, first)) || start <= first.Start.Index+1 || start > end.Index {
+		return nil
+	}
+	rest := copier{run: c.run, id: c.id, node: c.node, leaderKeys: c.leaderKeys, log: logCopy{Group: l.Group}}
+	err := rest.beginSegment(ctx, start)
+	if err == nil {
+		err = rest.copyUpTo(ctx, end.Index)
+	}
+	if err := cmp.Or(rest.closeSegment(), c.closeSegment(), err); err != nil {
+		return err
+	}
+	if rest.log.End != end {
+		return errNotInCluster
+	}
+	l.Segments = slices.Concat(rest.log.Segments, l.Segments[1:])
+	c.copiedFiles++
+	return nil
+}
+
 // repairSegments copies the corrupt segments of the log again.
 func (c *copier) repairSegments(ctx context.Context) error {
 	for i, s := range c.log.Segments {
-		name, last := segmentName(c.log.Group, s), c.log.End.Index
+		name, last := segmentName(c.log.Group, s), c.log.segmentEnd(i).Index
 		if !c.isCorrupt(name) {
 			continue
-		}
-		if i+1 < len(c.log.Segments) {
-			last = c.log.Segments[i+1].Start.Index
 		}
 		if err := c.closeSegment(); err != nil {
 			return err

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -73,7 +74,26 @@ func (n *testNode) corruptBackup() *memfs.FS {
 
 func TestRepairSurvivesEveryFault(t *testing.T) {
 	n := startFilledNode(t)
-	disk := n.corruptBackup()
+	n.checkRepairSurvivesEveryFault(n.corruptBackup())
+}
+
+func TestRunRepairsSegmentWhoseStartTheLeaderHasErased(t *testing.T) {
+	for _, records := range []int{8, 20} { // in one segment and in two
+		n := startNode(t, memfs.New(), func(c *broker.Config) { c.Settings["log.erase.interval.ms"] = "20" })
+		n.create("orders", 1)
+		n.produce("orders", records)
+		disk := n.corruptBackup()
+		n.trim(5, 2)
+		n.checkRepairSurvivesEveryFault(disk)
+		n.produce("orders", 1)
+		n.backUp(disk)
+		n.wantRestores(disk)
+	}
+}
+
+// checkRepairSurvivesEveryFault leaves a repaired backup on disk.
+func (n *testNode) checkRepairSurvivesEveryFault(disk *memfs.FS) {
+	t := n.t
 	for i := 0; ; i++ {
 		clone := disk.KillClone()
 		failing, failed := failAt(clone, i, errfs.ShortWrite(3, syscall.ENOSPC))
