@@ -150,8 +150,25 @@ func TestWrongPasswordsDelayOnlyTheirOwnAddress(t *testing.T) {
 		if err := l.login.admit(r); err != nil {
 			t.Errorf("login from another address: %v", err)
 		}
+		l.get("/metrics", "app:hunter2", 200) // a remembered password needs no turn
 		close(accounts.release)
 		synctest.Wait()
+	})
+}
+
+func TestLoginWithoutATurnIsRetriable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLoginTest(t)
+		accounts := stalledChecks{l.oneUser, make(chan struct{}), new(atomic.Int32)}
+		l.login.Open(accounts)
+		for range checksMax / 2 {
+			go l.get("/metrics", "app:wrong", 401)
+		}
+		synctest.Wait()
+		l.get("/metrics", "app:hunter2", 503)
+		close(accounts.release)
+		synctest.Wait()
+		l.get("/metrics", "app:hunter2", 200)
 	})
 }
 

@@ -463,6 +463,19 @@ func TestRequestPercentage(t *testing.T) {
 	}
 }
 
+// At 10 %, the burst covers 100 ms of a search, and the other 50 ms cost a delay of 500 ms.
+func TestRequestPercentageChargesMeasuredTime(t *testing.T) {
+	runWithQuota(t, server.Config{}, quota.RequestTime, 10, func(t *testing.T, s quotaServer, c *kafkatest.Client) {
+		kafkatest.RoundTrip(c, kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, "x")))
+		s.partition.OnSearch = func() { elapse(150*time.Millisecond - quota.RequestOverhead) }
+		resp := kafkatest.Ask[*kmsg.ListOffsetsResponse](c, &kmsg.ListOffsetsRequest{Version: 3, ReplicaID: -1,
+			Topics: []kmsg.ListOffsetsRequestTopic{{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: 0}}}}})
+		if resp.ThrottleMillis != 500 {
+			t.Errorf("throttle time = %d ms, want 500", resp.ThrottleMillis)
+		}
+	})
+}
+
 func TestRequestPercentageIgnoresLongPolls(t *testing.T) {
 	runWithQuota(t, server.Config{}, quota.RequestTime, 1, func(t *testing.T, _ quotaServer, c *kafkatest.Client) {
 		req, start := kafkatest.Fetch(11, 0), time.Now()
