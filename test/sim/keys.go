@@ -29,9 +29,6 @@ var keyBugs = []replicaBug{
 		{"p.flight.findDropped(id)", "nil, false"},
 		{"invariant.Check(d.Base < p.highWatermark,", "invariant.Check(true,"},
 	}, 200},
-	{"keys: a batch is not decided again after an eviction", keyLeadFile, []edit{
-		{"case !evicted:", "case !evicted || true:"},
-	}, 500},
 	{"keys: a leader with older metadata undoes the settings", keyrulesDir + "state.go", []edit{
 		{" || revision < c.Revision", ""},
 	}, 200},

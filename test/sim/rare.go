@@ -9,4 +9,7 @@ var rareBugs = []testedBug{
 	{"sleep: a new leader drops its probes", sleepFile, []edit{
 		{"id == m.GetTo() && p.State == tracker.StateReplicate &&", "id == m.GetTo() &&"},
 	}, partitionDir + "TestIdleNewLeaderProbesUnreachableFollower"},
+	{"keys: a batch is not decided again after an eviction", keyLeadFile, []edit{
+		{"case !evicted:", "case !evicted || true:"},
+	}, partitionDir + "TestFloodOfNewKeysEvictsOnlyOldOnes"},
 }
