@@ -200,14 +200,17 @@ func (g *protocolGroup) checkDescription(groupType, assignor string) error {
 	})
 }
 
-// coordinator returns the index of the group's coordinator in the cluster.
-func (g *protocolGroup) coordinator() (int, error) {
-	found := g.admin.FindGroupCoordinators(g.ctx, g.name)[g.name]
-	node := slices.Index(g.cluster.Addrs(), fmt.Sprint(found.Host, ":", found.Port))
-	if node < 0 {
-		return 0, errors.Join(errors.New("no node is the coordinator"), found.Err)
-	}
-	return node, nil
+// coordinator waits until the group has a coordinator, and returns its index in the cluster. There
+// is none while the leadership of the group's partition moves.
+func (g *protocolGroup) coordinator() (node int, err error) {
+	err = g.await(func() error {
+		found := g.admin.FindGroupCoordinators(g.ctx, g.name)[g.name]
+		if node = slices.Index(g.cluster.Addrs(), fmt.Sprint(found.Host, ":", found.Port)); node < 0 {
+			return errors.Join(errors.New("no node is the coordinator"), found.Err)
+		}
+		return nil
+	})
+	return node, err
 }
 
 func (g *protocolGroup) restartNode(node int) error {
