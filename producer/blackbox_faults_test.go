@@ -182,16 +182,7 @@ func (r *faultRun) run() {
 		pause(ctx, upTo(r.random, oneOf(r.random, 50*time.Millisecond, 400*time.Millisecond, 800*time.Millisecond)))
 		heal()
 	}
-	// Random faults may leave no record in doubt, so this one lasts until one is.
-	r.slowAll(time.Hour)
-	r.sendUntil(1, producer.ErrInDoubt)
-	r.slowAll(0)
-	// On a busy machine the senders' backlog could make every new record time out.
-	r.mustReturn("a sender", r.sending.Lock)
-	func() {
-		defer r.sending.Unlock()
-		r.sendUntil(2, nil)
-	}()
+	r.putOneInDoubt()
 
 	heal := r.injectFault()
 	pause(ctx, upTo(r.random, 50*time.Millisecond))
@@ -211,6 +202,21 @@ func (r *faultRun) run() {
 	r.mustReturn("a sender", senders.Wait)
 	heal()
 	r.awaitCallbacks()
+}
+
+// putOneInDoubt leaves a record in doubt, which random faults may not, and then stores another.
+//
+// The record must reach a leader that accepts it. So the senders' backlog must be gone, and a
+// restarted node must be back in the ISR before its disk stalls.
+func (r *faultRun) putOneInDoubt() {
+	r.mustReturn("a sender", r.sending.Lock)
+	defer r.sending.Unlock()
+	r.awaitCallbacks()
+	r.sendUntil(1, nil)
+	r.slowAll(time.Hour)
+	r.sendUntil(2, producer.ErrInDoubt)
+	r.slowAll(0)
+	r.sendUntil(3, nil)
 }
 
 // awaitCallbacks waits for all results, which Shutdown does not once its context has ended.
@@ -324,6 +330,7 @@ func (r *faultRun) sendRandomly(ctx context.Context, id int32) {
 		if random.IntN(40) == 0 {
 			size = oneOf(random, sizes...)
 		}
+		r.sending.RLock()
 		record, done := r.newAttempt(history.Value{Producer: id, Number: number}, random.Int32N(faultPartitions), size)
 		if r.seed%4 == 1 { // only their content tells the batches apart
 			record.Timestamp = start
@@ -333,7 +340,6 @@ func (r *faultRun) sendRandomly(ctx context.Context, id int32) {
 		}
 		sendCtx, cancel := context.WithTimeout(context.Background(),
 			oneOf(random, hangTimeout, hangTimeout, hangTimeout, upTo(random, 10*time.Millisecond)))
-		r.sending.RLock()
 		if id == 0 || id == 1 && random.IntN(10) == 0 {
 			done(r.producer.Send(sendCtx, record))
 		} else {
