@@ -3,6 +3,8 @@
 package containers_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -77,19 +79,46 @@ func TestLoadStaysWithinMemoryLimit(t *testing.T) {
 	}
 }
 
+// The limit has room for one such batch, so the cleaner and the producer must take turns.
 func TestLargestCompressedBatchesStayWithinMemoryLimit(t *testing.T) {
 	startLimited(t, 1, "256m")
-	run(t, "", hostBinary, "topic", "create", "load")
-	for _, codec := range []kgo.CompressionCodec{kgo.GzipCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
-		client, err := kgo.NewClient(kgo.ProducerBatchCompression(codec), kgo.ProducerBatchMaxBytes(200<<20),
-			kgo.BrokerMaxWriteBytes(256<<20), kgo.AllowIdempotentProduceCancellation(), kgo.RecordDeliveryTimeout(time.Minute))
-		if err != nil {
-			t.Fatal(err)
+	run(t, "", hostBinary, "topic", "create", "load", "-p", "1", "--config", "cleanup.policy=compact", "--config", "max.compaction.lag.ms=1")
+	await(t, "the removal of the first batch", func() error {
+		for _, codec := range []kgo.CompressionCodec{kgo.GzipCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
+			produceLargest(t, codec)
 		}
-		err = client.ProduceSync(t.Context(), &kgo.Record{Topic: "load", Value: make([]byte, 127<<20)}).FirstErr()
-		client.Close()
-		if err != nil {
-			t.Fatal(err)
+		if firstBatchOffset(t) == 0 {
+			return errors.New("the topic is not compacted yet")
 		}
+		return nil
+	})
+}
+
+func produceLargest(t *testing.T, codec kgo.CompressionCodec) {
+	t.Helper()
+	client, err := kgo.NewClient(kgo.ProducerBatchCompression(codec), kgo.ProducerBatchMaxBytes(200<<20),
+		kgo.BrokerMaxWriteBytes(256<<20), kgo.AllowIdempotentProduceCancellation(), kgo.RecordDeliveryTimeout(time.Minute))
+	if err != nil {
+		t.Fatal(err)
 	}
+	defer client.Close()
+	if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: "load", Key: []byte("k"), Value: make([]byte, 127<<20)}).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func firstBatchOffset(t *testing.T) int64 {
+	t.Helper()
+	client, err := kgo.NewClient(kgo.ConsumeTopics("load"), kgo.FetchMaxPartitionBytes(1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	fetches := client.PollRecords(ctx, 1)
+	if fetches.Empty() {
+		t.Fatalf("fetched no record: %v", fetches.Err())
+	}
+	return fetches.Records()[0].Offset
 }
