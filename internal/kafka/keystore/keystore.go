@@ -54,11 +54,17 @@ func Decode(data []byte, password secret.Value) (*File, error) {
 	case err == nil && bytes.Contains(text, []byte(pemBegin)):
 		f.addPEM(string(text))
 		return f, nil
-	case len(data) > 0 && data[0] == 0x30: // an ASN.1 sequence
+	case isASN1Sequence(data):
 		return f, f.addBinary(data, password.Reveal())
 	default:
 		return nil, cmp.Or(err, errors.New("expected PEM, which has a line that starts with -----BEGIN, or DER, PKCS #12 or JKS"))
 	}
+}
+
+// isASN1Sequence reports whether data looks like a key, certificate or store in ASN.1. The tag of a
+// sequence is also the digit 0, but those of integers and object identifiers do not occur in text.
+func isASN1Sequence(data []byte) bool {
+	return len(data) > 0 && data[0] == 0x30 && bytes.ContainsAny(data, "\x02\x06")
 }
 
 // Key returns the first private key. Only an encrypted key or one in a JKS store uses the password.

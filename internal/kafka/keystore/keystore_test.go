@@ -176,3 +176,13 @@ func FuzzErrorsOmitThePassword(f *testing.F) {
 		}
 	})
 }
+
+func TestTextIsNotTakenForABinaryFormat(t *testing.T) {
+	var noPassword secret.Value
+	for first := ' '; first <= '~'; first++ {
+		text := string(first) + "a2V5\n"
+		if _, err := Decode([]byte(text), noPassword); err == nil || !strings.Contains(err.Error(), "expected PEM") {
+			t.Errorf("Decode(%q): error = %v, want the list of formats", text, err)
+		}
+	}
+}
