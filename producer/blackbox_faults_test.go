@@ -182,6 +182,10 @@ func (r *faultRun) run() {
 		pause(ctx, upTo(r.random, oneOf(r.random, 50*time.Millisecond, 400*time.Millisecond, 800*time.Millisecond)))
 		heal()
 	}
+	// Every run stalls all disks once while the senders are active.
+	r.slowAll(time.Hour)
+	pause(ctx, 500*time.Millisecond)
+	r.slowAll(0)
 	r.putOneInDoubt()
 
 	heal := r.injectFault()
