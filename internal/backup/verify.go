@@ -148,9 +148,9 @@ func (r *run) replace(name string, fill func(vfs.File) error) error {
 	return err
 }
 
-// replaceCorruptStart replaces a corrupt first segment with new files that begin at the leader's entry
-// start, if that is inside it. The leader may have erased the entries before, so repairSegments could
-// not copy the whole segment again.
+// replaceCorruptStart replaces a corrupt first segment if the leader's log starts inside it, at the
+// index start. The leader may have erased the earlier entries, so repairSegments could not copy the
+// whole segment again.
 func (c *copier) replaceCorruptStart(ctx context.Context, start seglog.Index) error {
 	l := &c.log
 	first, end := l.Segments[0], l.segmentEnd(0)
