@@ -47,9 +47,9 @@ func (k *produceCheck) planKeys(p *producedPartition, topic *metadata.Topic, sch
 func (p *producedPartition) keyClaimBytes() int64 {
 	switch s := &p.submission; {
 	case s.Keys != nil:
-		return partition.KeyClaimBytes(len(s.Keys.List))
+		return partition.KeyClaimBytes(len(s.Keys.List), s.Keys.RawBytes())
 	case p.keys != nil && p.keys.late:
-		return partition.KeyClaimBytes(min(int(s.Header.Count), keyrules.MaxKeysPerBatch))
+		return partition.KeyClaimBytes(min(int(s.Header.Count), keyrules.MaxKeysPerBatch), request.RawKeyBytesMax(p.keys.scheme, s.Header))
 	default:
 		return 0
 	}
@@ -89,6 +89,9 @@ func (p *producedPartition) mixed() bool {
 // recordErrors returns the records for which the partition has rejected the batch with
 // INVALID_RECORD.
 func (p *producedPartition) recordErrors() wire.RecordErrors {
+	if long, ok := errors.AsType[*keyrules.TooLongError](p.ack.Err); ok {
+		return wire.RecordErrors{Indexes: []int32{long.Delta}, Message: keyrules.ErrKeyTooLong.Error()}
+	}
 	switch named, ok := errors.AsType[*partition.RecordsError](p.ack.Err); {
 	case ok && p.mixed():
 		return wire.RecordErrors{Indexes: named.Deltas, Message: errcode.MsgKeyDuplicate}

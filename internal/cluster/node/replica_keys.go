@@ -44,6 +44,7 @@ type keyWork struct {
 func (w *keyWork) init(memoryBytes int64, plan memlimit.Plan, large record.SharedDecompressor) {
 	w.budget, w.codecs.DecompressLarge = keyindex.NewBudget(memoryBytes), large
 	w.queues[partition.KeyLookup].Limit = keyLookupsMax
+	w.queues[partition.KeyInquiry].Limit = keyLookupsMax
 	w.queues[partition.KeyRewrite].Limit = max(plan.Decompressors(runtime.GOMAXPROCS(0)), 2) // each holds an uncompressed batch
 	w.queues[partition.KeyFlush].Limit = keyFlushesMax
 	w.queues[partition.KeyMerge].Limit = keyMergesMax

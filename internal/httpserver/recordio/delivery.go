@@ -144,7 +144,10 @@ func (d *delivery) succeed(result *produceResult) {
 		case result.BaseOffset >= 0:
 			o.stored.Offset = new(result.BaseOffset + int64(i))
 		case len(originals) == len(postings):
-			o.stored.Offset = &originals[i]
+			o.stored.Offset = new(int64(originals[i].Offset))
+			if originals[i].Partition != wire.SamePartition {
+				o.stored.Partition = originals[i].Partition
+			}
 		case duplicate && len(postings) > 1: // only the first response has the originals
 			o = &outcome{err: errSendAlone}
 		}

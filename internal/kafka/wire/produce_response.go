@@ -3,8 +3,6 @@ package wire
 import (
 	"cmp"
 	"encoding/binary"
-
-	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // ProduceResult is one partition of a Produce response.
@@ -26,7 +24,7 @@ type ProduceResult struct {
 	// Duplicate is what IsDuplicate returns (v9+).
 	Duplicate bool
 	// Originals is what the function Originals returns, if Duplicate is set.
-	Originals []batch.Offset
+	Originals []Original
 }
 
 // RecordErrors are the invalid records of a batch, counted from 0, which all get one message.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -316,21 +317,36 @@ func IsDuplicate(p *kmsg.ProduceResponseTopicPartition) bool {
 	return found
 }
 
-// Originals returns the offset of each record's original, which the tagged field holds as a
-// big-endian i64. A response has them for a batch of duplicates with KeySource.Unmixed, unless that
-// is a retry.
-func Originals(p *kmsg.ProduceResponseTopicPartition) (offsets []int64) {
-	for b, _ := findTag(&p.UnknownTags, keySourceTag); len(b) >= 8; b = b[8:] {
-		offsets = append(offsets, int64(binary.BigEndian.Uint64(b)))
+// Original is the record of which another one is a duplicate.
+type Original struct {
+	// Partition is an index, or SamePartition.
+	Partition int32
+	Offset    batch.Offset
+	// Conflict means that the two differ in record key or value.
+	Conflict bool
+}
+
+// SamePartition stands for the partition to which the duplicate was sent.
+const SamePartition int32 = -1
+
+// originalBytes is the size of an Original in keySourceTag: big-endian partition i32, offset i64,
+// conflict u8.
+const originalBytes = 4 + 8 + 1
+
+// Originals returns each record's original. A response has them for a batch of duplicates with
+// KeySource.Unmixed, unless that is a retry.
+func Originals(p *kmsg.ProduceResponseTopicPartition) (originals []Original) {
+	for b, _ := findTag(&p.UnknownTags, keySourceTag); len(b) >= originalBytes; b = b[originalBytes:] {
+		originals = append(originals, Original{int32(binary.BigEndian.Uint32(b)), batch.Offset(binary.BigEndian.Uint64(b[4:])), b[12] != 0})
 	}
-	return offsets
+	return originals
 }
 
 // appendDuplicateTag appends a partition's tagged fields, with keySourceTag as the only one.
-func appendDuplicateTag(dst []byte, originals []batch.Offset) []byte {
-	dst = binary.AppendUvarint(binary.AppendUvarint(append(dst, 1), keySourceTag), uint64(8*len(originals)))
-	for _, offset := range originals {
-		dst = binary.BigEndian.AppendUint64(dst, uint64(offset))
+func appendDuplicateTag(dst []byte, originals []Original) []byte {
+	dst = binary.AppendUvarint(binary.AppendUvarint(append(dst, 1), keySourceTag), uint64(originalBytes*len(originals)))
+	for _, o := range originals {
+		dst = kbin.AppendBool(kbin.AppendInt64(kbin.AppendInt32(dst, o.Partition), int64(o.Offset)), o.Conflict)
 	}
 	return dst
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
@@ -25,6 +26,29 @@ var (
 	// ErrFull is retriable: keys must age before they make room (NOT_ENOUGH_REPLICAS, 19).
 	ErrFull = errors.New("partition is at dedup.keys.max")
 )
+
+// ErrKeyTooLong is what a TooLongError wraps (INVALID_RECORD, 87).
+var ErrKeyTooLong = errors.New("idempotency key is too long")
+
+// TooLongError names the first record of a batch whose key exceeds TopicKeyBytesMax.
+type TooLongError struct {
+	Delta int32
+	bytes int
+}
+
+func (e *TooLongError) Error() string {
+	return fmt.Sprintf("%v: that of record %d has %d bytes, and dedup.scope=topic allows %d", ErrKeyTooLong, e.Delta, e.bytes, TopicKeyBytesMax)
+}
+
+func (e *TooLongError) Unwrap() error { return ErrKeyTooLong }
+
+// Holder is a stored record with an idempotency key.
+type Holder struct {
+	// Partition is an index or wire.SamePartition.
+	Partition int32
+	Offset    batch.Offset
+	CRC       uint32
+}
 
 // Outcome says what is stored for a batch. The zero value is invalid.
 type Outcome uint8
@@ -46,17 +70,16 @@ type Verdict struct {
 	Added []Key
 	// Dropped holds the offset deltas of the duplicates, ascending.
 	Dropped []int32
-	// Originals holds the offset of each duplicate's original, or -1 if that is in the same batch.
-	Originals []batch.Offset
+	// Originals holds each duplicate's original. Its offset is -1 if that is in the same batch.
+	Originals []wire.Original
 	// Conflicting is the part of Dropped that Conflicts counts.
 	Conflicting []int32
 	// Conflicts counts the duplicates that differ from their originals. FirstConflict is the offset
-	// delta of the first, and ConflictWith the offset of its original, or -1 if that is in the
-	// same batch.
+	// delta of the first, and ConflictWith its original.
 	Conflicts, FirstConflict int32
-	ConflictWith             batch.Offset
+	ConflictWith             wire.Original
 	// Response is the base offset to report for DuplicatesOnly: that of the first original if the
-	// originals are consecutive and in order, and else NoOffset.
+	// originals are in this partition, consecutive and in order, and else NoOffset.
 	Response batch.Offset
 }
 
@@ -65,26 +88,34 @@ func (v *Verdict) NeedsFrame() bool { return v.Outcome != AllNew || len(v.Added)
 
 // Decide finds the duplicates of a batch. k must come from the state's scheme. lookup returns the
 // newest stored or proposed row with the fingerprint of k.List[i]; it is called at most once for
-// each distinct fingerprint. Decide changes no state.
+// each distinct fingerprint. For the keys that the partition lacks, elsewhere, unless it is nil, returns a
+// record in another partition. Decide changes no state.
 //
-// The error wraps ErrMissingKey, ErrTooManyKeys or ErrConflict. With the last, the verdict is
-// complete.
-func (s *State) Decide(k *Keys, lookup func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool)) (Verdict, error) {
+// The error wraps ErrMissingKey, ErrKeyTooLong, ErrTooManyKeys or ErrConflict. With the last, the
+// verdict is complete.
+func (s *State) Decide(k *Keys, lookup func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool), elsewhere func(Key) (Holder, bool)) (Verdict, error) {
 	invariant.Check(k.From(s.Scheme()), "decide on keys from another scheme")
 	settings := &s.last.Settings
 	switch {
+	case k.tooLong != nil:
+		return Verdict{}, k.tooLong
+	case k.TooMany && k.scheme.topicScope:
+		return Verdict{}, fmt.Errorf("%w: expected at most %d, with %d bytes together: send smaller batches", ErrTooManyKeys, MaxKeysPerBatch, RawBytesPerBatchMax)
 	case k.TooMany:
 		return Verdict{}, fmt.Errorf("%w: expected at most %d: send smaller batches", ErrTooManyKeys, MaxKeysPerBatch)
 	case k.Missing > 0 && settings.Missing == MissingReject:
 		return Verdict{}, fmt.Errorf("%w: record %d of %d has %s, and dedup.missing=reject", ErrMissingKey, k.firstMissing, k.Records, settings.lack())
 	}
-	v := s.findDuplicates(k, lookup)
-	if v.Conflicts == 0 || settings.Conflict == ConflictDrop {
+	v := s.findDuplicates(k, lookup, elsewhere)
+	if v.Conflicts == 0 || settings.Conflict != ConflictReject {
 		return v, nil
 	}
 	original := "an earlier record of the batch"
-	if v.ConflictWith >= 0 {
-		original = fmt.Sprintf("the record at offset %d", v.ConflictWith)
+	if v.ConflictWith.Offset >= 0 {
+		original = fmt.Sprintf("the record at offset %d", v.ConflictWith.Offset)
+	}
+	if v.ConflictWith.Partition != wire.SamePartition {
+		original += fmt.Sprintf(" of partition %d", v.ConflictWith.Partition)
 	}
 	return v, fmt.Errorf("%w: record %d of %d differs from %s, and dedup.conflict=reject", ErrConflict, v.FirstConflict, k.Records, original)
 }
@@ -101,7 +132,7 @@ func (s *Settings) lack() string {
 	}
 }
 
-func (s *State) findDuplicates(k *Keys, lookup func(int, keyindex.Fingerprint) (keyindex.Row, bool)) Verdict {
+func (s *State) findDuplicates(k *Keys, lookup func(int, keyindex.Fingerprint) (keyindex.Row, bool), elsewhere func(Key) (Holder, bool)) Verdict {
 	v := Verdict{Outcome: AllNew, Added: k.List}
 	// originals holds the row that the repeats of each first key are compared with. Its offset is
 	// -1 if the first key is new, because the batch has no offset yet.
@@ -121,9 +152,15 @@ func (s *State) findDuplicates(k *Keys, lookup func(int, keyindex.Fingerprint) (
 		if originals != nil {
 			originals[i] = original
 		}
+		holder := Holder{wire.SamePartition, original.Offset, original.CRC}
+		if original.Offset < 0 && elsewhere != nil {
+			if other, held := elsewhere(*key); held {
+				holder, duplicate = other, true
+			}
+		}
 		switch {
 		case duplicate:
-			v.drop(k, i, original)
+			v.drop(k, i, holder)
 		case v.Outcome == Mixed:
 			v.Added = append(v.Added, *key)
 		}
@@ -137,19 +174,21 @@ func (s *State) findDuplicates(k *Keys, lookup func(int, keyindex.Fingerprint) (
 }
 
 // drop adds k.List[i] to the duplicates.
-func (v *Verdict) drop(k *Keys, i int, original keyindex.Row) {
+func (v *Verdict) drop(k *Keys, i int, holder Holder) {
 	key := &k.List[i]
+	original := wire.Original{Partition: holder.Partition, Offset: holder.Offset, Conflict: key.CRC != holder.CRC}
 	if v.Outcome == AllNew {
 		v.Outcome, v.Added, v.Response = Mixed, slices.Clip(k.List[:i]), original.Offset
-	} else if original.Offset != v.Response+batch.Offset(key.Delta) {
+	}
+	if original.Partition != wire.SamePartition || original.Offset != v.Response+batch.Offset(key.Delta) {
 		v.Response = NoOffset
 	}
-	v.Dropped, v.Originals = append(v.Dropped, key.Delta), append(v.Originals, original.Offset)
-	if key.CRC != original.CRC {
+	v.Dropped, v.Originals = append(v.Dropped, key.Delta), append(v.Originals, original)
+	if original.Conflict {
 		v.Conflicting = append(v.Conflicting, key.Delta)
 		v.Conflicts++
 		if v.Conflicts == 1 {
-			v.FirstConflict, v.ConflictWith = key.Delta, original.Offset
+			v.FirstConflict, v.ConflictWith = key.Delta, original
 		}
 	}
 }

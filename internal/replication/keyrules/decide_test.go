@@ -48,7 +48,7 @@ func decideAfter(t *testing.T, settings Settings, text string) (Verdict, error) 
 	}
 	k := extract(t, s.Scheme(), payments(text)...)
 	before := slices.Clone(k.List)
-	v, err := s.Decide(k, stored.lookup)
+	v, err := s.Decide(k, stored.lookup, nil)
 	if !slices.Equal(k.List, before) {
 		t.Errorf("%q: Decide has modified the keys", text)
 	}

@@ -4,11 +4,19 @@ import (
 	"encoding/binary"
 	"math/bits"
 
+	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
 // MaxKeysPerBatch limits the records with an idempotency key in one batch.
 const MaxKeysPerBatch = 1 << 18
+
+// With dedup.scope=topic, the keys themselves are sent to the other partitions. These limit one key,
+// and all but the last of a batch together.
+const (
+	TopicKeyBytesMax    = 1024
+	RawBytesPerBatchMax = 16 << 20
+)
 
 // keyBytes is the size of a Key, in memory and in a keys frame.
 const keyBytes = 16 + 4 + 4
@@ -28,23 +36,57 @@ type Keys struct {
 	List []Key
 	// Records counts the batch's records, and Missing those without an idempotency key. Keyless
 	// counts those with an idempotency key but no record key, whose copies a producer may send to
-	// different partitions.
+	// different partitions; it is 0 with dedup.scope=topic.
 	Records, Missing, Keyless int32
-	// TooMany means that the batch has more than MaxKeysPerBatch keys. Only Records is set then.
-	// It is not an error yet, because the batch may be a retry of a stored one.
+	// OtherCase counts the Missing records that have their key in a header whose name differs from
+	// dedup.header only in case. Spelling is the first such name.
+	OtherCase int32
+	Spelling  string
+	// TooMany means that the batch exceeds MaxKeysPerBatch or RawBytesPerBatchMax. Only Records is
+	// set then. It is not an error yet, because the batch may be a retry of a stored one.
 	TooMany bool
 
 	firstMissing int32 // an offset delta
 	// firsts holds, for each key of List, the position of the first with its fingerprint. It is nil
 	// if all fingerprints differ.
 	firsts []int32
-	scheme *Scheme
+	// With dedup.scope=topic, key i of List is raw[bounds[i]:bounds[i+1]].
+	raw     []byte
+	bounds  []int32
+	tooLong *TooLongError
+	scheme  *Scheme
 }
 
 // From reports whether the keys come from a scheme that equals s. Nil and zero Keys never do.
-func (k *Keys) From(s *Scheme) bool { return k != nil && k.scheme != nil && k.scheme.equal(s) }
+func (k *Keys) From(s *Scheme) bool { return k != nil && k.scheme != nil && k.scheme.Equal(s) }
 
-// Bytes returns the memory that the keys hold.
+func (k *Keys) noteMissing(r *record.Record, delta int32) {
+	if k.Missing++; k.Missing == 1 {
+		k.firstMissing = delta
+	}
+	if name, value := k.scheme.headerInOtherCase(r); len(value) > 0 {
+		if k.OtherCase++; k.OtherCase == 1 {
+			k.Spelling = string(name)
+		}
+	}
+}
+
+// keepRaw copies the next key of a batch whose records have plainBytes. Keys often have one length.
+func (k *Keys) keepRaw(key []byte, plainBytes int) {
+	if k.bounds == nil {
+		k.raw, k.bounds = make([]byte, 0, min(cap(k.List)*len(key), plainBytes, RawBytesPerBatchMax)), make([]int32, 1, cap(k.List)+1)
+	}
+	k.raw = append(k.raw, key...)
+	k.bounds = append(k.bounds, int32(len(k.raw)))
+}
+
+// Raw returns the idempotency key of List[i]. Only a scheme with TopicScope keeps it.
+func (k *Keys) Raw(i int) []byte { return k.raw[k.bounds[i]:k.bounds[i+1]] }
+
+// RawBytes returns the memory behind Raw.
+func (k *Keys) RawBytes() int { return cap(k.raw) + cap(k.bounds)*4 }
+
+// Bytes returns the memory that the keys hold, without RawBytes.
 func (k *Keys) Bytes() int {
 	if k == nil {
 		return 0

@@ -9,6 +9,7 @@ import (
 	"hash/crc32"
 	"io"
 	"math"
+	"strings"
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
@@ -31,38 +32,56 @@ func (Secret) MarshalText() ([]byte, error) { return []byte(secret.Hidden), nil 
 // Scheme computes the fingerprints of one partition. It is immutable and safe for concurrent use.
 // A nil Scheme belongs to a partition without idempotency keys.
 type Scheme struct {
-	by      By
-	header  string
-	secret  *Secret   // a pointer, because fmt prints unexported fields without their methods
-	hashers sync.Pool // of *hasher, whose padded keys are already hashed
+	by                     By
+	header                 string
+	ignoreCase, topicScope bool
+	secret                 *Secret   // a pointer, because fmt prints unexported fields without their methods
+	hashers                sync.Pool // of *hasher, whose padded keys are already hashed
 }
 
-// NewScheme returns a Scheme, or nil for ByNone. header matters only with ByHeader.
-func NewScheme(by By, header string, secret Secret) *Scheme {
-	if by == ByNone {
+// NewScheme returns a Scheme, or nil for ByNone.
+func NewScheme(settings Settings, secret Secret) *Scheme {
+	if settings = settings.canonical(); !settings.Enabled() {
 		return nil
 	}
-	if by != ByHeader {
-		header = ""
-	}
-	return &Scheme{by: by, header: header, secret: &secret}
+	return &Scheme{by: settings.By, header: settings.Header, ignoreCase: settings.IgnoreCase, topicScope: settings.Partitions > 0, secret: &secret}
 }
+
+// TopicScope reports whether the keys hold in all partitions of the topic.
+func (s *Scheme) TopicScope() bool { return s != nil && s.topicScope }
 
 // String describes the scheme without its secret.
 func (s *Scheme) String() string { return fmt.Sprintf("dedup.by=%v dedup.header=%q", s.by, s.header) }
 
-func (s *Scheme) equal(other *Scheme) bool {
-	return s == other || s != nil && other != nil && s.by == other.by && s.header == other.header && *s.secret == *other.secret
+// Equal reports whether two schemes extract the same Keys.
+func (s *Scheme) Equal(other *Scheme) bool {
+	return s == other || s != nil && other != nil && s.by == other.by && s.header == other.header &&
+		s.ignoreCase == other.ignoreCase && s.topicScope == other.topicScope && *s.secret == *other.secret
+}
+
+func (s *Scheme) getHasher() *hasher {
+	if h, ok := s.hashers.Get().(*hasher); ok {
+		return h
+	}
+	return newHasher(*s.secret)
+}
+
+// Fingerprints returns the fingerprint of each idempotency key.
+func (s *Scheme) Fingerprints(keys [][]byte) []keyindex.Fingerprint {
+	hasher := s.getHasher()
+	defer s.hashers.Put(hasher)
+	list := make([]keyindex.Fingerprint, len(keys))
+	for i, key := range keys {
+		list[i] = hasher.sum(s.by, key)
+	}
+	return list
 }
 
 // Extract returns the idempotency keys of a batch that has passed batch.CheckProduce. plain is the
 // uncompressed data after the header, and is not retained. Extract fails only as record.Check does.
 func (s *Scheme) Extract(plain []byte, h batch.Header) (Keys, error) {
 	invariant.Check(!h.HasGaps(), "extract the keys of a batch with gaps")
-	hasher, _ := s.hashers.Get().(*hasher)
-	if hasher == nil {
-		hasher = newHasher(*s.secret)
-	}
+	hasher := s.getHasher()
 	defer s.hashers.Put(hasher)
 	k := Keys{Records: h.Count, scheme: s}
 	for r, err := range record.All(plain, h) {
@@ -70,22 +89,25 @@ func (s *Scheme) Extract(plain []byte, h batch.Header) (Keys, error) {
 			return Keys{}, err
 		}
 		delta := int32(r.Offset - h.BaseOffset)
-		key := Key{Delta: delta}
-		if !s.fingerprint(hasher, &r, &key) {
-			k.Missing++
-			if k.Missing == 1 {
-				k.firstMissing = delta
-			}
+		key, raw := Key{Delta: delta}, s.KeyOf(&r)
+		if !s.fingerprint(hasher, &r, raw, &key) {
+			k.noteMissing(&r, delta)
 			continue
 		}
-		if r.Key == nil {
+		if s.topicScope && len(raw) > TopicKeyBytesMax {
+			return Keys{Records: h.Count, tooLong: &TooLongError{delta, len(raw)}, scheme: s}, nil
+		}
+		if r.Key == nil && !s.topicScope {
 			k.Keyless++
 		}
-		if len(k.List) == MaxKeysPerBatch {
+		if len(k.List) == MaxKeysPerBatch || len(k.raw) > RawBytesPerBatchMax {
 			return Keys{Records: h.Count, TooMany: true, scheme: s}, nil
 		}
 		if k.List == nil { // the count is not verified yet, and a record has at least 7 bytes
 			k.List = make([]Key, 0, min(int(h.Count-delta), len(plain)/7, MaxKeysPerBatch))
+		}
+		if s.topicScope {
+			k.keepRaw(raw, len(plain))
 		}
 		k.List = append(k.List, key)
 	}
@@ -105,18 +127,39 @@ func (s *Scheme) ExtractBatch(codecs *Codecs, b []byte, h batch.Header) (Keys, e
 	return s.Extract(plain, h)
 }
 
+// KeyOf returns the idempotency key of r, which it aliases. It is empty if r has none, and with
+// ByContent.
+func (s *Scheme) KeyOf(r *record.Record) (key []byte) {
+	switch s.by {
+	case ByKey:
+		key = r.Key
+	case ByHeader:
+		if key = r.LastHeader(s.header); len(key) == 0 && s.ignoreCase {
+			_, key = s.headerInOtherCase(r)
+		}
+	}
+	return key
+}
+
+// headerInOtherCase returns the last header whose name differs from dedup.header only in case.
+func (s *Scheme) headerInOtherCase(r *record.Record) (name, value []byte) {
+	for k, v := range r.Headers() {
+		// dedup.header is ASCII, so equal lengths rule out the letters that only Unicode folds to it.
+		if len(k) == len(s.header) && string(k) != s.header && strings.EqualFold(string(k), s.header) {
+			name, value = k, v
+		}
+	}
+	return name, value
+}
+
 // fingerprint sets the fingerprint and CRC of k, or returns false if r has no idempotency key.
-func (s *Scheme) fingerprint(h *hasher, r *record.Record, k *Key) bool {
+func (s *Scheme) fingerprint(h *hasher, r *record.Record, key []byte, k *Key) bool {
 	if s.by == ByContent { // a conflict is impossible, so the CRC stays 0
 		if len(r.Key)+len(r.Value) == 0 {
 			return false
 		}
 		k.Fingerprint = h.sum(s.by, r.Key, r.Value)
 		return true
-	}
-	key := r.Key
-	if s.by == ByHeader {
-		key = r.LastHeader(s.header)
 	}
 	if len(key) == 0 {
 		return false

@@ -39,11 +39,11 @@ func TestFingerprintIsHMACOfLengthPrefixedFields(t *testing.T) {
 		a, b := bytes.Repeat([]byte("a"), n), bytes.Repeat([]byte("b"), n*7%130)
 		r := kmsg.Record{Key: a, Value: b, Headers: []kmsg.Header{{Key: "id", Value: b}, {Key: "id", Value: a}, {Key: "ID", Value: b}}}
 		for by, want := range map[By]keyindex.Fingerprint{ByHeader: want(ByHeader, a), ByKey: want(ByKey, a), ByContent: want(ByContent, a, b)} {
-			if got := extract(t, NewScheme(by, "id", secret), r).List[0].Fingerprint; got != want {
+			if got := extract(t, NewScheme(Settings{By: by, Header: "id"}, secret), r).List[0].Fingerprint; got != want {
 				t.Fatalf("dedup.by=%v, %d bytes: fingerprint %x, want %x", by, n, got, want)
 			}
 		}
-		if got := extract(t, NewScheme(ByContent, "", secret), kmsg.Record{Key: a}).List[0].Fingerprint; got != want(ByContent, a, nil) {
+		if got := extract(t, NewScheme(Settings{By: ByContent, Header: ""}, secret), kmsg.Record{Key: a}).List[0].Fingerprint; got != want(ByContent, a, nil) {
 			t.Fatalf("tombstone with a key of %d bytes: wrong fingerprint", n)
 		}
 	}
@@ -71,7 +71,7 @@ func TestAbsentAndEmptyKeysAreMissing(t *testing.T) {
 		deltas  []int32
 		keyless int32
 	}{ByHeader: {[]int32{2}, 1}, ByKey: {[]int32{3}, 0}, ByContent: {[]int32{2, 3}, 1}} {
-		k := extract(t, NewScheme(by, "id", testSecret()), records...)
+		k := extract(t, NewScheme(Settings{By: by, Header: "id"}, testSecret()), records...)
 		if !slices.EqualFunc(k.List, want.deltas, func(k Key, delta int32) bool { return k.Delta == delta }) ||
 			k.Keyless != want.keyless || k.Records != 4 || int(k.Missing) != 4-len(want.deltas) || k.Bytes() > KeysBytesMax(4) {
 			t.Errorf("dedup.by=%v: keys = %+v, want %+v", by, k, want)
@@ -80,11 +80,11 @@ func TestAbsentAndEmptyKeysAreMissing(t *testing.T) {
 }
 
 func TestKeysKnowTheirScheme(t *testing.T) {
-	k := extract(t, NewScheme(ByHeader, "id", testSecret()), payment("a", ""))
-	if !k.From(NewScheme(ByHeader, "id", testSecret())) {
+	k := extract(t, NewScheme(Settings{By: ByHeader, Header: "id"}, testSecret()), payment("a", ""))
+	if !k.From(NewScheme(Settings{By: ByHeader, Header: "id"}, testSecret())) {
 		t.Error("keys are stale for an equal scheme")
 	}
-	for _, other := range []*Scheme{nil, NewScheme(ByKey, "id", testSecret()), NewScheme(ByHeader, "Id", testSecret()), NewScheme(ByHeader, "id", Secret{1})} {
+	for _, other := range []*Scheme{nil, NewScheme(Settings{By: ByKey, Header: "id"}, testSecret()), NewScheme(Settings{By: ByHeader, Header: "Id"}, testSecret()), NewScheme(Settings{By: ByHeader, Header: "id"}, Secret{1})} {
 		if k.From(other) || new(Keys).From(other) || (*Keys)(nil).From(other) {
 			t.Errorf("keys are current for %v", other)
 		}
@@ -111,7 +111,7 @@ func TestKeysPerBatchAreLimited(t *testing.T) {
 	b = record.Append(b, MaxKeysPerBatch, []byte("x"), nil)
 	k, err = s.Scheme().ExtractBatch(&testCodecs, b, batch.PutHeader(b, MaxKeysPerBatch+1, 0))
 	must(t, err)
-	if _, err := s.Decide(&k, nil); !errors.Is(err, ErrTooManyKeys) || k.Bytes() != 0 {
+	if _, err := s.Decide(&k, nil, nil); !errors.Is(err, ErrTooManyKeys) || k.Bytes() != 0 {
 		t.Errorf("above the limit: %d bytes, error %v", k.Bytes(), err)
 	}
 }
@@ -151,7 +151,7 @@ func FuzzExtractAndRewrite(f *testing.F) {
 		if err != nil {
 			return
 		}
-		v, err := s.Decide(&k, store{}.lookup)
+		v, err := s.Decide(&k, store{}.lookup, nil)
 		if must(t, err); len(v.Added)+len(v.Dropped)+int(k.Missing) != int(h.Count) {
 			t.Fatalf("verdict %+v for keys %+v", v, k)
 		}
@@ -169,7 +169,7 @@ func BenchmarkExtract(b *testing.B) {
 	raw, h := encode(b, records...)
 	for _, by := range []By{ByHeader, ByContent} {
 		b.Run(by.String(), func(b *testing.B) {
-			s := NewScheme(by, "id", testSecret())
+			s := NewScheme(Settings{By: by, Header: "id"}, testSecret())
 			b.ReportAllocs()
 			for b.Loop() {
 				_, err := s.Extract(raw[batch.HeaderSize:], h)

@@ -48,12 +48,14 @@ const (
 	ConflictDrop Conflict = iota
 	// ConflictReject rejects the record's batch.
 	ConflictReject
+	// ConflictDeadLetter drops the record once a copy of it is committed as a dead letter.
+	ConflictDeadLetter
 )
 
 var (
 	byNames       = []string{"none", "header", "key", "content"}
 	missingNames  = []string{"store", "reject"}
-	conflictNames = []string{"drop", "reject"}
+	conflictNames = []string{"drop", "reject", "dead-letter"}
 )
 
 // String returns the value as in dedup.by.
@@ -75,10 +77,13 @@ func name[T ~uint8](names []string, v T) string {
 // Settings are a topic's dedup.* settings. The zero value means no idempotency keys.
 type Settings struct {
 	By By
-	// Header matters only with ByHeader.
-	Header   string
-	Missing  Missing
-	Conflict Conflict
+	// Header and IgnoreCase (dedup.header.match) matter only with ByHeader.
+	Header     string
+	IgnoreCase bool
+	// Partitions is the number of the topic's partitions with dedup.scope=topic, and otherwise 0.
+	Partitions int32
+	Missing    Missing
+	Conflict   Conflict
 	// Window is the log time for which a key counts, in whole milliseconds. Keys that are younger
 	// than both Window and WindowMin are never evicted.
 	Window, WindowMin time.Duration
@@ -92,13 +97,25 @@ type Settings struct {
 // Enabled reports whether the topic has idempotency keys.
 func (s Settings) Enabled() bool { return s.By != ByNone }
 
+// Agreement holds the settings that all partitions of a topic must share before one of them can rely
+// on what another says about a key.
+type Agreement struct {
+	By         By
+	Header     string
+	IgnoreCase bool
+	Partitions int32
+}
+
+// Agreement returns that part of the settings.
+func (s Settings) Agreement() Agreement { return Agreement{s.By, s.Header, s.IgnoreCase, s.Partitions} }
+
 // Check returns an error for the first setting that is out of range. It ignores settings that do
 // not matter.
 func (s Settings) Check() error {
 	switch {
 	case !s.Enabled():
 		return nil
-	case s.By > ByContent || s.Missing > MissingReject || s.Conflict > ConflictReject:
+	case s.By > ByContent || s.Missing > MissingReject || s.Conflict > ConflictDeadLetter:
 		return fmt.Errorf("invalid dedup.by=%v, dedup.missing=%v or dedup.conflict=%v", s.By, s.Missing, s.Conflict)
 	case s.By == ByHeader && (s.Header == "" || len(s.Header) > HeaderBytesMax):
 		return fmt.Errorf("dedup.header has %d bytes: must have 1 to %d", len(s.Header), HeaderBytesMax)
@@ -106,6 +123,8 @@ func (s Settings) Check() error {
 		return fmt.Errorf("dedup.window.ms is %d: must be %d to %d", s.Window.Milliseconds(), ShortestWindow.Milliseconds(), LongestWindow.Milliseconds())
 	case s.WindowMin < 0 || s.WindowMin > LongestWindow:
 		return fmt.Errorf("dedup.window.min.ms is %d: must be 0 to %d", s.WindowMin.Milliseconds(), LongestWindow.Milliseconds())
+	case s.Partitions < 0 || s.Partitions > 0 && s.By == ByContent:
+		return fmt.Errorf("invalid dedup.scope=topic with %d partitions and dedup.by=%v", s.Partitions, s.By)
 	case s.KeysMax < 1:
 		return fmt.Errorf("dedup.keys.max is %d: must be at least 1", s.KeysMax)
 	}
@@ -119,7 +138,7 @@ func (s Settings) canonical() Settings {
 		return Settings{}
 	}
 	if s.By != ByHeader {
-		s.Header = ""
+		s.Header, s.IgnoreCase = "", false
 	}
 	s.SourceRevision = 0
 	s.Window = s.Window.Truncate(time.Millisecond)
@@ -127,7 +146,7 @@ func (s Settings) canonical() Settings {
 	return s
 }
 
-// SameSource reports whether two settings give each record the same idempotency key.
+// SameSource reports whether the keys that were stored under s still count under other.
 func (s Settings) SameSource(other Settings) bool {
 	return s.By == other.By && (s.By != ByHeader || s.Header == other.Header)
 }

@@ -2,6 +2,7 @@ package keyrules
 
 import (
 	"fmt"
+	"sort"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -140,6 +141,15 @@ func (s *State) Admit(logTime int64, added int) (evict Change, must bool, err er
 			ErrFull, settings.KeysMax, settings.WindowMin.Milliseconds(), wait)
 	}
 	return evict, must, nil
+}
+
+// Remaining returns the log time until the key of the record at offset expires.
+func (s *State) Remaining(offset batch.Offset, logTime int64) time.Duration {
+	i := sort.Search(s.spans(), func(i int) bool { return s.span(i).end > offset })
+	if i == s.spans() {
+		return 0
+	}
+	return max(s.last.Settings.Window-s.span(i).minAge(logTime), 0)
 }
 
 // EffectiveWindow returns the age below which no key has been removed: the window, or less after an

@@ -110,10 +110,10 @@ func (s *State) Reconfigure(want Settings, revision uint64, next batch.Offset, n
 // takes effect at the next clock entry.
 func (s *State) Apply(c Change) (removed int64) {
 	floor := max(s.last.Floor, c.Floor)
-	sameScheme := c.Settings.SameSource(s.last.Settings) && c.Secret == s.last.Secret
-	removed = s.removeWhile(func(oldest span) bool { return oldest.end <= floor || !sameScheme })
-	if !sameScheme {
-		s.scheme = NewScheme(c.Settings.By, c.Settings.Header, c.Secret)
+	sameSource := c.Settings.SameSource(s.last.Settings) && c.Secret == s.last.Secret
+	removed = s.removeWhile(func(oldest span) bool { return oldest.end <= floor || !sameSource })
+	if scheme := NewScheme(c.Settings, c.Secret); !scheme.Equal(s.scheme) {
+		s.scheme = scheme
 	}
 	c.Floor = max(floor, s.last.Floor)
 	s.last = c

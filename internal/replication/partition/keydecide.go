@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -71,9 +72,12 @@ func (p *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keyStep
 	if behind && !k.flush.failed && k.index.FlushDue() { // a fast producer gets here on a healthy disk
 		return stepFlush
 	}
-	v, ok := p.judge(now, q, d, behind)
-	if !ok {
-		return stepDone
+	v, step := p.judge(now, q, d, behind)
+	if step == stepContinue {
+		step = p.checkDeadLetters(now, q, &v)
+	}
+	if step != stepContinue {
+		return step
 	}
 	if v.Outcome == keyrules.Mixed && !slices.Equal(v.Dropped, q.dropped) {
 		q.dropped, q.rewritten = v.Dropped, nil
@@ -102,12 +106,16 @@ func (p *stateMachine) checkKeySource(s *Submission, state *keyrules.State) bool
 	return false
 }
 
-// judge returns the verdict on a batch after staging the evictions that its new keys need. If the
-// batch cannot be accepted, judge rejects it and returns false. behind allows no new keys.
-func (p *stateMachine) judge(now time.Time, q *queued, d dedupe.Decision, behind bool) (keyrules.Verdict, bool) {
+// judge returns the verdict on a batch after staging the evictions that its new keys need. The verdict
+// counts only with stepContinue; stepDone means that judge has rejected the batch. behind allows no
+// new keys.
+func (p *stateMachine) judge(now time.Time, q *queued, d dedupe.Decision, behind bool) (keyrules.Verdict, keyStep) {
 	k := p.keys
 	for {
-		v, err := k.pending.Decide(q.keys, func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool) { return k.find(q, i, fp) })
+		v, err := k.pending.Decide(q.keys, func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool) { return k.find(q, i, fp) }, k.asking.round.Holder)
+		if step := p.checkConsent(now, q, v.Added); step != stepContinue {
+			return v, step
+		}
 		evicted := false
 		switch {
 		case v.Outcome == keyrules.Mixed && q.s.unmixed():
@@ -115,20 +123,20 @@ func (p *stateMachine) judge(now time.Time, q *queued, d dedupe.Decision, behind
 		case err != nil:
 		case len(v.Added) > 0 && behind, k.uncharged >= maxUnchargedBytes:
 			p.rejectRetriable(q.s, ErrKeysBehind)
-			return v, false
+			return v, stepDone
 		default:
 			evicted, err = p.stageKeyEviction(now, len(v.Added))
 		}
 		switch {
 		case errors.Is(err, ErrTooManyKeys):
 			p.rejectRetriable(q.s, err)
-			return v, false
+			return v, stepDone
 		case err != nil:
 			p.countRejected(now, q, &v, err)
 			p.rejectInvalid(now, q.s, d, fatalKeyError(q.s, &v, err))
-			return v, false
+			return v, stepDone
 		case !evicted: // otherwise a duplicate may have become new
-			return v, true
+			return v, stepContinue
 		}
 	}
 }
@@ -160,6 +168,10 @@ func (k *keyState) find(q *queued, i int, fp keyindex.Fingerprint) (keyindex.Row
 func (p *stateMachine) stageKeySettings() {
 	if c, differs := p.keys.pending.Reconfigure(p.settings.Keys, p.settings.KeysRevision, p.next, p.host.NewKeySecret); differs {
 		p.stageCommand(keySettingsCommand{change: c})
+		if p.keys.asking.waiting { // for a response that is void from here on
+			p.raft.Defer(p.decideQueued)
+		}
+		p.keys.asking = new(asking)
 	}
 }
 
@@ -298,8 +310,12 @@ func (p *stateMachine) logConflicts(now time.Time, s *Submission, v *keyrules.Ve
 		return
 	}
 	if suppressed, ok := p.keys.conflictLog.Allow(now); ok {
-		p.logger.Warn("idempotency key reused with another payload", "records", v.Conflicts,
-			"producer_id", int64(s.Header.ProducerID), "record_index", v.FirstConflict, "original_offset", int64(v.ConflictWith),
+		logger := p.logger
+		if v.ConflictWith.Partition != wire.SamePartition {
+			logger = logger.With("original_partition", v.ConflictWith.Partition)
+		}
+		logger.Warn("idempotency key reused with another payload", "records", v.Conflicts,
+			"producer_id", int64(s.Header.ProducerID), "record_index", v.FirstConflict, "original_offset", int64(v.ConflictWith.Offset),
 			"action", p.keys.pending.Settings().Conflict.String(), "suppressed", suppressed)
 	}
 }

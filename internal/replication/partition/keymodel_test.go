@@ -102,7 +102,7 @@ func (m *keyModel) decide(id batch.Identity) (stored []batch.Offset, response ba
 // checkUnmixed checks that the response to a batch in the log is true for each of its records.
 func (m *keyModel) checkUnmixed(s *keyedSend, stored, originals []batch.Offset) {
 	if p := s.responses[0]; stored != nil && originals != nil ||
-		p.ended() && (errors.Is(p.ack.Err, ErrKeysMixed) || p.ack.Err == nil && !slices.Equal(p.ack.Originals, originals)) {
+		p.ended() && (errors.Is(p.ack.Err, ErrKeysMixed) || p.ack.Err == nil && !slices.EqualFunc(p.ack.Originals, originals, func(o wire.Original, at batch.Offset) bool { return o.Offset == at })) {
 		m.t.Errorf("unmixed batch %v has new records at %v and originals at %v, but ack = %+v", s.words, stored, originals, p.ack)
 	}
 }

@@ -25,9 +25,9 @@ import (
 // retries of stored ones, after a failed lookup.
 
 const (
-	// A round takes no further batch once it has this many keys, or has copied this many bytes.
-	maxRoundKeys  = keyrules.MaxKeysPerBatch
-	maxRoundBytes = 4 << 20
+	// A job for lookups takes no further batch once it has this many keys, or has copied this many bytes.
+	maxLookupKeys  = keyrules.MaxKeysPerBatch
+	maxLookupBytes = 4 << 20
 	// maxRewrittenBytes is the highest max.message.bytes. The topic's own does not apply to a
 	// rewritten batch, which can grow if the client compressed better.
 	maxRewrittenBytes = 64 << 20
@@ -39,10 +39,14 @@ var errLookupFailed = fmt.Errorf("%w: failed to read the stored keys", ErrKeysBe
 type keyStep int
 
 const (
-	stepDone    keyStep = iota // it is decided
-	stepLookUp                 // a round of lookups
-	stepRewrite                // a copy without its duplicates
-	stepFlush                  // the end of a flush
+	stepDone     keyStep = iota // it is decided
+	stepLookUp                  // its keys and their rows
+	stepRewrite                 // a copy without its duplicates
+	stepFlush                   // the end of a flush
+	stepAsk                     // a round with the other partitions
+	stepPause                   // time before its next attempt
+	stepWait                    // the commit of its dead letters
+	stepContinue                // nothing: its decision goes on
 )
 
 // queued is an undecided submission.
@@ -53,7 +57,7 @@ type queued struct {
 	keys *keyrules.Keys
 	// lookup, if not nil, is open and finds the applied rows of keys.
 	lookup *keyindex.Lookup
-	// lookupFailed means that a round could not read the runs.
+	// lookupFailed means that a job could not read the runs.
 	lookupFailed bool
 	// rewritten, if not nil, is the batch without the records in dropped.
 	dropped   []int32
@@ -62,6 +66,7 @@ type queued struct {
 	invalid error
 	// busy is set while a job works for the submission.
 	busy bool
+	attempts
 }
 
 // closeLookup lets the index free the memtables that the lookup keeps.
@@ -96,7 +101,7 @@ func (p *stateMachine) enqueue(now time.Time, subs []*Submission) {
 // result, and starts the job that this batch needs.
 func (p *stateMachine) decideQueued(now time.Time) {
 	k := p.keys
-	if len(k.queue) == 0 {
+	if len(k.queue) == 0 || k.asking.waiting {
 		return
 	}
 	p.raft.SetNow(now)
@@ -113,7 +118,9 @@ func (p *stateMachine) decideQueued(now time.Time) {
 		}
 		canceled = canceled || q.s.canceled.Load()
 		q.end()
-		decided++
+		if decided++; decided == len(k.queue) || k.queue[decided].round != k.asking.round {
+			k.asking.round = nil
+		}
 	}
 	k.queue = slices.Delete(k.queue, 0, decided)
 	p.proposeStaged()
@@ -124,9 +131,13 @@ func (p *stateMachine) decideQueued(now time.Time) {
 	case len(k.queue) == 0:
 	case step == stepFlush && !k.flush.running:
 		p.startFlush()
+	case step == stepAsk:
+		p.startRound(now)
+	case step == stepPause:
+		p.startPause(k.queue[0])
 	case k.working:
 	case step == stepLookUp:
-		p.startRound()
+		p.startLookups()
 	case step == stepRewrite:
 		p.startRewrite(k.queue[0])
 	}
@@ -135,7 +146,7 @@ func (p *stateMachine) decideQueued(now time.Time) {
 // failQueued responds to the undecided submissions of a replica that has gone offline as to later
 // ones. ErrOffline would tell the client that a retry of a stored batch is not stored.
 func (p *stateMachine) failQueued() {
-	if p.keys == nil || errors.Is(p.raft.Offline(), raftgroup.ErrStopped) {
+	if errors.Is(p.raft.Offline(), raftgroup.ErrStopped) {
 		p.rejectQueued(raftgroup.ErrStopped)
 		return
 	}
@@ -143,7 +154,7 @@ func (p *stateMachine) failQueued() {
 		p.screen(p.raft.Now(), q.arrived, q.s, false)
 		q.end()
 	}
-	p.keys.queue = nil
+	p.keys.queue, p.keys.asking = nil, new(asking)
 }
 
 // rejectQueued responds to all undecided submissions with a retriable error, which must leave open
@@ -156,7 +167,7 @@ func (p *stateMachine) rejectQueued(reason error) {
 		p.rejectRetriable(q.s, reason)
 		q.end()
 	}
-	p.keys.queue = nil
+	p.keys.queue, p.keys.asking = nil, new(asking)
 }
 
 // lookUpInMemory looks up the keys of q and returns true if that needs no job.
@@ -180,52 +191,55 @@ func fingerprints(keys *keyrules.Keys) []keyindex.Fingerprint {
 	return list
 }
 
-// roundItem is one batch of a round. The job uses all of it but q.
-type roundItem struct {
+// lookupItem is one batch of a job. The job uses all of it but q.
+type lookupItem struct {
 	q      *queued
 	keys   *keyrules.Keys // nil until the job has extracted them from data
 	data   []byte
 	header batch.Header
 	lookup *keyindex.Lookup
-	// The job sets one of these, unless the round ends before the item.
+	// The job sets one of these, unless it ends before the item.
 	found   bool
 	invalid error
 }
 
-// startRound starts a job that looks up the keys of the queued batches, after extracting those that
+// startLookups starts a job that looks up the keys of the queued batches, after extracting those that
 // are absent or of another scheme.
-func (p *stateMachine) startRound() {
+func (p *stateMachine) startLookups() {
 	k := p.keys
 	index, scheme := k.index, k.pending.Scheme()
-	var round []roundItem
+	var items []lookupItem
 	keys, copied := 0, 0
 	for _, q := range k.queue {
-		if keys >= maxRoundKeys || copied >= maxRoundBytes {
+		if keys >= maxLookupKeys || copied >= maxLookupBytes {
 			break
 		}
 		if q.lookedUp(scheme) || q.invalid != nil || q.lookupFailed || q.s.Invalid {
 			continue
 		}
 		q.closeLookup()
-		item := roundItem{q: q, header: q.s.Header, lookup: index.NewLookup()}
+		item := lookupItem{q: q, header: q.s.Header, lookup: index.NewLookup()}
 		if q.hasKeysOf(scheme) {
 			item.keys = q.keys
 			keys += len(q.keys.List)
 		} else {
 			item.data = bytes.Clone(q.s.Batch)
-			keys, copied = keys+int(min(item.header.Count, maxRoundKeys)), copied+len(item.data)
+			keys, copied = keys+int(min(item.header.Count, maxLookupKeys)), copied+len(item.data)
+			if scheme.TopicScope() {
+				copied += int(item.header.Count) * keyrules.TopicKeyBytesMax
+			}
 		}
 		// The lookup is the submission's already, so that a rejection closes it.
 		q.busy, q.lookup = true, item.lookup
-		round = append(round, item)
+		items = append(items, item)
 	}
 	kind := KeyLookup
 	if copied > 0 {
 		kind = KeyRewrite
 	}
 	var err error
-	p.runQueueJob(kind, func() { err = runRound(round, scheme, p.host.KeyCodecs()) }, func(now time.Time) {
-		for _, item := range round {
+	p.runQueueJob(kind, func() { err = runLookups(items, scheme, p.host.KeyCodecs()) }, func(now time.Time) {
+		for _, item := range items {
 			item.deliver()
 		}
 		if index == k.index {
@@ -234,10 +248,10 @@ func (p *stateMachine) startRound() {
 	})
 }
 
-// runRound does the work of a round up to the first failed lookup.
-func runRound(round []roundItem, scheme *keyrules.Scheme, codecs *keyrules.Codecs) error {
-	for i := range round {
-		item := &round[i]
+// runLookups does the work of a job up to the first failed lookup.
+func runLookups(items []lookupItem, scheme *keyrules.Scheme, codecs *keyrules.Codecs) error {
+	for i := range items {
+		item := &items[i]
 		if item.keys == nil {
 			keys, err := scheme.ExtractBatch(codecs, item.data, item.header)
 			item.data = nil
@@ -256,7 +270,7 @@ func runRound(round []roundItem, scheme *keyrules.Scheme, codecs *keyrules.Codec
 }
 
 // deliver passes the result of the job to the submission.
-func (item roundItem) deliver() {
+func (item lookupItem) deliver() {
 	q := item.q
 	q.busy, q.keys, q.invalid = false, item.keys, item.invalid
 	if !item.found {

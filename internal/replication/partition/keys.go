@@ -73,7 +73,10 @@ type keyState struct {
 	// overflow counts the keys applied since the index fell behind.
 	overflow int
 
-	conflictLog, failureLog loglimit.Limiter
+	asking   *asking
+	replying replying
+
+	conflictLog, failureLog, askLog loglimit.Limiter
 }
 
 type headRow struct {
@@ -86,6 +89,8 @@ func (p *stateMachine) useKeys() {
 	if p.keys == nil {
 		p.keys = &keyState{
 			index:       p.openKeyIndex(),
+			asking:      new(asking),
+			askLog:      loglimit.Limiter{Interval: reportInterval},
 			conflictLog: loglimit.Limiter{Interval: reportInterval},
 			failureLog:  loglimit.Limiter{Interval: reportInterval},
 		}
@@ -132,6 +137,7 @@ func (p *stateMachine) resetPendingKeys() {
 func (p *stateMachine) stopServingKeys() {
 	if p.keys != nil {
 		p.rejectQueued(raftgroup.ErrNotLeader)
+		p.keys.replying.failInquiries(raftgroup.ErrNotLeader)
 		p.resetPendingKeys()
 		p.keys.index.DropTags()
 	}

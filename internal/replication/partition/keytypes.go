@@ -2,7 +2,11 @@ package partition
 
 import (
 	"errors"
+	"time"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
@@ -26,6 +30,12 @@ var (
 	// ErrKeysBehind means that the disk does not keep up with the keys. The batch was not accepted
 	// (Kafka error code 19).
 	ErrKeysBehind = errors.New("idempotency keys arrive faster than the disk handles them")
+	// ErrKeysUnchecked means that another partition of a topic with dedup.scope=topic cannot say
+	// whether it holds the batch's keys. The batch was not accepted (Kafka error code 19).
+	ErrKeysUnchecked = errors.New("cannot check the idempotency keys")
+	// ErrDeadLetters means that the batch has conflicts whose dead letters cannot be committed. The
+	// batch was not accepted (Kafka error code 19).
+	ErrDeadLetters = errors.New("cannot store the dead letters of conflicting records")
 )
 
 // RecordsError is an ErrKeyConflict or ErrKeysMixed that names the records.
@@ -46,8 +56,17 @@ const NoOffset = keyrules.NoOffset
 // keyBytes approximates the memory of an unapplied key: in its submission, its frame and the head.
 const keyBytes = 96
 
-// KeyClaimBytes returns the memory that a partition needs for this many keys in Submission.Keys.
-func KeyClaimBytes(keys int) int64 { return int64(keys) * keyBytes }
+// intentBytes approximates the memory of a key in a keyround.Round.
+const intentBytes = 96
+
+// KeyClaimBytes returns the memory that a partition needs for Submission.Keys with this many keys
+// and this many RawBytes.
+func KeyClaimBytes(keys, rawBytes int) int64 {
+	if rawBytes == 0 {
+		return int64(keys) * keyBytes
+	}
+	return int64(keys)*(keyBytes+intentBytes) + int64(rawBytes)
+}
 
 // KeyJob is a kind of work on idempotency keys that must not run on the loop goroutine.
 type KeyJob int
@@ -56,6 +75,8 @@ type KeyJob int
 const (
 	// KeyLookup reads key runs. Clients wait for it.
 	KeyLookup KeyJob = iota
+	// KeyInquiry reads key runs for Replica.CheckKeys and Replica.LookUpKey.
+	KeyInquiry
 	// KeyRewrite decompresses batches, to extract and look up their keys or to remove duplicates.
 	// Clients wait for it.
 	KeyRewrite
@@ -96,4 +117,34 @@ type KeyHost interface {
 	NewKeySecret() keyrules.Secret
 	// CountKeys adds to the node's counters.
 	CountKeys(KeyCounts)
+}
+
+// TopicHost connects a partition to the others of its topic, and to the dead letters. No method may
+// block. Each calls its function exactly once, on any goroutine, and that function does not block.
+type TopicHost interface {
+	// Partition returns the partition's index.
+	Partition() int32
+	// After calls f after d.
+	After(d time.Duration, f func())
+	// QueryKeys passes q to Replica.CheckKeys on the leaders of the partitions in to, which may be
+	// none. done gets their replies in that order, soon after keyround.Timeout at the latest. A
+	// partition that has not replied has the zero Reply, and must not cost the others theirs.
+	QueryKeys(q keyround.Query, to []int32, done func([]keyround.Reply))
+	// WriteDeadLetters commits a dead letter for each conflict, as acks=all would, and calls done soon
+	// after keyround.Timeout at the latest. It may be repeated for the same records. Without conflicts,
+	// it tests whether a write could succeed. Only an error that wraps ErrTooLarge is final.
+	WriteDeadLetters(c Conflicts, done func(error))
+}
+
+// Conflicts names the records of a batch that have a known idempotency key and another payload.
+type Conflicts struct {
+	// Batch is a copy of the submitted batch, and may be compressed.
+	Batch  []byte
+	Header batch.Header
+	// Scheme finds the key of a record.
+	Scheme *keyrules.Scheme
+	// Deltas holds the records' ascending offset deltas, and must not be modified. Originals holds
+	// their originals, each with a partition index, and with the offset -1 unless it is committed.
+	Deltas    []int32
+	Originals []wire.Original
 }

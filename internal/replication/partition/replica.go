@@ -178,10 +178,12 @@ func (p *Replica) Watch(w Watcher) {
 	}
 }
 
+// watched is raftgroup.Config.Watched. With dedup.scope=topic, the producers of all other partitions
+// depend on this one.
 func (p *Replica) watched() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.watchers) > 0
+	return len(p.watchers) > 0 || p.settings.Keys.Partitions > 0
 }
 
 // Unwatch cancels Watch.
@@ -238,6 +240,7 @@ func (h *handler) Publish() {
 	p.sm.onLogStartMoved()
 	p.sm.releaseRejections()
 	p.setStatus(p.sm.status(), p.sm.oldestUse())
+	p.sm.serveInquiries()
 	p.reportCleaningDue()
 	for i := range p.sm.responses {
 		a := &p.sm.responses[i]

@@ -196,7 +196,10 @@ func (p *stateMachine) Fail(err error) {
 	reason := fmt.Errorf("%w: %w", raftgroup.ErrStopped, err)
 	p.abandon(p.flight.queue[p.flight.first:], reason)
 	p.flight = inFlightQueue{}
-	p.failQueued()
+	if p.keys != nil {
+		p.failQueued()
+		p.keys.replying.failInquiries(p.raft.OfflineError())
+	}
 	p.cancelRejectionsAfter(0, p.raft.OfflineError())
 	p.failWaitingRetries(reason)
 	p.failDeletions(reason)

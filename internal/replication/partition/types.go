@@ -111,7 +111,7 @@ const submissionBytes = 512
 // held returns the bytes that the submission holds at first.
 func (s *Submission) held() int {
 	if s.Keys != nil {
-		return s.Header.Size + submissionBytes + len(s.Keys.List)*keyBytes
+		return s.Header.Size + submissionBytes + int(KeyClaimBytes(len(s.Keys.List), s.Keys.RawBytes()))
 	}
 	return s.Header.Size + submissionBytes
 }
@@ -132,9 +132,9 @@ type Ack struct {
 	// Duplicates is the number of records that were dropped for their idempotency keys. It is 0 for
 	// a retry.
 	Duplicates int32
-	// Originals has the offset of each record's original, if all were dropped and the submission has
+	// Originals has each record's original, if all were dropped and the submission has
 	// wire.KeySource.Unmixed. It is nil for a retry.
-	Originals []batch.Offset
+	Originals []wire.Original
 	// Err is nil or an error of this package or of raftgroup, possibly wrapped.
 	Err error
 }

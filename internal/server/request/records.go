@@ -153,12 +153,22 @@ func (e *Env) ValidateRecords(b []byte, h batch.Header, status *partition.Status
 
 // ExtractKeys returns partition.Submission.Keys for a batch's uncompressed records, or nil and an
 // error if they are malformed.
+// It returns nil for keys above RawKeyBytesMax, which the partition extracts when their turn comes.
 func ExtractKeys(scheme *keyrules.Scheme, plain []byte, h batch.Header) (*keyrules.Keys, error) {
 	keys, err := scheme.Extract(plain, h)
-	if err != nil {
+	if err != nil || keys.RawBytes() > RawKeyBytesMax(scheme, h) {
 		return nil, err
 	}
 	return &keys, nil
+}
+
+// RawKeyBytesMax limits Keys.RawBytes for a batch that waits for its partition. The keys of a
+// compressed batch could be many times its size.
+func RawKeyBytesMax(scheme *keyrules.Scheme, h batch.Header) int {
+	if !scheme.TopicScope() {
+		return 0
+	}
+	return min(h.Size, keyrules.RawBytesPerBatchMax) + 2*keyrules.KeysBytesMax(h.Count)
 }
 
 // Recompressed is a batch that was converted to its topic's compression.type. It has the identity

@@ -1,0 +1,248 @@
+package partition
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/keyround"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+)
+
+// This file holds what the first batch of the queue needs from other partitions: their consent to
+// its new keys (package keyround), and the commit of its dead letters.
+//
+// The batches behind it wait too, so a partition that fails must not cost each batch a timeout. It
+// is probed from its first failure until it replies. After keyround.Timeout it is unavailable, and
+// the batches that need it are rejected at once.
+
+const (
+	// The pause before a batch's next attempt doubles from firstBackoff up to probeInterval.
+	firstBackoff  = time.Millisecond
+	probeInterval = 50 * time.Millisecond
+	// deadLetterPartition stands for the partition that takes the topic's dead letters.
+	deadLetterPartition int32 = -2
+)
+
+// asking is a leader's state towards other partitions. It is replaced whenever the queue is rejected
+// or the settings change, which cancels all intents and voids the responses still to come.
+type asking struct {
+	// round, if not nil, has the intents of the batches at the front of the queue.
+	round *keyround.Round
+	// waiting is set while the queue waits for a response, or for the end of a pause.
+	waiting bool
+	// failingSince has the partitions that are being probed.
+	failingSince map[int32]time.Time
+}
+
+func (a *asking) unavailable(now time.Time, partition int32) bool {
+	since, failing := a.failingSince[partition]
+	return failing && now.Sub(since) >= keyround.Timeout
+}
+
+// attempts is what a queued batch has asked of other partitions.
+type attempts struct {
+	began   time.Time
+	backoff time.Duration
+	round   *keyround.Round // the latest one with its keys
+	// lettered has the ascending offset deltas of the records whose dead letters are committed.
+	lettered []int32
+	// letterErr is the result of the latest write of dead letters, until it is handled.
+	letterErr error
+}
+
+func (t *attempts) begin(now time.Time) {
+	if t.began.IsZero() {
+		t.began = now
+	}
+}
+
+func (p *stateMachine) topicHost() TopicHost { return p.host.(TopicHost) }
+
+// resume runs f on the loop goroutine unless a has been replaced by then, and goes on with the queue.
+func (p *stateMachine) resume(a *asking, f func(now time.Time)) {
+	p.loop.Post(func(now time.Time) {
+		if a == p.keys.asking {
+			f(now)
+			p.decideQueued(now)
+		}
+	})
+}
+
+// checkConsent returns stepContinue if the other partitions allow q to add these keys.
+func (p *stateMachine) checkConsent(now time.Time, q *queued, added []keyrules.Key) keyStep {
+	round := p.keys.asking.round
+	switch {
+	case len(added) == 0 || p.keys.pending.Settings().Partitions < 2:
+		return stepContinue
+	case round == nil:
+		return stepAsk
+	}
+	state, partition := round.State(added)
+	switch {
+	case state == keyround.Free:
+		return stepContinue
+	case partition < 0:
+		return p.retryLater(now, q, false, fmt.Errorf("%w: they expire while they are checked", ErrKeysUnchecked))
+	default:
+		return p.retryLater(now, q, state == keyround.Unavailable,
+			fmt.Errorf("%w: partition %d may hold them and is unavailable, and the topic has dedup.scope=topic", ErrKeysUnchecked, partition))
+	}
+}
+
+// retryLater ends a failed attempt. It rejects the batch if another is hopeless or its time is up.
+func (p *stateMachine) retryLater(now time.Time, q *queued, hopeless bool, reason error) keyStep {
+	if !hopeless && now.Sub(q.began) < keyround.Timeout {
+		return stepPause
+	}
+	if suppressed, ok := p.keys.askLog.Allow(now); ok {
+		p.logger.Warn("rejecting batches that depend on another partition", "error", reason, "suppressed", suppressed)
+	}
+	p.rejectRetriable(q.s, reason)
+	return stepDone
+}
+
+// startPause gives up all intents, and delays the next attempt of q.
+func (p *stateMachine) startPause(q *queued) {
+	a := p.keys.asking
+	a.round, a.waiting = nil, true
+	q.backoff = min(max(2*q.backoff, firstBackoff), probeInterval)
+	p.topicHost().After(q.backoff, func() { p.resume(a, func(time.Time) { a.waiting = false }) })
+}
+
+// startRound asks about the new keys of the queued batches, up to the first one that needs a job.
+func (p *stateMachine) startRound(now time.Time) {
+	k := p.keys
+	batches, keys := 0, 0
+	for _, q := range k.queue {
+		if keys >= keyround.QueryKeysMax || q.busy || !q.lookedUp(k.pending.Scheme()) && !k.lookUpInMemory(q) {
+			break
+		}
+		batches, keys = batches+1, keys+len(q.keys.List)
+	}
+	round := keyround.New(keys)
+	for _, q := range k.queue[:batches] {
+		q.begin(now)
+		q.round = round
+		for i, key := range q.keys.List {
+			if row, held := k.find(q, i, key.Fingerprint); !held || row.Offset < k.pending.Floor() {
+				round.Add(key.Fingerprint, q.keys.Raw(i))
+			}
+		}
+	}
+	k.asking.round = round
+	p.sendQuery(now)
+}
+
+func (p *stateMachine) newQuery(keys [][]byte) keyround.Query {
+	return keyround.Query{From: p.topicHost().Partition(), Agreement: p.keys.pending.Settings().Agreement(), Keys: keys}
+}
+
+// sendQuery sends the round's next query. After the last one, it lets the queue go on.
+func (p *stateMachine) sendQuery(sent time.Time) {
+	a := p.keys.asking
+	query := p.newQuery(a.round.Next())
+	if a.waiting = len(query.Keys) > 0; !a.waiting {
+		return
+	}
+	to := make([]int32, 0, query.Agreement.Partitions)
+	for partition := range query.Agreement.Partitions {
+		if a.unavailable(sent, partition) {
+			a.round.LeaveOut(partition)
+		} else if partition != query.From {
+			to = append(to, partition)
+		}
+	}
+	p.topicHost().QueryKeys(query, to, func(replies []keyround.Reply) {
+		p.resume(a, func(now time.Time) {
+			for i, partition := range to {
+				a.round.Record(partition, replies[i])
+				if !replies[i].OK {
+					p.startProbing(partition, sent)
+				}
+			}
+			p.sendQuery(now)
+		})
+	})
+}
+
+// checkDeadLetters returns stepContinue once the dead letters that q needs are committed.
+func (p *stateMachine) checkDeadLetters(now time.Time, q *queued, v *keyrules.Verdict) keyStep {
+	if v.Conflicts == 0 || p.keys.pending.Settings().Conflict != keyrules.ConflictDeadLetter || slices.Equal(v.Conflicting, q.lettered) {
+		return stepContinue
+	}
+	err := q.letterErr
+	q.letterErr = nil
+	switch unavailable := p.keys.asking.unavailable(now, deadLetterPartition); {
+	case err != nil:
+		return p.retryLater(now, q, unavailable, fmt.Errorf("%w: %s", ErrDeadLetters, err.Error()))
+	case unavailable:
+		return p.retryLater(now, q, true, ErrDeadLetters)
+	}
+	p.writeDeadLetters(now, q, v)
+	return stepWait
+}
+
+func (p *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.Verdict) {
+	a := p.keys.asking
+	conflicts := Conflicts{Batch: bytes.Clone(q.s.Batch), Header: q.s.Header, Scheme: p.keys.pending.Scheme(), Deltas: v.Conflicting}
+	for _, original := range v.Originals {
+		if !original.Conflict {
+			continue
+		}
+		if original.Partition == wire.SamePartition {
+			if original.Partition = p.topicHost().Partition(); original.Offset >= p.highWatermark {
+				original.Offset = -1
+			}
+		}
+		conflicts.Originals = append(conflicts.Originals, original)
+	}
+	q.begin(sent)
+	a.waiting = true
+	p.topicHost().WriteDeadLetters(conflicts, func(err error) {
+		p.resume(a, func(time.Time) {
+			switch a.waiting = false; {
+			case err == nil:
+				q.lettered = conflicts.Deltas
+			case errors.Is(err, ErrTooLarge):
+				q.invalid = err
+			default:
+				q.letterErr = err
+				p.startProbing(deadLetterPartition, sent)
+			}
+		})
+	})
+}
+
+// startProbing records that a request to a partition has failed.
+func (p *stateMachine) startProbing(partition int32, sent time.Time) {
+	a := p.keys.asking
+	if _, failing := a.failingSince[partition]; failing {
+		return
+	}
+	if a.failingSince == nil {
+		a.failingSince = make(map[int32]time.Time)
+	}
+	a.failingSince[partition] = sent
+	p.probe(partition)
+}
+
+// probe sends empty requests to a partition until one succeeds.
+func (p *stateMachine) probe(partition int32) {
+	a, host := p.keys.asking, p.topicHost()
+	ended := func(ok bool) {
+		if ok {
+			p.resume(a, func(time.Time) { delete(a.failingSince, partition) })
+		} else {
+			host.After(probeInterval, func() { p.resume(a, func(time.Time) { p.probe(partition) }) })
+		}
+	}
+	if partition == deadLetterPartition {
+		host.WriteDeadLetters(Conflicts{}, func(err error) { ended(err == nil) })
+	} else {
+		host.QueryKeys(p.newQuery(nil), []int32{partition}, func(replies []keyround.Reply) { ended(replies[0].OK) })
+	}
+}
