@@ -12,10 +12,13 @@ const KeyPrefix = "dedup."
 
 // The topic settings of idempotency keys that other packages refer to.
 const (
-	KeyBySetting        = "dedup.by"
-	KeyWindowSetting    = "dedup.window.ms"
-	KeyWindowMinSetting = "dedup.window.min.ms"
-	keyHeaderSetting    = "dedup.header"
+	KeyBySetting          = "dedup.by"
+	KeyConflictSetting    = "dedup.conflict"
+	KeyHeaderMatchSetting = "dedup.header.match"
+	KeyScopeSetting       = "dedup.scope"
+	KeyWindowSetting      = "dedup.window.ms"
+	KeyWindowMinSetting   = "dedup.window.min.ms"
+	keyHeaderSetting      = "dedup.header"
 )
 
 // The values of Keys.By.
@@ -28,6 +31,29 @@ const (
 
 var keySources = []string{KeyByNone: "none", KeyByHeader: "header", KeyByKey: "key", KeyByContent: "content"}
 
+// The values of Keys.Conflict.
+const (
+	KeyConflictDrop = iota
+	KeyConflictReject
+	KeyConflictDeadLetter
+)
+
+// The values that need cluster version 3.
+const (
+	DeadLetter = "dead-letter" // of dedup.conflict
+	IgnoreCase = "ignore-case" // of dedup.header.match
+	TopicScope = "topic"       // of dedup.scope
+)
+
+// RecommendedKeys returns the topic configs with which a record is stored once whichever partition
+// it is sent to and however its header is capitalized, and no conflicting record is lost.
+func RecommendedKeys() map[string]string {
+	return map[string]string{
+		KeyBySetting: keySources[KeyByHeader], KeyScopeSetting: TopicScope,
+		KeyConflictSetting: DeadLetter, KeyHeaderMatchSetting: IgnoreCase,
+	}
+}
+
 const (
 	keyHeaderBytesMax  = 255
 	keyWindowMaxMillis = 30 * 24 * 3600 * 1000
@@ -36,27 +62,33 @@ const (
 // Keys holds a topic's settings of idempotency keys. No broker setting supplies their defaults:
 // nodes may have different config files, and a leader change must not change what is a duplicate.
 type Keys struct {
-	By             int           // dedup.by
-	Header         string        // dedup.header
-	RejectMissing  bool          // dedup.missing
-	RejectConflict bool          // dedup.conflict
-	Window         time.Duration // dedup.window.ms
-	WindowMin      time.Duration // dedup.window.min.ms; above Window it counts as Window
-	Max            int64         // dedup.keys.max
+	By            int           // dedup.by
+	Header        string        // dedup.header
+	IgnoreCase    bool          // dedup.header.match
+	TopicScope    bool          // dedup.scope; see AcrossPartitions
+	RejectMissing bool          // dedup.missing
+	Conflict      int           // dedup.conflict
+	Window        time.Duration // dedup.window.ms
+	WindowMin     time.Duration // dedup.window.min.ms; above Window it counts as Window
+	Max           int64         // dedup.keys.max
 }
 
 // keySettings are the topic settings behind Keys, sorted by name.
 var keySettings = []Setting{
-	{KeyBySetting, text, "none", 0, 0, dynamic, "", "Idempotency key of a record. A partition drops a record whose key it knows. header: the header named by dedup.header. key: the record key, so later records with that key are dropped. content: record key and value. A compacted topic allows only header. Needs cluster version 2.",
+	{KeyBySetting, text, "none", 0, 0, dynamic, "", "Idempotency key of a record. A record whose key is known within dedup.scope is dropped. header: the header named by dedup.header. key: the record key, so later records with that key are dropped. content: record key and value. A compacted topic allows only header. Needs cluster version 2.",
 		putNumber(func(v *Values) *int { return &v.Keys.By })},
-	{"dedup.conflict", text, "drop", 0, 0, dynamic, "", "What happens to a record with a known idempotency key and another payload. drop: it is acknowledged and not stored. reject: its batch fails with INVALID_RECORD (87).",
-		func(v *Values, n int64) { v.Keys.RejectConflict = n == 1 }},
+	{KeyConflictSetting, text, "drop", 0, 0, dynamic, "", "What happens to a record with a known idempotency key and another payload. drop: it is acknowledged and not stored. reject: its batch fails with INVALID_RECORD (87). dead-letter: it is written to __dedup_conflicts and then acknowledged, which needs cluster version 3.",
+		putNumber(func(v *Values) *int { return &v.Keys.Conflict })},
 	{keyHeaderSetting, text, "idempotency-key", 0, 0, dynamic, "", "Name of the header with the idempotency key. The last header of this name counts.",
 		func(*Values, int64) {}}, // see Setting.set
+	{KeyHeaderMatchSetting, text, "exact", 0, 0, dynamic, "", "How header names are compared with dedup.header. ignore-case: ASCII letters match in either case, and the exact spelling wins if both occur. It needs cluster version 3.",
+		func(v *Values, n int64) { v.Keys.IgnoreCase = n == 1 }},
 	{"dedup.keys.max", long, "100000000", 1, 10_000_000_000, dynamic, "", "Maximum number of idempotency keys per partition. The oldest keys are evicted first.",
 		putNumber(func(v *Values) *int64 { return &v.Keys.Max })},
 	{"dedup.missing", text, "store", 0, 0, dynamic, "", "What happens to a record whose idempotency key is absent or empty. store: it is stored unchecked. reject: its batch fails with INVALID_RECORD (87).",
 		func(v *Values, n int64) { v.Keys.RejectMissing = n == 1 }},
+	{KeyScopeSetting, text, "partition", 0, 0, dynamic, "", "Where an idempotency key holds. partition: a copy that is sent to another partition is stored. topic: a key holds in all partitions, and no new key is accepted while one of them is unavailable. topic needs cluster version 3, excludes dedup.by=content and limits keys to 1,024 bytes.",
+		func(v *Values, n int64) { v.Keys.TopicScope = n == 1 }},
 	{KeyWindowMinSetting, long, "900000", 0, keyWindowMaxMillis, dynamic, "", "Minimum age of a key that dedup.keys.max may evict. While all keys are younger, new ones get NOT_ENOUGH_REPLICAS (19). It cannot exceed dedup.window.ms.",
 		putDuration(func(v *Values) *time.Duration { return &v.Keys.WindowMin }, time.Millisecond)},
 	{KeyWindowSetting, long, "86400000", 60_000, keyWindowMaxMillis, dynamic, "", "Time for which a partition holds an idempotency key, not counting downtime.",
@@ -82,6 +114,13 @@ func TopicKeys(own map[string]string) Keys {
 // Source returns By as it is written in dedup.by.
 func (k Keys) Source() string { return keySources[k.By] }
 
+// AcrossPartitions reports whether the topic has idempotency keys that hold in all its partitions.
+// CheckKeys rejects topic scope with dedup.by=content. The metadata does not interpret settings, so
+// if it holds that combination all the same, the keys hold per partition.
+func (k Keys) AcrossPartitions() bool {
+	return k.TopicScope && (k.By == KeyByHeader || k.By == KeyByKey)
+}
+
 // ForbidsCompaction reports whether an update of a record could be taken for a duplicate: by key
 // always, and by content when a key returns to an earlier value.
 func (k Keys) ForbidsCompaction() bool { return k.By == KeyByKey || k.By == KeyByContent }
@@ -93,6 +132,10 @@ func (v Values) CheckKeys(own map[string]string) error {
 	if _, set := own[KeyWindowMinSetting]; set && k.WindowMin > k.Window {
 		return fmt.Errorf("%s (%d) must be at most %s (%d)",
 			KeyWindowMinSetting, k.WindowMin.Milliseconds(), KeyWindowSetting, k.Window.Milliseconds())
+	}
+	if k.TopicScope && k.By == KeyByContent {
+		return fmt.Errorf("%s=%s cannot be combined with %s=content: use %[3]s=header or key, or %[1]s=partition",
+			KeyScopeSetting, TopicScope, KeyBySetting)
 	}
 	if !k.ForbidsCompaction() {
 		return nil

@@ -102,12 +102,25 @@ func Load(stored map[string]string) map[string]string {
 // releases would ignore it.
 func (s Setting) MinVersion(value string) int {
 	switch {
-	case IsConnectionLimit(s.Name):
+	case s.needsVersion3(value):
 		return 3
 	case s.needsVersion2(value):
 		return 2
 	}
 	return 1
+}
+
+// needsVersion3 reports whether release 0.2.0 would ignore a canonical value. It also ignores the
+// defaults of the settings that it lacks, but behaves as they say.
+func (s Setting) needsVersion3(value string) bool {
+	switch s.Name {
+	case KeyScopeSetting, KeyHeaderMatchSetting:
+		return value != s.Default
+	case KeyConflictSetting:
+		return value == DeadLetter
+	default:
+		return IsConnectionLimit(s.Name)
+	}
 }
 
 // needsVersion2 reports whether release 0.1.0 would ignore a canonical value. Under any other cleanup

@@ -131,6 +131,11 @@ func (c *AddPartitions) apply(s *State) Result {
 	if err := s.addPartitions(&grown, c.Partitions); err != nil {
 		return Result{Rejected: err}
 	}
+	// The partitions' logs store their count with the key settings. At the same revision, a leader
+	// with stale metadata would write the old count back.
+	if s.view.Version() >= Version3 {
+		grown.SettingsRevision++
+	}
 	s.view = s.view.without(topic).with(&grown)
 	return Result{Topic: &grown}
 }

@@ -40,6 +40,9 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 	v := topicSettings(*n.settings(), t)
 	s := partitionSettings(v)
 	s.KeysRevision, s.Keys.SourceRevision = t.SettingsRevision, keySourceRevision(t)
+	if v.Keys.AcrossPartitions() {
+		s.Keys.Partitions = int32(len(t.Partitions))
+	}
 	n.placer.add(t, s)
 	if s.Compaction.Compact {
 		n.cleaning.startCompactionChecks()
@@ -177,17 +180,24 @@ var keySources = [...]keyrules.By{
 	settings.KeyByHeader: keyrules.ByHeader, settings.KeyByKey: keyrules.ByKey, settings.KeyByContent: keyrules.ByContent,
 }
 
-// keySettings converts a topic's settings of idempotency keys to those of its replicas.
+var keyConflicts = [...]keyrules.Conflict{
+	settings.KeyConflictDrop:       keyrules.ConflictDrop,
+	settings.KeyConflictReject:     keyrules.ConflictReject,
+	settings.KeyConflictDeadLetter: keyrules.ConflictDeadLetter,
+}
+
+// keySettings converts a topic's settings of idempotency keys to those of its replicas, except for
+// the fields that topicChanged takes from the topic itself.
 func keySettings(k settings.Keys) keyrules.Settings {
 	if k.By == settings.KeyByNone {
 		return keyrules.Settings{}
 	}
-	s := keyrules.Settings{By: keySources[k.By], Header: k.Header, Window: k.Window, WindowMin: k.WindowMin, KeysMax: k.Max}
+	s := keyrules.Settings{
+		By: keySources[k.By], Header: k.Header, IgnoreCase: k.IgnoreCase, Conflict: keyConflicts[k.Conflict],
+		Window: k.Window, WindowMin: k.WindowMin, KeysMax: k.Max,
+	}
 	if k.RejectMissing {
 		s.Missing = keyrules.MissingReject
-	}
-	if k.RejectConflict {
-		s.Conflict = keyrules.ConflictReject
 	}
 	return s
 }

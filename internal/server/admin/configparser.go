@@ -287,6 +287,7 @@ const (
 // checkedTogether are the pairs of topic configs that settings.Values.CheckKeys compares.
 var checkedTogether = [][2]string{
 	{settings.KeyBySetting, topicPolicy},
+	{settings.KeyBySetting, settings.KeyScopeSetting},
 	{settings.KeyWindowSetting, settings.KeyWindowMinSetting},
 }
 
