@@ -87,9 +87,61 @@ func TestSlowCandidateIsNotDeposedByItsOwnPreVote(t *testing.T) {
 	slow, other := voters[0], voters[1]
 	next := slow.p.sm.raft.Term() + 1
 	slow.frozen = true
-	must(t, slow.p.sm.raft.TestHooks().Raft().Step(&pb.Message{Type: pb.MsgTimeoutNow.Enum()}))
-	slow.p.Tick()
-	c.run()
+	campaignWithoutPreVote(slow)
+	campaign(other)
+	slow.frozen = false
+	if c.run(); !slow.p.Status().Ready || slow.p.sm.raft.Term() != next {
+		t.Fatalf("status = %+v, want Ready in term %d", slow.p.Status(), next)
+	}
+}
+
+// A voter needs many election timeouts to store its vote. The vote still counts, and the third
+// replica, which times out meanwhile and reaches only that voter, does not depose the winner.
+func TestSlowVoteElectsItsCandidate(t *testing.T) {
+	for _, thirdIsUp := range []bool{false, true} {
+		c := newCluster(t, 207, nil)
+		third := c.leader()
+		third.stored(sequence(0))
+		candidate, slow := c.others(third)
+		next := candidate.p.sm.raft.Term() + 1
+		slow.frozen, c.cut[[2]int{third.n, candidate.n}] = true, true
+		if thirdIsUp {
+			campaignWithoutPreVote(candidate)
+			c.cut[[2]int{candidate.n, third.n}] = true
+		} else {
+			third.kill(true)
+			campaignWithoutPreVote(candidate)
+		}
+		c.advance(15 * time.Second)
+		slow.frozen = false
+		if c.run(); !candidate.p.Status().Ready || candidate.p.sm.raft.Term() != next {
+			t.Errorf("third replica up: %v; status = %+v, want Ready in term %d", thirdIsUp, candidate.p.Status(), next)
+		}
+	}
+}
+
+// A candidate does not wait forever for a lost request or vote, even if no other replica campaigns.
+func TestCandidateRetriesAfterLostVote(t *testing.T) {
+	for _, lost := range []pb.MessageType{pb.MsgVote, pb.MsgVoteResp} {
+		c, voters := leaderlessVoters(t)
+		candidate := voters[0]
+		c.lose = func(p packet) bool { return p.m.GetType() == lost }
+		campaign(candidate)
+		c.lose = func(p packet) bool { return p.to == candidate.n && p.m.GetType() == pb.MsgPreVote }
+		if c.advance(3 * time.Second); !candidate.p.Status().Ready {
+			t.Errorf("lost %v: status = %+v, want Ready", lost, candidate.p.Status())
+		}
+	}
+}
+
+// A voter lacks only its own pre-vote, which waits for its disk, when the other voter asks for one.
+// It does not help that voter into the term that it enters itself.
+func TestCandidateWithholdsPreVoteForItsOwnTerm(t *testing.T) {
+	c, voters := leaderlessVoters(t)
+	slow, other := voters[0], voters[1]
+	next := slow.p.sm.raft.Term() + 1
+	slow.frozen = true
+	campaign(slow)
 	campaign(other)
 	slow.frozen = false
 	if c.run(); !slow.p.Status().Ready || slow.p.sm.raft.Term() != next {
@@ -107,6 +159,13 @@ func leaderlessVoters(t *testing.T) (*cluster, [2]*clusterNode) {
 	must(t, a.p.sm.raft.TestHooks().Raft().ForgetLeader())
 	must(t, b.p.sm.raft.TestHooks().Raft().ForgetLeader())
 	return c, [2]*clusterNode{a, b}
+}
+
+// campaignWithoutPreVote makes a voter a candidate, and runs the cluster until it is idle.
+func campaignWithoutPreVote(n *clusterNode) {
+	must(n.c.t, n.p.sm.raft.TestHooks().Raft().Step(&pb.Message{Type: pb.MsgTimeoutNow.Enum()}))
+	n.p.Tick()
+	n.c.run()
 }
 
 // campaign starts a voter's pre-vote, and runs the cluster until it is idle.

@@ -175,6 +175,7 @@ func (c *Core) step(now time.Time, responses []*pb.Message) error {
 			}
 			continue
 		}
+		c.election.candidacy.recordResponse(m)
 		if m.GetSnapshot() != nil {
 			c.finishInstall(now, m.GetSnapshot())
 		}
@@ -257,6 +258,7 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 				}
 			default:
 				invariant.Check(c.IsReplicated(), "%s to %x in an unreplicated group", m.GetType(), m.GetTo())
+				c.election.candidacy.recordSent(m)
 				if !c.shouldDrop(m) && !c.isDuplicateAppend(now, m) && !c.isLateCommit(m) {
 					c.attachReport(m)
 					c.attachCommitHint(m)

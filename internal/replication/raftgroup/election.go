@@ -54,6 +54,7 @@ type election struct {
 	vote        *pb.Message
 	pauseTicks  int
 	candidacies uint // terms that this replica has started since a leader was last known
+	candidacy   candidacy
 
 	// grant is a pre-vote for a voter with a lower ID that the log writer has not delivered yet, or
 	// nil. conceded means that this replica leaves its current pre-vote round to such a voter.
@@ -103,13 +104,22 @@ func (c *Core) concedePreVote(store *pb.Message) {
 	}
 }
 
-// ignores reports whether m, from another replica, is a pre-vote for a conceded round.
-func (e *election) ignores(m *pb.Message) bool { return e.conceded && grantsPreVote(m) }
+// ignores reports whether m, from another replica, is a pre-vote for a conceded round, or requests
+// a pre-vote while this replica stores a vote. That pre-vote would leave together with the vote,
+// and depose its winner.
+func (e *election) ignores(m *pb.Message) bool {
+	return e.conceded && grantsPreVote(m) || m.GetType() == pb.MsgPreVote && e.vote.GetType() == pb.MsgVoteResp
+}
 
 // outdatedGrant reports whether m, which the log writer delivers, is a pre-vote that this replica
-// granted before it won. The recipient would depose it at once.
+// granted before it won, or before it entered that term. The recipient would depose it at once, or
+// split the vote.
 func (c *Core) outdatedGrant(m *pb.Message) bool {
-	return grantsPreVote(m) && c.node.BasicStatus().RaftState == raft.StateLeader
+	if !grantsPreVote(m) {
+		return false
+	}
+	status := c.node.BasicStatus()
+	return status.RaftState == raft.StateLeader || status.GetTerm() >= m.GetTerm()
 }
 
 func grantsPreVote(m *pb.Message) bool { return m.GetType() == pb.MsgPreVoteResp && !m.GetReject() }
@@ -127,7 +137,8 @@ func (e *election) recordStored(m *pb.Message) {
 // waitForVotes reports whether Raft's election timeout is paused in this tick.
 //
 // A new campaign discards the votes in flight, so fixed timeouts elect nobody if a vote takes
-// longer to store. A replica therefore waits for its own vote, and as long again for the others.
+// longer to store. A replica therefore waits for its own vote, and as long again for the others. A
+// candidate also waits for a majority to respond (election_candidacy.go).
 func (c *Core) waitForVotes() bool {
 	e := &c.election
 	switch {
@@ -137,7 +148,7 @@ func (c *Core) waitForVotes() bool {
 		}
 	case e.pauseTicks > 0:
 		e.pauseTicks--
-	default:
+	case !c.awaitsVoters():
 		return false
 	}
 	if !e.campaignAt.IsZero() { // or else the voters' campaigns would all be due when the wait ends
@@ -240,7 +251,8 @@ func (c *Core) retrySplitVote(now time.Time, m *pb.Message) {
 
 // deferCampaignAfterVote gives the candidate that this replica voted for in a new term time to win.
 // A campaign started while the vote is being fsynced would depose the winner. From its third
-// candidacy on, a replica gives itself ever more time, since a voter's disk may be the slow one.
+// candidacy on, a replica gives itself ever more time, since it may need a voter that is slower
+// than the majority.
 func (c *Core) deferCampaignAfterVote(candidate uint64) {
 	switch e := &c.election; {
 	case candidate == uint64(c.id):
@@ -262,7 +274,7 @@ func (c *Core) removeFromISR(voter uint64) {
 // maybeCampaign starts a scheduled campaign and schedules the next, until there is a leader.
 func (c *Core) maybeCampaign(now time.Time) error {
 	at := c.election.campaignAt
-	if at.IsZero() || now.Before(at) || c.election.pauseTicks > 0 || c.offline != nil {
+	if at.IsZero() || now.Before(at) || c.election.pauseTicks > 0 || c.offline != nil || c.awaitsVoters() {
 		return nil
 	}
 	if !c.members.Votes(c.id) {
@@ -326,6 +338,7 @@ func (c *Core) tick(now time.Time) error {
 		}
 		return nil
 	})
+	c.probeVoters()
 	c.UpdateISR(now)
 	c.followers.lastIndexAtTick = c.lastIndex
 	if err != nil {

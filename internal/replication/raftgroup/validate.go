@@ -34,6 +34,7 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 		if err := c.checkCommitted(m); err != nil {
 			return err
 		}
+		c.election.candidacy.recordResponse(m)
 		if !c.filterForFileTransfer(now, m) || !c.filterForSpace(now, m) || c.election.ignores(m) {
 			continue
 		}
