@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -119,6 +120,9 @@ func (c *keyCounters) load() partition.KeyCounts {
 		EvictedEarly: c.evictedEarly.Load(), WithoutRecordKey: c.withoutRecordKey.Load(),
 	}
 }
+
+// ReplicatesKeyCounts implements partition.KeyHost.
+func (h *host) ReplicatesKeyCounts() bool { return h.node.Topics().Version() >= metadata.Version3 }
 
 // CountKeys implements partition.KeyHost.
 func (h *host) CountKeys(counts partition.KeyCounts) {

@@ -55,7 +55,7 @@
 //	(D1) 1 <= n <= 5, id >= 0, epoch >= 0
 //	(D2) batch i+1 starts at the sequence after batch i; no batch spans all 2^31 sequences
 //	(D3) 0 <= base offset <= batch.MaxBaseOffset; batch i+1 starts after batch i's last offset,
-//	     or at that offset if it is dropped
+//	     or at that offset if it is dropped; a batch dropped before offset 0 has the base offset -1
 //	(D4) if n < 5 and no watermark covers the ID, the window starts at sequence 0
 //	(D5) -1 <= producer's clock <= table's clock
 //	(D6) at most maxWatermarks watermarks, with blocks ascending and >= floor

@@ -186,16 +186,14 @@ func (t *Table) parseRunAndExtras(r *reader, id batch.ProducerID, p *producer) e
 	if p.dropped>>p.n != 0 {
 		return r.fail("producer %d: invalid flags %#x", id, flags)
 	}
-	if flags&1 == 0 {
-		return nil
-	}
 	var x extras
-	if r.has(int(p.n) * extraBytes) {
+	hasExtras := flags&1 != 0
+	if hasExtras && r.has(int(p.n)*extraBytes) {
 		for i := range int(p.n) {
 			x[int(p.n)-1-i] = int64(r.u64())
 		}
 	}
-	if x == (extras{}) || !x.valid(p) {
+	if hasExtras && x == (extras{}) || !x.valid(p) {
 		return r.fail("producer %d: invalid append times or responses", id)
 	}
 	t.setExtras(id, x)

@@ -51,6 +51,12 @@ func (p *producer) lastOffset(i int) batch.Offset {
 	return p.base[i] + batch.Offset(distance(p.firstOf(i), p.last[i]))
 }
 
+// validBase reports whether a batch may have the given base. With dedup.scope=topic, a partition can
+// drop a batch before it has stored any.
+func validBase(base batch.Offset, dropped bool) bool {
+	return base >= 0 && base <= batch.MaxBaseOffset || dropped && base == -1
+}
+
 // mayFollow reports whether a batch with the given base can come after batch i.
 func (p *producer) mayFollow(i int, base batch.Offset, dropped bool) bool {
 	return base > p.lastOffset(i) || dropped && base == p.lastOffset(i)
@@ -143,7 +149,7 @@ func (p *producer) check(id batch.ProducerID) error {
 		switch {
 		case p.last[i] < 0 || distance(p.firstOf(i), p.last[i]) == math.MaxInt32:
 			return fmt.Errorf("check producer %d: invalid sequences %d to %d", id, p.firstOf(i), p.last[i])
-		case p.base[i] < 0 || p.base[i] > batch.MaxBaseOffset || i > 0 && !p.mayFollow(i-1, p.base[i], p.isDropped(i)):
+		case !validBase(p.base[i], p.isDropped(i)) || i > 0 && !p.mayFollow(i-1, p.base[i], p.isDropped(i)):
 			return fmt.Errorf("check producer %d: batch %d at offset %d is out of range or overlaps the previous one", id, i, p.base[i])
 		}
 	}

@@ -182,7 +182,7 @@ func mustAppend(p *producer, m *expiryWatermarks, s batch.Identity, at placement
 		invariant.Bug("record producer %d epoch %d sequences %d to %d: %v, %v",
 			s.ID, s.Epoch, s.First, s.Last, d.Outcome, d.Reason)
 	}
-	if at.base < 0 || at.base > batch.MaxBaseOffset || p != nil && !p.mayFollow(int(p.n)-1, at.base, at.dropped) {
+	if !validBase(at.base, at.dropped) || p != nil && !p.mayFollow(int(p.n)-1, at.base, at.dropped) {
 		invariant.Bug("record producer %d epoch %d sequences %d to %d at invalid or used offset %d",
 			s.ID, s.Epoch, s.First, s.Last, at.base)
 	}

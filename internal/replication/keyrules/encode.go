@@ -19,7 +19,11 @@ func (s *State) Size() int {
 	if s == nil {
 		return 0
 	}
-	return changeBytes + len(s.last.Settings.Header) + stateBytes + s.spans()*spanBytes
+	size := changeBytes + len(s.last.Settings.Header) + stateBytes + s.spans()*spanBytes + s.counts.size()
+	if s.last.Settings.Partitions > 0 {
+		size += partitionsBytes
+	}
+	return size
 }
 
 // AppendTo appends the state's canonical encoding to dst and returns the result. It contains the
@@ -27,7 +31,8 @@ func (s *State) Size() int {
 //
 //	the payload of a settings entry with the current key floor,
 //	log time of the newest removed span i64 (-1: none),
-//	u32 count, spans oldest first {log time i64, end offset i64, keys i64}
+//	u32 count, spans oldest first {log time i64, end offset i64, keys i64},
+//	unless all are 0: four counts i64
 func (s *State) AppendTo(dst []byte) []byte {
 	if s == nil {
 		return dst
@@ -41,7 +46,7 @@ func (s *State) AppendTo(dst []byte) []byte {
 		dst = order.AppendUint64(dst, uint64(sp.end))
 		dst = order.AppendUint64(dst, uint64(sp.keys))
 	}
-	return dst
+	return s.counts.appendTo(dst)
 }
 
 // Checksum returns a digest of the encoding, or 0 for a nil State. Checksums are logged, so it is
@@ -71,12 +76,15 @@ func ParseState(b []byte) (*State, error) {
 	s.Apply(c)
 	s.removed = int64(order.Uint64(b))
 	n := int64(order.Uint32(b[8:]))
-	if b = b[stateBytes:]; s.removed < -1 || n > int64(spansMax) || int64(len(b)) != n*spanBytes || n > 0 && !s.Enabled() {
+	if b = b[stateBytes:]; s.removed < -1 || n > int64(spansMax) || int64(len(b)) < n*spanBytes || n > 0 && !s.Enabled() {
 		return nil, fmt.Errorf("parse key state: invalid log time %d, or %d spans in %d bytes with dedup.by=%v", s.removed, n, len(b), c.Settings.By)
+	}
+	if s.counts, err = parseCounts(b[n*spanBytes:]); err != nil {
+		return nil, fmt.Errorf("parse key state: %w", err)
 	}
 	s.closed = make([]span, 0, max(n-1, 0))
 	previous := span{clock: max(s.removed, 0), end: c.Floor}
-	for ; len(b) > 0; b = b[spanBytes:] {
+	for b = b[:n*spanBytes]; len(b) > 0; b = b[spanBytes:] {
 		sp := span{clock: int64(order.Uint64(b)), end: batch.Offset(order.Uint64(b[8:])), keys: int64(order.Uint64(b[16:]))}
 		if sp.clock < previous.clock || sp.end <= previous.end || sp.keys < 1 || sp.keys > math.MaxInt64/2-s.held {
 			return nil, fmt.Errorf("parse key state: invalid span %+v after %+v", sp, previous)

@@ -26,7 +26,7 @@ var reencoders = []func(b []byte) ([]byte, error){
 		if f.gaps {
 			h.LastOffsetDelta = h.Count
 		}
-		return AppendKeys(nil, h, keys), err
+		return AppendKeys(nil, h, keys, f.Counts), err
 	},
 }
 
@@ -40,15 +40,15 @@ func samples() [][]byte {
 	return [][]byte{
 		s.last.AppendTo(nil),
 		s.AppendTo(nil),
-		Duplicates{batch.Identity{ID: 7, Epoch: 1, First: 2, Last: 3}, NoOffset}.AppendTo(nil),
-		AppendKeys(nil, sampleHeader, []Key{{keyindex.Fingerprint{1}, 8, 0}, {keyindex.Fingerprint{2}, 9, 2}}),
+		Duplicates{batch.Identity{ID: 7, Epoch: 1, First: 2, Last: 3}, NoOffset, Counts{}}.AppendTo(nil),
+		AppendKeys(nil, sampleHeader, []Key{{keyindex.Fingerprint{1}, 8, 0}, {keyindex.Fingerprint{2}, 9, 2}}, Counts{}),
 	}
 }
 
 // The layouts are stored. After a slash come invalid values of a field.
 func TestLayouts(t *testing.T) {
 	const minus1, zero = "ffffffffffffffff", "0000000000000000"
-	change := "000000000000000a " + zero + "/" + minus1 + " abcdef" + strings.Repeat("00", 29) + " 01/00/02/04 00/02 00/02" +
+	change := "000000000000000a " + zero + "/" + minus1 + " abcdef" + strings.Repeat("00", 29) + " 01/00/02/04 00/02 00/03" +
 		" 000000000036ee80/000000000000ea5f/000000009a7ec801/040000000036ee80 00000000000dbba0/000000000036ee81 00000000000003e8/" + zero + " 02/03 6964"
 	layouts := []string{
 		change,
@@ -106,10 +106,10 @@ func TestKeysFrameBelongsOnlyToItsBatch(t *testing.T) {
 }
 
 func TestDuplicatesFitOnlyBehindTheirOriginals(t *testing.T) {
-	wrapping := Duplicates{batch.Identity{ID: 7, First: 1<<31 - 1, Last: 1}, 4}
-	plain := Duplicates{batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, NoOffset}
-	if _, err := ParseDuplicates(plain.AppendTo(nil)); err != nil || !wrapping.Fits(7) || wrapping.Fits(6) || !plain.Fits(1) || plain.Fits(0) {
-		t.Errorf("offsets 4 to 6 must fit from 7 on, and NoOffset from 1 on; error %v", err)
+	wrapping := Duplicates{batch.Identity{ID: 7, First: 1<<31 - 1, Last: 1}, 4, Counts{}}
+	plain := Duplicates{batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, NoOffset, Counts{}}
+	if _, err := ParseDuplicates(plain.AppendTo(nil)); err != nil || !wrapping.Fits(7) || wrapping.Fits(6) || wrapping.Fits(0) || !plain.Fits(0) {
+		t.Errorf("offsets 4 to 6 must fit from 7 on, and NoOffset anywhere; error %v", err)
 	}
 }
 

@@ -2,6 +2,7 @@ package keyrules
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -17,27 +18,47 @@ var order = binary.BigEndian
 
 // Encoded sizes in bytes.
 const (
-	changeBytes     = 8 + 8 + 32 + 3 + 3*8 + 1 // without the header name
+	changeBytes     = 8 + 8 + 32 + 3 + 3*8 + 1 // up to the header name
+	partitionsBytes = 4
 	keysHeaderBytes = 1 + 8 + 4
 	duplicatesBytes = 8 + 2 + 4 + 4 + 8
 	// KeysPayloadMax is the size of the largest payload of a keys frame.
-	KeysPayloadMax = keysHeaderBytes + MaxKeysPerBatch*keyBytes
+	KeysPayloadMax = keysHeaderBytes + countsBytes + MaxKeysPerBatch*keyBytes
+)
+
+// Flags in the byte that holds By. They need cluster version 3; release 0.2.0 rejects them as an
+// unknown dedup.by.
+const (
+	flagIgnoreCase = 0x40
+	flagTopicScope = 0x80
 )
 
 // AppendTo appends the payload of a settings entry to dst and returns the result:
 //
-//	revision u64, floor i64, secret [32], by u8, missing u8, conflict u8,
-//	window i64 (ms), minimum window i64 (ms), keys max i64, u8 length, header name
+//	revision u64, floor i64, secret [32], by and flags u8, missing u8, conflict u8,
+//	window i64 (ms), minimum window i64 (ms), keys max i64, u8 length, header name,
+//	with flagTopicScope: partitions i32
 func (c Change) AppendTo(dst []byte) []byte {
 	s := c.Settings.canonical()
 	dst = order.AppendUint64(dst, c.Revision)
 	dst = order.AppendUint64(dst, uint64(c.Floor))
 	dst = append(dst, c.Secret[:]...)
-	dst = append(dst, byte(s.By), byte(s.Missing), byte(s.Conflict))
+	by := byte(s.By)
+	if s.IgnoreCase {
+		by |= flagIgnoreCase
+	}
+	if s.Partitions > 0 {
+		by |= flagTopicScope
+	}
+	dst = append(dst, by, byte(s.Missing), byte(s.Conflict))
 	dst = order.AppendUint64(dst, uint64(s.Window.Milliseconds()))
 	dst = order.AppendUint64(dst, uint64(s.WindowMin.Milliseconds()))
 	dst = order.AppendUint64(dst, uint64(s.KeysMax))
-	return append(append(dst, byte(len(s.Header))), s.Header...)
+	dst = append(append(dst, byte(len(s.Header))), s.Header...)
+	if s.Partitions > 0 {
+		dst = order.AppendUint32(dst, uint32(s.Partitions))
+	}
+	return dst
 }
 
 // ParseChange decodes all of b and rejects any input that Change.AppendTo could not have produced
@@ -62,10 +83,17 @@ func cutChange(b []byte) (c Change, rest []byte, err error) {
 	c = Change{
 		Revision: order.Uint64(b), Floor: batch.Offset(order.Uint64(b[8:])), Secret: Secret(b[16:]),
 		Settings: Settings{
-			By: By(b[48]), Missing: Missing(b[49]), Conflict: Conflict(b[50]),
+			By: By(b[48] &^ (flagIgnoreCase | flagTopicScope)), Missing: Missing(b[49]), Conflict: Conflict(b[50]),
 			Window: milliseconds(b[51:]), WindowMin: milliseconds(b[59:]), KeysMax: int64(order.Uint64(b[67:])),
-			Header: string(b[changeBytes:end]),
+			Header: string(b[changeBytes:end]), IgnoreCase: b[48]&flagIgnoreCase != 0,
 		},
+	}
+	if b[48]&flagTopicScope != 0 {
+		if len(b) < end+partitionsBytes || order.Uint32(b[end:]) == 0 {
+			return Change{}, nil, errors.New("parse key settings: dedup.scope=topic without a partition count")
+		}
+		c.Settings.Partitions = int32(order.Uint32(b[end:]))
+		end += partitionsBytes
 	}
 	if err := c.Settings.Check(); err != nil {
 		return Change{}, nil, fmt.Errorf("parse key settings: %w", err)
@@ -76,16 +104,19 @@ func cutChange(b []byte) (c Change, rest []byte, err error) {
 	return c, b[end:], nil
 }
 
-// flagGaps, in a keys frame, means that duplicates were removed from the batch.
-const flagGaps = 1
+// Flags of a keys frame.
+const (
+	flagGaps   = 1 // duplicates were removed from the batch
+	flagCounts = 2
+)
 
 // AppendKeys appends the payload of the keys frame for the batch with header h to dst, and returns
 // the result. The batch must be as it will be stored, with its offset and timestamps. added is
-// Verdict.Added.
+// Verdict.Added. counts must be zero below cluster version 3.
 //
-//	flags u8, the batch's base offset i64 and CRC u32,
+//	flags u8, the batch's base offset i64 and CRC u32, with flagCounts: four counts i64,
 //	keys by offset {fingerprint [16], CRC u32, offset delta i32}
-func AppendKeys(dst []byte, h batch.Header, added []Key) []byte {
+func AppendKeys(dst []byte, h batch.Header, added []Key, counts Counts) []byte {
 	if len(added) > min(MaxKeysPerBatch, int(h.Count)) {
 		invariant.Bug("keys frame with %d keys for %d records", len(added), h.Count)
 	}
@@ -93,9 +124,13 @@ func AppendKeys(dst []byte, h batch.Header, added []Key) []byte {
 	if h.HasGaps() {
 		flags = flagGaps
 	}
-	dst = append(slices.Grow(dst, keysHeaderBytes+len(added)*keyBytes), flags)
+	if counts.size() > 0 {
+		flags |= flagCounts
+	}
+	dst = append(slices.Grow(dst, keysHeaderBytes+counts.size()+len(added)*keyBytes), flags)
 	dst = order.AppendUint64(dst, uint64(h.BaseOffset))
 	dst = order.AppendUint32(dst, h.CRC)
+	dst = counts.appendTo(dst)
 	for i := range added {
 		dst = append(dst, added[i].Fingerprint[:]...)
 		dst = order.AppendUint32(dst, added[i].CRC)
@@ -104,8 +139,10 @@ func AppendKeys(dst []byte, h batch.Header, added []Key) []byte {
 	return dst
 }
 
-// KeysFrame is a validated keys frame. Its keys count only if the next entry is its batch.
+// KeysFrame is a validated keys frame. It takes effect only if the next entry is its batch.
 type KeysFrame struct {
+	Counts Counts
+
 	gaps      bool
 	base      batch.Offset
 	crc       uint32
@@ -115,11 +152,19 @@ type KeysFrame struct {
 
 // ParseKeys validates all of b as written by AppendKeys. The result aliases b.
 func ParseKeys(b []byte) (KeysFrame, error) {
-	if len(b) < keysHeaderBytes || len(b) > KeysPayloadMax || (len(b)-keysHeaderBytes)%keyBytes != 0 {
+	start := keysHeaderBytes
+	if len(b) > 0 && b[0]&flagCounts != 0 {
+		start += countsBytes
+	}
+	if n := len(b) - start; n < 0 || n > MaxKeysPerBatch*keyBytes || n%keyBytes != 0 {
 		return KeysFrame{}, fmt.Errorf("parse keys frame: invalid length %d", len(b))
 	}
-	f := KeysFrame{gaps: b[0] == flagGaps, base: batch.Offset(order.Uint64(b[1:])), crc: order.Uint32(b[9:]), lastDelta: -1, keys: b[keysHeaderBytes:]}
-	if b[0]&^flagGaps != 0 || f.base < 0 || f.base > batch.MaxBaseOffset {
+	counts, err := parseCounts(b[keysHeaderBytes:start])
+	if err != nil {
+		return KeysFrame{}, fmt.Errorf("parse keys frame: %w", err)
+	}
+	f := KeysFrame{Counts: counts, gaps: b[0]&flagGaps != 0, base: batch.Offset(order.Uint64(b[1:])), crc: order.Uint32(b[9:]), lastDelta: -1, keys: b[start:]}
+	if b[0]&^(flagGaps|flagCounts) != 0 || f.base < 0 || f.base > batch.MaxBaseOffset {
 		return KeysFrame{}, fmt.Errorf("parse keys frame: invalid flags %#x or base offset %d", b[0], f.base)
 	}
 	for key := range slices.Chunk(f.keys, keyBytes) {
@@ -167,29 +212,37 @@ type Duplicates struct {
 	Identity batch.Identity
 	// Response is Verdict.Response.
 	Response batch.Offset
+	// Counts is zero below cluster version 3, and in the frames that accept-loss writes.
+	Counts Counts
 }
 
 // AppendTo appends the payload to dst and returns the result:
 //
-//	producer ID i64, epoch i16, first and last sequence i32 (all -1: none), response i64
+//	producer ID i64, epoch i16, first and last sequence i32 (all -1: none), response i64,
+//	unless all are 0: four counts i64
 func (d Duplicates) AppendTo(dst []byte) []byte {
 	dst = order.AppendUint64(dst, uint64(d.Identity.ID))
 	dst = order.AppendUint16(dst, uint16(d.Identity.Epoch))
 	dst = order.AppendUint32(dst, uint32(d.Identity.First))
 	dst = order.AppendUint32(dst, uint32(d.Identity.Last))
-	return order.AppendUint64(dst, uint64(d.Response))
+	dst = order.AppendUint64(dst, uint64(d.Response))
+	return d.Counts.appendTo(dst)
 }
 
 // ParseDuplicates decodes all of b as written by Duplicates.AppendTo.
 func ParseDuplicates(b []byte) (Duplicates, error) {
-	if len(b) != duplicatesBytes {
+	if len(b) < duplicatesBytes {
 		return Duplicates{}, fmt.Errorf("parse duplicates frame: invalid length %d", len(b))
+	}
+	counts, err := parseCounts(b[duplicatesBytes:])
+	if err != nil {
+		return Duplicates{}, fmt.Errorf("parse duplicates frame: %w", err)
 	}
 	id := batch.Identity{
 		ID: batch.ProducerID(order.Uint64(b)), Epoch: batch.Epoch(order.Uint16(b[8:])),
 		First: batch.Sequence(order.Uint32(b[10:])), Last: batch.Sequence(order.Uint32(b[14:])),
 	}
-	d := Duplicates{id, batch.Offset(order.Uint64(b[18:]))}
+	d := Duplicates{id, batch.Offset(order.Uint64(b[18:])), counts}
 	none := id == batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}
 	if !none && (id.ID < 0 || id.Epoch < 0 || id.First < 0 || id.Last < 0 || d.LastDelta() >= MaxKeysPerBatch) {
 		return Duplicates{}, fmt.Errorf("parse duplicates frame: invalid producer %d epoch %d sequences %d to %d", id.ID, id.Epoch, id.First, id.Last)
@@ -205,5 +258,6 @@ func (d Duplicates) LastDelta() batch.Offset {
 	return batch.Offset((uint32(d.Identity.Last) - uint32(d.Identity.First)) & math.MaxInt32)
 }
 
-// Fits reports whether the frame can stand before the offset next: the originals must lie below.
-func (d Duplicates) Fits(next batch.Offset) bool { return next > 0 && d.Response < next-d.LastDelta() }
+// Fits reports whether the frame can stand before the offset next: the originals that its response
+// names must lie below.
+func (d Duplicates) Fits(next batch.Offset) bool { return d.Response < next-d.LastDelta() }

@@ -33,6 +33,7 @@ type State struct {
 	held   int64
 	// removed is the time of the newest span that is gone, or -1.
 	removed int64
+	counts  Counts
 }
 
 // NewState returns the state to which a partition's first settings entry is applied.
@@ -121,12 +122,12 @@ func (s *State) Apply(c Change) (removed int64) {
 }
 
 // Rewind returns a state for the earlier offset start, to which a replay of the log from there adds the
-// newest replayed keys of s again. It has the settings and the secret of s.
-func (s *State) Rewind(start batch.Offset, replayed int64) *State {
+// newest replayed keys of s again, and counted. It has the settings and the secret of s.
+func (s *State) Rewind(start batch.Offset, replayed int64, counted Counts) *State {
 	if s == nil {
 		return nil
 	}
-	earlier, c := &State{removed: s.removed}, s.last
+	earlier, c := &State{removed: s.removed, counts: s.counts.add(counted, -1)}, s.last
 	c.Floor = min(c.Floor, start)
 	earlier.Apply(c)
 	for i := 0; earlier.held < s.held-replayed && max(earlier.open.end, c.Floor) < start; i++ {

@@ -40,7 +40,7 @@ func (r Rules) Empty() []byte {
 }
 
 // Rewind implements raftlog.LossRules. It takes out of the later state what the entries add again:
-// their batches in the producers' windows, and the count of their idempotency keys. It also forgets the
+// their batches in the producers' windows, their idempotency keys and their counts. It also forgets the
 // producers that have only lost batches, before a later batch makes them stay.
 func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Loss, entries raftlog.EntryWalk) (body, keys []byte, err error) {
 	s, err := load(later)
@@ -49,22 +49,25 @@ func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Lo
 	}
 	replayed := map[batch.ProducerID]int{} // the number of batches
 	var frameKeys, replayedKeys int64
+	var frameCounts, counted keyrules.Counts
 	err = entries(func(e seglog.Entry, h batch.Header) (err error) {
-		added := frameKeys
-		switch frameKeys = 0; e.Kind {
+		added, counts := frameKeys, frameCounts
+		switch frameKeys, frameCounts = 0, (keyrules.Counts{}); e.Kind {
 		case seglog.KindBatch:
 			replayed[h.ProducerID]++
+			counted = counted.Plus(counts)
 			if h.NextOffset() > s.keys.Floor() {
 				replayedKeys += added
 			}
 		case seglog.KindKeys:
 			var frame keyrules.KeysFrame
 			frame, err = keyrules.ParseKeys(e.Data)
-			frameKeys = int64(frame.Len())
+			frameKeys, frameCounts = int64(frame.Len()), frame.Counts
 		case seglog.KindDuplicates:
 			var frame keyrules.Duplicates
 			frame, err = keyrules.ParseDuplicates(e.Data)
 			replayed[frame.Identity.ID]++
+			counted = counted.Plus(frame.Counts)
 		}
 		return err
 	})
@@ -77,7 +80,7 @@ func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Lo
 		}
 	}
 	s.table.RaiseAllWatermarks()
-	s.keys = s.keys.Rewind(start, replayedKeys)
+	s.keys = s.keys.Rewind(start, replayedKeys, counted)
 	body, keys = s.Encode()
 	return body, keys, nil
 }

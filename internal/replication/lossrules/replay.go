@@ -21,8 +21,9 @@ type state struct {
 	table *dedupe.Table
 	keys  *keyrules.State
 	next  batch.Offset
-	// frameKeys is the number of keys in the previous entry, if that is a keys frame.
-	frameKeys int
+	// frameKeys and frameCounts are those of the previous entry, if that is a keys frame.
+	frameKeys   int
+	frameCounts keyrules.Counts
 }
 
 // Load implements raftlog.LossRules.
@@ -42,8 +43,8 @@ func (s *state) Encode() (body, keys []byte) { return s.table.AppendTo(nil), s.k
 
 // Apply implements raftlog.ReplayedState. A replica has applied the entries before, so they are valid.
 func (s *state) Apply(e seglog.Entry, h batch.Header) error {
-	added := s.frameKeys
-	s.frameKeys = 0
+	added, counts := s.frameKeys, s.frameCounts
+	s.frameKeys, s.frameCounts = 0, keyrules.Counts{}
 	switch e.Kind {
 	case seglog.KindBatch:
 		if err := s.checkAppends(h.Identity()); err != nil {
@@ -52,6 +53,7 @@ func (s *state) Apply(e seglog.Entry, h batch.Header) error {
 		s.table.RecordWithTime(h.Identity(), h.BaseOffset, h.AppendTime())
 		s.next = h.NextOffset()
 		s.keys.AddKeys(s.table.Clock(), added, s.next)
+		s.keys.Count(counts)
 	case seglog.KindKeySettings, seglog.KindKeys, seglog.KindDuplicates:
 		return s.applyKeyCommand(e)
 	default:
@@ -102,7 +104,7 @@ func (s *state) applyKeyCommand(e seglog.Entry) error {
 		s.keys.Apply(change)
 	case seglog.KindKeys:
 		frame, err := keyrules.ParseKeys(e.Data)
-		s.frameKeys = frame.Len()
+		s.frameKeys, s.frameCounts = frame.Len(), frame.Counts
 		return err
 	default:
 		frame, err := keyrules.ParseDuplicates(e.Data)
@@ -113,6 +115,7 @@ func (s *state) applyKeyCommand(e seglog.Entry) error {
 			return err
 		}
 		s.table.RecordDuplicates(frame.Identity, s.next, frame.Response)
+		s.keys.Count(frame.Counts)
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ type inFlight struct {
 	// At most one of command and keysFrame is set, and neither for a batch.
 	command   command
 	keysFrame bool
-	// keyed is set for a batch that adds idempotency keys or had duplicates.
+	// keyed is set for a batch with a keys frame, and for a duplicates frame.
 	keyed *keyedBatch
 }
 

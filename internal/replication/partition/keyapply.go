@@ -57,7 +57,7 @@ func (p *stateMachine) applyKeysFrame(e *pb.Entry, c raftlog.Command) error {
 	if err != nil {
 		return newerCommand(c, err)
 	}
-	if p.appliedKeys().Enabled() { // accept-loss may have discarded the settings
+	if p.appliedKeys() != nil { // accept-loss may have discarded the settings
 		p.keys.frame, p.keys.frameIndex = frame, seglog.Index(e.GetIndex())
 	}
 	return nil
@@ -79,6 +79,7 @@ func (p *stateMachine) applyDuplicates(now time.Time, e *pb.Entry, c raftlog.Com
 	p.table.RecordDuplicates(id, p.highWatermark, frame.Response)
 	p.table.NoteArrival(id.ID, p.logTime(now))
 	p.gaps.Applied(id)
+	p.appliedKeys().Count(frame.Counts)
 	return nil
 }
 
@@ -95,9 +96,13 @@ func (p *stateMachine) takeKeysFrame(e *pb.Entry) (_ keyrules.KeysFrame, ok bool
 	return frame, adjacent
 }
 
-// addKeys adds the keys of the batch that was just applied.
+// addKeys adds the keys and the counts of the batch that was just applied.
 func (p *stateMachine) addKeys(frame keyrules.KeysFrame, h batch.Header) {
 	k := p.keys
+	k.applied.Count(frame.Counts)
+	if !k.applied.Enabled() { // accept-loss may have put later settings in force
+		return
+	}
 	if k.index.Behind() {
 		k.overflow += frame.Len()
 	}

@@ -31,6 +31,7 @@ type keyedBatch struct {
 	added     []keyrules.Key
 	uncharged int          // see maxUnchargedBytes
 	response  batch.Offset // of a batch that had only duplicates
+	counts    keyrules.Counts
 }
 
 // decideKeyed decides on the first batch of the queue, or returns the job that it needs first. It
@@ -192,15 +193,19 @@ func (p *stateMachine) stageKeyEviction(now time.Time, added int) (evicted bool,
 func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v *keyrules.Verdict) {
 	s, id := q.s, q.s.Header.Identity()
 	p.stageRules(id)
+	var counts keyrules.Counts
+	if p.host.ReplicatesKeyCounts() {
+		counts = v.Counts(q.keys)
+	}
 	if v.Outcome == keyrules.DuplicatesOnly {
 		p.staged = append(p.staged, s)
 		ack := Ack{Base: v.Response, Decision: d, Duplicates: int32(len(v.Dropped))}
 		if s.unmixed() {
 			ack.Originals = v.Originals
 		}
-		frame := keyrules.Duplicates{Identity: id, Response: v.Response}
+		frame := keyrules.Duplicates{Identity: id, Response: v.Response, Counts: counts}
 		p.stage(frame.AppendTo(raftlog.EncodeCommand(seglog.KindDuplicates, nil)), inFlight{
-			base: p.next, next: p.next, id: id, keyed: &keyedBatch{response: v.Response},
+			base: p.next, next: p.next, id: id, keyed: &keyedBatch{response: v.Response, counts: counts},
 			response: responseTo(s, ack), held: chargeOf(s),
 		})
 		return
@@ -211,13 +216,13 @@ func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v
 	}
 	f := p.place(now, s, data, d)
 	f.response.ack.Duplicates = int32(len(v.Dropped))
-	if v.NeedsFrame() {
-		f.keyed = &keyedBatch{added: v.Added, uncharged: max(len(data)-len(s.Batch), 0)}
+	if v.NeedsFrame() || counts.Unchecked > 0 {
+		f.keyed = &keyedBatch{added: v.Added, counts: counts, uncharged: max(len(data)-len(s.Batch), 0)}
 		if q.keys != s.Keys {
 			f.keyed.uncharged += len(v.Added) * keyBytes
 		}
 		h, _ := batch.ParseHeader(data)
-		frame := keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, v.Added)
+		frame := keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, v.Added, counts)
 		p.stage(frame, inFlight{base: p.next, next: p.next, keysFrame: true})
 	}
 	p.stage(data, f)
@@ -225,6 +230,7 @@ func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v
 
 // trackKeyed is track for a batch with a keyedBatch.
 func (p *stateMachine) trackKeyed(f *inFlight) {
+	p.keys.pending.Count(f.keyed.counts)
 	if f.dropped() {
 		p.pending.RecordDuplicates(f.id, f.next, f.keyed.response)
 		return

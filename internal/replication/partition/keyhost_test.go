@@ -19,6 +19,8 @@ func (h *testHost) RunKeyJob(_ KeyJob, job func()) { go job() }
 
 func (h *testHost) KeyMergePause() func() error { return nil }
 
+func (h *testHost) ReplicatesKeyCounts() bool { return true }
+
 var testCodecs keyrules.Codecs
 
 func (h *testHost) KeyCodecs() *keyrules.Codecs { return &testCodecs }

@@ -117,6 +117,8 @@ type KeyHost interface {
 	NewKeySecret() keyrules.Secret
 	// CountKeys adds to the node's counters.
 	CountKeys(KeyCounts)
+	// ReplicatesKeyCounts reports whether the cluster version allows keyrules.Counts in the log.
+	ReplicatesKeyCounts() bool
 }
 
 // TopicHost connects a partition to the others of its topic, and to the dead letters. No method may

@@ -50,7 +50,7 @@ func (h *PriorTermWindows) Expire(now time.Time) {
 // Save saves the producer's window if the batch that table is about to record is its first in the
 // term.
 func (h *PriorTermWindows) Save(table *dedupe.Table, id batch.ProducerID) {
-	if h.from == 0 {
+	if h.until.IsZero() {
 		return
 	}
 	w, ok := table.ProducerStateBelow(id, h.from)
@@ -92,7 +92,7 @@ func (h *PriorTermWindows) ProducersRemoved(list []dedupe.ExpiredProducer) {
 // Producers retry in order. One that has retried its latest batch on this leader has caught up: it
 // has nothing in flight elsewhere, so a stale batch stays stale.
 func (h *PriorTermWindows) Check(d *dedupe.Decision, s batch.Identity, table *dedupe.Table, next batch.Offset, now time.Time) {
-	if d.Outcome == dedupe.Append || h.from == 0 || !now.Before(h.until) {
+	if d.Outcome == dedupe.Append || !now.Before(h.until) {
 		return
 	}
 	switch _, caughtUp := h.caughtUp[s.ID]; {

@@ -185,5 +185,8 @@ func (h *host) NewKeySecret() (secret keyrules.Secret) {
 	return secret
 }
 
+// ReplicatesKeyCounts implements partition.KeyHost.
+func (h *host) ReplicatesKeyCounts() bool { return true }
+
 // CountKeys implements partition.KeyHost.
 func (h *host) CountKeys(partition.KeyCounts) {}

@@ -242,6 +242,7 @@ func (k *keyModel) addKeys(s *keyedSend, h batch.Header, payload []byte) error {
 		text := key.message.keyText(k.settings)
 		k.keys, k.byText[text] = append(k.keys, key), append(k.byText[text], key)
 	}
+	k.table.keys.Count(frame.Counts)
 	k.table.keys.AddKeys(k.table.Clock(), len(rows), h.NextOffset())
 	return nil
 }
@@ -254,6 +255,7 @@ func (k *keyModel) applyDuplicates(at position, payload []byte) error {
 	if d := k.table.Decide(frame.Identity); d.Outcome != dedupe.Append || !frame.Fits(at.next) {
 		return fmt.Errorf("duplicates frame %+v at offset %d has the decision %v %v", frame, at.next, d.Outcome, d.Reason)
 	}
+	k.table.keys.Count(frame.Counts)
 	k.table.RecordDuplicates(frame.Identity, at.next, frame.Response)
 	if frame.Identity.ID < 0 {
 		k.anonymous = append(k.anonymous, &anonymousFrame{position: at, response: frame.Response})
