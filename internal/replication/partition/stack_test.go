@@ -46,6 +46,8 @@ func testSettings() *Settings {
 
 // testHost is the Host of one replica.
 type testHost struct {
+	testTopic
+
 	full  atomic.Bool
 	rules atomic.Uint32 // 0 keeps the version of the log
 

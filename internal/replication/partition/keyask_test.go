@@ -1,0 +1,212 @@
+package partition
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/keyround"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+)
+
+// testTopic is the TopicHost of partition 1. It plays the other partitions and the dead letters.
+type testTopic struct {
+	findings map[int32]map[string]keyround.Finding // by partition and key; all other keys are free
+	silent   map[int32]bool
+	asked    []string // the keys of each query that has some
+	letters  []Conflicts
+	// letterErr is the result of writing dead letters.
+	letterErr error
+	// While holding is set, the responses wait in held.
+	holding bool
+	held    []func()
+}
+
+func (*testTopic) Partition() int32 { return 1 }
+
+func (*testTopic) After(d time.Duration, f func()) { time.AfterFunc(d, f) }
+
+func (n *clusterNode) After(d time.Duration, f func()) { n.c.after(d, f) }
+
+func (h *testTopic) QueryKeys(q keyround.Query, to []int32, done func([]keyround.Reply)) {
+	if len(q.Keys) > 0 {
+		h.asked = append(h.asked, fmt.Sprintf("%s", q.Keys))
+	}
+	replies := make([]keyround.Reply, len(to))
+	for i, partition := range to {
+		replies[i].OK = !h.silent[partition]
+		for j, key := range q.Keys {
+			if f, found := h.findings[partition][string(key)]; found {
+				f.Key = int32(j)
+				replies[i].Findings = append(replies[i].Findings, f)
+			}
+		}
+	}
+	h.respond(func() { done(replies) })
+}
+
+func (h *testTopic) WriteDeadLetters(c Conflicts, done func(error)) {
+	if len(c.Deltas) > 0 && h.letterErr == nil {
+		h.letters = append(h.letters, c)
+	}
+	h.respond(func() { done(h.letterErr) })
+}
+
+func (h *testTopic) respond(f func()) {
+	if h.held = append(h.held, f); !h.holding {
+		h.release()
+	}
+}
+
+func (h *testTopic) release() {
+	for _, f := range h.held {
+		f()
+	}
+	h.holding, h.held = false, nil
+}
+
+// topicCluster returns partition 1 of 3 with dedup.scope=topic, which has stored a=1 at offset 0.
+// Partition 0 has stored x=1 at offset 7.
+func topicCluster(t *testing.T, change func(*Settings)) (*cluster, *clusterNode) {
+	t.Helper()
+	c, l := keysCluster(t, func(s *Settings) {
+		if s.Keys.Partitions = 3; change != nil {
+			change(s)
+		}
+	})
+	wantAck(t, l.send("a=1"), 0, 0)
+	l.asked, l.silent = nil, map[int32]bool{}
+	l.findings = map[int32]map[string]keyround.Finding{0: {"x": l.storedAt7("x=1")}, 2: {}}
+	return c, l
+}
+
+func (n *clusterNode) storedAt7(record string) keyround.Finding {
+	b := recordsOf(-1, 0, record)
+	h, _ := batch.CheckProduce(b)
+	keys, err := n.p.Status().KeyScheme.ExtractBatch(&testCodecs, b, h)
+	must(n.c.t, err)
+	return keyround.Finding{State: keyround.Stored, Offset: 7, CRC: keys.List[0].CRC}
+}
+
+// begin submits anonymous records, and lets no time pass.
+func (n *clusterNode) begin(records string) *pending {
+	p := n.submitKeyed(recordsOf(-1, 0, records), -1)
+	n.c.run()
+	return p
+}
+
+func (n *clusterNode) wantAsked(want ...string) {
+	n.c.t.Helper()
+	if !slices.Equal(n.asked, want) {
+		n.c.t.Fatalf("queries = %v, want %v", n.asked, want)
+	}
+}
+
+func TestOneRoundAsksForTheNewKeysOfAllQueuedBatches(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	l.holding = true
+	first, mixed, copies := l.begin("b=1"), l.begin("a=1 b=1 c=1 x=1"), l.begin("x=1 x=1 c=1")
+	wantWaiting(t, first, mixed, copies)
+	l.release()
+	c.until("the responses", copies.ended)
+	wantAck(t, first.ack, 1, 0)
+	wantAck(t, mixed.ack, 2, 3)
+	wantAck(t, copies.ack, NoOffset, 3)
+	l.wantAsked("[b]", "[c x]")
+	wantAck(t, l.send("x=1"), NoOffset, 1)
+}
+
+func TestLargeBatchTakesSeveralQueries(t *testing.T) {
+	var long strings.Builder
+	for i := range keyround.QueryBytesMax / keyrules.TopicKeyBytesMax {
+		fmt.Fprintf(&long, "%0*d=v ", keyrules.TopicKeyBytesMax, i)
+	}
+	for _, records := range []string{numbered(0, keyround.QueryKeysMax), long.String()} {
+		_, l := topicCluster(t, func(s *Settings) { s.MaxMessageBytes, s.KeyIndex.MemtableRows = 1<<20, 0 })
+		wantAck(t, l.send(records+"x=1"), 1, 1)
+		l.asked = l.asked[1:]
+		l.wantAsked("[x]")
+		wantAckError(t, l.begin("b=1 0"+long.String()), keyrules.ErrKeyTooLong)
+	}
+}
+
+func TestConflictNeedsEveryHolderToDiffer(t *testing.T) {
+	_, l := topicCluster(t, func(s *Settings) { s.Keys.Conflict = keyrules.ConflictReject })
+	l.findings[2]["x"] = l.storedAt7("x=2")
+	wantAck(t, l.send("x=2 x=1"), NoOffset, 2)
+	if err := l.send("x=3").Err; !errors.Is(err, ErrKeyConflict) || !strings.Contains(err.Error(), "offset 7 of partition 0") {
+		t.Errorf("error = %v, want a conflict that names the original", err)
+	}
+}
+
+func TestSilentPartitionStopsOnlyNewKeysAndOnlyWhileItIsSilent(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	l.silent[2] = true
+	p := l.begin("b=1")
+	c.advance(keyround.Timeout - 100*time.Millisecond)
+	wantWaiting(t, p)
+	c.advance(200 * time.Millisecond)
+	wantAckError(t, p, ErrKeysUnchecked)
+	wantAckError(t, l.begin("c=1"), ErrKeysUnchecked)
+	wantAck(t, l.send("a=1 x=1"), NoOffset, 2)
+	l.silent[2] = false
+	c.advance(probeInterval)
+	wantAck(t, l.send("b=1"), 1, 0)
+}
+
+func TestKeyThatStaysBusyFailsOnlyItsBatch(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	l.findings[2]["b"] = keyround.Finding{State: keyround.Busy}
+	stuck, behind := l.begin("b=1"), l.begin("c=1")
+	c.until("the responses", behind.ended)
+	wantAckError(t, stuck, ErrKeysUnchecked)
+	wantAck(t, behind.ack, 1, 0)
+}
+
+func TestRoundEndsWithTheSettingsAndTheLeadership(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	l.holding = true
+	p := l.begin("b=1")
+	l.findings[3] = map[string]keyround.Finding{"b": l.storedAt7("b=1")}
+	c.changeKeys(func(k *keyrules.Settings) { k.Partitions = 4 }, c.nodes...)
+	l.check(3, "") // which writes the settings into the log
+	l.release()
+	c.until("the response", p.ended)
+	wantAck(t, p.ack, NoOffset, 1)
+
+	l.holding = true
+	p = l.begin("c=1")
+	c.isolate(l, true)
+	c.until("the response", p.ended)
+	wantAckError(t, p, raftgroup.ErrNotLeader)
+	l.release()
+}
+
+func TestDeadLettersPrecedeTheirBatch(t *testing.T) {
+	c, l := topicCluster(t, func(s *Settings) { s.Keys.Conflict = keyrules.ConflictDeadLetter })
+	wantAck(t, l.send("a=1 a=2 x=2 b=1 b=2"), 1, 4)
+	want := []wire.Original{{Partition: 1, Conflict: true}, {Offset: 7, Conflict: true}, {Partition: 1, Offset: -1, Conflict: true}}
+	if len(l.letters) != 1 || !slices.Equal(l.letters[0].Deltas, []int32{1, 2, 4}) || !slices.Equal(l.letters[0].Originals, want) {
+		t.Fatalf("dead letters = %+v, want those of records 1, 2 and 4 with the originals %v", l.letters, want)
+	}
+
+	l.letterErr = ErrTooLarge
+	wantAckError(t, l.begin("a=3"), ErrTooLarge)
+
+	l.letterErr = ErrDiskFull
+	p := l.begin("a=3 c=1")
+	c.until("the response", p.ended)
+	wantAckError(t, p, ErrDeadLetters)
+	wantAckError(t, l.begin("a=4"), ErrDeadLetters)
+	wantAck(t, l.send("c=1"), 6, 0)
+
+	l.letterErr = nil
+	c.advance(probeInterval)
+	wantAck(t, l.send("a=3"), 0, 1)
+}

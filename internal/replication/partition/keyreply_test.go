@@ -1,0 +1,109 @@
+package partition
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/replication/keyround"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+)
+
+// check sends a query with the latest settings, and lets no time pass. The result describes the reply.
+func (n *clusterNode) check(from int32, keys string) *string {
+	reply := new("waiting")
+	agreement := keyrules.Agreement{By: keyrules.ByKey, Partitions: n.p.latestSettings().Keys.Partitions}
+	q := keyround.Query{From: from, Agreement: agreement, Keys: bytes.Fields([]byte(keys))}
+	n.p.CheckKeys(q, func(r keyround.Reply) {
+		*reply = map[bool]string{true: "ok", false: "failed"}[r.OK]
+		for _, f := range r.Findings {
+			*reply += fmt.Sprintf(" %s:%v", q.Keys[f.Key], []any{keyround.Busy: "busy", keyround.Unavailable: "unavailable", keyround.Stored: f.Offset}[f.State])
+		}
+	})
+	n.c.run()
+	return reply
+}
+
+func wantReply(t *testing.T, reply *string, want string) {
+	t.Helper()
+	if *reply != want {
+		t.Fatalf("reply = %q, want %q", *reply, want)
+	}
+}
+
+func (c *cluster) freeze(frozen bool) {
+	for _, n := range c.nodes {
+		n.frozen = frozen
+	}
+	c.run()
+}
+
+func TestReplyFollowsAKeyFromIntentToCommit(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	l.holding = true
+	l.begin("b=1")
+	wantReply(t, l.check(2, "a b c"), "ok a:0 b:busy")
+	c.freeze(true)
+	l.release()
+	wantReply(t, l.check(0, "b"), "ok b:busy")
+	c.freeze(false)
+	wantReply(t, l.check(0, "b"), "ok b:1")
+}
+
+func TestLowerPartitionCancelsAnIntent(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	l.holding = true
+	p := l.begin("b=1")
+	wantReply(t, l.check(0, "b"), "ok")
+	l.findings[0]["b"] = l.storedAt7("b=1")
+	l.release()
+	c.until("the response", p.ended)
+	wantAck(t, p.ack, NoOffset, 1)
+}
+
+func TestOnlyAConfirmedLeaderWithCommittedSettingsReplies(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	follower, _ := c.others(l)
+	wantReply(t, follower.check(0, "a"), "failed")
+
+	c.freeze(true)
+	c.changeKeys(func(k *keyrules.Settings) { k.Partitions = 4 }, c.nodes...)
+	wantReply(t, l.check(3, "a"), "failed")
+	c.freeze(false)
+	wantReply(t, l.check(3, "a"), "ok a:0")
+
+	c.isolate(l, true)
+	reply := l.check(0, "a")
+	c.until("the reply", func() bool { return *reply != "waiting" })
+	wantReply(t, reply, "failed")
+}
+
+func TestKeyIsStoredOnlyOnMinInSyncReplicas(t *testing.T) {
+	c, l := topicCluster(t, func(s *Settings) { s.MinInSync = 3 })
+	follower, _ := c.others(l)
+	follower.frozen = true
+	l.begin("b=1")
+	wantReply(t, l.check(0, "a b c"), "ok a:0 b:busy")
+	follower.kill(true)
+	c.advance(5 * time.Second)
+	wantReply(t, l.check(0, "a b c"), "ok a:0 b:unavailable")
+}
+
+func TestHungSearchHoldsProbesAndLimitedMemory(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	l.send(numbered(0, 40)) // so that a is in a run
+	l.keyJobsHeld[KeyInquiry] = true
+	reply, probe := l.check(0, "a"), l.check(0, "")
+	wantReply(t, probe, "waiting")
+	wantAck(t, l.send("a=1"), 0, 1)
+	large := keyround.Query{Keys: [][]byte{make([]byte, keyround.QueryBytesMax)}}
+	for range maxInquiryBytes / keyround.QueryBytesMax {
+		l.p.CheckKeys(large, func(keyround.Reply) {})
+	}
+	wantReply(t, l.check(0, "b"), "failed")
+	l.keyJobsHeld[KeyInquiry] = false
+	c.run()
+	wantReply(t, reply, "ok a:0")
+	wantReply(t, probe, "ok")
+}
