@@ -31,6 +31,9 @@ import (
 //   - A batch with only A becomes a duplicates frame, which advances the producer's sequence. It
 //     follows the original in the log, so invariants 3 and 6 cover its response.
 //
+// With dedup.scope=topic, the leader also asks the other partitions about the keys that it lacks
+// (keyask.go), and they ask it (keyreply.go).
+//
 // The key state depends on the log alone. The head is discarded together with the pending state, a
 // snapshot is written only after durable runs hold the keys before it, and a replica that finds a
 // corrupt run goes offline. While flushes are behind, a leader holds its queue, or rejects new keys
