@@ -265,5 +265,14 @@ func (t *Table) Leadership(p *metadata.Partition) Leadership {
 	return known
 }
 
+// Leader returns the node that leads a Raft group in its highest known term, or 0. Unlike Leadership,
+// it includes a leader that is not known to be ready, such as one behind a broken link.
+func (t *Table) Leader(g seglog.GroupID) (node int32, term batch.Term) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := t.rows[g]
+	return r.Leader.Node(), r.Term
+}
+
 // maxTerm is the highest term that fits into Kafka's leader epoch.
 const maxTerm = 1<<31 - 1

@@ -31,6 +31,8 @@ const (
 	// notifyRelayedLeaders is a notifyLeaders through a third node. The sending and the receiving
 	// node precede the rows, each as u32.
 	notifyRelayedLeaders = 5
+	// notifyKeys carries a message of package keycalls.
+	notifyKeys = 6
 )
 
 const (

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/eventlog"
+	"github.com/oncemq/oncemq/internal/cluster/keycalls"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/producerids"
@@ -171,6 +172,7 @@ func (n *Node) startParts(ctx context.Context) error {
 		}
 	} else {
 		n.client = n.newClient(nil)
+		n.keys.calls = keycalls.New(keyCallHost{n}, n.NodeID(), 0)
 	}
 	// after the peers' verdict, because the replay changes the directory and its state sequence
 	if err := n.retryWithSpace(ctx, n.replayWAL); err != nil {
@@ -291,7 +293,7 @@ func (n *Node) Close() error {
 		errs = append(errs, n.metadata.Close())
 	}
 	errs = append(errs, n.leavePeers())
-	n.keys.wait()
+	n.keys.close()
 	n.jobs.Close() // after the replicas, which wait for their jobs
 	if n.flushers != nil {
 		n.flushers.Close()

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/keycalls"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
@@ -57,6 +58,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	n.producerExpirationMin.Store(math.MaxInt64) // until the first poll
 	n.cluster.transport = n.cluster.listener.NewTransport(cfg)
 	n.client = n.newClient(n.cluster.transport)
+	n.keys.calls = keycalls.New(keyCallHost{n}, n.NodeID(), n.cluster.transport.Process())
 	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport, n.cfg.Memory)
 	n.cluster.listener.Start(n.cluster.transport)
 	n.roster.publish(cfg.Peers)
@@ -173,6 +175,10 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 		p.node.balancer.nodeUp()
 	case notifyFaults:
 		p.node.faults.receiveFaults(uint32(from), body)
+	case notifyKeys:
+		if err := p.node.keys.calls.Receive(int32(from), body); err != nil {
+			p.node.events.Warn("ignoring peer message in an unknown format", "peer", from, "error", err)
+		}
 	case notifyRaftMessage:
 		if !p.node.mustFinalizeFor(from) {
 			p.node.relay.receive(body)

@@ -18,10 +18,11 @@ import (
 type host struct {
 	node      *Node
 	group     seglog.GroupID
-	logger    *slog.Logger      // has the topic and partition as attributes
-	leaderLog *eventlog.Replica // nil in an unreplicated group
-	replica   *suspect          // for Node.faults; nil in the metadata group
-	slot      *slot             // nil in the metadata group
+	logger    *slog.Logger         // has the topic and partition as attributes
+	leaderLog *eventlog.Replica    // nil in an unreplicated group
+	replica   *suspect             // for Node.faults; nil in the metadata group
+	slot      *slot                // nil in the metadata group
+	id        metadata.PartitionID // zero in the metadata group
 	// placement returns the partition's newest placement. It is nil in the metadata group.
 	placement func() metadata.Placement
 	// partition is set once the replica is open. events is logger behind the summarizer.

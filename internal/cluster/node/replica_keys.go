@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/keycalls"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
@@ -40,6 +41,7 @@ type keyWork struct {
 	queues [partition.KeyMerge + 1]workqueue.Queue // by partition.KeyJob
 	codecs keyrules.Codecs
 	counts keyCounters
+	calls  *keycalls.Router // set before any replica is opened
 }
 
 func (w *keyWork) init(memoryBytes int64, plan memlimit.Plan, large record.SharedDecompressor) {
@@ -51,8 +53,11 @@ func (w *keyWork) init(memoryBytes int64, plan memlimit.Plan, large record.Share
 	w.queues[partition.KeyMerge].Limit = keyMergesMax
 }
 
-// wait returns when the jobs of the closed replicas have ended, which they do at their next step.
-func (w *keyWork) wait() {
+// close ends the calls of the closed replicas, and waits for their jobs, which end at their next step.
+func (w *keyWork) close() {
+	if w.calls != nil {
+		w.calls.Close()
+	}
 	for i := range w.queues {
 		w.queues[i].Wait()
 	}

@@ -22,7 +22,7 @@ func TestKeyLookupsWaitForNoOtherJob(t *testing.T) {
 			}
 		}
 		h.RunKeyJob(partition.KeyLookup, func() { close(hung) }) // or else the test deadlocks
-		h.node.keys.wait()
+		h.node.keys.close()
 	})
 }
 

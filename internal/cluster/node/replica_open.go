@@ -192,7 +192,7 @@ func (w placerWorker) openPartition(j job, id seglog.ReplicaID, settings *partit
 	})
 	base := n.newHost(cfg.Identity.Group, logger, leaderLog)
 	base.replica, base.placement = new(newSuspect(cfg.Identity, log, logger)), placement
-	base.events, base.slot = events, j.slot()
+	base.events, base.slot, base.id = events, j.slot(), j.id()
 	var host partition.Host = base
 	if t.Name == metadata.OffsetsTopic {
 		host = offsetsHost{base}

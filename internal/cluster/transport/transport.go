@@ -71,6 +71,9 @@ func newProcess() uint64 {
 	return binary.BigEndian.Uint64(b[:])
 }
 
+// Process returns the random ID by which peers distinguish this node's processes.
+func (t *Transport) Process() uint64 { return t.process }
+
 func dialTCP(ctx context.Context, address string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", address)
 }
@@ -131,12 +134,24 @@ func (t *Transport) fits(group seglog.GroupID, m *pb.Message) bool {
 // the node is not connected or the queue is full. An accepted message may still be lost with the
 // connection. Kinds 10 and 16 are reserved for the transport.
 func (t *Transport) Notify(node NodeID, kind uint8, body []byte) bool {
+	c, i := t.notification(node, kind, body)
+	return c != nil && c.queue.push(i) == queued
+}
+
+// NotifyBulk is Notify for messages whose volume grows with the clients' load. They take no space
+// from heartbeats, calls and other notifications, which overtake them in the queue.
+func (t *Transport) NotifyBulk(node NodeID, kind uint8, body []byte) bool {
+	c, i := t.notification(node, kind, body)
+	return c != nil && (c.writeDirectly(&i) || c.queue.pushBulk(i) == queued)
+}
+
+// notification returns a notification and its connection, which is nil if it cannot be sent.
+func (t *Transport) notification(node NodeID, kind uint8, body []byte) (*connection, item) {
 	p := t.peer(node)
 	if p == nil || len(body) > notifyMax {
-		return false
+		return nil, item{}
 	}
-	c := p.out[control].Load()
-	return c != nil && c.queue.push(item{kind: kindNotify, head: []byte{kind}, body: body, size: itemBytes + len(body)}) == queued
+	return p.out[control].Load(), item{kind: kindNotify, head: []byte{kind}, body: body, size: itemBytes + len(body)}
 }
 
 // Call invokes a peer's Handler.Call and returns its reply. Body and reply are limited to 4 MiB

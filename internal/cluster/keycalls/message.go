@@ -1,0 +1,165 @@
+package keycalls
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keyround"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+)
+
+// docs/design/formats.md has the layout of the messages.
+
+const (
+	kindQuery = 0
+	kindReply = 1
+)
+
+var errMalformed = errors.New("malformed message about idempotency keys")
+
+// envelope starts every message.
+type envelope struct {
+	kind           int
+	sender, target int32
+	call           uint64
+}
+
+type queryMessage struct {
+	topic      [16]byte
+	partitions []int32
+	keyround.Query
+}
+
+type replyMessage struct {
+	partition int32
+	keyround.Reply
+}
+
+func appendNumber[N ~uint8 | ~int | ~int32 | ~int64](b []byte, n N) []byte {
+	return binary.AppendUvarint(b, uint64(n))
+}
+
+func appendBool(b []byte, v bool) []byte {
+	if v {
+		return append(b, 1)
+	}
+	return append(b, 0)
+}
+
+// begin returns the start of a message, with room for about size more bytes.
+func (e envelope) begin(size int) []byte {
+	b := appendNumber(make([]byte, 0, 24+size), e.kind)
+	return binary.BigEndian.AppendUint64(appendNumber(appendNumber(b, e.sender), e.target), e.call)
+}
+
+func (m queryMessage) encode(e envelope) []byte {
+	a := m.Agreement
+	size := 32 + len(a.Header) + 2*len(m.partitions)
+	for _, key := range m.Keys {
+		size += 2 + len(key)
+	}
+	b := appendNumber(append(e.begin(size), m.topic[:]...), m.From)
+	b = appendBool(appendNumber(appendNumber(b, a.Partitions), a.By), a.IgnoreCase)
+	b = append(appendNumber(b, len(a.Header)), a.Header...)
+	b = appendNumber(b, len(m.partitions))
+	for _, partition := range m.partitions {
+		b = appendNumber(b, partition)
+	}
+	b = appendNumber(b, len(m.Keys))
+	for _, key := range m.Keys {
+		b = append(appendNumber(b, len(key)), key...)
+	}
+	return b
+}
+
+func (m replyMessage) encode(e envelope) []byte {
+	b := appendBool(appendNumber(e.begin(12*len(m.Findings)), m.partition), m.OK)
+	b = appendNumber(b, len(m.Findings))
+	for _, f := range m.Findings {
+		if b = appendNumber(appendNumber(b, f.Key), f.State); f.State == keyround.Stored {
+			b = binary.BigEndian.AppendUint32(appendNumber(b, f.Offset), f.CRC)
+		}
+	}
+	return b
+}
+
+// decoder reads the fields of a message. Its results mean nothing once failed is set.
+type decoder struct {
+	rest   []byte
+	failed bool
+}
+
+func (d *decoder) require(ok bool) { d.failed = d.failed || !ok }
+
+// complete reports whether the message was valid and has been read to its end.
+func (d *decoder) complete() bool { return !d.failed && len(d.rest) == 0 }
+
+func (d *decoder) number(limit int64) int64 {
+	n, size := binary.Uvarint(d.rest)
+	if d.require(size > 0 && n <= uint64(limit)); d.failed {
+		return 0
+	}
+	d.rest = d.rest[size:]
+	return int64(n)
+}
+
+// length reads the length of a list whose elements have at least one byte each.
+func (d *decoder) length(limit int) int { return int(d.number(int64(min(limit, len(d.rest))))) }
+
+func (d *decoder) partition() int32 { return int32(d.number(metadata.PartitionsPerTopicMax - 1)) }
+
+func (d *decoder) bytes(n int) []byte {
+	if d.require(n <= len(d.rest)); d.failed {
+		return make([]byte, n)
+	}
+	b := d.rest[:n:n]
+	d.rest = d.rest[n:]
+	return b
+}
+
+func (d *decoder) envelope() envelope {
+	return envelope{
+		kind: int(d.number(kindReply)), sender: int32(d.number(math.MaxInt32)), target: int32(d.number(math.MaxInt32)),
+		call: binary.BigEndian.Uint64(d.bytes(8)),
+	}
+}
+
+// query returns keys that alias the message.
+func (d *decoder) query() (m queryMessage) {
+	m.topic, m.From = [16]byte(d.bytes(16)), d.partition()
+	m.Agreement = keyrules.Agreement{
+		Partitions: int32(d.number(metadata.PartitionsPerTopicMax)), By: keyrules.By(d.number(math.MaxUint8)),
+		IgnoreCase: d.number(1) == 1, Header: string(d.bytes(d.length(keyrules.HeaderBytesMax))),
+	}
+	m.partitions = make([]int32, d.length(metadata.PartitionsPerTopicMax))
+	for i := range m.partitions {
+		m.partitions[i] = d.partition()
+		d.require(i == 0 || m.partitions[i] > m.partitions[i-1])
+	}
+	m.Keys = make([][]byte, d.length(keyround.QueryKeysMax))
+	room := keyround.QueryBytesMax
+	for i := range m.Keys {
+		m.Keys[i] = d.bytes(d.length(room))
+		room -= len(m.Keys[i])
+	}
+	return m
+}
+
+func (d *decoder) reply() (m replyMessage) {
+	m.partition, m.OK = d.partition(), d.number(1) == 1
+	if n := d.length(keyround.QueryKeysMax); n > 0 {
+		m.Findings = make([]keyround.Finding, n)
+	}
+	for i := range m.Findings {
+		f := &m.Findings[i]
+		f.Key, f.State = int32(d.number(keyround.QueryKeysMax-1)), keyround.State(d.number(int64(keyround.Stored)))
+		d.require(m.OK && f.State != keyround.Free && (i == 0 || f.Key > m.Findings[i-1].Key))
+		if f.State == keyround.Stored {
+			f.Offset, f.CRC = batch.Offset(d.number(math.MaxInt64)), binary.BigEndian.Uint32(d.bytes(4))
+		}
+	}
+	return m
+}
