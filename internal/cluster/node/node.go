@@ -134,6 +134,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n.effective.Store(&cfg.Settings)
 	n.cleaning.init(n.settings)
 	n.keys.init(cfg.Settings.KeyMemoryBytes, cfg.Memory, cfg.DecompressLarge)
+	n.keys.letters = n.newDeadLetters()
 	if err := n.expulsion.during(ctx, n.startParts); err != nil {
 		return nil, errors.Join(n.withRepairAdvice(datadir.Classify(err)), n.Close())
 	}
@@ -285,6 +286,7 @@ func (n *Node) Close() error {
 	if n.stop != nil {
 		n.stop()
 		n.cleaning.pool.Close()
+		n.keys.letters.Close()
 		n.tasks.Wait()
 		errs = append(errs, n.placer.closeAll())
 	}

@@ -230,6 +230,8 @@ func (n *Node) serve(ctx context.Context, from transport.NodeID, method uint8, b
 		return n.serveSurvey(ctx, method, body)
 	case peercall.ReplicaSizes:
 		return n.serveReplicaSizes(), nil
+	case peercall.DeadLetters:
+		return nil, n.keys.letters.Serve(ctx, body)
 	case peercall.Transfer:
 		return nil, n.serveTransfer(body)
 	}

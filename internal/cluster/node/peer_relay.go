@@ -17,8 +17,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// When the link between two nodes is down, a third node relays their calls to the metadata leader
-// and the messages of the metadata group. The messages of partitions are not relayed.
+// When the link between two nodes is down, a third node relays their calls to the metadata leader,
+// their dead letters and the messages of the metadata group. The Raft messages of partitions are not
+// relayed.
 
 const (
 	// relayChunkBytes is the largest Raft message that is relayed in one piece.
@@ -179,6 +180,14 @@ func (r *relay) addChunk(sender transport.NodeID, offset, size int, chunk []byte
 	return nil, nil
 }
 
+// call calls another node, through a third one if the link to it is down.
+func (r *relay) call(ctx context.Context, node int32, method uint8, request []byte) ([]byte, error) {
+	if via, relayed := r.via(transport.NodeID(node)); relayed {
+		return r.node.Call(ctx, int32(via), peercall.Relay, peercall.RelayRequest(transport.NodeID(node), method, request))
+	}
+	return r.node.Call(ctx, node, method, request)
+}
+
 // serveCall passes a call on over the direct link, so a call takes at most two hops.
 func (r *relay) serveCall(ctx context.Context, body []byte) ([]byte, error) {
 	if len(body) < 5 {
@@ -193,7 +202,7 @@ func (r *relay) serveCall(ctx context.Context, body []byte) ([]byte, error) {
 		case transport.NodeID(r.node.NodeID()):
 			return r.node.client.Serve(ctx, method, request)
 		}
-	case method != peercall.RaftChunk:
+	case method != peercall.RaftChunk && method != peercall.DeadLetters:
 		return nil, fmt.Errorf("%w: method %d is not relayed", peercall.ErrMalformed, method)
 	}
 	return r.node.cluster.transport.Call(ctx, target, method, request)

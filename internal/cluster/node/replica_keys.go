@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/keycalls"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/record"
@@ -37,11 +38,12 @@ var errNoRoomToMerge = errors.New("too little disk space to merge key runs")
 
 // keyWork is what the partitions with idempotency keys share on a node.
 type keyWork struct {
-	budget *keyindex.Budget
-	queues [partition.KeyMerge + 1]workqueue.Queue // by partition.KeyJob
-	codecs keyrules.Codecs
-	counts keyCounters
-	calls  *keycalls.Router // set before any replica is opened
+	budget  *keyindex.Budget
+	queues  [partition.KeyMerge + 1]workqueue.Queue // by partition.KeyJob
+	codecs  keyrules.Codecs
+	counts  keyCounters
+	calls   *keycalls.Router // set before any replica is opened
+	letters *deadletter.Service
 }
 
 func (w *keyWork) init(memoryBytes int64, plan memlimit.Plan, large record.SharedDecompressor) {

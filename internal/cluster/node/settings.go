@@ -148,6 +148,9 @@ func compression(v settings.Values) partition.Compression {
 // After a change of idempotency keys, it also waits until no node accepts writes under the old
 // settings. That takes up to 5.5 s after a node has become unreachable.
 func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change metadata.Change) error {
+	if err := n.prepareDeadLetters(ctx, change.Set); err != nil {
+		return err
+	}
 	if current, exists := n.Topics().ByID(topic.ID); exists {
 		topic = current
 	}

@@ -25,21 +25,22 @@ func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 	if topic, ok := n.Topics().ByName(metadata.OffsetsTopic); ok {
 		return topic, nil
 	}
-	settings := &n.cfg.Settings
-	replication := settings.OffsetsReplication
+	return n.internalTopic(ctx, metadata.OffsetsTopic, n.cfg.Settings.OffsetsPartitions, metadata.Settings{
+		"retention.ms": "-1", "retention.bytes": "-1",
+		"segment.bytes":     strconv.FormatInt(n.cfg.Settings.OffsetsSegmentBytes, 10),
+		"max.message.bytes": strconv.Itoa(offsetsMessageBytes),
+	})
+}
+
+// internalTopic creates a topic with offsets.topic.replication.factor, or returns the existing one.
+func (n *Node) internalTopic(ctx context.Context, name string, partitions int32, settings metadata.Settings) (*metadata.Topic, error) {
+	replication := n.cfg.Settings.OffsetsReplication
 	if replication < 0 {
 		replication = n.defaultReplication()
 	}
-	topic, err := n.createWithAnyName(ctx, NewTopic{
-		Name: metadata.OffsetsTopic, Partitions: settings.OffsetsPartitions, Replication: replication,
-		Settings: map[string]string{
-			"retention.ms": "-1", "retention.bytes": "-1",
-			"segment.bytes":     strconv.FormatInt(settings.OffsetsSegmentBytes, 10),
-			"max.message.bytes": strconv.Itoa(offsetsMessageBytes),
-		},
-	}, false)
+	topic, err := n.createWithAnyName(ctx, NewTopic{Name: name, Partitions: partitions, Replication: replication, Settings: settings}, false)
 	if errors.Is(err, metadata.ErrTopicExists) { // created concurrently
-		if topic, ok := n.Topics().ByName(metadata.OffsetsTopic); ok {
+		if topic, ok := n.Topics().ByName(name); ok {
 			return topic, nil
 		}
 	}

@@ -69,6 +69,10 @@ const (
 	// ReplicaSizes asks for the size of each replica on a node. The request is empty, and the
 	// response has a Raft group and its bytes, both as u64, for each.
 	ReplicaSizes = 30
+	// DeadLetters carries a part of a batch to the leader of a partition of __dedup_conflicts. The
+	// request is the sending node, its number for the batch, the partition, the batch's size and the
+	// part's offset, each as u32, then the bytes. The empty response to the last part follows the commit.
+	DeadLetters = 31
 )
 
 // Timeout is the timeout of one call.

@@ -232,14 +232,43 @@ func checkHeaders(b []byte, at int) error {
 // Append appends a record with the given offset delta, a timestamp delta of 0 and no headers to
 // dst. A nil key or value is encoded as null.
 func Append(dst []byte, offsetDelta int32, key, value []byte) []byte {
-	const fixed = 3 // attributes, timestamp delta, number of headers
-	size := fixed + varintSize(int64(offsetDelta)) + fieldSize(key) + fieldSize(value)
-	dst = binary.AppendVarint(dst, int64(size))
-	dst = append(dst, 0, 0)
-	dst = binary.AppendVarint(dst, int64(offsetDelta))
-	dst = appendField(dst, key)
-	dst = appendField(dst, value)
-	return append(dst, 0)
+	return append(appendUpToHeaders(dst, offsetDelta, key, value, 1), 0)
+}
+
+// AppendWithHeaders is Append for a record with headers, over which it iterates twice.
+func AppendWithHeaders(dst []byte, offsetDelta int32, key, value []byte, headers iter.Seq2[[]byte, []byte]) []byte {
+	count, size := measureHeaders(headers)
+	dst = binary.AppendVarint(appendUpToHeaders(dst, offsetDelta, key, value, size), count)
+	for name, value := range headers {
+		dst = appendField(appendField(dst, name), value)
+	}
+	return dst
+}
+
+// Size returns the number of bytes that AppendWithHeaders appends.
+func Size(offsetDelta int32, key, value []byte, headers iter.Seq2[[]byte, []byte]) int {
+	_, size := measureHeaders(headers)
+	size += sizeUpToHeaders(offsetDelta, key, value)
+	return varintSize(int64(size)) + size
+}
+
+// measureHeaders returns the number of headers, and their encoded size including that number.
+func measureHeaders(headers iter.Seq2[[]byte, []byte]) (count int64, size int) {
+	for name, value := range headers {
+		count, size = count+1, size+fieldSize(name)+fieldSize(value)
+	}
+	return count, varintSize(count) + size
+}
+
+func sizeUpToHeaders(offsetDelta int32, key, value []byte) int {
+	const fixed = 2 // attributes, timestamp delta
+	return fixed + varintSize(int64(offsetDelta)) + fieldSize(key) + fieldSize(value)
+}
+
+func appendUpToHeaders(dst []byte, offsetDelta int32, key, value []byte, headerBytes int) []byte {
+	dst = binary.AppendVarint(dst, int64(sizeUpToHeaders(offsetDelta, key, value)+headerBytes))
+	dst = binary.AppendVarint(append(dst, 0, 0), int64(offsetDelta))
+	return appendField(appendField(dst, key), value)
 }
 
 func appendField(dst, field []byte) []byte {

@@ -31,6 +31,26 @@ func (c *Codecs) put(f *record.Filter) {
 	c.filters.Put(f)
 }
 
+// Select calls visit with the record of batch b at each deltas[i], which must ascend. The record is
+// valid only during the call. Select fails as Scheme.ExtractBatch does.
+func (c *Codecs) Select(b []byte, h batch.Header, deltas []int32, visit func(i int, r record.Record)) error {
+	f := c.get()
+	defer c.put(f)
+	plain, err := f.Parse(b, h)
+	if err != nil {
+		return err
+	}
+	i := 0
+	for r := range record.All(plain, h) { // Parse has checked them
+		if i < len(deltas) && r.Offset == h.BaseOffset+batch.Offset(deltas[i]) {
+			visit(i, r)
+			i++
+		}
+	}
+	invariant.Check(i == len(deltas), "select records that a batch does not have")
+	return nil
+}
+
 // Rewrite returns a copy of the mixed batch b without the records of Verdict.Dropped. The codec,
 // the offset deltas, the last offset delta and the sequences stay. The max timestamp becomes that
 // of the remaining records, so a dropped record neither delays retention nor misleads a lookup by

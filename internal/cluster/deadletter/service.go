@@ -1,0 +1,108 @@
+package deadletter
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"sync"
+	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/keyround"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Partitions is the partition count of metadata.DeadLetterTopic.
+const Partitions = 8
+
+const (
+	// batchBytes limits a batch of several dead letters.
+	batchBytes = 2 << 20
+	// chunkBytes is the most that one call carries.
+	chunkBytes = 128 << 10
+	// callsPerPartition limits a node's calls in flight. A peer serves 64 calls of all kinds at once.
+	callsPerPartition = 2
+	// memoryBytes is the size of each memory budget on a node without a memory limit.
+	memoryBytes = 32 << 20
+)
+
+// PartitionOf returns the partition with the dead letters of a topic. Topic IDs are random.
+func PartitionOf(topic metadata.ID) int32 { return int32(topic[len(topic)-1] % Partitions) }
+
+// Node is the node on which a Service runs.
+type Node interface {
+	NodeID() int32
+	Topics() *metadata.View
+	// DeadLetterTopic returns the internal topic, creating it if necessary.
+	DeadLetterTopic(context.Context) (*metadata.Topic, error)
+	Leaders() *leaders.Table
+	Partition(topic [16]byte, index int32) (*partition.Replica, bool)
+}
+
+// Config holds what a Service needs.
+type Config struct {
+	Node Node
+	// Call is like peercall.Caller.Call.
+	Call func(ctx context.Context, node int32, method uint8, request []byte) ([]byte, error)
+	// Decompression runs the jobs that use Codecs.
+	Decompression *workqueue.Queue
+	Codecs        *keyrules.Codecs
+	Memory        memlimit.Plan
+}
+
+// Service is a node's access to the dead letters. It is safe for concurrent use.
+type Service struct {
+	cfg Config
+	// writes has at most one write and one probe of each leadership of a local partition.
+	writes workqueue.Queue
+	calls  [Partitions]chan struct{} // semaphores
+	// With one budget, two nodes that send to each other could wait for each other's memory.
+	sending, receiving memlimit.Shares
+	lastUpload         atomic.Uint32
+
+	mu      sync.Mutex
+	uploads map[uploadID]*upload // limited by receiving
+}
+
+// New returns a Service, which has no goroutine while it is idle.
+func New(cfg Config) *Service {
+	s := &Service{cfg: cfg, writes: workqueue.Queue{Limit: math.MaxInt}, uploads: make(map[uploadID]*upload)}
+	for i := range s.calls {
+		s.calls[i] = make(chan struct{}, callsPerPartition)
+	}
+	limit := cfg.Memory.Requests(memoryBytes)
+	s.sending.SetLimits(limit, limit, chunkBytes)
+	s.receiving.SetLimits(limit, limit, chunkBytes)
+	return s
+}
+
+// Close waits for the running writes. Later ones never end, so their replicas must be closed next.
+func (s *Service) Close() { s.writes.Close() }
+
+// leaderOf returns the newest known leader of a dead-letter partition, or 0.
+func (s *Service) leaderOf(topic *metadata.Topic, index int32) int32 {
+	node, _ := s.cfg.Node.Leaders().Leader(seglog.GroupID(topic.Partitions[index].Group))
+	return node
+}
+
+// claimMemory waits at most keyround.Timeout for memory in the share of a dead-letter partition.
+func claimMemory(ctx context.Context, shares *memlimit.Shares, index int32, bytes int64) (memlimit.Claim, error) {
+	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
+	defer cancel()
+	// Each partition counts as a topic, since it serves other topics than the rest.
+	ticket := shares.Enqueue(memlimit.Partition{Topic: [16]byte{byte(index)}}, new(memlimit.Client), bytes)
+	select {
+	case <-ticket.Granted:
+	case <-ctx.Done():
+	}
+	claim, ok := ticket.End()
+	if !ok {
+		return claim, fmt.Errorf("wait for memory: %w", ctx.Err())
+	}
+	return claim, nil
+}

@@ -1,0 +1,62 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/deadletter"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+)
+
+func (n *Node) newDeadLetters() *deadletter.Service {
+	return deadletter.New(deadletter.Config{
+		Node: n, Call: n.relay.call, Decompression: &n.keys.queues[partition.KeyRewrite], Codecs: &n.keys.codecs, Memory: n.cfg.Memory,
+	})
+}
+
+// WriteDeadLetters implements partition.TopicHost.
+func (h *host) WriteDeadLetters(c partition.Conflicts, done func(error)) {
+	h.node.keys.letters.Write(h.node.running, h.id, c, done)
+}
+
+// DeadLetterTopic returns __dedup_conflicts, creating it if necessary. It fails like CreateTopic, or
+// with metadata.ErrInvalidSetting if an ordinary topic has the name.
+func (n *Node) DeadLetterTopic(ctx context.Context) (*metadata.Topic, error) {
+	if topic := n.Topics().DeadLetters(); topic != nil {
+		return topic, nil
+	}
+	topic, err := n.internalTopic(ctx, metadata.DeadLetterTopic, deadletter.Partitions, metadata.DeadLetterSettings())
+	if blocked := n.Topics().CheckDeadLetterName(); blocked != nil {
+		return nil, blocked
+	}
+	if err != nil {
+		return nil, fmt.Errorf("create %s: %w", metadata.DeadLetterTopic, err)
+	}
+	return topic, nil
+}
+
+func needsDeadLetters(s metadata.Settings) bool {
+	return s[settings.KeyConflictSetting] == settings.DeadLetter
+}
+
+// prepareDeadLetters creates __dedup_conflicts if a topic is about to get settings that need it. A
+// crash in between therefore leaves only an unused internal topic.
+func (n *Node) prepareDeadLetters(ctx context.Context, s metadata.Settings) (err error) {
+	if needsDeadLetters(s) {
+		_, err = n.DeadLetterTopic(ctx)
+	}
+	return err
+}
+
+// checkDeadLetterName keeps an ordinary topic from taking the name of __dedup_conflicts while that is
+// needed. The name is not reserved otherwise, because earlier releases allowed it.
+func (n *Node) checkDeadLetterName(t NewTopic) error {
+	needs := func(other *metadata.Topic) bool { return needsDeadLetters(other.Settings) }
+	if metadata.BlocksDeadLetters(t.Name) && (needsDeadLetters(t.Settings) || slices.ContainsFunc(n.Topics().All(), needs)) {
+		return fmt.Errorf("%w: %q is reserved for brokers while a topic has dedup.conflict=dead-letter", metadata.ErrInvalidName, t.Name)
+	}
+	return nil
+}
