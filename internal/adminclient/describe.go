@@ -55,11 +55,27 @@ type KeyStats struct {
 	// Window is the topic's dedup.window.ms, or less if keys were evicted early.
 	Window int64 `json:"effective_window_ms"`
 	// Duplicates is the number of records that were acknowledged and not stored, including dropped
-	// conflicts. It is the sum of what the replicas' nodes have counted since they started.
+	// conflicts. The leader's node counts them in memory, since it started.
 	Duplicates int64 `json:"duplicates"`
 	// Conflicts is the number of records with a known key and another payload, whether dropped or
 	// rejected.
 	Conflicts int64 `json:"conflicts"`
+	// Totals counts the partition's acknowledged records since the cluster has version 3, and is absent
+	// before that. The counts survive failovers and restarts, and are part of backups.
+	Totals *KeyTotals `json:"totals,omitempty"`
+}
+
+// KeyTotals divides the records of one partition by what happened to them.
+type KeyTotals struct {
+	// Stored is the number of records that had a new idempotency key.
+	Stored int64 `json:"stored"`
+	// Duplicate is the number of records that were dropped, with a known key and the same payload.
+	Duplicate int64 `json:"duplicate"`
+	// Conflicting is the number of records that were dropped or became dead letters, with a known key
+	// and another payload.
+	Conflicting int64 `json:"conflicting"`
+	// Unchecked is the number of records that were stored without an idempotency key.
+	Unchecked int64 `json:"unchecked"`
 }
 
 // NewTopic describes a topic, without its settings and partitions.
@@ -109,7 +125,6 @@ func (l *Leaders) DescribePartitions(ctx context.Context, selected []TopicPartit
 	l.SkipLeaderless = true
 	begins := l.Offsets(ctx, selected, LogStart)
 	ends, keys := l.logEnds(ctx, selected)
-	warnings = l.sumKeyCounts(ctx, keys)
 	sizes := l.Sizes(ctx, selected)
 	var leaderless int64
 	list = make([]Partition, len(selected))
@@ -146,7 +161,7 @@ func (l *Leaders) logEnds(ctx context.Context, partitions []TopicPartition) (Res
 	for at, r := range listOffsets(ctx, l, partitions, LogEnd, wire.RequestKeyStats, read) {
 		offsets[at] = Result[int64]{r.Value.offset, r.Err}
 		if s := r.Value.keys; s != nil {
-			keys[at] = &KeyStats{s.Held, s.Window.Milliseconds(), s.Duplicates, s.Conflicts}
+			keys[at] = &KeyStats{s.Held, s.Window.Milliseconds(), s.Duplicates, s.Conflicts, (*KeyTotals)(s.Totals)}
 		}
 	}
 	return offsets, keys

@@ -178,8 +178,17 @@ func listOffsets[V any](ctx context.Context, l *Leaders, partitions []TopicParti
 	extend func(*kmsg.ListOffsetsRequest), read func(*kmsg.ListOffsetsResponseTopicPartition) V,
 ) Results[TopicPartition, V] {
 	return AskLeaders(ctx, l, l.c.partitionPages(), partitions, func(ctx context.Context, leader *kgo.Broker, page []TopicPartition) (Results[TopicPartition, V], error) {
-		req := offsetsRequest(page, timestamp)
+		req := kmsg.NewPtrListOffsetsRequest()
 		extend(req)
+		for _, t := range ByTopic(page) {
+			topic := kmsg.ListOffsetsRequestTopic{Topic: t.Topic}
+			for _, partition := range t.Partitions {
+				p := kmsg.NewListOffsetsRequestTopicPartition()
+				p.Partition, p.Timestamp = partition, timestamp
+				topic.Partitions = append(topic.Partitions, p)
+			}
+			req.Topics = append(req.Topics, topic)
+		}
 		resp, err := req.RequestWith(ctx, leader)
 		if err != nil {
 			return nil, err
@@ -192,20 +201,6 @@ func listOffsets[V any](ctx context.Context, l *Leaders, partitions []TopicParti
 		}
 		return got, nil
 	})
-}
-
-func offsetsRequest(partitions []TopicPartition, timestamp int64) *kmsg.ListOffsetsRequest {
-	req := kmsg.NewPtrListOffsetsRequest()
-	for _, t := range ByTopic(partitions) {
-		topic := kmsg.ListOffsetsRequestTopic{Topic: t.Topic}
-		for _, partition := range t.Partitions {
-			p := kmsg.NewListOffsetsRequestTopicPartition()
-			p.Partition, p.Timestamp = partition, timestamp
-			topic.Partitions = append(topic.Partitions, p)
-		}
-		req.Topics = append(req.Topics, topic)
-	}
-	return req
 }
 
 // Sizes returns the size in bytes of each partition's log on its leader.

@@ -11,9 +11,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
@@ -241,11 +244,13 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 }
 
 // totals holds counts over all partitions.
-type totals struct{ replicas, offline, diverged, led, underReplicated, leaderless, keyedTopics int64 }
+type totals struct{ replicas, offline, diverged, led, underReplicated, leaderless, keyedTopics, keyedPartitions int64 }
 
 // addTopic adds a topic's partitions to the totals and emits the series of those that n leads.
 func (t *totals) addTopic(n *node.Node, topic *metadata.Topic, s sink) {
 	var keys topicKeys
+	// The settings decide rather than the log, so that a series starts at 0 before the first batch.
+	hasTotals := n.Topics().Version() >= metadata.Version3 && settings.TopicKeys(topic.Settings).By != settings.KeyByNone
 	for i := range topic.Partitions {
 		known := n.Leadership(topic, int32(i))
 		t.leaderless += boolToInt(!known.Ready)
@@ -262,6 +267,10 @@ func (t *totals) addTopic(n *node.Node, topic *metadata.Topic, s sink) {
 		}
 		t.led++
 		keys.add(&status)
+		if hasTotals && status.Ready && !status.ReadOnly && t.keyedPartitions < listedMax {
+			t.keyedPartitions++
+			s.putKeyTotals(topic, i, status.KeyTotals)
+		}
 		placement := topic.Partitions[i].Placement() // replicas that are being added or removed do not count
 		outOfSync := len(known.InSync) < min(len(placement.Voters), len(placement.Wanted))
 		t.underReplicated += boolToInt(outOfSync)
@@ -314,11 +323,12 @@ var (
 	newKeys          = counter("oncemq_dedup_new_keys_total", "Idempotency keys that were looked up and found in no file.")
 	newKeyDiskReads  = counter("oncemq_dedup_new_key_disk_reads_total", "Lookups of new idempotency keys that read the disk. Above 1% of oncemq_dedup_new_keys_total, raise dedup.memory.bytes.")
 	keysHeld         = gauge("oncemq_dedup_keys", "Idempotency keys that the partitions of a topic hold. Each node reports those that it leads.", "topic")
+	keyTotals        = counter("oncemq_dedup_records_total", "Acknowledged records of a partition with dedup.by: with a new key (stored), a known key (duplicate), a known key and another payload (conflicting), or no key (unchecked). Reported by the leader from cluster version 3 on. A new leader continues the count, so do not add up the increases of several nodes.", "topic", "topic_id", "partition", "outcome")
 	keyWindowSeconds = gauge("oncemq_dedup_effective_window_seconds", "Shortest time for which a partition of a topic holds its keys: dedup.window.ms, or less after early evictions. Each node reports those that it leads.", "topic")
 )
 
 var keyMetrics = []metric{
-	keyDuplicates, keyConflicts, keysMissing, keysEvicted, keysUnrouted, keyMemory, keyDisk, newKeys, newKeyDiskReads, keysHeld, keyWindowSeconds,
+	keyDuplicates, keyConflicts, keysMissing, keysEvicted, keysUnrouted, keyMemory, keyDisk, newKeys, newKeyDiskReads, keysHeld, keyTotals, keyWindowSeconds,
 }
 
 func (s sink) putKeys(v node.KeyStats) {
@@ -331,6 +341,16 @@ func (s sink) putKeys(v node.KeyStats) {
 	s.put(keyDisk, v.DiskBytes)
 	s.put(newKeys, v.Index.NewKeys)
 	s.put(newKeyDiskReads, v.Index.NewKeysRead)
+}
+
+// putKeyTotals emits a partition's replicated counts. The topic ID keeps them apart from those of a
+// deleted topic with the same name.
+func (s sink) putKeyTotals(topic *metadata.Topic, index int, c keyrules.Counts) {
+	id, number := adminclient.FormatTopicID(topic.ID), strconv.Itoa(index)
+	s.put(keyTotals, c.Stored, topic.Name, id, number, "stored")
+	s.put(keyTotals, c.Duplicate, topic.Name, id, number, "duplicate")
+	s.put(keyTotals, c.Conflicting, topic.Name, id, number, "conflicting")
+	s.put(keyTotals, c.Unchecked, topic.Name, id, number, "unchecked")
 }
 
 // topicKeys sums the idempotency keys of the partitions of a topic that this node leads.

@@ -300,7 +300,7 @@ func TestKeyConflictsAreReported(t *testing.T) {
 		}
 	}
 	for args, want := range map[string]string{
-		"topic describe " + topic.Name: "PARTITION KEYS HELD EFFECTIVE WINDOW DUPLICATES CONFLICTS 0 3 1h 3 2",
+		"topic describe " + topic.Name: "PARTITION KEYS HELD EFFECTIVE WINDOW DUPLICATES CONFLICTS 0 3 1h 3 2 PARTITION TOTAL STORED TOTAL DUPLICATE TOTAL CONFLICTING TOTAL UNCHECKED 0 3 2 1 1",
 		"producers " + topic.Name:      "0-2 @ 0, 3-4 duplicates",
 	} {
 		if out := mustRun(t, b, "", strings.Fields(args)...); !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
@@ -460,5 +460,5 @@ func TestUserWhoMayOnlyDescribeSeesKeys(t *testing.T) {
 	w.expect(0, "oncemq user create app --password-file app.pw && oncemq acl allow app --operation describe -t pay")
 	w.expect(0, "oncemq profile create app -b $BROKER --tls-ca ca.crt --user app --password-file app.pw")
 	// Configs and sizes need further rights, so the exit code is 1.
-	w.expect(1, "ONCEMQ_PROFILE=app oncemq topic describe pay --json", `"dedup":{"keys_held":1,"effective_window_ms":86400000,"duplicates":1,"conflicts":0}`)
+	w.expect(1, "ONCEMQ_PROFILE=app oncemq topic describe pay --json", `"dedup":{"keys_held":1,"effective_window_ms":86400000,"duplicates":1,"conflicts":0,"totals":{"stored":1,"duplicate":1,"conflicting":0,"unchecked":0}}`)
 }

@@ -51,8 +51,15 @@ A topic with dedup.by has a second table:
   DUPLICATES        Records that were acknowledged and not stored, including dropped conflicts.
   CONFLICTS         Records with a known key and another payload, whether dropped or rejected.
 
-The last two add up what the nodes of the partition's replicas have counted in memory. They fall
-when one of those nodes stops, or its replica moves away.
+The leader's node counts the last two in memory, so they fall at a restart or a leader change. From
+cluster version 3 on, a third table has totals that survive both. It counts each acknowledged record
+once:
+
+  TOTAL STORED       Records with a new key.
+  TOTAL DUPLICATE    Records with a known key and the same payload, which were dropped.
+  TOTAL CONFLICTING  Records with a known key and another payload, which were dropped or became
+                     dead letters.
+  TOTAL UNCHECKED    Records without an idempotency key, which were stored.
 
 Unavailable values are "?", or null in JSON. For a partition without a leader that is a result: the
 command warns and exits with 0. If any other value is unavailable, the exit code is 1.
@@ -166,6 +173,7 @@ func printDescribedTopics(w io.Writer, list []adminclient.Topic, asJSON bool) er
 		}
 		_ = rows.Print(out)
 		printKeys(out, t.Partitions)
+		printKeyTotals(out, t.Partitions)
 		for _, p := range t.Partitions {
 			printCorruptReplicas(out, p)
 		}
@@ -201,6 +209,33 @@ func printKeys(out io.Writer, partitions []adminclient.Partition) {
 		}
 	}
 	_ = rows.Print(out) // the caller's buffer keeps the error
+}
+
+// printKeyTotals prints a table of the partitions' totals, if any has some. It ends with their sum
+// only if all are known.
+func printKeyTotals(out io.Writer, partitions []adminclient.Partition) {
+	rows := cmdutil.NewTable("PARTITION", "TOTAL STORED", "TOTAL DUPLICATE", "TOTAL CONFLICTING", "TOTAL UNCHECKED")
+	var sum adminclient.KeyTotals
+	known := 0
+	for _, p := range partitions {
+		if p.Keys == nil || p.Keys.Totals == nil {
+			rows.Add(p.Partition, "?", "?", "?", "?")
+			continue
+		}
+		t := p.Keys.Totals
+		rows.Add(p.Partition, t.Stored, t.Duplicate, t.Conflicting, t.Unchecked)
+		sum.Stored += t.Stored
+		sum.Duplicate += t.Duplicate
+		sum.Conflicting += t.Conflicting
+		sum.Unchecked += t.Unchecked
+		known++
+	}
+	if known > 1 && known == len(partitions) {
+		rows.Add("sum", sum.Stored, sum.Duplicate, sum.Conflicting, sum.Unchecked)
+	}
+	if known > 0 {
+		_ = rows.Print(out) // the caller's buffer keeps the error
+	}
 }
 
 // formatWindow formats milliseconds as whole seconds without trailing zero units, such as 24h or

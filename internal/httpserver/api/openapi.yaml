@@ -566,13 +566,22 @@ components:
         corrupt_replicas: {$ref: "#/components/schemas/NodeIDsOrNull"}
         dedup:
           type: object
-          description: Only with `dedup.by` and a leader. The counts are those of the replicas' nodes, since each started.
+          description: Only with `dedup.by` and a leader. The leader's node counts `duplicates` and `conflicts` in memory, since it started.
           required: [keys_held, effective_window_ms, duplicates, conflicts]
           properties:
             keys_held: {type: integer}
             effective_window_ms: {type: integer}
             duplicates: {type: integer, description: "Records acknowledged and not stored, including dropped conflicts."}
             conflicts: {type: integer, description: "Records with a known key and another payload, dropped or rejected."}
+            totals:
+              type: object
+              description: Counts each acknowledged record once, from cluster version 3 on. The counts survive failovers and restarts, and are part of backups.
+              required: [stored, duplicate, conflicting, unchecked]
+              properties:
+                stored: {type: integer, description: "Records with a new idempotency key."}
+                duplicate: {type: integer, description: "Records with a known key and the same payload, which were dropped."}
+                conflicting: {type: integer, description: "Records with a known key and another payload, which were dropped or became dead letters."}
+                unchecked: {type: integer, description: "Records without an idempotency key, which were stored."}
     Configs:
       type: object
       required: [configs]

@@ -5,32 +5,25 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"slices"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 // Each node leads in turn, and drops one copy and one conflict.
-func TestKeyCountsSurviveLeaderChanges(t *testing.T) {
+func TestKeyTotalsSurviveLeaderChanges(t *testing.T) {
 	t.Parallel()
 	c, ctx := shared(t), testContext(t)
 	const topic, record = "key-counts", `{"key":"a","value":"1"}`
 	_, err := c.admin.CreateTopic(ctx, 1, 3, map[string]*string{"dedup.by": new("key")}, topic)
 	must(t, err)
 	c.wantStored(t, topic, record, 0, false)
-	wantCounts := func(c *cluster, nodes int64, warnings ...string) {
-		t.Helper()
-		page := c.topicPage(t, topic)
-		if k := page.Partitions[0].Keys; k == nil || k.Held != 1 || k.Duplicates != 2*nodes || k.Conflicts != nodes || !slices.Equal(page.Warnings, warnings) {
-			t.Errorf("keys = %+v with warnings %q, want the counts of %d nodes and %q", k, page.Warnings, nodes, warnings)
-		}
-	}
 	for i, replicas := range [][]int32{{3, 1, 2}, {2, 3, 1}, {1, 2, 3}} {
 		moved, err := c.admin.AlterPartitionAssignments(ctx, kadm.AlterPartitionAssignmentsReq{topic: {0: replicas}})
 		must(t, errors.Join(err, moved.Error()))
@@ -42,27 +35,22 @@ func TestKeyCountsSurviveLeaderChanges(t *testing.T) {
 		})
 		c.wantStored(t, topic, record, 0, true)
 		c.wantStored(t, topic, `{"key":"a","value":"2"}`, 0, true)
-		wantCounts(c, int64(i+1))
+		want := adminclient.KeyTotals{Stored: 1, Duplicate: int64(i + 1), Conflicting: int64(i + 1)}
+		if k := c.topicPage(t, topic).Partitions[0].Keys; k.Duplicates != 2 || k.Conflicts != 1 || *k.Totals != want {
+			t.Errorf("keys = %+v with the totals %+v, want the counts of one node and %+v", k, k.Totals, want)
+		}
 	}
 
-	wantCounts(c.withDial(t, func(ctx context.Context, s *request.Session, address string) (net.Conn, error) {
-		if address == request.NodeAddress(3) {
-			return nil, errors.New("no route to node 3")
-		}
-		return c.nodes[0].Dial(ctx, s, address)
-	}), 2, "duplicates and conflicts lack the counts of node 3")
-
-	// Counts accompany errors, but not the error that denies the topic.
 	nobody := request.NewHTTPSession("User:nobody", netip.MustParseAddr("127.0.0.1"))
 	client := c.client(t, kgo.Dialer(func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return c.nodes[0].Dial(ctx, nobody, request.NodeAddress(2))
+		return c.nodes[0].Dial(ctx, nobody, request.NodeAddress(1))
 	}))
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{kmsg.NewListOffsetsRequestTopicPartition()}}}
 	wire.RequestKeyStats(req)
 	resp, err := req.RequestWith(ctx, client.SeedBrokers()[0])
 	must(t, err)
-	if counts := wire.KeyCountsOf(&resp.Topics[0].Partitions[0]); counts != nil {
+	if counts := wire.KeyStatsOf(&resp.Topics[0].Partitions[0]); counts != nil {
 		t.Errorf("a principal without DESCRIBE got the counts %+v", counts)
 	}
 }

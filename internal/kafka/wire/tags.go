@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"math"
@@ -166,11 +167,11 @@ func CorruptReplicas(p *kmsg.MetadataResponseTopicPartition) []int32 {
 // keyStatsTag is a OnceMQ tagged field of ListOffsets v6 and later, which goes to the leader and
 // needs only the right to describe the topic. In a request it is empty and asks for KeyStats. In a
 // response partition it holds, each a big-endian i64: keys held, effective window in milliseconds,
-// duplicates and conflicts. Readers ignore further bytes. A partition with an error, as on a
-// follower, has only the last two.
+// duplicates, conflicts, and the four KeyTotals, which are -1 if there are none. Release 0.2.0 sends
+// only the first four fields. Readers ignore further bytes.
 const keyStatsTag = 20303
 
-const keyStatsValueBytes, keyCountsValueBytes = 4 * 8, 2 * 8
+const keyStatsValueBytesMin, keyStatsValueBytes = 4 * 8, 8 * 8
 
 // KeyStatsBytes is the most that SetKeyStats adds to a partition.
 const KeyStatsBytes = 8 + keyStatsValueBytes
@@ -183,7 +184,12 @@ type KeyStats struct {
 	// Duplicates and Conflicts count the records that the node has found as the partition's leader,
 	// since the node started.
 	Duplicates, Conflicts int64
+	// Totals is nil below cluster version 3.
+	Totals *KeyTotals
 }
+
+// KeyTotals are the counts that a partition keeps in its log; see keyrules.Counts.
+type KeyTotals struct{ Stored, Duplicate, Conflicting, Unchecked int64 }
 
 // RequestKeyStats makes req ask for KeyStats, which only OnceMQ returns. The request must be sent
 // directly to the leader: a client that shards requests across brokers drops the tag.
@@ -198,7 +204,8 @@ func RequestsKeyStats(req *kmsg.ListOffsetsRequest) bool {
 // SetKeyStats attaches s to a response partition.
 func SetKeyStats(p *kmsg.ListOffsetsResponseTopicPartition, s KeyStats) {
 	b := make([]byte, 0, keyStatsValueBytes)
-	for _, n := range []int64{s.Held, s.Window.Milliseconds(), s.Duplicates, s.Conflicts} {
+	t := cmp.Or(s.Totals, &KeyTotals{-1, -1, -1, -1})
+	for _, n := range []int64{s.Held, s.Window.Milliseconds(), s.Duplicates, s.Conflicts, t.Stored, t.Duplicate, t.Conflicting, t.Unchecked} {
 		b = binary.BigEndian.AppendUint64(b, uint64(n))
 	}
 	p.UnknownTags.Set(keyStatsTag, b)
@@ -208,7 +215,7 @@ func SetKeyStats(p *kmsg.ListOffsetsResponseTopicPartition, s KeyStats) {
 // requested or are malformed, the topic has no idempotency keys, or the broker is not OnceMQ.
 func KeyStatsOf(p *kmsg.ListOffsetsResponseTopicPartition) *KeyStats {
 	b, _ := findTag(&p.UnknownTags, keyStatsTag)
-	if len(b) < keyStatsValueBytes {
+	if len(b) < keyStatsValueBytesMin {
 		return nil
 	}
 	field := func(i int) int64 { return int64(binary.BigEndian.Uint64(b[8*i:])) }
@@ -216,22 +223,11 @@ func KeyStatsOf(p *kmsg.ListOffsetsResponseTopicPartition) *KeyStats {
 	if window < 0 || window > int64(math.MaxInt64/time.Millisecond) {
 		return nil
 	}
-	return &KeyStats{Held: field(0), Window: time.Duration(window) * time.Millisecond, Duplicates: field(2), Conflicts: field(3)}
-}
-
-// SetKeyCounts attaches only the node's own counts to a response partition.
-func SetKeyCounts(p *kmsg.ListOffsetsResponseTopicPartition, duplicates, conflicts int64) {
-	b := binary.BigEndian.AppendUint64(nil, uint64(duplicates))
-	p.UnknownTags.Set(keyStatsTag, binary.BigEndian.AppendUint64(b, uint64(conflicts)))
-}
-
-// KeyCountsOf is like KeyStatsOf, but also accepts the result of SetKeyCounts. Only Duplicates and
-// Conflicts are valid.
-func KeyCountsOf(p *kmsg.ListOffsetsResponseTopicPartition) *KeyStats {
-	if b, _ := findTag(&p.UnknownTags, keyStatsTag); len(b) == keyCountsValueBytes {
-		return &KeyStats{Duplicates: int64(binary.BigEndian.Uint64(b)), Conflicts: int64(binary.BigEndian.Uint64(b[8:]))}
+	s := &KeyStats{Held: field(0), Window: time.Duration(window) * time.Millisecond, Duplicates: field(2), Conflicts: field(3)}
+	if len(b) >= keyStatsValueBytes && field(4) >= 0 {
+		s.Totals = &KeyTotals{field(4), field(5), field(6), field(7)}
 	}
-	return KeyStatsOf(p)
+	return s
 }
 
 // keySourceTag is a OnceMQ tagged field with which a client that may only write to a topic makes

@@ -181,7 +181,7 @@ func (p *stateMachine) closeKeys() {
 // keyStatus fills in the fields for idempotency keys.
 func (p *stateMachine) keyStatus(s *Status, now time.Time) {
 	k := p.keys
-	s.KeysHeld, s.KeyScheme = k.applied.Held(), k.applied.Scheme()
+	s.KeysHeld, s.KeyScheme, s.KeyTotals = k.applied.Held(), k.applied.Scheme(), k.applied.Counts()
 	if s.Ready {
 		s.KeyScheme = k.pending.Scheme()
 	}

@@ -193,6 +193,8 @@ type Status struct {
 	// last: dedup.window.ms, or less after early evictions. It is 0 if KeyScheme is nil.
 	KeysHeld  int64
 	KeyWindow time.Duration
+	// KeyTotals sums the counts of all applied entries.
+	KeyTotals keyrules.Counts
 }
 
 // Compression is a topic's compression.type with the level of that codec. The zero value is

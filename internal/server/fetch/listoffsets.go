@@ -207,28 +207,25 @@ func (l *lookup) row() kmsg.ListOffsetsResponseTopicPartition {
 	return p
 }
 
-// addKeyStats describes the idempotency keys of a partition, if its topic has any. A node that does
-// not lead the partition reports only what it counted while it did.
+// addKeyStats describes the idempotency keys of a partition, if its topic has any.
 func (h *Handler) addKeyStats(row *kmsg.ListOffsetsResponseTopicPartition, l *lookup) {
-	if l.topic == nil { // unknown, or hidden by the ACLs
+	if l.code != errcode.None {
 		return
 	}
 	configured := settings.TopicKeys(l.topic.Settings)
 	if configured.By == settings.KeyByNone {
 		return
 	}
-	counts := h.Node.KeyCounts(l.topic.ID, l.requested.Partition)
-	if l.code != errcode.None {
-		wire.SetKeyCounts(row, counts.Duplicates, counts.Conflicts)
-		return
-	}
-	status := l.leader.Status()
+	status, counts := l.leader.Status(), h.Node.KeyCounts(l.topic.ID, l.requested.Partition)
 	if status.ReadOnly { // the replica has not loaded its keys, which is not the same as holding none
 		return
 	}
 	stats := wire.KeyStats{Held: status.KeysHeld, Window: status.KeyWindow, Duplicates: counts.Duplicates, Conflicts: counts.Conflicts}
 	if stats.Held == 0 { // the log may get the settings only with the next batch
 		stats.Window = configured.Window
+	}
+	if h.Node.Topics().Version() >= metadata.Version3 {
+		stats.Totals = new(wire.KeyTotals(status.KeyTotals))
 	}
 	wire.SetKeyStats(row, stats)
 }
