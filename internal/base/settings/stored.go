@@ -110,13 +110,18 @@ func (s Setting) MinVersion(value string) int {
 	return 1
 }
 
+// NewInVersion3 reports whether this is a topic setting whose name release 0.2.0 rejects.
+func (s Setting) NewInVersion3() bool {
+	return s.Name == KeyScopeSetting || s.Name == KeyHeaderMatchSetting
+}
+
 // needsVersion3 reports whether release 0.2.0 would ignore a canonical value. It also ignores the
 // defaults of the settings that it lacks, but behaves as they say.
 func (s Setting) needsVersion3(value string) bool {
-	switch s.Name {
-	case KeyScopeSetting, KeyHeaderMatchSetting:
+	switch {
+	case s.NewInVersion3():
 		return value != s.Default
-	case KeyConflictSetting:
+	case s.Name == KeyConflictSetting:
 		return value == DeadLetter
 	default:
 		return IsConnectionLimit(s.Name)

@@ -154,6 +154,21 @@ func TestSettingsRevisionNeverFallsBehindALog(t *testing.T) {
 	}
 }
 
+// Release 0.2.0 does not raise the revision, and all nodes must apply a command alike.
+func TestAddedPartitionsRaiseSettingsRevisionFromVersion3(t *testing.T) {
+	c := newTestCluster(t, 1)
+	id := c.create("payments", 1).Topic
+	for want, version := range []Version{Version2, Version3} {
+		c.ok(&Finalize{Version: version})
+		for range 2 { // the second is a retry
+			c.ok(&AddPartitions{Name: "payments", ID: id, From: want + 1, Partitions: [][]int32{{1}}})
+		}
+		if topic, _ := c.View().ByID(id); topic.SettingsRevision != uint64(want) {
+			t.Errorf("version %d: revision %d, want %d", version, topic.SettingsRevision, want)
+		}
+	}
+}
+
 func TestChangeFailsIfItsConditionNoLongerHolds(t *testing.T) {
 	c := newTestCluster(t, 1)
 	id := c.create("payments", 1).Topic

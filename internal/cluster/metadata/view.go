@@ -22,9 +22,9 @@ type Topic struct {
 	ProducerIDFloor uint32
 	// Settings are the topic's overrides of the broker settings.
 	Settings Settings
-	// SettingsRevision rises with each change of Settings from Version2 on, and jumps when changes
-	// may have been lost. A partition's log records it, so that a leader with older metadata cannot
-	// undo a change.
+	// SettingsRevision rises with each change of Settings from Version2 on, and with added partitions
+	// from Version3 on. It jumps when changes may have been lost. A partition's log records it, so
+	// that a leader with older metadata cannot undo a change.
 	SettingsRevision uint64
 }
 

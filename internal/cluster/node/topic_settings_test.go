@@ -231,6 +231,20 @@ func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
 	}
 }
 
+// Only a caller that skips validation can store this combination.
+func TestTopicScopeWithContentFallsBackToPartitionScope(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		topic := c.createOn("payments", map[string]string{"dedup.by": "content", "dedup.scope": "topic"}, 0)
+		for range 2 {
+			putKeys(t, c.nodes[0], topic, 0, 1, []byte("same"))
+		}
+		checkStored(t, c.nodes[0], topic, 0)
+	})
+}
+
 func TestCompactionSettingsReachPartitions(t *testing.T) {
 	broker := settings.Defaults().With(map[string]string{
 		"log.cleanup.policy": "compact", "log.retention.ms": "7", "log.retention.bytes": "8",

@@ -69,6 +69,7 @@ func TestDescribeConfigs(t *testing.T) {
 	node.Apply(&metadata.AlterNodes{Node: fakenode.ID, Change: metadata.Change{Set: metadata.Settings{"log.retention.ms": "7"}}})
 	static := map[string]string{"log.retention.hours": "1", "log.roll.hours": "2"}
 	servertest.Run(t, request.Config{StaticConfig: static}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		finalize(t, h)
 		for v := int16(0); v <= 4; v++ {
 			resp := kafkatest.Ask[*kmsg.DescribeConfigsResponse](c, describeRequest(v, configResource{ofTopic, "own"}, configResource{ofTopic, "plain"},
 				configResource{ofBroker, "7"}, configResource{ofBroker, ""}, configResource{ofTopic, "own"}))

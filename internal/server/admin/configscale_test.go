@@ -34,6 +34,7 @@ func TestConfigsOfTenThousandTopicsInOneRequest(t *testing.T) {
 	const topics, forever = 10_000, "9223372036854775807"
 	node, change := manyTopics(topics, "retention.ms", forever)
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		finalize(t, h)
 		var resources []configResource
 		for _, row := range kafkatest.Ask[*kmsg.IncrementalAlterConfigsResponse](c, change).Resources {
 			if row.ErrorCode == 0 {

@@ -1,6 +1,7 @@
 package admin_test
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -222,6 +223,49 @@ func TestIdempotencyKeyConfigs(t *testing.T) {
 		if row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, create).Topics[0]; row.ErrorCode != 40 {
 			t.Errorf("new topic with dedup.by=key that inherits compaction: code %d, want 40", row.ErrorCode)
 		}
+	})
+}
+
+func TestKeyConfigsOfVersion3(t *testing.T) {
+	orders, node := configResource{ofTopic, "orders"}, fakenode.New()
+	node.AddTopic("orders", 1)
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		if err := node.FinalizeTo(t.Context(), metadata.Version2, nil); err != nil {
+			t.Fatal(err)
+		}
+		for _, change := range []string{"dedup.scope=topic", "dedup.header.match=ignore-case", "dedup.conflict=dead-letter"} {
+			want := "40 " + change + ": this needs cluster version 3: upgrade all nodes, then run `oncemq cluster finalize`"
+			name, value, _ := strings.Cut(change, "=")
+			for _, validateOnly := range []bool{false, true} {
+				create := &kmsg.CreateTopicsRequest{Version: 7, ValidateOnly: validateOnly, Topics: []kmsg.CreateTopicsRequestTopic{{
+					Topic: "new", NumPartitions: 1, ReplicationFactor: 1, Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: name, Value: &value}},
+				}}}
+				row := kafkatest.Ask[*kmsg.CreateTopicsResponse](c, create).Topics[0]
+				for path, got := range map[string]string{
+					"create":  fmt.Sprint(row.ErrorCode, " ", *cmp.Or(row.ErrorMessage, new(""))),
+					"replace": alter(c, orders, nil, validateOnly, change),
+					"set":     alter(c, orders, opSet, validateOnly, change),
+				} {
+					if got != want {
+						t.Errorf("%s, validate only %t: response %q, want %q", path, validateOnly, got, want)
+					}
+				}
+			}
+		}
+		runConfigSteps(t, c, []configStep{
+			{orders, nil, "dedup.scope=partition|dedup.header.match=exact|dedup.conflict=reject", "0", "partition 1:"},
+			{orders, opDelete, "dedup.scope=", "0", "missing"},
+			{orders, opDelete, "dedup.header.match=", "0", "missing"},
+		})
+		finalize(t, h)
+		const excluded = "40 dedup.scope=topic cannot be combined with dedup.by=content"
+		runConfigSteps(t, c, []configStep{
+			{orders, nil, "dedup.scope=topic|dedup.by=content", excluded, "partition 5:"},
+			{orders, opSet, "dedup.by=content", "0", "content 1:"},
+			{orders, opSet, "dedup.scope=topic", excluded, "partition 5:"},
+			{orders, opSet, "dedup.scope=topic|dedup.by=key|dedup.header.match=ignore-case|dedup.conflict=dead-letter", "0", "topic 1:"},
+			{orders, opSet, "dedup.by=content", excluded, "key 1:"},
+		})
 	})
 }
 
