@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/tools/localcluster"
 )
 
@@ -234,6 +235,11 @@ func (c *Cluster) CreateTopicWithConfigs(name string, partitions int, configs ma
 		return c.local.CreateTopic(ctx, name, partitions, configs)
 	})
 }
+
+// IdempotencyKeys returns the configs that `oncemq topic create --idempotency-keys` sets, for
+// [Cluster.CreateTopicWithConfigs]. The topic then stores one record for each value of the header
+// idempotency-key, in whichever partition. The caller may change the map.
+func IdempotencyKeys() map[string]string { return settings.RecommendedKeys() }
 
 // Leader returns the ID of the node that leads a partition, and waits for an election if necessary.
 // It fails if the partition does not exist, or unless a majority of the nodes and of the

@@ -55,6 +55,20 @@ func TestConsumerGroupResumesAtCommittedOffsetAfterRestart(t *testing.T) {
 	}
 }
 
+func TestIdempotencyKeysHoldInAllPartitions(t *testing.T) {
+	t.Parallel()
+	c := oncemqtest.Start(t)
+	c.CreateTopicWithConfigs(topic, 2, oncemqtest.IdempotencyKeys())
+	client := newClient(t, c, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	for i, header := range []string{"idempotency-key", "Idempotency-Key"} {
+		r := &kgo.Record{Partition: int32(i), Value: []byte("40.00"), Headers: []kgo.RecordHeader{{Key: header, Value: []byte("17")}}}
+		if err := client.ProduceSync(testContext(t), r).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantValues(t, c, "40.00")
+}
+
 func TestRecordsReturnsEveryFieldOfAllPartitions(t *testing.T) {
 	t.Parallel()
 	c := oncemqtest.Start(t, oncemqtest.Setting("num.partitions", "2"))

@@ -130,7 +130,7 @@ func TestProduceRejectsKeysThatWouldNotCount(t *testing.T) {
 	for want, args := range map[string][]string{
 		"has dedup.by=none":             {plain, "--idempotency-run", "a"},
 		"--header op conflicts":         {keyed, "--idempotency-run", "a", "-H", "op=1"},
-		"--config dedup.by=header`, or": {freshName(), "--idempotency-run", "a"},
+		"--idempotency-keys`, or":       {freshName(), "--idempotency-run", "a"},
 		"the name is empty":             {keyed, "--idempotency-run", ""},
 		"--idempotency-run":             {keyed, "--idempotency-run", "a", "--idempotency-field", "id"},
 		`line 2: field "id" is missing`: {keyed, "--idempotency-field", "id", "-f", saveFile(t, "{\"id\":1}\n{}\n")},

@@ -136,6 +136,9 @@ func (p *produceRun) parse(line []byte) (*kgo.Record, error) {
 		if p.key, err = p.idempotencyKey(record.Value); err != nil {
 			return nil, err
 		}
+		if err = p.keys.check(p.key); err != nil {
+			return nil, err
+		}
 		sent.Headers = append(slices.Clip(sent.Headers), kgo.RecordHeader{Key: p.keys.header, Value: []byte(p.key)})
 	}
 	if size, limit := producerconfig.BatchBytes(&sent), p.sizeLimit; size > limit.BatchBytesMax() {

@@ -80,10 +80,11 @@ Idempotency keys
                             line is dropped. Do not load a file that is still being written: a line
                             that is cut short uses up its key.
 
-  Each partition has its own keys, so a line that goes to another partition is stored again. Keep
-  the record keys, -p and the topic's partition count the same. With these flags, a record without
-  a record key or partition goes to the partition of its idempotency key, so add -k or -p to keep
-  the lines in order. A key that is given with -H does not select the partition.
+  With dedup.scope=topic, which "oncemq topic create --idempotency-keys" sets, a key holds in all
+  partitions. Otherwise a line that goes to another partition is stored again, so keep the record
+  keys, -p and the topic's partition count the same. With these flags, a record without a record key
+  or partition goes to the partition of its idempotency key, so add -k or -p to keep the lines in
+  order. A key that is given with -H does not select the partition.
 
 Duplicates
   On a topic with dedup.by, -v adds "duplicate" to a record that is known to be dropped, and the
@@ -91,7 +92,8 @@ Duplicates
   can also be a duplicate: the response does not reveal those in a batch with new records.
 
   A conflict is a known idempotency key with another record key or value. It looks like any other
-  duplicate, unless the topic has dedup.conflict=reject. "oncemq topic describe" counts conflicts.
+  duplicate, unless the topic has dedup.conflict=reject. "oncemq topic describe" counts conflicts,
+  and with dedup.conflict=dead-letter, "oncemq key conflicts" shows them.
 
 Keys and partitions
   -K   Split each line into key and value at the first separator. A line without one is an error.
@@ -164,7 +166,7 @@ func Command() *cobra.Command {
   echo 'invoice-1:' | oncemq produce payments -K : -Z
   seq 100000 | oncemq produce payments -z zstd -X linger.ms=50
   # safe to run again: each id is stored once
-  oncemq topic create refunds --config dedup.by=header
+  oncemq topic create refunds --idempotency-keys
   echo '{"id":"refund-1","amount":5}' | oncemq produce refunds --idempotency-field id
   # copy a topic's settings and records; the offsets of the copy start at 0, and with dedup.by it
   # drops records that repeat an idempotency key

@@ -77,7 +77,8 @@ func (p *produceRun) prepare(ctx context.Context, random func() float64) (option
 		o.StopAtFailure, o.OnResponse = true, p.rejections.note
 		o.FindDuplicates = p.topicDedups && !p.o.wantsKeys() && config.Acks != producerconfig.AcksNone
 		o.OnResize = func(partitions int) {
-			p.reporter.Printf("warning: topic %s now has %d partitions, so a line that was stored before can be stored again", p.o.topic, partitions)
+			p.reporter.Printf("warning: topic %s now has %d partitions, so a line that was stored before can be stored again; "+
+				"with dedup.by=header or key, dedup.scope=topic prevents that", p.o.topic, partitions)
 		}
 	})), nil
 }

@@ -13,9 +13,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
 
 const (
@@ -35,7 +37,7 @@ type timeLimits struct{ retention, before, after int64 }
 func (p *produceRun) loadTopic(ctx context.Context, c *cmdutil.Connection) (batchBytes int, err error) {
 	detail, err := c.LookupTopic(ctx, p.o.topic)
 	if missing, ok := errors.AsType[*cmdutil.MissingTopicError](err); ok && p.o.wantsKeys() {
-		missing.Flags = " --config dedup.by=header"
+		missing.Flags = " --idempotency-keys"
 	}
 	if err != nil {
 		return 0, err
@@ -132,8 +134,16 @@ func (p *produceRun) checkSeconds(line int64, r *kgo.Record) {
 	}
 }
 
-// keySettings holds a topic's dedup.header and dedup.window.ms.
-type keySettings struct{ header, window string }
+// keySettings holds a topic's dedup.header, dedup.window.ms and dedup.scope.
+type keySettings struct{ header, window, scope string }
+
+// check rejects an idempotency key that the topic would reject together with its whole batch.
+func (k keySettings) check(key string) error {
+	if k.scope == settings.TopicScope && len(key) > keyrules.TopicKeyBytesMax {
+		return fmt.Errorf("idempotency key has %d bytes, and dedup.scope=topic allows %d", len(key), keyrules.TopicKeyBytesMax)
+	}
+	return nil
+}
 
 // wantsKeys reports whether each line gets an idempotency key.
 func (o *options) wantsKeys() bool { return o.keyRun != "" || o.input.KeyField != "" }
@@ -155,6 +165,6 @@ func (p *produceRun) loadKeys(setting func(name string) string, readErr error) (
 			return fmt.Errorf("--header %s conflicts with the idempotency keys, which topic %s reads from that header", h.Key, p.o.topic)
 		}
 	}
-	p.keys.window = setting("dedup.window.ms")
+	p.keys.window, p.keys.scope = setting(settings.KeyWindowSetting), setting(settings.KeyScopeSetting)
 	return nil
 }

@@ -29,10 +29,31 @@ type alterOptions struct {
 	// replication is the new replication factor, or 0 or brokerDefault to keep it.
 	replication int16
 	wait        bool // until the replicas have moved
-	yes         bool // skip the confirmation prompt for a lower replication factor
+	keys        bool // --idempotency-keys, whose settings are in set
+	yes         bool // neither ask for confirmation nor wait after a warning
 	dryRun      bool // validate only
 	json        bool
 }
+
+const alterHelp = `Change the settings or the replication factor of a topic, or add partitions. The broker validates
+all changes first; if one is invalid, nothing is changed.
+
+Partitions can be added but not removed. Existing records stay in place, and a key may map to another
+partition afterward, so its records are not ordered across the change.
+
+With idempotency keys and dedup.scope=partition, a resend that goes to another partition is stored
+again. The command warns before it adds partitions to such a topic, and on a terminal waits 10 s for
+Ctrl-C unless --yes is given. Add --config dedup.scope=topic to avoid the duplicates: settings are
+changed before partitions are added.
+
+` + keysHelp + `
+
+Changing dedup.by, or the dedup.header in use, makes the topic forget all its keys. Therefore
+--idempotency-keys does not replace dedup.by=key or content. Its other settings keep the keys.
+
+--replication-factor adds or removes replicas in the background, while clients keep working. Lowering
+it deletes copies, so the command asks for confirmation; without a terminal, --yes is required.
+` + cmdutil.WaitHelp + "\n\n" + cmdutil.ClientHelp
 
 func alterCommand() *cobra.Command {
 	var o alterOptions
@@ -41,19 +62,9 @@ func alterCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "alter NAME",
 		Short: "Change the settings or the replication factor of a topic, or add partitions",
-		Long: `Change the settings or the replication factor of a topic, or add partitions. The broker validates
-all changes first; if one is invalid, nothing is changed.
-
-Partitions can be added but not removed. Existing records stay in place, and a key may map to another
-partition afterward, so its records are not ordered across the change.
-
-On a topic with idempotency keys, a resend that goes to another partition is stored again. Changing
-dedup.by, or the dedup.header in use, makes the topic forget all its keys.
-
---replication-factor adds or removes replicas in the background, while clients keep working. Lowering
-it deletes copies, so the command asks for confirmation; without a terminal, --yes is required.
-` + cmdutil.WaitHelp + "\n\n" + cmdutil.ClientHelp,
+		Long:  alterHelp,
 		Example: `  oncemq topic alter payments --partitions 12
+  oncemq topic alter payments --idempotency-keys
   oncemq topic alter payments --config retention.ms=3600000 --config min.insync.replicas=1
   oncemq topic alter payments --replication-factor 1 --yes --wait
   # revert to the broker's value
@@ -67,6 +78,7 @@ it deletes copies, so the command asks for confirmation; without a terminal, --y
 	flags.Int32Var(&replication, "replication-factor", 0, "keep `N` replicas of each partition")
 	cmdutil.WaitFlag(cmd, &o.wait, "the replicas have moved")
 	cmdutil.YesFlag(cmd, &o.yes)
+	keysFlag(cmd, &o.keys)
 	flags.StringArrayVar(&configs, "config", nil, "set a topic setting, `NAME=VALUE`; may be repeated")
 	flags.StringArrayVar(&o.reset, "delete-config", nil, "revert the setting `NAME` to the broker's value; may be repeated")
 	cmdutil.CompleteSetting(cmd, "config", settings.Topics(), "=")
@@ -87,6 +99,9 @@ it deletes copies, so the command asks for confirmation; without a terminal, --y
 		if err := checkAlterFlags(cmd, o); err != nil {
 			return err
 		}
+		if o.keys {
+			o.set = withRecommendedKeys(o.set)
+		}
 		return client.Run(o.run)
 	}
 	return cmd
@@ -98,14 +113,17 @@ func checkAlterFlags(cmd *cobra.Command, o alterOptions) error {
 		if _, both := o.set[name]; both {
 			return fmt.Errorf("--delete-config: %s is also set by --config", name)
 		}
+		if _, both := settings.RecommendedKeys()[name]; both && o.keys {
+			return fmt.Errorf("--delete-config: %s is also set by --idempotency-keys", name)
+		}
 	}
 	switch {
 	case o.replication != brokerDefault:
 		return cmdutil.ExclusiveFlags(cmd, "wait", "dry-run")
 	case o.wait:
 		return errors.New("--wait requires --replication-factor")
-	case o.partitions == brokerDefault && len(o.set)+len(o.reset) == 0:
-		return errors.New("one of --replication-factor, --partitions, --config or --delete-config is required")
+	case !o.keys && !o.changesMore():
+		return errors.New("one of --idempotency-keys, --replication-factor, --partitions, --config or --delete-config is required")
 	}
 	return nil
 }
@@ -117,7 +135,7 @@ type alteredTopic struct {
 	Replication int16  `json:"replication_factor,omitempty"` // the new replication factor
 	// Moves is the number of partitions that start to move.
 	Moves *int `json:"moves,omitempty"`
-	// Set holds the settings of --config, by name.
+	// Set holds the settings of --config and --idempotency-keys, by name.
 	Set   map[string]string `json:"set,omitempty"`
 	Reset []string          `json:"reset,omitempty"` // the names of --delete-config
 	// DryRun is true if this is only a preview.
@@ -129,10 +147,6 @@ func (o alterOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 	detail, err := c.LookupTopic(ctx, o.topic)
 	if err != nil {
 		return err
-	}
-	var before map[string]string // stays nil if the settings cannot be read
-	if o.touchesKeys() {
-		before = c.NonDefaultConfigs(ctx, []string{o.topic})[o.topic].Value
 	}
 	cluster := cmdutil.NewClusterAdmin(c)
 	plan, err := o.apply(ctx, env, c, cluster, len(detail.Partitions))
@@ -148,10 +162,11 @@ func (o alterOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 	} else {
 		replicas = c.MovesOf(ctx, detail).ReplicationFactor(detail)
 	}
-	o.warn(ctx, env, c, replicas)
-	if before != nil {
-		o.warnAboutKeys(env.Reporter(), before)
+	minimum := o.set[minInSync]
+	if minimum == "" && !o.dryRun { // settings that cannot be read cause no warning
+		minimum = c.NonDefaultConfigs(ctx, []string{o.topic})[o.topic].Value[minInSync]
 	}
+	warnAboutReplication(env.Reporter(), replicas, minimum)
 	if o.json {
 		err = cmdutil.PrintJSON(env.Out, a)
 	} else {
@@ -166,42 +181,46 @@ func (o alterOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 	return escape.Linef(env.Out, "each partition of %s has %s", o.topic, humanize.Count(int64(o.replication), "replica"))
 }
 
-// warn prints the warnings about the altered topic. Settings that cannot be read cause none.
-func (o alterOptions) warn(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection, replicas int) {
-	configs, grows := make(map[string]string), o.partitions != brokerDefault
-	if grows || o.set[minInSync] == "" && !o.dryRun {
-		maps.Copy(configs, c.NonDefaultConfigs(ctx, []string{o.topic})[o.topic].Value)
-	}
-	if o.dryRun {
-		maps.DeleteFunc(configs, func(name, _ string) bool { return slices.Contains(o.reset, name) })
-	}
-	maps.Copy(configs, o.set)
-	warnAboutReplication(env.Reporter(), replicas, configs[minInSync])
-	if grows {
-		warnIfKeysMove(env.Reporter(), o.topic, configs)
-	}
-}
-
 // apply validates all changes and then, unless dryRun is set, makes them. It returns the moves.
 func (o alterOptions) apply(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection, cluster *cmdutil.ClusterAdmin, partitions int) (plan adminapi.Plan, err error) {
+	keys, err := o.planKeys(ctx, c, partitions)
+	if err != nil {
+		return plan, err
+	}
 	if o.replication > 0 {
 		if plan, err = o.checkReplication(ctx, env, cluster); err != nil {
 			return plan, err
 		}
 	}
-	altering, cancel := waitForPartitions(ctx, c, o.partitions-int32(partitions))
-	defer cancel()
-	defer env.Reporter().Watch(cmdutil.Waiting("altering topic " + o.topic))()
-	if err = sendChanges(altering, c, o, true); err != nil || o.dryRun {
+	n := env.Reporter()
+	send := func(check bool) error {
+		altering, cancel := waitForPartitions(ctx, c, o.partitions-int32(partitions))
+		defer cancel()
+		return sendChanges(altering, c, o, check)
+	}
+	status := "altering topic " + o.topic
+	endStatus := n.Watch(cmdutil.Waiting(status))
+	err = send(true)
+	if endStatus(); err != nil {
 		return plan, err
 	}
-	if err = adviseIfUnknown(sendChanges(altering, c, o, false), o.topic); err != nil || o.replication <= 0 {
+	if keys.warn(n); o.dryRun {
+		return plan, nil
+	}
+	if keys.moves() && !o.yes {
+		if err = pauseBeforeGrowing(ctx, n); err != nil {
+			return plan, err
+		}
+	}
+	defer n.Watch(cmdutil.Waiting(status))()
+	if err = adviseIfUnknown(send(false), o.topic); err != nil || o.replication <= 0 {
 		return plan, err
 	}
 	return o.changeReplication(ctx, cluster)
 }
 
 // sendChanges sends the config and partition changes, as validate-only requests if check is set.
+// The configs go first, so that new partitions never accept records under the old dedup.scope.
 func sendChanges(ctx context.Context, c *cmdutil.Connection, o alterOptions, check bool) error {
 	var configs []kadm.AlterConfig
 	for _, name := range slices.Sorted(maps.Keys(o.set)) {
@@ -242,9 +261,7 @@ func (a alteredTopic) String() string {
 	if a.Moves != nil {
 		changes = append(changes, fmt.Sprintf("replication factor %d (%s)", a.Replication, humanize.Count(int64(*a.Moves), "new move")))
 	}
-	for _, name := range slices.Sorted(maps.Keys(a.Set)) {
-		changes = append(changes, name+"="+a.Set[name])
-	}
+	changes = append(changes, formatConfigs(a.Set)...)
 	for _, name := range a.Reset {
 		changes = append(changes, name+" reset to the broker's value")
 	}
@@ -310,29 +327,34 @@ func untilReplicated(factor int16) cmdutil.Goal {
 	}
 }
 
-// warnIfKeysMove warns about adding partitions to a topic with idempotency keys. configs are its
-// non-default settings after the change.
-func warnIfKeysMove(n *cmdutil.Reporter, topic string, configs map[string]string) {
-	if keys := settings.TopicKeys(configs); keys.By != settings.KeyByNone {
-		n.Printf("warning: topic %s has idempotency keys, and more partitions make keys move: "+
-			"a resend of a record from the last %s that now goes to another partition is stored again", topic, formatWindow(keys.Window.Milliseconds()))
-	}
-}
-
-// touchesKeys reports whether the change names a setting of idempotency keys.
-func (o alterOptions) touchesKeys() bool {
-	return slices.ContainsFunc(slices.AppendSeq(slices.Clone(o.reset), maps.Keys(o.set)), settings.IsKeySetting)
-}
-
-// warnAboutKeys warns about a change of the settings of idempotency keys. before are the topic's
-// non-default settings.
-func (o alterOptions) warnAboutKeys(n *cmdutil.Reporter, before map[string]string) {
-	after := maps.Clone(before)
+// applyTo returns a topic's non-default settings with the change applied.
+func (o alterOptions) applyTo(before map[string]string) map[string]string {
+	after := make(map[string]string)
+	maps.Copy(after, before)
 	maps.DeleteFunc(after, func(name, _ string) bool { return slices.Contains(o.reset, name) })
 	maps.Copy(after, o.set)
-	warnIfKeysAreOff(n, o.topic, o.set, after)
-	was, now := settings.TopicKeys(before), settings.TopicKeys(after)
-	if was.By != settings.KeyByNone && (now.By != was.By || now.By == settings.KeyByHeader && now.Header != was.Header) {
-		n.Printf("warning: this change makes topic %s forget its idempotency keys: a resend of an earlier record is stored again", o.topic)
+	return after
+}
+
+// planKeys returns the effect on the idempotency keys of a topic with that many partitions. If the
+// topic's settings cannot be read, the result is empty, and only --idempotency-keys fails.
+func (o alterOptions) planKeys(ctx context.Context, c *cmdutil.Connection, partitions int) (keyChange, error) {
+	grows := o.partitions != brokerDefault
+	if !grows && !slices.ContainsFunc(slices.AppendSeq(slices.Clone(o.reset), maps.Keys(o.set)), settings.IsKeySetting) {
+		return keyChange{}, nil
 	}
+	before := c.NonDefaultConfigs(ctx, []string{o.topic})[o.topic]
+	k := keyChange{
+		topic: o.topic, set: o.set, partitions: max(partitions, int(o.partitions)), grows: grows,
+		before: settings.TopicKeys(before.Value), after: settings.TopicKeys(o.applyTo(before.Value)),
+	}
+	switch {
+	case before.Err != nil && o.keys:
+		return keyChange{}, fmt.Errorf("--idempotency-keys: read the topic's dedup.by: %w", before.Err)
+	case before.Err != nil:
+		return keyChange{}, nil
+	case o.keys:
+		return k, k.checkFlag()
+	}
+	return k, nil
 }

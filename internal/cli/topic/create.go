@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -26,19 +27,13 @@ type createOptions struct {
 	configs     map[string]string // topic settings
 	// if set, a topic that supplies defaults for the three fields above
 	like        string
+	keys        bool // --idempotency-keys, whose settings are in configs
 	ifNotExists bool // an existing topic is not an error
 	dryRun      bool // validate only
 	json        bool
 }
 
-func createCommand() *cobra.Command {
-	var o createOptions
-	var partitions, replication int32
-	var configs []string
-	cmd := &cobra.Command{
-		Use:   "create NAME",
-		Short: "Create a topic",
-		Long: `Create a topic. On success, every partition has a leader and is ready for use.
+const createHelp = `Create a topic. On success, every partition has a leader and is ready for use.
 
 A name has 1 to 249 letters, digits, dots, underscores and hyphens. Partitions can be added later,
 but that changes which partition a key maps to. Each partition has --replication-factor replicas on
@@ -48,11 +43,24 @@ without an outage or the loss of acks=all records.
 With --config min.insync.replicas=N, an acks=all request succeeds once N replicas have fsynced its
 records. A majority is always required.
 
+` + keysHelp + `
+
 --like TOPIC copies the partition count, replication factor and topic-level settings of an existing
 topic, but no records. The other flags override them.
 
-` + cmdutil.ClientHelp,
+` + cmdutil.ClientHelp
+
+func createCommand() *cobra.Command {
+	var o createOptions
+	var partitions, replication int32
+	var configs []string
+	cmd := &cobra.Command{
+		Use:   "create NAME",
+		Short: "Create a topic",
+		Long:  createHelp,
 		Example: `  oncemq topic create payments --partitions 6
+  # store a record once, however often it is sent
+  oncemq topic create invoices --idempotency-keys
   # in a script that may run again
   oncemq topic create payments --if-not-exists
   # the same partition count and settings, but unlimited retention time
@@ -70,6 +78,7 @@ topic, but no records. The other flags override them.
 	flags.Int32Var(&replication, "replication-factor", 0, "keep `N` replicas of each partition (default: the broker's default.replication.factor, normally 3 or the number of nodes if lower)")
 	flags.StringArrayVar(&configs, "config", nil, "topic setting, `NAME=VALUE`; may be repeated")
 	cmdutil.CompleteSetting(cmd, "config", settings.Topics(), "=")
+	keysFlag(cmd, &o.keys)
 	flags.StringVar(&o.like, "like", "", "copy the partition count, replication factor and settings of `TOPIC`")
 	_ = cmd.RegisterFlagCompletionFunc("like", func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 		return cmdutil.CompleteTopics(cmd, nil, typed)
@@ -91,6 +100,9 @@ topic, but no records. The other flags override them.
 		if o.configs, err = cmdutil.ParseFlag("--config", configs, parseConfigs); err != nil {
 			return err
 		}
+		if o.keys {
+			o.configs = withRecommendedKeys(o.configs)
+		}
 		return client.Run(o.run)
 	}
 	return cmd
@@ -102,6 +114,8 @@ type createdTopic struct {
 	Partitions int    `json:"partition_count"` // the number of partitions
 	Created    bool   `json:"created"`         // false if it already existed, or with --dry-run
 	DryRun     bool   `json:"dry_run"`         // true if this is only a preview
+	// Configs holds the new topic's settings by name. It is present only with --idempotency-keys.
+	Configs map[string]string `json:"configs,omitempty"`
 }
 
 // run creates a topic and prints the result.
@@ -140,6 +154,7 @@ func (o createOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 		if o.partitions != brokerDefault && int(o.partitions) != made.Partitions {
 			n.Printf("topic %s exists with %s, not the requested %d", o.name, cmdutil.FormatPartitions(made.Partitions), o.partitions)
 		}
+		warnIfKeysDiffer(ctx, n, c, o.name, o.configs)
 	case errors.Is(response.Err, kerr.TopicAlreadyExists):
 		return fmt.Errorf("topic %s already exists; use --if-not-exists to ignore this", o.name)
 	case response.Err != nil:
@@ -151,7 +166,11 @@ func (o createOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	default:
 		minimum := response.Configs[minInSync]
 		warnAboutReplication(n, int(response.ReplicationFactor), minimum.MaybeValue())
-		warnIfKeysAreOff(n, o.name, o.configs, o.configs)
+		partitions := max(made.Partitions, int(o.partitions)) // the response has none without DESCRIBE_CONFIGS
+		keyChange{topic: o.name, set: o.configs, after: settings.TopicKeys(o.configs), partitions: partitions}.warn(n)
+		if o.keys {
+			made.Configs = o.configs
+		}
 	}
 	return made.print(env.Out, o.json, response.Err != nil)
 }
@@ -195,5 +214,6 @@ func (t createdTopic) print(w io.Writer, asJSON, existed bool) error {
 	case t.DryRun:
 		text = "topic %s can be created, with %s"
 	}
-	return escape.Linef(w, text, t.Topic, cmdutil.FormatPartitions(t.Partitions))
+	with := append([]string{cmdutil.FormatPartitions(t.Partitions)}, formatConfigs(t.Configs)...)
+	return escape.Linef(w, text, t.Topic, strings.Join(with, ", "))
 }

@@ -111,14 +111,10 @@ func warnAboutReplication(n *cmdutil.Reporter, factor int, minimum string) {
 	}
 }
 
-// warnIfKeysAreOff warns if set has settings of idempotency keys that have no effect under configs,
-// which are all of the topic's non-default settings.
-func warnIfKeysAreOff(n *cmdutil.Reporter, topic string, set, configs map[string]string) {
-	if _, chosen := set[settings.KeyBySetting]; chosen || settings.TopicKeys(configs).By != settings.KeyByNone {
-		return
+// formatConfigs returns settings as NAME=VALUE, sorted by name.
+func formatConfigs(configs map[string]string) (assignments []string) {
+	for _, name := range slices.Sorted(maps.Keys(configs)) {
+		assignments = append(assignments, name+"="+configs[name])
 	}
-	names := slices.Sorted(maps.Keys(set))
-	if i := slices.IndexFunc(names, settings.IsKeySetting); i >= 0 {
-		n.Printf("warning: %s has no effect, because topic %s has dedup.by=none and stores duplicates", names[i], topic)
-	}
+	return assignments
 }

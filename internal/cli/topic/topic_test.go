@@ -1,12 +1,16 @@
 package topic
 
 import (
+	"io"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
@@ -14,26 +18,49 @@ func TestAlterWarnsOfChangesThatLetDuplicatesIn(t *testing.T) {
 	type configs = map[string]string
 	const forgets, off = "forget its idempotency keys", "dedup.window.ms has no effect"
 	byHeader, byKey, window := configs{"dedup.by": "header"}, configs{"dedup.by": "key"}, configs{"dedup.window.ms": "60000"}
+	safe, scope := settings.RecommendedKeys(), configs{"dedup.scope": "topic"}
 	for _, c := range []struct {
 		before, set configs
 		reset       []string
+		growTo      int
 		want        string
 	}{
 		{before: byKey, set: byHeader, want: forgets},
 		{before: byHeader, set: configs{"dedup.header": "op"}, want: forgets},
 		{before: byHeader, reset: []string{"dedup.by"}, want: forgets},
 		{before: configs{}, set: window, want: off},
+		{before: configs{}, set: scope, want: "dedup.scope has no effect"},
+		{before: byKey, growTo: 2, want: "stored again; --config dedup.scope=topic prevents that"},
+		{before: configs{"dedup.by": "content"}, growTo: 2, want: "stored again\n"},
+		{before: byKey, set: scope, want: "no new idempotency key while"},
+		{before: safe, reset: []string{"dedup.scope"}, want: "stores a resend again"},
+		{before: safe, growTo: 33, want: "all 33 partitions"},
+		{before: safe, growTo: 32},
+		{before: configs{}, growTo: 33},
 		{before: configs{}, set: byHeader},
 		{before: byHeader, set: byHeader},
 		{before: byHeader, set: window},
 		{before: byKey, set: configs{"dedup.header": "op"}},
 	} {
 		var out strings.Builder
-		alterOptions{topic: "t", set: c.set, reset: c.reset}.warnAboutKeys(cmdutil.Env{Err: &out}.Reporter(), c.before)
+		after := settings.TopicKeys(alterOptions{set: c.set, reset: c.reset}.applyTo(c.before))
+		keyChange{"t", c.set, settings.TopicKeys(c.before), after, c.growTo, c.growTo > 0}.warn(cmdutil.Env{Err: &out}.Reporter())
 		if got := out.String(); !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%+v: warnings = %q", c, got)
 		}
 	}
+}
+
+func TestPauseBeforeGrowingNeedsTerminal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for terminal, want := range map[bool]time.Duration{true: 10 * time.Second, false: 0} {
+			began := time.Now()
+			err := pauseBeforeGrowing(t.Context(), cmdutil.Env{Err: io.Discard, ErrTerminal: terminal}.Reporter())
+			if got := time.Since(began); err != nil || got != want {
+				t.Errorf("terminal %t: waited %v with error %v, want %v", terminal, got, err, want)
+			}
+		}
+	})
 }
 
 func TestReplicationFactorTwoIsWarnedAbout(t *testing.T) {

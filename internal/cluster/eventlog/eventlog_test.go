@@ -22,6 +22,20 @@ func TestSensitiveConfigValuesAreHidden(t *testing.T) {
 	}
 }
 
+func TestAddedPartitionsAreWarnedAboutOnlyInPartitionScope(t *testing.T) {
+	for scope, want := range map[string]int{"partition": 1, "topic": 0} {
+		var logs logtest.Buffer
+		var m Metadata
+		m.init(logs.Logger())
+		for partitions := 1; partitions <= 2; partitions++ {
+			own := metadata.Settings{"dedup.by": "header", "dedup.scope": scope}
+			m.TopicChanged(&metadata.Topic{Settings: own, Partitions: make([]metadata.Partition, partitions)})
+			m.Live.Store(true)
+		}
+		logtest.WantCounts(t, logs.Take(), map[string]int{"WARN": want, "set dedup.scope=topic": want})
+	}
+}
+
 // ledBy returns a replica's view of a leader. Only a leader knows the ISR.
 func ledBy(leader int32, term batch.Term, isr ...int32) raftgroup.Leadership {
 	l := raftgroup.Leadership{Leader: metadata.ReplicaID(leader, metadata.FirstIncarnation), Term: term, Ready: len(isr) > 0}

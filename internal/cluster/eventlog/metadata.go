@@ -46,15 +46,26 @@ func (m *Metadata) TopicChanged(t *metadata.Topic) {
 	m.partitionsMoved(old, t)
 	if len(t.Partitions) != len(old.Partitions) {
 		m.log.Info("partitions added", "topic", t.Name, "partitions", len(t.Partitions), "previous_partitions", len(old.Partitions))
-		if settings.TopicKeys(t.Settings).By != settings.KeyByNone {
-			m.log.Warn("partitions added to a topic with idempotency keys; a resend that now goes to another partition is stored again", "topic", t.Name)
-		}
+		m.warnIfKeysMove(t)
 	}
 	before, after := settings.Load(old.Settings), settings.Load(t.Settings)
 	for _, name := range changedConfigs(before, after) {
 		m.log.Info("topic config changed", "topic", t.Name, "config", name,
 			"value", configValue(after, name, settings.Topic), "previous", configValue(before, name, settings.Topic))
 	}
+}
+
+// warnIfKeysMove warns about new partitions of a topic whose idempotency keys hold per partition.
+func (m *Metadata) warnIfKeysMove(t *metadata.Topic) {
+	keys := settings.TopicKeys(t.Settings)
+	if keys.By == settings.KeyByNone || keys.AcrossPartitions() {
+		return
+	}
+	attrs := []any{"topic", t.Name}
+	if keys.By != settings.KeyByContent {
+		attrs = append(attrs, "hint", "set dedup.scope=topic")
+	}
+	m.log.Warn("partitions added to a topic with idempotency keys; a resend that now goes to another partition is stored again", attrs...)
 }
 
 // TopicDeleted logs the deletion of a topic.

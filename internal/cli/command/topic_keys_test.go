@@ -1,0 +1,116 @@
+package command
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"math/rand/v2"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+)
+
+func TestIdempotencyKeysFlag(t *testing.T) {
+	const (
+		cost = "note: with dedup.scope=topic, the topic accepts no new idempotency key while one of its partitions is unavailable\n"
+		rest = "dedup.conflict=dead-letter, dedup.header.match=ignore-case, dedup.scope=topic\n"
+		all  = "dedup.by=header, " + rest
+	)
+	withBroker(t, filepath.Join(t.TempDir(), "data"), func(_ *rawclient.Client, addr string) {
+		runAt(t, addr, "topic create plain")
+		runAt(t, addr, "topic create by-key --config dedup.by=key")
+		runAt(t, addr, "topic create by-content --config dedup.by=content")
+		for _, step := range []struct {
+			line string
+			want result
+		}{
+			{"create a", result{out: cost + "created topic a with 1 partition, " + all}},
+			{"create a --if-not-exists", result{out: "topic a exists already, with 1 partition\n"}},
+			{"create plain --if-not-exists", result{out: "warning: topic plain exists without the requested settings of idempotency keys; " +
+				"set them with `oncemq topic alter`\ntopic plain exists already, with 1 partition\n"}},
+			{"create b --dry-run --json --like by-key --config dedup.scope=partition", result{out: `{"topic":"b","partition_count":1,"created":false,"dry_run":true,` +
+				`"configs":{"dedup.by":"header","dedup.conflict":"dead-letter","dedup.header.match":"ignore-case","dedup.scope":"partition"}}` + "\n"}},
+			{"create b --dry-run -p 33", result{out: cost + "warning: with dedup.scope=topic, each new key is checked in all 33 partitions; " +
+				"more than 32 slow down writes considerably\ntopic b can be created, with 33 partitions, " + all}},
+			{"create b --config dedup.by=content", result{err: "cannot be combined", code: exitFailure}},
+			{"alter plain --delete-config dedup.scope", result{err: "also set by --idempotency-keys", code: exitUsage}},
+			{"alter plain -p 2", result{out: cost + "altered topic plain: 2 partitions, " + all}},
+			{"alter by-content", result{err: "forget its keys, because it has dedup.by=content", code: exitFailure}},
+			{"alter by-key", result{err: "add --config dedup.by=key to keep them", code: exitFailure}},
+			{"alter by-key --config dedup.by=key", result{out: cost + "altered topic by-key: dedup.by=key, " + rest}},
+		} {
+			runAt(t, addr, "topic "+step.line+" --idempotency-keys").check(t, step.line, step.want)
+		}
+	})
+}
+
+// interrupter is a terminal whose user presses Ctrl-C when that is offered.
+type interrupter struct {
+	shown     bytes.Buffer
+	interrupt func()
+}
+
+func (w *interrupter) Write(text []byte) (int, error) {
+	if bytes.Contains(text, []byte("press Ctrl-C to cancel")) {
+		w.interrupt()
+	}
+	return w.shown.Write(text)
+}
+
+// A step that added partitions by mistake would fail the next one, because a topic can only grow.
+func TestAddingPartitionsCanBeCanceledAfterWarning(t *testing.T) {
+	withBroker(t, filepath.Join(t.TempDir(), "data"), func(_ *rawclient.Client, addr string) {
+		runAt(t, addr, "topic create a --config dedup.by=header")
+		for _, step := range []struct {
+			flags string
+			warns bool
+			code  int
+		}{
+			{"-p 1", false, exitFailure},
+			{"-p 2", true, exitInterrupted},
+			{"-p 2 --dry-run", true, 0},
+			{"-p 2 --yes", true, 0},
+			{"-p 3 --config dedup.scope=topic", false, 0},
+			{"-p 4 --delete-config dedup.scope", true, exitInterrupted},
+			{"-p 4", false, 0},
+		} {
+			ctx, cancel := context.WithCancel(t.Context())
+			terminal := &interrupter{interrupt: cancel}
+			err := runIn(ctx, cmdutil.Env{Out: io.Discard, Err: terminal, ErrTerminal: true, Now: time.Now}, "topic alter a "+step.flags, "-b", addr)
+			cancel()
+			if shown := terminal.shown.String(); exitCode(err) != step.code || strings.Contains(shown, "make keys move") != step.warns {
+				t.Errorf("%+v: error %v, stderr %q", step, err, shown)
+			}
+		}
+	})
+}
+
+func TestKeysSurviveChangesOfScopeAndPartitions(t *testing.T) {
+	withBroker(t, filepath.Join(t.TempDir(), "data"), func(_ *rawclient.Client, addr string) {
+		produce := func(flags string) error {
+			env := cmdutil.Env{In: strings.NewReader("40.00\n"), Out: io.Discard, Err: io.Discard, Now: time.Now, Random: rand.Float64}
+			return runIn(t.Context(), env, "produce a "+flags, "-b", addr)
+		}
+		for _, step := range [][2]string{
+			{"create a --config dedup.by=header", "-p 0 -H idempotency-key=a:1"},
+			{"alter a -p 2 --idempotency-keys", "-p 1 -H Idempotency-Key=a:1"},
+			{"alter a -p 3", "-p 2 --idempotency-run a"},
+			{"alter a --delete-config dedup.scope --delete-config dedup.header.match --delete-config dedup.conflict", "-p 0 --idempotency-run a"},
+		} {
+			if got, err := runAt(t, addr, "topic "+step[0]), produce(step[1]); got.code != 0 || err != nil {
+				t.Fatalf("%q: %+v, then %v", step, got, err)
+			}
+		}
+		runAt(t, addr, "consume a -e").check(t, "stored", result{out: "40.00\n"})
+
+		runAt(t, addr, "topic alter a --idempotency-keys")
+		const want = "line 1: idempotency key has 1025 bytes"
+		if err := produce("--idempotency-run " + strings.Repeat("a", 1023)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("long key: error %v, want %q", err, want)
+		}
+	})
+}

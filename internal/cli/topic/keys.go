@@ -1,0 +1,142 @@
+package topic
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+)
+
+// This file holds --idempotency-keys, and the warnings of `topic create` and `topic alter` about
+// idempotency keys.
+
+const keysHelp = `--idempotency-keys makes the topic store one record for each value of the header idempotency-key.
+It needs cluster version 3 and stands for these settings, each of which --config overrides:
+
+  dedup.by=header                 The idempotency key is in a header.
+  dedup.header.match=ignore-case  Idempotency-Key is the same header.
+  dedup.scope=topic               A key holds in all partitions. While one partition is
+                                  unavailable, the topic accepts no new key.
+  dedup.conflict=dead-letter      A record with a known key and another payload is kept for
+                                  "oncemq key conflicts".`
+
+// manyPartitions is the partition count above which topic scope causes a warning.
+const manyPartitions = 32
+
+// interruptWait is the time that a user has to cancel a change after its warning. A question would
+// hang scripts that run on a terminal.
+const interruptWait = 10 * time.Second
+
+func keysFlag(cmd *cobra.Command, to *bool) {
+	cmd.Flags().BoolVar(to, "idempotency-keys", false, "store each idempotency key once in the whole topic")
+}
+
+// withRecommendedKeys returns the settings of --idempotency-keys, with those of --config applied.
+func withRecommendedKeys(configs map[string]string) map[string]string {
+	merged := settings.RecommendedKeys()
+	maps.Copy(merged, configs)
+	return merged
+}
+
+// keyChange is what a command does to a topic's idempotency keys.
+type keyChange struct {
+	topic         string
+	set           map[string]string // the settings on the command line
+	before, after settings.Keys
+	partitions    int  // after the change
+	grows         bool // partitions are added to an existing topic
+}
+
+// forgets reports whether the keys that the topic holds stop counting.
+func (k keyChange) forgets() bool {
+	was, now := k.before, k.after
+	return was.By != settings.KeyByNone && (now.By != was.By || now.By == settings.KeyByHeader && now.Header != was.Header)
+}
+
+// moves reports whether resends may go to other partitions than those that hold their keys.
+func (k keyChange) moves() bool {
+	return k.grows && k.after.By != settings.KeyByNone && !k.after.AcrossPartitions()
+}
+
+// checkFlag returns an error if --idempotency-keys would replace keys of another kind.
+func (k keyChange) checkFlag() error {
+	if !k.forgets() || k.before.By == settings.KeyByHeader {
+		return nil
+	}
+	keep := "--config dedup.by=" + k.before.Source()
+	if k.before.By == settings.KeyByContent {
+		keep += " --config dedup.scope=partition"
+	}
+	return fmt.Errorf("--idempotency-keys would make the topic forget its keys, because it has dedup.by=%s: "+
+		"add %s to keep them, or change dedup.by first", k.before.Source(), keep)
+}
+
+// warn prints how the change lets duplicates in, and what topic scope costs.
+func (k keyChange) warn(n *cmdutil.Reporter) {
+	if _, chosen := k.set[settings.KeyBySetting]; !chosen && k.after.By == settings.KeyByNone {
+		names := slices.Sorted(maps.Keys(k.set))
+		if i := slices.IndexFunc(names, settings.IsKeySetting); i >= 0 {
+			n.Printf("warning: %s has no effect, because topic %s has dedup.by=none and stores duplicates", names[i], k.topic)
+		}
+	}
+	was, now := k.before.AcrossPartitions(), k.after.AcrossPartitions()
+	switch {
+	case k.forgets():
+		n.Printf("warning: this change makes topic %s forget its idempotency keys: a resend of an earlier record is stored again", k.topic)
+	case was && !now:
+		n.Printf("warning: with dedup.scope=partition, topic %s stores a resend again if it goes to another partition", k.topic)
+	}
+	if now && !was {
+		n.Printf("note: with dedup.scope=topic, the topic accepts no new idempotency key while one of its partitions is unavailable")
+	}
+	if now && (!was || k.grows) && k.partitions > manyPartitions {
+		n.Printf("warning: with dedup.scope=topic, each new key is checked in all %d partitions; more than %d slow down writes considerably",
+			k.partitions, manyPartitions)
+	}
+	if k.moves() {
+		advice := "; --config dedup.scope=topic prevents that"
+		if k.after.By == settings.KeyByContent {
+			advice = ""
+		}
+		n.Printf("warning: topic %s has idempotency keys, and more partitions make keys move: "+
+			"a resend of a record from the last %s that then goes to another partition is stored again%s",
+			k.topic, formatWindow(k.after.Window.Milliseconds()), advice)
+	}
+}
+
+// pauseBeforeGrowing gives a user who sees the warnings on a terminal the time to cancel.
+func pauseBeforeGrowing(ctx context.Context, n *cmdutil.Reporter) error {
+	if !n.Terminal {
+		return nil
+	}
+	n.Printf("adding the partitions in %v; press Ctrl-C to cancel, or pass --yes to skip this wait", interruptWait)
+	select {
+	case <-time.After(interruptWait):
+		return nil
+	case <-ctx.Done():
+		return cmdutil.ErrInterrupted
+	}
+}
+
+// warnIfKeysDiffer warns if a topic that exists already lacks requested settings of idempotency
+// keys, because the success of --if-not-exists suggests that it has them.
+func warnIfKeysDiffer(ctx context.Context, n *cmdutil.Reporter, c *cmdutil.Connection, topic string, requested map[string]string) {
+	if settings.TopicKeys(requested).By == settings.KeyByNone {
+		return
+	}
+	actual := c.NonDefaultConfigs(ctx, []string{topic})[topic]
+	if actual.Err != nil {
+		n.Printf("warning: cannot check the idempotency keys of topic %s: %v", topic, actual.Err)
+		return
+	}
+	has := settings.TopicKeys(actual.Value)
+	if maps.Copy(actual.Value, requested); settings.TopicKeys(actual.Value) != has {
+		n.Printf("warning: topic %s exists without the requested settings of idempotency keys; set them with `oncemq topic alter`", topic)
+	}
+}
