@@ -184,6 +184,7 @@ soak-cleaner:
 
 # Needs the git history, an idle machine and 25 GiB of disk.
 soak-keys: tools
+	go test -count 1 -v ./internal/replication/keyround -run ModelKeeps -model.full
 	go test -count 1 ./internal/storage/keyindex -run MatchesAMap -seeds 3000
 	go test -count 1 -timeout 30m ./internal/testutil/sim -run TestSeeds -sim.keys -sim.seeds 2000
 	go test ./internal/replication/keyrules -run NONE -fuzz FuzzParsers -fuzztime 30s

@@ -1,0 +1,97 @@
+package keyround
+
+import (
+	"flag"
+	"testing"
+)
+
+var fullModel = flag.Bool("model.full", false, "also explore three partitions with all kinds of faults")
+
+// violation is a broken invariant.
+type violation string
+
+const (
+	storedTwice            violation = "two partitions hold the key"
+	droppedWithoutOriginal violation = "a copy is dropped before an original is committed"
+	neverDecided           violation = "a batch is never stored or dropped"
+)
+
+// weakness is a change to one rule of the protocol.
+type weakness string
+
+const (
+	noIntents              weakness = "no intents"
+	noCanceling            weakness = "no canceling"
+	ignoresProposals       weakness = "proposals are ignored"
+	proposalIsStored       weakness = "a proposal counts as stored"
+	intentIsStored         weakness = "an intent counts as stored"
+	noConfirmation         weakness = "leadership is not confirmed"
+	repliesBeforeApplying  weakness = "a leader replies before it has applied its log"
+	noTermCheck            weakness = "a round outlives its term"
+	countsEarlierRound     weakness = "replies of an earlier round count"
+	silenceIsFree          weakness = "silence counts as free"
+	addsWithoutIntent      weakness = "a key is added without an intent"
+	noCountCheck           weakness = "the partition count is not checked"
+	checksUncommittedCount weakness = "the uncommitted partition count is checked"
+	intentAlwaysBusy       weakness = "an intent always replies busy"
+	intentAlwaysCancels    weakness = "an intent always cancels"
+)
+
+func TestModelKeepsInvariants(t *testing.T) {
+	scenarios := []scenario{
+		{copies: []int8{2, 2}, added: 1, faults: faults{elections: 2, timeouts: 1, expiries: 1}},
+		{copies: []int8{1, 1, 1}, added: 1},
+	}
+	if *fullModel {
+		scenarios = append(scenarios,
+			scenario{copies: []int8{1, 2, 1}, faults: faults{elections: 2, timeouts: 1, expiries: 1}},
+			scenario{copies: []int8{1, 1, 1}, added: 1, faults: faults{elections: 1, timeouts: 1, expiries: 1}})
+	}
+	for _, sc := range scenarios {
+		t.Logf("%+v: %d states", sc, mustKeepInvariants(t, sc))
+	}
+}
+
+// Each rule is needed, and the model is detailed enough to show it.
+func TestModelBreaksInvariantWithWeakenedRule(t *testing.T) {
+	once, twice := []int8{1, 1}, []int8{2, 1}
+	for _, test := range []struct {
+		weakened weakness
+		want     violation
+		scenario scenario
+	}{
+		{noIntents, storedTwice, scenario{copies: once}},
+		{noCanceling, storedTwice, scenario{copies: once}},
+		{ignoresProposals, storedTwice, scenario{copies: once}},
+		{proposalIsStored, droppedWithoutOriginal, scenario{copies: once}},
+		{intentIsStored, droppedWithoutOriginal, scenario{copies: once}},
+		{noConfirmation, storedTwice, scenario{copies: once, faults: faults{elections: 1}}},
+		{repliesBeforeApplying, storedTwice, scenario{copies: once, faults: faults{elections: 1}}},
+		{noTermCheck, storedTwice, scenario{copies: once, faults: faults{elections: 2}}},
+		{countsEarlierRound, storedTwice, scenario{copies: once, faults: faults{timeouts: 1}}},
+		{silenceIsFree, storedTwice, scenario{copies: once, faults: faults{timeouts: 1}}},
+		{addsWithoutIntent, storedTwice, scenario{copies: twice, faults: faults{expiries: 1}}},
+		{noCountCheck, storedTwice, scenario{copies: once, added: 1}},
+		{checksUncommittedCount, storedTwice, scenario{copies: once, added: 1, faults: faults{elections: 1}}},
+		{intentAlwaysBusy, neverDecided, scenario{copies: once}},
+		{intentAlwaysCancels, neverDecided, scenario{copies: once}},
+	} {
+		t.Run(string(test.weakened), func(t *testing.T) {
+			mustKeepInvariants(t, test.scenario)
+			states, broken, trace := explore(test.scenario, test.weakened)
+			t.Logf("after %d states:\n%s", states, trace)
+			if broken != test.want {
+				t.Errorf("violation = %q, want %q", broken, test.want)
+			}
+		})
+	}
+}
+
+func mustKeepInvariants(t *testing.T, sc scenario) (states int) {
+	t.Helper()
+	states, broken, trace := explore(sc, "")
+	if broken != "" {
+		t.Fatalf("%+v: %s after these steps:\n%s", sc, broken, trace)
+	}
+	return states
+}
