@@ -33,7 +33,10 @@ type route struct {
 type posting struct {
 	key, value []byte
 	headers    []kgo.RecordHeader
-	outcome    atomic.Pointer[outcome]
+	// wantsOriginal means that a duplicate is worth another batch to learn whether it is a conflict.
+	wantsOriginal bool
+	obstacle      *atomic.Pointer[string] // see history
+	outcome       atomic.Pointer[outcome]
 }
 
 type outcome struct {
@@ -51,8 +54,12 @@ func (p *posting) size() int {
 	return size
 }
 
-// errSendAlone means that a record was not stored, and that only a batch of its own can show why.
+// errSendAlone means that only a batch of its own can show a record's outcome.
 var errSendAlone = errors.New("the record needs a batch of its own")
+
+// errNoOriginal means that a record was acknowledged in a retried batch, whose response does not
+// describe the originals. The record's idempotency key is stored, so a new batch is dropped too.
+var errNoOriginal = fmt.Errorf("%w to find its original", errSendAlone)
 
 // delivery sends one batch, and gives each of its records an outcome. It retries only while the
 // batch may be stored. After any other failure each record is routed again by its own call.
@@ -73,7 +80,7 @@ type produceResult = kmsg.ProduceResponseTopicPartition
 
 func (d *delivery) run(ctx context.Context) {
 	result, err := d.attempt(ctx)
-	for err != nil && d.uncertain && !isFinal(err) && pause(ctx) {
+	for err != nil && d.uncertain && !isFinal(err) && !d.mustSeparate(err) && pause(ctx) {
 		if err = d.findLeader(ctx); err == nil {
 			result, err = d.attempt(ctx)
 		}
@@ -85,7 +92,6 @@ func (d *delivery) run(ctx context.Context) {
 		d.succeed(result)
 		return
 	}
-	forContent := errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.MessageTooLarge)
 	switch named, others, reason := d.split(result); {
 	case reason == errcode.MsgKeyConflict:
 		d.fail(named, ErrKeyConflict)
@@ -93,11 +99,20 @@ func (d *delivery) run(ctx context.Context) {
 	case reason == errcode.MsgKeyDuplicate && len(others) > 0:
 		d.resend(ctx, others) // first, because it may have the originals
 		d.resend(ctx, named)
-	case forContent && len(d.postings()) > 1 && !d.uncertain:
+	case d.mustSeparate(err):
 		d.fail(d.postings(), errSendAlone)
 	default:
 		d.fail(d.postings(), err)
 	}
+}
+
+// mustSeparate reports whether only some records may have caused a rejection, and each can safely be
+// sent again alone. With idempotency keys, NOT_ENOUGH_REPLICAS may concern only the new records or
+// the conflicts, and not even a late copy of the batch can store a record twice.
+func (d *delivery) mustSeparate(err error) bool {
+	forContent := errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.MessageTooLarge) ||
+		d.to.idempotent && errors.Is(err, kerr.NotEnoughReplicas)
+	return forContent && len(d.postings()) > 1 && (d.to.idempotent || !d.uncertain)
 }
 
 // split returns the records that a rejection names, the others, and the reason. result may be nil.
@@ -141,15 +156,19 @@ func (d *delivery) succeed(result *produceResult) {
 	for i, p := range postings {
 		o := &outcome{stored: &Stored{Topic: d.to.topic, Partition: d.to.partition.index, Duplicate: duplicate}}
 		switch {
-		case result.BaseOffset >= 0:
-			o.stored.Offset = new(result.BaseOffset + int64(i))
 		case len(originals) == len(postings):
-			o.stored.Offset = new(int64(originals[i].Offset))
+			o.stored.Offset, o.stored.Conflict = new(int64(originals[i].Offset)), originals[i].Conflict
 			if originals[i].Partition != wire.SamePartition {
 				o.stored.Partition = originals[i].Partition
 			}
-		case duplicate && len(postings) > 1: // only the first response has the originals
-			o = &outcome{err: errSendAlone}
+		case duplicate && p.wantsOriginal,
+			d.to.idempotent && result.BaseOffset < 0: // the original may be in any partition
+			o = &outcome{err: errNoOriginal}
+			if !duplicate { // DUPLICATE_SEQUENCE_NUMBER does not say whether the batch was dropped
+				o.err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, o.err)
+			}
+		case result.BaseOffset >= 0:
+			o.stored.Offset = new(result.BaseOffset + int64(i))
 		}
 		p.outcome.Store(o)
 	}
@@ -194,7 +213,7 @@ func (d *delivery) attempt(ctx context.Context) (*produceResult, error) {
 		{Partition: d.to.partition.index, Records: d.encoded},
 	}}}
 	required := d.to.keys
-	required.Unmixed = d.to.idempotent && len(d.postings()) > 1
+	required.Unmixed = d.to.idempotent
 	wire.RequireKeySource(req, required)
 	return d.send(ctx, leader, req)
 }
@@ -263,6 +282,10 @@ func (d *delivery) rejected(code error, result *produceResult) error {
 		err = &rejection{code, *result.ErrorMessage}
 	}
 	switch code {
+	case kerr.NotEnoughReplicas:
+		for _, p := range d.postings() {
+			p.obstacle.Store(result.ErrorMessage)
+		}
 	case kerr.RequestTimedOut, kerr.NotEnoughReplicasAfterAppend, kerr.UnknownServerError:
 		d.uncertain = true
 	case kerr.OutOfOrderSequenceNumber, kerr.InvalidProducerEpoch, kerr.UnknownProducerID, kerr.ClusterAuthorizationFailed:

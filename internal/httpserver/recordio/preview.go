@@ -74,7 +74,7 @@ func newPreview(partition int32, e *entry, keys wire.KeySource) *Preview {
 	var key []byte
 	switch keys.By {
 	case byHeader:
-		key = e.LastHeader(keys.Header)
+		key = keyInHeaders(e.Headers(), keys)
 	case byKey:
 		key = e.Key
 	}

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,14 +18,16 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/keyround"
 )
 
 // deliveryTimeout covers the failover from a frozen leader several times.
 const deliveryTimeout = 10 * time.Second
 
 // attemptTimeout limits one attempt, so that a frozen leader's successor is asked in time. A leader
-// that is only slow loses nothing: the next attempt waits for the same entry.
-const attemptTimeout = 3 * time.Second
+// that is only slow loses nothing: the next attempt waits for the same entry. It outlasts a leader's
+// wait for other partitions, whose rejection says for certain that the batch was not stored.
+const attemptTimeout = keyround.Timeout + 500*time.Millisecond
 
 // Values of dedup.by.
 const byNone, byHeader, byKey = "none", "header", "key"
@@ -48,14 +52,16 @@ type Record struct {
 	IdempotencyKey string // empty for none
 }
 
-// Stored says where a record is.
+// Stored says where a record is, or its original if it is a duplicate.
 type Stored struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	// Offset is the original's for a duplicate. It is nil if the partition no longer knows it.
+	// Offset is nil if the partition no longer knows it.
 	Offset *int64 `json:"offset"`
-	// Duplicate means that the partition had the record's idempotency key from another call.
+	// Duplicate means that the topic had the record's idempotency key from another call.
 	Duplicate bool `json:"duplicate"`
+	// Conflict means that a duplicate is known to differ from its original in record key or value.
+	Conflict bool `json:"conflict,omitempty"`
 }
 
 // Batching says which records of a topic can share a batch.
@@ -76,16 +82,41 @@ const batchBytesMax = 128 << 10
 func (s *Store) Produce(ctx context.Context, caller *Caller, r *Record) (*Stored, error) {
 	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
 	defer cancel()
-	for alone := false; ; {
-		switch stored, err := s.post(ctx, caller, r, alone); {
-		case err == nil || isFinal(err):
-			return stored, err
+	for h := new(history); ; {
+		switch stored, err := s.post(ctx, caller, r, h); {
+		case err == nil:
+			return stored, nil
 		case errors.Is(err, errSendAlone):
-			alone = true
-		case !pause(ctx):
-			return nil, fmt.Errorf("%w: %w", ErrNotStored, err)
+			h.alone = true
+			h.uncertain = h.uncertain || errors.Is(err, ErrOutcomeUnknown)
+			h.askedAgain = h.askedAgain || errors.Is(err, errNoOriginal)
+		case isFinal(err) || !pause(ctx):
+			return nil, h.explain(err)
 		}
 	}
+}
+
+// history is what a call of Produce keeps from the earlier batches of its record.
+type history struct {
+	alone      bool // a batch has ended with errSendAlone
+	askedAgain bool // a batch has ended with errNoOriginal
+	uncertain  bool // a batch may store the record yet
+	// obstacle is the message of the latest NOT_ENOUGH_REPLICAS, which has many causes.
+	obstacle atomic.Pointer[string]
+}
+
+// explain returns the error of a call whose last batch has failed with err.
+func (h *history) explain(err error) error {
+	if _, rejected := errors.AsType[*rejection](err); !rejected && h.obstacle.Load() != nil {
+		err = fmt.Errorf("%w; last rejection: %s", err, *h.obstacle.Load())
+	}
+	switch {
+	case h.uncertain && !errors.Is(err, ErrOutcomeUnknown):
+		return fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
+	case isFinal(err):
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrNotStored, err)
 }
 
 // errProducerLost means that a partition does not accept a producer's ID or sequence, for example
@@ -103,17 +134,17 @@ func isFinal(err error) bool {
 }
 
 // post adds r to the next batch of its route, and waits for the outcome.
-func (s *Store) post(ctx context.Context, caller *Caller, r *Record, alone bool) (*Stored, error) {
+func (s *Store) post(ctx context.Context, caller *Caller, r *Record, h *history) (*Stored, error) {
 	// All nodes must choose the same partition for an idempotency key, and ErrKeyIgnored is final.
 	t, err := s.sharedLookUp(ctx, caller, r.Topic, r.IdempotencyKey != "")
 	if err != nil {
 		return nil, err
 	}
-	p := &posting{key: r.Key, value: r.Value}
+	p := &posting{key: r.Key, value: r.Value, obstacle: &h.obstacle, wantsOriginal: t.batching.Unmixed && !h.askedAgain}
 	if p.headers, err = r.headersFor(t); err != nil {
 		return nil, err
 	}
-	index := s.choosePartition(t, r, p.headers)
+	index := s.choosePartition(t, r, p)
 	if err := t.checkPartition(index); err != nil {
 		return nil, err
 	}
@@ -122,7 +153,7 @@ func (s *Store) post(ctx context.Context, caller *Caller, r *Record, alone bool)
 		keys: t.keys, idempotent: p.hasIdempotencyKey(t.keys), nullKey: r.Key == nil,
 	}
 	size, limit := p.size(), min(t.batching.BytesMax, batchBytesMax)-batch.HeaderSize
-	if alone || size > limit || to.idempotent && !t.batching.Unmixed {
+	if h.alone || size > limit || to.idempotent && !t.batching.Unmixed {
 		to.alone, limit = true, 0
 	}
 	taken := s.batches.do(ctx, to, p, size, limit, func(ctx context.Context, seal func() []*posting) {
@@ -150,20 +181,40 @@ func (r *Record) headersFor(t *topic) ([]kgo.RecordHeader, error) {
 		return r.Headers, nil
 	case by == byKey:
 		reason = "with dedup.by=key, the record key must equal it"
+	case by == byNone:
+		reason = fmt.Sprintf("it has dedup.by=none; run `oncemq topic alter %s --idempotency-keys`", t.name)
 	default:
 		reason = fmt.Sprintf("it has dedup.by=%s; run `oncemq topic alter %s --config dedup.by=header`", by, t.name)
 	}
 	return nil, fmt.Errorf("%w: %s", ErrKeyIgnored, reason)
 }
 
-// lastHeader returns the value of the header that counts for dedup.by=header, or nil.
-func lastHeader(headers []kgo.RecordHeader, keys wire.KeySource) []byte {
-	for _, h := range slices.Backward(headers) {
-		if keys.By == byHeader && h.Key == keys.Header {
-			return h.Value
+// keyInHeaders returns the value of the header that counts for dedup.by=header, or nil. It must
+// agree with keyrules.Scheme.KeyOf.
+func keyInHeaders[Name string | []byte](headers iter.Seq2[Name, []byte], keys wire.KeySource) []byte {
+	var exact, otherCase []byte
+	for name, value := range headers {
+		switch {
+		case keys.By != byHeader || len(name) != len(keys.Header):
+		case string(name) == keys.Header:
+			exact = value
+		case keys.IgnoreCase && strings.EqualFold(string(name), keys.Header):
+			otherCase = value
 		}
 	}
-	return nil
+	if len(exact) == 0 && len(otherCase) > 0 {
+		return otherCase
+	}
+	return exact
+}
+
+// allHeaders is an iter.Seq2 of the record's header names and values.
+func (p *posting) allHeaders(yield func(string, []byte) bool) {
+	for _, h := range p.headers {
+		if !yield(h.Key, h.Value) {
+			return
+		}
+	}
 }
 
 // hasIdempotencyKey reports whether a partition with these settings checks the record for a
@@ -173,18 +224,19 @@ func (p *posting) hasIdempotencyKey(keys wire.KeySource) bool {
 	case byNone:
 		return false
 	case byHeader:
-		return len(lastHeader(p.headers, keys)) > 0
+		return len(keyInHeaders(p.allHeaders, keys)) > 0
 	case byKey:
 		return len(p.key) > 0
 	}
 	return len(p.key)+len(p.value) > 0
 }
 
-// choosePartition returns the partition of r, which may not exist.
-func (s *Store) choosePartition(t *topic, r *Record, headers []kgo.RecordHeader) (index int32) {
+// choosePartition returns the partition of r, which may not exist. The idempotency key selects it
+// with dedup.scope=topic too, because a partition drops its own duplicates without asking the others.
+func (s *Store) choosePartition(t *topic, r *Record, p *posting) (index int32) {
 	key := r.Key
 	if key == nil {
-		key = lastHeader(headers, t.keys)
+		key = keyInHeaders(p.allHeaders, t.keys)
 	}
 	switch {
 	case r.Partition != nil:

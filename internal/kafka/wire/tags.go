@@ -238,9 +238,11 @@ func KeyStatsOf(p *kmsg.ListOffsetsResponseTopicPartition) *KeyStats {
 //	Produce request              the KeySource that the partitions must have; empty: any
 //	Produce response partition   present if all records were duplicates; see Originals
 //
-// A KeySource is encoded as By, a zero byte and Header. A response has the field only if its request
-// does.
+// A KeySource is encoded as By, ignoreCaseSuffix if that applies, a zero byte and Header. A response
+// has the field only if its request does.
 const keySourceTag = 20304
+
+const ignoreCaseSuffix = ",ignore-case"
 
 // KeySourceBytes is the most that SetKeySource adds to a topic.
 const KeySourceBytes = 288
@@ -249,9 +251,11 @@ const KeySourceBytes = 288
 type KeySource struct {
 	By     string // dedup.by
 	Header string // dedup.header; it matters only if By is "header"
+	// IgnoreCase is dedup.header.match=ignore-case, and matters only if Header does.
+	IgnoreCase bool
 	// Unmixed, in a Produce request of an HTTP session, makes the response true for each record. The
 	// partition rejects a batch that has both new records and duplicates with INVALID_RECORD, and names
-	// the duplicates. A rejection for conflicts names all of them. It needs cluster version 3.
+	// the duplicates. A rejection for conflicts names all of them. Release 0.2.0 ignores it.
 	Unmixed bool
 }
 
@@ -262,12 +266,16 @@ func (s KeySource) encode() []byte {
 	if s.By == "" {
 		return nil
 	}
+	if s.IgnoreCase {
+		s.By += ignoreCaseSuffix
+	}
 	return []byte(s.By + "\x00" + s.Header)
 }
 
 func parseKeySource(b []byte) KeySource {
 	by, header, _ := bytes.Cut(b, []byte{0})
-	return KeySource{By: string(by), Header: string(header)}
+	by, ignoreCase := bytes.CutSuffix(by, []byte(ignoreCaseSuffix))
+	return KeySource{By: string(by), Header: string(header), IgnoreCase: ignoreCase}
 }
 
 // RequestKeySources makes req ask for the KeySource of each topic. With confirmed, the topics that

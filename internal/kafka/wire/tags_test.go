@@ -63,7 +63,7 @@ func FuzzProducerWindows(f *testing.F) {
 }
 
 func TestProduceRequestCarriesKeySourceAmongOtherTags(t *testing.T) {
-	for _, want := range []*KeySource{nil, {}, {"key", "", true}, {"header", "a\x00b", false}} {
+	for _, want := range []*KeySource{nil, {}, {By: "key", Unmixed: true}, {By: "header", Header: "a\x00b"}, {By: "header", Header: "id", IgnoreCase: true}} {
 		req := kmsg.NewPtrProduceRequest()
 		req.Version = 13
 		req.UnknownTags.Set(keySourceTag-1, []byte("before"))

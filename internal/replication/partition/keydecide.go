@@ -24,7 +24,7 @@ import (
 const maxUnchargedBytes = 32 << 20
 
 // errKeySource rejects a batch whose producer knows other settings than the partition.
-var errKeySource = fmt.Errorf("%w: the partition has another dedup.by or dedup.header than the request", raftgroup.ErrNotLeader)
+var errKeySource = fmt.Errorf("%w: the partition has another dedup.by, dedup.header or dedup.header.match than the request", raftgroup.ErrNotLeader)
 
 // keyedBatch is what a batch in flight does to the idempotency keys.
 type keyedBatch struct {
@@ -100,7 +100,8 @@ func (p *stateMachine) checkKeySource(s *Submission, state *keyrules.State) bool
 	if required == nil || required.By == "" {
 		return true
 	}
-	if actual := state.Settings(); required.By == actual.By.String() && (actual.By != keyrules.ByHeader || required.Header == actual.Header) {
+	if actual := state.Settings(); required.By == actual.By.String() &&
+		(actual.By != keyrules.ByHeader || required.Header == actual.Header && required.IgnoreCase == actual.IgnoreCase) {
 		return true
 	}
 	p.rejectRetriable(s, errKeySource)

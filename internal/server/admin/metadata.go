@@ -48,7 +48,7 @@ func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 			}
 			if withKeys && row.topic != nil {
 				keys := settings.TopicKeys(row.topic.Settings)
-				wire.SetKeySource(&resp.Topics[i], wire.KeySource{By: keys.Source(), Header: keys.Header})
+				wire.SetKeySource(&resp.Topics[i], wire.KeySource{By: keys.Source(), Header: keys.Header, IgnoreCase: keys.IgnoreCase})
 			}
 			// As in Kafka, a missing topic has them too, unless it is denied or was requested by ID.
 			if req.IncludeTopicAuthorizedOperations && (row.topic != nil || row.id == [16]byte{} && row.name != nil && row.code != errcode.TopicAuthorizationFailed) {
