@@ -23,7 +23,7 @@ func rightsOf(path string) rights {
 		return rights{topic: "--produce"}
 	case "consume":
 		return rights{topic: "--consume", group: "--consume"}
-	case "producers":
+	case "producers", "key get":
 		return rights{topic: "--operation read"}
 	case "topic create":
 		return rights{topic: "--operation create,describe,describe_configs"}
@@ -88,6 +88,9 @@ func namedResources(cmd *cobra.Command, kind string, inArguments bool) (flags []
 	var names []string
 	if inArguments {
 		names = append(names, cmd.Flags().Args()...)
+		if cmd.CommandPath() == "oncemq key get" { // its second argument is the key
+			names = names[:1]
+		}
 	}
 	if flag := cmd.Flag(kind); flag != nil && flag.Changed {
 		if list, ok := flag.Value.(pflag.SliceValue); ok {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/backup"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cli/key"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/node"
@@ -20,6 +21,8 @@ const (
 	exitInUse   = 3
 	exitNewer   = 4
 	exitCorrupt = 5
+	// exitNotFound is a result of `key get`, as opposed to a failure to get one.
+	exitNotFound = 6
 	// exitInterrupted is what a shell reports for a process that was killed by Ctrl-C.
 	exitInterrupted = 130
 )
@@ -34,6 +37,8 @@ func exitCode(err error) int {
 	switch {
 	case errors.Is(err, cmdutil.ErrInterrupted):
 		return exitInterrupted
+	case errors.Is(err, key.ErrNotFound):
+		return exitNotFound
 	case errors.Is(err, datadir.ErrInUse), errors.Is(err, node.ErrSuperseded), errors.Is(err, backup.ErrInUse):
 		return exitInUse
 	case errors.Is(err, datadir.ErrNewerFormat), errors.Is(err, backup.ErrNewerFormat):

@@ -168,6 +168,22 @@ paths:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ProducerList"}}}}
         default: {$ref: "#/components/responses/Error"}
 
+  /v1/topics/{topic}/idempotency-keys:
+    get:
+      operationId: lookUpKey
+      summary: Where the record with an idempotency key is stored
+      description: |
+        Needs READ on the topic, and `dedup.by=header` or `key`. `holders` is empty only if every
+        partition has responded. The key may still have expired or be in flight, so send its record
+        again only with the same key. If a partition is unavailable, the response has the other
+        holders and `warnings`, or else the status 503 after 15 seconds.
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - {name: key, in: query, required: true, description: "Any bytes, percent-encoded. Write `+` as `%2B`.", schema: {type: string}}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/KeyHolders"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
   /v1/topics/{topic}/records:
     parameters:
       - $ref: "#/components/parameters/topic"
@@ -197,7 +213,8 @@ paths:
         - name: Idempotency-Key
           in: header
           description: |
-            Makes a retry to the same partition safe. The topic needs `dedup.by=header`, or
+            Makes a retry safe: to any partition with `dedup.scope=topic`, and otherwise to the same
+            one. The topic needs `dedup.by=header`, or
             `dedup.by=key` and an equal record key. The header has up to 1024 printable ASCII
             characters, bare or as a quoted string. A comma needs the quotes.
           schema: {type: string}
@@ -609,6 +626,22 @@ components:
       properties:
         set: {type: object, additionalProperties: {$ref: "#/components/schemas/ConfigValue"}}
         reset: {type: array, items: {type: string}}
+    KeyHolders:
+      type: object
+      required: [holders]
+      properties:
+        holders:
+          type: array
+          description: Sorted by partition. With `dedup.scope=partition`, several can hold the same key.
+          items:
+            type: object
+            required: [partition, offset, ts, remaining_window_ms]
+            properties:
+              partition: {type: integer}
+              offset: {type: integer}
+              ts: {type: integer, nullable: true, description: "The record's timestamp in Unix milliseconds. Null if the record has none, or was deleted or compacted away."}
+              remaining_window_ms: {type: integer, description: "The time until the key expires, unless it is evicted before."}
+        warnings: {$ref: "#/components/schemas/Warnings"}
     ProducerList:
       type: object
       required: [producers, total]
@@ -691,6 +724,11 @@ components:
       required: [topic, partition, offset, duplicate]
       properties:
         topic: {type: string}
-        partition: {type: integer}
+        partition: {type: integer, description: "The original's for a duplicate. With `dedup.scope=topic`, it can differ from the request's."}
         offset: {type: integer, nullable: true, description: "The original's for a duplicate. Null if the partition no longer knows it."}
         duplicate: {type: boolean, description: "Whether the idempotency key was known, so that nothing was stored. The value may differ from the original's."}
+        conflict:
+          type: boolean
+          description: |
+            Present and true for a duplicate whose record key or value differs from the original's. It
+            can be missing below cluster version 3, and if responses between nodes are lost repeatedly.

@@ -28,8 +28,8 @@ const (
 
 // routeCase is a valid request for a route.
 type routeCase struct {
-	route, body string
-	needs       []right
+	route, query, body string
+	needs              []right
 	// shows is in the response only with all the rights.
 	shows string
 	// lists means that a caller without rights gets an empty list instead of 403.
@@ -54,6 +54,7 @@ func routeCases(group string) []routeCase {
 		{route: "GET /v1/topics/{topic}", needs: onTopic(acl.Describe), shows: `"end_offset":1`, omits: true},
 		{route: "GET /v1/topics/{topic}/configs", needs: onTopic(acl.DescribeConfigs), shows: hiddenConfig},
 		{route: "GET /v1/topics/{topic}/producers", needs: onTopic(acl.Read), shows: `"producer_id"`},
+		{route: "GET /v1/topics/{topic}/idempotency-keys", query: "?key=k", needs: onTopic(acl.Read), shows: `"offset":0`},
 		{route: "GET /v1/topics/{topic}/records", needs: onTopic(acl.Read), shows: hiddenValue},
 		{route: "GET /v1/topics/{topic}/partitions/{partition}/records/{offset}/value", needs: onTopic(acl.Read), shows: hiddenValue},
 		{route: "POST /v1/topics/{topic}/records", body: `{"value":"new"}`, needs: onTopic(acl.Write), shows: `"offset":1`},
@@ -77,12 +78,12 @@ func newRightsTest(t *testing.T) *rightsTest {
 	create.Topics = []kmsg.CreateTopicsRequestTopic{{
 		Topic: hiddenTopic, NumPartitions: -1, ReplicationFactor: -1,
 		ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{2, 3}}},
-		Configs:           []kmsg.CreateTopicsRequestTopicConfig{{Name: "retention.ms", Value: new(hiddenConfig)}},
+		Configs:           []kmsg.CreateTopicsRequestTopicConfig{{Name: "retention.ms", Value: new(hiddenConfig)}, {Name: "dedup.by", Value: new("key")}},
 	}}
 	created, err := create.RequestWith(ctx, r.kafka)
 	must(t, err)
 	r.topicID = base64.RawURLEncoding.EncodeToString(created.Topics[0].TopicID[:])
-	must(t, r.kafka.ProduceSync(ctx, &kgo.Record{Topic: hiddenTopic, Value: []byte(hiddenValue)}).FirstErr())
+	must(t, r.kafka.ProduceSync(ctx, &kgo.Record{Topic: hiddenTopic, Key: []byte("k"), Value: []byte(hiddenValue)}).FirstErr())
 	attempt := 0
 	eventually(t, func() bool {
 		attempt++
@@ -99,7 +100,7 @@ func (r *rightsTest) send(t *testing.T, c routeCase, topic, group string, header
 	t.Helper()
 	fill := strings.NewReplacer("{topic}", topic, "{group}", group, "{partition}", "0", "{offset}", "0").Replace
 	method, path, _ := strings.Cut(c.route, " ")
-	return r.do(t, method, fill(path), fill(c.body), headers...)
+	return r.do(t, method, fill(path)+c.query, fill(c.body), headers...)
 }
 
 // state describes all that a route can change.

@@ -33,6 +33,7 @@ func topicRoutes() []route {
 		{http.MethodGet, "/v1/topics/{topic}/configs", nil, getTopicConfigs},
 		{http.MethodPatch, "/v1/topics/{topic}/configs", nil, alterTopicConfigs},
 		{http.MethodGet, "/v1/topics/{topic}/producers", []string{"partition", "offset", "limit"}, listProducers},
+		{http.MethodGet, "/v1/topics/{topic}/idempotency-keys", []string{"key"}, lookUpKey},
 	}
 }
 

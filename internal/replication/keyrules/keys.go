@@ -5,6 +5,7 @@ import (
 	"math/bits"
 
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
@@ -14,7 +15,7 @@ const MaxKeysPerBatch = 1 << 18
 // With dedup.scope=topic, the keys themselves are sent to the other partitions. These limit one key,
 // and all but the last of a batch together.
 const (
-	TopicKeyBytesMax    = 1024
+	TopicKeyBytesMax    = wire.TopicKeyBytesMax
 	RawBytesPerBatchMax = 16 << 20
 )
 

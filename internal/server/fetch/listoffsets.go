@@ -3,6 +3,7 @@ package fetch
 import (
 	"context"
 	"math"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -48,7 +50,8 @@ func firstVersion(timestamp int64) int16 {
 
 // ListOffsets handles ListOffsets v0-11. Without transactions, the latest offset is the high
 // watermark at both isolation levels. Offsets are read after confirming leadership, so they cover
-// every record acknowledged before the request.
+// every record acknowledged before the request. With wire.RequestKeyLookup, it returns the offsets
+// of an idempotency key instead.
 func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) error {
 	ctx, cancel := context.WithTimeout(c.Ctx, request.ConfirmTimeout)
 	defer cancel()
@@ -62,6 +65,12 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 		size += partitions * wire.KeyStatsBytes
 	}
 	find := c.Resolver(ctx)
+	key, byKey := wire.RequestsKeyLookup(req)
+	if byKey {
+		size += partitions * wire.KeyWindowBytes
+		c.Rule.Topics = acl.Read        // a key is a part of its record
+		find = c.ConfirmedResolver(ctx) // the keys of a deleted topic or of an earlier dedup.by do not count
+	}
 	lookups := make([]lookup, 0, partitions)
 	for i := range req.Topics {
 		found := find.ByName(req.Topics[i].Topic)
@@ -69,7 +78,7 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 			lookups = append(lookups, lookup{topic: found, hidden: find.Failure(found, errcode.NotLeaderOrFollower), requested: &req.Topics[i].Partitions[j]})
 		}
 	}
-	h.runLookups(ctx, c, lookups)
+	h.runLookups(ctx, c, lookups, key, byKey)
 	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrListOffsetsResponse()
 		resp.Topics = make([]kmsg.ListOffsetsResponseTopic, len(req.Topics))
@@ -79,6 +88,9 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 			topic.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, len(req.Topics[i].Partitions))
 			for j := range topic.Partitions {
 				topic.Partitions[j] = lookups[j].row()
+				if byKey && lookups[j].code == errcode.None {
+					wire.SetKeyWindow(&topic.Partitions[j], lookups[j].keyWindow)
+				}
 				if wantsKeys {
 					h.addKeyStats(&topic.Partitions[j], &lookups[j])
 				}
@@ -97,6 +109,7 @@ type lookup struct {
 	leader    request.Partition
 	code      errcode.Code
 	found     offsetResult
+	keyWindow time.Duration // the remaining window of the idempotency key that was found
 	// From the confirmed status.
 	logStart, highWatermark batch.Offset
 	term                    batch.Term
@@ -105,7 +118,7 @@ type lookup struct {
 // offsetResult is a record's offset, timestamp and leader epoch. All are -1 if there is no record.
 type offsetResult struct {
 	offset    batch.Offset
-	timestamp int64 // -1 unless the lookup was by timestamp
+	timestamp int64 // -1 unless the lookup was by timestamp or by key
 	epoch     int32
 }
 
@@ -113,7 +126,7 @@ var noOffset = offsetResult{-1, -1, -1}
 
 // runLookups executes lookups in parallel. Only partitions that this node believes it leads have to
 // wait.
-func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []lookup) {
+func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []lookup, idempotencyKey []byte, byKey bool) {
 	waiting := make([]int32, 0, len(lookups))
 	searched := make(map[lookupKey]bool)
 	for i := range lookups {
@@ -127,7 +140,7 @@ func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []loo
 		if l.code != errcode.None {
 			continue
 		}
-		if t := l.requested.Timestamp; t >= 0 || t == timestampNewest {
+		if t := l.requested.Timestamp; byKey || t >= 0 || t == timestampNewest {
 			// reads a batch, so allowed once per partition and request
 			key := lookupKey{l.topic.ID, l.requested.Partition}
 			if searched[key] {
@@ -139,8 +152,13 @@ func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []loo
 		waiting = append(waiting, int32(i))
 	}
 	// Searches come second, so that a slow disk does not use up the time for the confirmations.
-	request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].confirm(ctx, h, c.Version()) })
-	request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].execute(h, c) })
+	if byKey {
+		request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].findKey(ctx, idempotencyKey) })
+		request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].readTimestamp(h, c) })
+	} else {
+		request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].confirm(ctx, h, c.Version()) })
+		request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].execute(h, c) })
+	}
 	for i := range lookups {
 		if l := &lookups[i]; l.code == errcode.NotLeaderOrFollower && l.hidden == errcode.None {
 			l.code = h.notLeaderCode(c.Version(), l.topic, l.requested.Partition)

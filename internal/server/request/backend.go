@@ -136,6 +136,8 @@ type Partition interface {
 	// Producers returns the producer state, including everything applied before the call. It must
 	// not be modified.
 	Producers(ctx context.Context) (partition.Producers, error)
+	// LookUpKey returns where the confirmed leader holds an idempotency key, or nil if it does not.
+	LookUpKey(ctx context.Context, key []byte) (*partition.HeldKey, error)
 	// Size returns the replica's size on disk in bytes.
 	Size() int64
 	// Status must be cheap: every request calls it.

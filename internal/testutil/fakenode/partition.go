@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"sync"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -145,6 +147,15 @@ func (p *Partition) Producers(context.Context) (partition.Producers, error) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	return p.producers, p.ReadErr
+}
+
+// LookUpKey implements request.Partition. The partition holds each key that is a decimal number, at
+// that offset and for another minute.
+func (p *Partition) LookUpKey(ctx context.Context, key []byte) (held *partition.HeldKey, _ error) {
+	if offset, err := strconv.Atoi(string(key)); err == nil {
+		held = &partition.HeldKey{Offset: batch.Offset(offset), Remaining: time.Minute}
+	}
+	return held, p.ReadIndex(ctx)
 }
 
 // DeleteRecords implements request.Partition.
