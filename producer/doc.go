@@ -34,15 +34,20 @@
 //
 // # Idempotency keys
 //
-// On a OnceMQ topic with dedup.by=header, a partition stores only the first record with a given
-// IdempotencyKey within the topic's dedup.window.ms, whichever producer sends it. Each partition
-// has its own keys, so every send must have the same Key and Partition, other clients must use the
-// same partitioner, and the partition count must stay the same. [Metadata] reports a duplicate
-// where the protocol allows it.
+// On a OnceMQ topic with dedup.by=header, only the first record with a given IdempotencyKey is
+// stored within the topic's dedup.window.ms, whichever producer sends it. [Metadata] reports a
+// duplicate where the protocol allows it, and [Producer.LookupKey] finds the stored record.
 //
-// A record with a known IdempotencyKey and a different payload is a conflict. By default the broker
-// acknowledges and drops it, so the send succeeds although that payload is not stored. With
-// dedup.conflict=reject the send fails instead.
+// With dedup.scope=topic, which `oncemq topic create --idempotency-keys` sets, a key holds in all
+// partitions. While one of them is unavailable, the producer retries records with new keys until
+// delivery.timeout.ms. By default each partition has its own keys, so every send must have the same
+// Key and Partition, other clients must use the same partitioner, and the partition count must stay
+// the same.
+//
+// A record with a known IdempotencyKey and another Key or Value is a conflict. By default the
+// broker acknowledges and drops it, so the send succeeds although that payload is not stored. With
+// dedup.conflict=dead-letter the send succeeds too, and `oncemq key conflicts` shows the payload.
+// With dedup.conflict=reject the send fails, together with the other records of its batch.
 //
 // The send fails with [ErrKeyIgnored] if the topic lacks dedup.by=header. While it sends, the
 // producer reads the topic's settings every 5 seconds, and relies on none older than 15 seconds. A

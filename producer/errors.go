@@ -30,8 +30,9 @@ var (
 	// ErrAuthentication means that the TLS or SASL configuration does not fit the brokers', as with
 	// a wrong password, an unknown CA or a missing login.
 	ErrAuthentication = errors.New("authentication failed")
-	// ErrAuthorization means that the ACLs do not let the user write to the topic. The outcome is
-	// [ErrInDoubt] if an earlier attempt may have stored the record.
+	// ErrAuthorization means that the ACLs do not let the user write to the topic, or read it for
+	// [Producer.LookupKey]. The outcome is [ErrInDoubt] if an earlier attempt may have stored the
+	// record.
 	ErrAuthorization = errors.New("not authorized")
 	// ErrKeyIgnored means that the record has an idempotency key, and that its topic does not exist,
 	// lacks dedup.by=header, or has settings that the user may not read. The outcome is

@@ -31,9 +31,10 @@ const (
 // keyView is what the producer knew at one time of a topic with dedup.by. A record keeps the
 // view that was current when it was sent. Producer.mu guards ends, and the rest never changes.
 type keyView struct {
-	header  string
-	topicID [16]byte
-	taken   time.Time
+	header     string
+	topicScope bool // dedup.scope=topic
+	topicID    [16]byte
+	taken      time.Time
 	// ends has, for each partition, an offset below which the log is committed. No record that has
 	// this view and is not finished yet can be stored below it.
 	ends []int64
@@ -107,7 +108,9 @@ func (p *Producer) startKeyLookup(name string) (*keyLookup, error) {
 		l.view, l.err = p.loadKeyView(c.kafka, name)
 		if p.adoptKeyView(name, l) {
 			c.kafka.ForceMetadataRefresh()
-			p.warnOfResize(name, len(l.view.ends))
+			if !l.view.topicScope {
+				p.warnOfResize(name, len(l.view.ends))
+			}
 		}
 		if refresh && l.err != nil && !errors.Is(l.err, ErrKeyIgnored) {
 			p.pauseRefresh()
@@ -124,7 +127,7 @@ func (p *Producer) warnOfResize(name string, partitions int) {
 		p.options.OnResize(partitions)
 		return
 	}
-	p.options.Logger.Warn("partition count changed; a record that is sent again can be stored twice",
+	p.options.Logger.Warn("partition count changed; a record that is sent again can be stored twice without dedup.scope=topic",
 		"client_id", p.config.ClientID, "topic", name, "partitions", partitions)
 }
 
@@ -149,27 +152,29 @@ func (p *Producer) adoptKeyView(name string, l *keyLookup) (resized bool) {
 	return false
 }
 
-// loadKeyHeader returns the dedup.header of a topic with dedup.by=header.
-func (p *Producer) loadKeyHeader(client *kgo.Client, name string) (string, error) {
-	settings, err := describeTopic(p.closing, client, name, keysTimeout, producerconfig.DedupBy, producerconfig.DedupHeader)
+// loadKeySettings returns a view with only the topic's settings. Unless FindDuplicates is set, the
+// topic must have dedup.by=header.
+func (p *Producer) loadKeySettings(client *kgo.Client, name string) (*keyView, error) {
+	settings, err := describeTopic(p.closing, client, name, keysTimeout, producerconfig.DedupBy, producerconfig.DedupHeader, producerconfig.DedupScope)
+	view := &keyView{topicScope: settings[producerconfig.DedupScope] == "topic"}
 	switch {
+	case p.options.FindDuplicates: // only a warning depends on the settings
+		return view, nil
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
-		return "", fmt.Errorf("%w: the topic does not exist; run `oncemq topic create %s --config dedup.by=header`: %w", ErrKeyIgnored, name, err)
+		return nil, fmt.Errorf("%w: the topic does not exist; run `oncemq topic create %s --idempotency-keys`: %w", ErrKeyIgnored, name, err)
 	case clientsecurity.Denied(err):
-		return "", producerconfig.KeysDenied(name, p.config.Security, err)
+		return nil, producerconfig.KeysDenied(name, p.config.Security, err)
 	case err != nil:
-		return "", err
+		return nil, err
 	}
-	return producerconfig.KeyHeader(name, settings[producerconfig.DedupBy], settings[producerconfig.DedupHeader])
+	view.header, err = producerconfig.KeyHeader(name, settings[producerconfig.DedupBy], settings[producerconfig.DedupHeader])
+	return view, err
 }
 
 // loadKeyView asks the brokers about a topic, without creating it.
 func (p *Producer) loadKeyView(client *kgo.Client, name string) (view *keyView, err error) {
-	view = new(keyView)
-	if !p.options.FindDuplicates {
-		if view.header, err = p.loadKeyHeader(client, name); err != nil {
-			return nil, err
-		}
+	if view, err = p.loadKeySettings(client, name); err != nil {
+		return nil, err
 	}
 	topic, err := p.topicMetadata(client, name, false)
 	if err != nil {

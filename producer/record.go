@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // Record is a record to send. The producer copies it, so the caller may reuse its slices as soon as
@@ -27,10 +28,13 @@ type Record struct {
 	Timestamp time.Time
 	// Partition, if not nil, overrides the choice by key, as in Partition: new(int32(3)).
 	Partition *int32
-	// IdempotencyKey, if not empty, names the operation that the record stands for. A partition
-	// stores only the first record with that key within the topic's dedup.window.ms. The key is sent
-	// as the last header, under the topic's dedup.header, and selects the partition if Key and
-	// Partition are nil. The send fails with [ErrKeyIgnored] unless the topic has dedup.by=header.
+	// IdempotencyKey, if not empty, names the operation that the record stands for. Only the first
+	// record with that key is stored within the topic's dedup.window.ms and dedup.scope. The key is
+	// sent as the last header, under the topic's dedup.header, and so overrides such a header in
+	// Headers, however that is capitalized. It selects the partition if Key and Partition are nil.
+	//
+	// The send fails with [ErrKeyIgnored] unless the topic has dedup.by=header. With
+	// dedup.scope=topic, the key may have at most 1,024 bytes.
 	IdempotencyKey string
 }
 
@@ -42,13 +46,15 @@ type Header struct {
 
 // Metadata says where a record is stored. After a failed send, Partition and Offset are -1.
 type Metadata struct {
-	Topic     string
+	Topic string
+	// Partition is the one to which the record was sent. With dedup.scope=topic, the original of a
+	// duplicate can be in another one, which [Producer.LookupKey] finds.
 	Partition int32
 	// Offset is -1 after a success with acks=0, or if the broker has recognized a retry as stored but
 	// no longer knows where (DUPLICATE_SEQUENCE_NUMBER). Such a record must not be sent again.
 	//
-	// For a record that the broker has dropped as a duplicate, Offset is the original's, -1, or one
-	// that holds no record.
+	// For a record that the broker has dropped as a duplicate, Offset is that of an original in
+	// Partition, -1, or one that holds no record.
 	Offset int64
 	// Duplicate means that the record was not stored because its idempotency key already is. False
 	// proves nothing: the protocol does not tell duplicates in a batch that also has new records.
@@ -85,6 +91,11 @@ func (r *Record) check() error {
 
 // newSend copies r and validates its size. keys is nil unless r has an idempotency key.
 func newSend(config *producerconfig.Config, r Record, keys *keyView) (*send, error) {
+	// The broker would reject the record's whole batch, which fails the records behind it too.
+	if keys != nil && keys.topicScope && len(r.IdempotencyKey) > wire.TopicKeyBytesMax {
+		return nil, withReason(kerr.InvalidRecord,
+			fmt.Sprintf("the idempotency key has %d bytes, and dedup.scope=topic allows %d", len(r.IdempotencyKey), wire.TopicKeyBytesMax))
+	}
 	s := sends.Get().(*send)
 	s.partition, s.bytes = unknown, len(r.Key)+len(r.Value)
 	s.record = kgo.Record{Topic: r.Topic, Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, Partition: unknown, Context: s.record.Context}

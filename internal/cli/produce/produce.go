@@ -90,6 +90,7 @@ Duplicates
   On a topic with dedup.by, -v adds "duplicate" to a record that is known to be dropped, and the
   summary counts these records. The offset is then the original's, or "?". A record without the mark
   can also be a duplicate: the response does not reveal those in a batch with new records.
+  "oncemq key get" finds the original, which dedup.scope=topic allows to be in another partition.
 
   A conflict is a known idempotency key with another record key or value. It looks like any other
   duplicate, unless the topic has dedup.conflict=reject. "oncemq topic describe" counts conflicts,

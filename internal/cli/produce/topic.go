@@ -160,8 +160,9 @@ func (p *produceRun) loadKeys(setting func(name string) string, readErr error) (
 	if p.keys.header, err = producerconfig.KeyHeader(p.o.topic, setting(producerconfig.DedupBy), setting(producerconfig.DedupHeader)); err != nil {
 		return fmt.Errorf("topic %s: %w", p.o.topic, err)
 	}
+	ignoreCase := setting(settings.KeyHeaderMatchSetting) == settings.IgnoreCase
 	for _, h := range p.o.headers {
-		if h.Key == p.keys.header {
+		if h.Key == p.keys.header || ignoreCase && strings.EqualFold(h.Key, p.keys.header) {
 			return fmt.Errorf("--header %s conflicts with the idempotency keys, which topic %s reads from that header", h.Key, p.o.topic)
 		}
 	}

@@ -7,10 +7,12 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
-// The topic settings that say whether, and under which name, a topic reads idempotency keys.
+// The topic settings that say whether, under which name and in which scope a topic reads idempotency
+// keys.
 const (
 	DedupBy     = "dedup.by"
 	DedupHeader = "dedup.header"
+	DedupScope  = "dedup.scope"
 )
 
 // ErrKeyIgnored is the cause of a send whose topic would ignore its idempotency key, or may.
