@@ -62,11 +62,13 @@ type Keys struct {
 func (k *Keys) From(s *Scheme) bool { return k != nil && k.scheme != nil && k.scheme.Equal(s) }
 
 func (k *Keys) noteMissing(r *record.Record, delta int32) {
-	if k.Missing++; k.Missing == 1 {
+	k.Missing++
+	if k.Missing == 1 {
 		k.firstMissing = delta
 	}
 	if name, value := k.scheme.headerInOtherCase(r); len(value) > 0 {
-		if k.OtherCase++; k.OtherCase == 1 {
+		k.OtherCase++
+		if k.OtherCase == 1 {
 			k.Spelling = string(name)
 		}
 	}

@@ -145,7 +145,8 @@ func (p *stateMachine) newQuery(keys [][]byte) keyround.Query {
 func (p *stateMachine) sendQuery(sent time.Time) {
 	a := p.keys.asking
 	query := p.newQuery(a.round.Next())
-	if a.waiting = len(query.Keys) > 0; !a.waiting {
+	a.waiting = len(query.Keys) > 0
+	if !a.waiting {
 		return
 	}
 	to := make([]int32, 0, query.Agreement.Partitions)
@@ -194,7 +195,8 @@ func (p *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.V
 			continue
 		}
 		if original.Partition == wire.SamePartition {
-			if original.Partition = p.topicHost().Partition(); original.Offset >= p.highWatermark {
+			original.Partition = p.topicHost().Partition()
+			if original.Offset >= p.highWatermark {
 				original.Offset = -1
 			}
 		}
@@ -204,7 +206,8 @@ func (p *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.V
 	a.waiting = true
 	p.topicHost().WriteDeadLetters(conflicts, func(err error) {
 		p.resume(a, func(time.Time) {
-			switch a.waiting = false; {
+			a.waiting = false
+			switch {
 			case err == nil:
 				q.lettered = conflicts.Deltas
 			case errors.Is(err, ErrTooLarge):

@@ -118,7 +118,8 @@ func (p *stateMachine) decideQueued(now time.Time) {
 		}
 		canceled = canceled || q.s.canceled.Load()
 		q.end()
-		if decided++; decided == len(k.queue) || k.queue[decided].round != k.asking.round {
+		decided++
+		if decided == len(k.queue) || k.queue[decided].round != k.asking.round {
 			k.asking.round = nil
 		}
 	}

@@ -184,7 +184,8 @@ func (p *stateMachine) admitInquiry(now time.Time, in *inquiry) error {
 		in.searched = (len(in.keys) > 0 || !k.replying.searching) && in.lookup.TryInMemory(in.fingerprints)
 	}
 	p.raft.ReadIndex(func() bool { return !in.ended }, func(err error) {
-		if in.confirmed = err == nil; err != nil {
+		in.confirmed = err == nil
+		if err != nil {
 			in.err = err
 		}
 	})
@@ -261,7 +262,8 @@ func (p *stateMachine) startSearch(inquiries []*inquiry) {
 		p.loop.Post(func(now time.Time) {
 			k.replying.searching = false
 			for _, in := range inquiries {
-				if in.searched = true; err != nil {
+				in.searched = true
+				if err != nil {
 					in.err = errLookupFailed
 				}
 			}
