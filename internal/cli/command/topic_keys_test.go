@@ -16,7 +16,7 @@ import (
 
 func TestIdempotencyKeysFlag(t *testing.T) {
 	const (
-		cost = "note: with dedup.scope=topic, the topic accepts no new idempotency key while one of its partitions is unavailable\n"
+		cost = "oncemq: note: with dedup.scope=topic, the topic accepts no new idempotency key while one of its partitions is unavailable\n"
 		rest = "dedup.conflict=dead-letter, dedup.header.match=ignore-case, dedup.scope=topic\n"
 		all  = "dedup.by=header, " + rest
 	)
@@ -30,11 +30,11 @@ func TestIdempotencyKeysFlag(t *testing.T) {
 		}{
 			{"create a", result{out: cost + "created topic a with 1 partition, " + all}},
 			{"create a --if-not-exists", result{out: "topic a exists already, with 1 partition\n"}},
-			{"create plain --if-not-exists", result{out: "warning: topic plain exists without the requested settings of idempotency keys; " +
+			{"create plain --if-not-exists", result{out: "oncemq: warning: topic plain exists without the requested settings of idempotency keys; " +
 				"set them with `oncemq topic alter`\ntopic plain exists already, with 1 partition\n"}},
 			{"create b --dry-run --json --like by-key --config dedup.scope=partition", result{out: `{"topic":"b","partition_count":1,"created":false,"dry_run":true,` +
 				`"configs":{"dedup.by":"header","dedup.conflict":"dead-letter","dedup.header.match":"ignore-case","dedup.scope":"partition"}}` + "\n"}},
-			{"create b --dry-run -p 33", result{out: cost + "warning: with dedup.scope=topic, each new key is checked in all 33 partitions; " +
+			{"create b --dry-run -p 33", result{out: cost + "oncemq: warning: with dedup.scope=topic, each new key is checked in all 33 partitions; " +
 				"more than 32 slow down writes considerably\ntopic b can be created, with 33 partitions, " + all}},
 			{"create b --config dedup.by=content", result{err: "cannot be combined", code: exitFailure}},
 			{"alter plain --delete-config dedup.scope", result{err: "also set by --idempotency-keys", code: exitUsage}},
