@@ -161,11 +161,11 @@ func TestSendFailsIfTheKeyWouldBeIgnored(t *testing.T) {
 	t.Parallel()
 	b, p := startKeyed(t, byHeader(), "")
 	for want, topic := range map[string]keyedTopic{
-		"Apache Kafka":              {},
-		"--config dedup.by=header`": {by: "none", header: "op"},
-		"has dedup.by=content":      {by: "content", header: "op"},
-		"does not exist":            {describe: kerr.UnknownTopicOrPartition.Code},
-		"DESCRIBE_CONFIGS":          {describe: kerr.TopicAuthorizationFailed.Code},
+		"Apache Kafka":         {},
+		"--idempotency-keys`":  {by: "none", header: "op"},
+		"has dedup.by=content": {by: "content", header: "op"},
+		"does not exist":       {describe: kerr.UnknownTopicOrPartition.Code},
+		"DESCRIBE_CONFIGS":     {describe: kerr.TopicAuthorizationFailed.Code},
 	} {
 		b.keyed.Store(&topic)
 		_, _, err := exchange(t, b, p, Record{IdempotencyKey: "a"}, 0)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/base64"
+	"fmt"
 	"slices"
 	"sync"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
@@ -24,8 +26,16 @@ type Topic struct {
 	// that the partition will have afterward.
 	ReplicationFactor int `json:"replication_factor"`
 	// Configs holds the non-default settings by name, or null if they are unavailable.
-	Configs    map[string]string `json:"configs"`
-	Partitions []Partition       `json:"partitions"`
+	Configs map[string]string `json:"configs"`
+	// KeyScope is where an idempotency key holds: "partition" or "topic". It is absent if the topic
+	// has no dedup.by, or its settings are unavailable.
+	KeyScope   string      `json:"dedup_scope,omitempty"`
+	Partitions []Partition `json:"partitions"`
+}
+
+// SetConfigs sets Configs and KeyScope.
+func (t *Topic) SetConfigs(configs map[string]string) {
+	t.Configs, t.KeyScope = configs, settings.TopicKeys(configs).Scope()
 }
 
 // Partition describes one partition. Unknown values are null.
@@ -63,6 +73,9 @@ type KeyStats struct {
 	// Totals counts the partition's acknowledged records since the cluster has version 3, and is absent
 	// before that. The counts survive failovers and restarts, and are part of backups.
 	Totals *KeyTotals `json:"totals,omitempty"`
+	// Spelling is the name of a header that the leader has ignored in the last 24 hours, because it
+	// differs from dedup.header in case. Set dedup.header.match=ignore-case.
+	Spelling string `json:"header_case_mismatch,omitempty"`
 }
 
 // KeyTotals divides the records of one partition by what happened to them.
@@ -100,10 +113,11 @@ func (l *Leaders) Describe(ctx context.Context, moves Moves, selected []TopicPar
 	for i, at := range selected {
 		if i == 0 || selected[i-1].Topic != at.Topic {
 			list = append(list, NewTopic(l.Topics[at.Topic], moves))
+			list[len(list)-1].SetConfigs(configs[at.Topic].Value)
 		}
 		t := &list[len(list)-1]
 		partitions[i].Corrupt = corrupt[at.Topic].Value[at.Partition]
-		t.Configs, t.Partitions = configs[at.Topic].Value, append(t.Partitions, partitions[i])
+		t.Partitions = append(t.Partitions, partitions[i])
 	}
 	var withoutSettings int64
 	for _, t := range list {
@@ -125,6 +139,7 @@ func (l *Leaders) DescribePartitions(ctx context.Context, selected []TopicPartit
 	l.SkipLeaderless = true
 	begins := l.Offsets(ctx, selected, LogStart)
 	ends, keys := l.logEnds(ctx, selected)
+	warnings = spellingWarnings(selected, keys)
 	sizes := l.Sizes(ctx, selected)
 	var leaderless int64
 	list = make([]Partition, len(selected))
@@ -149,6 +164,19 @@ func (l *Leaders) DescribePartitions(ctx context.Context, selected []TopicPartit
 	return list, warnings
 }
 
+// spellingWarnings returns one warning for each topic with a KeyStats.Spelling.
+func spellingWarnings(selected []TopicPartition, keys map[TopicPartition]*KeyStats) (warnings []string) {
+	warned := make(map[string]bool)
+	for _, at := range selected {
+		if k := keys[at]; k != nil && k.Spelling != "" && !warned[at.Topic] {
+			warned[at.Topic] = true
+			warnings = append(warnings, fmt.Sprintf("topic %s does not use the header %q of recent records as their idempotency key, "+
+				"because dedup.header differs in case: set dedup.header.match=ignore-case", at.Topic, k.Spelling))
+		}
+	}
+	return warnings
+}
+
 // logEnds returns the log end offset of each partition, and the idempotency keys of those that have
 // any.
 func (l *Leaders) logEnds(ctx context.Context, partitions []TopicPartition) (Results[TopicPartition, int64], map[TopicPartition]*KeyStats) {
@@ -161,7 +189,7 @@ func (l *Leaders) logEnds(ctx context.Context, partitions []TopicPartition) (Res
 	for at, r := range listOffsets(ctx, l, partitions, LogEnd, wire.RequestKeyStats, read) {
 		offsets[at] = Result[int64]{r.Value.offset, r.Err}
 		if s := r.Value.keys; s != nil {
-			keys[at] = &KeyStats{s.Held, s.Window.Milliseconds(), s.Duplicates, s.Conflicts, (*KeyTotals)(s.Totals)}
+			keys[at] = &KeyStats{s.Held, s.Window.Milliseconds(), s.Duplicates, s.Conflicts, (*KeyTotals)(s.Totals), s.Spelling}
 		}
 	}
 	return offsets, keys

@@ -316,8 +316,9 @@ var (
 	keyDuplicates    = counter("oncemq_dedup_duplicates_total", "Records that were acknowledged and not stored, because their idempotency key was known.")
 	keyConflicts     = counter("oncemq_dedup_conflicts_total", "Records with a known idempotency key and another payload, whether dropped or rejected.")
 	keysMissing      = counter("oncemq_dedup_missing_keys_total", "Records without an idempotency key for a topic with dedup.by, whether stored or rejected.")
+	keysOtherCase    = counter("oncemq_dedup_header_case_mismatches_total", "Records without an idempotency key that have a header whose name differs from dedup.header only in case. Set dedup.header.match=ignore-case.")
 	keysEvicted      = counter("oncemq_dedup_early_evictions_total", "Idempotency keys that dedup.keys.max evicted before the end of their window.")
-	keysUnrouted     = counter("oncemq_dedup_keys_without_record_key_total", "Records with an idempotency key and no record key. A producer may send their copies to other partitions.")
+	keysUnrouted     = counter("oncemq_dedup_keys_without_record_key_total", "Records with an idempotency key and no record key, under dedup.scope=partition. A producer may send their copies to other partitions, which dedup.scope=topic makes safe.")
 	keyMemory        = gauge("oncemq_dedup_memory_bytes", "Memory of the idempotency keys on this node, which dedup.memory.bytes limits.")
 	keyDisk          = gauge("oncemq_dedup_disk_bytes", "Size of the files with idempotency keys on this node.")
 	newKeys          = counter("oncemq_dedup_new_keys_total", "Idempotency keys that were looked up and found in no file.")
@@ -328,13 +329,14 @@ var (
 )
 
 var keyMetrics = []metric{
-	keyDuplicates, keyConflicts, keysMissing, keysEvicted, keysUnrouted, keyMemory, keyDisk, newKeys, newKeyDiskReads, keysHeld, keyTotals, keyWindowSeconds,
+	keyDuplicates, keyConflicts, keysMissing, keysOtherCase, keysEvicted, keysUnrouted, keyMemory, keyDisk, newKeys, newKeyDiskReads, keysHeld, keyTotals, keyWindowSeconds,
 }
 
 func (s sink) putKeys(v node.KeyStats) {
 	s.put(keyDuplicates, v.Counts.Duplicates)
 	s.put(keyConflicts, v.Counts.Conflicts)
 	s.put(keysMissing, v.Counts.Missing)
+	s.put(keysOtherCase, v.Counts.OtherCase)
 	s.put(keysEvicted, v.Counts.EvictedEarly)
 	s.put(keysUnrouted, v.Counts.WithoutRecordKey)
 	s.put(keyMemory, v.Index.Bytes)

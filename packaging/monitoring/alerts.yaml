@@ -280,7 +280,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Node {{ $labels.instance }} gets known idempotency keys with other payloads
-          description: A producer reuses its keys. The log names the partition.
+          description: A producer reuses its keys. The log names the partition. With dedup.conflict=dead-letter, oncemq key conflicts shows the records.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
   - name: oncemq-security

@@ -121,6 +121,24 @@ func (k Keys) AcrossPartitions() bool {
 	return k.TopicScope && (k.By == KeyByHeader || k.By == KeyByKey)
 }
 
+// Scope returns the dedup.scope in effect, or "" if the topic has no idempotency keys.
+func (k Keys) Scope() string {
+	switch {
+	case k.By == KeyByNone:
+		return ""
+	case k.AcrossPartitions():
+		return TopicScope
+	default:
+		return "partition"
+	}
+}
+
+// MissesHeader reports whether only the case of its name keeps a header from being the idempotency
+// key.
+func (k Keys) MissesHeader(name string) bool {
+	return k.By == KeyByHeader && !k.IgnoreCase && name != k.Header && strings.EqualFold(name, k.Header)
+}
+
 // ForbidsCompaction reports whether an update of a record could be taken for a duplicate: by key
 // always, and by content when a key returns to an earlier value.
 func (k Keys) ForbidsCompaction() bool { return k.By == KeyByKey || k.By == KeyByContent }

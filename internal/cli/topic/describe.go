@@ -16,6 +16,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
@@ -44,7 +45,8 @@ func describeCommand() *cobra.Command {
              compaction or idempotency keys have left gaps.
   SIZE       Size of the leader's log on disk, including its idempotency keys.
 
-A topic with dedup.by has a second table:
+For a topic with dedup.by, a line says where its keys hold (dedup.scope). A warning names a header
+that a leader has ignored in the last 24 hours only because of its case. There is a second table:
 
   KEYS HELD         Idempotency keys that the partition knows.
   EFFECTIVE WINDOW  dedup.window.ms, or less if dedup.keys.max has evicted keys early.
@@ -172,6 +174,7 @@ func printDescribedTopics(w io.Writer, list []adminclient.Topic, asJSON bool) er
 			rows.Add(p.Partition, cmdutil.NumberOr(p.Leader, "none"), cmdutil.FormatNodes(p.Replicas), cmp.Or(cmdutil.FormatNodes(p.InSync), "?"), cmdutil.NumberOr(p.Begin, "?"), cmdutil.NumberOr(p.End, "?"), size)
 		}
 		_ = rows.Print(out)
+		printKeyScope(out, settings.TopicKeys(t.Configs))
 		printKeys(out, t.Partitions)
 		printKeyTotals(out, t.Partitions)
 		for _, p := range t.Partitions {
@@ -193,6 +196,20 @@ func printCorruptReplicas(out *bufio.Writer, p adminclient.Partition) {
 		}
 		_ = escape.Linef(out, "partition %d: the replica on node %d is corrupt%s", p.Partition, node, effect)
 	}
+}
+
+// printKeyScope prints where a topic's idempotency keys hold, if it has any.
+func printKeyScope(out io.Writer, keys settings.Keys) {
+	where := "per partition"
+	switch {
+	case keys.By == settings.KeyByNone:
+		return
+	case keys.AcrossPartitions():
+		where = "in the whole topic"
+	case keys.By != settings.KeyByContent:
+		where += "; with dedup.scope=topic they hold in all partitions"
+	}
+	_ = escape.Linef(out, "idempotency keys hold %s", where) // the caller's buffer keeps the error
 }
 
 // printKeys prints a table of the partitions' idempotency keys, if any has some.

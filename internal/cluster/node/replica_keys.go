@@ -7,8 +7,10 @@ import (
 	"io/fs"
 	"runtime"
 	"sync/atomic"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/keycalls"
@@ -110,8 +112,19 @@ func (n *Node) maintainKeys() {
 
 // keyCounters sums partition.KeyCounts.
 type keyCounters struct {
-	duplicates, conflicts, missing, evictedEarly, withoutRecordKey atomic.Int64
+	duplicates, conflicts, missing, otherCase, evictedEarly, withoutRecordKey atomic.Int64
+
+	spelling atomic.Pointer[seenSpelling] // the latest
 }
+
+type seenSpelling struct {
+	header string
+	at     time.Time
+}
+
+// spellingLifetime is how long a header in another case is reported, so that the warning ends once
+// its producer is corrected.
+const spellingLifetime = 24 * time.Hour
 
 func (c *keyCounters) add(more partition.KeyCounts) {
 	c.duplicates.Add(more.Duplicates)
@@ -119,13 +132,21 @@ func (c *keyCounters) add(more partition.KeyCounts) {
 	c.missing.Add(more.Missing)
 	c.evictedEarly.Add(more.EvictedEarly)
 	c.withoutRecordKey.Add(more.WithoutRecordKey)
+	if more.OtherCase > 0 {
+		c.otherCase.Add(more.OtherCase)
+		c.spelling.Store(&seenSpelling{more.Spelling, monotonic.Now()})
+	}
 }
 
 func (c *keyCounters) load() partition.KeyCounts {
-	return partition.KeyCounts{
+	counts := partition.KeyCounts{
 		Duplicates: c.duplicates.Load(), Conflicts: c.conflicts.Load(), Missing: c.missing.Load(),
-		EvictedEarly: c.evictedEarly.Load(), WithoutRecordKey: c.withoutRecordKey.Load(),
+		EvictedEarly: c.evictedEarly.Load(), WithoutRecordKey: c.withoutRecordKey.Load(), OtherCase: c.otherCase.Load(),
 	}
+	if s := c.spelling.Load(); s != nil && monotonic.Now().Sub(s.at) < spellingLifetime {
+		counts.Spelling = s.header
+	}
+	return counts
 }
 
 // ReplicatesKeyCounts implements partition.KeyHost.

@@ -533,6 +533,7 @@ components:
               under_replicated: {type: integer, description: "Partitions with a leader, but too few replicas in sync."}
               bytes: {type: integer, nullable: true, description: The size of the leaders' logs.}
               dedup_by: {type: string, nullable: true, description: The setting `dedup.by`.}
+              dedup_scope: {type: string, enum: [partition, topic], description: "Where an idempotency key holds. Absent without `dedup.by`, or if the settings are unavailable."}
               cleanup_policy: {type: string, nullable: true}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
@@ -565,6 +566,7 @@ components:
         partition_count: {type: integer}
         replication_factor: {type: integer}
         configs: {type: object, nullable: true, additionalProperties: {type: string}, description: The settings that are not defaults.}
+        dedup_scope: {type: string, enum: [partition, topic], description: "Where an idempotency key holds. Absent without `dedup.by`, or if the settings are unavailable."}
         partitions: {type: array, items: {$ref: "#/components/schemas/Partition"}}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
@@ -590,6 +592,7 @@ components:
             effective_window_ms: {type: integer}
             duplicates: {type: integer, description: "Records acknowledged and not stored, including dropped conflicts."}
             conflicts: {type: integer, description: "Records with a known key and another payload, dropped or rejected."}
+            header_case_mismatch: {type: string, description: "The name of a header that the leader has ignored in the last 24 hours, because it differs from `dedup.header` in case. Set `dedup.header.match=ignore-case`."}
             totals:
               type: object
               description: Counts each acknowledged record once, from cluster version 3 on. The counts survive failovers and restarts, and are part of backups.

@@ -53,6 +53,7 @@ type listedTopic struct {
 	UnderReplicated   int     `json:"under_replicated"`
 	Bytes             *int64  `json:"bytes"`
 	DedupBy           *string `json:"dedup_by"`
+	DedupScope        string  `json:"dedup_scope,omitempty"`
 	CleanupPolicy     *string `json:"cleanup_policy"`
 }
 
@@ -89,7 +90,9 @@ func (c *call) summarizeTopics(details []kadm.TopicDetail, missing *adminclient.
 	var configs adminclient.Results[string, []topicConfig]
 	var moves adminclient.Moves
 	var wg sync.WaitGroup
-	wg.Go(func() { configs = c.optionalConfigs(names, settings.KeyBySetting, cleanupPolicySetting) })
+	wg.Go(func() {
+		configs = c.optionalConfigs(names, settings.KeyBySetting, settings.KeyScopeSetting, cleanupPolicySetting)
+	})
 	wg.Go(func() { moves = c.admin().MovesOf(c.ctx, details...) })
 	l := c.admin().Leaders(c.api.cfg.Now, details...)
 	l.SkipLeaderless = true
@@ -116,6 +119,7 @@ func (c *call) summarizeTopics(details []kadm.TopicDetail, missing *adminclient.
 		own := configs[t.Topic]
 		missing.Add(own.Err, "read the settings of topic %s", t.Topic)
 		t.DedupBy, t.CleanupPolicy = configValue(own.Value, settings.KeyBySetting), configValue(own.Value, cleanupPolicySetting)
+		t.DedupScope = settings.TopicKeys(nonDefault(own.Value)).Scope()
 		list[i] = t
 	}
 	return list
@@ -151,7 +155,7 @@ func getTopic(c *call) (any, error) {
 	t := describedTopic{Topic: adminclient.NewTopic(detail, moves), Total: len(detail.Partitions)}
 	missing.Add(configs.Err, "read the settings")
 	if configs.Err == nil {
-		t.Configs = nonDefault(configs.Value)
+		t.SetConfigs(nonDefault(configs.Value))
 	}
 	t.Partitions, t.Warnings = partitions, append(leaderless, warnings(missing.Summary())...)
 	return t, nil

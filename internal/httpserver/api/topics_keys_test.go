@@ -54,3 +54,25 @@ func TestKeyTotalsSurviveLeaderChanges(t *testing.T) {
 		t.Errorf("a principal without DESCRIBE got the counts %+v", counts)
 	}
 }
+
+func TestTopicShowsKeyScopeAndHeaderInAnotherCase(t *testing.T) {
+	t.Parallel()
+	c := shared(t)
+	const topic = "key-spelling"
+	c.postTopic(t, topic, smallTopic+`,"configs":{"dedup.by":"header"}`)
+	record := &kgo.Record{Topic: topic, Headers: []kgo.RecordHeader{{Key: "Idempotency-Key", Value: []byte("17")}}}
+	must(t, c.client(t).ProduceSync(testContext(t), record).FirstErr())
+	check := func(scope, spelling string, warnings int) {
+		t.Helper()
+		page, row := c.topicPage(t, topic), c.topicListing(t, "search="+topic).Topics[0]
+		if k := page.Partitions[0].Keys; page.KeyScope != scope || row.DedupScope != scope || k.Spelling != spelling || len(page.Warnings) != warnings {
+			t.Errorf("topic %+v with keys %+v is listed as %+v, want the scope %s and the spelling %q", page, k, row, scope, spelling)
+		}
+	}
+	check("partition", "Idempotency-Key", 1)
+	_, err := c.admin.AlterTopicConfigs(testContext(t), []kadm.AlterConfig{
+		{Name: "dedup.scope", Value: new("topic")}, {Name: "dedup.header.match", Value: new("ignore-case")},
+	}, topic)
+	must(t, err)
+	check("topic", "", 0)
+}

@@ -25,6 +25,7 @@ type topicRow struct {
 	UnderReplicated   int `json:"under_replicated"`
 	Bytes             *int64
 	DedupBy           *string `json:"dedup_by"`
+	DedupScope        string  `json:"dedup_scope"`
 	CleanupPolicy     *string `json:"cleanup_policy"`
 }
 

@@ -28,7 +28,7 @@ func KeyHeader(topic, by, header string) (string, error) {
 		return "", fmt.Errorf("%w: the broker does not support them; Apache Kafka and OnceMQ 0.1 would store duplicates", ErrKeyIgnored)
 	case by == "none":
 		return "", fmt.Errorf("%w: the topic has dedup.by=none and would store duplicates; "+
-			"run `oncemq topic alter %s --config dedup.by=header`", ErrKeyIgnored, topic)
+			"run `oncemq topic alter %s --idempotency-keys`", ErrKeyIgnored, topic)
 	}
 	return "", fmt.Errorf("%w: the topic has dedup.by=%s and would ignore them; they need dedup.by=header", ErrKeyIgnored, by)
 }

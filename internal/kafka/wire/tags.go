@@ -167,14 +167,14 @@ func CorruptReplicas(p *kmsg.MetadataResponseTopicPartition) []int32 {
 // keyStatsTag is a OnceMQ tagged field of ListOffsets v6 and later, which goes to the leader and
 // needs only the right to describe the topic. In a request it is empty and asks for KeyStats. In a
 // response partition it holds, each a big-endian i64: keys held, effective window in milliseconds,
-// duplicates, conflicts, and the four KeyTotals, which are -1 if there are none. Release 0.2.0 sends
-// only the first four fields. Readers ignore further bytes.
+// duplicates, conflicts, and the four KeyTotals, which are -1 if there are none. The spelling follows,
+// after its length u8. Release 0.2.0 sends only the first four fields. Readers ignore further bytes.
 const keyStatsTag = 20303
 
 const keyStatsValueBytesMin, keyStatsValueBytes = 4 * 8, 8 * 8
 
 // KeyStatsBytes is the most that SetKeyStats adds to a partition.
-const KeyStatsBytes = 8 + keyStatsValueBytes
+const KeyStatsBytes = 8 + keyStatsValueBytes + 1 + math.MaxUint8
 
 // KeyStats describes the idempotency keys of a partition.
 type KeyStats struct {
@@ -186,6 +186,9 @@ type KeyStats struct {
 	Duplicates, Conflicts int64
 	// Totals is nil below cluster version 3.
 	Totals *KeyTotals
+	// Spelling is the name of a header that recent records had instead of dedup.header, from which it
+	// differs only in case. It has at most 255 bytes.
+	Spelling string
 }
 
 // KeyTotals are the counts that a partition keeps in its log; see keyrules.Counts.
@@ -203,12 +206,12 @@ func RequestsKeyStats(req *kmsg.ListOffsetsRequest) bool {
 
 // SetKeyStats attaches s to a response partition.
 func SetKeyStats(p *kmsg.ListOffsetsResponseTopicPartition, s KeyStats) {
-	b := make([]byte, 0, keyStatsValueBytes)
+	b := make([]byte, 0, keyStatsValueBytes+1+len(s.Spelling))
 	t := cmp.Or(s.Totals, &KeyTotals{-1, -1, -1, -1})
 	for _, n := range []int64{s.Held, s.Window.Milliseconds(), s.Duplicates, s.Conflicts, t.Stored, t.Duplicate, t.Conflicting, t.Unchecked} {
 		b = binary.BigEndian.AppendUint64(b, uint64(n))
 	}
-	p.UnknownTags.Set(keyStatsTag, b)
+	p.UnknownTags.Set(keyStatsTag, append(append(b, byte(len(s.Spelling))), s.Spelling...))
 }
 
 // KeyStatsOf returns the KeyStats of a response partition. It returns nil if they were not
@@ -226,6 +229,9 @@ func KeyStatsOf(p *kmsg.ListOffsetsResponseTopicPartition) *KeyStats {
 	s := &KeyStats{Held: field(0), Window: time.Duration(window) * time.Millisecond, Duplicates: field(2), Conflicts: field(3)}
 	if len(b) >= keyStatsValueBytes && field(4) >= 0 {
 		s.Totals = &KeyTotals{field(4), field(5), field(6), field(7)}
+	}
+	if rest := b[min(len(b), keyStatsValueBytes):]; len(rest) > 0 && len(rest) > int(rest[0]) {
+		s.Spelling = string(rest[1:][:rest[0]])
 	}
 	return s
 }

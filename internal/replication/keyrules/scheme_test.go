@@ -79,6 +79,38 @@ func TestAbsentAndEmptyKeysAreMissing(t *testing.T) {
 	}
 }
 
+func TestHeaderInAnotherCase(t *testing.T) {
+	for _, c := range []struct{ headers, exact, ignoringCase, spelling string }{
+		{"key=a", "a", "a", ""},
+		{"Key=a", "", "a", "Key"},
+		{"Key=a KEY=b", "", "b", "KEY"},
+		{"Key=a key=b KEY=c", "b", "b", ""},
+		{"key= Key=a", "", "a", "Key"},
+		{"Key=", "", "", ""},
+		{"Keys=a", "", "", ""},
+		{"\u212aey=a", "", "", ""}, // Unicode folds the Kelvin sign to k
+	} {
+		var r kmsg.Record
+		for header := range strings.FieldsSeq(c.headers) {
+			name, value, _ := strings.Cut(header, "=")
+			r.Headers = append(r.Headers, kmsg.Header{Key: name, Value: []byte(value)})
+		}
+		exact := NewScheme(Settings{By: ByHeader, Header: "key"}, testSecret())
+		check := func(s *Scheme, key, spelling string) {
+			plain := kmsg.Record{Headers: []kmsg.Header{{Key: "key", Value: []byte(key)}}}
+			got, want := extract(t, s, r, r), extract(t, exact, plain, plain)
+			if spelling != "" {
+				want.OtherCase = 2
+			}
+			if !slices.Equal(got.List, want.List) || got.Missing != want.Missing || got.OtherCase != want.OtherCase || got.Spelling != spelling {
+				t.Errorf("%s, ignoring case %t: %+v, want the key %q and the spelling %q", c.headers, s != exact, got, key, spelling)
+			}
+		}
+		check(exact, c.exact, c.spelling)
+		check(NewScheme(Settings{By: ByHeader, Header: "key", IgnoreCase: true}, testSecret()), c.ignoringCase, "")
+	}
+}
+
 func TestKeysKnowTheirScheme(t *testing.T) {
 	k := extract(t, NewScheme(Settings{By: ByHeader, Header: "id"}, testSecret()), payment("a", ""))
 	if !k.From(NewScheme(Settings{By: ByHeader, Header: "id"}, testSecret())) {

@@ -291,13 +291,11 @@ func (p *stateMachine) maintainKeys(now time.Time) {
 
 // countDecided reports an accepted batch to the host and the log.
 func (p *stateMachine) countDecided(now time.Time, q *queued, v *keyrules.Verdict) {
-	counts := KeyCounts{
-		Duplicates: int64(len(v.Dropped)), Conflicts: int64(v.Conflicts),
-		Missing: int64(q.keys.Missing), WithoutRecordKey: int64(q.keys.Keyless),
-	}
+	counts := KeyCounts{Duplicates: int64(len(v.Dropped)), Conflicts: int64(v.Conflicts), WithoutRecordKey: int64(q.keys.Keyless)}
 	if counts != (KeyCounts{}) {
 		p.host.CountKeys(counts)
 	}
+	p.countMissing(now, q)
 	p.logConflicts(now, q.s, v)
 }
 
@@ -305,10 +303,26 @@ func (p *stateMachine) countDecided(now time.Time, q *queued, v *keyrules.Verdic
 func (p *stateMachine) countRejected(now time.Time, q *queued, v *keyrules.Verdict, err error) {
 	switch {
 	case errors.Is(err, ErrKeyMissing):
-		p.host.CountKeys(KeyCounts{Missing: int64(q.keys.Missing)})
+		p.countMissing(now, q)
 	case errors.Is(err, ErrKeyConflict):
 		p.host.CountKeys(KeyCounts{Conflicts: int64(v.Conflicts)})
 		p.logConflicts(now, q.s, v)
+	}
+}
+
+// countMissing reports a batch's records without an idempotency key to the host and the log.
+func (p *stateMachine) countMissing(now time.Time, q *queued) {
+	k := q.keys
+	if k.Missing > 0 {
+		p.host.CountKeys(KeyCounts{Missing: int64(k.Missing), OtherCase: int64(k.OtherCase), Spelling: k.Spelling})
+	}
+	if k.OtherCase == 0 {
+		return
+	}
+	if suppressed, ok := p.keys.spellingLog.Allow(now); ok {
+		p.logger.Warn("header differs from dedup.header in case; it is not used as an idempotency key",
+			"header", k.Spelling, "dedup_header", p.keys.pending.Settings().Header, "records", k.OtherCase,
+			"producer_id", int64(q.s.Header.ProducerID), "hint", "set dedup.header.match=ignore-case", "suppressed", suppressed)
 	}
 }
 

@@ -79,7 +79,7 @@ type keyState struct {
 	asking   *asking
 	replying replying
 
-	conflictLog, failureLog, askLog loglimit.Limiter
+	conflictLog, spellingLog, failureLog, askLog loglimit.Limiter
 }
 
 type headRow struct {
@@ -95,6 +95,7 @@ func (p *stateMachine) useKeys() {
 			asking:      new(asking),
 			askLog:      loglimit.Limiter{Interval: reportInterval},
 			conflictLog: loglimit.Limiter{Interval: reportInterval},
+			spellingLog: loglimit.Limiter{Interval: reportInterval},
 			failureLog:  loglimit.Limiter{Interval: reportInterval},
 		}
 	}

@@ -93,6 +93,10 @@ type KeyCounts struct {
 	Duplicates, Conflicts int64
 	// Missing have no idempotency key, and were stored or rejected.
 	Missing int64
+	// OtherCase are the Missing ones with a header whose name differs from dedup.header only in case.
+	// Spelling is such a name.
+	OtherCase int64
+	Spelling  string
 	// EvictedEarly lost their keys to dedup.keys.max before the end of the window.
 	EvictedEarly int64
 	// WithoutRecordKey have an idempotency key but no record key, so a copy may go to another

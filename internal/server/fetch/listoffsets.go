@@ -245,6 +245,9 @@ func (h *Handler) addKeyStats(row *kmsg.ListOffsetsResponseTopicPartition, l *lo
 	if h.Node.Topics().Version() >= metadata.Version3 {
 		stats.Totals = new(wire.KeyTotals(status.KeyTotals))
 	}
+	if configured.MissesHeader(counts.Spelling) { // the settings may have been corrected since
+		stats.Spelling = counts.Spelling
+	}
 	wire.SetKeyStats(row, stats)
 }
 

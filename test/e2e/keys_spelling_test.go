@@ -1,0 +1,43 @@
+//go:build integration
+
+package e2e
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+)
+
+func TestHeaderInAnotherCaseIsReported(t *testing.T) {
+	t.Parallel()
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
+	topic := createKeyedTopic(t, b, 1)
+	const perPartition, warning = "keys hold per partition; with dedup.scope=topic", `does not use the header "Op"`
+	for _, step := range []struct {
+		change     string
+		code       int
+		mismatches float64
+		scope      string
+		warns      bool
+	}{
+		{"--config=dedup.missing=store", 0, 1, perPartition, true},
+		{"--config=dedup.missing=reject", exitFailure, 2, perPartition, true},
+		{"--idempotency-keys", 0, 2, "keys hold in the whole topic", false},
+	} {
+		mustRun(t, b, "", "topic", "alter", topic, step.change)
+		if e := runCLI(t, b, strings.NewReader("40.00\n"), "produce", topic, "-H", "Op=private"); e.code != step.code {
+			t.Errorf("%+v: produce: %+v", step, e)
+		}
+		if got := brokerMetric(t, b, "oncemq_dedup_header_case_mismatches_total"); got != step.mismatches {
+			t.Errorf("%+v: %v mismatches", step, got)
+		}
+		if e := runCLI(t, b, nil, "topic", "describe", topic); e.code != 0 || !strings.Contains(e.stdout, step.scope) || strings.Contains(e.stderr, warning) != step.warns {
+			t.Errorf("%+v: describe: %+v", step, e)
+		}
+	}
+	terminate(t, b)
+	if log := b.Output(); !strings.Contains(log, "header=Op dedup_header=op") || strings.Contains(log, "private") {
+		t.Errorf("the log must name the header without its value:\n%s", log)
+	}
+}
