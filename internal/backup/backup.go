@@ -138,22 +138,21 @@ func (r *run) copyCluster(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		var offsets, others []logCopy
-		for _, l := range r.next.Logs {
-			if l.Topic == metadata.OffsetsTopic && !visited[l.Group] {
-				offsets = append(offsets, l)
+		var phases [3][]logCopy
+		due := 0
+		for phase := range phases {
+			for _, l := range r.next.Logs {
+				if copyPhase(l.Topic) == phase && (!visited[l.Group] || due > 0) {
+					phases[phase] = append(phases[phase], l)
+				}
 			}
+			due += len(phases[phase])
 		}
-		for _, l := range r.next.Logs {
-			if l.Topic != metadata.OffsetsTopic && (!visited[l.Group] || len(offsets) > 0) {
-				others = append(others, l)
-			}
-		}
-		if len(offsets)+len(others) == 0 || round == roundsMax {
+		if due == 0 || round == roundsMax {
 			return r.dir.stage(&r.next, body)
 		}
-		r.Progress.TotalPartitions.Add(int64(len(offsets) + len(others)))
-		for _, logs := range [][]logCopy{offsets, others} {
+		r.Progress.TotalPartitions.Add(int64(due))
+		for _, logs := range phases {
 			if err := forEach(ctx, len(logs), func(ctx context.Context, i int) error { return r.update(ctx, &logs[i]) }); err != nil {
 				return err
 			}
@@ -162,6 +161,17 @@ func (r *run) copyCluster(ctx context.Context) error {
 			}
 		}
 	}
+}
+
+// copyPhase returns a topic's place in the order of invariant 2.
+func copyPhase(topic string) int {
+	switch topic {
+	case metadata.OffsetsTopic:
+		return 0
+	case metadata.DeadLetterTopic:
+		return 2
+	}
+	return 1
 }
 
 // readMetadata returns the cluster's metadata, and lists its partitions in the next manifest.

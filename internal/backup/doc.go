@@ -19,7 +19,8 @@
 //     them durable, and then replaces the manifest atomically. Only then does it remove files. The
 //     exception is a corrupt file, which it replaces atomically with the listed content.
 //  2. __consumer_offsets is copied before the other partitions, so that a consumer group's offset is
-//     not ahead of the records. The metadata is copied last, so that it covers every producer ID.
+//     not ahead of the records. __dedup_conflicts follows them, so that every dropped conflict has
+//     its dead letter. The metadata is copied last, so that it covers every producer ID.
 //  3. A run drops records from the backup only if the cluster has deleted their topic, moved the
 //     log start offset past them or compacted them away. It fails if the cluster has lost them in any
 //     other way. Without a manifest it removes only the files of an interrupted first run.

@@ -140,7 +140,7 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 	case code != errcode.None:
 		p.rejection = reject(k.notFound(code, topic))
 	case k.rejectDuplicate(partitionKey{topic.ID, p.index}, i, replica):
-	case metadata.IsInternal(topic.Name):
+	case topic.Internal():
 		p.rejection = reject(errcode.InvalidTopic, errcode.MsgInternalTopic)
 	case fault != batch.FaultNone:
 		p.rejection = reject(errcode.OfFault(fault), errcode.FaultMessage(fault, header, len(records)))

@@ -54,6 +54,9 @@ func KeepDeadLetterSettings(c Change) (Change, error) {
 	return c, nil
 }
 
+// NeedDeadLetters reports whether a topic with these settings needs the DeadLetterTopic.
+func (s Settings) NeedDeadLetters() bool { return s["dedup.conflict"] == "dead-letter" }
+
 // HoldsDeadLetters reports whether t is the internal DeadLetterTopic.
 func (t *Topic) HoldsDeadLetters() bool {
 	return t.Name == DeadLetterTopic && t.Settings[deadLetterNote] != ""

@@ -114,23 +114,31 @@ func (v *View) describe(id PartitionID) string {
 	return fmt.Sprintf("partition %d of the topic with ID %x", id.Partition, id.Topic)
 }
 
-// registered grows the metadata group and __consumer_offsets after a node's first registration.
+// registered grows the metadata group and the internal topics after a node's first registration.
 func (e *edit) registered(node Node) {
 	if node.Admitted == FirstIncarnation {
 		return // a founder
 	}
 	e.chooseVoters()
-	const offsetsReplication = 3
+	for _, name := range []string{OffsetsTopic, DeadLetterTopic} {
+		if t, exists := e.ByName(name); exists && t.Internal() {
+			e.growInternal(t)
+		}
+	}
+}
+
+// growInternal gives an internal topic three replicas when the cluster reaches three brokers.
+func (e *edit) growInternal(t *Topic) {
+	const replication = 3
 	staying := e.StayingBrokers()
-	t, exists := e.ByName(OffsetsTopic)
-	if !exists || len(staying) != offsetsReplication {
+	if len(staying) != replication {
 		return
 	}
 	for i, partition := range t.Partitions {
-		if partition.ReplicationFactor() < offsetsReplication {
-			p, nodes := partition.Placement(), make([]int32, offsetsReplication)
+		if partition.ReplicationFactor() < replication {
+			p, nodes := partition.Placement(), make([]int32, replication)
 			for j := range nodes {
-				nodes[j] = staying[(i+j)%offsetsReplication].ID
+				nodes[j] = staying[(i+j)%replication].ID
 			}
 			p.want(e.replicasOn(p, nodes), nil)
 			e.place(PartitionID{t.ID, int32(i)}, p)

@@ -133,7 +133,7 @@ func (e *edit) setNode(n Node) error {
 }
 
 // JoinNode adds a node, as an observer of the metadata group. It does nothing if a node has the
-// disk; View.NodeByDisk returns the node either way. The metadata group and __consumer_offsets grow
+// disk; View.NodeByDisk returns the node either way. The metadata group and the internal topics grow
 // when the node registers, which shows that it works.
 type JoinNode struct {
 	Disk    ID     `json:"disk"`

@@ -204,8 +204,8 @@ const TopicNameMax = 249
 // OffsetsTopic stores consumer groups and their committed offsets.
 const OffsetsTopic = "__consumer_offsets"
 
-// IsInternal reports whether clients see a topic as internal.
-func IsInternal(name string) bool { return name == OffsetsTopic }
+// Internal reports whether only brokers write to the topic.
+func (t *Topic) Internal() bool { return t.Name == OffsetsTopic || t.HoldsDeadLetters() }
 
 // CheckTopicName returns an error wrapping ErrInvalidName unless Kafka allows the name: 1 to 249
 // characters from a-z, A-Z, 0-9, '.', '_' and '-', other than "." and "..".

@@ -62,7 +62,7 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 // win, since they are the same on all nodes, and the topic then only keeps more records.
 func topicSettings(broker settings.Values, t *metadata.Topic) settings.Values {
 	v := broker.ForTopic(t.Settings)
-	if metadata.IsInternal(t.Name) {
+	if t.Name == metadata.OffsetsTopic {
 		v.MessageBytes = max(v.MessageBytes, offsetsMessageBytes)
 		v.TimestampBeforeMax, v.TimestampAfterMax = math.MaxInt64, math.MaxInt64
 		v.CleanupPolicy, v.Keys.By = settings.PolicyDelete, settings.KeyByNone
@@ -148,7 +148,7 @@ func compression(v settings.Values) partition.Compression {
 // After a change of idempotency keys, it also waits until no node accepts writes under the old
 // settings. That takes up to 5.5 s after a node has become unreachable.
 func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change metadata.Change) error {
-	if err := n.prepareDeadLetters(ctx, change.Set); err != nil {
+	if err := n.prepareDeadLetters(ctx, change.Set, false); err != nil {
 		return err
 	}
 	if current, exists := n.Topics().ByID(topic.ID); exists {

@@ -62,10 +62,8 @@ func (n *Node) createWithAnyName(ctx context.Context, t NewTopic, validateOnly b
 	if err := n.awaitDeletion(ctx, t.Name); err != nil {
 		return nil, err
 	}
-	if !validateOnly {
-		if err := n.prepareDeadLetters(ctx, t.Settings); err != nil {
-			return nil, err
-		}
+	if err := n.prepareDeadLetters(ctx, t.Settings, validateOnly); err != nil {
+		return nil, err
 	}
 	command, err := n.planTopic(t)
 	switch {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -38,14 +37,14 @@ func (n *Node) DeadLetterTopic(ctx context.Context) (*metadata.Topic, error) {
 	return topic, nil
 }
 
-func needsDeadLetters(s metadata.Settings) bool {
-	return s[settings.KeyConflictSetting] == settings.DeadLetter
-}
-
 // prepareDeadLetters creates __dedup_conflicts if a topic is about to get settings that need it. A
 // crash in between therefore leaves only an unused internal topic.
-func (n *Node) prepareDeadLetters(ctx context.Context, s metadata.Settings) (err error) {
-	if needsDeadLetters(s) {
+func (n *Node) prepareDeadLetters(ctx context.Context, s metadata.Settings, validateOnly bool) (err error) {
+	switch {
+	case !s.NeedDeadLetters():
+	case validateOnly:
+		err = n.Topics().CheckDeadLetterName()
+	default:
 		_, err = n.DeadLetterTopic(ctx)
 	}
 	return err
@@ -54,8 +53,8 @@ func (n *Node) prepareDeadLetters(ctx context.Context, s metadata.Settings) (err
 // checkDeadLetterName keeps an ordinary topic from taking the name of __dedup_conflicts while that is
 // needed. The name is not reserved otherwise, because earlier releases allowed it.
 func (n *Node) checkDeadLetterName(t NewTopic) error {
-	needs := func(other *metadata.Topic) bool { return needsDeadLetters(other.Settings) }
-	if metadata.BlocksDeadLetters(t.Name) && (needsDeadLetters(t.Settings) || slices.ContainsFunc(n.Topics().All(), needs)) {
+	needs := func(other *metadata.Topic) bool { return other.Settings.NeedDeadLetters() }
+	if metadata.BlocksDeadLetters(t.Name) && (metadata.Settings(t.Settings).NeedDeadLetters() || slices.ContainsFunc(n.Topics().All(), needs)) {
 		return fmt.Errorf("%w: %q is reserved for brokers while a topic has dedup.conflict=dead-letter", metadata.ErrInvalidName, t.Name)
 	}
 	return nil

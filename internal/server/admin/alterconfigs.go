@@ -65,6 +65,7 @@ func (l *alterations) add(h *Handler, find *request.TopicResolver, r resource) *
 func (l *alterations) execute(ctx context.Context, h *Handler, c *request.Call, validateOnly bool) {
 	for i := range l.list {
 		l.list[i].protectOffsetsTopic()
+		l.list[i].protectDeadLetters(h.Node.Topics())
 	}
 	if validateOnly {
 		return
@@ -111,7 +112,7 @@ func (a *alteration) audit(c *request.Call) {
 // delete live consumer groups. Kafka's cleanup.policy=compact is already true of the topic: its
 // replicas ignore the policy, and the coordinators remove outdated records.
 func (a *alteration) protectOffsetsTopic() {
-	if a.target.topic == nil || !metadata.IsInternal(a.target.topic.Name) {
+	if a.target.topic == nil || a.target.topic.Name != metadata.OffsetsTopic {
 		return
 	}
 	if policy, set := a.change.Set["cleanup.policy"]; set && policy == "" {
@@ -128,6 +129,19 @@ func (a *alteration) protectOffsetsTopic() {
 		if set && value != "-1" || !set && (a.change.Replace || slices.Contains(a.change.Unset, name)) {
 			a.reject(errcode.InvalidConfig, fmt.Errorf("%s of %s must be -1", name, a.target.topic.Name))
 		}
+	}
+}
+
+// protectDeadLetters rejects a change after which dead letters could not be stored.
+func (a *alteration) protectDeadLetters(view *metadata.View) {
+	var err error
+	if a.target.topic != nil && a.target.topic.HoldsDeadLetters() {
+		a.change, err = metadata.KeepDeadLetterSettings(a.change)
+	} else if a.change.Set.NeedDeadLetters() {
+		err = view.CheckDeadLetterName()
+	}
+	if err != nil {
+		a.reject(errcode.InvalidConfig, err)
 	}
 }
 

@@ -30,8 +30,8 @@ func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRe
 		if g.topic == nil {
 			g.code, g.text = errcode.UnknownTopicOrPartition, "topic does not exist"
 		}
-		if g.topic != nil && metadata.IsInternal(g.topic.Name) {
-			// consumer groups would map to other partitions
+		if g.topic != nil && g.topic.Internal() {
+			// consumer groups and dead letters have fixed partitions
 			g.code, g.text = errcode.InvalidTopic, errcode.MsgInternalTopic
 		}
 		if find.Denied {

@@ -74,7 +74,7 @@ func (t *recordDeletion) execute(ctx context.Context, h *Handler) {
 	if code != errcode.None {
 		return
 	}
-	if metadata.IsInternal(t.topic.Name) {
+	if t.topic.Internal() {
 		t.code = errcode.InvalidTopic
 		return
 	}

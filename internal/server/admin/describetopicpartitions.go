@@ -6,7 +6,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -109,7 +108,7 @@ func (h *Handler) describeRange(c *request.Call, guard *request.Guard, r metadat
 	if r.topic == nil {
 		return row
 	}
-	row.TopicID, row.ErrorCode, row.IsInternal = r.topic.ID, int16(errcode.None), metadata.IsInternal(r.topic.Name)
+	row.TopicID, row.ErrorCode, row.IsInternal = r.topic.ID, int16(errcode.None), r.topic.Internal()
 	row.Partitions = make([]kmsg.DescribeTopicPartitionsResponseTopicPartition, 0, p.to-p.from)
 	for i := p.from; i < p.to; i++ {
 		known := h.describePartition(c, r.topic, int32(i))

@@ -190,6 +190,9 @@ func (h *Handler) autoCreate(ctx context.Context, c *request.Call, guard *reques
 	var missing []*metadataRow
 	for i := range rows {
 		if row := &rows[i]; row.topic == nil && row.code == errcode.UnknownTopicOrPartition {
+			if *row.name == metadata.DeadLetterTopic && guard.View.Version() >= metadata.Version3 {
+				continue // a consumer that starts early must not take the name
+			}
 			if !guard.AuthorizeEither(acl.Create, acl.Topic(*row.name), acl.Create) {
 				row.code = guard.DenialCode(errcode.TopicAuthorizationFailed, errcode.LeaderNotAvailable)
 				continue
@@ -240,7 +243,7 @@ func (h *Handler) describeTopic(c *request.Call, r metadataRow) kmsg.MetadataRes
 		row.Topic, row.TopicID, row.ErrorCode = r.name, r.id, int16(r.code)
 		return row
 	}
-	row.Topic, row.TopicID, row.IsInternal = &topic.Name, topic.ID, metadata.IsInternal(topic.Name)
+	row.Topic, row.TopicID, row.IsInternal = &topic.Name, topic.ID, topic.Internal()
 	row.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(topic.Partitions))
 	for i := range topic.Partitions {
 		row.Partitions[i] = h.describePartition(c, topic, int32(i))

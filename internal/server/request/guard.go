@@ -132,9 +132,10 @@ func (g *Guard) SuperUser() bool {
 
 // Policy is all in the metadata that a Guard's decisions depend on. Equal policies decide alike.
 type Policy struct {
-	enforced bool
-	acls     *acl.Set
-	admin    security.Principal
+	enforced    bool
+	acls        *acl.Set
+	admin       security.Principal
+	deadLetters bool // the internal topic exists
 }
 
 // Policy returns the policy of the guard's view, which is zero unless ACLs are enforced.
@@ -142,7 +143,7 @@ func (g *Guard) Policy() Policy {
 	if g.mode() != acl.Enforce {
 		return Policy{}
 	}
-	return Policy{true, g.View.ACLs(), g.View.FirstAdmin()}
+	return Policy{true, g.View.ACLs(), g.View.FirstAdmin(), g.View.DeadLetters() != nil}
 }
 
 // need is an operation on a resource.
@@ -161,9 +162,15 @@ func (g *Guard) met(n *need) bool {
 		return true
 	}
 	acls, who := g.View.ACLs(), g.Client()
-	return who.Principal != "" && (acls.Allowed(who, n.resource).Has(n.op) ||
+	return who.Principal != "" && !g.isDeadLetters(n.resource) && (acls.Allowed(who, n.resource).Has(n.op) ||
 		n.orCluster != 0 && acls.Allowed(who, acl.Cluster).Has(n.orCluster) ||
 		n.orAnyTopic != 0 && acls.AllowsAny(who, n.orAnyTopic, acl.TopicType))
+}
+
+// isDeadLetters reports whether r is the internal topic that mixes the records of all topics, on which
+// no ACL grants anything.
+func (g *Guard) isDeadLetters(r acl.Resource) bool {
+	return r == acl.Topic(metadata.DeadLetterTopic) && g.View.DeadLetters() != nil
 }
 
 // passes reports, without waiting or recording, whether the view lets the client proceed.
@@ -284,6 +291,9 @@ func (g *Guard) ListsGroup(id string) bool {
 func (g *Guard) Operations(r acl.Resource) int32 {
 	ops := r.Type.Operations()
 	if g.mode() == acl.Enforce && !g.SuperUser() {
+		if g.isDeadLetters(r) {
+			return 0
+		}
 		ops &= g.View.ACLs().Allowed(g.Client(), r)
 	}
 	if r == acl.Cluster && !ops.Has(acl.Describe) {
