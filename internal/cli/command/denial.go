@@ -23,7 +23,7 @@ func rightsOf(path string) rights {
 		return rights{topic: "--produce"}
 	case "consume":
 		return rights{topic: "--consume", group: "--consume"}
-	case "producers", "key get":
+	case "producers", "key get", "key conflicts":
 		return rights{topic: "--operation read"}
 	case "topic create":
 		return rights{topic: "--operation create,describe,describe_configs"}

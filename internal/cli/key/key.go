@@ -15,5 +15,5 @@ func Command() *cobra.Command {
 		Long: `Inspect the idempotency keys of a topic. A topic with dedup.by stores only the first record with
 each idempotency key, and remembers the key for dedup.window.ms.`,
 	}
-	return cmdutil.WithSubcommands(cmd, getCommand())
+	return cmdutil.WithSubcommands(cmd, getCommand(), conflictsCommand())
 }

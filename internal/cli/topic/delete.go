@@ -61,6 +61,9 @@ func (o deleteOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	if slices.Contains(o.names, adminclient.OffsetsTopic) {
 		n.Printf("warning: deleting %s deletes all consumer groups and all their committed offsets", adminclient.OffsetsTopic)
 	}
+	if slices.Contains(o.names, adminclient.DeadLetterTopic) {
+		n.Printf("warning: deleting %s deletes the dead letters of all topics", adminclient.DeadLetterTopic)
+	}
 	if !o.yes {
 		if err := env.Confirm(ctx, "Permanently delete "+strings.Join(o.names, ", ")+" with all records?"); err != nil {
 			return err

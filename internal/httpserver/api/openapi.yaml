@@ -184,6 +184,23 @@ paths:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/KeyHolders"}}}}
         default: {$ref: "#/components/responses/Error"}
 
+  /v1/topics/{topic}/conflicts:
+    get:
+      operationId: listConflicts
+      summary: The dead letters of a topic, oldest first
+      description: |
+        Needs READ on the topic. With `dedup.conflict=dead-letter`, a record that has a known idempotency
+        key and another payload is kept for 30 days. A page has up to 128 KiB of keys, values and
+        headers, and a larger record is truncated.
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - {name: from, in: query, description: "The `next` of the previous page.", schema: {type: integer, format: int64, minimum: 0}}
+        - {name: since, in: query, description: "The earliest `received`.", schema: {type: integer, format: int64, minimum: 0}}
+        - $ref: "#/components/parameters/limit"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ConflictPage"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
   /v1/topics/{topic}/records:
     parameters:
       - $ref: "#/components/parameters/topic"
@@ -645,6 +662,41 @@ components:
               ts: {type: integer, nullable: true, description: "The record's timestamp in Unix milliseconds. Null if the record has none, or was deleted or compacted away."}
               remaining_window_ms: {type: integer, description: "The time until the key expires, unless it is evicted before."}
         warnings: {$ref: "#/components/schemas/Warnings"}
+    ConflictPage:
+      type: object
+      required: [conflicts, next, more]
+      properties:
+        conflicts: {type: array, items: {$ref: "#/components/schemas/Conflict"}}
+        next: {type: integer, description: "The `from` of the next page, or of a later request for new dead letters."}
+        more: {type: boolean, description: "Whether the end has not been reached. A page can be empty even then."}
+    Conflict:
+      type: object
+      required: [position, received, partition, idempotency_key, original, ts, key, value, headers, truncated]
+      properties:
+        position: {type: integer, description: "The dead letter's offset in its partition of `__dedup_conflicts`."}
+        received: {type: integer, description: "When the dead letter was written, in Unix milliseconds."}
+        partition: {type: integer, description: "The partition to which the record was sent."}
+        idempotency_key: {$ref: "#/components/schemas/Bytes"}
+        original:
+          type: object
+          nullable: true
+          description: The stored record with that key, or null if it was not committed yet.
+          required: [partition, offset]
+          properties:
+            partition: {type: integer}
+            offset: {type: integer}
+        ts: {type: integer, description: "The timestamp that the producer sent."}
+        key: {$ref: "#/components/schemas/Bytes"}
+        value: {$ref: "#/components/schemas/Bytes"}
+        headers:
+          type: array
+          items:
+            type: object
+            required: [name, value]
+            properties:
+              name: {$ref: "#/components/schemas/Bytes"}
+              value: {$ref: "#/components/schemas/Bytes"}
+        truncated: {type: boolean, description: "Whether the keys, the value or the headers are cut."}
     ProducerList:
       type: object
       required: [producers, total]

@@ -29,6 +29,7 @@ const (
 	reads access = iota
 	changes
 	copies // reads in bulk, which must not delay the others
+	scans  // reads whole batches of dead letters, and so runs alone
 	accesses
 )
 
@@ -79,6 +80,9 @@ func serve[Arguments, Result any](o adminapi.Operation[Arguments, Result], a acc
 func (h *Handler) Admin(c *request.Call, req *wire.AdminRequest) error {
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
+	if req.Operation == string(adminapi.ReadConflicts) {
+		return h.readConflicts(ctx, c, req.Arguments)
+	}
 	for _, o := range h.operationTable(c) {
 		if o.name != req.Operation {
 			continue

@@ -32,6 +32,7 @@ func New(env *request.Env) *Handler {
 	for i := range h.operations {
 		h.operations[i] = make(chan struct{}, operationsMax)
 	}
+	h.operations[scans] = make(chan struct{}, 1)
 	return h
 }
 

@@ -1,0 +1,44 @@
+package adminclient
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// DeadLetterTopic stores the conflicting records of all topics with dedup.conflict=dead-letter.
+const DeadLetterTopic = "__dedup_conflicts"
+
+// The timeouts of Conflicts and of each of its requests. They leave time for a failover.
+const conflictsTimeout, conflictsCallTimeout = 15 * time.Second, 4 * time.Second
+
+// Conflicts returns a page of a topic's dead letters from the node that has them. After a retriable
+// error it starts again at another node.
+func (c *Client) Conflicts(ctx context.Context, a adminapi.ConflictsArguments) (adminapi.ConflictPage, error) {
+	attempts := 0
+	var unknownTopic error // which Kafka counts as retriable
+	page, err := Retry(ctx, conflictsTimeout, func(ctx context.Context) (adminapi.ConflictPage, error) {
+		nodes := slices.Concat(c.Kafka.SeedBrokers(), c.Kafka.DiscoveredBrokers())
+		page, err := Call(ctx, nodes[attempts%len(nodes)], adminapi.ReadConflicts, a, conflictsCallTimeout)
+		attempts++
+		if page.Redirect != 0 {
+			page, err = Call(ctx, c.Kafka.Broker(int(page.Redirect)), adminapi.ReadConflicts, a, conflictsCallTimeout)
+			if _, rejected := errors.AsType[RejectedError](err); page.Redirect != 0 || err != nil && !rejected && ctx.Err() == nil {
+				err = BrokerError(kerr.NotLeaderForPartition, "cannot reach the node with the topic's dead letters")
+			}
+		}
+		if errors.Is(err, kerr.UnknownTopicOrPartition) {
+			unknownTopic, err = err, nil
+		}
+		return page, err
+	})
+	if unknownTopic != nil {
+		return page, unknownTopic
+	}
+	return page, err
+}

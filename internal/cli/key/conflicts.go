@@ -1,0 +1,116 @@
+package key
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// cellChars limits the keys and values in the table.
+const cellChars = 80
+
+// conflictsOptions is the command line of `key conflicts`.
+type conflictsOptions struct {
+	topic string
+	since time.Duration
+	json  bool
+}
+
+func conflictsCommand() *cobra.Command {
+	var o conflictsOptions
+	cmd := &cobra.Command{
+		Use:   "conflicts TOPIC",
+		Short: "List the records that reused an idempotency key with another payload",
+		Long: `List the dead letters of a topic with dedup.conflict=dead-letter, oldest first. Each is a copy of a
+record that had a known idempotency key, but another record key or value. They are kept for 30 days.
+
+  RECEIVED    When the dead letter was written.
+  PARTITION   Partition to which the record was sent.
+  ORIGINAL    PARTITION:OFFSET of the stored record with that idempotency key,
+              or "-" if it was not committed yet.
+  KEY, VALUE  Start of the record key and value. --json prints up to 2 MiB of
+              each record, with its headers.
+
+A dead letter is written before its batch, which can still fail. Compare it with the stored record
+(see "oncemq key get") before you send it again.
+
+` + cmdutil.ClientHelp,
+		Example: `  oncemq key conflicts payments
+  oncemq key conflicts payments --since 24h --json`,
+		Args:              cmdutil.ExactlyOne("topic"),
+		ValidArgsFunction: cmdutil.FirstArgOnly(cmdutil.CompleteTopics),
+	}
+	client := cmdutil.ClientFlags(cmd)
+	cmd.Flags().DurationVar(&o.since, "since", 0, "list only the dead letters of this recent period, such as 90m")
+	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if o.since < 0 {
+			return errors.New("--since: must not be negative")
+		}
+		o.topic = args[0]
+		return client.Run(o.run)
+	}
+	return cmd
+}
+
+// run prints each page as it arrives, since a topic can have more dead letters than fit in memory.
+func (o conflictsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
+	a := adminapi.ConflictsArguments{Topic: o.topic, Limit: adminapi.ConflictsMax, MaxBytes: adminapi.ConflictBytesMax}
+	if o.since > 0 {
+		a.Since = env.Now().Add(-o.since).UnixMilli()
+	}
+	found := false
+	for more := true; more; {
+		page, err := c.Conflicts(ctx, a)
+		if err != nil {
+			return fmt.Errorf("read the dead letters of topic %s: %w", o.topic, adminclient.Simplify(err))
+		}
+		if err := o.print(env.Out, page.Conflicts); err != nil {
+			return err
+		}
+		if o.json && len(page.Conflicts) > 0 && page.Conflicts[0].Truncated { // only a page's first can be
+			env.Reporter().Printf("warning: the dead letter at position %d is truncated: a super user can consume it from %s",
+				page.Conflicts[0].Position, adminclient.DeadLetterTopic)
+		}
+		a.From, more, found = page.Next, page.More, found || len(page.Conflicts) > 0
+	}
+	if !found && !o.json {
+		env.Reporter().Printf("no dead letters found; a topic keeps them only with dedup.conflict=dead-letter")
+	}
+	return nil
+}
+
+func (o conflictsOptions) print(w io.Writer, conflicts []adminapi.Conflict) error {
+	if o.json || len(conflicts) == 0 {
+		return cmdutil.PrintJSON(w, conflicts...)
+	}
+	table := cmdutil.NewTable("RECEIVED", "IDEMPOTENCY KEY", "PARTITION", "ORIGINAL", "KEY", "VALUE")
+	for _, c := range conflicts {
+		original := "-"
+		if c.Original != nil {
+			original = fmt.Sprintf("%d:%d", c.Original.Partition, c.Original.Offset)
+		}
+		table.Add(time.UnixMilli(c.Received).UTC().Format(time.RFC3339), cell(c.IdempotencyKey), c.Partition, original, cell(c.Key), cell(c.Value))
+	}
+	return table.Print(w)
+}
+
+// cell returns the start of b, which the table escapes.
+func cell(b []byte) string {
+	switch start := fmt.Sprintf("%.*s", cellChars, b); {
+	case b == nil:
+		return "-"
+	case len(start) < len(b):
+		return start + "..."
+	default:
+		return start
+	}
+}

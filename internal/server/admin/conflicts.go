@@ -1,0 +1,81 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/cluster/deadletter"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+const msgNoLetterLeader = "the partition of " + metadata.DeadLetterTopic + " with the topic's dead letters has no leader"
+
+// readConflicts handles adminapi.ReadConflicts. Unlike the operations in the table, it needs a right
+// on a topic and none on the cluster.
+func (h *Handler) readConflicts(ctx context.Context, c *request.Call, encoded []byte) error {
+	a, err := adminapi.ReadConflicts.DecodeArguments(encoded)
+	if err == nil && (a.Limit < 1 || a.Limit > adminapi.ConflictsMax || a.MaxBytes < 1 || a.MaxBytes > adminapi.ConflictBytesMax) {
+		err = fmt.Errorf("limit must be 1 to %d, and max_bytes 1 to %d", adminapi.ConflictsMax, adminapi.ConflictBytesMax)
+	}
+	if err != nil {
+		return h.replyAdmin(c, errcode.InvalidRequest, errcode.Bound(err.Error()), nil)
+	}
+	if h.Node.Refresh(ctx) != nil { // a stale node could take the name for that of an earlier topic
+		return h.replyAdmin(c, errcode.RequestTimedOut, msgUnconfirmed, nil)
+	}
+	action := wire.KeyAdmin.String() + " " + string(adminapi.ReadConflicts)
+	find := h.Resolver(ctx, request.Access{Session: c.Session, Action: action, Rule: request.Rule{Topics: acl.Read}})
+	topic := find.ByName(a.Topic)
+	switch letters := find.View.DeadLetters(); {
+	case find.Denied || find.Unconfirmed:
+		code, text := topicDenial(&find.Guard)
+		return h.replyAdmin(c, code, text, nil)
+	case topic == nil:
+		return h.replyAdmin(c, errcode.UnknownTopicOrPartition, "topic does not exist", nil)
+	case letters == nil:
+		return h.replyConflicts(c, adminapi.ConflictPage{Conflicts: []adminapi.Conflict{}})
+	default:
+		return h.scanConflicts(ctx, c, letters, topic.ID, a)
+	}
+}
+
+func (h *Handler) scanConflicts(ctx context.Context, c *request.Call, letters *metadata.Topic, topic metadata.ID, a adminapi.ConflictsArguments) error {
+	index := deadletter.PartitionOf(topic)
+	if leader := h.Node.Leadership(letters, index).Leader; leader > 0 && leader != h.Node.NodeID() {
+		return h.replyConflicts(c, adminapi.ConflictPage{Redirect: leader})
+	}
+	log, _, code := h.LeaderPartition(letters, index, -1)
+	if code != errcode.None || log.ReadIndex(ctx) != nil {
+		return h.replyAdmin(c, errcode.NotLeaderOrFollower, msgNoLetterLeader, nil)
+	}
+	release, ok := h.admit(ctx, scans)
+	if !ok {
+		return h.replyAdmin(c, errcode.RequestTimedOut, msgBusy, nil)
+	}
+	defer release()
+	page, err := deadletter.ReadPage(log, topic, a)
+	if errors.Is(err, partition.ErrOutOfRange) { // retention has overtaken the read, so a retry succeeds
+		err = raftgroup.ErrNotLeader
+	}
+	if err != nil {
+		code, _ := errcode.Of(err)
+		return h.replyAdmin(c, code, h.ErrorMessage(code, err), nil)
+	}
+	return h.replyConflicts(c, page)
+}
+
+func (h *Handler) replyConflicts(c *request.Call, page adminapi.ConflictPage) error {
+	result, err := adminapi.ReadConflicts.EncodeResult(page)
+	if err != nil {
+		return err
+	}
+	return h.replyAdmin(c, errcode.None, "", result)
+}
