@@ -111,11 +111,21 @@ func suiteIgnoredKey(t *testing.T, topic *testTopic) {
 	if err := mustReject(t, p, r, kerr.UnknownTopicOrPartition); !errors.Is(err, producer.ErrKeyIgnored) {
 		t.Errorf("missing topic: error = %v, want ErrKeyIgnored", err)
 	}
+	if _, err := p.LookupKey(hangContext(t), r.Topic, "a"); !errors.Is(err, producer.ErrKeyIgnored) {
+		t.Errorf("lookup in a missing topic: error = %v, want ErrKeyIgnored", err)
+	}
 	topic.create(1) // fails if the topic exists
 	if _, err := p.Send(hangContext(t), r); !errors.Is(err, producer.ErrKeyIgnored) {
 		t.Errorf("topic without keys: error = %v, want ErrKeyIgnored", err)
 	}
 	topic.mustSend(p, "plain", 0)
+	want := producer.ErrKeyIgnored
+	if strings.Contains(t.Name(), "ApacheKafka") {
+		want = errors.ErrUnsupported
+	}
+	if _, err := p.LookupKey(hangContext(t), r.Topic, "a"); !errors.Is(err, want) {
+		t.Errorf("lookup in a topic without keys: error = %v, want %v", err, want)
+	}
 }
 
 func suiteAcks(t *testing.T, topic *testTopic) {

@@ -22,6 +22,8 @@ import (
 type keyedTopic struct {
 	by, header string // empty as in Apache Kafka
 	describe   int16  // the error code of DescribeConfigs
+	metadata   int16  // the error code of Metadata
+	scope      string
 	partitions int
 	id         byte
 	end        int64 // the high watermark
@@ -42,6 +44,7 @@ func (k *keyedTopic) fill(request kmsg.Request, response kmsg.Response) {
 		for i := range response.Topics {
 			topic := &response.Topics[i]
 			topic.Topic, topic.TopicID, topic.Partitions = new("t"), [16]byte{k.id}, nil
+			topic.ErrorCode = k.metadata
 			for p := range int32(k.partitions) {
 				topic.Partitions = append(topic.Partitions, kmsg.MetadataResponseTopicPartition{Partition: p})
 			}
@@ -49,7 +52,9 @@ func (k *keyedTopic) fill(request kmsg.Request, response kmsg.Response) {
 	case *kmsg.DescribeConfigsResponse:
 		response.Resources = []kmsg.DescribeConfigsResponseResource{{ErrorCode: k.describe}}
 		if k.by != "" {
-			response.Resources[0].Configs = []kmsg.DescribeConfigsResponseResourceConfig{{Name: "dedup.by", Value: &k.by}, {Name: "dedup.header", Value: &k.header}}
+			response.Resources[0].Configs = []kmsg.DescribeConfigsResponseResourceConfig{
+				{Name: "dedup.by", Value: &k.by}, {Name: "dedup.header", Value: &k.header}, {Name: "dedup.scope", Value: &k.scope},
+			}
 		}
 	case *kmsg.ListOffsetsResponse:
 		response.Topics = []kmsg.ListOffsetsResponseTopic{{Topic: "t"}}

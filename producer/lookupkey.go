@@ -94,7 +94,7 @@ func (p *Producer) explainLookup(ctx context.Context, topic string, err error) e
 	case clientsecurity.Denied(err):
 		return fmt.Errorf("%w to read the topic; %s", ErrAuthorization, p.config.Security.GrantAdvice("--operation", "read", "--topic", topic))
 	case isRefusal(err), p.config.Security.Classify(err) != nil:
-		kind = ErrAuthentication
+		kind, err = ErrAuthentication, p.explainSecurity(topic, err)
 	case errors.Is(err, keylookup.ErrNoTopic), errors.Is(err, keylookup.ErrNoKeys):
 		kind = ErrKeyIgnored
 	case errors.Is(err, keylookup.ErrUnsupported):

@@ -96,6 +96,10 @@ func TestSecureConnectionsAndTheirMistakes(t *testing.T) {
 			!strings.Contains(err.Error(), x.want) || strings.Contains(err.Error(), "hunter2")) {
 			t.Errorf("%s listener: error = %v, want %q", x.listener, err, x.want)
 		}
+		_, err = open(t, b.ListenerAddr(x.listener), noTimeouts+x.properties, x.options...).LookupKey(t.Context(), "absent", "a")
+		if errors.Is(err, ErrAuthentication) != (x.want != "") || !strings.Contains(err.Error(), x.want) {
+			t.Errorf("%s listener: lookup error = %v, want %q", x.listener, err, x.want)
+		}
 	}
 	// One bootstrap broker that refuses the client does not keep it from the others.
 	both := b.ListenerAddr("mutual") + "," + b.ListenerAddr("default") + "," + b.ListenerAddr("login")

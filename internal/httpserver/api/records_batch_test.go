@@ -16,7 +16,6 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/security"
@@ -71,14 +70,7 @@ func checkMixedRequests(t *testing.T, topic string, batching *recordio.Batching,
 	for i := range 5 {
 		base.wantStored(t, topic, fmt.Sprintf(`{"value":"old%d"}`, i), int64(i), false, keyHeader, fmt.Sprint("old", i))
 	}
-	var seen sync.Map
-	c := base.withDial(t, func(ctx context.Context, s *request.Session, address string) (net.Conn, error) {
-		conn, err := base.nodes[0].Dial(ctx, s, address)
-		return &lossyConn{Conn: conn, lose: func(frame []byte) bool {
-			_, again := seen.LoadOrStore(string(frame[12:]), true) // after the correlation ID
-			return lossy && kmsg.Key(frame[5]) == kmsg.Produce && !again
-		}}, err
-	})
+	c := base.withLosses(t, func([]byte) bool { return lossy })
 	c.batching.Store(batching)
 	type sent struct {
 		value, key string
