@@ -1,6 +1,7 @@
 package fetch_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -55,6 +56,10 @@ func TestKeyLookup(t *testing.T) {
 		expect(strings.Repeat("k", wire.LookupKeyBytesMax), "-1 for 0s, timestamp false")
 		expect(strings.Repeat("k", wire.LookupKeyBytesMax+1), "error 42")
 		expect("", "error 42")
+
+		node.RefreshFunc = func() error { return context.DeadlineExceeded }
+		expect("absent", "error 6")
+		node.RefreshFunc = nil
 
 		// A record that cannot be read must not pass for a deleted one.
 		p.SetStatus(func(s *partition.Status) { s.Withholding, s.Compaction.Mark = true, 5 })

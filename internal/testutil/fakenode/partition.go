@@ -37,6 +37,7 @@ type Partition struct {
 	DeleteGate  chan struct{}               // if set, DeleteRecords waits for it or its context
 	ConfirmFunc func(context.Context) error // if set, replaces ReadIndex
 	OnSearch    func()                      // if set, FindTime calls it first
+	OnRead      func()                      // if set, Read calls it first
 	// ActiveOffset is where the active segment starts.
 	ActiveOffset batch.Offset
 	producers    partition.Producers
@@ -311,6 +312,9 @@ func (p *Partition) Available(from batch.Offset, maxBytes int) (partition.Availa
 
 // Read implements request.Partition.
 func (p *Partition) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
+	if p.OnRead != nil {
+		p.OnRead()
+	}
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	b, err := p.find(from, maxBytes, minOne)
