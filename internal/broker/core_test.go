@@ -24,18 +24,19 @@ type bubbleClock struct{}
 
 func (bubbleClock) Now() time.Time { return time.Now() }
 
-// runCores runs a three-node cluster in memory. It returns each node's Kafka listener and a
+// runCores runs a three-node cluster in memory. It returns each node, its Kafka listener and a
 // function that stops the node and waits until it is closed.
-func runCores(t *testing.T) (kafka []*memnet.Listener, stop []func()) {
+func runCores(t *testing.T, settings map[string]string) (cores []*broker.Core, kafka []*memnet.Listener, stop []func()) {
 	founders := []string{"a:9192", "b:9192", "c:9192"}
 	peers := memnet.New()
 	var opened sync.WaitGroup
-	for _, address := range founders {
+	cores, settings["disk.reserve.bytes"] = make([]*broker.Core, len(founders)), "4096"
+	for i, address := range founders {
 		env := node.Env{
 			FS: memfs.New(), Clock: bubbleClock{}, Random: rand.Reader, Dial: peers.Dialer(address), Boot: [16]byte{1},
 			Logger: slog.New(slog.DiscardHandler), Fatal: func(err error) { t.Error(err) },
 		}
-		cfg := broker.CoreConfig{Settings: map[string]string{"disk.reserve.bytes": "4096"}, Node: node.Config{
+		cfg := broker.CoreConfig{Settings: settings, Node: node.Config{
 			Dir: "/data", Host: "localhost", Port: 9092,
 			Founders: founders, PeerAddress: address, PeerListener: peers.Listen(address),
 		}}
@@ -46,6 +47,7 @@ func runCores(t *testing.T) (kafka []*memnet.Listener, stop []func()) {
 		go func() {
 			defer close(done)
 			core, err := broker.OpenCore(ctx, env, cfg)
+			cores[i] = core
 			opened.Done()
 			if err != nil {
 				t.Errorf("OpenCore() = %v", err)
@@ -60,7 +62,7 @@ func runCores(t *testing.T) (kafka []*memnet.Listener, stop []func()) {
 		}()
 	}
 	opened.Wait()
-	return kafka, stop
+	return cores, kafka, stop
 }
 
 // Docker kills a container 10 s after SIGTERM. The pause stands for slow leadership transfers.
@@ -97,7 +99,7 @@ func TestUnreadResponseDoesNotOutlastDockersStopTimeout(t *testing.T) {
 // neither the drain timeout nor the stop timeout.
 func TestStopWithoutQuorumDoesNotWaitForTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		kafka, stop := runCores(t)
+		_, kafka, stop := runCores(t, map[string]string{})
 		stop[1]()
 		stop[2]()
 		client := rawclient.New(kafka[0].Dial(), rawclient.Options{})

@@ -240,6 +240,17 @@ func TestUnreportedMovesCountForTheMajority(t *testing.T) {
 	c.ok(c.replaceDisk(4, 5))
 }
 
+func TestOnlyTheInternalDeadLetterTopicGrowsWithTheCluster(t *testing.T) {
+	for replicas, settings := range map[int]Settings{1: nil, 3: DeadLetterSettings()} {
+		c := newTestCluster(t, 1)
+		id := c.newID()
+		c.ok(&CreateTopic{Name: DeadLetterTopic, ID: id, Partitions: [][]int32{{1}}, Settings: settings})
+		c.join()
+		c.join()
+		c.wantNodes(c.placement(PartitionID{Topic: id}).Wanted, []int32{1, 2, 3}[:replicas]...)
+	}
+}
+
 func TestClusterGrowsAndShrinks(t *testing.T) {
 	c := newTestCluster(t, 1)
 	offsets := c.create(OffsetsTopic, 1)

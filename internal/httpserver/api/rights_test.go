@@ -55,6 +55,7 @@ func routeCases(group string) []routeCase {
 		{route: "GET /v1/topics/{topic}/configs", needs: onTopic(acl.DescribeConfigs), shows: hiddenConfig},
 		{route: "GET /v1/topics/{topic}/producers", needs: onTopic(acl.Read), shows: `"producer_id"`},
 		{route: "GET /v1/topics/{topic}/idempotency-keys", query: "?key=k", needs: onTopic(acl.Read), shows: `"offset":0`},
+		{route: "GET /v1/topics/{topic}/conflicts", needs: onTopic(acl.Read), shows: `"conflicts":[`},
 		{route: "GET /v1/topics/{topic}/records", needs: onTopic(acl.Read), shows: hiddenValue},
 		{route: "GET /v1/topics/{topic}/partitions/{partition}/records/{offset}/value", needs: onTopic(acl.Read), shows: hiddenValue},
 		{route: "POST /v1/topics/{topic}/records", body: `{"value":"new"}`, needs: onTopic(acl.Write), shows: `"offset":1`},

@@ -4,7 +4,7 @@ import "github.com/oncemq/oncemq/internal/kafka/recordjson"
 
 // ReadConflicts returns a page of the dead letters of a topic, oldest first. It needs READ on that
 // topic, and leaves out those of earlier topics with its name.
-const ReadConflicts Operation[ConflictsArguments, ConflictPage] = "read-conflicts"
+const ReadConflicts Operation[ConflictsArguments, ConflictPage] = "read_conflicts"
 
 // The limits of a ConflictPage. JSON can take six bytes for each byte of a record.
 const (

@@ -1,0 +1,351 @@
+package broker_test
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/cluster/deadletter"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+const lettersTopic = metadata.DeadLetterTopic
+
+// letterClient is a client of three nodes in virtual time.
+type letterClient struct {
+	*adminclient.Client
+	t     *testing.T
+	cores []*broker.Core
+}
+
+// withLetterClient runs a test as a super user, with broker defaults that would lose dead letters.
+func withLetterClient(t *testing.T, test func(*testing.T, letterClient)) {
+	synctest.Test(t, func(t *testing.T) {
+		cores, _, stop := runCores(t, map[string]string{
+			"super.users": "User:admin", "log.cleanup.policy": "compact", "message.max.bytes": "1024", "log.retention.ms": "1",
+			"log.retention.bytes": "1", "log.message.timestamp.before.max.ms": "60000",
+		})
+		for _, f := range stop {
+			t.Cleanup(f)
+		}
+		test(t, letterClient{t: t, cores: cores}.as("User:admin"))
+	})
+}
+
+func (c letterClient) as(user security.Principal, options ...kgo.Opt) letterClient {
+	client, err := kgo.NewClient(slices.Concat(adminclient.Options(), options, []kgo.Opt{
+		kgo.SeedBrokers(request.NodeAddress(1)), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ManualFlushing(),
+		kgo.ProducerBatchMaxBytes(80 << 20), kgo.MetadataMinAge(10 * time.Millisecond), kgo.DisableClientMetrics(),
+		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) {
+			id, _ := request.ParseNodeAddress(address)
+			return c.cores[id-1].Dial(ctx, request.NewHTTPSession(user, netip.IPv6Loopback()), address)
+		}),
+	})...)
+	c.want("new client", err, nil)
+	c.t.Cleanup(client.Close)
+	c.Client = adminclient.New(client, adminclient.Timeouts{})
+	return c
+}
+
+func (c letterClient) want(what string, got, want error) {
+	c.t.Helper()
+	if !errors.Is(got, want) {
+		c.t.Fatalf("%s: error = %v, want %v", what, got, want)
+	}
+}
+
+func letterConfigs(scope string) map[string]*string {
+	return map[string]*string{
+		"dedup.by": new("header"), "dedup.conflict": new("dead-letter"), "dedup.scope": &scope,
+		"cleanup.policy": new("delete"), "max.message.bytes": new("50000000"),
+	}
+}
+
+func (c letterClient) create(topic, scope string) metadata.ID {
+	c.t.Helper()
+	r, err := c.Admin.CreateTopic(c.t.Context(), 3, 3, letterConfigs(scope), topic)
+	c.want("create "+topic, err, nil)
+	return metadata.ID(r.ID)
+}
+
+func (c letterClient) delete(topic string) error {
+	_, err := c.Admin.DeleteTopic(c.t.Context(), topic)
+	return err
+}
+
+func (c letterClient) alter(topic, name, value string) error {
+	r, err := c.Admin.AlterTopicConfigs(c.t.Context(), []kadm.AlterConfig{{Name: name, Value: &value}}, topic)
+	if err != nil {
+		return err
+	}
+	return r[0].Err
+}
+
+func payment(partition int32, key, value string, headers ...kgo.RecordHeader) *kgo.Record {
+	return &kgo.Record{Partition: partition, Value: []byte(value), Headers: append(headers, kgo.RecordHeader{Key: "idempotency-key", Value: []byte(key)})}
+}
+
+// produce sends the records of each partition as one batch.
+func (c letterClient) produce(topic string, records ...*kgo.Record) error {
+	first := kgo.AbortingFirstErrPromise(c.Kafka)
+	for _, r := range records {
+		r.Topic = topic
+		c.Kafka.Produce(c.t.Context(), r, first.Promise())
+	}
+	return errors.Join(c.Kafka.Flush(c.t.Context()), first.Err())
+}
+
+func (c letterClient) page(a adminapi.ConflictsArguments) (adminapi.ConflictPage, error) {
+	a.Limit, a.MaxBytes = cmp.Or(a.Limit, 100), cmp.Or(a.MaxBytes, 1<<20)
+	return c.Conflicts(c.t.Context(), a)
+}
+
+// wantPages compares the values of all dead letters. A | separates pages, and a ~ marks a truncation.
+func (c letterClient) wantPages(a adminapi.ConflictsArguments, want string) (all []adminapi.Conflict) {
+	c.t.Helper()
+	var pages []string
+	for more := true; more; {
+		page, err := c.page(a)
+		c.want("read conflicts", err, nil)
+		var values []string
+		for _, conflict := range page.Conflicts {
+			values = append(values, string(conflict.Value)+map[bool]string{true: "~"}[conflict.Truncated])
+		}
+		all, pages = append(all, page.Conflicts...), append(pages, strings.Join(values, " "))
+		a.From, more = page.Next, page.More
+	}
+	if got := strings.Join(pages, "|"); got != want {
+		c.t.Fatalf("dead letters of %+v = %q, want %q", a, got, want)
+	}
+	return all
+}
+
+func (c letterClient) wantLetters(topic, want string) []adminapi.Conflict {
+	c.t.Helper()
+	return c.wantPages(adminapi.ConflictsArguments{Topic: topic}, want)
+}
+
+func (c letterClient) consume(user security.Principal, topic string) kgo.Fetches {
+	return c.as(user, kgo.ConsumeTopics(topic)).Kafka.PollFetches(c.t.Context())
+}
+
+func TestOneConflictAmongManyRecordsGivesOneDeadLetter(t *testing.T) {
+	withLetterClient(t, func(t *testing.T, c letterClient) {
+		for scope, partition := range map[string]int32{"partition": 1, "topic": 2} {
+			c.create(scope, scope)
+			c.want("original", c.produce(scope, payment(1, "first", "1"), payment(1, "1000", "1")), nil)
+			sent := time.Now().Add(-time.Second)
+			for range 2 { // the second producer sends everything again
+				records := make([]*kgo.Record, 2000)
+				for i := range records {
+					records[i] = payment(partition, fmt.Sprint(i), "2")
+					records[i].Timestamp = sent
+				}
+				c.want("batch with a conflict", c.as("User:admin").produce(scope, records...), nil)
+			}
+			got := c.wantLetters(scope, "2")[0]
+			want := adminapi.Conflict{
+				Position: got.Position, Received: max(got.Received, sent.UnixMilli()+1000), Partition: partition, Timestamp: sent.UnixMilli(),
+				IdempotencyKey: []byte("1000"), Original: &adminapi.RecordLocation{Partition: 1, Offset: 1}, Value: []byte("2"),
+				Headers: []adminapi.RecordHeader{{Name: []byte("idempotency-key"), Value: []byte("1000")}},
+			}
+			if !reflect.DeepEqual(got, want) {
+				t.Errorf("scope %s: dead letter = %+v, want %+v", scope, got, want)
+			}
+			consumer, stored := c.as("User:admin", kgo.ConsumeTopics(scope)), 0
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			for ctx.Err() == nil {
+				stored += consumer.Kafka.PollFetches(ctx).NumRecords()
+			}
+			if cancel(); stored != 2001 {
+				t.Errorf("scope %s: %d records, want 2001", scope, stored)
+			}
+		}
+	})
+}
+
+func TestDeadLettersOfEachCodecAndSize(t *testing.T) {
+	withLetterClient(t, func(t *testing.T, c letterClient) {
+		c.create("t", "partition")
+		padding := kgo.RecordHeader{Key: "padding", Value: make([]byte, 2000)}
+		for i, codec := range []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
+			producer, partition := c.as("User:admin", kgo.ProducerBatchCompression(codec)), int32(i%3)
+			c.want("produce", producer.produce("t", payment(partition, "k", "original"), payment(partition, "k", fmt.Sprint(i, "é"), padding)), nil)
+			time.Sleep(time.Millisecond)
+		}
+		large := payment(0, "k", "")
+		large.Value = make([]byte, metadata.DeadLetterBytesMax)
+		err := c.produce("t", payment(0, "k", "small"), large)
+		c.want("too large a dead letter", err, kerr.MessageTooLarge)
+
+		all := c.wantLetters("t", "0é 1é 2é 3é 4é")
+		if all[0].Original != nil || all[3].Original == nil {
+			t.Errorf("originals = %v and %v, want only the second, which was committed", all[0].Original, all[3].Original)
+		}
+		c.wantPages(adminapi.ConflictsArguments{Topic: "t", Since: all[3].Received}, "3é 4é")
+		c.wantPages(adminapi.ConflictsArguments{Topic: "t", From: 99, Since: 1}, "")
+		c.wantPages(adminapi.ConflictsArguments{Topic: "t", MaxBytes: 5000}, "0é 1é|2é 3é|4é")
+		c.wantPages(adminapi.ConflictsArguments{Topic: "t", From: 3, MaxBytes: 3}, "3~|4~")
+		c.want("produce", c.produce("t", payment(1, "k", "a"), payment(1, "k", "b"), payment(1, "k", "c"), payment(1, "k", "a")), nil)
+		c.wantPages(adminapi.ConflictsArguments{Topic: "t", From: 4, Limit: 2}, "4é a|b c")
+		_, err = c.page(adminapi.ConflictsArguments{Topic: "t", MaxBytes: adminapi.ConflictBytesMax + 1})
+		c.want("too large a page", err, kerr.InvalidRequest)
+	})
+}
+
+func TestDeadLettersBelongToOneTopicID(t *testing.T) {
+	withLetterClient(t, func(t *testing.T, c letterClient) {
+		old := c.create("t", "partition")
+		next := old // which has the same dead-letter partition
+		next[0]++
+		posing := kgo.RecordHeader{Key: "oncemq.conflict.topic.id", Value: base64.RawURLEncoding.AppendEncode(nil, next[:])}
+		c.want("produce", c.produce("t", payment(0, "k", "1"), payment(0, "k", "2", posing)), nil)
+		if got := c.wantLetters("t", "2")[0].Headers; len(got) != 2 || string(got[0].Name) != posing.Key {
+			t.Errorf("headers = %q, want the two that were sent", got)
+		}
+		n := c.cores[0].Node
+		topic, _ := n.Topics().ByID(old)
+		c.want("delete", c.delete("t"), nil)
+		_, err := c.page(adminapi.ConflictsArguments{Topic: "t"})
+		c.want("deleted topic", err, kerr.UnknownTopicOrPartition)
+		if r := c.consume("User:admin", lettersTopic).Records()[0]; r.Headers[0].Key == posing.Key || r.Partition != deadletter.PartitionOf(next) {
+			t.Errorf("stored dead letter = %+v, want the producer's header under another name", r)
+		}
+
+		again := &metadata.CreateTopic{Name: "t", ID: next, Partitions: [][]int32{{1}}, Rules: topic.Rules, Settings: topic.Settings}
+		c.want("create again", n.Execute(t.Context(), again), nil)
+		c.wantLetters("t", "")
+		c.want("produce", c.as("User:admin").produce("t", payment(0, "k", "1"), payment(0, "k", "2")), nil)
+		c.wantLetters("t", "2")
+	})
+}
+
+// enforce allows everything to everyone, except that the user denied may not read the topic t.
+func (c letterClient) enforce() {
+	rule := func(r acl.Resource, p security.Principal, op acl.Operation, permission acl.Permission) acl.ACL {
+		return acl.ACL{Resource: r, Pattern: acl.Literal, Principal: p, Host: "*", Operation: op, Permission: permission}
+	}
+	c.want("create ACLs", c.cores[0].Node.Execute(c.t.Context(), &metadata.CreateACLs{ACLs: []acl.ACL{
+		rule(acl.Topic("*"), "User:*", acl.All, acl.Allow), rule(acl.Topic(lettersTopic), "User:*", acl.All, acl.Allow),
+		rule(acl.Cluster, "User:*", acl.All, acl.Allow), rule(acl.Topic("t"), "User:denied", acl.Read, acl.Deny),
+	}}), nil)
+	c.want("enforce ACLs", c.cores[0].Node.Execute(c.t.Context(), &metadata.SetACLMode{Mode: acl.Enforce}), nil)
+	for _, core := range c.cores {
+		c.want("refresh", core.Node.Refresh(c.t.Context()), nil)
+	}
+}
+
+func TestNoACLOpensTheDeadLetterTopic(t *testing.T) {
+	withLetterClient(t, func(t *testing.T, c letterClient) {
+		c.enforce()
+		app, denied := c.as("User:app"), c.as("User:denied")
+		index := deadletter.PartitionOf(app.create("t", "topic"))
+		app.want("produce", app.produce("t", payment(0, "k", "1"), payment(0, "k", "2")), nil)
+		app.wantLetters("t", "2")
+		_, err := denied.page(adminapi.ConflictsArguments{Topic: "t"})
+		c.want("read conflicts", err, kerr.TopicAuthorizationFailed)
+		c.want("consume", c.consume("User:denied", lettersTopic).Err(), kerr.TopicAuthorizationFailed)
+		c.want("alter", denied.alter(lettersTopic, "retention.ms", "1"), kerr.TopicAuthorizationFailed)
+		c.want("delete", denied.delete(lettersTopic), kerr.TopicAuthorizationFailed)
+
+		listed, err := c.Admin.ListTopicsWithInternal(t.Context())
+		letters := listed[lettersTopic]
+		if err != nil || !letters.IsInternal || len(letters.Partitions) != 8 || letters.Partitions.NumReplicas() != 3 {
+			t.Fatalf("topic = %+v, %v; want an internal one with 8 partitions and 3 replicas", letters, err)
+		}
+		if listed, err := denied.Admin.ListTopicsWithInternal(t.Context()); err != nil || listed.Has(lettersTopic) {
+			t.Errorf("topics of an ordinary user = %v, %v; want no %s", listed.Names(), err, lettersTopic)
+		}
+		fetch := kmsg.NewPtrFetchRequest()
+		fetch.Topics = []kmsg.FetchRequestTopic{{TopicID: letters.ID, Partitions: []kmsg.FetchRequestTopicPartition{{Partition: index, CurrentLeaderEpoch: -1}}}}
+		resp, err := fetch.RequestWith(t.Context(), denied.Kafka.Broker(int(letters.Partitions[index].Leader)))
+		c.want("fetch", err, nil)
+		c.want("fetch by ID", kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode), kerr.TopicAuthorizationFailed)
+	})
+}
+
+func TestChangesOfTheDeadLetterTopic(t *testing.T) {
+	withLetterClient(t, func(t *testing.T, c letterClient) {
+		ctx := t.Context()
+		created, err := c.Admin.CreateTopics(ctx, 1, 3, letterConfigs("topic"), "t", "u", "v")
+		c.want("concurrent creations", errors.Join(err, created.Error()), nil)
+		c.want("produce", c.produce(lettersTopic, payment(0, "k", "1")), kerr.InvalidTopicException)
+		grown, err := c.Admin.CreatePartitions(ctx, 1, lettersTopic)
+		c.want("add partitions", errors.Join(err, grown.Error()), kerr.InvalidTopicException)
+		trimmed, err := c.Admin.DeleteRecords(ctx, kadm.OffsetsList{{Topic: lettersTopic, At: -1}}.Offsets())
+		c.want("delete records", errors.Join(err, trimmed.Error()), kerr.InvalidTopicException)
+		for name, value := range map[string]string{
+			"cleanup.policy": "compact", "max.message.bytes": "2000", "message.timestamp.type": "CreateTime", "dedup.by": "none", "dedup.conflict": "dead-letter",
+		} {
+			c.want("alter "+name, c.alter(lettersTopic, name, value), kerr.InvalidConfig)
+		}
+		for _, reset := range []func() (kadm.AlterConfigsResponses, error){
+			func() (kadm.AlterConfigsResponses, error) {
+				return c.Admin.AlterTopicConfigsState(ctx, nil, lettersTopic)
+			},
+			func() (kadm.AlterConfigsResponses, error) {
+				return c.Admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: "retention.ms"}, {Op: kadm.DeleteConfig, Name: "dedup.by"}}, lettersTopic)
+			},
+		} {
+			c.want("alter retention.ms", c.alter(lettersTopic, "retention.ms", "-1"), nil)
+			_, err := reset()
+			c.want("reset", errors.Join(err, c.cores[0].Node.Refresh(ctx)), nil)
+			if got, _ := c.cores[0].Node.Topics().ByName(lettersTopic); !maps.Equal(got.Settings, metadata.DeadLetterSettings()) {
+				t.Errorf("settings after a reset = %v, want the initial ones", got.Settings)
+			}
+		}
+
+		c.want("delete", c.delete(lettersTopic), nil)
+		c.wantLetters("t", "")
+		_, err = c.Admin.CreateTopic(ctx, 1, 1, nil, "__dedup.conflicts")
+		c.want("take the name", err, kerr.InvalidTopicException)
+		c.want("produce", c.produce("t", payment(0, "k", "1"), payment(0, "k", "2")), nil)
+		c.wantLetters("t", "2")
+	})
+}
+
+func TestOrdinaryTopicWithTheNameOfTheDeadLetters(t *testing.T) {
+	withLetterClient(t, func(t *testing.T, c letterClient) {
+		c.enforce()
+		ctx, app := t.Context(), c.as("User:app")
+		auto := kmsg.MetadataRequest{AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: new(lettersTopic)}}}
+		_, err := auto.RequestWith(ctx, app.Kafka)
+		c.want("metadata", err, nil)
+		created, err := app.Admin.CreateTopics(ctx, 1, 1, nil, lettersTopic, "plain")
+		c.want("create", errors.Join(err, created.Error()), nil)
+		c.want("alter", app.alter(lettersTopic, "max.message.bytes", "2000"), nil)
+		c.want("produce", app.produce(lettersTopic, kgo.KeyStringRecord("k", "v")), nil)
+		c.want("consume", c.consume("User:app", lettersTopic).Err(), nil)
+
+		_, err = c.Admin.CreateTopic(ctx, 1, 1, letterConfigs("topic"), "t")
+		c.want("create with dead letters", err, kerr.InvalidConfig)
+		created, err = c.Admin.ValidateCreateTopics(ctx, 1, 1, letterConfigs("topic"), "t")
+		c.want("validate with dead letters", errors.Join(err, created.Error()), kerr.InvalidConfig)
+		c.want("turn dead letters on", c.alter("plain", "dedup.conflict", "dead-letter"), kerr.InvalidConfig)
+		c.want("delete", app.delete(lettersTopic), nil)
+		c.want("turn dead letters on", c.alter("plain", "dedup.conflict", "dead-letter"), nil)
+		c.want("delete the internal topic", app.delete(lettersTopic), kerr.TopicAuthorizationFailed)
+	})
+}

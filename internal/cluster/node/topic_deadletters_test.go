@@ -1,0 +1,209 @@
+package node
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/deadletter"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/keyround"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
+)
+
+// letterCluster has a partition whose only replica is on the node sender, and which holds the key a.
+// The node receiver leads its dead-letter partition.
+type letterCluster struct {
+	*testCluster
+	topic                   *metadata.Topic
+	sender, receiver, third int
+}
+
+func withLetterCluster(t *testing.T, replication int16, test func(*testing.T, *letterCluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &letterCluster{testCluster: startClusterWith(t, 3, func(cfg *Config) { cfg.Settings.OffsetsReplication = replication })}
+		defer c.stopAll()
+		c.topic = c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1}, {2}, {3}},
+			Settings: map[string]string{"dedup.by": "key", "dedup.conflict": "dead-letter", "max.message.bytes": "8000000"}})
+		c.receiver = c.leader(c.nodes[0].Topics().DeadLetters(), deadletter.PartitionOf(c.topic.ID))
+		c.sender, c.third = (c.receiver+1)%3, (c.receiver+2)%3
+		c.want(nil, "a=1")
+		test(t, c)
+	})
+}
+
+type ackError chan error
+
+func (ackError) ReleaseBuffer()           {}
+func (c ackError) Done(ack partition.Ack) { c <- ack.Err }
+
+func (c *letterCluster) source() *partition.Replica {
+	p, _ := c.nodes[c.sender].Partition(c.topic.ID, int32(c.sender))
+	return p
+}
+
+// submit sends one batch. Each record is KEY=VALUE.
+func (c *letterCluster) submit(records ...string) ackError {
+	data, done := make([]byte, batch.HeaderSize), make(ackError, 1)
+	for i, r := range records {
+		key, value, _ := strings.Cut(r, "=")
+		data = record.Append(data, int32(i), []byte(key), []byte(value))
+	}
+	header := batch.PutHeader(data, int32(len(records)), time.Now().UnixMilli())
+	if err := c.source().Submit(&partition.Submission{Batch: data, Header: header, Acks: -1, Done: done}); err != nil {
+		done <- err
+	}
+	return done
+}
+
+func (c *letterCluster) want(want error, records ...string) {
+	c.t.Helper()
+	if err := <-c.submit(records...); !errors.Is(err, want) {
+		c.t.Fatalf("batch %.20q: error = %v, want %v", records, err, want)
+	}
+}
+
+func (c *letterCluster) retry(records ...string) {
+	c.t.Helper()
+	eventually(c.t, "the batch is accepted", func() bool { return <-c.submit(records...) == nil })
+}
+
+// letters returns the high watermark of the dead-letter partition.
+func (c *letterCluster) letters() batch.Offset {
+	topic, index := c.nodes[c.sender].Topics().DeadLetters(), deadletter.PartitionOf(c.topic.ID)
+	p, _ := c.nodes[c.receiver].Partition(topic.ID, index)
+	return p.Status().HighWatermark
+}
+
+func (c *letterCluster) wantLetters(want batch.Offset) {
+	c.t.Helper()
+	if got := c.letters(); got != want {
+		c.t.Fatalf("dead letters = %d, want %d", got, want)
+	}
+}
+
+func (c *letterCluster) restart(i int) {
+	c.t.Helper()
+	if err := c.start(i); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *letterCluster) link(from, to int) memnet.Link {
+	return memnet.Link{c.founders[from], c.founders[to]}
+}
+
+// A probe that succeeded during the fault would make each conflict delay its partition again.
+func TestUnavailableDeadLettersHoldUpOnlyConflicts(t *testing.T) {
+	for name, tc := range map[string]struct {
+		replication int16
+		fault       func(*letterCluster) (repair func())
+	}{
+		"no leader": {1, func(c *letterCluster) func() {
+			c.kill(c.receiver)
+			return func() { c.restart(c.receiver) }
+		}},
+		"small ISR": {3, func(c *letterCluster) func() {
+			n, change := c.nodes[c.receiver], metadata.Change{Set: metadata.Settings{"min.insync.replicas": "3"}}
+			if err := n.AlterTopic(c.t.Context(), n.Topics().DeadLetters(), change); err != nil {
+				c.t.Fatal(err)
+			}
+			c.kill(c.third)
+			return func() { c.restart(c.third) }
+		}},
+		"full disk": {1, func(c *letterCluster) func() {
+			disk := c.fs[c.receiver].(*memfs.FS)
+			(&diskFiller{mem: disk}).fill(c.t, 0)
+			eventually(c.t, "the disk is full", c.nodes[c.receiver].space.Full)
+			return func() { disk.SetCapacity(1 << 40) }
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLetterCluster(t, tc.replication, func(t *testing.T, c *letterCluster) {
+				repair := tc.fault(c)
+				c.want(partition.ErrDeadLetters, "a=2", "b=1")
+				time.Sleep(time.Second)
+				start := time.Now()
+				c.want(partition.ErrDeadLetters, "a=2", "b=1")
+				c.want(nil, "a=1", "c=1")
+				if took, held := time.Since(start), c.source().Status().KeysHeld; took > 100*time.Millisecond || held != 2 {
+					t.Errorf("during the fault: %d keys after %v, want 2 at once", held, took)
+				}
+				repair()
+				c.retry("a=2", "b=1")
+				c.wantLetters(1)
+			})
+		})
+	}
+}
+
+func TestCrashBetweenDeadLetterAndBatch(t *testing.T) {
+	withLetterCluster(t, 3, func(t *testing.T, c *letterCluster) {
+		c.net.SetFault(memnet.Fault{Latency: 50 * time.Millisecond}, c.link(c.receiver, c.sender))
+		done := c.submit("a=2", "b=1")
+		eventually(t, "the dead letter is committed", func() bool { return c.letters() == 1 })
+		c.kill(c.sender)
+		c.restart(c.sender)
+		if err, held := <-done, c.source().Status().KeysHeld; err == nil || held != 1 {
+			t.Fatalf("after the crash: error %v and %d keys, want an error and 1 key", err, held)
+		}
+		c.retry("a=2", "b=1")
+		c.wantLetters(1)
+		if held := c.source().Status().KeysHeld; held != 2 {
+			t.Errorf("after the retry: %d keys, want 2", held)
+		}
+	})
+}
+
+// The letters take several batches, and one of them exceeds the size of a call.
+func TestLargeDeadLettersCrossASlowLink(t *testing.T) {
+	withLetterCluster(t, 1, func(t *testing.T, c *letterCluster) {
+		c.net.SetFault(memnet.Fault{Rate: 1 << 20}, c.link(c.sender, c.receiver))
+		start := time.Now()
+		c.want(nil, "a=2", "a="+strings.Repeat("x", 5<<20), "a=3")
+		c.wantLetters(3)
+		if took := time.Since(start); took <= keyround.Timeout {
+			t.Errorf("the write took %v, want more than the timeout of one call", took)
+		}
+	})
+}
+
+func TestDeadLettersPassThroughAThirdNode(t *testing.T) {
+	withLetterCluster(t, 1, func(t *testing.T, c *letterCluster) {
+		c.net.SetFault(memnet.Fault{MTU: 1}, c.link(c.sender, c.receiver), c.link(c.receiver, c.sender))
+		eventually(t, "the link is down", func() bool { return !c.nodes[c.sender].cluster.transport.Connected(transport.NodeID(c.receiver + 1)) })
+		for i := range 3 {
+			time.Sleep(2 * time.Second)
+			c.retry(fmt.Sprint("a=", i, strings.Repeat("x", 200<<10)))
+		}
+		c.wantLetters(3)
+	})
+}
+
+func TestAbandonedDeadLettersReleaseTheirMemory(t *testing.T) {
+	withLetterCluster(t, 1, func(t *testing.T, c *letterCluster) {
+		send := func(size, offset uint32) error {
+			request, _ := binary.Append(nil, binary.BigEndian, []uint32{9, 1, uint32(deadletter.PartitionOf(c.topic.ID)), size, offset})
+			_, err := c.nodes[c.sender].Call(t.Context(), int32(c.receiver+1), peercall.DeadLetters, append(request, 0))
+			return err
+		}
+		if errs := []error{send(0, 0), send(1, 0), send(3, 1), send(metadata.DeadLetterBytesMax+1, 0)}; slices.Contains(errs, nil) {
+			t.Errorf("invalid chunks: errors = %v, want one for each", errs)
+		}
+		if err := send(16<<20, 0); err != nil { // more than the partition's share
+			t.Fatal(err)
+		}
+		c.retry("a=2")
+	})
+}
