@@ -72,7 +72,10 @@ func Options() []kgo.Opt {
 }
 
 // RejectedError is a node's error response to an operation.
-type RejectedError struct{ error }
+type RejectedError struct {
+	error
+	code int16
+}
 
 func (e RejectedError) Unwrap() error { return e.error }
 
@@ -90,7 +93,7 @@ func Call[A, R any](ctx context.Context, node *kgo.Broker, o adminapi.Operation[
 	}
 	resp := response.(*wire.AdminResponse)
 	if err := BrokerError(kerr.ErrorForCode(resp.ErrorCode), resp.ErrorMessage); err != nil {
-		return result, RejectedError{err}
+		return result, RejectedError{err, resp.ErrorCode}
 	}
 	return o.DecodeResult(resp.Result)
 }

@@ -26,14 +26,17 @@ func (c *Client) Conflicts(ctx context.Context, a adminapi.ConflictsArguments) (
 		nodes := slices.Concat(c.Kafka.SeedBrokers(), c.Kafka.DiscoveredBrokers())
 		page, err := Call(ctx, nodes[attempts%len(nodes)], adminapi.ReadConflicts, a, conflictsCallTimeout)
 		attempts++
-		if page.Redirect != 0 {
+		redirected := page.Redirect != 0
+		if redirected {
 			page, err = Call(ctx, c.Kafka.Broker(int(page.Redirect)), adminapi.ReadConflicts, a, conflictsCallTimeout)
-			if _, rejected := errors.AsType[RejectedError](err); page.Redirect != 0 || err != nil && !rejected && ctx.Err() == nil {
-				err = BrokerError(kerr.NotLeaderForPartition, "cannot reach the node with the topic's dead letters")
-			}
 		}
-		if errors.Is(err, kerr.UnknownTopicOrPartition) {
-			unknownTopic, err = err, nil
+		switch rejected, ok := errors.AsType[RejectedError](err); {
+		case ok:
+			if err = (codedError{err.Error(), kerr.ErrorForCode(rejected.code)}); errors.Is(err, kerr.UnknownTopicOrPartition) {
+				unknownTopic, err = err, nil
+			}
+		case page.Redirect != 0, err != nil && ctx.Err() == nil && (redirected || IsUnreachable(err)):
+			err = codedError{"cannot reach the node with the topic's dead letters", kerr.NotLeaderForPartition}
 		}
 		return page, err
 	})

@@ -70,21 +70,21 @@ func BrokerError(err error, text string) error {
 		return fmt.Errorf("%w (%s)", ErrTimedOut, text)
 	}
 	if clientsecurity.Denied(err) {
-		return deniedError{text, err}
+		return codedError{text, err}
 	}
 	return errors.New(text)
 }
 
-// deniedError is a broker's message that keeps its error code, so that the command can name the
-// missing ACL.
-type deniedError struct {
+// codedError is a broker's message that keeps its error code, for example so that a command can name
+// the missing ACL.
+type codedError struct {
 	text string
 	code error
 }
 
-func (e deniedError) Error() string { return e.text }
+func (e codedError) Error() string { return e.text }
 
-func (e deniedError) Unwrap() error { return e.code }
+func (e codedError) Unwrap() error { return e.code }
 
 // IsUnreachable reports whether err means that a broker did not respond.
 func IsUnreachable(err error) bool {

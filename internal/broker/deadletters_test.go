@@ -38,6 +38,7 @@ type letterClient struct {
 	*adminclient.Client
 	t     *testing.T
 	cores []*broker.Core
+	stop  []func()
 }
 
 // withLetterClient runs a test as a super user, with broker defaults that would lose dead letters.
@@ -50,7 +51,7 @@ func withLetterClient(t *testing.T, test func(*testing.T, letterClient)) {
 		for _, f := range stop {
 			t.Cleanup(f)
 		}
-		test(t, letterClient{t: t, cores: cores}.as("User:admin"))
+		test(t, letterClient{t: t, cores: cores, stop: stop}.as("User:admin"))
 	})
 }
 
@@ -60,7 +61,11 @@ func (c letterClient) as(user security.Principal, options ...kgo.Opt) letterClie
 		kgo.ProducerBatchMaxBytes(80 << 20), kgo.MetadataMinAge(10 * time.Millisecond), kgo.DisableClientMetrics(),
 		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) {
 			id, _ := request.ParseNodeAddress(address)
-			return c.cores[id-1].Dial(ctx, request.NewHTTPSession(user, netip.IPv6Loopback()), address)
+			nc, err := c.cores[id-1].Dial(ctx, request.NewHTTPSession(user, netip.IPv6Loopback()), address)
+			if err != nil {
+				return nil, &net.OpError{Op: "dial", Err: err}
+			}
+			return nc, nil
 		}),
 	})...)
 	c.want("new client", err, nil)
@@ -238,6 +243,9 @@ func TestDeadLettersBelongToOneTopicID(t *testing.T) {
 		c.want("create again", n.Execute(t.Context(), again), nil)
 		c.wantLetters("t", "")
 		c.want("produce", c.as("User:admin").produce("t", payment(0, "k", "1"), payment(0, "k", "2")), nil)
+		c.wantLetters("t", "2")
+
+		c.stop[n.Leadership(n.Topics().DeadLetters(), deadletter.PartitionOf(next)).Leader-1]()
 		c.wantLetters("t", "2")
 	})
 }

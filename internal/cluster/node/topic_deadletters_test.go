@@ -124,7 +124,7 @@ func TestUnavailableDeadLettersHoldUpOnlyConflicts(t *testing.T) {
 		}},
 		"full disk": {1, func(c *letterCluster) func() {
 			disk := c.fs[c.receiver].(*memfs.FS)
-			(&diskFiller{mem: disk}).fill(c.t, 0)
+			disk.SetCapacity(1)
 			eventually(c.t, "the disk is full", c.nodes[c.receiver].space.Full)
 			return func() { disk.SetCapacity(1 << 40) }
 		}},

@@ -136,8 +136,8 @@ type TopicHost interface {
 	// none. done gets their replies in that order, soon after keyround.Timeout at the latest. A
 	// partition that has not replied has the zero Reply, and must not cost the others theirs.
 	QueryKeys(q keyround.Query, to []int32, done func([]keyround.Reply))
-	// WriteDeadLetters commits a dead letter for each conflict, as acks=all would, and calls done soon
-	// after keyround.Timeout at the latest. It may be repeated for the same records. Without conflicts,
+	// WriteDeadLetters commits a dead letter for each conflict, as acks=all would, and fails after
+	// keyround.Timeout without progress. It may be repeated for the same records. Without conflicts,
 	// it tests whether a write could succeed. Only an error that wraps ErrTooLarge is final.
 	WriteDeadLetters(c Conflicts, done func(error))
 }
