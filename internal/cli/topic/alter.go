@@ -163,7 +163,8 @@ func (o alterOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 		replicas = c.MovesOf(ctx, detail).ReplicationFactor(detail)
 	}
 	minimum := o.set[minInSync]
-	if minimum == "" && !o.dryRun { // settings that cannot be read cause no warning
+	if minimum == "" && (!o.dryRun || a.Partitions != nil && !slices.Contains(o.reset, minInSync)) {
+		// Settings that cannot be read cause no warning.
 		minimum = c.NonDefaultConfigs(ctx, []string{o.topic})[o.topic].Value[minInSync]
 	}
 	warnAboutReplication(env.Reporter(), replicas, minimum)
@@ -201,10 +202,12 @@ func (o alterOptions) apply(ctx context.Context, env cmdutil.Env, c *cmdutil.Con
 	status := "altering topic " + o.topic
 	endStatus := n.Watch(cmdutil.Waiting(status))
 	err = send(true)
-	if endStatus(); err != nil {
+	endStatus()
+	if err != nil {
 		return plan, err
 	}
-	if keys.warn(n); o.dryRun {
+	keys.warn(n)
+	if o.dryRun {
 		return plan, nil
 	}
 	if keys.moves() && !o.yes {

@@ -136,7 +136,8 @@ func warnIfKeysDiffer(ctx context.Context, n *cmdutil.Reporter, c *cmdutil.Conne
 		return
 	}
 	has := settings.TopicKeys(actual.Value)
-	if maps.Copy(actual.Value, requested); settings.TopicKeys(actual.Value) != has {
+	maps.Copy(actual.Value, requested)
+	if settings.TopicKeys(actual.Value) != has {
 		n.Printf("warning: topic %s exists without the requested settings of idempotency keys; set them with `oncemq topic alter`", topic)
 	}
 }

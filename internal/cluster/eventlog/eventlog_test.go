@@ -32,7 +32,7 @@ func TestAddedPartitionsAreWarnedAboutOnlyInPartitionScope(t *testing.T) {
 			m.TopicChanged(&metadata.Topic{Settings: own, Partitions: make([]metadata.Partition, partitions)})
 			m.Live.Store(true)
 		}
-		logtest.WantCounts(t, logs.Take(), map[string]int{"WARN": want, "set dedup.scope=topic": want})
+		logtest.WantCounts(t, logs.String(), map[string]int{"WARN": want, "set dedup.scope=topic": want})
 	}
 }
 
