@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -47,8 +48,14 @@ func (n *Node) FinalizeTo(ctx context.Context, version metadata.Version, without
 	if node := n.connectedSkippedNode(ctx, peers); node != 0 {
 		return clienterr.New("node %d has connected meanwhile; run `oncemq cluster finalize` again", node)
 	}
-	return n.commitVersion(ctx, version)
+	if err := n.commitVersion(ctx, version); err != nil || !n.cluster.multiNode() {
+		return err
+	}
+	// Leaders choose what they write by the version, so later batches must find it on every node.
+	return n.awaitBarrier(ctx, monotonic.Now().Add(barrierDelay), errVersionPending)
 }
+
+var errVersionPending = clienterr.New("the cluster is finalized, but an unreachable node may not know it yet")
 
 // connectedSkippedNode returns a node that is not ready but may be connected to one that is, or 0.
 // Only a handshake tells a skipped node that its peer is finalized, so it must have no connection
