@@ -42,7 +42,7 @@ scrape_configs: [{job_name: oncemq, static_configs: [{targets: [%q, %q, %q]}]}]
 func TestPrometheusEvaluatesDashboardAndAlerts(t *testing.T) {
 	c := startMonitoredCluster(t)
 	base := startPrometheus(t, c)
-	variables := strings.NewReplacer("$job", "oncemq", "$instance", ".*", "$__rate_interval", "1m")
+	variables := strings.NewReplacer("$job", "oncemq", "$instance", ".*", "$__rate_interval", "1m", "$__range", "1h")
 	hasValues := func(expr string) error {
 		var response struct {
 			Data struct{ Result []struct{ Value [2]any } }
@@ -79,4 +79,29 @@ func TestPrometheusEvaluatesDashboardAndAlerts(t *testing.T) {
 	await(t, "alerts after a node has stopped", func() error {
 		return errors.Join(hasValues(`ALERTS{alertname="OnceMQNodeDown"}`), hasValues(`ALERTS{alertname="OnceMQPartitionsUnderReplicated"}`))
 	})
+}
+
+// Partition 0 gets 30 duplicates while its leadership goes from a to b and back, and a reports an old
+// value for one more scrape. The topic is then created again, and gets 5.
+func TestPrometheusCountsDuplicatesAcrossFailovers(t *testing.T) {
+	var expr string
+	for _, p := range readDashboard(t).Panels {
+		if p.Title == "Records of topics with idempotency keys" {
+			expr = strings.NewReplacer("$job", "oncemq", "$__range", "7d").Replace(p.Targets[0].Expr)
+		}
+	}
+	const series = `oncemq_dedup_records_total{job="oncemq", topic="payments", partition="0", outcome="duplicate"`
+	file := testcert.WriteFile(t.TempDir(), "test.yaml", fmt.Appendf(nil, `
+tests:
+  - interval: 1m
+    input_series:
+      - {series: '%[1]s, topic_id="x", instance="a"}', values: 100 110 110 stale _ 127 130 stale}
+      - {series: '%[1]s, topic_id="x", instance="b"}', values: _ _ 115 125 stale}
+      - {series: '%[1]s, topic_id="y", instance="b"}', values: _x8 0 5}
+    promql_expr_test:
+      - {expr: %[2]q, eval_time: 10m, exp_samples: [{labels: '{outcome="duplicate"}', value: 35}]}
+`, series, expr))
+	if out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", file).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
 }
