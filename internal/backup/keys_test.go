@@ -237,3 +237,27 @@ func TestSkipCorruptRemovesTheKeysOfSkippedRecords(t *testing.T) {
 		})
 	}
 }
+
+// Partition 0 gets only copies of a record in partition 1. Its offsets do not change between the runs,
+// and it deletes each segment as soon as the next one has a snapshot.
+func TestBackupFollowsAPartitionWithoutRecords(t *testing.T) {
+	n, disk := startNode(t, memfs.New()), memfs.New()
+	_, err := n.admin.CreateTopic(t.Context(), 2, 1, map[string]*string{"dedup.by": new("key"), "dedup.scope": new("topic")}, "orders")
+	noError(t, err)
+	send := func(partition int32) {
+		noError(t, n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "orders", Partition: partition, Key: []byte("a")}).FirstErr())
+	}
+	send(1)
+	var copies int64
+	for _, total := range []int64{1, 2, 40} {
+		for ; copies < total; copies++ {
+			send(0)
+		}
+		n.backUp(disk)
+		restored, _ := startRestored(t, disk)
+		p, _ := restored.orders()
+		if s := p.Status(); s.KeyTotals.Duplicate != total || s.Producers != 1 || s.HighWatermark != 0 {
+			t.Errorf("after %d copies, the restored partition has %+v", total, s)
+		}
+	}
+}

@@ -25,6 +25,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -242,6 +243,10 @@ func (l *ledger) wantOrdinary(loss namedLoss, from, to int) {
 	}
 	p, _ := l.nodes[from].Partition(l.topic.ID, 0)
 	status, groups := p.Status(), map[string]batch.Offset{}
+	// Only a lost end takes its counts with it, unless no snapshot is left.
+	if want := (keyrules.Counts{Stored: int64(status.HighWatermark)}); l.keyed && !loss.noProducers && status.KeyTotals != want {
+		t.Errorf("%s: totals = %+v, want %+v", loss.what, status.KeyTotals, want)
+	}
 	for _, offset := range ledgerGroups {
 		// A group below the old log start was out of range before.
 		if moved := min(max(offset, status.LogStart), status.HighWatermark); moved != offset && offset >= l.served[0] {

@@ -195,6 +195,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(New(Rules1, math.MaxUint32).AppendTo(nil))
 	f.Add(sample().AppendTo(nil))
 	f.Add(sampleRules2().AppendTo(nil))
+	f.Add(sampleWithoutOffsets().AppendTo(nil))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		table, err := Parse(data)
 		if err != nil {
@@ -207,4 +208,22 @@ func FuzzParse(f *testing.F) {
 			t.Fatalf("read %x, wrote %x", data, got)
 		}
 	})
+}
+
+func sampleWithoutOffsets() *Table {
+	t := New(Rules2, 0)
+	t.RecordDuplicates(batch.Identity{ID: 7}, 0, NoOffset)
+	return t
+}
+
+func TestOnlyDroppedBatchWithoutOffsetsPrecedesOffsetZero(t *testing.T) {
+	b := sampleWithoutOffsets().AppendTo(nil)
+	if table, err := Parse(b); err != nil || table.Decide(batch.Identity{ID: 7}).Base != NoOffset {
+		t.Fatalf("the batch is not read back: %v", err)
+	}
+	for name, flags := range map[string]byte{"stored batch": 0, "dropped batch with the response 0": 2} {
+		if _, err := Parse(append(b[:len(b)-extraBytes-1], flags)); err == nil {
+			t.Errorf("a %s is accepted at offset -1", name)
+		}
+	}
 }

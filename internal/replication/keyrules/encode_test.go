@@ -3,6 +3,7 @@ package keyrules
 import (
 	"bytes"
 	"encoding/hex"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -32,7 +33,47 @@ var reencoders = []func(b []byte) ([]byte, error){
 
 var sampleHeader = batch.Header{BaseOffset: 5, CRC: 0x01020304, Count: 2, LastOffsetDelta: 3}
 
-// samples returns a payload for each of the reencoders.
+var sampleCounts = Counts{1, 2, 3, 4}
+
+// fullState returns a state that uses every field.
+func fullState() *State {
+	settings := testSettings()
+	settings.IgnoreCase, settings.Partitions, settings.Missing, settings.Conflict = true, 6, MissingReject, ConflictDeadLetter
+	s := stateWith(settings)
+	s.AddKeys(1, 1, 1)
+	s.Expire(100 * minute)
+	s.AddKeys(100*minute, 1, 2)
+	s.AddKeys(101*minute, 3, 9)
+	s.Count(sampleCounts)
+	return s
+}
+
+// Replicas compare encodings, so they do not notice a field that the encoding omits.
+func TestEncodingCoversEveryField(t *testing.T) {
+	var wantSet func(name string, v reflect.Value)
+	wantSet = func(name string, v reflect.Value) {
+		if v.Kind() == reflect.Struct {
+			for i := range v.NumField() {
+				wantSet(name+"."+v.Type().Field(i).Name, v.Field(i))
+			}
+		} else if v.IsZero() && name != "State.last.Settings.SourceRevision" { // which the log does not store
+			t.Errorf("fullState does not set %s", name)
+		}
+	}
+	s := fullState()
+	wantSet("State", reflect.ValueOf(*s))
+	encoded := s.AppendTo(nil)
+	parsed, err := ParseState(encoded)
+	must(t, err)
+	if parsed.scheme.Equal(s.scheme) {
+		parsed.scheme = s.scheme
+	}
+	if !reflect.DeepEqual(parsed, s) || len(encoded) != s.Size() {
+		t.Errorf("%d bytes give %+v, want %d and %+v", len(encoded), *parsed, s.Size(), *s)
+	}
+}
+
+// samples returns a payload of cluster version 2 for each of the reencoders, and then one of version 3.
 func samples() [][]byte {
 	s := stateWith(testSettings())
 	s.AddKeys(0, 1, 2)
@@ -42,6 +83,10 @@ func samples() [][]byte {
 		s.AppendTo(nil),
 		Duplicates{batch.Identity{ID: 7, Epoch: 1, First: 2, Last: 3}, NoOffset, Counts{}}.AppendTo(nil),
 		AppendKeys(nil, sampleHeader, []Key{{keyindex.Fingerprint{1}, 8, 0}, {keyindex.Fingerprint{2}, 9, 2}}, Counts{}),
+		fullState().last.AppendTo(nil),
+		fullState().AppendTo(nil),
+		Duplicates{batch.Identity{ID: 7}, 5, sampleCounts}.AppendTo(nil),
+		AppendKeys(nil, sampleHeader, []Key{{CRC: 8}}, sampleCounts),
 	}
 }
 
@@ -50,6 +95,9 @@ func TestLayouts(t *testing.T) {
 	const minus1, zero = "ffffffffffffffff", "0000000000000000"
 	change := "000000000000000a " + zero + "/" + minus1 + " abcdef" + strings.Repeat("00", 29) + " 01/00/02/04 00/02 00/03" +
 		" 000000000036ee80/000000000000ea5f/000000009a7ec801/040000000036ee80 00000000000dbba0/000000000036ee81 00000000000003e8/" + zero + " 02/03 6964"
+	change3 := "000000000000000a 0000000000000001 abcdef" + strings.Repeat("00", 29) + " c1/c0/c2/83/41/e1 01 02" +
+		" 000000000036ee80 00000000000dbba0 00000000000003e8 02 6964 00000006/00000000/ffffffff"
+	counts := " 0000000000000001/" + minus1 + " 0000000000000002/1000000000000001 0000000000000003 0000000000000004"
 	layouts := []string{
 		change,
 		change + " " + minus1 + "/fffffffffffffffe/0000000000000001 00000002/00000001/ffffffff " +
@@ -58,9 +106,14 @@ func TestLayouts(t *testing.T) {
 		"0000000000000007/" + minus1 + " 0001/ffff 00000002/00000004 00000003/80000003 ffffffff80000000/" + minus1,
 		"01/02 0000000000000005/" + minus1 + " 01020304 01" + strings.Repeat("00", 15) + " 00000008 00000000/ffffffff/00000002" +
 			" 02" + strings.Repeat("00", 15) + " 00000009 00000002",
+		change3,
+		change3 + " 0000000000000001 00000002/00000003 00000000005b8d80 0000000000000002 0000000000000001" +
+			" 00000000005c77e0 0000000000000009 0000000000000003" + counts,
+		"0000000000000007 0000 00000000 00000000 0000000000000005" + counts,
+		"03/01/07 0000000000000005 01020304" + counts + " " + zero + zero + " 00000008 00000000",
 	}
 	for kind, sample := range samples() {
-		reencode, at := reencoders[kind], 0
+		reencode, at := reencoders[kind%len(reencoders)], 0
 		for field := range strings.FieldsSeq(layouts[kind]) {
 			values := strings.Split(field, "/")
 			end := at + len(values[0])/2
@@ -78,7 +131,7 @@ func TestLayouts(t *testing.T) {
 		if got, err := reencode(sample); err != nil || !bytes.Equal(got, sample) || at != len(sample) {
 			t.Errorf("payload %d of %d bytes: %x, %v, want %x", kind, at, got, err, sample)
 		}
-		for _, b := range [][]byte{sample[:1], sample[:len(sample)-1], append(sample, 0)} {
+		for _, b := range [][]byte{sample[:1], sample[:len(sample)-1], append(sample, 0), slices.Concat(sample, make([]byte, countsBytes))} {
 			if _, err := reencode(b); err == nil {
 				t.Errorf("payload %d is accepted with %d of %d bytes", kind, len(b), len(sample))
 			}

@@ -4,9 +4,11 @@ import (
 	"errors"
 	"math"
 	"testing"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -106,5 +108,59 @@ func TestRewindAndReplayKeepRemainingWindow(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// The log begins with duplicates at offset 0, and has a keys frame that an election has parted from its
+// batch. Rewind must give the counts of every earlier place, and a replay from there the final ones.
+func TestRewindAndReplayKeepTheCounts(t *testing.T) {
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	change := keyrules.Change{Settings: keyrules.Settings{By: keyrules.ByKey, Partitions: 2, Window: time.Hour, KeysMax: 10}}
+	h := batch.Header{ProducerID: -1, Count: 1}
+	keys := seglog.Entry{Kind: seglog.KindKeys, Data: keyrules.AppendKeys(nil, h, nil, keyrules.Counts{Unchecked: 1})}
+	duplicates := func(sequence batch.Sequence) seglog.Entry {
+		id := batch.Identity{ID: 7, First: sequence, Last: sequence}
+		frame := keyrules.Duplicates{Identity: id, Response: keyrules.NoOffset, Counts: keyrules.Counts{Duplicate: 1}}
+		return seglog.Entry{Kind: seglog.KindDuplicates, Data: frame.AppendTo(nil)}
+	}
+	log := []seglog.Entry{
+		{Kind: seglog.KindKeySettings, Data: change.AppendTo(nil)}, duplicates(0), keys, {Kind: seglog.KindEmpty},
+		keys, {Kind: seglog.KindBatch}, duplicates(1), {Kind: seglog.KindKeySettings, Data: keyrules.Change{Floor: 1}.AppendTo(nil)},
+	}
+	walk := func(entries []seglog.Entry) raftlog.EntryWalk {
+		return func(visit func(seglog.Entry, batch.Header) error) error {
+			for _, e := range entries {
+				check(visit(e, h))
+			}
+			return nil
+		}
+	}
+	replay := func(snap snapshot.Snapshot, entries []seglog.Entry) (snapshot.Snapshot, keyrules.Counts) {
+		s, err := load(snap)
+		check(err)
+		check(walk(entries)(s.Apply))
+		body, keys := s.Encode()
+		return snapshot.Snapshot{Body: body, Keys: keys, NextOffset: s.next}, s.keys.Counts()
+	}
+	empty := snapshot.Snapshot{Body: Rules{dedupe.RulesVersion}.Empty()}
+	later, _ := replay(empty, log)
+	for _, split := range []int{0, 1, 2, 4, 6, 7, 8} { // no snapshot follows a keys frame
+		snap, want := replay(empty, log[:split])
+		var err error
+		snap.Body, snap.Keys, err = Rules{}.Rewind(later, snap.NextOffset, raftlog.Loss{}, walk(log[split:]))
+		check(err)
+		_, rewound := replay(snap, nil)
+		if _, final := replay(snap, log[split:]); rewound != want || final != (keyrules.Counts{Duplicate: 2, Unchecked: 1}) {
+			t.Errorf("split %d: rewound to %+v, want %+v; replayed to %+v", split, rewound, want, final)
+		}
+	}
+	// The originals are in another partition, so no loss here touches the producer.
+	if entries, err := (Rules{}).ForgetLost(empty, raftlog.Loss{Tail: raftlog.OffsetRange{Next: 1}}, walk(log[:2])); err != nil || len(entries) > 0 {
+		t.Errorf("ForgetLost = %v, %v, want no entries", entries, err)
 	}
 }

@@ -315,6 +315,10 @@ func TestPowerCutAfterEveryOperationKeepsKeysExact(t *testing.T) {
 				t.Fatalf("seed %d, operation %d, %d keys acknowledged: ack = %+v, %d keys held, records %q",
 					seed, i, k.acknowledged, a, s.partition.Status().KeysHeld, got)
 			}
+			overlap := 2 * max(a.Duplicates/step-1, 0) // of the batches that have survived
+			if got, want := s.partition.Status().KeyTotals, (keyrules.Counts{Stored: keys, Duplicate: int64(overlap + a.Duplicates)}); got != want {
+				t.Fatalf("seed %d, operation %d: totals = %+v, want %+v", seed, i, got, want)
+			}
 			s.close()
 		}
 	}

@@ -216,6 +216,9 @@ func TestLeaderChangeAtEveryEntryStoresEachKeyOnce(t *testing.T) {
 			must(t, next.send(records).Err)
 		}
 		wantRecords(t, next.p, "0:a=1 1:b=1 3:c=1")
+		if applied, pending := next.p.Status().KeyTotals, next.p.sm.keys.pending.Counts(); applied.Stored != 3 || pending != applied {
+			t.Fatalf("%d entries replicated: totals = %+v, pending %+v, want 3 stored records", replicated, applied, pending)
+		}
 	}
 }
 

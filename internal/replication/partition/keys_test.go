@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -132,6 +133,7 @@ func TestSnapshotBringsTheKeysOfDeletedRecords(t *testing.T) {
 		t.Fatal("the follower has installed no snapshot")
 	}
 	wantAck(t, behind.send(numbered(0, 33)), 0, 33)
+	behind.wantTotals(keyrules.Counts{Stored: 33, Duplicate: 33})
 }
 
 func TestCorruptRunTakesTheLeaderOffline(t *testing.T) {
