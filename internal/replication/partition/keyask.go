@@ -36,6 +36,8 @@ type asking struct {
 	waiting bool
 	// failingSince has the partitions that are being probed.
 	failingSince map[int32]time.Time
+	// gaveUp is when retryLater last rejected a batch.
+	gaveUp time.Time
 }
 
 func (a *asking) unavailable(now time.Time, partition int32) bool {
@@ -94,10 +96,15 @@ func (p *stateMachine) checkConsent(now time.Time, q *queued, added []keyrules.K
 }
 
 // retryLater ends a failed attempt. It rejects the batch if another is hopeless or its time is up.
+// The time behind a rejected batch counts too, or else the timeouts of a queue would add up.
 func (p *stateMachine) retryLater(now time.Time, q *queued, hopeless bool, reason error) keyStep {
+	if q.arrived.Before(p.keys.asking.gaveUp) {
+		q.began = q.arrived
+	}
 	if !hopeless && now.Sub(q.began) < keyround.Timeout {
 		return stepPause
 	}
+	p.keys.asking.gaveUp = now
 	if suppressed, ok := p.keys.askLog.Allow(now); ok {
 		p.logger.Warn("rejecting batches that depend on another partition", "error", reason, "suppressed", suppressed)
 	}

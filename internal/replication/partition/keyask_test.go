@@ -21,8 +21,9 @@ type testTopic struct {
 	silent   map[int32]bool
 	asked    []string // the keys of each query that has some
 	letters  []Conflicts
-	// letterErr is the result of writing dead letters.
-	letterErr error
+	// letterErr is the result of writing dead letters, and of their probes unless probesPass is set.
+	letterErr  error
+	probesPass bool
 	// While holding is set, the responses wait in held.
 	holding bool
 	held    []func()
@@ -55,7 +56,11 @@ func (h *testTopic) WriteDeadLetters(c Conflicts, done func(error)) {
 	if len(c.Deltas) > 0 && h.letterErr == nil {
 		h.letters = append(h.letters, c)
 	}
-	h.respond(func() { done(h.letterErr) })
+	err := h.letterErr
+	if len(c.Deltas) == 0 && h.probesPass {
+		err = nil
+	}
+	h.respond(func() { done(err) })
 }
 
 func (h *testTopic) respond(f func()) {
@@ -167,6 +172,30 @@ func TestKeyThatStaysBusyFailsOnlyItsBatch(t *testing.T) {
 	c.until("the responses", behind.ended)
 	wantAckError(t, stuck, ErrKeysUnchecked)
 	wantAck(t, behind.ack, 1, 0)
+}
+
+func TestQueuedBatchesThatFailShareOneTimeout(t *testing.T) {
+	c, l := topicCluster(t, func(s *Settings) { s.Keys.Conflict = keyrules.ConflictDeadLetter })
+	l.letterErr, l.probesPass = ErrKeysBehind, true
+	first, second, behind := l.begin("a=2"), l.begin("a=3"), l.begin("b=1")
+	c.advance(keyround.Timeout + 200*time.Millisecond)
+	wantAckError(t, first, ErrDeadLetters)
+	wantAckError(t, second, ErrDeadLetters)
+	wantAck(t, behind.ack, 1, 0)
+}
+
+// Probes with outdated settings never succeed, and no batch or query may come to update those.
+func TestPartitionWithoutKeysStopsProbingAfterTopicScopeEnds(t *testing.T) {
+	c, l := keysCluster(t, func(s *Settings) { s.Keys.Partitions = 3 })
+	l.silent = map[int32]bool{2: true}
+	l.send("a=1")
+	c.changeKeys(func(k *keyrules.Settings) { k.Partitions = 0 }, c.nodes...)
+	maintain(l.p, raftgroup.TaskRetention)
+	c.run()
+	l.holding = true
+	if c.advance(2 * probeInterval); len(l.testTopic.held) > 0 {
+		t.Error("the leader still sends probes")
+	}
 }
 
 func TestRoundEndsWithTheSettingsAndTheLeadership(t *testing.T) {

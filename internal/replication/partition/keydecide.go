@@ -271,11 +271,11 @@ func (k *keyState) untrack(f *inFlight) {
 // failover lose little log time.
 func (p *stateMachine) maintainKeys(now time.Time) {
 	k := p.keys
-	if k == nil {
+	if k == nil || k.pending.Held() == 0 && len(k.asking.failingSince) == 0 { // probes need current settings
 		return
 	}
 	// On a full disk, the entries of at most one call wait.
-	if !p.raft.Ready() || p.host.MetadataStale() || k.pending.Held() == 0 || p.raft.Applied() < p.raft.LastIndex() {
+	if !p.raft.Ready() || p.host.MetadataStale() || p.raft.Applied() < p.raft.LastIndex() {
 		return
 	}
 	p.raft.SetNow(now)

@@ -152,8 +152,8 @@ func (e *Env) ValidateRecords(b []byte, h batch.Header, status *partition.Status
 }
 
 // ExtractKeys returns partition.Submission.Keys for a batch's uncompressed records, or nil and an
-// error if they are malformed.
-// It returns nil for keys above RawKeyBytesMax, which the partition extracts when their turn comes.
+// error if they are malformed. It returns neither for keys above RawKeyBytesMax, which the partition
+// extracts when their turn comes.
 func ExtractKeys(scheme *keyrules.Scheme, plain []byte, h batch.Header) (*keyrules.Keys, error) {
 	keys, err := scheme.Extract(plain, h)
 	if err != nil || keys.RawBytes() > RawKeyBytesMax(scheme, h) {
@@ -197,7 +197,8 @@ func RecompressedBytesMax(plainBytes int, to partition.Compression) int {
 // meant for the client.
 //
 // Recompress waits for Budgets.Recompressed. The wait cannot be canceled, and depends on no disk or
-// replica: a partition copies a batch as soon as it gets it.
+// replica: a partition copies a batch as soon as it gets it. A batch that waits for the check of its
+// idempotency keys is the exception, and its connection cancels it if the memory is wanted.
 func (e *Env) Recompress(b []byte, h batch.Header, plainBytes int, to partition.Compression) (Recompressed, error) {
 	const advice = "send smaller batches or raise max.message.bytes"
 	if len(b) > to.MaxBatchBytes {
