@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/brokershim"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -450,4 +451,31 @@ func (g greeting) Accept() (net.Conn, error) {
 		_, _ = conn.Write([]byte("HTTP/1.1 400 Bad Request\r\n\r\n"))
 	}
 	return conn, err
+}
+
+func TestVerifyReportsKeysAcrossPartitions(t *testing.T) {
+	t.Parallel()
+	b := ownBroker(t, brokerproc.Config{})
+	withScope := func(scope, flags string) *toolRun {
+		return startVerify(t, brokershim.Start(t, b.Addr(), brokershim.On(func(req *kmsg.CreateTopicsRequest, forward brokershim.Forward) kmsg.Response {
+			for i, c := range req.Topics[0].Configs {
+				if c.Name == "dedup.scope" {
+					req.Topics[0].Configs[i].Value = &scope
+				}
+			}
+			return forward(req)
+		})), "--idempotency-keys --duration 1ns -p 1 "+flags)
+	}
+	withScope("topic", "").finish(0, `conflict +passed: .* 1 dead letter`, `result +PASSED: `)
+	withScope("partition", "--json").finish(exitFailure, `"name":"racing_copies","result":"failed","text":"200 records with 100 keys sent, 200 stored`,
+		"verification failed: racing copies, new partition")
+	withScope("unknown", "").finish(0, `racing copies NOT CHECKED: .*INVALID_CONFIG`, "but 7 of 7 checks across partitions did not run")
+	if topics := mustRun(t, b, "", "topic", "list"); strings.Contains(topics, "oncemq-verify") {
+		t.Errorf("topics were left behind:\n%s", topics)
+	}
+	metrics, err := b.Metrics(t.Context())
+	noError(t, err)
+	if n, found := metrics.Sum("oncemq_dedup_conflicts_total"); n != 0 || !found {
+		t.Errorf("conflicts = %v, found = %v, want 0, so that no alert fires", n, found)
+	}
 }

@@ -45,6 +45,11 @@ which the cluster must reject. Other clients are not affected.
 
 With --idempotency-keys the topic has dedup.by=header. The producers send the same keys, send them
 twice and are restarted, and each key must be stored once. A cluster without that feature fails.
+A second topic, with the settings of "topic create --idempotency-keys", checks keys across
+partitions: racing copies, a new partition, no record key, the header Idempotency-Key, a conflict,
+lookup and the counters. The conflict's dead letter stays in __dedup_conflicts until it expires.
+These checks need cluster version 3, and the new partition needs the right to alter the topic.
+Without that, the report lists them as NOT CHECKED, and the exit code covers only the others.
 
 The command needs the rights to create, write, read and delete topics named oncemq-verify-*. To test
 failover, kill and restart brokers during the run. --seed repeats the faults but not their timing.

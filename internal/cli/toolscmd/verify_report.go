@@ -62,6 +62,9 @@ type verifyResult struct {
 	Unfenced     int `json:"unfenced"`     // acknowledged batches with a stale epoch
 
 	Evidence []verifyEvidence `json:"evidence"` // up to five examples of each violation
+	// KeyChecks has the checks across partitions of --idempotency-keys. The result of the run can be
+	// "passed" although some are "not_checked".
+	KeyChecks []verify.KeyCheck `json:"key_checks"`
 }
 
 type verifyEvidence struct {
@@ -101,7 +104,9 @@ func (v *verifyResult) counts() []violationCount {
 	}
 }
 
-func (c violationCount) label() string { return strings.ReplaceAll(c.field, "_", " ") }
+func (c violationCount) label() string { return spaced(c.field) }
+
+func spaced(name string) string { return strings.ReplaceAll(name, "_", " ") }
 
 func newVerifyResult(r *verify.Report, o verifyOptions) *verifyResult {
 	v := &verifyResult{
@@ -110,10 +115,10 @@ func newVerifyResult(r *verify.Report, o verifyOptions) *verifyResult {
 		TopicDeleted: r.TopicDeleted, DurationMs: r.Duration.Milliseconds(), Chaos: o.Chaos, Seed: o.Seed, Keys: o.Keys,
 		Sent: r.Sent, Acknowledged: r.Acknowledged, Read: r.Read, Repeats: r.Repeats,
 		Retries: r.Traffic.Resent, StoredRetries: r.Traffic.ResentStored, Deduplicated: r.Traffic.Deduplicated,
-		Evidence: []verifyEvidence{},
+		Evidence: []verifyEvidence{}, KeyChecks: append([]verify.KeyCheck{}, r.KeyChecks...),
 	}
 	switch {
-	case len(r.Violations) > 0:
+	case len(r.Violations) > 0 || v.keyChecks(verify.CheckFailed) != nil:
 		v.Result = verdictFailed
 	case len(r.Inconclusive) > 0:
 		v.Result = verdictInconclusive
@@ -131,6 +136,16 @@ func newVerifyResult(r *verify.Report, o verifyOptions) *verifyResult {
 		}
 	}
 	return v
+}
+
+// keyChecks returns the names of the checks across partitions that have a result.
+func (v *verifyResult) keyChecks(result string) (names []string) {
+	for _, c := range v.KeyChecks {
+		if c.Result == result {
+			names = append(names, spaced(c.Name))
+		}
+	}
+	return names
 }
 
 func unlessNegative[Number ~int32 | ~int64](n Number) *Number {
@@ -175,12 +190,26 @@ func (v *verifyResult) text() string {
 			}
 		}
 	}
+	for i, c := range v.KeyChecks {
+		switch {
+		case c.Result == verify.CheckPassed:
+			row(spaced(c.Name), "passed: %s", c.Text)
+		case i > 0 && c.Text == v.KeyChecks[i-1].Text:
+			c.Text = "for the same reason"
+			fallthrough
+		default:
+			row(spaced(c.Name), "%s: %s", strings.ToUpper(spaced(c.Result)), c.Text)
+		}
+	}
 	for _, reason := range v.Inconclusive {
 		row("not proven", "%s", reason)
 	}
 	switch {
 	case v.Result != verdictPassed:
 		row("result", "%s", strings.ToUpper(v.Result))
+	case v.keyChecks(verify.NotChecked) != nil:
+		row("result", "PASSED within each partition, but %d of %d checks across partitions did not run",
+			len(v.keyChecks(verify.NotChecked)), len(v.KeyChecks))
 	case v.Keys:
 		row("result", "PASSED: every acknowledged idempotency key is stored once")
 	case v.Deduplicated == 0:
@@ -201,6 +230,7 @@ func (v *verifyResult) err() error {
 				found = append(found, c.label()+" "+humanize.Int(int64(*c.count)))
 			}
 		}
+		found = append(found, v.keyChecks(verify.CheckFailed)...)
 		return errors.New("verification failed: " + strings.Join(found, ", "))
 	case v.Interrupted:
 		return fmt.Errorf("%w: the report covers what was written until then", cmdutil.ErrInterrupted)

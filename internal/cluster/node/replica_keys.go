@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"runtime"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/keycalls"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -154,11 +156,17 @@ func (h *host) ReplicatesKeyCounts() bool { return h.node.Topics().Version() >= 
 
 // CountKeys implements partition.KeyHost.
 func (h *host) CountKeys(counts partition.KeyCounts) {
-	h.node.keys.counts.add(counts)
 	if h.slot.keyCounts.Load() == nil {
 		h.slot.keyCounts.CompareAndSwap(nil, new(keyCounters))
 	}
 	h.slot.keyCounts.Load().add(counts)
+	// The conflict that `oncemq verify` sends to its own topic must not fire an alert.
+	if counts.Conflicts > 0 {
+		if t, ok := h.node.Topics().ByID(h.id.Topic); ok && strings.HasPrefix(t.Name, adminapi.VerifyTopicPrefix) {
+			counts.Conflicts = 0
+		}
+	}
+	h.node.keys.counts.add(counts)
 }
 
 // KeyCounts returns what this node has counted as the leader of a partition since it started.
@@ -173,7 +181,7 @@ func (n *Node) KeyCounts(topic [16]byte, index int32) partition.KeyCounts {
 
 // KeyStats describes the idempotency keys on a node.
 type KeyStats struct {
-	// Counts sums Node.KeyCounts, including deleted topics.
+	// Counts sums Node.KeyCounts, including deleted topics, but not the conflicts of `oncemq verify`.
 	Counts partition.KeyCounts
 	Index  keyindex.Stats
 	// DiskBytes is the size of the key runs of all replicas.

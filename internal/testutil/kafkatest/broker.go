@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // Listen accepts connections on a loopback port, and calls serve for each on its own goroutine.
@@ -55,7 +57,10 @@ func Calls(t testing.TB, conn net.Conn) iter.Seq[Call] {
 			if err != nil {
 				return
 			}
-			req := kmsg.RequestForKey(int16(binary.BigEndian.Uint16(frame)))
+			var req kmsg.Request = new(wire.AdminRequest)
+			if key := int16(binary.BigEndian.Uint16(frame)); key != req.Key() {
+				req = kmsg.RequestForKey(key)
+			}
 			req.SetVersion(int16(binary.BigEndian.Uint16(frame[2:])))
 			clientIDBytes := max(0, int16(binary.BigEndian.Uint16(frame[8:])))
 			body := frame[10+clientIDBytes:]

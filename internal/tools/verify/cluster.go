@@ -38,10 +38,12 @@ type cluster struct {
 }
 
 // newCluster returns a client whose connections come from dial, which must provide the TLS layer.
-func newCluster(o Options, dial clientsecurity.DialFunc, timeout time.Duration) (*cluster, error) {
-	client, err := kgo.NewClient(append(o.Security.Options(), kgo.Dialer(dial), kgo.SeedBrokers(o.Brokers...), kgo.ClientID(clientID), kgo.DisableClientMetrics(),
+// more overrides its options.
+func newCluster(o Options, dial clientsecurity.DialFunc, timeout time.Duration, more ...kgo.Opt) (*cluster, error) {
+	options := append(o.Security.Options(), kgo.Dialer(dial), kgo.SeedBrokers(o.Brokers...), kgo.ClientID(clientID), kgo.DisableClientMetrics(),
 		kgo.RequestRetries(0), kgo.RequestTimeoutOverhead(responseTimeout),
-		kgo.MaxDecompressBatchBytes(maxBatchBytes))...)
+		kgo.MaxDecompressBatchBytes(maxBatchBytes))
+	client, err := kgo.NewClient(append(options, more...)...)
 	if err != nil {
 		return nil, fmt.Errorf("create client: %w", err)
 	}
@@ -196,9 +198,9 @@ func (t Topic) withDefaults(brokers int) (Topic, error) {
 
 var errNoResult = errors.New("the response has no result for the request")
 
-// createTopic creates a topic whose records never expire, with or without idempotency keys. ours
-// reports whether the topic exists because of this call, or may.
-func (c *cluster) createTopic(ctx context.Context, t Topic, keys bool) (ours bool, err error) {
+// createTopic creates a topic whose records never expire, with any settings of idempotency keys.
+// ours reports whether the topic exists because of this call, or may.
+func (c *cluster) createTopic(ctx context.Context, t Topic, keys []kmsg.CreateTopicsRequestTopicConfig) (ours bool, err error) {
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.TimeoutMillis = int32(c.timeout.Milliseconds())
 	req.Topics = []kmsg.CreateTopicsRequestTopic{{
@@ -211,8 +213,8 @@ func (c *cluster) createTopic(ctx context.Context, t Topic, keys bool) (ours boo
 		},
 	}}
 	what := t.Name
-	if keys {
-		req.Topics[0].Configs = append(req.Topics[0].Configs, keyConfigs...)
+	if keys != nil {
+		req.Topics[0].Configs = append(req.Topics[0].Configs, keys...)
 		what += " with idempotency keys"
 	}
 	err = retry(ctx, c.timeout, func(ctx context.Context) error {

@@ -32,7 +32,10 @@ func TestKeysPassWithRestartsAndFaults(t *testing.T) {
 	}()
 	r, err := Run(t.Context(), stop, o, &progress)
 	if err != nil || len(r.Violations)+len(r.Inconclusive) > 0 || r.Repeats == 0 || r.Read < r.Acknowledged-r.Repeats {
-		t.Errorf("report = %+v, error = %v, want a pass with repeated keys", r, err)
+		t.Fatalf("report = %+v, error = %v, want a pass with repeated keys", r, err)
+	}
+	if checksWith(r, CheckPassed) != strings.Join(keyCheckNames, " ") {
+		t.Errorf("key checks = %+v, want all passed", r.KeyChecks)
 	}
 }
 

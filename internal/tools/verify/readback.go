@@ -26,8 +26,9 @@ const (
 )
 
 var (
-	errNothingNew = errors.New("the leader serves no further records")
-	errNoMarker   = errors.New("the marker of its end was not acknowledged")
+	errTooManyRecords = errors.New("it holds far more records than were sent")
+	errNothingNew     = errors.New("the leader serves no further records")
+	errNoMarker       = errors.New("the marker of its end was not acknowledged")
 )
 
 // readBack reads all partitions up to a marker, which is written with acks=all after the load and
@@ -119,7 +120,7 @@ func (r *run) read(ctx context.Context, p *partition, marker int32, markerErr er
 		case err != nil:
 			return err
 		case int64(len(l.records)+len(l.skipped)) > readFactor*p.sent.Load()+readSlack:
-			return errors.New("it holds far more records than were sent")
+			return errTooManyRecords
 		}
 	}
 }

@@ -36,6 +36,7 @@ type Report struct {
 	Violations   map[history.Kind]int // only the kinds that occurred
 	Evidence     []Evidence           // the first few of each kind
 	Inconclusive []string             // reasons why the absence of violations proves nothing
+	KeyChecks    []KeyCheck           // with keys; a failed one is not among the Violations
 }
 
 // Evidence describes one violation.

@@ -2,7 +2,7 @@
 // the acknowledged offset. Run is the engine of `oncemq verify`. The chaos tests, which inject
 // faults of their own, use its parts: NewClient, Producer and AppendRecords.
 //
-//  1. A run touches only the topic that it has created, and deletes it at the end.
+//  1. A run touches only the topics that it has created, and deletes them at the end.
 //  2. A record counts as lost only if it was acknowledged and its partition was read to the end.
 //     The end is a marker record that is written after the load, because the high watermark of a
 //     new leader can be stale.
@@ -12,7 +12,9 @@
 //  6. Every wait for the cluster has a time limit, which only progress renews.
 //
 // With Options.Keys the producers race through the same idempotency keys, repeat them and are
-// restarted (keyCursor), and each key must be stored once.
+// restarted (keyCursor), and each key must be stored once. A second topic (keyTopic) checks the
+// keys across partitions. A check that the cluster does not support or allow is reported as
+// NotChecked, and the run can pass without it.
 //
 // Data flow: Producer -> faultproxy, watched by wiretap -> brokers -> logReader -> history ->
 // Report.
@@ -27,6 +29,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
@@ -75,6 +79,7 @@ type run struct {
 	proxy      *faultproxy.Proxy
 	tap        *wiretap.Tap
 	partitions []*partition
+	keyTopic   *keyTopic // nil without Keys
 
 	names  atomic.Int32 // producers so far
 	failed atomic.Bool  // a producer has failed, so a record may have overtaken one that was not stored
@@ -114,8 +119,13 @@ func Run(ctx, stop context.Context, o Options, progress *Progress) (report *Repo
 	if err := r.checkCluster(stop); err != nil {
 		return nil, err
 	}
+	var configs []kmsg.CreateTopicsRequestTopicConfig
+	if r.Keys {
+		configs = keyConfigs
+		r.keyTopic = &keyTopic{r: r, topic: Topic{r.Topic.Name + keyTopicSuffix, keyTopicPartitions, r.Topic.Replication, r.Topic.MinInSync}}
+	}
 	// The creation outlasts stop, since the deletion could otherwise overtake it.
-	ours, err := r.cluster.createTopic(ctx, r.Topic, r.Keys)
+	ours, err := r.cluster.createTopic(ctx, r.Topic, configs)
 	created := err == nil
 	if created {
 		report, err = r.useTopic(ctx, stop)
@@ -123,7 +133,11 @@ func Run(ctx, stop context.Context, o Options, progress *Progress) (report *Repo
 	if !ours {
 		return nil, err
 	}
-	deleted, deleteErr := r.cleanUp(ctx, created)
+	deleted, deleteErr := r.cleanUp(ctx, r.Topic.Name, created)
+	if k := r.keyTopic; k != nil && k.ours {
+		gone, err := r.cleanUp(ctx, k.topic.Name, k.created)
+		deleted, deleteErr = deleted && gone, errors.Join(deleteErr, err)
+	}
 	if report != nil {
 		report.TopicDeleted = deleted
 	}
@@ -159,6 +173,9 @@ func (r *run) useTopic(ctx, stop context.Context) (*Report, error) {
 		}
 		r.partitions = append(r.partitions, p)
 	}
+	if r.Keys {
+		r.keyTopic.err = r.keyTopic.begin(ctx, stop)
+	}
 	took, writable, err := r.load(ctx, stop)
 	if err != nil {
 		return nil, err
@@ -167,16 +184,22 @@ func (r *run) useTopic(ctx, stop context.Context) (*Report, error) {
 	if err := r.readBack(ctx, writable); err != nil {
 		return nil, err
 	}
+	var checks []KeyCheck
+	if r.Keys {
+		if checks = r.keyTopic.check(ctx); ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+	}
 	report := r.report()
-	report.Duration, report.Stopped = took, stopped
+	report.Duration, report.Stopped, report.KeyChecks = took, stopped, checks
 	return report, nil
 }
 
-// cleanUp deletes the topic unless it is to be kept. Unless created is set, the outcome of the
+// cleanUp deletes a topic unless it is to be kept. Unless created is set, the outcome of the
 // creation is unknown.
-func (r *run) cleanUp(ctx context.Context, created bool) (deleted bool, err error) {
+func (r *run) cleanUp(ctx context.Context, topic string, created bool) (deleted bool, err error) {
 	if r.KeepTopic && created {
-		r.Logf("kept topic %s", r.Topic.Name)
+		r.Logf("kept topic %s", topic)
 		return false, nil
 	}
 	grace, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
@@ -185,17 +208,17 @@ func (r *run) cleanUp(ctx context.Context, created bool) (deleted bool, err erro
 		sleep(grace, abortGrace)
 		cancel(fmt.Errorf("no response within %v", abortGrace))
 	})()
-	switch found, err := r.cluster.deleteTopic(grace, r.Topic.Name); {
+	switch found, err := r.cluster.deleteTopic(grace, topic); {
 	case err != nil:
-		return false, &LeftoverError{r.Topic.Name, err}
+		return false, &LeftoverError{topic, err}
 	case !found && !created:
-		return false, &LeftoverError{r.Topic.Name, errors.New("not found, but its creation may still complete")}
+		return false, &LeftoverError{topic, errors.New("not found, but its creation may still complete")}
 	}
-	r.Logf("deleted topic %s", r.Topic.Name)
+	r.Logf("deleted topic %s", topic)
 	return true, nil
 }
 
-// LeftoverError means that the run's topic may still exist.
+// LeftoverError means that a topic of the run may still exist.
 type LeftoverError struct {
 	Topic string
 	Cause error

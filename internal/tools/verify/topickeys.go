@@ -1,0 +1,198 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
+)
+
+const (
+	// keyTopicSuffix makes the name of the second topic of a run with keys.
+	keyTopicSuffix = "-keys"
+	// That topic starts with keyTopicPartitions, and gets one more.
+	keyTopicPartitions = 3
+	// keysPerCase is the number of keys that each case sends twice.
+	keysPerCase = 100
+)
+
+// topicScopeConfigs completes keyConfigs to the settings of `topic create --idempotency-keys`.
+var topicScopeConfigs = []kmsg.CreateTopicsRequestTopicConfig{
+	{Name: "dedup.scope", Value: new("topic")},
+	{Name: "dedup.conflict", Value: new("dead-letter")},
+	{Name: "dedup.header.match", Value: new("ignore-case")},
+}
+
+// keyCase is one way in which a key comes twice. Each case has keysPerCase keys of its own.
+type keyCase int
+
+const (
+	racingCopies keyCase = iota
+	addedPartition
+	noRecordKey
+	headerCase
+	conflict
+	keyCases
+)
+
+// keyTopic is the second topic of a run with keys, on which they must hold across partitions. It
+// gets the originals before the load, and most copies after it, so that keys and counters have to
+// survive whatever the user does to the brokers meanwhile.
+type keyTopic struct {
+	r     *run
+	topic Topic
+
+	ours, created bool // see createTopic and cleanUp
+	// err is why nothing can be checked, and growErr why addedPartition cannot.
+	err, growErr error
+
+	mu           sync.Mutex
+	acknowledged [keyCases][]history.Copy
+}
+
+// begin creates the topic, sends the originals and the racing copies, and adds a partition. Only
+// the creation outlasts stop.
+func (k *keyTopic) begin(ctx, stop context.Context) (err error) {
+	k.ours, err = k.r.cluster.createTopic(ctx, k.topic, slices.Concat(keyConfigs, topicScopeConfigs))
+	if _, rejected := errors.AsType[finalError](err); rejected {
+		return unsupportedError{err}
+	} else if err != nil {
+		return err
+	}
+	k.created = true
+	k.r.Logf("created topic %s, for idempotency keys across partitions", k.topic.Name)
+	var originals, racing []history.Copy
+	for key := range int64(keyCases) * keysPerCase {
+		// The batch of the conflict needs new keys too.
+		if caseOf(key) != conflict || key%keysPerCase == 0 {
+			originals = append(originals, history.Copy{Value: history.Value{Number: key}, Partition: int32(key % keyTopicPartitions)})
+		}
+		if caseOf(key) == racingCopies {
+			racing = append(racing, secondCopy(key))
+		}
+	}
+	if err := k.send(stop, KeyHeader, originals, racing); err != nil {
+		return err
+	}
+	k.growErr = k.addPartition(stop)
+	return nil
+}
+
+func caseOf(key int64) keyCase { return keyCase(key / keysPerCase) }
+
+// secondCopy returns the copy of a key that its case sends besides the original.
+func secondCopy(key int64) history.Copy {
+	c := history.Copy{Value: history.Value{Number: key}, Partition: int32((key + 1) % keyTopicPartitions)}
+	switch {
+	case caseOf(key) == addedPartition:
+		c.Partition = keyTopicPartitions
+	case caseOf(key) == headerCase: // so that only the spelling differs
+		c.Partition = int32(key % keyTopicPartitions)
+	case key == int64(conflict)*keysPerCase:
+		c.Value.Producer = 1
+	}
+	return c
+}
+
+// sendCopies sends the copies that begin has not sent.
+func (k *keyTopic) sendCopies(ctx context.Context) error {
+	var copies []history.Copy
+	for key := range int64(keyCases) * keysPerCase {
+		if c := caseOf(key); c != racingCopies && (c != addedPartition || k.growErr == nil) {
+			copies = append(copies, secondCopy(key))
+		}
+	}
+	return k.send(ctx, "Idempotency-Key", copies)
+}
+
+// send has a new producer for each list, and flushes them all at once. The records of headerCase
+// get the header under the given spelling.
+func (k *keyTopic) send(ctx context.Context, spelling string, lists ...[]history.Copy) error {
+	ctx, cancel := context.WithTimeout(ctx, k.r.cluster.timeout)
+	defer cancel()
+	var clients []*kgo.Client
+	var failure error
+	for _, list := range lists {
+		client, err := NewClient(k.r.clientOptions(), kgo.ManualFlushing())
+		if err != nil {
+			return err
+		}
+		defer client.Close()
+		clients = append(clients, client)
+		for _, c := range list {
+			of, record := caseOf(c.Value.Number), CopyRecord(k.topic.Name, c.Partition, KeyHeader, c.Value)
+			if of == headerCase {
+				record.Headers[0].Key = spelling
+			}
+			if of != noRecordKey {
+				record.Key = record.Headers[0].Value
+			}
+			client.Produce(ctx, record, func(record *kgo.Record, err error) {
+				k.mu.Lock()
+				defer k.mu.Unlock()
+				c.Offset = batch.Offset(record.Offset)
+				if failure = cmp.Or(failure, err); failure == nil {
+					k.acknowledged[of] = append(k.acknowledged[of], c)
+				}
+			})
+		}
+	}
+	var flushing sync.WaitGroup
+	for _, client := range clients {
+		flushing.Go(func() { _ = client.Flush(ctx) }) // fails only with ctx
+	}
+	flushing.Wait()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if failure = cmp.Or(failure, ctx.Err()); failure != nil {
+		return fmt.Errorf("write to topic %s: %w", k.topic.Name, adminclient.Simplify(failure))
+	}
+	return nil
+}
+
+// CopyRecord returns the record of a history.Copy, without a record key, as TopicReader reads it.
+func CopyRecord(topic string, partition int32, header string, v history.Value) *kgo.Record {
+	return &kgo.Record{
+		Topic: topic, Partition: partition, Value: history.AppendPayload(nil, v, recordBytes),
+		Headers: []kgo.RecordHeader{{Key: header, Value: strconv.AppendInt(nil, v.Number, 10)}},
+	}
+}
+
+// addPartition adds a partition, which needs a right that the rest of a run does not.
+func (k *keyTopic) addPartition(ctx context.Context) error {
+	c, attempts := k.r.cluster, 0
+	err := retry(ctx, c.timeout, func(ctx context.Context) error {
+		attempts++
+		resp, err := kadm.NewClient(c.client).UpdatePartitions(ctx, keyTopicPartitions+1, k.topic.Name)
+		code, coded := errors.AsType[*kerr.Error](cmp.Or(err, resp.Error()))
+		switch {
+		case !coded:
+			return err
+		case code == kerr.InvalidPartitions && attempts > 1: // an earlier attempt has added it
+			return nil
+		}
+		return codeError(code.Code, new(resp[k.topic.Name].ErrMessage))
+	})
+	switch _, rejected := errors.AsType[finalError](err); {
+	case clientsecurity.Denied(err):
+		return unsupportedError{errors.New("adding a partition needs the right to alter the topic")}
+	case rejected:
+		return unsupportedError{fmt.Errorf("add a partition: %w", err)}
+	case err != nil:
+		return fmt.Errorf("add a partition: %w", err)
+	}
+	return c.awaitLeader(ctx, Target{Topic: k.topic.Name, Partition: keyTopicPartitions})
+}
