@@ -107,7 +107,7 @@ integration: tools
 	go run ./test/conformance --cluster-tools
 	go run ./test/conformance --security
 	go run ./test/conformance --compacted --clients franz-go,sarama,kafka-go,kcat,java
-	go run ./test/conformance --keys --clients franz-go,sarama,kafka-go,kcat,java
+	go run ./test/conformance --keys --clients franz-go,sarama,kafka-go,kcat,java,confluent-kafka
 	go run ./test/conformance --consumers
 	go run ./test/conformance/groups
 	go run ./test/chaos/groups --protocol consumer --kills 10 --nodes 3 --groups 20
@@ -191,6 +191,8 @@ soak-keys: tools
 	go test ./internal/replication/keyrules -run NONE -fuzz FuzzExtractAndRewrite -fuzztime 30s
 	go test -count 1 ./internal/replication/partition -run 'KeyDecisions|KeepsKeysExact' -keys.seeds 1000
 	go run ./test/chaos/cluster --keys --duration 30m
+	go run ./test/chaos/cluster --spread-keys topic --duration 30m --clients none --producers 1 --partitions 1 --rate 10 \
+		--faults kill,kill-most,kill-all,pause,isolate,one-way,restart,transfer
 	go run ./test/bench/compare keys --check
 
 soak-producer:

@@ -61,6 +61,7 @@ type chaosTest struct {
 	probes        []*probe      // one for each partition, except that of stuckTopic
 	compacted     *compacted    // nil with --kafka
 	keyed         []*keyedTopic // empty without --keys
+	spread        *spreadTopic  // nil without --spread-keys
 	runs          runWatch      // valid after the load
 	outages       *outages
 	injected      map[kind]int
@@ -187,6 +188,9 @@ func (c *chaosTest) load(ctx context.Context) error {
 	}
 	for i, k := range c.keyed {
 		senders.Go(func() { k.run(ctx, stop, c.cfg.seed+uint64(i)+1) })
+	}
+	if c.spread != nil {
+		senders.Go(func() { c.spread.run(ctx, stop) })
 	}
 	for _, f := range c.externals {
 		senders.Go(func() { f.run(ctx, stop) })

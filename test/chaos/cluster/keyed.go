@@ -2,9 +2,11 @@ package main
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,12 +16,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
-	"github.com/oncemq/oncemq/internal/tools/verify"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 )
 
 const (
+	// keyInterval is the time between two new keys of a keyedTopic.
+	keyInterval = 4 * time.Millisecond
 	// trimInterval is the time between DeleteRecords requests.
 	trimInterval = time.Second
 	// moveInterval is the time between two moves of a replica.
@@ -31,17 +33,15 @@ const (
 // keyedTopic is a topic with idempotency keys and one partition. Its segments are sealed every few
 // seconds, each time with a new key run, and then deleted, so that a new replica needs the runs.
 type keyedTopic struct {
-	c    *chaosTest
-	name string
+	race
 	// compacted means dedup.by=header on a compacted topic. No two records have the same record
 	// key, so that compaction hides no duplicate. Otherwise dedup.by is content, and DeleteRecords
 	// removes what has been read.
 	compacted bool
 	history   *history.KeyHistory
-	began     time.Time
 
-	sends, acks, unplaced, kills atomic.Int64 // unplaced: acknowledged with a negative offset
-	position                     atomic.Int64 // of the consumer
+	sends, acks, unplaced atomic.Int64 // unplaced: acknowledged with a negative offset
+	position              atomic.Int64 // of the consumer
 
 	// These are valid once run has returned.
 	tail  history.Read
@@ -60,25 +60,14 @@ func (c *chaosTest) createKeyed(ctx context.Context) error {
 		{"dedup.by": "content", "segment.ms": "2000"},
 	} {
 		by := settings["dedup.by"]
-		k := &keyedTopic{c: c, name: "cluster-by-" + by, compacted: by == "header", history: history.NewKeyHistory()}
+		k := &keyedTopic{compacted: by == "header", history: history.NewKeyHistory()}
+		k.race = race{c: c, name: "cluster-by-" + by, interval: keyInterval, newRecord: k.invoke}
 		if _, err := conn.CreateReplicatedTopic(k.name, 1, int16(min(3, c.cfg.nodes)), settings); err != nil {
 			return err
 		}
 		c.keyed = append(c.keyed, k)
 	}
 	return nil
-}
-
-// newClient returns a client that retries forever. Its logins are not counted as evidence.
-func (k *keyedTopic) newClient(more ...kgo.Opt) (*kgo.Client, error) {
-	o := verify.ClientOptions{
-		Brokers: k.c.nodes.Addrs(), BatchBytes: franzBatch, Buffered: racerBuffered,
-		RequestTimeout: clientTimeout, TimeoutOverhead: time.Second, Backoff: retryBackoff, MaxBackoff: 10 * retryBackoff,
-	}
-	if s := k.c.security; s != nil {
-		o.Security = &clientsecurity.Config{Layers: clientsecurity.Layers{TLS: s.ca.ClientConfig(), SASL: s.mechanism(appUser)}}
-	}
-	return verify.NewClient(o, more...)
 }
 
 // run produces and consumes until stop is closed, every key is acknowledged and read, and the
@@ -90,13 +79,7 @@ func (k *keyedTopic) run(ctx context.Context, stop <-chan struct{}, seed uint64)
 		return
 	}
 	defer admin.Close()
-	k.began = time.Now()
-	var racing, others sync.WaitGroup
-	racers := make([]*racer, racersPerTopic)
-	for i := range racers {
-		racers[i] = &racer{topic: k, rng: rand.New(rand.NewPCG(seed, uint64(i)))}
-		racing.Go(func() { racers[i].run(ctx, stop) })
-	}
+	var others sync.WaitGroup
 	if k.c.cfg.nodes >= 3 {
 		others.Go(func() { k.moveReplicas(ctx, stop, kadm.NewClient(admin), rand.New(rand.NewPCG(seed, racersPerTopic))) })
 	}
@@ -104,9 +87,23 @@ func (k *keyedTopic) run(ctx context.Context, stop <-chan struct{}, seed uint64)
 		others.Go(func() { k.trim(ctx, stop, kadm.NewClient(admin)) })
 	}
 	others.Go(func() { k.tail = k.read(ctx, kgo.NewOffset().At(0)) })
-	racing.Wait()
-	racers[0].finish(ctx)
+	k.runRacers(ctx, stop, seed, lastKey)
 	others.Wait()
+}
+
+func (k *keyedTopic) invoke(key history.Value, _ *rand.Rand) (*kgo.Record, func()) {
+	record := &kgo.Record{Topic: k.name, Value: hex.AppendEncode(nil, history.AppendPayload(nil, key, racerPayload))}
+	if send := k.sends.Add(1); k.compacted {
+		record.Key = strconv.AppendInt(nil, send, 10)
+		record.Headers = []kgo.RecordHeader{{Key: "idempotency-key", Value: key.IdempotencyKey()}}
+	}
+	k.history.Invoke(key)
+	return record, func() {
+		k.history.Acknowledged(key, batch.Offset(record.Offset))
+		if k.acks.Add(1); record.Offset < 0 {
+			k.unplaced.Add(1)
+		}
+	}
 }
 
 // read consumes from an offset up to lastKey, or until ctx is done.
@@ -173,16 +170,6 @@ func (k *keyedTopic) moveReplicas(ctx context.Context, stop <-chan struct{}, adm
 			})
 		}
 		k.moves++
-	}
-}
-
-// repeat calls try until it succeeds. If ctx ends first, the last error is a violation.
-func (k *keyedTopic) repeat(ctx context.Context, what string, try func() error) {
-	for err := try(); err != nil; err = try() {
-		if k.c.sleep(ctx, adminRetryInterval); ctx.Err() != nil {
-			k.c.Violate("%s: failed to %s: %v", k.name, what, err)
-			return
-		}
 	}
 }
 

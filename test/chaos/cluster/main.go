@@ -67,6 +67,13 @@
 // run fails without duplicates, mixed batches or key runs, and from 2 minutes on also without merges
 // and transfers of runs.
 //
+// With --spread-keys topic, one more topic has the settings of `topic create --idempotency-keys`.
+// Three such producers send each copy of a key to a random partition, some with another payload,
+// while the topic grows from 2 to 10 partitions. Each acknowledged key must be read exactly once,
+// each acknowledged conflict must have one dead letter, no reported offset may be another key's, and
+// each partition must have counted as many stored records as it has. With --spread-keys partition
+// the topic has that dedup.scope, so the run must fail with duplicates.
+//
 // With --secure the clients connect with TLS and log in, ACLs are enforced, sessions expire after
 // 10 s, and the nodes use mutual TLS. Their certificate is replaced every 11 s and the cluster secret
 // every 33 s, whatever fault is in effect. A user without ACLs keeps trying to produce at every node.
@@ -115,6 +122,7 @@ type config struct {
 	kafka       bool
 	secure      bool
 	keys        bool
+	spreadKeys  string // a dedup.scope, or ""
 	clients     []string
 }
 
@@ -142,6 +150,7 @@ func parseFlags(args []string) (config, error) {
 	flags.BoolVar(&cfg.kafka, "kafka", false, "measure Apache Kafka 4.4.0 instead, without failing on violations; needs java and mvn")
 	flags.BoolVar(&cfg.secure, "secure", false, "use TLS, SASL, ACLs and peer TLS, and rotate the certificate and the cluster secret")
 	flags.BoolVar(&cfg.keys, "keys", false, "add two topics with idempotency keys, and racing producers that are killed and resend")
+	flags.StringVar(&cfg.spreadKeys, "spread-keys", "", "add a growing topic with this dedup.scope, whose keys go to random partitions: topic, or partition to see the check fail")
 	names := flags.String("clients", strings.Join(clients, ","), "comma-separated clients to run besides the raw producers and franz-go, or none")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run; for disk faults, a build of faultbroker (default: build it)")
 	if err := runner.Parse(flags, args); err != nil {
@@ -163,8 +172,8 @@ func parseFlags(args []string) (config, error) {
 	if cfg.nodes < 1 || cfg.nodes > 9 {
 		return cfg, fmt.Errorf("--nodes %d is outside 1 to 9", cfg.nodes)
 	}
-	if cfg.kafka && (cfg.binary != "" || cfg.secure || cfg.keys) {
-		return cfg, errors.New("--kafka cannot be combined with --binary, --secure or --keys")
+	if cfg.kafka && (cfg.binary != "" || cfg.secure || cfg.keys || cfg.spreadKeys != "") {
+		return cfg, errors.New("--kafka cannot be combined with --binary, --secure, --keys or --spread-keys")
 	}
 	if cfg.rate < 0 || cfg.duration < 0 || cfg.p99 < 0 || cfg.worst < 0 {
 		return cfg, fmt.Errorf("--rate, --duration, --p99 and --worst must be at least 0")

@@ -2,23 +2,23 @@ package main
 
 import (
 	"context"
-	"encoding/hex"
 	"math/rand/v2"
-	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/tools/verify"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 )
 
 const (
 	racersPerTopic, racerBuffered = 3, 256
-	// A new key becomes due every keyInterval. A racer sends the due keys after a random pause of up
-	// to maxRacerPause, so that its batches overlap those of the others in part.
-	keyInterval, maxRacerPause = 4 * time.Millisecond, 100 * time.Millisecond
+	// A racer sends the due keys after a random pause of up to maxRacerPause, so that its batches
+	// overlap those of the others in part.
+	maxRacerPause = 100 * time.Millisecond
 	// A racer is killed after at most maxRacerLife, and loses up to maxForgotten acknowledgments.
 	maxRacerLife, maxForgotten = 6 * time.Second, 200
 	// One record in oldKeyOneIn is followed by a random acknowledged key, which is mostly in a run.
@@ -33,12 +33,64 @@ var racerCodecs = []kgo.CompressionCodec{
 	kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(),
 }
 
+// race is a topic to which racers send the same idempotency keys.
+type race struct {
+	c        *chaosTest
+	name     string
+	interval time.Duration // after which a new key becomes due
+	options  []kgo.Opt     // of the racers' clients
+	// newRecord returns a record with the key, and the function to call once it is acknowledged.
+	newRecord func(key history.Value, rng *rand.Rand) (record *kgo.Record, acknowledged func())
+
+	began time.Time
+	kills atomic.Int64
+}
+
+// runRacers produces until stop is closed, and every key and then last are acknowledged. It also
+// ends with ctx.
+func (k *race) runRacers(ctx context.Context, stop <-chan struct{}, seed uint64, last ...history.Value) {
+	k.began = time.Now()
+	var racing sync.WaitGroup
+	racers := make([]*racer, racersPerTopic)
+	for i := range racers {
+		racers[i] = &racer{topic: k, rng: rand.New(rand.NewPCG(seed, uint64(i))), ahead: make(map[int64]bool)}
+		racing.Go(func() { racers[i].run(ctx, stop) })
+	}
+	racing.Wait()
+	racers[0].finish(ctx, last)
+}
+
+// newClient returns a client that retries forever. Its logins are not counted as evidence.
+func (k *race) newClient(more ...kgo.Opt) (*kgo.Client, error) {
+	o := verify.ClientOptions{
+		Brokers: k.c.nodes.Addrs(), BatchBytes: franzBatch, Buffered: racerBuffered,
+		RequestTimeout: clientTimeout, TimeoutOverhead: time.Second, Backoff: retryBackoff, MaxBackoff: 10 * retryBackoff,
+	}
+	if s := k.c.security; s != nil {
+		o.Security = &clientsecurity.Config{Layers: clientsecurity.Layers{TLS: s.ca.ClientConfig(), SASL: s.mechanism(appUser)}}
+	}
+	return verify.NewClient(o, more...)
+}
+
+// repeat calls try until it succeeds. If ctx ends first, the last error is a violation.
+func (k *race) repeat(ctx context.Context, what string, try func() error) {
+	for err := try(); err != nil; err = try() {
+		if k.c.sleep(ctx, adminRetryInterval); ctx.Err() != nil {
+			k.c.Violate("%s: failed to %s: %v", k.name, what, err)
+			return
+		}
+	}
+}
+
 // racer is an application that sends the same sequence of keys as the other racers of its topic.
 // It is killed again and again, and then resends from an older checkpoint with a new client.
 type racer struct {
-	topic *keyedTopic
+	topic *race
 	rng   *rand.Rand
 	acked atomic.Int64 // all keys below it are acknowledged
+
+	mu    sync.Mutex
+	ahead map[int64]bool // the acknowledged keys above acked
 }
 
 // run lives one life after another until stop is closed.
@@ -57,12 +109,14 @@ func (r *racer) run(ctx context.Context, stop <-chan struct{}) {
 	}
 }
 
-// finish sends all keys that any racer may have sent, and then lastKey. Whatever a killed client
+// finish sends all keys that any racer may have sent, and then last. Whatever a killed client
 // still has in flight is then a duplicate. All racers must have stopped.
-func (r *racer) finish(ctx context.Context) {
+func (r *racer) finish(ctx context.Context, last []history.Value) {
 	r.withClient(func(client *kgo.Client) {
 		r.sendDue(ctx, client, r.acked.Load())
-		r.send(ctx, client, lastKey)
+		for _, key := range last {
+			r.send(ctx, client, key)
+		}
 		_ = client.Flush(ctx) // fails only with ctx, which the caller reports
 	})
 }
@@ -74,7 +128,7 @@ func (r *racer) withClient(use func(*kgo.Client)) {
 	if r.rng.IntN(2) == 0 {
 		options = append(options, kgo.DisableIdempotentWrite())
 	}
-	client, err := r.topic.newClient(options...)
+	client, err := r.topic.newClient(append(options, r.topic.options...)...)
 	if err != nil {
 		r.topic.c.Violate("%s: %v", r.topic.name, err)
 		return
@@ -85,7 +139,7 @@ func (r *racer) withClient(use func(*kgo.Client)) {
 
 // sendDue sends the due keys from next on, mixed with old ones, and returns the next key.
 func (r *racer) sendDue(life context.Context, client *kgo.Client, next int64) int64 {
-	for due := int64(time.Since(r.topic.began) / keyInterval); next < due && life.Err() == nil; next++ {
+	for due := int64(time.Since(r.topic.began) / r.topic.interval); next < due && life.Err() == nil; next++ {
 		r.send(life, client, history.Value{Number: next})
 		if acked := r.acked.Load(); acked > 0 && r.rng.IntN(oldKeyOneIn) == 0 {
 			r.send(life, client, history.Value{Number: r.rng.Int64N(acked)})
@@ -97,25 +151,28 @@ func (r *racer) sendDue(life context.Context, client *kgo.Client, next int64) in
 // send produces one record. It may fail only once life has ended.
 func (r *racer) send(life context.Context, client *kgo.Client, key history.Value) {
 	k := r.topic
-	record := &kgo.Record{Topic: k.name, Value: hex.AppendEncode(nil, history.AppendPayload(nil, key, racerPayload))}
-	if send := k.sends.Add(1); k.compacted {
-		record.Key = strconv.AppendInt(nil, send, 10)
-		record.Headers = []kgo.RecordHeader{{Key: "idempotency-key", Value: key.IdempotencyKey()}}
-	}
-	k.history.Invoke(key)
-	client.Produce(life, record, func(record *kgo.Record, err error) {
+	record, acknowledged := k.newRecord(key, r.rng)
+	client.Produce(life, record, func(_ *kgo.Record, err error) {
 		if err != nil {
 			if life.Err() == nil {
 				k.c.Violate("%s: franz-go failed key %v: %v", k.name, key, err)
 			}
 			return
 		}
-		k.history.Acknowledged(key, batch.Offset(record.Offset))
-		if k.acks.Add(1); record.Offset < 0 {
-			k.unplaced.Add(1)
-		}
-		if key != lastKey {
-			r.acked.CompareAndSwap(key.Number, key.Number+1)
+		if acknowledged(); key != lastKey {
+			r.advance(key.Number)
 		}
 	})
+}
+
+// advance enters the acknowledgment of a key. Those of different partitions come in any order.
+func (r *racer) advance(key int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if key >= r.acked.Load() {
+		r.ahead[key] = true
+	}
+	for next := r.acked.Load(); r.ahead[next]; next = r.acked.Add(1) {
+		delete(r.ahead, next)
+	}
 }

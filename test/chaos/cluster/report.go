@@ -52,6 +52,9 @@ func (c *chaosTest) finish(ctx context.Context) error {
 	for _, k := range c.keyed {
 		k.readBack(ctx)
 	}
+	if c.spread != nil {
+		return c.spread.readBack(ctx)
+	}
 	return nil
 }
 
@@ -99,6 +102,9 @@ func (c *chaosTest) verify(ctx context.Context) error {
 	sum := c.Check()
 	if c.cfg.keys {
 		sum = sum.Plus(c.checkKeyed())
+	}
+	if c.spread != nil {
+		sum = sum.Plus(c.spread.check())
 	}
 	fmt.Fprintln(c.Out, sum)
 	if !sum.OK() {

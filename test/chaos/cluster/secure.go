@@ -84,7 +84,7 @@ func (c *chaosTest) createUsers(ctx context.Context) error {
 	for _, args := range [][]string{
 		{"user", "create", appUser, "--password-file", s.passwordFile},
 		{"user", "create", outsiderUser, "--password-file", s.passwordFile},
-		{"acl", "allow", "User:" + appUser, "--operation", "create,write,read,delete", "--topic-prefix", "cluster-"},
+		{"acl", "allow", "User:" + appUser, "--operation", "create,write,read,alter,delete", "--topic-prefix", "cluster-"},
 		{"acl", "allow", "User:" + appUser, "--operation", "alter", "--cluster"}, // for ElectLeaders and moves
 	} {
 		if _, err := c.command(ctx, append(args, "-b", c.nodes.Addr(0), "--command-config", properties)...); err != nil {

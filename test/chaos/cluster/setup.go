@@ -134,6 +134,11 @@ func (c *chaosTest) createTopics(ctx context.Context) error {
 			return err
 		}
 	}
+	if c.cfg.spreadKeys != "" {
+		if err := c.createSpread(ctx); err != nil {
+			return err
+		}
+	}
 	return c.createCompacted(ctx)
 }
 
