@@ -41,6 +41,9 @@ func allBugs() (bugs []bug) {
 	for _, b := range keyBugs {
 		bugs = append(bugs, keyBug{b})
 	}
+	for _, b := range topicKeyBugs {
+		bugs = append(bugs, topicKeyBug{b})
+	}
 	for _, b := range nodeBugs {
 		bugs = append(bugs, b)
 	}

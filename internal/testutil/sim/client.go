@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
@@ -110,14 +111,25 @@ func (c *producer) reinitialize() {
 func (c *producer) act() {
 	w := c.world
 	switch {
-	case w.closing || w.resting || w.lulled() || c.retrying:
+	case !c.active():
 	case len(c.unacked) == 0 && w.chance(20):
 		c.reinitialize()
 	case c.idempotent && len(c.recent) > 0 && w.chance(60):
 		c.repeat(c.recent[w.rng.IntN(len(c.recent))])
-	case len(c.unacked) < maxInFlight && (len(c.unacked) == 0 || c.known && !c.mayExpire()):
+	case c.hasRoom():
 		c.produce()
 	}
+}
+
+// active reports whether the producer may start a request.
+func (c *producer) active() bool {
+	w := c.world
+	return !w.closing && !w.resting && !w.lulled() && !c.retrying && c.spec.added != notAdded
+}
+
+// hasRoom reports whether the producer may have another batch in flight.
+func (c *producer) hasRoom() bool {
+	return len(c.unacked) < maxInFlight && (len(c.unacked) == 0 || c.known && !c.mayExpire())
 }
 
 // mayExpire reports whether the producer may expire before its unacknowledged batches are stored. A
@@ -134,12 +146,17 @@ func (c *producer) probe() {
 	}
 }
 
-func (c *producer) produce() {
+// produce sends a new batch. Without messages, it draws the content.
+func (c *producer) produce(messages ...*message) {
 	s := &sentBatch{number: c.number, count: 1 + c.world.rng.Int32N(maxRecords), begun: c.world.now, position: c.sent, term: c.spec.ledger.term}
+	s.count = cmp.Or(int32(len(messages)), s.count)
 	s.id = c.spec.history.Invoke(c.number, c.counter, s.count)
 	first := history.Value{Producer: c.number, Number: c.counter}
 	if keys := c.spec.ledger.keys; keys != nil {
-		s.keyed = keys.newSend(batch.Identity{ID: c.id, Epoch: c.epoch, First: c.next, Last: batch.AddSequence(c.next, s.count-1)}, first, s.count)
+		s.keyed = keys.newSend(batch.Identity{ID: c.id, Epoch: c.epoch, First: c.next, Last: batch.AddSequence(c.next, s.count-1)}, first, s.count, messages)
+		if c.world.fault(c.world.swarm.Race) {
+			c.world.race(c.spec, s.keyed.messages)
+		}
 	}
 	s.bytes = c.encode(first, s)
 	c.counter += int64(s.count)

@@ -92,7 +92,7 @@ func (p *process) submit(a *attempt) {
 	w.trace.add(w.now, "g%d producer %d batch %d at %d", group, a.send.number, a.send.position, p.node.id)
 	p.waiting++
 	replica := offline
-	if m != nil {
+	if m.known() {
 		replica = m.partition
 		defer m.wake()
 	}

@@ -32,6 +32,10 @@
 // messages (keyclient.go), the settings change under load, and faults are aimed at keys frames,
 // flushes and merges (keyhost.go). A model decides every committed record again (keymodel.go).
 //
+// Half of those seeds have topic scope. Producers race the same keys into different partitions,
+// partitions are added, and the scope changes (topic.go). Queries and replies are lost, late or
+// misdirected, and writes of dead letters fail or hang (topichost.go).
+//
 // Invariants, checked from outside the system:
 //
 //  1. Every acknowledged batch is stored at its offset, once and in order, and nothing else is
@@ -65,11 +69,21 @@
 //  22. A consumer that reaches the log end within delete.retention.ms gets the tombstone of every
 //     deleted key whose value it got, whichever replicas it reads from (restorer.go).
 //  23. A record is dropped exactly if its idempotency key is that of an earlier record of its batch,
-//     or of a committed one at or above the key floor. Only the settings reject a batch.
+//     or of a committed one at or above the key floor. With topic scope, that may be one that
+//     another partition held after the batch was sent. Only the settings reject a batch.
 //  24. A batch and its retries get one response, after the commit of its own entry. It names the
 //     batch's offsets, those of its originals, or none.
 //  25. A key lasts its window in virtual time, and less than two minutes more in log time, unless it
 //     is evicted at dedup.keys.max when old enough, or its source changes. Settings never go back.
-//  26. Every replica counts the same keys, and its runs hold exactly those up to its snapshots.
+//  26. Every replica counts the same keys, and its runs hold exactly those up to its snapshots. The
+//     counts of stored, duplicate, conflicting and unchecked records are those of the model.
 //  27. A new joint configuration has both majorities without the nodes that are down for 2 s or more.
+//  28. With topic scope, no partition adds a key that another holds. All others have called the key
+//     free since its batch was sent, to the leader of the same term and under the same settings.
+//  29. A leader replies to a query only if it has committed the query's settings.
+//  30. A query or a lookup finds every key that was committed before it and still counts. What it
+//     finds is committed, and on min.insync.replicas replicas.
+//  31. With dedup.conflict=dead-letter, a conflict's dead letter is committed before its batch.
+//  32. A healthy topic rejects no batch, even if its partitions race in lockstep. An outage costs a
+//     partition one timeout, and rejects only the batches that depend on it (topicdrill.go).
 package sim

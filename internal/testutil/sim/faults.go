@@ -62,6 +62,9 @@ func (w *world) plan() {
 		w.every(s.Reconfigure, w.reconfigure)
 		w.every(2*time.Second, func() { w.scheduleMaintenance(raftgroup.TaskExpireProducers) })
 	}
+	if w.sharingKeys() {
+		w.planTopic()
+	}
 	w.every(s.Retain, func() { w.scheduleMaintenance(raftgroup.TaskRetention) })
 	w.every(s.Expire, func() { w.scheduleMaintenance(raftgroup.TaskExpireProducers) })
 }
@@ -311,6 +314,7 @@ func (w *world) heal() {
 	w.trace.add(w.now, "healed")
 	if w.deduplicating() {
 		w.healKeys()
+		w.healTopic()
 	}
 	for _, l := range w.net.links {
 		l.cut = false

@@ -28,15 +28,18 @@ var keyHeaders = [2]string{"id", "trace"}
 type message struct {
 	key, value []byte
 	ids        [len(keyHeaders)][]byte // nil for an absent header
+	upperIDs   [len(keyHeaders)][]byte // the same headers in upper case
 }
 
-// keyText returns the message's idempotency key together with its source, or "" if it has none.
-func (m *message) keyText(s keyrules.Settings) string {
-	var key []byte
+// idempotencyKey returns the message's key under some settings. It is empty if there is none.
+func (m *message) idempotencyKey(s keyrules.Settings) (key []byte) {
 	switch s.By {
 	case keyrules.ByNone:
 	case keyrules.ByHeader:
-		key = m.ids[slices.Index(keyHeaders[:], s.Header)]
+		i := slices.Index(keyHeaders[:], s.Header)
+		if key = m.ids[i]; len(key) == 0 && s.IgnoreCase {
+			key = m.upperIDs[i]
+		}
 	case keyrules.ByKey:
 		key = m.key
 	case keyrules.ByContent:
@@ -44,10 +47,22 @@ func (m *message) keyText(s keyrules.Settings) string {
 			key = appendField(appendField(nil, m.key), m.value)
 		}
 	}
+	return key
+}
+
+// keyText returns an idempotency key together with its source, or "" for an empty key.
+func keyText(s keyrules.Settings, key []byte) string {
 	if len(key) == 0 {
 		return ""
 	}
 	return s.By.String() + " " + s.Header + " " + string(key)
+}
+
+// changed returns a copy of the message with another value.
+func (m *message) changed(by int) *message {
+	c := *m
+	c.value = fmt.Appendf(nil, "changed by %d", by)
+	return &c
 }
 
 func (m *message) samePayload(other *message) bool {
@@ -60,9 +75,13 @@ type keyedSend struct {
 	messages []*message
 	first    history.Value
 	sent     time.Duration
+	step     int          // the event that sent it
 	after    seglog.Index // the last committed entry when it was sent
 	refused  bool         // no attempt can have been accepted
 	verdict  *verdict     // nil until it is committed
+
+	lettered  [maxRecords]bool // the records with a committed dead letter
+	oversized bool             // its dead letters are too large
 }
 
 func appendField(b, field []byte) []byte {
@@ -80,16 +99,20 @@ func (s *keyedSend) appendRecord(b []byte, delta int32) []byte {
 		if id != nil {
 			headers, count = appendField(appendField(headers, []byte(keyHeaders[i])), id), count+1
 		}
+		if id := m.upperIDs[i]; id != nil {
+			headers, count = appendField(appendField(headers, bytes.ToUpper([]byte(keyHeaders[i]))), id), count+1
+		}
 	}
 	body := appendField(appendField(binary.AppendVarint([]byte{0, 0}, int64(delta)), m.key), m.value)
 	return appendField(b, append(binary.AppendVarint(body, int64(count)), headers...))
 }
 
-// newSend draws the messages of a batch: those of an earlier batch, or a mix of new and old ones.
-func (k *keyModel) newSend(id batch.Identity, first history.Value, count int32) *keyedSend {
+// newSend draws the messages of a batch, unless they are given: those of an earlier batch, or a mix
+// of new and old ones.
+func (k *keyModel) newSend(id batch.Identity, first history.Value, count int32, messages []*message) *keyedSend {
 	w := k.world
-	s := &keyedSend{number: len(k.sends), first: first, sent: w.now, after: k.ledger.last()}
-	if earlier := k.earlierSend(); earlier != nil && len(earlier.messages) >= int(count) && w.chance(w.swarm.Resend) {
+	s := &keyedSend{number: len(k.sends), messages: messages, first: first, sent: w.now, step: w.trace.steps, after: k.ledger.last()}
+	if earlier := k.earlierSend(); messages == nil && earlier != nil && len(earlier.messages) >= int(count) && w.chance(w.swarm.Resend) {
 		s.messages = earlier.messages[w.rng.IntN(len(earlier.messages)-int(count)+1):][:count]
 	}
 	for len(s.messages) < int(count) {
@@ -98,26 +121,38 @@ func (k *keyModel) newSend(id batch.Identity, first history.Value, count int32) 
 			from = k.earlierSend()
 		}
 		if from == nil || len(from.messages) == 0 || !w.chance(w.swarm.Resend) {
-			s.messages = append(s.messages, w.newMessage(s.number*maxRecords+len(s.messages)))
+			s.messages = append(s.messages, w.newMessage(len(k.repeatable())*maxRecords+len(s.messages)))
 			continue
 		}
-		m := *from.messages[w.rng.IntN(len(from.messages))]
+		m := from.messages[w.rng.IntN(len(from.messages))]
 		if w.chance(40) {
-			m.value = fmt.Appendf(nil, "changed by %d", s.number)
+			m = m.changed(s.number)
 		}
-		s.messages = append(s.messages, &m)
+		s.messages = append(s.messages, m)
 	}
 	k.sends, k.byIdentity[id] = append(k.sends, s), s
+	if w.sharingKeys() {
+		w.topic.sends, s.oversized = append(w.topic.sends, s), w.fault(30)
+	}
 	return s
+}
+
+// repeatable returns the sends whose messages the partition's producers repeat.
+func (k *keyModel) repeatable() []*keyedSend {
+	if k.world.sharingKeys() {
+		return k.world.topic.sends
+	}
+	return k.sends
 }
 
 // earlierSend returns a send of any age, most often a recent one that may still be in flight.
 func (k *keyModel) earlierSend() *keyedSend {
-	if len(k.sends) == 0 {
+	sends := k.repeatable()
+	if len(sends) == 0 {
 		return nil
 	}
 	rng := k.world.rng
-	return k.sends[len(k.sends)-1-rng.IntN(min(len(k.sends), 2<<rng.IntN(11)))]
+	return sends[len(sends)-1-rng.IntN(min(len(sends), 2<<rng.IntN(11)))]
 }
 
 func (w *world) newMessage(n int) *message {
@@ -126,6 +161,11 @@ func (w *world) newMessage(n int) *message {
 	m := &message{key: id, value: bytes.Repeat(id, 1+w.rng.IntN(20)), ids: [2][]byte{id, strconv.AppendInt(nil, int64(n^maxRecords), 36)}}
 	if w.chance(15) {
 		m.key, m.ids[w.rng.IntN(2)] = nil, [][]byte{nil, {}}[w.rng.IntN(2)]
+	}
+	if w.sharingKeys() && w.chance(100) {
+		if m.upperIDs = [2][]byte{m.ids[1], m.ids[0]}; w.chance(500) {
+			m.ids = [2][]byte{}
+		}
 	}
 	if w.compacting() {
 		if m.key = w.compactionKey(); w.chance(400) {
@@ -170,15 +210,19 @@ func (w *world) checkKeyedAck(leader *member, a *attempt) {
 
 // onKeyError handles the errors of idempotency keys, and returns false for any other.
 func (c *producer) onKeyError(s *sentBatch, err error) bool {
-	switch {
+	switch oversized := s.keyed != nil && s.keyed.oversized && errors.Is(err, partition.ErrTooLarge); {
 	case errors.Is(err, partition.ErrTooManyKeys):
 		c.world.counts[keysFull]++
 		c.failed(s)
 	case errors.Is(err, partition.ErrKeysBehind):
 		c.failed(s)
-	case errors.Is(err, partition.ErrKeyMissing), errors.Is(err, partition.ErrKeyConflict):
-		c.world.counts[keysRejected]++
-		if s.done && c.idempotent || !c.spec.ledger.keys.everRejects(s.keyed) {
+	case errors.Is(err, partition.ErrKeysUnchecked), errors.Is(err, partition.ErrDeadLetters):
+		c.world.countIf(keysUnchecked, errors.Is(err, partition.ErrKeysUnchecked) && !c.world.healed)
+		c.failed(s)
+	case errors.Is(err, partition.ErrKeyMissing), errors.Is(err, partition.ErrKeyConflict), oversized:
+		c.world.countIf(keysRejected, !oversized)
+		c.world.countIf(lettersOversized, oversized)
+		if s.done && c.idempotent || !oversized && !c.spec.ledger.keys.everRejects(s.keyed) {
 			c.world.fail("group %d: send %d was wrongly rejected: %v", c.spec.group, s.keyed.number, err)
 		}
 		if !c.idempotent {
@@ -205,16 +249,20 @@ func (k *keyModel) checkRefused() error {
 
 // countVerdict counts the situations of a committed batch.
 func (w *world) countVerdict(s *keyedSend, v *verdict) {
-	count := func(situation string, reached bool) {
-		if reached {
-			w.counts[situation]++
-		}
+	w.countIf(droppedWithOffset, v.dropped() && v.response >= 0 && len(s.messages) > 1)
+	w.countIf(droppedWithoutOffset, v.response < 0)
+	w.countIf(leadingGaps, !v.dropped() && v.stored[0] > 0)
+	w.countIf(trailingGaps, !v.dropped() && int(v.stored[len(v.stored)-1]) < len(s.messages)-1)
+	w.countIf(repeatsInBatch, v.repeat)
+	w.countIf(conflictsDropped, len(v.conflicts) > 0)
+	w.countIf(keysRenewed, v.renewed && len(v.added) > 0)
+	w.countIf(droppedWhileEmpty, v.dropped() && v.next == 0)
+	w.countIf(gapsAcross, !v.dropped() && len(v.holders) > 0)
+	for _, key := range v.holders {
+		before := key.at.settings
+		w.countIf(heldBeforeSwitch, before.Partitions == 0)
+		w.countIf(heldBeforeGrowth, before.Partitions > 0 && before.Partitions < v.settings.Partitions)
+		before.IgnoreCase = false
+		w.countIf(heldInOtherCase, len(key.message.idempotencyKey(before)) == 0)
 	}
-	count(droppedWithOffset, v.dropped() && v.response >= 0 && len(s.messages) > 1)
-	count(droppedWithoutOffset, v.response < 0)
-	count(leadingGaps, !v.dropped() && v.stored[0] > 0)
-	count(trailingGaps, !v.dropped() && int(v.stored[len(v.stored)-1]) < len(s.messages)-1)
-	count(repeatsInBatch, v.repeat)
-	count(conflictsDropped, v.conflict)
-	count(keysRenewed, v.renewed && len(v.added) > 0)
 }

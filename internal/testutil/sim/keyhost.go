@@ -25,6 +25,7 @@ func (w *world) deduplicating() bool { return w.swarm.Resend > 0 }
 func (d drawer) keys(s *Swarm) {
 	s.Resend, s.KeyFaults, s.KeyMemory = 100+d.IntN(500), d.rate(20), []int64{1, 4 << 10, 512 << 20}[d.IntN(3)]
 	s.Reconfigure = d.maybe(500*time.Millisecond, 4*time.Second)
+	s.CountFrom = s.Upgrade
 	s.Think, s.Untimed, s.Upgrade, s.Rules = max(s.Think, 30*time.Millisecond), false, 0, 0
 	s.Safety = s.Safety * 7 / 10 // so that the seed takes no longer than without keys
 	if s.Leap == 0 && s.Rest == 0 {
@@ -57,6 +58,9 @@ func (w *world) reconfigure() {
 		next = keyrules.Settings{}
 	case w.chance(700):
 		next.By, next.Header = now.By, now.Header
+	}
+	if w.sharingKeys() && next.Enabled() {
+		next = drawer{w.rng}.topicSettings(next, w.topic.partitions, true)
 	}
 	w.announceKeySettings(next)
 }
@@ -116,9 +120,8 @@ func (h *host) RunKeyJob(kind partition.KeyJob, run func()) {
 		case p.node.stalled:
 			p.later(tickTime, begin)
 		default:
-			if kind == partition.KeyLookup {
-				w.counts[runsRead]++
-			}
+			w.countIf(runsRead, kind == partition.KeyLookup)
+			w.countIf(runsSearched, kind == partition.KeyInquiry)
 			if writes {
 				w.strikeRun(p)
 			}
@@ -186,7 +189,10 @@ func (h *host) NewKeySecret() (secret keyrules.Secret) {
 }
 
 // ReplicatesKeyCounts implements partition.KeyHost.
-func (h *host) ReplicatesKeyCounts() bool { return true }
+func (h *host) ReplicatesKeyCounts() bool {
+	n := h.member.process.node
+	return n.world.now >= n.world.swarm.CountFrom*time.Duration(n.id)
+}
 
 // CountKeys implements partition.KeyHost.
 func (h *host) CountKeys(partition.KeyCounts) {}

@@ -2,9 +2,9 @@ package sim
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -22,9 +22,10 @@ import (
 
 // keyModel follows the committed log of one partition.
 type keyModel struct {
-	world  *world
-	ledger *ledger
-	table  *table
+	world     *world
+	ledger    *ledger
+	table     *table
+	partition int32
 
 	sends      []*keyedSend
 	byIdentity map[batch.Identity]*keyedSend
@@ -40,6 +41,8 @@ type keyModel struct {
 	frame []byte
 	// anonymous holds the duplicates frames without a producer ID, which do not tell their batch.
 	anonymous []*anonymousFrame
+	// consents has the event of the latest query that got each consent.
+	consents map[consent]int
 }
 
 // storedKey is a committed record with an idempotency key.
@@ -48,6 +51,12 @@ type storedKey struct {
 	message      *message
 	sent         time.Duration // virtual time, at or before the decision
 	clock        int64         // log time
+
+	raw       []byte
+	partition int32
+	at        position
+	removed   int    // the event in which the floor passed it, or math.MaxInt
+	cause     string // the counter of its removal
 }
 
 // position is a place in the log, with all that a decision there depends on.
@@ -56,11 +65,14 @@ type position struct {
 	floor, next batch.Offset
 	settings    keyrules.Settings
 	revision    uint64
+	term        batch.Term
+	step        int // the event in which the entry was first applied
 }
 
 type anonymousFrame struct {
 	position
 	response batch.Offset
+	counts   keyrules.Counts
 	claimed  bool // by an acknowledgment
 }
 
@@ -71,47 +83,72 @@ type verdict struct {
 	response      batch.Offset
 	// What the batch contains: a repeat has its original in the batch, and a renewed key lies below
 	// the floor.
-	missing, conflict, repeat, renewed bool
+	missing, repeat, renewed bool
+	// holders are the possible originals in other partitions.
+	holders []*storedKey
+	// conflicts has the offset deltas of the records that differ from all their possible originals.
+	// maybeConflicts counts those that differ from any.
+	conflicts      []int32
+	maybeConflicts int
 }
 
 func (v *verdict) dropped() bool { return len(v.stored) == 0 }
 
 func (v *verdict) rejected() bool {
-	return v.missing && v.settings.Missing == keyrules.MissingReject || v.conflict && v.settings.Conflict == keyrules.ConflictReject
+	return v.missing && v.settings.Missing == keyrules.MissingReject || len(v.conflicts) > 0 && v.settings.Conflict == keyrules.ConflictReject
 }
 
-func newKeyModel(w *world, l *ledger) *keyModel {
-	return &keyModel{world: w, ledger: l, table: l.machine.(*table), byIdentity: map[batch.Identity]*keyedSend{}, byText: map[string][]*storedKey{}}
+func newKeyModel(w *world, spec *groupSpec) *keyModel {
+	return &keyModel{
+		world: w, ledger: spec.ledger, table: spec.ledger.machine.(*table), partition: spec.id().Partition,
+		byIdentity: map[batch.Identity]*keyedSend{}, byText: map[string][]*storedKey{}, consents: map[consent]int{},
+	}
 }
 
 func (k *keyModel) held() int64 { return int64(len(k.keys) - k.live) }
 
-// decide applies the rules of docs/duplicates.md to a batch at a position.
-func (k *keyModel) decide(messages []*message, at position) *verdict {
+// compare adds a duplicate with its possible originals.
+func (v *verdict) compare(delta int32, m *message, originals []*message) {
+	if !slices.ContainsFunc(originals, m.samePayload) {
+		v.conflicts = append(v.conflicts, delta)
+	}
+	if slices.ContainsFunc(originals, func(original *message) bool { return !m.samePayload(original) }) {
+		v.maybeConflicts++
+	}
+}
+
+// decide applies the rules of docs/duplicates.md to a batch at a position. It looks in other
+// partitions only for the records that are not in logged, and leaves the rest to checkAdded.
+func (k *keyModel) decide(s *keyedSend, at position, logged []int32) *verdict {
 	v := &verdict{position: at, response: at.next}
-	var originals []batch.Offset
-	first := map[string]*message{}
-	for i, m := range messages {
-		text := m.keyText(at.settings)
-		original := first[text]
-		v.repeat = v.repeat || original != nil
+	var bases []batch.Offset
+	first := map[string][]*message{}
+	for i, m := range s.messages {
+		text := keyText(at.settings, m.idempotencyKey(at.settings))
+		originals := first[text]
+		v.repeat = v.repeat || originals != nil
 		for _, key := range k.byText[text] {
 			if v.renewed = v.renewed || key.Offset < at.floor; key.Offset >= at.floor && key.Offset < at.next {
-				original, originals = key.message, append(originals, key.Offset-batch.Offset(i))
+				originals, bases = []*message{key.message}, append(bases, key.Offset-batch.Offset(i))
+			}
+		}
+		if originals == nil && at.settings.Partitions > 0 && !slices.Contains(logged, int32(i)) {
+			for _, key := range k.elsewhere(text, s.step, at.step) {
+				originals, v.holders = append(originals, key.message), append(v.holders, key)
 			}
 		}
 		switch {
-		case original != nil:
-			v.conflict = v.conflict || !m.samePayload(original)
+		case originals != nil:
+			v.compare(int32(i), m, originals)
 		case text == "":
 			v.missing, v.stored = at.settings.Enabled(), append(v.stored, int32(i))
 		default:
-			first[text], v.stored, v.added = m, append(v.stored, int32(i)), append(v.added, int32(i))
+			first[text], v.stored, v.added = []*message{m}, append(v.stored, int32(i)), append(v.added, int32(i))
 		}
 	}
 	if v.dropped() {
-		if v.response = originals[0]; len(slices.Compact(originals)) > 1 {
-			v.response = -1 << 31
+		if v.response = -1 << 31; len(v.holders) == 0 && len(slices.Compact(bases)) == 1 {
+			v.response = bases[0]
 		}
 	}
 	return v
@@ -123,7 +160,7 @@ func (k *keyModel) apply(i seglog.Index, e seglog.Entry) error {
 	if k.frame = nil; frame != nil && e.Kind != seglog.KindBatch {
 		k.world.counts[framesVoid]++
 	}
-	at := position{i, k.floor, k.ledger.high, k.settings, k.revision}
+	at := position{i, k.floor, k.ledger.high, k.settings, k.revision, e.Term, k.world.trace.steps}
 	switch e.Kind {
 	case seglog.KindKeys:
 		k.frame = bytes.Clone(e.Data)
@@ -149,6 +186,7 @@ func (k *keyModel) raiseFloor(floor batch.Offset, age time.Duration, counter str
 		if key := k.keys[k.live]; k.world.now-key.sent < age {
 			return fmt.Errorf("key of offset %d is removed %v after it was sent, want at least %v", key.Offset, k.world.now-key.sent, age)
 		}
+		k.keys[k.live].removed, k.keys[k.live].cause = k.world.trace.steps, counter
 		k.world.counts[counter]++
 	}
 	return nil
@@ -180,14 +218,16 @@ func (k *keyModel) applySettings(payload []byte) error {
 	return k.raiseFloor(c.Floor, c.Settings.WindowMin, keysEvicted)
 }
 
-// commit decides on a send that the log has at a position.
-func (k *keyModel) commit(s *keyedSend, at position) (*verdict, error) {
-	v, clock := k.decide(s.messages, at), k.table.Clock()
+// commit decides on a send that the log has at a position, with the records in logged.
+func (k *keyModel) commit(s *keyedSend, at position, logged []int32) (*verdict, error) {
+	v, clock := k.decide(s, at, logged), k.table.Clock()
 	switch {
 	case s.verdict != nil:
 		return nil, fmt.Errorf("send %d is already in entry %d", s.number, s.verdict.index)
 	case v.rejected():
 		return nil, fmt.Errorf("send %d is accepted, want a rejection: %+v", s.number, *v)
+	case s.lacksLetter(v):
+		return nil, fmt.Errorf("send %d is committed before the dead letters of its records %v", s.number, v.conflicts)
 	case len(v.added) > 0 && k.held()+int64(len(v.added)) > at.settings.KeysMax:
 		return nil, fmt.Errorf("send %d adds %d keys to %d, above the limit of %d", s.number, len(v.added), k.held(), at.settings.KeysMax)
 	case k.held() > 0 && clock-k.keys[k.live].clock >= (at.settings.Window+2*time.Minute).Milliseconds():
@@ -203,19 +243,19 @@ func (k *keyModel) applyBatch(at position, data, frame []byte) error {
 	if err != nil {
 		return err
 	}
-	var s *keyedSend
+	s := k.sendOf(data, h)
 	var stored []int32
 	for r, err := range kafkarecord.All(data[batch.HeaderSize:], h) {
 		if err != nil {
 			return err
 		}
 		delta := int32(r.Offset - h.BaseOffset)
-		s, stored = cmp.Or(s, k.sends[number(r.LastHeader(sendHeader))]), append(stored, delta)
+		stored = append(stored, delta)
 		if int(h.LastOffsetDelta) != len(s.messages)-1 || !bytes.Equal(r.Encoded, s.appendRecord(nil, delta)) {
 			return fmt.Errorf("record at offset %d differs from that of send %d", r.Offset, s.number)
 		}
 	}
-	v, err := k.commit(s, at)
+	v, err := k.commit(s, at, stored)
 	switch {
 	case err != nil:
 		return err
@@ -224,7 +264,7 @@ func (k *keyModel) applyBatch(at position, data, frame []byte) error {
 	case frame == nil && (len(v.added) > 0 || h.HasGaps()):
 		return fmt.Errorf("send %d has no keys frame, want %+v", s.number, *v)
 	case frame == nil:
-		return nil
+		return k.checkCounts(s, v, keyrules.Counts{})
 	}
 	return k.addKeys(s, h, frame)
 }
@@ -238,12 +278,38 @@ func (k *keyModel) addKeys(s *keyedSend, h batch.Header, payload []byte) error {
 		return errors.Join(fmt.Errorf("keys frame of send %d has the rows %v, want %+v", s.number, rows, *s.verdict), err)
 	}
 	for _, row := range rows {
-		key := &storedKey{row, s.messages[row.Offset-h.BaseOffset], s.sent, k.table.Clock()}
-		text := key.message.keyText(k.settings)
+		m := s.messages[row.Offset-h.BaseOffset]
+		key := &storedKey{
+			Row: row, message: m, sent: s.sent, clock: k.table.Clock(),
+			raw: m.idempotencyKey(k.settings), partition: k.partition, at: s.verdict.position, removed: math.MaxInt,
+		}
+		if err := k.checkAdded(s, key); err != nil {
+			return err
+		}
+		text := keyText(k.settings, key.raw)
 		k.keys, k.byText[text] = append(k.keys, key), append(k.byText[text], key)
 	}
 	k.table.keys.Count(frame.Counts)
 	k.table.keys.AddKeys(k.table.Clock(), len(rows), h.NextOffset())
+	return k.checkCounts(s, s.verdict, frame.Counts)
+}
+
+// checkCounts compares the counts in a send's frame with its verdict. Snapshots and checksums then
+// show whether the replicas have their sum.
+func (k *keyModel) checkCounts(s *keyedSend, v *verdict, got keyrules.Counts) error {
+	w := k.world
+	if got == (keyrules.Counts{}) && (!v.settings.Enabled() || s.sent < w.swarm.CountFrom*time.Duration(len(w.nodes))) {
+		return nil
+	}
+	conflicts := min(max(got.Conflicting, int64(len(v.conflicts))), int64(v.maybeConflicts))
+	want := keyrules.Counts{
+		Stored: int64(len(v.added)), Unchecked: int64(len(v.stored) - len(v.added)),
+		Duplicate: int64(len(s.messages)-len(v.stored)) - conflicts, Conflicting: conflicts,
+	}
+	if got != want {
+		return fmt.Errorf("send %d is counted as %+v, want %+v", s.number, got, want)
+	}
+	w.countIf(uncheckedCounted, got.Unchecked > 0 && got.Stored == 0)
 	return nil
 }
 
@@ -258,18 +324,21 @@ func (k *keyModel) applyDuplicates(at position, payload []byte) error {
 	k.table.keys.Count(frame.Counts)
 	k.table.RecordDuplicates(frame.Identity, at.next, frame.Response)
 	if frame.Identity.ID < 0 {
-		k.anonymous = append(k.anonymous, &anonymousFrame{position: at, response: frame.Response})
+		k.anonymous = append(k.anonymous, &anonymousFrame{position: at, response: frame.Response, counts: frame.Counts})
 		return nil
 	}
 	s := k.byIdentity[frame.Identity]
 	if s == nil {
 		return fmt.Errorf("duplicates frame %+v was never sent", frame)
 	}
-	v, err := k.commit(s, at)
-	if err == nil && (!v.dropped() || v.response != frame.Response) {
+	v, err := k.commit(s, at, nil)
+	if err != nil {
+		return err
+	}
+	if !v.dropped() || v.response != frame.Response {
 		return fmt.Errorf("send %d is dropped with the response %d, want %+v", s.number, frame.Response, *v)
 	}
-	return err
+	return k.checkCounts(s, v, frame.Counts)
 }
 
 // claimAnonymous finds the duplicates frame of an acknowledged send without a producer ID: the first
@@ -279,7 +348,8 @@ func (k *keyModel) claimAnonymous(s *keyedSend, response batch.Offset) {
 		if frame.claimed || frame.index <= s.after || frame.response != response {
 			continue
 		}
-		if v := k.decide(s.messages, frame.position); v.dropped() && !v.rejected() && v.response == response {
+		v := k.decide(s, frame.position, nil)
+		if v.dropped() && !v.rejected() && !s.lacksLetter(v) && v.response == response && k.checkCounts(s, v, frame.counts) == nil {
 			frame.claimed, s.verdict = true, v
 			k.world.counts[anonymousDropped]++
 			return
@@ -291,10 +361,16 @@ func (k *keyModel) claimAnonymous(s *keyedSend, response batch.Offset) {
 // ever stored.
 func (k *keyModel) everRejects(s *keyedSend) bool {
 	return slices.ContainsFunc(k.world.keySettings, func(settings keyrules.Settings) bool {
-		v := k.decide(s.messages, position{settings: settings})
-		for _, m := range s.messages {
-			differs := func(key *storedKey) bool { return !key.message.samePayload(m) }
-			v.conflict = v.conflict || slices.ContainsFunc(k.byText[m.keyText(settings)], differs)
+		v := k.decide(s, position{settings: settings}, nil)
+		for i, m := range s.messages {
+			text := keyText(settings, m.idempotencyKey(settings))
+			keys := k.byText[text]
+			if settings.Partitions > 0 {
+				keys = append(k.elsewhere(text, s.step, math.MaxInt), keys...)
+			}
+			for _, key := range keys {
+				v.compare(int32(i), m, []*message{key.message})
+			}
 		}
 		return v.rejected()
 	})

@@ -57,6 +57,7 @@ type record struct {
 	logStart, high batch.Offset
 	compaction     snapshot.Compaction
 	keysHeld       int64
+	agreement      keyrules.Agreement
 }
 
 // arrival is an entry that was observed before its predecessors.
@@ -156,6 +157,7 @@ func (l *ledger) apply(i seglog.Index, e seglog.Entry) error {
 	state := l.machine.AppendTo(nil)
 	if l.keys != nil {
 		state, r.keysHeld = l.keys.table.keys.AppendTo(state), l.keys.held()
+		r.agreement = l.keys.settings.Agreement()
 	}
 	r.state = crc64.Checksum(state, polynomial)
 	l.entries = append(l.entries, r)

@@ -25,6 +25,7 @@ var (
 	moving       = flag.Bool("sim.moving", false, "skip the seeds whose replicas never move")
 	compacted    = flag.Bool("sim.compacted", false, "skip the seeds without log compaction")
 	keys         = flag.Bool("sim.keys", false, "skip the seeds without idempotency keys")
+	topicScope   = flag.Bool("sim.topic", false, "skip the seeds without dedup.scope=topic")
 	hashes       = flag.Bool("sim.hashes", false, "print the hash of each seed's history")
 	verbose      = flag.Bool("sim.verbose", false, "print each event of a seed")
 )
@@ -66,7 +67,7 @@ func TestSeeds(t *testing.T) {
 	sum := Result{Counts: map[string]int{}}
 	ran := 0
 	for seed := *from; *length > 0 && time.Since(began) < *length || *length == 0 && ran < *seeds; seed++ {
-		if ran++; *moving && !movesReplicas(seed) || *compacted && !compacts(seed) || *keys && !deduplicates(seed) {
+		if ran++; *moving && !movesReplicas(seed) || *compacted && !compacts(seed) || *keys && !deduplicates(seed) || *topicScope && !sharesKeys(seed) {
 			continue
 		}
 		r := runSeed(t, seed, options())

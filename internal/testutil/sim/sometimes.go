@@ -86,6 +86,7 @@ const (
 	trailingGaps         = "batches stored without their last record"
 	repeatsInBatch       = "batches that repeat a key of their own"
 	conflictsDropped     = "batches with a dropped conflict"
+	uncheckedCounted     = "batches counted with unchecked records and no new key"
 	droppedRetried       = "retries of batches of duplicates"
 	mixedRetried         = "retries of batches stored with gaps"
 	keysRejected         = "batches rejected for a conflict or a missing key"
@@ -106,7 +107,43 @@ const (
 var keySituations = []string{
 	droppedWithOffset, droppedWithoutOffset, anonymousDropped, leadingGaps, trailingGaps, repeatsInBatch, conflictsDropped, droppedRetried,
 	mixedRetried, keysRejected, keysFull, keysExpired, keysEvicted, keysOfOldSource, keysRenewed, staleKeySettings, framesVoid,
-	runsRead, runsMerged, runsStruck, runsInstalled, runsAhead,
+	runsRead, runsMerged, runsStruck, runsInstalled, runsAhead, uncheckedCounted,
+}
+
+// Counters of the situations of topic scope that some seeds must reach.
+const (
+	roundsShared       = "rounds for several batches"
+	roundsStruck       = "faults aimed at a round or a commit of keys"
+	intentsKept        = "queries that met the intent of a lower partition"
+	intentsCanceled    = "queries that met the intent of a higher partition"
+	deposedAsked       = "queries that reached a deposed leader"
+	countsStale        = "queries rejected with a stale partition count"
+	runsSearched       = "searches of key runs for a query or a lookup"
+	callsCut           = "queries and replies lost on a broken link"
+	callsTimedOut      = "queries that timed out"
+	repliesLate        = "replies after their timeout or term"
+	holdersBelowMinISR = "replies of a holder below min.insync.replicas"
+	partitionsLeftOut  = "rounds without an unavailable partition"
+	keysUnchecked      = "batches rejected because of another partition"
+	gapsAcross         = "batches stored without a record that another partition holds"
+	droppedWhileEmpty  = "batches of duplicates in an empty partition"
+	heldBeforeSwitch   = "originals in another partition from before a switch of scope"
+	heldBeforeGrowth   = "originals in another partition from before an added partition"
+	heldInOtherCase    = "originals in another partition with a header in another case"
+	movedAfterExpiry   = "keys added after they expired in another partition"
+	movedAfterEviction = "keys added after another partition evicted them"
+	lettersAcross      = "dead letters with an original in another partition"
+	lettersOversized   = "batches rejected for the size of a dead letter"
+	lookupsFound       = "lookups that found their key"
+	lookupsMissed      = "lookups that found no key"
+	topicDrills        = "races and outages arranged after healing"
+)
+
+var topicSituations = []string{
+	roundsShared, roundsStruck, intentsKept, intentsCanceled, deposedAsked, countsStale, runsSearched, callsCut, callsTimedOut,
+	repliesLate, holdersBelowMinISR, partitionsLeftOut, keysUnchecked, gapsAcross, droppedWhileEmpty, heldBeforeSwitch,
+	heldBeforeGrowth, heldInOtherCase, movedAfterExpiry, movedAfterEviction, lettersAcross, lettersOversized, lookupsFound,
+	lookupsMissed, topicDrills,
 }
 
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds. A situation that is
@@ -122,7 +159,13 @@ var Sometimes = slices.Concat([]string{
 	segmentsTrimmed,
 	passesDone, passesInterrupted, passesFailed, passesCrashed, marksLowered, readsWithheld, restoresAcross, ledAfterEntries, ledAfterPrefix,
 	stepCreate, stepPropose, stepApplied, stepRecord, stepReport, stepRetire, stepPatch,
-}, walSituations, keySituations)
+}, walSituations, keySituations, topicSituations)
+
+func (w *world) countIf(situation string, reached bool) {
+	if reached {
+		w.counts[situation]++
+	}
+}
 
 // watchRole records when a replica steps down and when it leads again.
 func (m *member) watchRole(before, now partition.Status) {

@@ -62,13 +62,11 @@ func (w *world) strike(p *process, spec *groupSpec, step string) {
 	})
 }
 
-// overtake makes a leader's knowledge obsolete. The other replicas elect a new leader while this one
-// hears nothing of its Raft group but still reaches the metadata. A move starts, and is canceled
-// after its first step. Then resume runs.
-func (w *world) overtake(leader *member, resume func()) {
+// deafen has the other replicas elect a new leader, while this one hears nothing of its Raft group
+// but still reaches the metadata and the other partitions.
+func (w *world) deafen(leader *member) {
 	spec, node := leader.spec, leader.process.node.id
 	w.trace.add(w.now, "g%d: leader %d is overtaken", spec.group, node)
-	w.counts[leadersOvertaken]++
 	spec.deaf = node
 	w.after(w.between(time.Second, 2*time.Second), func() { spec.deaf = 0 })
 	for _, n := range w.nodes {
@@ -77,6 +75,14 @@ func (w *world) overtake(leader *member, resume func()) {
 			m.wake()
 		}
 	}
+}
+
+// overtake deafens a leader and makes its knowledge obsolete: a move starts, and is canceled after
+// its first step. Then resume runs.
+func (w *world) overtake(leader *member, resume func()) {
+	spec := leader.spec
+	w.counts[leadersOvertaken]++
+	w.deafen(leader)
 	w.move(spec)
 	before, deadline := spec.ledger.members().index, w.now+time.Second
 	var poll func()

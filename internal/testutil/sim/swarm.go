@@ -86,10 +86,19 @@ type Swarm struct {
 	Reconfigure time.Duration // mean time between changes of the key settings
 	KeyFaults   int           // scales the faults that are aimed at keys frames, flushes and merges
 	KeyMemory   int64         // dedup.memory.bytes
+	CountFrom   time.Duration // node n writes counts of records to the log from n times this on
+
+	// Race is how many of 1,000 batches are also sent to another partition at once. With 0 the topic
+	// never has topic scope, dead letters or headers in another case.
+	Race           int
+	LatePartitions int           // how many of the Partitions are added under load
+	CallFaults     int           // how many of 1,000 queries and replies are lost, late, repeated or misdirected
+	RoundFaults    int           // how many of 1,000 rounds and commits of keys get a fault
+	LetterOutage   time.Duration // mean time between outages of the dead letters
 }
 
 // draw draws a Swarm. The seed itself says whether its replicas move, whether its partitions are
-// compacted, and whether they have idempotency keys.
+// compacted, and whether they have idempotency keys and share them.
 func draw(rng *rand.Rand, seed uint64) *Swarm {
 	d := drawer{rng}
 	s := &Swarm{
@@ -121,6 +130,9 @@ func draw(rng *rand.Rand, seed uint64) *Swarm {
 	}
 	if deduplicates(seed) {
 		d.keys(s)
+	}
+	if sharesKeys(seed) {
+		d.topic(s)
 	}
 	s.BacklogBytes = math.MaxInt64
 	if seed%11 == 10 {
@@ -208,9 +220,7 @@ func (d drawer) moves(s *Swarm) {
 		s.Decommission = d.maybe(2*time.Second, 10*time.Second)
 	}
 	// A move needs several majorities in a row, so most seeds have fewer faults at random times.
-	for _, mean := range []*time.Duration{&s.Crash, &s.Power, &s.Blackout, &s.Stop, &s.Pause, &s.Cut, &s.Hang, &s.Full, &s.SyncFailure} {
-		*mean *= time.Duration(1 + d.IntN(6))
-	}
+	d.fewerFaults(s)
 	// No repair is promised for corruption with fewer than three replicas, or while one is lost.
 	if s.Rot > 0 && d.IntN(3) > 0 {
 		s.Founders, s.Replicas, s.FewestReplicas = 3, 3, 3
@@ -219,6 +229,12 @@ func (d drawer) moves(s *Swarm) {
 	s.Rot, s.Rebuild = 0, d.maybe(time.Second, 4*time.Second)
 	if d.IntN(4) > 0 {
 		s.Wipe, s.Return = d.span(time.Second, 6*time.Second), d.maybe(100*time.Millisecond, time.Second)
+	}
+}
+
+func (d drawer) fewerFaults(s *Swarm) {
+	for _, mean := range []*time.Duration{&s.Crash, &s.Power, &s.Blackout, &s.Stop, &s.Pause, &s.Cut, &s.Hang, &s.Full, &s.SyncFailure} {
+		*mean *= time.Duration(1 + d.IntN(6))
 	}
 }
 
@@ -283,6 +299,9 @@ func (s *Swarm) String() string {
 	if s.Resend > 0 {
 		text += fmt.Sprintf(", keys %+v in %+v, resend %d, key faults %d", s.Settings.Keys, s.Settings.KeyIndex, s.Resend, s.KeyFaults)
 	}
+	if s.Race > 0 {
+		text += fmt.Sprintf(", race %d, %d late partitions, call faults %d, round faults %d", s.Race, s.LatePartitions, s.CallFaults, s.RoundFaults)
+	}
 	for _, k := range s.kinds() {
 		if *k.mean > 0 {
 			text += fmt.Sprintf(", %s every %v", k.name, k.mean.Round(time.Millisecond))
@@ -306,6 +325,7 @@ func (s *Swarm) kinds() []kind {
 		{"retain", &s.Retain}, {"expire", &s.Expire}, {"delete", &s.Delete},
 		{"move", &s.Move}, {"quorum", &s.MoveMetadata}, {"decommission", &s.Decommission}, {"rebuild", &s.Rebuild},
 		{"wipe", &s.Wipe}, {"return", &s.Return}, {"slowcleaner", &s.SlowCleaner}, {"reconfigure", &s.Reconfigure},
+		{"letters", &s.LetterOutage},
 	}
 }
 

@@ -36,6 +36,7 @@ type watched struct {
 	// manifest is the generation that checkRuns saw last, and runs are its key runs.
 	manifest prefix.Generation
 	runs     []prefix.File
+	call     *keyCall // the latest one with keys
 }
 
 // onLeadershipChange records a replica's view of the leader and checks invariant 4.
@@ -103,6 +104,9 @@ func (m *member) watch() {
 	if w.deduplicating() {
 		m.watchKeys(now)
 	}
+	if w.sharingKeys() {
+		m.watchTopic(before, now)
+	}
 	m.watchRole(before, now)
 	if now.HighWatermark > before.HighWatermark || m.watched.seen == 0 {
 		m.compare(m.committed(now.HighWatermark))
@@ -154,7 +158,9 @@ func (m *member) compare(last seglog.Index) {
 	for i := max(m.watched.seen+1, log.FirstIndex()); i <= last && i <= log.LastIndex(); i++ {
 		e, err := log.Entry(i)
 		if err != nil {
-			m.unreadable(i, err)
+			if m.unreadable(i, err); w.sharingKeys() && m.spec.ledger.at(i) != nil {
+				continue // other partitions rely on what a corrupt leader commits
+			}
 			return
 		}
 		if err := m.spec.ledger.committed(i, e); err != nil {

@@ -81,6 +81,7 @@ type world struct {
 	passes        []*pass             // all that have begun
 	leaving       int32               // the node that may be decommissioned, or 0
 	keySettings   []keyrules.Settings // by revision
+	topic         topicState
 	faults        []string
 	counts        map[string]int
 }
@@ -94,6 +95,7 @@ type groupSpec struct {
 	ledger      *ledger
 	corruptNode uint32 // node whose replica has a corrupt byte that is never repaired, or 0
 	rules       uint16 // rules version set by the log's first entry, or 0
+	added       uint64 // revision of world.keySettings that adds the partition to its topic
 
 	deaf uint32 // node whose messages of this Raft group are lost in both directions, or 0
 	// stopped is the membership index of each replica at its last clean stop.
@@ -157,7 +159,7 @@ func newWorld(seed uint64, o Options) *world {
 	for g := range w.swarm.Partitions {
 		p := &groupSpec{group: seglog.GroupID(g + 1), history: history.New(), ledger: newLedger(newTable(w.swarm))}
 		if p.ledger.decoded = w.compacting() || w.deduplicating(); w.deduplicating() {
-			p.ledger.keys = newKeyModel(w, p.ledger)
+			p.ledger.keys = newKeyModel(w, p)
 		}
 		for _, at := range w.rng.Perm(len(w.nodes))[:w.swarm.Replicas] {
 			p.nodes = append(p.nodes, uint32(at+1))
@@ -273,7 +275,10 @@ func (w *world) checkLiveness() {
 	if w.moving() && w.swarm.Rot > 0 {
 		w.rotAllCopies(w.partitions[w.rng.IntN(len(w.partitions))])
 	}
-	if w.drill(); w.failed() {
+	if w.drill(); w.sharingKeys() && !w.failed() {
+		w.drillTopic()
+	}
+	if w.failed() {
 		return
 	}
 	end += w.now - drillStart
