@@ -149,6 +149,24 @@ func TestCandidateWithholdsPreVoteForItsOwnTerm(t *testing.T) {
 	}
 }
 
+// A voter is one term ahead of the only one that can win, whose candidacy for that term was lost in a
+// crash. Unless it responds to that voter's pre-votes, neither ever changes its term.
+func TestVoterOneTermAheadGrantsPreVote(t *testing.T) {
+	for _, kind := range []pb.MessageType{pb.MsgVote, pb.MsgAppResp} { // with and without a vote
+		c, voters := leaderlessVoters(t)
+		behind, ahead := voters[0], voters[1]
+		next := uint64(behind.p.sm.raft.Term() + 1)
+		c.lose = func(packet) bool { return true }
+		must(t, ahead.p.sm.raft.TestHooks().Raft().Step(&pb.Message{Type: kind.Enum(), From: new(uint64(behind.id())), Term: &next, LogTerm: &next}))
+		ahead.p.Tick()
+		c.run()
+		c.lose = func(p packet) bool { return p.to == behind.n && p.m.GetType() == pb.MsgPreVote }
+		if c.advance(5 * time.Second); !behind.p.Status().Ready {
+			t.Errorf("after %v: status = %+v, want Ready", kind, behind.p.Status())
+		}
+	}
+}
+
 // leaderlessVoters returns the two voters, lower ID first, that remain after their leader's crash.
 func leaderlessVoters(t *testing.T) (*cluster, [2]*clusterNode) {
 	c := newCluster(t, 207, nil)

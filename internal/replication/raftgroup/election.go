@@ -112,14 +112,16 @@ func (e *election) ignores(m *pb.Message) bool {
 }
 
 // outdatedGrant reports whether m, which the log writer delivers, is a pre-vote that this replica
-// granted before it won, or before it entered that term. The recipient would depose it at once, or
-// split the vote.
+// granted before it won, or before it voted for another replica in that term. The recipient would
+// depose it at once, or split the vote. Only a grant that Raft would not repeat may be dropped, or
+// else the recipient would never get a response.
 func (c *Core) outdatedGrant(m *pb.Message) bool {
 	if !grantsPreVote(m) {
 		return false
 	}
 	status := c.node.BasicStatus()
-	return status.RaftState == raft.StateLeader || status.GetTerm() >= m.GetTerm()
+	votedOtherwise := status.GetTerm() == m.GetTerm() && status.GetVote() != raft.None && status.GetVote() != m.GetTo()
+	return status.RaftState == raft.StateLeader || status.GetTerm() > m.GetTerm() || votedOtherwise
 }
 
 func grantsPreVote(m *pb.Message) bool { return m.GetType() == pb.MsgPreVoteResp && !m.GetReject() }
