@@ -132,7 +132,7 @@ func (k *keyModel) newSend(id batch.Identity, first history.Value, count int32, 
 	}
 	k.sends, k.byIdentity[id] = append(k.sends, s), s
 	if w.sharingKeys() {
-		w.topic.sends, s.oversized = append(w.topic.sends, s), w.fault(30)
+		w.topic.sends, s.oversized = append(w.topic.sends, s), w.fault(60)
 	}
 	return s
 }
@@ -162,8 +162,8 @@ func (w *world) newMessage(n int) *message {
 	if w.chance(15) {
 		m.key, m.ids[w.rng.IntN(2)] = nil, [][]byte{nil, {}}[w.rng.IntN(2)]
 	}
-	if w.sharingKeys() && w.chance(100) {
-		if m.upperIDs = [2][]byte{m.ids[1], m.ids[0]}; w.chance(500) {
+	if w.sharingKeys() && w.chance(150) {
+		if m.upperIDs = [2][]byte{m.ids[1], m.ids[0]}; w.chance(700) {
 			m.ids = [2][]byte{}
 		}
 	}

@@ -125,6 +125,9 @@ func TestCompactionScenarios(t *testing.T) {
 			if seed > 300 {
 				t.Fatalf("with the faults %v, no seed reached %q", scenario.faults, missing)
 			}
+			if sharesKeys(seed) { // it needs several partitions
+				continue
+			}
 			r := runSeed(t, seed, Options{Change: func(s *Swarm) {
 				s.Keep(scenario.faults)
 				s.Partitions, s.Rules, s.Safety, s.MaxDowntime = 1, 0, 10*time.Second, 3*time.Second

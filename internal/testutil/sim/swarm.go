@@ -95,6 +95,7 @@ type Swarm struct {
 	CallFaults     int           // how many of 1,000 queries and replies are lost, late, repeated or misdirected
 	RoundFaults    int           // how many of 1,000 rounds and commits of keys get a fault
 	LetterOutage   time.Duration // mean time between outages of the dead letters
+	Rescope        time.Duration // mean time between changes of dedup.scope
 }
 
 // draw draws a Swarm. The seed itself says whether its replicas move, whether its partitions are
@@ -325,7 +326,7 @@ func (s *Swarm) kinds() []kind {
 		{"retain", &s.Retain}, {"expire", &s.Expire}, {"delete", &s.Delete},
 		{"move", &s.Move}, {"quorum", &s.MoveMetadata}, {"decommission", &s.Decommission}, {"rebuild", &s.Rebuild},
 		{"wipe", &s.Wipe}, {"return", &s.Return}, {"slowcleaner", &s.SlowCleaner}, {"reconfigure", &s.Reconfigure},
-		{"letters", &s.LetterOutage},
+		{"rescope", &s.Rescope}, {"letters", &s.LetterOutage},
 	}
 }
 

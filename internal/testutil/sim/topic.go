@@ -35,15 +35,16 @@ type topicState struct {
 
 // topic gives a Swarm with idempotency keys topic scope.
 func (d drawer) topic(s *Swarm) {
-	s.Race, s.CallFaults, s.RoundFaults = 100+d.IntN(400), d.rate(40), 2+d.IntN(12)
-	s.Partitions, s.Producers = []int{2, 2, 3, 3, 4}[d.IntN(5)], min(s.Producers, 2)
-	s.LatePartitions, s.LetterOutage = d.rate(s.Partitions-1), d.maybe(2*time.Second, 8*time.Second)
+	s.Race, s.CallFaults, s.RoundFaults = 100+d.IntN(400), d.rate(40), 4+d.IntN(24)
+	s.Partitions, s.Producers = []int{2, 3, 3, 4}[d.IntN(4)], min(s.Producers, 2)
+	s.LatePartitions, s.LetterOutage = min(d.IntN(3), s.Partitions-1), d.maybe(2*time.Second, 8*time.Second)
+	s.Rescope = d.maybe(time.Second, 4*time.Second)
 	s.Think, s.CountFrom = s.Think*time.Duration(s.Partitions)/2, 0
 	// A batch can wait in a queue for longer than the seeds with Expire keep its producer.
 	s.Expire, s.Settings.ProducerExpiration, s.Settings.ProducersMax = 0, 24*time.Hour, 1000
 	// A new key needs all partitions at once.
 	d.fewerFaults(s)
-	s.Settings.Keys = d.topicSettings(d.keySettings(s), s.Partitions-s.LatePartitions, s.Reconfigure > 0)
+	s.Settings.Keys = d.topicSettings(d.keySettings(s), s.Partitions-s.LatePartitions, s.Rescope > 0)
 }
 
 // topicSettings adds topic scope to k, unless that is optional and the draw is against it.
@@ -54,11 +55,11 @@ func (d drawer) topicSettings(k keyrules.Settings, partitions int, optional bool
 	if d.IntN(3) > 0 {
 		k.Conflict = keyrules.ConflictDeadLetter
 	}
-	k.IgnoreCase = k.By == keyrules.ByHeader && d.IntN(2) == 0
+	k.IgnoreCase = k.By == keyrules.ByHeader && d.IntN(3) > 0
 	return k
 }
 
-// planTopic schedules the lookups, the added partitions and the outages of the dead letters.
+// planTopic schedules the lookups, the changes of the topic and the outages of the dead letters.
 func (w *world) planTopic() {
 	s := w.swarm
 	w.topic.partitions = s.Partitions - s.LatePartitions
@@ -66,7 +67,8 @@ func (w *world) planTopic() {
 		spec.added = notAdded
 	}
 	w.every(s.Safety/4, w.addPartition)
-	w.every(3*s.Think, func() {
+	w.every(s.Rescope, w.switchScope)
+	w.every(2*s.Think, func() {
 		spec := w.partitions[w.rng.IntN(w.topic.partitions)]
 		if earlier := spec.ledger.keys.earlierSend(); earlier != nil {
 			w.lookUpKey(w.route(spec), earlier.messages[0].idempotencyKey(spec.ledger.keys.settings))
@@ -93,6 +95,19 @@ func (w *world) addPartition() {
 		next.Partitions++
 	}
 	w.announceKeySettings(next)
+}
+
+// switchScope changes to topic scope, or less often to partition scope.
+func (w *world) switchScope() {
+	switch next := w.keySettings[len(w.keySettings)-1]; {
+	case !next.Enabled() || next.By == keyrules.ByContent:
+	case next.Partitions == 0:
+		next.Partitions = int32(w.topic.partitions)
+		w.announceKeySettings(next)
+	case w.chance(500):
+		next.Partitions = 0
+		w.announceKeySettings(next)
+	}
 }
 
 // healTopic ends all outages, and adds the remaining partitions.
@@ -131,10 +146,7 @@ func (w *world) strikeRound(m *member) {
 		func() { w.depose(m.spec) },
 		func() { w.deafen(m) },
 		func() { w.bounce(m) },
-		func() { w.bounce(m) },
-	}
-	if w.swarm.Reconfigure > 0 {
-		faults = append(faults, w.reconfigure)
+		w.addPartition,
 	}
 	w.after(0, faults[w.rng.IntN(len(faults))])
 }

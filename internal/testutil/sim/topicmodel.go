@@ -139,6 +139,7 @@ func (m *member) checkLookup(key []byte, began int, held *partition.HeldKey) {
 	case held != nil:
 		w.counts[lookupsFound]++
 		m.checkHeld(key, began, held.Offset)
+	case k.settings.By == keyrules.ByContent:
 	case !slices.ContainsFunc(w.keySettings[k.revision:], func(s keyrules.Settings) bool { return !s.SameSource(k.settings) }):
 		w.counts[lookupsMissed]++
 		m.checkAbsent(keyText(k.settings, key), began)
