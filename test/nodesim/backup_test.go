@@ -3,6 +3,7 @@ package nodesim
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"sync/atomic"
@@ -25,9 +26,13 @@ const (
 	partitionFiles = "-"
 )
 
-// backUpIncrementally updates a backup under load, while the leaders change.
+// backUpIncrementally updates a backup under load, while the leaders change. A key of one
+// partition must hold in another after the restore.
 func (s *drill) backUpIncrementally() {
 	s.addKeyedTopic()
+	r := s.createRaced(fmt.Sprint(racedTopic, s.serial.Add(1)), topicScope, s.everywhere(3)...)
+	key := r.store(0, 0).value
+	r.store(1, key)
 	b := s.newBackup()
 	for range 3 {
 		victim := s.d.node()
@@ -37,6 +42,10 @@ func (s *drill) backUpIncrementally() {
 		b.run(nil)
 	}
 	b.restore(false)
+	clear(r.leaders) // the client restarts
+	r.store(1, key)
+	r.store(2, key)
+	r.readAll()
 }
 
 // flipBitInBackup requires that the next run repairs an older file, or else reports it.

@@ -125,6 +125,10 @@ func (c *checker) checkTopic(ops []*op) {
 	}
 	for _, t := range topics.all {
 		c.checkExistence(t, ops)
+		if strings.HasPrefix(t.name, racedTopic) {
+			c.checkKeys(filter(ops, func(o *op) bool { return o.id == t.id }))
+			continue
+		}
 		retention := spans(configs, func(write *op) bool {
 			return write == t.create || t.mayReach(write) && (write.kind == alterConfig || t.create == nil)
 		})

@@ -27,6 +27,7 @@
 //	topics, register, checker       the checker; planted_test.go tests it with planted histories
 //	workload, faults, seeds         the random test
 //	compaction                      its compacted topic, with a model of its own
+//	keys, keyscenarios              its topic with dedup.scope=topic, and scripted failures of one
 //	scenarios                       scripted failures with the expected results
 //	security                        users, ACL changes, quotas and foreign producer IDs
 //	probes, partialfaults, partial  the clients, faults and tests of trials

@@ -325,3 +325,19 @@ history (seconds):
 		t.Errorf("a failure of the run is not shown:\n%s", got)
 	}
 }
+
+func TestCheckerKeys(t *testing.T) {
+	in := func(partition int32, o *op) *op {
+		o.topic, o.partition = racedTopic, partition
+		return o.byID(idA).afterHealing()
+	}
+	stored, dropped := in(0, fetched(5, idA, 0, 100)), in(1, produced(3, 100, -1))
+	checkPlanted(t, nil, nil, []planted{
+		{"copy dropped", "", []*op{in(0, produced(2, 100, 0)), dropped, stored, in(1, fetched(5, idA, 0))}},
+		{"in two partitions", recordDuplicated, []*op{stored, in(1, fetched(5, idA, 0, 100))}},
+		{"twice in one partition", recordDuplicated, []*op{in(0, fetched(5, idA, 0, 100, 100))}},
+		{"offset of another partition", recordDuplicated, []*op{in(1, produced(3, 100, 0)), stored}},
+		{"dropped without an original", recordLost, []*op{dropped, in(0, fetched(5, idA, 0))}},
+		{"original in a deleted topic", recordLost, []*op{stored, in(1, produced(9, 100, -1)).byID(idB)}},
+	}...)
+}

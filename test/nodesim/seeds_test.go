@@ -30,7 +30,7 @@ var expectedCounts = []string{
 	cutBothWays, cutOneWay, cutToLeader, isolation, shortDelay, longDelay, connectionReset,
 	cleanRestart, powerLoss, otherSettings, shortMajority, clockAhead, clockBehind,
 	recordsVerified, recordsExpired, recordsTrimmed, retriesVerified, commitsVerified,
-	scansVerified, tombstonesExpired, prefixesSent,
+	scansVerified, tombstonesExpired, prefixesSent, copiesDropped,
 	succeeded(createTopic), succeeded(deleteTopic), succeeded(addPartitions), succeeded(alterConfig),
 	succeeded(describeConfig), succeeded(deleteRecords),
 }
@@ -80,10 +80,12 @@ func runSeed(t *testing.T, seed uint64) map[string]int {
 		c.eventually(name+" is created", func() bool { return w.create(d, d.node(), name).ok() })
 	}
 	k := w.startCompaction(newRNG(^seed))
+	r := w.startRaces(newRNG(^seed).fork())
 	w.start(d)
 	n.start(d)
 	w.clients.Wait()
 	c.checkRecovery(topicNames, slices.Concat(busyGroups, idleGroups))
+	r.readAll()
 	maps.Copy(n.counts, k.checkReplicas())
 	counts := c.finish(t, fmt.Sprint("seed ", seed))
 	maps.Copy(counts, n.counts)
