@@ -212,8 +212,8 @@ func (n *keyedNode) lookups(ctx context.Context) (l lookups, err error) {
 	return l, nil
 }
 
-// saveProfile writes one of the broker's pprof profiles to a file.
-func (n *keyedNode) saveProfile(ctx context.Context, name, path string) error {
+// saveProfile writes one of the first node's pprof profiles to a file.
+func (n *nodes) saveProfile(ctx context.Context, name, path string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.Node(0).Config().HTTP+"/debug/pprof/"+name, nil)
 	if err != nil {
 		return err

@@ -15,8 +15,8 @@
 // A full run takes about 15 minutes. It needs Linux, an idle machine, a JDK, Maven, the git
 // history, an open file limit of 20,000 and 10 GiB of disk.
 //
-// A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys or
-// compaction. A suite prints its results and saves nothing. It has further flags, which -h lists.
+// A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys, scope
+// or compaction. A suite prints its results and saves nothing. It has further flags, which -h lists.
 //
 //	go run ./test/bench/compare keys --only held --keys 1000000 --check
 package main
@@ -65,6 +65,7 @@ var suites = map[string]suite{
 	"startup":    {startupRows, 5, time.Second},
 	"tls":        {tlsRows, 3, 2 * time.Second},
 	"keys":       {keysRows, 5, 3 * time.Second},
+	"scope":      {scopeRows, 4, 3 * time.Second},
 	"compaction": {compactionRows, 5, 3 * time.Second},
 }
 
