@@ -3,6 +3,7 @@ package transport
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -39,4 +40,27 @@ func TestBulkMessagesYieldToOrdinaryOnes(t *testing.T) {
 	if !slices.Equal(order, want) || q.bulkBytes != 0 {
 		t.Errorf("order = %v with %d bytes left, want %v", order, q.bulkBytes, want)
 	}
+}
+
+// While a link is stalled, bulk notifications fill only their own queue, and others overtake them.
+func TestBulkNotificationsLeaveRoomForOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const urgent, bulk = 1, 2
+		w := newTestNetwork(true)
+		a, b := w.pair(t)
+		thaw, body := w.freeze(a.id), make([]byte, chunkBytes)
+		for sent := 0; a.transport.NotifyBulk(b.id, bulk, body); sent += len(body) {
+			if sent > bulkMax+mib {
+				t.Fatalf("%d bytes were accepted, want about %d", sent, bulkMax)
+			}
+		}
+		if !a.transport.Notify(b.id, urgent, nil) {
+			t.Fatal("the urgent notification was dropped")
+		}
+		thaw()
+		if b.await(t, "notified").kind != urgent && b.await(t, "notified").kind != urgent {
+			t.Error("the urgent notification waited for more than the write in progress")
+		}
+		b.await(t, "notified")
+	})
 }

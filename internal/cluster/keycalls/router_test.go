@@ -1,0 +1,339 @@
+package keycalls
+
+import (
+	"bytes"
+	"math"
+	"reflect"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keyround"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+)
+
+var (
+	topic = [16]byte{1}
+	query = keyround.Query{
+		From: 7, Agreement: keyrules.Agreement{By: keyrules.ByHeader, Header: "id", IgnoreCase: true, Partitions: 8},
+		Keys: [][]byte{[]byte("a"), []byte("bc")},
+	}
+	all = []int32{0, 1, 2, 3, 4, 5}
+)
+
+func replyOf(partition int32) keyround.Reply {
+	return keyround.Reply{OK: true, Findings: []keyround.Finding{
+		{Key: 0, State: keyround.Busy}, {Key: 1, State: keyround.Stored, Offset: batch.Offset(partition), CRC: 9},
+	}}
+}
+
+type link struct{ from, to int32 }
+
+// cluster is three nodes, which lead the partitions in turn. Messages arrive at once.
+type cluster struct {
+	t       *testing.T
+	routers [4]*Router
+
+	mu           sync.Mutex
+	leaders      map[int32]leader
+	hung         map[int32]bool // by partition
+	late         []func()       // the replies of the hung partitions
+	down, silent map[link]bool
+	sent         map[link]int
+}
+
+func run(t *testing.T, test func(*cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{t: t, leaders: map[int32]leader{}, hung: map[int32]bool{}, down: map[link]bool{}, silent: map[link]bool{}, sent: map[link]int{}}
+		for _, partition := range all {
+			c.leaders[partition] = leader{partition%3 + 1, 1}
+		}
+		for id := int32(1); id <= 3; id++ {
+			c.routers[id] = New(node{c, id}, id, 1)
+		}
+		test(c)
+		if open := c.routers[1].openCalls(); len(open) > 0 {
+			t.Errorf("%d calls are still open", len(open))
+		}
+	})
+}
+
+func (c *cluster) change(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f()
+}
+
+type node struct {
+	*cluster
+	id int32
+}
+
+func (n node) Leader(_ [16]byte, partition int32) (int32, batch.Term) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.leaders[partition].node, n.leaders[partition].term
+}
+
+func (n node) CheckKeys(id [16]byte, partition int32, q keyround.Query, done func(keyround.Reply)) {
+	if id != topic || partition%3+1 != n.id || !reflect.DeepEqual(q, query) {
+		n.t.Errorf("node %d got %+v for partition %d of %x", n.id, q, partition, id)
+	}
+	if n.hung[partition] {
+		n.change(func() { n.late = append(n.late, func() { done(replyOf(partition)) }) })
+	} else {
+		done(replyOf(partition))
+	}
+}
+
+func (n node) NextHop(to int32) int32 {
+	if n.down[link{n.id, to}] {
+		return 6 - n.id - to
+	}
+	return to
+}
+
+func (n node) Send(to int32, message []byte) bool {
+	l, lost := link{n.id, to}, false
+	n.change(func() { n.sent[l], lost = n.sent[l]+1, n.silent[l] || n.down[l] })
+	if !lost {
+		if err := n.routers[to].Receive(n.id, message); err != nil {
+			n.t.Error(err)
+		}
+	}
+	return !n.down[l]
+}
+
+// ask starts a call from node 1. The result waits for its end, and checks how long it took and which
+// partitions have not replied.
+func (c *cluster) ask(to ...int32) (want func(took time.Duration, failed ...int32)) {
+	var replies []keyround.Reply
+	began, ended := time.Now(), make(chan struct{})
+	c.routers[1].Query(topic, query, to, func(r []keyround.Reply) {
+		replies = r
+		close(ended)
+	})
+	return func(took time.Duration, failed ...int32) {
+		c.t.Helper()
+		if <-ended; time.Since(began) != took {
+			c.t.Errorf("the call took %v, want %v", time.Since(began), took)
+		}
+		for i, partition := range to {
+			want := replyOf(partition)
+			if slices.Contains(failed, partition) {
+				want = keyround.Reply{}
+			}
+			if !reflect.DeepEqual(replies[i], want) {
+				c.t.Errorf("reply of partition %d = %+v, want %+v", partition, replies[i], want)
+			}
+		}
+	}
+}
+
+func TestEachOtherNodeGetsOneQuery(t *testing.T) {
+	run(t, func(c *cluster) {
+		c.ask()(0)
+		c.ask(all...)(0)
+		if want := (map[link]int{{1, 2}: 1, {1, 3}: 1, {2, 1}: 2, {3, 1}: 2}); !reflect.DeepEqual(c.sent, want) {
+			c.t.Errorf("messages = %v, want %v", c.sent, want)
+		}
+	})
+}
+
+func TestHungPartitionsCostOthersNothing(t *testing.T) {
+	run(t, func(c *cluster) {
+		c.hung[0], c.hung[1] = true, true
+		var stuck []func(time.Duration, ...int32)
+		for range 200 {
+			stuck = append(stuck, c.ask(all...))
+		}
+		c.ask(2, 3, 4, 5)(0)
+		for _, want := range stuck {
+			want(keyround.Timeout, 0, 1)
+		}
+	})
+}
+
+func TestLateRepliesCountForNoOtherCall(t *testing.T) {
+	run(t, func(c *cluster) {
+		c.hung[0], c.hung[1] = true, true
+		c.ask(0, 1)(keyround.Timeout, 0, 1)
+		late := c.late
+		for _, r := range []*Router{c.routers[1], New(node{c, 1}, 1, 1000)} {
+			c.routers[1] = r
+			want := c.ask(0, 1)
+			for _, reply := range late {
+				reply()
+			}
+			want(keyround.Timeout, 0, 1)
+		}
+	})
+}
+
+func TestCallToASilentNodeEndsWithItsLeadership(t *testing.T) {
+	run(t, func(c *cluster) {
+		c.silent[link{1, 2}] = true
+		want := c.ask(all...)
+		c.change(func() { c.leaders[1], c.leaders[4] = leader{3, 2}, leader{2, 2} })
+		want(checkInterval, 1, 4)
+	})
+}
+
+func TestUnknownOrUnreachableLeaderFailsAtOnce(t *testing.T) {
+	run(t, func(c *cluster) {
+		delete(c.leaders, 3)
+		c.ask(all...)(0, 3)
+		c.down[link{1, 2}], c.down[link{1, 3}] = true, true
+		c.ask(all...)(0, 1, 2, 3, 4, 5)
+	})
+}
+
+func TestBrokenLinkIsBypassedAndLostMessagesAreRepeated(t *testing.T) {
+	for _, l := range []link{{1, 2}, {2, 1}} {
+		run(t, func(c *cluster) {
+			c.down[l] = true
+			c.ask(all...)(0)
+		})
+		run(t, func(c *cluster) {
+			c.silent[l] = true
+			want := c.ask(all...)
+			c.change(func() { clear(c.silent) })
+			want(repeatInterval)
+		})
+	}
+}
+
+func TestCloseEndsAllCalls(t *testing.T) {
+	run(t, func(c *cluster) {
+		c.hung[1] = true
+		want := c.ask(all...)
+		c.routers[1].Close()
+		want(0, 1)
+		c.ask(all...)(0, all...)
+	})
+}
+
+var queryEnvelope, replyEnvelope = envelope{kindQuery, 2, 1, 1}, envelope{kindReply, 2, 1, 1}
+
+// malformedMessages are from node 2, while node 1 waits for partitions 1 and 2 in its first call.
+func malformedMessages() map[string][]byte {
+	reply := func(ok bool, findings ...keyround.Finding) []byte {
+		return replyMessage{1, keyround.Reply{OK: ok, Findings: findings}}.encode(replyEnvelope)
+	}
+	ask := func(partitions []int32, keys ...[]byte) []byte {
+		return queryMessage{topic, partitions, keyround.Query{Keys: keys}}.encode(queryEnvelope)
+	}
+	busy := keyround.Finding{State: keyround.Busy}
+	return map[string][]byte{
+		"key beyond the query":      reply(true, keyround.Finding{Key: 2, State: keyround.Busy}),
+		"repeated key":              reply(true, busy, busy),
+		"free key":                  reply(true, keyround.Finding{}),
+		"unknown state":             reply(true, keyround.Finding{State: keyround.Stored + 1}),
+		"negative offset":           reply(true, keyround.Finding{State: keyround.Stored, Offset: -1}),
+		"failure with findings":     reply(false, busy),
+		"trailing byte":             append(reply(true), 0),
+		"partition not asked":       replyMessage{4, replyOf(4)}.encode(replyEnvelope),
+		"partition of another node": replyMessage{2, replyOf(2)}.encode(replyEnvelope),
+		"unknown kind":              replyMessage{1, replyOf(1)}.encode(envelope{2, 2, 1, 1}),
+		"relayed twice":             replyMessage{1, replyOf(1)}.encode(envelope{kindReply, 4, 3, 1}),
+		"repeated partition":        ask([]int32{0, 0}),
+		"negative partition":        ask([]int32{-1}),
+		"too many keys":             ask(nil, make([][]byte, keyround.QueryKeysMax+1)...),
+		"too many bytes":            ask(nil, make([]byte, keyround.QueryBytesMax), []byte{0}),
+	}
+}
+
+var validMessages = [][]byte{queryMessage{topic, []int32{0, 3}, query}.encode(queryEnvelope), replyMessage{1, replyOf(1)}.encode(replyEnvelope)}
+
+func TestMalformedMessagesAreRejected(t *testing.T) {
+	run(t, func(c *cluster) {
+		c.hung[1], c.hung[2] = true, true
+		want := c.ask(1, 2)
+		for name, message := range malformedMessages() {
+			if c.routers[1].Receive(2, message) == nil {
+				c.t.Errorf("%s: accepted", name)
+			}
+		}
+		for _, message := range validMessages {
+			for n := range message {
+				if c.routers[1].Receive(2, message[:n]) == nil {
+					c.t.Errorf("the first %d bytes of %x were accepted", n, message)
+				}
+			}
+		}
+		want(keyround.Timeout, 1, 2)
+	})
+}
+
+func TestMessagesHaveTheDocumentedBytes(t *testing.T) {
+	const route = "\x02\x01\x00\x00\x00\x00\x00\x00\x00\x01"
+	for i, want := range []string{
+		"\x00" + route + string(topic[:]) + "\x07\x08\x01\x01\x02id\x02\x00\x03\x02\x01a\x02bc",
+		"\x01" + route + "\x01\x01\x02\x00\x01\x01\x03\x01\x00\x00\x00\x09",
+	} {
+		if string(validMessages[i]) != want {
+			t.Errorf("message = %q, want %q", validMessages[i], want)
+		}
+	}
+}
+
+func TestLargestMessagesFitIntoANotification(t *testing.T) {
+	q, r := queryMessage{Query: keyround.Query{Agreement: keyrules.Agreement{Header: string(make([]byte, keyrules.HeaderBytesMax))}}}, replyMessage{}
+	for partition := range int32(metadata.PartitionsPerTopicMax) {
+		q.partitions = append(q.partitions, partition)
+	}
+	for key := range int32(keyround.QueryKeysMax) {
+		q.Keys = append(q.Keys, make([]byte, keyround.QueryBytesMax/keyround.QueryKeysMax))
+		r.OK, r.Findings = true, append(r.Findings, keyround.Finding{Key: key, State: keyround.Stored, Offset: math.MaxInt64})
+	}
+	for _, message := range [][]byte{q.encode(queryEnvelope), r.encode(replyEnvelope)} {
+		if again, ok := reencode(message); !ok || !bytes.Equal(again, message) || len(message) > 1<<20 {
+			t.Errorf("a message of %d bytes is too large, or does not decode to itself", len(message))
+		}
+	}
+}
+
+func reencode(message []byte) (again []byte, valid bool) {
+	d := decoder{rest: message}
+	if e := d.envelope(); e.kind == kindQuery {
+		again = d.query().encode(e)
+	} else {
+		again = d.reply().encode(e)
+	}
+	return again, d.complete()
+}
+
+// lonely is a node whose messages are all lost.
+type lonely struct{}
+
+func (lonely) Leader([16]byte, int32) (int32, batch.Term) { return 2, 1 }
+func (lonely) NextHop(node int32) int32                   { return node }
+func (lonely) Send(int32, []byte) bool                    { return true }
+func (lonely) CheckKeys(_ [16]byte, _ int32, _ keyround.Query, done func(keyround.Reply)) {
+	done(keyround.Reply{})
+}
+
+func FuzzReceive(f *testing.F) {
+	for _, message := range validMessages {
+		f.Add(message)
+	}
+	f.Fuzz(func(t *testing.T, message []byte) {
+		if once, valid := reencode(message); valid {
+			if twice, valid := reencode(once); !valid || !bytes.Equal(once, twice) {
+				t.Errorf("%x is encoded as %x, and then as %x", message, once, twice)
+			}
+		}
+		r, replies := New(lonely{}, 1, 1), make(chan keyround.Reply, 1)
+		r.Query(topic, query, []int32{1}, func(all []keyround.Reply) { replies <- all[0] })
+		err := r.Receive(2, message)
+		r.Close()
+		reply := <-replies
+		if err != nil && reply.OK || slices.ContainsFunc(reply.Findings, func(f keyround.Finding) bool { return uint(f.Key) >= uint(len(query.Keys)) }) {
+			t.Errorf("%x gives the reply %+v and the error %v", message, reply, err)
+		}
+	})
+}
