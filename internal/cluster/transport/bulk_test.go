@@ -23,7 +23,7 @@ func TestBulkMessagesYieldToOrdinaryOnes(t *testing.T) {
 	}
 	push(early)
 	accepted := 0
-	for q.pushBulk(item{group: bulk, size: mib}) == queued {
+	for q.pushBulk(item{group: bulk, size: mib}, bulkMax) == queued {
 		accepted++
 	}
 	if accepted != bulkMax/mib {
@@ -50,8 +50,8 @@ func TestBulkNotificationsLeaveRoomForOthers(t *testing.T) {
 		a, b := w.pair(t)
 		thaw, body := w.freeze(a.id), make([]byte, chunkBytes)
 		for sent := 0; a.transport.NotifyBulk(b.id, bulk, body); sent += len(body) {
-			if sent > bulkMax+mib {
-				t.Fatalf("%d bytes were accepted, want about %d", sent, bulkMax)
+			if limit := int(a.config.Memory.PeerQueue()); sent > limit+mib {
+				t.Fatalf("%d bytes were accepted, want about %d", sent, limit)
 			}
 		}
 		if !a.transport.Notify(b.id, urgent, nil) {
@@ -61,6 +61,5 @@ func TestBulkNotificationsLeaveRoomForOthers(t *testing.T) {
 		if b.await(t, "notified").kind != urgent && b.await(t, "notified").kind != urgent {
 			t.Error("the urgent notification waited for more than the write in progress")
 		}
-		b.await(t, "notified")
 	})
 }

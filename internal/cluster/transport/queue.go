@@ -199,7 +199,7 @@ func (t *Transport) SendBulk(group seglog.GroupID, messages []*pb.Message) {
 			t.send(group, m)
 			continue
 		}
-		if c := p.out[data].Load(); c == nil || !t.fits(group, m) || c.queue.pushBulk(messageItem(group, m)) != queued {
+		if c := p.out[data].Load(); c == nil || !t.fits(group, m) || c.queue.pushBulk(messageItem(group, m), bulkMax) != queued {
 			p.dropped.Store(true)
 		}
 	}
@@ -225,13 +225,13 @@ func messageItem(group seglog.GroupID, m *pb.Message) item {
 	return item{group: group, message: m, size: payload + head + itemBytes + entryCost*len(m.GetEntries())}
 }
 
-func (q *queue) pushBulk(i item) pushResult {
+func (q *queue) pushBulk(i item, limit int) pushResult {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
 	case q.closed:
 		return queueClosed
-	case q.bulkBytes >= bulkMax:
+	case q.bulkBytes >= limit:
 		return queueFull
 	}
 	q.bulk = append(q.bulk, bulkItem{i, q.taken + uint64(len(q.items))})

@@ -142,7 +142,7 @@ func (t *Transport) Notify(node NodeID, kind uint8, body []byte) bool {
 // from heartbeats, calls and other notifications, which overtake them in the queue.
 func (t *Transport) NotifyBulk(node NodeID, kind uint8, body []byte) bool {
 	c, i := t.notification(node, kind, body)
-	return c != nil && (c.writeDirectly(&i) || c.queue.pushBulk(i) == queued)
+	return c != nil && (c.writeDirectly(&i) || c.queue.pushBulk(i, int(t.config.Memory.PeerQueue())) == queued)
 }
 
 // notification returns a notification and its connection, which is nil if it cannot be sent.
