@@ -146,12 +146,23 @@ func (p *Replica) inquire(in *inquiry) {
 		in.fail(p.offline())
 		return
 	}
+	in.bytes = inquiryBytes
+	for _, key := range in.keys {
+		in.bytes += inquiryKeyBytes + len(key)
+	}
+	if p.postedInquiryBytes.Load() >= maxInquiryBytes {
+		in.fail(ErrKeysBehind)
+		return
+	}
+	p.postedInquiryBytes.Add(int64(in.bytes))
 	posted := p.loop.Post(func(now time.Time) {
+		p.postedInquiryBytes.Add(-int64(in.bytes))
 		if err := p.sm.admitInquiry(now, in); err != nil {
 			in.fail(err)
 		}
 	})
 	if !posted {
+		p.postedInquiryBytes.Add(-int64(in.bytes))
 		in.fail(raftgroup.ErrStopped)
 	}
 }
@@ -168,10 +179,6 @@ func (p *stateMachine) admitInquiry(now time.Time, in *inquiry) error {
 	}
 	if !p.pendingKeys().Enabled() {
 		return errKeySource
-	}
-	in.bytes = inquiryBytes
-	for _, key := range in.keys {
-		in.bytes += inquiryKeyBytes + len(key)
 	}
 	if k.replying.bytes >= maxInquiryBytes {
 		return ErrKeysBehind

@@ -107,3 +107,16 @@ func TestHungSearchHoldsProbesAndLimitedMemory(t *testing.T) {
 	wantReply(t, reply, "ok a:0")
 	wantReply(t, probe, "ok")
 }
+
+func TestHungLoopHoldsLimitedInquiries(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	large, ended := keyround.Query{Keys: [][]byte{make([]byte, keyround.QueryBytesMax)}}, 0
+	for range maxInquiryBytes/keyround.QueryBytesMax + 1 { // the loop runs only in c.run
+		l.p.CheckKeys(large, func(keyround.Reply) { ended++ })
+	}
+	if ended == 0 {
+		t.Error("no inquiry was rejected")
+	}
+	c.run()
+	wantReply(t, l.check(0, "b"), "ok")
+}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -33,6 +34,8 @@ type Replica struct {
 	args    taskArgs
 	scanner producerScanner
 	passes  passes
+	// postedInquiryBytes counts the inquiries in the mailbox, which grows while the loop hangs in a read.
+	postedInquiryBytes atomic.Int64
 	// readOnly is set by OpenReadOnly.
 	readOnly *readOnlyLog
 
