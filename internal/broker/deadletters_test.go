@@ -198,7 +198,8 @@ func TestDeadLettersOfEachCodecAndSize(t *testing.T) {
 		for i, codec := range []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
 			producer, partition := c.as("User:admin", kgo.ProducerBatchCompression(codec)), int32(i%3)
 			c.want("produce", producer.produce("t", payment(partition, "k", "original"), payment(partition, "k", fmt.Sprint(i, "é"), padding)), nil)
-			time.Sleep(time.Millisecond)
+			time.Sleep(time.Millisecond) // for distinct log append times
+			synctest.Wait()
 		}
 		large := payment(0, "k", "")
 		large.Value = make([]byte, metadata.DeadLetterBytesMax)

@@ -76,7 +76,8 @@ func (p *page) addBatches(data []byte) error {
 				continue
 			}
 			c := p.decode(&r)
-			if p.full = len(p.conflicts) == p.limit || c.Truncated && len(p.conflicts) > 0; p.full {
+			p.full = len(p.conflicts) == p.limit || c.Truncated && len(p.conflicts) > 0
+			if p.full {
 				p.next = r.Offset
 				return nil
 			}
@@ -105,7 +106,8 @@ func (p *page) decode(r *record.Record) adminapi.Conflict {
 		if !escaped && bytes.HasPrefix(name, []byte(headerPrefix)) {
 			break
 		}
-		if p.room -= headerBytes; p.room < 0 {
+		p.room -= headerBytes
+		if p.room < 0 {
 			break
 		}
 		c.Headers = append(c.Headers, adminapi.RecordHeader{Name: p.take(name), Value: p.take(value)})

@@ -66,7 +66,8 @@ func (w *write) findLeader(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if w.leader = w.leaderOf(topic, w.index); w.leader == 0 {
+	w.leader = w.leaderOf(topic, w.index)
+	if w.leader == 0 {
 		return errNoLeader
 	}
 	return nil

@@ -133,7 +133,7 @@ func TestUnavailableDeadLettersHoldUpOnlyConflicts(t *testing.T) {
 			withLetterCluster(t, tc.replication, func(t *testing.T, c *letterCluster) {
 				repair := tc.fault(c)
 				c.want(partition.ErrDeadLetters, "a=2", "b=1")
-				time.Sleep(time.Second)
+				advance(time.Second)
 				start := time.Now()
 				c.want(partition.ErrDeadLetters, "a=2", "b=1")
 				c.want(nil, "a=1", "c=1")
@@ -184,7 +184,7 @@ func TestDeadLettersPassThroughAThirdNode(t *testing.T) {
 		c.net.SetFault(memnet.Fault{MTU: 1}, c.link(c.sender, c.receiver), c.link(c.receiver, c.sender))
 		eventually(t, "the link is down", func() bool { return !c.nodes[c.sender].cluster.transport.Connected(transport.NodeID(c.receiver + 1)) })
 		for i := range 3 {
-			time.Sleep(2 * time.Second)
+			advance(2 * time.Second)
 			c.retry(fmt.Sprint("a=", i, strings.Repeat("x", 200<<10)))
 		}
 		c.wantLetters(3)
