@@ -40,7 +40,7 @@ var topicKeyBugs = []replicaBug{
 		{"if err := p.raft.CheckReady(); err != nil {", `early := p.raft.TermStart() > 0 && !p.raft.CaughtUp()
 		if err := p.raft.CheckReady(); early { p.resetPendingKeys() } else if err != nil {`},
 		{"!p.host.MetadataStale()", "!early"},
-		{"in.confirmed = err == nil; err != nil", "in.confirmed = err == nil || early; !in.confirmed"},
+		{"in.confirmed = err == nil", "if early { err = nil }\nin.confirmed = err == nil"},
 		{"!p.raft.Ready()", "p.raft.TermStart() == 0"},
 	}, 200},
 	{"topic keys: a reply is made after the term of its confirmation", keyReplyFile, []edit{

@@ -80,7 +80,7 @@
 //  27. A new joint configuration has both majorities without the nodes that are down for 2 s or more.
 //  28. With topic scope, no partition adds a key that another holds. All others have called the key
 //     free since its batch was sent, to the leader of the same term and under the same settings.
-//  29. A leader replies to a query only if it has committed the query's settings.
+//  29. Only a leader replies to a query, and only if it has committed the query's settings.
 //  30. A query or a lookup finds every key that was committed before it and still counts. What it
 //     finds is committed, and on min.insync.replicas replicas.
 //  31. With dedup.conflict=dead-letter, a conflict's dead letter is committed before its batch.

@@ -187,7 +187,7 @@ func (w *world) checkKeyedAck(leader *member, a *attempt) {
 	v, isNew := s.verdict, ack.Decision.Outcome == dedupe.Append
 	switch {
 	case v == nil:
-		w.fail("group %d: send %d is acknowledged with %+v, but is not committed", leader.spec.group, s.number, ack)
+		w.fail("group %d: send %d is acknowledged with %+v, but has no committed entry that the model accepts", leader.spec.group, s.number, ack)
 		return
 	case ack.Base != v.response && ack.Decision.Reason != dedupe.BeforeLeaderChange,
 		isNew && int(ack.Duplicates) != len(s.messages)-len(v.stored), v.dropped() && ack.Decision.AppendTime != 0:

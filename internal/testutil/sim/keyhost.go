@@ -113,6 +113,10 @@ func (h *host) RunKeyJob(kind partition.KeyJob, run func()) {
 	if writes {
 		delay = w.swarm.Job
 	}
+	if kind == partition.KeyInquiry && w.fault(w.swarm.RoundFaults/4) { // the search outlasts its term
+		delay = 300 * time.Millisecond
+		w.after(2*w.swarm.Latency, func() { w.bounce(m) })
+	}
 	var begin func()
 	begin = func() {
 		switch p := m.process; {

@@ -25,6 +25,7 @@ func (w *world) sharingKeys() bool { return w.swarm.Race > 0 }
 type topicState struct {
 	partitions int          // added so far
 	sends      []*keyedSend // to all partitions
+	lastQuery  time.Duration
 	// silent is a partition that no query reaches, or nil.
 	silent *groupSpec
 	// Until these times, writes of dead letters fail or hang.

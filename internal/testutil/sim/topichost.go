@@ -47,6 +47,7 @@ func (h *host) QueryKeys(q keyround.Query, to []int32, done func([]keyround.Repl
 		to: to, replies: make([]keyround.Reply, len(to)), missing: len(to), done: done,
 	}
 	w.trace.add(w.now, "g%d: node %d asks partitions %v for %q under %v", m.spec.group, m.process.node.id, to, q.Keys, q.Agreement)
+	w.topic.lastQuery = w.now
 	if len(q.Keys) > 0 {
 		m.watched.call = c
 		w.countIf(roundsShared, len(q.Keys) > maxRecords)

@@ -111,6 +111,9 @@ func (c *keyCall) checkReply(m *member, reply keyround.Reply) {
 		w.countIf(countsStale, c.Agreement.Partitions < k.settings.Partitions)
 		return
 	}
+	if !m.raft.Leadership().Ready {
+		w.fail("node %d group %d replies to a query, but does not serve as the leader", m.process.node.id, m.spec.group)
+	}
 	m.compare(m.log.AppliedIndex())
 	if r := k.ledger.at(m.log.AppliedIndex()); r != nil && r.agreement != c.Agreement {
 		w.fail("group %d replies to a query under %v, but has committed %v", m.spec.group, c.Agreement, r.agreement)
