@@ -36,12 +36,12 @@ type KeyHolder struct {
 // LookupKey asks every partition of a topic whether it holds an idempotency key of up to 16 KiB. It
 // needs READ on the topic, and retries for up to 15 seconds. It does not wait for buffered records.
 //
-// A key without holders may have expired or still be in flight, as after [ErrInDoubt]. So it is safe
-// to send its record again only with the same key.
+// A key without holders may have expired or still be in flight, as after [ErrInDoubt]. So it is
+// safe to send its record again only with the same key.
 //
 // After an error it is unknown whether the key is stored. The error matches [ErrKeyIgnored] if the
-// topic does not exist or lacks dedup.by=header or key, and [errors.ErrUnsupported] for Apache Kafka
-// and for OnceMQ up to 0.2.0. It can also match [ErrTimeout], [ErrAuthentication],
+// topic does not exist or lacks dedup.by=header or key, and [errors.ErrUnsupported] for Apache
+// Kafka and for OnceMQ up to 0.2.0. It can also match [ErrTimeout], [ErrAuthentication],
 // [ErrAuthorization], [ErrClosed] or the error of ctx.
 func (p *Producer) LookupKey(ctx context.Context, topic, key string) (KeyStatus, error) {
 	found, err := p.findKey(ctx, topic, key)

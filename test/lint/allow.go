@@ -15,6 +15,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/base/workqueue/queue.go", "runs jobs on goroutines of its own"},
 	{"concurrency", "internal/cluster/controller/controller.go", "publishes the metadata to readers"},
 	{"concurrency", "internal/cluster/metadata/producer_ids.go", "any connection takes an ID in one atomic step"},
+	{"concurrency", "internal/kafka/keylookup/keylookup.go", "a client, which asks all leaders at once"},
 	{"concurrency", "internal/replication/keyrules/rewrite.go", "concurrent jobs share a pool of codecs"},
 	{"concurrency", "internal/replication/keyrules/scheme.go", "all connections share a pool of hashers"},
 	{"concurrency", "internal/replication/partition/clean.go", "Close interrupts a pass on a cleaner's goroutine"},

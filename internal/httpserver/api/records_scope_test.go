@@ -39,7 +39,8 @@ func (c *cluster) wantOriginal(t *testing.T, topic, body, key, want string) {
 	}
 }
 
-// withLosses returns an API that loses the first response to each batch for which lose returns true.
+// withLosses returns an API that loses the first response to each batch for which lose returns
+// true.
 func (c *cluster) withLosses(t *testing.T, lose func(frame []byte) bool) *cluster {
 	var seen sync.Map
 	return c.withDial(t, func(ctx context.Context, s *request.Session, address string) (net.Conn, error) {
@@ -81,8 +82,8 @@ func TestDuplicateOnANodeThatNamesNoOriginals(t *testing.T) {
 	}
 }
 
-// All keys are in record headers of another case. With lossy, the first response to each shared batch
-// is lost, so its rejection does not prove that nothing was stored.
+// All keys are in record headers of another case. With lossy, the first response to each shared
+// batch is lost, so its rejection does not prove that nothing was stored.
 func TestSharedBatchesInTopicScope(t *testing.T) {
 	t.Parallel()
 	for _, lossy := range []bool{false, true} {

@@ -9,8 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/keylookup"
 )
 
-// lookUpKey responds to an absent key with an empty list, because 404 also stands for an unknown topic
-// and for a node without this route.
+// lookUpKey responds to an absent key with an empty list, because 404 also stands for an unknown
+// topic and for a node without this route.
 func lookUpKey(c *call) (any, error) {
 	key := []byte(c.query.Get("key"))
 	if err := keylookup.CheckKey(key); err != nil {

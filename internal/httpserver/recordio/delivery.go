@@ -106,9 +106,9 @@ func (d *delivery) run(ctx context.Context) {
 	}
 }
 
-// mustSeparate reports whether only some records may have caused a rejection, and each can safely be
-// sent again alone. With idempotency keys, NOT_ENOUGH_REPLICAS may concern only the new records or
-// the conflicts, and not even a late copy of the batch can store a record twice.
+// mustSeparate reports whether only some records may have caused a rejection, and each can safely
+// be sent again alone. With idempotency keys, NOT_ENOUGH_REPLICAS may concern only the new records
+// or the conflicts, and not even a late copy of the batch can store a record twice.
 func (d *delivery) mustSeparate(err error) bool {
 	forContent := errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.MessageTooLarge) ||
 		d.to.idempotent && errors.Is(err, kerr.NotEnoughReplicas)

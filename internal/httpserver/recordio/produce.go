@@ -25,8 +25,9 @@ import (
 const deliveryTimeout = 10 * time.Second
 
 // attemptTimeout limits one attempt, so that a frozen leader's successor is asked in time. A leader
-// that is only slow loses nothing: the next attempt waits for the same entry. It outlasts a leader's
-// wait for other partitions, whose rejection says for certain that the batch was not stored.
+// that is only slow loses nothing: the next attempt waits for the same entry. It outlasts a
+// leader's wait for other partitions, whose rejection says for certain that the batch was not
+// stored.
 const attemptTimeout = keyround.Timeout + 500*time.Millisecond
 
 // Values of dedup.by.
@@ -232,7 +233,8 @@ func (p *posting) hasIdempotencyKey(keys wire.KeySource) bool {
 }
 
 // choosePartition returns the partition of r, which may not exist. The idempotency key selects it
-// with dedup.scope=topic too, because a partition drops its own duplicates without asking the others.
+// with dedup.scope=topic too, because a partition drops its own duplicates without asking the
+// others.
 func (s *Store) choosePartition(t *topic, r *Record, p *posting) (index int32) {
 	key := r.Key
 	if key == nil {

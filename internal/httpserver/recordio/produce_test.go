@@ -33,8 +33,8 @@ func (n pickyNode) Request(_ context.Context, req kmsg.Request) (kmsg.Response, 
 	return resp, nil
 }
 
-// The errors are those of a key that is too long, of a dead letter that is too large, and of a record
-// that depends on an unavailable partition.
+// The errors are those of a key that is too long, of a dead letter that is too large, and of a
+// record that depends on an unavailable partition.
 func TestRejectedRecordFailsNoOtherOfItsBatch(t *testing.T) {
 	for _, code := range []*kerr.Error{kerr.InvalidRecord, kerr.MessageTooLarge, kerr.NotEnoughReplicas} {
 		synctest.Test(t, func(t *testing.T) {

@@ -1,12 +1,12 @@
-// Package keylookup finds the partitions that hold an idempotency key, as a Kafka client. The command
-// line, the HTTP API and package producer share it.
+// Package keylookup finds the partitions that hold an idempotency key, as a Kafka client. The
+// command line, the HTTP API and package producer share it.
 //
 // It asks the leader of every partition, because a producer can send a key to any of them.
 //
 // Invariants:
 //
-//  1. A key is reported as absent only if every partition has said so, according to metadata that was
-//     confirmed after the lookup began. A broker that ignores the key has said nothing.
+//  1. A key is reported as absent only if every partition has said so, according to metadata that
+//     was confirmed after the lookup began. A broker that ignores the key has said nothing.
 //  2. A partition that fails does not hide the holders among the others.
 package keylookup
 
@@ -15,6 +15,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -51,6 +52,12 @@ var (
 	errUnconfirmed = errors.New("the node cannot confirm that its metadata is current")
 )
 
+// deniedError is TOPIC_AUTHORIZATION_FAILED with the right that is missing.
+type deniedError struct{}
+
+func (deniedError) Error() string { return "the ACLs do not allow READ on the topic" }
+func (deniedError) Unwrap() error { return kerr.TopicAuthorizationFailed }
+
 // Holder is a partition that holds the key.
 type Holder struct {
 	Partition int32 `json:"partition"`
@@ -77,9 +84,9 @@ func CheckKey(key []byte) error {
 	return nil
 }
 
-// Find looks up a key, and retries until Timeout has passed or ctx ends. It never creates the topic.
-// The error is that of CheckKey, or wraps one of this package, kgo.ErrClientClosed or the *kerr.Error
-// of a final rejection.
+// Find looks up a key, and retries until Timeout has passed or ctx ends. It never creates the
+// topic. The error is that of CheckKey, or wraps one of this package, kgo.ErrClientClosed or the
+// *kerr.Error of a final rejection.
 func Find(ctx context.Context, client *kgo.Client, topic string, key []byte) (Result, error) {
 	if err := CheckKey(key); err != nil {
 		return Result{}, err
@@ -96,6 +103,8 @@ func Find(ctx context.Context, client *kgo.Client, topic string, key []byte) (Re
 	switch holders := s.holders(); {
 	case err == nil || len(holders) > 0:
 		return Result{holders, err}, nil
+	case errors.Is(err, kerr.TopicAuthorizationFailed):
+		return Result{}, deniedError{}
 	case isFinal(err):
 		return Result{}, err
 	}
@@ -149,7 +158,8 @@ func (s *search) repeat(ctx context.Context, err error, enough func() bool) erro
 		if latest != nil && ctx.Err() != nil {
 			return cmp.Or(err, latest) // an attempt that was cut short does not show the cause
 		}
-		if err = latest; err == nil || isFinal(err) || enough() {
+		err = latest
+		if err == nil || isFinal(err) || enough() {
 			return err
 		}
 	}
@@ -178,8 +188,8 @@ func (s *search) attempt(ctx context.Context) error {
 		}
 	}
 	var asking sync.WaitGroup
-	for leader, partitions := range byLeader {
-		asking.Go(func() { s.ask(ctx, leader, partitions) })
+	for _, leader := range slices.Sorted(maps.Keys(byLeader)) {
+		asking.Go(func() { s.ask(ctx, leader, byLeader[leader]) })
 	}
 	asking.Wait()
 	return s.failure()
@@ -196,7 +206,8 @@ func (s *search) failure() error {
 		if r.err == nil {
 			continue
 		}
-		if failed++; named < 0 || isFinal(s.results[named].err) && !isFinal(r.err) {
+		failed++
+		if named < 0 || isFinal(s.results[named].err) && !isFinal(r.err) {
 			named = i
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
-// The topic settings that say whether, under which name and in which scope a topic reads idempotency
-// keys.
+// The topic settings that say whether, under which name and in which scope a topic reads
+// idempotency keys.
 const (
 	DedupBy     = "dedup.by"
 	DedupHeader = "dedup.header"

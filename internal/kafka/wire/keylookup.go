@@ -10,8 +10,8 @@ import (
 
 // keyLookupTag is a OnceMQ tagged field of ListOffsets v6 and later. In a request it holds an
 // idempotency key, which takes the place of the timestamps and needs READ on the topics. A response
-// partition then has the offset and the timestamp of the key's record, or -1. Unless it has an error,
-// the field holds the key's remaining window in milliseconds as a big-endian u64.
+// partition then has the offset and the timestamp of the key's record, or -1. Unless it has an
+// error, the field holds the key's remaining window in milliseconds as a big-endian u64.
 const keyLookupTag = 20307
 
 const (
@@ -39,8 +39,8 @@ func SetKeyWindow(p *kmsg.ListOffsetsResponseTopicPartition, remaining time.Dura
 	p.UnknownTags.Set(keyLookupTag, binary.BigEndian.AppendUint64(nil, uint64(max(remaining.Milliseconds(), 0))))
 }
 
-// KeyWindowOf is the inverse of SetKeyWindow. It returns false if the broker has ignored the key, in
-// which case the partition's offset says nothing about it.
+// KeyWindowOf is the inverse of SetKeyWindow. It returns false if the broker has ignored the key,
+// in which case the partition's offset says nothing about it.
 func KeyWindowOf(p *kmsg.ListOffsetsResponseTopicPartition) (remaining time.Duration, ok bool) {
 	b, _ := findTag(&p.UnknownTags, keyLookupTag)
 	if len(b) < 8 {

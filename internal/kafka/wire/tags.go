@@ -244,8 +244,8 @@ func KeyStatsOf(p *kmsg.ListOffsetsResponseTopicPartition) *KeyStats {
 //	Produce request              the KeySource that the partitions must have; empty: any
 //	Produce response partition   present if all records were duplicates; see Originals
 //
-// A KeySource is encoded as By, ignoreCaseSuffix if that applies, a zero byte and Header. A response
-// has the field only if its request does.
+// A KeySource is encoded as By, ignoreCaseSuffix if that applies, a zero byte and Header. A
+// response has the field only if its request does.
 const keySourceTag = 20304
 
 const ignoreCaseSuffix = ",ignore-case"
