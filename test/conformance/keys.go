@@ -38,14 +38,17 @@ var (
 )
 
 // runKeys has each client produce duplicates to a topic with idempotency keys and consume the gaps
-// that they leave, with the default fetch size and with one batch per fetch.
+// that they leave, with the default fetch size and with one batch per fetch. It then tests keys in
+// topic scope.
 func runKeys(ctx context.Context, cfg config, root, dir string, out io.Writer) error {
 	var runs []*keyedRun
+	commands := make(map[string][]string)
 	for _, name := range cfg.clients {
 		command, err := find(name).prepare(ctx, root, dir)
 		if err != nil {
 			return err
 		}
+		commands[name] = command
 		runs = append(runs, &keyedRun{client: name, command: command}, &keyedRun{client: name, command: command, small: true})
 	}
 	errs := make([]error, len(runs))
@@ -63,7 +66,8 @@ func runKeys(ctx context.Context, cfg config, root, dir string, out io.Writer) e
 		})
 	}
 	running.Wait()
-	return errors.Join(errs...)
+	return errors.Join(errors.Join(errs...), runKeyAccess(ctx, cfg.binary, dir, out),
+		runTopicKeys(ctx, cfg.binary, dir, commands, append(paymentSteps, outageStep), out))
 }
 
 // keyedRun is one client's run, on a broker of its own so that its fetches can be counted. The

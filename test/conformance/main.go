@@ -24,6 +24,9 @@
 // Against OnceMQ the clients run concurrently, except with --check-timing, which also requires
 // the transaction to be rejected within 1 s.
 //
+// With --keys, Java, confluent-kafka and franz-go also take the steps in topickeys_steps.go, on
+// three nodes with dedup.scope=topic. Without it, only franz-go does.
+//
 // With --security, five clients run the steps in security.go with each mechanism, and the tools run
 // securitytools.txt. confluent-kafka also changes the user of a running producer, in rotation.go.
 // Adding --clients or --tools selects only those.
@@ -41,6 +44,9 @@
 //	        [USER]                      switch to USER after the first flush (only confluent-kafka)
 //	send TOPIC PARTITION CODEC FILE     produce each KEY:VALUE line in batches of exactly 4, with KEY
 //	     idempotent|plain               also as header idempotency-key; each reported offset
+//	pay TOPIC PARTITION HEADER FILE     produce each [KEY]:ID=AMOUNT line idempotently, flushing every
+//	                                    100, with ID in HEADER; PARTITION -1 is the partitioner's
+//	                                    choice; each reported PARTITION OFFSET (only payingClients)
 //	read TOPIC PARTITION OFFSET COUNT   OFFSET TIMESTAMP VALUE of each record
 //	offset TOPIC PARTITION AT           the offset at `earliest`, `latest` or a time in ms
 //	join GROUP TOPIC                    join a consumer group that starts at the earliest offset

@@ -90,7 +90,7 @@ func (s *session) expect(want []string, words ...any) error {
 
 // eventually retries check, because a client's cache or another broker may take a moment to reflect
 // a change.
-func (s *session) eventually(check func() error) error {
+func eventually(check func() error) error {
 	err := check()
 	for begin := time.Now(); err != nil && time.Since(begin) < propagationTimeout; {
 		<-time.After(50 * time.Millisecond)
@@ -219,14 +219,14 @@ func (s *session) settings() error {
 	if err := s.expect(nil, "set", s.topic, name, other); err != nil {
 		return err
 	}
-	return s.eventually(func() error { return s.expect([]string{other}, "setting", s.topic, name) })
+	return eventually(func() error { return s.expect([]string{other}, "setting", s.topic, name) })
 }
 
 func (s *session) grow() error {
 	if err := s.expect(nil, "grow", s.topic, len(codecs)+1); err != nil {
 		return err
 	}
-	return s.eventually(func() error { return s.partitions(len(codecs) + 1) })
+	return eventually(func() error { return s.partitions(len(codecs) + 1) })
 }
 
 func (s *session) trim() error {
@@ -261,7 +261,7 @@ func (s *session) remove() error {
 	if err := s.expect(nil, "delete", s.topic); err != nil {
 		return err
 	}
-	return s.eventually(func() error {
+	return eventually(func() error {
 		if rows, err := s.call(commandTimeout, "describe", s.topic); err == nil && len(rows) > 0 {
 			return fmt.Errorf("deleted topic is described as %q", rows)
 		}

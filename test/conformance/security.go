@@ -197,7 +197,7 @@ func (r *secureRun) expectReport(reason *regexp.Regexp, words ...any) error {
 	if err == nil {
 		return fmt.Errorf("%v succeeded", words)
 	}
-	return r.eventually(func() error { return r.checkReport(reason, err) })
+	return eventually(func() error { return r.checkReport(reason, err) })
 }
 
 func (r *secureRun) checkReport(reason *regexp.Regexp, err error) error {
@@ -262,7 +262,7 @@ func (r *secureRun) joinForbidden() error {
 	if err := r.expect(nil, "join", forbidden(r.topic), r.topic); err != nil {
 		return r.checkReport(groupDenied, err)
 	}
-	return r.eventually(func() error {
+	return eventually(func() error {
 		_, err := r.call(commandTimeout, "poll")
 		return r.checkReport(groupDenied, err)
 	})

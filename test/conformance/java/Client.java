@@ -77,6 +77,9 @@ class Client {
       case "send" -> {
         return send(topic, Integer.parseInt(line[2]), line[3], Files.readAllLines(Path.of(line[4])), line[5].equals("idempotent"));
       }
+      case "pay" -> {
+        return pay(topic, Integer.parseInt(line[2]), line[3], Files.readAllLines(Path.of(line[4])));
+      }
       case "read" -> {
         return read(new TopicPartition(topic, Integer.parseInt(line[2])), Long.parseLong(line[3]), Integer.parseInt(line[4]));
       }
@@ -208,6 +211,27 @@ class Client {
       offsets.add("" + ack.get().offset());
     }
     return offsets;
+  }
+
+  List<String> pay(String topic, int partition, String header, List<String> lines) throws Exception {
+    List<Future<RecordMetadata>> acks = new ArrayList<>();
+    try (KafkaProducer<String, String> producer = producer()) {
+      for (String line : lines) {
+        String[] pair = line.split(":");
+        ProducerRecord<String, String> record =
+            new ProducerRecord<>(topic, partition < 0 ? null : partition, pair[0].isEmpty() ? null : pair[0], pair[1]);
+        record.headers().add(header, pair[1].split("=")[0].getBytes());
+        acks.add(producer.send(record));
+        if (acks.size() % FLUSH_EVERY == 0) {
+          producer.flush();
+        }
+      }
+    }
+    List<String> places = new ArrayList<>();
+    for (Future<RecordMetadata> ack : acks) {
+      places.add(ack.get().partition() + " " + ack.get().offset());
+    }
+    return places;
   }
 
   List<String> read(TopicPartition partition, long from, int count) {

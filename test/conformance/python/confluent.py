@@ -53,6 +53,23 @@ def send(topic, partition, codec, path, mode):
     return [offset for _, offset in reports]
 
 
+def pay(topic, partition, header, path):
+    producer = Producer({**broker, "enable.idempotence": True})
+    reports, places = {}, []
+    for some in values(path):
+        for i, line in enumerate(some):
+            key, value = line.split(":")
+            producer.produce(topic, value, key or None, int(partition), headers={header: value.split("=")[0]},
+                             on_delivery=lambda error, record, i=i: reports.update({i: (error, record)}))
+        producer.flush()
+        for error, record in map(reports.pop, range(len(some))):
+            if error:
+                raise RuntimeError(error)
+            # confluent-kafka hides negative offsets.
+            places.append(f"{record.partition()} {-1 if record.offset() is None else record.offset()}")
+    return places
+
+
 def read(topic, partition, start, count):
     consumer.assign([TopicPartition(topic, int(partition), int(start))])
     records = []
@@ -149,6 +166,7 @@ serve({
     "create": create,
     "produce": produce,
     "send": send,
+    "pay": pay,
     "read": read,
     "offset": offset,
     "join": join,

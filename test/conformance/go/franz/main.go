@@ -51,6 +51,7 @@ func main() {
 			return nil, produce(ctx, args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3], func() { dialogue.Pause(args) })
 		},
 		"send": func(args []string) ([]string, error) { return send(ctx, args) },
+		"pay":  func(args []string) ([]string, error) { return pay(ctx, args) },
 		"read": func(args []string) ([]string, error) {
 			return read(ctx, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
 		},
@@ -82,13 +83,7 @@ func main() {
 		},
 		"describe": func(args []string) ([]string, error) { return describe(ctx, admin, args[0]) },
 		"setting":  func(args []string) ([]string, error) { return setting(ctx, admin, args[0], args[1]) },
-		"set": func(args []string) ([]string, error) {
-			rows, err := admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Name: args[1], Value: &args[2]}}, args[0])
-			for _, row := range rows {
-				err = errors.Join(err, row.Err)
-			}
-			return nil, err
-		},
+		"set":      func(args []string) ([]string, error) { return nil, set(ctx, admin, args[0], args[1], args[2]) },
 		"grow": func(args []string) ([]string, error) {
 			rows, err := admin.UpdatePartitions(ctx, int(dialogue.Number(args[1])), args[0])
 			return nil, errors.Join(err, rows.Error())
@@ -158,6 +153,41 @@ func send(ctx context.Context, args []string) (offsets []string, err error) {
 		}
 	}
 	return offsets, nil
+}
+
+func pay(ctx context.Context, args []string) (places []string, err error) {
+	topic, partition, header := args[0], int32(dialogue.Number(args[1])), args[2]
+	pairs, err := dialogue.Pairs(args[3])
+	if err != nil {
+		return nil, err
+	}
+	var opts []kgo.Opt
+	if partition >= 0 {
+		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	}
+	cl, err := client(opts...)
+	if err != nil {
+		return nil, err
+	}
+	defer cl.Close()
+	for some := range slices.Chunk(pairs, dialogue.FlushEvery) {
+		var records []*kgo.Record
+		for _, p := range some {
+			if len(p.Key) == 0 {
+				p.Key = nil
+			}
+			id, _, _ := strings.Cut(string(p.Value), "=")
+			records = append(records, &kgo.Record{Topic: topic, Partition: partition, Key: p.Key, Value: p.Value,
+				Headers: []kgo.RecordHeader{{Key: header, Value: []byte(id)}}})
+		}
+		if err := cl.ProduceSync(ctx, records...).FirstErr(); err != nil {
+			return nil, err
+		}
+		for _, r := range records {
+			places = append(places, fmt.Sprint(r.Partition, r.Offset))
+		}
+	}
+	return places, nil
 }
 
 func read(ctx context.Context, topic string, partition int32, from int64, count int) (result []string, err error) {
@@ -252,6 +282,14 @@ func setting(ctx context.Context, admin *kadm.Client, topic, name string) ([]str
 		}
 	}
 	return nil, errors.Join(row.Err, fmt.Errorf("no setting %s", name))
+}
+
+func set(ctx context.Context, admin *kadm.Client, topic, name, value string) error {
+	rows, err := admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Name: name, Value: &value}}, topic)
+	for _, row := range rows {
+		err = errors.Join(err, row.Err)
+	}
+	return err
 }
 
 func transact(ctx context.Context, topic, id string) error {

@@ -1,0 +1,54 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
+)
+
+// runKeyAccess checks who can read a dead letter, and that `verify --idempotency-keys` works without
+// the right to alter its topics.
+func runKeyAccess(ctx context.Context, binary, dir string, out io.Writer) (err error) {
+	if dir, err = os.MkdirTemp(dir, "key-access-"); err != nil {
+		return fmt.Errorf("create working directory: %w", err)
+	}
+	b, err := startSecureBroker(ctx, binary, dir)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, b.stop()) }()
+	if err := errors.Join(b.prepare(ctx, "alice", "User:alice"), b.prepare(ctx, "bob", "User:bob")); err != nil {
+		return err
+	}
+	amounts := testcert.WriteFile(dir, "amounts", []byte("first-amount\nother-amount\n"))
+	for _, step := range []struct {
+		user, line, want string
+		denied           bool
+	}{
+		{adminUser, "topic alter alice --idempotency-keys", "", false},
+		{"alice", "produce alice -H idempotency-key=invoice-17 -f " + amounts, "", false},
+		{"alice", "key conflicts alice", "other-amount", false},
+		{"bob", "key conflicts alice", "", true},
+		{"bob", "key get alice invoice-17", "", true},
+		{"bob", "consume -e __dedup_conflicts", "", true},
+		{adminUser, "acl allow User:bob --operation create,write,read,delete --topic-prefix oncemq-verify-", "", false},
+		{"bob", "verify --idempotency-keys --duration 1ms", "1 of 7 checks across partitions did not run", false},
+	} {
+		properties := testcert.WriteFile(dir, step.user+".properties", fmt.Appendf(nil,
+			"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\nsasl.username=%s\nsasl.password=%s\n", step.user, password))
+		got, err := commandLine{binary, []string{"-b", b.Addr(), "--command-config", properties}}.oncemq(ctx, step.line)
+		switch {
+		case step.denied && (got != "" || !strings.Contains(fmt.Sprint(err), "grant access")):
+			return errors.Join(fmt.Errorf("%s as %s: got %q, want a denial", step.line, step.user, got), err)
+		case !step.denied && (err != nil || !strings.Contains(got, step.want)):
+			return errors.Join(fmt.Errorf("%s as %s: got %q, want %q", step.line, step.user, got, step.want), err)
+		}
+	}
+	fmt.Fprintln(out, "dead letters, lookup and verify under ACLs: ok")
+	return nil
+}
