@@ -15,6 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -138,6 +140,17 @@ func (c *Client) NewProducerID(ctx context.Context, node int) (id int64, err err
 		})
 	})
 	return id, err
+}
+
+// Finalize raises the cluster version.
+func (c *Client) Finalize(ctx context.Context) error {
+	cl, err := kgo.NewClient(append(adminclient.Options(), kgo.SeedBrokers(c.addrs[0]))...)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	_, err = adminclient.Call(ctx, cl.SeedBrokers()[0], adminapi.Finalize, adminapi.FinalizeArguments{}, time.Minute)
+	return err
 }
 
 // Produce sends a batch with acks=all and returns its base offset. Kafka errors are kerr errors.

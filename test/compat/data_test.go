@@ -52,7 +52,7 @@ func TestDataOfEveryReleaseOpensWhole(t *testing.T) {
 					if m.InWAL != "" && name == "rebooted" {
 						loseUnsynced(t, dir, m.InWAL)
 					}
-					checkDirectories(t, dir, m, boot)
+					checkDirectories(t, dir, m, boot, false)
 				})
 			}
 			if m.HasBackup {
@@ -98,7 +98,7 @@ func checkBackup(t *testing.T, dir string, m compat.Manifest) {
 		t.Fatal(err)
 	}
 	m.ClusterID, m.BrokerConfigs = *r.ClusterID, map[string]map[string]string{"": m.BrokerConfigs[""]}
-	checkDirectories(t, restored, &m, boot)
+	checkDirectories(t, restored, &m, boot, true)
 }
 
 // checker compares a running cluster with a manifest.
@@ -109,7 +109,7 @@ type checker struct {
 	want   *compat.Manifest
 }
 
-func checkDirectories(t *testing.T, dir string, m *compat.Manifest, boot [16]byte) {
+func checkDirectories(t *testing.T, dir string, m *compat.Manifest, boot [16]byte, restored bool) {
 	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	client, err := compat.NewClient(startCluster(ctx, t, dir, m, boot))
@@ -136,6 +136,11 @@ func checkDirectories(t *testing.T, dir string, m *compat.Manifest, boot [16]byt
 	c.checkNewProducerIDs()
 	c.checkGroups()
 	c.checkAllReplicasAcceptWrites()
+	for name, topic := range m.Topics {
+		if topic.Configs["dedup.by"] != "" {
+			c.checkTopicScope(name, topic, restored)
+		}
+	}
 }
 
 // must retries step after retriable errors and ends the test on any other.
@@ -285,6 +290,40 @@ func (c checker) checkKeys(topic string, partition int32, p *compat.Partition) {
 		sequence += batch.Sequence(len(again.Records))
 	}
 	c.checkOffsets("after resends", topic, partition, p.LogStart, p.EndOffset)
+}
+
+// checkTopicScope finalizes the cluster, after which the release's keys must hold in a new partition.
+func (c checker) checkTopicScope(name string, topic *compat.Topic, restored bool) {
+	setScope := func() error {
+		altered, err := c.client.Admin.AlterTopicConfigs(c.ctx, []kadm.AlterConfig{{Name: "dedup.scope", Value: new("topic")}}, name)
+		if err != nil {
+			return err
+		}
+		return altered[0].Err
+	}
+	if !restored { // a restored cluster starts with the newest version
+		c.equal("error for topic scope before finalize", compat.Retry(c.ctx, setScope), kerr.InvalidConfig)
+		c.must("finalize", func() error { return c.client.Finalize(c.ctx) })
+	}
+	c.must("set topic scope", setScope)
+	added := int32(len(topic.Partitions))
+	c.must("add a partition", func() error {
+		resp, err := c.client.Admin.UpdatePartitions(c.ctx, int(added)+1, name)
+		return cmp.Or(err, resp.Error())
+	})
+	again := rawclient.Plain()
+	for _, b := range topic.Partitions[0].Batches {
+		sent, err := rawclient.ReadBatches(b.Sent)
+		if err != nil {
+			c.Fatal(err)
+		}
+		again.Records = append(again.Records, sent[0].Records...)
+	}
+	again.Keys, again.Timestamp = again.Records, c.want.StoppedAt.UnixMilli()
+	if offset, err := c.client.Produce(c.ctx, name, added, again.Bytes()); err != nil || offset >= 0 {
+		c.Errorf("%s/%d: offset of a resend = %d, %v, want a negative one", name, added, offset, err)
+	}
+	c.checkOffsets("after resends", name, added, 0, 0)
 }
 
 // checkProducers continues each idempotent producer. Retries must get their original offsets and

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -21,9 +22,15 @@ import (
 // accounts is the number of record keys.
 const accounts = 50
 
+// verifyKeys are the flags of a short run of verify, and noneChecked is its result at cluster
+// version 2.
+const verifyKeys, noneChecked = "--idempotency-keys --duration 1ms", "7 of 7 checks across partitions did not run"
+
 // A cluster of release 0.2.0 is upgraded, rolled back and upgraded again, node by node. Meanwhile a
 // producer resends payments to a topic with idempotency keys, and to one that is also compacted. In
 // every mix each node leads some partitions, and the replicas of both releases must decide the same.
+// The cluster is then finalized and the topics get topic scope, after which every payment is sent
+// again to every partition.
 func TestRollbackAndUpgradeFromSecondReleaseWithKeys(t *testing.T) {
 	t.Parallel()
 	released := buildRelease(t, brokerproc.SecondRelease)
@@ -38,6 +45,8 @@ func TestRollbackAndUpgradeFromSecondReleaseWithKeys(t *testing.T) {
 		noError(t, err)
 		topics = append(topics, topic)
 	}
+
+	startVerify(t, c.Addr(0), verifyKeys).finish(0, noneChecked)
 
 	var sent atomic.Int64
 	var load sync.WaitGroup
@@ -57,8 +66,13 @@ func TestRollbackAndUpgradeFromSecondReleaseWithKeys(t *testing.T) {
 		for node := range c.Nodes() {
 			awaitLoadOnEveryNode(t, c, topics, &sent)
 			restartWith(t, c, node, binary)
+			awaitNodes(t, c)
+			mustRejectTopicScope(t, c.Node(node), binary != released)
 		}
 	}
+	awaitLoadOnEveryNode(t, c, topics, &sent)
+	switchToTopicScope(t, c, topics)
+	resendEverywhere(t, c, sent.Load())
 	awaitLoadOnEveryNode(t, c, topics, &sent)
 	stop()
 	load.Wait()
@@ -78,6 +92,53 @@ func TestRollbackAndUpgradeFromSecondReleaseWithKeys(t *testing.T) {
 	for node := range c.Nodes() {
 		awaitFile(t, c.Config(node).Data, "*.prefix")
 		wantExitAndOutput(t, 0, "key runs below offset", "check-data", c.Config(node).Data)
+	}
+}
+
+// mustRejectTopicScope requires that a node rejects the settings of cluster version 3. An upgraded
+// node must say what to do.
+func mustRejectTopicScope(t *testing.T, b *brokerproc.Broker, upgraded bool) {
+	t.Helper()
+	conn := dial(t, b)
+	defer conn.Close()
+	for _, setting := range []string{"dedup.scope=topic", "dedup.conflict=dead-letter", "dedup.header.match=ignore-case"} {
+		_, err := conn.CreateReplicatedTopic(freshName(), 1, 1, keyConfigs(setting))
+		if codeOf(err) != kerr.InvalidConfig.Code || upgraded && !strings.Contains(err.Error(), "oncemq cluster finalize") {
+			t.Fatalf("create a topic with %s: %v, want INVALID_CONFIG", setting, err)
+		}
+	}
+}
+
+// switchToTopicScope finalizes an upgraded cluster, which only then takes --idempotency-keys.
+func switchToTopicScope(t *testing.T, c *brokerproc.Cluster, topics []rawclient.Topic) {
+	t.Helper()
+	startVerify(t, c.Addr(0), verifyKeys).finish(0, noneChecked, "NOT CHECKED: .*oncemq cluster finalize")
+	wantExitAndOutput(t, exitFailure, "oncemq cluster finalize", "topic", "alter", "payments", "--idempotency-keys", "-b", c.Addr(0))
+	mustRun(t, c.Node(0), "", "cluster", "finalize", "--yes")
+	for _, topic := range topics {
+		mustRun(t, c.Node(0), "", "topic", "alter", topic.Name, "--idempotency-keys")
+	}
+	startVerify(t, c.Addr(0), verifyKeys).finish(0, "PASSED: every acknowledged")
+}
+
+// resendEverywhere sends the payments below end to all partitions, under another spelling of the
+// header. Payment 0, which the release has stored, comes with another amount.
+func resendEverywhere(t *testing.T, c *brokerproc.Cluster, end int64) {
+	t.Helper()
+	client := newFranz(t, c.Node(0), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	for partition := range int32(3) {
+		var records []*kgo.Record
+		for n := range end {
+			records = append(records, payment(n)...)
+		}
+		for _, r := range records {
+			r.Partition, r.Headers[0].Key = partition, "Idempotency-Key"
+		}
+		records[0].Value = []byte("other-amount")
+		noError(t, client.ProduceSync(t.Context(), records...).FirstErr())
+	}
+	if out := mustRun(t, c.Node(0), "", "key", "conflicts", "payments", "--json"); strings.Count(out, "\n") != 1 || !strings.Contains(out, "other-amount") {
+		t.Errorf("dead letters = %s, want that of payment 0", out)
 	}
 }
 
