@@ -455,7 +455,7 @@ func (g greeting) Accept() (net.Conn, error) {
 
 func TestVerifyReportsKeysAcrossPartitions(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, brokerproc.Config{})
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir()})
 	withScope := func(scope, flags string) *toolRun {
 		return startVerify(t, brokershim.Start(t, b.Addr(), brokershim.On(func(req *kmsg.CreateTopicsRequest, forward brokershim.Forward) kmsg.Response {
 			for i, c := range req.Topics[0].Configs {

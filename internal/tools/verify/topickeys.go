@@ -67,7 +67,7 @@ type keyTopic struct {
 // the creation outlasts stop.
 func (k *keyTopic) begin(ctx, stop context.Context) (err error) {
 	k.ours, err = k.r.cluster.createTopic(ctx, k.topic, slices.Concat(keyConfigs, topicScopeConfigs))
-	if _, rejected := errors.AsType[finalError](err); rejected {
+	if _, rejected := errors.AsType[finalError](err); rejected && !k.ours {
 		return unsupportedError{err}
 	} else if err != nil {
 		return err

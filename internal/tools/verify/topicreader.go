@@ -97,7 +97,8 @@ func (t *TopicReader) deadLetters(ctx context.Context, lettersMax int) (letters 
 				letters = append(letters, v)
 			}
 		}
-		if a.From = page.Next; !page.More {
+		a.From = page.Next
+		if !page.More {
 			return letters, nil
 		}
 	}
