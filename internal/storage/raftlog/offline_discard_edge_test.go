@@ -170,3 +170,29 @@ func TestDiscardClearsRecoveryPointInRemovedSegment(t *testing.T) {
 		must(t, c.close())
 	}
 }
+
+// The only segment has no record, as in a partition that gets only duplicates. The entries after the
+// corruption must not be kept at the cost of the snapshot.
+func TestDiscardKeepsSnapshotIfNoRecordFollows(t *testing.T) {
+	mem := newStateFS(t)
+	c := newGroupScript(t, 1, mem, mem)
+	c.cfg.SegmentBytes = 1 << 20
+	must(t, c.open(boot1))
+	c.put(t, storedBatch(0, 1, "x"))
+	c.roll(t)
+	for range 3 {
+		c.put(t, logStartAt(1))
+	}
+	second := c.firsts()[1]
+	must(t, c.log.DropBefore(second))
+	must(t, c.close())
+	const header, frame = 96, 48
+	for entry := range int64(3) {
+		disk := mem.KillClone()
+		corruptByte(t, disk, c.path(second, ".log"), header+(entry+1)*frame-1)
+		l := discardAndOpen(t, (&closedGroup{groupScript: c, disk: disk}).on(t, disk, boot1), "no records")
+		if snap := l.LoadedSnapshot(); snap.Index != second-1 || string(snap.Body) == emptyBody {
+			t.Errorf("entry %d is corrupt: the snapshot at index %d has the body %q", entry, snap.Index, snap.Body)
+		}
+	}
+}

@@ -139,10 +139,15 @@ func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
 			break
 		}
 	}
+	preferred := runs[k]
 	for k < len(runs)-1 && runs[k].NextOffset <= max(i.neededFrom(), runs[k].FirstOffset) {
 		k++
 	}
 	s.run = runs[k]
+	// A run that adds no record is not worth the producers, keys and counts of a snapshot.
+	if !i.hasSnapshot(cfg, s.run) && i.hasSnapshot(cfg, preferred) && s.run.NextOffset == preferred.NextOffset {
+		s.run = preferred
+	}
 	// If nothing valid reaches the log start or the clean point, the log restarts there. Cutting the
 	// prefix instead would lose every key whose newest record is in the part that is cut.
 	if s.run.NextOffset < i.neededFrom() {
@@ -160,6 +165,11 @@ func (i *Inspection) chooseRun(cfg Config, runs []seglog.Run) {
 	if first, ok := i.snapshotAtStart(cfg, s.run); ok {
 		s.run.PreviousTerm = first.Term
 	}
+}
+
+func (i *Inspection) hasSnapshot(cfg Config, run seglog.Run) bool {
+	_, ok := i.snapshotIn(cfg, run)
+	return ok
 }
 
 // snapshotIn returns the newest valid snapshot from which a run can be replayed.
