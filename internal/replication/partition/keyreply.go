@@ -35,6 +35,7 @@ type inquiry struct {
 	respond func(*inquiry) bool
 	fail    func(error)
 
+	admitted     time.Time
 	bytes        int
 	scheme       *keyrules.Scheme
 	lookup       *keyindex.Lookup
@@ -184,7 +185,7 @@ func (p *stateMachine) admitInquiry(now time.Time, in *inquiry) error {
 		return ErrKeysBehind
 	}
 	k.replying.inquiries, k.replying.bytes = append(k.replying.inquiries, in), k.replying.bytes+in.bytes
-	in.scheme, in.lookup = k.pending.Scheme(), k.index.NewLookup()
+	in.admitted, in.scheme, in.lookup = now, k.pending.Scheme(), k.index.NewLookup()
 	if in.bytes <= maxLoopInquiryBytes {
 		in.fingerprints = in.scheme.Fingerprints(in.keys)
 		// A probe waits behind a running search, or it would report a hung disk as available.
@@ -214,6 +215,8 @@ func (p *stateMachine) serveInquiries() {
 			in.fail(in.err)
 		case !in.scheme.Equal(p.keys.pending.Scheme()):
 			in.fail(errKeySource)
+		case !in.searched && p.raft.Now().Sub(in.admitted) >= keyround.Timeout:
+			in.fail(ErrKeysBehind) // its caller has given up, and its lookup keeps all later memtables
 		case !in.searched && !r.searching:
 			unsearched = append(unsearched, in)
 			return false

@@ -120,3 +120,19 @@ func TestHungLoopHoldsLimitedInquiries(t *testing.T) {
 	c.run()
 	wantReply(t, l.check(0, "b"), "ok")
 }
+
+func TestHungSearchReleasesFlushedMemtables(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	l.send(numbered(0, 40))
+	l.keyJobsHeld[KeyInquiry] = true
+	reply := l.check(0, "a")
+	l.send(numbered(40, 80))
+	before := l.KeyBudget().Stats().Bytes
+	c.advance(keyround.Timeout + time.Second)
+	wantReply(t, reply, "failed")
+	if after := l.KeyBudget().Stats().Bytes; after >= before {
+		t.Errorf("the index holds %d bytes, want less than %d", after, before)
+	}
+	l.keyJobsHeld[KeyInquiry] = false
+	wantReply(t, l.check(0, "a"), "ok a:0")
+}
