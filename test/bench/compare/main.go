@@ -65,7 +65,7 @@ var suites = map[string]suite{
 	"startup":    {startupRows, 5, time.Second},
 	"tls":        {tlsRows, 3, 2 * time.Second},
 	"keys":       {keysRows, 5, 3 * time.Second},
-	"scope":      {scopeRows, 4, 3 * time.Second},
+	"scope":      {scopeRows, 3, 3 * time.Second},
 	"compaction": {compactionRows, 5, 3 * time.Second},
 }
 
