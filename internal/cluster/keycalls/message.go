@@ -99,7 +99,8 @@ func (d *decoder) complete() bool { return !d.failed && len(d.rest) == 0 }
 
 func (d *decoder) number(limit int64) int64 {
 	n, size := binary.Uvarint(d.rest)
-	if d.require(size > 0 && n <= uint64(limit)); d.failed {
+	d.require(size > 0 && n <= uint64(limit))
+	if d.failed {
 		return 0
 	}
 	d.rest = d.rest[size:]
@@ -112,7 +113,8 @@ func (d *decoder) length(limit int) int { return int(d.number(int64(min(limit, l
 func (d *decoder) partition() int32 { return int32(d.number(metadata.PartitionsPerTopicMax - 1)) }
 
 func (d *decoder) bytes(n int) []byte {
-	if d.require(n <= len(d.rest)); d.failed {
+	d.require(n <= len(d.rest))
+	if d.failed {
 		return make([]byte, n)
 	}
 	b := d.rest[:n:n]

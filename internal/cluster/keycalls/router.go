@@ -189,7 +189,8 @@ func (r *Router) check() {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.timer = nil; len(r.calls) > 0 {
+	r.timer = nil
+	if len(r.calls) > 0 {
 		r.timer = time.AfterFunc(checkInterval, r.check)
 	}
 }
@@ -197,7 +198,8 @@ func (r *Router) check() {
 // Close ends the open calls. Later ones end at once, but the queries of other nodes are still served.
 func (r *Router) Close() {
 	r.mu.Lock()
-	if r.closed = true; r.timer != nil {
+	r.closed = true
+	if r.timer != nil {
 		r.timer.Stop()
 	}
 	r.mu.Unlock()
