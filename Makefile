@@ -12,7 +12,7 @@ CONCURRENT := base/loglimit base/memlimit broker cluster/bootstrap cluster/contr
 	cluster/transport consumergroup/coordinator httpserver tools/localcluster replication/partition \
 	replication/raftgroup security/audit security/oauth server server/fetch server/groups \
 	server/request server/sasl base/workqueue cluster/cleanerpool cluster/metaclient \
-	cluster/producerids
+	cluster/producerids cluster/keycalls
 
 # The tests of cluster/node that `make race` runs: whole clusters, which reach most of its
 # goroutines. All of them would take as long as the other packages together.
@@ -46,7 +46,7 @@ CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer
 SOAK := soak-build soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
 	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle
 
-.PHONY: build docs packages test lint race sim tools integration-core integration test-monitoring chaos bench soak $(SOAK)
+.PHONY: build docs packages test lint race sim tools integration-core integration test-monitoring chaos bench bench-scope soak $(SOAK)
 
 build:
 	go build -o oncemq ./cmd/oncemq
@@ -132,6 +132,10 @@ chaos: tools
 # Without cgo, the broker is static like a release.
 bench:
 	CGO_ENABLED=0 go run ./test/bench/compare $(BENCH_FLAGS)
+
+# Compares dedup.scope=topic with partition scope. Needs the git history and an idle machine.
+bench-scope:
+	CGO_ENABLED=0 go run ./test/bench/compare scope $(BENCH_FLAGS)
 
 soak: integration $(SOAK)
 
