@@ -51,6 +51,7 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 		printed[command] += e.stdout
 	}
 	for _, args := range []string{
+		"topic create k --idempotency-keys", "topic describe k",
 		"topic create a", "topic list", "produce -v a", "consume a -e", "producers a", "topic describe a",
 		"consume a -e --group g", "group list", "group describe g", "group reset g --topic a --to beginning", "group delete g --topic a", "group delete g missing",
 		"topic trim a --before end", "topic trim a --before 9",
@@ -58,7 +59,7 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 		"quota set --user a --default-client-id producer_byte_rate=1", "quota list", "quota delete --user a --default-client-id",
 		"user create u", "user password u", "user list", "user delete u missing",
 		"acl mode audit", "acl allow u --produce -t a", "acl deny u --produce -t b", "acl list", "acl delete u --yes",
-		"verify --duration 1ms -p 1", "bench e2e --rate 1000 --records 2 -p 1",
+		"verify --duration 1ms -p 1 --idempotency-keys", "bench e2e --rate 1000 --records 2 -p 1",
 		"topic alter b --replication-factor 1", "node list", "cluster status", "cluster finalize", "cluster rebalance", "cluster recover", "node decommission 1 --cancel", "node drain 1 --cancel",
 	} {
 		run(args)
