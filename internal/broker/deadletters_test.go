@@ -41,18 +41,16 @@ type letterClient struct {
 	stop  []func()
 }
 
-// withLetterClient runs a test as a super user, with broker defaults that would lose dead letters.
-func withLetterClient(t *testing.T, test func(*testing.T, letterClient)) {
-	synctest.Test(t, func(t *testing.T) {
-		cores, _, stop := runCores(t, map[string]string{
-			"super.users": "User:admin", "log.cleanup.policy": "compact", "message.max.bytes": "1024", "log.retention.ms": "1",
-			"log.retention.bytes": "1", "log.message.timestamp.before.max.ms": "60000",
-		})
-		for _, f := range stop {
-			t.Cleanup(f)
-		}
-		test(t, letterClient{t: t, cores: cores, stop: stop}.as("User:admin"))
+// startLetterCluster returns a client of a super user. The broker defaults would lose dead letters.
+func startLetterCluster(t *testing.T) letterClient {
+	cores, _, stop := runCores(t, map[string]string{
+		"super.users": "User:admin", "log.cleanup.policy": "compact", "message.max.bytes": "1024", "log.retention.ms": "1",
+		"log.retention.bytes": "1", "log.message.timestamp.before.max.ms": "60000",
 	})
+	for _, f := range stop {
+		t.Cleanup(f)
+	}
+	return letterClient{t: t, cores: cores, stop: stop}.as("User:admin")
 }
 
 func (c letterClient) as(user security.Principal, options ...kgo.Opt) letterClient {
@@ -157,7 +155,8 @@ func (c letterClient) consume(user security.Principal, topic string) kgo.Fetches
 }
 
 func TestOneConflictAmongManyRecordsGivesOneDeadLetter(t *testing.T) {
-	withLetterClient(t, func(t *testing.T, c letterClient) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startLetterCluster(t)
 		for scope, partition := range map[string]int32{"partition": 1, "topic": 2} {
 			c.create(scope, scope)
 			c.want("original", c.produce(scope, payment(1, "first", "1"), payment(1, "1000", "1")), nil)
@@ -192,14 +191,14 @@ func TestOneConflictAmongManyRecordsGivesOneDeadLetter(t *testing.T) {
 }
 
 func TestDeadLettersOfEachCodecAndSize(t *testing.T) {
-	withLetterClient(t, func(t *testing.T, c letterClient) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startLetterCluster(t)
 		c.create("t", "partition")
 		padding := kgo.RecordHeader{Key: "padding", Value: make([]byte, 2000)}
 		for i, codec := range []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
 			producer, partition := c.as("User:admin", kgo.ProducerBatchCompression(codec)), int32(i%3)
 			c.want("produce", producer.produce("t", payment(partition, "k", "original"), payment(partition, "k", fmt.Sprint(i, "é"), padding)), nil)
 			time.Sleep(time.Millisecond) // for distinct log append times
-			synctest.Wait()
 		}
 		large := payment(0, "k", "")
 		large.Value = make([]byte, metadata.DeadLetterBytesMax)
@@ -222,7 +221,8 @@ func TestDeadLettersOfEachCodecAndSize(t *testing.T) {
 }
 
 func TestDeadLettersBelongToOneTopicID(t *testing.T) {
-	withLetterClient(t, func(t *testing.T, c letterClient) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startLetterCluster(t)
 		old := c.create("t", "partition")
 		next := old // which has the same dead-letter partition
 		next[0]++
@@ -267,7 +267,8 @@ func (c letterClient) enforce() {
 }
 
 func TestNoACLOpensTheDeadLetterTopic(t *testing.T) {
-	withLetterClient(t, func(t *testing.T, c letterClient) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startLetterCluster(t)
 		c.enforce()
 		app, denied := c.as("User:app"), c.as("User:denied")
 		index := deadletter.PartitionOf(app.create("t", "topic"))
@@ -296,7 +297,8 @@ func TestNoACLOpensTheDeadLetterTopic(t *testing.T) {
 }
 
 func TestChangesOfTheDeadLetterTopic(t *testing.T) {
-	withLetterClient(t, func(t *testing.T, c letterClient) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startLetterCluster(t)
 		ctx := t.Context()
 		created, err := c.Admin.CreateTopics(ctx, 1, 3, letterConfigs("topic"), "t", "u", "v")
 		c.want("concurrent creations", errors.Join(err, created.Error()), nil)
@@ -336,7 +338,8 @@ func TestChangesOfTheDeadLetterTopic(t *testing.T) {
 }
 
 func TestOrdinaryTopicWithTheNameOfTheDeadLetters(t *testing.T) {
-	withLetterClient(t, func(t *testing.T, c letterClient) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startLetterCluster(t)
 		c.enforce()
 		ctx, app := t.Context(), c.as("User:app")
 		auto := kmsg.MetadataRequest{AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: new(lettersTopic)}}}
