@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -16,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
@@ -249,8 +251,7 @@ type totals struct{ replicas, offline, diverged, led, underReplicated, leaderles
 // addTopic adds a topic's partitions to the totals and emits the series of those that n leads.
 func (t *totals) addTopic(n *node.Node, topic *metadata.Topic, s sink) {
 	var keys topicKeys
-	// The settings decide rather than the log, so that a series starts at 0 before the first batch.
-	hasTotals := n.Topics().Version() >= metadata.Version3 && settings.TopicKeys(topic.Settings).By != settings.KeyByNone
+	hasTotals := n.Topics().Version() >= metadata.Version3 && hasKeyTotals(topic)
 	for i := range topic.Partitions {
 		known := n.Leadership(topic, int32(i))
 		t.leaderless += boolToInt(!known.Ready)
@@ -324,7 +325,7 @@ var (
 	newKeys          = counter("oncemq_dedup_new_keys_total", "Idempotency keys that were looked up and found in no file.")
 	newKeyDiskReads  = counter("oncemq_dedup_new_key_disk_reads_total", "Lookups of new idempotency keys that read the disk. Above 1% of oncemq_dedup_new_keys_total, raise dedup.memory.bytes.")
 	keysHeld         = gauge("oncemq_dedup_keys", "Idempotency keys that the partitions of a topic hold. Each node reports those that it leads.", "topic")
-	keyTotals        = counter("oncemq_dedup_records_total", "Acknowledged records of a partition with dedup.by: with a new key (stored), a known key (duplicate), a known key and another payload (conflicting), or no key (unchecked). Reported by the leader from cluster version 3 on. A new leader continues the count, so do not add up the increases of several nodes.", "topic", "topic_id", "partition", "outcome")
+	keyTotals        = counter("oncemq_dedup_records_total", "Acknowledged records of a partition with dedup.by: with a new key (stored), a known key (duplicate), a known key and another payload (conflicting), or no key (unchecked). Reported by the leader from cluster version 3 on, except for __dedup_conflicts and the topics of oncemq verify. A new leader continues the count, so do not add up the increases of several nodes.", "topic", "topic_id", "partition", "outcome")
 	keyWindowSeconds = gauge("oncemq_dedup_effective_window_seconds", "Shortest time for which a partition of a topic holds its keys: dedup.window.ms, or less after early evictions. Each node reports those that it leads.", "topic")
 )
 
@@ -343,6 +344,14 @@ func (s sink) putKeys(v node.KeyStats) {
 	s.put(keyDisk, v.DiskBytes)
 	s.put(newKeys, v.Index.NewKeys)
 	s.put(newKeyDiskReads, v.Index.NewKeysRead)
+}
+
+// hasKeyTotals reports whether a topic has series of keyTotals. The settings decide rather than the
+// log, so that a series starts at 0 before the first batch. Dead letters and the copies that
+// `oncemq verify` sends would inflate a sum over all topics.
+func hasKeyTotals(topic *metadata.Topic) bool {
+	return !topic.Internal() && !strings.HasPrefix(topic.Name, adminapi.VerifyTopicPrefix) &&
+		settings.TopicKeys(topic.Settings).By != settings.KeyByNone
 }
 
 // putKeyTotals emits a partition's replicated counts. The topic ID keeps them apart from those of a

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
@@ -50,6 +51,22 @@ func TestKeyTotalsSurviveFailoverAndRestore(t *testing.T) {
 	metrics, err := restored.Metrics(t.Context())
 	noError(t, err)
 	for outcome, want := range map[string]float64{"stored": 1, "duplicate": 42, "conflicting": 21, "unchecked": 2} {
+		if got, _ := metrics.Sum("oncemq_dedup_records_total", `outcome="`+outcome+`"`); got != want {
+			t.Errorf("the metric has %v %s records, want %v", got, outcome, want)
+		}
+	}
+}
+
+func TestKeyTotalsMetricOmitsDeadLettersAndVerify(t *testing.T) {
+	t.Parallel()
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir()})
+	for _, topic := range []string{"payments", adminapi.VerifyTopicPrefix + "1"} {
+		mustRun(t, b, "", "topic", "create", topic, "--idempotency-keys")
+		mustRun(t, b, "40\n41\n41\n", "produce", topic, "-H", "idempotency-key=a")
+	}
+	metrics, err := b.Metrics(t.Context())
+	noError(t, err)
+	for outcome, want := range map[string]float64{"stored": 1, "duplicate": 0, "conflicting": 2} {
 		if got, _ := metrics.Sum("oncemq_dedup_records_total", `outcome="`+outcome+`"`); got != want {
 			t.Errorf("the metric has %v %s records, want %v", got, outcome, want)
 		}
