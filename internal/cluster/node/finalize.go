@@ -25,6 +25,9 @@ func (n *Node) Finalize(ctx context.Context, without []int32) error {
 // does nothing at that version. All nodes must be connected and support the version, except for a
 // minority in without, which follow when they next connect. After any error but ErrCannotFinalize,
 // some nodes may be finalized; calling FinalizeTo again, on any node, completes the change.
+//
+// After the commit, it waits until no node accepts writes at the old version. That takes up to 5.5 s
+// after a node has become unreachable.
 func (n *Node) FinalizeTo(ctx context.Context, version metadata.Version, without []int32) error {
 	if err := n.client.ConfirmRetrying(ctx); err != nil {
 		return err

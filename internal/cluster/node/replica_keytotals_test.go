@@ -1,6 +1,8 @@
 package node
 
 import (
+	"bytes"
+	"slices"
 	"testing"
 	"time"
 
@@ -38,5 +40,50 @@ func TestKeyTotalsBeginAtClusterVersion3(t *testing.T) {
 			}
 		}
 		wantTotalsAfter([]batch.Offset{0, 1, 1}, keyrules.Counts{Stored: 1, Duplicate: 2})
+	})
+}
+
+// Record 1 is deleted, so only the snapshot and a key run know it. The only segment has record 3
+// between duplicates frames, or just those frames. Each part of it is corrupted in turn.
+func TestAcceptLossAmongDuplicatesFrames(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		for _, sent := range [][]batch.Offset{{1, 1, 1}, {1, 3, 3, 1}} {
+			intact := &ledger{testCluster: startClusterWith(t, 3, ledgerConfig)}
+			intact.topic = intact.createOn("payments", dedupByHeader(), 0)
+			n := intact.nodes[intact.leader(intact.topic, 0)]
+			mustSucceed(t, intact.send(n, 1, -1).Err)
+			p, _ := n.Partition(intact.topic.ID, 0)
+			_, err := p.DeleteRecords(t.Context(), 1)
+			mustSucceed(t, err)
+			advance(time.Second)
+			var producers []batch.ProducerID
+			for i, record := range sent {
+				producers = append(producers, producerID(t, n))
+				mustSucceed(t, intact.send(n, record, producers[i]).Err)
+			}
+			intact.stopAll()
+			segment := filesOf(t, intact.fs[0], 1, ".log")[0]
+			for at := len(content(t, intact.fs[0], segment)) - 1; at >= 0; at -= 96 {
+				l := intact.fork()
+				rewriteFile(t, l.fs[0], segment, func(b []byte) []byte { b[at] ^= 1; return b })
+				plan, err := l.acceptLoss(l.fs[0], 0)
+				mustSucceed(t, err)
+				l.startAll()
+				n = l.nodes[l.leader(l.topic, 0)]
+				p, _ = n.Partition(l.topic.ID, 0)
+				for i, record := range slices.Backward(sent) {
+					mustSucceed(t, l.send(n, record, producers[i]).Err)
+				}
+				stored, err := p.Read(nil, p.Status().LogStart, 1<<20, true)
+				mustSucceed(t, err)
+				ones, threes := bytes.Count(stored, []byte("<1>")), bytes.Count(stored, []byte("<3>"))
+				hasRecord, loss := slices.Contains(sent, 3), plan.Partition.Loss
+				mayForget := hasRecord && within(loss.Keys, 0)
+				if hasRecord && threes != 1 || ones > 0 && !mayForget {
+					t.Errorf("sent %v, byte %d, loss %+v: the retries leave %d of record 1 and %d of record 3", sent, at, loss, ones, threes)
+				}
+				l.stopAll()
+			}
+		}
 	})
 }

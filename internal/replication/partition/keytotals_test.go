@@ -69,3 +69,24 @@ func TestEmptyPartitionRecognizesRetriesOfDuplicates(t *testing.T) {
 	wantAck(t, l.produce(recordsOf(7, 7, "a=1")), 0, 0)
 	l.wantTotals(keyrules.Counts{Stored: 1, Conflicting: 7})
 }
+
+// The follower gets the snapshot that a trim has derived by a replay.
+func TestTotalsSurviveTrim(t *testing.T) {
+	c, l := keysCluster(t, func(s *Settings) {
+		compacted(s)
+		s.Keys.By = keyrules.ByHeader
+	})
+	absent, _ := c.others(l)
+	c.isolate(absent, true)
+	for _, records := range []string{"a/k=1 b/k=1", "a/k=1 b/k=2", "a/k=1 c/k=1"} {
+		must(t, l.send(records).Err)
+	}
+	l.cleanWithinSegment("k=2", "x=1 y=1 z=1")
+	must(t, l.erase())
+	if first := l.log.Segments().FirstOffset(); first != 5 {
+		t.Fatalf("segments start at offset %d, want 5", first)
+	}
+	c.isolate(absent, false)
+	l.transferTo(absent)
+	absent.wantTotals(keyrules.Counts{Stored: 3, Duplicate: 2, Conflicting: 1, Unchecked: 4})
+}
