@@ -36,6 +36,11 @@ func TestConsole(t *testing.T) {
 		{"produce", c.checkProduce},
 		{"settings", c.checkSettings},
 		{"producers and duplicates", c.checkProducersAndDuplicates},
+		{"recommended keys", c.checkRecommendedKeys},
+		{"key lookup", c.checkKeyLookup},
+		{"dead letters", c.checkDeadLetters},
+		{"keys in partition scope", c.checkPartitionScope},
+		{"keys in unusual states", c.checkUnusualKeyStates},
 		{"record contents", c.checkRecordContents},
 		{"record positions", c.checkRecordPositions},
 		{"live tail", c.checkLiveTail},
@@ -231,6 +236,10 @@ func (c *console) checkFewRights() {
 	c.Click("#topics a", "payments")
 	c.shows("#records .empty p", "This needs READ on the topic.")
 	c.inspect("records-denied")
+	c.visit("topics/payments/keys?key=invoice-1")
+	c.shows("#lookup .empty p", "This needs READ on the topic.")
+	c.visit("topics/payments/dead-letters")
+	c.shows("#letters .empty p", "This needs READ on the topic.")
 	c.Click("button", "Produce record")
 	c.submit("Produce")
 	c.mentions("dialog [role=alert]", "AUTHORIZATION_FAILED")

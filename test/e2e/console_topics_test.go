@@ -48,12 +48,11 @@ func (c *console) checkProduce() {
 	c.submit("Produce")
 	c.shows("dialog .notice", "Stored in partition 1 at offset 0.")
 	c.Press(browser.Enter)
-	const dropped = "Not stored: the idempotency key is known. The first record with it is in partition 1 at offset 0."
-	c.shows("dialog .notice", dropped)
+	c.shows("dialog .notice", "Not stored: the idempotency key is known. The original is in partition 1 at offset 0.")
 	c.Fill("dialog [name=value]", "99.00")
 	c.shows("dialog .notice")
 	c.submit("Produce")
-	c.shows("dialog .notice", dropped)
+	c.mentions("dialog .notice", "another payload. The original is in partition 1 at offset 0. This record was dropped.")
 	c.mentions("dialog", "Keys count per partition")
 	c.inspect("produce")
 	c.Click("dialog button", "Close")
@@ -70,9 +69,9 @@ func (c *console) checkProduce() {
 	consumer.Close()
 
 	c.Click(".tabs a", "Idempotency keys")
-	c.shows("#keys tbody tr", "0 0 1 d 0 0", "1 1 1 d 2 1", "2 0 1 d 0 0")
+	c.shows("#keys tbody tr", "0 0 1 d 0 0 0 0", "1 1 1 d 1 1 1 0", "2 0 1 d 0 0 0 0")
 	c.mentions("#keys header", "the header idempotency-key")
-	c.mentions("#keys", "including dropped conflicts")
+	c.mentions("#keys", "Keys count per partition")
 	c.inspect("keys")
 	c.Click(".tabs a", "Partitions")
 	c.shows(column("#partitions", 6), "0", "1", "0")
@@ -121,13 +120,16 @@ func (c *console) checkProducersAndDuplicates() {
 	c.shows(column("#records", 1), counting(8, 11)...)
 
 	c.Click(".tabs a", "Idempotency keys")
-	c.shows(".command code", "oncemq topic alter "+topic.Name+" --config dedup.by=header")
+	c.shows(".command code", "oncemq topic alter "+topic.Name+" --idempotency-keys")
 	c.inspect("keys-off")
 	c.Click("button", "Turn on keys")
+	c.shows(".recommended li code", recommendedKeys...)
+	c.Click("[name=recommended]", "")
 	c.Click("[name=by] option", "By record key")
 	c.mentions("dialog", "later records are dropped")
 	c.submit("Turn on")
 	c.mentions("#keys header", "its record key")
+	c.shows("#keys button") // the recommended settings would replace these keys
 	c.awaitSetting(topic.Name, "dedup.by", "key")
 
 	c.Click("aside a", "Overview")
@@ -166,8 +168,13 @@ func (c *console) checkDeleteTopic() {
 	c.mentions("dialog", "deletes all consumer groups")
 	c.Click("dialog button", "Close")
 
+	c.visit("topics/__dedup_conflicts/settings")
+	c.Click(".view > header button", "Delete")
+	c.mentions("dialog", "dead letters of all topics")
+	c.Click("dialog button", "Close")
+
 	c.visit("topics")
-	c.mentions("#topics", "payments")
+	c.mentions("#topics", "by header, per topic")
 	c.inspect("topics")
 	for _, topic := range []string{"large", "wide"} {
 		c.Click("#topics a", topic)

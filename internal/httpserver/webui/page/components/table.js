@@ -49,6 +49,24 @@ export function table(allColumns, rows, key, detail) {
   );
 }
 
+/**
+ * A button that opens or closes a row's detail, by the route's parameter "open".
+ *
+ * @param {string} id
+ * @param {string} label
+ * @param {Content} text
+ */
+export function opener(id, label, text) {
+  const expanded = id === param("open");
+  const onclick = () => navigate(linkWith({ open: !expanded && id }), { replace: true });
+  return h(
+    "button.opener",
+    { onclick, "aria-expanded": String(expanded), "aria-label": label },
+    icon("right"),
+    text,
+  );
+}
+
 /** @param {string} name of the parameter */
 function currentPage(name) {
   return /^[1-9]\d{0,6}$/.test(param(name)) ? Number(param(name)) : 1;

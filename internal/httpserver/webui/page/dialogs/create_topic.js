@@ -3,12 +3,12 @@
 
 import { field, input, select } from "../components/controls.js";
 import { openDialog } from "../components/dialog.js";
+import { chosenKeys, keyFields, keyWarnings } from "../components/key_settings.js";
 import { apiURL, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { parsePairs } from "../lib/pairs.js";
 import { link, navigate } from "../lib/router.js";
 import { name } from "../lib/text.js";
-import { keyModeHint, keyModes } from "./turn_on_keys.js";
 
 export function openCreateTopic() {
   const number = { type: "number", min: 1, placeholder: "Broker's default" };
@@ -34,7 +34,7 @@ export function openCreateTopic() {
         field("Partitions", input("partitions", number)),
         field("Replication factor", input("replicas", number)),
       ),
-      field("Idempotency keys", select("by", [["", "Off"], ...keyModes]), keyModeHint(values.by)),
+      keyChoice(values),
       field("Cleanup", select("cleanup", policies)),
       field(
         "Other settings",
@@ -52,17 +52,42 @@ export function openCreateTopic() {
 }
 
 /** @param {import("../components/dialog.js").Values} values */
-async function create({ topic, partitions, replicas, by, cleanup, configs }) {
-  const others = parsePairs(configs, "Other settings").map(([name, value]) => [name, value.trim()]);
+function keyChoice(values) {
+  // An unfinished line is an error only once the form is submitted.
+  const configs = configsOf({
+    ...values,
+    configs: (values.configs ?? "")
+      .split("\n")
+      .filter((line) => line.indexOf("=") > 0)
+      .join("\n"),
+  });
+  return [
+    keyFields(values, configs, { optional: true }),
+    keyWarnings({}, configs, Number(values.partitions)),
+  ];
+}
+
+/** @param {import("../components/dialog.js").Values} values */
+function configsOf(values) {
+  const others = parsePairs(values.configs, "Other settings").map(([name, value]) => [
+    name,
+    value.trim(),
+  ]);
+  return {
+    ...chosenKeys(values),
+    "cleanup.policy": values.cleanup || undefined,
+    ...Object.fromEntries(others),
+  };
+}
+
+/** @param {import("../components/dialog.js").Values} values */
+async function create(values) {
+  const { topic, partitions, replicas } = values;
   await send("POST", apiURL(["topics"]), {
     topic,
     partition_count: partitions ? Number(partitions) : undefined,
     replication_factor: replicas ? Number(replicas) : undefined,
-    configs: {
-      "dedup.by": by || undefined,
-      "cleanup.policy": cleanup || undefined,
-      ...Object.fromEntries(others),
-    },
+    configs: configsOf(values),
   });
   navigate(link(["topics", topic]));
   return ["Created topic ", name(topic), "."];

@@ -2,19 +2,24 @@
 // The dialog that produces a record. It stays open with the result, for the next record or a retry.
 
 import { field, input } from "../components/controls.js";
-import { openDialog } from "../components/dialog.js";
+import { closeDialog, openDialog } from "../components/dialog.js";
+import { partitionScopeRisk } from "../components/key_settings.js";
 import { notice } from "../components/layout.js";
 import { apiURL, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { parsePairs } from "../lib/pairs.js";
+import { link, linkToRecord } from "../lib/router.js";
 
 /** @typedef {import("../components/dialog.js").Values} Values */
-/** @typedef {{ partition: number, offset: number | null, duplicate: boolean }} Produced */
+/** @typedef {{ partition: number, offset: number | null, duplicate: boolean, conflict?: boolean }} Produced */
 
 /** @param {import("../lib/schemas.js").Topic} topic */
-export function openProduce({ topic, partition_count, configs }) {
+export function openProduce({ topic, partition_count, configs, dedup_scope }) {
   // If the settings are unknown, the API says whether the topic takes an idempotency key.
   const by = configs ? configs["dedup.by"] : "header";
+  const scope =
+    dedup_scope &&
+    (dedup_scope === "topic" ? "A key holds in all partitions." : partitionScopeRisk);
   const area = { spellcheck: "false", autocapitalize: "off" };
   /** @type {{ values: Values, produced: Produced } | null} */
   let last = null;
@@ -28,7 +33,10 @@ export function openProduce({ topic, partition_count, configs }) {
         field(
           "Key",
           input("key", { placeholder: "None" }),
-          by === "key" && "Also the idempotency key: a second record with this key is not stored.",
+          by === "key" && [
+            "Also the idempotency key: a second record with this key is not stored. ",
+            scope,
+          ],
         ),
         field(
           "Partition",
@@ -63,10 +71,10 @@ export function openProduce({ topic, partition_count, configs }) {
             title: "Only printable ASCII characters",
             placeholder: "invoice-1042",
           }),
-          "Makes it safe to send this form again. Keys count per partition, so a copy that goes to another partition is stored there too.",
+          ["Makes it safe to send this form again. ", scope],
         ),
     ],
-    result: last?.values === values && outcome(last.produced),
+    result: last?.values === values && outcome(topic, last.produced, configs),
     async submit() {
       last = null;
       last = { values, produced: await produce(topic, values) };
@@ -91,15 +99,38 @@ function produce(topic, { key, partition, value = "", tombstone, headers, idempo
   return send("POST", apiURL(["topics", topic, "records"]), record, header);
 }
 
-/** @param {Produced} produced */
-function outcome({ partition, offset, duplicate }) {
+/**
+ * @param {string} topic
+ * @param {Produced} produced
+ * @param {Record<string, string> | null} configs
+ */
+function outcome(topic, { partition, offset, duplicate, conflict }, configs) {
+  /** @type {(href: string, text: string) => import("../lib/dom.js").Content} */
+  const leave = (href, text) => h("a", { href, onclick: closeDialog }, text);
   const place =
-    offset === null ? `in partition ${partition}` : `in partition ${partition} at offset ${offset}`;
-  return duplicate
-    ? notice(
-        "info",
-        h("b", {}, "Not stored: the idempotency key is known."),
-        ` The first record with it is ${place}.`,
-      )
-    : notice("good", h("b", {}, "Stored"), ` ${place}.`);
+    offset === null
+      ? `partition ${partition}`
+      : leave(
+          linkToRecord(topic, { partition, offset }),
+          `partition ${partition} at offset ${offset}`,
+        );
+  if (!duplicate) return notice("good", h("b", {}, "Stored"), " in ", place, ".");
+
+  // Without an offset, the partition may be the request's instead of the original's.
+  const original = offset !== null && [" The original is in ", place, "."];
+  if (!conflict)
+    return notice("info", h("b", {}, "Not stored: the idempotency key is known."), original);
+  return notice(
+    "warning",
+    h("b", {}, "Not stored: the idempotency key is known with another payload."),
+    original,
+    configs &&
+      (configs["dedup.conflict"] === "dead-letter"
+        ? [
+            " This record is kept as a ",
+            leave(link(["topics", topic, "dead-letters"]), "dead letter"),
+            ".",
+          ]
+        : " This record was dropped."),
+  );
 }

@@ -3,12 +3,14 @@
 
 import { field, input } from "../components/controls.js";
 import { openDialog } from "../components/dialog.js";
+import { keyWarnings } from "../components/key_settings.js";
 import { apiURL, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { bytes, duration } from "../lib/format.js";
 import { name } from "../lib/text.js";
 
 /** @typedef {import("../lib/schemas.js").Config} Config */
+/** @typedef {import("../lib/resources.js").Resource<import("../lib/schemas.js").Topic>} Described */
 
 const int64Max = "9223372036854775807";
 
@@ -28,8 +30,9 @@ export function inUnits(setting, value) {
 /**
  * @param {string} topic
  * @param {Config} config
+ * @param {Described} described
  */
-export function openEditSetting(topic, config) {
+export function openEditSetting(topic, config, described) {
   openDialog(
     ({ value }) => ({
       title: `Edit ${config.name}`,
@@ -37,6 +40,7 @@ export function openEditSetting(topic, config) {
       body: [
         config.documentation && h("p.muted", {}, config.documentation),
         field("Value", input("value", { value }), inUnits(config.name, value) || "\u00a0"),
+        warnings(described, config.name, value),
       ],
       async submit() {
         await send("PATCH", apiURL(["topics", topic, "configs"]), {
@@ -50,12 +54,25 @@ export function openEditSetting(topic, config) {
 }
 
 /**
+ * @param {Described} described
+ * @param {string} setting
+ * @param {string} [value] absent for the default
+ */
+function warnings({ data }, setting, value) {
+  return (
+    data?.configs &&
+    keyWarnings(data.configs, { ...data.configs, [setting]: value }, data.partition_count)
+  );
+}
+
+/**
  * A reset needs a confirmation, because a default such as that of retention.ms can delete records.
  *
  * @param {string} topic
  * @param {Config} config
+ * @param {Described} described
  */
-export function openResetSetting(topic, config) {
+export function openResetSetting(topic, config, described) {
   openDialog(() => ({
     title: `Reset ${config.name}`,
     action: "Reset",
@@ -68,6 +85,7 @@ export function openResetSetting(topic, config) {
         h("code", {}, name(config.value ?? "")),
         " at once.",
       ),
+      warnings(described, config.name),
     ],
     async submit() {
       await send("PATCH", apiURL(["topics", topic, "configs"]), { reset: [config.name] });

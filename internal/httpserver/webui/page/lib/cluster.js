@@ -21,6 +21,9 @@ export const clusterRight = "DESCRIBE on the cluster";
 
 export const rates = new History();
 
+/** @type {number | null} That of the last response. A user may lack the right to read it. */
+export let clusterVersion = null;
+
 /** How many responses in a row have reported a problem. */
 let unhealthyResponses = 0;
 
@@ -33,6 +36,7 @@ export function useShared(watched, range) {
   const url = apiURL(["cluster"], range);
   const loadCluster = async (/** @type {AbortSignal} */ signal) => {
     const cluster = await get(url, signal);
+    clusterVersion = cluster.cluster_version;
     unhealthyResponses = health(cluster).tone === "good" ? 0 : unhealthyResponses + 1;
     return cluster;
   };

@@ -50,6 +50,20 @@ export function link(segments, params) {
 }
 
 /**
+ * Returns a link that opens a record.
+ *
+ * @param {string} topic
+ * @param {import("./schemas.js").Place} place
+ */
+export function linkToRecord(topic, { partition, offset }) {
+  return link(["topics", topic, "records"], {
+    partition,
+    from: offset,
+    open: `${partition}-${offset}`,
+  });
+}
+
+/**
  * Returns a link to the current route with some parameters changed.
  *
  * @param {Params} changes

@@ -76,6 +76,7 @@
  * @property {number} under_replicated
  * @property {number | null} bytes
  * @property {string | null} dedup_by
+ * @property {Scope} [dedup_scope]
  * @property {string | null} cleanup_policy
  */
 
@@ -84,7 +85,18 @@
  * @property {number | null} begin_offset
  * @property {number | null} end_offset
  * @property {number | null} bytes
- * @property {{ keys_held: number, effective_window_ms: number, duplicates: number, conflicts: number }} [dedup]
+ * @property {Keys} [dedup]
+ */
+
+/** @typedef {"partition" | "topic"} Scope */
+
+/**
+ * @typedef {object} Keys
+ * @property {number} keys_held
+ * @property {number} effective_window_ms
+ * @property {number} duplicates
+ * @property {number} conflicts
+ * @property {{ stored: number, duplicate: number, conflicting: number, unchecked: number }} [totals]
  */
 
 /**
@@ -94,6 +106,7 @@
  * @property {number} partition_count
  * @property {number} replication_factor
  * @property {Record<string, string> | null} configs
+ * @property {Scope} [dedup_scope]
  * @property {(Replicas & Log)[]} partitions
  * @property {number} total
  */
@@ -136,6 +149,11 @@
  * @property {number | null} sequence
  * @property {Bytes} idempotency_key
  */
+
+/** @typedef {{ partition: number, offset: number }} Place */
+/** @typedef {Place & { ts: number | null, remaining_window_ms: number }} KeyHolder */
+/** @typedef {Pick<KafkaRecord, "ts" | "key" | "value" | "headers" | "idempotency_key" | "truncated">} Contents */
+/** @typedef {Contents & { position: number, received: number, partition: number, original: Place | null }} Conflict */
 
 /**
  * @typedef {object} ListedGroup

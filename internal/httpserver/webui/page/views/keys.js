@@ -3,6 +3,13 @@
 
 import { button } from "../components/controls.js";
 import { empty } from "../components/empty.js";
+import {
+  keyHeader,
+  lacksRecommended,
+  manyPartitionsWarning,
+  partitionScopeRisk,
+  topicScopeCost,
+} from "../components/key_settings.js";
 import { card, figures } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { pageSize, pager, table } from "../components/table.js";
@@ -10,20 +17,57 @@ import { openTurnOnKeys } from "../dialogs/turn_on_keys.js";
 import { h } from "../lib/dom.js";
 import { count, duration, sum } from "../lib/format.js";
 import { name, shellWord } from "../lib/text.js";
+import { lookupCard } from "./key_lookup.js";
 
 /** @typedef {import("../lib/schemas.js").Topic} Topic */
+/** @typedef {{ title: string, hint: string, of: (p: Topic["partitions"][0]) => number | undefined }} Counter */
+
+/** @type {Counter[]} */
+const replicatedCounters = [
+  { title: "Stored", hint: "with a new key", of: (p) => p.dedup?.totals?.stored },
+  { title: "Duplicates", hint: "known key, same payload", of: (p) => p.dedup?.totals?.duplicate },
+  { title: "Conflicts", hint: "known key, other payload", of: (p) => p.dedup?.totals?.conflicting },
+  { title: "Unchecked", hint: "stored without a key", of: (p) => p.dedup?.totals?.unchecked },
+];
+
+/** @type {Counter[]} Those that exist below cluster version 3. */
+const leaderCounters = [
+  { title: "Duplicates", hint: "including dropped conflicts", of: (p) => p.dedup?.duplicates },
+  { title: "Conflicts", hint: "known key, other payload", of: (p) => p.dedup?.conflicts },
+];
+
+/** @type {Counter} The replicated counters leave out rejected records. */
+const conflictsSeen = {
+  title: "Conflicts seen",
+  hint: "including rejected ones, since the leader's node started",
+  of: (p) => p.dedup?.conflicts,
+};
+
+/** @type {Record<string, string>} By the value of dedup.conflict. */
+const conflictOutcomes = {
+  drop: "dropped",
+  reject: "rejected",
+  "dead-letter": "kept as a dead letter",
+};
 
 /**
- * @param {string} _name
+ * @param {string} topicName
  * @param {import("./topic.js").TopicResource} topic
  */
-export function keysTab(_name, topic) {
-  return card({ id: "keys" }, loaded(topic, "DESCRIBE on the topic", keys));
+export function keysTab(topicName, topic) {
+  const { data } = topic;
+  // A lookup needs only READ, so it is offered even if the settings are unknown.
+  const searchable =
+    data && (!data.configs || ["header", "key"].includes(data.configs["dedup.by"]));
+  return [
+    searchable && lookupCard(topicName),
+    card({ id: "keys" }, loaded(topic, "DESCRIBE on the topic", keys)),
+  ];
 }
 
 /** @param {Topic} topic */
 function keys(topic) {
-  const { configs, partitions } = topic;
+  const { configs, partitions, dedup_scope } = topic;
   if (!configs && !partitions.some((p) => p.dedup)) {
     return empty(
       "lock",
@@ -35,14 +79,18 @@ function keys(topic) {
     return empty(
       "key",
       "Idempotency keys are off",
-      "An idempotent producer covers only its own retries. With keys, a partition also drops a record whose idempotency key it has stored, by default for 24 hours.",
-      `oncemq topic alter ${shellWord(topic.topic)} --config dedup.by=header`,
-      button("key", "Turn on keys", () => openTurnOnKeys(topic.topic), { class: "primary" }),
+      "An idempotent producer covers only its own retries. With keys, the topic also drops a record whose idempotency key it has stored, by default for 24 hours.",
+      `oncemq topic alter ${shellWord(topic.topic)} --idempotency-keys`,
+      button("key", "Turn on keys", () => openTurnOnKeys(topic), { class: "primary" }),
     );
   }
 
   const windows = partitions.flatMap((p) => p.dedup?.effective_window_ms ?? []);
-  const scope = topic.total > pageSize ? "in the partitions on this page" : "in all partitions";
+  const paged = topic.total > pageSize;
+  const replicated = partitions.every((p) => !p.dedup || p.dedup.totals);
+  const counters = replicated
+    ? replicatedCounters.concat(configs?.["dedup.conflict"] === "reject" ? conflictsSeen : [])
+    : leaderCounters;
   return [
     h(
       "header",
@@ -52,30 +100,43 @@ function keys(topic) {
         {},
         h("h2", {}, "Idempotency keys"),
         configs && h("p.muted", {}, rules(configs)),
+        dedup_scope &&
+          h(
+            "p.muted",
+            {},
+            dedup_scope === "topic"
+              ? ["A key holds in all partitions. ", topicScopeCost]
+              : partitionScopeRisk,
+          ),
         h(
           "p.muted",
           {},
-          "Duplicates and conflicts are what the replicas' nodes have counted since each started.",
+          replicated
+            ? "The counts are of acknowledged records, and survive failovers and restarts."
+            : "Each leader's node has counted since it started. From cluster version 3 on, counts survive failovers.",
+          paged && " The sums cover only the partitions on this page.",
         ),
       ),
+      configs &&
+        lacksRecommended(configs) &&
+        button("key", "Use recommended settings", () => openTurnOnKeys(topic)),
     ),
+    dedup_scope === "topic" && manyPartitionsWarning(topic.partition_count),
     figures([
-      ["Keys held", count(sum(partitions, (p) => p.dedup?.keys_held)), scope],
+      [
+        "Keys held",
+        count(sum(partitions, (p) => p.dedup?.keys_held)),
+        paged ? "on this page" : "in all partitions",
+      ],
       [
         "Effective window",
         duration(windows.length > 0 ? Math.min(...windows) : null),
         "how long a key is remembered",
       ],
-      [
-        "Duplicates",
-        count(sum(partitions, (p) => p.dedup?.duplicates)),
-        "including dropped conflicts",
-      ],
-      [
-        "Conflicts",
-        count(sum(partitions, (p) => p.dedup?.conflicts)),
-        "a known key with another payload",
-      ],
+      ...counters.map(
+        (c) =>
+          /** @type {[string, string, string]} */ ([c.title, count(sum(partitions, c.of)), c.hint]),
+      ),
     ]),
     table(
       [
@@ -87,8 +148,12 @@ function keys(topic) {
           hint: "dedup.window.ms, or less if keys were evicted early",
           cell: (p) => duration(p.dedup?.effective_window_ms),
         },
-        { title: "Duplicates", class: "number", cell: (p) => count(p.dedup?.duplicates) },
-        { title: "Conflicts", class: "number", cell: (p) => count(p.dedup?.conflicts) },
+        ...counters.map(({ title, hint, of }) => ({
+          title,
+          hint,
+          class: "number",
+          cell: (/** @type {Topic["partitions"][0]} */ p) => count(of(p)),
+        })),
       ],
       partitions,
       (p) => p.partition,
@@ -104,13 +169,19 @@ function keys(topic) {
  */
 function rules(configs) {
   const by = configs["dedup.by"];
-  const header = ["the header ", h("code", {}, name(configs["dedup.header"] ?? "idempotency-key"))];
+  const header = [
+    "the header ",
+    h("code", {}, name(keyHeader(configs))),
+    configs["dedup.header.match"] === "ignore-case"
+      ? ", whose name can be in any case"
+      : ", whose name is case-sensitive",
+  ];
   return [
     "A record is identified by ",
     by === "header" ? header : by === "key" ? "its record key" : "its key and value",
     by !== "content" && [
       `. One without it is ${configs["dedup.missing"] === "reject" ? "rejected" : "stored unchecked"}`,
-      `, and a conflict is ${configs["dedup.conflict"] === "reject" ? "rejected" : "dropped"}`,
+      `, and a conflict is ${conflictOutcomes[configs["dedup.conflict"] ?? "drop"]}`,
     ],
     ".",
   ];

@@ -9,7 +9,7 @@ import { hexDump, toBytes, toHex, toText } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { bytes, count, dateTime } from "../lib/format.js";
 import { indentJSON, isJSON } from "../lib/json.js";
-import { link, linkWith, param } from "../lib/router.js";
+import { linkToRecord, linkWith, param } from "../lib/router.js";
 import { content, name } from "../lib/text.js";
 
 /** @typedef {import("../lib/schemas.js").Bytes} Bytes */
@@ -47,12 +47,6 @@ function inline(data) {
  * @param {KafkaRecord} record
  */
 export function recordDetail(topic, record) {
-  const { partition, offset } = record;
-  const own = link(["topics", topic, "records"], {
-    partition,
-    from: offset,
-    open: `${partition}-${offset}`,
-  });
   return h(
     "div.record",
     {},
@@ -61,7 +55,7 @@ export function recordDetail(topic, record) {
       "section",
       {},
       properties(record),
-      h("a", { href: own }, icon("link"), " Link to this record"),
+      h("a", { href: linkToRecord(topic, record) }, icon("link"), " Link to this record"),
     ),
   );
 }
@@ -118,6 +112,42 @@ function value(topic, { partition, offset, value, value_bytes }) {
   ];
 }
 
+/**
+ * @param {string} topic
+ * @param {import("../lib/schemas.js").Place} place
+ */
+export function recordLink(topic, place) {
+  return h(
+    "a",
+    { href: linkToRecord(topic, place) },
+    `partition ${place.partition}, offset ${place.offset}`,
+  );
+}
+
+/**
+ * A record for comparison with another. JSON is not indented, because white space can be all that
+ * differs.
+ *
+ * @param {import("../lib/schemas.js").Contents} record
+ */
+export function comparable(record) {
+  const { value } = record;
+  const binary = value !== null && typeof value !== "string";
+  return [
+    h(
+      "pre",
+      { class: binary && "hex", tabindex: 0 },
+      binary ? hexDump(toBytes(value)) : value ? content(value) : inline(value),
+    ),
+    record.truncated && notice("info", "This record is too large to be shown in full."),
+    pairs("properties", [
+      ["Key", inline(record.key)],
+      ["Timestamp", dateTime(record.ts)],
+    ]),
+    headers(record),
+  ];
+}
+
 /** @param {string} json */
 function highlighted(json) {
   return indentJSON(json).map(({ text, kind }) =>
@@ -153,14 +183,21 @@ function properties(record) {
       ["Producer", producer],
       record.idempotency_key !== null && ["Idempotency key", inline(record.idempotency_key)],
     ]),
+    headers(record),
+    record.truncated && record.headers.length > 0 && h("p.muted", {}, headersNote),
+  ];
+}
+
+/** @param {import("../lib/schemas.js").Contents} record */
+function headers({ headers }) {
+  return [
     h("h3", {}, "Headers"),
-    record.headers.length > 0
+    headers.length > 0
       ? pairs(
           "headers",
-          record.headers.map((header) => [inline(header.name), inline(header.value)]),
+          headers.map((header) => [inline(header.name), inline(header.value)]),
         )
       : h("p.muted", {}, "None"),
-    record.truncated && record.headers.length > 0 && h("p.muted", {}, headersNote),
   ];
 }
 

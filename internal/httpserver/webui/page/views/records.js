@@ -10,7 +10,7 @@ import { empty } from "../components/empty.js";
 import { icon } from "../components/icon.js";
 import { badge, card } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
-import { table } from "../components/table.js";
+import { opener, table } from "../components/table.js";
 import { h } from "../lib/dom.js";
 import { bytes, dateTime, plural } from "../lib/format.js";
 import { follow, readPage } from "../lib/records.js";
@@ -161,20 +161,13 @@ function setTime({ target }) {
 function rows({ topic, newestFirst }, records) {
   const id = (/** @type {KafkaRecord} */ r) => `${r.partition}-${r.offset}`;
   const open = param("open");
-  const opener = (/** @type {KafkaRecord} */ r) => {
-    const expanded = id(r) === open;
-    const onclick = () => navigate(linkWith({ open: !expanded && id(r) }), { replace: true });
-    const label = `Record at offset ${r.offset} of partition ${r.partition}`;
-    return h(
-      "button.opener",
-      { onclick, "aria-expanded": String(expanded), "aria-label": label },
-      icon("right"),
-      r.offset,
-    );
-  };
   return table(
     [
-      { title: "Offset", cell: opener },
+      {
+        title: "Offset",
+        cell: (r) =>
+          opener(id(r), `Record at offset ${r.offset} of partition ${r.partition}`, r.offset),
+      },
       { title: "Partition", class: "number", cell: (r) => r.partition },
       { title: "Timestamp", class: "optional time", cell: (r) => dateTime(r.ts) },
       { title: "Key", class: "key", cell: (r) => preview(r.key) },

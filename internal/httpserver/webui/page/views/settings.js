@@ -15,15 +15,20 @@ import { name } from "../lib/text.js";
 
 /** @typedef {import("../lib/schemas.js").Config} Config */
 
-/** @param {string} topic */
-export function settingsTab(topic) {
+/**
+ * @param {string} topic
+ * @param {import("./topic.js").TopicResource} described
+ */
+export function settingsTab(topic, described) {
   const configs = use(apiURL(["topics", topic, "configs"]), 10_000);
   return card(
     {
       id: "settings",
       actions: [searchBox("Search settings"), filterBox("changed", "Only those set on this topic")],
     },
-    loaded(configs, "DESCRIBE_CONFIGS on the topic", (data) => list(topic, data.configs)),
+    loaded(configs, "DESCRIBE_CONFIGS on the topic", (data) =>
+      list(topic, data.configs, described),
+    ),
   );
 }
 
@@ -35,8 +40,9 @@ function setOnTopic(config) {
 /**
  * @param {string} topic
  * @param {Config[]} configs
+ * @param {import("./topic.js").TopicResource} described
  */
-function list(topic, configs) {
+function list(topic, configs, described) {
   const search = param("search").toLowerCase();
   const shown = configs.filter(
     (c) => c.name.includes(search) && (param("changed") !== "true" || setOnTopic(c)),
@@ -69,7 +75,7 @@ function list(topic, configs) {
       {
         title: "Change",
         class: "number",
-        cell: (c) => (c.read_only ? muted("Read-only") : actions(topic, c)),
+        cell: (c) => (c.read_only ? muted("Read-only") : actions(topic, c, described)),
       },
     ],
     shown,
@@ -80,8 +86,9 @@ function list(topic, configs) {
 /**
  * @param {string} topic
  * @param {Config} config
+ * @param {import("./topic.js").TopicResource} described
  */
-function actions(topic, config) {
+function actions(topic, config, described) {
   const props = (/** @type {string} */ verb) => ({
     class: "small",
     "aria-label": `${verb} ${config.name}`,
@@ -90,8 +97,8 @@ function actions(topic, config) {
     "div.actions",
     {},
     setOnTopic(config) &&
-      button(null, "Reset", () => openResetSetting(topic, config), props("Reset")),
-    button(null, "Edit", () => openEditSetting(topic, config), props("Edit")),
+      button(null, "Reset", () => openResetSetting(topic, config, described), props("Reset")),
+    button(null, "Edit", () => openEditSetting(topic, config, described), props("Edit")),
   );
 }
 

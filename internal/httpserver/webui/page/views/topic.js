@@ -3,7 +3,7 @@
 
 import { button } from "../components/controls.js";
 import { empty } from "../components/empty.js";
-import { card, figures, switcher } from "../components/layout.js";
+import { card, figures, notice, switcher } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { pageRange, pageSize } from "../components/table.js";
 import { openDeleteTopic } from "../dialogs/delete_topic.js";
@@ -13,6 +13,7 @@ import { h } from "../lib/dom.js";
 import { bytes, count, sum, unknown } from "../lib/format.js";
 import { use } from "../lib/resources.js";
 import { link } from "../lib/router.js";
+import { deadLettersTab } from "./dead_letters.js";
 import { keysTab } from "./keys.js";
 import { partitionsTab } from "./partitions.js";
 import { producersTab } from "./producers.js";
@@ -28,6 +29,7 @@ const tabs = [
   { id: "partitions", title: "Partitions", draw: partitionsTab, paged: true },
   { id: "producers", title: "Producers", draw: producersTab, paged: false },
   { id: "keys", title: "Idempotency keys", draw: keysTab, paged: true },
+  { id: "dead-letters", title: "Dead letters", draw: deadLettersTab, paged: false },
   { id: "settings", title: "Settings", draw: settingsTab, paged: false },
 ];
 
@@ -75,12 +77,25 @@ export function topicView(name, tabID) {
 }
 
 /** @param {Topic} topic */
-function summary({ partition_count, replication_factor, partitions, configs }) {
+function summary({ partition_count, replication_factor, partitions, configs, dedup_scope }) {
   const by = configs && (configs["dedup.by"] ?? "none");
-  return figures([
-    ["Partitions", count(partition_count)],
-    ["Replication factor", replication_factor],
-    partition_count <= pageSize && ["Size", bytes(sum(partitions, (p) => p.bytes))],
-    ["Idempotency keys", by === null ? unknown : by === "none" ? "Off" : `By ${by}`],
-  ]);
+  const leaderless = dedup_scope === "topic" && partitions.find((p) => p.leader === null);
+  return [
+    leaderless &&
+      notice(
+        "warning",
+        `Partition ${leaderless.partition} has no leader, so the topic accepts no new idempotency key. `,
+        "In a long outage, dedup.scope=partition lets the other partitions continue, but they may then store duplicates.",
+      ),
+    figures([
+      ["Partitions", count(partition_count)],
+      ["Replication factor", replication_factor],
+      partition_count <= pageSize && ["Size", bytes(sum(partitions, (p) => p.bytes))],
+      ["Idempotency keys", by === null ? unknown : by === "none" ? "Off" : `By ${by}`],
+      dedup_scope !== undefined && [
+        "Scope of keys",
+        dedup_scope === "topic" ? "Whole topic" : "Partition",
+      ],
+    ]),
+  ];
 }

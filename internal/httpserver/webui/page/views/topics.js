@@ -71,7 +71,7 @@ export function topicTable(topics, { brief, total = topics.length }) {
         cell: (t) => bytes(t.bytes),
       },
       !brief && { title: "Cleanup", class: "optional", cell: (t) => t.cleanup_policy ?? unknown },
-      !brief && { title: "Idempotency keys", class: "optional", cell: (t) => keyMode(t.dedup_by) },
+      !brief && { title: "Idempotency keys", class: "optional", cell: keyMode },
     ],
     topics,
     (t) => t.topic,
@@ -85,8 +85,8 @@ function state({ leaderless, under_replicated }) {
   return badge("good", "Healthy");
 }
 
-/** @param {string | null} by the setting dedup.by */
-function keyMode(by) {
+/** @param {ListedTopic} topic */
+function keyMode({ dedup_by: by, dedup_scope }) {
   if (by === null) return unknown;
-  return by === "none" ? muted("Off") : badge("info", `by ${by}`);
+  return by === "none" ? muted("Off") : badge("info", `by ${by}, per ${dedup_scope}`);
 }

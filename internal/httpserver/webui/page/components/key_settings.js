@@ -1,0 +1,185 @@
+// @ts-check
+// The fields that choose a topic's idempotency keys, and the warnings about a choice.
+
+import { clusterVersion } from "../lib/cluster.js";
+import { h } from "../lib/dom.js";
+import { count } from "../lib/format.js";
+import { name } from "../lib/text.js";
+import { field, select } from "./controls.js";
+import { notice } from "./layout.js";
+
+/** @typedef {Record<string, string | undefined>} Configs A setting that is absent has its default. */
+/** @typedef {import("./dialog.js").Values} Values */
+
+/** The settings of `oncemq topic create --idempotency-keys`, with what each does. */
+const recommended = [
+  ["dedup.by", "header"],
+  ["dedup.header.match", "ignore-case", "The header's name can be in any case."],
+  ["dedup.scope", "topic", "A key holds in all partitions."],
+  ["dedup.conflict", "dead-letter", "A known key with another payload is kept for review."],
+];
+const recommendedClusterVersion = 3;
+/** The partition count above which topic scope causes a warning. */
+const manyPartitions = 32;
+
+export const topicScopeCost = "While one partition is unavailable, the topic accepts no new key.";
+export const partitionScopeRisk =
+  "Keys count per partition, so a copy that goes to another partition is stored there too.";
+
+/** @param {Configs} configs */
+export function keyHeader(configs) {
+  return configs["dedup.header"] ?? "idempotency-key";
+}
+
+/**
+ * Whether a topic has keys in a header without all recommended settings. With keys of another kind,
+ * those settings would make it forget them.
+ *
+ * @param {Configs} configs
+ */
+export function lacksRecommended(configs) {
+  return (
+    configs["dedup.by"] === "header" &&
+    recommended.some(([setting, value]) => configs[setting] !== value)
+  );
+}
+
+/**
+ * Returns the settings that keyFields stand for.
+ *
+ * @param {Values} values
+ * @returns {Configs}
+ */
+export function chosenKeys(values) {
+  return values.recommended
+    ? Object.fromEntries(recommended)
+    : { "dedup.by": values.by || undefined };
+}
+
+/**
+ * The checkbox "recommended" and, while it is cleared, the field "by".
+ *
+ * @param {Values} values
+ * @param {Configs} configs those that the topic will have
+ * @param {{ optional?: boolean }} [options] optional offers "Off"
+ */
+export function keyFields(values, configs, { optional } = {}) {
+  const checked = Boolean(values.recommended);
+  /** @type {[value: string, text: string][]} */
+  const modes = [
+    ["header", "By header"],
+    ["key", "By record key"],
+    ["content", "By record key and value"],
+  ];
+  if (optional) modes.unshift(["", "Off"]);
+  return [
+    h(
+      "label.check",
+      {},
+      h("input", { type: "checkbox", name: "recommended", checked }),
+      "Idempotency keys for the whole topic (recommended)",
+    ),
+    checked
+      ? recommendedSettings(configs, " Until then, clear the checkbox and choose keys by header.")
+      : field(
+          "Idempotency keys per partition",
+          select("by", modes, { value: values.by ?? "" }),
+          modeHint(values.by, configs),
+        ),
+  ];
+}
+
+/**
+ * @param {string | undefined} by
+ * @param {Configs} configs
+ */
+function modeHint(by, configs) {
+  if (by === "header")
+    return ["Producers name each operation in the header ", name(keyHeader(configs)), "."];
+  if (by === "key")
+    return "Only for record keys that occur once. With a customer ID as the key, that customer's later records are dropped.";
+  if (by === "content") return "Two real payments that look alike are stored once.";
+  return "Without keys, a record that an application sends twice is stored twice.";
+}
+
+/**
+ * Lists the recommended settings.
+ *
+ * @param {Configs} configs those that the topic will have
+ * @param {string} [alternative] what to do while the cluster version is too low
+ */
+export function recommendedSettings(configs, alternative) {
+  const items = recommended.map(([setting, value, effect]) =>
+    h(
+      "li",
+      {},
+      h("code", {}, name(`${setting}=${configs[setting]}`)),
+      h(
+        "small",
+        {},
+        configs[setting] !== value
+          ? "Overridden by the other settings."
+          : setting === "dedup.by"
+            ? modeHint(value, configs)
+            : effect,
+      ),
+    ),
+  );
+  return h(
+    "div.recommended",
+    {},
+    h("ul", {}, items),
+    clusterVersion !== null &&
+      clusterVersion < recommendedClusterVersion &&
+      notice(
+        "warning",
+        `These settings need cluster version ${recommendedClusterVersion}, and this cluster has version ${clusterVersion}. Upgrade all nodes, then run `,
+        h("code", {}, "oncemq cluster finalize"),
+        ".",
+        alternative,
+      ),
+  );
+}
+
+/**
+ * Says how a change of settings lets duplicates in, and what topic scope costs.
+ *
+ * @param {Configs} before
+ * @param {Configs} after
+ * @param {number} partitions
+ */
+export function keyWarnings(before, after, partitions) {
+  const forgets =
+    scopeOf(before) !== null &&
+    (before["dedup.by"] !== after["dedup.by"] ||
+      (after["dedup.by"] === "header" && keyHeader(before) !== keyHeader(after)));
+  const newScope = scopeOf(after) !== scopeOf(before) && scopeOf(after);
+  return [
+    forgets &&
+      notice(
+        "warning",
+        "The topic will forget its idempotency keys, so a resend of an earlier record is stored again.",
+      ),
+    newScope === "partition" && notice("warning", partitionScopeRisk),
+    newScope === "topic" && notice("info", topicScopeCost),
+    newScope === "topic" && manyPartitionsWarning(partitions),
+  ];
+}
+
+/** @param {Configs} configs */
+function scopeOf(configs) {
+  return (configs["dedup.by"] ?? "none") === "none"
+    ? null
+    : (configs["dedup.scope"] ?? "partition");
+}
+
+/** @param {number} partitions of a topic with topic scope */
+export function manyPartitionsWarning(partitions) {
+  return (
+    partitions > manyPartitions &&
+    notice(
+      "warning",
+      `Each new key is checked in all ${count(partitions)} partitions. More than ${manyPartitions} slow down writes considerably.`,
+    )
+  );
+}
