@@ -241,7 +241,7 @@ func TestDemoPage(t *testing.T) {
 	if *screenshot != "" {
 		short := startWebDemo(t)
 		defer short.stop()
-		p.Resize(1280, 1180)
+		p.Resize(1280, 1390)
 		p.open(short.url, "Run complete")
 		p.Press(browser.End)
 		if err := os.WriteFile(*screenshot, p.Screenshot(), 0o644); err != nil {
@@ -271,6 +271,7 @@ func (p demoPage) checkScenes(url string, scenes [][]pageEvent) {
 	p.Press(browser.End)
 	p.mustShow(".charges", "3 charges of 40.00", "1 charge of 40.00", "4 charges of 40.00", "1 charge of 40.00")
 	p.mustShowScene(scenes[3])
+	p.mustShow(".added", "leads partition 1: 0 records")
 	var records []string
 	for _, events := range scenes[:4] {
 		last := lastCluster(events)

@@ -31,14 +31,14 @@ type exchange struct {
 	raw      *kmsg.ProduceResponse
 }
 
-// attempt sends a produce request to the leader in s.seen, waits for the response, and emits the
+// attempt sends a produce request to its partition's leader, waits for the response, and emits the
 // events of the attempt.
 func (s *scene) attempt(producer string, req *kmsg.ProduceRequest, timeout time.Duration) (x exchange, err error) {
-	before := s.seen
 	request, err := s.announce(producer, req)
 	if err != nil {
 		return x, err
 	}
+	before := s.seenOf(request.Partition)
 	req.TimeoutMillis = int32(timeout.Milliseconds())
 	err = s.connect(request.Node, func(c *rawclient.Client) (err error) {
 		x.raw, err = rawclient.Roundtrip[*kmsg.ProduceResponse](c, req)
@@ -70,9 +70,9 @@ func (s *scene) announce(producer string, req *kmsg.ProduceRequest) (*Request, e
 	if len(batches) != 1 {
 		return nil, errors.New("produce request does not have exactly one batch")
 	}
-	b := batches[0]
+	b, partition := batches[0], req.Topics[0].Partitions[0].Partition
 	r := &Request{
-		Number: len(s.requests) + 1, Producer: producer, Node: s.seen.leader,
+		Number: len(s.requests) + 1, Producer: producer, Partition: partition, Node: s.seenOf(partition).leader,
 		ProducerID: -1, Epoch: -1, Sequence: -1,
 	}
 	if b.ProducerID >= 0 {
@@ -115,17 +115,28 @@ func responseOf(resp *kmsg.ProduceResponse) (Response, error) {
 
 // emitResponse emits a response, and records a violation if the log contradicts it.
 func (s *scene) emitResponse(request *Request, r Response) {
-	if r.Outcome == OutcomeAcknowledged && !s.seen.holds(r.Offset, request.Payments) {
+	if r.Outcome == OutcomeAcknowledged && !s.isStored(request, r.Offset) {
 		s.violations = append(s.violations, fmt.Sprintf(
 			"Attempt %d was acknowledged with offset %d, but is not stored there.", request.Number, r.Offset))
 	}
 	s.emit(Event{Type: TypeResponse, Text: describeResponse(request, r), Request: request, Response: &r})
 }
 
+// isStored reports whether the logs agree with the offset that a request was acknowledged with. A
+// known key gets its original's offset, or a negative one if the original is in another partition.
+func (s *scene) isStored(request *Request, offset batch.Offset) bool {
+	if offset < 0 {
+		return request.Partition != 0 && s.seen.offsetOfKey(request.IdempotencyKey) >= 0
+	}
+	o := s.seenOf(request.Partition)
+	return o.holds(offset, request.Payments) || o.offsetOfKey(request.IdempotencyKey) == offset
+}
+
 // emitAttempt emits the row of a request. response is nil while the request is in flight.
 func (s *scene) emitAttempt(request *Request, response *Response, before observation) Action {
-	a := compare(request, response, before, s.seen)
-	a.Row = rowOf(request, response, a, before, s.seen)
+	after := s.seenOf(request.Partition)
+	a := compare(request, response, before, after)
+	a.Row = rowOf(request, response, a, before, after)
 	text := fmt.Sprintf("Node %d %s.", request.Node, a.Row.LeaderDoes)
 	s.emit(Event{Type: TypeAttempt, Text: text, Request: request, Attempt: &a})
 	return a.Action
@@ -154,10 +165,7 @@ func compare(r *Request, response *Response, before, after observation) Attempt 
 		a.Action, a.Offset = ActionDeduplicated, state.window[original].Base
 	case r.IdempotencyKey != "" && after.producers[r.ProducerID].next > state.next:
 		// The leader has taken the batch's sequences, but no record.
-		a.Action = ActionDropped
-		if offsets := after.offsetsOf(r.Payments[0]); len(offsets) > 0 {
-			a.Offset = offsets[0]
-		}
+		a.Action, a.Offset = ActionDropped, after.offsetOfKey(r.IdempotencyKey)
 	}
 	return a
 }

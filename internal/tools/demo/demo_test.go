@@ -72,7 +72,9 @@ var wantScenes = map[Scene]struct {
 		"B epoch 0 seq 0, expects 0: dropped at 0, acknowledged 0, log end 1",
 		"B epoch 0 seq 1, expects 1: dropped at 0, acknowledged 0, log end 1",
 		"C epoch 0 seq 0, expects 0: dropped at 0, acknowledged 0, log end 1",
-	}, checkRequestsCarryTheKey},
+		"D epoch 0 seq 0, expects 0: dropped at -1, acknowledged -2147483648, log end 0",
+		"B epoch 0 seq 2, expects 2: dropped at 0, acknowledged 0, log end 1",
+	}, checkKeysAreTaught},
 	SceneKillLeader: {[]batch.Offset{0}, []string{
 		"A epoch 0 seq 0, expects 0: appended at 0, timed_out -1, log end 3",
 		"A epoch 0 seq 0, expects 3: deduplicated at 0, timed_out -1, log end 3",
@@ -146,9 +148,17 @@ func checkSlowFollowerIsBehind(t *testing.T, events []Event) {
 	}
 }
 
-func checkRequestsCarryTheKey(t *testing.T, events []Event) {
+func checkKeysAreTaught(t *testing.T, events []Event) {
+	for _, want := range []string{
+		"topic create payments --idempotency-keys", "accepts no new key", "to partition 1", "finds key in partition 0",
+		"finds a conflict", "dead letter: 45.00 for invoice-1", "finds partition 0, offset 0",
+	} {
+		if !slices.ContainsFunc(events, func(e Event) bool { return strings.Contains(e.Text, want) }) {
+			t.Errorf("no event says %q", want)
+		}
+	}
 	for _, e := range ofType(events, TypeAttempt) {
-		if e.Request.IdempotencyKey != "invoice-1" || !strings.HasSuffix(e.Attempt.Row.BatchCarries, "key invoice-1") {
+		if e.Request.IdempotencyKey != "invoice-1" || !strings.Contains(e.Attempt.Row.BatchCarries, "key invoice-1") {
 			t.Errorf("request = %+v with row %+v, want key invoice-1", e.Request, e.Attempt.Row)
 		}
 	}
@@ -223,6 +233,21 @@ func TestStoredRetryIsReportedAsBrokenGuarantee(t *testing.T) {
 	}
 	if summary.CopiesWithIdempotence != 2 || summary.GuaranteesHeld || !strings.Contains(summary.Text, "broke a guarantee") {
 		t.Errorf("summary = %+v %q, want 2 copies and a broken guarantee", summary.Summary, summary.Text)
+	}
+}
+
+// The defaults stand in for brokers that ignore dedup.scope and dedup.conflict.
+func TestStoredCopyAndMissingDeadLetterAreReportedAsBrokenGuarantees(t *testing.T) {
+	t.Parallel()
+	sc := withKeys
+	sc.configs = map[string]string{"dedup.by": "header"}
+	events, err := record(t, sc)
+	if !errors.Is(err, ErrGuaranteeBroken) {
+		t.Fatalf("error = %v, want ErrGuaranteeBroken", err)
+	}
+	const want = "GUARANTEE BROKEN: The conflict should have one dead letter. The log should hold 1 charge."
+	if text := ofType(events, TypeResult)[0].Text; !strings.HasSuffix(text, want) {
+		t.Errorf("result = %q, want it to end with %q", text, want)
 	}
 }
 

@@ -58,7 +58,7 @@ const (
 	SceneTwoProducers       Scene = "two_producers"
 )
 
-// Cluster is the state of the brokers and of the topic's only partition.
+// Cluster is the state of the brokers and of the topic's partition 0.
 type Cluster struct {
 	Topic string `json:"topic"`
 	Nodes []Node `json:"nodes"` // ascending by ID
@@ -66,6 +66,14 @@ type Cluster struct {
 	HighWatermark batch.Offset `json:"high_watermark"`
 	// Log holds the records below the high watermark, as last fetched from the leader.
 	Log []Record `json:"log"`
+	// AddedPartition is partition 1, once the scene "with_keys" has added it.
+	AddedPartition *AddedPartition `json:"added_partition,omitempty"`
+}
+
+// AddedPartition is the state of partition 1.
+type AddedPartition struct {
+	Leader  int `json:"leader"`  // the leader's node ID
+	Records int `json:"records"` // the number of records in its log
 }
 
 // Node is a broker and its replica of the partition.
@@ -117,9 +125,10 @@ type Record struct {
 type Request struct {
 	// Number counts the requests of a scene from 1.
 	Number int `json:"number"`
-	// Producer names the client instance: "A", "B" or "C".
-	Producer string `json:"producer"`
-	Node     int    `json:"node"` // the receiver
+	// Producer names the client instance: "A", "B", "C" or "D".
+	Producer  string `json:"producer"`
+	Node      int    `json:"node"`      // the receiver
+	Partition int32  `json:"partition"` // the partition to which the batch is sent
 	// Retry means that the producer has sent the same batch before.
 	Retry          bool             `json:"retry"`
 	ProducerID     batch.ProducerID `json:"producer_id"` // -1 without idempotence
@@ -132,9 +141,10 @@ type Request struct {
 // Response is how a request ended for its producer.
 type Response struct {
 	// Outcome is "acknowledged", "timed_out", "disconnected" or "rejected".
-	Outcome Outcome      `json:"outcome"`
-	Offset  batch.Offset `json:"offset"`          // -1 unless acknowledged
-	Error   string       `json:"error,omitempty"` // Kafka's name of the error code
+	Outcome Outcome `json:"outcome"`
+	// Offset is -1 unless acknowledged, and negative if the original is in another partition.
+	Offset batch.Offset `json:"offset"`
+	Error  string       `json:"error,omitempty"` // Kafka's name of the error code
 }
 
 // Outcome is the kind of a Response.
@@ -157,7 +167,7 @@ type Attempt struct {
 	// Action is "appended", "deduplicated" (a retry), "dropped" (by idempotency key) or "rejected".
 	Action Action `json:"action"`
 	// Offset is where the batch was appended, where the leader's window has it, or where the record
-	// with its idempotency key is; otherwise -1.
+	// with its idempotency key is in the same partition; otherwise -1.
 	Offset batch.Offset `json:"offset"`
 	// LogEnd is the high watermark after the request.
 	LogEnd batch.Offset `json:"log_end"`

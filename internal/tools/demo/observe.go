@@ -3,6 +3,7 @@ package demo
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -13,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
-// observation is what the brokers reported at a moment when nothing was being replicated.
+// observation is what the brokers reported of a partition while nothing was being replicated.
 type observation struct {
 	Cluster
 	leader    int // node ID
@@ -27,30 +28,46 @@ type producerState struct {
 	window []wire.WindowBatch
 }
 
-// observe waits until the partition has a leader that has committed all it accepted, and until
-// every node that is up has caught up. It then updates s.seen, and emits any change.
+// observe waits until each partition has a leader that has committed all it accepted, and until
+// every node that is up has caught up. It then updates s.seen and s.added, and emits any change.
 func (s *scene) observe() error {
 	var o observation
-	if err := s.await(func() (err error) { o, err = s.read(); return err }); err != nil {
+	err := s.await(func() (err error) {
+		o, err = s.read(0)
+		if err == nil && s.added != nil {
+			*s.added, err = s.read(1)
+			o.AddedPartition = &AddedPartition{Leader: s.added.leader, Records: len(s.added.Log)}
+		}
+		return err
+	})
+	if err != nil {
 		return fmt.Errorf("read the brokers: %w", err)
 	}
-	if !slices.Equal(o.Nodes, s.seen.Nodes) || !slices.Equal(o.Log, s.seen.Log) {
+	if !reflect.DeepEqual(o.Cluster, s.seen.Cluster) {
 		s.emit(Event{Type: TypeCluster, Cluster: &o.Cluster})
 	}
 	s.seen = o
 	return nil
 }
 
-func (s *scene) read() (observation, error) {
-	o, err := s.readReplicas()
+// seenOf returns the latest observation of a partition.
+func (s *scene) seenOf(partition int32) observation {
+	if partition == 0 {
+		return s.seen
+	}
+	return *s.added
+}
+
+func (s *scene) read(partition int32) (observation, error) {
+	o, err := s.readReplicas(partition)
 	if err != nil {
 		return o, err
 	}
 	err = s.connect(o.leader, func(c *rawclient.Client) error {
-		if o.producers, err = readProducers(c); err != nil {
+		if o.producers, err = readProducers(c, partition); err != nil {
 			return err
 		}
-		o.Log, err = readLog(c, s.topic)
+		o.Log, err = readLog(c, s.topic, partition)
 		return err
 	})
 	if err != nil {
@@ -58,7 +75,7 @@ func (s *scene) read() (observation, error) {
 	}
 	// DescribeProducers has passed through the partition's goroutine, so a batch that was still
 	// queued there during the first reading shows in the second.
-	again, err := s.readReplicas()
+	again, err := s.readReplicas(partition)
 	if err == nil && !slices.Equal(again.Nodes, o.Nodes) {
 		err = errors.New("the replicas keep changing")
 	}
@@ -67,12 +84,12 @@ func (s *scene) read() (observation, error) {
 
 // readReplicas reads each replica's role and position from its node, because Kafka's protocol does
 // not report a follower's. It fails while replication is in progress.
-func (s *scene) readReplicas() (observation, error) {
+func (s *scene) readReplicas(partition int32) (observation, error) {
 	o := observation{Cluster: Cluster{Topic: topicName}}
 	inSync := 0
 	for i, state := range s.states {
 		n := Node{ID: i + 1, Role: RoleFollower, State: state}
-		status, open := s.brokers.Replica(n.ID, topicName, 0)
+		status, open := s.brokers.Replica(n.ID, topicName, partition)
 		switch {
 		case state == StateDown:
 			n.LogEnd = s.seen.Nodes[i].LogEnd
@@ -106,9 +123,9 @@ func (s *scene) readReplicas() (observation, error) {
 }
 
 // readProducers returns the leader's producer state, as `oncemq producers` shows it.
-func readProducers(c *rawclient.Client) (map[batch.ProducerID]producerState, error) {
+func readProducers(c *rawclient.Client, partition int32) (map[batch.ProducerID]producerState, error) {
 	req := kmsg.NewPtrDescribeProducersRequest()
-	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: topicName, Partitions: []int32{0}}}
+	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: topicName, Partitions: []int32{partition}}}
 	wire.RequestProducerWindows(req)
 	resp, err := rawclient.Roundtrip[*kmsg.DescribeProducersResponse](c, req)
 	if err != nil {
@@ -129,8 +146,8 @@ func readProducers(c *rawclient.Client) (map[batch.ProducerID]producerState, err
 }
 
 // readLog fetches the partition as a consumer does.
-func readLog(c *rawclient.Client, topic rawclient.Topic) ([]Record, error) {
-	batches, _, err := c.ReadLog(rawclient.FetchVersion, topic, 0)
+func readLog(c *rawclient.Client, topic rawclient.Topic, partition int32) ([]Record, error) {
+	batches, _, err := c.ReadLog(rawclient.FetchVersion, topic, partition)
 	log, seen := []Record{}, make(map[Payment]bool)
 	for _, b := range batches {
 		for i, value := range b.Records {
@@ -157,6 +174,16 @@ func (o *observation) offsetsOf(p Payment) []batch.Offset {
 		}
 	}
 	return offsets
+}
+
+// offsetOfKey returns the offset of the first record with an idempotency key, or -1.
+func (o *observation) offsetOfKey(key string) batch.Offset {
+	for _, r := range o.Log {
+		if r.Invoice == key {
+			return r.Offset
+		}
+	}
+	return -1
 }
 
 // holds reports whether the log has the payments at consecutive offsets from base.

@@ -33,6 +33,8 @@ type producer struct {
 	cancel context.CancelFunc
 	client *kgo.Client
 	relay  *relay
+	// partition receives the records. It may be set before the first send.
+	partition int32
 
 	partitioned partitionedHook
 	delivered   chan error // the result of send
@@ -52,7 +54,7 @@ func newProducer(ctx context.Context, name string, m mode, addrs []string) (*pro
 		kgo.ManualFlushing(), kgo.ProducerBatchCompression(kgo.NoCompression()),
 		kgo.RequestTimeoutOverhead(sceneTimeout), kgo.MetadataMinAge(retryBackoff),
 		kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
-		kgo.DisableClientMetrics(),
+		kgo.DisableClientMetrics(), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 	}
 	if m == plain {
 		options = append(options, kgo.DisableIdempotentWrite())
@@ -70,7 +72,7 @@ func (p *producer) send(batch []Payment) {
 	p.sending.Go(func() {
 		results := make(chan error, len(batch))
 		for _, payment := range batch {
-			record := &kgo.Record{Value: payment.value()}
+			record := &kgo.Record{Partition: p.partition, Value: payment.value()}
 			if p.mode == keyed {
 				record.Headers = []kgo.RecordHeader{{Key: keyHeader, Value: []byte(payment.Invoice)}}
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -31,7 +32,8 @@ type scene struct {
 	states    [nodeCount]State // by node ID - 1
 	producers map[string]*producer
 
-	seen     observation // the latest
+	seen     observation  // the latest of partition 0
+	added    *observation // the latest of partition 1, if the scene has added it
 	requests []*Request
 	// violations describes the responses that contradict the log.
 	violations []string
@@ -65,7 +67,7 @@ func play(ctx context.Context, sc script, emit func(Event)) (_ Result, err error
 	defer func() { err = errors.Join(err, s.close()) }()
 
 	s.emit(Event{Type: TypeScene, Title: sc.title, Text: sc.text})
-	if err := s.createTopic(sc.keys); err != nil {
+	if err := s.createTopic(sc.configs); err != nil {
 		return Result{}, err
 	}
 	if err := sc.steps(s); err != nil {
@@ -90,11 +92,9 @@ func (s *scene) note(format string, args ...any) {
 	s.emit(Event{Type: TypeNote, Text: fmt.Sprintf(format, args...)})
 }
 
-func (s *scene) createTopic(keys bool) error {
+func (s *scene) createTopic(configs map[string]string) error {
 	settings := map[string]string{"min.insync.replicas": fmt.Sprint(nodeCount)}
-	if keys {
-		settings["dedup.by"] = "header"
-	}
+	maps.Copy(settings, configs)
 	err := s.connect(1, func(c *rawclient.Client) (err error) {
 		s.topic, err = c.CreateReplicatedTopic(topicName, 1, nodeCount, settings)
 		return err
@@ -108,6 +108,9 @@ func (s *scene) createTopic(keys bool) error {
 // conclude counts the copies of the first payment in the log and emits the result.
 func (s *scene) conclude(sc script) Result {
 	r := Result{Payment: payments[0], Offsets: s.seen.offsetsOf(payments[0])}
+	if s.added != nil {
+		r.Offsets = append(r.Offsets, s.added.offsetsOf(payments[0])...)
+	}
 	r.Copies = len(r.Offsets)
 	violations := s.violations
 	if r.Copies < sc.copies || r.Copies > sc.copies && !sc.orMore {

@@ -26,7 +26,7 @@ func paymentOf(value []byte) Payment {
 type script struct {
 	name        Scene
 	title, text string
-	keys        bool // the topic has dedup.by=header
+	configs     map[string]string // of the topic
 	steps       func(*scene) error
 	// copies is how often the log must hold the first payment; with orMore, at least. lesson is
 	// shown only if it does.
@@ -84,14 +84,6 @@ var withoutKeys = script{
 		"restarted producer, from a second send call, and from another producer.",
 	copies: 4, lesson: "Each had a new producer ID or sequence.",
 	steps: func(s *scene) error { return threeDuplicates(s, idempotent) },
-}
-
-var withKeys = script{
-	name: SceneWithKeys, title: "With idempotency keys", keys: true,
-	text: "Now the topic has dedup.by=header, and each record has its invoice in the header " +
-		keyHeader + ". The partition remembers the keys of the last 24 hours.",
-	copies: 1, lesson: "All three duplicates were dropped.",
-	steps: func(s *scene) error { return threeDuplicates(s, keyed) },
 }
 
 // threeDuplicates sends the first payment once, and again in each way that is not a retry.

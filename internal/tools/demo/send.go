@@ -96,7 +96,7 @@ func (s *scene) forward(p *producer, timeout time.Duration) (exchange, error) {
 		if err != nil {
 			return exchange{}, err
 		}
-		if node := slices.Index(s.brokers.Addrs(), held.addr) + 1; node != s.seen.leader {
+		if node := slices.Index(s.brokers.Addrs(), held.addr) + 1; node != s.seenOf(p.partition).leader {
 			held.reply <- nil
 			continue
 		}

@@ -13,7 +13,7 @@ func rowOf(r *Request, response *Response, a Attempt, before, after observation)
 	row := Row{
 		Attempt: fmt.Sprint(r.Number), BatchCarries: describeBatch(r),
 		LeaderExpects: describeExpected(r, before), LogAfter: "empty",
-		LeaderDoes: describeAction(r, a) + ", " + describeEnding(response, after),
+		LeaderDoes: describeAction(r, a, after) + ", " + describeEnding(response, after),
 	}
 	if r.Retry {
 		row.Attempt += ", retry"
@@ -30,6 +30,12 @@ func describeBatch(r *Request) string {
 	records := humanize.Count(int64(len(r.Payments)), "record")
 	if r.IdempotencyKey != "" {
 		records += ", key " + r.IdempotencyKey
+	}
+	if r.Partition != 0 {
+		records += fmt.Sprint(", to partition ", r.Partition)
+	}
+	if r.Payments[0] == conflicting {
+		records += ", amount " + conflicting.Amount
 	}
 	switch {
 	case r.ProducerID < 0:
@@ -58,7 +64,7 @@ func describeExpected(r *Request, before observation) string {
 	}
 }
 
-func describeAction(r *Request, a Attempt) string {
+func describeAction(r *Request, a Attempt, after observation) string {
 	switch {
 	case a.Action == ActionAppended && len(r.Payments) == 1:
 		return fmt.Sprintf("appends at offset %d", a.Offset)
@@ -66,6 +72,10 @@ func describeAction(r *Request, a Attempt) string {
 		return "appends at offsets " + span(a.Offset, a.Offset+batch.Offset(len(r.Payments))-1)
 	case a.Action == ActionDeduplicated:
 		return fmt.Sprintf("finds seq %d in its window", r.Sequence)
+	case a.Action == ActionDropped && a.Offset < 0:
+		return "finds key in partition 0, stores nothing"
+	case a.Action == ActionDropped && !after.holds(a.Offset, r.Payments):
+		return "finds a conflict, writes a dead letter"
 	case a.Action == ActionDropped:
 		return fmt.Sprintf("knows key %s, stores nothing", r.IdempotencyKey)
 	case len(a.Window) > 0 && r.Sequence < a.Window[0]:
@@ -85,6 +95,8 @@ func describeEnding(response *Response, after observation) string {
 	switch {
 	case response == nil:
 		return waits
+	case response.Outcome == OutcomeAcknowledged && response.Offset < 0:
+		return "acknowledges"
 	case response.Outcome == OutcomeAcknowledged:
 		return fmt.Sprintf("responds with offset %d", response.Offset)
 	case response.Outcome == OutcomeTimedOut:
@@ -105,6 +117,9 @@ func describeRequest(r *Request) string {
 func describeResponse(request *Request, r Response) string {
 	switch r.Outcome {
 	case OutcomeAcknowledged:
+		if r.Offset < 0 {
+			return fmt.Sprintf("Node %d acknowledges attempt %d without an offset.", request.Node, request.Number)
+		}
 		return fmt.Sprintf("Node %d acknowledges attempt %d with offset %d.", request.Node, request.Number, r.Offset)
 	case OutcomeTimedOut:
 		return fmt.Sprintf("Attempt %d times out. Producer %s cannot tell whether the batch is stored.",

@@ -17,11 +17,13 @@
  * @property {Broker[]} nodes
  * @property {number} high_watermark
  * @property {LogRecord[] | null} log
+ * @property {{leader: number, records: number}} [added_partition]
  *
  * @typedef {object} ProduceRequest
  * @property {number} number
  * @property {string} producer
  * @property {number} node
+ * @property {number} partition
  * @property {boolean} retry
  * @property {number} producer_id -1 without idempotence
  * @property {number} sequence -1 without idempotence

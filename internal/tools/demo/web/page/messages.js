@@ -63,7 +63,7 @@ function drawExchange({ request, response }, moving) {
 
   const kind = response?.outcome ?? "request";
   const [title, detail] = response
-    ? [describeResponse(response), `attempt ${request.number}`]
+    ? [describeResponse(request, response), `attempt ${request.number}`]
     : [
         `${request.retry ? "retry" : "batch"} of ${count(request.payments.length, "record")}`,
         describeIdentity(request),

@@ -41,7 +41,7 @@ function producers({ exchanges }) {
         response?.outcome ?? "request",
         element("b", "number", String(request.number)),
         " ",
-        describeResponse(response),
+        describeResponse(request, response),
       ),
     );
     const card = element(
@@ -67,7 +67,7 @@ function broker(node, cluster, state) {
   if (node.state !== "up") labels.append(element("span", `badge ${node.state}`, node.state));
 
   const heading = element("div", "name", element("h3", "", `Node ${node.id}`), labels);
-  const latest = state.attempts.findLast((a) => a.request.node === node.id);
+  const latest = state.attempts.findLast((a) => a.request.node === node.id && !a.request.partition);
   if (node.role === "leader" && latest?.attempt.window?.length) {
     const text = `${latest.request.producer}'s window: seq ${latest.attempt.window.join(", ")}`;
     heading.append(element("p", "window muted", text));
@@ -78,6 +78,12 @@ function broker(node, cluster, state) {
   log.ariaLabel = `Log of ${cluster.topic} on node ${node.id}`;
   if (node.role === "leader") {
     log.append(element("li", "watermark", `high watermark ${cluster.high_watermark}`));
+  }
+  const added = cluster.added_partition;
+  if (added?.leader === node.id) {
+    log.append(
+      element("li", "added muted", `leads partition 1: ${count(added.records, "record")}`),
+    );
   }
   const card = element("li", `broker ${node.role} ${node.state}`, heading, log);
   card.id = `broker-${node.id}`;

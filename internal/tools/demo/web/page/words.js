@@ -31,11 +31,15 @@ export function describeIdentity({ idempotency_key, sequence }) {
   return sequence < 0 ? "no sequence" : `sequence ${sequence}`;
 }
 
-/** @param {ProduceResponse} [response] */
-export function describeResponse(response) {
+/**
+ * @param {ProduceRequest} request
+ * @param {ProduceResponse} [response]
+ */
+export function describeResponse(request, response) {
   if (!response) return "in flight";
   return {
-    acknowledged: `stored at offset ${response.offset}`,
+    // A record with a known key is acknowledged too, but not stored.
+    acknowledged: request.idempotency_key ? "acknowledged" : `stored at offset ${response.offset}`,
     rejected: "rejected",
     timed_out: "timed out",
     disconnected: "disconnected",
@@ -57,6 +61,9 @@ export function describeChange(before, after) {
         changes.push(node.state === "up" ? "recovers" : `is ${node.state}`);
       }
       if (node.role === "leader" && old.role !== "leader") changes.push(`leads ${after.topic}`);
+      if (node.id === after.added_partition?.leader && !before?.added_partition) {
+        changes.push("leads the new partition 1");
+      }
       if (node.log_end > old.log_end) {
         const verb = old.role === "leader" ? "appends" : "copies";
         changes.push(`${verb} ${offsets(old.log_end, node.log_end)}`);
