@@ -18,70 +18,70 @@ func (b topicKeyBug) find(ctx context.Context, cfg config, tmp string) (string, 
 var topicKeyBugs = []replicaBug{
 	{"topic keys: a leader has no intents", keyRoundFile, []edit{
 		{"case o == nil || o.state != Free:", "case true:"},
-	}, 100},
+	}, 200},
 	{"topic keys: the higher partition does not cancel its intent", keyRoundFile, []edit{
 		{"o.raise(other, Busy)", ""},
-	}, 100},
+	}, 200},
 	{"topic keys: a reply ignores proposals", keyReplyFile, []edit{
 		{"if proposed {", "if proposed && false {"},
-	}, 100},
+	}, 200},
 	{"topic keys: a proposal counts as stored", keyReplyFile, []edit{
 		{"if proposed {", `if h := k.head[in.fingerprints[i]]; proposed {
 			return keyround.Finding{Key: f.Key, State: keyround.Stored, Offset: h.offset, CRC: h.crc}
 		} else if false {`},
-	}, 100},
+	}, 200},
 	{"topic keys: an intent counts as stored", keyRoundFile, []edit{
 		{"return Busy", "return Stored"},
-	}, 100},
+	}, 200},
 	{"topic keys: a leader replies without confirmation", keyReplyFile, []edit{
 		{" || !in.confirmed", ""},
-	}, 200},
+	}, 500},
 	{"topic keys: a new leader replies before it has applied its log", keyReplyFile, []edit{
 		{"if err := p.raft.CheckReady(); err != nil {", `early := p.raft.TermStart() > 0 && !p.raft.CaughtUp()
 		if err := p.raft.CheckReady(); early { p.resetPendingKeys() } else if err != nil {`},
 		{"!p.host.MetadataStale()", "!early"},
 		{"in.confirmed = err == nil", "if early { err = nil }\nin.confirmed = err == nil"},
 		{"!p.raft.Ready()", "p.raft.TermStart() == 0"},
-	}, 200},
+	}, 500},
 	{"topic keys: a reply is made after the term of its confirmation", keyReplyFile, []edit{
 		{"failInquiries(err error) {", "failInquiries(err error) {\nif err == raftgroup.ErrNotLeader { return }"},
 		{"!p.raft.Ready()", "false"},
-	}, 200},
+	}, 500},
 	{"topic keys: a round outlives its term", keyStateFile, []edit{
 		{"p.rejectQueued(raftgroup.ErrNotLeader)", "a := p.keys.asking\np.rejectQueued(raftgroup.ErrNotLeader)\np.keys.asking = a"},
-	}, 200},
+	}, 500},
 	{"topic keys: the replies of an earlier round count", keyAskFile, []edit{
 		{"type attempts struct {", "type attempts struct {\nfree []string"},
 		{"a.round.Record(partition, replies[i])", `q, asked := p.keys.queue[0], fmt.Sprint(partition, query)
 		if !slices.Contains(q.free, asked) { a.round.Record(partition, replies[i]) }
 		if replies[i].OK && replies[i].Findings == nil { q.free = append(q.free, asked) }`},
-	}, 100},
+	}, 200},
 	{"topic keys: silence counts as free", keyRoundFile, []edit{
 		{"r.raiseAll(partition, Busy)", ""},
-	}, 100},
+	}, 200},
 	{"topic keys: a key is added without an intent", keyRoundFile, []edit{
 		{"highest.raise(-1, Busy)", ""},
-	}, 200},
+	}, 500},
 	{"topic keys: a reply does not check the partition count", keyReplyFile, []edit{
 		{"if q.Agreement != k.applied", "if q.Agreement.Partitions = k.applied.Settings().Partitions; q.Agreement != k.applied"},
-	}, 100},
+	}, 200},
 	{"topic keys: a reply checks the uncommitted partition count", keyReplyFile, []edit{
 		{"if q.Agreement != k.applied.Settings().Agreement()", `applied := k.applied.Settings().Agreement()
 		if applied.Partitions = k.pending.Settings().Partitions; q.Agreement != applied`},
-	}, 200},
+	}, 500},
 	{"topic keys: an intent always replies busy", keyRoundFile, []edit{
 		{"case own < other:", "case true:"},
-	}, 100},
+	}, 200},
 	{"topic keys: an intent is always canceled", keyRoundFile, []edit{
 		{"case own < other:", "case false:"},
-	}, 100},
+	}, 200},
 	{"topic keys: a conflict is acknowledged before its dead letter", keyAskFile, []edit{
 		{"return stepWait", "p.keys.asking = new(asking)\nreturn stepContinue"},
-	}, 100},
+	}, 200},
 	{"topic keys: a key counts as stored without min.insync.replicas", keyReplyFile, []edit{
 		{"case row.Offset < k.replying.replicated:", "case true:"},
-	}, 200},
+	}, 500},
 	{"topic keys: a change of the settings keeps the intents", keyLeadFile, []edit{
 		{"p.keys.asking = new(asking)", ""},
-	}, 100},
+	}, 200},
 }

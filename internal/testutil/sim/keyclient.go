@@ -132,7 +132,7 @@ func (k *keyModel) newSend(id batch.Identity, first history.Value, count int32, 
 	}
 	k.sends, k.byIdentity[id] = append(k.sends, s), s
 	if w.sharingKeys() {
-		w.topic.sends, s.oversized = append(w.topic.sends, s), w.fault(60)
+		w.topic.sends, s.oversized = append(w.topic.sends, s), w.fault(100)
 	}
 	return s
 }

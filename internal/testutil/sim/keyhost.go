@@ -74,13 +74,18 @@ func (w *world) healKeys() {
 	w.announceKeySettings(next)
 }
 
-// announceKeySettings commits settings to the metadata. Some nodes learn of them seconds later.
-func (w *world) announceKeySettings(settings keyrules.Settings) {
+// announceKeySettings commits settings to the metadata. Some nodes learn of them seconds later,
+// and always those in late.
+func (w *world) announceKeySettings(settings keyrules.Settings, late ...uint32) {
 	index := uint64(len(w.keySettings))
 	w.keySettings = append(w.keySettings, settings)
 	w.trace.add(w.now, "key settings %d: %+v", index, settings)
 	for _, n := range w.nodes {
-		w.after(w.pace(3*time.Second>>w.rng.IntN(8)), func() {
+		delay := w.pace(3 * time.Second >> w.rng.IntN(8))
+		if slices.Contains(late, n.id) {
+			delay = 1500 * time.Millisecond
+		}
+		w.after(delay, func() {
 			if n.keysIndex = max(n.keysIndex, index); n.process == nil {
 				return
 			}
@@ -113,7 +118,7 @@ func (h *host) RunKeyJob(kind partition.KeyJob, run func()) {
 	if writes {
 		delay = w.swarm.Job
 	}
-	if kind == partition.KeyInquiry && w.fault(w.swarm.RoundFaults/4) { // the search outlasts its term
+	if kind == partition.KeyInquiry && w.fault(w.swarm.RoundFaults/2) { // the search outlasts its term
 		delay = 300 * time.Millisecond
 		w.after(2*w.swarm.Latency, func() { w.bounce(m) })
 	}

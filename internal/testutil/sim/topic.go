@@ -41,6 +41,7 @@ func (d drawer) topic(s *Swarm) {
 	s.LatePartitions, s.LetterOutage = min(d.IntN(3), s.Partitions-1), d.maybe(2*time.Second, 8*time.Second)
 	s.Rescope = d.maybe(time.Second, 4*time.Second)
 	s.Think, s.CountFrom = s.Think*time.Duration(s.Partitions)/2, 0
+	s.Safety = s.Safety * 2 / 3 // so that the seed takes no longer than with partition scope
 	// A batch can wait in a queue for longer than the seeds with Expire keep its producer.
 	s.Expire, s.Settings.ProducerExpiration, s.Settings.ProducersMax = 0, 24*time.Hour, 1000
 	// A new key needs all partitions at once.

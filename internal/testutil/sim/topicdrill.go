@@ -28,10 +28,9 @@ type topicDrill struct {
 	world      *world
 	own, other *groupSpec
 	settings   keyrules.Settings
-	stored     *message // in own
 }
 
-// drillTopic runs a race, an outage, and one of the sequences that random faults rarely bring about.
+// drillTopic runs a race, and half of the sequences that random faults rarely bring about.
 func (w *world) drillTopic() {
 	if slices.ContainsFunc(w.partitions, func(p *groupSpec) bool { return p.corruptNode != 0 }) {
 		return
@@ -39,7 +38,7 @@ func (w *world) drillTopic() {
 	order := w.rng.Perm(len(w.partitions))
 	d := &topicDrill{world: w, own: w.partitions[order[0]], other: w.partitions[order[1]], settings: keyrules.Settings{
 		By: keyrules.ByHeader, Header: keyHeaders[0], Partitions: int32(len(w.partitions)),
-		Conflict: keyrules.ConflictDeadLetter, Window: time.Hour, KeysMax: 1 << 30,
+		Conflict: keyrules.ConflictDeadLetter, Window: 3 * time.Minute, KeysMax: 1 << 30,
 	}}
 	w.swarm.RequestTimeout = livenessMax
 	d.wait(w.swarm.Safety + w.skipped + max(w.swarm.MaxDowntime, keyround.Timeout) - w.now) // for the last faults
@@ -48,11 +47,13 @@ func (w *world) drillTopic() {
 		return
 	}
 	w.counts[topicDrills]++
-	d.stored = d.newMessage()
-	d.expect("a new key", nil, promptly, d.send(d.own, d.stored))
+	d.store()
 	d.race()
-	d.outage()
-	[]func(){d.leadAgain, d.evict, d.leaveTopicScope}[w.rng.IntN(3)]()
+	for _, sequence := range []func(){d.outage, d.leadAgain, d.shrinkISR, d.grow, d.expire, d.evict, d.leaveTopicScope} {
+		if w.chance(500) && !w.failed() {
+			sequence()
+		}
+	}
 }
 
 // race sends one key to all partitions. Random delays would soon end a livelock, but in lockstep
@@ -72,8 +73,8 @@ func (d *topicDrill) race() {
 
 // outage checks that an outage costs one timeout, and rejects only the batches that depend on it.
 func (d *topicDrill) outage() {
-	w := d.world
-	want, dependent, independent := partition.ErrDeadLetters, d.stored.changed(0), d.newMessage()
+	w, stored := d.world, d.store()
+	want, dependent, independent := partition.ErrDeadLetters, stored.changed(0), d.newMessage()
 	switch w.rng.IntN(3) {
 	case 0:
 		w.topic.lettersFail = math.MaxInt64
@@ -81,7 +82,7 @@ func (d *topicDrill) outage() {
 		w.topic.lettersHang = math.MaxInt64
 	default:
 		w.topic.silent = d.other
-		want, dependent, independent = partition.ErrKeysUnchecked, d.newMessage(), d.stored
+		want, dependent, independent = partition.ErrKeysUnchecked, d.newMessage(), stored
 	}
 	first := d.send(d.own, dependent)
 	d.wait(keyround.Timeout)
@@ -100,32 +101,79 @@ func (d *topicDrill) outage() {
 // key, and then the first leader returns and gets it again.
 func (d *topicDrill) leadAgain() {
 	w, m := d.world, d.newMessage()
-	transfer := func(to uint32) {
-		w.transferTo(d.own, to)
-		w.await(drillMax, "a leadership transfer", func() error { return w.ledWithout(nil, w.partitions) })
-	}
 	d.beginLockstep()
 	first := d.send(d.own, m).conn.process.node.id
 	d.wait(lockstepTime * 3 / 2)
 	w.topic.lockstep = false
-	transfer(d.own.nodes[(slices.Index(d.own.nodes, first)+1)%len(d.own.nodes)])
+	d.transfer(d.own, d.own.nodeAfter(first))
 	d.expect("a key that an earlier leader has asked for", nil, promptly, d.send(d.other, m))
-	transfer(first)
+	d.transfer(d.own, first)
 	d.expect("a key from the leader's earlier term", nil, promptly, d.send(d.own, m))
+}
+
+// shrinkISR commits a key on fewer than min.insync.replicas replicas, and sends a copy elsewhere.
+func (d *topicDrill) shrinkISR() {
+	if len(d.own.nodes) < 3 {
+		return
+	}
+	w, m, leader := d.world, d.newMessage(), d.world.leader(d.own)
+	w.swarm.MinInSync = len(d.own.nodes)
+	d.announce()
+	d.own.deaf = d.own.nodeAfter(leader.process.node.id)
+	original := d.send(d.own, m)
+	d.wait(2 * tickTime)
+	leader.raft.ReportNodeDown(d.own.deaf)
+	d.expect("a copy of a record with too few replicas", partition.ErrKeysUnchecked, promptly, d.send(d.other, m))
+	d.own.deaf = 0
+	d.expect("a batch that has waited for a follower", nil, drillMax, original)
+	d.awaitISR()
+}
+
+// grow sends a key to the last partition, and to a leader that has yet to learn of that partition.
+// The topic first starts over without it, under a header that no stored key has.
+func (d *topicDrill) grow() {
+	w, m := d.world, d.newMessage()
+	first, last := w.partitions[0], w.partitions[len(w.partitions)-1]
+	d.transfer(first, first.nodeAfter(w.leader(w.partitions[1]).process.node.id))
+	d.switchHeader()
+	d.settings.Partitions--
+	d.announce()
+	d.settings.Partitions++
+	late := w.leader(first).process
+	if late == w.leader(last).process { // a node that leads a partition knows of it
+		d.announce()
+	} else {
+		d.announce(late.node.id)
+	}
+	for _, a := range []*attempt{d.send(first, m), d.send(last, m)} {
+		d.expect("a batch after a partition was added", nil, keyround.Timeout, a)
+	}
+}
+
+// expire lets a key expire, and sends it to another partition.
+func (d *topicDrill) expire() {
+	w, m := d.world, d.store()
+	w.now += 2 * d.settings.Window
+	w.scheduleMaintenance(raftgroup.TaskExpireProducers)
+	d.awaitISR()
+	d.expect("an expired key", nil, promptly, d.send(d.other, m))
 }
 
 // evict sends a batch whose new key evicts its other key after the round.
 func (d *topicDrill) evict() {
+	first, second := d.store(), d.store()
 	d.settings.KeysMax = 2
 	d.announce()
-	d.expect("a batch that evicts its own key", nil, promptly, d.send(d.own, d.stored, d.newMessage()))
+	d.expect("a batch that evicts its own key", nil, promptly, d.send(d.own, second, d.newMessage()))
+	d.expect("an evicted key", nil, promptly, d.send(d.other, first))
 }
 
 // leaveTopicScope switches to partition scope during an outage. A leader that holds no keys and gets
 // no further batch must stop probing too.
 func (d *topicDrill) leaveTopicScope() {
 	w := d.world
-	d.settings.Header, w.topic.silent = keyHeaders[1], d.other
+	w.topic.silent = d.other
+	d.switchHeader()
 	d.announce()
 	d.expect("a batch in an outage", partition.ErrKeysUnchecked, keyround.Timeout+promptly, d.send(d.own, d.newMessage()))
 	d.settings.Partitions, w.topic.silent = 0, nil
@@ -141,8 +189,34 @@ func (d *topicDrill) wait(t time.Duration) {
 	d.world.runUntil(d.world.now+t, func() bool { return false })
 }
 
-func (d *topicDrill) announce() {
-	d.world.announceKeySettings(d.settings)
+// store stores a new message in d.own.
+func (d *topicDrill) store() *message {
+	m := d.newMessage()
+	d.expect("a new key", nil, promptly, d.send(d.own, m))
+	return m
+}
+
+// nodeAfter returns another node of the Raft group, unless it has only this one.
+func (p *groupSpec) nodeAfter(id uint32) uint32 {
+	return p.nodes[(slices.Index(p.nodes, id)+1)%len(p.nodes)]
+}
+
+func (d *topicDrill) transfer(spec *groupSpec, to uint32) {
+	d.world.transferTo(spec, to)
+	d.awaitISR()
+}
+
+func (d *topicDrill) awaitISR() {
+	w := d.world
+	w.await(drillMax, "a step of the drill", func() error { return w.ledWithout(nil, w.partitions) })
+}
+
+func (d *topicDrill) switchHeader() {
+	d.settings.Header = keyHeaders[1-slices.Index(keyHeaders[:], d.settings.Header)]
+}
+
+func (d *topicDrill) announce(late ...uint32) {
+	d.world.announceKeySettings(d.settings, late...)
 	d.wait(tickTime)
 }
 

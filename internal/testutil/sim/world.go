@@ -275,8 +275,10 @@ func (w *world) checkLiveness() {
 	if w.moving() && w.swarm.Rot > 0 {
 		w.rotAllCopies(w.partitions[w.rng.IntN(len(w.partitions))])
 	}
-	if w.drill(); w.sharingKeys() && !w.failed() {
+	if w.sharingKeys() {
 		w.drillTopic()
+	} else {
+		w.drill()
 	}
 	if w.failed() {
 		return
