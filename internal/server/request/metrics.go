@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -231,10 +232,13 @@ var errorLabels = []struct {
 	{partition.ErrTimestamp, batchLabels{"refused", "invalid_timestamp"}},
 	{partition.ErrKeyless, batchLabels{"refused", "invalid_record"}},
 	{partition.ErrKeyRecords, batchLabels{"refused", "invalid_record"}},
+	{keyrules.ErrKeyTooLong, batchLabels{"refused", "invalid_record"}},
 	{partition.ErrKeyMissing, batchLabels{"refused", "missing_key"}},
 	{partition.ErrKeyConflict, batchLabels{"refused", "key_conflict"}},
 	{partition.ErrTooManyKeys, batchLabels{"postponed", "too_many_keys"}},
 	{partition.ErrKeysBehind, batchLabels{"postponed", "keys_behind"}},
+	{partition.ErrKeysUnchecked, batchLabels{"postponed", "keys_unavailable"}},
+	{partition.ErrDeadLetters, batchLabels{"postponed", "dead_letters"}},
 	{raftgroup.ErrLeadershipLost, batchLabels{"uncertain", "leadership_lost"}},
 	{raftgroup.ErrStopped, batchLabels{"uncertain", "stopped"}},
 	{partition.ErrCanceled, batchLabels{"uncertain", "timed_out"}},

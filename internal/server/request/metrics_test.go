@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
@@ -35,6 +36,21 @@ func TestEveryReasonHasDistinctLabels(t *testing.T) {
 			t.Errorf("%v has empty or duplicate labels %v", dedupe.Reason(reason), j)
 		}
 		seen[j] = true
+	}
+}
+
+// The alert OnceMQBatchesPostponed depends on the verdict.
+func TestErrorsOfTopicScopeHaveLabels(t *testing.T) {
+	for err, want := range map[error]batchLabels{
+		partition.ErrKeysUnchecked: {"postponed", "keys_unavailable"},
+		partition.ErrDeadLetters:   {"postponed", "dead_letters"},
+		keyrules.ErrKeyTooLong:     {"refused", "invalid_record"},
+	} {
+		m := NewMetrics(nil)
+		m.CountBatch(&batch.Header{}, &partition.Ack{Err: fmt.Errorf("%w: details", err)})
+		if got := valueOf(m.batches.WithLabelValues(want.verdict, want.cause)); got != 1 {
+			t.Errorf("%v: %d batches have the labels %v, want 1", err, got, want)
+		}
 	}
 }
 
