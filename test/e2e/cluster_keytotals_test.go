@@ -66,6 +66,9 @@ func TestKeyTotalsMetricOmitsDeadLettersAndVerify(t *testing.T) {
 	}
 	metrics, err := b.Metrics(t.Context())
 	noError(t, err)
+	if got, _ := metrics.Sum("oncemq_dedup_keys_without_record_key_total"); got != 0 {
+		t.Errorf("%v records count as lacking a record key, want 0 in topic scope", got)
+	}
 	for outcome, want := range map[string]float64{"stored": 1, "duplicate": 0, "conflicting": 2} {
 		if got, _ := metrics.Sum("oncemq_dedup_records_total", `outcome="`+outcome+`"`); got != want {
 			t.Errorf("the metric has %v %s records, want %v", got, outcome, want)

@@ -160,9 +160,12 @@ func (h *host) CountKeys(counts partition.KeyCounts) {
 		h.slot.keyCounts.CompareAndSwap(nil, new(keyCounters))
 	}
 	h.slot.keyCounts.Load().add(counts)
-	// The conflict that `oncemq verify` sends to its own topic must not fire an alert.
-	if counts.Conflicts > 0 {
-		if t, ok := h.node.Topics().ByID(h.id.Topic); ok && strings.HasPrefix(t.Name, adminapi.VerifyTopicPrefix) {
+	if t, ok := h.node.Topics().ByID(h.id.Topic); ok {
+		if t.Internal() { // dead letters are counted as conflicts of their own topics
+			return
+		}
+		// The conflict that `oncemq verify` sends to its own topic must not fire an alert.
+		if strings.HasPrefix(t.Name, adminapi.VerifyTopicPrefix) {
 			counts.Conflicts = 0
 		}
 	}
