@@ -459,6 +459,7 @@ func TestUserWhoMayOnlyDescribeSeesKeys(t *testing.T) {
 	w.expect(0, "oncemq topic create pay --config dedup.by=content && printf 'a\\na\\n' | oncemq produce pay")
 	w.expect(0, "oncemq user create app --password-file app.pw && oncemq acl allow app --operation describe -t pay")
 	w.expect(0, "oncemq profile create app -b $BROKER --tls-ca ca.crt --user app --password-file app.pw")
+	w.expect(1, "ONCEMQ_PROFILE=app oncemq consume __dedup_conflicts -e", "only a super user")
 	// Configs and sizes need further rights, so the exit code is 1.
 	w.expect(1, "ONCEMQ_PROFILE=app oncemq topic describe pay --json", `"dedup":{"keys_held":1,"effective_window_ms":86400000,"duplicates":1,"conflicts":0,"totals":{"stored":1,"duplicate":1,"conflicting":0,"unchecked":0}}`)
 }

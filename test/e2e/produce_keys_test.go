@@ -92,6 +92,9 @@ func TestProduceMarksDuplicatesInEveryMode(t *testing.T) {
 			if e.code != 0 || e.stdout != topic+"/"+want[i] || strings.Contains(e.stderr, "nothing new") != (want[i] == dropped) {
 				t.Errorf("dedup.by=%s, run %d: %+v, want %q", by, i+1, e, want[i])
 			}
+			if strings.Contains(e.stderr, "ignores the idempotency key") != (by == "none") {
+				t.Errorf("dedup.by=%s: stderr = %q, want a warning only for none", by, e.stderr)
+			}
 		}
 	}
 	if _, help := runToEnd(t, "help", "produce"); !strings.Contains(help, "acknowledged and dropped") {

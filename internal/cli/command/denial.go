@@ -3,12 +3,14 @@ package command
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
@@ -78,6 +80,10 @@ func withDenialAdvice(cmd *cobra.Command, err error) error {
 	}
 	if operations == "" {
 		return err
+	}
+	if slices.Contains(resource, adminclient.DeadLetterTopic) {
+		return fmt.Errorf("%w\nonly a super user can access the dead letters of all topics; "+
+			"`oncemq key conflicts TOPIC` lists those of one", err)
 	}
 	return fmt.Errorf("%w\n%s", err, security.GrantAdvice(append(strings.Fields(operations), resource...)...))
 }

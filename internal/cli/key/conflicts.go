@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -49,16 +52,35 @@ A dead letter is written before its batch, which can still fail. Compare it with
 		ValidArgsFunction: cmdutil.FirstArgOnly(cmdutil.CompleteTopics),
 	}
 	client := cmdutil.ClientFlags(cmd)
-	cmd.Flags().DurationVar(&o.since, "since", 0, "list only the dead letters of this recent period, such as 90m")
+	cmd.Flags().Var((*period)(&o.since), "since", "list only the dead letters of the last `DURATION`, such as 90m or 7d")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if o.since < 0 {
-			return errors.New("--since: must not be negative")
-		}
 		o.topic = args[0]
 		return client.Run(o.run)
 	}
 	return cmd
+}
+
+// period is a duration flag that also accepts days and weeks.
+type period time.Duration
+
+func (*period) Type() string { return "duration" }
+
+func (p *period) String() string {
+	if *p == 0 {
+		return ""
+	}
+	return time.Duration(*p).String()
+}
+
+// Set requires a unit, since a wrong guess would hide dead letters.
+func (p *period) Set(text string) error {
+	n, err := settings.ParseDuration(text, time.Nanosecond)
+	if err != nil || !strings.ContainsFunc(text, unicode.IsLetter) {
+		return errors.New("must be a duration such as 90m, 12h or 7d")
+	}
+	*p = period(n)
+	return nil
 }
 
 // run prints each page as it arrives, since a topic can have more dead letters than fit in memory.

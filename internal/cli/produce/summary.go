@@ -174,7 +174,7 @@ func (p *produceRun) reportDuplicates(complete bool) {
 	case p.o.keyRun != "":
 		p.reporter.Printf("nothing new: run %q has already stored these line numbers; other input needs another run name", p.o.keyRun)
 	default:
-		p.reporter.Printf("nothing new: every record was a duplicate")
+		p.reporter.Printf("nothing new: every record had a known idempotency key")
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -71,6 +72,11 @@ func (p *produceRun) loadTopic(ctx context.Context, c *cmdutil.Connection) (batc
 		return -1
 	}
 	p.topicDedups = cmp.Or(value(producerconfig.DedupBy), "none") != "none"
+	isKey := func(h kgo.RecordHeader) bool { return strings.EqualFold(h.Key, value(producerconfig.DedupHeader)) }
+	if value(producerconfig.DedupBy) == "none" && slices.ContainsFunc(p.o.headers, isKey) {
+		p.reporter.Printf("warning: topic %s has dedup.by=none, so it ignores the idempotency key and stores duplicates; "+
+			"run `oncemq topic alter %[1]s --idempotency-keys`", p.o.topic)
+	}
 	p.compacted = strings.Contains(value("cleanup.policy"), "compact")
 	createTime := value("message.timestamp.type") == "CreateTime"
 	p.times = timeLimits{
