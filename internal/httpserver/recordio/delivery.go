@@ -58,11 +58,13 @@ func (p *posting) size() int {
 var errSendAlone = errors.New("the record needs a batch of its own")
 
 // errNoOriginal means that a record was acknowledged in a retried batch, whose response does not
-// describe the originals. The record's idempotency key is stored, so a new batch is dropped too.
-var errNoOriginal = fmt.Errorf("%w to find its original", errSendAlone)
+// describe the originals. The record's idempotency key is stored, perhaps by this very call, so the
+// same partition drops a new batch too.
+var errNoOriginal = fmt.Errorf("%w: %w to find its original", ErrOutcomeUnknown, errSendAlone)
 
 // delivery sends one batch, and gives each of its records an outcome. It retries only while the
-// batch may be stored. After any other failure each record is routed again by its own call.
+// batch may be stored. After any other failure, and after errSendAlone, each record is sent again by
+// its own call.
 type delivery struct {
 	store  *Store
 	caller *Caller
@@ -164,9 +166,6 @@ func (d *delivery) succeed(result *produceResult) {
 		case duplicate && p.wantsOriginal,
 			d.to.idempotent && result.BaseOffset < 0: // the original may be in any partition
 			o = &outcome{err: errNoOriginal}
-			if !duplicate { // DUPLICATE_SEQUENCE_NUMBER does not say whether the batch was dropped
-				o.err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, o.err)
-			}
 		case result.BaseOffset >= 0:
 			o.stored.Offset = new(result.BaseOffset + int64(i))
 		}

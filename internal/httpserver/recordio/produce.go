@@ -99,11 +99,24 @@ func (s *Store) Produce(ctx context.Context, caller *Caller, r *Record) (*Stored
 
 // history is what a call of Produce keeps from the earlier batches of its record.
 type history struct {
-	alone      bool // a batch has ended with errSendAlone
-	askedAgain bool // a batch has ended with errNoOriginal
-	uncertain  bool // a batch may store the record yet
+	alone      bool  // a batch has ended with errSendAlone
+	askedAgain bool  // a batch has ended with errNoOriginal
+	uncertain  bool  // a batch may have stored the record, or may yet
+	latest     route // of the latest batch
 	// obstacle is the message of the latest NOT_ENOUGH_REPLICAS, which has many causes.
 	obstacle atomic.Pointer[string]
+}
+
+// checkUnchanged returns a final error if the record may be stored, and t would not recognize a copy.
+func (h *history) checkUnchanged(t *topic) error {
+	switch {
+	case !h.uncertain:
+	case t.id != h.latest.partition.topic:
+		return ErrRecreated
+	case t.keys != h.latest.keys:
+		return fmt.Errorf("%w: the topic's settings for idempotency keys have changed", ErrOutcomeUnknown)
+	}
+	return nil
 }
 
 // explain returns the error of a call whose last batch has failed with err.
@@ -141,11 +154,17 @@ func (s *Store) post(ctx context.Context, caller *Caller, r *Record, h *history)
 	if err != nil {
 		return nil, err
 	}
+	if err := h.checkUnchanged(t); err != nil {
+		return nil, err
+	}
 	p := &posting{key: r.Key, value: r.Value, obstacle: &h.obstacle, wantsOriginal: t.batching.Unmixed && !h.askedAgain}
 	if p.headers, err = r.headersFor(t); err != nil {
 		return nil, err
 	}
-	index := s.choosePartition(t, r, p)
+	index := h.latest.partition.index
+	if !h.uncertain { // otherwise another partition could store a copy
+		index = s.choosePartition(t, r, p)
+	}
 	if err := t.checkPartition(index); err != nil {
 		return nil, err
 	}
@@ -157,6 +176,7 @@ func (s *Store) post(ctx context.Context, caller *Caller, r *Record, h *history)
 	if h.alone || size > limit || to.idempotent && !t.batching.Unmixed {
 		to.alone, limit = true, 0
 	}
+	h.latest = to
 	taken := s.batches.do(ctx, to, p, size, limit, func(ctx context.Context, seal func() []*posting) {
 		d := delivery{store: s, caller: caller, to: to, postings: sync.OnceValue(seal)}
 		d.run(ctx)
