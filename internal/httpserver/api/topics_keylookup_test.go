@@ -8,6 +8,8 @@ import (
 	"net"
 	"net/url"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -123,43 +125,28 @@ func TestNodeThatIgnoresTheLookupIsAnError(t *testing.T) {
 	}
 }
 
-func TestKeysWhileANodeIsDown(t *testing.T) {
+// Partition 0 of the old topic has said that it lacks the key, which says nothing about the new one.
+func TestKeyLookupStartsOverInARecreatedTopic(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t)
-	t.Cleanup(c.close)
-	c.recordTopic(t, "whole", [][]int32{{3, 1, 2}, {1, 2, 3}}, "dedup.by=header", "dedup.scope=topic")
-	c.recordTopic(t, "half", [][]int32{{2}, {3}}, "dedup.by=header", "dedup.scope=topic")
-	const body = `{"value":1,"partition":0}`
-	c.wantStored(t, "whole", body, 0, false, keyHeader, "a")
-	c.wantStored(t, "half", body, 0, false, keyHeader, "a")
-	c.kill(3)
-
-	unknown := make(chan outcome, 1)
-	go func() {
-		unknown <- c.call(t.Context(), anonymous, "GET", "/v1/topics/half/idempotency-keys?key=b", nil, "")
-	}()
-	c.wantHolders(t, "whole", "a", "0@0")
-	c.wantHolders(t, "whole", "b", "")
-	c.wantOriginal(t, "whole", `{"value":1,"partition":1}`, "a", "0@0")
-
-	// The copies need no other partition, even if they share a batch with new keys.
-	var fresh, copies []chan outcome
-	for i := range 4 {
-		fresh = append(fresh, c.begin(t.Context(), anonymous, "half", body, fmt.Sprint(i)))
-		copies = append(copies, c.begin(t.Context(), anonymous, "half", body, "a"))
-	}
-	if warnings := c.wantHolders(t, "half", "a", "0@0").Warnings; len(warnings) != 1 {
-		t.Errorf("warnings = %q, want one for partition 1", warnings)
-	}
-	for i := range fresh {
-		if o := <-copies[i]; o.describe() != "0@0" {
-			t.Errorf("copy: %s, want 0@0", o.describe())
+	const topic = "lookup-recreated"
+	base := shared(t)
+	base.recordTopic(t, topic, oneOnEachNode, "dedup.by=key")
+	var failed, recreated atomic.Bool
+	recreate := sync.OnceFunc(func() {
+		_, err := base.admin.DeleteTopic(testContext(t), topic)
+		must(t, err)
+		base.recordTopic(t, topic, oneOnEachNode, "dedup.by=key")
+		base.wantStored(t, topic, `{"key":"a","value":1,"partition":0}`, 0, false)
+	})
+	base.withHook(t, func(address string, key kmsg.Key, frame []byte) error {
+		switch {
+		case key == kmsg.ListOffsets && address == request.NodeAddress(2) && !recreated.Load():
+			failed.Store(true)
+			return errBroken
+		case key == kmsg.Metadata && failed.Load() && bytes.Contains(frame, []byte(topic)):
+			recreate()
+			recreated.Store(true)
 		}
-		if o := <-fresh[i]; o.status < 503 || !strings.Contains(o.Error.Message, "partition 1 may hold them and is unavailable") {
-			t.Errorf("new key: %s, want an error that names partition 1", o.describe())
-		}
-	}
-	if o := <-unknown; o.status != 503 || !strings.Contains(o.Error.Message, "partition 1 was not checked") {
-		t.Errorf("lookup of an absent key: %d %+v, want 503 for partition 1", o.status, o.Error)
-	}
+		return nil
+	}).wantHolders(t, topic, "a", "0@0")
 }

@@ -2,13 +2,17 @@ package fetch_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/keylookup"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -64,5 +68,38 @@ func TestKeyLookup(t *testing.T) {
 		// A record that cannot be read must not pass for a deleted one.
 		p.SetStatus(func(s *partition.Status) { s.Withholding, s.Compaction.Mark = true, 5 })
 		expect("2", "error 78")
+	})
+}
+
+// The node learns of partition 1 only when it confirms its metadata. Partition 0 alone must not make
+// a key absent.
+func TestKeyIsAbsentOnlyIfEveryCurrentPartitionSaysSo(t *testing.T) {
+	node := fakenode.New()
+	topic := node.AddTopic("t", 1)
+	if err := node.AlterTopic(t.Context(), topic, metadata.Change{Set: map[string]string{"dedup.by": "key"}}); err != nil {
+		t.Fatal(err)
+	}
+	node.At("t", 0).Append(kafkatest.Plain(1, "x"))
+	added := fakenode.NewPartition()
+	node.Partitions[fakenode.Key{Topic: topic.ID, Index: 1}] = added
+	setReady := func(ready bool) { added.SetStatus(func(s *partition.Status) { s.Ready = ready }) }
+	setReady(false)
+	node.RefreshFunc = sync.OnceValue(func() error { return node.AddPartitions(t.Context(), topic, 2, [][]int32{{fakenode.ID}}, false) })
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, _ *kafkatest.Client) {
+		client := h.FranzClient(t)
+		defer client.Close()
+		find := func(key string) (keylookup.Result, error) {
+			return keylookup.Find(t.Context(), client, "t", []byte(key))
+		}
+		if _, err := find("absent"); !errors.Is(err, keylookup.ErrUnavailable) || !strings.Contains(err.Error(), "partition 1 was not checked") {
+			t.Errorf("absent key: error = %v, want that partition 1 is unavailable", err)
+		}
+		if found, err := find("0"); err != nil || len(found.Holders) != 1 || found.Incomplete == nil {
+			t.Errorf("key of partition 0 = %+v, %v, want an incomplete result with that holder", found, err)
+		}
+		time.AfterFunc(keylookup.Timeout/2, func() { setReady(true) })
+		if found, err := find("absent"); err != nil || len(found.Holders) > 0 {
+			t.Errorf("absent key while partition 1 returns = %+v, %v, want no holder", found, err)
+		}
 	})
 }
