@@ -478,4 +478,8 @@ func TestVerifyReportsKeysAcrossPartitions(t *testing.T) {
 	if n, found := metrics.Sum("oncemq_dedup_conflicts_total"); n != 0 || !found {
 		t.Errorf("conflicts = %v, found = %v, want 0, so that no alert fires", n, found)
 	}
+	undeletable := startVerify(t, brokershim.Start(t, b.Addr(), failing(func(_ *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
+		resp.Topics = []kmsg.DeleteTopicsResponseTopic{{ErrorCode: kerr.TopicDeletionDisabled.Code}}
+	})), "--idempotency-keys --duration 1ns -p 1")
+	undeletable.finish(exitFailure, `topic delete oncemq-verify-[-0-9a-f]+ `, `topic delete oncemq-verify-\S+-keys `)
 }

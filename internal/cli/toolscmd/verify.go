@@ -149,7 +149,9 @@ func runVerify(ctx, abort context.Context, env cmdutil.Env, o verifyOptions) err
 		}
 	}
 	if leftover != nil {
-		err = errors.Join(err, leftoverAdvice(leftover.Topic, o.cluster))
+		for _, topic := range leftover.Topics {
+			err = errors.Join(err, leftoverAdvice(topic, o.cluster))
+		}
 	}
 	if report == nil {
 		return err

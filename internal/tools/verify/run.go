@@ -104,7 +104,7 @@ type partition struct {
 //
 // The end of stop ends the load early, and what was written is still checked. The end of ctx aborts
 // the run. The report is nil if the run failed before the load or was aborted. An error comes with
-// a report only if the topic could not be deleted.
+// a report only if a topic could not be deleted.
 func Run(ctx, stop context.Context, o Options, progress *Progress) (report *Report, err error) {
 	o.markerWait = cmp.Or(o.markerWait, o.Timeout/2)
 	r := &run{Options: o, progress: progress, tap: wiretap.New(), ids: make(map[int32]batch.ProducerID)}
@@ -133,15 +133,18 @@ func Run(ctx, stop context.Context, o Options, progress *Progress) (report *Repo
 	if !ours {
 		return nil, err
 	}
-	deleted, deleteErr := r.cleanUp(ctx, r.Topic.Name, created)
+	var left LeftoverError
+	left.add(r.Topic.Name, r.cleanUp(ctx, r.Topic.Name, created))
 	if k := r.keyTopic; k != nil && k.ours {
-		gone, err := r.cleanUp(ctx, k.topic.Name, k.created)
-		deleted, deleteErr = deleted && gone, errors.Join(deleteErr, err)
+		left.add(k.topic.Name, r.cleanUp(ctx, k.topic.Name, k.created))
+	}
+	if left.Topics != nil {
+		return report, errors.Join(err, &left)
 	}
 	if report != nil {
-		report.TopicDeleted = deleted
+		report.TopicDeleted = !r.KeepTopic
 	}
-	return report, errors.Join(err, deleteErr)
+	return report, err
 }
 
 // checkCluster checks that the cluster can take the run, and completes the options.
@@ -197,10 +200,10 @@ func (r *run) useTopic(ctx, stop context.Context) (*Report, error) {
 
 // cleanUp deletes a topic unless it is to be kept. Unless created is set, the outcome of the
 // creation is unknown.
-func (r *run) cleanUp(ctx context.Context, topic string, created bool) (deleted bool, err error) {
+func (r *run) cleanUp(ctx context.Context, topic string, created bool) error {
 	if r.KeepTopic && created {
 		r.Logf("kept topic %s", topic)
-		return false, nil
+		return nil
 	}
 	grace, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer cancel(nil)
@@ -210,22 +213,30 @@ func (r *run) cleanUp(ctx context.Context, topic string, created bool) (deleted 
 	})()
 	switch found, err := r.cluster.deleteTopic(grace, topic); {
 	case err != nil:
-		return false, &LeftoverError{topic, err}
+		return err
 	case !found && !created:
-		return false, &LeftoverError{topic, errors.New("not found, but its creation may still complete")}
+		return errors.New("not found, but its creation may still complete")
 	}
 	r.Logf("deleted topic %s", topic)
-	return true, nil
+	return nil
 }
 
-// LeftoverError means that a topic of the run may still exist.
+// LeftoverError means that topics of the run may still exist.
 type LeftoverError struct {
-	Topic string
-	Cause error
+	Topics []string
+	causes error
+}
+
+// add records the result of a topic's deletion.
+func (e *LeftoverError) add(topic string, err error) {
+	if err != nil {
+		e.Topics = append(e.Topics, topic)
+		e.causes = errors.Join(e.causes, fmt.Errorf("delete topic %s: %w", topic, err))
+	}
 }
 
 // Error implements error.
-func (e *LeftoverError) Error() string { return fmt.Sprintf("delete topic %s: %v", e.Topic, e.Cause) }
+func (e *LeftoverError) Error() string { return e.causes.Error() }
 
 // setID keeps a producer's ID for the evidence.
 func (r *run) setID(name int32, id batch.ProducerID) {

@@ -367,7 +367,7 @@ func TestUnansweredCreationMayLeaveTheTopic(t *testing.T) {
 		return nil
 	})))
 	_, err := Run(ctx, t.Context(), o, new(Progress))
-	if leftover, _ := errors.AsType[*LeftoverError](err); leftover == nil || leftover.Topic != o.Topic.Name {
+	if leftover, _ := errors.AsType[*LeftoverError](err); leftover == nil || leftover.Topics[0] != o.Topic.Name {
 		t.Errorf("Run = %v, want a LeftoverError", err)
 	}
 }

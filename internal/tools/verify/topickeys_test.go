@@ -2,11 +2,13 @@ package verify
 
 import (
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/testutil/brokershim"
 )
 
@@ -36,6 +38,7 @@ func replacing(name, value string) brokershim.Handler {
 func TestKeyChecksFindEachMissingFeature(t *testing.T) {
 	t.Parallel()
 	all := strings.Join(keyCheckNames, " ")
+	var stripped atomic.Bool
 	for name, test := range map[string]struct {
 		broker             brokershim.Handler
 		failed, notChecked string
@@ -46,6 +49,12 @@ func TestKeyChecksFindEachMissingFeature(t *testing.T) {
 		"dropped conflicts":  {broker: replacing("dedup.conflict", "drop"), failed: "conflict"},
 		"rejected conflicts": {broker: replacing("dedup.conflict", "reject"), notChecked: all, inconclusive: true},
 		"rejected setting":   {broker: replacing("dedup.scope", "unknown"), notChecked: all},
+		"late counters": {broker: brokershim.On(func(req *kmsg.ListOffsetsRequest, forward brokershim.Forward) kmsg.Response {
+			if wire.RequestsKeyStats(req) && !stripped.Swap(true) {
+				req.UnknownTags = kmsg.Tags{}
+			}
+			return forward(req)
+		})},
 		"no right to alter": {broker: brokershim.On(func(req *kmsg.CreatePartitionsRequest, _ brokershim.Forward) kmsg.Response {
 			resp := req.ResponseKind().(*kmsg.CreatePartitionsResponse)
 			resp.Topics = []kmsg.CreatePartitionsResponseTopic{{Topic: req.Topics[0].Topic, ErrorCode: kerr.TopicAuthorizationFailed.Code}}

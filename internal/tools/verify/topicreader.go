@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -125,8 +126,9 @@ func (t *TopicReader) Totals(ctx context.Context, partition int32) (totals wire.
 		p := &resp.Topics[0].Partitions[0]
 		if stats := wire.KeyStatsOf(p); stats != nil && stats.Totals != nil {
 			totals = *stats.Totals
+			return nil
 		}
-		return codeError(p.ErrorCode, nil)
+		return cmp.Or(codeError(p.ErrorCode, nil), errNoResult) // a read-only replica has no counters
 	})
 	if err != nil {
 		return totals, fmt.Errorf("get the counters of %v: %w", target, err)
