@@ -315,7 +315,7 @@ func (s sink) putRepair(v node.RepairStats) {
 // Metrics of idempotency keys.
 var (
 	keyDuplicates    = counter("oncemq_dedup_duplicates_total", "Records that were acknowledged and not stored, because their idempotency key was known.")
-	keyConflicts     = counter("oncemq_dedup_conflicts_total", "Records with a known idempotency key and another payload, whether dropped or rejected.")
+	keyConflicts     = counter("oncemq_dedup_conflicts_total", "Records with a known idempotency key and another payload, whether dropped or rejected. Leaves out the topics of oncemq verify, whose names start with oncemq-verify-.")
 	keysMissing      = counter("oncemq_dedup_missing_keys_total", "Records without an idempotency key for a topic with dedup.by, whether stored or rejected.")
 	keysOtherCase    = counter("oncemq_dedup_header_case_mismatches_total", "Records without an idempotency key that have a header whose name differs from dedup.header only in case. Set dedup.header.match=ignore-case.")
 	keysEvicted      = counter("oncemq_dedup_early_evictions_total", "Idempotency keys that dedup.keys.max evicted before the end of their window.")
