@@ -58,7 +58,7 @@ func TestBulkNotificationsLeaveRoomForOthers(t *testing.T) {
 			t.Fatal("the urgent notification was dropped")
 		}
 		thaw()
-		if b.await(t, "notified").kind != urgent && b.await(t, "notified").kind != urgent {
+		if first := b.await(t, "notified"); first.kind != urgent && b.await(t, "notified").kind != urgent {
 			t.Error("the urgent notification waited for more than the write in progress")
 		}
 	})

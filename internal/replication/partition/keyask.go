@@ -62,8 +62,6 @@ func (t *attempts) begin(now time.Time) {
 	}
 }
 
-func (p *stateMachine) topicHost() TopicHost { return p.host.(TopicHost) }
-
 // resume runs f on the loop goroutine unless a has been replaced by then, and goes on with the queue.
 func (p *stateMachine) resume(a *asking, f func(now time.Time)) {
 	p.loop.Post(func(now time.Time) {
@@ -117,7 +115,7 @@ func (p *stateMachine) startPause(q *queued) {
 	a := p.keys.asking
 	a.round, a.waiting = nil, true
 	q.backoff = min(max(2*q.backoff, firstBackoff), probeInterval)
-	p.topicHost().After(q.backoff, func() { p.resume(a, func(time.Time) { a.waiting = false }) })
+	p.host.After(q.backoff, func() { p.resume(a, func(time.Time) { a.waiting = false }) })
 }
 
 // startRound asks about the new keys of the queued batches, up to the first one that needs a job.
@@ -145,7 +143,7 @@ func (p *stateMachine) startRound(now time.Time) {
 }
 
 func (p *stateMachine) newQuery(keys [][]byte) keyround.Query {
-	return keyround.Query{From: p.topicHost().Partition(), Agreement: p.keys.pending.Settings().Agreement(), Keys: keys}
+	return keyround.Query{From: p.host.Partition(), Agreement: p.keys.pending.Settings().Agreement(), Keys: keys}
 }
 
 // sendQuery sends the round's next query. After the last one, it lets the queue go on.
@@ -164,7 +162,7 @@ func (p *stateMachine) sendQuery(sent time.Time) {
 			to = append(to, partition)
 		}
 	}
-	p.topicHost().QueryKeys(query, to, func(replies []keyround.Reply) {
+	p.host.QueryKeys(query, to, func(replies []keyround.Reply) {
 		p.resume(a, func(now time.Time) {
 			for i, partition := range to {
 				a.round.Record(partition, replies[i])
@@ -202,7 +200,7 @@ func (p *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.V
 			continue
 		}
 		if original.Partition == wire.SamePartition {
-			original.Partition = p.topicHost().Partition()
+			original.Partition = p.host.Partition()
 			if original.Offset >= p.highWatermark {
 				original.Offset = -1
 			}
@@ -211,7 +209,7 @@ func (p *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.V
 	}
 	q.begin(sent)
 	a.waiting = true
-	p.topicHost().WriteDeadLetters(conflicts, func(err error) {
+	p.host.WriteDeadLetters(conflicts, func(err error) {
 		p.resume(a, func(time.Time) {
 			a.waiting = false
 			switch {
@@ -242,7 +240,7 @@ func (p *stateMachine) startProbing(partition int32, sent time.Time) {
 
 // probe sends empty requests to a partition until one succeeds.
 func (p *stateMachine) probe(partition int32) {
-	a, host := p.keys.asking, p.topicHost()
+	a, host := p.keys.asking, p.host
 	ended := func(ok bool) {
 		if ok {
 			p.resume(a, func(time.Time) { delete(a.failingSince, partition) })

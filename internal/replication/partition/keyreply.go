@@ -72,7 +72,7 @@ func (p *stateMachine) reply(q keyround.Query, in *inquiry) keyround.Reply {
 	if q.Agreement != k.applied.Settings().Agreement() || q.Agreement != k.pending.Settings().Agreement() {
 		return keyround.Reply{}
 	}
-	reply, own := keyround.Reply{OK: true}, p.topicHost().Partition()
+	reply, own := keyround.Reply{OK: true}, p.host.Partition()
 	for i, fp := range in.fingerprints {
 		f := p.findInLog(in, i)
 		if f.State == keyround.Free {

@@ -283,6 +283,7 @@ type Compaction struct {
 type Host interface {
 	raftgroup.Host
 	KeyHost
+	TopicHost
 
 	// DiskFull reports that the disk has no space for this partition's new batches. The replica
 	// then avoids leadership.
