@@ -92,6 +92,9 @@ func (k keyChange) warn(n *cmdutil.Reporter) {
 	case was && !now:
 		n.Printf("warning: with dedup.scope=partition, topic %s stores a resend again if it goes to another partition", k.topic)
 	}
+	if k.before.Conflict == settings.KeyConflictReject && k.after.Conflict == settings.KeyConflictDeadLetter {
+		n.Printf("warning: topic %s will acknowledge conflicts instead of rejecting them; --config dedup.conflict=reject prevents that", k.topic)
+	}
 	if now && !was {
 		n.Printf("note: with dedup.scope=topic, the topic accepts no new idempotency key while one of its partitions is unavailable")
 	}

@@ -35,6 +35,7 @@ func TestAlterWarnsOfChangesThatLetDuplicatesIn(t *testing.T) {
 		{before: byKey, set: scope, want: "no new idempotency key while"},
 		{before: safe, reset: []string{"dedup.scope"}, want: "stores a resend again"},
 		{before: safe, growTo: 33, want: "all 33 partitions"},
+		{before: configs{"dedup.by": "header", "dedup.conflict": "reject"}, set: safe, want: "instead of rejecting them"},
 		{before: safe, growTo: 32},
 		{before: configs{}, growTo: 33},
 		{before: configs{}, set: byHeader},
