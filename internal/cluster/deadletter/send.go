@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
@@ -13,7 +14,10 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-var errNoLeader = errors.New("no leader")
+var (
+	errNoLeader      = errors.New("no leader")
+	errLeaderChanged = errors.New("its leader has changed")
+)
 
 // Write implements partition.TopicHost.WriteDeadLetters. keyround.Timeout limits each step and not
 // the whole write, or else a large one could fail at every attempt.
@@ -46,9 +50,39 @@ func (w *write) run(ctx context.Context) error {
 		return metadata.ErrUnknownTopic
 	}
 	w.source.name = topic.Name
-	if err := w.findLeader(ctx); err != nil {
+	letters, err := w.findLeader(ctx)
+	if err != nil {
 		return err
 	}
+	// The source's other batches wait for the write, so it must not wait for a replaced leader.
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watcher.Go(func() { cancel(w.watchLeader(ctx, letters)) })
+	err = w.sendAll(ctx)
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// watchLeader waits until w.leader no longer leads, or ctx ends.
+func (w *write) watchLeader(ctx context.Context, letters *metadata.Topic) error {
+	for {
+		changed := w.cfg.Node.Leaders().Changed()
+		if w.leaderOf(letters, w.index) != w.leader {
+			return errLeaderChanged
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func (w *write) sendAll(ctx context.Context) error {
 	if len(w.conflicts.Deltas) == 0 {
 		return w.send(ctx, nil)
 	}
@@ -59,18 +93,19 @@ func (w *write) run(ctx context.Context) error {
 	return err
 }
 
-func (w *write) findLeader(ctx context.Context) error {
+// findLeader sets w.leader, and returns the internal topic.
+func (w *write) findLeader(ctx context.Context) (*metadata.Topic, error) {
 	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
 	defer cancel()
 	topic, err := w.cfg.Node.DeadLetterTopic(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	w.leader = w.leaderOf(topic, w.index)
 	if w.leader == 0 {
-		return errNoLeader
+		return nil, errNoLeader
 	}
-	return nil
+	return topic, nil
 }
 
 // eachLetter visits the conflicts [from, to). It decompresses their batch at each call, because

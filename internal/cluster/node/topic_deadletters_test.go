@@ -207,3 +207,22 @@ func TestAbandonedDeadLettersReleaseTheirMemory(t *testing.T) {
 		c.retry("a=2")
 	})
 }
+
+// The batches behind a conflict wait too, so a write must not outlast the leadership of its receiver.
+func TestDeadLettersFollowTheSuccessorOfASilentLeader(t *testing.T) {
+	withLetterCluster(t, 3, func(t *testing.T, c *letterCluster) {
+		c.want(nil, "a=2")
+		silent, n := c.receiver, c.nodes[c.sender]
+		c.net.SetFault(memnet.Fault{MTU: 1}, c.link(c.sender, silent), c.link(silent, c.sender), c.link(c.third, silent), c.link(silent, c.third))
+		done := c.submit("a=3", "b=1")
+		eventually(t, "another node leads", func() bool {
+			c.receiver = int(n.Leadership(n.Topics().DeadLetters(), deadletter.PartitionOf(c.topic.ID)).Leader) - 1
+			return c.receiver >= 0 && c.receiver != silent
+		})
+		elected := time.Now()
+		if err := <-done; err != nil || time.Since(elected) > 100*time.Millisecond {
+			t.Fatalf("error = %v, %v after the election; want success within 100 ms", err, time.Since(elected))
+		}
+		c.wantLetters(2)
+	})
+}
