@@ -61,7 +61,9 @@ func (h *Handler) scanConflicts(ctx context.Context, c *request.Call, letters *m
 		return h.replyAdmin(c, errcode.RequestTimedOut, msgBusy, nil)
 	}
 	defer release()
+	work := c.Meter.StartWork()
 	page, err := deadletter.ReadPage(log, topic, a)
+	work.End()
 	if errors.Is(err, partition.ErrOutOfRange) { // retention has overtaken the read, so a retry succeeds
 		err = raftgroup.ErrNotLeader
 	}
