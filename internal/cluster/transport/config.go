@@ -84,7 +84,8 @@ type Handler interface {
 	// each process that was connected, even if it was never Up. No message from that process
 	// follows.
 	Down(node NodeID)
-	// Notified delivers a peer's Transport.Notify. Notifications from one node arrive in order.
+	// Notified delivers a peer's Transport.Notify or NotifyBulk, and may retain body. Notifications
+	// from one node arrive in order, except that bulk ones can be overtaken.
 	Notified(from NodeID, kind uint8, body []byte)
 	// Call serves a peer's Transport.Call on its own goroutine, at most 64 at a time per node. The
 	// context is canceled when the caller stops waiting. The reply must not exceed 4 MiB.
