@@ -8,7 +8,8 @@
 // Invariants:
 //
 //  1. A write succeeds only after all its dead letters are committed as with acks=all.
-//  2. A repeated write stores no second dead letter within a day: the topic has idempotency keys.
+//  2. A repeated write stores no second dead letter within a day, or half of the retention time if
+//     that is shorter: the topic has idempotency keys.
 //  3. No header of a producer has the name of an added header.
 //  4. A dead-letter partition that stalls takes neither all memory nor all calls from the others.
 package deadletter

@@ -22,9 +22,6 @@ const deadLetterNote = "internal:dead-letters"
 
 // DeadLetterSettings returns the settings of a new DeadLetterTopic. They override every broker default
 // that could reject or lose a dead letter.
-//
-// Its idempotency keys last for the default of one day, far shorter than its records. Otherwise a
-// conflict could be dropped in favor of a dead letter that is about to be deleted.
 func DeadLetterSettings() Settings {
 	const day = 24 * 3600 * 1000
 	return Settings{

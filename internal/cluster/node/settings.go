@@ -67,6 +67,10 @@ func topicSettings(broker settings.Values, t *metadata.Topic) settings.Values {
 		v.TimestampBeforeMax, v.TimestampAfterMax = math.MaxInt64, math.MaxInt64
 		v.CleanupPolicy, v.Keys.By = settings.PolicyDelete, settings.KeyByNone
 	}
+	if t.HoldsDeadLetters() && v.Retention >= 0 {
+		// Otherwise a repeated conflict would be dropped in favor of a deleted dead letter.
+		v.Keys.Window = min(v.Keys.Window, max(v.Retention/2, keyrules.ShortestWindow))
+	}
 	if v.Keys.ForbidsCompaction() {
 		v.CleanupPolicy = withoutCompaction(v.CleanupPolicy)
 	}

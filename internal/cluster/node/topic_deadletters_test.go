@@ -226,3 +226,18 @@ func TestDeadLettersFollowTheSuccessorOfASilentLeader(t *testing.T) {
 		c.wantLetters(2)
 	})
 }
+
+func TestConflictGetsANewDeadLetterAfterAShortRetention(t *testing.T) {
+	withLetterCluster(t, 1, func(t *testing.T, c *letterCluster) {
+		c.want(nil, "a=2")
+		n, change := c.nodes[c.receiver], metadata.Change{Set: metadata.Settings{"retention.ms": "240000"}}
+		if err := n.AlterTopic(t.Context(), n.Topics().DeadLetters(), change); err != nil {
+			t.Fatal(err)
+		}
+		c.want(nil, "a=2")
+		c.wantLetters(1)
+		advance(4 * time.Minute) // the dead letter may be deleted from here on
+		c.want(nil, "a=2")
+		c.wantLetters(2)
+	})
+}
