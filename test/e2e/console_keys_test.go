@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -113,6 +114,21 @@ func (c *console) checkDeadLetters() {
 	c.screenshot("letters-deleted")
 	c.Click(".compared a", "Look up the key")
 	c.mentions(column("#lookup", 2), "Deleted")
+
+	// Both records are truncated, and the original's offset seems to be reused, as after a loss.
+	large := strings.Repeat("x", 130<<10)
+	c.produce(withHTTPStyleKey("refunds", "large", large))
+	c.produce(withHTTPStyleKey("refunds", "large", large+"y"))
+	c.Eval(`window.realFetch = fetch,
+		window.fetch = async (url, options) => {
+			const response = await realFetch(url, options);
+			if (!url.includes("/records")) return response;
+			return new Response((await response.text()).replaceAll('"large"', '"other"'), response);
+		}, null`, nil)
+	c.visit("topics/refunds/dead-letters?from=51&open=51")
+	c.mentions(".compared .notice.warning", "has another idempotency key")
+	c.shows(".compared section:first-child h3", "Dead letter sent to partition 0") // not "Headers: None"
+	c.Eval(`window.fetch = realFetch, null`, nil)
 }
 
 // checkPartitionScope sends a header in another case, and then gives the topic the recommended

@@ -8,6 +8,7 @@ import { card, muted, notice } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { opener, pageSize, table } from "../components/table.js";
 import { apiURL, get } from "../lib/api.js";
+import { toBytes, toHex } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { dateTime, plural } from "../lib/format.js";
 import { readPage } from "../lib/records.js";
@@ -46,7 +47,7 @@ export function deadLettersTab(name, topic) {
     {
       id: "letters",
       title: "Dead letters",
-      note: "These records had a known idempotency key and another payload, so they were not stored. Compare each with the stored record before you send it again.",
+      note: "These records had a known idempotency key and another payload, so they were not stored. Compare each with the stored record before you send it again under a new key.",
       actions: h(
         "div.actions",
         {},
@@ -126,7 +127,7 @@ function rows(topic, letters) {
  * @param {string} topic
  * @param {Conflict} letter
  */
-function original(topic, { original, idempotency_key: key, truncated }) {
+function original(topic, { original, idempotency_key: key }) {
   const lookup =
     typeof key === "string" &&
     h("a", { href: link(["topics", topic, "keys"], { key }) }, "Look up the key.");
@@ -145,16 +146,21 @@ function original(topic, { original, idempotency_key: key, truncated }) {
     if (record?.offset !== offset)
       return warnings ? lookup : notice("info", "The topic no longer has this record. ", lookup);
     // After a restore or a loss of data, another record can have the original's offset.
-    const other =
-      !truncated &&
-      !record.truncated &&
-      record.idempotency_key !== null &&
-      JSON.stringify(record.idempotency_key) !== JSON.stringify(key);
+    const other = key && record.idempotency_key && start(record.idempotency_key) !== start(key);
     return [
       other && notice("warning", "The record at this offset has another idempotency key. ", lookup),
       comparable(record),
     ];
   });
+}
+
+/**
+ * The part of an idempotency key that the API never truncates.
+ *
+ * @param {import("../lib/bytes.js").Present} key
+ */
+function start(key) {
+  return toHex(toBytes(key).subarray(0, 1000));
 }
 
 /**

@@ -144,7 +144,8 @@ export function comparable(record) {
       ["Key", inline(record.key)],
       ["Timestamp", dateTime(record.ts)],
     ]),
-    headers(record),
+    // A large value can leave no room for a dead letter's headers.
+    (!record.truncated || record.headers.length > 0) && headers(record),
   ];
 }
 
