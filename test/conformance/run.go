@@ -85,7 +85,8 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 const maxParallel = 6
 
 // runClients builds all client programs first, so that a missing tool fails the run early. It then
-// runs the script with each client, the mixed consumer group, and paymentSteps with franz-go.
+// runs the script with each client, the mixed consumer group, runKeyAccess, and paymentSteps with
+// franz-go.
 func runClients(ctx context.Context, cfg config, t *target, root, dir string, out io.Writer) error {
 	commands := make(map[string][]string)
 	for _, name := range cfg.clients {
@@ -118,7 +119,8 @@ func runClients(ctx context.Context, cfg config, t *target, root, dir string, ou
 	mixedErr := runMixed(ctx, t, commands, dir, out)
 	var keysErr error
 	if cfg.startsOnceMQ() { // --keys has the other clients
-		keysErr = runTopicKeys(ctx, cfg.binary, dir, map[string][]string{"franz-go": commands["franz-go"]}, paymentSteps, out)
+		keysErr = errors.Join(runKeyAccess(ctx, cfg.binary, dir, out),
+			runTopicKeys(ctx, cfg.binary, dir, map[string][]string{"franz-go": commands["franz-go"]}, paymentSteps, out))
 	}
 	running.Wait()
 	if err := errors.Join(append(errs, keysErr)...); err != nil {

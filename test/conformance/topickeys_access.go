@@ -27,15 +27,15 @@ func runKeyAccess(ctx context.Context, binary, dir string, out io.Writer) (err e
 	}
 	amounts := testcert.WriteFile(dir, "amounts", []byte("first-amount\nother-amount\n"))
 	for _, step := range []struct {
-		user, line, want string
+		user, line, want string // want is part of the output, or of the error if denied is set
 		denied           bool
 	}{
 		{adminUser, "topic alter alice --idempotency-keys", "", false},
 		{"alice", "produce alice -H idempotency-key=invoice-17 -f " + amounts, "", false},
 		{"alice", "key conflicts alice", "other-amount", false},
-		{"bob", "key conflicts alice", "", true},
-		{"bob", "key get alice invoice-17", "", true},
-		{"bob", "consume -e __dedup_conflicts", "", true},
+		{"bob", "key conflicts alice", "grant access", true},
+		{"bob", "key get alice invoice-17", "grant access", true},
+		{"bob", "consume -e __dedup_conflicts", "only a super user", true},
 		{adminUser, "acl allow User:bob --operation create,write,read,delete --topic-prefix oncemq-verify-", "", false},
 		{"bob", "verify --idempotency-keys --duration 1ms", "1 of 7 checks across partitions did not run", false},
 	} {
@@ -43,8 +43,8 @@ func runKeyAccess(ctx context.Context, binary, dir string, out io.Writer) (err e
 			"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\nsasl.username=%s\nsasl.password=%s\n", step.user, password))
 		got, err := commandLine{binary, []string{"-b", b.Addr(), "--command-config", properties}}.oncemq(ctx, step.line)
 		switch {
-		case step.denied && (got != "" || !strings.Contains(fmt.Sprint(err), "grant access")):
-			return errors.Join(fmt.Errorf("%s as %s: got %q, want a denial", step.line, step.user, got), err)
+		case step.denied && (got != "" || !strings.Contains(fmt.Sprint(err), step.want)):
+			return errors.Join(fmt.Errorf("%s as %s: got %q, want a denial with %q", step.line, step.user, got, step.want), err)
 		case !step.denied && (err != nil || !strings.Contains(got, step.want)):
 			return errors.Join(fmt.Errorf("%s as %s: got %q, want %q", step.line, step.user, got, step.want), err)
 		}
