@@ -109,6 +109,8 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"partition.ErrKeyRecords":          {partition.ErrKeyRecords, 87},
 		"partition.ErrTooManyKeys":         {partition.ErrTooManyKeys, 19},
 		"partition.ErrKeysBehind":          {partition.ErrKeysBehind, 19},
+		"partition.ErrKeysUnchecked":       {partition.ErrKeysUnchecked, 19},
+		"partition.ErrDeadLetters":         {partition.ErrDeadLetters, 19},
 		"partition.ErrTimestamp":           {partition.ErrTimestamp, 32},
 		"partition.ErrInvalid":             {partition.ErrInvalid, 87},
 		"raftgroup.ErrOffline":             {raftgroup.ErrOffline, 56},
