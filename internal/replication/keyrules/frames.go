@@ -22,8 +22,6 @@ const (
 	partitionsBytes = 4
 	keysHeaderBytes = 1 + 8 + 4
 	duplicatesBytes = 8 + 2 + 4 + 4 + 8
-	// KeysPayloadMax is the size of the largest payload of a keys frame.
-	KeysPayloadMax = keysHeaderBytes + countsBytes + MaxKeysPerBatch*keyBytes
 )
 
 // Flags in the byte that holds By. They need cluster version 3; release 0.2.0 rejects them as an
