@@ -2,8 +2,10 @@ package partition
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -23,8 +25,6 @@ const (
 	// The pause before a batch's next attempt doubles from firstBackoff up to probeInterval.
 	firstBackoff  = time.Millisecond
 	probeInterval = 50 * time.Millisecond
-	// deadLetterPartition stands for the partition that takes the topic's dead letters.
-	deadLetterPartition int32 = -2
 )
 
 // asking is a leader's state towards other partitions. It is replaced whenever the queue is rejected
@@ -34,15 +34,34 @@ type asking struct {
 	round *keyround.Round
 	// waiting is set while the queue waits for a response, or for the end of a pause.
 	waiting bool
-	// failingSince has the partitions that are being probed.
-	failingSince map[int32]time.Time
+	// failing has the other partitions of the topic that are being probed, and letterPartition is the
+	// same for the partition that takes the dead letters.
+	failing         map[int32]failure
+	letterPartition failure
+	// letterWrites lasts until a write succeeds, because writes can fail although probes pass.
+	letterWrites failure
 	// gaveUp is when retryLater last rejected a batch.
 	gaveUp time.Time
 }
 
-func (a *asking) unavailable(now time.Time, partition int32) bool {
-	since, failing := a.failingSince[partition]
-	return failing && now.Sub(since) >= keyround.Timeout
+func (a *asking) recordFailure(partition int32, sent time.Time) {
+	if a.failing == nil {
+		a.failing = make(map[int32]failure)
+	}
+	a.failing[partition] = a.failing[partition].orFrom(sent)
+}
+
+// failure is a period without success. The zero value stands for none.
+type failure struct{ since time.Time }
+
+// orFrom returns f, or a failure that starts at t if there is none.
+func (f failure) orFrom(t time.Time) failure { return cmp.Or(f, failure{t}) }
+
+func (f failure) exists() bool { return !f.since.IsZero() }
+
+// overdue reports whether the failure has lasted so long that no batch should wait for its end.
+func (f failure) overdue(now time.Time) bool {
+	return f.exists() && now.Sub(f.since) >= keyround.Timeout
 }
 
 // attempts is what a queued batch has asked of other partitions.
@@ -72,6 +91,12 @@ func (p *stateMachine) resume(a *asking, f func(now time.Time)) {
 	})
 }
 
+// after is resume after a delay.
+func (p *stateMachine) after(d time.Duration, f func()) {
+	a := p.keys.asking
+	p.host.After(d, func() { p.resume(a, func(time.Time) { f() }) })
+}
+
 // checkConsent returns stepContinue if the other partitions allow q to add these keys.
 func (p *stateMachine) checkConsent(now time.Time, q *queued, added []keyrules.Key) keyStep {
 	round := p.keys.asking.round
@@ -87,6 +112,8 @@ func (p *stateMachine) checkConsent(now time.Time, q *queued, added []keyrules.K
 		return stepContinue
 	case partition < 0:
 		return p.retryLater(now, q, false, fmt.Errorf("%w: they expire while they are checked", ErrKeysUnchecked))
+	case state == keyround.Busy && !p.keys.asking.failing[partition].exists():
+		return p.retryLater(now, q, false, fmt.Errorf("%w: partition %d is still storing one of them", ErrKeysUnchecked, partition))
 	default:
 		return p.retryLater(now, q, state == keyround.Unavailable,
 			fmt.Errorf("%w: partition %d may hold them and is unavailable, and the topic has dedup.scope=topic", ErrKeysUnchecked, partition))
@@ -115,7 +142,7 @@ func (p *stateMachine) startPause(q *queued) {
 	a := p.keys.asking
 	a.round, a.waiting = nil, true
 	q.backoff = min(max(2*q.backoff, firstBackoff), probeInterval)
-	p.host.After(q.backoff, func() { p.resume(a, func(time.Time) { a.waiting = false }) })
+	p.after(q.backoff, func() { a.waiting = false })
 }
 
 // startRound asks about the new keys of the queued batches, up to the first one that needs a job.
@@ -156,7 +183,7 @@ func (p *stateMachine) sendQuery(sent time.Time) {
 	}
 	to := make([]int32, 0, query.Agreement.Partitions)
 	for partition := range query.Agreement.Partitions {
-		if a.unavailable(sent, partition) {
+		if a.failing[partition].overdue(sent) {
 			a.round.LeaveOut(partition)
 		} else if partition != query.From {
 			to = append(to, partition)
@@ -164,11 +191,15 @@ func (p *stateMachine) sendQuery(sent time.Time) {
 	}
 	p.host.QueryKeys(query, to, func(replies []keyround.Reply) {
 		p.resume(a, func(now time.Time) {
+			probing := len(a.failing) > 0
 			for i, partition := range to {
 				a.round.Record(partition, replies[i])
 				if !replies[i].OK {
-					p.startProbing(partition, sent)
+					a.recordFailure(partition, sent)
 				}
+			}
+			if !probing && len(a.failing) > 0 {
+				p.probePartitions()
 			}
 			p.sendQuery(now)
 		})
@@ -180,12 +211,12 @@ func (p *stateMachine) checkDeadLetters(now time.Time, q *queued, v *keyrules.Ve
 	if v.Conflicts == 0 || p.keys.pending.Settings().Conflict != keyrules.ConflictDeadLetter || slices.Equal(v.Conflicting, q.lettered) {
 		return stepContinue
 	}
-	err := q.letterErr
+	a, err := p.keys.asking, q.letterErr
 	q.letterErr = nil
-	switch unavailable := p.keys.asking.unavailable(now, deadLetterPartition); {
+	switch {
 	case err != nil:
-		return p.retryLater(now, q, unavailable, fmt.Errorf("%w: %s", ErrDeadLetters, err.Error()))
-	case unavailable:
+		return p.retryLater(now, q, a.letterWrites.overdue(now), fmt.Errorf("%w: %s", ErrDeadLetters, err.Error()))
+	case a.letterPartition.overdue(now):
 		return p.retryLater(now, q, true, ErrDeadLetters)
 	}
 	p.writeDeadLetters(now, q, v)
@@ -214,43 +245,49 @@ func (p *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.V
 			a.waiting = false
 			switch {
 			case err == nil:
-				q.lettered = conflicts.Deltas
+				q.lettered, a.letterWrites = conflicts.Deltas, failure{}
 			case errors.Is(err, ErrTooLarge):
 				q.invalid = err
 			default:
-				q.letterErr = err
-				p.startProbing(deadLetterPartition, sent)
+				q.letterErr, a.letterWrites = err, a.letterWrites.orFrom(sent)
+				if !a.letterPartition.exists() {
+					a.letterPartition = failure{sent}
+					p.probeDeadLetters()
+				}
 			}
 		})
 	})
 }
 
-// startProbing records that a request to a partition has failed.
-func (p *stateMachine) startProbing(partition int32, sent time.Time) {
+// probePartitions sends empty queries until no partition is failing. All share one call, or else the
+// calls of a topic would grow with the square of its partitions while a node is down.
+func (p *stateMachine) probePartitions() {
 	a := p.keys.asking
-	if _, failing := a.failingSince[partition]; failing {
-		return
-	}
-	if a.failingSince == nil {
-		a.failingSince = make(map[int32]time.Time)
-	}
-	a.failingSince[partition] = sent
-	p.probe(partition)
+	to := slices.Sorted(maps.Keys(a.failing))
+	p.host.QueryKeys(p.newQuery(nil), to, func(replies []keyround.Reply) {
+		p.resume(a, func(time.Time) {
+			for i, partition := range to {
+				if replies[i].OK {
+					delete(a.failing, partition)
+				}
+			}
+			if len(a.failing) > 0 {
+				p.after(probeInterval, p.probePartitions)
+			}
+		})
+	})
 }
 
-// probe sends empty requests to a partition until one succeeds.
-func (p *stateMachine) probe(partition int32) {
-	a, host := p.keys.asking, p.host
-	ended := func(ok bool) {
-		if ok {
-			p.resume(a, func(time.Time) { delete(a.failingSince, partition) })
-		} else {
-			host.After(probeInterval, func() { p.resume(a, func(time.Time) { p.probe(partition) }) })
-		}
-	}
-	if partition == deadLetterPartition {
-		host.WriteDeadLetters(Conflicts{}, func(err error) { ended(err == nil) })
-	} else {
-		host.QueryKeys(p.newQuery(nil), []int32{partition}, func(replies []keyround.Reply) { ended(replies[0].OK) })
-	}
+// probeDeadLetters sends empty writes until one succeeds.
+func (p *stateMachine) probeDeadLetters() {
+	a := p.keys.asking
+	p.host.WriteDeadLetters(Conflicts{}, func(err error) {
+		p.resume(a, func(time.Time) {
+			if err == nil {
+				a.letterPartition = failure{}
+			} else {
+				p.after(probeInterval, p.probeDeadLetters)
+			}
+		})
+	})
 }

@@ -20,6 +20,7 @@ type testTopic struct {
 	findings map[int32]map[string]keyround.Finding // by partition and key; all other keys are free
 	silent   map[int32]bool
 	asked    []string // the keys of each query that has some
+	probes   int      // the queries without keys
 	letters  []Conflicts
 	// letterErr is the result of writing dead letters, and of their probes unless probesPass is set.
 	letterErr  error
@@ -38,6 +39,8 @@ func (n *clusterNode) After(d time.Duration, f func()) { n.c.after(d, f) }
 func (h *testTopic) QueryKeys(q keyround.Query, to []int32, done func([]keyround.Reply)) {
 	if len(q.Keys) > 0 {
 		h.asked = append(h.asked, fmt.Sprintf("%s", q.Keys))
+	} else {
+		h.probes++
 	}
 	replies := make([]keyround.Reply, len(to))
 	for i, partition := range to {
@@ -165,6 +168,30 @@ func TestSilentPartitionStopsOnlyNewKeysAndOnlyWhileItIsSilent(t *testing.T) {
 	wantAck(t, l.send("b=1"), 1, 0)
 }
 
+func TestFailingPartitionsShareOneProbe(t *testing.T) {
+	c, l := topicCluster(t, func(s *Settings) { s.Keys.Partitions = 6 })
+	l.silent = map[int32]bool{2: true, 3: true, 4: true}
+	l.send("b=1")
+	l.silent[5] = true
+	l.send("b=1")
+	l.probes = 0
+	if c.advance(20 * probeInterval); l.probes == 0 || l.probes > 20 {
+		t.Errorf("%d probes in 20 intervals, want 1 to 20", l.probes)
+	}
+	l.silent = map[int32]bool{5: true}
+	c.advance(keyround.Timeout)
+	if p := l.begin("b=1"); !p.ended() || !strings.Contains(fmt.Sprint(p.ack.Err), "partition 5 may hold") {
+		t.Errorf("error = %v, want one that names partition 5", p.ack.Err)
+	}
+	l.silent = nil
+	c.advance(2 * probeInterval)
+	l.probes = 0
+	wantAck(t, l.send("b=1"), 1, 0)
+	if c.advance(20 * probeInterval); l.probes != 0 {
+		t.Errorf("%d probes after all partitions have replied, want none", l.probes)
+	}
+}
+
 func TestKeyThatStaysBusyFailsOnlyItsBatch(t *testing.T) {
 	c, l := topicCluster(t, nil)
 	l.findings[2]["b"] = keyround.Finding{State: keyround.Busy}
@@ -182,6 +209,15 @@ func TestQueuedBatchesThatFailShareOneTimeout(t *testing.T) {
 	wantAckError(t, first, ErrDeadLetters)
 	wantAckError(t, second, ErrDeadLetters)
 	wantAck(t, behind.ack, 1, 0)
+
+	// Their retries do not wait again, until a write has succeeded.
+	wantAckError(t, l.begin("a=2"), ErrDeadLetters)
+	l.letterErr = nil
+	wantAck(t, l.send("a=2"), 0, 1)
+	l.letterErr = ErrKeysBehind
+	later := l.begin("a=3")
+	wantWaiting(t, later)
+	c.until("the response", later.ended)
 }
 
 // Probes with outdated settings never succeed, and no batch or query may come to update those.

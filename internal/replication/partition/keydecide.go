@@ -271,7 +271,7 @@ func (k *keyState) untrack(f *inFlight) {
 // failover lose little log time.
 func (p *stateMachine) maintainKeys(now time.Time) {
 	k := p.keys
-	if k == nil || k.pending.Held() == 0 && len(k.asking.failingSince) == 0 { // probes need current settings
+	if k == nil || k.pending.Held() == 0 && len(k.asking.failing) == 0 { // probes need current settings
 		return
 	}
 	// On a full disk, the entries of at most one call wait.

@@ -54,6 +54,10 @@ type replying struct {
 	// once the entry nextIndex is.
 	replicated, nextOffset batch.Offset
 	nextIndex              seglog.Index
+	// The entries up to done are applied and on min.insync.replicas replicas. stall is the time for
+	// which later entries have waited without any of them getting there.
+	done  seglog.Index
+	stall failure
 }
 
 // CheckKeys replies to the query of another partition of the topic. It does not block. It calls done
@@ -75,8 +79,12 @@ func (p *stateMachine) reply(q keyround.Query, in *inquiry) keyround.Reply {
 	reply, own := keyround.Reply{OK: true}, p.host.Partition()
 	for i, fp := range in.fingerprints {
 		f := p.findInLog(in, i)
-		if f.State == keyround.Free {
+		switch {
+		case f.State == keyround.Free:
 			f.State = k.asking.round.Contest(fp, own, q.From)
+		case f.State == keyround.Busy && k.replying.stall.overdue(p.raft.Now()):
+			// Otherwise each retry of a copy would hold up the other partition's queue once more.
+			f.State = keyround.Unavailable
 		}
 		if f.State != keyround.Free {
 			reply.Findings = append(reply.Findings, f)
@@ -208,6 +216,7 @@ func (p *stateMachine) serveInquiries() {
 	}
 	r := &p.keys.replying
 	r.noteReplicated(p.retryIndex(), p.raft.Applied(), p.highWatermark)
+	r.noteProgress(p.raft.Now(), min(p.retryIndex(), p.raft.Applied()), p.raft.LastIndex())
 	var unsearched []*inquiry
 	r.inquiries = slices.DeleteFunc(r.inquiries, func(in *inquiry) bool {
 		switch {
@@ -238,6 +247,16 @@ func (r *replying) noteReplicated(enough, applied seglog.Index, highWatermark ba
 	}
 	if enough >= applied {
 		r.replicated = highWatermark
+	}
+}
+
+// noteProgress updates r.stall for a log that ends at last.
+func (r *replying) noteProgress(now time.Time, done, last seglog.Index) {
+	if done > r.done || done >= last {
+		r.done, r.stall = done, failure{}
+	}
+	if done < last {
+		r.stall = r.stall.orFrom(now)
 	}
 }
 

@@ -51,6 +51,23 @@ func TestReplyFollowsAKeyFromIntentToCommit(t *testing.T) {
 	wantReply(t, l.check(0, "b"), "ok b:1")
 }
 
+// Only the keys of the stalled entries are unavailable, and the time without entries does not count.
+func TestProposalThatStallsBecomesUnavailable(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	c.advance(2 * keyround.Timeout)
+	c.freeze(true)
+	l.begin("b=1")
+	wantReply(t, l.check(0, "a b c"), "ok a:0 b:busy")
+	c.advance(keyround.Timeout)
+	wantReply(t, l.check(0, "a b c"), "ok a:0 b:unavailable")
+	c.freeze(false)
+	wantReply(t, l.check(0, "b"), "ok b:1")
+	c.freeze(true)
+	l.begin("c=1")
+	wantReply(t, l.check(0, "c"), "ok c:busy")
+	c.freeze(false)
+}
+
 func TestLowerPartitionCancelsAnIntent(t *testing.T) {
 	c, l := topicCluster(t, nil)
 	l.holding = true
