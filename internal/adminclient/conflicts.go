@@ -20,6 +20,14 @@ const conflictsTimeout, conflictsCallTimeout = 15 * time.Second, 4 * time.Second
 // Conflicts returns a page of a topic's dead letters from the node that has them. After a retriable
 // error it starts again at another node.
 func (c *Client) Conflicts(ctx context.Context, a adminapi.ConflictsArguments) (adminapi.ConflictPage, error) {
+	return c.ConflictsOrYield(ctx, a, func() bool { return false })
+}
+
+// ConflictsOrYield is like Conflicts for a client that others may need. It does not retry if yield
+// returns true.
+func (c *Client) ConflictsOrYield(ctx context.Context, a adminapi.ConflictsArguments, yield func() bool) (adminapi.ConflictPage, error) {
+	ctx, endRetries := context.WithCancel(ctx)
+	defer endRetries()
 	attempts := 0
 	var unknownTopic error // which Kafka counts as retriable
 	page, err := Retry(ctx, conflictsTimeout, func(ctx context.Context) (adminapi.ConflictPage, error) {
@@ -37,6 +45,9 @@ func (c *Client) Conflicts(ctx context.Context, a adminapi.ConflictsArguments) (
 			}
 		case page.Redirect != 0, err != nil && ctx.Err() == nil && (redirected || IsUnreachable(err)):
 			err = codedError{"cannot reach the node with the topic's dead letters", kerr.NotLeaderForPartition}
+		}
+		if yield() {
+			endRetries()
 		}
 		return page, err
 	})

@@ -176,7 +176,7 @@ paths:
         Needs READ on the topic, and `dedup.by=header` or `key`. `holders` is empty only if every
         partition has responded. The key may still have expired or be in flight, so send its record
         again only with the same key. If a partition is unavailable, the response has the other
-        holders and `warnings`, or else the status 503 after 15 seconds.
+        holders and `warnings`, or else the status 503 after 15 seconds, or sooner on a busy node.
       parameters:
         - $ref: "#/components/parameters/topic"
         - {name: key, in: query, required: true, description: "Any bytes, percent-encoded. Write `+` as `%2B`.", schema: {type: string}}

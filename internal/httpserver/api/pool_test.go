@@ -3,14 +3,18 @@ package api
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/netip"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/kafka/keylookup"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -129,4 +133,33 @@ func TestClosedPoolHasNoClients(t *testing.T) {
 		}
 		wantRejected(t, p, sessionOf("a"), http.StatusServiceUnavailable)
 	})
+}
+
+func TestRetriesEndWhileOthersWaitForAClient(t *testing.T) {
+	for _, path := range []string{"/v1/topics/t/idempotency-keys?key=k", "/v1/topics/t/conflicts"} {
+		synctest.Test(t, func(t *testing.T) {
+			a := New(Config{
+				Node: struct{ Node }{}, Seed: request.NodeAddress(1), Now: time.Now,
+				Caller: func(context.Context) *request.Session { return sessionOf("a") },
+				Dial:   func(context.Context, *request.Session, string) (net.Conn, error) { return nil, net.ErrClosed },
+			})
+			defer a.Close()
+			var calls sync.WaitGroup
+			defer calls.Wait()
+			began := time.Now()
+			for range clientsMax / 2 {
+				calls.Go(func() {
+					w := httptest.NewRecorder()
+					if a.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil)); w.Code != http.StatusServiceUnavailable {
+						t.Errorf("%s: %d %s, want 503", path, w.Code, w.Body)
+					}
+				})
+			}
+			synctest.Wait()
+			borrow(t, a.clients, sessionOf("a"))
+			if waited := time.Since(began); waited > keylookup.Timeout/3 {
+				t.Errorf("%s: another request waited %v for a client, want one attempt at most", path, waited)
+			}
+		})
+	}
 }

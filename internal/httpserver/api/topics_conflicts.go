@@ -18,7 +18,7 @@ func listConflicts(c *call) (any, error) {
 	if err := cmp.Or(fromErr, sinceErr, limitErr); err != nil {
 		return nil, err
 	}
-	return c.admin().Conflicts(c.ctx, adminapi.ConflictsArguments{
+	return c.admin().ConflictsOrYield(c.ctx, adminapi.ConflictsArguments{
 		Topic: c.r.PathValue("topic"), From: from, Since: since, Limit: int(limit), MaxBytes: conflictPageBytes,
-	})
+	}, c.api.clients.turns.Contended)
 }

@@ -16,7 +16,7 @@ func lookUpKey(c *call) (any, error) {
 	if err := keylookup.CheckKey(key); err != nil {
 		return nil, badRequest("invalid parameter key: %v", err)
 	}
-	found, err := keylookup.Find(c.ctx, c.client, c.r.PathValue("topic"), key)
+	found, err := keylookup.FindOrYield(c.ctx, c.client, c.r.PathValue("topic"), key, c.api.clients.turns.Contended)
 	switch {
 	case errors.Is(err, keylookup.ErrNoTopic):
 		return nil, rejection(kerr.UnknownTopicOrPartition, err.Error())

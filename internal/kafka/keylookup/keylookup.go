@@ -88,12 +88,18 @@ func CheckKey(key []byte) error {
 // topic. The error is that of CheckKey, or wraps one of this package, kgo.ErrClientClosed or the
 // *kerr.Error of a final rejection.
 func Find(ctx context.Context, client *kgo.Client, topic string, key []byte) (Result, error) {
+	return FindOrYield(ctx, client, topic, key, func() bool { return false })
+}
+
+// FindOrYield is like Find for a client that others may need. It does not retry while yield returns
+// true.
+func FindOrYield(ctx context.Context, client *kgo.Client, topic string, key []byte, yield func() bool) (Result, error) {
 	if err := CheckKey(key); err != nil {
 		return Result{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
-	s := search{client: client, topic: topic, key: key}
+	s := search{client: client, topic: topic, key: key, yield: yield}
 	err := s.repeat(ctx, nil, func() bool { return len(s.holders()) > 0 })
 	if err != nil && !isFinal(err) {
 		ctx, cancel := context.WithTimeout(ctx, foundTimeout)
@@ -123,6 +129,7 @@ type search struct {
 	client *kgo.Client
 	topic  string
 	key    []byte
+	yield  func() bool
 
 	topicID [16]byte
 	results []partitionResult // by partition
@@ -143,11 +150,14 @@ func (s *search) holders() []Holder {
 	return holders
 }
 
-// repeat makes attempts until one succeeds or fails for good, enough returns true, or ctx ends. err
-// is the error of the previous attempt, if there was one.
+// repeat makes attempts until one succeeds or fails for good, enough or s.yield returns true, or ctx
+// ends. err is the error of the previous attempt, if there was one.
 func (s *search) repeat(ctx context.Context, err error, enough func() bool) error {
 	for {
 		if err != nil {
+			if s.yield() {
+				return err
+			}
 			select {
 			case <-ctx.Done():
 				return err
