@@ -1,6 +1,7 @@
 package key
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -95,7 +96,7 @@ func (o conflictsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.C
 		if err != nil {
 			return fmt.Errorf("read the dead letters of topic %s: %w", o.topic, adminclient.Simplify(err))
 		}
-		if err := o.print(env.Out, page.Conflicts); err != nil {
+		if err := o.print(env.Out, page.Conflicts, !found); err != nil {
 			return err
 		}
 		if o.json && len(page.Conflicts) > 0 && page.Conflicts[0].Truncated { // only a page's first can be
@@ -110,7 +111,8 @@ func (o conflictsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.C
 	return nil
 }
 
-func (o conflictsOptions) print(w io.Writer, conflicts []adminapi.Conflict) error {
+// print prints one page. The headings set the least column widths even if they are left out.
+func (o conflictsOptions) print(w io.Writer, conflicts []adminapi.Conflict, withHeadings bool) error {
 	if o.json || len(conflicts) == 0 {
 		return cmdutil.PrintJSON(w, conflicts...)
 	}
@@ -122,7 +124,13 @@ func (o conflictsOptions) print(w io.Writer, conflicts []adminapi.Conflict) erro
 		}
 		table.Add(time.UnixMilli(c.Received).UTC().Format(time.RFC3339), cell(c.IdempotencyKey), c.Partition, original, cell(c.Key), cell(c.Value))
 	}
-	return table.Print(w)
+	var text bytes.Buffer
+	_ = table.Print(&text) // a buffer cannot fail
+	if !withHeadings {
+		_, _ = text.ReadBytes('\n')
+	}
+	_, err := text.WriteTo(w)
+	return err
 }
 
 // cell returns the start of b, which the table escapes.
