@@ -16,7 +16,8 @@ import (
 
 func TestIdempotencyKeysFlag(t *testing.T) {
 	const (
-		cost = "oncemq: note: with dedup.scope=topic, the topic accepts no new idempotency key while one of its partitions is unavailable\n"
+		cost = "oncemq: note: with dedup.scope=topic, the topic accepts no new idempotency key while one of its partitions is unavailable, " +
+			"and rejects a batch with a key above 1024 bytes\n"
 		rest = "dedup.conflict=dead-letter, dedup.header.match=ignore-case, dedup.scope=topic\n"
 		all  = "dedup.by=header, " + rest
 	)

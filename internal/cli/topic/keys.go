@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // This file holds --idempotency-keys, and the warnings of `topic create` and `topic alter` about
@@ -95,8 +96,12 @@ func (k keyChange) warn(n *cmdutil.Reporter) {
 	if k.before.Conflict == settings.KeyConflictReject && k.after.Conflict == settings.KeyConflictDeadLetter {
 		n.Printf("warning: topic %s will acknowledge conflicts instead of rejecting them; --config dedup.conflict=reject prevents that", k.topic)
 	}
+	if set := settings.TopicKeys(k.set); set.By == settings.KeyByHeader && set.Header != k.after.Header {
+		n.Printf("note: topic %s keeps dedup.header=%s, so producers must put the idempotency key in that header", k.topic, k.after.Header)
+	}
 	if now && !was {
-		n.Printf("note: with dedup.scope=topic, the topic accepts no new idempotency key while one of its partitions is unavailable")
+		n.Printf("note: with dedup.scope=topic, the topic accepts no new idempotency key while one of its partitions is unavailable, "+
+			"and rejects a batch with a key above %d bytes", wire.TopicKeyBytesMax)
 	}
 	if now && (!was || k.grows) && k.partitions > manyPartitions {
 		n.Printf("warning: with dedup.scope=topic, each new key is checked in all %d partitions; more than %d slow down writes considerably",
