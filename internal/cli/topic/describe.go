@@ -174,7 +174,7 @@ func printDescribedTopics(w io.Writer, list []adminclient.Topic, asJSON bool) er
 			rows.Add(p.Partition, cmdutil.NumberOr(p.Leader, "none"), cmdutil.FormatNodes(p.Replicas), cmp.Or(cmdutil.FormatNodes(p.InSync), "?"), cmdutil.NumberOr(p.Begin, "?"), cmdutil.NumberOr(p.End, "?"), size)
 		}
 		_ = rows.Print(out)
-		printKeyScope(out, settings.TopicKeys(t.Configs))
+		printKeyScope(out, t.Topic, settings.TopicKeys(t.Configs))
 		printKeys(out, t.Partitions)
 		printKeyTotals(out, t.Partitions)
 		for _, p := range t.Partitions {
@@ -199,14 +199,14 @@ func printCorruptReplicas(out *bufio.Writer, p adminclient.Partition) {
 }
 
 // printKeyScope prints where a topic's idempotency keys hold, if it has any.
-func printKeyScope(out io.Writer, keys settings.Keys) {
+func printKeyScope(out io.Writer, topic string, keys settings.Keys) {
 	where := "per partition"
 	switch {
 	case keys.By == settings.KeyByNone:
 		return
 	case keys.AcrossPartitions():
 		where = "in the whole topic"
-	case keys.By != settings.KeyByContent:
+	case keys.By != settings.KeyByContent && topic != adminclient.DeadLetterTopic:
 		where += "; with dedup.scope=topic they hold in all partitions"
 	}
 	_ = escape.Linef(out, "idempotency keys hold %s", where) // the caller's buffer keeps the error

@@ -36,6 +36,9 @@ func TestAlterWarnsOfChangesThatLetDuplicatesIn(t *testing.T) {
 		{before: safe, reset: []string{"dedup.scope"}, want: "stores a resend again"},
 		{before: safe, growTo: 33, want: "all 33 partitions"},
 		{before: configs{"dedup.by": "header", "dedup.conflict": "reject"}, set: safe, want: "instead of rejecting them"},
+		{before: byKey, set: scope, want: "a key above 1024 bytes"},
+		{before: configs{"dedup.header": "op"}, set: safe, want: "keeps dedup.header=op"},
+		{before: configs{}, set: configs{"dedup.by": "header", "dedup.header": "op"}},
 		{before: safe, growTo: 32},
 		{before: configs{}, growTo: 33},
 		{before: configs{}, set: byHeader},
@@ -48,6 +51,16 @@ func TestAlterWarnsOfChangesThatLetDuplicatesIn(t *testing.T) {
 		keyChange{"t", c.set, settings.TopicKeys(c.before), after, c.growTo, c.growTo > 0}.warn(cmdutil.Env{Err: &out}.Reporter())
 		if got := out.String(); !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%+v: warnings = %q", c, got)
+		}
+	}
+}
+
+func TestDescribeSuggestsTopicScopeOnlyWhereItIsAllowed(t *testing.T) {
+	for topic, want := range map[string]bool{"payments": true, adminclient.DeadLetterTopic: false} {
+		var out strings.Builder
+		err := printDescribedTopics(&out, []adminclient.Topic{{Topic: topic, Configs: map[string]string{"dedup.by": "header"}}}, false)
+		if err != nil || strings.Contains(out.String(), "dedup.scope=topic") != want {
+			t.Errorf("%s: output %q, error %v", topic, &out, err)
 		}
 	}
 }
