@@ -279,6 +279,12 @@ func TestNoACLOpensTheDeadLetterTopic(t *testing.T) {
 		c.want("consume", c.consume("User:denied", lettersTopic).Err(), kerr.TopicAuthorizationFailed)
 		c.want("alter", denied.alter(lettersTopic, "retention.ms", "1"), kerr.TopicAuthorizationFailed)
 		c.want("delete", denied.delete(lettersTopic), kerr.TopicAuthorizationFailed)
+		trim := kmsg.DeleteRecordsRequest{TimeoutMillis: 5000, Topics: []kmsg.DeleteRecordsRequestTopic{
+			{Topic: lettersTopic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: index, Offset: -1}}},
+		}}
+		trimmed, err := trim.RequestWith(t.Context(), app.Kafka.SeedBrokers()[0])
+		c.want("send the trim", err, nil)
+		c.want("trim", kerr.ErrorForCode(trimmed.Topics[0].Partitions[0].ErrorCode), kerr.TopicAuthorizationFailed)
 
 		listed, err := c.Admin.ListTopicsWithInternal(t.Context())
 		letters := listed[lettersTopic]
@@ -293,6 +299,12 @@ func TestNoACLOpensTheDeadLetterTopic(t *testing.T) {
 		resp, err := fetch.RequestWith(t.Context(), denied.Kafka.Broker(int(letters.Partitions[index].Leader)))
 		c.want("fetch", err, nil)
 		c.want("fetch by ID", kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode), kerr.TopicAuthorizationFailed)
+
+		trimmed, err = trim.RequestWith(t.Context(), c.Kafka)
+		c.want("send the trim of a super user", err, nil)
+		c.want("trim as a super user", kerr.ErrorForCode(trimmed.Topics[0].Partitions[0].ErrorCode), nil)
+		app.want("produce after the trim", app.produce("t", payment(0, "k", "2"), payment(0, "k", "3")), nil)
+		app.wantLetters("t", "3") // the key of the trimmed dead letter still holds
 	})
 }
 
@@ -305,8 +317,6 @@ func TestChangesOfTheDeadLetterTopic(t *testing.T) {
 		c.want("produce", c.produce(lettersTopic, payment(0, "k", "1")), kerr.InvalidTopicException)
 		grown, err := c.Admin.CreatePartitions(ctx, 1, lettersTopic)
 		c.want("add partitions", errors.Join(err, grown.Error()), kerr.InvalidTopicException)
-		trimmed, err := c.Admin.DeleteRecords(ctx, kadm.OffsetsList{{Topic: lettersTopic, At: -1}}.Offsets())
-		c.want("delete records", errors.Join(err, trimmed.Error()), kerr.InvalidTopicException)
 		for name, value := range map[string]string{
 			"cleanup.policy": "compact", "max.message.bytes": "2000", "message.timestamp.type": "CreateTime", "dedup.by": "none", "dedup.conflict": "dead-letter",
 		} {
