@@ -47,7 +47,8 @@ With --idempotency-keys the topic has dedup.by=header. The producers send the sa
 twice and are restarted, and each key must be stored once. A cluster without that feature fails.
 A second topic, with the settings of "topic create --idempotency-keys", checks keys across
 partitions: racing copies, a new partition, no record key, the header Idempotency-Key, a conflict,
-lookup and the counters. The conflict's dead letter stays in __dedup_conflicts until it expires.
+lookup and the counters. This creates the internal topic __dedup_conflicts if the cluster lacks it.
+That topic remains after the run, and keeps the conflict's dead letter until it expires.
 These checks need cluster version 3, and the new partition needs the right to alter the topic.
 Without that, the report lists them as NOT CHECKED, and the exit code covers only the others.
 

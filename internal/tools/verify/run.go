@@ -2,7 +2,9 @@
 // the acknowledged offset. Run is the engine of `oncemq verify`. The chaos tests, which inject
 // faults of their own, use its parts: NewClient, Producer and AppendRecords.
 //
-//  1. A run touches only the topics that it has created, and deletes them at the end.
+//  1. A run touches only the topics that it has created, and deletes them at the end. The one
+//     exception is Options.Keys, which makes the cluster create __dedup_conflicts and write a dead
+//     letter to it. That topic remains.
 //  2. A record counts as lost only if it was acknowledged and its partition was read to the end.
 //     The end is a marker record that is written after the load, because the high watermark of a
 //     new leader can be stale.
