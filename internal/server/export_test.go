@@ -1,8 +1,11 @@
 package server
 
 import (
+	"time"
+
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -39,4 +42,9 @@ func ReservedBytes(s *Server) (bytes int64) {
 		bytes += b.budget.Reserved()
 	}
 	return bytes
+}
+
+// SetQuotaClock replaces the clock of the quotas for later connections. The server must be idle.
+func SetQuotaClock(s *Server, now func() time.Time) {
+	s.throttling.limiter = quota.NewLimiter(func() *quota.Set { return s.Node.Topics().Quotas() }, now)
 }

@@ -125,8 +125,7 @@ func (p *producedPartition) claimBytes() int64 {
 func (p *producedPartition) takeBuffer(env *request.Env) {
 	s := &p.submission
 	if request.MustRecompress(s.Header, p.compression) {
-		defer p.call.meter.StartWork().End()
-		r, err := env.Recompress(s.Batch, s.Header, p.plainBytes, p.compression)
+		r, err := env.Recompress(p.call.meter, s.Batch, s.Header, p.plainBytes, p.compression)
 		if err == nil {
 			s.Batch, s.Header, p.frame, p.mem = r.Frame.Buf[:r.Header.Size], r.Header, r.Frame, r.Mem
 			return

@@ -61,7 +61,7 @@ func (p *producedPartition) finishKeys(env *request.Env) {
 	s, k := &p.submission, p.keys
 	if k.late && !s.Invalid {
 		// The batch has passed validation. Should it fail here, the partition tries again and says why.
-		_ = env.Decompressors.Decompress(s.Batch, s.Header, func(plain []byte) (err error) {
+		_ = env.Decompressors.Decompress(p.call.meter, s.Batch, s.Header, func(plain []byte) (err error) {
 			s.Keys, err = request.ExtractKeys(k.scheme, plain, s.Header)
 			return err
 		})
@@ -126,7 +126,7 @@ func (k *produceCheck) keyless(p *producedPartition) {
 	}
 	s, most := &p.submission, k.call.recordErrorsLeft()
 	// The batch has passed validation, so neither decompressing nor reading it fails.
-	_ = k.server.Decompressors.Decompress(s.Batch, s.Header, func(plain []byte) error {
+	_ = k.server.Decompressors.Decompress(p.call.meter, s.Batch, s.Header, func(plain []byte) error {
 		index := int32(0)
 		for r := range record.All(plain, s.Header) {
 			if r.Key == nil {

@@ -166,13 +166,12 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 // and the check can be turned off. Only the partition knows, so such a batch is submitted as
 // invalid.
 func (k *produceCheck) records(p *producedPartition, topic *metadata.Topic, replica request.Partition, records []byte, header batch.Header) {
-	defer k.call.meter.StartWork().End()
 	status := replica.Status()
 	scheme := status.KeyScheme
 	if scheme != nil {
 		scheme = k.planKeys(p, topic, scheme, header)
 	}
-	v, err := k.server.ValidateRecords(records, header, &status, scheme)
+	v, err := k.server.ValidateRecords(k.call.meter, records, header, &status, scheme)
 	p.partition = replica
 	p.submission = partition.Submission{Batch: records, Header: v.Header, MinTimestamp: v.MinTimestamp, Keyless: v.Keyless, Keys: v.Keys, Acks: k.req.Acks, Done: p}
 	p.submission.KeySource = k.req.KeySource

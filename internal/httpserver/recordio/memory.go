@@ -87,7 +87,10 @@ func (d *decompressor) records(ctx context.Context, b []byte, h batch.Header) (p
 	if d.reserved, err = reserve(ctx, &d.memory.large, 1); err != nil {
 		return nil, err
 	}
-	plain, d.releaseShared, err = d.memory.shared.DecompressLarge(b, h)
+	plain, d.releaseShared, err = d.memory.shared.DecompressLargeContext(ctx, b, h)
+	if err != nil && errors.Is(err, ctx.Err()) {
+		return nil, errBusy
+	}
 	return plain, err
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -80,9 +81,29 @@ func TestStalledDownloadYieldsToProducer(t *testing.T) {
 		}()
 		synctest.Wait()
 		began := time.Now()
-		err := shared.Decompress(b, h, func([]byte) error { return nil })
+		err := shared.Decompress(nil, b, h, func([]byte) error { return nil })
 		if waited := time.Since(began); err != nil || waited != holdTurn {
 			t.Errorf("the producer waited %v, want %v; error: %v", waited, holdTurn, err)
+		}
+	})
+}
+
+// The log cleaner or a producer holds the turn for large batches for a minute.
+func TestReadStopsWaitingForALargeTurnAtItsDeadline(t *testing.T) {
+	b := kafkatest.Zeros(rawclient.Codecs[1], record.UsualBytesMax)
+	h, _ := batch.ParseHeader(b)
+	synctest.Test(t, func(t *testing.T) {
+		shared := request.NewDecompressors(memlimit.Plan{})
+		_, release, _ := shared.DecompressLarge(b, h)
+		defer time.AfterFunc(time.Minute, release).Stop()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		d := decompressor{memory: &New(1, 160<<20, shared, nil, nil).memory}
+		began := time.Now()
+		_, err := d.records(ctx, b, h)
+		d.release()
+		if waited := time.Since(began); !errors.Is(err, errBusy) || waited != time.Second {
+			t.Errorf("error = %v after %v, want errBusy after 1s", err, waited)
 		}
 	})
 }

@@ -35,9 +35,8 @@ func (l *lookup) readTimestamp(h *Handler, c *request.Call) {
 	if at < 0 {
 		return
 	}
-	defer c.Meter.StartWork().End()
 	_, err := h.withBatch(c, l.leader, at, func(b []byte, header batch.Header) error {
-		return h.eachRecord(b, header, func(r record.Record) bool {
+		return h.eachRecord(c, b, header, func(r record.Record) bool {
 			if r.Offset == at {
 				l.found.timestamp = r.Timestamp
 			}

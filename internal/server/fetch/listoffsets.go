@@ -177,7 +177,6 @@ func (l *lookup) confirm(ctx context.Context, h *Handler, version int16) {
 }
 
 func (l *lookup) execute(h *Handler, c *request.Call) {
-	defer c.Meter.StartWork().End()
 	if l.code != errcode.None {
 		return
 	}

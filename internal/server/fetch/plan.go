@@ -309,7 +309,7 @@ func (p *fetchedPartition) findGap(h *Handler, c *request.Call) bool {
 		if p.from < header.BaseOffset+batch.Offset(header.Count) {
 			return nil // the records reach at least this far
 		}
-		return h.eachRecord(b, header, func(r record.Record) bool {
+		return h.eachRecord(c, b, header, func(r record.Record) bool {
 			hasRecord = r.Offset >= p.from
 			return hasRecord
 		})

@@ -39,13 +39,17 @@ func (s *timeSearch) run(timestamp int64) (offsetResult, error) {
 	for at := s.from; ; {
 		least := timestamp
 		if timestamp == timestampNewest {
+			work := s.call.Meter.StartWork()
 			newest, err := s.log.NewestTime(at, s.end)
+			work.End()
 			if err != nil || newest <= best.timestamp {
 				return best, err
 			}
 			least = newest
 		}
+		work := s.call.Meter.StartWork()
 		start, err := s.log.FindTime(at, s.end, least)
+		work.End()
 		if err != nil || start >= s.end {
 			return best, err
 		}
@@ -67,6 +71,6 @@ func (s *timeSearch) run(timestamp int64) (offsetResult, error) {
 func (s *timeSearch) scanBatch(at batch.Offset, see func(r record.Record, epoch int32) (enough bool)) (batch.Header, error) {
 	at = max(at, s.from) // the log start offset may be inside the batch
 	return s.handler.withBatch(s.call, s.log, at, func(b []byte, h batch.Header) error {
-		return s.handler.eachRecord(b, h, func(r record.Record) bool { return r.Offset >= s.from && see(r, int32(h.Term)) })
+		return s.handler.eachRecord(s.call, b, h, func(r record.Record) bool { return r.Offset >= s.from && see(r, int32(h.Term)) })
 	})
 }

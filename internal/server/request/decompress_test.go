@@ -22,7 +22,7 @@ func TestConcurrentDecompression(t *testing.T) {
 			for size := range 20 {
 				raw := kafkatest.Zeros(codec, size*i*1000)
 				h, _ := batch.ParseHeader(raw)
-				if err := f.Decompress(raw, h, func(plain []byte) error {
+				if err := f.Decompress(nil, raw, h, func(plain []byte) error {
 					if len(plain) < size*i*1000 {
 						t.Errorf("%s: only %d bytes decompressed", codec.Name, len(plain))
 					}
@@ -41,7 +41,7 @@ func TestValidateRecordsAllocatesNothing(t *testing.T) {
 	raw := kafkatest.Plain(100, "x")
 	h, _ := batch.ParseHeader(raw)
 	if n := testing.AllocsPerRun(10, func() {
-		if _, err := s.ValidateRecords(raw, h, &partition.Status{}, nil); err != nil {
+		if _, err := s.ValidateRecords(nil, raw, h, &partition.Status{}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}); n != 0 {
@@ -55,7 +55,7 @@ func TestHugeBatchIsDecompressedIntoOneBuffer(t *testing.T) {
 	raw := kafkatest.Zeros(rawclient.Codecs[1], 9<<20)
 	h, _ := batch.ParseHeader(raw)
 	var size, room int
-	err := f.Decompress(raw, h, func(plain []byte) error { size, room = len(plain), cap(plain); return nil })
+	err := f.Decompress(nil, raw, h, func(plain []byte) error { size, room = len(plain), cap(plain); return nil })
 	if err != nil || size < 9<<20 || room <= DecompressedBytesMax {
 		t.Errorf("decompressed %d bytes into a buffer of %d: %v", size, room, err)
 	}
@@ -70,7 +70,7 @@ func TestSmallBatchWithLargeWindowGetsSmallBuffer(t *testing.T) {
 	}}, 10)
 	h, _ := batch.ParseHeader(raw)
 	f, room := NewDecompressors(memlimit.Plan{Limit: 256 << 20}), 0
-	err := f.Decompress(raw, h, func(plain []byte) error { room = cap(plain); return nil })
+	err := f.Decompress(nil, raw, h, func(plain []byte) error { room = cap(plain); return nil })
 	if err != nil || room > 1<<20 {
 		t.Errorf("decompressed into a buffer of %d bytes, want at most 1 MiB; error: %v", room, err)
 	}

@@ -2,6 +2,7 @@ package request
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -14,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/security/quota"
 )
 
 // Limits on the decompressed size of a batch, in bytes. Almost all clients limit a batch before
@@ -48,29 +50,34 @@ func NewDecompressors(plan memlimit.Plan) *Decompressors {
 }
 
 // Decompress calls use with the uncompressed records of batch b. They are valid only during the
-// call. It fails with record.ErrTooLarge above DecompressedBytesMax.
-func (f *Decompressors) Decompress(b []byte, h batch.Header, use func(plain []byte) error) error {
-	return f.run((*record.Decompressor).Decompress, b, h, use)
+// call. It fails with record.ErrTooLarge above DecompressedBytesMax. meter, which may be nil, is
+// charged for the decompression and for use, but not for the wait for a turn.
+func (f *Decompressors) Decompress(meter *quota.Meter, b []byte, h batch.Header, use func(plain []byte) error) error {
+	return f.run(meter, (*record.Decompressor).Decompress, b, h, use)
 }
 
 // decodeFunc is a method of record.Decompressor.
 type decodeFunc func(*record.Decompressor, batch.Header, []byte) ([]byte, error)
 
-func (f *Decompressors) run(decode decodeFunc, b []byte, h batch.Header, use func(plain []byte) error) error {
+func (f *Decompressors) run(meter *quota.Meter, decode decodeFunc, b []byte, h batch.Header, use func(plain []byte) error) error {
 	if h.Codec() == 0 {
+		defer meter.StartWork().End()
 		return use(b[batch.HeaderSize:])
 	}
 	usual := <-f.usual
+	work := meter.StartWork()
 	plain, err := decode(usual, h, b[batch.HeaderSize:])
 	if err == nil {
 		err = use(plain)
 	}
+	work.End()
 	f.usual <- usual
 	if !errors.Is(err, record.ErrTooLarge) {
 		return err
 	}
 	turn, _ := f.large.Reserve(1, nil, nil)
 	defer turn.Release()
+	defer meter.StartWork().End()
 	if plain, err = f.decodeLarge(decode, h, b[batch.HeaderSize:]); err != nil {
 		return err
 	}
@@ -79,7 +86,16 @@ func (f *Decompressors) run(decode decodeFunc, b []byte, h batch.Header, use fun
 
 // DecompressLarge is a record.SharedDecompressor.
 func (f *Decompressors) DecompressLarge(b []byte, h batch.Header) (plain []byte, release func(), err error) {
-	turn, _ := f.large.Reserve(1, nil, nil)
+	return f.DecompressLargeContext(context.Background(), b, h)
+}
+
+// DecompressLargeContext is like DecompressLarge, but fails with ctx.Err() if ctx ends before the
+// caller's turn.
+func (f *Decompressors) DecompressLargeContext(ctx context.Context, b []byte, h batch.Header) (plain []byte, release func(), err error) {
+	turn, ok := f.large.Reserve(1, ctx.Done(), nil)
+	if !ok {
+		return nil, turn.Release, ctx.Err()
+	}
 	plain, err = f.decodeLarge((*record.Decompressor).Decompress, h, b[batch.HeaderSize:])
 	return plain, turn.Release, err
 }
@@ -125,9 +141,12 @@ type Validated struct {
 // Like Kafka, it corrects a wrong max timestamp in b instead of rejecting it, since some clients
 // always send -1. Retention and timestamp lookups rely on that field: a wrong value would keep data
 // forever or hide it.
-func (e *Env) ValidateRecords(b []byte, h batch.Header, status *partition.Status, scheme *keyrules.Scheme) (Validated, error) {
+func (e *Env) ValidateRecords(meter *quota.Meter, b []byte, h batch.Header, status *partition.Status, scheme *keyrules.Scheme) (Validated, error) {
 	v := Validated{Header: h, MinTimestamp: h.BaseTimestamp}
-	if err := record.CheckFormat(h, b[batch.HeaderSize:]); err != nil {
+	work := meter.StartWork()
+	err := record.CheckFormat(h, b[batch.HeaderSize:])
+	work.End()
+	if err != nil {
 		return v, err
 	}
 	if h.Codec() != 0 && e.Config.NoCompressedCheck && !status.NeedsKeys && status.KeyScheme == nil && !MustRecompress(h, status.Compression) {
@@ -137,7 +156,7 @@ func (e *Env) ValidateRecords(b []byte, h batch.Header, status *partition.Status
 		return v, nil
 	}
 	var summary record.Summary
-	err := e.Decompressors.run((*record.Decompressor).DecompressProduced, b, h, func(plain []byte) (err error) {
+	err = e.Decompressors.run(meter, (*record.Decompressor).DecompressProduced, b, h, func(plain []byte) (err error) {
 		v.PlainBytes = len(plain)
 		if summary, err = record.Check(plain, h); err == nil && scheme != nil {
 			v.Keys, err = ExtractKeys(scheme, plain, h)
@@ -199,7 +218,7 @@ func RecompressedBytesMax(plainBytes int, to partition.Compression) int {
 // Recompress waits for Budgets.Recompressed. The wait cannot be canceled, and depends on no disk or
 // replica: a partition copies a batch as soon as it gets it. A batch that waits for the check of its
 // idempotency keys is the exception, and its connection cancels it if the memory is wanted.
-func (e *Env) Recompress(b []byte, h batch.Header, plainBytes int, to partition.Compression) (Recompressed, error) {
+func (e *Env) Recompress(meter *quota.Meter, b []byte, h batch.Header, plainBytes int, to partition.Compression) (Recompressed, error) {
 	const advice = "send smaller batches or raise max.message.bytes"
 	if len(b) > to.MaxBatchBytes {
 		return Recompressed{}, fmt.Errorf("%w: expected at most %d bytes, got %d: %s", partition.ErrTooLarge, to.MaxBatchBytes, len(b), advice)
@@ -209,7 +228,7 @@ func (e *Env) Recompress(b []byte, h batch.Header, plainBytes int, to partition.
 	mem, _ := e.Budgets.Recompressed.Reserve(int64(BufferSize(room)+encoding.WorkingBytes()), nil, nil)
 	f := e.Frames.Get(room)
 	var n int
-	err := e.Decompressors.Decompress(b, h, func(plain []byte) (err error) {
+	err := e.Decompressors.Decompress(meter, b, h, func(plain []byte) (err error) {
 		n, err = e.compressors.compress(encoding, f.Buf[batch.HeaderSize:room], plain)
 		return err
 	})
