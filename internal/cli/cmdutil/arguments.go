@@ -33,26 +33,19 @@ func RejectUnknownCommand(cmd *cobra.Command, args []string) error {
 	return fmt.Errorf("unknown command %q%s (`%s --help` lists them)", args[0], settings.Suggest(args[0], names), cmd.CommandPath())
 }
 
-// NoArguments rejects positional arguments. It does not print one that may be the value of an
-// assignment, such as the password in `--set ssl.key.password X`.
+// NoArguments rejects positional arguments. It does not print one if the command has an assignment,
+// because it may be part of a password, as in `--set ssl.key.password=two words`.
 func NoArguments(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
 	err := fmt.Errorf("unexpected argument %q: %s takes only flags (see --help)", args[0], cmd.CommandPath())
 	cmd.Flags().Visit(func(f *pflag.Flag) {
-		form, _ := pflag.UnquoteUsage(f)
-		list, isList := f.Value.(pflag.SliceValue)
-		if isList && strings.HasSuffix(form, "=VALUE") && slices.ContainsFunc(list.GetSlice(), lacksValue) {
-			err = fmt.Errorf("unexpected argument: --%s takes %s, without a space", f.Name, form)
+		if form, _ := pflag.UnquoteUsage(f); strings.HasSuffix(form, "=VALUE") {
+			err = fmt.Errorf("unexpected argument: --%s takes %s as one argument; quote a value that contains spaces", f.Name, form)
 		}
 	})
 	return err
-}
-
-func lacksValue(assignment string) bool {
-	_, value, _ := strings.Cut(assignment, "=")
-	return value == ""
 }
 
 // ExactlyOne accepts exactly one non-empty argument. what names it in the error.
