@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -59,6 +60,13 @@ func TestBrokerMustRejectGapsAndStaleEpochs(t *testing.T) {
 	}
 }
 
+var (
+	alarming = regexp.MustCompile(`level=(WARN|ERROR)|missing`)
+	// causedByMachine matches what a broker logs without any client if its machine stalls or its disk
+	// fills up.
+	causedByMachine = regexp.MustCompile(`msg="(disk |metadata lease expired|metadata quorum lost|partition quorum lost)`)
+)
+
 func TestOnlyAnApplicationsGapRaisesAlarms(t *testing.T) {
 	t.Parallel()
 	must := func(err error) {
@@ -79,6 +87,9 @@ func TestOnlyAnApplicationsGapRaisesAlarms(t *testing.T) {
 		return strings.Contains(string(all), text)
 	}
 
+	started, err := os.ReadFile(log.Name())
+	must(err)
+
 	// The run lasts until the broker has seen a truncated request.
 	stop, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -94,9 +105,11 @@ func TestOnlyAnApplicationsGapRaisesAlarms(t *testing.T) {
 	report, err := Run(t.Context(), stop, o, new(Progress))
 	must(err)
 	mustPass(t, report)
-	for _, text := range []string{`WARN msg="connection closed"`, `WARN msg="batch rejected"`, "missing"} {
-		if logged(text) {
-			t.Errorf("a passing run has logged %s", text)
+	all, err := os.ReadFile(log.Name())
+	must(err)
+	for line := range strings.Lines(string(all[len(started):])) {
+		if alarming.MatchString(line) && !causedByMachine.MatchString(line) {
+			t.Errorf("a passing run has logged %s", line)
 		}
 	}
 	if !logged(`INFO msg="test batch of oncemq verify rejected"`) {
