@@ -23,8 +23,9 @@ func (n *Node) Finalize(ctx context.Context, without []int32) error {
 
 // FinalizeTo raises the cluster version, after which no node can return to a release without it. It
 // does nothing at that version. All nodes must be connected and support the version, except for a
-// minority in without, which follow when they next connect. After any error but ErrCannotFinalize,
-// some nodes may be finalized; calling FinalizeTo again, on any node, completes the change.
+// minority in without, which follow when they next connect. Nodes whose disks a recovery has retired
+// do not count. After any error but ErrCannotFinalize, some nodes may be finalized; calling
+// FinalizeTo again, on any node, completes the change.
 //
 // After the commit, it waits until no node accepts writes at the old version. That takes up to 5.5 s
 // after a node has become unreachable.
@@ -82,7 +83,12 @@ func (n *Node) checkFinalize(ctx context.Context, version metadata.Version, with
 	reject := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %w", ErrCannotFinalize, clienterr.New(format, args...))
 	}
-	peers := n.Peers()
+	// A node whose disk was retired has no data that an older release could open, and no vote. Its
+	// next disk learns the version as a joining node does.
+	peers := slices.DeleteFunc(slices.Clone(n.Peers()), func(p transport.Peer) bool {
+		member, _ := n.Topics().Node(int32(p.ID))
+		return member.Loss != ""
+	})
 	for _, node := range without {
 		if _, listed := n.Topics().Node(node); !listed && !slices.Contains(n.dir.Founders(), node) {
 			return nil, reject("--without names node %d, which is not in the cluster", node)

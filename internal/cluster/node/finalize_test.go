@@ -204,3 +204,25 @@ func TestFinalizeIncludesJoinedNodes(t *testing.T) {
 		wantVersion(t, joined, metadata.VersionMax, metadata.VersionMax)
 	})
 }
+
+func TestFinalizeAfterRecoveryLeavesOutLostNodes(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 3, atVersion1)
+		defer c.stopAll()
+		mustSucceed(t, c.nodes[0].FinalizeTo(t.Context(), metadata.Version2, nil))
+		c.stopAll()
+		retired := c.fs[1]
+		c.mustRecoverMetadata(0, 2, 3)
+		c.mustRestart(0)
+		c.recoverOn(0, "", 2, 3)
+		wantVersion(t, c.nodes[0], metadata.Version2, metadata.Version2)
+
+		mustSucceed(t, finalize(t, c.nodes[0], 2)) // a lost node may be named, but need not be
+		wantVersion(t, c.nodes[0], metadata.VersionMax, metadata.VersionMax)
+
+		c.launch(retired, Config{PeerAddress: c.founders[1], Founders: c.founders}).wantError(ErrRejected, "replaced")
+		c.fs[1] = memfs.New()
+		c.mustRestart(1)
+		wantVersion(t, c.nodes[1], metadata.VersionMax, metadata.VersionMax)
+	})
+}
