@@ -30,6 +30,7 @@ const (
 	changes
 	copies // reads in bulk, which must not delay the others
 	scans  // reads whole batches of dead letters, and so runs alone
+	holds  // has a large page of dead letters, and waits for the memory of its response
 	accesses
 )
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -60,6 +61,7 @@ func (h *Handler) scanConflicts(ctx context.Context, c *request.Call, letters *m
 	if !ok {
 		return h.replyAdmin(c, errcode.RequestTimedOut, msgBusy, nil)
 	}
+	release = sync.OnceFunc(release)
 	defer release()
 	work := c.Meter.StartWork()
 	page, err := deadletter.ReadPage(log, topic, a)
@@ -71,7 +73,22 @@ func (h *Handler) scanConflicts(ctx context.Context, c *request.Call, letters *m
 		code, _ := errcode.Of(err)
 		return h.replyAdmin(c, code, h.ErrorMessage(code, err), nil)
 	}
-	return h.replyConflicts(c, page)
+	result, err := adminapi.ReadConflicts.EncodeResult(page)
+	if err != nil {
+		return err
+	}
+	// A slow reader can delay the response for long, and must not delay other scans. No budget covers
+	// the page until then, so only a few large ones may wait.
+	if len(result) > request.UnmeteredBytes {
+		select {
+		case h.operations[holds] <- struct{}{}:
+			defer func() { <-h.operations[holds] }()
+		default:
+			return h.replyAdmin(c, errcode.RequestTimedOut, msgBusy, nil)
+		}
+	}
+	release()
+	return h.replyAdmin(c, errcode.None, "", result)
 }
 
 func (h *Handler) replyConflicts(c *request.Call, page adminapi.ConflictPage) error {

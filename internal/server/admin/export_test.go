@@ -4,6 +4,7 @@ package admin
 const (
 	InitialLeaderEpoch = initialLeaderEpoch
 	NewTopicsMax       = newTopicsMax
+	OperationsMax      = operationsMax
 	ProducersMax       = producersMax
 	UnlistAfter        = unlistAfter
 )
