@@ -19,6 +19,7 @@ var recommendedKeys = []string{
 
 const (
 	topicScopeCost = "While one partition is unavailable, the topic accepts no new key."
+	topicScopeNote = topicScopeCost + " A batch with a key above 1,024 bytes is rejected."
 	// refundKey has the characters that are special in URLs and markup.
 	refundKey = "a+b &#?%/" + injected
 )
@@ -50,7 +51,7 @@ func (c *console) checkRecommendedKeys() {
 	c.shows("dialog .notice", "Keys count per partition, so a copy that goes to another partition is stored there too.")
 	c.Fill("[name=configs]", " ")
 	c.Fill("[name=partitions]", "32")
-	c.shows("dialog .notice", topicScopeCost)
+	c.shows("dialog .notice", topicScopeNote)
 	c.Fill("[name=partitions]", "3")
 	c.submit("Create")
 	c.mentions("#summary", "Scope of keys Whole topic")
@@ -135,13 +136,16 @@ func (c *console) checkDeadLetters() {
 // settings.
 func (c *console) checkPartitionScope() {
 	c.produce(withHTTPStyleKey("payments", "invoice-2", "12.50"))
+	_, err := c.admin.AlterTopicConfigs(c.ctx, []kadm.AlterConfig{{Name: "dedup.conflict", Value: new("reject")}}, "payments")
+	noError(c.t, err)
+	c.awaitSetting("payments", "dedup.conflict", "reject")
 	c.visit("topics/payments/keys")
 	c.mentions("#keys .notice", "Idempotency-Key")
 	c.mentions("#keys .notice", "set dedup.header.match=ignore-case")
 	c.mentions("#keys .figures", "Unchecked 1")
 	c.screenshot("keys-misspelled")
 	c.Click("button", "Use recommended settings")
-	c.shows("dialog .notice", topicScopeCost)
+	c.shows("dialog .notice", "The topic will acknowledge conflicts instead of rejecting them.", topicScopeNote)
 	c.submit("Save")
 	c.awaitRecommendedKeys("payments")
 	c.mentions("#summary", "Whole topic")

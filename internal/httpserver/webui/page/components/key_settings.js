@@ -23,6 +23,7 @@ const recommendedClusterVersion = 3;
 const manyPartitions = 32;
 
 export const topicScopeCost = "While one partition is unavailable, the topic accepts no new key.";
+const topicScopeLimit = "A batch with a key above 1,024 bytes is rejected.";
 export const partitionScopeRisk =
   "Keys count per partition, so a copy that goes to another partition is stored there too.";
 
@@ -160,8 +161,11 @@ export function keyWarnings(before, after, partitions) {
         "warning",
         "The topic will forget its idempotency keys, so a resend of an earlier record is stored again.",
       ),
+    before["dedup.conflict"] === "reject" &&
+      after["dedup.conflict"] === "dead-letter" &&
+      notice("warning", "The topic will acknowledge conflicts instead of rejecting them."),
     newScope === "partition" && notice("warning", partitionScopeRisk),
-    newScope === "topic" && notice("info", topicScopeCost),
+    newScope === "topic" && notice("info", `${topicScopeCost} ${topicScopeLimit}`),
     newScope === "topic" && manyPartitionsWarning(partitions),
   ];
 }
