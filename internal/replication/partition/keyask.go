@@ -44,11 +44,18 @@ type asking struct {
 	gaveUp time.Time
 }
 
-func (a *asking) recordFailure(partition int32, sent time.Time) {
-	if a.failing == nil {
-		a.failing = make(map[int32]failure)
+// recordResult notes how a query to a partition has ended. A reply ends the partition's failure at
+// once, because its next probe may wait for a silent partition. Only a probe removes the entry.
+func (a *asking) recordResult(partition int32, ok bool, sent time.Time) {
+	switch f, probed := a.failing[partition]; {
+	case ok && probed:
+		a.failing[partition] = failure{}
+	case ok:
+	case a.failing == nil:
+		a.failing = map[int32]failure{partition: {sent}}
+	default:
+		a.failing[partition] = f.orFrom(sent)
 	}
-	a.failing[partition] = a.failing[partition].orFrom(sent)
 }
 
 // failure is a period without success. The zero value stands for none.
@@ -194,9 +201,7 @@ func (p *stateMachine) sendQuery(sent time.Time) {
 			probing := len(a.failing) > 0
 			for i, partition := range to {
 				a.round.Record(partition, replies[i])
-				if !replies[i].OK {
-					a.recordFailure(partition, sent)
-				}
+				a.recordResult(partition, replies[i].OK, sent)
 			}
 			if !probing && len(a.failing) > 0 {
 				p.probePartitions()

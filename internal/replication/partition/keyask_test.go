@@ -28,6 +28,9 @@ type testTopic struct {
 	// While holding is set, the responses wait in held.
 	holding bool
 	held    []func()
+	// While probesHang is set, the response to a query without keys waits for endProbe.
+	probesHang bool
+	endProbe   func()
 }
 
 func (*testTopic) Partition() int32 { return 1 }
@@ -51,6 +54,10 @@ func (h *testTopic) QueryKeys(q keyround.Query, to []int32, done func([]keyround
 				replies[i].Findings = append(replies[i].Findings, f)
 			}
 		}
+	}
+	if len(q.Keys) == 0 && h.probesHang {
+		h.endProbe = func() { done(replies) }
+		return
 	}
 	h.respond(func() { done(replies) })
 }
@@ -190,6 +197,20 @@ func TestFailingPartitionsShareOneProbe(t *testing.T) {
 	if c.advance(20 * probeInterval); l.probes != 0 {
 		t.Errorf("%d probes after all partitions have replied, want none", l.probes)
 	}
+}
+
+func TestReplyEndsAFailureWhileTheProbeHangs(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	l.probesHang, l.silent = true, map[int32]bool{0: true, 2: true}
+	p := l.begin("b=1")
+	l.silent[0] = false
+	c.until("the response", p.ended)
+	wantAckError(t, p, ErrKeysUnchecked)
+	wantAck(t, l.send("x=1"), NoOffset, 1)
+	l.probesHang, l.silent = false, nil
+	l.endProbe()
+	c.advance(2 * probeInterval)
+	wantAck(t, l.send("b=1"), 1, 0)
 }
 
 func TestKeyThatStaysBusyFailsOnlyItsBatch(t *testing.T) {
