@@ -165,7 +165,9 @@ func TestHungDiskHoldsUpOnlyItsOwnKeys(t *testing.T) {
 		var producer sync.WaitGroup
 		producer.Go(func() { s.wantAck(s.send(2, 1, stuck), adminTimeout) })
 		pause(atOnce)
-		s.wantRejection(s.send(1, 0, stuck), keyround.Timeout, keyround.Timeout+100*time.Millisecond)
+		// The timeout counts from the proposal of the original, so a retry does not wait again.
+		s.wantRejection(s.send(1, 0, stuck), keyround.Timeout-2*atOnce, keyround.Timeout+100*time.Millisecond)
+		s.wantRejection(s.send(1, 0, stuck), 0, atOnce)
 		s.wantAck(s.send(1, 0, s.newKey()), atOnce)
 		s.wantAck(s.send(1, 0, s.held[1]), atOnce)
 		s.setDiskFaults(2)

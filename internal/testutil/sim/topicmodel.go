@@ -121,14 +121,15 @@ func (c *keyCall) checkReply(m *member, reply keyround.Reply) {
 	for i, key := range c.Keys {
 		own := m.watched.call
 		contested := own != nil && own.done != nil && slices.ContainsFunc(own.Keys, func(k []byte) bool { return bytes.Equal(k, key) })
+		text := keyText(keyrules.Settings{By: c.Agreement.By, Header: c.Agreement.Header}, key)
 		switch f := finding(reply, i); f.State {
 		case keyround.Free:
 			w.countIf(intentsCanceled, contested && k.partition > c.From)
-			m.checkAbsent(keyText(keyrules.Settings{By: c.Agreement.By, Header: c.Agreement.Header}, key), c.step)
+			m.checkAbsent(text, c.step)
 		case keyround.Busy:
 			w.countIf(intentsKept, contested && k.partition < c.From)
 		case keyround.Unavailable:
-			w.counts[holdersBelowMinISR]++
+			w.countIf(holdersBelowMinISR, k.heldSince(text, c.step) != nil) // otherwise its proposal has stalled
 		case keyround.Stored:
 			m.checkHeld(key, c.step, f.Offset)
 		}
