@@ -39,7 +39,8 @@ func TestIdempotencyKeysFlag(t *testing.T) {
 				"more than 32 slow down writes considerably\ntopic b can be created, with 33 partitions, " + all}},
 			{"create b --config dedup.by=content", result{err: "cannot be combined", code: exitFailure}},
 			{"alter plain --delete-config dedup.scope", result{err: "also set by --idempotency-keys", code: exitUsage}},
-			{"alter plain -p 2", result{out: cost + "altered topic plain: 2 partitions, " + all}},
+			{"alter plain -p 2", result{out: "oncemq: note: topic plain does not learn the idempotency keys of records that it already has: " +
+				"a resend of one is stored again\n" + cost + "altered topic plain: 2 partitions, " + all}},
 			{"alter by-content", result{err: "forget its keys, because it has dedup.by=content", code: exitFailure}},
 			{"alter by-key", result{err: "add --config dedup.by=key to keep them", code: exitFailure}},
 			{"alter by-key --config dedup.by=key", result{out: cost + "altered topic by-key: dedup.by=key, " + rest}},

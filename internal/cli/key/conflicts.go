@@ -106,7 +106,7 @@ func (o conflictsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.C
 		a.From, more, found = page.Next, page.More, found || len(page.Conflicts) > 0
 	}
 	if !found && !o.json {
-		env.Reporter().Printf("no dead letters found; a topic keeps them only with dedup.conflict=dead-letter")
+		env.Reporter().Printf("no dead letters found; a topic has them only after a conflict with dedup.conflict=dead-letter, until they expire or are trimmed")
 	}
 	return nil
 }

@@ -35,6 +35,7 @@ dedup.by=key. With dedup.scope=partition, several partitions can hold the same k
   TIMESTAMP          The record's timestamp, or "-" once retention or compaction
                      has removed the record. The key outlasts its record.
   EXPIRES IN         Remaining time in which a copy is dropped; see dedup.window.ms.
+                     It falls in steps, because keys expire in groups.
 
 The exit code is 0 if a partition holds the key, 6 if none does, and 1 if that is unknown, for
 example because a partition stays unavailable for ` + keylookup.Timeout.String() + `. A key that is not found may have expired
@@ -77,7 +78,7 @@ func (o getOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connect
 	case err != nil:
 		return fmt.Errorf("topic %s: %w", o.topic, err)
 	case len(found.Holders) == 0:
-		return fmt.Errorf("%w in topic %s: it was not stored, has expired, or is still in flight", ErrNotFound, o.topic)
+		return fmt.Errorf("%w in topic %s: it was not stored, has expired, is still in flight, or was sent before the topic had dedup.by", ErrNotFound, o.topic)
 	case found.Incomplete != nil:
 		env.Reporter().Printf("warning: %v", found.Incomplete)
 	}

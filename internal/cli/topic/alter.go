@@ -348,7 +348,7 @@ func (o alterOptions) planKeys(ctx context.Context, c *cmdutil.Connection, parti
 	}
 	before := c.NonDefaultConfigs(ctx, []string{o.topic})[o.topic]
 	k := keyChange{
-		topic: o.topic, set: o.set, partitions: max(partitions, int(o.partitions)), grows: grows,
+		topic: o.topic, set: o.set, partitions: max(partitions, int(o.partitions)), exists: true, grows: grows,
 		before: settings.TopicKeys(before.Value), after: settings.TopicKeys(o.applyTo(before.Value)),
 	}
 	switch {

@@ -51,6 +51,7 @@ type keyChange struct {
 	set           map[string]string // the settings on the command line
 	before, after settings.Keys
 	partitions    int  // after the change
+	exists        bool // the topic is altered, not created
 	grows         bool // partitions are added to an existing topic
 }
 
@@ -90,6 +91,8 @@ func (k keyChange) warn(n *cmdutil.Reporter) {
 	switch {
 	case k.forgets():
 		n.Printf("warning: this change makes topic %s forget its idempotency keys: a resend of an earlier record is stored again", k.topic)
+	case k.exists && k.before.By == settings.KeyByNone && k.after.By != settings.KeyByNone:
+		n.Printf("note: topic %s does not learn the idempotency keys of records that it already has: a resend of one is stored again", k.topic)
 	case was && !now:
 		n.Printf("warning: with dedup.scope=partition, topic %s stores a resend again if it goes to another partition", k.topic)
 	}

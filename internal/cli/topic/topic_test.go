@@ -38,17 +38,17 @@ func TestAlterWarnsOfChangesThatLetDuplicatesIn(t *testing.T) {
 		{before: configs{"dedup.by": "header", "dedup.conflict": "reject"}, set: safe, want: "instead of rejecting them"},
 		{before: byKey, set: scope, want: "a key above 1024 bytes"},
 		{before: configs{"dedup.header": "op"}, set: safe, want: "keeps dedup.header=op"},
-		{before: configs{}, set: configs{"dedup.by": "header", "dedup.header": "op"}},
+		{before: configs{}, set: byHeader, want: "does not learn the idempotency keys"},
+		{before: configs{"dedup.by": "header", "dedup.header": "op"}, set: configs{"dedup.by": "header", "dedup.header": "op"}},
 		{before: safe, growTo: 32},
 		{before: configs{}, growTo: 33},
-		{before: configs{}, set: byHeader},
 		{before: byHeader, set: byHeader},
 		{before: byHeader, set: window},
 		{before: byKey, set: configs{"dedup.header": "op"}},
 	} {
 		var out strings.Builder
 		after := settings.TopicKeys(alterOptions{set: c.set, reset: c.reset}.applyTo(c.before))
-		keyChange{"t", c.set, settings.TopicKeys(c.before), after, c.growTo, c.growTo > 0}.warn(cmdutil.Env{Err: &out}.Reporter())
+		keyChange{"t", c.set, settings.TopicKeys(c.before), after, c.growTo, true, c.growTo > 0}.warn(cmdutil.Env{Err: &out}.Reporter())
 		if got := out.String(); !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%+v: warnings = %q", c, got)
 		}
