@@ -42,6 +42,8 @@ def produce(topic, partition, codec, path, pause=0, user=None):
 def send(topic, partition, codec, path, mode):
     producer = Producer({**broker, "enable.idempotence": mode == "idempotent", "compression.type": codec,
                          "linger.ms": 60000, "batch.num.messages": SEND_BATCH})
+    # Records that wait for metadata reach their partition one by one, and flush would send the first alone.
+    producer.list_topics(topic)
     reports = []
     for key, value in sum(batches(path), []):
         producer.produce(topic, value, key, int(partition), headers={"idempotency-key": key},
