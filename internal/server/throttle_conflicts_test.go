@@ -21,7 +21,9 @@ import (
 // As in TestRequestPercentageChargesMeasuredTime, 150 ms of work cost a delay of 500 ms.
 func TestRequestPercentageChargesTheSearchForDeadLetters(t *testing.T) {
 	runWithQuota(t, server.Config{}, quota.RequestTime, 10, func(t *testing.T, s quotaServer, c *kafkatest.Client) {
+		s.Node.Mu.Lock()
 		s.Node.PlaceTopic(metadata.DeadLetterTopic, slices.Repeat([][]int32{{fakenode.ID}}, deadletter.Partitions), metadata.DeadLetterSettings())
+		s.Node.Mu.Unlock()
 		topic, _ := s.Node.Topics().ByName("t")
 		letters := s.Node.At(metadata.DeadLetterTopic, deadletter.PartitionOf(topic.ID))
 		letters.SetStatus(func(s *partition.Status) { s.HighWatermark, s.NextOffset = 1, 1 })
