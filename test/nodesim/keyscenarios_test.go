@@ -221,7 +221,7 @@ func TestUnavailablePartitionStopsOnlyNewKeys(t *testing.T) {
 	}
 }
 
-// The topic is deleted while a query is on its way, and the new one knows none of its keys.
+// The topic is deleted while a query is in flight, and the new one knows none of its keys.
 func TestRecreatedTopicStoresItsKeysAgain(t *testing.T) {
 	runKeyScenario(t, topicScope, unreplicated, func(s *keyScenario) {
 		s.raced.readAll()

@@ -18,7 +18,7 @@ import (
 
 var errChunkOrder = errors.New("chunk of dead letters is late or out of order")
 
-// uploadID identifies a batch on its way from a node. A restarted node reuses IDs, and the batch's CRC
+// uploadID identifies a batch in flight from a node. A restarted node reuses IDs, and the batch's CRC
 // rules out a mix of two.
 type uploadID struct {
 	node   int32

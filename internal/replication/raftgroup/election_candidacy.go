@@ -13,7 +13,7 @@ import (
 //
 // So a candidate does not time out until a majority has responded. Since messages can be lost, it
 // asks for pre-votes meanwhile, without telling Raft. A voter responds in order, so its pre-vote
-// shows that no vote is on its way. A voter in a later term rejects the request, which makes the
+// shows that no vote is in flight. A voter in a later term rejects the request, which makes the
 // candidate a follower.
 
 // candidacy tracks the responses to this replica's latest request for votes.

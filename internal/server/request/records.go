@@ -217,7 +217,7 @@ func RecompressedBytesMax(plainBytes int, to partition.Compression) int {
 //
 // Recompress waits for Budgets.Recompressed. The wait cannot be canceled, and depends on no disk or
 // replica: a partition copies a batch as soon as it gets it. A batch that waits for the check of its
-// idempotency keys is the exception, and its connection cancels it if the memory is wanted.
+// idempotency keys is the exception, and its connection cancels it if others need the memory.
 func (e *Env) Recompress(meter *quota.Meter, b []byte, h batch.Header, plainBytes int, to partition.Compression) (Recompressed, error) {
 	const advice = "send smaller batches or raise max.message.bytes"
 	if len(b) > to.MaxBatchBytes {
