@@ -24,11 +24,15 @@ type ClusterConfig struct {
 	Links bool
 	// DiskFaults gives each node a disk in Cluster.Disks. Binary must be from BuildWithDiskFaults.
 	DiskFaults bool
+	Racks      bool     // puts node i into the rack Rack(i)
 	Set        []string // broker settings for all nodes, NAME=VALUE
 	Args       []string // further arguments of serve, for all nodes
 	// Wrapper, if not nil, returns the Config.Wrapper of a node.
 	Wrapper func(node int) []string
 }
+
+// Rack returns the rack of a node under ClusterConfig.Racks.
+func Rack(node int) string { return fmt.Sprint("rack-", node+1) }
 
 // Cluster is a set of nodes on loopback ports. A restarted node keeps its data directory and
 // addresses. Nodes are numbered from 0. All methods are safe for concurrent use.
@@ -65,6 +69,9 @@ func NewCluster(cfg ClusterConfig) (*Cluster, error) {
 	var peers []string
 	for i := range cfg.Nodes {
 		node := Config{Binary: cfg.Binary, Data: filepath.Join(cfg.Dir, fmt.Sprintf("node-%d", i+1)), Set: cfg.Set, Args: cfg.Args}
+		if cfg.Racks {
+			node.Args = append(slices.Clip(node.Args), "--rack", Rack(i))
+		}
 		if cfg.Wrapper != nil {
 			node.Wrapper = cfg.Wrapper(i)
 		}

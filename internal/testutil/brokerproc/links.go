@@ -8,6 +8,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/tools/bench/finetimer"
 )
 
 // Condition is the fault applied to one direction of a link. The zero value is a healthy link.
@@ -15,7 +17,7 @@ type Condition struct {
 	// Cut blocks all traffic, like a network that drops every packet: connections stay open, and
 	// data and closes are delivered only after the link heals.
 	Cut bool
-	// Delay is the added latency.
+	// Delay is the added latency. On its own, it does not limit the throughput.
 	Delay time.Duration
 	// BytesPerSecond limits the throughput of each connection; 0 means unlimited.
 	BytesPerSecond int
@@ -31,6 +33,9 @@ func (c Condition) blocks(bytes int) bool {
 	return c.Cut || c.PacketBytesMax > 0 && bytes > c.PacketBytesMax
 }
 
+// onlyDelays reports whether the link is healthy but long.
+func (c Condition) onlyDelays() bool { return c.Delay > 0 && c == Condition{Delay: c.Delay} }
+
 // Traffic counts what has happened on one direction of a link.
 type Traffic struct {
 	// Bytes is the number of bytes delivered.
@@ -42,6 +47,9 @@ type Traffic struct {
 const (
 	// linkChunkBytes and linkChunks limit the data buffered per connection and direction.
 	linkChunkBytes, linkChunks = 32 << 10, 64
+	// linkChunksInFlight replaces linkChunks on a link that only delays, whose data is on its way
+	// rather than in a buffer. Its 128 MiB permit 8 GiB/s at a delay of 15 ms.
+	linkChunksInFlight = 4096
 	// linkDialTimeout limits the time to connect to a local node.
 	linkDialTimeout = 5 * time.Second
 )
@@ -267,36 +275,44 @@ func (l *Links) condition(w direction) Condition {
 
 // chunk is the result of one read, with its time.
 type chunk struct {
-	at   time.Time
-	data []byte
+	at       time.Time
+	buffer   *[linkChunkBytes]byte
+	bytes    int
+	buffered bool // counts against linkChunks
 }
+
+var chunkBuffers = sync.Pool{New: func() any { return new([linkChunkBytes]byte) }}
 
 // forward copies bytes from one connection to another until either fails, then closes both;
 // half-closed connections are not supported.
 func (l *Links) forward(from, to net.Conn, w direction) {
-	chunks := make(chan chunk, linkChunks)
+	chunks, buffered := make(chan chunk, linkChunksInFlight), make(chan struct{}, linkChunks)
 	abandoned := make(chan struct{}) // closed when chunks is no longer drained
 	var reading sync.WaitGroup
 	reading.Go(func() {
 		defer close(chunks)
 		for {
-			data := make([]byte, linkChunkBytes)
-			n, err := from.Read(data)
-			if n > 0 {
-				select {
-				case chunks <- chunk{at: time.Now(), data: data[:n]}:
-				case <-abandoned:
-					return
-				}
-			}
+			buffer := chunkBuffers.Get().(*[linkChunkBytes]byte)
+			n, err := from.Read(buffer[:])
 			if err != nil {
+				return
+			}
+			c := chunk{at: time.Now(), buffer: buffer, bytes: n, buffered: !l.condition(w).onlyDelays()}
+			if c.buffered && !enqueue(buffered, struct{}{}, abandoned) || !enqueue(chunks, c, abandoned) {
 				return
 			}
 		}
 	})
-	for c := range chunks {
-		if l.deliver(c, to, w) != nil {
-			break
+	if timer, err := finetimer.New(l.ctx); err == nil {
+		defer timer.Close()
+		for c := range chunks {
+			if c.buffered {
+				<-buffered
+			}
+			if l.deliver(c, to, w, timer) != nil {
+				break
+			}
+			chunkBuffers.Put(c.buffer)
 		}
 	}
 	_ = l.await(w, 0) // a cut link delays the close too
@@ -305,35 +321,31 @@ func (l *Links) forward(from, to net.Conn, w direction) {
 	reading.Wait()
 }
 
-// deliver writes one chunk when it is due.
-func (l *Links) deliver(c chunk, to io.Writer, w direction) error {
-	condition := l.condition(w)
-	if err := l.wait(time.Until(c.at.Add(condition.Delay))); err != nil {
-		return err
+// enqueue waits for room in a queue. It returns false if abandoned is closed first.
+func enqueue[T any](queue chan<- T, value T, abandoned <-chan struct{}) bool {
+	select {
+	case queue <- value:
+		return true
+	case <-abandoned:
+		return false
 	}
-	if err := l.await(w, len(c.data)); err != nil {
-		return err
-	}
-	if _, err := to.Write(c.data); err != nil {
-		return fmt.Errorf("write to node: %w", err)
-	}
-	l.count(w, int64(len(c.data)), 0)
-	if rate := condition.BytesPerSecond; rate > 0 {
-		return l.wait(time.Duration(len(c.data)) * time.Second / time.Duration(rate))
-	}
-	return nil
 }
 
-func (l *Links) wait(d time.Duration) error {
-	if d <= 0 {
-		return l.ctx.Err()
+// deliver writes one chunk when it is due.
+func (l *Links) deliver(c chunk, to io.Writer, w direction, timer *finetimer.Timer) error {
+	condition := l.condition(w)
+	if err := timer.SleepUntil(c.at.Add(condition.Delay)); err != nil {
+		return err
 	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-l.ctx.Done():
-		return l.ctx.Err()
+	if err := l.await(w, c.bytes); err != nil {
+		return err
 	}
+	if _, err := to.Write(c.buffer[:c.bytes]); err != nil {
+		return fmt.Errorf("write to node: %w", err)
+	}
+	l.count(w, int64(c.bytes), 0)
+	if rate := condition.BytesPerSecond; rate > 0 {
+		return timer.SleepUntil(time.Now().Add(time.Duration(c.bytes) * time.Second / time.Duration(rate)))
+	}
+	return nil
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/tools/bench/finetimer"
 )
 
 const (
@@ -159,11 +161,11 @@ func (s *sender) sendFlatOut(window context.Context) {
 // serves all producers, which costs one timer wake-up per burst at most. After the window it still
 // sends the records that were due in it, until ctx ends.
 func (m *measurement) sendAtRate(ctx, window context.Context) error {
-	timer, err := newTimer(window)
+	timer, err := finetimer.New(window)
 	if err != nil {
 		return err
 	}
-	defer timer.close()
+	defer timer.Close()
 	senders, plan := m.newSenders(), schedule{int64(m.cfg.Rate), int64(m.cfg.Burst)}
 	total := func() int64 {
 		n := plan.before(min(m.windowEnd(), 365*durationMax))
@@ -175,7 +177,7 @@ func (m *measurement) sendAtRate(ctx, window context.Context) error {
 	for i := int64(0); i < total(); i++ {
 		due := plan.due(i)
 		if due > m.now() {
-			if err := timer.sleepUntil(m.start.Add(due)); window.Err() == nil && err != nil {
+			if err := timer.SleepUntil(m.start.Add(due)); window.Err() == nil && err != nil {
 				return fmt.Errorf("wait for the next record: %w", err)
 			}
 			if due >= m.windowEnd() {

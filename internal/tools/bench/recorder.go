@@ -28,7 +28,7 @@ func (h histogram) millisAt(percentile float64) float64 {
 
 func (h histogram) summary() Latency {
 	l := Latency{
-		Count: h.TotalCount(), MeanMs: math.Round(h.Mean()) / 1000, MaxMs: float64(h.Max()) / 1000,
+		Count: h.TotalCount(), MeanMs: math.Round(h.Mean()) / 1000, MinMs: float64(h.Min()) / 1000, MaxMs: float64(h.Max()) / 1000,
 		P50Ms: h.millisAt(50), P90Ms: h.millisAt(90), P99Ms: h.millisAt(99), P999Ms: h.millisAt(99.9), Curve: []Point{},
 	}
 	for step := 0.0; math.Pow(10, step/10) <= float64(l.Count); step++ {

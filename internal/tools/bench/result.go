@@ -59,6 +59,7 @@ type Latency struct {
 	P99Ms  float64 `json:"p99_ms"`  // the 99th percentile
 	P999Ms float64 `json:"p999_ms"` // the 99.9th percentile
 	MaxMs  float64 `json:"max_ms"`  // the maximum
+	MinMs  float64 `json:"-"`       // the minimum
 	// Curve holds ascending percentiles for a plot: ten up to 90, ten more up to 99, and so on.
 	Curve []Point `json:"curve"`
 }

@@ -6,19 +6,14 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"os"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/faultdisk"
 )
-
-// syncDelay is the time that the slow disk adds to each sync.
-const syncDelay = 2 * time.Millisecond
 
 // withScratchFile calls f with a new file in dir, and then removes the file.
 func withScratchFile(dir string, f func(*os.File) error) error {
@@ -81,45 +76,6 @@ func rawSyncTime(dir string) (float64, error) {
 		return nil
 	})
 	return median(times), err
-}
-
-// slowDisk measures produce latency on a disk that delays every sync. A timer is not exact, so the
-// sync time is the mean delay that the broker really had, plus the time of the real disk.
-func (s *session) slowDisk(ctx context.Context, v values) error {
-	l := load{rate: 5000, partitions: 1000, producers: 1, batchBytes: 16 << 10}
-	return s.withNodes(ctx, brokerproc.ClusterConfig{Nodes: 1, DiskFaults: true}, func(n *nodes) error {
-		topic, err := n.endpoint().createTopic(ctx, "bench", l.partitions, nil)
-		if err != nil {
-			return err
-		}
-		disk := n.Disks[0]
-		if _, err := l.produce(ctx, n.endpoint(), topic.Name, 0, s.cfg.duration); err != nil { // warm-up
-			return err
-		}
-		rules := []faultdisk.Rule{{Ops: []faultdisk.Op{faultdisk.Sync, faultdisk.SyncDir}, Delay: syncDelay}}
-		return s.alternate(ctx, v, contender{oncemq, func() (got sample, err error) {
-			raw, err := rawSyncTime(s.dir)
-			if err != nil {
-				return nil, err
-			}
-			hits, held, err := withRules(disk, rules, func() error {
-				got, err = l.produce(ctx, n.endpoint(), topic.Name, s.cfg.duration/4, s.cfg.duration)
-				return err
-			})
-			if err != nil {
-				return nil, err
-			}
-			if got[p50] < millis(syncDelay) {
-				return nil, fmt.Errorf("p50 is %.2f ms, less than one sync: the delay misses a way to make data durable", got[p50])
-			}
-			var delayed int64
-			for _, count := range hits {
-				delayed += count
-			}
-			got[syncTime] = millis(held)/float64(delayed) + raw
-			return got, nil
-		}})
-	})
 }
 
 // withRules applies rules while f runs. It returns the number of operations that each matched, and

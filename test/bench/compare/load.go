@@ -20,16 +20,24 @@ const topicName = "bench"
 type load struct {
 	rate                              int // records per second; 0: flat out
 	partitions, producers, batchBytes int
+	oneAtATime                        bool // each producer waits for its acknowledgment
 	withRawDisk                       bool // also measure the disk's durable rate in each round
 }
 
-// produce sends the load to an existing topic.
-func (l load) produce(ctx context.Context, e endpoint, topic string, warmup, duration time.Duration) (sample, error) {
+func (l load) config(e endpoint, topic string, warmup, duration time.Duration) bench.Config {
 	cfg := bench.Defaults()
 	cfg.Brokers, cfg.Topic, cfg.Timeout = e.addrs, topic, waitTimeout
 	cfg.Producers, cfg.RecordBytes, cfg.BatchBytes = l.producers, recordBytes, l.batchBytes
 	cfg.Load = bench.Load{Rate: l.rate, Warmup: warmup, Duration: duration, PIDs: e.pids}
-	r, err := bench.Run(ctx, cfg)
+	if l.oneAtATime {
+		cfg.InFlight, cfg.Burst = 1, 1
+	}
+	return cfg
+}
+
+// produce sends the load to an existing topic.
+func (l load) produce(ctx context.Context, e endpoint, topic string, warmup, duration time.Duration) (sample, error) {
+	r, err := bench.Run(ctx, l.config(e, topic, warmup, duration))
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,7 @@
 // generated from that file. So a run of some rows keeps the others. The exit status is 1 if a
 // row could not be measured; a missed target is only reported, unless --check is set.
 //
-// A full run takes about 15 minutes. It needs Linux, an idle machine, a JDK, Maven, the git
+// A full run takes about 20 minutes. It needs Linux, an idle machine, a JDK, Maven, the git
 // history, an open file limit of 20,000 and 10 GiB of disk.
 //
 // A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys, scope
@@ -45,6 +45,7 @@ type config struct {
 	rounds           int
 	duration, warmup time.Duration
 	binary, baseline string
+	faultBinary      string // if empty, built on first use
 	dir, docs        string
 }
 
@@ -86,7 +87,8 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.DurationVar(&cfg.duration, "duration", suite.duration, "measured time of each run, at least 100ms; without a suite at most 30s")
 	flags.DurationVar(&cfg.warmup, "warmup", time.Minute, "load on Apache Kafka before its first run, 1s to 5m")
 	flags.BoolVar(&cfg.check, "check", false, "fail unless all targets of the measured rows hold")
-	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq); disk faults always come from a build of this tree")
+	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
+	flags.StringVar(&cfg.faultBinary, "fault-binary", "", "replaces --binary in runs with disk faults (default: build ./internal/testutil/brokerproc/faultbroker)")
 	flags.StringVar(&cfg.baseline, "baseline", "", "binary to compare with (default: build the first release, or the commit before a suite's feature)")
 	flags.StringVar(&cfg.dir, "dir", "", "parent of the working directory, on the disk to measure (default: the temporary directory)")
 	flags.StringVar(&cfg.docs, "docs", "docs", "directory of benchmarks.json, evidence.md and design/benchmarks.md")

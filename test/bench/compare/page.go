@@ -17,7 +17,7 @@ const evidencePage, designPage = "evidence.md", "design/benchmarks.md"
 
 // pages holds the generated parts of each page, by the names in their markers.
 var pages = map[string]map[string]func(results) string{
-	evidencePage: {"produce": produceTable, "losses": lossTable, "resources": resourceTable, "hardware": hardware},
+	evidencePage: {"produce": produceTable, "delays": delayTable, "losses": lossTable, "resources": resourceTable, "hardware": hardware},
 	designPage:   {"costs": costTable, "references": referenceTable, "paths": pathTable, "scaling": scalingTable},
 }
 
@@ -138,6 +138,32 @@ func pathTable(saved results) string {
 		}
 	}
 	return table([]string{"Load", "Subject", "Measure", "Result"}, lines)
+}
+
+// delayTable has a line for each target and published measure of the rows that were measured.
+func delayTable(saved results) string {
+	var lines [][]string
+	for _, r := range rowsOf(delays) {
+		res, ok := saved[r.name]
+		if !ok {
+			continue
+		}
+		title := res.label(r.title)
+		for _, t := range r.targets {
+			measured, verdict := t.judge(res)
+			bound := strings.TrimSuffix(t.bound(), " "+t.unit)
+			if verdict == missed {
+				bound += ", missed"
+			}
+			lines, title = append(lines, []string{title, t.name, measured, bound}), ""
+		}
+		for _, measure := range r.published {
+			for _, subject := range slices.Sorted(maps.Keys(res.Values)) {
+				lines = append(lines, []string{"", subject + ": " + measure, cell(res.Values, subject, measure), "–"})
+			}
+		}
+	}
+	return table([]string{"Delay", "Load", "Result", "Target"}, lines)
 }
 
 // lossTable has the worst ratio of each measure in which either configuration of Kafka is better.

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/tools/bench"
 )
 
 const pageBefore, pageAfter = "# Benchmarks\n\n", "\n## Failover\n"
@@ -103,6 +105,24 @@ func TestPagesShowMediansAndWorstLosses(t *testing.T) {
 	wantLines(t, page, "---|\n"+
 		"| MiB/s | 0.250 × Kafka | flat out, 100 partitions, 16 KiB batches |\n"+
 		"| p50, ms | 2.00 × Kafka | 10,000 records/s, 1,000 partitions |\n\n")
+}
+
+func TestDelayTableCountsInMeasuredDelays(t *testing.T) {
+	wantLines(t, delayTable(results{
+		"link-latency": {Values: values{leaderRead: {p50: {12}, roundTrip: {12}}, offsetCommit: {p50: {33}, roundTrip: {11}}}},
+		"sync-one":     {Failed: true, Values: values{syncLoads[0].name: {p50: {9}, syncTime: {6}}}},
+	}),
+		"| 10 ms round trip | produce | 1.00 round trips | ≤ 1.25 |",
+		"|  | offset commit | 3.00 round trips | ≤ 1.25, missed |",
+		"(RUN FAILED) | 200 records/s, 6 partitions | 1.50 syncs | ≤ 1.35 |")
+}
+
+func TestOneRecordFasterThanTheDelayFailsTheRun(t *testing.T) {
+	for least, valid := range map[float64]bool{4.9: false, 5.1: true} {
+		if _, err := delayedSample(bench.Latency{Count: 100, MinMs: least, P50Ms: 7}, syncDelay); (err == nil) != valid {
+			t.Errorf("minimum of %v ms: error %v, want valid = %v", least, err, valid)
+		}
+	}
 }
 
 func TestVerdictsArePrintedButNotPublished(t *testing.T) {

@@ -18,7 +18,7 @@ type row struct {
 	measure func(*session, context.Context, values) error
 	targets []target
 	points  []int // of a row of the section scaling
-	// published lists the measures that the page shows for a row of the section paths.
+	// published lists the measures that the page shows for a row of the section paths or delays.
 	published []string
 }
 
@@ -39,6 +39,7 @@ const (
 	notOnPage section = iota
 	againstKafka
 	threeNodes
+	delays
 	resources
 	paths
 	scaling
@@ -56,7 +57,7 @@ var (
 // rows returns the rows of the pages in the order in which they run. Those against Kafka are
 // adjacent, because they share its warm-up.
 func rows() []row {
-	const kafkas, baselines = "× Kafka", "× baseline"
+	const kafkas, baselines, undelayeds = "× Kafka", "× baseline", "× the rate without delay"
 	return []row{
 		{name: "many-partitions", title: "10,000 records/s, 1,000 partitions", section: againstKafka,
 			measure: manyPartitions.onOneNode, targets: []target{
@@ -86,9 +87,23 @@ func rows() []row {
 		{name: "cluster-partitions", title: "three nodes, 5,000 records/s, 300 partitions", section: threeNodes,
 			measure: load{rate: 5000, partitions: 300, producers: 1, batchBytes: 16 << 10}.onThreeNodes, targets: []target{
 				atMost("p50", ratio(p50, baseline), 1.0/30, baselines)}},
-		{name: "slow-disk", title: "2 ms per sync, 5,000 records/s, 1,000 partitions", section: paths, published: []string{syncTime, p50, p99},
-			measure: (*session).slowDisk, targets: []target{
-				atMost("p99", inUnitsOf(p99, syncTime), 5, "syncs")}},
+		{name: "link-latency", title: "10 ms round trip", section: delays,
+			measure: (*session).linkLatency, targets: []target{
+				inRoundTrips("produce", leaderRead, p50, 1.25),
+				inRoundTrips(leaderRead, leaderRead, readP50, 1.25),
+				inRoundTrips(followerRead, followerRead, readP50, 1.75),
+				inRoundTrips(offsetCommit, offsetCommit, p50, 1.25)}},
+		syncRow("sync-one", "5 ms per sync, one node", 1, 1.35),
+		syncRow("sync-three", "5 ms per sync, three nodes", replicas, 1.45),
+		{name: "link-rebuild", title: "30 ms round trip", section: delays,
+			measure: (*session).linkRebuild, targets: []target{
+				atLeast("rebuild of a replica", ratio(throughput, undelayed), 0.7, undelayeds)}},
+		{name: "link-produce", title: "30 ms round trip", section: delays,
+			measure: (*session).linkProduce, targets: []target{
+				atLeast("flat out, one partition", ratio(throughput, undelayed), 0.7, undelayeds)}},
+		{name: "cluster-batches", title: "no delay, three nodes", section: delays, published: []string{cpuPerGiB},
+			measure: (*session).clusterBatches, targets: []target{
+				atLeast(manySmall, quotient(medianOf(manySmall, throughput), medianOf(fewLarge, throughput)), 0.8, "× the rate of 512 KiB batches")}},
 		{name: "idempotence", title: "cost of idempotence", section: paths, published: []string{cpuPerRecord},
 			measure: (*session).idempotence, targets: []target{
 				atMost("CPU", func(v values) float64 { return 100 * (ratio(cpuPerRecord, notIdem)(v) - 1) }, 2, "% more")}},
@@ -142,9 +157,9 @@ func ratio(measure, other string) figure {
 	return func(v values) float64 { return v.median(oncemq, measure) / v.median(other, measure) }
 }
 
-// inUnitsOf is the ratio of two medians of OnceMQ.
-func inUnitsOf(measure, unit string) figure {
-	return func(v values) float64 { return v.median(oncemq, measure) / v.median(oncemq, unit) }
+// quotient divides one figure by another.
+func quotient(a, b figure) figure {
+	return func(v values) float64 { return a(v) / b(v) }
 }
 
 // target is a bound on a figure.

@@ -36,8 +36,7 @@ type session struct {
 	conditions conditions
 	syncDisk   func()
 
-	faultBinary string // built on first use
-	pair        *pair  // started on first use
+	pair *pair // started on first use
 }
 
 func newSession(ctx context.Context, cfg config, out io.Writer) (*session, error) {
@@ -121,12 +120,12 @@ type nodes struct {
 // startNodes starts a cluster on empty directories, and waits until it is ready.
 func (s *session) startNodes(ctx context.Context, cfg brokerproc.ClusterConfig) (_ *nodes, err error) {
 	if cfg.DiskFaults {
-		if s.faultBinary == "" {
-			if s.faultBinary, err = brokerproc.BuildWithDiskFaults(ctx, s.dir); err != nil {
+		if s.cfg.faultBinary == "" {
+			if s.cfg.faultBinary, err = brokerproc.BuildWithDiskFaults(ctx, s.dir); err != nil {
 				return nil, err
 			}
 		}
-		cfg.Binary = s.faultBinary
+		cfg.Binary = s.cfg.faultBinary
 	}
 	if cfg.Dir, err = os.MkdirTemp(s.dir, "nodes-"); err != nil {
 		return nil, err

@@ -1,4 +1,4 @@
-package bench
+package finetimer
 
 import (
 	"context"
@@ -10,22 +10,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// timer sleeps with a precision of microseconds. On Linux the runtime waits for its timers in
+// Timer sleeps with a precision of microseconds. On Linux the runtime waits for its timers in
 // epoll_wait, whose unit is a millisecond, which is more than a produce takes. A timerfd wakes the
 // same epoll_wait on time, and needs neither a thread of its own nor spinning.
-type timer struct {
+type Timer struct {
 	file *os.File
 	conn syscall.RawConn
 	stop func() bool
 }
 
-// newTimer returns a timer for one goroutine. Its sleeps fail once ctx has ended.
-func newTimer(ctx context.Context) (*timer, error) {
+// New returns a timer for one goroutine. Its sleeps fail once ctx has ended.
+func New(ctx context.Context) (*Timer, error) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {
 		return nil, fmt.Errorf("create timer: %w", err)
 	}
-	t := &timer{file: os.NewFile(uintptr(fd), "timer")}
+	t := &Timer{file: os.NewFile(uintptr(fd), "timer")}
 	if t.conn, err = t.file.SyscallConn(); err != nil {
 		_ = t.file.Close()
 		return nil, fmt.Errorf("create timer: %w", err)
@@ -34,7 +34,8 @@ func newTimer(ctx context.Context) (*timer, error) {
 	return t, nil
 }
 
-func (t *timer) sleepUntil(at time.Time) error {
+// SleepUntil returns at the given time, or at once if that has passed.
+func (t *Timer) SleepUntil(at time.Time) error {
 	var setErr error
 	// Setting the timer also clears its last expiry, so the file is never read.
 	err := t.conn.Read(func(fd uintptr) (done bool) {
@@ -51,7 +52,8 @@ func (t *timer) sleepUntil(at time.Time) error {
 	return setErr
 }
 
-func (t *timer) close() {
+// Close releases the timer.
+func (t *Timer) Close() {
 	t.stop()
 	_ = t.file.Close()
 }

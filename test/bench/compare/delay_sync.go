@@ -1,0 +1,116 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/faultdisk"
+	"github.com/oncemq/oncemq/internal/tools/bench"
+)
+
+// syncDelay is the time that the slow disk adds to each sync.
+const syncDelay = 5 * time.Millisecond
+
+// syncLoads are the loads on the slow disk. Their names are the subjects of a syncRow.
+var syncLoads = []struct {
+	name string
+	load
+}{
+	{"200 records/s, 6 partitions", load{rate: 200, partitions: 6, producers: 1, batchBytes: 16 << 10}},
+	{"2,000 records/s, 6 partitions", load{rate: 2000, partitions: 6, producers: 1, batchBytes: 16 << 10}},
+	{"200 records/s, 300 partitions", load{rate: 200, partitions: 300, producers: 1, batchBytes: 16 << 10}},
+	{"2,000 records/s, 300 partitions", load{rate: 2000, partitions: 300, producers: 1, batchBytes: 16 << 10}},
+	{"20 producers that each wait, 6 partitions", load{oneAtATime: true, partitions: 6, producers: 20, batchBytes: 16 << 10}},
+}
+
+// syncRow measures the median produce latency of each of syncLoads, which may be limit syncs.
+func syncRow(name, title string, count int, limit float64) row {
+	r := row{name: name, title: title, section: delays, measure: func(s *session, ctx context.Context, v values) error {
+		return s.withNodes(ctx, brokerproc.ClusterConfig{Nodes: count, DiskFaults: true}, func(n *nodes) error {
+			return s.slowDisks(ctx, v, n)
+		})
+	}}
+	for _, l := range syncLoads {
+		r.targets = append(r.targets, atMost(l.name, quotient(medianOf(l.name, p50), medianOf(l.name, syncTime)), limit, "syncs"))
+	}
+	return r
+}
+
+func (s *session) slowDisks(ctx context.Context, v values, n *nodes) error {
+	e := n.endpoint()
+	created := make(map[string]bool)
+	var contenders []contender
+	for _, l := range syncLoads {
+		topic := fmt.Sprint("partitions-", l.partitions)
+		if !created[topic] {
+			if _, err := e.createTopic(ctx, topic, l.partitions, nil); err != nil {
+				return err
+			}
+			created[topic] = true
+		}
+		contenders = append(contenders, contender{l.name, func() (sample, error) {
+			return s.produceWithSlowSyncs(ctx, n, l.config(e, topic, s.cfg.duration/4, s.cfg.duration))
+		}})
+	}
+	// A node prepares the files of its WAL on demand.
+	if _, err := lightLoad.produce(ctx, e, "partitions-6", 0, s.cfg.duration/4); err != nil {
+		return err
+	}
+	return s.alternate(ctx, v, contenders...)
+}
+
+// produceWithSlowSyncs runs a load while all disks delay every sync. A timer is not exact, so the
+// sync time is the mean delay that the brokers really had, plus the time of the real disk.
+//
+// The two operations cover all ways to make data durable: faultdisk offers neither RWF_DSYNC nor
+// syncfs, so a broker falls back to them.
+func (s *session) produceWithSlowSyncs(ctx context.Context, n *nodes, cfg bench.Config) (sample, error) {
+	raw, err := rawSyncTime(s.dir)
+	if err != nil {
+		return nil, err
+	}
+	rules := []faultdisk.Rule{{Ops: []faultdisk.Op{faultdisk.Sync, faultdisk.SyncDir}, Delay: syncDelay}}
+	var result *bench.Result
+	var syncs int64
+	var held time.Duration
+	run := func() (err error) {
+		result, err = bench.Run(ctx, cfg)
+		return err
+	}
+	for _, disk := range n.Disks {
+		inner := run
+		run = func() error {
+			hits, took, err := withRules(disk, rules, inner)
+			if err == nil {
+				syncs, held = syncs+hits[0], held+took
+			}
+			return err
+		}
+	}
+	if err := run(); err != nil {
+		return nil, err
+	}
+	got, err := delayedSample(result.Produce.Latency, syncDelay)
+	if err != nil {
+		return nil, err
+	}
+	got[syncTime], got[cpuShare] = millis(held)/float64(syncs)+raw, result.Brokers.CPUPercent
+	return got, nil
+}
+
+// delayedSample summarizes the latencies of acknowledgments that must each have waited for a delay.
+// The bound is the configured delay, because a single wait can be shorter than the measured one.
+func delayedSample(l bench.Latency, delay time.Duration) (sample, error) {
+	switch {
+	case l.Count == 0:
+		return nil, errors.New("nothing was acknowledged in the measured time; raise --duration")
+	case l.MinMs < millis(delay):
+		return nil, fmt.Errorf("an acknowledgment took %.2f ms, less than the delay of %v: it came too early, or the delay misses a path", l.MinMs, delay)
+	}
+	return sample{p50: l.P50Ms, fastest: l.MinMs}, nil
+}
