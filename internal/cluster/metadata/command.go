@@ -130,6 +130,10 @@ func MinVersion(c Command) Version {
 		if len(c.Listeners) > 0 {
 			return Version2
 		}
+	case *CreateTopic:
+		if c.Predecessor != nil {
+			return Version3
+		}
 	case *AlterQuotas:
 		return c.minVersion()
 	}

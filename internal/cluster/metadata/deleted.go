@@ -41,6 +41,15 @@ func (v *View) DeletedAt(name string) (ms int64, ok bool) {
 	return v.deleted.before, v.deleted.before > 0
 }
 
+// LastDeleted returns the ID of the latest deleted topic of this name. It is zero if there is none,
+// or if its deletion was evicted.
+func (v *View) LastDeleted(name string) ID {
+	if p, found := v.deleted.findName(name); found {
+		return v.deleted.names.at(p).id
+	}
+	return ID{}
+}
+
 // GroupDeleted reports whether a Raft group belonged to a deleted topic. It is false for a group
 // that has not been allocated yet.
 func (v *View) GroupDeleted(group uint64) bool {

@@ -26,6 +26,10 @@ type CreateTopic struct {
 	// DeletedSince, if not 0, acts like AfterDeletion if View.DeletedAt is at or after this time
 	// when the command is applied. It is in milliseconds by the proposer's clock.
 	DeletedSince int64 `json:"deleted_since,omitempty"`
+	// Predecessor, if not nil, is View.LastDeleted from before the proposer's metadata barrier. After
+	// a later deletion of the name, the command is rejected with ErrTopicExists, because other nodes
+	// may still use the deleted topic. It needs Version3.
+	Predecessor *ID `json:"predecessor,omitempty"`
 	// Settings are the topic's overrides.
 	Settings Settings `json:"settings,omitempty"`
 }
@@ -45,6 +49,9 @@ func (c *CreateTopic) apply(s *State) Result {
 	}
 	if s.deletedIDs[c.ID] {
 		return Result{Rejected: fmt.Errorf("%w: the ID requested for topic %q belonged to a deleted topic", ErrInvalidTopicID, c.Name)}
+	}
+	if last := s.view.LastDeleted(c.Name); c.Predecessor != nil && last != *c.Predecessor && last != (ID{}) {
+		return Result{Rejected: fmt.Errorf("%w: %q was created and deleted by concurrent requests", ErrTopicExists, c.Name)}
 	}
 	n := len(c.Partitions)
 	if n < 1 || n > PartitionsPerTopicMax {

@@ -206,14 +206,61 @@ func TestDeletionWaitsForAnIsolatedNode(t *testing.T) {
 				if a := produceAt(t, n, topic, 0, id, 1); !errors.Is(a.Err, raftgroup.ErrNotLeader) || n.Stats().MetadataCurrent {
 					t.Errorf("write to the deleted topic: %+v", a)
 				}
+				if n.Leased() {
+					t.Error("the node that has missed the deletion would commit offsets without a confirmation")
+				}
 				c.net.Reconnect(c.founders[follower])
-				eventually(t, "a new lease", n.client.LeaseValid)
+				eventually(t, "a new lease", n.Leased)
 				if h := (&host{node: n, group: 1}); !h.MetadataStale() {
 					t.Error("a replica of the deleted topic that is still open would accept writes")
 				}
 			})
 		})
 	}
+}
+
+// A creation must not follow a deletion that its barrier has not covered, because a node with a
+// lease could then take the deleted topic for the new one.
+func TestCreationDoesNotOvertakeTheBarrier(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		leader, follower, third := c.roles()
+		n, spec := c.nodes[leader], NewTopic{Name: "payments", Assignment: [][]int32{{int32(leader) + 1}}}
+		first := c.create(leader, spec)
+		c.net.Isolate(c.founders[third])
+		if err := n.DeleteTopic(t.Context(), first); err != nil {
+			t.Fatal(err)
+		}
+		delayed := make(chan error, 1)
+		go func() {
+			_, err := c.nodes[follower].CreateTopic(t.Context(), spec, false)
+			delayed <- err
+		}()
+		advance(time.Second) // the creation now waits at the barrier
+		second := &metadata.CreateTopic{Name: spec.Name, ID: metadata.ID{2}, Partitions: spec.Assignment, Rules: n.rules()}
+		if err := errors.Join(n.Execute(t.Context(), second), n.DeleteTopic(t.Context(), planned(second))); err != nil {
+			t.Fatal(err)
+		}
+		if err := <-delayed; !errors.Is(err, metadata.ErrTopicExists) {
+			t.Fatalf("delayed creation: %v, want ErrTopicExists", err)
+		}
+		c.create(follower, spec)
+	})
+}
+
+func TestLeaseDoesNotCoverReusedNamesBelowVersion3(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startClusterWith(t, 3, atVersion1)
+		defer c.stopAll()
+		leader, _, _ := c.roles()
+		c.createOn("payments", nil, leader)
+		if n := c.nodes[leader]; !n.client.LeaseValid() || n.Leased() {
+			t.Errorf("LeaseValid = %v, Leased = %v; want true and false", n.client.LeaseValid(), n.Leased())
+		}
+	})
 }
 
 // Deleting and creating a topic again waits for no lease while all nodes respond.
