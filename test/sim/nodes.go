@@ -37,12 +37,10 @@ var nodeBugs = []nodeBug{
 	{"nodes: the metadata leader does not record the leases that it grants", overlay{
 		"internal/cluster/metaclient/confirm.go": {{"c.grants.record(request)", "_ = request"}},
 	}, "a write to a deleted topic was acknowledged", 30},
-	// The wait for the other nodes also keeps coordinators up to date, so it is removed too.
-	// Removing only the wait does not cause this violation.
+	// The barrier also keeps coordinators up to date while they have a lease, so it is removed too.
 	{"nodes: offset requests use unconfirmed metadata", overlay{
 		"internal/cluster/node/metadata_barrier.go": noDeletionWait,
-		"internal/server/groups/offsetcommit.go":    {{"find := c.ConfirmedResolver(c.Ctx)", "find := c.Resolver(c.Ctx)"}},
-		"internal/server/groups/offsetfetch.go":     {{"find := c.ConfirmedResolver(c.Ctx)", "find := c.Resolver(c.Ctx)"}},
+		"internal/server/request/resolver.go":       {{"if c.Env.Node.Leased() {", "if true {"}},
 	}, "OffsetFetch returned an offset of a deleted topic", 30},
 	{"nodes: a retried config change is applied again", overlay{
 		"internal/cluster/controller/statemachine.go": {{"if p.after == 0 {", "if true {"}},

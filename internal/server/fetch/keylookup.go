@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
@@ -13,10 +14,14 @@ import (
 
 // This file holds the two steps of a ListOffsets request with wire.RequestKeyLookup.
 
+func supportsKeyLookup(topic *metadata.Topic) bool {
+	by := settings.TopicKeys(topic.Settings).By
+	return by == settings.KeyByHeader || by == settings.KeyByKey
+}
+
 // findKey asks the partition for an idempotency key. The partition confirms its leadership itself.
 func (l *lookup) findKey(ctx context.Context, key []byte) {
-	by := settings.TopicKeys(l.topic.Settings).By
-	if len(key) == 0 || len(key) > wire.LookupKeyBytesMax || by != settings.KeyByHeader && by != settings.KeyByKey {
+	if len(key) == 0 || len(key) > wire.LookupKeyBytesMax || !supportsKeyLookup(l.topic) {
 		l.code = errcode.InvalidRequest
 		return
 	}

@@ -55,6 +55,18 @@ func TestKeyLookup(t *testing.T) {
 			}
 		}
 		expect("2", "2 for 1m0s, timestamp true", "error 42")
+
+		// The node has yet to apply the change that turns the keys on.
+		setBy := func(by string) error {
+			topic, _ := node.Topics().ByName("t")
+			return node.AlterTopic(t.Context(), topic, metadata.Change{Set: map[string]string{"dedup.by": by}})
+		}
+		if err := setBy("content"); err != nil {
+			t.Fatal(err)
+		}
+		node.RefreshFunc = func() error { return context.DeadlineExceeded }
+		expect("2", "error 6")
+		node.RefreshFunc = func() error { return setBy("header") }
 		expect("1", "1 for 1m0s, timestamp false") // compacted away
 		expect("4", "4 for 1m0s, timestamp false")
 		expect(strings.Repeat("k", wire.LookupKeyBytesMax), "-1 for 0s, timestamp false")
@@ -62,6 +74,8 @@ func TestKeyLookup(t *testing.T) {
 		expect("", "error 42")
 
 		node.RefreshFunc = func() error { return context.DeadlineExceeded }
+		expect("absent", "-1 for 0s, timestamp false") // a lease is enough
+		node.LeaseExpired.Store(true)
 		expect("absent", "error 6")
 		node.RefreshFunc = nil
 

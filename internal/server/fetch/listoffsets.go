@@ -68,12 +68,19 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 	key, byKey := wire.RequestsKeyLookup(req)
 	if byKey {
 		size += partitions * wire.KeyWindowBytes
-		c.Rule.Topics = acl.Read        // a key is a part of its record
-		find = c.ConfirmedResolver(ctx) // the keys of a deleted topic or of an earlier dedup.by do not count
+		c.Rule.Topics = acl.Read     // a key is a part of its record
+		find = c.LeasedResolver(ctx) // the keys of a deleted topic or of an earlier dedup.by do not count
 	}
 	lookups := make([]lookup, 0, partitions)
 	for i := range req.Topics {
 		found := find.ByName(req.Topics[i].Topic)
+		if byKey && found != nil && !supportsKeyLookup(found) {
+			find.Confirm() // the rejection is fatal, and another node may just have set dedup.by
+			found = find.ByName(req.Topics[i].Topic)
+			if find.Unconfirmed {
+				found = nil
+			}
+		}
 		for j := range req.Topics[i].Partitions {
 			lookups = append(lookups, lookup{topic: found, hidden: find.Failure(found, errcode.NotLeaderOrFollower), requested: &req.Topics[i].Partitions[j]})
 		}

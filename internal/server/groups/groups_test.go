@@ -253,7 +253,7 @@ func TestOffsetFetchSeesTopicCreatedDuringRequest(t *testing.T) {
 		h.Node.RefreshFunc = func() error {
 			h.Node.Mu.Lock()
 			defer h.Node.Mu.Unlock()
-			if refreshes++; refreshes == 2 {
+			if refreshes++; refreshes == 1 {
 				h.Node.Apply(&metadata.CreateTopic{Name: "t", ID: metadata.ID{77}, Partitions: [][]int32{{fakenode.ID}}})
 			}
 			return nil

@@ -1,6 +1,8 @@
 package groups
 
 import (
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -12,7 +14,7 @@ import (
 // OffsetCommit handles OffsetCommit v1-10. Unknown partitions fail individually, and the others are
 // committed together.
 func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) error {
-	find := c.ConfirmedResolver(c.Ctx)
+	find := c.LeasedResolver(c.Ctx)
 	const response, topic, partition = 16, 32, 16 // upper bounds on the fixed parts
 	size := response
 	resp := kmsg.NewPtrOffsetCommitResponse()
@@ -22,6 +24,11 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 	for i := range req.Topics {
 		requested, out := &req.Topics[i], &resp.Topics[i]
 		known, missing := resolveOffsetTopic(&find, c.Version(), requested.Topic, requested.TopicID)
+		beyond := func(p kmsg.OffsetCommitRequestTopicPartition) bool { return int(p.Partition) >= len(known.Partitions) }
+		if known != nil && slices.ContainsFunc(requested.Partitions, beyond) {
+			find.Confirm() // another node may just have added the partition
+			known, missing = resolveOffsetTopic(&find, c.Version(), requested.Topic, requested.TopicID)
+		}
 		out.Topic, out.TopicID = requested.Topic, requested.TopicID
 		out.Partitions = make([]kmsg.OffsetCommitResponseTopicPartition, len(requested.Partitions))
 		size += topic + len(requested.Topic) + partition*len(requested.Partitions)
@@ -31,8 +38,8 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 			switch {
 			case missing != errcode.None:
 				row.ErrorCode = int16(missing)
-			case p.Partition < 0 || int(p.Partition) >= len(known.Partitions):
-				row.ErrorCode = int16(errcode.UnknownTopicOrPartition)
+			case p.Partition < 0 || beyond(p):
+				row.ErrorCode = int16(find.DenialCode(errcode.UnknownTopicOrPartition, errcode.NotCoordinator))
 			default:
 				rows = append(rows, row)
 				offsets = append(offsets, store.Commit{

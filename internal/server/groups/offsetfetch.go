@@ -19,7 +19,14 @@ func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) err
 	if single {
 		req.Groups = []kmsg.OffsetFetchRequestGroup{singleGroup(req)}
 	}
-	find := c.ConfirmedResolver(c.Ctx)
+	find := c.LeasedResolver(c.Ctx)
+	if slices.ContainsFunc(req.Groups, func(g kmsg.OffsetFetchRequestGroup) bool { return g.Topics == nil }) && find.TopicFilter() != nil {
+		find.Confirm() // stale ACLs would hide offsets without an error
+	}
+	// A denial or an unknown topic can update the view. A topic that was authorized before then must
+	// not appear to have no offsets.
+	first := find.Guard
+	listed := func(topic string) bool { return first.ListsTopic(topic) || find.ListsTopic(topic) }
 	fetches := make([]groupFetch, len(req.Groups))
 	queries := make([]coordinator.OffsetQuery, 0, len(req.Groups))
 	seen := make(map[string]bool, len(req.Groups))
@@ -35,7 +42,7 @@ func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) err
 	}
 	caller, done := h.readingCallerOf(c)
 	defer done()
-	results := h.currentOffsets(c, caller, &find, queries)
+	results := h.currentOffsets(c, caller, &find, listed, queries)
 	for i := range fetches {
 		if f := &fetches[i]; !f.repeated {
 			f.Result, results = results[0], results[1:]
@@ -196,10 +203,12 @@ func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, o *store.Offse
 	}
 }
 
-// currentOffsets returns the committed offsets for each query, omitting those of topics that the
-// client may not describe, and of deleted topics even if the name was reused. find must come from
-// ConfirmedResolver.
-func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, find *request.TopicResolver, queries []coordinator.OffsetQuery) []coordinator.Result[[]store.Committed] {
+// currentOffsets returns the committed offsets for each query, omitting those of topics that are
+// not listed, and of deleted topics even if the name was reused. find must come from
+// LeasedResolver.
+func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, find *request.TopicResolver,
+	listed func(topic string) bool, queries []coordinator.OffsetQuery,
+) []coordinator.Result[[]store.Committed] {
 	type result = coordinator.Result[[]store.Committed]
 	unconfirmed := func() []result { return slices.Repeat([]result{{Err: coordinator.ErrNotCoordinator}}, len(queries)) }
 	if find.Unconfirmed {
@@ -209,7 +218,7 @@ func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, fin
 		func(queries []coordinator.OffsetQuery) []result { return h.coordinator.Committed(caller, queries) })
 	for _, r := range results {
 		for i := range r.Value {
-			if o := &r.Value[i]; o.Offset != nil && !find.ListsTopic(o.Topic) {
+			if o := &r.Value[i]; o.Offset != nil && !listed(o.Topic) {
 				o.Offset = nil
 			}
 		}

@@ -75,6 +75,9 @@ type Topics interface {
 	// Refresh waits, for at most about 2 s, until Topics reflects everything committed before the
 	// call. After an error, topics missing from the snapshot may exist.
 	Refresh(ctx context.Context) error
+	// Leased reports whether a later call of Topics shows every completed deletion and change of
+	// idempotency keys, and no topic whose name has been reused. It does not block.
+	Leased() bool
 	// Partition returns the local replica, or nil and false if there is none or it is not open yet.
 	Partition(topic [16]byte, index int32) (Partition, bool)
 	// KeyCounts returns what this node has counted about a partition's idempotency keys as its

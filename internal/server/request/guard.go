@@ -106,6 +106,9 @@ func (e *Env) Guard(ctx context.Context, a Access) Guard {
 // Guard is Env.Guard for the call.
 func (c *Call) Guard(ctx context.Context) Guard { return c.Env.Guard(ctx, c.Access()) }
 
+// Confirm confirms the metadata and updates View, unless this request has already tried that.
+func (g *Guard) Confirm() { g.refresh() }
+
 // refresh updates the view, at most once, and reports whether this call did so.
 func (g *Guard) refresh() bool {
 	if g.refreshed {

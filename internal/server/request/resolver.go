@@ -28,9 +28,18 @@ func (e *Env) Resolver(ctx context.Context, a Access) TopicResolver {
 // Resolver is Env.Resolver for the call.
 func (c *Call) Resolver(ctx context.Context) TopicResolver { return c.Env.Resolver(ctx, c.Access()) }
 
-// ConfirmedResolver returns a resolver for a request that must not act on a topic that was deleted
-// and recreated. It confirms the metadata first. If that fails, Unconfirmed is set and every lookup
-// returns nil.
+// LeasedResolver returns a resolver for a request that must not act on a topic that was deleted and
+// recreated. Under a lease it is Resolver, so its view may lack new topics, partitions and ACLs.
+// Otherwise it is ConfirmedResolver.
+func (c *Call) LeasedResolver(ctx context.Context) TopicResolver {
+	if c.Env.Node.Leased() { // first, because a lease says nothing about a view that was read earlier
+		return c.Resolver(ctx)
+	}
+	return c.ConfirmedResolver(ctx)
+}
+
+// ConfirmedResolver returns a resolver for a request that must see every earlier change. It
+// confirms the metadata first. If that fails, Unconfirmed is set and every lookup returns nil.
 func (c *Call) ConfirmedResolver(ctx context.Context) TopicResolver {
 	f := c.Resolver(ctx)
 	f.refresh()

@@ -3,6 +3,7 @@ package request_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -81,6 +82,7 @@ func TestRequestsConfirmMetadata(t *testing.T) {
 					defer h.Node.Mu.Unlock()
 					h.Node.RefreshFunc = refresh
 				}
+				h.Node.LeaseExpired.Store(strings.HasPrefix(name, "Offset")) // the others need more than a lease
 				setRefresh(func() error { return errors.New("no majority") })
 				if got := errcode.Code(test.send(c)); got != test.unconfirmed {
 					t.Errorf("unconfirmed: code %d, want %d", got, test.unconfirmed)

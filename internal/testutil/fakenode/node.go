@@ -40,6 +40,7 @@ type Node struct {
 	ProducerIDErr error
 	RefreshFunc   func() error // if set, replaces Refresh; called without the lock
 	Refreshes     int
+	LeaseExpired  atomic.Bool // the opposite of Leased
 	CreateErr     error
 	CreateGate    chan struct{} // if set, CreateTopic waits for it or its context
 	Created       []request.NewTopic
@@ -189,6 +190,9 @@ func (n *Node) Refresh(context.Context) error {
 	}
 	return refresh()
 }
+
+// Leased implements request.Node.
+func (n *Node) Leased() bool { return !n.LeaseExpired.Load() }
 
 // Topics implements request.Node.
 func (n *Node) Topics() *metadata.View {
