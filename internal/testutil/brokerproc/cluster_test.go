@@ -138,6 +138,18 @@ func TestSlowLinkDelaysData(t *testing.T) {
 	}
 }
 
+// The write is larger than the buffers of the sockets and of a link with any other fault.
+func TestDelayDoesNotLimitBytesInFlight(t *testing.T) {
+	links, conn := linked(t)
+	links.Set(0, 1, Condition{Delay: time.Hour})
+	if err := conn.SetWriteDeadline(time.Now().Add(time.Minute)); err != nil {
+		t.Fatal(err)
+	}
+	if n, err := conn.Write(make([]byte, 32<<20)); err != nil {
+		t.Fatalf("the link took only %d bytes: %v", n, err)
+	}
+}
+
 // A lost large packet stalls its own connection and direction, including later small writes.
 func TestLargePacketStallsOnlyItsConnection(t *testing.T) {
 	l, conn := linked(t)
