@@ -60,10 +60,11 @@ func (p Plan) Decompressors(cpus int) int {
 func (p Plan) WALBuffers() int64 { return p.share(32, 32*mib) }
 
 // PeerQueue sizes the queue of appends for each peer. The queues mostly share their entries.
-func (p Plan) PeerQueue() int64 { return p.share(12, 64*mib) }
+func (p Plan) PeerQueue() int64 { return p.share(12, 128*mib) }
 
-// CatchUp sizes what is read for each lagging peer.
-func (p Plan) CatchUp() int64 { return p.share(32, 16*mib) }
+// Window sizes what is in flight to a peer: the catch-up of all partitions together, and the live
+// appends of each partition, which wait in the PeerQueue.
+func (p Plan) Window() int64 { return p.share(32, 32*mib) }
 
 // Backlog sizes the appends that followers have received and not yet written.
 func (p Plan) Backlog() int64 { return p.share(8, 1024*mib) }

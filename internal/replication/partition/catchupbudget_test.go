@@ -18,7 +18,8 @@ type sharedBudget struct {
 }
 
 func newSharedBudget(t *testing.T, partitions int) *sharedBudget {
-	s := &sharedBudget{budget: raftgroup.NewCatchUpBudget(nil, memlimit.Plan{}), reads: make([][]func(), partitions), hung: make([]bool, partitions)}
+	fourRounds := memlimit.Plan{Limit: 512 << 20}
+	s := &sharedBudget{budget: raftgroup.NewCatchUpBudget(nil, fourRounds), reads: make([][]func(), partitions), hung: make([]bool, partitions)}
 	for i := range partitions {
 		c := newCluster(t, 210, func(c *cluster) {
 			if c.budget = s.budget; i > 0 {

@@ -44,12 +44,15 @@ type cluster struct {
 	loss      int               // percentage of messages that are lost or duplicated
 	lose      func(packet) bool // selects messages to drop; may be nil
 	late      time.Duration     // maximum message delay
+	delay     time.Duration     // of every message, on top of late
 	events    []event           // timers
 	open      []*pending
 	// wrap, if not nil, wraps the file system of each log. budget is the CatchUpBudget of node 1.
-	wrap     func(*clusterNode, vfs.FS) vfs.FS
-	budget   *raftgroup.CatchUpBudget
-	throttle func(node uint32) raftgroup.Throttle
+	wrap   func(*clusterNode, vfs.FS) vfs.FS
+	budget *raftgroup.CatchUpBudget
+	// newBudget, if not nil, gives each node a CatchUpBudget instead.
+	newBudget func() *raftgroup.CatchUpBudget
+	throttle  func(node uint32) raftgroup.Throttle
 	// configure, if not nil, changes the settings that a node starts with.
 	configure func(*Settings)
 }
@@ -84,6 +87,7 @@ type clusterNode struct {
 	// frozen stalls the disk; stopped stops the process.
 	frozen, stopped bool
 	led             []raftgroup.Leadership
+	budget          *raftgroup.CatchUpBudget
 	backlog         *raftgroup.BacklogBudget
 	scheduler       *raftgroup.Scheduler // nil unless cluster.sleeps
 }
@@ -147,16 +151,17 @@ func (n *clusterNode) start() {
 		n.c.configure(settings)
 	}
 	clear(n.keyJobs[:])
-	var budget *raftgroup.CatchUpBudget
-	if n.n == 1 {
-		budget = n.c.budget
+	if n.c.newBudget != nil {
+		n.budget = n.c.newBudget()
+	} else if n.n == 1 {
+		n.budget = n.c.budget
 	}
 	if n.c.sleeps {
 		n.scheduler = &raftgroup.Scheduler{}
 	}
 	n.backlog = &raftgroup.BacklogBudget{Limit: 1 << 30}
 	n.p, err = Open(n.id(), raftgroup.Config{
-		Log: n.log, Flushers: n.flushers, Clock: n.c.clock, Logger: quiet(), Peers: n, CatchUp: budget, Throttle: n.c.throttle,
+		Log: n.log, Flushers: n.flushers, Clock: n.c.clock, Logger: quiet(), Peers: n, CatchUp: n.budget, Throttle: n.c.throttle,
 		Preferred: n.n == 1, After: n.c.after, Scheduler: n.scheduler, Stepped: func(step func() bool) { n.step = step },
 		Backlog: n.backlog,
 	}, n, settings)
@@ -183,7 +188,7 @@ func (n *clusterNode) Send(_ seglog.GroupID, messages []*pb.Message) {
 			}
 		}
 		for range copies {
-			at := n.c.clock.Now()
+			at := n.c.clock.Now().Add(n.c.delay)
 			if n.c.late > 0 {
 				at = at.Add(time.Duration(n.c.rng.Int64N(int64(n.c.late))))
 			}
@@ -406,7 +411,7 @@ func (n *clusterNode) kill(notify bool) {
 // settle heals the cluster, waits until all replicas have caught up, and compares their logs and
 // producer state. Every submission must have a response, and no bytes may be held.
 func (c *cluster) settle() {
-	c.loss, c.late = 0, 0
+	c.loss, c.late, c.delay = 0, 0, 0
 	clear(c.cut)
 	c.lose = nil
 	for _, n := range c.nodes {

@@ -36,6 +36,11 @@ type prefixMove struct {
 
 func newPrefixMove(t *testing.T, founders int) *prefixMove {
 	t.Helper()
+	return newPrefixMoveWith(t, founders, func(*cluster) {})
+}
+
+func newPrefixMoveWith(t *testing.T, founders int, change func(*cluster)) *prefixMove {
+	t.Helper()
 	p := &prefixMove{}
 	p.mover = newMover(t, founders, func(c *cluster) {
 		c.configure = compacted
@@ -54,6 +59,7 @@ func newPrefixMove(t *testing.T, founders int) *prefixMove {
 			}
 			return false
 		}
+		change(c)
 	})
 	p.l, p.learner = p.leader(), p.node(4)
 	p.update(transferKeys, p.nodes[:founders]...)
@@ -193,7 +199,8 @@ func TestStalledTransferIsReleased(t *testing.T) {
 			p.update(transferKeys, p.l)
 			p.advance(5 * time.Second)
 			listed := p.l.log.Prefix().Manifest()
-			if len(p.l.prefixFiles()) == len(listed.Files) || p.l.log.Segments().FirstOffset() == listed.CleanPoint || p.sent > bytes {
+			const retries = 5 * 4096 // the update lets the rest through the throttle; then one small part a second
+			if len(p.l.prefixFiles()) == len(listed.Files) || p.l.log.Segments().FirstOffset() == listed.CleanPoint || p.sent > bytes+retries {
 				t.Fatalf("during the stall the leader keeps %v and has sent %d bytes", p.l.prefixFiles(), p.sent)
 			}
 			p.clock.Advance(10 * time.Minute)

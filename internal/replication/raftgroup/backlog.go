@@ -15,8 +15,9 @@ const smallAppendBytes = 4 << 10
 // safe for concurrent use.
 //
 // Raft limits only what is in flight to one replica. A node with a slow disk, which no commit waits
-// for, would hold 8 MiB for each of its partitions. At the limit it drops appends instead, and their
-// leaders send them again as catch-up. If a commit does wait for the node, producers slow down.
+// for, would hold a window for each of its partitions. At the limit it drops appends instead, and
+// their leaders send them again as catch-up. If a commit does wait for the node, producers slow
+// down. The parts of snapshot files count as appends.
 type BacklogBudget struct {
 	// Limit is in bytes. An append of any size is taken while less is held.
 	Limit int64
@@ -33,6 +34,7 @@ type backlog struct {
 	// stepped counts the appends of this turn, and writes those that wait for a flush.
 	stepped int64
 	writes  []backlogWrite
+	parts   int64 // of snapshot files, until they are written
 }
 
 // backlogWrite holds bytes until the log writer delivers response.
@@ -86,11 +88,14 @@ func (b *backlog) store(m *pb.Message) {
 	}
 }
 
-// endTurn releases the appends that Raft did not store. An offline replica releases everything,
-// because its writes may never end.
-func (b *backlog) endTurn(offline bool) {
-	b.add(-b.stepped)
-	b.stepped = 0
+// endTurn releases the appends that Raft did not store, apart from the bytes of file parts that are
+// not written yet. An offline replica releases everything, because its writes may never end.
+func (b *backlog) endTurn(offline bool, parts int64) {
+	if offline || b.budget == nil {
+		parts = 0
+	}
+	b.add(parts - b.parts - b.stepped)
+	b.stepped, b.parts = 0, parts
 	if offline {
 		for _, w := range b.writes {
 			b.add(-w.bytes)

@@ -9,7 +9,6 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
-	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -18,6 +17,8 @@ import (
 const (
 	// confirmInterval is how often a follower is asked whether unacknowledged entries have arrived.
 	confirmInterval = 500 * time.Millisecond
+	// maxRoundMessages limits the messages of a round. Each has entries of only one segment.
+	maxRoundMessages = 64
 	// maxSilence is how recently a follower must have responded for anything to be read for it.
 	maxSilence = time.Second
 	// The wait after a lost round doubles from resendDelay up to maxLossBackoff, or up to
@@ -34,10 +35,10 @@ const (
 // the responses, and takes over when a round has reached the end of the log.
 //
 // Suppose that a node returns after an hour, behind in 1,000 partitions that this node leads. Raft
-// alone would read up to 8 MiB for each of them at once. With the budget, four rounds of 4 MiB are
-// under way to that node at a time, and the partitions whose writes wait for it go first. Nothing
-// is read for a follower that does not respond, and no entry is read again while it may be in
-// flight.
+// alone would read a window of 32 MiB for each of them at once. With the budget, eight rounds of
+// 4 MiB are under way to that node at a time, and the partitions whose writes wait for it go first.
+// Nothing is read for a follower that does not respond, and no entry is read again while it may be
+// in flight.
 type catchUp struct {
 	budget *CatchUpBudget
 	// background runs job on another goroutine, and then the task that it returns on the loop.
@@ -60,36 +61,6 @@ type catchUp struct {
 	jobFailed func(error)
 }
 
-// stream is a leader's record of what it has sent to one follower in this term.
-type stream struct {
-	// behind is set while only catchUp reads for the follower. liveAt is when it was last cleared.
-	behind          bool
-	liveAt, heardAt time.Time
-
-	// last is the last entry sent, or 0 if it is known to be lost. lastTerm is its term, and
-	// lastPrev the index that precedes its message.
-	last, lastPrev seglog.Index
-	lastTerm       uint64
-	confirmAt      time.Time // when to ask whether last has arrived
-	probe          sentAppend
-
-	throttled learner
-	claim     *claim
-	reading   bool
-	read      *round // read and not sent yet
-	// inRound is set until the last round is acknowledged or lost. final means that it reached the
-	// end of the stored log. snapshot means that the transport has not finished sending it.
-	inRound, final, snapshot bool
-
-	// losses counts the rounds that were lost since the follower's last progress.
-	losses uint
-	lostAt time.Time
-	acked  seglog.Index // the last entry that the follower has acknowledged
-
-	fileTransfer  *fileTransfer // nil unless the follower needs or has just got a prefix
-	snapshotAfter time.Time     // see transferPause
-}
-
 // round is the result of one read. Its messages lack the fields that depend on Raft's state.
 type round struct {
 	messages []*pb.Message
@@ -101,13 +72,15 @@ type round struct {
 	// Of a snapshot: the offset from which it has all records, and the files of its prefix, if any.
 	logStart batch.Offset
 	pinned   *raftlog.PinnedFiles
-	// fileTransfer is set if the messages hold parts of its files.
+	// fileTransfer is set if the messages hold parts of its files. lacks is what the follower will
+	// lack after them, and final means that only the follower knows where that starts.
 	fileTransfer *fileTransfer
+	lacks        raftlog.Missing
 }
 
 func (l *Loop[S]) newCatchUp(budget *CatchUpBudget, spawn func(func())) catchUp {
 	if budget == nil {
-		budget = NewCatchUpBudget(nil, memlimit.Plan{})
+		budget = newCatchUpBudget(nil, defaultWindow)
 	}
 	if spawn == nil {
 		spawn = func(job func()) { l.host.Background(job) }
@@ -119,18 +92,6 @@ func (l *Loop[S]) newCatchUp(budget *CatchUpBudget, spawn func(func())) catchUp 
 	}
 }
 
-// recordSent notes a message with entries or a snapshot.
-func (s *stream) recordSent(m *pb.Message) {
-	if entries := m.GetEntries(); len(entries) > 0 {
-		e := entries[len(entries)-1]
-		s.last, s.lastTerm, s.lastPrev = seglog.Index(e.GetIndex()), e.GetTerm(), seglog.Index(m.GetIndex())
-		return
-	}
-	meta := m.GetSnapshot().GetMetadata()
-	s.last, s.lastTerm, s.lastPrev = seglog.Index(meta.GetIndex()), meta.GetTerm(), seglog.Index(meta.GetIndex())
-	s.snapshot = true
-}
-
 // responsive reports whether the follower has sent a message lately.
 func (v *peerProgress) responsive(now time.Time) bool {
 	return !v.down && now.Sub(v.heardAt) <= maxSilence
@@ -140,73 +101,8 @@ func (v *peerProgress) responsive(now time.Time) bool {
 func (c *Core) fallBehind(v *peerProgress) {
 	if c.termStart > 0 {
 		v.behind, v.confirmAt, v.probe, c.catchUp.active = true, noTime, sentAppend{}, true
+		v.continues = false
 	}
-}
-
-// recordAppendResponse ends a round, before Raft steps the response m and reads what follows.
-// Appends arrive in order, so a rejection of the last one shows that nothing is in flight.
-func (c *Core) recordAppendResponse(now time.Time, v *peerProgress, m *pb.Message) {
-	index := seglog.Index(m.GetIndex())
-	if m.GetReject() {
-		c.fallBehind(v)
-		if index >= v.lastPrev && !v.snapshot {
-			c.loseRound(now, v)
-		}
-		return
-	}
-	if index > v.acked {
-		v.acked, v.losses = index, 0
-		if v.inRound {
-			c.catchUp.budget.extend(now, v.claim)
-		}
-	}
-	if v.inRound && index >= v.last {
-		c.releaseClaim(now, v)
-		v.snapshot = false
-		if v.final {
-			v.behind, v.liveAt = false, now
-		}
-	}
-}
-
-// loseRound records that nothing which was sent to a follower is still in flight.
-func (c *Core) loseRound(now time.Time, v *peerProgress) {
-	if v.fileTransfer.sendsFiles() {
-		c.endFileTransfer(v)
-	}
-	v.last = 0
-	if !v.inRound {
-		return
-	}
-	c.releaseClaim(now, v)
-	v.losses, v.lostAt = v.losses+1, now
-	c.catchUp.budget.count(func(s *CatchUpStats) { s.Stalls++ })
-	if v.losses < 3 { // a broken connection loses one
-		return
-	}
-	if suppressed, ok := c.catchUp.lossLog.Allow(now); ok {
-		c.logger.Warn("follower does not accept catch-up entries; backing off",
-			"follower", nodeOf(v.id), "match", v.acked, "suppressed", suppressed)
-	}
-}
-
-// snapshotSent handles the transport's report about a snapshot.
-func (c *Core) snapshotSent(now time.Time, to uint64, ok bool) {
-	v := c.followers.peer(to)
-	if v == nil || !v.snapshot {
-		return
-	}
-	v.snapshot = false
-	if !ok {
-		c.loseRound(now, v)
-	}
-}
-
-func (c *Core) releaseClaim(now time.Time, v *peerProgress) {
-	if v.claim != nil {
-		c.catchUp.budget.release(now, v.claim)
-	}
-	v.claim, v.inRound = nil, false
 }
 
 // stopCatchUp releases the claims of a leader that steps down or goes offline.
@@ -221,11 +117,9 @@ func (c *Core) stopCatchUp() {
 // endStream releases all that is kept for a follower.
 func (c *Core) endStream(v *peerProgress) {
 	c.releaseClaim(c.now, v)
+	c.releaseRounds(c.now, v, len(v.sentRounds))
 	c.releaseSlot(c.now, v)
 	c.endFileTransfer(v)
-	if v.read != nil {
-		c.unpin(v.read.pinned)
-	}
 	v.stream = stream{}
 }
 
@@ -258,22 +152,31 @@ func (c *Core) advanceStream(now time.Time, v *peerProgress, p *tracker.Progress
 	}
 	v.behind = v.behind || compacted
 	c.checkFileTransfer(now, v, seglog.Index(p.Match))
+	if v.last <= seglog.Index(p.Match) { // the follower had all of it already
+		c.releaseRounds(now, v, len(v.sentRounds))
+	}
 	switch {
 	case !v.behind || v.reading:
 	case v.read != nil:
-		return c.sendRound(now, v)
+		if err := c.sendRound(now, v); err != nil || !v.continues {
+			return err
+		}
+		return c.advanceStream(now, v, p)
 	case v.fileTransfer.sendsFiles():
 		c.advanceFileTransfer(now, v)
-	case v.last > seglog.Index(p.Match) && (v.inRound || next <= stored):
+	case v.mayReadAhead(now, c.catchUp.budget.window) && v.last < stored && !c.refuses(v.id, v.last+1):
 		c.confirm(now, v)
+		c.beginEntries(now, v, v.last+1)
+	case v.last > seglog.Index(p.Match) && (v.inRound() || next <= stored):
+		c.confirm(now, v)
+		c.releaseClaim(now, v)
 	case p.State == tracker.StateReplicate && next > stored && c.followers.flushed > 0:
 		c.releaseClaim(now, v) // Raft has the rest in memory
 		v.behind, v.liveAt = false, now
 	case compacted && v.responsive(now) && (now.Before(v.snapshotAfter) || c.withholdsSnapshot(now, v)):
 		c.releaseClaim(now, v)
 	case v.responsive(now) && (compacted || p.State == tracker.StateReplicate && next <= stored && !c.refuses(v.id, next)):
-		log := c.log
-		c.beginRound(now, v, func(limit int) *round { return readRound(log, next, stored, limit) })
+		c.beginEntries(now, v, next)
 	default:
 		c.releaseClaim(now, v)
 	}
@@ -283,9 +186,6 @@ func (c *Core) advanceStream(now time.Time, v *peerProgress, p *tracker.Progress
 // confirm sends an empty append after the last entry sent. The follower accepts it if that entry
 // has arrived and rejects it otherwise, so no entry is read again while it may be in flight.
 func (c *Core) confirm(now time.Time, v *peerProgress) {
-	if !v.inRound {
-		c.releaseClaim(now, v)
-	}
 	if v.snapshot || now.Before(v.confirmAt) || !v.responsive(now) {
 		return
 	}
@@ -297,9 +197,15 @@ func (c *Core) confirm(now time.Time, v *peerProgress) {
 	c.sendCatchUp(v, m)
 }
 
-// beginRound starts read in the background, once the budget allows it. After a loss the limit is a
-// single entry, since the follower may be dropping them all.
-func (c *Core) beginRound(now time.Time, v *peerProgress, read func(limit int) *round) {
+// beginEntries begins a round of the stored entries from next on.
+func (c *Core) beginEntries(now time.Time, v *peerProgress, next seglog.Index) {
+	log, stored := c.log, c.stableIndex()
+	c.beginRound(now, v, 1, func(limit int) *round { return readRound(log, next, stored, limit) })
+}
+
+// beginRound starts read in the background, once the budget allows it. After a loss its limit is
+// only least bytes, since the follower may be dropping everything.
+func (c *Core) beginRound(now time.Time, v *peerProgress, least int, read func(limit int) *round) {
 	k, urgent := &c.catchUp, c.writesDependOn(now, v)
 	limit, backoff := roundBytes, maxLossBackoff
 	if urgent {
@@ -311,19 +217,16 @@ func (c *Core) beginRound(now time.Time, v *peerProgress, read func(limit int) *
 			return
 		}
 	}
-	if v.inRound { // the follower had all of it already
-		c.releaseClaim(now, v)
-	}
 	if v.claim == nil {
 		if !c.grantRound(now, v) {
 			return
 		}
-		v.claim = k.budget.claim(now, nodeOf(v.id), urgent, k.wake)
+		v.claim = k.budget.claim(now, nodeOf(v.id), urgent, k)
 	}
 	if !k.budget.beginRead(now, v.claim, urgent) {
 		return
 	}
-	v.reading, limit = true, min(limit, v.throttled.grant.bytes)
+	v.reading, limit = true, min(max(min(limit, v.throttled.grant.bytes), least), k.budget.readBytes)
 	budget, clock, claim, id := k.budget, k.clock, v.claim, v.id
 	k.background(func() task {
 		r := read(limit)
@@ -335,7 +238,7 @@ func (c *Core) beginRound(now time.Time, v *peerProgress, read func(limit int) *
 			if v := c.followers.peer(id); v != nil && v.claim == claim {
 				v.reading, v.read = false, r
 				c.settleRound(v, r.bytes)
-			} else { // the term has ended
+			} else { // the term has ended, or an earlier round was lost
 				c.unpin(r.pinned)
 			}
 		}
@@ -346,7 +249,7 @@ func (c *Core) beginRound(now time.Time, v *peerProgress, read func(limit int) *
 // or behind those of other Raft groups. A wait behind rounds that the link does not deliver is not
 // one.
 func (c *Core) awaitsReads(v *peerProgress) bool {
-	return v.claim != nil && !v.inRound && c.catchUp.budget.reading(v.claim)
+	return v.claim != nil && !v.inRound() && c.catchUp.budget.reading(v.claim)
 }
 
 // writesDependOn reports whether writes wait for a follower, or are rejected until it has caught
@@ -376,7 +279,7 @@ func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
 	if err != nil && !errors.Is(err, raft.ErrCompacted) {
 		return &round{err: err, failedAt: next - 1}
 	}
-	for err == nil && next <= last && r.bytes < limit && len(r.messages) < maxInflight {
+	for err == nil && next <= last && r.bytes < limit && len(r.messages) < maxRoundMessages {
 		var entries []*pb.Entry
 		if entries, err = log.ReadEntries(next, last+1, min(limit-r.bytes, maxMessageBytes)); err != nil {
 			break
@@ -400,7 +303,6 @@ func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
 func (c *Core) sendRound(now time.Time, v *peerProgress) error {
 	r := v.read
 	if r.fileTransfer != nil {
-		v.read = nil
 		c.sendParts(now, v, r)
 		return nil
 	}
@@ -410,10 +312,10 @@ func (c *Core) sendRound(now time.Time, v *peerProgress) error {
 	if len(r.messages) > 0 && r.messages[0].GetType() == pb.MsgSnap && (c.withholdsSnapshot(now, v) || r.logStart > c.sm.LogStart()) {
 		r.messages = nil // the read has skipped a corrupt snapshot
 	}
-	v.read = nil
-	if r.err != nil || len(r.messages) == 0 {
+	// A snapshot would overtake the entries in flight.
+	if r.err != nil || len(r.messages) == 0 || r.messages[0].GetType() == pb.MsgSnap && v.inRound() {
+		v.continues = false
 		c.releaseClaim(now, v)
-		c.unpin(r.pinned)
 		return r.err
 	}
 	if r.pinned != nil {
@@ -423,7 +325,8 @@ func (c *Core) sendRound(now time.Time, v *peerProgress) error {
 		v.recordSent(m)
 		c.sendCatchUp(v, m)
 	}
-	v.inRound, v.final, v.confirmAt = true, r.final, now.Add(confirmInterval)
+	v.final = r.final
+	v.recordRound(now, r.messages[0].GetType() == pb.MsgApp && !r.final)
 	return nil
 }
 

@@ -16,6 +16,11 @@ const (
 	// roundBytes is how much a leader reads for a follower at a time. The last message of a round
 	// may exceed it, and so may a snapshot.
 	roundBytes = 4 << 20
+	// defaultWindow is the window of a replica without a node's budget, such as the metadata's.
+	defaultWindow = 2 * roundBytes
+	// maxBulkBytes is how much may be queued in the transport for a further round to be read. More
+	// would not make a slow link faster, and would only delay urgent rounds.
+	maxBulkBytes = 4 * roundBytes
 	// minRoundBytes is the least that a round is charged, which limits the number of small rounds.
 	minRoundBytes = 128 << 10
 	// claimTimeout is how long a round keeps its share of the budget without progress.
@@ -39,12 +44,15 @@ type BulkPeers interface {
 }
 
 // CatchUpBudget limits what the leaders on one node read for lagging followers, per peer node. A
-// leader claims one round at a time and then queues again, so the Raft groups take turns.
-// Learners are also throttled (catchup_throttle.go). It is safe for concurrent use.
+// leader claims one round at a time and queues again once it is sent, so the Raft groups take turns,
+// and one that is alone gets the whole window. Learners are also throttled (catchup_throttle.go).
+// It is safe for concurrent use.
 type CatchUpBudget struct {
 	bulk BulkPeers
-	// peerBytes limits the rounds that are being read or are unacknowledged, for one peer.
-	peerBytes int
+	// window limits the rounds that are being read or are unacknowledged, for one peer.
+	window int
+	// readBytes is roundBytes, except in simulations.
+	readBytes int
 
 	mu    sync.Mutex
 	peers []*peerBudget
@@ -55,8 +63,9 @@ type CatchUpBudget struct {
 
 // CatchUpStats describes a CatchUpBudget, summed over all peers.
 type CatchUpStats struct {
-	// Waiting and Active are the followers that wait for a round, and that have one.
-	Waiting, Active int
+	// Waiting and Active are the followers that wait for a round without having one, and that have
+	// any. Rounds counts those of the active followers.
+	Waiting, Active, Rounds int
 	// ReadBytes counts the bytes of the entries and snapshots that were read.
 	ReadBytes int64
 	// Stalls counts the rounds that were lost or made no progress for 2 s.
@@ -77,8 +86,8 @@ type peerBudget struct {
 
 // claim is a leader's request for one round. The budget's lock guards its fields.
 type claim struct {
-	peer *peerBudget
-	wake func() // called when the claim is granted; must not block
+	peer  *peerBudget
+	owner *catchUp // woken when the claim is granted
 	// place is the claim's element in queue, or nil once it is granted or released.
 	queue *list.List
 	place *list.Element
@@ -90,8 +99,12 @@ type claim struct {
 // NewCatchUpBudget returns a budget whose traffic goes through bulk, or through each replica's
 // Config.Peers if bulk is nil.
 func NewCatchUpBudget(bulk BulkPeers, memory memlimit.Plan) *CatchUpBudget {
+	return newCatchUpBudget(bulk, max(int(memory.Window()), roundBytes))
+}
+
+func newCatchUpBudget(bulk BulkPeers, window int) *CatchUpBudget {
 	return &CatchUpBudget{
-		bulk: bulk, peerBytes: max(int(memory.CatchUp()), roundBytes),
+		bulk: bulk, window: window, readBytes: roundBytes,
 		learners: learnerThrottle{followers: map[uint32]*bucket{}},
 	}
 }
@@ -105,8 +118,18 @@ func (b *CatchUpBudget) Stats() CatchUpStats {
 	defer b.mu.Unlock()
 	s := b.stats
 	for _, p := range b.peers {
-		s.Waiting += p.urgent.Len() + p.normal.Len()
-		s.Active += len(p.active)
+		active := map[*catchUp]bool{}
+		for _, c := range p.active {
+			active[c.owner] = true
+		}
+		s.Active, s.Rounds = s.Active+len(active), s.Rounds+len(p.active)
+		for _, queue := range []*list.List{&p.urgent, &p.normal} {
+			for e := queue.Front(); e != nil; e = e.Next() {
+				if !active[e.Value.(*claim).owner] {
+					s.Waiting++
+				}
+			}
+		}
 	}
 	return s
 }
@@ -118,14 +141,14 @@ func (b *CatchUpBudget) count(change func(*CatchUpStats)) {
 }
 
 // claim queues a claim for a round to a node. The caller must release it.
-func (b *CatchUpBudget) claim(now time.Time, node uint32, urgent bool, wake func()) *claim {
+func (b *CatchUpBudget) claim(now time.Time, node uint32, urgent bool, owner *catchUp) *claim {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	at := slices.IndexFunc(b.peers, func(p *peerBudget) bool { return p.node == node })
 	if at < 0 {
 		at, b.peers = len(b.peers), append(b.peers, &peerBudget{node: node})
 	}
-	c := &claim{peer: b.peers[at], wake: wake}
+	c := &claim{peer: b.peers[at], owner: owner}
 	c.enqueue(urgent)
 	b.grant(now, c.peer)
 	return c
@@ -187,11 +210,16 @@ func (b *CatchUpBudget) reading(c *claim) bool {
 	return c.peer.reads > 0
 }
 
-// extend postpones the expiry of c because its follower has made progress.
-func (b *CatchUpBudget) extend(now time.Time, c *claim) {
+// extend postpones the expiry of rounds because their follower has made progress.
+func (b *CatchUpBudget) extend(now time.Time, rounds []sentRound) {
+	if len(rounds) == 0 {
+		return
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	c.deadline = now.Add(claimTimeout)
+	for _, r := range rounds {
+		r.claim.deadline = now.Add(claimTimeout)
+	}
 }
 
 // release ends a claim, whether it is waiting, granted or expired.
@@ -230,13 +258,13 @@ func (b *CatchUpBudget) grant(now time.Time, p *peerBudget) {
 		c.charge(roundBytes)
 		c.deadline = now.Add(claimTimeout)
 		p.active = append(p.active, c)
-		c.wake()
+		c.owner.wake()
 	}
 }
 
 // hasRoom reports whether another round fits. On a slow link the bytes of expired claims are still
 // in the transport.
 func (b *CatchUpBudget) hasRoom(p *peerBudget) bool {
-	return p.bytes+roundBytes <= b.peerBytes && p.reads < maxReads &&
-		(b.bulk == nil || b.bulk.BulkBytes(p.node) < b.peerBytes)
+	return p.bytes+roundBytes <= b.window && p.reads < maxReads &&
+		(b.bulk == nil || b.bulk.BulkBytes(p.node) < min(b.window, maxBulkBytes))
 }

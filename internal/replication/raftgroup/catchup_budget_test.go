@@ -18,11 +18,11 @@ func (q *queuedBytes) BulkBytes(uint32) int { return q.bytes }
 
 func TestBudgetGrantsUrgentClaimsFirstWithoutStarvingOthers(t *testing.T) {
 	now, queue := time.Unix(1, 0), &queuedBytes{bytes: 4 * roundBytes}
-	b := NewCatchUpBudget(queue, memlimit.Plan{})
+	b := NewCatchUpBudget(queue, memlimit.Plan{Limit: 512 << 20})
 	var claims []*claim
 	var order []int
 	for i := range 12 {
-		claims = append(claims, b.claim(now, 2, i >= 2, func() { order = append(order, i) }))
+		claims = append(claims, b.claim(now, 2, i >= 2, &catchUp{wake: func() { order = append(order, i) }}))
 	}
 	if len(order) > 0 {
 		t.Fatalf("claims %v granted while the transport's queue is full", order)
@@ -42,16 +42,16 @@ func TestBudgetGrantsUrgentClaimsFirstWithoutStarvingOthers(t *testing.T) {
 
 func TestBudgetChargesWhatWasRead(t *testing.T) {
 	for bytes, want := range map[int]int{100: 97, roundBytes: 4, 20 << 20: 1} {
-		now, b := time.Unix(1, 0), NewCatchUpBudget(nil, memlimit.Plan{})
+		now, b := time.Unix(1, 0), NewCatchUpBudget(nil, memlimit.Plan{Limit: 512 << 20})
 		for range 200 {
-			if c := b.claim(now, 2, false, func() {}); b.beginRead(now, c, false) {
+			if c := b.claim(now, 2, false, &catchUp{wake: func() {}}); b.beginRead(now, c, false) {
 				b.endRead(now, c, bytes)
 			}
 		}
 		if got := b.Stats(); got.Active != want || got.ReadBytes != int64(want*bytes) {
 			t.Errorf("rounds of %d bytes: %+v, want %d active", bytes, got, want)
 		}
-		if !b.beginRead(now, b.claim(now, 3, false, func() {}), false) {
+		if !b.beginRead(now, b.claim(now, 3, false, &catchUp{wake: func() {}}), false) {
 			t.Errorf("rounds of %d bytes: another peer waits", bytes)
 		}
 	}
@@ -59,9 +59,9 @@ func TestBudgetChargesWhatWasRead(t *testing.T) {
 
 // Claims expire while their reads hang, but the reads' buffers stay limited.
 func TestBudgetLimitsHungReads(t *testing.T) {
-	now, b, reads := time.Unix(1, 0), NewCatchUpBudget(nil, memlimit.Plan{}), 0
+	now, b, reads := time.Unix(1, 0), NewCatchUpBudget(nil, memlimit.Plan{Limit: 512 << 20}), 0
 	for range 100 {
-		if now = now.Add(time.Second); b.beginRead(now, b.claim(now, 2, false, func() {}), false) {
+		if now = now.Add(time.Second); b.beginRead(now, b.claim(now, 2, false, &catchUp{wake: func() {}}), false) {
 			reads++
 		}
 	}

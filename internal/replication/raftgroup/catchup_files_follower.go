@@ -2,6 +2,7 @@ package raftgroup
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -11,12 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-const (
-	// maxQueuedPartBytes limits the file parts that wait for a follower's disk. One round fits.
-	maxQueuedPartBytes = roundBytes + maxMessageBytes
-	// downloadRetry is how long a follower asks for nothing after a failed write.
-	downloadRetry = time.Second
-)
+// downloadRetry is how long a follower asks for nothing after a failed write.
+const downloadRetry = time.Second
 
 // download is a follower's state while it gets the prefix files of a snapshot. Background jobs
 // write them, one at a time. The files outlast the snapshot's leader, since the next one may have
@@ -36,14 +33,25 @@ type download struct {
 	retryAt    time.Time
 	progressAt time.Time
 
-	round uint64 // of the leader's question, until it is answered; else 0
+	// round is that of the leader's question, until it is answered; else 0. No queued part precedes
+	// that question.
+	round uint64
 	// stepped is set once Raft has the snapshot, and ended once the files are released.
 	stepped, ended bool
 }
 
 type receivedPart struct {
 	raftlog.FilePart
-	data []byte
+	data  []byte
+	round uint64 // of the question that follows the part, or 0
+}
+
+// queuedBytes returns the bytes of the parts that are not written yet. d may be nil.
+func (d *download) queuedBytes() int64 {
+	if d == nil {
+		return 0
+	}
+	return int64(d.partBytes)
 }
 
 // holdSnapshot reports whether a valid MsgSnap is kept from Raft, because it has a prefix and Raft
@@ -62,6 +70,9 @@ func (c *Core) holdSnapshot(now time.Time, m *pb.Message, note fileNote) bool {
 	if d := c.download; !d.stepped {
 		d.held, d.index, d.begin, d.round = m, b.Index, b.Manifest, note.round
 		d.ended, d.mismatch = false, false
+		for i := range d.parts {
+			d.parts[i].round = 0
+		}
 	}
 	return true
 }
@@ -73,12 +84,16 @@ func (c *Core) receivePart(now time.Time, m *pb.Message, note fileNote) bool {
 		return isPart
 	}
 	if !isPart {
-		d.round = note.round
+		if len(d.parts) == 0 {
+			d.round = note.round
+		} else {
+			d.parts[len(d.parts)-1].round = note.round
+		}
 		return true
 	}
 	data := m.GetEntries()[0].GetData()
-	if d.partBytes+len(data) <= maxQueuedPartBytes && c.hasSpaceFor(now, d.index, len(data)) {
-		d.parts, d.partBytes = append(d.parts, receivedPart{note.part, data}), d.partBytes+len(data)
+	if d.partBytes+len(data) <= c.catchUp.budget.window+maxMessageBytes && c.hasSpaceFor(now, d.index, len(data)) {
+		d.parts, d.partBytes = append(d.parts, receivedPart{FilePart: note.part, data: data}), d.partBytes+len(data)
 	}
 	return true
 }
@@ -111,6 +126,9 @@ func (c *Core) advanceDownload(now time.Time) (acted bool, err error) {
 	case d.held == nil:
 		d.parts, d.partBytes = nil, 0
 	case now.Before(d.retryAt):
+	case d.begin == nil && d.missing.Bytes > 0 && d.round > 0 && (!c.diskFull() || c.space.follower.needs(now, d.index)):
+		c.sendWant()
+		return true, nil
 	case d.begin != nil || len(d.parts) > 0:
 		c.writeParts()
 	case d.missing.Bytes == 0:
@@ -118,23 +136,32 @@ func (c *Core) advanceDownload(now time.Time) (acted bool, err error) {
 		d.held, d.stepped = nil, true
 		c.includeSelf(m)
 		return true, c.storage.guard(func() error { return c.node.Step(m) })
-	case d.round > 0 && (!c.diskFull() || c.space.follower.needs(now, d.index)):
-		want := fileNote{round: d.round, mismatch: d.mismatch, part: d.missing.Next, remaining: d.missing.Bytes}
-		c.out = append(c.out, &pb.Message{
-			Type: pb.MsgAppResp.Enum(), From: new(uint64(c.id)), To: new(d.held.GetFrom()), Term: new(d.held.GetTerm()),
-			Reject: new(true), Context: want.encode(),
-		})
-		d.round = 0
 	}
 	return false, nil
 }
 
-// writeParts starts a job that begins the download of a new manifest and writes the queued parts.
-// A failure keeps the complete files, and the leader sends the rest again.
+// sendWant responds to the leader's question.
+func (c *Core) sendWant() {
+	d := c.download
+	want := fileNote{
+		round: d.round, mismatch: d.mismatch, part: d.missing.Next, remaining: d.missing.Bytes, window: int64(c.catchUp.budget.window),
+	}
+	c.out = append(c.out, &pb.Message{
+		Type: pb.MsgAppResp.Enum(), From: new(uint64(c.id)), To: new(d.held.GetFrom()), Term: new(d.held.GetTerm()),
+		Reject: new(true), Context: want.encode(),
+	})
+	d.round = 0
+}
+
+// writeParts starts a job that begins the download of a new manifest and writes the queued parts of
+// one round. A failure keeps the complete files, and the leader sends the rest again.
 func (c *Core) writeParts() {
 	d, log := c.download, c.log
 	held, begin, parts := d.held, d.begin, d.parts
 	d.busy, d.begin, d.parts = true, nil, nil
+	if at := slices.IndexFunc(parts, func(p receivedPart) bool { return p.round > 0 }); at >= 0 {
+		parts, d.parts, d.round = parts[:at+1], slices.Clone(parts[at+1:]), parts[at].round
+	}
 	c.catchUp.background(func() task {
 		var err error
 		if begin != nil {

@@ -32,8 +32,9 @@ type fileTransfer struct {
 	index seglog.Index         // of the snapshot
 	term  uint64
 
-	round uint64   // the latest one sent
-	want  fileNote // the follower's response to an earlier one
+	round uint64          // the latest one sent
+	lacks raftlog.Missing // what the follower will lack after it
+	want  fileNote        // the follower's response to an earlier one
 
 	// least is the lowest distance so far, and progressAt its time. The distance is in bytes of
 	// files before the install, and in entries after it.
@@ -113,7 +114,7 @@ func (c *Core) checkFileTransfer(now time.Time, v *peerProgress, match seglog.In
 	c.logger.Warn("giving up snapshot transfer; it will start again", "follower", nodeOf(v.id), "reason", reason)
 	v.snapshotAfter = now.Add(transferPause)
 	if t.sendsFiles() {
-		c.loseRound(now, v)
+		c.loseRounds(now, v)
 	}
 	c.endFileTransfer(v)
 }
@@ -125,36 +126,40 @@ func (c *Core) hasFileTransfers() bool {
 
 // advanceFileTransfer asks what a follower wants next, or starts to read it.
 func (c *Core) advanceFileTransfer(now time.Time, v *peerProgress) {
-	switch {
-	case v.inRound:
+	t := v.fileTransfer
+	if v.inRound() {
 		c.confirm(now, v)
-	case v.responsive(now):
-		c.beginRound(now, v, v.fileTransfer.readParts())
+	}
+	switch {
+	case v.mayReadAhead(now, int(min(t.want.window, int64(c.catchUp.budget.window)))) && !c.refuses(v.id, t.index):
+		c.beginRound(now, v, minPartBytes, t.readParts(t.lacks, false))
+	case !v.inRound() && v.responsive(now):
+		c.beginRound(now, v, minPartBytes, t.readParts(raftlog.Missing{Next: t.want.part, Bytes: t.want.remaining}, t.want.mismatch))
 	default:
 		c.releaseClaim(now, v)
 	}
 }
 
-// readParts returns the read of about limit bytes of what the follower wants. It ends with the
+// readParts returns the read of about limit bytes of what the follower lacks. It ends with the
 // message that asks for the next want.
-func (t *fileTransfer) readParts() func(limit int) *round {
-	files, want := t.files, t.want
+func (t *fileTransfer) readParts(lacks raftlog.Missing, mismatch bool) func(limit int) *round {
+	files := t.files
 	return func(limit int) *round {
-		r := &round{fileTransfer: t}
-		if want.mismatch { // either this copy is corrupt, or the fault was not here
-			r.err = files.Verify(want.part.File)
+		r := &round{fileTransfer: t, lacks: lacks}
+		if mismatch { // either this copy is corrupt, or the fault was not here
+			r.err = files.Verify(lacks.Next.File)
 		}
-		part := want.part
-		for limit = max(limit, minPartBytes); r.err == nil && r.bytes < limit; {
+		for r.err == nil && !r.final && r.bytes < limit && len(r.messages) < maxRoundMessages {
 			var data []byte
-			data, r.err = files.Read(part, min(limit-r.bytes, maxMessageBytes))
-			if len(data) == 0 {
+			data, r.err = files.Read(r.lacks.Next, min(limit-r.bytes, maxMessageBytes))
+			if r.final = len(data) == 0; r.final {
 				break
 			}
 			r.messages = append(r.messages, &pb.Message{
-				Type: pb.MsgApp.Enum(), Context: fileNote{part: part}.encode(), Entries: []*pb.Entry{{Data: data}},
+				Type: pb.MsgApp.Enum(), Context: fileNote{part: r.lacks.Next}.encode(), Entries: []*pb.Entry{{Data: data}},
 			})
-			r.bytes, part.Position = r.bytes+len(data), part.Position+int64(len(data))
+			after, known := files.After(r.lacks, len(data))
+			r.bytes, r.lacks, r.final = r.bytes+len(data), after, !known
 		}
 		r.messages = append(r.messages, &pb.Message{Type: pb.MsgApp.Enum()})
 		return r
@@ -166,19 +171,19 @@ func (t *fileTransfer) readParts() func(limit int) *round {
 func (c *Core) sendParts(now time.Time, v *peerProgress, r *round) {
 	t := v.fileTransfer
 	if t != r.fileTransfer || !t.sendsFiles() {
+		v.continues = false
 		c.releaseClaim(now, v)
 		return
 	}
-	v.inRound = true
+	r.messages[len(r.messages)-1].Context, t.lacks = c.nextRound(t), r.lacks
+	v.recordRound(now, r.err == nil && !r.final)
 	if r.err != nil {
 		if !errors.Is(r.err, raftlog.ErrNotPinned) { // else the follower holds an earlier snapshot
 			c.logger.Warn("failed to read a snapshot file for a follower", "follower", nodeOf(v.id), "error", r.err)
 		}
-		c.loseRound(now, v)
+		c.loseRounds(now, v)
 		return
 	}
-	last := r.messages[len(r.messages)-1]
-	last.Context, v.confirmAt = c.nextRound(t), now.Add(confirmInterval)
 	for _, m := range r.messages {
 		m.Index, m.LogTerm = new(uint64(t.index)), new(t.term)
 		c.sendCatchUp(v, m)
@@ -192,18 +197,26 @@ func (c *Core) nextRound(t *fileTransfer) []byte {
 	return fileNote{round: t.round}.encode()
 }
 
-// receiveWant ends a round with the follower's response to it.
+// receiveWant ends a round, and those before it, with the follower's response to it.
 func (c *Core) receiveWant(now time.Time, m *pb.Message, want fileNote) {
 	v := c.followers.peer(m.GetFrom())
-	if t := v.fileTransfer; t.sendsFiles() && v.inRound && want.round == t.round && m.GetTerm() == uint64(c.term) {
-		v.losses++
-		if want.part != t.want.part && !want.mismatch {
-			v.losses = 0
-		}
-		t.want, v.snapshot, v.heardAt, v.lostAt = want, false, now, now
-		t.recordDistance(now, want.remaining)
+	t, at := v.fileTransfer, slices.IndexFunc(v.sentRounds, func(r sentRound) bool { return r.number == want.round })
+	if !t.sendsFiles() || at < 0 || m.GetTerm() != uint64(c.term) {
+		return
+	}
+	if want.remaining > v.sentRounds[at].remaining { // it will ignore the parts after the gap
+		v.continues = false
 		c.releaseClaim(now, v)
 	}
+	c.releaseRounds(now, v, at+1)
+	if first := t.want.round == 0; (first || want.remaining < t.want.remaining) && !want.mismatch {
+		v.losses = 0
+		c.catchUp.budget.extend(now, v.sentRounds)
+	} else if !v.inRound() {
+		v.losses++
+	}
+	t.want, v.snapshot, v.heardAt, v.lostAt = want, false, now, now
+	t.recordDistance(now, want.remaining)
 }
 
 // prefixBytesBehind returns the bytes of prefix files that a follower is yet to get.

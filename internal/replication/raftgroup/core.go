@@ -89,22 +89,31 @@ type Core struct {
 const (
 	// A replicated group ticks every 100 ms; an unreplicated group never does. The election timeout
 	// is 10 to 20 ticks.
-	electionTicks    = 10
-	heartbeatTicks   = 2
-	maxMessageBytes  = 1 << 20
-	maxInflight      = 64
-	maxInflightBytes = 8 << 20
+	electionTicks   = 10
+	heartbeatTicks  = 2
+	maxMessageBytes = 1 << 20
+	// maxInflight allows an append every 30 µs on a link with a round trip of 30 ms.
+	maxInflight = 1024
 )
 
-// NewCore starts Raft on log, with sm at the state of the log's newest snapshot. The caller must
-// have decoded that snapshot already: NewCore releases its body.
+// NewCore is NewCoreFor a replica without a Config.CatchUp.
 func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m StateMachine) (*Core, error) {
+	return NewCoreFor(id, Config{Log: log, Logger: logger}, m)
+}
+
+// NewCoreFor starts Raft on cfg.Log, with m at the state of the log's newest snapshot. The caller
+// must have decoded that snapshot already: NewCoreFor releases its body.
+func NewCoreFor(id seglog.ReplicaID, cfg Config, m StateMachine) (*Core, error) {
+	log, logger, window := cfg.Log, cfg.Logger, defaultWindow
+	if cfg.CatchUp != nil {
+		window = cfg.CatchUp.window
+	}
 	snapshot := log.LoadedSnapshot()
 	defer log.ReleaseSnapshotBody()
 	var node *raft.RawNode
 	storage := &storage{Log: log}
 	err := storage.guard(func() (err error) {
-		node, err = raft.NewRawNode(raftConfig(id, storage, logger))
+		node, err = raft.NewRawNode(raftConfig(id, storage, logger, window))
 		return err
 	})
 	if err != nil {
@@ -112,7 +121,7 @@ func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m State
 	}
 	storage.core = &Core{
 		id: id, logger: logger, node: node, storage: storage, log: log, sm: m,
-		followers:        followers{maxLag: defaultMaxLag, isr: []seglog.ReplicaID{id}},
+		followers:        followers{window: window, maxLag: defaultMaxLag, isr: []seglog.ReplicaID{id}},
 		term:             batch.Term(node.BasicStatus().GetTerm()),
 		applied:          snapshot.Index,
 		appliedTerm:      snapshot.Term,
@@ -133,7 +142,7 @@ func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m State
 
 // raftConfig leaves MaxUncommittedEntriesSize unset. Raft would add each batch's full size when it
 // is proposed but subtract only the applied header, and eventually drop every proposal.
-func raftConfig(id seglog.ReplicaID, log *storage, logger *slog.Logger) *raft.Config {
+func raftConfig(id seglog.ReplicaID, log *storage, logger *slog.Logger, window int) *raft.Config {
 	return &raft.Config{
 		ID:                        uint64(id),
 		ElectionTick:              electionTicks,
@@ -143,7 +152,7 @@ func raftConfig(id seglog.ReplicaID, log *storage, logger *slog.Logger) *raft.Co
 		AsyncStorageWrites:        true,
 		MaxSizePerMsg:             maxMessageBytes,
 		MaxInflightMsgs:           maxInflight,
-		MaxInflightBytes:          maxInflightBytes,
+		MaxInflightBytes:          uint64(window),
 		CheckQuorum:               true,
 		PreVote:                   true,
 		DisableProposalForwarding: true,

@@ -54,7 +54,7 @@ func newLogAndState(t *testing.T) (*raftlog.Log, *statefile.File) {
 // accounting of uncommitted bytes; followers must not assign offsets; and the loop must not wait
 // for writes.
 func TestRaftConfigKeepsRequiredOptions(t *testing.T) {
-	cfg := raftConfig(1, &storage{Log: newLog(t)}, slog.New(slog.DiscardHandler))
+	cfg := raftConfig(1, &storage{Log: newLog(t)}, slog.New(slog.DiscardHandler), defaultWindow)
 	if cfg.MaxUncommittedEntriesSize != 0 || !cfg.DisableProposalForwarding || !cfg.AsyncStorageWrites || !cfg.PreVote || !cfg.CheckQuorum {
 		t.Fatalf("%+v", cfg)
 	}

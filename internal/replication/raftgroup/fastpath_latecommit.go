@@ -120,7 +120,7 @@ func (c *Core) isLateCommit(m *pb.Message) (late bool) {
 // commits that must not be late.
 func (c *Core) takesLateCommits(v *peerProgress, p tracker.Progress) bool {
 	f := c.resignation.follower(v.id)
-	return f != nil && f.report&reportUnread != 0 && !v.behind && !v.down && !v.inRound &&
+	return f != nil && f.report&reportUnread != 0 && !v.behind && !v.down && !v.inRound() &&
 		p.State == tracker.StateReplicate && seglog.Index(p.Next) == c.lastIndex+1 &&
 		v.commits.sent >= max(c.termStart, c.late.urgent)
 }

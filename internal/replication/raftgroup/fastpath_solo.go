@@ -141,7 +141,7 @@ func (c *Core) replayElection(log *switchedStorage) (*raft.RawNode, error) {
 	err := errors.Join(memory.SetHardState(&pb.HardState{Term: &earlier, Commit: &before}), memory.ApplySnapshot(&pb.Snapshot{
 		Metadata: &pb.SnapshotMetadata{Index: &before, Term: &earlier, ConfState: &pb.ConfState{Voters: []uint64{uint64(c.id)}}},
 	}))
-	config := raftConfig(c.id, c.storage, c.logger)
+	config := raftConfig(c.id, c.storage, c.logger, c.followers.window)
 	log.Storage, config.Storage, config.Applied = memory, log, before
 	node, failed := raft.NewRawNode(config)
 	if err = cmp.Or(err, failed); err != nil {

@@ -29,6 +29,7 @@ var noTime time.Time
 
 // followers is a leader's view of the members' logs.
 type followers struct {
+	window    int // the bytes that Raft keeps in flight to each
 	maxLag    time.Duration
 	minInSync int
 
@@ -309,7 +310,7 @@ func (c *Core) UpdateISR(now time.Time) {
 func (c *Core) eachFollowerNeed(retained seglog.Index, visit func(v *peerProgress, next seglog.Index)) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		v := c.followers.peer(id)
-		if v != nil && id != uint64(c.id) && c.fullPeer(id) == nil && (seglog.Index(p.Next) >= retained || (v.inRound || v.fileTransfer != nil) && v.last+1 >= retained) {
+		if v != nil && id != uint64(c.id) && c.fullPeer(id) == nil && (seglog.Index(p.Next) >= retained || (v.inRound() || v.fileTransfer != nil) && v.last+1 >= retained) {
 			visit(v, max(seglog.Index(p.Match)+1, retained))
 		}
 	})

@@ -41,8 +41,9 @@ type Config struct {
 	Peers Peers
 	// Conditions, if set, is passed to Core.AddConditions.
 	Conditions func() Conditions
-	// CatchUp is the node's budget for lagging followers. If it is nil, the replica has one of its
-	// own and never waits for other Raft groups.
+	// CatchUp is the node's budget for lagging followers. Its size is also the window of live
+	// appends. If it is nil, the replica has a small one of its own and never waits for other Raft
+	// groups.
 	CatchUp *CatchUpBudget
 	// Backlog is the node's budget for received appends. If it is nil, only Raft limits them.
 	Backlog *BacklogBudget
@@ -143,6 +144,7 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 	c.space.claim, c.space.spend = cfg.ClaimSpace, cfg.SpendSpace
 	c.late.allowed = cfg.LateCommits && cfg.Peers != nil
 	l.box.peers, l.box.group, l.box.backlog.budget = cfg.Peers, c.group(), cfg.Backlog
+	l.box.maxReceivedBytes = 2 * c.followers.window
 	l.writer = cfg.Flushers.NewWriter(cfg.Log, l.box)
 	l.box.expect = l.writer.Expect
 	c.health.measure = l.writer.Delay
@@ -254,7 +256,7 @@ func (l *Loop[S]) steps() func() bool {
 func (l *Loop[S]) work(in *mail[S]) {
 	l.box.backlog.beginTurn(in.backlogBytes, in.responses)
 	l.turn(in)
-	l.box.backlog.endTurn(l.core.offline != nil)
+	l.box.backlog.endTurn(l.core.offline != nil, l.core.download.queuedBytes())
 	l.writer.EndExpect()
 	l.publish()
 	l.startDeferred()
@@ -272,7 +274,7 @@ func (l *Loop[S]) finish() {
 	l.recordCommit()
 	l.resume(l.clock.Now())
 	l.publish()
-	l.box.backlog.endTurn(true)
+	l.box.backlog.endTurn(true, 0)
 	close(l.done)
 }
 

@@ -27,6 +27,8 @@ type mailbox[S any] struct {
 	blocked []*sync.Cond // callers of put that wait for space, in arrival order
 	closed  bool
 	backlog backlog
+	// maxReceivedBytes limits the peer messages that wait.
+	maxReceivedBytes int
 	// resume is set while the loop has no goroutine; see park.
 	resume func()
 
@@ -68,7 +70,7 @@ func (m *mail[S]) empty() bool {
 }
 
 func newMailbox[S any]() *mailbox[S] {
-	m := &mailbox[S]{expect: func() {}}
+	m := &mailbox[S]{expect: func() {}, maxReceivedBytes: 2 * defaultWindow}
 	m.filled.L = &m.mu
 	return m
 }
@@ -208,8 +210,8 @@ func (m *mailbox[S]) receive(message *pb.Message) {
 	size := messageBytes(message)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	taken := m.waiting.receivedBytes
-	full := taken+size > maxReceivedBytes && (size <= maxReceivedBytes/2 || taken > maxReceivedBytes/2)
+	taken, limit := m.waiting.receivedBytes, m.maxReceivedBytes
+	full := taken+size > limit && (size <= limit/2 || taken > limit/2)
 	if m.closed || full || len(m.waiting.received) == maxReceived {
 		return
 	}
@@ -228,11 +230,8 @@ func (m *mailbox[S]) receive(message *pb.Message) {
 	}
 }
 
-// Limits on the peer messages queued in one mailbox.
-const (
-	maxReceived      = 4096
-	maxReceivedBytes = 16 << 20
-)
+// maxReceived limits the peer messages queued in one mailbox.
+const maxReceived = 4 * maxInflight
 
 // messageBytes estimates the memory that m takes.
 func messageBytes(m *pb.Message) int {

@@ -21,6 +21,14 @@ const (
 	TestResendDelay     = resendDelay
 )
 
+// TestCatchUpBudget returns a budget whose rounds have about readBytes, so that a small log takes
+// many. Its window has room for the given number of them, which must be at least 1.
+func TestCatchUpBudget(readBytes, rounds int) *CatchUpBudget {
+	b := newCatchUpBudget(nil, roundBytes+(rounds-1)*max(readBytes, minRoundBytes))
+	b.readBytes = readBytes
+	return b
+}
+
 // CoreHooks lets the tests of a state machine drive a Core without a Loop, inspect it and inject
 // faults. Product code must not use it. Its methods must not run concurrently with a turn.
 type CoreHooks struct{ c *Core }

@@ -101,6 +101,23 @@ func (p *PinnedFiles) Read(part FilePart, maxBytes int) ([]byte, error) {
 	return b, nil
 }
 
+// After returns what a receiver that lacks m will lack after the next bytes of the same file. known
+// is false if they end the file, unless the receiver lacks exactly the files that follow it: a
+// download takes them in the manifest's order, but skips those that it has.
+func (p *PinnedFiles) After(m Missing, bytes int) (_ Missing, known bool) {
+	m.Next.Position, m.Bytes = m.Next.Position+int64(bytes), m.Bytes-int64(bytes)
+	files := p.pin.Manifest().AllFiles()
+	at := slices.IndexFunc(files, func(f prefix.File) bool { return f.SHA256 == m.Next.File })
+	if at < 0 || m.Next.Position < files[at].Bytes {
+		return m, at >= 0
+	}
+	rest := files[at+1:]
+	if len(rest) == 0 || m.Bytes != (prefix.Manifest{Files: rest}).Bytes() {
+		return m, false
+	}
+	return Missing{Next: FilePart{File: rest[0].SHA256}, Bytes: m.Bytes}, true
+}
+
 // Verify checks a file that has not arrived intact. Corruption also makes Log.Corrupt true. It
 // returns ErrNotPinned if the prefix no longer has the file, since a newer snapshot does without
 // it.
