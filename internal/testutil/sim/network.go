@@ -58,6 +58,11 @@ func (n *network) send(from *process, group seglog.GroupID, m *pb.Message) {
 		return
 	}
 	w.checkSent(m)
+	if r := from.replicas[group]; r != nil && len(m.GetEntries()) > 0 {
+		s := r.catchUp.Stats()
+		w.countIf(entriesOverlapped, s.Rounds > s.Active && !raftgroup.IsFilePart(m))
+		w.countIf(partsOverlapped, s.Rounds > s.Active && raftgroup.IsFilePart(m))
+	}
 	w.groups[group].active[seglog.ReplicaID(m.GetFrom())] = true
 	l := n.link(from.node.id, to.id)
 	if deaf := w.groups[group].deaf; deaf == from.node.id || deaf == to.id || l.cut || from.mute || to.process == nil || w.fault(w.swarm.Loss) {

@@ -103,8 +103,9 @@ type member struct {
 	id          seglog.ReplicaID
 	log         *raftlog.Log
 	raft        raftMember
-	partition   *partition.Replica     // nil in the metadata group
-	metadata    *controller.Controller // nil in a partition
+	partition   *partition.Replica       // nil in the metadata group
+	metadata    *controller.Controller   // nil in a partition
+	catchUp     *raftgroup.CatchUpBudget // nil unless Swarm.RoundBytes is set
 	step        func() bool
 	due         bool // a turn is scheduled
 	closed      bool // while its process runs
@@ -290,6 +291,10 @@ func (m *member) open() error {
 }
 
 func (m *member) openWith(cfg raftgroup.Config) (err error) {
+	if bytes := m.process.node.world.swarm.RoundBytes; bytes > 0 {
+		m.catchUp = raftgroup.TestCatchUpBudget(bytes, 8)
+		cfg.CatchUp = m.catchUp
+	}
 	if m.spec.group == 0 {
 		ignore := func(*metadata.Topic) {}
 		m.metadata, err = controller.Open(m.id, cfg, controller.Listener{Topic: ignore, Deleted: ignore, Nodes: func(*metadata.View) {}})

@@ -35,6 +35,8 @@ const (
 	exitAsleep           = "processes that ended with sleeping replicas"
 	nodeDownAsleep       = "nodes seen as down by sleeping replicas"
 	cutAsleep            = "network partitions of sleeping replicas"
+	entriesOverlapped    = "appends sent with several catch-up rounds under way"
+	partsOverlapped      = "file parts sent with several catch-up rounds under way"
 	drills               = "faults injected into a sleeping cluster after healing"
 )
 
@@ -152,7 +154,7 @@ var Sometimes = slices.Concat([]string{
 	ackedWithoutOffset, retriesWithTime,
 	leaderAgain, leaderAgainTruncated, producersExpired, expiryWithBatches, expiryTruncated, snapshotLed, snapshotOvertaken, falseNodeDown, readsDropped,
 	inheritedAcked, windowsMoved, wrapped, leaderFull, leaderStalled, newerLogOffline, corruptAtOpen, corruptAtRuntime,
-	untimedExpired, exitAsleep, nodeDownAsleep, cutAsleep, drills,
+	untimedExpired, exitAsleep, nodeDownAsleep, cutAsleep, drills, entriesOverlapped, partsOverlapped,
 	promotions, grownFromOne, shrunkToOne, metadataGrown, metadataMoved, movesCanceled, jointInherited,
 	leadersOvertaken, reportsOutdated, staleMetadata, replicasDeleted, replicasSetAside, nodesRemoved, disksReplaced, disksRejected, disksReturned,
 	disksExpelled, entriesPatched, snapshotsPatched, rebuildsAsked, allCopiesCorrupt,

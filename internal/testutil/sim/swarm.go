@@ -58,6 +58,8 @@ type Swarm struct {
 
 	// BacklogBytes limits the appends that a node has received and not written.
 	BacklogBytes int64
+	// RoundBytes, if not 0, is the size of a round of catch-up, so that a small log takes several.
+	RoundBytes int
 
 	SegmentBytes   int64
 	SegmentEntries int
@@ -138,6 +140,9 @@ func draw(rng *rand.Rand, seed uint64) *Swarm {
 	s.BacklogBytes = math.MaxInt64
 	if seed%11 == 10 {
 		s.BacklogBytes = 2 << 10
+	}
+	if seed%3 == 1 {
+		s.RoundBytes = 128 << (seed / 3 % 4)
 	}
 	return s
 }
