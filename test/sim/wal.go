@@ -6,10 +6,15 @@ const (
 	walDir     = "internal/storage/wal/"
 )
 
+var acknowledgedOutOfOrder = []edit{
+	{"fr.ended = true\n", "fr.ended = true\nif err == nil && a.frames[0] != fr {\n" +
+		"for _, l := range fr.flushes { l.respond(); l.responses = nil }\n}\n"},
+}
+
 var walBugs = []replicaBug{
 	{"wal: frames are not fsynced", walDir + "files.go", []edit{
-		{"return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position)",
-			"_, err := w.file.WriteAt(appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position)\nreturn err"},
+		{"return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot, records), slot.Position)",
+			"_, err := w.file.WriteAt(appendFrame(w.buf[:0], w.salt, slot, records), slot.Position)\nreturn err"},
 	}, 100},
 	{"wal: a file is reused before its checkpoint", walDir + "ring.go", []edit{
 		{"if !r.isFree(file) {", "if !r.isFree(file) && (r.newest[file]+1 >= r.next.Sequence || file == r.erasing) {"},
@@ -20,9 +25,13 @@ var walBugs = []replicaBug{
 	{"wal: replay does not sync the segments", "internal/storage/seglog/copies.go", []edit{
 		{"err = (&segment{file: file}).sync()", ""},
 	}, 100},
-	{"wal: frames follow one that found the disk full", raftlogDir + "wal.go", []edit{
-		{"a.resumeAt, a.paused = slot.Sequence+1, true", "a.paused = true"},
+	{"wal: frames follow one that found the disk full", raftlogDir + "wal_frame.go", []edit{
+		{"a.resumeAt, a.paused = a.ring.Next(), true", "a.paused = true"},
 	}, 200},
+	{"wal: a frame is acknowledged before an earlier one is durable", raftlogDir + "wal_frame.go", acknowledgedOutOfOrder, 400},
+	{"wal: a frame hides that it overlaps", walDir + "frame.go", []edit{
+		{"if slot.Overlap > 0 {", "if false {"},
+	}, 400},
 }
 
 // storageBugs need named tests: in the replica simulation the other replicas can hide the loss, and
@@ -37,13 +46,22 @@ var storageBugs = []testedBug{
 	{"wal: a closed writer voids no records", raftlogDir + "writer.go", []edit{
 		{"w.voidWALRecords()", ""},
 	}, "TestClosedWriterVoidsWALRecords"},
-	{"wal: a flush is acknowledged before its frame is durable", raftlogDir + "wal.go", []edit{
-		{"for _, w := range a.batch {\n\t\tw.respond()", "for _, w := range a.batch {\n\t\tw.gathered = false"},
-		{"err = a.writer.Write(", "for _, w := range a.batch { w.sink.Flushed(w.responses, w.rolled()) }\n\t\terr = a.writer.Write("},
+	{"wal: a flush is acknowledged before its frame is durable", raftlogDir + "wal_frame.go", []edit{
+		{"err := fr.writer.Write(", "for _, l := range fr.flushes { l.respond(); l.responses = nil }\nerr := fr.writer.Write("},
 	}, "TestWALSurvivesEveryCrash"},
+	{"wal: a power cut follows an acknowledgment out of order", raftlogDir + "wal_frame.go", acknowledgedOutOfOrder, "TestWALSurvivesEveryCrash"},
+	{"wal: a frame is acknowledged after an earlier one has failed", raftlogDir + "wal_frame.go", []edit{
+		{"if later.err == nil || !full {", "if later == fr {"},
+	}, "TestOverlappingFramesInEveryOrder"},
+	{"wal: replay goes on after an interrupted frame", walDir + "read.go", []edit{
+		{"c.frames = c.frames[:whole]", ""},
+	}, raftlogDir + "TestOverlappingFramesInEveryOrder"},
+	{"wal: a flush joins behind a stranded one", raftlogDir + "wal_flush.go", []edit{
+		{"u.syncDue || u.stranded() || w.closing", "u.syncDue || w.closing"},
+	}, "TestFlushCannotJoinBehindStrandedOne"},
 	{"wal: a message without entries is acknowledged before an earlier frame", raftlogDir + "writer.go", []edit{
-		{"if !w.mayFlushInMemory(m) {", "if m != nil && !changesLog(m) && len(w.wal.record.Data) > 0 && w.state == writerQueued {\n" +
-			"w.sink.Flushed(m.GetResponses(), nil)\nreturn\n}\nif !w.mayFlushInMemory(m) {"},
+		{"w.pending = coalesce(w.pending, m)", "if m != nil && !changesLog(m) && w.state == writerLogged {\n" +
+			"w.sink.Flushed(m.GetResponses(), nil)\nreturn\n}\nw.pending = coalesce(w.pending, m)"},
 	}, "TestLaterFlushWaitsForFrame"},
 	{"wal: replay does not raise the recovery points", raftlogDir + "wal_replay.go", []edit{
 		{"r.state.EndWAL(r.ends)", "r.state.EndWAL(nil)"},

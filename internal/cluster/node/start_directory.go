@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
@@ -251,7 +252,7 @@ func (n *Node) replayWAL() error {
 // enableWAL gives the flushers a WAL, unless wal.bytes is 0.
 func (n *Node) enableWAL() error {
 	cfg := raftlog.WALConfig{
-		Bytes: n.cfg.Settings.WALBytes, MayGrow: n.space.Spare, Memory: n.cfg.Memory,
+		Bytes: n.cfg.Settings.WALBytes, MayGrow: n.space.Spare, Memory: n.cfg.Memory, Now: monotonic.Now,
 		Warn: func(err error) {
 			n.env.Logger.Warn("write-ahead log is degraded; partitions sync their own segments", "error", err)
 		},

@@ -32,10 +32,10 @@ type diskMeter struct {
 	// longer.
 	shorter, longer atomic.Int64
 	votingSince     atomic.Int64 // start of the running write of votes
-	framingSince    atomic.Int64 // start of the running write of a WAL frame
+	framingSince    atomic.Int64 // start of the oldest WAL frame in flight
 
 	latest, latestAt Ticks // duration and end of the last flush
-	unfinished       int   // writers in writerQueued
+	unfinished       int   // writers whose state is unfinished
 }
 
 // since returns the age of a time, or 0 if there is none.
@@ -97,27 +97,13 @@ func (w *Writer) restartMeasurement() {
 	w.flushingSince.Store(f.meter.now.Load())
 }
 
-// pauseMeasurement stops the clock of a flush that waits for a WAL frame. That wait grows with the
-// load: the frame needs a flusher, and so does the flush again if the WAL is full by then. The
-// caller must hold flushers.mu.
-func (w *Writer) pauseMeasurement() {
-	w.measured = w.flushers.meter.since(&w.flushingSince)
-	w.flushingSince.Store(0)
-}
-
-// resumeMeasurement starts the clock of a flush, unless it runs. The caller must hold flushers.mu.
-func (w *Writer) resumeMeasurement() {
-	w.flushingSince.CompareAndSwap(0, w.flushers.meter.now.Load()-int64(w.measured))
-	w.measured = 0
-}
-
-// measureFlush records that w's flush has succeeded. The caller must hold f.mu.
-func (f *Flushers) measureFlush(w *Writer, synced bool) {
+// measureFlush records that a flush of w has succeeded. took excludes its waits for a flusher and for
+// the start of a WAL frame, which grow with the load. The caller must hold f.mu.
+func (f *Flushers) measureFlush(w *Writer, took Ticks, synced bool) {
 	m := &f.meter
 	if synced {
-		m.record(max(m.since(&w.flushingSince), min(m.since(&w.waitingSince), Ticks(m.stalled.Load()))))
+		m.record(max(took, min(m.since(&w.waitingSince), Ticks(m.stalled.Load()))))
 	}
 	m.stalled.Store(0)
-	w.flushingSince.Store(0)
-	w.waitingSince.Store(0)
+	w.waitingSince.Store(m.now.Load())
 }

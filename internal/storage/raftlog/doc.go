@@ -21,9 +21,10 @@
 //
 // A large flush syncs its segment. For a thousand groups with one small batch each, that would take
 // a thousand syncs. So a small flush puts a copy of its bytes into the next frame of the node's
-// write-ahead log (WAL), which has one sync for all groups (wal.go). A checkpoint syncs the
-// segments later (wal_checkpoint.go). A busy group even appends to a buffer in memory, which Submit
-// does without a flusher (wal_buffer.go).
+// write-ahead log (WAL), which has one sync for all groups (wal_frame.go). The group's next small
+// flush need not wait for that frame (wal_flush.go). A checkpoint syncs the segments later
+// (wal_checkpoint.go). A busy group even appends to a buffer in memory, which Submit does without a
+// flusher (wal_buffer.go).
 //
 // # Removing
 //
@@ -49,7 +50,7 @@
 //
 //  1. No response is delivered before the data it acknowledges is durable. A flush writes and syncs
 //     the vote, writes the entries, syncs the segment or a copy in the WAL, and then delivers the
-//     responses. The group's next flush starts after that.
+//     responses, after those of the group's earlier flushes. Only flushes through the WAL overlap.
 //  2. A group's storage messages are executed in the order in which Raft produced them, for any
 //     number of flushers.
 //  3. A group's recovery point is a lower bound on what is durable: it is written only after the

@@ -20,23 +20,30 @@ func (w *Writer) execute(f *Flushers) {
 	if _, _, changed := w.newVote(); changed && !f.stepped {
 		w.skipFrame()
 		f.shareVoteSync(w)
-	} else if joined, err := w.flush(); !joined {
+	} else if inWAL, err := w.flush(); !inWAL {
 		f.finishFlush(w, err)
 	}
 }
 
 // flush executes w.flushing: the vote, then changes and entries in order, the sync, the commit of a
 // membership entry, and the responses (invariant 1). A message with none of these causes no sync,
-// since it is queued after the writes that it depends on. If the entries have joined a WAL frame,
-// that takes the place of the sync and delivers the responses. After vfs.ErrDiskFull, flush resumes
-// where it stopped.
-func (w *Writer) flush() (joined bool, err error) {
+// since it is queued after the writes that it depends on.
+//
+// If inWAL is true, the caller no longer owns the writer. Either a WAL frame takes the place of the
+// sync and delivers the responses, or the flush waits for the frames of earlier ones. After that
+// wait, and after vfs.ErrDiskFull, flush resumes where it stopped.
+func (w *Writer) flush() (inWAL bool, err error) {
 	if _, _, changed := w.newVote(); changed {
 		if err := recordVotes(w.flushers.state, w); err != nil {
 			return false, err
 		}
 	}
 	w.gather()
+	if len(w.changes) > 0 || w.wal.bypass {
+		if waits, err := w.awaitFrames(nil); waits || err != nil {
+			return waits, err
+		}
+	}
 	if err := w.renewBuffer(); err != nil {
 		return false, err
 	}
@@ -48,8 +55,11 @@ func (w *Writer) flush() (joined bool, err error) {
 		return true, nil
 	}
 	w.skipFrame()
+	if waits, err := w.awaitFrames(nil); waits || err != nil {
+		return waits, err
+	}
 	switch {
-	case len(w.entries) > 0:
+	case len(w.entries) > 0 || len(w.wal.logged) > 0:
 		err = w.syncSegment()
 	case w.wal.bypass:
 		err = w.leaveWAL()
@@ -77,15 +87,24 @@ func (w *Writer) syncSegment() error {
 	return err
 }
 
-// respond delivers the responses of a flush that is durable. A flush for a checkpoint has no
-// messages.
+// respond delivers the responses of a flush that is durable, after those of the stranded flushes. A
+// flush for a checkpoint has no messages.
 func (w *Writer) respond() {
+	for _, l := range w.wal.logged {
+		l.respond()
+	}
 	if len(w.flushing) > 0 {
 		w.sink.Flushed(w.responses, w.rolled())
 	}
+}
+
+// endFlush forgets the current flush. The caller must hold flushers.mu.
+func (w *Writer) endFlush() {
+	clear(w.flushing)
 	clear(w.entries)
 	clear(w.responses)
-	clear(w.wal.record.Data)
+	w.flushing = w.flushing[:0]
+	w.flushingSince.Store(0)
 	w.gathered, w.wal.bypass = false, false
 }
 

@@ -70,7 +70,7 @@ type Flushers struct {
 	wal      *writeAhead // nil without a WAL
 }
 
-// job is the work of one flusher at a time: a *Writer, frameJob, walLayoutJob or idleJob.
+// job is the work of one flusher at a time: a *Writer, or a job of the WAL.
 type job interface{ execute(*Flushers) }
 
 // NewFlushers starts n flushers over the node's state file. With n = 0 it starts no goroutines, and
@@ -100,6 +100,28 @@ func (f *Flushers) Step() bool {
 		j.execute(f)
 	}
 	return j != nil
+}
+
+// StepAny is like Step, but acts as many flushers of different speeds. It does the job that choose
+// selects from a number of them, and the write of a WAL frame is a job of its own. So frames overlap,
+// and reach the disk in any order.
+func (f *Flushers) StepAny(choose func(jobs int) int) bool {
+	f.mu.Lock()
+	if len(f.urgent) == 0 && len(f.waiting) > 0 {
+		i := choose(len(f.waiting))
+		j := f.waiting[i]
+		f.waiting = slices.Delete(f.waiting, i, i+1)
+		if j == (frameJob{}) {
+			defer f.mu.Unlock()
+			if fr := f.beginFrame(); fr != nil {
+				f.waiting = append(f.waiting, fr)
+			}
+			return true
+		}
+		f.waiting = slices.Insert(f.waiting, 0, j)
+	}
+	f.mu.Unlock()
+	return f.Step()
 }
 
 // WriteRecoveryPoints writes and syncs the scheduled recovery points, which a timer does otherwise.
@@ -192,26 +214,27 @@ func (f *Flushers) take() job {
 	(*queue)[0] = nil
 	*queue = (*queue)[1:]
 	if w, ok := j.(*Writer); ok {
-		if len(w.flushing) == 0 { // otherwise it resumes a flush that was parked, has voted or got no frame
-			w.flushing, w.pending = w.pending, w.flushing
+		if len(w.flushing) == 0 { // otherwise it resumes a flush that was parked, has voted or has waited for frames
+			w.flushing, w.pending, w.gathered = w.pending, w.flushing, false
 		}
-		w.resumeMeasurement()
+		w.flushingSince.CompareAndSwap(0, f.meter.now.Load())
 		w.wal.bypass = w.wal.bypass || w.wal.syncDue
 	}
 	return j
 }
 
-// flushed sets the writer's next state after a successful flush. The caller must hold f.mu.
-func (f *Flushers) flushed(w *Writer) {
-	f.measureFlush(w, slices.ContainsFunc(w.flushing, changesLog))
-	clear(w.flushing)
-	w.flushing = w.flushing[:0]
+// schedule sets the next state of a writer that no flusher has. The caller must hold f.mu.
+func (f *Flushers) schedule(w *Writer) {
 	if w.closing || f.closed {
 		f.requestSync(w)
 	}
-	if len(w.pending) > 0 || w.wal.syncDue {
+	switch u := &w.wal; {
+	case u.inFrames > 0 && !w.mayOverlap():
+		w.setState(writerLogged)
+	case len(w.pending)+len(w.flushing)+len(u.logged) > 0 || u.syncDue:
 		f.enqueue(w)
-	} else {
+	default:
+		w.waitingSince.Store(0)
 		w.setState(writerIdle)
 	}
 }
@@ -220,13 +243,20 @@ func (f *Flushers) flushed(w *Writer) {
 func (f *Flushers) finishFlush(w *Writer, err error) {
 	if err != nil {
 		w.skipFrame()
+		var waits bool
+		if waits, err = w.awaitFrames(err); waits {
+			return
+		}
 		w.wal.bypass = true
 		err = fmt.Errorf("flush group %d: %w", w.log.group, cmp.Or(w.leaveWAL(), err))
 	}
 	f.mu.Lock()
 	switch full := errors.Is(err, vfs.ErrDiskFull); {
 	case err == nil:
-		f.flushed(w)
+		f.measureFlush(w, f.meter.since(&w.flushingSince), len(w.wal.logged) > 0 || slices.ContainsFunc(w.flushing, changesLog))
+		w.wal.logged = nil
+		w.endFlush()
+		f.schedule(w)
 	case full && !w.closing && !f.closed:
 		f.parked = append(f.parked, w)
 		w.setState(writerParked)

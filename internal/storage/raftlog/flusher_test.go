@@ -47,6 +47,9 @@ func (w *Writer) flushNow(messages []*pb.Message) error {
 // resumeFlush flushes w.flushing without a flusher. There must be no WAL.
 func (w *Writer) resumeFlush() error {
 	_, err := w.flush()
+	if err == nil {
+		w.endFlush()
+	}
 	return err
 }
 

@@ -3,16 +3,10 @@ package raftlog
 import (
 	"container/list"
 	"encoding/binary"
-	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/raft/v3/raftpb"
-
 	"github.com/oncemq/oncemq/internal/base/memlimit"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
@@ -34,6 +28,8 @@ type WALConfig struct {
 	// BufferAfter is the number of a Raft group's flushes through the WAL after which its appends are
 	// buffered in memory. 0 means 8.
 	BufferAfter int
+	// Now, if set, times the frames for wal.Window. Otherwise wal.MaxFramesInFlight may always overlap.
+	Now func() time.Time
 	// Memory limits the buffers of all Raft groups together.
 	Memory memlimit.Plan
 	// MayGrow, if set, reports whether the disk has space for another file or buffer. It may do I/O.
@@ -47,6 +43,7 @@ type WALConfig struct {
 type WALStats struct {
 	Bytes       int64 // size of the files
 	Frames      int64 // writes, each with one sync
+	Overlapped  int64 // frames that began while another was in flight
 	Records     int64 // flushes that the frames made durable
 	Bypassed    int64 // small flushes that synced their segments because the WAL had no space
 	Checkpoints int64 // times that the start of the WAL has advanced
@@ -55,17 +52,19 @@ type WALStats struct {
 }
 
 // writeAhead schedules the work on a node's WAL. It is guarded by Flushers.mu, except that the
-// running frameJob owns writer, batch and records.
+// flusher which sets completing owns end.
 type writeAhead struct {
 	cfg    WALConfig
 	ring   *wal.Ring
-	writer *wal.Writer
+	window wal.Window
+	end    *wal.EndMark
 	stats  WALStats
 
-	logging []*Writer // writers in writerQueued whose record waits for a frame
-	writing bool      // a frameJob is queued or running
-	batch   []*Writer
-	records []*wal.Record
+	logging    []*loggedFlush // wait for a frame, oldest first
+	starting   bool           // a frameJob is queued
+	frames     []*frame       // in flight, oldest first
+	spare      []*frame       // for reuse, with their open files
+	completing bool           // a flusher is in completeFrames
 
 	expected  atomic.Int64 // writers with expected or awaited, counted for each
 	gathering bool         // a timer will call endGathering
@@ -88,18 +87,25 @@ type writeAhead struct {
 	// unrecorded is a layout whose record hit a full disk, or zero. The state file may write it at any
 	// time, so no other layout may follow until it is durable. The running walLayoutJob owns it.
 	unrecorded wal.Layout
-	// resumeAt is above a frame that may be invalid. No frame is written until the start is there.
+	// resumeAt is above a frame that may be invalid, and above those that were in flight with it. No
+	// frame begins until the start is there.
 	resumeAt wal.Sequence
 	failed   bool // the WAL stays as it is for the next start
 }
 
-// walUser is a Writer's part in the WAL. Whoever flushes the writer owns the first four fields, and
-// may read the others but syncDue. Flushers.mu guards all other access.
+// walUser is a Writer's part in the WAL. Whoever flushes the writer owns the first three fields, and
+// may read buffer. Once inFrames is 0, it may also read logged, element and last. Flushers.mu guards
+// all other access.
 type walUser struct {
-	record wal.Record // the current flush, while it waits for a frame
-	bypass bool       // the current flush must sync its segment
-	bytes  int64      // of entries since the segment's last sync
-	joined int        // flushes through the WAL; see WALConfig.BufferAfter
+	bypass bool  // the current flush must sync its segment
+	bytes  int64 // of entries since the segment's last sync
+	joined int   // flushes through the WAL; see WALConfig.BufferAfter
+
+	// logged holds the flushes that have joined the WAL and lack their responses, oldest first. Frames
+	// may still complete inFrames of them. The others are stranded, and need a sync of the segment.
+	logged   []*loggedFlush
+	inFrames int
+	err      error // fails the next flush once inFrames is 0
 
 	expected    atomic.Bool   // see Expect
 	awaited     bool          // see expectFlush
@@ -124,7 +130,7 @@ func (f *Flushers) EnableWAL(cfg WALConfig) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if ring := wal.NewRing(cfg.Salt, cfg.Bytes); ring != nil {
-		f.wal = &writeAhead{cfg: cfg, ring: ring, writer: wal.NewWriter(f.state.FS(), f.state.Dir(), cfg.Salt)}
+		f.wal = &writeAhead{cfg: cfg, ring: ring, end: wal.NewEndMark(f.state.FS(), f.state.Dir(), cfg.Salt)}
 	}
 }
 
@@ -140,266 +146,8 @@ func (f *Flushers) WALStats() WALStats {
 	return stats
 }
 
-// suitsWAL reports whether the gathered flush may go through the WAL. The metadata group must not
-// depend on it, and a commit record would delay other groups.
-func (w *Writer) suitsWAL() bool {
-	a, u := w.flushers.wal, &w.wal
-	return a != nil && !u.bypass && len(w.entries) > 0 && w.log.group != 0 &&
-		w.size < a.cfg.LargeFlushBytes && u.bytes+w.size <= maxUnsyncedBytes && w.commits.due() == 0
-}
-
-// joinFrame queues the appended entries of the current flush for the next frame, and reports
-// whether it did. The frameJob then owns the writer. before is the end of the log without the
-// entries.
-func (w *Writer) joinFrame(before seglog.RecoveryPoint, byFlusher bool) bool {
-	f, a, u, end := w.flushers, w.flushers.wal, &w.wal, w.log.segments.End()
-	if !w.suitsWAL() || end.Segment != before.Segment {
-		return false
-	}
-	u.record = wal.Record{
-		Group: w.log.group, Replica: w.log.cfg.Identity.Replica, End: end,
-		Data: w.log.segments.Stored(u.record.Data[:0], w.entries),
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if u.syncDue || w.closing || f.closed {
-		return false
-	}
-	if !a.demanded {
-		a.demanded = true
-		f.advanceWAL()
-	}
-	if a.room(w) == 0 {
-		a.stats.Bypassed++
-		return false
-	}
-	u.bytes, u.joined = u.bytes+w.size, min(u.joined+1, a.cfg.BufferAfter)
-	a.logging = append(a.logging, w)
-	w.pauseMeasurement()
-	w.unblockFrame()
-	if byFlusher || !u.expected.Load() { // otherwise EndExpect follows
-		f.queueFrame(byFlusher)
-	}
-	return true
-}
-
-// room returns the most bytes that a frame with w's record may have, or 0 if there can be none.
-func (a *writeAhead) room(w *Writer) int64 {
-	if a.failed || a.ring.Layout().Start < a.resumeAt {
-		return 0
-	}
-	return a.ring.Room(wal.FrameBytes(w.wal.record.Size()))
-}
-
-// frameJob writes one frame with the waiting records and completes their flushes. The
-// records that arrive meanwhile share the next frame.
-type frameJob struct{}
-
-func (frameJob) execute(f *Flushers) {
-	a := f.wal
-	f.mu.Lock()
-	slot := f.assembleFrame()
-	f.mu.Unlock()
-	var err error
-	if len(a.batch) > 0 {
-		f.meter.framingSince.Store(f.meter.now.Load())
-		err = a.writer.Write(slot, a.records)
-		f.meter.framingSince.Store(0)
-	}
-	if err != nil {
-		f.abandonFrame(slot, err)
-	}
-	for _, w := range a.batch {
-		w.respond()
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for _, w := range a.batch {
-		f.flushed(w)
-	}
-	a.stats.Records += int64(len(a.batch))
-	clear(a.batch)
-	clear(a.records)
-	a.batch, a.records, a.writing = a.batch[:0], a.records[:0], false
-	f.queueFrame(true)
-	f.advanceWAL()
-}
-
-// assembleFrame moves as many waiting writers as fit to the batch, and returns its slot. Without
-// space they all sync their segments, so nothing waits for the WAL. The caller must hold f.mu.
-func (f *Flushers) assembleFrame() wal.Slot {
-	a := f.wal
-	room, size := a.room(a.logging[0]), int64(0)
-	if room == 0 {
-		a.stats.Bypassed += int64(len(a.logging))
-		f.bypassWAL(a.logging)
-		a.logging = nil
-		return wal.Slot{}
-	}
-	for _, w := range a.logging {
-		if wal.FrameBytes(size+w.wal.record.Size()) > room {
-			break
-		}
-		size += w.wal.record.Size()
-		a.batch, a.records = append(a.batch, w), append(a.records, &w.wal.record)
-	}
-	a.logging = slices.Delete(a.logging, 0, len(a.batch))
-	slot := a.ring.Take(wal.FrameBytes(size))
-	a.stats.Frames++
-	f.scheduleIdleJob()
-	a.credit += wal.FrameBytes(size)
-	for _, w := range a.batch {
-		w.resumeMeasurement()
-		u := &w.wal
-		u.last = slot.Sequence
-		if u.element == nil {
-			u.element, u.first = a.unsynced.PushBack(w), slot.Sequence
-		}
-	}
-	return slot
-}
-
-// bypassWAL makes writers finish their flushes with a segment sync. The caller must hold f.mu.
-func (f *Flushers) bypassWAL(writers []*Writer) {
-	for _, w := range writers {
-		w.wal.bypass = true
-		f.waiting = append(f.waiting, w)
-	}
-	f.work.Broadcast()
-}
-
-// abandonFrame handles a failed write of the batch, and empties it. A copy-on-write file system can
-// run out of space in a prepared file: the WAL then pauses until a checkpoint has passed the frame.
-// Any other error is fatal.
-func (f *Flushers) abandonFrame(slot wal.Slot, err error) {
-	a, full := f.wal, vfs.IsDiskFull(err)
-	writers := slices.Clone(a.batch)
-	clear(a.batch)
-	a.batch = a.batch[:0]
-	f.mu.Lock()
-	if full {
-		a.resumeAt, a.paused = slot.Sequence+1, true
-		f.bypassWAL(writers)
-	} else {
-		a.failed = true
-	}
-	f.mu.Unlock()
-	if full {
-		a.warn(err)
-		return
-	}
-	for _, w := range writers {
-		f.finishFlush(w, fmt.Errorf("%w: %w", vfs.ErrSync, err))
-	}
-}
-
 func (a *writeAhead) warn(err error) {
 	if a.cfg.Warn != nil {
 		a.cfg.Warn(err)
-	}
-}
-
-// A request's batches reach their Raft groups together, but join the WAL one by one. If the first
-// started a frame, the request would wait for two syncs. So a frame waits for the groups that are
-// known to be about to append, but never for requests that have yet to arrive.
-
-const (
-	// A frame starts anyway with this many records, or after this long: a loop or a write may be
-	// slow or hung.
-	gatherRecords = 64
-	gatherTimeout = time.Millisecond
-)
-
-// Expect announces that the group's loop has work that probably ends in a Submit. The loop must
-// call EndExpect after its next turn. Expect is safe for concurrent use, and takes no lock.
-func (w *Writer) Expect() {
-	if f := w.flushers; f.wal != nil && !f.stepped && !w.wal.expected.Swap(true) {
-		f.wal.expected.Add(1)
-	}
-}
-
-// EndExpect reports that the group's loop has submitted all that it announced, so that the next WAL
-// frame no longer waits for the loop. It does nothing without an earlier Expect.
-func (w *Writer) EndExpect() {
-	if f := w.flushers; w.wal.expected.Swap(false) {
-		f.wal.expected.Add(-1)
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.queueFrame(false)
-	}
-}
-
-// expectFlush lets the next frame wait for w, which is being queued, if its flush is likely to
-// join. The caller must hold f.mu.
-func (f *Flushers) expectFlush(w *Writer) {
-	u := &w.wal
-	if f.wal == nil || f.stepped || u.awaited || u.bypass || u.syncDue || w.log.group == 0 {
-		return
-	}
-	size := entryBytes(w.flushing) + entryBytes(w.pending)
-	u.awaited = size > 0 && size < f.wal.cfg.LargeFlushBytes
-	if u.awaited {
-		f.wal.expected.Add(1)
-	}
-}
-
-func entryBytes(messages []*pb.Message) (size int64) {
-	for _, m := range messages {
-		for _, e := range m.GetEntries() {
-			size += int64(len(e.GetData()))
-		}
-	}
-	return size
-}
-
-// unblockFrame stops the next WAL frame from waiting for this writer. The caller must hold
-// flushers.mu, and then call queueFrame.
-func (w *Writer) unblockFrame() {
-	if w.wal.awaited {
-		w.wal.awaited = false
-		w.flushers.wal.expected.Add(-1)
-	}
-}
-
-// skipFrame reports that this flush will not join the next WAL frame, which may then start.
-func (w *Writer) skipFrame() {
-	if f := w.flushers; w.wal.awaited {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		w.unblockFrame()
-		f.queueFrame(false)
-	}
-}
-
-// queueFrame queues a frameJob, unless there is one or more records are expected. The job goes
-// behind the waiting writers, which can then join it. If the caller is a flusher, no other is
-// woken. The caller must hold f.mu.
-func (f *Flushers) queueFrame(byFlusher bool) {
-	switch a := f.wal; {
-	case a.writing || len(a.logging) == 0:
-	case a.expected.Load() <= 0 || len(a.logging) >= gatherRecords || f.closed:
-		f.startFrame(byFlusher)
-	case !a.gathering:
-		a.gathering = true
-		time.AfterFunc(gatherTimeout, f.endGathering) //nolint:forbidigo // stepped flushers expect nothing
-	}
-}
-
-func (f *Flushers) startFrame(byFlusher bool) {
-	f.wal.writing = true
-	f.waiting = append(f.waiting, frameJob{})
-	if !byFlusher {
-		f.work.Signal()
-	}
-}
-
-// endGathering may come early for the present frame, since one timer serves several.
-func (f *Flushers) endGathering() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	a := f.wal
-	a.gathering = false
-	if !a.writing && len(a.logging) > 0 {
-		f.startFrame(false)
 	}
 }

@@ -49,10 +49,10 @@ func (w *Writer) renewBuffer() error {
 	return err
 }
 
-// mayFlushInMemory reports whether flushInMemory is worth trying for m. The caller must hold
-// flushers.mu.
+// mayFlushInMemory reports whether flushInMemory is worth trying for a flush that ends with m. The
+// caller must hold flushers.mu.
 func (w *Writer) mayFlushInMemory(m *pb.Message) bool {
-	return w.state == writerIdle && w.wal.buffer > 0 && len(m.GetEntries()) > 0 && m.GetSnapshot() == nil
+	return w.wal.buffer > 0 && len(m.GetEntries()) > 0 && m.GetSnapshot() == nil
 }
 
 // flushInMemory does as much of w.flushing as needs no I/O, and reports whether the flush has
@@ -112,7 +112,7 @@ func (idleJob) execute(f *Flushers) {
 			idle = append(idle, w.log.segments)
 		}
 	}
-	allIdle := a.ring.Next() == a.idleBefore && !a.writing
+	allIdle := a.ring.Next() == a.idleBefore && len(a.frames) == 0
 	a.idleBefore = a.ring.Next()
 	a.idleJobs++
 	syncs := allIdle || a.idleJobs%int(proofSyncInterval/idleInterval) == 0

@@ -249,7 +249,11 @@ func (f *Flushers) closeWAL() {
 	if a == nil {
 		return
 	}
-	err := a.writer.Close()
+	a.end.Close()
+	var err error
+	for _, fr := range a.spare {
+		err = errors.Join(err, fr.writer.Close())
+	}
 	if !a.failed && a.unsynced.Len() == 0 && a.demanded {
 		err = errors.Join(err, f.state.EndWAL(nil))
 	}

@@ -48,7 +48,8 @@ func TestWALSurvivesEveryCrash(t *testing.T) {
 		})
 	}
 	wantSeen(t, seen, seenReplayCrash, seenCheckpointCrash, seenVoidedCrash, seenTornThenCrash, seenReuse, seenErased,
-		seenRecreated, seenShared, seenCleanStop, seenInMemory, seenBufferedCrash, seenBufferedCut, seenBufferedRoll)
+		seenRecreated, seenShared, seenCleanStop, seenInMemory, seenBufferedCrash, seenBufferedCut, seenBufferedRoll,
+		seenReorderedCrash, seenPipelined, seenSuspended)
 }
 
 // Each operation fails once. The next process finds all acknowledged entries, and continues.
@@ -106,7 +107,7 @@ func TestWALResumesAfterFullDisk(t *testing.T) {
 			c.finish()
 		})
 	}
-	wantSeen(t, seen, seenReplayFull, seenFrameWriteFull, seenFrameSyncFull, seenLayoutFull, seenParked, seenBufferedFull)
+	wantSeen(t, seen, seenReplayFull, seenFrameWriteFull, seenFrameSyncFull, seenLayoutFull, seenParked, seenBufferedFull, seenStranded)
 }
 
 // Syncs fail at random and lose their pages, which stay readable until the machine crashes.

@@ -323,7 +323,7 @@ func (n *walNode) checkNoWAL() {
 	n.t.Helper()
 	_, _, err := statefile.Read(n.mem, stateDir, n.boot)
 	must(n.t, err)
-	if names, err := n.mem.List(walDir); hasNewerRecords(n.t, n.mem) || err == nil {
+	if names, err := n.mem.List(walDir); hasNewerRecords(n.t, n.mem) || len(names) > 0 {
 		n.t.Fatalf("after a clean stop: WAL records in the state file: %t, WAL files: %v, %v", hasNewerRecords(n.t, n.mem), names, err)
 	}
 }
@@ -338,6 +338,10 @@ const (
 	seenReuse           = "reused file"
 	seenRecreated       = "replica with WAL records replaced"
 	seenShared          = "frame with several groups"
+	seenReorderedCrash  = "crash with a frame on disk before an earlier one"
+	seenPipelined       = "group with flushes in several frames"
+	seenSuspended       = "flush that waits for earlier frames"
+	seenStranded        = "stranded flush behind one in a frame"
 	seenCleanStop       = "clean stop with a WAL"
 	seenReplayFull      = "full disk during a replay"
 	seenFrameWriteFull  = "frames resume after a full disk in a write"
@@ -387,7 +391,19 @@ func newWALScript(t testing.TB, seed uint64, seen map[string]int) *walScript {
 // inFrame reports whether op is the write or sync of a frame.
 func (c *walScript) inFrame(op errfs.Op) bool {
 	return inWAL(op) && (op.Kind == errfs.OpWrite || op.Kind == errfs.OpSyncData) &&
-		c.flushers != nil && c.flushers.wal != nil && len(c.flushers.wal.batch) > 0
+		c.writtenFrame() != nil
+}
+
+// writtenFrame returns the frame that the flushers are writing, or nil.
+func (c *walScript) writtenFrame() *frame {
+	if f := c.flushers; f != nil && f.wal != nil {
+		for _, fr := range f.wal.frames {
+			if !fr.ended && !slices.Contains(f.waiting, job(fr)) {
+				return fr
+			}
+		}
+	}
+	return nil
 }
 
 func (c *walScript) observe(op errfs.Op) error {
@@ -422,7 +438,7 @@ func (c *walScript) observe(op errfs.Op) error {
 		c.seen[seenLayoutFull]++
 	case c.inFrame(op) && op.Kind == errfs.OpWrite:
 		c.count(c.frameFull, c.frameFull != "")
-		c.count(seenShared, len(c.flushers.wal.batch) > 1)
+		c.count(seenShared, len(c.writtenFrame().flushes) > 1)
 		c.count(seenReuse, op.Off == 0 && c.begun[op.Path])
 		c.frameFull, c.begun[op.Path] = "", true
 	}
@@ -443,6 +459,8 @@ func (c *walScript) countCrash() {
 		return
 	}
 	c.count(seenCheckpointCrash, c.flushers.wal.target > c.flushers.wal.ring.Layout().Start)
+	frames := c.flushers.wal.frames
+	c.count(seenReorderedCrash, len(frames) > 1 && !frames[0].ended && frames[1].ended)
 	for _, g := range c.groups {
 		c.count(seenVoidedCrash, c.largeSince[g.id] && g.acked() && hasVoidRecord(c.writtenState(), g.id))
 		c.count(seenBufferedCrash, g.buffers() && g.acked())
@@ -548,13 +566,30 @@ func (c *walScript) step() error {
 	case kind < 60:
 		c.crashAt = func(op errfs.Op) bool { return c.inFrame(op) && op.Kind == errfs.OpSyncData }
 	default:
-		for range c.rng.IntN(6) {
-			c.flushers.Step()
+		for range c.rng.IntN(8) {
+			c.stepFlushers()
 		}
 		c.count(seenParked, c.flushers.Parked() > 0)
 		c.flushers.Retry()
 	}
 	return nil
+}
+
+// stepFlushers does any job, but often leaves frames in flight, like a slow disk.
+func (c *walScript) stepFlushers() {
+	c.flushers.StepAny(func(jobs int) int {
+		i := c.rng.IntN(jobs)
+		if _, writes := c.flushers.waiting[i].(*frame); writes {
+			i = max(i, c.rng.IntN(jobs))
+		}
+		return i
+	})
+	for _, g := range c.groups {
+		u := &g.w.wal
+		c.count(seenPipelined, u.inFrames > 1 && len(c.flushers.wal.frames) > 1)
+		c.count(seenSuspended, g.w.state == writerLogged && len(g.w.flushing) > 0)
+		c.count(seenStranded, u.stranded() && u.inFrames > 0)
+	}
 }
 
 // reopen closes a group and opens it again, or a new replica in its place.

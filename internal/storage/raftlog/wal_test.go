@@ -383,10 +383,13 @@ func TestConcurrentGroupsShareWAL(t *testing.T) {
 			groups.Wait()
 			synctest.Wait()
 			n.check(n.mem.CrashClone(0, nil), boot2)
-			if stats := n.flushers.WALStats(); stats.Records <= stats.Frames || stats.Checkpoints == 0 || stats.Voids == 0 {
-				t.Errorf("%+v, want shared frames, checkpoints and void records", stats)
+			if stats := n.flushers.WALStats(); stats.Records <= stats.Frames || stats.Overlapped == 0 && flushers > 1 || stats.Checkpoints == 0 || stats.Voids == 0 {
+				t.Errorf("%+v, want shared and overlapping frames, checkpoints and void records", stats)
 			}
 			must(t, errors.Join(n.stop(), n.fatal))
+			if _, err := n.mem.List(walDir); err == nil {
+				t.Error("a clean stop has left the WAL's directory")
+			}
 			n.checkNoWAL()
 			n.checkCrashes()
 		})

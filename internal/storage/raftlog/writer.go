@@ -30,11 +30,15 @@ type writerState uint8
 
 const (
 	writerIdle   writerState = iota
-	writerQueued             // being flushed, or waiting for a flusher, a vote or a WAL frame
+	writerQueued             // being flushed, or waiting for a flusher or a vote
+	writerLogged             // only waiting for WAL frames
 	writerParked             // in Flushers.parked: its flush hit a full disk
 	// writerFailed is final: its flush failed, and later entries must not be written after a gap.
 	writerFailed
 )
+
+// unfinished reports whether a writer in this state has work that goes on by itself.
+func (s writerState) unfinished() bool { return s == writerQueued || s == writerLogged }
 
 // Writer executes the storage messages of one Raft group.
 type Writer struct {
@@ -48,7 +52,6 @@ type Writer struct {
 	pending      []*pb.Message
 	closing      bool      // a full disk fails the writer instead of parking it
 	stateChanged sync.Cond // broadcast when state changes
-	measured     Ticks     // how long the flush took before pauseMeasurement
 
 	// The times of diskMeter since which the writer has waited for a flush to end, and at which that
 	// flush started. A flush that is parked goes on counting.
@@ -89,10 +92,10 @@ func (f *Flushers) NewWriter(log *Log, sink Sink) *Writer {
 
 // setState changes the state. The caller must hold flushers.mu.
 func (w *Writer) setState(state writerState) {
-	if w.state == writerQueued {
+	if w.state.unfinished() {
 		w.flushers.meter.unfinished--
 	}
-	if state == writerQueued {
+	if state.unfinished() {
 		w.flushers.meter.unfinished++
 	}
 	w.state = state
@@ -104,7 +107,7 @@ func (w *Writer) setState(state writerState) {
 func (w *Writer) Flushing() bool {
 	w.flushers.mu.Lock()
 	defer w.flushers.mu.Unlock()
-	return w.state == writerQueued
+	return w.state.unfinished()
 }
 
 // BeginClose makes the writer stop waiting for disk space. A parked writer tries once more and then
@@ -134,7 +137,7 @@ func (w *Writer) drain() {
 	}
 	w.flushers.mu.Lock()
 	defer w.flushers.mu.Unlock()
-	for w.state == writerQueued {
+	for w.state.unfinished() {
 		w.stateChanged.Wait()
 	}
 }
@@ -163,16 +166,17 @@ func (w *Writer) queue(m *pb.Message) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	invariant.Check(!f.closed, "storage message after close")
+	w.pending = coalesce(w.pending, m)
+	if w.state != writerIdle && (w.state != writerLogged || !w.mayOverlap()) {
+		return
+	}
 	if !w.mayFlushInMemory(m) {
-		w.pending = coalesce(w.pending, m)
-		if w.state == writerIdle {
-			f.enqueue(w)
-		}
+		f.enqueue(w)
 		return
 	}
 	w.setState(writerQueued)
-	w.flushing = append(w.flushing, m)
-	w.waitingSince.Store(f.meter.now.Load())
+	w.flushing, w.pending = w.pending, w.flushing
+	w.waitingSince.CompareAndSwap(0, f.meter.now.Load())
 	w.flushingSince.Store(f.meter.now.Load())
 	f.mu.Unlock()
 	joined := w.flushInMemory()

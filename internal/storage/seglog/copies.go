@@ -10,13 +10,14 @@ import (
 )
 
 // Stored appends to dst the bytes that the last Append wrote for entries, all of which must be in
-// the active segment. They end at End, and are valid until the next Append or until entries change.
+// the active segment. They end at End, and are valid until the data of entries changes.
 // Only the appender may call it.
 func (l *Log) Stored(dst [][]byte, entries []Entry) [][]byte {
 	s := l.active()
 	first := len(s.records) - len(entries)
 	bufs := l.gather(entries, s.records[first:], s.first+Index(first))
-	defer clear(bufs) // the batches belong to the caller
+	defer clear(bufs) // the batches belong to the caller, and now also the frame headers
+	l.appender.headers = nil
 	return append(dst, bufs...)
 }
 

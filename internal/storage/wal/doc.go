@@ -15,18 +15,23 @@
 //	wal/end        43
 //
 // If the Layout in the state file has the start 39, a restart replays frames 39 to 43, and the
-// second file is free once the start has passed 40. A torn frame 44 was never acknowledged, and is
-// ignored. An invalid frame 42 is corruption, because frame 43 was written only after it was
-// durable. The end mark proves the same for frame 43.
+// second file is free once the start has passed 40.
 //
-// A Ring assigns frames to files, a Writer writes them, and Scan finds them again. Package raftlog
-// decides what is copied, when segments are synced and what is replayed.
+// On a slow disk several frames are in flight, and a power loss may keep frame 45 but tear frame 44.
+// Frames are acknowledged in order, so neither was, and both are ignored. To tell that from
+// corruption, each frame names the last one that was durable when it began. An invalid frame 42 is
+// corruption if frame 43 names it, and the end mark proves the same for frame 43.
+//
+// A Ring assigns frames to files, a Window limits those in flight, a Writer writes them, and Scan
+// finds them again. Package raftlog decides what is copied, when segments are synced and what is
+// replayed.
 //
 // # Invariants
 //
 //  1. A frame starts on a new block, so writing it never touches a durable frame.
-//  2. Frames have consecutive sequence numbers, and each is durable before the next is written. So
-//     an invalid frame ends the WAL, unless a later frame or the end mark proves corruption.
+//  2. Frames have consecutive sequence numbers, and one is acknowledged only after all before it
+//     are durable. So an invalid frame ends the WAL, unless a later frame or the end mark proves
+//     that it was durable.
 //  3. A file is overwritten only when all its frames are below the recorded Layout.Start.
 //  4. Every frame has a salt, a random value that each process chooses. Clients never see it, so
 //     neither their data nor the frames of an earlier process can pass as a frame.

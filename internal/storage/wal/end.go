@@ -10,10 +10,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// An invalid frame is proved corrupt by the valid frame after it. The last frame has none, so it
-// would pass for an interrupted write, and its acknowledged records would vanish. The end mark
-// takes the place of that next frame: it names the last frame, and is written after the frame is
-// durable and before its records are acknowledged.
+// An invalid frame is proved corrupt by a valid frame that began after it was durable. The last
+// frames have none, so they would pass for interrupted writes, and their acknowledged records would
+// vanish. The end mark takes the place of that later frame: it names the last frame, and is written
+// after all frames up to it are durable and before its records are acknowledged.
 //
 // A second sync would double the latency, so the end mark is synced only in the background. It
 // always survives a process crash. A power loss may leave an older one, which is still true.
@@ -54,19 +54,42 @@ func readEndMark(fsys vfs.FS, dataDir string, salt Salt) Sequence {
 	return last
 }
 
-// markEnd records that a frame is durable. It ignores errors, since an older mark is still true.
-func (w *Writer) markEnd(last Sequence) {
-	if w.end == nil {
-		file, err := w.fs.Open(endMarkPath(w.dataDir))
+// EndMark writes the end mark, for one caller at a time. It ignores errors, since an older mark is
+// still true.
+type EndMark struct {
+	fs      vfs.FS
+	dataDir string
+	salt    Salt
+	file    *vfs.Overwriter // nil until it is opened
+	buf     [endMarkBytes]byte
+}
+
+// NewEndMark returns the EndMark of the WAL in dataDir. It does no I/O.
+func NewEndMark(fsys vfs.FS, dataDir string, salt Salt) *EndMark {
+	return &EndMark{fs: fsys, dataDir: dataDir, salt: salt}
+}
+
+// Set records that all frames up to last are durable.
+func (m *EndMark) Set(last Sequence) {
+	if m.file == nil {
+		file, err := m.fs.Open(endMarkPath(m.dataDir))
 		if err != nil {
 			return
 		}
-		w.end = vfs.NewOverwriter(file, endMarkBytes)
+		m.file = vfs.NewOverwriter(file, endMarkBytes)
 	}
-	_ = w.end.Write(appendEndMark(w.buf[:0], w.salt, last))
+	_ = m.file.Write(appendEndMark(m.buf[:0], m.salt, last))
 }
 
-// SyncEnd makes the end mark of the WAL in dataDir durable. It may run beside a Writer. An error
+// Close closes the file. The EndMark stays usable.
+func (m *EndMark) Close() {
+	if m.file != nil {
+		_ = m.file.Close()
+		m.file = nil
+	}
+}
+
+// SyncEnd makes the end mark of the WAL in dataDir durable. It may run beside an EndMark. An error
 // endangers no frame.
 func SyncEnd(fsys vfs.FS, dataDir string) error {
 	file, err := fsys.Open(endMarkPath(dataDir))

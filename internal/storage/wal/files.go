@@ -95,15 +95,15 @@ func Remove(fsys vfs.FS, dataDir string) error {
 	return nil
 }
 
-// Writer writes frames to prepared files, for one caller at a time.
+// Writer writes frames to prepared files, one at a time. Each frame in flight needs a Writer, and so
+// has an open file of its own: the kernel reports a failed write to only one sync per open file.
 type Writer struct {
 	fs      vfs.FS
 	dataDir string
 	salt    Salt
-	file    vfs.File        // nil before the first frame
-	number  int             // of file
-	end     *vfs.Overwriter // the end mark; nil until it is opened
-	buf     []byte          // aligned for BypassCache
+	file    vfs.File // nil before the first frame
+	number  int      // of file
+	buf     []byte   // aligned for BypassCache
 }
 
 // NewWriter returns a Writer for the WAL in dataDir. It does no I/O.
@@ -112,12 +112,12 @@ func NewWriter(fsys vfs.FS, dataDir string, salt Salt) *Writer {
 }
 
 // Write makes a frame of records durable in a slot. It does not retain them. After an error the
-// frame may or may not be valid, and no later one may be written until Layout.Start has passed it.
+// frame may or may not be valid, and no later one may be acknowledged until Layout.Start has passed
+// it.
 func (w *Writer) Write(slot Slot, records []*Record) error {
 	if err := w.write(slot, records); err != nil {
 		return fmt.Errorf("write WAL frame %d: %w", slot.Sequence, err)
 	}
-	w.markEnd(slot.Sequence)
 	return nil
 }
 
@@ -140,15 +140,11 @@ func (w *Writer) write(slot Slot, records []*Record) error {
 	if size = FrameBytes(size); size > int64(len(w.buf)) {
 		w.buf = vfs.AlignedBuffer(int(min(2*size, MaxFrameBytes)))
 	}
-	return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot.Sequence, records), slot.Position)
+	return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot, records), slot.Position)
 }
 
-// Close closes the open files. The Writer stays usable.
+// Close closes the open file. The Writer stays usable.
 func (w *Writer) Close() error {
-	if w.end != nil {
-		_ = w.end.Close() // see markEnd
-		w.end = nil
-	}
 	if w.file == nil {
 		return nil
 	}

@@ -3,6 +3,7 @@ package wal
 import (
 	"encoding/binary"
 	"hash/crc32"
+	"math"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -26,10 +27,14 @@ import (
 //	32+4   position in the segment after the data
 //	36+4   length of the data
 //	40+n   data
+//
+// A frame that overlaps earlier ones starts with an overlap record, which has overlapGroup, no data,
+// and their number as its index. Release 0.2.0 skips it as the record of an unknown Raft group.
 const (
 	frameMagic        = "OMW1"
 	frameHeaderBytes  = 36
 	recordHeaderBytes = 40
+	overlapGroup      = math.MaxUint64
 
 	// BlockBytes is the unit of frame positions and sizes.
 	BlockBytes = vfs.DirectAlignment
@@ -67,32 +72,54 @@ func (r *Record) Position() int64 { return int64(r.End.Position) - r.DataBytes()
 // Size returns the bytes that the record takes in a frame.
 func (r *Record) Size() int64 { return recordHeaderBytes + r.DataBytes() }
 
-// FrameBytes returns the padded size of a frame whose records have this total Size.
-func FrameBytes(records int64) int64 {
-	return (frameHeaderBytes + records + BlockBytes - 1) / BlockBytes * BlockBytes
+// FrameBytes returns the space for a frame whose records have this total Size.
+func FrameBytes(records int64) int64 { return paddedBytes(recordHeaderBytes + records) }
+
+// paddedBytes returns the size of a frame whose encoded records have a length.
+func paddedBytes(length int64) int64 {
+	return (frameHeaderBytes + length + BlockBytes - 1) / BlockBytes * BlockBytes
 }
 
 // appendFrame appends a padded frame to the empty buffer b.
-func appendFrame(b []byte, salt Salt, sequence Sequence, records []*Record) []byte {
+func appendFrame(b []byte, salt Salt, slot Slot, records []*Record) []byte {
 	be := binary.BigEndian
 	b = be.AppendUint32(append(b, frameMagic...), 0) // CRC, set below
-	b = be.AppendUint64(append(b, salt[:]...), uint64(sequence))
+	b = be.AppendUint64(append(b, salt[:]...), uint64(slot.Sequence))
 	b = be.AppendUint32(b, 0) // length, set below
+	if slot.Overlap > 0 {
+		end := seglog.RecoveryPoint{Index: seglog.Index(slot.Overlap), Position: seglog.HeaderBytes}
+		b = appendRecord(b, &Record{Group: overlapGroup, End: end})
+	}
 	for _, r := range records {
-		b = be.AppendUint64(b, uint64(r.Group))
-		b = be.AppendUint64(b, uint64(r.Replica))
-		b = be.AppendUint64(b, uint64(r.End.Segment))
-		b = be.AppendUint64(b, uint64(r.End.Index))
-		b = be.AppendUint32(b, r.End.Position)
-		b = be.AppendUint32(b, uint32(r.DataBytes()))
-		for _, data := range r.Data {
-			b = append(b, data...)
-		}
+		b = appendRecord(b, r)
 	}
 	length := len(b) - frameHeaderBytes
 	be.PutUint32(b[32:], uint32(length))
 	be.PutUint32(b[4:], crc32.Checksum(b[8:], castagnoli))
-	return append(b, make([]byte, int(FrameBytes(int64(length)))-len(b))...)
+	return append(b, make([]byte, int(paddedBytes(int64(length)))-len(b))...)
+}
+
+func appendRecord(b []byte, r *Record) []byte {
+	be := binary.BigEndian
+	b = be.AppendUint64(b, uint64(r.Group))
+	b = be.AppendUint64(b, uint64(r.Replica))
+	b = be.AppendUint64(b, uint64(r.End.Segment))
+	b = be.AppendUint64(b, uint64(r.End.Index))
+	b = be.AppendUint32(b, r.End.Position)
+	b = be.AppendUint32(b, uint32(r.DataBytes()))
+	for _, data := range r.Data {
+		b = append(b, data...)
+	}
+	return b
+}
+
+// cutOverlap returns the number in the overlap record, or 0 without one, and the other records.
+func cutOverlap(records []byte) (overlap int, rest []byte) {
+	var r Record
+	if rest, ok := parseRecord(records, &r); ok && r.Group == overlapGroup {
+		return int(min(r.End.Index, math.MaxInt32)), rest
+	}
+	return 0, records
 }
 
 // parseFrame returns the sequence and the encoded records of the frame at the start of b, if it is
@@ -129,7 +156,9 @@ func parseRecord(b []byte, r *Record) (rest []byte, ok bool) {
 }
 
 // EncodeRecords returns a frame for storage outside the WAL. It may exceed MaxFrameBytes.
-func EncodeRecords(records []*Record, salt Salt) []byte { return appendFrame(nil, salt, 0, records) }
+func EncodeRecords(records []*Record, salt Salt) []byte {
+	return appendFrame(nil, salt, Slot{}, records)
+}
 
 // DecodeRecords reverses EncodeRecords, and the records' Data aliases frame. It returns nil if the
 // frame is corrupt or has another salt.

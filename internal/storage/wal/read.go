@@ -55,24 +55,38 @@ func Scan(fsys vfs.FS, dataDir string, layout Layout) (*Contents, error) {
 		for at := int64(0); at < int64(len(c.buf)); {
 			sequence, records, ok := parseFrame(c.buf[at:], layout.Salt)
 			if ok && sequence >= layout.Start {
-				c.frames = append(c.frames, Slot{Sequence: sequence, File: file, Position: at})
+				overlap, _ := cutOverlap(records)
+				c.frames = append(c.frames, Slot{Sequence: sequence, File: file, Position: at, Overlap: overlap})
 			}
-			at += FrameBytes(int64(len(records)))
+			at += paddedBytes(int64(len(records)))
 		}
 	}
 	slices.SortFunc(c.frames, func(a, b Slot) int { return cmp.Compare(a.Sequence, b.Sequence) })
-	for i, frame := range c.frames {
-		if want := layout.Start + Sequence(i); frame.Sequence != want { // (invariant 2)
-			c.corrupt(frame.File, "frame %d is invalid, but frame %d at byte %d shows that it was durable", want, frame.Sequence, frame.Position)
-			break
-		}
-	}
-	if next := layout.Start + Sequence(len(c.frames)); c.Corruption == nil && layout.Files > 0 && next <= readEndMark(fsys, dataDir, layout.Salt) {
-		c.Corruption = &CorruptionError{
-			File: filepath.Join(dataDir, DirName), Detail: fmt.Sprintf("frame %d is invalid, but the end mark shows that it was durable", next),
-		}
-	}
+	c.findEnd()
 	return c, nil
+}
+
+// findEnd judges the first invalid frame (invariant 2). Unless it was durable, the frames after it
+// were never acknowledged and are dropped: their records would leave a gap in a log.
+func (c *Contents) findEnd() {
+	whole := 0
+	for whole < len(c.frames) && c.frames[whole].Sequence == c.layout.Start+Sequence(whole) {
+		whole++
+	}
+	invalid := c.layout.Start + Sequence(whole)
+	for _, frame := range c.frames[whole:] {
+		if frame.durable() >= invalid || frame.Sequence < invalid { // a frame is never written twice
+			c.corrupt(frame.File, "frame %d is invalid, but frame %d at byte %d shows that it was durable", invalid, frame.Sequence, frame.Position)
+		}
+	}
+	if c.Corruption == nil && c.layout.Files > 0 && invalid <= readEndMark(c.fs, c.dataDir, c.layout.Salt) {
+		c.Corruption = &CorruptionError{
+			File: filepath.Join(c.dataDir, DirName), Detail: fmt.Sprintf("frame %d is invalid, but the end mark shows that it was durable", invalid),
+		}
+	}
+	if c.Corruption == nil {
+		c.frames = c.frames[:whole]
+	}
 }
 
 func (c *Contents) corrupt(file int, format string, args ...any) {
@@ -119,7 +133,7 @@ func (c *Contents) Visit(visit func(Sequence, *Record) error) error {
 			// After a failed sync the frame may have been only in the page cache.
 			return fmt.Errorf("read WAL: frame %d changed during recovery; retry", frame.Sequence)
 		}
-		for len(records) > 0 {
+		for _, records = cutOverlap(records); len(records) > 0; {
 			if records, ok = parseRecord(records, &r); !ok {
 				return &CorruptionError{File: fileName(c.dataDir, frame.File), Detail: fmt.Sprintf("frame %d has an invalid record", sequence)}
 			}

@@ -26,7 +26,12 @@ type Slot struct {
 	Sequence Sequence
 	File     int
 	Position int64
+	// Overlap is the number of frames directly before it that may not be durable when it begins.
+	Overlap int
 }
+
+// durable returns the last frame that was durable, with all before it, when this one began.
+func (s Slot) durable() Sequence { return s.Sequence - 1 - Sequence(s.Overlap) }
 
 // Ring assigns frames to files. It does no I/O and is not safe for concurrent use.
 type Ring struct {

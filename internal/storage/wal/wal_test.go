@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"math/rand/v2"
 	"slices"
@@ -39,13 +40,14 @@ type fixture struct {
 	fs     vfs.FS
 	mem    *memfs.FS
 	writer *Writer
+	end    *EndMark
 }
 
 func newFixture(t testing.TB, files int) *fixture {
 	t.Helper()
 	mem := memfs.New()
 	must(t, errors.Join(mem.MkdirAll(dataDir), mem.SyncDir("/")))
-	f := &fixture{NewRing(testSalt, int64(files)*minFileBytes), t, mem, mem, NewWriter(mem, dataDir, testSalt)}
+	f := &fixture{NewRing(testSalt, int64(files)*minFileBytes), t, mem, mem, NewWriter(mem, dataDir, testSalt), NewEndMark(mem, dataDir, testSalt)}
 	layout := f.Layout()
 	for ; int(layout.Files) < files; layout.Files++ {
 		must(t, Prepare(mem, dataDir, int(layout.Files), minFileBytes))
@@ -61,6 +63,7 @@ func (f *fixture) write(payloads ...[]byte) (slots []Slot) {
 		r := record(1, payload)
 		slots = append(slots, f.Take(FrameBytes(r.Size())))
 		must(f.t, f.writer.Write(slots[len(slots)-1], []*Record{r}))
+		f.end.Set(slots[len(slots)-1].Sequence)
 	}
 	return slots
 }
@@ -100,17 +103,25 @@ func TestFrameFormat(t *testing.T) {
 	binary.BigEndian.PutUint32(want[4:], crc32.Checksum(want[8:], crc32.MakeTable(crc32.Castagnoli)))
 	want = append(want, make([]byte, 4096-len(want))...)
 	used := bytes.Repeat([]byte{0xff}, 2*BlockBytes)
-	if got := appendFrame(used[:0], testSalt, 5, []*Record{record(3, []byte("a"), []byte("bc"))}); !bytes.Equal(got, want) {
+	if got := appendFrame(used[:0], testSalt, Slot{Sequence: 5}, []*Record{record(3, []byte("a"), []byte("bc"))}); !bytes.Equal(got, want) {
 		t.Fatalf("frame of %d bytes starts with %x, want %x and zeros", len(got), got[:100], want[:100])
+	}
+	// Release 0.2.0 reads an overlap record as it would a record of a Raft group that it does not have.
+	overlap := &Record{Group: 1<<64 - 1, End: seglog.RecoveryPoint{Index: 3, Position: seglog.HeaderBytes}}
+	want = appendFrame(nil, testSalt, Slot{Sequence: 5}, []*Record{overlap, record(3, nil)})
+	if got := appendFrame(nil, testSalt, Slot{Sequence: 5, Overlap: 3}, []*Record{record(3, nil)}); !bytes.Equal(got, want) {
+		t.Fatalf("overlapping frame starts with %x, want %x", got[:120], want[:120])
 	}
 }
 
 func TestWrittenRecordsAreDurable(t *testing.T) {
 	const exact = BlockBytes - frameHeaderBytes - 2*recordHeaderBytes - 1
-	for _, size := range []int{0, exact, exact + 1, exact + BlockBytes} {
+	for i, size := range []int{0, exact, exact + 1, exact + BlockBytes - recordHeaderBytes} {
 		f := newFixture(t, 2)
 		want := []*Record{record(3, bytes.Repeat([]byte("x"), size)), record(4, []byte("y"))}
-		must(t, f.writer.Write(f.Take(FrameBytes(want[0].Size()+want[1].Size())), want))
+		slot := f.Take(FrameBytes(want[0].Size() + want[1].Size()))
+		slot.Overlap = i % 2
+		must(t, f.writer.Write(slot, want))
 		contents, err := Scan(f.mem.CrashClone(0, nil), dataDir, f.Layout())
 		must(t, err)
 		must(t, contents.Visit(func(_ Sequence, r *Record) error {
@@ -131,7 +142,7 @@ func TestEveryCorruptByteHasItsVerdict(t *testing.T) {
 	f := newFixture(t, 2)
 	payload := []byte("payload")
 	for _, slot := range f.write(payload, payload, payload) {
-		frame := appendFrame(nil, testSalt, slot.Sequence, []*Record{record(1, payload)})
+		frame := appendFrame(nil, testSalt, slot, []*Record{record(1, payload)})
 		end := frameHeaderBytes + recordHeaderBytes + len(payload)
 		others := slices.Delete([]Sequence{1, 2, 3}, int(slot.Sequence)-1, int(slot.Sequence))
 		for at := range end + 8 {
@@ -144,6 +155,36 @@ func TestEveryCorruptByteHasItsVerdict(t *testing.T) {
 				}
 			}
 			f.overwrite(slot.File, slot.Position, frame)
+		}
+	}
+}
+
+// Frames 2 to 4 are in flight together, and any of them can be lost. That is corruption only if the
+// end mark, or a frame that began later, shows that the lost one was durable.
+func TestLostFrameAmongOverlappingOnes(t *testing.T) {
+	overlaps := []int{0, 0, 1, 2, 2} // frame 5 begins once frame 2 is durable
+	for lost := range 1 << len(overlaps) {
+		for mark := range Sequence(len(overlaps) + 1) {
+			f := newFixture(t, 3)
+			var valid, whole []Sequence
+			proved := mark
+			for i, overlap := range overlaps {
+				slot := f.Take(BlockBytes)
+				if slot.Overlap = overlap; lost>>i&1 == 1 {
+					continue
+				}
+				must(t, f.writer.Write(slot, []*Record{record(1, nil)}))
+				valid, proved = append(valid, slot.Sequence), max(proved, Sequence(i-overlap))
+				if len(whole) == i {
+					whole = valid
+				}
+			}
+			f.end.Set(mark)
+			if what := fmt.Sprintf("lost %05b, end mark %d", lost, mark); proved > Sequence(len(whole)) {
+				f.want(what, true, valid...)
+			} else {
+				f.want(what, false, whole...)
+			}
 		}
 	}
 }
@@ -233,7 +274,7 @@ func TestReusedFileHidesObsoleteFrames(t *testing.T) {
 func TestPayloadCannotImitateFrame(t *testing.T) {
 	for _, sequence := range []Sequence{1, 2, 3} {
 		f := newFixture(t, 2)
-		fake := appendFrame(nil, Salt{}, sequence, []*Record{record(2, []byte("fake"))})
+		fake := appendFrame(nil, Salt{}, Slot{Sequence: sequence}, []*Record{record(2, []byte("fake"))})
 		f.write(append(make([]byte, BlockBytes-frameHeaderBytes-recordHeaderBytes), fake...))
 		f.want("intact", false, 1)
 		f.overwrite(0, 0, make([]byte, 512))
@@ -308,7 +349,8 @@ func TestRingOverwritesOnlyObsoleteFrames(t *testing.T) {
 // FuzzScan checks that any file is read or reported as corrupt, and that the records of a frame that
 // is read are within their segments and encode to the same frame.
 func FuzzScan(f *testing.F) {
-	frame := appendFrame(nil, testSalt, 1, []*Record{record(1, []byte("a")), record(2, nil)})
+	frame := appendFrame(nil, testSalt, Slot{Sequence: 1}, []*Record{record(1, []byte("a")), record(2, nil)})
+	overlapMark := binary.BigEndian.AppendUint64(nil, overlapGroup) // its other fields are ignored
 	f.Add(frame[:120], false)
 	f.Add(frame[:frameHeaderBytes+2*recordHeaderBytes+1], true)
 	f.Add(frame[:60], true)
@@ -329,11 +371,11 @@ func FuzzScan(f *testing.F) {
 			records = append(records, &Record{r.Group, r.Replica, r.End, [][]byte{slices.Clone(r.Data[0])}})
 			return nil
 		})
-		if _, corrupt := errors.AsType[*CorruptionError](err); corrupt || len(contents.frames) != 1 {
+		if _, corrupt := errors.AsType[*CorruptionError](err); corrupt || len(contents.frames) != 1 || bytes.Contains(b, overlapMark) {
 			return
 		}
 		must(t, err)
-		slot, again := contents.frames[0], appendFrame(nil, testSalt, contents.frames[0].Sequence, records)
+		slot, again := contents.frames[0], appendFrame(nil, testSalt, contents.frames[0], records)
 		if !bytes.HasPrefix(b[slot.Position:], bytes.TrimRight(again, "\x00")) {
 			t.Fatalf("the records of %x encode to %x", b, again)
 		}

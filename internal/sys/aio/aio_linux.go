@@ -40,7 +40,7 @@ const (
 	flagEventFD = 1 // IOCB_FLAG_RESFD
 	// unknownFlag is no RWF_ flag.
 	unknownFlag = 1 << 30
-	// maxQueues limits the writes in flight. A broker has one.
+	// maxQueues limits the writes in flight. A broker has at most this many.
 	maxQueues = 8
 )
 

@@ -18,7 +18,8 @@ import (
 // Counters of the situations of the write-ahead log (WAL) that some seeds must reach.
 const (
 	walFrames          = "WAL frames"
-	walShared          = "WAL frames with several Raft groups"
+	walShared          = "WAL writes that complete several flushes"
+	walOverlapped      = "WAL frames that overlap an earlier one"
 	walReused          = "WAL files reused"
 	walBypassed        = "small flushes that bypassed the WAL"
 	walCheckpoints     = "WAL checkpoints"
@@ -41,7 +42,7 @@ const (
 )
 
 var walSituations = []string{
-	walFrames, walShared, walReused, walBypassed, walCheckpoints, walErased, walVoided, walReplayed, walReplayedOff,
+	walFrames, walShared, walOverlapped, walReused, walBypassed, walCheckpoints, walErased, walVoided, walReplayed, walReplayedOff,
 	walReplayCrashed, walReplayFull, walWriteCut, walCheckpointCut, walWriteFailed, walWriteFull,
 	walInMemory, walBufferKilled, walBufferCut, walBufferTruncated, walBufferRolled, walBufferFull,
 }
@@ -97,7 +98,12 @@ func (p *process) enableWAL() {
 	}
 	w := p.node.world
 	p.wal.begun = map[string]int{}
+	var now func() time.Time
+	if w.chance(300) { // otherwise frames may always overlap
+		now = p.node.clock.Now
+	}
 	p.flushers.EnableWAL(raftlog.WALConfig{
+		Now:             now,
 		Bytes:           4*wal.BlockBytes + w.rng.Int64N(w.swarm.WALBytes),
 		LargeFlushBytes: 64 << w.rng.IntN(8),
 		BufferAfter:     max(w.rng.IntN(16)-8, 1),
@@ -137,7 +143,7 @@ func (p *process) checkpointWAL() {
 	})
 }
 
-// stepFlushers runs one job of the flushers, during which the machine may lose power.
+// stepFlushers runs any one job of the flushers, during which the machine may lose power.
 func (p *process) stepFlushers() bool {
 	buffering := map[*seglog.Log]seglog.Index{} // to the active segment
 	for _, m := range p.replicas {
@@ -146,16 +152,17 @@ func (p *process) stepFlushers() bool {
 		}
 	}
 	p.wal.stepping = true
-	worked := p.flushers.Step()
+	worked := p.flushers.StepAny(p.node.world.rng.IntN)
 	p.wal.stepping = false
 	counts, before, now := p.node.world.counts, p.wal.stats, p.flushers.WALStats()
 	p.wal.stats = now
 	counts[walFrames] += int(now.Frames - before.Frames)
+	counts[walOverlapped] += int(now.Overlapped - before.Overlapped)
 	counts[walBypassed] += int(now.Bypassed - before.Bypassed)
 	counts[walCheckpoints] += int(now.Checkpoints - before.Checkpoints)
 	counts[walErased] += int(now.Erased - before.Erased)
 	counts[walVoided] += int(now.Voids - before.Voids)
-	if now.Records-before.Records > now.Frames-before.Frames {
+	if now.Records-before.Records > 1 {
 		counts[walShared]++
 	}
 	for log, segment := range buffering {

@@ -1,0 +1,190 @@
+package raftlog
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/wal"
+)
+
+// frame is a frame of the WAL in flight. As a job, it writes the frame, and owns it until it sets
+// ended.
+type frame struct {
+	writer  *wal.Writer
+	slot    wal.Slot
+	flushes []*loggedFlush
+	records []*wal.Record // of flushes
+
+	began     time.Time // of WALConfig.Now
+	beganTick int64     // of the diskMeter
+	ended     bool
+	err       error
+}
+
+// frameJob begins a frame with the waiting flushes, and writes it.
+type frameJob struct{}
+
+func (frameJob) execute(f *Flushers) {
+	f.mu.Lock()
+	fr := f.beginFrame()
+	f.mu.Unlock()
+	if fr != nil {
+		fr.execute(f)
+	}
+}
+
+// mayStartFrame reports whether there are flushes for a frame, and the window allows another.
+func (a *writeAhead) mayStartFrame() bool {
+	window := wal.MaxFramesInFlight
+	if a.cfg.Now != nil {
+		window = a.window.Size()
+	}
+	return !a.starting && len(a.logging) > 0 && len(a.frames) < window
+}
+
+// room returns the most bytes that a frame with l's record may have, or 0 if there can be none.
+func (a *writeAhead) room(l *loggedFlush) int64 {
+	if a.failed || a.ring.Layout().Start < a.resumeAt {
+		return 0
+	}
+	return a.ring.Room(wal.FrameBytes(l.record.Size()))
+}
+
+// beginFrame returns a frame with as many waiting flushes as fit. Without space it strands them all
+// and returns nil, so nothing waits for the WAL. The caller must hold f.mu.
+func (f *Flushers) beginFrame() *frame {
+	a := f.wal
+	a.starting = false
+	room, size := a.room(a.logging[0]), int64(0)
+	if room == 0 {
+		a.stats.Bypassed += int64(len(a.logging))
+		for _, l := range a.logging {
+			f.leaveFrame(l, false)
+		}
+		a.logging = nil
+		return nil
+	}
+	fr := f.newFrame()
+	for _, l := range a.logging {
+		if wal.FrameBytes(size+l.record.Size()) > room {
+			break
+		}
+		size += l.record.Size()
+		fr.flushes, fr.records = append(fr.flushes, l), append(fr.records, &l.record)
+	}
+	a.logging = slices.Delete(a.logging, 0, len(fr.flushes))
+	fr.slot = a.ring.Take(wal.FrameBytes(size))
+	fr.slot.Overlap = len(a.frames)
+	a.frames = append(a.frames, fr)
+	f.meter.framingSince.Store(a.frames[0].beganTick)
+	a.stats.Frames++
+	a.stats.Overlapped += int64(min(fr.slot.Overlap, 1))
+	a.credit += wal.FrameBytes(size)
+	for _, l := range fr.flushes {
+		u := &l.writer.wal
+		u.last = fr.slot.Sequence
+		if u.element == nil {
+			u.element, u.first = a.unsynced.PushBack(l.writer), fr.slot.Sequence
+		}
+	}
+	f.scheduleIdleJob()
+	f.queueFrame(false)
+	return fr
+}
+
+// newFrame returns an empty frame that begins now. The caller must hold f.mu.
+func (f *Flushers) newFrame() *frame {
+	a := f.wal
+	if len(a.spare) == 0 {
+		a.spare = append(a.spare, &frame{writer: wal.NewWriter(f.state.FS(), f.state.Dir(), a.cfg.Salt)})
+	}
+	fr := a.spare[len(a.spare)-1]
+	a.spare = a.spare[:len(a.spare)-1]
+	fr.beganTick = f.meter.now.Load()
+	if a.cfg.Now != nil {
+		fr.began = a.cfg.Now()
+	}
+	return fr
+}
+
+// execute writes the frame. A copy-on-write file system can run out of space in a prepared file: the
+// WAL then pauses until a checkpoint has passed the frames in flight. Any other error is fatal.
+func (fr *frame) execute(f *Flushers) {
+	a := f.wal
+	err := fr.writer.Write(fr.slot, fr.records)
+	full := vfs.IsDiskFull(err)
+	if full {
+		a.warn(err)
+	} else if err != nil {
+		err = fmt.Errorf("%w: %w", vfs.ErrSync, err)
+		defer f.events.Fatal(err) // an earlier frame may hang
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	fr.ended = true
+	switch {
+	case full:
+		a.resumeAt, a.paused = a.ring.Next(), true
+	case err != nil:
+		a.failed = true
+	case a.cfg.Now != nil:
+		a.window.Observe(fr.slot, a.cfg.Now().Sub(fr.began), a.ring.Next())
+	}
+	if err != nil { // a replay would end here, and not reach the later frames
+		for _, later := range a.frames[slices.Index(a.frames, fr):] {
+			if later.err == nil || !full {
+				later.err = err
+			}
+		}
+	}
+	f.completeFrames()
+}
+
+// completeFrames completes the oldest frames, as far as they have ended. One flusher does that at a
+// time, so the responses stay in order. The caller must hold f.mu, which is released meanwhile.
+func (f *Flushers) completeFrames() {
+	a := f.wal
+	if a.completing {
+		return
+	}
+	a.completing = true
+	for len(a.frames) > 0 && a.frames[0].ended {
+		fr := a.frames[0]
+		if fr.err == nil {
+			f.mu.Unlock()
+			a.end.Set(fr.slot.Sequence)
+			for _, l := range fr.flushes {
+				l.respond()
+			}
+			f.mu.Lock()
+		}
+		f.retireFrame(fr)
+	}
+	a.completing = false
+	f.queueFrame(true)
+	f.advanceWAL()
+}
+
+// retireFrame lets the writers of the oldest frame go on. The caller must hold f.mu.
+func (f *Flushers) retireFrame(fr *frame) {
+	a, m := f.wal, &f.meter
+	for _, l := range fr.flushes {
+		if fr.err == nil {
+			a.stats.Records++
+			f.measureFlush(l.writer, l.took+Ticks(m.now.Load()-fr.beganTick), true)
+		} else if !vfs.IsDiskFull(fr.err) {
+			l.writer.wal.err = fr.err
+		}
+		f.leaveFrame(l, fr.err == nil)
+	}
+	clear(fr.flushes)
+	clear(fr.records)
+	*fr = frame{writer: fr.writer, flushes: fr.flushes[:0], records: fr.records[:0]}
+	a.frames, a.spare = slices.Delete(a.frames, 0, 1), append(a.spare, fr)
+	m.framingSince.Store(0)
+	if len(a.frames) > 0 {
+		m.framingSince.Store(a.frames[0].beganTick)
+	}
+}

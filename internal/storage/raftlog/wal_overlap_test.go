@@ -1,0 +1,149 @@
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+)
+
+// stepAllButFrames does all jobs but the writes of frames.
+func (n *walNode) stepAllButFrames() {
+	for {
+		i := slices.IndexFunc(n.flushers.waiting, func(j job) bool {
+			_, writes := j.(*frame)
+			return !writes
+		})
+		if i < 0 {
+			return
+		}
+		n.flushers.StepAny(func(int) int { return i })
+	}
+}
+
+// beginFrame begins a frame with one batch of g, and leaves it in flight.
+func (n *walNode) beginFrame(g *walGroup) *frame {
+	g.add(100)
+	n.stepAllButFrames()
+	frames := n.flushers.wal.frames
+	return frames[len(frames)-1]
+}
+
+func (n *walNode) writeFrame(fr *frame) {
+	n.flushers.StepAny(func(int) int { return slices.Index(n.flushers.waiting, job(fr)) })
+}
+
+// Three frames reach the disk in every order, and each of them may fail. The first and the last
+// belong to one group. A frame is acknowledged once all up to it are durable, and no crash loses it.
+func TestOverlappingFramesInEveryOrder(t *testing.T) {
+	for _, order := range [][]int{{0, 1, 2}, {0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}} {
+		t.Run(fmt.Sprint(order), func(t *testing.T) {
+			writeInOrder(t, order, len(order), nil)
+			for failing := range order {
+				writeInOrder(t, order, failing, syscall.ENOSPC)
+				writeInOrder(t, order, failing, syscall.EIO)
+			}
+		})
+	}
+}
+
+func writeInOrder(t *testing.T, order []int, failing int, failure error) {
+	t.Helper()
+	n := startedWALNode(t, 2, 1<<20)
+	a, b := n.groups[0], n.groups[1]
+	frames := []*frame{n.beginFrame(a), n.beginFrame(b), n.beginFrame(a)}
+	unacknowledged := func() int { return len(a.versions) + len(b.versions) - 2 }
+	written := make([]bool, len(frames)+1)
+	for _, i := range order {
+		if written[i] = i != failing; !written[i] {
+			n.inject = on(errfs.OpWrite, walDir, func() error { return failure })
+		}
+		n.writeFrame(frames[i])
+		n.inject = healthy
+		if want := len(frames) - slices.Index(written, false); unacknowledged() != want {
+			t.Fatalf("frames written: %v, and %d flushes are unacknowledged; want %d", written, unacknowledged(), want)
+		}
+		n.checkCrashes()
+	}
+	n.inject = func(errfs.Op) error { n.checkCrashes(); return nil }
+	n.settle()
+	n.checkCrashes()
+	want := 0 // after a full disk, the groups sync their segments
+	if errors.Is(failure, syscall.EIO) {
+		want = len(frames) - failing
+	}
+	if unacknowledged() != want || errors.Is(n.fatal, vfs.ErrSync) != (want > 0) {
+		t.Errorf("frame %d fails with %v: %d flushes are unacknowledged, want %d; fatal error: %v", failing, failure, unacknowledged(), want, n.fatal)
+	}
+}
+
+// The WAL has no space for one flush, and has space again while the group's next flush is under way.
+// A frame would make only that one durable.
+func TestFlushCannotJoinBehindStrandedOne(t *testing.T) {
+	n := startedWALNode(t, 1, 1<<20)
+	g, f := n.groups[0], n.flushers
+	first := n.beginFrame(g)
+	g.add(100)
+	f.StepAny(func(jobs int) int { return jobs - 1 }) // it joins, and a frameJob is queued
+	g.add(100)
+	f.wal.resumeAt = f.wal.ring.Next()
+	f.StepAny(func(int) int { return slices.Index(f.waiting, job(frameJob{})) })
+	f.wal.resumeAt = 0
+	n.stepAllButFrames()
+	if !g.w.wal.stranded() {
+		t.Fatal("no flush is stranded")
+	}
+	n.inject = func(errfs.Op) error { n.checkCrashes(); return nil }
+	n.writeFrame(first)
+	if n.settle(); !g.acked() {
+		t.Fatalf("%d messages have no response", len(g.versions)-1)
+	}
+	n.checkCrashes()
+}
+
+// One group gets a batch every millisecond. In virtual time, each waits for about one sync on a disk
+// whose syncs overlap, and a fast disk gets one frame at a time.
+func TestBatchWaitsForOneSync(t *testing.T) {
+	for _, c := range []struct {
+		sync, interval time.Duration
+		overlaps       bool
+		maxSyncs       float64
+	}{{5 * time.Millisecond, time.Millisecond, true, 1.1}, {500 * time.Microsecond, 110 * time.Microsecond, false, 1.6}} {
+		synctest.Test(t, func(t *testing.T) {
+			const batches, warmup = 500, 300
+			n := newWALNode(t, 1)
+			n.inject = on(errfs.OpSyncData, "", func() error { time.Sleep(c.sync); return nil })
+			must(t, n.start(16, WALConfig{Bytes: 32 << 20, Now: time.Now}))
+			g := n.groups[0]
+			g.add(10)
+			time.Sleep(time.Second) // for the first files
+			var sent [batches + 2]time.Time
+			var waited time.Duration
+			g.w.sink = sink{func(responses []*pb.Message) {
+				for _, m := range responses {
+					if m.GetIndex() > warmup {
+						waited += time.Since(sent[m.GetIndex()])
+					}
+				}
+			}, func(err error) { t.Error(err) }}
+			for serial := 2; serial <= batches; serial++ {
+				sent[serial] = time.Now()
+				g.add(10)
+				time.Sleep(c.interval)
+			}
+			must(t, n.stop())
+			syncs, overlaps := float64(waited/(batches-warmup))/float64(c.sync), n.flushers.WALStats().Overlapped > 0
+			if syncs < 1 || syncs > c.maxSyncs || overlaps != c.overlaps {
+				t.Errorf("syncs of %v: a batch waits for %.2f, want 1 to %v; frames overlap: %t", c.sync, syncs, c.maxSyncs, overlaps)
+			}
+		})
+	}
+}

@@ -1,0 +1,62 @@
+package wal
+
+import (
+	"testing"
+	"time"
+)
+
+// busyDisk writes frames as fast as a Window allows, to a disk that serves a number of them at a
+// time. It returns the mean time of the last half of the frames, and their mean window.
+func busyDisk(w *Window, parallel int, sync func(frame int) time.Duration) (mean time.Duration, size float64) {
+	const frames = 2000
+	type write struct {
+		slot       Slot
+		begin, end time.Duration
+	}
+	var now time.Duration
+	var inFlight []write
+	free, next := make([]time.Duration, parallel), w.shrunkAt+1
+	for done := range frames {
+		for ; len(inFlight) < w.Size(); next++ {
+			server := &free[int(next)%parallel]
+			*server = max(*server, now) + sync(done)
+			inFlight = append(inFlight, write{Slot{Sequence: next, Overlap: len(inFlight)}, now, *server})
+		}
+		first := inFlight[0]
+		now, inFlight = max(now, first.end), inFlight[1:]
+		w.Observe(first.slot, first.end-first.begin, next)
+		if done >= frames/2 {
+			mean, size = mean+(first.end-first.begin)/(frames/2), size+float64(w.Size())/(frames/2)
+		}
+	}
+	return mean, size
+}
+
+func TestWindowFollowsTheDisk(t *testing.T) {
+	const slow, fast = 5 * time.Millisecond, 300 * time.Microsecond
+	var w Window // each disk starts with the window of the one before
+	for _, c := range []struct {
+		name             string
+		parallel         int
+		sync, pause      time.Duration // the pause hits every 100th frame
+		minSize, maxSize float64
+	}{
+		{"network disk", 64, slow, 0, 7.99, 8.01},
+		{"hard disk", 1, slow, 0, 1, 1.2},
+		{"network disk with pauses", 64, slow, 10 * slow, 7, 8.01},
+		{"slower network disk", 64, 4 * slow, 0, 7.99, 8.01},
+		{"fast disk", 64, fast, 0, 0.99, 1.01},
+		{"fast disk with pauses", 64, fast, 10 * slow, 0.99, 1.01},
+		{"disk that serves three at a time", 3, slow, 0, 3, 4},
+	} {
+		mean, size := busyDisk(&w, c.parallel, func(frame int) time.Duration {
+			if frame%100 == 0 {
+				return c.sync + c.pause
+			}
+			return c.sync
+		})
+		if limit := c.sync*13/10 + c.pause/50; size < c.minSize || size > c.maxSize || mean > limit {
+			t.Errorf("%s: a window of %.2f and %v per frame, want %v to %v and at most %v", c.name, size, mean, c.minSize, c.maxSize, limit)
+		}
+	}
+}
