@@ -209,7 +209,8 @@ func (c *Core) receiveWant(now time.Time, m *pb.Message, want fileNote) {
 		c.releaseClaim(now, v)
 	}
 	c.releaseRounds(now, v, at+1)
-	if first := t.want.round == 0; (first || want.remaining < t.want.remaining) && !want.mismatch {
+	first := t.want.round == 0
+	if (first || want.remaining < t.want.remaining) && !want.mismatch {
 		v.losses = 0
 		c.catchUp.budget.extend(now, v.sentRounds)
 	} else if !v.inRound() {
