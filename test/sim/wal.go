@@ -6,9 +6,10 @@ const (
 	walDir     = "internal/storage/wal/"
 )
 
+// acknowledgedOutOfOrder keeps the order within each Raft group, so only a crash can reveal it.
 var acknowledgedOutOfOrder = []edit{
 	{"fr.ended = true\n", "fr.ended = true\nif err == nil && a.frames[0] != fr {\n" +
-		"for _, l := range fr.flushes { l.respond(); l.responses = nil }\n}\n"},
+		"for _, l := range fr.flushes { if l.writer.wal.logged[0] == l { l.respond(); l.responses = nil } }\n}\n"},
 }
 
 var walBugs = []replicaBug{

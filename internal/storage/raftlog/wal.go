@@ -64,7 +64,7 @@ type writeAhead struct {
 	starting   bool           // a frameJob is queued
 	frames     []*frame       // in flight, oldest first
 	spare      []*frame       // for reuse, with their open files
-	completing bool           // a flusher is in completeFrames
+	completing bool           // a flusher is delivering the responses of frames
 
 	expected  atomic.Int64 // writers with expected or awaited, counted for each
 	gathering bool         // a timer will call endGathering

@@ -109,62 +109,63 @@ func (f *Flushers) newFrame() *frame {
 	return fr
 }
 
-// execute writes the frame. A copy-on-write file system can run out of space in a prepared file: the
-// WAL then pauses until a checkpoint has passed the frames in flight. Any other error is fatal.
+// execute writes the frame, and completes the oldest frames as far as they have ended. One flusher
+// does that at a time, so the responses stay in order.
 func (fr *frame) execute(f *Flushers) {
 	a := f.wal
 	err := fr.writer.Write(fr.slot, fr.records)
-	full := vfs.IsDiskFull(err)
-	if full {
+	if vfs.IsDiskFull(err) {
 		a.warn(err)
 	} else if err != nil {
 		err = fmt.Errorf("%w: %w", vfs.ErrSync, err)
 		defer f.events.Fatal(err) // an earlier frame may hang
 	}
 	f.mu.Lock()
-	defer f.mu.Unlock()
-	fr.ended = true
-	switch {
-	case full:
-		a.resumeAt, a.paused = a.ring.Next(), true
-	case err != nil:
-		a.failed = true
-	case a.cfg.Now != nil:
-		a.window.Observe(fr.slot, a.cfg.Now().Sub(fr.began), a.ring.Next())
-	}
-	if err != nil { // a replay would end here, and not reach the later frames
-		for _, later := range a.frames[slices.Index(a.frames, fr):] {
-			if later.err == nil || !full {
-				later.err = err
-			}
-		}
-	}
-	f.completeFrames()
-}
-
-// completeFrames completes the oldest frames, as far as they have ended. One flusher does that at a
-// time, so the responses stay in order. The caller must hold f.mu, which is released meanwhile.
-func (f *Flushers) completeFrames() {
-	a := f.wal
-	if a.completing {
+	if a.endFrame(fr, err); a.completing {
+		f.mu.Unlock()
 		return
 	}
 	a.completing = true
 	for len(a.frames) > 0 && a.frames[0].ended {
-		fr := a.frames[0]
-		if fr.err == nil {
+		oldest := a.frames[0]
+		if oldest.err == nil {
 			f.mu.Unlock()
-			a.end.Set(fr.slot.Sequence)
-			for _, l := range fr.flushes {
+			a.end.Set(oldest.slot.Sequence)
+			for _, l := range oldest.flushes {
 				l.respond()
 			}
 			f.mu.Lock()
 		}
-		f.retireFrame(fr)
+		f.retireFrame(oldest)
 	}
 	a.completing = false
 	f.queueFrame(true)
 	f.advanceWAL()
+	f.mu.Unlock()
+}
+
+// endFrame records the result of a frame's write. An error also fails the later frames in flight,
+// which a replay would not reach. A copy-on-write file system can run out of space in a prepared
+// file: the WAL then pauses until a checkpoint has passed these frames. Any other error is fatal.
+func (a *writeAhead) endFrame(fr *frame, err error) {
+	fr.ended = true
+	if err == nil {
+		if a.cfg.Now != nil {
+			a.window.Observe(fr.slot, a.cfg.Now().Sub(fr.began), a.ring.Next())
+		}
+		return
+	}
+	full := vfs.IsDiskFull(err)
+	if full {
+		a.resumeAt, a.paused = a.ring.Next(), true
+	} else {
+		a.failed = true
+	}
+	for _, later := range a.frames[slices.Index(a.frames, fr):] {
+		if later.err == nil || !full {
+			later.err = err
+		}
+	}
 }
 
 // retireFrame lets the writers of the oldest frame go on. The caller must hold f.mu.
