@@ -23,11 +23,12 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
-// flusherCount is the number of Raft groups that are written and fsynced concurrently. The file
-// system merges parallel fsyncs.
-const flusherCount = 16
+// flusherCount is the number of concurrent writes and fsyncs: of 16 Raft groups, and of the WAL's
+// frames. The file system merges parallel fsyncs.
+const flusherCount = 16 + wal.MaxFramesInFlight
 
 // firstNode is the ID of a standalone node.
 const firstNode = 1

@@ -29,7 +29,7 @@ const (
 	// keyLookupsMax is high, so that slow reads of some partitions delay no others. Each may
 	// occupy a thread.
 	keyLookupsMax = 256
-	keyFlushesMax = flusherCount
+	keyFlushesMax = 16
 	// keyMergesMax is low, because a merge takes up to 40 MiB and competes with appends.
 	keyMergesMax = 2
 )

@@ -97,8 +97,8 @@ func (w *Writer) restartMeasurement() {
 	w.flushingSince.Store(f.meter.now.Load())
 }
 
-// measureFlush records that a flush of w has succeeded. took excludes its waits for a flusher and for
-// the start of a WAL frame, which grow with the load. The caller must hold f.mu.
+// measureFlush records that a flush of w has succeeded. took excludes its waits for a flusher and
+// for the start of a WAL frame, which grow with the load. The caller must hold f.mu.
 func (f *Flushers) measureFlush(w *Writer, took Ticks, synced bool) {
 	m := &f.meter
 	if synced {

@@ -20,7 +20,7 @@ func (w *Writer) execute(f *Flushers) {
 	if _, _, changed := w.newVote(); changed && !f.stepped {
 		w.skipFrame()
 		f.shareVoteSync(w)
-	} else if inWAL, err := w.flush(); !inWAL {
+	} else if handedOff, err := w.flush(); !handedOff {
 		f.finishFlush(w, err)
 	}
 }
@@ -29,10 +29,10 @@ func (w *Writer) execute(f *Flushers) {
 // membership entry, and the responses (invariant 1). A message with none of these causes no sync,
 // since it is queued after the writes that it depends on.
 //
-// If inWAL is true, the caller no longer owns the writer. Either a WAL frame takes the place of the
-// sync and delivers the responses, or the flush waits for the frames of earlier ones. After that
-// wait, and after vfs.ErrDiskFull, flush resumes where it stopped.
-func (w *Writer) flush() (inWAL bool, err error) {
+// If handedOff is true, the caller no longer owns the writer. Either a WAL frame takes the place of
+// the sync and delivers the responses, or the flush waits for the frames of earlier ones. After
+// that wait, and after vfs.ErrDiskFull, flush resumes where it stopped.
+func (w *Writer) flush() (handedOff bool, err error) {
 	if _, _, changed := w.newVote(); changed {
 		if err := recordVotes(w.flushers.state, w); err != nil {
 			return false, err

@@ -35,6 +35,9 @@ func IsCorruption(err error) bool {
 	return (log || format || snap) && !errors.Is(err, vfs.ErrSync)
 }
 
+// isFatal reports whether the error of a flush must end the process.
+func isFatal(err error) bool { return !errors.Is(err, vfs.ErrDiskFull) && !IsCorruption(err) }
+
 // Events are the callbacks from the flushers to the node. They are called concurrently and must not
 // block.
 type Events struct {
@@ -103,8 +106,8 @@ func (f *Flushers) Step() bool {
 }
 
 // StepAny is like Step, but acts as many flushers of different speeds. It does the job that choose
-// selects from a number of them, and the write of a WAL frame is a job of its own. So frames overlap,
-// and reach the disk in any order.
+// selects from a number of them, and the write of a WAL frame is a job of its own. So frames
+// overlap, and reach the disk in any order.
 func (f *Flushers) StepAny(choose func(jobs int) int) bool {
 	f.mu.Lock()
 	if len(f.urgent) == 0 && len(f.waiting) > 0 {
@@ -243,8 +246,11 @@ func (f *Flushers) schedule(w *Writer) {
 func (f *Flushers) finishFlush(w *Writer, err error) {
 	if err != nil {
 		w.skipFrame()
-		var waits bool
-		if waits, err = w.awaitFrames(err); waits {
+		cause, waits := err, false
+		if waits, err = w.awaitFrames(cause); waits {
+			if isFatal(cause) { // the frames may hang
+				f.events.Fatal(fmt.Errorf("flush group %d: %w", w.log.group, cause))
+			}
 			return
 		}
 		w.wal.bypass = true
@@ -264,7 +270,7 @@ func (f *Flushers) finishFlush(w *Writer, err error) {
 		defer f.events.Full(err)
 	default:
 		w.setState(writerFailed)
-		if !full && !IsCorruption(err) {
+		if isFatal(err) {
 			defer f.events.Fatal(err)
 		}
 		defer w.sink.Failed(err)

@@ -28,7 +28,7 @@ type WALConfig struct {
 	// BufferAfter is the number of a Raft group's flushes through the WAL after which its appends are
 	// buffered in memory. 0 means 8.
 	BufferAfter int
-	// Now, if set, times the frames for wal.Window. Otherwise wal.MaxFramesInFlight may always overlap.
+	// Now times the frames for wal.Window. If it is nil, wal.MaxFramesInFlight may always overlap.
 	Now func() time.Time
 	// Memory limits the buffers of all Raft groups together.
 	Memory memlimit.Plan
@@ -93,16 +93,16 @@ type writeAhead struct {
 	failed   bool // the WAL stays as it is for the next start
 }
 
-// walUser is a Writer's part in the WAL. Whoever flushes the writer owns the first three fields, and
-// may read buffer. Once inFrames is 0, it may also read logged, element and last. Flushers.mu guards
-// all other access.
+// walUser is a Writer's part in the WAL. The goroutine that flushes the writer owns the first three
+// fields, and may read buffer and awaited. Once inFrames is 0, it may also read logged, element and
+// last. Flushers.mu guards all other access.
 type walUser struct {
 	bypass bool  // the current flush must sync its segment
 	bytes  int64 // of entries since the segment's last sync
 	joined int   // flushes through the WAL; see WALConfig.BufferAfter
 
-	// logged holds the flushes that have joined the WAL and lack their responses, oldest first. Frames
-	// may still complete inFrames of them. The others are stranded, and need a sync of the segment.
+	// logged holds the flushes that have joined the WAL and lack their responses, oldest first.
+	// Frames may still complete inFrames of them. The others are stranded.
 	logged   []*loggedFlush
 	inFrames int
 	err      error // fails the next flush once inFrames is 0

@@ -11,14 +11,14 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
-// A flush that joins the WAL is complete but for its frame, so the Writer goes on with the next one.
+// A flush that joins the WAL lacks only its frame, so the Writer goes on with the next flush.
 // Otherwise a batch that arrives during a sync would wait for that sync and then for its own.
 //
-// Frames complete in order, which keeps the responses of such flushes in order. Every other flush
-// first waits until the writer has nothing in a frame (awaitFrames). Suppose that entries 7 and 8 have
-// joined the WAL, and that it then has no space for 8. That flush is stranded: once the frame of 7 is
-// complete, the writer syncs its segment and responds for 8. Entry 9 cannot join meanwhile, because
-// its frame would not make 8 durable.
+// Frames complete in order, which keeps the responses of such flushes in order. Any other flush may
+// append, but waits until the writer has nothing in a frame before it does more (awaitFrames).
+// Suppose that entries 7 and 8 have joined the WAL, and that it then has no space for 8. That flush
+// is stranded: once the frame of 7 is complete, the writer syncs its segment and responds for 8.
+// Entry 9 cannot join meanwhile, because its frame would not make 8 durable.
 
 // loggedFlush is a flush whose entries are appended, and wait for a frame to make them durable.
 type loggedFlush struct {
@@ -27,12 +27,12 @@ type loggedFlush struct {
 	size      int64 // of the entries, in bytes
 	took      Ticks // until it joined
 	responses []*pb.Message
-	rolled    []seglog.Index
 }
 
 var loggedFlushes = sync.Pool{New: func() any { return new(loggedFlush) }}
 
-func (l *loggedFlush) respond() { l.writer.sink.Flushed(l.responses, l.rolled) }
+// respond reports no new segment, because a flush that starts one never joins.
+func (l *loggedFlush) respond() { l.writer.sink.Flushed(l.responses, nil) }
 
 func (l *loggedFlush) recycle() {
 	clear(l.record.Data)
@@ -41,7 +41,7 @@ func (l *loggedFlush) recycle() {
 	loggedFlushes.Put(l)
 }
 
-// stranded reports whether a flush has joined the WAL in vain.
+// stranded reports whether a flush has joined the WAL, and no frame will make it durable.
 func (u *walUser) stranded() bool { return len(u.logged) > u.inFrames }
 
 // suitsWAL reports whether the gathered flush may go through the WAL. The metadata group must not
@@ -97,7 +97,7 @@ func (w *Writer) joinFrame(before seglog.RecoveryPoint, byFlusher bool) bool {
 		a.stats.Bypassed++
 		return false
 	}
-	l.writer, l.size, l.took, l.rolled = w, w.size, f.meter.since(&w.flushingSince), w.rolled()
+	l.writer, l.size, l.took = w, w.size, f.meter.since(&w.flushingSince)
 	l.responses = append(l.responses, w.responses...)
 	u.bytes, u.joined = u.bytes+w.size, min(u.joined+1, a.cfg.BufferAfter)
 	u.logged, u.inFrames, a.logging = append(u.logged, l), u.inFrames+1, append(a.logging, l)
@@ -120,7 +120,10 @@ func (w *Writer) awaitFrames(cause error) (waits bool, err error) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if err, u.err = cmp.Or(u.err, cause), nil; u.inFrames == 0 {
+	if err = cmp.Or(u.err, cause); cause != nil && isFatal(cause) {
+		err = cause
+	}
+	if u.err = nil; u.inFrames == 0 {
 		return false, err
 	}
 	u.err, u.bypass = err, true

@@ -19,6 +19,7 @@ type frame struct {
 
 	began     time.Time // of WALConfig.Now
 	beganTick int64     // of the diskMeter
+	took      Ticks
 	ended     bool
 	err       error
 }
@@ -42,6 +43,15 @@ func (a *writeAhead) mayStartFrame() bool {
 		window = a.window.Size()
 	}
 	return !a.starting && len(a.logging) > 0 && len(a.frames) < window
+}
+
+// untilSpaced returns how long the next frame should wait for wal.Window.Spacing, if positive.
+func (a *writeAhead) untilSpaced() time.Duration {
+	n := len(a.frames)
+	if spacing := a.window.Spacing(n); spacing > 0 {
+		return spacing - a.cfg.Now().Sub(a.frames[n-1].began)
+	}
+	return 0
 }
 
 // room returns the most bytes that a frame with l's record may have, or 0 if there can be none.
@@ -121,6 +131,7 @@ func (fr *frame) execute(f *Flushers) {
 		defer f.events.Fatal(err) // an earlier frame may hang
 	}
 	f.mu.Lock()
+	fr.took = Ticks(f.meter.now.Load() - fr.beganTick)
 	if a.endFrame(fr, err); a.completing {
 		f.mu.Unlock()
 		return
@@ -174,7 +185,7 @@ func (f *Flushers) retireFrame(fr *frame) {
 	for _, l := range fr.flushes {
 		if fr.err == nil {
 			a.stats.Records++
-			f.measureFlush(l.writer, l.took+Ticks(m.now.Load()-fr.beganTick), true)
+			f.measureFlush(l.writer, l.took+fr.took, true)
 		} else if !vfs.IsDiskFull(fr.err) {
 			l.writer.wal.err = fr.err
 		}

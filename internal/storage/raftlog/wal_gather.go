@@ -78,17 +78,24 @@ func (w *Writer) skipFrame() {
 	}
 }
 
-// queueFrame queues a frameJob, if a frame may start and no more records are expected. The job goes
-// behind the waiting writers, which can then join it. If the caller is a flusher that is about to
-// take a job, no other is woken. The caller must hold f.mu.
+// queueFrame queues a frameJob if a frame may start, once that is spaced from the last and no more
+// records are expected. The job goes behind the waiting writers, which can then join it. If the
+// caller is a flusher that is about to take a job, no other is woken. The caller must hold f.mu.
 func (f *Flushers) queueFrame(byFlusher bool) {
-	switch a := f.wal; {
-	case !a.mayStartFrame():
-	case a.expected.Load() <= 0 || len(a.logging) >= gatherRecords || f.closed:
+	a := f.wal
+	if !a.mayStartFrame() {
+		return
+	}
+	wait := a.untilSpaced()
+	if a.expected.Load() > 0 && len(a.logging) < gatherRecords {
+		wait = max(wait, gatherTimeout)
+	}
+	switch {
+	case wait <= 0 || f.closed || f.stepped:
 		f.startFrame(byFlusher)
 	case !a.gathering:
 		a.gathering = true
-		time.AfterFunc(gatherTimeout, f.endGathering) //nolint:forbidigo // stepped flushers expect nothing
+		time.AfterFunc(wait, f.endGathering) //nolint:forbidigo // stepped flushers do not wait
 	}
 }
 

@@ -109,22 +109,42 @@ func TestFlushCannotJoinBehindStrandedOne(t *testing.T) {
 	n.checkCrashes()
 }
 
-// One group gets a batch every millisecond. In virtual time, each waits for about one sync on a disk
-// whose syncs overlap, and a fast disk gets one frame at a time.
+// The write of a segment fails while the group's previous flush is in a frame that never ends.
+func TestFatalErrorDoesNotWaitForHungFrame(t *testing.T) {
+	n := startedWALNode(t, 1, 1<<20)
+	g := n.groups[0]
+	n.beginFrame(g)
+	n.inject = on(errfs.OpWrite, groupDir(g.id), func() error { return syscall.EIO })
+	g.add(100)
+	if n.stepAllButFrames(); !errors.Is(n.fatal, syscall.EIO) || n.failed != nil {
+		t.Fatalf("fatal error %v and error of the group %v, want EIO and none before the frame's response", n.fatal, n.failed)
+	}
+	if n.settle(); len(g.versions) != 2 || !errors.Is(n.failed, syscall.EIO) {
+		t.Fatalf("%d flushes are unacknowledged, error of the group %v; want 1 and EIO", len(g.versions)-1, n.failed)
+	}
+}
+
+// One group gets batches at an interval. In virtual time, each waits for about one sync on a disk
+// whose syncs overlap, also if they outnumber the frames. A fast disk gets one frame at a time.
 func TestBatchWaitsForOneSync(t *testing.T) {
 	for _, c := range []struct {
 		sync, interval time.Duration
 		overlaps       bool
 		maxSyncs       float64
-	}{{5 * time.Millisecond, time.Millisecond, true, 1.1}, {500 * time.Microsecond, 110 * time.Microsecond, false, 1.6}} {
+	}{
+		{5 * time.Millisecond, time.Millisecond, true, 1.05},
+		{5 * time.Millisecond, 210 * time.Microsecond, true, 1.15},
+		{500 * time.Microsecond, 110 * time.Microsecond, false, 1.6},
+	} {
 		synctest.Test(t, func(t *testing.T) {
-			const batches, warmup = 500, 300
+			const batches, warmup = 1800, 1500
 			n := newWALNode(t, 1)
 			n.inject = on(errfs.OpSyncData, "", func() error { time.Sleep(c.sync); return nil })
 			must(t, n.start(16, WALConfig{Bytes: 32 << 20, Now: time.Now}))
 			g := n.groups[0]
 			g.add(10)
 			time.Sleep(time.Second) // for the first files
+			synctest.Wait()
 			var sent [batches + 2]time.Time
 			var waited time.Duration
 			g.w.sink = sink{func(responses []*pb.Message) {

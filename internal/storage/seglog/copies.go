@@ -16,8 +16,8 @@ func (l *Log) Stored(dst [][]byte, entries []Entry) [][]byte {
 	s := l.active()
 	first := len(s.records) - len(entries)
 	bufs := l.gather(entries, s.records[first:], s.first+Index(first))
-	defer clear(bufs) // the batches belong to the caller, and now also the frame headers
-	l.appender.headers = nil
+	defer clear(bufs)        // the batches belong to the caller
+	l.appender.headers = nil // the next Append must not overwrite these frame headers
 	return append(dst, bufs...)
 }
 

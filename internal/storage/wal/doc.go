@@ -17,10 +17,10 @@
 // If the Layout in the state file has the start 39, a restart replays frames 39 to 43, and the
 // second file is free once the start has passed 40.
 //
-// On a slow disk several frames are in flight, and a power loss may keep frame 45 but tear frame 44.
-// Frames are acknowledged in order, so neither was, and both are ignored. To tell that from
-// corruption, each frame names the last one that was durable when it began. An invalid frame 42 is
-// corruption if frame 43 names it, and the end mark proves the same for frame 43.
+// On a slow disk several frames are in flight, and a power loss may keep frame 45 but tear frame
+// 44. Frames are acknowledged in order, so neither was, and both are ignored. To tell that from
+// corruption, each frame counts those that were in flight when it began. An invalid frame 42 is
+// corruption if frame 43 began alone, and the end mark proves the same for frame 43.
 //
 // A Ring assigns frames to files, a Window limits those in flight, a Writer writes them, and Scan
 // finds them again. Package raftlog decides what is copied, when segments are synced and what is

@@ -95,8 +95,8 @@ func Remove(fsys vfs.FS, dataDir string) error {
 	return nil
 }
 
-// Writer writes frames to prepared files, one at a time. Each frame in flight needs a Writer, and so
-// has an open file of its own: the kernel reports a failed write to only one sync per open file.
+// Writer writes frames to prepared files, one at a time. Each frame in flight needs a Writer, and
+// so has an open file of its own: the kernel reports a failed write to only one sync per open file.
 type Writer struct {
 	fs      vfs.FS
 	dataDir string

@@ -28,8 +28,9 @@ import (
 //	36+4   length of the data
 //	40+n   data
 //
-// A frame that overlaps earlier ones starts with an overlap record, which has overlapGroup, no data,
-// and their number as its index. Release 0.2.0 skips it as the record of an unknown Raft group.
+// A frame that overlaps earlier ones starts with an overlap record, which has overlapGroup, no
+// data, and the count of those frames as its index. Release 0.2.0 skips it like any record of an
+// unknown Raft group.
 const (
 	frameMagic        = "OMW1"
 	frameHeaderBytes  = 36

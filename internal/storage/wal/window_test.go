@@ -1,6 +1,8 @@
 package wal
 
 import (
+	"math"
+	"math/rand/v2"
 	"testing"
 	"time"
 )
@@ -34,26 +36,34 @@ func busyDisk(w *Window, parallel int, sync func(frame int) time.Duration) (mean
 
 func TestWindowFollowsTheDisk(t *testing.T) {
 	const slow, fast = 5 * time.Millisecond, 300 * time.Microsecond
+	rng := rand.New(rand.NewPCG(1, 1))
 	var w Window // each disk starts with the window of the one before
 	for _, c := range []struct {
 		name             string
 		parallel         int
 		sync, pause      time.Duration // the pause hits every 100th frame
+		jitter           float64       // standard deviation of the logarithm of a sync's time
 		minSize, maxSize float64
 	}{
-		{"network disk", 64, slow, 0, 7.99, 8.01},
-		{"hard disk", 1, slow, 0, 1, 1.2},
-		{"network disk with pauses", 64, slow, 10 * slow, 7, 8.01},
-		{"slower network disk", 64, 4 * slow, 0, 7.99, 8.01},
-		{"fast disk", 64, fast, 0, 0.99, 1.01},
-		{"fast disk with pauses", 64, fast, 10 * slow, 0.99, 1.01},
-		{"disk that serves three at a time", 3, slow, 0, 3, 4},
+		{"network disk", 64, slow, 0, 0, 7.99, 8.01},
+		{"hard disk", 1, slow, 0, 0, 1, 1.2},
+		{"network disk with jitter", 64, slow, 0, 0.3, 7, 8.01},
+		{"hard disk with jitter", 1, slow, 0, 0.3, 1, 1.3},
+		{"network disk with pauses", 64, slow, 10 * slow, 0, 7, 8.01},
+		{"slower network disk", 64, 4 * slow, 0, 0, 7.99, 8.01},
+		{"fast disk", 64, fast, 0, 0, 0.99, 1.01},
+		{"fast disk with pauses", 64, fast, 10 * slow, 0, 0.99, 1.01},
+		{"disk that serves three at a time", 3, slow, 0, 0, 3, 4},
 	} {
+		// A disk that gets faster while it is busy is noticed once a frame is alone.
+		for range 50 {
+			w.Observe(Slot{Sequence: w.shrunkAt}, c.sync, w.shrunkAt)
+		}
 		mean, size := busyDisk(&w, c.parallel, func(frame int) time.Duration {
 			if frame%100 == 0 {
 				return c.sync + c.pause
 			}
-			return c.sync
+			return time.Duration(float64(c.sync) * math.Exp(c.jitter*rng.NormFloat64()))
 		})
 		if limit := c.sync*13/10 + c.pause/50; size < c.minSize || size > c.maxSize || mean > limit {
 			t.Errorf("%s: a window of %.2f and %v per frame, want %v to %v and at most %v", c.name, size, mean, c.minSize, c.maxSize, limit)
