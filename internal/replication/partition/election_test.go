@@ -23,7 +23,7 @@ func TestSplitVoteResolvesWithoutElectionTimeout(t *testing.T) {
 		split := a.p.sm.raft.Term() + 1
 		for _, n := range voters { // without pre-votes, which would prevent the split
 			must(t, n.p.sm.raft.TestHooks().Raft().Step(&pb.Message{Type: pb.MsgTimeoutNow.Enum()}))
-			n.p.Tick()
+			n.wake()
 		}
 		if c.run(); a.p.sm.raft.Term() != split || b.p.sm.raft.Term() != split || a.p.sm.raft.Leader() != 0 {
 			t.Fatalf("vote is not split: %+v, %+v", a.p.Status(), b.p.Status())
@@ -182,13 +182,16 @@ func leaderlessVoters(t *testing.T) (*cluster, [2]*clusterNode) {
 // campaignWithoutPreVote makes a voter a candidate, and runs the cluster until it is idle.
 func campaignWithoutPreVote(n *clusterNode) {
 	must(n.c.t, n.p.sm.raft.TestHooks().Raft().Step(&pb.Message{Type: pb.MsgTimeoutNow.Enum()}))
-	n.p.Tick()
+	n.wake()
 	n.c.run()
 }
 
 // campaign starts a voter's pre-vote, and runs the cluster until it is idle.
 func campaign(n *clusterNode) {
 	must(n.c.t, n.p.sm.raft.TestHooks().Campaign())
-	n.p.Tick()
+	n.wake()
 	n.c.run()
 }
+
+// wake gives a replica a turn, after a test has changed its Raft state.
+func (n *clusterNode) wake() { n.p.loop.Post(func(time.Time) {}) }

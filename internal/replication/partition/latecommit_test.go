@@ -36,10 +36,9 @@ func (n *clusterNode) wantHighWatermark(want batch.Offset) {
 	}
 }
 
-func TestBatchCostsOneAppendAndOneTurnPerFollower(t *testing.T) {
-	c, l, a, b := steadyCluster(t, nil)
-	messages, turns := 0, map[*clusterNode]int{}
-	c.lose = func(packet) bool { messages++; return false }
+// countTurns returns the number of each node's turns from now on.
+func (c *cluster) countTurns() map[*clusterNode]int {
+	turns := map[*clusterNode]int{}
 	for _, n := range c.nodes {
 		step := n.step
 		n.step = func() bool {
@@ -50,6 +49,13 @@ func TestBatchCostsOneAppendAndOneTurnPerFollower(t *testing.T) {
 			return some
 		}
 	}
+	return turns
+}
+
+func TestBatchCostsOneAppendAndOneTurnPerFollower(t *testing.T) {
+	c, l, a, b := steadyCluster(t, nil)
+	messages, turns := 0, c.countTurns()
+	c.lose = func(packet) bool { messages++; return false }
 	const batches = 10
 	for n := range batch.Sequence(batches) {
 		l.storedAtOnce(next(7, 1+n), -1)
@@ -61,6 +67,34 @@ func TestBatchCostsOneAppendAndOneTurnPerFollower(t *testing.T) {
 	a.wantHighWatermark(batches)
 	c.advance(200 * time.Millisecond)
 	a.wantHighWatermark(batches + 1)
+}
+
+// With one batch per tick, ticks cost a follower no turn, and heartbeat responses cost the leader none.
+func TestTicksShareTheTurnsOfBatches(t *testing.T) {
+	c, l, a, _ := steadyCluster(t, nil)
+	const batches, heartbeats = 10, 5
+	turns := c.countTurns()
+	for n := range batch.Sequence(batches) {
+		l.storedAtOnce(next(7, 1+n), -1)
+		c.advance(100 * time.Millisecond)
+	}
+	if turns[l] != 3*batches || turns[a] != batches+heartbeats {
+		t.Fatalf("the leader took %d turns and a follower %d, want %d and %d", turns[l], turns[a], 3*batches, batches+heartbeats)
+	}
+}
+
+// A follower that hears no more from its leader holds back one tick, and loses none.
+func TestHeldBackTicksStillCount(t *testing.T) {
+	c, l, a, _ := steadyCluster(t, nil)
+	l.storedAtOnce(next(7, 1), -1)
+	c.lose = func(p packet) bool { return p.to == a.n }
+	ticks := a.p.sm.raft.TestHooks().Ticks()
+	c.advance(100 * time.Millisecond)
+	held := a.p.sm.raft.TestHooks().Ticks() - ticks
+	c.advance(200 * time.Millisecond)
+	if all := a.p.sm.raft.TestHooks().Ticks() - ticks; held != 0 || all != 3 {
+		t.Fatalf("a follower has run %d of 1 tick, and then %d of 3; want 0 and 3", held, all)
+	}
 }
 
 func TestAcknowledgmentAfterTheCommitNeedsNoTurn(t *testing.T) {

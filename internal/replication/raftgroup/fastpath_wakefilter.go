@@ -10,10 +10,11 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// wakeFilter selects the mail that need not wake the loop: acknowledgments of applied entries, and
-// flushes that cannot advance the commit index. Waking the loop costs more than the turn itself.
-// The loop handles that mail by the next tick, because only a replica that is awake and takes late
-// commits (fastpath_latecommit.go) sets a filter. The zero value selects nothing.
+// wakeFilter selects the mail that need not wake the loop: acknowledgments of applied entries,
+// flushes that cannot advance the commit index, and some heartbeat responses and ticks. Waking the
+// loop costs more than the turn itself. The loop handles that mail within two ticks, because only a
+// replica that is awake and takes late commits (fastpath_latecommit.go) sets a filter. The zero
+// value selects nothing.
 //
 // With three replicas, an entry would wake its leader four times: for the submission, for the
 // leader's flush, and for each follower's acknowledgment. The flush alone commits nothing, and the
@@ -27,6 +28,12 @@ type wakeFilter struct {
 	// those entries yet, and on a follower because they are not committed. The flusher sends a
 	// follower's acknowledgments itself.
 	flushes bool
+	// idle means that a leader has applied its whole log. Only its next tick then needs the heartbeat
+	// responses of followers that nobody reads.
+	idle bool
+	// tick means that a follower has just heard from its leader, so the next tick cannot start an
+	// election. That one tick waits, and then runs ahead of the later mail.
+	tick bool
 }
 
 // maxFilteredMessages is how many peer messages may wait without waking the loop.
@@ -34,7 +41,14 @@ const maxFilteredMessages = 64
 
 // coversMessage reports whether a peer message can wait.
 func (f wakeFilter) coversMessage(m *pb.Message) bool {
-	return f.term != 0 && isAck(m) && m.GetTerm() == f.term && seglog.Index(m.GetIndex()) <= f.applied
+	switch {
+	case f.term == 0 || m.GetTerm() != f.term:
+		return false
+	case m.GetType() == pb.MsgHeartbeatResp:
+		return f.idle && len(m.GetContext()) == 0 && report(m.GetCommit())&reportUnread != 0
+	default:
+		return isAck(m) && seglog.Index(m.GetIndex()) <= f.applied
+	}
 }
 
 // coversFlush reports whether the responses of a flush can wait, apart from those to other
@@ -54,18 +68,20 @@ func acksLeader(m *pb.Message) bool { return isAck(m) && m.GetTo() != m.GetFrom(
 // holds for the entries proposed up to the end of this turn.
 func (c *Core) AwaitFlush() { c.flushAwaited = true }
 
-// wakeFilter returns the filter for what can wait after a turn.
-func (c *Core) wakeFilter() wakeFilter {
+// wakeFilter returns the filter for what can wait after a turn with the given peer messages.
+func (c *Core) wakeFilter(received []*pb.Message) wakeFilter {
 	switch {
 	case !c.late.allowed || c.offline != nil || c.leader == 0 || !c.IsReplicated():
 		return wakeFilter{}
 	case c.termStart == 0:
-		return wakeFilter{flushes: c.reportsUnread() && c.incoming == nil && c.commit == c.applied}
+		steady := c.reportsUnread() && c.incoming == nil && c.commit == c.applied
+		heard := len(received) > 0 && received[0].GetFrom() == uint64(c.leader)
+		return wakeFilter{flushes: steady, tick: steady && heard}
 	}
 	c.flushAwaited = c.flushAwaited && c.followers.flushed < c.lastIndex
 	steady := len(c.voters) > 1 && c.Ready() && c.MajoritySuffices() && c.membershipIdle() && len(c.space.peers) == 0 &&
 		!c.transferring(c.now)
-	f := wakeFilter{term: uint64(c.term), applied: c.applied, flushes: !c.flushAwaited}
+	f := wakeFilter{term: uint64(c.term), applied: c.applied, flushes: !c.flushAwaited, idle: c.applied == c.lastIndex}
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, progress tracker.Progress) {
 		if id != uint64(c.id) {
 			v := c.followers.peer(id)

@@ -261,7 +261,7 @@ func (l *Loop[S]) work(in *mail[S]) {
 	l.publish()
 	l.startDeferred()
 	if !l.sleep.asleep && !l.box.backlog.urgent() {
-		l.box.setWakeFilter(l.core.wakeFilter())
+		l.box.setWakeFilter(l.core.wakeFilter(in.received))
 	}
 }
 
@@ -312,18 +312,28 @@ func (l *Loop[S]) turn(in *mail[S]) {
 
 // stepPeers processes peer messages, ticks and scheduled campaigns.
 func (l *Loop[S]) stepPeers(now time.Time, in *mail[S]) error {
-	if err := l.core.receive(now, l.core.declineTransfers(in.received)); err != nil {
+	if in.lateTick {
+		if err := l.tick(now); err != nil {
+			return err
+		}
+	}
+	in.received = l.core.declineTransfers(in.received)
+	if err := l.core.receive(now, in.received); err != nil {
 		return err
 	}
 	if in.ticked {
-		l.read.Store(false)
-		l.recordCommit()
-		l.core.tickSpace(now)
-		if err := l.core.tick(now); err != nil {
+		if err := l.tick(now); err != nil {
 			return err
 		}
 	}
 	return l.core.maybeCampaign(now)
+}
+
+func (l *Loop[S]) tick(now time.Time) error {
+	l.read.Store(false)
+	l.recordCommit()
+	l.core.tickSpace(now)
+	return l.core.tick(now)
 }
 
 // admit passes submissions to the handler. During a leadership transfer it holds them briefly, so

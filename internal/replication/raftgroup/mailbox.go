@@ -51,6 +51,7 @@ type mail[S any] struct {
 	received      []*pb.Message
 	receivedBytes int
 	ticked, woken bool
+	lateTick      bool // a tick that the wakeFilter has held back
 	// backlogBytes is what the backlog has charged for received.
 	backlogBytes int64
 	// rolled holds the first indexes of the segments created by the same flushes.
@@ -66,7 +67,7 @@ type task = func(now time.Time)
 
 func (m *mail[S]) empty() bool {
 	return len(m.submissions) == 0 && len(m.responses) == 0 && len(m.rolled) == 0 && len(m.tasks) == 0 && m.failure == nil &&
-		len(m.received) == 0 && !m.ticked && !m.woken
+		len(m.received) == 0 && !m.ticked && !m.lateTick && !m.woken
 }
 
 func newMailbox[S any]() *mailbox[S] {
@@ -242,16 +243,24 @@ func messageBytes(m *pb.Message) int {
 	return size
 }
 
-// tick queues a Raft tick, and wake a check of the campaign timer. Repeated calls coalesce.
-func (m *mailbox[S]) tick() { m.setFlag(&m.waiting.ticked) }
+// tick queues a Raft tick. Repeated calls coalesce.
+func (m *mailbox[S]) tick() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.wakeFilter.tick {
+		m.wakeFilter.tick, m.waiting.lateTick = false, true
+	} else if !m.closed {
+		m.waiting.ticked = true
+		m.signal()
+	}
+}
 
-func (m *mailbox[S]) wake() { m.setFlag(&m.waiting.woken) }
-
-func (m *mailbox[S]) setFlag(flag *bool) {
+// wake queues a check of the campaign timer. Repeated calls coalesce.
+func (m *mailbox[S]) wake() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.closed {
-		*flag = true
+		m.waiting.woken = true
 		m.signal()
 	}
 }

@@ -36,6 +36,9 @@ type CoreHooks struct{ c *Core }
 // TestHooks returns the hooks of c.
 func (c *Core) TestHooks() CoreHooks { return CoreHooks{c} }
 
+// Ticks returns the number of ticks that the replica has run.
+func (h CoreHooks) Ticks() uint { return h.c.space.ticks }
+
 // Raft returns the RawNode, and makes a replica that is alone use it for now.
 func (h CoreHooks) Raft() *raft.RawNode {
 	h.c.endSolo()
