@@ -16,36 +16,54 @@ import (
 // syncDelay is the time that the slow disk adds to each sync.
 const syncDelay = 5 * time.Millisecond
 
-// syncLoads are the loads on the slow disk. Their names are the subjects of a syncRow.
-var syncLoads = []struct {
-	name string
+// syncLoad is a load on disks that add a delay to each sync. Its name is a subject of a syncRow.
+type syncLoad struct {
+	name  string
+	delay time.Duration
 	load
-}{
-	{"200 records/s, 6 partitions", load{rate: 200, partitions: 6, producers: 1, batchBytes: 16 << 10}},
-	{"2,000 records/s, 6 partitions", load{rate: 2000, partitions: 6, producers: 1, batchBytes: 16 << 10}},
-	{"200 records/s, 300 partitions", load{rate: 200, partitions: 300, producers: 1, batchBytes: 16 << 10}},
-	{"2,000 records/s, 300 partitions", load{rate: 2000, partitions: 300, producers: 1, batchBytes: 16 << 10}},
-	{"20 producers that each wait, 6 partitions", load{oneAtATime: true, partitions: 6, producers: 20, batchBytes: 16 << 10}},
 }
 
-// syncRow measures the median produce latency of each of syncLoads, which may be limit syncs.
-func syncRow(name, title string, count int, limit float64) row {
+// steadyLoad returns the syncLoad with a rate in records/s.
+func steadyLoad(delay time.Duration, rate, partitions, producers int) syncLoad {
+	name := fmt.Sprintf("%s records/s, %d partitions", withSeparators(rate), partitions)
+	if producers > 1 {
+		name += fmt.Sprintf(", %d producers", producers)
+	}
+	return syncLoad{name, delay, load{rate: rate, partitions: partitions, producers: producers, batchBytes: 16 << 10}}
+}
+
+// syncLoads returns the loads for a slowdown, which multiplies the delay and divides the rates. So a
+// sync has as many records, and the CPUs have more time for them.
+func syncLoads(slowdown int) []syncLoad {
+	delay := time.Duration(slowdown) * syncDelay
+	return []syncLoad{
+		steadyLoad(delay, 200/slowdown, 6, 1), steadyLoad(delay, 2000/slowdown, 6, 1),
+		steadyLoad(delay, 200/slowdown, 300, 1), steadyLoad(delay, 2000/slowdown, 300, 1),
+		{"20 producers that each wait, 6 partitions", delay, load{oneAtATime: true, partitions: 6, producers: 20, batchBytes: 16 << 10}},
+	}
+}
+
+// severalProducers are the loads with which one producer exceeds its five requests in flight to a node.
+var severalProducers = []syncLoad{steadyLoad(syncDelay, 2000, 6, 4), steadyLoad(syncDelay, 2000, 300, 4)}
+
+// syncRow measures the median produce latency of each load on count nodes. It may be limit syncs.
+func syncRow(name, title string, count int, limit float64, loads []syncLoad) row {
 	r := row{name: name, title: title, section: delays, measure: func(s *session, ctx context.Context, v values) error {
 		return s.withNodes(ctx, brokerproc.ClusterConfig{Nodes: count, DiskFaults: true}, func(n *nodes) error {
-			return s.slowDisks(ctx, v, n)
+			return s.slowDisks(ctx, v, n, loads)
 		})
 	}}
-	for _, l := range syncLoads {
+	for _, l := range loads {
 		r.targets = append(r.targets, atMost(l.name, quotient(medianOf(l.name, p50), medianOf(l.name, syncTime)), limit, "syncs"))
 	}
 	return r
 }
 
-func (s *session) slowDisks(ctx context.Context, v values, n *nodes) error {
+func (s *session) slowDisks(ctx context.Context, v values, n *nodes, loads []syncLoad) error {
 	e := n.endpoint()
 	created := make(map[string]bool)
 	var contenders []contender
-	for _, l := range syncLoads {
+	for _, l := range loads {
 		topic := fmt.Sprint("partitions-", l.partitions)
 		if !created[topic] {
 			if _, err := e.createTopic(ctx, topic, l.partitions, nil); err != nil {
@@ -54,7 +72,8 @@ func (s *session) slowDisks(ctx context.Context, v values, n *nodes) error {
 			created[topic] = true
 		}
 		contenders = append(contenders, contender{l.name, func() (sample, error) {
-			return s.produceWithSlowSyncs(ctx, n, l.config(e, topic, s.cfg.duration/4, s.cfg.duration))
+			// The disks are fast between runs, so the warm-up must let the WAL's window grow again.
+			return s.produceWithSlowSyncs(ctx, n, l.delay, l.config(e, topic, s.cfg.duration/2, s.cfg.duration))
 		}})
 	}
 	// A node prepares the files of its WAL on demand.
@@ -69,12 +88,12 @@ func (s *session) slowDisks(ctx context.Context, v values, n *nodes) error {
 //
 // The two operations cover all ways to make data durable: faultdisk offers neither RWF_DSYNC nor
 // syncfs, so a broker falls back to them.
-func (s *session) produceWithSlowSyncs(ctx context.Context, n *nodes, cfg bench.Config) (sample, error) {
+func (s *session) produceWithSlowSyncs(ctx context.Context, n *nodes, delay time.Duration, cfg bench.Config) (sample, error) {
 	raw, err := rawSyncTime(s.dir)
 	if err != nil {
 		return nil, err
 	}
-	rules := []faultdisk.Rule{{Ops: []faultdisk.Op{faultdisk.Sync, faultdisk.SyncDir}, Delay: syncDelay}}
+	rules := []faultdisk.Rule{{Ops: []faultdisk.Op{faultdisk.Sync, faultdisk.SyncDir}, Delay: delay}}
 	var result *bench.Result
 	var syncs int64
 	var held time.Duration
@@ -95,7 +114,7 @@ func (s *session) produceWithSlowSyncs(ctx context.Context, n *nodes, cfg bench.
 	if err := run(); err != nil {
 		return nil, err
 	}
-	got, err := delayedSample(result.Produce.Latency, syncDelay)
+	got, err := delayedSample(result.Produce.Latency, delay)
 	if err != nil {
 		return nil, err
 	}

@@ -110,7 +110,7 @@ func TestPagesShowMediansAndWorstLosses(t *testing.T) {
 func TestDelayTableCountsInMeasuredDelays(t *testing.T) {
 	wantLines(t, delayTable(results{
 		"link-latency": {Values: values{leaderRead: {p50: {12}, roundTrip: {12}}, offsetCommit: {p50: {33}, roundTrip: {11}}}},
-		"sync-one":     {Failed: true, Values: values{syncLoads[0].name: {p50: {9}, syncTime: {6}}}},
+		"sync-one":     {Failed: true, Values: values{syncLoads(1)[0].name: {p50: {9}, syncTime: {6}}}},
 	}),
 		"| 10 ms round trip | produce | 1.00 round trips | ≤ 1.25 |",
 		"|  | offset commit | 3.00 round trips | ≤ 1.25, missed |",

@@ -93,8 +93,9 @@ func rows() []row {
 				inRoundTrips(leaderRead, leaderRead, readP50, 1.25),
 				inRoundTrips(followerRead, followerRead, readP50, 1.75),
 				inRoundTrips(offsetCommit, offsetCommit, p50, 1.25)}},
-		syncRow("sync-one", "5 ms per sync, one node", 1, 1.35),
-		syncRow("sync-three", "5 ms per sync, three nodes", replicas, 1.45),
+		syncRow("sync-one", "5 ms per sync, one node", 1, 1.35, append(syncLoads(1), severalProducers...)),
+		syncRow("sync-three", "5 ms per sync, three nodes", replicas, 1.45, syncLoads(1)),
+		syncRow("sync-three-slow", "20 ms per sync, three nodes", replicas, 1.45, syncLoads(4)),
 		{name: "link-rebuild", title: "30 ms round trip", section: delays,
 			measure: (*session).linkRebuild, targets: []target{
 				atLeast("rebuild of a replica", ratio(throughput, undelayed), 0.7, undelayeds)}},
