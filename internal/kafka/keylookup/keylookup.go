@@ -5,8 +5,9 @@
 //
 // Invariants:
 //
-//  1. A key is reported as absent only if every partition has said so, according to metadata that
-//     was confirmed after the lookup began. A broker that ignores the key has said nothing.
+//  1. A key is reported as absent only if every partition has said so, and the list of
+//     partitions was confirmed after the lookup began. A broker that ignores the key has said
+//     nothing.
 //  2. A partition that fails does not hide the holders among the others.
 package keylookup
 

@@ -28,11 +28,11 @@ type wakeFilter struct {
 	// those entries yet, and on a follower because they are not committed. The flusher sends a
 	// follower's acknowledgments itself.
 	flushes bool
-	// idle means that a leader has applied its whole log. Only its next tick then needs the heartbeat
-	// responses of followers that nobody reads.
-	idle bool
-	// tick means that a follower has just heard from its leader, so the next tick cannot start an
-	// election. That one tick waits, and then runs ahead of the later mail.
+	// heartbeats means that a leader has applied its whole log, so the heartbeat responses of
+	// followers that nobody reads can wait for its next tick.
+	heartbeats bool
+	// tick means that a follower has just heard from its leader, so its next tick is not urgent. That
+	// one tick waits, and then runs ahead of the later mail.
 	tick bool
 }
 
@@ -45,7 +45,7 @@ func (f wakeFilter) coversMessage(m *pb.Message) bool {
 	case f.term == 0 || m.GetTerm() != f.term:
 		return false
 	case m.GetType() == pb.MsgHeartbeatResp:
-		return f.idle && len(m.GetContext()) == 0 && report(m.GetCommit())&reportUnread != 0
+		return f.heartbeats && len(m.GetContext()) == 0 && report(m.GetCommit())&reportUnread != 0
 	default:
 		return isAck(m) && seglog.Index(m.GetIndex()) <= f.applied
 	}
@@ -81,7 +81,7 @@ func (c *Core) wakeFilter(received []*pb.Message) wakeFilter {
 	c.flushAwaited = c.flushAwaited && c.followers.flushed < c.lastIndex
 	steady := len(c.voters) > 1 && c.Ready() && c.MajoritySuffices() && c.membershipIdle() && len(c.space.peers) == 0 &&
 		!c.transferring(c.now)
-	f := wakeFilter{term: uint64(c.term), applied: c.applied, flushes: !c.flushAwaited, idle: c.applied == c.lastIndex}
+	f := wakeFilter{term: uint64(c.term), applied: c.applied, flushes: !c.flushAwaited, heartbeats: c.applied == c.lastIndex}
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, progress tracker.Progress) {
 		if id != uint64(c.id) {
 			v := c.followers.peer(id)

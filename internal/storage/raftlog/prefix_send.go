@@ -102,8 +102,8 @@ func (p *PinnedFiles) Read(part FilePart, maxBytes int) ([]byte, error) {
 }
 
 // After returns what a receiver that lacks m will lack after the next bytes of the same file. known
-// is false if they end the file, unless the receiver lacks exactly the files that follow it: a
-// download takes them in the manifest's order, but skips those that it has.
+// is false if they end the file, unless the receiver lacks as many bytes as the later files have.
+// The result is then a guess that it takes those in order, and it ignores the parts of a wrong one.
 func (p *PinnedFiles) After(m Missing, bytes int) (_ Missing, known bool) {
 	m.Next.Position, m.Bytes = m.Next.Position+int64(bytes), m.Bytes-int64(bytes)
 	files := p.pin.Manifest().AllFiles()

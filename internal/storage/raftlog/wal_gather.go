@@ -86,9 +86,9 @@ func (f *Flushers) queueFrame(byFlusher bool) {
 	if !a.mayStartFrame() {
 		return
 	}
-	wait := a.untilSpaced()
+	wait := min(a.untilSpaced(), gatherTimeout)
 	if a.expected.Load() > 0 && len(a.logging) < gatherRecords {
-		wait = max(wait, gatherTimeout)
+		wait = gatherTimeout
 	}
 	switch {
 	case wait <= 0 || f.closed || f.stepped:
@@ -113,7 +113,9 @@ func (f *Flushers) endGathering() {
 	defer f.mu.Unlock()
 	a := f.wal
 	a.gathering = false
-	if a.mayStartFrame() {
+	if a.untilSpaced() > 0 {
+		f.queueFrame(false)
+	} else if a.mayStartFrame() {
 		f.startFrame(false)
 	}
 }

@@ -115,14 +115,18 @@ func (b *limitedFS) openHandle(f *limitedFile, open func(string) (File, error)) 
 	}
 	b.count++
 	b.mu.Unlock()
-	handle, err := open(f.name)
-	if err == nil && f.direct.Load() {
-		handle.BypassCache()
+	reopen := func() (File, error) {
+		handle, err := open(f.name)
+		if err == nil && f.direct.Load() {
+			handle.BypassCache()
+		}
+		return handle, err
 	}
+	handle, err := reopen()
 	b.mu.Lock()
 	for isTooManyOpenFiles(err) && b.evictOne() {
 		b.mu.Unlock()
-		handle, err = open(f.name)
+		handle, err = reopen()
 		b.mu.Lock()
 	}
 	if err != nil {
