@@ -138,10 +138,10 @@ func TestSlowLinkDelaysData(t *testing.T) {
 	}
 }
 
-// The write is larger than the buffers of the sockets and of a link with any other fault.
-func TestDelayDoesNotLimitBytesInFlight(t *testing.T) {
+// The write is larger than the buffers of the sockets and of an ordinary link.
+func TestLargeWindowDoesNotLimitBytesInFlight(t *testing.T) {
 	links, conn := linked(t)
-	links.Set(0, 1, Condition{Delay: time.Hour})
+	links.Set(0, 1, Condition{Delay: time.Hour, LargeWindow: true})
 	if err := conn.SetWriteDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}

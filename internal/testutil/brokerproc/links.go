@@ -26,15 +26,15 @@ type Condition struct {
 	// connections with only small writes pass. Small writes that the proxy reads together count as
 	// one. It must be below 32 KiB.
 	PacketBytesMax int
+	// LargeWindow lets a connection have 128 MiB in flight instead of 2 MiB, as large TCP buffers do.
+	// Delay then does not limit its rate.
+	LargeWindow bool
 }
 
 // blocks reports whether a packet of the given size cannot pass.
 func (c Condition) blocks(bytes int) bool {
 	return c.Cut || c.PacketBytesMax > 0 && bytes > c.PacketBytesMax
 }
-
-// onlyDelays reports whether the link is healthy but long.
-func (c Condition) onlyDelays() bool { return c.Delay > 0 && c == Condition{Delay: c.Delay} }
 
 // Traffic counts what has happened on one direction of a link.
 type Traffic struct {
@@ -47,8 +47,7 @@ type Traffic struct {
 const (
 	// linkChunkBytes and linkChunks limit the data buffered per connection and direction.
 	linkChunkBytes, linkChunks = 32 << 10, 64
-	// linkChunksInFlight replaces linkChunks on a link that only delays, whose data is on its way
-	// rather than in a buffer. Its 128 MiB permit 8 GiB/s at a delay of 15 ms.
+	// linkChunksInFlight replaces linkChunks with Condition.LargeWindow.
 	linkChunksInFlight = 4096
 	// linkDialTimeout limits the time to connect to a local node.
 	linkDialTimeout = 5 * time.Second
@@ -297,7 +296,7 @@ func (l *Links) forward(from, to net.Conn, w direction) {
 			if err != nil {
 				return
 			}
-			c := chunk{at: time.Now(), buffer: buffer, bytes: n, buffered: !l.condition(w).onlyDelays()}
+			c := chunk{at: time.Now(), buffer: buffer, bytes: n, buffered: !l.condition(w).LargeWindow}
 			if c.buffered && !enqueue(buffered, struct{}{}, abandoned) || !enqueue(chunks, c, abandoned) {
 				return
 			}

@@ -24,7 +24,7 @@ func (s *session) linkedNodes(set ...string) brokerproc.ClusterConfig {
 // setRoundTrip delays the links between the first count nodes by half a round trip each way.
 func setRoundTrip(links *brokerproc.Links, count int, trip time.Duration) {
 	for node := range count {
-		links.Slow(node, brokerproc.Condition{Delay: trip / 2})
+		links.Slow(node, brokerproc.Condition{Delay: trip / 2, LargeWindow: true})
 	}
 }
 

@@ -32,13 +32,13 @@ func steadyLoad(delay time.Duration, rate, partitions, producers int) syncLoad {
 	return syncLoad{name, delay, load{rate: rate, partitions: partitions, producers: producers, batchBytes: 16 << 10}}
 }
 
-// syncLoads returns the loads for a slowdown, which multiplies the delay and divides the rates. So a
-// sync has as many records, and the CPUs have more time for them.
+// syncLoads returns the loads for a slowdown, which multiplies the delay, and divides the rates
+// and the 300 partitions. So a sync has as many records, and the CPUs have more time for them.
 func syncLoads(slowdown int) []syncLoad {
 	delay := time.Duration(slowdown) * syncDelay
 	return []syncLoad{
 		steadyLoad(delay, 200/slowdown, 6, 1), steadyLoad(delay, 2000/slowdown, 6, 1),
-		steadyLoad(delay, 200/slowdown, 300, 1), steadyLoad(delay, 2000/slowdown, 300, 1),
+		steadyLoad(delay, 200/slowdown, 300/slowdown, 1), steadyLoad(delay, 2000/slowdown, 300/slowdown, 1),
 		{"20 producers that each wait, 6 partitions", delay, load{oneAtATime: true, partitions: 6, producers: 20, batchBytes: 16 << 10}},
 	}
 }
@@ -84,7 +84,8 @@ func (s *session) slowDisks(ctx context.Context, v values, n *nodes, loads []syn
 }
 
 // produceWithSlowSyncs runs a load while all disks delay every sync. A timer is not exact, so the
-// sync time is the mean delay that the brokers really had, plus the time of the real disk.
+// sync time is the mean delay that the brokers really had, plus the time of the real disk. At most
+// 1 ms of lateness counts, so that busy CPUs do not improve a result.
 //
 // The two operations cover all ways to make data durable: faultdisk offers neither RWF_DSYNC nor
 // syncfs, so a broker falls back to them.
@@ -118,7 +119,7 @@ func (s *session) produceWithSlowSyncs(ctx context.Context, n *nodes, delay time
 	if err != nil {
 		return nil, err
 	}
-	got[syncTime], got[cpuShare] = millis(held)/float64(syncs)+raw, result.Brokers.CPUPercent
+	got[syncTime], got[cpuShare] = min(millis(held)/float64(syncs), millis(delay)+1)+raw, result.Brokers.CPUPercent
 	return got, nil
 }
 

@@ -49,13 +49,13 @@ func (s *session) clusterBatches(ctx context.Context, v values) error {
 	return s.alternate(ctx, v, of(manySmall, smallBatches), of(fewLarge, load{partitions: 6, producers: 1, batchBytes: 512 << 10}))
 }
 
-// flatOutOnNewNodes measures a load on a cluster of its own, which needs links unless trip is 0.
+// flatOutOnNewNodes measures a load on a cluster of its own, with a round trip if that has links.
 func (s *session) flatOutOnNewNodes(ctx context.Context, cfg brokerproc.ClusterConfig, trip time.Duration, l load) (got sample, err error) {
 	err = s.withNodes(ctx, cfg, func(n *nodes) error {
 		if _, err := n.endpoint().createTopic(ctx, topicName, l.partitions, nil); err != nil {
 			return err
 		}
-		if trip > 0 {
+		if cfg.Links {
 			setRoundTrip(n.Links, replicas, trip)
 		}
 		r, err := bench.Run(ctx, l.config(n.endpoint(), topicName, s.cfg.duration/4, s.cfg.duration))
@@ -81,10 +81,24 @@ func (s *session) linkRebuild(ctx context.Context, v values) error {
 		}
 		return s.withAndWithoutDelay(ctx, v, func(ctx context.Context, trip time.Duration) (sample, error) {
 			setRoundTrip(n.Links, replicas, trip)
+			if err := n.checkRoundTrip(ctx, trip); err != nil {
+				return nil, err
+			}
 			took, err := n.rebuild(ctx, filled.Topic)
 			return sample{throughput: mebibytes(filled.Produce.Bytes) / took.Seconds()}, err
 		})
 	})
+}
+
+// checkRoundTrip fails if a replicated record is acknowledged in less than a round trip.
+func (n *nodes) checkRoundTrip(ctx context.Context, trip time.Duration) error {
+	cfg := load{rate: 100, producers: 1, batchBytes: 16 << 10}.config(n.endpoint(), "", 0, 200*time.Millisecond)
+	cfg.Partitions = 1
+	r, err := bench.Run(ctx, cfg)
+	if err == nil {
+		_, err = delayedSample(r.Produce.Latency, trip)
+	}
+	return err
 }
 
 // rebuild adds a second replica to a topic's only partition, and removes it again. It returns the
