@@ -59,8 +59,9 @@ func (p Plan) Decompressors(cpus int) int {
 // WALBuffers sizes the buffers of appends that only the WAL has on disk.
 func (p Plan) WALBuffers() int64 { return p.share(32, 32*mib) }
 
-// PeerQueue sizes the queue of appends for each peer. The queues mostly share their entries.
-func (p Plan) PeerQueue() int64 { return p.share(12, 128*mib) }
+// PeerQueue sizes the queue of appends for each peer, and that of bulk notifications. The queues of
+// appends mostly share their entries.
+func (p Plan) PeerQueue() int64 { return p.share(12, 64*mib) }
 
 // Window sizes what is in flight to a peer: the catch-up of all partitions together, and the live
 // appends of each partition, which wait in the PeerQueue.

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -39,6 +41,34 @@ func TestBulkMessagesYieldToOrdinaryOnes(t *testing.T) {
 	want := append([]seglog.GroupID{early, early, bulk, late, bulk, late}, slices.Repeat([]seglog.GroupID{bulk}, accepted-2)...)
 	if !slices.Equal(order, want) || q.bulkBytes != 0 {
 		t.Errorf("order = %v with %d bytes left, want %v", order, q.bulkBytes, want)
+	}
+}
+
+// The metadata group's appends overtake a full queue, in order. Bulk messages still wait for all
+// earlier appends.
+func TestMetadataAppendsOvertakeFullQueue(t *testing.T) {
+	q := newQueue(2 * mib)
+	appendOf := func(group seglog.GroupID, index uint64) item {
+		return item{group: group, message: &pb.Message{Type: pb.MsgApp.Enum(), Index: &index}, size: mib}
+	}
+	results := []pushResult{
+		q.push(appendOf(1, 3)), q.push(appendOf(1, 4)), q.push(appendOf(1, 0)), q.pushBulk(appendOf(1, 5), bulkMax),
+		q.push(appendOf(metadataGroup, 1)), q.push(appendOf(metadataGroup, 2)),
+	}
+	if want := []pushResult{queued, queued, queueFull, queued, queued, queued}; !slices.Equal(results, want) {
+		t.Errorf("results = %v, want %v", results, want)
+	}
+	var order []uint64
+	for batch, _, _ := q.take(nil, 0); len(batch) > 0; batch, _, _ = q.take(nil, 0) {
+		for _, i := range batch {
+			order = append(order, i.message.GetIndex())
+		}
+	}
+	if want := []uint64{1, 2, 3, 4, 5}; !slices.Equal(order, want) {
+		t.Errorf("order = %v, want %v", order, want)
+	}
+	if q.push(appendOf(metadataGroup, 6)); q.idle() {
+		t.Error("the queue is idle with a metadata append, so a direct write could overtake it")
 	}
 }
 

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"slices"
 	"sync"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -19,6 +20,10 @@ const (
 
 	// batchBytes limits the bytes dequeued for one write. At least one message is always taken.
 	batchBytes = mib
+
+	// metadataGroup is the Raft group of the cluster metadata. A node loses its lease if that group's
+	// appends wait for 5 s, so they overtake those of the partitions.
+	metadataGroup seglog.GroupID = 0
 
 	// snapshotsOpen limits the snapshots in flight to one peer.
 	snapshotsOpen = 4
@@ -48,15 +53,38 @@ type outgoingSnapshot struct {
 
 func (s *outgoingSnapshot) bytes() []byte { return s.message.GetSnapshot().GetData() }
 
+// lane is a list of items that are sent in order.
+type lane struct {
+	items []item
+	bytes int
+}
+
+// take moves up to batchBytes of items, or one larger item, to batch.
+func (l *lane) take(batch []item) []item {
+	n, bytes := 0, 0
+	for n < len(l.items) && (n == 0 || bytes+l.items[n].size <= batchBytes) {
+		bytes += l.items[n].size
+		n++
+	}
+	batch = append(batch, l.items[:n]...)
+	clear(l.items[:n])
+	l.bytes -= bytes
+	l.items = l.items[n:]
+	if len(l.items) == 0 {
+		l.items = nil
+	}
+	return batch
+}
+
 // queue is a connection's send queue. Any goroutine may push; only the writer takes.
 type queue struct {
 	max  int
 	wake chan struct{} // signaled when there may be something to take
 
 	mu            sync.Mutex
-	items         []item
-	bytes         int
-	taken         uint64 // items taken so far
+	metadata      lane   // the metadata group's appends
+	lane                 // the ordinary items
+	taken         uint64 // ordinary items taken so far
 	bulk          []bulkItem
 	bulkBytes     int
 	ping          kind // kindPing or kindPong when one is due
@@ -84,20 +112,24 @@ const (
 	queueClosed // the connection is closed
 )
 
-// push appends an item unless the queue is full. An item larger than half the queue is accepted
-// while the queue is at most half full, so that small items cannot starve it. The queue then holds
-// at most half its size plus that item.
+// push appends an item unless its lane is full. An item larger than half the lane is accepted while
+// the lane is at most half full, so that small items cannot starve it. The lane then holds at most
+// half its size plus that item.
 func (q *queue) push(i item) pushResult {
+	l := &q.lane
+	if i.group == metadataGroup && i.message.GetType() == pb.MsgApp {
+		l = &q.metadata
+	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
 	case q.closed:
 		return queueClosed
-	case q.bytes+i.size > q.max && (i.size <= q.max/2 || q.bytes > q.max/2):
+	case l.bytes+i.size > q.max && (i.size <= q.max/2 || l.bytes > q.max/2):
 		return queueFull
 	}
-	q.items = append(q.items, i)
-	q.bytes += i.size
+	l.items = append(l.items, i)
+	l.bytes += i.size
 	q.signal()
 	return queued
 }
@@ -129,25 +161,18 @@ func (q *queue) due(k kind) {
 	q.signal()
 }
 
-// take appends up to batchBytes of items to batch, and then bulk items. It also returns the
-// snapshot whose turn it is, or nil, and the ping or pong that is due, or 0.
+// take appends the metadata group's appends to batch and, once none is left, ordinary and then bulk
+// items. It also returns the snapshot whose turn it is, or nil, and the ping or pong that is due,
+// or 0.
 func (q *queue) take(batch []item, turn int) ([]item, *outgoingSnapshot, kind) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	n, bytes := 0, 0
-	for n < len(q.items) && (n == 0 || bytes+q.items[n].size <= batchBytes) {
-		bytes += q.items[n].size
-		n++
+	if batch = q.metadata.take(batch); len(q.metadata.items) == 0 {
+		before := len(batch)
+		batch = q.lane.take(batch)
+		q.taken += uint64(len(batch) - before)
+		batch = q.takeBulk(batch)
 	}
-	batch = append(batch, q.items[:n]...)
-	clear(q.items[:n])
-	q.bytes -= bytes
-	q.items = q.items[n:]
-	if len(q.items) == 0 {
-		q.items = nil
-	}
-	q.taken += uint64(n)
-	batch = q.takeBulk(batch)
 	ping := q.ping
 	q.ping = 0
 	if open := min(len(q.snapshots), snapshotsOpen); open > 0 {
@@ -173,8 +198,8 @@ func (q *queue) finish(s *outgoingSnapshot) {
 func (q *queue) close() ([]item, []*outgoingSnapshot) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	items, snapshots := q.items, q.snapshots
-	q.items, q.snapshots, q.bytes, q.snapshotBytes, q.closed = nil, nil, 0, 0, true
+	items, snapshots := slices.Concat(q.metadata.items, q.items), q.snapshots
+	q.metadata, q.lane, q.snapshots, q.snapshotBytes, q.closed = lane{}, lane{}, nil, 0, true
 	q.bulk, q.bulkBytes = nil, 0
 	return items, snapshots
 }

@@ -266,14 +266,14 @@ func TestStalledPeer(t *testing.T) {
 		b.join()
 		a.await(t, "up")
 		payload := make([]byte, mib)
-		for i := range uint64(150) {
+		for i := range uint64(100) {
 			a.transport.Send(1, []*pb.Message{appOf(1, 2, i, payload)})
 		}
 		synctest.Wait()
 		q := a.transport.peer(2).out[data].Load().queue
 		q.mu.Lock()
-		if q.bytes > 128*mib || q.bytes < 124*mib {
-			t.Errorf("queued bytes = %d, want just under 128 MiB", q.bytes)
+		if q.bytes > 64*mib || q.bytes < 60*mib {
+			t.Errorf("queued bytes = %d, want just under 64 MiB", q.bytes)
 		}
 		q.mu.Unlock()
 		began := time.Now()
