@@ -52,7 +52,7 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config) (*stateMachine, 
 		return nil, fmt.Errorf("read metadata snapshot at index %d: %w", snapshot.Index, err)
 	}
 	m := &stateMachine{state: state, history: newCommandHistory(snapshot.Index), restored: true}
-	if m.raft, err = raftgroup.NewCore(id, cfg.Log, cfg.Logger, m); err != nil {
+	if m.raft, err = raftgroup.NewCore(id, cfg, m); err != nil {
 		return nil, err
 	}
 	return m, nil

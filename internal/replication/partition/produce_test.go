@@ -347,7 +347,7 @@ func TestDroppedProposalLeavesNoTrace(t *testing.T) {
 
 	// The Core considers itself ready, but its Raft node is not the leader and drops proposals.
 	core := s.partition.sm
-	fresh, err := raftgroup.NewCore(testReplica, s.log, quiet(), core)
+	fresh, err := raftgroup.NewCore(testReplica, raftgroup.Config{Log: s.log, Logger: quiet()}, core)
 	must(t, err)
 	fresh.TestHooks().CopyPosition(core.raft)
 	core.raft = fresh

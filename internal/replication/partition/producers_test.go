@@ -306,7 +306,7 @@ func TestDroppedProposalKeepsProducerCount(t *testing.T) {
 	s.accepted(next(1, 0))
 	s.accepted(next(2, 0))
 	s.clock.Advance(time.Hour)
-	follower, err := raftgroup.NewCore(testReplica, s.log, quiet(), s.partition.sm)
+	follower, err := raftgroup.NewCore(testReplica, raftgroup.Config{Log: s.log, Logger: quiet()}, s.partition.sm)
 	must(t, err)
 	var leader = s.partition.sm.raft.TestHooks().Raft()
 	s.do(func(time.Time) { s.partition.sm.raft.TestHooks().SetRaft(follower.TestHooks().Raft()) })

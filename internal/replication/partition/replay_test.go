@@ -166,7 +166,7 @@ func (r *replay) start() {
 	var err error
 	r.core, err = newStateMachine(testReplica, raftgroup.Config{Log: r.files.log, Clock: r, Logger: quiet()}, r.files.host, r.files.settings)
 	must(r.t, err)
-	follower, err := raftgroup.NewCore(testReplica, r.files.log, quiet(), r.core)
+	follower, err := raftgroup.NewCore(testReplica, raftgroup.Config{Log: r.files.log, Logger: quiet()}, r.core)
 	must(r.t, err)
 	r.follows = follower.TestHooks().Raft()
 	must(r.t, r.core.raft.TestHooks().Campaign())

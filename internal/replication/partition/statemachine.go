@@ -116,7 +116,7 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot at index %d: %w", snapshot.Index, err)
 	}
-	if p.raft, err = raftgroup.NewCoreFor(id, cfg, p); err != nil {
+	if p.raft, err = raftgroup.NewCore(id, cfg, p); err != nil {
 		return nil, err
 	}
 	p.restoreKeys(keys)

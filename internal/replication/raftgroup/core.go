@@ -92,18 +92,14 @@ const (
 	electionTicks   = 10
 	heartbeatTicks  = 2
 	maxMessageBytes = 1 << 20
-	// maxInflight allows an append every 30 µs on a link with a round trip of 30 ms.
-	maxInflight = 1024
+	// maxInflight allows an append every 120 µs on a link with a round trip of 30 ms. Raft keeps 16
+	// bytes for each, per follower, however few are in flight.
+	maxInflight = 256
 )
 
-// NewCore is NewCoreFor a replica without a Config.CatchUp.
-func NewCore(id seglog.ReplicaID, log *raftlog.Log, logger *slog.Logger, m StateMachine) (*Core, error) {
-	return NewCoreFor(id, Config{Log: log, Logger: logger}, m)
-}
-
-// NewCoreFor starts Raft on cfg.Log, with m at the state of the log's newest snapshot. The caller
-// must have decoded that snapshot already: NewCoreFor releases its body.
-func NewCoreFor(id seglog.ReplicaID, cfg Config, m StateMachine) (*Core, error) {
+// NewCore starts Raft on cfg.Log, with m at the state of the log's newest snapshot. The caller
+// must have decoded that snapshot already: NewCore releases its body.
+func NewCore(id seglog.ReplicaID, cfg Config, m StateMachine) (*Core, error) {
 	log, logger, window := cfg.Log, cfg.Logger, defaultWindow
 	if cfg.CatchUp != nil {
 		window = cfg.CatchUp.window

@@ -19,7 +19,7 @@
 // end of a segment, the loop copies the state. A background job writes that snapshot, and only then
 // may the segment be deleted.
 //
-// To add a state machine, implement StateMachine and Handler, and call NewCoreFor, NewLoop and
+// To add a state machine, implement StateMachine and Handler, and call NewCore, NewLoop and
 // Loop.Start. The node drives the replica through Member.
 //
 // # What Raft leaves open

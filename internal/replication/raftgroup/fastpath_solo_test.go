@@ -36,7 +36,7 @@ func newSoloRig(t *testing.T, withRaft bool) *soloRig {
 	r := &soloRig{t: t, flushers: raftlog.NewFlushers(0, state, raftlog.Events{})}
 	r.writer = r.flushers.NewWriter(log, r)
 	var err error
-	r.core, err = NewCore(soloSelf, log, slog.New(slog.DiscardHandler), r)
+	r.core, err = NewCore(soloSelf, Config{Log: log, Logger: slog.New(slog.DiscardHandler)}, r)
 	r.check(err)
 	r.core.catchUp = (&Loop[int]{core: r.core}).newCatchUp(nil, func(func()) {})
 	r.core.open(time.Time{}, false)

@@ -81,7 +81,7 @@ func TestLeaderWithKeysBeyondItsLogDoesNotServe(t *testing.T) {
 	r := &soloRig{t: t, flushers: raftlog.NewFlushers(0, state, raftlog.Events{})}
 	r.check(log.Prefix().Keys().Publish(prefix.KeyChange{End: 1}))
 	r.writer = r.flushers.NewWriter(log, r)
-	core, err := NewCore(soloSelf, log, slog.New(slog.DiscardHandler), r)
+	core, err := NewCore(soloSelf, Config{Log: log, Logger: slog.New(slog.DiscardHandler)}, r)
 	r.check(err)
 	core.open(time.Time{}, false)
 	for range 10 {

@@ -41,9 +41,9 @@ type Leadership struct {
 type Member interface {
 	// Tick advances Raft's clock by 100 ms. Ticks that arrive before the next turn count once.
 	Tick()
-	// Receive queues a Raft message from another replica. The queue holds 4,096 messages and 16
-	// MiB, or 8 MiB plus one larger message. Messages beyond that or Config.Backlog, and invalid
-	// ones, are dropped.
+	// Receive queues a Raft message from another replica. The queue holds 1,024 messages and two
+	// windows (see Config.CatchUp), or one window plus one larger message. Messages beyond that or
+	// Config.Backlog, and invalid ones, are dropped.
 	Receive(m *pb.Message)
 	// ReportNodeDown reports that a node's process has exited. If that node was the leader, the
 	// replicas campaign in ID order until one wins, without waiting for the election timeout.
