@@ -66,6 +66,78 @@ func TestLiveWindowFollowsMemoryPlan(t *testing.T) {
 	}
 }
 
+func (n *clusterNode) roundsTo(follower *clusterNode) int {
+	return n.budget.TestSentRounds(uint32(follower.n))
+}
+
+// newRebuild adds a learner over a long link. It lacks count batches of size bytes, and the leader
+// has the budget of the memory limit.
+func newRebuild(t *testing.T, limit int64, count, size int) (k *mover, l, learner *clusterNode) {
+	k = newMover(t, 3, func(c *cluster) {
+		c.newBudget = func() *raftgroup.CatchUpBudget {
+			return raftgroup.NewCatchUpBudget(nil, memlimit.Plan{Limit: limit})
+		}
+	})
+	l, learner = k.leader(), k.node(4)
+	l.storeBatches(count, size)
+	k.delay = roundTrip / 2
+	k.want(1, 2, 3, 4)
+	k.reconcile()
+	return k, l, learner
+}
+
+// No number of these batches makes exactly 4 MiB.
+func TestFullRoundsFillWindow(t *testing.T) {
+	for _, test := range []struct {
+		limit             int64
+		count, size, want int
+	}{
+		{256 << 20, 100, 100_000, 2},
+		{512 << 20, 18, 1_000_000, 4},
+		{0, 34, 1_000_000, 8},
+	} {
+		k, l, learner := newRebuild(t, test.limit, test.count, test.size)
+		most := 0
+		k.roundTripsUntil("the learner", func() bool {
+			most = max(most, l.roundsTo(learner))
+			return learner.hasAllOf(l)
+		})
+		if most != test.want {
+			t.Errorf("memory limit of %d MiB: %d rounds in flight, want %d", test.limit>>20, most, test.want)
+		}
+		k.advance(time.Second)
+	}
+}
+
+// A follower with room for half the leader's window drops appends once, not in every window.
+func TestWindowShrinksToFollowersBacklog(t *testing.T) {
+	k, l, learner := newRebuild(t, 512<<20, 40, 1_000_000)
+	k.roundTripsUntil("the learner", func() bool {
+		if learner.backlog != nil {
+			learner.backlog.Limit = 8 << 20
+		}
+		return learner.hasAllOf(l)
+	})
+	if s := l.budget.Stats(); s.Stalls != 1 || s.ReadBytes > 40_000_000+16<<20 {
+		t.Errorf("budget = %+v, want one loss and at most one window read twice", s)
+	}
+	k.advance(time.Second)
+}
+
+func TestWindowGrowsBackAfterLoss(t *testing.T) {
+	k := newLongLink(t)
+	lost := false
+	k.lose = func(p packet) bool {
+		first := !lost && carriesEntriesTo(p, k.learner)
+		lost = lost || first
+		return first
+	}
+	k.roundTripsUntil("the loss", func() bool { return k.l.budget.Stats().Stalls > 0 })
+	k.roundTripsUntil("a full window", func() bool { return k.l.roundsTo(k.learner) == windowRounds })
+	k.roundTripsUntil("the learner", func() bool { return k.learner.hasAllOf(k.l) })
+	k.advance(time.Second)
+}
+
 // longLink is a learner that lacks lackedRounds rounds, and has a whole window of them in flight.
 type longLink struct {
 	*mover
@@ -81,7 +153,7 @@ func newLongLink(t *testing.T) *longLink {
 	k.delay = roundTrip / 2
 	k.want(1, 2, 3, 4)
 	k.reconcile()
-	k.roundTripsUntil("a full window", func() bool { return k.l.budget.Stats().Rounds == windowRounds })
+	k.roundTripsUntil("a full window", func() bool { return k.l.roundsTo(k.learner) == windowRounds })
 	return k
 }
 
@@ -90,14 +162,14 @@ func newLongLink(t *testing.T) *longLink {
 func (k *longLink) finish(extra int64) int {
 	k.t.Helper()
 	count := k.roundTripsUntil("the learner", func() bool {
-		if s := k.l.budget.Stats(); s.Rounds > windowRounds || s.Active+s.Waiting > 1 {
+		if s := k.l.budget.Stats(); k.l.roundsTo(k.learner) > windowRounds || s.Active+s.Waiting > 1 {
 			k.t.Fatalf("budget = %+v, want one follower with at most %d rounds", s, windowRounds)
 		}
 		return k.learner.hasAllOf(k.leader())
 	})
 	k.advance(time.Second)
 	const overhead = 100 // of a batch
-	if s := k.l.budget.Stats(); s.Rounds > 0 || s.ReadBytes > (lackedRounds+extra)*(roundBytes+overhead) {
+	if s := k.l.budget.Stats(); s.Active > 0 || s.ReadBytes > (lackedRounds+extra)*(roundBytes+overhead) {
 		k.t.Errorf("budget = %+v, want no rounds left and at most %d read twice", s, extra)
 	}
 	return count
@@ -152,7 +224,7 @@ func TestFaultsWithSeveralRoundsInFlight(t *testing.T) {
 		k := newLongLink(t)
 		k.l.p.TransferLeadership(replicaOf(2))
 		k.roundTripsUntil("the new leader", func() bool { return k.node(2).p.Status().Ready })
-		if s := k.l.budget.Stats(); s.Rounds+s.Waiting > 0 {
+		if s := k.l.budget.Stats(); s.Active+s.Waiting > 0 {
 			t.Errorf("old leader's budget = %+v, want no claims", s)
 		}
 		k.finish(0)
@@ -164,7 +236,7 @@ func TestFaultsWithSeveralRoundsInFlight(t *testing.T) {
 			k.reconcile()
 			return len(k.l.p.Membership().Learners) == 0
 		})
-		if s := k.l.budget.Stats(); s.Rounds+s.Waiting > 0 || k.learner.hasAllOf(k.l) {
+		if s := k.l.budget.Stats(); s.Active+s.Waiting > 0 || k.learner.hasAllOf(k.l) {
 			t.Errorf("budget = %+v, want no claims for a learner that is still behind", s)
 		}
 	})

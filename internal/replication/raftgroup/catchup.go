@@ -164,7 +164,7 @@ func (c *Core) advanceStream(now time.Time, v *peerProgress, p *tracker.Progress
 		return c.advanceStream(now, v, p)
 	case v.fileTransfer.sendsFiles():
 		c.advanceFileTransfer(now, v)
-	case v.mayReadAhead(now, c.catchUp.budget.window) && v.last < stored && !c.refuses(v.id, v.last+1):
+	case v.mayReadAhead(now, c.catchUp.budget.window-v.windowCut) && v.last < stored && !c.refuses(v.id, v.last+1):
 		c.confirm(now, v)
 		c.beginEntries(now, v, v.last+1)
 	case v.last > seglog.Index(p.Match) && (v.inRound() || next <= stored):
@@ -267,6 +267,9 @@ func (c *Core) writesDependOn(now time.Time, v *peerProgress) bool {
 
 // readRound reads about limit bytes of the entries from next to last, or the oldest snapshot if the
 // log starts after next. It runs outside the loop.
+//
+// A read returns at least one entry, and a round above roundBytes takes the room of two in the
+// window. So the round ends as soon as another entry like its largest would not fit.
 func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
 	r := &round{}
 	if next < log.RetainedFrom() {
@@ -279,7 +282,8 @@ func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
 	if err != nil && !errors.Is(err, raft.ErrCompacted) {
 		return &round{err: err, failedAt: next - 1}
 	}
-	for err == nil && next <= last && r.bytes < limit && len(r.messages) < maxRoundMessages {
+	largest := 1
+	for err == nil && next <= last && r.bytes+largest <= limit && len(r.messages) < maxRoundMessages {
 		var entries []*pb.Entry
 		if entries, err = log.ReadEntries(next, last+1, min(limit-r.bytes, maxMessageBytes)); err != nil {
 			break
@@ -288,7 +292,7 @@ func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
 			Type: pb.MsgApp.Enum(), Index: new(uint64(next - 1)), LogTerm: new(term), Entries: entries,
 		})
 		for _, e := range entries {
-			r.bytes += len(e.GetData())
+			r.bytes, largest = r.bytes+len(e.GetData()), max(largest, len(e.GetData()))
 		}
 		next, term = next+seglog.Index(len(entries)), entries[len(entries)-1].GetTerm()
 	}

@@ -13,14 +13,17 @@ import (
 )
 
 const (
-	// roundBytes is how much a leader reads for a follower at a time. The last message of a round
-	// may exceed it, and so may a snapshot.
+	// roundBytes is how much a leader reads for a follower at a time. A round exceeds it only with
+	// a snapshot, or with a last entry that is larger than the others.
 	roundBytes = 4 << 20
 	// defaultWindow is the window of a replica without a node's budget, such as the metadata's.
 	defaultWindow = 2 * roundBytes
 	// maxBulkBytes is how much may be queued in the transport for a further round to be read. More
 	// would not make a slow link faster, and would only delay urgent rounds.
 	maxBulkBytes = 4 * roundBytes
+	// regrowthDivisor is how many bytes a follower must acknowledge to regain one byte of its window.
+	// The growth is slow because each loss wastes up to a window and a confirmInterval.
+	regrowthDivisor = 16
 	// minRoundBytes is the least that a round is charged, which limits the number of small rounds.
 	minRoundBytes = 128 << 10
 	// claimTimeout is how long a round keeps its share of the budget without progress.
@@ -64,8 +67,8 @@ type CatchUpBudget struct {
 // CatchUpStats describes a CatchUpBudget, summed over all peers.
 type CatchUpStats struct {
 	// Waiting and Active are the followers that wait for a round without having one, and that have
-	// any. Rounds counts those of the active followers.
-	Waiting, Active, Rounds int
+	// any.
+	Waiting, Active int
 	// ReadBytes counts the bytes of the entries and snapshots that were read.
 	ReadBytes int64
 	// Stalls counts the rounds that were lost or made no progress for 2 s.
@@ -94,6 +97,8 @@ type claim struct {
 
 	bytes    int
 	deadline time.Time
+
+	sent bool // for TestSentRounds; the owner's loop sets it without the lock
 }
 
 // NewCatchUpBudget returns a budget whose traffic goes through bulk, or through each replica's
@@ -122,7 +127,7 @@ func (b *CatchUpBudget) Stats() CatchUpStats {
 		for _, c := range p.active {
 			active[c.owner] = true
 		}
-		s.Active, s.Rounds = s.Active+len(active), s.Rounds+len(p.active)
+		s.Active += len(active)
 		for _, queue := range []*list.List{&p.urgent, &p.normal} {
 			for e := queue.Front(); e != nil; e = e.Next() {
 				if !active[e.Value.(*claim).owner] {

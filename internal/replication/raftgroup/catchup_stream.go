@@ -43,6 +43,10 @@ type stream struct {
 	losses uint
 	lostAt time.Time
 	acked  seglog.Index // the last entry that the follower has acknowledged
+	// windowCut is the part of the budget's window that rounds of entries leave unused, because the
+	// follower may have less room than that. A loss halves what is read ahead, and acknowledged
+	// rounds restore it.
+	windowCut int
 
 	fileTransfer  *fileTransfer // nil unless the follower needs or has just got a prefix
 	snapshotAfter time.Time     // see transferPause
@@ -82,7 +86,7 @@ func (s *stream) recordRound(now time.Time, more bool) {
 		sent.number = s.fileTransfer.round
 	}
 	s.continues = more && (s.continues || !s.inRound())
-	s.sentRounds = append(s.sentRounds, sent)
+	s.sentRounds, s.claim.sent = append(s.sentRounds, sent), true
 	s.claim, s.read, s.confirmAt = nil, nil, now.Add(confirmInterval)
 }
 
@@ -118,6 +122,7 @@ func (c *Core) recordAppendResponse(now time.Time, v *peerProgress, m *pb.Messag
 		return
 	}
 	for v.inRound() && v.sentRounds[0].last <= index {
+		v.windowCut = max(v.windowCut-v.sentRounds[0].bytes/regrowthDivisor, 0)
 		c.releaseRounds(now, v, 1)
 	}
 	if !v.inRound() {
@@ -139,6 +144,9 @@ func (c *Core) loseRounds(now time.Time, v *peerProgress) {
 	}
 	c.releaseClaim(now, v)
 	c.releaseRounds(now, v, len(v.sentRounds))
+	if v.losses == 0 { // later rounds were sent one at a time
+		v.windowCut += (c.catchUp.budget.window - roundBytes - v.windowCut) / 2
+	}
 	v.losses, v.lostAt = v.losses+1, now
 	c.catchUp.budget.count(func(s *CatchUpStats) { s.Stalls++ })
 	if v.losses < 3 { // a broken connection loses one

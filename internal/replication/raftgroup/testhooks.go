@@ -29,6 +29,21 @@ func TestCatchUpBudget(readBytes, rounds int) *CatchUpBudget {
 	return b
 }
 
+// TestSentRounds returns the rounds that were sent to a node and still hold their claims. It must
+// not run concurrently with a turn.
+func (b *CatchUpBudget) TestSentRounds(node uint32) (count int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, p := range b.peers {
+		for _, c := range p.active {
+			if p.node == node && c.sent {
+				count++
+			}
+		}
+	}
+	return count
+}
+
 // CoreHooks lets the tests of a state machine drive a Core without a Loop, inspect it and inject
 // faults. Product code must not use it. Its methods must not run concurrently with a turn.
 type CoreHooks struct{ c *Core }

@@ -58,10 +58,10 @@ func (n *network) send(from *process, group seglog.GroupID, m *pb.Message) {
 		return
 	}
 	w.checkSent(m)
-	if r := from.replicas[group]; r != nil && len(m.GetEntries()) > 0 {
-		s := r.catchUp.Stats()
-		w.countIf(entriesOverlapped, s.Rounds > s.Active && !raftgroup.IsFilePart(m))
-		w.countIf(partsOverlapped, s.Rounds > s.Active && raftgroup.IsFilePart(m))
+	if r := from.replicas[group]; r != nil && r.catchUp != nil && len(m.GetEntries()) > 0 {
+		overlaps := r.catchUp.TestSentRounds(to.id) > 1
+		w.countIf(entriesOverlapped, overlaps && !raftgroup.IsFilePart(m))
+		w.countIf(partsOverlapped, overlaps && raftgroup.IsFilePart(m))
 	}
 	w.groups[group].active[seglog.ReplicaID(m.GetFrom())] = true
 	l := n.link(from.node.id, to.id)
