@@ -21,8 +21,8 @@ const (
 	// batchBytes limits the bytes dequeued for one write. At least one message is always taken.
 	batchBytes = mib
 
-	// metadataGroup is the Raft group of the cluster metadata. A node loses its lease if that group's
-	// appends wait for 5 s, so they overtake those of the partitions.
+	// metadataGroup is the Raft group of the cluster metadata. A node loses its lease if that
+	// group's appends wait for 5 s, so they overtake those of the partitions.
 	metadataGroup seglog.GroupID = 0
 
 	// snapshotsOpen limits the snapshots in flight to one peer.

@@ -21,8 +21,8 @@ const (
 	// maxBulkBytes is how much may be queued in the transport for a further round to be read. More
 	// would not make a slow link faster, and would only delay urgent rounds.
 	maxBulkBytes = 4 * roundBytes
-	// regrowthDivisor is how many bytes a follower must acknowledge to regain one byte of its window.
-	// The growth is slow because each loss wastes up to a window and a confirmInterval.
+	// regrowthDivisor is how many bytes a follower must acknowledge to regain one byte of its
+	// window. The growth is slow because each loss wastes up to a window and a confirmInterval.
 	regrowthDivisor = 16
 	// minRoundBytes is the least that a round is charged, which limits the number of small rounds.
 	minRoundBytes = 128 << 10
