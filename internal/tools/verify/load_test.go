@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/testutil/brokershim"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -41,12 +42,21 @@ func TestKeysPassWithRestartsAndFaults(t *testing.T) {
 
 func TestKeysFailOnBrokerThatIgnoresThem(t *testing.T) {
 	t.Parallel()
-	o := shortRun(t, shimmed(t, brokershim.On(func(req *kmsg.CreateTopicsRequest, forward brokershim.Forward) kmsg.Response {
+	ignoreSettings := brokershim.On(func(req *kmsg.CreateTopicsRequest, forward brokershim.Forward) kmsg.Response {
 		req.Topics[0].Configs = slices.DeleteFunc(req.Topics[0].Configs, func(c kmsg.CreateTopicsRequestTopicConfig) bool {
 			return strings.HasPrefix(c.Name, "dedup.")
 		})
 		return forward(req)
-	})))
+	})
+	// Without a fatal error, the run would wait its whole timeout for counters that never come.
+	rejectCounters := brokershim.On(func(req *kmsg.ListOffsetsRequest, forward brokershim.Forward) kmsg.Response {
+		resp := forward(req).(*kmsg.ListOffsetsResponse)
+		if wire.RequestsKeyStats(req) {
+			resp.Topics[0].Partitions[0].ErrorCode = kerr.InvalidRequest.Code
+		}
+		return resp
+	})
+	o := shortRun(t, shimmed(t, brokershim.Chain(ignoreSettings, rejectCounters)))
 	o.Keys = true
 	// Four producers and their successors send the first keys of two sequences.
 	r := mustRun(t, o)
