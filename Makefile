@@ -30,7 +30,17 @@ SEQUENTIAL := EveryAPI LargestResponsesStayWithinAllocationLimit ProduceCostIsLi
 	TimestampLookupMatchesLinearScan FetchSessionMatchesFullFetches \
 	LateRetryOnFollowerDoesNotBlockExpiredProducer \
 	SilentConnectionsBlockNoLogin TenThousandMembers KeyDecisionsMatchModel \
-	PowerCutAfterEveryOperationKeepsKeysExact LeaderChangeAtEveryEntryStoresEachKeyOnce
+	PowerCutAfterEveryOperationKeepsKeysExact LeaderChangeAtEveryEntryStoresEachKeyOnce \
+	DeadLettersOfEachCodecAndSize OneConflictAmongManyRecordsGivesOneDeadLetter \
+	CommitsBelowLowWaterMarkReuseTheirSpace OversizedMessagesAreDropped FramesOfEverySizeArriveIntact
+
+# The same holds for the partition's tests that build a cluster and start no goroutine, because they
+# step all replicas from their own.
+STEPPED = $(shell awk -F '[ ()]' '/^func Test/ { name = substr($$2, 5); stepped = concurrent = 0 } \
+	/[a-z]Cluster[()]/ { stepped = 1 } /go func|\.Go[()]|background[()]|open(Stack|With|Files)|synctest/ { concurrent = 1 } \
+	/^}/ { if (name && stepped && !concurrent) print name "$$"; name = "" }' internal/replication/partition/*_test.go)
+
+RACE_PACKAGES := $(addprefix ./internal/,$(CONCURRENT)) ./producer
 
 # `make lint` runs all of go vet, so the tests need not repeat a part of it for each set of flags.
 GO_TEST := go test -vet=off
@@ -46,7 +56,7 @@ CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer
 SOAK := soak-build soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
 	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle
 
-.PHONY: build docs packages test lint race sim tools integration-core integration test-monitoring chaos bench bench-scope soak $(SOAK)
+.PHONY: build docs packages test lint race race-build sim tools integration-core integration test-monitoring chaos bench bench-scope soak $(SOAK)
 
 build:
 	go build -o oncemq ./cmd/oncemq
@@ -70,24 +80,30 @@ docs:
 		$(sort $(dir $(shell grep -rl --include='*_test.go' 'docgen\.Check' ./internal ./test)))
 
 # Each checkout has its own cache, because cached findings keep their paths, and the exclusions do
-# not match the paths of another checkout.
+# not match the paths of another checkout. A new cache starts with the analysis of the dependencies.
 lint: export GOLANGCI_LINT_CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/oncemq-lint$(CURDIR)
 lint:
 	@! gofmt -l . | sed 's/$$/: not formatted/' | grep .
+	set -e; test -d "$$GOLANGCI_LINT_CACHE" || for module in $(MODULES); do \
+		(cd $$module && "$(CURDIR)/.ci/seed-lint-cache" $(GOLANGCI_LINT)); done
 	set -e; for module in $(MODULES); do (cd $$module && \
 		go mod tidy -diff && go vet -tags integration,soak ./... && $(GOLANGCI_LINT) run ./...); done
 	$(GO_TEST) ./test/lint
 
 # By default the race detector sleeps for a second at the exit of each test binary.
 race:
-	GORACE=atexit_sleep_ms=50 $(GO_TEST) -race -skip "^Test($$(echo $(SEQUENTIAL) | tr ' ' '|'))" \
-		$(addprefix ./internal/,$(CONCURRENT)) ./producer
+	@GORACE=atexit_sleep_ms=50 $(GO_TEST) -race -skip "^Test($$(echo '$(SEQUENTIAL) $(STEPPED)' | tr ' ' '|'))" \
+		$(RACE_PACKAGES)
 	GORACE=atexit_sleep_ms=50 $(GO_TEST) -race -run "^Test($$(echo $(NODE_RACE) | tr ' ' '|'))$$" ./internal/cluster/node
 
-# `make test` runs the node simulation with seeds 3 to 5, and with shorter sequences of faults.
+# Compiles what `make race` needs into the build cache. .ci/run does this while other tests wait.
+race-build:
+	@go list -race -test -export $(RACE_PACKAGES) ./internal/cluster/node >/dev/null
+
+# `make test` runs the node simulation with shorter sequences of faults, and soak-nodesim with more
+# seeds.
 sim:
 	go run ./test/sim
-	$(GO_TEST) -timeout 30m ./test/nodesim -run 'Seeds|Drill' -skip 'PartialSeeds|DrillSeeds' -first-seed 6
 	$(GO_TEST) -timeout 30m ./test/nodesim -run 'PartialSeeds|DrillSeeds' -partial-seeds 2 -drill-seeds 2 -episodes 3
 
 tools:
