@@ -95,6 +95,7 @@ var (
 	walCheckpoints = counter("oncemq_wal_checkpoints_total", "Times that the start of the write-ahead log advanced after segments were synced.")
 	walFlushes     = counter("oncemq_wal_flushes_total", "Flushes of partitions that the write-ahead log made durable.")
 	walFrames      = counter("oncemq_wal_frames_total", "Writes to the write-ahead log, each with one fsync.")
+	walOverlapped  = counter("oncemq_wal_overlapped_frames_total", "Writes to the write-ahead log that began while an earlier one was in flight.")
 
 	cleanerDirty    = gauge("oncemq_cleaner_dirty_bytes", "Bytes of the local replicas of compacted topics that are not compacted yet, including their active segments.")
 	cleanerBacklog  = gauge("oncemq_cleaner_backlog_offsets", "Offsets that are due for compaction on this node.")
@@ -142,7 +143,7 @@ var (
 
 var nodeMetrics = []metric{
 	producers, producersMax, producersRemoved, leaderships, diskFree, diskSize, diskFull, diskWaiting, diskReopened,
-	walBytes, walBypasses, walCheckpoints, walFlushes, walFrames,
+	walBytes, walBypasses, walCheckpoints, walFlushes, walFrames, walOverlapped,
 	cleanerDirty, cleanerBacklog, cleanerRunning, cleanerPasses, cleanerFailures, cleanerRead, cleanerWritten,
 	sleepingReplicas, awakeReplicas,
 	resignations, flushDelay, stalledConnections,
@@ -204,6 +205,7 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(walCheckpoints, v.WAL.Checkpoints)
 	s.put(walFlushes, v.WAL.Records)
 	s.put(walFrames, v.WAL.Frames)
+	s.put(walOverlapped, v.WAL.Overlapped)
 	s.put(cleanerDirty, v.Cleaner.DirtyBytes)
 	s.put(cleanerBacklog, v.Cleaner.Backlog)
 	s.put(cleanerRunning, v.Cleaner.Running)
