@@ -52,6 +52,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/raftlog/recorder.go", "one goroutine writes all recovery points"},
 	{"concurrency", "internal/storage/raftlog/snapshot_set.go", "snapshots are written and removed in the background"},
 	{"concurrency", "internal/storage/raftlog/wal.go", "loops announce their appends without a lock"},
+	{"concurrency", "internal/storage/raftlog/wal_flush.go", "loops and flushers reuse the flushes that join the WAL"},
 	{"concurrency", "internal/storage/raftlog/wal_replay.go", "syncs the replayed segments in parallel"},
 	{"concurrency", "internal/storage/raftlog/writer.go", "the queue between a loop and its flusher"},
 	{"concurrency", "internal/storage/seglog/buffer.go", "readers and the scrubber share the appender's buffer"},

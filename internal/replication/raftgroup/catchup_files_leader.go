@@ -152,7 +152,8 @@ func (t *fileTransfer) readParts(lacks raftlog.Missing, mismatch bool) func(limi
 		for r.err == nil && !r.final && r.bytes < limit && len(r.messages) < maxRoundMessages {
 			var data []byte
 			data, r.err = files.Read(r.lacks.Next, min(limit-r.bytes, maxMessageBytes))
-			if r.final = len(data) == 0; r.final {
+			r.final = len(data) == 0
+			if r.final {
 				break
 			}
 			r.messages = append(r.messages, &pb.Message{

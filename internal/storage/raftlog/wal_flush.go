@@ -120,10 +120,11 @@ func (w *Writer) awaitFrames(cause error) (waits bool, err error) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if err = cmp.Or(u.err, cause); cause != nil && isFatal(cause) {
+	err, u.err = cmp.Or(u.err, cause), nil
+	if cause != nil && isFatal(cause) {
 		err = cause
 	}
-	if u.err = nil; u.inFrames == 0 {
+	if u.inFrames == 0 {
 		return false, err
 	}
 	u.err, u.bypass = err, true
@@ -138,7 +139,8 @@ func (w *Writer) awaitFrames(cause error) (waits bool, err error) {
 // been delivered. Otherwise it is stranded. The caller must hold f.mu.
 func (f *Flushers) leaveFrame(l *loggedFlush, complete bool) {
 	w, u := l.writer, &l.writer.wal
-	if u.inFrames--; complete {
+	u.inFrames--
+	if complete {
 		u.logged = slices.Delete(u.logged, 0, 1)
 		l.recycle()
 	}

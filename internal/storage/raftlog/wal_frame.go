@@ -132,7 +132,8 @@ func (fr *frame) execute(f *Flushers) {
 	}
 	f.mu.Lock()
 	fr.took = Ticks(f.meter.now.Load() - fr.beganTick)
-	if a.endFrame(fr, err); a.completing {
+	a.endFrame(fr, err)
+	if a.completing {
 		f.mu.Unlock()
 		return
 	}

@@ -50,7 +50,8 @@ func (w *Window) Observe(slot Slot, took time.Duration, next Sequence) {
 		w.extra, w.score = 0, 0
 	case slot.Sequence < w.shrunkAt:
 	case slot.Overlap > 0 && took > w.alone*3/2:
-		if w.score += slowScore; w.score <= shrinkScore {
+		w.score += slowScore
+		if w.score <= shrinkScore {
 			w.extra, w.score, w.shrunkAt = max(w.extra-1, 0), 0, next
 		}
 	case slot.Overlap > 0 || w.extra == 0:
