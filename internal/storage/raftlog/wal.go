@@ -44,6 +44,7 @@ type WALStats struct {
 	Bytes       int64 // size of the files
 	Frames      int64 // writes, each with one sync
 	Overlapped  int64 // frames that began while another was in flight
+	Reordered   int64 // frames that were durable before an earlier one
 	Records     int64 // flushes that the frames made durable
 	Bypassed    int64 // small flushes that synced their segments because the WAL had no space
 	Checkpoints int64 // times that the start of the WAL has advanced
@@ -87,8 +88,8 @@ type writeAhead struct {
 	// unrecorded is a layout whose record hit a full disk, or zero. The state file may write it at any
 	// time, so no other layout may follow until it is durable. The running walLayoutJob owns it.
 	unrecorded wal.Layout
-	// resumeAt is above a frame that may be invalid, and above those that were in flight with it. No
-	// frame begins until the start is there.
+	// resumeAt is above a frame that may be invalid, and above those that were in flight with it.
+	// No frame begins until the start is there.
 	resumeAt wal.Sequence
 	failed   bool // the WAL stays as it is for the next start
 }

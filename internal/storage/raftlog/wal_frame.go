@@ -162,6 +162,9 @@ func (fr *frame) execute(f *Flushers) {
 func (a *writeAhead) endFrame(fr *frame, err error) {
 	fr.ended = true
 	if err == nil {
+		if !a.frames[0].ended {
+			a.stats.Reordered++
+		}
 		if a.cfg.Now != nil {
 			a.window.Observe(fr.slot, a.cfg.Now().Sub(fr.began), a.ring.Next())
 		}

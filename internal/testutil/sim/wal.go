@@ -30,6 +30,7 @@ const (
 	walReplayCrashed   = "crashes during a WAL replay"
 	walReplayFull      = "full disks during a WAL replay"
 	walWriteCut        = "power losses during a WAL write"
+	walReorderedCut    = "power losses with a WAL frame on disk before an earlier one"
 	walCheckpointCut   = "crashes aimed at a WAL checkpoint"
 	walWriteFailed     = "failed WAL writes and syncs"
 	walWriteFull       = "WAL writes and syncs that found the disk full"
@@ -43,7 +44,7 @@ const (
 
 var walSituations = []string{
 	walFrames, walShared, walOverlapped, walReused, walBypassed, walCheckpoints, walErased, walVoided, walReplayed, walReplayedOff,
-	walReplayCrashed, walReplayFull, walWriteCut, walCheckpointCut, walWriteFailed, walWriteFull,
+	walReplayCrashed, walReplayFull, walWriteCut, walReorderedCut, walCheckpointCut, walWriteFailed, walWriteFull,
 	walInMemory, walBufferKilled, walBufferCut, walBufferTruncated, walBufferRolled, walBufferFull,
 }
 
@@ -177,8 +178,26 @@ func (p *process) stepFlushers() bool {
 	if p.wal.cut != nil {
 		p.node.disk = p.wal.cut
 		p.node.powerOff()
+	} else if now.Reordered > before.Reordered && p.node.world.fault(4*p.node.world.swarm.WALFaults) {
+		p.cutBehindFrame()
 	}
 	return worked
+}
+
+// cutBehindFrame keeps a frame from the disk that a later one has overtaken, and cuts the power
+// once the replicas have had time to send any acknowledgment.
+func (p *process) cutBehindFrame() {
+	w := p.node.world
+	p.flushing = true
+	p.later(w.between(0, 4*w.swarm.Turn), func() {
+		p.flushing = false
+		if w.healed {
+			p.flush()
+			return
+		}
+		w.counts[walReorderedCut]++
+		p.node.powerOff()
+	})
 }
 
 // countBuffered counts a situation if the node has entries that are not in their segment file.
