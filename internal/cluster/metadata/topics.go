@@ -26,9 +26,9 @@ type CreateTopic struct {
 	// DeletedSince, if not 0, acts like AfterDeletion if View.DeletedAt is at or after this time
 	// when the command is applied. It is in milliseconds by the proposer's clock.
 	DeletedSince int64 `json:"deleted_since,omitempty"`
-	// Predecessor, if not nil, is View.LastDeleted from before the proposer's metadata barrier. After
-	// a later deletion of the name, the command is rejected with ErrTopicExists, because other nodes
-	// may still use the deleted topic. It needs Version3.
+	// Predecessor, if not nil, is View.LastDeleted from before the proposer's metadata barrier.
+	// After a later deletion of the name, the command is rejected with ErrTopicExists, because
+	// other nodes may still use the deleted topic. It needs Version3.
 	Predecessor *ID `json:"predecessor,omitempty"`
 	// Settings are the topic's overrides.
 	Settings Settings `json:"settings,omitempty"`

@@ -26,8 +26,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
-// flusherCount is the number of concurrent writes and fsyncs. The WAL's frames share these flushers,
-// and leave at least 16 to the Raft groups. The file system merges parallel fsyncs.
+// flusherCount is the number of concurrent writes and fsyncs. The WAL's frames share these
+// flushers, and leave at least 16 to the Raft groups. The file system merges parallel fsyncs.
 const flusherCount = 16 + wal.MaxFramesInFlight
 
 // firstNode is the ID of a standalone node.

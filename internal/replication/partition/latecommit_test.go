@@ -69,7 +69,8 @@ func TestBatchCostsOneAppendAndOneTurnPerFollower(t *testing.T) {
 	a.wantHighWatermark(batches + 1)
 }
 
-// With one batch per tick, ticks cost a follower no turn, and heartbeat responses cost the leader none.
+// With one batch per tick, ticks cost a follower no turn, and heartbeat responses cost the leader
+// none.
 func TestTicksShareTheTurnsOfBatches(t *testing.T) {
 	c, l, a, _ := steadyCluster(t, nil)
 	const batches, heartbeats = 10, 5

@@ -157,8 +157,8 @@ func newLongLink(t *testing.T) *longLink {
 	return k
 }
 
-// finish waits until the learner has caught up, and checks that the leader read at most extra rounds
-// twice. It returns the round trips.
+// finish waits until the learner has caught up, and checks that the leader read at most extra
+// rounds twice. It returns the round trips.
 func (k *longLink) finish(extra int64) int {
 	k.t.Helper()
 	count := k.roundTripsUntil("the learner", func() bool {

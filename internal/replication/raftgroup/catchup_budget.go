@@ -47,9 +47,9 @@ type BulkPeers interface {
 }
 
 // CatchUpBudget limits what the leaders on one node read for lagging followers, per peer node. A
-// leader claims one round at a time and queues again once it is sent, so the Raft groups take turns,
-// and one that is alone gets the whole window. Learners are also throttled (catchup_throttle.go).
-// It is safe for concurrent use.
+// leader claims one round at a time and queues again once it is sent, so the Raft groups take
+// turns, and one that is alone gets the whole window. Learners are also throttled
+// (catchup_throttle.go). It is safe for concurrent use.
 type CatchUpBudget struct {
 	bulk BulkPeers
 	// window limits the rounds that are being read or are unacknowledged, for one peer.

@@ -91,8 +91,8 @@ func (s *stream) recordRound(now time.Time, more bool) {
 }
 
 // mayReadAhead reports whether a round may be read behind those in flight. It stops before their
-// claims can expire, so a stalled follower gets no more than the window. On a slow link, more rounds
-// would only wait in a queue, ahead of those of other Raft groups.
+// claims can expire, so a stalled follower gets no more than the window. On a slow link, more
+// rounds would only wait in a queue, ahead of those of other Raft groups.
 func (v *peerProgress) mayReadAhead(now time.Time, window int) bool {
 	if !v.inRound() || !v.continues || v.losses > 0 || v.down || now.Sub(v.sentRounds[0].sentAt) > maxSilence {
 		return false

@@ -31,8 +31,8 @@ type wakeFilter struct {
 	// heartbeats means that a leader has applied its whole log, so the heartbeat responses of
 	// followers that nobody reads can wait for its next tick.
 	heartbeats bool
-	// tick means that a follower has just heard from its leader, so its next tick is not urgent. That
-	// one tick waits, and then runs ahead of the later mail.
+	// tick means that a follower has just heard from its leader, so its next tick is not urgent.
+	// That one tick waits, and then runs ahead of the later mail.
 	tick bool
 }
 

@@ -23,8 +23,8 @@ func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) err
 	if slices.ContainsFunc(req.Groups, func(g kmsg.OffsetFetchRequestGroup) bool { return g.Topics == nil }) && find.TopicFilter() != nil {
 		find.Confirm() // stale ACLs would hide offsets without an error
 	}
-	// A denial or an unknown topic can update the view. A topic that was authorized before then must
-	// not appear to have no offsets.
+	// A denial or an unknown topic can update the view. A topic that was authorized before then
+	// must not appear to have no offsets.
 	first := find.Guard
 	listed := func(topic string) bool { return first.ListsTopic(topic) || find.ListsTopic(topic) }
 	fetches := make([]groupFetch, len(req.Groups))

@@ -42,7 +42,8 @@ func (n *walNode) writeFrame(fr *frame) {
 }
 
 // Three frames reach the disk in every order, and each of them may fail. The first and the last
-// belong to one group. A frame is acknowledged once all up to it are durable, and no crash loses it.
+// belong to one group. A frame is acknowledged once all up to it are durable, and no crash loses
+// it.
 func TestOverlappingFramesInEveryOrder(t *testing.T) {
 	for _, order := range [][]int{{0, 1, 2}, {0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}} {
 		t.Run(fmt.Sprint(order), func(t *testing.T) {
@@ -85,8 +86,8 @@ func writeInOrder(t *testing.T, order []int, failing int, failure error) {
 	}
 }
 
-// The WAL has no space for one flush, and has space again while the group's next flush is under way.
-// A frame would make only that one durable.
+// The WAL has no space for one flush, and has space again while the group's next flush is under
+// way. A frame would make only that one durable.
 func TestFlushCannotJoinBehindStrandedOne(t *testing.T) {
 	n := startedWALNode(t, 1, 1<<20)
 	g, f := n.groups[0], n.flushers

@@ -26,8 +26,8 @@ type Condition struct {
 	// connections with only small writes pass. Small writes that the proxy reads together count as
 	// one. It must be below 32 KiB.
 	PacketBytesMax int
-	// LargeWindow lets a connection have 128 MiB in flight instead of 2 MiB, as large TCP buffers do.
-	// Delay then does not limit its rate.
+	// LargeWindow lets a connection have 128 MiB in flight instead of 2 MiB, as large TCP buffers
+	// do. Delay then does not limit its rate.
 	LargeWindow bool
 }
 

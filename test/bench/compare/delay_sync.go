@@ -43,7 +43,8 @@ func syncLoads(slowdown int) []syncLoad {
 	}
 }
 
-// severalProducers are the loads with which one producer exceeds its five requests in flight to a node.
+// severalProducers are the loads with which one producer exceeds its five requests in flight to a
+// node.
 var severalProducers = []syncLoad{steadyLoad(syncDelay, 2000, 6, 4), steadyLoad(syncDelay, 2000, 300, 4)}
 
 // syncRow measures the median produce latency of each load on count nodes. It may be limit syncs.
