@@ -6,7 +6,9 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -48,7 +50,7 @@ func findInLogs(t *testing.T, data, text string) (name string, content []byte, a
 	}
 	for _, name := range logs {
 		content, err := os.ReadFile(name)
-		if err != nil {
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a running broker may have deleted it
 			t.Fatal(err)
 		}
 		if at := bytes.Index(content, []byte(text)); at >= 0 {
