@@ -188,5 +188,5 @@ func (h Header) validProducer() bool {
 	if h.ProducerID == -1 {
 		return h.ProducerEpoch == -1
 	}
-	return h.ProducerID >= 0 && h.ProducerEpoch >= 0 && h.BaseSequence >= 0
+	return h.ProducerID >= 0 && h.ProducerEpoch >= 0 && (h.BaseSequence >= 0 || h.Control())
 }

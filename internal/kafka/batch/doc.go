@@ -29,7 +29,8 @@
 //
 //	(B1) HeaderSize <= h.Size <= len(input), and the CRC matches those h.Size bytes
 //	(B2) 1 <= h.Count == h.LastOffsetDelta + 1
-//	(B3) producer ID, epoch and base sequence are all >= 0, or ID and epoch are -1
+//	(B3) producer ID, epoch and base sequence are all >= 0, or ID and epoch are -1; a
+//	     transaction marker has no sequence
 //	(B4) 0 <= h.BaseOffset <= MaxBaseOffset, so h.NextOffset() does not overflow
 //
 // CheckCompacted relaxes (B2) to 1 <= h.Count <= h.LastOffsetDelta + 1.

@@ -148,8 +148,9 @@ func (h Header) AppendTime() int64 {
 }
 
 // Identity returns the batch's identity. The header must have passed CheckProduce or CheckStored.
+// A marker has no sequence, and so has the identity of a batch without a producer ID.
 func (h Header) Identity() Identity {
-	if h.ProducerID < 0 {
+	if h.ProducerID < 0 || h.Control() {
 		return Identity{ID: -1, Epoch: -1, First: -1, Last: -1}
 	}
 	return Identity{

@@ -1,0 +1,59 @@
+package txn
+
+import "time"
+
+// Connection numbers a node's client connections from 1, in the order in which it accepts them.
+type Connection uint64
+
+// Init is an InitProducerId request with a transactional ID.
+type Init struct {
+	TransactionalID string
+	// Pair is NoPair unless the producer wants to raise its own epoch (KIP-360).
+	Pair    Pair
+	Timeout time.Duration
+}
+
+// Add is an AddPartitionsToTxn or AddOffsetsToTxn request.
+type Add struct {
+	TransactionalID string
+	Pair            Pair
+	Participants    []Participant
+	Connection      Connection
+}
+
+// End is an EndTxn request.
+type End struct {
+	TransactionalID string
+	Pair            Pair
+	Commit          bool
+	// RaiseEpoch is set from EndTxn v5 (KIP-890).
+	RaiseEpoch bool
+	Connection Connection
+}
+
+// State is the state of a transactional ID, as Kafka names it.
+type State string
+
+// The states that DescribeTransactions and ListTransactions report.
+const (
+	StateEmpty          State = "Empty"
+	StateOngoing        State = "Ongoing"
+	StatePrepareCommit  State = "PrepareCommit"
+	StatePrepareAbort   State = "PrepareAbort"
+	StateCompleteCommit State = "CompleteCommit"
+	StateCompleteAbort  State = "CompleteAbort"
+)
+
+// Description is what a coordinator reports about a transactional ID.
+type Description struct {
+	TransactionalID string
+	Pair            Pair
+	State           State
+	Timeout         time.Duration
+	// Started is when the ongoing transaction began, or else the last one, in Unix milliseconds. It
+	// is -1 if there is neither.
+	Started int64
+	// Participants are those of the ongoing transaction, or else those that lack the marker of the
+	// last one. Listings leave them out.
+	Participants []Participant
+}
