@@ -112,7 +112,7 @@ func explainUnsupported(ctx context.Context, node *kgo.Broker, cause error) erro
 	switch versions := kversion.FromApiVersionsResponse(resp); {
 	case versions.HasKey(int16(wire.KeyAdmin)):
 		return cause
-	case versions.HasKey(int16(kmsg.EndTxn)): // OnceMQ has no transactions
+	case versions.HasKey(int16(kmsg.EndTxn)): // releases without the admin API had no transactions
 		return ErrNotOnceMQ
 	}
 	return ErrOldRelease

@@ -30,7 +30,7 @@ func TestEveryNodeRejectsTransactions(t *testing.T) {
 }
 
 // transactionsHint is part of every error message about transactions.
-const transactionsHint = "no transactions: remove transactional.id"
+const transactionsHint = "set the cluster setting transactions.enable=true"
 
 func rejectsTransactions(t *testing.T, b *brokerproc.Broker) {
 	t.Helper()

@@ -222,6 +222,30 @@ var apis = [...]*api{
 		},
 		rejection: layout{throttle, rows(name, rows(errorCode, index, unknown(12)))},
 	},
+	kmsg.AddPartitionsToTxn: { // from v4, only Kafka's brokers send it
+		name: "AddPartitionsToTxn", min: 0, max: 3, flexible: 3, bytesMax: FrameBytesMax,
+		request:   layout{text, fixed(10), entries[kmsg.AddPartitionsToTxnRequestTopic](name, entries[int32](index))},
+		rejection: layout{throttle, rows(name, rows(index, errorCode))},
+	},
+	kmsg.AddOffsetsToTxn: {
+		name: "AddOffsetsToTxn", min: 0, max: 4, flexible: 3, bytesMax: shortBytesMax,
+		request:   layout{text, fixed(10), text},
+		rejection: layout{throttle, errorCode},
+	},
+	kmsg.EndTxn: {
+		name: "EndTxn", min: 0, max: 5, flexible: 3, bytesMax: shortBytesMax,
+		request:   layout{text, fixed(11)},
+		rejection: layout{throttle, errorCode, unknown(10).from(5)},
+	},
+	kmsg.TxnOffsetCommit: {
+		name: "TxnOffsetCommit", min: 0, max: 6, flexible: 3, bytesMax: FrameBytesMax,
+		request: layout{
+			text, text, fixed(10), fixed(4).from(3), text.from(3), text.from(3),
+			entries[kmsg.TxnOffsetCommitRequestTopic](name.upTo(5), topicID.from(6),
+				entries[kmsg.TxnOffsetCommitRequestTopicPartition](index, fixed(8), fixed(4).from(2), text)),
+		},
+		rejection: layout{throttle, rows(name.upTo(5), topicID.from(6), rows(index, errorCode))},
+	},
 	kmsg.DescribeACLs: {
 		name: "DescribeAcls", min: 0, max: 3, flexible: 2, bytesMax: shortBytesMax,
 		request:   acl,
@@ -364,6 +388,16 @@ var apis = [...]*api{
 		name: "UnregisterBroker", min: 0, max: 0, flexible: 0, bytesMax: shortBytesMax,
 		request:   layout{fixed(4)},
 		rejection: layout{throttle, errorCode, nullText},
+	},
+	kmsg.DescribeTransactions: {
+		name: "DescribeTransactions", min: 0, max: 0, flexible: 0, bytesMax: FrameBytesMax,
+		request:   layout{entries[string](name)},
+		rejection: layout{throttle, rows(errorCode, name, emptyText, zeros(22), emptyArray)},
+	},
+	kmsg.ListTransactions: {
+		name: "ListTransactions", min: 0, max: 2, flexible: 0, bytesMax: FrameBytesMax,
+		request:   layout{details[string](text), details[int64](fixed(8)), fixed(8).from(1), text.from(2)},
+		rejection: layout{throttle, errorCode, emptyArray, emptyArray},
 	},
 	kmsg.ConsumerGroupHeartbeat: {
 		name: "ConsumerGroupHeartbeat", min: 0, max: 1, flexible: 0, bytesMax: FrameBytesMax,

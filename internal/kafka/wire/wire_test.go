@@ -54,8 +54,8 @@ func TestFlexibleVersionsMatchKmsg(t *testing.T) {
 			t.Errorf("name of key %d is %s, want %s", int16(s.key), got, want)
 		}
 	}
-	if Key(24).Flexible(9) || Key(24).String() != "API key 24" {
-		t.Error("API key 24 is treated as known")
+	if Key(27).Flexible(9) || Key(27).String() != "API key 27" {
+		t.Error("API key 27 is treated as known")
 	}
 }
 
@@ -139,7 +139,7 @@ func TestFrameSizeLimits(t *testing.T) {
 			t.Errorf("%s: a frame of %d bytes is accepted", s.key, a.bytesMax+1)
 		}
 	}
-	if err := (Prefix{Key: 24}).CheckFrame(10); err == nil || !strings.Contains(err.Error(), "unknown API key 24") {
+	if err := (Prefix{Key: 27}).CheckFrame(10); err == nil || !strings.Contains(err.Error(), "unknown API key 27") {
 		t.Errorf("unknown key: %v", err)
 	}
 }

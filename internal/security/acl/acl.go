@@ -52,6 +52,9 @@ func Topic(name string) Resource { return Resource{TopicType, name} }
 // Group returns the resource of a consumer group.
 func Group(id string) Resource { return Resource{GroupType, id} }
 
+// TransactionalID returns the resource of a transactional ID.
+func TransactionalID(id string) Resource { return Resource{TransactionalIDType, id} }
+
 // String returns TYPE:NAME, such as Topic:payments.
 func (r Resource) String() string { return r.Type.String() + ":" + r.Name }
 

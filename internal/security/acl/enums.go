@@ -5,9 +5,8 @@ import "strconv"
 // ResourceType is the kind of a Resource.
 type ResourceType int8
 
-// The resource types. ACLs for transactional IDs and delegation tokens can be stored, so that
-// those of a Kafka cluster can be copied, but no request depends on them. For UserType, see
-// Set.Predecessors.
+// The resource types. ACLs for delegation tokens can be stored, so that those of a Kafka cluster
+// can be copied, but no request depends on them. For UserType, see Set.Predecessors.
 const (
 	AnyType ResourceType = 1 + iota // in a Filter only
 	TopicType

@@ -1,5 +1,5 @@
 // Package errcode defines the Kafka error codes that the broker returns, and maps the errors of
-// partitions, metadata and the group coordinator to codes and client-facing messages.
+// partitions, metadata and the coordinators to codes and client-facing messages.
 //
 // Clients decide by the code whether to retry, so a code must never say "not stored" about a batch
 // whose outcome is unknown.
@@ -11,6 +11,7 @@ import (
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -19,6 +20,8 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -84,8 +87,12 @@ const (
 	OutOfOrderSequenceNumber   Code = 45
 	DuplicateSequenceNumber    Code = 46
 	InvalidProducerEpoch       Code = 47
+	InvalidTxnState            Code = 48
+	InvalidProducerIDMapping   Code = 49
+	InvalidTransactionTimeout  Code = 50
 	TransactionalIDNotAllowed  Code = 53 // TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 	SecurityDisabled           Code = 54
+	OperationNotAttempted      Code = 55
 	StorageError               Code = 56
 	LogDirNotFound             Code = 57
 	SaslAuthenticationFailed   Code = 58
@@ -107,14 +114,17 @@ const (
 	NoReassignmentInProgress   Code = 85
 	GroupSubscribedToTopic     Code = 86
 	InvalidRecord              Code = 87
+	UnstableOffsetCommit       Code = 88
+	ThrottlingQuotaExceeded    Code = 89
+	ProducerFenced             Code = 90
 	ResourceNotFound           Code = 91
 	DuplicateResource          Code = 92
 	UnacceptableCredential     Code = 93
-	ThrottlingQuotaExceeded    Code = 89
 	InvalidUpdateVersion       Code = 95
 	FeatureUpdateFailed        Code = 96
 	UnknownTopicID             Code = 100
 	BrokerIDNotRegistered      Code = 102
+	TransactionalIDNotFound    Code = 105
 	FetchSessionTopicIDError   Code = 106
 	FencedMemberEpoch          Code = 110
 	UnreleasedInstanceID       Code = 111
@@ -213,6 +223,15 @@ var errorCodes = []struct {
 	{consumer.ErrCommitVersion, UnsupportedVersion},
 	{consumer.ErrDisabled, UnsupportedVersion},
 	{consumer.ErrNoTopics, CoordinatorLoadInProgress},
+	{txn.ErrDisabled, TransactionalIDNotAllowed},
+	{txn.ErrFenced, InvalidProducerEpoch}, // see OfTransaction
+	{txn.ErrProducerID, InvalidProducerIDMapping},
+	{txn.ErrInvalidState, InvalidTxnState},
+	{txn.ErrTimeout, InvalidTransactionTimeout},
+	{txn.ErrTooManyParticipants, InvalidTxnState},
+	{txn.ErrNotFound, TransactionalIDNotFound},
+	{txn.ErrMarkersPending, CoordinatorLoadInProgress},
+	{txn.ErrFull, CoordinatorNotAvailable},
 	{context.DeadlineExceeded, RequestTimedOut},
 	{context.Canceled, RequestTimedOut},
 }
@@ -234,6 +253,31 @@ func OfGroup(err error) int16 {
 	}
 	c, _ := Of(err)
 	return int16(c)
+}
+
+// producerFencedFrom has the first version of each API whose clients know PRODUCER_FENCED
+// (KIP-588). Produce and TxnOffsetCommit have no such version.
+var producerFencedFrom = map[kmsg.Key]int16{kmsg.InitProducerID: 4, kmsg.AddPartitionsToTxn: 2, kmsg.AddOffsetsToTxn: 2, kmsg.EndTxn: 2}
+
+// OfTransaction returns the code for a result of the transaction coordinator in the response to a
+// request. err may be nil. Only the errors of package txn are fatal: after any other the request
+// may still take effect, and the client must repeat it.
+func OfTransaction(err error, request wire.Prefix) Code {
+	if err == nil {
+		return None
+	}
+	switch code, _ := Of(err); code {
+	case InvalidProducerEpoch:
+		if first, ok := producerFencedFrom[kmsg.Key(request.Key)]; ok && request.Version >= first {
+			return ProducerFenced
+		}
+		return code
+	case TransactionalIDNotAllowed, InvalidProducerIDMapping, InvalidTxnState, InvalidTransactionTimeout, TransactionalIDNotFound,
+		CoordinatorLoadInProgress, NotCoordinator:
+		return code
+	default:
+		return CoordinatorNotAvailable
+	}
 }
 
 // OfFault returns the code for a batch that failed validation.

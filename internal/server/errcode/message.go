@@ -110,8 +110,13 @@ func FaultMessage(f batch.Fault, h batch.Header, size int) string {
 	}
 }
 
-// MsgNoTransactions rejects a transactional request, where the response has a message field.
-const MsgNoTransactions = "OnceMQ has idempotent producers and no transactions: remove transactional.id from the producer's settings"
+// MsgNoTransactions rejects a transactional request while transactions.enable is false, where the
+// response has a message field.
+const MsgNoTransactions = "transactions are disabled: set the cluster setting transactions.enable=true, " +
+	"or remove transactional.id from the producer's settings"
+
+// MsgTransactionalIDDenied is the message of TRANSACTIONAL_ID_AUTHORIZATION_FAILED for a denial.
+const MsgTransactionalIDDenied = "not authorized for the transactional ID"
 
 // MsgTopicUnconfirmed explains that a topic was not found but may exist.
 const MsgTopicUnconfirmed = "broker cannot confirm at the moment whether the topic exists"

@@ -59,7 +59,7 @@ func TestUnsupportedCoordinatorTypesAreFatal(t *testing.T) {
 			for kind, want := range map[int8]struct {
 				code int16
 				text string
-			}{1: {53, "no transactions: remove transactional.id"}, 2: {42, "type 2"}, -1: {42, "type -1"}} {
+			}{1: {53, "set the cluster setting transactions.enable=true"}, 2: {42, "type 2"}, -1: {42, "type -1"}} {
 				if kind == 1 && v > 3 { // Java shows the message for this code
 					want.code = 35
 				}

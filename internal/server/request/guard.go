@@ -15,9 +15,10 @@ import (
 type Rule struct {
 	// Open means that the API needs no ACL.
 	Open bool
-	// Cluster is needed on the cluster, and Group on the consumer group that is the request's first
-	// field. Without it, Call.Decode rejects the whole request, and the handler does not run.
-	Cluster, Group acl.Operation
+	// Cluster is needed on the cluster, and Group or TransactionalID on the consumer group or
+	// transactional ID that is the request's first field. Without it, Call.Decode rejects the whole
+	// request, and the handler does not run.
+	Cluster, Group, TransactionalID acl.Operation
 	// Topics is needed on each topic, which TopicResolver ensures, and Groups on each consumer group.
 	// With Cluster and no Topics, the request may use all topics.
 	Topics, Groups acl.Operation
@@ -33,7 +34,7 @@ type Rule struct {
 
 // Check returns an error unless the rule either is open or restricts something.
 func (r Rule) Check() error {
-	if restricts := r.Cluster|r.Group|r.Topics|r.Groups != 0 || r.Custom; restricts == r.Open {
+	if restricts := r.Cluster|r.Group|r.TransactionalID|r.Topics|r.Groups != 0 || r.Custom; restricts == r.Open {
 		return errors.New("rule must be either open or restricted")
 	}
 	return nil
@@ -47,10 +48,10 @@ type Access struct {
 	Rule   Rule
 }
 
-// authorize applies Rule.Cluster and Rule.Group to a well-formed Body. It returns the code with which
-// to reject the request, if any.
+// authorize applies Rule.Cluster, Rule.Group and Rule.TransactionalID to a well-formed Body. It
+// returns the code with which to reject the request, if any.
 func (c *Call) authorize() errcode.Code {
-	if c.Rule.Cluster|c.Rule.Group == 0 {
+	if c.Rule.Cluster|c.Rule.Group|c.Rule.TransactionalID == 0 {
 		return errcode.None
 	}
 	g := c.Guard(c.Ctx)
@@ -59,6 +60,9 @@ func (c *Call) authorize() errcode.Code {
 	}
 	if c.Rule.Cluster != 0 {
 		return g.ClusterCode(c.Rule.Cluster)
+	}
+	if c.Rule.TransactionalID != 0 {
+		return g.TransactionalIDCode(c.Rule.TransactionalID, c.Prefix.FirstString(c.Body))
 	}
 	group := acl.Group(c.Prefix.FirstString(c.Body))
 	c.change.subject = group
@@ -247,6 +251,15 @@ func (g *Guard) ClusterCode(op acl.Operation) errcode.Code {
 		return errcode.None
 	}
 	return g.DenialCode(errcode.ClusterAuthorizationFailed, errcode.RequestTimedOut)
+}
+
+// TransactionalIDCode authorizes an operation on a transactional ID, and returns the code of a
+// coordinator's response.
+func (g *Guard) TransactionalIDCode(op acl.Operation, id string) errcode.Code {
+	if g.Authorize(op, acl.TransactionalID(id)) {
+		return errcode.None
+	}
+	return g.DenialCode(errcode.TransactionalIDNotAllowed, errcode.CoordinatorNotAvailable)
 }
 
 // DenialCode returns the code for an operation that was not authorized: denied if that is certain,
