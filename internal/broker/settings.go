@@ -89,7 +89,10 @@ func (c *CoreConfig) replicationConfig(view *metadata.View) map[string]string {
 		}
 	}
 	replication := strconv.Itoa(min(cmp.Or(nodes, len(c.Node.Founders), 1), 3)) // version 1 records no nodes
-	return map[string]string{"default.replication.factor": replication, "offsets.topic.replication.factor": replication}
+	return map[string]string{
+		"default.replication.factor": replication, "offsets.topic.replication.factor": replication,
+		"transaction.state.log.replication.factor": replication,
+	}
 }
 
 // staticConfig returns what DescribeConfigs reports as static: the given settings, and those that

@@ -121,15 +121,17 @@ var fixedBrokerSettings = []fixedGroup{
 		{"sasl.server.callback.handler.class", class, ""},
 		{"sasl.server.max.receive.size", integer, "524288"},
 	}},
-	{"transactions are not supported", []fixedSetting{
+	{"a partition's leader always verifies a transaction, and waits for the previous one instead of retrying", []fixedSetting{
 		{"add.partitions.to.txn.retry.backoff.max.ms", integer, "100"},
 		{"add.partitions.to.txn.retry.backoff.ms", integer, "20"},
-		{"transaction.abort.timed.out.transaction.cleanup.interval.ms", integer, "10000"},
-		{"transaction.max.timeout.ms", integer, "900000"},
 		{"transaction.partition.verification.enable", boolean, "true"},
+	}},
+	{"the transaction coordinator schedules its own checks for timeouts and expired IDs", []fixedSetting{
+		{"transaction.abort.timed.out.transaction.cleanup.interval.ms", integer, "10000"},
 		{"transaction.remove.expired.transaction.cleanup.interval.ms", integer, "3600000"},
+	}},
+	{"two-phase commit is not supported", []fixedSetting{
 		{"transaction.two.phase.commit.enable", boolean, "false"},
-		{"transactional.id.expiration.ms", integer, "604800000"},
 	}},
 	{"share groups are not supported", []fixedSetting{
 		{"errors.deadletterqueue.auto.create.topics.enable", boolean, "false"},
@@ -351,12 +353,10 @@ var harmlessBrokerSettings = []harmlessGroup{
 		{"log.remote.copy.lag.bytes", long, "-1", -1, math.MaxInt64, dynamic},
 		{"log.remote.copy.lag.ms", long, "0", -1, math.MaxInt64, dynamic},
 	}},
-	{"applies only to the internal topics of transactions and share groups, which do not exist", []harmlessSetting{
+	{"the transaction coordinator sizes its own buffers", []harmlessSetting{
 		{"transaction.state.log.load.buffer.size", integer, "5242880", 1, math.MaxInt32, static},
-		{"transaction.state.log.min.isr", integer, "2", 1, math.MaxInt32, static},
-		{"transaction.state.log.num.partitions", integer, "50", 1, math.MaxInt32, static},
-		{"transaction.state.log.replication.factor", short, "3", 1, math.MaxInt16, static},
-		{"transaction.state.log.segment.bytes", integer, "104857600", 1, math.MaxInt32, static},
+	}},
+	{"applies only to the internal topic of share groups, which does not exist", []harmlessSetting{
 		{"share.coordinator.state.topic.min.isr", short, "2", 1, math.MaxInt16, static},
 		{"share.coordinator.state.topic.num.partitions", integer, "50", 1, math.MaxInt32, static},
 		{"share.coordinator.state.topic.replication.factor", short, "3", 1, math.MaxInt16, static},

@@ -120,6 +120,14 @@ type Values struct {
 	ConnectionsPerIP    int    // max.connections.per.ip
 	ConnectionOverrides string // max.connections.per.ip.overrides; see ParseConnectionOverrides
 
+	TransactionsEnabled       bool          // transactions.enable
+	TransactionTimeoutMax     time.Duration // transaction.max.timeout.ms
+	TransactionalIDExpiration time.Duration // transactional.id.expiration.ms
+	TransactionsMinInSync     int           // transaction.state.log.min.isr
+	TransactionsPartitions    int32         // transaction.state.log.num.partitions
+	TransactionsReplication   int16         // transaction.state.log.replication.factor; negative: min(3, nodes)
+	TransactionsSegmentBytes  int64         // transaction.state.log.segment.bytes
+
 	Keys Keys // dedup.*, which only ForTopic changes
 }
 
@@ -160,6 +168,9 @@ func ParseMap(assignments []string) (map[string]string, error) {
 		s, err := Broker(name)
 		if err != nil {
 			return nil, fmt.Errorf("%w (`oncemq help serve` lists them)", err)
+		}
+		if name == TransactionsSetting {
+			return nil, ErrClusterWide
 		}
 		if _, duplicate := given[name]; duplicate {
 			return nil, fmt.Errorf("%s is set more than once", name)

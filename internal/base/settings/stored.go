@@ -119,7 +119,7 @@ func (s Setting) NewInVersion3() bool {
 // defaults of the settings that it lacks, but behaves as they say.
 func (s Setting) needsVersion3(value string) bool {
 	switch {
-	case s.NewInVersion3():
+	case s.NewInVersion3(), s.Name == TransactionsSetting:
 		return value != s.Default
 	case s.Name == KeyConflictSetting:
 		return value == DeadLetter

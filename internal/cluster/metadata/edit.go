@@ -120,7 +120,7 @@ func (e *edit) registered(node Node) {
 		return // a founder
 	}
 	e.chooseVoters()
-	for _, name := range []string{OffsetsTopic, DeadLetterTopic} {
+	for _, name := range []string{OffsetsTopic, TransactionsTopic, DeadLetterTopic} {
 		if t, exists := e.ByName(name); exists && t.Internal() {
 			e.growInternal(t)
 		}

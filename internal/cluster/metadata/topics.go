@@ -150,7 +150,8 @@ func (c *AddPartitions) apply(s *State) Result {
 func (p Partition) isOn(nodes []int32) bool { return slices.Equal(p.Replicas, nodes) }
 
 // DeleteTopic permanently deletes the topic with this name and ID, and its Raft groups. It is safe
-// to retry: once the topic is deleted, it is rejected with ErrUnknownTopic.
+// to retry: once the topic is deleted, it is rejected with ErrUnknownTopic. Deleting the
+// TransactionsTopic is rejected with ErrInvalidName.
 type DeleteTopic struct {
 	Name string `json:"name"`
 	ID   ID     `json:"id"`
@@ -162,6 +163,9 @@ func (c *DeleteTopic) apply(s *State) Result {
 	topic, err := s.view.find(c.Name, c.ID)
 	if err != nil {
 		return Result{Rejected: err}
+	}
+	if c.Name == TransactionsTopic { // decided transactions would never get their markers
+		return Result{Rejected: fmt.Errorf("%w: %s cannot be deleted", ErrInvalidName, c.Name)}
 	}
 	next := s.view.without(topic)
 	entry := &deletion{name: c.Name, id: c.ID, time: c.Time}
@@ -212,7 +216,7 @@ const TopicNameMax = 249
 const OffsetsTopic = "__consumer_offsets"
 
 // Internal reports whether only brokers write to the topic.
-func (t *Topic) Internal() bool { return t.Name == OffsetsTopic || t.HoldsDeadLetters() }
+func (t *Topic) Internal() bool { return IsCoordinatorTopic(t.Name) || t.HoldsDeadLetters() }
 
 // CheckTopicName returns an error wrapping ErrInvalidName unless Kafka allows the name: 1 to 249
 // characters from a-z, A-Z, 0-9, '.', '_' and '-', other than "." and "..".
@@ -238,7 +242,7 @@ func CheckTopicName(name string) error {
 // Clients must not create them, or their records would later be read as broker state.
 func CheckReserved(name string) error {
 	switch name {
-	case OffsetsTopic, "__transaction_state", "__share_group_state", "__cluster_metadata", "__remote_log_metadata":
+	case OffsetsTopic, TransactionsTopic, "__share_group_state", "__cluster_metadata", "__remote_log_metadata":
 		return fmt.Errorf("%w: %q is reserved for brokers", ErrInvalidName, name)
 	}
 	return nil

@@ -15,8 +15,8 @@ const (
 	// Version2 adds changes of nodes and replicas.
 	Version2 Version = 2
 	// Version3 adds request_percentage, quotas of IP addresses, dynamic connection limits, shared
-	// batches for HTTP records with idempotency keys, dedup.scope, dedup.header.match and dead
-	// letters. It is not released, so features can join it.
+	// batches for HTTP records with idempotency keys, dedup.scope, dedup.header.match, dead letters
+	// and transactions. It is not released, so features can join it.
 	Version3 Version = 3
 	// VersionMax is the highest version that this release supports. The identity file and the peer
 	// protocol have the same version numbers, so raise versionMax of package transport with it.

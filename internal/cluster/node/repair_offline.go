@@ -104,7 +104,7 @@ func (r *repairer) reopenOffline(s *storedLog, p *partition.Replica) error {
 
 // serveReadOnly lets consumers read the intact records of a partition whose only replica is too
 // corrupt to open. With other replicas, nothing here would tell which entries are committed. The
-// consumer offsets are excluded, because a coordinator must write.
+// coordinators' topics are excluded, because a coordinator must write.
 func (r *repairer) serveReadOnly(s *storedLog) {
 	n := r.node
 	if s.log != nil || s.readOnly {
@@ -114,7 +114,7 @@ func (r *repairer) serveReadOnly(s *storedLog) {
 	topic, exists := view.ByID(id.Topic)
 	placement, _ := view.Placement(s.partition())
 	p, offline := r.offlineByCorruption(s)
-	if !exists || !offline || topic.Name == metadata.OffsetsTopic || len(placement.Voters)+len(placement.Learners) != 1 {
+	if !exists || !offline || metadata.IsCoordinatorTopic(topic.Name) || len(placement.Voters)+len(placement.Learners) != 1 {
 		return
 	}
 	s.readOnly = true

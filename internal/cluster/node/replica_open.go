@@ -194,7 +194,7 @@ func (w placerWorker) openPartition(j job, id seglog.ReplicaID, settings *partit
 	base.replica, base.placement = new(newSuspect(cfg.Identity, log, logger)), placement
 	base.events, base.slot, base.id = events, j.slot(), j.id()
 	var host partition.Host = base
-	if t.Name == metadata.OffsetsTopic {
+	if metadata.IsCoordinatorTopic(t.Name) {
 		host = offsetsHost{base}
 	}
 	replica := n.replicaConfig(log, id, placement(), events)

@@ -55,14 +55,14 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 }
 
 // topicSettings applies a topic's overrides to the broker settings. Limits that are meant for
-// clients' batches do not apply to __consumer_offsets, where they would stop the coordinators.
+// clients' batches do not apply to the coordinators' topics, where they would stop the coordinators.
 // Neither does compaction: the coordinators remove outdated records themselves.
 //
 // A node's config file can give a topic a cleanup policy that its idempotency keys forbid. The keys
 // win, since they are the same on all nodes, and the topic then only keeps more records.
 func topicSettings(broker settings.Values, t *metadata.Topic) settings.Values {
 	v := broker.ForTopic(t.Settings)
-	if t.Name == metadata.OffsetsTopic {
+	if metadata.IsCoordinatorTopic(t.Name) {
 		v.MessageBytes = max(v.MessageBytes, offsetsMessageBytes)
 		v.TimestampBeforeMax, v.TimestampAfterMax = math.MaxInt64, math.MaxInt64
 		v.CleanupPolicy, v.Keys.By = settings.PolicyDelete, settings.KeyByNone

@@ -140,7 +140,7 @@ func (n *Node) planTopic(t NewTopic) (command *metadata.CreateTopic, err error) 
 
 // checkDiskSpace fails if a full disk prevents creating partitions, local of them on this node.
 func (n *Node) checkDiskSpace(topic string, local int) error {
-	if n.space.Full() && (topic != metadata.OffsetsTopic || n.OffsetsHeadroom() <= int64(local)*emptyReplicaBytes) {
+	if n.space.Full() && (!metadata.IsCoordinatorTopic(topic) || n.OffsetsHeadroom() <= int64(local)*emptyReplicaBytes) {
 		return fmt.Errorf("%w: cannot create partitions", partition.ErrDiskFull)
 	}
 	return nil

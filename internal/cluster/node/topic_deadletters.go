@@ -27,7 +27,7 @@ func (n *Node) DeadLetterTopic(ctx context.Context) (*metadata.Topic, error) {
 	if topic := n.Topics().DeadLetters(); topic != nil {
 		return topic, nil
 	}
-	topic, err := n.internalTopic(ctx, metadata.DeadLetterTopic, deadletter.Partitions, metadata.DeadLetterSettings())
+	topic, err := n.internalTopic(ctx, metadata.DeadLetterTopic, deadletter.Partitions, n.cfg.Settings.OffsetsReplication, metadata.DeadLetterSettings())
 	if blocked := n.Topics().CheckDeadLetterName(); blocked != nil {
 		return nil, blocked
 	}

@@ -6,10 +6,11 @@ import (
 	"strconv"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 )
 
-// offsetsMessageBytes is max.message.bytes of __consumer_offsets. One record holds all members of a
-// consumer group, and package classic uses up to this size.
+// offsetsMessageBytes is max.message.bytes of the coordinators' topics. One record holds all members
+// of a consumer group, and package classic uses up to this size.
 const offsetsMessageBytes = 32 << 20
 
 // offsetsMessageBytesMin is the default max.message.bytes.
@@ -25,20 +26,42 @@ func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 	if topic, ok := n.Topics().ByName(metadata.OffsetsTopic); ok {
 		return topic, nil
 	}
-	return n.internalTopic(ctx, metadata.OffsetsTopic, n.cfg.Settings.OffsetsPartitions, metadata.Settings{
+	return n.internalTopic(ctx, metadata.OffsetsTopic, n.cfg.Settings.OffsetsPartitions, n.cfg.Settings.OffsetsReplication, metadata.Settings{
 		"retention.ms": "-1", "retention.bytes": "-1",
 		"segment.bytes":     strconv.FormatInt(n.cfg.Settings.OffsetsSegmentBytes, 10),
 		"max.message.bytes": strconv.Itoa(offsetsMessageBytes),
 	})
 }
 
-// internalTopic creates a topic with offsets.topic.replication.factor, or returns the existing one.
-func (n *Node) internalTopic(ctx context.Context, name string, partitions int32, settings metadata.Settings) (*metadata.Topic, error) {
-	replication := n.cfg.Settings.OffsetsReplication
-	if replication < 0 {
-		replication = n.defaultReplication()
+// TransactionsTopic returns __transaction_state, creating it if necessary. It is like OffsetsTopic,
+// but fails with txn.ErrDisabled if the topic does not exist and transactions.enable is false.
+func (n *Node) TransactionsTopic(ctx context.Context) (*metadata.Topic, error) {
+	view, s := n.Topics(), &n.cfg.Settings
+	if topic, ok := view.ByName(metadata.TransactionsTopic); ok {
+		return topic, nil
 	}
-	topic, err := n.createWithAnyName(ctx, NewTopic{Name: name, Partitions: partitions, Replication: replication, Settings: settings}, false)
+	if !view.TransactionsEnabled() {
+		return nil, txn.ErrDisabled
+	}
+	return n.internalTopic(ctx, metadata.TransactionsTopic, s.TransactionsPartitions, s.TransactionsReplication, metadata.Settings{
+		"retention.ms": "-1", "retention.bytes": "-1",
+		"segment.bytes":       strconv.FormatInt(s.TransactionsSegmentBytes, 10),
+		"max.message.bytes":   strconv.Itoa(offsetsMessageBytes),
+		"min.insync.replicas": strconv.Itoa(min(s.TransactionsMinInSync, int(n.internalReplication(s.TransactionsReplication)))),
+	})
+}
+
+// internalReplication resolves the configured replication factor of an internal topic.
+func (n *Node) internalReplication(configured int16) int16 {
+	if configured < 0 {
+		return n.defaultReplication()
+	}
+	return configured
+}
+
+// internalTopic creates a topic, or returns the existing one.
+func (n *Node) internalTopic(ctx context.Context, name string, partitions int32, replication int16, settings metadata.Settings) (*metadata.Topic, error) {
+	topic, err := n.createWithAnyName(ctx, NewTopic{Name: name, Partitions: partitions, Replication: n.internalReplication(replication), Settings: settings}, false)
 	if errors.Is(err, metadata.ErrTopicExists) { // created concurrently
 		if topic, ok := n.Topics().ByName(name); ok {
 			return topic, nil
@@ -47,8 +70,9 @@ func (n *Node) internalTopic(ctx context.Context, name string, partitions int32,
 	return topic, err
 }
 
-// OffsetsHeadroom returns the free bytes that new writes to __consumer_offsets may use. These
-// continue below the low-water mark, so that consumers can read what must then be deleted.
+// OffsetsHeadroom returns the free bytes that new writes to the coordinators' topics may use. These
+// continue below the low-water mark, so that transactions can end, and consumers can read what must
+// then be deleted.
 func (n *Node) OffsetsHeadroom() int64 { return n.space.Headroom() }
 
 // OffsetsBatchLimit returns max.message.bytes of __consumer_offsets, or 0 if it does not exist. It
@@ -63,7 +87,7 @@ func (n *Node) OffsetsBatchLimit() int {
 	return max(n.settings().ForTopic(topic.Settings).MessageBytes, offsetsMessageBytesMin)
 }
 
-// offsetsHost is the host of a replica of __consumer_offsets.
+// offsetsHost is the host of a replica of __consumer_offsets or __transaction_state.
 type offsetsHost struct{ *host }
 
 // DiskFull implements partition.Host.

@@ -64,7 +64,7 @@ func (l *alterations) add(h *Handler, find *request.TopicResolver, r resource) *
 // execute applies the changes that were not rejected, and audits all.
 func (l *alterations) execute(ctx context.Context, h *Handler, c *request.Call, validateOnly bool) {
 	for i := range l.list {
-		l.list[i].protectOffsetsTopic()
+		l.list[i].protectCoordinatorTopic()
 		l.list[i].protectDeadLetters(h.Node.Topics())
 	}
 	if validateOnly {
@@ -108,11 +108,11 @@ func (a *alteration) audit(c *request.Call) {
 	c.AuditChange(resource, strings.Join(names, ", "), a.code)
 }
 
-// protectOffsetsTopic rejects retention and idempotency keys on __consumer_offsets, which would
-// delete live consumer groups. Kafka's cleanup.policy=compact is already true of the topic: its
-// replicas ignore the policy, and the coordinators remove outdated records.
-func (a *alteration) protectOffsetsTopic() {
-	if a.target.topic == nil || a.target.topic.Name != metadata.OffsetsTopic {
+// protectCoordinatorTopic rejects retention and idempotency keys on a coordinator's topic, which
+// would delete live consumer groups or transactions. Kafka's cleanup.policy=compact is already true
+// of the topic: its replicas ignore the policy, and the coordinators remove outdated records.
+func (a *alteration) protectCoordinatorTopic() {
+	if a.target.topic == nil || !metadata.IsCoordinatorTopic(a.target.topic.Name) {
 		return
 	}
 	if policy, set := a.change.Set["cleanup.policy"]; set && policy == "" {

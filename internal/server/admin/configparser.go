@@ -229,6 +229,9 @@ func (e *configEdit) set(s settings.Setting, value string) {
 	case e.target.isBroker() && !s.Dynamic:
 		e.reject(errcode.InvalidRequest, fmt.Errorf("%s cannot be changed dynamically: set it at broker startup", s.Name))
 		return
+	case s.Name == settings.TransactionsSetting && e.target.node != metadata.AllNodes:
+		e.reject(errcode.InvalidConfig, settings.ErrClusterWide)
+		return
 	case e.change.Set == nil:
 		e.change.Set = make(metadata.Settings)
 	}

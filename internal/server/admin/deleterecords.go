@@ -74,7 +74,7 @@ func (t *recordDeletion) execute(ctx context.Context, h *Handler) {
 	if code != errcode.None {
 		return
 	}
-	if t.topic.Name == metadata.OffsetsTopic {
+	if metadata.IsCoordinatorTopic(t.topic.Name) {
 		t.code = errcode.InvalidTopic
 		return
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -278,11 +279,23 @@ func (n *Node) CreateTopic(ctx context.Context, spec request.NewTopic, validateO
 
 // OffsetsTopic implements request.Node.
 func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
-	if topic, ok := n.Topics().ByName(metadata.OffsetsTopic); ok {
+	return n.internalTopic(ctx, metadata.OffsetsTopic)
+}
+
+// TransactionsTopic implements request.Node.
+func (n *Node) TransactionsTopic(ctx context.Context) (*metadata.Topic, error) {
+	if !n.Topics().HasTransactions() {
+		return nil, txn.ErrDisabled
+	}
+	return n.internalTopic(ctx, metadata.TransactionsTopic)
+}
+
+func (n *Node) internalTopic(ctx context.Context, name string) (*metadata.Topic, error) {
+	if topic, ok := n.Topics().ByName(name); ok {
 		return topic, nil
 	}
-	topic, err := n.CreateTopic(ctx, request.NewTopic{Name: metadata.OffsetsTopic, Partitions: 5, Replication: -1}, false)
-	if existing, ok := n.Topics().ByName(metadata.OffsetsTopic); ok && errors.Is(err, metadata.ErrTopicExists) {
+	topic, err := n.CreateTopic(ctx, request.NewTopic{Name: name, Partitions: 5, Replication: -1}, false)
+	if existing, ok := n.Topics().ByName(name); ok && errors.Is(err, metadata.ErrTopicExists) {
 		return existing, nil // created concurrently
 	}
 	return topic, err
