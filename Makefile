@@ -9,7 +9,7 @@ MODULES := . test/conformance/go
 
 # The packages whose goroutines share state. soak-race covers all packages.
 CONCURRENT := base/loglimit base/memlimit broker cluster/bootstrap cluster/controller \
-	cluster/transport consumergroup/coordinator httpserver tools/localcluster replication/partition \
+	cluster/transport coordination consumergroup/coordinator httpserver tools/localcluster replication/partition \
 	replication/raftgroup security/audit security/oauth server server/fetch server/groups \
 	server/request server/sasl base/workqueue cluster/cleanerpool cluster/metaclient \
 	cluster/producerids cluster/keycalls

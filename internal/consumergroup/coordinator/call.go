@@ -3,9 +3,9 @@ package coordinator
 import (
 	"cmp"
 
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/coordination"
 )
 
 // Caller describes the sender of a request. Closing either channel cancels the wait, but not the
@@ -21,15 +21,10 @@ type Caller struct {
 	Large func() bool
 }
 
+func (c Caller) cancel() coordination.Cancel { return coordination.Cancel{c.Stopping, c.Aborted} }
+
 // handler executes a request on the shard's goroutine, and calls respond once, then or later.
 type handler[A any] func(g *consumer.Groups, now store.Time, respond func(A))
-
-// pending is a request that was queued for a shard.
-type pending[A any] struct {
-	shard *shard
-	taken chan struct{} // closed when the handler has returned
-	reply chan A
-}
 
 // execute runs a request on its group's shard, as returned by find, and waits for the response.
 func execute[A any](find func(string) (*shard, error), caller Caller, groupID string, needsReadIndex func(A) bool, handle handler[A]) (A, error) {
@@ -45,50 +40,17 @@ func executeOn[A any](s *shard, caller Caller, needsReadIndex func(A) bool, hand
 	if err != nil {
 		return *new(A), err
 	}
-	if caller.Taken != nil {
-		if _, err := receive(s, caller, p.taken); err == nil {
-			caller.Taken()
-		}
+	if caller.Taken != nil && p.Taken() == nil {
+		caller.Taken()
 	}
-	return p.await(caller)
+	return p.Await()
 }
 
-// start queues a request. needsReadIndex reports whether a response must wait for a ReadIndex
-// round. That applies to reads, and to rejections, which can make a client discard its state.
-func start[A any](s *shard, caller Caller, needsReadIndex func(A) bool, handle handler[A]) (pending[A], error) {
-	p := pending[A]{s, make(chan struct{}), make(chan A, 1)}
-	q := func(s *shard, now store.Time) {
-		handle(s.groups, now, func(a A) { s.hold(response{send: func() { p.reply <- a }, needsReadIndex: needsReadIndex(a)}) })
-		close(p.taken)
-	}
-	select {
-	case s.queue <- q:
-		return p, nil
-	case <-s.ended:
-	case <-caller.Stopping:
-	case <-caller.Aborted:
-	}
-	return p, ErrNotCoordinator
-}
-
-// await returns the response.
-func (p pending[A]) await(caller Caller) (A, error) { return receive(p.shard, caller, p.reply) }
-
-// receive waits for a value from a shard. After an error the request may still run.
-func receive[A any](s *shard, caller Caller, from <-chan A) (A, error) {
-	select {
-	case a := <-from:
-		return a, nil
-	case <-s.ended:
-	case <-caller.Stopping:
-	case <-caller.Aborted:
-	}
-	select {
-	case a := <-from: // the value raced with the cancellation
-		return a, nil
-	default:
-		return *new(A), ErrNotCoordinator
-	}
+// start queues a request, as coordination.Start does.
+func start[A any](s *shard, caller Caller, needsReadIndex func(A) bool, handle handler[A]) (coordination.Pending[A], error) {
+	return coordination.Start(s.Shard, caller.cancel(), needsReadIndex, func(now coordination.Time, respond func(A)) {
+		handle(s.groups, store.Time(now), respond)
+	})
 }
 
 const (
@@ -160,8 +122,8 @@ func (t *gathering) admit(caller Caller) error {
 // execute returns one result per item.
 func (b *bulk[I, V]) execute(c *Coordinator, caller Caller) []Result[V] {
 	results := make([]Result[V], len(b.items))
-	topic, ok := c.node.Topics().ByName(metadata.OffsetsTopic)
-	if !ok {
+	partitions := c.shards.Partitions()
+	if partitions == 0 {
 		for i := range results {
 			results[i].Err = ErrNotCoordinator
 		}
@@ -169,19 +131,19 @@ func (b *bulk[I, V]) execute(c *Coordinator, caller Caller) []Result[V] {
 	}
 	type part struct {
 		indexes []int // into b.items
-		last    pending[bool]
+		last    coordination.Pending[bool]
 		err     error
 	}
-	parts := make([]part, len(topic.Partitions))
+	parts := make([]part, partitions)
 	for i, item := range b.items {
-		p := &parts[PartitionOf(b.group(item), len(parts))]
+		p := &parts[coordination.PartitionOf(b.group(item), len(parts))]
 		p.indexes = append(p.indexes, i)
 	}
 	var total gathering
 	for i := range parts {
 		if p := &parts[i]; len(p.indexes) > 0 {
 			var s *shard
-			s, p.err = c.shardForPartition(partitionID{topic.ID, int32(i)})
+			s, p.err = c.shards.FindPartition(int32(i))
 			if p.err == nil {
 				p.last, p.err = b.executeOn(s, caller, p.indexes, &total, results)
 			}
@@ -189,7 +151,7 @@ func (b *bulk[I, V]) execute(c *Coordinator, caller Caller) []Result[V] {
 	}
 	for _, p := range parts {
 		if len(p.indexes) > 0 && p.err == nil {
-			_, p.err = p.last.await(caller)
+			_, p.err = p.last.Await()
 		}
 		for i := 0; p.err != nil && i < len(p.indexes); i++ {
 			results[p.indexes[i]] = Result[V]{Err: p.err}
@@ -200,9 +162,9 @@ func (b *bulk[I, V]) execute(c *Coordinator, caller Caller) []Result[V] {
 
 // executeOn runs the items of one shard in steps and fills in their results. These are valid once
 // the returned last step has its response.
-func (b *bulk[I, V]) executeOn(s *shard, caller Caller, indexes []int, total *gathering, results []Result[V]) (last pending[bool], err error) {
+func (b *bulk[I, V]) executeOn(s *shard, caller Caller, indexes []int, total *gathering, results []Result[V]) (last coordination.Pending[bool], err error) {
 	for len(indexes) > 0 {
-		if b.writes && s.c.diskFull() {
+		if b.writes && s.c.shards.DiskFull() {
 			return last, ErrDiskFull
 		}
 		// The step has its own variables, because it may still run after a canceled wait.
@@ -213,7 +175,7 @@ func (b *bulk[I, V]) executeOn(s *shard, caller Caller, indexes []int, total *ga
 			respond(len(done) == len(rest))
 		})
 		if err == nil {
-			_, err = receive(s, caller, last.taken)
+			err = last.Taken()
 		}
 		if err != nil {
 			return last, err
@@ -226,7 +188,7 @@ func (b *bulk[I, V]) executeOn(s *shard, caller Caller, indexes []int, total *ga
 		case len(done) == 0:
 			err = total.admit(caller)
 		case b.writes && len(indexes) > 0: // other groups would wait behind all the records
-			_, err = last.await(caller)
+			_, err = last.Await()
 		}
 		if err != nil {
 			return last, err

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/coordination"
 )
 
 // manyOffsets returns commits for n partitions of "t".
@@ -104,7 +105,6 @@ func TestBulkReadLimits(t *testing.T) {
 	})
 }
 
-// The largest record that a group can make shares no batch, which could exceed max.message.bytes.
 func TestLargestGroupFitsOneBatch(t *testing.T) {
 	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]
@@ -113,14 +113,10 @@ func TestLargestGroupFitsOneBatch(t *testing.T) {
 		if err := n.groups.Join(Caller{}, j).Err; !errors.Is(err, store.ErrGroupFull) {
 			t.Fatalf("join above max.message.bytes = %v, want ErrGroupFull", err)
 		}
-		records := []store.Record{{Value: make([]byte, batchBytes/2)}, {Value: make([]byte, batchLimit-100)}}
-		if _, _, n := encode(records, 1); n != 1 {
-			t.Errorf("the batch holds %d records, want 1", n)
-		}
 	})
 }
 
-// After a rollback, release 0.1.0 rewrites a group's record behind up to batchBytes of others.
+// After a rollback, release 0.1.0 rewrites a group's record behind up to BatchBytes of others.
 func TestLargestGroupLeavesRoomInItsBatch(t *testing.T) {
 	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]
@@ -132,10 +128,10 @@ func TestLargestGroupLeavesRoomInItsBatch(t *testing.T) {
 				Assignments: map[string][]byte{joined.Member: make([]byte, bytes)},
 			}).Err
 		}
-		if err := assign(batchLimit - batchBytes); !errors.Is(err, store.ErrGroupFull) {
+		if err := assign(batchLimit - coordination.BatchBytes); !errors.Is(err, store.ErrGroupFull) {
 			t.Errorf("assignment that leaves no room = %v, want ErrGroupFull", err)
 		}
-		if err := assign(batchLimit - batchBytes - 1000); err != nil {
+		if err := assign(batchLimit - coordination.BatchBytes - 1000); err != nil {
 			t.Errorf("assignment that leaves room = %v", err)
 		}
 	})

@@ -12,22 +12,9 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
-
-// PartitionOf agrees with Kafka.
-func TestPartitionOf(t *testing.T) {
-	for _, x := range []struct {
-		group string
-		want  int32
-	}{
-		{"", 0}, {"hello", 99162322 % 50}, {"console-consumer-1", 24}, {"polygenelubricants", 0}, {"grüße", 23}, {"😀", 49},
-	} {
-		if got := PartitionOf(x.group, 50); got != x.want {
-			t.Errorf("PartitionOf(%q) = %d, want %d", x.group, got, x.want)
-		}
-	}
-}
 
 // call runs a function until it returns or the synctest bubble is idle.
 type call struct {
@@ -193,7 +180,7 @@ func TestFailedAppendReloadsState(t *testing.T) {
 			t.Errorf("before the reload: %v, want ErrLoading", err)
 		}
 		c.set(func() { c.fail = nil })
-		pass(backoffMin)
+		pass(time.Second)
 		synctest.Wait()
 		if at, err := n.committed("g"); at != 1 || err != nil {
 			t.Errorf("committed offset = %d, %v; want 1", at, err)
@@ -262,7 +249,8 @@ func TestCorruptRecordsAreSkipped(t *testing.T) {
 		if err := n.commitOffset("g", 7); err != nil {
 			t.Fatal(err)
 		}
-		b, h, _ := encode([]store.Record{{Key: []byte("nonsense")}, {Key: []byte{0, 99}, Value: []byte{1}}}, 1)
+		b := record.Append(record.Append(make([]byte, batch.HeaderSize), 0, []byte("nonsense"), nil), 1, []byte{0, 99}, []byte{1})
+		h := batch.PutHeader(b, 2, 1)
 		c.append(&partition.Submission{Batch: b, Header: h})
 		compressed := append([]byte(nil), b...)
 		compressed[22] = 1
@@ -273,8 +261,8 @@ func TestCorruptRecordsAreSkipped(t *testing.T) {
 		if at, err := n.committed("g"); at != 7 || err != nil {
 			t.Errorf("committed offset = %d, %v; want 7", at, err)
 		}
-		if c.lines.with("records=3") != 1 || n.groups.skipped.Load() != 3 {
-			t.Errorf("skipped = %d, want 3; log lines = %q", n.groups.skipped.Load(), c.lines.kept)
+		if c.lines.with("records=3") != 1 || n.groups.Stats(Caller{}, 0).Skipped != 3 {
+			t.Errorf("skipped = %d, want 3; log lines = %q", n.groups.Stats(Caller{}, 0).Skipped, c.lines.kept)
 		}
 	})
 }

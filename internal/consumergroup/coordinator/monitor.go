@@ -1,8 +1,6 @@
 package coordinator
 
 import (
-	"cmp"
-	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -43,12 +41,9 @@ func (c *Coordinator) Stats(caller Caller, offsetsMax int) Stats {
 			store.Empty: 0, classic.PreparingRebalance: 0, classic.CompletingRebalance: 0, store.Stable: 0,
 			consumer.Assigning: 0, consumer.Reconciling: 0,
 		},
-		Loads: c.loads.Load(), Skipped: c.skipped.Load(),
 	}
-	for _, s := range c.allShards() {
-		if s.ready() != nil {
-			continue
-		}
+	v.Loads, v.Skipped = c.shards.Counts()
+	for _, s := range c.shards.Loaded() {
 		remaining := offsetsMax - len(v.Committed)
 		here, err := executeOn(s, caller, func(Stats) bool { return false }, func(g *consumer.Groups, _ store.Time, respond func(Stats)) { respond(shardStats(g, remaining)) })
 		if err != nil {
@@ -87,18 +82,6 @@ func shardStats(g *consumer.Groups, offsetsMax int) Stats {
 	return v
 }
 
-// allShards returns all shards in partition order.
-func (c *Coordinator) allShards() []*shard {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	all := make([]*shard, 0, len(c.shards))
-	for _, s := range c.shards {
-		all = append(all, s)
-	}
-	slices.SortFunc(all, func(a, b *shard) int { return cmp.Compare(a.id.index, b.id.index) })
-	return all
-}
-
 // eventBreakdown is what the summary of a burst of events reports.
 var eventBreakdown = loglimit.Breakdown{Count: []string{"group", "reason"}, Sum: []string{"groups"}}
 
@@ -109,11 +92,11 @@ func (s *shard) holdEvents() {
 	if len(events) == 0 {
 		return
 	}
-	s.hold(response{send: func() {
+	s.AfterCommit(func() {
 		for _, e := range events {
 			s.c.logEvent(e)
 		}
-	}})
+	})
 }
 
 func (c *Coordinator) logEvent(e store.Event) {
@@ -152,7 +135,7 @@ func causeAttrs(group string, c store.Cause) []any {
 // any.
 func (s *shard) logMove(msg string) {
 	if groups := s.groups.Len(); groups > 0 {
-		s.c.events.Info(msg, "topic", metadata.OffsetsTopic, "partition", s.id.index, "leader_epoch", int64(s.term), "groups", groups)
+		s.c.events.Info(msg, "topic", metadata.OffsetsTopic, "partition", s.Index(), "leader_epoch", int64(s.Term()), "groups", groups)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/coordination"
 )
 
 // Join handles JoinGroup. It blocks until the join phase ends.
@@ -35,7 +36,7 @@ func (c *Coordinator) Sync(caller Caller, s *classic.Sync) classic.Synced {
 
 // Heartbeat handles Heartbeat.
 func (c *Coordinator) Heartbeat(caller Caller, m store.Membership) error {
-	a, err := execute(c.shardForGroup, caller, m.Group, isError, func(g *consumer.Groups, now store.Time, respond func(error)) { respond(g.Heartbeat(now, m)) })
+	a, err := execute(c.shards.Find, caller, m.Group, isError, func(g *consumer.Groups, now store.Time, respond func(error)) { respond(g.Heartbeat(now, m)) })
 	return cmp.Or(err, a)
 }
 
@@ -162,9 +163,8 @@ func (c *Coordinator) DeleteOffsets(caller Caller, groupID string, partitions []
 func (c *Coordinator) List(caller Caller) ([]store.Listed, error) {
 	var all []store.Listed
 	var total gathering
-	topic, ok := c.node.Topics().ByName(metadata.OffsetsTopic)
-	for i := 0; ok && i < len(topic.Partitions); i++ {
-		s, err := c.shardForPartition(partitionID{topic.ID, int32(i)})
+	for i := range int32(c.shards.Partitions()) {
+		s, err := c.shards.FindPartition(i)
 		if errors.Is(err, ErrNotCoordinator) {
 			continue
 		}
@@ -193,10 +193,10 @@ func (c *Coordinator) ConsumerHeartbeat(caller Caller, h *consumer.Heartbeat) co
 	if err != nil {
 		return consumer.Heartbeated{Err: err}
 	}
-	if c.diskFull() {
+	if c.shards.DiskFull() {
 		r.ChangeErr = ErrDiskFull
 	}
-	find := c.shardForGroup
+	find := c.shards.Find
 	if h.Epoch == consumer.JoinEpoch {
 		find = c.shardForConsumerJoin
 	}
@@ -214,7 +214,7 @@ func (c *Coordinator) ConsumerHeartbeat(caller Caller, h *consumer.Heartbeat) co
 // shard can assign partitions, because the member would otherwise get them a heartbeat interval
 // later.
 func (c *Coordinator) shardForConsumerJoin(groupID string) (*shard, error) {
-	ctx, cancel := context.WithTimeout(c.running, confirmWait)
+	ctx, cancel := context.WithTimeout(c.shards.Context(), confirmWait)
 	defer cancel()
 	finalized := func() bool { return c.node.Topics().Version() >= metadata.Version2 }
 	if !finalized() && c.node.Refresh(ctx) != nil {
@@ -227,7 +227,7 @@ func (c *Coordinator) shardForConsumerJoin(groupID string) (*shard, error) {
 	if err == nil {
 		select {
 		case <-s.confirmed:
-		case <-s.ended:
+		case <-s.Context().Done():
 		case <-ctx.Done():
 		}
 	}
@@ -261,7 +261,7 @@ func (c *Coordinator) Commit(caller Caller, m store.Membership, offsets []store.
 	}
 	next := func(first int) int {
 		end := first
-		for size := 0; end < min(len(offsets), first+stepItems) && size < batchBytes; end++ {
+		for size := 0; end < min(len(offsets), first+stepItems) && size < coordination.BatchBytes; end++ {
 			size += offsets[end].RecordBytes(m.Group)
 		}
 		return end

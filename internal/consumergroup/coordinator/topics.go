@@ -6,20 +6,22 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/coordination"
 )
 
-// refreshInputs passes the node's current topics and limits to the groups.
+// BeforeRequest implements coordination.Machine. It passes the node's current topics and limits to
+// the groups, so that a request runs with metadata at least as new as its sender has seen.
 //
 // The topics are withheld until the shard has confirmed the metadata, because this node may not
 // know a topic yet that the previous coordinator has assigned. They are also withheld while the
 // disk is full, because new targets may be too large to append.
-func (s *shard) refreshInputs() {
+func (s *shard) BeforeRequest() {
 	view := s.c.node.Topics()
 	if view != s.view {
 		s.view = view
 		s.groups.SetBatchLimit(s.c.groupBatchLimit())
 	}
-	if !s.sweeping.refreshed || s.c.diskFull() {
+	if !s.sweeping.refreshed || s.c.shards.DiskFull() {
 		s.groups.SetTopics(nil)
 		return
 	}
@@ -47,19 +49,18 @@ func (t viewTopics) Names() []string {
 }
 
 // groupBatchLimit returns the size limit for the batch with a group's record. It leaves room for
-// the batchBytes of other records that release 0.1.0 may put in the same batch after a rollback,
+// the BatchBytes of other records that release 0.1.0 may put in the same batch after a rollback,
 // unless the record is one that it would write itself.
 func (c *Coordinator) groupBatchLimit() int {
 	const firstReleaseRecordBytes = 8 << 20
 	limit := c.node.OffsetsBatchLimit()
-	return max(limit-batchBytes, min(limit, firstReleaseRecordBytes))
+	return max(limit-coordination.BatchBytes, min(limit, firstReleaseRecordBytes))
 }
 
 // sweeping finds and deletes the offsets of deleted topics. Until then they are not served, because
 // readers compare topic IDs. One sweep runs at a time.
 type sweeping struct {
-	due   store.Time
-	found chan sweepResult
+	due store.Time
 	// refreshed is set once the metadata was refreshed after the load. From then on Node.Topics
 	// includes the creation of every topic that a stored offset or assignment names.
 	refreshed bool
@@ -78,9 +79,9 @@ const refreshRetry = 1000
 func (s *shard) sweep() {
 	s.sweeping.due = math.MaxInt64
 	topics := s.groups.Topics()
-	s.c.tasks.Go(func() {
-		if err := s.c.node.Refresh(s.ctx); err != nil {
-			s.sweeping.found <- sweepResult{err: err}
+	s.Go(func() {
+		if err := s.c.node.Refresh(s.Context()); err != nil {
+			s.Post(func(coordination.Time) { s.finishSweep(sweepResult{err: err}) })
 			return
 		}
 		view := s.c.node.Topics()
@@ -88,14 +89,14 @@ func (s *shard) sweep() {
 			known, ok := view.ByName(t.Name)
 			return ok && known.ID == t.ID
 		})
-		s.sweeping.found <- sweepResult{deleted: topics}
+		s.Post(func(coordination.Time) { s.finishSweep(sweepResult{deleted: topics}) })
 	})
 }
 
 // finishSweep deletes the offsets of deleted topics and schedules the next sweep.
 func (s *shard) finishSweep(result sweepResult) {
-	now := s.c.time()
-	if len(result.deleted) > 0 && !s.c.diskFull() { // else the next sweep finds them again
+	now := s.now()
+	if len(result.deleted) > 0 && !s.c.shards.DiskFull() { // else the next sweep finds them again
 		s.groups.DeleteTopicOffsets(result.deleted)
 	}
 	s.sweeping.due = now + store.Time(s.c.config.SweepInterval.Milliseconds())

@@ -148,6 +148,9 @@ func (h *Handler) describedGroup(id string, found *classic.Description, err erro
 
 // groupMessage returns the error message for a failure of the coordinator.
 func (h *Handler) groupMessage(err error) string {
+	if err == coordinator.ErrNotCoordinator {
+		return err.Error() + " of this group"
+	}
 	return h.ErrorMessage(errcode.Code(errcode.OfGroup(err)), err)
 }
 

@@ -1,12 +1,10 @@
-package coordinator
+package coordination
 
 import (
 	"errors"
 	"fmt"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 )
@@ -19,7 +17,7 @@ const loadBytes = 1 << 20
 // load replays the log from the log start offset to the high watermark. Once the partition is
 // ready, that includes all records of earlier terms, and only this shard writes in the current
 // term.
-func (s *shard) load() error {
+func (s *Shard) load() error {
 	status := s.partition.Status()
 	if !status.Ready || status.Term != s.term {
 		return ErrNotCoordinator
@@ -49,15 +47,11 @@ func (s *shard) load() error {
 	}
 	if unread.records > 0 {
 		s.c.skipped.Add(unread.records)
-		s.c.log.Error("skipped corrupt or unknown consumer group records", "topic", metadata.OffsetsTopic,
+		s.c.config.Log.Error("skipped corrupt or unknown "+s.c.config.Subject+" records", "topic", s.c.config.Topic,
 			"partition", s.id.index, "records", unread.records, "first", int64(unread.first), "error", unread.err)
 	}
 	s.c.loads.Add(1)
-	now := s.c.time()
-	s.groups.SetBatchLimit(s.c.groupBatchLimit())
-	s.groups.FinishReplay(now)
-	s.sweeping.due = now
-	s.scheduleExpiry()
+	s.machine.FinishReplay(s.Now())
 	return nil
 }
 
@@ -76,7 +70,7 @@ func (u *unreadable) note(at batch.Offset, err error) {
 }
 
 // replay applies the records of a batch. It copies them, because the read buffer is reused.
-func (s *shard) replay(b []byte, h batch.Header, unread *unreadable) {
+func (s *Shard) replay(b []byte, h batch.Header, unread *unreadable) {
 	if h.Codec() != 0 {
 		unread.note(h.BaseOffset, fmt.Errorf("compressed with codec %d", h.Codec()))
 		return
@@ -85,7 +79,7 @@ func (s *shard) replay(b []byte, h batch.Header, unread *unreadable) {
 	for r, err := range record.All(append([]byte(nil), b[batch.HeaderSize:]...), h) {
 		if err == nil {
 			at = r.Offset
-			err = s.groups.Replay(store.Record{Key: r.Key, Value: r.Value})
+			err = s.machine.Replay(Record{Key: r.Key, Value: r.Value})
 		}
 		if err != nil {
 			unread.note(at, err)
@@ -93,10 +87,10 @@ func (s *shard) replay(b []byte, h batch.Header, unread *unreadable) {
 	}
 }
 
-// encode builds a batch of about batchBytes from the first n records.
-func encode(records []store.Record, milliseconds int64) (b []byte, h batch.Header, n int) {
+// encode builds a batch of about BatchBytes from the first n records.
+func encode(records []Record, milliseconds int64) (b []byte, h batch.Header, n int) {
 	b = make([]byte, batch.HeaderSize, batch.HeaderSize+1024)
-	for n < len(records) && (n == 0 || len(b)+len(records[n].Key)+len(records[n].Value) <= batchBytes) {
+	for n < len(records) && (n == 0 || len(b)+len(records[n].Key)+len(records[n].Value) <= BatchBytes) {
 		b = record.Append(b, int32(n), records[n].Key, records[n].Value)
 		n++
 	}
@@ -106,7 +100,7 @@ func encode(records []store.Record, milliseconds int64) (b []byte, h batch.Heade
 // rewriteFactor is the ratio of log size to live state at which the log is rewritten.
 const rewriteFactor = 4
 
-// rewriting takes the place of log compaction. Every commit adds a record, and a new coordinator
+// rewriting takes the place of log compaction. Every change adds a record, and a new coordinator
 // must replay them all before it serves. So when most of the log is obsolete, the shard appends the
 // live state in chunks, serving requests in between, and then deletes everything before them.
 //
@@ -119,17 +113,16 @@ type rewriting struct {
 	logBytes int64 // size of the log from the log start offset
 	newBytes int64 // bytes appended since the rewrite started
 	// high watermark at the start; lower offsets are obsolete once all chunks commit
-	from    batch.Offset
-	next    string // next group to write
-	chunks  int    // batches of the rewrite in flight
-	trimmed chan struct{}
+	from   batch.Offset
+	next   string // next name to write
+	chunks int    // batches of the rewrite in flight
 }
 
 type rewriteStage uint8
 
 const (
 	notRewriting rewriteStage = iota
-	writing                   // some groups are not written yet
+	writing                   // some of the state is not written yet
 	written                   // waiting for the chunks to commit
 	trimming                  // advancing the log start offset
 )
@@ -142,21 +135,21 @@ func (r *rewriting) grow(bytes int) {
 
 // rewrite returns the next chunk of live state, if one is due. Only one chunk is in flight at a
 // time, and a rewrite starts only if the disk has space for it.
-func (s *shard) rewrite() []store.Record {
+func (s *Shard) rewrite() []Record {
 	r := &s.rewriting
-	due := r.logBytes >= s.c.config.RewriteBytesMin && r.logBytes > rewriteFactor*s.groups.Bytes()
-	if r.stage == notRewriting && due && s.c.node.OffsetsHeadroom() > s.groups.Bytes() {
+	due := r.logBytes >= s.c.config.RewriteBytesMin && r.logBytes > rewriteFactor*s.machine.Bytes()
+	if r.stage == notRewriting && due && s.c.config.Headroom() > s.machine.Bytes() {
 		r.stage, r.newBytes, r.next, r.from = writing, 0, "", s.partition.Status().HighWatermark
 	}
-	if r.stage != writing || r.chunks > 0 || s.c.diskFull() {
+	if r.stage != writing || r.chunks > 0 || s.c.DiskFull() {
 		return nil
 	}
-	var chunk []store.Record
+	var chunk []Record
 	size := 0
-	r.next = s.groups.LiveRecords(r.next, func(one store.Record) bool {
+	r.next = s.machine.LiveRecords(r.next, func(one Record) bool {
 		chunk = append(chunk, one)
 		size += len(one.Key) + len(one.Value)
-		return size < batchBytes
+		return size < BatchBytes
 	})
 	if r.next == "" {
 		r.stage = written
@@ -168,7 +161,7 @@ func (s *shard) rewrite() []store.Record {
 const trimRetryInterval = time.Second
 
 // trim advances the log start offset once all chunks are committed.
-func (s *shard) trim() {
+func (s *Shard) trim() {
 	r := &s.rewriting
 	if r.stage != written || r.chunks > 0 {
 		return
@@ -178,7 +171,7 @@ func (s *shard) trim() {
 	s.c.tasks.Go(func() {
 		for {
 			if _, err := s.partition.DeleteRecords(s.ctx, from); err == nil {
-				r.trimmed <- struct{}{}
+				s.Post(func(Time) { r.end() })
 				return
 			}
 			select {
