@@ -1,0 +1,116 @@
+package txnrules
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/kafka/txn"
+)
+
+var errNotAdded = fmt.Errorf("%w: the partition was not added to the transaction", txn.ErrInvalidState)
+
+// Add handles AddPartitionsToTxn and AddOffsetsToTxn. It adds all participants or none. The record
+// is written at once, so that it is replicated while the last transaction's markers are.
+func (m *Machine) Add(now Time, req txn.Add, respond func(Reply)) {
+	m.start(now, req.TransactionalID, respond, func(now Time, r *request) (Reply, bool) {
+		e, err := m.current(req.TransactionalID, req.Pair)
+		if err == nil {
+			err = m.add(now, r, e, req)
+		}
+		if err != nil {
+			return reject(err)
+		}
+		return m.joined(e), !e.lacksMarkers()
+	})
+}
+
+// Join returns the ongoing transaction to the leader of a participant. With req.Add it is like Add.
+func (m *Machine) Join(now Time, req txn.Join, respond func(Reply)) {
+	if req.Add {
+		m.Add(now, txn.Add{TransactionalID: req.TransactionalID, Pair: req.Pair, Participants: []txn.Participant{req.Participant}}, respond)
+		return
+	}
+	m.start(now, req.TransactionalID, respond, func(Time, *request) (Reply, bool) {
+		e, err := m.current(req.TransactionalID, req.Pair)
+		switch {
+		case err != nil:
+			return reject(err)
+		case e.lacksMarkers():
+			return wait()
+		case e.ongoing == nil || !e.ongoing.has(req.Participant):
+			return reject(errNotAdded)
+		}
+		return m.joined(e), true
+	})
+}
+
+func (m *Machine) joined(e *entry) Reply {
+	return Reply{Pair: e.pair, Ref: txn.Ref{Number: e.ongoing.number, Coordinator: m.env.Partition}}
+}
+
+// add begins a transaction if none is ongoing, and adds the participants that it lacks.
+func (m *Machine) add(now Time, r *request, e *entry, req txn.Add) error {
+	var have, added []txn.Participant
+	if e.ongoing != nil {
+		have = e.ongoing.participants
+	}
+	for _, p := range req.Participants {
+		if e.ongoing == nil || !e.ongoing.has(p) {
+			added = append(added, p)
+		}
+	}
+	if e.ongoing != nil && len(added) == 0 {
+		return nil
+	}
+	slices.SortFunc(added, compareParticipants)
+	added = slices.Compact(added)
+	switch settings := m.env.Settings(); {
+	case e.ongoing == nil && !settings.Enabled:
+		return txn.ErrDisabled
+	case len(have)+len(added) > txn.ParticipantsMax:
+		return fmt.Errorf("%w: the limit is %d", txn.ErrTooManyParticipants, txn.ParticipantsMax)
+	case e.ongoing == nil && settings.DiskFull:
+		return ErrDiskFull
+	case m.stateBytes()+participantBytes*int64(len(added)) > StateBytesMax:
+		return txn.ErrFull
+	}
+	if e.ongoing == nil {
+		e.previous = txn.NoPair
+		e.ongoing = &ongoing{transaction: transaction{number: m.newNumber(), started: m.env.WallClock()}, beganOn: req.Connection}
+		m.begin(now, e)
+	}
+	for _, p := range added {
+		i, _ := slices.BinarySearchFunc(have, p, compareParticipants)
+		have = slices.Insert(have, i, p)
+	}
+	e.ongoing.participants = have
+	m.change(now, e)
+	r.wrote = true
+	return nil
+}
+
+// begin starts the clock of a transaction that is new or was read from the log.
+func (m *Machine) begin(now Time, e *entry) {
+	t := e.ongoing
+	t.deadline, t.accepted, t.element = now+Time(e.timeout.Milliseconds()), m.env.Accepted(), m.open.PushBack(t)
+	m.byNumber[t.number] = e
+}
+
+func (m *Machine) newNumber() txn.Number {
+	for {
+		if n := txn.Number(m.env.Random()); n != 0 && m.byNumber[n] == nil {
+			return n
+		}
+	}
+}
+
+func (t *transaction) has(p txn.Participant) bool {
+	_, found := slices.BinarySearchFunc(t.participants, p, compareParticipants)
+	return found
+}
+
+func compareParticipants(a, b txn.Participant) int {
+	return cmp.Or(bytes.Compare(a.Topic[:], b.Topic[:]), cmp.Compare(a.Partition, b.Partition))
+}

@@ -1,0 +1,36 @@
+// Package txnrules is the transaction coordinator of one partition of __transaction_state, as a
+// pure state machine. It has no clock, goroutine, file or randomness of its own.
+//
+//	Replay, FinishReplay      load the state from the log
+//	Init, Add, Join, End      handle requests, which may have to wait
+//	Outcome, Describe, IDs    read the state
+//	Pause, Resume             hold back commit decisions for a backup
+//	MarkerDone                reports an attempt to write a marker
+//	Deadline, Advance         fire timeouts and retries
+//	Expire                    removes idle transactional IDs
+//	TakeRecords               records to append to the log
+//	TakeEffects               markers to send, and decisions to count
+//	LiveRecords               the current state as records, in chunks, for rewriting the log
+//
+// The state runs ahead of the log. After any call, the caller takes the records and effects. It
+// acts on a Reply, an effect or a read only once all records up to then are committed, and discards
+// the Machine if an append fails. A read, and a Reply with Confirm, also waits for a ReadIndex
+// round.
+//
+// A transactional ID remembers two transactions, the ongoing one and the last one. The next
+// transaction may begin while the last one's markers are in flight, but it cannot end before they
+// are written. Otherwise the coordinator would forget a commit, and a participant that asked for
+// its Outcome would abort its part.
+//
+// Invariants:
+//
+//  1. A marker is sent only for a committed decision, and a decision never changes.
+//  2. A transaction is remembered until all its participants have its marker.
+//  3. Init, Add and Join succeed only once the last transaction has all its markers.
+//  4. Every transaction ends within its timeout of its beginning or of FinishReplay, provided that
+//     the last transaction's markers can be written.
+//  5. The pairs of a transactional ID never repeat, and no Reply has epoch 32767.
+//  6. One record holds all of an ID's state, so every prefix of the log is a valid state.
+//  7. Memory is limited: StateBytesMax for the IDs, and waitingMax for waiting requests.
+//  8. No timer is set unless a transaction is open, has just ended, or commits are paused.
+package txnrules

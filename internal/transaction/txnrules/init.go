@@ -1,0 +1,99 @@
+package txnrules
+
+import (
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/security"
+)
+
+// epochMax is the highest epoch that a client receives. The one above it is left for a timeout,
+// which must fence the producer without waiting for a fresh producer ID.
+const epochMax batch.Epoch = math.MaxInt16 - 1
+
+// Init handles InitProducerId from a principal. fresh is NoProducerID, or after a NeedProducerID an
+// unused producer ID that the principal owns.
+//
+// While transactions are disabled, Init rejects new producers, except one that ends a transaction:
+// that is how an operator aborts it.
+func (m *Machine) Init(now Time, req txn.Init, principal security.Principal, fresh batch.ProducerID, respond func(Reply)) {
+	issued := txn.NoPair
+	m.start(now, req.TransactionalID, respond, func(now Time, r *request) (Reply, bool) {
+		if issued == txn.NoPair {
+			reply, done := m.issue(now, r, req, principal, fresh)
+			if !done || reply.Err != nil {
+				return reply, done
+			}
+			issued = reply.Pair
+		}
+		// A later Init may fence the pair during the wait. Its pair must not be returned here.
+		return Reply{Pair: issued}, !m.entries[req.TransactionalID].lacksMarkers()
+	})
+}
+
+// issue decides which pair an Init gets.
+func (m *Machine) issue(now Time, r *request, req txn.Init, principal security.Principal, fresh batch.ProducerID) (Reply, bool) {
+	settings, e := m.env.Settings(), m.entries[req.TransactionalID]
+	if err := m.checkInit(settings, e, req); err != nil {
+		return reject(err)
+	}
+	// After a recovery the epoch may have gone back, so raising it would not fence every producer.
+	usable := e != nil && e.owner == principal && e.recoveries == int64(settings.Recoveries)
+	if usable && e.isPrevious(req.Pair) && e.pair.Epoch <= epochMax {
+		return Reply{Pair: e.pair}, true
+	}
+	renew := !usable || e.pair.Epoch >= epochMax
+	switch {
+	case renew && fresh == NoProducerID:
+		return reject(NeedProducerID{principal})
+	case e == nil:
+		e = &entry{id: req.TransactionalID, stored: stored{pair: txn.NoPair}}
+		m.entries[e.id] = e
+	case e.ongoing != nil && e.lacksMarkers():
+		return wait()
+	case e.ongoing != nil:
+		m.decide(e, Aborted)
+	}
+	e.previous, e.timeout, e.initialized = req.Pair, req.Timeout.Truncate(time.Millisecond), true
+	if renew {
+		m.renew(e, fresh, principal)
+	} else {
+		e.pair.Epoch++
+	}
+	m.change(now, e)
+	r.wrote = true
+	return Reply{Pair: e.pair}, true
+}
+
+// checkInit returns the rejection of an Init. e is nil for an unknown ID.
+func (m *Machine) checkInit(settings Settings, e *entry, req txn.Init) error {
+	switch {
+	case req.TransactionalID == "" || len(req.TransactionalID) > txn.IDBytesMax:
+		return txn.ErrInvalidID
+	case !settings.Enabled && (e == nil || req.Pair == txn.NoPair && e.ongoing == nil && !e.lacksMarkers()):
+		return txn.ErrDisabled
+	case req.Timeout < time.Millisecond || req.Timeout > settings.TimeoutMax:
+		return fmt.Errorf("%w: %d ms is not between 1 and transaction.max.timeout.ms (%d)",
+			txn.ErrTimeout, req.Timeout.Milliseconds(), settings.TimeoutMax.Milliseconds())
+	case e == nil && settings.DiskFull:
+		return ErrDiskFull
+	case e == nil && m.stateBytes() > StateBytesMax/2:
+		return txn.ErrFull
+	case e != nil && req.Pair != txn.NoPair && !e.isCurrent(req.Pair) && !e.isPrevious(req.Pair):
+		return txn.ErrFenced
+	}
+	return nil
+}
+
+// renew gives e a fresh producer ID. The epoch continues unless it is exhausted, because Flink takes
+// epoch 0 to mean that the transactional ID was never used.
+func (m *Machine) renew(e *entry, fresh batch.ProducerID, owner security.Principal) {
+	next := txn.Pair{ID: fresh}
+	if e.pair.Epoch < epochMax {
+		next.Epoch = e.pair.Epoch + 1
+	}
+	e.pair, e.owner, e.recoveries = next, owner, int64(m.env.Settings().Recoveries)
+}

@@ -1,0 +1,92 @@
+package txnrules
+
+import (
+	"cmp"
+	"slices"
+)
+
+// TakeRecords returns one record for each ID that has changed since the last call. The joins of a
+// transaction with many partitions thus share a record.
+func (m *Machine) TakeRecords() []Record {
+	var records []Record
+	for _, e := range m.dirty {
+		e.dirty = false
+		if m.entries[e.id] == e {
+			records = append(records, e.record())
+		} else {
+			records = append(records, Record{Key: idKey(e.id)})
+		}
+	}
+	m.dirty = nil
+	return records
+}
+
+// LiveRecords passes the records that represent the current state to record, in the order of their
+// IDs, until it returns false. A rewrite starts with from == "" and continues with the returned
+// next, which is "" when it is done.
+//
+// This lets the caller rewrite the log in chunks while the state changes. Call TakeRecords first
+// and append each chunk after its records. An ID that is created during the rewrite is left out,
+// because its own record follows the start of the rewrite.
+func (m *Machine) LiveRecords(from string, record func(Record) bool) (next string) {
+	if from == "" {
+		m.rewriting = m.IDs()
+	}
+	first, _ := slices.BinarySearch(m.rewriting, from)
+	more := true
+	for _, id := range m.rewriting[first:] {
+		if !more {
+			return id
+		}
+		if e := m.entries[id]; e != nil {
+			more = record(e.record())
+		}
+	}
+	m.rewriting = nil
+	return ""
+}
+
+// Replay applies a record of the log, and keeps none of its memory. It returns an error and changes
+// nothing if the record is corrupt or of another type; replay can continue with the next record.
+func (m *Machine) Replay(r Record) error {
+	if r.isLoss() {
+		for _, id := range m.IDs() {
+			m.entries[id].recoveries = lossAccepted
+		}
+		return nil
+	}
+	id, state, err := decode(r)
+	if err != nil {
+		return err
+	}
+	m.remove(id)
+	if state != nil {
+		e := &entry{id: id, stored: *state}
+		m.entries[id] = e
+		m.account(e)
+	}
+	return nil
+}
+
+// FinishReplay ends the replay. It sends the markers whose completion was not recorded, and restarts
+// the timeouts, so that no clock of another node can shorten them.
+func (m *Machine) FinishReplay(now Time) {
+	wall := m.env.WallClock()
+	var open []*entry
+	for _, id := range m.IDs() {
+		e := m.entries[id]
+		e.idleSince = now - Time(max(wall-e.changed, 0))
+		if e.last != nil && e.last.number != 0 {
+			m.byNumber[e.last.number] = e
+			m.startMarkers(e)
+		}
+		if e.ongoing != nil {
+			open = append(open, e)
+		}
+	}
+	slices.SortStableFunc(open, func(a, b *entry) int { return cmp.Compare(a.ongoing.started, b.ongoing.started) })
+	for _, e := range open {
+		m.begin(now, e)
+		m.schedule(e)
+	}
+}

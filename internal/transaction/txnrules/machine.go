@@ -1,0 +1,209 @@
+package txnrules
+
+import (
+	"container/list"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/security"
+)
+
+// Time is a positive reading of a monotonic clock in milliseconds. It is never stored.
+type Time int64
+
+// Timestamp is a wall clock time in milliseconds since 1970, as stored in records.
+type Timestamp int64
+
+const (
+	// StateBytesMax limits the state of one Machine: above it, no transaction begins or grows. New
+	// transactional IDs are rejected above half of it, so that existing ones keep working.
+	StateBytesMax = 128 << 20
+	// entryBytes is the approximate memory of an ID beyond its record.
+	entryBytes = 400
+)
+
+// ErrDiskFull rejects a new transactional ID or transaction while Settings.DiskFull is set. It is
+// retriable.
+var ErrDiskFull = errors.New("the coordinator's disk is full")
+
+// Settings are the inputs that may change at any time.
+type Settings struct {
+	Enabled    bool          // transactions.enable
+	TimeoutMax time.Duration // transaction.max.timeout.ms
+	// DiskFull means that the remaining space is reserved for ending the open transactions.
+	DiskFull bool
+	// Recoveries counts the recoveries that may have cost a coordinator committed records.
+	Recoveries uint32
+}
+
+// Env is what a Machine needs from outside. The functions must not block or call the Machine.
+type Env struct {
+	Partition int32      // of __transaction_state
+	Term      batch.Term // in which the Machine is loaded
+	Settings  func() Settings
+	// Random returns uniformly distributed numbers.
+	Random func() uint64
+	// WallClock may step in either direction.
+	WallClock func() Timestamp
+	// Accepted returns the last connection that this node has accepted, or 0.
+	Accepted func() txn.Connection
+}
+
+// Machine holds the transactional IDs of one partition of __transaction_state. It is not safe for
+// concurrent use.
+type Machine struct {
+	env      Env
+	entries  map[string]*entry
+	byNumber map[txn.Number]*entry // the ongoing and the last transaction of each ID
+	open     list.List             // of *ongoing, oldest first
+	timers   timers
+	pause    pause
+
+	bytes      int64 // size of LiveRecords
+	waiting    int   // requests in all entries
+	ending     int   // IDs whose last transaction lacks markers
+	committing int   // those of them that committed
+
+	dirty     []*entry // for TakeRecords
+	effects   Effects  // for TakeEffects
+	rewriting []string // the sorted IDs at the start of the current rewrite
+}
+
+// entry is a transactional ID.
+type entry struct {
+	id string
+	stored
+
+	bytes     int64 // as counted in Machine.bytes
+	dirty     bool  // in Machine.dirty
+	idleSince Time  // the last change; may be negative if that was read from the log
+	waiting   []*request
+	// completionDue is when to write that the last transaction has all its markers, or 0.
+	completionDue Time
+	due           Time // the key in Machine.timers
+	heapIndex     int  // 1-based position in Machine.timers; 0 if no timer is set
+}
+
+// stored is the part of an entry that its record holds.
+type stored struct {
+	pair txn.Pair
+	// previous is the pair that a retry may still carry, or txn.NoPair.
+	previous txn.Pair
+	timeout  time.Duration
+	owner    security.Principal // for whom pair.ID was issued
+	// recoveries is Settings.Recoveries at the time when pair.ID was issued, or lossAccepted.
+	recoveries int64
+	changed    Timestamp
+	// initialized means that no transaction has ended since the last Init.
+	initialized bool
+	ongoing     *ongoing
+	last        *ended
+}
+
+// lossAccepted differs from every count of recoveries.
+const lossAccepted = -1
+
+// transaction is what the ongoing and the last transaction have in common.
+type transaction struct {
+	number  txn.Number
+	started Timestamp
+	// participants are sorted. An ended transaction keeps only those that lack its marker.
+	participants []txn.Participant
+}
+
+// ongoing is a transaction without a decision. Only its transaction is stored.
+type ongoing struct {
+	transaction
+	deadline Time
+	// beganOn is the connection that began the transaction, or 0. accepted is the last connection
+	// that existed then.
+	beganOn, accepted txn.Connection
+	element           *list.Element // in Machine.open
+}
+
+// ended is a transaction with a decision. Its number is 0 if End aborted while nothing was ongoing.
+type ended struct {
+	transaction
+	pair    txn.Pair
+	verdict Verdict
+
+	// failed are the participants whose markers are sent again at retryDue. These fields are not
+	// stored.
+	failed   []txn.Participant
+	retryDue Time
+	backoff  Time
+}
+
+// Verdict is how a transaction ended. The numbers are stored.
+type Verdict uint8
+
+// The verdicts. TimedOut is an abort too.
+const (
+	Committed Verdict = 1
+	Aborted   Verdict = 2
+	TimedOut  Verdict = 3
+)
+
+// New returns an empty Machine. Call Replay for each record of the log, and then FinishReplay.
+func New(env Env) *Machine {
+	return &Machine{env: env, entries: map[string]*entry{}, byNumber: map[txn.Number]*entry{}}
+}
+
+// lacksMarkers reports whether a participant of the last transaction may lack its marker.
+func (e *entry) lacksMarkers() bool { return e.last != nil && len(e.last.participants) > 0 }
+
+// change notes that the stored state of e has changed.
+func (m *Machine) change(now Time, e *entry) {
+	e.changed, e.idleSince, e.completionDue = m.env.WallClock(), now, 0
+	m.account(e)
+	m.markDirty(e)
+}
+
+func (m *Machine) markDirty(e *entry) {
+	if !e.dirty {
+		e.dirty = true
+		m.dirty = append(m.dirty, e)
+	}
+}
+
+func (m *Machine) account(e *entry) {
+	bytes := e.recordBytes()
+	m.bytes += bytes - e.bytes
+	e.bytes = bytes
+}
+
+// Bytes returns the approximate total size of LiveRecords.
+func (m *Machine) Bytes() int64 { return m.bytes }
+
+func (m *Machine) stateBytes() int64 { return m.bytes + entryBytes*int64(len(m.entries)) }
+
+// IDs returns all transactional IDs, sorted.
+func (m *Machine) IDs() []string { return slices.Sorted(maps.Keys(m.entries)) }
+
+// Effects are what the caller must do once the records up to now are committed.
+type Effects struct {
+	// Markers are to be sent, each once, and their results passed to MarkerDone.
+	Markers []Delivery
+	// Decisions are for metrics and the operator log.
+	Decisions []Decision
+}
+
+// Decision is the end of a transaction.
+type Decision struct {
+	TransactionalID string
+	Pair            txn.Pair
+	Number          txn.Number
+	Verdict         Verdict
+	Timeout         time.Duration
+}
+
+// TakeEffects returns the effects since the last call.
+func (m *Machine) TakeEffects() Effects {
+	effects := m.effects
+	m.effects = Effects{}
+	return effects
+}

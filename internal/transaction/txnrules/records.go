@@ -1,0 +1,169 @@
+package txnrules
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/security"
+)
+
+// Record is a record of __transaction_state. A nil Value is a tombstone. docs/design/formats.md
+// describes the bytes.
+type Record struct{ Key, Value []byte }
+
+const (
+	// The types that start a key.
+	idType, lossType = 1100, 1101
+	// valueVersion starts every value.
+	valueVersion = 0
+	// The flags of an ID's value.
+	flagInitialized, flagOngoing, flagLast = 1, 2, 4
+
+	// participantBytes is the size of a participant, and fixedBytes about that of a record without
+	// its strings and participants.
+	participantBytes, fixedBytes = 20, 100
+)
+
+// LossRecord returns the record that marks a log as having lost committed records. Each
+// transactional ID before it gets a new producer ID at its next InitProducerId.
+func LossRecord() Record {
+	return Record{kbin.AppendInt16(nil, lossType), kbin.AppendInt16(nil, valueVersion)}
+}
+
+func (r Record) isLoss() bool {
+	loss := LossRecord()
+	return bytes.Equal(r.Key, loss.Key) && bytes.Equal(r.Value, loss.Value)
+}
+
+func idKey(id string) []byte {
+	return kbin.AppendString(kbin.AppendInt16(make([]byte, 0, 4+len(id)), idType), id)
+}
+
+func (e *entry) recordBytes() int64 {
+	n := fixedBytes + len(e.id) + len(e.owner)
+	if e.ongoing != nil {
+		n += participantBytes * len(e.ongoing.participants)
+	}
+	if e.last != nil {
+		n += participantBytes * len(e.last.participants)
+	}
+	return int64(n)
+}
+
+func (e *entry) record() Record {
+	return Record{idKey(e.id), e.appendTo(make([]byte, 0, e.recordBytes()))}
+}
+
+func (s *stored) appendTo(b []byte) []byte {
+	var flags int8
+	if s.initialized {
+		flags |= flagInitialized
+	}
+	if s.ongoing != nil {
+		flags |= flagOngoing
+	}
+	if s.last != nil {
+		flags |= flagLast
+	}
+	b = kbin.AppendInt8(kbin.AppendInt16(b, valueVersion), flags)
+	b = appendPair(appendPair(b, s.pair), s.previous)
+	b = kbin.AppendInt32(b, int32(min(s.timeout.Milliseconds(), math.MaxInt32)))
+	b = kbin.AppendCompactString(b, string(s.owner))
+	b = kbin.AppendInt64(kbin.AppendInt64(b, s.recoveries), int64(s.changed))
+	if s.ongoing != nil {
+		b = s.ongoing.appendTo(b)
+	}
+	if s.last != nil {
+		b = kbin.AppendInt8(appendPair(s.last.appendTo(b), s.last.pair), int8(s.last.verdict))
+	}
+	return b
+}
+
+func appendPair(b []byte, p txn.Pair) []byte {
+	return kbin.AppendInt16(kbin.AppendInt64(b, int64(p.ID)), int16(p.Epoch))
+}
+
+func (t *transaction) appendTo(b []byte) []byte {
+	b = kbin.AppendInt64(kbin.AppendInt64(b, int64(t.number)), int64(t.started))
+	b = kbin.AppendCompactArrayLen(b, len(t.participants))
+	for _, p := range t.participants {
+		b = kbin.AppendInt32(kbin.AppendUuid(b, p.Topic), p.Partition)
+	}
+	return b
+}
+
+// decode returns the ID of a record and its state, which is nil for a tombstone. It accepts only
+// what appendTo writes for a state that the rules can reach.
+func decode(r Record) (id string, _ *stored, _ error) {
+	key := kbin.Reader{Src: r.Key}
+	if kind := key.Int16(); kind != idType {
+		return "", nil, fmt.Errorf("unsupported record type %d", kind)
+	}
+	if id = key.String(); !key.Ok() || len(key.Src) > 0 || id == "" {
+		return "", nil, errors.New("malformed key of a transactional ID")
+	}
+	if r.Value == nil {
+		return id, nil, nil
+	}
+	b := kbin.Reader{Src: r.Value}
+	if version := b.Int16(); version != valueVersion {
+		return "", nil, fmt.Errorf("transactional ID %.100q: unsupported record value version %d", id, version)
+	}
+	flags := b.Int8()
+	s := &stored{
+		initialized: flags&flagInitialized != 0, pair: readPair(&b), previous: readPair(&b),
+		timeout: time.Duration(b.Int32()) * time.Millisecond, owner: security.Principal(b.CompactString()),
+		recoveries: b.Int64(), changed: Timestamp(b.Int64()),
+	}
+	if flags&flagOngoing != 0 {
+		s.ongoing = &ongoing{transaction: readTransaction(&b)}
+	}
+	if flags&flagLast != 0 {
+		s.last = &ended{transaction: readTransaction(&b), pair: readPair(&b), verdict: Verdict(b.Int8())}
+	}
+	// Encoding it again reveals missing and trailing bytes, unknown flags and null values.
+	if !s.valid() || !bytes.Equal(s.appendTo(make([]byte, 0, len(r.Value))), r.Value) {
+		return "", nil, fmt.Errorf("transactional ID %.100q: malformed record value", id)
+	}
+	return id, s, nil
+}
+
+func readPair(b *kbin.Reader) txn.Pair {
+	return txn.Pair{ID: batch.ProducerID(b.Int64()), Epoch: batch.Epoch(b.Int16())}
+}
+
+func readTransaction(b *kbin.Reader) transaction {
+	t := transaction{number: txn.Number(b.Int64()), started: Timestamp(b.Int64())}
+	for n := b.CompactArrayLen(); n > 0 && b.Ok(); n-- {
+		t.participants = append(t.participants, txn.Participant{Topic: b.Uuid(), Partition: b.Int32()})
+	}
+	return t
+}
+
+func (s *stored) valid() bool {
+	if s.pair.ID < 0 || s.pair.Epoch < 0 || s.timeout <= 0 || s.recoveries < lossAccepted {
+		return false
+	}
+	if t := s.ongoing; t != nil && (!t.valid() || t.number == 0 || s.pair.Epoch > epochMax || s.previous != txn.NoPair) {
+		return false
+	}
+	t := s.last
+	return t == nil || t.valid() && t.verdict >= Committed && t.verdict <= TimedOut &&
+		(t.number != 0 || len(t.participants) == 0) && (s.ongoing == nil || s.ongoing.number != t.number)
+}
+
+func (t *transaction) valid() bool {
+	for i := 1; i < len(t.participants); i++ {
+		if compareParticipants(t.participants[i-1], t.participants[i]) >= 0 {
+			return false
+		}
+	}
+	return len(t.participants) <= txn.ParticipantsMax
+}
