@@ -65,6 +65,7 @@ linters:
             - "**/internal/{base,kafka,storage,replication}/**"
             - "**/internal/{cluster/controller,cluster/leaders,cluster/metadata,cluster/planner,cluster/reconciler,cluster/standing}/**"
             - "**/internal/consumergroup/{assignor,classic,consumer,store}/**"
+            - "**/internal/transaction/txnrules/**"
             - "**/internal/{server/fetch/session,adminclient/offsetspec,cli/recordfmt}/**"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"

@@ -230,6 +230,7 @@ var errorCodes = []struct {
 	{txn.ErrTimeout, InvalidTransactionTimeout},
 	{txn.ErrTooManyParticipants, InvalidTxnState},
 	{txn.ErrNotFound, TransactionalIDNotFound},
+	{txn.ErrInvalidID, InvalidRequest},
 	{txn.ErrMarkersPending, CoordinatorLoadInProgress},
 	{txn.ErrFull, CoordinatorNotAvailable},
 	{context.DeadlineExceeded, RequestTimedOut},

@@ -3,7 +3,7 @@
 //
 //	Replay, FinishReplay      load the state from the log
 //	Init, Add, Join, End      handle requests, which may have to wait
-//	Outcome, Describe, IDs    read the state
+//	Outcome, Describe, List   read the state
 //	Pause, Resume             hold back commit decisions for a backup
 //	MarkerDone                reports an attempt to write a marker
 //	Deadline, Advance         fire timeouts and retries

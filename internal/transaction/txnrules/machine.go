@@ -37,7 +37,7 @@ type Settings struct {
 	// DiskFull means that the remaining space is reserved for ending the open transactions.
 	DiskFull bool
 	// Recoveries counts the recoveries that may have cost a coordinator committed records.
-	Recoveries uint32
+	Recoveries uint64
 }
 
 // Env is what a Machine needs from outside. The functions must not block or call the Machine.

@@ -20,19 +20,31 @@ func (m *Machine) Outcome(number txn.Number) txn.Outcome {
 	return txn.Aborted
 }
 
-// Describe returns the state of a transactional ID, or txn.ErrNotFound. The caller owns the
-// participants, which are left out unless it asks for them.
-func (m *Machine) Describe(id string, participants bool) (txn.Description, error) {
+// Describe returns the state of a transactional ID, or txn.ErrNotFound. The caller owns the result.
+func (m *Machine) Describe(id string) (txn.Description, error) {
 	e := m.entries[id]
 	if e == nil {
 		return txn.Description{}, txn.ErrNotFound
 	}
-	state, t := e.state()
-	d := txn.Description{TransactionalID: id, Pair: e.pair, State: state, Timeout: e.timeout, Started: int64(t.started)}
-	if participants {
-		d.Participants = slices.Clone(t.participants)
-	}
+	d, participants := e.describe()
+	d.Participants = slices.Clone(participants)
 	return d, nil
+}
+
+// List describes all transactional IDs, without their participants. The order is arbitrary, because
+// sorting would hold up the requests.
+func (m *Machine) List() []txn.Description {
+	all := make([]txn.Description, 0, len(m.entries))
+	for _, e := range m.entries {
+		d, _ := e.describe()
+		all = append(all, d)
+	}
+	return all
+}
+
+func (e *entry) describe() (txn.Description, []txn.Participant) {
+	state, t := e.state()
+	return txn.Description{TransactionalID: e.id, Pair: e.pair, State: state, Timeout: e.timeout, Started: int64(t.started)}, t.participants
 }
 
 // state returns Kafka's name for the state of e, and the transaction that it refers to.
