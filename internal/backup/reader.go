@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -131,6 +132,9 @@ func decodeSnapshot(in io.Reader, s segment) (none snapshot.Snapshot, _ error) {
 	}
 	if _, err = dedupe.Parse(snap.Body); err == nil {
 		_, err = keyrules.ParseState(snap.Keys)
+	}
+	if err == nil {
+		_, err = txnstate.Parse(snap.Transactions)
 	}
 	return snap, err
 }

@@ -85,6 +85,9 @@ type Config struct {
 	// DecompressLarge, if set, decompresses large batches for the log cleaner and for deduplication.
 	DecompressLarge record.SharedDecompressor
 
+	// Transactions connects the partitions to the transaction coordinators. It may be nil if no
+	// transactional batch is ever submitted.
+	Transactions Transactions
 	// FindCommits reads committed offsets for the report of a recovery.
 	FindCommits survey.CommitFinder
 	// Settings are the static broker settings, which dynamic settings override.

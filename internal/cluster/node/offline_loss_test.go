@@ -782,7 +782,9 @@ func TestOfflineReplayMatchesTheReplicas(t *testing.T) {
 				seen[e.Kind] = true
 				mustSucceed(t, state.Apply(e, h))
 				if snap, ok := snapshots[index]; ok {
-					if body, keys := state.Encode(); !bytes.Equal(body, snap.Body) || !bytes.Equal(keys, snap.Keys) {
+					var replayed snapshot.Snapshot
+					state.Encode(&replayed)
+					if !bytes.Equal(replayed.Body, snap.Body) || !bytes.Equal(replayed.Keys, snap.Keys) {
 						t.Fatalf("the replay differs from the snapshot at index %d", index)
 					}
 					maps.Copy(compared, seen)

@@ -7,8 +7,8 @@
 //  1. Every entry that remains applies to a derived state, and is decided as it was before.
 //  2. A producer is forgotten only if none of the batches in its window remains, or if the replay of
 //     the log brings it back.
-//  3. A replay gives the same producer state and key state as package partition does when it applies
-//     the same entries.
+//  3. A replay gives the same producer, key and transaction state as package partition does when it
+//     applies the same entries.
 package lossrules
 
 import (
@@ -42,10 +42,10 @@ func (r Rules) Empty() []byte {
 // Rewind implements raftlog.LossRules. It takes out of the later state what the entries add again:
 // their batches in the producers' windows, their idempotency keys and their counts. It also forgets the
 // producers that have only lost batches, before a later batch makes them stay.
-func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Loss, entries raftlog.EntryWalk) (body, keys []byte, err error) {
+func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Loss, entries raftlog.EntryWalk) (raftlog.ReplayedState, error) {
 	s, err := load(later)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	replayed := map[batch.ProducerID]int{} // the number of batches
 	var frameKeys, replayedKeys int64
@@ -54,7 +54,7 @@ func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Lo
 		added, counts := frameKeys, frameCounts
 		switch frameKeys, frameCounts = 0, (keyrules.Counts{}); e.Kind {
 		case seglog.KindBatch:
-			replayed[h.ProducerID]++
+			replayed[h.Identity().ID]++
 			counted = counted.Plus(counts)
 			if h.NextOffset() > s.keys.Floor() {
 				replayedKeys += added
@@ -72,7 +72,7 @@ func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Lo
 		return err
 	})
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	for _, p := range producers(s.table) {
 		if remaining, changes := s.remainingWindow(&p, loss); replayed[p.ID] > 0 || changes && len(remaining) == 0 {
@@ -81,8 +81,8 @@ func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Lo
 	}
 	s.table.RaiseAllWatermarks()
 	s.keys = s.keys.Rewind(start, replayedKeys, counted)
-	body, keys = s.Encode()
-	return body, keys, nil
+	s.txns = s.txns.Rewind(start)
+	return s, nil
 }
 
 // shortenWindow leaves a producer only those of its first n batches that follow the last lost one. Without

@@ -50,9 +50,9 @@ func TestRewindForgetsProducersOfLostBatches(t *testing.T) {
 		table := dedupe.New(dedupe.RulesVersion, 0)
 		table.Record(first, 5)
 		noEntries := func(func(seglog.Entry, batch.Header) error) error { return nil }
-		body, _, err := Rules{}.Rewind(snapshot.Snapshot{Body: table.AppendTo(nil), NextOffset: 10}, 10, c.loss, noEntries)
+		rewound, err := Rules{}.Rewind(snapshot.Snapshot{Body: table.AppendTo(nil), NextOffset: 10}, 10, c.loss, noEntries)
 		if err == nil {
-			table, err = dedupe.Parse(body)
+			table, err = dedupe.Parse(encoded(rewound).Body)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -85,9 +85,9 @@ func TestRewindAndReplayKeepRemainingWindow(t *testing.T) {
 				}
 				return err
 			}
-			body, _, err := Rules{}.Rewind(snapshot.Snapshot{Body: table.AppendTo(nil), NextOffset: window}, batch.Offset(split), loss, replayed)
+			rewound, err := Rules{}.Rewind(snapshot.Snapshot{Body: table.AppendTo(nil), NextOffset: window}, batch.Offset(split), loss, replayed)
 			if err == nil {
-				table, err = dedupe.Parse(body)
+				table, err = dedupe.Parse(encoded(rewound).Body)
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -144,16 +144,17 @@ func TestRewindAndReplayKeepTheCounts(t *testing.T) {
 		s, err := load(snap)
 		check(err)
 		check(walk(entries)(s.Apply))
-		body, keys := s.Encode()
-		return snapshot.Snapshot{Body: body, Keys: keys, NextOffset: s.next}, s.keys.Counts()
+		snap = snapshot.Snapshot{NextOffset: s.next}
+		s.Encode(&snap)
+		return snap, s.keys.Counts()
 	}
 	empty := snapshot.Snapshot{Body: Rules{dedupe.RulesVersion}.Empty()}
 	later, _ := replay(empty, log)
 	for _, split := range []int{0, 1, 2, 4, 6, 7, 8} { // no snapshot follows a keys frame
 		snap, want := replay(empty, log[:split])
-		var err error
-		snap.Body, snap.Keys, err = Rules{}.Rewind(later, snap.NextOffset, raftlog.Loss{}, walk(log[split:]))
+		earlier, err := Rules{}.Rewind(later, snap.NextOffset, raftlog.Loss{}, walk(log[split:]))
 		check(err)
+		earlier.Encode(&snap)
 		_, rewound := replay(snap, nil)
 		if _, final := replay(snap, log[split:]); rewound != want || final != (keyrules.Counts{Duplicate: 2, Unchecked: 1}) {
 			t.Errorf("split %d: rewound to %+v, want %+v; replayed to %+v", split, rewound, want, final)
@@ -163,4 +164,9 @@ func TestRewindAndReplayKeepTheCounts(t *testing.T) {
 	if entries, err := (Rules{}).ForgetLost(empty, raftlog.Loss{Tail: raftlog.OffsetRange{Next: 1}}, walk(log[:2])); err != nil || len(entries) > 0 {
 		t.Errorf("ForgetLost = %v, %v, want no entries", entries, err)
 	}
+}
+
+func encoded(s raftlog.ReplayedState) (snap snapshot.Snapshot) {
+	s.Encode(&snap)
+	return snap
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -20,6 +21,7 @@ var errUnknownEntry = errors.New("unknown entry")
 type state struct {
 	table *dedupe.Table
 	keys  *keyrules.State
+	txns  txnstate.State
 	next  batch.Offset
 	// frameKeys and frameCounts are those of the previous entry, if that is a keys frame.
 	frameKeys   int
@@ -35,11 +37,17 @@ func load(snap snapshot.Snapshot) (*state, error) {
 		return nil, err
 	}
 	keys, err := keyrules.ParseState(snap.Keys)
-	return &state{table: table, keys: keys, next: snap.NextOffset}, err
+	if err != nil {
+		return nil, err
+	}
+	txns, err := txnstate.Parse(snap.Transactions)
+	return &state{table: table, keys: keys, txns: txns, next: snap.NextOffset}, err
 }
 
 // Encode implements raftlog.ReplayedState.
-func (s *state) Encode() (body, keys []byte) { return s.table.AppendTo(nil), s.keys.AppendTo(nil) }
+func (s *state) Encode(snap *snapshot.Snapshot) {
+	snap.Body, snap.Keys, snap.Transactions = s.table.AppendTo(nil), s.keys.AppendTo(nil), s.txns.AppendTo(nil)
+}
 
 // Apply implements raftlog.ReplayedState. A replica has applied the entries before, so they are valid.
 func (s *state) Apply(e seglog.Entry, h batch.Header) error {
@@ -54,6 +62,11 @@ func (s *state) Apply(e seglog.Entry, h batch.Header) error {
 		s.next = h.NextOffset()
 		s.keys.AddKeys(s.table.Clock(), added, s.next)
 		s.keys.Count(counts)
+		if h.Transactional() {
+			return s.txns.ApplyBatch(h, e.Data)
+		}
+	case seglog.KindBegin, seglog.KindAborted, seglog.KindLogStart:
+		return s.applyTransactionCommand(e)
 	case seglog.KindKeySettings, seglog.KindKeys, seglog.KindDuplicates:
 		return s.applyKeyCommand(e)
 	default:
@@ -87,6 +100,26 @@ func (s *state) applyCommand(e seglog.Entry) error {
 		return s.table.SetRules(binary.BigEndian.Uint16(e.Data))
 	default:
 		return fmt.Errorf("%w of kind %d with %d bytes at offset %d", errUnknownEntry, e.Kind, len(e.Data), s.next)
+	}
+	return nil
+}
+
+func (s *state) applyTransactionCommand(e seglog.Entry) error {
+	switch {
+	case e.Kind == seglog.KindBegin:
+		b, err := txnstate.ParseBegin(e.Data)
+		if err != nil {
+			return err
+		}
+		return s.txns.Begin(b, s.next)
+	case e.Kind == seglog.KindAborted:
+		frame, err := txnstate.ParseFrame(e.Data)
+		if err != nil {
+			return err
+		}
+		s.txns.ApplyFrame(frame)
+	case len(e.Data) == 8:
+		s.txns.DropBefore(batch.Offset(binary.BigEndian.Uint64(e.Data)))
 	}
 	return nil
 }

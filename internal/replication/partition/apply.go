@@ -60,6 +60,11 @@ func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.Ke
 	if d := p.table.Decide(id); d.Outcome != dedupe.Append {
 		return &MismatchError{Header: h, Decision: d, Detail: fmt.Sprintf("%v, %v", d.Outcome, d.Reason)}
 	}
+	if h.Transactional() {
+		if err := p.txns.applied.ApplyBatch(h, e.GetData()); err != nil {
+			return &MismatchError{Header: h, Detail: err.Error()}
+		}
+	}
 	p.savePriorWindow(now, e, id)
 	p.table.RecordWithTime(id, h.BaseOffset, h.AppendTime())
 	p.table.NoteArrival(id.ID, p.logTime(now))

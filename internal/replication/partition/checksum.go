@@ -18,11 +18,11 @@ type Comparison struct {
 	Leader, Own uint64       // checksums of the producer state
 }
 
-// stageChecksum stages the checksum of the producer state and the key state at this log position
+// stageChecksum stages the checksum of the producer, key and transaction state at this log position
 // (invariant 11).
 func (p *stateMachine) stageChecksum() {
 	if p.raft.IsReplicated() {
-		p.stageCommand(checksumCommand{p.pending.Checksum() + p.pendingKeys().Checksum()})
+		p.stageCommand(checksumCommand{p.pending.Checksum() + p.pendingKeys().Checksum() + p.txns.pending.Checksum()})
 	}
 }
 
@@ -50,7 +50,7 @@ func (c checksumCommand) apply(p *stateMachine, now time.Time) error {
 	if now.Sub(p.compared) < minChecksumInterval && !p.raft.Diverged() {
 		return nil
 	}
-	own := p.table.Checksum() + p.appliedKeys().Checksum()
+	own := p.table.Checksum() + p.appliedKeys().Checksum() + p.txns.applied.Checksum()
 	if own != c.sum && !p.raft.Diverged() {
 		p.logger.Error("producer state checksum mismatch; replica will avoid leadership",
 			"offset", int64(p.highWatermark), "producers", p.table.Producers(), "checksum", own, "leader_checksum", c.sum)

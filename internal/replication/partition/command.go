@@ -58,6 +58,8 @@ var decoders = map[seglog.Kind]func(payload []byte) (command, error){
 	seglog.KindLeaderChange:    decodeLeaderChange,
 	seglog.KindCompact:         decodeCompact,
 	seglog.KindKeySettings:     decodeKeySettings,
+	seglog.KindBegin:           decodeBegin,
+	seglog.KindAborted:         decodeAborted,
 }
 
 // appliedObserver is a command with more to do on the replica that staged it, after apply. leads is

@@ -80,7 +80,7 @@ func (p *stateMachine) checkCompaction(now time.Time, check compactionCheck) {
 	in := compactionInput{
 		settings: p.settings.Compaction, applied: p.compaction, wall: now.UnixMilli(), logTime: p.logTime(now),
 		segments: runs[len(manifest.Files):], logStart: p.LogStart(), highWatermark: p.highWatermark,
-		limit: check.limit, needed: p.raft.NeededCleanPoint(), oldestDirty: check.oldestDirty, oldestActive: check.oldestActive,
+		limit: min(check.limit, p.lastStable()), needed: p.raft.NeededCleanPoint(), oldestDirty: check.oldestDirty, oldestActive: check.oldestActive,
 		cleanPoint: manifest.CleanPoint, prefixBytes: manifest.Bytes(),
 		tombstones: manifest.Floor >= p.compaction.Floor &&
 			slices.ContainsFunc(manifest.Files, func(f prefix.File) bool { return f.OldestTombstone >= 0 }),

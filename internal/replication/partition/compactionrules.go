@@ -47,7 +47,7 @@ type compactionInput struct {
 
 	segments                []seglog.SegmentInfo
 	logStart, highWatermark batch.Offset
-	// limit is the highest target that the other nodes allow.
+	// limit is the highest target that the other nodes and the last stable offset allow.
 	limit batch.Offset
 	// needed is the clean point without which a follower cannot get a snapshot, or 0.
 	needed batch.Offset

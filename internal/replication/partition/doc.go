@@ -29,7 +29,8 @@
 // Replicas that expired producers or deleted records by their own clocks would come to disagree. So
 // only the leader decides such things, and writes each decision into the log as a command.
 // command.go shows how to add one. Log time is explained in logtime.go, compaction in
-// compactionrules.go, idempotency keys in keys.go, and the limits on memory in waiters.go.
+// compactionrules.go, idempotency keys in keys.go, transactions in txnjoin.go, and the limits on
+// memory in waiters.go.
 //
 // # Invariants
 //
@@ -46,7 +47,8 @@
 //  6. Once Raft has accepted a batch, the batch and its recognized retries end in success,
 //     raftgroup.ErrLeadershipLost, raftgroup.ErrStopped or ErrCanceled, never in an error that
 //     means "not stored".
-//  7. A producer is never removed before its idle time has passed, nor with a batch in flight.
+//  7. A producer is never removed before its idle time has passed, nor with a batch in flight or an
+//     open transaction.
 //  8. The node's producer count matches the pending state after every turn, until Close.
 //  9. A sequence gap that a retriable error or a failover may have caused gets a retriable error
 //     for a while, and no later batch takes the place of a producer's first (package reorder).
@@ -57,10 +59,13 @@
 //  12. While the node's metadata is stale, a leader rejects batches with a retriable error, expires
 //     nothing, and tries to transfer its leadership.
 //  13. Every submission is charged for what it keeps in memory.
-//  14. Tombstone floor <= compaction mark <= compaction target <= high watermark, and neither the
-//     tombstone floor nor the target ever decreases.
+//  14. Tombstone floor <= compaction mark <= compaction target <= last stable offset, and neither
+//     the tombstone floor nor the target ever decreases.
 //  15. A replica that has not cleaned up to the compaction mark serves no record below it.
 //  16. Producer state and idempotency keys never depend on the records: snapshots and key runs keep
 //     them when compaction removes a batch.
-//  17. Batches are decided in call order, and every accepted batch has an entry.
+//  17. Batches are decided in call order, except that others pass a transactional batch that waits
+//     for a join, and those pass a batch that waits for its keys. Every accepted batch has an entry.
+//  18. A transaction opens only by the response to a join of the same term, and only if its marker
+//     has not arrived since the call.
 package partition

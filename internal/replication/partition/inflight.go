@@ -6,6 +6,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -18,10 +19,10 @@ import (
 // Indexes and offsets ascend, and all proposed entries have the same term. Applied entries come
 // first, then the other proposed entries (index set), then the staged ones.
 //
-// The queue is bounded: batches and retries by their charges (invariant 13), clock entries
-// and the entries for idempotency keys because each precedes the decision on a batch, expire and
-// evict entries because no two name the same producer, and the other entries because there is at
-// most one of each kind.
+// The queue is bounded: batches and retries by their charges (invariant 13), clock entries and
+// the entries for idempotency keys and transactions because each goes with the decision on a batch,
+// expire and evict entries because no two name the same producer, and the other entries because
+// there is at most one of each kind.
 type inFlightQueue struct {
 	// queue[first:] holds the entries: queue[first:applied] are applied, queue[first:staged] are
 	// proposed, and queue[first:onDisk] are known to be fsynced by this leader.
@@ -47,6 +48,8 @@ type inFlight struct {
 	keysFrame bool
 	// keyed is set for a batch with a keys frame, and for a duplicates frame.
 	keyed *keyedBatch
+	// marker is set for a batch that ends a transaction.
+	marker *txn.Marker
 }
 
 // stage adds an entry to the next proposal. If the slice is full and more than half consumed, the

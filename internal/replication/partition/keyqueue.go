@@ -91,12 +91,6 @@ func (q *queued) lookedUp(scheme *keyrules.Scheme) bool {
 	return q.lookup != nil && q.hasKeysOf(scheme)
 }
 
-func (p *stateMachine) enqueue(now time.Time, subs []*Submission) {
-	for _, s := range subs {
-		p.keys.queue = append(p.keys.queue, &queued{s: s, arrived: now, keys: s.Keys})
-	}
-}
-
 // decideQueued decides on the queued batches up to the first one that has to wait, proposes the
 // result, and starts the job that this batch needs.
 func (p *stateMachine) decideQueued(now time.Time) {

@@ -30,19 +30,26 @@ var errStaleMetadata = fmt.Errorf("%w: this node cannot confirm that its metadat
 // produce decides on each submission in order and proposes the new batches together. Responses that
 // need not wait are left in p.responses.
 func (p *stateMachine) produce(now time.Time, subs []*Submission) {
-	if p.keys != nil {
-		p.enqueue(now, subs)
-		p.decideQueued(now)
-		return
-	}
 	stale := p.host.MetadataStale()
 	p.raft.SetNow(now)
 	for _, s := range subs {
-		if d, isNew := p.screen(now, now, s, stale); isNew && p.checkKeySource(s, nil) && p.ensureProducer(now, s, d) {
-			p.stageBatch(now, s, d)
+		switch {
+		case s.marker != nil:
+			p.decideMarker(now, s)
+		case s.Header.Transactional():
+			p.decideTransactional(now, parked{s, now}, stale)
+		case p.keys != nil:
+			p.keys.queue = append(p.keys.queue, &queued{s: s, arrived: now, keys: s.Keys})
+		default:
+			if d, isNew := p.screen(now, now, s, stale); isNew && p.checkKeySource(s, nil) && p.ensureProducer(now, s, d) {
+				p.stageBatch(now, s, d)
+			}
 		}
 	}
 	p.proposeStaged()
+	if p.keys != nil {
+		p.decideQueued(now)
+	}
 }
 
 // screen reports whether a submission is valid and next in its producer's sequence. Any other is
@@ -69,6 +76,11 @@ func (p *stateMachine) screen(now, arrived time.Time, s *Submission, stale bool)
 	d = p.pending.Decide(id)
 	p.priorWindows.Check(&d, id, p.table, p.next, now)
 	switch {
+	case d.Outcome == dedupe.Duplicate && s.Header.Transactional() && !p.txns.pending.Includes(id):
+		// kafkajs reuses sequences after an abort. A success would acknowledge records that are not
+		// in its transaction.
+		p.rejectFatal(s, Ack{Err: ErrEndedTransaction})
+		return d, false
 	case d.Outcome == dedupe.Duplicate:
 		p.handleDuplicate(s, d)
 		return d, false
@@ -86,6 +98,10 @@ func (p *stateMachine) screen(now, arrived time.Time, s *Submission, stale bool)
 	}
 	if invalid := p.settings.validate(s, now, p.logAppendTime()); invalid != nil {
 		p.rejectInvalid(now, s, d, invalid)
+		return d, false
+	}
+	if _, open := p.txns.pending.Find(id.ID); open && !s.Header.Transactional() {
+		p.rejectFatal(s, Ack{Err: errOutsideOpen})
 		return d, false
 	}
 	switch cause := p.gaps.Check(&d, id, arrived, now); {
@@ -206,7 +222,7 @@ func (p *stateMachine) place(now time.Time, s *Submission, data []byte, d dedupe
 	p.staged = append(p.staged, s)
 	return inFlight{
 		base: base, next: base + batch.Offset(s.Header.LastOffsetDelta) + 1, id: s.Header.Identity(), appendTime: d.AppendTime,
-		response: responseTo(s, Ack{Base: base, Decision: d}), held: chargeOf(s),
+		response: responseTo(s, Ack{Base: base, Decision: d}), held: chargeOf(s), marker: s.marker,
 	}
 }
 
@@ -224,6 +240,8 @@ func (p *stateMachine) track(f *inFlight) {
 		f.command.track(p)
 	case f.keyed != nil:
 		p.trackKeyed(f)
+	case f.marker != nil:
+		p.txns.pending.End(f.marker.ProducerID, f.marker.Commit, f.base)
 	case f.isBatch():
 		p.pending.RecordWithTime(f.id, f.base, f.appendTime)
 	}
@@ -232,6 +250,7 @@ func (p *stateMachine) track(f *inFlight) {
 // resetPending forgets what track has added, apart from the idempotency keys (resetPendingKeys).
 func (p *stateMachine) resetPending() {
 	p.pending, p.next, p.proposedLogStart = dedupe.NewPendingState(p.table), p.highWatermark, p.logStart
+	p.txns.pending = p.txns.applied.Clone()
 }
 
 // proposeStaged proposes all staged entries.

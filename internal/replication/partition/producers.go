@@ -2,6 +2,7 @@ package partition
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -30,16 +31,28 @@ func (p *stateMachine) removeIdle(now time.Time, kind seglog.Kind, idle time.Dur
 	if p.raft.CheckReady() != nil || p.host.MetadataStale() {
 		return
 	}
-	list := p.pending.Idle(p.idleBefore(now, idle), most)
+	list, more := p.idleProducers(now, idle, most)
 	if len(list) == 0 {
 		return
 	}
 	c := removeProducersCommand{reason: kind, list: list}
-	if rest := most - len(list); len(list) == dedupe.MaxExpiredPerEntry && rest > 0 {
+	if rest := most - len(list); more && rest > 0 {
 		c.then = func(now time.Time) { p.removeIdle(now, kind, idle, rest) }
 	}
 	p.stageCommand(c)
 	p.proposeStaged()
+}
+
+// idleProducers returns up to most of the producers that have been idle that long and have no open
+// transaction, least recently used first. more means that one entry may not hold them all.
+func (p *stateMachine) idleProducers(now time.Time, idle time.Duration, most int) (list []dedupe.ExpiredProducer, more bool) {
+	list = p.pending.Idle(p.idleBefore(now, idle), most+p.txns.pending.Len())
+	more = len(list) == dedupe.MaxExpiredPerEntry
+	list = slices.DeleteFunc(list, func(e dedupe.ExpiredProducer) bool {
+		_, open := p.txns.pending.Find(e.ID)
+		return open
+	})
+	return list[:min(len(list), max(most, 0))], more
 }
 
 // admitProducer makes room for one more producer, or returns ErrTooManyProducers. At the
@@ -48,7 +61,7 @@ func (p *stateMachine) removeIdle(now time.Time, kind seglog.Kind, idle time.Dur
 func (p *stateMachine) admitProducer(now time.Time) error {
 	if over := p.pending.Producers() - p.settings.ProducersMax; over >= 0 {
 		most := min(over+max(p.settings.ProducersMax/evictionDivisor, 1), dedupe.MaxExpiredPerEntry)
-		list := p.pending.Idle(p.idleBefore(now, p.settings.ProducerEvictionMinAge), most)
+		list, _ := p.idleProducers(now, p.settings.ProducerEvictionMinAge, most)
 		if len(list) > 0 {
 			p.stageCommand(removeProducersCommand{reason: seglog.KindEvict, list: list})
 			p.syncProducerCount()

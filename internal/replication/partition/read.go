@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -29,10 +30,16 @@ func (p *Replica) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool)
 	if p.readOnly != nil {
 		return p.readOnly.read(dst, from, maxBytes, minOne)
 	}
+	return p.read(dst, from, math.MaxInt64, maxBytes, minOne)
+}
+
+// read is Read for the batches below end.
+func (p *Replica) read(dst []byte, from, end batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
 	high, withheld, err := p.readable(from)
 	if err != nil || withheld {
 		return dst, err
 	}
+	high = min(high, end)
 	read := dst
 	err = p.search(from, high, func(limit batch.Offset) (done bool, err error) {
 		var found prefix.Extent
@@ -64,7 +71,11 @@ type Availability struct {
 }
 
 // Available describes what Read with minOne would append. It fails like Read.
-func (p *Replica) Available(from batch.Offset, maxBytes int) (a Availability, err error) {
+func (p *Replica) Available(from batch.Offset, maxBytes int) (Availability, error) {
+	return p.available(from, math.MaxInt64, maxBytes)
+}
+
+func (p *Replica) available(from, end batch.Offset, maxBytes int) (a Availability, err error) {
 	if p.readOnly != nil {
 		return p.readOnly.available(from, maxBytes)
 	}
@@ -72,6 +83,7 @@ func (p *Replica) Available(from batch.Offset, maxBytes int) (a Availability, er
 	if err != nil || withheld {
 		return a, err
 	}
+	high = min(high, end)
 	err = p.search(from, high, func(limit batch.Offset) (done bool, err error) {
 		found, err := p.prefix.Available(from, limit, maxBytes, true)
 		if done = found.Bytes > 0; done {
@@ -97,6 +109,10 @@ func (p *Replica) Available(from batch.Offset, maxBytes int) (a Availability, er
 // Compaction deletes sealed segments within seconds, which would fail the send and the connection.
 // A compacted partition therefore offers only its active segment.
 func (p *Replica) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
+	return p.freshBefore(from, math.MaxInt64, maxBytes)
+}
+
+func (p *Replica) freshBefore(from, end batch.Offset, maxBytes int) []seglog.Range {
 	p.mu.Lock()
 	fresh, target, compact := p.fresh, p.status.Compaction.Target, p.settings != nil && p.settings.Compaction.Compact
 	p.mu.Unlock()
@@ -104,10 +120,10 @@ func (p *Replica) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
 		return nil
 	}
 	high, withheld, err := p.readable(from)
-	if err != nil || withheld {
+	if err != nil || withheld || from >= end {
 		return nil
 	}
-	ranges, err := p.log.Locate(from, high, maxBytes, false, nil)
+	ranges, err := p.log.Locate(from, min(high, end), maxBytes, false, nil)
 	if err != nil || slices.ContainsFunc(ranges, func(r seglog.Range) bool { return !r.HeaderMatches() }) {
 		return nil
 	}

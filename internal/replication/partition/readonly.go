@@ -28,7 +28,7 @@ func OpenReadOnly(id seglog.ReplicaID, term batch.Term, err error, log *raftlog.
 	p.readOnly = &readOnlyLog{log, report}
 	s := &p.status
 	s.ReadOnly, s.Leader, s.InSync = true, id, []seglog.ReplicaID{id}
-	s.LogStart, s.HighWatermark, s.NextOffset = log.LogStart, log.End, log.End
+	s.LogStart, s.LastStable, s.HighWatermark, s.NextOffset = log.LogStart, log.End, log.End, log.End
 	if log.CorruptEnd { // a consumer that has read further must not be told to reset its offset
 		s.NextOffset = math.MaxInt64
 	}

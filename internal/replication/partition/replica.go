@@ -22,18 +22,19 @@ import (
 // Replica is this node's replica of a partition. Its methods are safe for concurrent use. A Replica
 // from OpenOffline has only a status.
 type Replica struct {
-	sm      *stateMachine // owned by the loop goroutine
-	loop    *raftgroup.Loop[*Submission]
-	log     *seglog.Log
-	prefix  *prefix.Store
-	host    Host
-	clock   raftgroup.Clock
-	logger  *slog.Logger
-	tasks   raftgroup.TaskQueue
-	waiters raftgroup.TaskQueue // for Cancel and ExpectRetry
-	args    taskArgs
-	scanner producerScanner
-	passes  passes
+	sm            *stateMachine // owned by the loop goroutine
+	loop          *raftgroup.Loop[*Submission]
+	log           *seglog.Log
+	prefix        *prefix.Store
+	host          Host
+	clock         raftgroup.Clock
+	logger        *slog.Logger
+	tasks         raftgroup.TaskQueue
+	waiters       raftgroup.TaskQueue // for Cancel and ExpectRetry
+	args          taskArgs
+	scanner       producerScanner
+	passes        passes
+	abortedFrames frameCache
 	// postedInquiryBytes counts the inquiries in the mailbox, which grows while the loop hangs in a read.
 	postedInquiryBytes atomic.Int64
 	// readOnly is set by OpenReadOnly.

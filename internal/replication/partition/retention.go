@@ -153,13 +153,17 @@ func (c logStartCommand) appendTo(dst []byte) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(c.offset))
 }
 
-func (c logStartCommand) track(p *stateMachine) { p.proposedLogStart = c.offset }
+func (c logStartCommand) track(p *stateMachine) {
+	p.proposedLogStart = c.offset
+	p.txns.pending.DropBefore(c.offset)
+}
 
 func (c logStartCommand) apply(p *stateMachine, _ time.Time) error {
 	if c.offset > p.highWatermark {
 		return &MismatchError{Detail: fmt.Sprintf("log start %d above the high watermark %d", c.offset, p.highWatermark)}
 	}
 	p.logStart = max(p.logStart, c.offset)
+	p.txns.applied.DropBefore(c.offset)
 	p.startMoved = true
 	return nil
 }

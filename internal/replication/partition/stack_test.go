@@ -47,6 +47,7 @@ func testSettings() *Settings {
 // testHost is the Host of one replica.
 type testHost struct {
 	testTopic
+	testCoordinator
 
 	full  atomic.Bool
 	rules atomic.Uint32 // 0 keeps the version of the log

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
+	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
@@ -69,6 +70,9 @@ type stateMachine struct {
 	priorWindows reorder.PriorTermWindows
 	// keys is nil unless the settings or the log have ever enabled idempotency keys.
 	keys *keyState
+	txns transactions
+	// claimReserve is raftgroup.Config.ClaimSpace, which reaches below the low-water mark, or nil.
+	claimReserve func(bytes int) bool
 	// loop takes the results of jobs. It is set before the first turn.
 	loop *raftgroup.Loop[*Submission]
 
@@ -111,8 +115,12 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 		compactionChanged: true,
 		clockApplied:      cfg.Clock.Now(),
 		segmentClock:      -1,
+		claimReserve:      cfg.ClaimSpace,
 	}
 	keys, err := keyrules.ParseState(snapshot.Keys)
+	if err == nil {
+		p.txns.applied, err = txnstate.Parse(snapshot.Transactions)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot at index %d: %w", snapshot.Index, err)
 	}
@@ -158,6 +166,9 @@ func (p *stateMachine) StartServing() {
 	p.table.RewindArrivals()
 	p.firstRetained = p.raft.Log().FirstOffset() // a full follower deletes ahead of its log
 	p.compactionChanged = true
+	if p.txns.applied.Len() > 0 { // its coordinator may have lost it
+		p.afterTurn = append(p.afterTurn, p.host.CheckTransactions)
+	}
 	if p.withholding() {
 		p.raft.Defer(p.proposeLowerCompactionMark)
 	}
@@ -172,6 +183,7 @@ func (p *stateMachine) StartServing() {
 // stay in flight.
 func (p *stateMachine) StepDown() {
 	p.stopServingKeys()
+	p.rejectParked(raftgroup.ErrNotLeader)
 	p.resetPending()
 	p.releaseReplicated()
 	p.cancelRejectionsAfter(0, raftgroup.ErrNotLeader)
@@ -196,6 +208,7 @@ func (p *stateMachine) Fail(err error) {
 	reason := fmt.Errorf("%w: %w", raftgroup.ErrStopped, err)
 	p.abandon(p.flight.queue[p.flight.first:], reason)
 	p.flight = inFlightQueue{}
+	p.rejectParked(reason)
 	if p.keys != nil {
 		p.failQueued()
 		p.keys.replying.failInquiries(p.raft.OfflineError())
@@ -212,6 +225,7 @@ func (p *stateMachine) Snapshot() raftgroup.Snapshot {
 		LogStart: p.logStart, NextOffset: p.highWatermark, Compaction: p.compaction,
 		Body: p.table.Clone(), Size: tableBytes + p.table.Producers()*producerBytes + p.table.TimedProducers()*appendTimesBytes,
 	}
+	s.Transactions = p.txns.applied.AppendTo(nil)
 	p.snapshotKeys(&s)
 	return s
 }
@@ -229,6 +243,9 @@ func (p *stateMachine) ParseSnapshot(b snapshot.Snapshot) (any, error) {
 	if _, err := keyrules.ParseState(b.Keys); err != nil {
 		return nil, err
 	}
+	if _, err := txnstate.Parse(b.Transactions); err != nil {
+		return nil, err
+	}
 	return dedupe.Parse(b.Body)
 }
 
@@ -236,6 +253,9 @@ func (p *stateMachine) ParseSnapshot(b snapshot.Snapshot) (any, error) {
 func (p *stateMachine) Restore(now time.Time, b snapshot.Snapshot, parsed any) {
 	p.table = parsed.(*dedupe.Table)
 	keys, err := keyrules.ParseState(b.Keys)
+	if err == nil {
+		p.txns.applied, err = txnstate.Parse(b.Transactions)
+	}
 	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
 	p.restoreKeys(keys)
 	p.highWatermark, p.logStart, p.firstRetained = b.NextOffset, b.LogStart, p.raft.Log().FirstOffset()
@@ -250,10 +270,15 @@ func (p *stateMachine) Restore(now time.Time, b snapshot.Snapshot, parsed any) {
 	p.raft.SetDiverged(false)
 }
 
+func (p *stateMachine) lastStable() batch.Offset {
+	return max(p.txns.applied.LastStable(p.highWatermark), p.LogStart())
+}
+
 func (p *stateMachine) status() Status {
 	s := Status{
 		Ready: p.raft.Ready(), Term: p.raft.Term(),
 		LogStart: p.LogStart(), HighWatermark: p.highWatermark, NextOffset: p.next,
+		LastStable: p.lastStable(), OpenTransactions: p.txns.applied.Len(), aborted: p.txns.applied.Aborted(),
 		Producers: p.pending.Producers(),
 		Leader:    p.raft.Leader(),
 		Diverged:  p.raft.Diverged(), Comparison: p.comparison, LostEntries: p.raft.LostEntries(),

@@ -7,10 +7,12 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -91,7 +93,9 @@ type Submission struct {
 	// KeySource, unless nil or zero, is where the partition must look for idempotency keys. A retry
 	// of a stored batch is acknowledged anyway; any other fails with raftgroup.ErrNotLeader.
 	KeySource *wire.KeySource
-	Done      Completion
+	// Transaction must be set for a transactional batch. Such a batch waits as with an Acks of -1.
+	Transaction *txn.Writer
+	Done        Completion
 	// Claim, if set, is the ClaimBytes of the batch plus the KeyClaimBytes of Keys. The partition
 	// releases it as the memory is freed, which may be before or after Done.
 	Claim memlimit.Claim
@@ -99,6 +103,7 @@ type Submission struct {
 	// gets ErrCanceled. It must not block.
 	StoredLate func(batch.Header)
 
+	marker   *txn.Marker // see NewMarkerSubmission
 	canceled atomic.Bool
 }
 
@@ -151,6 +156,10 @@ type Status struct {
 	// LogStart is the first readable offset, HighWatermark the first that is not readable yet, and
 	// NextOffset the first that is not assigned yet. LogStart <= HighWatermark <= NextOffset.
 	LogStart, HighWatermark, NextOffset batch.Offset
+	// LastStable is the first offset of the oldest open transaction, or else HighWatermark. It is at
+	// least LogStart. OpenTransactions counts those of the applied state.
+	LastStable       batch.Offset
+	OpenTransactions int
 	// LogEnd is the offset after a follower's last record, committed or not. It is set only with
 	// Following.
 	LogEnd batch.Offset
@@ -195,6 +204,8 @@ type Status struct {
 	KeyWindow time.Duration
 	// KeyTotals sums the counts of all applied entries.
 	KeyTotals keyrules.Counts
+
+	aborted *txnstate.Index
 }
 
 // Compression is a topic's compression.type with the level of that codec. The zero value is
@@ -257,6 +268,8 @@ type Settings struct {
 	KeysRevision uint64
 	// KeyIndex is zero except in tests. It is read when the partition first uses keys.
 	KeyIndex keyindex.Options
+	// RangesPerFrame is 0 except in tests, where it replaces txnstate.RangesPerFrame.
+	RangesPerFrame int
 }
 
 // Compaction holds a partition's cleanup policy (log.cleanup.policy) and the settings of log
@@ -284,6 +297,7 @@ type Host interface {
 	raftgroup.Host
 	KeyHost
 	TopicHost
+	TransactionHost
 
 	// DiskFull reports that the disk has no space for this partition's new batches. The replica
 	// then avoids leadership.

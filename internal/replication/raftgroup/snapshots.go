@@ -45,7 +45,7 @@ type pendingSnapshot struct {
 }
 
 func newPendingSnapshots(template snapshot.Snapshot) *pendingSnapshots {
-	template.Body, template.Keys, template.Manifest = nil, nil, nil
+	template.Body, template.Keys, template.Transactions, template.Manifest = nil, nil, nil, nil
 	return &pendingSnapshots{template: template}
 }
 
@@ -91,7 +91,7 @@ func (s *pendingSnapshots) requeue(u pendingSnapshot) {
 func (u pendingSnapshot) encode(b snapshot.Snapshot) snapshot.Snapshot {
 	b.Index, b.Term, b.Members = u.index, u.term, u.members
 	b.LogStart, b.NextOffset, b.Compaction = u.state.LogStart, u.state.NextOffset, u.state.Compaction
-	b.Keys, b.KeysNeeded = u.state.Keys, u.state.KeysNeeded
+	b.Keys, b.KeysNeeded, b.Transactions = u.state.Keys, u.state.KeysNeeded, u.state.Transactions
 	b.Body = u.state.Body.AppendTo(make([]byte, 0, u.state.Size))
 	return b
 }

@@ -50,6 +50,8 @@ type Snapshot struct {
 	// Keys and KeysNeeded are those of snapshot.Snapshot. Keys must not be modified afterward.
 	Keys       []byte
 	KeysNeeded batch.Offset
+	// Transactions is that of snapshot.Snapshot, and must not be modified afterward.
+	Transactions []byte
 	// Prepare, if set, is called on a background goroutine before the snapshot is written, to make
 	// the keys below KeysNeeded durable. It may block. After an error the snapshot is tried again
 	// later, unless an install has replaced its log. It may be called several times, or never.

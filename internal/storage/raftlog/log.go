@@ -95,7 +95,9 @@ func (l *Log) LoadedSnapshot() snapshot.Snapshot { return l.snap }
 
 // ReleaseSnapshotBody frees the Body, Keys and Manifest of LoadedSnapshot, which are nil from then
 // on.
-func (l *Log) ReleaseSnapshotBody() { l.snap.Body, l.snap.Keys, l.snap.Manifest = nil, nil, nil }
+func (l *Log) ReleaseSnapshotBody() {
+	l.snap.Body, l.snap.Keys, l.snap.Transactions, l.snap.Manifest = nil, nil, nil, nil
+}
 
 // Segments returns the segment log for reading, which is safe concurrently with the appender.
 func (l *Log) Segments() *seglog.Log { return l.segments }

@@ -70,8 +70,8 @@ func (testRules) KeyRows(dst []keyindex.Row, frame []byte, h batch.Header) []key
 
 func (testRules) Empty() []byte { return []byte(emptyBody) }
 
-func (testRules) Rewind(later snapshot.Snapshot, _ batch.Offset, _ Loss, entries EntryWalk) (body, keys []byte, _ error) {
-	return []byte(emptyBody), later.Keys, entries(func(seglog.Entry, batch.Header) error { return nil })
+func (testRules) Rewind(later snapshot.Snapshot, _ batch.Offset, _ Loss, entries EntryWalk) (ReplayedState, error) {
+	return testState{later.Keys}, entries(func(seglog.Entry, batch.Header) error { return nil })
 }
 
 func (testRules) Load(snap snapshot.Snapshot) (ReplayedState, error) {
@@ -81,7 +81,7 @@ func (testRules) Load(snap snapshot.Snapshot) (ReplayedState, error) {
 type testState struct{ keys []byte }
 
 func (testState) Apply(seglog.Entry, batch.Header) error { return nil }
-func (s testState) Encode() (body, keys []byte)          { return []byte(emptyBody), s.keys }
+func (s testState) Encode(snap *snapshot.Snapshot)       { snap.Body, snap.Keys = []byte(emptyBody), s.keys }
 
 func (testRules) ForgetLost(_ snapshot.Snapshot, _ Loss, entries EntryWalk) ([]seglog.Entry, error) {
 	return nil, entries(func(seglog.Entry, batch.Header) error { return nil })

@@ -84,9 +84,9 @@ type LossRules interface {
 	KeyRows(dst []keyindex.Row, frame []byte, h batch.Header) []keyindex.Row
 	// Empty returns the body of a snapshot without producers, in which all may have expired.
 	Empty() []byte
-	// Rewind returns the Body and Keys of a snapshot at offset start. entries lead from there to the
-	// snapshot later, and must apply to the result.
-	Rewind(later snapshot.Snapshot, start batch.Offset, loss Loss, entries EntryWalk) (body, keys []byte, err error)
+	// Rewind returns the state at offset start. entries lead from there to the snapshot later, and
+	// must apply to the result.
+	Rewind(later snapshot.Snapshot, start batch.Offset, loss Loss, entries EntryWalk) (ReplayedState, error)
 	// Load returns the state in a snapshot.
 	Load(snap snapshot.Snapshot) (ReplayedState, error)
 	// ForgetLost returns the Kind and Data of the entries to append, so that the producers'
@@ -99,8 +99,8 @@ type LossRules interface {
 type ReplayedState interface {
 	// Apply applies the next entry exactly as a replica does.
 	Apply(seglog.Entry, batch.Header) error
-	// Encode returns the Body and Keys of a snapshot.
-	Encode() (body, keys []byte)
+	// Encode sets the Body, Keys and Transactions of a snapshot.
+	Encode(*snapshot.Snapshot)
 }
 
 // Settle makes all that is derived from the log of a partition that is not open agree with its

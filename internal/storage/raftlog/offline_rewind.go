@@ -76,7 +76,7 @@ func (i *Inspection) writeRewound(cfg Config, rules LossRules, start seglog.Segm
 	snap, membersChange := later, false
 	snap.Index, snap.Term, snap.NextOffset = start.First-1, start.PreviousTerm, start.FirstOffset
 	snap.LogStart, snap.KeysNeeded = min(max(i.LogStart, i.Loss.Kept().First), snap.NextOffset), min(later.KeysNeeded, snap.NextOffset)
-	snap.Body, snap.Keys, err = rules.Rewind(later, snap.NextOffset, i.Loss, func(visit func(seglog.Entry, batch.Header) error) error {
+	state, err := rules.Rewind(later, snap.NextOffset, i.Loss, func(visit func(seglog.Entry, batch.Header) error) error {
 		return walkEntries(cfg, start.First, last, func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
 			if e.Kind == seglog.KindCompact {
 				snap.Compaction = snapshot.Compaction{} // to which any such entry applies
@@ -94,6 +94,7 @@ func (i *Inspection) writeRewound(cfg Config, rules LossRules, start seglog.Segm
 	if err != nil {
 		return err
 	}
+	state.Encode(&snap)
 	return snapshot.Write(cfg.FS, cfg.Dir, snap)
 }
 
@@ -120,7 +121,7 @@ func replaySnapshots(cfg Config, rules LossRules, from seglog.Index, later []seg
 			return err
 		}
 		snap.Members = replayed.Members
-		snap.Body, snap.Keys = state.Encode()
+		state.Encode(&snap)
 		return snapshot.Write(cfg.FS, cfg.Dir, snap)
 	})
 }
@@ -134,7 +135,7 @@ func walkEntries(cfg Config, first, last seglog.Index, visit func(seglog.Index, 
 		return nil
 	}
 	next := first
-	_, err := seglog.Inspect(cfg.segments(), seglog.OpenOptions{From: first, Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
+	_, err := seglog.Inspect(cfg.segments(), seglog.OpenOptions{From: first, WholeBatches: true, Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
 		if index != next { // the entry follows corruption
 			return nil
 		}

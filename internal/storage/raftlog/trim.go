@@ -79,7 +79,7 @@ func (l *Log) replayTo(first, last seglog.Index, offset batch.Offset, rules Loss
 	if err != nil {
 		return snap, err
 	}
-	snap.Body, snap.Keys = state.Encode()
+	state.Encode(&snap)
 	if len(snap.Keys) > 0 {
 		// The later snapshot shows that any key that the runs lack has expired since (invariant 18).
 		snap.KeysNeeded = min(offset, l.prefix.Manifest().KeysEnd)

@@ -22,6 +22,8 @@ const (
 	KindKeySettings     Kind = 25
 	KindKeys            Kind = 26 // the idempotency keys of the batch that follows; see (L14)
 	KindDuplicates      Kind = 27
+	KindBegin           Kind = 28 // opens a transaction
+	KindAborted         Kind = 29 // lists aborted transactions
 	KindCommand         Kind = 32 // metadata group only
 	kindHeader          Kind = 127
 )
@@ -49,6 +51,8 @@ var kinds = [1 << 8]struct {
 	KindKeySettings:     {class: classPartitionCommand},
 	KindKeys:            {class: classPartitionCommand, produced: true},
 	KindDuplicates:      {class: classPartitionCommand, produced: true},
+	KindBegin:           {class: classPartitionCommand, produced: true, keepsDedupState: true},
+	KindAborted:         {class: classPartitionCommand, keepsDedupState: true},
 	KindCommand:         {class: classMetadataCommand},
 }
 
@@ -75,5 +79,6 @@ func (k Kind) IsPartitionCommand() bool { return kinds[k].class == classPartitio
 func (k Kind) IsProduced() bool { return kinds[k].produced }
 
 // KeepsDedupState reports whether a partition's entries of this kind change neither its producer
-// state nor its idempotency keys. The offline replay of package lossrules skips them.
+// state nor its idempotency keys. The offline replay of package lossrules needs a case for
+// every other kind.
 func (k Kind) KeepsDedupState() bool { return kinds[k].keepsDedupState }

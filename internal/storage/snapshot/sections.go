@@ -13,9 +13,10 @@ import (
 // with a zero value is omitted. A snapshot without sections has format 1, which release 0.1.0
 // reads.
 const (
-	sectionCompaction = 1 // the fields of Compaction: four i64
-	sectionManifest   = 2 // only in a MsgSnap
-	sectionKeys       = 3 // keys needed i64, then at least one byte of key state
+	sectionCompaction   = 1 // the fields of Compaction: four i64
+	sectionManifest     = 2 // only in a MsgSnap
+	sectionKeys         = 3 // keys needed i64, then at least one byte of key state
+	sectionTransactions = 4
 
 	sectionHeaderBytes = 6
 	compactionBytes    = 32
@@ -65,6 +66,9 @@ func (b Snapshot) sections() (list []section) {
 	}
 	if len(b.Keys) > 0 {
 		list = append(list, section{sectionKeys, append(binary.BigEndian.AppendUint64(nil, uint64(b.KeysNeeded)), b.Keys...)})
+	}
+	if len(b.Transactions) > 0 {
+		list = append(list, section{sectionTransactions, b.Transactions})
 	}
 	return list
 }
@@ -118,6 +122,8 @@ func (b *Snapshot) readSection(s section) (err error) {
 			return fmt.Errorf("key section has only %d bytes", len(s.data))
 		}
 		b.KeysNeeded, b.Keys = batch.Offset(binary.BigEndian.Uint64(s.data)), s.data[8:]
+	case sectionTransactions:
+		b.Transactions = s.data
 	default:
 		return unknownSectionError(s.tag)
 	}

@@ -61,6 +61,9 @@ type Snapshot struct {
 	// KeysNeeded is the offset below which the manifest's key runs must hold all keys.
 	// It is at most NextOffset, and 0 if no key counts or Keys is empty.
 	KeysNeeded batch.Offset
+	// Transactions is a partition's encoded state for transactions, if it has any. It needs cluster
+	// version 3.
+	Transactions []byte
 	// Manifest is the encoded manifest of the sender's compacted prefix and key runs, if the snapshot
 	// needs them. It is set only in a MsgSnap: on disk the manifest is a file of its own.
 	Manifest []byte

@@ -1,0 +1,145 @@
+package partition
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/txnstate"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// errOutcomesUnknown rejects a read_committed fetch from a read-only replica, which has no state.
+var errOutcomesUnknown = fmt.Errorf("%w: a read-only partition cannot tell which transactions were committed", raftgroup.ErrOffline)
+
+// StableLog is what a read_committed consumer may read: a replica's log up to the last stable offset
+// at the time of Replica.Stable. It is safe for concurrent use.
+type StableLog struct {
+	replica *Replica
+	end     batch.Offset
+	aborted *txnstate.Index
+}
+
+// Stable returns the log up to the current last stable offset.
+func (p *Replica) Stable() StableLog {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return StableLog{p, p.status.LastStable, p.status.aborted}
+}
+
+// Available is Replica.Available up to the last stable offset.
+func (l StableLog) Available(from batch.Offset, maxBytes int) (Availability, error) {
+	return l.replica.available(from, l.end, maxBytes)
+}
+
+// Fresh is Replica.Fresh up to the last stable offset. It also returns nil if the batches overlap an
+// aborted transaction, so those that it returns need no list.
+func (l StableLog) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
+	ranges := l.replica.freshBefore(from, l.end, maxBytes)
+	if len(ranges) == 0 {
+		return nil
+	}
+	_, next := ranges[len(ranges)-1].Offsets()
+	if aborted, err := l.abortedBetween(from, next); err != nil || len(aborted) > 0 {
+		return nil
+	}
+	return ranges
+}
+
+// Read is Replica.Read up to the last stable offset. It also returns the aborted transactions that
+// have a batch or marker among the appended batches, and fails if it cannot find them.
+func (l StableLog) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, []txnstate.Listed, error) {
+	p := l.replica
+	if p.readOnly != nil {
+		read, err := p.readOnly.read(dst, from, maxBytes, minOne)
+		if n := plainBytes(read[len(dst):]); n > 0 || len(read) == len(dst) {
+			return read[:len(dst)+n], nil, err
+		}
+		return dst, nil, errOutcomesUnknown
+	}
+	if l.aborted == nil {
+		read, err := p.read(dst, from, l.end, maxBytes, minOne)
+		return read, nil, err
+	}
+	for {
+		// The compacted prefix has no aborted batches, and the frames that describe it may be gone.
+		cleanPoint := p.prefix.Manifest().CleanPoint
+		read, err := p.read(dst, from, l.end, maxBytes, minOne)
+		if err != nil {
+			return dst, nil, err
+		}
+		aborted, err := l.abortedBetween(max(from, cleanPoint), nextOffset(read[len(dst):]))
+		if err == nil {
+			return read, aborted.In(read[len(dst):]), nil
+		}
+		if p.prefix.Manifest().CleanPoint == cleanPoint {
+			return dst, nil, p.readError(from, err)
+		}
+	}
+}
+
+// plainBytes returns the size of the whole batches before the first transactional one.
+func plainBytes(batches []byte) (n int) {
+	for n < len(batches) {
+		h, _ := batch.ParseHeader(batches[n:])
+		if h.Transactional() {
+			break
+		}
+		n += h.Size
+	}
+	return n
+}
+
+// nextOffset returns the offset after whole batches, or 0 if there are none.
+func nextOffset(batches []byte) (next batch.Offset) {
+	for len(batches) > 0 {
+		h, _ := batch.ParseHeader(batches)
+		next, batches = h.NextOffset(), batches[h.Size:]
+	}
+	return next
+}
+
+// abortedBetween returns the aborted transactions that overlap the offsets [from, to), which must be
+// stable. seglog.ErrOutOfRange means that retention, compaction or a snapshot has removed a frame.
+func (l StableLog) abortedBetween(from, to batch.Offset) (txnstate.Ranges, error) {
+	return l.aborted.Between(from, to, l.replica.readFrame)
+}
+
+// frameCache has the aborted frames that were read last. A consumer needs the same one for many
+// fetches in a row.
+type frameCache struct {
+	frames [4]atomic.Pointer[cachedFrame]
+	next   atomic.Uint32
+}
+
+type cachedFrame struct {
+	span  txnstate.Span
+	frame txnstate.Frame
+}
+
+func (p *Replica) readFrame(span txnstate.Span) (txnstate.Frame, error) {
+	cache := &p.abortedFrames
+	for i := range cache.frames {
+		if c := cache.frames[i].Load(); c != nil && c.span == span {
+			return c.frame, nil
+		}
+	}
+	e, err := p.log.FindFrame(seglog.KindAborted, span.Last+1, raftgroup.MaxIndex)
+	if errors.Is(err, seglog.ErrNoFrame) {
+		return nil, seglog.ErrOutOfRange
+	}
+	if err != nil {
+		return nil, err
+	}
+	frame, err := txnstate.ParseFrame(e.Data)
+	if err != nil {
+		return nil, err
+	}
+	if frame.Span() != span { // a later one
+		return nil, seglog.ErrOutOfRange
+	}
+	cache.frames[cache.next.Add(1)%uint32(len(cache.frames))].Store(&cachedFrame{span, frame})
+	return frame, nil
+}

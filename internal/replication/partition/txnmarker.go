@@ -1,0 +1,87 @@
+package partition
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/txnstate"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// NewMarkerSubmission returns the submission that ends a transaction on a partition. After a success
+// the transaction is not open there, and no join that is in flight can open it. Ack.Base is the
+// marker's offset, or -1 if the transaction was not open. Every error is retriable.
+func NewMarkerSubmission(m txn.Marker, done Completion) *Submission {
+	s := &Submission{Acks: -1, Done: done, marker: &m}
+	s.Batch, s.Header = batch.NewMarker(m.ProducerID, 0, m.Commit, m.CoordinatorEpoch, 0) // decideMarker completes it
+	return s
+}
+
+// decideMarker stages a marker if its transaction is open. Markers bypass the rules for sequences and
+// idempotency keys. They may use the disk below its low-water mark, since consumers must be able to
+// read the records that are to be deleted.
+func (p *stateMachine) decideMarker(now time.Time, s *Submission) {
+	m := s.marker
+	if j := p.txns.joins[m.ProducerID]; j != nil && !slices.Contains(j.ended, m.Number) {
+		j.ended = append(j.ended, m.Number)
+	}
+	if err := p.raft.CheckReady(); err != nil {
+		p.reject(s, Ack{Err: err})
+		return
+	}
+	open, ok := p.txns.pending.Find(m.ProducerID)
+	switch err := p.checkMinISR(now, s.Acks); {
+	case !ok || open.Number != m.Number:
+		// Like a fatal error, this success must not depend on a lost proposal or a deposed leader.
+		p.rejectFatal(s, Ack{})
+	case err != nil:
+		p.reject(s, Ack{Err: err})
+	case p.claimReserve != nil && !p.claimReserve(s.held()):
+		p.reject(s, Ack{Err: ErrDiskFull})
+	default:
+		s.Batch, s.Header = batch.NewMarker(m.ProducerID, open.Epoch, m.Commit, m.CoordinatorEpoch, now.UnixMilli())
+		p.stageBatch(now, s, dedupe.Decision{Outcome: dedupe.Append})
+		if f := p.txns.pending.NextFrame(cmp.Or(p.settings.RangesPerFrame, txnstate.RangesPerFrame)); f != nil {
+			p.stageCommand(abortedCommand{f})
+		}
+	}
+}
+
+// OpenTransactions returns the transactions that are open in the applied state, ascending by producer
+// ID. It fails if the replica is offline or closed, or with the context's error.
+func (p *Replica) OpenTransactions(ctx context.Context) ([]txn.Open, error) {
+	if p.loop == nil {
+		return nil, p.offline()
+	}
+	return raftgroup.Query(ctx, p.loop, func() (list []txn.Open) {
+		for _, o := range p.sm.txns.applied.All() {
+			list = append(list, o.Open)
+		}
+		return list
+	})
+}
+
+// abortedCommand moves the recent aborted ranges from the state into the log.
+type abortedCommand struct{ frame txnstate.Frame }
+
+func decodeAborted(payload []byte) (command, error) {
+	f, err := txnstate.ParseFrame(payload)
+	return abortedCommand{f}, err
+}
+
+func (abortedCommand) kind() seglog.Kind { return seglog.KindAborted }
+
+func (c abortedCommand) appendTo(dst []byte) []byte { return c.frame.AppendTo(dst) }
+
+func (c abortedCommand) track(p *stateMachine) { p.txns.pending.ApplyFrame(c.frame) }
+
+func (c abortedCommand) apply(p *stateMachine, _ time.Time) error {
+	p.txns.applied.ApplyFrame(c.frame)
+	return nil
+}
