@@ -116,7 +116,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	c.Groups.Start()
 	serverConfig := cfg.serverConfig(n, env.Random)
 	serverConfig.Decompressors = decompressors
-	c.Server, err = server.New(serverConfig, serverNode{Node: n, Admin: operator, dir: dir}, c.Groups, env.Logger, env.Clock.Now)
+	c.Server, err = server.New(serverConfig, serverNode{Node: n, Admin: operator, dir: dir}, c.Groups, nil, env.Logger, env.Clock.Now)
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}

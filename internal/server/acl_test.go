@@ -312,7 +312,7 @@ func TestFetchSessionBelongsToItsPrincipal(t *testing.T) {
 	runGuarded(t, acl.Off, func(t *testing.T, g *guarded) {
 		g.c.AlterUsers(kafkatest.SetPassword("other", "pw", scram.SHA256))
 		plain, secure := memnet.NewListener(), memnet.NewListener()
-		s, err := server.New(server.Config{}, g.Node, g.Coordinator, g.Server.Log, time.Now)
+		s, err := server.New(server.Config{}, g.Node, g.Coordinator, nil, g.Server.Log, time.Now)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -18,6 +18,8 @@ type api struct {
 	// the connection. handle is nil for Produce, which is pipelined.
 	handle func(*request.Call) error
 	rule   rule
+	// transactional means that the API is unknown until the cluster has transactions.
+	transactional bool
 }
 
 type rule = request.Rule
@@ -40,8 +42,8 @@ func checkRules(apis []api) error {
 // To add an API:
 //
 //  1. Add its row to apis in kafka/wire/apis.go, with its key, versions and layouts.
-//  2. Write a Handler method in package fetch (log reads), groups (consumer groups) or admin
-//     (topics, configs, cluster).
+//  2. Write a Handler method in package fetch (log reads), groups (consumer groups), txns
+//     (transactions) or admin (topics, configs, cluster).
 //  3. Add its row here, with Kafka's ACL rule.
 //  4. Add a request of variable size to sizedAPIs in limits_requests_test.go.
 //  5. Add a case to cases.go in test/conformance/access, and its request to requests.go.
@@ -75,6 +77,9 @@ func (s *Server) dispatchTable() []api {
 		route(s.admin.DeleteRecords, rule{Topics: acl.Delete, Changes: true}),
 		route(s.initProducerID, rule{Custom: true}),
 		route(s.Fetch.OffsetForLeaderEpoch, rule{Topics: acl.Describe, OrCluster: acl.ClusterAction}),
+		route(s.txns.AddPartitionsToTxn, rule{TransactionalID: acl.Write, Topics: acl.Write}).withTransactions(),
+		route(s.txns.AddOffsetsToTxn, rule{TransactionalID: acl.Write, Groups: acl.Read}).withTransactions(),
+		route(s.txns.EndTxn, rule{TransactionalID: acl.Write}).withTransactions(),
 		route(s.admin.DescribeACLs, rule{Cluster: acl.Describe}),
 		route(s.admin.CreateACLs, rule{Cluster: acl.Alter, Changes: true}),
 		route(s.admin.DeleteACLs, rule{Cluster: acl.Alter, Changes: true}),
@@ -99,6 +104,8 @@ func (s *Server) dispatchTable() []api {
 		route(s.admin.DescribeCluster, rule{Open: true}),
 		route(s.admin.DescribeProducers, rule{Topics: acl.Read}),
 		route(s.admin.UnregisterBroker, rule{Cluster: acl.Alter, Changes: true}),
+		route(s.txns.DescribeTransactions, rule{Custom: true, Topics: acl.Describe}).withTransactions(),
+		route(s.txns.ListTransactions, rule{Custom: true}).withTransactions(),
 		route(s.groups.ConsumerGroupHeartbeat, rule{Group: acl.Read, Topics: acl.Describe}).keepingBytes(),
 		route(s.groups.ConsumerGroupDescribe, rule{Groups: acl.Describe, Topics: acl.Describe}),
 		route(s.admin.ListConfigResources, rule{Cluster: acl.DescribeConfigs}),
@@ -139,5 +146,11 @@ func (a api) keepingBytes() api {
 		c.KeepsBytes = true
 		return handle(c)
 	}
+	return a
+}
+
+// withTransactions returns the row for an API that only a cluster with transactions serves.
+func (a api) withTransactions() api {
+	a.transactional = true
 	return a
 }

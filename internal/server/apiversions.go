@@ -13,12 +13,12 @@ import (
 
 // Upper bounds on the encoded size of an ApiVersions response: the fixed part and each row.
 const (
-	apiVersionsBytes    = 120
+	apiVersionsBytes    = 180
 	apiVersionsRowBytes = 8
 )
 
 // apiVersions handles ApiVersions v0-4 (KIP-35) from the dispatch table. From v3 it reports the
-// cluster version and the consumer protocol as features (KIP-584).
+// cluster version, the consumer protocol and transactions as features (KIP-584).
 func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) error {
 	return c.Reply(apiVersionsBytes+len(s.apis)*apiVersionsRowBytes, func() kmsg.Response {
 		resp := kmsg.NewPtrApiVersionsResponse()
@@ -26,9 +26,11 @@ func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) erro
 			resp.ErrorCode = int16(errcode.InvalidRequest)
 			return resp
 		}
-		clusterVersion := s.Node.Topics().Version()
+		view := s.Node.Topics()
+		clusterVersion := view.Version()
+		c.Session.MissedTransactions = !view.HasTransactions()
 		for _, a := range s.apis {
-			if advertised(a.key, req.ClientSoftwareName, clusterVersion) {
+			if advertised(a, req.ClientSoftwareName, view) {
 				resp.ApiKeys = append(resp.ApiKeys, apiVersionsRow(a))
 			}
 		}
@@ -44,21 +46,29 @@ func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) erro
 			resp.FinalizedFeatures = append(resp.FinalizedFeatures,
 				kmsg.ApiVersionsResponseFinalizedFeature{Name: admin.GroupFeature, MinVersionLevel: 1, MaxVersionLevel: 1})
 		}
+		if view.HasTransactions() {
+			const level = admin.TransactionLevel
+			resp.SupportedFeatures = append(resp.SupportedFeatures,
+				kmsg.ApiVersionsResponseSupportedFeature{Name: admin.TransactionFeature, MinVersion: level, MaxVersion: level})
+			resp.FinalizedFeatures = append(resp.FinalizedFeatures,
+				kmsg.ApiVersionsResponseFinalizedFeature{Name: admin.TransactionFeature, MinVersionLevel: level, MaxVersionLevel: level})
+			resp.FinalizedFeaturesEpoch++ // clients ignore features unless the epoch has risen
+		}
 		return resp
 	})
 }
 
 // advertised reports whether ApiVersions lists an API of the dispatch table.
-func advertised(key wire.Key, software string, version metadata.Version) bool {
-	switch key {
+func advertised(a api, software string, view *metadata.View) bool {
+	switch a.key {
 	case wire.KeyAdmin:
 		return software == adminapi.SoftwareName
 	case wire.KeyConsumerGroupHeartbeat:
 		// At cluster version 1 the coordinator rejects every join with the consumer protocol. Clients
 		// such as franz-go choose their protocol by this list, and so use the classic one.
-		return version >= metadata.Version2
+		return view.Version() >= metadata.Version2
 	}
-	return true
+	return !a.transactional || view.HasTransactions()
 }
 
 // unsupportedApiVersions responds to an ApiVersions request of an unsupported version without

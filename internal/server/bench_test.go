@@ -82,7 +82,7 @@ func (n *instantNode) Partition([16]byte, int32) (request.Partition, bool) { ret
 func benchmarkRequest(b *testing.B, req kmsg.Request, partition *instantPartition) {
 	node := fakenode.New()
 	node.AddTopic("t", 1000)
-	s, err := New(Config{}, &instantNode{node, node.Topics(), partition}, nil, slog.New(slog.DiscardHandler), time.Now)
+	s, err := New(Config{}, &instantNode{node, node.Topics(), partition}, nil, nil, slog.New(slog.DiscardHandler), time.Now)
 	if err != nil {
 		b.Fatal(err)
 	}

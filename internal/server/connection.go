@@ -15,10 +15,12 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/server/sasl"
+	"github.com/oncemq/oncemq/internal/server/txns"
 	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
@@ -71,6 +73,7 @@ type connection struct {
 	nc       net.Conn // the socket, also with TLS
 	tls      *tlsConn // nil for plaintext
 	session  *request.Session
+	number   txn.Connection
 	ctx      context.Context // passed to handlers
 	stopping <-chan struct{}
 	in       *bufio.Reader
@@ -111,6 +114,7 @@ func newConnection(s *Server, g *connections, nc net.Conn, l *request.Listener, 
 	c := &connection{
 		server: s, nc: nc, ctx: ctx, stopping: stopping, ticks: &g.ticks, group: g,
 		session:        request.NewSession(l, nc.RemoteAddr()),
+		number:         s.txns.Accept(),
 		share:          new(memlimit.Client),
 		seenPartitions: make(map[partitionKey]int),
 		watch:          callWatch{aborted: make(chan struct{})},
@@ -190,6 +194,9 @@ func (c *connection) read() closeReason {
 		}
 		if errors.Is(err, request.ErrAborted) {
 			return quiet(err)
+		}
+		if errors.Is(err, txn.ErrAbandonedConnection) || errors.Is(err, txns.ErrOutdatedVersions) {
+			return closeReason{err, closeNoted} // a live client retries on a new connection
 		}
 		if err != nil {
 			return logged(err)
@@ -306,6 +313,9 @@ func (c *connection) serveRequest(size int) error {
 		return frameErr
 	}
 	a, ok := c.server.api(c.prefix.Key)
+	if !ok && a.transactional {
+		return fmt.Errorf("unsupported %s: %w", a.key, txn.ErrDisabled)
+	}
 	supported := ok && c.prefix.Version >= a.min && c.prefix.Version <= a.max
 	if !supported && (c.prefix.Key != wire.KeyApiVersions || c.prefix.Version < 0) {
 		return fmt.Errorf("unsupported %s version %d: supported versions are %d to %d", c.prefix.Key, c.prefix.Version, a.min, a.max)
@@ -351,6 +361,7 @@ func (c *connection) newCall() request.Call {
 	return request.Call{
 		Env: c.server.Env, Session: c.session, Ctx: c.ctx, Stopping: c.stopping, Closed: c.aborted, Holdings: &c.watch.holdings,
 		Prefix: c.prefix, RemoteAddr: c.nc.RemoteAddr(), Out: c.out[:0], CanSplice: c.canSplice(), Meter: c.meter,
+		Connection: c.number,
 	}
 }
 

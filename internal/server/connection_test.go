@@ -338,7 +338,7 @@ func (l *failingListener) Accept() (net.Conn, error) {
 func TestAcceptErrorsBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lines := &servertest.LogRecorder{}
-		s, err := server.New(server.Config{}, fakenode.New(), nil, slog.New(lines), time.Now)
+		s, err := server.New(server.Config{}, fakenode.New(), nil, nil, slog.New(lines), time.Now)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -352,7 +352,7 @@ func TestAcceptErrorsBackOff(t *testing.T) {
 
 func TestInvalidConfigIsRejected(t *testing.T) {
 	for _, bad := range []server.Config{{MaxConnections: -1}, {RequestBytesMax: 1<<30 + 1}, {FetchBytesMax: -5}, {NumPartitions: -1}} {
-		if _, err := server.New(bad, fakenode.New(), nil, slog.New(slog.DiscardHandler), time.Now); err == nil {
+		if _, err := server.New(bad, fakenode.New(), nil, nil, slog.New(slog.DiscardHandler), time.Now); err == nil {
 			t.Errorf("New(%+v) succeeded, want an error", bad)
 		}
 	}

@@ -16,18 +16,17 @@ import (
 
 // initProducerID handles InitProducerId v0-5 (KIP-98, KIP-360). It always returns a new ID with
 // epoch 0, even if the producer sends its previous ID and epoch: a new ID works as well and has no
-// stale state. A transactional producer is rejected here, before it sends any records.
+// stale state. A request with a transactional ID goes to its coordinator instead.
 func (s *Server) initProducerID(c *request.Call, req *kmsg.InitProducerIDRequest) error {
+	if req.TransactionalID != nil {
+		return s.txns.InitProducerID(c, req)
+	}
 	resp := kmsg.NewPtrInitProducerIDResponse()
 	resp.ProducerID, resp.ProducerEpoch = -1, -1
 	guard := c.Guard(c.Ctx)
-	switch id := req.TransactionalID; {
-	case id == nil && !guard.AuthorizeProducerID():
+	switch {
+	case !guard.AuthorizeProducerID():
 		resp.ErrorCode = int16(guard.DenialCode(errcode.ClusterAuthorizationFailed, errcode.CoordinatorLoadInProgress))
-	case id != nil && *id == "":
-		resp.ErrorCode = int16(errcode.InvalidRequest)
-	case id != nil:
-		resp.ErrorCode = int16(errcode.TransactionalIDNotAllowed)
 	case (req.ProducerID == -1) != (req.ProducerEpoch == -1): // both are -1 before v3
 		resp.ErrorCode = int16(errcode.InvalidRequest)
 	default:

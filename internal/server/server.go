@@ -21,6 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server/groups"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/server/sasl"
+	"github.com/oncemq/oncemq/internal/server/txns"
 )
 
 // Server serves the Kafka protocol for one node. It is also the prometheus.Collector of its
@@ -40,6 +41,7 @@ type Server struct {
 	// Fetch is exported because the tests of package fetch inspect its sessions.
 	Fetch  *fetch.Handler
 	groups *groups.Handler
+	txns   *txns.Handler
 	admin  *admin.Handler
 	apis   []api
 
@@ -69,14 +71,15 @@ type Server struct {
 // Config holds the broker settings that the server and its handlers use.
 type Config = request.Config
 
-// New returns a server for node and its group coordinator, with now as its clock. It fails if a
-// setting is out of range. The server accepts no connection until Serve.
-func New(config Config, node request.Node, coord *coordinator.Coordinator, log *slog.Logger, now func() time.Time) (*Server, error) {
+// New returns a server for node and its coordinators, with now as its clock. transactions may be nil
+// if the cluster never has any. New fails if a setting is out of range. The server accepts no
+// connection until Serve.
+func New(config Config, node request.Node, coord *coordinator.Coordinator, transactions txns.Coordinator, log *slog.Logger, now func() time.Time) (*Server, error) {
 	env, err := request.NewEnv(config, node, log, now)
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{Env: env, Fetch: fetch.New(env), groups: groups.New(env, coord), admin: admin.New(env)}
+	s := &Server{Env: env, Fetch: fetch.New(env), groups: groups.New(env, coord), txns: txns.New(env, transactions), admin: admin.New(env)}
 	s.started, s.aborted = make(chan struct{}), make(chan struct{})
 	s.throttling.limiter = quota.NewLimiter(func() *quota.Set { return node.Topics().Quotas() }, now)
 	s.Logins, s.loginMetrics = sasl.New(node, env.Config.Random), newLoginMetrics()
@@ -94,11 +97,11 @@ func New(config Config, node request.Node, coord *coordinator.Coordinator, log *
 	return s, nil
 }
 
-// api returns the dispatch table row for key.
+// api returns the dispatch table row for key, and whether the API is served at present.
 func (s *Server) api(key wire.Key) (api, bool) {
 	for _, a := range s.apis {
 		if a.key == key {
-			return a, true
+			return a, !a.transactional || s.Node.Topics().HasTransactions()
 		}
 	}
 	return api{}, false

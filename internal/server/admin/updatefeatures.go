@@ -20,6 +20,14 @@ const VersionFeature = "oncemq.version"
 // follows from the cluster version.
 const GroupFeature = "group.version"
 
+// TransactionFeature is Kafka's feature whose level 2 makes producers raise their epoch with every
+// transaction (KIP-890). It is at TransactionLevel once the cluster has transactions, and absent
+// before.
+const (
+	TransactionFeature = "transaction.version"
+	TransactionLevel   = 2
+)
+
 // UpdateFeatures handles UpdateFeatures v0-2 (KIP-584). Raising VersionFeature finalizes the cluster
 // version, with all nodes. As in Kafka 4, the updates succeed or fail together.
 func (h *Handler) UpdateFeatures(c *request.Call, req *kmsg.UpdateFeaturesRequest) error {
@@ -56,7 +64,7 @@ func (h *Handler) updateFeatures(ctx context.Context, req *kmsg.UpdateFeaturesRe
 		version = int16(h.Node.Topics().Version())
 	}
 	for _, u := range req.FeatureUpdates {
-		if text := featureRejection(u.Feature, u.MaxVersionLevel, version); text != "" {
+		if text := featureRejection(u.Feature, u.MaxVersionLevel, version, h.Node.Topics().HasTransactions()); text != "" {
 			return errcode.InvalidUpdateVersion, text
 		}
 	}
@@ -65,8 +73,12 @@ func (h *Handler) updateFeatures(ctx context.Context, req *kmsg.UpdateFeaturesRe
 
 // featureRejection returns why a feature cannot have a level at a cluster version, or "". Level 0
 // disables a feature, and so is true of those that OnceMQ lacks.
-func featureRejection(feature string, level, version int16) string {
+func featureRejection(feature string, level, version int16, hasTransactions bool) string {
 	switch {
+	case feature == TransactionFeature && hasTransactions:
+		if level != TransactionLevel {
+			return TransactionFeature + " must be 2: use the cluster setting transactions.enable to turn transactions off"
+		}
 	case feature == GroupFeature && version >= int16(metadata.Version2):
 		if level != 1 {
 			return GroupFeature + " must be 1: the consumer protocol is always enabled"

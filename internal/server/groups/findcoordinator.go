@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/coordination"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -20,33 +20,54 @@ const (
 	coordinatorTransaction = 1
 )
 
-// FindCoordinator handles FindCoordinator v0-6. Transactions are not supported, and that error must
-// be fatal: on a retriable one, clients would retry for a minute before reporting it.
+// FindCoordinator handles FindCoordinator v0-6.
 func (h *Handler) FindCoordinator(c *request.Call, req *kmsg.FindCoordinatorRequest) error {
-	switch req.CoordinatorType {
-	case coordinatorGroup:
-		return h.findGroupCoordinators(c, req)
-	case coordinatorTransaction:
-		if guard := c.Guard(c.Ctx); !allowsTransactionalIDs(&guard, req) {
-			return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: errcode.TransactionalIDNotAllowed, text: errcode.MsgNoTransactions}))
-		}
-		brokers := c.Brokers()
-		here := slices.IndexFunc(brokers, func(b metadata.Broker) bool { return b.ID == h.Node.NodeID() })
-		if c.Version() == 3 && here >= 0 {
-			return replySelfAsCoordinator(c, brokers[here])
-		}
-		return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: noTransactionsCode(c.Version()), text: errcode.MsgNoTransactions}))
-	default:
+	ctx, cancel := h.ChangeContext(c, 0)
+	defer cancel()
+	guard := c.Guard(ctx)
+	switch {
+	case req.CoordinatorType == coordinatorGroup:
+		return h.findCoordinators(c, req, &guard, coordinatorKind{
+			authorize: guard.AuthorizeGroup,
+			denied:    coordinatorResult{code: errcode.GroupAuthorizationFailed, text: errcode.ErrGroupDenied.Error()},
+			topic:     h.offsetsTopic,
+		})
+	case req.CoordinatorType != coordinatorTransaction:
 		text := fmt.Sprintf("coordinator type %d is not supported", req.CoordinatorType)
 		return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: errcode.InvalidRequest, text: text}))
+	case guard.HasTransactions():
+		return h.findCoordinators(c, req, &guard, coordinatorKind{
+			authorize: func(id string) bool { return guard.Authorize(acl.Describe, acl.TransactionalID(id)) },
+			denied:    coordinatorResult{code: errcode.TransactionalIDNotAllowed, text: errcode.MsgTransactionalIDDenied},
+			topic:     h.transactionsTopic,
+		})
+	case guard.Unconfirmed:
+		const text = "the node cannot confirm at the moment whether transactions.enable is set"
+		return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: errcode.CoordinatorNotAvailable, text: text}))
+	default:
+		return h.rejectTransactions(c, req, &guard)
 	}
+}
+
+// rejectTransactions responds for a cluster without transactions. The error must be fatal: on a
+// retriable one, clients would retry for a minute before reporting it.
+func (h *Handler) rejectTransactions(c *request.Call, req *kmsg.FindCoordinatorRequest, guard *request.Guard) error {
+	if !allowsTransactionalIDs(guard, req) {
+		return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: errcode.TransactionalIDNotAllowed, text: errcode.MsgNoTransactions}))
+	}
+	brokers := c.Brokers()
+	here := slices.IndexFunc(brokers, func(b metadata.Broker) bool { return b.ID == h.Node.NodeID() })
+	if c.Version() == 3 && here >= 0 {
+		return replySelfAsCoordinator(c, brokers[here])
+	}
+	return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: noTransactionsCode(c.Version()), text: errcode.MsgNoTransactions}))
 }
 
 // allowsTransactionalIDs reports whether the client may describe all IDs of a request. That only
 // selects the error that Kafka would return: the request fails either way.
 func allowsTransactionalIDs(guard *request.Guard, req *kmsg.FindCoordinatorRequest) bool {
 	denied := func(id string) bool {
-		return !guard.Allows(acl.Describe, acl.Resource{Type: acl.TransactionalIDType, Name: id})
+		return !guard.Allows(acl.Describe, acl.TransactionalID(id))
 	}
 	if req.Version < 4 {
 		return !denied(req.CoordinatorKey)
@@ -65,48 +86,44 @@ func sameForAll(f coordinatorResult) func(string) *coordinatorResult {
 	return func(string) *coordinatorResult { return &f }
 }
 
-// findGroupCoordinators returns for each consumer group the leader of its __consumer_offsets
-// partition. The first authorized request creates that topic.
-func (h *Handler) findGroupCoordinators(c *request.Call, req *kmsg.FindCoordinatorRequest) error {
-	ctx, cancel := h.ChangeContext(c, 0)
-	defer cancel()
-	guard := c.Guard(ctx)
-	var denied *coordinatorResult
-	var locate func(group string) *coordinatorResult
-	return h.replyCoordinators(c, req, func(group string) *coordinatorResult {
-		if !guard.AuthorizeGroup(group) {
-			if denied == nil {
-				denied = groupDenial(&guard)
-			}
-			return denied
+// coordinatorKind is what differs between the keys of a request: consumer groups or transactional
+// IDs.
+type coordinatorKind struct {
+	authorize func(key string) bool
+	denied    coordinatorResult
+	// topic returns the topic with the coordinators' state, creating it if necessary.
+	topic func(context.Context) (*metadata.Topic, error)
+}
+
+// findCoordinators returns for each key the leader of its partition of the coordinators' topic. The
+// first authorized request creates that topic.
+func (h *Handler) findCoordinators(c *request.Call, req *kmsg.FindCoordinatorRequest, guard *request.Guard, kind coordinatorKind) error {
+	unconfirmed := coordinatorResult{code: errcode.CoordinatorNotAvailable, text: request.ErrUnconfirmed.Error()}
+	var locate func(key string) *coordinatorResult
+	return h.replyCoordinators(c, req, func(key string) *coordinatorResult {
+		switch authorized := kind.authorize(key); {
+		case !authorized && guard.Unconfirmed:
+			return &unconfirmed
+		case !authorized:
+			return &kind.denied
+		case locate == nil:
+			locate = h.coordinatorLocator(guard.Ctx, c, kind)
 		}
-		if locate == nil {
-			locate = h.coordinatorLocator(ctx, c)
-		}
-		return locate(group)
+		return locate(key)
 	})
 }
 
-// groupDenial returns the result for a consumer group that guard has not authorized.
-func groupDenial(guard *request.Guard) *coordinatorResult {
-	if guard.Unconfirmed {
-		return &coordinatorResult{code: errcode.CoordinatorNotAvailable, text: request.ErrUnconfirmed.Error()}
-	}
-	return &coordinatorResult{code: errcode.GroupAuthorizationFailed, text: errcode.ErrGroupDenied.Error()}
-}
-
-// coordinatorLocator returns a function that finds the coordinator of a consumer group. It creates
-// __consumer_offsets if necessary.
-func (h *Handler) coordinatorLocator(ctx context.Context, c *request.Call) func(group string) *coordinatorResult {
-	topic, err := h.offsetsTopic(ctx)
+// coordinatorLocator returns a function that finds the coordinator of a key.
+func (h *Handler) coordinatorLocator(ctx context.Context, c *request.Call, kind coordinatorKind) func(key string) *coordinatorResult {
+	topic, err := kind.topic(ctx)
 	if err != nil {
-		text, _ := errcode.Message(errcode.CoordinatorNotAvailable, err) // offsetsTopic logs the cause
+		text, _ := errcode.Message(errcode.CoordinatorNotAvailable, err) // kind.topic logs the cause
 		return sameForAll(coordinatorResult{code: errcode.CoordinatorNotAvailable, text: text})
 	}
 	brokers := c.Brokers()
 	byPartition := make(map[int32]*coordinatorResult)
-	return func(group string) *coordinatorResult {
-		partition := coordinator.PartitionOf(group, len(topic.Partitions))
+	return func(key string) *coordinatorResult {
+		partition := coordination.PartitionOf(key, len(topic.Partitions))
 		if byPartition[partition] == nil {
 			byPartition[partition] = h.coordinatorOf(topic, partition, brokers)
 		}
@@ -114,7 +131,7 @@ func (h *Handler) coordinatorLocator(ctx context.Context, c *request.Call) func(
 	}
 }
 
-// coordinatorOf returns the leader of a partition of __consumer_offsets.
+// coordinatorOf returns the leader of a partition of the coordinators' topic.
 func (h *Handler) coordinatorOf(topic *metadata.Topic, partition int32, brokers []metadata.Broker) *coordinatorResult {
 	leader := h.Node.Leadership(topic, partition)
 	at := slices.IndexFunc(brokers, func(b metadata.Broker) bool { return b.ID == leader.Leader })
@@ -133,6 +150,17 @@ func (h *Handler) offsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 	if err != nil {
 		if suppressed, ok := h.StorageErrorLog.Allow(h.Now()); ok {
 			h.Log.Error("failed to create the offsets topic; consumer groups are unavailable", "topic", metadata.OffsetsTopic, "error", err, "suppressed", suppressed)
+		}
+	}
+	return topic, err
+}
+
+// transactionsTopic returns __transaction_state, creating it if necessary.
+func (h *Handler) transactionsTopic(ctx context.Context) (*metadata.Topic, error) {
+	topic, err := h.Node.TransactionsTopic(ctx)
+	if err != nil {
+		if suppressed, ok := h.StorageErrorLog.Allow(h.Now()); ok {
+			h.Log.Error("failed to create the transaction state topic; transactions are unavailable", "topic", metadata.TransactionsTopic, "error", err, "suppressed", suppressed)
 		}
 	}
 	return topic, err

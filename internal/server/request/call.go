@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server/errcode"
@@ -21,8 +22,10 @@ import (
 type Call struct {
 	Env     *Env
 	Session *Session
-	Rule    Rule         // of the API
-	Meter   *quota.Meter // charges the client's quotas; nil if there are none
+	// Connection is the number that the transaction coordinator has given the connection.
+	Connection txn.Connection
+	Rule       Rule         // of the API
+	Meter      *quota.Meter // charges the client's quotas; nil if there are none
 	// Ctx is canceled when a stopping server runs out of time.
 	Ctx context.Context
 	// Stopping is closed when the server starts to stop. Long polls must then respond.

@@ -113,6 +113,16 @@ func (c *Call) Guard(ctx context.Context) Guard { return c.Env.Guard(ctx, c.Acce
 // Confirm confirms the metadata and updates View, unless this request has already tried that.
 func (g *Guard) Confirm() { g.refresh() }
 
+// HasTransactions is View.HasTransactions, and confirms the metadata before it returns false:
+// transactions may just have been enabled through another node. The caller must then respond with
+// DenialCode.
+func (g *Guard) HasTransactions() bool {
+	if !g.View.HasTransactions() {
+		g.refresh()
+	}
+	return g.View.HasTransactions()
+}
+
 // refresh updates the view, at most once, and reports whether this call did so.
 func (g *Guard) refresh() bool {
 	if g.refreshed {

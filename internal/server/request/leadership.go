@@ -122,3 +122,15 @@ func (h *LeaderHints) Size() int {
 	}
 	return size
 }
+
+// HasLeaderlessPartition reports whether a partition of a coordinator's topic has no known leader,
+// so that no node would list its state. It ignores partitions that are offline on this node.
+func (e *Env) HasLeaderlessPartition(name string) bool {
+	topic, ok := e.Node.Topics().ByName(name)
+	for i := int32(0); ok && int(i) < len(topic.Partitions); i++ {
+		if p, here := e.Node.Partition(topic.ID, i); (!here || p.Status().Offline == nil) && !e.Node.Leadership(topic, i).Ready {
+			return true
+		}
+	}
+	return false
+}

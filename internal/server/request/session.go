@@ -34,8 +34,8 @@ type Listener struct {
 	PrincipalRules security.MappingRules
 }
 
-// Session is the identity of one connection. Its fields, except Revoked and Expiry, do not change
-// once a request other than those of the login is served.
+// Session is the identity of one connection. Its fields, except the last three, do not change once
+// a request other than those of the login is served.
 type Session struct {
 	Listener *Listener
 	// Principal is empty until a client of a SASL listener has authenticated.
@@ -50,6 +50,9 @@ type Session struct {
 	Revoked func(*metadata.Users) bool
 	// Expiry is when the client must have re-authenticated, or zero. Only handlers may read it.
 	Expiry time.Time
+	// MissedTransactions means that the latest ApiVersions response lacked the transaction APIs. Only
+	// handlers may use it.
+	MissedTransactions bool
 }
 
 // NewSession returns the session of a new connection from remote.

@@ -51,7 +51,7 @@ func StartOn(t testing.TB, config server.Config, node *fakenode.Node, l net.List
 	log := slog.New(h.Log)
 	h.Coordinator = fakenode.NewCoordinator(node, log)
 	var err error
-	if h.Server, err = server.New(config, node, h.Coordinator, log, time.Now); err != nil {
+	if h.Server, err = server.New(config, node, h.Coordinator, nil, log, time.Now); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())

@@ -1,0 +1,147 @@
+package txns
+
+import (
+	"context"
+	"regexp"
+	"regexp/syntax"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// kafkaStates are the valid state filters. No transactional ID is ever in one of the last two.
+var kafkaStates = []txn.State{
+	txn.StateEmpty, txn.StateOngoing, txn.StatePrepareCommit, txn.StatePrepareAbort,
+	txn.StateCompleteCommit, txn.StateCompleteAbort, "Dead", "PrepareEpochFence",
+}
+
+// ListTransactions handles ListTransactions v0-2 (KIP-664, KIP-994, KIP-1152) for the transactional
+// IDs that this node coordinates and the client may describe.
+func (h *Handler) ListTransactions(c *request.Call, req *kmsg.ListTransactionsRequest) error {
+	ctx, cancel := h.ChangeContext(c, waitMillisMax)
+	defer cancel()
+	held, ok := h.awaitLargeRead(c)
+	defer held.Release()
+	listed, code := []txn.Description(nil), errcode.CoordinatorLoadInProgress
+	// No node would list the IDs of a partition without a leader.
+	if ok && !h.HasLeaderlessPartition(metadata.TransactionsTopic) {
+		listed, code = h.list(ctx, c, req)
+	}
+	const row, filterRow = 32, 4 // upper bounds on the fixed parts
+	size := shortResponseBytes
+	for i := range listed {
+		size += row + len(listed[i].TransactionalID)
+	}
+	if size > stateBytesMax {
+		code = errcode.InvalidRequest // only a narrower filter helps
+	}
+	resp := kmsg.NewPtrListTransactionsResponse()
+	if code != errcode.None {
+		resp.ErrorCode = int16(code)
+		return c.Reply(shortResponseBytes, func() kmsg.Response { return resp })
+	}
+	resp.UnknownStateFilters = unknownStates(req.StateFilters)
+	for _, state := range resp.UnknownStateFilters {
+		size += filterRow + len(state)
+	}
+	return request.ReplyRows(c, size, resp, &resp.TransactionStates, len(listed), func(i int) kmsg.ListTransactionsResponseTransactionState {
+		d := &listed[i]
+		return kmsg.ListTransactionsResponseTransactionState{TransactionalID: d.TransactionalID, ProducerID: int64(d.Pair.ID), TransactionState: string(d.State)}
+	})
+}
+
+// unknownStates returns the first few distinct filters that name no state, shortened. They must be
+// small because ReplyRows encodes them again with every row.
+func unknownStates(filters []string) (unknown []string) {
+	const countMax, bytesMax = 10, 64
+	for _, filter := range filters {
+		filter = loglimit.Shorten(filter, bytesMax)
+		if len(unknown) < countMax && !slices.Contains(kafkaStates, txn.State(filter)) && !slices.Contains(unknown, filter) {
+			unknown = append(unknown, filter)
+		}
+	}
+	return unknown
+}
+
+// list returns the transactional IDs that pass the request's filters and the ACLs.
+func (h *Handler) list(ctx context.Context, c *request.Call, req *kmsg.ListTransactionsRequest) ([]txn.Description, errcode.Code) {
+	matches, ok := compilePattern(req.TransactionalIDPattern)
+	if !ok {
+		return nil, errcode.InvalidRegularExpression
+	}
+	guard := c.Guard(ctx)
+	all, err := h.coordinator.List(ctx, filterOf(req, h.Now().UnixMilli()))
+	if err != nil {
+		return nil, codeOf(c, &guard, err)
+	}
+	defer c.Meter.StartWork().End()
+	listed := slices.DeleteFunc(all, func(d txn.Description) bool {
+		return ctx.Err() != nil || !guard.Allows(acl.Describe, acl.TransactionalID(d.TransactionalID)) || !matches(d.TransactionalID)
+	})
+	if ctx.Err() != nil {
+		return nil, errcode.CoordinatorLoadInProgress
+	}
+	return listed, errcode.None
+}
+
+// filterOf returns the filters by state, producer ID and duration, as a cheap function that may
+// outlive the request. As in Kafka, the duration also applies to transactions that have ended.
+func filterOf(req *kmsg.ListTransactionsRequest, nowMillis int64) func(txn.Description) bool {
+	states := slices.DeleteFunc(slices.Clone(kafkaStates), func(s txn.State) bool {
+		return len(req.StateFilters) > 0 && !slices.Contains(req.StateFilters, string(s))
+	})
+	ids, duration := req.ProducerIDFilters, req.DurationFilterMillis
+	slices.Sort(ids)
+	return func(d txn.Description) bool {
+		_, named := slices.BinarySearch(ids, int64(d.Pair.ID))
+		return (named || len(ids) == 0) && slices.Contains(states, d.State) && (duration < 0 || nowMillis-d.Started > duration)
+	}
+}
+
+// Limits of the pattern for transactional IDs: its bytes, and its size once counted repetitions are
+// written out, which bounds the steps per character of an ID.
+const (
+	patternBytesMax = 4 << 10
+	patternSizeMax  = 10_000
+)
+
+// compilePattern returns a function that reports whether a pattern matches a whole ID. An absent or
+// empty pattern matches all IDs. ok is false for one that is invalid or above the limits.
+func compilePattern(pattern *string) (matches func(id string) bool, ok bool) {
+	if pattern == nil || *pattern == "" {
+		return func(string) bool { return true }, true
+	}
+	if len(*pattern) > patternBytesMax {
+		return nil, false
+	}
+	if tree, err := syntax.Parse(*pattern, syntax.Perl); err != nil || sizeOf(tree) > patternSizeMax {
+		return nil, false
+	}
+	// Anchors cannot be added to the text, which may end in an open \Q.
+	re, err := regexp.Compile(*pattern)
+	if err != nil {
+		return nil, false
+	}
+	re.Longest()
+	return func(id string) bool { return re.FindString(id) == id }, true
+}
+
+// sizeOf returns about the number of instructions that a regular expression compiles to. It cannot
+// overflow, since the parser limits the product of nested repetitions to 1,000.
+func sizeOf(tree *syntax.Regexp) int {
+	size := 1
+	if tree.Op == syntax.OpLiteral {
+		size = len(tree.Rune)
+	}
+	for _, sub := range tree.Sub {
+		size += sizeOf(sub)
+	}
+	return size * max(tree.Min, tree.Max, 1)
+}

@@ -1,0 +1,191 @@
+package txns
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/coordination"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// ErrOutdatedVersions closes a connection whose ApiVersions response lacked the transaction APIs.
+// Clients ask only once per connection, so the producer would fail in its first transaction.
+var ErrOutdatedVersions = errors.New("transactions were enabled after the client asked for the API versions")
+
+// InitProducerID handles InitProducerId v0-5 (KIP-98, KIP-360) with a transactional ID, also while
+// the cluster has no transactions. It may fail with ErrOutdatedVersions.
+func (h *Handler) InitProducerID(c *request.Call, req *kmsg.InitProducerIDRequest) error {
+	ctx, cancel := h.ChangeContext(c, waitMillisMax)
+	defer cancel()
+	guard := c.Guard(ctx)
+	init := txn.Init{
+		TransactionalID: *req.TransactionalID, Pair: pairOf(req.ProducerID, req.ProducerEpoch),
+		Timeout: time.Duration(req.TransactionTimeoutMillis) * time.Millisecond,
+	}
+	resp := kmsg.NewPtrInitProducerIDResponse()
+	resp.ProducerID, resp.ProducerEpoch = -1, -1
+	code := checkInit(&guard, init)
+	if code == errcode.None {
+		if c.Session.MissedTransactions {
+			return ErrOutdatedVersions
+		}
+		pair, err := h.coordinator.InitProducerID(ctx, init, c.Session.Principal)
+		if code = codeOf(c, &guard, err); code == errcode.None {
+			resp.ProducerID, resp.ProducerEpoch = int64(pair.ID), int16(pair.Epoch)
+		}
+	}
+	resp.ErrorCode = int16(code)
+	return c.Reply(shortResponseBytes, func() kmsg.Response { return resp })
+}
+
+// checkInit returns the code for an InitProducerId request that must not reach the coordinator.
+func checkInit(guard *request.Guard, init txn.Init) errcode.Code {
+	if init.TransactionalID == "" {
+		return errcode.InvalidRequest
+	}
+	if !guard.HasTransactions() {
+		return guard.DenialCode(errcode.TransactionalIDNotAllowed, errcode.CoordinatorNotAvailable)
+	}
+	code := guard.TransactionalIDCode(acl.Write, init.TransactionalID)
+	if code == errcode.None && (init.Pair.ID == -1) != (init.Pair.Epoch == -1) { // both are -1 before v3
+		return errcode.InvalidRequest
+	}
+	return code
+}
+
+// AddPartitionsToTxn handles AddPartitionsToTxn v0-3 (KIP-98). If a partition is unknown or denied,
+// the others get OPERATION_NOT_ATTEMPTED.
+func (h *Handler) AddPartitionsToTxn(c *request.Call, req *kmsg.AddPartitionsToTxnRequest) error {
+	ctx, cancel := h.ChangeContext(c, waitMillisMax)
+	defer cancel()
+	// Adding the ID of a deleted topic would get the records for its successor a fatal error.
+	resolver := c.LeasedResolver(ctx)
+	add := txn.Add{TransactionalID: req.TransactionalID, Pair: pairOf(req.ProducerID, req.ProducerEpoch)}
+	const row, partitionRow = 16, 8 // upper bounds on the fixed parts
+	size, failed := shortResponseBytes, false
+	topics := make([]addedTopic, len(req.Topics))
+	for i, t := range req.Topics {
+		size += row + len(t.Topic) + partitionRow*len(t.Partitions)
+		topics[i] = lookUp(&resolver, t)
+		for _, p := range t.Partitions {
+			failed = failed || topics[i].codeOf(p) != errcode.None
+			add.Participants = append(add.Participants, txn.Participant{Topic: topics[i].id, Partition: p})
+		}
+	}
+	rest, certain := errcode.OperationNotAttempted, !resolver.Unconfirmed
+	switch {
+	case failed && !certain:
+		rest = errcode.CoordinatorLoadInProgress
+	case !failed && len(add.Participants) > 0:
+		rest = h.add(ctx, c, &resolver.Guard, add)
+	}
+	resp := kmsg.NewPtrAddPartitionsToTxnResponse()
+	return request.ReplyRows(c, size, resp, &resp.Topics, len(topics), func(i int) kmsg.AddPartitionsToTxnResponseTopic {
+		t := &req.Topics[i]
+		rows := make([]kmsg.AddPartitionsToTxnResponseTopicPartition, len(t.Partitions))
+		for j, p := range t.Partitions {
+			rows[j].Partition, rows[j].ErrorCode = p, int16(rest)
+			if code := topics[i].codeOf(p); code != errcode.None && certain {
+				rows[j].ErrorCode = int16(code)
+			}
+		}
+		return kmsg.AddPartitionsToTxnResponseTopic{Topic: t.Topic, Partitions: rows}
+	})
+}
+
+// addedTopic is a topic of an AddPartitionsToTxn request. It has no partitions if it is unknown.
+type addedTopic struct {
+	id         [16]byte
+	partitions int
+	denied     bool
+}
+
+func lookUp(resolver *request.TopicResolver, t kmsg.AddPartitionsToTxnRequestTopic) addedTopic {
+	topic := resolver.ByName(t.Topic)
+	if topic != nil && slices.ContainsFunc(t.Partitions, func(p int32) bool { return int(p) >= len(topic.Partitions) }) {
+		resolver.Confirm() // the partition may just have been created
+		topic = resolver.ByName(t.Topic)
+	}
+	if topic == nil {
+		return addedTopic{denied: resolver.Denied}
+	}
+	// As in Kafka, an internal topic is denied to everyone.
+	return addedTopic{id: topic.ID, partitions: len(topic.Partitions), denied: topic.Internal()}
+}
+
+// codeOf returns the code for a partition that cannot be added, or else errcode.None.
+func (t *addedTopic) codeOf(partition int32) errcode.Code {
+	switch {
+	case t.denied:
+		return errcode.TopicAuthorizationFailed
+	case partition < 0 || int(partition) >= t.partitions:
+		return errcode.UnknownTopicOrPartition
+	}
+	return errcode.None
+}
+
+// AddOffsetsToTxn handles AddOffsetsToTxn v0-4 (KIP-98). The participant is the consumer group's
+// partition of __consumer_offsets, which is created if necessary.
+func (h *Handler) AddOffsetsToTxn(c *request.Call, req *kmsg.AddOffsetsToTxnRequest) error {
+	ctx, cancel := h.ChangeContext(c, waitMillisMax)
+	defer cancel()
+	code := h.addOffsets(ctx, c, req)
+	return c.Reply(shortResponseBytes, func() kmsg.Response { return &kmsg.AddOffsetsToTxnResponse{ErrorCode: int16(code)} })
+}
+
+func (h *Handler) addOffsets(ctx context.Context, c *request.Call, req *kmsg.AddOffsetsToTxnRequest) errcode.Code {
+	resolver := c.LeasedResolver(ctx)
+	if resolver.Unconfirmed || !resolver.AuthorizeGroup(req.Group) {
+		return resolver.DenialCode(errcode.GroupAuthorizationFailed, errcode.CoordinatorLoadInProgress)
+	}
+	topic, err := h.Node.OffsetsTopic(ctx)
+	if err != nil {
+		return errcode.CoordinatorNotAvailable // FindCoordinator logs why the topic cannot be created
+	}
+	return h.add(ctx, c, &resolver.Guard, txn.Add{
+		TransactionalID: req.TransactionalID, Pair: pairOf(req.ProducerID, req.ProducerEpoch),
+		Participants: []txn.Participant{{Topic: topic.ID, Partition: coordination.PartitionOf(req.Group, len(topic.Partitions))}},
+	})
+}
+
+// add passes participants to the coordinator, on behalf of the call's connection.
+func (h *Handler) add(ctx context.Context, c *request.Call, guard *request.Guard, add txn.Add) errcode.Code {
+	if add.TransactionalID == "" {
+		return errcode.InvalidRequest
+	}
+	add.Connection = c.Connection
+	return codeOf(c, guard, h.coordinator.AddParticipants(ctx, add))
+}
+
+// raiseEpochVersionMin is the first version of EndTxn that raises the epoch (KIP-890).
+const raiseEpochVersionMin = 5
+
+// EndTxn handles EndTxn v0-5 (KIP-98, KIP-890). It may fail with txn.ErrAbandonedConnection.
+func (h *Handler) EndTxn(c *request.Call, req *kmsg.EndTxnRequest) error {
+	resp := kmsg.NewPtrEndTxnResponse()
+	resp.ErrorCode = int16(errcode.InvalidRequest)
+	if req.TransactionalID != "" {
+		ctx, cancel := h.ChangeContext(c, waitMillisMax)
+		defer cancel()
+		pair, err := h.coordinator.End(ctx, txn.End{
+			TransactionalID: req.TransactionalID, Pair: pairOf(req.ProducerID, req.ProducerEpoch), Commit: req.Commit,
+			RaiseEpoch: c.Version() >= raiseEpochVersionMin, Connection: c.Connection,
+		})
+		if errors.Is(err, txn.ErrAbandonedConnection) {
+			return err
+		}
+		guard := c.Guard(ctx)
+		resp.ErrorCode = int16(codeOf(c, &guard, err))
+		if err == nil {
+			resp.ProducerID, resp.ProducerEpoch = int64(pair.ID), int16(pair.Epoch)
+		}
+	}
+	return c.Reply(shortResponseBytes, func() kmsg.Response { return resp })
+}
