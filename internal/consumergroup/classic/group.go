@@ -176,6 +176,8 @@ func (gr *group) MayCommit(now store.Time, m store.Membership, _ []store.Commit)
 		return err
 	case m.Generation != gr.generation:
 		return store.ErrIllegalGeneration
+	case m.Transactional: // sent by a producer, which says nothing about the member's session
+		return nil
 	case gr.state == CompletingRebalance:
 		return ErrRebalanceInProgress
 	}

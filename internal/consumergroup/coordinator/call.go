@@ -65,7 +65,7 @@ const (
 // rows from first to next(first), and is committed before the next starts. The last one waits for a
 // ReadIndex round if any step needs one.
 func executeRows(s *shard, caller Caller, n int, next func(first int) int, needsReadIndex func(rowResults) bool,
-	handle func(g *consumer.Groups, now store.Time, first, end int) rowResults,
+	handle func(first, end int, respond func(rowResults)),
 ) ([]error, error) {
 	rows := make([]error, 0, n)
 	for needed := false; ; {
@@ -73,9 +73,7 @@ func executeRows(s *shard, caller Caller, n int, next func(first int) int, needs
 		end := next(first)
 		a, err := executeOn(s, caller,
 			func(a rowResults) bool { return a.err != nil || end == n && (earlier || needsReadIndex(a)) },
-			func(g *consumer.Groups, now store.Time, respond func(rowResults)) {
-				respond(handle(g, now, first, end))
-			})
+			func(_ *consumer.Groups, _ store.Time, respond func(rowResults)) { handle(first, end, respond) })
 		if err = cmp.Or(err, a.err); err != nil {
 			return nil, err
 		}

@@ -65,6 +65,8 @@ type Config struct {
 	SweepInterval time.Duration
 	// RewriteBytesMin is the smallest log size at which a partition is rewritten; 0 means 1 MiB.
 	RewriteBytesMin int64
+	// Transactions reaches the transaction coordinators; nil rejects TxnOffsetCommit.
+	Transactions Transactions
 }
 
 // Coordinator is this node's consumer group coordinator. It is safe for concurrent use.

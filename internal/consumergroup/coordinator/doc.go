@@ -19,4 +19,6 @@
 //     (orderByTopicID).
 //  5. A shard assigns partitions only once it has confirmed its metadata after the load, so it never
 //     uses older topics than its predecessor did (BeforeRequest).
+//  6. A transaction stores offsets only while it is open here, or in the turn of a join's reply that
+//     no marker has made void. So none follow its marker (inTransaction).
 package coordinator

@@ -70,6 +70,8 @@ type OffsetQuery struct {
 	// Member and Epoch identify the sender (OffsetFetch v9+). An empty Member is not checked.
 	Member string
 	Epoch  int32
+	// Stable marks the partitions that have pending offsets (require_stable).
+	Stable bool
 }
 
 // Committed handles OffsetFetch. A query's result has one row per partition, with a nil Offset if
@@ -91,11 +93,15 @@ func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[
 				return len(q.Partitions), 0
 			}
 			_, offsets := g.Count(q.Group)
+			offsets += g.CountPending(q.Group)
 			return offsets, offsets
 		},
 		run: func(g *consumer.Groups, q OffsetQuery) ([]store.Committed, error) {
 			if err := g.MayFetch(store.Membership{Group: q.Group, Member: q.Member, Generation: q.Epoch}); err != nil {
 				return nil, err
+			}
+			if q.Stable {
+				return g.Stable(q.Group, q.Partitions), nil
 			}
 			return g.Committed(q.Group, q.Partitions), nil
 		},
@@ -135,7 +141,7 @@ func (c *Coordinator) Delete(caller Caller, groupIDs []string) []Result[struct{}
 		items: groupIDs, group: itself, writes: true,
 		cost: func(g *consumer.Groups, id string) (handled, gathered int) {
 			_, offsets := g.Count(id)
-			return offsets, 0
+			return offsets + g.CountPending(id), 0
 		},
 		run: func(g *consumer.Groups, id string) (struct{}, error) { return struct{}{}, g.Delete(id) },
 	}).execute(c, caller)
@@ -149,12 +155,12 @@ func (c *Coordinator) DeleteOffsets(caller Caller, groupID string, partitions []
 		return nil, err
 	}
 	next := func(first int) int { return min(first+stepItems, len(partitions)) }
-	return executeRows(s, caller, len(partitions), next, always, func(g *consumer.Groups, _ store.Time, first, end int) (a rowResults) {
-		a.rows, a.err = g.DeleteOffsets(groupID, partitions[first:end])
-		if first > 0 && errors.Is(a.err, store.ErrGroupNotFound) { // it ended with its last offset
-			return rowResults{rows: make([]error, end-first)}
+	return executeRows(s, caller, len(partitions), next, always, func(first, end int, respond func(rowResults)) {
+		rows, err := s.groups.DeleteOffsets(groupID, partitions[first:end])
+		if first > 0 && errors.Is(err, store.ErrGroupNotFound) { // it ended with its last offset
+			rows, err = make([]error, end-first), nil
 		}
-		return a
+		respond(rowResults{rows, err})
 	})
 }
 
@@ -252,45 +258,53 @@ func (c *Coordinator) DescribeConsumer(caller Caller, groupIDs []string) []Resul
 // Commit handles OffsetCommit. Unless err is set, it returns one error, or nil, per offset. The
 // topic IDs must come from this node's Topics. A commit that exceeds one batch is not atomic.
 func (c *Coordinator) Commit(caller Caller, m store.Membership, offsets []store.Commit) (partitions []error, err error) {
-	s, err := c.shardForWrite(m.Group)
+	return c.commitInSteps(caller, m.Group, offsets, func(s *shard, step []store.Commit, respond func(rowResults)) {
+		ordered, err := s.orderByTopicID(m.Group, step)
+		if err != nil {
+			respond(rowResults{err: err})
+			return
+		}
+		respond(rowResults{rows: s.groups.Commit(s.now(), m, ordered)})
+	})
+}
+
+// commitInSteps passes a group's offsets to commit on its shard, about one batch at a time.
+func (c *Coordinator) commitInSteps(caller Caller, groupID string, offsets []store.Commit,
+	commit func(s *shard, step []store.Commit, respond func(rowResults)),
+) ([]error, error) {
+	s, err := c.shardForWrite(groupID)
 	if err != nil {
 		return nil, err
 	}
-	if err := store.CheckCommit(m.Group, len(offsets)); err != nil {
+	if err := store.CheckCommit(groupID, len(offsets)); err != nil {
 		return nil, err
 	}
 	next := func(first int) int {
 		end := first
 		for size := 0; end < min(len(offsets), first+stepItems) && size < coordination.BatchBytes; end++ {
-			size += offsets[end].RecordBytes(m.Group)
+			size += offsets[end].RecordBytes(groupID)
 		}
 		return end
 	}
-	return executeRows(s, caller, len(offsets), next, rowResults.failed, func(g *consumer.Groups, now store.Time, first, end int) (a rowResults) {
-		var ordered []store.Commit
-		ordered, a.err = s.orderByTopicID(m.Group, offsets[first:end])
-		if a.err == nil {
-			a.rows = g.Commit(now, m, ordered)
-		}
-		return a
+	return executeRows(s, caller, len(offsets), next, rowResults.failed, func(first, end int, respond func(rowResults)) {
+		commit(s, offsets[first:end], respond)
 	})
 }
 
-// orderByTopicID stops a late commit for a deleted topic from replacing an offset of a newer topic
-// with the same name. Such a commit was resolved before the deletion, so it counts as stored and
-// then deleted with its topic; the result repeats the stored offset in its place.
+// orderByTopicID stops a late commit for a deleted topic from replacing a committed or pending
+// offset of a newer topic with the same name. Such a commit was resolved before the deletion, so the
+// result marks it as Obsolete.
 //
 // It returns ErrLoading if the stored offset may belong to a topic that this node does not know
 // yet.
 func (s *shard) orderByTopicID(groupID string, offsets []store.Commit) ([]store.Commit, error) {
 	ordered := slices.Clone(offsets)
 	for i, c := range offsets {
-		stored, ok := s.groups.Stored(groupID, c.Partition)
-		if !ok || stored.TopicID == c.TopicID {
+		if !s.groups.HasOtherTopic(groupID, c) {
 			continue
 		}
 		if _, exists := s.c.node.Topics().ByID(c.TopicID); !exists {
-			ordered[i].Offset = stored
+			ordered[i].Obsolete = true
 		} else if !s.sweeping.refreshed {
 			return nil, ErrLoading
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/coordination"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // clockCheckInterval is the time between checks for a wall clock step, in milliseconds.
@@ -26,10 +27,16 @@ type shard struct {
 	sweeping   sweeping
 	expiryDue  store.Time // when the next round of offset expiry is due
 	clockCheck store.Time // when the next check for a wall clock step is due
+
+	joining          joining
+	transactionCheck store.Time // when the next check of the open transactions is due
 }
 
 func (c *Coordinator) newShard(s *coordination.Shard) *shard {
-	return &shard{Shard: s, c: c, confirmed: make(chan struct{}), groups: c.newGroups()}
+	return &shard{
+		Shard: s, c: c, confirmed: make(chan struct{}), groups: c.newGroups(),
+		joining: joining{byProducer: map[batch.ProducerID][]*join{}},
+	}
 }
 
 func (s *shard) now() store.Time { return store.Time(s.Now()) }
@@ -74,7 +81,7 @@ func (s *shard) Bytes() int64 { return s.groups.Bytes() }
 
 // Deadline implements coordination.Machine.
 func (s *shard) Deadline() coordination.Time {
-	due := min(s.sweeping.due, s.expiryDue, s.clockCheck)
+	due := min(s.sweeping.due, s.expiryDue, s.clockCheck, s.transactionCheck)
 	if at := s.groups.Deadline(); at != 0 {
 		due = min(due, at)
 	}
@@ -90,6 +97,9 @@ func (s *shard) Advance(at coordination.Time) {
 	}
 	if s.expiryDue <= now {
 		s.askCutoff()
+	}
+	if s.transactionCheck <= now {
+		s.checkTransactions(now)
 	}
 	if s.clockCheck <= now {
 		s.groups.CorrectTimestamps(now)

@@ -2,7 +2,6 @@ package store
 
 import (
 	"bytes"
-	"cmp"
 	"maps"
 	"slices"
 
@@ -42,9 +41,7 @@ func (s *CommitSet) Replay(r Record) {
 
 // Partitions returns the partitions for which offsets were committed, by topic and index.
 func (s *CommitSet) Partitions() []Partition {
-	return slices.SortedFunc(maps.Keys(s.byPartition), func(a, b Partition) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
-	})
+	return slices.SortedFunc(maps.Keys(s.byPartition), Partition.compare)
 }
 
 // Of returns the commits for one of Partitions.

@@ -19,7 +19,7 @@ type Horizon struct{ Now, Cutoff Timestamp }
 // Expire removes unused offsets, and empty groups that have no offsets left. An offset is removed
 // only if its timestamp (see clock.capped) is past its retention by h, and it is also that old on
 // the monotonic clock. The second condition protects a single node, whose Horizon steps with its
-// own wall clock.
+// own wall clock. Pending offsets do not expire, and keep their group and their partition's offset.
 func (s *Store) Expire(now Time, h Horizon) {
 	reading, retention := s.clock.read(now), s.settings.OffsetsRetention
 	expired := func(t Instant) bool {
@@ -42,7 +42,7 @@ func (s *Store) Expire(now Time, h Horizon) {
 				}
 			})
 		}
-		if status.State == Empty && !status.Awaited && len(gr.offsets) == 0 {
+		if status.State == Empty && !status.Awaited && len(gr.offsets) == 0 && len(gr.pending) == 0 {
 			gr.members.Drop()
 			s.dropUnused(gr)
 		}
@@ -57,7 +57,7 @@ func (s *Store) expireOffsetsOf(gr *group, expired func(timedOffset) bool) {
 	}
 	subscribed := gr.members.Subscription()
 	for _, p := range candidates {
-		if !subscribed.has(p.Topic) {
+		if !subscribed.has(p.Topic) && len(gr.pending[p]) == 0 {
 			s.deleteOffset(gr, p)
 		}
 	}

@@ -23,7 +23,7 @@ func TestLifetimeIsStoredInTaggedFields(t *testing.T) {
 		if err := g.Replay(commits.Of(p).Clamp(0, 0, 3)[0].Record); err != nil {
 			t.Fatal(err)
 		}
-		if got, _ := g.Stored("g", p); got.Offset != 3 || got.Lifetime != lifetime {
+		if got := g.Committed("g", []Partition{p})[0].Offset; got.Offset != 3 || got.Lifetime != lifetime {
 			t.Errorf("clamped offset = %+v, want 3 with %+v", got, lifetime)
 		}
 	}

@@ -25,7 +25,7 @@ type Members interface {
 	Status() Status
 	// Subscription returns the topics whose offsets must not be deleted.
 	Subscription() Subscription
-	// MayCommit validates the sender of an OffsetCommit.
+	// MayCommit validates the sender of an OffsetCommit or TxnOffsetCommit.
 	MayCommit(now Time, m Membership, offsets []Commit) error
 	// MayFetch validates the sender of an OffsetFetch.
 	MayFetch(m Membership) error
@@ -53,6 +53,8 @@ type Membership struct {
 	Generation    int32
 	// BeforeV9 marks an OffsetCommit of a version that cannot carry a member epoch.
 	BeforeV9 bool
+	// Transactional marks a TxnOffsetCommit. Store.CommitPending sets it.
+	Transactional bool
 }
 
 // Subscription is the set of topics to which a group subscribes. nil means unknown, and matches
@@ -108,7 +110,7 @@ func (s *Store) List() []Listed {
 	return listed
 }
 
-// Delete handles DeleteGroups for one group, including its offsets.
+// Delete handles DeleteGroups for one group, including its committed and pending offsets.
 func (s *Store) Delete(group string) error {
 	gr := s.groups[group]
 	switch {
@@ -119,6 +121,9 @@ func (s *Store) Delete(group string) error {
 	default:
 		for _, p := range gr.partitions() {
 			s.deleteOffset(gr, p)
+		}
+		for _, p := range gr.pendingPartitions() {
+			s.deletePendingWhere(gr, p, anyPending)
 		}
 		gr.members.Drop()
 		s.dropUnused(gr)

@@ -3,6 +3,7 @@ package store
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 )
 
@@ -10,6 +11,10 @@ import (
 type Partition struct {
 	Topic string
 	Index int32
+}
+
+func (p Partition) compare(other Partition) int {
+	return cmp.Or(cmp.Compare(p.Topic, other.Topic), cmp.Compare(p.Index, other.Index))
 }
 
 // Offset is a committed offset.
@@ -31,38 +36,54 @@ type timedOffset struct {
 type Commit struct {
 	Partition
 	Offset
+	// Obsolete means that the topic was deleted. The offset counts as stored and deleted with it.
+	Obsolete bool
 }
 
 // Committed is one partition of an OffsetFetch response. Offset is nil if none is committed.
 type Committed struct {
 	Partition
 	Offset *Offset
+	// Unstable means that the partition has a pending offset. Offset then tells only its topic ID.
+	Unstable bool
 }
 
 // Commit handles OffsetCommit. The result has one error, or nil, per offset. The caller must have
 // checked that the topics exist.
 func (s *Store) Commit(now Time, m Membership, offsets []Commit) []error {
-	errs := make([]error, len(offsets))
-	if err := cmp.Or(CheckCommit(m.Group, len(offsets)), s.mayCommit(now, m, offsets)); err != nil {
-		for i := range errs {
-			errs[i] = err
-		}
-		return errs
-	}
 	committed := s.clock.read(now)
+	return s.commitEach(now, m, offsets, func(c Commit) error {
+		if !s.canStore(m.Group, c) {
+			return ErrStateLimit
+		}
+		s.commitOffset(s.group(m.Group), c.Partition, timedOffset{c.Offset, committed}, math.MaxInt64)
+		return nil
+	})
+}
+
+// commitEach validates a commit, and passes its valid offsets to put.
+func (s *Store) commitEach(now Time, m Membership, offsets []Commit, put func(Commit) error) []error {
+	errs := make([]error, len(offsets))
+	err := cmp.Or(CheckCommit(m.Group, len(offsets)), s.mayCommit(now, m, offsets))
 	for i, c := range offsets {
 		switch {
+		case err != nil:
+			errs[i] = err
 		case len(c.Metadata) > s.settings.OffsetMetadataMax:
 			errs[i] = ErrMetadataTooLarge
-		case !s.canStore(m.Group, c):
-			errs[i] = ErrStateLimit
-		default:
-			o := timedOffset{c.Offset, committed}
-			s.putOffset(s.group(m.Group), c.Partition, o)
-			s.records = append(s.records, offsetRecord(m.Group, c.Partition, o))
+		case !c.Obsolete:
+			errs[i] = put(c)
 		}
 	}
 	return errs
+}
+
+// commitOffset writes a committed offset, and then deletes the partition's pending offsets with a
+// lower counter. In the other order, a crash could lose both.
+func (s *Store) commitOffset(gr *group, p Partition, o timedOffset, counter int64) {
+	s.putOffset(gr, p, o)
+	s.Write(offsetRecord(gr.name, p, o))
+	s.deletePendingWhere(gr, p, func(pending *pendingOffset) bool { return pending.counter < counter })
 }
 
 // canStore reports whether an offset fits the state limits. Replacing an offset with one that is no
@@ -77,10 +98,14 @@ func (s *Store) canStore(group string, c Commit) bool {
 }
 
 // mayCommit validates the committer's membership. An empty group also accepts commits from
-// non-members.
+// non-members. In a transaction every group does, since clients before KIP-447 name no member.
 func (s *Store) mayCommit(now Time, m Membership, offsets []Commit) error {
 	gr := s.groups[m.Group]
 	switch {
+	case m.Transactional && m.Generation < 0 && m.Member == "" && m.Instance == nil:
+		return nil
+	case m.Transactional && gr == nil && m.Generation >= 0:
+		return ErrGroupNotFound
 	case gr == nil && m.Generation >= 0:
 		// Kafka returns GROUP_ID_NOT_FOUND from OffsetCommit v9, which consumers do not expect
 		// here.
@@ -161,14 +186,16 @@ func (s *Store) Committed(group string, partitions []Partition) []Committed {
 	return all
 }
 
-// Stored returns the offset that a group has committed for a partition, if any.
-func (s *Store) Stored(group string, p Partition) (Offset, bool) {
+// HasOtherTopic reports whether a group has a committed or pending offset for c's partition that
+// belongs to another topic of the same name.
+func (s *Store) HasOtherTopic(group string, c Commit) bool {
 	gr := s.groups[group]
 	if gr == nil {
-		return Offset{}, false
+		return false
 	}
-	o, ok := gr.offsets[p.Topic][p.Index]
-	return o.Offset, ok
+	o, ok := gr.offsets[c.Topic][c.Index]
+	return ok && o.TopicID != c.TopicID ||
+		slices.ContainsFunc(gr.pending[c.Partition], func(p *pendingOffset) bool { return p.TopicID != c.TopicID })
 }
 
 // partitions returns the partitions that have a committed offset, in order.
@@ -209,6 +236,7 @@ func (s *Store) DeleteOffsets(group string, partitions []Partition) ([]error, er
 			continue
 		}
 		s.deleteOffset(gr, p)
+		s.deletePendingWhere(gr, p, anyPending)
 	}
 	s.dropUnused(gr)
 	return errs, nil
@@ -220,7 +248,7 @@ type Topic struct {
 	ID   [16]byte
 }
 
-// Topics returns the topics that have committed offsets.
+// Topics returns the topics that have committed or pending offsets.
 func (s *Store) Topics() map[Topic]bool {
 	topics := make(map[Topic]bool)
 	for _, gr := range s.groups {
@@ -229,16 +257,24 @@ func (s *Store) Topics() map[Topic]bool {
 				topics[Topic{name, o.TopicID}] = true
 			}
 		}
+		for at, pending := range gr.pending {
+			for _, p := range pending {
+				topics[Topic{at.Topic, p.TopicID}] = true
+			}
+		}
 	}
 	return topics
 }
 
-// DeleteTopicOffsets deletes, in all groups, the offsets committed for deleted topics with exactly
-// these topic IDs.
+// DeleteTopicOffsets deletes, in all groups, the committed and pending offsets of deleted topics
+// with exactly these topic IDs.
 func (s *Store) DeleteTopicOffsets(deleted map[Topic]bool) {
 	for _, gr := range s.sorted() {
 		for _, p := range gr.partitionsWhere(func(topic string, o timedOffset) bool { return deleted[Topic{topic, o.TopicID}] }) {
 			s.deleteOffset(gr, p)
+		}
+		for _, p := range gr.pendingPartitions() {
+			s.deletePendingWhere(gr, p, func(pending *pendingOffset) bool { return deleted[Topic{p.Topic, pending.TopicID}] })
 		}
 		s.dropUnused(gr)
 	}
@@ -254,6 +290,6 @@ func (gr *group) partitionsWhere(matches func(topic string, o timedOffset) bool)
 			}
 		}
 	}
-	slices.SortFunc(found, func(a, b Partition) int { return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index)) })
+	slices.SortFunc(found, Partition.compare)
 	return found
 }

@@ -39,9 +39,12 @@ func (s *Store) TakeRecords() []Record {
 	return records
 }
 
-// Replay applies the log record of an offset. It returns an error and changes nothing if the record
-// is corrupt or of another type; replay can continue with the next record.
+// Replay applies the log record of a committed or pending offset. It returns an error and changes
+// nothing if the record is corrupt or of another type; replay can continue with the next record.
 func (s *Store) Replay(r Record) error {
+	if r.KeyVersion() == pendingKeyVersion {
+		return s.replayPending(r)
+	}
 	if version := r.KeyVersion(); version < 0 || version > offsetKeyVersion {
 		return fmt.Errorf("unsupported record key version %d", version)
 	}
@@ -124,6 +127,11 @@ func (s *Store) LiveRecords(from string, record func(Record) bool) (next string)
 		gr.members.LiveRecords(func(r Record) { more = record(r) })
 		for _, p := range gr.partitions() {
 			more = record(offsetRecord(name, p, gr.offsets[p.Topic][p.Index]))
+		}
+		for _, p := range gr.pendingPartitions() {
+			for _, pending := range gr.pending[p] {
+				more = record(pending.record())
+			}
 		}
 	}
 	return ""

@@ -6,6 +6,7 @@
 //	Attach, Detach         a protocol (package classic or consumer) gives a group its Members
 //	Replay, FinishReplay   load the offsets from the log
 //	Commit, Committed, ... handle the requests that are the same for both protocols
+//	CommitPending          store offsets for a transaction, until EndTransaction
 //	Deadline, Advance      fire the protocols' timers
 //	Expire                 remove offsets and empty groups that are past their retention
 //	TakeRecords            records that must be committed before earlier responses are sent
@@ -14,14 +15,19 @@
 //
 // Invariants:
 //
-//  1. A group exists while it has Members or offsets, and has the Members of at most one protocol.
+//  1. A group exists while it has Members, offsets or pending offsets, and has the Members of at
+//     most one protocol.
 //  2. The log alone defines the state, and the last record of each key wins.
 //  3. Memory is limited: NameMax for a name, and StateBytesMax for all groups together.
+//  4. A pending offset is deleted only after the record that commits it or a later one, unless its
+//     transaction aborts, or its offset, group or topic is deleted.
 package store
 
 import (
 	"errors"
 	"slices"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // Time is a positive reading of a monotonic clock in milliseconds. It drives timeouts and is never
@@ -71,11 +77,15 @@ type Store struct {
 	names   []string // of all groups, possibly including deleted ones; sorted if inOrder
 	inOrder bool
 
+	// transactions are the open ones. A producer ID has several only after a record was skipped.
+	transactions map[batch.ProducerID][]*transaction
+	counter      int64 // at least that of every pending offset
+
 	timers      timers
 	records     []Record // for TakeRecords
 	events      []Event  // for TakeEvents
 	bytes       int64    // size of LiveRecords
-	memberBytes int64    // memory of all Members, beyond their records
+	memberBytes int64    // memory of all Members and transactions, beyond their records
 }
 
 // group is one consumer group.
@@ -84,12 +94,16 @@ type group struct {
 	members     Members // noMembers if no protocol has the group
 	offsets     map[string]map[int32]timedOffset
 	offsetCount int
+	pending     map[Partition][]*pendingOffset // at most one per transaction
 }
 
 // New returns an empty Store. wallClock supplies record timestamps and may step in either
 // direction.
 func New(settings Settings, wallClock func() Timestamp) *Store {
-	return &Store{settings: settings, clock: clock{wall: wallClock}, batchLimit: RecordBytesMax, groups: map[string]*group{}}
+	return &Store{
+		settings: settings, clock: clock{wall: wallClock}, batchLimit: RecordBytesMax,
+		groups: map[string]*group{}, transactions: map[batch.ProducerID][]*transaction{},
+	}
 }
 
 // Len returns the number of groups.
@@ -112,9 +126,9 @@ func (s *Store) group(name string) *group {
 	return gr
 }
 
-// dropUnused removes a group that has neither Members nor offsets.
+// dropUnused removes a group that has no Members, offsets or pending offsets.
 func (s *Store) dropUnused(gr *group) {
-	if gr.members == (noMembers{}) && len(gr.offsets) == 0 {
+	if gr.members == (noMembers{}) && len(gr.offsets) == 0 && len(gr.pending) == 0 {
 		delete(s.groups, gr.name)
 	}
 }

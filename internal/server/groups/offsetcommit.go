@@ -15,40 +15,26 @@ import (
 // committed together.
 func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) error {
 	find := c.LeasedResolver(c.Ctx)
-	const response, topic, partition = 16, 32, 16 // upper bounds on the fixed parts
-	size := response
+	size := commitResponseBytes
 	resp := kmsg.NewPtrOffsetCommitResponse()
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, len(req.Topics))
 	var offsets []store.Commit
 	var rows []*kmsg.OffsetCommitResponseTopicPartition // parallel to offsets
 	for i := range req.Topics {
 		requested, out := &req.Topics[i], &resp.Topics[i]
-		known, missing := resolveOffsetTopic(&find, c.Version(), requested.Topic, requested.TopicID)
-		beyond := func(p kmsg.OffsetCommitRequestTopicPartition) bool { return int(p.Partition) >= len(known.Partitions) }
-		if known != nil && slices.ContainsFunc(requested.Partitions, beyond) {
-			find.Confirm() // another node may just have added the partition
-			known, missing = resolveOffsetTopic(&find, c.Version(), requested.Topic, requested.TopicID)
-		}
+		target := resolveCommitTarget(&find, c.Version() >= topicIDOffsetsMin, requested.Topic, requested.TopicID, func(partitions int) bool {
+			return slices.ContainsFunc(requested.Partitions, func(p kmsg.OffsetCommitRequestTopicPartition) bool { return int(p.Partition) >= partitions })
+		})
 		out.Topic, out.TopicID = requested.Topic, requested.TopicID
 		out.Partitions = make([]kmsg.OffsetCommitResponseTopicPartition, len(requested.Partitions))
-		size += topic + len(requested.Topic) + partition*len(requested.Partitions)
+		size += commitTopicBytes + len(requested.Topic) + commitPartitionBytes*len(requested.Partitions)
 		for j, p := range requested.Partitions {
 			row := &out.Partitions[j]
-			row.Partition = p.Partition
-			switch {
-			case missing != errcode.None:
-				row.ErrorCode = int16(missing)
-			case p.Partition < 0 || beyond(p):
-				row.ErrorCode = int16(find.DenialCode(errcode.UnknownTopicOrPartition, errcode.NotCoordinator))
-			default:
-				rows = append(rows, row)
-				offsets = append(offsets, store.Commit{
-					Partition: store.Partition{Topic: known.Name, Index: p.Partition},
-					Offset: store.Offset{
-						TopicID: known.ID, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: orEmpty(p.Metadata),
-						Lifetime: requestedLifetime(c.Version(), req.RetentionTimeMillis, p.Timestamp),
-					},
-				})
+			row.Partition, row.ErrorCode = p.Partition, int16(target.code(&find, p.Partition))
+			if row.ErrorCode == int16(errcode.None) {
+				commit := target.commit(p.Partition, p.Offset, p.LeaderEpoch, p.Metadata)
+				commit.Lifetime = requestedLifetime(c.Version(), req.RetentionTimeMillis, p.Timestamp)
+				rows, offsets = append(rows, row), append(offsets, commit)
 			}
 		}
 	}
@@ -65,6 +51,41 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 		}
 	}
 	return c.Reply(size, func() kmsg.Response { return resp })
+}
+
+// Upper bounds on the fixed parts of an OffsetCommit or TxnOffsetCommit response.
+const commitResponseBytes, commitTopicBytes, commitPartitionBytes = 16, 32, 16
+
+// commitTarget is a topic of a commit request, or the code for all its partitions.
+type commitTarget struct {
+	topic   *metadata.Topic
+	missing errcode.Code
+}
+
+// resolveCommitTarget looks up a topic of a commit request. exceeds reports whether the request
+// names a partition that a topic with so many does not have.
+func resolveCommitTarget(f *request.TopicResolver, byID bool, name string, id [16]byte, exceeds func(partitions int) bool) (t commitTarget) {
+	t.topic, t.missing = resolveOffsetTopic(f, byID, name, id)
+	if t.topic != nil && exceeds(len(t.topic.Partitions)) {
+		f.Confirm() // another node may just have added the partition
+		t.topic, t.missing = resolveOffsetTopic(f, byID, name, id)
+	}
+	return t
+}
+
+// code returns None if an offset may be committed for a partition.
+func (t commitTarget) code(f *request.TopicResolver, partition int32) errcode.Code {
+	if t.missing == errcode.None && (partition < 0 || int(partition) >= len(t.topic.Partitions)) {
+		return f.DenialCode(errcode.UnknownTopicOrPartition, errcode.NotCoordinator)
+	}
+	return t.missing
+}
+
+func (t commitTarget) commit(partition int32, offset int64, leaderEpoch int32, text *string) store.Commit {
+	return store.Commit{
+		Partition: store.Partition{Topic: t.topic.Name, Index: partition},
+		Offset:    store.Offset{TopicID: t.topic.ID, Offset: offset, LeaderEpoch: leaderEpoch, Metadata: orEmpty(text)},
+	}
 }
 
 // requestedLifetime returns what a commit asks for its expiry: v1 has a timestamp per partition,
@@ -86,8 +107,8 @@ const topicIDOffsetsMin = 10
 
 // resolveOffsetTopic returns the topic of a committed offset, or an error code. A node that cannot
 // confirm its metadata returns NOT_COORDINATOR, so that the client looks for another.
-func resolveOffsetTopic(f *request.TopicResolver, version int16, name string, id [16]byte) (*metadata.Topic, errcode.Code) {
-	if version >= topicIDOffsetsMin {
+func resolveOffsetTopic(f *request.TopicResolver, byID bool, name string, id [16]byte) (*metadata.Topic, errcode.Code) {
+	if byID {
 		if topic := f.ByID(id); topic != nil {
 			return topic, errcode.None
 		}

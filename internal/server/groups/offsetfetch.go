@@ -12,8 +12,9 @@ import (
 )
 
 // OffsetFetch handles OffsetFetch v1-10; from v8 a request can name several consumer groups. A
-// partition without a commit has offset -1 and no error, even in an unknown group. Without
-// transactions, every offset is stable. From v9 a member of the consumer protocol sends its epoch.
+// partition without a commit has offset -1 and no error, even in an unknown group. With
+// require_stable, a partition with a pending offset gets UNSTABLE_OFFSET_COMMIT. From v9 a member of
+// the consumer protocol sends its epoch.
 func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) error {
 	single := c.Version() < 8
 	if single {
@@ -35,7 +36,9 @@ func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) err
 		f, requested := &fetches[i], &req.Groups[i]
 		f.repeated = seen[requested.Group]
 		if !f.repeated {
-			queries = append(queries, f.plan(c.Version(), &find, requested))
+			query := f.plan(c.Version(), &find, requested)
+			query.Stable = req.RequireStable
+			queries = append(queries, query)
 		}
 		seen[requested.Group] = true
 		size += responseSize(fetchedGroupBytes + len(requested.Group) + f.requestedBytes())
@@ -116,7 +119,7 @@ func (f *groupFetch) plan(version int16, find *request.TopicResolver, requested 
 		row, code := &f.topics[i], errcode.None
 		row.Topic, row.TopicID = t.Topic, t.TopicID
 		if version >= topicIDOffsetsMin {
-			known, missing := resolveOffsetTopic(find, version, "", t.TopicID)
+			known, missing := resolveOffsetTopic(find, true, "", t.TopicID)
 			if code = missing; known != nil {
 				row.Topic = known.Name
 			}
@@ -177,7 +180,7 @@ func (f *groupFetch) row(version int16, group string) kmsg.OffsetFetchResponseGr
 					t.Partitions[i].ErrorCode = errcode.OfGroup(f.Err)
 					continue
 				}
-				fillOffset(&t.Partitions[i], committed[0].Offset)
+				fillOffset(&t.Partitions[i], committed[0])
 				committed = committed[1:]
 			}
 		}
@@ -197,8 +200,12 @@ func uncommitted(partition int32, code errcode.Code) kmsg.OffsetFetchResponseGro
 	return kmsg.OffsetFetchResponseGroupTopicPartition{Partition: partition, Offset: -1, LeaderEpoch: -1, Metadata: new(string), ErrorCode: int16(code)}
 }
 
-func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, o *store.Offset) {
-	if o != nil && row.ErrorCode == int16(errcode.None) {
+func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, c store.Committed) {
+	switch o := c.Offset; {
+	case o == nil || row.ErrorCode != int16(errcode.None):
+	case c.Unstable:
+		row.ErrorCode = int16(errcode.UnstableOffsetCommit)
+	default:
 		row.Offset, row.LeaderEpoch, row.Metadata = o.Offset, o.LeaderEpoch, &o.Metadata
 	}
 }
@@ -258,7 +265,7 @@ func offsetsByTopic(committed []store.Committed) (topics []kmsg.OffsetFetchRespo
 		}
 		last := &topics[len(topics)-1]
 		row := uncommitted(o.Index, errcode.None)
-		fillOffset(&row, o.Offset)
+		fillOffset(&row, o)
 		last.Partitions = append(last.Partitions, row)
 	}
 	return topics
