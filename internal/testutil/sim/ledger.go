@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc64"
+	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -43,6 +44,7 @@ type ledger struct {
 	keyed    *keyedLog // has records only if decoded is set
 	decoded  bool
 	keys     *keyModel // nil without idempotency keys
+	txns     txnLog
 
 	producers int          // producer numbers assigned so far
 	acked     batch.Offset // offset after the last acknowledged batch
@@ -74,17 +76,22 @@ type machine interface {
 type table struct {
 	*dedupe.Table
 	keys        *keyrules.State // the keyModel applies the entries to it
+	txns        *txnLog         // the ledger applies the entries to it
 	expired     int
 	runs        map[batch.ProducerID]*run
 	appendTimes map[batch.Offset]int64 // of the batches that have one, by base offset
 }
 
 func newLedger(m machine) *ledger {
-	return &ledger{
+	l := &ledger{
 		early: map[seglog.Index]arrival{}, leaders: map[batch.Term]seglog.ReplicaID{}, machine: m, initial: m.AppendTo(nil),
 		expiries: map[seglog.Index]batch.Term{}, inherited: map[batch.Offset]bool{}, created: map[batch.Offset]time.Duration{},
 		keyed: newKeyedLog(),
 	}
+	if t, partition := m.(*table); partition {
+		t.txns = &l.txns
+	}
+	return l
 }
 
 var polynomial = crc64.MakeTable(crc64.ECMA)
@@ -159,7 +166,7 @@ func (l *ledger) apply(i seglog.Index, e seglog.Entry) error {
 		state, r.keysHeld = l.keys.table.keys.AppendTo(state), l.keys.held()
 		r.agreement = l.keys.settings.Agreement()
 	}
-	r.state = crc64.Checksum(state, polynomial)
+	r.state = crc64.Checksum(l.txns.appendTo(state), polynomial)
 	l.entries = append(l.entries, r)
 	return nil
 }
@@ -177,6 +184,11 @@ func (l *ledger) applyKind(i seglog.Index, e seglog.Entry) (err error) {
 		err = l.applyChange(i, e)
 	case seglog.KindLogStart:
 		l.logStart = max(l.logStart, batch.Offset(number(e.Data)))
+		l.txns.dropBefore(l.logStart)
+	case seglog.KindBegin:
+		_, err = l.txns.begin(e)
+	case seglog.KindAborted:
+		err = l.txns.applyFrame(e)
 	case seglog.KindCompact:
 		var c snapshot.Compaction
 		c, err = snapshot.ParseCompaction(e.Data)
@@ -201,6 +213,9 @@ func (l *ledger) applyBatch(e seglog.Entry) error {
 	if h.Term != e.Term || h.BaseOffset != l.high || h.Size != len(e.Data) || d.Outcome != dedupe.Append {
 		return fmt.Errorf("batch has term %d, offset %d, %d bytes, decision %v %v; want an append with term %d, %d bytes, offset %d",
 			h.Term, h.BaseOffset, h.Size, d.Outcome, d.Reason, e.Term, len(e.Data), l.high)
+	}
+	if _, err := l.txns.add(h, e.Data); err != nil {
+		return err
 	}
 	t.record(h)
 	if e.Term < l.term {
@@ -236,7 +251,7 @@ func (t *table) command(e seglog.Entry) error {
 	case seglog.KindClock:
 		t.SetClock(number(e.Data))
 	case seglog.KindChecksum:
-		if recorded, want := uint64(number(e.Data)), t.Checksum()+t.keys.Checksum(); recorded != want {
+		if recorded, want := uint64(number(e.Data)), t.Checksum()+t.keys.Checksum()+t.txns.checksum(); recorded != want {
 			return fmt.Errorf("checksum = %x, want %x from the replay", recorded, want)
 		}
 	case seglog.KindExpire, seglog.KindEvict:
@@ -247,6 +262,9 @@ func (t *table) command(e seglog.Entry) error {
 		t.Expire(list)
 		t.expired += len(list)
 		for _, f := range list {
+			if t.txns.open[f.ID] != nil {
+				return fmt.Errorf("producer %x is removed while its transaction is open", f.ID)
+			}
 			delete(t.runs, f.ID)
 		}
 	case seglog.KindRaiseWatermarks:
@@ -281,7 +299,7 @@ func (l *ledger) checkSnapshot(b snapshot.Snapshot) (known bool, err error) {
 	if b.Compaction != r.compaction {
 		return true, fmt.Errorf("snapshot %d has the compaction state %+v, want %+v", b.Index, b.Compaction, r.compaction)
 	}
-	if sum := crc64.Update(crc64.Checksum(b.Body, polynomial), polynomial, b.Keys); sum != r.state || b.Term != r.term || b.NextOffset != r.high ||
+	if sum := crc64.Checksum(slices.Concat(b.Body, b.Keys, b.Transactions), polynomial); sum != r.state || b.Term != r.term || b.NextOffset != r.high ||
 		b.LogStart < r.logStart || b.LogStart > r.high {
 		return true, fmt.Errorf("snapshot %d has term %d, offsets %d to %d, %d bytes; replay has term %d, offsets %d to %d, same state: %t",
 			b.Index, b.Term, b.LogStart, b.NextOffset, len(b.Body), r.term, r.logStart, r.high, sum == r.state)
