@@ -97,5 +97,6 @@ var exceptions = []exception{
 	{"sleep", "internal/server/throttle_test.go:elapse", inBubble},
 	{"sleep", "internal/storage/diskspace/monitor_test.go:advance", inBubble},
 	{"sleep", "internal/testutil/memnet/network.go:Write", inBubble},
+	{"sleep", "internal/transaction/txncoord/fakes_test.go:pass", inBubble},
 	{"sleep", "test/nodesim/clock_test.go:pause", inBubble},
 }
