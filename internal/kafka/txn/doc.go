@@ -6,5 +6,8 @@
 // Number. When the transaction has ended, the coordinator sends a Marker to each participant.
 // docs/design/transactions.md describes the protocol.
 //
-// The values are immutable once they are passed on.
+// Invariants:
+//
+//  1. A value is not modified once it has been passed on.
+//  2. Only a confirmed coordinator returns an error for which IsFatal is true.
 package txn

@@ -115,7 +115,7 @@ func (s *State) End(id batch.ProducerID, commit bool, marker batch.Offset) {
 	delete(s.open, id)
 	if o.FirstOffset == s.oldest {
 		s.oldest = marker
-		for other := range maps.Values(s.open) {
+		for _, other := range s.open {
 			s.oldest = min(s.oldest, other.FirstOffset)
 		}
 	}

@@ -49,7 +49,7 @@ func TestInvalidSectionsAreRejected(t *testing.T) {
 			t.Errorf("%s: err = %v, want a *CorruptionError", name, decode(change))
 		}
 	}
-	err := decode(func(b []byte) { b[second+1] = 4 })
+	err := decode(func(b []byte) { b[second+1] = 99 })
 	if _, ok := errors.AsType[*seglog.NewerFormatError](err); !ok {
 		t.Errorf("unknown tag: err = %v, want a *seglog.NewerFormatError", err)
 	}
