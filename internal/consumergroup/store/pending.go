@@ -161,8 +161,7 @@ func (s *Store) Stable(group string, partitions []Partition) []Committed {
 	all := s.Committed(group, partitions)
 	for i, p := range partitions {
 		if pending := gr.pending[p]; len(pending) > 0 {
-			last := slices.MaxFunc(pending, func(a, b *pendingOffset) int { return cmp.Compare(a.counter, b.counter) })
-			all[i].Offset, all[i].Unstable = &Offset{TopicID: last.TopicID, Offset: -1, LeaderEpoch: -1}, true
+			all[i].Offset, all[i].Unstable = &Offset{TopicID: pending[len(pending)-1].TopicID, Offset: -1, LeaderEpoch: -1}, true
 		}
 	}
 	return all
@@ -209,7 +208,8 @@ func (s *Store) putPending(group string, open txn.Open, c Commit, counter int64)
 		gr.pending = map[Partition][]*pendingOffset{}
 	}
 	p := &pendingOffset{c, gr, t, counter}
-	gr.pending[c.Partition], t.offsets[p] = append(gr.pending[c.Partition], p), struct{}{}
+	i, _ := slices.BinarySearchFunc(gr.pending[c.Partition], p, func(a, b *pendingOffset) int { return cmp.Compare(a.counter, b.counter) })
+	gr.pending[c.Partition], t.offsets[p] = slices.Insert(gr.pending[c.Partition], i, p), struct{}{}
 	s.Account(p.recordBytes(), pendingMemory)
 	return p
 }
@@ -240,7 +240,8 @@ func (s *Store) deletePending(p *pendingOffset) {
 	s.Write(Record{Key: p.key()})
 }
 
-// deletePendingWhere deletes the matching pending offsets of a partition.
+// deletePendingWhere deletes the matching pending offsets of a partition, oldest first, so that no
+// crash leaves an offset without the one that replaces it.
 func (s *Store) deletePendingWhere(gr *group, at Partition, matches func(*pendingOffset) bool) {
 	for _, p := range slices.Clone(gr.pending[at]) {
 		if matches(p) {

@@ -94,7 +94,7 @@ type group struct {
 	members     Members // noMembers if no protocol has the group
 	offsets     map[string]map[int32]timedOffset
 	offsetCount int
-	pending     map[Partition][]*pendingOffset // at most one per transaction
+	pending     map[Partition][]*pendingOffset // ordered by counter; at most one per transaction
 }
 
 // New returns an empty Store. wallClock supplies record timestamps and may step in either
