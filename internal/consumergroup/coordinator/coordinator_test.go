@@ -11,9 +11,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
-	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/record"
-	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // call runs a function until it returns or the synctest bubble is idle.
@@ -159,111 +156,6 @@ func TestDeposedLeaderDoesNotRespond(t *testing.T) {
 		}
 		a.learn()
 		synctest.Wait()
-	})
-}
-
-// A failed append discards the state, so the failed commit is not visible after the reload.
-func TestFailedAppendReloadsState(t *testing.T) {
-	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
-		n := c.nodes[0]
-		c.elect(n, 0)
-		synctest.Wait()
-		if err := n.commitOffset("g", 1); err != nil {
-			t.Fatal(err)
-		}
-		c.set(func() { c.fail = partition.ErrDiskFull })
-		if err := n.commitOffset("g", 2); !errors.Is(err, ErrNotCoordinator) {
-			t.Fatalf("on a full disk: %v", err)
-		}
-		synctest.Wait()
-		if _, err := n.committed("g"); !errors.Is(err, ErrLoading) {
-			t.Errorf("before the reload: %v, want ErrLoading", err)
-		}
-		c.set(func() { c.fail = nil })
-		pass(time.Second)
-		synctest.Wait()
-		if at, err := n.committed("g"); at != 1 || err != nil {
-			t.Errorf("committed offset = %d, %v; want 1", at, err)
-		}
-		if c.lines.with("reloading consumer group state") != 1 {
-			t.Errorf("log lines = %q, want one reload", c.lines.kept)
-		}
-	})
-}
-
-// A batch in flight may still commit after a later append fails, so the reload waits for it.
-func TestReloadWaitsForBatchesInFlight(t *testing.T) {
-	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
-		n := c.nodes[0]
-		c.elect(n, 0)
-		synctest.Wait()
-		c.set(func() { c.held = true })
-		first := new(call).run(func() error { return n.commitOffset("g", 1) })
-		c.set(func() { c.fail = partition.ErrDiskFull })
-		if err := n.commitOffset("g", 2); !errors.Is(err, ErrNotCoordinator) {
-			t.Fatalf("on a full disk: %v", err)
-		}
-		pass(time.Minute)
-		synctest.Wait()
-		if _, err := n.committed("g"); !errors.Is(first.err, ErrNotCoordinator) || !errors.Is(err, ErrLoading) {
-			t.Fatalf("with a batch in flight: %v, %v; want ErrNotCoordinator, ErrLoading", first.err, err)
-		}
-		c.commit()
-		synctest.Wait()
-		if at, err := n.committed("g"); at != 1 || err != nil {
-			t.Errorf("committed offset = %d, %v; want 1", at, err)
-		}
-	})
-}
-
-// A fatal rejection can arrive after a later batch's success. That success must not be credited to
-// the rejected batch.
-func TestLateRejectionIsNotAcknowledged(t *testing.T) {
-	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
-		n := c.nodes[0]
-		c.elect(n, 0)
-		synctest.Wait()
-		c.set(func() { c.rejectNext = true })
-		rejected := new(call).run(func() error { return n.commitOffset("g", 1) })
-		stored := new(call).run(func() error { return n.commitOffset("h", 2) })
-		c.rejectNow()
-		pass(time.Second)
-		if !errors.Is(rejected.err, ErrNotCoordinator) || !stored.done {
-			t.Errorf("%+v, %+v", rejected, stored)
-		}
-		if at, err := n.committed("g"); at != -1 || err != nil {
-			t.Errorf("committed offset = %d, %v; want none", at, err)
-		}
-		if at, err := n.committed("h"); at != 2 || err != nil {
-			t.Errorf("committed offset = %d, %v; want 2", at, err)
-		}
-	})
-}
-
-// Unreadable records are skipped, counted and logged once.
-func TestCorruptRecordsAreSkipped(t *testing.T) {
-	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
-		n := c.nodes[0]
-		c.elect(n, 0)
-		synctest.Wait()
-		if err := n.commitOffset("g", 7); err != nil {
-			t.Fatal(err)
-		}
-		b := record.Append(record.Append(make([]byte, batch.HeaderSize), 0, []byte("nonsense"), nil), 1, []byte{0, 99}, []byte{1})
-		h := batch.PutHeader(b, 2, 1)
-		c.append(&partition.Submission{Batch: b, Header: h})
-		compressed := append([]byte(nil), b...)
-		compressed[22] = 1
-		compressed = compressed[:batch.SetMaxTimestamp(compressed, 1).Size]
-		c.append(&partition.Submission{Batch: compressed})
-		c.elect(n, 0)
-		synctest.Wait()
-		if at, err := n.committed("g"); at != 7 || err != nil {
-			t.Errorf("committed offset = %d, %v; want 7", at, err)
-		}
-		if c.lines.with("records=3") != 1 || n.groups.Stats(Caller{}, 0).Skipped != 3 {
-			t.Errorf("skipped = %d, want 3; log lines = %q", n.groups.Stats(Caller{}, 0).Skipped, c.lines.kept)
-		}
 	})
 }
 

@@ -39,9 +39,6 @@ type cluster struct {
 	leader     *fakeNode
 	maxLatency time.Duration // maximum commit latency
 	held       bool          // block commits
-	fail       error         // returned for every append
-	rejectNext bool          // reject the next append, but only when rejectNow is called
-	rejectNow  func()
 	nodes      []*fakeNode
 	readRounds int           // calls of ReadIndex
 	trimming   chan struct{} // when set, DeleteRecords waits for it
@@ -323,13 +320,6 @@ func (n *fakeNode) Submit(s *partition.Submission) error {
 		return nil
 	case len(s.Batch) > batchLimit:
 		n.t.Errorf("batch of %d bytes, want at most %d", len(s.Batch), batchLimit)
-	case n.fail != nil:
-		s.Done.Done(partition.Ack{Base: -1, Err: n.fail})
-		return nil
-	}
-	if n.rejectNext {
-		n.rejectNext, n.rejectNow = false, func() { s.Done.Done(partition.Ack{Base: -1, Err: partition.ErrTimestamp}) }
-		return nil
 	}
 	n.pending = append(n.pending, s)
 	if n.leader == n && !n.held {

@@ -127,7 +127,8 @@ func TestLateAndRepeatedMarkersAreHarmless(t *testing.T) {
 		wantError(t, n.commitPending(producer, 20), nil)
 		size := n.size()
 		wantError(t, errors.Join(n.writeMarker(1, true), n.writeMarker(1, false)), nil)
-		if wantState(t, n, 10, 2); n.size() != size {
+		wantState(t, n, 10, 2)
+		if n.size() != size {
 			t.Errorf("repeated markers wrote %d bytes", n.size()-size)
 		}
 		wantError(t, n.writeMarker(2, false), nil)

@@ -1,0 +1,121 @@
+package coordination
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+)
+
+func holdAppends(n *fakeNode) { n.held = true }
+
+// A failed append discards the state, so the failed write is not visible after the reload.
+func TestFailedAppendReloadsState(t *testing.T) {
+	within(t, nil, func(t *testing.T, n *fakeNode) {
+		n.put("k", "1").want(t, "", nil)
+		n.set(func() { n.held = true })
+		failed := n.put("k", "2")
+		n.complete(0, partition.ErrDiskFull)
+		failed.want(t, "", ErrNotCoordinator)
+		n.get("k").want(t, "", ErrLoading)
+		pass(backoffMin)
+		n.get("k").want(t, "1", nil)
+		if lines := n.lines.String(); strings.Count(lines, "reloading table state") != 1 {
+			t.Errorf("log lines = %q, want one reload", lines)
+		}
+	})
+}
+
+// A batch in flight may still commit after a later append fails, so the reload waits for it.
+func TestReloadWaitsForBatchesInFlight(t *testing.T) {
+	within(t, holdAppends, func(t *testing.T, n *fakeNode) {
+		first, second := n.put("k", "1"), n.put("k", "2")
+		n.complete(1, partition.ErrDiskFull)
+		pass(time.Minute)
+		first.want(t, "", ErrNotCoordinator)
+		second.want(t, "", ErrNotCoordinator)
+		n.get("k").want(t, "", ErrLoading)
+		n.complete(0, nil)
+		n.get("k").want(t, "1", nil)
+	})
+}
+
+// A fatal rejection can arrive after a later batch's success. That success must not be credited to
+// the rejected batch.
+func TestLateRejectionIsNotAcknowledged(t *testing.T) {
+	within(t, holdAppends, func(t *testing.T, n *fakeNode) {
+		rejected := n.put("a", "1")
+		n.put("b", "2")
+		n.complete(1, nil)
+		n.complete(0, partition.ErrTimestamp)
+		pass(time.Second)
+		rejected.want(t, "", ErrNotCoordinator)
+		n.get("a").want(t, "", nil)
+		n.get("b").want(t, "2", nil)
+	})
+}
+
+// Unreadable records are skipped, counted and logged once.
+func TestCorruptRecordsAreSkipped(t *testing.T) {
+	within(t, func(n *fakeNode) {
+		b, _, _ := encode([]Record{{}, {[]byte("k"), []byte("7")}, {}}, 1)
+		n.append(b)
+		b[22] = 1 // the codec
+		n.append(b[:batch.SetMaxTimestamp(b, 1).Size])
+	}, func(t *testing.T, n *fakeNode) {
+		n.get("k").want(t, "7", nil)
+		if loads, skipped := n.Counts(); loads != 1 || skipped != 3 || strings.Count(n.lines.String(), "records=3") != 1 {
+			t.Errorf("%d loads skipped %d records, want 1 and 3; log lines = %q", loads, skipped, n.lines.String())
+		}
+	})
+}
+
+func TestPartitionListedAfterItsElectionGetsAShard(t *testing.T) {
+	within(t, func(n *fakeNode) { n.unlisted = true }, func(t *testing.T, n *fakeNode) {
+		n.get("k").want(t, "", ErrNotCoordinator)
+		n.set(func() { n.unlisted = false }) // without a leadership change
+		n.get("k").want(t, "", ErrLoading)
+		n.get("k").want(t, "", nil)
+	})
+}
+
+// An action runs at once if nothing is in flight. What it writes and responds must not wait for the
+// shard's next event.
+func TestActionsMayWriteAndRespond(t *testing.T) {
+	within(t, holdAppends, func(t *testing.T, n *fakeNode) {
+		r := n.ask(func(m *table, respond func(string)) {
+			m.AfterCommit(func() {
+				m.put("k", "1")
+				m.AfterCommit(func() { m.put("k", "2"); respond("done") })
+			})
+		})
+		for i := range 2 {
+			if r.done || len(n.pending) != i+1 {
+				t.Fatalf("after %d commits: %+v with %d batches", i, r, len(n.pending))
+			}
+			n.complete(i, nil)
+		}
+		r.want(t, "done", nil)
+	})
+}
+
+func TestStalledLogStopsRequestsButNotPosts(t *testing.T) {
+	within(t, holdAppends, func(t *testing.T, n *fakeNode) {
+		for range maxInFlight {
+			n.put("k", "1")
+		}
+		requested, posted := false, false
+		n.ask(func(_ *table, respond func(string)) { requested = true; respond("") })
+		n.Loaded()[0].Post(func(Time) { posted = true })
+		pass(time.Minute)
+		if requested || !posted {
+			t.Fatalf("request ran: %t, posted function ran: %t; want only the latter", requested, posted)
+		}
+		n.complete(0, nil)
+		if !requested {
+			t.Error("the request did not run after a commit")
+		}
+	})
+}
