@@ -80,6 +80,7 @@ func (s *Server) dispatchTable() []api {
 		route(s.txns.AddPartitionsToTxn, rule{TransactionalID: acl.Write, Topics: acl.Write}).withTransactions(),
 		route(s.txns.AddOffsetsToTxn, rule{TransactionalID: acl.Write, Groups: acl.Read}).withTransactions(),
 		route(s.txns.EndTxn, rule{TransactionalID: acl.Write}).withTransactions(),
+		route(s.groups.TxnOffsetCommit, rule{TransactionalID: acl.Write, Groups: acl.Read, Topics: acl.Read}).withTransactions(),
 		route(s.admin.DescribeACLs, rule{Cluster: acl.Describe}),
 		route(s.admin.CreateACLs, rule{Cluster: acl.Alter, Changes: true}),
 		route(s.admin.DeleteACLs, rule{Cluster: acl.Alter, Changes: true}),

@@ -144,11 +144,6 @@ func (c *Coordinator) shardForJoin(groupID string) (*shard, error) {
 	}
 }
 
-// PartitionOf returns the partition of __consumer_offsets that stores a consumer group.
-func PartitionOf(groupID string, partitions int) int32 {
-	return coordination.PartitionOf(groupID, partitions)
-}
-
 // timestamp returns the wall clock time that is stored with commits and groups.
 func (c *Coordinator) timestamp() store.Timestamp {
 	return store.Timestamp(c.node.ClusterTime().UnixMilli())
