@@ -18,6 +18,7 @@ const lengthSize = 4
 type link struct {
 	proxy          *Proxy
 	number         uint64
+	holder         *Holder // nil unless the client dialed through one
 	client, broker net.Conn
 	once           sync.Once
 	ended          chan struct{} // closed with the connections
@@ -78,6 +79,9 @@ func (l *link) relayRequests(rng *rand.Rand) {
 	for {
 		frame, err := l.read(l.client, "client")
 		if err != nil {
+			return
+		}
+		if l.holder.hold(l, frame) {
 			return
 		}
 		if _, hit := l.draw(rng, TruncateRequest); hit {

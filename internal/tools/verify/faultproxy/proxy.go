@@ -4,7 +4,8 @@
 //
 // Either the broker advertises the proxy's address (Start), or the client connects to all brokers
 // through the proxy's dialer (New), so nothing is rewritten. The proxy only knows that requests and
-// responses are length-prefixed frames.
+// responses are length-prefixed frames, and that a request starts with its API key. A Holder delays
+// a request until the client has gone on without it.
 //
 //  1. Frames are delivered in order and unchanged. As with TCP, nothing follows lost data in the
 //     same direction of a connection.
@@ -181,14 +182,14 @@ func (p *Proxy) accept() {
 				_ = client.Close()
 				return
 			}
-			p.serve(client, broker)
+			p.serve(client, broker, nil)
 		})
 	}
 }
 
 // serve relays between two connections until one ends, and closes both.
-func (p *Proxy) serve(client, broker net.Conn) {
-	l := &link{proxy: p, client: client, broker: broker, ended: make(chan struct{})}
+func (p *Proxy) serve(client, broker net.Conn, holder *Holder) {
+	l := &link{proxy: p, holder: holder, client: client, broker: broker, ended: make(chan struct{})}
 	p.mu.Lock()
 	p.opened++
 	l.number = p.opened
@@ -209,6 +210,10 @@ func (p *Proxy) serve(client, broker net.Conn) {
 // The end of ctx does not interrupt it, because a broker takes an abandoned TLS handshake for a
 // sign that the client does not trust its certificate, and logs a warning.
 func (p *Proxy) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return p.dial(ctx, network, address, nil)
+}
+
+func (p *Proxy) dial(ctx context.Context, network, address string, holder *Holder) (net.Conn, error) {
 	broker, err := p.opt.Security.Dialer(dialTimeout)(context.WithoutCancel(ctx), network, address)
 	if err != nil {
 		return nil, err
@@ -220,7 +225,7 @@ func (p *Proxy) Dial(ctx context.Context, network, address string) (net.Conn, er
 		return nil, net.ErrClosed
 	}
 	ours, theirs := net.Pipe()
-	p.running.Go(func() { p.serve(ours, broker) })
+	p.running.Go(func() { p.serve(ours, broker, holder) })
 	return pipe{theirs}, nil
 }
 

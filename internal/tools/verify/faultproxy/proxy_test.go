@@ -39,7 +39,7 @@ func startPiped(t *testing.T, opt Options) (p *Proxy, client, broker net.Conn) {
 	}
 	client, proxyClient := net.Pipe()
 	broker, proxyBroker := net.Pipe()
-	go p.serve(proxyClient, proxyBroker)
+	go p.serve(proxyClient, proxyBroker, nil)
 	t.Cleanup(func() { _ = client.Close(); _ = broker.Close() })
 	return p, client, broker
 }
