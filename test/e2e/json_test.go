@@ -37,7 +37,7 @@ var unprintedFields = map[string]string{
 	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys inherited_configs",
 	"topic describe":         "partitions[].dedup",
 	"user create":            "profile_path",
-	"verify":                 "evidence[]",
+	"verify":                 "evidence[] transactions.",
 }
 
 // The commands print exactly the fields and types that docs/reference/json.md is generated from.

@@ -29,13 +29,7 @@ type verifyOptions struct {
 	json    bool
 }
 
-// VerifyCommand returns `oncemq verify`.
-func VerifyCommand() *cobra.Command {
-	var o verifyOptions
-	cmd := &cobra.Command{
-		Use:   "verify",
-		Short: "Check that a Kafka-compatible cluster stores each record exactly once",
-		Long: `Check that a Kafka-compatible cluster stores each record once, in order and at the acknowledged
+const verifyHelp = `Check that a Kafka-compatible cluster stores each record once, in order and at the acknowledged
 offset. The command creates a topic of its own, writes to it with idempotent producers, reads it
 back and deletes it. It prints lost, duplicated and reordered records with evidence.
 
@@ -53,6 +47,14 @@ That topic remains after the run, and keeps the conflict's dead letter until it 
 These checks need cluster version 3, and the new partition needs the right to alter the topic.
 Without that, the report lists them as NOT CHECKED, and the exit code covers only the others.
 
+With --transactions, six producers write to several partitions in transactions, consume the topic
+and commit their offsets in them. They also abort, are restarted and are fenced. Three use the old
+protocol, and three raise their epoch with each transaction if the cluster offers that. The command
+finds aborted reads, lost and torn transactions, duplicates, cycles of reads and a stuck last stable
+offset. --chaos then also holds requests back, and delivers them in a later transaction. OnceMQ
+needs transactions.enable=true. The run needs the rights to use transactional IDs and to read and
+delete groups named oncemq-verify-*. The transactional IDs remain until they expire.
+
 The command needs the rights to create, write, read and delete topics named oncemq-verify-*. To test
 failover, kill and restart brokers during the run. --seed repeats the faults but not their timing.
 docs/reference/json.md#oncemq-verify explains each kind of violation.
@@ -64,9 +66,18 @@ A run writes about 500,000 records of 100 bytes at most; a long one lowers its r
 the writing early and checks what was written. A second Ctrl-C skips the check.
 
 Exit codes: 0 passed; 1 a violation, an inconclusive run or another failure; 2 usage error;
-130 interrupted.`,
+130 interrupted.`
+
+// VerifyCommand returns `oncemq verify`.
+func VerifyCommand() *cobra.Command {
+	var o verifyOptions
+	cmd := &cobra.Command{
+		Use:   "verify",
+		Short: "Check that a Kafka-compatible cluster stores each record exactly once",
+		Long:  verifyHelp,
 		Example: `  oncemq verify --duration 10s --chaos
   oncemq verify --idempotency-keys --chaos
+  oncemq verify --transactions --chaos
   oncemq verify -b kafka-1:9092,kafka-2:9092 --duration 1h --chaos --json`,
 		Args: cmdutil.NoArguments,
 	}
@@ -75,6 +86,7 @@ Exit codes: 0 passed; 1 a violation, an inconclusive run or another failure; 2 u
 	flags.DurationVar(&o.Duration, "duration", 10*time.Second, "write for this `DURATION`")
 	flags.BoolVar(&o.Chaos, "chaos", false, "inject network faults, and require retries of stored batches")
 	flags.BoolVar(&o.Keys, "idempotency-keys", false, "send each idempotency key several times, and require that it is stored once")
+	flags.BoolVar(&o.Transactions, "transactions", false, "write and consume in transactions, and require that each is atomic")
 	seed := flags.Int64("seed", 0, "seed `N` of the faults (default: random, and printed)")
 	flags.IntVar(&o.Rate, "rate", 1000, "write at most `N` records per second")
 	flags.Int32VarP(&o.Topic.Partitions, "partitions", "p", 6, "`N` partitions")
@@ -100,6 +112,9 @@ Exit codes: 0 passed; 1 a violation, an inconclusive run or another failure; 2 u
 }
 
 func checkVerifyFlags(cmd *cobra.Command, o verifyOptions, seed int64) error {
+	if o.Transactions && o.Keys {
+		return errors.New("--transactions and --idempotency-keys exclude each other: a topic with dedup.by rejects transactions")
+	}
 	given := cmd.Flags().Changed
 	for _, check := range []struct {
 		flag  string

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
@@ -12,6 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/txnhistory"
+	"github.com/oncemq/oncemq/internal/tools/verify/txnload"
 )
 
 // The verdicts of a run.
@@ -43,8 +46,8 @@ type verifyResult struct {
 	Repeats       int64 `json:"repeated_keys"`     // records whose key was acknowledged before
 	Faults        int64 `json:"faults"`            // faults injected
 	Retries       int   `json:"retries"`           // batches sent again
-	StoredRetries int   `json:"retries_of_stored"` // retries of an acknowledged batch
-	Deduplicated  int   `json:"deduplicated"`      // retries that the broker recognized
+	StoredRetries int   `json:"retries_of_stored"` // retries of an acknowledged batch; 0 with --transactions
+	Deduplicated  int   `json:"deduplicated"`      // retries that the broker recognized; 0 with --transactions
 
 	Lost         int `json:"lost"`         // acknowledged records that are not in the log
 	Duplicated   int `json:"duplicated"`   // records that are at two offsets
@@ -61,6 +64,22 @@ type verifyResult struct {
 	AcceptedGaps int `json:"gap_accepted"` // acknowledged batches that skip a sequence number
 	Unfenced     int `json:"unfenced"`     // acknowledged batches with a stale epoch
 
+	Transactions *txnload.Counts `json:"transactions"` // null without --transactions
+
+	AbortedReads int `json:"aborted_read"` // aborted transactions of which a record or offset was read
+	// LostTransactions is the number of committed transactions of which nothing is visible.
+	LostTransactions int `json:"lost_commit"`
+	// Torn is the number of transactions of which some records or offsets are visible and others not.
+	Torn   int `json:"torn"`
+	Cycles int `json:"read_cycle"` // cycles of transactions that have read each other's records
+	// Stuck is the number of last stable offsets and pending offsets that stayed after all
+	// transactions had ended.
+	Stuck        int `json:"stuck"`
+	EarlyReads   int `json:"early_read"`    // transactions that were read before they asked to commit
+	SkippedReads int `json:"skipped_read"`  // read_committed fetches that left out committed records
+	GroupOffsets int `json:"group_offset"`  // changes of a group's offset that no commit explains
+	FencedCommit int `json:"fenced_commit"` // commits that succeeded after their producer was fenced
+
 	Evidence []verifyEvidence `json:"evidence"` // up to five examples of each violation
 	// KeyChecks has the checks across partitions of --idempotency-keys. The result of the run can be
 	// "passed" although some are "not_checked".
@@ -71,7 +90,7 @@ type verifyEvidence struct {
 	Violation string         `json:"violation"` // the name of the count, such as "lost"
 	Partition int32          `json:"partition"`
 	Offsets   []batch.Offset `json:"offsets"` // the offsets that the text names
-	// ProducerID is null for a gap, a corrupt record or an idempotency key.
+	// ProducerID is null for a gap, a corrupt record, an idempotency key or a transaction.
 	ProducerID *batch.ProducerID `json:"producer_id"`
 	Sequence   *batch.Sequence   `json:"sequence"` // the record's sequence
 	Text       string            `json:"text"`     // a description
@@ -84,8 +103,13 @@ type violationCount struct {
 	count *int
 }
 
-// mainViolations is the number of counts that the text shows even if they are zero.
-const mainViolations = 4
+// mainViolations returns the kinds whose counts the text shows even if they are zero.
+func (v *verifyResult) mainViolations() []history.Kind {
+	if v.Transactions != nil {
+		return []history.Kind{history.Duplicate, txnhistory.AbortedRead, txnhistory.Lost, txnhistory.Torn, txnhistory.ReadCycle, txnhistory.Stuck}
+	}
+	return []history.Kind{history.Lost, history.Duplicate, history.Reordered, history.WrongOffset}
+}
 
 func (v *verifyResult) counts() []violationCount {
 	return []violationCount{
@@ -101,6 +125,15 @@ func (v *verifyResult) counts() []violationCount {
 		{history.Stale, "stale", &v.Stale},
 		{verify.AcceptedGap, "gap_accepted", &v.AcceptedGaps},
 		{verify.AcceptedStaleEpoch, "unfenced", &v.Unfenced},
+		{txnhistory.AbortedRead, "aborted_read", &v.AbortedReads},
+		{txnhistory.Lost, "lost_commit", &v.LostTransactions},
+		{txnhistory.Torn, "torn", &v.Torn},
+		{txnhistory.ReadCycle, "read_cycle", &v.Cycles},
+		{txnhistory.Stuck, "stuck", &v.Stuck},
+		{txnhistory.UncommittedRead, "early_read", &v.EarlyReads},
+		{txnhistory.SkippedRead, "skipped_read", &v.SkippedReads},
+		{txnhistory.WrongGroupOffset, "group_offset", &v.GroupOffsets},
+		{txnhistory.FencedCommit, "fenced_commit", &v.FencedCommit},
 	}
 }
 
@@ -115,7 +148,7 @@ func newVerifyResult(r *verify.Report, o verifyOptions) *verifyResult {
 		TopicDeleted: r.TopicDeleted, DurationMs: r.Duration.Milliseconds(), Chaos: o.Chaos, Seed: o.Seed, Keys: o.Keys,
 		Sent: r.Sent, Acknowledged: r.Acknowledged, Read: r.Read, Repeats: r.Repeats,
 		Retries: r.Traffic.Resent, StoredRetries: r.Traffic.ResentStored, Deduplicated: r.Traffic.Deduplicated,
-		Evidence: []verifyEvidence{}, KeyChecks: append([]verify.KeyCheck{}, r.KeyChecks...),
+		Evidence: []verifyEvidence{}, KeyChecks: append([]verify.KeyCheck{}, r.KeyChecks...), Transactions: r.Transactions,
 	}
 	switch {
 	case len(r.Violations) > 0 || v.keyChecks(verify.CheckFailed) != nil:
@@ -125,6 +158,9 @@ func newVerifyResult(r *verify.Report, o verifyOptions) *verifyResult {
 	}
 	for _, n := range r.Faults {
 		v.Faults += n
+	}
+	if r.Transactions != nil {
+		v.Faults += int64(r.Transactions.Delayed)
 	}
 	for _, c := range v.counts() {
 		*c.count = r.Violations[c.kind]
@@ -179,9 +215,13 @@ func (v *verifyResult) text() string {
 	if v.Chaos {
 		row("faults", "%s injected with --seed %d", humanize.Int(v.Faults), v.Seed)
 	}
-	row("retries", "%s, of which %s repeated a stored batch", humanize.Int(int64(v.Retries)), humanize.Int(int64(v.StoredRetries)))
-	for i, c := range v.counts() {
-		if i < mainViolations || *c.count > 0 {
+	if v.Transactions != nil {
+		v.transactionRows(row)
+	} else {
+		row("retries", "%s, of which %s repeated a stored batch", humanize.Int(int64(v.Retries)), humanize.Int(int64(v.StoredRetries)))
+	}
+	for _, c := range v.counts() {
+		if slices.Contains(v.mainViolations(), c.kind) || *c.count > 0 {
 			row(c.label(), "%s", humanize.Int(int64(*c.count)))
 		}
 		for _, e := range v.Evidence {
@@ -210,6 +250,8 @@ func (v *verifyResult) text() string {
 	case v.keyChecks(verify.NotChecked) != nil:
 		row("result", "PASSED within each partition, but %d of %d checks across partitions did not run",
 			len(v.keyChecks(verify.NotChecked)), len(v.KeyChecks))
+	case v.Transactions != nil:
+		row("result", "PASSED: every committed transaction is visible once and whole, and no aborted one")
 	case v.Keys:
 		row("result", "PASSED: every acknowledged idempotency key is stored once")
 	case v.Deduplicated == 0:
@@ -218,6 +260,22 @@ func (v *verifyResult) text() string {
 		row("result", "PASSED: every acknowledged record is stored once, in order, at its offset")
 	}
 	return b.String()
+}
+
+// transactionRows adds the rows that say what the transactions have exercised.
+func (v *verifyResult) transactionRows(row func(label, format string, args ...any)) {
+	t, n := v.Transactions, func(count int) string { return humanize.Int(int64(count)) }
+	if v.Chaos {
+		row("delayed", "%s requests into a later transaction, of which %s were an old EndTxn", n(t.Delayed), n(t.DelayedOldEnds))
+	}
+	row("transactions", "%s committed, %s aborted, %s with an unknown outcome", n(t.CommittedNew+t.CommittedOld), n(t.Aborted), n(t.Unknown))
+	if t.NewProtocol {
+		row("protocols", "%s commits with the new one, %s with the old one", n(t.CommittedNew), n(t.CommittedOld))
+	} else {
+		row("protocols", "only the old one: the cluster lacks transaction.version 2")
+	}
+	row("offsets", "%s committed for %s consumed records", n(t.WithOffsets), n(t.Consumed))
+	row("producers", "%s restarted, %s fenced, %s left to time out, %s failed", n(t.Restarted), n(t.Fenced), n(t.Abandoned), n(t.Failed))
 }
 
 // err returns the error that sets the exit code. A violation outranks an interruption.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"strconv"
 	"time"
 
@@ -40,14 +41,17 @@ type cluster struct {
 // newCluster returns a client whose connections come from dial, which must provide the TLS layer.
 // more overrides its options.
 func newCluster(o Options, dial clientsecurity.DialFunc, timeout time.Duration, more ...kgo.Opt) (*cluster, error) {
-	options := append(o.Security.Options(), kgo.Dialer(dial), kgo.SeedBrokers(o.Brokers...), kgo.ClientID(clientID), kgo.DisableClientMetrics(),
-		kgo.RequestRetries(0), kgo.RequestTimeoutOverhead(responseTimeout),
-		kgo.MaxDecompressBatchBytes(maxBatchBytes))
-	client, err := kgo.NewClient(append(options, more...)...)
+	client, err := kgo.NewClient(slices.Concat(requestOptions(o), []kgo.Opt{kgo.Dialer(dial)}, more)...)
 	if err != nil {
 		return nil, fmt.Errorf("create client: %w", err)
 	}
 	return &cluster{client, timeout}, nil
+}
+
+// requestOptions returns the options of a client that sends each request once.
+func requestOptions(o Options) []kgo.Opt {
+	return append(o.Security.Options(), kgo.SeedBrokers(o.Brokers...), kgo.ClientID(clientID), kgo.DisableClientMetrics(),
+		kgo.RequestRetries(0), kgo.RequestTimeoutOverhead(responseTimeout), kgo.MaxDecompressBatchBytes(maxBatchBytes))
 }
 
 // finalError marks an error after which a retry is useless.

@@ -2,9 +2,10 @@
 // the acknowledged offset. Run is the engine of `oncemq verify`. The chaos tests, which inject
 // faults of their own, use its parts: NewClient, Producer and AppendRecords.
 //
-//  1. A run touches only the topics that it has created, and deletes them at the end. The one
-//     exception is Options.Keys, which makes the cluster create __dedup_conflicts and write a dead
-//     letter to it. That topic remains.
+//  1. A run touches only the topics that it has created, and deletes them at the end. There are
+//     two exceptions. Options.Keys makes the cluster create __dedup_conflicts and write a dead
+//     letter to it, and that topic remains. Options.Transactions uses consumer groups, which it
+//     deletes, and transactional IDs, which remain until they expire.
 //  2. A record counts as lost only if it was acknowledged and its partition was read to the end.
 //     The end is a marker record that is written after the load, because the high watermark of a
 //     new leader can be stale.
@@ -17,6 +18,8 @@
 // restarted (keyCursor), and each key must be stored once. A second topic (keyTopic) checks the
 // keys across partitions. A check that the cluster does not support or allow is reported as
 // NotChecked, and the run can pass without it.
+//
+// With Options.Transactions, packages txnload and txnhistory replace the load and its check.
 //
 // Data flow: Producer -> faultproxy, watched by wiretap -> brokers -> logReader -> history ->
 // Report.
@@ -63,6 +66,8 @@ type Options struct {
 	Chaos     bool          // inject network faults, and send batches that must be rejected
 	Keys      bool          // give the topic and the records idempotency keys, and send the keys repeatedly
 	Seed      uint64        // of the faults and the choice of partitions
+	// Transactions checks transactions instead of idempotent producers. It excludes Keys.
+	Transactions bool
 	// Logf gets the steps of the run and warnings, from any goroutine.
 	Logf func(format string, args ...any)
 
@@ -81,7 +86,8 @@ type run struct {
 	proxy      *faultproxy.Proxy
 	tap        *wiretap.Tap
 	partitions []*partition
-	keyTopic   *keyTopic // nil without Keys
+	keyTopic   *keyTopic       // nil without Keys
+	txns       *transactionRun // nil without Transactions
 
 	names  atomic.Int32 // producers so far
 	failed atomic.Bool  // a producer has failed, so a record may have overtaken one that was not stored
@@ -120,6 +126,12 @@ func Run(ctx, stop context.Context, o Options, progress *Progress) (report *Repo
 
 	if err := r.checkCluster(stop); err != nil {
 		return nil, err
+	}
+	if r.Transactions {
+		if r.txns, err = r.startTransactions(stop); err != nil {
+			return nil, err
+		}
+		defer r.txns.close()
 	}
 	var configs []kmsg.CreateTopicsRequestTopicConfig
 	if r.Keys {
@@ -177,6 +189,9 @@ func (r *run) useTopic(ctx, stop context.Context) (*Report, error) {
 			return nil, err
 		}
 		r.partitions = append(r.partitions, p)
+	}
+	if r.Transactions {
+		return r.txns.check(ctx, stop)
 	}
 	if r.Keys {
 		r.keyTopic.err = r.keyTopic.begin(ctx, stop)
