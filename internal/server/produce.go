@@ -117,6 +117,14 @@ func (p *producedPartition) claimBytes() int64 {
 	if request.MustRecompress(p.submission.Header, p.compression) {
 		size = max(size, request.RecompressedBytesMax(p.plainBytes, p.compression))
 	}
+	return p.claimBytesFor(size)
+}
+
+// claimBytesFor is claimBytes for a batch that is submitted with size bytes.
+func (p *producedPartition) claimBytesFor(size int) int64 {
+	if t := p.submission.Transaction; t != nil {
+		size += len(t.TransactionalID)
+	}
 	return partition.ClaimBytes(size) + p.keyClaimBytes()
 }
 
@@ -140,7 +148,7 @@ func (p *producedPartition) takeBuffer(env *request.Env) {
 func (p *producedPartition) ReleaseBuffer() {
 	p.frame.Release()
 	p.mem.Release()
-	p.frame, p.submission.Batch = nil, nil
+	p.frame, p.submission.Batch, p.submission.Transaction = nil, nil, nil
 	p.call.buffers.Add(-1)
 }
 

@@ -35,7 +35,7 @@ func (c *connection) submit(call *produceCall) (err error) {
 	for i := range call.partitions {
 		p := &call.partitions[i]
 		if p.rejection.code != errcode.None {
-			p.submission.Batch, p.submission.Keys = nil, nil
+			p.submission.Batch, p.submission.Keys, p.submission.Transaction = nil, nil, nil
 			call.metrics.CountRejectedBatch(p.rejection.code)
 		} else if claim, ok := c.server.Budgets.Partitions.TryClaim(p.key, c.share, p.claimBytes()); ok {
 			c.submitBatch(p, claim)
@@ -110,7 +110,7 @@ func (c *connection) submitBatch(p *producedPartition, claim memlimit.Claim) {
 		p.finishKeys(c.server.Env)
 	}
 	p.takeBuffer(c.server.Env)
-	claim.Shrink(partition.ClaimBytes(s.Header.Size) + p.keyClaimBytes())
+	claim.Shrink(p.claimBytesFor(s.Header.Size))
 	s.Claim, s.StoredLate = claim, c.server.storedLate
 	if len(c.skipped) > 0 {
 		c.renewSkipped(p)
@@ -148,7 +148,7 @@ func (c *connection) skip(p *producedPartition) error {
 		s.Log.Warn("partition is at its share of produce memory; rejecting batches", "topic", loglimit.Text(p.topic), "partition", p.index,
 			"remote", c.nc.RemoteAddr().String(), "suppressed", suppressed)
 	}
-	p.submission.Batch = nil
+	p.submission.Batch, p.submission.Transaction = nil, nil
 	p.call.open.Add(1)
 	p.Done(partition.Ack{Base: -1, LogStart: -1, Err: reason})
 	return reason
@@ -198,7 +198,7 @@ func (c *connection) renewSkipped(p *producedPartition) {
 		return
 	}
 	delete(c.skipped, key)
-	if !c.server.Now().Before(skipped.until) {
+	if !c.server.Now().Before(skipped.until) || id.Epoch > skipped.id.Epoch { // a new epoch starts at 0
 		return
 	}
 	p.partition.ExpectRetry(skipped.id)

@@ -6,9 +6,11 @@ import (
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -20,6 +22,9 @@ const (
 	// batchVersionMin is the first version with record batches (KIP-98). Earlier ones carry message
 	// sets.
 	batchVersionMin int16 = 3
+	// addsPartitionVersionMin is the first version whose batches add their partition to the
+	// transaction (KIP-890).
+	addsPartitionVersionMin int16 = 12
 )
 
 // produceCheck validates a whole produce request before any of its batches is submitted.
@@ -34,6 +39,8 @@ type produceCheck struct {
 	seen map[partitionKey]int
 	// keyBytes is an upper bound on the fingerprints computed so far.
 	keyBytes int
+	// transaction is set if the request has a transactional ID that its client may use.
+	transaction *txn.Writer
 }
 
 // partitionKey identifies a partition within a request.
@@ -46,7 +53,7 @@ func (k *produceCheck) run() {
 	if k.req.KeySource != nil && k.owners.c.session.Listener.Name != request.HTTPListener {
 		k.req.KeySource.Unmixed = false // a response could name far more than recordErrorsMax records
 	}
-	whole := validateRequest(&k.req)
+	whole := k.validateRequest()
 	i := 0
 	for cursor := k.req.Cursor(); ; {
 		requested, ok := cursor.NextTopic()
@@ -65,7 +72,7 @@ func (k *produceCheck) run() {
 			if whole.code == errcode.None {
 				whole = k.partition(i, found, entry.Records)
 			}
-			if found == nil && k.topics.Unconfirmed {
+			if k.topics.Unconfirmed && (found == nil || whole.code == errcode.NotLeaderOrFollower) {
 				k.expectRetry(requested, entry)
 			}
 			topic.partitions++
@@ -92,17 +99,45 @@ func reject(c errcode.Code, text string) rejection {
 }
 
 // validateRequest checks the fields that apply to the whole request.
-func validateRequest(req *wire.ProduceRequest) rejection {
-	switch {
-	case req.Version < batchVersionMin:
+func (k *produceCheck) validateRequest() rejection {
+	req := &k.req
+	if req.Version < batchVersionMin {
 		return reject(errcode.UnsupportedVersion, "message formats older than Kafka 0.11 are not supported: use a newer client")
-	case req.TransactionalID != nil:
-		return reject(errcode.TransactionalIDNotAllowed, errcode.MsgNoTransactions)
-	case req.Acks < -1 || req.Acks > 1:
-		return reject(errcode.InvalidRequiredAcks, fmt.Sprintf("acks must be -1 (all), 1 or 0, got %d", req.Acks))
-	default:
-		return rejection{}
 	}
+	if req.TransactionalID != nil {
+		if r := k.admitTransaction(); r.code != errcode.None {
+			return r
+		}
+	}
+	if req.Acks < -1 || req.Acks > 1 {
+		return reject(errcode.InvalidRequiredAcks, fmt.Sprintf("acks must be -1 (all), 1 or 0, got %d", req.Acks))
+	}
+	return rejection{}
+}
+
+// admitTransaction sets k.transaction, or rejects the request's transactional ID. Once transactions
+// have been enabled, only the coordinator knows whether this one may go on.
+func (k *produceCheck) admitTransaction() rejection {
+	guard := &k.topics.Guard
+	if !guard.View.HasTransactions() {
+		guard.Confirm() // the rejection is fatal, and another node may just have enabled them
+	}
+	text := errcode.MsgNoTransactions
+	if guard.View.HasTransactions() {
+		if n := len(k.req.TransactionalID); n == 0 || n > txn.IDBytesMax {
+			return reject(errcode.InvalidRequest, txn.ErrInvalidID.Error())
+		}
+		id := string(k.req.TransactionalID) // a copy, since a join can outlast the frame
+		if guard.Authorize(acl.Write, acl.TransactionalID(id)) {
+			k.transaction = &txn.Writer{TransactionalID: id, Add: k.req.Version >= addsPartitionVersionMin}
+			return rejection{}
+		}
+		text = errcode.MsgTransactionalIDDenied
+	}
+	if guard.Unconfirmed {
+		return reject(errcode.NotLeaderOrFollower, "this node cannot confirm whether the transactional ID may be used: retry later")
+	}
+	return reject(errcode.TransactionalIDNotAllowed, text)
 }
 
 // find resolves the topic, by name before v13 and by ID from v13, and copies what the response
@@ -132,7 +167,13 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 		batch.ClearEpoch(records)
 		header, fault = batch.CheckProduce(records)
 	}
-	if fault.Class() == batch.ClassTransactional {
+	switch {
+	case fault != batch.FaultTransactional:
+	case k.transaction != nil:
+		fault = header.CheckTransactional()
+	case k.topics.View.HasTransactions():
+		return reject(errcode.OfFault(fault), errcode.FaultMessage(fault, header, len(records)))
+	default:
 		return reject(errcode.TransactionalIDNotAllowed, errcode.MsgNoTransactions)
 	}
 	replica, code := k.server.LocalPartition(topic, p.index)
@@ -175,6 +216,9 @@ func (k *produceCheck) records(p *producedPartition, topic *metadata.Topic, repl
 	p.partition = replica
 	p.submission = partition.Submission{Batch: records, Header: v.Header, MinTimestamp: v.MinTimestamp, Keyless: v.Keyless, Keys: v.Keys, Acks: k.req.Acks, Done: p}
 	p.submission.KeySource = k.req.KeySource
+	if header.Transactional() {
+		p.submission.Transaction = k.transaction
+	}
 	switch {
 	case err == nil:
 		p.compression, p.plainBytes = status.Compression, v.PlainBytes

@@ -16,8 +16,8 @@ const (
 	ClassCorrupt
 	// ClassInvalid: the batch is invalid; a retry cannot succeed (INVALID_RECORD, 87).
 	ClassInvalid
-	// ClassTransactional: transactions are not supported (TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-	// 53).
+	// ClassTransactional: the batch needs a transactional ID
+	// (TRANSACTIONAL_ID_AUTHORIZATION_FAILED, 53).
 	ClassTransactional
 	// ClassTimestamp: the batch claims LogAppendTime, which only a broker may set
 	// (INVALID_TIMESTAMP, 32).
@@ -60,8 +60,11 @@ const (
 	// FaultProducer: producer ID, epoch and base sequence are not all >= 0, and ID and epoch are
 	// not both -1.
 	FaultProducer
-	// FaultTransactional: the batch is transactional.
+	// FaultTransactional: the batch is transactional. If its request has a transactional ID,
+	// Header.CheckTransactional continues the validation.
 	FaultTransactional
+	// FaultNoProducer: a transactional batch has no producer ID.
+	FaultNoProducer
 	// FaultTimestampType: the client set the LogAppendTime bit.
 	FaultTimestampType
 )
@@ -87,7 +90,8 @@ var faults = [...]struct {
 	FaultCodec:      {ClassInvalid, "attributes has an unknown compression codec: must be at most 4 (zstd)"},
 	FaultProducer:   {ClassInvalid, "producerId, producerEpoch and baseSequence must be all at least 0, or producerId and producerEpoch -1"},
 
-	FaultTransactional: {ClassTransactional, "attributes has the transactional bit (4): transactions are not supported"},
+	FaultTransactional: {ClassTransactional, "attributes has the transactional bit (4): the request needs a transactional ID"},
+	FaultNoProducer:    {ClassInvalid, "producerId is -1: a transactional batch needs a producer ID"},
 	FaultTimestampType: {ClassTimestamp, "attributes has the timestamp type bit (3): only a broker sets log append time"},
 }
 
@@ -110,6 +114,18 @@ func CheckProduce(records []byte) (Header, Fault) {
 		fault = h.checkProduced(len(records))
 	}
 	return h, fault
+}
+
+// CheckTransactional completes the validation of a batch for which CheckProduce has returned
+// FaultTransactional.
+func (h Header) CheckTransactional() Fault {
+	switch {
+	case h.ProducerID < 0:
+		return FaultNoProducer
+	case h.Attributes&timestampTypeBit != 0:
+		return FaultTimestampType
+	}
+	return FaultNone
 }
 
 // CheckStored validates the batch at the start of b as read from the log; more bytes may follow it.
