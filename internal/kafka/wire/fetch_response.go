@@ -10,8 +10,8 @@ type FetchResult struct {
 	Index int32
 	Code  int16 // Kafka's error code; 0 is success
 	// HighWatermark is the first offset that consumers may not read yet, or -1 with most errors.
-	// Without transactions it is also the last stable offset.
-	HighWatermark int64
+	// LastStableOffset is the same for read_committed consumers.
+	HighWatermark, LastStableOffset int64
 	// LogStartOffset is the first readable offset (v5+).
 	LogStartOffset int64
 	// Leader is the current leader, set if the client's is out of date (v16+, KIP-951).
@@ -22,7 +22,16 @@ type FetchResult struct {
 	// Diverging is where the log diverges from what the client has read, or nil (v12+, sent without
 	// an error code).
 	Diverging *EpochEnd
+	// Aborted lists the transactions whose records a read_committed consumer must skip.
+	Aborted []AbortedTransaction
 }
+
+// AbortedTransaction tells a consumer to skip a producer's batches from an offset to its next abort
+// marker.
+type AbortedTransaction struct{ ProducerID, FirstOffset int64 }
+
+// AbortedTransactionBytes is an upper bound on the encoded size of an AbortedTransaction.
+const AbortedTransactionBytes = 17
 
 // EpochEnd is the end offset of a leader epoch.
 type EpochEnd struct {
@@ -72,7 +81,7 @@ func (e *FetchEncoder) Topic(name string, id [16]byte, partitions int) {
 }
 
 // BeginPartition reserves space for a partition header. recordBytes is the expected size of the
-// records; if it is close enough, EndPartition does not have to move them.
+// records; if it is close enough and none is aborted, EndPartition does not have to move them.
 func (e *FetchEncoder) BeginPartition(recordBytes int) {
 	e.header, e.expected = len(e.Dst), recordBytes
 	e.Dst = e.appendHeader(e.Dst, FetchResult{}, recordBytes)
@@ -83,7 +92,7 @@ func (e *FetchEncoder) BeginPartition(recordBytes int) {
 func (e *FetchEncoder) EndPartition(r FetchResult) {
 	recordBytes := len(e.Dst) - e.records
 	// The compact length may need more or fewer bytes than were reserved.
-	if move := e.lengthSize(recordBytes) - e.lengthSize(e.expected); move != 0 {
+	if move := e.lengthSize(recordBytes) - e.lengthSize(e.expected) + e.abortedSize(len(r.Aborted)); move != 0 {
 		e.Dst = append(e.Dst, make([]byte, max(move, 0))...)
 		copy(e.Dst[e.records+move:], e.Dst[e.records:e.records+recordBytes])
 		e.Dst = e.Dst[:e.records+move+recordBytes]
@@ -124,18 +133,31 @@ func (e *FetchEncoder) appendHeader(dst []byte, r FetchResult, recordBytes int) 
 	dst = binary.BigEndian.AppendUint32(dst, uint32(r.Index))
 	dst = binary.BigEndian.AppendUint16(dst, uint16(r.Code))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(r.HighWatermark))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(r.HighWatermark)) // last stable offset
+	dst = binary.BigEndian.AppendUint64(dst, uint64(r.LastStableOffset))
 	if e.Version >= 5 {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(r.LogStartOffset))
 	}
-	dst = appendArrayLength(dst, 0, e.flexible()) // aborted transactions
+	dst = appendArrayLength(dst, len(r.Aborted), e.flexible())
+	for _, t := range r.Aborted {
+		dst = binary.BigEndian.AppendUint64(dst, uint64(t.ProducerID))
+		dst = binary.BigEndian.AppendUint64(dst, uint64(t.FirstOffset))
+		dst = appendNoTags(dst, e.flexible())
+	}
 	if e.Version >= 11 {
 		dst = binary.BigEndian.AppendUint32(dst, uint32(cmp.Or(r.PreferredReplica, -1)))
 	}
 	return appendArrayLength(dst, recordBytes, e.flexible())
 }
 
-// lengthSize returns the size of the length field for n record bytes.
+// abortedSize returns by how much a list of n aborted transactions is larger than an empty one.
+func (e *FetchEncoder) abortedSize(n int) int {
+	if !e.flexible() {
+		return n * (AbortedTransactionBytes - 1) // no tagged fields
+	}
+	return n*AbortedTransactionBytes + e.lengthSize(n) - e.lengthSize(0)
+}
+
+// lengthSize returns the size of the length field for n record bytes or array elements.
 func (e *FetchEncoder) lengthSize(n int) int {
 	if !e.flexible() {
 		return 4

@@ -29,8 +29,13 @@ func TestFetchResponseEachVersion(t *testing.T) {
 			for j, size := range sizes {
 				p := kmsg.NewFetchResponseTopicPartition()
 				p.Partition, p.ErrorCode, p.HighWatermark, p.LogStartOffset = int32(j), int16(i), int64(size[1]), int64(-i)
-				p.LastStableOffset, p.PreferredReadReplica = p.HighWatermark, []int32{-1, 2}[p.Partition&1]
+				p.LastStableOffset, p.PreferredReadReplica = p.HighWatermark/2, []int32{-1, 2}[p.Partition&1]
 				p.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
+				var aborted []AbortedTransaction
+				for k := range int64([]int{0, 1, 126, 127}[(i+j)%4]) { // 127 needs a longer compact length
+					aborted = append(aborted, AbortedTransaction{1<<40 + k, 3 * k})
+					p.AbortedTransactions = append(p.AbortedTransactions, kmsg.FetchResponseTopicPartitionAbortedTransaction{ProducerID: 1<<40 + k, FirstOffset: 3 * k})
+				}
 				p.RecordBatches = records[:size[1]]
 				e.BeginPartition(size[0])
 				e.Dst = append(e.Dst, p.RecordBatches...)
@@ -48,7 +53,7 @@ func TestFetchResponseEachVersion(t *testing.T) {
 				if v >= 12 && j%4 == 2 {
 					p.DivergingEpoch.Epoch, p.DivergingEpoch.EndOffset = diverging.Epoch, diverging.Offset
 				}
-				e.EndPartition(FetchResult{p.Partition, p.ErrorCode, p.HighWatermark, p.LogStartOffset, leader, max(p.PreferredReadReplica, 0), diverging})
+				e.EndPartition(FetchResult{p.Partition, p.ErrorCode, p.HighWatermark, p.LastStableOffset, p.LogStartOffset, leader, max(p.PreferredReadReplica, 0), diverging, aborted})
 				topic.Partitions = append(topic.Partitions, p)
 			}
 			e.EndTopic()

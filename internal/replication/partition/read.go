@@ -68,6 +68,8 @@ type Availability struct {
 	Sealed bool
 	// Inside means that the first batch starts before the requested offset.
 	Inside bool
+	// MayListAborted means that a read_committed read may also return aborted transactions.
+	MayListAborted bool
 }
 
 // Available describes what Read with minOne would append. It fails like Read.

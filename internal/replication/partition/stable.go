@@ -29,9 +29,27 @@ func (p *Replica) Stable() StableLog {
 	return StableLog{p, p.status.LastStable, p.status.aborted}
 }
 
+// AvailableStable is Stable().Available. It and the next two methods let an interface describe
+// read_committed reads without an allocation.
+func (p *Replica) AvailableStable(from batch.Offset, maxBytes int) (Availability, error) {
+	return p.Stable().Available(from, maxBytes)
+}
+
+// FreshStable is Stable().Fresh.
+func (p *Replica) FreshStable(from batch.Offset, maxBytes int) []seglog.Range {
+	return p.Stable().Fresh(from, maxBytes)
+}
+
+// ReadStable is Stable().Read without minOne.
+func (p *Replica) ReadStable(dst []byte, from batch.Offset, maxBytes int) ([]byte, []txnstate.Listed, error) {
+	return p.Stable().Read(dst, from, maxBytes, false)
+}
+
 // Available is Replica.Available up to the last stable offset.
 func (l StableLog) Available(from batch.Offset, maxBytes int) (Availability, error) {
-	return l.replica.available(from, l.end, maxBytes)
+	a, err := l.replica.available(from, l.end, maxBytes)
+	a.MayListAborted = l.aborted.Reaches(from)
+	return a, err
 }
 
 // Fresh is Replica.Fresh up to the last stable offset. It also returns nil if the batches overlap an

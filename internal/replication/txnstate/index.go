@@ -57,6 +57,12 @@ func (x *Index) from(offset batch.Offset) ([]Span, []Range) {
 		recent[sort.Search(len(recent), func(i int) bool { return recent[i].Marker >= offset }):]
 }
 
+// Reaches reports whether an aborted transaction ends at or above an offset.
+func (x *Index) Reaches(offset batch.Offset) bool {
+	frames, recent := x.from(offset)
+	return len(frames)+len(recent) > 0
+}
+
 // Between returns the ranges that overlap the offsets [from, to). It calls read for each frame that
 // may have one, and returns read's error.
 func (x *Index) Between(from, to batch.Offset, read func(Span) (Frame, error)) (Ranges, error) {

@@ -1,13 +1,16 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -25,9 +28,10 @@ var msgTooManyProducers = fmt.Sprintf("a response holds at most %d producers: re
 const confirmTimePerPartition = 200 * time.Microsecond
 
 // DescribeProducers handles DescribeProducers v0 (KIP-664). It returns the producer state of this
-// node's replicas. OnceMQ's clients can also request each producer's recent batches
-// (wire.ProducerWindow), and only some producers (wire.ProducerRange). They want the current state,
-// so a follower rejects a request for batches with NOT_LEADER_OR_FOLLOWER.
+// node's replicas, with the first offsets of open transactions. OnceMQ's clients can also request
+// each producer's recent batches (wire.ProducerWindow), and only some producers
+// (wire.ProducerRange). They want the current state, so a follower rejects a request for batches
+// with NOT_LEADER_OR_FOLLOWER.
 func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducersRequest) error {
 	partitions := 0
 	for i := range req.Topics {
@@ -111,7 +115,7 @@ func (a *producerQuery) find(ctx context.Context, h *Handler, leaderOnly bool) {
 	case code == errcode.None && !a.countsOnly():
 		status, code = h.ConfirmLeader(ctx, replica, a.topic, a.index, -1)
 	}
-	a.replica, a.known, a.producers = replica, status.Producers, status.Producers
+	a.replica, a.known, a.producers = replica, status.Producers, status.Producers+status.OpenTransactions
 	if a.only != nil {
 		from, to := a.only.Bounds(a.known)
 		a.producers = to - from
@@ -131,13 +135,17 @@ func (a *producerQuery) row(ctx context.Context, h *Handler, windows bool) kmsg.
 	row := kmsg.NewDescribeProducersResponseTopicPartition()
 	row.Partition = a.index
 	var state partition.Producers
+	var open []txn.Open
 	if a.code == errcode.None && a.countsOnly() {
 		wire.SetProducerCount(&row, a.known)
 		return row
 	}
 	if a.code == errcode.None {
 		var err error
-		if state, err = a.replica.Producers(ctx); err != nil {
+		if state, err = a.replica.Producers(ctx); err == nil && a.replica.Status().OpenTransactions > 0 {
+			open, err = a.replica.OpenTransactions(ctx)
+		}
+		if err != nil {
 			code := errcode.OfRead(err)
 			a.reject(code, h.ErrorMessage(code, err))
 		}
@@ -151,7 +159,7 @@ func (a *producerQuery) row(ctx context.Context, h *Handler, windows bool) kmsg.
 		from, to := a.only.Bounds(len(state.List))
 		state.List = state.List[from:to]
 	}
-	row.ActiveProducers = make([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, len(state.List))
+	row.ActiveProducers = make([]activeProducer, len(state.List))
 	var details []byte
 	now := h.Now() // log time falls behind it with every restart and failover
 	for i := range state.List {
@@ -168,7 +176,37 @@ func (a *producerQuery) row(ctx context.Context, h *Handler, windows bool) kmsg.
 	if windows {
 		wire.SetProducerWindows(&row, details)
 	}
+	row.ActiveProducers = addTransactions(row.ActiveProducers, open, !windows && a.only == nil)
 	return row
+}
+
+type activeProducer = kmsg.DescribeProducersResponseTopicPartitionActiveProducer
+
+// addTransactions adds open transactions to their producers, which ascend by ID. The producer state
+// lacks the epoch of a transaction that has no batch yet, or even its producer. With extend, the
+// result describes those too. OnceMQ's extensions describe exactly the producer state.
+func addTransactions(producers []activeProducer, open []txn.Open, extend bool) []activeProducer {
+	known := len(producers)
+	byID := func(a, b activeProducer) int { return cmp.Compare(a.ProducerID, b.ProducerID) }
+	for _, o := range open {
+		empty := activeProducer{
+			ProducerID: int64(o.ID), ProducerEpoch: int32(o.Epoch), LastSequence: -1, LastTimestamp: -1, CoordinatorEpoch: -1,
+			CurrentTxnStartOffset: int64(o.FirstOffset),
+		}
+		switch i, found := slices.BinarySearchFunc(producers[:known], empty, byID); {
+		case found && extend && producers[i].ProducerEpoch < empty.ProducerEpoch:
+			empty.LastTimestamp = producers[i].LastTimestamp
+			producers[i] = empty
+		case found:
+			producers[i].CurrentTxnStartOffset = empty.CurrentTxnStartOffset
+		case extend:
+			producers = append(producers, empty)
+		}
+	}
+	if len(producers) > known {
+		slices.SortFunc(producers, byID)
+	}
+	return producers
 }
 
 // appendWindow appends a producer's recent batches and its idle time.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/quota"
@@ -16,8 +17,9 @@ import (
 // fetchWaitMax limits a long poll, because a client can vanish without closing its connection.
 const fetchWaitMax = 5 * time.Minute
 
-// Fetch handles Fetch v4-17. It returns records below the high watermark, for the partitions named
-// in the request or its session (sessions.go).
+// Fetch handles Fetch v4-17. It returns records below the high watermark, or with read_committed
+// below the last stable offset, for the partitions named in the request or its session
+// (sessions.go).
 //
 // Fetch first plans the response from offsets and sizes alone. It then waits, replanning after each
 // commit, until there is enough data. It shrinks the plan if unread responses hold too much memory.
@@ -53,15 +55,16 @@ func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 
 // fetchCall is one Fetch request.
 type fetchCall struct {
-	handler  *Handler
-	call     *request.Call // nil once response memory is reserved, so that no plan waits for more
-	ctx      context.Context
-	access   request.Access
-	policy   request.Policy // under which the partitions were admitted
-	version  int16
-	follower bool // the client claims to be a follower
-	rack     consumerRack
-	maxBytes int
+	handler   *Handler
+	call      *request.Call // nil once response memory is reserved, so that no plan waits for more
+	ctx       context.Context
+	access    request.Access
+	policy    request.Policy // under which the partitions were admitted
+	version   int16
+	follower  bool // the client claims to be a follower
+	committed bool // the isolation level is read_committed
+	rack      consumerRack
+	maxBytes  int
 	// partitions are those that may have an update, in planning order. Without a session, they are
 	// all partitions of the request.
 	partitions []*fetchedPartition
@@ -115,7 +118,7 @@ func (f *fetchCall) resolve(req *kmsg.FetchRequest) {
 
 // admit resets a partition's plan and resolves its topic.
 func (f *fetchCall) admit(find *request.TopicResolver, p *fetchedPartition) {
-	p.fetchPlan = fetchPlan{}
+	p.fetchPlan = fetchPlan{committed: f.committed}
 	if f.follower {
 		// brokers replicate through Raft; consumers send replica ID -1
 		p.code = errcode.InvalidRequest
@@ -270,7 +273,11 @@ func (f *fetchCall) reserveResponse(c *request.Call) error {
 	f.call = nil
 	c.OutMem = f.handler.Budgets.Responses.ReserveUpTo(meteredBytes(size))
 	if meteredBytes(size) > c.OutMem.Bytes() {
-		f.maxBytes = max(request.BufferWithin(int(c.OutMem.Bytes())+request.UnmeteredBytes)-(size-f.planned), 0)
+		lists := f.abortedBytes()
+		f.maxBytes = max(request.BufferWithin(int(c.OutMem.Bytes())+request.UnmeteredBytes)-(size-f.planned-lists), 0)
+		if lists > 0 { // they shrink with the records
+			f.maxBytes = f.maxBytes / (batch.HeaderSize + wire.AbortedTransactionBytes) * batch.HeaderSize
+		}
 		f.plan(0)
 		size = f.responseSize()
 	}
@@ -291,7 +298,7 @@ func meteredBytes(size int) int64 {
 // responseSize returns an upper bound on the encoded size of the response.
 func (f *fetchCall) responseSize() int {
 	const response, topic, partition = 32, 32, 64 // upper bounds on the fixed parts
-	size, last := response+f.planned+f.leaders.Size(), (*fetchedTopic)(nil)
+	size, last := response+f.planned+f.abortedBytes()+f.leaders.Size(), (*fetchedTopic)(nil)
 	for _, p := range f.partitions {
 		if !f.full && !p.hasUpdate() {
 			continue
@@ -299,6 +306,16 @@ func (f *fetchCall) responseSize() int {
 		if size += partition; p.topic != last {
 			last = p.topic
 			size += topic + len(last.name)
+		}
+	}
+	return size
+}
+
+// abortedBytes returns an upper bound on the encoded size of the aborted transactions.
+func (f *fetchCall) abortedBytes() (size int) {
+	if f.committed {
+		for _, p := range f.partitions {
+			size += p.abortedMax() * wire.AbortedTransactionBytes
 		}
 	}
 	return size
@@ -343,7 +360,7 @@ func (f *fetchCall) respond(c *request.Call) {
 				e.EndPartition(result)
 			}
 			f.handler.Metrics.CountError(wire.KeyFetch, result.Code)
-			p.sentHighWatermark, p.sentLogStart = result.HighWatermark, result.LogStartOffset
+			p.sentHighWatermark, p.sentLastStable, p.sentLogStart = result.HighWatermark, result.LastStableOffset, result.LogStartOffset
 		}
 		e.EndTopic()
 	}

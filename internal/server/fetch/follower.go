@@ -70,7 +70,8 @@ func (p *fetchedPartition) loadFollower(replica request.Partition, status *parti
 		p.code = errcode.NotLeaderOrFollower
 		return
 	}
-	p.partition, p.highWatermark, p.logStart, p.logEnd = replica, status.HighWatermark, status.LogStart, status.LogEnd
+	p.setOffsets(replica, status)
+	p.logEnd = status.LogEnd
 }
 
 // finishLocal completes the plan for a consumer in this node's rack.

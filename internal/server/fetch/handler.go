@@ -2,8 +2,9 @@
 // OffsetForLeaderEpoch.
 //
 // Reads run on the connection's goroutine, never on the partition's, and stop at the high
-// watermark. An error that makes a consumer change its position, such as OFFSET_OUT_OF_RANGE, is
-// returned only after the leader has confirmed its leadership.
+// watermark, or with read_committed at the last stable offset. An error that makes a consumer change
+// its position, such as OFFSET_OUT_OF_RANGE, is returned only after the leader has confirmed its
+// leadership.
 //
 // fetch.go plans, waits and responds; plan.go does so for one partition; sessions.go implements
 // incremental fetch sessions (KIP-227) on top of package session; follower.go lets a consumer read
@@ -20,6 +21,10 @@ import (
 	"github.com/oncemq/oncemq/internal/server/fetch/session"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
+
+// readUncommitted is the isolation level that also returns the records of open and aborted
+// transactions. Any other counts as read_committed.
+const readUncommitted = 0
 
 // Handler serves Fetch, ListOffsets and OffsetForLeaderEpoch. It is safe for concurrent use.
 type Handler struct {

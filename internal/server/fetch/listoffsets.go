@@ -48,10 +48,11 @@ func firstVersion(timestamp int64) int16 {
 	return 1
 }
 
-// ListOffsets handles ListOffsets v0-11. Without transactions, the latest offset is the high
-// watermark at both isolation levels. Offsets are read after confirming leadership, so they cover
-// every record acknowledged before the request. With wire.RequestKeyLookup, it returns the offsets
-// of an idempotency key instead.
+// ListOffsets handles ListOffsets v0-11. The latest offset is the high watermark, or with
+// read_committed the last stable offset, and lookups by time end there. As in Kafka, they can find a
+// marker or an aborted record. Offsets are read after confirming leadership, so they cover every
+// record acknowledged before the request. With wire.RequestKeyLookup, it returns the offsets of an
+// idempotency key instead.
 func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) error {
 	ctx, cancel := context.WithTimeout(c.Ctx, request.ConfirmTimeout)
 	defer cancel()
@@ -82,7 +83,10 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 			}
 		}
 		for j := range req.Topics[i].Partitions {
-			lookups = append(lookups, lookup{topic: found, hidden: find.Failure(found, errcode.NotLeaderOrFollower), requested: &req.Topics[i].Partitions[j]})
+			lookups = append(lookups, lookup{
+				topic: found, hidden: find.Failure(found, errcode.NotLeaderOrFollower), requested: &req.Topics[i].Partitions[j],
+				committed: req.IsolationLevel != readUncommitted,
+			})
 		}
 	}
 	h.runLookups(ctx, c, lookups, key, byKey)
@@ -112,14 +116,15 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 type lookup struct {
 	topic     *metadata.Topic // nil if not found
 	hidden    errcode.Code    // set if the topic was not found but may exist
+	committed bool            // the isolation level is read_committed
 	requested *kmsg.ListOffsetsRequestTopicPartition
 	leader    request.Partition
 	code      errcode.Code
 	found     offsetResult
 	keyWindow time.Duration // the remaining window of the idempotency key that was found
-	// From the confirmed status.
-	logStart, highWatermark batch.Offset
-	term                    batch.Term
+	// From the confirmed status. end is the first offset that the client may not read yet.
+	logStart, end batch.Offset
+	term          batch.Term
 }
 
 // offsetResult is a record's offset, timestamp and leader epoch. All are -1 if there is no record.
@@ -180,7 +185,10 @@ func (l *lookup) confirm(ctx context.Context, h *Handler, version int16) {
 	}
 	var status partition.Status
 	status, l.code = h.ConfirmLeader(ctx, l.leader, l.topic, l.requested.Partition, l.requested.CurrentLeaderEpoch)
-	l.logStart, l.highWatermark, l.term = status.LogStart, status.HighWatermark, status.Term
+	l.logStart, l.end, l.term = status.LogStart, status.HighWatermark, status.Term
+	if l.committed {
+		l.end = status.LastStable
+	}
 }
 
 func (l *lookup) execute(h *Handler, c *request.Call) {
@@ -190,12 +198,12 @@ func (l *lookup) execute(h *Handler, c *request.Call) {
 	requested := l.requested.Timestamp
 	switch requested {
 	case timestampLatest:
-		l.found = offsetResult{l.highWatermark, -1, int32(l.term)}
+		l.found = offsetResult{l.end, -1, int32(l.term)}
 	case timestampEarliest, timestampEarliestLocal:
 		l.found = offsetResult{l.logStart, -1, int32(l.term)}
 	case timestampLatestTiered, timestampEarliestPending:
 	default:
-		search := timeSearch{handler: h, call: c, log: l.leader, from: l.logStart, end: l.highWatermark}
+		search := timeSearch{handler: h, call: c, log: l.leader, from: l.logStart, end: l.end}
 		found, err := search.run(requested)
 		if err != nil {
 			h.LogStorageError("timestamp lookup failed", l.topic, l.requested.Partition, search.from, err)

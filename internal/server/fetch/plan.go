@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -64,24 +65,26 @@ type fetchedPartition struct {
 
 // fetchPlan is the per-request state of a partition.
 type fetchPlan struct {
-	code   errcode.Code
-	loaded bool // the fields below reflect the replica's status at the last load
+	code      errcode.Code
+	committed bool // the isolation level is read_committed
+	loaded    bool // the fields below reflect the replica's status at the last load
 	// sized means that size is the number of bytes to read, computed for limit and first. first
 	// means that no records are planned before this partition.
 	sized, first bool
 	size, limit  int
 	// full means that the limit left records out, and lagging that they start in a sealed segment.
-	full, lagging bool
-	leader        wire.CurrentLeader // set for some error codes
+	full, lagging  bool
+	mayListAborted bool               // the response has room for aborted transactions
+	leader         wire.CurrentLeader // set for some error codes
 	// inside means that the first planned batch starts before from, and searched that findGap has
 	// read it. If from is behind its last record, gapEnd is where the batch ends, and otherwise 0.
 	inside, searched bool
 	gapEnd           batch.Offset
 	partition        request.Partition
 	// From the replica's status.
-	highWatermark, logStart batch.Offset
-	term                    batch.Term        // at the first load; 0 before it
-	outOfRange              request.Partition // set if the offset appears out of range or divergent
+	highWatermark, lastStable, logStart batch.Offset
+	term                                batch.Term        // at the first load; 0 before it
+	outOfRange                          request.Partition // set if the offset appears out of range or divergent
 	// where the log diverges from what the client has read
 	diverging *wire.EpochEnd
 	preferred int32        // the follower that the client should read from instead, or 0
@@ -112,10 +115,14 @@ func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining i
 		return // the previous plan still holds
 	}
 	p.sized, p.limit, p.first, p.size, p.full, p.lagging = true, limit, first, 0, false, false
-	if p.from >= p.highWatermark || limit == 0 && !first {
+	if p.from >= p.end() || limit == 0 && !first {
 		return
 	}
-	a, err := p.partition.Available(p.start(), limit)
+	available := request.Partition.Available
+	if p.committed {
+		available = request.Partition.AvailableStable
+	}
+	a, err := available(p.partition, p.start(), limit)
 	if err != nil {
 		p.code = h.readErrorCode(p, err)
 		return
@@ -124,7 +131,29 @@ func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining i
 		p.size = a.Bytes
 	}
 	p.full = a.More || p.size < a.Bytes
-	p.lagging, p.inside = p.full && a.Sealed, a.Inside
+	p.lagging, p.inside, p.mayListAborted = p.full && a.Sealed, a.Inside, a.MayListAborted
+}
+
+// end returns the first offset that the consumer may not read yet.
+func (p *fetchedPartition) end() batch.Offset {
+	if p.committed {
+		return p.lastStable
+	}
+	return p.highWatermark
+}
+
+// abortedMax returns how many aborted transactions the planned records can list: one for each
+// batch. An exact count would have to read from the disk each time the request is planned.
+func (p *fetchedPartition) abortedMax() int {
+	if !p.mayListAborted {
+		return 0
+	}
+	return p.size / batch.HeaderSize
+}
+
+// setOffsets makes the plan use a replica with the given status.
+func (p *fetchedPartition) setOffsets(replica request.Partition, status *partition.Status) {
+	p.partition, p.highWatermark, p.lastStable, p.logStart = replica, status.HighWatermark, status.LastStable, status.LogStart
 }
 
 // available returns the bytes that count toward the request's minimum. Whole batches rarely add up
@@ -169,7 +198,7 @@ func (p *fetchedPartition) load(h *Handler, rack consumerRack) {
 		p.outOfRange = replica
 		return
 	}
-	p.partition, p.highWatermark, p.logStart = replica, status.HighWatermark, status.LogStart
+	p.setOffsets(replica, &status)
 	if p.from <= status.HighWatermark {
 		p.preferred = p.preferredReplica(h, rack, &status)
 	}
@@ -214,7 +243,8 @@ func (p *fetchedPartition) setDiverging(status partition.Status) {
 		p.code = errcode.OffsetOutOfRange
 	default:
 		p.diverging = &wire.EpochEnd{Epoch: epoch, Offset: int64(end)}
-		p.partition, p.highWatermark, p.logStart, p.outOfRange = p.outOfRange, status.HighWatermark, status.LogStart, nil
+		p.setOffsets(p.outOfRange, &status)
+		p.outOfRange = nil
 	}
 }
 
@@ -234,12 +264,28 @@ func (p *fetchedPartition) read(h *Handler, dst []byte) ([]byte, wire.FetchResul
 	if p.code != errcode.None || p.size == 0 {
 		return dst, p.result(p.code)
 	}
-	read, err := p.partition.Read(dst, p.start(), p.size, false)
+	read, aborted, err := p.readPlanned(dst)
 	if err != nil {
 		return dst, p.result(h.readErrorCode(p, err))
 	}
+	result := p.result(errcode.None)
+	if len(aborted) > p.abortedMax() { // compaction has removed the planned records, and these follow
+		return dst, result
+	}
+	result.Aborted = make([]wire.AbortedTransaction, len(aborted))
+	for i, t := range aborted {
+		result.Aborted[i] = wire.AbortedTransaction{ProducerID: int64(t.ProducerID), FirstOffset: int64(t.FirstOffset)}
+	}
 	h.Metrics.CountFetched(len(read)-len(dst), countRecords(read[len(dst):]))
-	return read, p.result(errcode.None)
+	return read, result
+}
+
+func (p *fetchedPartition) readPlanned(dst []byte) ([]byte, []txnstate.Listed, error) {
+	if p.committed {
+		return p.partition.ReadStable(dst, p.start(), p.size)
+	}
+	read, err := p.partition.Read(dst, p.start(), p.size, false)
+	return read, nil, err
 }
 
 // splice encodes the partition and leaves its records in the file. If the records must be read
@@ -248,7 +294,11 @@ func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.F
 	if !c.CanSplice || p.code != errcode.None || p.size < spliceBytesMin {
 		return wire.FetchResult{}, false
 	}
-	ranges, size := p.partition.Fresh(p.start(), p.size), 0
+	fresh := request.Partition.Fresh
+	if p.committed {
+		fresh = request.Partition.FreshStable
+	}
+	ranges, size := fresh(p.partition, p.start(), p.size), 0
 	if len(ranges) == 0 {
 		return wire.FetchResult{}, false
 	}
@@ -267,10 +317,11 @@ func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.F
 
 // result returns the partition's response fields.
 func (p *fetchedPartition) result(code errcode.Code) wire.FetchResult {
-	result := wire.FetchResult{Index: p.index, Code: int16(code), HighWatermark: -1, LogStartOffset: -1, Leader: p.leader, Diverging: p.diverging}
+	result := wire.FetchResult{Index: p.index, Code: int16(code), HighWatermark: -1, LastStableOffset: -1, LogStartOffset: -1, Leader: p.leader, Diverging: p.diverging}
 	if code == errcode.None {
-		// The plan is newer than the loaded status and may extend past that high watermark.
-		result.HighWatermark = int64(max(p.highWatermark, p.partition.Status().HighWatermark))
+		// The records are newer than the loaded status and may extend past its offsets.
+		status := p.partition.Status()
+		result.HighWatermark, result.LastStableOffset = int64(max(p.highWatermark, status.HighWatermark)), int64(max(p.lastStable, status.LastStable))
 		result.LogStartOffset, result.PreferredReplica = int64(p.logStart), p.preferred
 	} else if code == errcode.NotLeaderOrFollower || code == errcode.StorageError {
 		result.PreferredReplica = p.wayBack
@@ -321,8 +372,9 @@ func (p *fetchedPartition) findGap(h *Handler, c *request.Call) bool {
 	return true
 }
 
-// inLastGap reports whether the fetch offset is in a gap that reaches the high watermark.
-func (p *fetchedPartition) inLastGap() bool { return p.gapEnd > 0 && p.gapEnd >= p.highWatermark }
+// inLastGap reports whether the fetch offset is in a gap that reaches the end of what the consumer
+// may read.
+func (p *fetchedPartition) inLastGap() bool { return p.gapEnd > 0 && p.gapEnd >= p.end() }
 
 // start returns the offset from which to read.
 func (p *fetchedPartition) start() batch.Offset {

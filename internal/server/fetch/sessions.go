@@ -28,6 +28,7 @@ type sessionPartitions struct {
 	// owner is immutable. To any other client the session does not exist.
 	owner      acl.Client
 	policy     request.Policy // under which the idle partitions were admitted
+	committed  bool           // they are idle for a read_committed consumer
 	topics     map[fetchedName]*fetchedTopic
 	partitions map[sessionKey]*fetchedPartition
 	nameBytes  int
@@ -45,8 +46,8 @@ type sessionKey struct {
 
 // sessionState is the part of a partition's state that outlives a request.
 type sessionState struct {
-	sentHighWatermark, sentLogStart int64 // last values sent; -1 if none or after an error
-	queued, forgotten               bool
+	sentHighWatermark, sentLastStable, sentLogStart int64 // last values sent; -1 if none or after an error
+	queued, forgotten                               bool
 	// receives the partition when it changes; nil if not watched
 	changes *changeSet
 	watched request.Partition // guarded by changes.mu
@@ -98,7 +99,7 @@ func (s *sessionPartitions) update(req *kmsg.FetchRequest) {
 			key := sessionKey{topic, requested.Partitions[j].Partition}
 			p := s.partitions[key]
 			if p == nil {
-				p = &fetchedPartition{topic: topic, index: key.index, sessionState: sessionState{sentHighWatermark: -1, sentLogStart: -1, changes: s.changes}}
+				p = &fetchedPartition{topic: topic, index: key.index, sessionState: sessionState{sentHighWatermark: -1, sentLastStable: -1, sentLogStart: -1, changes: s.changes}}
 				s.partitions[key] = p
 				topic.partitions++
 			}
@@ -141,13 +142,13 @@ func (s *sessionPartitions) forget(key sessionKey) {
 // hasUpdate reports whether an incremental response must include the partition.
 func (p *fetchedPartition) hasUpdate() bool {
 	return p.code != errcode.None || p.size > 0 || p.diverging != nil || p.preferred != 0 ||
-		int64(p.highWatermark) != p.sentHighWatermark || int64(p.logStart) != p.sentLogStart
+		int64(p.highWatermark) != p.sentHighWatermark || int64(p.lastStable) != p.sentLastStable || int64(p.logStart) != p.sentLogStart
 }
 
 // idle reports whether the partition can have no update until it changes. A follower can leave
 // the ISR without a change.
 func (p *fetchedPartition) idle() bool {
-	return p.loaded && p.code == errcode.None && p.diverging == nil && p.preferred == 0 && !p.following && p.from >= p.highWatermark
+	return p.loaded && p.code == errcode.None && p.diverging == nil && p.preferred == 0 && !p.following && p.from >= p.end()
 }
 
 // requeue prepares the queue for the next request after a response.
@@ -194,6 +195,7 @@ func (s *fetchSessions) withCache(f func(*session.Cache[*sessionPartitions]) (en
 // begin determines the request's partitions and acquires its session, if any.
 func (f *fetchCall) begin(req *kmsg.FetchRequest) errcode.Code {
 	f.follower = req.ReplicaID >= 0 || req.ReplicaState.ID >= 0
+	f.committed = req.IsolationLevel != readUncommitted
 	var err error
 	now, byID := f.handler.Now(), f.version >= request.TopicIDVersionMin
 	guard, id := f.handler.Guard(f.ctx, f.access), req.SessionID
@@ -254,7 +256,8 @@ func (f *fetchCall) continueSession(req *kmsg.FetchRequest) (code errcode.Code) 
 	}
 	find := f.resolver()
 	f.policy = find.Policy()
-	if f.policy != s.policy {
+	if f.policy != s.policy || f.committed != s.committed {
+		s.committed = f.committed
 		s.enqueueAll(f.policy)
 	}
 	f.partitions = slices.DeleteFunc(s.queue, func(p *fetchedPartition) bool { return p.forgotten })

@@ -16,8 +16,8 @@ type timeSearch struct {
 	handler *Handler
 	call    *request.Call
 	log     request.Partition
-	// from and end are the log start offset and the high watermark. Only records in [from, end)
-	// match.
+	// from and end are the log start offset and the high watermark or last stable offset. Only
+	// records in [from, end) match.
 	from, end batch.Offset
 }
 

@@ -6,7 +6,9 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -142,6 +144,8 @@ type Partition interface {
 	// Producers returns the producer state, including everything applied before the call. It must
 	// not be modified.
 	Producers(ctx context.Context) (partition.Producers, error)
+	// OpenTransactions returns the open transactions, ascending by producer ID.
+	OpenTransactions(ctx context.Context) ([]txn.Open, error)
 	// LookUpKey returns where the confirmed leader holds an idempotency key, or nil if it does not.
 	LookUpKey(ctx context.Context, key []byte) (*partition.HeldKey, error)
 	// Size returns the replica's size on disk in bytes.
@@ -160,6 +164,12 @@ type Log interface {
 	// Fresh returns the file ranges of the batches that Read would append without minOne, or nil if
 	// they may not be sent unread.
 	Fresh(from batch.Offset, maxBytes int) []seglog.Range
+	// AvailableStable, ReadStable and FreshStable are for read_committed consumers, and end at the
+	// last stable offset. ReadStable has no minOne, and also returns the aborted transactions that
+	// have a batch or marker among the appended ones. FreshStable returns nil if there may be any.
+	AvailableStable(from batch.Offset, maxBytes int) (partition.Availability, error)
+	ReadStable(dst []byte, from batch.Offset, maxBytes int) ([]byte, []txnstate.Listed, error)
+	FreshStable(from batch.Offset, maxBytes int) []seglog.Range
 	// EpochEnd returns the end offset of a leader epoch, and the epoch of the last record before
 	// it. Both are -1 for an epoch that has not started.
 	EpochEnd(epoch int32) (last int32, end batch.Offset, err error)
@@ -169,8 +179,8 @@ type Log interface {
 	FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error)
 	NewestTime(from, limit batch.Offset) (int64, error)
 	// Watch notifies w once, at the next change of the high watermark, log start offset,
-	// Status.Ready, Status.Following or Status.Term, unless Unwatch is called first. w must neither
-	// block nor call the partition.
+	// Status.Ready, Status.Following or Status.Term, unless Unwatch is called first. The last stable
+	// offset changes only with one of the first two. w must neither block nor call the partition.
 	Watch(w partition.Watcher)
 	Unwatch(w partition.Watcher)
 }

@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -41,6 +43,8 @@ type Partition struct {
 	// ActiveOffset is where the active segment starts.
 	ActiveOffset batch.Offset
 	producers    partition.Producers
+	// Transactions follows the stored batches, and determines Status.LastStable.
+	Transactions txnstate.State
 }
 
 // StoredBatch is a batch and its byte position in Partition.Data.
@@ -240,6 +244,9 @@ func (p *Partition) place(b []byte) {
 	b = slices.Clone(b)
 	batch.SetOffsetAndTerm(b, p.State.NextOffset, p.State.Term)
 	h, err := batch.CheckCompacted(b)
+	if err == nil && h.Transactional() {
+		err = p.Transactions.ApplyBatch(h, b)
+	}
 	if err != nil {
 		panic(err)
 	}
@@ -276,7 +283,23 @@ func (p *Partition) Append(b []byte) {
 func (p *Partition) Status() partition.Status {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
-	return p.State
+	s := p.State
+	s.LastStable, s.OpenTransactions = p.lastStable(), p.Transactions.Len()
+	return s
+}
+
+func (p *Partition) lastStable() batch.Offset {
+	return min(max(p.Transactions.LastStable(p.State.HighWatermark), p.State.LogStart), p.State.HighWatermark)
+}
+
+// OpenTransactions implements request.Partition.
+func (p *Partition) OpenTransactions(context.Context) (list []txn.Open, _ error) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	for _, o := range p.Transactions.All() {
+		list = append(list, o.Open)
+	}
+	return list, p.ReadErr
 }
 
 // Watch implements request.Partition.
@@ -304,8 +327,21 @@ func (p *Partition) Watchers() int {
 func (p *Partition) Available(from batch.Offset, maxBytes int) (partition.Availability, error) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
-	b, err := p.find(from, maxBytes, true)
-	all, _ := p.find(from, len(p.Data), true)
+	return p.available(from, p.State.HighWatermark, maxBytes)
+}
+
+// AvailableStable implements request.Partition.
+func (p *Partition) AvailableStable(from batch.Offset, maxBytes int) (partition.Availability, error) {
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	a, err := p.available(from, p.lastStable(), maxBytes)
+	a.MayListAborted = p.Transactions.Aborted().Reaches(from)
+	return a, err
+}
+
+func (p *Partition) available(from, limit batch.Offset, maxBytes int) (partition.Availability, error) {
+	b, err := p.find(from, limit, maxBytes, true)
+	all, _ := p.find(from, limit, len(p.Data), true)
 	h, ok := batch.ParseHeader(b)
 	return partition.Availability{Bytes: len(b), More: len(all) > len(b), Sealed: from < p.ActiveOffset, Inside: ok && h.BaseOffset < from}, err
 }
@@ -317,9 +353,24 @@ func (p *Partition) Read(dst []byte, from batch.Offset, maxBytes int, minOne boo
 	}
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
-	b, err := p.find(from, maxBytes, minOne)
+	b, err := p.find(from, p.State.HighWatermark, maxBytes, minOne)
 	return append(dst, b...), err
 }
+
+// ReadStable implements request.Partition.
+func (p *Partition) ReadStable(dst []byte, from batch.Offset, maxBytes int) ([]byte, []txnstate.Listed, error) {
+	if p.OnRead != nil {
+		p.OnRead()
+	}
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	b, err := p.find(from, p.lastStable(), maxBytes, false)
+	aborted, _ := p.Transactions.Aborted().Between(from, p.lastStable(), nil) // there are no frames
+	return append(dst, b...), aborted.In(b), err
+}
+
+// FreshStable implements request.Partition.
+func (p *Partition) FreshStable(batch.Offset, int) []seglog.Range { return nil }
 
 // Fresh implements request.Partition.
 func (p *Partition) Fresh(batch.Offset, int) []seglog.Range { return nil } // no files
@@ -355,13 +406,13 @@ func (p *Partition) NewestTime(from, limit batch.Offset) (int64, error) {
 // ErrDisk is a storage error without a Kafka code.
 var ErrDisk = errors.New("disk on fire")
 
-func (p *Partition) find(from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
+func (p *Partition) find(from, limit batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
 	if p.ReadErr != nil || p.State.Withholding && from < p.State.Compaction.Mark {
 		return nil, p.ReadErr
 	}
 	start, end := -1, -1
 	for _, b := range p.Batches {
-		if b.Header.NextOffset() <= from || b.Header.NextOffset() > p.State.HighWatermark {
+		if b.Header.NextOffset() <= from || b.Header.NextOffset() > limit {
 			continue
 		}
 		if start < 0 {
