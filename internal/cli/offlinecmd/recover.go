@@ -236,6 +236,9 @@ func (r recovered) describe() string {
 		b.WriteString("all records below NEXT OFFSET are kept, but those under MAY LOSE are not known to be committed: " +
 			"if the survivor was cut off, the lost nodes may have acknowledged others at those offsets\n")
 	}
+	if r.TearsTransactions {
+		b.WriteString("warning: transactions can be torn: a committed one may keep only some of its records and offsets\n")
+	}
 	if r.Blocked > 0 {
 		b.WriteString("a blocked partition has an offline replica on the node shown, which may have records that the others lack\n")
 	}

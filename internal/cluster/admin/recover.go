@@ -193,6 +193,8 @@ func (a *Admin) describeRecovery(ctx context.Context, r *recovery) adminapi.Reco
 	empty, blocked := rows[adminapi.RecoveryEmpty], rows[adminapi.RecoveryBlocked]
 	result.Empty, result.Blocked = len(empty), len(blocked)
 	result.Partitions = firstListed(slices.Concat(blocked, empty, rows[adminapi.RecoveryCorrupt], rows[adminapi.RecoveryForced]))
+	_, transactions := r.View.ByName(metadata.TransactionsTopic)
+	result.TearsTransactions = transactions && result.Count > result.Blocked
 	earlier, resumed := r.earlierEnds()
 	groups, complete := a.findCommitsBeyond(ctx, r, append(ends, earlier...))
 	slices.SortFunc(groups, func(a, b adminapi.CommitBeyond) int {
