@@ -142,7 +142,7 @@ func Nodes(n int) Option {
 
 // Setting sets a broker setting on all nodes, by its Kafka name, such as "num.partitions" or
 // "min.insync.replicas". `oncemq help serve` lists them. An unknown name or an invalid value fails
-// the start.
+// the start. Setting("transactions.enable", "true") turns transactions on.
 func Setting(name, value string) Option {
 	return Option{func(cfg *localcluster.Config) { cfg.Settings[name] = value }}
 }
@@ -254,7 +254,8 @@ func (c *Cluster) Leader(topic string, partition int32) (node int) {
 }
 
 // Records returns the records that a consumer would read from a topic now, ordered by partition and
-// offset. They include every record that was acknowledged with acks=all. Records waits as
+// offset. They include every record that was acknowledged with acks=all. Of transactions, they show
+// what read_committed does, so a commit appears a moment after it has returned. Records waits as
 // [Cluster.Leader] does, and holds the whole topic in memory. It fails if the topic does not exist,
 // so call [Cluster.CreateTopic] first in a test that polls or that expects no records.
 func (c *Cluster) Records(topic string) (records []Record) {

@@ -26,11 +26,12 @@
 // The brokers skip fsync, so their data survives [Cluster.Kill] but not a crash of the machine.
 // They have no HTTP server. They also have these defaults, which [Setting] overrides:
 //
-//	group.initial.rebalance.delay.ms=0  a new consumer group starts at once
-//	offsets.topic.num.partitions=1      the first consumer group does not wait for 50 partitions
-//	disk.low.water.bytes=1048576        a nearly full disk does not fail tests
-//	disk.reserve.bytes=4096             a start allocates little disk space
-//	wal.bytes=2097152                   the first produce creates only small files
+//	group.initial.rebalance.delay.ms=0      a new consumer group starts at once
+//	offsets.topic.num.partitions=1          the first consumer group does not wait for 50 partitions
+//	transaction.state.log.num.partitions=1  nor does the first transaction
+//	disk.low.water.bytes=1048576            a nearly full disk does not fail tests
+//	disk.reserve.bytes=4096                 a start allocates little disk space
+//	wal.bytes=2097152                       the first produce creates only small files
 //
 // # Platforms
 //

@@ -142,6 +142,7 @@ func (b *Broker) open(ctx context.Context) error {
 	b.core.Server.DropProduceResponse = cfg.DropProduceResponse
 	metrics.AddNode(b.core.Node)
 	metrics.AddGroups(b.core.Groups, b.core.Node)
+	metrics.AddTransactions(b.core.Transactions, b.core.Calls)
 	metrics.Add(b.core.Server)
 	b.openConsole()
 	return nil

@@ -126,7 +126,7 @@ func CheckSettings(static map[string]string) error {
 			return fmt.Errorf("invalid value %q for %s: %w", value, name, err)
 		}
 	}
-	return nil
+	return settings.CheckStatic(static)
 }
 
 // resolve validates c and returns a copy with the defaults filled in.

@@ -20,6 +20,8 @@ import (
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/transaction/txncalls"
+	"github.com/oncemq/oncemq/internal/transaction/txncoord"
 )
 
 // A stopping node has drainTimeout to transfer its leaderships, then stopTimeout for the requests in
@@ -33,7 +35,7 @@ const (
 
 // CoreConfig is the static configuration of a Core.
 type CoreConfig struct {
-	// Node configures the node. OpenCore sets Node.FindCommits and Node.Settings.
+	// Node configures the node. OpenCore sets its FindCommits, Settings and Transactions.
 	Node node.Config
 	// Settings are the static broker settings by name. The caller has validated them.
 	Settings map[string]string
@@ -49,13 +51,16 @@ type CoreConfig struct {
 	ConnectionsMax int
 }
 
-// Core is a broker without sockets or an HTTP server: a node, its group coordinator and the request
+// Core is a broker without sockets or an HTTP server: a node, its coordinators and the request
 // handlers. Files, clock, randomness and dialing come from node.Env, so a simulation can replace
 // them. Core owns its parts, which are exported for metrics and health checks.
 type Core struct {
 	Node   *node.Node
 	Groups *coordinator.Coordinator
-	Server *server.Server
+	// Transactions is the transaction coordinator, and Calls connects it to the participants.
+	Transactions *txncoord.Coordinator
+	Calls        *txncalls.Service
+	Server       *server.Server
 
 	aborted context.Context // canceled by Abort
 	abort   context.CancelFunc
@@ -64,7 +69,7 @@ type Core struct {
 	stopMover context.CancelFunc
 }
 
-// OpenCore opens the node, waiting as node.Open does, and starts its mover and group coordinator.
+// OpenCore opens the node, waiting as node.Open does, and starts its mover and coordinators.
 // Clients are not served before Serve. The caller must call Close.
 func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) {
 	env.Logger = loglimit.Bound(env.Logger)
@@ -84,6 +89,11 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 		decompressors = request.NewDecompressors(cfg.Node.Memory)
 		cfg.Node.DecompressLarge = decompressors.DecompressLarge
 	}
+	calls, err := txncalls.New(env.Random)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Node.Transactions = calls
 	n, err := node.Open(ctx, env, cfg.Node)
 	if err != nil {
 		return nil, err
@@ -102,7 +112,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("resolve the data directory: %w", err), n.Close())
 	}
-	c := &Core{Node: n}
+	c := &Core{Node: n, Calls: calls}
 	c.aborted, c.abort = context.WithCancel(context.Background())
 	operator := admin.New(n, admin.Config{
 		PeerAddress: cfg.Node.PeerAddress, Settings: cfg.Node.Settings, Random: env.Random, Logger: env.Logger,
@@ -112,16 +122,30 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	if cfg.Node.PeerListener != nil {
 		c.mover.Go(func() { operator.RunMover(moving) })
 	}
-	c.Groups = coordinator.New(groupsConfig(cfg.Node.Settings), groupsNode{n}, env.Random, env.Logger, env.Clock.Now)
-	c.Groups.Start()
+	c.startCoordinators(env, cfg.Node.Settings)
 	serverConfig := cfg.serverConfig(n, env.Random)
 	serverConfig.Decompressors = decompressors
-	c.Server, err = server.New(serverConfig, serverNode{Node: n, Admin: operator, dir: dir}, c.Groups, nil, env.Logger, env.Clock.Now)
+	c.Server, err = server.New(serverConfig, serverNode{Node: n, Admin: operator, dir: dir}, c.Groups, c.Transactions, env.Logger, env.Clock.Now)
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	n.ServeStreams(c.serveStream)
 	return c, nil
+}
+
+// startCoordinators starts the group and transaction coordinators, and the calls between them and the
+// partitions.
+func (c *Core) startCoordinators(env node.Env, v settings.Values) {
+	n, groups := coordinatorNode{c.Node}, groupsConfig(v)
+	groups.Transactions = c.Calls
+	c.Groups = coordinator.New(groups, n, env.Random, env.Logger, env.Clock.Now)
+	c.Transactions = txncoord.New(txncoord.Config{
+		Node: n, WriteMarker: c.Calls.WriteMarker, TimeoutMax: v.TransactionTimeoutMax, IDExpiration: v.TransactionalIDExpiration,
+		Random: env.Random, Log: env.Logger, WallClock: env.Clock.Now,
+	})
+	c.Calls.Start(txncalls.Parts{Node: c.Node, Coordinator: c.Transactions, Participants: txncalls.Local{Replicas: c.Node, Groups: c.Groups}})
+	c.Groups.Start()
+	c.Transactions.Start()
 }
 
 // Serve serves Kafka clients on listeners, as server.Server does. When ctx ends it calls stopping,
@@ -159,9 +183,11 @@ func (c *Core) Abort() {
 	c.Server.Abort()
 }
 
-// Close closes the group coordinator, the mover and then the node. Serve must have returned.
+// Close closes the coordinators, their calls, the mover and then the node. Serve must have returned.
 func (c *Core) Close() error {
+	c.Transactions.Close()
 	c.Groups.Close()
+	c.Calls.Close()
 	c.stopMover()
 	c.mover.Wait()
 	return c.Node.Close()
@@ -210,10 +236,10 @@ func (n serverNode) ElectLeader(ctx context.Context, topic *metadata.Topic, part
 	return err
 }
 
-// groupsNode adapts a node to coordinator.Node.
-type groupsNode struct{ *node.Node }
+// coordinatorNode adapts a node to coordinator.Node and txncoord.Node.
+type coordinatorNode struct{ *node.Node }
 
-func (n groupsNode) Partition(topic [16]byte, index int32) (coordinator.Partition, bool) {
+func (n coordinatorNode) Partition(topic [16]byte, index int32) (coordinator.Partition, bool) {
 	p, ok := n.Node.Partition(topic, index)
 	if !ok {
 		return nil, false

@@ -20,6 +20,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/transaction/txncalls"
+	"github.com/oncemq/oncemq/internal/transaction/txncoord"
 )
 
 const (
@@ -386,6 +388,33 @@ func (k *topicKeys) add(status *partition.Status) {
 func (s sink) putTopicKeys(topic string, k topicKeys) {
 	s.put(keysHeld, k.held, topic)
 	s <- prometheus.MustNewConstMetric(keyWindowSeconds.desc, keyWindowSeconds.kind, k.window.Seconds(), topic)
+}
+
+// Transaction metrics, reported by each transaction's coordinator unless the help says otherwise.
+var (
+	transactionsEnded  = counter("oncemq_transactions_total", "Transactions that this node has decided: committed, aborted by a producer, or aborted by their timeout.", "outcome")
+	transactionsOpen   = gauge("oncemq_transactions_open", "Undecided transactions that this node coordinates.")
+	transactionsEnding = gauge("oncemq_transactions_ending", "Decided transactions that this node coordinates and that still lack a marker.")
+	transactionOldest  = gauge("oncemq_transaction_oldest_age_seconds", "Age of the oldest undecided transaction that this node coordinates, or 0. It holds back read_committed consumers.")
+	transactionOrphans = counter("oncemq_transaction_orphans_aborted_total", "Open transactions that a partition's leader on this node has aborted because no coordinator knew them, as after a restore or data loss.")
+	transactionalIDs   = gauge("oncemq_transactional_ids", "Transactional IDs that this node coordinates.")
+	transactionSkipped = counter("oncemq_transaction_records_skipped_total", "Records in __transaction_state that were skipped as corrupt or of an unknown type.")
+)
+
+// AddTransactions registers the transaction metrics.
+func (m *Metrics) AddTransactions(c *txncoord.Coordinator, calls *txncalls.Service) {
+	m.Add(prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
+		s, v := sink(to), c.Stats()
+		s.put(transactionsEnded, v.Commits, "commit")
+		s.put(transactionsEnded, v.Aborts, "abort")
+		s.put(transactionsEnded, v.Timeouts, "timeout")
+		s.put(transactionsOpen, int64(v.Ongoing))
+		s.put(transactionsEnding, int64(v.Ending))
+		s <- prometheus.MustNewConstMetric(transactionOldest.desc, transactionOldest.kind, v.OldestAge.Seconds())
+		s.put(transactionOrphans, calls.OrphansAborted())
+		s.put(transactionalIDs, int64(v.IDs))
+		s.put(transactionSkipped, v.SkippedRecords)
+	}))
 }
 
 // Consumer group metrics, reported by each group's coordinator.

@@ -19,7 +19,7 @@ const ExpiryNote = "static:expiry"
 // inheritable are the settings of which some value keeps data for longer than the default.
 var inheritable = []string{
 	"log.cleaner.delete.retention.ms", "log.cleaner.min.compaction.lag.ms", "log.cleanup.policy", "log.retention.ms",
-	"offsets.retention.minutes", "producer.id.expiration.ms",
+	"offsets.retention.minutes", "producer.id.expiration.ms", "transactional.id.expiration.ms",
 }
 
 // Expiry returns the settings by which a node deletes data, as With reads them.
@@ -34,6 +34,8 @@ func (v Values) Expiry() map[string]string {
 		"log.retention.bytes":       format(v.RetentionBytes),
 		"offsets.retention.minutes": format(int64(v.OffsetsRetention / time.Minute)),
 		"producer.id.expiration.ms": format(v.ProducerExpiration.Milliseconds()),
+
+		"transactional.id.expiration.ms": format(v.TransactionalIDExpiration.Milliseconds()),
 
 		"log.cleanup.policy":                string(v.CleanupPolicy),
 		"log.cleaner.delete.retention.ms":   format(v.DeleteRetention.Milliseconds()),

@@ -169,9 +169,6 @@ func ParseMap(assignments []string) (map[string]string, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%w (`oncemq help serve` lists them)", err)
 		}
-		if name == TransactionsSetting {
-			return nil, ErrClusterWide
-		}
 		if _, duplicate := given[name]; duplicate {
 			return nil, fmt.Errorf("%s is set more than once", name)
 		}

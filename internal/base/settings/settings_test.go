@@ -35,6 +35,8 @@ func TestDefaults(t *testing.T) {
 		ConsumerAssignors: "uniform,range", ConsumerGroupSize: math.MaxInt32, RebalanceProtocols: "classic,consumer,streams",
 		ConsumerHeartbeat: 5 * time.Second, ConsumerHeartbeatMin: 5 * time.Second, ConsumerHeartbeatMax: 15 * time.Second,
 		ConsumerSession: 45 * time.Second, ConsumerSessionMin: 45 * time.Second, ConsumerSessionMax: time.Minute,
+		TransactionTimeoutMax: time.Hour, TransactionalIDExpiration: 7 * day, TransactionsMinInSync: 2, TransactionsPartitions: 50,
+		TransactionsReplication: -1, TransactionsSegmentBytes: 100 << 20,
 	}
 	if got, err := Parse(nil); err != nil || got != want {
 		t.Errorf("Parse(nil) = %+v, %v,\nwant %+v", got, err, want)

@@ -7,5 +7,15 @@ import "errors"
 const TransactionsSetting = "transactions.enable"
 
 // ErrClusterWide rejects TransactionsSetting as a static setting, or as a setting of one node.
-var ErrClusterWide = errors.New(TransactionsSetting + " can only be set for the whole cluster while it runs: " +
-	"use `oncemq config set " + TransactionsSetting + "=true`")
+var ErrClusterWide = errors.New(TransactionsSetting + " can only be set for the whole cluster while it runs: use " +
+	"`kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type brokers --entity-default --add-config " +
+	TransactionsSetting + "=true`")
+
+// CheckStatic returns ErrClusterWide if the settings that a node starts with include
+// TransactionsSetting.
+func CheckStatic(given map[string]string) error {
+	if _, set := given[TransactionsSetting]; set {
+		return ErrClusterWide
+	}
+	return nil
+}

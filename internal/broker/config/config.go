@@ -162,7 +162,7 @@ func (c *Config) commandLine() (layer, error) {
 	})
 	assignments, err := c.flags.GetStringArray(SetFlag)
 	if err == nil {
-		_, err = settings.Parse(assignments)
+		err = checkSettings(assignments)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("--%s: %w", SetFlag, err)
@@ -172,6 +172,15 @@ func (c *Config) commandLine() (layer, error) {
 		l[settingsPrefix+name] = entry{value, "--" + SetFlag}
 	}
 	return l, c.addListenerArguments(l)
+}
+
+// checkSettings validates NAME=VALUE assignments of static settings.
+func checkSettings(assignments []string) error {
+	given, err := settings.ParseMap(assignments)
+	if err != nil {
+		return err
+	}
+	return settings.CheckStatic(given)
 }
 
 // overlay merges in a layer that takes precedence over all earlier ones.
@@ -200,7 +209,7 @@ func (c *Config) validate(key string, t entry) error {
 	if !ok {
 		return nil // Load validates it by setting the flag
 	}
-	_, err := settings.Parse([]string{name + "=" + t.value})
+	err := checkSettings([]string{name + "=" + t.value})
 	if err == nil {
 		return nil
 	}

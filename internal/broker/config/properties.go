@@ -34,8 +34,9 @@ var ignoredPrefixes = []string{
 	"num.replica.", "offsets.commit.", "offsets.load.", "offsets.topic.compression.", "producer.purgatory.",
 	"queued.max.requests", "request.timeout.ms", "socket.connection.", "socket.listen.", "socket.receive.", "socket.send.",
 	// Features whose clients get an error here.
-	"add.partitions.to.txn.", "errors.deadletterqueue.", "group.consumer.", "group.share.", "group.streams.", "share.",
-	"transaction.", "transactional.",
+	"errors.deadletterqueue.", "group.consumer.", "group.share.", "group.streams.", "share.",
+	// The tuning of transactions, and their two-phase commit.
+	"add.partitions.to.txn.", "transaction.", "transactional.",
 	// Monitoring and the JVM.
 	"auto.include.jmx.", "confluent.balancer.", "confluent.license", "confluent.metrics.", "confluent.support.",
 	"heap.opts", "jmx.", "kafka.metrics.", "log4j.", "metric.reporters", "metrics.", "telemetry.",

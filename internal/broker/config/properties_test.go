@@ -13,7 +13,8 @@ const (
 		"transaction.state.log.replication.factor=1 transaction.state.log.min.isr=1 log.retention.hours=168 " +
 		"log.retention.check.interval.ms=300000 "
 	commonValues = "log.retention.check.interval.ms=300000 log.retention.hours=168 num.partitions=1 " +
-		"offsets.topic.replication.factor=1 socket.request.max.bytes=104857600"
+		"offsets.topic.replication.factor=1 socket.request.max.bytes=104857600 " +
+		"transaction.state.log.min.isr=1 transaction.state.log.replication.factor=1"
 	kraftProperties = "process.roles=broker,controller node.id=1 listeners=PLAINTEXT://:9092,CONTROLLER://:9093 " +
 		"inter.broker.listener.name=PLAINTEXT controller.listener.names=CONTROLLER log.dirs=/tmp/kraft-combined-logs " +
 		"listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL "

@@ -49,7 +49,7 @@ func (c *Config) Values() []Value {
 		if t, ok := c.entries[key]; ok {
 			plain, _ := settings.Normalize(s.Name, t.value) // Load has validated the value
 			values = append(values, Value{key, settingValue(plain), t.source})
-		} else if s.Default != "" && !configured[trimTimeUnit(key)] {
+		} else if s.Default != "" && s.Name != settings.TransactionsSetting && !configured[trimTimeUnit(key)] {
 			values = append(values, Value{key, settingValue(s.Default), "default"})
 		}
 	}

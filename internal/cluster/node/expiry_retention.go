@@ -107,6 +107,16 @@ func (n *Node) expireProducers() {
 // majority have reached, for offsets with their own retention. It asks the peers and waits at most
 // 4 s. After an error nothing may be expired.
 func (n *Node) OffsetExpiryCutoff(ctx context.Context) (now, cutoff time.Time, err error) {
+	return n.expiryCutoff(ctx, func(v settings.Values) time.Duration { return v.OffsetsRetention })
+}
+
+// TransactionExpiryCutoff is like OffsetExpiryCutoff for transactional.id.expiration.ms.
+func (n *Node) TransactionExpiryCutoff(ctx context.Context) (time.Time, error) {
+	_, cutoff, err := n.expiryCutoff(ctx, func(v settings.Values) time.Duration { return v.TransactionalIDExpiration })
+	return cutoff, err
+}
+
+func (n *Node) expiryCutoff(ctx context.Context, age func(settings.Values) time.Duration) (now, cutoff time.Time, err error) {
 	p, err := n.takePoll(ctx)
 	if err != nil {
 		return now, cutoff, err
@@ -115,5 +125,5 @@ func (n *Node) OffsetExpiryCutoff(ctx context.Context) (now, cutoff time.Time, e
 	if !ok {
 		return time.Time{}, cutoff, errNoMajority
 	}
-	return now, now.Add(-slices.Max(eachNode(p, func(v settings.Values) time.Duration { return v.OffsetsRetention }))), nil
+	return now, now.Add(-slices.Max(eachNode(p, age))), nil
 }

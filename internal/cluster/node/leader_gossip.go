@@ -9,6 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // The kinds of one-way messages between nodes.
@@ -33,6 +35,9 @@ const (
 	notifyRelayedLeaders = 5
 	// notifyKeys carries a message of package keycalls.
 	notifyKeys = 6
+	// notifyTransactions carries a message for Config.Transactions. The sending and the receiving
+	// node precede it, each as u32.
+	notifyTransactions = 7
 )
 
 const (
@@ -48,6 +53,16 @@ type Leadership = leaders.Leadership
 // Leadership returns the leader and ISR of a partition, which must exist in t. It does not block.
 func (n *Node) Leadership(t *metadata.Topic, partition int32) Leadership {
 	return n.leaders.Leadership(&t.Partitions[partition])
+}
+
+// Leader returns the newest known leader of a partition, which may not be ready. The node is 0 if
+// there is none, or the metadata lacks the partition. It does not block.
+func (n *Node) Leader(topic [16]byte, partition int32) (node int32, term batch.Term) {
+	t, ok := n.Topics().ByID(topic)
+	if !ok || int(partition) >= len(t.Partitions) { // a partition's log can be ahead of the metadata
+		return 0, 0
+	}
+	return n.leaders.Leader(seglog.GroupID(t.Partitions[partition].Group))
 }
 
 // gossip sends this node's leadership changes to its peers until the node is closed. The first

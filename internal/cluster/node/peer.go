@@ -161,6 +161,7 @@ func (p peerHandler) Down(node transport.NodeID) {
 
 // Notified implements transport.Handler. Unknown kinds come from newer versions and are ignored.
 func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
+	var err error
 	switch kind {
 	case notifyLeaders:
 		p.node.receiveRows(uint32(from), body)
@@ -176,13 +177,16 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 	case notifyFaults:
 		p.node.faults.receiveFaults(uint32(from), body)
 	case notifyKeys:
-		if err := p.node.keys.calls.Receive(int32(from), body); err != nil {
-			p.node.events.Warn("ignoring peer message in an unknown format", "peer", from, "error", err)
-		}
+		err = p.node.keys.calls.Receive(int32(from), body)
+	case notifyTransactions:
+		err = p.node.receiveTransactionMessage(from, body)
 	case notifyRaftMessage:
 		if !p.node.mustFinalizeFor(from) {
 			p.node.relay.receive(body)
 		}
+	}
+	if err != nil {
+		p.node.events.Warn("ignoring peer message in an unknown format", "peer", from, "error", err)
 	}
 }
 

@@ -18,8 +18,8 @@ import (
 )
 
 // When the link between two nodes is down, a third node relays their calls to the metadata leader,
-// their dead letters and the messages of the metadata group. The Raft messages of partitions are not
-// relayed.
+// their dead letters, their calls about idempotency keys and transactions, and the messages of the
+// metadata group. The Raft messages of partitions are not relayed.
 
 const (
 	// relayChunkBytes is the largest Raft message that is relayed in one piece.
@@ -206,6 +206,14 @@ func (r *relay) serveCall(ctx context.Context, body []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%w: method %d is not relayed", peercall.ErrMalformed, method)
 	}
 	return r.node.cluster.transport.Call(ctx, target, method, request)
+}
+
+// nextHop returns the node itself, or one that can reach it while the link to it is down.
+func (r *relay) nextHop(node int32) transport.NodeID {
+	if via, relayed := r.via(transport.NodeID(node)); relayed {
+		return via
+	}
+	return transport.NodeID(node)
 }
 
 // via returns a node that can pass messages on to a peer that this node is not connected to.

@@ -307,7 +307,7 @@ func (p *peerStatuses) compare(node transport.NodeID, status peerStatus) Drift {
 	v := Drift{Node: int32(node), ClockSkew: status.clock().Sub(p.node.env.Clock.Now()).Round(time.Millisecond)}
 	own := p.node.cfg.Settings.Expiry()
 	for _, name := range slices.Sorted(maps.Keys(own)) {
-		if status.Settings[name] != own[name] {
+		if value, known := status.Settings[name]; known && value != own[name] { // older releases report fewer
 			v.DifferingSettings = append(v.DifferingSettings, name)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Partition implements partition.TopicHost.
@@ -25,11 +24,7 @@ func (h *host) QueryKeys(q keyround.Query, to []int32, done func([]keyround.Repl
 type keyCallHost struct{ node *Node }
 
 func (h keyCallHost) Leader(topic [16]byte, partition int32) (int32, batch.Term) {
-	t, ok := h.node.Topics().ByID(topic)
-	if !ok || int(partition) >= len(t.Partitions) { // a partition's log can be ahead of the metadata
-		return 0, 0
-	}
-	return h.node.leaders.Leader(seglog.GroupID(t.Partitions[partition].Group))
+	return h.node.Leader(topic, partition)
 }
 
 func (h keyCallHost) CheckKeys(topic [16]byte, partition int32, q keyround.Query, done func(keyround.Reply)) {
@@ -40,12 +35,7 @@ func (h keyCallHost) CheckKeys(topic [16]byte, partition int32, q keyround.Query
 	}
 }
 
-func (h keyCallHost) NextHop(node int32) int32 {
-	if via, relayed := h.node.relay.via(transport.NodeID(node)); relayed {
-		return int32(via)
-	}
-	return node
-}
+func (h keyCallHost) NextHop(node int32) int32 { return int32(h.node.relay.nextHop(node)) }
 
 func (h keyCallHost) Send(node int32, message []byte) bool {
 	return h.node.cluster.transport.NotifyBulk(transport.NodeID(node), notifyKeys, message)

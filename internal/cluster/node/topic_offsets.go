@@ -75,6 +75,9 @@ func (n *Node) internalTopic(ctx context.Context, name string, partitions int32,
 // then be deleted.
 func (n *Node) OffsetsHeadroom() int64 { return n.space.Headroom() }
 
+// DiskFull reports whether the disk is below its low-water mark, so that produce requests fail.
+func (n *Node) DiskFull() bool { return n.space.Full() }
+
 // OffsetsBatchLimit returns max.message.bytes of __consumer_offsets, or 0 if it does not exist. It
 // is 16 MiB if release 0.1.0 created the topic, and that release must be able to rewrite every
 // record after a rollback. A limit below the default is meant for clients' batches and does not

@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -32,7 +33,7 @@ type Config struct {
 	// Version is the version that the HTTP servers report.
 	Version string
 	// Settings are static broker settings by Kafka name, for all nodes. They override
-	// defaultSettings.
+	// defaultSettings. transactions.enable, which cannot be static, is set once the nodes run.
 	Settings map[string]string
 	// Memory sizes the memory budgets of each node.
 	Memory memlimit.Plan
@@ -48,7 +49,8 @@ type Config struct {
 	// returned.
 	OnFailure func(error)
 
-	fs vfs.FS // nil: the operating system's
+	fs           vfs.FS // nil: the operating system's
+	transactions bool   // transactions.enable, which resolve takes out of Settings
 }
 
 // defaultSettings replace the defaults that suit only a long-lived broker with a disk of its own.
@@ -60,6 +62,8 @@ var defaultSettings = map[string]string{
 	// The first consumer group would otherwise wait for 50 partitions, and each group for 3 s.
 	"offsets.topic.num.partitions":     "1",
 	"group.initial.rebalance.delay.ms": "0",
+	// Likewise the first transaction.
+	"transaction.state.log.num.partitions": "1",
 }
 
 // openFiles returns the number of data files that each node of a cluster keeps open. The nodes
@@ -99,12 +103,19 @@ func (c Config) resolve() (Config, error) {
 	if err := cmp.Or(CheckPort(c.Port, c.Nodes), CheckPort(c.HTTPPort, c.Nodes)); err != nil {
 		return c, err
 	}
-	if err := broker.CheckSettings(c.Settings); err != nil {
-		return c, err
-	}
 	given := c.Settings
 	c.Settings = maps.Clone(defaultSettings)
 	maps.Copy(c.Settings, given)
+	if value, set := given[settings.TransactionsSetting]; set {
+		delete(c.Settings, settings.TransactionsSetting)
+		var err error
+		if c.transactions, err = settings.ParseBool(value); err != nil {
+			return c, fmt.Errorf("invalid value %q for %s: %w", value, settings.TransactionsSetting, err)
+		}
+	}
+	if err := broker.CheckSettings(c.Settings); err != nil {
+		return c, err
+	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.fs == nil {
 		c.fs = vfs.OS()

@@ -204,23 +204,36 @@ func (c *Cluster) Records(ctx context.Context, topic string) ([]Record, error) {
 	return all, nil
 }
 
-// readRecords reads a leader's log up to its current high watermark.
+// readRecords reads a leader's log as a read_committed consumer does.
 func readRecords(replica *partition.Replica, index int32) ([]Record, error) {
 	var records []Record
 	decompressor := record.NewDecompressor(record.WindowMax)
 	status := replica.Status()
-	for next := status.LogStart; next < status.HighWatermark; {
-		batches, err := replica.Read(nil, next, readBytes, true)
+	for next := status.LogStart; next < status.LastStable; {
+		batches, aborted, err := replica.Stable().Read(nil, next, readBytes, true)
 		if err != nil {
 			return nil, err
 		}
 		if len(batches) == 0 { // the leader has yet to compact these offsets, or has just done so
 			return nil, errNotServing
 		}
+		abortedFrom := map[batch.ProducerID][]batch.Offset{} // the first offsets, ascending
+		for _, a := range aborted {
+			abortedFrom[a.ProducerID] = append(abortedFrom[a.ProducerID], a.FirstOffset)
+		}
 		for len(batches) > 0 {
 			h, err := batch.CheckCompacted(batches)
 			if err != nil {
 				return nil, err
+			}
+			firsts := abortedFrom[h.ProducerID]
+			isAborted := h.Transactional() && len(firsts) > 0 && firsts[0] <= h.BaseOffset
+			if isAborted && h.Control() {
+				abortedFrom[h.ProducerID] = firsts[1:]
+			}
+			if isAborted || h.Control() {
+				next, batches = h.NextOffset(), batches[h.Size:]
+				continue
 			}
 			plain, err := decompressor.Decompress(h, batches[batch.HeaderSize:h.Size])
 			if err != nil {
