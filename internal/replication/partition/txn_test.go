@@ -100,6 +100,28 @@ func TestOpenTransactionHoldsBackCommittedReads(t *testing.T) {
 	}
 }
 
+// A replica applies only the header of other batches, but a marker's outcome is in its record.
+func TestCommitMarkerIsNotAppliedAsAnAbort(t *testing.T) {
+	c := newCluster(t, 1, nil)
+	l := c.leader()
+	first := l.beginTransaction(1, 0, 0, 7)
+	c.expect(l.submitMarker(1, 7, true), first+1, nil)
+	check := func(when string) {
+		c.settle()
+		for _, n := range c.nodes {
+			if data, aborted, err := n.p.Stable().Read(nil, first, 1<<20, true); err != nil || len(data) == 0 || len(aborted) > 0 {
+				t.Errorf("%s: node %d read %d bytes with the aborted transactions %v, %v; want none", when, n.n, len(data), aborted, err)
+			}
+		}
+	}
+	check("after the commit")
+	for _, n := range c.nodes {
+		n.kill(false)
+		n.start()
+	}
+	check("after a restart")
+}
+
 // No response to a join may open a transaction that will get no marker.
 func TestOutdatedJoinOpensNothing(t *testing.T) {
 	for name, meanwhile := range map[string]func(*clusterNode){

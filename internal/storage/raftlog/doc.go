@@ -57,7 +57,8 @@
 //     segment's sync. Before entries are removed, a scheduled recovery point is canceled and the
 //     intent lowers the stored one.
 //  4. No payload is read between BeginReady and EndReady. Entries is served from a ring that holds
-//     each batch header and each other entry in full, for all indexes in (applied, last].
+//     the header of each batch, and all of each marker and other entry, for all indexes in
+//     (applied, last].
 //  5. The last term in the log does not exceed the term in the state file. Otherwise a vote was
 //     lost, and the group is not opened.
 //  6. A full disk (vfs.ErrDiskFull) breaks nothing. Pending data is kept and written at the same

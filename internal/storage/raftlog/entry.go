@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -123,12 +124,16 @@ func fromLog(index seglog.Index, entry seglog.Entry) *pb.Entry {
 	return e
 }
 
-// stub returns the entry as it is applied: the header of a batch, or all of any other entry. The
-// header is a copy, so that a written batch does not stay in memory until its commit is known.
+// stub returns the entry as it is applied: the header of a batch, or all of a transaction marker or
+// any other entry. The header is a copy, so that a written batch does not stay in memory until its
+// commit is known.
 func stub(e *pb.Entry) *pb.Entry {
 	data := e.GetData()
 	if e.GetType() != pb.EntryNormal || len(data) <= batch.HeaderSize || data[0] == commandTag {
 		return e
+	}
+	if h, _ := batch.ParseHeader(data); h.Control() { // only its record tells a commit from an abort
+		return &pb.Entry{Index: new(e.GetIndex()), Term: new(e.GetTerm()), Data: bytes.Clone(data)}
 	}
 	s := &struct {
 		pb.Entry

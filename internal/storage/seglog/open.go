@@ -24,8 +24,8 @@ type OpenOptions struct {
 	// index file is then current, and shows which entries after the recovery point were synced.
 	SameBoot bool
 	// Visit is called for each scanned entry in order. Data is the first batch.HeaderSize bytes of
-	// a batch or the whole payload of a frame, and is valid only during the call. An error aborts
-	// Open. If Open fails later, the caller must discard what it has visited.
+	// a batch, or a whole transaction marker or payload of a frame, and is valid only during the
+	// call. An error aborts Open. If Open fails later, the caller must discard what it has visited.
 	Visit func(Index, Entry, batch.Header) error
 	// WholeBatches makes Visit receive each batch with its records.
 	WholeBatches bool

@@ -165,7 +165,7 @@ func (r *recovery) visit(i Index, e Entry, h batch.Header) error {
 	if r.opt.Visit == nil {
 		return nil
 	}
-	if e.Kind == KindBatch && !r.opt.WholeBatches {
+	if e.Kind == KindBatch && !r.opt.WholeBatches && !h.Control() {
 		e.Data = e.Data[:batch.HeaderSize:batch.HeaderSize]
 	}
 	if err := r.opt.Visit(i, e, h); err != nil {
