@@ -29,7 +29,8 @@ type Node interface {
 	// ClusterTime returns the wall clock, corrected to the median of the nodes' clocks.
 	ClusterTime() time.Time
 	// TransactionExpiryCutoff returns the time before which idle transactional IDs are expired, by
-	// the clocks of a majority and the settings of every node. After an error nothing may be expired.
+	// the clocks of a majority and the settings of every node. After an error nothing may be
+	// expired.
 	TransactionExpiryCutoff(ctx context.Context) (time.Time, error)
 	// DiskFull reports that the disk is below its low-water mark, so that produce requests fail.
 	DiskFull() bool
@@ -41,9 +42,9 @@ type Node interface {
 // Config holds the coordinator's settings and dependencies. Only RewriteBytesMin is optional.
 type Config struct {
 	Node Node
-	// WriteMarker makes one attempt to write a marker. It must not block, and must call done exactly
-	// once within a few seconds, on any goroutine. A topic that confirmed metadata shows as deleted
-	// counts as a success.
+	// WriteMarker makes one attempt to write a marker. It must not block, and must call done
+	// exactly once within a few seconds, on any goroutine. A topic that confirmed metadata shows as
+	// deleted counts as a success.
 	WriteMarker func(p txn.Participant, m txn.Marker, done func(error))
 
 	TimeoutMax   time.Duration // transaction.max.timeout.ms

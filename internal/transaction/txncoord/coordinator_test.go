@@ -251,9 +251,12 @@ func TestExpiryNeedsTheOtherNodes(t *testing.T) {
 	within(t, func(t *testing.T, c *cluster) {
 		must(c.a.init(testID))
 		c.locked(func() { c.metadataErr = errUnreachable })
-		if pass(expiration - time.Minute); c.cutoffs != 0 {
-			t.Errorf("%d polls while nothing could expire", c.cutoffs)
-		}
+		pass(expiration - time.Minute)
+		c.locked(func() {
+			if c.cutoffs != 0 {
+				t.Errorf("%d polls while nothing could expire", c.cutoffs)
+			}
+		})
 		pass(expiration)
 		must(c.a.txns.Describe(t.Context(), testID))
 		c.locked(func() { c.metadataErr = nil })

@@ -1,9 +1,10 @@
 // Package txncoord runs the transaction coordinator. The leader of each partition of
-// __transaction_state coordinates the transactional IDs that hash to it, and stores them in its log.
+// __transaction_state coordinates the transactional IDs that hash to it, and stores them in its
+// log.
 //
 // Package txnrules decides everything, and package coordination runs one such state machine per
-// partition. This package connects them to the node: it issues producer IDs, sends markers, and asks
-// the other nodes before it expires IDs.
+// partition. This package connects them to the node: it issues producer IDs, sends markers, and
+// asks the other nodes before it expires IDs.
 //
 // The context of a request cancels the wait, but not the request. Errors are those of package txn,
 // or else retriable, such as coordination.ErrLoading, ErrNotCoordinator and ErrDiskFull.

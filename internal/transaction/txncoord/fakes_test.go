@@ -114,8 +114,8 @@ func (c *cluster) enable(value string) {
 	c.apply(&metadata.AlterNodes{Node: metadata.AllNodes, Change: metadata.Change{Set: metadata.Settings{"transactions.enable": value}}})
 }
 
-// elect makes n the leader, which may inherit the uncommitted batches. The old leader finds out only
-// through stepDown.
+// elect makes n the leader, which may inherit the uncommitted batches. The old leader finds out
+// only through stepDown.
 func (c *cluster) elect(n *fakeNode, inherit bool) {
 	c.locked(func() {
 		for i := 0; inherit && i < len(c.leader.pending); i++ {

@@ -46,7 +46,8 @@ func (c *Coordinator) Join(ctx context.Context, req txn.Join) (txn.Ref, error) {
 }
 
 // PauseCommits holds back the commit decisions of a partition of __transaction_state for at most
-// 2 s, and returns once its committed transactions have all their markers. It ends an earlier pause.
+// 2 s, and returns once its committed transactions have all their markers. It ends an earlier
+// pause.
 func (c *Coordinator) PauseCommits(ctx context.Context, partition int32) (txnrules.PauseToken, error) {
 	s, err := c.runtime.FindPartition(partition)
 	if err != nil {

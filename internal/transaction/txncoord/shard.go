@@ -14,8 +14,8 @@ import (
 const (
 	// The limits of the time between two checks for expired IDs, which is otherwise the expiration.
 	expiryIntervalMin, expiryIntervalMax = time.Second, 10 * time.Minute
-	// markerPatience is how long, in milliseconds, markers may fail before that is logged. They fail
-	// in every failover of a participant.
+	// markerPatience is how long, in milliseconds, markers may fail before that is logged. They
+	// fail in every failover of a participant.
 	markerPatience = 10_000
 )
 
@@ -171,7 +171,8 @@ func (s *shard) scheduleExpiry(now coordination.Time) {
 	s.expiryDue = now + coordination.Time(min(max(s.c.config.IDExpiration, expiryIntervalMin), expiryIntervalMax).Milliseconds())
 }
 
-// expire asks the node for a cutoff, unless nothing could expire or there is no space for tombstones.
+// expire asks the node for a cutoff, unless nothing could expire or there is no space for
+// tombstones.
 func (s *shard) expire(now coordination.Time) {
 	expiration := s.c.config.IDExpiration
 	if s.c.runtime.DiskFull() || len(s.rules.Idle(txnrules.Time(now), expiration)) == 0 {

@@ -88,8 +88,8 @@ func (m *Machine) checkInit(settings Settings, e *entry, req txn.Init) error {
 	return nil
 }
 
-// renew gives e a fresh producer ID. The epoch continues unless it is exhausted, because Flink takes
-// epoch 0 to mean that the transactional ID was never used.
+// renew gives e a fresh producer ID. The epoch continues unless it is exhausted, because Flink
+// takes epoch 0 to mean that the transactional ID was never used.
 func (m *Machine) renew(e *entry, fresh batch.ProducerID, owner security.Principal) {
 	next := txn.Pair{ID: fresh}
 	if e.pair.Epoch < epochMax {

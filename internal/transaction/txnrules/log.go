@@ -68,8 +68,8 @@ func (m *Machine) Replay(r Record) error {
 	return nil
 }
 
-// FinishReplay ends the replay. It sends the markers whose completion was not recorded, and restarts
-// the timeouts, so that no clock of another node can shorten them.
+// FinishReplay ends the replay. It sends the markers whose completion was not recorded, and
+// restarts the timeouts, so that no clock of another node can shorten them.
 func (m *Machine) FinishReplay(now Time) {
 	wall := m.env.WallClock()
 	var open []*entry

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// The limits of the exponential backoff before failed markers are sent again. The maximum is low
-	// because consumers wait for the marker, and a failover takes only a fraction of a second.
+	// The limits of the exponential backoff before failed markers are sent again. The maximum is
+	// low because consumers wait for the marker, and a failover takes only a fraction of a second.
 	backoffMin, backoffMax Time = 10, 500
 	// completionDelay is how long the completion of the markers waits for another change of the ID,
 	// whose record it can share. Without the completion, the next coordinator repeats the markers.

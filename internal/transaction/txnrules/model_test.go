@@ -30,7 +30,8 @@ type model struct {
 		next      string
 	}
 	network, markers []func()
-	withheld         bool // no marker arrives
+	stalled          []func() // requests that arrive much later
+	withheld         bool     // no marker arrives
 
 	clients   []*client
 	open      map[slot]string // the transactional ID of each transaction that is open in a participant
@@ -122,6 +123,8 @@ func (x *model) step() {
 	switch n := x.rng.IntN(1000); {
 	case n < 250:
 		x.act(x.clients[x.rng.IntN(len(x.clients))])
+	case n < 260:
+		x.deliver(&x.stalled)
 	case n < 600:
 		x.deliver(&x.network)
 	case n < 750 && !x.withheld:
@@ -337,7 +340,11 @@ func (x *model) send(c *client, run func(batch.ProducerID, func(Reply)), always,
 			})
 		})
 	}
-	x.network = append(x.network, func() { arrive(NoProducerID) })
+	queue := &x.network
+	if x.rng.IntN(12) == 0 {
+		queue = &x.stalled
+	}
+	*queue = append(*queue, func() { arrive(NoProducerID) })
 }
 
 func (x *model) receive(c *client, r Reply, handle func(Reply)) {
@@ -357,14 +364,17 @@ func (x *model) receive(c *client, r Reply, handle func(Reply)) {
 	}
 }
 
-// act sends a client's next request. Sometimes the client gives up waiting, and repeats its request
-// on a new connection.
+// act sends a client's next request. Sometimes the client gives up waiting, and on a new
+// connection repeats its request or aborts.
 func (x *model) act(c *client) {
 	if c.waiting {
 		if x.rng.IntN(5) > 0 {
 			return
 		}
 		c.conn = x.accept()
+		if a := c.attempt; a != nil && !a.ended && x.rng.IntN(4) == 0 {
+			a.todo, a.commit = nil, false
+		}
 	}
 	if c.ready && c.attempt == nil {
 		c.attempt = &attempt{commit: x.rng.IntN(3) > 0}
@@ -431,7 +441,7 @@ func (x *model) end(c *client, a *attempt) {
 	a.ended = true
 	req := txn.End{TransactionalID: c.id, Pair: c.pair, Commit: a.commit, RaiseEpoch: c.isNew, Connection: c.conn}
 	x.send(c, func(fresh batch.ProducerID, respond func(Reply)) { x.m.End(x.now, req, fresh, respond) }, func(Reply) {}, func(r Reply) {
-		if outcome := x.decided[a.number]; outcome == 0 || a.commit != (outcome == txn.Committed) {
+		if outcome := x.decided[a.number]; a.number != 0 && outcome == 0 || a.commit != (outcome == txn.Committed) {
 			x.t.Fatalf("EndTxn of %+v succeeded, but the outcome is %d", a, outcome)
 		}
 		x.adopt(c, r.Pair)

@@ -12,8 +12,8 @@ const (
 	// WaitMax is how long a request waits for markers or a pause before it gets
 	// txn.ErrMarkersPending.
 	WaitMax Time = 2000
-	// waitingMax limits the waiting requests of a Machine. Further ones get txn.ErrMarkersPending at
-	// once.
+	// waitingMax limits the waiting requests of a Machine. Further ones get txn.ErrMarkersPending
+	// at once.
 	waitingMax = 1 << 16
 )
 
@@ -24,8 +24,8 @@ type Reply struct {
 	Ref   txn.Ref    // of Add and Join
 	Pause PauseToken // of Pause
 	Err   error
-	// Confirm means that the reply must wait for a ReadIndex round, because it is a rejection or has
-	// no record of its own. A newer coordinator could have made it stale.
+	// Confirm means that the reply must wait for a ReadIndex round, because it is a rejection or
+	// has no record of its own. A newer coordinator could have made it stale.
 	Confirm bool
 }
 
