@@ -26,7 +26,8 @@ type Options struct {
 	Source Source
 	// Timeout is how long a partition or the metadata may be unavailable.
 	Timeout time.Duration
-	// SkipUnavailable keeps the previous copy of such a partition instead of failing.
+	// SkipUnavailable keeps the previous copy of such a partition instead of failing, and then gives up
+	// the atomicity of transactions.
 	SkipUnavailable bool
 	Now             func() time.Time
 	After           func(time.Duration) <-chan time.Time
@@ -39,7 +40,9 @@ type run struct {
 	dir     directory
 	next    manifest
 	logs    map[seglog.GroupID]logCopy
-	timeout atomic.Int64 // a time.Duration
+	view    *metadata.View // the metadata that next lists
+	timeout atomic.Int64   // a time.Duration
+	skipped atomic.Bool    // a partition was unavailable
 	// prefixFiles has the names of the complete prefix files and key runs in the directory.
 	prefixFiles sync.Map
 	// corrupt has the names of the files that verify has found corrupt, and whether each is repaired.
@@ -130,15 +133,55 @@ func newRun(o Options, previous *manifest) *run {
 	return r
 }
 
-// copyCluster copies the cluster in the order of invariant 2, and stages the manifest.
+// copyCluster copies the cluster and stages the manifest.
 func (r *run) copyCluster(ctx context.Context) error {
+	for attempt := 1; ; attempt++ {
+		body, err := r.copyLogs(ctx)
+		if err != nil {
+			return err
+		}
+		if r.next.Format != transactionsFormat {
+			return r.dir.stage(&r.next, body)
+		}
+		uncut := r.next
+		uncut.Torn = true
+		if r.SkipUnavailable && r.skipped.Load() {
+			return r.stageUncut(uncut, body)
+		}
+		switch cutBody, err := r.cut(ctx); {
+		case err == nil:
+			return r.dir.stage(&r.next, cutBody)
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case !errors.Is(err, ErrUnavailable):
+			return err
+		case attempt < cutAttempts:
+		case r.SkipUnavailable:
+			return r.stageUncut(uncut, body)
+		default:
+			return fmt.Errorf("keep transactions whole: %w", err)
+		}
+		select {
+		case <-ctx.Done():
+		case <-r.After(time.Duration(attempt) * time.Second): // a coordinator may be failing over
+		}
+	}
+}
+
+func (r *run) stageUncut(m manifest, body []byte) error {
+	r.next = m
+	return r.dir.stage(&r.next, body)
+}
+
+// copyLogs brings all copies up to date in the order of invariant 2, and returns the metadata.
+func (r *run) copyLogs(ctx context.Context) ([]byte, error) {
 	visited := map[seglog.GroupID]bool{}
 	for round := 0; ; round++ {
 		body, err := r.readMetadata(ctx)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		var phases [3][]logCopy
+		var phases [phaseCount][]logCopy
 		due := 0
 		for phase := range phases {
 			for _, l := range r.next.Logs {
@@ -149,12 +192,12 @@ func (r *run) copyCluster(ctx context.Context) error {
 			due += len(phases[phase])
 		}
 		if due == 0 || round == roundsMax {
-			return r.dir.stage(&r.next, body)
+			return body, nil
 		}
 		r.Progress.TotalPartitions.Add(int64(due))
 		for _, logs := range phases {
 			if err := forEach(ctx, len(logs), func(ctx context.Context, i int) error { return r.update(ctx, &logs[i]) }); err != nil {
-				return err
+				return nil, err
 			}
 			for _, l := range logs {
 				r.logs[l.Group], visited[l.Group] = l, true
@@ -163,9 +206,13 @@ func (r *run) copyCluster(ctx context.Context) error {
 	}
 }
 
-// copyPhase returns a topic's place in the order of invariant 2.
+const phaseCount = 3
+
+// copyPhase returns a topic's place in the order of invariant 2, or -1 if it is not copied.
 func copyPhase(topic string) int {
 	switch topic {
+	case metadata.TransactionsTopic: // a restored coordinator must not finish what the cut left open
+		return -1
 	case metadata.OffsetsTopic:
 		return 0
 	case metadata.DeadLetterTopic:
@@ -210,15 +257,18 @@ func (r *run) listLogs(view *metadata.View) error {
 			return fmt.Errorf("%w: %s was not deleted, but is missing", ErrDiverged, &l)
 		}
 	}
-	r.next.Format, r.next.Logs = plainFormat, nil
+	r.view, r.next.Format, r.next.Logs = view, plainFormat, nil
 	for _, t := range view.All() {
 		for i, p := range t.Partitions {
 			l := r.logs[seglog.GroupID(p.Group)]
 			l.Group, l.Topic, l.TopicID, l.Partition = seglog.GroupID(p.Group), t.Name, t.ID, int32(i)
-			r.next.Logs = append(r.next.Logs, l)
-			if !l.Prefix.IsZero() || !l.Keys.IsZero() {
-				r.next.Format = prefixFormat
+			switch {
+			case t.Name == metadata.TransactionsTopic:
+				l.AsOf, r.next.Format = r.next.Started, transactionsFormat
+			case !l.Prefix.IsZero() || !l.Keys.IsZero():
+				r.next.Format = max(r.next.Format, prefixFormat)
 			}
+			r.next.Logs = append(r.next.Logs, l)
 		}
 	}
 	return nil
@@ -228,8 +278,7 @@ func (r *run) listLogs(view *metadata.View) error {
 // partition is skipped.
 func (r *run) update(ctx context.Context, l *logCopy) error {
 	defer r.Progress.Partitions.Add(1)
-	c := copier{run: r, previous: *l, id: adminapi.LogID{Cluster: r.next.Cluster, Topic: l.TopicID, Partition: l.Partition}}
-	c.startOver()
+	c := r.newCopier(l)
 	err := r.retry(ctx, func() (bool, error) {
 		end, files := c.log.End, c.copiedFiles
 		err := c.catchUp(ctx)
@@ -246,6 +295,7 @@ func (r *run) update(ctx context.Context, l *logCopy) error {
 	switch {
 	case errors.Is(err, errDeleted):
 	case errors.Is(err, ErrUnavailable) && r.SkipUnavailable && !errors.Is(err, ErrCorrupt):
+		r.skipped.Store(true)
 		r.timeout.Store(0) // the other partitions have had as long to recover
 	case err != nil:
 		return fmt.Errorf("copy %s: %w", l, err)

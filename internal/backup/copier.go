@@ -40,6 +40,12 @@ type copier struct {
 	leaderKeys  keysCopy // as of the last call of describe
 }
 
+func (r *run) newCopier(l *logCopy) *copier {
+	c := &copier{run: r, previous: *l, id: adminapi.LogID{Cluster: r.next.Cluster, Topic: l.TopicID, Partition: l.Partition}}
+	c.startOver()
+	return c
+}
+
 // startOver discards what was copied, except the prefix files and key runs. No segment may be open.
 func (c *copier) startOver() {
 	c.log = c.previous

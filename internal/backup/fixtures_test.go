@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -46,7 +47,7 @@ func nodeConfig(fsys vfs.FS) broker.Config {
 	return broker.Config{
 		Dir: dataDir, FS: fsys, Listen: "127.0.0.1:0", DiskReserveBytes: 4096, Logger: slog.New(slog.DiscardHandler),
 		OnFatal:  func(err error) { panic(err) },
-		Settings: map[string]string{"offsets.topic.num.partitions": "1", "log.segment.entries": "16", "message.max.bytes": "20000000"},
+		Settings: map[string]string{"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "2", "log.segment.entries": "16", "message.max.bytes": "20000000"},
 	}
 }
 
@@ -59,9 +60,9 @@ func startNode(t *testing.T, fsys *memfs.FS, changes ...func(*broker.Config)) *t
 	b, err := broker.Start(t.Context(), cfg)
 	noError(t, err)
 	t.Cleanup(func() { noError(t, b.Close()) })
-	client, err := kgo.NewClient(kgo.SeedBrokers(b.Addr()), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
+	client, err := kgo.NewClient(append(adminclient.Options(), kgo.SeedBrokers(b.Addr()), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(20_000_000), kgo.MetadataMinAge(10*time.Millisecond),
-		kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))
+		kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))...)
 	noError(t, err)
 	t.Cleanup(client.Close)
 	return &testNode{Broker: b, t: t, fs: fsys, client: client, admin: kadm.NewClient(client)}
@@ -178,6 +179,19 @@ func (n *testNode) ReadLog(ctx context.Context, _ int32, a adminapi.ReadLogArgum
 		}
 	}
 	return n.Node().ReadLog(ctx, a)
+}
+
+func (n *testNode) PauseCommits(ctx context.Context) (adminapi.Pause, error) {
+	return adminclient.Call(ctx, n.client.SeedBrokers()[0], adminapi.PauseCommits, struct{}{}, time.Minute)
+}
+
+func (n *testNode) ResumeCommits(ctx context.Context, p adminapi.Pause) error {
+	_, err := adminclient.Call(ctx, n.client.SeedBrokers()[0], adminapi.ResumeCommits, p, time.Minute)
+	return err
+}
+
+func (n *testNode) DescribeEnds(ctx context.Context, _ int32, a adminapi.DescribeEndsArguments) (adminapi.Ends, error) {
+	return n.Node().DescribeEnds(ctx, a)
 }
 
 // seconds is the clock of all runs. It advances whenever it is read.

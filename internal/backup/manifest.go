@@ -16,10 +16,11 @@ import (
 )
 
 // The versions of the manifest and of the files that it lists. Only a backup with a compacted prefix
-// or key runs has the second.
+// or key runs has the second, and only one with __transaction_state has the third.
 const (
-	plainFormat  = 1
-	prefixFormat = 2
+	plainFormat        = 1
+	prefixFormat       = 2
+	transactionsFormat = 3
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -34,6 +35,8 @@ type manifest struct {
 	Metadata content   `json:"metadata"`
 	// Verified is the name of the last file that the run has verified. The next one continues after it.
 	Verified string `json:"verified,omitempty"`
+	// Torn means that the run ended without a cut.
+	Torn bool `json:"torn,omitempty"`
 	// Logs has every partition in the metadata, by topic name and index.
 	Logs []logCopy `json:"logs"`
 }
@@ -177,8 +180,8 @@ func decodeManifest(text []byte) (*manifest, error) {
 		return nil, fmt.Errorf("%w: the manifest does not match its checksum", ErrCorrupt)
 	}
 	var version struct{ Format int }
-	if json.Unmarshal(line, &version) == nil && version.Format > prefixFormat {
-		return nil, fmt.Errorf("%w: the backup has format %d, this version reads up to %d", ErrNewerFormat, version.Format, prefixFormat)
+	if json.Unmarshal(line, &version) == nil && version.Format > transactionsFormat {
+		return nil, fmt.Errorf("%w: the backup has format %d, this version reads up to %d", ErrNewerFormat, version.Format, transactionsFormat)
 	}
 	m := &manifest{}
 	err := json.Unmarshal(line, m)
@@ -209,7 +212,8 @@ type Summary struct {
 	// AsOf is the start of the last run, by the clock of its machine. The backup has all that was
 	// acknowledged with acks=all before then, except in stale partitions.
 	AsOf time.Time `json:"as_of"`
-	// Topics is the number of topics. Like the next two counts, it leaves out __consumer_offsets.
+	// Topics is the number of topics. Like the next two counts, it leaves out __consumer_offsets and
+	// __transaction_state.
 	Topics         int `json:"topics"`
 	PartitionCount int `json:"partition_count"` // the number of partitions
 	// Records is the number of records, including the offsets that duplicates left unused.
@@ -221,6 +225,9 @@ type Summary struct {
 	// CorruptFiles holds the files of earlier runs that this run found corrupt, and copied again or
 	// dropped.
 	CorruptFiles []string `json:"corrupt_files,omitzero"`
+	// TornTransactions is true if a transaction may be committed in only some of its partitions,
+	// because of --skip-unavailable or --skip-corrupt.
+	TornTransactions bool `json:"transactions_may_be_torn,omitempty"`
 }
 
 // Partition describes the records of a partition in a backup.
@@ -237,11 +244,14 @@ type Partition struct {
 }
 
 func (m *manifest) summary() Summary {
-	s := Summary{ClusterID: bootstrap.FormatClusterID(m.Cluster), AsOf: m.Started, Partitions: []Partition{}}
+	s := Summary{ClusterID: bootstrap.FormatClusterID(m.Cluster), AsOf: m.Started, Partitions: []Partition{}, TornTransactions: m.Torn}
 	for _, c := range m.files() {
 		s.Bytes += c.Bytes
 	}
 	for _, l := range m.Logs {
+		if l.Topic == metadata.TransactionsTopic {
+			continue
+		}
 		p := Partition{Topic: l.Topic, Partition: l.Partition, LogStart: int64(l.LogStart), End: int64(l.End.Offset), Stale: !l.AsOf.Equal(m.Started)}
 		if !l.AsOf.IsZero() {
 			p.AsOf = &l.AsOf

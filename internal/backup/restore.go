@@ -138,6 +138,9 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 		}
 	}
 	result.Backup = r.manifest.summary()
+	if len(result.Skipped) > 0 && r.manifest.Format == transactionsFormat {
+		result.Backup.TornTransactions = true
+	}
 	if result.InheritedSettings, err = r.inheritSettings(); err != nil {
 		return result, err
 	}

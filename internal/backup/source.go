@@ -19,6 +19,9 @@ type Source interface {
 	ReadMetadata(ctx context.Context, a adminapi.ReadMetadataArguments) (adminapi.Chunk, error)
 	DescribeLog(ctx context.Context, node int32, a adminapi.DescribeLogArguments) (adminapi.LogRange, error)
 	ReadLog(ctx context.Context, node int32, a adminapi.ReadLogArguments) (adminapi.Chunk, error)
+	PauseCommits(ctx context.Context) (adminapi.Pause, error)
+	ResumeCommits(ctx context.Context, p adminapi.Pause) error
+	DescribeEnds(ctx context.Context, node int32, a adminapi.DescribeEndsArguments) (adminapi.Ends, error)
 }
 
 // ErrUnavailable means that the cluster did not supply something within Options.Timeout.

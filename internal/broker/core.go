@@ -125,7 +125,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	c.startCoordinators(env, cfg.Node.Settings)
 	serverConfig := cfg.serverConfig(n, env.Random)
 	serverConfig.Decompressors = decompressors
-	c.Server, err = server.New(serverConfig, serverNode{Node: n, Admin: operator, dir: dir}, c.Groups, c.Transactions, env.Logger, env.Clock.Now)
+	c.Server, err = server.New(serverConfig, serverNode{Node: n, Admin: operator, Service: c.Calls, dir: dir}, c.Groups, c.Transactions, env.Logger, env.Clock.Now)
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
@@ -197,6 +197,7 @@ func (c *Core) Close() error {
 type serverNode struct {
 	*node.Node
 	*admin.Admin
+	*txncalls.Service
 	dir string // the data directory, absolute
 }
 

@@ -392,7 +392,10 @@ func TestAdminOperationsHaveRules(t *testing.T) {
 		string(adminapi.Finalize), string(adminapi.SetNodeState), string(adminapi.Rebalance), string(adminapi.SetReplicationFactor),
 		string(adminapi.PlanRecovery), string(adminapi.Recover), string(adminapi.SetACLMode),
 	}
-	backup := []string{string(adminapi.ReadMetadata), string(adminapi.DescribeLog), string(adminapi.ReadLog)}
+	backup := []string{
+		string(adminapi.ReadMetadata), string(adminapi.DescribeLog), string(adminapi.ReadLog),
+		string(adminapi.PauseCommits), string(adminapi.ResumeCommits), string(adminapi.DescribeEnds),
+	}
 	runGuarded(t, acl.Enforce, func(t *testing.T, g *guarded) {
 		wantDenied := func(denied ...[]string) {
 			t.Helper()

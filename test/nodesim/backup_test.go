@@ -228,6 +228,19 @@ func (b *drillBackup) ReadLog(_ context.Context, to int32, a adminapi.ReadLogArg
 	return callSource(b, to, adminapi.ReadLog, a)
 }
 
+func (b *drillBackup) PauseCommits(context.Context) (adminapi.Pause, error) {
+	return callSource(b, backup.AnyNode, adminapi.PauseCommits, struct{}{})
+}
+
+func (b *drillBackup) ResumeCommits(_ context.Context, p adminapi.Pause) error {
+	_, err := callSource(b, backup.AnyNode, adminapi.ResumeCommits, p)
+	return err
+}
+
+func (b *drillBackup) DescribeEnds(_ context.Context, to int32, a adminapi.DescribeEndsArguments) (adminapi.Ends, error) {
+	return callSource(b, to, adminapi.DescribeEnds, a)
+}
+
 // callSource makes a call of backup.Source. It pauses first, so that the cluster writes, rolls and
 // compacts during a run.
 func callSource[A, R any](b *drillBackup, to int32, operation adminapi.Operation[A, R], arguments A) (R, error) {

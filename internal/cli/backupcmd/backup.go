@@ -49,6 +49,9 @@ DIR must be empty, missing or a backup of the same cluster. A later run copies o
 drops the topics and records that the cluster has deleted; to keep an older state, copy DIR between
 runs. A run that fails or is interrupted leaves the previous backup valid.
 
+A transaction is in the backup with all its records and offsets, or not at all. For that, a run holds
+back the cluster's commits of transactions for a moment, and never longer than 2 seconds at a time.
+
 Each run verifies a share of the older files, so that all are read once a week, and copies a corrupt
 one again. "oncemq restore DIR --dry-run" verifies all of them at once.
 
@@ -161,6 +164,22 @@ func (s *backupSource) DescribeLog(ctx context.Context, node int32, a adminapi.D
 // ReadLog implements backup.Source.
 func (s *backupSource) ReadLog(ctx context.Context, node int32, a adminapi.ReadLogArguments) (adminapi.Chunk, error) {
 	return callSource(ctx, s, node, adminapi.ReadLog, a)
+}
+
+// PauseCommits implements backup.Source.
+func (s *backupSource) PauseCommits(ctx context.Context) (adminapi.Pause, error) {
+	return callSource(ctx, s, backup.AnyNode, adminapi.PauseCommits, struct{}{})
+}
+
+// ResumeCommits implements backup.Source.
+func (s *backupSource) ResumeCommits(ctx context.Context, p adminapi.Pause) error {
+	_, err := callSource(ctx, s, backup.AnyNode, adminapi.ResumeCommits, p)
+	return err
+}
+
+// DescribeEnds implements backup.Source.
+func (s *backupSource) DescribeEnds(ctx context.Context, node int32, a adminapi.DescribeEndsArguments) (adminapi.Ends, error) {
+	return callSource(ctx, s, node, adminapi.DescribeEnds, a)
 }
 
 func callSource[Arguments, Result any](ctx context.Context, s *backupSource, node int32, o adminapi.Operation[Arguments, Result], arguments Arguments) (Result, error) {

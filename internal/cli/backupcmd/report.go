@@ -31,10 +31,14 @@ func describeCoverage(s backup.Summary) []string {
 			stale = append(stale, fmt.Sprintf("  %s/%d: records from offset %d on are missing (as of %s)", p.Topic, p.Partition, p.End, p.AsOf.Format(time.RFC3339)))
 		}
 	}
-	return appendList([]string{
+	lines := appendList([]string{
 		"The backup has the topics, configs, committed offsets and retained records that were acknowledged with acks=all before " + s.AsOf.Format(time.RFC3339) + ".",
 		"Anything later may be missing; --json lists the end offset of each partition.",
 	}, "Exceptions, which were unavailable or just being created:", stale)
+	if s.TornTransactions {
+		lines = append(lines, "WARNING: partitions were unavailable or corrupt, so a transaction may be committed in only some of its partitions.")
+	}
+	return lines
 }
 
 // appendList appends a heading and the first items, unless there are none.

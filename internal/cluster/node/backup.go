@@ -120,6 +120,46 @@ func (n *Node) ReadLog(ctx context.Context, a adminapi.ReadLogArguments) (none a
 	return chunk, nil
 }
 
+// DescribeEnds serves adminapi.DescribeEnds. It leaves out the partitions whose leadership it cannot
+// confirm within endsTimeout.
+func (n *Node) DescribeEnds(ctx context.Context, a adminapi.DescribeEndsArguments) (adminapi.Ends, error) {
+	ctx, cancel := context.WithTimeout(ctx, endsTimeout)
+	defer cancel()
+	var (
+		mu    sync.Mutex
+		reads sync.WaitGroup
+	)
+	ends, slots := adminapi.Ends{}, make(chan struct{}, endsInFlight)
+	slices.Sort(a.Groups)
+	for _, t := range n.Topics().All() {
+		for i, placed := range t.Partitions {
+			if _, asked := slices.BinarySearch(a.Groups, placed.Group); !asked {
+				continue
+			}
+			if p, ok := n.Partition(t.ID, int32(i)); ok && p.Status().Ready {
+				slots <- struct{}{}
+				reads.Go(func() {
+					defer func() { <-slots }()
+					if c, err := p.Committed(ctx); err == nil {
+						mu.Lock()
+						defer mu.Unlock()
+						ends[placed.Group] = uint64(c.Last)
+					}
+				})
+			}
+		}
+	}
+	reads.Wait()
+	return ends, nil
+}
+
+const (
+	// endsTimeout is as long as a pause of commits, after which the ends are useless.
+	endsTimeout = 2 * time.Second
+	// endsInFlight limits the concurrent ReadIndex rounds of one DescribeEnds.
+	endsInFlight = 1024
+)
+
 // findLog returns the topic of a partition. It returns metadata.ErrUnknownTopic only after it has
 // confirmed the metadata.
 func (n *Node) findLog(ctx context.Context, id adminapi.LogID) (*metadata.Topic, error) {

@@ -367,7 +367,10 @@ func (l *ledger) wantResendsStored(loss namedLoss, n *Node) {
 }
 
 // ledgerSource reads a cluster for a backup.
-type ledgerSource struct{ *testCluster }
+type ledgerSource struct {
+	*testCluster
+	backup.Source // for transactions, which these clusters do not have
+}
 
 func (s ledgerSource) node(id int32) *Node {
 	return s.nodes[slices.IndexFunc(s.nodes, func(n *Node) bool { return n != nil && (id == backup.AnyNode || n.NodeID() == id) })]
@@ -387,7 +390,7 @@ func (s ledgerSource) ReadLog(ctx context.Context, node int32, a adminapi.ReadLo
 
 func (l *ledger) backUp(to vfs.FS) error {
 	_, err := backup.Run(l.t.Context(), backup.Options{
-		FS: to, Dir: "backup", Source: ledgerSource{l.testCluster}, Timeout: 10 * time.Second,
+		FS: to, Dir: "backup", Source: ledgerSource{testCluster: l.testCluster}, Timeout: 10 * time.Second,
 		Now: time.Now, After: time.After, Progress: &backup.Progress{},
 	})
 	return err

@@ -20,6 +20,31 @@ const (
 	ReadLog Operation[ReadLogArguments, Chunk] = "read_log"
 )
 
+// The operations with which a backup keeps transactions whole. They need __transaction_state.
+const (
+	// PauseCommits returns once every committed transaction has all its markers. The coordinators hold
+	// back further commits until ResumeCommits, but for at most 2 s. Any node serves both.
+	PauseCommits Operation[struct{}, Pause] = "pause_commits"
+	// ResumeCommits fails unless no transaction was committed since PauseCommits returned.
+	ResumeCommits Operation[Pause, struct{}] = "resume_commits"
+	// DescribeEnds returns the last committed entry of those partitions that the node leads.
+	DescribeEnds Operation[DescribeEndsArguments, Ends] = "describe_ends"
+)
+
+// Pause identifies a pause of commits.
+type Pause struct {
+	// Tokens has one element for each partition of __transaction_state.
+	Tokens []uint64 `json:"tokens"`
+}
+
+// DescribeEndsArguments are the arguments of DescribeEnds.
+type DescribeEndsArguments struct {
+	Groups []uint64 `json:"groups"` // the Raft groups of the partitions
+}
+
+// Ends has the index of the last committed entry by Raft group, as of a time after the call.
+type Ends map[uint64]uint64
+
 // ReadMetadataArguments are the arguments of ReadMetadata.
 type ReadMetadataArguments struct {
 	Skip int `json:"skip,omitempty"` // see NewChunk

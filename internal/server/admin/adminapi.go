@@ -57,6 +57,9 @@ func (h *Handler) operationTable(c *request.Call) []operation {
 		serve(adminapi.ReadMetadata, copies, request.SuperUsersOnly, h.Node.ReadMetadata),
 		serve(adminapi.DescribeLog, copies, request.SuperUsersOnly, h.Node.DescribeLog),
 		serve(adminapi.ReadLog, copies, request.SuperUsersOnly, h.Node.ReadLog),
+		serve(adminapi.PauseCommits, copies, request.SuperUsersOnly, h.Node.PauseCommits),
+		serve(adminapi.ResumeCommits, copies, request.SuperUsersOnly, h.Node.ResumeCommits),
+		serve(adminapi.DescribeEnds, copies, request.SuperUsersOnly, h.Node.DescribeEnds),
 		serve(adminapi.DescribeACLMode, reads, acl.Describe, aclModes{c}.describe),
 		serve(adminapi.SetACLMode, changes, acl.Alter, aclModes{c}.set),
 	}

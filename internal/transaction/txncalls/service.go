@@ -185,31 +185,6 @@ func (s *Service) exists(p txn.Participant) bool {
 	return ok && int(p.Partition) < len(t.Partitions)
 }
 
-// PauseCommits is Coordinator.PauseCommits on the leader of a partition of __transaction_state. It
-// returns within 3 s, and any error is retriable.
-func (s *Service) PauseCommits(ctx context.Context, coordinator txn.Participant) (txnrules.PauseToken, error) {
-	r := s.callFrom(ctx, request{kind: kindPause, to: coordinator})
-	return r.token, r.err
-}
-
-// ResumeCommits is like PauseCommits for Coordinator.ResumeCommits. After any error, such as
-// txnrules.ErrPauseLapsed, commits may have been decided during the pause.
-func (s *Service) ResumeCommits(ctx context.Context, coordinator txn.Participant, token txnrules.PauseToken) error {
-	return s.callFrom(ctx, request{kind: kindResume, to: coordinator, token: token}).err
-}
-
-// callFrom is call for a goroutine that the Service does not own.
-func (s *Service) callFrom(ctx context.Context, q request) reply {
-	ctx, cancel := context.WithTimeoutCause(ctx, callTimeout, errTimeout)
-	defer cancel()
-	defer context.AfterFunc(s.running, cancel)()
-	result := make(chan reply, 1)
-	if !s.spawn(func() { result <- s.call(ctx, q) }) {
-		return reply{err: errStopped}
-	}
-	return <-result
-}
-
 // execute runs a request on this node.
 func (s *Service) execute(ctx context.Context, q request) (r reply) {
 	switch q.kind {
