@@ -19,6 +19,8 @@ type DiscardPlan struct {
 	// GroupsComplete reports that this node holds the only replica of every partition of
 	// __consumer_offsets and could read it. Otherwise Groups may be incomplete or outdated.
 	GroupsComplete bool
+	// Transactions reports that the cluster has transactions, which a loss can tear.
+	Transactions bool
 
 	clamps []offsetsWrite
 }
@@ -77,7 +79,7 @@ func (d *directory) planDiscard(view *metadata.View, topic *metadata.Topic, part
 	if !d.HoldsOnlyReplica(topic, partition) {
 		return DiscardPlan{}, fmt.Errorf("the partition may have replicas on other nodes: %s", advice.OnReplicated(topic, partition, d.NodeID()))
 	}
-	plan := DiscardPlan{Partition: d.inspectPartition(topic, partition)}
+	plan := DiscardPlan{Partition: d.inspectPartition(topic, partition), Transactions: view.HasTransactions()}
 	switch p := plan.Partition; {
 	case !p.Salvageable && p.Opens && len(p.Findings) == 0:
 		return plan, errors.New("the partition is not corrupt")

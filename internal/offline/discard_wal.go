@@ -84,7 +84,7 @@ func (d *directory) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) er
 			p.Salvageable = false
 		}
 		p.Loss.Truncates = true
-		plan.Partitions = append(plan.Partitions, DiscardPlan{Partition: p})
+		plan.Partitions = append(plan.Partitions, DiscardPlan{Partition: p, Transactions: view.HasTransactions()})
 	}
 	plan.GroupsComplete = true
 	offsets, ok := view.ByName(metadata.OffsetsTopic)

@@ -215,6 +215,8 @@ type acceptedLoss struct {
 	// GroupsComplete is true if this node has the only replica of all of __consumer_offsets and can
 	// read it. Otherwise the list of groups may be incomplete or outdated.
 	GroupsComplete bool `json:"groups_complete"`
+	// TearsTransactions is true if a committed transaction may keep only some of its records.
+	TearsTransactions bool `json:"tears_transactions,omitempty"`
 
 	compacted bool
 }
@@ -230,6 +232,7 @@ type affectedGroup struct {
 func newAcceptedLoss(plan offline.DiscardPlan) acceptedLoss {
 	p := plan.Partition
 	a := acceptedLoss{Topic: p.Topic, Partition: p.Partition, Lost: newLossReport(p.Loss), Groups: []affectedGroup{}, GroupsComplete: plan.GroupsComplete}
+	a.TearsTransactions = plan.Transactions && len(a.Lost.Gaps)+len(a.Lost.Ranges) > 0
 	a.compacted = p.Prefix.CleanPoint > 0 && len(a.Lost.Gaps)+len(a.Lost.Ranges) > 0
 	for _, g := range plan.Groups {
 		affected := affectedGroup{Group: g.Name, Committed: int64(g.Committed), NewOffset: int64(g.Resume), Clamped: g.Clamped}
@@ -246,6 +249,9 @@ func resetCommand(topic string, partition int32, group string, offset int64) str
 	return fmt.Sprintf("oncemq group reset --topic %s:%d --to %d --execute -- %s", topic, partition, offset, shellQuote(group))
 }
 
+// tornTransactions is part of every plan that gives up records of a cluster with transactions.
+const tornTransactions = "transactions can be torn: a committed one may keep only some of its records and offsets\n"
+
 // preview describes the effect on consumer groups before the confirmation.
 func (a acceptedLoss) preview() string {
 	var b strings.Builder
@@ -258,6 +264,9 @@ func (a acceptedLoss) preview() string {
 	}
 	if a.compacted {
 		b.WriteString("    the partition is compacted: keys whose newest record is lost would be missing, or have an older value\n")
+	}
+	if a.TearsTransactions {
+		b.WriteString("    " + tornTransactions)
 	}
 	if a.Topic == metadata.OffsetsTopic && len(a.Lost.Ranges) > 0 {
 		b.WriteString("    the lost records are offset commits: groups would resume at an earlier commit, or by auto.offset.reset\n")

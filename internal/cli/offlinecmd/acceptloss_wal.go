@@ -26,6 +26,8 @@ type acceptedWALLoss struct {
 	Corrupt []string `json:"corrupt_partitions"`
 	// GroupsComplete is false if some groups were not checked because __consumer_offsets is corrupt.
 	GroupsComplete bool `json:"groups_complete"`
+	// TearsTransactions is true if a committed transaction may keep only some of its records.
+	TearsTransactions bool `json:"tears_transactions,omitempty"`
 }
 
 type walPartitionLoss struct {
@@ -79,6 +81,7 @@ func newAcceptedWALLoss(plan offline.WALDiscardPlan) acceptedWALLoss {
 	}
 	for _, p := range plan.Partitions {
 		loss := newAcceptedLoss(p)
+		a.TearsTransactions = p.Transactions
 		a.Partitions = append(a.Partitions, walPartitionLoss{
 			loss.Topic, loss.Partition, loss.Lost.Begin, loss.Lost.End, p.Partition.TornBytes, loss.Groups, loss.Lost.Keys,
 		})
@@ -105,6 +108,9 @@ func (a acceptedWALLoss) preview() string {
 		for _, g := range p.Groups {
 			_ = escape.Linef(&b, "    group %s has committed offset %d: it would be moved to %d", shellQuote(g.Group), g.Committed, g.NewOffset)
 		}
+	}
+	if a.TearsTransactions {
+		b.WriteString(tornTransactions)
 	}
 	for _, name := range a.Corrupt {
 		_ = escape.Linef(&b, "%s has other corruption, which stays", name)

@@ -237,7 +237,7 @@ func (r recovered) describe() string {
 			"if the survivor was cut off, the lost nodes may have acknowledged others at those offsets\n")
 	}
 	if r.TearsTransactions {
-		b.WriteString("warning: transactions can be torn: a committed one may keep only some of its records and offsets\n")
+		b.WriteString("warning: " + tornTransactions)
 	}
 	if r.Blocked > 0 {
 		b.WriteString("a blocked partition has an offline replica on the node shown, which may have records that the others lack\n")

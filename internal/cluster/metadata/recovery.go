@@ -157,9 +157,6 @@ func (c *Force) edit(e *edit) error {
 		}
 		p.force(Forced{Replica: e.replicasOn(p, []int32{s.Node})[0], Term: s.Term})
 		e.place(s.PartitionID, p)
-		if t, _ := e.ByID(s.Topic); t.Name == TransactionsTopic {
-			e.recoveries++
-		}
 	}
 	for _, id := range c.Finished {
 		if n, _ := e.Node(id); n.Loss == DiskRecovering {
@@ -212,9 +209,6 @@ func (c *ResetMetadata) apply(s *State) Result {
 	e.membership = true
 	e.nextBlock += counterJump
 	s.nextGroup += counterJump
-	if _, exists := e.ByName(TransactionsTopic); exists {
-		e.recoveries += counterJump
-	}
 	result := s.commit(e)
 	result.Moved = s.skipSettingsRevisions()
 	result.Membership = s.view

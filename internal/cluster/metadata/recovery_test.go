@@ -55,29 +55,3 @@ func TestForceNeedsCurrentRevision(t *testing.T) {
 		t.Errorf("placement = %+v, want the recovery to have ended", p)
 	}
 }
-
-func TestRecoveriesCountChangesOfCoordinatorLogs(t *testing.T) {
-	c := newTestCluster(t, 5)
-	payments, state := c.create("payments", 1, 3, 4), c.create(TransactionsTopic, 1, 3, 4)
-	c.ok(&RetireDisks{Nodes: []int32{3, 4}})
-	force := func(id PartitionID) *Force {
-		return &Force{Survivors: []Survivor{{PartitionID: id, Revision: c.placement(id).Revision, Node: 1}}}
-	}
-	for _, step := range []struct {
-		command Command
-		want    uint64
-	}{
-		{force(payments), 0},
-		{force(state), 1},
-		{&ResetMetadata{Forced: Forced{Replica: ReplicaID(1, 1), Term: 2, Index: 9}, Lost: []int32{2}}, 1 + counterJump},
-	} {
-		c.ok(step.command)
-		parsed, err := Parse(c.AppendTo(nil))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := parsed.View().Recoveries(); got != step.want {
-			t.Errorf("after %+v: Recoveries() = %d, want %d", step.command, got, step.want)
-		}
-	}
-}

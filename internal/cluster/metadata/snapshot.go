@@ -297,19 +297,17 @@ type snapshotMembership struct {
 	RetiredDisks    []ID       `json:"retired_disks,omitempty"` // oldest first
 	Quorum          *Placement `json:"quorum,omitempty"`
 	Skips           []skip     `json:"skips,omitempty"`
-	Recoveries      uint64     `json:"recoveries,omitempty"` // from Version3 on
 }
 
 func (v *View) snapshotMembership() snapshotMembership {
 	if v.Version() < Version2 {
 		return snapshotMembership{}
 	}
-	return snapshotMembership{v.version, v.nextIncarnation, v.nodes, v.retired, &v.quorum, v.skips, v.recoveries}
+	return snapshotMembership{v.version, v.nextIncarnation, v.nodes, v.retired, &v.quorum, v.skips}
 }
 
 func (b *snapshotMembership) isSet() bool {
-	return b.Version != 0 || b.NextIncarnation != 0 || len(b.Members) > 0 || len(b.RetiredDisks) > 0 || b.Quorum != nil ||
-		len(b.Skips) > 0 || b.Recoveries != 0
+	return b.Version != 0 || b.NextIncarnation != 0 || len(b.Members) > 0 || len(b.RetiredDisks) > 0 || b.Quorum != nil || len(b.Skips) > 0
 }
 
 // addMembership validates and loads the members of a snapshot, after its registrations.
@@ -324,7 +322,7 @@ func (s *State) addMembership(b *snapshotMembership) error {
 	}
 	e := s.newEdit()
 	e.version, e.nextIncarnation, e.retired, e.quorum = b.Version, b.NextIncarnation, b.RetiredDisks, *b.Quorum
-	e.skips, e.recoveries = b.Skips, b.Recoveries
+	e.skips = b.Skips
 	for i, n := range b.Members {
 		if i > 0 && n.ID <= b.Members[i-1].ID || n.Admitted < FirstIncarnation || n.Admitted >= b.NextIncarnation {
 			return fmt.Errorf("member %d is out of order or has the invalid admission %d", n.ID, n.Admitted)

@@ -132,7 +132,6 @@ func TestDecodeErrorNamesProblem(t *testing.T) {
 func TestSnapshotKeepsEveryField(t *testing.T) {
 	c := newTestCluster(t, 3)
 	c.create("kept", 1, 2, 3)
-	c.create(TransactionsTopic, 1, 2, 3)
 	mustCreate(t, c.State, "deleted", 1000, 1)
 	mustDelete(t, c.State, "deleted", 1000, 1)
 	c.ok(c.replaceDisk(3))

@@ -18,8 +18,3 @@ func (v *View) HasTransactions() bool {
 	_, exists := v.ByName(TransactionsTopic)
 	return exists || v.TransactionsEnabled()
 }
-
-// Recoveries rises whenever `oncemq cluster recover` may have cut a log of the TransactionsTopic, so
-// that the epochs in it may have gone back. A node has the new count before it has such a log. The
-// count may jump, and is 0 again after a restore, which empties those logs.
-func (v *View) Recoveries() uint64 { return v.recoveries }

@@ -64,7 +64,6 @@ type View struct {
 	quorum          Placement
 	nextIncarnation uint32
 	skips           []skip                 // oldest first
-	recoveries      uint64                 // see Recoveries
 	owners          []ownedBlock           // sorted by block
 	groups          index[configuredGroup] // by ID
 	quotas          *quota.Set

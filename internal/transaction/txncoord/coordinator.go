@@ -131,7 +131,7 @@ func (c *Coordinator) settings() txnrules.Settings {
 	view := c.config.Node.Topics()
 	return txnrules.Settings{
 		Enabled: view.TransactionsEnabled(), TimeoutMax: c.config.TimeoutMax,
-		DiskFull: c.config.Node.DiskFull(), Recoveries: view.Recoveries(),
+		DiskFull: c.config.Node.DiskFull(),
 	}
 }
 

@@ -32,6 +32,7 @@ func participant(i int) txn.Participant {
 type world struct {
 	now      Time
 	skew     Timestamp
+	term     batch.Term
 	settings Settings
 	rng      *rand.Rand
 	accepted txn.Connection
@@ -39,7 +40,7 @@ type world struct {
 }
 
 func newWorld(seed uint64) *world {
-	return &world{now: 1, settings: Settings{Enabled: true, TimeoutMax: time.Hour}, rng: rand.New(rand.NewPCG(seed, 1)), issued: 100}
+	return &world{now: 1, term: 3, settings: Settings{Enabled: true, TimeoutMax: time.Hour}, rng: rand.New(rand.NewPCG(seed, 1)), issued: 100}
 }
 
 func (w *world) wall() Timestamp { return epoch0 + Timestamp(w.now) + w.skew }
@@ -57,7 +58,7 @@ func (w *world) issue() batch.ProducerID {
 // load returns a Machine with the state of a log.
 func (w *world) load(t testing.TB, log []Record) *Machine {
 	m := New(Env{
-		Partition: 7, Term: 3, Settings: func() Settings { return w.settings }, Random: w.rng.Uint64,
+		Partition: 7, Term: w.term, Settings: func() Settings { return w.settings }, Random: w.rng.Uint64,
 		WallClock: w.wall, Accepted: func() txn.Connection { return w.accepted },
 	})
 	for _, r := range log {

@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
 // epochMax is the highest epoch that a client receives. The one above it is left for a timeout,
@@ -41,7 +42,8 @@ func (m *Machine) issue(now Time, r *request, req txn.Init, principal security.P
 		return reject(err)
 	}
 	// After a recovery the epoch may have gone back, so raising it would not fence every producer.
-	usable := e != nil && e.owner == principal && e.recoveries == int64(settings.Recoveries)
+	// `cluster recover` and `accept-loss` both make the term of a log jump when it loses records.
+	usable := e != nil && e.owner == principal && m.env.Term-e.issuedIn < raftlog.ForcedTermJump
 	if usable && e.isPrevious(req.Pair) && e.pair.Epoch <= epochMax {
 		return Reply{Pair: e.pair}, true
 	}
@@ -95,5 +97,5 @@ func (m *Machine) renew(e *entry, fresh batch.ProducerID, owner security.Princip
 	if e.pair.Epoch < epochMax {
 		next.Epoch = e.pair.Epoch + 1
 	}
-	e.pair, e.owner, e.recoveries = next, owner, int64(m.env.Settings().Recoveries)
+	e.pair, e.owner, e.issuedIn = next, owner, m.env.Term
 }

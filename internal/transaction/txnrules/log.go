@@ -49,12 +49,6 @@ func (m *Machine) LiveRecords(from string, record func(Record) bool) (next strin
 // Replay applies a record of the log, and keeps none of its memory. It returns an error and changes
 // nothing if the record is corrupt or of another type; replay can continue with the next record.
 func (m *Machine) Replay(r Record) error {
-	if r.isLoss() {
-		for _, id := range m.IDs() {
-			m.entries[id].recoveries = lossAccepted
-		}
-		return nil
-	}
 	id, state, err := decode(r)
 	if err != nil {
 		return err

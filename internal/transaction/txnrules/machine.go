@@ -36,8 +36,6 @@ type Settings struct {
 	TimeoutMax time.Duration // transaction.max.timeout.ms
 	// DiskFull means that the remaining space is reserved for ending the open transactions.
 	DiskFull bool
-	// Recoveries counts the recoveries that may have cost a coordinator committed records.
-	Recoveries uint64
 }
 
 // Env is what a Machine needs from outside. The functions must not block or call the Machine.
@@ -95,17 +93,13 @@ type stored struct {
 	previous txn.Pair
 	timeout  time.Duration
 	owner    security.Principal // for whom pair.ID was issued
-	// recoveries is Settings.Recoveries at the time when pair.ID was issued, or lossAccepted.
-	recoveries int64
-	changed    Timestamp
+	issuedIn batch.Term         // when pair.ID was issued
+	changed  Timestamp
 	// initialized means that no transaction has ended since the last Init.
 	initialized bool
 	ongoing     *ongoing
 	last        *ended
 }
-
-// lossAccepted differs from every count of recoveries.
-const lossAccepted = -1
 
 // transaction is what the ongoing and the last transaction have in common.
 type transaction struct {

@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
 func TestMarkers(t *testing.T) {
@@ -155,24 +155,14 @@ func TestSettings(t *testing.T) {
 			}
 		}},
 		{"a recovery renews the producer ID once", func(f *fixture, p txn.Pair) {
-			f.settings.Recoveries = 1 << 40
+			f.term += raftlog.ForcedTermJump
+			f.reload()
 			f.add(p, pa).ok()
 			p = f.end(p, commit, newClient).ok().Pair
 			f.deliver(nil)
 			p = f.init(p).returns(txn.Pair{ID: p.ID + 1, Epoch: 2}).Pair
 			f.reload()
 			f.init(txn.NoPair).returns(raised(p))
-		}},
-		{"an accepted loss does too, even after a rewrite", func(f *fixture, p txn.Pair) {
-			f.init(p).ok()
-			f.log = append(f.log, LossRecord())
-			f.reload()
-			f.rewrite()
-			f.reload()
-			renewed := f.init(p).returns(txn.Pair{ID: p.ID + 1, Epoch: 2}).Pair
-			f.log = slices.Insert(f.log, 1, LossRecord())
-			f.reload()
-			f.init(p).returns(renewed)
 		}},
 	})
 }

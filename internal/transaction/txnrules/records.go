@@ -19,8 +19,8 @@ import (
 type Record struct{ Key, Value []byte }
 
 const (
-	// The types that start a key.
-	idType, lossType = 1100, 1101
+	// idType starts a key.
+	idType = 1100
 	// valueVersion starts every value.
 	valueVersion = 0
 	// The flags of an ID's value.
@@ -30,17 +30,6 @@ const (
 	// its strings and participants.
 	participantBytes, fixedBytes = 20, 100
 )
-
-// LossRecord returns the record that marks a log as having lost committed records. Each
-// transactional ID before it gets a new producer ID at its next InitProducerId.
-func LossRecord() Record {
-	return Record{kbin.AppendInt16(nil, lossType), kbin.AppendInt16(nil, valueVersion)}
-}
-
-func (r Record) isLoss() bool {
-	loss := LossRecord()
-	return bytes.Equal(r.Key, loss.Key) && bytes.Equal(r.Value, loss.Value)
-}
 
 func idKey(id string) []byte {
 	return kbin.AppendString(kbin.AppendInt16(make([]byte, 0, 4+len(id)), idType), id)
@@ -76,7 +65,7 @@ func (s *stored) appendTo(b []byte) []byte {
 	b = appendPair(appendPair(b, s.pair), s.previous)
 	b = kbin.AppendInt32(b, int32(min(s.timeout.Milliseconds(), math.MaxInt32)))
 	b = kbin.AppendCompactString(b, string(s.owner))
-	b = kbin.AppendInt64(kbin.AppendInt64(b, s.recoveries), int64(s.changed))
+	b = kbin.AppendInt64(kbin.AppendUint32(b, uint32(s.issuedIn)), int64(s.changed))
 	if s.ongoing != nil {
 		b = s.ongoing.appendTo(b)
 	}
@@ -120,7 +109,7 @@ func decode(r Record) (id string, _ *stored, _ error) {
 	s := &stored{
 		initialized: flags&flagInitialized != 0, pair: readPair(&b), previous: readPair(&b),
 		timeout: time.Duration(b.Int32()) * time.Millisecond, owner: security.Principal(b.CompactString()),
-		recoveries: b.Int64(), changed: Timestamp(b.Int64()),
+		issuedIn: batch.Term(b.Uint32()), changed: Timestamp(b.Int64()),
 	}
 	if flags&flagOngoing != 0 {
 		s.ongoing = &ongoing{transaction: readTransaction(&b)}
@@ -148,7 +137,7 @@ func readTransaction(b *kbin.Reader) transaction {
 }
 
 func (s *stored) valid() bool {
-	if s.pair.ID < 0 || s.pair.Epoch < 0 || s.timeout <= 0 || s.recoveries < lossAccepted {
+	if s.pair.ID < 0 || s.pair.Epoch < 0 || s.timeout <= 0 {
 		return false
 	}
 	if t := s.ongoing; t != nil && (!t.valid() || t.number == 0 || s.pair.Epoch > epochMax || s.previous != txn.NoPair) {

@@ -14,7 +14,7 @@ import (
 // fullEntry returns an entry with both transactions.
 func fullEntry() *entry {
 	return &entry{id: "id", stored: stored{
-		pair: txn.Pair{ID: 1, Epoch: 2}, previous: txn.NoPair, timeout: 3 * time.Millisecond, owner: "U", recoveries: 4, changed: 5,
+		pair: txn.Pair{ID: 1, Epoch: 2}, previous: txn.NoPair, timeout: 3 * time.Millisecond, owner: "U", issuedIn: 4, changed: 5,
 		ongoing: &ongoing{transaction: transaction{6, 7, []txn.Participant{pb}}},
 		last:    &ended{transaction: transaction{8, 9, []txn.Participant{pc}}, pair: txn.Pair{ID: 1, Epoch: 1}, verdict: Committed},
 	}}
@@ -26,8 +26,7 @@ func TestRecordBytes(t *testing.T) {
 		record     Record
 		key, value string
 	}{
-		{LossRecord(), "044d", "0000"},
-		{fullEntry().record(), "044c 0002 6964", "0000 06 0000000000000001 0002 ffffffffffffffff ffff 00000003 0255 0000000000000004 0000000000000005" +
+		{fullEntry().record(), "044c 0002 6964", "0000 06 0000000000000001 0002 ffffffffffffffff ffff 00000003 0255 00000004 0000000000000005" +
 			"0000000000000006 0000000000000007 02 01000000000000000000000000000000 00000001" +
 			"0000000000000008 0000000000000009 02 00000000000000000000000000000000 00000002 0000000000000001 0001 01"},
 	} {
@@ -45,7 +44,6 @@ func TestMalformedRecordsChangeNothing(t *testing.T) {
 		{Key: good.Key, Value: append(slices.Clone(good.Value), 0)},
 		{Key: good.Key, Value: append([]byte{0, 1}, good.Value[2:]...)},
 		{Key: good.Key, Value: append([]byte{0, 0, 14}, good.Value[3:]...)},
-		{Key: LossRecord().Key}, {Key: LossRecord().Key, Value: []byte{0, 1}},
 	}
 	for n := range good.Value {
 		bad = append(bad, Record{good.Key, good.Value[:n]})
@@ -75,7 +73,7 @@ func TestMalformedRecordsChangeNothing(t *testing.T) {
 
 // A record that is accepted is written back unchanged, and its transactions can end.
 func FuzzReplay(f *testing.F) {
-	for _, r := range []Record{fullEntry().record(), idleRecord("id", txn.Pair{ID: 1}), LossRecord(), {Key: idKey("id")}} {
+	for _, r := range []Record{fullEntry().record(), idleRecord("id", txn.Pair{ID: 1}), {Key: idKey("id")}} {
 		f.Add(r.Key, r.Value)
 	}
 	f.Fuzz(func(t *testing.T, key, value []byte) {
