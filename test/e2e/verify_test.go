@@ -429,6 +429,7 @@ func TestVerifyRejectsBadInput(t *testing.T) {
 		"--duration 0": "--duration: invalid value 0s", "--duration -1s": "must be positive", "--timeout 0": "--timeout: invalid",
 		"--rate 0": "--rate: invalid", "-p 101": "must be 1 to 100", "--replication-factor 0": "at least 1",
 		"--replication-factor 2 --min-insync-replicas 3": "at most --replication-factor", "payments": "unexpected argument",
+		"--transactions --idempotency-keys": "exclude each other",
 	} {
 		startVerify(t, addr, flags).finish(exitUsage, want)
 	}

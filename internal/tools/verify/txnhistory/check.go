@@ -209,5 +209,5 @@ func (h *History) reportCycle(cycle []ID, r *Result) {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
 	r.add(ReadCycle, h.transactions[cycle[0]].writes[0].partition, nil,
-		"each has read a record of the next, and the last of the first: %s", strings.Join(names, ", "))
+		"each has read a record of the next: %s, transaction %d", strings.Join(names, ", "), cycle[0])
 }

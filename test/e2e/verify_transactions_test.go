@@ -1,0 +1,33 @@
+package e2e
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+)
+
+func TestVerifyChecksTransactionsOnceTheyAreOn(t *testing.T) {
+	t.Parallel()
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: []string{"transaction.state.log.num.partitions=1", "offsets.topic.num.partitions=1"}})
+	const flags = "--transactions --duration 1ns -p 2 "
+	off := startVerify(t, b.Addr(), flags+"--timeout 1h")
+	off.finish(exitFailure, `transactions\.enable=true`)
+	if strings.Contains(off.stderr, "created topic") {
+		t.Errorf("a topic was created although transactions are off:\n%s", off.stderr)
+	}
+
+	client, err := kgo.NewClient(kgo.SeedBrokers(b.Addr()))
+	noError(t, err)
+	defer client.Close()
+	results, err := kadm.NewClient(client).AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: "transactions.enable", Value: new("true")}})
+	noError(t, err)
+	noError(t, results[0].Err)
+	startVerify(t, b.Addr(), flags+"--chaos").finish(0, `faults +[1-9]`, `of which [1-9]\d* were an old EndTxn`,
+		`transactions +[1-9]\d* committed, [1-9]\d* aborted`, `torn +0\n`, `result +PASSED: every committed transaction`)
+	startVerify(t, b.Addr(), flags+"--json").finish(0, `"result":"passed"`, `"transactions":\{"new_protocol":true,"committed_new":[1-9]`,
+		`"delayed":0`, `"aborted_read":0`, `"topic_deleted":true`)
+}
