@@ -54,7 +54,8 @@ integration_tests = $(GO_TEST) -tags integration $(sort $(dir $(call integration
 CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer,large-packets,failed-fsync
 
 SOAK := soak-build soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
-	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle
+	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle \
+	soak-transactions
 
 .PHONY: build docs packages test lint race race-build sim tools integration-core integration test-monitoring chaos bench bench-scope soak $(SOAK)
 
@@ -143,6 +144,7 @@ chaos: tools
 	go run ./test/chaos/network --records 10000
 	go run ./test/chaos/groups --kills 6 --nodes 3 --groups 200
 	go run ./test/chaos/cluster --duration 45s --faults $(CI_FAULTS)
+	go run ./test/chaos/transactions --duration 10s
 
 # Rewrites the generated part of docs/evidence.md. Needs the git history and an idle machine.
 # Without cgo, the broker is static like a release.
@@ -232,3 +234,8 @@ soak-chaos: tools
 # Needs the git history and an idle machine.
 soak-lifecycle: tools
 	go run ./test/chaos/lifecycle --check-timing
+
+TRANSACTIONS_DURATION ?= 30m
+
+soak-transactions:
+	go run ./test/chaos/transactions --duration $(TRANSACTIONS_DURATION)
