@@ -70,6 +70,12 @@ func TestPendingOffsetRecord(t *testing.T) {
 		t.Errorf("record = %s, want %s", got, want)
 	}
 
+	commits := NewCommitSet(func(Partition) ([16]byte, bool) { return offset.TopicID, true })
+	commits.Replay(r)
+	if got := commits.Partitions(); len(got) > 0 {
+		t.Errorf("a CommitSet took the pending offset for a commit to %v", got)
+	}
+
 	s = replayed(t, nil)
 	malformed := []Record{{append(slices.Clone(r.Key), 0), r.Value}, {r.Key, append(slices.Clone(r.Value), 0)}, {r.Key, append([]byte{0, 1}, r.Value[2:]...)}}
 	for n := range len(r.Key) {

@@ -149,6 +149,10 @@ func TestWaitingMembersHoldNoMemory(t *testing.T) {
 // is given.
 func offsetsOf(c *kafkatest.Client, version int16, group, topic string, partitions ...int32) string {
 	c.T.Helper()
+	return fetchOffsets(c, offsetFetch(version, group, topic, partitions...))
+}
+
+func offsetFetch(version int16, group, topic string, partitions ...int32) *kmsg.OffsetFetchRequest {
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Version, req.Group = version, group
 	g := kmsg.NewOffsetFetchRequestGroup()
@@ -157,6 +161,11 @@ func offsetsOf(c *kafkatest.Client, version int16, group, topic string, partitio
 		req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: partitions}}
 	}
 	req.Groups = []kmsg.OffsetFetchRequestGroup{g}
+	return req
+}
+
+func fetchOffsets(c *kafkatest.Client, req *kmsg.OffsetFetchRequest) string {
+	c.T.Helper()
 	resp := kafkatest.Ask[*kmsg.OffsetFetchResponse](c, req)
 	line := fmt.Sprint(resp.ErrorCode)
 	say := func(name string, p kmsg.OffsetFetchResponseGroupTopicPartition) {

@@ -53,6 +53,8 @@ type Node struct {
 	DeleteErr     error
 	FenceErr      error
 	ChangeErr     error
+	JoinErr       error
+	Joins         []txn.Join // of the group coordinator
 	changed       chan struct{}
 	// DeleteTopic waits for the topic's channel or its context
 	DeleteGates    map[string]chan struct{}
