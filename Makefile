@@ -12,7 +12,7 @@ CONCURRENT := base/loglimit base/memlimit broker cluster/bootstrap cluster/contr
 	cluster/transport coordination consumergroup/coordinator httpserver tools/localcluster replication/partition \
 	replication/raftgroup security/audit security/oauth server server/fetch server/groups \
 	server/request server/sasl base/workqueue cluster/cleanerpool cluster/metaclient \
-	cluster/producerids cluster/keycalls
+	cluster/producerids cluster/keycalls transaction/txncalls
 
 # The tests of cluster/node that `make race` runs: whole clusters, which reach most of its
 # goroutines. All of them would take as long as the other packages together.

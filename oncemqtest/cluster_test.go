@@ -293,3 +293,21 @@ func TestLeaderFailsAtOnceWithoutItsOnlyReplica(t *testing.T) {
 		t.Errorf("reported %q, want %q", got, want)
 	}
 }
+
+func TestRecordsShowOnlyCommittedTransactions(t *testing.T) {
+	t.Parallel()
+	c := oncemqtest.Start(t, oncemqtest.Nodes(3), oncemqtest.Setting("transactions.enable", "true"))
+	client := newClient(t, c, kgo.TransactionalID("billing"))
+	for _, value := range []string{"aborted", "first", "aborted", "aborted", "second", "open"} {
+		if err := client.BeginTransaction(); err != nil {
+			t.Fatal(err)
+		}
+		if produce(t, client, value); value == "open" {
+			break
+		}
+		if err := client.EndTransaction(testContext(t), value != "aborted"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantValues(t, c, "first", "second")
+}

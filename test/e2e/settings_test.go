@@ -222,6 +222,13 @@ var testedElsewhere = map[string]string{
 	"replica.balance":                           "internal/cluster/node/admin_mover_test.go:TestBalanceOffLeavesNewNodeEmpty",
 	"replica.catchup.rate":                      "internal/cluster/node/move_throttle_test.go:TestThrottleSettingsLimitMoves",
 	"replica.lag.time.max.ms":                   "internal/replication/partition/replication_test.go:TestShrunkISRRejectsNewBatches",
+	"transaction.max.timeout.ms":                "test/e2e/transactions_cluster_test.go:TestTransactionTimeoutsFollowSettings",
+	"transaction.state.log.min.isr":             "internal/cluster/node/replica_transactions_test.go:TestTransactionsTopicFollowsSettings",
+	"transaction.state.log.num.partitions":      "internal/cluster/node/replica_transactions_test.go:TestTransactionsTopicFollowsSettings",
+	"transaction.state.log.replication.factor":  "internal/cluster/node/replica_transactions_test.go:TestTransactionsTopicFollowsSettings",
+	"transaction.state.log.segment.bytes":       "internal/cluster/node/replica_transactions_test.go:TestTransactionsTopicFollowsSettings",
+	"transactional.id.expiration.ms":            "test/e2e/transactions_cluster_test.go:TestTransactionTimeoutsFollowSettings",
+	"transactions.enable":                       "test/e2e/transactions_cluster_test.go:TestTransactionsSurviveTheirCoordinator",
 }
 
 func (s *settingEnv) must(holds bool, format string, args ...any) {

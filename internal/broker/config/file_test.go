@@ -156,3 +156,16 @@ func TestNoSourcePrintsASecret(t *testing.T) {
 	check("f.toml", "", "--listener a.oauth-jwks:https://issuer.example/keys?hunter2", "")
 	check("f.toml", "", "--listener a.oauth-jwks="+url+" --listener a.oauth-jwks="+url+"3", "")
 }
+
+func TestStaticTransactionsSettingNamesItsCommand(t *testing.T) {
+	for _, c := range []struct{ name, content, command, environment string }{
+		{"f.toml", "[broker]\ntransactions.enable = true", "", ""},
+		{"s.properties", "transactions.enable=true", "", ""},
+		{"f.toml", "", "--set transactions.enable=true", ""},
+		{"f.toml", "", "", "ONCEMQ_BROKER_TRANSACTIONS_ENABLE=true"},
+	} {
+		if _, _, err := loadFile(t, c.name, c.content, c.command, c.environment); err == nil || !strings.Contains(err.Error(), "--add-config transactions.enable=true") {
+			t.Errorf("%+v: error = %v, want the command that sets it", c, err)
+		}
+	}
+}

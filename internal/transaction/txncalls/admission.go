@@ -50,7 +50,8 @@ func (a *admission) release(k kind, to txn.Participant) {
 	defer a.mu.Unlock()
 	key := admissionKey{k, to}
 	a.perKind[k]--
-	if a.perPartition[key]--; a.perPartition[key] == 0 {
+	a.perPartition[key]--
+	if a.perPartition[key] == 0 {
 		delete(a.perPartition, key)
 	}
 }

@@ -1,0 +1,122 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
+)
+
+func enableTransactions(t *testing.T, n *Node) *metadata.Topic {
+	t.Helper()
+	err := n.AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Set: metadata.Settings{settings.TransactionsSetting: "true"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	topic, err := n.TransactionsTopic(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return topic
+}
+
+func TestTransactionsTopicFollowsSettings(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 3, func(cfg *Config) {
+			cfg.Settings = cfg.Settings.With(map[string]string{
+				"transaction.state.log.num.partitions": "4", "transaction.state.log.replication.factor": "2",
+				"transaction.state.log.min.isr": "3", "transaction.state.log.segment.bytes": "100000",
+			})
+		})
+		defer c.stopAll()
+		n := c.nodes[0]
+		if _, err := n.TransactionsTopic(t.Context()); !errors.Is(err, txn.ErrDisabled) || n.Topics().HasTransactions() {
+			t.Errorf("TransactionsTopic = %v, want %v", err, txn.ErrDisabled)
+		}
+		topic := enableTransactions(t, n)
+		want := metadata.Settings{
+			"retention.ms": "-1", "retention.bytes": "-1", "segment.bytes": "100000", "max.message.bytes": "33554432", "min.insync.replicas": "2",
+		}
+		if len(topic.Partitions) != 4 || topic.Partitions[0].ReplicationFactor() != 2 || !maps.Equal(topic.Settings, want) || !topic.Internal() {
+			t.Errorf("topic = %+v, want 4 partitions with 2 replicas and %v", topic, want)
+		}
+		if err := n.DeleteTopic(t.Context(), topic); !errors.Is(err, metadata.ErrInvalidName) {
+			t.Errorf("DeleteTopic = %v, want %v", err, metadata.ErrInvalidName)
+		}
+		err := n.AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Unset: []string{settings.TransactionsSetting}})
+		if _, found := n.TransactionsTopic(t.Context()); errors.Join(err, found) != nil || n.Topics().TransactionsEnabled() || !n.Topics().HasTransactions() {
+			t.Errorf("after turning transactions off: %v, %v; want the topic to stay", err, found)
+		}
+	})
+}
+
+func TestTransactionalIDsExpireByTheLongestSetting(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 3, func(cfg *Config) { cfg.Settings.TransactionalIDExpiration = time.Hour })
+		defer c.stopAll()
+		c.stop(2)
+		c.configure = func(cfg *Config) { cfg.Settings.TransactionalIDExpiration = 3 * time.Hour }
+		if err := c.start(2); err != nil {
+			t.Fatal(err)
+		}
+		c.stop(2)
+		advance(5 * time.Second)
+		if cutoff, err := c.nodes[0].TransactionExpiryCutoff(t.Context()); err != nil || time.Since(cutoff).Round(time.Minute) != 3*time.Hour {
+			t.Errorf("cutoff = %v ago, %v, want 3 hours", time.Since(cutoff), err)
+		}
+	})
+}
+
+func TestRecoveryWarnsOfTornTransactions(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := startClusterWith(t, 3, func(cfg *Config) { cfg.Settings.TransactionsPartitions = 1 })
+		defer c.stopAll()
+		m := c.withPartitionOn(2, 3)
+		m.stop(2)
+		advance(5 * time.Second)
+		for _, want := range []bool{false, true} {
+			if r, err := adminOf(c.nodes[0]).PlanRecovery(t.Context(), lose(3)); err != nil || r.TearsTransactions != want {
+				t.Errorf("PlanRecovery = %+v, %v, want TearsTransactions = %t", r, err, want)
+			}
+			enableTransactions(t, c.nodes[0])
+		}
+	})
+}
+
+// echo is a Transactions that reports each message, and responds to a ping.
+type echo struct {
+	Transactions
+	received chan string
+}
+
+func (e echo) Receive(from int32, message []byte, respond func([]byte)) error {
+	e.received <- fmt.Sprintf("%s from %d", message, from)
+	if string(message) == "ping" {
+		respond([]byte("pong"))
+	}
+	return nil
+}
+
+func TestTransactionMessagesAreRelayed(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		e := echo{received: make(chan string, 10)}
+		c := startClusterWith(t, 3, func(cfg *Config) { cfg.Transactions = e })
+		defer c.stopAll()
+		for _, link := range []string{"up", "down"} {
+			advance(5*time.Second + 2*statusInterval)
+			sent := c.nodes[1].SendTransactionMessage(3, []byte("ping"))
+			advance(time.Second)
+			if !sent || len(e.received) != 2 || <-e.received != "ping from 2" || <-e.received != "pong from 3" {
+				t.Fatalf("with the link %s: sent = %t, want a ping from node 2 and a pong from node 3", link, sent)
+			}
+			if link == "up" {
+				linkFaults["both ways"](c, c.founders[1], c.founders[2])
+			}
+		}
+	})
+}

@@ -1,0 +1,191 @@
+package txncalls
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/coordination"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/transaction/txnrules"
+)
+
+var (
+	aJoin   = txn.Join{Writer: txn.Writer{TransactionalID: "billing", Add: true}, Pair: txn.Pair{ID: 7, Epoch: 3}, Participant: payments(2)}
+	aMarker = txn.Marker{ProducerID: 7, Number: 1<<64 - 5, Commit: true, CoordinatorEpoch: 4}
+)
+
+func coordinatorOf(j txn.Join) txn.Participant {
+	return coordinator(coordination.PartitionOf(j.TransactionalID, partitionCount))
+}
+
+func TestCallsReachLocalAndRemoteLeaders(t *testing.T) {
+	for from, messages := range map[int32]int{1: 8, 2: 2} {
+		inWorld(t, func(t *testing.T, w *world) {
+			want := txn.Ref{Number: 1<<63 + 7, Coordinator: coordinatorOf(aJoin).Partition}
+			if r := <-w.join(from, aJoin); r != (result{ref: want}) || !slices.Equal(w.joins, []txn.Join{aJoin}) {
+				t.Errorf("join from node %d: %+v; the coordinator got %+v", from, r, w.joins)
+			}
+			if r := <-w.mark(from, payments(1), aMarker); r != (result{}) || !slices.Equal(w.markers, []txn.Marker{aMarker}) {
+				t.Errorf("marker from node %d: %+v; the partition got %+v", from, r, w.markers)
+			}
+			s := w.services[from]
+			token, err := s.PauseCommits(t.Context(), coordinator(3))
+			if err := errors.Join(err, s.ResumeCommits(t.Context(), coordinator(3), token)); err != nil {
+				t.Errorf("pause from node %d: %v", from, err)
+			}
+			if err := s.ResumeCommits(t.Context(), coordinator(4), token); !errors.Is(err, txnrules.ErrPauseLapsed) {
+				t.Errorf("resume with the wrong token from node %d: %v", from, err)
+			}
+			if len(w.sent) != messages || len(s.calls) > 0 {
+				t.Errorf("node %d: %d messages, want %d; %d calls are left", from, len(w.sent), messages, len(s.calls))
+			}
+		}, 1, 2)
+	}
+}
+
+func TestErrorsKeepTheirKindAndText(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		for _, reason := range []error{
+			txn.ErrDisabled, txn.ErrFenced, txn.ErrProducerID, txn.ErrInvalidState, txn.ErrTooManyParticipants,
+			txn.ErrMarkersPending, txn.ErrFull, coordination.ErrNotCoordinator,
+		} {
+			w.set(func() { w.joinErr = fmt.Errorf("%w: details", reason) })
+			err, fatal := (<-w.join(1, aJoin)).err, txn.IsFatal(reason)
+			if err == nil || err.Error() != w.joinErr.Error() || txn.IsFatal(err) != fatal || errors.Is(err, reason) != fatal {
+				t.Errorf("%v arrived as %#v", w.joinErr, err)
+			}
+		}
+	}, 1, 2)
+}
+
+func TestCallEndsOnceDespiteFaults(t *testing.T) {
+	const later = 300 * time.Millisecond
+	to := coordinatorOf(aJoin)
+	lose, hang := func(w *world) { w.lose = true }, func(w *world) { w.hung[to] = true }
+	lead := func(l leader) func(*world) { return func(w *world) { w.leaders[to] = l } }
+	nothing := func(*world) {}
+	for _, c := range []struct {
+		name          string
+		from          int32
+		before, after func(*world)
+		want          error
+		took          time.Duration
+	}{
+		{"lost request", 1, lose, nothing, errTimeout, callTimeout},
+		{"no connection", 1, func(w *world) { w.refuse = true }, nothing, errUnreachable, 0},
+		{"hung local leader", 2, hang, nothing, errTimeout, callTimeout},
+		{"new leader", 1, lose, lead(leader{1, 2}), errLeaderChanged, later},
+		{"new term", 1, lose, lead(leader{2, 2}), errLeaderChanged, later},
+		{"hung local leader is replaced", 2, hang, lead(leader{1, 2}), errLeaderChanged, later},
+		{"no leader", 1, lead(leader{}), nothing, errNoLeader, leaderWait},
+		{"election", 1, lead(leader{}), lead(leader{2, 2}), nil, later},
+		{"stale metadata", 1, func(w *world) { w.view = viewOf(w.t) }, nothing, nil, 0},
+		{"unconfirmed metadata", 1, func(w *world) { w.view, w.confirmed = viewOf(w.t), nil }, nothing, errInjected, 0},
+		{"no coordinators", 1, func(w *world) { w.view, w.confirmed = viewOf(w.t), viewOf(w.t) }, nothing, txn.ErrProducerID, 0},
+	} {
+		inWorld(t, func(t *testing.T, w *world) {
+			w.set(func() { c.before(w) })
+			results := w.join(c.from, aJoin)
+			w.pass(later)
+			w.set(func() { c.after(w) })
+			if r := <-results; !errors.Is(r.err, c.want) || r.took != c.took {
+				t.Errorf("%s: %v after %v, want %v after %v", c.name, r.err, r.took, c.want, c.took)
+			}
+		}, 1, 2)
+	}
+}
+
+func TestStartingAndClosedNodesFailCallsAtOnce(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		wantRetriable := func(what string, results <-chan result) {
+			if r := <-results; r.err == nil || txn.IsFatal(r.err) || r.took != 0 {
+				t.Errorf("%s: %+v, want a retriable error at once", what, r)
+			}
+		}
+		wantRetriable("call to a starting node", w.join(1, aJoin))
+		wantRetriable("call from a starting node", w.mark(2, payments(0), aMarker))
+		w.set(func() { w.lose = true })
+		open := w.join(1, aJoin)
+		synctest.Wait()
+		w.services[1].Close()
+		wantRetriable("call during Close", open)
+		wantRetriable("call after Close", w.join(1, aJoin))
+	}, 1)
+}
+
+func TestReplyCountsOnlyForItsCall(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.set(func() { w.lose = true })
+		s, valid := w.services[1], reply{ref: txn.Ref{Number: 1}}
+		<-w.join(1, aJoin)
+		for name, c := range map[string]struct {
+			from  int32
+			reply reply
+		}{"another sender": {3, valid}, "no number": {2, reply{}}} {
+			results := w.join(1, aJoin)
+			synctest.Wait()
+			if err := s.Receive(2, valid.encode(s.lastID-1), nil); err != nil {
+				t.Errorf("late reply: %v", err)
+			}
+			if err := s.Receive(c.from, c.reply.encode(s.lastID), nil); !errors.Is(err, errMalformed) || (<-results).err == nil {
+				t.Errorf("%s: Receive = %v, want the call to fail", name, err)
+			}
+		}
+	}, 1)
+}
+
+func TestMarkerSkipsOnlyConfirmedDeletions(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		with, without := w.view, viewOf(t, stateID)
+		w.set(func() { w.view, w.confirmed = without, nil })
+		if r := <-w.mark(2, payments(0), aMarker); r.err == nil {
+			t.Error("marker succeeded by unconfirmed metadata")
+		}
+		w.set(func() { w.confirmed = without })
+		if r := <-w.mark(2, payments(0), aMarker); r.err != nil || len(w.markers) > 0 {
+			t.Errorf("deleted topic: %v, and markers %v", r.err, w.markers)
+		}
+		w.set(func() { w.confirmed = with })
+		if r := <-w.mark(2, payments(0), aMarker); r.err != nil || len(w.markers) != 1 {
+			t.Errorf("stale metadata: %v, and markers %v", r.err, w.markers)
+		}
+	}, 1, 2)
+}
+
+func TestHungPartitionsLeaveRoomForOthers(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		const hung = perKindMax / perPartitionMax
+		s, rejected := w.services[1], make(chan struct{}, perKindMax)
+		for i := range int32(hung) {
+			w.set(func() { w.hung[payments(i)] = true })
+			message := request{kind: kindMarker, to: payments(i)}.encode(1)
+			for range perPartitionMax + 1 {
+				_ = s.Receive(2, message, func([]byte) { rejected <- struct{}{} })
+			}
+		}
+		w.set(func() { w.leaders[coordinatorOf(aJoin)] = leader{1, 1} })
+		if len(rejected) != hung {
+			t.Errorf("%d requests were rejected, want one for each of %d partitions", len(rejected), hung)
+		}
+		for len(rejected) > 0 {
+			<-rejected
+		}
+		if marker, join := <-w.mark(2, payments(hung), aMarker), <-w.join(2, aJoin); marker.err != nil || join.err != nil {
+			t.Errorf("marker for another partition: %v; join: %v", marker.err, join.err)
+		}
+		w.set(func() { w.hung[payments(hung)] = true })
+		w.mark(2, payments(hung), aMarker)
+		synctest.Wait()
+		if r := <-w.mark(2, payments(hung), aMarker); r.err == nil || r.took != 0 {
+			t.Errorf("second marker above the limit of its kind: %+v, want a rejection", r)
+		}
+		w.pass(callTimeout)
+		if s.serving.perKind != [kinds]int{} || len(s.serving.perPartition) > 0 {
+			t.Errorf("requests after the timeout: %v", s.serving.perKind)
+		}
+	}, 1, 2)
+}
