@@ -20,8 +20,8 @@ type Machine interface {
 	// Shard.AfterCommit.
 	TakeRecords() []Record
 	// LiveRecords passes the records that represent the current state to record, in the order of
-	// their owners' names and starting at the first name >= from. Once record has returned false, it
-	// stops before the next name and returns it. It returns "" when done.
+	// their owners' names and starting at the first name >= from. Once record has returned false,
+	// it stops before the next name and returns it. It returns "" when done.
 	LiveRecords(from string, record func(Record) bool) (next string)
 	// Bytes returns the approximate total size of LiveRecords, in constant time.
 	Bytes() int64

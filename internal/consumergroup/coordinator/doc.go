@@ -17,8 +17,8 @@
 //     cutoff that the other nodes have just confirmed (askCutoff).
 //  4. A commit for a deleted topic never replaces an offset of a newer topic with the same name
 //     (orderByTopicID).
-//  5. A shard assigns partitions only once it has confirmed its metadata after the load, so it never
-//     uses older topics than its predecessor did (BeforeRequest).
-//  6. A transaction stores offsets only while it is open here, or in the turn of a join's reply that
-//     no marker has made void. So none follow its marker (inTransaction).
+//  5. A shard assigns partitions only once it has confirmed its metadata after the load, so it
+//     never uses older topics than its predecessor did (BeforeRequest).
+//  6. A transaction stores offsets only while it is open here, or in the turn of a join's reply
+//     that no marker has made void. So none follow its marker (inTransaction).
 package coordinator

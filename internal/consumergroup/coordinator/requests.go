@@ -292,8 +292,8 @@ func (c *Coordinator) commitInSteps(caller Caller, groupID string, offsets []sto
 }
 
 // orderByTopicID stops a late commit for a deleted topic from replacing a committed or pending
-// offset of a newer topic with the same name. Such a commit was resolved before the deletion, so the
-// result marks it as Obsolete.
+// offset of a newer topic with the same name. Such a commit was resolved before the deletion, so
+// the result marks it as Obsolete.
 //
 // It returns ErrLoading if the stored offset may belong to a topic that this node does not know
 // yet.

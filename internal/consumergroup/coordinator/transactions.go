@@ -45,13 +45,14 @@ type joining struct {
 type join struct {
 	transactionalID string
 	ended           []txn.Number // by the producer's markers since the call
-	// superseded means that the producer has sent another request, which this one must not overtake.
+	// superseded means that the producer has sent another request, which this one must not
+	// overtake.
 	superseded bool
 }
 
-// CommitTransactional handles TxnOffsetCommit. It is like Commit, but the offsets stay pending until
-// the transaction's marker. j.Participant is ignored. err may be one for which txn.IsFatal holds,
-// and wraps ErrLoading after any other failure to join.
+// CommitTransactional handles TxnOffsetCommit. It is like Commit, but the offsets stay pending
+// until the transaction's marker. j.Participant is ignored. err may be one for which txn.IsFatal
+// holds, and wraps ErrLoading after any other failure to join.
 func (c *Coordinator) CommitTransactional(caller Caller, j txn.Join, m store.Membership, offsets []store.Commit) (partitions []error, err error) {
 	switch {
 	case c.config.Transactions == nil:

@@ -46,7 +46,8 @@ func (f *fakeTransactions) set(change func()) {
 	change()
 }
 
-// delayCommit starts a commit whose join has no reply yet. finish delivers it and returns the result.
+// delayCommit starts a commit whose join has no reply yet. finish delivers it and returns the
+// result.
 func (f *fakeTransactions) delayCommit(n *fakeNode, offset int64) (finish func() error) {
 	f.set(func() { f.delayed = true })
 	commit := new(call).run(func() error { return n.commitPending(producer, offset) })

@@ -13,18 +13,18 @@ import (
 // own, and is open exactly while it has any.
 type transaction struct {
 	txn.Open
-	// id is the transactional ID for which the transaction coordinator has confirmed the producer. It
-	// is not stored, and empty until the first commit after a replay.
+	// id is the transactional ID for which the transaction coordinator has confirmed the producer.
+	// It is not stored, and empty until the first commit after a replay.
 	id      string
 	offsets map[*pendingOffset]struct{}
 }
 
 // pendingOffset is an offset that is committed if its transaction is.
 //
-// Of two offsets for a partition, the one that was sent last wins, whichever transaction ends first.
-// Suppose that transaction A sends offset 10, and then B sends 20. If A commits first, B's offset
-// stays pending and may replace 10. If B commits first, that deletes A's offset. A rewritten log
-// does not keep the order of the records, so each has a counter.
+// Of two offsets for a partition, the one that was sent last wins, whichever transaction ends
+// first. Suppose that transaction A sends offset 10, and then B sends 20. If A commits first, B's
+// offset stays pending and may replace 10. If B commits first, that deletes A's offset. A rewritten
+// log does not keep the order of the records, so each has a counter.
 type pendingOffset struct {
 	Commit
 	group   *group

@@ -19,8 +19,8 @@ type slot struct {
 var modelSlots = []slot{{"a", Partition{"t", 0}}, {"a", Partition{"t", 1}}, {"b", Partition{"t", 0}}, {"c", Partition{"u", 0}}}
 
 // pendingModel runs random commits, markers, rewrites and crashes. Each transaction's outcome is
-// drawn when it begins, so the model needs no pending offsets: once all markers have arrived, in any
-// order, a slot has the last offset that was sent outside an aborted transaction.
+// drawn when it begins, so the model needs no pending offsets: once all markers have arrived, in
+// any order, a slot has the last offset that was sent outside an aborted transaction.
 type pendingModel struct {
 	t     *testing.T
 	rng   *rand.Rand

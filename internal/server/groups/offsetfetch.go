@@ -13,8 +13,8 @@ import (
 
 // OffsetFetch handles OffsetFetch v1-10; from v8 a request can name several consumer groups. A
 // partition without a commit has offset -1 and no error, even in an unknown group. With
-// require_stable, a partition with a pending offset gets UNSTABLE_OFFSET_COMMIT. From v9 a member of
-// the consumer protocol sends its epoch.
+// require_stable, a partition with a pending offset gets UNSTABLE_OFFSET_COMMIT. From v9 a member
+// of the consumer protocol sends its epoch.
 func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) error {
 	single := c.Version() < 8
 	if single {

@@ -18,8 +18,8 @@ import (
 // (KIP-890), and that name topics by ID and have two more error codes (KIP-1319).
 const txnCommitAddsMin, txnCommitTopicIDMin = 5, 6
 
-// TxnOffsetCommit handles TxnOffsetCommit v0-6. Unknown partitions fail individually, and the others
-// are stored together. Call.Decode has authorized the transactional ID, and the transaction
+// TxnOffsetCommit handles TxnOffsetCommit v0-6. Unknown partitions fail individually, and the
+// others are stored together. Call.Decode has authorized the transactional ID, and the transaction
 // coordinator checks that the producer ID is the one that it has issued for that ID.
 func (h *Handler) TxnOffsetCommit(c *request.Call, req *kmsg.TxnOffsetCommitRequest) error {
 	find := c.LeasedResolver(c.Ctx)
