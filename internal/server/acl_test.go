@@ -134,12 +134,22 @@ func TestDenialNeedsConfirmedACLs(t *testing.T) {
 			return kafkatest.Ask[*kmsg.InitProducerIDResponse](g.c, kmsg.NewPtrInitProducerIDRequest()).ErrorCode
 		}},
 		"FindCoordinator": {acl.Read, acl.Group("g"), 30, 15, 0, func(g *guarded) int16 { return kafkatest.FindCoordinator(g.c, 4, "g").ErrorCode }},
+		"FindCoordinator of a transactional ID": {acl.Describe, acl.TransactionalID("x"), 53, 15, 0, func(g *guarded) int16 {
+			return kafkatest.Ask[*kmsg.FindCoordinatorResponse](g.c, &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: 1, CoordinatorKey: "x"}).ErrorCode
+		}},
+		"InitProducerId with a transactional ID": {acl.Write, acl.TransactionalID("x"), 53, 15, 0, func(g *guarded) int16 {
+			return kafkatest.Ask[*kmsg.InitProducerIDResponse](g.c, &kmsg.InitProducerIDRequest{TransactionalID: new("x")}).ErrorCode
+		}},
+		"EndTxn": {acl.Write, acl.TransactionalID("x"), 53, 15, 0, func(g *guarded) int16 {
+			return kafkatest.Ask[*kmsg.EndTxnResponse](g.c, &kmsg.EndTxnRequest{Version: 5, TransactionalID: "x"}).ErrorCode
+		}},
 		"DescribeLogDirs": {acl.Describe, acl.Cluster, 31, 7, 0, func(g *guarded) int16 {
 			return kafkatest.Ask[*kmsg.DescribeLogDirsResponse](g.c, &kmsg.DescribeLogDirsRequest{Version: 4}).ErrorCode
 		}},
 		"status": {acl.Describe, acl.Cluster, 31, 7, 0, func(g *guarded) int16 { return int16(g.admin("status", "{}")) }},
 	} {
 		runGuarded(t, acl.Enforce, func(t *testing.T, g *guarded) {
+			g.Node.SetTransactions(true)
 			g.onRefresh(func() error { return errNoMajority })
 			unconfirmed := x.send(g)
 			g.wantEvents(map[string][]string{"CreateTopics": {"change CreateTopics Topic:new REQUEST_TIMED_OUT"}}[name]...)
@@ -435,5 +445,16 @@ func TestModeChangeDoesNotLockTheCallerOut(t *testing.T) {
 		g.grant(acl.Alter, acl.Cluster)
 		set("enforce", errcode.None, acl.Enforce)
 		set("off", errcode.None, acl.Off)
+	})
+}
+
+func TestDeniedTransactionalIDIsAudited(t *testing.T) {
+	runGuarded(t, acl.Enforce, func(t *testing.T, g *guarded) {
+		g.Node.SetTransactions(true)
+		kafkatest.RoundTrip(g.c, &kmsg.EndTxnRequest{TransactionalID: "x"})
+		g.wantEvents("denial EndTxn WRITE TransactionalId:x denied")
+		if len(g.Transactions.Requests) > 0 {
+			t.Errorf("the coordinator got %+v, want nothing", g.Transactions.Requests)
+		}
 	})
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/wire"
@@ -34,6 +35,11 @@ func ServedKeys() (keys []wire.Key) {
 		keys = append(keys, a.key)
 	}
 	return keys
+}
+
+// IsTransactional reports whether only a cluster with transactions serves an API.
+func IsTransactional(key wire.Key) bool {
+	return slices.ContainsFunc(apis, func(a api) bool { return a.key == key && a.transactional })
 }
 
 // ReservedBytes returns the memory reserved in all budgets of s.

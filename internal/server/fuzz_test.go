@@ -80,6 +80,8 @@ func FuzzResponses(f *testing.F) {
 		add(kafkatest.DeleteRecords(v, -1, 2, 5, -9))
 	}
 	add(kafkatest.Fetch(12, 0, 0))
+	add(&kmsg.AddPartitionsToTxnRequest{TransactionalID: "x", Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "t", Partitions: []int32{0, 2}}}})
+	add(&kmsg.ListTransactionsRequest{Version: 2, StateFilters: []string{"Empty", "x"}, TransactionalIDPattern: new("a{2}.*")})
 	add(kafkatest.DescribeProducers(true, "t", 0, 1, 2))
 	add(&kmsg.DescribeLogDirsRequest{Version: 4, Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: "t", Partitions: []int32{0, 1}}}})
 	add(&kmsg.DescribeTopicPartitionsRequest{
@@ -95,7 +97,11 @@ func FuzzResponses(f *testing.F) {
 			return
 		}
 		synctest.Test(t, func(t *testing.T) {
-			s, err := newServer(Config{}, fakenode.TwoPartitions(), slog.New(slog.DiscardHandler))
+			node := fakenode.TwoPartitions()
+			if a.transactional {
+				node.SetTransactions(true)
+			}
+			s, err := newServer(Config{}, node, slog.New(slog.DiscardHandler))
 			if err != nil {
 				t.Fatal(err)
 			}

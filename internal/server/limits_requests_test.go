@@ -153,6 +153,23 @@ var sizedAPIs = map[kmsg.Key]sizedAPI{
 			return kmsg.OffsetForLeaderEpochRequestTopic{Topic: t, Partitions: partitions}
 		})}
 	}, perPartition, errcode.None},
+	kmsg.AddPartitionsToTxn: {func(w workload) kmsg.Request {
+		return &kmsg.AddPartitionsToTxnRequest{Version: 3, TransactionalID: w.groups[0], Topics: each(w.topics, func(t string) kmsg.AddPartitionsToTxnRequestTopic {
+			return kmsg.AddPartitionsToTxnRequestTopic{Topic: t, Partitions: w.partitions}
+		})}
+	}, perPartition, errcode.None},
+	kmsg.AddOffsetsToTxn: {func(w workload) kmsg.Request {
+		return &kmsg.AddOffsetsToTxnRequest{Version: 4, TransactionalID: "x", Group: w.groups[0]}
+	}, once, errcode.None},
+	kmsg.EndTxn: {func(w workload) kmsg.Request {
+		return &kmsg.EndTxnRequest{Version: 5, TransactionalID: w.groups[0]}
+	}, once, errcode.None},
+	kmsg.DescribeTransactions: {func(w workload) kmsg.Request {
+		return &kmsg.DescribeTransactionsRequest{TransactionalIDs: w.groups}
+	}, perGroup, errcode.TransactionalIDNotFound},
+	kmsg.ListTransactions: {func(w workload) kmsg.Request {
+		return &kmsg.ListTransactionsRequest{Version: 2, StateFilters: w.groups, ProducerIDFilters: make([]int64, len(w.groups)), TransactionalIDPattern: new("a.*")}
+	}, once, errcode.None},
 	kmsg.DescribeACLs: {func(w workload) kmsg.Request {
 		return &kmsg.DescribeACLsRequest{Version: 3, ResourceName: &w.topics[0]}
 	}, once, errcode.SecurityDisabled},

@@ -66,6 +66,9 @@ func serve(t *testing.T, topics []string, req kmsg.Request) (o outcome) {
 		topics = nil
 	}
 	node := nodeWith(topics)
+	if server.IsTransactional(wire.Key(req.Key())) {
+		node.SetTransactions(true)
+	}
 	frame, resp := kafkatest.Frame(req, 1), req.ResponseKind()
 	synctest.Test(t, func(t *testing.T) {
 		h := servertest.Start(t, server.Config{}, node)

@@ -158,6 +158,7 @@ func (s *saslServer) wantLog(words ...string) {
 
 func TestLogin(t *testing.T) {
 	runSASL(t, server.Config{}, func(t *testing.T, s *saslServer) {
+		s.Node.SetTransactions(true)
 		for _, m := range passwordMechanisms("alice", "right") {
 			c := s.connect()
 			if resp := kafkatest.Ask[*kmsg.ApiVersionsResponse](c, &kmsg.ApiVersionsRequest{}); len(resp.ApiKeys) != len(server.ServedKeys()) {

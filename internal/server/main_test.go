@@ -34,5 +34,5 @@ var apis = new(Server).dispatchTable()
 
 // newServer returns a server on node whose coordinator is not started.
 func newServer(config Config, node *fakenode.Node, log *slog.Logger) (*Server, error) {
-	return New(config, node, fakenode.NewCoordinator(node, log), nil, log, time.Now)
+	return New(config, node, fakenode.NewCoordinator(node, log), new(fakenode.TransactionCoordinator), log, time.Now)
 }

@@ -49,6 +49,9 @@ func TestCodesMatchKafka(t *testing.T) {
 		UnsupportedSaslMechanism: "UNSUPPORTED_SASL_MECHANISM", IllegalSaslState: "ILLEGAL_SASL_STATE", SaslAuthenticationFailed: "SASL_AUTHENTICATION_FAILED",
 		ResourceNotFound: "RESOURCE_NOT_FOUND", DuplicateResource: "DUPLICATE_RESOURCE", UnacceptableCredential: "UNACCEPTABLE_CREDENTIAL",
 		TopicAuthorizationFailed: "TOPIC_AUTHORIZATION_FAILED", GroupAuthorizationFailed: "GROUP_AUTHORIZATION_FAILED",
+		InvalidTxnState: "INVALID_TXN_STATE", InvalidProducerIDMapping: "INVALID_PRODUCER_ID_MAPPING", ProducerFenced: "PRODUCER_FENCED",
+		InvalidTransactionTimeout: "INVALID_TRANSACTION_TIMEOUT", OperationNotAttempted: "OPERATION_NOT_ATTEMPTED",
+		UnstableOffsetCommit: "UNSTABLE_OFFSET_COMMIT", TransactionalIDNotFound: "TRANSACTIONAL_ID_NOT_FOUND",
 		MismatchedEndpointType: "MISMATCHED_ENDPOINT_TYPE", UnsupportedEndpointType: "UNSUPPORTED_ENDPOINT_TYPE",
 	} {
 		var e *kerr.Error

@@ -25,14 +25,15 @@ import (
 
 // Harness is a running server on a fake node.
 type Harness struct {
-	t           testing.TB
-	Node        *fakenode.Node
-	Server      *server.Server
-	Coordinator *coordinator.Coordinator // started only by RunWithCoordinator
-	Listener    *memnet.Listener
-	Log         *LogRecorder
-	Cancel      context.CancelFunc
-	Done        chan error
+	t            testing.TB
+	Node         *fakenode.Node
+	Server       *server.Server
+	Coordinator  *coordinator.Coordinator // started only by RunWithCoordinator
+	Transactions *fakenode.TransactionCoordinator
+	Listener     *memnet.Listener
+	Log          *LogRecorder
+	Cancel       context.CancelFunc
+	Done         chan error
 }
 
 // Start starts a server on node that accepts in-memory connections. The caller must call Stop.
@@ -47,11 +48,11 @@ func Start(t testing.TB, config server.Config, node *fakenode.Node) *Harness {
 // StartOn is like Start but serves l. The caller dials l itself instead of using Client.
 func StartOn(t testing.TB, config server.Config, node *fakenode.Node, l net.Listener) *Harness {
 	t.Helper()
-	h := &Harness{t: t, Node: node, Log: &LogRecorder{}, Done: make(chan error, 1)}
+	h := &Harness{t: t, Node: node, Transactions: new(fakenode.TransactionCoordinator), Log: &LogRecorder{}, Done: make(chan error, 1)}
 	log := slog.New(h.Log)
 	h.Coordinator = fakenode.NewCoordinator(node, log)
 	var err error
-	if h.Server, err = server.New(config, node, h.Coordinator, nil, log, time.Now); err != nil {
+	if h.Server, err = server.New(config, node, h.Coordinator, h.Transactions, log, time.Now); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
