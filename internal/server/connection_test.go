@@ -45,7 +45,7 @@ func TestMalformedFrameClosesItsConnection(t *testing.T) {
 		"an HTTP request":                 {[]byte("GET / HTTP/1.1\r\n\r\n"), false, "above the limit of 104857600"},
 		"produce above the limit":         {change(produce, 0, 0x06, 0x40, 0, 1), false, "above the limit of 104857600"},
 		"metadata above its limit":        {change(good, 0, 2, 0, 0, 1), false, "Metadata v9 has 33554433 bytes, above the limit of 33554432"},
-		"unknown API":                     {change(good, 4, 0, 24), false, "unknown API key 24"},
+		"unknown API":                     {change(good, 4, 0, 27), false, "unknown API key 27"},
 		"negative API":                    {change(good, 4, 0xff, 0xff), false, "unknown API key -1"},
 		"version too new":                 {change(good, 6, 0, 14), false, "unsupported Metadata version 14: supported versions are 0 to 13"},
 		"version too old":                 {change(good, 4, 0, 1, 0, 3), false, "unsupported Fetch version 3"},

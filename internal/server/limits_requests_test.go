@@ -164,6 +164,15 @@ var sizedAPIs = map[kmsg.Key]sizedAPI{
 	kmsg.EndTxn: {func(w workload) kmsg.Request {
 		return &kmsg.EndTxnRequest{Version: 5, TransactionalID: w.groups[0]}
 	}, once, errcode.None},
+	kmsg.TxnOffsetCommit: {func(w workload) kmsg.Request {
+		partitions := each(w.partitions, func(p int32) kmsg.TxnOffsetCommitRequestTopicPartition {
+			return kmsg.TxnOffsetCommitRequestTopicPartition{Partition: p}
+		})
+		topics := each(w.topics, func(t string) kmsg.TxnOffsetCommitRequestTopic {
+			return kmsg.TxnOffsetCommitRequestTopic{Topic: t, Partitions: partitions}
+		})
+		return &kmsg.TxnOffsetCommitRequest{Version: 5, TransactionalID: "x", Group: w.groups[0], Generation: -1, Topics: topics}
+	}, perPartition, errcode.None},
 	kmsg.DescribeTransactions: {func(w workload) kmsg.Request {
 		return &kmsg.DescribeTransactionsRequest{TransactionalIDs: w.groups}
 	}, perGroup, errcode.TransactionalIDNotFound},

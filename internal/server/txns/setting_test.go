@@ -141,14 +141,16 @@ func TestConnectionWithOutdatedVersionsIsClosed(t *testing.T) {
 }
 
 func TestFindCoordinatorNamesTheLeaderOfThePartition(t *testing.T) {
-	run(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+	node := fakenode.New()
+	node.AddBroker(8, "")
+	node.SetTransactions(true)
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		h.Node.CreateErr = metadata.ErrInvalidReplication
 		wantCodes(t, c, findRequest(), 15)
 		h.WantLog("failed to create the transaction state topic")
 		h.Node.CreateErr = nil
 		wantCodes(t, c, findRequest(), 0)
 
-		h.Node.AddBroker(8, "")
 		h.Node.SetLeader(metadata.TransactionsTopic, 'a'%5, 8, 4)
 		h.Node.SetLeader(metadata.TransactionsTopic, 'b'%5, -1, 4)
 		req := &kmsg.FindCoordinatorRequest{Version: 6, CoordinatorType: 1, CoordinatorKeys: []string{"a", "b", "c"}}
