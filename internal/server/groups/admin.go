@@ -23,7 +23,7 @@ func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error
 	caller, done := h.readingCallerOf(c)
 	defer done()
 	listed, err := []store.Listed(nil), coordinator.ErrLoading
-	if !h.hasLeaderlessOffsetsPartition() {
+	if !h.HasLeaderlessPartition(metadata.OffsetsTopic) {
 		listed, err = h.coordinator.List(caller)
 	}
 	wantsState, wantsType := filterOf(req.StatesFilter), filterOf(req.TypesFilter)
@@ -49,19 +49,6 @@ func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error
 		row.Group, row.ProtocolType, row.GroupState, row.GroupType = g.Group, g.ProtocolType, g.State, g.Type
 		return row
 	})
-}
-
-// hasLeaderlessOffsetsPartition reports whether a partition of __consumer_offsets has no known
-// leader, so that no node would list its consumer groups. It ignores partitions that are offline on
-// this node.
-func (h *Handler) hasLeaderlessOffsetsPartition() bool {
-	topic, ok := h.Node.Topics().ByName(metadata.OffsetsTopic)
-	for i := int32(0); ok && int(i) < len(topic.Partitions); i++ {
-		if p, here := h.Node.Partition(topic.ID, i); (!here || p.Status().Offline == nil) && !h.Node.Leadership(topic, i).Ready {
-			return true
-		}
-	}
-	return false
 }
 
 // filterOf returns a function that reports whether filter is empty or contains a value, ignoring
