@@ -49,7 +49,21 @@ func startOnceMQ(t *testing.T) (addr string) {
 			t.Error(err)
 		}
 	})
+	enableTransactions(t, b.Addr())
 	return b.Addr()
+}
+
+func enableTransactions(t *testing.T, addr string) {
+	admin, err := login(addr, adminUser)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer admin.Close()
+	req := setConfigs([]config{{kmsg.ConfigResourceTypeBroker, "", "transactions.enable"}}).(*kmsg.IncrementalAlterConfigsRequest)
+	req.Resources[0].Configs[0].Value = new("true")
+	if resp, err := admin.exchange(req); resp == nil || summarize(resp, nil) != "[ok]" {
+		t.Fatalf("enable transactions: %+v, %v", resp, err)
+	}
 }
 
 func TestEveryAPIIsAuthorizedAsInKafka(t *testing.T) {

@@ -75,7 +75,9 @@ var readingCases = []testCase{
 	}},
 
 	{kmsg.FindCoordinator, "", 0, needs(onGroup(describe)), func(*fixture) kmsg.Request { return findCoordinator(0, groups...) }},
-	{kmsg.FindCoordinator, "transactional ID", 1, nil, func(*fixture) kmsg.Request { return findCoordinator(1, "transaction") }},
+	{kmsg.FindCoordinator, "transactional ID", 1, needs(onTransaction(describe)), func(*fixture) kmsg.Request { return findCoordinator(1, transactionalIDs...) }},
+	{kmsg.DescribeTransactions, "", 0, needs(onTransaction(describe), onTopic(describe)), describeTransactions},
+	{kmsg.ListTransactions, "", 0, needs(onTransaction(describe)), listTransactions},
 	{kmsg.OffsetFetch, "", 0, needs(onGroup(describe), onTopic(describe)), func(f *fixture) kmsg.Request { return offsetFetch(f.topics(), groups...) }},
 	{kmsg.OffsetFetch, "all topics", 2, needs(onGroup(describe), onTopic(describe)), func(*fixture) kmsg.Request { return offsetFetch(nil, groups...) }},
 	{kmsg.DescribeGroups, "", 0, needs(onGroup(describe)), func(*fixture) kmsg.Request {
@@ -108,7 +110,6 @@ var changingCases = []testCase{
 	{kmsg.Produce, "acks=0", 3, needs(onTopic(write)), func(f *fixture) kmsg.Request { return produce(0, "new", f.own) }},
 	{kmsg.InitProducerID, "", 0, needs(onTopic(write)), func(*fixture) kmsg.Request { return initProducerID(nil) }},
 	{kmsg.InitProducerID, "by the cluster's right", 0, needs(onCluster(idempotentWrite)), func(*fixture) kmsg.Request { return initProducerID(nil) }},
-	{kmsg.InitProducerID, "transactional ID", 0, nil, func(*fixture) kmsg.Request { return initProducerID(new("transaction")) }},
 	{kmsg.DeleteRecords, "", 0, needs(onTopic(remove)), deleteRecords},
 
 	{kmsg.Metadata, "auto-creation", 0, needs(onTopic(describe), onTopic(create)), autoCreate},
@@ -150,6 +151,18 @@ var changingCases = []testCase{
 	{kmsg.DeleteGroups, "", 0, needs(onGroup(remove)), func(f *fixture) kmsg.Request {
 		return &kmsg.DeleteGroupsRequest{Groups: []string{f.spareGroup(), missingGroup, otherGroup}}
 	}},
+
+	{kmsg.InitProducerID, "transactional ID", 0, needs(onTransaction(write)), func(f *fixture) kmsg.Request { return initProducerID(new(f.unusedName())) }},
+	{kmsg.AddPartitionsToTxn, "", 0, needs(onTransaction(write), onTopic(write)), func(f *fixture) kmsg.Request { return f.spareProducer().addPartitions(f.own) }},
+	{kmsg.AddPartitionsToTxn, "with a denied topic", 0, needs(onTransaction(write), onTopic(write)), func(f *fixture) kmsg.Request {
+		return f.spareProducer().addPartitions(f.topics()...)
+	}},
+	{kmsg.Produce, "in a transaction", 3, needs(onTransaction(write), onTopic(write)), func(f *fixture) kmsg.Request { return f.spareProducer().produce(f.topics()...) }},
+	{kmsg.AddOffsetsToTxn, "", 0, needs(onTransaction(write), onGroup(read)), func(f *fixture) kmsg.Request { return f.spareProducer().addOffsets(idleGroup) }},
+	{kmsg.TxnOffsetCommit, "", 0, needs(onTransaction(write), onGroup(read), onTopic(read)), func(f *fixture) kmsg.Request {
+		return f.spareProducer().commitOffsets(idleGroup, f.topics()...)
+	}},
+	{kmsg.EndTxn, "", 0, needs(onTransaction(write)), func(f *fixture) kmsg.Request { return f.spareProducer().commit() }},
 
 	{kmsg.CreateACLs, "", 0, needs(onCluster(alter)), func(*fixture) kmsg.Request { return createACLs(literalACL("new")) }},
 	{kmsg.DeleteACLs, "", 0, needs(onCluster(alter)), func(f *fixture) kmsg.Request { return deleteACLs(filterOf(f.spareACL())) }},

@@ -47,14 +47,17 @@ type fixture struct {
 	admin conn
 	apis  map[kmsg.Key]versions
 	err   error
-	last  string // the summary of the last response to the super user
+	last  string // the summary of the last response to ask
 
 	own, other topic
 	names      map[[16]byte]string // of topics, by ID
 	member     string              // of activeGroup
+	planted    producer            // of ownTransaction
 
 	// version is that of the request that is being built.
 	version int16
+	// askAsCaller is like ask for the caller of that request.
+	askAsCaller func(kmsg.Request) kmsg.Response
 	// mayChange is set while the caller may have the right to change things. Requests that could
 	// not be repeated then get spare topics and consumer groups.
 	mayChange bool
@@ -77,13 +80,17 @@ func (f *fixture) await(what string, ready func() bool) {
 // ask sends a request as the super user, at the given version or else the highest. It returns an
 // empty response after a failure.
 func (f *fixture) ask(req kmsg.Request, version ...int16) kmsg.Response {
+	return f.askOn(f.admin, req, version...)
+}
+
+func (f *fixture) askOn(c conn, req kmsg.Request, version ...int16) kmsg.Response {
 	req.SetVersion(append(version, min(f.apis[kmsg.Key(req.Key())].max, req.MaxVersion()))[0])
 	if f.err != nil {
 		return req.ResponseKind()
 	}
-	resp, err := f.admin.exchange(req)
+	resp, err := c.exchange(req)
 	if resp == nil {
-		f.err = errors.Join(fmt.Errorf("%s as the super user: no response", kmsg.NameForKey(req.Key())), err)
+		f.err = errors.Join(fmt.Errorf("%s for the fixture: no response", kmsg.NameForKey(req.Key())), err)
 		return req.ResponseKind()
 	}
 	f.last = summarize(resp, nil)
@@ -100,12 +107,14 @@ func (f *fixture) do(req kmsg.Request, version ...int16) (resp kmsg.Response) {
 	return resp
 }
 
-// newFixture plants topics, consumer groups, an ACL and a quota, and creates the callers.
+// newFixture plants topics, consumer groups, transactions, an ACL and a quota, and creates the
+// callers.
 func newFixture(ctx context.Context, admin conn, callers []caller) (*fixture, error) {
 	f := &fixture{ctx: ctx, admin: admin, apis: make(map[kmsg.Key]versions), names: map[[16]byte]string{missingTopic.ID: missingTopic.Name}}
 	for _, api := range f.ask(apiVersionsRequest(), 3).(*kmsg.ApiVersionsResponse).ApiKeys {
 		f.apis[kmsg.Key(api.ApiKey)] = versions{api.MinVersion, api.MaxVersion}
 	}
+	f.apis[kmsg.AddPartitionsToTxn] = versions{0, 3} // only Kafka's brokers send later ones
 	users, acls := []upsertion{credential(plantedUser, password)}, []acl{plantedACL}
 	for _, c := range callers {
 		user := users[0]
@@ -127,6 +136,7 @@ func newFixture(ctx context.Context, admin conn, callers []caller) (*fixture, er
 	f.member = f.join(activeGroup)
 	f.subscribe(ownReaders, f.own)
 	f.subscribe(otherReaders, f.other)
+	f.plantTransactions()
 	return f, f.err
 }
 
@@ -206,7 +216,8 @@ func (f *fixture) spareACL() acl {
 // secrets returns what a response to a caller without rights may hold only if the request did.
 func (f *fixture) secrets() []string {
 	return []string{f.own.Name, f.other.Name, string(f.own.ID[:]), string(f.other.ID[:]),
-		activeGroup, idleGroup, otherGroup, ownReaders, f.member, plantedUser, plantedACL.ResourceName, plantedRecord, plantedAssignment}
+		activeGroup, idleGroup, otherGroup, ownReaders, ownTransaction, otherTransaction, f.member,
+		plantedUser, plantedACL.ResourceName, plantedRecord, plantedAssignment}
 }
 
 // catchUp returns once the broker has applied every change that it has acknowledged.
@@ -228,7 +239,7 @@ func (f *fixture) state() (lines []string) {
 		metadata(), listOffsetsAt(-1, f.topics()...), listOffsetsAt(-2, f.topics()...),
 		describeTopicConfigs(f), describeBrokerConfigs(f), describeConfigsOf(groupConfigs()),
 		new(kmsg.ListGroupsRequest), &kmsg.DescribeGroupsRequest{Groups: []string{activeGroup}}, offsetFetch(nil, groups...),
-		describeACLs(anyACL), describeUsers(), describeQuotas(false),
+		describeACLs(anyACL), describeUsers(), describeQuotas(false), describeTransactions(f), listTransactions(f),
 	} {
 		lines = flatten(lines, kmsg.NameForKey(req.Key()), reflect.ValueOf(f.ask(req)))
 	}

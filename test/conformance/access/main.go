@@ -42,6 +42,7 @@ const runTimeout = 5 * time.Minute
 
 // settings are those of both brokers.
 var settings = []string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1", "connections.max.reauth.ms=3600000",
+	"transaction.state.log.num.partitions=1",
 	// No member expires during a run.
 	"group.consumer.session.timeout.ms=1800000", "group.consumer.max.session.timeout.ms=1800000"}
 
@@ -51,6 +52,7 @@ var kafkaSettings = []string{
 	"super.users=User:" + adminUser + ";User:ANONYMOUS",
 	"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,REPLICATION:PLAINTEXT,CONTROLLER:PLAINTEXT",
 	"sasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512,PLAIN,OAUTHBEARER",
+	"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
 	jaas("scram-sha-256", "scram.ScramLoginModule required"),
 	jaas("scram-sha-512", "scram.ScramLoginModule required"),
 	jaas("plain", fmt.Sprintf("plain.PlainLoginModule required user_%s=%q", adminUser, password)),

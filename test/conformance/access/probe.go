@@ -110,6 +110,7 @@ func (p *prober) record(r row, outcome string, err error) {
 func (p *prober) probeCase(c testCase, callers ...caller) {
 	api, ok := p.apis[c.key]
 	for _, who := range callers {
+		p.askAsCaller = func(req kmsg.Request) kmsg.Response { return p.askAs(who, req) }
 		for p.version = max(api.min, c.since); ok && p.err == nil && p.version <= min(api.max, c.key.Request().MaxVersion()); p.version++ {
 			req, r := c.request(p.fixture), row{c.name(), who.name, p.version}
 			req.SetVersion(p.version)
@@ -141,16 +142,27 @@ func (p *prober) sendOnce(r row, who caller, req kmsg.Request) {
 	p.exchange(r, c, req)
 }
 
-// send sends a request on the caller's connection, which it opens if necessary.
-func (p *prober) send(r row, who caller, req kmsg.Request) {
+// connOf returns the caller's connection, which it opens if necessary, and whether there is one.
+func (p *prober) connOf(who caller) (conn, bool) {
 	c, ok := p.conns[who.name]
 	if !ok {
 		if c, p.err = p.connect(who); p.err != nil {
-			return
+			return c, false
 		}
 		p.conns[who.name] = c
 	}
-	if !p.exchange(r, c, req) {
+	return c, true
+}
+
+// askAs is fixture.ask on the caller's connection.
+func (p *prober) askAs(who caller, req kmsg.Request) kmsg.Response {
+	c, _ := p.connOf(who)
+	return p.askOn(c, req)
+}
+
+// send sends a request on the caller's connection.
+func (p *prober) send(r row, who caller, req kmsg.Request) {
+	if c, ok := p.connOf(who); ok && !p.exchange(r, c, req) {
 		_ = c.Close()
 		delete(p.conns, who.name)
 	}

@@ -28,7 +28,7 @@ func produce(acks int16, value string, topics ...topic) kmsg.Request {
 }
 
 func initProducerID(transactionalID *string) kmsg.Request {
-	return &kmsg.InitProducerIDRequest{TransactionalID: transactionalID, TransactionTimeoutMillis: timeoutMillis, ProducerID: -1, ProducerEpoch: -1}
+	return &kmsg.InitProducerIDRequest{TransactionalID: transactionalID, TransactionTimeoutMillis: transactionTimeoutMillis, ProducerID: -1, ProducerEpoch: -1}
 }
 
 func fetch(f *fixture, sessionEpoch int32) *kmsg.FetchRequest {

@@ -7,13 +7,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ownPrefix starts the names of the topics and consumer groups on which callers get rights.
+// ownPrefix starts the names of the resources on which callers get rights.
 const ownPrefix = "own-"
 
 // callerPrefix starts the user names of all callers but the super user.
 const callerPrefix = "caller."
 
-// right is an operation on the cluster, or on the topics or consumer groups with ownPrefix.
+// right is an operation on the cluster, or on the resources of one type with ownPrefix.
 type right struct {
 	resource  kmsg.ACLResourceType
 	operation kmsg.ACLOperation
@@ -23,7 +23,13 @@ func onTopic(op kmsg.ACLOperation) right   { return right{kmsg.ACLResourceTypeTo
 func onGroup(op kmsg.ACLOperation) right   { return right{kmsg.ACLResourceTypeGroup, op} }
 func onCluster(op kmsg.ACLOperation) right { return right{kmsg.ACLResourceTypeCluster, op} }
 
-func onAll(op kmsg.ACLOperation) []right { return []right{onTopic(op), onGroup(op), onCluster(op)} }
+func onTransaction(op kmsg.ACLOperation) right {
+	return right{kmsg.ACLResourceTypeTransactionalId, op}
+}
+
+func onAll(op kmsg.ACLOperation) []right {
+	return []right{onTopic(op), onGroup(op), onCluster(op), onTransaction(op)}
+}
 
 func (r right) String() string {
 	return strings.ToLower(r.resource.String()) + ":" + r.operation.String()

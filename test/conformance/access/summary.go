@@ -47,7 +47,7 @@ func summarizeField(name string, v reflect.Value, names map[[16]byte]string) str
 		return ""
 	}
 	switch name {
-	case "Topic", "Group", "Key", "ResourceName", "User", "Type", "Name", "Feature", "Mechanism", "Iterations", "Value":
+	case "Topic", "Group", "TransactionalID", "Key", "ResourceName", "User", "Type", "Name", "Feature", "Mechanism", "Iterations", "Value":
 		return fmt.Sprint(v)
 	case "ConfigErrorCode":
 		return "configs:" + codeName(v.Int())
