@@ -129,6 +129,7 @@ integration: tools
 	go run ./test/conformance/groups
 	go run ./test/chaos/groups --protocol consumer --kills 10 --nodes 3 --groups 20
 	go run ./test/conformance/access
+	go run ./test/conformance/transactions
 	test/install-tools mariadb
 	go run ./test/conformance/apps
 
