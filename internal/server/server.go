@@ -71,8 +71,8 @@ type Server struct {
 // Config holds the broker settings that the server and its handlers use.
 type Config = request.Config
 
-// New returns a server for node and its coordinators, with now as its clock. transactions may be nil
-// if the cluster never has any. New fails if a setting is out of range. The server accepts no
+// New returns a server for node and its coordinators, with now as its clock. transactions may be
+// nil if the cluster never has any. New fails if a setting is out of range. The server accepts no
 // connection until Serve.
 func New(config Config, node request.Node, coord *coordinator.Coordinator, transactions txns.Coordinator, log *slog.Logger, now func() time.Time) (*Server, error) {
 	env, err := request.NewEnv(config, node, log, now)

@@ -50,8 +50,8 @@ type Session struct {
 	Revoked func(*metadata.Users) bool
 	// Expiry is when the client must have re-authenticated, or zero. Only handlers may read it.
 	Expiry time.Time
-	// MissedTransactions means that the latest ApiVersions response lacked the transaction APIs. Only
-	// handlers may use it.
+	// MissedTransactions means that the latest ApiVersions response lacked the transaction APIs.
+	// Only handlers may use it.
 	MissedTransactions bool
 }
 
