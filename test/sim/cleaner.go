@@ -24,6 +24,15 @@ var cleanerBugs = []testedBug{
 	{"cleaner: records without a key are skipped", cleanerDir + "pass.go", []edit{
 		{"p.unmapped = min(p.unmapped, r.Offset)", ""},
 	}, cleanerModel},
+	{"cleaner: an aborted batch stays", cleanerDir + "pass.go", []edit{
+		{"if aborted(h) {", "if aborted(h) && h.NextOffset() < p.Target {"},
+	}, cleanerModel},
+	{"cleaner: a marker supersedes a record with its key", cleanerDir + "pass.go", []edit{
+		{"b == nil || h.Control()", "b == nil"},
+	}, cleanerModel},
+	{"cleaner: a marker that was the last batch stays", cleanerDir + "rewrite.go", []edit{
+		{"f.Next < p.from || f.Next > p.newest", "true"},
+	}, "TestStepsEndingInTransactionsLeaveTheSameRecords"},
 	{"cleaner: a large batch forgets its earlier rounds", cleanerDir + "pass.go", []edit{
 		{"p.superseded[i/64] |= 1 << (i % 64)", "_ = i"},
 	}, cleanerModel},

@@ -97,11 +97,34 @@ func (p *Replica) reportCleaningDue() {
 // permission, and a replica removes records only while its current settings agree. The exception is
 // the compaction mark: the leader has already removed those records, and this replica cannot serve
 // the offsets below it until it has done the same (invariant 15).
+//
+// No leader sets a target above the last stable offset. But the loss of a marker reopens its
+// transaction, whose records must not enter the prefix before it has ended again.
 func goalOf(status *Status, compact bool) cleaner.Goal {
+	goal := cleaner.Goal{Start: status.LogStart, Target: status.Compaction.Target, Floor: status.Compaction.Floor}
 	if !compact {
-		return cleaner.Goal{Start: status.LogStart, Target: status.Compaction.Mark}
+		goal.Target, goal.Floor = status.Compaction.Mark, 0
 	}
-	return cleaner.Goal{Start: status.LogStart, Target: status.Compaction.Target, Floor: status.Compaction.Floor}
+	if status.OpenTransactions > 0 {
+		goal.Target, goal.Floor = min(goal.Target, status.LastStable), min(goal.Floor, status.LastStable)
+	}
+	return goal
+}
+
+// errFrameMissing fails a pass that cannot tell which records are aborted.
+var errFrameMissing = errors.New("the log lacks the list of aborted transactions for these offsets")
+
+// abortedIn returns cleaner.Goal.Aborted for a pass that began with a status, after a number of
+// installed snapshots.
+func (p *Replica) abortedIn(status *Status, installs uint32) func(from, to batch.Offset) (func(batch.Header) bool, error) {
+	stable := StableLog{p, status.LastStable, status.aborted}
+	return func(from, to batch.Offset) (func(batch.Header) bool, error) {
+		ranges, err := stable.abortedBetween(from, to)
+		if errors.Is(err, seglog.ErrOutOfRange) && from >= p.obsoleteBefore() && p.sm.installs.Load() == installs {
+			err = errFrameMissing // nothing has overtaken the pass, so the next one would fail too
+		}
+		return ranges.Contain, err
+	}
 }
 
 // passRules are the settings that limit what a pass removes. A pass ends when they change.
@@ -192,6 +215,7 @@ func (p *Replica) Clean(ctx context.Context, options cleaner.Options) (cleaner.S
 		}
 		return context.Cause(ctx)
 	}
+	goal.Aborted = p.abortedIn(&status, installs)
 	stats, err := cleaner.Run(p.prefix, p.log, goal, options)
 	announce()
 	if err = p.passError(err); !errors.Is(err, ErrInterrupted) && ctx.Err() == nil {

@@ -79,8 +79,8 @@ func (p *stateMachine) checkCompaction(now time.Time, check compactionCheck) {
 	p.appendTimes.fill(now, runs)
 	in := compactionInput{
 		settings: p.settings.Compaction, applied: p.compaction, wall: now.UnixMilli(), logTime: p.logTime(now),
-		segments: runs[len(manifest.Files):], logStart: p.LogStart(), highWatermark: p.highWatermark,
-		limit: min(check.limit, p.lastStable()), needed: p.raft.NeededCleanPoint(), oldestDirty: check.oldestDirty, oldestActive: check.oldestActive,
+		segments: runs[len(manifest.Files):], logStart: p.LogStart(), lastStable: p.lastStable(),
+		limit: check.limit, needed: p.raft.NeededCleanPoint(), oldestDirty: check.oldestDirty, oldestActive: check.oldestActive,
 		cleanPoint: manifest.CleanPoint, prefixBytes: manifest.Bytes(),
 		tombstones: manifest.Floor >= p.compaction.Floor &&
 			slices.ContainsFunc(manifest.Files, func(f prefix.File) bool { return f.OldestTombstone >= 0 }),

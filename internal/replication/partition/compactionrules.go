@@ -45,9 +45,10 @@ type compactionInput struct {
 	// mark.
 	staleness time.Duration
 
-	segments                []seglog.SegmentInfo
-	logStart, highWatermark batch.Offset
-	// limit is the highest target that the other nodes and the last stable offset allow.
+	segments []seglog.SegmentInfo
+	// No target passes lastStable, since a pass must know which records are aborted.
+	logStart, lastStable batch.Offset
+	// limit is the highest target that the other nodes allow.
 	limit batch.Offset
 	// needed is the clean point without which a follower cannot get a snapshot, or 0.
 	needed batch.Offset
@@ -87,7 +88,7 @@ func decideCompaction(in compactionInput) compactionDecision {
 	switch waited := in.logTime - d.next.MarkTime; {
 	case d.next.Mark == d.next.Floor:
 		// After a forced recovery the clean point can be above the applied target.
-		if mark := min(in.cleanPoint, in.highWatermark); in.tombstones && mark > d.next.Mark {
+		if mark := min(in.cleanPoint, in.lastStable); in.tombstones && mark > d.next.Mark {
 			d.next.Mark, d.next.Target, d.newMark = mark, max(d.next.Target, mark), true
 		}
 	// The staleness is capped so that a short retention, as in tests of applications, stays short.
@@ -117,7 +118,7 @@ func (in compactionInput) dirtyStart() batch.Offset { return max(in.applied.Targ
 // beyond max.compaction.lag.ms or hold up a snapshot, and otherwise the applied target.
 func (in compactionInput) target() batch.Offset {
 	from := in.dirtyStart()
-	end := in.settings.cleanableBefore(in.wall, in.segments, from, min(in.highWatermark, in.limit))
+	end := in.settings.cleanableBefore(in.wall, in.segments, from, min(in.lastStable, in.limit))
 	if end <= from {
 		return in.applied.Target
 	}

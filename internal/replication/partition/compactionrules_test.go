@@ -40,7 +40,7 @@ func compactedInput() compactionInput {
 			{FirstOffset: 200, NextOffset: 300, Bytes: 1000, MaxTimestamp: wallMs - 20*minuteMs},
 			{FirstOffset: 300, NextOffset: 350, Bytes: 500, MaxTimestamp: wallMs - 10*minuteMs},
 		},
-		highWatermark: 350, limit: math.MaxInt64,
+		lastStable: 350, limit: math.MaxInt64,
 		oldestDirty: wallMs - 40*minuteMs, oldestActive: wallMs - 15*minuteMs,
 		cleanPoint: 100, prefixBytes: 2000,
 	}
@@ -75,7 +75,7 @@ func TestCompactionRulesForTarget(t *testing.T) {
 			in.applied.Target, in.cleanPoint, in.prefixBytes = 150, 150, 1600
 		}, decision{next: offsets{Target: 150}}},
 		{"deleted records are not dirty", func(in *compactionInput) { in.logStart, in.prefixBytes = 300, 0 }, targetStays},
-		{"uncommitted segments stay", func(in *compactionInput) { in.highWatermark, in.prefixBytes = 299, 0 }, decision{next: offsets{Target: 200}}},
+		{"uncommitted segments stay", func(in *compactionInput) { in.lastStable, in.prefixBytes = 299, 0 }, decision{next: offsets{Target: 200}}},
 		{"the majority's limit", func(in *compactionInput) { in.limit, in.prefixBytes = 200, 0 }, decision{next: offsets{Target: 200}}},
 		{"no majority", func(in *compactionInput) { in.limit, in.prefixBytes = 0, 0 }, targetStays},
 		{"a follower waits for a snapshot", func(in *compactionInput) { in.needed = 200 }, decision{next: offsets{Target: 300}}},

@@ -14,19 +14,25 @@
 // A filtered batch keeps its base offset, base timestamp, term, producer and codec. An empty one is
 // dropped, since some clients fail on a run of them.
 //
+// The batches of aborted transactions are neither mapped nor kept, so the prefix has only records
+// that every consumer may read. Markers then say nothing, and go too.
+//
 // # Invariants
 //
 //  1. Only records below the target are removed. A record goes only because of a newer record of
-//     its key below the target, because of the log start offset, or as a tombstone below the
-//     tombstone floor.
+//     its key below the target that is not aborted, because of the log start offset, as a tombstone
+//     below the tombstone floor, or because it is aborted or a marker.
 //  2. A tombstone goes only with or after all older records of its key, even if a pass fails or the
 //     machine crashes: below the clean point no key occurs twice.
-//  3. The newest record below the target stays, even if it is a tombstone below the tombstone floor
-//     or the log starts in a gap behind it, and a batch that keeps its last record keeps its end.
-//     So consumers reach the end of the log.
-//  4. Records without a key, and batches that do not parse, stay.
+//  3. The newest record below the target stays, even if it is a marker or a tombstone below the
+//     tombstone floor, or the log starts in a gap behind it, and a batch that keeps its last record
+//     keeps its end. So consumers reach the end of the log. If that record is aborted it goes, since
+//     its marker is still to come.
+//  4. Records without a key, and batches that do not parse, stay unless they are aborted.
 //  5. Once nothing is Due, the records from the log start offset depend only on the log, the target
 //     and the tombstone floor, however the passes were cut. The files and their compression may
 //     differ.
-//  6. Besides the map, a pass holds a few copies of one batch and about 1 MiB of buffers.
+//  6. Besides the map, a pass holds a few copies of one batch, about 1 MiB of buffers, and the
+//     aborted transactions of one read of the log.
+//  7. The prefix has no aborted batch, and only its last batch can be a marker.
 package cleaner

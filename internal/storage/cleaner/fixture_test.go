@@ -66,6 +66,7 @@ type row struct {
 	keyed     bool
 	key       string
 	tombstone bool
+	marker    bool
 	content   string // all else
 }
 
@@ -86,7 +87,7 @@ func rowsOf(t testing.TB, b []byte) (rows []row) {
 	}
 	origin := fmt.Sprint(h.BaseOffset, h.Term, h.Attributes, h.BaseTimestamp, h.ProducerID, h.ProducerEpoch, h.BaseSequence, h.AppendTime())
 	for r := range record.All(plain, h) {
-		rows = append(rows, row{r.Offset, r.Key != nil, string(r.Key), r.Key != nil && r.Value == nil, origin + string(r.Encoded)})
+		rows = append(rows, row{r.Offset, r.Key != nil && !h.Control(), string(r.Key), r.Key != nil && r.Value == nil, h.Control(), origin + string(r.Encoded)})
 	}
 	if last := rows[len(rows)-1].offset; last != h.LastOffset() || h.AppendTime() == 0 && h.MaxTimestamp != times.Newest {
 		t.Fatalf("header %+v, but the last record has offset %d and the newest timestamp is %d", h, last, times.Newest)
@@ -107,6 +108,9 @@ type history struct {
 	log  *seglog.Log
 	rows []row
 	ends []batch.Offset // of the batches
+	// aborted has the base offsets of aborted batches, which have no rows. It is nil for a history
+	// without transactions.
+	aborted map[batch.Offset]bool
 }
 
 func newHistory(t testing.TB, fsys vfs.FS, dir string) *history {
@@ -157,7 +161,32 @@ func (h *history) appendRandom(rng *rand.Rand, keys int) {
 	case 2, 3: // the other codecs take long to set up
 		b = snappy.Compress(b)
 	}
-	h.append(b)
+	if h.aborted == nil {
+		h.append(b)
+		return
+	}
+	switch rng.IntN(8) {
+	case 0, 1:
+		h.aborted[h.end()] = true
+		h.store(kafkatest.Transactional(b))
+	case 2, 3:
+		h.append(kafkatest.Transactional(b))
+	case 4, 5:
+		marker, _ := batch.NewMarker(7, 2, rng.IntN(2) == 0, 1, testBaseTimestamp)
+		batch.SetOffsetAndTerm(marker, h.end(), testTerm)
+		h.append(marker)
+	case 6: // the key of a marker
+		h.append(encode(h.end(), kmsg.Record{Key: []byte{0, 0, 0, byte(rng.IntN(2))}, Value: []byte("v")}))
+	default:
+		h.append(b)
+	}
+}
+
+// abortedBetween is Goal.Aborted. It knows only the offsets that it was asked for.
+func (h *history) abortedBetween(from, to batch.Offset) (func(batch.Header) bool, error) {
+	return func(b batch.Header) bool {
+		return h.aborted[b.BaseOffset] && b.NextOffset() > from && b.BaseOffset < to
+	}, nil
 }
 
 // compacted is the model: the rows that remain in a prefix that has reached a goal.
@@ -170,7 +199,7 @@ func (h *history) compacted(g Goal) []row {
 	}
 	return slices.DeleteFunc(slices.Clone(h.rows), func(r row) bool {
 		return r.offset < g.Start || r.offset >= g.Target || r.keyed && newest[r.key] != r.offset ||
-			r.tombstone && r.offset < g.Floor && r.offset != g.Target-1
+			(r.marker || r.tombstone && r.offset < g.Floor) && r.offset != g.Target-1
 	})
 }
 

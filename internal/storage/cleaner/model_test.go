@@ -45,14 +45,18 @@ func (h *history) advance(rng *rand.Rand, keys int, g Goal) Goal {
 }
 
 // Replicas that clean at different moments, with tiny maps and files, and whose passes are canceled
-// anywhere, never lose or resurrect a record, and all end with the model's records.
+// anywhere, never lose or resurrect a record, and all end with the model's records. The last third
+// of the histories have transactions.
 func TestRandomHistoriesMatchTheModel(t *testing.T) {
-	for seed := range *seeds {
+	for seed := range *seeds * 3 / 2 {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(uint64(seed), 0))
 			h, keys := newHistory(t, memfs.New(), "/log"), 1+rng.IntN(40)
 			replicas := []*replica{newReplica(h), newReplica(h)}
 			var g Goal
+			if seed >= *seeds {
+				h.aborted, g.Aborted = map[batch.Offset]bool{}, h.abortedBetween
+			}
 			for round := 8; round >= 0; round-- {
 				earlier := g
 				g = h.advance(rng, keys, g)

@@ -25,6 +25,10 @@ type Goal struct {
 	Target batch.Offset
 	// Floor is the tombstone floor: tombstones below it are removed. It is at most Target.
 	Floor batch.Offset
+	// Aborted returns a test for whether a batch between the offsets from and to belongs to an aborted
+	// transaction. All transactions below Target must have ended. It is called only for a part of
+	// the log that has transactional batches, and its error ends the pass.
+	Aborted func(from, to batch.Offset) (func(batch.Header) bool, error)
 }
 
 // Options holds the limits of a pass. They do not affect which records remain in the end.
@@ -64,10 +68,7 @@ func Due(m prefix.Manifest, goal Goal) bool {
 // newestOffset returns the position of the record that invariant 3 protects. The prefix may be
 // ahead of the target, after a restart or a snapshot.
 func newestOffset(m prefix.Manifest, goal Goal) batch.Offset {
-	if m.CleanPoint < goal.Target || len(m.Files) == 0 {
-		return goal.Target - 1
-	}
-	return m.Files[len(m.Files)-1].Next - 1
+	return max(m.CleanPoint, goal.Target) - 1
 }
 
 // isExpired reports whether the tombstone at a position is removed. -1 is no tombstone.
@@ -113,8 +114,8 @@ type pass struct {
 // must have only one pass at a time.
 //
 // After an error the prefix is valid, and keeps the progress that was published. Errors wrap those
-// of Options.Pace, the store and the log. prefix.ErrSuperseded and seglog.ErrOutOfRange mean that a
-// snapshot or retention has overtaken the pass.
+// of Options.Pace, Goal.Aborted, the store and the log. prefix.ErrSuperseded and
+// seglog.ErrOutOfRange mean that a snapshot or retention has overtaken the pass.
 func Run(store *prefix.Store, log *seglog.Log, goal Goal, o Options) (Stats, error) {
 	changes := store.BeginPass()
 	defer changes.Close()
@@ -154,6 +155,10 @@ func (p *pass) run() error {
 // offset of the first record that did not fit.
 func (p *pass) mapLog(next batch.Offset) (batch.Offset, error) {
 	err := p.eachLogBatch(p.from, p.Target, func(h batch.Header, b []byte) error {
+		if b == nil || h.Control() { // a marker's key is its type, which a record may have too
+			p.end = h.NextOffset()
+			return nil
+		}
 		defer p.filter.Release()
 		plain, err := p.filter.Parse(b, h)
 		if err != nil {
@@ -214,8 +219,11 @@ func positions(h batch.Header) func(*record.Record) batch.Offset {
 	}
 }
 
-// survives reports whether the record at a position stays.
-func (p *pass) survives(r *record.Record, position batch.Offset) bool {
+// survives reports whether the record at a position in the batch h stays.
+func (p *pass) survives(h *batch.Header, r *record.Record, position batch.Offset) bool {
+	if h.Control() {
+		return position == p.newest
+	}
 	if r.Key == nil {
 		return true
 	}
@@ -232,7 +240,7 @@ func (p *pass) survives(r *record.Record, position batch.Offset) bool {
 }
 
 // eachLogBatch calls visit with the batches that hold the offsets from from to limit, until it
-// returns an error or errStop.
+// returns an error or errStop. It passes only the header of an aborted batch, with nil.
 func (p *pass) eachLogBatch(from, limit batch.Offset, visit func(batch.Header, []byte) error) error {
 	var ranges []seglog.Range
 	for from < limit {
@@ -246,18 +254,37 @@ func (p *pass) eachLogBatch(from, limit batch.Offset, visit func(batch.Header, [
 		if len(p.buf) == 0 {
 			return fmt.Errorf("the log has no whole batch between offsets %d and %d", from, limit)
 		}
-		for rest := p.buf; len(rest) > 0; {
-			h, _ := batch.ParseHeader(rest) // Read has verified it
-			if err = p.pace(h.Size, 0); err == nil {
-				err = visit(h, rest[:h.Size])
-			}
-			if err != nil {
-				return ignoreStop(err)
-			}
-			from, rest = h.NextOffset(), rest[h.Size:]
+		_, next := ranges[len(ranges)-1].Offsets()
+		if err := p.eachReadBatch(from, next, visit); err != nil {
+			return ignoreStop(err)
 		}
+		from = next
 	}
 	return nil
+}
+
+// eachReadBatch visits the batches in p.buf, which hold the offsets from from to next.
+func (p *pass) eachReadBatch(from, next batch.Offset, visit func(batch.Header, []byte) error) (err error) {
+	var aborted func(batch.Header) bool
+	for rest := p.buf; len(rest) > 0 && err == nil; {
+		h, _ := batch.ParseHeader(rest) // Read has verified it
+		b := rest[:h.Size]
+		rest = rest[h.Size:]
+		if h.Transactional() && !h.Control() {
+			if aborted == nil {
+				if aborted, err = p.Aborted(from, next); err != nil {
+					return err
+				}
+			}
+			if aborted(h) {
+				b = nil
+			}
+		}
+		if err = p.pace(h.Size, 0); err == nil {
+			err = visit(h, b)
+		}
+	}
+	return err
 }
 
 func ignoreStop(err error) error {

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // keyed returns a record for each of n keys, starting with number first.
@@ -273,5 +274,40 @@ func BenchmarkPass(b *testing.B) {
 				must(b, store.Trim(h.end())) // frees the disk
 			}
 		})
+	}
+}
+
+// A replica that has kept a marker, or has cleaned up to an aborted batch, must end like one that
+// cleans all at once. The later steps map no key.
+func TestStepsEndingInTransactionsLeaveTheSameRecords(t *testing.T) {
+	h := newHistory(t, memfs.New(), "/log")
+	h.aborted = map[batch.Offset]bool{}
+	commit := func() {
+		marker, _ := batch.NewMarker(7, 2, true, 1, testBaseTimestamp)
+		batch.SetOffsetAndTerm(marker, h.end(), testTerm)
+		h.append(marker)
+	}
+	abort := func() {
+		h.aborted[h.end()] = true
+		h.store(kafkatest.Transactional(encode(h.end(), keyed(0, 1, nil)...)))
+	}
+	h.append(encode(0, keyed(0, 1, []byte("v"))...))
+	h.append(encode(1, keyed(1, 1, nil)...))
+	abort()
+	commit()
+	commit()
+	abort()
+	r := newReplica(h)
+	for _, step := range []struct {
+		target, floor batch.Offset
+		want          []batch.Offset
+	}{{3, 0, []batch.Offset{0, 1}}, {3, 3, []batch.Offset{0}}, {4, 3, []batch.Offset{0, 3}}, {5, 3, []batch.Offset{0, 4}}, {6, 3, []batch.Offset{0}}} {
+		g := Goal{Target: step.target, Floor: step.floor, Aborted: h.abortedBetween}
+		for _, r := range []*replica{r, newReplica(h)} {
+			r.clean(g, Options{MapBytes: 4096, FileBytes: 1}) // no file is small enough to be merged
+			if got := offsetsOf(r.read(0)); !slices.Equal(got, step.want) {
+				t.Errorf("target %d, floor %d: offsets %v, want %v", step.target, step.floor, got, step.want)
+			}
+		}
 	}
 }

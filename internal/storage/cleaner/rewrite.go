@@ -48,13 +48,16 @@ func (p *pass) changesFile(f prefix.File) (changes bool, err error) {
 		return true, nil
 	}
 	if p.keys.keys == 0 {
-		return false, nil
+		if f.Next < p.from || f.Next > p.newest {
+			return false, nil
+		}
+		f.First = f.Next - 1 // the last batch may be a marker that is no longer the newest
 	}
 	first := true
 	err = p.eachFileBatch(f, func(h batch.Header, b []byte) error {
 		trimmed := first && h.BaseOffset > f.First
 		position := positions(h)
-		survives := func(r *record.Record) bool { return p.survives(r, position(r)) }
+		survives := func(r *record.Record) bool { return p.survives(&h, r, position(r)) }
 		if first = false; trimmed || p.filter.RemovesAny(b, h, survives) {
 			changes = true
 			return errStop
@@ -97,13 +100,16 @@ func (p *pass) filterLog() error {
 	return p.publish(p.end)
 }
 
-// write appends the survivors of a batch to the output.
+// write appends the survivors of a batch to the output. b is nil for an aborted batch.
 func (p *pass) write(h batch.Header, b []byte) error {
+	if b == nil {
+		return nil
+	}
 	position := positions(h)
 	var last batch.Offset // the position of the last survivor
 	b = p.filter.Compact(b, h, func(r *record.Record) bool {
 		at := position(r)
-		if !p.survives(r, at) {
+		if !p.survives(&h, r, at) {
 			return false
 		}
 		if last = at; r.Key != nil && r.Value == nil {

@@ -29,6 +29,12 @@ func Plain(n int32, payload string) []byte {
 	return Batch(-1, -1, -1, n, payload)
 }
 
+// Transactional sets the transactional bit of b and returns b.
+func Transactional(b []byte) []byte {
+	b[rawclient.FieldAttributes+1] |= 1 << 4
+	return Seal(b)
+}
+
 // Seal updates the checksum of b and returns b.
 func Seal(b []byte) []byte {
 	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
