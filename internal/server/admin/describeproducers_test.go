@@ -10,9 +10,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/server/admin"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
@@ -42,6 +45,29 @@ func TestDescribeProducers(t *testing.T) {
 			if windows && (len(details) != 2 || details[1].Idle != 90*time.Second ||
 				fmt.Sprint(details[1].Batches) != "[{20 29 90} {30 39 100} {40 49 110} {50 59 120} {60 69 130}]") {
 				t.Errorf("windows = %+v, want the last five batches and 90s idle", details)
+			}
+		}
+	})
+}
+
+// Producer 1 has batches in its transaction. Those of producers 2 and 7 are open and empty.
+func TestDescribeProducersReportsOpenTransactions(t *testing.T) {
+	node := fakenode.TwoPartitions()
+	p := node.At("t", 0)
+	p.SetProducers(3)
+	for i, pair := range []txn.Pair{{ID: 1, Epoch: 2}, {ID: 7, Epoch: 0}, {ID: 2, Epoch: 3}} {
+		if err := p.Transactions.Begin(txnstate.Begin{Pair: pair}, batch.Offset(3*i)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
+		for windows, want := range map[bool]string{false: "0/2:69@-1 1/2:69@0 2/3:-1@6 7/0:-1@3 ", true: "0/2:69@-1 1/2:69@0 2/2:69@6 "} {
+			got := ""
+			for _, p := range kafkatest.Ask[*kmsg.DescribeProducersResponse](c, kafkatest.DescribeProducers(windows, "t", 0)).Topics[0].Partitions[0].ActiveProducers {
+				got += fmt.Sprintf("%d/%d:%d@%d ", p.ProducerID, p.ProducerEpoch, p.LastSequence, p.CurrentTxnStartOffset)
+			}
+			if got != want {
+				t.Errorf("windows = %v: producers = %q, want %q", windows, got, want)
 			}
 		}
 	})

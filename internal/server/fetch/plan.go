@@ -329,14 +329,16 @@ func (p *fetchedPartition) result(code errcode.Code) wire.FetchResult {
 	return result
 }
 
-// countRecords returns the number of records in a sequence of whole batches.
+// countRecords returns the number of records in a sequence of whole batches, without markers.
 func countRecords(batches []byte) (records int) {
 	for {
 		h, ok := batch.ParseHeader(batches)
 		if !ok || h.Size > len(batches) {
 			return records
 		}
-		records += int(h.Count)
+		if !h.Control() {
+			records += int(h.Count)
+		}
 		batches = batches[h.Size:]
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
@@ -233,6 +234,14 @@ var errorLabels = []struct {
 	{partition.ErrKeyless, batchLabels{"refused", "invalid_record"}},
 	{partition.ErrKeyRecords, batchLabels{"refused", "invalid_record"}},
 	{keyrules.ErrKeyTooLong, batchLabels{"refused", "invalid_record"}},
+	{partition.ErrKeyedTopic, batchLabels{"refused", "invalid_record"}},
+	{partition.ErrEndedTransaction, batchLabels{"refused", "transactional"}},
+	{txn.ErrDisabled, batchLabels{"refused", "transactional"}},
+	{txn.ErrFenced, batchLabels{"refused", "transactional"}},
+	{txn.ErrProducerID, batchLabels{"refused", "transactional"}},
+	{txn.ErrInvalidState, batchLabels{"refused", "transactional"}},
+	{txn.ErrTooManyParticipants, batchLabels{"refused", "transactional"}},
+	{partition.ErrNotJoined, batchLabels{"postponed", "transaction_unconfirmed"}},
 	{partition.ErrKeyMissing, batchLabels{"refused", "missing_key"}},
 	{partition.ErrKeyConflict, batchLabels{"refused", "key_conflict"}},
 	{partition.ErrTooManyKeys, batchLabels{"postponed", "too_many_keys"}},
