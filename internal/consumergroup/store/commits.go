@@ -25,18 +25,27 @@ func NewCommitSet(topicID func(Partition) ([16]byte, bool)) *CommitSet {
 // and does not retain r.
 func (s *CommitSet) Replay(r Record) {
 	var key kmsg.OffsetCommitKey
-	if version := versionOf(r.Key); version < 0 || version > offsetKeyVersion || key.ReadFrom(r.Key) != nil {
-		return
+	switch version := versionOf(r.Key); {
+	case version == pendingKeyVersion:
+		if p, err := decodePending(r); err == nil && s.track(p.Partition) {
+			s.byPartition[p.Partition].applyPending(string(r.Key), p)
+		}
+	case version < 0 || version > offsetKeyVersion || key.ReadFrom(r.Key) != nil:
+	case s.track(Partition{key.Topic, key.Partition}):
+		s.byPartition[Partition{key.Topic, key.Partition}].apply(key.Group, r)
 	}
-	p := Partition{key.Topic, key.Partition}
+}
+
+// track adds a partition to the set, and returns false if it does not exist.
+func (s *CommitSet) track(p Partition) bool {
 	if s.byPartition[p] == nil {
 		id, exists := s.topicID(p)
 		if !exists {
-			return
+			return false
 		}
-		s.byPartition[p] = &Commits{partition: p, topicID: id, byGroup: map[string]kmsg.OffsetCommitValue{}}
+		s.byPartition[p] = &Commits{p, id, map[string]kmsg.OffsetCommitValue{}, map[string]*pendingOffset{}}
 	}
-	s.byPartition[p].apply(key.Group, r)
+	return true
 }
 
 // Partitions returns the partitions for which offsets were committed, by topic and index.
@@ -52,6 +61,15 @@ type Commits struct {
 	partition Partition
 	topicID   [16]byte
 	byGroup   map[string]kmsg.OffsetCommitValue
+	pending   map[string]*pendingOffset // by the key of the record
+}
+
+func (c *Commits) applyPending(key string, p *pendingOffset) {
+	if p.TopicID == c.topicID { // a tombstone has none
+		c.pending[key] = p
+	} else {
+		delete(c.pending, key)
+	}
 }
 
 // apply stores the value of a group's record for the partition.
@@ -81,6 +99,7 @@ type Clamp struct {
 
 // Clamp returns the moves that bring the committed offsets into the range from low to high
 // inclusive, ordered by group. It leaves out the offsets below ignoreBelow, and applies nothing.
+// Moves of pending offsets follow. These stay pending, since their transactions may yet abort.
 func (c *Commits) Clamp(ignoreBelow, low, high int64) []Clamp {
 	var clamps []Clamp
 	for _, name := range slices.Sorted(maps.Keys(c.byGroup)) {
@@ -94,6 +113,13 @@ func (c *Commits) Clamp(ignoreBelow, low, high int64) []Clamp {
 			Group: name, From: from, To: to, Committed: value.CommitTimestamp,
 			Record: Record{offsetKey(name, c.partition), value.AppendTo(nil)},
 		})
+	}
+	for _, key := range slices.Sorted(maps.Keys(c.pending)) {
+		p := *c.pending[key]
+		if from, to := p.Offset.Offset, min(max(p.Offset.Offset, low), high); from >= ignoreBelow && from != to {
+			p.Offset.Offset, p.LeaderEpoch = to, -1
+			clamps = append(clamps, Clamp{Group: p.group.name, From: from, To: to, Record: p.record()})
+		}
 	}
 	return clamps
 }

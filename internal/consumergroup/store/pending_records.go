@@ -37,33 +37,41 @@ func (p *pendingOffset) recordBytes() int {
 	return 72 + len(p.group.name) + len(p.Topic) + len(p.Metadata)
 }
 
-// replayPending applies the record of a pending offset.
-func (s *Store) replayPending(r Record) error {
-	key := kbin.Reader{Src: r.Key[2:]}
-	group, at := key.String(), Partition{key.String(), key.Int32()}
-	number := txn.Number(key.Int64())
+// decodePending decodes the record of a pending offset. The result has a group and an owner of its
+// own. For a tombstone it has only the fields of the key.
+func decodePending(r Record) (*pendingOffset, error) {
+	key, p := kbin.Reader{Src: r.Key[2:]}, &pendingOffset{owner: &transaction{}}
+	p.group = &group{name: key.String()}
+	p.Partition, p.owner.Number = Partition{key.String(), key.Int32()}, txn.Number(key.Int64())
 	if !key.Ok() || len(key.Src) > 0 {
-		return errors.New("decode pending offset key: wrong length")
+		return nil, errors.New("decode pending offset key: wrong length")
 	}
 	if r.Value == nil {
-		if gr := s.groups[group]; gr != nil && gr.pendingOf(at, number) != nil {
-			s.removePending(gr.pendingOf(at, number))
-			s.dropUnused(gr)
-		}
-		return nil
+		return p, nil
 	}
 	value := kbin.Reader{Src: r.Value}
 	version := value.Int16()
-	open := txn.Open{
-		Pair: txn.Pair{ID: batch.ProducerID(value.Int64()), Epoch: batch.Epoch(value.Int16())},
-		Ref:  txn.Ref{Number: number, Coordinator: value.Int32()},
-	}
-	counter := value.Int64()
-	offset := Offset{TopicID: value.Uuid(), Offset: value.Int64(), LeaderEpoch: value.Int32(), Metadata: value.CompactString()}
+	p.owner.Pair = txn.Pair{ID: batch.ProducerID(value.Int64()), Epoch: batch.Epoch(value.Int16())}
+	p.owner.Coordinator, p.counter = value.Int32(), value.Int64()
+	p.Offset = Offset{TopicID: value.Uuid(), Offset: value.Int64(), LeaderEpoch: value.Int32(), Metadata: value.CompactString()}
 	if version != pendingValueVersion || !value.Ok() || len(value.Src) > 0 {
-		return fmt.Errorf("decode pending offset of group %.100q: wrong length or unsupported version %d", group, version)
+		return nil, fmt.Errorf("decode pending offset of group %.100q: wrong length or unsupported version %d", p.group.name, version)
 	}
-	s.counter = max(s.counter, counter)
-	s.putPending(group, open, Commit{Partition: at, Offset: offset}, counter)
+	return p, nil
+}
+
+// replayPending applies the record of a pending offset.
+func (s *Store) replayPending(r Record) error {
+	p, err := decodePending(r)
+	if err != nil {
+		return err
+	}
+	if r.Value != nil {
+		s.counter = max(s.counter, p.counter)
+		s.putPending(p.group.name, p.owner.Open, p.Commit, p.counter)
+	} else if gr := s.groups[p.group.name]; gr != nil && gr.pendingOf(p.Partition, p.owner.Number) != nil {
+		s.removePending(gr.pendingOf(p.Partition, p.owner.Number))
+		s.dropUnused(gr)
+	}
 	return nil
 }

@@ -70,12 +70,6 @@ func TestPendingOffsetRecord(t *testing.T) {
 		t.Errorf("record = %s, want %s", got, want)
 	}
 
-	commits := NewCommitSet(func(Partition) ([16]byte, bool) { return offset.TopicID, true })
-	commits.Replay(r)
-	if got := commits.Partitions(); len(got) > 0 {
-		t.Errorf("a CommitSet took the pending offset for a commit to %v", got)
-	}
-
 	s = replayed(t, nil)
 	malformed := []Record{{append(slices.Clone(r.Key), 0), r.Value}, {r.Key, append(slices.Clone(r.Value), 0)}, {r.Key, append([]byte{0, 1}, r.Value[2:]...)}}
 	for n := range len(r.Key) {
@@ -167,4 +161,31 @@ func TestPendingOffsetLimits(t *testing.T) {
 	want("above the limit", 2, offsetsOf("t", 0, 8), ErrStateLimit)
 	s.EndTransaction(1, commitOf(txnOf(1, 1)))
 	wantStable(t, s, "t/0=7 t/1=7 u/0=5")
+}
+
+// Without the move, a commit after a loss would make the group skip the records that reuse offsets.
+func TestClampMovesPendingOffsetsAndKeepsThemPending(t *testing.T) {
+	at, topicID := Partition{"t", 0}, [16]byte{1}
+	for commit, want := range map[bool]int64{true: 30, false: 10} {
+		s := replayed(t, nil)
+		offset := func(n int64) []Commit { return []Commit{{Partition: at, Offset: Offset{TopicID: topicID, Offset: n}}} }
+		mustStore(t, s.Commit(1, nonMember("g"), offset(10)))
+		open, ended := txnOf(1, 7), txnOf(2, 8)
+		mustStore(t, s.CommitPending(1, nonMember("g"), ended, offset(40)))
+		s.EndTransaction(1, txn.Marker{ProducerID: ended.ID, Number: ended.Number})
+		mustStore(t, s.CommitPending(1, nonMember("g"), open, offset(50)))
+		log, commits := s.TakeRecords(), NewCommitSet(func(Partition) ([16]byte, bool) { return topicID, true })
+		for _, r := range log {
+			commits.Replay(r)
+		}
+		clamps := commits.Of(at).Clamp(0, 0, 30)
+		if len(clamps) != 1 {
+			t.Fatalf("clamps = %+v, want one", clamps)
+		}
+		s = replayed(t, append(log, clamps[0].Record))
+		s.EndTransaction(1, txn.Marker{ProducerID: open.ID, Number: open.Number, Commit: commit})
+		if got := s.Committed("g", []Partition{at})[0].Offset.Offset; got != want {
+			t.Errorf("commit %t: offset = %d, want %d", commit, got, want)
+		}
+	}
 }
