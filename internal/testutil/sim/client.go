@@ -167,8 +167,7 @@ func (c *producer) produce(messages ...*message) {
 	c.transmit(s)
 }
 
-// encode builds a batch. Only compaction and idempotency keys decode records, so without them the
-// payload is just the first record's value.
+// encode builds a batch. Unless the ledger decodes records, the payload is just the first record's value.
 func (c *producer) encode(first history.Value, s *sentBatch) []byte {
 	b, count := make([]byte, batch.HeaderSize, batch.HeaderSize+400), s.count
 	switch {
@@ -176,7 +175,7 @@ func (c *producer) encode(first history.Value, s *sentBatch) []byte {
 		for delta := range count {
 			b = s.keyed.appendRecord(b, delta)
 		}
-	case c.world.compacting():
+	case c.spec.ledger.decoded:
 		b = c.world.appendKeyed(b, first, count)
 	default:
 		b = history.AppendPayload(b, first, history.MinPayloadSize+c.world.rng.IntN(200))
@@ -190,18 +189,23 @@ func (c *producer) encode(first history.Value, s *sentBatch) []byte {
 	if !c.idempotent {
 		sequence = -1
 	}
+	sealBatch(b, batch.Identity{ID: c.id, Epoch: c.epoch, First: sequence}, count, base, newest)
+	return b
+}
+
+// sealBatch fills in the header of a batch, apart from its attributes.
+func sealBatch(b []byte, id batch.Identity, count int32, base, newest int64) {
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))
 	binary.BigEndian.PutUint32(b[12:], ^uint32(0))
 	b[16] = 2
 	binary.BigEndian.PutUint32(b[23:], uint32(count-1))
 	binary.BigEndian.PutUint64(b[27:], uint64(base))
 	binary.BigEndian.PutUint64(b[35:], uint64(newest))
-	binary.BigEndian.PutUint64(b[43:], uint64(c.id))
-	binary.BigEndian.PutUint16(b[51:], uint16(c.epoch))
-	binary.BigEndian.PutUint32(b[53:], uint32(sequence))
+	binary.BigEndian.PutUint64(b[43:], uint64(id.ID))
+	binary.BigEndian.PutUint16(b[51:], uint16(id.Epoch))
+	binary.BigEndian.PutUint32(b[53:], uint32(id.First))
 	binary.BigEndian.PutUint32(b[57:], uint32(count))
 	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
-	return b
 }
 
 // repeat resends an acknowledged batch. It must get the same offset while it is in the window.

@@ -27,10 +27,12 @@ func compacts(seed uint64) bool { return seed%5 == 0 }
 
 func (w *world) compacting() bool { return w.swarm.Settings.Compaction.Compact }
 
-// keyedLog is every record that a partition with compaction or idempotency keys has committed.
+// keyedLog is every record that a partition with compaction, idempotency keys or transactions
+// has committed.
 type keyedLog struct {
 	records []keyedRecord           // by offset
-	newest  map[string]batch.Offset // by key
+	newest  map[string]batch.Offset // by key, below linked
+	linked  batch.Offset
 	// states are the committed compact entries, after the zero state.
 	states []compactionState
 }
@@ -39,6 +41,7 @@ type keyedRecord struct {
 	key   string
 	value []byte // nil for a tombstone
 	id    history.Value
+	part  *part        // nil outside transactions
 	next  batch.Offset // of the key's next record, or 0
 	// end is the record's offset, or for the last one of a batch the batch's last offset. It is -1 for
 	// the gap of a duplicate.
@@ -73,42 +76,66 @@ func (w *world) compactionKey() []byte {
 	return strconv.AppendInt(nil, int64(w.now/keyInterval)-w.rng.Int64N(w.swarm.Keys), 10)
 }
 
-// add records a committed batch. identify gets its first record.
-func (k *keyedLog) add(h batch.Header, data []byte, identify func(*kafkarecord.Record) (history.Value, error)) error {
+// add records a committed batch. identify gets its first record, unless it is a marker.
+func (k *keyedLog) add(h batch.Header, data []byte, p *part, identify func(*kafkarecord.Record) (history.Value, error)) error {
 	var last *keyedRecord
 	for r, err := range kafkarecord.All(data[batch.HeaderSize:], h) {
 		var id history.Value
-		if err == nil && last == nil {
+		if err == nil && last == nil && !h.Control() {
 			id, err = identify(&r)
 		}
 		if err != nil {
 			return err
 		}
 		for ; len(k.records) < int(h.NextOffset()); id.Number++ {
-			k.records = append(k.records, keyedRecord{id: id, end: -1})
+			k.records = append(k.records, keyedRecord{id: id, part: p, end: -1})
 		}
-		if older, ok := k.newest[string(r.Key)]; ok {
-			k.records[older].next = r.Offset
-		}
-		k.newest[string(r.Key)], last = r.Offset, &k.records[r.Offset]
+		last = &k.records[r.Offset]
 		last.key, last.value, last.end = string(r.Key), bytes.Clone(r.Value), r.Offset
 	}
 	last.end = h.LastOffset()
 	return nil
 }
 
-// asRead returns the records in [from, to) as a consumer would read them if none were removed.
-func (k *keyedLog) asRead(from, to batch.Offset) history.Read {
-	read := history.Read{Start: from, End: to}
-	for at := from; at < to; at++ {
-		read.Records = append(read.Records, history.Record{Offset: at, Value: k.records[at].id})
+// linkBefore lets the records below the last stable offset replace the older ones of their keys.
+func (k *keyedLog) linkBefore(stable batch.Offset) {
+	for ; k.linked < stable; k.linked++ {
+		r := &k.records[k.linked]
+		if r.end < 0 || k.hidden(k.linked) {
+			continue
+		}
+		if older, ok := k.newest[r.key]; ok {
+			k.records[older].next = k.linked
+		}
+		k.newest[r.key] = k.linked
 	}
-	return read
+}
+
+// hidden reports whether an offset is a marker's or an aborted record's.
+func (k *keyedLog) hidden(at batch.Offset) bool {
+	p := k.records[at].part
+	return p != nil && (p.aborted() || p.marker == at)
+}
+
+// asReads returns the records in [from, to) as a consumer would read them if none were removed. They
+// leave out the transactions, of which the history does not know.
+func (k *keyedLog) asReads(from, to batch.Offset) (reads []history.Read) {
+	for at := from; at < to; at++ {
+		read := history.Read{Start: at, End: at}
+		for ; at < to && k.records[at].part == nil; at++ {
+			read.Records, read.End = append(read.Records, history.Record{Offset: at, Value: k.records[at].id}), at+1
+		}
+		reads = append(reads, read)
+	}
+	return reads
 }
 
 // survives reports whether a record is left after cleaning up to a target with a floor.
 func (k *keyedLog) survives(at batch.Offset, c snapshot.Compaction) bool {
 	r := k.records[at]
+	if k.hidden(at) {
+		return at >= c.Target || at == c.Target-1 && at == r.part.marker
+	}
 	return r.end >= 0 && (r.end >= c.Target-1 || (r.next == 0 || r.next >= c.Target) && (r.value != nil || r.end >= c.Floor))
 }
 
@@ -167,6 +194,7 @@ func (m *member) watchCompaction(before, now partition.Status) {
 	if now.Ready && now.Compaction.Mark < before.Compaction.Mark {
 		w.counts[marksLowered]++
 	}
+	w.countIf(txnTargetsHeld, now.Ready && now.Compaction.Target > before.Compaction.Target && now.LastStable < now.HighWatermark)
 	switch missed := &m.watched.missed; {
 	case *missed == "":
 		if m.log.Segments().NextOffset() < k.state().Floor {
@@ -211,7 +239,7 @@ func (m *member) checkPrefix() {
 		newest := k.newest[k.records[at].key]
 		switch {
 		case !stored[at]:
-		case newest < manifest.CleanPoint && !stored[newest]:
+		case newest < manifest.CleanPoint && !stored[newest] && !k.hidden(at):
 			err = fmt.Errorf("offset %d has outlived its key's tombstone at %d", at, newest)
 		case finished && at >= status.LogStart && !k.survives(at, goal): // no pass is due for deleted records
 			err = fmt.Errorf("offset %d is left after cleaning to %+v", at, goal)
@@ -272,7 +300,7 @@ func (m *member) checkCleaned() error {
 		return fmt.Errorf("status is %+v with %+v, want %+v and no pass due", status, m.partition.Cleaning(), goal)
 	}
 	from := min(max(goal.Floor, status.LogStart), goal.Target)
-	if slices.ContainsFunc(k.records[from:goal.Target], func(r keyedRecord) bool { return r.end >= 0 && r.value == nil && r.next == 0 }) {
+	if slices.ContainsFunc(k.records[from:goal.Target], func(r keyedRecord) bool { return r.end >= 0 && r.value == nil && r.next == 0 && !r.part.aborted() }) {
 		return fmt.Errorf("tombstones above the floor remain at %+v", goal)
 	}
 	if segments := m.log.Segments().Segments(); len(segments) > 1 && segments[0].NextOffset <= manifest.CleanPoint && manifest.CleanPoint > 0 && m.spec.corruptNode == 0 {

@@ -65,6 +65,9 @@ func (w *world) plan() {
 	if w.sharingKeys() {
 		w.planTopic()
 	}
+	if w.transacting() {
+		w.planTransactions()
+	}
 	w.every(s.Retain, func() { w.scheduleMaintenance(raftgroup.TaskRetention) })
 	w.every(s.Expire, func() { w.scheduleMaintenance(raftgroup.TaskExpireProducers) })
 }

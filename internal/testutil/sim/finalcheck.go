@@ -19,6 +19,9 @@ func (w *world) checkFinalState() {
 		}
 		w.checkPartition(p)
 	}
+	if w.transacting() && !w.failed() {
+		w.checkTransactions()
+	}
 	w.metadataGroup.checkFinalState()
 	if w.failed() {
 		return
@@ -62,7 +65,9 @@ func (w *world) checkPartition(p *groupSpec) {
 		}
 	}
 	if p.ledger.decoded { // consume has compared what is left with the ledger
-		p.history.Read(p.ledger.keyed.asRead(s.LogStart, s.HighWatermark))
+		for _, read := range p.ledger.keyed.asReads(s.LogStart, s.HighWatermark) {
+			p.history.Read(read)
+		}
 	}
 	if v := p.history.CheckRealTime(); !v.OK() {
 		w.fail("group %d: %v", p.group, v)

@@ -44,7 +44,10 @@ type ledger struct {
 	keyed    *keyedLog // has records only if decoded is set
 	decoded  bool
 	keys     *keyModel // nil without idempotency keys
-	txns     txnLog
+	txns     *txnLog
+	// spec and transactions are nil unless the partition has transactions.
+	spec         *groupSpec
+	transactions *txnModel
 
 	producers int          // producer numbers assigned so far
 	acked     batch.Offset // offset after the last acknowledged batch
@@ -86,10 +89,10 @@ func newLedger(m machine) *ledger {
 	l := &ledger{
 		early: map[seglog.Index]arrival{}, leaders: map[batch.Term]seglog.ReplicaID{}, machine: m, initial: m.AppendTo(nil),
 		expiries: map[seglog.Index]batch.Term{}, inherited: map[batch.Offset]bool{}, created: map[batch.Offset]time.Duration{},
-		keyed: newKeyedLog(),
+		keyed: newKeyedLog(), txns: newTxnLog(),
 	}
 	if t, partition := m.(*table); partition {
-		t.txns = &l.txns
+		t.txns = l.txns
 	}
 	return l
 }
@@ -174,7 +177,7 @@ func (l *ledger) apply(i seglog.Index, e seglog.Entry) error {
 func (l *ledger) applyKind(i seglog.Index, e seglog.Entry) (err error) {
 	switch e.Kind {
 	case seglog.KindBatch:
-		err = l.applyBatch(e)
+		err = l.applyBatch(i, e)
 	case seglog.KindEmpty:
 	case seglog.KindKeySettings, seglog.KindKeys, seglog.KindDuplicates:
 		if l.keys == nil {
@@ -186,20 +189,23 @@ func (l *ledger) applyKind(i seglog.Index, e seglog.Entry) (err error) {
 		l.logStart = max(l.logStart, batch.Offset(number(e.Data)))
 		l.txns.dropBefore(l.logStart)
 	case seglog.KindBegin:
-		_, err = l.txns.begin(e)
+		err = l.applyBegin(i, e)
 	case seglog.KindAborted:
 		err = l.txns.applyFrame(e)
 	case seglog.KindCompact:
 		var c snapshot.Compaction
 		c, err = snapshot.ParseCompaction(e.Data)
 		l.keyed.states = append(l.keyed.states, compactionState{Compaction: c})
+		if stable := max(l.txns.stableAt(l.high), l.logStart); c.Target > stable {
+			err = fmt.Errorf("compaction target %d is above the last stable offset %d", c.Target, stable)
+		}
 	default:
 		err = l.machine.command(e)
 	}
 	return err
 }
 
-func (l *ledger) applyBatch(e seglog.Entry) error {
+func (l *ledger) applyBatch(i seglog.Index, e seglog.Entry) error {
 	check := batch.CheckStored
 	if l.keys != nil {
 		check = batch.CheckCompacted
@@ -214,7 +220,8 @@ func (l *ledger) applyBatch(e seglog.Entry) error {
 		return fmt.Errorf("batch has term %d, offset %d, %d bytes, decision %v %v; want an append with term %d, %d bytes, offset %d",
 			h.Term, h.BaseOffset, h.Size, d.Outcome, d.Reason, e.Term, len(e.Data), l.high)
 	}
-	if _, err := l.txns.add(h, e.Data); err != nil {
+	p, err := l.txns.add(h, e.Data)
+	if err != nil {
 		return err
 	}
 	t.record(h)
@@ -225,10 +232,29 @@ func (l *ledger) applyBatch(e seglog.Entry) error {
 	if h.MaxTimestamp < 0 {
 		l.created[l.high] = time.Duration(h.BaseTimestamp) * time.Millisecond
 	}
-	if l.decoded {
-		return l.keyed.add(h, e.Data, l.identify)
+	if !l.decoded {
+		return nil
 	}
-	return nil
+	err = l.keyed.add(h, e.Data, p, l.identify)
+	l.keyed.linkBefore(l.txns.stableAt(l.high))
+	if err != nil || p == nil {
+		return err
+	}
+	if err := l.transactions.checkEntry(l.spec, i, p); err != nil || h.Control() {
+		return err
+	}
+	return l.transactions.stored(l.transactions.sends[l.keyed.records[h.BaseOffset].id.Number], p, h.BaseOffset)
+}
+
+func (l *ledger) applyBegin(i seglog.Index, e seglog.Entry) error {
+	if l.transactions == nil {
+		return errors.New("begin frame in a partition without transactions")
+	}
+	p, err := l.txns.begin(e)
+	if err != nil {
+		return err
+	}
+	return l.transactions.checkEntry(l.spec, i, p)
 }
 
 // identify returns the history's value at the base offset of a batch, given its first record.
@@ -265,6 +291,7 @@ func (t *table) command(e seglog.Entry) error {
 			if t.txns.open[f.ID] != nil {
 				return fmt.Errorf("producer %x is removed while its transaction is open", f.ID)
 			}
+			t.txns.removed[f.ID] = true
 			delete(t.runs, f.ID)
 		}
 	case seglog.KindRaiseWatermarks:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -80,7 +81,9 @@ type process struct {
 	pass                         *pass // the running one, or nil
 	jobs                         []job
 	conns                        []*conn
-	waiting                      int // submitted batches without a response
+	waiting                      int             // submitted batches without a response
+	coordinator                  *txnCoordinator // nil unless it coordinates transactions, or believes so
+	accepted                     txn.Connection  // the last connection of a transactional client
 }
 
 // job is a background job of a replica.

@@ -28,13 +28,16 @@ func (w *world) read(spec *groupSpec) {
 // fetch reads batches from an offset. It returns none after an expected error.
 func (w *world) fetch(m *member, from batch.Offset, most int) []byte {
 	data, err := m.partition.Read(nil, from, most, true)
-	if err != nil {
-		refused := errors.Is(err, raftgroup.ErrNotLeader) || errors.Is(err, raftgroup.ErrOffline) // watch checks why
-		if !refused && !errors.Is(err, partition.ErrOutOfRange) && !m.expectedCorruption(err) {
-			w.fail("node %d group %d: read from offset %d: %v", m.process.node.id, m.spec.group, from, err)
-		}
-	}
+	m.checkReadError(from, err)
 	return data
+}
+
+// checkReadError fails the run for an unexpected error. err may be nil.
+func (m *member) checkReadError(from batch.Offset, err error) {
+	refused := errors.Is(err, raftgroup.ErrNotLeader) || errors.Is(err, raftgroup.ErrOffline) // watch checks why
+	if err != nil && !refused && !errors.Is(err, partition.ErrOutOfRange) && !m.expectedCorruption(err) {
+		m.process.node.world.fail("node %d group %d: read from offset %d: %v", m.process.node.id, m.spec.group, from, err)
+	}
 }
 
 // consume reads batches from an offset, records them in the history, and returns the next offset.

@@ -34,12 +34,16 @@ func (r *restorer) read(stop batch.Offset) {
 	if w.now > r.deadline || w.closing {
 		return
 	}
+	consume := w.consumeKeyed
+	if w.transacting() {
+		consume = w.consumeCommitted
+	}
 	if m := r.pickReplica(); m != nil {
 		for from := batch.Offset(-1); from < r.next && r.next < stop; {
 			from, r.sources[m] = r.next, true
-			r.next = w.consumeKeyed(m, from, 1024, func(at batch.Offset) { r.last[r.spec.ledger.keyed.records[at].key] = at })
+			r.next = consume(m, from, 1024, func(at batch.Offset) { r.last[r.spec.ledger.keyed.records[at].key] = at })
 		}
-		if status := m.partition.Status(); status.Ready && r.next >= status.HighWatermark {
+		if status := m.partition.Status(); status.Ready && r.next >= status.LastStable {
 			r.finish()
 			return
 		}

@@ -26,6 +26,7 @@ var (
 	compacted    = flag.Bool("sim.compacted", false, "skip the seeds without log compaction")
 	keys         = flag.Bool("sim.keys", false, "skip the seeds without idempotency keys")
 	topicScope   = flag.Bool("sim.topic", false, "skip the seeds without dedup.scope=topic")
+	transactions = flag.Bool("sim.transactions", false, "skip the seeds without transactions")
 	hashes       = flag.Bool("sim.hashes", false, "print the hash of each seed's history")
 	verbose      = flag.Bool("sim.verbose", false, "print each event of a seed")
 )
@@ -67,7 +68,8 @@ func TestSeeds(t *testing.T) {
 	sum := Result{Counts: map[string]int{}}
 	ran := 0
 	for seed := *from; *length > 0 && time.Since(began) < *length || *length == 0 && ran < *seeds; seed++ {
-		if ran++; *moving && !movesReplicas(seed) || *compacted && !compacts(seed) || *keys && !deduplicates(seed) || *topicScope && !sharesKeys(seed) {
+		if ran++; *moving && !movesReplicas(seed) || *compacted && !compacts(seed) || *keys && !deduplicates(seed) || *topicScope && !sharesKeys(seed) ||
+			*transactions && !transacts(seed) {
 			continue
 		}
 		r := runSeed(t, seed, options())
@@ -125,7 +127,7 @@ func TestCompactionScenarios(t *testing.T) {
 			if seed > 300 {
 				t.Fatalf("with the faults %v, no seed reached %q", scenario.faults, missing)
 			}
-			if sharesKeys(seed) { // it needs several partitions
+			if sharesKeys(seed) || transacts(seed) { // it needs several partitions
 				continue
 			}
 			r := runSeed(t, seed, Options{Change: func(s *Swarm) {

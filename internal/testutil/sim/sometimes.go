@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/transaction/txnrules"
 )
 
 // Counters of rare situations that some seeds must reach.
@@ -148,6 +149,44 @@ var topicSituations = []string{
 	lookupsMissed, topicDrills,
 }
 
+// Counters of the situations of transactions that some seeds must reach.
+const (
+	txnsCommitted      = "transactions committed"
+	txnsAborted        = "transactions aborted"
+	txnsTimedOut       = "transactions timed out"
+	txnsOverlapped     = "transactions begun before the last one had its markers"
+	txnsInherited      = "leaders elected with open transactions"
+	txnsInstalled      = "snapshots installed with open transactions"
+	txnRecordsLost     = "coordinator failovers that lost uncommitted records"
+	txnDeposedAsked    = "requests that reached a deposed coordinator"
+	txnWaitsEnded      = "requests that waited too long for markers"
+	txnEndsRefused     = "EndTxn requests refused on an old connection"
+	txnZombiesFenced   = "zombie producers fenced"
+	txnEpochsExhausted = "producer IDs replaced after epoch 32766"
+	txnIDsExpired      = "transactional IDs expired"
+	txnJoinsOvertaken  = "joins overtaken by their transaction's marker"
+	txnJoinsOutlived   = "joins that outlived their leader's term"
+	txnMarkersRepeated = "markers of transactions that were not open"
+	txnMarkersLate     = "markers that met another transaction of their producer"
+	txnMarkersFetched  = "markers written after a leader asked for the outcome"
+	txnOrphansAborted  = "transactions aborted because no coordinator knew them"
+	txnBeginsDeleted   = "transactions that ended after their beginning was deleted"
+	txnRepeatsRejected = "batches rejected for the sequences of an ended transaction"
+	txnBatchesStrayed  = "delayed batches of old clients stored in a later transaction"
+	txnFramesRead      = "read_committed reads that needed an aborted frame"
+	txnFollowerReads   = "read_committed reads of aborted batches from a follower"
+	txnTargetsHeld     = "compaction targets raised while a transaction was open"
+)
+
+var txnVerdicts = [...]string{txnrules.Committed: txnsCommitted, txnrules.Aborted: txnsAborted, txnrules.TimedOut: txnsTimedOut}
+
+var txnSituations = []string{
+	txnsCommitted, txnsAborted, txnsTimedOut, txnsOverlapped, txnsInherited, txnsInstalled, txnRecordsLost, txnDeposedAsked,
+	txnWaitsEnded, txnEndsRefused, txnZombiesFenced, txnEpochsExhausted, txnIDsExpired, txnJoinsOvertaken, txnJoinsOutlived,
+	txnMarkersRepeated, txnMarkersLate, txnMarkersFetched, txnOrphansAborted, txnBeginsDeleted, txnRepeatsRejected,
+	txnBatchesStrayed, txnFramesRead, txnFollowerReads, txnTargetsHeld,
+}
+
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds. A situation that is
 // never reached is never checked.
 var Sometimes = slices.Concat([]string{
@@ -161,7 +200,7 @@ var Sometimes = slices.Concat([]string{
 	segmentsTrimmed,
 	passesDone, passesInterrupted, passesFailed, passesCrashed, marksLowered, readsWithheld, restoresAcross, ledAfterEntries, ledAfterPrefix,
 	stepCreate, stepPropose, stepApplied, stepRecord, stepReport, stepRetire, stepPatch,
-}, walSituations, keySituations, topicSituations)
+}, walSituations, keySituations, topicSituations, txnSituations)
 
 func (w *world) countIf(situation string, reached bool) {
 	if reached {

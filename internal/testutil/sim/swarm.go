@@ -98,10 +98,22 @@ type Swarm struct {
 	RoundFaults    int           // how many of 1,000 rounds and commits of keys get a fault
 	LetterOutage   time.Duration // mean time between outages of the dead letters
 	Rescope        time.Duration // mean time between changes of dedup.scope
+
+	// Transactional is the number of transactional producers, not counting zombies. With them,
+	// CallFaults applies to joins and markers.
+	Transactional int
+	TxnTimeout    time.Duration
+	RequestFaults int // how many of 1,000 of their requests and responses are lost or late
+	// Mean times between failovers of the coordinator, losses of its log, and periods in which a
+	// partition gets no markers.
+	Failover, Forget, Withhold time.Duration
+	// Mean times between starts of a second producer with the same transactional ID, and exits of a
+	// producer whose ID is not used again.
+	Zombie, Abandon time.Duration
 }
 
 // draw draws a Swarm. The seed itself says whether its replicas move, whether its partitions are
-// compacted, and whether they have idempotency keys and share them.
+// compacted, whether they have idempotency keys and share them, and whether they have transactions.
 func draw(rng *rand.Rand, seed uint64) *Swarm {
 	d := drawer{rng}
 	s := &Swarm{
@@ -136,6 +148,9 @@ func draw(rng *rand.Rand, seed uint64) *Swarm {
 	}
 	if sharesKeys(seed) {
 		d.topic(s)
+	}
+	if transacts(seed) {
+		d.transactions(s)
 	}
 	s.BacklogBytes = math.MaxInt64
 	if seed%11 == 10 {
@@ -308,6 +323,9 @@ func (s *Swarm) String() string {
 	if s.Race > 0 {
 		text += fmt.Sprintf(", race %d, %d late partitions, call faults %d, round faults %d", s.Race, s.LatePartitions, s.CallFaults, s.RoundFaults)
 	}
+	if s.Transactional > 0 {
+		text += fmt.Sprintf(", %d transactional producers with timeout %v, request faults %d, call faults %d", s.Transactional, s.TxnTimeout, s.RequestFaults, s.CallFaults)
+	}
 	for _, k := range s.kinds() {
 		if *k.mean > 0 {
 			text += fmt.Sprintf(", %s every %v", k.name, k.mean.Round(time.Millisecond))
@@ -332,6 +350,7 @@ func (s *Swarm) kinds() []kind {
 		{"move", &s.Move}, {"quorum", &s.MoveMetadata}, {"decommission", &s.Decommission}, {"rebuild", &s.Rebuild},
 		{"wipe", &s.Wipe}, {"return", &s.Return}, {"slowcleaner", &s.SlowCleaner}, {"reconfigure", &s.Reconfigure},
 		{"rescope", &s.Rescope}, {"letters", &s.LetterOutage},
+		{"failover", &s.Failover}, {"forget", &s.Forget}, {"withhold", &s.Withhold}, {"zombie", &s.Zombie}, {"abandon", &s.Abandon},
 	}
 }
 

@@ -18,15 +18,21 @@ const beginBytes = 26
 
 // txnLog is the reference model of a partition's transactions. It follows docs/design/formats.md and
 // shares no code with package txnstate. It is also stricter, since no simulated loss is accepted: a
-// batch or marker outside an open transaction is an error. The zero value has no transactions.
+// batch or marker outside an open transaction is an error.
 type txnLog struct {
 	open map[batch.ProducerID]*part
 	// frames has the lowest and highest offset of each aborted frame that the state still lists, and
 	// recent the aborted parts since the last one.
 	frames [][2]batch.Offset
 	recent []*part
-	// offsets has an element for each offset of the log.
-	offsets []txnOffset
+	// stable has, by offset, the last stable offset after its batch, whatever the log start offset.
+	stable []batch.Offset
+	// removed has the producers that were ever expired or evicted.
+	removed map[batch.ProducerID]bool
+}
+
+func newTxnLog() *txnLog {
+	return &txnLog{open: map[batch.ProducerID]*part{}, removed: map[batch.ProducerID]bool{}}
 }
 
 // part is what one partition has of one transaction.
@@ -42,18 +48,12 @@ type part struct {
 // aborted reports whether an abort marker has ended p, which may be nil.
 func (p *part) aborted() bool { return p != nil && p.marker >= 0 && !p.commit }
 
-type txnOffset struct {
-	part *part // nil outside transactions
-	// stable is the last stable offset once this offset's batch is applied, whatever the log start.
-	stable batch.Offset
-}
-
 // stableAt returns the last stable offset of a replica with a high watermark.
 func (t *txnLog) stableAt(high batch.Offset) batch.Offset {
 	if high == 0 {
 		return 0
 	}
-	return t.offsets[high-1].stable
+	return t.stable[high-1]
 }
 
 // begin applies a begin frame.
@@ -63,13 +63,10 @@ func (t *txnLog) begin(e seglog.Entry) (*part, error) {
 	}
 	p := &part{
 		Pair:   txn.Pair{ID: batch.ProducerID(number(e.Data[:8])), Epoch: batch.Epoch(number(e.Data[8:10]))},
-		number: txn.Number(number(e.Data[14:22])), frame: bytes.Clone(e.Data), first: batch.Offset(len(t.offsets)), marker: -1,
+		number: txn.Number(number(e.Data[14:22])), frame: bytes.Clone(e.Data), first: batch.Offset(len(t.stable)), marker: -1,
 	}
 	if other := t.open[p.ID]; other != nil {
 		return nil, fmt.Errorf("producer %x begins transaction %x while %x is open", p.ID, p.number, other.number)
-	}
-	if t.open == nil {
-		t.open = map[batch.ProducerID]*part{}
 	}
 	t.open[p.ID] = p
 	return p, nil
@@ -92,7 +89,7 @@ func (t *txnLog) add(h batch.Header, data []byte) (*part, error) {
 		stable = min(stable, open.first)
 	}
 	for range h.LastOffsetDelta + 1 {
-		t.offsets = append(t.offsets, txnOffset{p, stable})
+		t.stable = append(t.stable, stable)
 	}
 	return p, nil
 }

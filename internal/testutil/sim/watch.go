@@ -91,6 +91,7 @@ func (m *member) watch() {
 			w.fail("node %d group %d: installed a snapshot at offset %d; the committed log starts at %d", n, m.spec.group, first, logStart)
 		}
 		m.watched.installed = true
+		w.countIf(txnsInstalled, now.OpenTransactions > 0)
 		m.checkInstalledKeys()
 		if w.compacting() {
 			m.checkInstalled()
@@ -110,6 +111,9 @@ func (m *member) watch() {
 	m.watchRole(before, now)
 	if now.HighWatermark > before.HighWatermark || m.watched.seen == 0 {
 		m.compare(m.committed(now.HighWatermark))
+	}
+	if w.transacting() {
+		m.watchTransactions(before, now)
 	}
 	if now.LogStart > before.LogStart {
 		m.checkAppendTime(now.LogStart)

@@ -82,6 +82,7 @@ type world struct {
 	leaving       int32               // the node that may be decommissioned, or 0
 	keySettings   []keyrules.Settings // by revision
 	topic         topicState
+	txns          txnState
 	faults        []string
 	counts        map[string]int
 }
@@ -153,13 +154,16 @@ func newWorld(seed uint64, o Options) *world {
 		n.disk, n.volume.admitted = n.volume.files, metadata.FirstIncarnation
 		w.nodes = append(w.nodes, n)
 	}
-	w.net = newNetwork(w)
+	w.net, w.txns.model = newNetwork(w), newTxnModel(w)
 	w.metadataGroup = newMetadata(w)
 	w.groups = []*groupSpec{w.metadataGroup.groupSpec}
 	for g := range w.swarm.Partitions {
 		p := &groupSpec{group: seglog.GroupID(g + 1), history: history.New(), ledger: newLedger(newTable(w.swarm))}
-		if p.ledger.decoded = w.compacting() || w.deduplicating(); w.deduplicating() {
+		if p.ledger.decoded = w.compacting() || w.deduplicating() || w.transacting(); w.deduplicating() {
 			p.ledger.keys = newKeyModel(w, p)
+		}
+		if w.transacting() {
+			p.ledger.spec, p.ledger.transactions = p, w.txns.model
 		}
 		for _, at := range w.rng.Perm(len(w.nodes))[:w.swarm.Replicas] {
 			p.nodes = append(p.nodes, uint32(at+1))
@@ -269,6 +273,9 @@ func (w *world) checkLiveness() {
 		}
 	}
 	drillStart := w.now
+	if w.transacting() {
+		w.settleTransactions()
+	}
 	if w.moving() && !w.awaitSettled() {
 		return
 	}
@@ -343,5 +350,5 @@ func (w *world) idle() bool {
 			return false
 		}
 	}
-	return len(w.calls.waiting) == 0
+	return len(w.calls.waiting) == 0 && !slices.ContainsFunc(w.txns.clients, func(c *txnClient) bool { return c.busy })
 }
