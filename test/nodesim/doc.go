@@ -28,6 +28,7 @@
 //	workload, faults, seeds         the random test
 //	compaction                      its compacted topic, with a model of its own
 //	keys, keyscenarios              its topic with dedup.scope=topic, and scripted failures of one
+//	transactions                    counters that transactions must advance exactly once
 //	scenarios                       scripted failures with the expected results
 //	security                        users, ACL changes, quotas and foreign producer IDs
 //	probes, partialfaults, partial  the clients, faults and tests of trials
