@@ -10,7 +10,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/coordination"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
-	"github.com/oncemq/oncemq/internal/transaction/txnrules"
 )
 
 var (
@@ -23,7 +22,7 @@ func coordinatorOf(j txn.Join) txn.Participant {
 }
 
 func TestCallsReachLocalAndRemoteLeaders(t *testing.T) {
-	for from, messages := range map[int32]int{1: 8, 2: 2} {
+	for from, messages := range map[int32]int{1: 2 + 3*2*partitionCount, 2: 2} {
 		inWorld(t, func(t *testing.T, w *world) {
 			want := txn.Ref{Number: 1<<63 + 7, Coordinator: coordinatorOf(aJoin).Partition}
 			if r := <-w.join(from, aJoin); r != (result{ref: want}) || !slices.Equal(w.joins, []txn.Join{aJoin}) {
@@ -33,12 +32,13 @@ func TestCallsReachLocalAndRemoteLeaders(t *testing.T) {
 				t.Errorf("marker from node %d: %+v; the partition got %+v", from, r, w.markers)
 			}
 			s := w.services[from]
-			token, err := s.PauseCommits(t.Context(), coordinator(3))
-			if err := errors.Join(err, s.ResumeCommits(t.Context(), coordinator(3), token)); err != nil {
-				t.Errorf("pause from node %d: %v", from, err)
+			pause, err := s.PauseCommits(t.Context(), struct{}{})
+			if _, resumed := s.ResumeCommits(t.Context(), pause); err != nil || resumed != nil {
+				t.Fatalf("pause from node %d: %v, %v", from, err, resumed)
 			}
-			if err := s.ResumeCommits(t.Context(), coordinator(4), token); !errors.Is(err, txnrules.ErrPauseLapsed) {
-				t.Errorf("resume with the wrong token from node %d: %v", from, err)
+			pause.Tokens[4]++
+			if _, err := s.ResumeCommits(t.Context(), pause); err == nil {
+				t.Errorf("resume with a wrong token from node %d succeeded", from)
 			}
 			if len(w.sent) != messages || len(s.calls) > 0 {
 				t.Errorf("node %d: %d messages, want %d; %d calls are left", from, len(w.sent), messages, len(s.calls))
