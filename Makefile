@@ -11,8 +11,8 @@ MODULES := . test/conformance/go
 CONCURRENT := base/loglimit base/memlimit broker cluster/bootstrap cluster/controller \
 	cluster/transport coordination consumergroup/coordinator httpserver tools/localcluster replication/partition \
 	replication/raftgroup security/audit security/oauth server server/fetch server/groups \
-	server/request server/sasl base/workqueue cluster/cleanerpool cluster/metaclient \
-	cluster/producerids cluster/keycalls transaction/txncalls
+	server/request server/sasl server/txns base/workqueue cluster/cleanerpool cluster/metaclient \
+	cluster/producerids cluster/keycalls transaction/txncalls transaction/txncoord
 
 # The tests of cluster/node that `make race` runs: whole clusters, which reach most of its
 # goroutines. All of them would take as long as the other packages together.

@@ -104,6 +104,9 @@ func (p *stateMachine) screen(now, arrived time.Time, s *Submission, stale bool)
 		p.rejectFatal(s, Ack{Err: errOutsideOpen})
 		return d, false
 	}
+	if d.Reason == dedupe.EpochNotFromZero && s.Header.Transactional() {
+		d.Reason = dedupe.Gap // each transaction may start an epoch, so a failover can cause this too
+	}
 	switch cause := p.gaps.Check(&d, id, arrived, now); {
 	case cause != reorder.None:
 		p.reject(s, Ack{Err: gapErrors[cause]})

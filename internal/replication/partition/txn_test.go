@@ -193,6 +193,21 @@ func TestFailedJoin(t *testing.T) {
 	c.expect(second, 0, nil)
 }
 
+// The first batch of the new epoch may have gone to the previous leader.
+func TestGapAtTheStartOfATransactionIsRetriableAfterAFailover(t *testing.T) {
+	c := newCluster(t, 1, nil)
+	old := c.leader()
+	old.beginTransaction(1, 0, 0, 7)
+	c.expect(old.submitMarker(1, 7, true), 1, nil)
+	old.kill(true)
+	l := c.leader(old.n)
+	p := l.submitTransactional(1, 1, 1)
+	l.onlyJoin().done(txn.Ref{Number: 8}, nil)
+	c.expect(p, -1, errGapAfterFailover)
+	l.beginTransaction(1, 1, 0, 8)
+	old.start()
+}
+
 func TestSequencesOfAnEndedTransactionAreNotAcknowledged(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	l := c.leader()
