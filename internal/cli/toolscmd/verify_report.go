@@ -69,7 +69,7 @@ type verifyResult struct {
 	AbortedReads int `json:"aborted_read"` // aborted transactions of which a record or offset was read
 	// LostTransactions is the number of committed transactions of which nothing is visible.
 	LostTransactions int `json:"lost_commit"`
-	// Torn is the number of transactions of which some records or offsets are visible and others not.
+	// Torn is the number of transactions of which only some records or offsets are visible.
 	Torn   int `json:"torn"`
 	Cycles int `json:"read_cycle"` // cycles of transactions that have read each other's records
 	// Stuck is the number of last stable offsets and pending offsets that stayed after all
