@@ -44,6 +44,9 @@ func allBugs() (bugs []bug) {
 	for _, b := range topicKeyBugs {
 		bugs = append(bugs, topicKeyBug{b})
 	}
+	for _, b := range transactionBugs {
+		bugs = append(bugs, transactionBug{b})
+	}
 	for _, b := range nodeBugs {
 		bugs = append(bugs, b)
 	}
