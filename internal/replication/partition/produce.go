@@ -176,7 +176,12 @@ func (p *stateMachine) handleDuplicate(s *Submission, d dedupe.Decision) {
 		return
 	}
 	s.Done.ReleaseBuffer()
-	p.wait(id, d, p.responseWithoutEntry(s, Ack{Base: d.Base, Decision: d}))
+	w := p.responseWithoutEntry(s, Ack{Base: d.Base, Decision: d})
+	if s.Header.Transactional() {
+		p.confirmRetry(id, w)
+		return
+	}
+	p.wait(id, d, w)
 }
 
 // originalApplied reports whether the original of a retry with the decision d is applied.

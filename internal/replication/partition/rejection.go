@@ -1,7 +1,10 @@
 package partition
 
 import (
+	"fmt"
+
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -21,6 +24,8 @@ type pendingRejection struct {
 	id        batch.Identity
 	index     seglog.Index // last entry in flight at the decision
 	confirmed bool
+	// retry marks a success that is held in the same way; see confirmRetry.
+	retry bool
 }
 
 // rejectFatal responds with ack once the rejection is certain, or with a retriable error if it
@@ -28,7 +33,20 @@ type pendingRejection struct {
 func (p *stateMachine) rejectFatal(s *Submission, ack Ack) {
 	s.Done.ReleaseBuffer()
 	ack.Base = -1
-	v := &pendingRejection{response: p.responseWithoutEntry(s, ack), id: s.Header.Identity(), index: p.raft.LastIndex() + seglog.Index(len(p.entries))}
+	p.hold(&pendingRejection{response: p.responseWithoutEntry(s, ack), id: s.Header.Identity()})
+}
+
+// confirmRetry is wait for a transactional batch, which first has this leader confirmed.
+//
+// A deposed leader may have missed the marker of the original's transaction. A batch of the next
+// transaction that reuses the sequences would look like a retry to it, and its success would let the
+// client commit a transaction that lacks these records.
+func (p *stateMachine) confirmRetry(id batch.Identity, w response) {
+	p.hold(&pendingRejection{response: w, id: id, retry: true})
+}
+
+func (p *stateMachine) hold(v *pendingRejection) {
+	v.index = p.raft.LastIndex() + seglog.Index(len(p.entries))
 	p.rejections = append(p.rejections, v)
 	p.raft.ReadIndex(func() bool { return v.response.done != nil }, func(err error) {
 		v.confirmed = err == nil
@@ -45,6 +63,10 @@ func (p *stateMachine) releaseRejections() {
 		v := p.rejections[0]
 		if v.response.done != nil && (!v.confirmed || v.index > p.raft.Applied()) {
 			return
+		}
+		if v.retry && v.response.done != nil {
+			p.wait(v.id, v.response.ack.Decision, v.response)
+			v.response = response{}
 		}
 		p.respond(&v.response)
 		p.rejections[0] = nil
@@ -65,6 +87,9 @@ func (p *stateMachine) cancelRejectionsAfter(index seglog.Index, reason error) {
 func (p *stateMachine) cancelRejection(v *pendingRejection, reason error) {
 	if v.response.done == nil {
 		return
+	}
+	if v.retry { // the original may be stored (invariant 6)
+		reason = fmt.Errorf("%w: cannot confirm the retry: %s", raftgroup.ErrLeadershipLost, reason.Error())
 	}
 	p.respondError(&v.response, reason)
 	if p.raft.IsReplicated() {

@@ -220,6 +220,18 @@ func TestSequencesOfAnEndedTransactionAreNotAcknowledged(t *testing.T) {
 	c.expect(l.submitTransactional(1, 0, 0), -1, ErrEndedTransaction)
 }
 
+// A deposed leader has missed the marker, and takes the next transaction's batch for a retry.
+func TestDeposedLeaderAcknowledgesNoReusedSequences(t *testing.T) {
+	c := newCluster(t, 1, nil)
+	old := c.leader()
+	first := old.beginTransaction(1, 0, 0, 7)
+	c.isolate(old, true)
+	reused := old.submitTransactional(1, 0, 0)
+	c.expect(c.leader(old.n).submitMarker(1, 7, false), first+1, nil)
+	c.isolate(old, false)
+	c.expect(reused, -1, raftgroup.ErrLeadershipLost)
+}
+
 // A deposed leader knows nothing of a transaction that its successor has opened.
 func TestDeposedLeaderConfirmsNoMarker(t *testing.T) {
 	c := newCluster(t, 1, nil)
