@@ -110,8 +110,8 @@ func (c *cluster) enableTransactions() {
 	}
 }
 
-// untilAccepted repeats a request on each node in turn, and reports whether it has succeeded. It gives
-// up after a fatal error or a while. code returns the error code of a response.
+// untilAccepted repeats a request on each node in turn, and reports whether it has succeeded. It
+// gives up after a fatal error or a while. code returns the error code of a response.
 func untilAccepted[R kmsg.Response](p *instance, kind string, req kmsg.Request, code func(R) int16) bool {
 	to := cmp.Or(p.nodes[kind], 1)
 	for deadline := p.now() + 2*transactionTimeout; p.now() < deadline; to = to.next() {

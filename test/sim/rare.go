@@ -6,6 +6,9 @@ var rareBugs = []testedBug{
 	{"a stale leader rejects a batch with a fatal error", partitionDir + "rejection.go", []edit{
 		{"p.raft.ReadIndex(", "v.confirmed = true\n\tp.raft.ReadIndex("},
 	}, "TestPartitionedLeaderReturnsNoFatalError"},
+	{"transactions: a deposed leader acknowledges reused sequences", partitionDir + "produce.go", []edit{
+		{"if s.Header.Transactional() {", "if false {"},
+	}, "TestDeposedLeaderAcknowledgesNoReusedSequences"},
 	{"sleep: a new leader drops its probes", sleepFile, []edit{
 		{"id == m.GetTo() && p.State == tracker.StateReplicate &&", "id == m.GetTo() &&"},
 	}, partitionDir + "TestIdleNewLeaderProbesUnreachableFollower"},

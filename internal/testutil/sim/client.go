@@ -167,7 +167,8 @@ func (c *producer) produce(messages ...*message) {
 	c.transmit(s)
 }
 
-// encode builds a batch. Unless the ledger decodes records, the payload is just the first record's value.
+// encode builds a batch. Unless the ledger decodes records, the payload is just the first record's
+// value.
 func (c *producer) encode(first history.Value, s *sentBatch) []byte {
 	b, count := make([]byte, batch.HeaderSize, batch.HeaderSize+400), s.count
 	switch {

@@ -117,8 +117,8 @@ func (k *keyedLog) hidden(at batch.Offset) bool {
 	return p != nil && (p.aborted() || p.marker == at)
 }
 
-// asReads returns the records in [from, to) as a consumer would read them if none were removed. They
-// leave out the transactions, of which the history does not know.
+// asReads returns the records in [from, to) as a consumer would read them if none were removed.
+// They leave out the transactions, of which the history does not know.
 func (k *keyedLog) asReads(from, to batch.Offset) (reads []history.Read) {
 	for at := from; at < to; at++ {
 		read := history.Read{Start: at, End: at}

@@ -82,8 +82,8 @@ func (w *world) planTransactions() {
 	}
 }
 
-// settleTransactions requires that all transactions of the healed cluster end without their clients,
-// and that each transactional ID can then commit another one.
+// settleTransactions requires that all transactions of the healed cluster end without their
+// clients, and that each transactional ID can then commit another one.
 func (w *world) settleTransactions() {
 	var ids []string
 	for _, c := range slices.Clone(w.txns.clients) {

@@ -18,8 +18,8 @@ const (
 	newClient clientKind = iota
 	// oldClient sends AddPartitionsToTxn, and raises its epoch only after it has given up a batch.
 	oldClient
-	// reusingClient is an oldClient that keeps its epoch even then, and reuses the batch's sequences,
-	// as kafkajs does.
+	// reusingClient is an oldClient that keeps its epoch even then, and reuses the batch's
+	// sequences, as kafkajs does.
 	reusingClient
 )
 
@@ -43,8 +43,8 @@ type txnClient struct {
 type txnAttempt struct {
 	client *txnClient
 	pair   txn.Pair
-	// number is the transaction that an old client's first AddPartitionsToTxn joined. Only the checks
-	// use it. It is 0 for a new client, whose pair identifies the transaction.
+	// number is the transaction that an old client's first AddPartitionsToTxn joined. Only the
+	// checks use it. It is 0 for a new client, whose pair identifies the transaction.
 	number txn.Number
 	added  []txn.Participant
 	sends  []*txnSend
@@ -197,7 +197,8 @@ func (c *txnClient) begin() {
 	}
 }
 
-// write sends a batch to a random partition, which an old client adds first, often with another one.
+// write sends a batch to a random partition, which an old client adds first, often with another
+// one.
 func (c *txnClient) write() {
 	a, writer := c.attempt, c.writers[c.world.rng.IntN(len(c.writers))]
 	send := func() {

@@ -6,8 +6,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 )
 
-// txnConn is a transactional client's connection to a process. Its requests stay in order, and still
-// arrive after the client has abandoned it.
+// txnConn is a transactional client's connection to a process. Its requests stay in order, and
+// still arrive after the client has abandoned it.
 type txnConn struct {
 	world   *world
 	process *process // nil if the node is down
@@ -60,8 +60,8 @@ func (c *txnConn) send(serve func(respond func(arrive func()))) {
 	}
 }
 
-// patience draws how long a client or a node waits for a response. It is mostly short, so that a lost
-// message does not stop the load.
+// patience draws how long a client or a node waits for a response. It is mostly short, so that a
+// lost message does not stop the load.
 func (w *world) patience() time.Duration {
 	if w.healed || w.chance(30) {
 		return 3 * time.Second

@@ -12,16 +12,17 @@ import (
 	"github.com/oncemq/oncemq/internal/transaction/txnrules"
 )
 
-// This file runs the coordinator's real rules on a model of their log. Records commit after a delay,
-// and a failover keeps any prefix of the uncommitted ones. The deposed coordinator goes on for a
-// while, but can neither commit nor confirm anything.
+// This file runs the coordinator's real rules on a model of their log. Records commit after a
+// delay, and a failover keeps any prefix of the uncommitted ones. The deposed coordinator goes on
+// for a while, but can neither commit nor confirm anything.
 
 const (
 	// txnIDBlock is the block of the transactional producers' IDs.
 	txnIDBlock = producerIDBlock + 1
 	// idExpiration is transactional.id.expiration.ms.
 	idExpiration = 2 * time.Second
-	// atRecordEpoch is the position of the current epoch in the value of a transactional ID's record.
+	// atRecordEpoch is the position of the current epoch in the value of a transactional ID's
+	// record.
 	atRecordEpoch = 11
 )
 
@@ -62,7 +63,8 @@ func (w *world) newProducerID() batch.ProducerID {
 	return txnIDBlock<<32 | batch.ProducerID(w.txns.issued)
 }
 
-// newTransactionalID returns an unused ID. Half of them get a record whose epochs are nearly used up.
+// newTransactionalID returns an unused ID. Half of them get a record whose epochs are nearly used
+// up.
 func (w *world) newTransactionalID() string {
 	w.txns.ids++
 	id := fmt.Sprint("t", w.txns.ids)
@@ -144,8 +146,8 @@ func (w *world) expireTransactionalIDs() {
 	}
 }
 
-// findCoordinator returns the process that a caller takes for the coordinator's, or nil. It is often
-// that of a deposed one if there is any.
+// findCoordinator returns the process that a caller takes for the coordinator's, or nil. It is
+// often that of a deposed one if there is any.
 func (w *world) findCoordinator() *process {
 	for _, n := range w.nodes {
 		if p := n.process; p != nil && p.coordinator != nil && !p.coordinator.current() && w.fault(300) {

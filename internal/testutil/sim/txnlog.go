@@ -16,13 +16,13 @@ import (
 // beginBytes is the size of a begin frame.
 const beginBytes = 26
 
-// txnLog is the reference model of a partition's transactions. It follows docs/design/formats.md and
-// shares no code with package txnstate. It is also stricter, since no simulated loss is accepted: a
-// batch or marker outside an open transaction is an error.
+// txnLog is the reference model of a partition's transactions. It follows docs/design/formats.md
+// and shares no code with package txnstate. It is also stricter, since no simulated loss is
+// accepted: a batch or marker outside an open transaction is an error.
 type txnLog struct {
 	open map[batch.ProducerID]*part
-	// frames has the lowest and highest offset of each aborted frame that the state still lists, and
-	// recent the aborted parts since the last one.
+	// frames has the lowest and highest offset of each aborted frame that the state still lists,
+	// and recent the aborted parts since the last one.
 	frames [][2]batch.Offset
 	recent []*part
 	// stable has, by offset, the last stable offset after its batch, whatever the log start offset.

@@ -16,8 +16,8 @@ import (
 // txnEpochMax is the highest epoch that a client may get.
 const txnEpochMax = math.MaxInt16 - 1
 
-// txnModel compares the committed records of the coordinator with the partitions' committed entries,
-// and both with what the clients were told. It checks invariants 33 to 35 and 38.
+// txnModel compares the committed records of the coordinator with the partitions' committed
+// entries, and both with what the clients were told. It checks invariants 33 to 35 and 38.
 type txnModel struct {
 	world    *world
 	ids      map[string]*txnID
@@ -41,10 +41,11 @@ type transaction struct {
 	previous     *transaction     // of its ID, or nil
 	participants []int32          // all that it has ever listed
 	verdict      txnrules.Verdict // 0 while it is ongoing
-	// ended has, by participant, the applied index of the leader that first acknowledged its marker.
+	// ended has, by participant, the applied index of the leader that first acknowledged its
+	// marker.
 	ended map[int32]seglog.Index
-	// lost means that the coordinator's log was lost before all markers were written. polluted means
-	// that it has a delayed batch of an earlier transaction.
+	// lost means that the coordinator's log was lost before all markers were written. polluted
+	// means that it has a delayed batch of an earlier transaction.
 	lost, polluted bool
 }
 
@@ -133,7 +134,8 @@ func (m *txnModel) apply(record txnrules.Record) error {
 	return nil
 }
 
-// checkListed checks that a record lists the participants that lack the marker of t, which may be nil.
+// checkListed checks that a record lists the participants that lack the marker of t, which may be
+// nil.
 func (t *transaction) checkListed(r idRecord) error {
 	if t == nil {
 		return nil
@@ -177,8 +179,8 @@ func (m *txnModel) hasMarker(number txn.Number, spec *groupSpec) bool {
 	return t != nil && t.ended[spec.id().Partition] != 0
 }
 
-// markerAcknowledged notes that a leader has acknowledged a marker. No later entry may belong to the
-// transaction.
+// markerAcknowledged notes that a leader has acknowledged a marker. No later entry may belong to
+// the transaction.
 func (m *txnModel) markerAcknowledged(number txn.Number, leader *member) {
 	t, l, applied := m.byNumber[number], leader.spec.ledger, leader.log.AppliedIndex()
 	leader.compare(applied)
@@ -210,9 +212,9 @@ func (m *txnModel) checkEntry(spec *groupSpec, i seglog.Index, p *part) error {
 
 // stored notes that a part has a client's batch at an offset.
 //
-// An old client's batch does not say which transaction it belongs to. A delayed one can therefore get
-// into a later transaction of its epoch, but only if the client has given it up, or if the partition
-// has expired the producer and so cannot recognize it.
+// An old client's batch does not say which transaction it belongs to. A delayed one can therefore
+// get into a later transaction of its epoch, but only if the client has given it up, or if the
+// partition has expired the producer and so cannot recognize it.
 func (m *txnModel) stored(s *txnSend, p *part, offset batch.Offset) error {
 	switch own := s.attempt.number; {
 	case own != 0 && own != p.number && (s.abandoned || s.spec.ledger.txns.removed[p.ID]):

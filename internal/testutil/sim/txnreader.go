@@ -13,8 +13,8 @@ import (
 
 // This file reads as a read_committed consumer does, and checks invariant 36.
 
-// readCommitted reads from a random offset of any replica. Some reads use a view of the log that is a
-// while old, as a fetch on a slow disk does.
+// readCommitted reads from a random offset of any replica. Some reads use a view of the log that is
+// a while old, as a fetch on a slow disk does.
 func (w *world) readCommitted(spec *groupSpec) {
 	m := w.replica(spec, spec.nodes[w.rng.IntN(len(spec.nodes))])
 	if m == nil || m.process.frozen {
@@ -89,8 +89,9 @@ func (w *world) consumeStable(m *member, view partition.StableLog, from batch.Of
 	return next
 }
 
-// checkFiltered drops aborted batches from a response as Kafka's consumer does, and checks that those
-// are the right ones. The list must also be exact, apart from markers in the compacted prefix.
+// checkFiltered drops aborted batches from a response as Kafka's consumer does, and checks that
+// those are the right ones. The list must also be exact, apart from markers in the compacted
+// prefix.
 func (l *ledger) checkFiltered(data []byte, listed []txnstate.Listed, cleanPoint batch.Offset) error {
 	aborting, rest := map[batch.ProducerID]bool{}, listed
 	var want []txnstate.Listed
