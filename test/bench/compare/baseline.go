@@ -51,15 +51,30 @@ func othersRow(feature, commit string) row {
 		difference := func(v values) float64 { return math.Abs(v.median(oncemq, measure) - v.median(baseline, measure)) }
 		return atMost("difference on disk", difference, 0, unit)
 	}
-	// The noise can exceed the target, so only a cost that stands out from it is a miss.
-	beyondNoise := func(v values) float64 { return v.median(oncemq, extraCPU) - v.median(oncemq, extraCPUMargin) }
 	return row{name: "others", title: "a topic without " + feature + ", against the build before",
 		measure: func(s *session, ctx context.Context, v values) error { return s.otherTopics(ctx, v, commit) },
-		targets: []target{same(diskSize, "MiB"), same(fileCount, "files"), atMost("CPU beyond the noise", beyondNoise, 1, "% more")}}
+		targets: []target{same(diskSize, "MiB"), same(fileCount, "files"), atMost("CPU beyond the noise", cpuBeyondNoise(oncemq), 1, "% more")}}
 }
 
 // The mean of the rounds' extra CPU time, and its margin, which needs two rounds.
 const extraCPU, extraCPUMargin = "extra CPU, %", "two standard errors, %"
+
+// meanExtraCPU returns those two measures for the extra CPU time of each round.
+func meanExtraCPU(percents []float64) sample {
+	var sum, squares float64
+	for _, x := range percents {
+		sum, squares = sum+x, squares+x*x
+	}
+	n := float64(len(percents))
+	mean := sum / n
+	return sample{extraCPU: mean, extraCPUMargin: 2 * math.Sqrt(max(squares-n*mean*mean, 0)/(n-1)/n)}
+}
+
+// cpuBeyondNoise is a subject's extra CPU time less its margin. The noise can exceed a target, so
+// only a cost that stands out from it is a miss.
+func cpuBeyondNoise(subject string) figure {
+	return func(v values) float64 { return v.median(subject, extraCPU) - v.median(subject, extraCPUMargin) }
+}
 
 func (s *session) otherTopics(ctx context.Context, v values, commit string) error {
 	if err := s.buildBaseline(ctx, commit); err != nil {
@@ -76,7 +91,7 @@ func (s *session) otherTopics(ctx context.Context, v values, commit string) erro
 			return err
 		}
 	}
-	var sum, squares float64
+	var extra []float64
 	for round := range s.cfg.rounds {
 		first, second := round%2, 1-round%2
 		cpu, err := s.cpuSideBySide(ctx, builds[first], builds[second])
@@ -86,12 +101,9 @@ func (s *session) otherTopics(ctx context.Context, v values, commit string) erro
 		before, now := cpu[first], cpu[second]
 		s.record(v, baseline, sample{cpuPerRecord: before})
 		s.record(v, oncemq, sample{cpuPerRecord: now})
-		extra := 100 * (now/before - 1)
-		sum, squares = sum+extra, squares+extra*extra
+		extra = append(extra, 100*(now/before-1))
 	}
-	n := float64(s.cfg.rounds)
-	mean := sum / n
-	s.record(v, oncemq, sample{extraCPU: mean, extraCPUMargin: 2 * math.Sqrt(max(squares-n*mean*mean, 0)/(n-1)/n)})
+	s.record(v, oncemq, meanExtraCPU(extra))
 	return nil
 }
 

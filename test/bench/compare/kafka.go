@@ -29,24 +29,11 @@ func (s *session) startPair(ctx context.Context) (_ *pair, err error) {
 	if s.pair != nil {
 		return s.pair, nil
 	}
-	lib, err := apachekafka.Download(ctx, filepath.Join(s.dir, "jars"))
-	if err != nil {
-		return nil, err
-	}
 	p := &pair{kafkaDir: filepath.Join(s.dir, "kafka")}
 	s.pair = p // measure stops it after an error
-	// The heap is that of Kafka's start script. Without the setting, the data of deleted topics
-	// would stay for a minute, and be written to disk during later runs.
-	p.kafka, err = apachekafka.Start(ctx, apachekafka.Config{
-		Lib: lib, Dir: p.kafkaDir, Nodes: 1, Heap: "1g",
-		Set: []string{"log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100"},
-	})
-	if err != nil {
-		return nil, err
-	}
-	starting, cancel := context.WithTimeout(ctx, waitTimeout)
-	defer cancel()
-	if _, err := p.kafka.AwaitReady(starting); err != nil {
+	// Without the settings, the data of deleted topics would stay for a minute, and be written to
+	// disk during later runs.
+	if p.kafka, err = s.startKafka(ctx, p.kafkaDir, 1, "log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100"); err != nil {
 		return nil, err
 	}
 	if p.oncemq, err = s.startNodes(ctx, s.oneNode()); err != nil {
@@ -54,6 +41,24 @@ func (s *session) startPair(ctx context.Context) (_ *pair, err error) {
 	}
 	fmt.Fprintf(s.out, "  warming up Apache Kafka for %v\n", s.cfg.warmup)
 	return p, p.warmUp(ctx, s.cfg.warmup)
+}
+
+// startKafka starts nodes with the heap of Kafka's start script, and waits until they are ready.
+func (s *session) startKafka(ctx context.Context, dir string, count int, set ...string) (*apachekafka.Cluster, error) {
+	lib, err := apachekafka.Download(ctx, filepath.Join(s.dir, "jars"))
+	if err != nil {
+		return nil, err
+	}
+	c, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: dir, Nodes: count, Heap: "1g", Set: set})
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+	defer cancel()
+	if _, err := c.AwaitReady(ctx); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
 }
 
 // warmUp runs each kind of load on Kafka, for total in all, and one on OnceMQ, which prepares its
@@ -101,8 +106,14 @@ func (s *session) stopPair() error {
 	return errors.Join(append(errs, os.RemoveAll(p.kafkaDir))...)
 }
 
-func (p *pair) kafkaEndpoint() endpoint {
-	return endpoint{addrs: p.kafka.Addrs(), pids: []int{p.kafka.Node(0).PID()}}
+func (p *pair) kafkaEndpoint() endpoint { return endpointOf(p.kafka) }
+
+func endpointOf(c *apachekafka.Cluster) endpoint {
+	e := endpoint{addrs: c.Addrs()}
+	for i := range c.Nodes() {
+		e.pids = append(e.pids, c.Node(i).PID())
+	}
+	return e
 }
 
 // pairTopic is a topic on one broker of the pair. It is created on first use.

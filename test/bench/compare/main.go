@@ -15,8 +15,9 @@
 // A full run takes about 20 minutes. It needs Linux, an idle machine, a JDK, Maven, the git
 // history, an open file limit of 20,000 and 10 GiB of disk.
 //
-// A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys, scope
-// or compaction. A suite prints its results and saves nothing. It has further flags, which -h lists.
+// A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys,
+// scope, compaction or transactions. A suite prints its results and saves nothing. It has further
+// flags, which -h lists.
 //
 //	go run ./test/bench/compare keys --only held --keys 1000000 --check
 package main
@@ -59,15 +60,16 @@ type suite struct {
 
 // suites holds the suites by name. The one without a name makes the pages.
 var suites = map[string]suite{
-	"":           {func(*flag.FlagSet) []row { return rows() }, 3, 4 * time.Second},
-	"cluster":    {clusterRows, 3, 5 * time.Second},
-	"follower":   {followerRows, 1, 5 * time.Second},
-	"idle":       {idleRows, 1, time.Minute},
-	"startup":    {startupRows, 5, time.Second},
-	"tls":        {tlsRows, 3, 2 * time.Second},
-	"keys":       {keysRows, 5, 3 * time.Second},
-	"scope":      {scopeRows, 3, 3 * time.Second},
-	"compaction": {compactionRows, 5, 3 * time.Second},
+	"":             {func(*flag.FlagSet) []row { return rows() }, 3, 4 * time.Second},
+	"cluster":      {clusterRows, 3, 5 * time.Second},
+	"follower":     {followerRows, 1, 5 * time.Second},
+	"idle":         {idleRows, 1, time.Minute},
+	"startup":      {startupRows, 5, time.Second},
+	"tls":          {tlsRows, 3, 2 * time.Second},
+	"keys":         {keysRows, 5, 3 * time.Second},
+	"scope":        {scopeRows, 3, 3 * time.Second},
+	"compaction":   {compactionRows, 5, 3 * time.Second},
+	"transactions": {transactionsRows, 5, 400 * time.Millisecond},
 }
 
 func parseFlags(args []string) (cfg config, err error) {

@@ -15,6 +15,7 @@ func TestSuitesRun(t *testing.T) {
 		"cluster --partitions 3 --producers 1":                                           6,
 		"scope --only throughput6,latency,failover":                                      4,
 		"startup --producers 500 --producer-partitions 3 --log-mib 8 --log-partitions 2": 3,
+		"transactions --only one":                                                        5,
 	} {
 		dir := t.TempDir()
 		cfg, err := parseFlags(append(strings.Fields(args), "--rounds", "1", "--duration", "100ms", "--dir", dir))
