@@ -115,6 +115,7 @@ integration-core: tools
 	@$(call integration_tests,./test/e2e ./test/packaging)
 	go run ./test/conformance
 	go run ./test/conformance --tools
+	go run ./test/conformance/apps --only streams-eos-short
 
 integration: tools
 	@test/install-tools helm docker kubernetes

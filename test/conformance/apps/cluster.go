@@ -119,6 +119,11 @@ func (c *cluster) endOffsets(ctx context.Context, topic string) (map[int32]kadm.
 
 // read returns a topic's committed records by partition, at least up to its present end.
 func (c *cluster) read(ctx context.Context, topic string) ([][]*kgo.Record, error) {
+	return c.readIsolated(ctx, topic, kgo.ReadCommitted())
+}
+
+// readIsolated is read with any isolation level.
+func (c *cluster) readIsolated(ctx context.Context, topic string, level kgo.IsolationLevel) ([][]*kgo.Record, error) {
 	ends, err := c.endOffsets(ctx, topic)
 	if err != nil {
 		return nil, err
@@ -130,7 +135,7 @@ func (c *cluster) read(ctx context.Context, topic string) ([][]*kgo.Record, erro
 		}
 	}
 	consumer, err := c.newClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: unread}),
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(), kgo.FetchMaxWait(pollInterval))
+		kgo.FetchIsolationLevel(level), kgo.KeepControlRecords(), kgo.FetchMaxWait(pollInterval))
 	if err != nil {
 		return nil, err
 	}
@@ -152,6 +157,24 @@ func (c *cluster) read(ctx context.Context, topic string) ([][]*kgo.Record, erro
 		}
 	}
 	return partitions, nil
+}
+
+// checkOpenTransaction fails unless a topic has records of an open transaction.
+func (c *cluster) checkOpenTransaction(ctx context.Context, topic string) error {
+	ends, err := c.endOffsets(ctx, topic)
+	if err != nil {
+		return err
+	}
+	stable, err := c.admin.ListCommittedOffsets(ctx, topic)
+	if err = errors.Join(err, stable.Error()); err != nil {
+		return fmt.Errorf("list last stable offsets of %s: %w", topic, err)
+	}
+	for partition, last := range stable[topic] {
+		if last.Offset < ends[partition].Offset {
+			return nil
+		}
+	}
+	return fmt.Errorf("topic %s has no open transaction", topic)
 }
 
 // workUntilCompacted repeats work until compaction has removed records from each of the topics. The

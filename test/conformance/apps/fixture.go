@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
@@ -22,6 +24,7 @@ var nodeSettings = []string{
 	"log.cleaner.backoff.ms=100",
 	"log.retention.check.interval.ms=200",
 	"offsets.topic.num.partitions=3",
+	"transaction.state.log.num.partitions=3",
 }
 
 // A fixture is the cluster and the programs of one application's check.
@@ -48,6 +51,19 @@ func (f *fixture) startCluster(ctx context.Context) (err error) {
 	}
 	f.oncemq, err = f.connect(f.nodes.Addrs())
 	return err
+}
+
+// enableTransactions turns transactions on for the cluster. An application starts too slowly to
+// reach a node that has not applied the change.
+func (f *fixture) enableTransactions(ctx context.Context) error {
+	responses, err := f.oncemq.admin.AlterBrokerConfigs(ctx, []kadm.AlterConfig{{Name: "transactions.enable", Value: new("true")}})
+	if err == nil {
+		err = responses[0].Err
+	}
+	if err != nil {
+		return fmt.Errorf("enable transactions: %w", err)
+	}
+	return nil
 }
 
 // close stops everything that the check has started.
@@ -91,14 +107,22 @@ func (f *fixture) killEachNode(ctx context.Context, send, verify func(context.Co
 		if err := sequence(send, kill, send, verify)(ctx); err != nil {
 			return fmt.Errorf("node %d: %w", i+1, err)
 		}
-		if err := f.nodes.Start(i); err != nil {
-			return err
-		}
-		if _, err := f.nodes.AwaitReady(ctx); err != nil {
+		if err := f.restartNodes(ctx, i); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// restartNodes starts killed nodes and waits until all nodes are ready.
+func (f *fixture) restartNodes(ctx context.Context, nodes ...int) error {
+	for _, i := range nodes {
+		if err := f.nodes.Start(i); err != nil {
+			return err
+		}
+	}
+	_, err := f.nodes.AwaitReady(ctx)
+	return err
 }
 
 // sequence returns a function that calls the actions in order until one fails.

@@ -1,13 +1,19 @@
 // Command apps runs unmodified applications that keep their state in Kafka topics against three
 // OnceMQ nodes.
 //
-//	go run ./test/conformance/apps                 # all applications
-//	go run ./test/conformance/apps --only connect  # as in CI
+//	go run ./test/conformance/apps                           # all applications
+//	go run ./test/conformance/apps --only streams-eos-short  # as in CI
 //
 // Each application works until compaction has left gaps in its state topics, and goes on while
 // every node is killed in turn. Then it is killed itself, and must resume from those topics. It is
 // killed only after it has committed its progress, so that even an at-least-once application must
-// produce exact results. A failed run keeps its directory, with all logs.
+// produce exact results.
+//
+// The checks of exactly-once modes (Flink's, and those with "eos" in their names) turn transactions
+// on. They kill nodes and the application under load, while a transaction is open, and each result
+// must still be committed once.
+//
+// A failed run keeps its directory, with all logs.
 package main
 
 import (
@@ -45,6 +51,13 @@ var applications = []application{
 	{"spring", springSteps},
 	{"active-active", activeActiveSteps},
 	{"migration", migrationSteps},
+	{"streams-eos", streamsExactlyOnceSteps},
+	{"streams-eos-short", streamsShortSteps},
+	{"flink-incrementing", flinkSteps("INCREMENTING")},
+	{"flink-pooling", flinkSteps("POOLING")},
+	{"spring-eos", springExactlyOnceSteps},
+	{"connect-eos", connectExactlyOnceSteps},
+	{"mirrormaker-eos", mirrorExactlyOnceSteps},
 	{"unsupported", unsupportedSteps},
 }
 

@@ -8,10 +8,12 @@ import (
 
 // This file starts the word counts that wordCount checks.
 
+const streamsChangelog = "wordcount-totals-changelog"
+
 func streamsSteps(f *fixture) []step {
 	const repartition = "wordcount-words-repartition"
 	w := &wordCount{
-		f: f, inputs: []string{textTopic, repartition}, changelog: "wordcount-totals-changelog",
+		f: f, inputs: []string{textTopic, repartition}, changelog: streamsChangelog,
 		command: func(ctx context.Context) ([]string, error) { return f.streams(ctx) },
 	}
 	return append(w.steps(), step{"the repartition topic is purged", func(ctx context.Context) error {
@@ -44,13 +46,13 @@ func (f *fixture) streams(ctx context.Context, extra ...string) ([]string, error
 
 func springSteps(f *fixture) []step {
 	w := &wordCount{f: f, inputs: []string{textTopic}, changelog: "totals", tuneChangelog: true}
-	w.command = func(ctx context.Context) ([]string, error) { return f.spring(ctx) }
+	w.command = func(ctx context.Context) ([]string, error) { return f.spring(ctx, "WordCount") }
 	return w.steps()
 }
 
-// spring returns the command of the Spring Boot program, followed by extra arguments.
-func (f *fixture) spring(ctx context.Context, extra ...string) ([]string, error) {
-	return f.java(ctx, "spring", slices.Concat([]string{f.source("spring/WordCount.java"),
+// spring returns the command of a Spring Boot program, followed by extra arguments.
+func (f *fixture) spring(ctx context.Context, class string, extra ...string) ([]string, error) {
+	return f.java(ctx, "spring", slices.Concat([]string{f.source("spring/" + class + ".java"),
 		"--spring.kafka.bootstrap-servers=" + f.oncemq.bootstrap(), "--spring.kafka.consumer.auto-offset-reset=earliest",
 	}, longSession("--spring.kafka.consumer.properties."), extra)...)
 }

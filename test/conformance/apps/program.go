@@ -43,15 +43,39 @@ func (p *program) kill() error {
 // java returns the command that runs a class or a source file with the dependencies of
 // PROJECT/pom.xml, which it downloads on first use.
 func (f *fixture) java(ctx context.Context, project string, args ...string) ([]string, error) {
-	lib := filepath.Join(f.downloads, "lib", project)
-	if _, err := os.Stat(lib); err != nil {
-		if err := apachekafka.DownloadJars(ctx, f.source(filepath.Join(project, "pom.xml")), lib); err != nil {
-			return nil, err
-		}
+	classPath, err := f.classPath(ctx, project)
+	if err != nil {
+		return nil, err
 	}
 	// Native libraries are unpacked to java.io.tmpdir, where a killed JVM leaves them.
 	return append([]string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Djava.io.tmpdir=" + f.dir,
-		"-Dorg.slf4j.simpleLogger.showDateTime=true", "-cp", filepath.Join(lib, "*")}, args...), nil
+		"-Dorg.slf4j.simpleLogger.showDateTime=true", "-cp", classPath}, args...), nil
+}
+
+// classPath returns a project's jars, followed by the check's directory for compiled classes.
+func (f *fixture) classPath(ctx context.Context, project string) (string, error) {
+	lib := filepath.Join(f.downloads, "lib", project)
+	if _, err := os.Stat(lib); err != nil {
+		if err := apachekafka.DownloadJars(ctx, f.source(filepath.Join(project, "pom.xml")), lib); err != nil {
+			return "", err
+		}
+	}
+	return filepath.Join(lib, "*") + ":" + f.path(classesDir), nil
+}
+
+// classesDir is the directory of compile's output.
+const classesDir = "classes"
+
+// compile compiles a project's source file, unless the check has already compiled one.
+func (f *fixture) compile(ctx context.Context, project, file string) error {
+	if _, err := os.Stat(f.path(classesDir)); err == nil {
+		return nil
+	}
+	classPath, err := f.classPath(ctx, project)
+	if err == nil {
+		_, err = output(ctx, "javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", classPath, "-d", f.path(classesDir), f.source(filepath.Join(project, file)))
+	}
+	return err
 }
 
 // output runs a command to its end and returns what it has printed.

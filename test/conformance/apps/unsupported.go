@@ -35,7 +35,7 @@ func unsupportedSteps(f *fixture) []step {
 	}
 	spring := &wordCount{
 		f: f, counts: make(map[string]int),
-		command: func(ctx context.Context) ([]string, error) { return f.spring(ctx) },
+		command: func(ctx context.Context) ([]string, error) { return f.spring(ctx, "WordCount") },
 	}
 	return []step{
 		{"create topics", f.createWordTopics},
@@ -58,7 +58,7 @@ func (w *wordCount) skipInTransactions(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	command, err := w.f.spring(ctx, "--"+springTransactions+"=tx-")
+	command, err := w.f.spring(ctx, "WordCount", "--"+springTransactions+"=tx-")
 	if err != nil {
 		return err
 	}

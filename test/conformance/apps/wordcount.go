@@ -123,19 +123,26 @@ func (w *wordCount) verify(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		got := make(map[string]int)
-		for _, r := range partitions[0] {
-			word := string(r.Key)
-			got[word]++
-			if string(r.Value) != strconv.Itoa(got[word]) || got[word] > w.counts[word] {
-				return fmt.Errorf("%w: result %d for %q is %s, and the word was sent %d times", errWrongResult, got[word], word, r.Value, w.counts[word])
-			}
-		}
-		for word, want := range w.counts {
-			if got[word] != want {
-				return fmt.Errorf("count of %q is %d, want %d", word, got[word], want)
-			}
-		}
-		return nil
+		return checkCounts(partitions[0], w.counts, w.counts)
 	})
+}
+
+// checkCounts checks that each word's results are the counts 1, 2, ... It returns errWrongResult if
+// they are not or exceed the number sent, and another error while they are below the number wanted.
+func checkCounts(results []*kgo.Record, wanted, sent map[string]int) error {
+	got := make(map[string]int)
+	for _, r := range results {
+		word := string(r.Key)
+		got[word]++
+		if string(r.Value) != strconv.Itoa(got[word]) || got[word] > sent[word] {
+			return fmt.Errorf("%w: result %d for %q, at offset %d of partition %d, is %s, and the word was sent %d times",
+				errWrongResult, got[word], word, r.Offset, r.Partition, r.Value, sent[word])
+		}
+	}
+	for word, want := range wanted {
+		if got[word] < want {
+			return fmt.Errorf("count of %q is %d, want %d", word, got[word], want)
+		}
+	}
+	return nil
 }

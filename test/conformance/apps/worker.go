@@ -23,8 +23,9 @@ const (
 // A worker is a Kafka Connect worker in distributed mode. It creates its state topics itself.
 type worker struct {
 	f       *fixture
-	project string // whose pom.xml has the connectors
-	addr    string // of the REST API
+	project string   // whose pom.xml has the connectors
+	extra   []string // properties with which start runs the worker
+	addr    string   // of the REST API
 	program *program
 }
 
@@ -63,7 +64,7 @@ func workerTimes(prefix string) []string {
 
 // start starts the worker and waits until it has read its state and joined its group.
 func (w *worker) start(ctx context.Context) error {
-	command, err := w.command(ctx)
+	command, err := w.command(ctx, w.extra...)
 	if err != nil {
 		return err
 	}
