@@ -47,6 +47,9 @@ type Partition struct {
 	InSync []int32 `json:"in_sync_replicas"`
 	Begin  *int64  `json:"begin_offset"` // the log start offset
 	End    *int64  `json:"end_offset"`   // the offset of the next record
+	// LastStable is where an open transaction holds read_committed consumers. It is absent if they
+	// can read to the end.
+	LastStable *int64 `json:"last_stable_offset,omitempty"`
 	// Bytes is the size of the leader's log, including its idempotency keys.
 	Bytes *int64 `json:"bytes"`
 	// Offline holds the replicas that are out of service or whose node is down.
@@ -140,6 +143,7 @@ func (l *Leaders) DescribePartitions(ctx context.Context, selected []TopicPartit
 	begins := l.Offsets(ctx, selected, LogStart)
 	ends, keys := l.logEnds(ctx, selected)
 	warnings = spellingWarnings(selected, keys)
+	held := l.HeldBack(ctx, selected, ends, missing)
 	sizes := l.Sizes(ctx, selected)
 	var leaderless int64
 	list = make([]Partition, len(selected))
@@ -147,7 +151,7 @@ func (l *Leaders) DescribePartitions(ctx context.Context, selected []TopicPartit
 		detail := l.Topics[at.Topic].Partitions[at.Partition]
 		list[i] = Partition{
 			Partition: at.Partition, Replicas: detail.Replicas, InSync: InSync(detail),
-			Begin: begins.Known(at), End: ends.Known(at), Bytes: sizes.Known(at), Keys: keys[at],
+			Begin: begins.Known(at), End: ends.Known(at), LastStable: held[at], Bytes: sizes.Known(at), Keys: keys[at],
 			Offline: append([]int32{}, detail.OfflineReplicas...),
 		}
 		if leader := l.Of(at); leader < 0 {

@@ -21,6 +21,9 @@ type GroupPartition struct {
 	Missed *int64  `json:"missed"`
 	Member *string `json:"member_id"` // the assigned member, or null
 	Reader *Member `json:"-"`         // the assigned member, or nil
+	// LastStable is where an open transaction holds read_committed consumers. It is absent if they
+	// can read to the end.
+	LastStable *int64 `json:"last_stable_offset,omitempty"`
 }
 
 // LearnTopicIDs must precede a request for the committed offsets of many groups. OffsetFetch returns
@@ -82,8 +85,13 @@ func (l *Leaders) AddLag(ctx context.Context, groups []Group, checkTopic func(st
 	for _, p := range partitions {
 		missing.Add(starts[p].Err, "get the start offset of %v", p)
 	}
+	partitions = slices.DeleteFunc(partitions, func(p TopicPartition) bool { return starts[p].Err != nil })
+	held := l.HeldBack(ctx, partitions, ends, missing)
 	for i := range groups {
 		groups[i].SetLag(starts, ends)
+		for j, p := range groups[i].Partitions {
+			groups[i].Partitions[j].LastStable = held[TopicPartition{p.Topic, p.Partition}]
+		}
 	}
 }
 

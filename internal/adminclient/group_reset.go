@@ -23,7 +23,8 @@ type Reset struct {
 	Exact map[TopicPartition]int64
 
 	DryRun bool // only copied to the result
-	// Notef is told of partitions that are skipped, or whose new offset is moved into the log.
+	// Notef is told of partitions that are skipped, whose new offset is moved into the log, or
+	// whose new offset lies within an open transaction.
 	Notef func(format string, args ...any)
 }
 
@@ -42,6 +43,7 @@ type ResetPartition struct {
 // changes nothing.
 func (l *Leaders) PlanReset(ctx context.Context, r Reset, missing *Failures) []ResetPartition {
 	begins, ends := l.Offsets(ctx, r.Partitions, LogStart), l.Offsets(ctx, r.Partitions, LogEnd)
+	held := l.HeldBack(ctx, r.Partitions, ends, missing)
 	var times Results[TopicPartition, int64]
 	if !r.To.From.IsZero() {
 		times = l.Offsets(ctx, r.Partitions, max(r.To.From.UnixMilli(), 0))
@@ -79,6 +81,9 @@ func (l *Leaders) PlanReset(ctx context.Context, r Reset, missing *Failures) []R
 				}
 				r.Notef("%v %s at offset %d", at, edge, p.New)
 			}
+		}
+		if stable := held[at]; stable != nil && p.New > *stable {
+			r.Notef("%v has an open transaction from offset %d; the group will skip its records before offset %d", at, *stable, p.New)
 		}
 		list = append(list, p)
 	}

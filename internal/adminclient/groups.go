@@ -59,13 +59,14 @@ type Member struct {
 // ErrNoGroup means that a consumer group does not exist.
 var ErrNoGroup = errors.New("it does not exist; see `oncemq group list`")
 
-// GroupSet names consumer groups by the node ID of their coordinator, or under AnyCoordinator.
+// GroupSet names consumer groups or transactional IDs by the node ID of their coordinator, or under
+// AnyCoordinator.
 type GroupSet map[int32][]string
 
 // AnyCoordinator is the key in a GroupSet of the groups whose coordinator is not known.
 const AnyCoordinator = -1
 
-// AskCoordinators is AskInPages for consumer groups. The client routes and retries the requests.
+// AskCoordinators is AskInPages for a GroupSet. The client routes and retries the requests.
 func AskCoordinators[V any](ctx context.Context, c *Client, set GroupSet, ask func(ctx context.Context, page []string) (Results[string, V], error)) Results[string, V] {
 	pages := Paging{100, ShortPageBytes, c.Timeouts.Request} // a group can have thousands of members and offsets
 	return AskNodes(set, func(_ int32, names []string) Results[string, V] {
@@ -207,43 +208,23 @@ func ByCoordinator(groups []ListedGroup) GroupSet {
 
 // ListGroups returns the consumer groups in the given states, or all, sorted by name and without
 // their member counts. It adds what it could not list to missing.
-//
-// Asking all brokers is not enough: the metadata omits a broker that is down, and no broker lists
-// the groups of a partition without a leader. So every partition of the offsets topic must be
-// covered by a response from its leader.
 func (l *Leaders) ListGroups(ctx context.Context, states []string, missing *Failures) []ListedGroup {
 	c := l.c
-	topic := c.LookupTopics(ctx, []string{OffsetsTopic})[OffsetsTopic]
-	if topic.Err != nil {
-		if !errors.Is(topic.Err, kerr.UnknownTopicOrPartition) && !errors.Is(topic.Err, kerr.TopicAuthorizationFailed) {
-			missing.Add(topic.Err, "list groups: get metadata of topic %s", OffsetsTopic)
-		}
-		listed, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (kadm.ListedGroups, error) { return c.Admin.ListGroups(ctx, states...) })
-		missing.Add(err, "list groups")
-		return sortGroups(listed)
-	}
-	partitions := PartitionsOf(OffsetsTopic, slices.Sorted(maps.Keys(topic.Value.Partitions)))
-	l.Topics[OffsetsTopic] = topic.Value
-	onePage := Paging{Items: len(partitions), Bytes: math.MaxInt, Timeout: c.Timeouts.Leader}
-	responses := AskLeaders(ctx, l, onePage, partitions, func(ctx context.Context, leader *kgo.Broker, led []TopicPartition) (Results[TopicPartition, *kmsg.ListGroupsResponse], error) {
+	partitions, responses, err := askCoordinatorsOf(ctx, l, OffsetsTopic, func(ctx context.Context, leader *kgo.Broker) (*kmsg.ListGroupsResponse, error) {
 		req := kmsg.NewPtrListGroupsRequest()
 		req.StatesFilter = states
 		resp, err := req.RequestWith(ctx, leader)
 		if err != nil {
 			return nil, err
 		}
-		got := make(Results[TopicPartition, *kmsg.ListGroupsResponse])
-		// A broker that has lost a partition omits its groups without an error.
-		after := c.LookupTopics(ctx, []string{OffsetsTopic})[OffsetsTopic]
-		for _, p := range led {
-			err := cmp.Or(kerr.ErrorForCode(resp.ErrorCode), after.Err)
-			if err == nil && after.Value.Partitions[p.Partition].Leader != l.Of(p) {
-				err = kerr.NotCoordinator
-			}
-			got[p] = Result[*kmsg.ListGroupsResponse]{Value: resp, Err: err}
-		}
-		return got, nil
+		return resp, kerr.ErrorForCode(resp.ErrorCode)
 	})
+	missing.Add(err, "list groups: get metadata of topic %s", OffsetsTopic)
+	if partitions == nil {
+		listed, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (kadm.ListedGroups, error) { return c.Admin.ListGroups(ctx, states...) })
+		missing.Add(err, "list groups")
+		return sortGroups(listed)
+	}
 	listed, merged := make(kadm.ListedGroups), make(map[*kmsg.ListGroupsResponse]bool)
 	for _, p := range partitions {
 		r := responses[p]
@@ -257,6 +238,42 @@ func (l *Leaders) ListGroups(ctx context.Context, states []string, missing *Fail
 		}
 	}
 	return sortGroups(listed)
+}
+
+// askCoordinatorsOf sends a listing request to the leaders of a coordinator's topic, and returns
+// the result for each partition. It returns no partitions if the topic is missing or denied, which
+// is no error, or if its lookup fails.
+//
+// Asking all brokers is not enough: the metadata omits a broker that is down, and no broker lists
+// the state of a partition without a leader. So every partition must be covered by a response from
+// its leader.
+func askCoordinatorsOf[R any](ctx context.Context, l *Leaders, name string, ask func(context.Context, *kgo.Broker) (*R, error)) ([]TopicPartition, Results[TopicPartition, *R], error) {
+	topic := l.c.LookupTopics(ctx, []string{name})[name]
+	if errors.Is(topic.Err, kerr.UnknownTopicOrPartition) || errors.Is(topic.Err, kerr.TopicAuthorizationFailed) {
+		return nil, nil, nil
+	} else if topic.Err != nil {
+		return nil, nil, topic.Err
+	}
+	partitions := PartitionsOf(name, slices.Sorted(maps.Keys(topic.Value.Partitions)))
+	l.Topics[name] = topic.Value
+	onePage := Paging{Items: len(partitions), Bytes: math.MaxInt, Timeout: l.c.Timeouts.Leader}
+	return partitions, AskLeaders(ctx, l, onePage, partitions, func(ctx context.Context, leader *kgo.Broker, led []TopicPartition) (Results[TopicPartition, *R], error) {
+		resp, rejection := ask(ctx, leader)
+		if resp == nil {
+			return nil, rejection
+		}
+		got := make(Results[TopicPartition, *R])
+		// A broker that has lost a partition omits its state without an error.
+		after := l.c.LookupTopics(ctx, []string{name})[name]
+		for _, p := range led {
+			err := cmp.Or(rejection, after.Err)
+			if err == nil && after.Value.Partitions[p.Partition].Leader != l.Of(p) {
+				err = kerr.NotCoordinator
+			}
+			got[p] = Result[*R]{Value: resp, Err: err}
+		}
+		return got, nil
+	}), nil
 }
 
 func sortGroups(listed kadm.ListedGroups) []ListedGroup {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -153,16 +154,40 @@ func (l *Leaders) refresh(ctx context.Context, partitions []TopicPartition) {
 const (
 	LogEnd   = -1
 	LogStart = -2
+	// LastStable is the end for a read_committed consumer. It is sent as LogEnd with that isolation
+	// level.
+	LastStable = math.MinInt64
 )
 
-// Offsets returns the offset of each partition at LogStart, at LogEnd, or at a time in Unix
-// milliseconds. The offset is -1 if all records are older than that time.
+// Offsets returns the offset of each partition at LogStart, LogEnd or LastStable, or at a time in
+// Unix milliseconds. The offset is -1 if all records are older than that time.
 func (l *Leaders) Offsets(ctx context.Context, partitions []TopicPartition, timestamp int64) Results[TopicPartition, int64] {
 	offsets := make(Results[TopicPartition, int64], len(partitions))
 	for at, r := range l.EpochOffsets(ctx, partitions, timestamp) {
 		offsets[at] = Result[int64]{r.Value.Offset, r.Err}
 	}
 	return offsets
+}
+
+// HeldBack returns the last stable offset of each partition in which an open transaction keeps it
+// below the end offset, and adds those that it could not get to missing. The end offsets must have
+// been read earlier, or new records would look like a transaction.
+func (l *Leaders) HeldBack(ctx context.Context, partitions []TopicPartition, ends Results[TopicPartition, int64], missing *Failures) map[TopicPartition]*int64 {
+	// An empty log has no transaction, and a failed leader is not waited for twice.
+	partitions = slices.DeleteFunc(slices.Clone(partitions), func(p TopicPartition) bool { return ends[p].Err != nil || ends[p].Value == 0 })
+	stable, held := l.Offsets(ctx, partitions, LastStable), make(map[TopicPartition]*int64)
+	for _, p := range partitions {
+		missing.Add(stable[p].Err, "get the last stable offset of %v", p)
+		if offset := stable.Known(p); offset != nil && *offset < ends[p].Value {
+			held[p] = offset
+		}
+	}
+	return held
+}
+
+// DescribeHold says that an open transaction holds back a partition at its last stable offset.
+func DescribeHold(p TopicPartition, lastStable int64) string {
+	return fmt.Sprintf("%v: an open transaction holds read_committed consumers at offset %d; see `oncemq producers %s -p %d`", p, lastStable, p.Topic, p.Partition)
 }
 
 // EpochOffsets is Offsets with the leader epoch of each offset.
@@ -185,6 +210,9 @@ func listOffsets[V any](ctx context.Context, l *Leaders, partitions []TopicParti
 			for _, partition := range t.Partitions {
 				p := kmsg.NewListOffsetsRequestTopicPartition()
 				p.Partition, p.Timestamp = partition, timestamp
+				if timestamp == LastStable {
+					req.IsolationLevel, p.Timestamp = 1, LogEnd
+				}
 				topic.Partitions = append(topic.Partitions, p)
 			}
 			req.Topics = append(req.Topics, topic)

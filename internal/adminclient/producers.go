@@ -26,6 +26,9 @@ type Producer struct {
 	Idle      int64  `json:"idle_ms"`       // the time since the last batch
 	// Batches holds the last stored batches, oldest first. It is null unless the broker is OnceMQ.
 	Batches []Batch `json:"batches"`
+	// TransactionStart is the first offset of the producer's open transaction, and absent without
+	// one.
+	TransactionStart *int64 `json:"transaction_start_offset,omitempty"`
 }
 
 // Batch is a batch in a producer's window.
@@ -117,6 +120,9 @@ func producersOf(topic string, row *kmsg.DescribeProducersResponseTopicPartition
 		list[i] = Producer{
 			Topic: topic, Partition: row.Partition, ID: p.ProducerID, Epoch: p.ProducerEpoch, Next: (p.LastSequence + 1) & math.MaxInt32,
 			Idle: max(now.UnixMilli()-p.LastTimestamp, 0),
+		}
+		if p.CurrentTxnStartOffset >= 0 {
+			list[i].TransactionStart = new(p.CurrentTxnStartOffset)
 		}
 		if windows != nil {
 			list[i].setWindow(windows[i])
