@@ -25,7 +25,7 @@ const injected = `"><img src=x class=injected>`
 // Its steps share one cluster and one browser, and build on each other. It is not parallel, because
 // Chromium would take the CPU from other clusters.
 func TestConsole(t *testing.T) {
-	c := startConsole(t, "group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3")
+	c := startConsole(t, "group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3")
 	for _, step := range []struct {
 		name string
 		run  func()
@@ -48,6 +48,7 @@ func TestConsole(t *testing.T) {
 		{"group members", c.checkGroupMembers},
 		{"reset offsets", c.checkResetOffsets},
 		{"missed offsets", c.checkMissedOffsets},
+		{"transactions", c.checkTransactions},
 		{"reassignment", c.checkReassignment},
 		{"paging", func() { c.checkPaging(120) }},
 		{"delete topic", c.checkDeleteTopic},
@@ -68,6 +69,7 @@ func (c *console) checkEmptyCluster() {
 	c.shows(".verdict h2", "Healthy")
 	c.shows(column("#nodes", 3), c.cluster.Addrs()...)
 	c.shows("#topics .command code", "oncemq topic create payments --partitions 6")
+	c.shows("aside nav a", "Overview", "Topics", "Groups", "Replicas")
 	c.inspect("overview-empty")
 	c.Click("aside a", "Groups")
 	c.shows(".empty h3", "No consumer groups yet")

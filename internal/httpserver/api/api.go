@@ -159,6 +159,7 @@ func routes() []route {
 		[]route{{http.MethodGet, "/v1/openapi.yaml", nil, getDescription}},
 		withClient(clusterRoutes()),
 		withClient(groupRoutes()),
+		withClient(transactionRoutes()),
 		withClient(topicRoutes()),
 		recordRoutes(),
 	)

@@ -23,12 +23,17 @@ func clusterRoutes() []route {
 
 func getSession(c *call) (any, error) {
 	cfg := &c.api.cfg
+	var transactions *bool
+	if err := c.admin().CheckTransactions(c.ctx, c.local()); err == nil || errors.Is(err, adminclient.ErrNoTransactions) {
+		transactions = new(err == nil)
+	}
 	return struct {
-		Principal security.Principal `json:"principal"`
-		Node      int32              `json:"node"`
-		Version   string             `json:"version"`
-		ClusterID string             `json:"cluster_id"`
-	}{c.caller.Principal, cfg.NodeID, cfg.Version, cfg.ClusterID}, nil
+		Principal    security.Principal `json:"principal"`
+		Node         int32              `json:"node"`
+		Version      string             `json:"version"`
+		ClusterID    string             `json:"cluster_id"`
+		Transactions *bool              `json:"transactions"`
+	}{c.caller.Principal, cfg.NodeID, cfg.Version, cfg.ClusterID, transactions}, nil
 }
 
 // getCluster asks only this node, which reports on the others and responds within about a second.

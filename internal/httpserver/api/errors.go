@@ -63,7 +63,7 @@ func classify(err error) *httpError {
 	case kafka != nil:
 	case errors.Is(err, adminclient.ErrNoLeader):
 		kafka = kerr.LeaderNotAvailable
-	case errors.Is(err, adminclient.ErrNoCoordinator):
+	case errors.Is(err, adminclient.ErrNoCoordinator), errors.Is(err, adminclient.ErrNoTransactionCoordinator):
 		kafka = kerr.CoordinatorNotAvailable
 	case errors.Is(err, adminclient.ErrTimedOut), adminclient.TimedOut(err):
 		kafka = kerr.RequestTimedOut
@@ -79,7 +79,7 @@ func classify(err error) *httpError {
 // statusOf returns the status for a Kafka error. A retriable error gets one that HTTP clients retry.
 func statusOf(err *kerr.Error) int {
 	switch err {
-	case kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed, kerr.TopicDeletionDisabled:
+	case kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed, kerr.ClusterAuthorizationFailed, kerr.TopicDeletionDisabled:
 		return http.StatusForbidden
 	case kerr.UnknownTopicOrPartition, kerr.UnknownTopicID, kerr.GroupIDNotFound:
 		return http.StatusNotFound

@@ -26,16 +26,16 @@ func groupRoutes() []route {
 	}
 }
 
-// groupName returns the consumer group of the path, or of the query for names that no path can carry.
-func (c *call) groupName() (string, error) {
-	name := c.r.PathValue("group")
+// name returns a parameter of the path, or of the query for names that no path can carry.
+func (c *call) name(parameter string) (string, error) {
+	name := c.r.PathValue(parameter)
 	switch {
-	case !c.query.Has("group"):
+	case !c.query.Has(parameter):
 		return name, nil
 	case name != "-":
-		return "", badRequest("the parameter group needs - in place of the name in the path")
+		return "", badRequest("the parameter %s needs - in place of the name in the path", parameter)
 	}
-	return c.query.Get("group"), nil
+	return c.query.Get(parameter), nil
 }
 
 // withOwnClient runs a handler with a new Kafka client in place of the pooled one. franz-go caches
@@ -102,7 +102,7 @@ func listGroups(c *call) (any, error) {
 }
 
 func getGroup(c *call) (any, error) {
-	name, nameErr := c.groupName()
+	name, nameErr := c.name("group")
 	partitions, pageErr := c.page()
 	memberOffset, memberErr := c.intParam("member_offset", 0, 0, math.MaxInt32)
 	if err := errors.Join(nameErr, pageErr, memberErr); err != nil {

@@ -73,7 +73,7 @@ func (q *resetRequest) parse(now time.Time) (r adminclient.Reset, err error) {
 }
 
 func resetGroup(c *call) (any, error) {
-	group, err := c.groupName()
+	group, err := c.name("group")
 	if err != nil {
 		return nil, err
 	}

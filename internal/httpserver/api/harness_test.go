@@ -115,7 +115,7 @@ func startNodes(t *testing.T, configure func(node int, cfg *broker.Config)) *clu
 				},
 				Settings: map[string]string{
 					"super.users": string(security.Anonymous), "disk.reserve.bytes": "4096", "wal.bytes": "2097152",
-					"offsets.topic.num.partitions": "3", "group.initial.rebalance.delay.ms": "0",
+					"offsets.topic.num.partitions": "3", "transaction.state.log.num.partitions": "3", "group.initial.rebalance.delay.ms": "0",
 				},
 				DropProduceResponse: func() bool { return c.responsesToDrop.Add(-1) >= 0 },
 				OnFatal:             func(err error) { panic(err) },

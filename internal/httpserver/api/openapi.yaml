@@ -93,6 +93,37 @@ paths:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Reset"}}}}
         default: {$ref: "#/components/responses/Error"}
 
+  /v1/transactions:
+    get:
+      operationId: listTransactions
+      summary: Transactional IDs, by name
+      description: |
+        Lists the IDs on which the caller has DESCRIBE. The list lacks those whose coordinator is
+        unreachable, and then has `warnings`. If the cluster has never had transactions, the response
+        is 409 TRANSACTIONS_DISABLED.
+      parameters:
+        - $ref: "#/components/parameters/search"
+        - {name: state, in: query, description: "Only IDs in these states, separated by commas.", schema: {type: string}}
+        - {name: min_age_ms, in: query, description: Only transactions that have been open for at least this long. 0 selects all open ones., schema: {type: integer, minimum: 0}}
+        - {name: producer_id, in: query, description: Only the ID that has this producer ID., schema: {type: integer, format: int64, minimum: 0}}
+        - $ref: "#/components/parameters/offset"
+        - $ref: "#/components/parameters/limit"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/TransactionList"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/transactions/{transactional_id}:
+    get:
+      operationId: getTransaction
+      summary: A transactional ID, and its current or last transaction
+      description: Needs DESCRIBE on the transactional ID.
+      parameters:
+        - {name: transactional_id, in: path, required: true, schema: {type: string}}
+        - {name: transactional_id, in: query, description: "The ID, if the path has `-` in its place. A path cannot carry IDs such as `..`.", schema: {type: string}}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Transaction"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
   /v1/topics:
     get:
       operationId: listTopics
@@ -100,7 +131,7 @@ paths:
       description: "`bytes` needs DESCRIBE on the cluster, and the settings DESCRIBE_CONFIGS on the topic. Otherwise they are null."
       parameters:
         - $ref: "#/components/parameters/search"
-        - {name: internal, in: query, description: Include `__consumer_offsets`., schema: {type: boolean, default: false}}
+        - {name: internal, in: query, description: Include internal topics such as `__consumer_offsets`., schema: {type: boolean, default: false}}
         - $ref: "#/components/parameters/offset"
         - $ref: "#/components/parameters/limit"
       responses:
@@ -209,13 +240,15 @@ paths:
       summary: Read records, with keys and values cut to a preview
       description: |
         Without `partition`, the first 256 partitions are merged by timestamp. `from` is `start` by
-        default. Its `-N` counts the records of all those partitions together, up to 1000.
+        default. Its `-N` counts the records of all those partitions together, up to 1000. Transaction
+        markers are never returned. A cursor does not include `isolation_level`, so repeat that.
       parameters:
         - $ref: "#/components/parameters/partitionFilter"
         - {name: from, in: query, schema: {$ref: "#/components/schemas/Position"}}
         - {name: cursor, in: query, description: Continue after an earlier response. Excludes `from`., schema: {type: string}}
         - $ref: "#/components/parameters/limit"
         - {name: wait_ms, in: query, description: How long to wait if there is no record yet., schema: {type: integer, minimum: 0, maximum: 20000, default: 0}}
+        - $ref: "#/components/parameters/isolationLevel"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/RecordList"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -248,6 +281,7 @@ paths:
         - $ref: "#/components/parameters/topic"
         - {name: partition, in: path, required: true, schema: {type: integer, minimum: 0}}
         - {name: offset, in: path, required: true, schema: {type: integer, minimum: 0}}
+        - $ref: "#/components/parameters/isolationLevel"
       responses:
         "200": {description: OK, content: {application/octet-stream: {schema: {type: string, format: binary}}}}
         "204": {description: The value is null.}
@@ -263,6 +297,11 @@ components:
     search: {name: search, in: query, description: "Part of the name, in any case.", schema: {type: string}}
     topic: {name: topic, in: path, required: true, schema: {type: string}}
     partitionFilter: {name: partition, in: query, description: Only this partition., schema: {type: integer, minimum: 0}}
+    isolationLevel:
+      name: isolation_level
+      in: query
+      description: By default, aborted records are left out, and a partition ends where its oldest open transaction begins.
+      schema: {type: string, enum: [read_committed, read_uncommitted], default: read_committed}
     group: {name: group, in: path, required: true, schema: {type: string}}
     groupName:
       name: group
@@ -289,6 +328,7 @@ components:
             message: {type: string, description: The wording may change.}
     Warnings: {type: array, items: {type: string}, description: An array of strings that say what is missing. It is present only if the result is partial.}
     Total: {type: integer, description: The number of items on all pages.}
+    LastStableOffset: {type: integer, description: The offset at which an open transaction holds `read_committed` consumers. It is present only if it is below `end_offset`.}
     NodeIDs: {type: array, items: {type: integer}}
     NodeIDsOrNull: {type: array, items: {type: integer}, nullable: true}
     Position:
@@ -307,6 +347,7 @@ components:
         node: {type: integer}
         version: {type: string}
         cluster_id: {type: string}
+        transactions: {type: boolean, nullable: true, description: "Whether transactions are turned on, or have been used before."}
     Cluster:
       type: object
       required: [cluster_id, cluster_version, reported_by, current, nodes, metadata_quorum, partition_count, leaderless,
@@ -491,6 +532,7 @@ components:
               partition: {type: integer}
               committed_offset: {type: integer, nullable: true, description: Null if there is none.}
               end_offset: {type: integer, nullable: true}
+              last_stable_offset: {$ref: "#/components/schemas/LastStableOffset"}
               lag: {type: integer, nullable: true}
               missed: {type: integer, nullable: true, description: Offsets that were deleted before the group committed them. They are not lag.}
               member_id: {type: string, nullable: true, description: Null if the partition is unassigned.}
@@ -530,6 +572,54 @@ components:
               committed_offset: {type: integer, nullable: true, description: Before the reset. Null if there was none.}
               new_offset: {type: integer}
               dry_run: {type: boolean}
+
+    # Transactions
+
+    TransactionState:
+      type: string
+      description: |
+        `Ongoing` is undecided. `PrepareCommit` and `PrepareAbort` are decided, but still open on some
+        partitions. `CompleteCommit` and `CompleteAbort` are the outcome of the last transaction, and
+        `Empty` means that there has been none since the producer started.
+      enum: [Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit, CompleteAbort]
+    TransactionList:
+      type: object
+      required: [transactions, total]
+      properties:
+        transactions:
+          type: array
+          items:
+            type: object
+            required: [transactional_id, state, producer_id, coordinator, age_ms]
+            properties:
+              transactional_id: {type: string}
+              state: {$ref: "#/components/schemas/TransactionState"}
+              producer_id: {type: integer, format: int64}
+              coordinator: {type: integer}
+              age_ms: {type: integer, nullable: true, description: The time since the open transaction began. Also null if none is open.}
+        total: {$ref: "#/components/schemas/Total"}
+        warnings: {$ref: "#/components/schemas/Warnings"}
+    Transaction:
+      type: object
+      required: [transactional_id, state, producer_id, coordinator, age_ms, epoch, timeout_ms, started_ms, topics]
+      properties:
+        transactional_id: {type: string}
+        state: {$ref: "#/components/schemas/TransactionState"}
+        producer_id: {type: integer, format: int64}
+        coordinator: {type: integer}
+        age_ms: {type: integer, nullable: true, description: The time since the open transaction began. Null if none is open.}
+        epoch: {type: integer}
+        timeout_ms: {type: integer}
+        started_ms: {type: integer, nullable: true, description: When the current or last transaction began. Null in the state `Empty`.}
+        topics:
+          type: array
+          description: The partitions on which the transaction is open, without paging. It lacks the topics that the caller may not describe.
+          items:
+            type: object
+            required: [topic, partitions]
+            properties:
+              topic: {type: string}
+              partitions: {type: array, items: {type: integer}}
 
     # Topics
 
@@ -597,6 +687,7 @@ components:
         in_sync_replicas: {$ref: "#/components/schemas/NodeIDsOrNull"}
         begin_offset: {type: integer, nullable: true}
         end_offset: {type: integer, nullable: true}
+        last_stable_offset: {$ref: "#/components/schemas/LastStableOffset"}
         bytes: {type: integer, nullable: true}
         offline_replicas: {$ref: "#/components/schemas/NodeIDs"}
         corrupt_replicas: {$ref: "#/components/schemas/NodeIDsOrNull"}
@@ -713,6 +804,7 @@ components:
               epoch: {type: integer}
               next_sequence: {type: integer}
               idle_ms: {type: integer}
+              transaction_start_offset: {type: integer, description: "The first offset of the producer's open transaction, and absent without one. `/v1/transactions?producer_id=` names its transactional ID."}
               batches:
                 type: array
                 nullable: true

@@ -37,9 +37,9 @@ const (
 
 func recordRoutes() []route {
 	return []route{
-		{http.MethodGet, "/v1/topics/{topic}/records", []string{"partition", "from", "cursor", "limit", "wait_ms"}, readRecords},
+		{http.MethodGet, "/v1/topics/{topic}/records", []string{"partition", "from", "cursor", "limit", "wait_ms", "isolation_level"}, readRecords},
 		{http.MethodPost, "/v1/topics/{topic}/records", nil, produceRecord},
-		{http.MethodGet, "/v1/topics/{topic}/partitions/{partition}/records/{offset}/value", nil, downloadValue},
+		{http.MethodGet, "/v1/topics/{topic}/partitions/{partition}/records/{offset}/value", []string{"isolation_level"}, downloadValue},
 	}
 }
 
@@ -130,10 +130,12 @@ func (c *call) recordQuery() (q recordio.Query, err error) {
 	partition, partitionErr := c.intParam("partition", recordio.AllPartitions, 0, math.MaxInt32)
 	limit, limitErr := c.intParam("limit", limitDefault, 1, recordio.RecordsMax)
 	wait, waitErr := c.intParam("wait_ms", 0, 0, waitMillisMax)
-	if err := cmp.Or(partitionErr, limitErr, waitErr); err != nil {
+	uncommitted, isolationErr := c.readsUncommitted()
+	if err := cmp.Or(partitionErr, limitErr, waitErr, isolationErr); err != nil {
 		return q, err
 	}
 	q = recordio.Query{Topic: c.r.PathValue("topic"), Partition: int32(partition), Limit: int(limit), Wait: time.Duration(wait) * time.Millisecond}
+	q.Uncommitted = uncommitted
 	switch {
 	case c.query.Has("cursor") && c.query.Has("from"):
 		return q, badRequest("cursor and from exclude each other")
@@ -148,6 +150,15 @@ func (c *call) recordQuery() (q recordio.Query, err error) {
 		return q, badRequest("%v", err)
 	}
 	return q, nil
+}
+
+// readsUncommitted parses the parameter isolation_level.
+func (c *call) readsUncommitted() (bool, error) {
+	level := c.query.Get("isolation_level")
+	if c.query.Has("isolation_level") && level != "read_committed" && level != "read_uncommitted" {
+		return false, badRequest("invalid value %.100q for isolation_level: must be read_committed or read_uncommitted", level)
+	}
+	return level == "read_uncommitted", nil
 }
 
 // recordStart parses the parameter from.
@@ -180,6 +191,10 @@ func downloadValue(c *call) (any, error) {
 	if partitionErr != nil || offsetErr != nil {
 		return nil, badRequest("the partition and the offset must be numbers of at least 0")
 	}
+	uncommitted, err := c.readsUncommitted()
+	if err != nil {
+		return nil, err
+	}
 	if err := c.await(c.api.downloads, 1); err != nil {
 		return nil, err
 	}
@@ -187,7 +202,7 @@ func downloadValue(c *call) (any, error) {
 	defer cancel()
 	defer context.AfterFunc(c.api.running, cancel)()
 	var begun bool
-	err := c.api.records.CopyValue(ctx, c.recordCaller(), topic, int32(partition), int64(offset), func(size int) io.Writer {
+	err = c.api.records.CopyValue(ctx, c.recordCaller(), topic, int32(partition), int64(offset), uncommitted, func(size int) io.Writer {
 		begun = true
 		c.w.Header().Set("Content-Type", "application/octet-stream")
 		c.w.Header().Set("Content-Length", strconv.Itoa(size))

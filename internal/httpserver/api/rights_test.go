@@ -18,7 +18,8 @@ import (
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
-// The data that the test protects. The consumer group's name starts with hiddenGroup.
+// The data that the test protects. The consumer group's name, which is also the transactional ID,
+// starts with hiddenGroup.
 const (
 	hiddenTopic  = "hidden-topic"
 	hiddenGroup  = "hidden-group"
@@ -43,6 +44,7 @@ func routeCases(group string) []routeCase {
 	cluster := []right{{acl.Describe, acl.Cluster}}
 	onTopic := func(op acl.Operation) []right { return []right{{op, acl.Topic(hiddenTopic)}} }
 	onGroup := func(op acl.Operation) []right { return []right{{op, acl.Group(group)}} }
+	onID := []right{{acl.Describe, acl.TransactionalID(group)}}
 	return []routeCase{
 		{route: "GET /v1/openapi.yaml", shows: "openapi:"},
 		{route: "GET /v1/session", shows: `"User:app"`},
@@ -50,6 +52,8 @@ func routeCases(group string) []routeCase {
 		{route: "GET /v1/stats", needs: cluster, shows: `"started_ms"`},
 		{route: "GET /v1/groups", needs: onGroup(acl.Describe), shows: group, lists: true},
 		{route: "GET /v1/groups/{group}", needs: slices.Concat(onGroup(acl.Describe), onTopic(acl.Describe)), shows: hiddenTopic},
+		{route: "GET /v1/transactions", needs: onID, shows: group, lists: true},
+		{route: "GET /v1/transactions/{transactional_id}", needs: onID, shows: `"timeout_ms"`},
 		{route: "GET /v1/topics", needs: onTopic(acl.Describe), shows: hiddenTopic, lists: true, omits: true},
 		{route: "GET /v1/topics/{topic}", needs: onTopic(acl.Describe), shows: `"end_offset":1`, omits: true},
 		{route: "GET /v1/topics/{topic}/configs", needs: onTopic(acl.DescribeConfigs), shows: hiddenConfig},
@@ -92,6 +96,13 @@ func newRightsTest(t *testing.T) *rightsTest {
 		return r.admin.FindGroupCoordinators(ctx, r.group)[r.group].NodeID > 1
 	})
 	must(t, r.admin.CommitAllOffsets(ctx, r.group, kadm.OffsetsList{{Topic: hiddenTopic, At: 1, LeaderEpoch: -1}}.Offsets()))
+	r.enableTransactions(t)
+	start := kmsg.NewPtrInitProducerIDRequest()
+	start.TransactionalID, start.TransactionTimeoutMillis = &r.group, 60_000
+	eventually(t, func() bool { // the first attempt closes a connection that predates transactions
+		started, err := start.RequestWith(ctx, r.kafka)
+		return err == nil && started.ErrorCode == 0
+	})
 	r.setPassword(t, "hunter2")
 	return r
 }
@@ -99,7 +110,7 @@ func newRightsTest(t *testing.T) *rightsTest {
 // send sends the request of a case for the given names.
 func (r *rightsTest) send(t *testing.T, c routeCase, topic, group string, headers ...string) response {
 	t.Helper()
-	fill := strings.NewReplacer("{topic}", topic, "{group}", group, "{partition}", "0", "{offset}", "0").Replace
+	fill := strings.NewReplacer("{topic}", topic, "{group}", group, "{transactional_id}", group, "{partition}", "0", "{offset}", "0").Replace
 	method, path, _ := strings.Cut(c.route, " ")
 	return r.do(t, method, fill(path)+c.query, fill(c.body), headers...)
 }

@@ -25,9 +25,11 @@ func (r *reader) place(ctx context.Context) {
 		return
 	}
 	l, start := r.leaders(), r.cursor.start
-	bound := int64(adminclient.LogEnd)
+	bound := int64(adminclient.LastStable)
 	if start.Kind == StartFirst {
 		bound = adminclient.LogStart
+	} else if r.uncommitted {
+		bound = adminclient.LogEnd
 	}
 	positions := r.offsets(ctx, l, partitions, bound)
 	if start.Kind == StartLast && start.N > 0 {

@@ -31,6 +31,8 @@ type Query struct {
 	Cursor    *Cursor
 	Partition int32 // or AllPartitions
 	Start     Start
+	// Uncommitted also reads the records of open and aborted transactions.
+	Uncommitted bool
 	// Limit is the most records to return, from 1 to RecordsMax.
 	Limit int
 	// Wait is how long to wait while there is no record.
@@ -64,7 +66,7 @@ type reader struct {
 // ends, gets a warning and keeps its position. The error wraps ErrNoTopic, ErrNoPartition,
 // ErrRecreated or that of a request.
 func (s *Store) Read(ctx context.Context, caller *Caller, q Query) (*Page, error) {
-	r := reader{scanner: scanner{store: s, caller: caller}, cursor: q.Cursor, late: q.Cursor != nil}
+	r := reader{scanner: scanner{store: s, caller: caller, uncommitted: q.Uncommitted}, cursor: q.Cursor, late: q.Cursor != nil}
 	defer r.close()
 	began := s.now()
 	if err := r.refresh(ctx, q.Topic); err != nil {

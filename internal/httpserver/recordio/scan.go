@@ -30,7 +30,7 @@ const (
 type span struct {
 	partition int32
 	// next is the first offset that has not been visited, and until the first that is not wanted.
-	// until falls to the high watermark.
+	// until falls to the high watermark, or to the last stable offset.
 	next, until int64
 	stopped     bool  // the visitor has declined the record at next
 	err         error // why the partition cannot be read
@@ -57,12 +57,16 @@ type scanner struct {
 	caller *Caller
 	topic  *topic
 	nodes  map[int32]*nodeScanner
+	// uncommitted also visits the records of open and aborted transactions. Markers are never
+	// visited.
+	uncommitted bool
 }
 
 // nodeScanner is the part of a scanner that belongs to one node.
 type nodeScanner struct {
 	conn
-	scanned int // bytes; see scanBytesMax
+	scanned     int // bytes; see scanBytesMax
+	uncommitted bool
 }
 
 func (s *scanner) node(id int32) *nodeScanner {
@@ -70,7 +74,7 @@ func (s *scanner) node(id int32) *nodeScanner {
 		s.nodes = make(map[int32]*nodeScanner)
 	}
 	if s.nodes[id] == nil {
-		s.nodes[id] = &nodeScanner{conn: conn{node: id, caller: s.caller, memory: &s.store.memory}}
+		s.nodes[id] = &nodeScanner{conn: conn{node: id, caller: s.caller, memory: &s.store.memory}, uncommitted: s.uncommitted}
 	}
 	return s.nodes[id]
 }
@@ -155,6 +159,9 @@ func (n *nodeScanner) fetch(ctx context.Context, t *topic, spans []*span, wait t
 	req := kmsg.NewPtrFetchRequest()
 	req.Version, req.SessionEpoch = fetchVersion, -1
 	req.MaxWaitMillis, req.MinBytes, req.MaxBytes = int32(wait.Milliseconds()), 1, fetchBytes
+	if !n.uncommitted {
+		req.IsolationLevel = 1
+	}
 	req.Topics = []kmsg.FetchRequestTopic{{TopicID: t.id}}
 	for _, sp := range spans {
 		p := kmsg.NewFetchRequestTopicPartition()
@@ -184,7 +191,10 @@ func (n *nodeScanner) fetch(ctx context.Context, t *topic, spans []*span, wait t
 			continue
 		}
 		sp.until = min(sp.until, p.HighWatermark)
-		err = n.visitBatches(ctx, &d, sp, p.RecordBatches, visit)
+		if !n.uncommitted {
+			sp.until = min(sp.until, p.LastStableOffset)
+		}
+		err = n.visitBatches(ctx, &d, sp, p.RecordBatches, abortedIn(p), visit)
 		moved = moved || sp.next > from
 		if err != nil {
 			return moved, err
@@ -193,13 +203,41 @@ func (n *nodeScanner) fetch(ctx context.Context, t *topic, spans []*span, wait t
 	return moved, nil
 }
 
+// aborted holds the first offsets of a response's aborted transactions, ascending for each
+// producer.
+type aborted map[batch.ProducerID][]batch.Offset
+
+// abortedIn relies on the ascending order in which a node lists the transactions.
+func abortedIn(p *kmsg.FetchResponseTopicPartition) aborted {
+	a := make(aborted)
+	for _, t := range p.AbortedTransactions {
+		a[batch.ProducerID(t.ProducerID)] = append(a[batch.ProducerID(t.ProducerID)], batch.Offset(t.FirstOffset))
+	}
+	return a
+}
+
+// hides reports whether a batch is a marker or was aborted. It must see each batch in order.
+func (a aborted) hides(h *batch.Header) bool {
+	firsts := a[h.ProducerID]
+	within := h.Transactional() && len(firsts) > 0 && firsts[0] <= h.LastOffset()
+	if within && h.Control() {
+		a[h.ProducerID] = firsts[1:]
+	}
+	return within || h.Control()
+}
+
 // visitBatches advances sp through the batches in b. The error is errBusy.
-func (n *nodeScanner) visitBatches(ctx context.Context, d *decompressor, sp *span, b []byte, visit visitor) error {
+func (n *nodeScanner) visitBatches(ctx context.Context, d *decompressor, sp *span, b []byte, a aborted, visit visitor) error {
 	for len(b) > 0 && !sp.done() && n.scanned < scanBytesMax {
 		h, err := batch.CheckCompacted(b)
 		if err != nil {
 			sp.err = err
 			break
+		}
+		if a.hides(&h) {
+			sp.next = max(sp.next, min(int64(h.NextOffset()), sp.until))
+			n.scanned, b = n.scanned+h.Size, b[h.Size:]
+			continue
 		}
 		plain, err := d.records(ctx, b[:h.Size], h)
 		switch {

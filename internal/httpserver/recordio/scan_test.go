@@ -32,7 +32,7 @@ func TestUndecodableBatchNeitherVanishesNorBlocks(t *testing.T) {
 	var n nodeScanner
 	d := decompressor{memory: &New(1, 160<<20, nil, nil, nil).memory}
 	sp, m := &span{next: 1, until: math.MaxInt64}, newMerger(10, wire.KeySource{})
-	if err := n.visitBatches(t.Context(), &d, sp, append(twoRecords(0, 1), twoRecords(2, 0)...), m.add); err != nil {
+	if err := n.visitBatches(t.Context(), &d, sp, append(twoRecords(0, 1), twoRecords(2, 0)...), nil, m.add); err != nil {
 		t.Fatal(err)
 	}
 	got := m.previews()
@@ -51,7 +51,7 @@ func TestScanWithoutMemoryKeepsItsPosition(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	sp, m := &span{until: math.MaxInt64}, newMerger(10, wire.KeySource{})
-	err := n.visitBatches(ctx, &d, sp, append(twoRecords(0, 0), twoRecords(2, 1)...), m.add)
+	err := n.visitBatches(ctx, &d, sp, append(twoRecords(0, 0), twoRecords(2, 1)...), nil, m.add)
 	if !errors.Is(err, errBusy) || sp.next != 2 || len(m.previews()) != 2 {
 		t.Errorf("error %v, next offset %d and %d previews, want errBusy, 2 and 2", err, sp.next, len(m.previews()))
 	}
@@ -75,7 +75,7 @@ func TestStalledDownloadYieldsToProducer(t *testing.T) {
 			dl := download{scanner: scanner{store: store}, open: func(int) io.Writer { return w }}
 			d := decompressor{memory: &store.memory}
 			defer d.release()
-			if err := new(nodeScanner).visitBatches(t.Context(), &d, &span{until: 1}, b, dl.write); err != nil {
+			if err := new(nodeScanner).visitBatches(t.Context(), &d, &span{until: 1}, b, nil, dl.write); err != nil {
 				t.Error(err)
 			}
 		}()

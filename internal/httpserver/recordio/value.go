@@ -43,12 +43,13 @@ type download struct {
 }
 
 // CopyValue writes the value of one record to the writer that open returns for its size in bytes.
-// open is called at most once, and not if the record is missing or its value null.
+// open is called at most once, and not if the record is missing or its value null. Unless
+// uncommitted is set, a record of an open or aborted transaction is missing.
 //
 // A write may block for as long as its client likes. If other operations wait for memory meanwhile,
 // CopyValue releases the batch, and fetches it again when the write has returned.
-func (s *Store) CopyValue(ctx context.Context, caller *Caller, topic string, partition int32, offset int64, open func(size int) io.Writer) error {
-	d := download{scanner: scanner{store: s, caller: caller}, open: open}
+func (s *Store) CopyValue(ctx context.Context, caller *Caller, topic string, partition int32, offset int64, uncommitted bool, open func(size int) io.Writer) error {
+	d := download{scanner: scanner{store: s, caller: caller, uncommitted: uncommitted}, open: open}
 	defer d.close()
 	for d.err == nil && (d.w == nil || d.sent < d.size) {
 		err := d.turn(ctx, topic, partition, offset)

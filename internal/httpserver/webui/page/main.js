@@ -19,6 +19,7 @@ import { overviewView } from "./views/overview.js";
 import { replicasView } from "./views/replicas.js";
 import { topicView } from "./views/topic.js";
 import { topicsView } from "./views/topics.js";
+import { transactionsView } from "./views/transactions.js";
 
 /**
  * @param {string[]} segments
@@ -30,6 +31,7 @@ function viewOf([section, name, tab], shared) {
   if (section === "topics") return name ? topicView(name, tab) : topicsView();
   // A group's name can be empty.
   if (section === "groups") return name === undefined ? groupsView() : groupView(name);
+  if (section === "transactions") return transactionsView();
   if (section === "replicas") return replicasView(shared);
   return {
     title: "Not found",

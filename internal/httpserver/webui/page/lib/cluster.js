@@ -4,7 +4,7 @@
 import { apiURL, get } from "./api.js";
 import { plural } from "./format.js";
 import { History } from "./rates.js";
-import { useLoader } from "./resources.js";
+import { use, useLoader } from "./resources.js";
 
 /** @typedef {import("./schemas.js").Cluster} Cluster */
 /** @typedef {import("./schemas.js").Counters} Counters */
@@ -44,6 +44,13 @@ export function useShared(watched, range) {
     cluster: useLoader(url, loadCluster, watched || unhealthyResponses > 0 ? 2000 : 5000),
     stats: useLoader("stats", loadStats, watched ? 1000 : 10_000),
   };
+}
+
+/** @typedef {{ principal: string, node: number, version: string, transactions: boolean | null }} Session */
+
+/** @returns {Session | null} Refreshed, because a load balancer or an upgrade can change it. */
+export function useSession() {
+  return use(apiURL(["session"]), 30_000).data;
 }
 
 /** Whether a problem has outlasted one response, which a new topic's first election does not. */

@@ -2,6 +2,7 @@
 // Reads a page of records, or follows the end of a topic.
 
 import { APIError, apiURL, get, readTimeoutMs } from "./api.js";
+import { param } from "./router.js";
 
 /**
  * @typedef {object} Page
@@ -18,9 +19,15 @@ import { APIError, apiURL, get, readTimeoutMs } from "./api.js";
  * @property {number} limit
  * @property {string} [from]
  * @property {string} [cursor]
+ * @property {string} [isolation_level]
  */
 
 const waitMs = 10_000;
+
+/** Returns the API's parameter for the isolation level that the route selects. */
+export function isolation() {
+  return { isolation_level: param("uncommitted") === "true" ? "read_uncommitted" : "" };
+}
 
 /**
  * Reads up to query.limit records. A response has a limit in bytes, so that may take several.
@@ -34,7 +41,8 @@ export async function readPage({ topic, ...params }, signal) {
   /** @type {Page} */
   let page = await get(apiURL(route, params), signal);
   while (page.more && page.records.length < params.limit) {
-    const rest = { cursor: page.cursor, limit: params.limit - page.records.length };
+    const limit = params.limit - page.records.length;
+    const rest = { cursor: page.cursor, limit, isolation_level: params.isolation_level };
     /** @type {Page} */
     const next = await get(apiURL(route, rest), signal);
     if (next.records.length === 0) break;
@@ -52,7 +60,8 @@ export async function readPage({ topic, ...params }, signal) {
  * @returns {Promise<Page>}
  */
 export async function follow(query, page, signal) {
-  const params = { cursor: page.cursor, limit: query.limit, wait_ms: waitMs };
+  const { limit, isolation_level } = query;
+  const params = { cursor: page.cursor, limit, isolation_level, wait_ms: waitMs };
   try {
     /** @type {Page} */
     const next = await get(

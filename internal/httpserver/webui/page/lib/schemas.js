@@ -84,6 +84,7 @@
  * @typedef {object} Log
  * @property {number | null} begin_offset
  * @property {number | null} end_offset
+ * @property {number} [last_stable_offset]
  * @property {number | null} bytes
  * @property {Keys} [dedup]
  */
@@ -127,6 +128,7 @@
  * @property {number} epoch
  * @property {number} next_sequence
  * @property {number} idle_ms
+ * @property {number} [transaction_start_offset]
  * @property {{ first_sequence: number, last_sequence: number, offset: number }[] | null} batches
  */
 
@@ -180,11 +182,29 @@
  * @property {number} partition
  * @property {number | null} committed_offset
  * @property {number | null} end_offset
+ * @property {number} [last_stable_offset]
  * @property {number | null} lag
  * @property {number | null} missed
  * @property {string | null} member_id
  */
 
 /** @typedef {{ partition: number, committed_offset: number | null, new_offset: number }} Reset */
+
+/**
+ * @typedef {object} ListedTransaction
+ * @property {string} transactional_id
+ * @property {string} state
+ * @property {number | string} producer_id
+ * @property {number} coordinator
+ * @property {number | null} age_ms
+ */
+
+/**
+ * @typedef {object} TransactionDetail
+ * @property {number} epoch
+ * @property {number} timeout_ms
+ * @property {number | null} started_ms
+ * @property {{ topic: string, partitions: number[] }[]} topics
+ */
 
 export {};

@@ -5,22 +5,23 @@ import { button } from "../components/controls.js";
 import { icon } from "../components/icon.js";
 import { notice } from "../components/layout.js";
 import { apiURL } from "../lib/api.js";
-import { health, problemPersists } from "../lib/cluster.js";
+import { health, problemPersists, useSession } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
-import { inUse, use } from "../lib/resources.js";
+import { inUse } from "../lib/resources.js";
 import { link } from "../lib/router.js";
 import { name } from "../lib/text.js";
 import { isDark, toggleTheme } from "../lib/theme.js";
 
 /** @typedef {import("../lib/cluster.js").Shared} Shared */
-/** @typedef {{ principal: string, node: number, version: string }} Session */
+/** @typedef {import("../lib/cluster.js").Session} Session */
 
 /** @type {[section: string, title: string, icon: import("../components/icon.js").IconName][]} */
 const sections = [
   ["", "Overview", "overview"],
   ["topics", "Topics", "topics"],
   ["groups", "Groups", "groups"],
+  ["transactions", "Transactions", "transactions"],
   ["replicas", "Replicas", "moves"],
 ];
 
@@ -31,8 +32,7 @@ const sections = [
  * @param {Shared} shared
  */
 export function frame(section, key, view, shared) {
-  /** @type {Session | null} Refreshed, because a load balancer or an upgrade can change it. */
-  const session = use(apiURL(["session"]), 30_000).data;
+  const session = useSession();
   const skip = () => document.querySelector("h1")?.focus();
   const heading = h(
     "div",
@@ -64,7 +64,8 @@ export function frame(section, key, view, shared) {
  */
 function sidebar(current, session, { cluster }) {
   const affected = (problemPersists() ? cluster.data?.affected : cluster.data?.moving) ?? 0;
-  const links = sections.map(([section, title, iconName]) =>
+  const shown = sections.filter(([section]) => section !== "transactions" || session?.transactions);
+  const links = shown.map(([section, title, iconName]) =>
     h(
       "a",
       { href: link([section]), "aria-current": section === current && "page" },

@@ -14,6 +14,7 @@ import { refreshMs, useLoader } from "../lib/resources.js";
 import { link } from "../lib/router.js";
 import { name } from "../lib/text.js";
 import { groupLag, groupState } from "./groups.js";
+import { endOffset } from "./partitions.js";
 import { topicLink } from "./topics.js";
 
 /** @typedef {import("../lib/schemas.js").ListedGroup & import("../lib/schemas.js").GroupDetail} Group */
@@ -112,7 +113,7 @@ function offsets({ partitions, members, total }) {
           hint: "The offset at which the group resumes",
           cell: committed,
         },
-        { title: "End offset", class: "number optional", cell: (p) => count(p.end_offset) },
+        { title: "End offset", class: "number optional", cell: (p) => endOffset(p.topic, p) },
         { title: "Lag", class: "number", cell: groupLag },
         {
           title: "Relative lag",

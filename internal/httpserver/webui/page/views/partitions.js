@@ -1,7 +1,7 @@
 // @ts-check
 // A topic's tab of partitions.
 
-import { card } from "../components/layout.js";
+import { badge, card } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { leader, replicas } from "../components/replicas.js";
 import { pager, table } from "../components/table.js";
@@ -39,7 +39,7 @@ export function partitionsTab(name, topic) {
             title: "End offset",
             class: "number",
             hint: "The offset of the next record",
-            cell: (p) => count(p.end_offset),
+            cell: (p) => endOffset(name, p),
           },
           {
             title: "Size",
@@ -54,4 +54,18 @@ export function partitionsTab(name, topic) {
       pager(data.total),
     ]),
   );
+}
+
+/**
+ * A partition's end offset, and its last stable offset if that is lower.
+ *
+ * @param {string} topic
+ * @param {{ partition: number, end_offset: number | null, last_stable_offset?: number }} log
+ */
+export function endOffset(topic, { partition, end_offset, last_stable_offset }) {
+  if (last_stable_offset === undefined) return count(end_offset);
+  const href = link(["topics", topic, "producers"], { partition });
+  const title = "An open transaction holds read_committed consumers at this offset";
+  const stable = badge("info", ["stable ", count(last_stable_offset)]);
+  return [h("a", { href, title }, stable), " ", count(end_offset)];
 }

@@ -70,6 +70,10 @@ function list(name, { producers, total }) {
           hint: "The time since the last batch",
           cell: (p) => duration(p.idle_ms),
         },
+        producers.some((p) => p.transaction_start_offset !== undefined) && {
+          title: "Open transaction",
+          cell: openTransaction,
+        },
         { title: "Last five batches, oldest first", cell: (p) => batches(name, p) },
       ],
       producers,
@@ -77,6 +81,12 @@ function list(name, { producers, total }) {
     ),
     pager(total),
   ];
+}
+
+/** @param {Producer} producer */
+function openTransaction({ producer_id, transaction_start_offset: offset }) {
+  if (offset === undefined) return null;
+  return h("a", { href: link(["transactions"], { producer_id }) }, `from offset ${offset}`);
 }
 
 /**

@@ -8,6 +8,7 @@ import { apiURL } from "../lib/api.js";
 import { hexDump, toBytes, toHex, toText } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { bytes, count, dateTime } from "../lib/format.js";
+import { isolation } from "../lib/records.js";
 import { indentJSON, isJSON } from "../lib/json.js";
 import { linkToRecord, linkWith, param } from "../lib/router.js";
 import { content, name } from "../lib/text.js";
@@ -87,7 +88,10 @@ function value(topic, { partition, offset, value, value_bytes }) {
     current: f === format,
   }));
   const download = {
-    href: apiURL(["topics", topic, "partitions", partition, "records", offset, "value"]),
+    href: apiURL(
+      ["topics", topic, "partitions", partition, "records", offset, "value"],
+      isolation(),
+    ),
     download: `${topic}-${partition}-${offset}`,
   };
   return [

@@ -5,15 +5,16 @@
 // pages, they are listed oldest first. Otherwise they are listed newest first: the last ones, or
 // those of one partition below the offset "before".
 
-import { button, field, input, partitionBox, select } from "../components/controls.js";
+import { button, field, filterBox, input, partitionBox, select } from "../components/controls.js";
 import { empty } from "../components/empty.js";
 import { icon } from "../components/icon.js";
 import { badge, card } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { opener, table } from "../components/table.js";
+import { useSession } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { bytes, dateTime, plural } from "../lib/format.js";
-import { follow, readPage } from "../lib/records.js";
+import { follow, isolation, readPage } from "../lib/records.js";
 import { reloadAll, useLoader } from "../lib/resources.js";
 import { linkWith, navigate, param } from "../lib/router.js";
 import { shellWord } from "../lib/text.js";
@@ -35,7 +36,7 @@ const firstPage = { cursor: null, before: null, open: null };
  */
 function selection(topic) {
   const limit = Number(rowLimits.find((n) => n === param("rows")) ?? rowLimits[0]);
-  const common = { topic, partition: param("partition"), limit, before: null };
+  const common = { topic, partition: param("partition"), limit, before: null, ...isolation() };
   if (param("from") && param("cursor"))
     return { ...common, cursor: param("cursor"), newestFirst: false };
   if (param("from")) return { ...common, from: param("from"), newestFirst: false };
@@ -137,6 +138,7 @@ function toolbar(partitionCount, live) {
     h(
       "div.actions",
       {},
+      useSession()?.transactions && filterBox("uncommitted", "Uncommitted records"),
       live && param("open") && badge("warning", "Paused while a record is open"),
       !live && button("refresh", "Refresh", reloadAll),
       button(live ? "pause" : "play", "Live tail", toggleLive, { "aria-pressed": String(live) }),
@@ -194,7 +196,7 @@ function nothing({ topic, partition, from, before, newestFirst }, live) {
     return empty(
       "search",
       `No records from offset ${from} to ${before - 1}`,
-      "Retention or compaction has removed them, or they were duplicates.",
+      "Retention or compaction has removed them, or they were duplicates or uncommitted.",
     );
   }
   if (!newestFirst && from !== "start")
@@ -219,7 +221,7 @@ function footer(selected, { records, cursor, more }, partitionCount) {
   const oldest = before === null ? (records[0]?.offset ?? 0) : Number(from);
   const older =
     newestFirst && single && oldest > 0 && linkWith({ ...firstPage, live: null, before: oldest });
-  if (records.length === 0 && !older && before === null) return null;
+  if (records.length === 0 && !older && !more && before === null) return null;
   return h(
     "nav.pager",
     { "aria-label": "Pages" },
