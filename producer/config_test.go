@@ -22,7 +22,7 @@ func TestConfigurationRules(t *testing.T) {
 		inFlight = "max.in.flight.requests.per.connection="
 		on, off  = "enable.idempotence=true;", "enable.idempotence=false;"
 		txn      = ";transactional.id=t"
-		noTxn    = "transactions are not supported"
+		noTxn    = "this producer writes no transactions"
 		conflict = "requires acks=all, retries above 0 and at most 5 requests in flight"
 		defaults = "idempotent acks=-1 retries=2147483647 in-flight=5 timeout=120000"
 	)

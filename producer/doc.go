@@ -88,7 +88,7 @@
 // As in Kafka, acks=1, acks=0 and retries=0 turn idempotence off with a warning, and are errors
 // together with enable.idempotence=true. More than five requests in flight need
 // enable.idempotence=false. Any other property is a [*ConfigError] unless its value describes what
-// the producer does anyway. Transactions are not supported.
+// the producer does anyway. It writes no transactions; use franz-go for those.
 //
 // delivery.timeout.ms must be at least linger.ms plus request.timeout.ms. If it is not set, the
 // producer raises the default as needed and logs a warning.

@@ -567,7 +567,7 @@ func TestCommandErrors(t *testing.T) {
 		{[]string{"produce", topic, "-z", "zip"}, exitUsage, "must be none, gzip, snappy, lz4 or zstd"},
 		{[]string{"produce", topic, "-H", "name"}, exitUsage, "--header: \"name\" is not NAME=VALUE"},
 		{[]string{"produce", topic, "--json", "-Z"}, exitUsage, "--json and --null are mutually exclusive"},
-		{[]string{"produce", topic, "-X", "transactional.id=t"}, exitUsage, "transactions are not supported"},
+		{[]string{"produce", topic, "-X", "transactional.id=t"}, exitUsage, "writes no transactions"},
 		{[]string{"produce", topic, "-X", "enable.idempotence=true", "-X", "acks=1"}, exitUsage, "conflicts with acks=1"},
 
 		{[]string{"consume"}, exitUsage, "oncemq consume TOPIC"},

@@ -40,9 +40,11 @@ everyone. The commands also take a NAME without a colon for User:NAME.`,
 func aclAllowCommand() *cobra.Command {
 	return aclCreateCommand("allow", &cobra.Command{
 		Short: "Grant access",
-		Long: `Grant access to topics, consumer groups or the cluster. It applies to open connections too.
+		Long: `Grant access to topics, consumer groups, transactional IDs or the cluster. It applies to open
+connections too.
 
-  --produce  WRITE, CREATE, DESCRIBE and DESCRIBE_CONFIGS on the topics; covers idempotence
+  --produce  WRITE, CREATE, DESCRIBE and DESCRIBE_CONFIGS on the topics; covers idempotence.
+             WRITE and DESCRIBE on the transactional IDs
   --consume  READ and DESCRIBE on the topics, and READ on the groups
 
 A producer ID belongs to the user that obtained it. Before running producers change their user, name
@@ -52,6 +54,7 @@ ACL mode. It passes on neither the old user's ACLs nor the producer IDs of earli
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq acl allow User:app --produce --topic-prefix pay
   oncemq acl allow User:billing --consume --topic payments --group billing
+  oncemq acl allow User:ledger --produce --topic ledger --transactional-id-prefix ledger-
   oncemq acl allow User:app2 --successor-of User:app
   oncemq acl allow User:ops --operation all --cluster --topic '*' --group '*'`,
 	})
@@ -62,7 +65,7 @@ func aclDenyCommand() *cobra.Command {
 		Short: "Deny access, whatever other ACLs allow",
 		Long: `Deny access, whatever other ACLs allow. To take back a grant, use ` + "`oncemq acl delete`" + `.
 
-  --produce  WRITE on the topics
+  --produce  WRITE on the topics and transactional IDs
   --consume  READ on the topics and groups
 
 ` + cmdutil.ClientHelp,
@@ -139,6 +142,8 @@ func addACLFlags(cmd *cobra.Command, f *aclFlags, check func(aclSelection) error
 	flags.StringArrayVar(&f.topicPrefixes, "topic-prefix", nil, "all topics that start with `PREFIX[,...]`; may be repeated")
 	flags.StringArrayVarP(&f.groups, "group", "g", nil, "consumer `GROUP`, or '*' for all; may be repeated")
 	flags.StringArrayVar(&f.groupPrefixes, "group-prefix", nil, "all consumer groups that start with `PREFIX`; may be repeated")
+	flags.StringArrayVar(&f.ids, "transactional-id", nil, "transactional `ID`, or '*' for all; may be repeated")
+	flags.StringArrayVar(&f.idPrefixes, "transactional-id-prefix", nil, "all transactional IDs that start with `PREFIX`; may be repeated")
 	flags.BoolVar(&f.cluster, "cluster", false, "the cluster, which covers users, ACLs, quotas, nodes and broker settings")
 	flags.StringArrayVar(&f.predecessors, "successor-of", nil, "the producer IDs of `PRINCIPAL`; may be repeated")
 	flags.BoolVar(&f.produce, "produce", false, "the operations of a producer")

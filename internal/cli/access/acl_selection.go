@@ -20,7 +20,8 @@ const (
 	clusterName = "kafka-cluster"
 )
 
-// aclResource is the topics, the consumer groups, the user or the cluster that an ACL covers.
+// aclResource is the topics, the consumer groups, the transactional IDs, the user or the cluster
+// that an ACL covers.
 type aclResource struct {
 	Type    kmsg.ACLResourceType        `json:"resource_type"` // for example "TOPIC"
 	Pattern kmsg.ACLResourcePatternType `json:"pattern_type"`  // "LITERAL" or "PREFIXED"
@@ -30,6 +31,9 @@ type aclResource struct {
 // String describes the resource in words.
 func (r aclResource) String() string {
 	kind := strings.ToLower(r.Type.String())
+	if r.Type == kmsg.ACLResourceTypeTransactionalId {
+		kind = "transactional ID"
+	}
 	switch {
 	case r.Type == kmsg.ACLResourceTypeCluster:
 		return "the cluster"
@@ -80,6 +84,8 @@ func operationsOn(resource kmsg.ACLResourceType) []string {
 		return append([]string{"READ", "WRITE", "CREATE", "DELETE", "ALTER"}, common...)
 	case kmsg.ACLResourceTypeGroup:
 		return append([]string{"READ", "DELETE"}, common...)
+	case kmsg.ACLResourceTypeTransactionalId:
+		return []string{"WRITE", "DESCRIBE", "ALL"}
 	case kmsg.ACLResourceTypeUser:
 		return []string{"CREATE_TOKENS", "ALL"}
 	}
@@ -95,6 +101,7 @@ func aclOperations() []string {
 type aclFlags struct {
 	principals, predecessors, hosts, operations  []string
 	topics, topicPrefixes, groups, groupPrefixes []string
+	ids, idPrefixes                              []string // transactional IDs
 	cluster, produce, consume                    bool
 	permission                                   string // allow, deny or empty
 }
@@ -144,7 +151,8 @@ func (f aclFlags) parse() (s aclSelection, err error) {
 	if f.cluster {
 		s.resources = append(s.resources, aclResource{kmsg.ACLResourceTypeCluster, kmsg.ACLResourcePatternTypeLiteral, clusterName})
 	}
-	return s, cmp.Or(s.addResources(kmsg.ACLResourceTypeTopic, f.topics, f.topicPrefixes), s.addResources(kmsg.ACLResourceTypeGroup, f.groups, f.groupPrefixes))
+	return s, cmp.Or(s.addResources(kmsg.ACLResourceTypeTopic, f.topics, f.topicPrefixes), s.addResources(kmsg.ACLResourceTypeGroup, f.groups, f.groupPrefixes),
+		s.addResources(kmsg.ACLResourceTypeTransactionalId, f.ids, f.idPrefixes))
 }
 
 // parsePrincipals takes a name without a colon for User:NAME.
@@ -161,8 +169,13 @@ func parsePrincipals(names []string) (principals []string, err error) {
 	return principals, nil
 }
 
+// flagOf returns the flag that names a type of resource.
+func flagOf(resource kmsg.ACLResourceType) string {
+	return "--" + strings.ReplaceAll(strings.ToLower(resource.String()), "_", "-")
+}
+
 func (s *aclSelection) addResources(resource kmsg.ACLResourceType, names, prefixes []string) error {
-	flag := "--" + strings.ToLower(resource.String())
+	flag := flagOf(resource)
 	for _, name := range names {
 		if name == "" {
 			return fmt.Errorf("%s is empty; '*' stands for all", flag)
@@ -189,9 +202,10 @@ func (s aclSelection) operationsFor(resource kmsg.ACLResourceType, permission km
 		}
 	}
 	topic, allow := resource == kmsg.ACLResourceTypeTopic, permission == kmsg.ACLPermissionTypeAllow
-	add(s.produce && topic, kmsg.ACLOperationWrite)
+	writes := s.produce && (topic || resource == kmsg.ACLResourceTypeTransactionalId)
+	add(writes, kmsg.ACLOperationWrite)
 	add(s.produce && topic && allow, kmsg.ACLOperationCreate, kmsg.ACLOperationDescribeConfigs)
-	add((s.produce || s.consume) && topic && allow, kmsg.ACLOperationDescribe)
+	add((writes || s.consume && topic) && allow, kmsg.ACLOperationDescribe)
 	add(s.consume && (topic || resource == kmsg.ACLResourceTypeGroup), kmsg.ACLOperationRead)
 	add(resource == kmsg.ACLResourceTypeUser && s.has(resource), kmsg.ACLOperationCreateTokens)
 	return operations
@@ -216,14 +230,14 @@ func (s aclSelection) has(resource kmsg.ACLResourceType) bool {
 func (s aclSelection) checkNew() error {
 	switch {
 	case len(s.resources) == 0:
-		return errors.New("a resource is required: --topic, --topic-prefix, --group, --group-prefix, --cluster or --successor-of")
+		return errors.New("a resource is required: --topic, --topic-prefix, --group, --group-prefix, --transactional-id, --transactional-id-prefix, --cluster or --successor-of")
 	case !s.selectsOperations() && !s.namesOnlySuccessors():
 		return errors.New("--produce, --consume or --operation is required")
-	case s.produce && !s.has(kmsg.ACLResourceTypeTopic):
-		return errors.New("--produce requires --topic or --topic-prefix")
+	case s.produce && !s.has(kmsg.ACLResourceTypeTopic) && !s.has(kmsg.ACLResourceTypeTransactionalId):
+		return errors.New("--produce requires --topic or --topic-prefix, or a transactional ID")
 	}
 	for _, r := range s.resources {
-		flag := "--" + strings.ToLower(r.Type.String())
+		flag := flagOf(r.Type)
 		if r.Type == kmsg.ACLResourceTypeUser { // the subject of a certificate may contain '*'
 			if strings.HasSuffix(r.Name, wildcard) || slices.Contains(s.principals, userPrefix+wildcard) {
 				return errors.New("--successor-of needs the full names of both users, without a wildcard")

@@ -51,8 +51,8 @@ var producerRequirements = []requirement{
 	{"partitioner", "murmur2_random", "keyed records are partitioned as by the Java client (murmur2_random)"},
 	{"partitioner.class", "org.apache.kafka.clients.producer.internals.DefaultPartitioner", "keyed records are partitioned as by the Java client"},
 	{"partitioner.ignore.keys", "false", "keyed records are partitioned as by the Java client"},
-	{"transaction.two.phase.commit.enable", "false", "transactions are not supported"},
-	{"transactional.id", "", "transactions are not supported; this command is an idempotent producer by default"},
+	{"transaction.two.phase.commit.enable", "false", "this command writes no transactions"},
+	{"transactional.id", "", "this command writes no transactions; it is an idempotent producer by default"},
 }
 
 // requirement is a property that must be empty or have the one value that a command implements.
@@ -230,8 +230,26 @@ type Consumer struct {
 	Group      string  // consumer group to join; empty: none
 	Partitions []int32 // of each topic; empty: all, or those that the group assigns
 	Range      offsetspec.Range
-	// ReadCommitted skips aborted transactions, which only other brokers can hold.
-	ReadCommitted bool
+	// Isolation is the isolation level. It is empty if nothing has chosen one, which reads
+	// committed records.
+	Isolation Isolation
+}
+
+// Isolation is a value of isolation.level.
+type Isolation string
+
+// The isolation levels.
+const (
+	ReadCommitted   Isolation = "read_committed"
+	ReadUncommitted Isolation = "read_uncommitted"
+)
+
+// ParseIsolation parses an isolation level, ignoring case.
+func ParseIsolation(text string) (Isolation, error) {
+	if level := Isolation(strings.ToLower(text)); level == ReadCommitted || level == ReadUncommitted {
+		return level, nil
+	}
+	return "", errors.New("must be read_committed or read_uncommitted")
 }
 
 // ConfigureConsumer applies the consumer properties to o, whose flags take precedence. startGiven
@@ -245,10 +263,11 @@ func (c File) ConfigureConsumer(o *Consumer, startGiven bool) error {
 		return a.invalid(fmt.Errorf("this command commits the offsets of group %s; to commit nothing, use no group", o.Group))
 	}
 	if a, ok := c.assignments["isolation.level"]; ok {
-		o.ReadCommitted = strings.EqualFold(a.value, "read_committed")
-		if !o.ReadCommitted && !strings.EqualFold(a.value, "read_uncommitted") {
-			return a.invalid(errors.New("must be read_committed or read_uncommitted"))
+		level, err := ParseIsolation(a.value)
+		if err != nil {
+			return a.invalid(err)
 		}
+		o.Isolation = cmp.Or(o.Isolation, level)
 	}
 	a, ok := c.assignments["auto.offset.reset"]
 	if !ok || startGiven {

@@ -94,7 +94,7 @@ func TestConsumerFlagsOverrideClientConfig(t *testing.T) {
 		t.Fatal(err)
 	}
 	var o Consumer
-	if err := file.ConfigureConsumer(&o, false); err != nil || o.Group != "file" || o.ClientID != "me" || !o.ReadCommitted || o.Range.FirstOffset(3, 9, 0) != 9 {
+	if err := file.ConfigureConsumer(&o, false); err != nil || o.Group != "file" || o.ClientID != "me" || o.Isolation != ReadCommitted || o.Range.FirstOffset(3, 9, 0) != 9 {
 		t.Errorf("without flags: options = %+v, %v", o, err)
 	}
 	for _, o := range []Consumer{{Group: "flag"}, {Partitions: []int32{0}}} {

@@ -50,7 +50,7 @@ var alternatives = map[string]string{
 	"key.separator":     "use -K SEPARATOR",
 	"max.block.ms":      "reading blocks until buffered records are acknowledged; see delivery.timeout.ms",
 	"parse.key":         "use -K SEPARATOR",
-	"transactional.id":  "transactions are not supported; this command is an idempotent producer by default",
+	"transactional.id":  "this command writes no transactions; it is an idempotent producer by default",
 }
 
 // deliveryMillisMin leaves room for a request when message.timeout.ms shortens the request timeout.

@@ -122,7 +122,7 @@ func TestUnknownPropertyGetsSuggestionOrReason(t *testing.T) {
 		"enable.idempotency": "did you mean enable.idempotence?", "batch.bytes": "did you mean batch.size?",
 		"compression.level": "compression.level cannot be set", "max.in.flight.requests": "did you mean", "LINGER.MS": "did you mean",
 		"delivery.timeout": "did you mean delivery.timeout.ms?", "transactional.ID": "did you mean transactional.id?",
-		"transactional.id": "transactions are not supported", "ssl.truststore.location": "--command-config", "max.block.ms": "delivery.timeout.ms",
+		"transactional.id": "writes no transactions", "ssl.truststore.location": "--command-config", "max.block.ms": "delivery.timeout.ms",
 		"bootstrap.servers": "-b HOST:PORT", "parse.key": "-K SEPARATOR", "partitioner.class": "-p selects one partition",
 	} {
 		if _, err := ParseProducerProperties(File{}, []string{name + "=1"}); err == nil || !strings.Contains(err.Error(), want) {

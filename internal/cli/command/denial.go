@@ -16,7 +16,7 @@ import (
 )
 
 // rights are what a command needs on each type of resource, as flags of `oncemq acl allow`.
-type rights struct{ topic, group, cluster string }
+type rights struct{ topic, group, transactionalID, cluster string }
 
 // rightsOf returns what the command with the given path, without "oncemq", needs.
 func rightsOf(path string) rights {
@@ -41,6 +41,10 @@ func rightsOf(path string) rights {
 		return rights{topic: "--consume", group: "--consume"}
 	case "group delete":
 		return rights{topic: "--operation read", group: "--operation delete"}
+	case "transaction list", "transaction describe":
+		return rights{transactionalID: "--operation describe"}
+	case "transaction abort":
+		return rights{transactionalID: "--operation write"}
 	case "verify", "bench":
 		return rights{topic: "--operation all"}
 	case "node list", "cluster status", "user list", "acl list":
@@ -57,7 +61,8 @@ func rightsOf(path string) rights {
 
 // withDenialAdvice adds a line to the error of cmd that says how to get a missing ACL.
 func withDenialAdvice(cmd *cobra.Command, err error) error {
-	if !clientsecurity.Denied(err) { // also of a command that has not started, and has no context
+	ofTransaction := errors.Is(err, kerr.TransactionalIDAuthorizationFailed)
+	if !clientsecurity.Denied(err) && !ofTransaction { // also of a command that has not started, and has no context
 		return err
 	}
 	security, connected := cmdutil.SecurityOf(cmd)
@@ -69,6 +74,8 @@ func withDenialAdvice(cmd *cobra.Command, err error) error {
 	var operations string
 	var resource []string
 	switch {
+	case ofTransaction:
+		operations, resource = needs.transactionalID, namedResources(cmd, "transactional-id", true)
 	case errors.Is(err, kerr.GroupAuthorizationFailed):
 		operations, resource = needs.group, namedResources(cmd, "group", ofGroups)
 	case errors.Is(err, kerr.ClusterAuthorizationFailed) && needs.cluster != "":
@@ -88,7 +95,7 @@ func withDenialAdvice(cmd *cobra.Command, err error) error {
 	return fmt.Errorf("%w\n%s", err, security.GrantAdvice(append(strings.Fields(operations), resource...)...))
 }
 
-// namedResources returns --topic or --group for each such resource on the command line, or for a
+// namedResources returns the flag --KIND for each such resource on the command line, or for a
 // placeholder if there is none.
 func namedResources(cmd *cobra.Command, kind string, inArguments bool) (flags []string) {
 	var names []string

@@ -236,7 +236,7 @@ func (f *fakeCluster) respondAsLeader(node int32, request kmsg.Request, response
 			topic := kmsg.DescribeProducersResponseTopic{Topic: t.Topic}
 			for _, p := range t.Partitions {
 				topic.Partitions = append(topic.Partitions, kmsg.DescribeProducersResponseTopicPartition{Partition: p, ErrorCode: f.code(node, t.Topic, p),
-					ActiveProducers: []kmsg.DescribeProducersResponseTopicPartitionActiveProducer{{ProducerID: 77, LastTimestamp: time.Now().UnixMilli()}}})
+					ActiveProducers: []kmsg.DescribeProducersResponseTopicPartitionActiveProducer{{ProducerID: 77, CurrentTxnStartOffset: -1, LastTimestamp: time.Now().UnixMilli()}}})
 			}
 			resp.Topics = append(resp.Topics, topic)
 		}

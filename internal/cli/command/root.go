@@ -33,6 +33,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/serve"
 	"github.com/oncemq/oncemq/internal/cli/toolscmd"
 	"github.com/oncemq/oncemq/internal/cli/topic"
+	"github.com/oncemq/oncemq/internal/cli/transaction"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -89,6 +90,7 @@ fsyncs before it acknowledges, and replicates with Raft.
 	root.AddCommand(
 		serve.Command(process), serve.DevCommand(process.Version), serve.HealthCommand(),
 		topic.Command(), topic.ProducersCommand(), produce.Command(), consume.Command(), group.Command(), key.Command(),
+		transaction.Command(),
 		clustercmd.NodeCommand(), clustercmd.Command(offlinecmd.RecoverCommand(), offlinecmd.ForkCommand()),
 		access.SecretCommand(), access.UserCommand(), access.ACLCommand(), access.QuotaCommand(),
 		backupcmd.Command(), backupcmd.RestoreCommand(), offlinecmd.CheckDataCommand(), offlinecmd.AcceptLossCommand(),

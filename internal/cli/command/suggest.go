@@ -110,7 +110,7 @@ var foreignFlags = map[string][]string{
 	"--reader-property":             {"--key-separator"},
 	"--consumer-property":           {"--command-config"},
 	"--command-property":            {"--command-config"},
-	"--isolation-level":             {"--command-config"},
+	"--duration-filter":             {"--min-age"},
 	"-X":                            {"--command-config", "--set"},
 	"--compression-codec":           {"--compression"},
 	"--request-required-acks":       {"--property acks=N"},

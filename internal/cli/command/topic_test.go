@@ -40,7 +40,7 @@ func newResult(out *bytes.Buffer, err error) result {
 // runAt runs a command line against a broker. The result's output includes stderr.
 func runAt(t *testing.T, addr, line string) result {
 	var out bytes.Buffer
-	return newResult(&out, runIn(t.Context(), cmdutil.Env{Out: &out, Err: &out, Now: time.Now}, line, "-b", addr))
+	return newResult(&out, runIn(t.Context(), cmdutil.Env{Out: &out, Err: &out, Now: time.Now, Random: func() float64 { return 0.5 }}, line, "-b", addr))
 }
 
 func TestTopicDelete(t *testing.T) {

@@ -52,6 +52,11 @@ End position (whichever comes first)
 TIME is Unix milliseconds, a local date such as 2026-01-31 or 2026-01-31T15:04, a date with a zone
 such as 2026-01-31T15:04:00Z, or -15m for 15 minutes ago.
 
+Transactions
+  Only committed records are printed. A partition then ends at its last stable offset, where its
+  oldest open transaction begins: -e stops there with a warning, and -o end starts there. With
+  --isolation-level read_uncommitted, the records of open and aborted transactions are printed too.
+
 Output
   By default each value is printed unchanged, followed by a newline or the -D delimiter. -K prints
   the key and a separator first. A format (-f) adds no newline of its own and can contain:
@@ -104,6 +109,15 @@ type options struct {
 	format  *recordfmt.Format
 }
 
+func (o options) committedOnly() bool { return o.Isolation != clientconfig.ReadUncommitted }
+
+func (o options) isolationLevel() kgo.IsolationLevel {
+	if o.committedOnly() {
+		return kgo.ReadCommitted()
+	}
+	return kgo.ReadUncommitted()
+}
+
 // Command returns `oncemq consume`.
 func Command() *cobra.Command {
 	var o options
@@ -138,7 +152,7 @@ func Command() *cobra.Command {
 	flags.Int32SliceVarP(&o.Partitions, "partition", "p", nil, "read partition `N[,...]` (default: all)")
 	cmd.Flag("partition").DefValue = "" // pflag would print it as []
 	checkGroup := groupFlag(cmd, &o.Group)
-	readRange := rangeFlags(cmd, &o)
+	readRange, readIsolation := rangeFlags(cmd, &o), isolationFlag(cmd, &o.Isolation)
 	flags.StringVarP(&format, "format", "f", "", "output `FORMAT` of each record")
 	flags.StringVarP(&separator, "key-separator", "K", "", "print the key and `SEPARATOR` before each value; accepts escapes such as \\t")
 	cmdutil.DelimiterFlag(cmd, &delimiter, "print `DELIMITER` after each value")
@@ -152,7 +166,7 @@ func Command() *cobra.Command {
 		if o.brokers, err = client.Load(); err != nil {
 			return err
 		}
-		if err := checkGroup(); err != nil {
+		if err := errors.Join(checkGroup(), readIsolation()); err != nil {
 			return err
 		}
 		startGiven, err := readRange()
@@ -202,6 +216,18 @@ func rangeFlags(cmd *cobra.Command, o *options) (read func() (startGiven bool, e
 	}
 }
 
+// isolationFlag adds --isolation-level. The returned function sets to after the flags are parsed.
+func isolationFlag(cmd *cobra.Command, to *clientconfig.Isolation) (read func() error) {
+	level := cmd.Flags().String("isolation-level", "", "isolation `LEVEL`: read_committed or read_uncommitted (default: read_committed)")
+	cmdutil.CompleteWord(cmd, "isolation-level", string(clientconfig.ReadCommitted), string(clientconfig.ReadUncommitted))
+	return func() (err error) {
+		if cmd.Flags().Changed("isolation-level") {
+			*to, err = cmdutil.ParseFlag("--isolation-level", *level, clientconfig.ParseIsolation)
+		}
+		return err
+	}
+}
+
 // groupFlag adds --group. The returned function validates it after the flags are parsed.
 func groupFlag(cmd *cobra.Command, to *string) (check func() error) {
 	cmd.Flags().StringVarP(to, "group", "G", "", "join consumer `GROUP` and resume at its committed offsets")
@@ -241,13 +267,9 @@ func consume(stop context.Context, env cmdutil.Env, o options) error {
 	o.toEnd = o.toEnd || !o.Range.Until.IsZero()
 	n := env.Reporter()
 	run := newConsumer(env, o, n)
-	isolation := kgo.ReadUncommitted()
-	if o.ReadCommitted {
-		isolation = kgo.ReadCommitted()
-	}
 	c, err := cmdutil.ConnectToNodes(stop, o.brokers, n, append(run.groupOptions(),
 		kgo.ClientID(cmp.Or(o.ClientID, "oncemq")),
-		kgo.FetchIsolationLevel(isolation),
+		kgo.FetchIsolationLevel(o.isolationLevel()),
 		kgo.MetadataMinAge(cmdutil.MetadataMinAge),
 		kgo.RetryBackoffFn(producerconfig.Backoff(100*time.Millisecond, time.Second, env.Random)),
 		// an out-of-range offset is an error, never a silent jump

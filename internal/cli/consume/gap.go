@@ -24,6 +24,12 @@ import (
 // For example, a batch has the offsets 5 to 7, but 6 and 7 were duplicates. After record 5 the run
 // waits at offset 6 for the end offset 8. A fetch at 6 returns that batch, which has no record from
 // there on and ends at 8, so the partition is finished.
+//
+// Aborted batches are a gap too, if the end is a last stable offset before their marker. Such a gap
+// can have any length, so the run keeps its progress from one fetch to the next.
+
+// fetchBytes limits a fetch of several batches.
+const fetchBytes = 1 << 20
 
 // finishGaps finishes the partitions that have no record left before their end. After a failure the
 // next call tries again, and poll reports a stall.
@@ -50,11 +56,33 @@ func (c *consumer) finishGaps(stop context.Context) {
 		if ctx.Err() != nil || c.client.BufferedFetchRecords() > 0 {
 			return
 		}
-		gap, err := gapAt(ctx, l, partition, positions[partition])
-		c.noteProbe(partition, err, len(l.Topics[partition.Topic].Partitions[partition.Partition].Replicas))
-		if err == nil && !c.passGap(partition, positions[partition], gap) {
-			return // the client is about to get a record
+		if !c.finishGap(ctx, l, partition, positions[partition]) {
+			return
 		}
+	}
+}
+
+// finishGap follows the gap at from, and finishes the partition if the gap reaches its end. It
+// returns false if the client is about to get a record.
+func (c *consumer) finishGap(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64) bool {
+	for maxBytes := int32(1); ; maxBytes = fetchBytes {
+		records, next, header, err := c.fetchAt(ctx, l, partition, from, maxBytes)
+		c.noteProbe(partition, err, len(l.Topics[partition.Topic].Partitions[partition.Partition].Replicas))
+		if err != nil {
+			return true
+		}
+		gapEnd := kgo.EpochOffset{Epoch: noEpoch, Offset: next}
+		if len(records) > 0 {
+			gapEnd.Offset = records[0].Offset
+		}
+		// A commit before the batch must not have its epoch, which may be newer.
+		if int64(header.BaseOffset) < from {
+			gapEnd.Epoch = int32(header.Term)
+		}
+		if finished := c.passGap(partition, from, gapEnd, len(records) > 0); finished || len(records) > 0 {
+			return finished
+		}
+		from, c.lastFetch = next, c.now()
 	}
 }
 
@@ -86,16 +114,19 @@ func (c *consumer) unprobed() map[topicPartition]int64 {
 	return positions
 }
 
-// passGap finishes a partition that is still at from, if the gap reaches its end.
-func (c *consumer) passGap(partition topicPartition, from int64, gapEnd kgo.EpochOffset) (finished bool) {
+// passGap moves a partition that is still at from to the end of a gap, and finishes it if that is
+// its end. atRecord says that a record follows the gap. A partition that was revoked counts as
+// finished.
+func (c *consumer) passGap(partition topicPartition, from int64, gapEnd kgo.EpochOffset, atRecord bool) (finished bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	at := c.reading[partition]
 	if at == nil || at.next != from {
-		return false
+		return at == nil
 	}
-	at.probed = true
+	at.probed = atRecord
 	if gapEnd.Offset < at.end {
+		c.offsetsDone, at.next = c.offsetsDone+gapEnd.Offset-at.next, gapEnd.Offset
 		return false
 	}
 	c.offsetsDone += at.end - at.next
@@ -105,29 +136,18 @@ func (c *consumer) passGap(partition topicPartition, from int64, gapEnd kgo.Epoc
 	return true
 }
 
-// gapAt fetches one batch, and returns its first record at or after from, or else its end.
-func gapAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64) (end kgo.EpochOffset, err error) {
-	records, next, header, err := fetchAt(ctx, l, partition, from, 1)
-	if len(records) > 0 {
-		next = records[0].Offset
-	}
-	// A commit before the batch must not have its epoch, which may be newer.
-	epoch := int32(noEpoch)
-	if int64(header.BaseOffset) < from {
-		epoch = int32(header.Term)
-	}
-	return kgo.EpochOffset{Epoch: epoch, Offset: next}, err
-}
-
 var errNoBatch = errors.New("the leader served no batch")
 
 // fetchAt fetches one batch, or as many as fit into maxBytes. It returns their records from offset
-// from, the offset after them and the first header.
-func fetchAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64, maxBytes int32) (_ []*kgo.Record, next int64, first batch.Header, err error) {
+// from at the run's isolation level, the offset after the batches and the first header.
+func (c *consumer) fetchAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64, maxBytes int32) (_ []*kgo.Record, next int64, first batch.Header, err error) {
 	wanted := kmsg.NewFetchRequestTopicPartition()
 	wanted.Partition, wanted.FetchOffset, wanted.PartitionMaxBytes = partition.Partition, from, maxBytes
 	request := kmsg.NewPtrFetchRequest()
 	request.MaxBytes, request.SessionEpoch = maxBytes, -1
+	if c.o.committedOnly() {
+		request.IsolationLevel = 1
+	}
 	request.Topics = []kmsg.FetchRequestTopic{{
 		Topic: partition.Topic, TopicID: l.Topics[partition.Topic].ID, Partitions: []kmsg.FetchRequestTopicPartition{wanted},
 	}}
@@ -143,7 +163,8 @@ func fetchAt(ctx context.Context, l *adminclient.Leaders, partition topicPartiti
 	if !ok {
 		return nil, 0, first, cmp.Or(kerr.ErrorForCode(served.ErrorCode), errNoBatch)
 	}
-	fetched, next := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from, KeepControlRecords: true}, served, kgo.DefaultDecompressor(), nil)
+	reading := kgo.ProcessFetchPartitionOpts{Offset: from, KeepControlRecords: true, IsolationLevel: c.o.isolationLevel()}
+	fetched, next := kgo.ProcessFetchPartition(reading, served, kgo.DefaultDecompressor(), nil)
 	if fetched.Err != nil || next <= from {
 		return nil, 0, first, errNoBatch
 	}
@@ -173,7 +194,7 @@ func (c *consumer) countLast(ctx context.Context, l *adminclient.Leaders, partit
 	return adminclient.AskNodes(byLeader, func(_ int32, led []topicPartition) adminclient.Results[topicPartition, int64] {
 		starts := make(adminclient.Results[topicPartition, int64])
 		for _, at := range led {
-			if start, ok := findLast(ctx, l, at, all[at].log.begin, all[at].end, int(n)); ok {
+			if start, ok := c.findLast(ctx, l, at, all[at].log.begin, all[at].end, int(n)); ok {
 				starts[at] = adminclient.Result[int64]{Value: start}
 			}
 		}
@@ -183,15 +204,14 @@ func (c *consumer) countLast(ctx context.Context, l *adminclient.Leaders, partit
 
 // findLast returns the offset of the nth record before end, or begin if there are fewer. It reads
 // backward in growing windows.
-func findLast(ctx context.Context, l *adminclient.Leaders, partition topicPartition, begin, end int64, n int) (int64, bool) {
-	const fetchBytes = 1 << 20
+func (c *consumer) findLast(ctx context.Context, l *adminclient.Leaders, partition topicPartition, begin, end int64, n int) (int64, bool) {
 	for width := int64(n); end > begin; width = min(width, 1<<59) * 8 {
 		from := max(end-width, begin)
 		var last []int64 // at most n
 		for at := from; at < end; {
 			var records []*kgo.Record
 			var err error
-			if records, at, _, err = fetchAt(ctx, l, partition, at, fetchBytes); err != nil {
+			if records, at, _, err = c.fetchAt(ctx, l, partition, at, fetchBytes); err != nil {
 				return 0, false
 			}
 			for _, r := range records {

@@ -78,7 +78,7 @@ func chosenPartitions(topics kadm.TopicDetails, numbers []int32) ([]topicPartiti
 type bounds struct {
 	log      span
 	from     int64            // first offset at or after Range.From
-	end      int64            // the log end, or the offset of Range.Until
+	end      int64            // the log end, the last stable offset, or the offset of Range.Until
 	epochEnd *kgo.EpochOffset // where the epoch of the committed offset ends; nil if there is none
 }
 
@@ -96,6 +96,10 @@ func (c *consumer) listBounds(ctx context.Context, l *adminclient.Leaders, parti
 		return l.Offsets(ctx, partitions, max(t.UnixMilli(), 0))
 	}
 	begins, ends := l.Offsets(ctx, partitions, adminclient.LogStart), l.EpochOffsets(ctx, partitions, adminclient.LogEnd)
+	var stable adminclient.Results[topicPartition, int64] // read after ends, so only a transaction keeps it lower
+	if c.o.committedOnly() {
+		stable = l.Offsets(ctx, slices.DeleteFunc(slices.Clone(partitions), func(at topicPartition) bool { return ends[at].Err != nil }), adminclient.LastStable)
+	}
 	from, until := atTime(c.o.Range.From), atTime(c.o.Range.Until)
 	if ctx.Err() != nil {
 		return nil, cmdutil.ErrInterrupted
@@ -103,7 +107,7 @@ func (c *consumer) listBounds(ctx context.Context, l *adminclient.Leaders, parti
 	var missing adminclient.Failures
 	all := make(map[topicPartition]bounds, len(partitions))
 	for _, at := range partitions {
-		missing.Add(cmp.Or(begins[at].Err, ends[at].Err, from[at].Err, until[at].Err), "list offsets of %v", at)
+		missing.Add(cmp.Or(begins[at].Err, ends[at].Err, stable[at].Err, from[at].Err, until[at].Err), "list offsets of %v", at)
 		log := span{begins[at].Value, ends[at].Value.Offset, ends[at].Value.Epoch}
 		orLogEnd := func(offsets adminclient.Results[topicPartition, int64]) int64 {
 			if offset := offsets.Known(at); offset != nil && *offset >= 0 {
@@ -111,7 +115,14 @@ func (c *consumer) listBounds(ctx context.Context, l *adminclient.Leaders, parti
 			}
 			return log.end
 		}
-		all[at] = bounds{log, orLogEnd(from), max(min(orLogEnd(until), log.end), log.begin), epochEnds[at]}
+		// log keeps the high watermark: a committed offset past the last stable one is still valid.
+		end := min(orLogEnd(until), log.end)
+		if held := orLogEnd(stable); held < end {
+			if end = held; c.o.toEnd {
+				c.reporter.Printf("%s", adminclient.DescribeHold(at, held))
+			}
+		}
+		all[at] = bounds{log, orLogEnd(from), max(end, log.begin), epochEnds[at]}
 	}
 	return all, missing.Err()
 }

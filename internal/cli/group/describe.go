@@ -38,6 +38,9 @@ func describeCommand() *cobra.Command {
 A "missed" line names the offsets that retention or a trim deleted before the group committed them.
 It is shown until the group commits a later offset.
 
+Transaction markers and aborted records count as lag. If a partition has an open transaction, a line
+gives its last stable offset, at which read_committed consumers wait.
+
 Members without partitions are listed last. Unavailable values are "?", or null in JSON, and cause
 exit code 1 unless the partition does not exist.
 
@@ -117,6 +120,9 @@ func printDescribedGroups(env cmdutil.Env, list []adminclient.Group, asJSON bool
 			_ = groupTable(&g).Print(out)
 		}
 		for _, p := range g.Partitions {
+			if p.LastStable != nil {
+				_ = escape.Linef(out, "%s", adminclient.DescribeHold(adminclient.TopicPartition{Topic: p.Topic, Partition: p.Partition}, *p.LastStable))
+			}
 			if p.Missed != nil && *p.Missed > 0 {
 				_ = escape.Linef(out, "missed: offsets %d to %d of %s/%d were deleted before the group committed them",
 					*p.Committed, *p.Committed+*p.Missed-1, escape.Name(p.Topic), p.Partition)

@@ -45,7 +45,8 @@ New offset (--to)
   s@TIME      The first record at or after TIME; see "oncemq consume --help".
 
 --shift N moves the committed offset forward by N records, and --shift -N moves it back. An offset
-outside a partition's log is clamped to the nearest valid one, with a warning.
+outside a partition's log is clamped to the nearest valid one, with a warning. Transaction markers
+and aborted records count as records, and "end" lies past any open transaction, with a warning.
 
 Stop the group's members first, because they would ignore the reset. The group need not exist:
 consumers that join it later start at the new offsets. If a selected partition is unavailable,

@@ -42,8 +42,11 @@ func describeCommand() *cobra.Command {
              may lack the newest acknowledged records. Unknown without a leader.
   BEGIN      Log start offset: the oldest record that is still stored.
   END        Offset of the next record. END minus BEGIN is the number of records, unless
-             compaction or idempotency keys have left gaps.
+             compaction, idempotency keys or transactions have left gaps.
   SIZE       Size of the leader's log on disk, including its idempotency keys.
+
+If a partition has an open transaction, a line gives its last stable offset, at which read_committed
+consumers wait.
 
 For a topic with dedup.by, a line says where its keys hold (dedup.scope). A warning names a header
 that a leader has ignored in the last 24 hours only because of its case. There is a second table:
@@ -70,7 +73,7 @@ command warns and exits with 0. If any other value is unavailable, the exit code
 		Example: `  oncemq topic describe payments
   # prints nothing if all partitions are healthy
   oncemq topic describe --under-replicated --unavailable
-  # count the records of a topic without compaction or idempotency keys
+  # count the records of a topic without compaction, idempotency keys or transactions
   oncemq topic describe payments --json | jq '[.partitions[] | .end_offset - .begin_offset] | add'`,
 		Args: func(_ *cobra.Command, args []string) error { return cmdutil.RejectDuplicates("topic", args) },
 
@@ -178,6 +181,9 @@ func printDescribedTopics(w io.Writer, list []adminclient.Topic, asJSON bool) er
 		printKeys(out, t.Partitions)
 		printKeyTotals(out, t.Partitions)
 		for _, p := range t.Partitions {
+			if p.LastStable != nil {
+				_ = escape.Linef(out, "%s", adminclient.DescribeHold(adminclient.TopicPartition{Topic: t.Topic, Partition: p.Partition}, *p.LastStable))
+			}
 			printCorruptReplicas(out, p)
 		}
 	}

@@ -42,9 +42,9 @@ var unsupportedProperties = []unsupportedProperty{
 	{"reconnect.backoff.ms", "retry.backoff.ms also applies to reconnects", nil},
 	{"send.buffer.bytes", "the operating system sizes socket buffers", []string{"-1"}},
 	{"socket.connection.setup.timeout.max.ms", "socket.connection.setup.timeout.ms applies to every attempt", nil},
-	{"transaction.timeout.ms", "transactions are not supported", nil},
-	{"transaction.two.phase.commit.enable", "transactions are not supported", []string{"false"}},
-	{"transactional.id", "transactions are not supported", nil},
+	{"transaction.timeout.ms", "this producer writes no transactions", nil},
+	{"transaction.two.phase.commit.enable", "this producer writes no transactions", []string{"false"}},
+	{"transactional.id", "this producer writes no transactions", nil},
 	{"value.serializer", "values are sent as raw bytes", rawBytes},
 }
 

@@ -27,7 +27,7 @@ func (s *Session) newConsumers(ctx context.Context, mode Mode) (consumers []*con
 	if err != nil {
 		return nil, err
 	}
-	end, err := s.offsets(ctx, s.admin.ListEndOffsets)
+	end, err := s.offsets(ctx, s.admin.ListCommittedOffsets)
 	if err != nil {
 		return nil, err
 	}
@@ -46,6 +46,7 @@ func (s *Session) newConsumers(ctx context.Context, mode Mode) (consumers []*con
 		}
 		c.client, err = s.newClient(
 			kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{s.cfg.Topic: offsets}),
+			kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 			kgo.FetchMaxWait(500*time.Millisecond), // as in Kafka's client
 			kgo.KeepControlRecords(),               // the last offset may be a transaction marker
 		)

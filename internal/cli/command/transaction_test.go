@@ -1,0 +1,158 @@
+package command
+
+import (
+	"io"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+)
+
+// transactionTest is a broker with the topic t, which has one partition.
+type transactionTest struct {
+	*testing.T
+	addr string
+}
+
+// want runs a command line, and matches its output and error against a pattern.
+func (t transactionTest) want(line string, code int, pattern string) {
+	t.Helper()
+	if got := runAt(t.T, t.addr, line); got.code != code || !regexp.MustCompile(pattern).MatchString(got.out+got.err) {
+		t.Errorf("%s: %+v, want exit code %d and %s", line, got, code, pattern)
+	}
+}
+
+func (t transactionTest) must(err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (t transactionTest) set(name, value string) {
+	t.Helper()
+	_, admin := newClient(t.T, kgo.SeedBrokers(t.addr))
+	altered, err := admin.AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: name, Value: &value}})
+	t.must(err)
+	t.must(altered[0].Err)
+}
+
+func (t transactionTest) producer(id string) *kgo.Client {
+	client, _ := newClient(t.T, kgo.SeedBrokers(t.addr), kgo.TransactionalID(id), kgo.TransactionTimeout(7*time.Minute),
+		kgo.DefaultProduceTopic("t"), kgo.ProducerLinger(0))
+	return client
+}
+
+// begin opens a transaction with a batch for each value.
+func (t transactionTest) begin(producer *kgo.Client, values ...string) {
+	t.Helper()
+	t.must(producer.BeginTransaction())
+	for _, value := range values {
+		t.must(producer.ProduceSync(t.Context(), kgo.StringRecord(value)).FirstErr())
+	}
+}
+
+// The steps share one broker and build on each other.
+func TestTransactionCommands(t *testing.T) {
+	withBroker(t, filepath.Join(t.TempDir(), "data"), func(_ *rawclient.Client, addr string) {
+		x := transactionTest{t, addr}
+		for _, line := range []string{"list", "describe a", "abort a --yes"} {
+			x.want("transaction "+line, exitFailure, "^the cluster has no transactions.*kafka-configs.sh .*transactions.enable=true`$")
+		}
+		x.set("transactions.enable", "true")
+		x.want("transaction list", 0, "^$")
+		x.want("topic create t --partitions 1", 0, "created")
+		a, b := x.producer("a"), x.producer("b")
+		x.begin(a, "kept") // offset 0, and the marker at 1
+		x.must(a.EndTransaction(t.Context(), kgo.TryCommit))
+		x.begin(a, "x", "y", "z")
+		x.begin(b, "open") // offset 5
+		x.want("transaction abort a", exitFailure, "will lose its records.*\n.*pass --yes")
+		x.want("transaction abort a --yes", 0, `^aborted the transaction of a \(started .* ago\), and fenced .*\nTOPIC +PARTITIONS\nt +0\n$`)
+		if a.EndTransaction(t.Context(), kgo.TryCommit) == nil {
+			t.Error("the producer committed its aborted transaction")
+		}
+		x.checkDescriptions()
+		x.checkReaders()
+		x.checkHarmlessAborts(b)
+
+		x.begin(b, "last")
+		x.set("transactions.enable", "false")
+		x.want("transaction abort b --yes --json", 0, `"state":"Ongoing".*"aborted":true}\n$`)
+		x.want("transaction abort b --yes --json", 0, `"state":"Empty".*"aborted":false}\n$`)
+		x.want("consume t -e", 0, "^kept\nopen\n$")
+		x.want("topic describe t --json", 0, `"end_offset":10,"bytes"`)
+		x.checkRights()
+	}, "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1", "group.initial.rebalance.delay.ms=0")
+}
+
+func (t transactionTest) checkDescriptions() {
+	t.want("transaction list", 0, `^TRANSACTIONAL ID +STATE +AGE +PRODUCER ID +COORDINATOR\na +Empty +- +\d+ +1\nb +Ongoing +\w+s +\d+ +1\n$`)
+	t.want("transaction list --state empty --json", 0, `^{"transactional_id":"a",.*"age_ms":null}\n$`)
+	t.want("transaction list --min-age 0s --json", 0, `^{"transactional_id":"b",.*"age_ms":\d+}\n$`)
+	t.want("transaction list --min-age 1h", 0, "^$")
+	t.want("transaction list --state open", exitUsage, "unknown state")
+	t.want("transaction describe a absent b", exitFailure, `^a: Empty, producer ID \d+, epoch 2, timeout 7m0s, coordinator 1\n\n`+
+		`b: Ongoing, .*\nstarted .*Z, \w+ ago\nTOPIC +PARTITIONS\nt +0\ndescribe transactional ID absent: it does not exist`)
+	t.want("topic describe t", 0, "t/0: an open transaction holds read_committed consumers at offset 5; see `oncemq producers t -p 0`")
+	t.want("producers t", 0, `\nopen transactions:\n.*\n0 +\d+ +5 +b\n$`)
+	t.want("producers t --json", 0, `"transaction_start_offset":5,"transactional_id":"b"}`)
+}
+
+// checkReaders reads a log whose last stable offset follows three aborted batches.
+func (t transactionTest) checkReaders() {
+	const held = "[^\n]*at offset 5[^\n]*\n"
+	t.want("consume t -e", 0, "^"+held+"kept\n$")
+	t.want("consume t -e -o -1", 0, "^"+held+"kept\n$")
+	t.want("consume t -e --isolation-level read_uncommitted", 0, "^kept\nx\ny\nz\nopen\n$")
+	t.want("consume t -e --isolation-level serializable", exitUsage, "must be read_committed")
+	t.want("consume t -e --group g", 0, "kept\n$")
+	t.want("group describe g --json", 0, `"committed_offset":5,"end_offset":7,.*"last_stable_offset":5`)
+	t.want("group reset g --topic t --to end --execute", 0, "open transaction from offset 5")
+	// An offset past the last stable one is not past the log end, which would start over.
+	t.want("consume t -e --group g", 0, "^"+held+"$")
+}
+
+// checkHarmlessAborts commits the transaction of b, and leaves the producer usable.
+func (t transactionTest) checkHarmlessAborts(b *kgo.Client) {
+	t.want("transaction abort absent --yes", exitFailure, "does not exist")
+	t.want("transaction describe absent", exitFailure, "does not exist")
+
+	env, out, _ := adminEnv("y\n")
+	env.In = io.MultiReader(readerFunc(func() {
+		if err := b.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
+			t.Error(err)
+		}
+	}), env.In)
+	if err := runIn(t.Context(), env, "transaction abort b -b", t.addr); err != nil || !strings.Contains(out.String(), "has ended by itself") {
+		t.Errorf("after a commit during the prompt: output %q, error %v", out, err)
+	}
+	t.want("transaction abort b --yes", 0, "no transaction to abort; nothing was changed")
+}
+
+// checkRights leaves the commands rights on the ID a, but none on b.
+func (t transactionTest) checkRights() {
+	t.want("acl mode audit", 0, "")
+	t.want("acl allow ANONYMOUS --operation all --cluster", 0, "")
+	t.want("acl allow ANONYMOUS --produce --transactional-id-prefix a", 0, "WRITE")
+	t.want("acl mode enforce", 0, "")
+	t.want("transaction list --json", 0, `^{"transactional_id":"a",.*}\n$`)
+	_, output := runCaptured(t.T, "transaction", "abort", "b", "-b", t.addr)
+	if advice := "acl allow User:ANONYMOUS --operation write --transactional-id b"; !strings.Contains(output, advice) {
+		t.Errorf("a denied abort prints %q, want %q", output, advice)
+	}
+}
+
+// readerFunc is an empty reader that runs when it is read.
+type readerFunc func()
+
+func (f readerFunc) Read([]byte) (int, error) {
+	f()
+	return 0, io.EOF
+}
