@@ -55,7 +55,7 @@ CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer
 
 SOAK := soak-build soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
 	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle \
-	soak-transactions
+	soak-transactions soak-suites
 
 .PHONY: build docs packages test lint race race-build sim tools integration-core integration test-monitoring chaos bench bench-scope soak $(SOAK)
 
@@ -127,6 +127,7 @@ integration: tools
 	go run ./test/conformance --compacted --clients franz-go,sarama,kafka-go,kcat,java
 	go run ./test/conformance --keys --clients franz-go,sarama,kafka-go,kcat,java,confluent-kafka
 	go run ./test/conformance --consumers
+	go run ./test/conformance --transactions --clients franz-go,sarama
 	go run ./test/conformance/groups
 	go run ./test/chaos/groups --protocol consumer --kills 10 --nodes 3 --groups 20
 	go run ./test/conformance/access
@@ -241,3 +242,8 @@ TRANSACTIONS_DURATION ?= 30m
 
 soak-transactions:
 	go run ./test/chaos/transactions --duration $(TRANSACTIONS_DURATION)
+
+# Needs cargo and a C++ compiler, with which it builds librdkafka's tests.
+soak-suites: tools
+	test/install-tools rapidjson
+	go run ./test/conformance --transactions

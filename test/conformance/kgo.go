@@ -2,14 +2,12 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"os/exec"
+	"maps"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strings"
 	"time"
 )
@@ -20,7 +18,7 @@ const kgoTests = "github.com/twmb/franz-go/pkg/kgo"
 // skippedTests lists the kgo tests that are not run, with reasons. Any other skipped test fails the
 // run.
 var skippedTests = []struct{ names, why string }{
-	{"TestTxnEtl", "transactions are not supported"},
+	{"TestTxnEtl", "--transactions runs it"},
 	{"TestShareGroup.*|TestConsumeRegexShareSkipsInternal", "share groups (KIP-932) are not supported"},
 	{"TestSCRAMAuth.*|TestOAuthAuth", "they need further listeners, and unsigned tokens; --security covers logins"},
 	{"TestIssueProduceBrokerTooOldFailsRecords", "it needs a broker that does not advertise Produce v2"},
@@ -34,44 +32,33 @@ func runKgo(ctx context.Context, t *target, root string, out io.Writer) error {
 		fmt.Fprintf(out, "kgo without %s: %s\n", left.names, left.why)
 	}
 	not := "^(" + strings.Join(names, "|") + ")$"
-	cmd := exec.CommandContext(ctx, "go", "test", "-json", "-count=1", "-timeout=15m", "-skip="+not, kgoTests)
-	cmd.Dir = filepath.Join(root, "test", "conformance", "go")
-	cmd.Env = append(os.Environ(), "KGO_SEEDS="+t.bootstrap, "KGO_TEST_RF=1", "KGO_TEST_RECORDS=50000", "KGO_LOG_LEVEL=none")
-	var stderr strings.Builder
-	cmd.Stderr = &stderr
-	events, err := cmd.StdoutPipe()
-	if err == nil {
-		err = cmd.Start()
-	}
-	if err != nil {
-		return fmt.Errorf("start kgo tests: %w", err)
-	}
 	begin := time.Now()
-	passed, wrong := readTests(events, regexp.MustCompile(not))
-	err = cmd.Wait()
-	fmt.Fprintf(out, "kgo: %d tests passed, %.1f s\n%s", passed, time.Since(begin).Seconds(), wrong)
-	if err != nil || wrong != "" || passed == 0 {
-		return errors.Join(fmt.Errorf("kgo tests failed against %s\n%s", t.name, stderr.String()), err)
+	results, err := goTest(ctx, filepath.Join(root, "test", "conformance", "go"), kgoEnv(t.bootstrap, 1), "-skip="+not, kgoTests)
+	fmt.Fprintf(out, "kgo: %d tests passed, %.1f s\n", results.passed(), time.Since(begin).Seconds())
+	for _, name := range slices.Sorted(maps.Keys(results)) {
+		if r := results[name]; r.verdict != testPassed {
+			fmt.Fprint(out, r.output)
+		}
+	}
+	if err != nil || results.passed() < len(results) || len(results) == 0 {
+		return errors.Join(fmt.Errorf("kgo tests failed against %s", t.name), err)
 	}
 	return nil
 }
 
-// readTests parses the output of go test -json. It returns the number of passed tests, and the
-// output of those that failed or were skipped unexpectedly.
-func readTests(events io.Reader, maySkip *regexp.Regexp) (passed int, wrong string) {
-	printed := make(map[string]string)
-	for lines := json.NewDecoder(events); ; {
-		var event struct{ Action, Test, Output string }
-		if err := lines.Decode(&event); err != nil { // EOF, or output that is not JSON
-			return passed, wrong
-		}
-		switch {
-		case event.Action == "output":
-			printed[event.Test] += event.Output
-		case event.Action == "fail", event.Action == "skip" && !maySkip.MatchString(event.Test):
-			wrong += printed[event.Test]
-		case event.Action == "pass" && event.Test != "":
-			passed++
-		}
+// runKgoTransactions runs the only test of franz-go that sends transactions to a broker. Package
+// kadm has none.
+func runKgoTransactions(ctx context.Context, env suiteEnv) (string, testResults, error) {
+	version, _, err := goModule(ctx, env.sources, "github.com/twmb/franz-go")
+	if err != nil {
+		return "", nil, err
 	}
+	results, err := goTest(ctx, filepath.Join(env.sources, "go"), kgoEnv(strings.Join(env.cluster.Addrs(), ","), env.cluster.Nodes()),
+		"-run=^TestTxnEtl$", kgoTests)
+	return version, results, err
+}
+
+// kgoEnv points franz-go's tests at brokers.
+func kgoEnv(bootstrap string, replicas int) []string {
+	return []string{"KGO_SEEDS=" + bootstrap, fmt.Sprint("KGO_TEST_RF=", replicas), "KGO_TEST_RECORDS=50000", "KGO_LOG_LEVEL=none"}
 }

@@ -9,6 +9,7 @@
 //	go run ./test/conformance --keys                 # all clients on a topic with idempotency keys
 //	go run ./test/conformance --consumers            # group.protocol=consumer, on three nodes
 //	go run ./test/conformance --kgo                  # franz-go's tests, except those in kgo.go
+//	go run ./test/conformance --transactions         # the clients' own tests of transactions
 //	go run ./test/conformance --clients java,kcat
 //	go run ./test/conformance --bootstrap HOST:PORT  # against another broker
 //	go run ./test/conformance --kafka                # against Apache Kafka 4.4, which it starts
@@ -26,6 +27,9 @@
 //
 // With --keys, Java, confluent-kafka and franz-go also take the steps in topickeys_steps.go, on
 // three nodes with dedup.scope=topic. Without it, only franz-go does.
+//
+// With --transactions, each suite in transactions.go runs on three nodes of its own. The results
+// must match the table in docs/clients.md.
 //
 // With --security, five clients run the steps in security.go with each mechanism, and the tools run
 // securitytools.txt. confluent-kafka also changes the user of a running producer, in rotation.go.
@@ -94,6 +98,7 @@ type config struct {
 	compacted    bool
 	keys         bool
 	consumers    bool
+	transactions bool
 	bootstrap    string
 	kafka        bool
 	binary       string
@@ -112,6 +117,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.BoolVar(&cfg.compacted, "compacted", false, "run only the reads of a compacted topic, by default with all clients")
 	flags.BoolVar(&cfg.keys, "keys", false, "run only the tests of idempotency keys, by default with all clients")
 	flags.BoolVar(&cfg.consumers, "consumers", false, "run only the tests of the consumer protocol, with "+strings.Join(protocolClients, ", "))
+	flags.BoolVar(&cfg.transactions, "transactions", false, "run only the transaction tests of franz-go, sarama and librdkafka")
 	flags.StringVar(&cfg.bootstrap, "bootstrap", "", "HOST:PORT of another broker (default: start OnceMQ)")
 	flags.BoolVar(&cfg.kafka, "kafka", false, "start Apache Kafka 4.4 instead of OnceMQ")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
@@ -124,6 +130,12 @@ func parseFlags(args []string) (cfg config, err error) {
 		return cfg, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
 	switch {
+	case cfg.transactions && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.compacted || cfg.keys || cfg.consumers ||
+		!cfg.startsOnceMQ() || *names != "" && cfg.write != ""):
+		return cfg, errors.New("--transactions can be combined only with --binary, and either --clients or --write")
+	case cfg.transactions:
+		cfg.clients, err = selectSuites(*names)
+		return cfg, err
 	case cfg.keys && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.compacted || cfg.consumers || cfg.write != "" || !cfg.startsOnceMQ()):
 		return cfg, errors.New("--keys can be combined only with --clients and --binary")
 	case cfg.consumers && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.compacted || cfg.write != "" || !cfg.startsOnceMQ()):

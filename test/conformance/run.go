@@ -52,6 +52,9 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if cfg.security {
 		return runSecurity(ctx, cfg, module, dir, lib, out)
 	}
+	if cfg.transactions {
+		return runTransactions(ctx, cfg, module, dir, out)
+	}
 	if cfg.consumers {
 		return runConsumers(ctx, cfg, module, dir, out)
 	}
