@@ -15,7 +15,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 )
@@ -25,8 +24,7 @@ const TransactionsTopic = "__transaction_state"
 
 // Errors of the requests about transactions.
 var (
-	ErrNoTransactions = errors.New("the cluster has no transactions; to turn them on, run `kafka-configs.sh --bootstrap-server HOST:PORT " +
-		"--alter --entity-type brokers --entity-default --add-config " + settings.TransactionsSetting + "=true`")
+	ErrNoTransactions           = errors.New("the cluster has no transactions; to turn them on, run `oncemq transaction enable`")
 	ErrNoTransactionalID        = errors.New("it does not exist; see `oncemq transaction list`")
 	ErrNoTransactionCoordinator = errors.New("no coordinator: too few replicas of its topic are up; see `oncemq topic describe " + TransactionsTopic + "`")
 )
@@ -62,10 +60,10 @@ func StateNames(states []txn.State) (names []string) {
 
 // ListedTransaction is the summary of a transactional ID.
 type ListedTransaction struct {
-	ID          string    `json:"transactional_id"`
-	State       txn.State `json:"state"`       // the state, such as "Ongoing"
-	ProducerID  int64     `json:"producer_id"` // the ID's current producer ID
-	Coordinator int32     `json:"coordinator"` // the coordinator's node ID
+	ID          string    `json:"transactional_id"` // the producer's transactional.id
+	State       txn.State `json:"state"`            // the state, such as "Ongoing"
+	ProducerID  int64     `json:"producer_id"`      // the ID's current producer ID
+	Coordinator int32     `json:"coordinator"`      // the coordinator's node ID
 	// Age is the time since the open transaction began, or null if none is open or it is unknown.
 	Age *int64 `json:"age_ms"`
 }
@@ -88,7 +86,7 @@ type Transaction struct {
 // TransactionTopic is a transaction's partitions of one topic.
 type TransactionTopic struct {
 	Topic      string  `json:"topic"`
-	Partitions []int32 `json:"partitions"`
+	Partitions []int32 `json:"partitions"` // the partition indexes
 }
 
 // CheckTransactions returns ErrNoTransactions if the cluster has never had transactions. node is

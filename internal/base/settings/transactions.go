@@ -7,9 +7,7 @@ import "errors"
 const TransactionsSetting = "transactions.enable"
 
 // ErrClusterWide rejects TransactionsSetting as a static setting, or as a setting of one node.
-var ErrClusterWide = errors.New(TransactionsSetting + " can only be set for the whole cluster while it runs: use " +
-	"`kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type brokers --entity-default --add-config " +
-	TransactionsSetting + "=true`")
+var ErrClusterWide = errors.New(TransactionsSetting + " can only be set for the whole cluster while it runs: use `oncemq transaction enable`")
 
 // CheckStatic returns ErrClusterWide if the settings that a node starts with include
 // TransactionsSetting.

@@ -230,8 +230,8 @@ type Consumer struct {
 	Group      string  // consumer group to join; empty: none
 	Partitions []int32 // of each topic; empty: all, or those that the group assigns
 	Range      offsetspec.Range
-	// Isolation is the isolation level. It is empty if nothing has chosen one, which reads
-	// committed records.
+	// Isolation is the isolation level. It is empty if nothing has chosen one, which means
+	// ReadUncommitted.
 	Isolation Isolation
 }
 

@@ -43,6 +43,8 @@ func rightsOf(path string) rights {
 		return rights{topic: "--operation read", group: "--operation delete"}
 	case "transaction list", "transaction describe":
 		return rights{transactionalID: "--operation describe"}
+	case "transaction enable", "transaction disable":
+		return rights{cluster: "--operation alter_configs"}
 	case "transaction abort":
 		return rights{transactionalID: "--operation write"}
 	case "verify", "bench":

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -35,14 +34,6 @@ func (t transactionTest) must(err error) {
 	}
 }
 
-func (t transactionTest) set(name, value string) {
-	t.Helper()
-	_, admin := newClient(t.T, kgo.SeedBrokers(t.addr))
-	altered, err := admin.AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: name, Value: &value}})
-	t.must(err)
-	t.must(altered[0].Err)
-}
-
 func (t transactionTest) producer(id string) *kgo.Client {
 	client, _ := newClient(t.T, kgo.SeedBrokers(t.addr), kgo.TransactionalID(id), kgo.TransactionTimeout(7*time.Minute),
 		kgo.DefaultProduceTopic("t"), kgo.ProducerLinger(0))
@@ -63,9 +54,9 @@ func TestTransactionCommands(t *testing.T) {
 	withBroker(t, filepath.Join(t.TempDir(), "data"), func(_ *rawclient.Client, addr string) {
 		x := transactionTest{t, addr}
 		for _, line := range []string{"list", "describe a", "abort a --yes"} {
-			x.want("transaction "+line, exitFailure, "^the cluster has no transactions.*kafka-configs.sh .*transactions.enable=true`$")
+			x.want("transaction "+line, exitFailure, "^the cluster has no transactions.*`oncemq transaction enable`$")
 		}
-		x.set("transactions.enable", "true")
+		x.want("transaction enable", 0, "^transactions are enabled\n$")
 		x.want("transaction list", 0, "^$")
 		x.want("topic create t --partitions 1", 0, "created")
 		a, b := x.producer("a"), x.producer("b")
@@ -83,10 +74,10 @@ func TestTransactionCommands(t *testing.T) {
 		x.checkHarmlessAborts(b)
 
 		x.begin(b, "last")
-		x.set("transactions.enable", "false")
+		x.want("transaction disable", 0, "^transactions are disabled")
 		x.want("transaction abort b --yes --json", 0, `"state":"Ongoing".*"aborted":true}\n$`)
 		x.want("transaction abort b --yes --json", 0, `"state":"Empty".*"aborted":false}\n$`)
-		x.want("consume t -e", 0, "^kept\nopen\n$")
+		x.want("consume t -e --isolation-level read_committed", 0, "^kept\nopen\n$")
 		x.want("topic describe t --json", 0, `"end_offset":10,"bytes"`)
 		x.checkRights()
 	}, "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1", "group.initial.rebalance.delay.ms=0")
@@ -108,15 +99,15 @@ func (t transactionTest) checkDescriptions() {
 // checkReaders reads a log whose last stable offset follows three aborted batches.
 func (t transactionTest) checkReaders() {
 	const held = "[^\n]*at offset 5[^\n]*\n"
-	t.want("consume t -e", 0, "^"+held+"kept\n$")
-	t.want("consume t -e -o -1", 0, "^"+held+"kept\n$")
-	t.want("consume t -e --isolation-level read_uncommitted", 0, "^kept\nx\ny\nz\nopen\n$")
+	t.want("consume t -e --isolation-level read_committed", 0, "^"+held+"kept\n$")
+	t.want("consume t -e -o -1 --isolation-level read_committed", 0, "^"+held+"kept\n$")
+	t.want("consume t -e", 0, "^kept\nx\ny\nz\nopen\n$")
 	t.want("consume t -e --isolation-level serializable", exitUsage, "must be read_committed")
-	t.want("consume t -e --group g", 0, "kept\n$")
+	t.want("consume t -e --group g --isolation-level read_committed", 0, "kept\n$")
 	t.want("group describe g --json", 0, `"committed_offset":5,"end_offset":7,.*"last_stable_offset":5`)
 	t.want("group reset g --topic t --to end --execute", 0, "open transaction from offset 5")
 	// An offset past the last stable one is not past the log end, which would start over.
-	t.want("consume t -e --group g", 0, "^"+held+"$")
+	t.want("consume t -e --group g --isolation-level read_committed", 0, "^"+held+"$")
 }
 
 // checkHarmlessAborts commits the transaction of b, and leaves the producer usable.

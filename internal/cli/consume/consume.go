@@ -53,9 +53,9 @@ TIME is Unix milliseconds, a local date such as 2026-01-31 or 2026-01-31T15:04, 
 such as 2026-01-31T15:04:00Z, or -15m for 15 minutes ago.
 
 Transactions
-  Only committed records are printed. A partition then ends at its last stable offset, where its
-  oldest open transaction begins: -e stops there with a warning, and -o end starts there. With
-  --isolation-level read_uncommitted, the records of open and aborted transactions are printed too.
+  As in Kafka, the records of open and aborted transactions are printed too, unless you pass
+  --isolation-level read_committed. A partition then ends at its last stable offset, where its oldest
+  open transaction begins: -e stops there with a warning, and -o end starts there.
 
 Output
   By default each value is printed unchanged, followed by a newline or the -D delimiter. -K prints
@@ -109,7 +109,7 @@ type options struct {
 	format  *recordfmt.Format
 }
 
-func (o options) committedOnly() bool { return o.Isolation != clientconfig.ReadUncommitted }
+func (o options) committedOnly() bool { return o.Isolation == clientconfig.ReadCommitted }
 
 func (o options) isolationLevel() kgo.IsolationLevel {
 	if o.committedOnly() {
@@ -218,7 +218,7 @@ func rangeFlags(cmd *cobra.Command, o *options) (read func() (startGiven bool, e
 
 // isolationFlag adds --isolation-level. The returned function sets to after the flags are parsed.
 func isolationFlag(cmd *cobra.Command, to *clientconfig.Isolation) (read func() error) {
-	level := cmd.Flags().String("isolation-level", "", "isolation `LEVEL`: read_committed or read_uncommitted (default: read_committed)")
+	level := cmd.Flags().String("isolation-level", "", "isolation `LEVEL`: read_committed or read_uncommitted (default: read_uncommitted)")
 	cmdutil.CompleteWord(cmd, "isolation-level", string(clientconfig.ReadCommitted), string(clientconfig.ReadUncommitted))
 	return func() (err error) {
 		if cmd.Flags().Changed("isolation-level") {

@@ -1,5 +1,5 @@
-// Package transaction implements `oncemq transaction`, which lists, describes and aborts
-// transactions.
+// Package transaction implements `oncemq transaction`, which turns transactions on and off, and
+// lists, describes and aborts them.
 //
 // Like the commands of package group, these print what they get, and return what is missing as one
 // error at the end.
@@ -19,16 +19,15 @@ import (
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "transaction",
-		Short: "List, describe and abort transactions",
-		Long: `Inspect and abort transactions. A producer with a transactional.id writes to several partitions, and
-then commits or aborts all those records together. This needs the cluster setting
-transactions.enable=true.
+		Short: "Turn on, inspect and abort transactions",
+		Long: `Manage transactions. A producer with a transactional.id writes to several partitions, and then
+commits or aborts all those records together. Transactions are off until you enable them.
 
 Until a transaction ends, read_committed consumers of its partitions stop at its first record.
 "oncemq producers TOPIC" names the transactional IDs that hold them back. The coordinator aborts a
 transaction by itself after the producer's transaction.timeout.ms.`,
 	}
-	return cmdutil.WithSubcommands(cmd, listCommand(), describeCommand(), abortCommand())
+	return cmdutil.WithSubcommands(cmd, enableCommand(), disableCommand(), listCommand(), describeCommand(), abortCommand())
 }
 
 // withTransactions makes work fail on a cluster that has never had transactions.

@@ -112,8 +112,8 @@ func FaultMessage(f batch.Fault, h batch.Header, size int) string {
 
 // MsgNoTransactions rejects a transactional request while transactions.enable is false, where the
 // response has a message field.
-const MsgNoTransactions = "transactions are disabled: set the cluster setting transactions.enable=true, " +
-	"or remove transactional.id from the producer's settings"
+const MsgNoTransactions = "transactions are disabled: set the cluster setting transactions.enable=true " +
+	"with `oncemq transaction enable`, or remove transactional.id from the producer's settings"
 
 // MsgTransactionalIDDenied is the message of TRANSACTIONAL_ID_AUTHORIZATION_FAILED for a denial.
 const MsgTransactionalIDDenied = "not authorized for the transactional ID"
