@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/security/quota"
@@ -152,10 +153,11 @@ func (p *producedPartition) ReleaseBuffer() {
 	p.call.buffers.Add(-1)
 }
 
-// provoked reports whether ack is a sequence or epoch error that `oncemq verify` has caused in its
-// own topic. The command judges those itself, and they say nothing about any application.
+// provoked reports whether ack is a sequence, epoch or transaction error that `oncemq verify` has
+// caused in its own topic. The command judges those itself, and they say nothing about applications.
 func (p *producedPartition) provoked(ack *partition.Ack) bool {
-	return p.call.fromVerify && errors.Is(ack.Err, partition.ErrRejected) && strings.HasPrefix(p.topic, adminapi.VerifyTopicPrefix)
+	return p.call.fromVerify && strings.HasPrefix(p.topic, adminapi.VerifyTopicPrefix) &&
+		(errors.Is(ack.Err, partition.ErrRejected) || errors.Is(ack.Err, partition.ErrEndedTransaction) || txn.IsFatal(ack.Err))
 }
 
 // Done implements partition.Completion.
