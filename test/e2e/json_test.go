@@ -3,6 +3,7 @@ package e2e
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -13,6 +14,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/docgen"
 )
@@ -21,20 +24,20 @@ import (
 // TestJSONOutputMatchesReference does not set up. * stands for all fields.
 var unprintedFields = map[string]string{
 	"accept-loss":       "lost.gaps lost.forgotten_keys groups[]",
-	"accept-loss --wal": "partitions[].groups[] partitions[].forgotten_keys",
-	"backup":            "corrupt_files",
+	"accept-loss --wal": "partitions[].groups[] partitions[].forgotten_keys tears_transactions",
+	"backup":            "corrupt_files transactions_may_be_torn",
 	"bench":             "brokers. processes[] generator.pid",
 	"check-data": "wal.advice partitions[].why_not partitions[].compacted partitions[].key_runs " +
 		"partitions[].damage[] partitions[].would_be_lost. partitions[].advice",
 	"cluster rebalance":      "*",
-	"cluster recover":        "partitions[] groups[]",
+	"cluster recover":        "partitions[] groups[] tears_transactions",
 	"cluster recover --data": "*",
 	"cluster status":         "partitions[]",
 	"group describe":         "members[]",
 	"group reset":            "error",
 	"produce -v":             "duplicate",
 	"profile list":           "mechanism user error",
-	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys inherited_configs",
+	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys inherited_configs backup.transactions_may_be_torn",
 	"topic describe":         "partitions[].dedup",
 	"user create":            "profile_path",
 	"verify":                 "evidence[] transactions.",
@@ -47,10 +50,22 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 	printed := make(map[string]string)
 	run := func(args string) {
 		e := runCLI(t, b, strings.NewReader(`{"payload":"a record","headers":["a","b"]}`), append(strings.Fields(args), "--json")...)
-		command := regexp.MustCompile(`^((topic|group|quota|user|acl|profile|node|cluster) \w+|produce -v|\w+)`).FindString(args)
+		command := regexp.MustCompile(`^((topic|group|transaction|quota|user|acl|profile|node|cluster) \w+|produce -v|\w+)`).FindString(args)
 		printed[command] += e.stdout
 	}
+	runCLI(t, b, nil, "transaction", "enable")
+	run("topic create c")
+	producer, err := kgo.NewClient(kgo.SeedBrokers(b.Addr()), kgo.TransactionalID("open"), kgo.DefaultProduceTopic("c"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer producer.Close()
+	if err := errors.Join(producer.BeginTransaction(), producer.ProduceSync(t.Context(), kgo.StringRecord("open")).FirstErr()); err != nil {
+		t.Fatal(err)
+	}
 	for _, args := range []string{
+		"group reset h --topic c --to beginning --execute", "group describe h", "topic describe c", "producers c",
+		"transaction list", "transaction describe open", "transaction abort open --yes",
 		"topic create k --idempotency-keys", "topic describe k",
 		"topic create a", "topic list", "produce -v a", "consume a -e", "producers a", "topic describe a",
 		"consume a -e --group g", "group list", "group describe g", "group reset g --topic a --to beginning", "group delete g --topic a", "group delete g missing",
