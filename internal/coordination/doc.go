@@ -31,4 +31,6 @@
 //     crash before then leaves both copies, which replay to the same state.
 //  5. A full request queue blocks the caller, and no request is dequeued while maxInFlight batches
 //     are in flight.
+//  6. The log holds a prefix of a shard's records: no batch is stored after one that was rejected
+//     (Submission.End). So a machine may rely on the order of its records after a reload.
 package coordination

@@ -75,9 +75,12 @@ func (n *fakeNode) set(change func()) {
 	synctest.Wait()
 }
 
-// complete commits the i-th held submission, or fails it with err.
+// complete commits the i-th held submission if its End allows that, or fails it with err.
 func (n *fakeNode) complete(i int, err error) {
 	n.set(func() {
+		if s := n.pending[i]; err == nil && s.End != 0 && s.End != n.next+batch.Offset(s.Header.Count) {
+			err = errors.New("the log ends elsewhere")
+		}
 		if err == nil {
 			n.append(n.pending[i].Batch)
 		}

@@ -50,6 +50,7 @@ func (s *Shard) load() error {
 		s.c.config.Log.Error("skipped corrupt or unknown "+s.c.config.Subject+" records", "topic", s.c.config.Topic,
 			"partition", s.id.index, "records", unread.records, "first", int64(unread.first), "error", unread.err)
 	}
+	s.end = status.HighWatermark
 	s.c.loads.Add(1)
 	s.machine.FinishReplay(s.Now())
 	return nil

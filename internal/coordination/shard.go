@@ -54,6 +54,7 @@ type Shard struct {
 	inFlight                  []pendingBatch
 	submitted, submittedBytes int
 	batches                   int64             // number of batches built
+	end                       batch.Offset      // of the log once the submitted batches are stored
 	appendResults             chan appendResult // one per submitted batch
 	// nextRound are the responses that wait for the next ReadIndex round, currentRound those that
 	// wait for the one in progress.
@@ -281,8 +282,10 @@ func (s *Shard) submit() error {
 		if s.submitted > 0 && s.submittedBytes+b.header.Size > maxSubmittedBytes {
 			return nil
 		}
+		s.end += batch.Offset(b.header.Count)
 		err := s.partition.Submit(&partition.Submission{
-			Batch: b.batch, Header: b.header, MinTimestamp: b.header.BaseTimestamp, Acks: -1, Term: s.term, Done: appendWaiter{s.appendResults, b.number},
+			Batch: b.batch, Header: b.header, MinTimestamp: b.header.BaseTimestamp, Acks: -1, Term: s.term, End: s.end,
+			Done: appendWaiter{s.appendResults, b.number},
 		})
 		if err != nil {
 			return err
@@ -306,9 +309,8 @@ func (appendWaiter) ReleaseBuffer() {}
 // Done implements partition.Completion.
 func (l appendWaiter) Done(ack partition.Ack) { l.to <- appendResult{ack, l.number} }
 
-// handleAppend processes a batch's result. Any failure discards the shard. Results can arrive out
-// of order: a failure may precede earlier batches' results, and a rejection that waits for
-// ReadIndex may follow a later batch's success, which then discards the shard.
+// handleAppend processes a batch's result. Any failure discards the shard, and may precede the
+// results of earlier batches. Submission.End keeps a success from doing so.
 func (s *Shard) handleAppend(l appendResult) error {
 	s.submitted--
 	if l.Err != nil {

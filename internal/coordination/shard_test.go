@@ -42,18 +42,27 @@ func TestReloadWaitsForBatchesInFlight(t *testing.T) {
 	})
 }
 
-// A fatal rejection can arrive after a later batch's success. That success must not be credited to
-// the rejected batch.
-func TestLateRejectionIsNotAcknowledged(t *testing.T) {
-	within(t, holdAppends, func(t *testing.T, n *fakeNode) {
-		rejected := n.put("a", "1")
-		n.put("b", "2")
-		n.complete(1, nil)
-		n.complete(0, partition.ErrTimestamp)
+// An almost full disk can reject a large batch and have space for the next. If that one were
+// stored, it could delete a transaction's pending offsets without the records that commit them.
+func TestNoBatchIsStoredAfterARejectedOne(t *testing.T) {
+	within(t, nil, func(t *testing.T, n *fakeNode) {
+		n.put("pending", "yes").want(t, "", nil)
+		n.set(func() { n.held = true })
+		marker := n.ask(func(m *table, respond func(string)) {
+			m.put("committed", strings.Repeat("x", BatchBytes))
+			m.put("pending", "no")
+			respond("")
+		})
+		n.complete(1, nil) // a rejection may be reported late
+		n.complete(0, partition.ErrDiskFull)
 		pass(time.Second)
-		rejected.want(t, "", ErrNotCoordinator)
-		n.get("a").want(t, "", nil)
-		n.get("b").want(t, "2", nil)
+		marker.want(t, "", ErrNotCoordinator)
+		n.get("committed").want(t, "", nil)
+		n.get("pending").want(t, "yes", nil)
+
+		retry := n.put("pending", "no")
+		n.complete(2, nil)
+		retry.want(t, "", nil)
 	})
 }
 

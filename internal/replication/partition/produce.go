@@ -27,6 +27,9 @@ var errMajorityFull = fmt.Errorf("%w on so many followers that the others are no
 // errStaleMetadata rejects a batch for a topic that may have been deleted or reconfigured.
 var errStaleMetadata = fmt.Errorf("%w: this node cannot confirm that its metadata is current", raftgroup.ErrNotLeader)
 
+// errOtherEnd rejects a batch that would not end at Submission.End.
+var errOtherEnd = fmt.Errorf("%w: the log does not end where its writer expects", raftgroup.ErrNotLeader)
+
 // produce decides on each submission in order and proposes the new batches together. Responses that
 // need not wait are left in p.responses.
 func (p *stateMachine) produce(now time.Time, subs []*Submission) {
@@ -71,6 +74,10 @@ func (p *stateMachine) screen(now, arrived time.Time, s *Submission, stale bool)
 	}
 	if s.Term != 0 && s.Term != p.raft.Term() {
 		p.reject(s, Ack{Err: raftgroup.ErrNotLeader})
+		return d, false
+	}
+	if s.End != 0 && s.End != p.next+batch.Offset(s.Header.Count) {
+		p.reject(s, Ack{Err: errOtherEnd})
 		return d, false
 	}
 	d = p.pending.Decide(id)

@@ -68,3 +68,20 @@ func TestNewLeaderIgnoresTermsOfUnwrittenEntries(t *testing.T) {
 		})
 	}
 }
+
+func TestBatchWithAnEndIsNotStoredAfterARejectedOne(t *testing.T) {
+	c := newCluster(t, 1, nil)
+	l := c.leader()
+	submit := func(end batch.Offset) *pending {
+		b, p := batchOf(-1, -1, -1, 2, nil), newPending()
+		must(t, l.p.Submit(&Submission{Batch: b, Header: batch.SetMaxTimestamp(b, 0), Acks: -1, End: end, Done: p}))
+		return p
+	}
+	l.full.Store(true)
+	c.expect(submit(2), -1, ErrDiskFull)
+	l.full.Store(false)
+	c.expect(submit(4), -1, errOtherEnd)
+	first, second := submit(2), submit(4)
+	c.expect(first, 0, nil)
+	c.expect(second, 2, nil)
+}

@@ -81,6 +81,10 @@ type Submission struct {
 	// raftgroup.ErrNotLeader. It fences a writer whose view of the log predates another leader's
 	// writes.
 	Term batch.Term
+	// End, if not 0, is the offset that must follow the batch; otherwise it fails with
+	// raftgroup.ErrNotLeader. By it, a partition's only writer has no batch stored after one that was
+	// rejected.
+	End batch.Offset
 	// Keyless means that a record has no key, which a compacted topic does not allow.
 	Keyless bool
 	// Invalid means that the batch must not be stored. A retry of a stored batch is still

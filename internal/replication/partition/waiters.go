@@ -60,7 +60,7 @@ func (p *Replica) Cancel(s *Submission) {
 func (s *Submission) Detach() *Submission {
 	c := &Submission{
 		Batch: bytes.Clone(s.Batch), Header: s.Header, MinTimestamp: s.MinTimestamp, Acks: s.Acks, Term: s.Term, Invalid: s.Invalid,
-		Keyless: s.Keyless, Keys: s.Keys, KeySource: s.KeySource, Transaction: s.Transaction, marker: s.marker,
+		End: s.End, Keyless: s.Keyless, Keys: s.Keys, KeySource: s.KeySource, Transaction: s.Transaction, marker: s.marker,
 		Claim: s.Claim, StoredLate: s.StoredLate, Done: detached{},
 	}
 	c.canceled.Store(true)
