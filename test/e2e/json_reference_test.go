@@ -44,7 +44,7 @@ var jsonOutputs = []jsonOutput{
 	{"node drain", "cli/clustercmd.changedNode", ""},
 	{"node list", "cli/clustercmd.listedNode", ""},
 	{"produce -v", "", ""},
-	{"producers", "adminclient.Producer", ""},
+	{"producers", "cli/topic.producer", ""},
 	{"profile list", "cli/command.profileSummary", ""},
 	{"quota delete", "cli/access.entityQuotas", ""},
 	{"quota list", "cli/access.entityQuotas", ""},
