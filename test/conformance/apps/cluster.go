@@ -159,8 +159,16 @@ func (c *cluster) readIsolated(ctx context.Context, topic string, level kgo.Isol
 	return partitions, nil
 }
 
-// checkOpenTransaction fails unless a topic has records of an open transaction.
+// checkOpenTransaction fails unless a topic has records of an open transaction. It first asks the
+// coordinators, because a transaction that has been decided stays open until its markers arrive.
 func (c *cluster) checkOpenTransaction(ctx context.Context, topic string) error {
+	ongoing, err := c.admin.ListTransactions(ctx, nil, []string{"Ongoing"})
+	if err != nil {
+		return fmt.Errorf("list transactions: %w", err)
+	}
+	if len(ongoing) == 0 {
+		return errors.New("no transaction is ongoing")
+	}
 	ends, err := c.endOffsets(ctx, topic)
 	if err != nil {
 		return err

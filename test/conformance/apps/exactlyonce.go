@@ -157,7 +157,6 @@ func (e *exactlyOnce) pauseInTransaction(ctx context.Context) error {
 		if err := e.program.process.Pause(); err != nil {
 			return err
 		}
-		time.Sleep(pollInterval) // for a commit that is in flight
 		if err := e.f.oncemq.checkOpenTransaction(ctx, e.output); err != nil {
 			return errors.Join(err, e.program.process.Resume())
 		}
