@@ -12,9 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
@@ -123,7 +120,7 @@ func (s suite) runOnCluster(ctx context.Context, binary, root, dir string) (vers
 		return "", nil, err
 	}
 	defer func() { err = errors.Join(err, t.stop()) }()
-	if err := enableTransactions(ctx, cluster.Addrs()); err != nil {
+	if err := brokerproc.EnableTransactions(ctx, cluster.Addrs()...); err != nil {
 		return "", nil, err
 	}
 	version, results, err = s.run(ctx, suiteEnv{cluster, filepath.Join(root, "test", "conformance"), dir})
@@ -133,23 +130,6 @@ func (s suite) runOnCluster(ctx context.Context, binary, root, dir string) (vers
 		}
 	}
 	return version, results, err
-}
-
-// enableTransactions sets the cluster setting transactions.enable.
-func enableTransactions(ctx context.Context, brokers []string) error {
-	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...))
-	if err != nil {
-		return fmt.Errorf("create client: %w", err)
-	}
-	defer client.Close()
-	results, err := kadm.NewClient(client).AlterBrokerConfigs(ctx, []kadm.AlterConfig{{Name: "transactions.enable", Value: new("true")}})
-	for _, result := range results {
-		err = errors.Join(err, result.Err)
-	}
-	if err != nil {
-		return fmt.Errorf("enable transactions: %w", err)
-	}
-	return nil
 }
 
 // row returns the suite's row of the table, or an error unless the tests that did not pass are

@@ -4,9 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
@@ -20,12 +17,7 @@ func TestVerifyChecksTransactionsOnceTheyAreOn(t *testing.T) {
 		t.Errorf("a topic was created although transactions are off:\n%s", off.stderr)
 	}
 
-	client, err := kgo.NewClient(kgo.SeedBrokers(b.Addr()))
-	noError(t, err)
-	defer client.Close()
-	results, err := kadm.NewClient(client).AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: "transactions.enable", Value: new("true")}})
-	noError(t, err)
-	noError(t, results[0].Err)
+	noError(t, brokerproc.EnableTransactions(t.Context(), b.Addr()))
 	startVerify(t, b.Addr(), flags+"--chaos").finish(0, `faults +[1-9]`, `of which [1-9]\d* were an old EndTxn`,
 		`transactions +[1-9]\d* committed, [1-9]\d* aborted`, `torn +0\n`, `result +PASSED: every committed transaction`)
 	startVerify(t, b.Addr(), flags+"--json").finish(0, `"result":"passed"`, `"transactions":\{"new_protocol":true,"committed_new":[1-9]`,

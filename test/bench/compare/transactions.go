@@ -11,9 +11,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -65,17 +62,8 @@ func transactionsRows(flags *flag.FlagSet) []row {
 // withTransactions is withNodes for a cluster with transactions.enable.
 func (s *session) withTransactions(ctx context.Context, cfg brokerproc.ClusterConfig, f func(*nodes) error) error {
 	return s.withNodes(ctx, cfg, func(n *nodes) error {
-		client, err := kgo.NewClient(kgo.SeedBrokers(n.Addrs()...))
-		if err != nil {
+		if err := brokerproc.EnableTransactions(ctx, n.Addrs()...); err != nil {
 			return err
-		}
-		results, err := kadm.NewClient(client).AlterBrokerConfigs(ctx, []kadm.AlterConfig{{Name: "transactions.enable", Value: new("true")}})
-		client.Close()
-		for _, result := range results {
-			err = errors.Join(err, result.Err)
-		}
-		if err != nil {
-			return fmt.Errorf("enable transactions: %w", err)
 		}
 		return f(n)
 	})

@@ -20,9 +20,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
@@ -86,7 +83,9 @@ func runIn(ctx context.Context, cfg config, dir string, out io.Writer) (err erro
 	if err := f.awaitReady(ctx); err != nil {
 		return err
 	}
-	if err := enableTransactions(ctx, brokers); err != nil {
+	enabling, cancelEnabling := context.WithTimeout(ctx, waitTimeout)
+	defer cancelEnabling()
+	if err := brokerproc.EnableTransactions(enabling, brokers.Addrs()...); err != nil {
 		return err
 	}
 
@@ -139,23 +138,4 @@ func follow(ctx context.Context, progress io.Reader, out io.Writer) (began <-cha
 		}
 	}()
 	return begin, loading, done
-}
-
-// enableTransactions sets the cluster setting transactions.enable.
-func enableTransactions(ctx context.Context, brokers *brokerproc.Cluster) error {
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
-	defer cancel()
-	client, err := kgo.NewClient(kgo.SeedBrokers(brokers.Addrs()...))
-	if err != nil {
-		return fmt.Errorf("create client: %w", err)
-	}
-	defer client.Close()
-	results, err := kadm.NewClient(client).AlterBrokerConfigs(ctx, []kadm.AlterConfig{{Name: "transactions.enable", Value: new("true")}})
-	for _, result := range results {
-		err = errors.Join(err, result.Err)
-	}
-	if err != nil {
-		return fmt.Errorf("enable transactions: %w", err)
-	}
-	return nil
 }

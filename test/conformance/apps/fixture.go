@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
@@ -56,14 +54,7 @@ func (f *fixture) startCluster(ctx context.Context) (err error) {
 // enableTransactions turns transactions on for the cluster. An application starts too slowly to
 // reach a node that has not applied the change.
 func (f *fixture) enableTransactions(ctx context.Context) error {
-	responses, err := f.oncemq.admin.AlterBrokerConfigs(ctx, []kadm.AlterConfig{{Name: "transactions.enable", Value: new("true")}})
-	if err == nil {
-		err = responses[0].Err
-	}
-	if err != nil {
-		return fmt.Errorf("enable transactions: %w", err)
-	}
-	return nil
+	return brokerproc.EnableTransactions(ctx, f.nodes.Addrs()...)
 }
 
 // close stops everything that the check has started.
