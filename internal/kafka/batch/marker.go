@@ -37,5 +37,5 @@ func NewMarker(id ProducerID, epoch Epoch, commit bool, coordinatorEpoch Term, m
 }
 
 // Commits reports whether the control batch at the start of b commits its transaction, rather than
-// aborts it.
-func Commits(b []byte) bool { return len(b) >= MarkerSize && b[atMarkerType] == 1 }
+// aborts it. b must have the whole batch.
+func Commits(b []byte) bool { return b[atMarkerType] == 1 }

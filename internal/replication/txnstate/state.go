@@ -2,6 +2,7 @@ package txnstate
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -87,8 +88,8 @@ func (s *State) add(o Open) {
 	s.open[o.ID], s.oldest = o, min(s.oldest, o.FirstOffset)
 }
 
-// ApplyBatch applies a transactional batch or a marker. data must have the whole marker. It fails,
-// and changes nothing, if the producer's open transaction has another epoch.
+// ApplyBatch applies a transactional batch or a marker. It fails, and changes nothing, if data
+// lacks part of a marker, or if the producer's open transaction has another epoch.
 //
 // No leader stores a batch outside an open transaction, but `oncemq accept-loss` can discard the
 // begin frame of batches that remain. Such a batch opens a transaction without a number. Its marker
@@ -97,6 +98,8 @@ func (s *State) ApplyBatch(h batch.Header, data []byte) error {
 	switch o, ok := s.open[h.ProducerID]; {
 	case ok && o.Epoch != h.ProducerEpoch:
 		return fmt.Errorf("the producer's open transaction from offset %d has epoch %d", o.FirstOffset, o.Epoch)
+	case h.Control() && len(data) < batch.MarkerSize:
+		return errors.New("marker without its record")
 	case h.Control():
 		s.End(h.ProducerID, batch.Commits(data), h.BaseOffset)
 	case !ok:

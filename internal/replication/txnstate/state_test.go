@@ -156,9 +156,11 @@ func TestEntriesThatContradictAnOpenTransactionAreRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := s.AppendTo(nil)
+	header, marker := entry(2, 0, true, true)
 	for what, err := range map[string]error{
 		"a second transaction":      s.Begin(begin(1, 8), 0),
 		"a batch of another epoch":  s.ApplyBatch(entry(1, 0, false, false)),
+		"a marker's header alone":   s.ApplyBatch(header, marker[:batch.HeaderSize]),
 		"a marker of another epoch": s.ApplyBatch(entry(1, 0, true, true)),
 	} {
 		if err == nil || !bytes.Equal(s.AppendTo(nil), before) {
