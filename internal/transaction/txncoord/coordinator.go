@@ -64,15 +64,15 @@ type Coordinator struct {
 	config  Config
 	runtime *coordination.Runtime[*shard]
 
-	accepted                  atomic.Uint64 // the last txn.Connection
-	commits, aborts, timeouts atomic.Int64
-	timeoutLines, markerLines loglimit.Limiter
+	accepted                              atomic.Uint64 // the last txn.Connection
+	commits, aborts, timeouts             atomic.Int64
+	timeoutLines, fenceLines, markerLines loglimit.Limiter
 }
 
 // New returns a coordinator that is idle until Start.
 func New(config Config) *Coordinator {
 	c := &Coordinator{config: config}
-	c.timeoutLines.Lines = 10
+	c.timeoutLines.Lines, c.fenceLines.Lines = 10, 10
 	c.runtime = coordination.New(coordination.Config{
 		Node: config.Node, Topic: metadata.TransactionsTopic, Subject: "transaction", Headroom: config.Node.OffsetsHeadroom,
 		RewriteBytesMin: config.RewriteBytesMin, Log: config.Log, WallClock: config.WallClock,

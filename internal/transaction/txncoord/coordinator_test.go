@@ -139,6 +139,17 @@ func TestDeposedCoordinatorDoesNotRespond(t *testing.T) {
 	})
 }
 
+func TestAbortByAnotherProducerIsLogged(t *testing.T) {
+	within(t, func(t *testing.T, c *cluster) {
+		c.a.begin()
+		must(c.a.init(testID))
+		must(c.a.init(testID))
+		if c.logs.Count("transaction aborted by a new producer") != 1 {
+			t.Errorf("want one line for the abort; log:\n%s", c.logs.String())
+		}
+	})
+}
+
 func TestTimeoutRestartsAfterFailover(t *testing.T) {
 	within(t, func(t *testing.T, c *cluster) {
 		p, ref := c.a.begin()

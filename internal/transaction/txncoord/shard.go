@@ -158,6 +158,13 @@ func (c *Coordinator) count(d txnrules.Decision) {
 		c.commits.Add(1)
 	case txnrules.Aborted:
 		c.aborts.Add(1)
+		if !d.Fenced {
+			return
+		}
+		if suppressed, ok := c.fenceLines.Allow(coordination.MonotonicNow()); ok {
+			c.config.Log.Info("transaction aborted by a new producer or an operator", "transactional_id", d.TransactionalID,
+				"producer_id", int64(d.Pair.ID), "epoch", int(d.Pair.Epoch), "suppressed", suppressed)
+		}
 	case txnrules.TimedOut:
 		c.timeouts.Add(1)
 		if suppressed, ok := c.timeoutLines.Allow(coordination.MonotonicNow()); ok {

@@ -108,6 +108,6 @@ func (m *Machine) decide(e *entry, verdict Verdict) {
 	}
 	m.open.Remove(e.ongoing.element)
 	e.last.transaction, e.ongoing = e.ongoing.transaction, nil
-	m.effects.Decisions = append(m.effects.Decisions, Decision{e.id, e.pair, e.last.number, verdict, e.timeout})
+	m.effects.Decisions = append(m.effects.Decisions, Decision{e.id, e.pair, e.last.number, verdict, e.timeout, false})
 	m.startMarkers(e)
 }

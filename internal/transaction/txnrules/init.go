@@ -58,6 +58,7 @@ func (m *Machine) issue(now Time, r *request, req txn.Init, principal security.P
 		return wait()
 	case e.ongoing != nil:
 		m.decide(e, Aborted)
+		m.effects.Decisions[len(m.effects.Decisions)-1].Fenced = true
 	}
 	e.previous, e.timeout, e.initialized = req.Pair, req.Timeout.Truncate(time.Millisecond), true
 	if renew {

@@ -193,6 +193,8 @@ type Decision struct {
 	Number          txn.Number
 	Verdict         Verdict
 	Timeout         time.Duration
+	// Fenced means that an Init has aborted the transaction, not its producer.
+	Fenced bool
 }
 
 // TakeEffects returns the effects since the last call.
