@@ -174,7 +174,7 @@ func TestRestoreRejectsNewerBackup(t *testing.T) {
 	n.backUp(disk)
 	changes := map[string]func(d directory, m *manifest, body []byte) []byte{
 		"format": func(_ directory, m *manifest, body []byte) []byte {
-			m.Format = prefixFormat + 1
+			m.Format = transactionsFormat + 1
 			return body
 		},
 		"metadata": func(_ directory, _ *manifest, body []byte) []byte {

@@ -164,7 +164,7 @@ func TestStaticTransactionsSettingNamesItsCommand(t *testing.T) {
 		{"f.toml", "", "--set transactions.enable=true", ""},
 		{"f.toml", "", "", "ONCEMQ_BROKER_TRANSACTIONS_ENABLE=true"},
 	} {
-		if _, _, err := loadFile(t, c.name, c.content, c.command, c.environment); err == nil || !strings.Contains(err.Error(), "--add-config transactions.enable=true") {
+		if _, _, err := loadFile(t, c.name, c.content, c.command, c.environment); err == nil || !strings.Contains(err.Error(), "`oncemq transaction enable`") {
 			t.Errorf("%+v: error = %v, want the command that sets it", c, err)
 		}
 	}

@@ -26,8 +26,8 @@ func listCommand() *cobra.Command {
 
   STATE        Ongoing (undecided), PrepareCommit or PrepareAbort (decided, but still open on some
                partitions), CompleteCommit or CompleteAbort (the outcome of the last transaction),
-               or Empty (no transaction since the producer started).
-  AGE          Time since the open transaction began; "-" if none is open.
+               or Empty (no transaction since the producer started, or since an abort by an operator).
+  AGE          Time since the open transaction began; "-" if none is open, "?" if it is unknown.
   PRODUCER ID  The ID under which "oncemq producers" shows the producer.
   COORDINATOR  Node that decides the transaction.
 
