@@ -56,7 +56,7 @@ type txnAttempt struct {
 }
 
 func (w *world) startTxnClient(id string, probing bool) {
-	c := &txnClient{world: w, id: id, kind: clientKind(w.rng.IntN(3)), pair: txn.NoPair, conns: map[*process]*txnConn{}, probing: probing}
+	c := &txnClient{world: w, id: id, kind: clientKind(w.rng.IntN(int(reusingClient) + 1)), pair: txn.NoPair, conns: map[*process]*txnConn{}, probing: probing}
 	for _, spec := range w.partitions {
 		c.writers = append(c.writers, &txnWriter{client: c, spec: spec})
 	}

@@ -38,8 +38,10 @@ func (w *world) readAllCommitted(m *member) {
 	if s.LastStable != s.HighWatermark {
 		w.fail("node %d group %d: the last stable offset is stuck: %+v", m.process.node.id, m.spec.group, s)
 	}
-	for from, next := batch.Offset(-1), s.LogStart; next < s.HighWatermark && !w.failed(); {
-		if from, next = next, w.consumeCommitted(m, next, 4096, func(batch.Offset) {}); next == from && (s.Ready || s.Following) {
+	for next := s.LogStart; next < s.HighWatermark && !w.failed(); {
+		from := next
+		next = w.consumeCommitted(m, from, 4096, func(batch.Offset) {})
+		if next == from && (s.Ready || s.Following) {
 			w.fail("node %d group %d: empty read_committed read at offset %d: %+v", m.process.node.id, m.spec.group, from, s)
 		} else if next == from {
 			return

@@ -109,15 +109,6 @@ func (f *fixture) reload() {
 	f.flush()
 }
 
-// rewrite replaces the log with the live records.
-func (f *fixture) rewrite() {
-	f.log = nil
-	f.m.LiveRecords("", func(r Record) bool {
-		f.log = append(f.log, r)
-		return true
-	})
-}
-
 // pass advances the time, and calls Advance only when Deadline asks for it.
 func (f *fixture) pass(d Time) {
 	end := f.now + d

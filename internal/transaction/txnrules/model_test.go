@@ -69,7 +69,7 @@ type client struct {
 // attempt is a transaction as its client sees it.
 type attempt struct {
 	todo          []txn.Participant
-	added         bool // todo[0], by an old client
+	added         bool // an old client has added the next participant
 	number        txn.Number
 	commit, ended bool // ended means that EndTxn was sent
 }
