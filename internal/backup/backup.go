@@ -26,8 +26,8 @@ type Options struct {
 	Source Source
 	// Timeout is how long a partition or the metadata may be unavailable.
 	Timeout time.Duration
-	// SkipUnavailable keeps the previous copy of such a partition instead of failing, and then gives up
-	// the atomicity of transactions.
+	// SkipUnavailable keeps the previous copy of such a partition instead of failing, and then
+	// gives up the atomicity of transactions.
 	SkipUnavailable bool
 	Now             func() time.Time
 	After           func(time.Duration) <-chan time.Time

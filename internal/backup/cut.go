@@ -16,9 +16,10 @@ import (
 
 // This file keeps transactions whole. The partitions are copied at different moments, so one copy
 // could have a transaction's commit marker while another lacks its records. The run therefore ends
-// with a cut: it has the coordinators finish their commits and hold back new ones, notes where every
-// log ends, and lets them go on. Then it extends each copy to exactly that end. Every transaction in
-// the backup is committed in all its partitions or in none, and a restored node aborts the open ones.
+// with a cut: it has the coordinators finish their commits and hold back new ones, notes where
+// every log ends, and lets them go on. Then it extends each copy to exactly that end. Every
+// transaction in the backup is committed in all its partitions or in none, and a restored node
+// aborts the open ones.
 
 // cutAttempts is how often a run tries a cut, since each one delays commits for up to 2 s.
 const cutAttempts = 5
@@ -81,8 +82,8 @@ func (r *run) noteEnds(ctx context.Context) (ends, error) {
 	return noted, nil
 }
 
-// askForEnds asks all nodes at once. It does not wait for the others once every log has an end, so a
-// node that is down costs nothing.
+// askForEnds asks all nodes at once. It does not wait for the others once every log has an end, so
+// a node that is down costs nothing.
 func (r *run) askForEnds(ctx context.Context, groups []uint64) ends {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

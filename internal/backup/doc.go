@@ -30,6 +30,6 @@
 //     entry that its cleaner had applied. So no tombstone is missed for a value that stays.
 //  6. The key runs are replaced as a whole, and reach as far as every copied snapshot needs. A restore
 //     removes the keys of all records that it leaves out, so that their resends are stored.
-//  7. Every transaction is committed in all of its copied partitions or in none, unless the manifest
-//     says otherwise (cut.go).
+//  7. Every transaction is committed in all of its copied partitions or in none, unless the
+//     manifest says otherwise (cut.go).
 package backup

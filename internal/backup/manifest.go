@@ -212,8 +212,8 @@ type Summary struct {
 	// AsOf is the start of the last run, by the clock of its machine. The backup has all that was
 	// acknowledged with acks=all before then, except in stale partitions.
 	AsOf time.Time `json:"as_of"`
-	// Topics is the number of topics. Like the next two counts, it leaves out __consumer_offsets and
-	// __transaction_state.
+	// Topics is the number of topics. Like the next two counts, it leaves out __consumer_offsets
+	// and __transaction_state.
 	Topics         int `json:"topics"`
 	PartitionCount int `json:"partition_count"` // the number of partitions
 	// Records is the number of records, including the offsets that duplicates left unused.

@@ -133,8 +133,8 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	return c, nil
 }
 
-// startCoordinators starts the group and transaction coordinators, and the calls between them and the
-// partitions.
+// startCoordinators starts the group and transaction coordinators, and the calls between them and
+// the partitions.
 func (c *Core) startCoordinators(env node.Env, v settings.Values) {
 	n, groups := coordinatorNode{c.Node}, groupsConfig(v)
 	groups.Transactions = c.Calls
@@ -183,7 +183,8 @@ func (c *Core) Abort() {
 	c.Server.Abort()
 }
 
-// Close closes the coordinators, their calls, the mover and then the node. Serve must have returned.
+// Close closes the coordinators, their calls, the mover and then the node. Serve must have
+// returned.
 func (c *Core) Close() error {
 	c.Transactions.Close()
 	c.Groups.Close()

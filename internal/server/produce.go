@@ -154,7 +154,8 @@ func (p *producedPartition) ReleaseBuffer() {
 }
 
 // provoked reports whether ack is a sequence, epoch or transaction error that `oncemq verify` has
-// caused in its own topic. The command judges those itself, and they say nothing about applications.
+// caused in its own topic. The command judges those itself, and they say nothing about
+// applications.
 func (p *producedPartition) provoked(ack *partition.Ack) bool {
 	return p.call.fromVerify && strings.HasPrefix(p.topic, adminapi.VerifyTopicPrefix) &&
 		(errors.Is(ack.Err, partition.ErrRejected) || errors.Is(ack.Err, partition.ErrEndedTransaction) || txn.IsFatal(ack.Err))

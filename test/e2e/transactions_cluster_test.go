@@ -43,8 +43,8 @@ func impatientClient(t *testing.T, addrs []string, more ...kgo.Opt) *kgo.Client 
 	return client
 }
 
-// A copier moves each input record to three partitions in one transaction with its offset. It aborts
-// one attempt, and the coordinator's node is killed during another.
+// A copier moves each input record to three partitions in one transaction with its offset. It
+// aborts one attempt, and the coordinator's node is killed during another.
 func TestTransactionsSurviveTheirCoordinator(t *testing.T) {
 	t.Parallel()
 	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{

@@ -4,8 +4,8 @@ package metadata
 // ordinary topic has it. It exists only from Version3 on, and is never deleted.
 const TransactionsTopic = "__transaction_state"
 
-// IsCoordinatorTopic reports whether coordinators keep their state in the topic with this name. They
-// remove its outdated records themselves, and nothing else may.
+// IsCoordinatorTopic reports whether coordinators keep their state in the topic with this name.
+// They remove its outdated records themselves, and nothing else may.
 func IsCoordinatorTopic(name string) bool { return name == OffsetsTopic || name == TransactionsTopic }
 
 // TransactionsEnabled returns the cluster setting transactions.enable.

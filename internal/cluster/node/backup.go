@@ -120,8 +120,8 @@ func (n *Node) ReadLog(ctx context.Context, a adminapi.ReadLogArguments) (none a
 	return chunk, nil
 }
 
-// DescribeEnds serves adminapi.DescribeEnds. It leaves out the partitions whose leadership it cannot
-// confirm within endsTimeout.
+// DescribeEnds serves adminapi.DescribeEnds. It leaves out the partitions whose leadership it
+// cannot confirm within endsTimeout.
 func (n *Node) DescribeEnds(ctx context.Context, a adminapi.DescribeEndsArguments) (adminapi.Ends, error) {
 	ctx, cancel := context.WithTimeout(ctx, endsTimeout)
 	defer cancel()

@@ -14,8 +14,8 @@ type Transactions interface {
 	Join(j txn.Join, done func(txn.Ref, error))
 	// Check is partition.TransactionHost.CheckTransactions. It may be called while the node opens.
 	Check(txn.Participant)
-	// Receive gets what another node has passed to SendTransactionMessage, also while this one opens.
-	// respond sends a message back. An error means that the message is malformed.
+	// Receive gets what another node has passed to SendTransactionMessage, also while this one
+	// opens. respond sends a message back. An error means that the message is malformed.
 	Receive(from int32, message []byte, respond func([]byte)) error
 }
 
@@ -32,9 +32,9 @@ func (h *host) JoinTransaction(j txn.Join, done func(txn.Ref, error)) {
 // CheckTransactions implements partition.TransactionHost.
 func (h *host) CheckTransactions() { h.node.cfg.Transactions.Check(h.participant()) }
 
-// SendTransactionMessage sends a message to Config.Transactions of another node, through a third one
-// if the link to it is down. It does not block, and returns false if it has sent nothing. A message
-// that it accepts may still be lost.
+// SendTransactionMessage sends a message to Config.Transactions of another node, through a third
+// one if the link to it is down. It does not block, and returns false if it has sent nothing. A
+// message that it accepts may still be lost.
 func (n *Node) SendTransactionMessage(node int32, message []byte) bool {
 	if n.cluster.transport == nil {
 		return false
@@ -44,7 +44,8 @@ func (n *Node) SendTransactionMessage(node int32, message []byte) bool {
 	return n.cluster.transport.NotifyBulk(n.relay.nextHop(node), notifyTransactions, body)
 }
 
-// receiveTransactionMessage delivers a message, or passes it on if it comes directly from its sender.
+// receiveTransactionMessage delivers a message, or passes it on if it comes directly from its
+// sender.
 func (n *Node) receiveTransactionMessage(from transport.NodeID, body []byte) error {
 	if len(body) < 8 {
 		return peercall.ErrMalformed

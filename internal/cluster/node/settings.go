@@ -55,8 +55,8 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 }
 
 // topicSettings applies a topic's overrides to the broker settings. Limits that are meant for
-// clients' batches do not apply to the coordinators' topics, where they would stop the coordinators.
-// Neither does compaction: the coordinators remove outdated records themselves.
+// clients' batches do not apply to the coordinators' topics, where they would stop the
+// coordinators. Neither does compaction: the coordinators remove outdated records themselves.
 //
 // A node's config file can give a topic a cleanup policy that its idempotency keys forbid. The keys
 // win, since they are the same on all nodes, and the topic then only keeps more records.

@@ -9,8 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 )
 
-// offsetsMessageBytes is max.message.bytes of the coordinators' topics. One record holds all members
-// of a consumer group, and package classic uses up to this size.
+// offsetsMessageBytes is max.message.bytes of the coordinators' topics. One record holds all
+// members of a consumer group, and package classic uses up to this size.
 const offsetsMessageBytes = 32 << 20
 
 // offsetsMessageBytesMin is the default max.message.bytes.

@@ -22,8 +22,8 @@ const (
 
 // The operations with which a backup keeps transactions whole. They need __transaction_state.
 const (
-	// PauseCommits returns once every committed transaction has all its markers. The coordinators hold
-	// back further commits until ResumeCommits, but for at most 2 s. Any node serves both.
+	// PauseCommits returns once every committed transaction has all its markers. The coordinators
+	// hold back further commits until ResumeCommits, but for at most 2 s. Any node serves both.
 	PauseCommits Operation[struct{}, Pause] = "pause_commits"
 	// ResumeCommits fails unless no transaction was committed since PauseCommits returned.
 	ResumeCommits Operation[Pause, struct{}] = "resume_commits"

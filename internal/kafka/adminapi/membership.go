@@ -117,7 +117,8 @@ type Recovery struct {
 	// Groups holds the committed offsets that are beyond the surviving records.
 	Groups         []CommitBeyond `json:"groups"`
 	GroupsComplete bool           `json:"groups_complete"` // false if there may be more such offsets
-	// TearsTransactions is true if a transaction may be left committed on only some of its partitions.
+	// TearsTransactions is true if a transaction may be left committed on only some of its
+	// partitions.
 	TearsTransactions bool `json:"tears_transactions,omitempty"`
 }
 

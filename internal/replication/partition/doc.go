@@ -65,7 +65,8 @@
 //  16. Producer state and idempotency keys never depend on the records: snapshots and key runs keep
 //     them when compaction removes a batch.
 //  17. Batches are decided in call order, except that others pass a transactional batch that waits
-//     for a join, and those pass a batch that waits for its keys. Every accepted batch has an entry.
+//     for a join, and those pass a batch that waits for its keys. Every accepted batch has an
+//     entry.
 //  18. A transaction opens only by the response to a join of the same term, and only if its marker
 //     has not arrived since the call.
 package partition

@@ -39,8 +39,8 @@ func (p *stateMachine) rejectFatal(s *Submission, ack Ack) {
 // confirmRetry is wait for a transactional batch, which first has this leader confirmed.
 //
 // A deposed leader may have missed the marker of the original's transaction. A batch of the next
-// transaction that reuses the sequences would look like a retry to it, and its success would let the
-// client commit a transaction that lacks these records.
+// transaction that reuses the sequences would look like a retry to it, and its success would let
+// the client commit a transaction that lacks these records.
 func (p *stateMachine) confirmRetry(id batch.Identity, w response) {
 	p.hold(&pendingRejection{response: w, id: id, retry: true})
 }

@@ -14,8 +14,8 @@ import (
 // errOutcomesUnknown rejects a read_committed fetch from a read-only replica, which has no state.
 var errOutcomesUnknown = fmt.Errorf("%w: a read-only partition cannot tell which transactions were committed", raftgroup.ErrOffline)
 
-// StableLog is what a read_committed consumer may read: a replica's log up to the last stable offset
-// at the time of Replica.Stable. It is safe for concurrent use.
+// StableLog is what a read_committed consumer may read: a replica's log up to the last stable
+// offset at the time of Replica.Stable. It is safe for concurrent use.
 type StableLog struct {
 	replica *Replica
 	end     batch.Offset
@@ -52,8 +52,8 @@ func (l StableLog) Available(from batch.Offset, maxBytes int) (Availability, err
 	return a, err
 }
 
-// Fresh is Replica.Fresh up to the last stable offset. It also returns nil if the batches overlap an
-// aborted transaction, so those that it returns need no list.
+// Fresh is Replica.Fresh up to the last stable offset. It also returns nil if the batches overlap
+// an aborted transaction, so those that it returns need no list.
 func (l StableLog) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
 	ranges := l.replica.freshBefore(from, l.end, maxBytes)
 	if len(ranges) == 0 {
@@ -119,8 +119,9 @@ func nextOffset(batches []byte) (next batch.Offset) {
 	return next
 }
 
-// abortedBetween returns the aborted transactions that overlap the offsets [from, to), which must be
-// stable. seglog.ErrOutOfRange means that retention, compaction or a snapshot has removed a frame.
+// abortedBetween returns the aborted transactions that overlap the offsets [from, to), which must
+// be stable. seglog.ErrOutOfRange means that retention, compaction or a snapshot has removed a
+// frame.
 func (l StableLog) abortedBetween(from, to batch.Offset) (txnstate.Ranges, error) {
 	return l.aborted.Between(from, to, l.replica.readFrame)
 }

@@ -184,8 +184,8 @@ func (m *txnModel) restart(n *clusterNode) {
 	m.advance(time.Second)
 }
 
-// Replicas clean in different steps while transactions interleave, the log start moves into them and
-// nodes restart. Consumers get exactly the committed records, and the prefixes end up equal.
+// Replicas clean in different steps while transactions interleave, the log start moves into them
+// and nodes restart. Consumers get exactly the committed records, and the prefixes end up equal.
 func TestCompactionOfTransactionsMatchesTheModel(t *testing.T) {
 	setSegmentBytes(t, 1<<10)
 	for seed := range uint64(4) {

@@ -19,16 +19,16 @@ import (
 // Otherwise the transaction could stay open forever, and hold back every read_committed consumer.
 //
 // The leader therefore parks a producer's batches while it joins the transaction. The response can
-// be out of date when it arrives. Suppose that the coordinator returns the number 7, then aborts that
-// transaction, and that its marker overtakes the response. The marker finds nothing open and writes
-// nothing, and no second one will come. So a join remembers the markers that arrive while it waits,
-// and ends with the leader's term, after which markers go elsewhere.
+// be out of date when it arrives. Suppose that the coordinator returns the number 7, then aborts
+// that transaction, and that its marker overtakes the response. The marker finds nothing open and
+// writes nothing, and no second one will come. So a join remembers the markers that arrive while it
+// waits, and ends with the leader's term, after which markers go elsewhere.
 
 // Errors of transactional submissions, in addition to those for which txn.IsFatal is true. They may
 // be wrapped.
 var (
-	// ErrNotJoined means that the coordinator has not confirmed the batch's transaction. The batch was
-	// not accepted (Kafka error code 19).
+	// ErrNotJoined means that the coordinator has not confirmed the batch's transaction. The batch
+	// was not accepted (Kafka error code 19).
 	ErrNotJoined = errors.New("cannot confirm the transaction with its coordinator")
 	// ErrKeyedTopic rejects a transactional batch on a topic with dedup.by (Kafka error code 87).
 	ErrKeyedTopic = errors.New("a topic with dedup.by accepts no transactional records")
@@ -43,11 +43,11 @@ var (
 	errOutsideOpen     = fmt.Errorf("%w: a producer with an open transaction sent a batch that is not transactional", txn.ErrInvalidState)
 )
 
-// TransactionHost connects a partition to the transaction coordinators. No method may block, and none
-// is called for a partition that has never been sent a transactional batch.
+// TransactionHost connects a partition to the transaction coordinators. No method may block, and
+// none is called for a partition that has never been sent a transactional batch.
 type TransactionHost interface {
-	// JoinTransaction passes j, with this partition as its participant, to the coordinator. It calls
-	// done exactly once, within a few seconds and on any goroutine. done does not block.
+	// JoinTransaction passes j, with this partition as its participant, to the coordinator. It
+	// calls done exactly once, within a few seconds and on any goroutine. done does not block.
 	JoinTransaction(j txn.Join, done func(txn.Ref, error))
 	// CheckTransactions has the node ask soon for the outcome of each of Replica.OpenTransactions,
 	// and submit the markers of those that have ended.
@@ -147,8 +147,8 @@ func (p *stateMachine) finishJoin(now time.Time, j *joinCall, ref txn.Ref, err e
 	}
 }
 
-// decideJoined applies the sequence rules to a batch of the transaction ref. It opens the transaction
-// if this is the first batch that passes them.
+// decideJoined applies the sequence rules to a batch of the transaction ref. It opens the
+// transaction if this is the first batch that passes them.
 func (p *stateMachine) decideJoined(now time.Time, b parked, ref txn.Ref, stale bool) {
 	s := b.s
 	d, isNew := p.screen(now, b.arrived, s, stale)

@@ -14,18 +14,18 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// NewMarkerSubmission returns the submission that ends a transaction on a partition. After a success
-// the transaction is not open there, and no join that is in flight can open it. Ack.Base is the
-// marker's offset, or -1 if the transaction was not open. Every error is retriable.
+// NewMarkerSubmission returns the submission that ends a transaction on a partition. After a
+// success the transaction is not open there, and no join that is in flight can open it. Ack.Base is
+// the marker's offset, or -1 if the transaction was not open. Every error is retriable.
 func NewMarkerSubmission(m txn.Marker, done Completion) *Submission {
 	s := &Submission{Acks: -1, Done: done, marker: &m}
 	s.Batch, s.Header = batch.NewMarker(m.ProducerID, 0, m.Commit, m.CoordinatorEpoch, 0) // decideMarker completes it
 	return s
 }
 
-// decideMarker stages a marker if its transaction is open. Markers bypass the rules for sequences and
-// idempotency keys. They may use the disk below its low-water mark, since consumers must be able to
-// read the records that are to be deleted.
+// decideMarker stages a marker if its transaction is open. Markers bypass the rules for sequences
+// and idempotency keys. They may use the disk below its low-water mark, since consumers must be
+// able to read the records that are to be deleted.
 func (p *stateMachine) decideMarker(now time.Time, s *Submission) {
 	m := s.marker
 	if j := p.txns.joins[m.ProducerID]; j != nil && !slices.Contains(j.ended, m.Number) {
@@ -53,8 +53,8 @@ func (p *stateMachine) decideMarker(now time.Time, s *Submission) {
 	}
 }
 
-// OpenTransactions returns the transactions that are open in the applied state, ascending by producer
-// ID. It fails if the replica is offline or closed, or with the context's error.
+// OpenTransactions returns the transactions that are open in the applied state, ascending by
+// producer ID. It fails if the replica is offline or closed, or with the context's error.
 func (p *Replica) OpenTransactions(ctx context.Context) ([]txn.Open, error) {
 	if p.loop == nil {
 		return nil, p.offline()

@@ -82,8 +82,8 @@ type Submission struct {
 	// writes.
 	Term batch.Term
 	// End, if not 0, is the offset that must follow the batch; otherwise it fails with
-	// raftgroup.ErrNotLeader. By it, a partition's only writer has no batch stored after one that was
-	// rejected.
+	// raftgroup.ErrNotLeader. By it, a partition's only writer has no batch stored after one that
+	// was rejected.
 	End batch.Offset
 	// Keyless means that a record has no key, which a compacted topic does not allow.
 	Keyless bool
@@ -160,8 +160,8 @@ type Status struct {
 	// LogStart is the first readable offset, HighWatermark the first that is not readable yet, and
 	// NextOffset the first that is not assigned yet. LogStart <= HighWatermark <= NextOffset.
 	LogStart, HighWatermark, NextOffset batch.Offset
-	// LastStable is the first offset of the oldest open transaction, or else HighWatermark. It is at
-	// least LogStart. OpenTransactions counts those of the applied state.
+	// LastStable is the first offset of the oldest open transaction, or else HighWatermark. It is
+	// at least LogStart. OpenTransactions counts those of the applied state.
 	LastStable       batch.Offset
 	OpenTransactions int
 	// LogEnd is the offset after a follower's last record, committed or not. It is set only with

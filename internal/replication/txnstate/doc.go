@@ -2,13 +2,14 @@
 // belong to aborted ones. It is pure, and a State depends only on the log entries applied to it.
 //
 // A begin frame opens a transaction, and a marker ends it. The first offset of the oldest open
-// transaction is the last stable offset. An abort marker leaves a Range, by which consumers skip the
-// transaction's records.
+// transaction is the last stable offset. An abort marker leaves a Range, by which consumers skip
+// the transaction's records.
 //
 // Ranges are needed for as long as their records are kept, so they must not all stay in memory and
-// in every snapshot. After RangesPerFrame of them, the leader writes them into the log as an aborted
-// frame, and the State keeps only the offsets that the frame covers. The frame follows those
-// records, so it is not deleted before them, and it is replicated and backed up like any entry.
+// in every snapshot. After RangesPerFrame of them, the leader writes them into the log as an
+// aborted frame, and the State keeps only the offsets that the frame covers. The frame follows
+// those records, so it is not deleted before them, and it is replicated and backed up like any
+// entry.
 //
 // # Invariants
 //

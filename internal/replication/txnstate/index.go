@@ -20,8 +20,8 @@ type Range struct {
 // Frame is the content of an aborted frame: at least one range, ascending by marker.
 type Frame []Range
 
-// Span has the lowest and the highest offset of a frame's ranges. The frame is the first of its kind
-// in the log after offset Last.
+// Span has the lowest and the highest offset of a frame's ranges. The frame is the first of its
+// kind in the log after offset Last.
 type Span struct{ First, Last batch.Offset }
 
 // Span returns the offsets that the frame covers.

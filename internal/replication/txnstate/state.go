@@ -18,8 +18,8 @@ type Open struct {
 	FirstSequence batch.Sequence
 }
 
-// State is the transaction state after some log entry. The zero value is that of a partition without
-// transactions. A State is not safe for concurrent use, and only Clone copies it.
+// State is the transaction state after some log entry. The zero value is that of a partition
+// without transactions. A State is not safe for concurrent use, and only Clone copies it.
 type State struct {
 	open map[batch.ProducerID]Open
 	// oldest is the lowest first offset in open, if that is not empty.
@@ -128,8 +128,8 @@ func (s *State) End(id batch.ProducerID, commit bool, marker batch.Offset) {
 	}
 }
 
-// NextFrame returns the aborted frame that is due once there are at least size recent ranges, or nil.
-// The caller must not modify it.
+// NextFrame returns the aborted frame that is due once there are at least size recent ranges, or
+// nil. The caller must not modify it.
 func (s *State) NextFrame(size int) Frame {
 	if _, recent := s.aborted.parts(); len(recent) >= size {
 		return recent

@@ -46,8 +46,8 @@ func withWords(words string) (*fakenode.Node, *fakenode.Partition) {
 	return node, node.At("t", 0)
 }
 
-// describeFetch formats each partition as lastStable/highWatermark, the base offsets of its batches,
-// and its aborted transactions as producer@offset.
+// describeFetch formats each partition as lastStable/highWatermark, the base offsets of its
+// batches, and its aborted transactions as producer@offset.
 func describeFetch(resp *kmsg.FetchResponse) (text string) {
 	for _, topic := range resp.Topics {
 		for _, p := range topic.Partitions {

@@ -2,9 +2,9 @@
 // OffsetForLeaderEpoch.
 //
 // Reads run on the connection's goroutine, never on the partition's, and stop at the high
-// watermark, or with read_committed at the last stable offset. An error that makes a consumer change
-// its position, such as OFFSET_OUT_OF_RANGE, is returned only after the leader has confirmed its
-// leadership.
+// watermark, or with read_committed at the last stable offset. An error that makes a consumer
+// change its position, such as OFFSET_OUT_OF_RANGE, is returned only after the leader has confirmed
+// its leadership.
 //
 // fetch.go plans, waits and responds; plan.go does so for one partition; sessions.go implements
 // incremental fetch sessions (KIP-227) on top of package session; follower.go lets a consumer read

@@ -49,8 +49,8 @@ func firstVersion(timestamp int64) int16 {
 }
 
 // ListOffsets handles ListOffsets v0-11. The latest offset is the high watermark, or with
-// read_committed the last stable offset, and lookups by time end there. As in Kafka, they can find a
-// marker or an aborted record. Offsets are read after confirming leadership, so they cover every
+// read_committed the last stable offset, and lookups by time end there. As in Kafka, they can find
+// a marker or an aborted record. Offsets are read after confirming leadership, so they cover every
 // record acknowledged before the request. With wire.RequestKeyLookup, it returns the offsets of an
 // idempotency key instead.
 func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) error {

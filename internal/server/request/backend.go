@@ -179,8 +179,9 @@ type Log interface {
 	FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error)
 	NewestTime(from, limit batch.Offset) (int64, error)
 	// Watch notifies w once, at the next change of the high watermark, log start offset,
-	// Status.Ready, Status.Following or Status.Term, unless Unwatch is called first. The last stable
-	// offset changes only with one of the first two. w must neither block nor call the partition.
+	// Status.Ready, Status.Following or Status.Term, unless Unwatch is called first. The last
+	// stable offset changes only with one of the first two. w must neither block nor call the
+	// partition.
 	Watch(w partition.Watcher)
 	Unwatch(w partition.Watcher)
 }

@@ -25,9 +25,9 @@ type Goal struct {
 	Target batch.Offset
 	// Floor is the tombstone floor: tombstones below it are removed. It is at most Target.
 	Floor batch.Offset
-	// Aborted returns a test for whether a batch between the offsets from and to belongs to an aborted
-	// transaction. All transactions below Target must have ended. It is called only for a part of
-	// the log that has transactional batches, and its error ends the pass.
+	// Aborted returns a test for whether a batch between the offsets from and to belongs to an
+	// aborted transaction. All transactions below Target must have ended. It is called only for a
+	// part of the log that has transactional batches, and its error ends the pass.
 	Aborted func(from, to batch.Offset) (func(batch.Header) bool, error)
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
-// EnableTransactions turns transactions on for the cluster with these plaintext listeners. The other
-// nodes may apply the change a moment after it returns.
+// EnableTransactions turns transactions on for the cluster with these plaintext listeners. The
+// other nodes may apply the change a moment after it returns.
 func EnableTransactions(ctx context.Context, addrs ...string) error {
 	client, err := kgo.NewClient(kgo.SeedBrokers(addrs...))
 	if err != nil {

@@ -23,9 +23,9 @@ func (n *Node) SetTransactions(enabled bool) {
 	n.Apply(&metadata.AlterNodes{Node: metadata.AllNodes, Change: metadata.Change{Set: metadata.Settings{"transactions.enable": strconv.FormatBool(enabled)}}})
 }
 
-// TransactionCoordinator is a txns.Coordinator that records its requests and returns what a test has
-// set. The zero value accepts everything and knows no transactional ID. A test may use the fields
-// while no request is in progress.
+// TransactionCoordinator is a txns.Coordinator that records its requests and returns what a test
+// has set. The zero value accepts everything and knows no transactional ID. A test may use the
+// fields while no request is in progress.
 type TransactionCoordinator struct {
 	Pair         txn.Pair // the result of InitProducerID and End
 	Err          error

@@ -36,10 +36,10 @@
 // partitions are added, and the scope changes (topic.go). Queries and replies are lost, late or
 // misdirected, and writes of dead letters fail or hang (topichost.go).
 //
-// With every seventh seed, old and new clients also run transactions over all partitions, and zombies
-// compete with their successors (txnclient.go). The coordinator's rules run on a model of their log
-// (txncoordinator.go). Requests, joins and markers are lost, late or repeated, and markers are
-// withheld beyond the timeout (txnconn.go, txnhost.go).
+// With every seventh seed, old and new clients also run transactions over all partitions, and
+// zombies compete with their successors (txnclient.go). The coordinator's rules run on a model of
+// their log (txncoordinator.go). Requests, joins and markers are lost, late or repeated, and
+// markers are withheld beyond the timeout (txnconn.go, txnhost.go).
 //
 // Invariants, checked from outside the system:
 //
@@ -93,16 +93,16 @@
 //     partition one timeout, and rejects only the batches that depend on it (topicdrill.go).
 //  33. A marker is sent and written only for a committed decision, which never changes, or to abort
 //     a transaction that the coordinator's log has lost (txnmodel.go).
-//  34. A transaction is open only in partitions that its coordinator lists. It lists each until that
-//     has acknowledged the marker, and no entry of the transaction follows the acknowledgment.
+//  34. A transaction is open only in partitions that its coordinator lists. It lists each until
+//     that has acknowledged the marker, and no entry of the transaction follows the acknowledgment.
 //  35. No transaction opens before the previous one of its ID has all its markers.
 //  36. A read_committed read from any replica and offset gives exactly the committed records, and
 //     lists exactly its aborted transactions (txnreader.go).
-//  37. Snapshots, checksums, aborted frames and last stable offsets match an independent replay, and
-//     a partition without transactions has no such state. No producer expires in an open
+//  37. Snapshots, checksums, aborted frames and last stable offsets match an independent replay,
+//     and a partition without transactions has no such state. No producer expires in an open
 //     transaction, and no compaction target passes one (txnlog.go).
 //  38. A transaction is atomic and agrees with what its client was told. No pair of producer ID and
-//     epoch is issued twice, and the current one is never fenced. Only an old client's batch can get
-//     into a later transaction, and only if it was given up or its producer has expired.
+//     epoch is issued twice, and the current one is never fenced. Only an old client's batch can
+//     get into a later transaction, and only if it was given up or its producer has expired.
 //  39. After healing, every transaction ends without its client, and every ID can commit another.
 package sim

@@ -14,9 +14,10 @@ import (
 
 // A coordinator sends markers until each participant has one, and then forgets the transaction. If
 // either side later loses data, by a recovery or a restore, a transaction can be open in a
-// participant that no coordinator will send a marker to. It would hold back read_committed consumers
-// forever. So a leader checks its open transactions with their coordinators. It writes the marker of
-// a decided one, and aborts an orphan, which is one that its coordinator does not know.
+// participant that no coordinator will send a marker to. It would hold back read_committed
+// consumers forever. So a leader checks its open transactions with their coordinators. It writes
+// the marker of a decided one, and aborts an orphan, which is one that its coordinator does not
+// know.
 
 const (
 	scanInterval = 30 * time.Second
@@ -24,8 +25,8 @@ const (
 	backoffMin, backoffMax = 50 * time.Millisecond, time.Second
 )
 
-// Check has the open transactions of a local partition checked soon, and again until that succeeds or
-// the node no longer leads it. Requests for one partition are combined. It may be called before
+// Check has the open transactions of a local partition checked soon, and again until that succeeds
+// or the node no longer leads it. Requests for one partition are combined. It may be called before
 // Start.
 func (s *Service) Check(p txn.Participant) {
 	s.mu.Lock()

@@ -13,5 +13,6 @@
 //  3. An error is fatal only if the coordinator has returned it.
 //  4. Requests of one kind, or to one partition, never keep others from being admitted.
 //  5. A marker succeeds without being written, and a transaction is aborted without asking its
-//     coordinator, only if confirmed metadata lacks the partition or the coordinator was never known.
+//     coordinator, only if confirmed metadata lacks the partition or the coordinator was never
+//     known.
 package txncalls

@@ -94,8 +94,8 @@ func New(random io.Reader) (*Service, error) {
 	return s, nil
 }
 
-// Start connects the Service, and runs the checks that were requested so far. It is called once, and
-// Close must follow.
+// Start connects the Service, and runs the checks that were requested so far. It is called once,
+// and Close must follow.
 func (s *Service) Start(parts Parts) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -125,8 +125,8 @@ func (s *Service) spawn(task func()) bool {
 	return s.started
 }
 
-// Join asks a transactional ID's coordinator for its ongoing transaction. It calls done exactly once,
-// on another goroutine and within 3 s. An error is retriable unless txn.IsFatal.
+// Join asks a transactional ID's coordinator for its ongoing transaction. It calls done exactly
+// once, on another goroutine and within 3 s. An error is retriable unless txn.IsFatal.
 func (s *Service) Join(j txn.Join, done func(txn.Ref, error)) {
 	if !s.spawn(func() { done(s.join(j)) }) {
 		go done(txn.Ref{}, errStopped)
@@ -160,9 +160,9 @@ func (s *Service) findCoordinators(ctx context.Context) (*metadata.Topic, error)
 	return t, nil
 }
 
-// WriteMarker makes one attempt to end a transaction in a participant. It calls done exactly once, on
-// another goroutine and within 3 s. The result is nil also if the participant has been deleted, and
-// any error is retriable.
+// WriteMarker makes one attempt to end a transaction in a participant. It calls done exactly once,
+// on another goroutine and within 3 s. The result is nil also if the participant has been deleted,
+// and any error is retriable.
 func (s *Service) WriteMarker(p txn.Participant, m txn.Marker, done func(error)) {
 	if !s.spawn(func() { done(s.writeMarker(p, m)) }) {
 		go done(errStopped)

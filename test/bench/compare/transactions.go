@@ -25,7 +25,8 @@ const (
 // The subjects of the row rounds, by where the coordinators are.
 const onLeader, elsewhere = "same node", "other node"
 
-// txnSettings are for both brokers. Leaders stay where they are, and each node coordinates some IDs.
+// txnSettings are for both brokers. Leaders stay where they are, and each node coordinates some
+// IDs.
 var txnSettings = []string{"auto.leader.rebalance.enable=false", "transaction.state.log.num.partitions=9", "offsets.topic.num.partitions=9"}
 
 // transactionsRows measures transactions against a plain produce, and what their code costs a
@@ -122,7 +123,8 @@ func (s *session) compareTransactions(ctx context.Context, v values, brokers ...
 	return s.alternate(ctx, v, fetches...)
 }
 
-// latencyContender runs all txnLoads. The plain produce is its own result, and it records the others.
+// latencyContender runs all txnLoads. The plain produce is its own result, and it records the
+// others.
 func (s *session) latencyContender(ctx context.Context, v values, subject string, p benchPartition, remote bool) contender {
 	return contender{plainProduce.on(subject), func() (sample, error) {
 		got, err := p.latencies(ctx, remote, s.cfg.duration)

@@ -94,8 +94,8 @@ func (p benchPartition) writeTransactions(ctx context.Context) error {
 	})
 }
 
-// isolationCost measures the leader's CPU time for the same fetches at both isolation levels. As for
-// idempotence, the difference is smaller than the machine's drift, so they alternate in bursts.
+// isolationCost measures the leader's CPU time for the same fetches at both isolation levels. As
+// for idempotence, the difference is smaller than the machine's drift, so they alternate in bursts.
 func (p benchPartition) isolationCost(ctx context.Context, duration time.Duration) (sample, error) {
 	f, err := p.newFetcher()
 	if err != nil {

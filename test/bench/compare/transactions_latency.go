@@ -157,7 +157,8 @@ func (p benchPartition) keyFor(ctx context.Context, keyType int8, remote bool) (
 	return key, err
 }
 
-// write produces records, in one transaction if the load has them, and returns the latency of EndTxn.
+// write produces records, in one transaction if the load has them, and returns the latency of
+// EndTxn.
 func (w *txnProducer) write(ctx context.Context, count int) (end time.Duration, err error) {
 	records := make([]*kgo.Record, count)
 	for i := range records {
@@ -180,8 +181,8 @@ func (w *txnProducer) write(ctx context.Context, count int) (end time.Duration, 
 	return time.Since(started), err
 }
 
-// commitOffset adds an offset to the transaction. franz-go does that only for a member of a consumer
-// group, whose fetches would be part of the measurement.
+// commitOffset adds an offset to the transaction. franz-go does that only for a member of a
+// consumer group, whose fetches would be part of the measurement.
 func (w *txnProducer) commitOffset(ctx context.Context) error {
 	id, epoch, err := w.client.ProducerID(ctx)
 	if err != nil {

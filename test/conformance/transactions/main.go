@@ -1,5 +1,5 @@
-// Command transactions checks that OnceMQ responds to the edge cases of transactions as Apache Kafka
-// does.
+// Command transactions checks that OnceMQ responds to the edge cases of transactions as Apache
+// Kafka does.
 //
 //	go test ./test/conformance/transactions         # OnceMQ, against the outcomes in scenarios.txt
 //	go run ./test/conformance/transactions          # Apache Kafka 4.4, which it starts, against the same

@@ -80,7 +80,8 @@ func (p *player) connect(name string) (err error) {
 	return err
 }
 
-// prepare creates the topic, and waits until its partitions have leaders and both coordinators exist.
+// prepare creates the topic, and waits until its partitions have leaders and both coordinators
+// exist.
 func (p *player) prepare() (err error) {
 	if err := p.connect(""); err != nil {
 		return err
