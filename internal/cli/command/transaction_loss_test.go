@@ -1,0 +1,103 @@
+package command
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+)
+
+var smallSegments = []string{"log.segment.bytes=65536", "transaction.state.log.num.partitions=1"}
+
+// interleaveTransactions writes a plain record, and then five records each of three transactions,
+// over several segments. It commits one, aborts one and leaves one open.
+func interleaveTransactions(t *testing.T) (dir string) {
+	dir = filepath.Join(t.TempDir(), "data")
+	withBroker(t, dir, func(c *rawclient.Client, addr string) {
+		x := transactionTest{t, addr}
+		x.want("transaction enable", 0, "enabled")
+		topic, err := c.CreateTopic("t", 1)
+		x.must(err)
+		produceOne(t, c, topic, producerID, 0, "plain")
+		names, producers := []string{"committed", "aborted", "open"}, []*kgo.Client{}
+		for _, name := range names {
+			p, _ := newClient(t, kgo.SeedBrokers(addr), kgo.TransactionalID(name), kgo.DefaultProduceTopic("t"),
+				kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()))
+			x.begin(p)
+			producers = append(producers, p)
+		}
+		for i := range 15 {
+			r := kgo.KeyStringRecord(fmt.Sprintf("%s-%d.", names[i%3], i/3), strings.Repeat("x", 20_000))
+			x.must(producers[i%3].ProduceSync(t.Context(), r).FirstErr())
+		}
+		x.must(producers[0].EndTransaction(t.Context(), kgo.TryCommit))
+		x.must(producers[1].EndTransaction(t.Context(), kgo.TryAbort))
+		for _, name := range names[:2] { // InitProducerId waits for the marker
+			_, _, err := x.producer(name).ProducerID(t.Context())
+			x.must(err)
+		}
+	}, smallSegments...)
+	return dir
+}
+
+// The lost segment has the begin frames of all three transactions.
+func TestAcceptLossKeepsTheOutcomesOfTransactions(t *testing.T) {
+	dir := interleaveTransactions(t)
+	corruptRecord(t, dir, "committed-0.")
+	var out bytes.Buffer
+	var c checkedData
+	_ = runIn(t.Context(), cmdutil.Env{Out: &out}, "check-data --json", dir) // fails, since the log is corrupt
+	if err := json.Unmarshal(out.Bytes(), &c); err != nil {
+		t.Fatal(err)
+	}
+	lost := c.Partitions[len(c.Partitions)-1].Lost
+	if lost == nil {
+		t.Fatalf("check-data finds no loss: %s", &out)
+	}
+	err := runIn(t.Context(), cmdutil.Env{Out: &out}, "accept-loss", dir, "t/0", "--confirm", fmt.Sprintf("lose t/0 from %d", lost.From))
+	if err != nil || !strings.Contains(out.String(), "transactions can be torn") {
+		t.Fatalf("accept-loss: %v\n%s", err, &out)
+	}
+	withBroker(t, dir, func(_ *rawclient.Client, addr string) {
+		x := transactionTest{t, addr}
+		x.want("producers t --json", 0, `"transactional_id":"open"`)
+		x.want("transaction abort open --yes", 0, "^aborted")
+		x.want("consume t -e --isolation-level read_committed -f %k", 0, `^(committed-[1-3]\.){2,3}committed-4\.$`)
+	}, smallSegments...)
+}
+
+func TestReadOnlyPartitionServesNoTransactionAsCommitted(t *testing.T) {
+	dir := interleaveTransactions(t)
+	corruptRecord(t, dir, "open-4.")
+	withBroker(t, dir, func(_ *rawclient.Client, addr string) {
+		versions := kversion.Stable()
+		versions.SetMaxKeyVersion(int16(kmsg.Fetch), 12) // the last with topic names
+		client, _ := newClient(t, kgo.SeedBrokers(addr), kgo.MaxVersions(versions))
+		fetch := func(offset int64, isolation int8) kmsg.FetchResponseTopicPartition {
+			req, p := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
+			p.FetchOffset, p.PartitionMaxBytes = offset, 1<<20
+			req.IsolationLevel, req.Topics = isolation, []kmsg.FetchRequestTopic{{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{p}}}
+			resp, err := req.RequestWith(t.Context(), client.SeedBrokers()[0])
+			transactionTest{t, addr}.must(err)
+			return resp.Topics[0].Partitions[0]
+		}
+		for !bytes.Contains(fetch(0, 0).RecordBatches, []byte("aborted-0.")) { // until it is open for reading
+			transactionTest{t, addr}.must(t.Context().Err())
+		}
+		if got := fetch(0, 1).RecordBatches; !bytes.Contains(got, []byte("plain")) || bytes.Contains(got, []byte("-0.")) {
+			t.Errorf("read_committed from offset 0 gets %d bytes, want only the plain record", len(got))
+		}
+		if got := fetch(2, 1); got.ErrorCode == 0 || len(got.RecordBatches) > 0 {
+			t.Errorf("read_committed at an aborted record gets error %d and %d bytes, want an error", got.ErrorCode, len(got.RecordBatches))
+		}
+	}, smallSegments...)
+}
