@@ -24,7 +24,7 @@ func (m *Machine) End(now Time, req txn.End, fresh batch.ProducerID, respond fun
 		case err != nil:
 			return reject(err)
 		// A new client also aborts when it cannot know whether its join began a transaction. The
-		// raised epoch then fences a join that is still on its way.
+		// raised epoch then fences a join that is still in flight.
 		case e.ongoing == nil && (req.Commit || !req.RaiseEpoch):
 			return m.repeatEnd(now, r, e, req, fresh)
 		case e.mayBeDelayed(req.Connection):
