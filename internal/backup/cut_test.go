@@ -23,6 +23,8 @@ type ledger struct {
 	mu       sync.Mutex
 	producer *kgo.Client
 	written  int
+	// beforePause, if set, runs before each PauseCommits.
+	beforePause func()
 	// afterResume, if set, runs after each ResumeCommits, and may fail it.
 	afterResume func() error
 }
@@ -35,7 +37,18 @@ func startLedger(t *testing.T) *ledger {
 	noError(t, altered[0].Err)
 	l.producer = l.newProducer("billing")
 	l.transact()
-	return l
+	// The other coordinators may still be loading, and the runs of these tests retry without a delay.
+	for deadline := time.Now().Add(time.Minute); ; {
+		pause, err := l.PauseCommits(t.Context())
+		if err == nil {
+			err = l.ResumeCommits(t.Context(), pause)
+		}
+		if err == nil || time.Now().After(deadline) {
+			noError(t, err)
+			return l
+		}
+		<-time.After(time.Millisecond)
+	}
 }
 
 func (l *ledger) newProducer(id string) *kgo.Client {
@@ -60,6 +73,13 @@ func (l *ledger) transact() {
 	if err := errors.Join(l.begin(l.producer), l.producer.EndTransaction(l.t.Context(), kgo.TryCommit)); err != nil {
 		l.t.Error(err)
 	}
+}
+
+func (l *ledger) PauseCommits(ctx context.Context) (adminapi.Pause, error) {
+	if l.beforePause != nil {
+		l.beforePause()
+	}
+	return l.testNode.PauseCommits(ctx)
 }
 
 func (l *ledger) ResumeCommits(ctx context.Context, p adminapi.Pause) error {
@@ -122,8 +142,7 @@ func TestTransactionsAreWholeInEveryRun(t *testing.T) {
 
 func TestCutIsRepeatedAfterRetentionOvertakesIt(t *testing.T) {
 	l, to := startLedger(t), memfs.New()
-	var once sync.Once
-	l.beforeRead = func(adminapi.ReadLogArguments) error { once.Do(l.transact); return nil }
+	l.beforePause = sync.OnceFunc(l.transact) // so that the first cut is ahead of the copies
 	cuts := 0
 	l.afterResume = func() error {
 		if cuts++; cuts == 1 {
