@@ -109,11 +109,19 @@ func TestTransactionsSurviveTheirCoordinator(t *testing.T) {
 	if !slices.Equal(read, []string{"abc", "abc", "abc"}) {
 		t.Errorf("read_committed got %q, want abc in each partition", read)
 	}
-	offsets, err := kadm.NewClient(plain).FetchOffsets(kadm.RequireStable(ctx), "copier")
-	if o, _ := offsets.Lookup(input, 0); err != nil || o.At != 3 {
-		t.Errorf("committed offset = %d, %v, want 3", o.At, err)
-	}
 	awaitNodes(t, c)
+	// franz-go does not retry FindCoordinator, so an older client could fail on a connection to the
+	// killed process.
+	admin := kadm.NewClient(impatientClient(t, c.Addrs()))
+	eventually(t, func() (bool, string) { // the group may get its marker after the partitions
+		offsets, err := admin.FetchOffsets(kadm.RequireStable(ctx), "copier")
+		must(err)
+		o, _ := offsets.Lookup(input, 0)
+		if !errors.Is(o.Err, kerr.UnstableOffsetCommit) && o.At != 3 {
+			t.Fatalf("committed offset = %d, %v, want 3", o.At, o.Err)
+		}
+		return o.Err == nil, fmt.Sprintf("committed offset: %v", o.Err)
+	})
 	for node := range c.Nodes() {
 		wantMetric(t, c.Node(node), 0, "oncemq_transaction_orphans_aborted_total")
 	}
