@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -43,14 +44,27 @@ type recoveredPartition struct {
 	remedy, warning string
 }
 
-// id returns adminapi.Recovery.PlanID. It leaves out the offsets, which keep rising in a partition
-// that is corrupt but still accepts writes.
+// id returns adminapi.Recovery.PlanID: a hash of the partitions, and one for each disk to retire.
+// It leaves out the offsets, which keep rising in a partition that is corrupt but accepts writes.
 func (r *recovery) id() string {
 	sum := sha256.New()
 	for _, p := range r.partitions {
 		sum.Write(fmt.Appendln(nil, p.Topic, p.Partition, p.outcome, p.Node))
 	}
-	return fmt.Sprintf("%.8x", sum.Sum(nil))
+	id := fmt.Sprintf("%.8x", sum.Sum(nil))
+	for _, lost := range r.lost {
+		if node, _ := r.View.Node(lost); node.Loss == "" {
+			id += fmt.Sprintf("-%.4x", sha256.Sum256(node.Disk[:]))
+		}
+	}
+	return id
+}
+
+// isCoveredBy reports whether the plan with the given ID had the same partitions, and every disk
+// that this one would retire. Some of its disks may have been retired since.
+func (r *recovery) isCoveredBy(id string) bool {
+	shown := strings.Split(id, "-")
+	return !slices.ContainsFunc(strings.Split(r.id(), "-"), func(part string) bool { return !slices.Contains(shown, part) })
 }
 
 // PlanRecovery returns what Recover would do. It fails with metadata.ErrCannotRecover if a lost
@@ -72,14 +86,14 @@ func (a *Admin) PlanRecovery(ctx context.Context, arguments adminapi.RecoverArgu
 func (a *Admin) Recover(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error) {
 	plan := func(lost []int32) (*recovery, error) {
 		r, err := a.planRecovery(ctx, lost, arguments.Keep)
-		if err == nil && arguments.PlanID != "" && arguments.PlanID != r.id() {
+		if err == nil && arguments.PlanID != "" && !r.isCoveredBy(arguments.PlanID) {
 			err = errPlanChanged
 		}
 		return r, err
 	}
 	r, err := plan(arguments.Lost)
 	if err == nil && len(r.lost) > 0 {
-		err = a.client.Execute(ctx, &metadata.RetireDisks{Nodes: r.lost})
+		err = a.client.Execute(ctx, r.View.RetireDisks(r.lost...))
 	}
 	if err == nil {
 		err = a.retireVacantVoters(ctx)
@@ -306,11 +320,17 @@ func (a *Admin) retireVacantVoters(ctx context.Context) error {
 		if _, err := io.ReadFull(a.cfg.Random, admit.New[:]); err != nil {
 			return fmt.Errorf("generate disk ID: %w", err)
 		}
-		only := []int32{node.ID}
-		for _, command := range []metadata.Command{&metadata.Force{Finished: only}, admit, &metadata.RetireDisks{Nodes: only}} {
+		for _, command := range []metadata.Command{&metadata.Force{Finished: []int32{node.ID}}, admit} {
 			if err := a.client.Execute(ctx, command); err != nil {
 				return err
 			}
+		}
+		view := a.node.Topics()
+		if now, _ := view.Node(node.ID); now.Loss == "" && now.Disk != admit.New {
+			return fmt.Errorf("%w: node %d has been given a new disk meanwhile; check whether the node is still lost", metadata.ErrConflict, node.ID)
+		}
+		if err := a.client.Execute(ctx, view.RetireDisks(node.ID)); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -134,6 +134,10 @@ func MinVersion(c Command) Version {
 		if c.Predecessor != nil {
 			return Version3
 		}
+	case *RetireDisks:
+		if len(c.Disks) > 0 {
+			return Version3
+		}
 	case *AlterQuotas:
 		return c.minVersion()
 	}

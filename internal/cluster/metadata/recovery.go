@@ -89,6 +89,23 @@ func (v *View) CheckLost(nodes []int32) error {
 // DiskRecovering. Each of their wanted replicas gets a new ID. A node without a disk is skipped.
 type RetireDisks struct {
 	Nodes []int32 `json:"nodes"`
+	// Disks maps each node to the disk that the proposer expects. It needs Version3. If a node has a
+	// different disk, the command is rejected with ErrConflict.
+	Disks map[int32]ID `json:"disks,omitempty"`
+}
+
+// RetireDisks returns the command that retires the disks which the nodes have in this view. Below
+// Version3 it cannot name them, and retires whichever disks the nodes have when it is applied.
+func (v *View) RetireDisks(nodes ...int32) *RetireDisks {
+	c := &RetireDisks{Nodes: nodes}
+	if v.Version() >= Version3 {
+		c.Disks = make(map[int32]ID)
+		for _, id := range nodes {
+			n, _ := v.Node(id)
+			c.Disks[id] = n.Disk
+		}
+	}
+	return c
 }
 
 func (c *RetireDisks) apply(s *State) Result { return s.applyEdit(c.edit) }
@@ -105,6 +122,9 @@ func (c *RetireDisks) edit(e *edit) error {
 		n, _ := e.Node(id)
 		if n.Loss != "" {
 			continue
+		}
+		if disk, named := c.Disks[id]; named && disk != n.Disk {
+			return fmt.Errorf("%w: node %d has been given a new disk meanwhile; check whether the node is still lost", ErrConflict, id)
 		}
 		for group := range e.placementsOn(id) {
 			p, _ := e.current(group)
@@ -202,7 +222,7 @@ func (c *ResetMetadata) apply(s *State) Result {
 	}
 	e.skips = append(slices.Clip(e.skips), skip{s.nextGroup, e.nextIncarnation})
 	e.nextIncarnation += counterJump
-	if err := (&RetireDisks{c.Lost}).edit(e); err != nil {
+	if err := (&RetireDisks{Nodes: c.Lost}).edit(e); err != nil {
 		return Result{Rejected: err}
 	}
 	e.quorum.force(c.Forced)

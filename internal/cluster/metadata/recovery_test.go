@@ -1,6 +1,8 @@
 package metadata
 
 import (
+	"reflect"
+	"slices"
 	"testing"
 )
 
@@ -53,5 +55,45 @@ func TestForceNeedsCurrentRevision(t *testing.T) {
 	c.ok(c.wantedReport(id))
 	if p := c.placement(id); p.Forced != (Forced{}) || !c.view.Tombstoned(id, ReplicaID(2, 1)) {
 		t.Errorf("placement = %+v, want the recovery to have ended", p)
+	}
+}
+
+// A command that is delayed or repeated must spare a disk that was admitted after it was built,
+// because that disk may hold acknowledged records.
+func TestRetireDisksSparesNewerDisk(t *testing.T) {
+	for name, overtake := range map[string]func(*testCluster, *RetireDisks){
+		"delayed": func(*testCluster, *RetireDisks) {},
+		"repeated": func(c *testCluster, retire *RetireDisks) {
+			c.ok(retire)
+			c.ok(retire)
+			c.ok(&Force{Finished: retire.Nodes})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newTestCluster(t, 5)
+			c.ok(&Finalize{Version: Version3})
+			c.create("payments", 1, 2, 3, 4, 5)
+			retire := c.View().RetireDisks(4, 5)
+			overtake(c, retire)
+			c.ok(c.replaceDisk(5))
+			before := slices.Clone(c.View().Nodes())
+			c.rejected(retire, ErrConflict, "node 5 has been given a new disk")
+			if after := c.View().Nodes(); !reflect.DeepEqual(after, before) {
+				t.Errorf("nodes = %+v, want %+v", after, before)
+			}
+			c.ok(c.View().RetireDisks(4, 5))
+		})
+	}
+}
+
+// Release 0.2.0 stops at a field that it does not know.
+func TestRetireDisksNamesNoDiskAtVersion2(t *testing.T) {
+	c := newTestCluster(t, 3)
+	if got, want := string(Encode(c.View().RetireDisks(3))[2:]), `{"nodes":[3]}`; got != want {
+		t.Errorf("command = %s, want %s", got, want)
+	}
+	c.ok(&Finalize{Version: Version3})
+	if got := MinVersion(c.View().RetireDisks(3)); got != Version3 {
+		t.Errorf("MinVersion of a command that names a disk = %d, want 3", got)
 	}
 }

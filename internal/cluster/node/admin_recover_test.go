@@ -131,6 +131,39 @@ func TestRecoverFromTwoLostDisks(t *testing.T) {
 	})
 }
 
+// A node gets a new disk and stops again while the operator reads the plan for its old one.
+func TestRecoverSparesDiskThatIsNewerThanThePlan(t *testing.T) {
+	t.Parallel()
+	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
+		admin := adminOf(m.nodes[0])
+		stopAndPlan := func() adminapi.RecoverArguments {
+			m.stop(2)
+			var plan adminapi.Recovery
+			eventually(t, "a plan without node 3", func() bool {
+				var err error
+				plan, err = admin.PlanRecovery(t.Context(), lose(3))
+				return err == nil
+			})
+			return adminapi.RecoverArguments{Lost: plan.Lost, PlanID: plan.PlanID}
+		}
+		outdated := stopAndPlan()
+		m.returnEmpty(2)
+		admitted, _ := m.current().Topics().Node(3)
+		current := stopAndPlan()
+
+		_, err := admin.Recover(t.Context(), outdated)
+		wantErrorText(t, err, metadata.ErrCannotRecover, "the plan has changed")
+		if m.current().Topics().DiskRetired(admitted.Disk) {
+			t.Fatal("the outdated plan has retired the new disk")
+		}
+		for range 2 { // a repeat finds the disk retired
+			if _, err := admin.Recover(t.Context(), current); err != nil || !m.current().Topics().DiskRetired(admitted.Disk) {
+				t.Fatalf("Recover with the current plan = %v, want the new disk to be retired", err)
+			}
+		}
+	})
+}
+
 // A disk that was replaced and then rejected is the last copy when all current disks are lost.
 func TestRecoverFromRetiredDisk(t *testing.T) {
 	t.Parallel()

@@ -252,12 +252,12 @@ func (ad admitter) retireIfNotVoting(ctx context.Context, view *metadata.View, n
 	return err
 }
 
-// retireSurveyedDisk retires the disk that a node has in view. The command names only the node,
-// which another application may have given a new disk during the surveys.
+// retireSurveyedDisk retires the disk that a node has in view. Another application may have given
+// the node a new disk during the surveys, and below cluster version 3 the command does not notice.
 func (ad admitter) retireSurveyedDisk(ctx context.Context, view *metadata.View, node int32) error {
 	surveyed, _ := view.Node(node)
 	retired := errors.New("the disk is retired already")
-	result, err := ad.node.client.ProposeIf(ctx, &metadata.RetireDisks{Nodes: []int32{node}}, func(current *metadata.View) error {
+	result, err := ad.node.client.ProposeIf(ctx, view.RetireDisks(node), func(current *metadata.View) error {
 		switch now, _ := current.Node(node); {
 		case now.Loss != "":
 			return retired

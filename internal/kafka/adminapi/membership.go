@@ -91,7 +91,8 @@ type RecoverArguments struct {
 	// Keep chooses the survivors of partitions. It does not affect a partition in which a majority of
 	// the voters is intact.
 	Keep []KeptReplica `json:"keep,omitempty"`
-	// PlanID, if not empty, makes Recover fail unless its plan has this Recovery.PlanID.
+	// PlanID, if not empty, makes Recover fail if its plan differs from the one with this
+	// Recovery.PlanID. Disks that have been retired since do not count.
 	PlanID string `json:"plan_id,omitempty"`
 }
 
@@ -104,7 +105,7 @@ type KeptReplica struct {
 
 // Recovery is the plan of a recovery.
 type Recovery struct {
-	// PlanID changes with the partitions of the plan, their outcomes and their survivors.
+	// PlanID changes with the disks to retire, the partitions, their outcomes and their survivors.
 	PlanID string `json:"plan_id,omitempty"`
 	// Lost are the given nodes and those of an unfinished recovery, ascending.
 	Lost []int32 `json:"lost"`
