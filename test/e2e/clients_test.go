@@ -16,9 +16,11 @@ import (
 // roundTripRecords is the number of records that each client produces and reads back.
 const roundTripRecords = 100_000
 
+// newFranz returns a client that survives restarts. By default, franz-go fails a request if the
+// broker closes a new connection before its first response.
 func newFranz(t *testing.T, b *brokerproc.Broker, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(b.Addr()))...)
+	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(b.Addr()), kgo.AlwaysRetryEOF())...)
 	if err != nil {
 		t.Fatal(err)
 	}

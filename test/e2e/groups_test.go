@@ -58,7 +58,7 @@ func newConsumers(t *testing.T, brokers *brokerproc.Cluster, session time.Durati
 		got: make(map[string]int), committed: make(map[int32]int64),
 	}
 	var err error
-	opts := []kgo.Opt{kgo.SeedBrokers(brokers.Addrs()...), kgo.MetadataMinAge(metadataAge), kgo.RecordPartitioner(kgo.RoundRobinPartitioner())}
+	opts := []kgo.Opt{kgo.SeedBrokers(brokers.Addrs()...), kgo.AlwaysRetryEOF(), kgo.MetadataMinAge(metadataAge), kgo.RecordPartitioner(kgo.RoundRobinPartitioner())}
 	if g.producer, err = kgo.NewClient(opts...); err != nil {
 		t.Fatal(err)
 	}
@@ -87,6 +87,7 @@ func (g *consumers) join(instance string) *consumer {
 		}
 	}
 	opts := []kgo.Opt{
+		kgo.AlwaysRetryEOF(),
 		kgo.SeedBrokers(g.brokers.Addrs()...), kgo.MetadataMinAge(metadataAge), kgo.ConsumerGroup(g.group), kgo.ConsumeTopics(g.topic), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(g.session), kgo.HeartbeatInterval(g.session / 10),
 		kgo.OnPartitionsAssigned(change(true)), kgo.OnPartitionsRevoked(change(false)), kgo.OnPartitionsLost(change(false)),

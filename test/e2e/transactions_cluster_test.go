@@ -30,7 +30,7 @@ func enableTransactions(t *testing.T, c *rawclient.Client) {
 func impatientOptions(addrs []string, more ...kgo.Opt) []kgo.Opt {
 	return append(more, kgo.SeedBrokers(addrs...), kgo.MetadataMinAge(20*time.Millisecond), kgo.RequestRetries(1000),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }), kgo.FetchMaxWait(100*time.Millisecond),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+		kgo.AlwaysRetryEOF(), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 }
 
 func impatientClient(t *testing.T, addrs []string, more ...kgo.Opt) *kgo.Client {
