@@ -1,0 +1,117 @@
+package api
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+)
+
+const (
+	// waitMillisMax leaves a long poll time for its last fetch within requestTimeout.
+	waitMillisMax = 20_000
+	// pollPause is how long a long poll leaves its Kafka client to the requests that wait.
+	pollPause = time.Second
+)
+
+func readRecords(c *call) (any, error) {
+	q, err := c.recordQuery()
+	if err != nil {
+		return nil, err
+	}
+	page, err := c.poll(q)
+	if err != nil {
+		return nil, recordError(err)
+	}
+	return struct {
+		Records  []*recordio.Preview `json:"records"`
+		Cursor   string              `json:"cursor"`
+		More     bool                `json:"more"`
+		Warnings []string            `json:"warnings,omitempty"`
+	}{page.Records, page.Cursor.String(), page.More, warnings(page.Incomplete)}, nil
+}
+
+// poll reads a page. While it has no records and other requests wait for a Kafka client, it waits
+// without one.
+func (c *call) poll(q recordio.Query) (*recordio.Page, error) {
+	caller, end := c.recordCaller(), c.api.cfg.Now().Add(q.Wait)
+	for {
+		if err := c.awaitClient(); err != nil {
+			return nil, err
+		}
+		caller.Client, q.Wait, q.Yield = c.admin(), end.Sub(c.api.cfg.Now()), c.api.clients.turns.Contended
+		page, err := c.api.records.Read(c.ctx, caller, q)
+		left := end.Sub(c.api.cfg.Now())
+		if err != nil || len(page.Records) > 0 || page.Incomplete != nil || left <= 0 {
+			return page, err
+		}
+		c.release()
+		select {
+		case <-time.After(min(left, pollPause)):
+			q.Cursor = page.Cursor
+		case <-c.ctx.Done():
+			return page, nil
+		}
+	}
+}
+
+func (c *call) recordQuery() (q recordio.Query, err error) {
+	partition, partitionErr := c.intParam("partition", recordio.AllPartitions, 0, math.MaxInt32)
+	limit, limitErr := c.intParam("limit", limitDefault, 1, recordio.RecordsMax)
+	wait, waitErr := c.intParam("wait_ms", 0, 0, waitMillisMax)
+	uncommitted, isolationErr := c.readsUncommitted()
+	if err := cmp.Or(partitionErr, limitErr, waitErr, isolationErr); err != nil {
+		return q, err
+	}
+	q = recordio.Query{Topic: c.r.PathValue("topic"), Partition: int32(partition), Limit: int(limit), Wait: time.Duration(wait) * time.Millisecond}
+	q.Uncommitted = uncommitted
+	switch {
+	case c.query.Has("cursor") && c.query.Has("from"):
+		return q, badRequest("cursor and from exclude each other")
+	case c.query.Has("from"):
+		q.Start, err = recordStart(c.query.Get("from"), c.api.cfg.Now())
+	case c.query.Has("cursor"):
+		if q.Cursor, err = recordio.ParseCursor(c.query.Get("cursor")); err == nil && c.query.Has("partition") && q.Cursor.Partition() != q.Partition {
+			err = errors.New("the cursor belongs to another selection of partitions")
+		}
+	}
+	if err != nil {
+		return q, badRequest("%v", err)
+	}
+	return q, nil
+}
+
+// readsUncommitted parses the parameter isolation_level.
+func (c *call) readsUncommitted() (bool, error) {
+	level := c.query.Get("isolation_level")
+	if c.query.Has("isolation_level") && level != "read_committed" && level != "read_uncommitted" {
+		return false, badRequest("invalid value %.100q for isolation_level: must be read_committed or read_uncommitted", level)
+	}
+	return level == "read_uncommitted", nil
+}
+
+// recordStart parses the parameter from.
+func recordStart(text string, now time.Time) (recordio.Start, error) {
+	if text == "start" {
+		return recordio.Start{Kind: recordio.StartFirst}, nil
+	}
+	r, err := offsetspec.ParseStart(text, now)
+	offset, named := r.Offset()
+	last, fromEnd := r.Last()
+	switch {
+	case err != nil || last > recordio.RecordsMax:
+		return recordio.Start{}, fmt.Errorf("invalid value %.100q for from: must be start, end, an offset, -N for the last N records (at most %d), "+
+			"or s@TIME with Unix milliseconds, RFC 3339 or a duration such as -15m", text, recordio.RecordsMax)
+	case named:
+		return recordio.Start{Kind: recordio.StartOffset, N: offset}, nil
+	case fromEnd:
+		return recordio.Start{Kind: recordio.StartLast, N: last}, nil
+	case !r.From.IsZero():
+		return recordio.Start{Kind: recordio.StartTime, N: max(r.From.UnixMilli(), 0)}, nil
+	}
+	return recordio.Start{Kind: recordio.StartFirst}, nil
+}
