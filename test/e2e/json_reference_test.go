@@ -34,7 +34,7 @@ var jsonOutputs = []jsonOutput{
 	{"cluster recover", "cli/offlinecmd.recovered", ""},
 	{"cluster recover --data", "cli/offlinecmd.recoveredMetadata", ""},
 	{"cluster status", "kafka/adminapi.Status", "rebuilding_replicas corrupt_replicas bytes_total"},
-	{"consume", "cli/recordfmt.envelope", ""},
+	{"consume", "kafka/recordjson.Line", ""},
 	{"demo", "tools/demo.Event", ""},
 	{"group delete", "cli/cmdutil.Deletion", "user"},
 	{"group describe", "adminclient.Group", ""},

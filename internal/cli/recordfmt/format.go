@@ -11,7 +11,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 )
 
@@ -87,14 +86,32 @@ func ParseFormat(text string) (*Format, error) {
 }
 
 // Append appends the formatted record to dst.
-func (f *Format) Append(dst []byte, r *kgo.Record) []byte {
+func (f *Format) Append(dst []byte, r *kgo.Record) []byte { return f.AppendDecoded(dst, r, nil, nil) }
+
+// AppendDecoded is Append for a record with a decoded key or value, each of which may be nil. JSON
+// has them beside the stored bytes. Other formats print them instead, unless decoding has failed.
+func (f *Format) AppendDecoded(dst []byte, r *kgo.Record, key, value *recordjson.Decoded) []byte {
 	if f.json {
-		return appendJSON(dst, r)
+		line := jsonLine(r)
+		line.DecodedKey, line.DecodedValue = key, value
+		return line.Append(dst)
+	}
+	if key != nil || value != nil {
+		shown := *r
+		shown.Key, shown.Value = decodedOr(key, r.Key), decodedOr(value, r.Value)
+		r = &shown
 	}
 	for i := range f.parts {
 		dst = f.parts[i].append(dst, r)
 	}
 	return dst
+}
+
+func decodedOr(decoded *recordjson.Decoded, stored []byte) []byte {
+	if decoded == nil || decoded.JSON == nil {
+		return stored
+	}
+	return decoded.JSON
 }
 
 func (p *part) append(dst []byte, r *kgo.Record) []byte {
@@ -138,33 +155,13 @@ func length(b []byte) int64 {
 	return int64(len(b))
 }
 
-// envelope is the JSON form of a record, with the field names of kcat -J.
-type envelope struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Offset    int64  `json:"offset"` // the record's offset
-	// TimestampType is "create" for the producer's time and "logappend" for the broker's.
-	TimestampType string `json:"tstype"`
-	Timestamp     int64  `json:"ts"` // the timestamp in Unix milliseconds
-	// Headers holds the headers as name, value, name, value and so on.
-	Headers []recordjson.Bytes `json:"headers,omitempty"`
-	Key     recordjson.Bytes   `json:"key"` // the record key
-	// Payload is the record value, or null for a tombstone.
-	Payload recordjson.Bytes `json:"payload"`
-}
-
-func appendJSON(dst []byte, r *kgo.Record) []byte {
-	e := envelope{
-		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, TimestampType: "create", Timestamp: r.Timestamp.UnixMilli(),
-		Key: r.Key, Payload: r.Value,
-	}
-	if r.Attrs.TimestampType() == 1 {
-		e.TimestampType = "logappend"
+func jsonLine(r *kgo.Record) *recordjson.Line {
+	line := &recordjson.Line{
+		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, Key: r.Key, Payload: r.Value,
+		TimestampType: recordjson.TimestampType(r.Attrs.TimestampType() == 1), Timestamp: r.Timestamp.UnixMilli(),
 	}
 	for _, h := range r.Headers {
-		e.Headers = append(e.Headers, recordjson.Bytes(h.Key), h.Value)
+		line.Headers = append(line.Headers, recordjson.Bytes(h.Key), h.Value)
 	}
-	text, err := recordjson.MarshalLine(e)
-	invariant.Check(err == nil, "encode record as JSON: %v", err)
-	return append(dst, text...)
+	return line
 }

@@ -91,7 +91,8 @@ func ParseHeader(text string) (kgo.RecordHeader, error) {
 	return kgo.RecordHeader{Key: string(name), Value: value}, nil
 }
 
-// inputEnvelope is a parsed envelope. Of the record's original position, only Partition is used.
+// inputEnvelope is a parsed recordjson.Line. Of the record's original position, only Partition is
+// used. The decoded forms are ignored, because Key and Payload have the stored bytes.
 type inputEnvelope struct {
 	Topic, Partition, Offset, TSType, Broker json.RawMessage
 
@@ -100,9 +101,12 @@ type inputEnvelope struct {
 	Key     recordjson.Bytes   `json:"key"`
 	Payload json.RawMessage    `json:"payload"` // nil if missing, as opposed to null
 	Value   json.RawMessage    `json:"value"`   // another name for Payload
+
+	DecodedKey   json.RawMessage `json:"decoded_key"`
+	DecodedValue json.RawMessage `json:"decoded_value"`
 }
 
-// parseJSON parses the output of appendJSON. Without ts, the client sets the current time.
+// parseJSON parses a recordjson.Line. Without ts, the client sets the current time.
 func parseJSON(line []byte, r *kgo.Record, keepPartition bool) error {
 	if err := recordjson.CheckText(line); err != nil {
 		return err

@@ -55,6 +55,8 @@ func jsonType(t types.Type) string {
 		return "time"
 	case internal + "kafka/recordjson.Bytes":
 		return "bytes"
+	case internal + "kafka/recordjson.Text":
+		return "any"
 	}
 	switch t := t.Underlying().(type) {
 	case *types.Pointer:

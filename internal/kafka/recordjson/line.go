@@ -1,0 +1,97 @@
+package recordjson
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
+)
+
+// Line is a record as `oncemq consume --json` prints it, with the field names of kcat -J. Key and
+// Payload are always the stored bytes, so that `oncemq produce --json` recreates the record.
+type Line struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"` // the record's offset
+	// TimestampType is "create" for the producer's time and "logappend" for the broker's.
+	TimestampType string `json:"tstype"`
+	Timestamp     int64  `json:"ts"` // the timestamp in Unix milliseconds
+	// Headers holds the headers as name, value, name, value and so on.
+	Headers []Bytes `json:"headers,omitempty"`
+	Key     Bytes   `json:"key"` // the record key
+	// Payload is the record value, or null for a tombstone.
+	Payload Bytes `json:"payload"`
+	// DecodedKey is the decoded key, if a schema registry is given and the key is in its wire format.
+	DecodedKey *Decoded `json:"decoded_key,omitempty"`
+	// DecodedValue is the decoded payload, under the same conditions.
+	DecodedValue *Decoded `json:"decoded_value,omitempty"`
+}
+
+// TimestampType returns the value of Line.TimestampType.
+func TimestampType(logAppendTime bool) string {
+	if logAppendTime {
+		return "logappend"
+	}
+	return "create"
+}
+
+// Append appends the line and a newline to dst. A line with decoded data is safe on a terminal.
+func (l *Line) Append(dst []byte) []byte {
+	text, err := MarshalLine(l)
+	invariant.Check(err == nil, "encode record as JSON: %v", err)
+	if l.DecodedKey == nil && l.DecodedValue == nil {
+		return append(dst, text...)
+	}
+	return append(appendPrintable(dst, text[:len(text)-1]), '\n')
+}
+
+// Decoded is a key or value in a schema registry's wire format. It has either JSON or Error.
+type Decoded struct {
+	SchemaID int32  `json:"schema_id,omitempty"` // the schema's ID in the registry
+	Format   string `json:"format,omitempty"`    // avro, protobuf or json
+	JSON     Text   `json:"json,omitempty"`      // the data as a JSON value
+	Error    string `json:"error,omitempty"`     // why the data could not be decoded
+}
+
+// Text is valid JSON on one line, without characters that a terminal would act on or hide.
+type Text []byte
+
+// NewText returns the JSON value in text as a Text. An error means that text is not valid JSON.
+func NewText(text []byte) (Text, error) {
+	var compact bytes.Buffer
+	if err := json.Compact(&compact, text); err != nil {
+		return nil, err
+	}
+	return appendPrintable(make([]byte, 0, compact.Len()), compact.Bytes()), nil
+}
+
+// MarshalJSON implements json.Marshaler.
+func (t Text) MarshalJSON() ([]byte, error) { return t, nil }
+
+// appendPrintable appends compact JSON with an escape for each character that is not graphic, such
+// as a C1 control or a bidirectional override. Invalid UTF-8 becomes U+FFFD, as in a JSON decoder.
+func appendPrintable(dst, compact []byte) []byte {
+	for len(compact) > 0 {
+		plain := 0
+		for plain < len(compact) && compact[plain] <= '~' {
+			plain++
+		}
+		dst, compact = append(dst, compact[:plain]...), compact[plain:]
+		r, size := utf8.DecodeRune(compact)
+		switch {
+		case size == 0:
+		case unicode.IsGraphic(r):
+			dst = utf8.AppendRune(dst, r)
+		default:
+			for _, unit := range utf16.AppendRune(nil, r) {
+				dst = fmt.Appendf(dst, `\u%04x`, unit)
+			}
+		}
+		compact = compact[size:]
+	}
+	return dst
+}
