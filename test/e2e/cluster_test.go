@@ -45,6 +45,14 @@ func startCluster(t *testing.T) *brokerproc.Cluster {
 // exit with 0 on SIGTERM.
 func startClusterWith(t *testing.T, cfg brokerproc.ClusterConfig) *brokerproc.Cluster {
 	t.Helper()
+	c := launchCluster(t, cfg)
+	awaitNodes(t, c)
+	return c
+}
+
+// launchCluster is startClusterWith, but does not wait for the nodes.
+func launchCluster(t *testing.T, cfg brokerproc.ClusterConfig) *brokerproc.Cluster {
+	t.Helper()
 	cfg.Binary, cfg.Dir, cfg.Set = cmp.Or(cfg.Binary, oncemq(t)), t.TempDir(), withSmallReserve(cfg.Set)
 	c, err := brokerproc.StartCluster(cfg)
 	if err != nil {
@@ -67,7 +75,6 @@ func startClusterWith(t *testing.T, cfg brokerproc.ClusterConfig) *brokerproc.Cl
 			t.Error(err)
 		}
 	})
-	awaitNodes(t, c)
 	return c
 }
 

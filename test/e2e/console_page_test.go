@@ -14,6 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/browser"
@@ -32,15 +33,26 @@ type console struct {
 	url     string
 	client  *kgo.Client // produces to the partition that a record names
 	admin   *kadm.Client
+	// These are set by ask. input is "mouse" or "keyboard", and dir has the files for logging in.
+	input, dir string
 }
 
 // startConsole starts three nodes and a browser, and opens the overview.
 func startConsole(t *testing.T, settings ...string) *console {
 	t.Helper()
-	cluster := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: append(settings, noLeaderRebalance)})
-	client := newFranz(t, cluster.Node(0), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+	c := newConsole(t, brokerproc.ClusterConfig{Set: settings})
+	c.Open(c.url)
+	return c
+}
+
+// newConsole starts three nodes, a Kafka client with further options, and a browser.
+func newConsole(t *testing.T, cfg brokerproc.ClusterConfig, opts ...kgo.Opt) *console {
+	t.Helper()
+	cfg.Nodes, cfg.Set = 3, append(cfg.Set, noLeaderRebalance)
+	cluster := launchCluster(t, cfg)
+	client := newFranz(t, cluster.Node(0), append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(60<<20), kgo.ProducerLinger(0),
-		kgo.MetadataMinAge(metadataAge))
+		kgo.MetadataMinAge(metadataAge))...)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*waitTimeout)
 	t.Cleanup(cancel)
 	c := &console{
@@ -49,7 +61,16 @@ func startConsole(t *testing.T, settings ...string) *console {
 	}
 	c.Resize(desktopWidth, desktopHeight)
 	c.EmulateMedia("prefers-color-scheme", "light")
-	c.Open(c.url)
+	_, err := cluster.AwaitReady(ctx)
+	noError(t, err)
+	for i := range cluster.Nodes() {
+		node := newFranz(t, cluster.Node(i), opts...)
+		eventually(t, func() (bool, string) {
+			resp, err := kmsg.NewPtrDescribeClusterRequest().RequestWith(ctx, node.SeedBrokers()[0])
+			return err == nil && len(resp.Brokers) == cluster.Nodes(), fmt.Sprintf("node %d does not see all nodes: %v", i+1, err)
+		})
+		node.Close()
+	}
 	return c
 }
 
@@ -108,10 +129,14 @@ func (c *console) awaitRefresh(route string) {
 func (c *console) inspect(name string) {
 	c.t.Helper()
 	c.Await(`!document.querySelector(".loading, .injected")`)
+	if c.input == "keyboard" {
+		c.mustFitPhone()
+		c.screenshot(name + "-keyboard")
+		return
+	}
 	c.screenshot(name)
 	c.Resize(phoneWidth, desktopHeight)
-	c.Await(fmt.Sprintf(`innerWidth === %d && [document.documentElement, document.querySelector("dialog")]
-		.every((e) => e.scrollWidth <= e.clientWidth)`, phoneWidth))
+	c.mustFitPhone()
 	c.screenshot(name + "-phone")
 	c.Resize(desktopWidth, desktopHeight)
 	if *consoleScreenshots != "" {
@@ -119,6 +144,12 @@ func (c *console) inspect(name string) {
 		c.screenshot(name + "-dark")
 		c.EmulateMedia("prefers-color-scheme", "light")
 	}
+}
+
+func (c *console) mustFitPhone() {
+	c.t.Helper()
+	c.Await(fmt.Sprintf(`innerWidth === %d && [document.documentElement, document.querySelector("dialog")]
+		.every((e) => e.scrollWidth <= e.clientWidth)`, phoneWidth))
 }
 
 func (c *console) screenshot(name string) {
@@ -134,14 +165,20 @@ func (c *console) writeImage(path string) {
 	noError(c.t, os.WriteFile(path, c.Screenshot(), 0o644))
 }
 
-// mustBeClean checks that there was no script error, no violation of the Content Security Policy
-// and no request outside the console's URL. Failed requests are part of the tests.
-func (c *console) mustBeClean() {
+// mustHaveNoErrors checks that there was no script error and no violation of the Content Security
+// Policy. Failed requests are part of the tests.
+func (c *console) mustHaveNoErrors() {
 	c.t.Helper()
 	failedRequest := func(line string) bool { return strings.Contains(line, "Failed to load resource") }
 	if errors := slices.DeleteFunc(c.ConsoleErrors(), failedRequest); len(errors) > 0 {
 		c.t.Errorf("console errors: %q", errors)
 	}
+}
+
+// mustBeClean checks that there was no error, and no request outside the console's URL.
+func (c *console) mustBeClean() {
+	c.t.Helper()
+	c.mustHaveNoErrors()
 	requests := c.Requests()
 	if !slices.Contains(requests, c.url+"v1/stats") {
 		c.t.Errorf("requests = %q, want those of the page", requests)

@@ -69,7 +69,7 @@ func (c *console) checkEmptyCluster() {
 	c.shows(".verdict h2", "Healthy")
 	c.shows(column("#nodes", 3), c.cluster.Addrs()...)
 	c.shows("#topics .command code", "oncemq topic create payments --partitions 6")
-	c.shows("aside nav a", "Overview", "Topics", "Groups", "Replicas")
+	c.shows("aside nav a", "Overview", "Topics", "Groups", "Replicas", "Access", "Settings")
 	c.inspect("overview-empty")
 	c.Click("aside a", "Groups")
 	c.shows(".empty h3", "No consumer groups yet")

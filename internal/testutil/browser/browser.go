@@ -26,6 +26,8 @@ const timeout = 90 * time.Second
 type Browser struct {
 	t       testing.TB
 	session string // URL of the WebDriver session
+	// keyboard is set by UseKeyboard.
+	keyboard bool
 }
 
 // Start starts a browser with an empty profile. The browser is killed when the test ends.

@@ -21,17 +21,27 @@ func (b *Browser) find(selector, text string) string {
 	var element struct {
 		ID string `json:"element-6066-11e4-a52e-4f735466cecf"`
 	}
-	// An option of a closed select has no box of its own.
-	b.await(fmt.Sprintf(`[...document.querySelectorAll(%s)]
-		.find((e) => (e.closest("select") ?? e).checkVisibility() && e.textContent.includes(%s))`,
-		Literal(selector), Literal(text)), &element)
+	b.await(firstMatch(selector, text), &element)
 	return "/element/" + element.ID
+}
+
+// firstMatch returns an expression for the element that find waits for.
+func firstMatch(selector, text string) string {
+	// An option of a closed select has no box of its own.
+	return fmt.Sprintf(`[...document.querySelectorAll(%s)]
+		.find((e) => (e.closest("select") ?? e).checkVisibility() && e.textContent.includes(%s))`,
+		Literal(selector), Literal(text))
 }
 
 // Click waits for a visible element that matches a CSS selector and contains text, which may be
 // empty. It scrolls to the first and clicks it with the mouse. A click on an option selects it.
 func (b *Browser) Click(selector, text string) {
 	b.t.Helper()
+	if b.keyboard {
+		b.tabTo(selector, text)
+		b.activate(selector, text)
+		return
+	}
 	b.command(b.find(selector, text)+"/click", object{}, nil)
 }
 
@@ -39,6 +49,9 @@ func (b *Browser) Click(selector, text string) {
 // field keeps the focus.
 func (b *Browser) Fill(selector, text string) {
 	b.t.Helper()
+	if b.keyboard {
+		b.tabTo(selector, "")
+	}
 	field := b.find(selector, "")
 	b.Eval(fmt.Sprintf(`((e) => (e.focus(), e.select()))(document.querySelector(%s))`, Literal(selector)), nil)
 	b.command(field+"/value", object{"text": text}, nil)

@@ -17,7 +17,9 @@ const (
 	End    Key = "\ue010"
 	Home   Key = "\ue011"
 	Left   Key = "\ue012"
+	Up     Key = "\ue013"
 	Right  Key = "\ue014"
+	Down   Key = "\ue015"
 )
 
 // Open loads a page and waits for its load event.

@@ -23,6 +23,8 @@ const sections = [
   ["groups", "Groups", "groups"],
   ["transactions", "Transactions", "transactions"],
   ["replicas", "Replicas", "moves"],
+  ["access", "Access", "lock"],
+  ["settings", "Settings", "settings"],
 ];
 
 /**

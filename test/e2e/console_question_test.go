@@ -1,0 +1,89 @@
+//go:build integration
+
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+)
+
+// consolePassword is that of every user of a question's cluster.
+const consolePassword = "correct-horse-battery"
+
+// question is something that a person finds out in the console.
+type question struct {
+	// set and args are the settings and the further flags of the nodes.
+	set, args []string
+	// prepare, unless nil, runs once before the steps.
+	prepare func(c *console)
+	// steps runs with the mouse on a desktop, and then with the keyboard alone at a phone's width.
+	// Each run begins on a blank page, so it first calls logIn.
+	steps func(c *console)
+}
+
+// ask answers a question on three nodes with logins and enforced ACLs. c.client, c.admin and
+// c.oncemq act as the super user admin.
+func ask(t *testing.T, q question) {
+	t.Helper()
+	dir := t.TempDir()
+	file := filepath.Join(dir, "password")
+	noError(t, os.WriteFile(file, []byte(consolePassword), 0o600))
+	noError(t, os.WriteFile(filepath.Join(dir, "admin.properties"), []byte("security.protocol=SASL_PLAINTEXT\n"+
+		"sasl.mechanism=SCRAM-SHA-512\nsasl.username=admin\nsasl.password="+consolePassword), 0o600))
+	c := newConsole(t, brokerproc.ClusterConfig{
+		Set: append([]string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3"}, q.set...),
+		Args: append([]string{
+			"--http-auth", "--peer-tls=off", "--sasl=SCRAM-SHA-512", "--bootstrap-user=admin", "--bootstrap-password-file", file,
+		}, q.args...),
+	}, loginAs("admin"))
+	c.dir = dir
+	if q.prepare != nil {
+		q.prepare(c)
+	}
+	for _, c.input = range []string{"mouse", "keyboard"} {
+		if c.input == "keyboard" {
+			c.UseKeyboard()
+			c.Resize(phoneWidth, desktopHeight)
+		}
+		t.Logf("with the %s", c.input)
+		c.Open("about:blank")
+		q.steps(c)
+		c.mustHaveNoErrors()
+	}
+}
+
+// loginAs makes a Kafka client log in as a user of a question's cluster.
+func loginAs(user string) kgo.Opt {
+	return kgo.SASL(scram.Auth{User: user, Pass: consolePassword}.AsSha512Mechanism())
+}
+
+// oncemq runs a command as admin, and returns its output.
+func (c *console) oncemq(args ...string) string {
+	c.t.Helper()
+	return mustRun(c.t, c.cluster.Node(0), "", append(args, "-F", filepath.Join(c.dir, "admin.properties"))...)
+}
+
+// addUser creates a user. Each grant has the flags of one "oncemq acl allow", separated by spaces.
+func (c *console) addUser(name string, grants ...string) {
+	c.t.Helper()
+	c.oncemq("user", "create", name, "--password-file", filepath.Join(c.dir, "password"))
+	for _, grant := range grants {
+		c.oncemq(append([]string{"acl", "allow", "User:" + name}, strings.Fields(grant)...)...)
+	}
+}
+
+// logIn loads the page at a route as a user. The browser sends the credentials of the page's URL
+// with each request, as it does those of its login dialog, which a test cannot fill.
+func (c *console) logIn(user, route string) {
+	c.t.Helper()
+	c.Open("about:blank")
+	c.Open("http://" + user + ":" + consolePassword + "@" + c.cluster.Config(0).HTTP + "/#/" + route)
+	c.shows(".session b", "User:"+user)
+}
