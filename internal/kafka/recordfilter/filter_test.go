@@ -1,0 +1,141 @@
+package recordfilter
+
+import (
+	"bytes"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func mustNew(t testing.TB, spec Spec) *Filter {
+	t.Helper()
+	f, err := New(spec, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f
+}
+
+// headersOf returns headers from names and values, of which "null" is null.
+func headersOf(pairs ...string) iter.Seq2[[]byte, []byte] {
+	var all [][]byte
+	for _, text := range pairs {
+		all = append(all, orNull(text))
+	}
+	return func(yield func(_, _ []byte) bool) {
+		for i := 0; i < len(all) && yield(all[i], all[i+1]); i += 2 {
+		}
+	}
+}
+
+func orNull(text string) []byte {
+	if text == "null" {
+		return nil
+	}
+	return []byte(text)
+}
+
+func TestKeysHeadersAndText(t *testing.T) {
+	headers := headersOf("trace", "t1", "trace", "t=2", "a=b", "c", "empty", "", "unset", "null")
+	for _, c := range []struct {
+		spec       Spec
+		key, value string
+		want       bool
+	}{
+		{Spec{}, "null", "null", true},
+		{Spec{Key: new("k1")}, "k1", "", true},
+		{Spec{Key: new("k1")}, "k12", "k1", false},
+		{Spec{Key: new("7")}, "7.0", "", false},
+		{Spec{Key: new("")}, "", "", true},
+		{Spec{Key: new("")}, "null", "", false},
+		{Spec{Headers: []string{"trace", "trace=t1", "trace=t=2", "a=b", "a=b=c", "empty=", "unset"}}, "", "", true},
+		{Spec{Headers: slices.Repeat([]string{"trace"}, ConditionsMax)}, "", "", true},
+		{Spec{Headers: []string{"trace", "trace=t"}}, "", "", false},
+		{Spec{Headers: []string{"tr"}}, "", "", false},
+		{Spec{Headers: []string{"trace.t1"}}, "", "", false},
+		{Spec{Headers: []string{"unset="}}, "", "", false},
+		{Spec{Text: "bc"}, "abcd", "null", true},
+		{Spec{Text: "bc"}, "null", "\xffbc", true},
+		{Spec{Text: "t=2"}, "", "", true},
+		{Spec{Text: "bc"}, "ab", "cd BC", false},
+		{Spec{Text: "trace"}, "", "", false},
+		{Spec{Text: "a/b"}, "", `{"url":"a\/b"}`, true},
+		{Spec{Text: `a\/b`}, "", `{"url":"a\/b"}`, true},
+		{Spec{Text: "\n"}, "", `C:\new`, false},
+		{Spec{Text: "abc"}, "", "\x00\x00\x00\x00\x01abc", true},
+		{Spec{Key: new("k"), Headers: []string{"trace"}, Text: "x", Fields: []string{"a=1", "b=x"}}, "k", `{"a":1,"b":"x"}`, true},
+		{Spec{Key: new("k"), Headers: []string{"trace"}, Text: "x", Fields: []string{"a=1", "b=y"}}, "k", `{"a":1,"b":"x"}`, false},
+		{Spec{Text: "y", Fields: []string{"a=1"}}, "k", `{"a":1}`, false},
+	} {
+		if got, err := mustNew(t, c.spec).Match(t.Context(), orNull(c.key), orNull(c.value), headers); got != c.want || err != nil {
+			t.Errorf("%+v with key %q and value %q = %v, %v; want %v", c.spec, c.key, c.value, got, err, c.want)
+		}
+	}
+}
+
+func TestInvalidSpecsAreRejected(t *testing.T) {
+	long, many := "a="+strings.Repeat("x", ConditionBytesMax-1), slices.Repeat([]string{"a=b"}, ConditionsMax+1)
+	for want, specs := range map[string][]Spec{
+		"too long":       {{Key: &long}, {Text: long}, {Headers: []string{long}}, {Fields: []string{long}}},
+		"too many":       {{Headers: many}, {Fields: many}},
+		"NAME=VALUE":     {{Headers: []string{""}}, {Headers: []string{"=a"}}},
+		"be PATH=VALUE,": {{Fields: []string{""}}, {Fields: []string{"a.b"}}, {Fields: []string{"=7"}}},
+	} {
+		for i, spec := range specs {
+			if _, err := New(spec, nil); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("case %d: error = %v, want %q", i, err, want)
+			}
+		}
+	}
+}
+
+func payment(i int, note string) []byte {
+	return fmt.Appendf(nil, `{"id":"pay-%d","customer":{"id":%d,"name":"%s"},"items":[%s{}],"amount":12.50}`,
+		i, i, note, strings.Repeat(`{"sku":"coffee-beans","count":2,"description":"roasted in small batches"},`, 12))
+}
+
+func TestMatchDoesNotAllocate(t *testing.T) {
+	f := mustNew(t, Spec{Key: new("k"), Headers: []string{"a=b"}, Text: "Müller", Fields: []string{"amount=12.5"}})
+	ctx, key, value, headers := t.Context(), []byte("k"), payment(7, `M\u00fcller`), headersOf("a", "b")
+	// Under the race detector the pools drop some items, so single runs do allocate.
+	fewest := 1.0
+	for range 50 {
+		fewest = min(fewest, testing.AllocsPerRun(1, func() {
+			if ok, err := f.Match(ctx, key, value, headers); !ok {
+				t.Fatalf("Match = false, %v", err)
+			}
+		}))
+	}
+	if fewest > 0 {
+		t.Error("every call of Match allocates")
+	}
+}
+
+// BenchmarkMatch searches 1 kB records, of which none matches. Compare with bytes.Contains.
+func BenchmarkMatch(b *testing.B) {
+	key, value, headers := []byte("pay-1"), payment(1, "Miller"), headersOf("trace", "4bf92f3577b34da6")
+	run := func(name string, match func() bool) {
+		b.Run(name, func(b *testing.B) {
+			b.SetBytes(int64(len(value)))
+			b.ReportAllocs()
+			for b.Loop() {
+				if match() {
+					b.Fatal("the record matches")
+				}
+			}
+		})
+	}
+	run("bytes.Contains", func() bool { return bytes.Contains(value, []byte("customer-7")) })
+	for _, c := range []struct {
+		name string
+		spec Spec
+	}{{"text", Spec{Text: "customer-7"}}, {"key", Spec{Key: new("pay-7")}}, {"field", Spec{Fields: []string{"customer.id=7"}}}} {
+		f, ctx := mustNew(b, c.spec), b.Context()
+		run(c.name, func() bool {
+			ok, _ := f.Match(ctx, key, value, headers)
+			return ok
+		})
+	}
+}

@@ -1,0 +1,115 @@
+package recordfilter
+
+import (
+	"bytes"
+	"encoding/hex"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// needle is a text to search for.
+type needle struct {
+	text []byte
+	// escape begins every JSON escape that can stand for a part of text. Data without it needs no
+	// second search.
+	escape []byte
+}
+
+func newNeedle(text string) needle {
+	n := needle{text: []byte(text), escape: []byte(`\u00`)}
+	if strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' || strings.ContainsRune(`"\/`, r) }) {
+		n.escape = n.escape[:1]
+	}
+	return n
+}
+
+// in reports whether data contains the text, or begins like JSON and contains it once its escapes
+// are resolved. Python, for example, writes "Müller" as "M\u00fcller".
+func (n *needle) in(data []byte, w *window) bool {
+	if len(data) < len(n.text) {
+		return false
+	}
+	if bytes.Contains(data, n.text) {
+		return true
+	}
+	if !bytes.Contains(data, n.escape) {
+		return false
+	}
+	if data = trimStart(data); data[0] != '{' && data[0] != '[' && data[0] != '"' {
+		return false
+	}
+	for kept := 0; len(data) > 0; {
+		var plain []byte
+		plain, data = w.unescape(kept, data)
+		if bytes.Contains(plain, n.text) {
+			return true
+		}
+		kept = copy(w[:], plain[max(0, len(plain)-len(n.text)):]) // a match may begin here
+	}
+	return false
+}
+
+// window holds a part of a JSON text with its escapes resolved. It is longer than any condition.
+type window [2 * ConditionBytesMax]byte
+
+// unescape resolves the escapes of text into the window, after its first kept bytes. It returns the
+// filled part of the window and the part of text that did not fit.
+func (w *window) unescape(kept int, text []byte) (plain, rest []byte) {
+	n := kept
+	for len(text) > 0 && n+utf8.UTFMax <= len(w) {
+		if text[0] == '\\' {
+			r, size := parseEscape(text)
+			n += utf8.EncodeRune(w[n:], r)
+			text = text[size:]
+			continue
+		}
+		run := text[:min(len(text), len(w)-n)]
+		if at := bytes.IndexByte(run, '\\'); at >= 0 {
+			run = run[:at]
+		}
+		n += copy(w[n:], run)
+		text = text[len(run):]
+	}
+	return w[:n], text
+}
+
+// content returns the text of a JSON string that is given without its quotes. A text that is longer
+// than any condition may be cut. The result is valid until the window is used again.
+func (w *window) content(escaped []byte) []byte {
+	if bytes.IndexByte(escaped, '\\') < 0 {
+		return escaped
+	}
+	plain, _ := w.unescape(0, escaped)
+	return plain
+}
+
+// parseEscape returns the character and the length of the escape that begins text. The backslash of
+// an invalid escape stands for itself.
+func parseEscape(text []byte) (r rune, size int) {
+	if first, ok := parseUnit(text); ok {
+		second, _ := parseUnit(text[6:])
+		if pair := utf16.DecodeRune(first, second); pair != utf8.RuneError {
+			return pair, 12
+		}
+		return first, 6
+	}
+	if len(text) > 1 {
+		if at := strings.IndexByte(`"\/bfnrt`, text[1]); at >= 0 {
+			return rune("\"\\/\b\f\n\r\t"[at]), 2
+		}
+	}
+	return '\\', 1
+}
+
+// parseUnit parses \uXXXX.
+func parseUnit(text []byte) (rune, bool) {
+	if len(text) < 6 || text[0] != '\\' || text[1] != 'u' {
+		return 0, false
+	}
+	var unit [2]byte
+	if _, err := hex.Decode(unit[:], text[2:6]); err != nil {
+		return 0, false
+	}
+	return rune(unit[0])<<8 | rune(unit[1]), true
+}
