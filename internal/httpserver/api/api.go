@@ -158,6 +158,7 @@ func routes() []route {
 	return slices.Concat(
 		[]route{{http.MethodGet, "/v1/openapi.yaml", nil, getDescription}},
 		withClient(clusterRoutes()),
+		withClient(settingsRoutes()),
 		withClient(groupRoutes()),
 		withClient(transactionRoutes()),
 		withClient(topicRoutes()),

@@ -80,6 +80,8 @@ func (c *call) authorize(api kmsg.Key, op acl.Operation, r acl.Resource) error {
 		return rejection(kerr.BrokerNotAvailable, err.Error())
 	case r.Type == acl.TopicType:
 		return rejection(kerr.TopicAuthorizationFailed, request.MsgTopicDenied)
+	case r.Type == acl.ClusterType:
+		return rejection(kerr.ClusterAuthorizationFailed, fmt.Sprintf("not authorized: this needs %s on the cluster", op))
 	}
 	return rejection(kerr.GroupAuthorizationFailed, "the ACLs do not allow this operation on the group")
 }

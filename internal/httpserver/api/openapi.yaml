@@ -49,6 +49,15 @@ paths:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Stats"}}}}
         default: {$ref: "#/components/responses/Error"}
 
+  /v1/settings:
+    get:
+      operationId: listSettings
+      summary: The settings of all nodes, with their sources and differences
+      description: Needs DESCRIBE_CONFIGS on the cluster.
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/SettingList"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
   /v1/groups:
     get:
       operationId: listGroups
@@ -474,6 +483,34 @@ components:
             patched_ranges: {type: integer}
             patched_snapshots: {type: integer}
             rebuilt_replicas: {type: integer}
+    SettingList:
+      type: object
+      required: [nodes, settings]
+      properties:
+        nodes: {type: array, items: {type: integer}, description: The nodes that responded. The others are in `warnings`.}
+        settings: {type: array, items: {$ref: "#/components/schemas/Setting"}}
+        warnings: {$ref: "#/components/schemas/Warnings"}
+    Setting:
+      type: object
+      required: [name, documentation, read_only, differs, values]
+      properties:
+        name: {type: string}
+        documentation: {type: string, nullable: true}
+        read_only: {type: boolean, description: A change needs a restart.}
+        differs: {type: boolean, description: "The nodes have different values. It is never true for a node's ID, rack, addresses or directory."}
+        values:
+          type: array
+          description: A node of an older release may lack the setting.
+          items:
+            type: object
+            required: [node, value, source]
+            properties:
+              node: {type: integer}
+              value: {type: string, nullable: true, description: Null if it is unset.}
+              source:
+                type: string
+                description: "`STATIC_BROKER_CONFIG` is a flag, a variable or the file, or a value that the node has derived from its machine or cluster."
+                enum: [DEFAULT_CONFIG, STATIC_BROKER_CONFIG, DYNAMIC_DEFAULT_BROKER_CONFIG, DYNAMIC_BROKER_CONFIG]
 
     # Consumer groups
 

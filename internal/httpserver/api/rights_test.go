@@ -50,6 +50,7 @@ func routeCases(group string) []routeCase {
 		{route: "GET /v1/session", shows: `"User:app"`},
 		{route: "GET /v1/cluster", needs: cluster, shows: `"nodes"`},
 		{route: "GET /v1/stats", needs: cluster, shows: `"started_ms"`},
+		{route: "GET /v1/settings", needs: []right{{acl.DescribeConfigs, acl.Cluster}}, shows: `"log.dirs"`},
 		{route: "GET /v1/groups", needs: onGroup(acl.Describe), shows: group, lists: true},
 		{route: "GET /v1/groups/{group}", needs: slices.Concat(onGroup(acl.Describe), onTopic(acl.Describe)), shows: hiddenTopic},
 		{route: "GET /v1/transactions", needs: onID, shows: group, lists: true},

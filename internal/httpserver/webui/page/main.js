@@ -15,6 +15,7 @@ import { plainName } from "./lib/text.js";
 import { frame } from "./views/frame.js";
 import { groupView } from "./views/group.js";
 import { groupsView } from "./views/groups.js";
+import { nodeSettingsView } from "./views/node_settings.js";
 import { overviewView } from "./views/overview.js";
 import { replicasView } from "./views/replicas.js";
 import { topicView } from "./views/topic.js";
@@ -33,6 +34,7 @@ function viewOf([section, name, tab], shared) {
   if (section === "groups") return name === undefined ? groupsView() : groupView(name);
   if (section === "transactions") return transactionsView();
   if (section === "replicas") return replicasView(shared);
+  if (section === "settings") return nodeSettingsView();
   return {
     title: "Not found",
     body: card({}, empty("search", "No such page", "Check the address.")),

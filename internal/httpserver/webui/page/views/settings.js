@@ -103,6 +103,6 @@ function actions(topic, config, described) {
 }
 
 /** @param {string} setting which may wrap after each dot */
-function breakable(setting) {
+export function breakable(setting) {
   return setting.split(/(?<=\.)/).map((part) => [part, h("wbr")]);
 }
