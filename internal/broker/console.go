@@ -72,7 +72,8 @@ func (b *Broker) openConsole() {
 	n := b.core.Node
 	b.api = api.New(api.Config{
 		Node: b, Dial: b.core.Dial, Seed: request.NodeAddress(n.NodeID()), Caller: request.SessionFrom,
-		NodeID: n.NodeID(), ClusterID: n.ClusterID(), Version: b.cfg.Version,
+		Listeners: b.clientListeners,
+		NodeID:    n.NodeID(), ClusterID: n.ClusterID(), Version: b.cfg.Version,
 		Now: time.Now, MemoryBytes: b.cfg.Memory.HTTP(api.MemoryBytesDefault), Decompressors: b.core.Server.Config.Decompressors,
 	})
 	b.console.Open(httpserver.ConsoleNode{Page: webui.Handler(), API: b.api, LoginOnly: b.loginOnly()})
@@ -98,6 +99,23 @@ func (b *Broker) Batching(topic string) recordio.Batching {
 		return recordio.Batching{}
 	}
 	return recordio.Batching{BytesMax: b.core.Node.BatchBytesMax(t), Unmixed: view.Version() >= metadata.Version3}
+}
+
+// clientListeners is api.Config.Listeners.
+func (b *Broker) clientListeners() (all []api.Listener) {
+	for _, l := range b.kafka {
+		servers := []string{}
+		for _, node := range b.core.Node.Brokers() {
+			if at, ok := node.At(l.config.Name); ok {
+				servers = append(servers, joinAddress(at.Host, at.Port))
+			}
+		}
+		all = append(all, api.Listener{
+			Name: l.config.Name, BootstrapServers: servers, SecurityProtocol: l.config.protocol(),
+			SASLMechanisms: append([]string{}, l.config.SASL...), ClientCertificate: l.config.TLS.ClientCA != "",
+		})
+	}
+	return all
 }
 
 // loginOnly reports whether the clients of every Kafka listener must authenticate.

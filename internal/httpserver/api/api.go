@@ -59,6 +59,8 @@ type Config struct {
 	// Caller returns the session of an HTTP request from its context. A request without one is
 	// rejected.
 	Caller func(context.Context) *request.Session
+	// Listeners returns this node's Kafka listeners, in a slice that the API may change.
+	Listeners func() []Listener
 
 	NodeID             int32
 	ClusterID, Version string
@@ -157,6 +159,7 @@ type route struct {
 func routes() []route {
 	return slices.Concat(
 		[]route{{http.MethodGet, "/v1/openapi.yaml", nil, getDescription}},
+		[]route{{http.MethodGet, "/v1/listeners", nil, listListeners}},
 		withClient(clusterRoutes()),
 		withClient(settingsRoutes()),
 		withClient(groupRoutes()),

@@ -28,6 +28,17 @@ paths:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Session"}}}}
         default: {$ref: "#/components/responses/Error"}
 
+  /v1/listeners:
+    get:
+      operationId: listListeners
+      summary: The addresses and security settings for Kafka clients
+      description: |
+        Needs no right. A user gets the listeners that accept a password, and an anonymous caller
+        those that need no login. If there is no such listener, the list has all of them.
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ListenerList"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
   /v1/cluster:
     get:
       operationId: getCluster
@@ -357,6 +368,21 @@ components:
         version: {type: string}
         cluster_id: {type: string}
         transactions: {type: boolean, nullable: true, description: "Whether transactions are turned on, or have been used before."}
+    ListenerList:
+      type: object
+      required: [listeners]
+      properties:
+        listeners: {type: array, items: {$ref: "#/components/schemas/Listener"}}
+    Listener:
+      type: object
+      description: A Kafka listener, with the security settings that it has on the node that responds.
+      required: [name, bootstrap_servers, security_protocol, sasl_mechanisms, client_certificate]
+      properties:
+        name: {type: string, example: default}
+        bootstrap_servers: {type: array, items: {type: string}, description: "The advertised HOST:PORT of each node that has the listener."}
+        security_protocol: {type: string, enum: [PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL]}
+        sasl_mechanisms: {type: array, items: {type: string}}
+        client_certificate: {type: boolean, description: Whether clients need a TLS certificate.}
     Cluster:
       type: object
       required: [cluster_id, cluster_version, reported_by, current, nodes, metadata_quorum, partition_count, leaderless,
