@@ -85,6 +85,8 @@ type API struct {
 	// These count bytes. A holder of either kind of body may wait for decoding, but never the other
 	// way around.
 	smallBodies, largeBodies, decoding *turns.Queue[Owner]
+	// largeRecords counts the bytes of consumed records that exceed a page.
+	largeRecords *turns.Queue[Owner]
 
 	running context.Context // ends at Close
 	stop    context.CancelFunc
@@ -97,6 +99,7 @@ func New(cfg Config) *API {
 		cfg: cfg, clients: newPool(cfg), produce: &producePools{cfg: cfg, byNode: make(map[int32]*pool)},
 		records: recordio.New(cfg.NodeID, 5*eighth, cfg.Decompressors, cfg.Node.Batching, cfg.Now), downloads: turns.New[Owner](downloadsMax),
 		smallBodies: turns.New[Owner](eighth), largeBodies: turns.New[Owner](eighth), decoding: turns.New[Owner](eighth),
+		largeRecords: turns.New[Owner](eighth),
 	}
 	a.mux = sync.OnceValue(a.newMux)
 	a.running, a.stop = context.WithCancel(context.Background())
