@@ -31,6 +31,8 @@ type conn struct {
 	caller *Caller
 	memory *memory
 	nc     net.Conn // nil until the next request
+	// beforeRead, if set, may wait between the header of a response and the reservation for its body.
+	beforeRead func(context.Context) error
 }
 
 func (c *conn) close() {
@@ -81,6 +83,11 @@ func (c *conn) roundTrip(ctx context.Context, req kmsg.Request, wait time.Durati
 		return nil, reserved, err
 	}
 	silence.Stop()
+	if c.beforeRead != nil {
+		if err = c.beforeRead(ctx); err != nil {
+			return nil, reserved, err
+		}
+	}
 	if reserved, err = c.memory.reserveFrame(ctx, int64(size)); err != nil {
 		return nil, reserved, err
 	}

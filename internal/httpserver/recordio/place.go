@@ -62,9 +62,8 @@ func (r *reader) lowerToTime(ctx context.Context, l *adminclient.Leaders, positi
 
 func (r *reader) leaders() *adminclient.Leaders {
 	detail := kadm.TopicDetail{Topic: r.topic.name, ID: r.topic.id, Partitions: make(kadm.PartitionDetails)}
-	for i := range r.cursor.positions {
-		p := r.cursor.partitionAt(i)
-		detail.Partitions[p] = kadm.PartitionDetail{Topic: r.topic.name, Partition: p, Leader: r.topic.leaders[p]}
+	for p, leader := range r.topic.leaders {
+		detail.Partitions[int32(p)] = kadm.PartitionDetail{Topic: r.topic.name, Partition: int32(p), Leader: leader}
 	}
 	return r.caller.Client.Leaders(r.store.now, detail)
 }

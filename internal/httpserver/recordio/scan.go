@@ -30,8 +30,9 @@ const (
 type span struct {
 	partition int32
 	// next is the first offset that has not been visited, and until the first that is not wanted.
-	// until falls to the high watermark, or to the last stable offset.
+	// until falls to the high watermark, or to the last stable offset, unless it is fixed.
 	next, until int64
+	fixed       bool
 	stopped     bool  // the visitor has declined the record at next
 	err         error // why the partition cannot be read
 	unreadable  error // why the records of a batch were not decoded
@@ -67,7 +68,14 @@ type nodeScanner struct {
 	conn
 	scanned     int // bytes; see scanBytesMax
 	uncommitted bool
+	// wide lets the first partition fill a response, which takes the fewest fetches to read all.
+	wide bool
+	// halted is set by a visitor that wants no further batch of any span.
+	halted    bool
+	throttled time.Duration // by a quota, according to the latest response
 }
+
+func (n *nodeScanner) hasRoom() bool { return n.scanned < scanBytesMax && !n.halted }
 
 func (s *scanner) node(id int32) *nodeScanner {
 	if s.nodes == nil {
@@ -110,18 +118,10 @@ func (s *scanner) refresh(ctx context.Context, name string) error {
 // If wait is not 0, each node waits that long for a record. The first node that has one ends the
 // scan, which leaves the spans of the others as they are.
 func (s *scanner) scan(ctx context.Context, spans []*span, wait time.Duration, visit visitor) {
-	byLeader := make(map[*nodeScanner][]*span)
-	for _, sp := range spans {
-		if leader := s.topic.leaders[sp.partition]; leader < 0 {
-			sp.err = adminclient.ErrNoLeader
-		} else {
-			byLeader[s.node(leader)] = append(byLeader[s.node(leader)], sp)
-		}
-	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var nodes sync.WaitGroup
-	for n, led := range byLeader {
+	for n, led := range s.byLeader(spans) {
 		nodes.Go(func() {
 			if n.scan(ctx, s.topic, led, wait, visit) && wait > 0 {
 				cancel(errOvertaken)
@@ -131,12 +131,25 @@ func (s *scanner) scan(ctx context.Context, spans []*span, wait time.Duration, v
 	nodes.Wait()
 }
 
+// byLeader groups spans by their leader, and fails those without one.
+func (s *scanner) byLeader(spans []*span) map[*nodeScanner][]*span {
+	led := make(map[*nodeScanner][]*span)
+	for _, sp := range spans {
+		if leader := s.topic.leaders[sp.partition]; leader < 0 {
+			sp.err = adminclient.ErrNoLeader
+		} else {
+			led[s.node(leader)] = append(led[s.node(leader)], sp)
+		}
+	}
+	return led
+}
+
 // errOvertaken ends the wait at one node because another has records.
 var errOvertaken = errors.New("another node has records")
 
 // scan reports whether a span has advanced.
 func (n *nodeScanner) scan(ctx context.Context, t *topic, spans []*span, wait time.Duration, visit visitor) (advanced bool) {
-	for ; n.scanned < scanBytesMax; wait = 0 {
+	for ; n.hasRoom(); wait = 0 {
 		if spans = slices.DeleteFunc(spans, (*span).done); len(spans) == 0 {
 			break
 		}
@@ -163,9 +176,13 @@ func (n *nodeScanner) fetch(ctx context.Context, t *topic, spans []*span, wait t
 		req.IsolationLevel = 1
 	}
 	req.Topics = []kmsg.FetchRequestTopic{{TopicID: t.id}}
+	share := max(fetchBytes/len(spans), partitionBytesMin)
+	if n.wide {
+		share = fetchBytes
+	}
 	for _, sp := range spans {
 		p := kmsg.NewFetchRequestTopicPartition()
-		p.Partition, p.FetchOffset, p.PartitionMaxBytes = sp.partition, sp.next, int32(max(fetchBytes/len(spans), partitionBytesMin))
+		p.Partition, p.FetchOffset, p.PartitionMaxBytes = sp.partition, sp.next, int32(share)
 		req.Topics[0].Partitions = append(req.Topics[0].Partitions, p)
 	}
 	response, reserved, err := n.roundTrip(ctx, req, wait)
@@ -174,6 +191,7 @@ func (n *nodeScanner) fetch(ctx context.Context, t *topic, spans []*span, wait t
 	}
 	defer reserved.Release()
 	resp := response.(*kmsg.FetchResponse)
+	n.throttled = time.Duration(resp.ThrottleMillis) * time.Millisecond
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(spans) {
 		return false, cmp.Or(kerr.ErrorForCode(resp.ErrorCode), adminclient.ErrMissingResult)
 	}
@@ -190,9 +208,11 @@ func (n *nodeScanner) fetch(ctx context.Context, t *topic, spans []*span, wait t
 		if sp.err != nil {
 			continue
 		}
-		sp.until = min(sp.until, p.HighWatermark)
-		if !n.uncommitted {
-			sp.until = min(sp.until, p.LastStableOffset)
+		if !sp.fixed { // a new leader's offsets can be behind for a moment
+			sp.until = min(sp.until, p.HighWatermark)
+			if !n.uncommitted {
+				sp.until = min(sp.until, p.LastStableOffset)
+			}
 		}
 		err = n.visitBatches(ctx, &d, sp, p.RecordBatches, abortedIn(p), visit)
 		moved = moved || sp.next > from
@@ -228,7 +248,7 @@ func (a aborted) hides(h *batch.Header) bool {
 
 // visitBatches advances sp through the batches in b. The error is errBusy.
 func (n *nodeScanner) visitBatches(ctx context.Context, d *decompressor, sp *span, b []byte, a aborted, visit visitor) error {
-	for len(b) > 0 && !sp.done() && n.scanned < scanBytesMax {
+	for len(b) > 0 && !sp.done() && n.hasRoom() {
 		h, err := batch.CheckCompacted(b)
 		if err != nil {
 			sp.err = err

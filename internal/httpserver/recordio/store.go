@@ -15,6 +15,8 @@
 //     partition checks that as it decides on the batch.
 //  5. Calls share a Kafka request only if they have the same Identity. No call fails because of
 //     another's record, or because another has ended.
+//  6. Following the cursors of a search yields each match in its range once. A search that has
+//     finished has reported every part of the range that it did not examine.
 package recordio
 
 import (
@@ -24,6 +26,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -33,6 +36,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/httpserver/turns"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -52,12 +56,17 @@ type Store struct {
 	batches   gatherer[route, posting]
 	keyHash   kgo.TopicPartitioner // only for records with a key, for which it has no state
 	turn      atomic.Uint32        // chooses the partition of a record without any key
+	// steps admits the steps of searches. They examine records on at most half of the CPUs.
+	steps, cpus *turns.Queue[any]
+	longLines   *turns.Queue[any] // bytes; see CopyMatches
 }
 
 // New returns a Store that gets its metadata from the given node, and reads within memoryBytes.
 // Large batches are decompressed by shared, unless that is nil.
 func New(node int32, memoryBytes int64, shared *request.Decompressors, batching func(topic string) Batching, now func() time.Time) *Store {
 	s := &Store{node: node, batching: batching, now: now, keyHash: kgo.StickyKeyPartitioner(nil).ForTopic("")}
+	s.steps, s.cpus = turns.New[any](stepsMax), turns.New[any](int64(runtime.GOMAXPROCS(0)/2))
+	s.longLines = turns.New[any](memoryBytes / 5)
 	s.memory.setLimits(memoryBytes)
 	s.memory.shared = cmp.Or(shared, request.NewDecompressors(memlimit.Plan{}))
 	return s
@@ -81,7 +90,7 @@ type Caller struct {
 	Identity
 	// Client has the Store's node as its seed. It must not serve another operation meanwhile: a node
 	// responds in order on each connection, so a stalled partition would delay both. Only Read
-	// uses it.
+	// needs it.
 	Client *adminclient.Client
 	// Dial opens a Kafka connection to a node.
 	Dial func(ctx context.Context, node int32) (net.Conn, error)

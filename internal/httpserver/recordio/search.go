@@ -1,0 +1,284 @@
+package recordio
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/recordfilter"
+)
+
+const (
+	// stepsMax limits the steps that run at once, and so their connections and Kafka clients.
+	stepsMax = 8
+	// stepTime is how long a step starts new fetches. scanBytesMax limits its bytes.
+	stepTime = time.Second
+	// stepTimeout limits a step together with the wait for its turn.
+	stepTimeout = 20 * time.Second
+	// stallMax is how long a search waits if no partition can advance. It covers a failover.
+	stallMax = 3 * time.Second
+	// quotaWaitMax limits how long a page is held back for the fetch quota.
+	quotaWaitMax = 15 * time.Second
+)
+
+// ToEnd is the end of each partition.
+var ToEnd = Start{Kind: StartLast}
+
+// Errors of a search that can be continued from the same cursor.
+var (
+	ErrStalled      = errors.New("the search cannot continue now")
+	ErrSearchesBusy = errors.New("the node is busy with other searches")
+)
+
+// Search selects the records in a range that match a filter.
+//
+// The end of a partition is fixed when the partition is opened: at the first step for the first
+// PartitionsMax partitions, unless their leader is down. Partitions that are added later are left out.
+type Search struct {
+	Topic     string
+	Partition int32 // or AllPartitions, which has no limit here
+	// From is inclusive and To exclusive. A time is compared with the timestamp of each record, so a
+	// record without one is outside. StartLast counts in PartitionsMax partitions at a time.
+	From, To Start
+	// Uncommitted also searches the records of open and aborted transactions.
+	Uncommitted bool
+	Filter      *recordfilter.Filter
+	// Fingerprint identifies the parameters of the search. A cursor is valid only with the same one.
+	Fingerprint [8]byte
+	// Owner is a comparable value that identifies the callers with one share of the turns.
+	Owner any
+	// Connect waits for a value of Caller.Client, which is valid until release.
+	Connect func(ctx context.Context) (_ *adminclient.Client, release func(), err error)
+}
+
+// Findings describes one or more steps of a search.
+type Findings struct {
+	// ScannedBytes counts uncompressed batches.
+	ScannedBytes int64
+	// Unexamined counts the records in the range that could not be decoded, and so might match.
+	Unexamined int64
+	// Skipped, unless nil, has a line for each reason why a part of the range will never be searched.
+	Skipped error
+	// Delayed, unless nil, has a line for each reason why partitions were left for a later step.
+	Delayed error
+}
+
+// SearchPage is the result of Store.Search.
+type SearchPage struct {
+	// Records are sorted by partition and offset.
+	Records []*Preview
+	// Cursor continues the search on any node. It is empty once the search has finished.
+	Cursor   string
+	Progress Progress
+	Findings
+}
+
+// Search runs one step of a search from a cursor, or from the start if that is empty, and returns up
+// to limit matches. A partition that cannot be searched now keeps its position, and the error is
+// ErrStalled if that holds for all that are left. Other errors wrap ErrInvalidCursor, ErrOtherSearch,
+// ErrSearchesBusy or those of Read.
+func (s *Store) Search(ctx context.Context, caller *Caller, q Search, cursor string, limit int) (*SearchPage, error) {
+	page, bytes := &SearchPage{Records: []*Preview{}}, 0
+	se := searcher{Search: q, store: s, caller: caller}
+	if cursor != "" {
+		var err error
+		if se.at, err = parseSearchCursor(cursor); err != nil {
+			return nil, err
+		}
+	}
+	err := se.advance(ctx, stallMax, func(_ context.Context, t *topic, partition int32, e *entry) (keep, error) {
+		p := newPreview(partition, e, t.keys)
+		return func() (kept, full bool) {
+			page.Records, bytes = append(page.Records, p), bytes+p.size()
+			return true, len(page.Records) >= limit || bytes >= pageBytesMax
+		}, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	slices.SortStableFunc(page.Records, func(a, b *Preview) int { return cmp.Compare(a.Partition, b.Partition) })
+	page.Progress, page.Findings = se.at.progress(), se.findings()
+	if !se.at.finished() {
+		page.Cursor = se.at.String()
+		wait := quotaWaitMax
+		if deadline, ok := ctx.Deadline(); ok {
+			wait = min(wait, deadline.Sub(s.now())-stepTime)
+		}
+		se.awaitQuota(ctx, wait)
+	}
+	return page, nil
+}
+
+// collector copies a match into its form in the result. Calls are concurrent. An error that
+// isTemporary keeps the position, and any other makes the record unexamined.
+type collector func(ctx context.Context, t *topic, partition int32, e *entry) (keep, error)
+
+// keep adds a match to the result if it fits. Calls are serialized, and none follows a full result.
+type keep func() (kept, full bool)
+
+// searcher runs the steps of a search. Between them it holds no turn, connection or batch.
+type searcher struct {
+	Search
+	store  *Store
+	caller *Caller
+	at     *searchCursor // nil until the first step
+
+	scannedBytes, unexamined int64
+	skipped                  adminclient.Failures
+	delayed                  error     // in the latest step
+	throttledUntil           time.Time // by the fetch quota
+}
+
+func (se *searcher) findings() Findings {
+	return Findings{se.scannedBytes, se.unexamined, se.skipped.Summary(), se.delayed}
+}
+
+// advance runs steps until one makes progress, or until they have made none for patience.
+func (se *searcher) advance(ctx context.Context, patience time.Duration, collect collector) error {
+	for began := se.store.now(); ; {
+		advanced, err := se.step(ctx, collect)
+		if err != nil || advanced {
+			return err
+		}
+		if se.store.now().Sub(began) >= patience || !pause(ctx) {
+			return fmt.Errorf("%w: %v", ErrStalled, cmp.Or(se.delayed, adminclient.ErrTimedOut)) //nolint:errorlint // the cause must not decide the status
+		}
+	}
+}
+
+// awaitQuota waits until the caller is within its fetch quota, for at most limit. A node would delay
+// the next fetch for as long, which could not be told from a frozen node and would hold a turn.
+func (se *searcher) awaitQuota(ctx context.Context, limit time.Duration) {
+	if wait := min(se.throttledUntil.Sub(se.store.now()), limit); wait > 0 {
+		select {
+		case <-ctx.Done():
+		case <-time.After(wait):
+		}
+	}
+}
+
+// step is a limited amount of work on a search.
+type step struct {
+	Search
+	reader
+	search   *searcher
+	at       *searchCursor
+	collect  collector
+	deadline time.Time
+
+	mu   sync.Mutex // guards full, search and notes while nodes are scanned
+	full bool       // the result takes no more matches
+}
+
+// step reports whether it has made progress, or has filled the result.
+func (se *searcher) step(ctx context.Context, collect collector) (advanced bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	release, err := se.store.steps.Take(ctx, se.Owner, 1)
+	if err != nil {
+		return false, ErrSearchesBusy
+	}
+	defer release()
+	s := &step{Search: se.Search, search: se, collect: collect, deadline: se.store.now().Add(stepTime)}
+	s.scanner = scanner{store: se.store, caller: se.caller, uncommitted: se.Uncommitted}
+	s.failures, s.notes = make(map[int32]error), se.skipped
+	defer s.close()
+	if err := s.begin(ctx); err != nil {
+		return false, err
+	}
+	searched, unplaced := s.at.progress().Searched, s.at.unplaced()
+	if err := s.run(ctx); err != nil {
+		return false, err
+	}
+	advanced = s.full || s.at.finished() || s.at.progress().Searched > searched || s.at.unplaced() < unplaced
+	return advanced, s.end()
+}
+
+// begin checks the cursor against the topic, or creates it.
+func (s *step) begin(ctx context.Context) error {
+	if err := s.refresh(ctx, s.Topic); err != nil {
+		return err
+	}
+	count := int32(len(s.topic.leaders))
+	switch c := s.search.at; {
+	case c == nil:
+		c = &searchCursor{topicID: s.topic.id, fingerprint: s.Fingerprint, from: s.From, to: s.To, end: count}
+		if s.Partition != AllPartitions {
+			if err := s.topic.checkPartition(s.Partition); err != nil {
+				return err
+			}
+			c.first, c.unopened, c.end = s.Partition, s.Partition, s.Partition+1
+		}
+		s.search.at = c
+	case c.fingerprint != s.Fingerprint:
+		return ErrOtherSearch
+	case c.topicID != s.topic.id:
+		return fmt.Errorf("%w: search again without the cursor", ErrRecreated)
+	case c.end > count: // this node has yet to learn of new partitions
+		return fmt.Errorf("the cursor has %d partitions and the topic %d: %w", c.end, count, kerr.LeaderNotAvailable)
+	}
+	s.at = s.search.at
+	for _, sp := range s.at.open {
+		sp.stopped, sp.err = false, nil
+	}
+	return nil
+}
+
+// run searches the open partitions, and opens further ones when none of those can advance. It does so
+// even after the deadline, since a frozen leader uses up the time of every step.
+func (s *step) run(ctx context.Context) error {
+	for {
+		s.scanOpen(ctx)
+		if err := s.passRetention(ctx); err != nil {
+			return err
+		}
+		s.at.open = slices.DeleteFunc(s.at.open, func(sp *span) bool { return sp.next >= sp.until })
+		if s.full || ctx.Err() != nil || slices.ContainsFunc(s.at.open, func(sp *span) bool { return sp.err == nil }) {
+			return nil
+		}
+		wave := s.nextWave()
+		if len(wave) == 0 {
+			return nil
+		}
+		if err := s.withClient(ctx, func() { s.openWave(ctx, wave) }); err != nil || s.overdue() {
+			return err
+		}
+	}
+}
+
+func (s *step) overdue() bool { return !s.store.now().Before(s.deadline) }
+
+var errQuota = errors.New("the search is slowed down by the quota of this user")
+
+// end passes the findings of the step to the searcher.
+func (s *step) end() error {
+	for _, sp := range s.at.open {
+		if sp.err != nil {
+			s.failures[sp.partition] = sp.err
+		}
+	}
+	var delays adminclient.Failures
+	for _, partition := range slices.Sorted(maps.Keys(s.failures)) {
+		err := s.failures[partition]
+		if errors.Is(err, kerr.TopicAuthorizationFailed) {
+			return fmt.Errorf("read topic %s: %w", s.Topic, adminclient.Simplify(err))
+		}
+		delays.Add(err, "cannot search partition %d", partition)
+	}
+	if s.search.throttledUntil.After(s.store.now()) {
+		delays.AddError(errQuota)
+	}
+	for _, n := range s.nodes {
+		s.search.scannedBytes += int64(n.scanned)
+	}
+	s.search.skipped, s.search.delayed = s.notes, delays.Summary()
+	return nil
+}

@@ -1,0 +1,176 @@
+package recordio
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/httpserver/turns"
+)
+
+// cpuTurnMax is how long one fetch response keeps a CPU from other searches.
+const cpuTurnMax = 50 * time.Millisecond
+
+// cpuTurn is the right to read and examine a fetch response. It is taken once the response begins to
+// arrive, so a frozen node or a quota holds none, and a search that waits for it holds no batch. It
+// expires by itself, because its holder may be waiting for memory or for the schema registry.
+type cpuTurn struct {
+	queue   *turns.Queue[any]
+	owner   any
+	expired atomic.Bool
+	end     func() // nil unless the turn was taken
+}
+
+func (t *cpuTurn) take(ctx context.Context) error {
+	t.release()
+	release, err := t.queue.Take(ctx, t.owner, 1)
+	if err != nil {
+		return ErrSearchesBusy
+	}
+	t.expired.Store(false)
+	timer := time.AfterFunc(cpuTurnMax, func() {
+		t.expired.Store(true)
+		release()
+	})
+	t.end = func() {
+		timer.Stop()
+		release()
+	}
+	return nil
+}
+
+func (t *cpuTurn) release() {
+	if t.end != nil {
+		t.end()
+		t.end = nil
+	}
+}
+
+// errFull ends the fetches of a step whose result is full.
+var errFull = errors.New("the result is full")
+
+// scanOpen searches the open partitions that have not failed, on all their leaders at once.
+func (s *step) scanOpen(ctx context.Context) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var nodes sync.WaitGroup
+	for n, led := range s.byLeader(slices.DeleteFunc(slices.Clone(s.at.open), (*span).done)) {
+		w := &searchWorker{step: s, node: n, ctx: ctx, cancel: cancel, turn: cpuTurn{queue: s.store.cpus, owner: s.Owner}}
+		nodes.Go(func() { w.run(led) })
+	}
+	nodes.Wait()
+}
+
+// searchWorker is the part of a step that belongs to one node.
+type searchWorker struct {
+	step   *step
+	node   *nodeScanner
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	turn   cpuTurn
+}
+
+var errShortLog = errors.New("its leader has no records up to the end of the range yet")
+
+func (w *searchWorker) run(spans []*span) {
+	s, n := w.step, w.node
+	n.beforeRead, n.wide = w.turn.take, true
+	defer func() { n.beforeRead, n.wide, n.halted = nil, false, false }()
+	for len(spans) > 0 && n.hasRoom() {
+		moved, err := n.fetch(w.ctx, s.topic, spans, 0, w.visit)
+		w.turn.release()
+		if err == nil && !moved && !n.halted && !slices.ContainsFunc(spans, (*span).done) {
+			err = errShortLog
+		}
+		spans = slices.DeleteFunc(spans, (*span).done)
+		if err != nil && !errors.Is(context.Cause(w.ctx), errFull) {
+			for _, sp := range spans {
+				sp.err = err
+			}
+		}
+		if resume := s.store.now().Add(n.throttled); err != nil || w.ctx.Err() != nil || !resume.Before(s.deadline) {
+			s.mu.Lock()
+			if resume.After(s.search.throttledUntil) {
+				s.search.throttledUntil = resume
+			}
+			s.mu.Unlock()
+			return
+		}
+		// The first partition may fill a response. Rotating them finds the matches of all early.
+		if len(spans) > 1 {
+			spans = append(spans[1:], spans[0])
+		}
+	}
+}
+
+// visit is a visitor. It checks the time only after a record, so that every fetch makes progress.
+func (w *searchWorker) visit(sp *span, e *entry) bool {
+	if w.node.halted = w.node.halted || w.ctx.Err() != nil; w.node.halted {
+		return false
+	}
+	passed := w.examine(sp, e)
+	if w.turn.expired.Load() {
+		w.node.halted = w.step.overdue() || w.turn.take(w.ctx) != nil
+	}
+	return passed
+}
+
+// examine reports whether the search is done with a record.
+func (w *searchWorker) examine(sp *span, e *entry) bool {
+	s := w.step
+	from, to := s.at.from, s.at.to
+	if from.Kind == StartTime && e.Timestamp < from.N { // an unreadable entry has its batch's newest time
+		return true
+	}
+	if e.unreadable {
+		return w.fail(sp, e, fmt.Errorf("%w: %w", ErrUnreadable, sp.unreadable))
+	}
+	if to.Kind == StartTime && (e.Timestamp >= to.N || e.Timestamp < 0) {
+		return true
+	}
+	matches, err := s.Filter.Match(w.ctx, e.Key, e.Value, e.Headers())
+	if err != nil || !matches {
+		return err == nil || w.fail(sp, e, err)
+	}
+	keep, err := s.collect(w.ctx, s.topic, sp.partition, e)
+	if err != nil {
+		return w.fail(sp, e, err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var kept bool
+	if !s.full {
+		kept, s.full = keep()
+	}
+	if s.full {
+		w.cancel(errFull)
+	}
+	return kept
+}
+
+// causesMax limits the unexamined records of a searcher whose cause it keeps.
+const causesMax = 3
+
+// fail passes over a record that can never be examined, and otherwise keeps the position before it.
+func (w *searchWorker) fail(sp *span, e *entry, err error) bool {
+	switch cause := context.Cause(w.ctx); {
+	case errors.Is(cause, errFull):
+		return false
+	case cause != nil:
+		sp.err = cmp.Or(cause, err)
+		return false
+	}
+	s := w.step
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.search.unexamined++; s.search.unexamined <= causesMax {
+		s.notes.AddError(fmt.Errorf("cannot examine offset %d of partition %d: %w", e.Offset, sp.partition, adminclient.Simplify(err)))
+	}
+	return true
+}
