@@ -1,0 +1,140 @@
+package schemaregistry
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"github.com/twmb/avro"
+)
+
+// schemaDepthMax limits the brackets of a schema. A level of an Avro value takes up to four.
+const schemaDepthMax = 4 * depthMax
+
+// avroType is an Avro type whose names are resolved, so it may contain itself.
+type avroType struct {
+	kind, logical string
+	size, scale   int
+	// names are a record's fields or an enum's symbols.
+	names []string
+	// children are a record's fields, a union's branches, or the elements of an array or a map.
+	children []*avroType
+}
+
+func parseAvro(sources []source) (func([]byte) ([]byte, error), error) {
+	// The sources become the fields of one record, which is parsed once. Parsing each on its own
+	// would repeat the work for its references.
+	var fields []any
+	defined := make(map[string]bool)
+	for i, s := range sources {
+		if nestsDeeper([]byte(s.text), schemaDepthMax) {
+			return nil, errTooDeep
+		}
+		var tree any
+		if err := json.Unmarshal([]byte(s.text), &tree); err != nil {
+			return nil, err
+		}
+		tree, err := simplifyAvro(tree, "", defined)
+		if err != nil {
+			return nil, err
+		}
+		fields = append(fields, map[string]any{"name": fmt.Sprint("source", i), "type": tree})
+	}
+	text, err := json.Marshal(map[string]any{"type": "record", "name": "_oncemq_sources", "fields": fields})
+	if err != nil {
+		return nil, err
+	}
+	parsed, err := avro.Parse(string(text), avro.WithLaxNames(func(string) error { return nil }))
+	if err != nil {
+		return nil, err
+	}
+	return linkAvro(parsed.Root()).children[len(sources)-1].decode, nil
+}
+
+// simplifyAvro keeps the attributes of a type or field that decoding needs. Registries accept
+// schemas that a strict parser rejects for the others, most often for an invalid default. A type
+// that is defined again, as by two references, becomes its name.
+func simplifyAvro(tree any, namespace string, defined map[string]bool) (_ any, err error) {
+	switch node := tree.(type) {
+	case []any:
+		for i := 0; i < len(node) && err == nil; i++ {
+			node[i], err = simplifyAvro(node[i], namespace, defined)
+		}
+	case map[string]any:
+		if kind := node["type"]; kind == "record" || kind == "error" || kind == "enum" || kind == "fixed" {
+			name, _ := node["name"].(string)
+			if own, ok := node["namespace"].(string); ok {
+				namespace = own
+			}
+			if name = fullAvroName(name, namespace); len(name) > nameBytesMax {
+				return nil, errNameTooLong
+			} else if defined[name] {
+				return name, nil
+			}
+			defined[name] = true
+			namespace = name[:max(strings.LastIndexByte(name, '.'), 0)]
+		}
+		kept := make(map[string]any)
+		for _, key := range []string{"name", "namespace", "symbols", "size", "logicalType", "precision", "scale"} {
+			if value := node[key]; value != nil {
+				kept[key] = value
+			}
+		}
+		for _, key := range []string{"type", "fields", "items", "values"} {
+			if value := node[key]; value != nil && err == nil {
+				kept[key], err = simplifyAvro(value, namespace, defined)
+			}
+		}
+		return kept, err
+	}
+	return tree, err
+}
+
+func fullAvroName(name, namespace string) string {
+	if namespace == "" || strings.Contains(name, ".") {
+		return name
+	}
+	return namespace + "." + name
+}
+
+// linkAvro converts a valid schema, in which a name may be used before its definition.
+func linkAvro(root *avro.SchemaNode) *avroType {
+	names := make(map[string]*avroType)
+	var uses []func()
+	var convert func(n *avro.SchemaNode, namespace string) *avroType
+	convert = func(n *avro.SchemaNode, namespace string) *avroType {
+		t := &avroType{kind: n.Type, logical: n.LogicalType, size: n.Size, scale: n.Scale}
+		switch n.Type {
+		case "null", "boolean", "int", "long", "float", "double", "bytes", "string":
+		case "array":
+			t.children = []*avroType{convert(n.Items, namespace)}
+		case "map":
+			t.children = []*avroType{convert(n.Values, namespace)}
+		case "union":
+			for i := range n.Branches {
+				t.children = append(t.children, convert(&n.Branches[i], namespace))
+			}
+		case "enum", "fixed":
+			names[fullAvroName(n.Name, n.Namespace)], t.names = t, n.Symbols
+		case "record", "error":
+			names[fullAvroName(n.Name, n.Namespace)] = t
+			for i := range n.Fields {
+				t.names = append(t.names, n.Fields[i].Name)
+				t.children = append(t.children, convert(&n.Fields[i].Type, n.Namespace))
+			}
+		default:
+			uses = append(uses, func() {
+				if target := cmp.Or(names[fullAvroName(n.Type, namespace)], names[n.Type]); target != nil {
+					*t = *target
+				}
+			})
+		}
+		return t
+	}
+	t := convert(root, "")
+	for _, resolve := range uses {
+		resolve()
+	}
+	return t
+}

@@ -1,0 +1,219 @@
+package schemaregistry
+
+import (
+	"container/list"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+)
+
+const (
+	cacheEntriesMax = 4096
+	// cacheTextBytesMax limits the sources of the cached schemas.
+	cacheTextBytesMax = 4 << 20
+	lookupsMax        = 64
+
+	// refreshInterval is the age at which a schema in use is fetched again, in the background. An ID
+	// changes its meaning only if the registry is replaced.
+	refreshInterval = 5 * time.Minute
+	// retryInterval is how long a failure or an outage is remembered.
+	retryInterval = 10 * time.Second
+	// probeWait is how long callers wait for a registry whose last lookup met an outage.
+	probeWait = 500 * time.Millisecond
+)
+
+var (
+	errBusy      = fmt.Errorf("%w: too many lookups are in flight", ErrUnavailable)
+	errThrottled = fmt.Errorf("%w: lookups are paused because many schema IDs were unknown or unusable", ErrUnavailable)
+)
+
+// entry is the result of an ID's last lookup.
+type entry struct {
+	id      int32
+	schema  *schema
+	err     error
+	expires time.Time
+}
+
+// lookup is a lookup in flight.
+type lookup struct {
+	// released is closed when callers should stop waiting, after the result has been set.
+	released chan struct{}
+	schema   *schema
+	err      error
+}
+
+// release gives the callers a result, unless they have one. The cache must be locked.
+func (l *lookup) release(s *schema, err error) {
+	if l.schema == nil && l.err == nil {
+		l.schema, l.err = s, err
+		close(l.released)
+	}
+}
+
+// failureBudget limits failed lookups to 5 per second and to a tenth of the time, after a burst of
+// 50 or of one second. Its value is the time at which the past failures are paid for.
+type failureBudget struct{ paid time.Time }
+
+func (b *failureBudget) allows(now time.Time) bool { return b.paid.Sub(now) < 10*time.Second }
+
+func (b *failureBudget) charge(now time.Time, took time.Duration) {
+	if b.paid.Before(now) {
+		b.paid = now
+	}
+	b.paid = b.paid.Add(max(10*took, 200*time.Millisecond))
+	if limit := now.Add(time.Minute); b.paid.After(limit) { // many slow lookups ended at once
+		b.paid = limit
+	}
+}
+
+// cache keeps the most recently used schemas and failures, and decides when to ask the registry.
+type cache struct {
+	load    func(context.Context, int32) (*schema, error)
+	now     func() time.Time
+	running context.Context // ends at close
+	stop    context.CancelFunc
+	loading sync.WaitGroup
+
+	mu        sync.Mutex
+	entries   map[int32]*list.Element
+	byUse     list.List // of *entry, the most recently used first
+	textBytes int
+	lookups   map[int32]*lookup
+
+	outage  error // of the last lookup, or nil
+	probeAt time.Time
+
+	// Binary data that begins with a zero byte yields endless IDs, which exhaust the first budget. A
+	// real ID differs from most of them in that it recurs, so an ID that is still in refused may use
+	// the second budget.
+	budget, recurringBudget failureBudget
+	refused                 [251]int32
+}
+
+func newCache(load func(context.Context, int32) (*schema, error), now func() time.Time) *cache {
+	c := &cache{load: load, now: now, entries: make(map[int32]*list.Element), lookups: make(map[int32]*lookup)}
+	c.running, c.stop = context.WithCancel(context.Background())
+	return c
+}
+
+func (c *cache) close() {
+	c.mu.Lock()
+	c.stop()
+	c.mu.Unlock()
+	c.loading.Wait()
+}
+
+func (c *cache) get(ctx context.Context, id int32) (*schema, error) {
+	s, l, err := c.find(id)
+	if l == nil {
+		return s, err
+	}
+	select {
+	case <-l.released:
+		return l.schema, l.err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// find returns a schema, a lookup to wait for, or an error.
+func (c *cache) find(id int32) (*schema, *lookup, error) {
+	now := c.now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if element := c.entries[id]; element != nil {
+		c.byUse.MoveToFront(element)
+		switch e := element.Value.(*entry); {
+		case now.Before(e.expires):
+			return e.schema, nil, e.err
+		case e.schema != nil:
+			_, _ = c.start(id, now) // if refused, a later call refreshes the schema
+			return e.schema, nil, nil
+		}
+	}
+	l, err := c.start(id, now)
+	return nil, l, err
+}
+
+// start returns the lookup of id, which it starts if necessary. The cache must be locked.
+func (c *cache) start(id int32, now time.Time) (*lookup, error) {
+	if l := c.lookups[id]; l != nil {
+		return l, nil
+	}
+	budget := &c.budget
+	switch {
+	case c.running.Err() != nil:
+		return nil, outageError{"the decoder is closed"}
+	case c.outage != nil && now.Before(c.probeAt):
+		return nil, c.outage
+	case len(c.lookups) == lookupsMax:
+		return nil, errBusy
+	case !budget.allows(now):
+		budget = &c.recurringBudget
+		slot := &c.refused[int(id)%len(c.refused)]
+		if *slot != id || !budget.allows(now) {
+			*slot = id
+			return nil, errThrottled
+		}
+	}
+	l := &lookup{released: make(chan struct{})}
+	c.lookups[id] = l
+	outage := c.outage
+	c.probeAt = now.Add(retryInterval)
+	c.loading.Go(func() {
+		if outage != nil {
+			defer time.AfterFunc(probeWait, func() {
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				l.release(nil, outage)
+			}).Stop()
+		}
+		s, err := c.load(c.running, id)
+		c.finish(id, s, err, budget, now)
+	})
+	return l, nil
+}
+
+func (c *cache) finish(id int32, s *schema, err error, budget *failureBudget, started time.Time) {
+	now := c.now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l := c.lookups[id]
+	delete(c.lookups, id)
+	if outage, ok := errors.AsType[outageError](err); ok {
+		c.outage, c.probeAt = outage, now.Add(retryInterval)
+		l.release(nil, outage)
+		return
+	}
+	c.outage = nil
+	e := &entry{id: id, schema: s, expires: now.Add(refreshInterval)}
+	if err != nil {
+		budget.charge(now, now.Sub(started))
+		e.err, e.expires = fmt.Errorf("schema %d: %w", id, err), now.Add(retryInterval)
+	}
+	if element := c.entries[id]; element != nil {
+		if old := c.remove(element); old.schema != nil && errors.Is(err, ErrUnavailable) {
+			e.schema, e.err = old.schema, nil
+		}
+	}
+	c.entries[id] = c.byUse.PushFront(e)
+	if e.schema != nil {
+		c.textBytes += e.schema.textBytes
+	}
+	for len(c.entries) > cacheEntriesMax || c.textBytes > cacheTextBytesMax {
+		c.remove(c.byUse.Back())
+	}
+	l.release(e.schema, e.err)
+}
+
+func (c *cache) remove(element *list.Element) *entry {
+	e := c.byUse.Remove(element).(*entry)
+	delete(c.entries, e.id)
+	if e.schema != nil {
+		c.textBytes -= e.schema.textBytes
+	}
+	return e
+}

@@ -1,0 +1,169 @@
+package schemaregistry
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/secret"
+)
+
+const (
+	requestTimeout = 3 * time.Second
+	// responseBytesMax leaves room for the escapes in a schema of schemaBytesMax.
+	responseBytesMax = 2 * schemaBytesMax
+)
+
+// outageError is a failure that a request for any other schema would have too.
+type outageError struct{ reason string }
+
+func (e outageError) Error() string { return ErrUnavailable.Error() + ": " + e.reason }
+func (outageError) Unwrap() error   { return ErrUnavailable }
+
+// document is a schema as the registry's REST API returns it.
+type document struct {
+	Schema     string      `json:"schema"`
+	Type       string      `json:"schemaType"` // empty for Avro
+	References []reference `json:"references"`
+}
+
+// reference names a schema that another one uses.
+type reference struct {
+	Name    string `json:"name"` // in Protobuf, the path of the import
+	Subject string `json:"subject"`
+	Version int32  `json:"version"`
+}
+
+// client calls the registry's REST API.
+type client struct {
+	http     *http.Client
+	base     string // without credentials
+	user     string
+	password secret.Value
+}
+
+// newClient validates the URL. Its errors quote no part of it, since a malformed URL can have its
+// password anywhere.
+func newClient(cfg Config) (*client, error) {
+	u, err := url.Parse(cfg.URL)
+	switch {
+	case err != nil || strings.Contains(u.Path, "@") || strings.ContainsAny(cfg.URL, "?#"):
+		return nil, errors.New("invalid URL: must be http[s]://[USER[:PASSWORD]@]HOST[:PORT][/PATH], with special characters percent-encoded")
+	case u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "":
+		return nil, errors.New("invalid URL: must begin with http:// or https:// and a host")
+	case strings.Contains(u.Host+u.Path, ","):
+		return nil, errors.New("invalid URL: must be one address, not a list")
+	case cfg.RootCAs != nil && u.Scheme != "https":
+		return nil, errors.New("a CA file needs an https URL")
+	}
+	c := &client{user: u.User.Username(), password: cfg.Password}
+	switch password, inURL := u.User.Password(); {
+	case !cfg.Password.IsEmpty() && (inURL || c.user == ""):
+		return nil, errors.New("a password file needs a URL with a user and no password, such as https://USER@HOST")
+	case inURL:
+		c.password = secret.New(password)
+	}
+	u.User = nil
+	c.base = strings.TrimRight(u.String(), "/")
+	if cfg.Transport == nil {
+		cfg.Transport = &http.Transport{
+			Proxy:           http.ProxyFromEnvironment,
+			TLSClientConfig: &tls.Config{RootCAs: cfg.RootCAs}, TLSHandshakeTimeout: requestTimeout,
+			MaxConnsPerHost: 16, IdleConnTimeout: 30 * time.Second, MaxResponseHeaderBytes: 64 << 10,
+		}
+	}
+	c.http = &http.Client{
+		Transport: cfg.Transport, Timeout: requestTimeout,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	return c, nil
+}
+
+func (c *client) byID(ctx context.Context, id int32) (document, error) {
+	return c.get(ctx, fmt.Sprintf("/schemas/ids/%d", id))
+}
+
+// byReference also finds a soft-deleted version, since old records still need it.
+func (c *client) byReference(ctx context.Context, r reference) (document, error) {
+	// A server would resolve a subject of dots as a relative path, even if it is escaped.
+	if r.Subject == "" || r.Subject == "." || r.Subject == ".." || len(r.Subject) > 2*nameBytesMax {
+		return document{}, errors.New("invalid subject")
+	}
+	return c.get(ctx, fmt.Sprintf("/subjects/%s/versions/%d?deleted=true", url.PathEscape(r.Subject), r.Version))
+}
+
+// get requests one schema. Its errors quote no response body, which could repeat the credentials.
+func (c *client) get(ctx context.Context, path string) (document, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base+path, nil)
+	if err != nil {
+		return document{}, outage(err)
+	}
+	request.Header.Set("Accept", "application/vnd.schemaregistry.v1+json, application/json")
+	if c.user != "" || !c.password.IsEmpty() {
+		request.SetBasicAuth(c.user, c.password.Reveal())
+	}
+	response, err := c.http.Do(request)
+	if err != nil {
+		return document{}, outage(err)
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(response.Body, responseBytesMax+1))
+	if err != nil {
+		return document{}, outage(err)
+	}
+	return parseResponse(response.StatusCode, body)
+}
+
+func parseResponse(status int, body []byte) (document, error) {
+	var parsed struct {
+		document
+		ErrorCode int `json:"error_code"`
+	}
+	// Each reference takes far more memory than its shortest form, so count them first.
+	var counted struct{ References []struct{} }
+	if len(body) > responseBytesMax {
+		return document{}, errSchemaTooLarge
+	} else if json.Unmarshal(body, &counted) != nil {
+		body = nil
+	} else if len(counted.References) > referencesMax {
+		return document{}, errTooManyReferences
+	}
+	valid := json.Unmarshal(body, &parsed) == nil
+	text := strings.TrimSpace(fmt.Sprintf("HTTP status %d %s", status, http.StatusText(status)))
+	switch {
+	case status == http.StatusOK && valid && parsed.Schema != "":
+		return parsed.document, nil
+	case status == http.StatusOK:
+		return document{}, fmt.Errorf("%w: the response is not a schema; check the registry's URL", ErrUnavailable)
+	case status == http.StatusNotFound && parsed.ErrorCode/100 == http.StatusNotFound:
+		return document{}, ErrUnknownSchema
+	case status == http.StatusNotFound:
+		return document{}, fmt.Errorf("%w: %s; check the registry's URL", ErrUnavailable, text)
+	case status == http.StatusUnauthorized:
+		return document{}, outageError{text + "; check the registry's user and password"}
+	case status/100 == 3:
+		return document{}, outageError{text + "; redirects are not followed"}
+	case status == http.StatusTooManyRequests || status > http.StatusInternalServerError:
+		return document{}, outageError{text}
+	}
+	return document{}, fmt.Errorf("%w: %s", ErrUnavailable, text) // may concern only this schema
+}
+
+// outage describes a failed request without its URL. It does not wrap err, so that a caller cannot
+// mistake a timeout for the end of its own context.
+func outage(err error) error {
+	if e, ok := errors.AsType[*url.Error](err); ok {
+		err = e.Err
+	}
+	if e, ok := err.(interface{ Timeout() bool }); ok && e.Timeout() {
+		return outageError{"the request timed out"}
+	}
+	return outageError{fmt.Sprintf("%.300s", err)}
+}

@@ -1,0 +1,126 @@
+// Package schemaregistry decodes keys and values in Confluent's wire format into JSON.
+//
+// The wire format is a zero byte, a schema ID of four bytes, and a payload in Avro, Protobuf or
+// JSON. Libraries parse the schemas. This package walks the payloads itself, because the libraries'
+// decoders build a whole value in memory before its size can be checked.
+//
+// Invariants:
+//
+//  1. Only the configured URL is asked. No redirect is followed, and no schema opens a file.
+//  2. No error contains the credentials.
+//  3. The time, memory and stack that a schema or a record takes are limited.
+//  4. An ID has at most one lookup in flight, and no caller's cancellation ends it.
+//  5. Failed lookups are rate-limited, so data that only resembles the wire format is cheap.
+//  6. There is no goroutine or connection before the first lookup.
+package schemaregistry
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/secret"
+)
+
+// The values of Decoded.Format.
+const (
+	FormatAvro     = "avro"
+	FormatProtobuf = "protobuf"
+	FormatJSON     = "json"
+)
+
+const headerBytes = 5
+
+var (
+	// ErrUnavailable means that the registry could not be asked. A later call may succeed.
+	ErrUnavailable = errors.New("schema registry unavailable")
+	// ErrUnknownSchema means that the registry has no schema with the ID. The data may be binary
+	// that only begins with a zero byte.
+	ErrUnknownSchema = errors.New("not found in the schema registry")
+)
+
+// Config configures a Decoder. Only URL is required.
+type Config struct {
+	// URL is the registry's http or https address. It may have a path, and a user and a password for
+	// Basic authentication.
+	URL string
+	// Password is the password of the URL's user, if the URL has none.
+	Password secret.Value
+	// RootCAs verify an https registry, or are nil for the system's.
+	RootCAs *x509.CertPool
+	// Transport replaces the network, and RootCAs with it.
+	Transport http.RoundTripper
+	// Now replaces the system's clock.
+	Now func() time.Time
+}
+
+// Decoded is a decoded key or value.
+type Decoded struct {
+	SchemaID int32
+	Format   string
+	// JSON is one compact value in valid UTF-8, of at most JSONBytesMax bytes. The caller owns it.
+	// Its numbers are exact, so they may not fit a float64. Bytes are in base64.
+	JSON []byte
+}
+
+// Decoder decodes with the schemas of one registry. It is safe for concurrent use. A nil Decoder
+// decodes nothing.
+type Decoder struct {
+	client *client
+	cache  *cache
+}
+
+// New returns a Decoder, or an error if the URL is invalid. It does not contact the registry.
+func New(cfg Config) (*Decoder, error) {
+	c, err := newClient(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if cfg.Now == nil {
+		cfg.Now = time.Now //nolint:forbidigo // the constructor's default
+	}
+	return &Decoder{client: c, cache: newCache(newLoader(c).load, cfg.Now)}, nil
+}
+
+// Close ends the lookups in flight and closes the connections. It is optional in a process that is
+// about to exit.
+func (d *Decoder) Close() {
+	if d != nil {
+		d.cache.close()
+		d.client.http.CloseIdleConnections()
+	}
+}
+
+// SchemaID returns the schema ID of data, and whether data is in the wire format. Registries count
+// from 1, so a small big-endian integer, which would have the ID 0, is not in the wire format.
+func SchemaID(data []byte) (id int32, ok bool) {
+	if len(data) < headerBytes || data[0] != 0 {
+		return 0, false
+	}
+	id = int32(binary.BigEndian.Uint32(data[1:]))
+	return id, id > 0
+}
+
+// Decode decodes a key or a value. It returns nil, nil if d is nil or data is not in the wire format.
+//
+// An error is that of ctx, wraps ErrUnavailable or ErrUnknownSchema, or says why the data cannot be
+// decoded. It is fit to show to a user, but may quote the schema.
+func (d *Decoder) Decode(ctx context.Context, data []byte) (*Decoded, error) {
+	id, ok := SchemaID(data)
+	if d == nil || !ok {
+		return nil, nil
+	}
+	s, err := d.cache.get(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	text, err := s.decode(data[headerBytes:])
+	if err != nil {
+		return nil, fmt.Errorf("cannot decode with %s schema %d: %w", s.format, id, err)
+	}
+	return &Decoded{SchemaID: id, Format: s.format, JSON: text}, nil
+}

@@ -1,0 +1,355 @@
+package schemaregistry
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+const (
+	// protobufFieldsMax limits the fields on the wire in one payload. A packed list counts as one.
+	protobufFieldsMax = 1 << 19
+	// protobufMergedBytesMax limits the copies that join the parts of messages.
+	protobufMergedBytesMax = JSONBytesMax
+)
+
+// wireField is one occurrence of a field in a message.
+type wireField struct {
+	number   protowire.Number
+	wireType protowire.Type
+	position int    // among the fields of the message
+	data     []byte // without its tag and length
+}
+
+// wireFields are the fields of a message, ordered by number and then by position.
+type wireFields []wireField
+
+// of returns the occurrences of one field.
+func (fields wireFields) of(number protowire.Number) wireFields {
+	start, _ := slices.BinarySearchFunc(fields, number, func(f wireField, n protowire.Number) int { return cmp.Compare(f.number, n) })
+	end := start
+	for end < len(fields) && fields[end].number == number {
+		end++
+	}
+	return fields[start:end]
+}
+
+// last returns the data that counts for a singular field, or nil.
+func (fields wireFields) last() []byte {
+	if len(fields) == 0 {
+		return nil
+	}
+	return fields[len(fields)-1].data
+}
+
+// protobufReader converts one Protobuf payload to JSON.
+type protobufReader struct {
+	writer
+	schema                         *protobufSchema
+	fields, mergedBytes, unwrapped int // counted against their limits
+}
+
+// decode reads the message indexes, which are the path to the payload's type in the file, and then
+// the message. An empty path stands for the first message.
+func (s *protobufSchema) decode(payload []byte) ([]byte, error) {
+	count, size := binary.Varint(payload)
+	if size <= 0 || count < 0 {
+		return nil, errors.New("invalid message indexes")
+	}
+	data, candidates := payload[size:], s.root.Messages()
+	var message protoreflect.MessageDescriptor
+	for range max(count, 1) {
+		var index int64
+		if count > 0 {
+			if index, size = binary.Varint(data); size <= 0 {
+				return nil, errors.New("invalid message indexes")
+			}
+			data = data[size:]
+		}
+		if message = messageAt(candidates, index); message == nil {
+			return nil, fmt.Errorf("message index %d is not in the schema", index)
+		}
+		candidates = message.Messages()
+	}
+	r := protobufReader{writer: newWriter(payload), schema: s}
+	r.message(message, data)
+	return r.result()
+}
+
+// messageAt returns a message by its index, or nil. The implicit entry types of maps do not count,
+// since the text of a schema does not have them.
+func messageAt(messages protoreflect.MessageDescriptors, index int64) protoreflect.MessageDescriptor {
+	for i := range messages.Len() {
+		if m := messages.Get(i); !m.IsMapEntry() {
+			if index == 0 {
+				return m
+			}
+			index--
+		}
+	}
+	return nil
+}
+
+// split returns the fields of a message, or nil after an error.
+func (r *protobufReader) split(data []byte) wireFields {
+	fields := make(wireFields, 0, min(len(data)/2, 8))
+	for len(data) > 0 {
+		if r.fields++; r.fields > protobufFieldsMax {
+			r.fail(fmt.Errorf("more than %d fields", protobufFieldsMax))
+			return nil
+		}
+		number, wireType, tagSize := protowire.ConsumeTag(data)
+		f, size := wireField{number: number, wireType: wireType, position: len(fields)}, tagSize
+		if tagSize >= 0 {
+			data = data[tagSize:]
+			f.data, size = consumeValue(number, wireType, data)
+		}
+		if size < 0 {
+			r.fail(errors.New("a field is malformed or cut short"))
+			return nil
+		}
+		fields, data = append(fields, f), data[size:]
+	}
+	slices.SortFunc(fields, func(a, b wireField) int { return cmp.Or(cmp.Compare(a.number, b.number), a.position-b.position) })
+	return fields
+}
+
+// consumeValue returns the content of the value that begins data, and the value's size, which is
+// negative if it is malformed.
+func consumeValue(number protowire.Number, wireType protowire.Type, data []byte) ([]byte, int) {
+	switch wireType {
+	case protowire.BytesType:
+		return protowire.ConsumeBytes(data)
+	case protowire.StartGroupType:
+		return protowire.ConsumeGroup(number, data)
+	}
+	size := protowire.ConsumeFieldValue(number, wireType, data)
+	return data[:max(size, 0)], size
+}
+
+func (r *protobufReader) message(m protoreflect.MessageDescriptor, data []byte) {
+	fields := r.split(data)
+	if r.wellKnown(m, fields) {
+		return
+	}
+	r.open('{')
+	declared, chosen := m.Fields(), r.choose(m, fields)
+	for i := 0; i < declared.Len() && r.ok(); i++ {
+		f := declared.Get(i)
+		if oneof := f.ContainingOneof(); oneof != nil && !oneof.IsSynthetic() && chosen[oneof].number != f.Number() {
+			r.limit-- // writes nothing, but is work
+			continue
+		}
+		r.key(string(f.Name()))
+		r.field(f, fields.of(f.Number()))
+	}
+	for len(fields) > 0 && r.ok() {
+		same := fields.of(fields[0].number)
+		if fields = fields[len(same):]; declared.ByNumber(same[0].number) == nil {
+			r.unknown(same)
+		}
+	}
+	r.close('}')
+}
+
+// choose returns the member of each oneof that is set, which is the last one on the wire.
+func (r *protobufReader) choose(m protoreflect.MessageDescriptor, fields wireFields) map[protoreflect.OneofDescriptor]wireField {
+	if m.Oneofs().Len() == 0 {
+		return nil
+	}
+	chosen := make(map[protoreflect.OneofDescriptor]wireField)
+	for _, w := range fields {
+		if f := m.Fields().ByNumber(w.number); f != nil && f.ContainingOneof() != nil && w.position >= chosen[f.ContainingOneof()].position {
+			chosen[f.ContainingOneof()] = w
+		}
+	}
+	return chosen
+}
+
+// unknown writes an extension or a field that the schema lacks, as "#7": [its raw values].
+func (r *protobufReader) unknown(values wireFields) {
+	r.key(fmt.Sprint("#", values[0].number))
+	r.open('[')
+	for i := 0; i < len(values) && r.ok(); i++ {
+		r.next()
+		if v := values[i]; v.wireType == protowire.BytesType || v.wireType == protowire.StartGroupType {
+			r.bytes(v.data)
+		} else {
+			r.uint(bitsOf(v.wireType, v.data))
+		}
+	}
+	r.close(']')
+}
+
+// field writes the value of a field from all its occurrences.
+func (r *protobufReader) field(f protoreflect.FieldDescriptor, values wireFields) {
+	switch {
+	case !r.check(f, values):
+	case f.IsMap():
+		r.entries(f, values)
+	case f.IsList():
+		r.list(f, values)
+	case len(values) == 0 && (f.HasPresence() && !f.ContainingMessage().IsMapEntry() || f.Kind() == 0):
+		r.raw("null")
+	case f.Message() != nil:
+		r.message(f.Message(), r.merge(values))
+	default:
+		r.scalar(f, values.last())
+	}
+}
+
+// check reports whether the values have the wire type of the field, and there is no earlier error.
+func (r *protobufReader) check(f protoreflect.FieldDescriptor, values wireFields) bool {
+	for _, v := range values {
+		switch {
+		case f.Kind() == 0:
+			r.fail(fmt.Errorf("type %.100q is not defined; the schema lacks a reference", strings.TrimPrefix(string(f.Message().FullName()), "*.")))
+		case v.wireType == wireTypeOf(f.Kind()):
+		case v.wireType == protowire.BytesType && f.IsList(): // packed
+		case v.wireType == protowire.StartGroupType && f.Message() != nil:
+		default:
+			r.fail(fmt.Errorf("field %.100q has the wrong wire type", f.Name()))
+		}
+		if r.err != nil {
+			break
+		}
+	}
+	return r.ok()
+}
+
+// merge joins the occurrences of a singular message, which is how Protobuf defines their merging.
+func (r *protobufReader) merge(values wireFields) (data []byte) {
+	if len(values) <= 1 {
+		return values.last()
+	}
+	for _, v := range values {
+		if r.mergedBytes += len(v.data); r.mergedBytes > protobufMergedBytesMax {
+			r.fail(fmt.Errorf("split messages are above the limit of %d bytes", protobufMergedBytesMax))
+			return nil
+		}
+		data = append(data, v.data...)
+	}
+	return data
+}
+
+func (r *protobufReader) list(f protoreflect.FieldDescriptor, values wireFields) {
+	r.open('[')
+	wireType := wireTypeOf(f.Kind())
+	for i := 0; i < len(values) && r.ok(); i++ {
+		switch data := values[i].data; {
+		case f.Message() != nil:
+			r.next()
+			r.message(f.Message(), data)
+		case wireType == protowire.BytesType:
+			r.next()
+			r.scalar(f, data)
+		default: // one number, or many if they are packed
+			for len(data) > 0 && r.ok() {
+				element, size := consumeValue(f.Number(), wireType, data)
+				if size < 0 {
+					r.fail(errTruncated)
+					return
+				}
+				r.next()
+				r.scalar(f, element)
+				data = data[size:]
+			}
+		}
+	}
+	r.close(']')
+}
+
+// entries writes a map in the order of the wire. Of the entries with one key, the last counts.
+func (r *protobufReader) entries(f protoreflect.FieldDescriptor, values wireFields) {
+	r.open('{')
+	keys, contents, last := make([]string, len(values)), make([]wireFields, len(values)), make(map[string]int)
+	for i := 0; i < len(values) && r.ok(); i++ {
+		entry, start := r.split(values[i].data), len(r.out)
+		r.field(f.MapKey(), entry.of(1))
+		keys[i], contents[i], r.out = string(r.out[start:]), entry.of(2), r.out[:start]
+		last[keys[i]] = i
+	}
+	for i := 0; i < len(values) && r.ok(); i++ {
+		if last[keys[i]] != i {
+			continue
+		}
+		if f.MapKey().Kind() == protoreflect.StringKind {
+			r.next()
+			r.raw(keys[i])
+			r.raw(":")
+		} else {
+			r.key(keys[i])
+		}
+		r.field(f.MapValue(), contents[i])
+	}
+	r.close('}')
+}
+
+// scalar writes a value that is not a message. Nil data stands for the type's default.
+func (r *protobufReader) scalar(f protoreflect.FieldDescriptor, data []byte) {
+	switch n := bitsOf(wireTypeOf(f.Kind()), data); f.Kind() {
+	case protoreflect.StringKind:
+		r.string(data)
+	case protoreflect.BytesKind:
+		r.bytes(data)
+	case protoreflect.BoolKind:
+		r.bool(n != 0)
+	case protoreflect.Int32Kind, protoreflect.Sfixed32Kind:
+		r.int(int64(int32(n)))
+	case protoreflect.Int64Kind, protoreflect.Sfixed64Kind:
+		r.int(int64(n))
+	case protoreflect.Uint32Kind, protoreflect.Fixed32Kind:
+		r.uint(uint64(uint32(n)))
+	case protoreflect.Uint64Kind, protoreflect.Fixed64Kind:
+		r.uint(n)
+	case protoreflect.Sint32Kind:
+		r.int(protowire.DecodeZigZag(uint64(uint32(n))))
+	case protoreflect.Sint64Kind:
+		r.int(protowire.DecodeZigZag(n))
+	case protoreflect.FloatKind:
+		r.float(float64(math.Float32frombits(uint32(n))), 32)
+	case protoreflect.DoubleKind:
+		r.float(math.Float64frombits(n), 64)
+	case protoreflect.EnumKind:
+		if f.Enum().FullName() == "google.protobuf.NullValue" {
+			r.raw("null")
+		} else if v := f.Enum().Values().ByNumber(protoreflect.EnumNumber(n)); v != nil {
+			r.string([]byte(v.Name()))
+		} else {
+			r.int(int64(int32(n)))
+		}
+	}
+}
+
+func wireTypeOf(kind protoreflect.Kind) protowire.Type {
+	switch kind {
+	case protoreflect.StringKind, protoreflect.BytesKind, protoreflect.MessageKind, protoreflect.GroupKind:
+		return protowire.BytesType
+	case protoreflect.Fixed32Kind, protoreflect.Sfixed32Kind, protoreflect.FloatKind:
+		return protowire.Fixed32Type
+	case protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind, protoreflect.DoubleKind:
+		return protowire.Fixed64Type
+	}
+	return protowire.VarintType
+}
+
+// bitsOf returns the number in data, or 0 if there is none.
+func bitsOf(wireType protowire.Type, data []byte) (n uint64) {
+	switch wireType {
+	case protowire.VarintType:
+		n, _ = protowire.ConsumeVarint(data)
+	case protowire.Fixed32Type:
+		n32, _ := protowire.ConsumeFixed32(data)
+		n = uint64(n32)
+	case protowire.Fixed64Type:
+		n, _ = protowire.ConsumeFixed64(data)
+	}
+	return n
+}
