@@ -66,7 +66,12 @@ function list({ nodes, settings }) {
                 h("small.optional", {}, s.documentation),
               ],
             },
-            { title: "Value and source", class: "value", cell: (s) => values(s, nodes) },
+            {
+              title: "Value and source",
+              class: "value",
+              hint: "A value set at start is from a flag, a variable or the file, or was derived by the node",
+              cell: (s) => values(s, nodes),
+            },
           ],
           shown,
           (s) => s.name,
