@@ -13,13 +13,15 @@
 package recordfilter
 
 import (
-	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
 const (
@@ -75,19 +77,16 @@ func (s Spec) check() error {
 	return nil
 }
 
-// Decoder returns data as JSON, or nil if it is not in the wire format.
-type Decoder func(ctx context.Context, data []byte) ([]byte, error)
-
 // Filter matches records against a Spec. It is safe for concurrent use.
 type Filter struct {
 	spec    Spec
 	text    needle
-	decoder Decoder
+	decoder *schemaregistry.Decoder
 }
 
 // New returns a filter that keeps the slices of spec. decoder may be nil. An error describes an
 // invalid condition, and is meant for the user.
-func New(spec Spec, decoder Decoder) (*Filter, error) {
+func New(spec Spec, decoder *schemaregistry.Decoder) (*Filter, error) {
 	if err := spec.check(); err != nil {
 		return nil, err
 	}
@@ -97,7 +96,8 @@ func New(spec Spec, decoder Decoder) (*Filter, error) {
 // Match reports whether a record satisfies all conditions. headers may be nil.
 //
 // An error means that the record could not be examined, and may match: its key or value could not
-// be decoded, or is JSON that is nested too deeply. It wraps the decoder's errors.
+// be decoded, or is JSON that is nested too deeply. It wraps the decoder's errors, such as
+// schemaregistry.ErrUnavailable.
 func (f *Filter) Match(ctx context.Context, key, value []byte, headers iter.Seq2[[]byte, []byte]) (bool, error) {
 	m := matchers.Get().(*matcher)
 	m.filter, m.key, m.value = f, f.newPart(key), f.newPart(value)
@@ -143,22 +143,23 @@ func verdictOf(holds bool) verdict {
 // part is a record's key or value.
 type part struct {
 	data    []byte
-	encoded bool  // data may be in the wire format, and has not been given to the decoder yet
+	encoded bool  // data is in the wire format, and has not been given to the decoder yet
 	decoded bool  // data is the decoder's JSON
 	err     error // why data could not be examined
 }
 
 func (f *Filter) newPart(data []byte) part {
-	return part{data: data, encoded: f.decoder != nil && len(data) > 0 && data[0] == 0}
+	_, framed := schemaregistry.SchemaID(data)
+	return part{data: data, encoded: framed && f.decoder != nil}
 }
 
-func (p *part) decode(ctx context.Context, decoder Decoder, name string) {
+func (p *part) decode(ctx context.Context, decoder *schemaregistry.Decoder, name string) {
 	p.encoded = false
-	decoded, err := decoder(ctx, p.data)
+	decoded, err := decoder.Decode(ctx, p.data)
 	if err != nil {
 		p.err = fmt.Errorf("decode %s: %w", name, err)
 	} else if decoded != nil {
-		p.data, p.decoded = decoded, true
+		p.data, p.decoded = decoded.JSON, true
 	}
 }
 
@@ -222,7 +223,7 @@ func (m *matcher) evaluate() verdict {
 
 func (m *matcher) matchKey() verdict {
 	want, key := m.filter.spec.Key, &m.key
-	if want == nil || key.data != nil && string(key.data) == *want || key.decoded && m.window.equal(bytes.TrimSpace(key.data), *want) {
+	if want == nil || key.data != nil && string(key.data) == *want || key.decoded && m.window.equal(key.data, *want) {
 		return yes
 	}
 	return key.miss()
@@ -250,9 +251,10 @@ func (m *matcher) matchFields() verdict {
 	return unknown
 }
 
-// failure returns why the verdict is unknown.
+// failure returns why the verdict is unknown. An unavailable registry takes precedence, because the
+// caller may want to retry or stop.
 func (m *matcher) failure() error {
-	if m.value.err == nil {
+	if m.value.err == nil || errors.Is(m.key.err, schemaregistry.ErrUnavailable) {
 		return m.key.err
 	}
 	return m.value.err

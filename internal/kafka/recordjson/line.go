@@ -1,14 +1,14 @@
 package recordjson
 
 import (
-	"bytes"
-	"encoding/json"
+	"context"
 	"fmt"
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
 // Line is a record as `oncemq consume --json` prints it, with the field names of kcat -J. Key and
@@ -51,29 +51,35 @@ func (l *Line) Append(dst []byte) []byte {
 
 // Decoded is a key or value in a schema registry's wire format. It has either JSON or Error.
 type Decoded struct {
-	SchemaID int32  `json:"schema_id,omitempty"` // the schema's ID in the registry
-	Format   string `json:"format,omitempty"`    // avro, protobuf or json
-	JSON     Text   `json:"json,omitempty"`      // the data as a JSON value
-	Error    string `json:"error,omitempty"`     // why the data could not be decoded
+	SchemaID int32  `json:"schema_id"`        // the schema's ID in the registry
+	Format   string `json:"format,omitempty"` // avro, protobuf or json
+	JSON     Text   `json:"json,omitempty"`   // the data as a JSON value
+	Error    string `json:"error,omitempty"`  // why the data could not be decoded
+}
+
+// Decode decodes a key or value. It returns nil, nil if decoder is nil or data is not in the wire
+// format. With an error, which is that of the decoder, it returns a Decoded that describes it.
+func Decode(ctx context.Context, decoder *schemaregistry.Decoder, data []byte) (*Decoded, error) {
+	decoded, err := decoder.Decode(ctx, data)
+	if err != nil {
+		id, _ := schemaregistry.SchemaID(data)
+		return &Decoded{SchemaID: id, Error: err.Error()}, err
+	}
+	if decoded == nil {
+		return nil, nil
+	}
+	text := appendPrintable(make([]byte, 0, len(decoded.JSON)), decoded.JSON)
+	return &Decoded{SchemaID: decoded.SchemaID, Format: decoded.Format, JSON: text}, nil
 }
 
 // Text is valid JSON on one line, without characters that a terminal would act on or hide.
 type Text []byte
 
-// NewText returns the JSON value in text as a Text. An error means that text is not valid JSON.
-func NewText(text []byte) (Text, error) {
-	var compact bytes.Buffer
-	if err := json.Compact(&compact, text); err != nil {
-		return nil, err
-	}
-	return appendPrintable(make([]byte, 0, compact.Len()), compact.Bytes()), nil
-}
-
 // MarshalJSON implements json.Marshaler.
 func (t Text) MarshalJSON() ([]byte, error) { return t, nil }
 
 // appendPrintable appends compact JSON with an escape for each character that is not graphic, such
-// as a C1 control or a bidirectional override. Invalid UTF-8 becomes U+FFFD, as in a JSON decoder.
+// as a C1 control or a bidirectional override.
 func appendPrintable(dst, compact []byte) []byte {
 	for len(compact) > 0 {
 		plain := 0

@@ -1,5 +1,5 @@
-// Package recordjson has the JSON forms of a record's keys, values and headers, which the commands
-// and the HTTP API share.
+// Package recordjson has the JSON forms of a record and of its keys, values and headers, which the
+// commands and the HTTP API share.
 //
 // Invariants:
 //
