@@ -17,7 +17,11 @@ import (
 	"io"
 	"net/http"
 	"net/http/pprof"
+	"os"
+	"strings"
 	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/base/secret"
 )
 
 // symbolBytesMax limits the addresses to look up, whose names pprof collects in memory.
@@ -39,12 +43,23 @@ func Handler(ready func() error, metrics *Metrics, profiles bool) http.Handler {
 	mux.Handle("GET /metrics", metrics.handler())
 	if profiles {
 		mux.HandleFunc("/debug/pprof/", pprof.Index)
-		mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
+		mux.HandleFunc("/debug/pprof/cmdline", writeCommandLine)
 		mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
 		mux.Handle("/debug/pprof/symbol", http.MaxBytesHandler(http.HandlerFunc(pprof.Symbol), symbolBytesMax))
 		mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
 	}
 	return mux
+}
+
+// writeCommandLine is pprof.Cmdline without the passwords that URLs may have.
+func writeCommandLine(w http.ResponseWriter, _ *http.Request) {
+	var arguments []string
+	for _, argument := range os.Args {
+		arguments = append(arguments, secret.HideInURL(argument))
+	}
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	_, _ = io.WriteString(w, strings.Join(arguments, "\x00")) // the client has gone
 }
 
 func writeHealth(w http.ResponseWriter, reason error) {

@@ -25,8 +25,9 @@ const (
 )
 
 var (
-	errBusy      = fmt.Errorf("%w: too many lookups are in flight", ErrUnavailable)
-	errThrottled = fmt.Errorf("%w: lookups are paused because many schema IDs were unknown or unusable", ErrUnavailable)
+	errBusy = fmt.Errorf("%w: too many lookups are in flight", ErrUnavailable)
+	// errThrottled does not wrap ErrUnavailable: its cause is the data, and callers should go on.
+	errThrottled = errors.New("the schema was not looked up, because many schema IDs in a row were unknown or unusable")
 )
 
 // entry is the result of an ID's last lookup.
