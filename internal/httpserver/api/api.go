@@ -169,6 +169,7 @@ func routes() []route {
 		withClient(transactionRoutes()),
 		withClient(topicRoutes()),
 		recordRoutes(),
+		searchRoutes(),
 	)
 }
 

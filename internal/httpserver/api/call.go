@@ -99,7 +99,8 @@ func (c *call) partial() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(c.ctx, partialTimeout)
 }
 
-// parseQuery rejects parameters that are not allowed or given twice.
+// parseQuery rejects parameters that are not allowed or given twice. Only the conditions of a search
+// may repeat.
 func parseQuery(raw string, allowed []string) (url.Values, error) {
 	query, err := url.ParseQuery(raw)
 	if err != nil {
@@ -109,7 +110,7 @@ func parseQuery(raw string, allowed []string) (url.Values, error) {
 		if !slices.Contains(allowed, name) {
 			return nil, badRequest("unknown parameter %.100q", name)
 		}
-		if len(values) > 1 {
+		if len(values) > 1 && name != "header" && name != "field" {
 			return nil, badRequest("parameter %s is given more than once", name)
 		}
 	}

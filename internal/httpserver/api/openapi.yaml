@@ -293,6 +293,61 @@ paths:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ProducedRecord"}}}}
         default: {$ref: "#/components/responses/Error"}
 
+  /v1/topics/{topic}/search:
+    parameters:
+      - $ref: "#/components/parameters/topic"
+    get:
+      operationId: searchRecords
+      summary: Search records by key, header, text or JSON field
+      description: |
+        One request searches for about a second, or until it has `limit` matches. Repeat it with the
+        same parameters and the new `cursor` until that is null, even after a response without
+        records. To cancel, stop asking. All conditions must hold. Keys and values in the schema
+        registry's wire format are matched as decoded.
+
+        The first request fixes relative times, the set of partitions and their ends. A partition
+        beyond the first 256, or one whose leader is down, ends where it does when the search gets
+        to it.
+
+        A partition that cannot be searched now keeps its position and is named in `delays`. If only
+        such partitions are left, the response is 503 `SEARCH_STALLED`, and the cursor stays valid.
+      parameters:
+        - $ref: "#/components/parameters/searchKey"
+        - $ref: "#/components/parameters/searchHeader"
+        - $ref: "#/components/parameters/searchText"
+        - $ref: "#/components/parameters/searchField"
+        - $ref: "#/components/parameters/partitionFilter"
+        - $ref: "#/components/parameters/searchFrom"
+        - $ref: "#/components/parameters/searchTo"
+        - $ref: "#/components/parameters/isolationLevel"
+        - $ref: "#/components/parameters/limit"
+        - {name: cursor, in: query, description: Continue after an earlier response. Only `limit` may differ., schema: {type: string}}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/SearchPage"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/search/download:
+    parameters:
+      - $ref: "#/components/parameters/topic"
+    get:
+      operationId: downloadMatches
+      summary: All matches of a search, whole, as JSON Lines
+      description: |
+        Each line is a record as `oncemq consume --json` prints it. If a part of the range could not
+        be examined, the last line is `{"unexamined": N, "warnings": [...]}` instead. If the search
+        fails midway, the last line is an Error and the connection is closed before the body has
+        ended, so that curl and browsers report a failure.
+      parameters:
+        - $ref: "#/components/parameters/searchKey"
+        - $ref: "#/components/parameters/searchHeader"
+        - $ref: "#/components/parameters/searchText"
+        - $ref: "#/components/parameters/searchField"
+        - $ref: "#/components/parameters/partitionFilter"
+        - $ref: "#/components/parameters/searchFrom"
+        - $ref: "#/components/parameters/searchTo"
+        - $ref: "#/components/parameters/isolationLevel"
+      responses:
+        "200": {description: OK, content: {application/x-ndjson: {schema: {type: string, format: binary}}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/partitions/{partition}/records/{offset}/value:
     get:
       operationId: getRecordValue
@@ -317,6 +372,24 @@ components:
     search: {name: search, in: query, description: "Part of the name, in any case.", schema: {type: string}}
     topic: {name: topic, in: path, required: true, schema: {type: string}}
     partitionFilter: {name: partition, in: query, description: Only this partition., schema: {type: integer, minimum: 0}}
+    searchKey: {name: key, in: query, description: The whole key., allowEmptyValue: true, schema: {type: string}}
+    searchHeader: {name: header, in: query, description: "`NAME` or `NAME=VALUE`. It may be repeated.", schema: {type: array, maxItems: 32, items: {type: string}}}
+    searchText: {name: text, in: query, description: "A case-sensitive part of the key, the value or a header's value.", schema: {type: string}}
+    searchField:
+      name: field
+      in: query
+      description: '`PATH=VALUE` in a JSON value, such as `customer.id=7`, which matches 7 and "7", also within arrays. It may be repeated.'
+      schema: {type: array, maxItems: 32, items: {type: string}}
+    searchFrom:
+      name: from
+      in: query
+      description: The start of the range, by default `start`. A time is compared with the timestamp of each record. `-N` counts in up to 256 partitions together.
+      schema: {$ref: "#/components/schemas/Position"}
+    searchTo:
+      name: to
+      in: query
+      description: The exclusive end of the range, by default `end`. With a time, the partitions are still read to their ends, because timestamps can be in any order.
+      schema: {$ref: "#/components/schemas/Position"}
     isolationLevel:
       name: isolation_level
       in: query
@@ -895,6 +968,23 @@ components:
         cursor: {type: string, description: Pass it as `cursor` to read the next page.}
         more: {type: boolean, description: Whether the log continues after the cursor. A page can end before `limit`.}
         warnings: {$ref: "#/components/schemas/Warnings"}
+    SearchPage:
+      type: object
+      required: [records, cursor, progress, scanned_bytes, unexamined]
+      properties:
+        records: {type: array, items: {$ref: "#/components/schemas/Record"}, description: "This request's matches, by partition and offset."}
+        cursor: {type: string, nullable: true, description: Null once the search has finished.}
+        progress: {$ref: "#/components/schemas/SearchProgress"}
+        scanned_bytes: {type: integer, format: int64, description: The uncompressed bytes that this request has read.}
+        unexamined: {type: integer, format: int64, description: "The records that this request could not decode, and that might match."}
+        warnings: {type: array, items: {type: string}, description: "What this request has left out for good, such as deleted records or an open transaction. Later responses do not repeat it."}
+        delays: {type: array, items: {type: string}, description: "What this request has left for a later one, such as a partition without a leader."}
+    SearchProgress:
+      type: object
+      required: [searched_offsets, total_offsets]
+      properties:
+        searched_offsets: {type: integer, format: int64, description: In all requests so far.}
+        total_offsets: {type: integer, format: int64, description: An estimate until the search has got to every partition.}
     Record:
       type: object
       required: [partition, offset, ts, tstype, key, value, headers, key_bytes, value_bytes, truncated, producer_id, epoch, sequence, idempotency_key]

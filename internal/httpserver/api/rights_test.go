@@ -63,6 +63,8 @@ func routeCases(group string) []routeCase {
 		{route: "GET /v1/topics/{topic}/idempotency-keys", query: "?key=k", needs: onTopic(acl.Read), shows: `"offset":0`},
 		{route: "GET /v1/topics/{topic}/conflicts", needs: onTopic(acl.Read), shows: `"conflicts":[`},
 		{route: "GET /v1/topics/{topic}/records", needs: onTopic(acl.Read), shows: hiddenValue},
+		{route: "GET /v1/topics/{topic}/search", query: "?text=hidden", needs: onTopic(acl.Read), shows: hiddenValue},
+		{route: "GET /v1/topics/{topic}/search/download", query: "?text=hidden", needs: onTopic(acl.Read), shows: hiddenValue},
 		{route: "GET /v1/topics/{topic}/partitions/{partition}/records/{offset}/value", needs: onTopic(acl.Read), shows: hiddenValue},
 		{route: "POST /v1/topics/{topic}/records", body: `{"value":"new"}`, needs: onTopic(acl.Write), shows: `"offset":1`},
 		{route: "POST /v1/groups/{group}/reset", body: `{"topic":"{topic}","to":"start","execute":true}`,
