@@ -70,7 +70,7 @@ linters:
             - "**/internal/{server/fetch/session,adminclient/offsetspec,cli/recordfmt}/**"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
-            - "!**/internal/kafka/clientsecurity/**"
+            - "!**/internal/kafka/{clientsecurity,schemaregistry}/**"
             - "!**/vfs/{cache,errors,os,os_linux,os_darwin,owner}.go"
           deny:
             - { pkg: os, desc: files come in as a vfs.FS }
@@ -127,6 +127,6 @@ linters:
       - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools/(verify|bench|localcluster)|broker))/|^internal/cli/cmdutil/env\.go'
         linters: [forbidigo]
         text: comes in through the constructor
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/(clientsecurity|keylookup)|testutil|tools|broker|cli|server|httpserver|adminclient|security/(audit|oauth)|coordination|consumergroup/coordinator|transaction/txncalls|cluster/(admin|bootstrap|cleanerpool|deadletter|keycalls|metaclient|node|producerids|transport)))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/(clientsecurity|keylookup|schemaregistry)|testutil|tools|broker|cli|server|httpserver|adminclient|security/(audit|oauth)|coordination|consumergroup/coordinator|transaction/txncalls|cluster/(admin|bootstrap|cleanerpool|deadletter|keycalls|metaclient|node|producerids|transport)))/'
         linters: [forbidigo]
         text: the core has no timers

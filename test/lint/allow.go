@@ -17,6 +17,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/cluster/metadata/producer_ids.go", "any connection takes an ID in one atomic step"},
 	{"concurrency", "internal/kafka/keylookup/keylookup.go", "a client, which asks all leaders at once"},
 	{"concurrency", "internal/kafka/recordfilter/filter.go", "concurrent searches share a pool, which changes no result"},
+	{"concurrency", "internal/kafka/schemaregistry/cache.go", "a client, whose callers share each lookup"},
 	{"concurrency", "internal/replication/keyrules/rewrite.go", "concurrent jobs share a pool of codecs"},
 	{"concurrency", "internal/replication/keyrules/scheme.go", "all connections share a pool of hashers"},
 	{"concurrency", "internal/replication/partition/clean.go", "Close interrupts a pass on a cleaner's goroutine"},

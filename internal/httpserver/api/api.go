@@ -29,6 +29,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/turns"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -70,6 +71,8 @@ type Config struct {
 	MemoryBytes int64
 	// Decompressors, if set, makes reads of large batches take turns with the rest of the broker.
 	Decompressors *request.Decompressors
+	// Schemas decodes keys and values, or is nil if the broker has no schema registry.
+	Schemas *schemaregistry.Decoder
 
 	Now func() time.Time
 }
