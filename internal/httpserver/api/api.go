@@ -85,11 +85,10 @@ type API struct {
 	records   *recordio.Store
 	produce   *producePools
 	downloads *turns.Queue[Owner]
-	// These count bytes. A holder of either kind of body may wait for decoding, but never the other
-	// way around.
-	smallBodies, largeBodies, decoding *turns.Queue[Owner]
 	// largeRecords counts the bytes of consumed records that exceed a page.
 	largeRecords *turns.Queue[Owner]
+	// These count bytes. A call takes its turns in this order, so no two calls wait for each other.
+	smallBodies, largeBodies, batches, decoding *turns.Queue[Owner]
 
 	running context.Context // ends at Close
 	stop    context.CancelFunc
@@ -101,8 +100,9 @@ func New(cfg Config) *API {
 	a := &API{
 		cfg: cfg, clients: newPool(cfg), produce: &producePools{cfg: cfg, byNode: make(map[int32]*pool)},
 		records: recordio.New(cfg.NodeID, 5*eighth, cfg.Decompressors, cfg.Node.Batching, cfg.Now), downloads: turns.New[Owner](downloadsMax),
-		smallBodies: turns.New[Owner](eighth), largeBodies: turns.New[Owner](eighth), decoding: turns.New[Owner](eighth),
 		largeRecords: turns.New[Owner](eighth),
+		smallBodies:  turns.New[Owner](eighth / 2), largeBodies: turns.New[Owner](eighth),
+		batches: turns.New[Owner](eighth), decoding: turns.New[Owner](eighth / 2),
 	}
 	a.mux = sync.OnceValue(a.newMux)
 	a.running, a.stop = context.WithCancel(context.Background())
