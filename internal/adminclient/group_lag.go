@@ -145,3 +145,21 @@ func (g *Group) SetLag(starts, ends Results[TopicPartition, int64]) {
 func (g *Group) HasCommitted() bool {
 	return slices.ContainsFunc(g.Partitions, func(r GroupPartition) bool { return r.Committed != nil })
 }
+
+// LagByTopic returns the lag in each topic for which the group has committed an offset. A lag is
+// nil if any part of it is unknown.
+func (g *Group) LagByTopic() map[string]*int64 {
+	lags := make(map[string]*int64)
+	for _, p := range g.Partitions {
+		switch sum, seen := lags[p.Topic]; {
+		case p.Committed == nil:
+		case p.Lag == nil:
+			lags[p.Topic] = nil
+		case !seen:
+			lags[p.Topic] = new(*p.Lag)
+		case sum != nil:
+			*sum += *p.Lag
+		}
+	}
+	return lags
+}

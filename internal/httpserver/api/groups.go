@@ -1,13 +1,11 @@
 package api
 
 import (
-	"context"
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
 	"net/http"
-	"slices"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -15,13 +13,11 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
-// groupsAtOnce limits the consumer groups whose members and offsets a list holds in memory.
-const groupsAtOnce = 25
-
 func groupRoutes() []route {
 	return []route{
-		{http.MethodGet, "/v1/groups", []string{"search", "offset", "limit"}, withOwnClient(listGroups)},
+		{http.MethodGet, "/v1/groups", []string{"search", "topic", "sort", "offset", "limit"}, withOwnClient(listGroups)},
 		{http.MethodGet, "/v1/groups/{group}", []string{"group", "offset", "limit", "member_offset"}, withOwnClient(getGroup)},
+		{http.MethodDelete, "/v1/groups/{group}", []string{"group"}, withOwnClient(deleteGroup)},
 		{http.MethodPost, "/v1/groups/{group}/reset", []string{"group"}, withOwnClient(resetGroup)},
 	}
 }
@@ -50,57 +46,6 @@ func withOwnClient(handle func(*call) (any, error)) func(*call) (any, error) {
 	}
 }
 
-type listedGroup struct {
-	adminclient.ListedGroup
-	Lag    *int64 `json:"lag"`
-	Missed *int64 `json:"missed"`
-}
-
-// listGroups gets the names of all groups, but members and lag only for the page.
-func listGroups(c *call) (any, error) {
-	p, err := c.page()
-	if err != nil {
-		return nil, err
-	}
-	var missing adminclient.Failures
-	admin := c.admin()
-	leaders := admin.Leaders(c.api.cfg.Now)
-	leaders.SkipLeaderless = true
-	search := strings.ToLower(c.query.Get("search"))
-	all := slices.DeleteFunc(leaders.ListGroups(c.ctx, nil, &missing), func(g adminclient.ListedGroup) bool {
-		return !strings.Contains(strings.ToLower(g.Group), search)
-	})
-	// An unreachable leader takes partialTimeout, once, and the other groups need time after that.
-	ctx, cancel := context.WithTimeout(c.ctx, 2*partialTimeout)
-	defer cancel()
-	listed := paged(p, all)
-	if len(listed) > 1 {
-		admin.LearnTopicIDs(ctx)
-	}
-	rows := make([]listedGroup, 0, len(listed))
-	for chunk := range slices.Chunk(listed, groupsAtOnce) {
-		described := admin.DescribeGroups(ctx, adminclient.ByCoordinator(chunk))
-		groups := make([]adminclient.Group, len(chunk))
-		for i, g := range chunk {
-			switch d := described[g.Group]; {
-			case d.Err == nil:
-				groups[i], chunk[i].Members = d.Value, new(len(d.Value.Members))
-			case !errors.Is(d.Err, adminclient.ErrNoGroup): // deleted since it was listed
-				missing.Add(d.Err, "describe group %.200q", g.Group)
-			}
-		}
-		leaders.AddLag(ctx, groups, metadata.CheckTopicName, &missing)
-		for i, g := range chunk {
-			rows = append(rows, listedGroup{g, groups[i].Lag, groups[i].Missed})
-		}
-	}
-	return struct {
-		Groups   []listedGroup `json:"groups"`
-		Total    int           `json:"total"`
-		Warnings []string      `json:"warnings,omitempty"`
-	}{rows, len(all), warnings(missing.Summary())}, nil
-}
-
 func getGroup(c *call) (any, error) {
 	name, nameErr := c.name("group")
 	partitions, pageErr := c.page()
@@ -111,7 +56,7 @@ func getGroup(c *call) (any, error) {
 	admin := c.admin()
 	described := admin.DescribeGroups(c.ctx, adminclient.GroupSet{adminclient.AnyCoordinator: {name}})[name]
 	if errors.Is(described.Err, adminclient.ErrNoGroup) {
-		return nil, newError(http.StatusNotFound, kerr.GroupIDNotFound.Message, "group %.200q does not exist", name)
+		return nil, noSuchGroup(name)
 	}
 	if described.Err != nil {
 		return nil, fmt.Errorf("describe group %.200q: %w", name, adminclient.Simplify(described.Err))
@@ -128,4 +73,28 @@ func getGroup(c *call) (any, error) {
 		Total       int      `json:"total"`
 		Warnings    []string `json:"warnings,omitempty"`
 	}{g, len(groups[0].Members), len(groups[0].Partitions), warnings(missing.Summary())}, nil
+}
+
+func noSuchGroup(name string) error {
+	return newError(http.StatusNotFound, kerr.GroupIDNotFound.Message, "group %.200q does not exist", name)
+}
+
+func deleteGroup(c *call) (any, error) {
+	name, err := c.name("group")
+	if err != nil {
+		return nil, err
+	}
+	// The client repeats the request while the coordinator loads or moves.
+	deleted, err := c.admin().Admin.DeleteGroup(c.ctx, name)
+	switch err = adminclient.Simplify(cmp.Or(err, deleted.Err)); {
+	case errors.Is(err, kerr.GroupIDNotFound):
+		return nil, noSuchGroup(name)
+	case errors.Is(err, kerr.NonEmptyGroup):
+		return nil, newError(http.StatusConflict, kerr.NonEmptyGroup.Message, "group %.200q has active members; stop them first", name)
+	case errors.Is(err, kerr.GroupAuthorizationFailed):
+		return nil, rejection(kerr.GroupAuthorizationFailed, "not authorized: deleting a group needs DELETE on the group")
+	case err != nil:
+		return nil, fmt.Errorf("group %.200q may or may not be deleted: %w", name, err)
+	}
+	return map[string]any{"group": name, "deleted": true}, nil
 }

@@ -8,7 +8,6 @@ import (
 	"math"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -17,7 +16,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/humanize"
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
@@ -26,7 +24,7 @@ import (
 // it, and a caller sees its own changes at once.
 func topicRoutes() []route {
 	return []route{
-		{http.MethodGet, "/v1/topics", []string{"search", "internal", "offset", "limit"}, listTopics},
+		{http.MethodGet, "/v1/topics", []string{"search", "internal", "activity", "sort", "offset", "limit"}, listTopics},
 		{http.MethodPost, "/v1/topics", nil, createTopic},
 		{http.MethodGet, "/v1/topics/{topic}", []string{"offset", "limit"}, getTopic},
 		{http.MethodDelete, "/v1/topics/{topic}", []string{"topic_id"}, deleteTopic},
@@ -36,94 +34,6 @@ func topicRoutes() []route {
 		{http.MethodGet, "/v1/topics/{topic}/idempotency-keys", []string{"key"}, lookUpKey},
 		{http.MethodGet, "/v1/topics/{topic}/conflicts", []string{"from", "since", "limit"}, listConflicts},
 	}
-}
-
-const cleanupPolicySetting = "cleanup.policy"
-
-type topicList struct {
-	Topics   []listedTopic `json:"topics"`
-	Total    int           `json:"total"`
-	Warnings []string      `json:"warnings,omitempty"`
-}
-
-type listedTopic struct {
-	Topic             string  `json:"topic"`
-	PartitionCount    int     `json:"partition_count"`
-	ReplicationFactor int     `json:"replication_factor"`
-	Leaderless        int     `json:"leaderless"`
-	UnderReplicated   int     `json:"under_replicated"`
-	Bytes             *int64  `json:"bytes"`
-	DedupBy           *string `json:"dedup_by"`
-	DedupScope        string  `json:"dedup_scope,omitempty"`
-	CleanupPolicy     *string `json:"cleanup_policy"`
-}
-
-func listTopics(c *call) (any, error) {
-	p, pageErr := c.page()
-	internal, err := c.boolParam("internal")
-	if err = cmp.Or(pageErr, err); err != nil {
-		return nil, err
-	}
-	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(c.ctx, c.local())
-	if err != nil {
-		return nil, fmt.Errorf("list topics: %w", err)
-	}
-	search := strings.ToLower(c.query.Get("search"))
-	found := slices.DeleteFunc(resp.Topics, func(t kmsg.MetadataResponseTopic) bool {
-		return t.IsInternal && !internal || !strings.Contains(strings.ToLower(*t.Topic), search)
-	})
-	slices.SortFunc(found, func(a, b kmsg.MetadataResponseTopic) int { return cmp.Compare(*a.Topic, *b.Topic) })
-	var details []kadm.TopicDetail
-	for _, t := range paged(p, found) {
-		details = append(details, topicDetail(t))
-	}
-	var missing adminclient.Failures
-	return topicList{c.summarizeTopics(details, &missing), len(found), warnings(missing.Summary())}, nil
-}
-
-// summarizeTopics adds sizes and settings to the metadata of topics.
-func (c *call) summarizeTopics(details []kadm.TopicDetail, missing *adminclient.Failures) []listedTopic {
-	var names []string
-	var partitions []adminclient.TopicPartition
-	for _, t := range details {
-		names, partitions = append(names, t.Topic), append(partitions, allPartitions(t)...)
-	}
-	var configs adminclient.Results[string, []topicConfig]
-	var moves adminclient.Moves
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		configs = c.optionalConfigs(names, settings.KeyBySetting, settings.KeyScopeSetting, cleanupPolicySetting)
-	})
-	wg.Go(func() { moves = c.admin().MovesOf(c.ctx, details...) })
-	l := c.admin().Leaders(c.api.cfg.Now, details...)
-	l.SkipLeaderless = true
-	sizes := l.Sizes(c.ctx, partitions)
-	wg.Wait()
-	list := make([]listedTopic, len(details))
-	for i, detail := range details {
-		t := listedTopic{Topic: detail.Topic, PartitionCount: len(detail.Partitions), ReplicationFactor: moves.ReplicationFactor(detail)}
-		var bytes int64
-		var sizeErr error
-		for _, at := range allPartitions(detail) {
-			// As in /v1/cluster, a partition without a leader is not also under-replicated.
-			if p := detail.Partitions[at.Partition]; p.Leader < 0 {
-				t.Leaderless++
-			} else if moves[at].UnderReplicated(p) {
-				t.UnderReplicated++
-			}
-			bytes, sizeErr = bytes+sizes[at].Value, cmp.Or(sizeErr, sizes[at].Err)
-		}
-		missing.Add(sizeErr, "get the size of topic %s", t.Topic)
-		if sizeErr == nil {
-			t.Bytes = &bytes
-		}
-		own := configs[t.Topic]
-		missing.Add(own.Err, "read the settings of topic %s", t.Topic)
-		t.DedupBy, t.CleanupPolicy = configValue(own.Value, settings.KeyBySetting), configValue(own.Value, cleanupPolicySetting)
-		t.DedupScope = settings.TopicKeys(nonDefault(own.Value)).Scope()
-		list[i] = t
-	}
-	return list
 }
 
 type describedTopic struct {
