@@ -60,9 +60,9 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 	for path, want := range map[string]string{
 		"/v1/session?limit=1":           `unknown parameter "limit"`,
 		"/v1/groups?limit=1&limit=2":    "more than once",
-		"/v1/groups?limit=0":            "from 1 to 1000",
-		"/v1/groups?limit=1001":         "from 1 to 1000",
-		"/v1/groups?limit=":             "from 1 to 1000",
+		"/v1/groups?limit=0":            "from 1 to 20000",
+		"/v1/cluster?limit=1001":        "from 1 to 1000",
+		"/v1/groups?limit=":             "from 1 to 20000",
 		"/v1/cluster?offset=-1":         "for offset",
 		"/v1/groups?offset=1e3":         "for offset",
 		"/v1/groups?search=%zz":         "invalid query",

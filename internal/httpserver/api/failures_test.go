@@ -93,6 +93,7 @@ func TestStoppedNodeLeavesPartialResults(t *testing.T) {
 			t.Errorf("%s has no warning", path)
 		}
 	}
+	checkRankingWithoutNode3(t, c)
 }
 
 // frozenConn swallows requests while frozen is set, and then calls swallowed.

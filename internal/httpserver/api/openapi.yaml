@@ -72,12 +72,19 @@ paths:
   /v1/groups:
     get:
       operationId: listGroups
-      summary: Consumer groups, by name
-      description: The list lacks the groups whose coordinator is unreachable, and then has `warnings`.
+      summary: Consumer groups, or those of one topic
+      description: |
+        The list lacks the groups whose coordinator is unreachable, and then has `warnings`. With
+        `topic` or `sort`, the node reads the offsets of all groups that match `search`.
       parameters:
         - $ref: "#/components/parameters/search"
+        - name: topic
+          in: query
+          description: Only the groups with a committed offset or an assigned member in this topic. `lag`, `missed` and `committed_offsets` then count only this topic. Needs DESCRIBE on it.
+          schema: {type: string}
+        - {name: sort, in: query, description: "Numbers sort largest first, and null last.", schema: {type: string, enum: [name, lag, members], default: name}}
         - $ref: "#/components/parameters/offset"
-        - $ref: "#/components/parameters/limit"
+        - $ref: "#/components/parameters/listLimit"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/GroupList"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -95,6 +102,16 @@ paths:
         - {name: member_offset, in: query, schema: {type: integer, minimum: 0, default: 0}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Group"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: deleteGroup
+      summary: Delete a consumer group and its committed offsets
+      description: Needs DELETE on the group. A group with members gets 409 NON_EMPTY_GROUP, and a retry gets 404.
+      parameters:
+        - $ref: "#/components/parameters/group"
+        - $ref: "#/components/parameters/groupName"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/DeletedGroup"}}}}
         default: {$ref: "#/components/responses/Error"}
 
   /v1/groups/{group}/reset:
@@ -147,13 +164,15 @@ paths:
   /v1/topics:
     get:
       operationId: listTopics
-      summary: Topics, by name
+      summary: Topics, with their size and lag
       description: "`bytes` needs DESCRIBE on the cluster, and the settings DESCRIBE_CONFIGS on the topic. Otherwise they are null."
       parameters:
         - $ref: "#/components/parameters/search"
         - {name: internal, in: query, description: Include internal topics such as `__consumer_offsets`., schema: {type: boolean, default: false}}
+        - {name: activity, in: query, description: "Add `activity`, for which the node reads the offsets of all consumer groups.", schema: {type: boolean, default: false}}
+        - {name: sort, in: query, description: "Numbers sort largest first, and null last. `lag` implies `activity`.", schema: {type: string, enum: [name, bytes, lag], default: name}}
         - $ref: "#/components/parameters/offset"
-        - $ref: "#/components/parameters/limit"
+        - $ref: "#/components/parameters/listLimit"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/TopicList"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -369,6 +388,7 @@ components:
   parameters:
     offset: {name: offset, in: query, description: Items to skip., schema: {type: integer, minimum: 0, default: 0}}
     limit: {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+    listLimit: {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 20000, default: 100}}
     search: {name: search, in: query, description: "Part of the name, in any case.", schema: {type: string}}
     topic: {name: topic, in: path, required: true, schema: {type: string}}
     partitionFilter: {name: partition, in: query, description: Only this partition., schema: {type: integer, minimum: 0}}
@@ -621,7 +641,7 @@ components:
           type: array
           items:
             type: object
-            required: [group, state, type, protocol_type, member_count, lag, missed]
+            required: [group, state, type, protocol_type, member_count, lag, missed, committed_offsets]
             properties:
               group: {type: string}
               state: {type: string, example: Stable}
@@ -630,8 +650,22 @@ components:
               member_count: {type: integer, nullable: true}
               lag: {type: integer, nullable: true, description: Also null if nothing is committed.}
               missed: {type: integer, nullable: true, description: Offsets that were deleted before the group committed them.}
+              committed_offsets: {$ref: "#/components/schemas/OffsetSum"}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
+    OffsetSum:
+      type: object
+      nullable: true
+      description: The sum of the offsets of some partitions. Two readings with the same `series` give a rate.
+      required: [sum, partition_count, series]
+      properties:
+        sum: {type: integer, format: int64}
+        partition_count: {type: integer, description: The partitions that have an offset.}
+        series: {type: string, description: "Changes when the sum may have jumped, as after a recreated topic, a reset or a change of members."}
+    DeletedGroup:
+      type: object
+      required: [group, deleted]
+      properties: {group: {type: string}, deleted: {type: boolean}}
     Group:
       type: object
       required: [group, type, group_epoch, state, protocol_type, protocol, coordinator, lag, missed, members, member_count, partitions, total]
@@ -778,8 +812,17 @@ components:
               dedup_by: {type: string, nullable: true, description: The setting `dedup.by`.}
               dedup_scope: {type: string, enum: [partition, topic], description: "Where an idempotency key holds. Absent without `dedup.by`, or if the settings are unavailable."}
               cleanup_policy: {type: string, nullable: true}
+              activity: {$ref: "#/components/schemas/TopicActivity"}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
+    TopicActivity:
+      type: object
+      description: Present only on request.
+      required: [end_offsets, max_lag, max_lag_group]
+      properties:
+        end_offsets: {$ref: "#/components/schemas/OffsetSum"}
+        max_lag: {type: integer, format: int64, nullable: true, description: "The largest lag in this topic among the groups that the caller may describe, or 0 without any."}
+        max_lag_group: {type: string, nullable: true, description: The group with that lag. Also null if no group has committed an offset.}
     NewTopic:
       type: object
       required: [topic]

@@ -69,6 +69,7 @@ func routeCases(group string) []routeCase {
 		{route: "POST /v1/topics/{topic}/records", body: `{"value":"new"}`, needs: onTopic(acl.Write), shows: `"offset":1`},
 		{route: "POST /v1/groups/{group}/reset", body: `{"topic":"{topic}","to":"start","execute":true}`,
 			needs: slices.Concat(onGroup(acl.Read), onTopic(acl.Read)), shows: `"dry_run":false`},
+		{route: "DELETE /v1/groups/{group}", needs: onGroup(acl.Delete), shows: `"deleted":true`},
 		{route: "PATCH /v1/topics/{topic}/configs", body: `{"set":{"retention.ms":"123456789"}}`, needs: onTopic(acl.AlterConfigs), shows: "123456789"},
 		{route: "DELETE /v1/topics/{topic}", needs: onTopic(acl.Delete), shows: `"deleted":true`},
 		{route: "POST /v1/topics", body: `{"topic":"{topic}"}`, needs: onTopic(acl.Create), shows: `"topic_id"`},
@@ -137,7 +138,7 @@ func (r *rightsTest) state(t *testing.T) string {
 	commits, commitsErr := r.admin.FetchOffsets(ctx, r.group)
 	configs, configsErr := r.admin.DescribeTopicConfigs(ctx, hiddenTopic)
 	must(t, cmp.Or(endsErr, ends.Error(), commitsErr, configsErr))
-	state := fmt.Sprint(topics, ends[hiddenTopic][0].Offset, commits[hiddenTopic][0].At)
+	state := fmt.Sprint(topics, ends[hiddenTopic][0].Offset, len(commits), commits[hiddenTopic][0].At)
 	for _, c := range configs[0].Configs {
 		state += " " + c.MaybeValue()
 	}
