@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 )
@@ -37,6 +39,8 @@ type ResetPartition struct {
 	New       int64  `json:"new_offset"`       // the offset after the reset
 	DryRun    bool   `json:"dry_run"`          // true if this is only a preview
 	Error     string `json:"error,omitempty"`  // why the offset was not reset
+	// TopicID, unless zero, keeps the offset from applying to a later topic of the same name.
+	TopicID [16]byte `json:"-"`
 }
 
 // PlanReset computes the new offset of each partition, and adds those that it cannot to missing. It
@@ -54,7 +58,7 @@ func (l *Leaders) PlanReset(ctx context.Context, r Reset, missing *Failures) []R
 			missing.Add(err, "get the offsets of %v", at)
 			continue
 		}
-		p := ResetPartition{Group: r.Group, Topic: at.Topic, Partition: at.Partition, DryRun: r.DryRun}
+		p := ResetPartition{Group: r.Group, Topic: at.Topic, Partition: at.Partition, DryRun: r.DryRun, TopicID: l.Topics[at.Topic].ID}
 		if old, ok := r.Committed.Lookup(at.Topic, at.Partition); ok && old.At >= 0 {
 			p.Committed = new(old.At)
 		}
@@ -115,38 +119,99 @@ func (c *Client) AskInCommitPages(ctx context.Context, group string, partitions 
 	return AskInPages(ctx, pages, partitions, func(p TopicPartition) int { return len(group) + len(p.Topic) }, ask)
 }
 
-// ErrMemberJoined means that a reset was rejected because the group has a member.
+// ErrMemberJoined means that the coordinator rejected a commit because the group has a member.
 var ErrMemberJoined = errors.New("a member has joined the group")
 
 // CommitReset commits the new offsets and records failures in list.
 func (c *Client) CommitReset(ctx context.Context, group string, list []ResetPartition) error {
-	partitions, targets := make([]TopicPartition, len(list)), make(map[TopicPartition]int64, len(list))
-	for i, p := range list {
-		partitions[i] = TopicPartition{Topic: p.Topic, Partition: p.Partition}
-		targets[partitions[i]] = p.New
-	}
-	responses := c.AskInCommitPages(ctx, group, partitions, func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error) {
-		var offsets kadm.Offsets
-		for _, p := range page {
-			offsets.AddOffset(p.Topic, p.Partition, targets[p], -1)
-		}
-		responses, err := c.Admin.CommitOffsets(ctx, group, offsets)
-		got := make(Results[TopicPartition, struct{}], len(page))
-		responses.Each(func(r kadm.OffsetResponse) {
-			got[TopicPartition{Topic: r.Topic, Partition: r.Partition}] = Result[struct{}]{Err: r.Err}
-		})
-		return got, err
-	})
+	results := c.Commit(ctx, group, list)
 	var failed Failures
-	for i, p := range partitions {
-		err := Simplify(responses[p].Err)
-		if errors.Is(err, kerr.UnknownMemberID) {
-			err = ErrMemberJoined
-		}
-		if err != nil {
+	for i, p := range list {
+		at := TopicPartition{p.Topic, p.Partition}
+		if err := results[at].Err; err != nil {
 			list[i].Error = err.Error()
-			failed.AddChange(err, p, "reset")
+			failed.AddChange(err, at, "reset")
 		}
 	}
 	return failed.Err()
+}
+
+// Commit commits the new offsets from outside the group. The coordinator accepts that only while
+// the group has no members, and otherwise the error is ErrMemberJoined.
+func (c *Client) Commit(ctx context.Context, group string, list []ResetPartition) Results[TopicPartition, struct{}] {
+	partitions, targets := make([]TopicPartition, len(list)), make(map[TopicPartition]int64, len(list))
+	ids, names := make(map[string][16]byte), make(map[[16]byte]string)
+	for i, p := range list {
+		partitions[i] = TopicPartition{p.Topic, p.Partition}
+		targets[partitions[i]], ids[p.Topic], names[p.TopicID] = p.New, p.TopicID, p.Topic
+	}
+	results := c.AskInCommitPages(ctx, group, partitions, func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error) {
+		req := kmsg.NewPtrOffsetCommitRequest() // kadm would look up the current topic IDs
+		req.Group = group
+		for _, t := range ByTopic(page) {
+			topic := kmsg.OffsetCommitRequestTopic{Topic: t.Topic, TopicID: ids[t.Topic]}
+			for _, partition := range t.Partitions {
+				p := kmsg.NewOffsetCommitRequestTopicPartition()
+				p.Partition, p.Offset = partition, targets[TopicPartition{t.Topic, partition}]
+				topic.Partitions = append(topic.Partitions, p)
+			}
+			req.Topics = append(req.Topics, topic)
+		}
+		resp, err := req.RequestWith(ctx, c.Kafka)
+		if err != nil {
+			return nil, err
+		}
+		got := make(Results[TopicPartition, struct{}], len(page))
+		for _, t := range resp.Topics {
+			for _, p := range t.Partitions {
+				got[TopicPartition{cmp.Or(t.Topic, names[t.TopicID]), p.Partition}] = Result[struct{}]{Err: kerr.ErrorForCode(p.ErrorCode)}
+			}
+		}
+		return got, nil
+	})
+	for at, r := range results {
+		if r.Err = Simplify(r.Err); errors.Is(r.Err, kerr.UnknownMemberID) {
+			r.Err = ErrMemberJoined
+		}
+		results[at] = r
+	}
+	return results
+}
+
+// ErrPendingOffset means that an open transaction has yet to commit or abort an offset of a group.
+var ErrPendingOffset = errors.New("an open transaction has a pending offset")
+
+// StableOffsets returns a group's committed offset for each of the partitions of one topic, or -1.
+// It retries during a coordinator failover, for at most Timeouts.Request. A pending offset is an
+// error that wraps ErrPendingOffset.
+func (c *Client) StableOffsets(ctx context.Context, group, topic string, id [16]byte, partitions []int32) (map[int32]int64, error) {
+	if len(partitions) == 0 {
+		return nil, nil
+	}
+	wanted := kmsg.NewOffsetFetchRequestGroup()
+	wanted.Group, wanted.Topics = group, []kmsg.OffsetFetchRequestGroupTopic{{Topic: topic, TopicID: id, Partitions: partitions}}
+	req := &kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{wanted}, RequireStable: true}
+	resp, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (*kmsg.OffsetFetchResponse, error) {
+		resp, err := req.RequestWith(ctx, c.Kafka)
+		if err == nil && len(resp.Groups) == 1 {
+			err = kerr.ErrorForCode(resp.Groups[0].ErrorCode)
+		}
+		return resp, err
+	})
+	if err != nil {
+		return nil, Simplify(err)
+	}
+	if len(resp.Groups) != 1 || len(resp.Groups[0].Topics) != 1 || len(resp.Groups[0].Topics[0].Partitions) != len(partitions) {
+		return nil, ErrMissingResult
+	}
+	offsets := make(map[int32]int64, len(partitions))
+	for _, p := range resp.Groups[0].Topics[0].Partitions {
+		if p.ErrorCode == kerr.UnstableOffsetCommit.Code {
+			return nil, fmt.Errorf("%v: %w", TopicPartition{topic, p.Partition}, ErrPendingOffset)
+		} else if p.ErrorCode != 0 {
+			return nil, kerr.ErrorForCode(p.ErrorCode)
+		}
+		offsets[p.Partition] = max(p.Offset, -1)
+	}
+	return offsets, nil
 }
