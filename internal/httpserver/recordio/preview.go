@@ -2,10 +2,14 @@ package recordio
 
 import (
 	"bytes"
+	"cmp"
+	"context"
+	"errors"
 	"unicode/utf8"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
@@ -37,6 +41,13 @@ type Preview struct {
 	Sequence   *int32 `json:"sequence"`
 	// IdempotencyKey is what the topic's current dedup.by reads from a header or the key, or nil.
 	IdempotencyKey recordjson.Bytes `json:"idempotency_key"`
+	// DecodedKey and DecodedValue are nil unless there is a schema registry and the data is in its
+	// wire format. They are cut like a value.
+	DecodedKey   *Decoded `json:"decoded_key,omitempty"`
+	DecodedValue *Decoded `json:"decoded_value,omitempty"`
+
+	// wireKey and wireValue are the copies that keepWire made for decode.
+	wireKey, wireValue []byte
 }
 
 // Header is a header of a Preview.
@@ -47,11 +58,8 @@ type Header struct {
 
 // newPreview copies what it keeps of e.
 func newPreview(partition int32, e *entry, keys wire.KeySource) *Preview {
-	p := &Preview{Partition: partition, Offset: int64(e.Offset), Timestamp: e.Timestamp, TimestampType: "create", Headers: []Header{}}
+	p := &Preview{Partition: partition, Offset: int64(e.Offset), Timestamp: e.Timestamp, TimestampType: timestampType(e), Headers: []Header{}}
 	h := e.header
-	if h.AppendTime() != 0 {
-		p.TimestampType = "logappend"
-	}
 	if h.ProducerID >= 0 {
 		p.ProducerID, p.Epoch = new(int64(h.ProducerID)), new(int16(h.ProducerEpoch))
 		p.Sequence = new(int32(batch.AddSequence(h.BaseSequence, int32(e.Offset-h.BaseOffset))))
@@ -84,6 +92,37 @@ func newPreview(partition int32, e *entry, keys wire.KeySource) *Preview {
 	return p
 }
 
+// decode adds the decoded forms of the record's whole key and value to p. ctx limits only the wait
+// for a schema. A failure becomes the error of that form.
+func (p *Preview) decode(ctx context.Context, schemas *schemaregistry.Decoder, key, value []byte) {
+	p.DecodedKey = cmp.Or(decode(ctx, schemas, key, valueBytesMax), p.DecodedKey)
+	p.DecodedValue = cmp.Or(decode(ctx, schemas, value, valueBytesMax), p.DecodedValue)
+	p.wireKey, p.wireValue = nil, nil
+}
+
+// wirePages is how many times pageBytesMax a page may hold for decode.
+const wirePages = 4
+
+var errTooLargeForPreview = errors.New("too large to decode in a preview")
+
+// keepWire copies the key and the value of e if they are in the wire format. They can then be
+// decoded once the page is chosen, and without holding a batch during a wait for the registry.
+func (p *Preview) keepWire(e *entry) {
+	keep := func(data []byte) ([]byte, *Decoded) {
+		switch id, ok := schemaregistry.SchemaID(data); {
+		case !ok || e.unreadable:
+			return nil, nil
+		case len(data) > wirePages*pageBytesMax:
+			return nil, undecoded(id, errTooLargeForPreview)
+		}
+		return bytes.Clone(data), nil
+	}
+	p.wireKey, p.DecodedKey = keep(e.Key)
+	p.wireValue, p.DecodedValue = keep(e.Value)
+}
+
+func timestampType(e *entry) string { return recordjson.TimestampType(e.header.AppendTime() != 0) }
+
 func sizeOf(b []byte) *int {
 	if b == nil {
 		return nil
@@ -91,23 +130,32 @@ func sizeOf(b []byte) *int {
 	return new(len(b))
 }
 
-// cut copies at most limit bytes of b. It splits no UTF-8 character, so that text stays text.
+// cut copies at most limit bytes of b.
 func (p *Preview) cut(b []byte, limit int) []byte {
+	p.Truncated = p.Truncated || len(b) > limit
+	return bytes.Clone(prefix(b, limit))
+}
+
+// prefix returns at most limit bytes of b. It splits no UTF-8 character, so that text stays text.
+func prefix(b []byte, limit int) []byte {
 	if len(b) <= limit {
-		return bytes.Clone(b)
+		return b
 	}
-	p.Truncated = true
 	end := limit
 	for end > max(limit-utf8.UTFMax+1, 0) && !utf8.RuneStart(b[end]) {
 		end--
 	}
-	return bytes.Clone(b[:end])
+	return b[:end]
 }
 
-// size estimates the memory of p in bytes.
+// recordBytes estimates the memory of a record on a page, without its key, value and headers.
+const recordBytes = 256
+
+// size returns the bytes for which p counts toward pageBytesMax.
 func (p *Preview) size() int {
-	const fixed, perHeader = 256, 48
-	size := fixed + len(p.Key) + len(p.Value) + len(p.IdempotencyKey)
+	const perHeader = 48
+	size := recordBytes + len(p.Key) + len(p.Value) + len(p.IdempotencyKey)
+	size += p.DecodedKey.size() + p.DecodedValue.size() + (len(p.wireKey)+len(p.wireValue))/wirePages
 	for _, h := range p.Headers {
 		size += perHeader + len(h.Name) + len(h.Value)
 	}

@@ -1,19 +1,17 @@
 package recordio
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
 const (
@@ -37,8 +35,11 @@ type Query struct {
 	Limit int
 	// Wait is how long to wait while there is no record.
 	Wait time.Duration
-	// Yield ends the wait early by returning true.
+	// Yield ends the wait for records or for schemas early by returning true. It must be safe for
+	// concurrent use.
 	Yield func() bool
+	// Schemas, unless nil, decodes the keys and values that are in its wire format.
+	Schemas *schemaregistry.Decoder
 }
 
 // Page is the result of a Query.
@@ -75,29 +76,51 @@ func (s *Store) Read(ctx context.Context, caller *Caller, q Query) (*Page, error
 	if r.cursor == nil {
 		r.cursor = &Cursor{topicID: r.topic.id, partition: q.Partition, start: q.Start, began: began.UnixMilli()}
 	}
+	var page *Page
+	err := r.repeat(ctx, q, began, func(wait time.Duration) (found bool, err error) {
+		page, err = r.pass(ctx, q, wait)
+		return err == nil && len(page.Records) > 0, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	n := s.decodePage(ctx, q, len(page.Records), func(ctx context.Context, i int) int {
+		p := page.Records[i]
+		p.decode(ctx, q.Schemas, p.wireKey, p.wireValue)
+		return p.size()
+	})
+	for _, p := range slices.Backward(page.Records[n:]) {
+		*r.cursor.position(p.Partition), page.More = p.Offset, true
+	}
+	page.Records = slices.Delete(page.Records, n, len(page.Records))
+	return page, nil
+}
+
+// repeat calls pass until that has found records or the wait of q is over. pass may wait as long as
+// its argument.
+func (r *reader) repeat(ctx context.Context, q Query, began time.Time, pass func(wait time.Duration) (found bool, err error)) error {
 	for wait := time.Duration(0); ; {
-		page, err := r.pass(ctx, q.Limit, wait)
-		if err != nil {
-			return nil, err
+		if found, err := pass(wait); found || err != nil {
+			return err
 		}
-		waited := s.now().Sub(began)
-		if len(page.Records) > 0 || (waited >= q.Wait || q.Yield()) && (len(r.failures) == 0 || waited >= leaderWait) {
-			return page, nil
+		waited := r.store.now().Sub(began)
+		if (waited >= q.Wait || q.Yield()) && (len(r.failures) == 0 || waited >= leaderWait) {
+			return nil
 		}
 		if (wait > 0 || len(r.failures) > 0) && !pause(ctx) { // a fetch with an error does not wait
-			return page, nil
+			return nil
 		}
 		if err := r.refresh(ctx, q.Topic); ctx.Err() != nil {
-			return page, nil
+			return nil
 		} else if err != nil {
-			return nil, err
+			return err
 		}
-		wait, r.late = max(min(q.Wait-s.now().Sub(began), pollMax), 0), true
+		wait, r.late = max(min(q.Wait-r.store.now().Sub(began), pollMax), 0), true
 	}
 }
 
 // pass reads each partition once, and advances the cursor.
-func (r *reader) pass(ctx context.Context, limit int, wait time.Duration) (*Page, error) {
+func (r *reader) pass(ctx context.Context, q Query, wait time.Duration) (*Page, error) {
 	if err := r.selectPartitions(); err != nil {
 		return nil, err
 	}
@@ -110,7 +133,8 @@ func (r *reader) pass(ctx context.Context, limit int, wait time.Duration) (*Page
 			spans = append(spans, &span{partition: r.cursor.partitionAt(i), next: position, until: math.MaxInt64})
 		}
 	}
-	m := newMerger(limit, r.topic.keys)
+	m := newMerger(q.Limit, r.topic.keys)
+	m.decoding = q.Schemas != nil
 	r.renew()
 	r.scan(ctx, spans, wait, m.add)
 	r.scan(ctx, r.passDeleted(ctx, spans), 0, m.add)
@@ -124,19 +148,24 @@ func (r *reader) pass(ctx context.Context, limit int, wait time.Duration) (*Page
 			r.failures[sp.partition] = sp.err
 		}
 	}
-	var failures adminclient.Failures
-	for i := range r.cursor.positions {
-		err := r.failures[r.cursor.partitionAt(i)]
-		if errors.Is(err, kerr.TopicAuthorizationFailed) {
-			return nil, fmt.Errorf("read topic %s: %w", r.topic.name, adminclient.Simplify(err))
-		}
-		failures.Add(err, "cannot read partition %d", r.cursor.partitionAt(i))
-	}
+	failures, err := r.unread()
 	if n := len(r.topic.leaders); r.cursor.partition == AllPartitions && n > PartitionsMax {
 		failures.AddError(fmt.Errorf("only the first %d of %d partitions were read: choose a partition to read another", PartitionsMax, n))
 	}
 	page.Incomplete = errors.Join(r.notes.Summary(), failures.Summary())
-	return page, nil
+	return page, err
+}
+
+// unread returns the failures of the latest pass, and an error if the ACLs denied it.
+func (r *reader) unread() (failures adminclient.Failures, denied error) {
+	for i := range r.cursor.positions {
+		err := r.failures[r.cursor.partitionAt(i)]
+		if errors.Is(err, kerr.TopicAuthorizationFailed) {
+			return failures, fmt.Errorf("read topic %s: %w", r.topic.name, adminclient.Simplify(err))
+		}
+		failures.Add(err, "cannot read partition %d", r.cursor.partitionAt(i))
+	}
+	return failures, nil
 }
 
 // selectPartitions gives the cursor a position for each partition that it selects.
@@ -190,77 +219,3 @@ func (r *reader) passDeleted(ctx context.Context, spans []*span) (moved []*span)
 }
 
 var errDeleted = errors.New("the records are deleted")
-
-// pageBytesMax limits the previews of a page.
-const pageBytesMax = 1 << 20
-
-// rank orders the records of a page. Producers set timestamps in any order, so time is the largest
-// one of the partition so far, which keeps each partition in offset order.
-type rank struct {
-	time      int64
-	partition int32
-	offset    int64
-}
-
-func (a rank) compare(b rank) int {
-	return cmp.Or(cmp.Compare(a.time, b.time), cmp.Compare(a.partition, b.partition), cmp.Compare(a.offset, b.offset))
-}
-
-type ranked struct {
-	rank
-	preview *Preview
-}
-
-// merger keeps the first records of several partitions that fit into a page. The records that it
-// keeps of a partition always precede those that it drops.
-type merger struct {
-	limit int
-	keys  wire.KeySource
-
-	mu      sync.Mutex
-	kept    []ranked // ascending
-	bytes   int
-	cutoff  *rank           // the lowest that was dropped
-	times   map[int32]int64 // the latest rank.time of each partition
-	dropped map[int32]int64 // the lowest offset of each partition that was kept at first
-}
-
-func newMerger(limit int, keys wire.KeySource) *merger {
-	return &merger{limit: limit, keys: keys, times: make(map[int32]int64), dropped: make(map[int32]int64)}
-}
-
-// add is a visitor.
-func (m *merger) add(s *span, e *entry) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	r := rank{max(m.times[s.partition], e.Timestamp), s.partition, int64(e.Offset)}
-	if m.cutoff != nil && r.compare(*m.cutoff) >= 0 {
-		return false
-	}
-	m.times[s.partition] = r.time
-	p := newPreview(s.partition, e, m.keys)
-	at, _ := slices.BinarySearchFunc(m.kept, r, ranked.compare)
-	m.kept, m.bytes = slices.Insert(m.kept, at, ranked{r, p}), m.bytes+p.size()
-	for len(m.kept) > m.limit || m.bytes > pageBytesMax {
-		last := m.kept[len(m.kept)-1]
-		m.kept, m.bytes = slices.Delete(m.kept, len(m.kept)-1, len(m.kept)), m.bytes-last.preview.size()
-		m.cutoff, m.dropped[last.partition] = &last.rank, last.offset
-	}
-	return at < len(m.kept)
-}
-
-// next returns the offset after what the page has of a span.
-func (m *merger) next(s *span) int64 {
-	if offset, ok := m.dropped[s.partition]; ok {
-		return offset
-	}
-	return s.next
-}
-
-func (m *merger) previews() []*Preview {
-	previews := make([]*Preview, len(m.kept))
-	for i := range m.kept {
-		previews[i] = m.kept[i].preview
-	}
-	return previews
-}

@@ -1,6 +1,7 @@
 package recordio
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -11,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
 const (
@@ -52,7 +55,7 @@ func (s *Store) CopyValue(ctx context.Context, caller *Caller, topic string, par
 	d := download{scanner: scanner{store: s, caller: caller, uncommitted: uncommitted}, open: open}
 	defer d.close()
 	for d.err == nil && (d.w == nil || d.sent < d.size) {
-		err := d.turn(ctx, topic, partition, offset)
+		err := d.find(ctx, topic, partition, offset, d.write)
 		if d.writing != nil {
 			d.err, d.writing = <-d.writing, nil
 		}
@@ -63,20 +66,81 @@ func (s *Store) CopyValue(ctx context.Context, caller *Caller, topic string, par
 	return d.err
 }
 
-// turn fetches the record, and writes its value until the end or until the memory is wanted.
-func (d *download) turn(ctx context.Context, topic string, partition int32, offset int64) error {
+// ErrNotDecodable means that a value is not in the wire format, or does not fit its schema.
+var ErrNotDecodable = errors.New("the value cannot be decoded")
+
+// DecodeValue returns the JSON of one record's value, with the escapes of escape.JSON. A result above
+// chunkBytes first needs the memory for which reserve waits. The errors are those of CopyValue, or
+// wrap ErrNotDecodable or schemaregistry.ErrUnavailable.
+func (s *Store) DecodeValue(ctx context.Context, caller *Caller, topic string, partition int32, offset int64, uncommitted bool,
+	schemas *schemaregistry.Decoder, reserve func(bytes int64) error,
+) (string, error) {
+	sc := scanner{store: s, caller: caller, uncommitted: uncommitted}
+	defer sc.close()
+	// No wait may hold the batch. So the visitor uses only a known schema, and each wait is followed by
+	// another fetch.
+	ended, end := context.WithCancel(ctx)
+	end()
+	for waited, reserved := false, false; ; {
+		var d *Decoded
+		var header []byte
+		var valueErr error
+		err := sc.find(ctx, topic, partition, offset, func(_ *span, e *entry) bool {
+			if valueErr = checkValue(e); valueErr == nil {
+				d, header = decode(ended, schemas, e.Value, schemaregistry.JSONBytesMax), bytes.Clone(e.Value[:min(len(e.Value), 5)])
+			}
+			return false
+		})
+		switch {
+		case err != nil || valueErr != nil:
+			return "", cmp.Or(err, valueErr)
+		case d == nil:
+			return "", fmt.Errorf("%w: it is not in the wire format of a schema registry", ErrNotDecodable)
+		case d.err == errNoSchemaYet && !waited:
+			limited, cancel := context.WithTimeout(ctx, registryWait)
+			err, waited = decode(limited, schemas, header, 0).unavailable(), true
+			cancel()
+		case d.unavailable() != nil:
+			err = d.err
+		case d.err != nil:
+			err = fmt.Errorf("%w: %w", ErrNotDecodable, d.err)
+		default:
+			text := escape.JSON(string(d.JSON))
+			if len(text) <= chunkBytes || reserved {
+				return text, nil
+			}
+			err, reserved = reserve(int64(len(text))), true
+		}
+		if err != nil {
+			return "", err
+		}
+	}
+}
+
+func checkValue(e *entry) error {
+	switch {
+	case e.unreadable:
+		return ErrUnreadable
+	case e.Value == nil:
+		return ErrNullValue
+	}
+	return nil
+}
+
+// find fetches one record and passes it to visit, which must return false.
+func (s *scanner) find(ctx context.Context, topic string, partition int32, offset int64, visit visitor) error {
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
-	for began := d.store.now(); ; {
-		if err := d.refresh(ctx, topic); err != nil {
+	for began := s.store.now(); ; {
+		if err := s.refresh(ctx, topic); err != nil {
 			return err
 		}
-		if err := d.topic.checkPartition(partition); err != nil {
+		if err := s.topic.checkPartition(partition); err != nil {
 			return err
 		}
 		sp := &span{partition: partition, next: offset, until: offset + 1}
-		d.renew()
-		d.scan(ctx, []*span{sp}, 0, d.write)
+		s.renew()
+		s.scan(ctx, []*span{sp}, 0, visit)
 		switch {
 		case sp.stopped:
 			return nil
@@ -84,7 +148,7 @@ func (d *download) turn(ctx context.Context, topic string, partition int32, offs
 			return ErrNoRecord
 		case errors.Is(sp.err, kerr.TopicAuthorizationFailed):
 			return fmt.Errorf("read topic %s: %w", topic, adminclient.Simplify(sp.err))
-		case d.store.now().Sub(began) >= leaderWait || !pause(ctx):
+		case s.store.now().Sub(began) >= leaderWait || !pause(ctx):
 			return fmt.Errorf("%w: partition %d: %v", ErrUnavailable, partition, adminclient.Simplify(cmp.Or(sp.err, adminclient.ErrMissingResult))) //nolint:errorlint // the cause must not decide the status
 		}
 	}
@@ -93,13 +157,11 @@ func (d *download) turn(ctx context.Context, topic string, partition int32, offs
 // ErrUnavailable means that a partition cannot be read now.
 var ErrUnavailable = errors.New("cannot read the record now")
 
-// write is the visitor of the record. It may leave a write in progress.
+// write is the visitor of the record. It writes the value until its end or until the memory is
+// wanted, and may leave a write in progress.
 func (d *download) write(_ *span, e *entry) bool {
-	switch {
-	case e.unreadable:
-		d.err = ErrUnreadable
-	case e.Value == nil:
-		d.err = ErrNullValue
+	switch d.err = checkValue(e); {
+	case d.err != nil:
 	case d.w == nil:
 		d.w, d.size, d.chunk = d.open(len(e.Value)), len(e.Value), make([]byte, min(len(e.Value), chunkBytes))
 	case len(e.Value) != d.size: // an operator has given up the record, and its offset was used again
