@@ -118,15 +118,10 @@ func planReset(c *call, admin *adminclient.Client, topic string, r adminclient.R
 			return nil, newError(http.StatusNotFound, kerr.UnknownTopicOrPartition.Message, "topic %s has no partition %d", topic, p.Partition)
 		}
 	}
-	set := adminclient.GroupSet{adminclient.AnyCoordinator: {r.Group}}
-	switch g := admin.GroupMembers(c.ctx, set)[r.Group]; {
-	case errors.Is(g.Err, adminclient.ErrNoGroup):
-	case g.Err != nil:
-		return nil, fmt.Errorf("describe group %.200q: %w", r.Group, adminclient.Simplify(g.Err))
-	case len(g.Value.Members) > 0:
-		return nil, newError(http.StatusConflict, kerr.NonEmptyGroup.Message, "group %.200q has active members, which would ignore the reset; stop them first", r.Group)
+	if err := c.checkNoMembers(admin, r.Group); err != nil {
+		return nil, err
 	}
-	committed := admin.CommittedOffsets(c.ctx, set)[r.Group]
+	committed := admin.CommittedOffsets(c.ctx, adminclient.GroupSet{adminclient.AnyCoordinator: {r.Group}})[r.Group]
 	if committed.Err != nil {
 		return nil, fmt.Errorf("fetch offsets of group %.200q: %w", r.Group, adminclient.Simplify(committed.Err))
 	}
@@ -137,4 +132,16 @@ func planReset(c *call, admin *adminclient.Client, topic string, r adminclient.R
 		return nil, fmt.Errorf("nothing was changed: %w", err)
 	}
 	return list, nil
+}
+
+// checkNoMembers fails unless a consumer group is empty or does not exist.
+func (c *call) checkNoMembers(admin *adminclient.Client, group string) error {
+	switch g := admin.GroupMembers(c.ctx, adminclient.GroupSet{adminclient.AnyCoordinator: {group}})[group]; {
+	case errors.Is(g.Err, adminclient.ErrNoGroup):
+	case g.Err != nil:
+		return fmt.Errorf("describe group %.200q: %w", group, adminclient.Simplify(g.Err))
+	case len(g.Value.Members) > 0:
+		return newError(http.StatusConflict, kerr.NonEmptyGroup.Message, "group %.200q has active members, which own its offsets; stop them first", group)
+	}
+	return nil
 }

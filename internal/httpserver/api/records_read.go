@@ -23,7 +23,14 @@ func readRecords(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	page, err := c.poll(q)
+	var page *recordio.Page
+	err = c.poll(&q, func(caller *recordio.Caller) (done bool, err error) {
+		if page, err = c.api.records.Read(c.ctx, caller, q); err != nil {
+			return false, err
+		}
+		q.Cursor = page.Cursor
+		return len(page.Records) > 0 || page.Incomplete != nil, nil
+	})
 	if err != nil {
 		return nil, recordError(err)
 	}
@@ -35,26 +42,25 @@ func readRecords(c *call) (any, error) {
 	}{page.Records, page.Cursor.String(), page.More, warnings(page.Incomplete)}, nil
 }
 
-// poll reads a page. While it has no records and other requests wait for a Kafka client, it waits
-// without one.
-func (c *call) poll(q recordio.Query) (*recordio.Page, error) {
+// poll calls read until that is done or q.Wait has passed, and keeps q.Wait at what is left. While
+// other requests wait for a Kafka client, it waits without one.
+func (c *call) poll(q *recordio.Query, read func(*recordio.Caller) (done bool, err error)) error {
 	caller, end := c.recordCaller(), c.api.cfg.Now().Add(q.Wait)
 	for {
 		if err := c.awaitClient(); err != nil {
-			return nil, err
+			return err
 		}
 		caller.Client, q.Wait, q.Yield = c.admin(), end.Sub(c.api.cfg.Now()), c.api.clients.turns.Contended
-		page, err := c.api.records.Read(c.ctx, caller, q)
+		done, err := read(caller)
 		left := end.Sub(c.api.cfg.Now())
-		if err != nil || len(page.Records) > 0 || page.Incomplete != nil || left <= 0 {
-			return page, err
+		if err != nil || done || left <= 0 {
+			return err
 		}
 		c.release()
 		select {
 		case <-time.After(min(left, pollPause)):
-			q.Cursor = page.Cursor
 		case <-c.ctx.Done():
-			return page, nil
+			return nil
 		}
 	}
 }
@@ -68,7 +74,7 @@ func (c *call) recordQuery() (q recordio.Query, err error) {
 		return q, err
 	}
 	q = recordio.Query{Topic: c.r.PathValue("topic"), Partition: int32(partition), Limit: int(limit), Wait: time.Duration(wait) * time.Millisecond}
-	q.Uncommitted = uncommitted
+	q.Uncommitted, q.Schemas = uncommitted, c.api.cfg.Schemas
 	switch {
 	case c.query.Has("cursor") && c.query.Has("from"):
 		return q, badRequest("cursor and from exclude each other")

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
 const (
@@ -27,8 +29,9 @@ func downloadValue(c *call) (any, error) {
 	if partitionErr != nil || offsetErr != nil {
 		return nil, badRequest("the partition and the offset must be numbers of at least 0")
 	}
-	uncommitted, err := c.readsUncommitted()
-	if err != nil {
+	uncommitted, isolationErr := c.readsUncommitted()
+	schemas, decodeErr := c.requestedSchemas()
+	if err := cmp.Or(isolationErr, decodeErr); err != nil {
 		return nil, err
 	}
 	if err := c.await(c.api.downloads, 1); err != nil {
@@ -38,13 +41,25 @@ func downloadValue(c *call) (any, error) {
 	defer cancel()
 	defer context.AfterFunc(c.api.running, cancel)()
 	var begun bool
-	err = c.api.records.CopyValue(ctx, c.recordCaller(), topic, int32(partition), int64(offset), uncommitted, func(size int) io.Writer {
+	begin := func(contentType, extension string, size int) {
 		begun = true
-		c.w.Header().Set("Content-Type", "application/octet-stream")
+		c.w.Header().Set("Content-Type", contentType)
 		c.w.Header().Set("Content-Length", strconv.Itoa(size))
-		c.w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="%s-%d-%d.bin"`, topic, partition, offset))
-		return downloadWriter{c, ctx}
-	})
+		c.w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="%s-%d-%d.%s"`, topic, partition, offset, extension))
+	}
+	var err error
+	if schemas == nil {
+		err = c.api.records.CopyValue(ctx, c.recordCaller(), topic, int32(partition), int64(offset), uncommitted, func(size int) io.Writer {
+			begin("application/octet-stream", "bin", size)
+			return downloadWriter{c, ctx}
+		})
+	} else {
+		var text string
+		if text, err = c.api.records.DecodeValue(c.ctx, c.recordCaller(), topic, int32(partition), int64(offset), uncommitted, schemas, c.reserveLargeRecord); err == nil {
+			begin("application/json", "json", len(text))
+			_, _ = io.WriteString(c.w, text) // the client has gone
+		}
+	}
 	switch {
 	case begun: // after an error the body is shorter than announced, which closes the connection
 		return nil, nil
@@ -52,7 +67,29 @@ func downloadValue(c *call) (any, error) {
 		c.w.WriteHeader(http.StatusNoContent)
 		return nil, nil
 	}
-	return nil, recordError(err)
+	return nil, decodeError(err)
+}
+
+// requestedSchemas returns the decoder if the parameter decode asks for it, and otherwise nil.
+func (c *call) requestedSchemas() (*schemaregistry.Decoder, error) {
+	switch decode, err := c.boolParam("decode"); {
+	case !decode:
+		return nil, err
+	case c.api.cfg.Schemas == nil:
+		return nil, newError(http.StatusConflict, "NO_SCHEMA_REGISTRY", "decode needs a node that runs with --schema-registry")
+	}
+	return c.api.cfg.Schemas, nil
+}
+
+// decodeError is recordError for a request that must be decoded.
+func decodeError(err error) error {
+	switch {
+	case errors.Is(err, schemaregistry.ErrUnavailable):
+		return newError(http.StatusServiceUnavailable, "SCHEMA_REGISTRY_UNAVAILABLE", "%v", err)
+	case errors.Is(err, recordio.ErrNotDecodable):
+		return newError(http.StatusUnprocessableEntity, "NOT_DECODABLE", "%v", err)
+	}
+	return recordError(err)
 }
 
 // downloadWriter gives each write its own deadline, and ends it with ctx.
