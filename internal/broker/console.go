@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/httpserver"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
@@ -98,7 +99,10 @@ func (b *Broker) Batching(topic string) recordio.Batching {
 	if !ok {
 		return recordio.Batching{}
 	}
-	return recordio.Batching{BytesMax: b.core.Node.BatchBytesMax(t), Unmixed: view.Version() >= metadata.Version3}
+	return recordio.Batching{
+		BytesMax: b.core.Node.BatchBytesMax(t), Unmixed: view.Version() >= metadata.Version3,
+		TopicScope: settings.TopicKeys(t.Settings).AcrossPartitions(),
+	}
 }
 
 // clientListeners is api.Config.Listeners.

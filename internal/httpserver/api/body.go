@@ -2,9 +2,9 @@ package api
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"math"
 	"mime"
@@ -17,6 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/textfile"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 )
+
+const jsonType = "application/json"
 
 const (
 	// bodyTimeout is how long a client may take to send its body once the node reads it.
@@ -50,33 +52,51 @@ func (c *call) decode(into any, bytesMax int64) error {
 // countItems estimates the elements and fields of a JSON text without parsing it.
 func countItems(text []byte) int { return bytes.Count(text, []byte(",")) + 1 }
 
-// withBody calls decode with the body in UTF-8, once there is memory for both. The content type is
-// required because a form on another site cannot send it.
-func (c *call) withBody(bytesMax int64, decode func(body []byte) error) error {
-	if kind, _, _ := mime.ParseMediaType(c.r.Header.Get("Content-Type")); kind != "application/json" {
-		return newError(http.StatusUnsupportedMediaType, "UNSUPPORTED_MEDIA_TYPE", "Content-Type must be application/json")
+// mediaType returns the body's media type if it is one of allowed. None of those may be a type that
+// a form on another site can send.
+func (c *call) mediaType(allowed ...string) (string, error) {
+	kind, _, _ := mime.ParseMediaType(c.r.Header.Get("Content-Type"))
+	if !slices.Contains(allowed, kind) {
+		return "", newError(http.StatusUnsupportedMediaType, "UNSUPPORTED_MEDIA_TYPE", "Content-Type must be %s", strings.Join(allowed, " or "))
 	}
-	body, err := c.readBody(bytesMax)
+	return kind, nil
+}
+
+// withBody calls decode with a JSON body in UTF-8, once there is memory for both.
+func (c *call) withBody(bytesMax int64, decode func(body []byte) error) error {
+	if _, err := c.mediaType(jsonType); err != nil {
+		return err
+	}
+	body, err := c.readBody(bytesMax, bodyCopies)
 	if err != nil {
 		return err
 	}
+	return c.withText(body, func(text []byte) error {
+		if err := recordjson.CheckText(text); err != nil {
+			return badRequest("invalid body: %v", err)
+		}
+		return decode(text)
+	})
+}
+
+// withText calls decode with body, or with its conversion from UTF-16, once there is memory for that.
+func (c *call) withText(body []byte, decode func(text []byte) error) error {
 	release, err := awaitTurn(c.ctx, c.api.decoding, c.caller, int64(decodingCopies*len(body)+itemBytes*countItems(body)))
 	if err != nil {
 		return err
 	}
 	defer release()
 	if !bytes.HasPrefix(body, []byte(`{"`)) { // Windows tools write a BOM or UTF-16
-		body, err = textfile.Decode(body)
-	}
-	if err = cmp.Or(err, recordjson.CheckText(body)); err != nil {
-		return badRequest("invalid body: %v", err)
+		if body, err = textfile.Decode(body); err != nil {
+			return badRequest("invalid body: %v", err)
+		}
 	}
 	return decode(body)
 }
 
-// readBody returns the body, and reserves its memory until the call ends. A body of unknown size is
-// taken for a small one until it proves larger.
-func (c *call) readBody(bytesMax int64) (body []byte, err error) {
+// readBody returns the body, and reserves memory for that many copies of it until the call ends. A
+// body of unknown size is taken for a small one until it proves larger.
+func (c *call) readBody(bytesMax, copies int64) (body []byte, err error) {
 	if c.r.ContentLength > bytesMax {
 		return nil, tooLarge(bytesMax, "bytes")
 	}
@@ -84,7 +104,7 @@ func (c *call) readBody(bytesMax int64) (body []byte, err error) {
 		return nil, err
 	}
 	if len(body) < headBytes {
-		return body, c.await(c.api.smallBodies, bodyCopies*int64(len(body)))
+		return body, c.await(c.api.smallBodies, copies*int64(len(body)))
 	}
 	sizes := []int64{c.r.ContentLength}
 	if c.r.ContentLength < 0 {
@@ -95,7 +115,7 @@ func (c *call) readBody(bytesMax int64) (body []byte, err error) {
 		if size > smallBodyBytesMax {
 			budget = c.api.largeBodies
 		}
-		if err := c.await(budget, bodyCopies*size); err != nil {
+		if err := c.await(budget, copies*size); err != nil {
 			return nil, err
 		}
 		if body, err = c.readUpTo(body, size+1); err != nil || int64(len(body)) <= size {
@@ -109,40 +129,52 @@ func (c *call) readBody(bytesMax int64) (body []byte, err error) {
 func (c *call) readUpTo(start []byte, size int64) ([]byte, error) {
 	control := http.NewResponseController(c.w)
 	_ = control.SetReadDeadline(c.api.cfg.Now().Add(bodyTimeout)) // else the read fails too
-	body, err := io.ReadAll(io.LimitReader(io.MultiReader(bytes.NewReader(start), c.r.Body), size))
-	if err != nil { // the client may retry a body that was too slow or cut off
+	body := bytes.NewBuffer(append(make([]byte, 0, max(min(size, c.r.ContentLength), 0)+bytes.MinRead), start...))
+	if _, err := body.ReadFrom(io.LimitReader(c.r.Body, size-int64(len(start)))); err != nil {
+		// the client may retry a body that was too slow or cut off
 		return nil, newError(http.StatusRequestTimeout, "BODY_INCOMPLETE", "read the body: %v", err)
 	}
 	// After the body's end, net/http would take an earlier timeout for a hang-up.
 	deadline, _ := c.ctx.Deadline()
 	_ = control.SetReadDeadline(deadline.Add(time.Second))
-	return body, nil
+	return body.Bytes(), nil
 }
 
 // discardBody reads what is left of a rejected request. Otherwise net/http would close the
 // connection, and a client that is still sending would miss the response.
 func discardBody(r *http.Request) {
 	if r.Header.Get("Expect") == "" {
-		_, _ = io.CopyN(io.Discard, r.Body, 2*recordBodyBytesMax)
+		_, _ = io.CopyN(io.Discard, r.Body, 2*batchBodyBytesMax)
 	}
 }
 
 // decodeObject decodes exactly one JSON object without unknown fields.
 func decodeObject(body []byte, into any) error {
-	if body = bytes.TrimSpace(body); !bytes.HasPrefix(body, []byte("{")) {
+	if !bytes.HasPrefix(bytes.TrimSpace(body), []byte("{")) {
 		return badRequest("the body must be a JSON object")
 	}
-	decoder := json.NewDecoder(bytes.NewReader(body))
+	if err := unmarshalStrict(body, into); err != nil {
+		return badRequest("invalid body: %v", err)
+	}
+	return nil
+}
+
+var errTrailingData = errors.New("data after the JSON object")
+
+// unmarshalStrict is json.Unmarshal without unknown fields, and with errors that name no Go type.
+func unmarshalStrict(text []byte, into any) error {
+	text = bytes.TrimSpace(text)
+	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	err := decoder.Decode(into)
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return badRequest("invalid body: %s cannot be a JSON %.100s", wrong.Field, wrong.Value)
+		return fmt.Errorf("%s cannot be a JSON %.100s", wrong.Field, wrong.Value)
 	}
 	if err != nil {
-		return badRequest("invalid body: %s", strings.TrimPrefix(err.Error(), "json: "))
+		return errors.New(strings.TrimPrefix(err.Error(), "json: "))
 	}
-	if decoder.InputOffset() < int64(len(body)) {
-		return badRequest("invalid body: data after the JSON object")
+	if decoder.InputOffset() < int64(len(text)) {
+		return errTrailingData
 	}
 	return nil
 }

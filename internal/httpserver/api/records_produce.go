@@ -1,8 +1,6 @@
 package api
 
 import (
-	"cmp"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"strings"
@@ -10,7 +8,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
-	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -24,53 +21,37 @@ const (
 	idempotencyKeyBytesMax = 1024
 )
 
+// produceRecord produces a batch of one record.
 func produceRecord(c *call) (any, error) {
 	key, err := idempotencyKey(c.r.Header)
 	if err != nil {
 		return nil, err
 	}
-	r := &recordio.Record{Topic: c.r.PathValue("topic"), IdempotencyKey: key}
-	if err := c.authorize(kmsg.Produce, acl.Write, acl.Topic(r.Topic)); err != nil {
+	topic, records := c.r.PathValue("topic"), make([]recordio.Record, 1)
+	if err := c.authorize(kmsg.Produce, acl.Write, acl.Topic(topic)); err != nil {
 		return nil, err
 	}
-	if err := c.withBody(recordBodyBytesMax, func(body []byte) error { return decodeRecord(body, r) }); err != nil {
+	err = c.withBody(recordBodyBytesMax, func(body []byte) error {
+		err := decodeRecord(body, &records[0])
+		if err == nil && records[0].IdempotencyKey != nil {
+			err = errors.New("idempotency_key is a field of the batch route: send the header Idempotency-Key")
+		}
+		return invalidRecord("", err)
+	})
+	if err != nil {
 		return nil, err
 	}
-	stored, err := c.api.records.Produce(c.ctx, c.recordCaller(), r)
+	if key != "" {
+		records[0].IdempotencyKey = []byte(key)
+	}
+	results, err := c.api.records.Produce(c.ctx, c.recordCaller(), topic, records)
+	if err == nil {
+		err = results[0].Err
+	}
 	if err != nil {
 		return nil, recordError(err)
 	}
-	return stored, nil
-}
-
-// decodeRecord sets the fields of r that come from the body.
-func decodeRecord(text []byte, r *recordio.Record) error {
-	// Raw fields are parsed once, however often the body repeats them.
-	body := struct {
-		Key       json.RawMessage `json:"key"`
-		Value     json.RawMessage `json:"value"` // nil if missing, as opposed to null
-		Headers   json.RawMessage `json:"headers"`
-		Partition *int32          `json:"partition"`
-	}{Key: []byte("null")}
-	err := decodeObject(text, &body)
-	switch {
-	case err != nil:
-		return err
-	case body.Value == nil:
-		return badRequest(`invalid body: missing value; write "value": null for a tombstone`)
-	case body.Partition != nil && *body.Partition < 0:
-		return badRequest("invalid body: partition must be at least 0")
-	case body.Headers != nil:
-		err = (*recordjson.Headers)(&r.Headers).Parse(body.Headers, headersMax)
-	}
-	if errors.Is(err, recordjson.ErrTooManyHeaders) {
-		return tooLarge(headersMax, "headers")
-	}
-	r.Partition = body.Partition
-	if err = cmp.Or(err, (*recordjson.Bytes)(&r.Key).UnmarshalJSON(body.Key), (*recordjson.Bytes)(&r.Value).UnmarshalJSON(body.Value)); err != nil {
-		return badRequest("invalid body: %v", err)
-	}
-	return nil
+	return results[0].Stored(topic), nil
 }
 
 // idempotencyKey returns the key in the header Idempotency-Key, or "" if there is no such header.

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
@@ -23,46 +23,48 @@ type route struct {
 	partition partitionID
 	leader    int32
 	keys      wire.KeySource
-	// A topic may reject the records without an idempotency key or without a record key, so those
-	// share batches only with their own kind.
-	idempotent, nullKey bool
-	alone               bool // each batch has one record
+	// These say whether some records have an idempotency key, lack one, or lack a record key. A topic
+	// may reject the last two kinds, so calls share batches only with their own kind.
+	keyed, unkeyed, nullKey bool
+	alone                   bool // each batch has the records of one call
+}
+
+// part is the records that one call adds to a batch.
+type part struct {
+	postings []posting
+	// wantsOriginal means that a duplicate is worth another batch to learn whether it is a conflict.
+	wantsOriginal bool
+	obstacle      *atomic.Pointer[string] // see sender
+	// done means that all postings have their results. Until then, only the delivery may use those.
+	done atomic.Bool
 }
 
 // posting is a record that waits for the outcome of its batch.
 type posting struct {
-	key, value []byte
-	headers    []kgo.RecordHeader
-	// wantsOriginal means that a duplicate is worth another batch to learn whether it is a conflict.
-	wantsOriginal bool
-	obstacle      *atomic.Pointer[string] // see history
-	outcome       atomic.Pointer[outcome]
+	*Record
+	part   *part
+	result Result
 }
 
-type outcome struct {
-	stored *Stored
-	err    error
-}
-
-// size returns an upper bound on the bytes of the record in a batch.
-func (p *posting) size() int {
-	const perRecord, perHeader = 32, 10
-	size := perRecord + len(p.key) + len(p.value)
-	for _, h := range p.headers {
-		size += perHeader + len(h.Key) + len(h.Value)
+func postingsOf(parts []*part) (all []*posting) {
+	for _, p := range parts {
+		all = slices.Grow(all, len(p.postings))
+		for i := range p.postings {
+			all = append(all, &p.postings[i])
+		}
 	}
-	return size
+	return all
 }
 
-// errSendAlone means that only a batch of its own can show a record's outcome.
-var errSendAlone = errors.New("the record needs a batch of its own")
+// errSendAlone means that only a batch with fewer other records can show a record's outcome.
+var errSendAlone = errors.New("the record needs another batch")
 
 // errNoOriginal means that a record was acknowledged in a retried batch, whose response does not
 // describe the originals. The record's idempotency key is stored, perhaps by this very call, so the
 // same partition drops a new batch too.
 var errNoOriginal = fmt.Errorf("%w: %w to find its original", ErrOutcomeUnknown, errSendAlone)
 
-// delivery sends one batch, and gives each of its records an outcome. It retries only while the
+// delivery sends one batch, and gives each of its records a result. It retries only while the
 // batch may be stored. After any other failure, and after errSendAlone, each record is sent again by
 // its own call.
 type delivery struct {
@@ -95,12 +97,23 @@ func (d *delivery) run(ctx context.Context) {
 		return
 	}
 	switch named, others, reason := d.split(result); {
+	case len(named) > 0 && !d.canRegroup():
+		d.fail(d.postings(), err)
 	case reason == errcode.MsgKeyConflict:
 		d.fail(named, ErrKeyConflict)
 		d.resend(ctx, others)
 	case reason == errcode.MsgKeyDuplicate && len(others) > 0:
-		d.resend(ctx, others) // first, because it may have the originals
-		d.resend(ctx, named)
+		// The others go first, because they may have the originals. Without its original, a duplicate
+		// would be stored, and out of order.
+		d.resend(ctx, others)
+		if slices.ContainsFunc(others, func(p *posting) bool { return p.result.Err != nil && !errors.Is(p.result.Err, ErrKeyConflict) }) {
+			d.fail(named, errSendAlone)
+		} else {
+			d.resend(ctx, named)
+		}
+	case len(named) > 0 && len(d.postings()) > 1 && !d.shared() && !d.uncertain:
+		d.fail(others, errSendAlone)
+		d.fail(named, &rejection{kerr.ErrorForCode(result.ErrorCode), reason})
 	case d.mustSeparate(err):
 		d.fail(d.postings(), errSendAlone)
 	default:
@@ -108,13 +121,28 @@ func (d *delivery) run(ctx context.Context) {
 	}
 }
 
-// mustSeparate reports whether only some records may have caused a rejection, and each can safely
-// be sent again alone. With idempotency keys, NOT_ENOUGH_REPLICAS may concern only the new records
-// or the conflicts, and not even a late copy of the batch can store a record twice.
+// shared reports whether the batch has records of several calls.
+func (d *delivery) shared() bool {
+	all := d.postings()
+	return len(all) > 0 && all[0].part != all[len(all)-1].part
+}
+
+// allKeyed reports whether every record has an idempotency key.
+func (d *delivery) allKeyed() bool {
+	return !slices.ContainsFunc(d.postings(), func(p *posting) bool { return len(p.dedupKey(d.to.keys)) == 0 })
+}
+
+// canRegroup reports whether the records of a rejected batch can be sent in new batches. If all have
+// idempotency keys, not even a late copy of the rejected batch can store them twice.
+func (d *delivery) canRegroup() bool { return !d.uncertain || d.allKeyed() }
+
+// mustSeparate reports whether only some records may have caused a rejection, and they can safely be
+// sent again apart. With idempotency keys, NOT_ENOUGH_REPLICAS may concern only the new records or
+// the conflicts, which must not hold up another call's duplicates.
 func (d *delivery) mustSeparate(err error) bool {
-	forContent := errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.MessageTooLarge) ||
-		d.to.idempotent && errors.Is(err, kerr.NotEnoughReplicas)
-	return forContent && len(d.postings()) > 1 && (d.to.idempotent || !d.uncertain)
+	forContent := (errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.MessageTooLarge)) && len(d.postings()) > 1 ||
+		d.to.keyed && errors.Is(err, kerr.NotEnoughReplicas) && d.shared()
+	return forContent && d.canRegroup()
 }
 
 // split returns the records that a rejection names, the others, and the reason. result may be nil.
@@ -133,11 +161,10 @@ func (d *delivery) split(result *produceResult) (named, others []*posting, reaso
 	return named, others, reason
 }
 
-// resend delivers a part of a rejected batch as a new one. The records have idempotency keys, so not
-// even a late copy of the rejected batch can store them twice.
-func (d *delivery) resend(ctx context.Context, part []*posting) {
-	if len(part) > 0 {
-		next := delivery{store: d.store, caller: d.caller, to: d.to, uncertain: d.uncertain, postings: func() []*posting { return part }}
+// resend delivers some records of a rejected batch as a new one.
+func (d *delivery) resend(ctx context.Context, some []*posting) {
+	if len(some) > 0 {
+		next := delivery{store: d.store, caller: d.caller, to: d.to, uncertain: d.uncertain, postings: func() []*posting { return some }}
 		next.run(ctx)
 	}
 }
@@ -148,28 +175,27 @@ func (d *delivery) fail(postings []*posting, err error) {
 		err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 	}
 	for _, p := range postings {
-		p.outcome.Store(&outcome{err: err})
+		p.result = Result{Err: err}
 	}
 }
 
-// succeed sets the outcomes of an acknowledged batch, whose records are all new or all duplicates.
+// succeed sets the results of an acknowledged batch, whose records are all new or all duplicates.
 func (d *delivery) succeed(result *produceResult) {
 	postings, duplicate, originals := d.postings(), wire.IsDuplicate(result), wire.Originals(result)
+	anyPartition := result.BaseOffset < 0 && d.allKeyed() // may have the original
 	for i, p := range postings {
-		o := &outcome{stored: &Stored{Topic: d.to.topic, Partition: d.to.partition.index, Duplicate: duplicate}}
+		p.result = Result{Partition: d.to.partition.index, Offset: -1, Duplicate: duplicate}
 		switch {
 		case len(originals) == len(postings):
-			o.stored.Offset, o.stored.Conflict = new(int64(originals[i].Offset)), originals[i].Conflict
+			p.result.Offset, p.result.Conflict = int64(originals[i].Offset), originals[i].Conflict
 			if originals[i].Partition != wire.SamePartition {
-				o.stored.Partition = originals[i].Partition
+				p.result.Partition = originals[i].Partition
 			}
-		case duplicate && p.wantsOriginal,
-			d.to.idempotent && result.BaseOffset < 0: // the original may be in any partition
-			o = &outcome{err: errNoOriginal}
+		case duplicate && p.part.wantsOriginal, anyPartition:
+			p.result.Err = errNoOriginal
 		case result.BaseOffset >= 0:
-			o.stored.Offset = new(result.BaseOffset + int64(i))
+			p.result.Offset = result.BaseOffset + int64(i)
 		}
-		p.outcome.Store(o)
 	}
 }
 
@@ -212,29 +238,25 @@ func (d *delivery) attempt(ctx context.Context) (*produceResult, error) {
 		{Partition: d.to.partition.index, Records: d.encoded},
 	}}}
 	required := d.to.keys
-	required.Unmixed = d.to.idempotent
+	required.Unmixed = d.to.keyed
 	wire.RequireKeySource(req, required)
 	return d.send(ctx, leader, req)
 }
 
 // encode returns the batch.
 func (d *delivery) encode() []byte {
-	var records []byte
-	for i, p := range d.postings() {
-		r := kmsg.Record{OffsetDelta: int32(i), Key: p.key, Value: p.value}
-		for _, h := range p.headers {
-			r.Headers = append(r.Headers, kmsg.Header(h))
-		}
-		start := len(records)
-		records = r.AppendTo(records)
-		r.Length = int32(len(records) - start - 1) // a length of 0 takes one byte
-		records = r.AppendTo(records[:start])
+	size := batch.HeaderSize
+	for _, p := range d.postings() {
+		size += p.size(d.to.keys)
 	}
 	count, now := int32(len(d.postings())), d.store.now().UnixMilli()
 	b := (&kmsg.RecordBatch{
-		Magic: 2, FirstTimestamp: now, MaxTimestamp: now, NumRecords: count, LastOffsetDelta: count - 1, Records: records,
+		Magic: 2, FirstTimestamp: now, MaxTimestamp: now, NumRecords: count, LastOffsetDelta: count - 1,
 		ProducerID: d.producer.id, ProducerEpoch: d.producer.epoch, FirstSequence: int32(d.producer.sequences[d.to.partition]),
-	}).AppendTo(nil)
+	}).AppendTo(make([]byte, 0, size))
+	for i, p := range d.postings() {
+		b = p.appendTo(b, int32(i), d.to.keys)
+	}
 	batch.SetCodec(b, 0) // for the length and the CRC
 	return b
 }
@@ -283,7 +305,7 @@ func (d *delivery) rejected(code error, result *produceResult) error {
 	switch code {
 	case kerr.NotEnoughReplicas:
 		for _, p := range d.postings() {
-			p.obstacle.Store(result.ErrorMessage)
+			p.part.obstacle.Store(result.ErrorMessage)
 		}
 	case kerr.RequestTimedOut, kerr.NotEnoughReplicasAfterAppend, kerr.UnknownServerError:
 		d.uncertain = true

@@ -1,13 +1,10 @@
 package recordio
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,12 +13,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 )
 
-// deliveryTimeout covers the failover from a frozen leader several times.
+// deliveryTimeout limits the time in which no record of a partition gets its result. It covers the
+// failover from a frozen leader several times.
 const deliveryTimeout = 10 * time.Second
 
 // attemptTimeout limits one attempt, so that a frozen leader's successor is asked in time. A leader
@@ -42,15 +38,26 @@ var (
 	ErrKeyConflict = errors.New("the idempotency key was used with another record key or value")
 )
 
-// Record is a record to produce.
-type Record struct {
-	Topic string
-	// Partition, if nil, is chosen as in Java's client by Key, or else by the idempotency key, also
-	// if that is in Headers.
-	Partition      *int32
-	Key, Value     []byte // nil for null
-	Headers        []kgo.RecordHeader
-	IdempotencyKey string // empty for none
+// Result is the outcome of producing one record.
+type Result struct {
+	// Err wraps an error of this package or else the *kerr.Error of a final rejection. If it is set,
+	// the other fields mean nothing.
+	Err error
+	// Offset is negative if the partition no longer knows it. The next fields are as in Stored.
+	Offset              int64
+	Partition           int32
+	Duplicate, Conflict bool
+	// Deduplicated means that the topic drops the record if it is produced again.
+	Deduplicated bool
+}
+
+// Stored returns the JSON form of a result without an error.
+func (r *Result) Stored(topic string) *Stored {
+	s := &Stored{Topic: topic, Partition: r.Partition, Duplicate: r.Duplicate, Conflict: r.Conflict}
+	if r.Offset >= 0 {
+		s.Offset = new(r.Offset)
+	}
+	return s
 }
 
 // Stored says where a record is, or its original if it is a duplicate.
@@ -72,65 +79,195 @@ type Batching struct {
 	// Unmixed means that all nodes obey wire.KeySource.Unmixed. Otherwise each record with an
 	// idempotency key needs a batch of its own.
 	Unmixed bool
+	// TopicScope means that an idempotency key holds in all partitions.
+	TopicScope bool
 }
 
-// batchBytesMax limits a shared batch.
-const batchBytesMax = 128 << 10
+// Produce stores records with acks=all, and returns a result for each. It never creates the topic.
+// An error means that nothing was sent, and is of the same kind as Result.Err. records must not be
+// modified afterward.
+//
+// The records of one partition are stored in their order. A record that is rejected for its own
+// content does not affect the others. After any other failure, no later record of its partition is
+// stored, so that producing the failed records again keeps the order. A duplicate has no place in
+// that order: it can fail while later records are stored, and is stored after them if its
+// idempotency key expires during the call.
+func (s *Store) Produce(ctx context.Context, caller *Caller, name string, records []Record) ([]Result, error) {
+	p := &production{
+		store: s, caller: caller, records: records, results: make([]Result, len(records)),
+		// All nodes must choose the same partition for an idempotency key, and ErrKeyIgnored is final.
+		confirmed: slices.ContainsFunc(records, func(r Record) bool { return r.IdempotencyKey != nil }),
+	}
+	deadline := s.now().Add(deliveryTimeout)
+	if err := p.findTopic(ctx, name, deadline); err != nil {
+		return nil, err
+	}
+	placed, repeats := p.plan()
+	senders := p.group(placed)
+	if len(senders) == 1 && len(repeats) == 0 {
+		senders[0].movable, senders[0].deadline = true, deadline
+	}
+	p.run(ctx, senders)
+	p.run(ctx, p.group(p.admit(repeats)))
+	return p.results, nil
+}
 
-// Produce stores a record with acks=all, and retries for up to deliveryTimeout. It never creates
-// the topic. The error wraps one of this package or else the *kerr.Error of a final rejection. r
-// must not be modified afterward.
-func (s *Store) Produce(ctx context.Context, caller *Caller, r *Record) (*Stored, error) {
-	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
+// production is a call of Produce.
+type production struct {
+	store     *Store
+	caller    *Caller
+	confirmed bool
+	topic     *topic // when the call began
+	records   []Record
+	results   []Result // each sender writes only those of its own records
+}
+
+// placement says where a record goes that has no result yet.
+type placement struct {
+	index, partition int32
+	// anywhere means that another call could choose another partition for the record.
+	anywhere bool
+	// uncertain means that a batch may have stored the record, or may yet.
+	uncertain bool
+}
+
+// repeat is a record whose idempotency key an earlier record takes to another partition, in a topic
+// with dedup.scope=topic. It waits for that record's result, or else a race would decide which of
+// the two is stored.
+type repeat struct {
+	placement
+	first int32
+}
+
+func (p *production) findTopic(ctx context.Context, name string, deadline time.Time) (err error) {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	for h := new(history); ; {
-		switch stored, err := s.post(ctx, caller, r, h); {
-		case err == nil:
-			return stored, nil
-		case errors.Is(err, errSendAlone):
-			h.alone = true
-			h.uncertain = h.uncertain || errors.Is(err, ErrOutcomeUnknown)
-			h.askedAgain = h.askedAgain || errors.Is(err, errNoOriginal)
-		case isFinal(err) || !pause(ctx):
-			return nil, h.explain(err)
+	for {
+		p.topic, err = p.store.sharedLookUp(ctx, p.caller, name, p.confirmed)
+		switch {
+		case err == nil || isFinal(err):
+			return err
+		case !pause(ctx):
+			return fmt.Errorf("%w: %w", ErrNotStored, err)
 		}
 	}
 }
 
-// history is what a call of Produce keeps from the earlier batches of its record.
-type history struct {
-	alone      bool  // a batch has ended with errSendAlone
-	askedAgain bool  // a batch has ended with errNoOriginal
-	uncertain  bool  // a batch may have stored the record, or may yet
-	latest     route // of the latest batch
-	// obstacle is the message of the latest NOT_ENOUGH_REPLICAS, which has many causes.
-	obstacle atomic.Pointer[string]
+// plan chooses each record's partition, or gives the record its error.
+func (p *production) plan() (placed []placement, repeats []repeat) {
+	t, choose := p.topic, p.store.partitioner(p.topic)
+	placed, firsts := make([]placement, 0, len(p.records)), make(map[string]placement)
+	for i := range p.records {
+		r, e := &p.records[i], placement{index: int32(i)}
+		e.partition, e.anywhere = choose(r)
+		err := r.checkKey(t)
+		if err == nil {
+			err = t.checkPartition(e.partition)
+		}
+		if p.results[i].Err = err; err != nil {
+			continue
+		}
+		if key := r.dedupKey(t.keys); t.batching.TopicScope && len(key) > 0 {
+			switch first, seen := firsts[string(key)]; {
+			case seen && first.partition != e.partition:
+				repeats = append(repeats, repeat{e, first.index})
+				continue
+			case !seen && len(r.Key)+len(r.Value) < t.batching.BytesMax: // or it is rejected
+				firsts[string(key)] = e
+			}
+		}
+		placed = append(placed, e)
+	}
+	return placed, repeats
 }
 
-// checkUnchanged returns a final error if the record may be stored, and t would not recognize a copy.
-func (h *history) checkUnchanged(t *topic) error {
-	switch {
-	case !h.uncertain:
-	case t.id != h.latest.partition.topic:
-		return ErrRecreated
-	case t.keys != h.latest.keys:
-		return fmt.Errorf("%w: the topic's settings for idempotency keys have changed", ErrOutcomeUnknown)
+// admit returns the repeats whose idempotency key is now stored, and fails the others, which would
+// be stored out of order.
+func (p *production) admit(repeats []repeat) (placed []placement) {
+	for _, r := range repeats {
+		switch err := p.results[r.first].Err; {
+		case err == nil || errors.Is(err, ErrKeyConflict):
+			placed = append(placed, r.placement)
+		case errors.Is(err, ErrNotStored) || errors.Is(err, ErrOutcomeUnknown):
+			p.results[r.index].Err = fmt.Errorf("%w: the record at index %d has the same idempotency key, and has failed", ErrNotStored, r.first)
+		default:
+			p.results[r.index].Err = &rejection{kerr.InvalidRecord, fmt.Sprintf("the record at index %d has the same idempotency key, and was rejected", r.first)}
+		}
 	}
-	return nil
+	return placed
 }
 
-// explain returns the error of a call whose last batch has failed with err.
-func (h *history) explain(err error) error {
-	if _, rejected := errors.AsType[*rejection](err); !rejected && h.obstacle.Load() != nil {
-		err = fmt.Errorf("%w; last rejection: %s", err, *h.obstacle.Load())
+// group returns a sender for each partition of the records.
+func (p *production) group(placed []placement) (senders []*sender) {
+	byPartition := make(map[int32]*sender)
+	for _, e := range placed {
+		s := byPartition[e.partition]
+		if s == nil {
+			s = &sender{production: p, known: p.topic, partition: e.partition, recordsMax: len(placed)}
+			byPartition[e.partition], senders = s, append(senders, s)
+		}
+		s.pending = append(s.pending, e)
 	}
-	switch {
-	case h.uncertain && !errors.Is(err, ErrOutcomeUnknown):
-		return fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
-	case isFinal(err):
-		return err
+	return senders
+}
+
+// run steps the senders until all have finished. Each leader has its own goroutines, so a frozen
+// node delays no other. A sender gives way after each step, so a partition without a leader does not
+// keep one of them.
+func (p *production) run(ctx context.Context, senders []*sender) {
+	byLeader := make(map[int32][]*sender)
+	for _, s := range senders {
+		leader := p.topic.leaders[s.partition]
+		byLeader[leader] = append(byLeader[leader], s)
 	}
-	return fmt.Errorf("%w: %w", ErrNotStored, err)
+	var workers sync.WaitGroup
+	for _, senders := range byLeader {
+		queue := make(chan *sender, len(senders))
+		for _, s := range senders {
+			queue <- s
+		}
+		for range min(len(senders), laneRoundsMax) {
+			workers.Go(func() { stepAll(ctx, queue) })
+		}
+	}
+	workers.Wait()
+}
+
+func stepAll(ctx context.Context, queue chan *sender) {
+	for {
+		select {
+		case s := <-queue:
+			if s.step(ctx); len(s.pending) > 0 {
+				queue <- s
+			}
+		default:
+			return
+		}
+	}
+}
+
+// partitioner returns a function that chooses a record's partition, which may not exist. The
+// idempotency key selects it with dedup.scope=topic too, because a partition drops its own duplicates
+// without asking the others. The records that can go anywhere get the same one, which keeps their
+// order and makes large batches.
+func (s *Store) partitioner(t *topic) func(*Record) (partition int32, anywhere bool) {
+	shared, hashed := int32(-1), new(kgo.Record)
+	return func(r *Record) (int32, bool) {
+		switch hashed.Key = r.partitionKey(t.keys); {
+		case r.Partition != nil:
+			return *r.Partition, false
+		case hashed.Key != nil:
+			return int32(s.keyHash.Partition(hashed, len(t.leaders))), false
+		case shared >= 0:
+			return shared, true
+		}
+		for range t.leaders { // the partitions that have a leader take turns
+			if shared = int32(s.turn.Add(1) % uint32(len(t.leaders))); t.leaders[shared] >= 0 {
+				break
+			}
+		}
+		return shared, true
+	}
 }
 
 // errProducerLost means that a partition does not accept a producer's ID or sequence, for example
@@ -145,133 +282,6 @@ func isFinal(err error) bool {
 	}
 	code, ok := errors.AsType[*kerr.Error](err)
 	return ok && !code.Retriable && !is(errProducerLost)
-}
-
-// post adds r to the next batch of its route, and waits for the outcome.
-func (s *Store) post(ctx context.Context, caller *Caller, r *Record, h *history) (*Stored, error) {
-	// All nodes must choose the same partition for an idempotency key, and ErrKeyIgnored is final.
-	t, err := s.sharedLookUp(ctx, caller, r.Topic, r.IdempotencyKey != "")
-	if err != nil {
-		return nil, err
-	}
-	if err := h.checkUnchanged(t); err != nil {
-		return nil, err
-	}
-	p := &posting{key: r.Key, value: r.Value, obstacle: &h.obstacle, wantsOriginal: t.batching.Unmixed && !h.askedAgain}
-	if p.headers, err = r.headersFor(t); err != nil {
-		return nil, err
-	}
-	index := h.latest.partition.index
-	if !h.uncertain { // otherwise another partition could store a copy
-		index = s.choosePartition(t, r, p)
-	}
-	if err := t.checkPartition(index); err != nil {
-		return nil, err
-	}
-	to := route{
-		caller: caller.Identity, topic: t.name, partition: partitionID{t.id, index}, leader: t.leaders[index],
-		keys: t.keys, idempotent: p.hasIdempotencyKey(t.keys), nullKey: r.Key == nil,
-	}
-	size, limit := p.size(), min(t.batching.BytesMax, batchBytesMax)-batch.HeaderSize
-	if h.alone || size > limit || to.idempotent && !t.batching.Unmixed {
-		to.alone, limit = true, 0
-	}
-	h.latest = to
-	taken := s.batches.do(ctx, to, p, size, limit, func(ctx context.Context, seal func() []*posting) {
-		d := delivery{store: s, caller: caller, to: to, postings: sync.OnceValue(seal)}
-		d.run(ctx)
-	})
-	switch o := p.outcome.Load(); {
-	case o != nil:
-		return o.stored, o.err
-	case taken:
-		return nil, fmt.Errorf("%w: partition %d: %w", ErrOutcomeUnknown, index, adminclient.Simplify(ctx.Err()))
-	}
-	return nil, fmt.Errorf("partition %d: wait for earlier records: %w", index, adminclient.Simplify(ctx.Err()))
-}
-
-// headersFor returns the headers to send to t, or ErrKeyIgnored.
-func (r *Record) headersFor(t *topic) ([]kgo.RecordHeader, error) {
-	var reason string
-	switch by := t.keys.By; {
-	case r.IdempotencyKey == "":
-		return r.Headers, nil
-	case by == byHeader: // the last header of this name counts
-		return append(slices.Clip(r.Headers), kgo.RecordHeader{Key: t.keys.Header, Value: []byte(r.IdempotencyKey)}), nil
-	case by == byKey && bytes.Equal(r.Key, []byte(r.IdempotencyKey)):
-		return r.Headers, nil
-	case by == byKey:
-		reason = "with dedup.by=key, the record key must equal it"
-	case by == byNone:
-		reason = fmt.Sprintf("it has dedup.by=none; run `oncemq topic alter %s --idempotency-keys`", t.name)
-	default:
-		reason = fmt.Sprintf("it has dedup.by=%s; run `oncemq topic alter %s --config dedup.by=header`", by, t.name)
-	}
-	return nil, fmt.Errorf("%w: %s", ErrKeyIgnored, reason)
-}
-
-// keyInHeaders returns the value of the header that counts for dedup.by=header, or nil. It must
-// agree with keyrules.Scheme.KeyOf.
-func keyInHeaders[Name string | []byte](headers iter.Seq2[Name, []byte], keys wire.KeySource) []byte {
-	var exact, otherCase []byte
-	for name, value := range headers {
-		switch {
-		case keys.By != byHeader || len(name) != len(keys.Header):
-		case string(name) == keys.Header:
-			exact = value
-		case keys.IgnoreCase && strings.EqualFold(string(name), keys.Header):
-			otherCase = value
-		}
-	}
-	if len(exact) == 0 && len(otherCase) > 0 {
-		return otherCase
-	}
-	return exact
-}
-
-// allHeaders is an iter.Seq2 of the record's header names and values.
-func (p *posting) allHeaders(yield func(string, []byte) bool) {
-	for _, h := range p.headers {
-		if !yield(h.Key, h.Value) {
-			return
-		}
-	}
-}
-
-// hasIdempotencyKey reports whether a partition with these settings checks the record for a
-// duplicate.
-func (p *posting) hasIdempotencyKey(keys wire.KeySource) bool {
-	switch keys.By {
-	case byNone:
-		return false
-	case byHeader:
-		return len(keyInHeaders(p.allHeaders, keys)) > 0
-	case byKey:
-		return len(p.key) > 0
-	}
-	return len(p.key)+len(p.value) > 0
-}
-
-// choosePartition returns the partition of r, which may not exist. The idempotency key selects it
-// with dedup.scope=topic too, because a partition drops its own duplicates without asking the
-// others.
-func (s *Store) choosePartition(t *topic, r *Record, p *posting) (index int32) {
-	key := r.Key
-	if key == nil {
-		key = keyInHeaders(p.allHeaders, t.keys)
-	}
-	switch {
-	case r.Partition != nil:
-		return *r.Partition
-	case key != nil:
-		return int32(s.keyHash.Partition(&kgo.Record{Key: key}, len(t.leaders)))
-	}
-	for range t.leaders { // the partitions that have a leader take turns
-		if index = int32(s.turn.Add(1) % uint32(len(t.leaders))); t.leaders[index] >= 0 {
-			break
-		}
-	}
-	return index
 }
 
 // lookupKey identifies the calls that can share a Metadata request.

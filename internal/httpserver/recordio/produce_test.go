@@ -51,7 +51,12 @@ func (n *fakeNode) produceAll(t *testing.T, records ...Record) []error {
 		}}
 		var calls sync.WaitGroup
 		for i := range records {
-			calls.Go(func() { _, errs[i] = s.Produce(t.Context(), caller, &records[i]) })
+			calls.Go(func() {
+				results, err := s.Produce(t.Context(), caller, "", records[i:i+1])
+				if errs[i] = err; err == nil {
+					errs[i] = results[0].Err
+				}
+			})
 		}
 		calls.Wait()
 		<-time.After(time.Second) // for a request that the calls have abandoned

@@ -9,8 +9,8 @@
 //     and in offset order within its partition.
 //  2. Fetched and decompressed batches stay within the budgets of their Store, and no HTTP client
 //     can keep them from being released.
-//  3. A call of Produce stores its record at most once, and succeeds only on an acknowledgment with
-//     acks=all.
+//  3. A call of Produce stores each record at most once, and in order within its partition. A record
+//     succeeds only on an acknowledgment with acks=all.
 //  4. A record with an idempotency key is stored only by a partition that reads this key. The
 //     partition checks that as it decides on the batch.
 //  5. Calls share a Kafka request only if they have the same Identity. No call fails because of
@@ -53,7 +53,7 @@ type Store struct {
 	producers producerPool
 	batching  func(topic string) Batching
 	lookups   gatherer[lookupKey, atomic.Pointer[lookupResult]]
-	batches   gatherer[route, posting]
+	batches   gatherer[route, part]
 	keyHash   kgo.TopicPartitioner // only for records with a key, for which it has no state
 	turn      atomic.Uint32        // chooses the partition of a record without any key
 	// steps admits the steps of searches. They examine records on at most half of the CPUs.

@@ -1,0 +1,162 @@
+package api
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/security/acl"
+)
+
+const linesType = "application/x-ndjson"
+
+const (
+	// The limits of a batch. The one on headers is for all its records together.
+	batchBodyBytesMax, batchRecordsMax, batchHeadersMax = 8 << 20, 50_000, 500_000
+	// A batch holds its body twice as received and decoded, which counts as a body. It holds it twice
+	// more in Kafka batches and requests, and these many bytes for each record and header.
+	batchCopies, batchRecordBytes, batchHeaderBytes = 2, 320, 64
+	// responseChunkBytes is how much of a batch's response is in memory. All of it can be far larger
+	// than the request.
+	responseChunkBytes = 32 << 10
+)
+
+func produceBatch(c *call) (any, error) {
+	if len(c.r.Header.Values("Idempotency-Key")) > 0 {
+		return nil, badRequest("Idempotency-Key does not apply to a batch: give each record an idempotency_key")
+	}
+	topic := c.r.PathValue("topic")
+	if err := c.authorize(kmsg.Produce, acl.Write, acl.Topic(topic)); err != nil {
+		return nil, err
+	}
+	records, err := c.readBatch()
+	if err != nil {
+		return nil, err
+	}
+	results, err := c.api.records.Produce(c.ctx, c.recordCaller(), topic, records)
+	if err != nil {
+		return nil, recordError(err)
+	}
+	writeResults(c.w, topic, results)
+	return nil, nil
+}
+
+// readBatch returns the records in the body, and reserves their memory until the call ends.
+func (c *call) readBatch() ([]recordio.Record, error) {
+	kind, err := c.mediaType(jsonType, linesType, "application/jsonl")
+	if err != nil {
+		return nil, err
+	}
+	body, err := c.readBody(batchBodyBytesMax, batchCopies)
+	if err != nil {
+		return nil, err
+	}
+	// Upper bounds: each record has a brace, and each of its headers after the first has a comma.
+	records := min(bytes.Count(body, []byte("{")), batchRecordsMax)
+	headers := min(countItems(body), batchHeadersMax)
+	if err := c.await(c.api.batches, int64(batchCopies*len(body)+batchRecordBytes*records+batchHeaderBytes*headers)); err != nil {
+		return nil, err
+	}
+	d := batchDecoder{records: make([]recordio.Record, 0, records)}
+	if kind == jsonType {
+		err = c.withText(body, d.object)
+	} else {
+		err = c.withText(body, d.lines)
+	}
+	return d.records, err
+}
+
+// summary counts the results of a batch.
+type summary struct {
+	stored, duplicates, failed int
+	firstFailure               int
+	// unprotected means that sending the batch again would repeat a record that is stored.
+	unprotected bool
+	// These mean that some record has ErrOutcomeUnknown or ErrNotStored.
+	unknown, notStored bool
+}
+
+func summarize(results []recordio.Result) (s summary) {
+	for i := range results {
+		switch r := &results[i]; {
+		case r.Err != nil:
+			if s.failed++; s.failed == 1 {
+				s.firstFailure = i
+			}
+			s.unknown = s.unknown || errors.Is(r.Err, recordio.ErrOutcomeUnknown)
+			s.notStored = s.notStored || errors.Is(r.Err, recordio.ErrNotStored)
+		case r.Duplicate:
+			s.duplicates++
+		default:
+			s.stored++
+			s.unprotected = s.unprotected || !r.Deduplicated
+		}
+	}
+	return s
+}
+
+// status is 200 only without failures, because a script may check nothing else. Clients such as
+// curl --retry send the whole body again after a 5xx, so that is used only where it can help and
+// repeats no record that is known to be stored.
+func (s summary) status() int {
+	switch {
+	case s.failed == 0:
+		return http.StatusOK
+	case s.unprotected:
+	case s.unknown:
+		return http.StatusGatewayTimeout
+	case s.notStored:
+		return http.StatusServiceUnavailable
+	}
+	return http.StatusUnprocessableEntity
+}
+
+// writeResults sends the response to a batch.
+func writeResults(w http.ResponseWriter, topic string, results []recordio.Result) {
+	s, out := summarize(results), []byte("{")
+	if s.failed > 0 {
+		message := fmt.Sprintf("%d of %d records failed, the first at index %d: %v", s.failed, len(results), s.firstFailure, results[s.firstFailure].Err)
+		out = append(appendError(out, "BATCH_INCOMPLETE", message), ',')
+	}
+	out = fmt.Appendf(out, `"stored":%d,"duplicates":%d,"failed":%d,"results":[`, s.stored, s.duplicates, s.failed)
+	w.Header().Set("Content-Type", jsonType)
+	if s.status() == http.StatusServiceUnavailable {
+		w.Header().Set("Retry-After", "1")
+	}
+	w.WriteHeader(s.status())
+	for i := range results {
+		if i > 0 {
+			out = append(out, ',')
+		}
+		if r := &results[i]; r.Err != nil {
+			e := classify(recordError(r.Err))
+			out = append(appendError(append(out, '{'), e.code, e.message), '}')
+		} else {
+			out = appendJSON(out, r.Stored(topic))
+		}
+		if len(out) >= responseChunkBytes {
+			if _, err := w.Write(out); err != nil {
+				return // the client has gone
+			}
+			out = out[:0]
+		}
+	}
+	_, _ = w.Write(append(out, "]}\n"...)) // the client has gone
+}
+
+// appendError appends the field error of an object.
+func appendError(dst []byte, code, message string) []byte {
+	return appendJSON(append(dst, `"error":`...), map[string]string{"code": code, "message": bounded(message)})
+}
+
+// appendJSON appends a value that always encodes, escaped as by writeJSON.
+func appendJSON(dst []byte, value any) []byte {
+	text, _ := json.Marshal(value)
+	return append(dst, escape.JSON(string(text))...)
+}
