@@ -312,6 +312,40 @@ paths:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ProducedRecord"}}}}
         default: {$ref: "#/components/responses/Error"}
 
+  /v1/topics/{topic}/records/batch:
+    parameters:
+      - $ref: "#/components/parameters/topic"
+    post:
+      operationId: produceBatch
+      summary: Produce a batch of records, each with its own result
+      description: |
+        The body is a JSON object, or JSON Lines with one record on each line that is not blank. It
+        has up to 50,000 records and 8 MiB. A malformed body stores nothing, and the error names the
+        line or index. The header `Idempotency-Key` is an error: each record has its own key.
+
+        A batch is not atomic. The status is 200 only if every record is stored or a duplicate.
+        Otherwise the error is BATCH_INCOMPLETE, and `results` says what became of each record. With
+        503 and 504, sending the whole body again can help, and repeats no record that is known to
+        be stored. With 422, send only the failed records again. An error of the API without
+        `results` means that nothing was stored.
+
+        The records of one partition are stored in request order. A record that is rejected for its
+        own content does not affect the others. After NOT_STORED or OUTCOME_UNKNOWN, no later record
+        of that partition is stored, unless the failed record is a duplicate. Records with neither
+        a key nor an idempotency key all go to one partition.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: "#/components/schemas/NewBatch"}}
+          application/x-ndjson: {schema: {type: string, format: binary}}
+          application/jsonl: {schema: {type: string, format: binary}}
+      responses:
+        "200": {description: Every record is stored or a duplicate., content: {application/json: {schema: {$ref: "#/components/schemas/ProducedBatch"}}}}
+        "422": {$ref: "#/components/responses/BatchError"}
+        "503": {$ref: "#/components/responses/BatchError"}
+        "504": {$ref: "#/components/responses/BatchError"}
+        default: {$ref: "#/components/responses/Error"}
+
   /v1/topics/{topic}/search:
     parameters:
       - $ref: "#/components/parameters/topic"
@@ -367,6 +401,7 @@ paths:
       responses:
         "200": {description: OK, content: {application/x-ndjson: {schema: {type: string, format: binary}}}}
         default: {$ref: "#/components/responses/Error"}
+
   /v1/topics/{topic}/partitions/{partition}/records/{offset}/value:
     get:
       operationId: getRecordValue
@@ -427,6 +462,9 @@ components:
     Error:
       description: An error. With 429 and 503, `Retry-After` gives the seconds to wait.
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+    BatchError:
+      description: An error, with the result of each record if any was sent. With 503, `Retry-After` gives the seconds to wait.
+      content: {application/json: {schema: {$ref: "#/components/schemas/IncompleteBatch"}}}
 
   schemas:
     Error:
@@ -1062,6 +1100,55 @@ components:
         value: {nullable: true, description: 'A string is sent as its text, `{"base64":"..."}` as those bytes, and null as null. Other JSON is sent as written.'}
         headers: {description: "An object, an array in which names and values alternate, or an array as in Record."}
         partition: {type: integer}
+    NewBatch:
+      type: object
+      required: [records]
+      properties:
+        records: {type: array, maxItems: 50000, items: {$ref: "#/components/schemas/NewBatchRecord"}}
+    NewBatchRecord:
+      type: object
+      description: A NewRecord with its own idempotency key.
+      required: [value]
+      properties:
+        key: {nullable: true, description: As in NewRecord.}
+        value: {nullable: true, description: As in NewRecord.}
+        headers: {description: As in NewRecord.}
+        partition: {type: integer}
+        idempotency_key: {type: string, nullable: true, description: "Like the header `Idempotency-Key` of a single record, but any text of up to 1024 bytes. Null means none."}
+    ProducedBatch:
+      type: object
+      required: [stored, duplicates, failed, results]
+      properties:
+        stored: {type: integer, description: The number of records that this request has stored.}
+        duplicates: {type: integer}
+        failed: {type: integer}
+        results: {type: array, items: {$ref: "#/components/schemas/ProducedRecord"}, description: "One for each record, in order."}
+    IncompleteBatch:
+      type: object
+      description: The fields besides `error` are present if its code is BATCH_INCOMPLETE.
+      required: [error]
+      properties:
+        error: {$ref: "#/components/schemas/RecordError"}
+        stored: {type: integer}
+        duplicates: {type: integer}
+        failed: {type: integer}
+        results: {type: array, items: {$ref: "#/components/schemas/RecordResult"}, description: "One for each record, in order."}
+    RecordResult:
+      type: object
+      description: Either `error`, or the fields of ProducedRecord.
+      properties:
+        error: {$ref: "#/components/schemas/RecordError"}
+        topic: {type: string}
+        partition: {type: integer}
+        offset: {type: integer, nullable: true}
+        duplicate: {type: boolean}
+        conflict: {type: boolean}
+    RecordError:
+      type: object
+      required: [code, message]
+      properties:
+        code: {type: string, description: "Of a record's errors, only OUTCOME_UNKNOWN means that it may be stored. Retry that and NOT_STORED."}
+        message: {type: string, description: The wording may change.}
     ProducedRecord:
       type: object
       required: [topic, partition, offset, duplicate]

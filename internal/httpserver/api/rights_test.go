@@ -67,6 +67,7 @@ func routeCases(group string) []routeCase {
 		{route: "GET /v1/topics/{topic}/search/download", query: "?text=hidden", needs: onTopic(acl.Read), shows: hiddenValue},
 		{route: "GET /v1/topics/{topic}/partitions/{partition}/records/{offset}/value", needs: onTopic(acl.Read), shows: hiddenValue},
 		{route: "POST /v1/topics/{topic}/records", body: `{"value":"new"}`, needs: onTopic(acl.Write), shows: `"offset":1`},
+		{route: "POST /v1/topics/{topic}/records/batch", body: `{"records":[{"value":"new"}]}`, needs: onTopic(acl.Write), shows: `"stored":1`},
 		{route: "POST /v1/groups/{group}/reset", body: `{"topic":"{topic}","to":"start","execute":true}`,
 			needs: slices.Concat(onGroup(acl.Read), onTopic(acl.Read)), shows: `"dry_run":false`},
 		{route: "DELETE /v1/groups/{group}", needs: onGroup(acl.Delete), shows: `"deleted":true`},
