@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/httpserver/api"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/webui"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -30,6 +31,8 @@ type ConsoleConfig struct {
 	// Hosts are the host names that AllowAnonymous accepts, and /metrics on loopback, besides those
 	// of the node.
 	Hosts []string
+	// Schemas, if set, decodes records with a schema registry. The caller closes it.
+	Schemas *schemaregistry.Decoder
 }
 
 // Check validates c beside Config.HTTPAuth. It returns the key that is invalid, and why.
@@ -74,7 +77,7 @@ func (b *Broker) openConsole() {
 	b.api = api.New(api.Config{
 		Node: b, Dial: b.core.Dial, Seed: request.NodeAddress(n.NodeID()), Caller: request.SessionFrom,
 		Listeners: b.clientListeners,
-		NodeID:    n.NodeID(), ClusterID: n.ClusterID(), Version: b.cfg.Version,
+		NodeID:    n.NodeID(), ClusterID: n.ClusterID(), Version: b.cfg.Version, Schemas: b.cfg.Console.Schemas,
 		Now: time.Now, MemoryBytes: b.cfg.Memory.HTTP(api.MemoryBytesDefault), Decompressors: b.core.Server.Config.Decompressors,
 	})
 	b.console.Open(httpserver.ConsoleNode{Page: webui.Handler(), API: b.api, LoginOnly: b.loginOnly()})

@@ -39,6 +39,7 @@ func DevCommand(version string) *cobra.Command {
 	cfg := localcluster.Config{NoSync: true, HTTP: true}
 	log := logOptions{format: "text"}
 	var assignments []string
+	var registry cmdutil.SchemaRegistry
 	cmd := &cobra.Command{
 		Use:   "dev",
 		Short: "Run a temporary cluster for development",
@@ -66,9 +67,14 @@ func DevCommand(version string) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("--%s: %w", config.SetFlag, err)
 			}
-			if err := log.validate(func(flag string) string { return "--" + flag }); err != nil {
+			source := func(flag string) string { return "--" + flag }
+			if err := log.validate(source); err != nil {
 				return err
 			}
+			if cfg.Schemas, err = registry.Open(source); err != nil {
+				return err
+			}
+			defer cfg.Schemas.Close()
 			cfg.Logger, cfg.Version = log.logger(cmd.ErrOrStderr()), version
 			return cmdutil.Failed(dev(cmd, cfg))
 		},
@@ -78,6 +84,7 @@ func DevCommand(version string) *cobra.Command {
 	flags.IntVar(&cfg.Port, "port", 9092, "`PORT` of node 1; the other nodes use the following ports. 0: free ports")
 	flags.IntVar(&cfg.HTTPPort, "http-port", 9644, "like --port, for the `PORT` of the console; 0 if only --port is given")
 	flags.StringArrayVar(&assignments, config.SetFlag, nil, "broker setting, `NAME=VALUE`, as for serve; may be repeated")
+	registry.AddFlags(flags)
 	flags.StringVar(&log.level, "log-level", "error", "minimum `LEVEL` of the brokers' log on stderr: debug, info, warn or error")
 	cmdutil.CompleteSetting(cmd, config.SetFlag, settings.Brokers(), "=")
 	cmdutil.CompleteWord(cmd, "log-level", logLevels...)

@@ -42,6 +42,7 @@ type serveOptions struct {
 	clusterID, defaultData              string
 	peers                               peerOptions
 	protection                          protectionOptions
+	registry                            cmdutil.SchemaRegistry
 	log                                 logOptions
 	pprof                               bool
 	settings                            map[string]string // validated broker settings, by name
@@ -71,7 +72,8 @@ Listeners
 Console
   The console at http://localhost:9644/ and the API under /v1 read and write records, so they serve
   only clients on loopback, as User:ANONYMOUS. With --http-auth, users log in from anywhere. On a
-  trusted network, --http-allow-anonymous admits everyone. ACLs apply in each case.
+  trusted network, --http-allow-anonymous admits everyone. ACLs apply in each case. With
+  --schema-registry, both show and search Avro, Protobuf and JSON Schema records as JSON.
 
 Clusters
   Without --founders or --join the broker is a single-node cluster. Three nodes store each record
@@ -180,6 +182,7 @@ func Command(process Process) *cobra.Command {
 	flags.StringSliceVar(&o.peers.join, "join", nil, "peer addresses of nodes of an existing cluster, `HOST:PORT[,...]`, which an empty --data joins")
 	flags.Int32Var(&o.peers.nodeID, "node-id", 0, "node `ID` that an empty --data takes or replaces (default: that of the node with this peer address, or the next free one)")
 	o.protection.addFlags(cmd)
+	o.registry.AddFlags(flags)
 	flags.StringVar(&o.rack, "rack", "", "`NAME` of this node's rack or zone; a partition's replicas are spread across racks")
 	flags.StringVar(&o.log.format, "log-format", "text", "`FORMAT` of the log on stderr: text or json")
 	flags.StringVar(&o.log.level, "log-level", "info", "minimum log `LEVEL`: debug, info, warn or error")
@@ -233,6 +236,9 @@ func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
 	if err := o.applyProtection(cfg); err != nil {
 		return err
 	}
+	if o.protection.console.Schemas, err = o.registry.Open(cfg.Source); err != nil {
+		return err
+	}
 	if err := o.log.validate(cfg.Source); err != nil {
 		return err
 	}
@@ -263,6 +269,7 @@ func (o *serveOptions) validate(source func(flag string) string) error {
 // serve runs a broker until ctx ends.
 func serve(ctx context.Context, process Process, o serveOptions) error {
 	logger := o.log.logger(os.Stderr)
+	defer o.protection.console.Schemas.Close()
 	memory := memoryPlan(logger)
 	defer manageHeap(memory)()
 	files, err := fileShares()

@@ -133,6 +133,7 @@ func (c *Cluster) startNode(node int) *process {
 	}
 	if c.cfg.HTTP {
 		cfg.HTTP, cfg.Version = c.web[node-1].address.String(), c.cfg.Version
+		cfg.Console.Schemas = c.cfg.Schemas
 	}
 	for _, peer := range c.peers {
 		cfg.Founders = append(cfg.Founders, peer.address.String())

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -32,6 +33,8 @@ type Config struct {
 	HTTPPort int
 	// Version is the version that the HTTP servers report.
 	Version string
+	// Schemas, if set, decodes records for the HTTP servers. The caller closes it.
+	Schemas *schemaregistry.Decoder
 	// Settings are static broker settings by Kafka name, for all nodes. They override
 	// defaultSettings. transactions.enable, which cannot be static, is set once the nodes run.
 	Settings map[string]string
