@@ -169,6 +169,7 @@ func routes() []route {
 		withClient(clusterRoutes()),
 		withClient(settingsRoutes()),
 		withClient(groupRoutes()),
+		consumeRoutes(),
 		withClient(transactionRoutes()),
 		withClient(topicRoutes()),
 		recordRoutes(),

@@ -28,12 +28,13 @@ func getSession(c *call) (any, error) {
 		transactions = new(err == nil)
 	}
 	return struct {
-		Principal    security.Principal `json:"principal"`
-		Node         int32              `json:"node"`
-		Version      string             `json:"version"`
-		ClusterID    string             `json:"cluster_id"`
-		Transactions *bool              `json:"transactions"`
-	}{c.caller.Principal, cfg.NodeID, cfg.Version, cfg.ClusterID, transactions}, nil
+		Principal      security.Principal `json:"principal"`
+		Node           int32              `json:"node"`
+		Version        string             `json:"version"`
+		ClusterID      string             `json:"cluster_id"`
+		Transactions   *bool              `json:"transactions"`
+		SchemaRegistry bool               `json:"schema_registry"`
+	}{c.caller.Principal, cfg.NodeID, cfg.Version, cfg.ClusterID, transactions, cfg.Schemas != nil}, nil
 }
 
 // getCluster asks only this node, which reports on the others and responds within about a second.

@@ -130,6 +130,63 @@ paths:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Reset"}}}}
         default: {$ref: "#/components/responses/Error"}
 
+  /v1/groups/{group}/records:
+    get:
+      operationId: consumeRecords
+      summary: Read whole records from a consumer group's committed offsets
+      description: |
+        Nothing is committed. After processing the records, post `commit` to
+        `/v1/groups/{group}/offsets`, even if there were none. The group need not exist. With members,
+        the response is 409 NON_EMPTY_GROUP. It needs READ on the group and on the topic.
+
+        The partitions take turns, each in offset order. A page has up to 1 MiB of records, or one
+        larger record. It ends before a record in a batch that cannot be read, and once that record is
+        next, the response is 422 CORRUPT_MESSAGE. While a transaction has a pending offset for the
+        group, the response is 503 UNSTABLE_OFFSET_COMMIT.
+      parameters:
+        - $ref: "#/components/parameters/group"
+        - $ref: "#/components/parameters/groupName"
+        - {name: topic, in: query, required: true, schema: {type: string}}
+        - $ref: "#/components/parameters/partitionFilter"
+        - name: auto_offset_reset
+          in: query
+          description: |
+            Without it, a partition that has no committed offset begins at its start, and an offset
+            outside the log gets 409 OFFSET_OUT_OF_RANGE. `earliest` continues at the start in that case
+            too, with a warning. `latest` is the same, unless no selected partition has an offset. Then
+            it returns no records, and a `commit` with the end offsets. With `none`, a missing offset
+            gets 409 NO_OFFSET_FOR_PARTITION.
+          schema: {type: string, enum: [earliest, latest, none]}
+        - $ref: "#/components/parameters/limit"
+        - {name: wait_ms, in: query, description: How long to wait if there is no record yet., schema: {type: integer, minimum: 0, maximum: 20000, default: 0}}
+        - $ref: "#/components/parameters/isolationLevel"
+        - name: decode
+          in: query
+          description: |
+            Add `decoded_key` and `decoded_value`. If the schema of the next record cannot be fetched,
+            the response is 503 SCHEMA_REGISTRY_UNAVAILABLE.
+          schema: {type: boolean, default: false}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ConsumedRecords"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/groups/{group}/offsets:
+    post:
+      operationId: commitOffsets
+      summary: Commit the offsets of a read
+      description: |
+        The request can be repeated. Nothing is committed, and the status is 409, if the group has
+        members (NON_EMPTY_GROUP), if the topic was created again (UNKNOWN_TOPIC_ID), or if another
+        commit or a reset has changed the offsets since the read (OFFSET_CONFLICT). The last check is no
+        lock: two readers of one partition get the same records.
+      parameters:
+        - $ref: "#/components/parameters/group"
+        - $ref: "#/components/parameters/groupName"
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/OffsetCommit"}}}}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/CommitResult"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
   /v1/transactions:
     get:
       operationId: listTransactions
@@ -411,8 +468,14 @@ paths:
         - {name: partition, in: path, required: true, schema: {type: integer, minimum: 0}}
         - {name: offset, in: path, required: true, schema: {type: integer, minimum: 0}}
         - $ref: "#/components/parameters/isolationLevel"
+        - name: decode
+          in: query
+          description: |
+            Return the value as JSON, decoded with the schema registry. A value that is not in the wire
+            format or does not fit its schema gets 422 NOT_DECODABLE.
+          schema: {type: boolean, default: false}
       responses:
-        "200": {description: OK, content: {application/octet-stream: {schema: {type: string, format: binary}}}}
+        "200": {description: OK, content: {application/octet-stream: {schema: {type: string, format: binary}}, application/json: {schema: {nullable: true}}}}
         "204": {description: The value is null.}
         default: {$ref: "#/components/responses/Error"}
 
@@ -499,6 +562,7 @@ components:
         version: {type: string}
         cluster_id: {type: string}
         transactions: {type: boolean, nullable: true, description: "Whether transactions are turned on, or have been used before."}
+        schema_registry: {type: boolean, description: "Whether this node has a schema registry, with which it decodes records."}
     ListenerList:
       type: object
       required: [listeners]
@@ -780,6 +844,33 @@ components:
               committed_offset: {type: integer, nullable: true, description: Before the reset. Null if there was none.}
               new_offset: {type: integer}
               dry_run: {type: boolean}
+    ConsumedRecords:
+      type: object
+      required: [records, commit, more]
+      properties:
+        records: {type: array, items: {$ref: "#/components/schemas/WholeRecord"}}
+        commit: {$ref: "#/components/schemas/OffsetCommit"}
+        more: {type: boolean, description: "Whether a partition continues after `commit`, or could not be read. A page can be empty even then."}
+        warnings: {$ref: "#/components/schemas/Warnings"}
+    OffsetCommit:
+      type: object
+      required: [topic, topic_id, offsets]
+      properties:
+        topic: {type: string}
+        topic_id: {type: string}
+        offsets: {type: array, items: {$ref: "#/components/schemas/PartitionCommit"}, description: "It includes idle partitions, so that their offsets do not expire."}
+    PartitionCommit:
+      type: object
+      required: [partition, committed_offset, offset]
+      properties:
+        partition: {type: integer}
+        committed_offset: {type: integer, format: int64, nullable: true, description: At the time of the read. Null if there was none.}
+        offset: {type: integer, format: int64, description: The offset of the next record to read.}
+    CommitResult:
+      type: object
+      required: [duplicate]
+      properties:
+        duplicate: {type: boolean, description: "Whether an earlier attempt or another reader had already moved the group to these offsets."}
 
     # Transactions
 
@@ -1091,6 +1182,37 @@ components:
         epoch: {type: integer, nullable: true}
         sequence: {type: integer, nullable: true}
         idempotency_key: {$ref: "#/components/schemas/Bytes"}
+        decoded_key: {$ref: "#/components/schemas/Decoded"}
+        decoded_value: {$ref: "#/components/schemas/Decoded"}
+    WholeRecord:
+      type: object
+      required: [partition, offset, ts, tstype, key, value, headers]
+      properties:
+        partition: {type: integer}
+        offset: {type: integer, format: int64}
+        ts: {type: integer, format: int64, description: Unix milliseconds.}
+        tstype: {type: string, enum: [create, logappend]}
+        key: {$ref: "#/components/schemas/Bytes"}
+        value: {$ref: "#/components/schemas/Bytes"}
+        headers: {type: array, items: {$ref: "#/components/schemas/Header"}}
+        decoded_key: {$ref: "#/components/schemas/Decoded"}
+        decoded_value: {$ref: "#/components/schemas/Decoded"}
+    Header:
+      type: object
+      required: [name, value]
+      properties:
+        name: {$ref: "#/components/schemas/Bytes"}
+        value: {$ref: "#/components/schemas/Bytes"}
+    Decoded:
+      type: object
+      description: A key or value in Confluent's wire format. It is absent for other data, and without a schema registry.
+      required: [schema_id, format, json, truncated, error]
+      properties:
+        schema_id: {type: integer}
+        format: {type: string, nullable: true, description: "`avro`, `protobuf` or `json`. Null after an error."}
+        json: {type: string, nullable: true, description: "JSON as text, so that large numbers stay exact. Null after an error."}
+        truncated: {type: boolean, description: "Whether `json` is cut, which happens only in a Record."}
+        error: {type: string, nullable: true, description: "Why the data was not decoded, or null."}
     NewRecord:
       type: object
       description: The fields take the same forms as in a line of `oncemq produce --json`.

@@ -18,7 +18,7 @@ func recordRoutes() []route {
 		{http.MethodGet, "/v1/topics/{topic}/records", []string{"partition", "from", "cursor", "limit", "wait_ms", "isolation_level"}, readRecords},
 		{http.MethodPost, "/v1/topics/{topic}/records", nil, produceRecord},
 		{http.MethodPost, "/v1/topics/{topic}/records/batch", nil, produceBatch},
-		{http.MethodGet, "/v1/topics/{topic}/partitions/{partition}/records/{offset}/value", []string{"isolation_level"}, downloadValue},
+		{http.MethodGet, "/v1/topics/{topic}/partitions/{partition}/records/{offset}/value", []string{"isolation_level", "decode"}, downloadValue},
 	}
 }
 

@@ -66,8 +66,11 @@ func routeCases(group string) []routeCase {
 		{route: "GET /v1/topics/{topic}/search", query: "?text=hidden", needs: onTopic(acl.Read), shows: hiddenValue},
 		{route: "GET /v1/topics/{topic}/search/download", query: "?text=hidden", needs: onTopic(acl.Read), shows: hiddenValue},
 		{route: "GET /v1/topics/{topic}/partitions/{partition}/records/{offset}/value", needs: onTopic(acl.Read), shows: hiddenValue},
+		{route: "GET /v1/groups/{group}/records", query: "?topic={topic}", needs: slices.Concat(onGroup(acl.Read), onTopic(acl.Read)), shows: `"committed_offset":1`},
 		{route: "POST /v1/topics/{topic}/records", body: `{"value":"new"}`, needs: onTopic(acl.Write), shows: `"offset":1`},
 		{route: "POST /v1/topics/{topic}/records/batch", body: `{"records":[{"value":"new"}]}`, needs: onTopic(acl.Write), shows: `"stored":1`},
+		{route: "POST /v1/groups/{group}/offsets", body: `{"topic":"{topic}","topic_id":"{topic_id}","offsets":[{"partition":0,"committed_offset":1,"offset":2}]}`,
+			needs: slices.Concat(onGroup(acl.Read), onTopic(acl.Read)), shows: `"duplicate":false`},
 		{route: "POST /v1/groups/{group}/reset", body: `{"topic":"{topic}","to":"start","execute":true}`,
 			needs: slices.Concat(onGroup(acl.Read), onTopic(acl.Read)), shows: `"dry_run":false`},
 		{route: "DELETE /v1/groups/{group}", needs: onGroup(acl.Delete), shows: `"deleted":true`},
@@ -116,9 +119,9 @@ func newRightsTest(t *testing.T) *rightsTest {
 // send sends the request of a case for the given names.
 func (r *rightsTest) send(t *testing.T, c routeCase, topic, group string, headers ...string) response {
 	t.Helper()
-	fill := strings.NewReplacer("{topic}", topic, "{group}", group, "{transactional_id}", group, "{partition}", "0", "{offset}", "0").Replace
+	fill := strings.NewReplacer("{topic}", topic, "{topic_id}", r.topicID, "{group}", group, "{transactional_id}", group, "{partition}", "0", "{offset}", "0").Replace
 	method, path, _ := strings.Cut(c.route, " ")
-	return r.do(t, method, fill(path)+c.query, fill(c.body), headers...)
+	return r.do(t, method, fill(path+c.query), fill(c.body), headers...)
 }
 
 // state describes all that a route can change.
