@@ -97,7 +97,7 @@ func (c *connection) authenticate(ctx context.Context, size int) error {
 	l, mechanism := c.session.Listener, handshake.Mechanism
 	resp := &kmsg.SASLHandshakeResponse{SupportedMechanisms: l.SASL}
 	if !slices.Contains(l.SASL, mechanism) {
-		c.reportLogin(unsupportedMechanism, sasl.Identity{}, fmt.Errorf("mechanism %q is not one of %v", loglimit.Shorten(mechanism, 20), l.SASL))
+		c.reportLogin(unsupportedMechanism, sasl.Identity{}, fmt.Errorf("mechanism %q is not one of %v", loglimit.Shorten(mechanism, 64), l.SASL))
 		resp.ErrorCode = int16(errcode.UnsupportedSaslMechanism)
 		return loginFailed(c.respondToLogin(resp))
 	}

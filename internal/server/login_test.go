@@ -274,6 +274,12 @@ func TestUnsupportedMechanism(t *testing.T) {
 		}
 		c.WantClosed()
 		s.wantLog("authentication failed", "OAUTHBEARER")
+		for _, length := range []int{21, 65, 1000} {
+			resp := kafkatest.Ask[*kmsg.SASLHandshakeResponse](s.connect(), &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: strings.Repeat("x", length)})
+			if resp.ErrorCode != 33 {
+				t.Errorf("a mechanism of %d bytes: code = %d, want 33", length, resp.ErrorCode)
+			}
+		}
 	})
 }
 
