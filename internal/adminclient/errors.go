@@ -69,7 +69,7 @@ func BrokerError(err error, text string) error {
 	if errors.Is(err, kerr.RequestTimedOut) {
 		return fmt.Errorf("%w (%s)", ErrTimedOut, text)
 	}
-	if clientsecurity.Denied(err) {
+	if clientsecurity.Denied(err) || errors.Is(err, kerr.SecurityDisabled) {
 		return codedError{text, err}
 	}
 	return errors.New(text)

@@ -397,7 +397,7 @@ func TestChangesAreAudited(t *testing.T) {
 }
 
 func TestAdminOperationsHaveRules(t *testing.T) {
-	describe := []string{string(adminapi.DescribeStatus), string(adminapi.DescribeStats), string(adminapi.DescribeACLMode)}
+	describe := []string{string(adminapi.DescribeStatus), string(adminapi.DescribeStats), string(adminapi.DescribeACLMode), string(adminapi.DescribeDenials)}
 	alter := []string{
 		string(adminapi.Finalize), string(adminapi.SetNodeState), string(adminapi.Rebalance), string(adminapi.SetReplicationFactor),
 		string(adminapi.PlanRecovery), string(adminapi.Recover), string(adminapi.SetACLMode),

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -282,6 +283,9 @@ func (c *connection) refuse(err error) error {
 		r, err = errLoginProtocol, fmt.Errorf("%w: %w", errLoginProtocol, err)
 	}
 	c.server.loginMetrics.refusals.WithLabelValues(r.label).Inc()
+	if r != errLoginTimeout && r != errEvicted { // a port scanner or an overload, and no denial
+		c.server.RememberFailedLogin(c.session, cmp.Or(c.identity.Load(), new(sasl.Identity)).Principal, "SASL", err.Error())
+	}
 	if suppressed, ok := c.server.loginLog.AllowKey(c.server.Now(), r); ok {
 		what := []any{"listener", c.session.Listener.Name, "remote", c.nc.RemoteAddr().String(), "reason", err, "suppressed", suppressed}
 		if id := c.identity.Load(); id != nil {

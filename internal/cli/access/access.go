@@ -4,10 +4,7 @@ package access
 
 import (
 	"context"
-	"fmt"
-	"slices"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
@@ -15,24 +12,8 @@ import (
 )
 
 // requestAny sends a request that any broker can serve, with a time limit.
-func requestAny[Response kmsg.Response](ctx context.Context, c *cmdutil.Connection, req kmsg.Request) (resp Response, err error) {
+func requestAny[Response kmsg.Response](ctx context.Context, c *cmdutil.Connection, req kmsg.Request) (Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmdutil.OperationTimeout)
 	defer cancel()
-	response, err := c.Kafka.Request(ctx, req)
-	if err != nil {
-		if versions, failed := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, c.Kafka); failed == nil &&
-			!slices.ContainsFunc(versions.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == req.Key() }) {
-			return resp, fmt.Errorf("the broker does not support %s: upgrade all nodes, then run `oncemq cluster finalize`", kmsg.NameForKey(req.Key()))
-		}
-		return resp, adminclient.Simplify(err)
-	}
-	return response.(Response), nil
-}
-
-// codeError returns the error for a response's error code and optional message.
-func codeError(code int16, message *string) error {
-	if message == nil {
-		return kerr.ErrorForCode(code)
-	}
-	return adminclient.BrokerError(kerr.ErrorForCode(code), *message)
+	return adminclient.Request[Response](ctx, c.Kafka, req)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
 // aclOptions is the command line of `acl allow`, `deny`, `list` and `delete`.
@@ -34,7 +35,7 @@ A request is allowed if an ACL allows it and none denies it. Super users need no
 is User:NAME, where NAME is a user, a token's subject or a certificate's subject; 'User:*' is
 everyone. The commands also take a NAME without a colon for User:NAME.`,
 	}
-	return cmdutil.WithSubcommands(cmd, aclAllowCommand(), aclDenyCommand(), aclListCommand(), aclDeleteCommand(), aclModeCommand())
+	return cmdutil.WithSubcommands(cmd, aclAllowCommand(), aclDenyCommand(), aclListCommand(), aclDeleteCommand(), aclModeCommand(), aclDenialsCommand())
 }
 
 func aclAllowCommand() *cobra.Command {
@@ -177,24 +178,10 @@ func addACLFlags(cmd *cobra.Command, f *aclFlags, check func(aclSelection) error
 const aclsPerRequest = 500
 
 // fetchACLs returns all ACLs, sorted.
-func fetchACLs(ctx context.Context, c *cmdutil.Connection) (all []aclBinding, err error) {
-	resp, err := requestAny[*kmsg.DescribeACLsResponse](ctx, c, &kmsg.DescribeACLsRequest{
-		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
-		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
-	})
-	if err == nil {
-		err = codeError(resp.ErrorCode, resp.ErrorMessage)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("get ACLs: %w", err)
-	}
-	for _, r := range resp.Resources {
-		for _, a := range r.ACLs {
-			all = append(all, aclBinding{a.Principal, a.PermissionType, a.Operation, aclResource{r.ResourceType, r.ResourcePatternType, r.ResourceName}, a.Host})
-		}
-	}
-	slices.SortFunc(all, compareBindings)
-	return all, nil
+func fetchACLs(ctx context.Context, c *cmdutil.Connection) ([]adminapi.ACL, error) {
+	ctx, cancel := context.WithTimeout(ctx, cmdutil.OperationTimeout)
+	defer cancel()
+	return adminclient.ListACLs(ctx, c.Kafka, nil)
 }
 
 // list prints the ACLs that apply to the selection.
@@ -204,7 +191,7 @@ func (o aclOptions) list(ctx context.Context, env cmdutil.Env, c *cmdutil.Connec
 		return err
 	}
 	defer warnUnlessEnforced(ctx, env, c)
-	list := slices.DeleteFunc(all, func(a aclBinding) bool { return !o.selection.matches(a, true) })
+	list := slices.DeleteFunc(all, func(a adminapi.ACL) bool { return !o.selection.matches(a, true) })
 	switch {
 	case o.json:
 		return cmdutil.PrintJSON(env.Out, list...)
@@ -222,7 +209,7 @@ func (o aclOptions) list(ctx context.Context, env cmdutil.Env, c *cmdutil.Connec
 // create creates the ACLs of a selection that has passed checkNew. One that exists is no error.
 func (o aclOptions) create(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	list := o.selection.bindings()
-	if !o.yes && slices.ContainsFunc(list, func(a aclBinding) bool { return a.locksOut(c) }) {
+	if !o.yes && slices.ContainsFunc(list, func(a adminapi.ACL) bool { return locksOut(a, c) }) {
 		const consequences = "unless you are a super user, this takes away your own right to change ACLs"
 		if err := env.ConfirmAlways(ctx, consequences, "Create the ACLs?"); err != nil {
 			return err
@@ -234,8 +221,8 @@ func (o aclOptions) create(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	if ctx.Err() != nil {
 		return cmdutil.ErrInterrupted
 	}
-	report := func(a aclBinding) error {
-		if _, found := slices.BinarySearchFunc(existing, a, compareBindings); found && !o.json {
+	report := func(a adminapi.ACL) error {
+		if _, found := slices.BinarySearchFunc(existing, a, adminapi.ACL.Compare); found && !o.json {
 			return escape.Linef(env.Out, "ACL already exists: %v", a)
 		}
 		return o.printChanged(env, a, "created")
@@ -253,7 +240,7 @@ func (o aclOptions) create(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 }
 
 // locksOut reports whether an ACL denies the caller the right to change ACLs.
-func (a aclBinding) locksOut(c *cmdutil.Connection) bool {
+func locksOut(a adminapi.ACL, c *cmdutil.Connection) bool {
 	name := strings.TrimPrefix(a.Principal, userPrefix)
 	return a.Permission == kmsg.ACLPermissionTypeDeny && a.Type == kmsg.ACLResourceTypeCluster && (name == wildcard || c.LoggedInAs(name)) &&
 		(a.Operation == kmsg.ACLOperationAlter || a.Operation == kmsg.ACLOperationAll)
@@ -266,7 +253,7 @@ func (o aclOptions) delete(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	if err != nil {
 		return err
 	}
-	list := slices.DeleteFunc(all, func(a aclBinding) bool { return !o.selection.matches(a, false) })
+	list := slices.DeleteFunc(all, func(a adminapi.ACL) bool { return !o.selection.matches(a, false) })
 	switch {
 	case len(list) == 0 && o.ifExists:
 		return nil
@@ -281,11 +268,11 @@ func (o aclOptions) delete(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 			return err
 		}
 	}
-	return changeACLs(ctx, c, list, "deleted", deleteACLs, func(a aclBinding) error { return o.printChanged(env, a, "deleted") })
+	return changeACLs(ctx, c, list, "deleted", deleteACLs, func(a adminapi.ACL) error { return o.printChanged(env, a, "deleted") })
 }
 
 // printChanged prints an ACL that was changed. done is a past participle.
-func (o aclOptions) printChanged(env cmdutil.Env, a aclBinding, done string) error {
+func (o aclOptions) printChanged(env cmdutil.Env, a adminapi.ACL, done string) error {
 	if o.json {
 		return cmdutil.PrintJSON(env.Out, a)
 	}
@@ -294,7 +281,7 @@ func (o aclOptions) printChanged(env cmdutil.Env, a aclBinding, done string) err
 
 // changeACLs calls change for each page of list, and report for each ACL that succeeded. It returns
 // the failures. change returns an error for each ACL, or one for all. done is a past participle.
-func changeACLs(ctx context.Context, c *cmdutil.Connection, list []aclBinding, done string, change func(context.Context, *cmdutil.Connection, []aclBinding) ([]error, error), report func(aclBinding) error) error {
+func changeACLs(ctx context.Context, c *cmdutil.Connection, list []adminapi.ACL, done string, change func(context.Context, *cmdutil.Connection, []adminapi.ACL) ([]error, error), report func(adminapi.ACL) error) error {
 	var failed adminclient.Failures
 	for page := range slices.Chunk(list, aclsPerRequest) {
 		results, err := change(ctx, c, page)
@@ -319,7 +306,7 @@ func changeACLs(ctx context.Context, c *cmdutil.Connection, list []aclBinding, d
 	return failed.Err()
 }
 
-func createACLs(ctx context.Context, c *cmdutil.Connection, list []aclBinding) (results []error, err error) {
+func createACLs(ctx context.Context, c *cmdutil.Connection, list []adminapi.ACL) (results []error, err error) {
 	var req kmsg.CreateACLsRequest
 	for _, a := range list {
 		req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
@@ -332,12 +319,12 @@ func createACLs(ctx context.Context, c *cmdutil.Connection, list []aclBinding) (
 		return nil, err
 	}
 	for _, r := range resp.Results {
-		results = append(results, codeError(r.ErrorCode, r.ErrorMessage))
+		results = append(results, adminclient.CodeError(r.ErrorCode, r.ErrorMessage))
 	}
 	return results, nil
 }
 
-func deleteACLs(ctx context.Context, c *cmdutil.Connection, list []aclBinding) (results []error, err error) {
+func deleteACLs(ctx context.Context, c *cmdutil.Connection, list []adminapi.ACL) (results []error, err error) {
 	var req kmsg.DeleteACLsRequest
 	for _, a := range list {
 		req.Filters = append(req.Filters, kmsg.DeleteACLsRequestFilter{
@@ -350,9 +337,9 @@ func deleteACLs(ctx context.Context, c *cmdutil.Connection, list []aclBinding) (
 		return nil, err
 	}
 	for _, r := range resp.Results {
-		err := codeError(r.ErrorCode, r.ErrorMessage)
+		err := adminclient.CodeError(r.ErrorCode, r.ErrorMessage)
 		if err == nil && len(r.MatchingACLs) > 0 {
-			err = codeError(r.MatchingACLs[0].ErrorCode, r.MatchingACLs[0].ErrorMessage)
+			err = adminclient.CodeError(r.MatchingACLs[0].ErrorCode, r.MatchingACLs[0].ErrorMessage)
 		}
 		results = append(results, err)
 	}

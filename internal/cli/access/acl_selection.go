@@ -10,7 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
 const (
@@ -20,60 +21,12 @@ const (
 	clusterName = "kafka-cluster"
 )
 
-// aclResource is the topics, the consumer groups, the transactional IDs, the user or the cluster
-// that an ACL covers.
-type aclResource struct {
-	Type    kmsg.ACLResourceType        `json:"resource_type"` // for example "TOPIC"
-	Pattern kmsg.ACLResourcePatternType `json:"pattern_type"`  // "LITERAL" or "PREFIXED"
-	Name    string                      `json:"name"`          // the resource's name or prefix
-}
-
-// String describes the resource in words.
-func (r aclResource) String() string {
-	kind := strings.ToLower(r.Type.String())
-	if r.Type == kmsg.ACLResourceTypeTransactionalId {
-		kind = "transactional ID"
-	}
-	switch {
-	case r.Type == kmsg.ACLResourceTypeCluster:
-		return "the cluster"
-	case r.Pattern == kmsg.ACLResourcePatternTypePrefixed:
-		return kind + "s with prefix " + escape.Name(r.Name)
-	case r.Name == wildcard:
-		return "all " + kind + "s"
-	}
-	return kind + " " + escape.Name(r.Name)
-}
-
 // covers reports whether an ACL for r applies to everything in other.
-func (r aclResource) covers(other aclResource) bool {
+func covers(r, other adminapi.ACLResource) bool {
 	if r.Pattern == kmsg.ACLResourcePatternTypePrefixed {
 		return r.Type == other.Type && strings.HasPrefix(other.Name, r.Name)
 	}
 	return r == other || r.Type == other.Type && r.Name == wildcard
-}
-
-// aclBinding is one ACL.
-type aclBinding struct {
-	Principal  string                 `json:"principal"`  // for example "User:app"
-	Permission kmsg.ACLPermissionType `json:"permission"` // "ALLOW" or "DENY"
-	Operation  kmsg.ACLOperation      `json:"operation"`  // for example "WRITE"
-	aclResource
-	Host string `json:"host"` // the client address, or "*" for all
-}
-
-func compareBindings(a, b aclBinding) int {
-	return cmp.Or(cmp.Compare(a.Principal, b.Principal), cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Pattern, b.Pattern),
-		cmp.Compare(a.Permission, b.Permission), cmp.Compare(a.Host, b.Host), cmp.Compare(a.Operation, b.Operation))
-}
-
-// String describes the ACL in words.
-func (a aclBinding) String() string {
-	text := fmt.Sprintf("%s %s %v on %v", strings.ToLower(a.Permission.String()), escape.Name(a.Principal), a.Operation, a.aclResource)
-	if a.Host != wildcard {
-		text += " from " + escape.Name(a.Host)
-	}
-	return text
 }
 
 // operationsOn returns the operations that requests need on a type of resource.
@@ -109,7 +62,7 @@ type aclFlags struct {
 // aclSelection is valid aclFlags. An empty part of it matches every ACL.
 type aclSelection struct {
 	principals, hosts []string
-	resources         []aclResource
+	resources         []adminapi.ACLResource
 	operations        []kmsg.ACLOperation
 	produce, consume  bool
 	permission        kmsg.ACLPermissionType
@@ -126,7 +79,7 @@ func (f aclFlags) parse() (s aclSelection, err error) {
 		return s, fmt.Errorf("--successor-of: %w", err)
 	}
 	for _, name := range predecessors {
-		s.resources = append(s.resources, aclResource{kmsg.ACLResourceTypeUser, kmsg.ACLResourcePatternTypeLiteral, name})
+		s.resources = append(s.resources, adminapi.ACLResource{Type: kmsg.ACLResourceTypeUser, Pattern: kmsg.ACLResourcePatternTypeLiteral, Name: name})
 	}
 	for _, host := range f.hosts {
 		_, notRange := netip.ParsePrefix(host)
@@ -149,7 +102,7 @@ func (f aclFlags) parse() (s aclSelection, err error) {
 		}
 	}
 	if f.cluster {
-		s.resources = append(s.resources, aclResource{kmsg.ACLResourceTypeCluster, kmsg.ACLResourcePatternTypeLiteral, clusterName})
+		s.resources = append(s.resources, adminapi.ACLResource{Type: kmsg.ACLResourceTypeCluster, Pattern: kmsg.ACLResourcePatternTypeLiteral, Name: clusterName})
 	}
 	return s, cmp.Or(s.addResources(kmsg.ACLResourceTypeTopic, f.topics, f.topicPrefixes), s.addResources(kmsg.ACLResourceTypeGroup, f.groups, f.groupPrefixes),
 		s.addResources(kmsg.ACLResourceTypeTransactionalId, f.ids, f.idPrefixes))
@@ -169,24 +122,19 @@ func parsePrincipals(names []string) (principals []string, err error) {
 	return principals, nil
 }
 
-// flagOf returns the flag that names a type of resource.
-func flagOf(resource kmsg.ACLResourceType) string {
-	return "--" + strings.ReplaceAll(strings.ToLower(resource.String()), "_", "-")
-}
-
 func (s *aclSelection) addResources(resource kmsg.ACLResourceType, names, prefixes []string) error {
-	flag := flagOf(resource)
+	flag := adminclient.ResourceFlag(resource)
 	for _, name := range names {
 		if name == "" {
 			return fmt.Errorf("%s is empty; '*' stands for all", flag)
 		}
-		s.resources = append(s.resources, aclResource{resource, kmsg.ACLResourcePatternTypeLiteral, name})
+		s.resources = append(s.resources, adminapi.ACLResource{Type: resource, Pattern: kmsg.ACLResourcePatternTypeLiteral, Name: name})
 	}
 	for _, prefix := range prefixes {
 		if prefix == "" {
 			return fmt.Errorf("%s-prefix is empty; %[1]s '*' stands for all", flag)
 		}
-		s.resources = append(s.resources, aclResource{resource, kmsg.ACLResourcePatternTypePrefixed, prefix})
+		s.resources = append(s.resources, adminapi.ACLResource{Type: resource, Pattern: kmsg.ACLResourcePatternTypePrefixed, Name: prefix})
 	}
 	return nil
 }
@@ -218,11 +166,11 @@ func (s aclSelection) selectsOperations() bool {
 // namesOnlySuccessors reports whether all resources come from --successor-of. Such ACLs need no
 // operation, and apply in every ACL mode.
 func (s aclSelection) namesOnlySuccessors() bool {
-	return !slices.ContainsFunc(s.resources, func(r aclResource) bool { return r.Type != kmsg.ACLResourceTypeUser })
+	return !slices.ContainsFunc(s.resources, func(r adminapi.ACLResource) bool { return r.Type != kmsg.ACLResourceTypeUser })
 }
 
 func (s aclSelection) has(resource kmsg.ACLResourceType) bool {
-	return slices.ContainsFunc(s.resources, func(r aclResource) bool { return r.Type == resource })
+	return slices.ContainsFunc(s.resources, func(r adminapi.ACLResource) bool { return r.Type == resource })
 }
 
 // checkNew rejects a selection that is incomplete, or would create an ACL without an effect. Its
@@ -237,7 +185,7 @@ func (s aclSelection) checkNew() error {
 		return errors.New("--produce requires --topic or --topic-prefix, or a transactional ID")
 	}
 	for _, r := range s.resources {
-		flag := flagOf(r.Type)
+		flag := adminclient.ResourceFlag(r.Type)
 		if r.Type == kmsg.ACLResourceTypeUser { // the subject of a certificate may contain '*'
 			if strings.HasSuffix(r.Name, wildcard) || slices.Contains(s.principals, userPrefix+wildcard) {
 				return errors.New("--successor-of needs the full names of both users, without a wildcard")
@@ -259,7 +207,7 @@ func (s aclSelection) checkNew() error {
 }
 
 // bindings returns the ACLs of a selection that has passed checkNew, sorted.
-func (s aclSelection) bindings() (all []aclBinding) {
+func (s aclSelection) bindings() (all []adminapi.ACL) {
 	hosts := s.hosts
 	if len(hosts) == 0 {
 		hosts = []string{wildcard}
@@ -268,12 +216,12 @@ func (s aclSelection) bindings() (all []aclBinding) {
 		for _, r := range s.resources {
 			for _, operation := range s.operationsFor(r.Type, s.permission) {
 				for _, host := range hosts {
-					all = append(all, aclBinding{principal, s.permission, operation, r, host})
+					all = append(all, adminapi.ACL{Principal: principal, Permission: s.permission, Operation: operation, ACLResource: r, Host: host})
 				}
 			}
 		}
 	}
-	slices.SortFunc(all, compareBindings)
+	slices.SortFunc(all, adminapi.ACL.Compare)
 	return slices.Compact(all)
 }
 
@@ -287,15 +235,16 @@ func (s aclSelection) checkNarrow() error {
 
 // matches reports whether the selection has an ACL. With wider it also has the ACLs whose wildcard,
 // prefix or operation ALL covers what is selected.
-func (s aclSelection) matches(a aclBinding, wider bool) bool {
+func (s aclSelection) matches(a adminapi.ACL, wider bool) bool {
 	sameHost := func(host string) bool {
 		ours, err := netip.ParseAddr(host)
 		theirs, _ := netip.ParseAddr(a.Host)
 		return host == a.Host || err == nil && ours == theirs || wider && a.Host == wildcard
 	}
+	covered := func(r adminapi.ACLResource) bool { return covers(a.ACLResource, r) }
 	return (s.permission == 0 || s.permission == a.Permission) &&
 		(len(s.principals) == 0 || slices.Contains(s.principals, a.Principal) || wider && a.Principal == userPrefix+wildcard) &&
 		(len(s.hosts) == 0 || slices.ContainsFunc(s.hosts, sameHost)) &&
-		(len(s.resources) == 0 || slices.Contains(s.resources, a.aclResource) || wider && slices.ContainsFunc(s.resources, a.covers)) &&
+		(len(s.resources) == 0 || slices.Contains(s.resources, a.ACLResource) || wider && slices.ContainsFunc(s.resources, covered)) &&
 		(!s.selectsOperations() || slices.Contains(s.operationsFor(a.Type, a.Permission), a.Operation) || wider && a.Operation == kmsg.ACLOperationAll)
 }

@@ -158,23 +158,6 @@ func quotaFlags(cmd *cobra.Command, o *quotaOptions, needsEntity bool) func(cmdu
 	}
 }
 
-// entityQuotas is the output for one entity.
-type entityQuotas struct {
-	// Entity holds the names under "user", "client-id" and "ip". A null name stands for the default.
-	Entity map[string]*string `json:"entity"`
-	// Quotas holds the rates per second and node, by key, such as "producer_byte_rate".
-	Quotas map[string]float64 `json:"quotas"`
-}
-
-// name formats the entity like user=app,client-id=<default>.
-func (e entityQuotas) name() string {
-	var parts []string
-	for _, entityType := range slices.Backward(slices.Sorted(maps.Keys(e.Entity))) {
-		parts = append(parts, entityType+"="+*cmp.Or(e.Entity[entityType], new("<default>")))
-	}
-	return strings.Join(parts, ",")
-}
-
 func formatRate(rate float64) string { return strconv.FormatFloat(rate, 'f', -1, 64) }
 
 // parseQuotas parses arguments of the form KEY=RATE. A byte rate may have a unit, as in 10MiB.
@@ -223,14 +206,14 @@ func (o quotaOptions) delete(ctx context.Context, env cmdutil.Env, c *cmdutil.Co
 	if err != nil {
 		return err
 	}
-	e := entityQuotas{Entity: maps.Collect(o.entity.Parts())}
+	e := adminclient.EntityQuotas{Entity: maps.Collect(o.entity.Parts())}
 	if len(found) > 0 {
 		e.Quotas = found[0].Quotas
 	}
 	missing := slices.DeleteFunc(slices.Clone(o.keys), func(key string) bool { return e.Quotas[key] != 0 })
 	maps.DeleteFunc(e.Quotas, func(key string, _ float64) bool { return len(o.keys) > 0 && !slices.Contains(o.keys, key) })
 	if !o.ifExists && (len(missing) > 0 || len(e.Quotas) == 0) {
-		return fmt.Errorf("%s has no %s: see `oncemq quota list`", escape.Name(e.name()), cmp.Or(strings.Join(missing, " or "), "quota"))
+		return fmt.Errorf("%s has no %s: see `oncemq quota list`", escape.Name(e.Name()), cmp.Or(strings.Join(missing, " or "), "quota"))
 	}
 	if len(e.Quotas) == 0 {
 		return nil
@@ -260,19 +243,19 @@ func (o quotaOptions) alter(ctx context.Context, env cmdutil.Env, c *cmdutil.Con
 		}
 		return resp.Entries[0].ErrorMessage, kerr.ErrorForCode(resp.Entries[0].ErrorCode)
 	})
-	e, done := entityQuotas{maps.Collect(o.entity.Parts()), rates}, "set"
+	e, done := adminclient.EntityQuotas{Entity: maps.Collect(o.entity.Parts()), Quotas: rates}, "set"
 	if remove {
 		done = "deleted"
 	}
 	switch {
 	case err != nil:
 		var f adminclient.Failures
-		f.AddChange(adminclient.BrokerError(err, *cmp.Or(text, new(""))), "the quota of "+escape.Name(e.name()), done)
+		f.AddChange(adminclient.BrokerError(err, *cmp.Or(text, new(""))), "the quota of "+escape.Name(e.Name()), done)
 		return f.Err()
 	case o.json:
 		return cmdutil.PrintJSON(env.Out, e)
 	}
-	return escape.Linef(env.Out, "%s %s for %s", done, strings.Join(changed, ", "), escape.Name(e.name()))
+	return escape.Linef(env.Out, "%s %s for %s", done, strings.Join(changed, ", "), escape.Name(e.Name()))
 }
 
 // list prints the quotas of the entities that have the parts of o.entity.
@@ -287,7 +270,7 @@ func (o quotaOptions) list(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	t := cmdutil.NewTable("ENTITY", "KEY", "RATE")
 	for _, e := range list {
 		for _, key := range slices.Sorted(maps.Keys(e.Quotas)) {
-			t.Add(e.name(), key, formatRate(e.Quotas[key]))
+			t.Add(e.Name(), key, formatRate(e.Quotas[key]))
 		}
 	}
 	return t.Print(env.Out)
@@ -295,7 +278,7 @@ func (o quotaOptions) list(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 
 // describe returns the entities that have the parts of o.entity, sorted by name. With strict they
 // have no other part.
-func (o quotaOptions) describe(ctx context.Context, c *cmdutil.Connection, strict bool) ([]entityQuotas, error) {
+func (o quotaOptions) describe(ctx context.Context, c *cmdutil.Connection, strict bool) ([]adminclient.EntityQuotas, error) {
 	req := kmsg.DescribeClientQuotasRequest{Strict: strict}
 	for entityType, name := range o.entity.Parts() {
 		component := kmsg.DescribeClientQuotasRequestComponent{EntityType: entityType, Match: name}
@@ -304,28 +287,5 @@ func (o quotaOptions) describe(ctx context.Context, c *cmdutil.Connection, stric
 		}
 		req.Components = append(req.Components, component)
 	}
-	text := ""
-	resp, err := cmdutil.WithRetry(ctx, func(ctx context.Context) (*kmsg.DescribeClientQuotasResponse, error) {
-		resp, err := req.RequestWith(ctx, c.Kafka)
-		if err != nil {
-			return nil, err
-		}
-		text = *cmp.Or(resp.ErrorMessage, new(""))
-		return resp, kerr.ErrorForCode(resp.ErrorCode)
-	})
-	if err != nil {
-		return nil, fmt.Errorf("list quotas: %w", adminclient.BrokerError(adminclient.Simplify(err), text))
-	}
-	list := make([]entityQuotas, len(resp.Entries))
-	for i, entry := range resp.Entries {
-		list[i] = entityQuotas{make(map[string]*string), make(map[string]float64)}
-		for _, part := range entry.Entity {
-			list[i].Entity[part.Type] = part.Name
-		}
-		for _, v := range entry.Values {
-			list[i].Quotas[v.Key] = v.Value
-		}
-	}
-	slices.SortFunc(list, func(a, b entityQuotas) int { return cmp.Compare(a.name(), b.name()) })
-	return list, nil
+	return c.ListQuotas(ctx, c.Kafka, req)
 }

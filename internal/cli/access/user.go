@@ -1,7 +1,6 @@
 package access
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/textfile"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/scram"
 )
@@ -49,51 +49,24 @@ func completeUsers(cmd *cobra.Command, args []string, _ string) ([]string, cobra
 	}), cobra.ShellCompDirectiveNoFileComp
 }
 
-// user is a user and the SCRAM mechanisms for which it has a password.
-type user struct {
-	Name       string   `json:"user"`
-	Mechanisms []string `json:"mechanisms"` // the SCRAM mechanisms that have a password
-	mechanisms []scram.Mechanism
-}
-
-func newUser(name string, mechanisms []scram.Mechanism) user {
-	u := user{Name: name, mechanisms: slices.Sorted(slices.Values(mechanisms))}
-	for _, m := range u.mechanisms {
+func newUser(name string, mechanisms []scram.Mechanism) adminclient.User {
+	u := adminclient.User{Name: name}
+	for _, m := range slices.Sorted(slices.Values(mechanisms)) {
 		u.Mechanisms = append(u.Mechanisms, m.String())
 	}
 	return u
 }
 
+// mechanismsOf returns the mechanisms for which a user has a password.
+func mechanismsOf(u adminclient.User) []scram.Mechanism {
+	return slices.DeleteFunc(slices.Clone(scram.Mechanisms[:]), func(m scram.Mechanism) bool { return !slices.Contains(u.Mechanisms, m.String()) })
+}
+
 // fetchUsers returns those of names that exist, or all users if there are no names.
-func fetchUsers(ctx context.Context, c *cmdutil.Connection, names ...string) (users []user, err error) {
-	req := kmsg.NewPtrDescribeUserSCRAMCredentialsRequest()
-	for _, name := range names {
-		req.Users = append(req.Users, kmsg.DescribeUserSCRAMCredentialsRequestUser{Name: name})
-	}
-	resp, err := requestAny[*kmsg.DescribeUserSCRAMCredentialsResponse](ctx, c, req)
-	if err == nil {
-		err = codeError(resp.ErrorCode, resp.ErrorMessage)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("get users: %w", err)
-	}
-	for _, r := range resp.Results {
-		if r.ErrorCode == kerr.ResourceNotFound.Code {
-			continue
-		}
-		if err := codeError(r.ErrorCode, r.ErrorMessage); err != nil {
-			return nil, fmt.Errorf("get user %s: %w", escape.Name(r.User), err)
-		}
-		var mechanisms []scram.Mechanism
-		for _, info := range r.CredentialInfos {
-			if m := scram.Mechanism(info.Mechanism); m.Supported() {
-				mechanisms = append(mechanisms, m)
-			}
-		}
-		users = append(users, newUser(r.User, mechanisms))
-	}
-	slices.SortFunc(users, func(a, b user) int { return cmp.Compare(a.Name, b.Name) })
-	return users, nil
+func fetchUsers(ctx context.Context, c *cmdutil.Connection, names ...string) ([]adminclient.User, error) {
+	ctx, cancel := context.WithTimeout(ctx, cmdutil.OperationTimeout)
+	defer cancel()
+	return adminclient.ListUsers(ctx, c.Kafka, names...)
 }
 
 // errPartlyChanged marks the failure of a request that follows a successful one for the same user.
@@ -108,7 +81,7 @@ func alterUser(ctx context.Context, c *cmdutil.Connection, req kmsg.AlterUserSCR
 	case len(resp.Results) == 0:
 		return errors.New("the response has no result")
 	case resp.Results[0].ErrorCode != kerr.DuplicateResource.Code || len(req.Upsertions)+len(req.Deletions) < 2:
-		return codeError(resp.Results[0].ErrorCode, resp.Results[0].ErrorMessage)
+		return adminclient.CodeError(resp.Results[0].ErrorCode, resp.Results[0].ErrorMessage)
 	}
 	rest := req
 	if len(req.Upsertions) > 0 {
@@ -231,9 +204,9 @@ func (o deleteUsersOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil
 	list := make([]cmdutil.Deletion, len(names))
 	for i, name := range names {
 		list[i].User = name
-		if at := slices.IndexFunc(existing, func(u user) bool { return u.Name == name }); at >= 0 {
+		if at := slices.IndexFunc(existing, func(u adminclient.User) bool { return u.Name == name }); at >= 0 {
 			var req kmsg.AlterUserSCRAMCredentialsRequest
-			for _, m := range existing[at].mechanisms {
+			for _, m := range mechanismsOf(existing[at]) {
 				req.Deletions = append(req.Deletions, kmsg.AlterUserSCRAMCredentialsRequestDeletion{Name: name, Mechanism: int8(m)})
 			}
 			list[i].Err = alterUser(ctx, c, req)
@@ -252,7 +225,7 @@ func (o deleteUsersOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil
 func warnOfRemainingACLs(ctx context.Context, c *cmdutil.Connection, env cmdutil.Env, list []cmdutil.Deletion) {
 	all, _ := fetchACLs(ctx, c) // a broker may have no authorizer
 	for _, d := range list {
-		if principal := userPrefix + d.User; d.Deleted && slices.ContainsFunc(all, func(a aclBinding) bool { return a.Principal == principal }) {
+		if principal := userPrefix + d.User; d.Deleted && slices.ContainsFunc(all, func(a adminapi.ACL) bool { return a.Principal == principal }) {
 			env.Reporter().Printf("warning: a new user %s would inherit the ACLs of the deleted one; remove them with `oncemq acl delete %s`",
 				escape.Name(d.User), textfile.ShellWord(principal))
 		}

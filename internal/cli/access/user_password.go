@@ -72,7 +72,7 @@ func (o passwordOptions) change(ctx context.Context, env cmdutil.Env, c *cmdutil
 		return fmt.Errorf("user %s does not exist (see `oncemq user list`)", escape.Name(o.user))
 	}
 	var failed adminclient.Failures
-	failed.AddChange(o.set(ctx, c, existing[0].mechanisms), "the password", "changed")
+	failed.AddChange(o.set(ctx, c, mechanismsOf(existing[0])), "the password", "changed")
 	if failed.Err() != nil {
 		return failed.Err()
 	}
@@ -173,7 +173,7 @@ certificate: if the listener requires one, add ssl.certificate.location and ssl.
 
 // createdUser is the output of `user create`.
 type createdUser struct {
-	user
+	adminclient.User
 	Created bool   `json:"created"`                // false if the user already existed
 	Profile string `json:"profile_path,omitempty"` // the file that --save-profile wrote
 }
@@ -190,12 +190,12 @@ func (o createUserOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.
 	case len(existing) > 0 && !o.ifNotExists:
 		return fmt.Errorf("%s: change its password with `oncemq user password %s`", text, textfile.ShellWord(o.user))
 	case len(existing) > 0:
-		result.user = existing[0]
+		result.User = existing[0]
 	default:
 		if result.Profile, err = o.create(ctx, c); err != nil {
 			return err
 		}
-		result.user, result.Created, text = newUser(o.user, o.mechanisms), true, "created user "+name
+		result.User, result.Created, text = newUser(o.user, o.mechanisms), true, "created user "+name
 	}
 	// A certificate is an identity: on a listener without SASL, its holder would act as the caller.
 	if own := c.Brokers.Security; result.Profile != "" && own != nil && own.HasCertificate() {

@@ -49,7 +49,7 @@ func rightsOf(path string) rights {
 		return rights{transactionalID: "--operation write"}
 	case "verify", "bench":
 		return rights{topic: "--operation all"}
-	case "node list", "cluster status", "user list", "acl list":
+	case "node list", "cluster status", "user list", "acl list", "acl denials":
 		return rights{cluster: "--operation describe"}
 	case "quota list":
 		return rights{cluster: "--operation describe_configs"}

@@ -85,6 +85,23 @@ func (m model) matching(f Filter) model {
 	return found
 }
 
+// checkExplanation compares Explain with a search through all ACLs.
+func (m model) checkExplanation(t *rapid.T, s *Set, c Client, op Operation, r Resource) {
+	allowing, denying := model{}, model{}
+	for a := range m {
+		if a.Permission == Allow {
+			allowing[a] = true
+		} else if a.Type == r.Type && appliesTo(a, c) && covers(a, r.Name) && (a.Operation == op || a.Operation == All) {
+			denying[a] = true
+		}
+	}
+	e := s.Explain(c, op, r)
+	if e.Granted != allowing.allows(c, op, r) || len(e.Denying) != min(len(denying), DenyingMax) ||
+		slices.ContainsFunc(e.Denying, func(a ACL) bool { return !denying[a] }) {
+		t.Fatalf("%v, %v on %v: explanation = %+v, want the denying ACLs %v", c, op, r, e, denying)
+	}
+}
+
 func TestSetMatchesModel(t *testing.T) {
 	names := rapid.SampledFrom([]string{"*", "*a", "a", "ab", "abc", "abcde", "abd", "b"})
 	principals := rapid.SampledFrom([]string{"User:a", "User:ab", "User:*", "Group:a"})
@@ -127,6 +144,7 @@ func TestSetMatchesModel(t *testing.T) {
 						t.Fatalf("%v may %v topic %q: %t", c, op, name, got)
 					}
 				}
+				m.checkExplanation(t, s, c, ops.Filter(func(op Operation) bool { return op != All }).Draw(t, "explained"), Topic(name))
 			}
 			if got := s.AllowsAny(c, Write, TopicType); got != m.allowsAny(c, TopicType) {
 				t.Fatalf("%v may write to any topic: %t", c, got)

@@ -1,4 +1,10 @@
-// Package audit records logins, denials and administrative changes.
+// Package audit records logins, denials and administrative changes. A Log writes them to a file,
+// and a Recent keeps the latest failures in memory.
+//
+// Invariants:
+//
+//  1. Recording an event never waits for a file.
+//  2. Memory is bounded, and a reader can tell that events were dropped.
 package audit
 
 import (

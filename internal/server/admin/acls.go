@@ -267,5 +267,11 @@ func (m aclModes) set(ctx context.Context, a adminapi.ACLModeArguments) (adminap
 
 func (m aclModes) current(ctx context.Context) adminapi.ACLMode {
 	g := m.c.Guard(ctx)
-	return adminapi.ACLMode{Mode: string(g.View.ACLMode()), ACLs: g.View.ACLs().Len(), Principal: string(m.c.Session.Principal), SuperUser: g.SuperUser()}
+	mode := adminapi.ACLMode{Mode: string(g.View.ACLMode()), ACLs: g.View.ACLs().Len(), Principal: string(m.c.Session.Principal), SuperUser: g.SuperUser()}
+	for _, p := range append([]security.Principal{g.View.FirstAdmin()}, m.c.Env.Config.SuperUsers...) {
+		if p != "" && !slices.Contains(mode.SuperUsers, string(p)) {
+			mode.SuperUsers = append(mode.SuperUsers, string(p))
+		}
+	}
+	return mode
 }

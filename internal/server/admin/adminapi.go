@@ -61,6 +61,7 @@ func (h *Handler) operationTable(c *request.Call) []operation {
 		serve(adminapi.ResumeCommits, copies, request.SuperUsersOnly, h.Node.ResumeCommits),
 		serve(adminapi.DescribeEnds, copies, request.SuperUsersOnly, h.Node.DescribeEnds),
 		serve(adminapi.DescribeACLMode, reads, acl.Describe, aclModes{c}.describe),
+		serve(adminapi.DescribeDenials, reads, acl.Describe, h.describeDenials),
 		serve(adminapi.SetACLMode, changes, acl.Alter, aclModes{c}.set),
 	}
 }
@@ -138,14 +139,27 @@ func (h *Handler) replyAdmin(c *request.Call, code errcode.Code, text string, re
 func (h *Handler) describeStats(context.Context, struct{}) (adminapi.Stats, error) {
 	s := adminapi.Stats{Counters: h.Metrics.Counters()}
 	s.Counters.Time, s.Counters.Started, s.Counters.Repairs = h.Now().UnixMilli(), h.started.UnixMilli(), h.Node.Repairs()
+	s.Up, s.Down = h.otherNodes()
+	return s, nil
+}
+
+// describeDenials handles adminapi.DescribeDenials.
+func (h *Handler) describeDenials(_ context.Context, a adminapi.DenialsArguments) (adminapi.Denials, error) {
+	d := adminapi.Denials{Node: h.Node.NodeID()}
+	d.Denials, d.Truncated = h.RecentDenials(a)
+	d.Up, d.Down = h.otherNodes()
+	return d, nil
+}
+
+func (h *Handler) otherNodes() (up, down []int32) {
 	for _, b := range h.Node.Brokers() {
 		switch {
 		case b.ID == h.Node.NodeID():
 		case h.Node.Up(b.ID):
-			s.Up = append(s.Up, b.ID)
+			up = append(up, b.ID)
 		default:
-			s.Down = append(s.Down, b.ID)
+			down = append(down, b.ID)
 		}
 	}
-	return s, nil
+	return up, down
 }

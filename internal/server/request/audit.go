@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security"
@@ -185,11 +186,12 @@ func (d *denials) isNew(now time.Time, key denial) bool {
 	return !repeated
 }
 
-// recordDenial counts a denial, or what would be one outside audit mode. Unless it is a repetition,
-// it also goes to the audit log and, rate-limited, to the log.
+// recordDenial counts and remembers a denial, or what would be one outside audit mode. Unless it is a
+// repetition, it also goes to the audit log and, rate-limited, to the log.
 func (g *Guard) recordDenial(n *need) {
 	e, mode := g.env, g.mode()
 	e.Metrics.denials.WithLabelValues(g.access.Action, string(mode)).Inc()
+	g.rememberDenial(n)
 	if g.recorded >= denialsPerRequestMax {
 		return
 	}
@@ -219,6 +221,9 @@ func (g *Guard) recordDenial(n *need) {
 func (e *Env) RecordProducerIDDenial(s *Session, id batch.ProducerID, reason, advice string) {
 	action, resource := wire.KeyProduce.String(), fmt.Sprintf("ProducerId:%d", id)
 	e.Metrics.denials.WithLabelValues(action, string(acl.Enforce)).Inc()
+	a := newAttempt(s, action, adminapi.ReasonProducerID)
+	a.need.resource.Name = fmt.Sprint(int64(id))
+	e.recent.denials.Add(e.Now(), string(s.Principal), a, fmt.Sprintf("producer ID %d %s: %s", id, reason, advice))
 	key, now := denial{who: acl.Client{Principal: s.Principal, Address: s.Address}, action: action, resource: acl.Resource{Name: resource}}, e.Now()
 	if !e.denials.isNew(now, key) {
 		return

@@ -8,15 +8,20 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/audit"
 )
+
+type emptyNode struct{ Node }
+
+func (emptyNode) Topics() *metadata.View { return new(metadata.View) }
 
 func TestAuditLogLimitsEachClientsFailures(t *testing.T) {
 	for _, kind := range []audit.Kind{audit.Login, audit.Denial, audit.Change} {
 		now := time.Unix(1_700_000_000, 0)
 		var events []audit.Event
-		e := &Env{Now: func() time.Time { return now }, Config: Config{Audit: func(e audit.Event) { events = append(events, e) }}}
+		e := &Env{Node: emptyNode{}, Now: func() time.Time { return now }, Config: Config{Audit: func(e audit.Event) { events = append(events, e) }}}
 		want := func(client byte, result string, n int) {
 			t.Helper()
 			events = nil

@@ -35,6 +35,7 @@ type Env struct {
 	tooLargeLog loglimit.Limiter
 	denials     denials
 	auditLimit  auditLimit
+	recent      recentFailures
 
 	// changeCtx is canceled by BeginStop, and with it every ChangeContext.
 	changeCtx     context.Context

@@ -100,6 +100,7 @@ type Guard struct {
 	// topic that is not found may exist, and an operation that is denied may be allowed.
 	refreshed, Unconfirmed bool
 	recorded               int // audit events of denials
+	remembered             int // calls of rememberDenial
 }
 
 // Guard returns a guard on the current metadata. ctx limits its wait for a confirmation.

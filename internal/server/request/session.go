@@ -68,13 +68,17 @@ func NewSession(l *Listener, remote net.Addr) *Session {
 }
 
 // Audit records an event of a session, whose listener and address it fills in, and its principal
-// unless the event names one. It does not block, and omits failures beyond AuditFailuresMax.
+// unless the event names one. It does not block, and omits failures beyond AuditFailuresMax. A
+// failed login also joins the recent denials.
 func (e *Env) Audit(s *Session, event audit.Event) {
-	if e.Config.Audit == nil {
-		return
-	}
 	if event.Principal == "" {
 		event.Principal = s.Principal
+	}
+	if event.Kind == audit.Login && event.Result != audit.OK {
+		e.RememberFailedLogin(s, event.Principal, event.Action, event.Result)
+	}
+	if e.Config.Audit == nil {
+		return
 	}
 	event.Listener, event.Address = s.Listener.Name, s.Address
 	if e.auditLimit.admit(e.Now(), &event) {

@@ -1,0 +1,81 @@
+package access
+
+import (
+	"context"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// selectionOf passes a command through a shell, and parses the words as `oncemq acl` does.
+func selectionOf(t *testing.T, command string) aclSelection {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), "sh", "-c", `oncemq() { printf '%s\n' "$@"; }; `+command).Output()
+	if err != nil {
+		t.Fatalf("%s: %v", command, err)
+	}
+	words := strings.Split(strings.TrimSuffix(string(out), "\n"), "\n")
+	cmd, f := &cobra.Command{SilenceErrors: true, SilenceUsage: true}, aclFlags{}
+	var selection aclSelection
+	addACLFlags(cmd, &f, func(s aclSelection) error { selection = s; return context.Canceled }, // before it connects
+		func(aclOptions, context.Context, cmdutil.Env, *cmdutil.Connection) error { return nil })
+	if permissionFlag(cmd, &f); words[1] == "allow" {
+		f.permission = "allow"
+	}
+	cmd.SetArgs(words[2:])
+	if err := cmd.Execute(); err != context.Canceled {
+		t.Fatalf("%s: %v", command, err)
+	}
+	return selection
+}
+
+func TestRemediesNameExactlyTheDeniedResource(t *testing.T) {
+	const topic, group, id = kmsg.ACLResourceTypeTopic, kmsg.ACLResourceTypeGroup, kmsg.ACLResourceTypeTransactionalId
+	for _, c := range []struct {
+		kind   kmsg.ACLResourceType
+		name   string
+		action string
+		want   int // commands
+	}{
+		{topic, "payments", "ListOffsets", 1}, {topic, "payments", "Metadata", 3}, {kmsg.ACLResourceTypeCluster, clusterName, "DescribeAcls", 1},
+		{group, "a'; echo b; '$(echo c) `echo d` \"e\" ~ #", "FindCoordinator", 2}, {group, "--cluster", "FindCoordinator", 2}, {id, "a,b", "FindCoordinator", 2},
+		{topic, "*", "Metadata", 0}, {group, "a*", "FindCoordinator", 0}, {topic, "a,payments", "Metadata", 0}, {group, "", "FindCoordinator", 0},
+		{group, "a\necho b", "FindCoordinator", 0}, {group, "a\u202eb", "FindCoordinator", 0}, {group, `a\`, "FindCoordinator", 0},
+	} {
+		d := adminapi.Denial{NeedsAllow: true, Attempt: adminapi.Attempt{
+			Principal: `User:CN=o'neil\, $USER`, Action: c.action, Operation: kmsg.ACLOperationDescribe, Type: c.kind, Name: c.name,
+		}}
+		remedies := adminclient.Remedies(d)
+		if len(remedies) != c.want {
+			t.Errorf("%v %q: remedies = %q, want %d", c.kind, c.name, remedies, c.want)
+		}
+		for _, r := range remedies {
+			s, want := selectionOf(t, r.Command), adminapi.ACLResource{Type: c.kind, Pattern: kmsg.ACLResourcePatternTypeLiteral, Name: c.name}
+			if err := s.checkNew(); err != nil || !slices.Equal(s.principals, []string{d.Principal}) || !slices.Equal(s.resources, []adminapi.ACLResource{want}) {
+				t.Errorf("%s: creates %v, error %v", r.Command, s.bindings(), err)
+			}
+		}
+		if d.Inexact = true; len(adminclient.Remedies(d)) > 0 {
+			t.Errorf("%v %q: a name that is shown changed has a remedy", c.kind, c.name)
+		}
+	}
+}
+
+func TestRemedyDeletesOnlyTheDenyingACL(t *testing.T) {
+	denying := adminapi.ACL{
+		Principal: "User:*", Permission: kmsg.ACLPermissionTypeDeny, Operation: kmsg.ACLOperationAll, Host: "*",
+		ACLResource: adminapi.ACLResource{Type: kmsg.ACLResourceTypeTopic, Pattern: kmsg.ACLResourcePatternTypePrefixed, Name: "pay"},
+	}
+	s := selectionOf(t, adminclient.Remedies(adminapi.Denial{DenyACLs: []adminapi.ACL{denying}})[0].Command)
+	if got := s.bindings(); len(s.hosts) != 1 || !slices.Equal(got, []adminapi.ACL{denying}) || !s.matches(denying, false) {
+		t.Errorf("the command selects %v on hosts %q, want only %v", got, s.hosts, denying)
+	}
+}
