@@ -1,5 +1,5 @@
 // @ts-check
-// The first page: health, traffic, duplicates, nodes and topics.
+// The first page: health, traffic, duplicates, nodes and topics, and without topics the next step.
 
 import { icon } from "../components/icon.js";
 import { badge, card, figures, muted, notice } from "../components/layout.js";
@@ -10,8 +10,9 @@ import { clusterRight, health, members } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { bytes, count } from "../lib/format.js";
 import { use } from "../lib/resources.js";
-import { link } from "../lib/router.js";
+import { link, param } from "../lib/router.js";
 import { name } from "../lib/text.js";
+import { connectButton, connectCard } from "./connect.js";
 import { duplicatesCard } from "./duplicates.js";
 import { createTopicButton, topicTable } from "./topics.js";
 import { trafficCards } from "./traffic.js";
@@ -34,11 +35,13 @@ export function overviewView({ cluster, stats }) {
     loaded(topics, "DESCRIBE on topics", (data) => topicTable(data.topics, { brief: true })),
   );
   const denied = cluster.error?.code === "CLUSTER_AUTHORIZATION_FAILED";
+  const connect = (total === 0 || param("client") !== "") && connectCard();
   return {
     title: "Overview",
-    actions: createTopicButton(),
+    actions: [!connect && connectButton(), createTopicButton()],
     body: denied
       ? [
+          connect,
           notice(
             "info",
             `Health, nodes and charts need ${clusterRight}. These are the topics that you may see.`,
@@ -50,6 +53,7 @@ export function overviewView({ cluster, stats }) {
             { id: "health" },
             loaded(cluster, clusterRight, (data) => summary(data, total)),
           ),
+          connect,
           trafficCards(stats),
           duplicatesCard(stats),
           h(
