@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/testutil/browser"
+	"github.com/oncemq/oncemq/internal/testutil/fakeregistry"
 )
 
 // checkRecordContents shows markup, hidden characters, binary data and JSON that a parser would
@@ -44,6 +45,12 @@ func (c *console) checkRecordContents() {
 	c.mentions(".record pre", "00000000 22 3e 3c 69")
 	c.Click(".record a", "Link to this record")
 	c.Await(`location.hash === "#/topics/contents/records?partition=0&from=0&open=0-0"`)
+
+	c.produce(&kgo.Record{Topic: "contents", Value: fakeregistry.Payment{ID: "p-1"}.Avro()})
+	c.visit("topics/contents/records?open=0-4")
+	c.mentions(".record .notice", "with schema 1 of a schema registry. To decode it, start the nodes with --schema-registry URL.")
+	c.mentions(".record pre", "00000000 00 00 00 00 01")
+	c.inspect("record-without-registry")
 
 	var exact []any
 	c.Eval(`import("./console/lib/json.js").then((m) => m.parseExact('[9007199254740993, "9007199254740993 x", 7]'))`, &exact)

@@ -18,6 +18,19 @@ export function toText(data) {
   return typeof data === "string" ? data : new TextDecoder().decode(toBytes(data));
 }
 
+/**
+ * Returns the schema ID of data that looks like the wire format of a schema registry, or else 0.
+ * That format is a zero byte, the ID in four bytes, and the encoded data.
+ *
+ * @param {Present} data
+ */
+export function schemaID(data) {
+  const bytes = toBytes(data);
+  return bytes.length > 5 && bytes[0] === 0
+    ? Math.max(new DataView(bytes.buffer).getInt32(1), 0)
+    : 0;
+}
+
 /** @param {Uint8Array} bytes */
 export function toHex(bytes) {
   return Array.from(bytes, (b) => b.toString(16).padStart(2, "0")).join(" ");

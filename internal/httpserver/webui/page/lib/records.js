@@ -5,8 +5,21 @@ import { APIError, apiURL, get, readTimeoutMs } from "./api.js";
 import { param } from "./router.js";
 
 /**
+ * A key or value in the wire format of a schema registry. It has either json or error.
+ *
+ * @typedef {object} Decoded
+ * @property {number} schema_id
+ * @property {string | null} format
+ * @property {string | null} json
+ * @property {boolean} truncated
+ * @property {string | null} error
+ */
+
+/** @typedef {import("./schemas.js").KafkaRecord & { decoded_key?: Decoded, decoded_value?: Decoded }} DecodedRecord */
+
+/**
  * @typedef {object} Page
- * @property {import("./schemas.js").KafkaRecord[]} records oldest first
+ * @property {DecodedRecord[]} records oldest first
  * @property {string} cursor
  * @property {boolean} more
  * @property {string[]} [warnings]

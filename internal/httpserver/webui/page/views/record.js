@@ -3,9 +3,10 @@
 
 import { copyButton } from "../components/controls.js";
 import { icon } from "../components/icon.js";
-import { muted, notice, switcher } from "../components/layout.js";
+import { badge, muted, notice, switcher } from "../components/layout.js";
 import { apiURL } from "../lib/api.js";
-import { hexDump, toBytes, toHex, toText } from "../lib/bytes.js";
+import { hexDump, schemaID, toBytes, toHex, toText } from "../lib/bytes.js";
+import { useSession } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { bytes, count, dateTime } from "../lib/format.js";
 import { isolation } from "../lib/records.js";
@@ -14,18 +15,25 @@ import { linkToRecord, linkWith, param } from "../lib/router.js";
 import { content, name } from "../lib/text.js";
 
 /** @typedef {import("../lib/schemas.js").Bytes} Bytes */
-/** @typedef {import("../lib/schemas.js").KafkaRecord} KafkaRecord */
+/** @typedef {import("../lib/records.js").Decoded} Decoded */
+/** @typedef {import("../lib/records.js").DecodedRecord} DecodedRecord */
 /** @typedef {import("../lib/dom.js").Content} Content */
 
 /** More characters than a row can show. */
 const previewLength = 160;
+/** @type {Record<string, string>} */
+const schemaFormats = { avro: "Avro", protobuf: "Protobuf", json: "JSON Schema" };
 
 /**
  * The start of a key or value, on one line.
  *
  * @param {Bytes} data
+ * @param {Decoded} [decoded]
+ * @returns {Content}
  */
-export function preview(data) {
+export function preview(data, decoded) {
+  if (decoded?.error) return [badge("warning", "Not decoded"), " ", preview(data)];
+  if (decoded) return preview(decoded.json);
   if (typeof data === "string")
     return inline(data.slice(0, previewLength).replace(/\r?\n\s*/g, " "));
   return inline(data && { base64: data.base64.slice(0, previewLength / 2) });
@@ -37,7 +45,7 @@ function inline(data) {
   return h(
     "code",
     {},
-    typeof data === "string"
+    typeof data === "string" && !(data[0] === "\0" && schemaID(data))
       ? name(data)
       : [h("span.escape", {}, "hex"), " ", toHex(toBytes(data))],
   );
@@ -45,13 +53,13 @@ function inline(data) {
 
 /**
  * @param {string} topic
- * @param {KafkaRecord} record
+ * @param {DecodedRecord} record
  */
 export function recordDetail(topic, record) {
   return h(
     "div.record",
     {},
-    h("section", {}, value(topic, record)),
+    h("section", {}, value(topic, record), decodedKey(record)),
     h(
       "section",
       {},
@@ -63,9 +71,9 @@ export function recordDetail(topic, record) {
 
 /**
  * @param {string} topic
- * @param {KafkaRecord} record
+ * @param {DecodedRecord} record
  */
-function value(topic, { partition, offset, value, value_bytes }) {
+function value(topic, { partition, offset, value, value_bytes, decoded_value: decoded }) {
   if (value === null)
     return [
       h("h3", {}, "Value"),
@@ -73,47 +81,104 @@ function value(topic, { partition, offset, value, value_bytes }) {
     ];
 
   const raw = toBytes(value);
-  const text = toText(value);
-  const cut = raw.length < (value_bytes ?? 0);
-  const json = typeof value === "string" && (cut ? /^\s*[{[]/.test(text) : isJSON(text));
-  const formats = json
-    ? ["JSON", "Text", "Hex"]
-    : typeof value === "string"
-      ? ["Text", "Hex"]
-      : ["Hex", "Text"];
+  const rawCut = raw.length < (value_bytes ?? 0);
+  const formats = decoded?.json ? ["Decoded", "Hex", "Text"] : rawFormats(value, rawCut);
   const format = formats.find((f) => f.toLowerCase() === param("format")) ?? formats[0];
   const links = formats.map((f) => ({
     title: f,
     href: linkWith({ format: f.toLowerCase() }),
     current: f === format,
   }));
+  const decode = format === "Decoded";
+  const text = (decode && decoded?.json) || toText(value);
+  const cut = decode ? decoded?.truncated : rawCut;
   const download = {
-    href: apiURL(
-      ["topics", topic, "partitions", partition, "records", offset, "value"],
-      isolation(),
-    ),
+    href: apiURL(["topics", topic, "partitions", partition, "records", offset, "value"], {
+      ...isolation(),
+      decode,
+    }),
     download: `${topic}-${partition}-${offset}`,
   };
+  const part = decode
+    ? "the start of the decoded value"
+    : `the first ${bytes(raw.length)} of ${bytes(value_bytes)}`;
   return [
     h(
       "div.actions",
       {},
-      h("h3", {}, "Value"),
+      h("h3", {}, "Value", schemaBadge(decoded)),
       switcher("Format", links, "segments"),
-      !cut && typeof value === "string" && copyButton("Copy", text),
-      h("a.button.small", download, icon("download"), "Download"),
+      !cut && (decode || typeof value === "string") && copyButton("Copy", text),
+      h("a.button.small", download, icon("download"), decode ? "Download JSON" : "Download"),
     ),
-    cut &&
-      notice(
-        "info",
-        `Truncated: this is the first ${bytes(raw.length)} of ${bytes(value_bytes)}. Download the value for the rest.`,
-      ),
+    whyRaw("value", value, decoded),
+    cut && notice("info", `Truncated: this is ${part}. Download the value for the rest.`),
     h(
       "pre",
       { class: format.toLowerCase(), tabindex: 0 },
-      format === "Hex" ? hexDump(raw) : format === "JSON" ? highlighted(text) : content(text),
+      format === "Hex" ? hexDump(raw) : format === "Text" ? content(text) : highlighted(text),
     ),
   ];
+}
+
+/**
+ * Returns the ways to show a value that is not decoded, the best first.
+ *
+ * @param {NonNullable<Bytes>} value
+ * @param {boolean} cut
+ */
+function rawFormats(value, cut) {
+  if (typeof value !== "string" || schemaID(value) > 0) return ["Hex", "Text"];
+  return (cut ? /^\s*[{[]/.test(value) : isJSON(value)) ? ["JSON", "Text", "Hex"] : ["Text", "Hex"];
+}
+
+/**
+ * The key's bytes are among the record's properties.
+ *
+ * @param {DecodedRecord} record
+ */
+function decodedKey({ decoded_key: decoded }) {
+  if (!decoded?.json) return null;
+  return [
+    h(
+      "div.actions",
+      {},
+      h("h3", {}, "Key", schemaBadge(decoded)),
+      !decoded.truncated && copyButton("Copy key", decoded.json),
+    ),
+    decoded.truncated && notice("info", "Truncated: this is the start of the decoded key."),
+    h("pre.decoded-key", { tabindex: 0 }, highlighted(decoded.json)),
+  ];
+}
+
+/** @param {Decoded | undefined} decoded */
+function schemaBadge(decoded) {
+  if (!decoded) return null;
+  const { format, schema_id: id } = decoded;
+  return [" ", badge("info", format ? `${schemaFormats[format]}, schema ${id}` : `Schema ${id}`)];
+}
+
+/**
+ * Says why data in the wire format of a schema registry is not decoded.
+ *
+ * @param {"key" | "value"} part
+ * @param {Bytes} data
+ * @param {Decoded | undefined} decoded
+ */
+function whyRaw(part, data, decoded) {
+  if (decoded?.error)
+    return notice("warning", h("b", {}, `Cannot decode the ${part}: `), content(decoded.error));
+  const id = data === null || useSession()?.schema_registry !== false ? 0 : schemaID(data);
+  return (
+    id > 0 &&
+    notice(
+      "info",
+      `This ${part} looks like Avro, Protobuf or JSON with schema ${id} of a schema registry. `,
+      "To decode it, start the nodes with ",
+      h("code", {}, "--schema-registry URL"),
+      ".",
+    )
+  );
 }
 
 /**
@@ -160,7 +225,7 @@ function highlighted(json) {
   );
 }
 
-/** @param {KafkaRecord} record */
+/** @param {DecodedRecord} record */
 function properties(record) {
   const size = (/** @type {Bytes} */ data) => (data === null ? 0 : toBytes(data).length);
   const keyCut = size(record.key) < (record.key_bytes ?? 0);
@@ -176,8 +241,14 @@ function properties(record) {
     keyCut || valueCut ? "Long headers may be truncated too." : "The headers are truncated.";
   return [
     h("h3", {}, "Record"),
+    // One hint at the flag is enough.
+    (record.decoded_key || !schemaID(record.value ?? "")) &&
+      whyRaw("key", record.key, record.decoded_key),
     pairs("properties", [
-      ["Key", [inline(record.key), keyCut && muted(` (truncated, of ${bytes(record.key_bytes)})`)]],
+      [
+        record.decoded_key ? "Raw key" : "Key",
+        [inline(record.key), keyCut && muted(` (truncated, of ${bytes(record.key_bytes)})`)],
+      ],
       [
         "Timestamp",
         [

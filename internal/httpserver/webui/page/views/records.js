@@ -21,7 +21,7 @@ import { shellWord } from "../lib/text.js";
 import { preview, recordDetail } from "./record.js";
 
 /** @typedef {import("../lib/records.js").Page} Page */
-/** @typedef {import("../lib/schemas.js").KafkaRecord} KafkaRecord */
+/** @typedef {import("../lib/records.js").DecodedRecord} DecodedRecord */
 /** @typedef {import("../lib/records.js").Query & { before: number | null, newestFirst: boolean }} Selection */
 
 const rowLimits = ["50", "200", "500"];
@@ -70,7 +70,9 @@ export function recordsTab(name, topic) {
   return card(
     { id: "records", actions: toolbar(partitionCount, live) },
     loaded(page, "READ on the topic", (data) => [
-      data.records.length > 0 ? rows(selected, data.records) : nothing(selected, live),
+      data.records.length > 0
+        ? recordTable(name, newestFirst ? data.records.toReversed() : data.records)
+        : nothing(selected, live),
       footer(selected, data, partitionCount),
     ]),
   );
@@ -157,11 +159,13 @@ function setTime({ target }) {
 }
 
 /**
- * @param {Selection} selected
- * @param {KafkaRecord[]} records
+ * Records, of which the route's parameter "open" names the one with its details.
+ *
+ * @param {string} topic
+ * @param {DecodedRecord[]} records
  */
-function rows({ topic, newestFirst }, records) {
-  const id = (/** @type {KafkaRecord} */ r) => `${r.partition}-${r.offset}`;
+export function recordTable(topic, records) {
+  const id = (/** @type {DecodedRecord} */ r) => `${r.partition}-${r.offset}`;
   const open = param("open");
   return table(
     [
@@ -172,8 +176,8 @@ function rows({ topic, newestFirst }, records) {
       },
       { title: "Partition", class: "number", cell: (r) => r.partition },
       { title: "Timestamp", class: "optional time", cell: (r) => dateTime(r.ts) },
-      { title: "Key", class: "key", cell: (r) => preview(r.key) },
-      { title: "Value", class: "payload", cell: (r) => preview(r.value) },
+      { title: "Key", class: "key", cell: (r) => preview(r.key, r.decoded_key) },
+      { title: "Value", class: "payload", cell: (r) => preview(r.value, r.decoded_value) },
       {
         title: "Size",
         class: "number optional",
@@ -181,7 +185,7 @@ function rows({ topic, newestFirst }, records) {
         cell: (r) => bytes(r.value_bytes),
       },
     ],
-    newestFirst ? records.toReversed() : records,
+    records,
     id,
     (r) => id(r) === open && recordDetail(topic, r),
   );
