@@ -135,7 +135,8 @@ func (c *call) search() (q recordio.Search, err error) {
 		spec.Key = new(c.query.Get("key"))
 	}
 	q = recordio.Search{Topic: c.r.PathValue("topic"), Partition: int32(partition), From: from, To: to, Uncommitted: uncommitted, Owner: OwnerOf(c.caller)}
-	if q.Filter, err = recordfilter.New(spec, nil); err != nil {
+	q.Schemas = c.api.cfg.Schemas
+	if q.Filter, err = recordfilter.New(spec, q.Schemas); err != nil {
 		return q, badRequest("%v", err)
 	}
 	params := maps.Clone(c.query)

@@ -62,6 +62,7 @@ func TestTransactions(t *testing.T) {
 	})
 
 	t.Run("records", func(t *testing.T) { checkTransactionalRecords(t, c) })
+	t.Run("search", func(t *testing.T) { checkTransactionalSearch(t, c) })
 	has("/v1/topics/t", `"end_offset":9,"last_stable_offset":7`)
 	has("/v1/topics/t/producers", `"transaction_start_offset":7`)
 	has("/v1/transactions/-?transactional_id=..", `"topics":[{"topic":"t","partitions":[0]}]`)

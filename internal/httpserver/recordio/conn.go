@@ -32,7 +32,7 @@ type conn struct {
 	memory *memory
 	nc     net.Conn // nil until the next request
 	// beforeRead, if set, may wait between the header of a response and the reservation for its body.
-	beforeRead func(context.Context) error
+	beforeRead func() error
 }
 
 func (c *conn) close() {
@@ -84,7 +84,7 @@ func (c *conn) roundTrip(ctx context.Context, req kmsg.Request, wait time.Durati
 	}
 	silence.Stop()
 	if c.beforeRead != nil {
-		if err = c.beforeRead(ctx); err != nil {
+		if err = c.beforeRead(); err != nil {
 			return nil, reserved, err
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/recordfilter"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
 const (
@@ -51,6 +52,8 @@ type Search struct {
 	// Uncommitted also searches the records of open and aborted transactions.
 	Uncommitted bool
 	Filter      *recordfilter.Filter
+	// Schemas, if not nil, adds the decoded forms to the matches.
+	Schemas *schemaregistry.Decoder
 	// Fingerprint identifies the parameters of the search. A cursor is valid only with the same one.
 	Fingerprint [8]byte
 	// Owner is a comparable value that identifies the callers with one share of the turns.
@@ -94,8 +97,9 @@ func (s *Store) Search(ctx context.Context, caller *Caller, q Search, cursor str
 			return nil, err
 		}
 	}
-	err := se.advance(ctx, stallMax, func(_ context.Context, t *topic, partition int32, e *entry) (keep, error) {
+	err := se.advance(ctx, stallMax, func(ctx context.Context, t *topic, partition int32, e *entry) (keep, error) {
 		p := newPreview(partition, e, t.keys)
+		p.decode(ctx, q.Schemas, e.Key, e.Value)
 		return func() (kept, full bool) {
 			page.Records, bytes = append(page.Records, p), bytes+p.size()
 			return true, len(page.Records) >= limit || bytes >= pageBytesMax
@@ -117,8 +121,8 @@ func (s *Store) Search(ctx context.Context, caller *Caller, q Search, cursor str
 	return page, nil
 }
 
-// collector copies a match into its form in the result. Calls are concurrent. An error that
-// isTemporary keeps the position, and any other makes the record unexamined.
+// collector copies a match into its form in the result. Calls are concurrent. ctx limits the
+// wait for a schema. An error is that of ctx or wraps schemaregistry.ErrUnavailable.
 type collector func(ctx context.Context, t *topic, partition int32, e *entry) (keep, error)
 
 // keep adds a match to the result if it fits. Calls are serialized, and none follows a full result.

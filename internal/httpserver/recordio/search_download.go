@@ -2,11 +2,13 @@ package recordio
 
 import (
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
 const (
@@ -75,13 +77,21 @@ func (d *matchDownload) copyStep(ctx context.Context) error {
 }
 
 // collect is a collector.
-func (d *matchDownload) collect(_ context.Context, t *topic, partition int32, e *entry) (keep, error) {
+func (d *matchDownload) collect(ctx context.Context, t *topic, partition int32, e *entry) (keep, error) {
 	l := recordjson.Line{
 		Topic: t.name, Partition: partition, Offset: int64(e.Offset), Key: e.Key, Payload: e.Value,
 		TimestampType: recordjson.TimestampType(e.header.AppendTime() != 0), Timestamp: e.Timestamp,
 	}
 	for name, value := range e.Headers() {
 		l.Headers = append(l.Headers, name, value)
+	}
+	var keyErr, valueErr error
+	l.DecodedKey, keyErr = recordjson.Decode(ctx, d.Schemas, e.Key)
+	l.DecodedValue, valueErr = recordjson.Decode(ctx, d.Schemas, e.Value)
+	for _, err := range []error{keyErr, valueErr} { // any other error is part of the line
+		if err != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, schemaregistry.ErrUnavailable)) {
+			return nil, err
+		}
 	}
 	line := l.Append(nil)
 	return func() (kept, full bool) {

@@ -10,12 +10,17 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/httpserver/turns"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
-// cpuTurnMax is how long one fetch response keeps a CPU from other searches.
-const cpuTurnMax = 50 * time.Millisecond
+const (
+	// cpuTurnMax is how long one fetch response keeps a CPU from other searches.
+	cpuTurnMax = 50 * time.Millisecond
+	// schemaWaitMax is how long a search holds a batch while it waits for a schema. The lookup goes on
+	// without it.
+	schemaWaitMax = 250 * time.Millisecond
+)
 
 // cpuTurn is the right to read and examine a fetch response. It is taken once the response begins to
 // arrive, so a frozen node or a quota holds none, and a search that waits for it holds no batch. It
@@ -24,7 +29,8 @@ type cpuTurn struct {
 	queue   *turns.Queue[any]
 	owner   any
 	expired atomic.Bool
-	end     func() // nil unless the turn was taken
+	waiting context.Context // limits the holder's waits for a schema
+	end     func()          // nil unless the turn was taken
 }
 
 func (t *cpuTurn) take(ctx context.Context) error {
@@ -38,8 +44,10 @@ func (t *cpuTurn) take(ctx context.Context) error {
 		t.expired.Store(true)
 		release()
 	})
-	t.end = func() {
+	waiting, cancel := context.WithTimeout(ctx, schemaWaitMax)
+	t.waiting, t.end = waiting, func() {
 		timer.Stop()
+		cancel()
 		release()
 	}
 	return nil
@@ -80,7 +88,7 @@ var errShortLog = errors.New("its leader has no records up to the end of the ran
 
 func (w *searchWorker) run(spans []*span) {
 	s, n := w.step, w.node
-	n.beforeRead, n.wide = w.turn.take, true
+	n.beforeRead, n.wide = func() error { return w.turn.take(w.ctx) }, true
 	defer func() { n.beforeRead, n.wide, n.halted = nil, false, false }()
 	for len(spans) > 0 && n.hasRoom() {
 		moved, err := n.fetch(w.ctx, s.topic, spans, 0, w.visit)
@@ -115,7 +123,7 @@ func (w *searchWorker) visit(sp *span, e *entry) bool {
 		return false
 	}
 	passed := w.examine(sp, e)
-	if w.turn.expired.Load() {
+	if w.turn.expired.Load() && !w.node.halted {
 		w.node.halted = w.step.overdue() || w.turn.take(w.ctx) != nil
 	}
 	return passed
@@ -134,11 +142,11 @@ func (w *searchWorker) examine(sp *span, e *entry) bool {
 	if to.Kind == StartTime && (e.Timestamp >= to.N || e.Timestamp < 0) {
 		return true
 	}
-	matches, err := s.Filter.Match(w.ctx, e.Key, e.Value, e.Headers())
+	matches, err := s.Filter.Match(w.turn.waiting, e.Key, e.Value, e.Headers())
 	if err != nil || !matches {
 		return err == nil || w.fail(sp, e, err)
 	}
-	keep, err := s.collect(w.ctx, s.topic, sp.partition, e)
+	keep, err := s.collect(w.turn.waiting, s.topic, sp.partition, e)
 	if err != nil {
 		return w.fail(sp, e, err)
 	}
@@ -157,20 +165,25 @@ func (w *searchWorker) examine(sp *span, e *entry) bool {
 // causesMax limits the unexamined records of a searcher whose cause it keeps.
 const causesMax = 3
 
+var errSlowRegistry = errors.New("the schema registry has not responded yet")
+
 // fail passes over a record that can never be examined, and otherwise keeps the position before it.
 func (w *searchWorker) fail(sp *span, e *entry, err error) bool {
 	switch cause := context.Cause(w.ctx); {
 	case errors.Is(cause, errFull):
 		return false
-	case cause != nil:
+	case cause != nil || errors.Is(err, schemaregistry.ErrUnavailable):
 		sp.err = cmp.Or(cause, err)
+		return false
+	case errors.Is(err, w.turn.waiting.Err()):
+		sp.err, w.node.halted = errSlowRegistry, true
 		return false
 	}
 	s := w.step
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.search.unexamined++; s.search.unexamined <= causesMax {
-		s.notes.AddError(fmt.Errorf("cannot examine offset %d of partition %d: %w", e.Offset, sp.partition, adminclient.Simplify(err)))
+		s.notes.AddError(fmt.Errorf("cannot examine offset %d of partition %d: %w", e.Offset, sp.partition, err))
 	}
 	return true
 }
