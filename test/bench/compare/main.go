@@ -16,8 +16,8 @@
 // history, an open file limit of 20,000 and 10 GiB of disk.
 //
 // A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys,
-// scope, compaction or transactions. A suite prints its results and saves nothing. It has further
-// flags, which -h lists.
+// scope, compaction, transactions or search. A suite prints its results and saves nothing. It has
+// further flags, which -h lists.
 //
 //	go run ./test/bench/compare keys --only held --keys 1000000 --check
 package main
@@ -70,6 +70,7 @@ var suites = map[string]suite{
 	"scope":        {scopeRows, 3, 3 * time.Second},
 	"compaction":   {compactionRows, 5, 3 * time.Second},
 	"transactions": {transactionsRows, 5, 400 * time.Millisecond},
+	"search":       {searchRows, 3, 5 * time.Second},
 }
 
 func parseFlags(args []string) (cfg config, err error) {
