@@ -33,6 +33,7 @@ var unprintedFields = map[string]string{
 	"cluster recover":        "partitions[] groups[] tears_transactions",
 	"cluster recover --data": "*",
 	"cluster status":         "partitions[]",
+	"consume":                "decoded_",
 	"group describe":         "members[]",
 	"group reset":            "error",
 	"produce -v":             "duplicate",

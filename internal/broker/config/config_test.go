@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io/fs"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -170,6 +171,14 @@ func TestLoadRejectsInvalidConfig(t *testing.T) {
 	}
 }
 
+func TestClientVariablesAreIgnored(t *testing.T) {
+	for _, name := range []string{BootstrapEnv, ProfileEnv, ConsumeSchemaRegistryEnv} {
+		if _, _, err := load(t, "", name+"=x", ""); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 // The variables that Kubernetes injects for services named oncemq and oncemq-broker are ignored,
 // and no configuration variable collides with them.
 func TestKubernetesServiceVariablesAreIgnored(t *testing.T) {
@@ -185,7 +194,7 @@ func TestKubernetesServiceVariablesAreIgnored(t *testing.T) {
 	}
 	seen := map[string]bool{}
 	for _, key := range (&Config{flags: flagSet()}).keys() {
-		if v := EnvName(key); seen[v] || serviceLink.MatchString(v) || v == BootstrapEnv {
+		if v := EnvName(key); seen[v] || serviceLink.MatchString(v) || slices.Contains(clientVariables, v) {
 			t.Errorf("%s: variable %s collides with another use", key, v)
 		}
 		seen[EnvName(key)] = true

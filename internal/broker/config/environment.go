@@ -14,12 +14,16 @@ import (
 // envPrefix starts the name of every OnceMQ environment variable.
 const envPrefix = "ONCEMQ_"
 
-// These variables set the defaults of --bootstrap and --profile in the client commands. A broker
-// ignores them.
+// These variables set the defaults of flags of the client commands. A broker ignores them.
 const (
 	BootstrapEnv = envPrefix + "BOOTSTRAP"
 	ProfileEnv   = envPrefix + "PROFILE"
+	// ConsumeSchemaRegistryEnv differs from the broker's variable, so that configuring a broker
+	// does not change what `oncemq consume` prints in the same environment.
+	ConsumeSchemaRegistryEnv = envPrefix + "CONSUME_SCHEMA_REGISTRY"
 )
+
+var clientVariables = []string{BootstrapEnv, ProfileEnv, ConsumeSchemaRegistryEnv}
 
 var envSeparators = strings.NewReplacer(".", "_", "-", "_")
 
@@ -51,7 +55,7 @@ func (c *Config) environment(all []string) (layer, error) {
 	l := layer{}
 	for _, v := range all {
 		name, value, _ := strings.Cut(v, "=")
-		if !strings.HasPrefix(name, envPrefix) || name == BootstrapEnv || name == ProfileEnv || serviceLink.MatchString(name) {
+		if !strings.HasPrefix(name, envPrefix) || slices.Contains(clientVariables, name) || serviceLink.MatchString(name) {
 			continue
 		}
 		key, ok := byVariable[name]

@@ -1,8 +1,8 @@
 // Package consume implements `oncemq consume`, which prints the records of topics.
 //
 // consumer.startOffsets chooses where each partition starts and ends. consumer.handleRecord drops
-// the records outside that range and formats the others into a buffer of fixed size, which is
-// flushed whenever no more records are waiting.
+// the records outside that range and those that the selector rejects. It formats the others into a
+// buffer of fixed size, which is flushed whenever no more records are waiting.
 //
 // In a consumer group, the client calls consumer.resume for each new assignment. A record is
 // committed only after it was written to stdout and, if that is a pipe, read from it; commitTracker
@@ -25,6 +25,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
+	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/cli/clientconfig"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
@@ -52,6 +53,29 @@ End position (whichever comes first)
 TIME is Unix milliseconds, a local date such as 2026-01-31 or 2026-01-31T15:04, a date with a zone
 such as 2026-01-31T15:04:00Z, or -15m for 15 minutes ago.
 
+Filters (all must match)
+  --key KEY              The whole key. '' is the empty key; a null key never matches.
+  --header NAME[=VALUE]  A header with this name, and with this value if one is given.
+  --text TEXT            A case-sensitive part of the key, the value or a header's value. It is also
+                         found where JSON has escaped it.
+  --field PATH=VALUE     A field of a JSON value. customer.id=7 matches 7, 7.0 and "7", in any
+                         element of an array on the way. Values that are not JSON do not match.
+
+  The command reads every record in the range and filters it locally. -c counts the matches, but
+  -o -N counts all records.
+
+Schema registry
+  With --schema-registry, keys and values in Confluent's wire format (Avro, Protobuf or JSON Schema)
+  are filtered and printed as JSON, also by %k and %s; %K, %S and %R are the lengths of that JSON.
+  --json leaves key and payload as they are stored, and adds decoded_key and decoded_value, which
+  "oncemq produce --json" ignores. ` + config.ConsumeSchemaRegistryEnv + ` sets a default URL, which
+  --schema-registry '' turns off. The broker's variable has no effect on this command.
+
+  A record that cannot be decoded is printed as it is stored, or skipped if a filter cannot tell
+  whether it matches. The command reports it on stderr, continues, and ends with a total and exit
+  code 1. If the registry stays unavailable for 15 s, the command stops before that record, also
+  with exit code 1.
+
 Transactions
   As in Kafka, the records of open and aborted transactions are printed too, unless you pass
   --isolation-level read_committed. A partition then ends at its last stable offset, where its oldest
@@ -78,7 +102,8 @@ Consumer groups
   changes the offsets.
 
   Printed records are committed within a second and at exit, so a killed command skips nothing, but
-  may print its last records again.
+  may print its last records again. Records that a filter rejects or skips are committed too, so the
+  group does not see them again with another filter.
 
 Properties
   -F (or --consumer.config) reads a Kafka or kcat properties file. The command honors
@@ -99,12 +124,36 @@ Consumer groups with a pipe on stdout
 
 `
 
+const consumeExamples = `  # all existing records
+  oncemq consume payments -e
+  # new records, until Ctrl-C
+  oncemq consume payments -o end
+  # one record: payments/0 @ 0
+  oncemq consume payments -p 0 -o 0 -c 1
+  # the last hour
+  oncemq consume payments -o s@-1h -e
+  oncemq consume payments -o -10 -e -f '%p/%o %k: %s\n'
+  oncemq consume payments -e --json | jq -r .payload
+  # the payments of customer 7 in the last 12 hours
+  oncemq consume payments -o s@-12h -e --field customer.id=7
+  # the first record with this header and this text
+  oncemq consume payments -e -c 1 --header source=web --text declined
+  # Avro, Protobuf or JSON Schema records, as JSON
+  oncemq consume payments -e --schema-registry http://localhost:8081 --key pay-17
+  # records since the previous run
+  oncemq consume payments --group billing -e
+  # copy a topic with its settings, partitions and timestamps; if it has dedup.by, the copy drops
+  # records that repeat an idempotency key
+  oncemq topic create copy --like payments
+  oncemq consume payments -e --json | oncemq produce copy --json --keep-partitions`
+
 // options is the command line of `consume`.
 type options struct {
 	clientconfig.Consumer
+	selection
 	brokers cmdutil.Brokers
 	topics  []string // distinct
-	count   int64    // stop after this many records; 0: no limit
+	count   int64    // stop after printing this many records; 0: no limit
 	toEnd   bool     // stop at the end offsets seen at startup; implied by Range.Until
 	format  *recordfmt.Format
 }
@@ -124,25 +173,10 @@ func Command() *cobra.Command {
 	var format, separator, delimiter string
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use:   "consume TOPIC...",
-		Short: "Print the records of topics",
-		Long:  consumeHelp + cmdutil.ClientHelp,
-		Example: `  # all existing records
-  oncemq consume payments -e
-  # new records, until Ctrl-C
-  oncemq consume payments -o end
-  # one record: payments/0 @ 0
-  oncemq consume payments -p 0 -o 0 -c 1
-  # the last hour
-  oncemq consume payments -o s@-1h -e
-  oncemq consume payments -o -10 -e -f '%p/%o %k: %s\n'
-  oncemq consume payments -e --json | jq -r .payload
-  # records since the previous run
-  oncemq consume payments --group billing -e
-  # copy a topic with its settings, partitions and timestamps; if it has dedup.by, the copy drops
-  # records that repeat an idempotency key
-  oncemq topic create copy --like payments
-  oncemq consume payments -e --json | oncemq produce copy --json --keep-partitions`,
+		Use:               "consume TOPIC...",
+		Short:             "Print the records of topics",
+		Long:              consumeHelp + cmdutil.ClientHelp,
+		Example:           consumeExamples,
 		Args:              cobra.ArbitraryArgs,
 		ValidArgsFunction: cmdutil.CompleteTopics,
 	}
@@ -153,6 +187,7 @@ func Command() *cobra.Command {
 	cmd.Flag("partition").DefValue = "" // pflag would print it as []
 	checkGroup := groupFlag(cmd, &o.Group)
 	readRange, readIsolation := rangeFlags(cmd, &o), isolationFlag(cmd, &o.Isolation)
+	readSelection := selectionFlags(cmd, &o.selection)
 	flags.StringVarP(&format, "format", "f", "", "output `FORMAT` of each record")
 	flags.StringVarP(&separator, "key-separator", "K", "", "print the key and `SEPARATOR` before each value; accepts escapes such as \\t")
 	cmdutil.DelimiterFlag(cmd, &delimiter, "print `DELIMITER` after each value")
@@ -166,7 +201,7 @@ func Command() *cobra.Command {
 		if o.brokers, err = client.Load(); err != nil {
 			return err
 		}
-		if err := errors.Join(checkGroup(), readIsolation()); err != nil {
+		if err := errors.Join(checkGroup(), readIsolation(), readSelection()); err != nil {
 			return err
 		}
 		startGiven, err := readRange()
@@ -265,6 +300,7 @@ func consumeFormat(cmd *cobra.Command, format, separator, delimiter string, asJS
 // or until stop ends. The latter returns ErrInterrupted if an end was requested, and nil otherwise.
 func consume(stop context.Context, env cmdutil.Env, o options) error {
 	o.toEnd = o.toEnd || !o.Range.Until.IsZero()
+	defer o.decoder.Close()
 	n := env.Reporter()
 	run := newConsumer(env, o, n)
 	c, err := cmdutil.ConnectToNodes(stop, o.brokers, n, append(run.groupOptions(),
@@ -297,7 +333,8 @@ func consume(stop context.Context, env cmdutil.Env, o options) error {
 	}()
 	defer n.ClearStatus()
 	if o.Group != "" {
-		return run.runInGroup(stop, env)
+		err = run.runInGroup(stop, env)
+		return errors.Join(err, run.selector.incomplete())
 	}
 	starts, err := run.startOffsets(stop, l, partitions, nil)
 	if err != nil {
@@ -308,5 +345,6 @@ func consume(stop context.Context, env cmdutil.Env, o options) error {
 		c.Kafka.AddConsumePartitions(nestByTopic(starts))
 	}
 	run.positioned = true
-	return run.run(stop)
+	err = run.run(stop)
+	return errors.Join(err, run.selector.incomplete())
 }

@@ -35,6 +35,7 @@ type consumer struct {
 	cluster  *cmdutil.Connection
 	client   *kgo.Client
 	prober   *cmdutil.Connection // see finishGaps; nil until needed
+	selector *selector
 	out      *output
 	text     []byte // reused buffer for one formatted record
 	reporter *cmdutil.Reporter
@@ -62,6 +63,7 @@ type consumer struct {
 
 func newConsumer(env cmdutil.Env, o options, n *cmdutil.Reporter) *consumer {
 	c := &consumer{o: o, reporter: n, now: env.Now, started: env.Now(), showProgress: env.OutFile, reading: make(map[topicPartition]*partitionState)}
+	c.selector = newSelector(o.selection, n, env.Now)
 	if o.Group == "" {
 		c.out = newOutput(env.Out, nil, env.Now)
 		return c
@@ -110,8 +112,8 @@ func (c *consumer) run(stop context.Context) error {
 		c.reportProgress()
 		// Flush when no more records are buffered, so that a user who follows the topic sees them
 		// now. In a group always flush, so that a rebalance can hand partitions over after the
-		// printed records.
-		if c.o.Group != "" || c.client.BufferedFetchRecords() == 0 {
+		// printed records. With a filter too, since the next match may be far away.
+		if c.o.Group != "" || c.o.filter != nil || c.client.BufferedFetchRecords() == 0 {
 			if err := c.out.flush(); err != nil {
 				return err
 			}
@@ -250,26 +252,38 @@ func (c *consumer) handleFetches(stop context.Context, fetches kgo.Fetches) erro
 	return nil
 }
 
-// handleRecord advances the read position and prints r if it is in the requested range.
+// handleRecord advances the read position and prints r if it is in the requested range and matches.
 func (c *consumer) handleRecord(stop context.Context, r *kgo.Record) error {
 	partition := topicPartition{Topic: r.Topic, Partition: r.Partition}
 	at, ok := c.reading[partition]
 	if !ok || c.o.count > 0 && c.printed.records == c.o.count {
 		return nil
 	}
+	// With toEnd, a record past the end arrives when the last ones before it no longer exist.
+	inRange := r.Offset >= at.from && (!c.o.toEnd || r.Offset < at.end)
+	var found examined
+	if inRange && !r.Attrs.IsControl() {
+		// This comes first, so that a record at which the run stops does not finish its partition.
+		var err error
+		if found, err = c.selector.examine(stop, r); err != nil {
+			if stop.Err() != nil {
+				return nil // run reports the signal
+			}
+			return errors.Join(err, c.out.flush())
+		}
+	}
 	c.offsetsDone += r.Offset + 1 - at.next
 	at.next, at.probed, at.code = r.Offset+1, false, nil
 	if c.o.toEnd && at.next >= at.end {
 		c.finish(partition)
 	}
-	// With toEnd, a record past the end arrives when the last ones before it no longer exist.
-	if r.Offset < at.from || c.o.toEnd && r.Offset >= at.end {
+	if !inRange {
 		return nil
 	}
-	if !r.Attrs.IsControl() {
+	if found.matches {
 		c.printed.records++
 		c.printed.bytes += int64(len(r.Key) + len(r.Value))
-		c.text = c.o.format.Append(c.text[:0], r)
+		c.text = c.o.format.AppendDecoded(c.text[:0], r, found.key, found.value)
 		if err := c.out.print(stop, c.text); err != nil {
 			return err
 		}

@@ -38,8 +38,8 @@ func trimStart(data []byte) []byte {
 // target is what remains of a condition at some place in a JSON text.
 //
 // A condition is not split in advance. Instead, each name in the JSON text is cut from its front,
-// and the next character tells whether the path goes on. So a.b=c matches {"a":{"b":"c"}} as well as
-// {"a.b":"c"}, and names need no escapes.
+// and the next character tells whether the path goes on. So a.b=c matches {"a":{"b":"c"}} as well
+// as {"a.b":"c"}, and names need no escapes.
 type target struct {
 	step byte // '.': rest begins with a name; '=': rest is the value; otherwise nothing can match
 	rest string

@@ -25,7 +25,7 @@ type Line struct {
 	Key     Bytes   `json:"key"` // the record key
 	// Payload is the record value, or null for a tombstone.
 	Payload Bytes `json:"payload"`
-	// DecodedKey is the decoded key, if a schema registry is given and the key is in its wire format.
+	// DecodedKey is the decoded key, with a schema registry and a key in its wire format.
 	DecodedKey *Decoded `json:"decoded_key,omitempty"`
 	// DecodedValue is the decoded payload, under the same conditions.
 	DecodedValue *Decoded `json:"decoded_value,omitempty"`

@@ -1,0 +1,137 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+)
+
+const (
+	// reportedMax limits the records that are reported with each outcome in a loglimit.Interval.
+	reportedMax = 10
+
+	// registryWaitMax limits the wait for an unavailable registry. It is longer than the 10 s for
+	// which the decoder remembers a failure, and shorter than a group's rebalance timeout.
+	registryWaitMax = 15 * time.Second
+	registryRetry   = 100 * time.Millisecond
+)
+
+// selector applies a selection, and reports the records for which that fails. It belongs to the
+// goroutine that prints.
+type selector struct {
+	selection
+	reporter *cmdutil.Reporter
+	now      func() time.Time
+	limiter  loglimit.Limiter
+
+	record  *kgo.Record                               // the one being matched
+	headers func(yield func(name, value []byte) bool) // yields the headers of record
+	name    []byte                                    // reused buffer for a header's name
+
+	skipped   int64 // records that the filter could not examine
+	undecoded int64 // records that were printed with a key or value that could not be decoded
+}
+
+func newSelector(chosen selection, n *cmdutil.Reporter, now func() time.Time) *selector {
+	s := &selector{selection: chosen, reporter: n, now: now, limiter: loglimit.Limiter{Lines: reportedMax}}
+	s.headers = func(yield func(name, value []byte) bool) {
+		for _, h := range s.record.Headers {
+			s.name = append(s.name[:0], h.Key...)
+			if !yield(s.name, h.Value) {
+				return
+			}
+		}
+	}
+	return s
+}
+
+// examined is what a selector has found out about a record.
+type examined struct {
+	matches    bool
+	key, value *recordjson.Decoded // nil: not in the wire format
+}
+
+// examine matches r and, if it matches, decodes it. An error means that the registry has stayed
+// unavailable or that ctx has ended. The run must then stop before r, which a later run can read.
+func (s *selector) examine(ctx context.Context, r *kgo.Record) (examined, error) {
+	e, err := s.try(ctx, r)
+	if errors.Is(err, schemaregistry.ErrUnavailable) {
+		s.report(r, "is waiting", err)
+		deadline := s.now().Add(registryWaitMax)
+		for errors.Is(err, schemaregistry.ErrUnavailable) && ctx.Err() == nil && s.now().Before(deadline) {
+			select {
+			case <-ctx.Done():
+			case <-time.After(registryRetry):
+				e, err = s.try(ctx, r)
+			}
+		}
+	}
+	switch {
+	case err == nil:
+	case errors.Is(err, schemaregistry.ErrUnavailable) || ctx.Err() != nil:
+		return e, fmt.Errorf("stopped before %s: %w", placeOf(r), err)
+	case e.matches:
+		s.undecoded++
+		s.report(r, "is printed as stored", err)
+	default:
+		s.skipped++
+		s.report(r, "is skipped", err)
+	}
+	return e, nil
+}
+
+// try is one attempt of examine. An unavailable registry takes precedence over other errors.
+func (s *selector) try(ctx context.Context, r *kgo.Record) (e examined, err error) {
+	if e.matches, err = s.match(ctx, r); !e.matches || s.decoder == nil {
+		return e, err
+	}
+	var keyErr, valueErr error
+	e.key, keyErr = recordjson.Decode(ctx, s.decoder, r.Key)
+	e.value, valueErr = recordjson.Decode(ctx, s.decoder, r.Value)
+	switch {
+	case valueErr != nil && !errors.Is(keyErr, schemaregistry.ErrUnavailable):
+		return e, fmt.Errorf("decode value: %w", valueErr)
+	case keyErr != nil:
+		return e, fmt.Errorf("decode key: %w", keyErr)
+	}
+	return e, nil
+}
+
+func (s *selector) match(ctx context.Context, r *kgo.Record) (bool, error) {
+	if s.filter == nil {
+		return true, nil
+	}
+	if _, framed := schemaregistry.SchemaID(r.Value); framed && s.lacksDecoder {
+		s.lacksDecoder = false
+		s.reporter.Printf("warning: %s seems to be in a schema registry's wire format; pass --schema-registry to filter it as decoded", placeOf(r))
+	}
+	s.record = r
+	return s.filter.Match(ctx, r.Key, r.Value, s.headers)
+}
+
+func (s *selector) report(r *kgo.Record, outcome string, why error) {
+	if _, ok := s.limiter.AllowKey(s.now(), outcome); ok {
+		s.reporter.Printf("%s %s: %v", placeOf(r), outcome, why)
+	}
+}
+
+// incomplete returns an error with the totals of the records that have failed, or nil.
+func (s *selector) incomplete() (err error) {
+	if s.skipped > 0 {
+		err = fmt.Errorf("skipped %s that could not be examined and may match", cmdutil.FormatRecords(s.skipped))
+	}
+	if s.undecoded > 0 {
+		err = errors.Join(err, fmt.Errorf("printed %s that could not be decoded", cmdutil.FormatRecords(s.undecoded)))
+	}
+	return err
+}
+
+func placeOf(r *kgo.Record) string { return fmt.Sprintf("%s/%d @ %d", r.Topic, r.Partition, r.Offset) }
