@@ -48,10 +48,23 @@ func (c *Client) DescribeGroups(ctx context.Context, set GroupSet) Results[strin
 	return groups
 }
 
-// AddLag fills in the end offsets and the lag of groups, and adds the offsets that it could not get
-// to missing. A member's assignment can name anything, so a partition that does not exist is no
-// failure, and a name that checkTopic rejects is not looked up.
+// AddLag is MeasureLag, and also fills in the last stable offsets.
 func (l *Leaders) AddLag(ctx context.Context, groups []Group, checkTopic func(string) error, missing *Failures) {
+	partitions, ends := l.MeasureLag(ctx, groups, checkTopic, missing)
+	held := l.HeldBack(ctx, partitions, ends, missing)
+	for i := range groups {
+		for j, p := range groups[i].Partitions {
+			groups[i].Partitions[j].LastStable = held[TopicPartition{p.Topic, p.Partition}]
+		}
+	}
+}
+
+// MeasureLag fills in the end offsets and the lag of groups, and adds the offsets that it could not
+// get to missing. It returns the partitions whose leaders have responded, and the end offsets.
+//
+// A member's assignment can name anything, so a partition that does not exist is no failure, and a
+// name that checkTopic rejects is not looked up.
+func (l *Leaders) MeasureLag(ctx context.Context, groups []Group, checkTopic func(string) error, missing *Failures) ([]TopicPartition, Results[TopicPartition, int64]) {
 	var set kadm.TopicsSet
 	for _, g := range groups {
 		for _, p := range g.Partitions {
@@ -85,14 +98,10 @@ func (l *Leaders) AddLag(ctx context.Context, groups []Group, checkTopic func(st
 	for _, p := range partitions {
 		missing.Add(starts[p].Err, "get the start offset of %v", p)
 	}
-	partitions = slices.DeleteFunc(partitions, func(p TopicPartition) bool { return starts[p].Err != nil })
-	held := l.HeldBack(ctx, partitions, ends, missing)
 	for i := range groups {
 		groups[i].SetLag(starts, ends)
-		for j, p := range groups[i].Partitions {
-			groups[i].Partitions[j].LastStable = held[TopicPartition{p.Topic, p.Partition}]
-		}
 	}
+	return slices.DeleteFunc(partitions, func(p TopicPartition) bool { return starts[p].Err != nil }), ends
 }
 
 // SetPartitions lists the partitions that have a committed offset or an assigned member.

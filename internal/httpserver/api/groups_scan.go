@@ -63,7 +63,7 @@ func (s groupScan) describe(ctx context.Context, listed []adminclient.ListedGrou
 		}
 		for len(listed) > 0 {
 			groups, errs := s.collect(ctx, listed, wanted)
-			s.leaders.AddLag(ctx, groups, metadata.CheckTopicName, s.missing)
+			s.leaders.MeasureLag(ctx, groups, metadata.CheckTopicName, s.missing)
 			for i, g := range groups {
 				if !yield(scannedGroup{g, listed[i], errs[i]}) {
 					return
