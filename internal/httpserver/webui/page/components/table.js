@@ -16,6 +16,8 @@ import { icon } from "./icon.js";
  * @property {(row: T) => Content} cell
  * @property {string} [class] "number" aligns right, and "optional" is hidden on a phone
  * @property {string} [hint]
+ * @property {Content} [head] shown in place of the title
+ * @property {"ascending" | "descending" | "none"} [sorted]
  */
 
 export const pageSize = 50;
@@ -30,7 +32,11 @@ export const pageSize = 50;
 export function table(allColumns, rows, key, detail) {
   const columns = allColumns.filter((column) => column !== false);
   const head = columns.map((c) =>
-    h("th", { scope: "col", class: c.class, title: c.hint }, c.title),
+    h(
+      "th",
+      { scope: "col", class: c.class, title: c.hint, "aria-sort": c.sorted },
+      c.head ?? c.title,
+    ),
   );
   const body = rows.map((row) => {
     const more = detail?.(row);

@@ -1,5 +1,5 @@
 // @ts-check
-// Turns the nodes' counters into a history of the cluster's rates. The brokers keep no history.
+// Turns the nodes' counters and sums of offsets into rates. The brokers keep no history.
 
 /** @typedef {import("./schemas.js").Counters} Counters */
 
@@ -119,4 +119,57 @@ function valueAt(rank, buckets) {
     lower = upper;
   }
   return lower.le_ms;
+}
+
+/** @typedef {{ sum: number | string, partition_count: number, series: string }} OffsetSum */
+
+/** Consumers commit every 5 s by default, so the rate between two refreshes would swing. */
+const averageSeconds = 30;
+/** A list of a large cluster is read about once a minute. An older reading is not used. */
+const readingSecondsMax = 120;
+
+/** The rates of the rows of a list. */
+export class OffsetRates {
+  /** @type {Map<string, { time: number, sum: number, series: string }[]>} Oldest first. */
+  #readings = new Map();
+
+  /**
+   * Takes a reading of each row, and returns the rows with their offsets per second. A rate is
+   * null until there are two comparable readings.
+   *
+   * @template T
+   * @param {T[]} rows
+   * @param {number} time in seconds
+   * @param {(row: T) => [key: string, offsets: OffsetSum | null]} read
+   * @returns {(T & { rate: number | null })[]}
+   */
+  add(rows, time, read) {
+    for (const [key, readings] of this.#readings) {
+      const age = time - readings[readings.length - 1].time;
+      if (age < 0 || age > readingSecondsMax) this.#readings.delete(key);
+    }
+    return rows.map((row) => ({ ...row, rate: this.#rate(time, ...read(row)) }));
+  }
+
+  /**
+   * @param {number} time
+   * @param {string} key
+   * @param {OffsetSum | null} offsets
+   */
+  #rate(time, key, offsets) {
+    // A sum beyond 2^53 arrives as a string.
+    if (typeof offsets?.sum !== "number") return null;
+    const { sum, series } = offsets;
+    const earlier = this.#readings.get(key) ?? [];
+    const last = earlier.at(-1);
+    const comparable = last && last.series === series && last.sum <= sum;
+    const kept = comparable
+      ? earlier.filter((r) => r === last || time - r.time <= averageSeconds)
+      : [];
+    this.#readings.set(key, [...kept, { time, sum, series }]);
+    const [first] = kept;
+    return first && time - first.time >= stepSecondsMin
+      ? (sum - first.sum) / (time - first.time)
+      : null;
+  }
 }

@@ -6,6 +6,7 @@ import { empty } from "../components/empty.js";
 import { card, figures, muted } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { pageRange, pager, table } from "../components/table.js";
+import { openDeleteGroup } from "../dialogs/delete_group.js";
 import { openResetOffsets } from "../dialogs/reset_offsets.js";
 import { get, groupURL } from "../lib/api.js";
 import { h } from "../lib/dom.js";
@@ -37,7 +38,10 @@ export function groupView(groupName) {
   return {
     title: groupName,
     parent: { title: "Consumer groups", href: link(["groups"]) },
-    actions: data && button("rewind", "Reset offsets", () => openResetOffsets(data)),
+    actions: data && [
+      button("trash", "Delete", () => openDeleteGroup(data), { class: "risky" }),
+      button("rewind", "Reset offsets", () => openResetOffsets(data)),
+    ],
     body: data
       ? loaded(group, right, () =>
           h(

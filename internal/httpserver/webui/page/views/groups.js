@@ -1,67 +1,111 @@
 // @ts-check
-// The list of consumer groups.
+// The list of all consumer groups, and that of one topic.
 
 import { searchBox } from "../components/controls.js";
 import { empty } from "../components/empty.js";
-import { badge, card } from "../components/layout.js";
+import { badge, card, muted } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
-import { pageRange, pager, table } from "../components/table.js";
-import { apiURL } from "../lib/api.js";
+import { minimumFields, perSecond, rankedTable } from "../components/ranking.js";
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
-import { use } from "../lib/resources.js";
+import { useList } from "../lib/lists.js";
+import { OffsetRates } from "../lib/rates.js";
 import { link, param } from "../lib/router.js";
 import { name } from "../lib/text.js";
 
+/**
+ * @typedef {import("../lib/schemas.js").ListedGroup & {
+ *   committed_offsets: import("../lib/rates.js").OffsetSum | null,
+ *   rate: number | null,
+ * }} Row
+ */
+
+const rates = new OffsetRates();
+
+/** @type {import("../components/ranking.js").Measure<Row>[]} */
+const measures = [
+  { id: "members", label: "Min. members", value: (g) => g.member_count },
+  { id: "lag", label: "Min. lag", value: (g) => g.lag },
+  { id: "rate", label: "Min. records/s", value: (g) => g.rate },
+];
+
 /** @returns {import("../components/layout.js").View} */
 export function groupsView() {
-  const groups = use(apiURL(["groups"], { search: param("search"), ...pageRange() }));
-  return {
-    title: "Consumer groups",
-    body: card(
-      { id: "groups", actions: searchBox("Search groups") },
-      loaded(groups, "DESCRIBE on groups", list),
-    ),
-  };
+  return { title: "Consumer groups", body: groupsCard() };
 }
 
-/** @param {{ groups: import("../lib/schemas.js").ListedGroup[], total: number }} data */
-function list({ groups, total }) {
-  if (total === 0 && param("search"))
-    return empty("search", "No matching group", ["No name contains ", name(param("search")), "."]);
-  if (total === 0) {
-    const text =
-      "A group appears when a consumer joins it or commits an offset. Groups that your user may not describe are not listed.";
-    return empty(
-      "groups",
-      "No consumer groups yet",
-      text,
-      "oncemq consume payments --group billing",
-    );
-  }
-  return [
-    table(
-      [
-        {
-          title: "Group",
-          class: "wide",
-          cell: (g) => h("a", { href: link(["groups", g.group]) }, name(g.group)),
-        },
-        { title: "State", cell: (g) => groupState(g.state) },
-        { title: "Protocol", class: "optional", cell: (g) => g.type },
-        { title: "Members", class: "number", cell: (g) => count(g.member_count) },
-        {
-          title: "Lag",
-          class: "number",
-          hint: "Offsets that the group has yet to read",
-          cell: groupLag,
-        },
-      ],
-      groups,
-      (g) => g.group,
+/** @param {string} [topic] lists only the groups of this topic, with their lag and rate in it */
+export function groupsCard(topic) {
+  /** @type {import("../lib/resources.js").Resource<import("../lib/lists.js").List<Row>>} */
+  const groups = useList("groups", { topic, search: param("search") }, (rows, time) =>
+    rates.add(rows, time, (g) => [
+      `${topic ?? ""} ${g.group}`,
+      g.committed_offsets?.partition_count ? g.committed_offsets : null,
+    ]),
+  );
+  return card(
+    { id: "groups", actions: [searchBox("Search groups"), minimumFields(measures)] },
+    loaded(groups, topic ? "DESCRIBE on the topic" : "DESCRIBE on groups", (list) =>
+      list.total === 0 ? noGroups(list, topic) : groupTable(list, topic),
     ),
-    pager(total),
-  ];
+  );
+}
+
+/**
+ * @param {import("../lib/lists.js").List<Row>} list
+ * @param {string} [topic]
+ */
+function noGroups({ warnings }, topic) {
+  if (warnings) return empty("warning", "No group found", "Some groups could not be read.");
+  if (param("search"))
+    return empty("search", "No matching group", ["No name contains ", name(param("search")), "."]);
+  return empty(
+    "groups",
+    topic ? "No consumer group reads this topic" : "No consumer groups yet",
+    "A group appears when a consumer joins it or commits an offset. A group is listed only if your user has DESCRIBE on it.",
+    `oncemq consume ${topic ?? "payments"} --group billing`,
+  );
+}
+
+/**
+ * @param {import("../lib/lists.js").List<Row>} list
+ * @param {string} [topic]
+ */
+function groupTable(list, topic) {
+  const where = topic ? " in this topic" : "";
+  return rankedTable({
+    list,
+    noun: "group",
+    key: (g) => g.group,
+    measures,
+    order: topic && "-lag",
+    columns: [
+      {
+        title: "Group",
+        class: "wide",
+        sort: "name",
+        cell: (g) => h("a", { href: link(["groups", g.group]) }, name(g.group)),
+      },
+      { title: "State", class: "optional", cell: (g) => groupState(g.state) },
+      { title: "Protocol", class: "optional", cell: (g) => g.type },
+      { title: "Members", class: "number", sort: "members", cell: (g) => count(g.member_count) },
+      {
+        title: topic ? "Lag in this topic" : "Lag",
+        class: "number",
+        hint: `Offsets that the group has yet to read${where}`,
+        sort: "lag",
+        cell: (g) =>
+          g.committed_offsets?.partition_count === 0 ? muted("No commit") : groupLag(g),
+      },
+      {
+        title: "Rate",
+        class: "number",
+        hint: `Records per second: the growth of the committed offsets${where} over the last 30 s. It is unknown if they move in a group without members, as in a reset.`,
+        sort: "rate",
+        cell: (g) => perSecond(g.rate),
+      },
+    ],
+  });
 }
 
 /** @param {string} state */
