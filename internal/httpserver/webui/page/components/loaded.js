@@ -34,15 +34,22 @@ export function loaded(resource, right, draw, { warn = true } = {}) {
   );
 }
 
+/** @type {[warning: RegExp, right: string][]} */
+const denials = [
+  [/CLUSTER_AUTHORIZATION_FAILED/, "DESCRIBE on the cluster"],
+  [/^read the settings.*: the ACLs do not allow/, "DESCRIBE_CONFIGS on the topic"],
+];
+
 /**
- * Says why values are missing. For a user without rights on the cluster, that is no fault.
+ * Says why values are missing. For a user with few rights, that is no fault.
  *
  * @param {string[]} warnings
  */
 function warningNotice(warnings) {
   if (warnings.length === 0) return null;
-  if (warnings.every((w) => w.includes("CLUSTER_AUTHORIZATION_FAILED")))
-    return notice("info", "The missing values need DESCRIBE on the cluster.");
+  const rights = warnings.map((w) => denials.find(([warning]) => warning.test(w))?.[1]);
+  if (rights.every(Boolean))
+    return notice("info", `The missing values need ${[...new Set(rights)].join(" and ")}.`);
   return notice(
     "warning",
     warnings.slice(0, warningsMax).map((w) => h("p", {}, content(w))),

@@ -32,7 +32,7 @@ export function overviewView({ cluster, stats }) {
     total > topicsShown && h("a", { href: link(["topics"]) }, `All ${count(total)} topics`);
   const topicsCard = card(
     { id: "topics", title: "Topics", actions: all },
-    loaded(topics, "DESCRIBE on topics", (data) => topicTable(data.topics, { brief: true })),
+    loaded(topics, "DESCRIBE on topics", (data) => topicTable(data.topics)),
   );
   const denied = cluster.error?.code === "CLUSTER_AUTHORIZATION_FAILED";
   const connect = (total === 0 || param("client") !== "") && connectCard();

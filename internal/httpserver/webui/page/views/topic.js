@@ -14,6 +14,7 @@ import { bytes, count, sum, unknown } from "../lib/format.js";
 import { use } from "../lib/resources.js";
 import { link } from "../lib/router.js";
 import { deadLettersTab } from "./dead_letters.js";
+import { groupsCard } from "./groups.js";
 import { keysTab } from "./keys.js";
 import { partitionsTab } from "./partitions.js";
 import { producersTab } from "./producers.js";
@@ -28,6 +29,7 @@ const tabs = [
   { id: "records", title: "Records", draw: recordsTab, paged: false },
   { id: "partitions", title: "Partitions", draw: partitionsTab, paged: true },
   { id: "producers", title: "Producers", draw: producersTab, paged: false },
+  { id: "groups", title: "Consumer groups", draw: groupsCard, paged: false },
   { id: "keys", title: "Idempotency keys", draw: keysTab, paged: true },
   { id: "dead-letters", title: "Dead letters", draw: deadLettersTab, paged: false },
   { id: "settings", title: "Settings", draw: settingsTab, paged: false },
