@@ -20,13 +20,14 @@ func Text(s string) string {
 }
 
 // Shorten returns s if it has at most limit bytes, and otherwise replaces its middle with its
-// length. The end is kept because an error has its cause there. limit must be at least 64.
+// length. The end is kept because an error has its cause there. The result exceeds a limit
+// that is too small for the note of the length.
 func Shorten(s string, limit int) string {
 	if len(s) <= limit {
 		return s
 	}
 	gap := fmt.Sprintf("...(%d bytes in all)...", len(s))
-	keep := (limit - len(gap)) / 2
+	keep := max(limit-len(gap), 0) / 2
 	return strings.ToValidUTF8(s[:keep]+gap+s[len(s)-keep:], "")
 }
 

@@ -63,3 +63,15 @@ func TestShortenKeepsWholeCharacters(t *testing.T) {
 		}
 	}
 }
+
+// A client chooses the text, so no length may cause a panic, whatever the limit.
+func TestShortenTakesAnyLimit(t *testing.T) {
+	for limit := range 80 {
+		for size := range 120 {
+			text := strings.Repeat("x", size)
+			if got := Shorten(text, limit); len(got) > max(limit, 32) || size <= limit && got != text {
+				t.Fatalf("%d bytes, limit %d: got %q", size, limit, got)
+			}
+		}
+	}
+}
