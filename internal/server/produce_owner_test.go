@@ -2,11 +2,13 @@ package server_test
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -36,6 +38,10 @@ func TestForeignProducerIDIsDeniedAndAudited(t *testing.T) {
 		}
 		const denial = "denial User:bob Produce producer ID belongs to another principal"
 		s.wantEvents(denial, denial)
+		wantDenials(t, s.Harness, func(d adminapi.Denial) string {
+			return fmt.Sprintf("%s %s %d %s", d.Principal, d.Name, d.Count, d.Reason)
+		},
+			fmt.Sprintf("User:bob %d 2 producer_id", id), fmt.Sprintf("User:bob %d 1 producer_id", id+1))
 		wantProduceCode(t, s.logIn(as("alice")), id, 0, errcode.None)
 		wantProduceCode(t, bob, 1<<32, 0, errcode.None) // from before authentication was turned on
 		if stored := len(s.Node.At("t", 0).Batches); stored != 2 {

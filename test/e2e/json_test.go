@@ -25,6 +25,7 @@ import (
 var unprintedFields = map[string]string{
 	"accept-loss":       "lost.gaps lost.forgotten_keys groups[]",
 	"accept-loss --wal": "partitions[].groups[] partitions[].forgotten_keys tears_transactions",
+	"acl mode":          "super_users",
 	"backup":            "corrupt_files transactions_may_be_torn",
 	"bench":             "brokers. processes[] generator.pid",
 	"check-data": "wal.advice partitions[].why_not partitions[].compacted partitions[].key_runs " +
@@ -75,6 +76,7 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 		"quota set --user a --default-client-id producer_byte_rate=1", "quota list", "quota delete --user a --default-client-id",
 		"user create u", "user password u", "user list", "user delete u missing",
 		"acl mode audit", "acl allow u --produce -t a", "acl deny u --produce -t b", "acl list", "acl delete u --yes",
+		"acl deny ANONYMOUS --operation all -t b", "topic describe b", "acl denials",
 		"verify --duration 1ms -p 1 --idempotency-keys", "bench e2e --rate 1000 --records 2 -p 1",
 		"topic alter b --replication-factor 1", "node list", "cluster status", "cluster finalize", "cluster rebalance", "cluster recover", "node decommission 1 --cancel", "node drain 1 --cancel",
 	} {

@@ -149,7 +149,7 @@ func (e *Env) explain(a *attempt, d *adminapi.Denial) {
 		d.Reason, d.Explanation = adminapi.ReasonDenyACL, "a DENY ACL matches, which overrides every ALLOW"
 		return
 	}
-	d.Reason, d.Explanation = adminapi.ReasonNoAllowACL, "no ACL allows this principal at this address "+n.op.String()+" on the resource"
+	d.Reason, d.Explanation = adminapi.ReasonNoAllowACL, "no ACL for this principal and address allows "+n.op.String()+" on the resource"
 	if n.orCluster != 0 {
 		d.Explanation += ", or " + n.orCluster.String() + " on the cluster"
 	} else if n.orAnyTopic != 0 {
