@@ -110,10 +110,10 @@ sim:
 tools:
 	@test/install-tools
 
-# CI has no time for the console's walk through a browser, which `make integration` runs.
+# CI has no time for the console's walk through a browser or its snippets, which `make integration` runs.
 integration-core: tools
 	@test/install-tools helm
-	@$(call integration_tests,./test/e2e ./test/packaging) -skip '^TestConsole$$'
+	@$(call integration_tests,./test/e2e ./test/packaging) -skip '^TestConsole(Snippets)?$$'
 	go run ./test/conformance
 	go run ./test/conformance --tools
 	go run ./test/conformance/apps --only streams-eos-short

@@ -46,7 +46,14 @@ export function useShared(watched, range) {
   };
 }
 
-/** @typedef {{ principal: string, node: number, version: string, transactions: boolean | null }} Session */
+/**
+ * @typedef {object} Session
+ * @property {string} principal
+ * @property {number} node
+ * @property {string} version
+ * @property {boolean | null} transactions
+ * @property {boolean} schema_registry
+ */
 
 /** @returns {Session | null} Refreshed, because a load balancer or an upgrade can change it. */
 export function useSession() {

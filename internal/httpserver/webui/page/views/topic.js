@@ -19,6 +19,7 @@ import { keysTab } from "./keys.js";
 import { partitionsTab } from "./partitions.js";
 import { producersTab } from "./producers.js";
 import { recordsTab } from "./records.js";
+import { searchTab } from "./search.js";
 import { settingsTab } from "./settings.js";
 
 /** @typedef {import("../lib/schemas.js").Topic} Topic */
@@ -27,6 +28,7 @@ import { settingsTab } from "./settings.js";
 /** The tabs that are paged list partitions, from the same resource as the summary. */
 const tabs = [
   { id: "records", title: "Records", draw: recordsTab, paged: false },
+  { id: "search", title: "Search", draw: searchTab, paged: false },
   { id: "partitions", title: "Partitions", draw: partitionsTab, paged: true },
   { id: "producers", title: "Producers", draw: producersTab, paged: false },
   { id: "groups", title: "Consumer groups", draw: groupsCard, paged: false },

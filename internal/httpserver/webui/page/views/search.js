@@ -1,0 +1,157 @@
+// @ts-check
+// A topic's tab that searches its records: the form, the progress and the matches.
+
+import { button } from "../components/controls.js";
+import { empty } from "../components/empty.js";
+import { icon } from "../components/icon.js";
+import { card } from "../components/layout.js";
+import { errorText } from "../components/loaded.js";
+import { useSession } from "../lib/cluster.js";
+import { h } from "../lib/dom.js";
+import { bytes, count, plural } from "../lib/format.js";
+import { param } from "../lib/router.js";
+import { matchesMax, useSearch } from "../lib/search.js";
+import { content } from "../lib/text.js";
+import { recordTable } from "./records.js";
+import { searchForm } from "./search_form.js";
+
+/** @typedef {import("../lib/search.js").Search} Search */
+/** @typedef {import("../lib/dom.js").Content} Content */
+
+/**
+ * @param {string} name
+ * @param {import("./topic.js").TopicResource} topic
+ */
+export function searchTab(name, topic) {
+  const search = useSearch(name);
+  const denied = search?.error?.code.endsWith("AUTHORIZATION_FAILED");
+  return [
+    card(
+      {
+        id: "search",
+        title: "Search records",
+        note: "A match meets every condition that you give.",
+      },
+      searchForm(name, topic.data?.partition_count),
+    ),
+    // The live region is always present, because screen readers announce only changes to it.
+    h(
+      "section",
+      { id: "records", class: search && "card" },
+      h(
+        "div.outcome",
+        {},
+        h(
+          "div",
+          { role: "status" },
+          search &&
+            (denied
+              ? empty("lock", "Not allowed", "This needs READ on the topic.")
+              : verdict(search)),
+        ),
+        search && !denied && [actions(search), progress(search)],
+      ),
+      search && search.matches.length > 0 && recordTable(name, search.matches),
+    ),
+  ];
+}
+
+/**
+ * Says how the search has ended. The text has no running counts, since each change is announced.
+ *
+ * @param {Search} search
+ */
+function verdict(search) {
+  const { state, matches, dropped, error } = search;
+  const found = dropped + matches.length;
+  const number = found === 0 ? "no match" : plural(found, "match", "matches");
+  const gaps = gapsOf(search);
+  /** @type {(tone: import("../components/layout.js").Tone, title: string, ...lines: Content[]) => Content} */
+  const say = (tone, title, ...lines) =>
+    h(
+      "div.verdict",
+      { class: tone },
+      icon(tone === "info" ? "search" : tone),
+      h(
+        "div",
+        {},
+        h("h2", {}, title),
+        [...lines, ...(state === "running" ? [] : gaps)].map((l) => l && h("p", {}, l)),
+      ),
+    );
+  const soFar = `Incomplete: ${number} so far`;
+  const shown =
+    dropped > 0 &&
+    matches.length > 0 &&
+    `The list has matches ${count(dropped + 1)} to ${count(found)}.`;
+
+  if (state === "running") return say("info", "Searching…", ...search.delays.map(content));
+  if (state === "cancelled") return say("warning", soFar, "You cancelled the search.", shown);
+  if (state === "full") {
+    const limit = `The page holds ${count(matchesMax)} matches at a time.`;
+    return say("warning", soFar, `${limit} Go on to the next ones, or download all.`, shown);
+  }
+  if (error) return say("bad", search.progress ? soFar : "Cannot search", errorText(error), shown);
+  if (gaps.length > 0) return say("warning", `Incomplete: ${number}`, shown);
+  // Offsets can far outnumber records, as in a compacted topic.
+  const total = search.progress?.total_offsets;
+  if (!total) return say("info", "No records in this range", "Choose a wider range.");
+  const complete = `The search is complete, and has covered ${plural(total, "offset")}.`;
+  if (found > 0) return say("good", number, complete, shown);
+  const undecoded =
+    param("field") &&
+    useSession()?.schema_registry === false &&
+    "Fields of Avro and Protobuf records match only on nodes with --schema-registry.";
+  return say("info", "No match", complete, undecoded);
+}
+
+/**
+ * Returns the reasons why a match may be missing from the part that was searched.
+ *
+ * @param {Search} search
+ * @returns {Content[]}
+ */
+function gapsOf({ unexamined, warnings }) {
+  const undecoded = `${plural(unexamined, "record")} could not be examined, and may match.`;
+  return [...(unexamined > 0 ? [undecoded] : []), ...warnings.map(content)];
+}
+
+/** @param {Search} search */
+function actions(search) {
+  const { state, matches, dropped, error } = search;
+  const resumable = state !== "finished" && (!error || error.retriable);
+  // One button takes each role in turn, so that it keeps the focus.
+  const step =
+    state === "running"
+      ? button("close", "Cancel", () => search.cancel())
+      : resumable &&
+        button("play", state === "full" ? "Next matches" : "Continue", () => search.resume());
+  const download = { href: search.downloadURL, download: true, title: "As JSON Lines" };
+  return h(
+    "div.actions",
+    {},
+    step,
+    dropped + matches.length > 0 &&
+      h("a.button", download, icon("download"), "Download all matches"),
+  );
+}
+
+/** @param {Search} search */
+function progress({ state, progress, scannedBytes, matches, dropped }) {
+  if (!progress && state !== "running") return null;
+  const { searched_offsets: searched = 0, total_offsets: total = 0 } = progress ?? {};
+  const value = state === "finished" && total === 0 ? 1 : searched / Math.max(total, 1);
+  return h(
+    "div.progress",
+    {},
+    h("progress", { value, "aria-label": "Progress of the search" }),
+    h(
+      "small",
+      {},
+      progress
+        ? `${count(searched)} of ${plural(total, "offset")} · ${bytes(scannedBytes)} read · ` +
+            plural(dropped + matches.length, "match", "matches")
+        : "Starting",
+    ),
+  );
+}
