@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -130,6 +131,7 @@ func writeResults(w http.ResponseWriter, topic string, results []recordio.Result
 		w.Header().Set("Retry-After", "1")
 	}
 	w.WriteHeader(s.status())
+	quotedTopic := appendJSON(nil, topic)
 	for i := range results {
 		if i > 0 {
 			out = append(out, ',')
@@ -138,7 +140,7 @@ func writeResults(w http.ResponseWriter, topic string, results []recordio.Result
 			e := classify(recordError(r.Err))
 			out = append(appendError(append(out, '{'), e.code, e.message), '}')
 		} else {
-			out = appendJSON(out, r.Stored(topic))
+			out = appendStored(out, quotedTopic, r)
 		}
 		if len(out) >= responseChunkBytes {
 			if _, err := w.Write(out); err != nil {
@@ -148,6 +150,21 @@ func writeResults(w http.ResponseWriter, topic string, results []recordio.Result
 		}
 	}
 	_, _ = w.Write(append(out, "]}\n"...)) // the client has gone
+}
+
+// appendStored is a fast path for appendJSON of r.Stored.
+func appendStored(dst, quotedTopic []byte, r *recordio.Result) []byte {
+	dst = append(append(dst, `{"topic":`...), quotedTopic...)
+	dst = strconv.AppendInt(append(dst, `,"partition":`...), int64(r.Partition), 10)
+	if dst = append(dst, `,"offset":`...); r.Offset >= 0 {
+		dst = strconv.AppendInt(dst, r.Offset, 10)
+	} else {
+		dst = append(dst, "null"...)
+	}
+	if dst = strconv.AppendBool(append(dst, `,"duplicate":`...), r.Duplicate); r.Conflict {
+		dst = append(dst, `,"conflict":true`...)
+	}
+	return append(dst, '}')
 }
 
 // appendError appends the field error of an object.

@@ -98,6 +98,18 @@ func decodeChecked(text []byte, r *recordio.Record) error {
 	return decodeRecord(text, r)
 }
 
+// decodeFirst decodes the record at the start of text, and returns its length.
+func decodeFirst(text []byte, r *recordio.Record) (int, error) {
+	if size := scanRecord(text, r); size > 0 {
+		return size, nil
+	}
+	var raw json.RawMessage
+	if err := json.NewDecoder(bytes.NewReader(text)).Decode(&raw); err != nil {
+		return 0, err
+	}
+	return len(raw), decodeChecked(raw, r)
+}
+
 // lines decodes JSON Lines.
 func (d *batchDecoder) lines(text []byte) error {
 	end := []byte("\n")
@@ -111,8 +123,10 @@ func (d *batchDecoder) lines(text []byte) error {
 		if number, line = number+1, bytes.TrimSpace(bytes.TrimPrefix(line, []byte(textfile.BOM))); len(line) == 0 {
 			continue
 		}
-		if err := decodeChecked(line, &r); err != nil {
-			return invalidRecord(fmt.Sprintf("line %d: ", number), explainLine(line, err))
+		if scanRecord(line, &r) != len(line) {
+			if err := decodeChecked(line, &r); err != nil {
+				return invalidRecord(fmt.Sprintf("line %d: ", number), explainLine(line, err))
+			}
 		}
 		if err := d.add(&r); err != nil {
 			return err
@@ -163,18 +177,14 @@ func (d *batchDecoder) object(text []byte) error {
 				return invalid(rest, errors.New("expected a comma or ] after the previous record"))
 			}
 		}
-		var raw json.RawMessage
-		err := json.NewDecoder(bytes.NewReader(rest)).Decode(&raw)
-		if err == nil {
-			err = decodeChecked(raw, &r)
-		}
+		size, err := decodeFirst(rest, &r)
 		if err != nil {
 			return invalid(rest, err)
 		}
 		if err := d.add(&r); err != nil {
 			return err
 		}
-		rest = rest[len(raw):]
+		rest = rest[size:]
 	}
 }
 

@@ -1,0 +1,261 @@
+package api
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/binary"
+	"math/bits"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+)
+
+// This file is a fast path for decodeRecord, which would otherwise cost several times as much as
+// storing the record on three nodes. It accepts only what decodeRecord accepts, with the same result,
+// and leaves errors and unusual forms to it. FuzzScanRecord compares the two.
+//
+// The skip functions return the index after what begins at text[i], or 0 if they do not accept it.
+
+// scanDepthMax limits the nesting of a value on the fast path.
+const scanDepthMax = 64
+
+// scanRecord sets r from the JSON object at the start of text, and returns the object's length. It
+// returns 0 to leave the record to decodeRecord. r may alias text.
+func scanRecord(text []byte, r *recordio.Record) int {
+	*r = recordio.Record{}
+	var hasValue bool
+	end := skipObject(text, 0, 0, func(name, value []byte) (ok bool) {
+		switch string(name) {
+		case "key":
+			r.Key, ok = scanBytes(value)
+		case "value":
+			r.Value, ok = scanBytes(value)
+			hasValue = true
+		case "headers":
+			r.Headers, ok = scanHeaders(value)
+		case "partition":
+			n, err := strconv.ParseUint(string(value), 10, 31)
+			r.Partition, ok = new(int32(n)), err == nil
+		case "idempotency_key":
+			r.IdempotencyKey, ok = scanBytes(value)
+			ok = ok && (value[0] == 'n' || value[0] == '"' && checkIdempotencyKey(r.IdempotencyKey) == nil)
+		}
+		return ok
+	})
+	if !hasValue || recordjson.CheckText(text[:end]) != nil {
+		return 0
+	}
+	return end
+}
+
+// scanBytes is recordjson.Bytes.UnmarshalJSON for a valid JSON value.
+func scanBytes(value []byte) ([]byte, bool) {
+	switch value[0] {
+	case 'n':
+		return nil, true
+	case '"':
+		if plain, ok := unescape(value[1 : len(value)-1]); ok {
+			return plain, true
+		}
+	case '{':
+		first := nextToken(value, 1)
+		name := value[first:max(skipString(value, first), first)]
+		if string(name) != `"base64"` && bytes.IndexByte(name, '\\') < 0 {
+			return value, true
+		}
+		if rest, ok := cutTokens(value, "{", `"base64"`, ":"); ok && rest[0] == '"' {
+			encoded, rest, _ := bytes.Cut(rest[1:], []byte(`"`))
+			if plain, err := base64.StdEncoding.AppendDecode([]byte{}, encoded); err == nil && len(skipSpace(rest)) == 1 {
+				return plain, true
+			}
+		}
+	default:
+		return value, true
+	}
+	var plain recordjson.Bytes
+	err := plain.UnmarshalJSON(value)
+	return plain, err == nil
+}
+
+// unescape returns the text of a valid JSON string without its quotes, unless that has a \u escape.
+func unescape(text []byte) (plain []byte, ok bool) {
+	if bytes.IndexByte(text, '\\') < 0 {
+		return text, true
+	}
+	plain = make([]byte, 0, len(text))
+	for i := 0; i < len(text); i++ {
+		c := text[i]
+		if c == '\\' {
+			if i++; text[i] == 'u' {
+				return nil, false
+			}
+			c = "\"\\/\b\f\n\r\t"[strings.IndexByte(shortEscapes, text[i])]
+		}
+		plain = append(plain, c)
+	}
+	return plain, true
+}
+
+// shortEscapes are the characters besides u that may follow a backslash.
+const shortEscapes = `"\/bfnrt`
+
+// scanHeaders is recordjson.Headers.Parse for a valid JSON value.
+func scanHeaders(text []byte) (headers []kgo.RecordHeader, ok bool) {
+	end := skipObject(text, 0, 0, func(name, value []byte) bool {
+		plain, ok := scanBytes(value)
+		headers = append(headers, kgo.RecordHeader{Key: string(name), Value: plain})
+		return ok && len(headers) <= headersMax && bytes.IndexByte(name, '\\') < 0
+	})
+	if end > 0 {
+		return headers, true
+	}
+	var parsed recordjson.Headers
+	err := parsed.Parse(text, headersMax)
+	return parsed, err == nil
+}
+
+// byteAt returns text[i], or 0 after the end.
+func byteAt(text []byte, i int) byte {
+	if i < len(text) {
+		return text[i]
+	}
+	return 0
+}
+
+// nextToken returns the index of the first byte from i on that is not white space.
+func nextToken(text []byte, i int) int {
+	if byteAt(text, i) > ' ' {
+		return i
+	}
+	return len(text) - len(skipSpace(text[i:]))
+}
+
+// skipObject calls field, unless it is nil, with each name as written and each value.
+func skipObject(text []byte, i, depth int, field func(name, value []byte) bool) int {
+	if byteAt(text, i) != '{' || depth > scanDepthMax {
+		return 0
+	}
+	if i = nextToken(text, i+1); byteAt(text, i) == '}' {
+		return i + 1
+	}
+	for {
+		nameEnd := skipString(text, i)
+		colon := nextToken(text, nameEnd)
+		if nameEnd == 0 || byteAt(text, colon) != ':' {
+			return 0
+		}
+		start := nextToken(text, colon+1)
+		end := skipValue(text, start, depth+1)
+		if end == 0 || field != nil && !field(text[i+1:nameEnd-1], text[start:end]) {
+			return 0
+		}
+		switch i = nextToken(text, end); byteAt(text, i) {
+		case '}':
+			return i + 1
+		case ',':
+			i = nextToken(text, i+1)
+		default:
+			return 0
+		}
+	}
+}
+
+func skipArray(text []byte, i, depth int) int {
+	if i = nextToken(text, i+1); byteAt(text, i) == ']' {
+		return i + 1
+	}
+	for depth <= scanDepthMax {
+		if i = skipValue(text, i, depth+1); i == 0 {
+			return 0
+		}
+		switch i = nextToken(text, i); byteAt(text, i) {
+		case ']':
+			return i + 1
+		case ',':
+			i = nextToken(text, i+1)
+		default:
+			return 0
+		}
+	}
+	return 0
+}
+
+func skipValue(text []byte, i, depth int) int {
+	switch byteAt(text, i) {
+	case '"':
+		return skipString(text, i)
+	case '{':
+		return skipObject(text, i, depth, nil)
+	case '[':
+		return skipArray(text, i, depth)
+	case 'n', 't', 'f':
+		for _, word := range [...]string{"null", "true", "false"} {
+			if end := i + len(word); end <= len(text) && string(text[i:end]) == word {
+				return end
+			}
+		}
+		return 0
+	}
+	return skipNumber(text, i)
+}
+
+func skipNumber(text []byte, i int) int {
+	if byteAt(text, i) == '-' {
+		i++
+	}
+	if byteAt(text, i) == '0' {
+		i++
+	} else {
+		i = skipDigits(text, i)
+	}
+	if i > 0 && byteAt(text, i) == '.' {
+		i = skipDigits(text, i+1)
+	}
+	if i > 0 && (byteAt(text, i) == 'e' || byteAt(text, i) == 'E') {
+		if i++; byteAt(text, i) == '+' || byteAt(text, i) == '-' {
+			i++
+		}
+		i = skipDigits(text, i)
+	}
+	return i
+}
+
+func skipDigits(text []byte, i int) (end int) {
+	for ; byteAt(text, i)-'0' <= 9; i++ {
+		end = i + 1
+	}
+	return end
+}
+
+func skipString(text []byte, i int) int {
+	if byteAt(text, i) != '"' {
+		return 0
+	}
+	for i++; ; i++ {
+		// This passes 8 bytes at a time. Subtracting 1 or 0x20 from each sets the high bit of the first
+		// quote, backslash or control character, and of no byte before it.
+		for ; i+8 <= len(text); i += 8 {
+			const ones = 0x0101010101010101
+			w := binary.LittleEndian.Uint64(text[i:])
+			if found := (((w ^ ones*'"') - ones) | ((w ^ ones*'\\') - ones) | (w - ones*' ')) &^ w & (ones * 0x80); found != 0 {
+				i += bits.TrailingZeros64(found) / 8
+				break
+			}
+		}
+		switch c := byteAt(text, i); {
+		case c == '"':
+			return i + 1
+		case c < ' ':
+			return 0
+		case c != '\\':
+		case strings.IndexByte(shortEscapes, byteAt(text, i+1)) >= 0:
+			i++
+		case byteAt(text, i+1) != 'u' || i+6 > len(text) || len(bytes.TrimLeft(text[i+2:i+6], "0123456789abcdefABCDEF")) > 0:
+			return 0
+		}
+	}
+}
