@@ -19,10 +19,10 @@ const linesType = "application/x-ndjson"
 
 const (
 	// The limits of a batch. The one on headers is for all its records together.
-	batchBodyBytesMax, batchRecordsMax, batchHeadersMax = 8 << 20, 50_000, 500_000
+	batchBodyBytesMax, batchRecordsMax, batchHeadersMax = 8 << 20, 50_000, 250_000
 	// A batch holds its body twice as received and decoded, which counts as a body. It holds it twice
 	// more in Kafka batches and requests, and these many bytes for each record and header.
-	batchCopies, batchRecordBytes, batchHeaderBytes = 2, 320, 64
+	batchCopies, batchRecordBytes, batchHeaderBytes = 2, 320, 96
 	// responseChunkBytes is how much of a batch's response is in memory. All of it can be far larger
 	// than the request.
 	responseChunkBytes = 32 << 10
@@ -58,8 +58,11 @@ func (c *call) readBatch() ([]recordio.Record, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Upper bounds: each record has a brace, and each of its headers after the first has a comma.
+	// Upper bounds: each record has a brace and perhaps a line, and each header has a comma.
 	records := min(bytes.Count(body, []byte("{")), batchRecordsMax)
+	if lines := bytes.Count(body, []byte("\n")); kind != jsonType && lines > 0 {
+		records = min(records, lines+1)
+	}
 	headers := min(countItems(body), batchHeadersMax)
 	if err := c.await(c.api.batches, int64(batchCopies*len(body)+batchRecordBytes*records+batchHeaderBytes*headers)); err != nil {
 		return nil, err

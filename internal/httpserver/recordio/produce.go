@@ -157,6 +157,7 @@ func (p *production) findTopic(ctx context.Context, name string, deadline time.T
 func (p *production) plan() (placed []placement, repeats []repeat) {
 	t, choose := p.topic, p.store.partitioner(p.topic)
 	placed, firsts := make([]placement, 0, len(p.records)), make(map[string]placement)
+	errs := make(map[string]error) // an error for each record would take more memory than the records
 	for i := range p.records {
 		r, e := &p.records[i], placement{index: int32(i)}
 		e.partition, e.anywhere = choose(r)
@@ -164,7 +165,11 @@ func (p *production) plan() (placed []placement, repeats []repeat) {
 		if err == nil {
 			err = t.checkPartition(e.partition)
 		}
-		if p.results[i].Err = err; err != nil {
+		if err != nil {
+			if errs[err.Error()] == nil {
+				errs[err.Error()] = err
+			}
+			p.results[i].Err = errs[err.Error()]
 			continue
 		}
 		if key := r.dedupKey(t.keys); t.batching.TopicScope && len(key) > 0 {
