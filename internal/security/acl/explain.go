@@ -33,7 +33,8 @@ func (s *Set) Explain(c Client, op Operation, r Resource) (e Explanation) {
 			collect(p, Literal, &p.literal)
 		}
 		for n, rest := names.nextValue(r.Name); n != nil; n, rest = n.nextValue(rest) {
-			if collect(n.value, Prefixed, &n.value.prefixed); rest == "" {
+			collect(n.value, Prefixed, &n.value.prefixed)
+			if rest == "" {
 				collect(n.value, Literal, &n.value.literal)
 			}
 		}

@@ -93,7 +93,8 @@ func (r *Recent[Key]) evict() *recentEntry[Key] {
 		r.dropped = victim.Last
 	}
 	delete(r.byKey, victim.Key)
-	if victim.client.entries--; victim.client.entries == 0 {
+	victim.client.entries--
+	if victim.client.entries == 0 {
 		delete(r.clients, victim.client.name)
 	}
 	return victim

@@ -39,7 +39,8 @@ func newAttempt(s *Session, action string, reason adminapi.DenialReason) attempt
 // rememberDenial adds a denial to the recent ones. A request adds just enough to exceed its client's
 // limit, so that the list is reported as truncated.
 func (g *Guard) rememberDenial(n *need) {
-	if g.remembered++; g.remembered > audit.RecentPerClientMax+1 {
+	g.remembered++
+	if g.remembered > audit.RecentPerClientMax+1 {
 		return
 	}
 	// No ACL has a longer name, so the ACLs treat this part as they do the whole. The copy also
