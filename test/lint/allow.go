@@ -93,6 +93,7 @@ var exceptions = []exception{
 	{"sleep", "internal/consumergroup/coordinator/fakes_test.go:pass", inBubble},
 	{"sleep", "internal/server/acl_test.go:TestAuditModeAllowsAndRecords", inBubble},
 	{"sleep", "internal/server/consumerprotocol_test.go:TestSubscriptionsFollowTheACLs", inBubble},
+	{"sleep", "internal/server/denials_test.go:TestRecentDenialIsExplainedByTheCurrentACLs", inBubble},
 	{"sleep", "internal/server/fetch/listoffsets_test.go:TestSlowSearchesDoNotFailLaterPartitions", inBubble},
 	{"sleep", "internal/server/groups/retention_test.go:pass", inBubble},
 	{"sleep", "internal/server/reaper_test.go:TestNegativeIdleTimeoutKeepsConnections", inBubble},

@@ -168,6 +168,7 @@ func routes() []route {
 		[]route{{http.MethodGet, "/v1/listeners", nil, listListeners}},
 		withClient(clusterRoutes()),
 		withClient(settingsRoutes()),
+		withClient(accessRoutes()),
 		withClient(groupRoutes()),
 		consumeRoutes(),
 		withClient(transactionRoutes()),

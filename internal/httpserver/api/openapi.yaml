@@ -69,6 +69,71 @@ paths:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/SettingList"}}}}
         default: {$ref: "#/components/responses/Error"}
 
+  /v1/denials:
+    get:
+      operationId: listDenials
+      summary: Recent denials and failed logins on all nodes, the latest first
+      description: |
+        Needs DESCRIBE on the cluster. Each node keeps those of the last 24 hours in memory, until it
+        restarts. The list lacks those of a node that is down or runs an older release, and then has
+        `warnings`.
+      parameters:
+        - $ref: "#/components/parameters/principal"
+        - {name: probes, in: query, description: Include the denials that have `probe`., schema: {type: boolean, default: false}}
+        - $ref: "#/components/parameters/offset"
+        - $ref: "#/components/parameters/limit"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/DenialList"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/acl-mode:
+    get:
+      operationId: getACLMode
+      summary: The ACL mode and the super users
+      description: Needs DESCRIBE on the cluster.
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ACLMode"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/acls:
+    get:
+      operationId: listACLs
+      summary: ACLs, by principal and resource
+      description: Needs DESCRIBE on the cluster. With `principal`, its ACLs are followed by those of `User:*`.
+      parameters:
+        - $ref: "#/components/parameters/principal"
+        - $ref: "#/components/parameters/offset"
+        - $ref: "#/components/parameters/limit"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ACLList"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/users:
+    get:
+      operationId: listUsers
+      summary: Users that have a password, by name
+      description: Needs DESCRIBE on the cluster.
+      parameters:
+        - $ref: "#/components/parameters/principal"
+        - $ref: "#/components/parameters/offset"
+        - $ref: "#/components/parameters/limit"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/UserList"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/quotas:
+    get:
+      operationId: listQuotas
+      summary: Client quotas, by entity
+      description: Needs DESCRIBE_CONFIGS on the cluster. `principal` leaves out only the quotas that name another user.
+      parameters:
+        - $ref: "#/components/parameters/principal"
+        - $ref: "#/components/parameters/offset"
+        - $ref: "#/components/parameters/limit"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/QuotaList"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
   /v1/groups:
     get:
       operationId: listGroups
@@ -488,6 +553,7 @@ components:
     limit: {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
     listLimit: {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 20000, default: 100}}
     search: {name: search, in: query, description: "Part of the name, in any case.", schema: {type: string}}
+    principal: {name: principal, in: query, description: "Only this principal. A name without a colon stands for `User:NAME`.", schema: {type: string}}
     topic: {name: topic, in: path, required: true, schema: {type: string}}
     partitionFilter: {name: partition, in: query, description: Only this partition., schema: {type: integer, minimum: 0}}
     searchKey: {name: key, in: query, description: The whole key., allowEmptyValue: true, schema: {type: string}}
@@ -732,6 +798,109 @@ components:
                 type: string
                 description: "`STATIC_BROKER_CONFIG` is a flag, a variable or the file, or a value that the node has derived from its machine or cluster."
                 enum: [DEFAULT_CONFIG, STATIC_BROKER_CONFIG, DYNAMIC_DEFAULT_BROKER_CONFIG, DYNAMIC_BROKER_CONFIG]
+
+    # Access
+
+    DenialList:
+      type: object
+      required: [denials, total, principals, truncated]
+      properties:
+        denials: {type: array, items: {$ref: "#/components/schemas/Denial"}}
+        total: {$ref: "#/components/schemas/Total"}
+        principals: {type: array, items: {$ref: "#/components/schemas/DeniedPrincipal"}, description: "The 20 principals that were denied last, from all pages."}
+        truncated: {type: boolean, description: Whether a node has dropped denials to stay within its limits. The clients with the most lose their oldest.}
+        warnings: {$ref: "#/components/schemas/Warnings"}
+    DeniedPrincipal:
+      type: object
+      required: [principal, denials]
+      properties:
+        principal: {type: string}
+        denials: {type: integer, description: The number of its items in the list.}
+    Denial:
+      type: object
+      description: An attempt that was denied or a login that failed, with its repetitions.
+      required: [id, principal, address, listener, action, name, inexact, audit_only, probe, count, first_ms, last_ms, reason,
+        explanation, needs_allow, nodes, remedies]
+      properties:
+        id: {type: string, description: The same for all repetitions.}
+        principal: {type: string, description: "Empty for a failed login under a name that neither a user nor an ACL has, since that could be a password."}
+        address: {type: string, description: The client's IP address.}
+        listener: {type: string}
+        action: {type: string, description: "The Kafka API, or the mechanism of a login.", example: Produce}
+        operation: {type: string, description: The ACL operation that was needed. It is absent if no ACL can allow the attempt., example: WRITE}
+        resource_type: {type: string, description: It is absent if the ACLs were not asked., example: TOPIC}
+        name: {type: string, description: "The resource's name, or a producer ID."}
+        inexact: {type: boolean, description: "Whether the name or the principal was too long or not UTF-8, and is shown changed."}
+        audit_only: {type: boolean, description: "Whether the attempt was allowed, because the ACL mode was `audit`."}
+        probe: {type: boolean, description: "Whether the request is of a kind that the console and the commands send for optional details."}
+        count: {type: integer, format: int64}
+        first_ms: {type: integer, format: int64, description: Unix milliseconds.}
+        last_ms: {type: integer, format: int64, description: Unix milliseconds.}
+        reason:
+          type: string
+          enum: [deny_acl, no_allow_acl, super_user_only, allowed_now, producer_id, login_failed]
+          description: The first four follow the current ACLs, not those at the time of the attempt.
+        explanation: {type: string, description: The reason in words. The wording may change.}
+        deny_acls: {type: array, items: {$ref: "#/components/schemas/ACL"}, description: The first five ACLs that deny the attempt.}
+        needs_allow: {type: boolean, description: "Whether an ALLOW ACL is missing, whether or not a DENY ACL matches."}
+        nodes: {$ref: "#/components/schemas/NodeIDs"}
+        remedies: {type: array, items: {$ref: "#/components/schemas/Remedy"}, description: "The commands that would permit the attempt. There is none for a name that a command cannot carry exactly, such as `*`."}
+    Remedy:
+      type: object
+      required: [purpose, command]
+      properties:
+        purpose: {type: string}
+        command: {type: string, description: Quoted for a POSIX shell., example: "oncemq acl allow User:app --operation write --topic payments"}
+    ACLMode:
+      type: object
+      required: [mode, acls, principal, super_user]
+      properties:
+        mode: {type: string, enum: ["off", audit, enforce]}
+        acls: {type: integer, description: The number of ACLs.}
+        principal: {type: string, description: The caller.}
+        super_user: {type: boolean, description: Whether the caller is a super user.}
+        super_users: {type: array, items: {type: string}, description: "The first admin, and the `super.users` of the node that responds. It is absent if there are none."}
+    ACLList:
+      type: object
+      required: [acls, total]
+      properties:
+        acls: {type: array, items: {$ref: "#/components/schemas/ACL"}}
+        total: {$ref: "#/components/schemas/Total"}
+    ACL:
+      type: object
+      required: [principal, permission, operation, resource_type, pattern_type, name, host]
+      properties:
+        principal: {type: string, example: "User:app"}
+        permission: {type: string, enum: [ALLOW, DENY]}
+        operation: {type: string, example: WRITE}
+        resource_type: {type: string, example: TOPIC}
+        pattern_type: {type: string, enum: [LITERAL, PREFIXED]}
+        name: {type: string, description: "The resource's name or prefix, or `*` for all."}
+        host: {type: string, description: "An IP address, a CIDR range, or `*` for all."}
+    UserList:
+      type: object
+      required: [users, total]
+      properties:
+        users: {type: array, items: {$ref: "#/components/schemas/User"}}
+        total: {$ref: "#/components/schemas/Total"}
+    User:
+      type: object
+      required: [user, mechanisms]
+      properties:
+        user: {type: string}
+        mechanisms: {type: array, items: {type: string}, description: The SCRAM mechanisms that have a password. PLAIN works with any of them.}
+    QuotaList:
+      type: object
+      required: [quotas, total]
+      properties:
+        quotas: {type: array, items: {$ref: "#/components/schemas/EntityQuotas"}}
+        total: {$ref: "#/components/schemas/Total"}
+    EntityQuotas:
+      type: object
+      required: [entity, quotas]
+      properties:
+        entity: {type: object, additionalProperties: {type: string, nullable: true}, description: "The names under `user`, `client-id` and `ip`. Null stands for the default."}
+        quotas: {type: object, additionalProperties: {type: number}, description: "The rates per second and node, by keys such as `producer_byte_rate`."}
 
     # Consumer groups
 

@@ -12,6 +12,7 @@ import { onRedraw, redraw } from "./lib/redraw.js";
 import { dropUnused } from "./lib/resources.js";
 import { route } from "./lib/router.js";
 import { plainName } from "./lib/text.js";
+import { accessView } from "./views/access.js";
 import { frame } from "./views/frame.js";
 import { groupView } from "./views/group.js";
 import { groupsView } from "./views/groups.js";
@@ -33,6 +34,7 @@ function viewOf([section, name, tab], shared) {
   // A group's name can be empty.
   if (section === "groups") return name === undefined ? groupsView() : groupView(name);
   if (section === "transactions") return transactionsView();
+  if (section === "access") return accessView();
   if (section === "replicas") return replicasView(shared);
   if (section === "settings") return nodeSettingsView();
   return {
