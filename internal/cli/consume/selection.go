@@ -31,7 +31,7 @@ func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 	flags.StringArrayVar(&spec.Headers, "header", nil, "print only records with the header `NAME[=VALUE]`; may be repeated")
 	flags.StringVar(&spec.Text, "text", "", "print only records that contain `TEXT`")
 	flags.StringArrayVar(&spec.Fields, "field", nil, "print only records whose JSON value has `PATH=VALUE`; may be repeated")
-	// This is a list, because the warning about a repeated flag would quote the password.
+	// This is a list, because the usual warning about a repeated flag would quote the password.
 	urls := flags.StringArray("schema-registry", nil, "decode keys and values with the schema registry at `URL`, http[s]://[USER:PASSWORD@]HOST[:PORT]")
 	return func() (err error) {
 		if flags.Changed("key") {
@@ -43,6 +43,9 @@ func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 		source, url := config.ConsumeSchemaRegistryEnv, os.Getenv(config.ConsumeSchemaRegistryEnv)
 		if len(*urls) > 0 {
 			source, url = "--schema-registry", (*urls)[len(*urls)-1]
+		}
+		if len(*urls) > 1 {
+			cmdutil.PrintWarnings(cmd, []string{"--schema-registry is given more than once: using the last"})
 		}
 		if url != "" {
 			if to.decoder, err = schemaregistry.New(schemaregistry.Config{URL: url, Now: cmdutil.EnvOf(cmd).Now}); err != nil {
