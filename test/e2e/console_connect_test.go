@@ -1,0 +1,200 @@
+//go:build integration
+
+package e2e
+
+import (
+	"context"
+	"crypto/x509/pkix"
+	"fmt"
+	"go/format"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/browser"
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
+)
+
+// copied clicks a button, and returns what it writes to the clipboard.
+func (c *console) copied(button string) (text string) {
+	c.t.Helper()
+	c.Eval(`void (window.copied = null, navigator.clipboard.writeText = async (text) => { window.copied = text; })`, nil)
+	c.Click("button", button)
+	c.Await(`window.copied`)
+	c.Eval(`window.copied`, &text)
+	return text
+}
+
+// chooseSnippet shows the snippet of a client for a topic.
+func (c *console) chooseSnippet(client, topic string) {
+	c.t.Helper()
+	c.Click("#connect .segments a", client)
+	c.shows("#connect [aria-current]", client)
+	c.Fill("[name=first-topic]", topic+string(browser.Enter))
+	c.mentions("#connect pre", `"`+topic+`"`)
+}
+
+// runScript runs commands that must all succeed, and returns their output. They may download.
+func runScript(t *testing.T, dir, script string, env ...string) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "sh", "-e", "-c", script)
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), env...)
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s\n%v\n%s", script, err, out)
+	}
+	return string(out)
+}
+
+// A new user has no right on the cluster, and sees no topic.
+func TestConsoleFirstRecord(t *testing.T) {
+	ask(t, question{
+		prepare: func(c *console) {
+			c.addUser("newcomer", "--operation create --operation write --topic mouse", "--operation create --operation write --topic keyboard")
+			c.addUser("guest")
+		},
+		steps: func(c *console) {
+			const password = "KAFKA_PASSWORD=" + consolePassword
+			c.logIn("guest", "")
+			c.mentions("#connect .program", strings.Join(c.cluster.Addrs(), ","))
+			c.mentions("#connect .program", `config.put("enable.idempotence", "true");`)
+			c.mentions("#connect", "this needs CREATE and WRITE on the topic hello.")
+			c.inspect("first-record-java")
+
+			c.logIn("newcomer", "?client=go&topic="+url.QueryEscape(injected))
+			c.mentions("#connect .program", `const topic = "hello"`)
+			c.chooseSnippet("curl", c.input)
+			c.inspect("first-record-curl")
+			script := c.copied("Copy commands")
+			if strings.Contains(script, consolePassword) {
+				t.Errorf("the snippet has the password:\n%s", script)
+			}
+			for _, want := range []string{`"offset":0,"duplicate":false`, `"offset":0,"duplicate":true`} {
+				if out := runScript(t, t.TempDir(), script, password); !strings.Contains(out, want) {
+					t.Errorf("output of\n%s\nis\n%s\nwant %s", script, out, want)
+				}
+			}
+
+			c.visit("")
+			c.mentions(column("#topics", 1), c.input)
+			c.shows("#connect h2")
+			c.Click("a", "Connect a client")
+			c.shows("#connect h2", "Produce your first record")
+		},
+	})
+}
+
+// snippetCase is a node with one kind of security.
+type snippetCase struct {
+	name string
+	args []string
+	// user and password are for the page and the clients. With anonymous, the page has no login.
+	user, password string
+	anonymous      bool
+	// properties are those of the admin's client, and env has the further variables of the snippets.
+	properties string
+	env        []string
+}
+
+// start returns the page's URL below a path prefix, and a function that runs a command as admin.
+func (s snippetCase) start(t *testing.T) (page string, admin func(args ...string) string) {
+	dir, args, properties := t.TempDir(), s.args, s.properties
+	if s.user != "" {
+		args = append(args, "--bootstrap-user=admin", "--bootstrap-password-file", testcert.WriteFile(dir, "admin", []byte(consolePassword)))
+		properties += "\nsasl.username=admin\nsasl.password=" + consolePassword
+	}
+	b := ownBroker(t, brokerproc.Config{Data: filepath.Join(dir, "data"), Args: args})
+	file := testcert.WriteFile(dir, "admin.properties", []byte(properties))
+	admin = func(args ...string) string { return mustRun(t, b, "", append(args, "-F", file)...) }
+	if s.user != "" {
+		admin("user", "create", s.user, "--password-file", testcert.WriteFile(dir, "password", []byte(s.password)))
+		for _, topic := range []string{"first", "Java", "Python", "Go", "curl"} {
+			admin("acl", "allow", "User:*", "--operation", "create", "--operation", "write", "--topic", topic)
+		}
+	}
+	proxy := httptest.NewServer(http.StripPrefix("/it's/kafka", &httputil.ReverseProxy{
+		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: b.Config().HTTP}) },
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
+	}))
+	t.Cleanup(proxy.Close)
+	address := proxy.Listener.Addr().String()
+	if s.user != "" && !s.anonymous {
+		address = url.UserPassword(s.user, s.password).String() + "@" + address
+	}
+	return "http://" + address + "/it's/kafka/", admin
+}
+
+// TestConsoleSnippets runs what the first page offers, with the client libraries that its commands
+// download. That takes minutes, so only `make integration` runs it.
+func TestConsoleSnippets(t *testing.T) {
+	ca, dir := testcert.NewCA(), t.TempDir()
+	cert, key := ca.Server("127.0.0.1").Write(dir, "tls")
+	caFile, client := ca.Write(dir, "ca"), ca.Client(pkix.Name{CommonName: "client"})
+	clientFile := testcert.WriteFile(dir, "client.pem", slices.Concat(client.CertPEM, client.KeyPEM))
+	const password = `p"a\s's $HOME;`
+	cases := []snippetCase{{
+		name: "TLS, certificate and SCRAM", user: `o'"\u0022$(id)` + "`" + injected[:6], password: password,
+		args: []string{"--http-auth", "--sasl=SCRAM-SHA-512", "--tls-cert", cert, "--tls-key", key, "--tls-client-ca", caFile},
+		properties: fmt.Sprintf("security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\nssl.ca.location=%s\n"+
+			"ssl.certificate.location=%s\nssl.key.location=%[2]s", caFile, clientFile),
+		env: []string{"KAFKA_CA_FILE=" + caFile, "KAFKA_CERT_FILE=" + clientFile},
+	}, {
+		name: "PLAIN", user: "zoë😀", password: password,
+		args: []string{"--http-auth", "--sasl=PLAIN"}, properties: "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN",
+	}, {
+		name: "page without a login", user: "app", password: password, anonymous: true, env: []string{"KAFKA_USER=app"},
+		args: []string{"--http-allow-anonymous", "--sasl=SCRAM-SHA-256"}, properties: "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256",
+	}, {
+		name: "no security",
+	}}
+	c := &console{Browser: browser.Start(t), t: t}
+	c.Resize(desktopWidth, desktopHeight)
+	for i, s := range cases {
+		page, admin := s.start(t)
+		c.Open(page)
+		for j, client := range []string{"Java", "Python", "Go", "curl"} {
+			// In the first case each snippet creates its topic. In the others, all but one find it.
+			topic, want := client, 1
+			if i > 0 {
+				topic, want = "first", j+1
+			}
+			c.chooseSnippet(client, topic)
+			c.runSnippet(filepath.Join(dir, client), append(s.env, "KAFKA_PASSWORD="+s.password))
+			keys, producers := admin("consume", topic, "-e", "-f", `%k\n`), admin("producers", topic, "--json")
+			if keys != strings.Repeat("customer-7\n", want) || strings.Count(producers, `"producer_id"`) != want {
+				t.Errorf("%s, %s: keys %q and producers %s, want %d of each", s.name, client, keys, producers, want)
+			}
+		}
+		c.mustHaveNoErrors()
+		c.Open("about:blank")
+	}
+}
+
+// runSnippet follows the page's steps in dir. If dir exists, it has the libraries, and only the last
+// command runs.
+func (c *console) runSnippet(dir string, env []string) {
+	c.t.Helper()
+	script, file := c.copied("Copy commands"), c.Texts("#connect .program h3 code")
+	if err := os.Mkdir(dir, 0o700); err != nil && len(file) > 0 {
+		script = script[strings.LastIndex(script, "\n"):]
+	}
+	if len(file) > 0 {
+		program := c.copied("Copy program")
+		testcert.WriteFile(dir, file[0], []byte(program))
+		if formatted, _ := format.Source([]byte(program)); file[0] == "main.go" && string(formatted) != program {
+			c.t.Errorf("gofmt changes the program:\n%s", program)
+		}
+	}
+	runScript(c.t, dir, script, env...)
+}
