@@ -32,7 +32,7 @@ const notedPauseMs = 10_000;
 
 /** @param {number | null} rate */
 export function perSecond(rate) {
-  return rate === null ? unknown : `${approximate(rate)}/s`;
+  return rate === null ? unknown : `${approximate(Math.round(rate * 100) / 100)}/s`;
 }
 
 /**
