@@ -109,8 +109,8 @@ func (r Reset) target(committed *int64, begin, end, since int64) (offset int64, 
 	}
 }
 
-// AskInCommitPages is AskInPages for a change to a group's offsets. A change is atomic only within a
-// page, so the pages are as long as possible. The coordinator limits the size of the records that
+// AskInCommitPages is AskInPages for a change to a group's offsets. A change is atomic only within
+// a page, so the pages are as long as possible. The coordinator limits the size of the records that
 // one request writes, and each of them repeats the group ID.
 func (c *Client) AskInCommitPages(ctx context.Context, group string, partitions []TopicPartition,
 	ask func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error),
@@ -170,7 +170,8 @@ func (c *Client) Commit(ctx context.Context, group string, list []ResetPartition
 		return got, nil
 	})
 	for at, r := range results {
-		if r.Err = Simplify(r.Err); errors.Is(r.Err, kerr.UnknownMemberID) {
+		r.Err = Simplify(r.Err)
+		if errors.Is(r.Err, kerr.UnknownMemberID) {
 			r.Err = ErrMemberJoined
 		}
 		results[at] = r

@@ -47,8 +47,8 @@ func (q *offsetCommit) partitions() ([]int32, error) {
 // plan returns the offsets to commit, given the current ones. duplicate means that the commit moves
 // offsets, and that all of them are at their targets already.
 //
-// A late commit would rewind the group, or undo a reset and so skip records. Kafka's protocol has no
-// conditional commit, so a change between this check and the commit goes unnoticed.
+// A late commit would rewind the group, or undo a reset and so skip records. Kafka's protocol has
+// no conditional commit, so a change between this check and the commit goes unnoticed.
 func (q *offsetCommit) plan(id [16]byte, current map[int32]int64) (list []adminclient.ResetPartition, duplicate bool, err error) {
 	var moves, repeats int
 	for _, m := range q.Offsets {

@@ -72,7 +72,8 @@ func consumeRecords(c *call) (any, error) {
 	if err := cmp.Or(queryErr, resetErr, decodeErr); err != nil {
 		return nil, err
 	}
-	if q.Topic, q.Schemas = c.query.Get("topic"), schemas; !c.query.Has("topic") {
+	q.Topic, q.Schemas = c.query.Get("topic"), schemas
+	if !c.query.Has("topic") {
 		return nil, badRequest("the parameter topic is required")
 	}
 	group, err := c.consumerGroup(kmsg.OffsetFetch)

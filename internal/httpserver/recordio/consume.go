@@ -46,16 +46,17 @@ type Resume struct {
 	// Committed has the committed offset, or -1, for the selected partition or for all from 0.
 	Committed []int64
 	Reset     OffsetReset
-	// Reserve waits for the memory of a record that exceeds a page, and holds it while the caller uses
-	// the result. Consume calls it at most once, and does not use Caller.Client afterward.
+	// Reserve waits for the memory of a record that exceeds a page, and holds it while the caller
+	// uses the result. Consume calls it at most once, and does not use Caller.Client afterward.
 	Reserve func(bytes int64) error
 }
 
 // Consumed is the result of Consume.
 type Consumed struct {
 	Records []*Whole
-	// Next is parallel to Resume.Committed, and has the offsets to commit once Records are processed.
-	// They also pass markers, aborted records and gaps. An offset is -1 if it is still unknown.
+	// Next is parallel to Resume.Committed, and has the offsets to commit once Records are
+	// processed. They also pass markers, aborted records and gaps. An offset is -1 if it is still
+	// unknown.
 	Next []int64
 	// More means that a partition has offsets beyond Next, or could not be read.
 	More bool
@@ -263,8 +264,8 @@ func (c *consumer) resetOutside(ctx context.Context, spans []*span) (moved []*sp
 
 var errRestarted = errors.New("the group continues at the log start")
 
-// complete ends the page before a record that it lacks. If that is the first, it fetches the record,
-// or fails if it is unreadable.
+// complete ends the page before a record that it lacks. If that is the first, it fetches the
+// record, or fails if it is unreadable.
 func (c *consumer) complete(ctx context.Context, q Query) error {
 	at := slices.IndexFunc(c.records, func(w *Whole) bool { return w.source == nil })
 	if at != 0 {
@@ -301,7 +302,8 @@ func (c *consumer) complete(ctx context.Context, q Query) error {
 // caller would commit past it. If that is the first, it fails.
 func (c *consumer) decode(ctx context.Context, q Query) error {
 	c.endBefore(c.store.decodePage(ctx, q, len(c.records), func(ctx context.Context, i int) int {
-		if c.records[i].decode(ctx, q.Schemas); c.records[i].unavailable() != nil {
+		c.records[i].decode(ctx, q.Schemas)
+		if c.records[i].unavailable() != nil {
 			return pageBytesMax + 1
 		}
 		return c.records[i].size()

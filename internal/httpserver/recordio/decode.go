@@ -35,7 +35,8 @@ type Decoded struct {
 var errNoSchemaYet = fmt.Errorf("%w: it has not responded yet", schemaregistry.ErrUnavailable)
 
 // decode returns data with at most limit bytes of JSON, or nil if there is no registry or data is
-// not in the wire format. ctx limits only the wait for a schema, so known schemas work after its end.
+// not in the wire format. ctx limits only the wait for a schema, so known schemas work after its
+// end.
 func decode(ctx context.Context, schemas *schemaregistry.Decoder, data []byte, limit int) *Decoded {
 	id, ok := schemaregistry.SchemaID(data)
 	if schemas == nil || !ok {

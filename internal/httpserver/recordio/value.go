@@ -69,16 +69,16 @@ func (s *Store) CopyValue(ctx context.Context, caller *Caller, topic string, par
 // ErrNotDecodable means that a value is not in the wire format, or does not fit its schema.
 var ErrNotDecodable = errors.New("the value cannot be decoded")
 
-// DecodeValue returns the JSON of one record's value, with the escapes of escape.JSON. A result above
-// chunkBytes first needs the memory for which reserve waits. The errors are those of CopyValue, or
-// wrap ErrNotDecodable or schemaregistry.ErrUnavailable.
+// DecodeValue returns the JSON of one record's value, with the escapes of escape.JSON. A result
+// above chunkBytes first needs the memory for which reserve waits. The errors are those of
+// CopyValue, or wrap ErrNotDecodable or schemaregistry.ErrUnavailable.
 func (s *Store) DecodeValue(ctx context.Context, caller *Caller, topic string, partition int32, offset int64, uncommitted bool,
 	schemas *schemaregistry.Decoder, reserve func(bytes int64) error,
 ) (string, error) {
 	sc := scanner{store: s, caller: caller, uncommitted: uncommitted}
 	defer sc.close()
-	// No wait may hold the batch. So the visitor uses only a known schema, and each wait is followed by
-	// another fetch.
+	// No wait may hold the batch. So the visitor uses only a known schema, and each wait is
+	// followed by another fetch.
 	ended, end := context.WithCancel(ctx)
 	end()
 	for waited, reserved := false, false; ; {
@@ -160,7 +160,8 @@ var ErrUnavailable = errors.New("cannot read the record now")
 // write is the visitor of the record. It writes the value until its end or until the memory is
 // wanted, and may leave a write in progress.
 func (d *download) write(_ *span, e *entry) bool {
-	switch d.err = checkValue(e); {
+	d.err = checkValue(e)
+	switch {
 	case d.err != nil:
 	case d.w == nil:
 		d.w, d.size, d.chunk = d.open(len(e.Value)), len(e.Value), make([]byte, min(len(e.Value), chunkBytes))

@@ -20,8 +20,8 @@ type Whole struct {
 	offset        int64
 	timestampType string
 	encodedBytes  int
-	// source is a copy of the record. It is nil for one that is unreadable, and at first for one that
-	// exceeds a page.
+	// source is a copy of the record. It is nil for one that is unreadable, and at first for one
+	// that exceeds a page.
 	source     *record.Record
 	unreadable bool
 
