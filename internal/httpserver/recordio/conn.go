@@ -12,7 +12,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/base/memlimit"
 )
 
 const (
@@ -45,14 +44,14 @@ func (c *conn) close() {
 // Request implements kmsg.Requestor for Metadata.
 func (c *conn) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	req.SetVersion(metadataVersion)
-	resp, reserved, err := c.roundTrip(ctx, req, 0)
-	reserved.Release()
+	resp, f, err := c.roundTrip(ctx, req, 0)
+	f.release()
 	return resp, err
 }
 
 // roundTrip sends a request of a flexible version, for which the node may wait as long as wait. The
-// caller must release the reservation once it is done with the response.
-func (c *conn) roundTrip(ctx context.Context, req kmsg.Request, wait time.Duration) (_ kmsg.Response, reserved memlimit.Reservation, err error) {
+// caller must release the frame, after which a fetch response is invalid.
+func (c *conn) roundTrip(ctx context.Context, req kmsg.Request, wait time.Duration) (_ kmsg.Response, f frame, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	silence := time.AfterFunc(wait+silenceMax, func() { cancel(adminclient.ErrTimedOut) })
@@ -60,7 +59,7 @@ func (c *conn) roundTrip(ctx context.Context, req kmsg.Request, wait time.Durati
 	defer func() {
 		if err != nil {
 			c.close()
-			reserved.Release()
+			f.release()
 			if ctx.Err() != nil && !errors.Is(err, errBusy) {
 				err = context.Cause(ctx)
 			}
@@ -68,7 +67,7 @@ func (c *conn) roundTrip(ctx context.Context, req kmsg.Request, wait time.Durati
 	}()
 	if c.nc == nil {
 		if c.nc, err = c.caller.Dial(ctx, c.node); err != nil {
-			return nil, reserved, err
+			return nil, f, err
 		}
 	}
 	nc := c.nc
@@ -80,26 +79,25 @@ func (c *conn) roundTrip(ctx context.Context, req kmsg.Request, wait time.Durati
 	}()
 	size, err := send(nc, req)
 	if err != nil {
-		return nil, reserved, err
+		return nil, f, err
 	}
 	silence.Stop()
 	if c.beforeRead != nil {
 		if err = c.beforeRead(); err != nil {
-			return nil, reserved, err
+			return nil, f, err
 		}
 	}
-	if reserved, err = c.memory.reserveFrame(ctx, int64(size)); err != nil {
-		return nil, reserved, err
+	if f, err = c.memory.reserveFrame(ctx, size, req.Key() == kmsg.Fetch.Int16()); err != nil {
+		return nil, f, err
 	}
-	frame := make([]byte, size)
 	for at := 0; at < size; at += readBytes {
 		silence.Reset(silenceMax)
-		if _, err = io.ReadFull(nc, frame[at:min(at+readBytes, size)]); err != nil {
-			return nil, reserved, err
+		if _, err = io.ReadFull(nc, f.bytes[at:min(at+readBytes, size)]); err != nil {
+			return nil, f, err
 		}
 	}
 	resp := req.ResponseKind()
-	return resp, reserved, resp.ReadFrom(frame)
+	return resp, f, resp.ReadFrom(f.bytes)
 }
 
 // send writes req, reads the header of the response, and returns the size of its body.

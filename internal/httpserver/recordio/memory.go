@@ -29,6 +29,8 @@ type memory struct {
 	// shared decompresses the large batches. Only the holder of large uses it, so a producer waits
 	// for at most one read.
 	shared *request.Decompressors
+	// Without reuse, a search would make as much garbage as it reads.
+	frames request.FramePool
 }
 
 func (m *memory) setLimits(bytes int64) {
@@ -44,11 +46,39 @@ func (m *memory) wanted() bool {
 	return m.smallFrames.Waiters()+m.largeFrames.Waiters()+m.usual.Waiters()+m.large.Waiters() > 0 || m.shared.LargeWanted()
 }
 
-func (m *memory) reserveFrame(ctx context.Context, bytes int64) (memlimit.Reservation, error) {
-	if bytes > smallFrameBytesMax {
-		return reserve(ctx, &m.largeFrames, bytes)
+// frame holds a response within the budgets. The zero value holds nothing.
+type frame struct {
+	bytes    []byte
+	reserved memlimit.Reservation
+	pooled   *request.Frame // nil unless bytes is from the pool
+}
+
+// reserveFrame returns a frame of size bytes. If reuse is set, its bytes are invalid after release.
+func (m *memory) reserveFrame(ctx context.Context, size int, reuse bool) (f frame, err error) {
+	budget, held := &m.smallFrames, size
+	if size > smallFrameBytesMax {
+		budget, reuse = &m.largeFrames, false
+	} else if reuse {
+		held = request.BufferSize(size)
 	}
-	return reserve(ctx, &m.smallFrames, bytes)
+	if f.reserved, err = reserve(ctx, budget, int64(held)); err != nil {
+		return f, err
+	}
+	if reuse {
+		f.pooled = m.frames.Get(size)
+		f.bytes = f.pooled.Buf[:size]
+	} else {
+		f.bytes = make([]byte, size)
+	}
+	return f, nil
+}
+
+func (f *frame) release() {
+	if f.pooled != nil {
+		f.pooled.Release()
+	}
+	f.reserved.Release()
+	*f = frame{}
 }
 
 func reserve(ctx context.Context, b *memlimit.Budget, n int64) (memlimit.Reservation, error) {

@@ -185,11 +185,11 @@ func (n *nodeScanner) fetch(ctx context.Context, t *topic, spans []*span, wait t
 		p.Partition, p.FetchOffset, p.PartitionMaxBytes = sp.partition, sp.next, int32(share)
 		req.Topics[0].Partitions = append(req.Topics[0].Partitions, p)
 	}
-	response, reserved, err := n.roundTrip(ctx, req, wait)
+	response, f, err := n.roundTrip(ctx, req, wait)
 	if err != nil {
 		return false, err
 	}
-	defer reserved.Release()
+	defer f.release()
 	resp := response.(*kmsg.FetchResponse)
 	n.throttled = time.Duration(resp.ThrottleMillis) * time.Millisecond
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(spans) {
