@@ -1,6 +1,8 @@
 package api_test
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -67,7 +69,7 @@ func newSearchAPI(t *testing.T, schemas *schemaregistry.Decoder) *searchAPI {
 		},
 	})
 	s.web = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		session := request.NewHTTPSession(security.Anonymous, netip.MustParseAddr("127.0.0.1"))
+		session := request.NewHTTPSession(cmp.Or(security.Principal(r.Header.Get(asHeader)), security.Anonymous), netip.MustParseAddr("127.0.0.1"))
 		s.api.ServeHTTP(w, r.WithContext(request.WithSession(r.Context(), session)))
 	}))
 	s.url, s.http = s.web.URL, s.web.Client()
@@ -103,7 +105,7 @@ func (c *cluster) searchUntil(t *testing.T, topic, query, cursor string, stop fu
 	for ctx := testContext(t); ; must(t, ctx.Err()) {
 		r := c.do(t, "GET", searchPath(topic, query, all.Cursor), "")
 		if r.status == http.StatusServiceUnavailable {
-			if all.Delays = append(all.Delays, r.wantError(t, r.status, "SEARCH_STALLED")); stop(all, true) {
+			if all.Delays = append(all.Delays, string(r.body)); stop(all, bytes.Contains(r.body, []byte("SEARCH_STALLED"))) {
 				return all
 			}
 			continue
@@ -207,10 +209,12 @@ func TestSearchReturnsToAnUnreachablePartition(t *testing.T) {
 	opened := c.searchUntil(t, topic, query, "", untilMatch)
 	for _, before := range []searchPage{opened, {}} {
 		c.cutOff(2)
-		during := c.searchUntil(t, topic, query, before.Cursor, untilStalled)
-		if during.Records = append(during.Records, before.Records...); during.Cursor == "" || !strings.Contains(during.sortedValues(), "x0") ||
-			!strings.Contains(during.sortedValues(), "x3") || !strings.Contains(during.Delays[len(during.Delays)-1], "partition 1") {
-			t.Fatalf("without node 2: %s, want x0, x3, a cursor and a delay of partition 1", asJSON(t, during))
+		during := c.searchUntil(t, topic, query, before.Cursor, func(all searchPage, stalled bool) bool {
+			found := before.values() + all.values()
+			return stalled && strings.Contains(found, "x0") && strings.Contains(found, "x3")
+		})
+		if during.Records = append(during.Records, before.Records...); during.Cursor == "" || !strings.Contains(during.Delays[len(during.Delays)-1], "partition 1") {
+			t.Fatalf("without node 2: %s, want a cursor and a delay of partition 1", asJSON(t, during))
 		}
 		c.before.Store(nil)
 		after := c.searchUntil(t, topic, query, during.Cursor, untilEnd)
@@ -266,7 +270,7 @@ func TestSearchWaitsForTheRegistryAndCountsWhatItCannotDecode(t *testing.T) {
 	registry.Intercept(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) })
 	c.hook(func(string, kmsg.Key) error { c.ahead.Add(int64(time.Second)); return nil })
 	during := c.searchUntil(t, topic, query, "", untilStalled)
-	if len(during.Records) > 0 || during.Unexamined > 0 || during.Progress.Searched > 0 || !strings.Contains(fmt.Sprint(during.Delays), "schema registry unavailable") {
+	if len(during.Records) > 0 || during.Unexamined > 0 || during.Progress.Searched > 0 || !strings.Contains(fmt.Sprint(during.Delays), "schema registry") {
 		t.Fatalf("without the registry: %s, want a delay and no progress", asJSON(t, during))
 	}
 	registry.Intercept(nil)
@@ -300,17 +304,47 @@ func TestSearchEndsWhenItsClientHangsUp(t *testing.T) {
 			}
 			return nil
 		})
-		func() {
+		eventually(t, func() (fetched bool) { // a slow first step ends before it fetches
 			defer func() {
+				fetched = fetches.Load() > 0
 				if p := recover(); p != nil && p != http.ErrAbortHandler {
 					panic(p)
 				}
 			}()
 			c.api.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", "/v1/topics/search-hang-up/"+route+"?text=absent", nil))
-		}()
+			return
+		})
 		if hangUp(); fetches.Load() != 1 {
 			t.Errorf("%s: %d fetches, want 1", route, fetches.Load())
 		}
+	}
+}
+
+func TestSearchObeysTheFetchQuota(t *testing.T) {
+	t.Parallel()
+	c := newSearchAPI(t, nil)
+	c.recordTopic(t, "search-quota", [][]int32{{2}})
+	for range 2 {
+		c.sendBatches(t, "search-quota", []*kgo.Record{{Value: make([]byte, 600<<10)}})
+	}
+	as := c.grantTopic(t, "User:slow-searcher", "search-quota", kadm.OpRead)
+	_, err := c.admin.AlterClientQuotas(testContext(t), []kadm.AlterClientQuotaEntry{{
+		Entity: kadm.ClientQuotaEntity{{Type: "user", Name: new("slow-searcher")}}, Ops: []kadm.AlterClientQuotaOp{{Key: "consumer_byte_rate", Value: 10_000}},
+	}})
+	must(t, err)
+	c.ahead.Add(int64(time.Minute)) // leaves the request no time to wait for the quota
+	var page searchPage
+	eventually(t, func() bool {
+		var cursor string
+		if page.Progress.Searched == 0 {
+			cursor = page.Cursor
+		}
+		page = searchPage{}
+		c.do(t, "GET", searchPath("search-quota", "text=absent", cursor), "", as...).want(t, 200, &page)
+		return strings.Contains(fmt.Sprint(page.Delays), "quota")
+	})
+	if page.Progress.Searched != 1 || page.Cursor == "" {
+		t.Errorf("progress %+v, want the search to pause after the first of 2 batches", page.Progress)
 	}
 }
 

@@ -115,6 +115,17 @@ func TestSearchReportsAnUndecodableBatchAndContinues(t *testing.T) {
 	})
 }
 
+// Compaction has removed offsets 2 to 9, and with them the end of the range.
+func TestSearchEndsInAGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		filter, _ := recordfilter.New(recordfilter.Spec{}, nil)
+		sp := &span{next: 1, until: 5}
+		if _, offsets := searchBatches(t, filter, sp, twoRecords(0, 0), twoRecords(10, 0)); !slices.Equal(offsets, []int64{1}) || sp.next != 5 {
+			t.Errorf("matches %v and span %+v, want offset 1 and the end of the span", offsets, sp)
+		}
+	})
+}
+
 // The registry never responds. The search must let go of its batch, and must not pass the record.
 func TestSearchDoesNotHoldItsBatchForASlowRegistry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
