@@ -92,7 +92,8 @@ func parseSearchCursor(text string) (*searchCursor, error) {
 	valid := true
 	take := func(least, most int64) int64 {
 		n, size := binary.Uvarint(b)
-		if valid = valid && size > 0 && int64(n) >= least && int64(n) <= most; !valid {
+		valid = valid && size > 0 && int64(n) >= least && int64(n) <= most
+		if !valid {
 			return 0
 		}
 		b = b[size:]

@@ -102,7 +102,8 @@ func (w *searchWorker) run(spans []*span) {
 				sp.err = err
 			}
 		}
-		if resume := s.store.now().Add(n.throttled); err != nil || w.ctx.Err() != nil || !resume.Before(s.deadline) {
+		resume := s.store.now().Add(n.throttled)
+		if err != nil || w.ctx.Err() != nil || !resume.Before(s.deadline) {
 			s.mu.Lock()
 			if resume.After(s.search.throttledUntil) {
 				s.search.throttledUntil = resume
@@ -119,7 +120,8 @@ func (w *searchWorker) run(spans []*span) {
 
 // visit is a visitor. It checks the time only after a record, so that every fetch makes progress.
 func (w *searchWorker) visit(sp *span, e *entry) bool {
-	if w.node.halted = w.node.halted || w.ctx.Err() != nil; w.node.halted {
+	if w.node.halted || w.ctx.Err() != nil {
+		w.node.halted = true
 		return false
 	}
 	passed := w.examine(sp, e)
@@ -182,7 +184,8 @@ func (w *searchWorker) fail(sp *span, e *entry, err error) bool {
 	s := w.step
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.search.unexamined++; s.search.unexamined <= causesMax {
+	s.search.unexamined++
+	if s.search.unexamined <= causesMax {
 		s.notes.AddError(fmt.Errorf("cannot examine offset %d of partition %d: %w", e.Offset, sp.partition, err))
 	}
 	return true
