@@ -17,6 +17,7 @@
 //     another's record, or because another has ended.
 //  6. Following the cursors of a search yields each match in its range once. A search that has
 //     finished has reported every part of the range that it did not examine.
+//  7. The offsets of Consume pass only records that it has returned, unless it reports the others.
 package recordio
 
 import (
