@@ -51,9 +51,10 @@ func (f *feed) produce(b *testing.B, client *kgo.Client, records int) {
 	}
 }
 
-// post sends JSON Lines to one node, with as many requests in flight as the producer may have.
+// post sends JSON Lines to one node. Like the producer, it has up to 5 requests in flight. They
+// hold 10,000 records, where the producer buffers up to 50,000.
 func (f *feed) post(b *testing.B, client *http.Client, address string, records int) {
-	const inFlight, each = 5, 1000
+	const inFlight, each = 5, 2000
 	var callers sync.WaitGroup
 	var sent atomic.Int64
 	for range inFlight {
@@ -106,8 +107,8 @@ func BenchmarkBatchesAgainstKafkaProducer(b *testing.B) {
 				defer producer.Close()
 				web := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 5}}
 				defer web.CloseIdleConnections()
-				f.produce(b, producer, 5000) // these connect
-				f.post(b, web, c.HTTPAddrs()[0], 5000)
+				f.produce(b, producer, 10_000) // these connect
+				f.post(b, web, c.HTTPAddrs()[0], 10_000)
 				var overKafka, overHTTP time.Duration
 				for b.Loop() {
 					start := time.Now()

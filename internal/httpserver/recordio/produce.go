@@ -220,6 +220,12 @@ func (p *production) group(placed []placement) (senders []*sender) {
 // node delays no other. A sender gives way after each step, so a partition without a leader does not
 // keep one of them.
 func (p *production) run(ctx context.Context, senders []*sender) {
+	if len(senders) == 1 { // a single record must not cost a goroutine
+		for len(senders[0].pending) > 0 {
+			senders[0].step(ctx)
+		}
+		return
+	}
 	byLeader := make(map[int32][]*sender)
 	for _, s := range senders {
 		leader := p.topic.leaders[s.partition]

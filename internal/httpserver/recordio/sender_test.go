@@ -264,6 +264,17 @@ func TestUnknownOutcomeStopsItsPartition(t *testing.T) {
 	}
 }
 
+// The first attempt may still arrive, and be stored once the key of its duplicate has expired. A new
+// batch would then repeat the record without a key.
+func TestRecordWithoutAKeyIsNotRegroupedAfterALostResponse(t *testing.T) {
+	f, known := newFakeTopic(1), Record{Key: []byte("a")}
+	f.logs[0] = []kmsg.Record{{Key: known.Key}}
+	f.fault = func(int32) error { return map[int]error{1: io.EOF}[f.batches] }
+	if r := f.produce(t, time.Minute, []Record{known, {}})[0][1]; !errors.Is(r.Err, ErrOutcomeUnknown) || f.batches != 2 {
+		t.Errorf("result %+v after %d batches, want an unknown outcome after 2", r, f.batches)
+	}
+}
+
 // Each batch takes a second, so together they take longer than deliveryTimeout.
 func TestSlowPartitionThatMakesProgressIsNotGivenUp(t *testing.T) {
 	f := newFakeTopic(1)
