@@ -22,13 +22,13 @@ type avroType struct {
 	children []*avroType
 }
 
-func parseAvro(sources []source) (func([]byte) ([]byte, error), error) {
+func parseAvro(sources []source) (*schema, error) {
 	// The sources become the fields of one record, which is parsed once. Parsing each on its own
 	// would repeat the work for its references.
 	var fields []any
 	defined := make(map[string]bool)
 	for i, s := range sources {
-		if nestsDeeper([]byte(s.text), schemaDepthMax) {
+		if depth, _ := measure([]byte(s.text)); depth > schemaDepthMax {
 			return nil, errTooDeep
 		}
 		var tree any
@@ -49,7 +49,8 @@ func parseAvro(sources []source) (func([]byte) ([]byte, error), error) {
 	if err != nil {
 		return nil, err
 	}
-	return linkAvro(parsed.Root()).children[len(sources)-1].decode, nil
+	root := linkAvro(parsed.Root()).children[len(sources)-1]
+	return &schema{format: FormatAvro, decode: root.decode, memoryBytes: 10 * len(text)}, nil
 }
 
 // simplifyAvro keeps the attributes of a type or field that decoding needs. Registries accept
@@ -73,13 +74,17 @@ func simplifyAvro(tree any, namespace string, defined map[string]bool) (_ any, e
 				return name, nil
 			}
 			defined[name] = true
-			namespace = name[:max(strings.LastIndexByte(name, '.'), 0)]
+			namespace = avroNamespace(name)
 		}
 		kept := make(map[string]any)
 		for _, key := range []string{"name", "namespace", "symbols", "size", "logicalType", "precision", "scale"} {
 			if value := node[key]; value != nil {
 				kept[key] = value
 			}
+		}
+		precision, _ := node["precision"].(float64)
+		if scale, _ := node["scale"].(float64); node["logicalType"] == "decimal" && (scale < 0 || precision < max(scale, 1)) {
+			delete(kept, "logicalType") // Avro says to ignore an invalid one
 		}
 		for _, key := range []string{"type", "fields", "items", "values"} {
 			if value := node[key]; value != nil && err == nil {
@@ -96,6 +101,10 @@ func fullAvroName(name, namespace string) string {
 		return name
 	}
 	return namespace + "." + name
+}
+
+func avroNamespace(fullName string) string {
+	return fullName[:max(strings.LastIndexByte(fullName, '.'), 0)]
 }
 
 // linkAvro converts a valid schema, in which a name may be used before its definition.
@@ -118,10 +127,11 @@ func linkAvro(root *avro.SchemaNode) *avroType {
 		case "enum", "fixed":
 			names[fullAvroName(n.Name, n.Namespace)], t.names = t, n.Symbols
 		case "record", "error":
-			names[fullAvroName(n.Name, n.Namespace)] = t
+			name := fullAvroName(n.Name, n.Namespace)
+			names[name] = t
 			for i := range n.Fields {
 				t.names = append(t.names, n.Fields[i].Name)
-				t.children = append(t.children, convert(&n.Fields[i].Type, n.Namespace))
+				t.children = append(t.children, convert(&n.Fields[i].Type, avroNamespace(name)))
 			}
 		default:
 			uses = append(uses, func() {

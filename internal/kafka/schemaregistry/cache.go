@@ -11,9 +11,8 @@ import (
 
 const (
 	cacheEntriesMax = 4096
-	// cacheTextBytesMax limits the sources of the cached schemas.
-	cacheTextBytesMax = 4 << 20
-	lookupsMax        = 64
+	cacheBytesMax   = 64 << 20 // of estimated memory
+	lookupsMax      = 64
 
 	// refreshInterval is the age at which a schema in use is fetched again, in the background. An ID
 	// changes its meaning only if the registry is replaced.
@@ -78,11 +77,11 @@ type cache struct {
 	stop    context.CancelFunc
 	loading sync.WaitGroup
 
-	mu        sync.Mutex
-	entries   map[int32]*list.Element
-	byUse     list.List // of *entry, the most recently used first
-	textBytes int
-	lookups   map[int32]*lookup
+	mu          sync.Mutex
+	entries     map[int32]*list.Element
+	byUse       list.List // of *entry, the most recently used first
+	memoryBytes int
+	lookups     map[int32]*lookup
 
 	outage  error // of the last lookup, or nil
 	probeAt time.Time
@@ -202,9 +201,9 @@ func (c *cache) finish(id int32, s *schema, err error, budget *failureBudget, st
 	}
 	c.entries[id] = c.byUse.PushFront(e)
 	if e.schema != nil {
-		c.textBytes += e.schema.textBytes
+		c.memoryBytes += e.schema.memoryBytes
 	}
-	for len(c.entries) > cacheEntriesMax || c.textBytes > cacheTextBytesMax {
+	for len(c.entries) > cacheEntriesMax || c.memoryBytes > cacheBytesMax {
 		c.remove(c.byUse.Back())
 	}
 	l.release(e.schema, e.err)
@@ -214,7 +213,7 @@ func (c *cache) remove(element *list.Element) *entry {
 	e := c.byUse.Remove(element).(*entry)
 	delete(c.entries, e.id)
 	if e.schema != nil {
-		c.textBytes -= e.schema.textBytes
+		c.memoryBytes -= e.schema.memoryBytes
 	}
 	return e
 }

@@ -1,7 +1,12 @@
 package schemaregistry
 
 import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/oncemq/oncemq/internal/testutil/fakeregistry"
 )
@@ -29,5 +34,139 @@ func TestDecodesEachFormat(t *testing.T) {
 		if got.Format != format || got.SchemaID != int32(data[4]) || string(got.JSON) != payment.Decoded() {
 			t.Errorf("%s: got %s %d %s, want %s", format, got.Format, got.SchemaID, got.JSON, payment.Decoded())
 		}
+	}
+}
+
+func TestOtherDataIsNotDecoded(t *testing.T) {
+	d, registry := newDecoder(t)
+	for _, data := range []string{"", `{"id":7}`, "\x00\x00\x00\x01", "\x01\x00\x00\x00\x01\x00", "\x00\x00\x00\x00\x00\x00\x00\x07", "\x00\x80\x00\x00\x01"} {
+		if got, err := d.Decode(t.Context(), []byte(data)); got != nil || err != nil || registry.Requests() > 0 {
+			t.Errorf("%q: got %v, %v after %d requests, want nothing", data, got, err, registry.Requests())
+		}
+	}
+	if got, err := (*Decoder)(nil).Decode(t.Context(), payment.Avro()); got != nil || err != nil {
+		t.Errorf("a nil decoder returned %v, %v", got, err)
+	}
+}
+
+// example is a schema, a payload, and its JSON or "error: " and a part of the error.
+type example struct{ name, schema, payload, want string }
+
+func checkExamples(t *testing.T, schemaType string, examples []example) {
+	t.Helper()
+	for _, e := range examples {
+		d, registry := newDecoder(t)
+		id := registry.Register("s", fakeregistry.Schema{Type: schemaType, Text: e.schema})
+		checkDecode(t, e.name, d, fakeregistry.Frame(id, []byte(e.payload)), e.want)
+	}
+}
+
+func checkDecode(t *testing.T, name string, d *Decoder, data []byte, want string) {
+	t.Helper()
+	got, err := d.Decode(t.Context(), data)
+	if part, ok := strings.CutPrefix(want, "error: "); ok {
+		if err == nil || !strings.Contains(err.Error(), part) || errors.Is(err, ErrUnavailable) || errors.Is(err, ErrUnknownSchema) {
+			t.Errorf("%s: got the error %v, want a lasting one with %q", name, err, part)
+		}
+	} else if err != nil {
+		t.Errorf("%s: %v", name, err)
+	} else if string(got.JSON) != want {
+		t.Errorf("%s:\n got %.2000s\nwant %.2000s", name, got.JSON, want)
+	}
+}
+
+func TestJSON(t *testing.T) {
+	brackets := strings.Repeat("[", 2*depthMax)
+	checkExamples(t, "JSON", []example{
+		{"compact", "{}", ` { "a" : [1e400, 12.50, "<b>"] } `, `{"a":[1e400,12.50,"<b>"]}`},
+		{"brackets in a string", "{}", `"\"` + brackets + `"`, `"\"` + brackets + `"`},
+		{"remote schema", `{"$ref":"file:///etc/passwd"}`, `1`, `1`},
+		{"empty", "{}", "", "error: unexpected end"},
+		{"trailing bytes", "{}", "{} {}", "error: after top-level value"},
+		{"not UTF-8", "{}", "\"\xff\"", "error: UTF-8"},
+		{"deep", "{}", brackets, "error: nested more than"},
+	})
+	checkExamples(t, "XML", []example{{"unknown type", "<a/>", "", `error: unsupported schema type "XML"`}})
+}
+
+func TestHostileReferences(t *testing.T) {
+	refer := func(subjects ...string) fakeregistry.Schema {
+		s := fakeregistry.Schema{Text: `"null"`}
+		for _, subject := range subjects {
+			s.References = append(s.References, fakeregistry.Reference{Name: subject, Subject: subject, Version: 1})
+		}
+		return s
+	}
+	d, registry := newDecoder(t)
+	registry.Register("a", refer("b"))
+	registry.Register("b", refer("a"))
+	registry.Register("../../config?x=#/%", refer())
+	for _, subject := range []string{"half", "other half"} {
+		registry.Register(subject, fakeregistry.Schema{Text: `"null"` + strings.Repeat(" ", schemaBytesMax/2)})
+	}
+	for i := range 2 * referencesMax {
+		registry.Register(fmt.Sprint("chain", i), refer(fmt.Sprint("chain", i+1)))
+	}
+	var all []string // each refers to all before it, which gives 2^40 paths
+	for i := range 40 {
+		registry.Register(fmt.Sprint("diamond", i), refer(all...))
+		all = append(all, fmt.Sprint("diamond", i))
+	}
+	for _, c := range []struct {
+		schema fakeregistry.Schema
+		want   string
+	}{
+		{refer("a"), "error: refers to itself"},
+		{refer("missing"), `error: subject "missing": not found`},
+		{refer(".."), "error: invalid subject"},
+		{refer("../../config?x=#/%"), "null"},
+		{refer("half", "other half"), "error: above the limit"},
+		{refer("chain0"), "error: more than 100 references"},
+		{refer(make([]string, 5000)...), "error: more than 100 references"},
+		{refer(all...), "null"},
+	} {
+		d.cache.budget = failureBudget{} // a loaded machine must not exhaust it
+		before := registry.Requests()
+		name := c.schema.References[0].Subject
+		checkDecode(t, name, d, fakeregistry.Frame(registry.Register("s", c.schema), nil), c.want)
+		if n := registry.Requests() - before; n > 1+referencesMax {
+			t.Errorf("%s: %d requests", name, n)
+		}
+	}
+}
+
+// FuzzDecode checks that any schema and payload give an error or valid JSON within the limit.
+func FuzzDecode(f *testing.F) {
+	for isAvro, examples := range map[bool][]example{true: avroExamples(), false: protobufExamples()} {
+		for _, e := range examples {
+			f.Add(isAvro, e.schema, []byte(e.payload))
+		}
+	}
+	f.Fuzz(func(t *testing.T, isAvro bool, text string, payload []byte) {
+		parser := parseProtobuf // without parse, which would hide a panic
+		if isAvro {
+			parser = parseAvro
+		}
+		s, err := parser([]source{{text: text}})
+		if err != nil {
+			return
+		}
+		if got, err := s.decode(payload); err == nil && (!json.Valid(got) || !utf8.Valid(got) || len(got) > JSONBytesMax) {
+			t.Errorf("invalid result %.200q", got)
+		}
+	})
+}
+
+func BenchmarkDecode(b *testing.B) {
+	d, _ := newDecoder(b)
+	for format, data := range map[string][]byte{FormatAvro: payment.Avro(), FormatProtobuf: payment.Protobuf(), FormatJSON: payment.JSON()} {
+		b.Run(format, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				if _, err := d.Decode(b.Context(), data); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
 	}
 }

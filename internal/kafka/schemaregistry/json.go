@@ -35,12 +35,12 @@ var (
 
 // decodeJSON decodes the payload of a JSON Schema. It does not validate it against the schema.
 func decodeJSON(payload []byte) ([]byte, error) {
-	switch {
+	switch depth, _ := measure(payload); {
 	case len(payload) > JSONBytesMax:
 		return nil, fmt.Errorf("the JSON is above the limit of %d bytes", JSONBytesMax)
 	case !utf8.Valid(payload):
 		return nil, errors.New("the JSON is not valid UTF-8")
-	case nestsDeeper(payload, depthMax):
+	case depth > depthMax:
 		return nil, errTooDeep
 	}
 	var compact bytes.Buffer
@@ -48,16 +48,19 @@ func decodeJSON(payload []byte) ([]byte, error) {
 	return compact.Bytes(), err
 }
 
-// nestsDeeper reports whether the brackets of JSON or Protobuf text nest deeper than limit. It skips
-// strings and comments.
-func nestsDeeper(text []byte, limit int) bool {
+// measure returns how deep the brackets of JSON or Protobuf text nest, and the number of its opening
+// brackets and separators. It skips strings and comments.
+func measure(text []byte) (deepest, elements int) {
 	depth := 0
-	for i := 0; i < len(text) && depth <= limit; i++ {
+	for i := 0; i < len(text); i++ {
 		switch c := text[i]; c {
 		case '{', '[', '<':
 			depth++
+			deepest, elements = max(deepest, depth), elements+1
 		case '}', ']', '>':
 			depth = max(depth-1, 0)
+		case ';', ',', '.', '=', ':':
+			elements++
 		case '"', '\'':
 			for i++; i < len(text) && text[i] != c; i++ {
 				if text[i] == '\\' {
@@ -74,7 +77,7 @@ func nestsDeeper(text []byte, limit int) bool {
 			}
 		}
 	}
-	return depth > limit
+	return deepest, elements
 }
 
 // writer builds the JSON of one payload. Its first error sticks, and every loop must check ok. Each
@@ -123,7 +126,8 @@ func (w *writer) bool(b bool)     { w.out = strconv.AppendBool(w.out, b) }
 
 // open begins an object or an array.
 func (w *writer) open(bracket byte) {
-	if w.depth++; w.depth > depthMax {
+	w.depth++
+	if w.depth > depthMax {
 		w.fail(errTooDeep)
 	}
 	w.out = append(w.out, bracket)

@@ -1,9 +1,11 @@
 package schemaregistry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -28,8 +30,8 @@ var (
 type schema struct {
 	format string
 	decode func(payload []byte) ([]byte, error)
-	// textBytes is the size of its sources, which stands for its memory.
-	textBytes int
+	// memoryBytes is a high estimate.
+	memoryBytes int
 }
 
 // source is the text of a schema or of a reference.
@@ -55,7 +57,9 @@ func (l *loader) load(ctx context.Context, id int32) (*schema, error) {
 		return &schema{format: FormatJSON, decode: decodeJSON}, nil
 	}
 	r := resolver{client: l.client, finished: make(map[reference]bool)}
-	if err := r.add(ctx, "", root); err != nil {
+	if err := r.add(ctx, "", root); ctx.Err() != nil { // concerns only this schema, so it is no outage
+		return nil, fmt.Errorf("%w: fetching the references took more than %v", ErrUnavailable, lookupTimeout)
+	} else if err != nil {
 		return nil, err
 	}
 	select {
@@ -74,22 +78,16 @@ func parse(schemaType string, sources []source) (s *schema, err error) {
 			s, err = nil, fmt.Errorf("the parser failed: %.300v", r)
 		}
 	}()
-	s = new(schema)
-	for _, source := range sources {
-		s.textBytes += len(source.text)
-	}
 	switch schemaType {
 	case "", "AVRO":
-		s.format = FormatAvro
-		s.decode, err = parseAvro(sources)
+		s, err = parseAvro(sources)
 	case "PROTOBUF":
-		s.format = FormatProtobuf
-		s.decode, err = parseProtobuf(sources)
+		s, err = parseProtobuf(sources)
 	default:
 		return nil, fmt.Errorf("unsupported schema type %.50q", schemaType)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("invalid %s schema: %.300s", s.format, err.Error())
+		return nil, fmt.Errorf("invalid %s schema: %.300s", strings.ToLower(cmp.Or(schemaType, FormatAvro)), err.Error())
 	}
 	return s, nil
 }
@@ -103,7 +101,8 @@ type resolver struct {
 }
 
 func (r *resolver) add(ctx context.Context, name string, doc document) error {
-	if r.textBytes += len(name) + len(doc.Schema); r.textBytes > schemaBytesMax {
+	r.textBytes += len(name) + len(doc.Schema)
+	if r.textBytes > schemaBytesMax {
 		return errSchemaTooLarge
 	}
 	for _, ref := range doc.References {

@@ -16,8 +16,9 @@ import (
 const (
 	// protobufFieldsMax limits the fields on the wire in one payload. A packed list counts as one.
 	protobufFieldsMax = 1 << 19
-	// protobufMergedBytesMax limits the copies that join the parts of messages.
-	protobufMergedBytesMax = JSONBytesMax
+	// protobufRereadBytesMax limits the data that is read once more at each level of nesting: groups,
+	// which have no length, and messages that come in parts.
+	protobufRereadBytesMax = JSONBytesMax
 )
 
 // wireField is one occurrence of a field in a message.
@@ -53,7 +54,7 @@ func (fields wireFields) last() []byte {
 type protobufReader struct {
 	writer
 	schema                         *protobufSchema
-	fields, mergedBytes, unwrapped int // counted against their limits
+	fields, rereadBytes, unwrapped int // counted against their limits
 }
 
 // decode reads the message indexes, which are the path to the payload's type in the file, and then
@@ -83,25 +84,31 @@ func (s *protobufSchema) decode(payload []byte) ([]byte, error) {
 	return r.result()
 }
 
-// messageAt returns a message by its index, or nil. The implicit entry types of maps do not count,
-// since the text of a schema does not have them.
+// messageAt returns a message by its index, or nil. Confluent's Java serializer counts the messages
+// in the schema's text. Others also count the implicit entry types of maps, which is assumed if the
+// index has no other meaning.
 func messageAt(messages protoreflect.MessageDescriptors, index int64) protoreflect.MessageDescriptor {
+	if index < 0 || index >= int64(messages.Len()) {
+		return nil
+	}
+	left := index
 	for i := range messages.Len() {
 		if m := messages.Get(i); !m.IsMapEntry() {
-			if index == 0 {
+			if left == 0 {
 				return m
 			}
-			index--
+			left--
 		}
 	}
-	return nil
+	return messages.Get(int(index))
 }
 
 // split returns the fields of a message, or nil after an error.
 func (r *protobufReader) split(data []byte) wireFields {
 	fields := make(wireFields, 0, min(len(data)/2, 8))
 	for len(data) > 0 {
-		if r.fields++; r.fields > protobufFieldsMax {
+		r.fields++
+		if r.fields > protobufFieldsMax {
 			r.fail(fmt.Errorf("more than %d fields", protobufFieldsMax))
 			return nil
 		}
@@ -115,10 +122,22 @@ func (r *protobufReader) split(data []byte) wireFields {
 			r.fail(errors.New("a field is malformed or cut short"))
 			return nil
 		}
+		if wireType == protowire.StartGroupType && !r.reread(f.data) {
+			return nil
+		}
 		fields, data = append(fields, f), data[size:]
 	}
 	slices.SortFunc(fields, func(a, b wireField) int { return cmp.Or(cmp.Compare(a.number, b.number), a.position-b.position) })
 	return fields
+}
+
+// reread counts data against protobufRereadBytesMax, and reports whether there is no error.
+func (r *protobufReader) reread(data []byte) bool {
+	r.rereadBytes += len(data)
+	if r.rereadBytes > protobufRereadBytesMax {
+		r.fail(fmt.Errorf("groups and split messages are above the limit of %d bytes", protobufRereadBytesMax))
+	}
+	return r.err == nil
 }
 
 // consumeValue returns the content of the value that begins data, and the value's size, which is
@@ -152,7 +171,8 @@ func (r *protobufReader) message(m protoreflect.MessageDescriptor, data []byte) 
 	}
 	for len(fields) > 0 && r.ok() {
 		same := fields.of(fields[0].number)
-		if fields = fields[len(same):]; declared.ByNumber(same[0].number) == nil {
+		fields = fields[len(same):]
+		if declared.ByNumber(same[0].number) == nil {
 			r.unknown(same)
 		}
 	}
@@ -190,19 +210,39 @@ func (r *protobufReader) unknown(values wireFields) {
 
 // field writes the value of a field from all its occurrences.
 func (r *protobufReader) field(f protoreflect.FieldDescriptor, values wireFields) {
+	if len(values) == 0 && !f.IsList() && (f.HasPresence() || f.Kind() == 0) {
+		r.raw("null")
+	} else {
+		r.value(f, values)
+	}
+}
+
+// value is like field, but writes the type's default if the field is absent.
+func (r *protobufReader) value(f protoreflect.FieldDescriptor, values wireFields) {
 	switch {
 	case !r.check(f, values):
-	case f.IsMap():
-		r.entries(f, values)
+	case isMap(f):
+		r.entries(f.Message().Fields(), values)
 	case f.IsList():
 		r.list(f, values)
-	case len(values) == 0 && (f.HasPresence() && !f.ContainingMessage().IsMapEntry() || f.Kind() == 0):
-		r.raw("null")
 	case f.Message() != nil:
 		r.message(f.Message(), r.merge(values))
 	default:
 		r.scalar(f, values.last())
 	}
+}
+
+// isMap also recognizes a map tags that a registry has printed as a list of TagsEntry, as it does if
+// the serializer has registered a compiled schema.
+func isMap(f protoreflect.FieldDescriptor) bool {
+	m := f.Message()
+	if !f.IsList() || m == nil || m.Parent() != f.Parent() || m.Fields().Len() != 2 {
+		return f.IsMap()
+	}
+	key, value := m.Fields().Get(0), m.Fields().Get(1)
+	return key.Name() == "key" && key.Number() == 1 && key.Message() == nil && !key.IsList() &&
+		value.Name() == "value" && value.Number() == 2 &&
+		strings.EqualFold(string(m.Name()), strings.ReplaceAll(string(f.Name()), "_", "")+"Entry")
 }
 
 // check reports whether the values have the wire type of the field, and there is no earlier error.
@@ -230,8 +270,7 @@ func (r *protobufReader) merge(values wireFields) (data []byte) {
 		return values.last()
 	}
 	for _, v := range values {
-		if r.mergedBytes += len(v.data); r.mergedBytes > protobufMergedBytesMax {
-			r.fail(fmt.Errorf("split messages are above the limit of %d bytes", protobufMergedBytesMax))
+		if !r.reread(v.data) {
 			return nil
 		}
 		data = append(data, v.data...)
@@ -266,28 +305,20 @@ func (r *protobufReader) list(f protoreflect.FieldDescriptor, values wireFields)
 	r.close(']')
 }
 
-// entries writes a map in the order of the wire. Of the entries with one key, the last counts.
-func (r *protobufReader) entries(f protoreflect.FieldDescriptor, values wireFields) {
+// entries writes a map in the order of the wire. It keeps a repeated key, since the last one counts
+// in JSON as in Protobuf.
+func (r *protobufReader) entries(declared protoreflect.FieldDescriptors, values wireFields) {
 	r.open('{')
-	keys, contents, last := make([]string, len(values)), make([]wireFields, len(values)), make(map[string]int)
 	for i := 0; i < len(values) && r.ok(); i++ {
-		entry, start := r.split(values[i].data), len(r.out)
-		r.field(f.MapKey(), entry.of(1))
-		keys[i], contents[i], r.out = string(r.out[start:]), entry.of(2), r.out[:start]
-		last[keys[i]] = i
-	}
-	for i := 0; i < len(values) && r.ok(); i++ {
-		if last[keys[i]] != i {
-			continue
+		entry := r.split(values[i].data)
+		r.next()
+		start := len(r.out)
+		r.value(declared.Get(0), entry.of(1))
+		if r.ok() && r.out[start] != '"' {
+			r.out = append(slices.Insert(r.out, start, '"'), '"')
 		}
-		if f.MapKey().Kind() == protoreflect.StringKind {
-			r.next()
-			r.raw(keys[i])
-			r.raw(":")
-		} else {
-			r.key(keys[i])
-		}
-		r.field(f.MapValue(), contents[i])
+		r.raw(":")
+		r.value(declared.Get(1), entry.of(2))
 	}
 	r.close('}')
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bufbuild/protocompile/ast"
 	"github.com/bufbuild/protocompile/parser"
 	"github.com/bufbuild/protocompile/reporter"
 	"google.golang.org/protobuf/proto"
@@ -15,6 +16,16 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
+)
+
+const (
+	// protoElementsMax limits the brackets and separators of a schema and its references, to which
+	// the parser's time and memory are proportional. A field has two or three.
+	protoElementsMax = 50000
+	// protoElementBytes is the most memory that a parsed schema was found to keep for each element.
+	protoElementBytes = 700
+	// protoScopesMax limits the packages and messages around a type. Each is searched for each name.
+	protoScopesMax = 32
 )
 
 // builtins declares the types that schemas may import without a reference, in one file for each
@@ -28,13 +39,15 @@ type protobufSchema struct {
 	root  protoreflect.FileDescriptor
 	files protoregistry.Files
 	paths []string
+	// The size of the files that have been parsed.
+	elements, textBytes int
 }
 
-func parseProtobuf(sources []source) (func([]byte) ([]byte, error), error) {
+func parseProtobuf(sources []source) (*schema, error) {
 	s := new(protobufSchema)
 	var files []*descriptorpb.FileDescriptorProto
 	for _, source := range sources {
-		file, err := parseProtoFile(source)
+		file, err := s.parseFile(source)
 		if err != nil {
 			return nil, err
 		}
@@ -48,7 +61,7 @@ func parseProtobuf(sources []source) (func([]byte) ([]byte, error), error) {
 			return nil, err
 		}
 	}
-	return s.decode, nil
+	return &schema{format: FormatProtobuf, decode: s.decode, memoryBytes: s.textBytes + protoElementBytes*s.elements}, nil
 }
 
 // addBuiltins adds the built-in packages that the files import from, without the types that the
@@ -66,12 +79,13 @@ func (s *protobufSchema) addBuiltins(files []*descriptorpb.FileDescriptorProto) 
 			imported[strings.ReplaceAll(path.Dir(dependency), "/", ".")] = true
 		}
 	}
+	imported["google.protobuf"] = imported["google.protobuf"] || imported["google.type"] // which uses it
 	for _, name := range []string{"google.protobuf", "google.type", "confluent.type"} {
 		if !imported[name] {
 			continue
 		}
 		text, _ := builtins.ReadFile("builtin/" + name + ".proto") // embedded
-		file, err := parseProtoFile(source{name, string(text)})
+		file, err := s.parseFile(source{name, string(text)})
 		if err != nil {
 			return err
 		}
@@ -96,14 +110,22 @@ func (s *protobufSchema) add(file *descriptorpb.FileDescriptorProto) (err error)
 	return s.files.RegisterFile(s.root)
 }
 
-// parseProtoFile returns the messages and enums of a file, with only the options that decoding needs.
-func parseProtoFile(s source) (*descriptorpb.FileDescriptorProto, error) {
-	if nestsDeeper([]byte(s.text), depthMax) {
+// parseFile returns the messages and enums of a file, with only the options that decoding needs.
+func (s *protobufSchema) parseFile(from source) (*descriptorpb.FileDescriptorProto, error) {
+	depth, elements := measure([]byte(from.text))
+	s.elements, s.textBytes = s.elements+elements, s.textBytes+len(from.text)
+	switch {
+	case depth > depthMax:
 		return nil, errTooDeep
+	case s.elements > protoElementsMax:
+		return nil, fmt.Errorf("more than %d brackets and separators, with its references", protoElementsMax)
 	}
 	handler := reporter.NewHandler(nil)
-	tree, err := parser.Parse(fmt.Sprintf("%.100s", cmp.Or(s.name, "schema")), strings.NewReader(s.text), handler)
+	tree, err := parser.Parse(fmt.Sprintf("%.100s", cmp.Or(from.name, "schema")), strings.NewReader(from.text), handler)
 	if err != nil {
+		return nil, err
+	}
+	if err := screenProto(tree); err != nil {
 		return nil, err
 	}
 	result, err := parser.ResultFromAST(tree, false, handler)
@@ -113,13 +135,55 @@ func parseProtoFile(s source) (*descriptorpb.FileDescriptorProto, error) {
 	file := result.FileDescriptorProto()
 	file.Service, file.Extension = nil, nil
 	file.Options = &descriptorpb.FileOptions{Features: presence(file.Options.GetUninterpretedOption())}
-	return file, simplifyProtoTypes(file.MessageType, file.EnumType, len(file.GetPackage()))
+	return file, simplifyProtoTypes(file.MessageType, file.EnumType, file.GetPackage())
 }
 
-// simplifyProtoTypes is parseProtoFile's work on the types in a scope whose name has scopeBytes.
-func simplifyProtoTypes(messages []*descriptorpb.DescriptorProto, enums []*descriptorpb.EnumDescriptorProto, scopeBytes int) error {
-	if scopeBytes > nameBytesMax {
+// screenProto rejects or removes what the later steps would spend quadratic time or more on: long
+// names, repeated fields of one name, and reserved names.
+func screenProto(tree *ast.FileNode) error {
+	checkFields := func(body *ast.MessageBody) error {
+		body.Decls = withoutReserved(body.Decls)
+		seen := make(map[string]bool)
+		for _, declaration := range body.Decls {
+			if f, ok := declaration.(*ast.FieldNode); ok {
+				if seen[f.Name.Val] {
+					return fmt.Errorf("field %.100q is declared twice", f.Name.Val)
+				}
+				seen[f.Name.Val] = true
+			}
+		}
+		return nil
+	}
+	return ast.Walk(tree, &ast.SimpleVisitor{
+		DoVisitMessageNode: func(m *ast.MessageNode) error { return checkFields(&m.MessageBody) },
+		DoVisitGroupNode:   func(g *ast.GroupNode) error { return checkFields(&g.MessageBody) },
+		DoVisitEnumNode: func(e *ast.EnumNode) error {
+			e.Decls = withoutReserved(e.Decls)
+			return nil
+		},
+		DoVisitIdentValueNode: func(name ast.IdentValueNode) error {
+			if len(name.AsIdentifier()) > nameBytesMax {
+				return errNameTooLong
+			}
+			return nil
+		},
+	})
+}
+
+func withoutReserved[T ast.Node](declarations []T) []T {
+	return slices.DeleteFunc(declarations, func(d T) bool {
+		_, reserved := ast.Node(d).(*ast.ReservedNode)
+		return reserved
+	})
+}
+
+// simplifyProtoTypes is parseFile's work on the types in a package or a message.
+func simplifyProtoTypes(messages []*descriptorpb.DescriptorProto, enums []*descriptorpb.EnumDescriptorProto, scope string) error {
+	switch {
+	case len(scope) > nameBytesMax:
 		return errNameTooLong
+	case strings.Count(scope, ".") >= protoScopesMax:
+		return fmt.Errorf("a name has more than %d parts", protoScopesMax)
 	}
 	for _, e := range enums {
 		numbers := make(map[int32]bool)
@@ -127,18 +191,18 @@ func simplifyProtoTypes(messages []*descriptorpb.DescriptorProto, enums []*descr
 			v.Options, numbers[v.GetNumber()] = nil, true
 		}
 		e.Options = &descriptorpb.EnumOptions{AllowAlias: proto.Bool(len(numbers) < len(e.Value))}
-		e.ReservedName, e.ReservedRange = nil, nil
 	}
 	for _, m := range messages {
-		m.Options = &descriptorpb.MessageOptions{MapEntry: proto.Bool(m.Options.GetMapEntry())}
-		m.Extension, m.ExtensionRange, m.ReservedName, m.ReservedRange = nil, nil, nil, nil
-		for _, f := range m.Field {
-			if len(f.GetTypeName()) > nameBytesMax {
-				return errNameTooLong
-			}
-			f.Options = &descriptorpb.FieldOptions{Features: presence(f.Options.GetUninterpretedOption())}
+		if !m.Options.GetMapEntry() {
+			m.Options = nil
 		}
-		if err := simplifyProtoTypes(m.NestedType, m.EnumType, scopeBytes+1+len(m.GetName())); err != nil {
+		m.Extension, m.ExtensionRange = nil, nil
+		for _, f := range m.Field {
+			if f.Options != nil {
+				f.Options = &descriptorpb.FieldOptions{Features: presence(f.Options.UninterpretedOption)}
+			}
+		}
+		if err := simplifyProtoTypes(m.NestedType, m.EnumType, scope+"."+m.GetName()); err != nil {
 			return err
 		}
 	}

@@ -55,7 +55,8 @@ func (r *protobufReader) unwrap(m protoreflect.MessageDescriptor, number protowi
 		return false
 	}
 	// No bracket counts this level. A level of a Struct takes two: the Value and the Struct.
-	if r.unwrapped++; r.unwrapped > 2*depthMax+1 {
+	r.unwrapped++
+	if r.unwrapped > 2*depthMax+1 {
 		r.fail(errTooDeep)
 	}
 	r.field(f, fields.of(number))
