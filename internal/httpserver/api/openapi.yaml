@@ -17,7 +17,7 @@ paths:
       operationId: getDescription
       summary: The OpenAPI description
       responses:
-        "200": {description: OK, content: {application/yaml: {schema: {type: object}}}}
+        "200": {description: OK, content: {application/yaml: {schema: {}}}}
         default: {$ref: "#/components/responses/Error"}
 
   /v1/session:
