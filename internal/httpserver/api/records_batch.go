@@ -90,7 +90,8 @@ func summarize(results []recordio.Result) (s summary) {
 	for i := range results {
 		switch r := &results[i]; {
 		case r.Err != nil:
-			if s.failed++; s.failed == 1 {
+			s.failed++
+			if s.failed == 1 {
 				s.firstFailure = i
 			}
 			s.unknown = s.unknown || errors.Is(r.Err, recordio.ErrOutcomeUnknown)

@@ -80,7 +80,8 @@ type batchDecoder struct {
 
 // add appends a record within the limits.
 func (d *batchDecoder) add(r *recordio.Record) error {
-	switch d.headers += len(r.Headers); {
+	d.headers += len(r.Headers)
+	switch {
 	case len(d.records) == batchRecordsMax:
 		return tooLarge(batchRecordsMax, "records")
 	case d.headers > batchHeadersMax:

@@ -90,7 +90,8 @@ func unescape(text []byte) (plain []byte, ok bool) {
 	for i := 0; i < len(text); i++ {
 		c := text[i]
 		if c == '\\' {
-			if i++; text[i] == 'u' {
+			i++
+			if text[i] == 'u' {
 				return nil, false
 			}
 			c = "\"\\/\b\f\n\r\t"[strings.IndexByte(shortEscapes, text[i])]
@@ -216,7 +217,8 @@ func skipNumber(text []byte, i int) int {
 		i = skipDigits(text, i+1)
 	}
 	if i > 0 && (byteAt(text, i) == 'e' || byteAt(text, i) == 'E') {
-		if i++; byteAt(text, i) == '+' || byteAt(text, i) == '-' {
+		i++
+		if byteAt(text, i) == '+' || byteAt(text, i) == '-' {
 			i++
 		}
 		i = skipDigits(text, i)

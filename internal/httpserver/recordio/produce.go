@@ -248,7 +248,8 @@ func stepAll(ctx context.Context, queue chan *sender) {
 	for {
 		select {
 		case s := <-queue:
-			if s.step(ctx); len(s.pending) > 0 {
+			s.step(ctx)
+			if len(s.pending) > 0 {
 				queue <- s
 			}
 		default:
@@ -264,7 +265,8 @@ func stepAll(ctx context.Context, queue chan *sender) {
 func (s *Store) partitioner(t *topic) func(*Record) (partition int32, anywhere bool) {
 	shared, hashed := int32(-1), new(kgo.Record)
 	return func(r *Record) (int32, bool) {
-		switch hashed.Key = r.partitionKey(t.keys); {
+		hashed.Key = r.partitionKey(t.keys)
+		switch {
 		case r.Partition != nil:
 			return *r.Partition, false
 		case hashed.Key != nil:

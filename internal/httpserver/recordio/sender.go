@@ -65,7 +65,8 @@ func (s *sender) step(ctx context.Context) {
 	if len(s.pending) < before {
 		s.deadline, s.movable = time.Time{}, false
 	}
-	switch s.stale = err != nil; {
+	s.stale = err != nil
+	switch {
 	case err == nil:
 		s.alone, s.askedAgain, s.lastErr = false, false, nil
 		s.obstacle.Store(nil)
@@ -111,7 +112,8 @@ func (s *sender) move(t *topic) {
 	choose, moved := s.store.partitioner(t), slices.Clone(s.pending)
 	for i := range moved {
 		e := &moved[i]
-		if e.partition, e.anywhere = choose(&s.records[e.index]); e.partition != moved[0].partition {
+		e.partition, e.anywhere = choose(&s.records[e.index])
+		if e.partition != moved[0].partition {
 			return
 		}
 	}
@@ -181,7 +183,8 @@ func (s *sender) settle(p *part) (gravest error) {
 		e, result := s.pending[i], p.postings[i].result
 		err := result.Err
 		if err != nil {
-			if e.uncertain = e.uncertain || errors.Is(err, ErrOutcomeUnknown); e.uncertain || !isOwnFault(err) {
+			e.uncertain = e.uncertain || errors.Is(err, ErrOutcomeUnknown)
+			if e.uncertain || !isOwnFault(err) {
 				rest--
 				s.pending[rest] = e
 				if gravest == nil || err != gravest && gravity(err) >= gravity(gravest) {
@@ -229,7 +232,8 @@ func (s *sender) stop(err error) {
 		others = fmt.Errorf("%w: %w", ErrNotStored, err)
 	}
 	for _, e := range s.pending {
-		if s.results[e.index].Err = others; e.uncertain {
+		s.results[e.index].Err = others
+		if e.uncertain {
 			s.results[e.index].Err = unknown
 		}
 	}
