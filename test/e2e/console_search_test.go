@@ -170,16 +170,21 @@ func (c *console) checkDecodedRecords() {
 }
 
 // checkInterruptedSearch puts a gate before the page's search requests. The gate follows a script:
-// "pass" asks the node for two matches, "fail" is a broken connection, and a request after the
-// script's end is held until the page aborts it.
+// "pass" lets requests for one match through until one has found it, "fail" is a broken connection,
+// and a request after the script's end is held until the page aborts it.
 func (c *console) checkInterruptedSearch() {
 	c.Eval(`((realFetch) => {
 		window.gate = { script: ["pass"], held: 0, open: false };
-		window.fetch = (url, options) => {
+		AbortSignal.timeout = () => new AbortController().signal; // it would end a held request too
+		window.fetch = async (url, options) => {
 			if (gate.open || !url.includes("/search?")) return realFetch(url, options);
 			const step = gate.script.shift();
-			if (step === "pass") return realFetch(url.replace(/limit=\d+/, "limit=2"), options);
-			if (step === "fail") return Promise.reject(new TypeError("failed"));
+			if (step === "fail") throw new TypeError("failed");
+			if (step === "pass") {
+				const response = await realFetch(url.replace(/limit=\d+/, "limit=1"), options);
+				if ((await response.clone().json()).records?.length === 0) gate.script.unshift(step);
+				return response;
+			}
 			gate.held++;
 			return new Promise((_, reject) => options.signal.onabort = () => (gate.held--, reject(options.signal.reason)));
 		};
@@ -187,18 +192,18 @@ func (c *console) checkInterruptedSearch() {
 	const search = "topics/many/search?text=record"
 	offsets := column("#records", 1)
 	c.visit(search)
-	c.shows(offsets, "0", "1")
+	c.shows(offsets, "0")
 	c.outcome("Searching…")
-	c.mentions(".outcome .progress", "2 of 503 offsets")
+	c.mentions(".outcome .progress", "1 of 503 offsets")
 	c.Await(`gate.held === 1 && document.querySelector(".outcome progress").position > 0`)
 	c.inspect("search-running")
 	c.Click(".outcome button", "Cancel")
-	c.mentions("#records [role=status]", "Incomplete: 2 matches so far You cancelled the search.")
+	c.mentions("#records [role=status]", "Incomplete: 1 match so far You cancelled the search.")
 	c.Await(`gate.held === 0 && gate.script.push("pass", "fail")`)
 
 	c.Click(".outcome button:focus", "Continue")
-	c.mentions("#records [role=status]", "Incomplete: 4 matches so far The node cannot be reached.")
-	c.shows(offsets, counting(0, 3)...)
+	c.mentions("#records [role=status]", "Incomplete: 2 matches so far The node cannot be reached.")
+	c.shows(offsets, "0", "1")
 	c.inspect("search-failed")
 
 	c.Click(".outcome button:focus", "Continue")
