@@ -164,7 +164,7 @@ paths:
         - $ref: "#/components/parameters/groupName"
         - $ref: "#/components/parameters/offset"
         - $ref: "#/components/parameters/limit"
-        - {name: member_offset, in: query, schema: {type: integer, minimum: 0, default: 0}}
+        - {name: member_offset, in: query, schema: {type: integer, format: int32, minimum: 0, default: 0}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Group"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -223,7 +223,7 @@ paths:
             gets 409 NO_OFFSET_FOR_PARTITION.
           schema: {type: string, enum: [earliest, latest, none]}
         - $ref: "#/components/parameters/limit"
-        - {name: wait_ms, in: query, description: How long to wait if there is no record yet., schema: {type: integer, minimum: 0, maximum: 20000, default: 0}}
+        - {name: wait_ms, in: query, description: How long to wait if there is no record yet., schema: {type: integer, format: int32, minimum: 0, maximum: 20000, default: 0}}
         - $ref: "#/components/parameters/isolationLevel"
         - name: decode
           in: query
@@ -263,7 +263,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/search"
         - {name: state, in: query, description: "Only IDs in these states, separated by commas.", schema: {type: string}}
-        - {name: min_age_ms, in: query, description: Only transactions that have been open for at least this long. 0 selects all open ones., schema: {type: integer, minimum: 0}}
+        - {name: min_age_ms, in: query, description: Only transactions that have been open for at least this long. 0 selects all open ones., schema: {type: integer, format: int64, minimum: 0}}
         - {name: producer_id, in: query, description: Only the ID that has this producer ID., schema: {type: integer, format: int64, minimum: 0}}
         - $ref: "#/components/parameters/offset"
         - $ref: "#/components/parameters/limit"
@@ -408,7 +408,7 @@ paths:
         - {name: from, in: query, schema: {$ref: "#/components/schemas/Position"}}
         - {name: cursor, in: query, description: Continue after an earlier response. Excludes `from`., schema: {type: string}}
         - $ref: "#/components/parameters/limit"
-        - {name: wait_ms, in: query, description: How long to wait if there is no record yet., schema: {type: integer, minimum: 0, maximum: 20000, default: 0}}
+        - {name: wait_ms, in: query, description: How long to wait if there is no record yet., schema: {type: integer, format: int32, minimum: 0, maximum: 20000, default: 0}}
         - $ref: "#/components/parameters/isolationLevel"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/RecordList"}}}}
@@ -530,8 +530,8 @@ paths:
       summary: The whole value of a record, as an attachment
       parameters:
         - $ref: "#/components/parameters/topic"
-        - {name: partition, in: path, required: true, schema: {type: integer, minimum: 0}}
-        - {name: offset, in: path, required: true, schema: {type: integer, minimum: 0}}
+        - {name: partition, in: path, required: true, schema: {type: integer, format: int32, minimum: 0}}
+        - {name: offset, in: path, required: true, schema: {type: integer, format: int64, minimum: 0}}
         - $ref: "#/components/parameters/isolationLevel"
         - name: decode
           in: query
@@ -549,13 +549,13 @@ components:
     basic: {type: http, scheme: basic, description: With `--http-auth`.}
 
   parameters:
-    offset: {name: offset, in: query, description: Items to skip., schema: {type: integer, minimum: 0, default: 0}}
-    limit: {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
-    listLimit: {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 20000, default: 100}}
+    offset: {name: offset, in: query, description: Items to skip., schema: {type: integer, format: int32, minimum: 0, default: 0}}
+    limit: {name: limit, in: query, schema: {type: integer, format: int32, minimum: 1, maximum: 1000, default: 100}}
+    listLimit: {name: limit, in: query, schema: {type: integer, format: int32, minimum: 1, maximum: 20000, default: 100}}
     search: {name: search, in: query, description: "Part of the name, in any case.", schema: {type: string}}
     principal: {name: principal, in: query, description: "Only this principal. A name without a colon stands for `User:NAME`.", schema: {type: string}}
     topic: {name: topic, in: path, required: true, schema: {type: string}}
-    partitionFilter: {name: partition, in: query, description: Only this partition., schema: {type: integer, minimum: 0}}
+    partitionFilter: {name: partition, in: query, description: Only this partition., schema: {type: integer, format: int32, minimum: 0}}
     searchKey: {name: key, in: query, description: The whole key., allowEmptyValue: true, schema: {type: string}}
     searchHeader: {name: header, in: query, description: "`NAME` or `NAME=VALUE`. It may be repeated.", schema: {type: array, maxItems: 32, items: {type: string}}}
     searchText: {name: text, in: query, description: "A case-sensitive part of the key, the value or a header's value.", schema: {type: string}}
@@ -607,10 +607,10 @@ components:
             code: {type: string, description: Kafka's error name where one fits., example: TOPIC_AUTHORIZATION_FAILED}
             message: {type: string, description: The wording may change.}
     Warnings: {type: array, items: {type: string}, description: An array of strings that say what is missing. It is present only if the result is partial.}
-    Total: {type: integer, description: The number of items on all pages.}
-    LastStableOffset: {type: integer, description: The offset at which an open transaction holds `read_committed` consumers. It is present only if it is below `end_offset`.}
-    NodeIDs: {type: array, items: {type: integer}}
-    NodeIDsOrNull: {type: array, items: {type: integer}, nullable: true}
+    Total: {type: integer, format: int32, description: The number of items on all pages.}
+    LastStableOffset: {type: integer, format: int64, description: The offset at which an open transaction holds `read_committed` consumers. It is present only if it is below `end_offset`.}
+    NodeIDs: {type: array, items: {type: integer, format: int32}}
+    NodeIDsOrNull: {type: array, items: {type: integer, format: int32}, nullable: true}
     Position:
       type: string
       description: |
@@ -624,7 +624,7 @@ components:
       required: [principal, node, version, cluster_id]
       properties:
         principal: {type: string, example: "User:ANONYMOUS"}
-        node: {type: integer}
+        node: {type: integer, format: int32}
         version: {type: string}
         cluster_id: {type: string}
         transactions: {type: boolean, nullable: true, description: "Whether transactions are turned on, or have been used before."}
@@ -650,42 +650,42 @@ components:
         under_replicated, moving, affected, bytes_left, partitions, total]
       properties:
         cluster_id: {type: string}
-        cluster_version: {type: integer}
-        reported_by: {type: integer}
+        cluster_version: {type: integer, format: int32}
+        reported_by: {type: integer, format: int32}
         current: {type: boolean, description: "False if no majority confirmed the metadata, so that all else may be outdated."}
         nodes: {type: array, items: {$ref: "#/components/schemas/Node"}}
         metadata_quorum: {$ref: "#/components/schemas/Quorum"}
-        partition_count: {type: integer}
-        leaderless: {type: integer}
-        under_replicated: {type: integer}
-        moving: {type: integer}
-        affected: {type: integer, description: "Partitions that are leaderless, under-replicated or moving."}
-        bytes_left: {type: integer, description: What all moves have yet to copy.}
+        partition_count: {type: integer, format: int32}
+        leaderless: {type: integer, format: int32}
+        under_replicated: {type: integer, format: int32}
+        moving: {type: integer, format: int32}
+        affected: {type: integer, format: int32, description: "Partitions that are leaderless, under-replicated or moving."}
+        bytes_left: {type: integer, format: int64, description: What all moves have yet to copy.}
         partitions: {type: array, items: {$ref: "#/components/schemas/AffectedPartition"}}
-        total: {type: integer, description: "The affected partitions that can be listed, at most 10,000."}
+        total: {type: integer, format: int32, description: "The affected partitions that can be listed, at most 10,000."}
     Node:
       type: object
       required: [node, address, peer_address, rack, state, up, max_cluster_version, replicas, leaders, sole_leaders, free_bytes, waits_for]
       properties:
-        node: {type: integer}
+        node: {type: integer, format: int32}
         address: {type: string}
         peer_address: {type: string}
         rack: {type: string}
         state: {type: string, enum: [active, drained, decommissioning, removed]}
         up: {type: boolean}
-        max_cluster_version: {type: integer, nullable: true}
-        replicas: {type: integer}
-        leaders: {type: integer}
-        sole_leaders: {type: integer, description: Led partitions that no other active node has a replica of.}
-        free_bytes: {type: integer, nullable: true}
+        max_cluster_version: {type: integer, format: int32, nullable: true}
+        replicas: {type: integer, format: int32}
+        leaders: {type: integer, format: int32}
+        sole_leaders: {type: integer, format: int32, description: Led partitions that no other active node has a replica of.}
+        free_bytes: {type: integer, format: int64, nullable: true}
         waits_for: {type: string, description: "What holds up its decommission, or empty."}
     Quorum:
       type: object
       required: [leader, term, applied_index, moving, members]
       properties:
-        leader: {type: integer, nullable: true}
-        term: {type: integer}
-        applied_index: {type: integer}
+        leader: {type: integer, format: int32, nullable: true}
+        term: {type: integer, format: int64}
+        applied_index: {type: integer, format: int64}
         moving: {type: boolean}
         members:
           type: array
@@ -693,27 +693,27 @@ components:
             type: object
             required: [node, voter, match_index, silent_ms, behind_ms]
             properties:
-              node: {type: integer}
+              node: {type: integer, format: int32}
               voter: {type: boolean}
-              match_index: {type: integer, nullable: true}
-              silent_ms: {type: integer, nullable: true}
-              behind_ms: {type: integer, nullable: true}
+              match_index: {type: integer, format: int64, nullable: true}
+              silent_ms: {type: integer, format: int64, nullable: true}
+              behind_ms: {type: integer, format: int64, nullable: true}
     AffectedPartition:
       type: object
       required: [topic, partition, leader, replicas, in_sync_replicas, adding_replicas, removing_replicas, rebuilding_replicas,
         corrupt_replicas, bytes_left, bytes_total, waits_for]
       properties:
         topic: {type: string}
-        partition: {type: integer}
-        leader: {type: integer, nullable: true}
+        partition: {type: integer, format: int32}
+        leader: {type: integer, format: int32, nullable: true}
         replicas: {$ref: "#/components/schemas/NodeIDs"}
         in_sync_replicas: {$ref: "#/components/schemas/NodeIDsOrNull"}
         adding_replicas: {$ref: "#/components/schemas/NodeIDs"}
         removing_replicas: {$ref: "#/components/schemas/NodeIDs"}
-        rebuilding_replicas: {type: array, items: {type: integer}, description: Those of `adding_replicas` that replace a replica on the same node.}
+        rebuilding_replicas: {type: array, items: {type: integer, format: int32}, description: Those of `adding_replicas` that replace a replica on the same node.}
         corrupt_replicas: {$ref: "#/components/schemas/NodeIDs"}
-        bytes_left: {type: integer, nullable: true, description: What the new replicas have yet to copy. Null without a move.}
-        bytes_total: {type: integer, nullable: true, description: "What they copy in all, at least `bytes_left`."}
+        bytes_left: {type: integer, format: int64, nullable: true, description: What the new replicas have yet to copy. Null without a move.}
+        bytes_total: {type: integer, format: int64, nullable: true, description: "What they copy in all, at least `bytes_left`."}
         waits_for: {type: string, description: What must happen next.}
     Stats:
       type: object
@@ -726,26 +726,26 @@ components:
       description: All but `node` is null if the node did not respond.
       required: [node, time_ms, started_ms, stored_records, stored_bytes, fetched_records, fetched_bytes, produce_latency, duplicates, repairs]
       properties:
-        node: {type: integer}
-        time_ms: {type: integer, nullable: true, description: "When the counters were read, by the node's clock."}
-        started_ms: {type: integer, nullable: true, description: When the node started to count.}
-        stored_records: {type: integer, nullable: true, description: "As the leader, without duplicates."}
-        stored_bytes: {type: integer, nullable: true}
-        fetched_records: {type: integer, nullable: true}
-        fetched_bytes: {type: integer, nullable: true}
+        node: {type: integer, format: int32}
+        time_ms: {type: integer, format: int64, nullable: true, description: "When the counters were read, by the node's clock."}
+        started_ms: {type: integer, format: int64, nullable: true, description: When the node started to count.}
+        stored_records: {type: integer, format: int64, nullable: true, description: "As the leader, without duplicates."}
+        stored_bytes: {type: integer, format: int64, nullable: true}
+        fetched_records: {type: integer, format: int64, nullable: true}
+        fetched_bytes: {type: integer, format: int64, nullable: true}
         produce_latency:
           type: object
           nullable: true
           required: [count, buckets]
           properties:
-            count: {type: integer, description: All Produce requests.}
+            count: {type: integer, format: int64, description: All Produce requests.}
             buckets:
               type: array
               description: Ascending and cumulative. Each counts the requests that took at most `le_ms`.
               items:
                 type: object
                 required: [le_ms, count]
-                properties: {le_ms: {type: number}, count: {type: integer}}
+                properties: {le_ms: {type: number}, count: {type: integer, format: int64}}
         duplicates:
           type: array
           nullable: true
@@ -760,21 +760,21 @@ components:
                   `in_window` is a retry of one of a producer's last five batches,
                   `before_leader_change` an older retry after a failover, and `known_keys` a known
                   idempotency key, even with another payload.
-              batches: {type: integer, description: Batches of which no record was stored.}
-              records: {type: integer}
+              batches: {type: integer, format: int64, description: Batches of which no record was stored.}
+              records: {type: integer, format: int64}
         repairs:
           type: object
           nullable: true
           required: [patched_ranges, patched_snapshots, rebuilt_replicas]
           properties:
-            patched_ranges: {type: integer}
-            patched_snapshots: {type: integer}
-            rebuilt_replicas: {type: integer}
+            patched_ranges: {type: integer, format: int64}
+            patched_snapshots: {type: integer, format: int64}
+            rebuilt_replicas: {type: integer, format: int64}
     SettingList:
       type: object
       required: [nodes, settings]
       properties:
-        nodes: {type: array, items: {type: integer}, description: The nodes that responded. The others are in `warnings`.}
+        nodes: {type: array, items: {type: integer, format: int32}, description: The nodes that responded. The others are in `warnings`.}
         settings: {type: array, items: {$ref: "#/components/schemas/Setting"}}
         warnings: {$ref: "#/components/schemas/Warnings"}
     Setting:
@@ -792,7 +792,7 @@ components:
             type: object
             required: [node, value, source]
             properties:
-              node: {type: integer}
+              node: {type: integer, format: int32}
               value: {type: string, nullable: true, description: Null if it is unset.}
               source:
                 type: string
@@ -815,7 +815,7 @@ components:
       required: [principal, denials]
       properties:
         principal: {type: string}
-        denials: {type: integer, description: The number of its items in the list.}
+        denials: {type: integer, format: int32, description: The number of its items in the list.}
     Denial:
       type: object
       description: An attempt that was denied or a login that failed, with its repetitions.
@@ -856,7 +856,7 @@ components:
       required: [mode, acls, principal, super_user]
       properties:
         mode: {type: string, enum: ["off", audit, enforce]}
-        acls: {type: integer, description: The number of ACLs.}
+        acls: {type: integer, format: int32, description: The number of ACLs.}
         principal: {type: string, description: The caller.}
         super_user: {type: boolean, description: Whether the caller is a super user.}
         super_users: {type: array, items: {type: string}, description: "The first admin, and the `super.users` of the node that responds. It is absent if there are none."}
@@ -918,9 +918,9 @@ components:
               state: {type: string, example: Stable}
               type: {type: string, example: classic}
               protocol_type: {type: string}
-              member_count: {type: integer, nullable: true}
-              lag: {type: integer, nullable: true, description: Also null if nothing is committed.}
-              missed: {type: integer, nullable: true, description: Offsets that were deleted before the group committed them.}
+              member_count: {type: integer, format: int32, nullable: true}
+              lag: {type: integer, format: int64, nullable: true, description: Also null if nothing is committed.}
+              missed: {type: integer, format: int64, nullable: true, description: Offsets that were deleted before the group committed them.}
               committed_offsets: {$ref: "#/components/schemas/OffsetSum"}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
@@ -931,7 +931,7 @@ components:
       required: [sum, partition_count, series]
       properties:
         sum: {type: integer, format: int64}
-        partition_count: {type: integer, description: The partitions that have an offset.}
+        partition_count: {type: integer, format: int32, description: The partitions that have an offset.}
         series: {type: string, description: "Changes when the sum may have jumped, as after a recreated topic, a reset or a change of members."}
     DeletedGroup:
       type: object
@@ -943,13 +943,13 @@ components:
       properties:
         group: {type: string}
         type: {type: string, enum: [classic, consumer]}
-        group_epoch: {type: integer, nullable: true, description: Null for a classic group.}
+        group_epoch: {type: integer, format: int32, nullable: true, description: Null for a classic group.}
         state: {type: string}
         protocol_type: {type: string}
         protocol: {type: string, description: The partition assignor.}
-        coordinator: {type: integer}
-        lag: {type: integer, nullable: true, description: The sum over all pages. Also null if nothing is committed.}
-        missed: {type: integer, nullable: true, description: The sum over all pages.}
+        coordinator: {type: integer, format: int32}
+        lag: {type: integer, format: int64, nullable: true, description: The sum over all pages. Also null if nothing is committed.}
+        missed: {type: integer, format: int64, nullable: true, description: The sum over all pages.}
         members:
           type: array
           items:
@@ -961,8 +961,8 @@ components:
               client_id: {type: string}
               host: {type: string}
               type: {type: string}
-              member_epoch: {type: integer, nullable: true, description: Null in a classic group.}
-        member_count: {type: integer}
+              member_epoch: {type: integer, format: int32, nullable: true, description: Null in a classic group.}
+        member_count: {type: integer, format: int32}
         partitions:
           type: array
           items:
@@ -970,14 +970,14 @@ components:
             required: [topic, partition, committed_offset, end_offset, lag, missed, member_id]
             properties:
               topic: {type: string}
-              partition: {type: integer}
-              committed_offset: {type: integer, nullable: true, description: Null if there is none.}
-              end_offset: {type: integer, nullable: true}
+              partition: {type: integer, format: int32}
+              committed_offset: {type: integer, format: int64, nullable: true, description: Null if there is none.}
+              end_offset: {type: integer, format: int64, nullable: true}
               last_stable_offset: {$ref: "#/components/schemas/LastStableOffset"}
-              lag: {type: integer, nullable: true}
-              missed: {type: integer, nullable: true, description: Offsets that were deleted before the group committed them. They are not lag.}
+              lag: {type: integer, format: int64, nullable: true}
+              missed: {type: integer, format: int64, nullable: true, description: Offsets that were deleted before the group committed them. They are not lag.}
               member_id: {type: string, nullable: true, description: Null if the partition is unassigned.}
-        total: {type: integer, description: The number of partitions on all pages.}
+        total: {type: integer, format: int32, description: The number of partitions on all pages.}
         warnings: {$ref: "#/components/schemas/Warnings"}
     ResetRequest:
       type: object
@@ -986,7 +986,7 @@ components:
       properties:
         topic: {type: string}
         to: {$ref: "#/components/schemas/Position"}
-        partitions: {type: array, minItems: 1, items: {type: integer}, description: Only with `to`. All by default.}
+        partitions: {type: array, minItems: 1, items: {type: integer, format: int32}, description: Only with `to`. All by default.}
         offsets:
           type: array
           minItems: 1
@@ -994,7 +994,7 @@ components:
           items:
             type: object
             required: [partition, offset]
-            properties: {partition: {type: integer}, offset: {type: integer}}
+            properties: {partition: {type: integer, format: int32}, offset: {type: integer, format: int64}}
         execute: {type: boolean, default: false}
     Reset:
       type: object
@@ -1009,9 +1009,9 @@ components:
             properties:
               group: {type: string}
               topic: {type: string}
-              partition: {type: integer}
-              committed_offset: {type: integer, nullable: true, description: Before the reset. Null if there was none.}
-              new_offset: {type: integer}
+              partition: {type: integer, format: int32}
+              committed_offset: {type: integer, format: int64, nullable: true, description: Before the reset. Null if there was none.}
+              new_offset: {type: integer, format: int64}
               dry_run: {type: boolean}
     ConsumedRecords:
       type: object
@@ -1032,7 +1032,7 @@ components:
       type: object
       required: [partition, committed_offset, offset]
       properties:
-        partition: {type: integer}
+        partition: {type: integer, format: int32}
         committed_offset: {type: integer, format: int64, nullable: true, description: At the time of the read. Null if there was none.}
         offset: {type: integer, format: int64, description: The offset of the next record to read.}
     CommitResult:
@@ -1063,8 +1063,8 @@ components:
               transactional_id: {type: string}
               state: {$ref: "#/components/schemas/TransactionState"}
               producer_id: {type: integer, format: int64}
-              coordinator: {type: integer}
-              age_ms: {type: integer, nullable: true, description: The time since the open transaction began. Also null if none is open.}
+              coordinator: {type: integer, format: int32}
+              age_ms: {type: integer, format: int64, nullable: true, description: The time since the open transaction began. Also null if none is open.}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
     Transaction:
@@ -1074,11 +1074,11 @@ components:
         transactional_id: {type: string}
         state: {$ref: "#/components/schemas/TransactionState"}
         producer_id: {type: integer, format: int64}
-        coordinator: {type: integer}
-        age_ms: {type: integer, nullable: true, description: The time since the open transaction began. Null if none is open.}
-        epoch: {type: integer}
-        timeout_ms: {type: integer}
-        started_ms: {type: integer, nullable: true, description: When the current or last transaction began. Null in the state `Empty`.}
+        coordinator: {type: integer, format: int32}
+        age_ms: {type: integer, format: int64, nullable: true, description: The time since the open transaction began. Null if none is open.}
+        epoch: {type: integer, format: int32}
+        timeout_ms: {type: integer, format: int32}
+        started_ms: {type: integer, format: int64, nullable: true, description: When the current or last transaction began. Null in the state `Empty`.}
         topics:
           type: array
           description: The partitions on which the transaction is open, without paging. It lacks the topics that the caller may not describe.
@@ -1087,7 +1087,7 @@ components:
             required: [topic, partitions]
             properties:
               topic: {type: string}
-              partitions: {type: array, items: {type: integer}}
+              partitions: {type: array, items: {type: integer, format: int32}}
 
     # Topics
 
@@ -1102,11 +1102,11 @@ components:
             required: [topic, partition_count, replication_factor, leaderless, under_replicated, bytes, dedup_by, cleanup_policy]
             properties:
               topic: {type: string}
-              partition_count: {type: integer}
-              replication_factor: {type: integer}
-              leaderless: {type: integer}
-              under_replicated: {type: integer, description: "Partitions with a leader, but too few replicas in sync."}
-              bytes: {type: integer, nullable: true, description: The size of the leaders' logs.}
+              partition_count: {type: integer, format: int32}
+              replication_factor: {type: integer, format: int32}
+              leaderless: {type: integer, format: int32}
+              under_replicated: {type: integer, format: int32, description: "Partitions with a leader, but too few replicas in sync."}
+              bytes: {type: integer, format: int64, nullable: true, description: The size of the leaders' logs.}
               dedup_by: {type: string, nullable: true, description: The setting `dedup.by`.}
               dedup_scope: {type: string, enum: [partition, topic], description: "Where an idempotency key holds. Absent without `dedup.by`, or if the settings are unavailable."}
               cleanup_policy: {type: string, nullable: true}
@@ -1126,8 +1126,8 @@ components:
       required: [topic]
       properties:
         topic: {type: string}
-        partition_count: {type: integer, description: The broker's default if absent.}
-        replication_factor: {type: integer, description: The broker's default if absent.}
+        partition_count: {type: integer, format: int32, description: The broker's default if absent.}
+        replication_factor: {type: integer, format: int32, description: The broker's default if absent.}
         configs: {type: object, additionalProperties: {$ref: "#/components/schemas/ConfigValue"}}
     CreatedTopic:
       type: object
@@ -1135,8 +1135,8 @@ components:
       properties:
         topic: {type: string}
         topic_id: {type: string}
-        partition_count: {type: integer, nullable: true, description: Null without DESCRIBE_CONFIGS on the topic.}
-        replication_factor: {type: integer, nullable: true, description: Null without DESCRIBE_CONFIGS on the topic.}
+        partition_count: {type: integer, format: int32, nullable: true, description: Null without DESCRIBE_CONFIGS on the topic.}
+        replication_factor: {type: integer, format: int32, nullable: true, description: Null without DESCRIBE_CONFIGS on the topic.}
     DeletedTopic:
       type: object
       required: [topic, deleted]
@@ -1147,8 +1147,8 @@ components:
       properties:
         topic: {type: string}
         topic_id: {type: string}
-        partition_count: {type: integer}
-        replication_factor: {type: integer}
+        partition_count: {type: integer, format: int32}
+        replication_factor: {type: integer, format: int32}
         configs: {type: object, nullable: true, additionalProperties: {type: string}, description: The settings that are not defaults.}
         dedup_scope: {type: string, enum: [partition, topic], description: "Where an idempotency key holds. Absent without `dedup.by`, or if the settings are unavailable."}
         partitions: {type: array, items: {$ref: "#/components/schemas/Partition"}}
@@ -1158,14 +1158,14 @@ components:
       type: object
       required: [partition, leader, replicas, in_sync_replicas, begin_offset, end_offset, bytes, offline_replicas, corrupt_replicas]
       properties:
-        partition: {type: integer}
-        leader: {type: integer, nullable: true}
+        partition: {type: integer, format: int32}
+        leader: {type: integer, format: int32, nullable: true}
         replicas: {$ref: "#/components/schemas/NodeIDs"}
         in_sync_replicas: {$ref: "#/components/schemas/NodeIDsOrNull"}
-        begin_offset: {type: integer, nullable: true}
-        end_offset: {type: integer, nullable: true}
+        begin_offset: {type: integer, format: int64, nullable: true}
+        end_offset: {type: integer, format: int64, nullable: true}
         last_stable_offset: {$ref: "#/components/schemas/LastStableOffset"}
-        bytes: {type: integer, nullable: true}
+        bytes: {type: integer, format: int64, nullable: true}
         offline_replicas: {$ref: "#/components/schemas/NodeIDs"}
         corrupt_replicas: {$ref: "#/components/schemas/NodeIDsOrNull"}
         dedup:
@@ -1173,20 +1173,20 @@ components:
           description: Only with `dedup.by` and a leader. The leader's node counts `duplicates` and `conflicts` in memory, since it started.
           required: [keys_held, effective_window_ms, duplicates, conflicts]
           properties:
-            keys_held: {type: integer}
-            effective_window_ms: {type: integer}
-            duplicates: {type: integer, description: "Records acknowledged and not stored, including dropped conflicts."}
-            conflicts: {type: integer, description: "Records with a known key and another payload, dropped or rejected."}
+            keys_held: {type: integer, format: int64}
+            effective_window_ms: {type: integer, format: int64}
+            duplicates: {type: integer, format: int64, description: "Records acknowledged and not stored, including dropped conflicts."}
+            conflicts: {type: integer, format: int64, description: "Records with a known key and another payload, dropped or rejected."}
             header_case_mismatch: {type: string, description: "The name of a header that the leader has ignored in the last 24 hours, because it differs from `dedup.header` in case. Set `dedup.header.match=ignore-case`."}
             totals:
               type: object
               description: Counts each acknowledged record once, from cluster version 3 on. The counts survive failovers and restarts, and are part of backups.
               required: [stored, duplicate, conflicting, unchecked]
               properties:
-                stored: {type: integer, description: "Records with a new idempotency key."}
-                duplicate: {type: integer, description: "Records with a known key and the same payload, which were dropped."}
-                conflicting: {type: integer, description: "Records with a known key and another payload, which were dropped or became dead letters."}
-                unchecked: {type: integer, description: "Records without an idempotency key, which were stored."}
+                stored: {type: integer, format: int64, description: "Records with a new idempotency key."}
+                duplicate: {type: integer, format: int64, description: "Records with a known key and the same payload, which were dropped."}
+                conflicting: {type: integer, format: int64, description: "Records with a known key and another payload, which were dropped or became dead letters."}
+                unchecked: {type: integer, format: int64, description: "Records without an idempotency key, which were stored."}
     Configs:
       type: object
       required: [configs]
@@ -1225,25 +1225,25 @@ components:
             type: object
             required: [partition, offset, ts, remaining_window_ms]
             properties:
-              partition: {type: integer}
-              offset: {type: integer}
-              ts: {type: integer, nullable: true, description: "The record's timestamp in Unix milliseconds. Null if the record has none, or was deleted or compacted away."}
-              remaining_window_ms: {type: integer, description: "The time until the key expires, unless it is evicted before."}
+              partition: {type: integer, format: int32}
+              offset: {type: integer, format: int64}
+              ts: {type: integer, format: int64, nullable: true, description: "The record's timestamp in Unix milliseconds. Null if the record has none, or was deleted or compacted away."}
+              remaining_window_ms: {type: integer, format: int64, description: "The time until the key expires, unless it is evicted before."}
         warnings: {$ref: "#/components/schemas/Warnings"}
     ConflictPage:
       type: object
       required: [conflicts, next, more]
       properties:
         conflicts: {type: array, items: {$ref: "#/components/schemas/Conflict"}}
-        next: {type: integer, description: "The `from` of the next page, or of a later request for new dead letters."}
+        next: {type: integer, format: int64, description: "The `from` of the next page, or of a later request for new dead letters."}
         more: {type: boolean, description: "Whether the end has not been reached. A page can be empty even then."}
     Conflict:
       type: object
       required: [position, received, partition, idempotency_key, original, ts, key, value, headers, truncated]
       properties:
-        position: {type: integer, description: "The dead letter's offset in its partition of `__dedup_conflicts`."}
-        received: {type: integer, description: "When the dead letter was written, in Unix milliseconds."}
-        partition: {type: integer, description: "The partition to which the record was sent."}
+        position: {type: integer, format: int64, description: "The dead letter's offset in its partition of `__dedup_conflicts`."}
+        received: {type: integer, format: int64, description: "When the dead letter was written, in Unix milliseconds."}
+        partition: {type: integer, format: int32, description: "The partition to which the record was sent."}
         idempotency_key: {$ref: "#/components/schemas/Bytes"}
         original:
           type: object
@@ -1251,9 +1251,9 @@ components:
           description: The stored record with that key, or null if it was not committed yet.
           required: [partition, offset]
           properties:
-            partition: {type: integer}
-            offset: {type: integer}
-        ts: {type: integer, description: "The timestamp that the producer sent."}
+            partition: {type: integer, format: int32}
+            offset: {type: integer, format: int64}
+        ts: {type: integer, format: int64, description: "The timestamp that the producer sent."}
         key: {$ref: "#/components/schemas/Bytes"}
         value: {$ref: "#/components/schemas/Bytes"}
         headers:
@@ -1276,12 +1276,12 @@ components:
             required: [topic, partition, producer_id, epoch, next_sequence, idle_ms, batches]
             properties:
               topic: {type: string}
-              partition: {type: integer}
+              partition: {type: integer, format: int32}
               producer_id: {type: integer, format: int64}
-              epoch: {type: integer}
-              next_sequence: {type: integer}
-              idle_ms: {type: integer}
-              transaction_start_offset: {type: integer, description: "The first offset of the producer's open transaction, and absent without one. `/v1/transactions?producer_id=` names its transactional ID."}
+              epoch: {type: integer, format: int32}
+              next_sequence: {type: integer, format: int32}
+              idle_ms: {type: integer, format: int64}
+              transaction_start_offset: {type: integer, format: int64, description: "The first offset of the producer's open transaction, and absent without one. `/v1/transactions?producer_id=` names its transactional ID."}
               batches:
                 type: array
                 nullable: true
@@ -1289,7 +1289,7 @@ components:
                 items:
                   type: object
                   required: [first_sequence, last_sequence, offset]
-                  properties: {first_sequence: {type: integer}, last_sequence: {type: integer}, offset: {type: integer}}
+                  properties: {first_sequence: {type: integer, format: int32}, last_sequence: {type: integer, format: int32}, offset: {type: integer, format: int64}}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
 
@@ -1330,9 +1330,9 @@ components:
       type: object
       required: [partition, offset, ts, tstype, key, value, headers, key_bytes, value_bytes, truncated, producer_id, epoch, sequence, idempotency_key]
       properties:
-        partition: {type: integer}
-        offset: {type: integer}
-        ts: {type: integer, description: Unix milliseconds.}
+        partition: {type: integer, format: int32}
+        offset: {type: integer, format: int64}
+        ts: {type: integer, format: int64, description: Unix milliseconds.}
         tstype: {type: string, enum: [create, logappend]}
         key: {$ref: "#/components/schemas/Bytes"}
         value: {$ref: "#/components/schemas/Bytes"}
@@ -1344,12 +1344,12 @@ components:
             properties:
               name: {$ref: "#/components/schemas/Bytes"}
               value: {$ref: "#/components/schemas/Bytes"}
-        key_bytes: {type: integer, nullable: true, description: "The size before the cut, or null for a null key."}
-        value_bytes: {type: integer, nullable: true}
+        key_bytes: {type: integer, format: int32, nullable: true, description: "The size before the cut, or null for a null key."}
+        value_bytes: {type: integer, format: int32, nullable: true}
         truncated: {type: boolean, description: "Whether the key, the value or the headers are cut."}
         producer_id: {type: integer, format: int64, nullable: true, description: Null without idempotence.}
-        epoch: {type: integer, nullable: true}
-        sequence: {type: integer, nullable: true}
+        epoch: {type: integer, format: int32, nullable: true}
+        sequence: {type: integer, format: int32, nullable: true}
         idempotency_key: {$ref: "#/components/schemas/Bytes"}
         decoded_key: {$ref: "#/components/schemas/Decoded"}
         decoded_value: {$ref: "#/components/schemas/Decoded"}
@@ -1357,7 +1357,7 @@ components:
       type: object
       required: [partition, offset, ts, tstype, key, value, headers]
       properties:
-        partition: {type: integer}
+        partition: {type: integer, format: int32}
         offset: {type: integer, format: int64}
         ts: {type: integer, format: int64, description: Unix milliseconds.}
         tstype: {type: string, enum: [create, logappend]}
@@ -1377,7 +1377,7 @@ components:
       description: A key or value in Confluent's wire format. It is absent for other data, and without a schema registry.
       required: [schema_id, format, json, truncated, error]
       properties:
-        schema_id: {type: integer}
+        schema_id: {type: integer, format: int32}
         format: {type: string, nullable: true, description: "`avro`, `protobuf` or `json`. Null after an error."}
         json: {type: string, nullable: true, description: "JSON as text, so that large numbers stay exact. Null after an error."}
         truncated: {type: boolean, description: "Whether `json` is cut, which happens only in a Record."}
@@ -1390,7 +1390,7 @@ components:
         key: {nullable: true, description: It takes the same forms as `value`.}
         value: {nullable: true, description: 'A string is sent as its text, `{"base64":"..."}` as those bytes, and null as null. Other JSON is sent as written.'}
         headers: {description: "An object, an array in which names and values alternate, or an array as in Record."}
-        partition: {type: integer}
+        partition: {type: integer, format: int32}
     NewBatch:
       type: object
       required: [records]
@@ -1404,15 +1404,15 @@ components:
         key: {nullable: true, description: As in NewRecord.}
         value: {nullable: true, description: As in NewRecord.}
         headers: {description: As in NewRecord.}
-        partition: {type: integer}
+        partition: {type: integer, format: int32}
         idempotency_key: {type: string, nullable: true, description: "Like the header `Idempotency-Key` of a single record, but any text of up to 1024 bytes. Null means none."}
     ProducedBatch:
       type: object
       required: [stored, duplicates, failed, results]
       properties:
-        stored: {type: integer, description: The number of records that this request has stored.}
-        duplicates: {type: integer}
-        failed: {type: integer}
+        stored: {type: integer, format: int32, description: The number of records that this request has stored.}
+        duplicates: {type: integer, format: int32}
+        failed: {type: integer, format: int32}
         results: {type: array, items: {$ref: "#/components/schemas/ProducedRecord"}, description: "One for each record, in order."}
     IncompleteBatch:
       type: object
@@ -1420,9 +1420,9 @@ components:
       required: [error]
       properties:
         error: {$ref: "#/components/schemas/RecordError"}
-        stored: {type: integer}
-        duplicates: {type: integer}
-        failed: {type: integer}
+        stored: {type: integer, format: int32}
+        duplicates: {type: integer, format: int32}
+        failed: {type: integer, format: int32}
         results: {type: array, items: {$ref: "#/components/schemas/RecordResult"}, description: "One for each record, in order."}
     RecordResult:
       type: object
@@ -1430,8 +1430,8 @@ components:
       properties:
         error: {$ref: "#/components/schemas/RecordError"}
         topic: {type: string}
-        partition: {type: integer}
-        offset: {type: integer, nullable: true}
+        partition: {type: integer, format: int32}
+        offset: {type: integer, format: int64, nullable: true}
         duplicate: {type: boolean}
         conflict: {type: boolean}
     RecordError:
@@ -1445,8 +1445,8 @@ components:
       required: [topic, partition, offset, duplicate]
       properties:
         topic: {type: string}
-        partition: {type: integer, description: "The original's for a duplicate. With `dedup.scope=topic`, it can differ from the request's."}
-        offset: {type: integer, nullable: true, description: "The original's for a duplicate. Null if the partition no longer knows it."}
+        partition: {type: integer, format: int32, description: "The original's for a duplicate. With `dedup.scope=topic`, it can differ from the request's."}
+        offset: {type: integer, format: int64, nullable: true, description: "The original's for a duplicate. Null if the partition no longer knows it."}
         duplicate: {type: boolean, description: "Whether the idempotency key was known, so that nothing was stored. The value may differ from the original's."}
         conflict:
           type: boolean

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
+	"strings"
 	"sync"
 	"testing"
 
@@ -109,6 +111,18 @@ func TestContractRejectsWhatIsNotDocumented(t *testing.T) {
 	} {
 		if checkResponse(req, r) == nil {
 			t.Errorf("%s: accepted", name)
+		}
+	}
+}
+
+// Generators for Java and C# take an integer without a format for one of 32 bits, which cannot hold
+// an offset or a timestamp.
+func TestEveryIntegerHasAFormat(t *testing.T) {
+	text, err := os.ReadFile("openapi.yaml")
+	must(t, err)
+	for line := range strings.Lines(string(text)) {
+		if strings.Count(line, "type: integer") != strings.Count(line, "format: int") {
+			t.Errorf("want the format int32 or int64 in: %s", strings.TrimSpace(line))
 		}
 	}
 }
