@@ -16,8 +16,9 @@ const (
 // Recent keeps the latest failures in memory, and merges those with the same key.
 //
 // A client at its limit replaces its own oldest entry. Any other client replaces, once the table is
-// full, the oldest entry of the clients that have the most. So a flood costs only the client that
-// causes it. The zero value is ready and holds no memory. It is safe for concurrent use.
+// full, an expired entry or else the oldest one of the clients that have the most. So a flood costs
+// only the client that causes it. The zero value is ready and holds no memory. It is safe for
+// concurrent use.
 type Recent[Key comparable] struct {
 	mu      sync.Mutex
 	entries []*recentEntry[Key]
@@ -51,7 +52,7 @@ func (r *Recent[Key]) Add(now time.Time, client string, key Key, message string)
 	defer r.mu.Unlock()
 	e := r.byKey[key]
 	if e == nil {
-		e = r.insert(client, key)
+		e = r.insert(now, client, key)
 	}
 	if e.Count == 0 || now.Sub(e.Last) > RecentAge {
 		e.Count, e.First = 0, now
@@ -59,7 +60,7 @@ func (r *Recent[Key]) Add(now time.Time, client string, key Key, message string)
 	e.Count, e.Last, e.Message = e.Count+1, now, message
 }
 
-func (r *Recent[Key]) insert(client string, key Key) *recentEntry[Key] {
+func (r *Recent[Key]) insert(now time.Time, client string, key Key) *recentEntry[Key] {
 	if r.byKey == nil {
 		r.byKey, r.clients = make(map[Key]*recentEntry[Key]), make(map[string]*recentClient)
 	}
@@ -70,9 +71,12 @@ func (r *Recent[Key]) insert(client string, key Key) *recentEntry[Key] {
 	}
 	c.entries++
 	var e *recentEntry[Key]
-	if c.entries > RecentPerClientMax || len(r.entries) == RecentMax {
-		e = r.evict()
-	} else {
+	switch {
+	case c.entries > RecentPerClientMax:
+		e = r.evict(time.Time{})
+	case len(r.entries) == RecentMax:
+		e = r.evict(now.Add(-RecentAge))
+	default:
 		e = new(recentEntry[Key])
 		r.entries = append(r.entries, e)
 	}
@@ -81,10 +85,15 @@ func (r *Recent[Key]) insert(client string, key Key) *recentEntry[Key] {
 	return e
 }
 
-// evict frees the oldest entry of the clients that have the most, and returns it for reuse.
-func (r *Recent[Key]) evict() *recentEntry[Key] {
+// evict frees an entry from before expiry, or else the oldest entry of the clients that have the
+// most, and returns it for reuse.
+func (r *Recent[Key]) evict(expiry time.Time) *recentEntry[Key] {
 	victim := r.entries[0]
-	for _, e := range r.entries[1:] {
+	for _, e := range r.entries {
+		if e.Last.Before(expiry) {
+			victim = e
+			break
+		}
 		if more := e.client.entries - victim.client.entries; more > 0 || more == 0 && e.Last.Before(victim.Last) {
 			victim = e
 		}

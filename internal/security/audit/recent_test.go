@@ -72,6 +72,20 @@ func TestRecentForgetsClientsWithoutEntries(t *testing.T) {
 	}
 }
 
+func TestExpiredEntriesAreReplacedFirst(t *testing.T) {
+	var r Recent[int]
+	for n := range RecentMax {
+		r.Add(recentStart, fmt.Sprint(n), n, "")
+	}
+	now := recentStart.Add(RecentAge + 1)
+	for n := range RecentPerClientMax + 1 {
+		r.Add(now, "late", -1-n, "")
+		if list, truncated := r.List(now); len(list) != min(n+1, RecentPerClientMax) || truncated != (n == RecentPerClientMax) {
+			t.Fatalf("after %d failures: %d entries, truncated = %t", n+1, len(list), truncated)
+		}
+	}
+}
+
 func BenchmarkRecent(b *testing.B) {
 	for name, keys := range map[string]int{"repetition": RecentMax, "replacement": 1 << 30} {
 		b.Run(name, func(b *testing.B) {
