@@ -92,7 +92,7 @@ func (d *Denial) merge(node int32, more adminapi.Denial) {
 func Remedies(d adminapi.Denial) []Remedy {
 	remedies := []Remedy{}
 	add := func(purpose, verb, principal string, r adminapi.ACLResource, flags ...string) {
-		if resource, ok := resourceFlags(r); ok && isPlain(principal) && principal != "User:" {
+		if resource, ok := resourceFlags(r); ok && isPlain(principal) {
 			words := slices.Concat([]string{"oncemq", "acl", verb, principal}, flags, resource)
 			for i, word := range words {
 				words[i] = textfile.ShellWord(word)
@@ -110,9 +110,14 @@ func Remedies(d adminapi.Denial) []Remedy {
 	allow := func(purpose string, flags ...string) {
 		add(purpose, "allow", d.Principal, adminapi.ACLResource{Type: d.Type, Pattern: kmsg.ACLResourcePatternTypeLiteral, Name: d.Name}, flags...)
 	}
-	allow("Allow this operation", "--operation", strings.ToLower(d.Operation.String()))
+	purpose := "Allow this operation"
+	if d.Type == kmsg.ACLResourceTypeCluster && d.Operation == kmsg.ACLOperationAlter {
+		purpose += ", and with it any change of ACLs and users"
+	}
+	allow(purpose, "--operation", strings.ToLower(d.Operation.String()))
 	// A client's first request only looks the resource up, and does not show what would follow.
-	if d.Action == kmsg.Metadata.Name() && d.Operation == kmsg.ACLOperationDescribe || d.Action == kmsg.FindCoordinator.Name() {
+	lookup := d.Action == kmsg.Metadata.Name() && d.Operation == kmsg.ACLOperationDescribe || d.Action == kmsg.FindCoordinator.Name()
+	if lookup && !d.Probe {
 		if d.Type != kmsg.ACLResourceTypeGroup {
 			allow("Or allow all that a producer needs on it", "--produce")
 		}
@@ -137,12 +142,13 @@ func resourceFlags(r adminapi.ACLResource) ([]string, bool) {
 	if prefixed {
 		flag += "-prefix"
 	}
-	// --topic takes a list. In the shell fish, a backslash can escape the closing quote.
-	list := r.Type == kmsg.ACLResourceTypeTopic && strings.Contains(r.Name, ",")
-	return []string{flag, r.Name}, isPlain(r.Name) && !list && !strings.Contains(r.Name, `\`)
+	list := r.Type == kmsg.ACLResourceTypeTopic && strings.Contains(r.Name, ",") // as --topic takes it
+	return []string{flag, r.Name}, isPlain(r.Name) && !list
 }
 
-// isPlain reports whether a reader sees all of a word.
+// isPlain reports whether a reader sees all of a word, and whether its quotes also hold in the shell
+// fish, where a backslash escapes a quote or another backslash.
 func isPlain(word string) bool {
-	return word != "" && escape.Text(word) == word && strings.TrimSpace(word) == word
+	escapes := strings.Contains(word+"'", `\'`) || strings.Contains(word, `\\`)
+	return word != "" && escape.Text(word) == word && strings.TrimSpace(word) == word && !escapes
 }

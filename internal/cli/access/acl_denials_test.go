@@ -69,6 +69,29 @@ func TestRemediesNameExactlyTheDeniedResource(t *testing.T) {
 	}
 }
 
+func TestRemediesHideNoEffect(t *testing.T) {
+	remedies := func(a adminapi.Attempt) []adminclient.Remedy {
+		return adminclient.Remedies(adminapi.Denial{Attempt: a, NeedsAllow: true})
+	}
+	// The shell fish would end the quotes elsewhere, and run a part of such a token's subject.
+	for _, principal := range []string{`User:a\'; echo b; '`, `User:a\`, `User:a\\b`} {
+		if got := remedies(adminapi.Attempt{Principal: principal, Operation: kmsg.ACLOperationRead, Type: kmsg.ACLResourceTypeGroup, Name: "g"}); len(got) > 0 {
+			t.Errorf("%s: remedies = %q, want none", principal, got)
+		}
+	}
+	alter := adminapi.Attempt{Principal: "User:app", Action: "ElectLeaders", Operation: kmsg.ACLOperationAlter, Type: kmsg.ACLResourceTypeCluster}
+	if got := remedies(alter); len(got) != 1 || !strings.Contains(got[0].Purpose, "ACLs") {
+		t.Errorf("ALTER on the cluster: remedies = %q, want one that mentions the right to change ACLs", got)
+	}
+	probe := adminapi.Attempt{Principal: "User:app", Action: "Metadata", Operation: kmsg.ACLOperationDescribe, Type: kmsg.ACLResourceTypeTopic, Name: "__consumer_offsets", Probe: true}
+	if got := remedies(probe); len(got) != 1 {
+		t.Errorf("probe: remedies = %q, want only DESCRIBE", got)
+	}
+	if got := (adminapi.ACLResource{Type: kmsg.ACLResourceTypeTopic, Name: "*"}).String(); got != "topic *" {
+		t.Errorf("a client's request for the name * is shown as %q", got)
+	}
+}
+
 func TestRemedyDeletesOnlyTheDenyingACL(t *testing.T) {
 	denying := adminapi.ACL{
 		Principal: "User:*", Permission: kmsg.ACLPermissionTypeDeny, Operation: kmsg.ACLOperationAll, Host: "*",

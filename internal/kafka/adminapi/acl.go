@@ -51,7 +51,7 @@ func (r ACLResource) String() string {
 		return "the cluster"
 	case r.Pattern == kmsg.ACLResourcePatternTypePrefixed:
 		return kind + "s with prefix " + escape.Name(r.Name)
-	case r.Name == "*":
+	case r.Name == "*" && r.Pattern == kmsg.ACLResourcePatternTypeLiteral: // a request has no pattern
 		return "all " + kind + "s"
 	}
 	return kind + " " + escape.Name(r.Name)
