@@ -34,7 +34,7 @@ would permit each.
 		ValidArgsFunction: completeUsers,
 	}
 	client := cmdutil.ClientFlags(cmd)
-	cmd.Flags().BoolVar(&o.selected.Probes, "probes", false, "include the requests of the console and the commands for optional details")
+	cmd.Flags().BoolVar(&o.selected.Probes, "probes", false, "include the lookups that the console and the commands make on their own; implied by PRINCIPAL")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		principals, err := parsePrincipals(args)
@@ -79,6 +79,9 @@ func (o denialsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Con
 		}
 		if len(d.DenyACLs) > 0 {
 			reason = "ACL: " + d.DenyACLs[0].String()
+		}
+		if d.Probe {
+			reason = "(probe) " + reason
 		}
 		if d.AuditOnly {
 			reason = "(audit only) " + reason

@@ -45,7 +45,7 @@ func (c *cluster) denyOn(t *testing.T, node int, p security.Principal, topic str
 // unusedPrincipal returns a principal that has no denials from earlier runs of a test.
 func (c *cluster) unusedPrincipal(t *testing.T) security.Principal {
 	for n := 0; ; n++ {
-		if p := security.User(fmt.Sprint(t.Name(), n)); c.denials(t, "probes=true&principal="+string(p)).Total == 0 {
+		if p := security.User(fmt.Sprint(t.Name(), n)); c.denials(t, "principal="+string(p)).Total == 0 {
 			return p
 		}
 	}
@@ -113,14 +113,20 @@ func TestPollingIsListedOnlyAsProbes(t *testing.T) {
 	t.Parallel()
 	c := shared(t)
 	p := c.unusedPrincipal(t)
-	for _, path := range []string{"/v1/cluster", "/v1/stats", "/v1/groups", "/v1/topics", "/v1/denials", "/v1/topics/asked-for"} {
+	for _, path := range []string{"/v1/cluster", "/v1/stats", "/v1/groups", "/v1/topics?activity=true", "/v1/denials", "/v1/topics/asked-for"} {
 		eventually(t, func() bool { return c.do(t, "GET", path, "", asHeader, string(p)).status < 500 })
 	}
-	if list := c.denials(t, "principal="+string(p)); list.Total != 1 || list.Denials[0].Name != "asked-for" {
-		t.Errorf("denials = %+v, want only that of the named topic", list.Denials)
+	own := func(query string) []adminclient.Denial {
+		return slices.DeleteFunc(c.denials(t, query+"&limit=1000").Denials, func(d adminclient.Denial) bool { return d.Principal != string(p) })
 	}
-	if list := c.denials(t, "probes=true&principal="+string(p)); list.Total < 4 {
-		t.Errorf("with probes: denials = %+v, want those of the polls too", list.Denials)
+	if list := own("probes=false"); len(list) != 1 || list[0].Name != "asked-for" {
+		t.Errorf("denials = %+v, want only that of the named topic", list)
+	}
+	// A script may need what the console only polls, so the list of one principal hides nothing.
+	for _, query := range []string{"probes=true", "principal=" + string(p)} {
+		if list := own(query); len(list) < 4 {
+			t.Errorf("%s: denials = %+v, want those of the polls too", query, list)
+		}
 	}
 }
 

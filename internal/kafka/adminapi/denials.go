@@ -9,7 +9,9 @@ const DescribeDenials Operation[DenialsArguments, Denials] = "describe_denials"
 // DenialsArguments are the arguments of DescribeDenials.
 type DenialsArguments struct {
 	Principal string `json:"principal,omitempty"` // empty: all
-	Probes    bool   `json:"probes,omitempty"`    // include the denials with Denial.Probe
+	// Probes includes the denials with Attempt.Probe. Principal implies it, because a script may
+	// depend on a request that is optional for the console.
+	Probes bool `json:"probes,omitempty"`
 }
 
 // Denials is the result of DescribeDenials.
@@ -52,7 +54,7 @@ type Attempt struct {
 	Inexact bool `json:"inexact"`
 	// AuditOnly is true if the attempt was allowed, because the ACL mode was audit.
 	AuditOnly bool `json:"audit_only"`
-	// Probe is true for a request for optional details, without which the client continues.
+	// Probe is true for a kind of request that the console and the commands send on their own.
 	Probe bool `json:"probe"`
 }
 

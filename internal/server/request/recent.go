@@ -88,7 +88,7 @@ func (e *Env) RememberFailedLogin(s *Session, claimed security.Principal, mechan
 // truncated is as in adminapi.Denials.
 func (e *Env) RecentDenials(selected adminapi.DenialsArguments) (list []adminapi.Denial, truncated bool) {
 	tables := []*audit.Recent[attempt]{&e.recent.denials, &e.recent.logins}
-	if selected.Probes {
+	if selected.Probes || selected.Principal != "" {
 		tables = append(tables, &e.recent.probes)
 	}
 	for _, table := range tables {

@@ -58,6 +58,8 @@ const reasons = {
 
 const unnamed =
   "A failed login shows its name only if a user or an ACL has it, because it could be a password.";
+const probes =
+  "A probe is a lookup that the console and the commands also make on their own. The list of one principal includes its probes.";
 
 export function denialsTab() {
   const filter = { principal: param("principal"), probes: param("probes") === "true" };
@@ -66,7 +68,7 @@ export function denialsTab() {
       id: "denials",
       title: "Recent denials",
       note: "The last 24 hours of each node since it started, with reasons by the current ACLs.",
-      actions: filterBox("probes", "Include requests for optional details"),
+      actions: !filter.principal && filterBox("probes", "Include probes"),
     },
     loaded(use(apiURL(["denials"], { ...filter, ...pageRange() })), clusterRight, list),
   );
@@ -79,7 +81,7 @@ function list({ denials, total, principals, truncated }) {
   const showAll = h("a.button", { href: link(["access"]) }, "Show all principals");
   const none = param("principal")
     ? empty("good", "No recent denials of this principal", unnamed, undefined, showAll)
-    : empty("good", "No recent denials", "Denied operations and failed logins appear here.");
+    : empty("good", "No recent denials", `Denials and failed logins appear here. ${probes}`);
   return [
     truncated && notice("info", dropped),
     principals.length > 1 &&
@@ -141,7 +143,7 @@ function badges({ reason, audit_only, probe }) {
     {},
     badge(...(reasons[reason] ?? ["bad", reason])),
     audit_only && badge("info", "Audit only"),
-    probe && badge("neutral", "Optional"),
+    probe && badge("neutral", "Probe"),
   );
 }
 
@@ -157,6 +159,7 @@ function detail(d) {
     denying.map((a) => h("p", {}, rule(a), " for ", name(a.principal))),
     denying.length > 0 && d.needs_allow && h("p", {}, "An ALLOW ACL is missing too."),
     d.audit_only && h("p", {}, "The attempt was allowed, because the ACL mode was audit."),
+    d.probe && h("p.muted", {}, probes),
     !d.principal && h("p.muted", {}, unnamed),
     d.remedies.map(({ purpose, command }) =>
       h(
