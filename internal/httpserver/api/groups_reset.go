@@ -138,9 +138,9 @@ func planReset(c *call, admin *adminclient.Client, topic string, r adminclient.R
 func (c *call) checkNoMembers(admin *adminclient.Client, group string) error {
 	switch g := admin.GroupMembers(c.ctx, adminclient.GroupSet{adminclient.AnyCoordinator: {group}})[group]; {
 	case errors.Is(g.Err, adminclient.ErrNoGroup):
-	case g.Err != nil:
+	case g.Err != nil && !membersWithheld(g.Err):
 		return fmt.Errorf("describe group %.200q: %w", group, adminclient.Simplify(g.Err))
-	case len(g.Value.Members) > 0:
+	case len(g.Value.Members) > 0 || membersWithheld(g.Err):
 		return newError(http.StatusConflict, kerr.NonEmptyGroup.Message, "group %.200q has active members, which own its offsets; stop them first", group)
 	}
 	return nil

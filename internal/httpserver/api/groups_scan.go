@@ -38,7 +38,8 @@ func (c *call) newGroupScan(missing *adminclient.Failures) groupScan {
 	return s
 }
 
-// scannedGroup is a listed group with its description, which is empty if err is set.
+// scannedGroup is a listed group with its description. If err is set, that is empty, or has only
+// the committed offsets if the members are withheld.
 type scannedGroup struct {
 	adminclient.Group
 	listed adminclient.ListedGroup
@@ -46,10 +47,14 @@ type scannedGroup struct {
 }
 
 // hidden reports whether the group was deleted since it was listed, or the caller may not describe
-// it. DESCRIBE on the cluster lists such groups too.
+// it or its members. DESCRIBE on the cluster lists such groups too.
 func (g scannedGroup) hidden() bool {
-	return errors.Is(g.err, adminclient.ErrNoGroup) || errors.Is(g.err, kerr.GroupAuthorizationFailed)
+	return errors.Is(g.err, adminclient.ErrNoGroup) || errors.Is(g.err, kerr.GroupAuthorizationFailed) || membersWithheld(g.err)
 }
+
+// membersWithheld reports whether the description of a group of KIP-848 has failed because its
+// members read a topic that the caller may not describe.
+func membersWithheld(err error) bool { return errors.Is(err, kerr.TopicAuthorizationFailed) }
 
 // describe yields the groups in order, each with only its partitions of the wanted topics and its
 // lag in those.
@@ -79,10 +84,17 @@ func (s groupScan) collect(ctx context.Context, listed []adminclient.ListedGroup
 	items := 0
 	for chunk := range slices.Chunk(listed, groupsAtOnce) {
 		described := s.admin.DescribeGroups(ctx, adminclient.ByCoordinator(chunk))
+		withheld := slices.DeleteFunc(slices.Clone(chunk), func(g adminclient.ListedGroup) bool { return !membersWithheld(described[g.Group].Err) })
+		offsets := s.admin.CommittedOffsets(ctx, adminclient.ByCoordinator(withheld))
 		for _, g := range chunk {
 			d := described[g.Group]
 			if d.Err != nil {
 				d.Value = adminclient.Group{}
+			}
+			if committed, ok := offsets[g.Group]; ok && committed.Err == nil {
+				d.Value.SetPartitions(committed.Value)
+			} else if ok {
+				d.Err = committed.Err
 			}
 			items += len(d.Value.Members) + len(d.Value.Partitions)
 			d.Value.Partitions = slices.DeleteFunc(d.Value.Partitions, func(p adminclient.GroupPartition) bool { return !wanted(p.Topic) })

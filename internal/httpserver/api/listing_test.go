@@ -117,6 +117,40 @@ func TestListsAreSortedAcrossPages(t *testing.T) {
 	c.awaitRanking(t, "/v1/groups?topic=ranked-b", "ranked-1 1 of 1", asHeader, viewer)
 }
 
+// A coordinator withholds the members of a group of KIP-848 from a caller that may not describe all
+// of their topics.
+func TestListsHaveTheLagOfGroupsWithHiddenMembers(t *testing.T) {
+	c := shared(t)
+	const viewer = "User:next-viewer"
+	for _, topic := range []string{"next-own", "next-other"} {
+		c.fillForGroups(t, topic)
+		c.commitOffsets(t, "next-both", topic, 1, 2)
+	}
+	c.commitOffsets(t, "next-other", "next-other", 0, 0)
+	for group, topics := range map[string][]string{"next-both": {"next-own", "next-other"}, "next-other": {"next-other"}} {
+		member := c.client(t, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topics...), kgo.ServerSideBalancer(), kgo.DisableAutoCommit(), kgo.FetchMaxWait(50*time.Millisecond))
+		must(t, member.PollRecords(testContext(t), 1).Err())
+	}
+	c.awaitRanking(t, "/v1/groups?topic=next-other&sort=lag", "next-other 8, next-both 5 of 2")
+
+	c.grantTopic(t, viewer, "next-own", kadm.OpRead, kadm.OpDescribeConfigs)
+	_, err := c.admin.CreateACLs(testContext(t), kadm.NewACLs().Allow(viewer).Groups("next-").ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpRead))
+	must(t, err)
+	for path, want := range map[string]string{"/v1/topics?sort=lag": `next-own 5 "next-both" of 1`, "/v1/groups?topic=next-own": "next-both 5 of 1"} {
+		eventually(t, func() bool {
+			var r ranking
+			c.do(t, "GET", path, "", asHeader, viewer).want(t, 200, &r)
+			return r.describe(t) == want && !strings.Contains(fmt.Sprint(r.Warnings), "next-other")
+		})
+	}
+	c.do(t, "GET", "/v1/groups/next-other/records?topic=next-own", "", asHeader, viewer).wantError(t, 409, "NON_EMPTY_GROUP")
+	for _, d := range c.denials(t, "principal="+viewer).Denials {
+		if !d.Probe {
+			t.Errorf("the lists have caused the denial %+v", d.Attempt)
+		}
+	}
+}
+
 func TestSeriesChangesWhenOffsetsJump(t *testing.T) {
 	c := shared(t)
 	c.fillForGroups(t, "series")
