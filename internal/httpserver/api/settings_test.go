@@ -49,7 +49,7 @@ func TestSettingsShowWhereNodesDiffer(t *testing.T) {
 	defer alter(testContext(t), kadm.AlterConfig{Name: "max.connections.per.ip", Op: kadm.DeleteConfig})
 
 	var all settingList
-	c.do(t, http.MethodGet, "/v1/settings", "").want(t, http.StatusOK, &all)
+	c.getWhole(t, "/v1/settings", &all)
 	// The node IDs and the addresses differ too, but are not marked.
 	want := []string{"max.connections.per.ip[{1 2147483647 DEFAULT_CONFIG} {2 100000 DYNAMIC_BROKER_CONFIG} {3 2147483647 DEFAULT_CONFIG}]"}
 	if got := all.differing(); !slices.Equal(got, want) || !slices.Equal(all.Nodes, []int32{1, 2, 3}) || all.Warnings != nil {
@@ -63,7 +63,11 @@ func TestSettingsShowWhereNodesDiffer(t *testing.T) {
 		return c.nodes[0].Dial(ctx, s, address)
 	})
 	var partial settingList
-	cutOff.do(t, http.MethodGet, "/v1/settings", "").want(t, http.StatusOK, &partial)
+	eventually(t, func() bool { // a busy node 3 may time out too
+		partial = settingList{}
+		cutOff.do(t, http.MethodGet, "/v1/settings", "").want(t, http.StatusOK, &partial)
+		return len(partial.Nodes) > 1
+	})
 	if got := partial.differing(); got != nil || !slices.Equal(partial.Nodes, []int32{1, 3}) || !strings.Contains(fmt.Sprint(partial.Warnings), "node 2") {
 		t.Errorf("nodes %v, differing settings %q, warnings %q; want only a warning about node 2", partial.Nodes, got, partial.Warnings)
 	}

@@ -8,6 +8,7 @@ import { loaded } from "../components/loaded.js";
 import { table } from "../components/table.js";
 import { inUnits } from "../dialogs/setting.js";
 import { apiURL } from "../lib/api.js";
+import { nodeList } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { use } from "../lib/resources.js";
 import { param } from "../lib/router.js";
@@ -85,7 +86,7 @@ function list({ nodes, settings }) {
  */
 function verdict(nodes, differing) {
   if (differing === 0)
-    return notice("good", `${nodeList(nodes)} differ only in their IDs, addresses and directories.`);
+    return notice("good", `${nodeList(nodes)} differ only in IDs, racks, addresses and directories.`);
   return notice("warning", `The nodes differ in ${differing} setting${differing > 1 ? "s" : ""}.`);
 }
 
@@ -113,10 +114,4 @@ function values(setting, nodes) {
       h("small", {}, notes.filter(Boolean).join(" · ")),
     );
   });
-}
-
-/** @param {number[]} nodes */
-function nodeList(nodes) {
-  const ids = new Intl.ListFormat("en-GB").format(nodes.map(String));
-  return `${nodes.length > 1 ? "Nodes" : "Node"} ${ids}`;
 }
