@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"container/list"
 	"sync"
 	"time"
 )
@@ -21,10 +22,9 @@ const (
 // concurrent use.
 type Recent[Key comparable] struct {
 	mu      sync.Mutex
-	entries []*recentEntry[Key]
-	byKey   map[Key]*recentEntry[Key]
-	clients map[string]*recentClient
-	dropped time.Time // the latest Last of an entry that was replaced
+	byKey   map[Key]*list.Element
+	clients map[string]*list.List // of *Repeated[Key], the oldest first, and never empty
+	dropped time.Time             // the latest Last of an entry that was replaced
 }
 
 // Repeated is a failure with its repetitions.
@@ -35,89 +35,79 @@ type Repeated[Key comparable] struct {
 	First, Last time.Time
 }
 
-type recentEntry[Key comparable] struct {
-	Repeated[Key]
-	client *recentClient
-}
-
-type recentClient struct {
-	name    string
-	entries int
-}
-
 // Add records a failure of a client. The caller limits the sizes of the arguments, and passes the
 // same client with equal keys.
 func (r *Recent[Key]) Add(now time.Time, client string, key Key, message string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	e := r.byKey[key]
-	if e == nil {
-		e = r.insert(now, client, key)
+	element := r.byKey[key]
+	if element == nil {
+		element = r.insert(now, client, key)
 	}
+	r.clients[client].MoveToBack(element)
+	e := element.Value.(*Repeated[Key])
 	if e.Count == 0 || now.Sub(e.Last) > RecentAge {
 		e.Count, e.First = 0, now
 	}
 	e.Count, e.Last, e.Message = e.Count+1, now, message
 }
 
-func (r *Recent[Key]) insert(now time.Time, client string, key Key) *recentEntry[Key] {
+// insert looks at other clients only if the table is full. In audit mode, each produce request of a
+// client with many topics can get here.
+func (r *Recent[Key]) insert(now time.Time, client string, key Key) *list.Element {
 	if r.byKey == nil {
-		r.byKey, r.clients = make(map[Key]*recentEntry[Key]), make(map[string]*recentClient)
+		r.byKey, r.clients = make(map[Key]*list.Element), make(map[string]*list.List)
 	}
-	c := r.clients[client]
-	if c == nil {
-		c = &recentClient{name: client}
-		r.clients[client] = c
+	if own := r.clients[client]; own != nil && own.Len() == RecentPerClientMax {
+		r.dropOldest(client)
+	} else if len(r.byKey) == RecentMax {
+		r.dropOldest(r.victim(now))
 	}
-	c.entries++
-	var e *recentEntry[Key]
-	switch {
-	case c.entries > RecentPerClientMax:
-		e = r.evict(time.Time{})
-	case len(r.entries) == RecentMax:
-		e = r.evict(now.Add(-RecentAge))
-	default:
-		e = new(recentEntry[Key])
-		r.entries = append(r.entries, e)
+	if r.clients[client] == nil {
+		r.clients[client] = list.New()
 	}
-	*e = recentEntry[Key]{Repeated[Key]{Key: key}, c}
-	r.byKey[key] = e
-	return e
+	element := r.clients[client].PushBack(&Repeated[Key]{Key: key})
+	r.byKey[key] = element
+	return element
 }
 
-// evict frees an entry from before expiry, or else the oldest entry of the clients that have the
-// most, and returns it for reuse.
-func (r *Recent[Key]) evict(expiry time.Time) *recentEntry[Key] {
-	victim := r.entries[0]
-	for _, e := range r.entries {
-		if e.Last.Before(expiry) {
-			victim = e
-			break
+// victim returns a client with an expired entry, or else the one with the oldest entry among those
+// that have the most.
+func (r *Recent[Key]) victim(now time.Time) (victim string) {
+	expiry, oldest, most := now.Add(-RecentAge), now, 0
+	for client, entries := range r.clients {
+		last := entries.Front().Value.(*Repeated[Key]).Last
+		if last.Before(expiry) {
+			return client
 		}
-		if more := e.client.entries - victim.client.entries; more > 0 || more == 0 && e.Last.Before(victim.Last) {
-			victim = e
+		if entries.Len() > most || entries.Len() == most && last.Before(oldest) {
+			victim, oldest, most = client, last, entries.Len()
 		}
-	}
-	if victim.Last.After(r.dropped) {
-		r.dropped = victim.Last
-	}
-	delete(r.byKey, victim.Key)
-	victim.client.entries--
-	if victim.client.entries == 0 {
-		delete(r.clients, victim.client.name)
 	}
 	return victim
 }
 
+func (r *Recent[Key]) dropOldest(client string) {
+	entries := r.clients[client]
+	e := entries.Remove(entries.Front()).(*Repeated[Key])
+	if e.Last.After(r.dropped) {
+		r.dropped = e.Last
+	}
+	delete(r.byKey, e.Key)
+	if entries.Len() == 0 {
+		delete(r.clients, client)
+	}
+}
+
 // List returns the failures of the last RecentAge, in no particular order. truncated means that
 // some of them were replaced.
-func (r *Recent[Key]) List(now time.Time) (list []Repeated[Key], truncated bool) {
+func (r *Recent[Key]) List(now time.Time) (failures []Repeated[Key], truncated bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, e := range r.entries {
-		if now.Sub(e.Last) <= RecentAge {
-			list = append(list, e.Repeated)
+	for _, element := range r.byKey {
+		if e := element.Value.(*Repeated[Key]); now.Sub(e.Last) <= RecentAge {
+			failures = append(failures, *e)
 		}
 	}
-	return list, now.Sub(r.dropped) <= RecentAge
+	return failures, now.Sub(r.dropped) <= RecentAge
 }
