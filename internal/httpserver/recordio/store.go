@@ -67,8 +67,8 @@ type Store struct {
 func New(node int32, memoryBytes int64, shared *request.Decompressors, batching func(topic string) Batching, now func() time.Time) *Store {
 	s := &Store{node: node, batching: batching, now: now, keyHash: kgo.StickyKeyPartitioner(nil).ForTopic("")}
 	s.steps, s.cpus = turns.New[any](stepsMax), turns.New[any](int64(runtime.GOMAXPROCS(0)/2))
-	s.longLines = turns.New[any](memoryBytes / 5)
-	s.memory.setLimits(memoryBytes)
+	s.longLines = turns.New[any](memoryBytes / 9)
+	s.memory.setLimits(memoryBytes - memoryBytes/9)
 	s.memory.shared = cmp.Or(shared, request.NewDecompressors(memlimit.Plan{}))
 	return s
 }
