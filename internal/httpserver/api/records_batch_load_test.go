@@ -16,6 +16,10 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/localcluster"
 )
 
+// recordsInFlight is how many records the HTTP clients together have without a response. The Kafka
+// producer keeps its default of 50,000, so that no setting slows it down.
+const recordsInFlight = 10_000
+
 // feed sends the same kind of records to a topic with a Kafka producer and over HTTP. Each record
 // has its own key, and a JSON object as its value.
 type feed struct {
@@ -51,17 +55,15 @@ func (f *feed) produce(b *testing.B, client *kgo.Client, records int) {
 	}
 }
 
-// post sends JSON Lines to one node. Like the producer, it has up to 5 requests in flight. They
-// hold 10,000 records, where the producer buffers up to 50,000.
-func (f *feed) post(b *testing.B, client *http.Client, address string, records int) {
-	const inFlight, each = 5, 2000
+// post sends JSON Lines to one node, with each records in a request.
+func (f *feed) post(b *testing.B, client *http.Client, address string, records, each int) {
 	var callers sync.WaitGroup
 	var sent atomic.Int64
-	for range inFlight {
+	for range recordsInFlight / each {
 		callers.Go(func() {
 			var body []byte
 			var response bytes.Buffer
-			for sent.Add(each) <= int64(records) {
+			for sent.Add(int64(each)) <= int64(records) {
 				body = body[:0]
 				for range each {
 					n := f.next.Add(1)
@@ -85,43 +87,56 @@ func (f *feed) post(b *testing.B, client *http.Client, address string, records i
 	callers.Wait()
 }
 
-// The target is an http/kafka ratio of 0.5. The producer is franz-go with its defaults, which are
-// idempotence and acks=all, but without compression. The two take turns on three nodes that fsync,
-// and share the processors with them. Run it with -benchtime 10x.
+// The target is a ratio of 0.5 for each number of records in a request. The producer is franz-go with
+// its defaults, which include idempotence and acks=all, but without compression. It and the HTTP
+// clients take turns on three nodes that fsync, and share the processors with them. Run it with
+// -benchtime 8x.
 func BenchmarkBatchesAgainstKafkaProducer(b *testing.B) {
 	for _, size := range []struct{ bytes, records int }{{100, 100_000}, {1024, 20_000}} {
 		for _, keys := range []bool{false, true} {
 			b.Run(fmt.Sprintf("value=%d/keys=%v", size.bytes, keys), func(b *testing.B) {
-				check := func(err error) {
-					if err != nil {
-						b.Fatal(err)
-					}
-				}
-				c, err := localcluster.Start(b.Context(), localcluster.Config{Nodes: 3, HTTP: true, Dir: b.TempDir()})
-				check(err)
-				defer func() { check(c.Close()) }()
-				f := &feed{topic: "feed", value: payment(size.bytes), keys: keys}
-				check(c.CreateTopic(b.Context(), f.topic, 3, map[string]string{"dedup.by": map[bool]string{false: "none", true: "header"}[keys]}))
-				producer, err := kgo.NewClient(kgo.SeedBrokers(c.Addrs()...), kgo.ProducerBatchCompression(kgo.NoCompression()))
-				check(err)
-				defer producer.Close()
-				web := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 5}}
-				defer web.CloseIdleConnections()
-				f.produce(b, producer, 10_000) // these connect
-				f.post(b, web, c.HTTPAddrs()[0], 10_000)
-				var overKafka, overHTTP time.Duration
-				for b.Loop() {
-					start := time.Now()
-					f.produce(b, producer, size.records)
-					turn := time.Now()
-					f.post(b, web, c.HTTPAddrs()[0], size.records)
-					overKafka, overHTTP = overKafka+turn.Sub(start), overHTTP+time.Since(turn)
-				}
-				b.ReportMetric(0, "ns/op")
-				b.ReportMetric(float64(b.N*size.records)/overKafka.Seconds(), "kafka-records/s")
-				b.ReportMetric(float64(b.N*size.records)/overHTTP.Seconds(), "http-records/s")
-				b.ReportMetric(overKafka.Seconds()/overHTTP.Seconds(), "http/kafka")
+				compareFeeds(b, &feed{topic: "feed", value: payment(size.bytes), keys: keys}, size.records)
 			})
 		}
+	}
+}
+
+func compareFeeds(b *testing.B, f *feed, records int) {
+	check := func(err error) {
+		if err != nil {
+			b.Fatal(err)
+		}
+	}
+	c, err := localcluster.Start(b.Context(), localcluster.Config{Nodes: 3, HTTP: true, Dir: b.TempDir()})
+	check(err)
+	defer func() { check(c.Close()) }()
+	check(c.CreateTopic(b.Context(), f.topic, 3, map[string]string{"dedup.by": map[bool]string{false: "none", true: "header"}[f.keys]}))
+	producer, err := kgo.NewClient(kgo.SeedBrokers(c.Addrs()...), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	check(err)
+	defer producer.Close()
+	web := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: recordsInFlight}}
+	defer web.CloseIdleConnections()
+	// The records in a request, or 0 for the producer.
+	ways, took := []int{0, 100, 1000, 2000}, make(map[int]time.Duration)
+	round := func(number, records int) {
+		for i := range ways { // the order rotates, since each way leaves work to the next
+			each, start := ways[(number+i)%len(ways)], time.Now()
+			if each == 0 {
+				f.produce(b, producer, records)
+			} else {
+				f.post(b, web, c.HTTPAddrs()[0], records, each)
+			}
+			took[each] += time.Since(start)
+		}
+	}
+	round(0, recordsInFlight) // connects
+	clear(took)
+	for number := 0; b.Loop(); number++ {
+		round(number, records)
+	}
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(float64(b.N*records)/took[0].Seconds(), "kafka-records/s")
+	for _, each := range ways[1:] {
+		b.ReportMetric(took[0].Seconds()/took[each].Seconds(), fmt.Sprintf("http-%d/kafka", each))
 	}
 }
