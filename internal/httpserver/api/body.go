@@ -71,27 +71,30 @@ func (c *call) withBody(bytesMax int64, decode func(body []byte) error) error {
 	if err != nil {
 		return err
 	}
-	return c.withText(body, func(text []byte) error {
-		if err := recordjson.CheckText(text); err != nil {
-			return badRequest("invalid body: %v", err)
-		}
-		return decode(text)
-	})
-}
-
-// withText calls decode with body, or with its conversion from UTF-16, once there is memory for that.
-func (c *call) withText(body []byte, decode func(text []byte) error) error {
 	release, err := awaitTurn(c.ctx, c.api.decoding, c.caller, int64(decodingCopies*len(body)+itemBytes*countItems(body)))
 	if err != nil {
 		return err
 	}
 	defer release()
-	if !bytes.HasPrefix(body, []byte(`{"`)) { // Windows tools write a BOM or UTF-16
-		if body, err = textfile.Decode(body); err != nil {
-			return badRequest("invalid body: %v", err)
-		}
+	if body, err = toUTF8(body); err != nil {
+		return err
+	}
+	if err := recordjson.CheckText(body); err != nil {
+		return badRequest("invalid body: %v", err)
 	}
 	return decode(body)
+}
+
+// toUTF8 undoes the byte order mark or the UTF-16 that Windows tools write.
+func toUTF8(body []byte) ([]byte, error) {
+	if bytes.HasPrefix(body, []byte(`{"`)) {
+		return body, nil
+	}
+	text, err := textfile.Decode(body)
+	if err != nil {
+		return nil, badRequest("invalid body: %v", err)
+	}
+	return text, nil
 }
 
 // readBody returns the body, and reserves memory for that many copies of it until the call ends. A

@@ -20,8 +20,9 @@ const linesType = "application/x-ndjson"
 const (
 	// The limits of a batch. The one on headers is for all its records together.
 	batchBodyBytesMax, batchRecordsMax, batchHeadersMax = 8 << 20, 50_000, 250_000
-	// A batch holds its body twice as received and decoded, which counts as a body. It holds it twice
-	// more in Kafka batches and requests, and these many bytes for each record and header.
+	// A batch reserves batchCopies of its body twice. The first is for the body as received and as
+	// decoded. The second is for decoding, and then for Kafka batches and requests, and comes with
+	// these many bytes for each record and header.
 	batchCopies, batchRecordBytes, batchHeaderBytes = 2, 320, 96
 	// responseChunkBytes is how much of a batch's response is in memory. All of it can be far larger
 	// than the request.
@@ -64,14 +65,21 @@ func (c *call) readBatch() ([]recordio.Record, error) {
 		records = min(records, lines+1)
 	}
 	headers := min(countItems(body), batchHeadersMax)
-	if err := c.await(c.api.batches, int64(batchCopies*len(body)+batchRecordBytes*records+batchHeaderBytes*headers)); err != nil {
+	// A turn of the whole queue would let one stalled batch stop all others. The price is that the
+	// largest batch holds about a third more than it reserves. A batch takes no turn of api.decoding,
+	// where every single record would wait for it.
+	need := int64(batchCopies*len(body) + batchRecordBytes*records + batchHeaderBytes*headers)
+	if err := c.await(c.api.batches, min(need, c.api.batches.Share())); err != nil {
+		return nil, err
+	}
+	if body, err = toUTF8(body); err != nil {
 		return nil, err
 	}
 	d := batchDecoder{records: make([]recordio.Record, 0, records)}
 	if kind == jsonType {
-		err = c.withText(body, d.object)
+		err = d.object(body)
 	} else {
-		err = c.withText(body, d.lines)
+		err = d.lines(body)
 	}
 	return d.records, err
 }
@@ -80,7 +88,7 @@ func (c *call) readBatch() ([]recordio.Record, error) {
 type summary struct {
 	stored, duplicates, failed int
 	firstFailure               int
-	// unprotected means that sending the batch again would repeat a record that is stored.
+	// unprotected means that sending the batch again would repeat a record that is or may be stored.
 	unprotected bool
 	// These mean that some record has ErrOutcomeUnknown or ErrNotStored.
 	unknown, notStored bool
@@ -94,7 +102,9 @@ func summarize(results []recordio.Result) (s summary) {
 			if s.failed == 1 {
 				s.firstFailure = i
 			}
-			s.unknown = s.unknown || errors.Is(r.Err, recordio.ErrOutcomeUnknown)
+			if errors.Is(r.Err, recordio.ErrOutcomeUnknown) {
+				s.unknown, s.unprotected = true, s.unprotected || !r.Deduplicated
+			}
 			s.notStored = s.notStored || errors.Is(r.Err, recordio.ErrNotStored)
 		case r.Duplicate:
 			s.duplicates++
@@ -108,7 +118,7 @@ func summarize(results []recordio.Result) (s summary) {
 
 // status is 200 only without failures, because a script may check nothing else. Clients such as
 // curl --retry send the whole body again after a 5xx, so that is used only where it can help and
-// repeats no record that is known to be stored.
+// cannot store a record twice.
 func (s summary) status() int {
 	switch {
 	case s.failed == 0:

@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http/httptest"
+	"net/netip"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"unicode/utf16"
@@ -244,16 +246,19 @@ func TestResentRecordsWithoutARecordKeyReachTheSamePartition(t *testing.T) {
 
 // The first record is stored in a batch of its own, and then the client hangs up: either while the
 // next batch is in flight, or at the lookup after the leader has rejected that batch as too large.
-func TestStatusAllowsARetryOnlyIfThatRepeatsNoStoredRecord(t *testing.T) {
+func TestStatusAllowsARetryOnlyIfThatRepeatsNoRecord(t *testing.T) {
 	t.Parallel()
 	for i, x := range []struct {
-		key    string
+		keys   [2]string // of the first two records
 		lost   bool
 		status int
 		want   string
 	}{
-		{"a", true, 504, "0@0 OUTCOME_UNKNOWN NOT_STORED"}, {"", true, 422, "0@0 OUTCOME_UNKNOWN NOT_STORED"},
-		{"a", false, 503, "0@0 NOT_STORED NOT_STORED"}, {"", false, 422, "0@0 NOT_STORED NOT_STORED"},
+		{[2]string{"a", "b"}, true, 504, "0@0 OUTCOME_UNKNOWN NOT_STORED"},
+		{[2]string{"", "b"}, true, 422, "0@0 OUTCOME_UNKNOWN NOT_STORED"},
+		{[2]string{"a", ""}, true, 422, "0@0 OUTCOME_UNKNOWN NOT_STORED"},
+		{[2]string{"a", ""}, false, 503, "0@0 NOT_STORED NOT_STORED"},
+		{[2]string{"", "b"}, false, 422, "0@0 NOT_STORED NOT_STORED"},
 	} {
 		topic := fmt.Sprint("batch-status-", i)
 		shared(t).recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "max.message.bytes=1000")
@@ -273,9 +278,44 @@ func TestStatusAllowsARetryOnlyIfThatRepeatsNoStoredRecord(t *testing.T) {
 			c.batching.Store(&recordio.Batching{BytesMax: 1500, Unmixed: true})
 		}
 		large := strings.Repeat("x", 600)
-		status, b := c.callBatch(ctx, t, topic, line(0, x.key, large+large[:250]), line(0, "second", large), line(0, "c", large))
+		status, b := c.callBatch(ctx, t, topic, line(0, x.keys[0], large+large[:250]), line(0, x.keys[1], "second"+large), line(0, "c", large))
 		if hangUp(); status != x.status || b.String() != x.want {
-			t.Errorf("key %q: status %d and results %s, want %d and %s", x.key, status, b, x.status, x.want)
+			t.Errorf("keys %q: status %d and results %s, want %d and %s", x.keys, status, b, x.status, x.want)
 		}
+	}
+}
+
+// The braces and commas make the batch look like one with the most records and headers.
+func TestStalledLargestBatchLeavesMemoryToOtherCallers(t *testing.T) {
+	t.Parallel()
+	const topic = "batch-stalled"
+	shared(t).recordTopic(t, topic, [][]int32{{2}})
+	stalled, resumed := make(chan struct{}), make(chan struct{})
+	stall, resume := sync.OnceFunc(func() { close(stalled) }), sync.OnceFunc(func() { close(resumed) })
+	c := shared(t).withHook(t, func(_ string, key kmsg.Key, frame []byte) error {
+		if key == kmsg.Produce && bytes.Contains(frame, []byte("{{{{{{{{")) {
+			stall()
+			<-resumed
+		}
+		return nil
+	})
+	post := func(s *request.Session, value string) outcome {
+		return c.call(t.Context(), s, "POST", batchPath(topic), strings.NewReader(`{"records":[{"value":"`+value+`"}]}`), "")
+	}
+	var largest sync.WaitGroup
+	defer largest.Wait()
+	defer resume()
+	largest.Go(func() {
+		defer stall()
+		post(anonymous, strings.Repeat("{", 50_000)+strings.Repeat(",", 250_000))
+	})
+	<-stalled
+	if o := post(request.NewHTTPSession(anonymous.Principal, netip.IPv6Loopback()), "small"); o.status != 200 {
+		t.Errorf("the other caller got %+v", o)
+	}
+	resume()
+	largest.Wait()
+	if first := c.readPage(t, topic, "").values(); !strings.HasPrefix(first, "small {{") {
+		t.Errorf("the topic has %.20q, want the small batch before the stalled one", first)
 	}
 }

@@ -41,7 +41,7 @@ var (
 // Result is the outcome of producing one record.
 type Result struct {
 	// Err wraps an error of this package or else the *kerr.Error of a final rejection. If it is set,
-	// the other fields mean nothing.
+	// only Deduplicated has a meaning, and only with ErrOutcomeUnknown.
 	Err error
 	// Offset is negative if the partition no longer knows it. The next fields are as in Stored.
 	Offset              int64

@@ -193,11 +193,16 @@ func (s *sender) settle(p *part) (gravest error) {
 				continue
 			}
 		}
-		result.Deduplicated = !e.anywhere && len(s.records[e.index].dedupKey(s.known.keys)) > 0
+		result.Deduplicated = s.deduplicated(e)
 		s.results[e.index] = result
 	}
 	s.pending = s.pending[rest:]
 	return gravest
+}
+
+// deduplicated returns Result.Deduplicated.
+func (s *sender) deduplicated(e placement) bool {
+	return !e.anywhere && len(s.records[e.index].dedupKey(s.known.keys)) > 0
 }
 
 // isOwnFault reports whether a record's error says nothing about the other records.
@@ -234,7 +239,7 @@ func (s *sender) stop(err error) {
 	for _, e := range s.pending {
 		s.results[e.index].Err = others
 		if e.uncertain {
-			s.results[e.index].Err = unknown
+			s.results[e.index] = Result{Err: unknown, Deduplicated: s.deduplicated(e)}
 		}
 	}
 	s.pending = nil

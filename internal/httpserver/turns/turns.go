@@ -55,6 +55,9 @@ func (q *Queue[K]) Take(ctx context.Context, key K, amount int64) (release func(
 	}
 }
 
+// Share returns the largest turn that leaves as much to the other owners.
+func (q *Queue[K]) Share() int64 { return q.limit / 2 }
+
 // Contended reports whether any owner is waiting.
 func (q *Queue[K]) Contended() bool {
 	q.mu.Lock()
@@ -120,7 +123,7 @@ func (q *Queue[K]) grant() {
 }
 
 func (q *Queue[K]) withinShare(o *owner, amount int64) bool {
-	return o.held == 0 || o.held+amount <= q.limit/2 && (o.held < q.limit/16 || q.held+amount <= q.limit/4*3)
+	return o.held == 0 || o.held+amount <= q.Share() && (o.held < q.limit/16 || q.held+amount <= q.limit/4*3)
 }
 
 func without[T comparable](list []T, item T) []T {
