@@ -447,14 +447,14 @@ paths:
 
         A batch is not atomic. The status is 200 only if every record is stored or a duplicate.
         Otherwise the error is BATCH_INCOMPLETE, and `results` says what became of each record. With
-        503 and 504, sending the whole body again can help, and repeats no record that is known to
-        be stored. With 422, send only the failed records again. An error of the API without
-        `results` means that nothing was stored.
+        503 and 504, sending the whole body again can help, and stores no record twice. With 422,
+        send only the failed records again; one with OUTCOME_UNKNOWN and no idempotency key may then
+        be stored twice. An error of the API without `results` means that nothing was stored.
 
         The records of one partition are stored in request order. A record that is rejected for its
-        own content does not affect the others. After NOT_STORED or OUTCOME_UNKNOWN, no later record
-        of that partition is stored, unless the failed record is a duplicate. Records with neither
-        a key nor an idempotency key all go to one partition.
+        own content does not affect records with other idempotency keys. After NOT_STORED or
+        OUTCOME_UNKNOWN, no later record of that partition is stored, unless the failed record is a
+        duplicate. Records without a partition, a key and an idempotency key all go to one partition.
       requestBody:
         required: true
         content:
