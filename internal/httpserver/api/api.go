@@ -96,13 +96,14 @@ type API struct {
 
 // New returns an API. It starts nothing. The caller must call Close.
 func New(cfg Config) *API {
-	eighth := cmp.Or(cfg.MemoryBytes, MemoryBytesDefault) / 8
+	// The records get nine sixteenths of the memory, and the five queues of bytes the other seven.
+	part := cmp.Or(cfg.MemoryBytes, MemoryBytesDefault) / 16
 	a := &API{
 		cfg: cfg, clients: newPool(cfg), produce: &producePools{cfg: cfg, byNode: make(map[int32]*pool)},
-		records: recordio.New(cfg.NodeID, 5*eighth, cfg.Decompressors, cfg.Node.Batching, cfg.Now), downloads: turns.New[Owner](downloadsMax),
-		largeRecords: turns.New[Owner](eighth),
-		smallBodies:  turns.New[Owner](eighth / 2), largeBodies: turns.New[Owner](eighth),
-		batches: turns.New[Owner](eighth), decoding: turns.New[Owner](eighth / 2),
+		records: recordio.New(cfg.NodeID, 9*part, cfg.Decompressors, cfg.Node.Batching, cfg.Now), downloads: turns.New[Owner](downloadsMax),
+		largeRecords: turns.New[Owner](part),
+		smallBodies:  turns.New[Owner](part), largeBodies: turns.New[Owner](2 * part),
+		batches: turns.New[Owner](2 * part), decoding: turns.New[Owner](part),
 	}
 	a.mux = sync.OnceValue(a.newMux)
 	a.running, a.stop = context.WithCancel(context.Background())
