@@ -79,7 +79,7 @@ paths:
         `warnings`.
       parameters:
         - $ref: "#/components/parameters/principal"
-        - {name: probes, in: query, description: Include the denials that have `probe`., schema: {type: boolean, default: false}}
+        - {name: probes, in: query, description: Include the denials that have `probe`. `principal` implies it., schema: {type: boolean, default: false}}
         - $ref: "#/components/parameters/offset"
         - $ref: "#/components/parameters/limit"
       responses:
@@ -832,7 +832,7 @@ components:
         name: {type: string, description: "The resource's name, or a producer ID."}
         inexact: {type: boolean, description: "Whether the name or the principal was too long or not UTF-8, and is shown changed."}
         audit_only: {type: boolean, description: "Whether the attempt was allowed, because the ACL mode was `audit`."}
-        probe: {type: boolean, description: "Whether the request is of a kind that the console and the commands send for optional details."}
+        probe: {type: boolean, description: "Whether the request is of a kind that the console and the commands send on their own."}
         count: {type: integer, format: int64}
         first_ms: {type: integer, format: int64, description: Unix milliseconds.}
         last_ms: {type: integer, format: int64, description: Unix milliseconds.}
