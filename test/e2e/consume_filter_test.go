@@ -85,6 +85,8 @@ func TestConsumeDecodesWithASchemaRegistry(t *testing.T) {
 		{"--key k -f %k=%s", result{0, `"k"=` + shown, ""}},
 		{"--field customer.id=7 -f %o", result{exitFailure, "012", "skipped 1 record that could not be examined"}},
 		{"-o 4", result{exitFailure, string(unknown) + "\n", "printed 1 record that could not be decoded"}},
+		{"--schema-registry-password-file absent", result{2, "", "--schema-registry-password-file: "}},
+		{"--schema-registry-ca absent", result{2, "", "--schema-registry-ca: "}},
 		{"--field customer.id=7 --schema-registry=", result{0, "", "pass --schema-registry"}},
 	} {
 		if got := consume(c.flags); got.code != c.want.code || got.stdout != c.want.stdout || !strings.Contains(got.stderr, c.want.stderr) {

@@ -8,11 +8,15 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/kafka/keystore"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/security/certfile"
 )
+
+// SchemaRegistryFlag is the flag of the registry's URL, which may have a password.
+const SchemaRegistryFlag = "schema-registry"
 
 // SchemaRegistry holds the flags that name a schema registry.
 type SchemaRegistry struct {
@@ -21,15 +25,15 @@ type SchemaRegistry struct {
 
 // AddFlags adds --schema-registry, --schema-registry-password-file and --schema-registry-ca.
 func (r *SchemaRegistry) AddFlags(flags *pflag.FlagSet) {
-	flags.StringVar(&r.URL, "schema-registry", "", "`URL` of a schema registry, http[s]://[USER[:PASSWORD]@]HOST[:PORT], to decode Avro, Protobuf and JSON Schema records")
+	flags.StringVar(&r.URL, SchemaRegistryFlag, "", "`URL` of a schema registry, http[s]://[USER[:PASSWORD]@]HOST[:PORT], to decode Avro, Protobuf and JSON Schema records")
 	flags.StringVar(&r.PasswordFile, "schema-registry-password-file", "", "`FILE` with the password of the user in --schema-registry, which keeps it out of the process list")
 	flags.StringVar(&r.CAFile, "schema-registry-ca", "", "`FILE` with the CAs that verify --schema-registry, in PEM (default: the system's)")
 }
 
 // Open reads the files and returns a decoder, or nil without a URL. It does not contact the
 // registry. In an error, source names where a flag's value was set.
-func (r SchemaRegistry) Open(source func(flag string) string) (d *schemaregistry.Decoder, err error) {
-	cfg := schemaregistry.Config{URL: r.URL}
+func (r SchemaRegistry) Open(memory memlimit.Plan, source func(flag string) string) (d *schemaregistry.Decoder, err error) {
+	cfg := schemaregistry.Config{URL: r.URL, Memory: memory}
 	switch {
 	case r == SchemaRegistry{}:
 		return nil, nil
@@ -47,7 +51,7 @@ func (r SchemaRegistry) Open(source func(flag string) string) (d *schemaregistry
 		}
 	}
 	if d, err = schemaregistry.New(cfg); err != nil {
-		return nil, fmt.Errorf("%s: %w", source("schema-registry"), err)
+		return nil, fmt.Errorf("%s: %w", source(SchemaRegistryFlag), err)
 	}
 	return d, nil
 }

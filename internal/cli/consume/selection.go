@@ -2,11 +2,11 @@ package consume
 
 import (
 	"errors"
-	"fmt"
 	"os"
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/recordfilter"
@@ -22,8 +22,8 @@ type selection struct {
 	lacksDecoder bool
 }
 
-// selectionFlags adds the filters and --schema-registry. The returned function sets to after the
-// flags are parsed.
+// selectionFlags adds the flags of the filters and the schema registry. The returned function sets
+// to after they are parsed.
 func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 	var spec recordfilter.Spec
 	flags := cmd.Flags()
@@ -31,8 +31,8 @@ func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 	flags.StringArrayVar(&spec.Headers, "header", nil, "print only records with the header `NAME[=VALUE]`; may be repeated")
 	flags.StringVar(&spec.Text, "text", "", "print only records that contain `TEXT`")
 	flags.StringArrayVar(&spec.Fields, "field", nil, "print only records whose JSON value has `PATH=VALUE`; may be repeated")
-	// This is a list, because the usual warning about a repeated flag would quote the password.
-	urls := flags.StringArray("schema-registry", nil, "decode keys and values with the schema registry at `URL`, http[s]://[USER:PASSWORD@]HOST[:PORT]")
+	var registry cmdutil.SchemaRegistry
+	registry.AddFlags(flags)
 	return func() (err error) {
 		if flags.Changed("key") {
 			spec.Key = key
@@ -40,19 +40,19 @@ func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 		if flags.Changed("text") && spec.Text == "" {
 			return errors.New("--text: a text is required")
 		}
-		source, url := config.ConsumeSchemaRegistryEnv, os.Getenv(config.ConsumeSchemaRegistryEnv)
-		if len(*urls) > 0 {
-			source, url = "--schema-registry", (*urls)[len(*urls)-1]
+		if !flags.Changed(cmdutil.SchemaRegistryFlag) {
+			registry.URL = os.Getenv(config.ConsumeSchemaRegistryEnv)
 		}
-		if len(*urls) > 1 {
-			cmdutil.PrintWarnings(cmd, []string{"--schema-registry is given more than once: using the last"})
-		}
-		if url != "" {
-			if to.decoder, err = schemaregistry.New(schemaregistry.Config{URL: url, Now: cmdutil.EnvOf(cmd).Now}); err != nil {
-				return fmt.Errorf("%s: %w", source, err)
+		to.decoder, err = registry.Open(memlimit.Plan{}, func(flag string) string {
+			if !flags.Changed(flag) {
+				return config.ConsumeSchemaRegistryEnv
 			}
+			return "--" + flag
+		})
+		if err != nil {
+			return err
 		}
-		to.lacksDecoder = url == "" && (spec.Text != "" || len(spec.Fields) > 0)
+		to.lacksDecoder = to.decoder == nil && (spec.Text != "" || len(spec.Fields) > 0)
 		if !spec.Empty() {
 			to.filter, err = recordfilter.New(spec, to.decoder)
 		}

@@ -71,7 +71,7 @@ func DevCommand(version string) *cobra.Command {
 			if err := log.validate(source); err != nil {
 				return err
 			}
-			if cfg.Schemas, err = registry.Open(source); err != nil {
+			if cfg.Schemas, err = registry.Open(processMemory(), source); err != nil {
 				return err
 			}
 			defer cfg.Schemas.Close()

@@ -30,12 +30,14 @@ func fileShares() (broker.FileShares, error) {
 
 // memoryPlan returns the plan for the memory limit of the process's cgroup.
 func memoryPlan(logger *slog.Logger) memlimit.Plan {
-	limit := cgroup.MemoryLimit(os.DirFS("/"))
-	if limit > 0 {
-		logger.Info("sizing memory budgets by the cgroup limit", "limit_bytes", limit)
+	plan := processMemory()
+	if plan.Limit > 0 {
+		logger.Info("sizing memory budgets by the cgroup limit", "limit_bytes", plan.Limit)
 	}
-	return memlimit.Plan{Limit: limit}
+	return plan
 }
+
+func processMemory() memlimit.Plan { return memlimit.Plan{Limit: cgroup.MemoryLimit(os.DirFS("/"))} }
 
 // warnIfConnectionsCapped warns if the open file limit lowers a non-default max.connections.
 func warnIfConnectionsCapped(configured, limit int, logger *slog.Logger) {

@@ -236,7 +236,7 @@ func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
 	if err := o.applyProtection(cfg); err != nil {
 		return err
 	}
-	if o.protection.console.Schemas, err = o.registry.Open(cfg.Source); err != nil {
+	if o.protection.console.Schemas, err = o.registry.Open(processMemory(), cfg.Source); err != nil {
 		return err
 	}
 	if err := o.log.validate(cfg.Source); err != nil {

@@ -16,8 +16,8 @@ type avroReader struct {
 	data []byte // the unread part
 }
 
-func (t *avroType) decode(payload []byte) ([]byte, error) {
-	r := avroReader{writer: newWriter(payload), data: payload}
+func (t *avroType) decode(payload []byte, l *limits) ([]byte, error) {
+	r := avroReader{writer: newWriter(payload, l), data: payload}
 	if t.kind == "bytes" && t.logical == "" {
 		r.bytes(payload) // Confluent's serializers omit the length if the whole schema is bytes
 		return r.result()

@@ -11,7 +11,6 @@ import (
 
 const (
 	cacheEntriesMax = 4096
-	cacheBytesMax   = 64 << 20 // of estimated memory
 	lookupsMax      = 64
 
 	// refreshInterval is the age at which a schema in use is fetched again, in the background. An ID
@@ -25,8 +24,10 @@ const (
 
 var (
 	errBusy = fmt.Errorf("%w: too many lookups are in flight", ErrUnavailable)
-	// errThrottled does not wrap ErrUnavailable: its cause is the data, and callers should go on.
-	errThrottled = errors.New("the schema was not looked up, because many schema IDs in a row were unknown or unusable")
+	// errThrottled makes callers wait, so that they do not pass a valid record.
+	errThrottled = fmt.Errorf("%w: lookups are slowed down, because many have failed", ErrUnavailable)
+	// errNotLookedUp lets callers go on, or a topic with longs as keys would be read at 5 records a second.
+	errNotLookedUp = errors.New("the data seems to be in another format, and its schema ID was not looked up because many others were unknown")
 )
 
 // entry is the result of an ID's last lookup.
@@ -71,11 +72,12 @@ func (b *failureBudget) charge(now time.Time, took time.Duration) {
 
 // cache keeps the most recently used schemas and failures, and decides when to ask the registry.
 type cache struct {
-	load    func(context.Context, int32) (*schema, error)
-	now     func() time.Time
-	running context.Context // ends at close
-	stop    context.CancelFunc
-	loading sync.WaitGroup
+	load     func(context.Context, int32) (*schema, error)
+	bytesMax int
+	now      func() time.Time
+	running  context.Context // ends at close
+	stop     context.CancelFunc
+	loading  sync.WaitGroup
 
 	mu          sync.Mutex
 	entries     map[int32]*list.Element
@@ -86,15 +88,14 @@ type cache struct {
 	outage  error // of the last lookup, or nil
 	probeAt time.Time
 
-	// Binary data that begins with a zero byte yields endless IDs, which exhaust the first budget. A
-	// real ID differs from most of them in that it recurs, so an ID that is still in refused may use
-	// the second budget.
-	budget, recurringBudget failureBudget
-	refused                 [251]int32
+	// Binary data that begins with a zero byte yields endless IDs, which exhaust the first budget.
+	// The second is for IDs that are likely to be real, or that recur while they are still in refused.
+	budget, reserve failureBudget
+	refused         [251]int32
 }
 
-func newCache(load func(context.Context, int32) (*schema, error), now func() time.Time) *cache {
-	c := &cache{load: load, now: now, entries: make(map[int32]*list.Element), lookups: make(map[int32]*lookup)}
+func newCache(load func(context.Context, int32) (*schema, error), bytesMax int, now func() time.Time) *cache {
+	c := &cache{load: load, bytesMax: bytesMax, now: now, entries: make(map[int32]*list.Element), lookups: make(map[int32]*lookup)}
 	c.running, c.stop = context.WithCancel(context.Background())
 	return c
 }
@@ -106,8 +107,9 @@ func (c *cache) close() {
 	c.loading.Wait()
 }
 
-func (c *cache) get(ctx context.Context, id int32) (*schema, error) {
-	s, l, err := c.find(id)
+// get returns the schema of id. likely is the result of likelyFramed.
+func (c *cache) get(ctx context.Context, id int32, likely bool) (*schema, error) {
+	s, l, err := c.find(id, likely)
 	if l == nil {
 		return s, err
 	}
@@ -120,7 +122,7 @@ func (c *cache) get(ctx context.Context, id int32) (*schema, error) {
 }
 
 // find returns a schema, a lookup to wait for, or an error.
-func (c *cache) find(id int32) (*schema, *lookup, error) {
+func (c *cache) find(id int32, likely bool) (*schema, *lookup, error) {
 	now := c.now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -130,20 +132,20 @@ func (c *cache) find(id int32) (*schema, *lookup, error) {
 		case now.Before(e.expires):
 			return e.schema, nil, e.err
 		case e.schema != nil:
-			_, _ = c.start(id, now) // if refused, a later call refreshes the schema
+			_, _ = c.start(id, likely, now) // if refused, a later call refreshes the schema
 			return e.schema, nil, nil
 		}
 	}
-	l, err := c.start(id, now)
+	l, err := c.start(id, likely, now)
 	return nil, l, err
 }
 
 // start returns the lookup of id, which it starts if necessary. The cache must be locked.
-func (c *cache) start(id int32, now time.Time) (*lookup, error) {
+func (c *cache) start(id int32, likely bool, now time.Time) (*lookup, error) {
 	if l := c.lookups[id]; l != nil {
 		return l, nil
 	}
-	budget := &c.budget
+	budget, refused := &c.budget, &c.refused[int(id)%len(c.refused)]
 	switch {
 	case c.running.Err() != nil:
 		return nil, outageError{"the decoder is closed"}
@@ -151,13 +153,14 @@ func (c *cache) start(id int32, now time.Time) (*lookup, error) {
 		return nil, c.outage
 	case len(c.lookups) == lookupsMax:
 		return nil, errBusy
-	case !budget.allows(now):
-		budget = &c.recurringBudget
-		slot := &c.refused[int(id)%len(c.refused)]
-		if *slot != id || !budget.allows(now) {
-			*slot = id
-			return nil, errThrottled
-		}
+	case budget.allows(now):
+	case c.reserve.allows(now) && (likely || *refused == id):
+		budget = &c.reserve
+	case likely:
+		return nil, errThrottled
+	default:
+		*refused = id
+		return nil, errNotLookedUp
 	}
 	l := &lookup{released: make(chan struct{})}
 	c.lookups[id] = l
@@ -203,7 +206,7 @@ func (c *cache) finish(id int32, s *schema, err error, budget *failureBudget, st
 	if e.schema != nil {
 		c.memoryBytes += e.schema.memoryBytes
 	}
-	for len(c.entries) > cacheEntriesMax || c.memoryBytes > cacheBytesMax {
+	for len(c.entries) > cacheEntriesMax || c.memoryBytes > c.bytesMax {
 		c.remove(c.byUse.Back())
 	}
 	l.release(e.schema, e.err)

@@ -90,7 +90,6 @@ func TestSlowReferencesDoNotStopOtherSchemas(t *testing.T) {
 			t.Errorf("got the error %v after %v, want ErrUnavailable", err, time.Since(start))
 		}
 		registry.Intercept(nil)
-		d.Decode(t.Context(), payment.JSON()) // shows that the ID recurs
 		checkDecode(t, "another schema", d, payment.JSON(), payment.Decoded())
 	})
 }
@@ -131,7 +130,7 @@ func TestSchemaIsRefreshedButSurvivesAServerError(t *testing.T) {
 	})
 }
 
-// A search reads 1,000 values with new IDs each second, and now and then a real record.
+// A search reads 1,000 longs with new IDs each second, and now and then a real record.
 func TestEndlessIDsNeitherFloodTheRegistryNorHideARealOne(t *testing.T) {
 	for _, latency := range []time.Duration{time.Millisecond, time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -140,7 +139,7 @@ func TestEndlessIDsNeitherFloodTheRegistryNorHideARealOne(t *testing.T) {
 			const seconds = 30
 			start, found := time.Now(), 0
 			for id := range int32(1000 * seconds) {
-				if _, err := d.Decode(t.Context(), fakeregistry.Frame(1000+id, nil)); err == nil || errors.Is(err, ErrUnavailable) {
+				if _, err := d.Decode(t.Context(), fakeregistry.Frame(1000+id, []byte("abc"))); err == nil || errors.Is(err, ErrUnavailable) {
 					t.Fatalf("got the error %v, want one that lets a search go on", err)
 				}
 				if id%100 == 99 {
@@ -150,11 +149,26 @@ func TestEndlessIDsNeitherFloodTheRegistryNorHideARealOne(t *testing.T) {
 					time.Sleep(100 * time.Millisecond)
 				}
 			}
-			if waited := time.Since(start) - seconds*time.Second; waited > seconds*time.Second/4 || registry.Requests() > 55+5*seconds || found < 10*seconds-5 {
+			if waited := time.Since(start) - seconds*time.Second; waited > seconds*time.Second/4 || registry.Requests() > 55+5*seconds || found != 10*seconds {
 				t.Errorf("latency %v: waited %v for %d requests, and decoded %d real records", latency, waited, registry.Requests(), found)
 			}
 		})
 	}
+}
+
+// Callers pass a record for good unless its error wraps ErrUnavailable.
+func TestFailedLookupsOnlyDelayAValidRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, registry := newDecoder(t)
+		for id := range int32(1000) {
+			d.Decode(t.Context(), fakeregistry.Frame(1000+id/2, nil))
+		}
+		if _, err := d.Decode(t.Context(), payment.Avro()); !errors.Is(err, ErrUnavailable) {
+			t.Errorf("got the error %v after %d requests, want ErrUnavailable", err, registry.Requests())
+		}
+		time.Sleep(time.Second)
+		checkDecode(t, "a second later", d, payment.Avro(), payment.Decoded())
+	})
 }
 
 func TestLookupsInFlightAreLimited(t *testing.T) {
@@ -180,10 +194,10 @@ func TestCacheEvictsTheLeastRecentlyUsed(t *testing.T) {
 		c := newCache(func(context.Context, int32) (*schema, error) {
 			loads++
 			return &schema{memoryBytes: memoryBytes}, nil
-		}, func() time.Time { return time.Time{} })
+		}, cacheBytesMax, func() time.Time { return time.Time{} })
 		for id := range int32(want + 10) {
-			c.get(t.Context(), 1+id)
-			c.get(t.Context(), 1)
+			c.get(t.Context(), 1+id, true)
+			c.get(t.Context(), 1, true)
 		}
 		if c.close(); len(c.entries) != want || loads != want+10 {
 			t.Errorf("schemas of %d bytes: %d entries after %d loads, want %d after %d", memoryBytes, len(c.entries), loads, want, want+10)

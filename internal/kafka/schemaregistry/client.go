@@ -15,11 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/secret"
 )
 
-const (
-	requestTimeout = 3 * time.Second
-	// responseBytesMax leaves room for the escapes in a schema of schemaBytesMax.
-	responseBytesMax = 2 * schemaBytesMax
-)
+const requestTimeout = 3 * time.Second
 
 // outageError is a failure that a request for any other schema would have too.
 type outageError struct{ reason string }
@@ -47,6 +43,7 @@ type client struct {
 	base     string // without credentials
 	user     string
 	password secret.Value
+	limits   *limits
 }
 
 // newClient validates the URL. Its errors quote no part of it, since a malformed URL can have its
@@ -63,7 +60,7 @@ func newClient(cfg Config) (*client, error) {
 	case cfg.RootCAs != nil && u.Scheme != "https":
 		return nil, errors.New("a CA file needs an https URL")
 	}
-	c := &client{user: u.User.Username(), password: cfg.Password}
+	c := &client{user: u.User.Username(), password: cfg.Password, limits: limitsFor(cfg.Memory)}
 	switch password, inURL := u.User.Password(); {
 	case !cfg.Password.IsEmpty() && (inURL || c.user == ""):
 		return nil, errors.New("a password file needs a URL with a user and no password, such as https://USER@HOST")
@@ -114,9 +111,12 @@ func (c *client) get(ctx context.Context, path string) (document, error) {
 		return document{}, outage(err)
 	}
 	defer response.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(response.Body, responseBytesMax+1))
+	body, err := io.ReadAll(io.LimitReader(response.Body, int64(c.limits.responseBytes())+1))
 	if err != nil {
 		return document{}, outage(err)
+	}
+	if len(body) > c.limits.responseBytes() {
+		return document{}, c.limits.schemaTooLarge()
 	}
 	return parseResponse(response.StatusCode, body)
 }
@@ -128,9 +128,7 @@ func parseResponse(status int, body []byte) (document, error) {
 	}
 	// Each reference takes far more memory than its shortest form, so count them first.
 	var counted struct{ References []struct{} }
-	if len(body) > responseBytesMax {
-		return document{}, errSchemaTooLarge
-	} else if json.Unmarshal(body, &counted) != nil {
+	if json.Unmarshal(body, &counted) != nil {
 		body = nil
 	} else if len(counted.References) > referencesMax {
 		return document{}, errTooManyReferences

@@ -80,7 +80,7 @@ func TestUnusableResponses(t *testing.T) {
 		{404, `{"error_code":40403}`, "schema 1: not found", false},
 		{403, "", "403 Forbidden", true},
 		{503, "", "503", true},
-		{200, strings.Repeat(" ", responseBytesMax+1), "above the limit", false},
+		{200, strings.Repeat(" ", 2*schemaBytesMax+1), "above the limit", false},
 	} {
 		d, registry := newDecoder(t)
 		registry.Intercept(func(w http.ResponseWriter, _ *http.Request) {

@@ -8,9 +8,11 @@
 //
 //  1. Only the configured URL is asked. No redirect is followed, and no schema opens a file.
 //  2. No error contains the credentials.
-//  3. The time, memory and stack that a schema or a record takes are limited.
+//  3. The time, memory and stack that a schema or a record takes are limited, and the memory limits
+//     follow that of the process.
 //  4. An ID has at most one lookup in flight, and no caller's cancellation ends it.
-//  5. Failed lookups are rate-limited, so data that only resembles the wire format is cheap.
+//  5. Failed lookups are rate-limited, so data that only resembles the wire format is cheap. For
+//     data that is likely to be in that format, the limit only causes a delay; see likelyFramed.
 //  6. There is no goroutine or connection before the first lookup.
 package schemaregistry
 
@@ -23,6 +25,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/secret"
 )
 
@@ -33,7 +36,13 @@ const (
 	FormatJSON     = "json"
 )
 
-const headerBytes = 5
+const (
+	headerBytes = 5
+	// At most largeDecodesMax payloads above smallPayloadBytesMax are decoded at once. A smaller one
+	// yields at most 512 KiB.
+	largeDecodesMax      = 4
+	smallPayloadBytesMax = 1 << 10
+)
 
 var (
 	// ErrUnavailable means that the registry could not be asked. A later call may succeed.
@@ -52,6 +61,8 @@ type Config struct {
 	Password secret.Value
 	// RootCAs verify an https registry, or are nil for the system's.
 	RootCAs *x509.CertPool
+	// Memory lowers the limits on schemas and decoded data if the process has less than 2 GiB.
+	Memory memlimit.Plan
 	// Transport replaces the network, and RootCAs with it.
 	Transport http.RoundTripper
 	// Now replaces the system's clock.
@@ -72,6 +83,8 @@ type Decoded struct {
 type Decoder struct {
 	client *client
 	cache  *cache
+	limits *limits
+	large  chan struct{} // has an element for each large payload that is being decoded
 }
 
 // New returns a Decoder, or an error if the URL is invalid. It does not contact the registry.
@@ -83,7 +96,10 @@ func New(cfg Config) (*Decoder, error) {
 	if cfg.Now == nil {
 		cfg.Now = time.Now //nolint:forbidigo // the constructor's default
 	}
-	return &Decoder{client: c, cache: newCache(newLoader(c).load, cfg.Now)}, nil
+	return &Decoder{
+		client: c, cache: newCache(newLoader(c).load, c.limits.cacheBytes, cfg.Now),
+		limits: c.limits, large: make(chan struct{}, largeDecodesMax),
+	}, nil
 }
 
 // Close ends the lookups in flight and closes the connections. It is optional in a process that is
@@ -105,6 +121,11 @@ func SchemaID(data []byte) (id int32, ok bool) {
 	return id, id > 0
 }
 
+// likelyFramed reports whether data with a schema ID is more likely to be in the wire format than to
+// resemble it. Registries count from 1, or from 100,001. Look-alikes are mostly big-endian longs,
+// and random bytes, which yield a large ID.
+func likelyFramed(id int32, data []byte) bool { return id < 1<<20 && len(data) != 8 }
+
 // Decode decodes a key or a value. It returns nil, nil if d is nil or data is not in the wire format.
 //
 // An error is that of ctx, wraps ErrUnavailable or ErrUnknownSchema, or says why the data cannot be
@@ -114,11 +135,15 @@ func (d *Decoder) Decode(ctx context.Context, data []byte) (*Decoded, error) {
 	if d == nil || !ok {
 		return nil, nil
 	}
-	s, err := d.cache.get(ctx, id)
+	s, err := d.cache.get(ctx, id, likelyFramed(id, data))
 	if err != nil {
 		return nil, err
 	}
-	text, err := s.decode(data[headerBytes:])
+	if len(data) > headerBytes+smallPayloadBytesMax {
+		d.large <- struct{}{} // the holders wait for nothing
+		defer func() { <-d.large }()
+	}
+	text, err := s.decode(data[headerBytes:], d.limits)
 	if err != nil {
 		return nil, fmt.Errorf("cannot decode with %s schema %d: %w", s.format, id, err)
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/testutil/fakeregistry"
 )
 
@@ -107,6 +108,7 @@ func TestHostileReferences(t *testing.T) {
 	for i := range 2 * referencesMax {
 		registry.Register(fmt.Sprint("chain", i), refer(fmt.Sprint("chain", i+1)))
 	}
+	registry.Register("padded", refer("missing", strings.Repeat("x", schemaBytesMax/3)))
 	var all []string // each refers to all before it, which gives 2^40 paths
 	for i := range 40 {
 		registry.Register(fmt.Sprint("diamond", i), refer(all...))
@@ -121,6 +123,7 @@ func TestHostileReferences(t *testing.T) {
 		{refer(".."), "error: invalid subject"},
 		{refer("../../config?x=#/%"), "null"},
 		{refer("half", "other half"), "error: above the limit"},
+		{refer("padded", strings.Repeat("x", schemaBytesMax/3)), "error: above the limit"},
 		{refer("chain0"), "error: more than 100 references"},
 		{refer(make([]string, 5000)...), "error: more than 100 references"},
 		{refer(all...), "null"},
@@ -135,6 +138,30 @@ func TestHostileReferences(t *testing.T) {
 	}
 }
 
+// Each record decodes without a memory limit, and would take too much of 256 MiB.
+func TestLimitsFollowTheMemoryLimit(t *testing.T) {
+	registry := fakeregistry.New()
+	var fields strings.Builder
+	for i := range protoElementsMax / 15 {
+		fmt.Fprintf(&fields, "int32 f%d = %d;", i, i+1)
+	}
+	for _, c := range []struct{ schemaType, schema, payload, want string }{
+		{"", `"null"` + strings.Repeat(" ", schemaBytesMax/8), "", "limit of 131072 bytes"},
+		{"", `{"type":"array","items":{"type":"enum","name":"E","symbols":["` + strings.Repeat("a", 200) + `"]}}`, longs(11000) + strings.Repeat("\x00", 11001), "limit of 2097152 bytes"},
+		{"PROTOBUF", proto3(fields.String()), first, "more than 6250 brackets"},
+		{"PROTOBUF", proto3("int32 a = 1;"), first + strings.Repeat(varint(1, 1), protobufFieldsMax/8+1), "more than 65536 fields"},
+	} {
+		data := fakeregistry.Frame(registry.Register("s", fakeregistry.Schema{Type: c.schemaType, Text: c.schema}), []byte(c.payload))
+		for _, limit := range []int64{0, 256 << 20} {
+			d, _ := New(Config{URL: "http://registry.invalid", Transport: registry, Memory: memlimit.Plan{Limit: limit}})
+			_, err := d.Decode(t.Context(), data)
+			if d.Close(); (err == nil) != (limit == 0) || err != nil && !strings.Contains(err.Error(), c.want) {
+				t.Errorf("with a memory limit of %d: got the error %v, want %q only with a limit", limit, err, c.want)
+			}
+		}
+	}
+}
+
 // FuzzDecode checks that any schema and payload give an error or valid JSON within the limit.
 func FuzzDecode(f *testing.F) {
 	for isAvro, examples := range map[bool][]example{true: avroExamples(), false: protobufExamples()} {
@@ -143,15 +170,15 @@ func FuzzDecode(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, isAvro bool, text string, payload []byte) {
-		parser := parseProtobuf // without parse, which would hide a panic
-		if isAvro {
-			parser = parseAvro
+		parser := parseAvro // without parse, which would hide a panic
+		if !isAvro {
+			parser = func(sources []source) (*schema, error) { return parseProtobuf(sources, protoElementsMax) }
 		}
 		s, err := parser([]source{{text: text}})
 		if err != nil {
 			return
 		}
-		if got, err := s.decode(payload); err == nil && (!json.Valid(got) || !utf8.Valid(got) || len(got) > JSONBytesMax) {
+		if got, err := s.decode(payload, limitsFor(memlimit.Plan{})); err == nil && (!json.Valid(got) || !utf8.Valid(got) || len(got) > JSONBytesMax) {
 			t.Errorf("invalid result %.200q", got)
 		}
 	})

@@ -15,9 +15,7 @@ import (
 )
 
 const (
-	// JSONBytesMax limits Decoded.JSON.
-	JSONBytesMax = 16 << 20
-	// A payload may also yield no more than expansionBytes plus expansionMax times its own size. This
+	// A payload may yield no more than expansionBytes plus expansionMax times its own size. This
 	// keeps a search through tiny hostile records from costing JSONBytesMax for each.
 	expansionBytes = 256 << 10
 	expansionMax   = 256
@@ -34,10 +32,10 @@ var (
 )
 
 // decodeJSON decodes the payload of a JSON Schema. It does not validate it against the schema.
-func decodeJSON(payload []byte) ([]byte, error) {
+func decodeJSON(payload []byte, l *limits) ([]byte, error) {
 	switch depth, _ := measure(payload); {
-	case len(payload) > JSONBytesMax:
-		return nil, fmt.Errorf("the JSON is above the limit of %d bytes", JSONBytesMax)
+	case len(payload) > l.jsonBytes:
+		return nil, fmt.Errorf("the JSON is above the limit of %d bytes", l.jsonBytes)
 	case !utf8.Valid(payload):
 		return nil, errors.New("the JSON is not valid UTF-8")
 	case depth > depthMax:
@@ -89,10 +87,10 @@ type writer struct {
 	err   error
 }
 
-func newWriter(payload []byte) writer {
+func newWriter(payload []byte, l *limits) writer {
 	return writer{
 		out:   make([]byte, 0, min(64+3*len(payload), 64<<10)),
-		limit: min(expansionBytes+expansionMax*len(payload), JSONBytesMax),
+		limit: min(expansionBytes+expansionMax*len(payload), l.jsonBytes),
 	}
 }
 

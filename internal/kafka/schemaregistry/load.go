@@ -12,8 +12,6 @@ import (
 const (
 	// lookupTimeout limits the requests for a schema and all its references.
 	lookupTimeout = 10 * time.Second
-	// schemaBytesMax limits the text of a schema and all its references.
-	schemaBytesMax = 1 << 20
 	// referencesMax limits a schema's direct and indirect references.
 	referencesMax = 100
 	// nameBytesMax limits a type's full name. Parsers repeat that name for each member of the type.
@@ -21,7 +19,6 @@ const (
 )
 
 var (
-	errSchemaTooLarge    = fmt.Errorf("above the limit of %d bytes, with its references", schemaBytesMax)
 	errTooManyReferences = fmt.Errorf("more than %d references", referencesMax)
 	errNameTooLong       = fmt.Errorf("a name is above the limit of %d bytes", nameBytesMax)
 )
@@ -29,7 +26,7 @@ var (
 // schema is a parsed schema. It is immutable.
 type schema struct {
 	format string
-	decode func(payload []byte) ([]byte, error)
+	decode func(payload []byte, l *limits) ([]byte, error)
 	// memoryBytes is a high estimate.
 	memoryBytes int
 }
@@ -65,14 +62,14 @@ func (l *loader) load(ctx context.Context, id int32) (*schema, error) {
 	select {
 	case l.parsing <- struct{}{}:
 		defer func() { <-l.parsing }()
-		return parse(root.Type, r.sources)
+		return parse(root.Type, r.sources, l.client.limits)
 	case <-ctx.Done():
 		return nil, errBusy
 	}
 }
 
 // parse parses the last of the sources. Each source may use those before it.
-func parse(schemaType string, sources []source) (s *schema, err error) {
+func parse(schemaType string, sources []source, l *limits) (s *schema, err error) {
 	defer func() {
 		if r := recover(); r != nil { // a parser's bug must not stop the broker
 			s, err = nil, fmt.Errorf("the parser failed: %.300v", r)
@@ -82,7 +79,7 @@ func parse(schemaType string, sources []source) (s *schema, err error) {
 	case "", "AVRO":
 		s, err = parseAvro(sources)
 	case "PROTOBUF":
-		s, err = parseProtobuf(sources)
+		s, err = parseProtobuf(sources, l.protoElements)
 	default:
 		return nil, fmt.Errorf("unsupported schema type %.50q", schemaType)
 	}
@@ -101,9 +98,12 @@ type resolver struct {
 }
 
 func (r *resolver) add(ctx context.Context, name string, doc document) error {
-	r.textBytes += len(name) + len(doc.Schema)
-	if r.textBytes > schemaBytesMax {
-		return errSchemaTooLarge
+	r.textBytes += len(doc.Schema)
+	for _, ref := range doc.References { // all are held while the first is resolved
+		r.textBytes += len(ref.Name) + len(ref.Subject)
+	}
+	if r.textBytes > r.client.limits.schemaBytes {
+		return r.client.limits.schemaTooLarge()
 	}
 	for _, ref := range doc.References {
 		key := reference{Subject: ref.Subject, Version: ref.Version}

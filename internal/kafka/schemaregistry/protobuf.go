@@ -13,14 +13,6 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-const (
-	// protobufFieldsMax limits the fields on the wire in one payload. A packed list counts as one.
-	protobufFieldsMax = 1 << 19
-	// protobufRereadBytesMax limits the data that is read once more at each level of nesting: groups,
-	// which have no length, and messages that come in parts.
-	protobufRereadBytesMax = JSONBytesMax
-)
-
 // wireField is one occurrence of a field in a message.
 type wireField struct {
 	number   protowire.Number
@@ -54,12 +46,13 @@ func (fields wireFields) last() []byte {
 type protobufReader struct {
 	writer
 	schema                         *protobufSchema
+	limits                         *limits
 	fields, rereadBytes, unwrapped int // counted against their limits
 }
 
 // decode reads the message indexes, which are the path to the payload's type in the file, and then
 // the message. An empty path stands for the first message.
-func (s *protobufSchema) decode(payload []byte) ([]byte, error) {
+func (s *protobufSchema) decode(payload []byte, l *limits) ([]byte, error) {
 	count, size := binary.Varint(payload)
 	if size <= 0 || count < 0 {
 		return nil, errors.New("invalid message indexes")
@@ -79,7 +72,7 @@ func (s *protobufSchema) decode(payload []byte) ([]byte, error) {
 		}
 		candidates = message.Messages()
 	}
-	r := protobufReader{writer: newWriter(payload), schema: s}
+	r := protobufReader{writer: newWriter(payload, l), schema: s, limits: l}
 	r.message(message, data)
 	return r.result()
 }
@@ -108,8 +101,8 @@ func (r *protobufReader) split(data []byte) wireFields {
 	fields := make(wireFields, 0, min(len(data)/2, 8))
 	for len(data) > 0 {
 		r.fields++
-		if r.fields > protobufFieldsMax {
-			r.fail(fmt.Errorf("more than %d fields", protobufFieldsMax))
+		if r.fields > r.limits.protobufFields {
+			r.fail(fmt.Errorf("more than %d fields", r.limits.protobufFields))
 			return nil
 		}
 		number, wireType, tagSize := protowire.ConsumeTag(data)
@@ -131,11 +124,12 @@ func (r *protobufReader) split(data []byte) wireFields {
 	return fields
 }
 
-// reread counts data against protobufRereadBytesMax, and reports whether there is no error.
+// reread limits the data that is read once more at each level of nesting: groups, which have no
+// length, and messages that come in parts. It reports whether there is no error.
 func (r *protobufReader) reread(data []byte) bool {
 	r.rereadBytes += len(data)
-	if r.rereadBytes > protobufRereadBytesMax {
-		r.fail(fmt.Errorf("groups and split messages are above the limit of %d bytes", protobufRereadBytesMax))
+	if r.rereadBytes > r.limits.jsonBytes {
+		r.fail(fmt.Errorf("groups and split messages are above the limit of %d bytes", r.limits.jsonBytes))
 	}
 	return r.err == nil
 }

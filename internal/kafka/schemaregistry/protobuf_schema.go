@@ -19,9 +19,6 @@ import (
 )
 
 const (
-	// protoElementsMax limits the brackets and separators of a schema and its references, to which
-	// the parser's time and memory are proportional. A field has two or three.
-	protoElementsMax = 50000
 	// protoElementBytes is the most memory that a parsed schema was found to keep for each element.
 	protoElementBytes = 700
 	// protoScopesMax limits the packages and messages around a type. Each is searched for each name.
@@ -41,10 +38,11 @@ type protobufSchema struct {
 	paths []string
 	// The size of the files that have been parsed.
 	elements, textBytes int
+	elementsMax         int
 }
 
-func parseProtobuf(sources []source) (*schema, error) {
-	s := new(protobufSchema)
+func parseProtobuf(sources []source, elementsMax int) (*schema, error) {
+	s := &protobufSchema{elementsMax: elementsMax}
 	var files []*descriptorpb.FileDescriptorProto
 	for _, source := range sources {
 		file, err := s.parseFile(source)
@@ -117,8 +115,8 @@ func (s *protobufSchema) parseFile(from source) (*descriptorpb.FileDescriptorPro
 	switch {
 	case depth > depthMax:
 		return nil, errTooDeep
-	case s.elements > protoElementsMax:
-		return nil, fmt.Errorf("more than %d brackets and separators, with its references", protoElementsMax)
+	case s.elements > s.elementsMax:
+		return nil, fmt.Errorf("more than %d brackets and separators, with its references", s.elementsMax)
 	}
 	handler := reporter.NewHandler(nil)
 	tree, err := parser.Parse(fmt.Sprintf("%.100s", cmp.Or(from.name, "schema")), strings.NewReader(from.text), handler)
