@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
 // useDecimalFlags makes leading zeros harmless in every integer flag of cmd and its subcommands.
@@ -86,6 +87,9 @@ func warnRepeatedFlags(cmd *cobra.Command, _ []string) {
 		}
 		for _, dropped := range replaced {
 			text := fmt.Sprintf("warning: --%s is given more than once: ignoring %q and using %q", f.Name, dropped, f.Value.String())
+			if f.Name == cmdutil.SchemaRegistryFlag && strings.Contains(text, "@") { // a URL has a password
+				text = fmt.Sprintf("warning: --%s is given more than once: using the last value", f.Name)
+			}
 			if takesList {
 				text += "; to use both, separate them with a comma"
 			}

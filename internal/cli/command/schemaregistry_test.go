@@ -23,6 +23,7 @@ func TestServeChecksSchemaRegistryAndHidesItsPassword(t *testing.T) {
 	check("--schema-registry http://registry:8081", 0, "schema-registry = 'http://registry:8081'")
 	check("--schema-registry https://u:hunter2@registry --json", 0, "https://[hidden]")
 	check("--schema-registry https://u@registry --schema-registry-password-file password", 0, hidden)
+	check("--schema-registry u:hunter2@old --schema-registry https://u:hunter2@registry", 0, "given more than once")
 	check("--config good.toml", 0, hidden)
 	check("--config unquoted.toml", exitUsage, "unquoted.toml")
 	check("--config list.toml", exitUsage, "list.toml")
