@@ -11,19 +11,11 @@ import (
 	"github.com/bufbuild/protocompile/ast"
 	"github.com/bufbuild/protocompile/parser"
 	"github.com/bufbuild/protocompile/reporter"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protodesc"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-const (
-	// protoElementBytes is the most memory that a parsed schema was found to keep for each element.
-	protoElementBytes = 700
-	// protoScopesMax limits the packages and messages around a type. Each is searched for each name.
-	protoScopesMax = 32
-)
+// protoElementBytes is the most memory that a parsed schema was found to keep for each element.
+const protoElementBytes = 700
 
 // builtins declares the types that schemas may import without a reference, in one file for each
 // package. As text, they cost nothing at startup.
@@ -33,9 +25,8 @@ var builtins embed.FS
 
 // protobufSchema is a .proto file with the types that it may use.
 type protobufSchema struct {
-	root  protoreflect.FileDescriptor
-	files protoregistry.Files
-	paths []string
+	types    protoType    // the outermost scope
+	messages []*protoType // of the file
 	// The size of the files that have been parsed.
 	elements, textBytes int
 	elementsMax         int
@@ -51,28 +42,22 @@ func parseProtobuf(sources []source, elementsMax int) (*schema, error) {
 		}
 		files = append(files, file)
 	}
-	if err := s.addBuiltins(files); err != nil {
+	imported, err := s.parseBuiltins(files)
+	if err != nil {
 		return nil, err
 	}
-	for _, file := range files {
-		if err := s.add(file); err != nil {
+	for _, file := range slices.Concat(imported, files) {
+		if s.messages, err = link(&s.types, file); err != nil {
 			return nil, err
 		}
 	}
 	return &schema{format: FormatProtobuf, decode: s.decode, memoryBytes: s.textBytes + protoElementBytes*s.elements}, nil
 }
 
-// addBuiltins adds the built-in packages that the files import from, without the types that the
-// files declare themselves: some serializers register these as references.
-func (s *protobufSchema) addBuiltins(files []*descriptorpb.FileDescriptorProto) error {
-	declared, imported := make(map[string]bool), make(map[string]bool)
+// parseBuiltins returns the built-in packages that the files import from.
+func (s *protobufSchema) parseBuiltins(files []*descriptorpb.FileDescriptorProto) (parsed []*descriptorpb.FileDescriptorProto, _ error) {
+	imported := make(map[string]bool)
 	for _, file := range files {
-		for _, m := range file.MessageType {
-			declared[file.GetPackage()+"."+m.GetName()] = true
-		}
-		for _, e := range file.EnumType {
-			declared[file.GetPackage()+"."+e.GetName()] = true
-		}
 		for _, dependency := range file.Dependency {
 			imported[strings.ReplaceAll(path.Dir(dependency), "/", ".")] = true
 		}
@@ -85,30 +70,14 @@ func (s *protobufSchema) addBuiltins(files []*descriptorpb.FileDescriptorProto) 
 		text, _ := builtins.ReadFile("builtin/" + name + ".proto") // embedded
 		file, err := s.parseFile(source{name, string(text)})
 		if err != nil {
-			return err
+			return nil, err
 		}
-		file.MessageType = slices.DeleteFunc(file.MessageType, func(m *descriptorpb.DescriptorProto) bool { return declared[name+"."+m.GetName()] })
-		file.EnumType = slices.DeleteFunc(file.EnumType, func(e *descriptorpb.EnumDescriptorProto) bool { return declared[name+"."+e.GetName()] })
-		if err := s.add(file); err != nil {
-			return err
-		}
+		parsed = append(parsed, file)
 	}
-	return nil
+	return parsed, nil
 }
 
-// add links a file. It sees the types of all earlier files, whatever it imports, so an import is
-// never opened. An undefined type fails only the records that use it.
-func (s *protobufSchema) add(file *descriptorpb.FileDescriptorProto) (err error) {
-	file.Name = proto.String(fmt.Sprint(len(s.paths), ".proto"))
-	file.Dependency, file.PublicDependency, file.WeakDependency = s.paths, nil, nil
-	if s.root, err = (protodesc.FileOptions{AllowUnresolvable: true}).New(file, &s.files); err != nil {
-		return err
-	}
-	s.paths = append(s.paths, file.GetName())
-	return s.files.RegisterFile(s.root)
-}
-
-// parseFile returns the messages and enums of a file, with only the options that decoding needs.
+// parseFile parses a file, and leaves its names unresolved.
 func (s *protobufSchema) parseFile(from source) (*descriptorpb.FileDescriptorProto, error) {
 	depth, elements := measure([]byte(from.text))
 	s.elements, s.textBytes = s.elements+elements, s.textBytes+len(from.text)
@@ -130,10 +99,7 @@ func (s *protobufSchema) parseFile(from source) (*descriptorpb.FileDescriptorPro
 	if err != nil {
 		return nil, err
 	}
-	file := result.FileDescriptorProto()
-	file.Service, file.Extension = nil, nil
-	file.Options = &descriptorpb.FileOptions{Features: presence(file.Options.GetUninterpretedOption())}
-	return file, simplifyProtoTypes(file.MessageType, file.EnumType, file.GetPackage())
+	return result.FileDescriptorProto(), nil
 }
 
 // screenProto rejects or removes what the later steps would spend quadratic time or more on: long
@@ -173,47 +139,4 @@ func withoutReserved[T ast.Node](declarations []T) []T {
 		_, reserved := ast.Node(d).(*ast.ReservedNode)
 		return reserved
 	})
-}
-
-// simplifyProtoTypes is parseFile's work on the types in a package or a message.
-func simplifyProtoTypes(messages []*descriptorpb.DescriptorProto, enums []*descriptorpb.EnumDescriptorProto, scope string) error {
-	switch {
-	case len(scope) > nameBytesMax:
-		return errNameTooLong
-	case strings.Count(scope, ".") >= protoScopesMax:
-		return fmt.Errorf("a name has more than %d parts", protoScopesMax)
-	}
-	for _, e := range enums {
-		numbers := make(map[int32]bool)
-		for _, v := range e.Value {
-			v.Options, numbers[v.GetNumber()] = nil, true
-		}
-		e.Options = &descriptorpb.EnumOptions{AllowAlias: proto.Bool(len(numbers) < len(e.Value))}
-	}
-	for _, m := range messages {
-		if !m.Options.GetMapEntry() {
-			m.Options = nil
-		}
-		m.Extension, m.ExtensionRange = nil, nil
-		for _, f := range m.Field {
-			if f.Options != nil {
-				f.Options = &descriptorpb.FieldOptions{Features: presence(f.Options.UninterpretedOption)}
-			}
-		}
-		if err := simplifyProtoTypes(m.NestedType, m.EnumType, scope+"."+m.GetName()); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// presence returns the option features.field_presence of an edition, or nil.
-func presence(options []*descriptorpb.UninterpretedOption) *descriptorpb.FeatureSet {
-	for _, o := range options {
-		if len(o.Name) == 2 && o.Name[0].GetNamePart() == "features" && o.Name[1].GetNamePart() == "field_presence" {
-			value := descriptorpb.FeatureSet_FieldPresence_value[o.GetIdentifierValue()]
-			return &descriptorpb.FeatureSet{FieldPresence: descriptorpb.FeatureSet_FieldPresence(value).Enum()}
-		}
-	}
-	return nil
 }

@@ -77,6 +77,14 @@ func protobufExamples() []example {
 		{"unknown Any", wellKnown("Any"), first + delimited(1, delimited(1, "x/Y"), delimited(2, "a")), `{"v":{"type_url":"x/Y","value":"YQ=="}}`},
 		{"import of a file", proto3("/* { */ int32 a = 1; // {\nX x = 2;", "/etc/passwd"), first, `{"a":0,"x":null}`},
 
+		{
+			"innermost scope first", `syntax = "proto3"; package a.b; message M { T x = 1; .a.b.T y = 2; b.T z = 3; M.T w = 4; enum T { IN = 0; } } enum T { OUT = 0; }`,
+			first, `{"x":"IN","y":"OUT","z":"OUT","w":"IN"}`,
+		},
+		{"map of an undefined type", proto3("map<int32, X> m = 1;"), first + delimited(1), `{"m":{"0":null}}`},
+		{"own Timestamp", proto3("Timestamp t = 1; message Timestamp {}"), first + delimited(1), `{"t":{}}`},
+
+		{"one number twice", proto3("int32 a = 1; int32 b = 1;"), first, "error: two fields with the number 1"},
 		{"undefined type", proto3("X x = 1;", "x.proto"), first + delimited(1), `error: type "X" is not defined`},
 		{"syntax", "message {", first, "error: invalid protobuf schema: schema:1:9"},
 		{"no indexes", proto3(""), "", "error: invalid message indexes"},

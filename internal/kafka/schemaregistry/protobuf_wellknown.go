@@ -12,13 +12,15 @@ import (
 
 // wellKnown writes a message that has a readable form of its own, and reports whether it did. A
 // schema may declare anything under these names, so nothing here relies on the declaration.
-func (r *protobufReader) wellKnown(m protoreflect.MessageDescriptor, fields wireFields) bool {
-	name, ok := strings.CutPrefix(string(m.FullName()), "google.protobuf.")
-	if !ok && name != "confluent.type.Decimal" {
+func (r *protobufReader) wellKnown(m *protoType, fields wireFields) bool {
+	name := m.name
+	if name == "Decimal" && m.in("confluent", "type") {
+		name = "confluent.type.Decimal"
+	} else if !m.in("google", "protobuf") {
 		return false
 	}
 	for _, w := range fields {
-		if f := m.Fields().ByNumber(w.number); f == nil || w.wireType != wireTypeOf(f.Kind()) {
+		if f := m.byNumber[w.number]; f == nil || w.wireType != wireTypeOf(f.kind) {
 			return false // the general form shows the unknown field or the error
 		}
 	}
@@ -43,14 +45,14 @@ func (r *protobufReader) wellKnown(m protoreflect.MessageDescriptor, fields wire
 		return fields[0].number == fields[len(fields)-1].number && r.unwrap(m, fields[0].number, fields)
 	case "Struct", "ListValue", "FieldMask", "BoolValue", "BytesValue", "DoubleValue", "FloatValue",
 		"Int32Value", "Int64Value", "StringValue", "UInt32Value", "UInt64Value":
-		return m.Fields().Len() == 1 && r.unwrap(m, 1, fields)
+		return len(m.fields) == 1 && r.unwrap(m, 1, fields)
 	}
 	return false
 }
 
 // unwrap writes one field in place of its message.
-func (r *protobufReader) unwrap(m protoreflect.MessageDescriptor, number protowire.Number, fields wireFields) bool {
-	f := m.Fields().ByNumber(number)
+func (r *protobufReader) unwrap(m *protoType, number protowire.Number, fields wireFields) bool {
+	f := m.byNumber[number]
 	if f == nil {
 		return false
 	}
@@ -83,9 +85,8 @@ func (r *protobufReader) any(url, value []byte) bool {
 	if len(name) > nameBytesMax {
 		return false
 	}
-	found, _ := r.schema.files.FindDescriptorByName(protoreflect.FullName(name))
-	m, ok := found.(protoreflect.MessageDescriptor)
-	if !ok {
+	m := r.schema.types.find(string(name))
+	if m == nil || m.kind != protoreflect.MessageKind {
 		return false
 	}
 	r.open('{')

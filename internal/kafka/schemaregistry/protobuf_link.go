@@ -1,0 +1,193 @@
+package schemaregistry
+
+import (
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/descriptorpb"
+)
+
+// This file resolves the names in parsed files. Package protodesc could do that, but its
+// initialization costs every broker 170 KB, and its descriptors repeat the full name in each field.
+
+// protoScopesMax limits the packages and messages around a type. Each is searched for each name.
+const protoScopesMax = 32
+
+// protoType is a message, an enum, or a package, whose kind is 0.
+type protoType struct {
+	name    string
+	kind    protoreflect.Kind
+	parent  *protoType
+	depth   int                   // the number of its ancestors
+	members map[string]*protoType // by name
+
+	values map[int32]string // of an enum; the first of its aliases
+
+	fields   []*protoField // in the order of their declaration
+	byNumber map[protowire.Number]*protoField
+	messages []*protoType // nested, in the order of their declaration
+	mapEntry bool         // implied by a map field
+}
+
+// protoField is a field of a message.
+type protoField struct {
+	name, typeName string
+	number         protowire.Number
+	kind           protoreflect.Kind // 0 if its type is not defined
+	message, enum  *protoType
+	oneof          int32 // counts from 1; 0 outside a oneof
+	list, isMap    bool
+	presence       bool // an absent field differs from its default
+}
+
+// declare adds a member. It replaces an earlier type of that name, because some serializers
+// register the built-in types as references.
+func (t *protoType) declare(name string, kind protoreflect.Kind) (*protoType, error) {
+	if t.depth == protoScopesMax {
+		return nil, fmt.Errorf("a name has more than %d parts", protoScopesMax)
+	}
+	if t.members == nil {
+		t.members = make(map[string]*protoType)
+	}
+	if kind != 0 || t.members[name] == nil {
+		t.members[name] = &protoType{name: name, kind: kind, parent: t, depth: t.depth + 1}
+	}
+	return t.members[name], nil
+}
+
+// find returns the message or enum with a dotted name below t, or nil.
+func (t *protoType) find(name string) *protoType {
+	for part := range strings.SplitSeq(name, ".") {
+		if t = t.members[part]; t == nil {
+			return nil
+		}
+	}
+	if t.kind == 0 {
+		return nil
+	}
+	return t
+}
+
+// resolve returns the type that a name has within t, or nil.
+func (t *protoType) resolve(name string) *protoType {
+	name, absolute := strings.CutPrefix(name, ".")
+	for ; t != nil; t = t.parent {
+		if found := t.find(name); found != nil && (!absolute || t.parent == nil) {
+			return found
+		}
+	}
+	return nil
+}
+
+// in reports whether t is declared directly in the package outer.inner.
+func (t *protoType) in(outer, inner string) bool {
+	return t.depth == 3 && t.parent.name == inner && t.parent.parent.name == outer
+}
+
+// link adds the types of a file below root, and returns its messages. The file sees the types of
+// all earlier files, whatever it imports, so an import is never opened. An undefined type fails
+// only the records that use it.
+func link(root *protoType, file *descriptorpb.FileDescriptorProto) (messages []*protoType, err error) {
+	scope := root
+	for part := range strings.FieldsFuncSeq(file.GetPackage(), func(r rune) bool { return r == '.' }) {
+		if scope, err = scope.declare(part, 0); err != nil {
+			return nil, err
+		}
+	}
+	presence := hasPresence(file.Options.GetUninterpretedOption(), file.GetSyntax() != "proto3")
+	if messages, err = scope.declareAll(file.MessageType, file.EnumType, presence); err == nil {
+		resolveFields(messages)
+	}
+	return messages, err
+}
+
+// declareAll adds the types of a package or a message. presence is the default of their fields.
+func (t *protoType) declareAll(messages []*descriptorpb.DescriptorProto, enums []*descriptorpb.EnumDescriptorProto, presence bool) (declared []*protoType, _ error) {
+	for _, from := range enums {
+		e, err := t.declare(from.GetName(), protoreflect.EnumKind)
+		if err != nil {
+			return nil, err
+		}
+		e.values = make(map[int32]string)
+		for _, v := range from.Value {
+			if e.values[v.GetNumber()] == "" {
+				e.values[v.GetNumber()] = v.GetName()
+			}
+		}
+	}
+	for _, from := range messages {
+		m, err := t.declare(from.GetName(), protoreflect.MessageKind)
+		if err != nil {
+			return nil, err
+		}
+		m.mapEntry, m.byNumber = from.Options.GetMapEntry(), make(map[protowire.Number]*protoField)
+		for _, field := range from.Field {
+			f := newProtoField(field, presence)
+			if m.byNumber[f.number] != nil {
+				return nil, fmt.Errorf("message %.100q has two fields with the number %d", m.name, f.number)
+			}
+			m.fields, m.byNumber[f.number] = append(m.fields, f), f
+		}
+		if m.messages, err = m.declareAll(from.NestedType, from.EnumType, presence); err != nil {
+			return nil, err
+		}
+		declared = append(declared, m)
+	}
+	return declared, nil
+}
+
+func newProtoField(from *descriptorpb.FieldDescriptorProto, presence bool) *protoField {
+	f := &protoField{
+		name: from.GetName(), typeName: from.GetTypeName(), number: protowire.Number(from.GetNumber()),
+		list:     from.GetLabel() == descriptorpb.FieldDescriptorProto_LABEL_REPEATED,
+		presence: from.OneofIndex != nil || hasPresence(from.Options.GetUninterpretedOption(), presence),
+	}
+	if f.typeName == "" {
+		f.kind = protoreflect.Kind(from.GetType())
+	}
+	if from.OneofIndex != nil && !from.GetProto3Optional() {
+		f.oneof = from.GetOneofIndex() + 1
+	}
+	return f
+}
+
+// hasPresence applies the option features.field_presence of an edition.
+func hasPresence(options []*descriptorpb.UninterpretedOption, inherited bool) bool {
+	for _, o := range options {
+		if len(o.Name) == 2 && o.Name[0].GetNamePart() == "features" && o.Name[1].GetNamePart() == "field_presence" {
+			return o.GetIdentifierValue() != "IMPLICIT"
+		}
+	}
+	return inherited
+}
+
+func resolveFields(messages []*protoType) {
+	for _, m := range messages {
+		resolveFields(m.messages) // first, since isEntry looks at their fields
+		for _, f := range m.fields {
+			switch t := m.resolve(f.typeName); {
+			case t == nil:
+			case t.kind == protoreflect.EnumKind:
+				f.kind, f.enum = t.kind, t
+			default:
+				f.kind, f.message, f.presence = t.kind, t, true
+				f.isMap = f.list && t.parent == m && isEntry(t, f.name)
+			}
+		}
+	}
+}
+
+// isEntry reports whether m is the entry type of a map. It also recognizes a map tags that a
+// registry has printed as a list of TagsEntry, as it does if the serializer has registered a
+// compiled schema.
+func isEntry(m *protoType, field string) bool {
+	if len(m.fields) != 2 {
+		return false
+	}
+	key, value := m.fields[0], m.fields[1]
+	return key.name == "key" && key.number == 1 && key.typeName == "" && !key.list &&
+		value.name == "value" && value.number == 2 &&
+		strings.EqualFold(m.name, strings.ReplaceAll(field, "_", "")+"Entry")
+}
