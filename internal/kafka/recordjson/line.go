@@ -2,11 +2,8 @@ package recordjson
 
 import (
 	"context"
-	"fmt"
-	"unicode"
-	"unicode/utf16"
-	"unicode/utf8"
 
+	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
@@ -46,7 +43,7 @@ func (l *Line) Append(dst []byte) []byte {
 	if l.DecodedKey == nil && l.DecodedValue == nil {
 		return append(dst, text...)
 	}
-	return append(appendPrintable(dst, text[:len(text)-1]), '\n')
+	return append(append(dst, escape.JSON(string(text[:len(text)-1]))...), '\n')
 }
 
 // Decoded is a key or value in a schema registry's wire format. It has either JSON or Error.
@@ -68,8 +65,7 @@ func Decode(ctx context.Context, decoder *schemaregistry.Decoder, data []byte) (
 	if decoded == nil {
 		return nil, nil
 	}
-	text := appendPrintable(make([]byte, 0, len(decoded.JSON)), decoded.JSON)
-	return &Decoded{SchemaID: decoded.SchemaID, Format: decoded.Format, JSON: text}, nil
+	return &Decoded{SchemaID: decoded.SchemaID, Format: decoded.Format, JSON: Text(escape.JSON(string(decoded.JSON)))}, nil
 }
 
 // Text is valid JSON on one line, without characters that a terminal would act on or hide.
@@ -77,27 +73,3 @@ type Text []byte
 
 // MarshalJSON implements json.Marshaler.
 func (t Text) MarshalJSON() ([]byte, error) { return t, nil }
-
-// appendPrintable appends compact JSON with an escape for each character that is not graphic, such
-// as a C1 control or a bidirectional override.
-func appendPrintable(dst, compact []byte) []byte {
-	for len(compact) > 0 {
-		plain := 0
-		for plain < len(compact) && compact[plain] <= '~' {
-			plain++
-		}
-		dst, compact = append(dst, compact[:plain]...), compact[plain:]
-		r, size := utf8.DecodeRune(compact)
-		switch {
-		case size == 0:
-		case unicode.IsGraphic(r):
-			dst = utf8.AppendRune(dst, r)
-		default:
-			for _, unit := range utf16.AppendRune(nil, r) {
-				dst = fmt.Appendf(dst, `\u%04x`, unit)
-			}
-		}
-		compact = compact[size:]
-	}
-	return dst
-}
