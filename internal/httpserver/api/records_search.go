@@ -24,7 +24,7 @@ import (
 
 // searchDownloadShare is how many of downloadsMax the download of a search counts for. It holds more
 // memory than that of a value.
-const searchDownloadShare = 4
+const searchDownloadShare = downloadsMax / recordio.MatchDownloadsMax
 
 func searchRoutes() []route {
 	params := []string{"key", "header", "text", "field", "partition", "from", "to", "isolation_level"}

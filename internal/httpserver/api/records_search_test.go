@@ -56,7 +56,7 @@ func newSearchAPI(t *testing.T, schemas *schemaregistry.Decoder) *searchAPI {
 	base := shared(t)
 	s := &searchAPI{cluster: &cluster{nodes: base.nodes, admin: base.admin}}
 	s.api = api.New(api.Config{
-		Node: s.cluster, Seed: request.NodeAddress(1), Caller: request.SessionFrom, NodeID: 1, Schemas: schemas,
+		Node: s.cluster, Seed: request.NodeAddress(1), Caller: request.SessionFrom, NodeID: 1, Schemas: schemas, MemoryBytes: 32 << 20,
 		Now: func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) },
 		Dial: func(ctx context.Context, session *request.Session, address string) (net.Conn, error) {
 			conn, err := base.nodes[0].Dial(ctx, session, address)
@@ -371,7 +371,7 @@ func TestSearchDownloadIsWholeOrVisiblyBroken(t *testing.T) {
 	c := newSearchAPI(t, nil)
 	const topic, path = "search-download", "/v1/topics/search-download/search/download"
 	c.recordTopic(t, topic, [][]int32{{1}, {2}}, "retention.ms=-1")
-	long := strings.Repeat("\x01", recordio.LinesBytesMax/5) // escapes make its line too long for a step
+	long := strings.Repeat("\x01", 300<<10) // above the 256 KiB of a download
 	first := valueRecord(0, "a", 5)
 	first.Key, first.Headers = []byte{0xff}, []kgo.RecordHeader{{Key: "h"}}
 	c.sendBatches(t, topic, []*kgo.Record{first, valueRecord(0, long, 6), valueRecord(0, "b", 7), valueRecord(1, "c", 8)})

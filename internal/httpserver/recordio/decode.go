@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
@@ -106,4 +108,15 @@ func (s *Store) decodePage(ctx context.Context, q Query, n int, decodeAt func(ct
 		}
 	}
 	return n
+}
+
+// writeEscaped writes compact JSON with the escapes of escape.JSON, and returns its new length. That
+// can be six times the old one, so it escapes a part at a time. Errors of w are ignored.
+func writeEscaped(w io.Writer, text []byte) (size int) {
+	for len(text) > 0 {
+		part := prefix(text, 32<<10)
+		n, _ := io.WriteString(w, escape.JSON(string(part)))
+		size, text = size+n, text[len(part):]
+	}
+	return size
 }

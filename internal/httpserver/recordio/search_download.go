@@ -1,19 +1,20 @@
 package recordio
 
 import (
+	"bufio"
 	"context"
-	"errors"
+	"fmt"
 	"io"
-	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
 const (
-	// LinesBytesMax is what a call of CopyMatches holds outside the budgets while its client reads.
-	LinesBytesMax = 2 << 20
+	// MatchDownloadsMax is the most calls of CopyMatches that may run at once. While their clients
+	// read, they hold up to two ninths of the Store's memory on top of its budgets.
+	MatchDownloadsMax   = 16
+	downloadBufferBytes = 64 << 10
 	// downloadStallMax replaces stallMax once a download has begun, since its client cannot resume.
 	downloadStallMax = 30 * time.Second
 )
@@ -22,8 +23,8 @@ const (
 // returns. open is called once, after the first step has succeeded. The errors are those of Search
 // and of the writer, and mean that matches are missing.
 //
-// A write may block for as long as its client likes. It holds no batch and no turn, except that lines
-// above LinesBytesMax take turns with each other.
+// A write may block for as long as its client likes. It holds no batch and no turn, except that the
+// records that exceed a download's share of the memory take turns with each other.
 func (s *Store) CopyMatches(ctx context.Context, caller *Caller, q Search, open func() io.Writer) (Findings, error) {
 	d := matchDownload{searcher: searcher{Search: q, store: s, caller: caller}, open: open}
 	for d.at == nil || !d.at.finished() {
@@ -38,70 +39,91 @@ func (s *Store) CopyMatches(ctx context.Context, caller *Caller, q Search, open 
 // matchDownload is one call of CopyMatches.
 type matchDownload struct {
 	searcher
-	open  func() io.Writer
-	w     io.Writer // nil during the first step
-	lines []byte
-	// room limits lines. longLine is the length of a line that alone exceeded it, or 0.
-	room, longLine int
+	open func() io.Writer
+	out  *bufio.Writer // nil during the first step
+	// matches are kept as records, because a line can be many times as large.
+	matches []*Whole
+	// room is what further matches may take. large is the size of a record that alone exceeded it, or 0.
+	room, large int
 }
 
-// copyStep collects the lines of one step, and then writes them.
+// copyStep collects the matches of one step, and then writes them.
 func (d *matchDownload) copyStep(ctx context.Context) error {
-	d.lines, d.room, d.longLine = d.lines[:0], max(d.longLine, LinesBytesMax), 0
-	if d.room > LinesBytesMax {
+	d.matches, d.room, d.large = nil, max(d.large, d.store.matchesBytes), 0
+	if d.room > d.store.matchesBytes {
 		waiting, cancel := context.WithTimeout(ctx, downloadStallMax)
 		defer cancel()
-		release, err := d.store.longLines.Take(waiting, d.Owner, int64(d.room))
+		release, err := d.store.largeMatches.Take(waiting, d.Owner, int64(d.room))
 		if err != nil {
 			return ErrSearchesBusy
 		}
 		defer release()
-		defer func() { d.lines = nil }()
+		defer func() { d.matches = nil }()
 	}
 	patience := downloadStallMax
-	if d.w == nil {
+	if d.out == nil {
 		patience = stallMax
 	}
 	if err := d.advance(ctx, patience, d.collect); err != nil {
 		return err
 	}
-	if d.w == nil {
-		d.w = d.open()
+	if d.out == nil {
+		d.out = bufio.NewWriterSize(d.open(), downloadBufferBytes)
 	}
-	for chunk := range slices.Chunk(d.lines, chunkBytes) {
-		if _, err := d.w.Write(chunk); err != nil {
-			return err
-		}
+	for _, w := range d.matches {
+		w.writeLine(d.out, d.Topic)
 	}
-	return nil
+	return d.out.Flush()
 }
 
-// collect is a collector.
-func (d *matchDownload) collect(ctx context.Context, t *topic, partition int32, e *entry) (keep, error) {
-	l := recordjson.Line{
-		Topic: t.name, Partition: partition, Offset: int64(e.Offset), Key: e.Key, Payload: e.Value,
-		TimestampType: recordjson.TimestampType(e.header.AppendTime() != 0), Timestamp: e.Timestamp,
+// collect is a collector. It copies a record only if that fits.
+func (d *matchDownload) collect(ctx context.Context, _ *topic, partition int32, e *entry) (keep, error) {
+	w := newWhole(partition, e, 0)
+	w.decodedKey = decode(ctx, d.Schemas, e.Key, schemaregistry.JSONBytesMax)
+	w.decodedValue = decode(ctx, d.Schemas, e.Value, schemaregistry.JSONBytesMax)
+	if err := w.unavailable(); err != nil { // any other error is part of the line
+		return nil, err
 	}
-	for name, value := range e.Headers() {
-		l.Headers = append(l.Headers, name, value)
-	}
-	var keyErr, valueErr error
-	l.DecodedKey, keyErr = recordjson.Decode(ctx, d.Schemas, e.Key)
-	l.DecodedValue, valueErr = recordjson.Decode(ctx, d.Schemas, e.Value)
-	for _, err := range []error{keyErr, valueErr} { // any other error is part of the line
-		if err != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, schemaregistry.ErrUnavailable)) {
-			return nil, err
-		}
-	}
-	line := l.Append(nil)
 	return func() (kept, full bool) {
-		if len(d.lines)+len(line) <= d.room {
-			d.lines = append(d.lines, line...)
+		if w.size() <= d.room {
+			w.source = new(e.Clone())
+			d.matches, d.room = append(d.matches, w), d.room-w.size()
 			return true, false
 		}
-		if len(d.lines) == 0 {
-			d.longLine = len(line)
+		if len(d.matches) == 0 {
+			d.large = w.size()
 		}
 		return false, true
 	}, nil
+}
+
+// writeLine is WriteJSON for the form of a recordjson.Line.
+func (w *Whole) writeLine(out *bufio.Writer, topic string) {
+	fmt.Fprintf(out, `{"topic":%q,"partition":%d,"offset":%d,"tstype":%q,"ts":%d`, topic, w.partition, w.offset, w.timestampType, w.source.Timestamp)
+	before, after := `,"headers":[`, ""
+	for name, value := range w.source.Headers() {
+		writeBytes(out, before, name)
+		writeBytes(out, ",", value)
+		before, after = ",", "]"
+	}
+	writeBytes(out, after+`,"key":`, w.source.Key)
+	writeBytes(out, `,"payload":`, w.source.Value)
+	w.decodedKey.writeInLine(out, "decoded_key")
+	w.decodedValue.writeInLine(out, "decoded_value")
+	out.WriteString("}\n")
+}
+
+// writeInLine writes a field in the form of a recordjson.Decoded, unless d is nil.
+func (d *Decoded) writeInLine(out *bufio.Writer, name string) {
+	if d == nil {
+		return
+	}
+	fmt.Fprintf(out, `,%q:{"schema_id":%d`, name, d.SchemaID)
+	if d.Error != nil {
+		writeBytes(out, `,"error":`, []byte(*d.Error))
+	} else {
+		fmt.Fprintf(out, `,"format":%q,"json":`, *d.Format)
+		writeEscaped(out, d.JSON)
+	}
+	out.WriteString("}")
 }

@@ -59,7 +59,9 @@ type Store struct {
 	turn      atomic.Uint32        // chooses the partition of a record without any key
 	// steps admits the steps of searches. They examine records on at most half of the CPUs.
 	steps, cpus *turns.Queue[any]
-	longLines   *turns.Queue[any] // bytes; see CopyMatches
+	// Each call of CopyMatches may hold matchesBytes. largeMatches counts the bytes of larger records.
+	matchesBytes int
+	largeMatches *turns.Queue[any]
 }
 
 // New returns a Store that gets its metadata from the given node, and reads within memoryBytes.
@@ -67,8 +69,9 @@ type Store struct {
 func New(node int32, memoryBytes int64, shared *request.Decompressors, batching func(topic string) Batching, now func() time.Time) *Store {
 	s := &Store{node: node, batching: batching, now: now, keyHash: kgo.StickyKeyPartitioner(nil).ForTopic("")}
 	s.steps, s.cpus = turns.New[any](stepsMax), turns.New[any](int64(runtime.GOMAXPROCS(0)/2))
-	s.longLines = turns.New[any](memoryBytes / 9)
-	s.memory.setLimits(memoryBytes - memoryBytes/9)
+	ninth := memoryBytes / 9
+	s.matchesBytes, s.largeMatches = int(2*ninth/MatchDownloadsMax), turns.New[any](ninth)
+	s.memory.setLimits(memoryBytes - ninth)
 	s.memory.shared = cmp.Or(shared, request.NewDecompressors(memlimit.Plan{}))
 	return s
 }

@@ -7,12 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
@@ -105,11 +105,14 @@ func (s *Store) DecodeValue(ctx context.Context, caller *Caller, topic string, p
 		case d.err != nil:
 			err = fmt.Errorf("%w: %w", ErrNotDecodable, d.err)
 		default:
-			text := escape.JSON(string(d.JSON))
-			if len(text) <= chunkBytes || reserved {
-				return text, nil
+			size := writeEscaped(io.Discard, d.JSON)
+			if size <= chunkBytes || reserved {
+				var text strings.Builder
+				text.Grow(size)
+				writeEscaped(&text, d.JSON)
+				return text.String(), nil
 			}
-			err, reserved = reserve(int64(len(text))), true
+			err, reserved = reserve(int64(size)), true
 		}
 		if err != nil {
 			return "", err

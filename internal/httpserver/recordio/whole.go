@@ -5,12 +5,12 @@ import (
 	"cmp"
 	"context"
 	"encoding/base64"
-	"encoding/json"
 	"fmt"
 	"unicode/utf8"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
@@ -97,8 +97,8 @@ func writeBytes(out *bufio.Writer, before string, b []byte) {
 		out.WriteString(`"`)
 		for len(b) > 0 {
 			part := prefix(b, partBytes)
-			quoted, _ := json.Marshal(string(part)) // a string always encodes
-			if _, err := out.WriteString(escape.JSON(string(quoted[1 : len(quoted)-1]))); err != nil {
+			quoted, _ := recordjson.MarshalLine(string(part)) // a string always encodes
+			if _, err := out.WriteString(escape.JSON(string(quoted[1 : len(quoted)-len("\"\n")]))); err != nil {
 				return
 			}
 			b = b[len(part):]
