@@ -1,6 +1,7 @@
 package recordfilter
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"testing"
@@ -79,5 +80,21 @@ func TestWireFormatIsMatchedAsDecoded(t *testing.T) {
 				t.Errorf("Match = %v, %v after %d lookups; want %v, %v after %d", got, err, front.Requests(), c.want, c.err, c.lookups)
 			}
 		})
+	}
+}
+
+// The key may yet match, so a search must come back to this record although its value is corrupt.
+func TestLateSchemaOfTheKeyTakesPrecedence(t *testing.T) {
+	registry := fakeregistry.New()
+	decoder, _ := schemaregistry.New(schemaregistry.Config{URL: "http://registry.invalid", Transport: registry})
+	defer decoder.Close()
+	corrupt := fakeregistry.Frame(fakeregistry.AvroID, nil)
+	decoder.Decode(t.Context(), corrupt) // caches the schema
+	registry.Intercept(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	f, _ := New(Spec{Text: "x"}, decoder)
+	if _, err := f.Match(ctx, fakeregistry.Payment{ID: "x"}.Protobuf(), corrupt, nil); !errors.Is(err, context.Canceled) {
+		t.Errorf("got the error %v, want that of the context", err)
 	}
 }

@@ -116,7 +116,7 @@ func (f *Filter) Match(ctx context.Context, key, value []byte, headers iter.Seq2
 	}
 	var err error
 	if result == unknown {
-		err = m.failure()
+		err = m.failure(ctx)
 	}
 	m.filter, m.key, m.value = nil, part{}, part{}
 	matchers.Put(m)
@@ -251,10 +251,10 @@ func (m *matcher) matchFields() verdict {
 	return unknown
 }
 
-// failure returns why the verdict is unknown. An unavailable registry takes precedence, because the
-// caller may want to retry or stop.
-func (m *matcher) failure() error {
-	if m.value.err == nil || errors.Is(m.key.err, schemaregistry.ErrUnavailable) {
+// failure returns why the verdict is unknown. An unavailable registry and the end of ctx take
+// precedence, because the caller may want to retry or stop.
+func (m *matcher) failure(ctx context.Context) error {
+	if m.value.err == nil || errors.Is(m.key.err, schemaregistry.ErrUnavailable) || ctx.Err() != nil && errors.Is(m.key.err, ctx.Err()) {
 		return m.key.err
 	}
 	return m.value.err
