@@ -84,6 +84,7 @@ func TestWireFormatIsMatchedAsDecoded(t *testing.T) {
 }
 
 // The key may yet match, so a search must come back to this record although its value is corrupt.
+// Nor may the stored bytes of the key decide, which contain the text.
 func TestLateSchemaOfTheKeyTakesPrecedence(t *testing.T) {
 	registry := fakeregistry.New()
 	decoder, _ := schemaregistry.New(schemaregistry.Config{URL: "http://registry.invalid", Transport: registry})

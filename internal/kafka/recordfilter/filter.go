@@ -2,8 +2,8 @@
 // HTTP API and for `oncemq consume`.
 //
 // A key or value in the schema registry's wire format is matched as the JSON that it decodes to. If
-// decoding fails, the data may be binary that only begins like that format, so its bytes can still
-// satisfy a condition. They cannot refute one, because the decoded form might have satisfied it.
+// decoding fails for good, the data may be binary that only begins like that format, so its bytes
+// can still satisfy a condition. They cannot refute one, because the decoded form might satisfy it.
 //
 // Invariants:
 //
@@ -116,7 +116,7 @@ func (f *Filter) Match(ctx context.Context, key, value []byte, headers iter.Seq2
 	}
 	var err error
 	if result == unknown {
-		err = m.failure(ctx)
+		err = m.failure()
 	}
 	m.filter, m.key, m.value = nil, part{}, part{}
 	matchers.Put(m)
@@ -145,6 +145,7 @@ type part struct {
 	data    []byte
 	encoded bool  // data is in the wire format, and has not been given to the decoder yet
 	decoded bool  // data is the decoder's JSON
+	pending bool  // err is temporary, so data may yet be decoded
 	err     error // why data could not be examined
 }
 
@@ -158,6 +159,7 @@ func (p *part) decode(ctx context.Context, decoder *schemaregistry.Decoder, name
 	decoded, err := decoder.Decode(ctx, p.data)
 	if err != nil {
 		p.err = fmt.Errorf("decode %s: %w", name, err)
+		p.pending = errors.Is(err, schemaregistry.ErrUnavailable) || errors.Is(err, ctx.Err())
 	} else if decoded != nil {
 		p.data, p.decoded = decoded.JSON, true
 	}
@@ -230,8 +232,8 @@ func (m *matcher) matchKey() verdict {
 }
 
 func (m *matcher) matchText() verdict {
-	// Encoded bytes are not searched before decoding has failed: in Avro, the byte "7" is -28.
-	has := func(p *part) bool { return !p.encoded && m.filter.text.in(p.data, &m.window) }
+	// Encoded bytes are not searched until decoding has failed for good: in Avro, the byte "7" is -28.
+	has := func(p *part) bool { return !p.encoded && !p.pending && m.filter.text.in(p.data, &m.window) }
 	m.textSeen = m.textSeen || has(&m.key) || has(&m.value)
 	return max(verdictOf(m.textSeen), m.key.miss(), m.value.miss())
 }
@@ -251,10 +253,10 @@ func (m *matcher) matchFields() verdict {
 	return unknown
 }
 
-// failure returns why the verdict is unknown. An unavailable registry and the end of ctx take
-// precedence, because the caller may want to retry or stop.
-func (m *matcher) failure(ctx context.Context) error {
-	if m.value.err == nil || errors.Is(m.key.err, schemaregistry.ErrUnavailable) || ctx.Err() != nil && errors.Is(m.key.err, ctx.Err()) {
+// failure returns why the verdict is unknown. A pending part takes precedence, because the caller
+// may want to retry or stop.
+func (m *matcher) failure() error {
+	if m.value.err == nil || m.key.pending {
 		return m.key.err
 	}
 	return m.value.err
