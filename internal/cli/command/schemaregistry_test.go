@@ -22,7 +22,8 @@ func TestServeChecksSchemaRegistryAndHidesItsPassword(t *testing.T) {
 	const hidden = "schema-registry = 'https://[hidden]'"
 	check("--schema-registry http://registry:8081", 0, "schema-registry = 'http://registry:8081'")
 	check("--schema-registry https://u:hunter2@registry --json", 0, "https://[hidden]")
-	check("--schema-registry https://u@registry --schema-registry-password-file password", 0, hidden)
+	check("--schema-registry https://u@registry --schema-registry-password-file password", 0, "schema-registry = 'https://[hidden]@registry'")
+	check("--schema-registry https://u@example.com:hunter2@registry", 0, hidden)
 	check("--schema-registry u:hunter2@old --schema-registry https://u:hunter2@registry", 0, "given more than once")
 	check("--config good.toml", 0, hidden)
 	check("--config unquoted.toml", exitUsage, "unquoted.toml")
