@@ -10,8 +10,10 @@
 package offsetspec
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -99,20 +101,36 @@ func (r *Range) parseStart(text string, now time.Time) (err error) {
 	return nil
 }
 
-// timeLayouts are the accepted date formats. The default time zone is the local one.
-var timeLayouts = []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"}
+// The accepted date formats. Those without a zone are read in the local one.
+var (
+	zonedLayouts = []string{time.RFC3339, "2006-01-02T15:04Z07:00"}
+	localLayouts = []string{"2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"}
+)
+
+// LacksZone reports whether text is s@TIME with a date whose meaning depends on the local zone.
+func LacksZone(text string) bool {
+	moment, ok := strings.CutPrefix(text, "s@")
+	return ok && slices.ContainsFunc(localLayouts, func(layout string) bool {
+		_, err := time.Parse(layout, moment)
+		return err == nil
+	})
+}
 
 // parseTime parses Unix milliseconds, a date with an optional time, or a negative duration relative
-// to now.
+// to now. A duration may begin with whole days of 24 hours.
 func parseTime(text string, now time.Time) (time.Time, error) {
 	if ago, ok := strings.CutPrefix(text, "-"); ok {
+		count, rest, hasDays := strings.Cut(ago, "d")
+		if days, err := strconv.ParseUint(count, 10, 16); hasDays && err == nil {
+			now, ago = now.Add(-time.Duration(days)*24*time.Hour), cmp.Or(rest, "0")
+		}
 		if d, err := time.ParseDuration(ago); err == nil && d >= 0 {
 			return now.Add(-d), nil
 		}
 	} else if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return time.UnixMilli(n), nil
 	}
-	for _, layout := range timeLayouts {
+	for _, layout := range slices.Concat(zonedLayouts, localLayouts) {
 		if t, err := time.ParseInLocation(layout, text, time.Local); err == nil {
 			return t, nil
 		}

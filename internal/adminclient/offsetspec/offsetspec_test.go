@@ -29,6 +29,7 @@ func TestParseTime(t *testing.T) {
 	for text, want := range map[string]time.Time{
 		"0": time.UnixMilli(0), "1700000000123": time.UnixMilli(1700000000123),
 		"-15m": now.Add(-15 * time.Minute), "-1h30m": now.Add(-90 * time.Minute), "-0s": now,
+		"-1d": now.Add(-24 * time.Hour), "-2d12h": now.Add(-60 * time.Hour), "2026-02-28T23:59Z": time.Date(2026, 2, 28, 23, 59, 0, 0, time.UTC),
 		"2026-02-28": time.Date(2026, 2, 28, 0, 0, 0, 0, time.Local), "2026-02-28T23:59": time.Date(2026, 2, 28, 23, 59, 0, 0, time.Local),
 		"2026-02-28T23:59:58": time.Date(2026, 2, 28, 23, 59, 58, 0, time.Local), "2026-02-28T23:59:58.5Z": time.Date(2026, 2, 28, 23, 59, 58, 5e8, time.UTC),
 		"2026-02-28T23:59:58+01:00": time.Date(2026, 2, 28, 22, 59, 58, 0, time.UTC),
@@ -37,7 +38,7 @@ func TestParseTime(t *testing.T) {
 			t.Errorf("parseTime(%s) = %v, %v, want %v", text, got, err, want)
 		}
 	}
-	for _, text := range []string{"", "-", "-5", "15m", "--5m", "yesterday", "2026-02-30", "12:00", "1.5"} {
+	for _, text := range []string{"", "-", "-5", "15m", "--5m", "yesterday", "2026-02-30", "12:00", "1.5", "1d", "-d", "-1d2", "-1d1d", "-1d-1h", "-1h1d", "-999999d"} {
 		if got, err := parseTime(text, now); err == nil {
 			t.Errorf("parseTime(%q) = %v, want an error", text, got)
 		}
