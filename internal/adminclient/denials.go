@@ -118,10 +118,10 @@ func Remedies(d adminapi.Denial) []Remedy {
 	// A client's first request only looks the resource up, and does not show what would follow.
 	lookup := d.Action == kmsg.Metadata.Name() && d.Operation == kmsg.ACLOperationDescribe || d.Action == kmsg.FindCoordinator.Name()
 	if lookup && !d.Probe {
-		if d.Type != kmsg.ACLResourceTypeGroup {
+		if d.Type != kmsg.ACLResourceTypeGroup && !slices.Contains(d.AlsoDenied, kmsg.ACLOperationWrite) {
 			allow("Or allow all that a producer needs on it", "--produce")
 		}
-		if d.Type != kmsg.ACLResourceTypeTransactionalId {
+		if d.Type != kmsg.ACLResourceTypeTransactionalId && !slices.Contains(d.AlsoDenied, kmsg.ACLOperationRead) {
 			allow("Or allow all that a consumer needs on it", "--consume")
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -29,7 +30,7 @@ func wantDenials(t *testing.T, h *servertest.Harness, describe func(adminapi.Den
 	for _, d := range list {
 		got = append(got, describe(d))
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 		t.Errorf("recent denials = %q, want %q", got, want)
 	}
 }
@@ -52,6 +53,35 @@ func TestRecentDenialIsExplainedByTheCurrentACLs(t *testing.T) {
 		wantDenials(t, g.Harness, describe, "WRITE t 2 in 60 s deny_acl[deny User:* ALL on all topics] false")
 		g.change(&metadata.DeleteACLs{ACLs: deny})
 		wantDenials(t, g.Harness, describe, "WRITE t 2 in 60 s allowed_now[] false")
+	})
+}
+
+func TestRemediesOmitARoleThatADenyACLDefeats(t *testing.T) {
+	runGuarded(t, acl.Enforce, func(t *testing.T, g *guarded) {
+		roles := func(d adminapi.Denial) string {
+			text := fmt.Sprint(adminclient.Remedies(d))
+			return fmt.Sprint("produce ", strings.Contains(text, "--produce"), ", consume ", strings.Contains(text, "--consume"))
+		}
+		kafkatest.RoundTrip(g.c, kafkatest.Metadata(9, "t"))
+		for op, want := range map[acl.Operation]string{
+			acl.Read: "produce true, consume false", acl.Write: "produce false, consume true",
+			acl.All: "produce true, consume true", // the first remedy deletes this ACL
+		} {
+			deny := allowing(op, acl.Topic("t"))
+			deny[0].Permission = acl.Deny
+			g.change(&metadata.CreateACLs{ACLs: deny})
+			wantDenials(t, g.Harness, roles, want)
+			g.change(&metadata.DeleteACLs{ACLs: deny})
+		}
+	})
+}
+
+func TestFailedLoginDescribesAnUnsupportedMechanism(t *testing.T) {
+	runSASL(t, server.Config{}, func(t *testing.T, s *saslServer) {
+		kafkatest.RoundTrip(s.connect(), &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "GSSAPI"})
+		wantDenials(t, s.Harness, func(d adminapi.Denial) string {
+			return fmt.Sprint(d.Action, " ", strings.Contains(d.Explanation, "GSSAPI"))
+		}, "an unsupported mechanism true")
 	})
 }
 

@@ -98,7 +98,7 @@ func (c *connection) authenticate(ctx context.Context, size int) error {
 	l, mechanism := c.session.Listener, handshake.Mechanism
 	resp := &kmsg.SASLHandshakeResponse{SupportedMechanisms: l.SASL}
 	if !slices.Contains(l.SASL, mechanism) {
-		c.reportLogin(unsupportedMechanism, sasl.Identity{}, fmt.Errorf("mechanism %q is not one of %v", loglimit.Shorten(mechanism, 64), l.SASL))
+		c.reportLogin(request.UnsupportedMechanism, sasl.Identity{}, fmt.Errorf("mechanism %q is not one of %v", loglimit.Shorten(mechanism, 64), l.SASL))
 		resp.ErrorCode = int16(errcode.UnsupportedSaslMechanism)
 		return loginFailed(c.respondToLogin(resp))
 	}
@@ -295,9 +295,6 @@ func (c *connection) refuse(err error) error {
 	}
 	return drain(err)
 }
-
-// unsupportedMechanism stands in logs for a mechanism that the listener does not have.
-const unsupportedMechanism = "unsupported"
 
 // reportLogin counts and audits a login, and logs it if it failed with err.
 func (c *connection) reportLogin(mechanism string, id sasl.Identity, err error) {

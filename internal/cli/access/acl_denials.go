@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -25,8 +28,8 @@ func aclDenialsCommand() *cobra.Command {
 		Use:   "denials [PRINCIPAL]",
 		Short: "List recent denials and failed logins",
 		Long: `List the denials and failed logins of the last 24 hours, the latest first, with their reasons by
-the current ACLs. Each node keeps them in memory until it restarts. --json adds the commands that
-would permit each.
+the current ACLs and the commands that would permit them. Each node keeps them in memory until it
+restarts.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq acl denials
@@ -65,9 +68,18 @@ func (o denialsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Con
 	if truncated {
 		env.Reporter().Printf("warning: there were too many denials to keep; the clients with the most have lost their oldest")
 	}
-	if o.json || len(list) == 0 {
-		return errors.Join(cmdutil.PrintJSON(env.Out, list...), missing.Err())
+	return errors.Join(o.print(env, list), missing.Err())
+}
+
+func (o denialsOptions) print(env cmdutil.Env, list []adminclient.Denial) error {
+	if o.json {
+		return cmdutil.PrintJSON(env.Out, list...)
 	}
+	if len(list) == 0 {
+		env.Reporter().Printf("no denials or failed logins found in the last 24 hours")
+		return nil
+	}
+	var advice []string // distinct, since attempts from several addresses have the same remedies
 	t := cmdutil.NewTable("LAST", "COUNT", "PRINCIPAL", "ADDRESS", "ACTION", "NEEDS", "REASON")
 	for _, d := range list {
 		principal, needs, reason := d.Principal, "-", d.Explanation
@@ -87,6 +99,17 @@ func (o denialsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Con
 			reason = "(audit only) " + reason
 		}
 		t.Add(time.UnixMilli(d.Last).Format(time.DateTime), d.Count, principal, d.Address, d.Action, needs, reason)
+		text := "\n" + escape.Text(fmt.Sprintf("To permit %s %s:", principal, needs)) + "\n"
+		for _, r := range d.Remedies {
+			text += fmt.Sprintf("  %s:\n    %s\n", r.Purpose, escape.Text(r.Command))
+		}
+		if len(d.Remedies) > 0 && !slices.Contains(advice, text) {
+			advice = append(advice, text)
+		}
 	}
-	return errors.Join(t.Print(env.Out), missing.Err())
+	if err := t.Print(env.Out); err != nil {
+		return err
+	}
+	_, err := fmt.Fprint(env.Out, strings.Join(advice, ""))
+	return err
 }

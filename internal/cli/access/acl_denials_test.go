@@ -102,3 +102,21 @@ func TestRemedyDeletesOnlyTheDenyingACL(t *testing.T) {
 		t.Errorf("the command selects %v on hosts %q, want only %v", got, s.hosts, denying)
 	}
 }
+
+func TestDenialsAreListedWithTheirCommands(t *testing.T) {
+	d := adminclient.Denial{Denial: adminapi.Denial{NeedsAllow: true, Attempt: adminapi.Attempt{
+		Principal: "User:app", Action: "Produce", Operation: kmsg.ACLOperationWrite, Type: kmsg.ACLResourceTypeTopic, Name: "t",
+	}}}
+	d.Remedies = adminclient.Remedies(d.Denial)
+	hostile := d
+	hostile.Name, hostile.Remedies = "\x1b[2J", []adminclient.Remedy{{Purpose: "Delete", Command: "oncemq acl delete"}}
+	for want, list := range map[string][]adminclient.Denial{
+		"no denials": nil, "    oncemq acl allow User:app --operation write --topic t\n": {d, d, hostile},
+	} {
+		var out strings.Builder
+		err := denialsOptions{}.print(cmdutil.Env{Out: &out, Err: &out}, list)
+		if got := out.String(); err != nil || strings.Count(got, want) != 1 || strings.Contains(got, "\x1b") {
+			t.Errorf("output = %q, %v; want %q once, and no control character", got, err, want)
+		}
+	}
+}

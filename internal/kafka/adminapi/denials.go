@@ -73,4 +73,7 @@ type Denial struct {
 	DenyACLs []ACL `json:"deny_acls,omitempty"`
 	// NeedsAllow is true if no ACL allows the attempt, whether or not one denies it.
 	NeedsAllow bool `json:"needs_allow"`
+	// AlsoDenied has, for a denied DESCRIBE, those of READ and WRITE that a further ACL denies on the
+	// resource.
+	AlsoDenied []kmsg.ACLOperation `json:"also_denied,omitempty"`
 }

@@ -1,6 +1,7 @@
 package request
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -72,6 +73,9 @@ func (a *attempt) isProbe() bool {
 	return a.listener == HTTPListener && a.action != kmsg.Metadata.Name() && !strings.HasPrefix(a.action, "HTTP ")
 }
 
+// UnsupportedMechanism stands in logs for a SASL mechanism that the listener does not have.
+const UnsupportedMechanism = "unsupported"
+
 // RememberFailedLogin adds a failed login to the recent denials. claimed may be empty. People type
 // passwords in place of user names, so it is kept only if a user or an ACL has that name. reason
 // must contain no secret.
@@ -79,6 +83,9 @@ func (e *Env) RememberFailedLogin(s *Session, claimed security.Principal, mechan
 	view := e.Node.Topics()
 	if claimed == security.Anonymous || !view.ACLs().Names(claimed) && view.Users().ByName(strings.TrimPrefix(string(claimed), security.UserPrefix)) == nil {
 		claimed = ""
+	}
+	if mechanism == UnsupportedMechanism {
+		mechanism = "an unsupported mechanism" // it is shown in a sentence
 	}
 	a := attempt{who: acl.Client{Principal: claimed, Address: s.Address}, listener: s.Listener.Name, action: mechanism, reason: adminapi.ReasonLoginFailed}
 	e.recent.logins.Add(e.Now(), security.Network(s.Address).String(), a, loglimit.Shorten(reason, recentMessageBytesMax))
@@ -146,6 +153,14 @@ func (e *Env) explain(a *attempt, d *adminapi.Denial) {
 		})
 	}
 	d.NeedsAllow = !why.Granted
+	if n.op == acl.Describe { // a client's first request, which a read or a write would follow
+		further := func(denying acl.ACL) bool { return !slices.Contains(why.Denying, denying) }
+		for _, op := range []acl.Operation{acl.Read, acl.Write} {
+			if slices.ContainsFunc(g.View.ACLs().Explain(a.who, op, n.resource).Denying, further) {
+				d.AlsoDenied = append(d.AlsoDenied, kmsg.ACLOperation(op))
+			}
+		}
+	}
 	if len(why.Denying) > 0 {
 		d.Reason, d.Explanation = adminapi.ReasonDenyACL, "a DENY ACL matches, which overrides every ALLOW"
 		return
