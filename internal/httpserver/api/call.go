@@ -78,12 +78,19 @@ func (c *call) authorize(api kmsg.Key, op acl.Operation, r acl.Resource) error {
 		return nil
 	case !errors.Is(err, request.ErrDenied):
 		return rejection(kerr.BrokerNotAvailable, err.Error())
-	case r.Type == acl.TopicType:
-		return rejection(kerr.TopicAuthorizationFailed, request.MsgTopicDenied)
-	case r.Type == acl.ClusterType:
+	}
+	return denial(op, r)
+}
+
+// denial returns the response to a caller who lacks a right on a topic, a group or the cluster.
+func denial(op acl.Operation, r acl.Resource) error {
+	switch r.Type {
+	case acl.TopicType:
+		return rejection(kerr.TopicAuthorizationFailed, fmt.Sprintf("not authorized: this needs %s on the topic %.250q", op, r.Name))
+	case acl.ClusterType:
 		return rejection(kerr.ClusterAuthorizationFailed, fmt.Sprintf("not authorized: this needs %s on the cluster", op))
 	}
-	return rejection(kerr.GroupAuthorizationFailed, "the ACLs do not allow this operation on the group")
+	return rejection(kerr.GroupAuthorizationFailed, fmt.Sprintf("not authorized: this needs %s on the group %.250q", op, r.Name))
 }
 
 // admin returns the client with timeouts at which an unreachable leader costs about partialTimeout.

@@ -572,7 +572,7 @@ components:
     searchTo:
       name: to
       in: query
-      description: The exclusive end of the range, by default `end`. With a time, the partitions are still read to their ends, because timestamps can be in any order.
+      description: The exclusive end of the range, by default `end`. `e@TIME` is the same as `s@TIME`. With a time, the partitions are still read to their ends, because timestamps can be in any order.
       schema: {$ref: "#/components/schemas/Position"}
     isolationLevel:
       name: isolation_level
@@ -615,7 +615,8 @@ components:
       type: string
       description: |
         `start`, `end`, an offset, `-N` for the last N records, or `s@TIME`. TIME is Unix
-        milliseconds, RFC 3339, or a duration before now such as `-15m`.
+        milliseconds, RFC 3339, or a duration before now such as `-15m` or `-1d`. A search rejects
+        a time without a zone. Other routes read it in the zone of the node that responds.
 
     # Cluster
 
@@ -843,6 +844,7 @@ components:
         explanation: {type: string, description: The reason in words. The wording may change.}
         deny_acls: {type: array, items: {$ref: "#/components/schemas/ACL"}, description: The first five ACLs that deny the attempt.}
         needs_allow: {type: boolean, description: "Whether an ALLOW ACL is missing, whether or not a DENY ACL matches."}
+        also_denied: {type: array, items: {type: string}, description: "For a denied DESCRIBE, those of READ and WRITE that an ACL outside `deny_acls` denies on the resource."}
         nodes: {$ref: "#/components/schemas/NodeIDs"}
         remedies: {type: array, items: {$ref: "#/components/schemas/Remedy"}, description: "The commands that would permit the attempt. There is none for a name that a command cannot carry exactly, such as `*`."}
     Remedy:
@@ -1408,10 +1410,11 @@ components:
         idempotency_key: {type: string, nullable: true, description: "Like the header `Idempotency-Key` of a single record, but any text of up to 1024 bytes. Null means none."}
     ProducedBatch:
       type: object
-      required: [stored, duplicates, failed, results]
+      required: [stored, duplicates, conflicts, failed, results]
       properties:
         stored: {type: integer, format: int32, description: The number of records that this request has stored.}
-        duplicates: {type: integer, format: int32}
+        duplicates: {type: integer, format: int32, description: "The number of records that were not stored because their idempotency key is known, including `conflicts`."}
+        conflicts: {type: integer, format: int32, description: "The number of duplicates that differ from the stored record. With `dedup.conflict=reject`, such records count as `failed` instead."}
         failed: {type: integer, format: int32}
         results: {type: array, items: {$ref: "#/components/schemas/ProducedRecord"}, description: "One for each record, in order."}
     IncompleteBatch:
@@ -1422,6 +1425,7 @@ components:
         error: {$ref: "#/components/schemas/RecordError"}
         stored: {type: integer, format: int32}
         duplicates: {type: integer, format: int32}
+        conflicts: {type: integer, format: int32}
         failed: {type: integer, format: int32}
         results: {type: array, items: {$ref: "#/components/schemas/RecordResult"}, description: "One for each record, in order."}
     RecordResult:

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -36,6 +37,14 @@ func (c *call) recordCaller() *recordio.Caller {
 			return conn, nil
 		},
 	}
+}
+
+// nameReadRight replaces the denial of a read, which has no message in Kafka's protocol.
+func nameReadRight(topic string, err error) error {
+	if errors.Is(err, kerr.TopicAuthorizationFailed) {
+		return denial(acl.Read, acl.Topic(topic))
+	}
+	return err
 }
 
 // recordError gives the errors of package recordio their status. A status that curl --retry retries

@@ -87,6 +87,7 @@ func (c *call) readBatch() ([]recordio.Record, error) {
 // summary counts the results of a batch.
 type summary struct {
 	stored, duplicates, failed int
+	conflicts                  int // among the duplicates
 	firstFailure               int
 	// unprotected means that sending the batch again would repeat a record that is or may be stored.
 	unprotected bool
@@ -108,6 +109,9 @@ func summarize(results []recordio.Result) (s summary) {
 			s.notStored = s.notStored || errors.Is(r.Err, recordio.ErrNotStored)
 		case r.Duplicate:
 			s.duplicates++
+			if r.Conflict {
+				s.conflicts++
+			}
 		default:
 			s.stored++
 			s.unprotected = s.unprotected || !r.Deduplicated
@@ -139,7 +143,7 @@ func writeResults(w http.ResponseWriter, topic string, results []recordio.Result
 		message := fmt.Sprintf("%d of %d records failed, the first at index %d: %v", s.failed, len(results), s.firstFailure, results[s.firstFailure].Err)
 		out = append(appendError(out, "BATCH_INCOMPLETE", message), ',')
 	}
-	out = fmt.Appendf(out, `"stored":%d,"duplicates":%d,"failed":%d,"results":[`, s.stored, s.duplicates, s.failed)
+	out = fmt.Appendf(out, `"stored":%d,"duplicates":%d,"conflicts":%d,"failed":%d,"results":[`, s.stored, s.duplicates, s.conflicts, s.failed)
 	w.Header().Set("Content-Type", jsonType)
 	if s.status() == http.StatusServiceUnavailable {
 		w.Header().Set("Retry-After", "1")

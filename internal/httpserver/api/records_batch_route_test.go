@@ -22,9 +22,9 @@ import (
 const linesType = "application/x-ndjson"
 
 type batchResponse struct {
-	Stored, Duplicates, Failed int
-	Results                    []outcome
-	Error                      struct{ Code, Message string }
+	Stored, Duplicates, Conflicts, Failed int
+	Results                               []outcome
+	Error                                 struct{ Code, Message string }
 }
 
 // String lists each result as its error code, or as PARTITION@OFFSET after = for a duplicate and !
@@ -61,6 +61,9 @@ func (c *cluster) wantBatch(t *testing.T, topic string, status int, want string,
 	c.do(t, "POST", batchPath(topic), strings.Join(lines, ""), "Content-Type", linesType).want(t, status, &b)
 	if b.String() != want || b.Stored+b.Duplicates+b.Failed != len(lines) || (b.Error.Code == "BATCH_INCOMPLETE") != (status != 200) {
 		t.Errorf("%s: results %.300s with counts %d, %d, %d and error %+v; want %.300s", topic, b, b.Stored, b.Duplicates, b.Failed, b.Error, want)
+	}
+	if b.Conflicts != strings.Count(want, "!") {
+		t.Errorf("%s: conflicts = %d for the results %.300s", topic, b.Conflicts, want)
 	}
 	return b
 }
@@ -124,6 +127,8 @@ func TestMalformedBatchStoresNothing(t *testing.T) {
 		check("application/json", `{"records":[`+good+",\n\n"+bad+","+good+"]}", 400, "records[1] on line 3: ")
 	}
 	for body, want := range map[string]string{
+		`{"id":1}`: `line 1: unknown field "id": put your data in "value"; the other fields are "key"`,
+
 		"\n": "no records", good + good: "--data-binary", "{\n\"value\":1}": "jq -c", `{"records":[` + good + `]}`: "application/json",
 	} {
 		check(linesType, body, 400, want)

@@ -152,7 +152,7 @@ func TestOnlyRecordsOfOneCallerShareBatches(t *testing.T) {
 			t.Errorf("outcome = %+v, want a new record", o)
 		}
 	}
-	if int(batches.Load()) >= len(outcomes) {
+	if n := int(batches.Load()); n < 3 || n >= len(outcomes) { // each caller needs one, or the hook is blind
 		t.Errorf("%d records took %d batches", len(outcomes), batches.Load())
 	}
 }

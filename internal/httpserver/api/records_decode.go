@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -34,6 +35,8 @@ func decodeRecord(text []byte, r *recordio.Record) error {
 	err := unmarshalStrict(text, &fields)
 	*r = recordio.Record{Partition: fields.Partition}
 	switch {
+	case err != nil && strings.HasPrefix(err.Error(), "unknown field"): // package json has no type for it
+		return fmt.Errorf(`%.200w: put your data in "value"; the other fields are "key", "headers", "partition" and, in a batch, "idempotency_key"`, err)
 	case err != nil:
 		return err
 	case fields.Value == nil:

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
@@ -32,7 +33,7 @@ func readRecords(c *call) (any, error) {
 		return len(page.Records) > 0 || page.Incomplete != nil, nil
 	})
 	if err != nil {
-		return nil, recordError(err)
+		return nil, recordError(nameReadRight(q.Topic, err))
 	}
 	return struct {
 		Records  []*recordio.Preview `json:"records"`
@@ -105,13 +106,14 @@ func recordStart(text string, now time.Time) (recordio.Start, error) {
 	if text == "start" {
 		return recordio.Start{Kind: recordio.StartFirst}, nil
 	}
-	r, err := offsetspec.ParseStart(text, now)
+	// The plus sign of a zone arrives as a space unless the client has escaped it.
+	r, err := offsetspec.ParseStart(strings.ReplaceAll(text, " ", "+"), now)
 	offset, named := r.Offset()
 	last, fromEnd := r.Last()
 	switch {
 	case err != nil || last > recordio.RecordsMax:
 		return recordio.Start{}, fmt.Errorf("invalid value %.100q for from: must be start, end, an offset, -N for the last N records (at most %d), "+
-			"or s@TIME with Unix milliseconds, RFC 3339 or a duration such as -15m", text, recordio.RecordsMax)
+			"or s@TIME with Unix milliseconds, RFC 3339 or a duration such as -15m or -1d", text, recordio.RecordsMax)
 	case named:
 		return recordio.Start{Kind: recordio.StartOffset, N: offset}, nil
 	case fromEnd:

@@ -67,7 +67,7 @@ func downloadValue(c *call) (any, error) {
 		c.w.WriteHeader(http.StatusNoContent)
 		return nil, nil
 	}
-	return nil, decodeError(err)
+	return nil, decodeError(nameReadRight(topic, err))
 }
 
 // requestedSchemas returns the decoder if the parameter decode asks for it, and otherwise nil.

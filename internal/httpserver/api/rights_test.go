@@ -39,6 +39,11 @@ type routeCase struct {
 	omits bool
 }
 
+// namesRight reports whether a denial must name the right and the resource.
+func (c routeCase) namesRight() bool {
+	return strings.Contains(c.route, "/records") || strings.Contains(c.route, "/search") || strings.HasSuffix(c.route, "/offsets")
+}
+
 // routeCases has every route. Those that change something come last.
 func routeCases(group string) []routeCase {
 	cluster := []right{{acl.Describe, acl.Cluster}}
@@ -168,6 +173,10 @@ func (r *rightsTest) wantDenied(t *testing.T, c routeCase, why string) {
 		body := string(got.body)
 		if got.status != want || slices.ContainsFunc(hidden, func(text string) bool { return strings.Contains(body, text) }) {
 			t.Fatalf("%s: %d %s, want %d without any of %q", why, got.status, body, want, hidden)
+		}
+		// Without any right, the first one is missed first.
+		if need := c.needs[0]; c.namesRight() && !strings.Contains(body, fmt.Sprintf(`needs %s on the %s \"%s\"`, need.op, strings.ToLower(need.resource.Type.String()), need.resource.Name)) {
+			t.Fatalf("%s: %s does not name %v", why, body, need)
 		}
 		absent := r.send(t, c, "absent-topic", "absent-group", asApp("hunter2")...)
 		renamed := strings.NewReplacer("absent-topic", hiddenTopic, "absent-group", r.group).Replace(string(absent.body))
