@@ -79,7 +79,6 @@ func (o denialsOptions) print(env cmdutil.Env, list []adminclient.Denial) error 
 		env.Reporter().Printf("no denials or failed logins found in the last 24 hours")
 		return nil
 	}
-	var advice []string // distinct, since attempts from several addresses have the same remedies
 	t := cmdutil.NewTable("LAST", "COUNT", "PRINCIPAL", "ADDRESS", "ACTION", "NEEDS", "REASON")
 	for _, d := range list {
 		principal, needs, reason := d.Principal, "-", d.Explanation
@@ -99,17 +98,36 @@ func (o denialsOptions) print(env cmdutil.Env, list []adminclient.Denial) error 
 			reason = "(audit only) " + reason
 		}
 		t.Add(time.UnixMilli(d.Last).Format(time.DateTime), d.Count, principal, d.Address, d.Action, needs, reason)
-		text := "\n" + escape.Text(fmt.Sprintf("To permit %s %s:", principal, needs)) + "\n"
-		for _, r := range d.Remedies {
-			text += fmt.Sprintf("  %s:\n    %s\n", r.Purpose, escape.Text(r.Command))
-		}
-		if len(d.Remedies) > 0 && !slices.Contains(advice, text) {
-			advice = append(advice, text)
-		}
 	}
 	if err := t.Print(env.Out); err != nil {
 		return err
 	}
-	_, err := fmt.Fprint(env.Out, strings.Join(advice, ""))
+	_, err := fmt.Fprint(env.Out, formatRemedies(list))
 	return err
+}
+
+// formatRemedies lists the commands for each missing right once, although several requests and
+// addresses may have needed it.
+func formatRemedies(list []adminclient.Denial) string {
+	var rights []string
+	remedies := make(map[string][]adminclient.Remedy)
+	for _, d := range list {
+		right := fmt.Sprintf("%s %v on %v", d.Principal, d.Operation, adminapi.ACLResource{Type: d.Type, Name: d.Name})
+		for _, r := range d.Remedies {
+			if remedies[right] == nil {
+				rights = append(rights, right)
+			}
+			if !slices.Contains(remedies[right], r) {
+				remedies[right] = append(remedies[right], r)
+			}
+		}
+	}
+	var text strings.Builder
+	for _, right := range rights {
+		fmt.Fprintf(&text, "\nTo permit %s:\n", escape.Text(right))
+		for _, r := range remedies[right] {
+			fmt.Fprintf(&text, "  %s:\n    %s\n", r.Purpose, escape.Text(r.Command))
+		}
+	}
+	return text.String()
 }

@@ -108,10 +108,12 @@ func TestDenialsAreListedWithTheirCommands(t *testing.T) {
 		Principal: "User:app", Action: "Produce", Operation: kmsg.ACLOperationWrite, Type: kmsg.ACLResourceTypeTopic, Name: "t",
 	}}}
 	d.Remedies = adminclient.Remedies(d.Denial)
+	lookup := d // the same right, with a further remedy
+	lookup.Remedies = append(lookup.Remedies, adminclient.Remedy{Purpose: "Or", Command: "other"})
 	hostile := d
 	hostile.Name, hostile.Remedies = "\x1b[2J", []adminclient.Remedy{{Purpose: "Delete", Command: "oncemq acl delete"}}
 	for want, list := range map[string][]adminclient.Denial{
-		"no denials": nil, "    oncemq acl allow User:app --operation write --topic t\n": {d, d, hostile},
+		"no denials": nil, "    oncemq acl allow User:app --operation write --topic t\n": {d, lookup, hostile},
 	} {
 		var out strings.Builder
 		err := denialsOptions{}.print(cmdutil.Env{Out: &out, Err: &out}, list)
