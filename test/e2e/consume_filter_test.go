@@ -60,6 +60,27 @@ func TestConsumeFilters(t *testing.T) {
 	}
 }
 
+func TestFilteredConsumeChecksTheTimeOfEachRecord(t *testing.T) {
+	t.Parallel()
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	var lines []recordjson.Line
+	for _, late := range []int64{20, 10, 40, 25} { // topicOfLines derives the timestamp from the offset
+		lines = append(lines, recordjson.Line{Offset: late, Payload: []byte("x")})
+	}
+	topic := topicOfLines(t, b, lines...)
+	for _, c := range [][3]string{
+		{"-o s@1020 -o e@1030 --text x", "03", ""},
+		{"-o s@1020 -o e@1030", "01", ""},
+		{"-o s@1020 -o e@1030 --text x -G " + topic, "01", ""},
+		{"-o s@1030 -o e@1020", "", "the range is empty"},
+	} {
+		got := runCLI(t, b, nil, append([]string{"consume", topic, "-f", "%o"}, strings.Fields(c[0])...)...)
+		if got.code != 0 || got.stdout != c[1] || !strings.Contains(got.stderr, c[2]) {
+			t.Errorf("%s: %+v, want the offsets %q and the warning %q", c[0], got, c[1], c[2])
+		}
+	}
+}
+
 func TestConsumeDecodesWithASchemaRegistry(t *testing.T) {
 	t.Parallel()
 	b, registry := sharedBroker(t), fakeregistry.Start(t)

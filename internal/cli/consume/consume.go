@@ -51,7 +51,7 @@ End position (whichever comes first)
   -o e@TIME   Before the first record at or after TIME.
 
 TIME is Unix milliseconds, a local date such as 2026-01-31 or 2026-01-31T15:04, a date with a zone
-such as 2026-01-31T15:04:00Z, or -15m for 15 minutes ago.
+such as 2026-01-31T15:04:00Z, or a time ago such as -15m, -12h or -1d.
 
 Filters (all must match)
   --key KEY              The whole key. '' is the empty key; a null key never matches.
@@ -62,7 +62,8 @@ Filters (all must match)
                          element of an array on the way. Values that are not JSON do not match.
 
   The command reads every record in the range and filters it locally. -c counts the matches, but
-  -o -N counts all records.
+  -o -N counts all records. With a filter and without --group, s@TIME and e@TIME apply to the
+  timestamp of each record. Timestamps can be in any order, so e@TIME then reads to the end.
 
 Schema registry
   With --schema-registry, keys and values in Confluent's wire format (Avro, Protobuf or JSON Schema)
@@ -160,6 +161,17 @@ type options struct {
 
 func (o options) committedOnly() bool { return o.Isolation == clientconfig.ReadCommitted }
 
+// checksTimes reports whether the range applies to the timestamp of each record, as in a search over
+// HTTP. A group would commit the records after the range, and so never see them.
+func (o options) checksTimes() bool { return o.filter != nil && o.Group == "" }
+
+// excludes reports whether checksTimes leaves a record out. Records without a timestamp are in no
+// range of times.
+func (o options) excludes(r *kgo.Record) bool {
+	from, until, at := o.Range.From, o.Range.Until, r.Timestamp.UnixMilli()
+	return o.checksTimes() && (!from.IsZero() && at < max(from.UnixMilli(), 0) || !until.IsZero() && (at < 0 || at >= until.UnixMilli()))
+}
+
 func (o options) isolationLevel() kgo.IsolationLevel {
 	if o.committedOnly() {
 		return kgo.ReadCommitted()
@@ -246,6 +258,9 @@ func rangeFlags(cmd *cobra.Command, o *options) (read func() (startGiven bool, e
 			return false, errors.New("--from-beginning and a start in --offset are mutually exclusive")
 		case flags.Changed("count") && o.count < 1:
 			return false, fmt.Errorf("--count: invalid value %d: must be at least 1", o.count)
+		}
+		if r := o.Range; !r.Until.IsZero() && r.From.After(r.Until) {
+			cmdutil.EnvOf(cmd).Reporter().Printf("warning: the start time (s@) is after the end time (e@), so the range is empty")
 		}
 		return startGiven || *fromBeginning, nil
 	}

@@ -262,7 +262,7 @@ func (c *consumer) handleRecord(stop context.Context, r *kgo.Record) error {
 	// With toEnd, a record past the end arrives when the last ones before it no longer exist.
 	inRange := r.Offset >= at.from && (!c.o.toEnd || r.Offset < at.end)
 	var found examined
-	if inRange && !r.Attrs.IsControl() {
+	if inRange && !r.Attrs.IsControl() && !c.o.excludes(r) {
 		// This comes first, so that a record at which the run stops does not finish its partition.
 		var err error
 		if found, err = c.selector.examine(stop, r); err != nil {

@@ -18,8 +18,6 @@ import (
 type selection struct {
 	filter  *recordfilter.Filter    // nil: no conditions
 	decoder *schemaregistry.Decoder // nil: no registry
-	// lacksDecoder means that there is no registry, and a condition that encoded values may miss.
-	lacksDecoder bool
 }
 
 // selectionFlags adds the flags of the filters and the schema registry. The returned function sets
@@ -52,7 +50,6 @@ func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 		if err != nil {
 			return err
 		}
-		to.lacksDecoder = to.decoder == nil && (spec.Text != "" || len(spec.Fields) > 0)
 		if !spec.Empty() {
 			to.filter, err = recordfilter.New(spec, to.decoder)
 		}

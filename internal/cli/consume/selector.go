@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/recordfilter"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
@@ -38,6 +39,8 @@ type selector struct {
 
 	skipped   int64 // records that the filter could not examine
 	undecoded int64 // records that were printed with a key or value that could not be decoded
+
+	advisedRegistry bool
 }
 
 func newSelector(chosen selection, n *cmdutil.Reporter, now func() time.Time) *selector {
@@ -109,12 +112,16 @@ func (s *selector) match(ctx context.Context, r *kgo.Record) (bool, error) {
 	if s.filter == nil {
 		return true, nil
 	}
-	if _, framed := schemaregistry.SchemaID(r.Value); framed && s.lacksDecoder {
-		s.lacksDecoder = false
+	s.record = r
+	matches, err := s.filter.Match(ctx, r.Key, r.Value, s.headers)
+	if !errors.Is(err, recordfilter.ErrNoDecoder) {
+		return matches, err
+	}
+	if !s.advisedRegistry {
+		s.advisedRegistry = true
 		s.reporter.Printf("warning: %s seems to be in a schema registry's wire format; pass --schema-registry to filter it as decoded", placeOf(r))
 	}
-	s.record = r
-	return s.filter.Match(ctx, r.Key, r.Value, s.headers)
+	return false, nil
 }
 
 func (s *selector) report(r *kgo.Record, outcome string, why error) {

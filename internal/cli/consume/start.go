@@ -100,7 +100,11 @@ func (c *consumer) listBounds(ctx context.Context, l *adminclient.Leaders, parti
 	if c.o.committedOnly() {
 		stable = l.Offsets(ctx, slices.DeleteFunc(slices.Clone(partitions), func(at topicPartition) bool { return ends[at].Err != nil }), adminclient.LastStable)
 	}
-	from, until := atTime(c.o.Range.From), atTime(c.o.Range.Until)
+	from := atTime(c.o.Range.From)
+	var until adminclient.Results[topicPartition, int64]
+	if !c.o.checksTimes() { // otherwise a record in the range may follow one that is after it
+		until = atTime(c.o.Range.Until)
+	}
 	if ctx.Err() != nil {
 		return nil, cmdutil.ErrInterrupted
 	}

@@ -229,7 +229,8 @@ paths:
           in: query
           description: |
             Add `decoded_key` and `decoded_value`. If the schema of the next record cannot be fetched,
-            the response is 503 SCHEMA_REGISTRY_UNAVAILABLE.
+            the response is 503 SCHEMA_REGISTRY_UNAVAILABLE. A node without a schema registry responds
+            with 409 NO_SCHEMA_REGISTRY.
           schema: {type: boolean, default: false}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ConsumedRecords"}}}}
@@ -537,7 +538,9 @@ paths:
           in: query
           description: |
             Return the value as JSON, decoded with the schema registry. A value that is not in the wire
-            format or does not fit its schema gets 422 NOT_DECODABLE.
+            format or does not fit its schema gets 422 NOT_DECODABLE. The response is 503
+            SCHEMA_REGISTRY_UNAVAILABLE if the schema cannot be fetched, and 409 NO_SCHEMA_REGISTRY on a
+            node without a schema registry.
           schema: {type: boolean, default: false}
       responses:
         "200": {description: OK, content: {application/octet-stream: {schema: {type: string, format: binary}}, application/json: {schema: {nullable: true}}}}
@@ -562,7 +565,7 @@ components:
     searchField:
       name: field
       in: query
-      description: '`PATH=VALUE` in a JSON value, such as `customer.id=7`, which matches 7 and "7", also within arrays. It may be repeated.'
+      description: '`PATH=VALUE` in a JSON value, such as `customer.id=7`, which matches 7 and "7", also within arrays. PATH has no leading `.` or `$.`, and no array index. It may be repeated.'
       schema: {type: array, maxItems: 32, items: {type: string}}
     searchFrom:
       name: from
@@ -1319,7 +1322,7 @@ components:
         cursor: {type: string, nullable: true, description: Null once the search has finished.}
         progress: {$ref: "#/components/schemas/SearchProgress"}
         scanned_bytes: {type: integer, format: int64, description: The uncompressed bytes that this request has read.}
-        unexamined: {type: integer, format: int64, description: "The records that this request could not decode, and that might match."}
+        unexamined: {type: integer, format: int64, description: "The records that this request could not decode, and that might match. On a node without a schema registry, that includes those in the wire format."}
         warnings: {type: array, items: {type: string}, description: "What this request has left out for good, such as deleted records or an open transaction. Later responses do not repeat it."}
         delays: {type: array, items: {type: string}, description: "What this request has left for a later one, such as a partition without a leader."}
     SearchProgress:

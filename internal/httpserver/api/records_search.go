@@ -11,10 +11,12 @@ import (
 	"math"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/recordfilter"
@@ -159,10 +161,17 @@ func (c *call) position(name string, fallback recordio.Start) (recordio.Start, e
 	if !c.query.Has(name) {
 		return fallback, nil
 	}
-	at, err := recordStart(c.query.Get(name), c.api.cfg.Now())
+	text := c.query.Get(name)
+	if moment, ok := strings.CutPrefix(text, "e@"); ok && name == "to" { // as in `oncemq consume`
+		text = "s@" + moment
+	}
+	if offsetspec.LacksZone(text) { // it would depend on the node that responds
+		return fallback, badRequest("invalid value %.100q for %s: the time needs a zone, as in s@2026-01-31T15:04:00Z or s@2026-01-31T15:04:00+01:00", c.query.Get(name), name)
+	}
+	at, err := recordStart(text, c.api.cfg.Now())
 	if err != nil {
 		return at, badRequest("invalid value %.100q for %s: must be start, end, an offset, -N for the last N records (at most %d), "+
-			"or s@TIME with Unix milliseconds, RFC 3339 or a duration such as -15m", c.query.Get(name), name, recordio.RecordsMax)
+			"or s@TIME with Unix milliseconds, RFC 3339 or a duration such as -15m or -1d", c.query.Get(name), name, recordio.RecordsMax)
 	}
 	return at, nil
 }

@@ -153,6 +153,7 @@ func TestSearchAppliesAllConditionsInItsRange(t *testing.T) {
 		"from=1&to=3": "early late", "from=9": "", "to=start": "", "from=end": "", "from=-2&partition=0": "late " + b, "to=-3&partition=0": a,
 		// The record at 10 follows the start of the range, and that at 25 follows its end.
 		"from=s@20&to=s@30": a + " " + b, "to=s@20": "early", "from=s@41": "",
+		"to=e@20": "early", "from=s@1970-01-01T01:00:00.04+01:00": "late", "from=s@-1d": "",
 	} {
 		c.wantMatches(t, topic, query+"&limit=1", "", want)
 	}
@@ -160,11 +161,13 @@ func TestSearchAppliesAllConditionsInItsRange(t *testing.T) {
 		t.Errorf("progress %+v after %d bytes, want 5 offsets", all.Progress, all.Scanned)
 	}
 	for _, route := range []string{"search", "search/download"} {
-		for _, query := range []string{"field=id", "header=", "text=a&text=b", "to=soon", "from=-1001", "from=3&to=2", "cursor=", "cursor=x", "limit=0"} {
+		for _, query := range []string{"field=id", "header=", "text=a&text=b", "to=soon", "from=-1001", "from=3&to=2", "cursor=", "cursor=x", "limit=0",
+			"from=e@20", "from=s@2026-01-31", "to=e@2026-01-31T15:04", "field=id==7"} {
 			c.do(t, "GET", "/v1/topics/"+topic+"/"+route+"?"+query, "").wantError(t, 400, "INVALID_REQUEST")
 		}
 		c.do(t, "GET", "/v1/topics/"+topic+"/"+route+"?partition=3", "").wantError(t, 404, "UNKNOWN_TOPIC_OR_PARTITION")
 		c.do(t, "GET", "/v1/topics/search-absent/"+route, "").wantError(t, 404, "UNKNOWN_TOPIC_OR_PARTITION")
+		c.do(t, "GET", "/v1/topics/"+topic+"/records?from=s@2026-01-31", "").want(t, 200, nil) // released without a zone
 		// An empty range needs no fetch, but still the right to read.
 		describer := c.grantTopic(t, "User:describer", topic, kadm.OpDescribe)
 		c.do(t, "GET", "/v1/topics/"+topic+"/"+route+"?from=end", "", describer...).wantError(t, 403, "TOPIC_AUTHORIZATION_FAILED")
@@ -284,6 +287,19 @@ func TestSearchWaitsForTheRegistryAndCountsWhatItCannotDecode(t *testing.T) {
 	lines := strings.Split(string(c.do(t, "GET", "/v1/topics/"+topic+"/search/download?"+query, "").body), "\n")
 	if len(lines) != 4 || !strings.Contains(lines[1], `"json":`+seven.Decoded()) || !strings.HasPrefix(lines[2], `{"unexamined":1,"warnings":["cannot examine offset 2`) {
 		t.Errorf("download = %q, want 2 decoded matches and a warning", lines)
+	}
+}
+
+func TestSearchWithoutARegistryCountsWhatIsInTheWireFormat(t *testing.T) {
+	t.Parallel()
+	const topic = "search-no-registry"
+	c, avro := shared(t), fakeregistry.Payment{Customer: 7}.Avro()
+	c.recordTopic(t, topic, [][]int32{{1}})
+	c.sendBatches(t, topic, []*kgo.Record{{Value: avro}, {Value: []byte(`{"customer":{"id":7}}`)}, {Value: avro}})
+	// A download is one request, however slow the machine is.
+	lines := strings.Split(string(c.do(t, "GET", "/v1/topics/"+topic+"/search/download?field=customer.id=7", "").body), "\n")
+	if len(lines) != 3 || !strings.HasPrefix(lines[1], `{"unexamined":2,`) || strings.Count(lines[1], "--schema-registry") != 1 {
+		t.Errorf("download = %q, want 1 match, 2 unexamined records and 1 warning", lines)
 	}
 }
 

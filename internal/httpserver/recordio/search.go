@@ -137,6 +137,8 @@ type searcher struct {
 
 	scannedBytes, unexamined int64
 	skipped                  adminclient.Failures
+	causes                   int       // of unexamined records, in skipped
+	lacksRegistry            bool      // skipped has errNoRegistry
 	delayed                  error     // in the latest step
 	throttledUntil           time.Time // by the fetch quota
 }

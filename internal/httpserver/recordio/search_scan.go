@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/httpserver/turns"
+	"github.com/oncemq/oncemq/internal/kafka/recordfilter"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
@@ -167,7 +168,10 @@ func (w *searchWorker) examine(sp *span, e *entry) bool {
 // causesMax limits the unexamined records of a searcher whose cause it keeps.
 const causesMax = 3
 
-var errSlowRegistry = errors.New("the schema registry has not responded yet")
+var (
+	errSlowRegistry = errors.New("the schema registry has not responded yet")
+	errNoRegistry   = errors.New("cannot examine records in a schema registry's wire format: start the nodes with --schema-registry URL")
+)
 
 // fail passes over a record that can never be examined, and otherwise keeps the position before it.
 func (w *searchWorker) fail(sp *span, e *entry, err error) bool {
@@ -185,7 +189,13 @@ func (w *searchWorker) fail(sp *span, e *entry, err error) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.search.unexamined++
-	if s.search.unexamined <= causesMax {
+	if errors.Is(err, recordfilter.ErrNoDecoder) {
+		if !s.search.lacksRegistry {
+			s.search.lacksRegistry = true
+			s.notes.AddError(errNoRegistry)
+		}
+	} else if s.search.causes < causesMax {
+		s.search.causes++
 		s.notes.AddError(fmt.Errorf("cannot examine offset %d of partition %d: %w", e.Offset, sp.partition, err))
 	}
 	return true

@@ -99,3 +99,26 @@ func TestLateSchemaOfTheKeyTakesPrecedence(t *testing.T) {
 		t.Errorf("got the error %v, want that of the context", err)
 	}
 }
+
+func TestWireFormatWithoutADecoderIsNoMismatch(t *testing.T) {
+	avro, field := string(fakeregistry.Payment{ID: "p-1", Customer: 7}.Avro()), []string{"customer.id=7"}
+	for name, c := range map[string]struct {
+		spec       Spec
+		key, value string
+		want       bool
+		err        error
+	}{
+		"field":                   {Spec{Fields: field}, "k", avro, false, ErrNoDecoder},
+		"text":                    {Spec{Text: "customer"}, "k", avro, false, ErrNoDecoder},
+		"key":                     {Spec{Key: new("k")}, avro, "", false, ErrNoDecoder},
+		"text as stored":          {Spec{Text: "p-1"}, "k", avro, true, nil},
+		"excluded by the key":     {Spec{Key: new("other"), Fields: field}, "k", avro, false, nil},
+		"no condition on the key": {Spec{Fields: field}, avro, "{}", false, nil},
+		"big-endian long":         {Spec{Text: "x"}, "k", "\x00\x00\x00\x00\x01\x02\x03\x04", false, nil},
+		"other binary data":       {Spec{Text: "x"}, "k", "\x00\x41\x42\x43\x44\x45", false, nil},
+	} {
+		if got, err := mustNew(t, c.spec).Match(t.Context(), []byte(c.key), []byte(c.value), nil); got != c.want || !errors.Is(err, c.err) {
+			t.Errorf("%s: Match = %v, %v; want %v, %v", name, got, err, c.want, c.err)
+		}
+	}
+}

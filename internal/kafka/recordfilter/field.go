@@ -3,7 +3,9 @@ package recordfilter
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/textfile"
 )
@@ -12,6 +14,24 @@ import (
 const depthMax = 1000
 
 var errTooDeep = fmt.Errorf("the value is JSON that is nested more than %d levels deep", depthMax)
+
+// checkField also rejects the habits of other query languages, which would silently match nothing.
+// JSON allows such names, but they are far rarer than these mistakes.
+func checkField(condition string) error {
+	path, value, ok := strings.Cut(condition, "=")
+	_, index, _ := strings.Cut(path, "[")
+	switch {
+	case !ok || path == "":
+		return errors.New("must be PATH=VALUE, such as customer.id=7")
+	case path[0] == '.' || strings.HasPrefix(path, "$."):
+		return errors.New("PATH begins with a name, as in customer.id=7")
+	case strings.HasPrefix(strings.TrimLeft(index, "0123456789-*"), "]"):
+		return errors.New("PATH takes no array index: items.id=7 matches any element of items")
+	case strings.HasPrefix(value, "=") || strings.ContainsAny(path[len(path)-1:], "!<> "):
+		return errors.New(`the only operator is a single = without spaces; put a VALUE that begins with = in double quotes`)
+	}
+	return nil
+}
 
 // hasFields reports whether data is JSON that satisfies all conditions of the form PATH=VALUE.
 func hasFields(data []byte, conditions []string, w *window) (bool, error) {

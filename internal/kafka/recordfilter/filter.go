@@ -4,6 +4,7 @@
 // A key or value in the schema registry's wire format is matched as the JSON that it decodes to. If
 // decoding fails for good, the data may be binary that only begins like that format, so its bytes
 // can still satisfy a condition. They cannot refute one, because the decoded form might satisfy it.
+// The same holds without a decoder, for data that is likely to be in that format.
 //
 // Invariants:
 //
@@ -18,7 +19,6 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
@@ -31,6 +31,9 @@ const (
 	ConditionBytesMax = 4096
 )
 
+// ErrNoDecoder means that a filter without a decoder would have to decode a record.
+var ErrNoDecoder = errors.New("the record seems to be in a schema registry's wire format")
+
 // Spec lists conditions that must all hold. The zero Spec matches every record.
 type Spec struct {
 	// Key, if not nil, is the whole key. An empty key differs from null, which never matches. A
@@ -41,7 +44,7 @@ type Spec struct {
 	Headers []string
 	// Fields are PATH=VALUE, and apply to a value that is JSON. PATH is names joined by dots. Dots
 	// and equals signs within a name need no escape. Any element of an array and any occurrence of
-	// a repeated name may match.
+	// a repeated name may match. The syntax of jq and JSONPath, and operators, are rejected.
 	//
 	// VALUE matches a string with that text, a number of exactly that value, or true, false or
 	// null. So 7 matches 7, 7.0 and "7". In double quotes, it matches only a string.
@@ -70,8 +73,8 @@ func (s Spec) check() error {
 		}
 	}
 	for _, field := range s.Fields {
-		if strings.IndexByte(field, '=') < 1 {
-			return fmt.Errorf("invalid field %q: must be PATH=VALUE, such as customer.id=7", field)
+		if err := checkField(field); err != nil {
+			return fmt.Errorf("invalid field %q: %w", field, err)
 		}
 	}
 	return nil
@@ -96,8 +99,8 @@ func New(spec Spec, decoder *schemaregistry.Decoder) (*Filter, error) {
 // Match reports whether a record satisfies all conditions. headers may be nil.
 //
 // An error means that the record could not be examined, and may match: its key or value could not
-// be decoded, or is JSON that is nested too deeply. It wraps the decoder's errors, such as
-// schemaregistry.ErrUnavailable.
+// be decoded, or is JSON that is nested too deeply. It is ErrNoDecoder or wraps the decoder's
+// errors, such as schemaregistry.ErrUnavailable.
 func (f *Filter) Match(ctx context.Context, key, value []byte, headers iter.Seq2[[]byte, []byte]) (bool, error) {
 	m := matchers.Get().(*matcher)
 	m.filter, m.key, m.value = f, f.newPart(key), f.newPart(value)
@@ -150,7 +153,10 @@ type part struct {
 }
 
 func (f *Filter) newPart(data []byte) part {
-	_, framed := schemaregistry.SchemaID(data)
+	id, framed := schemaregistry.SchemaID(data)
+	if framed && f.decoder == nil && schemaregistry.LikelyFramed(id, data) {
+		return part{data: data, err: ErrNoDecoder}
+	}
 	return part{data: data, encoded: framed && f.decoder != nil}
 }
 

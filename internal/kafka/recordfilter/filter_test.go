@@ -82,6 +82,9 @@ func TestInvalidSpecsAreRejected(t *testing.T) {
 		"too many":       {{Headers: many}, {Fields: many}},
 		"NAME=VALUE":     {{Headers: []string{""}}, {Headers: []string{"=a"}}},
 		"be PATH=VALUE,": {{Fields: []string{""}}, {Fields: []string{"a.b"}}, {Fields: []string{"=7"}}},
+		"with a name":    {{Fields: []string{".customer.id=7"}}, {Fields: []string{"$.customer.id=7"}}},
+		"array index":    {{Fields: []string{"items[0].id=7"}}, {Fields: []string{"items[].id=7"}}, {Fields: []string{"$[*].id=7"}}},
+		"only operator":  {{Fields: []string{"id==7"}}, {Fields: []string{"id!=7"}}, {Fields: []string{"id>=7"}}, {Fields: []string{"id = 7"}}},
 	} {
 		for i, spec := range specs {
 			if _, err := New(spec, nil); err == nil || !strings.Contains(err.Error(), want) {

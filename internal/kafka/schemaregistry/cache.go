@@ -107,7 +107,7 @@ func (c *cache) close() {
 	c.loading.Wait()
 }
 
-// get returns the schema of id. likely is the result of likelyFramed.
+// get returns the schema of id. likely is the result of LikelyFramed.
 func (c *cache) get(ctx context.Context, id int32, likely bool) (*schema, error) {
 	s, l, err := c.find(id, likely)
 	if l == nil {

@@ -12,7 +12,7 @@
 //     follow that of the process.
 //  4. An ID has at most one lookup in flight, and no caller's cancellation ends it.
 //  5. Failed lookups are rate-limited, so data that only resembles the wire format is cheap. For
-//     data that is likely to be in that format, the limit only causes a delay; see likelyFramed.
+//     data that is likely to be in that format, the limit only causes a delay; see LikelyFramed.
 //  6. There is no goroutine or connection before the first lookup.
 package schemaregistry
 
@@ -121,10 +121,10 @@ func SchemaID(data []byte) (id int32, ok bool) {
 	return id, id > 0
 }
 
-// likelyFramed reports whether data with a schema ID is more likely to be in the wire format than to
+// LikelyFramed reports whether data with a schema ID is more likely to be in the wire format than to
 // resemble it. Registries count from 1, or from 100,001. Look-alikes are mostly big-endian longs,
 // and random bytes, which yield a large ID.
-func likelyFramed(id int32, data []byte) bool { return id < 1<<20 && len(data) != 8 }
+func LikelyFramed(id int32, data []byte) bool { return id < 1<<20 && len(data) != 8 }
 
 // Decode decodes a key or a value. It returns nil, nil if d is nil or data is not in the wire format.
 //
@@ -135,7 +135,7 @@ func (d *Decoder) Decode(ctx context.Context, data []byte) (*Decoded, error) {
 	if d == nil || !ok {
 		return nil, nil
 	}
-	s, err := d.cache.get(ctx, id, likelyFramed(id, data))
+	s, err := d.cache.get(ctx, id, LikelyFramed(id, data))
 	if err != nil {
 		return nil, err
 	}
