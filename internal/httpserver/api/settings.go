@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -24,6 +25,7 @@ type nodeSetting struct {
 	Name          string      `json:"name"`
 	Documentation *string     `json:"documentation"`
 	ReadOnly      bool        `json:"read_only"`
+	NoEffect      bool        `json:"no_effect"`
 	Differs       bool        `json:"differs"`
 	Values        []nodeValue `json:"values"`
 }
@@ -99,6 +101,16 @@ func (c *call) describeNode(ctx context.Context, node int32) ([]kmsg.DescribeCon
 	return r.Configs, brokerRejection(r.ErrorCode, r.ErrorMessage)
 }
 
+// hasNoEffect reports whether a setting exists only for compatibility with Kafka. Some, such as
+// listeners, cannot be set but report a flag. They have a value that the setting would not accept.
+func hasNoEffect(config kmsg.DescribeConfigsResponseResourceConfig) bool {
+	s, err := settings.Broker(config.Name)
+	if err != nil || s.Effective() || slices.Contains(identitySettings, s.Name) {
+		return false
+	}
+	return config.Source != kmsg.ConfigSourceStaticBrokerConfig || config.Value == nil || s.Validate(*config.Value) == nil
+}
+
 // compareSettings returns the settings of all nodes by name. The result is never nil.
 func compareSettings(nodes []nodeConfigs) []*nodeSetting {
 	byName := make(map[string]*nodeSetting)
@@ -106,10 +118,11 @@ func compareSettings(nodes []nodeConfigs) []*nodeSetting {
 		for _, config := range n.configs {
 			s := byName[config.Name]
 			if s == nil {
-				s = &nodeSetting{Name: config.Name, Documentation: config.Documentation, ReadOnly: config.ReadOnly}
+				s = &nodeSetting{Name: config.Name, Documentation: config.Documentation, ReadOnly: config.ReadOnly, NoEffect: true}
 				byName[s.Name] = s
 			}
 			s.Values = append(s.Values, nodeValue{n.node, config.Value, config.Source.String()})
+			s.NoEffect = s.NoEffect && hasNoEffect(config)
 			first := s.Values[0].Value
 			same := first == config.Value || first != nil && config.Value != nil && *first == *config.Value
 			s.Differs = s.Differs || !same && !slices.Contains(identitySettings, s.Name)

@@ -18,9 +18,10 @@ import (
 type settingList struct {
 	Nodes    []int32
 	Settings []struct {
-		Name    string
-		Differs bool
-		Values  []struct {
+		Name     string
+		NoEffect bool `json:"no_effect"`
+		Differs  bool
+		Values   []struct {
 			Node          int32
 			Value, Source string
 		}
@@ -54,6 +55,15 @@ func TestSettingsShowWhereNodesDiffer(t *testing.T) {
 	want := []string{"max.connections.per.ip[{1 2147483647 DEFAULT_CONFIG} {2 100000 DYNAMIC_BROKER_CONFIG} {3 2147483647 DEFAULT_CONFIG}]"}
 	if got := all.differing(); !slices.Equal(got, want) || !slices.Equal(all.Nodes, []int32{1, 2, 3}) || all.Warnings != nil {
 		t.Errorf("nodes %v, differing settings %q, warnings %q; want all nodes and only %q", all.Nodes, got, all.Warnings, want)
+	}
+	noEffect := make(map[string]bool)
+	for _, s := range all.Settings {
+		noEffect[s.Name] = s.NoEffect
+	}
+	for name, want := range map[string]bool{"background.threads": true, "log.retention.hours": false, "listeners": false} {
+		if got, ok := noEffect[name]; !ok || got != want {
+			t.Errorf("%s: listed = %t, no_effect = %t; want true, %t", name, ok, got, want)
+		}
 	}
 
 	cutOff := c.withDial(t, func(ctx context.Context, s *request.Session, address string) (net.Conn, error) {
