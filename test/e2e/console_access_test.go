@@ -22,9 +22,11 @@ func (c *console) sendAs(user string, node int, req kmsg.Request) {
 // awaitDenial repeats a request until it is listed. A node records no denial during an election.
 func (c *console) awaitDenial(user string, node int, req kmsg.Request, listed string) {
 	c.t.Helper()
-	for c.sendAs(user, node, req); !strings.Contains(c.oncemq("acl", "denials"), listed); c.sendAs(user, node, req) {
-		noError(c.t, c.ctx.Err())
-	}
+	eventually(c.t, func() (bool, string) {
+		c.sendAs(user, node, req)
+		denials := c.oncemq("acl", "denials")
+		return strings.Contains(denials, listed), "the denials lack " + listed + ":\n" + denials
+	})
 }
 
 func TestConsoleExplainsWhyAClientIsDenied(t *testing.T) {
@@ -36,15 +38,12 @@ func TestConsoleExplainsWhyAClientIsDenied(t *testing.T) {
 			c.addUser("billing")
 			c.oncemq("acl", "deny", "User:*", "--operation", "all", "--topic", "payroll")
 			c.oncemq("quota", "set", "--user", "app", "--client-id", injected, "producer_byte_rate=10MiB", "request_percentage=50")
+			c.awaitMetadata()
 			c.awaitDenial("typed-password", 0, kmsg.NewPtrMetadataRequest(), "unknown user")
 			c.awaitDenial("billing", 1, &kmsg.FindCoordinatorRequest{CoordinatorKey: injected, CoordinatorKeys: []string{injected}}, injected)
 			c.awaitDenial("app", 2, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("payroll")}}}, "deny User:* ALL on topic payroll")
 		},
 		steps: func(c *console) {
-			c.logIn("billing", "access")
-			c.shows("#denials .empty p", "This needs DESCRIBE on the cluster.")
-
-			// The denied requests of that console are not listed.
 			c.logIn("oncall", "")
 			c.Click("aside a", "Access")
 			c.shows(principals, "User:app", "User:billing", "Unknown name")
@@ -68,8 +67,15 @@ func TestConsoleExplainsWhyAClientIsDenied(t *testing.T) {
 			c.shows(column("#users", 1), "User:app")
 			c.Click(".tabs a", "Quotas")
 			c.shows("#quotas .empty p", "This needs DESCRIBE_CONFIGS on the cluster.")
+		},
+		others: func(c *console) {
+			c.logIn("billing", "access")
+			c.shows("#denials .empty p", "This needs DESCRIBE on the cluster.")
 
-			c.logIn("admin", "access?tab=quotas")
+			// The denied requests of these consoles are not listed.
+			c.logIn("admin", "access")
+			c.shows(principals, "User:app", "User:billing", "Unknown name")
+			c.Click(".tabs a", "Quotas")
 			c.shows("#quotas td p", "user app", "client-id "+injected, "producer_byte_rate 10 MiB/s", "request_percentage 50%")
 			c.inspect("access-quotas")
 		},

@@ -66,12 +66,6 @@ func TestConsoleFirstRecord(t *testing.T) {
 		},
 		steps: func(c *console) {
 			const password = "KAFKA_PASSWORD=" + consolePassword
-			c.logIn("guest", "")
-			c.mentions("#connect .program", strings.Join(c.cluster.Addrs(), ","))
-			c.mentions("#connect .program", `config.put("enable.idempotence", "true");`)
-			c.mentions("#connect", "this needs CREATE and WRITE on the topic hello.")
-			c.inspect("first-record-java")
-
 			c.logIn("newcomer", "?client=go&topic="+url.QueryEscape(injected))
 			c.mentions("#connect .program", `const topic = "hello"`)
 			c.chooseSnippet("curl", c.input)
@@ -87,10 +81,18 @@ func TestConsoleFirstRecord(t *testing.T) {
 			}
 
 			c.visit("")
+			c.refresh()
 			c.mentions(column("#topics", 1), c.input)
 			c.shows("#connect h2")
 			c.Click("a", "Connect a client")
 			c.shows("#connect h2", "Produce your first record")
+		},
+		others: func(c *console) {
+			c.logIn("guest", "")
+			c.mentions("#connect .program", strings.Join(c.cluster.Addrs(), ","))
+			c.mentions("#connect .program", `config.put("enable.idempotence", "true");`)
+			c.mentions("#connect", "this needs CREATE and WRITE on the topic hello.")
+			c.inspect("first-record-java")
 		},
 	})
 }
@@ -163,17 +165,23 @@ func TestConsoleSnippets(t *testing.T) {
 	for i, s := range cases {
 		page, admin := s.start(t)
 		c.Open(page)
-		for j, client := range []string{"Java", "Python", "Go", "curl"} {
-			// In the first case each snippet creates its topic. In the others, all but one find it.
-			topic, want := client, 1
+		for _, client := range []string{"Java", "Python", "Go", "curl"} {
+			// In the first case each snippet creates its topic, and then runs again. In the others,
+			// they share a topic, in which all but the first find their record.
+			topic, runs := client, 2
 			if i > 0 {
-				topic, want = "first", j+1
+				topic, runs = "first", 1
 			}
 			c.chooseSnippet(client, topic)
-			c.runSnippet(filepath.Join(dir, client), append(s.env, "KAFKA_PASSWORD="+s.password))
-			keys, producers := admin("consume", topic, "-e", "-f", `%k\n`), admin("producers", topic, "--json")
-			if keys != strings.Repeat("customer-7\n", want) || strings.Count(producers, `"producer_id"`) != want {
-				t.Errorf("%s, %s: keys %q and producers %s, want %d of each", s.name, client, keys, producers, want)
+			for run := range runs {
+				out := c.runSnippet(filepath.Join(dir, client), append(s.env, "KAFKA_PASSWORD="+s.password))
+				keys := admin("consume", topic, "-e", "-f", `%k\n`)
+				if keys != "customer-7\n" || !strings.Contains(out, "stored at offset 0") && !strings.Contains(out, `"offset":0`) {
+					t.Errorf("%s, %s, run %d: keys %q and output\n%s\nwant one record at offset 0", s.name, client, run+1, keys, out)
+				}
+			}
+			if producers := admin("producers", topic, "--json"); !strings.Contains(producers, `"producer_id"`) {
+				t.Errorf("%s, %s: producers = %s, want an idempotent one", s.name, client, producers)
 			}
 		}
 		c.mustHaveNoErrors()
@@ -181,9 +189,9 @@ func TestConsoleSnippets(t *testing.T) {
 	}
 }
 
-// runSnippet follows the page's steps in dir. If dir exists, it has the libraries, and only the last
-// command runs.
-func (c *console) runSnippet(dir string, env []string) {
+// runSnippet follows the page's steps in dir, and returns their output. If dir exists, it has the
+// libraries, and only the last command runs.
+func (c *console) runSnippet(dir string, env []string) string {
 	c.t.Helper()
 	script, file := c.copied("Copy commands"), c.Texts("#connect .program h3 code")
 	if err := os.Mkdir(dir, 0o700); err != nil && len(file) > 0 {
@@ -196,5 +204,5 @@ func (c *console) runSnippet(dir string, env []string) {
 			c.t.Errorf("gofmt changes the program:\n%s", program)
 		}
 	}
-	runScript(c.t, dir, script, env...)
+	return runScript(c.t, dir, script, env...)
 }

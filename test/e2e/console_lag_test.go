@@ -28,9 +28,9 @@ func TestConsoleLag(t *testing.T) {
 		c.checkGroupsOfTopic()
 		c.checkAllGroups()
 		c.checkDeleteGroup()
-		if c.input == "mouse" {
-			c.checkOffsetRates()
-		}
+	}, others: func(c *console) {
+		c.checkGroupsWithFewRights()
+		c.checkOffsetRates()
 	}})
 }
 
@@ -61,18 +61,20 @@ func (c *console) commit(group, topic string, offset int64) {
 	})
 }
 
-// refresh saves the wait for the next poll.
-func (c *console) refresh() {
+// refreshRates takes a reading that is far enough from the previous one to give a rate.
+func (c *console) refreshRates() {
 	c.t.Helper()
-	c.Eval(`import("./console/lib/resources.js").then(({ reloadAll }) => reloadAll())`, nil)
+	c.Eval(`new Promise((resolve) => setTimeout(resolve, 1000))`, nil)
+	c.refresh()
 }
 
 func (c *console) checkTopicsByLag() {
 	c.logIn("oncall", "topics")
-	c.shows(column("#topics", 7), "None", "5", "90")
-	if c.input == "mouse" { // a rate needs a second reading, which takes a while
+	c.shows(column("#topics", 7), "None visible", "5", "90")
+	if c.input == "mouse" {
 		c.produce(numberedRecords("audit", 0, 0, 100)...)
 		c.visit("topics?min_rate=0.1")
+		c.refreshRates()
 		c.shows(column("#topics", 1), "audit")
 		c.visit("topics")
 	}
@@ -114,7 +116,10 @@ func (c *console) checkGroupsOfTopic() {
 	c.Eval(`document.activeElement.blur()`, nil)
 	c.refresh()
 	c.shows(column("#groups", 5), "20", "30", "No commit")
-	c.shows("#groups tr:nth-child(2) > td:last-child", "0/s")
+	if c.input == "mouse" {
+		c.refreshRates()
+		c.shows("#groups tr:nth-child(2) > td:last-child", "0/s")
+	}
 	c.commit(lateGroup, "payments", 10)
 }
 
@@ -136,6 +141,8 @@ func (c *console) checkDeleteGroup() {
 	c.Click(".view > header button", "Delete")
 	c.mentions("dialog", "This deletes "+lateGroup+" and its committed offsets")
 	c.mentions("dialog", "the lag of 90 offsets")
+	c.mentions("dialog .notice", "over HTTP is not a member")
+	c.mentions("#members", "may be in use")
 	c.inspect("delete-group")
 	c.submit("Delete")
 	c.shows("#toast, h1", "Consumer groups", "Deleted group "+lateGroup+".")
@@ -147,7 +154,9 @@ func (c *console) checkDeleteGroup() {
 	c.mentions("dialog", "The group has 1 member.")
 	c.submit("Delete")
 	c.mentions("dialog [role=alert]", "NON_EMPTY_GROUP")
+}
 
+func (c *console) checkGroupsWithFewRights() {
 	c.logIn("guest", "topics/payments/groups")
 	c.Click("#groups tbody tr:only-child a", "team-billing")
 	c.Click(".view > header button", "Delete")

@@ -3,12 +3,15 @@
 package e2e
 
 import (
+	"crypto/rand"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -24,8 +27,11 @@ type question struct {
 	// prepare, unless nil, runs once before the steps.
 	prepare func(c *console)
 	// steps runs with the mouse on a desktop, and then with the keyboard alone at a phone's width.
-	// Each run begins on a blank page, so it first calls logIn.
+	// Each run first calls logIn.
 	steps func(c *console)
+	// others, unless nil, runs once after the steps. It is for further users, such as one who lacks
+	// the rights, because each login loads the page again, which takes longer than many steps.
+	others func(c *console)
 }
 
 // ask answers a question on three nodes with logins and enforced ACLs. c.client, c.admin and
@@ -46,6 +52,7 @@ func ask(t *testing.T, q question) {
 	c.dir = dir
 	if q.prepare != nil {
 		q.prepare(c)
+		c.awaitMetadata()
 	}
 	for _, c.input = range []string{"mouse", "keyboard"} {
 		if c.input == "keyboard" {
@@ -53,9 +60,28 @@ func ask(t *testing.T, q question) {
 			c.Resize(phoneWidth, desktopHeight)
 		}
 		t.Logf("with the %s", c.input)
-		c.Open("about:blank")
 		q.steps(c)
-		c.mustHaveNoErrors()
+	}
+	if q.others != nil {
+		q.others(c)
+	}
+	c.mustHaveNoErrors()
+}
+
+// awaitMetadata waits until all nodes know the users, ACLs and topics that exist by now. A node
+// applies changes in order, so it has them once it has a later ACL.
+func (c *console) awaitMetadata() {
+	c.t.Helper()
+	marker := rand.Text()
+	c.oncemq("acl", "allow", "User:marker", "--operation", "describe", "--topic", marker)
+	req := kmsg.NewPtrDescribeACLsRequest()
+	req.ResourceType, req.ResourceName, req.ResourcePatternType = kmsg.ACLResourceTypeTopic, &marker, kmsg.ACLResourcePatternTypeLiteral
+	req.Operation, req.PermissionType = kmsg.ACLOperationAny, kmsg.ACLPermissionTypeAny
+	for id := 1; id <= c.cluster.Nodes(); id++ {
+		eventually(c.t, func() (bool, string) {
+			resp, err := req.RequestWith(c.ctx, c.client.Broker(id))
+			return err == nil && len(resp.Resources) == 1, fmt.Sprintf("node %d lacks the last ACL: %v", id, err)
+		})
 	}
 }
 
@@ -86,4 +112,11 @@ func (c *console) logIn(user, route string) {
 	c.Open("about:blank")
 	c.Open("http://" + user + ":" + consolePassword + "@" + c.cluster.Config(0).HTTP + "/#/" + route)
 	c.shows(".session b", "User:"+user)
+}
+
+// refresh saves the wait for the next poll. The module's URL must have the credentials that the
+// page's has, or the browser would load a second instance.
+func (c *console) refresh() {
+	c.t.Helper()
+	c.Eval(`import(new URL("lib/resources.js", document.querySelector("script[type=module]").src)).then((m) => m.reloadAll())`, nil)
 }

@@ -50,6 +50,7 @@ func (c *console) checkRecordContents() {
 	c.visit("topics/contents/records?open=0-4")
 	c.mentions(".record .notice", "with schema 1 of a schema registry. To decode it, start the nodes with --schema-registry URL.")
 	c.mentions(".record pre", "00000000 00 00 00 00 01")
+	c.shows(column("#records", 5)+" .badge", "Needs a schema registry")
 	c.inspect("record-without-registry")
 
 	var exact []any

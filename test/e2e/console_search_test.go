@@ -53,9 +53,12 @@ func TestConsoleSearch(t *testing.T) {
 		},
 		steps: func(c *console) {
 			c.logIn("support", "topics/payments")
+			c.shows("#summary .notice", "The missing values need DESCRIBE on the cluster and DESCRIBE_CONFIGS on the topic.")
 			c.checkSearchForm(paid)
 			c.checkDecodedRecords()
 			c.checkInterruptedSearch()
+		},
+		others: func(c *console) {
 			c.logIn("watcher", "topics/payments/search?text=wanted")
 			c.shows("#records [role=status] p", "This needs READ on the topic.")
 			c.inspect("search-denied")
@@ -89,7 +92,7 @@ func (c *console) checkSearchForm(paid time.Time) {
 	const enter = string(browser.Enter)
 	offsets := column("#records", 1)
 	c.Click(".tabs a", "Search")
-	c.Fill("[name=field]", "customer.id=7")
+	c.Fill("[name=field]", " customer.id = 7 ")
 	c.Click("[name=range] option", "Last night")
 	c.Await(`/^From \(.+\)/.test(document.querySelector("[name=from]").labels[0].innerText) &&
 		["from", "to"].map((name) => new Date(document.querySelector("#search form")[name].value).getHours()).join() === "18,8"`)
@@ -130,6 +133,16 @@ func (c *console) checkSearchForm(paid time.Time) {
 	c.Fill("[name=header]", "source="+injected+enter)
 	c.outcome("1 match")
 	c.shows(offsets, "1")
+
+	c.visit("topics/payments/search?partition=0&key=customer-7%20")
+	c.mentions("#records [role=status]", "The key begins or ends with a space")
+
+	// The oldest record is in the last partition.
+	c.visit("topics/payments/search?from=start")
+	c.shows(column("#records", 2), "1", "0", "0", "0", "0", "0")
+	c.Await(`document.querySelector("th.time").innerText.includes(Intl.DateTimeFormat().resolvedOptions().timeZone)`)
+	c.Eval(`document.querySelector("#records table").scrollIntoView()`, nil)
+	c.inspectTable("search-all")
 
 	c.visit("topics/payments/search?from=3&to=2")
 	c.outcome("Cannot search")
@@ -197,16 +210,21 @@ func (c *console) checkInterruptedSearch() {
 	c.mentions(".outcome .progress", "1 of 503 offsets")
 	c.Await(`gate.held === 1 && document.querySelector(".outcome progress").position > 0`)
 	c.inspect("search-running")
+	c.Click(".opener", "0")
 	c.Click(".outcome button", "Cancel")
 	c.mentions("#records [role=status]", "Incomplete: 1 match so far You cancelled the search.")
 	c.Await(`gate.held === 0 && gate.script.push("pass", "fail")`)
 
 	c.Click(".outcome button:focus", "Continue")
 	c.mentions("#records [role=status]", "Incomplete: 2 matches so far The node cannot be reached.")
-	c.shows(offsets, "0", "1")
+	c.shows(".table-note", "Oldest first. Close the record to list 1 more match.")
+	c.shows(offsets, "0")
 	c.inspect("search-failed")
+	c.Click(".opener", "0")
+	c.shows(offsets, "0", "1")
+	c.shows(".opener:focus", "0")
 
-	c.Click(".outcome button:focus", "Continue")
+	c.Click(".outcome button", "Continue")
 	c.Await(`gate.held === 1`)
 	c.visit("topics/many/partitions")
 	c.Await(`gate.held === 0 && (gate.open = true)`)

@@ -9,7 +9,7 @@ import (
 )
 
 func TestConsoleShowsWhereNodesDiffer(t *testing.T) {
-	const names, values = "#settings td.wide code", "#settings td.value"
+	const names, values = "#settings td.wide > code", "#settings td.value"
 	ask(t, question{
 		set: []string{"super.users=User:" + injected},
 		prepare: func(c *console) {
@@ -22,12 +22,11 @@ func TestConsoleShowsWhereNodesDiffer(t *testing.T) {
 			}
 		},
 		steps: func(c *console) {
-			c.logIn("guest", "settings")
-			c.shows("#settings .empty p", "This needs DESCRIBE_CONFIGS on the cluster.")
-
 			c.logIn("operator", "")
 			c.Click("aside a", "Settings")
-			c.shows("#settings .notice", "The nodes differ in 1 setting.")
+			c.shows("#settings .notice p", "The nodes differ in 1 setting.")
+			c.mentions("#settings .notice", "--audit-log are not compared")
+			c.shows("#settings .badge", "Differs")
 			c.Click("[name=changed]", "")
 			c.mentions(values, "86400000 Set for the cluster")
 			c.mentions(values, "User:"+injected+" Set at start")
@@ -39,6 +38,13 @@ func TestConsoleShowsWhereNodesDiffer(t *testing.T) {
 			c.Fill("[name=search]", "node.id")
 			c.shows(values, "1 Node 1 · Set at start 2 Node 2 · Set at start 3 Node 3 · Set at start")
 			c.shows("#settings .badge")
+			c.Click("[name=changed]", "")
+			c.Fill("[name=search]", "background.threads")
+			c.shows("#settings .badge", "No effect")
+		},
+		others: func(c *console) {
+			c.logIn("guest", "settings")
+			c.shows("#settings .empty p", "This needs DESCRIBE_CONFIGS on the cluster.")
 		},
 	})
 }

@@ -72,7 +72,7 @@ func (c *console) checkEmptyCluster() {
 	c.shows("aside nav a", "Overview", "Topics", "Groups", "Replicas", "Access", "Settings")
 	c.inspect("overview-empty")
 	c.Click("aside a", "Groups")
-	c.shows(".empty h3", "No consumer groups yet")
+	c.shows(".empty h3", "No consumer groups to show")
 	c.Click("aside a", "Replicas")
 	c.shows(".empty h3", "Nothing to move or repair")
 	c.inspect("replicas-empty")

@@ -2,7 +2,7 @@
 // Shows a resource in each of its states: loading, denied, failed, stale or current.
 
 import { h } from "../lib/dom.js";
-import { timeOfDay } from "../lib/format.js";
+import { plural, timeOfDay } from "../lib/format.js";
 import { content } from "../lib/text.js";
 import { empty } from "./empty.js";
 import { notice } from "./layout.js";
@@ -47,13 +47,15 @@ const denials = [
  */
 function warningNotice(warnings) {
   if (warnings.length === 0) return null;
-  const rights = warnings.map((w) => denials.find(([warning]) => warning.test(w))?.[1]);
-  if (rights.every(Boolean))
-    return notice("info", `The missing values need ${[...new Set(rights)].join(" and ")}.`);
+  const right = (/** @type {string} */ w) => denials.find(([warning]) => warning.test(w))?.[1];
+  const rights = [...new Set(warnings.flatMap((w) => right(w) ?? []))].join(" and ");
+  const faults = warnings.filter((w) => !right(w));
+  if (faults.length === 0) return notice("info", `The missing values need ${rights}.`);
   return notice(
     "warning",
-    warnings.slice(0, warningsMax).map((w) => h("p", {}, content(w))),
-    warnings.length > warningsMax && h("p", {}, `${warnings.length - warningsMax} more warnings`),
+    faults.slice(0, warningsMax).map((w) => h("p", {}, content(w))),
+    faults.length > warningsMax && h("p", {}, plural(faults.length - warningsMax, "more warning")),
+    rights && h("p", {}, `Some values need ${rights}.`),
   );
 }
 

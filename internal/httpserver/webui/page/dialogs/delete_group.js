@@ -37,11 +37,12 @@ export function openDeleteGroup({ group, member_count, lag }) {
         lag ? `the lag of ${plural(lag, "offset")} and ` : "",
         "all that is written until then.",
       ),
-      !!member_count &&
-        notice(
-          "warning",
-          `The group has ${plural(member_count, "member")}. Only an empty group can be deleted, so stop its consumers first.`,
-        ),
+      notice(
+        "warning",
+        member_count
+          ? `The group has ${plural(member_count, "member")}. Only an empty group can be deleted, so stop its consumers first.`
+          : "A script that consumes over HTTP is not a member, so it may still use this group. By default it would then process all records again.",
+      ),
     ],
     async submit() {
       await send("DELETE", groupURL(group, []));

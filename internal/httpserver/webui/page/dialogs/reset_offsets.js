@@ -39,12 +39,15 @@ export function openResetOffsets({ group, partitions, member_count }) {
         action: preview ? `Commit ${plural(preview.partitions.length, "offset")}` : "Preview",
         dangerous: preview !== null,
         body: [
-          Boolean(member_count) &&
-            !preview &&
-            notice(
-              "warning",
-              "Stop the group's consumers first. A running one would overwrite the new offsets.",
-            ),
+          member_count && !preview
+            ? notice(
+                "warning",
+                "Stop the group's consumers first. A running one would overwrite the new offsets.",
+              )
+            : notice(
+                "info",
+                "A script that consumes over HTTP is not a member, so it may still use this group. It would continue at the new offsets.",
+              ),
           fields(values, topics),
         ],
         result: preview && previewTable(preview),

@@ -55,6 +55,9 @@ export function duration(ms) {
   return `${rounded.format(ms / size)} ${unit}`;
 }
 
+/** The name of the browser's time zone, such as Europe/Berlin. */
+export const timeZone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+
 /**
  * Returns a time in the browser's time zone as 2024-05-01 12:00:00.000.
  *

@@ -47,6 +47,8 @@ export class Search {
   state = "running";
   /** @type {Part["records"]} In the order in which they were found. */
   matches = [];
+  /** @type {Part["records"]} The matches that the view has listed. */
+  listed = [];
   /** The matches that were dropped to make room for later ones. */
   dropped = 0;
   /** @type {Part["progress"] | null} */
@@ -75,7 +77,10 @@ export class Search {
 
   /** Continues a search that has stopped early. One that is full drops its matches. */
   resume() {
-    if (this.state === "full") this.dropped += this.matches.splice(0).length;
+    if (this.state === "full") {
+      this.dropped += this.matches.length;
+      [this.matches, this.listed] = [[], []];
+    }
     [this.state, this.error] = ["running", null];
     redraw();
   }

@@ -1,8 +1,9 @@
 // @ts-check
 // Programs that create a topic and produce one record to it, for each kind of client.
 //
-// Every program creates the topic with idempotency keys, so that they work in any order. Passwords
-// and file names come from the environment, so that a snippet can be shared.
+// Every program creates the topic with idempotency keys and sends the same record with the same
+// key, so the record is stored once however many of them run. Passwords and file names come from
+// the environment, so that a snippet can be shared.
 
 import { apiURL } from "./api.js";
 import { shellWord } from "./text.js";
@@ -39,6 +40,7 @@ const mechanisms = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
 /** A client learns the other nodes from any of these. */
 const serversMax = 3;
 const payload = '{"customer":7,"amount":"40.00"}';
+const idempotencyKey = "invoice-1";
 
 /** @param {string} principal */
 function userOf(principal) {
@@ -108,7 +110,7 @@ export function curlSnippet(topic, principal) {
       "-sS --retry 5",
       ["topics", topic, "records"],
       { key: "customer-7", value: payload },
-      "Idempotency-Key: invoice-1",
+      `Idempotency-Key: ${idempotencyKey}`,
     ),
   ];
   return { command: commands.join("\n\n"), variables };
@@ -192,6 +194,8 @@ public class Hello {
     var text = new StringSerializer();
     try (var producer = new KafkaProducer<>(config, text, text)) {
       var record = new ProducerRecord<>(topic, "customer-7", ${quoteJava(payload)});
+      // With this header, a second run stores nothing.
+      record.headers().add("idempotency-key", "${idempotencyKey}".getBytes());
       System.out.println("stored at offset " + producer.send(record).get().offset());
     }
   }
@@ -241,8 +245,18 @@ def report(error, record):
     print("stored at offset", record.offset())
 
 
-producer = Producer({**config, "enable.idempotence": True})  # a retry is never written twice
-producer.produce(topic, key="customer-7", value='${payload}', on_delivery=report)
+producer = Producer({
+    **config,
+    "enable.idempotence": True,  # a retry is never written twice
+    "partitioner": "murmur2_random",  # as in Java
+})
+producer.produce(
+    topic,
+    key="customer-7",
+    value='${payload}',
+    headers={"idempotency-key": "${idempotencyKey}"},  # a second run stores nothing
+    on_delivery=report,
+)
 producer.flush()
 `;
   return {
@@ -307,6 +321,8 @@ func main() {
 
 	record := kgo.KeyStringRecord("customer-7", ${"`" + payload + "`"})
 	record.Topic = topic
+	// With this header, a second run stores nothing.
+	record.Headers = []kgo.RecordHeader{{Key: "idempotency-key", Value: []byte("${idempotencyKey}")}}
 	check(client.ProduceSync(ctx, record).FirstErr())
 	fmt.Println("stored at offset", record.Offset)
 }

@@ -109,8 +109,8 @@ function steps({ file, command, variables }, topic) {
       h(
         "p.muted",
         {},
-        !file &&
-          "A second run finds that the topic exists, and its record is reported as a duplicate. ",
+        "A second run stores nothing, unless the topic was created earlier without ",
+        "dedup.by=header. ",
         "With ACLs, this needs CREATE and WRITE on the topic ",
         name(topic),
         ".",
@@ -125,11 +125,14 @@ function steps({ file, command, variables }, topic) {
  * @param {string} text
  */
 function block(title, kind, text) {
+  // A command wraps only at spaces. The browser would also break after the dash of an option.
+  const words = () =>
+    text.split(/([^ \n]+)/).map((part, i) => (i % 2 ? h("span.word", {}, content(part)) : part));
   return h(
     "section",
     { class: kind },
     h("div.actions", {}, h("h3", {}, title), copyButton(`Copy ${kind}`, text)),
-    h("pre", { tabindex: 0 }, content(text)),
+    h("pre", { tabindex: 0 }, kind === "commands" ? words() : content(text)),
   );
 }
 

@@ -73,7 +73,12 @@ function summary(group) {
 /** @param {Group} group */
 function members({ members, member_count }) {
   if (!member_count)
-    return h("p.muted.padded", {}, "No consumer is running, so the offsets can be reset.");
+    return h(
+      "p.muted.padded",
+      {},
+      "The group has no members, but may be in use: a script that consumes over HTTP is not a ",
+      "member, nor is a client that assigns partitions itself.",
+    );
   return [
     table(
       [
@@ -125,7 +130,7 @@ function offsets({ partitions, members, total }) {
           cell: (p) => h("progress.lag", { value: p.lag ?? 0, max: lagMax, "aria-hidden": "true" }),
         },
         {
-          title: "Consumer",
+          title: "Member",
           class: "long optional",
           cell: (p) =>
             p.member_id === null

@@ -61,7 +61,7 @@ function noGroups({ warnings }, topic) {
     return empty("search", "No matching group", ["No name contains ", name(param("search")), "."]);
   return empty(
     "groups",
-    topic ? "No consumer group reads this topic" : "No consumer groups yet",
+    "No consumer groups to show",
     "A group appears when a consumer joins it or commits an offset. A group is listed only if your user has DESCRIBE on it.",
     `oncemq consume ${topic ?? "payments"} --group billing`,
   );
@@ -100,7 +100,7 @@ function groupTable(list, topic) {
       {
         title: "Rate",
         class: "number",
-        hint: `Records per second: the growth of the committed offsets${where} over the last 30 s. It is unknown if they move in a group without members, as in a reset.`,
+        hint: `Records per second: the growth of the committed offsets${where} over the last 30 s. It is unknown if they move in a group without members, as in a reset or when a script consumes over HTTP.`,
         sort: "rate",
         cell: (g) => perSecond(g.rate),
       },

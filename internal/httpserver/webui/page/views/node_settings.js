@@ -10,13 +10,21 @@ import { inUnits } from "../dialogs/setting.js";
 import { apiURL } from "../lib/api.js";
 import { nodeList } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
+import { plural } from "../lib/format.js";
 import { use } from "../lib/resources.js";
 import { param } from "../lib/router.js";
 import { name } from "../lib/text.js";
-import { breakable } from "./settings.js";
+import { breakable, description } from "./settings.js";
 
 /** @typedef {{ node: number, value: string | null, source: string }} Value */
-/** @typedef {{ name: string, documentation: string | null, differs: boolean, values: Value[] }} Setting */
+/**
+ * @typedef {object} Setting
+ * @property {string} name
+ * @property {string | null} documentation
+ * @property {boolean} no_effect
+ * @property {boolean} differs
+ * @property {Value[]} values
+ */
 
 /** @type {Record<string, string>} */
 const sources = {
@@ -32,6 +40,7 @@ export function nodeSettingsView() {
     searchBox("Search settings"),
     filterBox("changed", "Hide defaults"),
     filterBox("differing", "Only differences"),
+    filterBox("all", "Show settings without effect"),
   ];
   return {
     title: "Node settings",
@@ -47,11 +56,12 @@ function list({ nodes, settings }) {
   const search = param("search").trim().toLowerCase();
   const differing = settings.filter((s) => s.differs);
   const others = param("differing") === "true" ? [] : settings.filter((s) => !s.differs);
-  const shown = [...differing, ...others].filter(
-    (s) =>
-      s.name.includes(search) &&
-      (param("changed") !== "true" || s.values.some((v) => v.source !== "DEFAULT_CONFIG")),
-  );
+  const shown = [...differing, ...others].filter((s) => {
+    if (!s.name.includes(search)) return false;
+    if (s.values.some((v) => v.source !== "DEFAULT_CONFIG")) return true;
+    if (param("changed") === "true") return false;
+    return !s.no_effect || s.differs || search !== "" || param("all") === "true";
+  });
   return [
     nodes.length > 1 && verdict(nodes, differing.length),
     shown.length === 0
@@ -64,7 +74,8 @@ function list({ nodes, settings }) {
               cell: (s) => [
                 h("code", {}, breakable(s.name)),
                 s.differs && [" ", badge("warning", "Differs")],
-                h("small.optional", {}, s.documentation),
+                s.no_effect && [" ", badge("neutral", "No effect")],
+                description(s.documentation),
               ],
             },
             {
@@ -85,9 +96,23 @@ function list({ nodes, settings }) {
  * @param {number} differing
  */
 function verdict(nodes, differing) {
-  if (differing === 0)
-    return notice("good", `${nodeList(nodes)} differ only in IDs, racks, addresses and directories.`);
-  return notice("warning", `The nodes differ in ${differing} setting${differing > 1 ? "s" : ""}.`);
+  const code = (/** @type {string} */ text) => h("code", {}, text);
+  return notice(
+    differing === 0 ? "good" : "warning",
+    h(
+      "p",
+      {},
+      differing === 0
+        ? `${nodeList(nodes)} have the same settings, apart from IDs, racks, addresses and directories.`
+        : `The nodes differ in ${plural(differing, "setting")}.`,
+    ),
+    h(
+      "small",
+      {},
+      ["Flags such as ", code("--schema-registry"), " and ", code("--audit-log")],
+      [" are not compared. On each node, ", code("oncemq serve --check-config"), " prints them."],
+    ),
+  );
 }
 
 /**

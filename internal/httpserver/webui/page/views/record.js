@@ -8,7 +8,7 @@ import { apiURL } from "../lib/api.js";
 import { hexDump, schemaID, toBytes, toHex, toText } from "../lib/bytes.js";
 import { useSession } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
-import { bytes, count, dateTime } from "../lib/format.js";
+import { bytes, count, dateTime, timeZone } from "../lib/format.js";
 import { isolation } from "../lib/records.js";
 import { indentJSON, isJSON } from "../lib/json.js";
 import { linkToRecord, linkWith, param } from "../lib/router.js";
@@ -37,6 +37,17 @@ export function preview(data, decoded) {
   if (typeof data === "string")
     return inline(data.slice(0, previewLength).replace(/\r?\n\s*/g, " "));
   return inline(data && { base64: data.base64.slice(0, previewLength / 2) });
+}
+
+/**
+ * As preview, with a hint if the value cannot be decoded for lack of a schema registry. A key gets
+ * no hint, because a binary number often looks like the wire format.
+ *
+ * @param {DecodedRecord} record
+ */
+export function valuePreview({ value, decoded_value: decoded }) {
+  const hint = missingSchema(value) > 0 && [badge("info", "Needs a schema registry"), " "];
+  return [hint, preview(value, decoded)];
 }
 
 /** @param {Bytes} data */
@@ -159,6 +170,15 @@ function schemaBadge(decoded) {
 }
 
 /**
+ * Returns the schema ID that data seems to have if the node has no schema registry, or else 0.
+ *
+ * @param {Bytes} data
+ */
+function missingSchema(data) {
+  return data === null || useSession()?.schema_registry !== false ? 0 : schemaID(data);
+}
+
+/**
  * Says why data in the wire format of a schema registry is not decoded.
  *
  * @param {"key" | "value"} part
@@ -168,7 +188,7 @@ function schemaBadge(decoded) {
 function whyRaw(part, data, decoded) {
   if (decoded?.error)
     return notice("warning", h("b", {}, `Cannot decode the ${part}: `), content(decoded.error));
-  const id = data === null || useSession()?.schema_registry !== false ? 0 : schemaID(data);
+  const id = missingSchema(data);
   return (
     id > 0 &&
     notice(
@@ -211,11 +231,16 @@ export function comparable(record) {
     record.truncated && notice("info", "This record is too large to be shown in full."),
     pairs("properties", [
       ["Key", inline(record.key)],
-      ["Timestamp", dateTime(record.ts)],
+      ["Timestamp", timestamp(record)],
     ]),
     // A large value can leave no room for a dead letter's headers.
     (!record.truncated || record.headers.length > 0) && headers(record),
   ];
+}
+
+/** @param {{ ts: number }} record */
+function timestamp({ ts }) {
+  return ts < 0 ? String(ts) : `${dateTime(ts)} (${timeZone})`;
 }
 
 /** @param {string} json */
@@ -252,7 +277,7 @@ function properties(record) {
       [
         "Timestamp",
         [
-          dateTime(record.ts),
+          timestamp(record),
           muted(record.tstype === "create" ? " by the producer" : " by the broker"),
         ],
       ],

@@ -13,12 +13,12 @@ import { loaded } from "../components/loaded.js";
 import { opener, table } from "../components/table.js";
 import { useSession } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
-import { bytes, dateTime, plural } from "../lib/format.js";
+import { bytes, dateTime, plural, timeZone } from "../lib/format.js";
 import { follow, isolation, readPage } from "../lib/records.js";
 import { reloadAll, useLoader } from "../lib/resources.js";
 import { linkWith, navigate, param } from "../lib/router.js";
 import { shellWord } from "../lib/text.js";
-import { preview, recordDetail } from "./record.js";
+import { preview, recordDetail, valuePreview } from "./record.js";
 
 /** @typedef {import("../lib/records.js").Page} Page */
 /** @typedef {import("../lib/records.js").DecodedRecord} DecodedRecord */
@@ -158,6 +158,11 @@ function setTime({ target }) {
   if (ms >= 0) navigate(linkWith({ ...firstPage, from: `s@${ms}` }), { replace: true });
 }
 
+/** @param {DecodedRecord} record */
+export function rowID({ partition, offset }) {
+  return `${partition}-${offset}`;
+}
+
 /**
  * Records, of which the route's parameter "open" names the one with its details.
  *
@@ -165,19 +170,18 @@ function setTime({ target }) {
  * @param {DecodedRecord[]} records
  */
 export function recordTable(topic, records) {
-  const id = (/** @type {DecodedRecord} */ r) => `${r.partition}-${r.offset}`;
   const open = param("open");
   return table(
     [
       {
         title: "Offset",
         cell: (r) =>
-          opener(id(r), `Record at offset ${r.offset} of partition ${r.partition}`, r.offset),
+          opener(rowID(r), `Record at offset ${r.offset} of partition ${r.partition}`, r.offset),
       },
       { title: "Partition", class: "number", cell: (r) => r.partition },
-      { title: "Timestamp", class: "optional time", cell: (r) => dateTime(r.ts) },
+      { title: `Timestamp (${timeZone})`, class: "time", cell: (r) => dateTime(r.ts) },
       { title: "Key", class: "key", cell: (r) => preview(r.key, r.decoded_key) },
-      { title: "Value", class: "payload", cell: (r) => preview(r.value, r.decoded_value) },
+      { title: "Value", class: "payload", cell: valuePreview },
       {
         title: "Size",
         class: "number optional",
@@ -186,8 +190,8 @@ export function recordTable(topic, records) {
       },
     ],
     records,
-    id,
-    (r) => id(r) === open && recordDetail(topic, r),
+    rowID,
+    (r) => rowID(r) === open && recordDetail(topic, r),
   );
 }
 

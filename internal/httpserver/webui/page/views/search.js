@@ -6,13 +6,12 @@ import { empty } from "../components/empty.js";
 import { icon } from "../components/icon.js";
 import { card } from "../components/layout.js";
 import { errorText } from "../components/loaded.js";
-import { useSession } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { bytes, count, plural } from "../lib/format.js";
 import { param } from "../lib/router.js";
 import { matchesMax, useSearch } from "../lib/search.js";
 import { content } from "../lib/text.js";
-import { recordTable } from "./records.js";
+import { recordTable, rowID } from "./records.js";
 import { searchForm } from "./search_form.js";
 
 /** @typedef {import("../lib/search.js").Search} Search */
@@ -51,7 +50,29 @@ export function searchTab(name, topic) {
         ),
         search && !denied && [actions(search), progress(search)],
       ),
-      search && search.matches.length > 0 && recordTable(name, search.matches),
+      search && search.matches.length > 0 && matchTable(name, search),
+    ),
+  ];
+}
+
+/**
+ * New matches are inserted between the rows, which keeps the focus. They would push an open record
+ * away, so they wait until it is closed.
+ *
+ * @param {string} topic
+ * @param {Search} search
+ */
+function matchTable(topic, search) {
+  if (!search.listed.some((r) => rowID(r) === param("open")))
+    search.listed = search.matches.toSorted((a, b) => a.ts - b.ts);
+  const waiting = search.matches.length - search.listed.length;
+  return [
+    recordTable(topic, search.listed),
+    h(
+      "p.table-note",
+      {},
+      "Oldest first.",
+      waiting > 0 && ` Close the record to list ${plural(waiting, "more match", "more matches")}.`,
     ),
   ];
 }
@@ -92,17 +113,16 @@ function verdict(search) {
     return say("warning", soFar, `${limit} Go on to the next ones, or download all.`, shown);
   }
   if (error) return say("bad", search.progress ? soFar : "Cannot search", errorText(error), shown);
-  if (gaps.length > 0) return say("warning", `Incomplete: ${number}`, shown);
+  const spaces = ["text", "key"]
+    .filter((name) => found === 0 && /^\s|\s$/.test(param(name)))
+    .map((name) => `The ${name} begins or ends with a space, which must match too.`);
+  if (gaps.length > 0) return say("warning", `Incomplete: ${number}`, shown, ...spaces);
   // Offsets can far outnumber records, as in a compacted topic.
   const total = search.progress?.total_offsets;
   if (!total) return say("info", "No records in this range", "Choose a wider range.");
   const complete = `The search is complete, and has covered ${plural(total, "offset")}.`;
   if (found > 0) return say("good", number, complete, shown);
-  const undecoded =
-    param("field") &&
-    useSession()?.schema_registry === false &&
-    "Fields of Avro and Protobuf records match only on nodes with --schema-registry.";
-  return say("info", "No match", complete, undecoded);
+  return say("info", "No match", complete, ...spaces);
 }
 
 /**

@@ -5,7 +5,7 @@ import { field, input, select } from "../components/controls.js";
 import { icon } from "../components/icon.js";
 import { useSession } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
-import { dateTime } from "../lib/format.js";
+import { dateTime, timeZone } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
 import { link, navigate, param } from "../lib/router.js";
 import { forgetSearch, searchParams } from "../lib/search.js";
@@ -84,11 +84,12 @@ function submit(topic, draft) {
   const { range, from, to, ...others } = draft.values;
   const position = (/** @type {string} */ text) =>
     text && (range === "offsets" ? String(Number(text)) : `s@${Date.parse(text)}`);
+  const trimmed = (/** @type {string} */ field) => field.trim().replace(/\s*=\s*/, "=");
   forgetSearch();
   navigate(
     link(["topics", topic, "search"], {
       ...others,
-      field: draft.lists.field.filter(Boolean).join("\n"),
+      field: draft.lists.field.filter(Boolean).map(trimmed).join("\n"),
       header: draft.lists.header.filter(Boolean).join("\n"),
       from: position(from) || "start",
       to: position(to),
@@ -204,7 +205,6 @@ function rangeFields(values) {
   };
   const props = offsets ? { type: "number" } : { type: "datetime-local", step: 1 };
   const min = offsets ? 0 : "1970-01-02T00:00";
-  const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
   return [
     field(
       "Range",
@@ -219,7 +219,7 @@ function rangeFields(values) {
         "div.toolbar",
         { onchange: edit },
         field(
-          offsets ? "From offset" : `From (${zone})`,
+          offsets ? "From offset" : `From (${timeZone})`,
           bound(values, "from", { ...props, min, placeholder: "Start" }),
         ),
         field(

@@ -43,7 +43,7 @@ function setOnTopic(config) {
  * @param {import("./topic.js").TopicResource} described
  */
 function list(topic, configs, described) {
-  const search = param("search").toLowerCase();
+  const search = param("search").trim().toLowerCase();
   const shown = configs.filter(
     (c) => c.name.includes(search) && (param("changed") !== "true" || setOnTopic(c)),
   );
@@ -54,7 +54,7 @@ function list(topic, configs, described) {
       {
         title: "Setting",
         class: "wide",
-        cell: (c) => [h("code", {}, breakable(c.name)), h("small.optional", {}, c.documentation)],
+        cell: (c) => [h("code", {}, breakable(c.name)), description(c.documentation)],
       },
       {
         title: "Value",
@@ -100,6 +100,18 @@ function actions(topic, config, described) {
       button(null, "Reset", () => openResetSetting(topic, config, described), props("Reset")),
     button(null, "Edit", () => openEditSetting(topic, config, described), props("Edit")),
   );
+}
+
+/**
+ * A setting's documentation as a sentence. That of a setting without effect is only a clause.
+ *
+ * @param {string | null} text in which backticks enclose commands
+ */
+export function description(text) {
+  if (!text) return null;
+  const sentence = text.replace(/^[a-z](?=[a-z']*,? )/, (c) => c.toUpperCase()).replace(/\.?$/, ".");
+  const parts = sentence.split("`").map((part, i) => (i % 2 ? h("code", {}, part) : part));
+  return h("small.optional", {}, parts);
 }
 
 /** @param {string} setting which may wrap after each dot */

@@ -105,7 +105,7 @@ function allTopics(list) {
 
 /** @param {Row} topic */
 function largestLag({ topic, activity: { max_lag, max_lag_group: group } }) {
-  if (group === null) return max_lag === null ? unknown : muted("None");
+  if (group === null) return max_lag === null ? unknown : muted("None visible");
   const title = `Group ${plainName(group)}. Show all groups of the topic`;
   return h("a", { href: link(["topics", topic, "groups"]), title }, count(max_lag));
 }
@@ -156,7 +156,7 @@ export function topicTable(topics) {
 function noTopics() {
   const text =
     "Create one here or in a terminal. Topics that your user may not describe are not listed.";
-  return empty("topics", "No topics yet", text, "oncemq topic create payments --partitions 6");
+  return empty("topics", "No topics to show", text, "oncemq topic create payments --partitions 6");
 }
 
 /** @param {ListedTopic} topic */
