@@ -39,7 +39,7 @@ func TestConsoleShowsWhereNodesDiffer(t *testing.T) {
 			c.shows(values, "1 Node 1 · Set at start 2 Node 2 · Set at start 3 Node 3 · Set at start")
 			c.shows("#settings .badge")
 			c.Click("[name=changed]", "")
-			c.Fill("[name=search]", "background.threads")
+			c.Fill("[name=search]", "num.io.threads")
 			c.shows("#settings .badge", "No effect")
 		},
 		others: func(c *console) {
