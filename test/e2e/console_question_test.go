@@ -114,9 +114,13 @@ func (c *console) logIn(user, route string) {
 	c.shows(".session b", "User:"+user)
 }
 
-// refresh saves the wait for the next poll. The module's URL must have the credentials that the
-// page's has, or the browser would load a second instance.
+// refresh saves the wait for the next poll, by showing the page a later time while it schedules its
+// requests. On a page with a login, importing its modules does not reach the running instances.
 func (c *console) refresh() {
 	c.t.Helper()
-	c.Eval(`import(new URL("lib/resources.js", document.querySelector("script[type=module]").src)).then((m) => m.reloadAll())`, nil)
+	c.Eval(`((later) => {
+		performance.now = () => later;
+		document.dispatchEvent(new Event("visibilitychange"));
+		delete performance.now;
+	})(performance.now() + 10000)`, nil)
 }
