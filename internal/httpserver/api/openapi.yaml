@@ -783,11 +783,12 @@ components:
         warnings: {$ref: "#/components/schemas/Warnings"}
     Setting:
       type: object
-      required: [name, documentation, read_only, differs, values]
+      required: [name, documentation, read_only, no_effect, differs, values]
       properties:
         name: {type: string}
         documentation: {type: string, nullable: true}
         read_only: {type: boolean, description: A change needs a restart.}
+        no_effect: {type: boolean, description: "The setting exists only for compatibility with Kafka, and `documentation` says why."}
         differs: {type: boolean, description: "The nodes have different values. It is never true for a node's ID, rack, addresses or directory."}
         values:
           type: array
