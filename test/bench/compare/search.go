@@ -20,7 +20,7 @@ import (
 
 const (
 	plainFetch, textSearch, fieldSearch      = "plain fetch", "text search", "field search"
-	smallSearch, largeSearch                 = "search of a sixteenth", "search of all"
+	someSearches, moreSearches               = "after 15 searches", "after 30 searches"
 	alone, besideFetch, besideOne, besideAll = "producer alone", "beside a fetch", "beside 1 search", "beside 4 searches"
 
 	searchedTopic      = "payments"
@@ -52,7 +52,7 @@ func searchRows(flags *flag.FlagSet) []row {
 	return []row{{name: "search", title: "a search over HTTP on three nodes", measure: b.measure, targets: []target{
 		atLeast("text search", pairedRatio(throughput, textSearch, plainFetch), 0.5, "× plain fetch"),
 		atLeast("field search", pairedRatio(throughput, fieldSearch, plainFetch), 0.25, "× plain fetch"),
-		atMost("peak memory", pairedRatio(resident, largeSearch, smallSearch), 1.25, "× a sixteenth of the size"),
+		atMost("peak memory", pairedRatio(resident, moreSearches, someSearches), 1.1, "× after half as many searches"),
 		atLeast("producer's rate beside searches", pairedRatio(recordRate, besideAll, alone), 0.98, "× alone"),
 		atMost("producer's p99 beside searches", pairedRatio(p99, besideAll, besideFetch), 1, "× beside a fetch"),
 	}}}
@@ -125,13 +125,16 @@ func (b *searchBench) measureMemory(ctx context.Context, v values) error {
 	if err := errors.Join(err, b.nodes.endpoint().settle(ctx)); err != nil {
 		return err
 	}
-	for _, run := range []struct{ subject, query string }{
-		{"before any search", "from=end"},
-		{smallSearch, fmt.Sprintf("%s&to=%d", textQuery, b.records/searchedPartitions/16)},
-		{largeSearch, textQuery},
-	} {
-		if _, err := b.search(ctx, run.query); err != nil {
-			return err
+	// Garbage accumulates until the first collection, which the broker delays until there are 64 MiB.
+	// So the peak levels off only after some searches.
+	for _, run := range []struct {
+		subject  string
+		searches int
+	}{{"before any search", 0}, {"after 1 search", 1}, {someSearches, 14}, {moreSearches, 15}} {
+		for range run.searches {
+			if err := b.searchAll(ctx, textQuery); err != nil {
+				return err
+			}
 		}
 		_, peak, err := b.nodes.Node(0).Memory()
 		if err != nil {
