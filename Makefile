@@ -110,10 +110,12 @@ sim:
 tools:
 	@test/install-tools
 
-# CI has no time for the console's walk through a browser or its snippets, which `make integration` runs.
+# CI has time for one test of the console, the search. `make integration` runs the others.
+SLOW_INTEGRATION := Console ConsoleSnippets ConsoleFirstRecord ConsoleLag ConsoleShowsWhereNodesDiffer \
+	ConsoleExplainsWhyAClientIsDenied GeneratedClient
 integration-core: tools
 	@test/install-tools helm
-	@$(call integration_tests,./test/e2e ./test/packaging) -skip '^TestConsole(Snippets)?$$'
+	@$(call integration_tests,./test/e2e ./test/packaging) -skip "^Test($$(echo $(SLOW_INTEGRATION) | tr ' ' '|'))$$"
 	go run ./test/conformance
 	go run ./test/conformance --tools
 	go run ./test/conformance/apps --only streams-eos-short
