@@ -24,16 +24,20 @@ func (f *testNetwork) withOlderRelease(older string, version int) RequestFunc {
 	}
 }
 
-func TestSecondReleaseAmongFoundersKeepsVersion2(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newTestNetwork(t, 32)
-		first := reached(f.mustStart(memfs.New(), three[0]))
-		f.mustStart(memfs.New(), three[1])
-		f.mustStart(memfs.New(), three[2])
-		if err := first.Bootstrap(t.Context(), f.withOlderRelease(three[2], version2)); err != nil || first.Version() != version2 {
-			t.Errorf("Bootstrap = %v at version %d, want version 2", err, first.Version())
-		}
-	})
+func TestOlderReleaseAmongFoundersKeepsItsVersion(t *testing.T) {
+	for old := version2; old < versionMax; old++ {
+		synctest.Test(t, func(t *testing.T) {
+			f := newTestNetwork(t, 32)
+			first := reached(f.mustStart(memfs.New(), three[0]))
+			f.mustStart(memfs.New(), three[1])
+			f.mustStart(memfs.New(), three[2])
+
+			err := first.Bootstrap(t.Context(), f.withOlderRelease(three[2], old))
+			if err != nil || int(first.Version()) != old {
+				t.Errorf("Bootstrap = %v at version %d, want version %d", err, first.Version(), old)
+			}
+		})
+	}
 }
 
 // A founder of release 0.1.0 neither helps to create a cluster nor admits a node.

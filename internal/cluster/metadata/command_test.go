@@ -103,7 +103,7 @@ func TestCommandsWaitForTheirClusterVersion(t *testing.T) {
 	}
 }
 
-// The logs and peers of release 0.2.0 depend on these rows. Its nodes would stop at any other
+// The logs and peers of the releases depend on these rows. Their nodes would stop at any other
 // command. Add the commands of a cluster version here only when it is released.
 func TestReleasedVersionsKeepTheirCommands(t *testing.T) {
 	released := map[uint16]Command{
@@ -116,7 +116,7 @@ func TestReleasedVersionsKeepTheirCommands(t *testing.T) {
 		26: &AlterQuotas{}, 28: &AlterGroup{},
 	}
 	for _, row := range commands {
-		if row.since <= Version2 && released[row.number] == nil {
+		if row.since <= Version3 && released[row.number] == nil {
 			t.Errorf("%T: since = %d, but that cluster version was released without the command", row.of, row.since)
 		}
 	}
@@ -134,7 +134,7 @@ func TestReleasedVersionsKeepTheirCommands(t *testing.T) {
 }
 
 // Release 0.2.0 rejects a whole command for a key that it does not know, even in a removal.
-func TestNewQuotasNeedUnreleasedVersion(t *testing.T) {
+func TestNewQuotasNeedVersion3(t *testing.T) {
 	for kind := range quota.Kinds {
 		entity := quota.Entity{User: quota.Part{Default: true}}
 		if kind == quota.Connections {

@@ -16,11 +16,14 @@ const (
 	Version2 Version = 2
 	// Version3 adds request_percentage, quotas of IP addresses, dynamic connection limits, shared
 	// batches for HTTP records with idempotency keys, dedup.scope, dedup.header.match, dead letters
-	// and transactions. It is not released, so features can join it.
+	// and transactions.
 	Version3 Version = 3
+	// Version4 has the formats that release 0.3.0 cannot read. It is not released, so features can
+	// join it.
+	Version4 Version = 4
 	// VersionMax is the highest version that this release supports. The identity file and the peer
 	// protocol have the same version numbers, so raise versionMax of package transport with it.
-	VersionMax = Version3
+	VersionMax = Version4
 )
 
 // Require returns an error that matches ErrNotFinalized and names the remedy if v is below needed.

@@ -7,11 +7,12 @@ const (
 	Protocol1 = 1
 	// Protocol2 adds an introduction to the handshake.
 	Protocol2 = 2
-	// Protocol3 has the frames of Protocol2.
+	// Protocol3 and Protocol4 have the frames of Protocol2.
 	Protocol3 = 3
+	Protocol4 = 4
 
 	versionMin = Protocol2
-	versionMax = Protocol3
+	versionMax = Protocol4
 )
 
 // FirstReleaseAdvice completes "node N runs" for a peer that is too old.
