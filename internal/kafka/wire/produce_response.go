@@ -25,6 +25,8 @@ type ProduceResult struct {
 	Duplicate bool
 	// Originals is what the function Originals returns, if Duplicate is set.
 	Originals []Original
+	// Outcomes is what OutcomesOf returns (v9+).
+	Outcomes Outcomes
 }
 
 // RecordErrors are the invalid records of a batch, counted from 0, which all get one message.
@@ -81,11 +83,26 @@ func (e *ProduceEncoder) Partition(r ProduceResult) {
 		e.Dst = appendLeaderTag(dst, produceLeaderTag, r.Leader)
 		return
 	}
-	if r.Duplicate && e.flexible() {
-		e.Dst = appendDuplicateTag(dst, r.Originals)
-		return
+	if e.flexible() {
+		dst = appendKeyTags(dst, &r)
 	}
-	e.Dst = appendNoTags(dst, e.flexible())
+	e.Dst = dst
+}
+
+// appendKeyTags appends the tagged fields of a partition without a leader hint.
+func appendKeyTags(dst []byte, r *ProduceResult) []byte {
+	count := len(dst)
+	dst = append(dst, 0)
+
+	if r.Duplicate {
+		dst[count]++
+		dst = appendDuplicateTag(dst, r.Originals)
+	}
+	if r.Outcomes != nil {
+		dst[count]++
+		dst = appendTag(dst, outcomesTag, r.Outcomes)
+	}
+	return dst
 }
 
 // EndTopic ends a topic.

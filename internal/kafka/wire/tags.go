@@ -263,6 +263,8 @@ type KeySource struct {
 	// partition rejects a batch that has both new records and duplicates with INVALID_RECORD, and names
 	// the duplicates. A rejection for conflicts names all of them. Release 0.2.0 ignores it.
 	Unmixed bool
+	// Outcomes, in a Produce request, asks for the Outcomes of each batch. Release 0.3.0 ignores it.
+	Outcomes bool
 }
 
 // unmixedTag is an empty OnceMQ tagged field of a Produce request that sets KeySource.Unmixed.
@@ -318,6 +320,9 @@ func RequireKeySource(req *kmsg.ProduceRequest, s KeySource) {
 	if s.Unmixed {
 		req.UnknownTags.Set(unmixedTag, nil)
 	}
+	if s.Outcomes {
+		req.UnknownTags.Set(outcomesTag, nil)
+	}
 }
 
 // IsDuplicate reports whether a batch was acknowledged but not stored, because its idempotency keys
@@ -352,9 +357,9 @@ func Originals(p *kmsg.ProduceResponseTopicPartition) (originals []Original) {
 	return originals
 }
 
-// appendDuplicateTag appends a partition's tagged fields, with keySourceTag as the only one.
+// appendDuplicateTag appends the keySourceTag of a response partition.
 func appendDuplicateTag(dst []byte, originals []Original) []byte {
-	dst = binary.AppendUvarint(binary.AppendUvarint(append(dst, 1), keySourceTag), uint64(originalBytes*len(originals)))
+	dst = binary.AppendUvarint(binary.AppendUvarint(dst, keySourceTag), uint64(originalBytes*len(originals)))
 	for _, o := range originals {
 		dst = kbin.AppendBool(kbin.AppendInt64(kbin.AppendInt32(dst, o.Partition), int64(o.Offset)), o.Conflict)
 	}
@@ -363,16 +368,18 @@ func appendDuplicateTag(dst []byte, originals []Original) []byte {
 
 // keySource reads the tagged fields of a Produce request. It returns nil if keySourceTag is absent.
 func (r *reader) keySource() (s *KeySource) {
-	unmixed := false
+	var unmixed, outcomes bool
 	for n := r.uvarint(); n > 0 && !r.bad; n-- {
 		tag := r.uvarint()
 		if value := r.span(int(r.uvarint())); tag == keySourceTag && s == nil {
 			s = new(parseKeySource(value[:min(len(value), KeySourceBytes)]))
 		}
 		unmixed = unmixed || tag == unmixedTag
+		outcomes = outcomes || tag == outcomesTag
 	}
 	if s != nil {
 		s.Unmixed = unmixed
+		s.Outcomes = outcomes
 	}
 	return s
 }

@@ -198,9 +198,13 @@ func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v
 	if p.host.ReplicatesKeyCounts() {
 		counts = v.Counts(q.keys)
 	}
+	var outcomes wire.Outcomes
+	if s.KeySource != nil && s.KeySource.Outcomes {
+		outcomes = wire.NewOutcomes(v.Dropped, v.Conflicting)
+	}
 	if v.Outcome == keyrules.DuplicatesOnly {
 		p.staged = append(p.staged, s)
-		ack := Ack{Base: v.Response, Decision: d, Duplicates: int32(len(v.Dropped))}
+		ack := Ack{Base: v.Response, Decision: d, Duplicates: int32(len(v.Dropped)), Outcomes: outcomes}
 		if s.unmixed() {
 			ack.Originals = v.Originals
 		}
@@ -217,6 +221,7 @@ func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v
 	}
 	f := p.place(now, s, data, d)
 	f.response.ack.Duplicates = int32(len(v.Dropped))
+	f.response.ack.Outcomes = outcomes
 	if v.NeedsFrame() || counts.Unchecked > 0 {
 		f.keyed = &keyedBatch{added: v.Added, counts: counts, uncharged: max(len(data)-len(s.Batch), 0)}
 		if q.keys != s.Keys {

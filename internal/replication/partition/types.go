@@ -144,6 +144,9 @@ type Ack struct {
 	// Originals has each record's original, if all were dropped and the submission has
 	// wire.KeySource.Unmixed. It is nil for a retry.
 	Originals []wire.Original
+	// Outcomes says what became of each record, if the partition has idempotency keys and the
+	// submission has wire.KeySource.Outcomes. It is nil for a retry.
+	Outcomes wire.Outcomes
 	// Err is nil or an error of this package or of raftgroup, possibly wrapped.
 	Err error
 }

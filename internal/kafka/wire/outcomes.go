@@ -1,0 +1,81 @@
+package wire
+
+import (
+	"encoding/binary"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// outcomesTag is a OnceMQ tagged field of Produce v9 and later. In a request it is empty, needs
+// keySourceTag beside it, and sets KeySource.Outcomes. In a response partition it holds Outcomes.
+const outcomesTag = 20308
+
+// Outcome is what a topic with idempotency keys did with a record of an acknowledged batch.
+type Outcome uint8
+
+// The values of Outcome are part of the protocol.
+const (
+	OutcomeStored Outcome = iota
+	// OutcomeDuplicate means that the record was dropped, and equals its original.
+	OutcomeDuplicate
+	// OutcomeConflict means that the record was dropped, and differs from its original in record key
+	// or value.
+	OutcomeConflict
+)
+
+// Outcomes holds the Outcome of each record of a batch in two bits, starting with the lowest bits of
+// the first byte. The records beyond its end were stored. Nil means that the outcomes are unknown.
+//
+// Unlike Originals, this form is far smaller than the batch, so any client may ask for it.
+type Outcomes []byte
+
+const outcomeBits, outcomesPerByte = 2, 4
+
+// NewOutcomes returns the Outcomes of a batch, which are never nil. dropped has the ascending indexes
+// of the records that were not stored, and conflicting those of them that are conflicts.
+func NewOutcomes(dropped, conflicting []int32) Outcomes {
+	if len(dropped) == 0 {
+		return Outcomes{}
+	}
+
+	outcomes := make(Outcomes, dropped[len(dropped)-1]/outcomesPerByte+1)
+	for _, index := range dropped {
+		outcome := OutcomeDuplicate
+		if len(conflicting) > 0 && conflicting[0] == index {
+			outcome = OutcomeConflict
+			conflicting = conflicting[1:]
+		}
+		outcomes[index/outcomesPerByte] |= byte(outcome) << (index % outcomesPerByte * outcomeBits)
+	}
+	return outcomes
+}
+
+// Of returns the outcome of the record with the given index in its batch.
+func (o Outcomes) Of(index int) Outcome {
+	if index/outcomesPerByte >= len(o) {
+		return OutcomeStored
+	}
+	return Outcome(o[index/outcomesPerByte]>>(index%outcomesPerByte*outcomeBits)) & (1<<outcomeBits - 1)
+}
+
+// OutcomesOf returns the Outcomes of a response partition. It returns nil if they were not requested,
+// the topic has no idempotency keys, the batch was a retry, or the broker is older than release 0.4.0.
+func OutcomesOf(p *kmsg.ProduceResponseTopicPartition) Outcomes {
+	value, found := findTag(&p.UnknownTags, outcomesTag)
+	if !found {
+		return nil
+	}
+	return append(Outcomes{}, value...)
+}
+
+// AppendOutcomesRequest appends the tagged fields of a Produce request that asks for Outcomes, and
+// accepts any KeySource. They replace the zero that ends a request without tagged fields.
+func AppendOutcomesRequest(dst []byte) []byte {
+	return appendTag(appendTag(append(dst, 2), keySourceTag, nil), outcomesTag, nil)
+}
+
+func appendTag(dst []byte, tag uint64, value []byte) []byte {
+	dst = binary.AppendUvarint(dst, tag)
+	dst = binary.AppendUvarint(dst, uint64(len(value)))
+	return append(dst, value...)
+}
