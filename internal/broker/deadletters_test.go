@@ -322,15 +322,16 @@ func TestChangesOfTheDeadLetterTopic(t *testing.T) {
 		} {
 			c.want("alter "+name, c.alter(lettersTopic, name, value), kerr.InvalidConfig)
 		}
-		for _, reset := range []func() (kadm.AlterConfigsResponses, error){
-			func() (kadm.AlterConfigsResponses, error) {
+		// AlterConfigs resets only a retention that is shorter than the initial one.
+		for retention, reset := range map[string]func() (kadm.AlterConfigsResponses, error){
+			"86400000": func() (kadm.AlterConfigsResponses, error) {
 				return c.Admin.AlterTopicConfigsState(ctx, nil, lettersTopic)
 			},
-			func() (kadm.AlterConfigsResponses, error) {
+			"-1": func() (kadm.AlterConfigsResponses, error) {
 				return c.Admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: "retention.ms"}, {Op: kadm.DeleteConfig, Name: "dedup.by"}}, lettersTopic)
 			},
 		} {
-			c.want("alter retention.ms", c.alter(lettersTopic, "retention.ms", "-1"), nil)
+			c.want("alter retention.ms", c.alter(lettersTopic, "retention.ms", retention), nil)
 			_, err := reset()
 			c.want("reset", errors.Join(err, c.cores[0].Node.Refresh(ctx)), nil)
 			if got, _ := c.cores[0].Node.Topics().ByName(lettersTopic); !maps.Equal(got.Settings, metadata.DeadLetterSettings()) {

@@ -23,6 +23,7 @@ type alteration struct {
 	resource
 	target configTarget
 	change metadata.Change
+	kept   []string // NAME=VALUE of the overrides that stay although AlterConfigs omits them
 	code   errcode.Code
 	text   string
 }
@@ -72,7 +73,7 @@ func (l *alterations) execute(ctx context.Context, h *Handler, c *request.Call, 
 	}
 	request.Parallel(len(l.list), func(i int) {
 		a := &l.list[i]
-		if a.code != errcode.None || !a.change.Replace && len(a.change.Set)+len(a.change.Unset) == 0 {
+		if a.code != errcode.None || len(a.change.Set)+len(a.change.Unset) == 0 {
 			return
 		}
 		var err error
@@ -93,20 +94,26 @@ func (l *alterations) execute(ctx context.Context, h *Handler, c *request.Call, 
 	}
 }
 
-// audit records the result with the names of the configs. Their values may be secret.
-func (a *alteration) audit(c *request.Call) {
-	resource := "Broker:" + a.name
+// auditName returns the resource's type and name.
+func (a *alteration) auditName() string {
 	switch a.kind {
 	case kmsg.ConfigResourceTypeTopic:
-		resource = acl.Topic(a.name).String()
+		return acl.Topic(a.name).String()
 	case kmsg.ConfigResourceTypeGroupConfig:
-		resource = acl.Group(a.name).String()
+		return acl.Group(a.name).String()
 	default:
+		return "Broker:" + a.name
 	}
+}
+
+// audit records the result with the names of the configs. Their values may be secret.
+func (a *alteration) audit(c *request.Call) {
 	names := append(slices.Sorted(maps.Keys(a.change.Set)), a.change.Unset...)
 	names = slices.DeleteFunc(names, func(name string) bool { return strings.Contains(name, ":") }) // only the stored form has those
-	c.AuditChange(resource, strings.Join(names, ", "), a.code)
+	c.AuditChange(a.auditName(), strings.Join(names, ", "), a.code)
 }
+
+var retentionConfigs = []string{"retention.ms", "retention.bytes"}
 
 // protectCoordinatorTopic rejects retention and idempotency keys on a coordinator's topic, which
 // would delete live consumer groups or transactions. Kafka's cleanup.policy=compact is already true
@@ -121,12 +128,9 @@ func (a *alteration) protectCoordinatorTopic() {
 	if settings.TopicKeys(a.change.Set).By != settings.KeyByNone {
 		a.reject(errcode.InvalidConfig, fmt.Errorf("%s of %s must be none", settings.KeyBySetting, a.target.topic.Name))
 	}
-	for _, name := range []string{"retention.ms", "retention.bytes"} {
-		if _, set := a.change.Set[name]; !set && a.change.Replace && a.change.Set[topicPolicy] == settings.PolicyCompact {
-			a.change.Set[name] = "-1" // that policy has no retention
-		}
+	for _, name := range retentionConfigs {
 		value, set := a.change.Set[name]
-		if set && value != "-1" || !set && (a.change.Replace || slices.Contains(a.change.Unset, name)) {
+		if set && value != "-1" || !set && slices.Contains(a.change.Unset, name) {
 			a.reject(errcode.InvalidConfig, fmt.Errorf("%s of %s must be -1", name, a.target.topic.Name))
 		}
 	}
@@ -155,9 +159,9 @@ func (l *alterations) size() int {
 	return size
 }
 
-// message returns the error message, or nil if there is no error.
+// message returns the error message, or the note about kept configs, or nil.
 func (a *alteration) message() *string {
-	if a.code == errcode.None {
+	if a.code == errcode.None && a.text == "" {
 		return nil
 	}
 	return &a.text
@@ -172,7 +176,8 @@ func (h *Handler) alterContext(c *request.Call, n int) (context.Context, context
 	return h.ChangeContext(c, int32(min(timeout, request.ChangeTimeoutMax).Milliseconds()))
 }
 
-// AlterConfigs handles AlterConfigs v0-2, which replaces all configs of each resource.
+// AlterConfigs handles AlterConfigs v0-2, which replaces the configs of each resource. Unlike
+// Kafka, it keeps the omitted ones that protect data: see finishReplacement.
 func (h *Handler) AlterConfigs(c *request.Call, req *kmsg.AlterConfigsRequest) error {
 	ctx, cancel := h.alterContext(c, len(req.Resources))
 	defer cancel()
@@ -183,14 +188,21 @@ func (h *Handler) AlterConfigs(c *request.Call, req *kmsg.AlterConfigsRequest) e
 		if a == nil || a.code != errcode.None {
 			continue
 		}
-		a.change.Replace = true
+		if find.Unconfirmed { // stale metadata cannot tell which omissions are safe
+			a.reject(errcode.RequestTimedOut, errors.New(msgUnconfirmed))
+			continue
+		}
 		edit := all.configs.edit(a, find.View)
 		for i := 0; i < len(requested.Configs) && a.code == errcode.None; i++ {
 			edit.apply(kmsg.IncrementalAlterConfigOpSet, requested.Configs[i].Name, requested.Configs[i].Value)
 		}
-		edit.finish()
+		edit.finishReplacement()
 	}
 	all.execute(ctx, h, c, req.ValidateOnly)
+	for i := range all.list {
+		all.list[i].reportKept(h, req.ValidateOnly)
+	}
+
 	resp := kmsg.NewPtrAlterConfigsResponse()
 	return request.ReplyRows(c, all.size(), resp, &resp.Resources, len(all.list), func(i int) kmsg.AlterConfigsResponseResource {
 		a, row := &all.list[i], kmsg.NewAlterConfigsResponseResource()

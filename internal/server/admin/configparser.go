@@ -237,7 +237,7 @@ func (e *configEdit) set(s settings.Setting, value string) {
 	}
 	settings.Store(e.change.Set, s.Name, value)
 	for _, name := range settings.StoredNames(s.Name) {
-		if _, set := e.change.Set[name]; !set && !e.change.Replace {
+		if _, set := e.change.Set[name]; !set {
 			e.change.Unset = append(e.change.Unset, name)
 		}
 	}
@@ -321,8 +321,6 @@ func (e *configEdit) finishKeys() {
 		return
 	case e.target.topic == nil:
 		err = e.checkDefaultPolicy(after)
-	case e.change.Replace:
-		err = e.parser.checkKeys(after, e.view)
 	default:
 		err = e.checkTopicKeys(after)
 	}
@@ -331,7 +329,7 @@ func (e *configEdit) finishKeys() {
 	}
 }
 
-// checkTopicKeys validates an incremental change. A config that it relies on becomes its condition,
+// checkTopicKeys validates the change of a topic. A config that it relies on becomes its condition,
 // since another request may be changing that config.
 func (e *configEdit) checkTopicKeys(after metadata.Settings) error {
 	relevant := false

@@ -183,7 +183,8 @@ func TestAlterConfigs(t *testing.T) {
 			{orders, set, "retention.ms= 1000 |segment.ms=5", "0", "map[retention.ms:1000 segment.ms:5]"},
 			{orders, set, "retention.ms=-1", "0", "map[retention.ms:-1 segment.ms:5]"},
 			{orders, unset, "segment.ms|min.insync.replicas", "0", "map[retention.ms:-1]"},
-			{orders, nil, "cleanup.policy=delete|segment.ms=6", "0", "map[cleanup.policy:delete segment.ms:6]"},
+			{orders, nil, "cleanup.policy=delete|segment.ms=6", "0 " + keptNote + "retention.ms=-1", "map[cleanup.policy:delete retention.ms:-1 segment.ms:6]"},
+			{orders, unset, "retention.ms", "0", "map[cleanup.policy:delete segment.ms:6]"},
 			{orders, set, "retention.m=1", "40 unknown setting retention.m: did you mean retention.ms?", ""},
 			{orders, unset, "nonsense|exact:segment.ms", "0", ""},
 			{orders, set, "retention.ms=x", "40 retention.ms=x: must be an integer", ""},
@@ -250,6 +251,7 @@ func TestAlterConfigs(t *testing.T) {
 				t.Errorf("case %d: overrides = %s, want %s", i, got, x.now)
 			}
 		}
+		h.WantLog(keptLog, "retention.ms=-1")
 		twice := kmsg.NewPtrIncrementalAlterConfigsRequest()
 		row := kmsg.NewIncrementalAlterConfigsRequestResource()
 		row.ResourceType, row.ResourceName = ofTopic, "orders"

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -23,6 +24,8 @@ type Handler struct {
 	// operations holds a token for each operation of package adminapi that is running.
 	operations [accesses]chan struct{}
 	started    time.Time
+	// keptLog rate-limits log lines about configs that AlterConfigs has kept.
+	keptLog loglimit.Limiter
 }
 
 // New returns a Handler. The caller must call CountDownBrokers once per request.Tick.

@@ -61,7 +61,9 @@ func TestCompactionConfigs(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("orders", 1)
 	node.AddTopic("other", 1)
-	node.AddTopic("__consumer_offsets", 1)
+	node.Mu.Lock()
+	node.PlaceTopic("__consumer_offsets", [][]int32{{fakenode.ID}}, metadata.Settings{"retention.ms": "-1", "retention.bytes": "-1"})
+	node.Mu.Unlock()
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		const needsFinalize = ": this needs cluster version 2: upgrade all nodes, then run `oncemq cluster finalize`"
 		runConfigSteps(t, c, []configStep{
@@ -92,7 +94,9 @@ func TestCompactionConfigs(t *testing.T) {
 			{offsets, opSet, "cleanup.policy=", "40 cleanup.policy of __consumer_offsets must not be empty", "compact 1:"},
 			{offsets, nil, "cleanup.policy=compact", "0", "compact 1:"},
 			{offsets, opDelete, "retention.ms=", "40 retention.ms of __consumer_offsets must be -1", "-1 1:"},
-
+		})
+		h.WantLog(keptLog, "retention.bytes=-1, retention.ms=-1")
+		runConfigSteps(t, c, []configStep{
 			{orders, opSet, "min.compaction.lag.ms=10|max.compaction.lag.ms=9", fmt.Sprintf(conflict, 9, 10), "0 5:"},
 			{orders, opSet, "min.compaction.lag.ms=10|max.compaction.lag.ms=10", "0", "10 1:"},
 			{orders, opSet, "min.compaction.lag.ms=11", fmt.Sprintf(conflict, 10, 11), "10 1:"},
@@ -210,11 +214,12 @@ func TestIdempotencyKeyConfigs(t *testing.T) {
 			{orders, opSet, "cleanup.policy=delete", "0", "delete 1:"},
 			{all, opSet, "log.cleanup.policy=compact", "0", "compact 3:"},
 			{orders, opDelete, "cleanup.policy=", "40 " + inherited, "delete 1:"},
-			{orders, nil, "dedup.by=key", "40 " + inherited, "key 1:"},
+			{orders, nil, "dedup.by=key", "0 " + keptNote + "cleanup.policy=delete, ", "key 1:"},
 			{other, opSet, "dedup.by=key", "40 " + inherited, "none 5:"},
 			{other, opSet, "dedup.by=header|cleanup.policy=compact", "0", "header 1:"},
 			{other, opSet, "dedup.by=content", "40 " + fmt.Sprintf(own, "content", "compact"), "header 1:"},
 		})
+		h.WantLog(keptLog, "cleanup.policy=delete")
 		create := kmsg.NewPtrCreateTopicsRequest()
 		create.Version, create.Topics = 7, []kmsg.CreateTopicsRequestTopic{{
 			Topic: "new", NumPartitions: 1, ReplicationFactor: 1,

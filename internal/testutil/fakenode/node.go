@@ -59,6 +59,7 @@ type Node struct {
 	// DeleteTopic waits for the topic's channel or its context
 	DeleteGates    map[string]chan struct{}
 	ClusterStatus  adminapi.Status
+	BeforeChange   func() // if set, each change of settings or other command calls it first, without the lock
 	BeforeReassign func() // if set, Reassign calls it first, without the lock
 }
 
@@ -341,6 +342,9 @@ func (n *Node) AddPartitions(_ context.Context, topic *metadata.Topic, count int
 
 // change applies a command unless ChangeErr is set.
 func (n *Node) change(c metadata.Command) error {
+	if n.BeforeChange != nil {
+		n.BeforeChange()
+	}
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	if n.ChangeErr != nil {
