@@ -77,6 +77,30 @@ func TestProduceNeedsWriteOnTheTransactionalID(t *testing.T) {
 	})
 }
 
+// An old client has aborted with a batch in flight, and writes its next transaction on a new
+// connection.
+func TestDelayedBatchDoesNotJoinTheNextTransaction(t *testing.T) {
+	runGuarded(t, acl.Off, func(t *testing.T, g *guarded) {
+		if err := g.turnTransactionsOn(); err != nil {
+			t.Fatal(err)
+		}
+		abandoned := g.c
+		abandoned.WantOpen()
+		g.c = g.Client()
+		defer g.c.Close()
+
+		g.wantProduced(produceAs("app", 7, transactionalBatch(0, 0)), 0, "")
+		want := g.Node.At("t", 0).Status().HighWatermark
+		abandoned.Send(produceAs("app", 7, transactionalBatch(0, 1)))
+		abandoned.WantClosed()
+
+		synctest.Wait()
+		if end := g.Node.At("t", 0).Status().HighWatermark; end != want {
+			t.Errorf("high watermark = %d, want %d", end, want)
+		}
+	})
+}
+
 func TestInvalidTransactionalProduce(t *testing.T) {
 	runGuarded(t, acl.Off, func(t *testing.T, g *guarded) {
 		if err := g.turnTransactionsOn(); err != nil {

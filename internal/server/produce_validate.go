@@ -3,6 +3,8 @@ package server
 import (
 	"fmt"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -140,6 +142,19 @@ func (k *produceCheck) admitTransaction() rejection {
 	return reject(errcode.TransactionalIDNotAllowed, text)
 }
 
+// closeIfAbandoned closes the connection if the producer of a transactional batch has already
+// written on a newer one, and reports whether it did.
+func (k *produceCheck) closeIfAbandoned(header batch.Header) bool {
+	c := k.owners.c
+	pair := txn.Pair{ID: header.ProducerID, Epoch: header.ProducerEpoch}
+
+	err := k.server.TransactionWriters.Admit(kmsg.Produce, *k.transaction, pair, c.number)
+	if err != nil {
+		c.abort(closeReason{err, closeNoted})
+	}
+	return err != nil
+}
+
 // find resolves the topic, by name before v13 and by ID from v13, and copies what the response
 // needs.
 func (t *producedTopic) find(topics *request.TopicResolver, version int16, requested wire.ProduceTopic) *metadata.Topic {
@@ -171,6 +186,9 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 	case fault != batch.FaultTransactional:
 	case k.transaction != nil:
 		fault = header.CheckTransactional()
+		if k.closeIfAbandoned(header) {
+			return reject(errcode.NotLeaderOrFollower, txn.ErrAbandonedConnection.Error())
+		}
 	case k.topics.View.HasTransactions():
 		return reject(errcode.OfFault(fault), errcode.FaultMessage(fault, header, len(records)))
 	default:

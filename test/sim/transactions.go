@@ -25,8 +25,8 @@ var transactionBugs = []replicaBug{
 	{"transactions: a marker ignores the number", txnMarkerFile, []edit{
 		{"!ok || open.Number != m.Number", "!ok"},
 	}, 200},
-	{"transactions: EndTxn is accepted on any connection", txnRulesDir + "end.go", []edit{
-		{"case e.mayBeDelayed(req.Connection):", "case false:"},
+	{"transactions: EndTxn is accepted on any connection", txnRulesDir + "connections.go", []edit{
+		{"if c < e.connectionMin {", "if false {"},
 	}, 300},
 	{"transactions: a timeout does not fence the producer", txnRulesDir + "end.go", []edit{
 		{"e.previous = e.pair\n\te.pair.Epoch++", ""},

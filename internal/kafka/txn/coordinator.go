@@ -9,8 +9,9 @@ type Connection uint64
 type Init struct {
 	TransactionalID string
 	// Pair is NoPair unless the producer wants to raise its own epoch (KIP-360).
-	Pair    Pair
-	Timeout time.Duration
+	Pair       Pair
+	Timeout    time.Duration
+	Connection Connection
 }
 
 // Add is an AddPartitionsToTxn or AddOffsetsToTxn request.

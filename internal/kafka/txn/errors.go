@@ -38,9 +38,9 @@ var (
 	ErrFull = errors.New("the coordinator has too many transactional IDs")
 )
 
-// ErrAbandonedConnection rejects an EndTxn that may be meant for an earlier transaction. The server
+// ErrAbandonedConnection rejects a request that may be meant for an earlier transaction. The server
 // closes the connection without a response, and a live client retries on a new one.
-var ErrAbandonedConnection = errors.New("EndTxn on a connection that is older than the transaction")
+var ErrAbandonedConnection = errors.New("transactional request on a connection that its producer may have abandoned")
 
 // ParticipantsMax is the most participants of one transaction.
 const ParticipantsMax = 10_000

@@ -20,7 +20,8 @@ const txnCommitAddsMin, txnCommitTopicIDMin = 5, 6
 
 // TxnOffsetCommit handles TxnOffsetCommit v0-6. Unknown partitions fail individually, and the
 // others are stored together. Call.Decode has authorized the transactional ID, and the transaction
-// coordinator checks that the producer ID is the one that it has issued for that ID.
+// coordinator checks that the producer ID is the one that it has issued for that ID. It may fail
+// with txn.ErrAbandonedConnection.
 func (h *Handler) TxnOffsetCommit(c *request.Call, req *kmsg.TxnOffsetCommitRequest) error {
 	find := c.LeasedResolver(c.Ctx)
 	denied := errcode.None
@@ -53,10 +54,10 @@ func (h *Handler) TxnOffsetCommit(c *request.Call, req *kmsg.TxnOffsetCommitRequ
 		}
 	}
 	if len(offsets) > 0 {
-		errs, err := h.coordinator.CommitTransactional(callerOf(c), txn.Join{
-			Writer: txn.Writer{TransactionalID: req.TransactionalID, Add: c.Version() >= txnCommitAddsMin},
-			Pair:   txn.Pair{ID: batch.ProducerID(req.ProducerID), Epoch: batch.Epoch(req.ProducerEpoch)},
-		}, store.Membership{Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation}, offsets)
+		errs, err := h.commitTransactional(c, req, offsets)
+		if errors.Is(err, txn.ErrAbandonedConnection) {
+			return err
+		}
 		for i, code := range codes {
 			*code = txnCommitCode(c.Version(), err)
 			if err == nil {
@@ -65,6 +66,21 @@ func (h *Handler) TxnOffsetCommit(c *request.Call, req *kmsg.TxnOffsetCommitRequ
 		}
 	}
 	return c.Reply(size, func() kmsg.Response { return resp })
+}
+
+// commitTransactional passes the valid offsets of a request to the coordinator, unless the request
+// may be meant for an earlier transaction.
+func (h *Handler) commitTransactional(c *request.Call, req *kmsg.TxnOffsetCommitRequest, offsets []store.Commit) ([]error, error) {
+	join := txn.Join{
+		Writer: txn.Writer{TransactionalID: req.TransactionalID, Add: c.Version() >= txnCommitAddsMin},
+		Pair:   txn.Pair{ID: batch.ProducerID(req.ProducerID), Epoch: batch.Epoch(req.ProducerEpoch)},
+	}
+	if err := h.TransactionWriters.Admit(kmsg.TxnOffsetCommit, join.Writer, join.Pair, c.Connection); err != nil {
+		return nil, err
+	}
+
+	member := store.Membership{Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation}
+	return h.coordinator.CommitTransactional(callerOf(c), join, member, offsets)
 }
 
 // txnCommitCode returns the code for a result of the coordinator, which may be nil.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -65,6 +66,28 @@ func commitTransaction(t *testing.T, h *servertest.Harness, group string) {
 	if err := h.Coordinator.WriteMarker(t.Context(), participantOf(h, group).Partition, marker); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// A retried request of an old client arrives after all, during the next transaction.
+func TestDelayedTxnOffsetCommitDoesNotRewindTheGroup(t *testing.T) {
+	runWithTransactions(t, func(t *testing.T, h *servertest.Harness, abandoned *kafkatest.Client) {
+		abandoned.WantOpen()
+		live := h.Client()
+		defer live.Close()
+		delayed, next := txnCommit(3, "g", 1), txnCommit(3, "g", 1)
+		next.Topics[0].Partitions[0].Offset = 20
+
+		wantTxnCodes(live, next, 0)
+		abandoned.Send(delayed)
+		abandoned.WantClosed()
+		synctest.Wait()
+		h.WantLog("connection closed", "may have abandoned")
+		commitTransaction(t, h, "g")
+
+		if got := offsetsOf(live, 8, "g", ""); got != `0 t/1:0:20:"m"` {
+			t.Errorf("offsets = %s, want offset 20", got)
+		}
+	})
 }
 
 func TestTxnOffsetCommitEveryVersion(t *testing.T) {

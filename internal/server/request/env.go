@@ -27,6 +27,8 @@ type Env struct {
 	Budgets       Budgets
 	Decompressors *Decompressors
 	compressors   compressors
+	// TransactionWriters is shared by the handlers of Produce and TxnOffsetCommit.
+	TransactionWriters TransactionWriters
 	// Metrics is set by the server, which knows the APIs, before the first request.
 	Metrics *Metrics
 	// StorageErrorLog rate-limits log lines about partitions that cannot be read or changed.

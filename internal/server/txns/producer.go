@@ -20,14 +20,15 @@ import (
 var ErrOutdatedVersions = errors.New("transactions were enabled after the client asked for the API versions")
 
 // InitProducerID handles InitProducerId v0-5 (KIP-98, KIP-360) with a transactional ID, also while
-// the cluster has no transactions. It may fail with ErrOutdatedVersions.
+// the cluster has no transactions. It may fail with ErrOutdatedVersions or
+// txn.ErrAbandonedConnection.
 func (h *Handler) InitProducerID(c *request.Call, req *kmsg.InitProducerIDRequest) error {
 	ctx, cancel := h.ChangeContext(c, waitMillisMax)
 	defer cancel()
 	guard := c.Guard(ctx)
 	init := txn.Init{
 		TransactionalID: *req.TransactionalID, Pair: pairOf(req.ProducerID, req.ProducerEpoch),
-		Timeout: time.Duration(req.TransactionTimeoutMillis) * time.Millisecond,
+		Timeout: time.Duration(req.TransactionTimeoutMillis) * time.Millisecond, Connection: c.Connection,
 	}
 	resp := kmsg.NewPtrInitProducerIDResponse()
 	resp.ProducerID, resp.ProducerEpoch = -1, -1
@@ -37,6 +38,9 @@ func (h *Handler) InitProducerID(c *request.Call, req *kmsg.InitProducerIDReques
 			return ErrOutdatedVersions
 		}
 		pair, err := h.coordinator.InitProducerID(ctx, init, c.Session.Principal)
+		if errors.Is(err, txn.ErrAbandonedConnection) {
+			return err
+		}
 		if code = codeOf(c, &guard, err); code == errcode.None {
 			resp.ProducerID, resp.ProducerEpoch = int64(pair.ID), int16(pair.Epoch)
 		}
@@ -61,7 +65,7 @@ func checkInit(guard *request.Guard, init txn.Init) errcode.Code {
 }
 
 // AddPartitionsToTxn handles AddPartitionsToTxn v0-3 (KIP-98). If a partition is unknown or denied,
-// the others get OPERATION_NOT_ATTEMPTED.
+// the others get OPERATION_NOT_ATTEMPTED. It may fail with txn.ErrAbandonedConnection.
 func (h *Handler) AddPartitionsToTxn(c *request.Call, req *kmsg.AddPartitionsToTxnRequest) error {
 	ctx, cancel := h.ChangeContext(c, waitMillisMax)
 	defer cancel()
@@ -84,7 +88,10 @@ func (h *Handler) AddPartitionsToTxn(c *request.Call, req *kmsg.AddPartitionsToT
 	case failed && !certain:
 		rest = errcode.CoordinatorLoadInProgress
 	case !failed && len(add.Participants) > 0:
-		rest = h.add(ctx, c, &resolver.Guard, add)
+		var err error
+		if rest, err = h.add(ctx, c, &resolver.Guard, add); err != nil {
+			return err
+		}
 	}
 	resp := kmsg.NewPtrAddPartitionsToTxnResponse()
 	return request.ReplyRows(c, size, resp, &resp.Topics, len(topics), func(i int) kmsg.AddPartitionsToTxnResponseTopic {
@@ -132,22 +139,26 @@ func (t *addedTopic) codeOf(partition int32) errcode.Code {
 }
 
 // AddOffsetsToTxn handles AddOffsetsToTxn v0-4 (KIP-98). The participant is the consumer group's
-// partition of __consumer_offsets, which is created if necessary.
+// partition of __consumer_offsets, which is created if necessary. It may fail with
+// txn.ErrAbandonedConnection.
 func (h *Handler) AddOffsetsToTxn(c *request.Call, req *kmsg.AddOffsetsToTxnRequest) error {
 	ctx, cancel := h.ChangeContext(c, waitMillisMax)
 	defer cancel()
-	code := h.addOffsets(ctx, c, req)
+	code, err := h.addOffsets(ctx, c, req)
+	if err != nil {
+		return err
+	}
 	return c.Reply(shortResponseBytes, func() kmsg.Response { return &kmsg.AddOffsetsToTxnResponse{ErrorCode: int16(code)} })
 }
 
-func (h *Handler) addOffsets(ctx context.Context, c *request.Call, req *kmsg.AddOffsetsToTxnRequest) errcode.Code {
+func (h *Handler) addOffsets(ctx context.Context, c *request.Call, req *kmsg.AddOffsetsToTxnRequest) (errcode.Code, error) {
 	resolver := c.LeasedResolver(ctx)
 	if resolver.Unconfirmed || !resolver.AuthorizeGroup(req.Group) {
-		return resolver.DenialCode(errcode.GroupAuthorizationFailed, errcode.CoordinatorLoadInProgress)
+		return resolver.DenialCode(errcode.GroupAuthorizationFailed, errcode.CoordinatorLoadInProgress), nil
 	}
 	topic, err := h.Node.OffsetsTopic(ctx)
 	if err != nil {
-		return errcode.CoordinatorNotAvailable // FindCoordinator logs why the topic cannot be created
+		return errcode.CoordinatorNotAvailable, nil // FindCoordinator logs why the topic cannot be created
 	}
 	return h.add(ctx, c, &resolver.Guard, txn.Add{
 		TransactionalID: req.TransactionalID, Pair: pairOf(req.ProducerID, req.ProducerEpoch),
@@ -155,13 +166,19 @@ func (h *Handler) addOffsets(ctx context.Context, c *request.Call, req *kmsg.Add
 	})
 }
 
-// add passes participants to the coordinator, on behalf of the call's connection.
-func (h *Handler) add(ctx context.Context, c *request.Call, guard *request.Guard, add txn.Add) errcode.Code {
+// add passes participants to the coordinator, on behalf of the call's connection. Its only error is
+// txn.ErrAbandonedConnection.
+func (h *Handler) add(ctx context.Context, c *request.Call, guard *request.Guard, add txn.Add) (errcode.Code, error) {
 	if add.TransactionalID == "" {
-		return errcode.InvalidRequest
+		return errcode.InvalidRequest, nil
 	}
+
 	add.Connection = c.Connection
-	return codeOf(c, guard, h.coordinator.AddParticipants(ctx, add))
+	err := h.coordinator.AddParticipants(ctx, add)
+	if errors.Is(err, txn.ErrAbandonedConnection) {
+		return errcode.None, err
+	}
+	return codeOf(c, guard, err), nil
 }
 
 // raiseEpochVersionMin is the first version of EndTxn that raises the epoch (KIP-890).

@@ -118,7 +118,7 @@ func TestInitProducerID(t *testing.T) {
 			if resp.ErrorCode != 0 || resp.ProducerID != 8 || resp.ProducerEpoch != 4 || h.Transactions.Principal != security.Anonymous {
 				t.Errorf("v%d: %+v for principal %q", v, resp, h.Transactions.Principal)
 			}
-			want := txn.Init{TransactionalID: "x", Pair: sent, Timeout: 1500 * time.Millisecond}
+			want := txn.Init{TransactionalID: "x", Pair: sent, Timeout: 1500 * time.Millisecond, Connection: 1}
 			if v < 3 {
 				want.Pair = txn.NoPair
 			}
@@ -212,7 +212,21 @@ func TestEndTxnClosesAnAbandonedConnection(t *testing.T) {
 		second.WantClosed()
 		wantRequests(t, h, txn.End{TransactionalID: "x", Pair: sent, Commit: true, Connection: 2})
 		synctest.Wait()
-		h.WantLog("connection closed", "older than the transaction")
+		h.WantLog("connection closed", "may have abandoned")
+	})
+}
+
+func TestEveryProducerRequestClosesAnAbandonedConnection(t *testing.T) {
+	run(t, func(_ *testing.T, h *servertest.Harness, _ *kafkatest.Client) {
+		h.Transactions.Err = txn.ErrAbandonedConnection
+		for _, req := range producerRequests(3, "x") {
+			c := h.Client()
+			c.Send(req)
+			c.WantClosed()
+			c.Close()
+			synctest.Wait()
+			h.WantLog("connection closed", "may have abandoned")
+		}
 	})
 }
 

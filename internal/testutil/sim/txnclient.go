@@ -156,8 +156,8 @@ func (c *txnClient) checkFenced(err error) {
 // init sends InitProducerId, with the client's pair if it has one.
 func (c *txnClient) init() {
 	c.busy = true
-	req := txn.Init{TransactionalID: c.id, Pair: c.pair, Timeout: c.world.swarm.TxnTimeout}
-	c.call("init", func(txn.Connection) txnRequest {
+	c.call("init", func(conn txn.Connection) txnRequest {
+		req := txn.Init{TransactionalID: c.id, Pair: c.pair, Timeout: c.world.swarm.TxnTimeout, Connection: conn}
 		return func(m *txnrules.Machine, now txnrules.Time, fresh batch.ProducerID, respond func(txnrules.Reply)) {
 			m.Init(now, req, "", fresh, respond)
 		}

@@ -17,6 +17,9 @@ func (m *Machine) Add(now Time, req txn.Add, respond func(Reply)) {
 	m.start(now, req.TransactionalID, respond, func(now Time, r *request) (Reply, bool) {
 		e, err := m.current(req.TransactionalID, req.Pair)
 		if err == nil {
+			err = e.hearOn(req.Connection)
+		}
+		if err == nil {
 			err = m.add(now, r, e, req)
 		}
 		if err != nil {
@@ -78,7 +81,7 @@ func (m *Machine) add(now Time, r *request, e *entry, req txn.Add) error {
 	}
 	if e.ongoing == nil {
 		e.previous = txn.NoPair
-		e.ongoing = &ongoing{transaction: transaction{number: m.newNumber(), started: m.env.WallClock()}, beganOn: req.Connection}
+		e.ongoing = &ongoing{transaction: transaction{number: m.newNumber(), started: m.env.WallClock()}}
 		m.begin(now, e)
 	}
 	for _, p := range added {
@@ -94,7 +97,8 @@ func (m *Machine) add(now Time, r *request, e *entry, req txn.Add) error {
 // begin starts the clock of a transaction that is new or was read from the log.
 func (m *Machine) begin(now Time, e *entry) {
 	t := e.ongoing
-	t.deadline, t.accepted, t.element = now+Time(e.timeout.Milliseconds()), m.env.Accepted(), m.open.PushBack(t)
+	t.deadline = now + Time(e.timeout.Milliseconds())
+	t.element = m.open.PushBack(t)
 	m.byNumber[t.number] = e
 }
 

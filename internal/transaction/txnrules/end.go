@@ -20,6 +20,10 @@ func (m *Machine) End(now Time, req txn.End, fresh batch.ProducerID, respond fun
 			return m.repeatEnd(now, r, e, req, fresh)
 		}
 		e, err := m.current(req.TransactionalID, req.Pair)
+		if err == nil {
+			err = e.hearOn(req.Connection)
+		}
+
 		switch {
 		case err != nil:
 			return reject(err)
@@ -27,8 +31,6 @@ func (m *Machine) End(now Time, req txn.End, fresh batch.ProducerID, respond fun
 		// raised epoch then fences a join that is still in flight.
 		case e.ongoing == nil && (req.Commit || !req.RaiseEpoch):
 			return m.repeatEnd(now, r, e, req, fresh)
-		case e.mayBeDelayed(req.Connection):
-			return reject(txn.ErrAbandonedConnection)
 		case req.RaiseEpoch && e.pair.Epoch == epochMax && fresh == NoProducerID:
 			return reject(NeedProducerID{e.owner})
 		case e.lacksMarkers() || req.Commit && m.pause.token != 0:
@@ -72,18 +74,6 @@ func (m *Machine) repeatEnd(now Time, r *request, e *entry, req txn.End, fresh b
 		r.wrote = true
 	}
 	return Reply{Pair: e.pair}, true
-}
-
-// mayBeDelayed reports whether an EndTxn on a connection may be meant for an earlier transaction of
-// the same epoch, which the request itself cannot tell.
-//
-// Suppose that a client sends a commit on connection 1, times out, repeats it on connection 2, and
-// begins its next transaction there. If the first request arrives now, it would commit half of that
-// transaction. A connection keeps its requests in order, so such a request can only be on a
-// connection that existed at the beginning, and not on the one that began the transaction.
-func (e *entry) mayBeDelayed(c txn.Connection) bool {
-	t := e.ongoing
-	return t != nil && e.last != nil && e.last.pair == e.pair && c != t.beganOn && c <= t.accepted
 }
 
 // timeOut aborts the ongoing transaction and fences its producer, which would otherwise go on and

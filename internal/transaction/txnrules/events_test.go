@@ -304,7 +304,7 @@ func TestEpochOverflow(t *testing.T) {
 	}
 }
 
-func TestDelayedEnd(t *testing.T) {
+func TestDelayedRequests(t *testing.T) {
 	// second commits a transaction and begins the next one, on a new connection.
 	second := func(f *fixture, p txn.Pair) (abandoned txn.Connection) {
 		f.add(p, pa).ok()
@@ -315,29 +315,66 @@ func TestDelayedEnd(t *testing.T) {
 		return abandoned
 	}
 	runScenarios(t, []scenario{
-		{"an older connection cannot end the next transaction", func(f *fixture, p txn.Pair) {
+		{"an older connection cannot extend or end the next transaction", func(f *fixture, p txn.Pair) {
 			abandoned := second(f, p)
 			live := f.conn
+
 			f.conn = abandoned
-			f.add(p, pc).ok()
+			f.add(p, pc).fails(txn.ErrAbandonedConnection)
 			f.end(p, commit, oldClient).fails(txn.ErrAbandonedConnection)
+			f.end(p, abort, oldClient).fails(txn.ErrAbandonedConnection)
+			f.init(p).fails(txn.ErrAbandonedConnection)
+			f.init(txn.NoPair).fails(txn.ErrAbandonedConnection)
+
 			f.conn = live
+			f.end(p, commit, oldClient).ok()
+		}},
+		{"an older connection cannot begin a transaction, also after loading", func(f *fixture, p txn.Pair) {
+			abandoned := second(f, p)
 			f.end(p, abort, oldClient).ok()
+			f.deliver(nil)
+
+			f.conn = abandoned
+			f.add(p, pa).fails(txn.ErrAbandonedConnection)
+			f.reload()
+			f.deliver(nil)
+			f.add(p, pa).fails(txn.ErrAbandonedConnection)
+			f.wantState(txn.StateCompleteAbort)
+		}},
+		{"the connection that began a transaction cannot abort it once it is replaced", func(f *fixture, p txn.Pair) {
+			f.add(p, pa).ok()
+			abandoned, live := f.conn, f.accept()
+			f.conn = live
+			f.add(p, pa).ok()
+
+			f.conn = abandoned
+			f.end(p, abort, oldClient).fails(txn.ErrAbandonedConnection)
+			f.wantState(txn.StateOngoing)
+		}},
+		{"a fenced producer does not displace its successor's connection", func(f *fixture, p txn.Pair) {
+			live, successor := f.conn, f.init(txn.NoPair).Pair
+			f.conn = f.accept()
+			f.add(p, pa).fails(txn.ErrFenced)
+
+			f.conn = live
+			f.add(successor, pa).ok()
 		}},
 		{"a connection that was accepted since can", func(f *fixture, p txn.Pair) {
 			second(f, p)
 			f.conn = f.accept()
 			f.end(p, commit, oldClient).ok()
 		}},
-		{"any connection can end the first transaction of an epoch", func(f *fixture, p txn.Pair) {
-			abandoned := second(f, p)
-			c := f.init(p)
+		{"a new producer can start on an older connection", func(f *fixture, p txn.Pair) {
+			older := second(f, p)
+			f.end(p, commit, oldClient).ok()
 			f.deliver(nil)
-			f.add(c.Pair, pa).ok()
-			f.conn = abandoned
-			f.end(c.Pair, commit, oldClient).ok()
+
+			f.conn = older
+			successor := f.init(txn.NoPair).Pair
+			f.add(successor, pa).ok()
+			f.end(successor, commit, oldClient).ok()
 		}},
-		{"loading counts as a beginning", func(f *fixture, p txn.Pair) {
+		{"loading distrusts every open connection", func(f *fixture, p txn.Pair) {
 			second(f, p)
 			f.reload()
 			f.end(p, commit, oldClient).fails(txn.ErrAbandonedConnection)

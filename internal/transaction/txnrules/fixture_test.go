@@ -184,7 +184,7 @@ func (f *fixture) call(run func(fresh batch.ProducerID, respond func(Reply))) *c
 }
 
 func (f *fixture) init(pair txn.Pair) *call {
-	return f.initWith(txn.Init{TransactionalID: f.id, Pair: pair, Timeout: time.Duration(timeout) * time.Millisecond})
+	return f.initWith(txn.Init{TransactionalID: f.id, Pair: pair, Timeout: time.Duration(timeout) * time.Millisecond, Connection: f.conn})
 }
 
 func (f *fixture) initWith(req txn.Init) *call {

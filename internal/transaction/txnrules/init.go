@@ -54,6 +54,8 @@ func (m *Machine) issue(now Time, r *request, req txn.Init, principal security.P
 	case e == nil:
 		e = &entry{id: req.TransactionalID, stored: stored{pair: txn.NoPair}}
 		m.entries[e.id] = e
+	case e.ongoing != nil && req.Connection < e.connectionMin:
+		return reject(txn.ErrAbandonedConnection)
 	case e.ongoing != nil && e.lacksMarkers():
 		return wait()
 	case e.ongoing != nil:
@@ -66,6 +68,7 @@ func (m *Machine) issue(now Time, r *request, req txn.Init, principal security.P
 	} else {
 		e.pair.Epoch++
 	}
+	e.connectionMin = req.Connection // no delayed request has the new pair
 	m.change(now, e)
 	r.wrote = true
 	return Reply{Pair: e.pair}, true

@@ -70,6 +70,7 @@ func (m *Machine) FinishReplay(now Time) {
 	for _, id := range m.IDs() {
 		e := m.entries[id]
 		e.idleSince = now - Time(max(wall-e.changed, 0))
+		m.distrustOpenConnections(e)
 		if e.last != nil && e.last.number != 0 {
 			m.byNumber[e.last.number] = e
 			m.startMarkers(e)

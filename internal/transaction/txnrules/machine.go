@@ -80,6 +80,8 @@ type entry struct {
 	dirty     bool  // in Machine.dirty
 	idleSince Time  // the last change; may be negative if that was read from the log
 	waiting   []*request
+	// connectionMin is the oldest connection that may begin, extend or end a transaction.
+	connectionMin txn.Connection
 	// completionDue is when to write that the last transaction has all its markers, or 0.
 	completionDue Time
 	due           Time // the key in Machine.timers
@@ -113,10 +115,7 @@ type transaction struct {
 type ongoing struct {
 	transaction
 	deadline Time
-	// beganOn is the connection that began the transaction, or 0. accepted is the last connection
-	// that existed then.
-	beganOn, accepted txn.Connection
-	element           *list.Element // in Machine.open
+	element  *list.Element // in Machine.open
 }
 
 // ended is a transaction with a decision. Its number is 0 if End aborted while nothing was ongoing.

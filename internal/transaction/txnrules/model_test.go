@@ -384,7 +384,7 @@ func (x *model) act(c *client) {
 	}
 	switch a := c.attempt; {
 	case !c.ready:
-		req := txn.Init{TransactionalID: c.id, Pair: c.pair, Timeout: time.Duration(timeout) * time.Millisecond}
+		req := txn.Init{TransactionalID: c.id, Pair: c.pair, Timeout: time.Duration(timeout) * time.Millisecond, Connection: c.conn}
 		x.send(c, func(fresh batch.ProducerID, respond func(Reply)) { x.m.Init(x.now, req, alice, fresh, respond) },
 			func(Reply) {}, func(r Reply) { x.adopt(c, r.Pair) })
 	case len(a.todo) == 0:
