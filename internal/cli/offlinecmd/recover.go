@@ -33,8 +33,11 @@ Without --execute the command only prints the plan. For each partition without a
 with a corrupt compacted file. It does not affect a partition with a majority of intact replicas.
 
 MAY LOSE starts after the last record that the replica knows to be committed. The records from there
-to NEXT OFFSET are kept, but the lost nodes may have acknowledged others at those offsets. The plan
-also lists the consumer groups that have committed beyond the surviving records.
+to NEXT OFFSET are kept, but the lost nodes may have acknowledged others at those offsets. If a
+transaction is open there, MAY LOSE starts at its first record, because it may be aborted.
+
+The plan also lists the consumer groups that have committed beyond the surviving records, and the kept
+records whose idempotency keys another partition has too. Consumers get both records of such a pair.
 
 All nodes that are not lost must be up, and the lost ones off. Their data directories are retired
 for good: start those nodes on empty directories afterward, or decommission them. Until then, a
@@ -239,6 +242,9 @@ func (r recovered) describe() string {
 	if r.TearsTransactions {
 		b.WriteString("warning: " + tornTransactions)
 	}
+	listRecords(&b, r.OpenTransactions, "transactions are open at these records; "+
+		"read_committed consumers may lose committed ones, or get aborted ones:")
+	r.describeDuplicates(&b)
 	if r.Blocked > 0 {
 		b.WriteString("a blocked partition has an offline replica on the node shown, which may have records that the others lack\n")
 	}
@@ -251,6 +257,35 @@ func (r recovered) describe() string {
 		}
 	}
 	return b.String() + r.describeGroups()
+}
+
+// describeDuplicates lists the idempotency keys that the recovery stores a second time.
+func (r recovered) describeDuplicates(b *strings.Builder) {
+	if len(r.Duplicates) > 0 {
+		b.WriteString("these kept records have the same idempotency key as a record in another partition; " +
+			"consumers get both, so have them skip one of each pair:\n")
+	}
+	for _, d := range r.Duplicates {
+		_ = escape.Linef(b, "  %s/%d offset %d and %s/%d offset %d", d.Topic, d.Partition, d.Offset, d.Topic, d.OtherPartition, d.OtherOffset)
+	}
+
+	listRecords(b, r.KeysUnchecked, "the idempotency keys of these kept records could not all be compared with "+
+		"those of the other partitions, so consumers may get some of them twice:")
+}
+
+// listRecords writes a heading and a line for each partition, unless there are none.
+func listRecords(b *strings.Builder, records []adminapi.RecordsFrom, heading string) {
+	if len(records) == 0 {
+		return
+	}
+
+	b.WriteString(heading + "\n")
+	for _, r := range records {
+		_ = escape.Linef(b, "  %s/%d from offset %d", r.Topic, r.Partition, r.Offset)
+	}
+	if len(records) == adminapi.ListedMax {
+		b.WriteString("  there may be more partitions\n")
+	}
 }
 
 // describeGroups lists the consumer groups that must be reset.

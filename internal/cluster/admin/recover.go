@@ -33,6 +33,9 @@ type recovery struct {
 	survey.Result // of the surviving nodes
 	lost          []int32
 	partitions    []recoveredPartition
+	planned       map[metadata.PartitionID]recoveredPartition // the same partitions
+	duplicates    []adminapi.DuplicateKey
+	keysUnchecked []adminapi.RecordsFrom
 }
 
 type recoveredPartition struct {
@@ -44,8 +47,9 @@ type recoveredPartition struct {
 	remedy, warning string
 }
 
-// id returns adminapi.Recovery.PlanID: a hash of the partitions, and one for each disk to retire.
-// It leaves out the offsets, which keep rising in a partition that is corrupt but accepts writes.
+// id returns adminapi.Recovery.PlanID: a hash of the partitions, one for each disk to retire, and
+// one each for the duplicates and the unchecked keys, if there are any. It leaves out the other
+// offsets, which keep rising in a partition that is corrupt but accepts writes.
 func (r *recovery) id() string {
 	sum := sha256.New()
 	for _, p := range r.partitions {
@@ -57,11 +61,22 @@ func (r *recovery) id() string {
 			id += fmt.Sprintf("-%.4x", sha256.Sum256(node.Disk[:]))
 		}
 	}
+
+	if len(r.duplicates) > 0 {
+		id += fmt.Sprintf("-%.4x", sha256.Sum256(fmt.Append(nil, r.duplicates)))
+	}
+	if len(r.keysUnchecked) > 0 {
+		sum.Reset()
+		for _, records := range r.keysUnchecked {
+			sum.Write(fmt.Appendln(nil, records.Topic, records.Partition))
+		}
+		id += fmt.Sprintf("-%.4x", sum.Sum(nil))
+	}
 	return id
 }
 
 // isCoveredBy reports whether the plan with the given ID had the same partitions, and every disk
-// that this one would retire. Some of its disks may have been retired since.
+// and duplicate of this one. Some of its disks may have been retired since.
 func (r *recovery) isCoveredBy(id string) bool {
 	shown := strings.Split(id, "-")
 	return !slices.ContainsFunc(strings.Split(r.id(), "-"), func(part string) bool { return !slices.Contains(shown, part) })
@@ -139,6 +154,7 @@ func (a *Admin) planRecovery(ctx context.Context, lost []int32, keep []adminapi.
 		}
 		if err == nil {
 			r.decide(kept, func(p *metadata.Partition) batch.Term { return batch.Term(a.node.Leaders().Leadership(p).Epoch) })
+			a.findDuplicateKeys(ctx, r)
 		}
 		if !errors.Is(err, survey.ErrStillOpening) || attempt == surveyAttempts {
 			return r, err
@@ -209,6 +225,8 @@ func (a *Admin) describeRecovery(ctx context.Context, r *recovery) adminapi.Reco
 	result.Partitions = firstListed(slices.Concat(blocked, empty, rows[adminapi.RecoveryCorrupt], rows[adminapi.RecoveryForced]))
 	_, transactions := r.View.ByName(metadata.TransactionsTopic)
 	result.TearsTransactions = transactions && result.Count > result.Blocked
+	result.OpenTransactions = firstListed(r.openTransactions())
+	result.Duplicates, result.KeysUnchecked = firstListed(r.duplicates), firstListed(r.keysUnchecked)
 	earlier, resumed := r.earlierEnds()
 	groups, complete := a.findCommitsBeyond(ctx, r, append(ends, earlier...))
 	slices.SortFunc(groups, func(a, b adminapi.CommitBeyond) int {
@@ -223,14 +241,10 @@ func (a *Admin) describeRecovery(ctx context.Context, r *recovery) adminapi.Reco
 // those that have resumed, and reports whether there are any. A reset to their end would skip the
 // new records, and one to their old end would rewind the groups that have read them.
 func (r *recovery) earlierEnds() (ends []survey.PartitionEnd, resumed bool) {
-	planned := map[metadata.PartitionID]bool{}
-	for _, p := range r.partitions {
-		planned[p.PartitionID] = true
-	}
 	for _, t := range r.View.All() {
 		for i, p := range t.Partitions {
 			id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
-			if p.Placement().Forced.Replica == 0 || planned[id] {
+			if _, planned := r.planned[id]; planned || p.Placement().Forced.Replica == 0 {
 				continue
 			}
 			if newest := newestReplica(r.Replicas[id]); newest.Resumed {

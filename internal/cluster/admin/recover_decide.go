@@ -41,6 +41,7 @@ func (r *recovery) resolveKept(keep []adminapi.KeptReplica) (map[metadata.Partit
 // that cannot repair themselves. epoch returns the highest leader epoch that clients may have seen.
 func (r *recovery) decide(kept map[metadata.PartitionID]int32, epoch func(*metadata.Partition) batch.Term) {
 	loads := r.View.Loads()
+	r.planned = map[metadata.PartitionID]recoveredPartition{}
 	for _, t := range r.View.All() {
 		for i := range t.Partitions {
 			id, placement := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, t.Partitions[i].Placement()
@@ -53,7 +54,7 @@ func (r *recovery) decide(kept map[metadata.PartitionID]int32, epoch func(*metad
 			p := recoveredPartition{Survivor: metadata.Survivor{PartitionID: id, Revision: placement.Revision, Term: epoch(&t.Partitions[i])}}
 			switch offline := slices.IndexFunc(replicas, func(s survey.Replica) bool { return members.IsBlockedBy(s, replicas) }); {
 			case isChosen:
-				p.goOnWith(t, chosen)
+				p.goOnWith(t, chosen, r.stableOffset(chosen))
 				p.warning = warnIfBehind(chosen, replicas)
 			case offline >= 0:
 				p.outcome, p.Node = adminapi.RecoveryBlocked, replicas[offline].ID.Node()
@@ -62,20 +63,22 @@ func (r *recovery) decide(kept map[metadata.PartitionID]int32, epoch func(*metad
 				p.outcome, p.Node = adminapi.RecoveryEmpty, r.leastLoaded(loads)
 				loads.Add([]int32{p.Node}, 1)
 			default:
-				p.goOnWith(t, newestReplica(replicas))
+				newest := newestReplica(replicas)
+				p.goOnWith(t, newest, r.stableOffset(newest))
 			}
 			for _, s := range replicas {
 				p.Term = max(p.Term, s.Term)
 			}
 			r.partitions = append(r.partitions, p)
+			r.planned[id] = p
 		}
 	}
 }
 
-// goOnWith makes a replica the survivor.
-func (p *recoveredPartition) goOnWith(t *metadata.Topic, s survey.Replica) {
+// goOnWith makes a replica the survivor. Its records below stable cannot be lost.
+func (p *recoveredPartition) goOnWith(t *metadata.Topic, s survey.Replica, stable batch.Offset) {
 	p.outcome, p.Node = adminapi.RecoveryForced, s.ID.Node()
-	p.lostFrom, p.next = s.HighWatermark, s.Next
+	p.lostFrom, p.next = stable, s.Next
 	if s.Offline {
 		p.outcome, p.remedy = adminapi.RecoveryCorrupt, advice.AcceptLoss(t.Name, p.Partition, p.Node)
 	} else if s.Fault&leaders.Corrupt != 0 {

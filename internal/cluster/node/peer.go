@@ -230,7 +230,8 @@ func (n *Node) serve(ctx context.Context, from transport.NodeID, method uint8, b
 		return nil, n.finalizeIdentity(peercall.DecodeVersion(body))
 	case peercall.CompareProducers:
 		return n.repair.serveCompareProducers(body)
-	case peercall.Survey, peercall.CommitsBeyond, peercall.MetadataEnd, peercall.FaultyReplicas:
+	case peercall.Survey, peercall.CommitsBeyond, peercall.MetadataEnd, peercall.FaultyReplicas,
+		peercall.UnappliedKeys, peercall.AppliedKeys:
 		return n.serveSurvey(ctx, method, body)
 	case peercall.ReplicaSizes:
 		return n.serveReplicaSizes(), nil

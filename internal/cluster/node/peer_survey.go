@@ -18,11 +18,14 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// serveSurvey serves peercall.Survey, peercall.CommitsBeyond, peercall.MetadataEnd and
-// peercall.FaultyReplicas.
+var errReplicaNotOpen = errors.New("replica is offline")
+
+// serveSurvey serves the calls that ask what the replicas of this node have stored.
 func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]byte, error) {
 	var request survey.Request
 	var commits survey.CommitsRequest
+	var unappliedKeys survey.UnappliedKeysRequest
+	var appliedKeys survey.AppliedKeysRequest
 	var applied seglog.Index
 	var response any
 	var err error
@@ -35,6 +38,10 @@ func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]by
 		response, err = n.commitsBeyond(ctx, commits)
 	case method == peercall.FaultyReplicas && json.Unmarshal(body, &applied) == nil:
 		response, err = n.faultyReplicas(ctx, applied)
+	case method == peercall.UnappliedKeys && json.Unmarshal(body, &unappliedKeys) == nil:
+		response, err = n.unappliedKeys(ctx, unappliedKeys)
+	case method == peercall.AppliedKeys && json.Unmarshal(body, &appliedKeys) == nil && len(appliedKeys.Keys) <= survey.KeysMax:
+		response, err = n.appliedKeys(ctx, appliedKeys)
 	default:
 		err = peercall.ErrMalformed
 	}
@@ -72,7 +79,7 @@ func (n *Node) surveyReplicas(ctx context.Context, request survey.Request) ([]su
 		m := r.Membership()
 		rows[i] = survey.Replica{
 			ID: rows[i].ID, Fault: rows[i].Fault, Unverified: unverified,
-			End: end, Next: log.NextOffset(), Term: status.Term, HighWatermark: status.HighWatermark,
+			End: end, Next: log.NextOffset(), Term: status.Term, HighWatermark: status.HighWatermark, LastStable: &status.LastStable,
 			Voters: m.Voters, Outgoing: m.Outgoing, MembersIndex: m.Index,
 		}
 		if forced := t.Partitions[id.Partition].Placement().Forced; forced.Replica != 0 {
@@ -81,6 +88,29 @@ func (n *Node) surveyReplicas(ctx context.Context, request survey.Request) ([]su
 		}
 	}
 	return rows, nil
+}
+
+// unappliedKeys serves peercall.UnappliedKeys.
+func (n *Node) unappliedKeys(ctx context.Context, request survey.UnappliedKeysRequest) (keys []survey.Key, _ error) {
+	r, open := n.Partition(request.Topic, request.Partition)
+	if !open {
+		return nil, errReplicaNotOpen
+	}
+
+	err := r.EachUnappliedKey(ctx, request.From, func(offset batch.Offset, key []byte) bool {
+		keys = append(keys, survey.Key{Offset: offset, Key: slices.Clone(key)})
+		return len(keys) < survey.KeysMax
+	})
+	return keys, err
+}
+
+// appliedKeys serves peercall.AppliedKeys.
+func (n *Node) appliedKeys(ctx context.Context, request survey.AppliedKeysRequest) ([]batch.Offset, error) {
+	r, open := n.Partition(request.Topic, request.Partition)
+	if !open {
+		return nil, errReplicaNotOpen
+	}
+	return r.FindAppliedKeys(ctx, request.Keys)
 }
 
 // faultyReplicas returns the Raft groups whose local replica is not intact.
@@ -127,7 +157,7 @@ func (n *Node) readStoredBatches(ctx context.Context, offsets *metadata.Topic, i
 		log = r.Segments()
 	}
 	if log == nil {
-		return errors.New("replica is offline")
+		return errReplicaNotOpen
 	}
 	for from, to := log.FirstIndex(), log.LastIndex()+1; from < to; {
 		entries, err := log.Entries(from, to, offsetsMessageBytes)

@@ -73,6 +73,10 @@ const (
 	// request is the sending node, its number for the batch, the partition, the batch's size and the
 	// part's offset, each as u32, then the bytes. The empty response to the last part follows the commit.
 	DeadLetters = 31
+	// UnappliedKeys and AppliedKeys ask which idempotency keys a replica has, for a recovery. Requests
+	// and responses are JSON; see package survey.
+	UnappliedKeys = 32
+	AppliedKeys   = 33
 )
 
 // Timeout is the timeout of one call.

@@ -49,6 +49,9 @@ type Replica struct {
 	Term batch.Term     `json:"term"`
 	// HighWatermark is the offset below which the replica knows its records to be committed.
 	HighWatermark batch.Offset `json:"high_watermark"`
+	// LastStable is the first offset of the oldest open transaction, or else HighWatermark. Release
+	// 0.3.0 does not send it.
+	LastStable *batch.Offset `json:"last_stable,omitempty"`
 	// Resumed means that the partition may have stored records since its metadata.Placement.Forced.
 	Resumed bool `json:"resumed,omitempty"`
 	// Voters and Outgoing are the replica's membership, as of MembersIndex.

@@ -105,7 +105,8 @@ type KeptReplica struct {
 
 // Recovery is the plan of a recovery.
 type Recovery struct {
-	// PlanID changes with the disks to retire, the partitions, their outcomes and their survivors.
+	// PlanID changes with the disks to retire, the partitions, their outcomes and their survivors,
+	// and with Duplicates and KeysUnchecked.
 	PlanID string `json:"plan_id,omitempty"`
 	// Lost are the given nodes and those of an unfinished recovery, ascending.
 	Lost []int32 `json:"lost"`
@@ -121,6 +122,30 @@ type Recovery struct {
 	// TearsTransactions is true if a transaction may be left committed on only some of its
 	// partitions.
 	TearsTransactions bool `json:"tears_transactions,omitempty"`
+	// OpenTransactions holds the records whose transactions may get another outcome: committed ones
+	// may be aborted, or aborted ones committed. A long list is cut off.
+	OpenTransactions []RecordsFrom `json:"open_transactions,omitempty"`
+	// Duplicates holds the records that the recovery commits, although another partition of their
+	// topic has the same idempotency key. Both records stay.
+	Duplicates []DuplicateKey `json:"duplicates,omitempty"`
+	// KeysUnchecked holds the records that may be such duplicates without being listed.
+	KeysUnchecked []RecordsFrom `json:"keys_unchecked,omitempty"`
+}
+
+// RecordsFrom names the records of a partition from an offset on.
+type RecordsFrom struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"` // the first of the records
+}
+
+// DuplicateKey names two records of a topic that have the same idempotency key.
+type DuplicateKey struct {
+	Topic          string `json:"topic"`
+	Partition      int32  `json:"partition"`
+	Offset         int64  `json:"offset"`          // the record that the recovery commits
+	OtherPartition int32  `json:"other_partition"` // the partition of the other record
+	OtherOffset    int64  `json:"other_offset"`    // the other record
 }
 
 // RecoveryOutcome is what a recovery does with a partition.
@@ -147,7 +172,8 @@ type RecoveredPartition struct {
 	Outcome   RecoveryOutcome `json:"outcome"` // "forced", "empty", "blocked" or "corrupt"
 	Node      int32           `json:"node"`    // the node whose replica goes on, or is offline
 	// LostFrom is the offset from which acknowledged records may be lost, or null if blocked. Later
-	// records are kept, but a lost leader may have acknowledged others at their offsets.
+	// records are kept, but a lost leader may have acknowledged others at their offsets, or committed
+	// transactions that are now aborted.
 	LostFrom *int64 `json:"lost_from"`
 	// NextOffset is the offset of the next record, or null if blocked or corrupt.
 	NextOffset *int64 `json:"next_offset"`

@@ -1,0 +1,124 @@
+package partition
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file tells a recovery which idempotency keys a replica has. Unlike the inquiries of
+// keyreply.go it needs no leader, and so says only what this replica has stored.
+
+// surveyReadBytes is the size of one read of the log.
+const surveyReadBytes = 1 << 20
+
+// EachUnappliedKey calls visit with the offset and the idempotency key of each record from an offset
+// on that the replica has stored but not applied, until visit returns false. The key is valid only
+// during the call.
+func (p *Replica) EachUnappliedKey(ctx context.Context, from batch.Offset, visit func(batch.Offset, []byte) bool) error {
+	var scheme *keyrules.Scheme
+	var next seglog.Index
+	err := p.inspect(ctx, func(sm *stateMachine) {
+		// The settings entry may be unapplied too, and reading a key needs no secret.
+		scheme = keyrules.NewScheme(sm.settings.Keys, keyrules.Secret{})
+		next = sm.raft.Applied() + 1
+	})
+	if err != nil || scheme == nil {
+		return cmp.Or(err, errKeySource)
+	}
+
+	more := true
+	visitRecord := func(offset batch.Offset, key []byte) {
+		more = more && (offset < from || visit(offset, key))
+	}
+	for end := p.log.LastIndex() + 1; more && next < end; {
+		entries, err := p.log.Entries(next, end, surveyReadBytes)
+		if err = cmp.Or(err, context.Cause(ctx)); err != nil {
+			return err
+		}
+		next += seglog.Index(len(entries))
+
+		for _, e := range entries {
+			h, ok := batch.ParseHeader(e.Data)
+			if e.Kind != seglog.KindBatch || !ok || h.NextOffset() <= from {
+				continue
+			}
+			if err := scheme.EachStoredKey(p.host.KeyCodecs(), e.Data, h, visitRecord); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// FindAppliedKeys returns the offset at which the replica's applied state holds each idempotency
+// key, or NoOffset.
+func (p *Replica) FindAppliedKeys(ctx context.Context, keys [][]byte) ([]batch.Offset, error) {
+	offsets := slices.Repeat([]batch.Offset{NoOffset}, len(keys))
+
+	var scheme *keyrules.Scheme
+	var index *keyindex.Index
+	err := p.inspect(ctx, func(sm *stateMachine) {
+		if scheme = sm.appliedKeys().Scheme(); scheme != nil {
+			index = sm.keys.index
+		}
+	})
+	if err != nil || scheme == nil {
+		return offsets, err
+	}
+
+	// The runs are on disk, so they are searched outside the loop goroutine.
+	lookup, fingerprints := index.NewLookup(), scheme.Fingerprints(keys)
+	defer lookup.Close()
+	if err := lookup.Run(fingerprints); err != nil {
+		return nil, err
+	}
+
+	var outdated error
+	err = p.inspect(ctx, func(sm *stateMachine) {
+		if sm.keys.index != index || !scheme.Equal(sm.keys.applied.Scheme()) {
+			outdated = errKeySource
+			return
+		}
+		for i, fp := range fingerprints {
+			if row, found := lookup.Find(i, fp); found {
+				offsets[i] = row.Offset
+			}
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return offsets, outdated
+}
+
+// inspect calls read on the loop goroutine, and waits for it. After an error read may still run, so
+// the caller must not use what it writes.
+func (p *Replica) inspect(ctx context.Context, read func(*stateMachine)) error {
+	if p.Segments() == nil {
+		return raftgroup.ErrStopped
+	}
+
+	done := make(chan struct{})
+	posted := p.loop.Post(func(time.Time) {
+		read(p.sm)
+		close(done)
+	})
+	if !posted {
+		return raftgroup.ErrStopped
+	}
+
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
