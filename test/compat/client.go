@@ -33,23 +33,30 @@ type Client struct {
 	addrs []string
 }
 
-// NewClient returns a client for the nodes at addrs, which are in the order of their node IDs. It
-// dials no other address: one stored in an archive may now belong to any program. The caller must
-// call Close.
+// NewClient returns a client for the nodes at addrs, which are in the order of their node IDs. The
+// caller must call Close.
 func NewClient(addrs []string) (*Client, error) {
+	c := &Client{addrs: addrs}
+	cl, err := c.NewKafkaClient()
+	if err != nil {
+		return nil, err
+	}
+	c.Admin = kadm.NewClient(cl)
+	return c, nil
+}
+
+// NewKafkaClient returns a franz-go client that sends each record to the partition that it names. It
+// dials only the cluster's current addresses: one stored in an archive may now belong to any program.
+func (c *Client) NewKafkaClient(options ...kgo.Opt) (*kgo.Client, error) {
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if !slices.Contains(addrs, addr) {
+		if !slices.Contains(c.addrs, addr) {
 			return nil, fmt.Errorf("%s is not a node of this cluster", addr)
 		}
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
-	cl, err := kgo.NewClient(kgo.SeedBrokers(addrs...), kgo.Dialer(dial), kgo.MetadataMinAge(10*time.Millisecond),
-		kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }),
-		kgo.RequestRetries(10_000), kgo.RetryTimeout(2*time.Minute))
-	if err != nil {
-		return nil, err
-	}
-	return &Client{Admin: kadm.NewClient(cl), addrs: addrs}, nil
+	return kgo.NewClient(append(options, kgo.SeedBrokers(c.addrs...), kgo.Dialer(dial), kgo.MetadataMinAge(10*time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.RequestRetries(10_000), kgo.RetryTimeout(2*time.Minute), kgo.ProducerLinger(0))...)
 }
 
 // Close closes the client's connections.

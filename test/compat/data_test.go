@@ -136,6 +136,12 @@ func checkDirectories(t *testing.T, dir string, m *compat.Manifest, boot [16]byt
 	c.checkNewProducerIDs()
 	c.checkGroups()
 	c.checkAllReplicasAcceptWrites()
+	if m.Version3 != nil {
+		c.checkTransactions(restored)
+		c.checkInvoices("before finalize")
+		c.must("finalize", func() error { return c.client.Finalize(c.ctx) })
+		c.checkInvoices("before finalize", "after finalize")
+	}
 	for name, topic := range m.Topics {
 		if topic.Configs["dedup.by"] != "" {
 			c.checkTopicScope(name, topic, restored)
@@ -168,6 +174,10 @@ func (c checker) checkMetadata() {
 	})
 	c.equal("cluster ID", m.Cluster, c.want.ClusterID)
 	m.Topics.FilterInternal()
+	if c.want.Version3 != nil {
+		delete(m.Topics, compat.KeyedTopic)
+		delete(m.Topics, compat.TransactionalTopic)
+	}
 	c.equal("topics", m.Topics.Names(), slices.Sorted(maps.Keys(c.want.Topics)))
 	for name, topic := range c.want.Topics {
 		described := m.Topics[name]
@@ -301,7 +311,7 @@ func (c checker) checkTopicScope(name string, topic *compat.Topic, restored bool
 		}
 		return altered[0].Err
 	}
-	if !restored { // a restored cluster starts with the newest version
+	if !restored && c.want.Version3 == nil { // a restored cluster starts with the newest version
 		c.equal("error for topic scope before finalize", compat.Retry(c.ctx, setScope), kerr.InvalidConfig)
 		c.must("finalize", func() error { return c.client.Finalize(c.ctx) })
 	}

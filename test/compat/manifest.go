@@ -25,7 +25,7 @@ type Manifest struct {
 	BrokerConfigs map[string]map[string]string `json:"broker_configs"`
 	// ProducerIDs are all producer IDs that were issued, used or not.
 	ProducerIDs []int64 `json:"producer_ids"`
-	// Topics are all topics except __consumer_offsets.
+	// Topics are all topics except the internal ones.
 	Topics map[string]*Topic `json:"topics"`
 	// Groups are the committed offsets of all consumer groups, by group and "TOPIC/PARTITION".
 	Groups map[string]map[string]Commit `json:"groups"`
@@ -33,6 +33,8 @@ type Manifest struct {
 	InWAL string `json:"in_wal,omitempty"`
 	// HasBackup is true if the archive also has BackupDir, a backup of everything in the manifest.
 	HasBackup bool `json:"has_backup,omitempty"`
+	// Version3 is nil if the cluster version is below 3. Its topics are not among Topics.
+	Version3 *Version3Data `json:"version3,omitempty"`
 }
 
 // Topic is a topic in a Manifest.

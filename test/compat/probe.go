@@ -34,7 +34,8 @@ func Probe(ctx context.Context, binary, release string) ([]string, error) {
 	}
 	p := &prober{ctx: ctx, binary: binary, dir: dir, facts: map[string]bool{}}
 	p.probeConfiguration(p.probeHelp("")["serve"])
-	p.probeBroker()
+	p.withBroker("data", p.probeBroker)
+	p.withBroker("features", p.probeFeatures)
 	p.probeOfflineCommands()
 	return slices.Sorted(maps.Keys(p.facts)), errors.Join(p.errs...)
 }

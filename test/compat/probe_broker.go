@@ -27,8 +27,8 @@ func serveArgs(kafka, web string, more ...string) []string {
 	}, more...)
 }
 
-// probeBroker starts a broker, adds the facts that need one, and stops it.
-func (p *prober) probeBroker() {
+// withBroker starts a broker on a data directory, calls probe with its HTTP address, and stops it.
+func (p *prober) withBroker(data string, probe func(web string)) {
 	var web string
 	for _, addr := range []*string{&p.kafka, &web} {
 		var err error
@@ -36,14 +36,14 @@ func (p *prober) probeBroker() {
 			return
 		}
 	}
-	systemd, err := net.ListenPacket("unixgram", filepath.Join(p.dir, "notify"))
+	systemd, err := net.ListenPacket("unixgram", filepath.Join(p.dir, data+".notify"))
 	if p.failed("listen on NOTIFY_SOCKET", err) {
 		return
 	}
 	defer systemd.Close()
 	defer context.AfterFunc(p.ctx, func() { _ = systemd.Close() })()
 
-	serve := p.command([]string{"NOTIFY_SOCKET=notify"}, serveArgs(p.kafka, web, "--pprof")...)
+	serve := p.command([]string{"NOTIFY_SOCKET=" + data + ".notify"}, serveArgs(p.kafka, web, "--pprof", "--data", data)...)
 	var log strings.Builder
 	serve.Stderr = &log
 	if p.failed("serve", serve.Start()) {
@@ -64,22 +64,27 @@ func (p *prober) probeBroker() {
 	}
 	p.add("environment NOTIFY_SOCKET: receives %s", state[:n])
 
-	p.probeClientCommands()
-	p.failed("probe the Kafka protocol", withNode(p.kafka, p.probeProtocol))
-	p.probeRoutes(web)
-	p.probeMetrics(web)
-	p.probeOperations(web)
-	p.record("serve (directory in use)", p.command(nil, serveArgs("127.0.0.1:0", "127.0.0.1:0")...))
-	p.record("serve (port in use)", p.command(nil, serveArgs(p.kafka, "127.0.0.1:0")...))
-	p.record("check-data (directory in use)", p.command(nil, "check-data", "data"))
+	probe(web)
 
 	p.failed("stop the broker", serve.Process.Signal(syscall.SIGTERM))
 	<-exited
 	p.add("run serve (SIGTERM): exit %d", serve.ProcessState.ExitCode())
 }
 
-// probeProtocol adds the API versions and the settings that DescribeConfigs reports.
-func (p *prober) probeProtocol(conn *rawclient.Client) error {
+// probeBroker adds the facts that need a broker, apart from those of probeFeatures.
+func (p *prober) probeBroker(web string) {
+	p.probeClientCommands()
+	p.failed("probe the API versions", withNode(p.kafka, p.probeAPIVersions))
+	p.failed("probe the settings", withNode(p.kafka, p.probeSettings))
+	p.probeRoutes(web)
+	p.probeMetrics(web)
+	p.probeOperations(web)
+	p.record("serve (directory in use)", p.command(nil, serveArgs("127.0.0.1:0", "127.0.0.1:0")...))
+	p.record("serve (port in use)", p.command(nil, serveArgs(p.kafka, "127.0.0.1:0")...))
+	p.record("check-data (directory in use)", p.command(nil, "check-data", "data"))
+}
+
+func (p *prober) probeAPIVersions(conn *rawclient.Client) error {
 	versions, err := rawclient.Roundtrip[*kmsg.ApiVersionsResponse](conn, kmsg.NewPtrApiVersionsRequest())
 	if err != nil {
 		return err
@@ -89,6 +94,11 @@ func (p *prober) probeProtocol(conn *rawclient.Client) error {
 			p.add("api %s: version %d", kmsg.NameForKey(api.ApiKey), v)
 		}
 	}
+	return nil
+}
+
+// probeSettings adds the settings that DescribeConfigs reports.
+func (p *prober) probeSettings(conn *rawclient.Client) error {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Version = 4
 	req.Resources = []kmsg.DescribeConfigsRequestResource{
@@ -115,20 +125,29 @@ func (p *prober) probeProtocol(conn *rawclient.Client) error {
 	return nil
 }
 
-// get returns the status, media type and body of a response. The status is 0 after an error.
 func (p *prober) get(web, path string) (status int, mediaType, body string) {
-	req, err := http.NewRequestWithContext(p.ctx, http.MethodGet, "http://"+web+path, nil)
-	if p.failed("GET "+path, err) {
+	return p.send(web, http.MethodGet, path, "")
+}
+
+// send returns the status, media type and body of a response. The status is 0 after an error.
+func (p *prober) send(web, method, path, jsonBody string) (status int, mediaType, body string) {
+	what := method + " " + path
+	req, err := http.NewRequestWithContext(p.ctx, method, "http://"+web+path, strings.NewReader(jsonBody))
+	if p.failed(what, err) {
 		return 0, "", ""
 	}
 	req.Close = true
+	if jsonBody != "" {
+		req.Header.Set("Content-Type", "application/json")
+	}
+
 	resp, err := http.DefaultClient.Do(req)
-	if p.failed("GET "+path, err) {
+	if p.failed(what, err) {
 		return 0, "", ""
 	}
 	defer resp.Body.Close()
 	content, err := io.ReadAll(resp.Body)
-	p.failed("GET "+path, err)
+	p.failed(what, err)
 	mediaType, _, _ = strings.Cut(resp.Header.Get("Content-Type"), ";")
 	return resp.StatusCode, mediaType, string(content)
 }
@@ -150,19 +169,30 @@ var (
 	metricLabel  = regexp.MustCompile(`(\w+)="([^"]*)"`)
 )
 
-// probeMetrics adds the type, the label names and the label values of each metric.
-func (p *prober) probeMetrics(web string) {
-	_, _, page := p.get(web, "/metrics")
+// addMetricNames adds the type and the label names of each metric on a page.
+func (p *prober) addMetricNames(page string) {
 	for _, m := range metricType.FindAllStringSubmatch(page, -1) {
 		p.add("metric %s: type %s", m[1], m[2])
 	}
+	for _, m := range metricSample.FindAllStringSubmatch(page, -1) {
+		var names []string
+		for _, label := range metricLabel.FindAllStringSubmatch(m[2], -1) {
+			names = append(names, label[1])
+		}
+		p.add("metric %s: labels {%s}", m[1], strings.Join(names, ","))
+	}
+}
+
+// probeMetrics adds the type, the label names and the label values of each metric.
+func (p *prober) probeMetrics(web string) {
+	_, _, page := p.get(web, "/metrics")
+	p.addMetricNames(page)
 	for _, m := range metricSample.FindAllStringSubmatch(page, -1) {
 		metric, labels := m[1], metricLabel.FindAllStringSubmatch(m[2], -1)
 		var names, pairs []string
 		for _, label := range labels {
 			names, pairs = append(names, label[1]), append(pairs, label[0])
 		}
-		p.add("metric %s: labels {%s}", metric, strings.Join(names, ","))
 		switch {
 		case len(labels) == 0, metric == "oncemq_build_info":
 		case metric == "oncemq_request_errors_total" && !strings.Contains(m[2], "TOPIC_ALREADY_EXISTS"):

@@ -22,6 +22,7 @@ var smallSettings = []string{
 	"log.segment.entries=16",
 	"log.retention.check.interval.ms=100",
 	"offsets.topic.num.partitions=2",
+	"transaction.state.log.num.partitions=2",
 	"group.initial.rebalance.delay.ms=0",
 	"log.cleaner.backoff.ms=100",
 	"wal.bytes=1048576",
@@ -120,6 +121,7 @@ func (w *workload) fill() {
 	w.createTopic("unreplicated", 1, 1, nil)
 	w.send(w.newProducer("unreplicated", 0), 2)
 	w.fillTrimmed()
+	w.fillVersion3()
 	w.consumeInGroup("audit", "codecs")
 	w.commit("billing", "payments", 1, 2, "")
 	time.Sleep(settleTime)
