@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -135,11 +136,16 @@ func TestRollbackAndUpgradeSingleNode(t *testing.T) {
 	}
 }
 
-// Founders of both releases create a cluster at version 2. It cannot be finalized while release 0.2.0
-// runs. Afterward that release opens no data directory, and is no peer on the one that was skipped.
-func TestRollbackAndUpgradeFromSecondReleaseUntilFinalized(t *testing.T) {
+// Founders of two releases create a cluster at the older version. It cannot be finalized while the older
+// release runs. Afterward that release opens no data directory, and is no peer on the one that was skipped.
+func TestRollbackAndUpgradeFromLaterReleasesUntilFinalized(t *testing.T) {
 	t.Parallel()
-	released, current := buildRelease(t, brokerproc.SecondRelease), oncemq(t)
+	for _, commit := range []string{brokerproc.SecondRelease, brokerproc.ThirdRelease} {
+		t.Run(commit, func(t *testing.T) { testMixedFounders(t, buildRelease(t, commit), oncemq(t)) })
+	}
+}
+
+func testMixedFounders(t *testing.T, released, current string) {
 	for _, old := range []int{0, 2} { // the first founder chooses the version
 		c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3})
 		for node := range c.Nodes() {
@@ -153,10 +159,10 @@ func TestRollbackAndUpgradeFromSecondReleaseUntilFinalized(t *testing.T) {
 		topic := replicatedTopic(t, c, nil)
 		awaitFullISR(t, c, topic)
 		resp, err := rawclient.Roundtrip[*kmsg.UpdateFeaturesResponse](dialNode(t, c, 1), &kmsg.UpdateFeaturesRequest{Version: 1,
-			FeatureUpdates: []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: "oncemq.version", MaxVersionLevel: 3, UpgradeType: 1}}})
+			FeatureUpdates: []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: "oncemq.version", MaxVersionLevel: int16(metadata.VersionMax), UpgradeType: 1}}})
 		noError(t, err)
 		if resp.ErrorCode == 0 || !strings.Contains(*resp.ErrorMessage, "upgrade it first") {
-			t.Fatalf("finalizing beside release 0.2.0: %+v, want the advice to upgrade", resp)
+			t.Fatalf("finalizing beside the older release: %+v, want the advice to upgrade", resp)
 		}
 
 		terminate(t, c.Node(old))

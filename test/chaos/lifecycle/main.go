@@ -59,8 +59,9 @@ type release struct {
 }
 
 var releases = map[string]release{
-	"0.1.0": {[]string{brokerproc.FirstRelease, brokerproc.SecondRelease}, 1},
-	"0.2.0": {[]string{brokerproc.SecondRelease}, 2},
+	"0.1.0": {[]string{brokerproc.FirstRelease, brokerproc.SecondRelease, brokerproc.ThirdRelease}, 1},
+	"0.2.0": {[]string{brokerproc.SecondRelease, brokerproc.ThirdRelease}, 2},
+	"0.3.0": {[]string{brokerproc.ThirdRelease}, 3},
 }
 
 func (cfg config) has(step string) bool { return slices.Contains(cfg.steps, step) }
@@ -80,7 +81,7 @@ func parseFlags(args []string) (config, error) {
 	flags.BoolVar(&cfg.checkTiming, "check-timing", false, "fail if produce p99 more than doubles during moves (default: only report it)")
 	flags.BoolVar(&cfg.kcat, "kcat", true, "also produce with kcat, which must be installed")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build it)")
-	from := flags.String("from", "0.1.0", "release to upgrade from: 0.1.0 or 0.2.0")
+	from := flags.String("from", "0.1.0", "release to upgrade from: 0.1.0, 0.2.0 or 0.3.0")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}

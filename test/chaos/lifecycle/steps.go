@@ -43,6 +43,9 @@ func (c *lifecycle) idle(ctx context.Context) (string, error) {
 	return "no operation", ctx.Err()
 }
 
+// newSetting is a command that needs the newest cluster version.
+var newSetting = []string{"topic", "alter", topic, "--config", "producer.sequence.reuse=reject"}
+
 func (c *lifecycle) upgrade(ctx context.Context) (string, error) {
 	// The release must have written producer state and commits for this build to read.
 	if err := c.awaitGroups(ctx); err != nil {
@@ -54,8 +57,8 @@ func (c *lifecycle) upgrade(ctx context.Context) (string, error) {
 		}
 	}
 	version := c.cfg.from.clusterVersion
-	if err := c.admin(ctx, nil, newQuotas[0]...); err == nil || !strings.Contains(err.Error(), "oncemq cluster finalize") {
-		return "", errors.Join(fmt.Errorf("%v at cluster version %d: want the advice to finalize", newQuotas[0], version), err)
+	if err := c.admin(ctx, nil, newSetting...); err == nil || !strings.Contains(err.Error(), "oncemq cluster finalize") {
+		return "", errors.Join(fmt.Errorf("%v at cluster version %d: want the advice to finalize", newSetting, version), err)
 	}
 	return fmt.Sprint("all nodes run this build, at cluster version ", version), c.checkVersion(ctx, version)
 }
