@@ -36,7 +36,8 @@
 //
 // On a OnceMQ topic with dedup.by=header, only the first record with a given IdempotencyKey is
 // stored within the topic's dedup.window.ms, whichever producer sends it. [Metadata] reports a
-// duplicate where the protocol allows it, and [Producer.LookupKey] finds the stored record.
+// duplicate where the protocol allows it, and [Producer.LookupKey] finds the stored record. Create
+// the topic with `oncemq topic create --idempotency-keys`, so that no conflicting record is lost.
 //
 // With dedup.scope=topic, which `oncemq topic create --idempotency-keys` sets, a key holds in all
 // partitions. While one of them is unavailable, the producer retries records with new keys until

@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/browser"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
@@ -174,11 +175,14 @@ func TestConsoleSnippets(t *testing.T) {
 			}
 			c.chooseSnippet(client, topic)
 			for run := range runs {
-				out := c.runSnippet(filepath.Join(dir, client), append(s.env, "KAFKA_PASSWORD="+s.password))
+				out := c.runSnippet(filepath.Join(dir, client), snippetAmount, append(s.env, "KAFKA_PASSWORD="+s.password))
 				keys := admin("consume", topic, "-e", "-f", `%k\n`)
-				if keys != "customer-7\n" || !strings.Contains(out, "stored at offset 0") && !strings.Contains(out, `"offset":0`) {
+				if keys != "customer-7\n" || !strings.Contains(out, "acknowledged at offset 0") && !strings.Contains(out, `"offset":0`) {
 					t.Errorf("%s, %s, run %d: keys %q and output\n%s\nwant one record at offset 0", s.name, client, run+1, keys, out)
 				}
+			}
+			if i == 0 {
+				c.checkSnippetConflict(filepath.Join(dir, client), topic, admin, append(s.env, "KAFKA_PASSWORD="+s.password))
 			}
 			if producers := admin("producers", topic, "--json"); !strings.Contains(producers, `"producer_id"`) {
 				t.Errorf("%s, %s: producers = %s, want an idempotent one", s.name, client, producers)
@@ -189,16 +193,39 @@ func TestConsoleSnippets(t *testing.T) {
 	}
 }
 
-// runSnippet follows the page's steps in dir, and returns their output. If dir exists, it has the
-// libraries, and only the last command runs.
-func (c *console) runSnippet(dir string, env []string) string {
+// snippetAmount is the amount of the payment that the snippets send.
+const snippetAmount = "40.00"
+
+// checkSnippetConflict runs a snippet with another amount on the topic that the snippet created.
+func (c *console) checkSnippetConflict(dir, topic string, admin func(args ...string) string, env []string) {
 	c.t.Helper()
-	script, file := c.copied("Copy commands"), c.Texts("#connect .program h3 code")
+	described := admin("topic", "describe", topic, "--json")
+	for name, value := range settings.RecommendedKeys() {
+		if !strings.Contains(described, fmt.Sprintf("%q:%q", name, value)) {
+			c.t.Errorf("topic %s lacks %s=%s:\n%s", topic, name, value, described)
+		}
+	}
+
+	const amount = "999.00"
+	if out := c.runSnippet(dir, amount, env); strings.Contains(out, "stored at") {
+		c.t.Errorf("topic %s: the snippet reports a conflicting payment as stored:\n%s", topic, out)
+	}
+	if letters := admin("key", "conflicts", topic, "--json"); !strings.Contains(letters, amount) {
+		c.t.Errorf("topic %s: dead letters = %q, want the payment of %s", topic, letters, amount)
+	}
+}
+
+// runSnippet follows the page's steps in dir with the given amount in the payment, and returns
+// their output. If dir exists, it has the libraries, and only the last command runs.
+func (c *console) runSnippet(dir, amount string, env []string) string {
+	c.t.Helper()
+	copied := func(button string) string { return strings.ReplaceAll(c.copied(button), snippetAmount, amount) }
+	script, file := copied("Copy commands"), c.Texts("#connect .program h3 code")
 	if err := os.Mkdir(dir, 0o700); err != nil && len(file) > 0 {
 		script = script[strings.LastIndex(script, "\n"):]
 	}
 	if len(file) > 0 {
-		program := c.copied("Copy program")
+		program := copied("Copy program")
 		testcert.WriteFile(dir, file[0], []byte(program))
 		if formatted, _ := format.Source([]byte(program)); file[0] == "main.go" && string(formatted) != program {
 			c.t.Errorf("gofmt changes the program:\n%s", program)

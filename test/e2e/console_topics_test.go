@@ -5,8 +5,10 @@ package e2e
 import (
 	"fmt"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/browser"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -32,8 +34,23 @@ func (c *console) checkCreateTopic() {
 	if p := topics["payments"].Partitions; len(p) != 3 || p.NumReplicas() != 3 {
 		c.t.Errorf("partitions = %+v, want three with three replicas", p)
 	}
-	c.awaitSetting("payments", "dedup.by", "header")
+	perPartition := settings.RecommendedKeys()
+	perPartition[settings.KeyScopeSetting] = "partition"
+	for name, value := range perPartition {
+		c.awaitSetting("payments", name, value)
+	}
 	c.awaitSetting("payments", "retention.ms", "86400000")
+
+	// The next steps check the console on a topic that has only dedup.by, as another tool can create.
+	var resets []kadm.AlterConfig
+	for _, name := range []string{settings.KeyScopeSetting, settings.KeyHeaderMatchSetting, settings.KeyConflictSetting} {
+		resets = append(resets, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: name})
+	}
+	_, err = c.admin.AlterTopicConfigs(c.ctx, resets, "payments")
+	noError(c.t, err)
+	c.awaitSetting("payments", settings.KeyConflictSetting, "drop")
+	c.visit("topics/payments")
+	c.refresh()
 }
 
 // checkProduce sends one record twice, and then another value with the same idempotency key.

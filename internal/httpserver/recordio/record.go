@@ -35,7 +35,8 @@ func (r *Record) checkKey(t *topic) error {
 	case by == byNone:
 		reason = fmt.Sprintf("it has dedup.by=none; run `oncemq topic alter %s --idempotency-keys`", t.name)
 	default:
-		reason = fmt.Sprintf("it has dedup.by=%s; run `oncemq topic alter %s --config dedup.by=header`", by, t.name)
+		reason = fmt.Sprintf("it has dedup.by=%s; run `oncemq topic alter %s --config dedup.by=none`, which forgets its keys, "+
+			"and then `oncemq topic alter %[2]s --idempotency-keys`", by, t.name)
 	}
 	return fmt.Errorf("%w: %s", ErrKeyIgnored, reason)
 }

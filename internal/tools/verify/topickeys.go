@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"sync"
@@ -15,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
@@ -29,11 +31,16 @@ const (
 	keysPerCase = 100
 )
 
-// topicScopeConfigs completes keyConfigs to the settings of `topic create --idempotency-keys`.
-var topicScopeConfigs = []kmsg.CreateTopicsRequestTopicConfig{
-	{Name: "dedup.scope", Value: new("topic")},
-	{Name: "dedup.conflict", Value: new("dead-letter")},
-	{Name: "dedup.header.match", Value: new("ignore-case")},
+// topicScopeConfigs returns keyConfigs with the settings of `topic create --idempotency-keys`.
+func topicScopeConfigs() []kmsg.CreateTopicsRequestTopicConfig {
+	recommended := settings.RecommendedKeys()
+	configs := slices.DeleteFunc(slices.Clone(keyConfigs), func(c kmsg.CreateTopicsRequestTopicConfig) bool {
+		return recommended[c.Name] != ""
+	})
+	for _, name := range slices.Sorted(maps.Keys(recommended)) {
+		configs = append(configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: new(recommended[name])})
+	}
+	return configs
 }
 
 // keyCase is one way in which a key comes twice. Each case has keysPerCase keys of its own.
@@ -66,7 +73,7 @@ type keyTopic struct {
 // begin creates the topic, sends the originals and the racing copies, and adds a partition. Only
 // the creation outlasts stop.
 func (k *keyTopic) begin(ctx, stop context.Context) (err error) {
-	k.ours, err = k.r.cluster.createTopic(ctx, k.topic, slices.Concat(keyConfigs, topicScopeConfigs))
+	k.ours, err = k.r.cluster.createTopic(ctx, k.topic, topicScopeConfigs())
 	if _, rejected := errors.AsType[finalError](err); rejected && !k.ours {
 		return unsupportedError{err}
 	} else if err != nil {

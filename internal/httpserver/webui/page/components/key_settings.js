@@ -4,6 +4,7 @@
 import { clusterVersion } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
+import { recommendedKeys } from "../lib/key_configs.js";
 import { name } from "../lib/text.js";
 import { field, select } from "./controls.js";
 import { notice } from "./layout.js";
@@ -11,13 +12,13 @@ import { notice } from "./layout.js";
 /** @typedef {Record<string, string | undefined>} Configs A setting that is absent has its default. */
 /** @typedef {import("./dialog.js").Values} Values */
 
-/** The settings of `oncemq topic create --idempotency-keys`, with what each does. */
-const recommended = [
-  ["dedup.by", "header"],
-  ["dedup.header.match", "ignore-case", "The header's name can be in any case."],
-  ["dedup.scope", "topic", "A key holds in all partitions."],
-  ["dedup.conflict", "dead-letter", "A known key with another payload is kept for review."],
-];
+const recommended = Object.entries(recommendedKeys);
+/** @type {Record<string, string>} What each recommended setting does. */
+const effects = {
+  "dedup.header.match": "The header's name can be in any case.",
+  "dedup.scope": "A key holds in all partitions.",
+  "dedup.conflict": "A known key with another payload is kept for review.",
+};
 const recommendedClusterVersion = 3;
 /** The partition count above which topic scope causes a warning. */
 const manyPartitions = 32;
@@ -46,15 +47,21 @@ export function lacksRecommended(configs) {
 }
 
 /**
- * Returns the settings that keyFields stand for.
+ * Returns the settings that keyFields stand for. Keys per partition differ from the recommended ones
+ * only in their scope and source, so that a conflicting record is not lost either way.
  *
  * @param {Values} values
  * @returns {Configs}
  */
 export function chosenKeys(values) {
-  return values.recommended
-    ? Object.fromEntries(recommended)
-    : { "dedup.by": values.by || undefined };
+  if (values.recommended) return { ...recommendedKeys };
+  if (!values.by || lacksClusterVersion()) return { "dedup.by": values.by || undefined };
+  return { ...recommendedKeys, "dedup.by": values.by, "dedup.scope": "partition" };
+}
+
+/** Whether the cluster would reject the recommended settings. */
+function lacksClusterVersion() {
+  return clusterVersion !== null && clusterVersion < recommendedClusterVersion;
 }
 
 /**
@@ -87,7 +94,15 @@ export function keyFields(values, configs, { optional } = {}) {
           select("by", modes, { value: values.by ?? "" }),
           modeHint(values.by, configs),
         ),
+    discardsConflicts(configs) &&
+      notice("warning", "A record with a known key and another payload is acknowledged and lost."),
   ];
+}
+
+/** @param {Configs} configs */
+function discardsConflicts(configs) {
+  const canConflict = ["header", "key"].includes(configs["dedup.by"] ?? "none");
+  return canConflict && (configs["dedup.conflict"] ?? "drop") === "drop";
 }
 
 /**
@@ -110,7 +125,7 @@ function modeHint(by, configs) {
  * @param {string} [alternative] what to do while the cluster version is too low
  */
 export function recommendedSettings(configs, alternative) {
-  const items = recommended.map(([setting, value, effect]) =>
+  const items = recommended.map(([setting, value]) =>
     h(
       "li",
       {},
@@ -122,7 +137,7 @@ export function recommendedSettings(configs, alternative) {
           ? "Overridden by the other settings."
           : setting === "dedup.by"
             ? modeHint(value, configs)
-            : effect,
+            : effects[setting],
       ),
     ),
   );
@@ -130,8 +145,7 @@ export function recommendedSettings(configs, alternative) {
     "div.recommended",
     {},
     h("ul", {}, items),
-    clusterVersion !== null &&
-      clusterVersion < recommendedClusterVersion &&
+    lacksClusterVersion() &&
       notice(
         "warning",
         `These settings need cluster version ${recommendedClusterVersion}, and this cluster has version ${clusterVersion}. Upgrade all nodes, then run `,

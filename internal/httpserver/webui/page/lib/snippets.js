@@ -4,8 +4,12 @@
 // Every program creates the topic with idempotency keys and sends the same record with the same
 // key, so the record is stored once however many of them run. Passwords and file names come from
 // the environment, so that a snippet can be shared.
+//
+// A Kafka response looks the same for a stored record, a duplicate and a conflict. So the programs
+// print "acknowledged", and never "stored".
 
 import { apiURL } from "./api.js";
+import { recommendedKeys } from "./key_configs.js";
 import { shellWord } from "./text.js";
 
 /**
@@ -41,6 +45,21 @@ const mechanisms = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
 const serversMax = 3;
 const payload = '{"customer":7,"amount":"40.00"}';
 const idempotencyKey = "invoice-1";
+const topicExists = "the topic exists, and keeps its own settings";
+const acknowledgedNote =
+  "A duplicate is acknowledged too, and so is a conflict: see oncemq key conflicts.";
+
+/**
+ * Returns the topic's settings as source text.
+ *
+ * @param {(name: string, value: string) => string} format gets two string literals
+ * @param {string} separator
+ */
+function keyConfigs(format, separator) {
+  return Object.entries(recommendedKeys)
+    .map(([name, value]) => format(quote(name), quote(value)))
+    .join(separator);
+}
 
 /** @param {string} principal */
 function userOf(principal) {
@@ -105,7 +124,7 @@ export function curlSnippet(topic, principal) {
   const variables = user === null ? [] : [passwordVariable];
   if (location.protocol === "https:") variables.push(["CURL_CA_BUNDLE", caMeaning]);
   const commands = [
-    post("-sS", ["topics"], { topic, configs: { "dedup.by": "header" } }),
+    post("-sS", ["topics"], { topic, configs: recommendedKeys }),
     post(
       "-sS --retry 5",
       ["topics", topic, "records"],
@@ -185,9 +204,12 @@ public class Hello {
 
     try (var admin = Admin.create(config)) {
       var wanted = new NewTopic(topic, Optional.empty(), Optional.empty());
-      admin.createTopics(List.of(wanted.configs(Map.of("dedup.by", "header")))).all().get();
+      wanted.configs(Map.of(
+          ${keyConfigs((name, value) => `${name}, ${value}`, ",\n          ")}));
+      admin.createTopics(List.of(wanted)).all().get();
     } catch (ExecutionException e) {
       if (!(e.getCause() instanceof TopicExistsException)) throw e;
+      System.out.println("${topicExists}");
     }
 
     config.put("enable.idempotence", "true"); // a retry is never written twice
@@ -196,7 +218,8 @@ public class Hello {
       var record = new ProducerRecord<>(topic, "customer-7", ${quoteJava(payload)});
       // With this header, a second run stores nothing.
       record.headers().add("idempotency-key", "${idempotencyKey}".getBytes());
-      System.out.println("stored at offset " + producer.send(record).get().offset());
+      // ${acknowledgedNote}
+      System.out.println("acknowledged at offset " + producer.send(record).get().offset());
     }
   }
 ${c.mechanism && quoting}
@@ -231,18 +254,23 @@ config = {
     ${c.certificate && identity}
 }
 
+settings = {
+    ${keyConfigs((name, value) => `${name}: ${value},`, "\n    ")}
+}
 admin = AdminClient(config)
 try:
-    admin.create_topics([NewTopic(topic, config={"dedup.by": "header"})])[topic].result()
+    admin.create_topics([NewTopic(topic, config=settings)])[topic].result()
 except KafkaException as e:
     if e.args[0].code() != KafkaError.TOPIC_ALREADY_EXISTS:
         raise
+    print("${topicExists}")
 
 
 def report(error, record):
     if error:
         raise KafkaException(error)
-    print("stored at offset", record.offset())
+    # ${acknowledgedNote}
+    print("acknowledged at offset", record.offset())
 
 
 producer = Producer({
@@ -313,9 +341,12 @@ func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
-	configs := map[string]*string{"dedup.by": kadm.StringPtr("header")}
+	configs := map[string]*string{}
+	${keyConfigs((name, value) => `configs[${name}] = kadm.StringPtr(${value})`, "\n\t")}
 	_, err = kadm.NewClient(client).CreateTopic(ctx, -1, -1, configs, topic)
-	if !errors.Is(err, kerr.TopicAlreadyExists) {
+	if errors.Is(err, kerr.TopicAlreadyExists) {
+		fmt.Println("${topicExists}")
+	} else {
 		check(err)
 	}
 
@@ -324,7 +355,8 @@ func main() {
 	// With this header, a second run stores nothing.
 	record.Headers = []kgo.RecordHeader{{Key: "idempotency-key", Value: []byte("${idempotencyKey}")}}
 	check(client.ProduceSync(ctx, record).FirstErr())
-	fmt.Println("stored at offset", record.Offset)
+	// ${acknowledgedNote}
+	fmt.Println("acknowledged at offset", record.Offset)
 }
 
 func check(err error) {

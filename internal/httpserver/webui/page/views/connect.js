@@ -109,8 +109,8 @@ function steps({ file, command, variables }, topic) {
       h(
         "p.muted",
         {},
-        "A second run stores nothing, unless the topic was created earlier without ",
-        "dedup.by=header. ",
+        "A second run stores nothing, and another amount under the same key becomes a dead ",
+        "letter, unless the topic was created earlier with other settings. ",
         "With ACLs, this needs CREATE and WRITE on the topic ",
         name(topic),
         ".",
