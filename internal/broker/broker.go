@@ -145,6 +145,9 @@ func (b *Broker) open(ctx context.Context) error {
 	metrics.AddTransactions(b.core.Transactions, b.core.Calls)
 	metrics.Add(b.core.Server)
 	b.openConsole()
+	if b.api != nil {
+		b.core.drainHTTP = b.api.Drain
+	}
 	return nil
 }
 
@@ -201,9 +204,9 @@ func (b *Broker) HTTPAddr() string { return b.httpAddr }
 // earlier if a Kafka listener fails. Close must still be called, and returns that failure.
 func (b *Broker) Done() <-chan struct{} { return b.done }
 
-// Close shuts the broker down gracefully. It transfers the node's leaderships, waits for requests
-// in flight (up to 8 s for both), and closes the data directory. Later calls return the first
-// result.
+// Close shuts the broker down gracefully. It transfers the node's leaderships, waits for the HTTP
+// and Kafka requests in flight (up to 8 s in all), and closes the data directory. Later calls return
+// the first result.
 func (b *Broker) Close() error { return b.close() }
 
 // Abort makes a running or later Close skip the leadership transfers and the wait for requests. It
@@ -214,11 +217,20 @@ func (b *Broker) shutdown() error {
 	b.stopServing()
 	b.checking.Wait()
 	<-b.done
-	if b.api != nil {
-		b.api.Close() // only now, so that its writes in flight have got their responses
-	}
 	defer b.closeListeners()
-	return errors.Join(b.serveErr, b.core.Close())
+
+	if b.api != nil {
+		b.api.Close()
+	}
+	err := errors.Join(b.serveErr, b.core.Close())
+
+	// The responses come last, because only their clients decide how long they take.
+	if b.http != nil {
+		responding, cancel := context.WithTimeout(b.core.aborted, shutdownTimeout)
+		defer cancel()
+		_ = b.http.Shutdown(responding) // closeListeners cuts off the rest
+	}
+	return err
 }
 
 func (b *Broker) closeListeners() {

@@ -24,9 +24,9 @@ import (
 	"github.com/oncemq/oncemq/internal/transaction/txncoord"
 )
 
-// A stopping node has drainTimeout to transfer its leaderships, then stopTimeout for the requests in
-// flight, and shutdownTimeout for both. That leaves time to close its files before Docker kills it,
-// 10 s after SIGTERM.
+// A stopping node has drainTimeout to transfer its leaderships and to finish its HTTP requests, then
+// stopTimeout for the Kafka requests in flight, and shutdownTimeout for both. That leaves time to
+// close its files before Docker kills it, 10 s after SIGTERM.
 const (
 	drainTimeout    = 6 * time.Second
 	stopTimeout     = 4 * time.Second
@@ -61,6 +61,10 @@ type Core struct {
 	Transactions *txncoord.Coordinator
 	Calls        *txncalls.Service
 	Server       *server.Server
+
+	// drainHTTP waits for the HTTP requests in flight, which are clients of Server, until its context
+	// ends. It may be replaced before Serve.
+	drainHTTP func(context.Context)
 
 	aborted context.Context // canceled by Abort
 	abort   context.CancelFunc
@@ -112,7 +116,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("resolve the data directory: %w", err), n.Close())
 	}
-	c := &Core{Node: n, Calls: calls}
+	c := &Core{Node: n, Calls: calls, drainHTTP: func(context.Context) {}}
 	c.aborted, c.abort = context.WithCancel(context.Background())
 	operator := admin.New(n, admin.Config{
 		PeerAddress: cfg.Node.PeerAddress, Settings: cfg.Node.Settings, Random: env.Random, Logger: env.Logger,
@@ -160,13 +164,7 @@ func (c *Core) Serve(ctx context.Context, stopping func(), listeners ...net.List
 		defer end()
 		time.AfterFunc(shutdownTimeout, c.Abort)
 		stopping()
-		c.Server.BeginStop()
-		draining, cancel := context.WithTimeout(serving, drainTimeout)
-		defer cancel()
-		defer context.AfterFunc(c.aborted, cancel)()
-		if c.aborted.Err() == nil {
-			c.Node.Drain(draining)
-		}
+		c.drain(serving)
 	})
 	err := c.Server.Serve(serving, listeners...)
 	if !cancelDrain() {
@@ -174,6 +172,24 @@ func (c *Core) Serve(ctx context.Context, stopping func(), listeners ...net.List
 		<-drained // the node is closed next
 	}
 	return err
+}
+
+// drain does the work of a shutdown that needs the Kafka server to be running.
+func (c *Core) drain(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+	defer cancel()
+	defer context.AfterFunc(c.aborted, cancel)()
+
+	// The transfers do not wait for HTTP clients, whose requests follow the new leaders.
+	var transfers sync.WaitGroup
+	if c.aborted.Err() == nil {
+		transfers.Go(func() { c.Node.Drain(ctx) })
+	}
+
+	// BeginStop comes last, because it would end an HTTP request that waits for a change.
+	c.drainHTTP(ctx)
+	c.Server.BeginStop()
+	transfers.Wait()
 }
 
 // Abort makes Serve, once its context has ended, neither transfer leaderships nor wait for

@@ -48,6 +48,8 @@ type limitListener struct {
 	waiting  []*limitConn // in arrival order
 	turnover time.Time    // when starts last reached half of the places
 	starts   int          // of requests since then
+
+	shuttingDown bool // see closeCrowds
 }
 
 // crowd is the connections from one network in one state.
@@ -126,6 +128,20 @@ func (l *limitListener) evict() {
 	}
 }
 
+// closeCrowds closes the connections without an admitted request, now and whenever one joins a crowd.
+// Otherwise a client that has sent nothing, or half a header, would delay a shutdown.
+func (l *limitListener) closeCrowds() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	l.shuttingDown = true
+	for _, members := range l.crowds {
+		for m := members.Front(); m != nil; m = m.Next() {
+			_ = m.Value.(*limitConn).socket.Close()
+		}
+	}
+}
+
 // drop frees the place of c. It requires l.mu.
 func (l *limitListener) drop(c *limitConn) {
 	if !c.dropped {
@@ -159,6 +175,9 @@ func (l *limitListener) noteState(conn net.Conn, state http.ConnState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.enlist(c, state)
+	if l.shuttingDown {
+		_ = c.socket.Close()
+	}
 }
 
 // enlist moves c to the end of the crowd for state. It requires l.mu.

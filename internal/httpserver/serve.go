@@ -32,13 +32,15 @@ type Options struct {
 }
 
 // Serve serves HTTP on l in the background, with limits on connections, time and header size, until
-// the returned server is closed. It takes ownership of l.
+// the returned server is closed. It takes ownership of l. The server's Shutdown waits only for the
+// responses to admitted requests for the console or the API.
 func Serve(l net.Listener, handler http.Handler, o Options) *http.Server {
 	limited := newLimitListener(l, o)
 	web := &http.Server{
 		Handler: limited.wrap(handler), ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytesMax,
 		ErrorLog: slog.NewLogLogger(o.Log.Handler(), slog.LevelWarn), ConnState: limited.noteState, ConnContext: withConn,
 	}
+	web.RegisterOnShutdown(limited.closeCrowds)
 	go func() {
 		if err := web.Serve(limited); !errors.Is(err, http.ErrServerClosed) {
 			o.Log.Error("HTTP server failed", "error", err)

@@ -10,6 +10,7 @@
 //  2. Running requests, their memory and their duration are limited. Further ones wait their turn.
 //  3. A Kafka client serves one caller, and one request or batch at a time.
 //  4. An unknown parameter or field is an error.
+//  5. A produce request gets a status that HTTP clients retry only if that stores no record twice.
 //
 // To add a route, list it in routes and describe it in openapi.yaml.
 package api
@@ -90,8 +91,7 @@ type API struct {
 	// These count bytes. A call takes its turns in this order, so no two calls wait for each other.
 	smallBodies, largeBodies, batches, decoding *turns.Queue[Owner]
 
-	running context.Context // ends at Close
-	stop    context.CancelFunc
+	drainer *drainer
 }
 
 // New returns an API. It starts nothing. The caller must call Close.
@@ -106,7 +106,7 @@ func New(cfg Config) *API {
 		batches: turns.New[Owner](2 * part), decoding: turns.New[Owner](part),
 	}
 	a.mux = sync.OnceValue(a.newMux)
-	a.running, a.stop = context.WithCancel(context.Background())
+	a.drainer = newDrainer()
 	return a
 }
 
@@ -122,7 +122,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // Close cancels the requests in flight and closes all Kafka clients. Later requests get 503.
 func (a *API) Close() {
-	a.stop()
+	a.drainer.stop()
 	a.clients.close()
 	a.produce.close()
 }
@@ -137,15 +137,22 @@ func (a *API) serve(rt route, w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if a.running.Err() != nil {
-		return errShuttingDown
+
+	limit, leave, err := a.drainer.enter(r.Method)
+	if err != nil {
+		w.Header().Set("Connection", "close") // so that a retry can reach another node
+		return err
 	}
+	defer leave()
+
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
-	defer context.AfterFunc(a.running, cancel)()
-	c := &call{api: a, ctx: ctx, w: w, r: r, caller: caller, query: query, status: http.StatusOK}
+	defer context.AfterFunc(limit, cancel)()
+	c := &call{api: a, ctx: ctx, w: w, r: r, caller: caller, query: query, status: http.StatusOK, leave: leave}
 	defer c.release() // after the response, so that the limits also cover its memory
+
 	result, err := rt.handle(c)
+	leave()
 	if err != nil || result == nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -133,7 +134,18 @@ func (c *call) readUpTo(start []byte, size int64) ([]byte, error) {
 	control := http.NewResponseController(c.w)
 	_ = control.SetReadDeadline(c.api.cfg.Now().Add(bodyTimeout)) // else the read fails too
 	body := bytes.NewBuffer(append(make([]byte, 0, max(min(size, c.r.ContentLength), 0)+bytes.MinRead), start...))
-	if _, err := body.ReadFrom(io.LimitReader(c.r.Body, size-int64(len(start)))); err != nil {
+
+	interrupted := make(chan struct{})
+	stop := context.AfterFunc(c.api.drainer.waiting, func() {
+		defer close(interrupted)
+		_ = control.SetReadDeadline(c.api.cfg.Now())
+	})
+	_, err := body.ReadFrom(io.LimitReader(c.r.Body, size-int64(len(start))))
+	if !stop() {
+		<-interrupted // control must not be used after the handler has returned
+		return nil, errShuttingDown
+	}
+	if err != nil {
 		// the client may retry a body that was too slow or cut off
 		return nil, newError(http.StatusRequestTimeout, "BODY_INCOMPLETE", "read the body: %v", err)
 	}

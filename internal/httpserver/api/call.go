@@ -33,7 +33,7 @@ const (
 // call is a request in flight.
 type call struct {
 	api    *API
-	ctx    context.Context // ends after requestTimeout, at Close, or when the client hangs up
+	ctx    context.Context // ends after requestTimeout, at shutdown, or when the client hangs up
 	w      http.ResponseWriter
 	r      *http.Request
 	caller *request.Session
@@ -44,6 +44,8 @@ type call struct {
 	client *kgo.Client
 	// held has a function that ends each of the call's turns.
 	held []func()
+	// leave tells a stopping node that the call has only its response left to write.
+	leave func()
 }
 
 // await waits for a turn, which lasts until release.

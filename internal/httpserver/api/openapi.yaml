@@ -419,8 +419,9 @@ paths:
       summary: Produce one record
       description: |
         The response is 200 only after an acknowledgment with acks=all. The record is then stored,
-        unless `duplicate` is true. Of the errors, only
-        OUTCOME_UNKNOWN (504) means that the record may be stored. Retry that and NOT_STORED (503).
+        unless `duplicate` is true. Of the errors, only OUTCOME_UNKNOWN means that the record may be
+        stored. Its status is 504 if an idempotency key makes a retry safe, and otherwise 422. A retry
+        after 504 or after NOT_STORED (503) never stores the record twice.
       parameters:
         - name: Idempotency-Key
           in: header
@@ -451,6 +452,10 @@ paths:
         503 and 504, sending the whole body again can help, and stores no record twice. With 422,
         send only the failed records again; one with OUTCOME_UNKNOWN and no idempotency key may then
         be stored twice. An error of the API without `results` means that nothing was stored.
+
+        A batch that is still making progress after 25 seconds ends with 422, because the whole body
+        would take as long again. Below cluster version 3, each record with an idempotency key needs a
+        write of its own, so send those in small batches.
 
         The records of one partition are stored in request order. A record that is rejected for its
         own content does not affect records with other idempotency keys. After NOT_STORED or
@@ -1418,7 +1423,8 @@ components:
       properties:
         stored: {type: integer, format: int32, description: The number of records that this request has stored.}
         duplicates: {type: integer, format: int32, description: "The number of records that were not stored because their idempotency key is known, including `conflicts`."}
-        conflicts: {type: integer, format: int32, description: "The number of duplicates that differ from the stored record. With `dedup.conflict=reject`, such records count as `failed` instead."}
+        conflicts: {type: integer, format: int32, nullable: true, description: "The number of duplicates that are known to differ from the stored record. With `dedup.conflict=reject`, such records count as `failed` instead. Null instead of 0 if `conflicts_unknown` is present."}
+        conflicts_unknown: {type: integer, format: int32, description: "The number of duplicates with `conflict_unknown`, if there are any."}
         failed: {type: integer, format: int32}
         results: {type: array, items: {$ref: "#/components/schemas/ProducedRecord"}, description: "One for each record, in order."}
     IncompleteBatch:
@@ -1429,7 +1435,8 @@ components:
         error: {$ref: "#/components/schemas/RecordError"}
         stored: {type: integer, format: int32}
         duplicates: {type: integer, format: int32}
-        conflicts: {type: integer, format: int32}
+        conflicts: {type: integer, format: int32, nullable: true}
+        conflicts_unknown: {type: integer, format: int32}
         failed: {type: integer, format: int32}
         results: {type: array, items: {$ref: "#/components/schemas/RecordResult"}, description: "One for each record, in order."}
     RecordResult:
@@ -1442,6 +1449,7 @@ components:
         offset: {type: integer, format: int64, nullable: true}
         duplicate: {type: boolean}
         conflict: {type: boolean}
+        conflict_unknown: {type: boolean}
     RecordError:
       type: object
       required: [code, message]
@@ -1458,6 +1466,10 @@ components:
         duplicate: {type: boolean, description: "Whether the idempotency key was known, so that nothing was stored. The value may differ from the original's."}
         conflict:
           type: boolean
+          description: Present and true for a duplicate whose record key or value differs from the original's.
+        conflict_unknown:
+          type: boolean
           description: |
-            Present and true for a duplicate whose record key or value differs from the original's. It
-            can be missing below cluster version 3, and if responses between nodes are lost repeatedly.
+            Present and true for a duplicate that may or may not be a conflict. That can happen below
+            cluster version 3, and if responses between nodes are lost repeatedly. Send the record again
+            later to find out.

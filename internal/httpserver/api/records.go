@@ -14,6 +14,9 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
+// codeOutcomeUnknown is the error code of a record that may be stored.
+const codeOutcomeUnknown = "OUTCOME_UNKNOWN"
+
 func recordRoutes() []route {
 	return []route{
 		{http.MethodGet, "/v1/topics/{topic}/records", []string{"partition", "from", "cursor", "limit", "wait_ms", "isolation_level"}, readRecords},
@@ -55,7 +58,7 @@ func recordError(err error) error {
 		status int
 		code   string
 	}{
-		{recordio.ErrOutcomeUnknown, http.StatusGatewayTimeout, "OUTCOME_UNKNOWN"}, // it may wrap any other
+		{recordio.ErrOutcomeUnknown, http.StatusGatewayTimeout, codeOutcomeUnknown}, // it may wrap any other
 		{recordio.ErrNotStored, http.StatusServiceUnavailable, "NOT_STORED"},
 		{recordio.ErrKeyIgnored, http.StatusUnprocessableEntity, "IDEMPOTENCY_KEY_IGNORED"},
 		{recordio.ErrKeyConflict, http.StatusUnprocessableEntity, "IDEMPOTENCY_KEY_CONFLICT"},

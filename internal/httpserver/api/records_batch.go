@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -45,8 +46,24 @@ func produceBatch(c *call) (any, error) {
 	if err != nil {
 		return nil, recordError(err)
 	}
-	writeResults(c.w, topic, results)
+	c.leave()
+
+	s := summarize(results)
+	if errors.Is(c.ctx.Err(), context.DeadlineExceeded) && s.unfinished > 0 && s.unfinished < len(results) {
+		s.tooSlow = tooSlowAdvice(c.api.cfg.Node.Batching(topic))
+	}
+	writeResults(c.w, topic, s, results)
 	return nil, nil
+}
+
+// tooSlowAdvice returns summary.tooSlow.
+func tooSlowAdvice(batching recordio.Batching) string {
+	advice := fmt.Sprintf("the batch did not finish within %v, and all of it would take as long again: "+
+		"send only the failed records, or smaller batches", requestTimeout)
+	if !batching.Unmixed {
+		advice += "; until `oncemq cluster finalize`, each record with an idempotency key needs a write of its own"
+	}
+	return advice
 }
 
 // readBatch returns the records in the body, and reserves their memory until the call ends.
@@ -87,12 +104,17 @@ func (c *call) readBatch() ([]recordio.Record, error) {
 // summary counts the results of a batch.
 type summary struct {
 	stored, duplicates, failed int
-	conflicts                  int // among the duplicates
-	firstFailure               int
+	// These are among the duplicates.
+	conflicts, conflictsUnknown int
+	firstFailure                int
 	// unprotected means that sending the batch again would repeat a record that is or may be stored.
 	unprotected bool
 	// These mean that some record has ErrOutcomeUnknown or ErrNotStored.
 	unknown, notStored bool
+	unfinished         int // the number of those records
+	// tooSlow, if not empty, says what to do about a batch that ran out of time while it made progress.
+	// A retry of the whole body would spend its time on the same records, and never reach the rest.
+	tooSlow string
 }
 
 func summarize(results []recordio.Result) (s summary) {
@@ -103,14 +125,22 @@ func summarize(results []recordio.Result) (s summary) {
 			if s.failed == 1 {
 				s.firstFailure = i
 			}
-			if errors.Is(r.Err, recordio.ErrOutcomeUnknown) {
-				s.unknown, s.unprotected = true, s.unprotected || !r.Deduplicated
+			switch {
+			case errors.Is(r.Err, recordio.ErrOutcomeUnknown):
+				s.unknown = true
+				s.unprotected = s.unprotected || !r.Deduplicated
+				s.unfinished++
+			case errors.Is(r.Err, recordio.ErrNotStored):
+				s.notStored = true
+				s.unfinished++
 			}
-			s.notStored = s.notStored || errors.Is(r.Err, recordio.ErrNotStored)
 		case r.Duplicate:
 			s.duplicates++
 			if r.Conflict {
 				s.conflicts++
+			}
+			if r.ConflictUnknown {
+				s.conflictsUnknown++
 			}
 		default:
 			s.stored++
@@ -127,7 +157,7 @@ func (s summary) status() int {
 	switch {
 	case s.failed == 0:
 		return http.StatusOK
-	case s.unprotected:
+	case s.unprotected, s.tooSlow != "":
 	case s.unknown:
 		return http.StatusGatewayTimeout
 	case s.notStored:
@@ -136,14 +166,31 @@ func (s summary) status() int {
 	return http.StatusUnprocessableEntity
 }
 
+// appendCounts appends the counts as fields of an object.
+func (s summary) appendCounts(dst []byte) []byte {
+	conflicts := strconv.Itoa(s.conflicts)
+	if s.conflicts == 0 && s.conflictsUnknown > 0 { // a script takes 0 for proof that nothing is lost
+		conflicts = "null"
+	}
+
+	dst = fmt.Appendf(dst, `"stored":%d,"duplicates":%d,"conflicts":%s,`, s.stored, s.duplicates, conflicts)
+	if s.conflictsUnknown > 0 {
+		dst = fmt.Appendf(dst, `"conflicts_unknown":%d,`, s.conflictsUnknown)
+	}
+	return fmt.Appendf(dst, `"failed":%d`, s.failed)
+}
+
 // writeResults sends the response to a batch.
-func writeResults(w http.ResponseWriter, topic string, results []recordio.Result) {
-	s, out := summarize(results), []byte("{")
+func writeResults(w http.ResponseWriter, topic string, s summary, results []recordio.Result) {
+	out := []byte("{")
 	if s.failed > 0 {
 		message := fmt.Sprintf("%d of %d records failed, the first at index %d: %v", s.failed, len(results), s.firstFailure, results[s.firstFailure].Err)
+		if s.tooSlow != "" {
+			message += "; " + s.tooSlow
+		}
 		out = append(appendError(out, "BATCH_INCOMPLETE", message), ',')
 	}
-	out = fmt.Appendf(out, `"stored":%d,"duplicates":%d,"conflicts":%d,"failed":%d,"results":[`, s.stored, s.duplicates, s.conflicts, s.failed)
+	out = append(s.appendCounts(out), `,"results":[`...)
 	w.Header().Set("Content-Type", jsonType)
 	if s.status() == http.StatusServiceUnavailable {
 		w.Header().Set("Retry-After", "1")
@@ -181,6 +228,9 @@ func appendStored(dst, quotedTopic []byte, r *recordio.Result) []byte {
 	}
 	if dst = strconv.AppendBool(append(dst, `,"duplicate":`...), r.Duplicate); r.Conflict {
 		dst = append(dst, `,"conflict":true`...)
+	}
+	if r.ConflictUnknown {
+		dst = append(dst, `,"conflict_unknown":true`...)
 	}
 	return append(dst, '}')
 }

@@ -44,17 +44,18 @@ func readRecords(c *call) (any, error) {
 }
 
 // poll calls read until that is done or q.Wait has passed, and keeps q.Wait at what is left. While
-// other requests wait for a Kafka client, it waits without one.
+// other requests wait for a Kafka client, it waits without one. A stopping node ends the wait.
 func (c *call) poll(q *recordio.Query, read func(*recordio.Caller) (done bool, err error)) error {
 	caller, end := c.recordCaller(), c.api.cfg.Now().Add(q.Wait)
+	yield := func() bool { return c.api.drainer.stopping() || c.api.clients.turns.Contended() }
 	for {
 		if err := c.awaitClient(); err != nil {
 			return err
 		}
-		caller.Client, q.Wait, q.Yield = c.admin(), end.Sub(c.api.cfg.Now()), c.api.clients.turns.Contended
+		caller.Client, q.Wait, q.Yield = c.admin(), end.Sub(c.api.cfg.Now()), yield
 		done, err := read(caller)
 		left := end.Sub(c.api.cfg.Now())
-		if err != nil || done || left <= 0 {
+		if err != nil || done || left <= 0 || c.api.drainer.stopping() {
 			return err
 		}
 		c.release()

@@ -76,9 +76,14 @@ func TestDuplicateOnANodeThatNamesNoOriginals(t *testing.T) {
 	c.batching.Store(&recordio.Batching{BytesMax: 4000})
 	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header")
 	c.wantOriginal(t, topic, `{"value":1}`, "a", "new")
-	const want = `{"topic":"originals-old","partition":0,"offset":0,"duplicate":true}`
+	const want = `{"topic":"originals-old","partition":0,"offset":0,"duplicate":true,"conflict_unknown":true}`
 	if got := c.do(t, "POST", "/v1/topics/"+topic+"/records", `{"value":2}`, keyHeader, "a").body; string(bytes.TrimSpace(got)) != want {
 		t.Errorf("response = %s, want %s", got, want)
+	}
+
+	const wantBatch = `{"stored":0,"duplicates":1,"conflicts":null,"conflicts_unknown":1,"failed":0,"results":[` + want + `]}`
+	if got := c.do(t, "POST", batchPath(topic), line(0, "a", "3"), "Content-Type", linesType).body; string(bytes.TrimSpace(got)) != wantBatch {
+		t.Errorf("response = %s, want %s", got, wantBatch)
 	}
 }
 

@@ -78,7 +78,7 @@ func downloadMatches(c *call) (any, error) {
 	}
 	ctx, cancel := context.WithCancel(c.r.Context())
 	defer cancel()
-	defer context.AfterFunc(c.api.running, cancel)()
+	defer context.AfterFunc(c.api.drainer.waiting, cancel)()
 	w, begun := flushingWriter{downloadWriter{c, ctx}}, false
 	found, err := c.api.records.CopyMatches(ctx, c.recordCaller(), q, func() io.Writer {
 		begun = true

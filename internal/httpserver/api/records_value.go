@@ -39,7 +39,7 @@ func downloadValue(c *call) (any, error) {
 	}
 	ctx, cancel := context.WithCancel(c.r.Context())
 	defer cancel()
-	defer context.AfterFunc(c.api.running, cancel)()
+	defer context.AfterFunc(c.api.drainer.waiting, cancel)()
 	var begun bool
 	begin := func(contentType, extension string, size int) {
 		begun = true

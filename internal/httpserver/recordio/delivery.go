@@ -185,6 +185,7 @@ func (d *delivery) succeed(result *produceResult) {
 	anyPartition := result.BaseOffset < 0 && d.allKeyed() // may have the original
 	for i, p := range postings {
 		p.result = Result{Partition: d.to.partition.index, Offset: -1, Duplicate: duplicate}
+		p.result.ConflictUnknown = duplicate && len(originals) != len(postings)
 		switch {
 		case len(originals) == len(postings):
 			p.result.Offset, p.result.Conflict = int64(originals[i].Offset), originals[i].Conflict

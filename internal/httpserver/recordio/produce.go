@@ -44,16 +44,16 @@ type Result struct {
 	// only Deduplicated has a meaning, and only with ErrOutcomeUnknown.
 	Err error
 	// Offset is negative if the partition no longer knows it. The next fields are as in Stored.
-	Offset              int64
-	Partition           int32
-	Duplicate, Conflict bool
+	Offset                               int64
+	Partition                            int32
+	Duplicate, Conflict, ConflictUnknown bool
 	// Deduplicated means that the topic drops the record if it is produced again.
 	Deduplicated bool
 }
 
 // Stored returns the JSON form of a result without an error.
 func (r *Result) Stored(topic string) *Stored {
-	s := &Stored{Topic: topic, Partition: r.Partition, Duplicate: r.Duplicate, Conflict: r.Conflict}
+	s := &Stored{Topic: topic, Partition: r.Partition, Duplicate: r.Duplicate, Conflict: r.Conflict, ConflictUnknown: r.ConflictUnknown}
 	if r.Offset >= 0 {
 		s.Offset = new(r.Offset)
 	}
@@ -70,6 +70,8 @@ type Stored struct {
 	Duplicate bool `json:"duplicate"`
 	// Conflict means that a duplicate is known to differ from its original in record key or value.
 	Conflict bool `json:"conflict,omitempty"`
+	// ConflictUnknown means that the partition has not said whether a duplicate is a conflict.
+	ConflictUnknown bool `json:"conflict_unknown,omitempty"`
 }
 
 // Batching says which records of a topic can share a batch.

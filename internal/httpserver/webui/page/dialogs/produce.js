@@ -11,7 +11,14 @@ import { parsePairs } from "../lib/pairs.js";
 import { link, linkToRecord } from "../lib/router.js";
 
 /** @typedef {import("../components/dialog.js").Values} Values */
-/** @typedef {{ partition: number, offset: number | null, duplicate: boolean, conflict?: boolean }} Produced */
+/**
+ * @typedef {object} Produced
+ * @property {number} partition
+ * @property {number | null} offset
+ * @property {boolean} duplicate
+ * @property {boolean} [conflict]
+ * @property {boolean} [conflict_unknown]
+ */
 
 /** @param {import("../lib/schemas.js").Topic} topic */
 export function openProduce({ topic, partition_count, configs, dedup_scope }) {
@@ -104,7 +111,7 @@ function produce(topic, { key, partition, value = "", tombstone, headers, idempo
  * @param {Produced} produced
  * @param {Record<string, string> | null} configs
  */
-function outcome(topic, { partition, offset, duplicate, conflict }, configs) {
+function outcome(topic, { partition, offset, duplicate, conflict, conflict_unknown }, configs) {
   /** @type {(href: string, text: string) => import("../lib/dom.js").Content} */
   const leave = (href, text) => h("a", { href, onclick: closeDialog }, text);
   const place =
@@ -118,6 +125,12 @@ function outcome(topic, { partition, offset, duplicate, conflict }, configs) {
 
   // Without an offset, the partition may be the request's instead of the original's.
   const original = offset !== null && [" The original is in ", place, "."];
+  if (conflict_unknown)
+    return notice(
+      "warning",
+      h("b", {}, "Not stored: the idempotency key is known, perhaps with another payload."),
+      original,
+    );
   if (!conflict)
     return notice("info", h("b", {}, "Not stored: the idempotency key is known."), original);
   return notice(

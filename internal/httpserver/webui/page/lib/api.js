@@ -31,6 +31,7 @@ export class APIError extends Error {
 
   /** Whether a change may have been made in spite of the error. */
   get outcomeUnknown() {
+    if (this.code === "OUTCOME_UNKNOWN") return true;
     return this.status === 0 || (this.status >= 500 && this.code !== "NOT_STORED");
   }
 }

@@ -1,0 +1,86 @@
+package api_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+)
+
+// HTTP clients repeat a request after a 504, so only a record that the topic would drop may get one.
+func TestUnknownOutcomeInvitesARetryOnlyWithAKey(t *testing.T) {
+	t.Parallel()
+	const topic = "unknown-outcome"
+	shared(t).recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header")
+
+	for key, status := range map[string]int{"": 422, "a": 504} {
+		ctx, giveUp := context.WithCancel(t.Context())
+		c := shared(t).withHook(t, func(_ string, api kmsg.Key, _ []byte) error {
+			if api == kmsg.Produce {
+				giveUp()
+				return errBroken
+			}
+			return nil
+		})
+
+		o := <-c.begin(ctx, anonymous, topic, `{"value":1}`, key)
+		giveUp()
+		if o.status != status || o.Error.Code != "OUTCOME_UNKNOWN" {
+			t.Errorf("key %q: got %+v, want %d OUTCOME_UNKNOWN", key, o, status)
+		}
+	}
+}
+
+// expiringContext reaches its deadline when it is canceled.
+type expiringContext struct{ context.Context }
+
+func (c expiringContext) Err() error {
+	if c.Context.Err() != nil {
+		return context.DeadlineExceeded
+	}
+	return nil
+}
+
+// Value hides the wrapped context, from which derived ones would otherwise take their error.
+func (expiringContext) Value(any) any { return nil }
+
+// Below cluster version 3, each keyed record takes a write, and so does each duplicate. A retry of a
+// whole batch that ran out of time would therefore never get further than the first attempt.
+func TestBatchThatRunsOutOfTimeSaysHowToContinue(t *testing.T) {
+	t.Parallel()
+	for _, x := range []struct {
+		expiresAt, status int
+	}{{expiresAt: 5, status: 422}, {expiresAt: 0, status: 504}} {
+		topic := fmt.Sprint("batch-slow-", x.expiresAt)
+		shared(t).recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header")
+		var lines []string
+		for i := range 10 {
+			lines = append(lines, line(0, fmt.Sprint("key-", i), "value"))
+		}
+
+		ctx, expire := context.WithCancel(t.Context())
+		c := shared(t).withHook(t, func(_ string, api kmsg.Key, frame []byte) error {
+			if api == kmsg.Produce && bytes.Contains(frame, fmt.Append(nil, "key-", x.expiresAt)) {
+				expire()
+				return errBroken
+			}
+			return nil
+		})
+		c.batching.Store(&recordio.Batching{BytesMax: 4000})
+		status, b := c.callBatch(expiringContext{ctx}, t, topic, lines...)
+		expire()
+
+		advised := strings.Contains(b.Error.Message, "only the failed records") && strings.Contains(b.Error.Message, "finalize")
+		if status != x.status || b.Stored != x.expiresAt || advised != (x.status == 422) {
+			t.Errorf("expiry at record %d: status %d, %d stored, error %+v; want status %d", x.expiresAt, status, b.Stored, b.Error, x.status)
+		}
+		if status, rest := shared(t).callBatch(t.Context(), t, topic, lines[b.Stored:]...); status != 200 || rest.Stored != b.Failed {
+			t.Errorf("the failed records: status %d, results %s", status, rest)
+		}
+	}
+}
