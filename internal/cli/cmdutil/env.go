@@ -2,6 +2,7 @@ package cmdutil
 
 import (
 	"context"
+	"errors"
 	"io"
 	"math/rand/v2"
 	"os"
@@ -25,8 +26,15 @@ type Env struct {
 	InBytes                              int64 // size of In if it is a regular file, else 0
 	// Out is a regular file, so progress can be shown on Err
 	OutFile bool
-	OutPipe PipeState // nil unless Out is a pipe
-	Now     func() time.Time
+	// OutSync makes what was written to Out durable. It is nil unless Out is a regular file.
+	OutSync func() error
+	// OutPipe is nil unless Out is a pipe, a socket or a terminal.
+	OutPipe PipeState
+	// OutReceiptOnly means that OutPipe cannot see the reader, as with TCP to another machine. Bytes
+	// then count as read once the reader's system has received them.
+	OutReceiptOnly bool
+
+	Now func() time.Time
 	// returns numbers in [0, 1); must be safe for concurrent use
 	Random func() float64
 
@@ -56,14 +64,32 @@ func EnvOf(cmd *cobra.Command) Env {
 	if env, ok := cmd.Context().Value(envKey{}).(Env); ok {
 		return env
 	}
-	inBytes, _ := fileSize(os.Stdin)
-	_, outFile := fileSize(os.Stdout)
-	return Env{
-		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Prompt: promptWriter{},
-		InTerminal: isTerminal(os.Stdin), OutTerminal: isTerminal(os.Stdout), ErrTerminal: isTerminal(os.Stderr),
-		InBytes: inBytes, OutFile: outFile, OutPipe: watchPipe(os.Stdout), outWritable: stdoutWritable,
-		Now: time.Now, Random: rand.Float64,
+
+	env := Env{Err: os.Stderr, ErrTerminal: isTerminal(os.Stderr), Prompt: promptWriter{}, Now: time.Now, Random: rand.Float64}
+	env.SetInput(os.Stdin)
+	env.setOutput(os.Stdout)
+	return env
+}
+
+// setOutput makes f the output.
+func (e *Env) setOutput(f *os.File) {
+	e.Out = f
+	e.OutTerminal = isTerminal(f)
+	e.OutPipe, e.OutReceiptOnly = watchOutput(f)
+	e.outWritable = func(timeout time.Duration) bool { return writable(int(f.Fd()), timeout) }
+
+	if _, e.OutFile = fileSize(f); e.OutFile {
+		e.OutSync = func() error { return syncOutput(f) }
 	}
+}
+
+// syncOutput syncs f, unless its file system has no way to do that.
+func syncOutput(f *os.File) error {
+	err := f.Sync()
+	if errors.Is(err, unix.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+		return nil
+	}
+	return err
 }
 
 // SetInput makes f the input instead of stdin. The caller closes f.

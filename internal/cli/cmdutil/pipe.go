@@ -13,34 +13,61 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 )
 
-// PipeState returns how many bytes are unread in a pipe, and whether its reader has closed it. If
-// the number is unknown, unread is math.MaxInt64. It must be safe for concurrent use.
+// PipeState returns an upper limit for the bytes that are unread in a pipe, socket or terminal, and
+// whether its reader has closed it. unread is 0 once all is read, and math.MaxInt64 if the number is
+// unknown. It must be safe for concurrent use.
+//
+// A socket reports only once that its reader has discarded data. So after a write has failed with
+// ECONNRESET, unread has no meaning.
 type PipeState func() (unread int64, closed bool)
 
 // unknownUnread is what a PipeState returns if the number of unread bytes is unknown.
 const unknownUnread = math.MaxInt64
 
-// watchPipe returns the state of the pipe that f writes to, or nil if f is not a pipe.
-func watchPipe(f *os.File) PipeState {
-	if info, err := f.Stat(); err != nil || info.Mode()&os.ModeNamedPipe == 0 {
-		return nil
+// watchOutput returns Env.OutPipe and Env.OutReceiptOnly for f.
+func watchOutput(f *os.File) (state PipeState, receiptOnly bool) {
+	info, err := f.Stat()
+	if err != nil {
+		return nil, false
 	}
-	fd := int(f.Fd())
-	return func() (unread int64, closed bool) { return pipeState(fd) }
+
+	switch fd := int(f.Fd()); {
+	case info.Mode()&os.ModeNamedPipe != 0:
+		return func() (int64, bool) { return pipeState(fd) }, false
+	case info.Mode()&os.ModeSocket != 0:
+		return watchSocket(fd)
+	case isTerminal(f):
+		return func() (int64, bool) { return queueState(fd) }, false
+	}
+	return nil, false
 }
 
-// stdoutWritable implements Env.outWritable. It also returns true if the write would fail.
-func stdoutWritable(timeout time.Duration) bool {
-	ready, err := unix.Poll([]unix.PollFd{{Fd: int32(unix.Stdout), Events: unix.POLLOUT}}, int(timeout.Milliseconds()))
+// queueState implements PipeState with the output queue of a terminal, or on Linux of a TCP socket.
+// A pseudo-terminal on Linux has no such queue, so what it has accepted counts as read.
+func queueState(fd int) (unread int64, closed bool) {
+	// A hang-up can empty the queue, so it is checked afterward.
+	queued, err := unix.IoctlGetInt(fd, unix.TIOCOUTQ)
+	if closed = readerClosed(fd); closed || err != nil {
+		return unknownUnread, closed
+	}
+	return int64(queued), false
+}
+
+// writable implements Env.outWritable. It also returns true if the write would fail.
+func writable(fd int, timeout time.Duration) bool {
+	ready, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, int(timeout.Milliseconds()))
 	return ready != 0 && err != unix.EINTR
 }
 
-// readerClosed reports whether the pipe that fd writes to has no reader.
-func readerClosed(fd int) bool {
+// readerClosed reports whether what is written to fd has no reader.
+func readerClosed(fd int) bool { return pollEvents(fd)&(unix.POLLERR|unix.POLLHUP) != 0 }
+
+// pollEvents returns the events of poll(2) that are pending on an output.
+func pollEvents(fd int) int16 {
 	fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}
 	for {
 		if _, err := unix.Poll(fds, 0); err != unix.EINTR {
-			return fds[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0
+			return fds[0].Revents
 		}
 	}
 }

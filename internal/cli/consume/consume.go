@@ -5,8 +5,8 @@
 // buffer of fixed size, which is flushed whenever no more records are waiting.
 //
 // In a consumer group, the client calls consumer.resume for each new assignment. A record is
-// committed only after it was written to stdout and, if that is a pipe, read from it; commitTracker
-// explains how.
+// committed only after the reader of stdout has read it, or it is durable in the output file;
+// commitTracker explains how. initialCounts explains where added partitions start.
 package consume
 
 import (
@@ -34,8 +34,8 @@ import (
 
 const consumeHelp = `Print the records of one or more topics, and follow them for new records until Ctrl-C. Records are
 in offset order within a partition; there is no order across partitions. -p selects partitions of
-each topic. --json and %t in a format name each record's topic. Without --group, the command does
-not see partitions that are added while it runs.
+each topic. --json and %t in a format name each record's topic. Without -p and -e, the command
+notices added partitions within seconds, and reads them from their beginning.
 
 Start position (-o)
   beginning   The oldest record. This is the default, as in kcat; Kafka's console consumer starts
@@ -98,13 +98,14 @@ Output
 Consumer groups
   Without --group no offsets are committed. Consumers with the same --group share the partitions
   and resume at the group's committed offsets. -o applies only to partitions without one, and that
-  starting offset is committed at once. If records were deleted or the log was truncated, the group
-  resumes at the first record that it has not read, with a warning. "oncemq group" shows and
+  starting offset is committed at once. A partition that was added since the group's first commit
+  starts at its beginning, whatever -o says. If records were deleted or the log was truncated, the
+  group resumes at the first record that it has not read, with a warning. "oncemq group" shows and
   changes the offsets.
 
   Printed records are committed within a second and at exit, so a killed command skips nothing, but
   may print its last records again. Records that a filter rejects or skips are committed too, so the
-  group does not see them again with another filter.
+  group does not see them again with another filter. An output file is fsynced before each commit.
 
 Properties
   -F (or --consumer.config) reads a Kafka or kcat properties file. The command honors
@@ -112,7 +113,7 @@ Properties
   take precedence. TLS and SASL properties apply too, and tuning properties are ignored.
   enable.auto.commit=false with a group is an error.
 
-Consumer groups with a pipe on stdout
+Consumer groups with a pipe or a socket on stdout
   - A record is committed only once the reader has read it, and the command waits for that before
     it exits. A reader that exits early causes exit code 1.
   - The first 100 records are written one at a time (for up to 3 s), so "| head" takes only what it
@@ -122,6 +123,9 @@ Consumer groups with a pipe on stdout
     again, with a warning, unless this command keeps their partition.
   - A program that reads only after the command has exited must redirect the output to a file. If
     nothing is read for 30 s, the exit code is 1.
+  - Over TCP, the command can see only a reader on the same Linux machine. Otherwise it warns, and
+    commits a record once the other end has received it. A terminal counts as the reader of what it
+    has accepted.
 
 `
 
@@ -348,6 +352,9 @@ func consume(stop context.Context, env cmdutil.Env, o options) error {
 	}()
 	defer n.ClearStatus()
 	if o.Group != "" {
+		for _, topic := range l.Topics {
+			run.initial.lower(topic.Topic, int32(len(topic.Partitions)))
+		}
 		err = run.runInGroup(stop, env)
 		return errors.Join(err, run.selector.incomplete())
 	}
@@ -360,6 +367,9 @@ func consume(stop context.Context, env cmdutil.Env, o options) error {
 		c.Kafka.AddConsumePartitions(nestByTopic(starts))
 	}
 	run.positioned = true
+	if !o.toEnd && len(o.Partitions) == 0 {
+		defer run.followAdded(stop)()
+	}
 	err = run.run(stop)
 	return errors.Join(err, run.selector.incomplete())
 }

@@ -51,6 +51,10 @@ type consumer struct {
 	joined     func()      // called when this member has joined the group
 	committing sync.Mutex  // held during a commit, so that commits stay in order
 	committed  atomic.Bool // the final commit was attempted
+	initial    initialCounts
+	// syncOutput is cmdutil.Env.OutSync. committing guards syncErr, which is its first error.
+	syncOutput func() error
+	syncErr    error
 
 	// mu guards the fields below, which the client's rebalance callbacks also change.
 	mu           sync.Mutex
@@ -70,6 +74,7 @@ func newConsumer(env cmdutil.Env, o options, n *cmdutil.Reporter) *consumer {
 	}
 	c.out = newOutput(env.Out, env.OutPipe, env.Now)
 	c.commits = newCommitTracker(c.out)
+	c.syncOutput = env.OutSync
 	return c
 }
 

@@ -53,6 +53,7 @@ func (c *consumer) groupOptions() []kgo.Opt {
 		kgo.Balancers(kgo.RangeBalancer(), kgo.CooperativeStickyBalancer()),
 		kgo.SessionTimeout(sessionTimeout),
 		kgo.HeartbeatInterval(heartbeatInterval),
+		kgo.MetadataMaxAge(addedInterval),
 		kgo.BlockRebalanceOnPoll(),
 		// autocommit would commit neither a starting offset nor a lower one
 		kgo.DisableAutoCommit(),
@@ -65,6 +66,10 @@ func (c *consumer) groupOptions() []kgo.Opt {
 
 // runInGroup joins the group, reads the assigned partitions, commits and leaves.
 func (c *consumer) runInGroup(stop context.Context, env cmdutil.Env) error {
+	if env.OutReceiptOnly {
+		c.reporter.Printf("warning: stdout is a socket whose reader this command cannot see, so a record is committed " +
+			"once the other end has received it; a reader that exits early skips what it has not read")
+	}
 	c.joined = sync.OnceFunc(c.reporter.Watch(cmdutil.Waiting("joining group " + c.o.Group)))
 	defer c.joined()
 	c.client.AddConsumeTopics(c.o.topics...)
@@ -99,8 +104,8 @@ func (c *consumer) runInGroup(stop context.Context, env cmdutil.Env) error {
 
 // outcome combines the result of run with whether the reader took everything.
 func (c *consumer) outcome(stop context.Context, err error) error {
-	incomplete := errors.Is(err, errReaderClosed) || errors.Is(err, syscall.EPIPE) || errors.Is(err, cmdutil.ErrWriteAbandoned) ||
-		err == nil && c.commits.unread()
+	incomplete := errors.Is(err, errReaderClosed) || errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) && c.out.written.mayBeReset.Load() ||
+		errors.Is(err, cmdutil.ErrWriteAbandoned) || err == nil && c.commits.unread()
 	switch {
 	case !incomplete:
 		return err
@@ -119,9 +124,13 @@ func (c *consumer) commit(ctx context.Context) (err error) {
 	if len(offsets) == 0 {
 		return nil
 	}
+	if err := c.syncPrinted(); err != nil {
+		return err
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, cmdutil.RequestTimeout)
 	defer cancel()
-	c.client.CommitOffsetsSync(ctx, nestByTopic(offsets),
+	c.client.CommitOffsetsSync(kgo.PreCommitFnContext(ctx, c.initial.annotate), nestByTopic(offsets),
 		func(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, response *kmsg.OffsetCommitResponse, failure error) {
 			if err = failure; err != nil {
 				return
@@ -138,6 +147,20 @@ func (c *consumer) commit(ctx context.Context) (err error) {
 			}
 		})
 	return err
+}
+
+// syncPrinted makes the records in an output file durable, or else a power loss could keep their
+// commit and lose them. A failure is final, because a second fsync can succeed although the bytes
+// are gone. c.committing must be held.
+func (c *consumer) syncPrinted() error {
+	if c.syncOutput == nil || c.syncErr != nil {
+		return c.syncErr
+	}
+
+	if c.syncErr = c.syncOutput(); c.syncErr != nil {
+		c.reporter.Printf("warning: the output file may be incomplete, so no more records are committed: %v", c.syncErr)
+	}
+	return c.syncErr
 }
 
 // assigned is the callback for newly assigned partitions. If there are any, resume is called next.
@@ -168,6 +191,9 @@ func (c *consumer) resume(ctx context.Context, offsets map[string]map[int32]kgo.
 	}
 	var starts map[topicPartition]kgo.Offset
 	l, err := topicLeaders(ctx, c.cluster, cmdutil.Env{Now: c.now}, c.o.topics)
+	if err == nil {
+		err = c.loadInitialCounts(ctx)
+	}
 	if err == nil {
 		starts, err = c.startOffsets(ctx, l, flatten(partitions), committed)
 	}

@@ -3,10 +3,12 @@ package consume
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
@@ -94,9 +96,12 @@ func (o *output) taken() (bytes int64, closed bool) {
 		return written, false
 	}
 	unread, closed := o.pipe()
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.takenMax = max(o.takenMax, written-unread)
+	if !closed || !o.written.mayBeReset.Load() {
+		o.takenMax = max(o.takenMax, written-unread)
+	}
 	return o.takenMax, closed
 }
 
@@ -132,12 +137,17 @@ func (o *output) awaitReader(ctx context.Context) bool {
 type countingWriter struct {
 	w     io.Writer
 	bytes atomic.Int64
+	// mayBeReset is set during a write, and for good after one has failed with ECONNRESET. That error
+	// is then the only sign that the reader has discarded bytes; see cmdutil.PipeState.
+	mayBeReset atomic.Bool
 }
 
 // Write implements io.Writer.
 func (c *countingWriter) Write(p []byte) (int, error) {
+	wasReset := c.mayBeReset.Swap(true)
 	n, err := c.w.Write(p)
 	c.bytes.Add(int64(n))
+	c.mayBeReset.Store(wasReset || errors.Is(err, syscall.ECONNRESET))
 	return n, err
 }
 

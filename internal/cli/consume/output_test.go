@@ -2,10 +2,17 @@ package consume
 
 import (
 	"bytes"
+	"errors"
 	"io"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/cli/clientconfig"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
 // The command waits for a slow reader however long it takes, but not for one that never starts.
@@ -49,4 +56,47 @@ func TestPacingEndsForAStalledReader(t *testing.T) {
 			t.Errorf("printing took %v, want %v", took, pacingMax)
 		}
 	})
+}
+
+// resetSocket accepts one write. Its reader then closes without reading, which empties its queue.
+type resetSocket struct{ unread, writes int64 }
+
+func (s *resetSocket) Write(p []byte) (int, error) {
+	if s.writes++; s.writes > 1 {
+		s.unread = 0
+		return 0, syscall.ECONNRESET
+	}
+	s.unread = int64(len(p))
+	return len(p), nil
+}
+
+func TestDiscardedBytesDoNotCountAsTaken(t *testing.T) {
+	var socket resetSocket
+	out := newOutput(&socket, func() (int64, bool) { return socket.unread, socket.writes > 1 }, time.Now)
+	out.paced = pacingMax
+	for range 2 {
+		_ = out.print(t.Context(), []byte("record\n"))
+		_ = out.flush()
+	}
+
+	if taken, closed := out.taken(); taken != 0 || !closed {
+		t.Errorf("taken() = %d, %v; want 0, true", taken, closed)
+	}
+}
+
+// A second fsync can succeed although the first has lost bytes.
+func TestNothingIsCommittedAfterAFailedSyncOfTheOutput(t *testing.T) {
+	results := []error{syscall.EIO, nil}
+	env := cmdutil.Env{Out: io.Discard, Err: io.Discard, Now: time.Now, OutSync: func() (err error) {
+		err, results = results[0], results[1:]
+		return err
+	}}
+	c := newConsumer(env, options{Consumer: clientconfig.Consumer{Group: "g"}}, env.Reporter())
+	c.commits.start(topicPartition{Topic: "a"}, kgo.EpochOffset{Offset: 1})
+
+	for range 2 {
+		if err := c.commit(t.Context()); !errors.Is(err, syscall.EIO) {
+			t.Errorf("commit() = %v, want %v", err, syscall.EIO)
+		}
+	}
 }

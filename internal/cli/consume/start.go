@@ -158,6 +158,11 @@ func (c *consumer) startOffsets(ctx context.Context, l *adminclient.Leaders, par
 				c.reporter.Printf("%v: committed offset %d of group %s %s; resuming at offset %d",
 					partition, commit.Offset, c.o.Group, reason, start.Offset)
 			}
+		} else if c.initial.added(partition) {
+			if start.Offset > b.log.begin {
+				c.reporter.Printf("%v is new to group %s, so --offset does not apply; starting at offset %d", partition, c.o.Group, b.log.begin)
+			}
+			start = startAt(b.log.begin, b.log)
 		} else if at, named := c.o.Range.Offset(); named && at < b.log.begin {
 			c.reporter.Printf("%v begins at offset %d", partition, b.log.begin)
 		}
