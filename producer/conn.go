@@ -47,18 +47,32 @@ func newConn(c net.Conn, l *ledger, config *producerconfig.Config, onResponse fu
 
 // Write implements net.Conn.
 func (c *conn) Write(frame []byte) (int, error) {
+	var asks bool
 	if r, err := parseRequest(frame); err != nil {
 		c.ledger.doubtAll()
 	} else if int16(r.Key) == kmsg.Produce.Int16() {
 		if err := c.beginRequest(r); err != nil {
 			return 0, err
 		}
+		asks = c.ledger.outcomes.wanted.Load() && wire.KeyProduce.Flexible(r.Version) && frame[len(frame)-1] == 0
 	}
-	n, err := c.Conn.Write(frame)
+
+	n, err := c.writeFrame(frame, asks)
 	if err != nil {
 		c.fail(err)
 	}
 	return n, err
+}
+
+// writeFrame writes a request, and adds the request for outcomes if asks is set.
+func (c *conn) writeFrame(frame []byte, asks bool) (int, error) {
+	if !asks {
+		return c.Conn.Write(frame)
+	}
+
+	parts := withOutcomesRequest(frame)
+	n, err := parts.WriteTo(c.Conn)
+	return min(int(n), len(frame)), err
 }
 
 // produceRequest is what the ledger needs to know of a request.
@@ -95,6 +109,7 @@ func parseRequest(frame []byte) (r produceRequest, err error) {
 			}
 			r.batches[partitionID{string(topic.Name), topic.ID, partition.Index}] = &requestBatch{
 				timestamp: header.BaseTimestamp, payload: addChecksum(0, partition.Records[batch.HeaderSize:]),
+				records: header.Count,
 			}
 		}
 	}
@@ -182,6 +197,8 @@ func (c *conn) receive(data []byte) (taken bool, err error) {
 // That frame has no log start offset beside an error. If the log starts after its last acknowledged
 // record, franz-go takes a sequence error for harmless, whatever its options say, and resends the
 // batch under a new epoch. That stores the batch twice if an earlier attempt succeeded.
+//
+// If a batch has outcomes, its base offset in that frame is a ticket of outcomeTable.
 func (c *conn) noteResponse(request produceRequest, frame []byte) ([]byte, error) {
 	response := kmsg.ProduceResponse{Version: request.Version}
 	header := kbin.Reader{Src: frame}
@@ -207,6 +224,13 @@ func (c *conn) noteResponse(request produceRequest, frame []byte) ([]byte, error
 			reason := reasonOf(partition.ErrorMessage)
 			if id := (partitionID{t.Topic, t.TopicID, partition.Partition}); request.batches[id] != nil {
 				c.ledger.noteResponse(id, request.batches[id], err, reason)
+				if outcomes := wire.OutcomesOf(&partition); outcomes != nil && partition.ErrorCode == 0 {
+					t.Partitions[i].BaseOffset = c.ledger.outcomes.add(describedBatch{
+						partition: id, records: int64(request.batches[id].records), base: partition.BaseOffset,
+						hasNew: !wire.IsDuplicate(&partition), outcomes: outcomes,
+					})
+					changed = true
+				}
 				delete(request.batches, id)
 			}
 			if c.onResponse != nil {

@@ -63,6 +63,7 @@ type ledger struct {
 	topicNames *sync.Map     // see Producer.topicNames
 
 	batchesStored atomic.Uint64
+	outcomes      outcomeTable // of the acknowledged records
 
 	mu        sync.Mutex
 	changed   sync.Cond // signals an event that may decide an outcome
@@ -124,8 +125,9 @@ type requestBatches map[partitionID]*requestBatch
 
 // requestBatch is one attempt to store a batch.
 type requestBatch struct {
-	timestamp int64         // of the first record
-	payload   uint32        // checksum of what follows the header
+	timestamp int64  // of the first record
+	payload   uint32 // checksum of what follows the header
+	records   int32
 	written   *writtenBatch // set by beginRequest
 }
 

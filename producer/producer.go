@@ -116,15 +116,26 @@ func parse(properties map[string]string, built clientsecurity.Layers, logger *sl
 // Neither affects other records.
 //
 // On a topic with idempotency keys, success can also mean that the broker has dropped the record as
-// a duplicate or a conflict.
+// a duplicate or a conflict. [Producer.SendWithReceipt] tells them apart.
 //
 // Each call waits for linger.ms and a round trip. For throughput, use SendAsync or several
 // goroutines.
 func (p *Producer) Send(ctx context.Context, r Record) (Metadata, error) {
+	receipt, err := p.sendAndWait(ctx, r, recipient{})
+	return receipt.Metadata, err
+}
+
+// SendWithReceipt is like [Producer.Send], but also reports whether the record is a conflict.
+func (p *Producer) SendWithReceipt(ctx context.Context, r Record) (Receipt, error) {
+	return p.sendAndWait(ctx, r, recipient{wantsReceipt: true})
+}
+
+func (p *Producer) sendAndWait(ctx context.Context, r Record, to recipient) (Receipt, error) {
 	finished := make(chan struct{})
-	s, err := p.start(ctx, r, nil, finished)
+	to.finished = finished
+	s, err := p.start(ctx, r, to)
 	if err != nil {
-		return noMetadata(r.Topic), err
+		return noReceipt(r.Topic), err
 	}
 	select {
 	case <-finished:
@@ -132,7 +143,7 @@ func (p *Producer) Send(ctx context.Context, r Record) (Metadata, error) {
 		select {
 		case <-finished:
 		default:
-			return noMetadata(r.Topic), newSendError(r.Topic, true, withProblem(ctx.Err(), s.client.ledger.lastProblem()))
+			return noReceipt(r.Topic), newSendError(r.Topic, true, withProblem(ctx.Err(), s.client.ledger.lastProblem()))
 		}
 	}
 	defer s.release()
@@ -152,15 +163,44 @@ func (p *Producer) Send(ctx context.Context, r Record) (Metadata, error) {
 // slow callback delays the later ones, and eventually fills the buffer. A callback may call Send
 // and SendAsync. It must not call Flush, Close or Shutdown, which wait for it.
 func (p *Producer) SendAsync(ctx context.Context, r Record, done func(Metadata, error)) {
-	_, err := p.start(ctx, r, done, nil)
+	p.sendAsync(ctx, r, recipient{done: done})
+}
+
+// SendAsyncWithReceipt is like [Producer.SendAsync], but also reports whether the record is a
+// conflict.
+func (p *Producer) SendAsyncWithReceipt(ctx context.Context, r Record, done func(Receipt, error)) {
+	p.sendAsync(ctx, r, recipient{doneWithReceipt: done, wantsReceipt: true})
+}
+
+func (p *Producer) sendAsync(ctx context.Context, r Record, to recipient) {
+	_, err := p.start(ctx, r, to)
 	switch {
 	case err == nil:
-	case done != nil:
-		done(noMetadata(r.Topic), err)
+	case to.hasCallback():
+		to.call(noReceipt(r.Topic), err)
 	default:
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.addFailure(r, err)
+	}
+}
+
+// recipient says who gets the result of a record. At most one of its first three fields is set.
+type recipient struct {
+	done            func(Metadata, error) // for SendAsync
+	doneWithReceipt func(Receipt, error)  // for SendAsyncWithReceipt
+	finished        chan struct{}         // for Send and SendWithReceipt
+	wantsReceipt    bool
+}
+
+func (r *recipient) hasCallback() bool { return r.done != nil || r.doneWithReceipt != nil }
+
+// call runs the callback.
+func (r *recipient) call(receipt Receipt, err error) {
+	if r.done != nil {
+		r.done(receipt.Metadata, err)
+	} else {
+		r.doneWithReceipt(receipt, err)
 	}
 }
 
@@ -179,11 +219,11 @@ type send struct {
 	client *client
 	cohort *cohort
 
-	done      func(Metadata, error) // for SendAsync
-	finished  chan struct{}         // for Send
-	failure   *SendError
-	key       batchKey // set with failure
-	duplicate bool
+	recipient
+	failure *SendError
+	key     batchKey // set with failure
+
+	duplicate, conflict, conflictUnknown bool // as in Receipt
 }
 
 // sends holds zeroed sends, whose allocation would dominate the cost of a small record. The context
@@ -210,7 +250,7 @@ func (s *send) release() {
 }
 
 // start passes a record to franz-go. After an error the record is not stored.
-func (p *Producer) start(ctx context.Context, r Record, done func(Metadata, error), finished chan struct{}) (*send, *SendError) {
+func (p *Producer) start(ctx context.Context, r Record, to recipient) (*send, *SendError) {
 	var (
 		s        *send
 		keys     *keyView
@@ -225,11 +265,14 @@ func (p *Producer) start(ctx context.Context, r Record, done func(Metadata, erro
 		s, err = newSend(p.config, r, keys)
 	}
 	if err == nil {
-		s.done, s.finished, s.view = done, finished, cmp.Or(keys, p.optionalView(ctx, r.Topic))
+		s.recipient, s.view = to, cmp.Or(keys, p.optionalView(ctx, r.Topic))
 		err = p.admit(ctx, s, deadline)
 	}
 	if err != nil {
 		return nil, newSendError(r.Topic, false, err)
+	}
+	if keys != nil || to.wantsReceipt {
+		s.client.ledger.outcomes.wanted.Store(true)
 	}
 	// franz-go fails a whole partition when the context of its first record ends, so it never gets
 	// the caller's.
@@ -237,16 +280,18 @@ func (p *Producer) start(ctx context.Context, r Record, done func(Metadata, erro
 	return s, nil
 }
 
-func (p *Producer) result(s *send) (Metadata, error) {
-	switch {
-	case s.failure != nil:
-		return noMetadata(s.record.Topic), s.failure
-	case p.config.Acks == producerconfig.AcksNone:
-		return Metadata{Topic: s.record.Topic, Partition: s.record.Partition, Offset: unknown}, nil
+func (p *Producer) result(s *send) (Receipt, error) {
+	if s.failure != nil {
+		return noReceipt(s.record.Topic), s.failure
 	}
-	return Metadata{Topic: s.record.Topic, Partition: s.record.Partition, Offset: max(s.record.Offset, unknown), Duplicate: s.duplicate}, nil
+
+	stored := Metadata{Topic: s.record.Topic, Partition: s.record.Partition, Offset: max(s.record.Offset, unknown), Duplicate: s.duplicate}
+	if p.config.Acks == producerconfig.AcksNone {
+		stored.Offset = unknown
+	}
+	return Receipt{Metadata: stored, Conflict: s.conflict, ConflictUnknown: s.conflictUnknown}, nil
 }
 
-func noMetadata(topic string) Metadata {
-	return Metadata{Topic: topic, Partition: unknown, Offset: unknown}
+func noReceipt(topic string) Receipt {
+	return Receipt{Metadata: Metadata{Topic: topic, Partition: unknown, Offset: unknown}}
 }

@@ -56,11 +56,24 @@ type Metadata struct {
 	// For a record that the broker has dropped as a duplicate, Offset is that of an original in
 	// Partition, -1, or one that holds no record.
 	Offset int64
-	// Duplicate means that the record was not stored because its idempotency key already is. False
-	// proves nothing: the protocol does not tell duplicates in a batch that also has new records.
-	// It is true if the broker returns a negative offset for a batch of duplicates, or if a record
-	// with an IdempotencyKey gets an offset that was committed before it was sent.
+	// Duplicate means that the record was not stored because its idempotency key already is. Its
+	// payload may differ from the stored one, and false does not prove that the record was stored. A
+	// [Receipt] tells both.
 	Duplicate bool
+}
+
+// Receipt says what became of an acknowledged record on a topic with idempotency keys. A record with
+// an IdempotencyKey is stored if Duplicate and ConflictUnknown are both false.
+type Receipt struct {
+	Metadata
+	// Conflict means that a duplicate is known to differ from its original in Key or Value. The send
+	// has succeeded, but this payload is not in the topic.
+	Conflict bool
+	// ConflictUnknown means that the broker has not said what became of a record with an
+	// IdempotencyKey, which may therefore be stored, a duplicate or a conflict. That happens after a
+	// retry, with acks=0, and with OnceMQ up to 0.3.0. Duplicate is then true only if the offset is
+	// negative, or was committed before the record was sent.
+	ConflictUnknown bool
 }
 
 // unknown is a partition or offset that is not known.

@@ -46,7 +46,7 @@ func (p *Producer) finish(r *kgo.Record, err error) {
 	if err != nil {
 		p.fail(s, err)
 	} else {
-		s.duplicate = p.isDuplicate(s)
+		p.settle(s)
 	}
 	c, name := s.client, s.partitionName()
 	c.records--
@@ -99,7 +99,7 @@ func (p *Producer) complete(s *send) {
 	s.topic.batchBytes -= s.batchBytes
 	p.buffer.bytes -= s.bytes
 	p.buffer.wake()
-	if s.done != nil {
+	if s.hasCallback() {
 		s.record.Key, s.record.Value, s.record.Headers = nil, nil, nil // they have left the buffer
 		p.results.callbacks = append(p.results.callbacks, s)
 		if !p.results.calling {
@@ -170,7 +170,7 @@ func (p *Producer) runCallbacks() {
 		p.buffer.wake()
 		p.mu.Unlock()
 		for _, s := range chunk {
-			s.done(p.result(s))
+			s.call(p.result(s))
 		}
 		p.mu.Lock()
 		for _, s := range chunk {

@@ -73,8 +73,10 @@ var jsonOutputs = []jsonOutput{
 var producedFields = []docgen.Field{
 	{Name: "topic", Type: "string"},
 	{Name: "partition", Type: "number"},
-	{Name: "offset", Type: "number or null", Meaning: "Null if the response has no offset, or with acks=0. A duplicate may get the original's offset or an unused one."},
+	{Name: "offset", Type: "number or null", Meaning: "Null if the response has no offset, or with acks=0. A duplicate gets the original's offset or null, and with `conflict_unknown` perhaps an unused one."},
 	{Name: "duplicate", Type: "boolean", Optional: true, Meaning: "True if the record is known to have been dropped because of its idempotency key."},
+	{Name: "conflict", Type: "boolean", Optional: true, Meaning: "True for a duplicate whose record key or value differs from the original's. The command then exits with code 1."},
+	{Name: "conflict_unknown", Type: "boolean", Optional: true, Meaning: "True if the broker has not said whether the record was dropped, or whether it is a conflict."},
 }
 
 // usualMeanings describes the fields that need no comment in Go.

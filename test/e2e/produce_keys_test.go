@@ -60,12 +60,17 @@ func TestProduceTakesKeysFromField(t *testing.T) {
 		!strings.Contains(e.stderr, "run the same command again") {
 		t.Errorf("invalid line: %+v", e)
 	}
-	if e := produce(joined + `{"id":"c"}` + "\n" + `{"id":"c","again":true}`); e.code != 0 {
+	if e := produce(joined + `{"id":"c"}` + "\n" + `{"id":"c","again":true}`); e.code != exitFailure ||
+		!strings.Contains(e.stderr, "conflicting lines: 5\n") {
 		t.Errorf("corrected input: %+v", e)
 	}
 	want := fmt.Sprintf(`{"topic":%q,"partition":0,"offset":1,"duplicate":true}`+"\n", topic)
-	if e := produce(`{"payload":{"id":"9007199254740993"}}`, "--json", "-v"); e.stdout != want || !strings.Contains(e.stderr, "nothing new") {
+	if e := produce(`{"payload":{"id":9007199254740993}}`, "--json", "-v"); e.stdout != want || !strings.Contains(e.stderr, "nothing new") {
 		t.Errorf("duplicate: %+v, want %s", e, want)
+	}
+	want = strings.Replace(want, "}", `,"conflict":true}`, 1)
+	if e := produce(`{"payload":{"id":"9007199254740993"}}`, "--json", "-v"); e.stdout != want {
+		t.Errorf("the same ID as a string: %+v, want %s", e, want)
 	}
 	want = `{"id":9007199254740992};{"id":9007199254740993};{"id":"c"};`
 	if got := mustRun(t, b, "", "consume", topic, "-e", "-f", "%s;"); got != want {
@@ -73,23 +78,23 @@ func TestProduceTakesKeysFromField(t *testing.T) {
 	}
 }
 
-// Without an idempotency flag, a second run still shows what the topic has dropped. A conflict
-// succeeds like a duplicate, which the help text must say.
+// Without an idempotency flag, a second run still shows what the topic has dropped. A duplicate
+// succeeds, which the help text must say, and a conflict fails.
 func TestProduceMarksDuplicatesInEveryMode(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)
-	const stored, dropped = "0 @ 0\n", "0 @ 0 duplicate\n"
+	const stored, dropped, conflict = "0 @ 0\n", "0 @ 0 duplicate\n", "0 @ 0 duplicate conflict\n"
 	for by, want := range map[string][]string{
 		"none":    {stored, "0 @ 1\n", "0 @ 2\n"},
-		"header":  {stored, dropped, dropped},
-		"key":     {stored, dropped, dropped},
+		"header":  {stored, dropped, conflict},
+		"key":     {stored, dropped, conflict},
 		"content": {stored, dropped, "0 @ 1\n"},
 	} {
 		topic := freshName()
 		mustRun(t, b, "", "topic", "create", topic, "-p", "1", "--config", "dedup.by="+by)
 		for i, value := range []string{"40.00", "40.00", "99.00"} {
 			e := runCLI(t, b, strings.NewReader(value), "produce", topic, "-k", "a", "-H", "idempotency-key=a", "-v")
-			if e.code != 0 || e.stdout != topic+"/"+want[i] || strings.Contains(e.stderr, "nothing new") != (want[i] == dropped) {
+			if (e.code != 0) != (want[i] == conflict) || e.stdout != topic+"/"+want[i] || strings.Contains(e.stderr, "nothing new") != (want[i] == dropped) {
 				t.Errorf("dedup.by=%s, run %d: %+v, want %q", by, i+1, e, want[i])
 			}
 			if strings.Contains(e.stderr, "ignores the idempotency key") != (by == "none") {

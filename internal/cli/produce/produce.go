@@ -17,7 +17,7 @@
 //  2. Every line that is sent ends up acknowledged, failed or unacknowledged, at the latest after
 //     delivery.timeout.ms, and the counts are reported at the end.
 //  3. Memory is limited even for endless input: two input buffers, one line up to the maximum
-//     record size, and the producer's buffer.
+//     record size, the producer's buffer, and the results that wait to be printed.
 //  4. Keys and values pass through unchanged, apart from the decoding of text input; see
 //     options.text and package recordfmt.
 package produce
@@ -44,7 +44,8 @@ const produceHelp = `Send each line of stdin, or of a file, as a record to an ex
 
 The exit code is 0 once every record is acknowledged. With the default acks=all, the record is then
 stored and fsynced, unless the topic has dedup.by and already knows the record's idempotency key.
-Such a record is acknowledged and dropped, by default even if its value differs.
+Such a record is acknowledged and dropped. If its record key or value differs, that is a conflict:
+the command names the line, sends the other lines, and exits with code 1.
 
 Ctrl-C stops the reading, waits for the records in flight and reports any that were not delivered.
 A second Ctrl-C aborts the wait.
@@ -77,8 +78,8 @@ Idempotency keys
                             runs. Blank lines are skipped.
   --idempotency-run NAME    The key is NAME:LINE, so identical lines are all stored. Use a new name
                             for each input, and only append lines between runs, because a changed
-                            line is dropped. Do not load a file that is still being written: a line
-                            that is cut short uses up its key.
+                            line is a conflict. Do not load a file that is still being written: a
+                            line that is cut short uses up its key.
 
   With dedup.scope=topic, which "oncemq topic create --idempotency-keys" sets, a key holds in all
   partitions. Otherwise a line that goes to another partition is stored again, so keep the record
@@ -86,15 +87,22 @@ Idempotency keys
   or partition goes to the partition of its idempotency key, so add -k or -p to keep the lines in
   order. A key that is given with -H does not select the partition.
 
-Duplicates
-  On a topic with dedup.by, -v adds "duplicate" to a record that is known to be dropped, and the
-  summary counts these records. The offset is then the original's, or "?". A record without the mark
-  can also be a duplicate: the response does not reveal those in a batch with new records.
-  "oncemq key get" finds the original, which dedup.scope=topic allows to be in another partition.
+Duplicates and conflicts
+  -v prints a line for each acknowledged record, in the order of the input. On a topic with dedup.by,
+  marks follow the offset:
 
-  A conflict is a known idempotency key with another record key or value. It looks like any other
-  duplicate, unless the topic has dedup.conflict=reject. "oncemq topic describe" counts conflicts,
-  and with dedup.conflict=dead-letter, "oncemq key conflicts" shows them.
+  (none)              The record is stored.
+  duplicate           The record is dropped, because its idempotency key is known. The offset is the
+                      original's, or "?". "oncemq key get" finds the original, which
+                      dedup.scope=topic allows to be in another partition.
+  duplicate conflict  The record is dropped, and differs from its original. With
+                      dedup.conflict=dead-letter, "oncemq key conflicts" shows it. With
+                      dedup.conflict=reject, its whole batch fails instead, which ends the run.
+  unknown             The broker has not said which of these applies, because the batch was a retry
+                      or the broker runs release 0.3.0 or older. The mark can follow "duplicate".
+
+  Also without -v, stderr counts the duplicates and names the other two kinds of lines. Only a known
+  conflict changes the exit code.
 
 Keys and partitions
   -K   Split each line into key and value at the first separator. A line without one is an error.
@@ -117,7 +125,7 @@ JSON
   number is sent as its JSON text. value is another name for payload, and headers may be an object.
   ts is in Unix milliseconds and defaults to now. Retention counts from ts, so the command warns
   about records that are already older than the topic's retention.ms. -v prints objects too: topic,
-  partition, offset, and duplicate if it is known to be true.
+  partition, offset, and where they are true, duplicate, conflict and conflict_unknown.
 
 Properties
   --property NAME=VALUE takes Kafka's producer properties, also under kcat's names, with Kafka's
@@ -184,7 +192,7 @@ func Command() *cobra.Command {
 	readInputFlags := inputFlags(cmd, &o)
 	flags.StringVarP(&codec, "compression", "z", "", "compress with `CODEC`: gzip, snappy, lz4 or zstd; same as -X compression.type=CODEC")
 	flags.StringArrayVarP(&properties, "property", "X", nil, "Kafka producer property, `NAME=VALUE`; may be repeated")
-	flags.BoolVarP(&o.verbose, "verbose", "v", false, "print TOPIC/PARTITION @ OFFSET for each acknowledged record")
+	flags.BoolVarP(&o.verbose, "verbose", "v", false, "print TOPIC/PARTITION @ OFFSET and the outcome of each acknowledged record")
 	cmdutil.AliasFlag(cmd, "property", "command-property", "producer-property")
 	_ = cmd.RegisterFlagCompletionFunc("property", completeProperty)
 	cmdutil.CompleteWord(cmd, "compression", "none", "gzip", "snappy", "lz4", "zstd")

@@ -1,12 +1,9 @@
 package produce
 
 import (
-	"bufio"
 	"context"
 	"errors"
-	"fmt"
 	"io"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -38,6 +35,8 @@ type produceRun struct {
 	keys        keySettings // empty unless the lines get idempotency keys
 	keysIgnored atomic.Bool // the topic stopped using them during the run
 	topicDedups bool        // the topic is known to have dedup.by
+	// keepsConflicts means that the topic is known to have dedup.conflict=dead-letter.
+	keepsConflicts bool
 
 	warnedOfSeconds, warnedOfCSV bool
 
@@ -108,14 +107,28 @@ func (p *produceRun) reportWaiting() {
 	}
 }
 
+// sentLine is a line whose record has been passed to the producer.
+type sentLine struct {
+	number int64
+	bytes  int   // of the key and the value
+	turn   int64 // see offsetPrinter.reserve
+}
+
 // send passes the record of the next line to the producer. It blocks while the buffer is full.
 func (p *produceRun) send(r *kgo.Record) error {
 	if p.failed.Load() {
 		return errDelivery
 	}
-	line, size := p.line+1, len(r.Key)+len(r.Value)
-	p.checkSeconds(line, r)
-	p.checkExpiry(line, r)
+	sent := sentLine{number: p.line + 1, bytes: len(r.Key) + len(r.Value)}
+	if p.out != nil {
+		var err error
+		if sent.turn, err = p.out.reserve(p.stop); err != nil {
+			return err
+		}
+	}
+
+	p.checkSeconds(sent.number, r)
+	p.checkExpiry(sent.number, r)
 	record := producer.Record{Topic: r.Topic, Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, IdempotencyKey: p.key}
 	for _, h := range r.Headers {
 		record.Headers = append(record.Headers, producer.Header(h))
@@ -123,8 +136,9 @@ func (p *produceRun) send(r *kgo.Record) error {
 	if p.o.partition != cmdutil.AnyPartition || p.o.input.KeepPartition {
 		record.Partition = &r.Partition
 	}
-	p.tally.send(size)
-	p.producer.SendAsync(p.abort, record, func(stored producer.Metadata, err error) { p.done(line, size, stored, err) })
+
+	p.tally.send(sent.bytes)
+	p.producer.SendAsyncWithReceipt(p.abort, record, func(stored producer.Receipt, err error) { p.done(sent, stored, err) })
 	if p.withdrawn {
 		return errDelivery
 	}
@@ -132,70 +146,42 @@ func (p *produceRun) send(r *kgo.Record) error {
 }
 
 // done is the callback of a record.
-func (p *produceRun) done(line int64, size int, stored producer.Metadata, err error) {
+func (p *produceRun) done(line sentLine, stored producer.Receipt, err error) {
 	switch {
 	case err == nil:
-		last := p.tally.ack(line, size, stored.Duplicate)
-		if p.out == nil || p.out.print(stored, last) == nil {
+		if p.acknowledged(line, stored) == nil {
 			return
 		}
 	case errors.Is(err, producerconfig.ErrStopped): // SendAsync reports this before it returns
-		p.tally.withdraw(size)
+		p.tally.withdraw(line.bytes)
 		p.withdrawn = true
 	default:
 		if errors.Is(err, producer.ErrKeyIgnored) {
 			p.keysIgnored.Store(true)
 		}
-		p.tally.fail(line, err, errors.Is(err, producer.ErrInDoubt))
+		p.tally.fail(line.number, err, errors.Is(err, producer.ErrInDoubt))
 	}
+
+	// The printer does not get a failure, because it may be blocked. The run ends now, and its
+	// summary prints the results that wait behind this line.
 	p.failed.Store(true)
 	p.cancel()
 }
 
-// offsetPrinter prints the partition and offset of each acknowledged record. It needs a lock
-// because the producer's goroutine may still be blocked in print when an aborted run calls flush.
-type offsetPrinter struct {
-	format    string // takes topic, partition, offset, and duplicate or nothing
-	duplicate string // marks a record that is known to be one
-	unknown   string // printed instead of an offset that is not known
+// acknowledged counts and reports an acknowledged record. Only printing it can fail. A conflict does
+// not end the run, because it says nothing about the other lines.
+func (p *produceRun) acknowledged(line sentLine, stored producer.Receipt) error {
+	if p.o.properties.Acks == producerconfig.AcksNone {
+		stored.ConflictUnknown = false // loadTopic has warned of all lines
+	}
 
-	mu sync.Mutex
-	w  *bufio.Writer // keeps the first error
-}
+	last, conflicts := p.tally.ack(line.number, line.bytes, stored)
+	if stored.Conflict {
+		p.reportConflict(line.number, conflicts)
+	}
 
-func newOffsetPrinter(w io.Writer, asJSON bool) *offsetPrinter {
-	p := &offsetPrinter{format: "%s/%d @ %v%s\n", duplicate: " duplicate", unknown: "?", w: bufio.NewWriter(w)}
-	if asJSON {
-		p.format = `{"topic":%q,"partition":%d,"offset":%v%s}` + "\n"
-		p.unknown, p.duplicate = "null", `,"duplicate":true`
+	if p.out == nil {
+		return nil
 	}
-	return p
-}
-
-// print writes one line, and flushes it if last is set.
-func (p *offsetPrinter) print(r producer.Metadata, last bool) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	var offset any = r.Offset
-	if r.Offset < 0 {
-		offset = p.unknown
-	}
-	suffix := ""
-	if r.Duplicate {
-		suffix = p.duplicate
-	}
-	_, err := fmt.Fprintf(p.w, p.format, r.Topic, r.Partition, offset, suffix)
-	if err == nil && last {
-		err = p.w.Flush()
-	}
-	return err
-}
-
-// flush writes the buffered lines. It fails instead of waiting for a blocked print.
-func (p *offsetPrinter) flush() error {
-	if !p.mu.TryLock() {
-		return errors.New("stdout is blocked")
-	}
-	defer p.mu.Unlock()
-	return p.w.Flush()
+	return p.out.finish(line.turn, stored, last)
 }

@@ -21,8 +21,8 @@ import (
 )
 
 // summary reports the totals. It returns an error if readErr ended the input early, a record was
-// not acknowledged or its offset was not printed. That error says which lines are stored, because a
-// second run of the whole input would store them again.
+// not acknowledged or was a conflict, or its offset was not printed. That error says which lines are
+// stored, because a second run of the whole input would store them again.
 func (p *produceRun) summary(readErr error) error {
 	var outErr error
 	if p.out != nil {
@@ -41,6 +41,7 @@ func (p *produceRun) summary(readErr error) error {
 	p.reporter.Printf("%s: %s %s, %s", p.o.topic, cmdutil.FormatRecords(t.acked.records), outcome, t.acked.summary(took))
 	missing := t.sent.records - t.acked.records
 	p.reportDuplicates(missing == 0 && readErr == nil)
+	p.reportUnknown()
 	if p.expired > 0 {
 		p.reporter.Printf("warning: %s had already expired under retention.ms=%d", cmdutil.FormatRecords(p.expired), p.times.retention)
 	}
@@ -48,13 +49,14 @@ func (p *produceRun) summary(readErr error) error {
 	if (missing > 0 || outErr != nil) && (errors.Is(readErr, errDelivery) || errors.Is(readErr, cmdutil.ErrInterrupted)) {
 		readErr = nil
 	}
+	conflicts := p.conflictError()
 	switch {
 	case missing > 0:
-		return errors.Join(p.deliveryError(missing), outErr, readErr, p.afterFailures())
+		return errors.Join(conflicts, p.deliveryError(missing), outErr, readErr, p.afterFailures())
 	case readErr != nil || outErr != nil:
-		return errors.Join(outErr, readErr, p.continueAt(p.line+1))
+		return errors.Join(conflicts, outErr, readErr, p.continueAt(p.line+1))
 	}
-	return nil
+	return conflicts
 }
 
 // deliveryError describes the records that were not acknowledged. The tally must be locked.
@@ -88,6 +90,8 @@ func (p *produceRun) storedBefore(next int64) string {
 	verb := "stored"
 	if p.o.properties.Acks == producerconfig.AcksNone {
 		verb = "sent"
+	} else if p.tally.conflicts.count > 0 {
+		verb = "acknowledged"
 	}
 	if first := p.o.skipLines + 1; first < next-1 {
 		return fmt.Sprintf("this run %s lines %d to %d", verb, first, next-1)

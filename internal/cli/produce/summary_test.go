@@ -42,7 +42,7 @@ func TestSummarySaysWhichLinesAreStored(t *testing.T) {
 			p.tally.send(1)
 			switch outcome {
 			case 'a':
-				p.tally.ack(p.line, 1, false)
+				p.tally.ack(p.line, 1, producer.Receipt{})
 			case 'r':
 				p.tally.fail(p.line, kerr.InvalidRecord, false)
 			case 't':
@@ -64,7 +64,7 @@ func TestOnlyCompleteRerunFindsNothingNew(t *testing.T) {
 		p := &produceRun{reporter: cmdutil.Env{Err: &out}.Reporter(), rejections: new(rejectionReporter), now: time.Now, line: 1}
 		p.o.properties, p.o.keyRun = producerconfig.Default(), "monday"
 		p.tally.send(1)
-		p.tally.ack(1, 1, true)
+		p.tally.ack(1, 1, producer.Receipt{Metadata: producer.Metadata{Duplicate: true}})
 		if err := p.summary(readErr); (err == nil) != (readErr == nil) || !strings.Contains(out.String(), want) {
 			t.Errorf("after %v: summary = %q, error = %v, want %q", readErr, out.String(), err, want)
 		}
@@ -77,7 +77,7 @@ func TestRecordInDoubtGivesNoLineToContinueAt(t *testing.T) {
 		p := &produceRun{reporter: cmdutil.Env{Err: io.Discard}.Reporter(), rejections: new(rejectionReporter), now: time.Now, cancel: func() {}, line: 1}
 		p.o.properties = producerconfig.Default()
 		p.tally.send(1)
-		p.done(1, 1, producer.Metadata{}, &producer.SendError{InDoubt: inDoubt, Err: kerr.InvalidTimestamp})
+		p.done(sentLine{number: 1, bytes: 1}, producer.Receipt{}, &producer.SendError{InDoubt: inDoubt, Err: kerr.InvalidTimestamp})
 		if err := p.summary(nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("in doubt %v: error = %v, want %q", inDoubt, err, want)
 		}
@@ -111,7 +111,7 @@ func TestProducerShowsAndClearsProgress(t *testing.T) {
 		end := p.reporter.Watch(p.progress)
 		p.tally.send(5)
 		<-time.After(cmdutil.ProgressInterval + 1)
-		p.tally.ack(1, 5, false)
+		p.tally.ack(1, 5, producer.Receipt{})
 		p.read.Store(5)
 		<-time.After(cmdutil.ProgressInterval)
 		end()
@@ -149,7 +149,7 @@ func TestNumberAndTallyFormatting(t *testing.T) {
 	}
 	tally.fail(9, adminclient.ErrNoLeader, true)
 	tally.fail(7, errDelivery, false)
-	if last := tally.ack(8, 10, false); !last || tally.first != 7 || tally.firstErr != errDelivery || tally.unknown != 1 || tally.waiting() != 0 {
+	if last, _ := tally.ack(8, 10, producer.Receipt{}); !last || tally.first != 7 || tally.firstErr != errDelivery || tally.unknown != 1 || tally.waiting() != 0 {
 		t.Errorf("after two failures and an acknowledgment: tally = %+v", &tally)
 	}
 	if got, want := tally.progress(2*time.Second), "1 record, 10 bytes, 5 bytes/s, 0 waiting"; got != want {
@@ -162,7 +162,7 @@ func TestMessagesOfProduceStayText(t *testing.T) {
 	p := &produceRun{reporter: cmdutil.Env{Err: &stderr}.Reporter(), rejections: new(rejectionReporter), now: time.Now, abort: t.Context(), cancel: func() {}}
 	p.o = options{topic: escapetest.Hostile, properties: new(producerconfig.Config)}
 	p.tally.send(1)
-	p.done(1, 1, producer.Metadata{}, errors.New(escapetest.Hostile))
+	p.done(sentLine{number: 1, bytes: 1}, producer.Receipt{}, errors.New(escapetest.Hostile))
 	escapetest.CheckEscaped(t, "failure", escape.Error(p.summary(nil)))
 	escapetest.CheckEscaped(t, "totals", stderr.String())
 }

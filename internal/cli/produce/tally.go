@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/producer"
 )
 
 // tally counts produce results. It is safe for concurrent use.
@@ -14,7 +15,7 @@ type tally struct {
 	mu         sync.Mutex
 	sent       counts
 	acked      counts
-	duplicates int64 // acknowledged records that are known to be dropped by idempotency key
+	duplicates int64 // acknowledged records that are known to be dropped, apart from the conflicts
 	lastAcked  int64 // highest line number that was acknowledged
 	// failed has the line numbers of the failed records. The first one stops the input, so the
 	// producer's buffer limits their number.
@@ -22,6 +23,9 @@ type tally struct {
 	unknown  int64 // failed records that may have been stored
 	first    int64 // lowest line number that failed
 	firstErr error
+
+	// These have the acknowledged lines that are conflicts, and those that may be.
+	conflicts, conflictsUnknown lineList
 }
 
 type counts struct{ records, bytes int64 }
@@ -45,16 +49,24 @@ func (t *tally) withdraw(bytes int) {
 	t.sent.bytes -= int64(bytes)
 }
 
-// ack counts an acknowledgment and reports whether no records remain in flight.
-func (t *tally) ack(line int64, bytes int, duplicate bool) (last bool) {
+// ack counts an acknowledgment. It reports whether no records remain in flight, and the number of
+// conflicts so far.
+func (t *tally) ack(line int64, bytes int, result producer.Receipt) (last bool, conflicts int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.acked.add(bytes)
-	if duplicate {
+	t.lastAcked = max(t.lastAcked, line)
+
+	if result.Conflict {
+		t.conflicts.add(line)
+	} else if result.Duplicate {
 		t.duplicates++
 	}
-	t.lastAcked = max(t.lastAcked, line)
-	return t.waitingLocked() == 0
+	if result.ConflictUnknown {
+		t.conflictsUnknown.add(line)
+	}
+	return t.waitingLocked() == 0, t.conflicts.count
 }
 
 // fail counts a failed record.

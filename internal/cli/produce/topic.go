@@ -72,6 +72,10 @@ func (p *produceRun) loadTopic(ctx context.Context, c *cmdutil.Connection) (batc
 		return -1
 	}
 	p.topicDedups = cmp.Or(value(producerconfig.DedupBy), "none") != "none"
+	p.keepsConflicts = value(settings.KeyConflictSetting) == "dead-letter"
+	if p.topicDedups && p.o.properties.Acks == producerconfig.AcksNone {
+		p.reporter.Printf("warning: with acks=0, topic %s does not report the lines that it drops as duplicates or conflicts", p.o.topic)
+	}
 	isKey := func(h kgo.RecordHeader) bool { return strings.EqualFold(h.Key, value(producerconfig.DedupHeader)) }
 	if value(producerconfig.DedupBy) == "none" && slices.ContainsFunc(p.o.headers, isKey) {
 		p.reporter.Printf("warning: topic %s has dedup.by=none, so it ignores the idempotency key and stores duplicates; "+

@@ -1,0 +1,92 @@
+package produce
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/base/humanize"
+)
+
+const (
+	// conflictsShownMax limits the conflicts that are reported at once, each in a message of its own.
+	conflictsShownMax = 10
+	// listedLinesMax limits the line numbers in a lineList, since the input may be endless.
+	listedLinesMax = 10_000
+	// unknownRangesMax limits the lines in the warning about unknown outcomes, which can be all.
+	unknownRangesMax = 20
+)
+
+// lineList counts lines, and keeps the numbers of the first listedLinesMax.
+type lineList struct {
+	count  int64
+	listed []int64
+}
+
+func (l *lineList) add(line int64) {
+	l.count++
+	if len(l.listed) < listedLinesMax {
+		l.listed = append(l.listed, line)
+	}
+}
+
+// ranges formats the lines as lineRanges does. It ends with a note if it has left some out, which it
+// does beyond rangesMax.
+func (l *lineList) ranges(rangesMax int) []string {
+	ranges := lineRanges(l.listed)
+	if len(ranges) > rangesMax || l.count > int64(len(l.listed)) {
+		return append(ranges[:min(len(ranges), rangesMax)], "and more")
+	}
+	return ranges
+}
+
+// reportConflict names a conflict at once, because the summary of a stream may be far away. number
+// counts the conflicts of the run, from 1.
+func (p *produceRun) reportConflict(line, number int64) {
+	switch {
+	case number <= conflictsShownMax:
+		p.reporter.Printf("line %d is not stored: its idempotency key is known with another record key or value", line)
+	case number == conflictsShownMax+1:
+		p.reporter.Printf("further conflicts are listed at the end")
+	}
+}
+
+// conflictError describes the conflicts of the run, or returns nil if there are none. The tally must
+// be locked.
+func (p *produceRun) conflictError() error {
+	conflicts := &p.tally.conflicts
+	if conflicts.count == 0 {
+		return nil
+	}
+
+	parts := []error{fmt.Errorf("%s not stored: the idempotency key is known with another record key or value",
+		humanize.Count(conflicts.count, "conflicting line"))}
+	for chunk := range slices.Chunk(conflicts.ranges(listedLinesMax), rangesPerLine) {
+		parts = append(parts, errors.New("conflicting lines: "+strings.Join(chunk, ", ")))
+	}
+
+	if p.o.keyRun != "" {
+		parts = append(parts, fmt.Errorf("run %q has stored other lines with these numbers; other input needs another run name", p.o.keyRun))
+	}
+	if p.keepsConflicts {
+		parts = append(parts, fmt.Errorf("`oncemq key conflicts %s` shows the conflicting records", p.o.topic))
+	}
+	return errors.Join(parts...)
+}
+
+// reportUnknown warns of the acknowledged lines that may be conflicts. The tally must be locked.
+func (p *produceRun) reportUnknown() {
+	unknown := &p.tally.conflictsUnknown
+	if unknown.count == 0 {
+		return
+	}
+
+	advice := "`oncemq topic describe " + p.o.topic + "` counts the conflicts"
+	if p.keepsConflicts {
+		advice = "`oncemq key conflicts " + p.o.topic + "` shows any conflicts"
+	}
+	p.reporter.Printf("warning: %s may have been dropped for a known idempotency key, even with another value: %s; "+
+		"the broker does not tell that after a retry, or in release 0.3.0 and older; %s",
+		humanize.Count(unknown.count, "line"), strings.Join(unknown.ranges(unknownRangesMax), ", "), advice)
+}

@@ -1,0 +1,114 @@
+package producer
+
+import (
+	"encoding/binary"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+)
+
+// ticketMin is the first ticket. It is far above any real offset.
+const ticketMin = 1 << 62
+
+// outcomeTable takes what a broker has said about each record of a batch past franz-go, which drops
+// unknown tagged fields. It is safe for concurrent use.
+//
+// franz-go does not say which response has finished a record, and batches can have equal records. But
+// it gives each record the response's base offset plus its index. So conn replaces the base offset by
+// a ticket, from a range that no other response has. If the ticket is 2^62+10, the record with the
+// offset 2^62+12 is the third of that very batch.
+type outcomeTable struct {
+	// wanted means that requests ask for outcomes.
+	wanted atomic.Bool
+
+	mu     sync.Mutex
+	issued int64 // the number of records in all batches so far
+	// batches is ordered by ticket. It has the batches whose records are not finished yet, and those
+	// whose response franz-go has ignored, until their partition finishes a later batch.
+	batches []describedBatch
+}
+
+// describedBatch is an acknowledged batch whose response has outcomes.
+type describedBatch struct {
+	partition partitionID
+	ticket    int64
+	records   int64
+	base      int64 // the real base offset
+	hasNew    bool  // some record was stored
+	outcomes  wire.Outcomes
+}
+
+// add returns the ticket of a batch.
+func (t *outcomeTable) add(b describedBatch) (ticket int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	b.ticket = ticketMin + t.issued
+	t.issued += b.records
+	t.batches = append(t.batches, b)
+	return b.ticket
+}
+
+// take returns the real offset and the outcome of a record, given the offset that franz-go has
+// reported. known is false if the response had no outcomes. The records of a partition must be taken
+// in order.
+func (t *outcomeTable) take(reported int64) (offset int64, outcome wire.Outcome, known bool) {
+	if reported < ticketMin {
+		return reported, wire.OutcomeStored, false
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	at := slices.IndexFunc(t.batches, func(b describedBatch) bool { return reported < b.ticket+b.records })
+	if at < 0 || reported < t.batches[at].ticket {
+		return unknown, wire.OutcomeStored, false
+	}
+	b := t.batches[at]
+	index := reported - b.ticket
+
+	if index == b.records-1 {
+		t.batches = slices.DeleteFunc(t.batches, func(other describedBatch) bool {
+			return other.partition == b.partition && other.ticket <= b.ticket
+		})
+	}
+	return b.offsetOf(index), b.outcomes.Of(int(index)), true
+}
+
+// offsetOf returns the offset of a record or of its original, or unknown.
+func (b describedBatch) offsetOf(index int64) int64 {
+	// In a batch with new records, a dropped one leaves a gap, which says nothing about its original.
+	if b.base < 0 || b.hasNew && b.outcomes.Of(int(index)) != wire.OutcomeStored {
+		return unknown
+	}
+	return b.base + index
+}
+
+// withOutcomesRequest returns the parts of a produce request that asks for outcomes, given a whole
+// frame that ends without tagged fields.
+func withOutcomesRequest(frame []byte) net.Buffers {
+	body := frame[wire.LengthSize : len(frame)-1]
+	tags := wire.AppendOutcomesRequest(nil)
+	length := binary.BigEndian.AppendUint32(nil, uint32(len(body)+len(tags)))
+	return net.Buffers{length, body, tags}
+}
+
+// settle sets the offset of an acknowledged record, and what is known of its outcome. It must be
+// called in the order of each partition. p.mu must be held.
+func (p *Producer) settle(s *send) {
+	offset, outcome, known := s.client.ledger.outcomes.take(s.record.Offset)
+	s.record.Offset = offset
+
+	// This runs for every record, because it also keeps track of the committed offsets.
+	s.duplicate = p.isDuplicate(s)
+
+	if known {
+		s.duplicate = outcome != wire.OutcomeStored
+		s.conflict = outcome == wire.OutcomeConflict
+	} else {
+		s.conflictUnknown = s.keys != nil || p.options.FindDuplicates
+	}
+}
