@@ -171,11 +171,11 @@ soak-packages: packages
 	test/install-tools packages
 	go test -tags soak -count 1 -timeout 30m -run 'TestRelease|TestImage' ./test/packaging
 
-# Takes a stopped cluster back to release 0.1.0 and forward again, and upgrades one of release 0.2.0
+# Takes a stopped cluster back to release 0.1.0 and forward again, and upgrades one of release 0.3.0
 # under load. Needs the git history.
 soak-upgrade: tools
 	go test -tags soak -count 1 -timeout 30m -run TestRollbackAndUpgrade ./test/e2e
-	go run ./test/chaos/lifecycle --from 0.2.0 --steps upgrade,backup
+	go run ./test/chaos/lifecycle --from 0.3.0 --steps upgrade,backup
 
 soak-backup:
 	go test -tags soak -count 1 -run TestBackupRestoresAndGrows ./test/e2e
