@@ -29,6 +29,15 @@ var keyBugs = []replicaBug{
 		{"p.flight.findDropped(id)", "nil, false"},
 		{"invariant.Check(d.Base < p.highWatermark,", "invariant.Check(true,"},
 	}, 200},
+	{"keys: a batch with reused sequences is taken for a retry", partitionDir + "original.go", []edit{
+		{"case !same:", "case !same && false:"},
+	}, 50},
+	{"keys: the digest of a batch of duplicates is not compared", partitionDir + "original.go", []edit{
+		{"case digest == original:", "case true:"},
+	}, 50},
+	{"keys: new rows have a CRC", keyrulesDir + "scheme.go", []edit{
+		{"k.Checksum = h.payloads.sum(r.Key, r.Value)", ""},
+	}, 200},
 	{"keys: a leader with older metadata undoes the settings", keyrulesDir + "state.go", []edit{
 		{" || revision < c.Revision", ""},
 	}, 200},

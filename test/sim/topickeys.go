@@ -27,7 +27,7 @@ var topicKeyBugs = []replicaBug{
 	}, 200},
 	{"topic keys: a proposal counts as stored", keyReplyFile, []edit{
 		{"if proposed {", `if h := k.head[in.fingerprints[i]]; proposed {
-			return keyround.Finding{Key: f.Key, State: keyround.Stored, Offset: h.offset, CRC: h.crc}
+			return keyround.Finding{Key: f.Key, State: keyround.Stored, Offset: h.offset, Checksum: h.checksum}
 		} else if false {`},
 	}, 200},
 	{"topic keys: an intent counts as stored", keyRoundFile, []edit{

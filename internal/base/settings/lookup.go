@@ -30,6 +30,7 @@ var topicOverrides = []struct{ name, broker string }{
 	{"min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms"},
 	{"min.insync.replicas", "min.insync.replicas"},
 	{"preallocate", "log.preallocate"},
+	{SequenceReuseSetting, SequenceReuseSetting},
 	{"remote.copy.lag.bytes", "log.remote.copy.lag.bytes"},
 	{"remote.copy.lag.ms", "log.remote.copy.lag.ms"},
 	{"retention.bytes", "log.retention.bytes"},

@@ -128,6 +128,8 @@ type Values struct {
 	TransactionsReplication   int16         // transaction.state.log.replication.factor; negative: min(3, nodes)
 	TransactionsSegmentBytes  int64         // transaction.state.log.segment.bytes
 
+	RejectSequenceReuse bool // producer.sequence.reuse
+
 	Keys Keys // dedup.*, which only ForTopic changes
 }
 

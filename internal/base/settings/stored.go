@@ -102,6 +102,8 @@ func Load(stored map[string]string) map[string]string {
 // releases would ignore it.
 func (s Setting) MinVersion(value string) int {
 	switch {
+	case s.KnownSince() == 4 && value != s.Default:
+		return 4
 	case s.needsVersion3(value):
 		return 3
 	case s.needsVersion2(value):
@@ -110,16 +112,23 @@ func (s Setting) MinVersion(value string) int {
 	return 1
 }
 
-// NewInVersion3 reports whether this is a topic setting whose name release 0.2.0 rejects.
-func (s Setting) NewInVersion3() bool {
-	return s.Name == KeyScopeSetting || s.Name == KeyHeaderMatchSetting
+// KnownSince returns the cluster version from which every node accepts the name of a topic setting.
+func (s Setting) KnownSince() int {
+	switch s.Name {
+	case SequenceReuseSetting:
+		return 4
+	case KeyScopeSetting, KeyHeaderMatchSetting:
+		return 3
+	default:
+		return 1
+	}
 }
 
 // needsVersion3 reports whether release 0.2.0 would ignore a canonical value. It also ignores the
 // defaults of the settings that it lacks, but behaves as they say.
 func (s Setting) needsVersion3(value string) bool {
 	switch {
-	case s.NewInVersion3(), s.Name == TransactionsSetting:
+	case s.KnownSince() == 3, s.Name == TransactionsSetting:
 		return value != s.Default
 	case s.Name == KeyConflictSetting:
 		return value == DeadLetter

@@ -31,13 +31,13 @@ var releasedRanges = map[string][2]int64{
 }
 
 // ignoredSafely are the settings that release 0.1.0 ignores without harm: it stores batches as
-// received, and moves no replicas. LogAppendTime, idempotency keys, transactions and any cleanup
-// policy but delete are rejected while that release may run.
+// received, and moves no replicas. LogAppendTime, idempotency keys, transactions, the rejection of
+// reused sequences and any cleanup policy but delete are rejected while that release may run.
 var ignoredSafely = []string{
 	"compression.gzip.level", "compression.lz4.level", "compression.type", "compression.zstd.level",
 	"follower.replication.throttled.rate", "leader.replication.throttled.rate", "replica.catchup.rate",
 	FollowerThrottledReplicas, LeaderThrottledReplicas, "log.message.timestamp.type", "log.cleanup.policy",
-	TransactionsSetting,
+	TransactionsSetting, SequenceReuseSetting,
 }
 
 // Release 0.1.0 applies the stored form of every valid value, and retains no less than was asked

@@ -56,6 +56,9 @@ type Setting struct {
 	put func(*Values, int64)
 }
 
+// SequenceReuseSetting is the name of both the broker setting and the topic setting.
+const SequenceReuseSetting = "producer.sequence.reuse"
+
 // maxDurationMillis is the longest duration: 100 years.
 const maxDurationMillis = 100 * 365 * 24 * 3600 * 1000
 
@@ -268,6 +271,8 @@ var table = []Setting{
 		putNumber(func(v *Values) *int { return &v.ProducersPerNode })},
 	{"producer.id.max.per.partition", integer, "100000", 1, 5_000_000, dynamic, "", "Maximum number of producer states per partition.",
 		putNumber(func(v *Values) *int { return &v.ProducersPerPartition })},
+	{SequenceReuseSetting, text, "acknowledge", 0, 0, dynamic, "", "What happens to a batch with the sequence numbers of a stored batch but other records, unless all of them have idempotency keys. acknowledge: it succeeds and is not stored. reject: it fails with OUT_OF_ORDER_SEQUENCE_NUMBER (45). reject is recommended, and outside a config file needs cluster version 4.",
+		func(v *Values, n int64) { v.RejectSequenceReuse = n == 1 }},
 	{"queued.max.request.bytes", long, "268435456", math.MinInt64, math.MaxInt64, static, "", "Maximum size of the produce requests in flight on all connections. At the limit, the broker stops reading. Uncommitted batches may use another 50% of this size. 0 or negative: no limit. A container's memory limit lowers the default.",
 		func(v *Values, n int64) { v.QueuedRequestBytes = cmp.Or(min(n, 1<<60), -1) }},
 	{"replica.balance", text, "join", 0, 0, static, "", "When replicas move to even out the nodes. off: only on request; join: also after a node has joined, or has returned after node.dead.ms; always: also every 5 minutes.",

@@ -28,6 +28,7 @@ var choices = map[string][]string{
 	"log.message.timestamp.type": timestampTypes,
 	"message.timestamp.type":     timestampTypes,
 	migrationPolicy:              {MigrateBoth: "bidirectional", MigrateUp: "upgrade", MigrateDown: "downgrade", MigrateNever: "disabled"},
+	SequenceReuseSetting:         {"acknowledge", "reject"},
 	"replica.selector.class":     {rackAwareSelector, "org.apache.kafka.common.replica.LeaderSelector"},
 	"replica.balance":            {BalanceOff: "off", BalanceOnJoin: "join", BalanceAlways: "always"},
 }

@@ -80,8 +80,12 @@ func (m replyMessage) encode(e envelope) []byte {
 	b = appendNumber(b, len(m.Findings))
 	for _, f := range m.Findings {
 		if b = appendNumber(appendNumber(b, f.Key), f.State); f.State == keyround.Stored {
-			b = binary.BigEndian.AppendUint32(appendNumber(b, f.Offset), f.CRC)
+			b = binary.BigEndian.AppendUint32(appendNumber(b, f.Offset), f.Checksum)
 		}
+	}
+
+	if m.ChecksumSecret != (keyrules.Secret{}) {
+		b = append(b, m.ChecksumSecret[:]...)
 	}
 	return b
 }
@@ -160,8 +164,13 @@ func (d *decoder) reply() (m replyMessage) {
 		f.Key, f.State = int32(d.number(keyround.QueryKeysMax-1)), keyround.State(d.number(int64(keyround.Stored)))
 		d.require(m.OK && f.State != keyround.Free && (i == 0 || f.Key > m.Findings[i-1].Key))
 		if f.State == keyround.Stored {
-			f.Offset, f.CRC = batch.Offset(d.number(math.MaxInt64)), binary.BigEndian.Uint32(d.bytes(4))
+			f.Offset, f.Checksum = batch.Offset(d.number(math.MaxInt64)), binary.BigEndian.Uint32(d.bytes(4))
 		}
+	}
+
+	if len(d.rest) > 0 {
+		m.ChecksumSecret = keyrules.Secret(d.bytes(len(m.ChecksumSecret)))
+		d.require(len(m.Findings) > 0 && m.ChecksumSecret != keyrules.Secret{})
 	}
 	return m
 }

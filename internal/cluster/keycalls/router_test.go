@@ -27,7 +27,7 @@ var (
 
 func replyOf(partition int32) keyround.Reply {
 	return keyround.Reply{OK: true, Findings: []keyround.Finding{
-		{Key: 0, State: keyround.Busy}, {Key: 1, State: keyround.Stored, Offset: batch.Offset(partition), CRC: 9},
+		{Key: 0, State: keyround.Busy}, {Key: 1, State: keyround.Stored, Offset: batch.Offset(partition), Checksum: 9},
 	}}
 }
 
@@ -277,6 +277,26 @@ func TestMessagesHaveTheDocumentedBytes(t *testing.T) {
 	} {
 		if string(validMessages[i]) != want {
 			t.Errorf("message = %q, want %q", validMessages[i], want)
+		}
+	}
+}
+
+// A reply without the secret has the bytes of cluster version 3, and the secret only follows them.
+func TestReplyCarriesTheChecksumSecret(t *testing.T) {
+	m := replyMessage{1, replyOf(1)}
+	without := m.encode(replyEnvelope)
+	m.ChecksumSecret = keyrules.Secret{1, 31: 2}
+	with := m.encode(replyEnvelope)
+
+	if want := append(bytes.Clone(without), m.ChecksumSecret[:]...); !bytes.Equal(with, want) {
+		t.Errorf("message = %x, want %x", with, want)
+	}
+	if again, ok := reencode(with); !ok || !bytes.Equal(again, with) {
+		t.Errorf("message %x is decoded as %x, %v", with, again, ok)
+	}
+	for _, invalid := range [][]byte{with[:len(with)-1], append(with, 0), append(without, make([]byte, 32)...)} {
+		if _, ok := reencode(invalid); ok {
+			t.Errorf("message %x was accepted", invalid)
 		}
 	}
 }

@@ -55,6 +55,7 @@ func (w *keyWork) init(memoryBytes int64, plan memlimit.Plan, large record.Share
 	w.queues[partition.KeyLookup].Limit = keyLookupsMax
 	w.queues[partition.KeyInquiry].Limit = keyLookupsMax
 	w.queues[partition.KeyRewrite].Limit = max(plan.Decompressors(runtime.GOMAXPROCS(0)), 2) // each holds an uncompressed batch
+	w.queues[partition.KeyCompare].Limit = 2 * w.queues[partition.KeyRewrite].Limit          // most only read
 	w.queues[partition.KeyFlush].Limit = keyFlushesMax
 	w.queues[partition.KeyMerge].Limit = keyMergesMax
 }
@@ -153,6 +154,9 @@ func (c *keyCounters) load() partition.KeyCounts {
 
 // ReplicatesKeyCounts implements partition.KeyHost.
 func (h *host) ReplicatesKeyCounts() bool { return h.node.Topics().Version() >= metadata.Version3 }
+
+// HashesPayloads implements partition.KeyHost.
+func (h *host) HashesPayloads() bool { return h.node.Topics().Version() >= metadata.Version4 }
 
 // CountKeys implements partition.KeyHost.
 func (h *host) CountKeys(counts partition.KeyCounts) {

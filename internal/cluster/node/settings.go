@@ -111,6 +111,7 @@ func partitionSettings(v settings.Values) *partition.Settings {
 		LogAppendTime:          v.LogAppendTime,
 		ProducerExpiration:     v.ProducerExpiration,
 		ProducerEvictionMinAge: v.ProducerEvictionMinAge,
+		RejectReuse:            v.RejectSequenceReuse,
 		ProducersMax:           v.ProducersPerPartition,
 		Retention:              v.Retention,
 		RetentionBytes:         v.RetentionBytes,

@@ -203,6 +203,15 @@ func ClearEpoch(b []byte) {
 	binary.BigEndian.PutUint32(b[atCRC:], crc32.Checksum(b[atAttributes:], castagnoli))
 }
 
+// ClearProducer makes b a batch without a producer ID and recomputes the CRC. b must be exactly one
+// batch whose CRC has been verified, and must not be transactional.
+func ClearProducer(b []byte) {
+	for i := atProducerID; i < atCount; i++ { // ID, epoch and sequence become -1
+		b[i] = 0xff
+	}
+	binary.BigEndian.PutUint32(b[atCRC:], crc32.Checksum(b[atAttributes:], castagnoli))
+}
+
 // SetAppendTime is like SetMaxTimestamp, and also sets the timestamp type to LogAppendTime.
 // Consumers then give every record that time, so the records stay as they are.
 func SetAppendTime(b []byte, milliseconds int64) Header {

@@ -21,6 +21,7 @@
 // A batch without a producer ID is always appended. Sequences wrap from 2147483647 to 0, possibly
 // within a batch. Rule 1 compares both ends because a batch that shares only its first sequence
 // with a stored one may contain new records; acknowledging it as a duplicate would lose them.
+// Equal sequences do not prove equal records either, so package partition compares those.
 //
 // # Dropped batches
 //

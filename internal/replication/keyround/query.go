@@ -32,6 +32,9 @@ type Reply struct {
 	OK bool
 	// Findings lists the keys that are not Free, in the order of the query.
 	Findings []Finding
+	// ChecksumSecret is what the partition's keyed checksums are computed with. It is zero unless
+	// the partition may have such checksums and a key is Stored.
+	ChecksumSecret keyrules.Secret
 }
 
 // Finding is what a partition knows about one key.
@@ -39,9 +42,9 @@ type Finding struct {
 	// Key is an index into Query.Keys.
 	Key   int32
 	State State
-	// Offset and CRC describe the record of a Stored key.
-	Offset batch.Offset
-	CRC    uint32
+	// Offset and Checksum describe the record of a Stored key.
+	Offset   batch.Offset
+	Checksum uint32
 }
 
 // State says whether a key may be stored. Of the replies for one key, the highest State counts. The

@@ -1,24 +1,34 @@
 package keyround
 
 import (
-	"slices"
-
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
 // Round is one attempt to get the other partitions' consent to a set of keys. The leader calls Add
 // for all of them. It then sends what Next returns and passes each partition's reply to Record,
-// until Next returns nothing. A nil Round supports Contest, State and Holder, and has no keys.
+// until Next returns nothing. A nil Round has no keys, and supports the methods that
+// read the result.
 type Round struct {
 	positions map[keyindex.Fingerprint]int32 // in keys and outcomes
 	keys      [][]byte
 	outcomes  []outcome
 	// holders has the partitions that hold a key. There are several only after a change of the
 	// scope or a loss of records.
-	holders map[keyindex.Fingerprint][]keyrules.Holder
+	holders map[keyindex.Fingerprint][]holder
+	// secrets has the Reply.ChecksumSecret of those among them that have sent one.
+	secrets map[int32]keyrules.Secret
 	// The latest query has keys[start:end].
 	start, end int
+}
+
+// holder is the record with which another partition has stored a key.
+type holder struct {
+	partition int32
+	offset    batch.Offset
+	checksum  uint32
 }
 
 type outcome struct {
@@ -63,9 +73,16 @@ func (r *Round) Record(partition int32, reply Reply) {
 			continue
 		}
 		if r.holders == nil {
-			r.holders = make(map[keyindex.Fingerprint][]keyrules.Holder)
+			r.holders = make(map[keyindex.Fingerprint][]holder)
 		}
-		r.holders[o.fingerprint] = append(r.holders[o.fingerprint], keyrules.Holder{Partition: partition, Offset: f.Offset, CRC: f.CRC})
+		r.holders[o.fingerprint] = append(r.holders[o.fingerprint], holder{partition: partition, offset: f.Offset, checksum: f.Checksum})
+	}
+
+	if reply.ChecksumSecret != (keyrules.Secret{}) {
+		if r.secrets == nil {
+			r.secrets = make(map[int32]keyrules.Secret)
+		}
+		r.secrets[partition] = reply.ChecksumSecret
 	}
 }
 
@@ -123,11 +140,39 @@ func (r *Round) State(keys []keyrules.Key) (state State, partition int32) {
 	return highest.state, highest.partition
 }
 
-// Holder returns another partition that has stored the key, preferably with the same payload.
-func (r *Round) Holder(key keyrules.Key) (keyrules.Holder, bool) {
-	if r == nil || r.holders[key.Fingerprint] == nil {
-		return keyrules.Holder{}, false
+// MissingChecksums returns the checksums that Holder needs for keys and that known lacks, by
+// ascending offset delta. Each partition has its own secret, so the checksum in a Key says nothing
+// about a row elsewhere.
+func (r *Round) MissingChecksums(keys []keyrules.Key, known keyrules.Checksums) (missing []keyrules.ChecksumRequest) {
+	if r == nil || len(r.secrets) == 0 {
+		return nil
 	}
+
+	for _, key := range keys {
+		for _, h := range r.holders[key.Fingerprint] {
+			secret, hashed := r.secrets[h.partition]
+			request := keyrules.ChecksumRequest{Secret: secret, Delta: key.Delta}
+			if _, ok := known[request]; hashed && !ok && h.checksum != key.CRC {
+				missing = append(missing, request)
+			}
+		}
+	}
+	return missing
+}
+
+// Holder returns the record of another partition that has stored the key, preferably with the same
+// payload. known must have what MissingChecksums asks for.
+func (r *Round) Holder(key keyrules.Key, known keyrules.Checksums) (wire.Original, bool) {
+	if r == nil || r.holders[key.Fingerprint] == nil {
+		return wire.Original{}, false
+	}
+
 	holders := r.holders[key.Fingerprint]
-	return holders[max(slices.IndexFunc(holders, func(h keyrules.Holder) bool { return h.CRC == key.CRC }), 0)], true
+	for _, h := range holders {
+		checksum, hashed := known[keyrules.ChecksumRequest{Secret: r.secrets[h.partition], Delta: key.Delta}]
+		if h.checksum == key.CRC || hashed && h.checksum == checksum {
+			return wire.Original{Partition: h.partition, Offset: h.offset}, true
+		}
+	}
+	return wire.Original{Partition: holders[0].partition, Offset: holders[0].offset, Conflict: true}, true
 }

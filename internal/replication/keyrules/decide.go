@@ -42,14 +42,6 @@ func (e *TooLongError) Error() string {
 
 func (e *TooLongError) Unwrap() error { return ErrKeyTooLong }
 
-// Holder is a stored record with an idempotency key.
-type Holder struct {
-	// Partition is an index or wire.SamePartition.
-	Partition int32
-	Offset    batch.Offset
-	CRC       uint32
-}
-
 // Outcome says what is stored for a batch. The zero value is invalid.
 type Outcome uint8
 
@@ -93,7 +85,7 @@ func (v *Verdict) NeedsFrame() bool { return v.Outcome != AllNew || len(v.Added)
 //
 // The error wraps ErrMissingKey, ErrKeyTooLong, ErrTooManyKeys or ErrConflict. With the last, the
 // verdict is complete.
-func (s *State) Decide(k *Keys, lookup func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool), elsewhere func(Key) (Holder, bool)) (Verdict, error) {
+func (s *State) Decide(k *Keys, lookup func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool), elsewhere func(Key) (wire.Original, bool)) (Verdict, error) {
 	invariant.Check(k.From(s.Scheme()), "decide on keys from another scheme")
 	settings := &s.last.Settings
 	switch {
@@ -132,7 +124,7 @@ func (s *Settings) lack() string {
 	}
 }
 
-func (s *State) findDuplicates(k *Keys, lookup func(int, keyindex.Fingerprint) (keyindex.Row, bool), elsewhere func(Key) (Holder, bool)) Verdict {
+func (s *State) findDuplicates(k *Keys, lookup func(int, keyindex.Fingerprint) (keyindex.Row, bool), elsewhere func(Key) (wire.Original, bool)) Verdict {
 	v := Verdict{Outcome: AllNew, Added: k.List}
 	// originals holds the row that the repeats of each first key are compared with. Its offset is
 	// -1 if the first key is new, because the batch has no offset yet.
@@ -147,12 +139,12 @@ func (s *State) findDuplicates(k *Keys, lookup func(int, keyindex.Fingerprint) (
 		if k.firsts != nil && int(k.firsts[i]) != i {
 			original = originals[k.firsts[i]]
 		} else if original, duplicate = lookup(i, key.Fingerprint); !duplicate || original.Offset < s.last.Floor {
-			original, duplicate = keyindex.Row{Offset: -1, CRC: key.CRC}, false
+			original, duplicate = keyindex.Row{Offset: -1, Checksum: key.Checksum}, false
 		}
 		if originals != nil {
 			originals[i] = original
 		}
-		holder := Holder{wire.SamePartition, original.Offset, original.CRC}
+		holder := wire.Original{Partition: wire.SamePartition, Offset: original.Offset, Conflict: !key.Matches(original.Checksum)}
 		if original.Offset < 0 && elsewhere != nil {
 			if other, held := elsewhere(*key); held {
 				holder, duplicate = other, true
@@ -174,9 +166,8 @@ func (s *State) findDuplicates(k *Keys, lookup func(int, keyindex.Fingerprint) (
 }
 
 // drop adds k.List[i] to the duplicates.
-func (v *Verdict) drop(k *Keys, i int, holder Holder) {
+func (v *Verdict) drop(k *Keys, i int, original wire.Original) {
 	key := &k.List[i]
-	original := wire.Original{Partition: holder.Partition, Offset: holder.Offset, Conflict: key.CRC != holder.CRC}
 	if v.Outcome == AllNew {
 		v.Outcome, v.Added, v.Response = Mixed, slices.Clip(k.List[:i]), original.Offset
 	}

@@ -44,7 +44,7 @@ func decideAfter(t *testing.T, settings Settings, text string) (Verdict, error) 
 	s, stored := stateWith(settings), store{}
 	s.Apply(Change{Settings: s.Settings(), Secret: testSecret(), Floor: 10})
 	for _, k := range extract(t, s.Scheme(), payments("old a b c")...).List {
-		stored[k.Fingerprint] = keyindex.Row{Fingerprint: k.Fingerprint, Offset: 9 + batch.Offset(k.Delta), CRC: k.CRC}
+		stored[k.Fingerprint] = keyindex.Row{Fingerprint: k.Fingerprint, Offset: 9 + batch.Offset(k.Delta), Checksum: k.Checksum}
 	}
 	k := extract(t, s.Scheme(), payments(text)...)
 	before := slices.Clone(k.List)

@@ -17,6 +17,11 @@
 // [State.Expire] and [State.AddKeys], and decides nothing again. A State depends only on these
 // entries, so equal logs give equal states and equal encodings.
 //
+// # Comparing payloads
+//
+// A checksum in each row tells a conflict from a duplicate (checksum.go). [Codecs.SameRecords] and
+// [Digest] tell a producer's retry from another batch with the same sequences.
+//
 // # Time
 //
 // A key has the log time of the clock entry before its batch, which is less than a minute old.

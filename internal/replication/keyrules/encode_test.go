@@ -21,13 +21,13 @@ var reencoders = []func(b []byte) ([]byte, error){
 		f, err := ParseKeys(b)
 		var keys []Key
 		for _, row := range f.AppendRows(nil) {
-			keys = append(keys, Key{row.Fingerprint, row.CRC, int32(row.Offset - f.base)})
+			keys = append(keys, Key{Fingerprint: row.Fingerprint, Checksum: row.Checksum, Delta: int32(row.Offset - f.base)})
 		}
 		h := batch.Header{BaseOffset: f.base, CRC: f.crc, Count: MaxKeysPerBatch}
 		if f.gaps {
 			h.LastOffsetDelta = h.Count
 		}
-		return AppendKeys(nil, h, keys, f.Counts), err
+		return AppendKeysWithDigest(nil, h, keys, f.Counts, f.Digest), err
 	},
 }
 
@@ -35,10 +35,13 @@ var sampleHeader = batch.Header{BaseOffset: 5, CRC: 0x01020304, Count: 2, LastOf
 
 var sampleCounts = Counts{1, 2, 3, 4}
 
-// fullState returns a state that uses every field.
-func fullState() *State {
+var sampleDigest = Digest{0xd1, 15: 0xd2}
+
+// fullState returns a state that uses every field of cluster version 3, or with hashed of version 4.
+func fullState(hashed bool) *State {
 	settings := testSettings()
 	settings.IgnoreCase, settings.Partitions, settings.Missing, settings.Conflict = true, 6, MissingReject, ConflictDeadLetter
+	settings.Hashed = hashed
 	s := stateWith(settings)
 	s.AddKeys(1, 1, 1)
 	s.Expire(100 * minute)
@@ -60,7 +63,7 @@ func TestEncodingCoversEveryField(t *testing.T) {
 			t.Errorf("fullState does not set %s", name)
 		}
 	}
-	s := fullState()
+	s := fullState(true)
 	wantSet("State", reflect.ValueOf(*s))
 	encoded := s.AppendTo(nil)
 	parsed, err := ParseState(encoded)
@@ -73,7 +76,8 @@ func TestEncodingCoversEveryField(t *testing.T) {
 	}
 }
 
-// samples returns a payload of cluster version 2 for each of the reencoders, and then one of version 3.
+// samples returns a payload of cluster version 2 for each of the reencoders, and then those
+// of versions 3 and 4.
 func samples() [][]byte {
 	s := stateWith(testSettings())
 	s.AddKeys(0, 1, 2)
@@ -81,12 +85,16 @@ func samples() [][]byte {
 	return [][]byte{
 		s.last.AppendTo(nil),
 		s.AppendTo(nil),
-		Duplicates{batch.Identity{ID: 7, Epoch: 1, First: 2, Last: 3}, NoOffset, Counts{}}.AppendTo(nil),
-		AppendKeys(nil, sampleHeader, []Key{{keyindex.Fingerprint{1}, 8, 0}, {keyindex.Fingerprint{2}, 9, 2}}, Counts{}),
-		fullState().last.AppendTo(nil),
-		fullState().AppendTo(nil),
-		Duplicates{batch.Identity{ID: 7}, 5, sampleCounts}.AppendTo(nil),
-		AppendKeys(nil, sampleHeader, []Key{{CRC: 8}}, sampleCounts),
+		Duplicates{batch.Identity{ID: 7, Epoch: 1, First: 2, Last: 3}, NoOffset, Counts{}, Digest{}}.AppendTo(nil),
+		AppendKeys(nil, sampleHeader, []Key{{keyindex.Fingerprint{1}, 8, 0, 8}, {keyindex.Fingerprint{2}, 9, 2, 9}}, Counts{}),
+		fullState(false).last.AppendTo(nil),
+		fullState(false).AppendTo(nil),
+		Duplicates{batch.Identity{ID: 7}, 5, sampleCounts, Digest{}}.AppendTo(nil),
+		AppendKeys(nil, sampleHeader, []Key{{Checksum: 8}}, sampleCounts),
+		fullState(true).last.AppendTo(nil),
+		fullState(true).AppendTo(nil),
+		Duplicates{batch.Identity{ID: 7}, 5, sampleCounts, sampleDigest}.AppendTo(nil),
+		AppendKeysWithDigest(nil, sampleHeader, []Key{{Checksum: 8}}, sampleCounts, sampleDigest),
 	}
 }
 
@@ -95,9 +103,13 @@ func TestLayouts(t *testing.T) {
 	const minus1, zero = "ffffffffffffffff", "0000000000000000"
 	change := "000000000000000a " + zero + "/" + minus1 + " abcdef" + strings.Repeat("00", 29) + " 01/00/02/04 00/02 00/03" +
 		" 000000000036ee80/000000000000ea5f/000000009a7ec801/040000000036ee80 00000000000dbba0/000000000036ee81 00000000000003e8/" + zero + " 02/03 6964"
-	change3 := "000000000000000a 0000000000000001 abcdef" + strings.Repeat("00", 29) + " c1/c0/c2/83/41/e1 01 02" +
+	change3 := "000000000000000a 0000000000000001 abcdef" + strings.Repeat("00", 29) + " c1/c0/c2/83/41/d1 01 02" +
 		" 000000000036ee80 00000000000dbba0 00000000000003e8 02 6964 00000006/00000000/ffffffff"
 	counts := " 0000000000000001/" + minus1 + " 0000000000000002/1000000000000001 0000000000000003 0000000000000004"
+	change4 := strings.Replace(change3, " c1/c0/c2/83/41/d1 ", " e1/e0/f1/20 ", 1)
+	spans := " 0000000000000001 00000002/00000003 00000000005b8d80 0000000000000002 0000000000000001" +
+		" 00000000005c77e0 0000000000000009 0000000000000003"
+	digest := " d1" + strings.Repeat("00", 14) + "d2/" + zero + zero
 	layouts := []string{
 		change,
 		change + " " + minus1 + "/fffffffffffffffe/0000000000000001 00000002/00000001/ffffffff " +
@@ -107,10 +119,13 @@ func TestLayouts(t *testing.T) {
 		"01/02 0000000000000005/" + minus1 + " 01020304 01" + strings.Repeat("00", 15) + " 00000008 00000000/ffffffff/00000002" +
 			" 02" + strings.Repeat("00", 15) + " 00000009 00000002",
 		change3,
-		change3 + " 0000000000000001 00000002/00000003 00000000005b8d80 0000000000000002 0000000000000001" +
-			" 00000000005c77e0 0000000000000009 0000000000000003" + counts,
+		change3 + spans + counts,
 		"0000000000000007 0000 00000000 00000000 0000000000000005" + counts,
 		"03/01/07 0000000000000005 01020304" + counts + " " + zero + zero + " 00000008 00000000",
+		change4,
+		change4 + spans + counts,
+		"0000000000000007 0000 00000000 00000000 0000000000000005" + counts + digest,
+		"07/03/0f 0000000000000005 01020304" + counts + digest + " " + zero + zero + " 00000008 00000000",
 	}
 	for kind, sample := range samples() {
 		reencode, at := reencoders[kind%len(reencoders)], 0
@@ -142,7 +157,7 @@ func TestLayouts(t *testing.T) {
 func TestKeysFrameBelongsOnlyToItsBatch(t *testing.T) {
 	f, err := ParseKeys(samples()[3])
 	must(t, err)
-	if rows := f.AppendRows(nil); !f.Belongs(sampleHeader) || len(rows) != 2 || rows[1] != (keyindex.Row{Fingerprint: keyindex.Fingerprint{2}, Offset: 7, CRC: 9}) {
+	if rows := f.AppendRows(nil); !f.Belongs(sampleHeader) || len(rows) != 2 || rows[1] != (keyindex.Row{Fingerprint: keyindex.Fingerprint{2}, Offset: 7, Checksum: 9}) {
 		t.Errorf("belongs = %t, rows = %v", f.Belongs(sampleHeader), rows)
 	}
 	for i, change := range []func(*batch.Header){
@@ -159,8 +174,8 @@ func TestKeysFrameBelongsOnlyToItsBatch(t *testing.T) {
 }
 
 func TestDuplicatesFitOnlyBehindTheirOriginals(t *testing.T) {
-	wrapping := Duplicates{batch.Identity{ID: 7, First: 1<<31 - 1, Last: 1}, 4, Counts{}}
-	plain := Duplicates{batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, NoOffset, Counts{}}
+	wrapping := Duplicates{batch.Identity{ID: 7, First: 1<<31 - 1, Last: 1}, 4, Counts{}, Digest{}}
+	plain := Duplicates{batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, NoOffset, Counts{}, Digest{}}
 	if _, err := ParseDuplicates(plain.AppendTo(nil)); err != nil || !wrapping.Fits(7) || wrapping.Fits(6) || wrapping.Fits(0) || !plain.Fits(0) {
 		t.Errorf("offsets 4 to 6 must fit from 7 on, and NoOffset anywhere; error %v", err)
 	}

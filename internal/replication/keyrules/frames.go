@@ -1,6 +1,7 @@
 package keyrules
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -31,6 +32,9 @@ const (
 	flagTopicScope = 0x80
 )
 
+// flagHashed is in the same byte, and needs cluster version 4.
+const flagHashed = 0x20
+
 // AppendTo appends the payload of a settings entry to dst and returns the result:
 //
 //	revision u64, floor i64, secret [32], by and flags u8, missing u8, conflict u8,
@@ -47,6 +51,9 @@ func (c Change) AppendTo(dst []byte) []byte {
 	}
 	if s.Partitions > 0 {
 		by |= flagTopicScope
+	}
+	if s.Hashed {
+		by |= flagHashed
 	}
 	dst = append(dst, by, byte(s.Missing), byte(s.Conflict))
 	dst = order.AppendUint64(dst, uint64(s.Window.Milliseconds()))
@@ -81,9 +88,9 @@ func cutChange(b []byte) (c Change, rest []byte, err error) {
 	c = Change{
 		Revision: order.Uint64(b), Floor: batch.Offset(order.Uint64(b[8:])), Secret: Secret(b[16:]),
 		Settings: Settings{
-			By: By(b[48] &^ (flagIgnoreCase | flagTopicScope)), Missing: Missing(b[49]), Conflict: Conflict(b[50]),
+			By: By(b[48] &^ (flagIgnoreCase | flagTopicScope | flagHashed)), Missing: Missing(b[49]), Conflict: Conflict(b[50]),
 			Window: milliseconds(b[51:]), WindowMin: milliseconds(b[59:]), KeysMax: int64(order.Uint64(b[67:])),
-			Header: string(b[changeBytes:end]), IgnoreCase: b[48]&flagIgnoreCase != 0,
+			Header: string(b[changeBytes:end]), IgnoreCase: b[48]&flagIgnoreCase != 0, Hashed: b[48]&flagHashed != 0,
 		},
 	}
 	if b[48]&flagTopicScope != 0 {
@@ -106,6 +113,7 @@ func cutChange(b []byte) (c Change, rest []byte, err error) {
 const (
 	flagGaps   = 1 // duplicates were removed from the batch
 	flagCounts = 2
+	flagDigest = 4
 )
 
 // AppendKeys appends the payload of the keys frame for the batch with header h to dst, and returns
@@ -113,8 +121,13 @@ const (
 // Verdict.Added. counts must be zero below cluster version 3.
 //
 //	flags u8, the batch's base offset i64 and CRC u32, with flagCounts: four counts i64,
-//	keys by offset {fingerprint [16], CRC u32, offset delta i32}
+//	with flagDigest: digest [16], keys by offset {fingerprint [16], checksum u32, offset delta i32}
 func AppendKeys(dst []byte, h batch.Header, added []Key, counts Counts) []byte {
+	return AppendKeysWithDigest(dst, h, added, counts, Digest{})
+}
+
+// AppendKeysWithDigest is AppendKeys for a frame with a digest, unless that is zero.
+func AppendKeysWithDigest(dst []byte, h batch.Header, added []Key, counts Counts, digest Digest) []byte {
 	if len(added) > min(MaxKeysPerBatch, int(h.Count)) {
 		invariant.Bug("keys frame with %d keys for %d records", len(added), h.Count)
 	}
@@ -125,21 +138,32 @@ func AppendKeys(dst []byte, h batch.Header, added []Key, counts Counts) []byte {
 	if counts.size() > 0 {
 		flags |= flagCounts
 	}
-	dst = append(slices.Grow(dst, keysHeaderBytes+counts.size()+len(added)*keyBytes), flags)
+	if digest != (Digest{}) {
+		flags |= flagDigest
+	}
+
+	dst = append(slices.Grow(dst, keysHeaderBytes+counts.size()+len(digest)+len(added)*keyBytes), flags)
 	dst = order.AppendUint64(dst, uint64(h.BaseOffset))
 	dst = order.AppendUint32(dst, h.CRC)
 	dst = counts.appendTo(dst)
+	dst = digest.appendTo(dst)
 	for i := range added {
-		dst = append(dst, added[i].Fingerprint[:]...)
-		dst = order.AppendUint32(dst, added[i].CRC)
-		dst = order.AppendUint32(dst, uint32(added[i].Delta))
+		dst = added[i].appendTo(dst)
 	}
 	return dst
+}
+
+func (k *Key) appendTo(dst []byte) []byte {
+	dst = append(dst, k.Fingerprint[:]...)
+	dst = order.AppendUint32(dst, k.Checksum)
+	return order.AppendUint32(dst, uint32(k.Delta))
 }
 
 // KeysFrame is a validated keys frame. It takes effect only if the next entry is its batch.
 type KeysFrame struct {
 	Counts Counts
+	// Digest is zero unless the batch has a producer ID and has lost duplicates.
+	Digest Digest
 
 	gaps      bool
 	base      batch.Offset
@@ -150,19 +174,26 @@ type KeysFrame struct {
 
 // ParseKeys validates all of b as written by AppendKeys. The result aliases b.
 func ParseKeys(b []byte) (KeysFrame, error) {
-	start := keysHeaderBytes
+	countsEnd := keysHeaderBytes
 	if len(b) > 0 && b[0]&flagCounts != 0 {
-		start += countsBytes
+		countsEnd += countsBytes
+	}
+	start := countsEnd
+	if len(b) > 0 && b[0]&flagDigest != 0 {
+		start += digestBytes
 	}
 	if n := len(b) - start; n < 0 || n > MaxKeysPerBatch*keyBytes || n%keyBytes != 0 {
 		return KeysFrame{}, fmt.Errorf("parse keys frame: invalid length %d", len(b))
 	}
-	counts, err := parseCounts(b[keysHeaderBytes:start])
-	if err != nil {
+
+	counts, countsErr := parseCounts(b[keysHeaderBytes:countsEnd])
+	digest, digestErr := parseDigest(b[countsEnd:start])
+	if err := cmp.Or(countsErr, digestErr); err != nil {
 		return KeysFrame{}, fmt.Errorf("parse keys frame: %w", err)
 	}
-	f := KeysFrame{Counts: counts, gaps: b[0]&flagGaps != 0, base: batch.Offset(order.Uint64(b[1:])), crc: order.Uint32(b[9:]), lastDelta: -1, keys: b[start:]}
-	if b[0]&^(flagGaps|flagCounts) != 0 || f.base < 0 || f.base > batch.MaxBaseOffset {
+
+	f := KeysFrame{Counts: counts, Digest: digest, gaps: b[0]&flagGaps != 0, base: batch.Offset(order.Uint64(b[1:])), crc: order.Uint32(b[9:]), lastDelta: -1, keys: b[start:]}
+	if b[0]&^(flagGaps|flagCounts|flagDigest) != 0 || f.base < 0 || f.base > batch.MaxBaseOffset {
 		return KeysFrame{}, fmt.Errorf("parse keys frame: invalid flags %#x or base offset %d", b[0], f.base)
 	}
 	for key := range slices.Chunk(f.keys, keyBytes) {
@@ -188,7 +219,7 @@ func (f KeysFrame) AppendRows(dst []keyindex.Row) []keyindex.Row {
 	dst = slices.Grow(dst, f.Len())
 	for key := range slices.Chunk(f.keys, keyBytes) {
 		dst = append(dst, keyindex.Row{
-			Fingerprint: keyindex.Fingerprint(key), CRC: order.Uint32(key[16:]), Offset: f.base + batch.Offset(order.Uint32(key[20:])),
+			Fingerprint: keyindex.Fingerprint(key), Checksum: order.Uint32(key[16:]), Offset: f.base + batch.Offset(order.Uint32(key[20:])),
 		})
 	}
 	return dst
@@ -212,19 +243,21 @@ type Duplicates struct {
 	Response batch.Offset
 	// Counts is zero below cluster version 3, and in the frames that accept-loss writes.
 	Counts Counts
+	// Digest is zero without Settings.Hashed or a producer ID, and in those frames too.
+	Digest Digest
 }
 
 // AppendTo appends the payload to dst and returns the result:
 //
 //	producer ID i64, epoch i16, first and last sequence i32 (all -1: none), response i64,
-//	unless all are 0: four counts i64
+//	unless all are 0: four counts i64, unless it is zero: digest [16]
 func (d Duplicates) AppendTo(dst []byte) []byte {
 	dst = order.AppendUint64(dst, uint64(d.Identity.ID))
 	dst = order.AppendUint16(dst, uint16(d.Identity.Epoch))
 	dst = order.AppendUint32(dst, uint32(d.Identity.First))
 	dst = order.AppendUint32(dst, uint32(d.Identity.Last))
 	dst = order.AppendUint64(dst, uint64(d.Response))
-	return d.Counts.appendTo(dst)
+	return d.Digest.appendTo(d.Counts.appendTo(dst))
 }
 
 // ParseDuplicates decodes all of b as written by Duplicates.AppendTo.
@@ -232,15 +265,20 @@ func ParseDuplicates(b []byte) (Duplicates, error) {
 	if len(b) < duplicatesBytes {
 		return Duplicates{}, fmt.Errorf("parse duplicates frame: invalid length %d", len(b))
 	}
-	counts, err := parseCounts(b[duplicatesBytes:])
-	if err != nil {
+
+	// The two optional parts have different sizes, so the length tells which are present.
+	countsEnd := len(b) - (len(b)-duplicatesBytes)%countsBytes
+	counts, countsErr := parseCounts(b[duplicatesBytes:countsEnd])
+	digest, digestErr := parseDigest(b[countsEnd:])
+	if err := cmp.Or(countsErr, digestErr); err != nil {
 		return Duplicates{}, fmt.Errorf("parse duplicates frame: %w", err)
 	}
+
 	id := batch.Identity{
 		ID: batch.ProducerID(order.Uint64(b)), Epoch: batch.Epoch(order.Uint16(b[8:])),
 		First: batch.Sequence(order.Uint32(b[10:])), Last: batch.Sequence(order.Uint32(b[14:])),
 	}
-	d := Duplicates{id, batch.Offset(order.Uint64(b[18:])), counts}
+	d := Duplicates{Identity: id, Response: batch.Offset(order.Uint64(b[18:])), Counts: counts, Digest: digest}
 	none := id == batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}
 	if !none && (id.ID < 0 || id.Epoch < 0 || id.First < 0 || id.Last < 0 || d.LastDelta() >= MaxKeysPerBatch) {
 		return Duplicates{}, fmt.Errorf("parse duplicates frame: invalid producer %d epoch %d sequences %d to %d", id.ID, id.Epoch, id.First, id.Last)

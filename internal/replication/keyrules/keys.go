@@ -19,17 +19,29 @@ const (
 	RawBytesPerBatchMax = 16 << 20
 )
 
-// keyBytes is the size of a Key, in memory and in a keys frame.
-const keyBytes = 16 + 4 + 4
+// The sizes of a Key in a keys frame and in memory.
+const (
+	keyBytes       = 16 + 4 + 4
+	keyMemoryBytes = keyBytes + 4
+)
 
 // Key is the idempotency key of one record.
 type Key struct {
 	Fingerprint keyindex.Fingerprint
-	// CRC covers the record's key and value, and detects a conflict. It is 0 with ByContent.
-	CRC uint32
+	// Checksum covers the record's key and value, and is stored to detect conflicts. It is a keyed
+	// hash with Settings.Hashed, and otherwise equals CRC. Both are 0 with ByContent.
+	Checksum uint32
 	// Delta is the record's offset delta.
 	Delta int32
+	// CRC is the checksum that the record would have in a row from before Settings.Hashed.
+	CRC uint32
 }
+
+// Matches reports whether a row of this partition with the given checksum has the key's payload.
+//
+// A row does not say which kind of checksum it has, so either kind may match. That does not weaken
+// the keyed hash: without knowing it, nobody can choose a payload whose CRC equals it.
+func (k *Key) Matches(checksum uint32) bool { return checksum == k.Checksum || checksum == k.CRC }
 
 // Keys holds the idempotency keys of one batch. It must not be modified.
 type Keys struct {
@@ -94,11 +106,13 @@ func (k *Keys) Bytes() int {
 	if k == nil {
 		return 0
 	}
-	return cap(k.List)*keyBytes + cap(k.firsts)*4
+	return cap(k.List)*keyMemoryBytes + cap(k.firsts)*4
 }
 
 // KeysBytesMax returns an upper bound on Keys.Bytes for a batch with the given number of records.
-func KeysBytesMax(records int32) int { return min(int(records), MaxKeysPerBatch) * (keyBytes + 4) }
+func KeysBytesMax(records int32) int {
+	return min(int(records), MaxKeysPerBatch) * (keyMemoryBytes + 4)
+}
 
 // findRepeats returns Keys.firsts for list. Fingerprints are uniform and clients cannot choose
 // them, so their first bytes serve as the hash.

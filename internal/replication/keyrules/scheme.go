@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash"
-	"hash/crc32"
 	"io"
 	"math"
 	"strings"
@@ -35,7 +34,9 @@ type Scheme struct {
 	by                     By
 	header                 string
 	ignoreCase, topicScope bool
-	secret                 *Secret   // a pointer, because fmt prints unexported fields without their methods
+	hashed                 bool
+	// The secrets are pointers, because fmt prints unexported fields without their methods.
+	secret, checksumSecret *Secret
 	hashers                sync.Pool // of *hasher, whose padded keys are already hashed
 }
 
@@ -44,8 +45,37 @@ func NewScheme(settings Settings, secret Secret) *Scheme {
 	if settings = settings.canonical(); !settings.Enabled() {
 		return nil
 	}
-	return &Scheme{by: settings.By, header: settings.Header, ignoreCase: settings.IgnoreCase, topicScope: settings.Partitions > 0, secret: &secret}
+
+	return &Scheme{
+		by:             settings.By,
+		header:         settings.Header,
+		ignoreCase:     settings.IgnoreCase,
+		topicScope:     settings.Partitions > 0,
+		hashed:         settings.Hashed,
+		secret:         &secret,
+		checksumSecret: new(secret.derive(checksumLabel)),
+	}
 }
+
+// derive returns a secret for another purpose. A label starts with a byte that is no By, so the
+// result is no fingerprint.
+func (s Secret) derive(label string) Secret {
+	mac := hmac.New(sha256.New, s[:])
+	mac.Write([]byte(label))
+	return Secret(mac.Sum(nil))
+}
+
+// ChecksumSecret returns the secret of the partition's keyed checksums, or zero without
+// Settings.Hashed. It reveals nothing about the fingerprints.
+func (s *Scheme) ChecksumSecret() Secret {
+	if !s.hashed {
+		return Secret{}
+	}
+	return *s.checksumSecret
+}
+
+// Hashed reports whether the scheme has Settings.Hashed.
+func (s *Scheme) Hashed() bool { return s != nil && s.hashed }
 
 // TopicScope reports whether the keys hold in all partitions of the topic.
 func (s *Scheme) TopicScope() bool { return s != nil && s.topicScope }
@@ -56,14 +86,20 @@ func (s *Scheme) String() string { return fmt.Sprintf("dedup.by=%v dedup.header=
 // Equal reports whether two schemes extract the same Keys.
 func (s *Scheme) Equal(other *Scheme) bool {
 	return s == other || s != nil && other != nil && s.by == other.by && s.header == other.header &&
-		s.ignoreCase == other.ignoreCase && s.topicScope == other.topicScope && *s.secret == *other.secret
+		s.ignoreCase == other.ignoreCase && s.topicScope == other.topicScope && s.hashed == other.hashed &&
+		*s.secret == *other.secret
 }
 
 func (s *Scheme) getHasher() *hasher {
 	if h, ok := s.hashers.Get().(*hasher); ok {
 		return h
 	}
-	return newHasher(*s.secret)
+
+	h := newHasher(*s.secret)
+	if s.hashed {
+		h.payloads = newPayloadHasher(*s.checksumSecret)
+	}
+	return h
 }
 
 // Fingerprints returns the fingerprint of each idempotency key.
@@ -152,9 +188,9 @@ func (s *Scheme) headerInOtherCase(r *record.Record) (name, value []byte) {
 	return name, value
 }
 
-// fingerprint sets the fingerprint and CRC of k, or returns false if r has no idempotency key.
+// fingerprint sets the fingerprint and checksums of k, or returns false if r has no idempotency key.
 func (s *Scheme) fingerprint(h *hasher, r *record.Record, key []byte, k *Key) bool {
-	if s.by == ByContent { // a conflict is impossible, so the CRC stays 0
+	if s.by == ByContent { // a conflict is impossible, so the checksums stay 0
 		if len(r.Key)+len(r.Value) == 0 {
 			return false
 		}
@@ -164,26 +200,21 @@ func (s *Scheme) fingerprint(h *hasher, r *record.Record, key []byte, k *Key) bo
 	if len(key) == 0 {
 		return false
 	}
-	k.Fingerprint, k.CRC = h.sum(s.by, key), payloadCRC(r.Key, r.Value)
-	return true
-}
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// payloadCRC returns the CRC-32C of a record's key and value. Its initial value marks where the key
-// ends and whether the value is null.
-func payloadCRC(key, value []byte) uint32 {
-	initial := uint32(len(key)) << 1
-	if value == nil {
-		initial |= 1
+	k.Fingerprint = h.sum(s.by, key)
+	k.CRC = payloadCRC(r.Key, r.Value)
+	k.Checksum = k.CRC
+	if s.hashed {
+		k.Checksum = h.payloads.sum(r.Key, r.Value)
 	}
-	return crc32.Update(crc32.Update(initial, castagnoli, key), castagnoli, value)
+	return true
 }
 
 // hasher computes fingerprints without allocating.
 type hasher struct {
-	mac hash.Hash
-	buf [2 * sha256.BlockSize]byte
+	mac      hash.Hash
+	buf      [2 * sha256.BlockSize]byte
+	payloads *payloadHasher // nil without Settings.Hashed
 }
 
 func newHasher(secret Secret) *hasher { return &hasher{mac: hmac.New(sha256.New, secret[:])} }

@@ -89,6 +89,9 @@ type Settings struct {
 	Window, WindowMin time.Duration
 	// KeysMax limits the keys that one partition holds.
 	KeysMax int64
+	// Hashed means that new keys get keyed checksums, and that frames may have a Digest. It is no
+	// topic setting: it comes with cluster version 4, and stays on while the topic has keys.
+	Hashed bool
 	// SourceRevision is the revision of the topic's settings at which By or Header last changed, or
 	// 0. Keys from before it do not count. The log does not store it.
 	SourceRevision uint64

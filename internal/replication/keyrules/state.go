@@ -90,6 +90,7 @@ func (s *State) Held() int64 { return s.orEmpty().held }
 // does a change of them that was undone before it reached the log.
 func (s *State) Reconfigure(want Settings, revision uint64, next batch.Offset, newSecret func() Secret) (Change, bool) {
 	c := s.orEmpty().last
+	want.Hashed = want.Hashed || c.Settings.Hashed // this leader may not know the cluster version yet
 	newSource := !want.SameSource(c.Settings) || want.Enabled() && want.SourceRevision > c.Revision
 	if want = want.canonical(); want == c.Settings && !newSource || revision < c.Revision {
 		return Change{}, false

@@ -32,6 +32,9 @@ type response struct {
 }
 
 func responseTo(s *Submission, ack Ack) response {
+	if s.reused != nil && ack.Err == nil {
+		ack.Reuse = ReuseDecidedByKeys
+	}
 	return response{done: s.Done, submission: s, ack: ack, all: s.Acks == -1}
 }
 
@@ -39,7 +42,7 @@ func responseTo(s *Submission, ack Ack) response {
 // buffer. Only its overhead stays charged.
 func (p *stateMachine) responseWithoutEntry(s *Submission, ack Ack) response {
 	w := responseTo(s, ack)
-	w.held = chargeOf(s)
+	w.held = takeCharge(s)
 	p.shrink(&w.held, submissionBytes)
 	return w
 }
@@ -55,10 +58,7 @@ type waitingRetry struct {
 // wait holds w, a retry with the decision d, until its original satisfies w's acks. d.Base is -1
 // for an applied batch whose offset is not known.
 func (p *stateMachine) wait(id batch.Identity, d dedupe.Decision, w response) {
-	f, onDisk := p.flight.find(d.Base)
-	if d.Dropped {
-		f, onDisk = p.flight.findDropped(id)
-	}
+	f, onDisk := p.findOriginal(id, d)
 	switch {
 	case f != nil && (w.all || !onDisk):
 		f.retries = append(f.retries, w)
@@ -72,6 +72,15 @@ func (p *stateMachine) wait(id batch.Identity, d dedupe.Decision, w response) {
 		}
 		p.respond(&w)
 	}
+}
+
+// findOriginal returns the original of a retry with the decision d if that is in flight, and whether
+// this leader has fsynced it.
+func (p *stateMachine) findOriginal(id batch.Identity, d dedupe.Decision) (f *inFlight, onDisk bool) {
+	if d.Dropped {
+		return p.flight.findDropped(id)
+	}
+	return p.flight.find(d.Base)
 }
 
 // Replicated implements raftgroup.StateMachine.

@@ -18,6 +18,7 @@ import (
 // testTopic is the TopicHost of partition 1. It plays the other partitions and the dead letters.
 type testTopic struct {
 	findings map[int32]map[string]keyround.Finding // by partition and key; all other keys are free
+	secrets  map[int32]keyrules.Secret             // of the partitions with keyed checksums
 	silent   map[int32]bool
 	asked    []string // the keys of each query that has some
 	probes   int      // the queries without keys
@@ -52,6 +53,7 @@ func (h *testTopic) QueryKeys(q keyround.Query, to []int32, done func([]keyround
 			if f, found := h.findings[partition][string(key)]; found {
 				f.Key = int32(j)
 				replies[i].Findings = append(replies[i].Findings, f)
+				replies[i].ChecksumSecret = h.secrets[partition]
 			}
 		}
 	}
@@ -106,7 +108,7 @@ func (n *clusterNode) storedAt7(record string) keyround.Finding {
 	h, _ := batch.CheckProduce(b)
 	keys, err := n.p.Status().KeyScheme.ExtractBatch(&testCodecs, b, h)
 	must(n.c.t, err)
-	return keyround.Finding{State: keyround.Stored, Offset: 7, CRC: keys.List[0].CRC}
+	return keyround.Finding{State: keyround.Stored, Offset: 7, Checksum: keys.List[0].CRC}
 }
 
 // begin submits anonymous records, and lets no time pass.

@@ -42,12 +42,19 @@ func (p *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keyStep
 	if !isNew {
 		return stepDone
 	}
+	if p.comparisons.has(s.identity().ID) && k.pending.Enabled() { // that batch may have to go first
+		return stepWait
+	}
 	if q.lookupFailed {
 		p.rejectRetriable(s, errLookupFailed)
 		return stepDone
 	}
 	p.stageKeySettings()
 	if !p.checkKeySource(s, k.pending) {
+		return stepDone
+	}
+	if s.reused != nil && !q.keysCanDecide(k.pending.Scheme()) {
+		p.refuseReused(now, s, *s.reused)
 		return stepDone
 	}
 	if !k.pending.Enabled() {
@@ -69,10 +76,20 @@ func (p *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keyStep
 	if !q.lookedUp(k.pending.Scheme()) && !k.lookUpInMemory(q) {
 		return stepLookUp
 	}
+	return p.decideLookedUp(now, q, d)
+}
+
+// decideLookedUp is the rest of decideKeyed, for a batch whose keys are looked up.
+func (p *stateMachine) decideLookedUp(now time.Time, q *queued, d dedupe.Decision) keyStep {
+	k, s := p.keys, q.s
 	behind := k.index.Behind()
 	if behind && !k.flush.failed && k.index.FlushDue() { // a fast producer gets here on a healthy disk
 		return stepFlush
 	}
+	if len(k.asking.round.MissingChecksums(q.keys.List, q.checksums)) > 0 {
+		return stepChecksums
+	}
+
 	v, step := p.judge(now, q, d, behind)
 	if step == stepContinue {
 		step = p.checkDeadLetters(now, q, &v)
@@ -113,8 +130,11 @@ func (p *stateMachine) checkKeySource(s *Submission, state *keyrules.State) bool
 // new keys.
 func (p *stateMachine) judge(now time.Time, q *queued, d dedupe.Decision, behind bool) (keyrules.Verdict, keyStep) {
 	k := p.keys
+	here := func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool) { return k.find(q, i, fp) }
+	elsewhere := func(key keyrules.Key) (wire.Original, bool) { return k.asking.round.Holder(key, q.checksums) }
+
 	for {
-		v, err := k.pending.Decide(q.keys, func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool) { return k.find(q, i, fp) }, k.asking.round.Holder)
+		v, err := k.pending.Decide(q.keys, here, elsewhere)
 		if step := p.checkConsent(now, q, v.Added); step != stepContinue {
 			return v, step
 		}
@@ -160,7 +180,7 @@ func fatalKeyError(s *Submission, v *keyrules.Verdict, err error) error {
 // find returns the newest row of key i of a batch that is looked up.
 func (k *keyState) find(q *queued, i int, fp keyindex.Fingerprint) (keyindex.Row, bool) {
 	if row, ok := k.head[fp]; ok {
-		return keyindex.Row{Fingerprint: fp, Offset: row.offset, CRC: row.crc}, true
+		return keyindex.Row{Fingerprint: fp, Offset: row.offset, Checksum: row.checksum}, true
 	}
 	return q.lookup.Find(i, fp)
 }
@@ -168,7 +188,10 @@ func (k *keyState) find(q *queued, i int, fp keyindex.Fingerprint) (keyindex.Row
 // stageKeySettings stages a settings entry if the settings differ from those of the log, and are
 // not older.
 func (p *stateMachine) stageKeySettings() {
-	if c, differs := p.keys.pending.Reconfigure(p.settings.Keys, p.settings.KeysRevision, p.next, p.host.NewKeySecret); differs {
+	want := p.settings.Keys
+	want.Hashed = p.host.HashesPayloads()
+
+	if c, differs := p.keys.pending.Reconfigure(want, p.settings.KeysRevision, p.next, p.host.NewKeySecret); differs {
 		p.stageCommand(keySettingsCommand{change: c})
 		if p.keys.asking.waiting { // for a response that is void from here on
 			p.raft.Defer(p.decideQueued)
@@ -192,8 +215,15 @@ func (p *stateMachine) stageKeyEviction(now time.Time, added int) (evicted bool,
 
 // stageKeyed stages the entries of an accepted batch.
 func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v *keyrules.Verdict) {
-	s, id := q.s, q.s.Header.Identity()
+	s, id := q.s, q.s.identity()
 	p.stageRules(id)
+
+	// The stored records alone will not show whether a later batch is a retry of this one.
+	var digest keyrules.Digest
+	if id.ID >= 0 && v.Outcome != keyrules.AllNew {
+		digest = q.keys.Digest()
+	}
+
 	var counts keyrules.Counts
 	if p.host.ReplicatesKeyCounts() {
 		counts = v.Counts(q.keys)
@@ -208,10 +238,10 @@ func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v
 		if s.unmixed() {
 			ack.Originals = v.Originals
 		}
-		frame := keyrules.Duplicates{Identity: id, Response: v.Response, Counts: counts}
+		frame := keyrules.Duplicates{Identity: id, Response: v.Response, Counts: counts, Digest: digest}
 		p.stage(frame.AppendTo(raftlog.EncodeCommand(seglog.KindDuplicates, nil)), inFlight{
 			base: p.next, next: p.next, id: id, keyed: &keyedBatch{response: v.Response, counts: counts},
-			response: responseTo(s, ack), held: chargeOf(s),
+			response: responseTo(s, ack), held: takeCharge(s),
 		})
 		return
 	}
@@ -219,16 +249,17 @@ func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v
 	if v.Outcome == keyrules.Mixed {
 		data = q.rewritten
 	}
+	extracted := q.keys != s.Keys
 	f := p.place(now, s, data, d)
 	f.response.ack.Duplicates = int32(len(v.Dropped))
 	f.response.ack.Outcomes = outcomes
 	if v.NeedsFrame() || counts.Unchecked > 0 {
 		f.keyed = &keyedBatch{added: v.Added, counts: counts, uncharged: max(len(data)-len(s.Batch), 0)}
-		if q.keys != s.Keys {
+		if extracted {
 			f.keyed.uncharged += len(v.Added) * keyBytes
 		}
 		h, _ := batch.ParseHeader(data)
-		frame := keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, v.Added, counts)
+		frame := keyrules.AppendKeysWithDigest(raftlog.EncodeCommand(seglog.KindKeys, nil), h, v.Added, counts, digest)
 		p.stage(frame, inFlight{base: p.next, next: p.next, keysFrame: true})
 	}
 	p.stage(data, f)
@@ -248,7 +279,7 @@ func (p *stateMachine) trackKeyed(f *inFlight) {
 		k.head = spareHeads.Get().(map[keyindex.Fingerprint]headRow)
 	}
 	for _, key := range added {
-		k.head[key.Fingerprint] = headRow{f.base + batch.Offset(key.Delta), key.CRC}
+		k.head[key.Fingerprint] = headRow{f.base + batch.Offset(key.Delta), key.Checksum}
 	}
 	k.headPeak = max(k.headPeak, len(k.head))
 	k.uncharged += f.keyed.uncharged
@@ -302,6 +333,9 @@ func (p *stateMachine) countDecided(now time.Time, q *queued, v *keyrules.Verdic
 	}
 	p.countMissing(now, q)
 	p.logConflicts(now, q.s, v)
+	if q.s.reused != nil {
+		p.logReuse(now, q.s, *q.s.reused, ReuseDecidedByKeys)
+	}
 }
 
 // countRejected reports a batch that gets the fatal error err to the host and the log.

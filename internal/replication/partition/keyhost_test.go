@@ -21,6 +21,8 @@ func (h *testHost) KeyMergePause() func() error { return nil }
 
 func (h *testHost) ReplicatesKeyCounts() bool { return true }
 
+func (h *testHost) HashesPayloads() bool { return !h.version3.Load() }
+
 var testCodecs keyrules.Codecs
 
 func (h *testHost) KeyCodecs() *keyrules.Codecs { return &testCodecs }

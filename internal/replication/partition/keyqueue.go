@@ -39,14 +39,15 @@ var errLookupFailed = fmt.Errorf("%w: failed to read the stored keys", ErrKeysBe
 type keyStep int
 
 const (
-	stepDone     keyStep = iota // it is decided
-	stepLookUp                  // its keys and their rows
-	stepRewrite                 // a copy without its duplicates
-	stepFlush                   // the end of a flush
-	stepAsk                     // a round with the other partitions
-	stepPause                   // time before its next attempt
-	stepWait                    // the commit of its dead letters
-	stepContinue                // nothing: its decision goes on
+	stepDone      keyStep = iota // it is decided
+	stepLookUp                   // its keys and their rows
+	stepRewrite                  // a copy without its duplicates
+	stepChecksums                // its records' checksums under the secrets of other partitions
+	stepFlush                    // the end of a flush
+	stepAsk                      // a round with the other partitions
+	stepPause                    // time before its next attempt
+	stepWait                     // the commit of its dead letters, or the end of a comparison
+	stepContinue                 // nothing: its decision goes on
 )
 
 // queued is an undecided submission.
@@ -62,6 +63,8 @@ type queued struct {
 	// rewritten, if not nil, is the batch without the records in dropped.
 	dropped   []int32
 	rewritten []byte
+	// checksums is what keyround.Round.Holder needs.
+	checksums keyrules.Checksums
 	// invalid is why a job could not read or rewrite the batch.
 	invalid error
 	// busy is set while a job works for the submission.
@@ -77,14 +80,13 @@ func (q *queued) closeLookup() {
 	}
 }
 
-// end follows the decision. A response that waits is not charged for the keys, and must not keep
-// them.
-func (q *queued) end() {
-	q.closeLookup()
-	q.s.Keys = nil
-}
-
 func (q *queued) hasKeysOf(scheme *keyrules.Scheme) bool { return q.keys != nil && q.keys.From(scheme) }
+
+// keysCanDecide reports whether every record has an idempotency key under scheme, which may be nil.
+// It also returns true until the keys are extracted.
+func (q *queued) keysCanDecide(scheme *keyrules.Scheme) bool {
+	return scheme != nil && (!q.hasKeysOf(scheme) || q.keys.Missing == 0)
+}
 
 // lookedUp reports whether the submission can be decided under scheme without a lookup.
 func (q *queued) lookedUp(scheme *keyrules.Scheme) bool {
@@ -111,7 +113,7 @@ func (p *stateMachine) decideQueued(now time.Time) {
 			p.raft.AwaitFlush()
 		}
 		canceled = canceled || q.s.canceled.Load()
-		q.end()
+		q.closeLookup()
 		decided++
 		if decided == len(k.queue) || k.queue[decided].round != k.asking.round {
 			k.asking.round = nil
@@ -135,6 +137,8 @@ func (p *stateMachine) decideQueued(now time.Time) {
 		p.startLookups()
 	case step == stepRewrite:
 		p.startRewrite(k.queue[0])
+	case step == stepChecksums:
+		p.startChecksums(k.queue[0])
 	}
 }
 
@@ -147,7 +151,7 @@ func (p *stateMachine) failQueued() {
 	}
 	for _, q := range p.keys.queue {
 		p.screen(p.raft.Now(), q.arrived, q.s, false)
-		q.end()
+		q.closeLookup()
 	}
 	p.keys.queue, p.keys.asking = nil, new(asking)
 }
@@ -160,7 +164,7 @@ func (p *stateMachine) rejectQueued(reason error) {
 	}
 	for _, q := range p.keys.queue {
 		p.rejectRetriable(q.s, reason)
-		q.end()
+		q.closeLookup()
 	}
 	p.keys.queue, p.keys.asking = nil, new(asking)
 }
@@ -288,6 +292,23 @@ func (p *stateMachine) startRewrite(q *queued) {
 			q.invalid = fmt.Errorf("%w: %w", ErrKeyRecords, err)
 		default:
 			q.rewritten = data
+		}
+	})
+}
+
+// startChecksums starts a job that computes the checksums by which the batch is compared with the
+// records that other partitions hold for its keys.
+func (p *stateMachine) startChecksums(q *queued) {
+	data, header := bytes.Clone(q.s.Batch), q.s.Header
+	requests := p.keys.asking.round.MissingChecksums(q.keys.List, nil)
+	q.busy = true
+
+	var checksums keyrules.Checksums
+	var err error
+	p.runQueueJob(KeyRewrite, func() { checksums, err = p.host.KeyCodecs().Checksums(data, header, requests) }, func(time.Time) {
+		q.busy, q.checksums = false, checksums
+		if err != nil {
+			q.invalid = fmt.Errorf("%w: %w", ErrKeyRecords, err)
 		}
 	})
 }

@@ -89,6 +89,9 @@ func (p *stateMachine) reply(q keyround.Query, in *inquiry) keyround.Reply {
 		if f.State != keyround.Free {
 			reply.Findings = append(reply.Findings, f)
 		}
+		if f.State == keyround.Stored {
+			reply.ChecksumSecret = in.scheme.ChecksumSecret()
+		}
 	}
 	return reply
 }
@@ -106,7 +109,7 @@ func (p *stateMachine) findInLog(in *inquiry, i int) keyround.Finding {
 	case row.Offset < k.pending.Floor(): // the entry that removes the key may still be lost
 		f.State = keyround.Busy
 	case row.Offset < k.replying.replicated:
-		f.State, f.Offset, f.CRC = keyround.Stored, row.Offset, row.CRC
+		f.State, f.Offset, f.Checksum = keyround.Stored, row.Offset, row.Checksum
 	case p.checkMinISR(p.raft.Now(), -1) != nil:
 		f.State = keyround.Unavailable
 	default:

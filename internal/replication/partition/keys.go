@@ -83,8 +83,8 @@ type keyState struct {
 }
 
 type headRow struct {
-	offset batch.Offset
-	crc    uint32
+	offset   batch.Offset
+	checksum uint32
 }
 
 // useKeys creates the key state, unless it exists.

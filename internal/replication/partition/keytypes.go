@@ -77,9 +77,12 @@ const (
 	KeyLookup KeyJob = iota
 	// KeyInquiry reads key runs for Replica.CheckKeys and Replica.LookUpKey.
 	KeyInquiry
-	// KeyRewrite decompresses batches, to extract and look up their keys or to remove duplicates.
-	// Clients wait for it.
+	// KeyRewrite decompresses batches, to extract and look up their keys, to compute checksums or to
+	// remove duplicates. Clients wait for it.
 	KeyRewrite
+	// KeyCompare reads the originals of retries, and may decompress both to compare them. Clients
+	// wait for it. Partitions without idempotency keys have it too.
+	KeyCompare
 	// KeyFlush writes a memtable.
 	KeyFlush
 	// KeyMerge merges key runs or drops expired ones. It may take minutes.
@@ -104,8 +107,8 @@ type KeyCounts struct {
 	WithoutRecordKey int64
 }
 
-// KeyHost is what idempotency keys need from the node. No method may block, and none is called for
-// a partition that has never had keys.
+// KeyHost is what idempotency keys need from the node. No method may block. A partition that has
+// never had keys calls only RunKeyJob and KeyCodecs, for KeyCompare.
 type KeyHost interface {
 	// RunKeyJob runs job once, soon, on another goroutine. A replica has at most one job of each
 	// kind at a time. Jobs of different kinds must not wait for each other.
@@ -115,7 +118,7 @@ type KeyHost interface {
 	KeyMergePause() func() error
 	// KeyBudget returns the node's memory budget (dedup.memory.bytes).
 	KeyBudget() *keyindex.Budget
-	// KeyCodecs returns the codecs of the KeyRewrite jobs.
+	// KeyCodecs returns the codecs of the KeyRewrite and KeyCompare jobs.
 	KeyCodecs() *keyrules.Codecs
 	// NewKeySecret returns an unpredictable secret for a partition's fingerprints.
 	NewKeySecret() keyrules.Secret
@@ -123,6 +126,8 @@ type KeyHost interface {
 	CountKeys(KeyCounts)
 	// ReplicatesKeyCounts reports whether the cluster version allows keyrules.Counts in the log.
 	ReplicatesKeyCounts() bool
+	// HashesPayloads reports whether the cluster version allows keyrules.Settings.Hashed.
+	HashesPayloads() bool
 }
 
 // TopicHost connects a partition to the others of its topic, and to the dead letters. No method may

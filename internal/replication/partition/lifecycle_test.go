@@ -65,8 +65,8 @@ func TestEveryOutcomeReleasesMailboxBytes(t *testing.T) {
 	first := s.submit(batchOf(8, 0, 0, 1, []byte("b")))
 	<-gate.Blocked
 	retry := s.submit(batchOf(8, 0, 0, 1, []byte("b, in flight")))
-	s.awaitAdmission(retry)
-	if got, want := s.held(), first.size+2*submissionBytes; got != want {
+	s.awaitComparison(retry)
+	if got, want := s.held(), first.size+retry.size+2*submissionBytes; got != want {
 		t.Fatalf("held bytes = %d, want %d", got, want)
 	}
 	broken := errors.New("input/output error")

@@ -56,7 +56,7 @@ func (p *stateMachine) produce(now time.Time, subs []*Submission) {
 }
 
 // screen reports whether a submission is valid and next in its producer's sequence. Any other is
-// rejected or waits for its original. stale is Host.MetadataStale.
+// rejected or is compared with its original. stale is Host.MetadataStale.
 //
 // Duplicates are detected first, before any check whose result may have changed since the original
 // was stored. A full disk takes precedence over all other rejections: a client that got a disk
@@ -66,7 +66,7 @@ func (p *stateMachine) screen(now, arrived time.Time, s *Submission, stale bool)
 		p.rejectRetriable(s, errStaleMetadata)
 		return d, false
 	}
-	id := s.Header.Identity()
+	id := s.identity()
 	reason := p.raft.CheckReady()
 	if reason != nil && !p.raft.CaughtUp() { // the pending state may be out of date
 		p.rejectRetriable(s, reason)
@@ -89,7 +89,7 @@ func (p *stateMachine) screen(now, arrived time.Time, s *Submission, stale bool)
 		p.rejectFatal(s, Ack{Err: ErrEndedTransaction})
 		return d, false
 	case d.Outcome == dedupe.Duplicate:
-		p.handleDuplicate(s, d)
+		p.checkRetry(s, d)
 		return d, false
 	case reason != nil: // offline
 	case !p.host.ClaimSpace(s.held()):
@@ -176,14 +176,14 @@ func (settings *Settings) validate(s *Submission, now time.Time, logAppendTime b
 
 // handleDuplicate acknowledges a retry or makes it wait for its original. An offline replica can
 // vouch only for an original that is applied.
-func (p *stateMachine) handleDuplicate(s *Submission, d dedupe.Decision) {
+func (p *stateMachine) handleDuplicate(s *Submission, d dedupe.Decision, reuse Reuse) {
 	id := s.Header.Identity()
 	if p.raft.Offline() != nil && (!p.originalApplied(id, d) || !p.raft.MajoritySuffices()) {
 		p.reject(s, Ack{Err: fmt.Errorf("%w: %w", raftgroup.ErrStopped, p.raft.Offline())})
 		return
 	}
 	s.Done.ReleaseBuffer()
-	w := p.responseWithoutEntry(s, Ack{Base: d.Base, Decision: d})
+	w := p.responseWithoutEntry(s, Ack{Base: d.Base, Decision: d, Reuse: reuse})
 	if s.Header.Transactional() {
 		p.confirmRetry(id, w)
 		return
@@ -231,13 +231,16 @@ func (p *stateMachine) stageBatch(now time.Time, s *Submission, d dedupe.Decisio
 // place writes the next offset, the term and any log append time into data, which is the batch of s
 // as it will be stored. The caller must stage the result.
 func (p *stateMachine) place(now time.Time, s *Submission, data []byte, d dedupe.Decision) inFlight {
+	if s.reused != nil {
+		batch.ClearProducer(data)
+	}
 	d.AppendTime = p.stamp(now, data)
 	base := p.next
 	batch.SetOffsetAndTerm(data, base, p.raft.Term())
 	p.staged = append(p.staged, s)
 	return inFlight{
-		base: base, next: base + batch.Offset(s.Header.LastOffsetDelta) + 1, id: s.Header.Identity(), appendTime: d.AppendTime,
-		response: responseTo(s, Ack{Base: base, Decision: d}), held: chargeOf(s), marker: s.marker,
+		base: base, next: base + batch.Offset(s.Header.LastOffsetDelta) + 1, id: s.identity(), appendTime: d.AppendTime,
+		response: responseTo(s, Ack{Base: base, Decision: d}), held: takeCharge(s), marker: s.marker,
 	}
 }
 
@@ -290,6 +293,7 @@ func (p *stateMachine) proposeStaged() {
 // withdraw takes back the staged entries after Raft has dropped the whole proposal. The pending
 // state cannot undo entries, so it is rebuilt from the table and the entries still in flight.
 func (p *stateMachine) withdraw(reason error) {
+	p.withdrawComparisons(reason)
 	withdrawn := p.flight.withdraw()
 	p.abandon(withdrawn, reason)
 	p.cancelRejectionsAfter(p.raft.LastIndex(), reason)

@@ -39,9 +39,13 @@ func (p *Replica) read(dst []byte, from, end batch.Offset, maxBytes int, minOne 
 	if err != nil || withheld {
 		return dst, err
 	}
-	high = min(high, end)
+	return p.readStored(dst, from, min(high, end), maxBytes, minOne)
+}
+
+// readStored is read without the checks of the status, so the batches need not be committed.
+func (p *Replica) readStored(dst []byte, from, high batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
 	read := dst
-	err = p.search(from, high, func(limit batch.Offset) (done bool, err error) {
+	err := p.search(from, high, func(limit batch.Offset) (done bool, err error) {
 		var found prefix.Extent
 		read, found, err = p.prefix.Read(dst, from, limit, maxBytes, minOne)
 		return found.Bytes > 0 || found.More, err

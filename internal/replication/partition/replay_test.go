@@ -277,6 +277,13 @@ func (r *replay) produce(drops bool) {
 		subs, all = append(subs, &Submission{Batch: s.batch, Header: h, Done: s}), append(all, s)
 	}
 	r.core.produce(r.now, subs)
+	if c := r.core.comparisons; c != nil { // there is no log to read, and every duplicate is a true retry
+		results := map[*comparison]likeness{}
+		for _, w := range c.waiting {
+			results[w] = sameRecords
+		}
+		r.core.finishComparisons(r.now, results)
+	}
 	for _, s := range all {
 		if !s.taken {
 			r.t.Fatal("buffer not released at the end of the turn")

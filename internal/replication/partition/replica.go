@@ -245,6 +245,7 @@ func (h *handler) Publish() {
 	p.sm.releaseRejections()
 	p.setStatus(p.sm.status(), p.sm.oldestUse())
 	p.sm.serveInquiries()
+	p.startComparisons()
 	p.reportCleaningDue()
 	for i := range p.sm.responses {
 		a := &p.sm.responses[i]

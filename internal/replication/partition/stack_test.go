@@ -49,8 +49,9 @@ type testHost struct {
 	testTopic
 	testCoordinator
 
-	full  atomic.Bool
-	rules atomic.Uint32 // 0 keeps the version of the log
+	full     atomic.Bool
+	version3 atomic.Bool   // the cluster is not finalized to version 4
+	rules    atomic.Uint32 // 0 keeps the version of the log
 
 	mu         sync.Mutex
 	stale      atomic.Bool
@@ -301,6 +302,18 @@ func (s *stack) awaitAdmission(batches ...*pending) {
 		wait(s.t, "the loop to take a batch", p.taken)
 	}
 	s.do(func(time.Time) {})
+}
+
+// awaitComparison waits until the loop has taken a retry, which keeps its buffer until its original
+// is written.
+func (s *stack) awaitComparison(retry *pending) {
+	s.t.Helper()
+	for waits := false; !waits && !retry.ended(); {
+		s.do(func(time.Time) {
+			c := s.partition.sm.comparisons
+			waits = c != nil && slices.ContainsFunc(c.waiting, func(w *comparison) bool { return w.s.Done == retry })
+		})
+	}
 }
 
 // settle waits until no entry, task, snapshot or deletion is pending.

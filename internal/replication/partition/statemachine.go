@@ -66,6 +66,7 @@ type stateMachine struct {
 	// the calls canceled since the latest one arrived.
 	deletions    []deletion
 	rejections   []*pendingRejection // ascending by index
+	comparisons  *comparisons        // nil until the first retry
 	gaps         reorder.Gaps
 	priorWindows reorder.PriorTermWindows
 	// keys is nil unless the settings or the log have ever enabled idempotency keys.
@@ -182,6 +183,7 @@ func (p *stateMachine) StartServing() {
 // StepDown implements raftgroup.StateMachine. Entries that Raft accepted may still commit, so they
 // stay in flight.
 func (p *stateMachine) StepDown() {
+	p.abandonComparisons()
 	p.stopServingKeys()
 	p.rejectParked(raftgroup.ErrNotLeader)
 	p.resetPending()
@@ -209,6 +211,7 @@ func (p *stateMachine) Fail(err error) {
 	p.abandon(p.flight.queue[p.flight.first:], reason)
 	p.flight = inFlightQueue{}
 	p.rejectParked(reason)
+	p.failComparisons()
 	if p.keys != nil {
 		p.failQueued()
 		p.keys.replying.failInquiries(p.raft.OfflineError())

@@ -107,8 +107,19 @@ type Submission struct {
 	// gets ErrCanceled. It must not block.
 	StoredLate func(batch.Header)
 
-	marker   *txn.Marker // see NewMarkerSubmission
+	marker *txn.Marker // see NewMarkerSubmission
+	// reused, if not nil, names the original whose sequences the batch has, while its idempotency
+	// keys decide on it.
+	reused   *dedupe.Decision
 	canceled atomic.Bool
+}
+
+// identity returns the identity under which the batch is decided and stored.
+func (s *Submission) identity() batch.Identity {
+	if s.reused != nil {
+		return batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}
+	}
+	return s.Header.Identity()
 }
 
 func (s *Submission) unmixed() bool { return s.KeySource != nil && s.KeySource.Unmixed }
@@ -147,6 +158,9 @@ type Ack struct {
 	// Outcomes says what became of each record, if the partition has idempotency keys and the
 	// submission has wire.KeySource.Outcomes. It is nil for a retry.
 	Outcomes wire.Outcomes
+	// Reuse says whether the batch has the sequences of one with other records. It is NotReused if
+	// Err is set.
+	Reuse Reuse
 	// Err is nil or an error of this package or of raftgroup, possibly wrapped.
 	Err error
 }
@@ -247,6 +261,9 @@ type Settings struct {
 	// (producer.id.expiration.ms). ProducerEvictionMinAge is the minimum idle time for eviction at
 	// a producer limit (producer.id.eviction.min.age.ms).
 	ProducerExpiration, ProducerEvictionMinAge time.Duration
+	// RejectReuse gives ErrSequenceReused to a batch that would otherwise get ReuseAcknowledged
+	// (producer.sequence.reuse).
+	RejectReuse bool
 	// ProducersMax is the partition's producer limit, at least 1 (producer.id.max.per.partition).
 	ProducersMax int
 	// Retention is how long records are kept, by their timestamps (log.retention.ms). Negative
@@ -268,7 +285,7 @@ type Settings struct {
 	// Compaction is the cleanup policy and the settings of log compaction.
 	Compaction Compaction
 	// Keys configures idempotency keys (dedup.*). It must be zero while Host.Rules is below
-	// dedupe.Rules2.
+	// dedupe.Rules2. Its field Hashed is ignored; see KeyHost.HashesPayloads.
 	Keys keyrules.Settings
 	// KeysRevision is the revision of the topic's settings that Keys is from. Settings in the log
 	// that have a higher one stay in force.

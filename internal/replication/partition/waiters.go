@@ -14,7 +14,8 @@ import (
 // Cancel ends the response but never the entry, and a submission stays charged for what it keeps in
 // memory: for its batch until that is applied, truncated or found to need no entry, and for
 // submissionBytes while a response or an entry is left. A canceled batch of 1 MiB thus holds 1 MiB
-// until Raft has settled it, while its retry, which adds no entry, holds 512 bytes.
+// until Raft has settled it, while its retry, which adds no entry, holds 512 bytes once it has been
+// compared with that batch.
 
 // charge is the memory that a response or an entry in flight holds (invariant 13): bytes of the
 // mailbox, or of the submitter's claim.
@@ -28,6 +29,14 @@ func chargeOf(s *Submission) charge {
 		return charge{claim: s.Claim}
 	}
 	return charge{size: s.held()}
+}
+
+// takeCharge is chargeOf for a submission that is decided. A response that waits is not charged for
+// the keys, and must not keep them.
+func takeCharge(s *Submission) charge {
+	c := chargeOf(s)
+	s.Keys = nil
+	return c
 }
 
 // shrink reduces c to at most keep bytes.
@@ -60,7 +69,7 @@ func (p *Replica) Cancel(s *Submission) {
 func (s *Submission) Detach() *Submission {
 	c := &Submission{
 		Batch: bytes.Clone(s.Batch), Header: s.Header, MinTimestamp: s.MinTimestamp, Acks: s.Acks, Term: s.Term, Invalid: s.Invalid,
-		End: s.End, Keyless: s.Keyless, Keys: s.Keys, KeySource: s.KeySource, Transaction: s.Transaction, marker: s.marker,
+		End: s.End, Keyless: s.Keyless, Keys: s.Keys, KeySource: s.KeySource, Transaction: s.Transaction, marker: s.marker, reused: s.reused,
 		Claim: s.Claim, StoredLate: s.StoredLate, Done: detached{},
 	}
 	c.canceled.Store(true)
@@ -166,6 +175,7 @@ func (p *stateMachine) endCanceled() {
 	}
 	p.waitingRetries = slices.DeleteFunc(p.waitingRetries, func(w waitingRetry) bool { return end(&w.response) })
 	p.rejections = slices.DeleteFunc(p.rejections, func(v *pendingRejection) bool { return end(&v.response) })
+	p.endCanceledComparisons()
 	if p.keys != nil {
 		for _, q := range p.keys.queue {
 			q.s = detachIfCanceled(q.s)

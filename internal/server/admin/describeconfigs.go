@@ -40,7 +40,7 @@ func (h *Handler) DescribeConfigs(c *request.Call, req *kmsg.DescribeConfigsRequ
 		}
 	}
 	d := newDescriber(h.layers(find.View), req.IncludeSynonyms, req.IncludeDocumentation)
-	d.view, d.olderNodes = find.View, find.View.Version() < metadata.Version3
+	d.view, d.version = find.View, find.View.Version()
 	resp := kmsg.NewPtrDescribeConfigsResponse()
 	return request.ReplyRows(c, d.fit(all), resp, &resp.Resources, len(all), func(i int) kmsg.DescribeConfigsResponseResource {
 		q, row := &all[i], kmsg.NewDescribeConfigsResponseResource()
@@ -149,9 +149,9 @@ type describer struct {
 	layers                  settings.Layers
 	synonyms, documentation bool
 	view                    *metadata.View // needed only for consumer groups
-	// olderNodes omits the topic configs that release 0.2.0 lacks, unless they are set or requested.
+	// version omits the topic configs that an older node may lack, unless they are set or requested.
 	// A tool that copies all configs may send them to such a node.
-	olderNodes bool
+	version metadata.Version
 
 	topics []settings.Setting
 	common []configRow // for topics without overrides, the usual case
@@ -159,7 +159,7 @@ type describer struct {
 }
 
 func newDescriber(layers settings.Layers, synonyms, documentation bool) *describer {
-	d := &describer{layers: layers, synonyms: synonyms, documentation: documentation, topics: settings.Topics()}
+	d := &describer{layers: layers, synonyms: synonyms, documentation: documentation, version: metadata.Version4, topics: settings.Topics()}
 	for _, s := range d.topics {
 		d.common = append(d.common, d.row(s, layers.ResolveTopic(s, nil), false))
 	}
@@ -200,7 +200,7 @@ func selects(names []string, name string) bool {
 }
 
 func (d *describer) ofTopic(own map[string]string, names []string) []configRow {
-	if len(own) == 0 && len(names) == 0 && !d.olderNodes {
+	if len(own) == 0 && len(names) == 0 && d.version >= metadata.Version4 {
 		return d.common
 	}
 	rows := d.buffer[:0]
@@ -209,7 +209,7 @@ func (d *describer) ofTopic(own map[string]string, names []string) []configRow {
 		case !selects(names, s.Name):
 		case set:
 			rows = append(rows, d.row(s, d.layers.ResolveTopic(s, own), false))
-		case d.olderNodes && len(names) == 0 && s.NewInVersion3():
+		case len(names) == 0 && int(d.version) < s.KnownSince():
 		default:
 			rows = append(rows, d.common[i])
 		}

@@ -160,6 +160,7 @@ var errorCodes = []struct {
 	{partition.ErrNotJoined, NotEnoughReplicas},
 	{partition.ErrKeyedTopic, InvalidRecord},
 	{partition.ErrEndedTransaction, OutOfOrderSequenceNumber},
+	{partition.ErrSequenceReused, OutOfOrderSequenceNumber},
 	{raftgroup.ErrOffline, StorageError},
 	{partition.ErrCorrupt, StorageError},
 	{partition.ErrKeysCorrupt, StorageError},

@@ -111,6 +111,7 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"partition.ErrNotJoined":           {partition.ErrNotJoined, 19},
 		"partition.ErrKeyedTopic":          {partition.ErrKeyedTopic, 87},
 		"partition.ErrEndedTransaction":    {partition.ErrEndedTransaction, 45},
+		"partition.ErrSequenceReused":      {partition.ErrSequenceReused, 45},
 		"partition.ErrKeysMixed":           {partition.ErrKeysMixed, 87},
 		"partition.ErrKeyRecords":          {partition.ErrKeyRecords, 87},
 		"partition.ErrTooManyKeys":         {partition.ErrTooManyKeys, 19},

@@ -37,6 +37,10 @@ type Metrics struct {
 	durations                                                               *prometheus.HistogramVec
 	apis                                                                    map[wire.Key]apiMetrics
 
+	// The batches with remembered sequences that are not known to be retries.
+	reused     *prometheus.CounterVec
+	unverified prometheus.Counter
+
 	// The records of duplicate batches, by reason, and those with a known idempotency key.
 	retriedRecords  [len(reasonLabels)]atomic.Int64
 	knownKeyRecords atomic.Int64
@@ -75,9 +79,15 @@ func NewMetrics(keys []wire.Key) *Metrics {
 			Buckets: []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}}, []string{"api"}),
 		denials: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_acl_denials_total",
 			Help: "Operations that the ACLs do not allow, by API and ACL mode. In audit mode they are performed. The use of another principal's producer ID is always counted under enforce."}, []string{"api", "mode"}),
-		apis: make(map[wire.Key]apiMetrics),
+		reused: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_reused_sequences_total",
+			Help: "Batches with the sequence numbers of a stored batch but other records, by outcome. acknowledged: the records are lost. rejected: the producer got error 45. keys: their idempotency keys decided."}, []string{"outcome"}),
+		unverified: counter("oncemq_unverified_retries_total", "Batches acknowledged as retries although their original could not be compared in full, usually because it was deleted."),
+		apis:       make(map[wire.Key]apiMetrics),
 	}
 	m.initBatches()
+	for _, outcome := range []string{reuseAcknowledged, reuseRejected, reuseKeys} {
+		m.reused.WithLabelValues(outcome)
+	}
 	for _, mode := range []acl.Mode{acl.Audit, acl.Enforce} { // so that an alert finds the metric
 		m.denials.WithLabelValues(wire.KeyProduce.String(), string(mode))
 	}
@@ -94,7 +104,7 @@ func NewMetrics(keys []wire.Key) *Metrics {
 // Collectors returns all metrics, for the server to collect.
 func (m *Metrics) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.batches, m.storedRecords, m.storedBytes, m.fetchedRecords, m.fetchedBytes, m.SendfileBytes, m.ProducerIDs, m.ConnsAccepted, m.ConnsRejected,
-		m.Preempted, m.HandshakeFailures, m.errors, m.denials, m.durations}
+		m.Preempted, m.HandshakeFailures, m.errors, m.denials, m.durations, m.reused, m.unverified}
 }
 
 // ObserveRequest records the duration of a completed request.
@@ -235,6 +245,7 @@ var errorLabels = []struct {
 	{partition.ErrKeyRecords, batchLabels{"refused", "invalid_record"}},
 	{keyrules.ErrKeyTooLong, batchLabels{"refused", "invalid_record"}},
 	{partition.ErrKeyedTopic, batchLabels{"refused", "invalid_record"}},
+	{partition.ErrSequenceReused, batchLabels{"out_of_order", "reused"}},
 	{partition.ErrEndedTransaction, batchLabels{"refused", "transactional"}},
 	{txn.ErrDisabled, batchLabels{"refused", "transactional"}},
 	{txn.ErrFenced, batchLabels{"refused", "transactional"}},
@@ -305,6 +316,10 @@ func (m *Metrics) initBatches() {
 
 // CountBatch counts a partition's result for a produced batch.
 func (m *Metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
+	if ack.Reuse != partition.NotReused || ack.Err != nil {
+		m.countReuse(ack)
+	}
+
 	switch {
 	case ack.Err == nil && ack.Duplicates > 0:
 		m.countDeduplicated(*h, ack)
@@ -326,6 +341,27 @@ func (m *Metrics) CountBatch(h *batch.Header, ack *partition.Ack) {
 			}
 		}
 		m.batches.WithLabelValues(otherError.verdict, otherError.cause).Inc()
+	}
+}
+
+// The outcomes of oncemq_reused_sequences_total.
+const (
+	reuseAcknowledged = "acknowledged"
+	reuseRejected     = "rejected"
+	reuseKeys         = "keys"
+)
+
+// countReuse counts a batch with remembered sequences, unless it is known to be a retry.
+func (m *Metrics) countReuse(ack *partition.Ack) {
+	switch {
+	case errors.Is(ack.Err, partition.ErrSequenceReused):
+		m.reused.WithLabelValues(reuseRejected).Inc()
+	case ack.Reuse == partition.ReuseAcknowledged:
+		m.reused.WithLabelValues(reuseAcknowledged).Inc()
+	case ack.Reuse == partition.ReuseDecidedByKeys:
+		m.reused.WithLabelValues(reuseKeys).Inc()
+	case ack.Reuse == partition.ReuseUnknown:
+		m.unverified.Inc()
 	}
 }
 

@@ -54,6 +54,29 @@ func TestErrorsOfTopicScopeHaveLabels(t *testing.T) {
 	}
 }
 
+func TestReusedSequencesAreCountedByOutcome(t *testing.T) {
+	m := NewMetrics(nil)
+	retry := dedupe.Decision{Outcome: dedupe.Duplicate, Reason: dedupe.InWindow}
+	for ack, batches := range map[*partition.Ack]int{
+		{Decision: retry, Reuse: partition.ReuseAcknowledged}:         1,
+		{Err: fmt.Errorf("%w: details", partition.ErrSequenceReused)}: 2,
+		{Reuse: partition.ReuseDecidedByKeys, Duplicates: 1}:          3,
+		{Decision: retry, Reuse: partition.ReuseUnknown}:              4,
+		{Decision: retry}:            5,
+		{Err: partition.ErrDiskFull}: 6,
+	} {
+		for range batches {
+			m.CountBatch(&batch.Header{Count: 2}, ack)
+		}
+	}
+
+	count := func(outcome string) int64 { return valueOf(m.reused.WithLabelValues(outcome)) }
+	got := fmt.Sprint(count("acknowledged"), count("rejected"), count("keys"), valueOf(m.unverified))
+	if want := "1 2 3 4"; got != want {
+		t.Errorf("acknowledged, rejected, keys and unverified = %s, want %s", got, want)
+	}
+}
+
 func TestCountersHaveDuplicatesByCauseAndLatency(t *testing.T) {
 	m := NewMetrics([]wire.Key{wire.KeyProduce})
 	stored := dedupe.Decision{Outcome: dedupe.Append, Reason: dedupe.NextInSequence}

@@ -58,7 +58,7 @@ func keyRange(from, to int) (fps []Fingerprint) {
 // rowRange returns rows in which key n has offset n.
 func rowRange(from, to int) (rows []Row) {
 	for n := from; n < to; n++ {
-		rows = append(rows, Row{Fingerprint: key(n), Offset: batch.Offset(n), CRC: uint32(7 * n)})
+		rows = append(rows, Row{Fingerprint: key(n), Offset: batch.Offset(n), Checksum: uint32(7 * n)})
 	}
 	return rows
 }

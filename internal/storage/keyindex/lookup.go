@@ -22,9 +22,9 @@ type Lookup struct {
 }
 
 type hit struct {
-	offset batch.Offset
-	crc    uint32
-	ok     bool
+	offset   batch.Offset
+	checksum uint32
+	ok       bool
 }
 
 // NewLookup opens a lookup, which the caller must close.
@@ -60,7 +60,7 @@ func (l *Lookup) Find(i int, fp Fingerprint) (Row, bool) {
 		row = sealed[len(sealed)-1].find(&fp)
 	}
 	if row == nil && l.has(int32(i)) {
-		row = &Row{Fingerprint: fp, Offset: l.found[i].offset, CRC: l.found[i].crc}
+		row = &Row{Fingerprint: fp, Offset: l.found[i].offset, Checksum: l.found[i].checksum}
 	}
 	if row == nil || row.Offset < x.floor {
 		return Row{}, false
@@ -225,7 +225,7 @@ func (s *search) confirm(f *runFile) error {
 			s.found = make([]hit, len(s.fps))
 		}
 		r := row.decode()
-		s.found[c.key] = hit{offset: r.Offset, crc: r.CRC, ok: true}
+		s.found[c.key] = hit{offset: r.Offset, checksum: r.Checksum, ok: true}
 		s.hits++
 	}
 	return nil

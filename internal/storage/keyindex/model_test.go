@@ -110,7 +110,7 @@ func (m *model) stepBesideMerge() {
 func (m *model) add() {
 	var rows []Row
 	for range m.rng.IntN(12) {
-		row := Row{Fingerprint: m.universe[m.rng.IntN(len(m.universe))], Offset: m.next, CRC: m.rng.Uint32()}
+		row := Row{Fingerprint: m.universe[m.rng.IntN(len(m.universe))], Offset: m.next, Checksum: m.rng.Uint32()}
 		m.next++
 		// A partition adds only new keys, but may hold a key twice after accept-loss.
 		if old, ok := m.newest[row.Fingerprint]; !ok || old.Offset < m.floor || m.rng.IntN(8) == 0 {

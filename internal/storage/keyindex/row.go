@@ -16,8 +16,8 @@ type Fingerprint [16]byte
 type Row struct {
 	Fingerprint Fingerprint
 	Offset      batch.Offset
-	// CRC is the CRC-32C of the record's key and value.
-	CRC uint32
+	// Checksum covers the record's key and value. Package keyrules defines it.
+	Checksum uint32
 }
 
 // rowSize is the size of an encoded row.
@@ -29,7 +29,7 @@ type encodedRow [rowSize]byte
 func (r *Row) encode() (e encodedRow) {
 	*e.fingerprint() = r.Fingerprint
 	be.PutUint64(e[16:], uint64(r.Offset))
-	be.PutUint32(e[24:], r.CRC)
+	be.PutUint32(e[24:], r.Checksum)
 	return e
 }
 
@@ -37,7 +37,7 @@ func (e *encodedRow) fingerprint() *Fingerprint { return (*Fingerprint)(e[:]) }
 func (e *encodedRow) offset() batch.Offset      { return batch.Offset(be.Uint64(e[16:])) }
 
 func (e *encodedRow) decode() Row {
-	return Row{Fingerprint: *e.fingerprint(), Offset: e.offset(), CRC: be.Uint32(e[24:])}
+	return Row{Fingerprint: *e.fingerprint(), Offset: e.offset(), Checksum: be.Uint32(e[24:])}
 }
 
 func (f *Fingerprint) high() uint64 { return be.Uint64(f[:]) }

@@ -55,6 +55,8 @@ type producer struct {
 	conn    *conn
 	// retrying is set while a resend of unacked is scheduled.
 	retrying bool
+	// reuses, if not nil, is the acknowledged batch whose sequences this producer's only batch has.
+	reuses *sentBatch
 }
 
 // sentBatch is one batch of a producer.
@@ -116,6 +118,8 @@ func (c *producer) act() {
 		c.reinitialize()
 	case c.idempotent && len(c.recent) > 0 && w.chance(60):
 		c.repeat(c.recent[w.rng.IntN(len(c.recent))])
+	case c.idempotent && len(c.recent) > 0 && c.spec.ledger.decoded && w.chance(100):
+		c.reuse(c.recent[len(c.recent)-1-w.rng.IntN(min(len(c.recent), 3))])
 	case c.hasRoom():
 		c.produce()
 	}
@@ -150,6 +154,9 @@ func (c *producer) probe() {
 func (c *producer) produce(messages ...*message) {
 	s := &sentBatch{number: c.number, count: 1 + c.world.rng.Int32N(maxRecords), begun: c.world.now, position: c.sent, term: c.spec.ledger.term}
 	s.count = cmp.Or(int32(len(messages)), s.count)
+	if c.reuses != nil {
+		s.count = c.reuses.count
+	}
 	s.id = c.spec.history.Invoke(c.number, c.counter, s.count)
 	first := history.Value{Producer: c.number, Number: c.counter}
 	if keys := c.spec.ledger.keys; keys != nil {
@@ -186,11 +193,15 @@ func (c *producer) encode(first history.Value, s *sentBatch) []byte {
 	if c.world.swarm.Untimed { // the ledger reads the virtual time from the base timestamp
 		base, newest = c.world.now.Milliseconds(), -1
 	}
-	sequence := c.next
+	id := batch.Identity{ID: c.id, Epoch: c.epoch, First: c.next}
 	if !c.idempotent {
-		sequence = -1
+		id.First = -1
 	}
-	sealBatch(b, batch.Identity{ID: c.id, Epoch: c.epoch, First: sequence}, count, base, newest)
+	if c.reuses != nil {
+		original, _ := batch.ParseHeader(c.reuses.bytes)
+		id = original.Identity()
+	}
+	sealBatch(b, id, count, base, newest)
 	return b
 }
 
@@ -295,6 +306,8 @@ func (c *producer) onResponse(a *attempt, ack partition.Ack) {
 	c.world.trace.add(c.world.now, "g%d producer %d batch %d: %d %v", c.spec.group, s.number, s.position, ack.Base, ack.Err)
 	c.world.counts[outcome(ack)]++
 	switch {
+	case c.checkReuse(a, ack):
+		c.failed(s)
 	case ack.Err == nil && a.dropped(): // the keyModel checks it, since the history knows only offsets
 		c.finish(s, -1)
 	case ack.Err == nil:

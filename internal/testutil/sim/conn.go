@@ -29,6 +29,7 @@ type attempt struct {
 	provable  bool   // producer.mustRecognize held when it was sent
 	keysIndex uint64 // of its node when it was submitted
 	bytes     []byte
+	restamped bool // bytes has other timestamps than the original
 	released  bool
 	done      bool // ack is set
 	ack       partition.Ack
@@ -84,6 +85,9 @@ func (p *process) submit(a *attempt) {
 	w := p.node.world
 	m := p.replicas[a.producer.spec.group]
 	a.bytes = append([]byte(nil), a.send.bytes...)
+	if a.send.done && a.producer.idempotent && a.producer.spec.ledger.decoded && w.chance(500) {
+		a.restamp()
+	}
 	header, fault := batch.CheckProduce(a.bytes)
 	if fault != batch.FaultNone {
 		panic("sim: invalid client batch: " + fault.String())
@@ -123,7 +127,7 @@ func (a *attempt) Done(ack partition.Ack) {
 		w.fail("Done called twice or before ReleaseBuffer")
 	}
 	a.done, a.ack = true, ack
-	if ack.Err == nil {
+	if ack.Err == nil && (a.producer.reuses == nil || ack.Reuse == partition.ReuseDecidedByKeys) {
 		w.checkStored(a)
 		if ack.Decision.Outcome == dedupe.Duplicate && !a.send.done && a.producer.spec.ledger.inherited[ack.Base] {
 			w.counts[inheritedAcked]++

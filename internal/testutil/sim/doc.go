@@ -105,4 +105,6 @@
 //     epoch is issued twice, and the current one is never fenced. Only an old client's batch can
 //     get into a later transaction, and only if it was given up or its producer has expired.
 //  39. After healing, every transaction ends without its client, and every ID can commit another.
+//  40. A retry is never taken for another batch, even with new timestamps. Another batch with the
+//     same sequences is never taken for a verified retry, and is stored only by its keys (reuse.go).
 package sim

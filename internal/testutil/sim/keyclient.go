@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"strconv"
 	"time"
@@ -29,6 +30,8 @@ type message struct {
 	key, value []byte
 	ids        [len(keyHeaders)][]byte // nil for an absent header
 	upperIDs   [len(keyHeaders)][]byte // the same headers in upper case
+	// selfChecking means that no CRC tells the message from its changed copies.
+	selfChecking bool
 }
 
 // idempotencyKey returns the message's key under some settings. It is empty if there is none.
@@ -62,7 +65,16 @@ func keyText(s keyrules.Settings, key []byte) string {
 func (m *message) changed(by int) *message {
 	c := *m
 	c.value = fmt.Appendf(nil, "changed by %d", by)
+	if m.selfChecking {
+		c.value = selfChecking(-by - 1)
+	}
 	return &c
+}
+
+// selfChecking returns a value that ends in its own CRC-32C. All such values have the same CRC.
+func selfChecking(n int) []byte {
+	value := binary.BigEndian.AppendUint64(nil, uint64(n))
+	return binary.LittleEndian.AppendUint32(value, crc32.Checksum(value, crc32.MakeTable(crc32.Castagnoli)))
 }
 
 func (m *message) samePayload(other *message) bool {
@@ -159,6 +171,9 @@ func (w *world) newMessage(n int) *message {
 	id := strconv.AppendInt(nil, int64(n), 36)
 	// The other header repeats the IDs of other messages, so keys of an earlier dedup.header match.
 	m := &message{key: id, value: bytes.Repeat(id, 1+w.rng.IntN(20)), ids: [2][]byte{id, strconv.AppendInt(nil, int64(n^maxRecords), 36)}}
+	if w.swarm.CountFrom+w.swarm.HashFrom == 0 && n%2 == 0 { // no row will have a CRC
+		m.value, m.selfChecking = selfChecking(n), true
+	}
 	if w.chance(15) {
 		m.key, m.ids[w.rng.IntN(2)] = nil, [][]byte{nil, {}}[w.rng.IntN(2)]
 	}

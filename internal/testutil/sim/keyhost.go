@@ -25,7 +25,7 @@ func (w *world) deduplicating() bool { return w.swarm.Resend > 0 }
 func (d drawer) keys(s *Swarm) {
 	s.Resend, s.KeyFaults, s.KeyMemory = 100+d.IntN(500), d.rate(20), []int64{1, 4 << 10, 512 << 20}[d.IntN(3)]
 	s.Reconfigure = d.maybe(500*time.Millisecond, 4*time.Second)
-	s.CountFrom = s.Upgrade
+	s.CountFrom, s.HashFrom = s.Upgrade, d.maybe(200*time.Millisecond, 2*time.Second)
 	s.Think, s.Untimed, s.Upgrade, s.Rules = max(s.Think, 30*time.Millisecond), false, 0, 0
 	s.Safety = s.Safety * 7 / 10 // so that the seed takes no longer than without keys
 	if s.Leap == 0 && s.Rest == 0 {
@@ -135,7 +135,9 @@ func (h *host) RunKeyJob(kind partition.KeyJob, run func()) {
 				w.strikeRun(p)
 			}
 			run()
-			m.checkRuns()
+			if kind != partition.KeyCompare { // partitions without keys have that kind too
+				m.checkRuns()
+			}
 			p.wake()
 		}
 	}
@@ -201,6 +203,12 @@ func (h *host) NewKeySecret() (secret keyrules.Secret) {
 func (h *host) ReplicatesKeyCounts() bool {
 	n := h.member.process.node
 	return n.world.now >= n.world.swarm.CountFrom*time.Duration(n.id)
+}
+
+// HashesPayloads implements partition.KeyHost. The nodes learn of the cluster version one by one.
+func (h *host) HashesPayloads() bool {
+	n := h.member.process.node
+	return n.world.now >= (n.world.swarm.CountFrom+n.world.swarm.HashFrom)*time.Duration(n.id)
 }
 
 // CountKeys implements partition.KeyHost.

@@ -197,7 +197,14 @@ func (k *keyModel) applySettings(payload []byte) error {
 	if err != nil {
 		return err
 	}
-	if all := k.world.keySettings; c.Revision < k.revision || c.Revision >= uint64(len(all)) || c.Settings != all[c.Revision] {
+	if k.table.keys.Settings().Hashed && c.Settings.Enabled() && !c.Settings.Hashed {
+		return errors.New("key settings turn keyed checksums off")
+	}
+	k.world.countIf(hashedLater, c.Settings.Hashed && !k.table.keys.Settings().Hashed && k.held() > 0)
+
+	settings := c.Settings
+	settings.Hashed = false // it is not in the metadata, and changes no decision
+	if all := k.world.keySettings; c.Revision < k.revision || c.Revision >= uint64(len(all)) || settings != all[c.Revision] {
 		return fmt.Errorf("key settings %+v of revision %d follow those of index %d", c.Settings, c.Revision, k.revision)
 	}
 	if k.table.keys == nil {
@@ -205,7 +212,7 @@ func (k *keyModel) applySettings(payload []byte) error {
 	}
 	k.table.keys.Apply(c)
 	before := k.settings
-	k.settings, k.revision = c.Settings, c.Revision
+	k.settings, k.revision = settings, c.Revision
 	switch {
 	case c.Settings.By != before.By || c.Settings.Header != before.Header:
 		if c.Floor != k.ledger.high {

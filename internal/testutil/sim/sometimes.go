@@ -26,6 +26,9 @@ const (
 	windowsMoved         = "windows of five retried on another leader"
 	ackedWithoutOffset   = "retries from before a leader change acknowledged without an offset"
 	retriesWithTime      = "retries acknowledged with a log append time"
+	reusesAcknowledged   = "batches with reused sequences acknowledged and not stored"
+	reusesRejected       = "batches with reused sequences rejected"
+	restampedRetries     = "retries with new timestamps recognized"
 	wrapped              = "batches after which the sequence wraps"
 	leaderFull           = "full disks of leaders"
 	leaderStalled        = "stalled disks of leaders"
@@ -100,6 +103,9 @@ const (
 	keysRenewed          = "batches with a key from below the floor"
 	staleKeySettings     = "batches decided by newer key settings than their leader's"
 	framesVoid           = "keys frames committed without their batch"
+	hashedLater          = "partitions with keys that switched to keyed checksums"
+	reusesStored         = "batches with reused sequences decided by their keys"
+	reusesOfDuplicates   = "sequences of batches with duplicates reused and recognized"
 	runsRead             = "lookups in key runs"
 	runsMerged           = "merges and removals of key runs"
 	runsStruck           = "faults aimed at a flush or merge of keys"
@@ -110,7 +116,7 @@ const (
 var keySituations = []string{
 	droppedWithOffset, droppedWithoutOffset, anonymousDropped, leadingGaps, trailingGaps, repeatsInBatch, conflictsDropped, droppedRetried,
 	mixedRetried, keysRejected, keysFull, keysExpired, keysEvicted, keysOfOldSource, keysRenewed, staleKeySettings, framesVoid,
-	runsRead, runsMerged, runsStruck, runsInstalled, runsAhead, uncheckedCounted,
+	runsRead, runsMerged, runsStruck, runsInstalled, runsAhead, uncheckedCounted, hashedLater, reusesStored, reusesOfDuplicates,
 }
 
 // Counters of the situations of topic scope that some seeds must reach.
@@ -190,7 +196,7 @@ var txnSituations = []string{
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds. A situation that is
 // never reached is never checked.
 var Sometimes = slices.Concat([]string{
-	ackedWithoutOffset, retriesWithTime,
+	ackedWithoutOffset, retriesWithTime, reusesAcknowledged, reusesRejected, restampedRetries,
 	leaderAgain, leaderAgainTruncated, producersExpired, expiryWithBatches, expiryTruncated, snapshotLed, snapshotOvertaken, falseNodeDown, readsDropped,
 	inheritedAcked, windowsMoved, wrapped, leaderFull, leaderStalled, newerLogOffline, corruptAtOpen, corruptAtRuntime,
 	untimedExpired, exitAsleep, nodeDownAsleep, cutAsleep, drills, entriesOverlapped, partsOverlapped,

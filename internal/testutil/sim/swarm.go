@@ -89,6 +89,7 @@ type Swarm struct {
 	KeyFaults   int           // scales the faults that are aimed at keys frames, flushes and merges
 	KeyMemory   int64         // dedup.memory.bytes
 	CountFrom   time.Duration // node n writes counts of records to the log from n times this on
+	HashFrom    time.Duration // the same for keyed checksums and digests, in addition to CountFrom
 
 	// Race is how many of 1,000 batches are also sent to another partition at once. With 0 the topic
 	// never has topic scope, dead letters or headers in another case.
@@ -152,6 +153,7 @@ func draw(rng *rand.Rand, seed uint64) *Swarm {
 	if transacts(seed) {
 		d.transactions(s)
 	}
+	s.Settings.RejectReuse = seed%4 < 2
 	s.BacklogBytes = math.MaxInt64
 	if seed%11 == 10 {
 		s.BacklogBytes = 2 << 10

@@ -1,0 +1,135 @@
+package broker_test
+
+import (
+	"context"
+	"encoding/binary"
+	"hash/crc32"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// sequencedProducer sends batches of one record with the sequences that a test chooses.
+type sequencedProducer struct {
+	letterClient
+	topic string
+	id    int64
+}
+
+func (c letterClient) sequencedProducer(topic string) sequencedProducer {
+	id, _, err := c.as("User:admin").Kafka.ProducerID(c.t.Context())
+	c.want("get a producer ID", err, nil)
+	return sequencedProducer{letterClient: c, topic: topic, id: id}
+}
+
+// send sends a payment to partition 0 with its value as idempotency key. Each call has another
+// timestamp.
+func (p sequencedProducer) send(sequence int32, value string) error {
+	time.Sleep(time.Second)
+	r := kmsg.Record{TimestampDelta64: time.Now().Unix(), Value: []byte(value), Headers: []kmsg.Header{{Key: "idempotency-key", Value: []byte(value)}}}
+	r.Length = int32(len(r.AppendTo(nil)) - 1)
+	now := time.Now().UnixMilli()
+	kb := kmsg.RecordBatch{
+		Magic: 2, NumRecords: 1, FirstTimestamp: now - r.TimestampDelta64, MaxTimestamp: now,
+		ProducerID: p.id, FirstSequence: sequence, Records: r.AppendTo(nil),
+	}
+	data := kb.AppendTo(nil)
+	batch.SetCodec(data, 0) // for the length and the CRC
+
+	topics, err := p.Admin.ListTopics(p.t.Context(), p.topic)
+	p.want("find the leader", err, nil)
+	request := kmsg.NewPtrProduceRequest()
+	request.Acks, request.TimeoutMillis = -1, 30000
+	request.Topics = []kmsg.ProduceRequestTopic{{Topic: p.topic, TopicID: topics[p.topic].ID, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: data}}}}
+	response, err := request.RequestWith(p.t.Context(), p.Kafka.Broker(int(topics[p.topic].Partitions[0].Leader)))
+	p.want("produce", err, nil)
+	return kerr.ErrorForCode(response.Topics[0].Partitions[0].ErrorCode)
+}
+
+func (c letterClient) wantValues(topic, want string) {
+	c.t.Helper()
+	consumer := c.as("User:admin", kgo.ConsumeTopics(topic))
+	ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
+	defer cancel()
+
+	var values []string
+	for ctx.Err() == nil {
+		consumer.Kafka.PollFetches(ctx).EachRecord(func(r *kgo.Record) { values = append(values, string(r.Value)) })
+	}
+	slices.Sort(values)
+	if got := strings.Join(values, " "); got != want {
+		c.t.Fatalf("values of %s = %q, want %q", topic, got, want)
+	}
+}
+
+func TestPaymentsWithReusedSequencesAreStoredOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startLetterCluster(t)
+		for _, scope := range []string{"partition", "topic"} {
+			c.create(scope, scope)
+			c.want("original in another partition", c.produce(scope, payment(1, "x", "x")), nil)
+
+			// As kafkajs does when responses are lost: a is sent again after b has taken its
+			// sequence, and c then takes the sequence of that resend.
+			p := c.sequencedProducer(scope)
+			for _, s := range []struct {
+				sequence int32
+				value    string
+			}{{0, "a"}, {0, "a"}, {0, "b"}, {0, "b"}, {1, "a"}, {1, "c"}, {1, "a"}, {2, "b"}, {2, "x"}, {3, "d"}} {
+				c.want("send "+s.value, p.send(s.sequence, s.value), nil)
+			}
+
+			c.wantValues(scope, map[string]string{"partition": "a b c d x x", "topic": "a b c d x"}[scope])
+			c.wantLetters(scope, "")
+		}
+	})
+}
+
+func TestSettingRejectsReusedSequences(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startLetterCluster(t)
+		_, err := c.Admin.CreateTopic(t.Context(), 1, 3, map[string]*string{"cleanup.policy": new("delete")}, "plain")
+		c.want("create", err, nil)
+		p := c.sequencedProducer("plain")
+		c.want("original", p.send(0, "a"), nil)
+		c.want("other records by default", p.send(0, "b"), nil)
+
+		c.want("alter", c.alter("plain", "producer.sequence.reuse", "reject"), nil)
+		c.want("other records", p.send(0, "b"), kerr.OutOfOrderSequenceNumber)
+		c.want("retry", p.send(0, "a"), nil)
+		c.wantValues("plain", "a")
+	})
+}
+
+func TestConflictsWithEqualCRCsLeaveDeadLetters(t *testing.T) {
+	amount := func(n int) string {
+		value := binary.BigEndian.AppendUint32(nil, uint32(n))
+		return string(binary.LittleEndian.AppendUint32(value, crc32.Checksum(value, crc32.MakeTable(crc32.Castagnoli))))
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		c := startLetterCluster(t)
+		for scope, partitions := range map[string]int{"partition": 1, "topic": 3} {
+			c.create(scope, scope)
+			for n := range 21 {
+				c.want("another amount", c.produce(scope, payment(int32(n%partitions), "invoice", amount(n))), nil)
+				c.want("a duplicate", c.produce(scope, payment(int32(n%partitions), "invoice", amount(0))), nil)
+			}
+
+			page, err := c.page(adminapi.ConflictsArguments{Topic: scope})
+			if err != nil || len(page.Conflicts) != 20 {
+				t.Errorf("scope %s: %d dead letters, %v; want 20", scope, len(page.Conflicts), err)
+			}
+			c.wantValues(scope, amount(0))
+		}
+	})
+}

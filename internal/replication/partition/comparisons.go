@@ -1,0 +1,221 @@
+package partition
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+)
+
+// This file holds the batches with remembered sequences while a job compares them with their
+// originals (original.go). The producer state knows nothing about a batch's content, so a new batch
+// costs nothing for this, and any replica that has the original can compare.
+//
+// A batch keeps the decision that it got on arrival. Deciding again after the job could fail a true
+// retry, because later batches may have pushed its original out of the window. That decision holds
+// until the leader steps down or withdraws the original, and the batch then gets a retriable error.
+
+// A job takes no further batch once it has this many, or has copied this many bytes.
+const (
+	maxComparedBatches = 256
+	maxComparedBytes   = 4 << 20
+)
+
+// comparisons is a leader's list of batches that wait for a comparison. Their charges bound it
+// (invariant 13).
+type comparisons struct {
+	waiting []*comparison // in call order
+	// producers counts the waiting batches of each producer.
+	producers map[batch.ProducerID]int
+	running   bool // a KeyCompare job
+	logs      [len(reuseActions)]loglimit.Limiter
+}
+
+// comparison is a batch with the sequences of the original that its decision names.
+type comparison struct {
+	s        *Submission // nil once it has left the list
+	decision dedupe.Decision
+}
+
+// useComparisons returns p.comparisons, which a partition gets with its first retry.
+func (p *stateMachine) useComparisons() *comparisons {
+	if p.comparisons == nil {
+		p.comparisons = new(comparisons)
+		for i := range p.comparisons.logs {
+			p.comparisons.logs[i].Interval = reportInterval
+		}
+	}
+	return p.comparisons
+}
+
+// has reports whether a batch of the producer waits. It may be called on nil.
+func (c *comparisons) has(id batch.ProducerID) bool { return c != nil && c.producers[id] > 0 }
+
+// take removes the batches that match from the list, and returns copies of their elements in order.
+// It may be called on nil.
+func (c *comparisons) take(match func(*comparison) bool) (taken []comparison) {
+	if c == nil {
+		return nil
+	}
+
+	c.waiting = slices.DeleteFunc(c.waiting, func(w *comparison) bool {
+		if !match(w) {
+			return false
+		}
+		taken = append(taken, *w)
+		id := w.s.Header.ProducerID
+		if c.producers[id]--; c.producers[id] == 0 {
+			delete(c.producers, id)
+		}
+		w.s = nil
+		return true
+	})
+
+	if len(c.waiting) == 0 { // a failover can bring many thousands at once
+		c.waiting, c.producers = nil, nil
+	}
+	return taken
+}
+
+func (c *comparisons) takeAll() []comparison {
+	return c.take(func(*comparison) bool { return true })
+}
+
+// checkRetry handles a batch that the sequence rules call a duplicate.
+func (p *stateMachine) checkRetry(s *Submission, d dedupe.Decision) {
+	if d.Reason != dedupe.InWindow || p.raft.Offline() != nil { // the original cannot be read
+		p.handleDuplicate(s, d, ReuseUnknown)
+		return
+	}
+
+	c := p.useComparisons()
+	if c.producers == nil {
+		c.producers = map[batch.ProducerID]int{}
+	}
+	c.producers[s.Header.ProducerID]++
+	c.waiting = append(c.waiting, &comparison{s: s, decision: d})
+
+	if !p.originalWritten(s.Header.Identity(), d) {
+		p.raft.AwaitFlush()
+	}
+}
+
+// originalWritten reports whether this replica's log has the original of a retry. The retry could
+// not be acknowledged any sooner.
+func (p *stateMachine) originalWritten(id batch.Identity, d dedupe.Decision) bool {
+	f, onDisk := p.findOriginal(id, d)
+	return f == nil || onDisk || p.originalApplied(id, d)
+}
+
+// startComparisons starts a job for the batches whose originals are written. It runs at the end of
+// each turn.
+func (p *Replica) startComparisons() {
+	sm := p.sm
+	c := sm.comparisons
+	if c == nil || c.running || len(c.waiting) == 0 {
+		return
+	}
+
+	// The job gets copies, because a submission can be canceled at any time.
+	var started []*comparison
+	var retries []retry
+	copied := 0
+	for _, w := range c.waiting {
+		if len(started) == maxComparedBatches || copied >= maxComparedBytes {
+			break
+		}
+		if sm.originalWritten(w.s.Header.Identity(), w.decision) {
+			started = append(started, w)
+			retries = append(retries, retry{data: bytes.Clone(w.s.Batch), header: w.s.Header, decision: w.decision})
+			copied += len(w.s.Batch)
+		}
+	}
+	if len(started) == 0 {
+		return
+	}
+
+	c.running = true
+	scheme := sm.pendingKeys().Scheme()
+	p.host.RunKeyJob(KeyCompare, func() {
+		results := make(map[*comparison]likeness, len(started))
+		for i, w := range started {
+			results[w] = p.compareWithOriginal(retries[i], scheme)
+		}
+		p.loop.Post(func(now time.Time) { sm.finishComparisons(now, results) })
+	})
+}
+
+// finishComparisons decides on the batches of a job that still wait.
+func (p *stateMachine) finishComparisons(now time.Time, results map[*comparison]likeness) {
+	p.raft.SetNow(now)
+	p.comparisons.running = false
+
+	var found []likeness
+	compared := p.comparisons.take(func(w *comparison) bool {
+		result, ok := results[w]
+		if ok {
+			found = append(found, result)
+		}
+		return ok
+	})
+
+	for i, w := range compared {
+		switch found[i] {
+		case sameRecords:
+			p.handleDuplicate(w.s, w.decision, NotReused)
+		case unknownRecords:
+			p.handleDuplicate(w.s, w.decision, ReuseUnknown)
+		case otherRecords:
+			p.decideReused(now, w.s, w.decision)
+		}
+	}
+
+	if p.keys != nil {
+		p.decideQueued(now)
+	}
+}
+
+// withdrawComparisons rejects the waiting batches whose originals are staged. It must be called
+// before those are withdrawn.
+func (p *stateMachine) withdrawComparisons(reason error) {
+	staged := p.comparisons.take(func(w *comparison) bool {
+		f, _ := p.findOriginal(w.s.Header.Identity(), w.decision)
+		return f != nil && f.index == 0
+	})
+	for _, w := range staged {
+		p.reject(w.s, Ack{Err: reason})
+	}
+}
+
+// abandonComparisons responds to all waiting batches of a leader that steps down. Their
+// originals may be stored, so the error must leave that open (invariant 6).
+func (p *stateMachine) abandonComparisons() {
+	for _, w := range p.comparisons.takeAll() {
+		p.rejectRetriable(w.s, fmt.Errorf("%w: cannot compare the retry with its original", raftgroup.ErrLeadershipLost))
+	}
+}
+
+// failComparisons responds to the waiting batches of a replica that has gone offline, as it does to
+// later ones.
+func (p *stateMachine) failComparisons() {
+	for _, w := range p.comparisons.takeAll() {
+		if errors.Is(p.raft.Offline(), raftgroup.ErrStopped) {
+			p.reject(w.s, Ack{Err: raftgroup.ErrStopped})
+		} else {
+			p.handleDuplicate(w.s, w.decision, ReuseUnknown)
+		}
+	}
+}
+
+// endCanceledComparisons responds to the waiting batches that are canceled, and drops them.
+func (p *stateMachine) endCanceledComparisons() {
+	for _, w := range p.comparisons.take(func(w *comparison) bool { return w.s.canceled.Load() }) {
+		p.reject(w.s, Ack{Err: ErrCanceled})
+	}
+}

@@ -1,0 +1,104 @@
+package partition
+
+import (
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file is the job that compares a batch with the original whose sequences it has. It finds a
+// difference only where it can prove one: a true retry must never fail, nor be stored twice. So an
+// original that is deleted, or cannot be read for any reason, counts as unknown.
+
+// maxSearchedFrames limits the search for an original's frame. Batches that have only duplicates
+// take no offsets, so any number of frames can lie at one offset.
+const maxSearchedFrames = 1 << 14
+
+// likeness is the result of a comparison.
+type likeness uint8
+
+const (
+	unknownRecords likeness = iota // what is left of the original shows no difference
+	sameRecords
+	otherRecords
+)
+
+// retry is a copy of a batch that the sequence rules call a duplicate.
+type retry struct {
+	data     []byte
+	header   batch.Header
+	decision dedupe.Decision
+}
+
+// compareWithOriginal reads the disk, and must not run on the loop goroutine. scheme is the one in
+// force, and may be nil.
+func (p *Replica) compareWithOriginal(r retry, scheme *keyrules.Scheme) likeness {
+	id, d := r.header.Identity(), r.decision
+	if d.Dropped {
+		return p.compareKeys(r, scheme, d.Last+1, func(e seglog.Entry) (keyrules.Digest, bool) {
+			if e.Kind != seglog.KindDuplicates {
+				return keyrules.Digest{}, false
+			}
+			frame, err := keyrules.ParseDuplicates(e.Data)
+			return frame.Digest, err == nil && frame.Identity == id
+		})
+	}
+
+	// Compaction can shorten a batch, so its last sequence is not checked.
+	stored, err := p.readStored(nil, d.Base, d.Last+1, 1, true)
+	h, found := batch.ParseHeader(stored)
+	if err != nil || !found || h.BaseOffset != d.Base || h.ProducerID != id.ID || h.BaseSequence != id.First {
+		return unknownRecords
+	}
+
+	same, err := p.host.KeyCodecs().SameRecords(stored, r.data)
+	switch {
+	case err != nil:
+		return unknownRecords
+	case !same:
+		return otherRecords
+	case h.Count == r.header.Count:
+		return sameRecords
+	}
+
+	// The original has lost records. If they were duplicates, its keys frame still covers them.
+	return p.compareKeys(r, scheme, d.Base, func(e seglog.Entry) (keyrules.Digest, bool) {
+		if e.Kind != seglog.KindKeys {
+			return keyrules.Digest{}, false
+		}
+		frame, err := keyrules.ParseKeys(e.Data)
+		return frame.Digest, err == nil && frame.Belongs(h)
+	})
+}
+
+// compareKeys compares the idempotency keys of r with the digest in its original's frame, which
+// lies at offset. digestOf recognizes that frame.
+func (p *Replica) compareKeys(r retry, scheme *keyrules.Scheme, offset batch.Offset, digestOf func(seglog.Entry) (keyrules.Digest, bool)) likeness {
+	if !scheme.Hashed() {
+		return unknownRecords
+	}
+
+	frame, err := p.log.LastFrameAt(offset, maxSearchedFrames, func(e seglog.Entry) bool {
+		_, ok := digestOf(e)
+		return ok
+	})
+	if err != nil {
+		_ = p.corruptionError(err) // it reports corruption, and ignores a frame that is gone
+		return unknownRecords
+	}
+	keys, err := scheme.ExtractBatch(p.host.KeyCodecs(), r.data, r.header)
+	if err != nil {
+		return unknownRecords
+	}
+
+	original, _ := digestOf(frame)
+	switch digest := keys.Digest(); {
+	case !digest.Comparable(original):
+		return unknownRecords
+	case digest == original:
+		return sameRecords
+	default:
+		return otherRecords
+	}
+}
