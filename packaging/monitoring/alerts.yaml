@@ -249,6 +249,16 @@ groups:
             A producer lost a batch, or two producers share an ID. Check the application's errors.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#error-45
 
+      - alert: OnceMQSequenceReused
+        expr: increase(oncemq_reused_sequences_total{outcome="acknowledged"}[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Node {{ $labels.instance }} has acknowledged records that it did not store
+          description: >-
+            A producer sent new records under the sequence numbers of a stored batch. The log names
+            the partition. Set producer.sequence.reuse=reject, or use idempotency keys.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/duplicates.md#reused-sequences
+
       - alert: OnceMQBatchesPostponed
         expr: rate(oncemq_batches_total{verdict="postponed"}[2m]) > 0
         for: 5m

@@ -46,6 +46,21 @@ tests:
         exp_samples: [{labels: '{alertname="OnceMQGroupRecordsSkipped", instance="a"}', value: 1}]
       - {expr: *firing, eval_time: 20m}
 
+  - name: only a reused sequence that was acknowledged means a loss
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="a"}', values: 1x25}
+      - {series: 'oncemq_reused_sequences_total{job="oncemq", instance="a", outcome="acknowledged"}', values: 0x2 1x22}
+      - {series: 'oncemq_reused_sequences_total{job="oncemq", instance="b", outcome="acknowledged"}', values: 0x25}
+      - {series: 'oncemq_reused_sequences_total{job="oncemq", instance="b", outcome="keys"}', values: 0+1x25}
+      - {series: 'oncemq_reused_sequences_total{job="oncemq", instance="b", outcome="rejected"}', values: 0+1x25}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 2m}
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: [{labels: '{alertname="OnceMQSequenceReused", instance="a"}', value: 1}]
+      - {expr: *firing, eval_time: 25m}
+
   - name: a failover's retries and a move that progresses raise nothing
     interval: 1m
     input_series:
