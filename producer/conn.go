@@ -231,6 +231,9 @@ func (c *conn) noteResponse(request produceRequest, frame []byte) ([]byte, error
 					})
 					changed = true
 				}
+				if index, found := wire.RejectedConflict(&partition); found {
+					c.ledger.noteConflict(id, request.batches[id], index)
+				}
 				delete(request.batches, id)
 			}
 			if c.onResponse != nil {

@@ -35,9 +35,10 @@
 // # Idempotency keys
 //
 // On a OnceMQ topic with dedup.by=header, only the first record with a given IdempotencyKey is
-// stored within the topic's dedup.window.ms, whichever producer sends it. [Metadata] reports a
-// duplicate where the protocol allows it, and [Producer.LookupKey] finds the stored record. Create
-// the topic with `oncemq topic create --idempotency-keys`, so that no conflicting record is lost.
+// stored within the topic's dedup.window.ms, whichever producer sends it.
+// [Producer.SendWithReceipt] reports whether a record was stored, a duplicate or a conflict, and
+// [Producer.LookupKey] finds the stored record. Create the topic with
+// `oncemq topic create --idempotency-keys`, so that no conflicting record is lost.
 //
 // With dedup.scope=topic, which `oncemq topic create --idempotency-keys` sets, a key holds in all
 // partitions. While one of them is unavailable, the producer retries records with new keys until
@@ -48,7 +49,8 @@
 // A record with a known IdempotencyKey and another Key or Value is a conflict. By default the
 // broker acknowledges and drops it, so the send succeeds although that payload is not stored. With
 // dedup.conflict=dead-letter the send succeeds too, and `oncemq key conflicts` shows the payload.
-// With dedup.conflict=reject the send fails, together with the other records of its batch.
+// With dedup.conflict=reject the send fails, together with the other records of its batch. In each
+// case, only its [Receipt] tells a conflict from the other records.
 //
 // The send fails with [ErrKeyIgnored] if the topic lacks dedup.by=header. While it sends, the
 // producer reads the topic's settings every 5 seconds, and relies on none older than 15 seconds. A

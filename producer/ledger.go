@@ -90,11 +90,12 @@ type encodedBatch struct {
 type attempts struct {
 	batches   map[batchKey]*writtenBatch
 	inFlight  int
-	completed uint64 // number of a recent record that has its result
-	forgotten uint64 // the highest writtenBatch.doubtful that sweep has removed
-	stored    uint64 // lastSent when a batch was last stored
-	problem   error  // the last failure since then
-	invalid   error  // the last INVALID_RECORD, which the responses for later batches do not replace
+	completed uint64            // number of a recent record that has its result
+	forgotten uint64            // the highest writtenBatch.doubtful that sweep has removed
+	stored    uint64            // lastSent when a batch was last stored
+	problem   error             // the last failure since then
+	invalid   error             // the last INVALID_RECORD, which the responses for later batches do not replace
+	conflict  *rejectedConflict // until its record has failed
 }
 
 // writtenBatch summarizes the attempts to store one batch.
@@ -128,7 +129,9 @@ type requestBatch struct {
 	timestamp int64  // of the first record
 	payload   uint32 // checksum of what follows the header
 	records   int32
-	written   *writtenBatch // set by beginRequest
+	// These are set by beginRequest.
+	key     batchKey
+	written *writtenBatch
 }
 
 // partitionName names a partition as a record does. The topic is empty if only its ID is known.
@@ -293,6 +296,7 @@ func (l *ledger) beginRequest(batches requestBatches) {
 			l.encoded[b.payload] = encoded
 		}
 		a, key := l.attemptsOf(id), batchKey{b.timestamp, encoded.first}
+		b.key = key
 		b.written = a.batches[key]
 		if b.written == nil {
 			b.written = new(writtenBatch)

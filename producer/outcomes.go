@@ -112,3 +112,40 @@ func (p *Producer) settle(s *send) {
 		s.conflictUnknown = s.keys != nil || p.options.FindDuplicates
 	}
 }
+
+// rejectedConflict is the record for which dedup.conflict=reject has rejected a batch.
+type rejectedConflict struct {
+	batch batchKey
+	index int // in the batch
+	// failed counts the records of the batch that have failed so far.
+	failed int
+}
+
+// noteConflict records that the record with the given index has caused the rejection of a batch.
+func (l *ledger) noteConflict(partition partitionID, b *requestBatch, index int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	l.attemptsOf(partition).conflict = &rejectedConflict{batch: b.key, index: index}
+}
+
+// isRejectedConflict reports whether a record is the one that noteConflict has named. It must be
+// called for each record that fails with INVALID_RECORD, in the order of its partition.
+func (l *ledger) isRejectedConflict(s *send) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	for _, a := range l.candidates(s.partitionName()) {
+		c := a.conflict
+		if c == nil || c.failed == 0 && c.batch != s.key {
+			continue
+		}
+
+		c.failed++
+		if c.failed > c.index {
+			a.conflict = nil
+			return true
+		}
+	}
+	return false
+}

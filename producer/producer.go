@@ -282,7 +282,9 @@ func (p *Producer) start(ctx context.Context, r Record, to recipient) (*send, *S
 
 func (p *Producer) result(s *send) (Receipt, error) {
 	if s.failure != nil {
-		return noReceipt(s.record.Topic), s.failure
+		receipt := noReceipt(s.record.Topic)
+		receipt.Conflict = s.conflict
+		return receipt, s.failure
 	}
 
 	stored := Metadata{Topic: s.record.Topic, Partition: s.record.Partition, Offset: max(s.record.Offset, unknown), Duplicate: s.duplicate}

@@ -62,12 +62,13 @@ type Metadata struct {
 	Duplicate bool
 }
 
-// Receipt says what became of an acknowledged record on a topic with idempotency keys. A record with
-// an IdempotencyKey is stored if Duplicate and ConflictUnknown are both false.
+// Receipt says what became of a record on a topic with idempotency keys. An acknowledged record
+// with an IdempotencyKey is stored if Duplicate and ConflictUnknown are both false.
 type Receipt struct {
 	Metadata
-	// Conflict means that a duplicate is known to differ from its original in Key or Value. The send
-	// has succeeded, but this payload is not in the topic.
+	// Conflict means that the record's idempotency key is known with another Key or Value, so this
+	// payload is not in the topic. The send succeeds unless the topic has dedup.conflict=reject. In a
+	// batch that is rejected for that reason, only the first conflict has this field set.
 	Conflict bool
 	// ConflictUnknown means that the broker has not said what became of a record with an
 	// IdempotencyKey, which may therefore be stored, a duplicate or a conflict. That happens after a

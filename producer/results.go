@@ -123,6 +123,7 @@ func (p *Producer) complete(s *send) {
 // fail sets the error of a record that franz-go has failed with err. p.mu must be held.
 func (p *Producer) fail(s *send, err error) {
 	s.failure = newSendError(s.record.Topic, true, p.explain(s, err))
+	s.conflict = errors.Is(err, kerr.InvalidRecord) && s.client.ledger.isRejectedConflict(s)
 	p.buffer.stopped = p.options.StopAtFailure
 	if isOneOf(err, clientEndingErrors) {
 		p.retire(s.client)

@@ -27,11 +27,11 @@ func runKeyAccess(ctx context.Context, binary, dir string, out io.Writer) (err e
 	}
 	amounts := testcert.WriteFile(dir, "amounts", []byte("first-amount\nother-amount\n"))
 	for _, step := range []struct {
-		user, line, want string // want is part of the output, or of the error if denied is set
-		denied           bool
+		user, line, want string // want is part of the output, or of the error if fails is set
+		fails            bool
 	}{
 		{adminUser, "topic alter alice --idempotency-keys", "", false},
-		{"alice", "produce alice -H idempotency-key=invoice-17 -f " + amounts, "", false},
+		{"alice", "produce alice -H idempotency-key=invoice-17 -f " + amounts, "conflicting lines: 2", true},
 		{"alice", "key conflicts alice", "other-amount", false},
 		{"bob", "key conflicts alice", "grant access", true},
 		{"bob", "key get alice invoice-17", "grant access", true},
@@ -43,9 +43,9 @@ func runKeyAccess(ctx context.Context, binary, dir string, out io.Writer) (err e
 			"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\nsasl.username=%s\nsasl.password=%s\n", step.user, password))
 		got, err := commandLine{binary, []string{"-b", b.Addr(), "--command-config", properties}}.oncemq(ctx, step.line)
 		switch {
-		case step.denied && (got != "" || !strings.Contains(fmt.Sprint(err), step.want)):
-			return errors.Join(fmt.Errorf("%s as %s: got %q, want a denial with %q", step.line, step.user, got, step.want), err)
-		case !step.denied && (err != nil || !strings.Contains(got, step.want)):
+		case step.fails && (got != "" || !strings.Contains(fmt.Sprint(err), step.want)):
+			return errors.Join(fmt.Errorf("%s as %s: got %q, want an error with %q", step.line, step.user, got, step.want), err)
+		case !step.fails && (err != nil || !strings.Contains(got, step.want)):
 			return errors.Join(fmt.Errorf("%s as %s: got %q, want %q", step.line, step.user, got, step.want), err)
 		}
 	}

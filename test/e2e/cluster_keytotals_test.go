@@ -62,7 +62,9 @@ func TestKeyTotalsMetricOmitsDeadLettersAndVerify(t *testing.T) {
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir()})
 	for _, topic := range []string{"payments", adminapi.VerifyTopicPrefix + "1"} {
 		mustRun(t, b, "", "topic", "create", topic, "--idempotency-keys")
-		mustRun(t, b, "40\n41\n41\n", "produce", topic, "-H", "idempotency-key=a")
+		if e := runCLI(t, b, strings.NewReader("40\n41\n41\n"), "produce", topic, "-H", "idempotency-key=a"); !strings.Contains(e.stderr, "conflicting lines: 2-3") {
+			t.Fatalf("produce: %+v, want two conflicts", e)
+		}
 	}
 	metrics, err := b.Metrics(t.Context())
 	noError(t, err)

@@ -82,3 +82,19 @@ func TestProducePrintsOutcomesInInputOrder(t *testing.T) {
 		}
 	}
 }
+
+// The broker names a record by its index in a batch, which has only the lines of one partition.
+func TestProduceNamesTheLineOfARejectedConflict(t *testing.T) {
+	t.Parallel()
+	b, topic := sharedBroker(t), freshName()
+	mustRun(t, b, "", "topic", "create", topic, "-p", "2", "--idempotency-keys", "--config", "dedup.conflict=reject")
+
+	var input strings.Builder
+	for i, id := range []int{1, 2, 3, 4, 1, 5, 6} {
+		fmt.Fprintf(&input, `{"partition":%d,"payload":{"id":%d,"amount":%d}}`+"\n", i%2, id, i)
+	}
+	e := runCLI(t, b, strings.NewReader(input.String()), "produce", topic, "--json", "--keep-partitions", "--idempotency-field", "id", "-X", "linger.ms=60000")
+	if e.code != exitFailure || !strings.Contains(e.stderr, "corrected or removed: 5\n") {
+		t.Errorf("%+v, want a failure that names line 5", e)
+	}
+}

@@ -97,7 +97,8 @@ Duplicates and conflicts
                       dedup.scope=topic allows to be in another partition.
   duplicate conflict  The record is dropped, and differs from its original. With
                       dedup.conflict=dead-letter, "oncemq key conflicts" shows it. With
-                      dedup.conflict=reject, its whole batch fails instead, which ends the run.
+                      dedup.conflict=reject, its whole batch fails instead. The run then ends, and
+                      names the first conflict of that batch.
   unknown             The broker has not said which of these applies, because the batch was a retry
                       or the broker runs release 0.3.0 or older. The mark can follow "duplicate".
 

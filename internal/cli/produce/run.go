@@ -160,6 +160,9 @@ func (p *produceRun) done(line sentLine, stored producer.Receipt, err error) {
 			p.keysIgnored.Store(true)
 		}
 		p.tally.fail(line.number, err, errors.Is(err, producer.ErrInDoubt))
+		if stored.Conflict {
+			p.tally.rejectConflict(line.number)
+		}
 	}
 
 	// The printer does not get a failure, because it may be blocked. The run ends now, and its

@@ -66,6 +66,10 @@ func (p *produceRun) deliveryError(missing int64) error {
 	if t.firstErr != nil {
 		err = fmt.Errorf("%w; first failure at line %d: %w", err, t.first, p.explain(t.firstErr))
 	}
+	if t.rejected.count > 0 {
+		err = fmt.Errorf("%w\nconflicting lines, which fail their whole batches until they are corrected or removed: %s",
+			err, strings.Join(t.rejected.ranges(rangesPerLine), ", "))
+	}
 	err = p.rejections.addTo(err)
 	if (t.unknown > 0 || t.waitingLocked() > 0) && !p.mayRerun() {
 		err = fmt.Errorf("%w\nthese records may have been stored: another run has a new producer ID, so resending them can create duplicates", err)

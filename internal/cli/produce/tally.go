@@ -26,6 +26,8 @@ type tally struct {
 
 	// These have the acknowledged lines that are conflicts, and those that may be.
 	conflicts, conflictsUnknown lineList
+	// rejected has the conflicts for which a topic with dedup.conflict=reject has failed a batch.
+	rejected lineList
 }
 
 type counts struct{ records, bytes int64 }
@@ -80,6 +82,14 @@ func (t *tally) fail(line int64, err error, unknown bool) {
 	if t.firstErr == nil || line < t.first {
 		t.first, t.firstErr = line, err
 	}
+}
+
+// rejectConflict notes that a failed line is a conflict.
+func (t *tally) rejectConflict(line int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	t.rejected.add(line)
 }
 
 func (t *tally) waitingLocked() int64 { return t.sent.records - t.acked.records - int64(len(t.failed)) }

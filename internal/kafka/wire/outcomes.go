@@ -68,6 +68,19 @@ func OutcomesOf(p *kmsg.ProduceResponseTopicPartition) Outcomes {
 	return append(Outcomes{}, value...)
 }
 
+// MsgKeyConflict is the record error with which dedup.conflict=reject names a conflict.
+const MsgKeyConflict = "this record's idempotency key was used with another record key or value"
+
+// RejectedConflict returns the index of the first conflict for which a batch was rejected, if any.
+func RejectedConflict(p *kmsg.ProduceResponseTopicPartition) (index int, found bool) {
+	for _, row := range p.ErrorRecords {
+		if row.ErrorMessage != nil && *row.ErrorMessage == MsgKeyConflict {
+			return int(row.RelativeOffset), true
+		}
+	}
+	return 0, false
+}
+
 // AppendOutcomesRequest appends the tagged fields of a Produce request that asks for Outcomes, and
 // accepts any KeySource. They replace the zero that ends a request without tagged fields.
 func AppendOutcomesRequest(dst []byte) []byte {

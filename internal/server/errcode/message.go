@@ -159,7 +159,7 @@ func missingRecords(from, to batch.Sequence) string {
 const MsgKeyDuplicate = "this record is a duplicate"
 
 // MsgKeyConflict is the record error that tells a conflict from other causes of INVALID_RECORD.
-const MsgKeyConflict = "this record's idempotency key was used with another record key or value"
+const MsgKeyConflict = wire.MsgKeyConflict
 
 // MsgInternalTopic rejects a client's write to, or change of, an internal topic.
 const MsgInternalTopic = "internal topics cannot be modified by clients"
