@@ -63,6 +63,9 @@ type Restored struct {
 	Skipped []SkippedRecords `json:"skipped_records"`
 	// ForgottenKeys holds the restored records whose idempotency keys --skip-corrupt leaves out.
 	ForgottenKeys []SkippedRecords `json:"forgotten_keys,omitempty"`
+	// Undecided holds the restored records that read_committed consumers lose with --skip-corrupt,
+	// because the outcome of their transaction is unknown.
+	Undecided []UndecidedTransaction `json:"undecided_transactions,omitempty"`
 	// DroppedSettings are the nodes whose own dynamic settings were not restored.
 	DroppedSettings []int32 `json:"nodes_with_dropped_configs"`
 	// InheritedSettings are the old nodes' settings that keep data for longer than the defaults, which

@@ -25,11 +25,17 @@ type SkippedRecords struct {
 func (r *restorer) salvage(ctx context.Context, result *Restored) error {
 	before := append([]logCopy{}, r.manifest.Logs...)
 	err := forEach(ctx, len(before), func(ctx context.Context, i int) (err error) {
-		if r.manifest.Logs[i], err = r.newestIntact(ctx, before[i]); err == nil {
-			l := r.log(&before[i])
-			l.loss = lossOf(before[i], *l.logCopy)
-			l.keyLoss, err = r.salvageKeys(ctx, before[i], l.logCopy)
+		was := before[i]
+		if r.manifest.Logs[i], err = r.newestIntact(ctx, was); err != nil {
+			return err
 		}
+
+		l := r.log(&was)
+		l.loss = lossOf(was, *l.logCopy)
+		if l.loss.Transactions, err = r.salvageTransactions(ctx, was, *l.logCopy); err != nil {
+			return err
+		}
+		l.keyLoss, err = r.salvageKeys(ctx, was, l.logCopy)
 		return err
 	})
 	for i, was := range before {
@@ -43,6 +49,11 @@ func (r *restorer) salvage(ctx context.Context, result *Restored) error {
 		add(&result.Skipped, max(kept.End.Offset, was.LogStart), was.End.Offset)
 		for _, offsets := range r.log(&kept).forgotten {
 			add(&result.ForgottenKeys, offsets.First, offsets.Next)
+		}
+		for _, t := range r.log(&kept).loss.Undecided() {
+			result.Undecided = append(result.Undecided, UndecidedTransaction{
+				Topic: was.Topic, Partition: was.Partition, ProducerID: int64(t.Producer), From: int64(t.Offsets.First), To: int64(t.Offsets.Next),
+			})
 		}
 	}
 	return err

@@ -21,6 +21,10 @@ type DiscardPlan struct {
 	GroupsComplete bool
 	// Transactions reports that the cluster has transactions, which a loss can tear.
 	Transactions bool
+	// Participants are set if Partition is a partition of __transaction_state that loses records.
+	// ParticipantsIncomplete then reports that there may be others, on other nodes or unreadable.
+	Participants           []ParticipantLoss
+	ParticipantsIncomplete bool
 
 	clamps []offsetsWrite
 }
@@ -86,6 +90,11 @@ func (d *directory) planDiscard(view *metadata.View, topic *metadata.Topic, part
 	case !p.Salvageable:
 		return plan, fmt.Errorf("the partition cannot be repaired: %s; %s", cmp.Or(p.OpenError, "it is corrupt"), cmp.Or(p.Advice, "see `oncemq check-data`"))
 	}
+	if loss := plan.Partition.Loss; topic.Name == metadata.TransactionsTopic && (loss.Records() > 0 || loss.Truncates) {
+		participants, complete := d.planParticipants(view, partition)
+		plan.Participants, plan.ParticipantsIncomplete = participants, !complete
+	}
+
 	offsets, ok := view.ByName(metadata.OffsetsTopic)
 	if !ok || offsets.ID == topic.ID {
 		// In a cluster, the topic may have been created while this node was down.

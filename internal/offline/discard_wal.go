@@ -84,6 +84,14 @@ func (d *directory) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) er
 			p.Salvageable = false
 		}
 		p.Loss.Truncates = true
+
+		// A lost frame may have held the marker of any open transaction, or its coordinator's decision.
+		topic, _ := view.ByName(p.Topic)
+		open, err := d.openTransactions(topic, p.Partition)
+		if err != nil {
+			return fmt.Errorf("%s/%d: %w", p.Topic, p.Partition, err)
+		}
+		p.Loss.Transactions = open
 		plan.Partitions = append(plan.Partitions, DiscardPlan{Partition: p, Transactions: view.HasTransactions()})
 	}
 	plan.GroupsComplete = true

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -189,6 +190,13 @@ func (d *directory) inspectPartition(t *metadata.Topic, partition int32) GroupIn
 func (d *directory) inspectGroup(cfg raftlog.Config) GroupInspection {
 	found := raftlog.Inspect(cfg)
 	result := GroupInspection{Group: cfg.Identity.Group, Dir: datadir.RelativeGroupDir(cfg.Identity.Group)}
+	if found.Salvageable {
+		if err := found.PlanTransactions(cfg, &lossrules.Tracker{}); err != nil {
+			found.Salvageable = false
+			result.Advice = fmt.Sprintf("the loss cannot be determined: %v; check the disk, and run `oncemq check-data` again", err)
+		}
+	}
+
 	result.Opens, result.OpenError = found.Err == nil, errorText(found.Err)
 	result.Findings, result.TornBytes, result.LacksStart = found.Log.Findings, found.Log.TornBytes, found.LacksStart
 	result.Salvageable, result.Loss, result.LogStart = found.Salvageable, found.Loss, found.LogStart

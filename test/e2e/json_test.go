@@ -23,8 +23,8 @@ import (
 // unprintedFields holds the prefixes of the fields that appear only in situations which
 // TestJSONOutputMatchesReference does not set up. * stands for all fields.
 var unprintedFields = map[string]string{
-	"accept-loss":       "lost.gaps lost.forgotten_keys groups[]",
-	"accept-loss --wal": "partitions[].groups[] partitions[].forgotten_keys tears_transactions",
+	"accept-loss":       "lost.gaps lost.forgotten_keys lost.undecided_transactions lost.restored_markers lost.older_values groups[] participants notes dry_run",
+	"accept-loss --wal": "partitions[].groups[] partitions[].forgotten_keys partitions[].undecided_transactions partitions[].older_values tears_transactions unchecked_partitions dry_run",
 	"acl mode":          "super_users",
 	"backup":            "corrupt_files transactions_may_be_torn",
 	"bench":             "brokers. processes[] generator.pid",
@@ -39,7 +39,7 @@ var unprintedFields = map[string]string{
 	"group reset":            "error",
 	"produce -v":             "duplicate",
 	"profile list":           "mechanism user error",
-	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys inherited_configs backup.transactions_may_be_torn",
+	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys undecided_transactions older_values inherited_configs backup.transactions_may_be_torn",
 	"topic describe":         "partitions[].dedup",
 	"user create":            "profile_path",
 	"verify":                 "evidence[] transactions.",

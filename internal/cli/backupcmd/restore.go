@@ -36,7 +36,8 @@ What may be lost
 
   With --skip-corrupt, the listed records: a partition keeps only its newest run of intact segment
   files, and restarts at offset 0 if it has none. A committed offset among the records that are lost
-  at the beginning is raised and listed.
+  at the beginning is raised and listed. A transaction whose marker is lost is aborted and listed,
+  unless the corrupt file still proves its outcome. --dry-run shows all of this beforehand.
 
 Settings and retention
   Give the new node the old static settings and the dynamic configs of single nodes. The command
@@ -106,6 +107,8 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 	}
 	lines = append(lines, describeCoverage(r.Backup)...)
 	lines = appendList(lines, "A restore also loses these records, because of corrupt or missing files:", describeSkipped(r.Skipped))
+	lines = appendList(lines, "A restore aborts these transactions even if they were committed, so read_committed consumers lose their records:",
+		describeUndecided(r.Undecided))
 	lines = appendList(lines, "A restore forgets the idempotency keys of these records, so their resends are stored again:",
 		describeSkipped(r.ForgottenKeys))
 	lines = appendList(lines, "These committed offsets are beyond the end of their log, so a restore lowers them:", describeMoved(r.Lowered))
@@ -136,6 +139,13 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 func describeMoved(offsets []backup.LoweredOffset) (lines []string) {
 	for _, o := range offsets {
 		lines = append(lines, fmt.Sprintf("  group %s, %s/%d: from %d to %d", o.Group, o.Topic, o.Partition, o.From, o.To))
+	}
+	return lines
+}
+
+func describeUndecided(transactions []backup.UndecidedTransaction) (lines []string) {
+	for _, t := range transactions {
+		lines = append(lines, fmt.Sprintf("  %s/%d: the records of producer %d at offsets %d to %d", t.Topic, t.Partition, t.ProducerID, t.From, t.To-1))
 	}
 	return lines
 }

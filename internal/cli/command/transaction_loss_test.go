@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"io"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -100,4 +102,47 @@ func TestReadOnlyPartitionServesNoTransactionAsCommitted(t *testing.T) {
 			t.Errorf("read_committed at an aborted record gets error %d and %d bytes, want an error", got.ErrorCode, len(got.RecordBatches))
 		}
 	}, smallSegments...)
+}
+
+// The commit marker is destroyed, and the coordinator has forgotten the transaction.
+func TestPlansNameCommittedRecordsThatAreAborted(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	withBroker(t, dir, func(c *rawclient.Client, addr string) {
+		x := transactionTest{t, addr}
+		x.want("transaction enable", 0, "enabled")
+		_, err := c.CreateTopic("t", 1)
+		x.must(err)
+
+		producer := x.producer("billing")
+		for _, values := range [][]string{{"debit", "credit"}, {"later"}} {
+			x.begin(producer, values...)
+			x.must(producer.EndTransaction(t.Context(), kgo.TryCommit))
+		}
+	}, smallSegments...)
+
+	const markerRecord = "\x20\x00\x00\x00\x08\x00\x00\x00\x01\x0c"
+	// Two bytes are wrong, which is one more than the CRC corrects.
+	corruptRecord(t, dir, markerRecord)
+	corruptRecord(t, dir, markerRecord[4:])
+	before := fingerprint(t, dir)
+
+	const asText = `undecided transactions at offsets 0 to 1 of producer \d+`
+	const asJSON = `"first_offset":0,.*"undecided_transactions":\[\{"producer_id":\d+,"first_offset":0,"last_offset":1\}\]`
+	want := func(pattern string, fails bool, command string, args ...string) {
+		t.Helper()
+		var out bytes.Buffer
+		err := runIn(t.Context(), cmdutil.Env{Out: &out, Err: io.Discard}, command, args...)
+		if (err != nil) != fails || !regexp.MustCompile(pattern).Match(out.Bytes()) {
+			t.Errorf("%s: error %v and output\n%s\nwant it to match %s", command, err, &out, pattern)
+		}
+	}
+	want(asText+`\n.*would keep: the rest of offsets 0 to 1\n`, true, "check-data", dir)
+	want(asJSON, true, "check-data --json", dir)
+	want(asText, true, "accept-loss", dir, "t/0", "--confirm", "lose t/0 from 2")
+	want(asText, false, "accept-loss --dry-run", dir, "t/0", "--confirm", "lose t/0 from 0")
+	want(asJSON+`.*"dry_run":true`, false, "accept-loss --dry-run --json", dir, "t/0")
+	if fingerprint(t, dir) != before {
+		t.Fatal("a plan that was not executed has changed the directory")
+	}
+	want("is repaired; lost: .*"+asText, false, "accept-loss", dir, "t/0", "--confirm", "lose t/0 from 0")
 }

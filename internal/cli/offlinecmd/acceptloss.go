@@ -17,14 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/offline"
 )
 
-// AcceptLossCommand returns `oncemq accept-loss`.
-func AcceptLossCommand() *cobra.Command {
-	var confirm string
-	var asJSON, wal bool
-	cmd := &cobra.Command{
-		Use:   "accept-loss DIR {TOPIC/PARTITION | --wal}",
-		Short: "Discard the corrupt part of a partition or of the write-ahead log",
-		Long: `Bring a corrupt partition back online by discarding the corrupt records, together with the records
+const acceptLossHelp = `Bring a corrupt partition back online by discarding the corrupt records, together with the records
 before or after them. Those records were acknowledged and are lost permanently. Corruption below
 the log start offset loses no records, and deleted records stay deleted.
 
@@ -36,6 +29,7 @@ The command prints every offset range that would be lost and asks for a confirma
 names the first offset; scripts pass it with --confirm. The discarded data stays next to the log in
 quarantine files (.cut and .bad), which no broker reads. New files get their directory's owner.
 If the command is interrupted, run it again: the partition accepts no writes until then.
+--dry-run prints the plan, also as JSON, and changes nothing.
 
 Consumer groups
   If the end of the log is lost, new records reuse its offsets, and a group that has committed a
@@ -47,6 +41,11 @@ Consumer groups
 Producers
   A producer whose last batches are lost gets OUT_OF_ORDER_SEQUENCE_NUMBER (45) for its next batch.
   A producer whose state is lost entirely continues, but its retries are not deduplicated.
+
+Transactions
+  A transaction whose records stay may lose its marker. If the discarded data still proves the
+  marker, it is written again. Otherwise the command lists the transaction's offsets: it is aborted
+  unless its coordinator still knows the outcome, and read_committed consumers then skip them.
 
 Compacted partitions
   A corrupt block or a missing file of the compacted part becomes a gap, and the log start offset
@@ -68,15 +67,25 @@ Exit codes
   2  usage error
   3  a broker is using the directory
   4  the directory has a newer format
-  5  corruption that this command does not repair, such as of the state file or the metadata`,
+  5  corruption that this command does not repair, such as of the state file or the metadata`
+
+// AcceptLossCommand returns `oncemq accept-loss`.
+func AcceptLossCommand() *cobra.Command {
+	var o lossOptions
+	var wal bool
+	cmd := &cobra.Command{
+		Use:   "accept-loss DIR {TOPIC/PARTITION | --wal}",
+		Short: "Discard the corrupt part of a partition or of the write-ahead log",
+		Long:  acceptLossHelp,
 		Example: `  oncemq accept-loss /var/lib/oncemq payments/0
   oncemq accept-loss /var/lib/oncemq payments/0 --confirm 'lose payments/0 from 41237'
   oncemq accept-loss /var/lib/oncemq --wal`,
 		Args: func(cmd *cobra.Command, args []string) error { return checkAcceptLossArgs(cmd, args, wal) },
 	}
-	cmd.Flags().StringVar(&confirm, "confirm", "", "confirmation `PHRASE`, instead of the prompt")
+	cmd.Flags().StringVar(&o.confirm, "confirm", "", "confirmation `PHRASE`, instead of the prompt")
+	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "only show what would be lost")
 	cmd.Flags().BoolVar(&wal, "wal", false, "discard the corrupt part of the write-ahead log")
-	cmdutil.JSONFlag(cmd, &asJSON, cmdutil.JSONUsage)
+	cmdutil.JSONFlag(cmd, &o.asJSON, cmdutil.JSONUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		resetSignals()
 		dir, err := cmdutil.ExpandHome(args[0])
@@ -84,9 +93,9 @@ Exit codes
 			return err
 		}
 		if wal {
-			return cmdutil.Failed(acceptWALLoss(cmdutil.EnvOf(cmd), dir, confirm, asJSON))
+			return cmdutil.Failed(acceptWALLoss(cmdutil.EnvOf(cmd), dir, o))
 		}
-		return cmdutil.Failed(acceptLoss(cmdutil.EnvOf(cmd), dir, args[1], confirm, asJSON))
+		return cmdutil.Failed(acceptLoss(cmdutil.EnvOf(cmd), dir, args[1], o))
 	}
 	return cmd
 }
@@ -115,9 +124,9 @@ func parsePartition(text string) (topic string, partition int32, err error) {
 	return topic, int32(n), nil
 }
 
-func acceptLoss(env cmdutil.Env, dir, name, confirm string, asJSON bool) error {
+func acceptLoss(env cmdutil.Env, dir, name string, o lossOptions) error {
 	out := env.Out
-	if asJSON {
+	if o.asJSON {
 		env.Out = env.Err // keep the plan out of the JSON output
 	}
 	topic, partition, err := parsePartition(name)
@@ -137,29 +146,57 @@ func acceptLoss(env cmdutil.Env, dir, name, confirm string, asJSON bool) error {
 	}
 	report := func(plan offline.DiscardPlan) error {
 		result := newAcceptedLoss(plan)
-		if asJSON {
+		if o.asJSON {
 			return cmdutil.PrintJSON(out, result)
 		}
 		_, err := io.WriteString(out, result.String())
 		return err
 	}
-	_, err = offline.DiscardCorrupt(dirEnv, dir, topic, partition, func(plan offline.DiscardPlan) error {
-		return confirmLoss(env, plan, confirm)
+	plan, err := offline.DiscardCorrupt(dirEnv, dir, topic, partition, func(plan offline.DiscardPlan) error {
+		return confirmLoss(env, plan, o)
 	}, report)
+	if errors.Is(err, errDryRun) {
+		planned := newAcceptedLoss(plan)
+		planned.DryRun = true
+		return o.endDryRun(out, planned)
+	}
+	return err
+}
+
+// lossOptions are the flags that accept-loss has with and without --wal.
+type lossOptions struct {
+	confirm        string
+	asJSON, dryRun bool
+}
+
+// errDryRun declines a plan because of --dry-run.
+var errDryRun = errors.New("dry run")
+
+// endDryRun ends the output of a dry run, whose plan has been printed as text.
+func (o lossOptions) endDryRun(out io.Writer, plan any) error {
+	if o.asJSON {
+		return cmdutil.PrintJSON(out, plan)
+	}
+	_, err := io.WriteString(out, "dry run: nothing was changed\n")
 	return err
 }
 
 // confirmLoss shows a plan and returns an error unless the operator confirms it.
-func confirmLoss(env cmdutil.Env, plan offline.DiscardPlan, confirm string) error {
+func confirmLoss(env cmdutil.Env, plan offline.DiscardPlan, o lossOptions) error {
 	p := newPartitionReport(plan.Partition, false)
 	if _, err := io.WriteString(env.Out, p.text(true)+newAcceptedLoss(plan).preview()); err != nil {
 		return err
 	}
-	return requirePhrase(env, fmt.Sprintf("lose %s from %d", p.name(), p.Lost.From), confirm)
+	return requirePhrase(env, fmt.Sprintf("lose %s from %d", p.name(), p.Lost.From), o)
 }
 
-// requirePhrase returns an error unless confirm, or else the operator's answer, is the phrase.
-func requirePhrase(env cmdutil.Env, phrase, confirm string) (err error) {
+// requirePhrase returns an error unless --confirm, or else the operator's answer, is the phrase.
+func requirePhrase(env cmdutil.Env, phrase string, o lossOptions) (err error) {
+	if o.dryRun {
+		return errDryRun
+	}
+
+	confirm := o.confirm
 	if confirm == "" {
 		if confirm, err = promptForPhrase(env, phrase); err != nil {
 			return err
@@ -217,6 +254,16 @@ type acceptedLoss struct {
 	GroupsComplete bool `json:"groups_complete"`
 	// TearsTransactions is true if a committed transaction may keep only some of its records.
 	TearsTransactions bool `json:"tears_transactions,omitempty"`
+	// Participants holds the records of other partitions that read_committed consumers may lose,
+	// because the lost records are those of a transaction coordinator.
+	Participants []participantLoss `json:"participants,omitempty"`
+	// ParticipantsIncomplete is true if participants may lack partitions, which are on other nodes or
+	// cannot be read.
+	ParticipantsIncomplete bool `json:"participants_incomplete,omitempty"`
+	// Notes holds warnings for the operator, such as that deleted records may be served again.
+	Notes []string `json:"notes,omitempty"`
+	// DryRun is true if this is only the plan, and nothing was changed.
+	DryRun bool `json:"dry_run,omitempty"`
 
 	compacted bool
 }
@@ -234,6 +281,9 @@ func newAcceptedLoss(plan offline.DiscardPlan) acceptedLoss {
 	a := acceptedLoss{Topic: p.Topic, Partition: p.Partition, Lost: newLossReport(p.Loss), Groups: []affectedGroup{}, GroupsComplete: plan.GroupsComplete}
 	a.TearsTransactions = plan.Transactions && len(a.Lost.Gaps)+len(a.Lost.Ranges) > 0
 	a.compacted = p.Prefix.CleanPoint > 0 && len(a.Lost.Gaps)+len(a.Lost.Ranges) > 0
+	a.Participants = newParticipantLosses(plan.Participants)
+	a.ParticipantsIncomplete = plan.ParticipantsIncomplete
+	a.Notes = p.Warnings
 	for _, g := range plan.Groups {
 		affected := affectedGroup{Group: g.Name, Committed: int64(g.Committed), NewOffset: int64(g.Resume), Clamped: g.Clamped}
 		if !g.Clamped {
@@ -268,6 +318,7 @@ func (a acceptedLoss) preview() string {
 	if a.TearsTransactions {
 		b.WriteString("    " + tornTransactions)
 	}
+	b.WriteString(a.describeParticipants("    "))
 	if a.Topic == metadata.OffsetsTopic && len(a.Lost.Ranges) > 0 {
 		b.WriteString("    the lost records are offset commits: groups would resume at an earlier commit, or by auto.offset.reset\n")
 	}
@@ -281,6 +332,7 @@ func (a acceptedLoss) String() string {
 	if len(a.Lost.Keys) > 0 {
 		_ = escape.Linef(&b, "forgotten: %s", describeForgottenKeys(a.Lost.Keys))
 	}
+	b.WriteString(a.describeParticipants(""))
 	for _, g := range a.Groups {
 		if g.Clamped {
 			_ = escape.Linef(&b, "group %s: committed offset moved from %d to %d", shellQuote(g.Group), g.Committed, g.NewOffset)

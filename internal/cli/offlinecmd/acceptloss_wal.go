@@ -1,6 +1,7 @@
 package offlinecmd
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -28,6 +29,8 @@ type acceptedWALLoss struct {
 	GroupsComplete bool `json:"groups_complete"`
 	// TearsTransactions is true if a committed transaction may keep only some of its records.
 	TearsTransactions bool `json:"tears_transactions,omitempty"`
+	// DryRun is true if this is only the plan, and nothing was changed.
+	DryRun bool `json:"dry_run,omitempty"`
 }
 
 type walPartitionLoss struct {
@@ -41,11 +44,14 @@ type walPartitionLoss struct {
 	Groups []affectedGroup `json:"groups"`
 	// Keys holds the kept records whose idempotency keys are lost.
 	Keys []lostGap `json:"forgotten_keys,omitempty"`
+	// Undecided holds the kept records that read_committed consumers may lose, because the outcome of
+	// their transaction is unknown.
+	Undecided []undecidedTransaction `json:"undecided_transactions,omitempty"`
 }
 
-func acceptWALLoss(env cmdutil.Env, dir, confirm string, asJSON bool) error {
+func acceptWALLoss(env cmdutil.Env, dir string, o lossOptions) error {
 	out := env.Out
-	if asJSON {
+	if o.asJSON {
 		env.Out = env.Err // keep the plan out of the JSON output
 	}
 	dirEnv, err := offlineEnv()
@@ -61,13 +67,18 @@ func acceptWALLoss(env cmdutil.Env, dir, confirm string, asJSON bool) error {
 		if _, err := io.WriteString(env.Out, newAcceptedWALLoss(plan).preview()); err != nil {
 			return err
 		}
-		return requirePhrase(env, walLossPhrase, confirm)
+		return requirePhrase(env, walLossPhrase, o)
 	})
-	if err != nil {
+	if err != nil && !errors.Is(err, errDryRun) {
 		return err
 	}
+
 	result := newAcceptedWALLoss(plan)
-	if asJSON {
+	if o.dryRun {
+		result.DryRun = true
+		return o.endDryRun(out, result)
+	}
+	if o.asJSON {
 		return cmdutil.PrintJSON(out, result)
 	}
 	_, err = io.WriteString(out, result.String())
@@ -83,7 +94,8 @@ func newAcceptedWALLoss(plan offline.WALDiscardPlan) acceptedWALLoss {
 		loss := newAcceptedLoss(p)
 		a.TearsTransactions = p.Transactions
 		a.Partitions = append(a.Partitions, walPartitionLoss{
-			loss.Topic, loss.Partition, loss.Lost.Begin, loss.Lost.End, p.Partition.TornBytes, loss.Groups, loss.Lost.Keys,
+			Topic: loss.Topic, Partition: loss.Partition, Begin: loss.Lost.Begin, End: loss.Lost.End, CutBytes: p.Partition.TornBytes,
+			Groups: loss.Groups, Keys: loss.Lost.Keys, Undecided: loss.Lost.Undecided,
 		})
 	}
 	for _, p := range plan.Corrupt {
@@ -99,6 +111,10 @@ func (a acceptedWALLoss) preview() string {
 	_ = escape.Linef(&b, "valid frames restore %s; every partition may lose acknowledged records after those it keeps", humanize.Count(a.ReplayedBytes, "byte"))
 	for _, p := range a.Partitions {
 		_ = escape.Linef(&b, "%s/%d would keep: %s", p.Topic, p.Partition, describeOffsets(p.Begin, p.End))
+		if len(p.Undecided) > 0 {
+			_ = escape.Linef(&b, "    it would lose %s", describeUndecided(p.Undecided))
+			b.WriteString("    " + undecidedExplanation)
+		}
 		if len(p.Keys) > 0 {
 			_ = escape.Linef(&b, "    it would forget %s", describeForgottenKeys(p.Keys))
 		}
@@ -123,6 +139,9 @@ func (a acceptedWALLoss) String() string {
 	var b strings.Builder
 	_ = escape.Linef(&b, "the write-ahead log is discarded; %s may have lost records at the end", humanize.Count(int64(len(a.Partitions)), "partition"))
 	for _, p := range a.Partitions {
+		if len(p.Undecided) > 0 {
+			_ = escape.Linef(&b, "%s/%d has lost %s", p.Topic, p.Partition, describeUndecided(p.Undecided))
+		}
 		for _, g := range p.Groups {
 			_ = escape.Linef(&b, "group %s: committed offset of %s/%d moved from %d to %d", shellQuote(g.Group), p.Topic, p.Partition, g.Committed, g.NewOffset)
 		}

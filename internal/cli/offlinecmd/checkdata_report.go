@@ -100,7 +100,7 @@ type corruption struct {
 
 // lossReport describes the records that accept-loss discards.
 type lossReport struct {
-	// From is the first lost offset, or the log start offset if no record is lost.
+	// From is the first offset that any consumer may lose, or the log start offset if there is none.
 	From int64 `json:"first_offset"`
 	// Records is the sum of the ranges, including the offsets that duplicates left unused.
 	Records int64 `json:"records_at_least"`
@@ -109,9 +109,14 @@ type lossReport struct {
 	// Gaps holds the lost offsets in a compacted part, which records_at_least does not count.
 	Gaps  []lostGap `json:"gaps,omitempty"`
 	Begin int64     `json:"new_begin_offset"` // the new log start offset
-	End   int64     `json:"new_end_offset"`   // the offset of the next record
+	End   int64     `json:"new_end_offset"`   // the offset of the next record or transaction marker
 	// Keys are the offsets of records that are not lost, but whose idempotency keys are.
 	Keys []lostGap `json:"forgotten_keys,omitempty"`
+	// Undecided holds the kept records that read_committed consumers may lose, because the outcome of
+	// their transaction is unknown. records_at_least does not count them.
+	Undecided []undecidedTransaction `json:"undecided_transactions,omitempty"`
+	// Markers is the number of lost transaction markers that are proven, and so are written again.
+	Markers int `json:"restored_markers,omitempty"`
 }
 
 type lostRange struct {
@@ -140,6 +145,12 @@ func newLossReport(loss raftlog.Loss) lossReport {
 	for _, k := range loss.Keys {
 		l.Keys = append(l.Keys, lostGap{From: int64(k.First), To: int64(k.Next) - 1})
 	}
+	l.Undecided = newUndecided(loss.Undecided())
+	for _, t := range loss.Transactions {
+		if t.Marker != nil {
+			l.Markers++
+		}
+	}
 	if loss.Truncates {
 		l.Ranges = append(l.Ranges, lostRange{From: int64(loss.Tail.First), Records: loss.Tail.Len(), ToEnd: true})
 	}
@@ -161,6 +172,9 @@ func (l lossReport) String() string {
 			ranges = append(ranges, fmt.Sprintf("offsets %d to %d (%s)", r.From, r.From+r.Records-1, records))
 		}
 	}
+	if len(l.Undecided) > 0 {
+		ranges = append(ranges, describeUndecided(l.Undecided))
+	}
 	return cmp.Or(strings.Join(ranges, " and "), "no records")
 }
 
@@ -175,7 +189,7 @@ func describeForgottenKeys(keys []lostGap) string {
 
 // kept describes the offsets that are left.
 func (l lossReport) kept() string {
-	if len(l.Gaps) > 0 {
+	if len(l.Gaps)+len(l.Undecided) > 0 {
 		return "the rest of " + describeOffsets(l.Begin, l.End)
 	}
 	return describeOffsets(l.Begin, l.End)
@@ -309,6 +323,12 @@ func (p partitionReport) text(soundWAL bool) string {
 	case p.Lost != nil:
 		_ = escape.Linef(&b, "    accept-loss would lose: %v", p.Lost)
 		_ = escape.Linef(&b, "    accept-loss would keep: %s", p.Lost.kept())
+		if p.Lost.Markers > 0 {
+			_ = escape.Linef(&b, "    accept-loss would restore: %s, whose outcome is proven", humanize.Count(int64(p.Lost.Markers), "transaction marker"))
+		}
+		if len(p.Lost.Undecided) > 0 {
+			b.WriteString("    " + undecidedExplanation)
+		}
 		if len(p.Lost.Keys) > 0 {
 			_ = escape.Linef(&b, "    accept-loss would forget: %s", describeForgottenKeys(p.Lost.Keys))
 		} else if p.onlyRunsCorrupt && len(p.Corruption) > 0 {

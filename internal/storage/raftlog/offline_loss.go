@@ -32,20 +32,33 @@ type Loss struct {
 	// Keys are the offsets of other records, which stay or were deleted before, whose idempotency keys
 	// are forgotten. The keys of lost records always are.
 	Keys []OffsetRange
+	// Transactions are those that the loss leaves open; see Inspection.PlanTransactions.
+	Transactions []Transaction
+	// Revives reports that the compacted prefix may keep values that a lost record had replaced or
+	// deleted, or get back values that compaction had removed. It does not cover a lost Tail.
+	Revives bool
 }
 
 // Kept returns the offsets that the log serves afterward.
 func (l Loss) Kept() OffsetRange { return OffsetRange{l.Head.Next, l.Tail.First} }
 
-// First returns the first lost offset, or the log start if no record is lost.
+// First returns the first offset that any consumer may lose, or the log start if there is none.
 func (l Loss) First() batch.Offset {
-	if len(l.Gaps) > 0 {
-		return l.Gaps[0].First
+	var firsts []batch.Offset
+	for _, r := range l.skipped() {
+		firsts = append(firsts, r.First)
 	}
-	if l.Head.Len() == 0 && l.Truncates {
-		return l.Tail.First
+	for _, t := range l.Undecided() {
+		firsts = append(firsts, t.Offsets.First)
 	}
-	return l.Head.First
+	if l.Truncates {
+		firsts = append(firsts, l.Tail.First)
+	}
+
+	if len(firsts) == 0 {
+		return l.Head.First
+	}
+	return slices.Min(firsts)
 }
 
 // Records returns the number of records that are known to be lost.
@@ -62,7 +75,8 @@ func (l Loss) Skips(offsets OffsetRange) bool {
 // exceeds reports whether l gives up a record or a key that other does not.
 func (l Loss) exceeds(other Loss) bool {
 	named := slices.Concat(other.skipped(), other.Keys, []OffsetRange{{other.Tail.First, math.MaxInt64}})
-	return l.Tail.First < other.Tail.First || len(Subtract(l.skipped(), other.skipped()))+len(Subtract(l.Keys, named)) > 0
+	return l.Tail.First < other.Tail.First || l.Revives && !other.Revives ||
+		len(Subtract(l.skipped(), other.skipped()))+len(Subtract(l.Keys, named)) > 0
 }
 
 // and returns the sum of l and a later loss, which starts from a log that has given up a part of l.
@@ -71,6 +85,8 @@ func (l Loss) and(later Loss) Loss {
 	l.Truncates = l.Truncates || later.Tail.First < l.Tail.First
 	l.Tail.First = min(l.Tail.First, later.Tail.First)
 	l.Gaps = Subtract(slices.Concat(l.Gaps, later.Gaps), nil)
+	l.Transactions = later.Transactions
+	l.Revives = l.Revives || later.Revives
 	l.Keys = Subtract(slices.Concat(l.Keys, later.Keys), l.skipped())
 	return l
 }
@@ -172,6 +188,9 @@ func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) er
 	}
 	if err == nil && s.from > 0 {
 		err = executeDiscard(cfg, s.from)
+	}
+	if err == nil {
+		err = i.restoreMarkers(cfg)
 	}
 	if err == nil {
 		err = i.settleProducers(cfg, rules)

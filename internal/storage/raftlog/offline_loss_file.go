@@ -26,6 +26,13 @@ import (
 //	19+4   number of gaps
 //	23     first and next offset, each i64, of head, tail, the gaps and the ranges of forgotten keys
 //	last 4 CRC-32C of everything before
+//
+// A loss that revives values or restores markers has the magic "OMQLOSS2", and these fields between
+// the tail and the gaps:
+//
+//	55+1   1 if older values may come back
+//	56+4   number of markers
+//	60     for each: the first offset of its transaction, i64, and the marker
 const (
 	lossFileName = "loss"
 	// lossFileBytesMax allows for a million ranges.
@@ -34,7 +41,10 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-var lossMagic = [8]byte([]byte("OMQLOSS1"))
+var (
+	lossMagic         = [8]byte([]byte("OMQLOSS1"))
+	extendedLossMagic = [8]byte([]byte("OMQLOSS2"))
+)
 
 // ErrLossUnfinished accompanies the *seglog.CorruptionError for which OpenGroup fails after an
 // interrupted DiscardCorrupt or Settle.
@@ -48,12 +58,36 @@ type lossHeader struct {
 	Head, Tail                   OffsetRange
 }
 
+// lossExtension follows the header of a file with extendedLossMagic.
+type lossExtension struct {
+	Revives bool
+	Markers uint32
+}
+
+// savedMarker is a Transaction.Marker, whose proof the repair removes from the log.
+type savedMarker struct {
+	First  batch.Offset
+	Marker [batch.MarkerSize]byte
+}
+
 // lossFile is the content of the loss file.
 type lossFile struct {
 	loss *Loss // nil if the file is corrupt
 	term uint64
 	// rewinds and discards are those of the discardPlan.
 	rewinds, discards bool
+	// markers are set only in a file that was read. They are written from loss.Transactions.
+	markers []savedMarker
+}
+
+// markerOf returns the saved marker of a transaction, or nil.
+func (f *lossFile) markerOf(t Transaction) []byte {
+	for _, saved := range f.markers {
+		if h, _ := batch.ParseHeader(saved.Marker[:]); h.ProducerID == t.Producer && saved.First == t.Offsets.First {
+			return saved.Marker[:]
+		}
+	}
+	return nil
 }
 
 // sum returns the whole loss, given what is left of it.
@@ -71,15 +105,11 @@ func errLossUnfinished(cfg Config) error {
 }
 
 func writeLossFile(cfg Config, f lossFile) error {
-	l := f.loss
-	b, err := binary.Append(nil, binary.BigEndian, lossHeader{lossMagic, f.term, l.Truncates, f.rewinds, f.discards, uint32(len(l.Gaps)), l.Head, l.Tail})
+	b, err := encodeLossFile(f)
 	if err != nil {
 		return err
 	}
-	for _, r := range slices.Concat(l.Gaps, l.Keys) {
-		b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, uint64(r.First)), uint64(r.Next))
-	}
-	file, err := vfs.CreateDurable(cfg.FS, cfg.Dir, lossPath(cfg), binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)))
+	file, err := vfs.CreateDurable(cfg.FS, cfg.Dir, lossPath(cfg), b)
 	if err != nil {
 		return fmt.Errorf("record the loss: %w", err)
 	}
@@ -113,14 +143,59 @@ func readLossFile(cfg Config) (*lossFile, error) {
 	return &f, nil
 }
 
+func encodeLossFile(f lossFile) (b []byte, err error) {
+	l := f.loss
+	header := lossHeader{
+		Magic: lossMagic, Term: f.term, Truncates: l.Truncates, Rewinds: f.rewinds, Discards: f.discards,
+		Gaps: uint32(len(l.Gaps)), Head: l.Head, Tail: l.Tail,
+	}
+	var markers []savedMarker
+	for _, t := range decided(l.Transactions) {
+		markers = append(markers, savedMarker{First: t.Offsets.First, Marker: [batch.MarkerSize]byte(t.Marker)})
+	}
+
+	// A running node writes only the first format, which all releases read.
+	parts := []any{&header}
+	if l.Revives || len(markers) > 0 {
+		header.Magic = extendedLossMagic
+		parts = append(parts, lossExtension{Revives: l.Revives, Markers: uint32(len(markers))}, markers)
+	}
+	for _, part := range append(parts, slices.Concat(l.Gaps, l.Keys)) {
+		if b, err = binary.Append(b, binary.BigEndian, part); err != nil {
+			return nil, err
+		}
+	}
+	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)), nil
+}
+
 func decodeLossFile(b []byte) lossFile {
 	var h lossHeader
 	end := max(len(b)-4, 0)
 	at, err := binary.Decode(b[:end], binary.BigEndian, &h)
-	if err != nil || h.Magic != lossMagic || crc32.Checksum(b[:end], castagnoli) != binary.BigEndian.Uint32(b[end:]) {
+	if err != nil || h.Magic != lossMagic && h.Magic != extendedLossMagic || crc32.Checksum(b[:end], castagnoli) != binary.BigEndian.Uint32(b[end:]) {
 		return lossFile{}
 	}
-	l := &Loss{Head: h.Head, Tail: h.Tail, Truncates: h.Truncates}
+
+	var extension lossExtension
+	if h.Magic == extendedLossMagic {
+		n, err := binary.Decode(b[at:end], binary.BigEndian, &extension)
+		if err != nil {
+			return lossFile{}
+		}
+		at += n
+	}
+	var markers []savedMarker
+	for range extension.Markers {
+		var saved savedMarker
+		n, err := binary.Decode(b[at:end], binary.BigEndian, &saved)
+		if err != nil {
+			return lossFile{}
+		}
+		at += n
+		markers = append(markers, saved)
+	}
+
+	l := &Loss{Head: h.Head, Tail: h.Tail, Truncates: h.Truncates, Revives: extension.Revives}
 	for ; at+16 <= end; at += 16 {
 		r := OffsetRange{batch.Offset(binary.BigEndian.Uint64(b[at:])), batch.Offset(binary.BigEndian.Uint64(b[at+8:]))}
 		if len(l.Gaps) < int(h.Gaps) {
@@ -129,5 +204,5 @@ func decodeLossFile(b []byte) lossFile {
 			l.Keys = append(l.Keys, r)
 		}
 	}
-	return lossFile{loss: l, term: h.Term, rewinds: h.Rewinds, discards: h.Discards}
+	return lossFile{loss: l, term: h.Term, rewinds: h.Rewinds, discards: h.Discards, markers: markers}
 }
