@@ -66,6 +66,9 @@ type Restored struct {
 	// Undecided holds the restored records that read_committed consumers lose with --skip-corrupt,
 	// because the outcome of their transaction is unknown.
 	Undecided []UndecidedTransaction `json:"undecided_transactions,omitempty"`
+	// OlderValues holds the skipped records at the end of compacted partitions. Their keys have an
+	// older value after the restore, even if they were deleted.
+	OlderValues []SkippedRecords `json:"older_values,omitempty"`
 	// DroppedSettings are the nodes whose own dynamic settings were not restored.
 	DroppedSettings []int32 `json:"nodes_with_dropped_configs"`
 	// InheritedSettings are the old nodes' settings that keep data for longer than the defaults, which

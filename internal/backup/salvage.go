@@ -47,6 +47,9 @@ func (r *restorer) salvage(ctx context.Context, result *Restored) error {
 		}
 		add(&result.Skipped, was.LogStart, kept.LogStart)
 		add(&result.Skipped, max(kept.End.Offset, was.LogStart), was.End.Offset)
+		if r.log(&kept).loss.UncoversOlderValues() && r.isCompacted(was) {
+			add(&result.OlderValues, kept.End.Offset, was.End.Offset)
+		}
 		for _, offsets := range r.log(&kept).forgotten {
 			add(&result.ForgottenKeys, offsets.First, offsets.Next)
 		}
@@ -57,6 +60,11 @@ func (r *restorer) salvage(ctx context.Context, result *Restored) error {
 		}
 	}
 	return err
+}
+
+func (r *restorer) isCompacted(l logCopy) bool {
+	topic, _ := r.state.View().ByID(l.TopicID)
+	return !l.Prefix.IsZero() || r.state.View().MayCompact(topic)
 }
 
 // lossOf returns the records of was that are not in kept.

@@ -83,7 +83,7 @@ func (d *directory) planDiscard(view *metadata.View, topic *metadata.Topic, part
 	if !d.HoldsOnlyReplica(topic, partition) {
 		return DiscardPlan{}, fmt.Errorf("the partition may have replicas on other nodes: %s", advice.OnReplicated(topic, partition, d.NodeID()))
 	}
-	plan := DiscardPlan{Partition: d.inspectPartition(topic, partition), Transactions: view.HasTransactions()}
+	plan := DiscardPlan{Partition: d.inspectPartition(view, topic, partition), Transactions: view.HasTransactions()}
 	switch p := plan.Partition; {
 	case !p.Salvageable && p.Opens && len(p.Findings) == 0:
 		return plan, errors.New("the partition is not corrupt")

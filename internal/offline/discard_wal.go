@@ -92,6 +92,7 @@ func (d *directory) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) er
 			return fmt.Errorf("%s/%d: %w", p.Topic, p.Partition, err)
 		}
 		p.Loss.Transactions = open
+		p.OlderValues = p.uncoversOlderValues(view, topic)
 		plan.Partitions = append(plan.Partitions, DiscardPlan{Partition: p, Transactions: view.HasTransactions()})
 	}
 	plan.GroupsComplete = true

@@ -58,6 +58,9 @@ type GroupInspection struct {
 	// Salvageable reports that DiscardCorrupt can remove the corruption, at the cost of Loss.
 	Salvageable bool
 	Loss        raftlog.Loss
+	// OlderValues reports that the partition is compacted, and that after Loss a key may have an older
+	// value, or a deleted key a value.
+	OlderValues bool
 	// Advice says what to do about a stray file, or about corruption if the partition may have
 	// replicas on other nodes.
 	Advice string
@@ -156,7 +159,7 @@ func (d *directory) inspectTopics(view *metadata.View, result *Inspection) {
 			case recorded.Live && slices.Contains(p.Placement().Lost, recorded.Replica):
 				warn("is being rebuilt; the next start sets its files aside")
 			case recorded.Live || wanted != 0 && wanted == recorded.Replica:
-				result.Groups = append(result.Groups, d.inspectPartition(t, int32(i)))
+				result.Groups = append(result.Groups, d.inspectPartition(view, t, int32(i)))
 			case wanted > recorded.Replica && metadata.IncarnationOf(wanted) >= d.Identity.Admitted():
 				warn("has not been created yet; the next start creates it")
 			}
@@ -178,13 +181,19 @@ func (d *directory) inspectTopics(view *metadata.View, result *Inspection) {
 	}
 }
 
-func (d *directory) inspectPartition(t *metadata.Topic, partition int32) GroupInspection {
+func (d *directory) inspectPartition(view *metadata.View, t *metadata.Topic, partition int32) GroupInspection {
 	result := d.inspectGroup(d.logConfig(t, partition))
 	result.Topic, result.TopicID, result.Partition, result.Replicas = t.Name, t.ID, partition, len(t.Partitions[partition].Replicas)
+	result.OlderValues = result.Salvageable && result.uncoversOlderValues(view, t)
 	if !d.HoldsOnlyReplica(t, partition) {
 		result.Advice = cmp.Or(result.Advice, advice.OnReplicated(t, partition, d.NodeID()))
 	}
 	return result
+}
+
+// uncoversOlderValues returns the value of OlderValues for Loss.
+func (g GroupInspection) uncoversOlderValues(view *metadata.View, t *metadata.Topic) bool {
+	return g.Loss.UncoversOlderValues() && (g.Prefix.CleanPoint > 0 || view.MayCompact(t))
 }
 
 func (d *directory) inspectGroup(cfg raftlog.Config) GroupInspection {
@@ -238,9 +247,10 @@ func (g *GroupInspection) addPrefix(cfg raftlog.Config, found prefix.Inspection)
 		findings = append(findings, seglog.Finding{File: f.File, Position: f.Position, Detail: f.Detail})
 	}
 	g.Findings = append(findings, g.Findings...)
-	if found.ManifestLost && found.CleanPoint > 0 {
+	if found.Unproven && found.CleanPoint > 0 {
 		g.Warnings = append(g.Warnings, "the manifest of the compacted prefix is lost: "+
-			"its files are proved by their SHA-256, but a missing one cannot be told from compacted offsets")
+			"its files are proved by their SHA-256, but a missing one cannot be told from compacted offsets, "+
+			"nor one that a crash has left behind from a current one")
 	}
 	if found.CleanPoint == 0 || len(findings) > 0 {
 		return

@@ -37,7 +37,7 @@ var unprintedFields = map[string]string{
 	"consume":                "decoded_",
 	"group describe":         "members[]",
 	"group reset":            "error",
-	"produce -v":             "duplicate",
+	"produce -v":             "duplicate conflict",
 	"profile list":           "mechanism user error",
 	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys undecided_transactions older_values inherited_configs backup.transactions_may_be_torn",
 	"topic describe":         "partitions[].dedup",

@@ -109,6 +109,8 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 	lines = appendList(lines, "A restore also loses these records, because of corrupt or missing files:", describeSkipped(r.Skipped))
 	lines = appendList(lines, "A restore aborts these transactions even if they were committed, so read_committed consumers lose their records:",
 		describeUndecided(r.Undecided))
+	lines = appendList(lines, "These lost records are in compacted topics, so their keys get older values back, even if they were deleted:",
+		describeSkipped(r.OlderValues))
 	lines = appendList(lines, "A restore forgets the idempotency keys of these records, so their resends are stored again:",
 		describeSkipped(r.ForgottenKeys))
 	lines = appendList(lines, "These committed offsets are beyond the end of their log, so a restore lowers them:", describeMoved(r.Lowered))

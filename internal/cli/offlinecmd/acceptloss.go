@@ -49,7 +49,8 @@ Transactions
 
 Compacted partitions
   A corrupt block or a missing file of the compacted part becomes a gap, and the log start offset
-  stays. A key whose newest record or tombstone is lost is then missing, or has an older value.
+  stays. A key whose newest record is lost is then missing. The command says so if a key can get an
+  older value instead, or a deleted key can come back.
 
 Idempotency keys
   The keys of lost records are removed, so that their resends are stored. A corrupt key file is
@@ -278,7 +279,7 @@ type affectedGroup struct {
 
 func newAcceptedLoss(plan offline.DiscardPlan) acceptedLoss {
 	p := plan.Partition
-	a := acceptedLoss{Topic: p.Topic, Partition: p.Partition, Lost: newLossReport(p.Loss), Groups: []affectedGroup{}, GroupsComplete: plan.GroupsComplete}
+	a := acceptedLoss{Topic: p.Topic, Partition: p.Partition, Lost: newLossReport(p), Groups: []affectedGroup{}, GroupsComplete: plan.GroupsComplete}
 	a.TearsTransactions = plan.Transactions && len(a.Lost.Gaps)+len(a.Lost.Ranges) > 0
 	a.compacted = p.Prefix.CleanPoint > 0 && len(a.Lost.Gaps)+len(a.Lost.Ranges) > 0
 	a.Participants = newParticipantLosses(plan.Participants)
@@ -313,7 +314,7 @@ func (a acceptedLoss) preview() string {
 		_ = escape.Linef(&b, "    group %s has committed offset %d: %s %d", shellQuote(g.Group), g.Committed, action, g.NewOffset)
 	}
 	if a.compacted {
-		b.WriteString("    the partition is compacted: keys whose newest record is lost would be missing, or have an older value\n")
+		b.WriteString("    the partition is compacted: keys whose newest record is lost may be missing\n")
 	}
 	if a.TearsTransactions {
 		b.WriteString("    " + tornTransactions)
@@ -331,6 +332,9 @@ func (a acceptedLoss) String() string {
 	_ = escape.Linef(&b, "%s/%d is repaired; lost: %v", a.Topic, a.Partition, a.Lost)
 	if len(a.Lost.Keys) > 0 {
 		_ = escape.Linef(&b, "forgotten: %s", describeForgottenKeys(a.Lost.Keys))
+	}
+	if a.Lost.OlderValues {
+		b.WriteString(olderValues + "\n")
 	}
 	b.WriteString(a.describeParticipants(""))
 	for _, g := range a.Groups {

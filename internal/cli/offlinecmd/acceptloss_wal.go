@@ -47,6 +47,9 @@ type walPartitionLoss struct {
 	// Undecided holds the kept records that read_committed consumers may lose, because the outcome of
 	// their transaction is unknown.
 	Undecided []undecidedTransaction `json:"undecided_transactions,omitempty"`
+	// OlderValues is true if keys of a compacted partition may get older values back, even if they
+	// were deleted.
+	OlderValues bool `json:"older_values,omitempty"`
 }
 
 func acceptWALLoss(env cmdutil.Env, dir string, o lossOptions) error {
@@ -95,7 +98,7 @@ func newAcceptedWALLoss(plan offline.WALDiscardPlan) acceptedWALLoss {
 		a.TearsTransactions = p.Transactions
 		a.Partitions = append(a.Partitions, walPartitionLoss{
 			Topic: loss.Topic, Partition: loss.Partition, Begin: loss.Lost.Begin, End: loss.Lost.End, CutBytes: p.Partition.TornBytes,
-			Groups: loss.Groups, Keys: loss.Lost.Keys, Undecided: loss.Lost.Undecided,
+			Groups: loss.Groups, Keys: loss.Lost.Keys, Undecided: loss.Lost.Undecided, OlderValues: loss.Lost.OlderValues,
 		})
 	}
 	for _, p := range plan.Corrupt {
@@ -114,6 +117,9 @@ func (a acceptedWALLoss) preview() string {
 		if len(p.Undecided) > 0 {
 			_ = escape.Linef(&b, "    it would lose %s", describeUndecided(p.Undecided))
 			b.WriteString("    " + undecidedExplanation)
+		}
+		if p.OlderValues {
+			b.WriteString("    " + olderValues + "\n")
 		}
 		if len(p.Keys) > 0 {
 			_ = escape.Linef(&b, "    it would forget %s", describeForgottenKeys(p.Keys))

@@ -11,7 +11,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
 // checkReport is the output of check-data.
@@ -117,6 +116,9 @@ type lossReport struct {
 	Undecided []undecidedTransaction `json:"undecided_transactions,omitempty"`
 	// Markers is the number of lost transaction markers that are proven, and so are written again.
 	Markers int `json:"restored_markers,omitempty"`
+	// OlderValues is true if keys of a compacted partition may get older values back, even if they
+	// were deleted.
+	OlderValues bool `json:"older_values,omitempty"`
 }
 
 type lostRange struct {
@@ -133,8 +135,11 @@ type lostGap struct {
 	To   int64 `json:"last_offset"`  // the end of the range, inclusive
 }
 
-func newLossReport(loss raftlog.Loss) lossReport {
-	kept := loss.Kept()
+// olderValues describes lossReport.OlderValues.
+const olderValues = "deleted keys may come back, and other keys may get older values"
+
+func newLossReport(g offline.GroupInspection) lossReport {
+	loss, kept := g.Loss, g.Loss.Kept()
 	l := lossReport{From: int64(loss.First()), Records: loss.Records(), Ranges: []lostRange{}, Begin: int64(kept.First), End: int64(kept.Next)}
 	if loss.Head.Len() > 0 {
 		l.Ranges = append(l.Ranges, lostRange{From: int64(loss.Head.First), Records: loss.Head.Len()})
@@ -145,6 +150,7 @@ func newLossReport(loss raftlog.Loss) lossReport {
 	for _, k := range loss.Keys {
 		l.Keys = append(l.Keys, lostGap{From: int64(k.First), To: int64(k.Next) - 1})
 	}
+	l.OlderValues = g.OlderValues
 	l.Undecided = newUndecided(loss.Undecided())
 	for _, t := range loss.Transactions {
 		if t.Marker != nil {
@@ -249,7 +255,7 @@ func newPartitionReport(g offline.GroupInspection, multiNode bool) partitionRepo
 		p.Corruption = append(p.Corruption, corruption{f.File, f.Position, f.Detail})
 	}
 	if g.Salvageable {
-		p.Lost = new(newLossReport(g.Loss))
+		p.Lost = new(newLossReport(g))
 	} else if !p.Sound {
 		p.Advice = cmp.Or(g.Advice, advice(multiNode))
 	}
@@ -328,6 +334,9 @@ func (p partitionReport) text(soundWAL bool) string {
 		}
 		if len(p.Lost.Undecided) > 0 {
 			b.WriteString("    " + undecidedExplanation)
+		}
+		if p.Lost.OlderValues {
+			b.WriteString("    after accept-loss, " + olderValues + "\n")
 		}
 		if len(p.Lost.Keys) > 0 {
 			_ = escape.Linef(&b, "    accept-loss would forget: %s", describeForgottenKeys(p.Lost.Keys))

@@ -20,7 +20,7 @@
 // A change writes new files and then replaces the manifest, so a crash leaves either the old prefix
 // or the new one. Gaps in the offsets are normal here, so a lost file would look like compaction.
 // The manifest prevents that for the files, and its generation in the state file does so for the
-// manifest itself.
+// manifest itself. Without the manifest, a replaced file could pass for a current one (replaced.go).
 //
 // # Errors
 //

@@ -119,9 +119,14 @@ func openReader(fsys vfs.FS, path string) (*reader, error) {
 	if err != nil {
 		return nil, readFailure(path, 0, err)
 	}
+	return newReader(file, path), nil
+}
+
+// newReader returns a reader that owns an open file.
+func newReader(file vfs.File, path string) *reader {
 	r := readers.Get().(*reader)
 	r.file, r.path, r.blocks = file, path, r.blocks[:0]
-	return r, nil
+	return r
 }
 
 func (r *reader) close() {

@@ -39,7 +39,7 @@ func (s *Store) holdUnrecorded(files []File) {
 // changeMu.
 func (s *Store) release(files []File) {
 	for _, f := range s.unhold(files) {
-		s.remove(s.cfg.path(f.Name()))
+		s.remove(s.forgetAside(f))
 	}
 }
 
@@ -127,7 +127,7 @@ func (p *Pin) ReadAt(f File, b []byte, position int64) error {
 	if !p.manifest.lists(f) || position < 0 || int64(len(b)) > f.Bytes-position {
 		return fmt.Errorf("read %d bytes at %d of %s: not within a pinned file", len(b), position, f.Name())
 	}
-	r, err := openReader(s.cfg.FS, s.cfg.path(f.Name()))
+	r, err := s.openFile(f)
 	if err == nil {
 		err = r.readAt(b, position)
 		r.close()
@@ -190,8 +190,9 @@ func (s *Store) releaseToTemporary(f File) (path string, ok bool) {
 		return "", false
 	}
 	path = s.nextTemporary()
-	if err := s.cfg.FS.Rename(s.cfg.path(f.Name()), path); err != nil {
-		s.remove(s.cfg.path(f.Name()))
+	current := s.forgetAside(f)
+	if err := s.cfg.FS.Rename(current, path); err != nil {
+		s.remove(current)
 		return "", false
 	}
 	return path, true

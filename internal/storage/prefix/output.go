@@ -116,6 +116,9 @@ func (o *output) keep(f File, held func()) error {
 		return err
 	}
 	return s.change(func() error {
+		if err := s.putBack(func(other File) bool { return other == f }); err != nil {
+			return err
+		}
 		if err := s.cfg.FS.Rename(o.path, s.cfg.path(f.Name())); err != nil {
 			return err
 		}

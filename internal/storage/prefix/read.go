@@ -283,7 +283,7 @@ func (s *Store) walk(m *Manifest, from, limit batch.Offset, wanted func(File) bo
 }
 
 func (s *Store) walkFile(f File, from, limit batch.Offset, visit func(*reader, block) error) error {
-	r, err := openReader(s.cfg.FS, s.cfg.path(f.Name()))
+	r, err := s.openFile(f)
 	if err != nil {
 		return err
 	}

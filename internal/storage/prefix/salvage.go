@@ -22,6 +22,8 @@ type Salvage struct {
 	// lost is why the manifest is unusable, or nil. rejected are the files that could not stand in.
 	lost     *seglog.CorruptionError
 	rejected []survey
+	// unproven reports that the manifest is lost, and that nothing shows which files it listed.
+	unproven bool
 
 	mu    iolock.Mutex
 	files []survey
@@ -51,9 +53,9 @@ func OpenSalvage(cfg Config) (*Salvage, error) {
 	return s, nil
 }
 
-// discover surveys the files in the directory and sets the clean point to their end. Files overlap
-// if a change was interrupted. Each then has all survivors of its range, so any one of them will
-// do.
+// discover surveys the files in the directory that are not known to be replaced, and sets the clean
+// point to their end. Files overlap if a change was interrupted. Each then has all survivors of its
+// range, so no record is lost whichever is taken.
 func (s *Salvage) discover(names []string) error {
 	var found []survey
 	for _, name := range names {
@@ -66,6 +68,12 @@ func (s *Salvage) discover(names []string) error {
 		}
 		found = append(found, v)
 	}
+	listed, proven := s.cfg.listedInRemains(found)
+	if proven {
+		found = listed
+	}
+	s.unproven = !proven
+
 	slices.SortStableFunc(found, func(a, b survey) int {
 		return cmp.Or(cmp.Compare(a.file.First, b.file.First), cmp.Compare(len(a.findings), len(b.findings)))
 	})
@@ -143,9 +151,9 @@ type Inspection struct {
 	Bytes, Records int64
 	// IntactEnd is the offset after the last intact batch, or 0.
 	IntactEnd batch.Offset
-	// ManifestLost reports that the files were found without a manifest, so nothing shows whether one
-	// is missing.
-	ManifestLost bool
+	// ManifestLost reports that the files were found without a valid manifest. Unproven adds that
+	// nothing shows whether one of them is missing, or is a replaced one with values that were removed.
+	ManifestLost, Unproven bool
 	// OpenErr is the corruption for which Open fails, or nil.
 	OpenErr error
 	// Findings lists all corruption, and Gaps the offsets from Start on that it affects, in order.
@@ -163,6 +171,7 @@ func (s *Salvage) Inspect() (Inspection, error) {
 	m := s.manifest
 	found := Inspection{Generation: m.Generation, Start: m.Start, CleanPoint: m.CleanPoint, Floor: m.Floor, ManifestLost: s.lost != nil}
 	if s.lost != nil {
+		found.Unproven = s.unproven
 		found.Findings = append(found.Findings, s.lost)
 	}
 	for i := range s.files {

@@ -68,6 +68,7 @@ type Store struct {
 	staged      *Receiver    // whose install has begun
 	leftovers   []string     // found by Open, for Recover
 	unremoved   []string     // the paths whose removal has failed
+	aside       []File       // the replaced files that have a temporary name
 	temporaries int          // the number of temporary names used
 	failed      error        // the first failed fsync
 
@@ -142,23 +143,29 @@ func (c *Config) currentManifest(names []string) (Manifest, error) {
 }
 
 func (c *Config) readManifest(name string) (Manifest, error) {
+	b, err := c.readManifestBytes(name)
+	if err != nil {
+		return Manifest{}, err
+	}
+	return decodeManifestFile(c.path(name), c.Identity, b)
+}
+
+func (c *Config) readManifestBytes(name string) ([]byte, error) {
 	r, err := openReader(c.FS, c.path(name))
 	if err != nil {
-		return Manifest{}, err
+		return nil, err
 	}
 	defer r.close()
+
 	size, err := r.file.Size()
 	if err != nil {
-		return Manifest{}, readFailure(r.path, 0, err)
+		return nil, readFailure(r.path, 0, err)
 	}
 	if size > manifestHeaderSize+MaxManifestBytes+4 {
-		return Manifest{}, corruptf(r.path, 0, "%d bytes are too many for a manifest", size)
+		return nil, corruptf(r.path, 0, "%d bytes are too many for a manifest", size)
 	}
-	b := r.buffer(int(size))
-	if err := r.readAt(b, 0); err != nil {
-		return Manifest{}, err
-	}
-	return decodeManifestFile(r.path, c.Identity, b)
+	b := make([]byte, size)
+	return b, r.readAt(b, 0)
 }
 
 // Recover completes a change that a crash interrupted, and removes the files that Open found
@@ -257,6 +264,10 @@ func (s *Store) commit(m Manifest) error {
 // writeManifest writes m under a name, without syncing the directory. From then on the files of m
 // are held, since a restart may find it.
 func (s *Store) writeManifest(name string, m Manifest) error {
+	if err := s.putBack(m.lists); err != nil {
+		return err
+	}
+
 	out, err := s.createTemporary()
 	if err != nil {
 		return err
@@ -291,6 +302,7 @@ func (s *Store) makeCurrent(m Manifest) {
 	s.mu.Unlock()
 	s.release(slices.Concat(old.Files, old.Runs, s.unrecorded))
 	s.unrecorded = nil
+	s.setAside(old.Files, m)
 }
 
 func (s *Store) syncDir() error {

@@ -51,7 +51,7 @@ func (s *Store) VerifyFile(f File, pace func(bytes int) error) error {
 
 // verifyFile returns the error of pace as stopped.
 func (s *Store) verifyFile(f File, pace func(bytes int) error) (stopped, err error) {
-	r, err := openReader(s.cfg.FS, s.cfg.path(f.Name()))
+	r, err := s.openFile(f)
 	if err != nil {
 		return nil, err
 	}

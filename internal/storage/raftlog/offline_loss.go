@@ -64,6 +64,12 @@ func (l Loss) First() batch.Offset {
 // Records returns the number of records that are known to be lost.
 func (l Loss) Records() int64 { return l.Head.Len() + l.Tail.Len() }
 
+// UncoversOlderValues reports whether a key may have an older value afterward, or a deleted key a
+// value, if the partition is compacted.
+func (l Loss) UncoversOlderValues() bool {
+	return l.Revives || l.Kept().Len() > 0 && (l.Truncates || len(l.Undecided()) > 0)
+}
+
 // skipped returns the lost offsets that no new record takes.
 func (l Loss) skipped() []OffsetRange { return Subtract(append([]OffsetRange{l.Head}, l.Gaps...), nil) }
 

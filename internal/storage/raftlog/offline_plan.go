@@ -49,6 +49,7 @@ func (i *Inspection) planPrefixRepair(cfg Config, newest snapshot.Snapshot) {
 	}
 	end := i.Log.NextOffset
 	i.Loss = Loss{Head: i.headBefore(0), Tail: OffsetRange{end, end}, Gaps: i.gapsBefore(0)}
+	i.Loss.Revives = i.revives()
 	i.plan = discardPlan{run: i.runOf(newest), snap: newest, keepsEntries: true, discards: true}
 	i.planDerived(cfg, nil)
 	i.Salvageable = true
@@ -73,6 +74,7 @@ func (i *Inspection) makePlan(cfg Config) {
 	segments := i.Log.Segments
 	s.trimsHead = !s.run.AtHeader || segments[0].First < s.run.First || s.run.FirstOffset > i.neededFrom()
 	i.Loss = i.loss()
+	i.Loss.Revives = i.revives()
 	truncates := i.Loss.Truncates
 	i.planDerived(cfg, nil)
 	if resuming {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"math"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
@@ -76,6 +77,13 @@ func (i *Inspection) gapsBefore(first batch.Offset) (gaps []OffsetRange) {
 	}
 	add(OffsetRange{i.Prefix.CleanPoint, first})
 	return gaps
+}
+
+// revives reports whether the prefix may show outdated values after a loss of records. No key occurs
+// twice below the clean point, so a gap there leaves keys missing, but uncovers no older value.
+func (i *Inspection) revives() bool {
+	aboveCleanPoint := func(gap OffsetRange) bool { return gap.Next > i.Prefix.CleanPoint }
+	return i.hasPrefix() && (i.Prefix.Unproven || slices.ContainsFunc(i.Loss.Gaps, aboveCleanPoint))
 }
 
 // repairPrefix removes the corruption from the prefix, and extends it up to the kept run. The same
