@@ -19,6 +19,9 @@ type WALDiscardPlan struct {
 	// Corrupt are the partitions that have other corruption, for DiscardCorrupt to remove
 	// afterward. Those that open are in Partitions too.
 	Corrupt []GroupInspection
+	// Unchecked are those of Corrupt that may lose their newest records too, but do not open, for
+	// example because their files are away. They stay offline until DiscardCorrupt has named the loss.
+	Unchecked []GroupInspection
 	// GroupsComplete reports that all of __consumer_offsets could be read.
 	GroupsComplete bool
 }
@@ -57,13 +60,16 @@ func (d *directory) discardWAL(confirm func(WALDiscardPlan) error) (plan WALDisc
 	if err := d.planWALDiscard(view, &plan); err != nil {
 		return plan, err
 	}
+	if err := d.planUnchecked(&plan); err != nil {
+		return plan, err
+	}
 	if err := confirm(plan); err != nil {
 		return plan, err
 	}
 	if _, err := d.OpenState(); err != nil {
 		return plan, err
 	}
-	return plan, raftlog.DiscardWAL(d.State, d.GroupDir, func() error { return d.markPossibleLoss(view, plan.Partitions) })
+	return plan, raftlog.DiscardWAL(d.State, d.GroupDir, func() error { return d.markPossibleLoss(view, plan) })
 }
 
 func (d *directory) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) error {
@@ -114,6 +120,18 @@ func (d *directory) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) er
 	return nil
 }
 
+// planUnchecked sets plan.Unchecked. It leaves out a partition whose newest record is in a valid
+// frame: its recovery point rises to that record, so a start reports any gap before it.
+func (d *directory) planUnchecked(plan *WALDiscardPlan) error {
+	endKnown, err := raftlog.EndsInWAL(d.State)
+	for _, p := range plan.Corrupt {
+		if !p.Opens && !endKnown[p.Group] {
+			plan.Unchecked = append(plan.Unchecked, p)
+		}
+	}
+	return err
+}
+
 // losesNoStoredRecord reports whether the partition needs a repair that keeps all its entries. It
 // does if a lost frame had the entry that moved the log start past segments that are now removed,
 // and if a key run is corrupt: that could not be cut at the end of the log.
@@ -121,9 +139,15 @@ func (p GroupInspection) losesNoStoredRecord() bool {
 	return p.Salvageable && len(p.Findings) == len(p.Prefix.CorruptRuns) && !p.Loss.Truncates && len(p.Loss.Gaps) == 0
 }
 
-// markPossibleLoss executes the plans of DiscardWAL. It may be repeated.
-func (d *directory) markPossibleLoss(view *metadata.View, plans []DiscardPlan) error {
-	for _, plan := range plans {
+// markPossibleLoss executes the plan of DiscardWAL. It may be repeated.
+func (d *directory) markPossibleLoss(view *metadata.View, whole WALDiscardPlan) error {
+	for _, p := range whole.Unchecked {
+		if err := d.State.MarkEndUnchecked(p.Group); err != nil {
+			return fmt.Errorf("%s/%d: %w", p.Topic, p.Partition, err)
+		}
+	}
+
+	for _, plan := range whole.Partitions {
 		p := plan.Partition
 		topic, _ := view.ByName(p.Topic)
 		err := d.clampOffsets(plan)

@@ -60,7 +60,8 @@ Idempotency keys
 Write-ahead log
   A node whose write-ahead log is corrupt does not start. If it is the only node, --wal restores
   the valid frames and discards the others. Every partition may then lose its newest records, and
-  is treated as described above. The command prints what each one keeps.
+  is treated as described above. The command prints what each one keeps. A partition that cannot be
+  opened, for example because its files were moved, needs its own accept-loss afterward.
 
 Exit codes
   0  success

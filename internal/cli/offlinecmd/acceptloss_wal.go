@@ -25,6 +25,9 @@ type acceptedWALLoss struct {
 	Partitions []walPartitionLoss `json:"partitions"`
 	// Corrupt holds each TOPIC/PARTITION that has other corruption and needs its own accept-loss.
 	Corrupt []string `json:"corrupt_partitions"`
+	// Unchecked holds each corrupt TOPIC/PARTITION that may have lost its newest records too. It stays
+	// offline, even if its files return, until its own accept-loss has named that loss.
+	Unchecked []string `json:"unchecked_partitions,omitempty"`
 	// GroupsComplete is false if some groups were not checked because __consumer_offsets is corrupt.
 	GroupsComplete bool `json:"groups_complete"`
 	// TearsTransactions is true if a committed transaction may keep only some of its records.
@@ -104,6 +107,9 @@ func newAcceptedWALLoss(plan offline.WALDiscardPlan) acceptedWALLoss {
 	for _, p := range plan.Corrupt {
 		a.Corrupt = append(a.Corrupt, fmt.Sprintf("%s/%d", p.Topic, p.Partition))
 	}
+	for _, p := range plan.Unchecked {
+		a.Unchecked = append(a.Unchecked, fmt.Sprintf("%s/%d", p.Topic, p.Partition))
+	}
 	return a
 }
 
@@ -137,6 +143,9 @@ func (a acceptedWALLoss) preview() string {
 	for _, name := range a.Corrupt {
 		_ = escape.Linef(&b, "%s has other corruption, which stays", name)
 	}
+	for _, name := range a.Unchecked {
+		_ = escape.Linef(&b, "%s may lose its newest records too, and would stay offline until its own accept-loss", name)
+	}
 	return b.String()
 }
 
@@ -154,6 +163,10 @@ func (a acceptedWALLoss) String() string {
 	}
 	if len(a.Corrupt) > 0 {
 		_ = escape.Linef(&b, "ACTION NEEDED: still corrupt (see `oncemq check-data`): %s", strings.Join(a.Corrupt, ", "))
+	}
+	if len(a.Unchecked) > 0 {
+		_ = escape.Linef(&b, "ACTION NEEDED: put back any moved files, and then run accept-loss for each of these, "+
+			"which may have lost records at the end: %s", strings.Join(a.Unchecked, ", "))
 	}
 	if !a.GroupsComplete {
 		_ = escape.Linef(&b, "ACTION NEEDED: part of %s is corrupt, and consumers may skip records.", metadata.OffsetsTopic)

@@ -130,6 +130,10 @@ func TestKeptRecordsOutlastOtherRepairs(t *testing.T) {
 			closeNode(t, open(t, m.fs, 2))
 			copyOf(seglog.HeaderBytes+1)(t, m)
 		},
+		"copy with holes": func(t *testing.T, m movedSegment) {
+			whole := content(t, m.fs, m.segment+".bak")
+			mustSucceed(t, vfs.ReplaceFile(m.fs, m.segment, append(whole[:seglog.HeaderBytes:seglog.HeaderBytes], make([]byte, len(whole))...)))
+		},
 		"segment of another partition": segmentOf(func(id *seglog.Identity) { id.Group++ }),
 		"segment of another replica":   segmentOf(func(id *seglog.Identity) { id.Replica++ }),
 		"segment of another cluster":   segmentOf(func(id *seglog.Identity) { id.Cluster[0]++ }),

@@ -96,7 +96,7 @@ func removeDirectory(cfg Config) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return cfg.State.RemoveKept(cfg.Identity.Group)
+	return errors.Join(cfg.State.RemoveKept(cfg.Identity.Group), cfg.State.ClearEndUnchecked(cfg.Identity.Group))
 }
 
 func removeFiles(cfg Config) error {

@@ -35,10 +35,24 @@ func appendAlone(cfg Config, entries []seglog.Entry) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(l.appendAlone(entries), l.Close()); err != nil {
+	err = l.appendAlone(entries)
+	if err == nil {
+		err = l.recordEnd()
+	}
+	if err := errors.Join(err, l.Close()); err != nil {
 		return fmt.Errorf("append to group %d: %w", l.group, vfs.WrapDiskFull(err))
 	}
 	return nil
+}
+
+// recordEnd durably raises the recovery point to the synced end of the log. A start then notices if
+// the segment is replaced with a copy that lacks what was appended.
+func (l *Log) recordEnd() error {
+	position, err := l.cfg.State.SetRecoveryPoint(l.group, l.segments.End())
+	if err != nil {
+		return err
+	}
+	return l.cfg.State.Sync(position)
 }
 
 func (l *Log) appendAlone(entries []seglog.Entry) error {

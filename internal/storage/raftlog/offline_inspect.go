@@ -90,6 +90,9 @@ func Inspect(cfg Config) Inspection {
 	if err == nil {
 		err = i.checkOpenable(cfg, found.newest)
 	}
+	if err == nil {
+		err = checkEndKnown(cfg)
+	}
 	corrupt := err != nil || len(i.Log.Findings) > 0
 	i.Err, i.LacksStart = cmp.Or(i.Prefix.OpenErr, err), !corrupt && !i.hasStart(cfg, i.runOf(found.newest))
 	if corrupt || i.LacksStart {
@@ -150,7 +153,7 @@ func (i *Inspection) checkOpenable(cfg Config, snap snapshot.Snapshot) error {
 	if i.Prefix.ManifestLost { // which is an error already, and no reason to change the log
 		found.keysEnd = snap.KeysNeeded
 	}
-	log, err := inspectFrom(cfg, snap, func(e seglog.Entry) error {
+	log, err := inspectWithPoint(cfg, snap, i.State.RecoveryPoint, func(e seglog.Entry) error {
 		found.term, found.logStart = e.Term, max(found.logStart, logStartOf(e))
 		return nil
 	})

@@ -195,6 +195,9 @@ func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) er
 	if err == nil && s.from > 0 {
 		err = executeDiscard(cfg, s.from)
 	}
+	if err == nil && s.from > 0 { // only now does the log itself show that its end was given up
+		err = cfg.State.ClearEndUnchecked(cfg.Identity.Group)
+	}
 	if err == nil {
 		err = i.restoreMarkers(cfg)
 	}

@@ -74,6 +74,7 @@ func (i *Inspection) makePlan(cfg Config) {
 	segments := i.Log.Segments
 	s.trimsHead = !s.run.AtHeader || segments[0].First < s.run.First || s.run.FirstOffset > i.neededFrom()
 	i.Loss = i.loss()
+	i.Loss.Truncates = i.Loss.Truncates || cfg.State.EndUnchecked(cfg.Identity.Group)
 	i.Loss.Revives = i.revives()
 	truncates := i.Loss.Truncates
 	i.planDerived(cfg, nil)

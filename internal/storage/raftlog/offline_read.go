@@ -30,9 +30,14 @@ func ReadGroup(cfg Config, visit func(seglog.Entry) error) (snapshot.Snapshot, e
 // snap in order, up to the end or the first corruption.
 func inspectFrom(cfg Config, snap snapshot.Snapshot, visit func(seglog.Entry) error) (seglog.Inspection, error) {
 	known, _ := cfg.State.Group(cfg.Identity.Group)
+	return inspectWithPoint(cfg, snap, known.RecoveryPoint, visit)
+}
+
+// inspectWithPoint is inspectFrom with another recovery point than the recorded one.
+func inspectWithPoint(cfg Config, snap snapshot.Snapshot, point seglog.RecoveryPoint, visit func(seglog.Entry) error) (seglog.Inspection, error) {
 	next := snap.Index + 1
 	return seglog.Inspect(cfg.segments(), seglog.OpenOptions{
-		RecoveryPoint: known.RecoveryPoint, SameBoot: cfg.SameBoot, From: next,
+		RecoveryPoint: point, SameBoot: cfg.SameBoot, From: next,
 		Visit: func(index seglog.Index, e seglog.Entry, _ batch.Header) error {
 			if index != next { // the entry follows corruption
 				return nil

@@ -34,7 +34,7 @@ func PreviewWAL(s *statefile.File) (ReplayReport, error) {
 	report := ReplayReport{Groups: len(r.ends), Bytes: r.bytes}
 	points := r.ends
 	if corruption != nil {
-		points = nil
+		points = r.proven
 	}
 	if err := s.Preview(previewed, points); err != nil {
 		return ReplayReport{}, fmt.Errorf("read WAL: %w", err)
@@ -69,11 +69,43 @@ func (r *replay) gatherValid() (*wal.CorruptionError, error) {
 	return contents.Corruption, err
 }
 
+// EndsInWAL returns the Raft groups whose newest record is known although the WAL is corrupt, because
+// it follows all lost frames. It changes nothing.
+func EndsInWAL(s *statefile.File) (map[seglog.GroupID]bool, error) {
+	contents, err := wal.Scan(s.FS(), s.Dir(), s.WALLayout())
+	if err != nil {
+		return nil, err
+	}
+
+	known := map[seglog.GroupID]bool{}
+	err = contents.Visit(func(frame wal.Sequence, record *wal.Record) error {
+		if frame > contents.LastLost && record.Replica == s.Recorded(record.Group).Replica {
+			known[record.Group] = true
+		}
+		return nil
+	})
+	if _, corrupt := errors.AsType[*wal.CorruptionError](err); corrupt {
+		return map[seglog.GroupID]bool{}, nil
+	}
+	return known, err
+}
+
+// checkEndKnown returns a *seglog.CorruptionError for a group that may have lost records with a
+// corrupt WAL, and whose loss the operator has not seen yet. DiscardCorrupt accepts that loss.
+func checkEndKnown(cfg Config) error {
+	if !cfg.State.EndUnchecked(cfg.Identity.Group) {
+		return nil
+	}
+	return &seglog.CorruptionError{
+		File: cfg.Dir, Detail: "the newest records may have been lost with the write-ahead log: run `oncemq accept-loss` for this partition",
+	}
+}
+
 // DiscardWAL replaces ReplayWAL for a corrupt WAL, on a node whose partitions have no other
 // replicas. It writes the valid frames back, calls repair, which may open and change the logs, and
-// removes the WAL. The recovery points stay, so OpenGroup ends a log at the first gap that a lost
-// frame has left, and quarantines the rest as a torn tail. Only those in missing segments rise, so
-// that the kept records count.
+// removes the WAL. The recovery points rise only up to the first lost frame, so OpenGroup ends a log
+// at the first gap that such a frame has left, and quarantines the rest as a torn tail. Those of
+// incomplete groups rise to their last record, so that the kept records count.
 //
 // After an error or a crash the call must be repeated, unless the WAL has ended. Once repair has
 // been called, ReplayWAL fails until then, even if the lost files come back.
@@ -85,12 +117,16 @@ func DiscardWAL(s *statefile.File, groupDir func(seglog.GroupID) string, repair 
 		err = r.restore()
 	}
 	if err == nil {
-		err = r.keepMissing()
+		err = r.keepIncomplete()
 	}
 	if err == nil {
-		ofMissing := maps.Clone(r.ends)
-		maps.DeleteFunc(ofMissing, func(g seglog.GroupID, end seglog.RecoveryPoint) bool { return r.runs[segmentID{g, end.Segment}] == nil })
-		err = s.BeginWALDiscard(ofMissing) // the logs are about to change (invariant 14)
+		points := maps.Clone(r.proven)
+		for _, g := range r.incomplete {
+			if end, ok := r.ends[g]; ok {
+				points[g] = end
+			}
+		}
+		err = s.BeginWALDiscard(points) // the logs are about to change (invariant 14)
 	}
 	if err == nil {
 		err = repair()

@@ -61,6 +61,9 @@ func (l *Log) open() (Report, error) {
 	if unfinished, err := readLossFile(l.cfg); unfinished != nil || err != nil {
 		return Report{}, cmp.Or(err, errLossUnfinished(l.cfg))
 	}
+	if err := checkEndKnown(l.cfg); err != nil {
+		return Report{}, err
+	}
 	if err := l.resumeIntent(); err != nil {
 		return Report{}, err
 	}

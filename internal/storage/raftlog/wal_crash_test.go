@@ -32,7 +32,9 @@ func TestWALSurvivesEveryCrash(t *testing.T) {
 			c := newWALScript(t, seed, seen)
 			operations := int(seed)
 			c.onOp = func(errfs.Op) error {
-				if operations++; operations%*groupStride != 0 {
+				// Frames are reordered for only a few operations, which a stride could miss.
+				brief := c.framesReordered() && seen[seenReorderedCrash] == 0
+				if operations++; operations%*groupStride != 0 && !brief {
 					return nil
 				}
 				c.countCrash()

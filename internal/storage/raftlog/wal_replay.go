@@ -26,8 +26,8 @@ const (
 type ReplayReport struct {
 	Groups int
 	Bytes  int64
-	// Missing is the number of segments that were not found whole. A later replay completes those
-	// that return.
+	// Missing is the number of groups whose files were not found whole. Their records are kept, and a
+	// later replay writes them again.
 	Missing int
 }
 
@@ -44,12 +44,12 @@ func ReplayWAL(s *statefile.File, groupDir func(seglog.GroupID) string) (ReplayR
 		err = contents.Corruption
 	}
 	if err == nil {
-		err = r.run(contents)
+		err = r.run()
 	}
 	if err != nil {
 		return ReplayReport{}, fmt.Errorf("replay WAL: %w", vfs.WrapDiskFull(err))
 	}
-	return ReplayReport{Groups: len(r.ends), Bytes: r.bytes, Missing: len(r.runs)}, nil
+	return ReplayReport{Groups: len(r.ends), Bytes: r.bytes, Missing: len(r.incomplete)}, nil
 }
 
 // replay is the state of one read of the WAL. Nothing else uses the state file meanwhile.
@@ -58,7 +58,12 @@ type replay struct {
 	groupDir func(seglog.GroupID) string
 	runs     map[segmentID][]seglog.StoredRun        // yet to be written
 	ends     map[seglog.GroupID]seglog.RecoveryPoint // of each group's last record
-	missing  map[segmentID]bool
+	// proven is ends without the records after a lost frame, so that a log has no gap before it. It
+	// also has the groups whose records an earlier replay has kept.
+	proven map[seglog.GroupID]seglog.RecoveryPoint
+	// incomplete are the groups whose records are kept, ascending.
+	incomplete []seglog.GroupID
+	contents   *wal.Contents
 	// bytes counts the data of all records, and buffered that since the last restore.
 	bytes, buffered int64
 }
@@ -71,35 +76,37 @@ type segmentID struct {
 
 func newReplay(s *statefile.File, groupDir func(seglog.GroupID) string) *replay {
 	return &replay{
-		state: s, groupDir: groupDir, missing: map[segmentID]bool{},
+		state: s, groupDir: groupDir, proven: map[seglog.GroupID]seglog.RecoveryPoint{},
 		runs: map[segmentID][]seglog.StoredRun{}, ends: map[seglog.GroupID]seglog.RecoveryPoint{},
 	}
 }
 
+// scan gathers the records that earlier replays have kept, and sets and returns r.contents.
 func (r *replay) scan() (*wal.Contents, error) {
 	err := r.state.VisitKept(func(g seglog.GroupID, record *wal.Record) {
 		id := segmentID{g, record.End.Segment}
 		r.runs[id] = append(r.runs[id], seglog.StoredRun{Position: record.Position(), Bytes: record.Data[0]})
+		r.proven[g] = r.state.Recorded(g).RecoveryPoint
 	})
-	if err != nil {
-		return nil, err
+	if err == nil {
+		r.contents, err = wal.Scan(r.state.FS(), r.state.Dir(), r.state.WALLayout())
 	}
-	return wal.Scan(r.state.FS(), r.state.Dir(), r.state.WALLayout())
+	return r.contents, err
 }
 
-func (r *replay) run(contents *wal.Contents) error {
-	err := contents.Visit(func(frame wal.Sequence, record *wal.Record) error {
+func (r *replay) run() error {
+	err := r.contents.Visit(func(frame wal.Sequence, record *wal.Record) error {
 		r.gather(frame, record)
 		if r.buffered < replayBufferBytes {
 			return nil
 		}
-		return r.restore()
+		return r.restoreAndForget()
 	})
 	if err == nil {
 		err = r.restore()
 	}
 	if err == nil {
-		err = r.keepMissing()
+		err = r.keepIncomplete()
 	}
 	if err != nil {
 		return err
@@ -123,6 +130,9 @@ func (r *replay) gather(frame wal.Sequence, record *wal.Record) {
 	last := &runs[len(runs)-1]
 	last.Bytes = append(last.Bytes, record.Data[0]...)
 	r.ends[record.Group] = record.End
+	if frame < r.contents.FirstLost {
+		r.proven[record.Group] = record.End
+	}
 	r.bytes += record.DataBytes()
 	r.buffered += record.DataBytes()
 }
@@ -136,83 +146,51 @@ func (r *replay) segments() []segmentID {
 	})
 }
 
-// restore writes and syncs the gathered runs, and leaves those of a group's last segment if that is
-// missing. The raised recovery point makes OpenGroup report a lost segment.
+// restore writes and syncs the gathered runs.
 func (r *replay) restore() error {
 	ids := r.segments()
-	errs := make([]error, min(maxRestorers, 1+len(r.ends)/groupsPerRestorer))
-	missing := make([]bool, len(ids))
+	return inParallel(len(ids), func(i int) error { return r.restoreSegment(ids[i]) })
+}
+
+// restoreAndForget is restore for a WAL that is written back in rounds, to limit the memory.
+func (r *replay) restoreAndForget() error {
+	err := r.restore()
+	clear(r.runs)
+	r.buffered = 0
+	return err
+}
+
+// restoreSegment writes the runs of one segment, unless its file is absent or holds another
+// segment.
+func (r *replay) restoreSegment(id segmentID) error {
+	header, _, err := seglog.ReadHeader(r.state.FS(), r.path(id))
+	if err == nil && (r.isOwn(header, id) || header == seglog.Header{}) {
+		err = seglog.Restore(r.state.FS(), r.path(id), r.runs[id])
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// isOwn reports whether a header is that of a segment of this node's replica.
+func (r *replay) isOwn(header seglog.Header, id segmentID) bool {
+	return header.Cluster == r.state.Node().Cluster && header.Group == id.group &&
+		header.Replica == r.state.Recorded(id.group).Replica && header.First == id.first
+}
+
+// inParallel calls do with the numbers below n, on as many goroutines as n segments need. Each of
+// them stops at its first error.
+func inParallel(n int, do func(i int) error) error {
+	errs := make([]error, min(maxRestorers, 1+n/groupsPerRestorer))
 	var restorers sync.WaitGroup
 	for k := range errs {
 		restorers.Go(func() {
-			for i := k; i < len(ids) && errs[k] == nil; i += len(errs) {
-				missing[i], errs[k] = r.restoreSegment(ids[i])
+			for i := k; i < n && errs[k] == nil; i += len(errs) {
+				errs[k] = do(i)
 			}
 		})
 	}
 	restorers.Wait()
-	for i, id := range ids {
-		// An incomplete file has its full size once it has been written to, so the first result stays.
-		r.missing[id] = r.missing[id] || missing[i]
-		if !r.missing[id] {
-			delete(r.runs, id)
-		}
-	}
-	r.buffered = 0
 	return errors.Join(errs...)
-}
-
-// restoreSegment writes the runs of one segment, unless its file is absent or holds another
-// segment. The segment counts as missing in those cases, and also if its file is too short or has
-// no valid header. It is never missing if the replica has a later segment, because retention may
-// have removed it.
-func (r *replay) restoreSegment(id segmentID) (missing bool, _ error) {
-	s, runs := r.state, r.runs[id]
-	group := s.Recorded(id.group)
-	isOwn := func(header seglog.Header, first seglog.Index) bool {
-		return header.Cluster == s.Node().Cluster && header.Group == id.group && header.Replica == group.Replica && header.First == first
-	}
-	header, size, err := seglog.ReadHeader(s.FS(), r.path(id))
-	if err == nil && (isOwn(header, id.first) || header == seglog.Header{}) {
-		err = seglog.Restore(s.FS(), r.path(id), runs)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, err
-	}
-	// A gap after the recovery point is a lost frame, and not a sign of an incomplete file.
-	point := group.RecoveryPoint
-	incomplete := point.Segment == id.first && size < min(int64(point.Position), runs[0].Position)
-	if isOwn(header, id.first) && !incomplete {
-		return false, nil
-	}
-	names, _ := s.FS().List(r.groupDir(id.group))
-	return !slices.ContainsFunc(names, func(name string) bool {
-		first, ok := parseSegmentName(name)
-		if !ok || first <= id.first {
-			return false
-		}
-		later, _, _ := seglog.ReadHeader(s.FS(), r.path(segmentID{id.group, first}))
-		return isOwn(later, first)
-	}), nil
-}
-
-// keepMissing durably keeps the runs that restore has left, and removes the files of deleted
-// replicas.
-func (r *replay) keepMissing() error {
-	s := r.state
-	for _, id := range r.segments() {
-		end := r.ends[id.group]
-		if end.Segment != id.first { // sealed, or kept already
-			continue
-		}
-		var records []*wal.Record
-		for _, run := range r.runs[id] {
-			end.Position = uint32(run.Position) + uint32(len(run.Bytes))
-			records = append(records, &wal.Record{Group: id.group, Replica: s.Recorded(id.group).Replica, End: end, Data: [][]byte{run.Bytes}})
-		}
-		if err := s.Keep(id.group, records); err != nil {
-			return err
-		}
-	}
-	return s.RemoveKeptOfDeleted()
 }

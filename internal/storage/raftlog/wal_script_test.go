@@ -451,6 +451,15 @@ func (c *walScript) count(situation string, reached bool) {
 	}
 }
 
+// framesReordered reports whether a frame is on disk before an earlier one.
+func (c *walScript) framesReordered() bool {
+	if c.flushers == nil || c.flushers.wal == nil {
+		return false
+	}
+	frames := c.flushers.wal.frames
+	return len(frames) > 1 && !frames[0].ended && frames[1].ended
+}
+
 // countCrash counts the situations of a crash at this moment.
 func (c *walScript) countCrash() {
 	c.count(seenReplayCrash, c.replaying)
@@ -459,8 +468,7 @@ func (c *walScript) countCrash() {
 		return
 	}
 	c.count(seenCheckpointCrash, c.flushers.wal.target > c.flushers.wal.ring.Layout().Start)
-	frames := c.flushers.wal.frames
-	c.count(seenReorderedCrash, len(frames) > 1 && !frames[0].ended && frames[1].ended)
+	c.count(seenReorderedCrash, c.framesReordered())
 	for _, g := range c.groups {
 		c.count(seenVoidedCrash, c.largeSince[g.id] && g.acked() && hasVoidRecord(c.writtenState(), g.id))
 		c.count(seenBufferedCrash, g.buffers() && g.acked())
@@ -482,9 +490,11 @@ func (c *walScript) crash(inFrame bool) {
 		k.disk = c.mem.CrashClone(c.crashRNG.IntN(3)*10, c.crashRNG)
 		k.boot[1]++
 	}
-	if inFrame {
+	// Most power losses keep all of a small frame or none of it, so the first tear takes several tries.
+	for try := 0; inFrame && !c.torn && try < 10; try++ {
+		k.disk = c.mem.CrashClone(50, c.crashRNG)
 		left := filesOf(c.t, k.disk, walDir)
-		c.torn = c.torn || !maps.Equal(left, filesOf(c.t, c.mem, walDir)) && !maps.Equal(left, filesOf(c.t, c.mem.CrashClone(0, nil), walDir))
+		c.torn = !maps.Equal(left, filesOf(c.t, c.mem, walDir)) && !maps.Equal(left, filesOf(c.t, c.mem.CrashClone(0, nil), walDir))
 	}
 	for _, g := range c.groups {
 		k.models = append(k.models, g.groupModel)

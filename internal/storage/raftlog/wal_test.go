@@ -196,9 +196,14 @@ func TestIncompleteSegmentKeepsRecordsOfEveryRound(t *testing.T) {
 	must(t, err)
 	must(t, contents.Visit(func(frame wal.Sequence, record *wal.Record) error {
 		r.gather(frame, record)
-		return r.restore()
+		return r.restoreAndForget()
 	}))
-	if runs := r.runs[id]; len(runs) != 1 || int64(len(runs[0].Bytes)) != r.bytes {
+	must(t, errors.Join(r.keepIncomplete(), state.EndWAL(r.ends)))
+
+	next := newReplay(state, groupDir)
+	_, err = next.scan()
+	must(t, err)
+	if runs := next.runs[id]; len(runs) != 1 || int64(len(runs[0].Bytes)) != r.bytes {
 		t.Errorf("the replay keeps %v, want one run with all %d bytes", runs, r.bytes)
 	}
 }

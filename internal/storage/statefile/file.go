@@ -65,6 +65,8 @@ type File struct {
 	previewed  Replayed // set by Preview
 	// kept has the groups that may have a file of kept.go. Only a replay changes it.
 	kept map[seglog.GroupID]bool
+	// unchecked are the groups for which EndUnchecked is true. It is guarded by mu after the replay.
+	unchecked []seglog.GroupID
 	// lostPower is set if the machine has restarted without a clean stop. running is set by BeginRun.
 	lostPower bool
 	running   atomic.Bool

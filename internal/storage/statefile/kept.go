@@ -15,11 +15,11 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
-// A replay may find a group's last segment missing, for example because an operator has moved it.
-// The other groups must start, so the WAL is removed, but it may have the only copy of that
-// segment's end. The replay therefore keeps those bytes in a file of their own, and every later
-// replay tries them again. Earlier segments need no such file, because they were synced when they
-// were sealed.
+// A replay may find a group's files missing or incomplete, for example because an operator has moved
+// them. The other groups must start, so the WAL is removed, but it may have the only copy of the
+// last segment's end. The replay therefore keeps those bytes in a file of their own, and every
+// later replay tries them again. Earlier segments need no such file, because they were synced when
+// they were sealed.
 //
 // The file counts only while it ends at the replica's recovery point, and it is removed when the
 // log opens or its loss is accepted. So it never overwrites newer entries.
@@ -35,13 +35,8 @@ func (f *File) keptPath(g seglog.GroupID) string {
 func (f *File) VisitKept(visit func(seglog.GroupID, *wal.Record)) error {
 	names, err := f.fs.List(f.dir)
 	f.kept = map[seglog.GroupID]bool{}
-	for _, name := range names {
-		hex, ok := strings.CutPrefix(name, keptPrefix)
-		number, err := strconv.ParseUint(hex, 16, 64)
-		if !ok || err != nil {
-			continue
-		}
-		g := seglog.GroupID(number)
+	f.unchecked = groupsNamed(names, uncheckedPrefix)
+	for _, g := range groupsNamed(names, keptPrefix) {
 		f.kept[g] = true
 		records, err := f.readKept(g)
 		if err != nil && !vfs.IsUnreadable(err) && !errors.Is(err, fs.ErrNotExist) {
@@ -52,6 +47,17 @@ func (f *File) VisitKept(visit func(seglog.GroupID, *wal.Record)) error {
 		}
 	}
 	return err
+}
+
+// groupsNamed returns the Raft groups whose IDs follow a prefix in names.
+func groupsNamed(names []string, prefix string) (groups []seglog.GroupID) {
+	for _, name := range names {
+		hex, ok := strings.CutPrefix(name, prefix)
+		if number, err := strconv.ParseUint(hex, 16, 64); ok && err == nil {
+			groups = append(groups, seglog.GroupID(number))
+		}
+	}
+	return groups
 }
 
 // readKept returns nil if the group's file is corrupt or no longer counts. The recovery point then
@@ -80,7 +86,7 @@ func (f *File) readKept(g seglog.GroupID) (_ []*wal.Record, err error) {
 	return records, nil
 }
 
-// Keep durably stores the WAL records of a Raft group's missing segment, in place of any earlier
+// Keep durably stores the WAL records of a Raft group's last segment, in place of any earlier
 // ones. It must follow VisitKept, and nothing else may use the File during the call.
 func (f *File) Keep(g seglog.GroupID, records []*wal.Record) error {
 	if err := vfs.WriteDurable(f.fs, f.dir, f.keptPath(g), wal.EncodeRecords(records, f.owner.Cluster)); err != nil {

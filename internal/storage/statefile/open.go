@@ -209,7 +209,7 @@ func listState(fsys vfs.FS, dir string) (stateFiles, error) {
 	}
 	var found stateFiles
 	for _, name := range names { // names have equal length, so they are sorted by generation
-		if strings.HasPrefix(name, keptPrefix) && strings.HasSuffix(name, vfs.TemporarySuffix) {
+		if (strings.HasPrefix(name, keptPrefix) || strings.HasPrefix(name, uncheckedPrefix)) && strings.HasSuffix(name, vfs.TemporarySuffix) {
 			found.temporary = append(found.temporary, name)
 		}
 		hex, ok := strings.CutPrefix(name, statePrefix)

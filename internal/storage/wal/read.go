@@ -32,6 +32,9 @@ const Discarding Sequence = math.MaxUint64
 type Contents struct {
 	// Corruption is the first sign of a lost frame, or nil. Visit then skips the lost frames.
 	Corruption *CorruptionError
+	// FirstLost is the first frame that is not valid. If the WAL is corrupt, no frame after LastLost
+	// is known to be lost.
+	FirstLost, LastLost Sequence
 
 	fs      vfs.FS
 	dataDir string
@@ -43,7 +46,7 @@ type Contents struct {
 // Scan reads all files of the WAL in dataDir. It changes nothing. A file that is missing or
 // unreadable counts as corruption, not as an error.
 func Scan(fsys vfs.FS, dataDir string, layout Layout) (*Contents, error) {
-	c := &Contents{fs: fsys, dataDir: dataDir, layout: layout, buf: make([]byte, layout.FileBytes)}
+	c := &Contents{fs: fsys, dataDir: dataDir, layout: layout, LastLost: math.MaxUint64, buf: make([]byte, layout.FileBytes)}
 	if layout.Start == Discarding {
 		c.Corruption = &CorruptionError{File: filepath.Join(dataDir, DirName), Detail: "accept-loss was interrupted"}
 		return c, nil
@@ -74,6 +77,10 @@ func (c *Contents) findEnd() {
 		whole++
 	}
 	invalid := c.layout.Start + Sequence(whole)
+	c.FirstLost = invalid
+	if c.Corruption == nil { // or else a file is lost, which may have had the newest frames
+		c.findLastLost()
+	}
 	for _, frame := range c.frames[whole:] {
 		if frame.durable() >= invalid || frame.Sequence < invalid { // a frame is never written twice
 			c.corrupt(frame.File, "frame %d is invalid, but frame %d at byte %d shows that it was durable", invalid, frame.Sequence, frame.Position)
@@ -87,6 +94,18 @@ func (c *Contents) findEnd() {
 	if c.Corruption == nil {
 		c.frames = c.frames[:whole]
 	}
+}
+
+// findLastLost sets LastLost if the newest durable frame is valid, and a frame before it is not.
+func (c *Contents) findLastLost() {
+	n := len(c.frames) - 1
+	if n < 0 || c.frames[n].Sequence < c.FirstLost || c.frames[n].Sequence < readEndMark(c.fs, c.dataDir, c.layout.Salt) {
+		return
+	}
+	for n > 0 && c.frames[n-1].Sequence+1 == c.frames[n].Sequence {
+		n--
+	}
+	c.LastLost = c.frames[n].Sequence - 1
 }
 
 func (c *Contents) corrupt(file int, format string, args ...any) {
