@@ -79,7 +79,15 @@ func (d *directory) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) er
 		if p.Deleted {
 			continue
 		}
-		if !p.losesNoStoredRecord() {
+
+		// A lost frame may have held the marker of any open transaction, or its coordinator's decision.
+		topic, _ := view.ByName(p.Topic)
+		open, err := d.openTransactions(topic, p.Partition)
+		if err != nil && p.Opens {
+			return fmt.Errorf("%s/%d: %w", p.Topic, p.Partition, err)
+		}
+
+		if err != nil || !p.losesNoStoredRecord() {
 			if !p.Opens || len(p.Findings) > 0 {
 				plan.Corrupt = append(plan.Corrupt, p)
 			}
@@ -89,14 +97,8 @@ func (d *directory) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) er
 			p.Loss = raftlog.Loss{Head: raftlog.OffsetRange{First: p.LogStart, Next: p.LogStart}, Tail: raftlog.OffsetRange{First: p.Next, Next: p.Next}}
 			p.Salvageable = false
 		}
-		p.Loss.Truncates = true
 
-		// A lost frame may have held the marker of any open transaction, or its coordinator's decision.
-		topic, _ := view.ByName(p.Topic)
-		open, err := d.openTransactions(topic, p.Partition)
-		if err != nil {
-			return fmt.Errorf("%s/%d: %w", p.Topic, p.Partition, err)
-		}
+		p.Loss.Truncates = true
 		p.Loss.Transactions = open
 		p.OlderValues = p.uncoversOlderValues(view, topic)
 		plan.Partitions = append(plan.Partitions, DiscardPlan{Partition: p, Transactions: view.HasTransactions()})

@@ -24,7 +24,7 @@ import (
 // TestJSONOutputMatchesReference does not set up. * stands for all fields.
 var unprintedFields = map[string]string{
 	"accept-loss":       "lost.gaps lost.forgotten_keys lost.undecided_transactions lost.restored_markers lost.older_values groups[] participants notes dry_run",
-	"accept-loss --wal": "partitions[].groups[] partitions[].forgotten_keys partitions[].undecided_transactions partitions[].older_values tears_transactions unchecked_partitions dry_run",
+	"accept-loss --wal": "partitions[].groups[] partitions[].forgotten_keys partitions[].undecided_transactions partitions[].older_values partitions[].missing_start tears_transactions unchecked_partitions dry_run",
 	"acl mode":          "super_users",
 	"backup":            "corrupt_files transactions_may_be_torn",
 	"bench":             "brokers. processes[] generator.pid",

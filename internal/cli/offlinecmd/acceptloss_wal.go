@@ -41,6 +41,9 @@ type walPartitionLoss struct {
 	Partition int32  `json:"partition"`
 	Begin     int64  `json:"new_begin_offset"` // the log start offset
 	End       int64  `json:"new_end_offset"`   // the offset of the next record
+	// MissingStart holds the offsets before the log start whose segments are missing. Retention has
+	// removed them, unless they were moved.
+	MissingStart *lostGap `json:"missing_start,omitempty"`
 	// CutBytes is the size of the data that was moved to a quarantine file.
 	CutBytes int64 `json:"cut_bytes"`
 	// Groups holds the consumer groups whose committed offset was moved.
@@ -99,9 +102,14 @@ func newAcceptedWALLoss(plan offline.WALDiscardPlan) acceptedWALLoss {
 	for _, p := range plan.Partitions {
 		loss := newAcceptedLoss(p)
 		a.TearsTransactions = p.Transactions
+		var missingStart *lostGap
+		if head := p.Partition.Loss.Head; head.Len() > 0 {
+			missingStart = &lostGap{From: int64(head.First), To: int64(head.Next) - 1}
+		}
 		a.Partitions = append(a.Partitions, walPartitionLoss{
 			Topic: loss.Topic, Partition: loss.Partition, Begin: loss.Lost.Begin, End: loss.Lost.End, CutBytes: p.Partition.TornBytes,
 			Groups: loss.Groups, Keys: loss.Lost.Keys, Undecided: loss.Lost.Undecided, OlderValues: loss.Lost.OlderValues,
+			MissingStart: missingStart,
 		})
 	}
 	for _, p := range plan.Corrupt {
@@ -120,6 +128,9 @@ func (a acceptedWALLoss) preview() string {
 	_ = escape.Linef(&b, "valid frames restore %s; every partition may lose acknowledged records after those it keeps", humanize.Count(a.ReplayedBytes, "byte"))
 	for _, p := range a.Partitions {
 		_ = escape.Linef(&b, "%s/%d would keep: %s", p.Topic, p.Partition, describeOffsets(p.Begin, p.End))
+		if m := p.MissingStart; m != nil {
+			_ = escape.Linef(&b, "    it would give up offsets %d to %d, whose segments are missing: if they were moved, put them back first", m.From, m.To)
+		}
 		if len(p.Undecided) > 0 {
 			_ = escape.Linef(&b, "    it would lose %s", describeUndecided(p.Undecided))
 			b.WriteString("    " + undecidedExplanation)

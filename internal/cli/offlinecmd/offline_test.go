@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/offline"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -26,6 +27,25 @@ func TestReportsAreEscaped(t *testing.T) {
 	loss := acceptedLoss{Topic: text, Groups: []affectedGroup{{Group: text, Clamped: true}}}
 	if got := loss.preview() + loss.String(); strings.Count(got, "\n") != 3 || strings.Contains(got, "\x1b") {
 		t.Errorf("accept-loss printed %q, want three escaped lines", got)
+	}
+}
+
+func TestWALPlanNamesEveryKindOfLoss(t *testing.T) {
+	loss := raftlog.Loss{
+		Head: raftlog.OffsetRange{First: 0, Next: 10}, Tail: raftlog.OffsetRange{First: 30, Next: 30}, Truncates: true,
+		Transactions: []raftlog.Transaction{{Producer: 7, Offsets: raftlog.OffsetRange{First: 5, Next: 25}}},
+	}
+	plan := newAcceptedWALLoss(offline.WALDiscardPlan{
+		Partitions: []offline.DiscardPlan{{Partition: offline.GroupInspection{Topic: "payments", Loss: loss, OlderValues: true}}},
+		Unchecked:  []offline.GroupInspection{{Topic: "away", Partition: 3}},
+	})
+
+	for _, want := range []string{
+		"give up offsets 0 to 9", "offsets 10 to 24 of producer 7", "deleted keys may come back", "away/3 may lose its newest records",
+	} {
+		if got := plan.preview(); !strings.Contains(got, want) {
+			t.Errorf("the plan is\n%s\nwant it to contain %q", got, want)
+		}
 	}
 }
 
