@@ -200,7 +200,8 @@ soak-sim:
 
 soak-nodesim:
 	go test -count 1 -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -skip Drill -seeds 200 -partial-seeds 100 -episodes 3 -all-faults
-	go test -count 1 -timeout 60m ./test/nodesim -run Drill -drill-seeds 100 -episodes 4
+	go test -count 1 -timeout 120m ./test/nodesim -run DrillEpisodes -all-features -drill-seeds 20
+	go test -count 1 -timeout 60m ./test/nodesim -run DrillSeeds -drill-seeds 200 -episodes 4
 
 soak-planted:
 	go run ./test/sim --planted

@@ -3,8 +3,7 @@ package nodesim
 import (
 	"context"
 	"errors"
-	"fmt"
-	"math"
+	"regexp"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -16,7 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// In these episodes the operator follows docs/operate.md. Each ends with the loss of all nodes and a
+// In these episodes the operator follows docs/operate.md. Most end with the loss of all nodes and a
 // restore, so that the checker judges what the backup holds.
 
 const (
@@ -24,15 +23,16 @@ const (
 	backupHost nodeID = 200
 	// partitionFiles is in the path of all files of a backup but its manifest and its metadata.
 	partitionFiles = "-"
+	prefixManifest = "prefix.manifest"
 )
 
-// backUpIncrementally updates a backup under load, while the leaders change. A key of one
-// partition must hold in another after the restore.
+// overtakenCut is the error of a backup that could not keep transactions whole in five attempts,
+// because compaction removed the entries that it still needed. The drills compact every second.
+var overtakenCut = regexp.MustCompile(`keep transactions whole: .* deletes records faster`)
+
+// backUpIncrementally updates a backup under load, while the leaders change.
 func (s *drill) backUpIncrementally() {
-	s.addKeyedTopic()
-	r := s.createRaced(fmt.Sprint(racedTopic, s.serial.Add(1)), topicScope, s.everywhere(3)...)
-	key := r.store(0, 0).value
-	r.store(1, key)
+	s.addConsumedTopic()
 	b := s.newBackup()
 	for range 3 {
 		victim := s.d.node()
@@ -42,15 +42,11 @@ func (s *drill) backUpIncrementally() {
 		b.run(nil)
 	}
 	b.restore(false)
-	clear(r.leaders) // the client restarts
-	r.store(1, key)
-	r.store(2, key)
-	r.readAll()
 }
 
 // flipBitInBackup requires that the next run repairs an older file, or else reports it.
 func (s *drill) flipBitInBackup() {
-	s.addKeyedTopic()
+	s.addConsumedTopic()
 	b := s.newBackup()
 	s.corrupt(backupHost, flippedBit, nil, pick(s.d, partitionFiles, partitionFiles, ""))
 	pause(s.d.between(0, 4*time.Second))
@@ -64,25 +60,29 @@ func (s *drill) flipBitInBackup() {
 func (s *drill) backUpAfterLoss() {
 	t := s.createOnlyReplica()
 	b := s.newBackup()
-	var earlier []loss
-	s.record(func(h *history) { earlier = h.losses })
+	var earlier history
+	s.record(func(h *history) { earlier = *h })
 	s.corruptOnlyReplica(t, pick(s.d, allHarms...), pick(s.d, oldRecords, ""))
 	if !s.repair() {
 		return
 	}
 	if s.d.chance(50) {
-		s.fill(&writer{drillTopic: t}) // the log grows past the end of the backup again
+		s.fill(t) // the log grows past the end of the backup again
 	}
 	b.finish(backup.ErrDiverged)
 	s.note("the accepted loss no longer excuses any record")
-	s.record(func(h *history) { h.losses = earlier })
+	s.record(func(h *history) {
+		h.losses = earlier.losses
+		h.undone = earlier.undone
+		h.tears = earlier.tears
+	})
 	s.topics = append(s.topics, t)
 	b.restore(false)
 }
 
 // restoreCorruptBackup ends in restore --skip-corrupt, which must lose only what it lists.
 func (s *drill) restoreCorruptBackup() {
-	s.addKeyedTopic()
+	s.addConsumedTopic()
 	b := s.newBackup()
 	pause(s.d.between(0, 4*time.Second))
 	b.finish(nil)
@@ -92,14 +92,28 @@ func (s *drill) restoreCorruptBackup() {
 	b.restore(true)
 }
 
-// addKeyedTopic gives the clients a topic with idempotency keys and several segments, which readerGroup
-// has read.
-func (s *drill) addKeyedTopic() {
-	t := s.create("receipts", topicSpec{replicas: s.everywhere(1), configs: map[string]string{"dedup.by": "header"}})
+// corruptDuringBackup harms an only replica whose node still keeps the files that a backup has read,
+// although compaction has replaced them since.
+func (s *drill) corruptDuringBackup() {
+	t := s.createOnlyReplica()
+	b := s.newBackup()
+	s.fill(t)
+
+	// Only compaction and idempotency keys give a partition a manifest.
+	within := ""
+	if _, ok := imageOf(s.machines[t.spec.replicas[0][0]].disk)[dataDir+s.directoryOf(t)+prefixManifest]; ok && s.d.chance(70) {
+		within = prefixManifest
+	}
+	s.corruptOnlyReplica(t, pick(s.d, allHarms...), within)
+	s.replicate(t)
+	b.finish(backup.ErrDiverged)
+}
+
+// addConsumedTopic gives the clients a topic with several segments, which readerGroup has read.
+func (s *drill) addConsumedTopic() {
+	t := s.createWith(s.feature, "receipts", topicSpec{replicas: s.everywhere(2)})
 	s.fillAndConsume(t)
-	s.stopClients()
-	s.topics = append(s.topics, t)
-	s.startClients()
+	s.addClients(t)
 }
 
 // drillBackup is the backup on backupHost. It implements backup.Source.
@@ -132,10 +146,18 @@ func (b *drillBackup) run(allowed error) (succeeded, interrupted bool) {
 	d, m, began := b.d.fork(), b.machines[backupHost], b.now()
 	how, interrupts := pick(d, byKill, byPowerCut), d.chance(40)
 	crash := &interrupter{d: d.fork(), crash: func() *memfs.FS { return remains(m.disk, how, d) }}
-	summary, err := backup.Run(context.Background(), backup.Options{
+	options := backup.Options{
 		FS: errfs.Wrap(m.disk, crash), Dir: dataDir, Source: b, Timeout: 30 * time.Second,
 		Now: m.clock.Now, After: time.After, Progress: &backup.Progress{},
-	})
+	}
+	summary, err := backup.Run(context.Background(), options)
+	if err != nil && overtakenCut.MatchString(err.Error()) {
+		b.counts["backup: repeated without cleaners"]++
+		b.alter(allBrokers, "log.cleaner.threads", "0")
+		summary, err = backup.Run(context.Background(), options)
+		b.alter(allBrokers, "log.cleaner.threads", "1")
+	}
+
 	b.note("the backup that began at %s ends with error %v", seconds(began), err)
 	switch {
 	case err != nil && !errors.Is(err, allowed):
@@ -178,7 +200,8 @@ func (b *drillBackup) restore(skipCorrupt bool) {
 	}
 	how := pick(b.d, byKill, byPowerCut)
 	b.boot(1, how, remains(b.machines[1].disk, how, b.d.fork()))
-	b.confirmRestore(restored)
+	b.confirmRestore(restored, b.asOf)
+	b.commitsInDoubt = true
 	b.members, b.settings, b.machines[1].configure = nodes[:1], defaultRetention, alone
 	if !b.repair() {
 		return
@@ -191,7 +214,7 @@ func (b *drillBackup) restore(skipCorrupt bool) {
 	b.verify(b.topics...)
 	b.grow(defaultRetention)
 	for _, p := range restored.Backup.Partitions { // earlier episodes have left topics without clients
-		if p.Partition == 0 && p.Topic != metadata.OffsetsTopic {
+		if p.Partition == 0 && p.Topic != metadata.OffsetsTopic && p.Topic != metadata.TransactionsTopic {
 			b.setReplicationFactor(p.Topic, len(nodes))
 		}
 	}
@@ -199,21 +222,6 @@ func (b *drillBackup) restore(skipCorrupt bool) {
 		b.end(bySignal, 1)
 		b.verify(b.topics...)
 	}
-}
-
-// confirmRestore records what a restore may lose: the records that it lists, and those that were
-// acknowledged since the last successful run began.
-func (b *drillBackup) confirmRestore(restored backup.Restored) {
-	for _, r := range restored.Skipped {
-		b.counts["backup: records skipped by a restore"] += int(r.To - r.From)
-		b.confirm(r.Topic, r.Partition, r.From, r.To)
-	}
-	b.record(func(h *history) {
-		for _, p := range restored.Backup.Partitions {
-			h.losses = append(h.losses, loss{since: b.asOf, at: b.now(), topic: p.Topic, partition: p.Partition, next: math.MaxInt64})
-		}
-	})
-	b.commitsInDoubt = true
 }
 
 func (b *drillBackup) ReadMetadata(_ context.Context, a adminapi.ReadMetadataArguments) (adminapi.Chunk, error) {

@@ -72,7 +72,7 @@ func check(h *history) checkResult {
 	if len(h.failures) > 0 {
 		c.report(runFailed)
 	}
-	ops := slices.SortedStableFunc(slices.Values(h.withoutLosses()), func(a, b *op) int { return cmp.Compare(a.end, b.end) })
+	ops := slices.SortedStableFunc(slices.Values(h.ops), func(a, b *op) int { return cmp.Compare(a.end, b.end) })
 	byTopic := groupBy(ops, func(o *op) string { return o.topic })
 	c.checkLiveness(ops)
 	unset := &op{kind: alterConfig, start: -1}
@@ -86,9 +86,9 @@ func check(h *history) checkResult {
 
 // withoutLosses returns the requests without the records whose loss an operator has confirmed since.
 // Those records may be gone, and others may have their offsets.
-func (h *history) withoutLosses() (ops []*op) {
-	for _, o := range h.ops {
-		if o.kind == produce && o.ok() && h.isLost(o, o.offset) {
+func (h *history) withoutLosses(all []*op) (ops []*op) {
+	for _, o := range all {
+		if o.isAck() && h.isLost(o, o.offset) {
 			continue
 		}
 		if o.kind == fetch && len(h.losses) > 0 {
@@ -126,16 +126,14 @@ func (c *checker) checkTopic(ops []*op) {
 	for _, t := range topics.all {
 		c.checkExistence(t, ops)
 		if strings.HasPrefix(t.name, racedTopic) {
-			c.checkKeys(filter(ops, func(o *op) bool { return o.id == t.id }))
+			c.checkKeys(topicHistory{incarnation: t, ops: filter(ops, func(o *op) bool { return o.id == t.id })})
 			continue
 		}
 		retention := spans(configs, func(write *op) bool {
 			return write == t.create || t.mayReach(write) && (write.kind == alterConfig || t.create == nil)
 		})
 		data := filter(ops, func(o *op) bool { return o.kind == produce || o.kind == fetch || o.kind == deleteRecords })
-		for _, ops := range groupBy(data, func(o *op) int32 { return o.partition }) {
-			c.checkPartition(t, ops, retention)
-		}
+		cmp.Or(c.features[t.name], plain).rule(c, topicHistory{t, data, retention})
 	}
 	for group, ops := range groupBy(ops, func(o *op) string { return o.group }) {
 		if group != "" {
@@ -244,16 +242,13 @@ func (c *checker) checkPartition(t *incarnation, ops []*op, retention []span) {
 
 // checkUnique checks that all responses agree on one offset per record and one record per offset.
 func (c *checker) checkUnique(acks, reads []*op) {
-	type place struct {
-		offset, value int64
-		witness       *op
-	}
-	byOffset, byValue := map[int64]place{}, map[int64]place{}
-	add := func(p place) {
+	byOffset, byValue := map[int64]sighting{}, map[int64]sighting{}
+	add := func(p sighting) {
 		if other, ok := byValue[p.value]; !ok {
 			byValue[p.value] = p
 		} else if other.offset != p.offset {
-			c.report(recordDuplicated, other.witness, p.witness)
+			c.checkDuplicate(other, p)
+			byValue[p.value] = p
 		} else if p.witness.kind == produce {
 			c.counts[retriesVerified]++
 		}
@@ -266,13 +261,11 @@ func (c *checker) checkUnique(acks, reads []*op) {
 		}
 	}
 	for _, ack := range acks {
-		add(place{ack.offset, ack.value, ack})
+		add(sighting{place{ack.partition, ack.offset}, ack.value, ack})
 	}
 	for _, read := range reads {
-		for i, value := range read.values {
-			if value != noRecord {
-				add(place{read.offset + int64(i), value, read})
-			}
+		for _, seen := range read.sightings() {
+			add(seen)
 		}
 	}
 }
@@ -423,7 +416,7 @@ func (v violation) concerns(o *op) bool {
 	case o.topic != last.topic || o.end < min(first.start, last.start)-2*time.Second:
 		return false
 	}
-	return data(o) == data(last) && o.group == last.group && o.partition == last.partition
+	return o.kind == coordinate || o.kind == delayed || data(o) == data(last) && o.group == last.group && o.partition == last.partition
 }
 
 func majority(ids []nodeID, agrees func(nodeID) bool) bool {

@@ -86,10 +86,17 @@ func (c *cluster) roundtrip(to nodeID, req kmsg.Request) (resp kmsg.Response, se
 	return resp, true
 }
 
+// transport is cluster.roundtrip, or its equivalent on the connections of one client.
+type transport func(to nodeID, req kmsg.Request) (resp kmsg.Response, sent bool)
+
 // send makes a request and adds it to the history. read copies the response into the op.
 func send[R kmsg.Response](c *cluster, o *op, req kmsg.Request, read func(R)) *op {
+	return sendVia(c, c.roundtrip, o, req, read)
+}
+
+func sendVia[R kmsg.Response](c *cluster, via transport, o *op, req kmsg.Request, read func(R)) *op {
 	o.start, o.code = c.now(), noResponse
-	resp, sent := c.roundtrip(o.node, req)
+	resp, sent := via(o.node, req)
 	o.end = c.now()
 	if resp != nil {
 		read(resp.(R))
@@ -244,27 +251,44 @@ type record struct {
 	padding   int           // bytes after the value
 	timeout   time.Duration // of the client and of its request; 0: the usual ones
 	key       string        // if set, the value is also the idempotency key, in a header
+	tombstone bool          // needs a key; only the header then has the value
+
+	// For a transactional record.
+	epoch           batch.Epoch
+	transactionalID string
+	transaction     *transaction
+	version         int16 // of Produce
 }
 
 // encode returns the batch, with timestamps that count from began.
 func (r record) encode(began time.Time) []byte {
 	value := strconv.AppendInt(nil, r.value, 10)
-	b := rawclient.Idempotent(r.producer, 0, r.sequence, slices.Concat(value, make([]byte, r.padding)))
+	b := rawclient.Idempotent(r.producer, r.epoch, r.sequence, slices.Concat(value, make([]byte, r.padding)))
 	b.Timestamp = began.Add(r.timestamp).UnixMilli()
 	if r.key == "" {
 		return b.Bytes()
 	}
 	keyed := kmsg.Record{Key: []byte(r.key), Value: b.Records[0], Headers: []kmsg.Header{{Key: "idempotency-key", Value: value}}}
+	if r.tombstone {
+		keyed.Value = nil
+	}
 	keyed.Length = int32(len(keyed.AppendTo(nil)) - 1) // a length of 0 takes one byte
 	raw := keyed.AppendTo(b.Bytes()[:rawclient.BatchHeaderSize])
 	binary.BigEndian.PutUint32(raw[rawclient.FieldBatchLength:], uint32(len(raw)-rawclient.FieldLeaderEpoch))
+	if r.transaction != nil {
+		raw[rawclient.FieldAttributes+1] |= rawclient.AttributeTransactional
+	}
 	rawclient.Seal(raw)
 	return raw
 }
 
 // newProducer returns a new producer ID, or false if the node did not give one.
 func (c *cluster) newProducer(to nodeID) (batch.ProducerID, bool) {
-	resp, _ := c.roundtrip(to, &kmsg.InitProducerIDRequest{Version: 4, ProducerID: -1, ProducerEpoch: -1})
+	return newProducerVia(c.roundtrip, to)
+}
+
+func newProducerVia(via transport, to nodeID) (batch.ProducerID, bool) {
+	resp, _ := via(to, &kmsg.InitProducerIDRequest{Version: 4, ProducerID: -1, ProducerEpoch: -1})
 	if r, ok := resp.(*kmsg.InitProducerIDResponse); ok && r.ErrorCode == 0 {
 		return batch.ProducerID(r.ProducerID), true
 	}
@@ -277,10 +301,20 @@ func (c *cluster) newRecord(producer batch.ProducerID, sequence batch.Sequence, 
 
 // produce sends a record with acks=all.
 func (c *cluster) produce(to nodeID, t topicRef, partition int32, r record) *op {
-	o := &op{kind: produce, node: to, topic: t.name, id: t.id, partition: partition, value: r.value, timestamp: r.timestamp}
-	req := rawclient.ProduceRequest(t.version(13), rawclient.Topic{Name: t.name, ID: t.id}, partition, r.encode(c.began))
+	return c.produceVia(c.roundtrip, to, t, partition, r)
+}
+
+func (c *cluster) produceVia(via transport, to nodeID, t topicRef, partition int32, r record) *op {
+	o := &op{
+		kind: produce, node: to, topic: t.name, id: t.id, partition: partition,
+		value: r.value, timestamp: r.timestamp, key: r.key, tombstone: r.tombstone, transaction: r.transaction,
+	}
+	req := rawclient.ProduceRequest(cmp.Or(r.version, t.version(13)), rawclient.Topic{Name: t.name, ID: t.id}, partition, r.encode(c.began))
 	req.TimeoutMillis = millis(cmp.Or(r.timeout, produceTimeout))
-	return send(c, o, req, func(r *kmsg.ProduceResponse) {
+	if r.transaction != nil {
+		req.TransactionID = &r.transactionalID
+	}
+	return sendVia(c, via, o, req, func(r *kmsg.ProduceResponse) {
 		o.code, o.offset = r.Topics[0].Partitions[0].ErrorCode, r.Topics[0].Partitions[0].BaseOffset
 	})
 }
@@ -327,11 +361,15 @@ func (c *cluster) deleteRecords(to nodeID, name string, partition int32, before 
 
 // commitOffset commits a unique offset for partition 0.
 func (c *cluster) commitOffset(to nodeID, group string, t topicRef) *op {
+	return c.commitOffsetVia(c.roundtrip, to, group, t)
+}
+
+func (c *cluster) commitOffsetVia(via transport, to nodeID, group string, t topicRef) *op {
 	o := &op{kind: commitOffset, node: to, topic: t.name, id: t.id, group: group, offset: c.serial.Add(1)}
 	req := &kmsg.OffsetCommitRequest{Version: t.version(10), Group: group, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
 		{Topic: t.name, TopicID: t.id, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: o.offset, LeaderEpoch: -1}}},
 	}}
-	return send(c, o, req, func(r *kmsg.OffsetCommitResponse) { o.code = r.Topics[0].Partitions[0].ErrorCode })
+	return sendVia(c, via, o, req, func(r *kmsg.OffsetCommitResponse) { o.code = r.Topics[0].Partitions[0].ErrorCode })
 }
 
 // fetchOffset reads the committed offset of partition 0.

@@ -12,11 +12,12 @@
 //
 // A third kind, a drill, has storage faults and an operator who follows docs/troubleshooting.md.
 // A record may then disappear only if the operator has confirmed a command that names its offset.
+// Each episode runs on each feature: plain, compacted, keyed and transactional topics.
 //
 //	go test ./test/nodesim                                             # scenarios and a few seeds
 //	go test ./test/nodesim -run TestSeeds -seeds 500 -first-seed 1000  # a long run
 //	go test ./test/nodesim -run TestPartialFailure -all-faults         # each partial failure
-//	go test ./test/nodesim -run TestDrill -drill-seeds 20              # more seeds of each drill
+//	go test ./test/nodesim -run TestDrill -all-features -drill-seeds 5  # each drill on each feature
 //	go run ./test/sim --planted --only nodes:                          # planted bugs must be found
 //
 // A seed fixes the random choices but not the goroutine schedule, so a failure may need several
@@ -34,7 +35,9 @@
 //	probes, partialfaults, partial  the clients, faults and tests of trials
 //	liveness                        the checker's rules for trials
 //	drill, episodes, drillclients   the tests, episodes and clients of drills
-//	corruption, operator            their storage faults and their operator
-//	backup                          their episodes with backups and restores
+//	features, rules                 the kinds of topic on which each episode runs, and their rules
+//	session, transactor             connections that delay requests, and transactional clients
+//	corruption, operator, plans     the storage faults, the operator, and what that operator confirms
+//	backup, changes                 episodes with backups, and with moves and changed settings
 //	watchdog                        explains a stop of virtual time
 package nodesim

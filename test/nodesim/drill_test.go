@@ -16,7 +16,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-var drillSeeds = flag.Uint64("drill-seeds", 1, "number of seeds that TestDrillEpisodes and TestDrillSeeds run")
+var (
+	drillSeeds  = flag.Uint64("drill-seeds", 1, "number of seeds that TestDrillEpisodes and TestDrillSeeds run")
+	allFeatures = flag.Bool("all-features", false, "make TestDrillEpisodes run each episode on all features")
+)
 
 // The rules of a drill, besides those of the checker.
 const (
@@ -27,17 +30,26 @@ const (
 )
 
 // drillSettings make the scrubber find silent corruption within an episode.
-var drillSettings = map[string]string{"log.scrub.interval.ms": "10000"}
+var drillSettings = map[string]string{"log.scrub.interval.ms": "10000", "transaction.state.log.num.partitions": "1"}
 
 // defaultRetention are the settings of a node that the operator has not configured.
 var defaultRetention = staticSettings{records: inherited, offsets: 7 * day}
 
 // Each episode on its own loses only what a command has named, and ends with a healthy cluster.
+// Without -all-features an episode runs on a third of the features, so that any three neighbors in
+// drillEpisodes cover all of them.
 func TestDrillEpisodes(t *testing.T) {
 	t.Parallel()
-	for _, e := range drillEpisodes {
+	for i, e := range drillEpisodes {
 		t.Run(e.name, func(t *testing.T) {
-			runDrills(t, func(rng) []drillEpisode { return []drillEpisode{e} })
+			for j, f := range features {
+				if !*allFeatures && i%3 != j%3 {
+					continue
+				}
+				t.Run(f.name, func(t *testing.T) {
+					runDrills(t, func(rng) (*feature, []drillEpisode) { return f, []drillEpisode{e} })
+				})
+			}
 		})
 	}
 }
@@ -45,22 +57,23 @@ func TestDrillEpisodes(t *testing.T) {
 // So do random episodes, each on the cluster that the previous one has left.
 func TestDrillSeeds(t *testing.T) {
 	t.Parallel()
-	runDrills(t, func(d rng) (chosen []drillEpisode) {
+	runDrills(t, func(d rng) (_ *feature, chosen []drillEpisode) {
 		for range max(*episodes, 2) {
 			chosen = append(chosen, pick(d, drillEpisodes...))
 		}
 		// A cluster does not shrink to a single node, so the episodes that need one come first.
 		slices.SortStableFunc(chosen, func(a, b drillEpisode) int { return cmp.Compare(a.nodes, b.nodes) })
-		return chosen
+		return pick(d, features...), chosen
 	})
 }
 
-func runDrills(t *testing.T, choose func(rng) []drillEpisode) {
+func runDrills(t *testing.T, choose func(rng) (*feature, []drillEpisode)) {
 	total := map[string]int{}
 	for seed := *firstSeed; seed < *firstSeed+*drillSeeds; seed++ {
 		run := fmt.Sprint(strings.ReplaceAll(t.Name(), "/", " "), " seed ", seed)
 		if !t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			for what, n := range runDrill(t, run, seed, choose(newRNG(^seed))) {
+			f, episodes := choose(newRNG(^seed))
+			for what, n := range runDrill(t, run, seed, f, episodes) {
 				total[what] += n
 			}
 		}) {
@@ -76,6 +89,7 @@ func runDrills(t *testing.T, choose func(rng) []drillEpisode) {
 type drill struct {
 	*cluster
 	d        rng
+	feature  *feature // of the topics that the episodes harm
 	members  []nodeID
 	settings staticSettings // with which the nodes start
 	// suspects are the nodes whose directory was corrupted or misused in this episode. No other node
@@ -85,6 +99,7 @@ type drill struct {
 	intactDisk *memfs.FS
 	topics     []*drillTopic // that the clients write to
 	clients    *probes       // nil while they are stopped
+	committer  *session      // of the client that commits offsets
 	// commitsInDoubt is set by a command that may have lost or moved committed offsets.
 	commitsInDoubt bool
 	lossForbidden  bool // see withoutLoss
@@ -95,15 +110,22 @@ type drill struct {
 type drillTopic struct {
 	*route
 	spec topicSpec
+
+	// A topic with a feature has two sets of applications. The background ones run with the drill's
+	// clients, and the foreground ones in drill.write.
+	feature                *feature
+	background, foreground []*application
 }
 
+func (t *drillTopic) partitions() int32 { return int32(len(t.spec.replicas)) }
+
 // runDrill plays episodes until one fails, and returns what happened how often.
-func runDrill(t *testing.T, run string, seed uint64, episodes []drillEpisode) (counts map[string]int) {
+func runDrill(t *testing.T, run string, seed uint64, f *feature, episodes []drillEpisode) (counts map[string]int) {
 	watchdog := startWatchdog(run)
 	defer watchdog.stop()
 	synctest.Test(t, func(t *testing.T) {
 		defer watchdog.feed()()
-		s := startDrill(seed, episodes[0].nodes)
+		s := startDrill(seed, episodes[0].nodes, f)
 		for _, e := range episodes {
 			if len(s.members) < e.nodes && s.passes() {
 				s.grow(keepAll)
@@ -121,24 +143,27 @@ func runDrill(t *testing.T, run string, seed uint64, episodes []drillEpisode) (c
 	return counts
 }
 
-func startDrill(seed uint64, size int) *drill {
-	s := &drill{cluster: newCluster(seed), d: newRNG(seed).fork(), members: nodes[:size], suspects: map[nodeID]bool{}, counts: map[string]int{}}
+func startDrill(seed uint64, size int, f *feature) *drill {
+	s := &drill{cluster: newCluster(seed), d: newRNG(seed).fork(), feature: f, members: nodes[:size], suspects: map[nodeID]bool{}, counts: map[string]int{}}
+	s.history.features = map[string]*feature{}
+	s.committer = s.newSession(s.d.fork(), busyGroups[0], stableTopic)
 	s.overrides, s.operated, s.settings = drillSettings, true, keepAll
 	if size == 1 {
 		s.machines[1].configure = alone
 	}
 	s.startAll(s.members...)
 	s.awaitCoordinator(busyGroups[0])
+
+	s.note("the feature is %s", f.name)
+	for key, value := range f.clusterConfigs {
+		s.alter(allBrokers, key, value)
+	}
 	s.topics = []*drillTopic{
-		s.create(stableTopic, topicSpec{extraAge: rarely, minInSync: 2, replicas: s.everywhere(2)}),
-		s.create("payments", topicSpec{minInSync: 2, replicas: s.everywhere(1), configs: compactedWithKeys}),
+		s.createWith(plain, stableTopic, topicSpec{extraAge: rarely, minInSync: 2, replicas: s.everywhere(1)}),
+		s.createWith(f, "payments", topicSpec{minInSync: 2, replicas: s.everywhere(2)}),
 	}
 	return s
 }
-
-// compactedWithKeys gives a topic every kind of file. Compaction removes none of its records,
-// because each has its own key.
-var compactedWithKeys = map[string]string{"cleanup.policy": "compact", "max.compaction.lag.ms": "3000", "dedup.by": "header"}
 
 // play runs an episode under load, lets the operator repair what it has left, and reads everything.
 func (s *drill) play(e drillEpisode) {
@@ -157,9 +182,9 @@ func (s *drill) play(e drillEpisode) {
 }
 
 // violate records that a rule is broken.
-func (s *drill) violate(r rule, format string, args ...any) {
-	detail := fmt.Sprintf("    %s %s\n", seconds(s.now()), fmt.Sprintf(format, args...))
-	s.record(func(h *history) { h.broken = append(h.broken, violation{rule: r, detail: detail}) })
+func (c *cluster) violate(r rule, format string, args ...any) {
+	detail := fmt.Sprintf("    %s %s\n", seconds(c.now()), fmt.Sprintf(format, args...))
+	c.record(func(h *history) { h.broken = append(h.broken, violation{rule: r, detail: detail}) })
 }
 
 // hasFailed reports whether the run has failed, without asking the checker.
@@ -217,7 +242,19 @@ func (s *drill) onMember(what string, request func(to nodeID) *op) (last *op) {
 	return last
 }
 
-// create creates a topic, whose name gets a number unless it is stableTopic.
+// createWith creates a topic with the settings, the applications and the rule of a feature.
+func (s *drill) createWith(f *feature, name string, spec topicSpec) *drillTopic {
+	spec.configs = f.configs
+	t := s.create(name, spec)
+
+	t.feature = f
+	t.background = s.newApplications(t, "app")
+	t.foreground = s.newApplications(t, "job")
+	s.record(func(h *history) { h.features[t.topic.name] = f })
+	return t
+}
+
+// create creates a topic without applications. Its name gets a number unless it is stableTopic.
 func (s *drill) create(name string, spec topicSpec) *drillTopic {
 	if name != stableTopic {
 		name += fmt.Sprint(s.serial.Add(1))
@@ -229,7 +266,7 @@ func (s *drill) create(name string, spec topicSpec) *drillTopic {
 		return &op{}
 	})
 	described := s.onMember(name+" is described", func(to nodeID) *op { return s.describeTopic(to, name) })
-	t := &drillTopic{&route{cluster: s.cluster, topic: topicRef{name, described.id}, asked: 1}, spec}
+	t := &drillTopic{route: &route{cluster: s.cluster, topic: topicRef{name, described.id}, asked: 1}, spec: spec}
 	for _, replicas := range spec.replicas {
 		t.leaders = append(t.leaders, leadership{leader: replicas[0]})
 	}

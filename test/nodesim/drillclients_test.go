@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -18,6 +19,8 @@ type writer struct {
 	*drillTopic
 	partition int32
 	key       string
+	tombstone bool
+	via       transport // nil: connections that do not stall
 
 	producer batch.ProducerID
 	started  bool
@@ -27,20 +30,28 @@ type writer struct {
 
 // attempt sends the record that is not acknowledged yet, or else a new one.
 func (w *writer) attempt() *op {
+	via := w.via
+	if via == nil {
+		via = w.roundtrip
+	}
+
 	return w.toLeader(w.partition, func(to nodeID) *op {
 		if !w.started {
-			if w.producer, w.started = w.newProducer(to); !w.started {
+			if w.producer, w.started = newProducerVia(via, to); !w.started {
 				return &op{code: noResponse}
 			}
 		}
 		if w.value == 0 {
 			w.value = w.serial.Add(1)
 		}
-		r := record{producer: w.producer, sequence: w.sequence, value: w.value, timestamp: -oldAge, key: w.key, padding: int(w.value % 7 * 100)}
+		r := record{
+			producer: w.producer, sequence: w.sequence, value: w.value, timestamp: -oldAge,
+			key: w.key, tombstone: w.tombstone, padding: int(w.value % 7 * 100),
+		}
 		if r.key == "" {
 			r.key = fmt.Sprint(r.value)
 		}
-		o := w.produce(to, w.topic, w.partition, r)
+		o := w.produceVia(via, to, w.topic, w.partition, r)
 		if o.ok() {
 			w.sequence, w.value = w.sequence+1, 0
 		}
@@ -58,30 +69,74 @@ func (w *writer) write(value int64) (ack *op) {
 	return ack
 }
 
-// startClients starts a producer for each partition, and a consumer group that commits offsets.
+// newApplications returns an application for each partition of a topic.
+func (s *drill) newApplications(t *drillTopic, role string) (all []*application) {
+	for partition := range t.partitions() {
+		name := fmt.Sprintf("%s-%s%d", t.topic.name, role, partition)
+		all = append(all, &application{drillTopic: t, partition: partition, session: s.newSession(s.d.fork(), name, t.topic.name)})
+	}
+	return all
+}
+
+// launch starts a new process of an application.
+func (a *application) launch() step {
+	a.session.restart()
+	return a.feature.workload(a)
+}
+
+// startClients starts the applications of all topics, and a consumer group that commits offsets.
 func (s *drill) startClients() {
 	if s.clients != nil {
 		return
 	}
 	s.clients = &probes{}
+
 	for _, t := range s.topics {
-		for partition := range int32(len(t.spec.replicas)) {
-			w := &writer{drillTopic: t, partition: partition}
-			s.clients.repeat(s.d, 400*time.Millisecond, func(d rng) bool {
-				if ack := w.attempt(); ack.ok() && d.chance(5) {
-					t.scan(ack.node, partition, false)
+		for _, a := range t.background {
+			step := a.launch()
+			s.clients.repeat(s.d, 500*time.Millisecond, func(d rng) bool {
+				if step(d) && d.chance(5) {
+					t.scan(t.leader(a.partition), a.partition, notFinal)
 				}
 				return true
 			})
 		}
 	}
+
 	to := s.members[0]
+	s.committer.restart()
 	s.clients.repeat(s.d, time.Second, func(rng) bool {
-		if !s.commitOffset(to, busyGroups[0], topicRef{name: stableTopic}).ok() {
+		if !s.commitOffsetVia(s.committer.roundtrip, to, busyGroups[0], topicRef{name: stableTopic}).ok() {
 			to = to.next()
 		}
 		return true
 	})
+}
+
+// addClients gives a topic applications that run in the background.
+func (s *drill) addClients(t *drillTopic) {
+	s.stopClients()
+	s.topics = append(s.topics, t)
+	s.startClients()
+}
+
+// write runs a topic's workload until each application has had some writes acknowledged. It pauses
+// for up to pauseMax between the rounds.
+func (s *drill) write(t *drillTopic, rounds int, pauseMax time.Duration) {
+	d := s.d.fork()
+	var steps []step
+	for _, a := range t.foreground {
+		steps = append(steps, a.launch())
+	}
+
+	for range rounds {
+		for _, step := range steps {
+			if !s.eventually(t.topic.name+" acknowledges a write", func() bool { return step(d) }) {
+				return
+			}
+		}
+		pause(d.between(0, pauseMax))
+	}
 }
 
 // stopClients stops the clients, which give up their records in flight.
@@ -92,76 +147,101 @@ func (s *drill) stopClients() {
 	}
 }
 
-// scan reads a whole partition, which may have gaps. See op for final.
-func (t *drillTopic) scan(to nodeID, partition int32, final bool) *op {
+// notFinal is the round of a read that may be stale.
+const notFinal = 0
+
+// scan reads a whole partition as a read_committed consumer. A final read fails while a transaction
+// is open. See op for round.
+func (t *drillTopic) scan(to nodeID, partition int32, round int64) *op {
 	topic := rawclient.Topic{Name: t.topic.name, ID: t.topic.id}
-	o := &op{kind: fetch, node: to, topic: t.topic.name, id: t.topic.id, partition: partition, final: final, start: t.now(), code: noResponse}
+	o := &op{
+		kind: fetch, node: to, topic: t.topic.name, id: t.topic.id, partition: partition,
+		final: round != notFinal, round: round, start: t.now(), code: noResponse,
+	}
+
 	resp, _ := t.roundtrip(to, rawclient.ListOffsetsRequest(7, topic, partition, -2))
 	earliest, ok := resp.(*kmsg.ListOffsetsResponse)
 	if !ok || earliest.Topics[0].Partitions[0].ErrorCode != 0 {
 		return o
 	}
 	o.offset = earliest.Topics[0].Partitions[0].Offset
-	for next := o.offset; next == o.offset || next < o.highWatermark; {
-		resp, _ := t.roundtrip(to, rawclient.FetchRequest(13, topic, partition, batch.Offset(next), 0))
+
+	for next, more := o.offset, true; more; {
+		req := rawclient.FetchRequest(13, topic, partition, batch.Offset(next), 0)
+		req.IsolationLevel = readCommitted
+		resp, _ := t.roundtrip(to, req)
 		r, ok := resp.(*kmsg.FetchResponse)
 		if !ok || len(r.Topics) == 0 || r.Topics[0].Partitions[0].ErrorCode != 0 {
 			return o
 		}
-		p := r.Topics[0].Partitions[0]
+		p := &r.Topics[0].Partitions[0]
 		o.logStart, o.highWatermark = p.LogStartOffset, p.HighWatermark
-		if err := t.addValues(o, p.RecordBatches); err != nil {
-			t.fail("fetch from %s at %d on %v: %v", t.subject(partition), next, to, err)
+
+		from := next
+		next = t.addValues(o, from, p)
+		more = next < p.LastStableOffset
+		if stuck := more && next == from; stuck || o.final && p.LastStableOffset < p.HighWatermark {
 			return o
 		}
-		if next == o.offset+int64(len(o.values)) {
-			if next < o.highWatermark {
-				return o // a consumer would be stuck here
-			}
-			break
-		}
-		next = o.offset + int64(len(o.values))
 	}
+
 	o.code, o.end = 0, t.now()
 	t.record(func(h *history) { h.ops = append(h.ops, o) })
 	return o
 }
 
-// addValues extends a read by the batches of a fetch response.
-func (t *drillTopic) addValues(read *op, records []byte) error {
-	batches, err := rawclient.ReadSparseBatches(records)
-	for _, b := range batches {
-		for read.offset+int64(len(read.values)) < int64(b.NextOffset()) {
-			read.values = append(read.values, noRecord)
-		}
-		for i, value := range b.Records {
-			if at := int64(b.Offset(i)) - read.offset; at >= 0 {
-				number, _, _ := bytes.Cut(value, []byte{0})
-				read.values[at] = t.parse(string(number))
-			}
-		}
+// addValues extends a read by the records that franz-go takes from a fetch response. It returns the
+// offset of the next fetch.
+func (t *drillTopic) addValues(read *op, from int64, p *kmsg.FetchResponseTopicPartition) (next int64) {
+	options := kgo.ProcessFetchPartitionOpts{Offset: from, IsolationLevel: kgo.ReadCommitted()}
+	got, next := kgo.ProcessFetchPartition(options, p, kgo.DefaultDecompressor(), nil)
+	if got.Err != nil {
+		t.fail("fetch from %s at %d on %v: %v", t.subject(read.partition), from, read.node, got.Err)
 	}
-	return err
+
+	for read.offset+int64(len(read.values)) < next {
+		read.values = append(read.values, noRecord)
+	}
+	for _, r := range got.Records {
+		number, _, _ := bytes.Cut(r.Value, []byte{0})
+		if r.Value == nil {
+			number = r.Headers[0].Value
+		}
+		read.values[r.Offset-read.offset] = t.parse(string(number))
+	}
+	return next
 }
 
-// verify writes to each partition of the topics and reads all of it, for the checker. With
+// takeSnapshot makes a final read of the first partitions, while no client writes to the topic.
+func (t *drillTopic) takeSnapshot(partitions int32) {
+	round := t.serial.Add(1)
+	for partition := range partitions {
+		// A node that has just acknowledged a record has all earlier ones.
+		w := &writer{drillTopic: t, partition: partition}
+		t.eventually(t.subject(partition)+" is written and read", func() bool {
+			ack := w.attempt()
+			return ack.ok() && t.scan(ack.node, partition, round).ok()
+		})
+	}
+}
+
+// verify requires that the workload of each topic succeeds, and reads the topic for the checker. With
 // idempotency keys it first sends the lost records again, which must then be stored.
 func (s *drill) verify(topics ...*drillTopic) {
 	for _, t := range topics {
-		for partition := range int32(len(t.spec.replicas)) {
-			w := &writer{drillTopic: t, partition: partition}
-			if t.spec.configs["dedup.by"] != "" {
-				for _, value := range s.lostValues(t, partition) {
-					s.counts["lost records sent again"]++
-					w.write(value)
-				}
+		for partition := range t.partitions() {
+			if t.spec.configs["dedup.by"] == "" {
+				break
 			}
-			// A node that has just acknowledged a record has all earlier ones.
-			s.eventually(t.subject(partition)+" is written and read", func() bool {
-				ack := w.attempt()
-				return ack.ok() && t.scan(ack.node, partition, true).ok()
-			})
+			w := &writer{drillTopic: t, partition: partition}
+			for _, value := range s.lostValues(t, partition) {
+				s.counts["lost records sent again"]++
+				w.write(value)
+			}
 		}
+
+		s.write(t, 1, 0)
+		t.takeSnapshot(t.partitions())
 	}
 }
 
@@ -179,7 +259,7 @@ func (s *drill) verifyCommit() {
 func (s *drill) lostValues(t *drillTopic, partition int32) (values []int64) {
 	s.record(func(h *history) {
 		for _, o := range h.ops {
-			if o.kind == produce && o.ok() && o.topic == t.topic.name && o.partition == partition && h.isLost(o, o.offset) {
+			if o.isAck() && o.topic == t.topic.name && o.partition == partition && h.isLost(o, o.offset) {
 				values = append(values, o.value)
 			}
 		}
@@ -187,7 +267,7 @@ func (s *drill) lostValues(t *drillTopic, partition int32) (values []int64) {
 	if len(values) == 0 {
 		return nil
 	}
-	read := s.onMember(t.subject(partition)+" is read", func(to nodeID) *op { return t.scan(to, partition, false) })
+	read := s.onMember(t.subject(partition)+" is read", func(to nodeID) *op { return t.scan(to, partition, notFinal) })
 	slices.Sort(values)
 	return filter(slices.Compact(values), func(value int64) bool { return !slices.Contains(read.values, value) })
 }
@@ -235,7 +315,7 @@ func (s *drill) checkPosition(t *drillTopic) {
 		}
 		return &op{code: noResponse}
 	})
-	read := s.onMember(t.subject(0)+" is read", func(to nodeID) *op { return t.scan(to, 0, false) })
+	read := s.onMember(t.subject(0)+" is read", func(to nodeID) *op { return t.scan(to, 0, notFinal) })
 	if read.ok() && (position.offset > read.highWatermark || position.offset >= 0 && position.offset < read.logStart) {
 		s.violate(groupSkips, "it has committed %d, but %s has the offsets from %d to %d", position.offset, t.subject(0), read.logStart, read.highWatermark)
 	}

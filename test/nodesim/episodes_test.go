@@ -3,6 +3,7 @@ package nodesim
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -32,15 +33,21 @@ var drillEpisodes = []drillEpisode{
 	{"compaction is set and reverted", 3, (*drill).revertCompaction},
 	{"idempotency keys are turned off and on", 3, (*drill).forgetKeys},
 	{"duplicates under a size limit", 3, (*drill).floodWithDuplicates},
+	{"settings change under load", 3, withoutLoss((*drill).changeSettings)},
+	{"settings are omitted", 3, withoutLoss((*drill).omitSettings)},
+
+	{"connections stall", 3, withoutLoss((*drill).stallConnections)},
+	{"moves under load", 3, withoutLoss((*drill).moveUnderLoad)},
 	{"fewer replicas with one corrupt", 3, (*drill).shrinkCorruptTopic},
 
 	{"copy of one node", 3, (*drill).startCopyOfNode},
 	{"copy of the cluster", 3, (*drill).startCopyOfCluster},
 	{"lost majority", 3, (*drill).loseMajority},
+	{"lost majority after a leader has crashed", 3, (*drill).recoverCrashedLeader},
 	{"recovery on two survivors", 3, (*drill).recoverTwoSurvivors},
 
 	{"corruption of an only replica", 3, (*drill).acceptLossOfOnlyReplica},
-
+	{"corruption of the newest bytes of an only replica", 3, (*drill).acceptLossOfEnd},
 	{"move of a corrupt only replica", 3, (*drill).moveCorruptReplica},
 	{"corruption of one of two replicas", 3, (*drill).corruptOneOfTwo},
 	{"lost majority with a corrupt survivor", 3, (*drill).recoverCorruptSurvivor},
@@ -49,6 +56,7 @@ var drillEpisodes = []drillEpisode{
 
 	{"incremental backups", 3, (*drill).backUpIncrementally},
 	{"bit flip in a backup", 3, (*drill).flipBitInBackup},
+	{"corruption while a backup holds files", 3, (*drill).corruptDuringBackup},
 	{"backup after an accepted loss", 3, (*drill).backUpAfterLoss},
 	{"restore of a corrupt backup", 3, (*drill).restoreCorruptBackup},
 }
@@ -63,33 +71,35 @@ func withoutLoss(play func(*drill)) func(*drill) {
 
 func (s *drill) anyEnding() ending { return pick(s.d, bySignal, byKill, byPowerCut) }
 
-// writeSome has a few records acknowledged in each partition, and returns the last acknowledgment.
-func (s *drill) writeSome(topics ...*drillTopic) (last *op) {
+// writeSome has a few writes acknowledged by each topic.
+func (s *drill) writeSome(topics ...*drillTopic) {
 	for _, t := range topics {
-		for partition := range int32(len(t.spec.replicas)) {
-			w := &writer{drillTopic: t, partition: partition}
-			for range 1 + s.d.IntN(3) {
-				last = w.write(0)
-			}
-		}
+		s.write(t, 1+s.d.IntN(3), 0)
 	}
-	return last
 }
 
-// fill writes to partition 0 of a new topic for long enough to give it several segments.
-func (s *drill) fill(w *writer) (acks []*op) {
-	for range 20 {
-		acks = append(acks, w.write(0))
-		pause(s.d.between(0, 800*time.Millisecond))
-	}
-	return acks
-}
+// fill writes to a new topic for long enough to give it several segments.
+func (s *drill) fill(t *drillTopic) { s.write(t, 12, 1300*time.Millisecond) }
 
 // fillAndConsume fills a new topic, and commits an offset for readerGroup. A loss at the start of the
 // log affects the first offset, and a loss at its end the last.
 func (s *drill) fillAndConsume(t *drillTopic) {
-	acks := s.fill(&writer{drillTopic: t})
-	s.commitPosition(t.topic.name, 0, pick(s.d, acks[0], acks[len(acks)-1]).offset+1)
+	s.fill(t)
+	read := s.onMember(t.subject(0)+" is read", func(to nodeID) *op { return t.scan(to, 0, notFinal) })
+	s.commitPosition(t.topic.name, 0, pick(s.d, min(1, read.highWatermark), read.highWatermark))
+}
+
+// anyTopic returns one of the clients' topics, mostly the newest, which has the drill's feature.
+func (s *drill) anyTopic() *drillTopic {
+	return pick(s.d, s.topics[len(s.topics)-1], pick(s.d, s.topics...))
+}
+
+// imageBeforeLastWrite writes to a topic, and returns the files of a node from just before that.
+func (s *drill) imageBeforeLastWrite(t *drillTopic, id nodeID) image {
+	s.write(t, 1, 0)
+	earlier := imageOf(s.machines[id].disk)
+	s.write(t, 1, 0)
+	return earlier
 }
 
 // isolate cuts a node off from the others, so that it falls behind.
@@ -148,10 +158,7 @@ func (s *drill) corruptNewestBytes() {
 	s.stopClients()
 	heal := s.isolate(behind)
 	s.writeSome(s.topics...)
-	w := &writer{drillTopic: pick(s.d, s.topics...)}
-	w.write(0)
-	earlier := imageOf(s.machines[victim].disk)
-	w.write(0)
+	earlier := s.imageBeforeLastWrite(s.anyTopic(), victim)
 	pause(pick(s.d, 0, 0, 0, 3*time.Second))
 	s.end(pick(s.d, byKill, byPowerCut, byPowerCut), nodes...)
 	heal()
@@ -177,10 +184,7 @@ func (s *drill) corruptSingleNode() { s.corruptAfterIdling(pick(s.d, allHarms...
 // corruptIdleSingleNode flips a bit of the last write of a single node.
 func (s *drill) corruptIdleSingleNode() {
 	s.stopClients()
-	w := &writer{drillTopic: pick(s.d, s.topics...)}
-	w.write(0)
-	earlier := imageOf(s.machines[1].disk)
-	w.write(0)
+	earlier := s.imageBeforeLastWrite(s.anyTopic(), 1)
 	s.corruptAfterIdling(flippedBit, earlier, pick(s.d, "/wal/", ""))
 }
 
@@ -266,7 +270,11 @@ func (s *drill) joinWithDefaults() {
 func (s *drill) revertCompaction() {
 	const cleanerRate = "log.cleaner.io.max.bytes.per.second"
 	t := s.create("history", topicSpec{replicas: s.everywhere(1), configs: map[string]string{"max.compaction.lag.ms": "1000"}})
-	s.fill(&writer{drillTopic: t, key: "account"})
+	w := &writer{drillTopic: t, key: "account"}
+	for range 20 {
+		w.write(0)
+		pause(s.d.between(0, 800*time.Millisecond))
+	}
 	s.alter(allBrokers, cleanerRate, "1")
 	pause(time.Second)
 	s.alter(t.topic.name, "cleanup.policy", "compact")
@@ -310,8 +318,8 @@ func (s *drill) floodWithDuplicates() {
 // shrinkCorruptTopic lowers the replication factor to 1 before anything has noticed that one replica
 // is corrupt. No command names a loss, so the replica that stays must be intact.
 func (s *drill) shrinkCorruptTopic() {
-	t := s.create("archive", topicSpec{replicas: s.everywhere(1)})
-	s.fill(&writer{drillTopic: t})
+	t := s.createWith(s.feature, "archive", topicSpec{replicas: s.everywhere(2)})
+	s.fill(t)
 	victim := pick(s.d, t.leader(0), t.leader(0), s.d.node())
 	s.corrupt(victim, flippedBit, nil, s.directoryOf(t)+oldRecords)
 	delete(s.suspects, victim)
@@ -397,7 +405,7 @@ func (s *drill) loseMajority() {
 	s.startAll(survivor)
 	var early []*drillTopic
 	if s.d.chance(70) {
-		early = append(early, s.create("early", topicSpec{replicas: [][]nodeID{ledBy(survivor)}}))
+		early = append(early, s.createWith(plain, "early", topicSpec{replicas: [][]nodeID{ledBy(survivor)}}))
 	}
 	s.recoverPartitions(survivor, survivor.others()...)
 	s.writeSome(early...)
@@ -410,6 +418,44 @@ func (s *drill) loseMajority() {
 		s.awaitStart(survivor.others()...)
 		s.end(s.anyEnding(), survivor)
 		pause(s.d.between(0, 8*time.Second))
+	}
+}
+
+// recoverCrashedLeader recovers a partition from a former leader, whose log ends with entries that
+// were never committed. The clients have gone on without that node, and the topic's other partition
+// keeps all that they wrote to it.
+func (s *drill) recoverCrashedLeader() {
+	order := s.shuffled()
+	survivor, lost := order[0], s.addNodes(2)
+	t := s.createWith(s.feature, "split", topicSpec{replicas: [][]nodeID{{survivor, lost[0], lost[1]}, {order[1], order[2], lost[0]}}})
+	s.writeSome(t)
+	for i := range 2 { // more applications have more requests in flight
+		t.background = append(t.background, s.newApplications(t, fmt.Sprintf("extra%d-", i))...)
+	}
+	s.addClients(t)
+	pause(s.d.between(time.Second, 2*time.Second))
+
+	followers := slices.Concat(both(survivor, lost[0]), both(survivor, lost[1]))
+	s.note("%v is cut off from %v", survivor, lost)
+	s.net.set(linkFault{cut: true}, followers...)
+	pause(s.d.between(500*time.Millisecond, time.Second))
+	s.end(pick(s.d, byKill, byPowerCut), survivor)
+	s.net.reset(followers...)
+	s.net.set(linkFault{}, followers...)
+
+	pause(s.d.between(3*time.Second, 5*time.Second))
+	s.end(byPowerCut, lost...)
+	s.stopClients()
+	t.background = t.background[:t.partitions()]
+	s.startAll(survivor)
+	s.awaitStart(survivor)
+	s.recoverPartitions(survivor, lost...)
+
+	for _, id := range lost {
+		s.replaceDisk(id)
+	}
+	if s.repair() {
+		s.decommission(lost)
 	}
 }
 
@@ -445,9 +491,7 @@ func (s *drill) recoverTwoSurvivors() {
 
 // createOnlyReplica creates a topic with one replica that readerGroup has read.
 func (s *drill) createOnlyReplica() *drillTopic {
-	owner := s.d.node()
-	configs := pick(s.d, nil, map[string]string{"dedup.by": "header"}, compactedWithKeys)
-	t := s.create("solo", topicSpec{replicas: [][]nodeID{{owner}}, configs: configs})
+	t := s.createWith(s.feature, "solo", topicSpec{replicas: [][]nodeID{{s.d.node()}, {s.d.node()}}})
 	s.fillAndConsume(t)
 	return t
 }
@@ -465,6 +509,22 @@ func (s *drill) corruptOnlyReplica(t *drillTopic, what harm, within string) {
 func (s *drill) acceptLossOfOnlyReplica() {
 	t := s.createOnlyReplica()
 	s.corruptOnlyReplica(t, pick(s.d, allHarms...), "")
+	s.replicate(t)
+}
+
+// acceptLossOfEnd flips a bit in the newest segment of an only replica, so that accept-loss cuts the
+// log at any entry, such as a commit marker.
+func (s *drill) acceptLossOfEnd() {
+	victim := s.d.node()
+	t := s.createWith(s.feature, "solo", topicSpec{extraAge: rarely, replicas: [][]nodeID{{victim}, {s.d.node()}}})
+	dir := s.directoryOf(t)
+	s.writeSome(t)
+	earlier := imageOf(s.machines[victim].disk)
+	s.write(t, 3, 0)
+
+	pause(3 * time.Second)
+	s.end(s.anyEnding(), victim)
+	s.corrupt(victim, flippedBit, earlier, dir+`.*\.(log|prefix)$`)
 	s.replicate(t)
 }
 
@@ -496,7 +556,7 @@ func (s *drill) replicate(t *drillTopic) {
 func (s *drill) corruptOneOfTwo() {
 	pair := s.shuffled()[:2]
 	victim := pick(s.d, pair...)
-	t := s.create("pair", topicSpec{extraAge: rarely, replicas: [][]nodeID{pair}})
+	t := s.createWith(s.feature, "pair", topicSpec{extraAge: rarely, replicas: [][]nodeID{pair, s.shuffled()[:2]}})
 	s.writeSome(t)
 	pause(3 * time.Second)
 	earlier := imageOf(s.machines[victim].disk)
@@ -510,7 +570,7 @@ func (s *drill) corruptOneOfTwo() {
 
 // recoverCorruptSurvivor loses two disks, and corrupts a partition on the third.
 func (s *drill) recoverCorruptSurvivor() {
-	survivor, dir := s.d.node(), s.directoryOf(pick(s.d, s.topics...))
+	survivor, dir := s.d.node(), s.directoryOf(s.anyTopic())
 	s.end(byPowerCut, survivor.others()...)
 	s.stopClients()
 	pause(3 * time.Second)

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 const (
@@ -48,6 +50,9 @@ const (
 	deleteRecords  kind = "DeleteRecords"
 	commitOffset   kind = "OffsetCommit"
 	fetchOffset    kind = "OffsetFetch"
+	// The checker ignores these kinds, which explain a failure to its reader.
+	coordinate kind = "coordinator request"
+	delayed    kind = "delayed request"
 )
 
 // config is what one request writes to a topic or to all brokers. Every write has its own version,
@@ -72,6 +77,9 @@ type op struct {
 	code       int16
 	// final marks a read made after all faults healed and all nodes caught up: it is not stale.
 	final bool
+	// round is the same for the final reads of a topic's partitions between which no client writes.
+	round  int64
+	detail string // coordinate, delayed
 
 	topic     string
 	id        topicID // from the request or the response; zero if the request went by name
@@ -88,11 +96,49 @@ type op struct {
 	value     int64         // produce: unique, except for retries
 	timestamp time.Duration // produce: the record's, on the history's time axis
 
+	key         string       // produce: the record key
+	tombstone   bool         // produce
+	transaction *transaction // produce; nil: none
+
 	logStart, highWatermark int64   // fetch
 	values                  []int64 // fetch: from offset on
 }
 
-func (o *op) ok() bool { return o.code == 0 }
+func (o *op) ok() bool    { return o.code == 0 }
+func (o *op) isAck() bool { return o.kind == produce && o.ok() }
+
+// promisedAt returns since when the client may rely on what a request has seen. For a transactional
+// record that is the acknowledgment of the commit.
+func (o *op) promisedAt() time.Duration {
+	switch {
+	case o.transaction == nil:
+		return o.end
+	case o.transaction.outcome == commitAcknowledged:
+		return o.transaction.committedAt
+	}
+	return never
+}
+
+// transaction is what a client knows about one of its transactions.
+type transaction struct {
+	producer    batch.ProducerID
+	began       time.Duration
+	outcome     outcome
+	committedAt time.Duration // when the commit was acknowledged
+}
+
+type outcome int
+
+const (
+	neverCommitted outcome = iota // the client has not asked for a commit
+	undecided                     // the client has asked, without success
+	commitAcknowledged
+)
+
+func (t *transaction) String() string {
+	outcomes := map[outcome]string{neverCommitted: "never committed", undecided: "undecided", commitAcknowledged: "committed at " + seconds(t.committedAt)}
+	return fmt.Sprintf("transaction of %s (%s)", seconds(t.began), outcomes[t.outcome])
+}
 
 // rejected reports whether the response guarantees that the request had no effect. Every other
 // failed request is undecided: it may take effect at any later time.
@@ -130,11 +176,20 @@ type loss struct {
 	topic       string
 	partition   int32
 	first, next int64 // next is math.MaxInt64 for the end of the log
+
+	// transactionsOf, if set, limits the loss to the transactional records of some producers.
+	transactionsOf func(batch.ProducerID) bool
 }
+
+// losses are the ranges that plans have listed for one reason.
+type losses []loss
 
 // covers reports whether the loss excuses what a request had seen at an offset.
 func (l loss) covers(o *op, offset int64) bool {
-	return l.since <= o.end && o.start < l.at && o.topic == l.topic && o.partition == l.partition && l.first <= offset && offset < l.next
+	if l.transactionsOf != nil && (o.transaction == nil || !l.transactionsOf(o.transaction.producer)) {
+		return false
+	}
+	return l.since <= o.promisedAt() && o.start < l.at && o.topic == l.topic && o.partition == l.partition && l.first <= offset && offset < l.next
 }
 
 // note is a line of text with its time.
@@ -149,10 +204,15 @@ type history struct {
 	ops      []*op
 	starts   []nodeStart
 	steps    []clockStep
-	losses   []loss
+	losses   losses
 	notes    []note      // faults and phases
 	failures []note      // found while running
-	broken   []violation // found by the operator of a drill
+	broken   []violation // found by the operator or the clients of a drill
+	// For drills: the topics' features, and what confirmed plans have listed besides losses.
+	features   map[string]*feature
+	duplicates losses          // records that have a copy, or lose their idempotency keys
+	undone     losses          // records whose keys may get older values back
+	tears      []time.Duration // when a plan said that it tears transactions
 	// For the liveness checker, in runs that always have a healthy majority.
 	waits    []wait
 	episodes []episode
@@ -194,7 +254,18 @@ func (o *op) String() string {
 		response = o.config.String()
 	case produce:
 		request = fmt.Sprintf("/%d value %d timestamp %s", o.partition, o.value, seconds(o.timestamp))
+		if o.key != "" {
+			request += " key " + o.key
+		}
+		if o.tombstone {
+			request += " tombstone"
+		}
+		if o.transaction != nil {
+			request += fmt.Sprint(" in the ", o.transaction)
+		}
 		response = fmt.Sprint("offset ", o.offset)
+	case coordinate, delayed:
+		request = " of " + o.detail
 	case fetch:
 		request = fmt.Sprint("/", o.partition)
 		response = fmt.Sprintf("log start %d, high watermark %d", o.logStart, o.highWatermark)

@@ -19,41 +19,6 @@ const (
 
 var topicScope = map[string]string{"dedup.by": "header", "dedup.scope": "topic"}
 
-// checkKeys checks the requests for one incarnation of a racedTopic: no key is stored twice, and an
-// acknowledged key is stored, at the reported offset unless that is negative.
-func (c *checker) checkKeys(ops []*op) {
-	type place struct {
-		partition int32
-		offset    int64
-	}
-	places, witnesses := map[int64]place{}, map[int64]*op{}
-	add := func(o *op, value, offset int64) {
-		if first, ok := places[value]; !ok {
-			places[value], witnesses[value] = place{o.partition, offset}, o
-		} else if first != (place{o.partition, offset}) {
-			c.report(recordDuplicated, witnesses[value], o)
-		}
-	}
-	finalReads := filter(ops, func(o *op) bool { return o.kind == fetch && o.ok() && o.final })
-	for _, read := range finalReads {
-		for i, value := range read.values {
-			if value != noRecord {
-				add(read, value, read.offset+int64(i))
-			}
-		}
-	}
-	for _, ack := range filter(ops, func(o *op) bool { return o.kind == produce && o.ok() }) {
-		switch at, stored := places[ack.value]; {
-		case !stored:
-			c.report(recordLost, append([]*op{ack}, finalReads...)...)
-		case ack.offset >= 0:
-			add(ack, ack.value, ack.offset)
-		case at.partition != ack.partition:
-			c.counts[copiesDropped]++
-		}
-	}
-}
-
 // raced is a racedTopic. Its clients must end with readAll.
 type raced struct{ *drillTopic }
 
@@ -69,7 +34,7 @@ func (c *cluster) createRaced(name string, configs map[string]string, replicas .
 		r.topic = topicRef{name, o.id}
 		return o.ok()
 	})
-	return &raced{&drillTopic{r, spec}}
+	return &raced{&drillTopic{route: r, spec: spec}}
 }
 
 // store has a partition acknowledge a key from a new producer.
@@ -80,14 +45,7 @@ func (r *raced) store(partition int32, key int64) *op {
 // readAll reads all partitions for the checker.
 func (r *raced) readAll() {
 	described := r.onAnyNode(r.topic.name+" is described", func(to nodeID) *op { return r.describeTopic(to, r.topic.name) })
-	for partition := range int32(len(described.replicas)) {
-		w := &writer{drillTopic: r.drillTopic, partition: partition}
-		// A node that has just acknowledged a record has all earlier ones.
-		r.eventually(r.subject(partition)+" is written and read", func() bool {
-			ack := w.attempt()
-			return ack.ok() && r.scan(ack.node, partition, true).ok()
-		})
-	}
+	r.takeSnapshot(int32(len(described.replicas)))
 }
 
 // race sends keys to a partition while active reports true. A key stands for an interval, so the

@@ -276,7 +276,7 @@ func TestKeysHoldWhileLeadersMove(t *testing.T) {
 func TestKeysHoldOnASingleNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &keyScenario{t: t, drill: startDrill(1, 1)}
+		s := &keyScenario{t: t, drill: startDrill(1, 1, plain)}
 		s.raced = s.createRaced(racedTopic, topicScope, s.everywhere(3)...)
 		s.whileRacing(3, func() { pause(time.Second) })
 		s.raced.readAll()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"regexp"
 	"slices"
 	"time"
@@ -15,7 +14,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/offline"
-	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -229,31 +227,6 @@ func (s *drill) runOffline(id nodeID, name string, command func(offline.Env) err
 	s.note("the operator has run it again, with error %v", command(s.offlineEnv(id)))
 }
 
-// confirm records that the operator has agreed to lose a range of offsets.
-func (s *drill) confirm(topic string, partition int32, first, next int64) {
-	if first >= next {
-		return
-	}
-	if s.lossForbidden {
-		s.violate(needlessLoss, "%s/%d from offset %d", topic, partition, first)
-	}
-	if next == math.MaxInt64 {
-		s.note("the operator confirms the loss of %s/%d from %d on", topic, partition, first)
-	} else {
-		s.note("the operator confirms the loss of %s/%d from %d to %d", topic, partition, first, next-1)
-	}
-	s.record(func(h *history) { h.losses = append(h.losses, loss{0, s.now(), topic, partition, first, next}) })
-}
-
-func (s *drill) confirmDiscard(p offline.GroupInspection) {
-	for _, r := range append([]raftlog.OffsetRange{p.Loss.Head}, p.Loss.Gaps...) {
-		s.confirm(p.Topic, p.Partition, int64(r.First), int64(r.Next))
-	}
-	if p.Loss.Truncates {
-		s.confirm(p.Topic, p.Partition, int64(p.Loss.Tail.First), math.MaxInt64)
-	}
-}
-
 // acceptLoss stops a node, runs accept-loss on one partition, and starts the node. Of the group
 // resets, the operator has only those that the last run printed.
 func (s *drill) acceptLoss(id nodeID, topic string, partition int32) {
@@ -262,7 +235,7 @@ func (s *drill) acceptLoss(id nodeID, topic string, partition int32) {
 	var groups []offline.AffectedGroup
 	s.runOffline(id, "accept-loss", func(env offline.Env) error {
 		_, err := offline.DiscardCorrupt(env, dataDir, topic, partition, func(plan offline.DiscardPlan) error {
-			s.confirmDiscard(plan.Partition)
+			s.confirmDiscard(plan)
 			groups = plan.Groups
 			return nil
 		}, func(offline.DiscardPlan) error { return nil })
@@ -282,7 +255,7 @@ func (s *drill) acceptWALLoss(id nodeID) {
 	s.runOffline(id, "accept-loss --wal", func(env offline.Env) error {
 		_, err := offline.DiscardWAL(env, dataDir, func(plan offline.WALDiscardPlan) error {
 			for _, p := range plan.Partitions {
-				s.confirmDiscard(p.Partition)
+				s.confirmDiscard(p)
 			}
 			return nil
 		})
@@ -319,11 +292,7 @@ func (s *drill) recoverWith(via nodeID, arguments adminapi.RecoverArguments) {
 		if err != nil {
 			return err
 		}
-		for _, p := range plan.Partitions {
-			if p.LostFrom != nil {
-				s.confirm(p.Topic, p.Partition, *p.LostFrom, math.MaxInt64)
-			}
-		}
+		s.confirmRecovery(plan)
 		arguments.PlanID = plan.PlanID
 		result, err = operate(s, via, adminapi.Recover, arguments)
 		return err

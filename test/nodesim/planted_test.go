@@ -115,9 +115,9 @@ func TestCheckerRecords(t *testing.T) {
 func TestCheckerLosses(t *testing.T) {
 	before := []*op{created(1, idA, forever), produced(2, 100, 0), produced(3, 101, 1), fetched(4, idA, 0, 100, 101).afterHealing()}
 	named := func(partition int32, first, next int64) []loss {
-		return []loss{{0, 5 * time.Second, "orders", partition, first, next}}
+		return []loss{{at: 5 * time.Second, topic: "orders", partition: partition, first: first, next: next}}
 	}
-	sinceBackup := []loss{{5 * time.Second, 7 * time.Second, "orders", 0, 0, 9}}
+	sinceBackup := []loss{{since: 5 * time.Second, at: 7 * time.Second, topic: "orders", next: 9}}
 	for _, tc := range []struct {
 		name   string
 		losses []loss

@@ -2,38 +2,54 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"strings"
 )
 
-// drillBug is a nodeBug that an episode of the drills reveals.
+// drillBug is a nodeBug that an episode of the drills reveals on topics with a feature.
 type drillBug struct {
-	episode string
+	episode, feature string
 	nodeBug
 }
 
 // drillBugs each break one of the rules that protect records from a bad disk or an operator's slip.
 var drillBugs = []drillBug{
-	{"corruption of the newest bytes with a follower behind", nodeBug{"nodes: drill: a replica that may have lost entries votes", overlay{
+	{"corruption of the newest bytes with a follower behind", "plain", nodeBug{"nodes: drill: a replica that may have lost entries votes", overlay{
 		"internal/replication/raftgroup/election_doubt.go": {{"case len(absent) == 0:", "case true:"}},
 	}, "an acknowledged record is lost", 40}},
-	{"nodes join with other defaults", nodeBug{"nodes: drill: retention follows a default that another node contradicts", overlay{
+	{"nodes join with other defaults", "plain", nodeBug{"nodes: drill: retention follows a default that another node contradicts", overlay{
 		nodeDir + "expiry_poll.go": ownSettingsOnly,
 	}, "a record was deleted before it expired", 10}},
-	{"copy of the cluster", nodeBug{"nodes: drill: a node obeys the verdict of a copy", overlay{
+	{"copy of the cluster", "plain", nodeBug{"nodes: drill: a node obeys the verdict of a copy", overlay{
 		"internal/cluster/transport/listener.go": {{"return nil, parseRejection(f.head).asOpinion()",
 			"t.expel(p.id, &rejection{code: rejectRestored})\nreturn nil, parseRejection(f.head).asOpinion()"}},
 	}, "a node with an intact directory exited", 20}},
-	{"corruption of a single node", nodeBug{"nodes: drill: idempotency keys outlive an accepted loss", overlay{
+	{"corruption of a single node", "compacted with keys", nodeBug{"nodes: drill: idempotency keys outlive an accepted loss", overlay{
 		raftlogDir + "offline_loss.go": {{"i.planKeys(s.run, s.snap, i.Loss.skipped(),", "i.planKeys(s.run, s.snap, nil,"}},
 	}, "a record was deleted before it expired", 100}},
-	{"move of a corrupt only replica", nodeBug{"nodes: drill: a move keeps accept-loss from an only replica", overlay{
+	{"move of a corrupt only replica", "plain", nodeBug{"nodes: drill: a move keeps accept-loss from an only replica", overlay{
 		"internal/cluster/datadir/metadata.go": {{"case p.Settled():", "case !p.Settled():\nreturn false\ncase true:"}},
 	}, "the operator is at a dead end", 10}},
-	{"backup after an accepted loss", nodeBug{"nodes: drill: a backup deletes its copy of an accepted loss", overlay{
+	{"backup after an accepted loss", "plain", nodeBug{"nodes: drill: a backup deletes its copy of an accepted loss", overlay{
 		"internal/backup/copier.go": {{"if mayDrop && ", "if false && mayDrop && "}},
 	}, "a record was deleted before it expired", 20}},
+
+	{"connections stall", "transactional", nodeBug{"nodes: drill: an abandoned connection begins a transaction", overlay{
+		"internal/transaction/txnrules/connections.go": {{"if c < e.connectionMin {", "if false {"}},
+	}, "a transaction is torn", 20}},
+	{"lost majority after a leader has crashed", "keyed", nodeBug{"nodes: drill: a recovery does not list its duplicates", overlay{
+		"internal/cluster/admin/recover.go": {{"a.findDuplicateKeys(ctx, r)", ""}},
+	}, "a record is stored twice", 30}},
+	{"corruption of the newest bytes of an only replica", "transactional", nodeBug{"nodes: drill: accept-loss ignores the markers that it discards", overlay{
+		raftlogDir + "offline_transactions.go": {{"if i.Loss.Truncates || t.Coordinator < 0 {", "if false {"}},
+	}, "a transaction is torn", 30}},
+	{"corruption while a backup holds files", "compacted", nodeBug{"nodes: drill: accept-loss takes replaced files for the prefix", overlay{
+		"internal/storage/prefix/store.go":   {{"s.setAside(old.Files, m)", ""}},
+		"internal/storage/prefix/salvage.go": {{"listed, proven := s.cfg.listedInRemains(found)", "listed, proven := found, true"}},
+	}, "a deleted or replaced value is back", 20}},
 }
 
 func (b drillBug) find(ctx context.Context, _ config, tmp string) (string, error) {
-	return b.findWith(ctx, "^TestDrillEpisodes$/^"+strings.ReplaceAll(b.episode, " ", "_")+"$", tmp)
+	test := fmt.Sprintf("^TestDrillEpisodes$/^%s$/^%s$", b.episode, b.feature)
+	return b.findWith(ctx, strings.ReplaceAll(test, " ", "_"), tmp)
 }

@@ -1,0 +1,125 @@
+package nodesim
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// The planted histories of this file test the rules of the features. Records are written in seconds
+// 2 to 4, a plan is confirmed in second 5, and the topic is read afterward.
+const planTime = 5 * time.Second
+
+func (o *op) in(partition int32) *op    { o.partition = partition; return o }
+func (o *op) withKey(key string) *op    { o.key = key; return o }
+func (o *op) deletes(key string) *op    { o.key, o.tombstone = key, true; return o }
+func (o *op) partOf(t *transaction) *op { o.transaction = t; return o }
+
+func readBack(partition int32, values ...int64) *op {
+	return fetched(8+int(partition), idA, 0, values...).in(partition).afterHealing()
+}
+
+func listedRange(partition int32, first, next int64) []loss {
+	return []loss{{at: planTime, topic: "orders", partition: partition, first: first, next: next}}
+}
+
+// plantedDrill is a history with the rules that it breaks, and what a plan has listed in it.
+type plantedDrill struct {
+	name string
+	want []rule
+	plan history
+	ops  []*op
+}
+
+func checkPlantedDrills(t *testing.T, featureName string, before []*op, cases []plantedDrill) {
+	t.Helper()
+	f := features[slices.IndexFunc(features, func(f *feature) bool { return f.name == featureName })]
+
+	for _, tc := range cases {
+		h := tc.plan
+		h.features = map[string]*feature{"orders": f}
+		h.ops = slices.Concat([]*op{created(1, idA, forever).byID(idA)}, before, tc.ops)
+
+		var got []rule
+		for _, v := range check(&h).violations {
+			got = append(got, v.rule)
+		}
+		if !slices.Equal(got, tc.want) {
+			t.Errorf("%s: violations = %q, want %q", tc.name, got, tc.want)
+		}
+	}
+}
+
+func TestCheckerCompactedTopics(t *testing.T) {
+	value := produced(2, 100, 0).withKey("a")
+	update := produced(3, 101, 1).withKey("a")
+	tombstone := produced(3, 101, 1).deletes("a")
+	unansweredTombstone := produced(3, 101, 0).deletes("a").timesOut()
+
+	secondLost := history{losses: listedRange(0, 1, 2)}
+	secondUndone := history{losses: listedRange(0, 1, 2), undone: listedRange(0, 1, 2)}
+
+	checkPlantedDrills(t, "compacted", []*op{value}, []plantedDrill{
+		{"not compacted yet", nil, history{}, []*op{update, readBack(0, 100, 101)}},
+		{"compacted", nil, history{}, []*op{update, readBack(0, noRecord, 101)}},
+		{"only value missing", []rule{recordLost}, history{}, []*op{readBack(0, noRecord)}},
+		{"both values missing", []rule{recordLost}, history{}, []*op{update, readBack(0, noRecord, noRecord)}},
+		{"older value back", []rule{keyRevived}, history{}, []*op{update, readBack(0, 100, noRecord)}},
+		{"tombstone expired", nil, history{}, []*op{tombstone, readBack(0, noRecord, noRecord)}},
+		{"unacknowledged tombstone expired", nil, history{}, []*op{unansweredTombstone, readBack(0, noRecord, noRecord)}},
+		{"deleted key back", []rule{keyRevived}, history{}, []*op{tombstone, readBack(0, 100, noRecord)}},
+		{"deleted key back without a warning", []rule{keyRevived}, secondLost, []*op{tombstone, readBack(0, 100, noRecord)}},
+		{"deleted key back as listed", nil, secondUndone, []*op{tombstone, readBack(0, 100)}},
+		{"older values were listed, but no loss", []rule{recordLost}, history{undone: listedRange(0, 0, 2)}, []*op{update, readBack(0, 100, noRecord)}},
+		{"newest value lost as listed", nil, secondLost, []*op{update, readBack(0, noRecord, noRecord)}},
+	})
+}
+
+func TestCheckerKeyedTopics(t *testing.T) {
+	const elsewhere = -1 << 31
+	original := produced(2, 100, 0)
+	dropped := produced(3, 100, elsewhere).in(1)
+	originalLost := history{losses: listedRange(0, 0, 1)}
+
+	checkPlantedDrills(t, "keyed", nil, []plantedDrill{
+		{"copy dropped", nil, history{}, []*op{original, dropped, readBack(0, 100), readBack(1)}},
+		{"copy dropped without an original", []rule{recordLost}, history{}, []*op{dropped, readBack(0), readBack(1)}},
+		{"copy lost with its original", nil, originalLost, []*op{original, dropped, readBack(0), readBack(1)}},
+		{"copy dropped after the loss", []rule{recordLost}, originalLost, []*op{original, produced(6, 100, elsewhere).in(1), readBack(0), readBack(1)}},
+		{"in two partitions", []rule{recordDuplicated}, history{}, []*op{original, readBack(0, 100), readBack(1, 100)}},
+		{"a listed loss excuses no duplicate", []rule{recordDuplicated}, originalLost, []*op{original, readBack(0, 100), readBack(1, 100)}},
+		{"listed duplicate", nil, history{duplicates: listedRange(1, 0, 1)}, []*op{original, readBack(0, 100), readBack(1, 100)}},
+		{"other duplicate", []rule{recordDuplicated}, history{duplicates: listedRange(1, 1, 2)}, []*op{original, readBack(0, 100), readBack(1, 100)}},
+		{"forgotten key", nil, history{duplicates: listedRange(0, 0, 1)}, []*op{original, produced(6, 100, 1), readBack(0, 100, 100), readBack(1)}},
+	})
+}
+
+func TestCheckerTransactions(t *testing.T) {
+	withOutcome := func(outcome outcome, first, second int64) []*op {
+		txn := &transaction{producer: 7, began: time.Second, outcome: outcome, committedAt: 4 * time.Second}
+		return []*op{produced(2, 100, 0).partOf(txn), produced(3, 101, 0).in(1).partOf(txn), readBack(0, first), readBack(1, second)}
+	}
+	tearing := func(producer batch.ProducerID) history {
+		h := history{losses: listedRange(1, 0, 1), tears: []time.Duration{planTime}}
+		h.losses[0].transactionsOf = func(id batch.ProducerID) bool { return id == producer }
+		return h
+	}
+	tornAndLost := []rule{transactionTorn, recordLost}
+
+	checkPlantedDrills(t, "transactional", nil, []plantedDrill{
+		{"committed", nil, history{}, withOutcome(commitAcknowledged, 100, 101)},
+		{"committed and missing", []rule{recordLost}, history{}, withOutcome(commitAcknowledged, noRecord, noRecord)},
+		{"committed and torn", tornAndLost, history{}, withOutcome(commitAcknowledged, 100, noRecord)},
+		{"aborted", nil, history{}, withOutcome(neverCommitted, noRecord, noRecord)},
+		{"aborted and read", []rule{abortedRead}, history{}, withOutcome(neverCommitted, 100, 101)},
+		{"undecided and whole", nil, history{}, withOutcome(undecided, 100, 101)},
+		{"undecided and missing", nil, history{}, withOutcome(undecided, noRecord, noRecord)},
+		{"undecided and torn", []rule{transactionTorn}, history{}, withOutcome(undecided, 100, noRecord)},
+		{"torn as listed", nil, tearing(7), withOutcome(commitAcknowledged, 100, noRecord)},
+		{"another producer was listed", tornAndLost, tearing(8), withOutcome(commitAcknowledged, 100, noRecord)},
+		{"another partition was listed", tornAndLost, tearing(7), withOutcome(commitAcknowledged, noRecord, 101)},
+		{"torn without a warning", []rule{transactionTorn}, history{losses: listedRange(1, 0, 1)}, withOutcome(commitAcknowledged, 100, noRecord)},
+	})
+}
