@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/oncemq/oncemq/internal/broker"
 )
@@ -87,7 +86,7 @@ func TestShutdownFinishesHTTPRequestsInFlight(t *testing.T) {
 	<-inFlight
 
 	go b.Close()
-	for status := 0; status != http.StatusServiceUnavailable; time.Sleep(time.Millisecond) {
+	for status := 0; status != http.StatusServiceUnavailable; {
 		status, _ = httpGet(t, b, "/v1/listeners")
 	}
 	resume()

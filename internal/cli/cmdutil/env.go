@@ -78,7 +78,8 @@ func (e *Env) setOutput(f *os.File) {
 	e.OutPipe, e.OutReceiptOnly = watchOutput(f)
 	e.outWritable = func(timeout time.Duration) bool { return writable(int(f.Fd()), timeout) }
 
-	if _, e.OutFile = fileSize(f); e.OutFile {
+	_, e.OutFile = fileSize(f)
+	if e.OutFile {
 		e.OutSync = func() error { return syncOutput(f) }
 	}
 }

@@ -157,7 +157,8 @@ func (c *consumer) syncPrinted() error {
 		return c.syncErr
 	}
 
-	if c.syncErr = c.syncOutput(); c.syncErr != nil {
+	c.syncErr = c.syncOutput()
+	if c.syncErr != nil {
 		c.reporter.Printf("warning: the output file may be incomplete, so no more records are committed: %v", c.syncErr)
 	}
 	return c.syncErr
