@@ -7,6 +7,7 @@
 //	go run ./test/conformance --security             # each login mechanism, under enforced ACLs
 //	go run ./test/conformance --compacted            # all clients read a compacted topic
 //	go run ./test/conformance --keys                 # all clients on a topic with idempotency keys
+//	go run ./test/conformance --failover             # the advice of docs/clients.md, in crashes
 //	go run ./test/conformance --consumers            # group.protocol=consumer, on three nodes
 //	go run ./test/conformance --kgo                  # franz-go's tests, except those in kgo.go
 //	go run ./test/conformance --transactions         # the clients' own tests of transactions
@@ -27,6 +28,9 @@
 //
 // With --keys, Java, confluent-kafka and franz-go also take the steps in topickeys_steps.go, on
 // three nodes with dedup.scope=topic. Without it, only franz-go does.
+//
+// With --failover, each client produces as docs/clients.md advises, while the nodes of a cluster are
+// killed in the middle of its requests. failover.go lists the advice.
 //
 // With --transactions, each suite in transactions.go runs on three nodes of its own. The results
 // must match the table in docs/clients.md.
@@ -51,6 +55,9 @@
 //	pay TOPIC PARTITION HEADER FILE     produce each [KEY]:ID=AMOUNT line idempotently, flushing every
 //	                                    100, with ID in HEADER; PARTITION -1 is the partitioner's
 //	                                    choice; each reported PARTITION OFFSET (only payingClients)
+//	deliver TOPIC IDS [OPTION…]         send each of the comma-separated IDS as key, value and header
+//	                                    idempotency-key, with a producer that outlives the command;
+//	                                    the IDs whose sends succeeded (only for --failover)
 //	read TOPIC PARTITION OFFSET COUNT   OFFSET TIMESTAMP VALUE of each record
 //	offset TOPIC PARTITION AT           the offset at `earliest`, `latest` or a time in ms
 //	join GROUP TOPIC                    join a consumer group that starts at the earliest offset
@@ -97,6 +104,7 @@ type config struct {
 	security     bool
 	compacted    bool
 	keys         bool
+	failover     bool
 	consumers    bool
 	transactions bool
 	bootstrap    string
@@ -116,6 +124,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.BoolVar(&cfg.security, "security", false, "run only the tests of logins and ACLs, with the tools and "+strings.Join(secureClients, ", "))
 	flags.BoolVar(&cfg.compacted, "compacted", false, "run only the reads of a compacted topic, by default with all clients")
 	flags.BoolVar(&cfg.keys, "keys", false, "run only the tests of idempotency keys, by default with all clients")
+	flags.BoolVar(&cfg.failover, "failover", false, "run only the advice of docs/clients.md while nodes crash, with "+strings.Join(advisedClients(), ", "))
 	flags.BoolVar(&cfg.consumers, "consumers", false, "run only the tests of the consumer protocol, with "+strings.Join(protocolClients, ", "))
 	flags.BoolVar(&cfg.transactions, "transactions", false, "run only the transaction tests of franz-go, sarama and librdkafka")
 	flags.StringVar(&cfg.bootstrap, "bootstrap", "", "HOST:PORT of another broker (default: start OnceMQ)")
@@ -130,6 +139,9 @@ func parseFlags(args []string) (cfg config, err error) {
 		return cfg, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
 	switch {
+	case cfg.failover:
+		cfg.clients, err = selectAdvised(flags, *names)
+		return cfg, err
 	case cfg.transactions && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.compacted || cfg.keys || cfg.consumers ||
 		!cfg.startsOnceMQ() || *names != "" && cfg.write != ""):
 		return cfg, errors.New("--transactions can be combined only with --binary, and either --clients or --write")
@@ -172,6 +184,26 @@ func parseFlags(args []string) (cfg config, err error) {
 		}
 	}
 	return cfg, nil
+}
+
+// selectAdvised returns the clients of a run with --failover.
+func selectAdvised(flags *flag.FlagSet, names string) (selected []string, err error) {
+	flags.Visit(func(f *flag.Flag) {
+		if !slices.Contains([]string{"failover", "clients", "binary"}, f.Name) {
+			err = errors.New("--failover can be combined only with --clients and --binary")
+		}
+	})
+	if err != nil || names == "" {
+		return advisedClients(), err
+	}
+
+	selected = strings.Split(names, ",")
+	for _, name := range selected {
+		if !slices.Contains(advisedClients(), name) {
+			return nil, fmt.Errorf("--clients: with --failover, %q must be one of %s", name, strings.Join(advisedClients(), ", "))
+		}
+	}
+	return selected, nil
 }
 
 func main() {

@@ -92,6 +92,7 @@ var exceptions = []exception{
 	{"sleep", "internal/cluster/transport/peerset_test.go:settle", inBubble},
 	{"sleep", "internal/consumergroup/coordinator/fakes_test.go:pass", inBubble},
 	{"sleep", "internal/server/acl_test.go:TestAuditModeAllowsAndRecords", inBubble},
+	{"sleep", "internal/server/admin/omittedconfigs_test.go:wantKept", inBubble},
 	{"sleep", "internal/server/consumerprotocol_test.go:TestSubscriptionsFollowTheACLs", inBubble},
 	{"sleep", "internal/server/denials_test.go:TestRecentDenialIsExplainedByTheCurrentACLs", inBubble},
 	{"sleep", "internal/server/fetch/listoffsets_test.go:TestSlowSearchesDoNotFailLaterPartitions", inBubble},

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
@@ -144,7 +143,6 @@ func wantKept(t *testing.T, h *servertest.Harness, c *kafkatest.Client, r config
 
 	h.WantLog(keptLog, assignment)
 	time.Sleep(time.Minute) // of virtual time, for the log's rate limit
-	synctest.Wait()
 }
 
 func TestOmissionComparesWithWhatEachNodeInherits(t *testing.T) {

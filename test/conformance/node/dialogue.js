@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 
-export const broker = process.argv[2]
+export const brokers = process.argv[2].split(',')
 const flushEvery = 100
 const sendBatch = 4
 
@@ -34,6 +34,33 @@ export function values(path, size = flushEvery) {
 // batches reads a file of KEY:VALUE lines, as the send command's batches of [key, value].
 export function batches(path) {
   return values(path, sendBatch).map((lines) => lines.map((line) => line.split(':')))
+}
+
+/**
+ * deliverWith sends the payments of the deliver command, and returns the IDs whose sends succeeded.
+ *
+ * @param {string} list the IDs, separated by commas
+ * @param {'together' | 'concurrent' | 'serial'} pace one send for all payments, or one for each
+ * @param {(ids: string[]) => Promise<unknown>} send
+ * @param {() => Promise<void>} [recover] is called after a failure, once no send is in flight
+ * @returns {Promise<string[]>}
+ */
+export async function deliverWith(list, pace, send, recover) {
+  const ids = list.split(',')
+  const singles = ids.map((id) => [id])
+  const rounds = { together: [[ids]], concurrent: [singles], serial: singles.map((one) => [one]) }[pace]
+
+  const acknowledged = []
+  for (const sends of rounds) {
+    const results = await Promise.allSettled(sends.map((some) => send(some)))
+    acknowledged.push(...sends.filter((_, i) => results[i].status === 'fulfilled').flat())
+    const failure = results.find(({ status }) => status === 'rejected')
+    if (failure) {
+      console.error(failure.reason)
+      await recover?.()
+    }
+  }
+  return acknowledged
 }
 
 // PollAdapter adapts a client that pushes records to polling. Each delivery blocks until its commit.

@@ -4,7 +4,7 @@ import zlib from 'node:zlib'
 import { promisify } from 'node:util'
 import { lz4Compress, lz4Decompress, snappyCompress, snappyDecompress } from '@platformatic/wasm-utils'
 import kafkajs from 'kafkajs'
-import { batches, broker, PollAdapter, serve, values } from './dialogue.js'
+import { batches, brokers, deliverWith, PollAdapter, serve, values } from './dialogue.js'
 
 // kafkajs includes only gzip. The other codecs come from other packages.
 const { CompressionCodecs, CompressionTypes, ConfigResourceTypes } = kafkajs
@@ -26,11 +26,12 @@ function unsnappy(buffer) {
   return Buffer.concat(blocks)
 }
 
-const kafka = new kafkajs.Kafka({ brokers: [broker], logLevel: kafkajs.logLevel.WARN })
+const kafka = new kafkajs.Kafka({ brokers, logLevel: kafkajs.logLevel.WARN })
 const admin = kafka.admin()
 await admin.connect()
 let member // of a consumer group
 let adapter
+let advised // the producer of deliver
 
 // connect retries, because kafkajs sends InitProducerID only once, regardless of its retry
 // settings, and the response may be lost.
@@ -66,6 +67,26 @@ async function send(topic, partition, codec, path, mode) {
   }
   await producer.disconnect()
   return offsets
+}
+
+/**
+ * deliver replaces the producer after a failed send, which can leave it with wrong sequence numbers.
+ *
+ * @param {string} topic
+ * @param {string} list
+ * @param {'idempotent' | 'plain'} mode
+ * @param {Parameters<typeof deliverWith>[1]} pace
+ */
+async function deliver(topic, list, mode, pace) {
+  const replaceProducer = async () => {
+    await advised?.disconnect()
+    advised = kafka.producer(mode === 'idempotent' ? { idempotent: true, maxInFlightRequests: 1 } : {})
+    await connect(advised)
+  }
+  if (!advised) await replaceProducer()
+
+  const message = (/** @type {string} */ id) => ({ key: id, value: id, headers: { 'idempotency-key': id } })
+  return deliverWith(list, pace, (ids) => advised.send({ topic, messages: ids.map(message) }), replaceProducer)
 }
 
 // read uses a consumer group, because kafkajs has no standalone consumer.
@@ -136,6 +157,7 @@ serve({
   create: async (topic, partitions) => void (await admin.createTopics({ topics: [{ topic, numPartitions: Number(partitions) }] })),
   produce,
   send,
+  deliver,
   read,
   offset,
   join,

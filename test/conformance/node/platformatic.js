@@ -2,11 +2,12 @@
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Admin, ConfigResourceTypes, Consumer, IncrementalAlterConfigOperationTypes, Producer, stringSerializers } from '@platformatic/kafka'
-import { batches, broker, serve, values } from './dialogue.js'
+import { batches, brokers, deliverWith, serve, values } from './dialogue.js'
 
-const base = { clientId: 'conformance', bootstrapBrokers: [broker] }
+const base = { clientId: 'conformance', bootstrapBrokers: brokers }
 const admin = new Admin(base)
 let member // of a consumer group
+let advised // the producer of deliver
 let stream
 let polled = []
 
@@ -31,6 +32,17 @@ async function send(topic, partition, compression, path, mode) {
   }
   await producer.close()
   return offsets
+}
+
+/**
+ * @param {string} topic
+ * @param {string} list
+ * @param {Parameters<typeof deliverWith>[1]} pace
+ */
+function deliver(topic, list, pace) {
+  advised ??= new Producer({ ...base, idempotent: true, serializers: stringSerializers })
+  const message = (/** @type {string} */ id) => ({ topic, key: id, value: id, headers: { 'idempotency-key': id } })
+  return deliverWith(list, pace, (ids) => advised.send({ messages: ids.map(message) }))
 }
 
 // read needs a consumer group, although it commits nothing.
@@ -109,6 +121,7 @@ serve({
   create: async (topic, partitions) => void (await admin.createTopics({ topics: [topic], partitions: Number(partitions) })),
   produce,
   send,
+  deliver,
   read,
   offset,
   join,

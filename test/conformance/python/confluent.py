@@ -1,11 +1,13 @@
 """Drives confluent-kafka (librdkafka) for test/conformance."""
 
+import functools
 import os
 import sys
 import time
 
 import confluent_kafka
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicCollection, TopicPartition
+from confluent_kafka import (Consumer, ConsumerGroupTopicPartitions, KafkaError, Message, Producer, TopicCollection,
+                             TopicPartition)
 from confluent_kafka.admin import (AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic,
                                    OffsetSpec)
 from dialogue import SEND_BATCH, batches, serve, values
@@ -70,6 +72,26 @@ def pay(topic, partition, header, path):
             # confluent-kafka hides negative offsets.
             places.append(f"{record.partition()} {-1 if record.offset() is None else record.offset()}")
     return places
+
+
+@functools.cache
+def advised_producer() -> Producer:
+    return Producer({**broker, "enable.idempotence": True})
+
+
+def deliver(topic: str, ids: str) -> list[str]:
+    acknowledged: list[str] = []
+
+    def report(error: KafkaError | None, record: Message) -> None:
+        if error:
+            print(error, file=sys.stderr)
+        else:
+            acknowledged.append(record.value().decode())
+
+    for payment in ids.split(","):
+        advised_producer().produce(topic, payment, payment, headers={"idempotency-key": payment}, on_delivery=report)
+    advised_producer().flush()
+    return acknowledged
 
 
 def read(topic, partition, start, count):
@@ -169,6 +191,7 @@ serve({
     "produce": produce,
     "send": send,
     "pay": pay,
+    "deliver": deliver,
     "read": read,
     "offset": offset,
     "join": join,

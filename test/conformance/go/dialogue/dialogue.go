@@ -4,6 +4,7 @@ package dialogue
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -87,6 +88,12 @@ func Pairs(path string) (pairs []Pair, err error) {
 	}
 	return pairs, err
 }
+
+// Brokers returns the program's bootstrap servers.
+func Brokers() []string { return strings.Split(os.Args[1], ",") }
+
+// IDs splits the list of payments of the deliver command.
+func IDs(list string) [][]byte { return bytes.Split([]byte(list), []byte(",")) }
 
 // Pause waits for the optional PAUSE argument of the produce command with these arguments.
 func Pause(args []string) {

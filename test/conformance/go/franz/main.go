@@ -27,7 +27,7 @@ func client(opts ...kgo.Opt) (*kgo.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return kgo.NewClient(append(slices.Concat(opts, secure), kgo.SeedBrokers(strings.Split(os.Args[1], ",")...), kgo.AlwaysRetryEOF())...)
+	return kgo.NewClient(append(slices.Concat(opts, secure), kgo.SeedBrokers(dialogue.Brokers()...), kgo.AlwaysRetryEOF())...)
 }
 
 func main() {
@@ -50,8 +50,9 @@ func main() {
 		"produce": func(args []string) ([]string, error) {
 			return nil, produce(ctx, args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3], func() { dialogue.Pause(args) })
 		},
-		"send": func(args []string) ([]string, error) { return send(ctx, args) },
-		"pay":  func(args []string) ([]string, error) { return pay(ctx, args) },
+		"send":    func(args []string) ([]string, error) { return send(ctx, args) },
+		"pay":     func(args []string) ([]string, error) { return pay(ctx, args) },
+		"deliver": func(args []string) ([]string, error) { return deliver(ctx, cl, args) },
 		"read": func(args []string) ([]string, error) {
 			return read(ctx, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
 		},

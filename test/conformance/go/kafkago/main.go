@@ -23,7 +23,7 @@ var codecs = map[string]kafka.Compression{"gzip": kafka.Gzip, "snappy": kafka.Sn
 func connect(ctx context.Context) *kafka.Client {
 	// By default the client caches metadata for 6 s. The TTL is also the timeout of its metadata
 	// requests, and admin requests fail until the first one has succeeded.
-	cl := &kafka.Client{Addr: kafka.TCP(os.Args[1]), Transport: &kafka.Transport{MetadataTTL: 500 * time.Millisecond}}
+	cl := &kafka.Client{Addr: kafka.TCP(dialogue.Brokers()...), Transport: &kafka.Transport{MetadataTTL: 500 * time.Millisecond}}
 	for range 100 {
 		if _, err := cl.Metadata(ctx, &kafka.MetadataRequest{}); err == nil {
 			break
@@ -36,6 +36,7 @@ func connect(ctx context.Context) *kafka.Client {
 func main() {
 	ctx := context.Background()
 	cl := connect(ctx)
+	writer := newAdvisedWriter()
 	var member *kafka.Reader // of a consumer group
 	var polled []kafka.Message
 	dialogue.Serve(map[string]dialogue.Command{
@@ -52,6 +53,7 @@ func main() {
 		"send": func(args []string) ([]string, error) {
 			return send(ctx, args[0], int(dialogue.Number(args[1])), codecs[args[2]], args[3])
 		},
+		"deliver": func(args []string) ([]string, error) { return deliver(ctx, writer, args) },
 		"read": func(args []string) ([]string, error) {
 			return read(ctx, args[0], int(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
 		},

@@ -24,6 +24,7 @@ func main() {
 		"version": func([]string) ([]string, error) { return version() },
 		"produce": produce,
 		"send":    send,
+		"deliver": deliver,
 		"read": func(args []string) ([]string, error) {
 			return kcat("-C", "-t", args[0], "-p", args[1], "-o", args[2], "-c", args[3], "-f", `%o %T %s\n`)
 		},

@@ -44,7 +44,7 @@ func main() {
 	var err error
 	security, err = dialogue.LoadSecurity()
 	exitOn(err)
-	cl, err := sarama.NewClient(os.Args[1:2], newConfig())
+	cl, err := sarama.NewClient(dialogue.Brokers(), newConfig())
 	exitOn(err)
 	admin, err := sarama.NewClusterAdminFromClient(cl)
 	exitOn(err)
@@ -61,6 +61,7 @@ func main() {
 		"send": func(args []string) ([]string, error) {
 			return send(args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3], args[4] == "idempotent")
 		},
+		"deliver": deliver,
 		"read": func(args []string) ([]string, error) {
 			return read(cl, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
 		},
