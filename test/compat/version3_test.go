@@ -52,14 +52,14 @@ func (c checker) readCommitted(topic string) (values []string) {
 	return slices.Sorted(slices.Values(values))
 }
 
-// checkInvoices sends every invoice again, to the other partition, and one with each of the given
+// checkInvoices sends every invoice again, to both partitions, and one with each of the given
 // values. Only those may become dead letters, and nothing may be stored.
 func (c checker) checkInvoices(conflicts ...string) {
 	data := c.want.Version3
 	var resends []compat.Invoice
 	var stored []string
 	for _, invoice := range data.Invoices {
-		resends = append(resends, compat.Invoice{Key: invoice.Key, Value: invoice.Value, Partition: 1 - invoice.Partition})
+		resends = append(resends, invoice, compat.Invoice{Key: invoice.Key, Value: invoice.Value, Partition: 1 - invoice.Partition})
 		stored = append(stored, invoice.Value)
 	}
 	for _, value := range conflicts {

@@ -62,8 +62,12 @@ func (r *recovery) id() string {
 		}
 	}
 
-	if len(r.duplicates) > 0 {
-		id += fmt.Sprintf("-%.4x", sha256.Sum256(fmt.Append(nil, r.duplicates)))
+	// What an unfinished search has found depends on timing, and is among the unchecked records anyway.
+	certain := slices.DeleteFunc(slices.Clone(r.duplicates), func(d adminapi.DuplicateKey) bool {
+		return slices.ContainsFunc(r.keysUnchecked, func(u adminapi.RecordsFrom) bool { return u.Topic == d.Topic })
+	})
+	if len(certain) > 0 {
+		id += fmt.Sprintf("-%.4x", sha256.Sum256(fmt.Append(nil, certain)))
 	}
 	if len(r.keysUnchecked) > 0 {
 		sum.Reset()

@@ -33,6 +33,6 @@
 //  6. One record holds all of an ID's state, so every prefix of the log is a valid state.
 //  7. Memory is limited: StateBytesMax for the IDs, and waitingMax for waiting requests.
 //  8. No timer is set unless a transaction is open, has just ended, or commits are paused.
-//  9. Once a pair has been heard on a connection, no older one begins, extends or ends a
+//  9. Once an Add or End has used a pair on a connection, no older one begins, extends or ends a
 //     transaction of that pair.
 package txnrules

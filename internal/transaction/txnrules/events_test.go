@@ -369,8 +369,8 @@ func TestDelayedRequests(t *testing.T) {
 			f.end(p, commit, oldClient).ok()
 			f.deliver(nil)
 
-			f.conn = older
 			successor := f.init(txn.NoPair).Pair
+			f.conn = older
 			f.add(successor, pa).ok()
 			f.end(successor, commit, oldClient).ok()
 		}},

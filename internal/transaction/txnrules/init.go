@@ -68,7 +68,11 @@ func (m *Machine) issue(now Time, r *request, req txn.Init, principal security.P
 	} else {
 		e.pair.Epoch++
 	}
-	e.connectionMin = req.Connection // no delayed request has the new pair
+	
+	// No delayed request has the new pair, so any connection may use it. aiokafka does so on an older
+	// one than it has sent this request on.
+	e.connectionMin = 0
+
 	m.change(now, e)
 	r.wrote = true
 	return Reply{Pair: e.pair}, true
