@@ -23,23 +23,24 @@ type sequencedProducer struct {
 	letterClient
 	topic string
 	id    int64
+	sends int64
 }
 
-func (c letterClient) sequencedProducer(topic string) sequencedProducer {
+func (c letterClient) sequencedProducer(topic string) *sequencedProducer {
 	id, _, err := c.as("User:admin").Kafka.ProducerID(c.t.Context())
 	c.want("get a producer ID", err, nil)
-	return sequencedProducer{letterClient: c, topic: topic, id: id}
+	return &sequencedProducer{letterClient: c, topic: topic, id: id}
 }
 
 // send sends a payment to partition 0 with its value as idempotency key. Each call has another
 // timestamp.
-func (p sequencedProducer) send(sequence int32, value string) error {
-	time.Sleep(time.Second)
-	r := kmsg.Record{TimestampDelta64: time.Now().Unix(), Value: []byte(value), Headers: []kmsg.Header{{Key: "idempotency-key", Value: []byte(value)}}}
+func (p *sequencedProducer) send(sequence int32, value string) error {
+	p.sends++
+	r := kmsg.Record{TimestampDelta64: p.sends, Value: []byte(value), Headers: []kmsg.Header{{Key: "idempotency-key", Value: []byte(value)}}}
 	r.Length = int32(len(r.AppendTo(nil)) - 1)
 	now := time.Now().UnixMilli()
 	kb := kmsg.RecordBatch{
-		Magic: 2, NumRecords: 1, FirstTimestamp: now - r.TimestampDelta64, MaxTimestamp: now,
+		Magic: 2, NumRecords: 1, FirstTimestamp: now, MaxTimestamp: now + p.sends,
 		ProducerID: p.id, FirstSequence: sequence, Records: r.AppendTo(nil),
 	}
 	data := kb.AppendTo(nil)

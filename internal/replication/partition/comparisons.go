@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // This file holds the batches with remembered sequences while a job compares them with their
@@ -41,6 +42,9 @@ type comparisons struct {
 type comparison struct {
 	s        *Submission // nil once it has left the list
 	decision dedupe.Decision
+	// awaited is the entry that must be written before the original can be read, or 0. A retry could
+	// not be acknowledged any sooner.
+	awaited seglog.Index
 }
 
 // useComparisons returns p.comparisons, which a partition gets with its first retry.
@@ -70,7 +74,8 @@ func (c *comparisons) take(match func(*comparison) bool) (taken []comparison) {
 		}
 		taken = append(taken, *w)
 		id := w.s.Header.ProducerID
-		if c.producers[id]--; c.producers[id] == 0 {
+		c.producers[id]--
+		if c.producers[id] == 0 {
 			delete(c.producers, id)
 		}
 		w.s = nil
@@ -99,18 +104,32 @@ func (p *stateMachine) checkRetry(s *Submission, d dedupe.Decision) {
 		c.producers = map[batch.ProducerID]int{}
 	}
 	c.producers[s.Header.ProducerID]++
-	c.waiting = append(c.waiting, &comparison{s: s, decision: d})
+	w := &comparison{s: s, decision: d, awaited: p.unwrittenOriginal(s.Header.Identity(), d)}
+	c.waiting = append(c.waiting, w)
 
-	if !p.originalWritten(s.Header.Identity(), d) {
+	if w.awaited > 0 {
 		p.raft.AwaitFlush()
 	}
 }
 
-// originalWritten reports whether this replica's log has the original of a retry. The retry could
-// not be acknowledged any sooner.
-func (p *stateMachine) originalWritten(id batch.Identity, d dedupe.Decision) bool {
-	f, onDisk := p.findOriginal(id, d)
-	return f == nil || onDisk || p.originalApplied(id, d)
+// unwrittenOriginal returns 0 if this replica's log has the original of a retry. Otherwise it
+// returns the original's index or, if that is staged, the index of the last staged entry.
+func (p *stateMachine) unwrittenOriginal(id batch.Identity, d dedupe.Decision) seglog.Index {
+	switch f, _ := p.findOriginal(id, d); {
+	case f == nil:
+		return 0
+	case f.index == 0:
+		return p.raft.LastIndex() + seglog.Index(len(p.entries))
+	case f.index <= p.writtenIndex():
+		return 0
+	default:
+		return f.index
+	}
+}
+
+// writtenIndex returns the last entry that a job can read from this leader's log.
+func (p *stateMachine) writtenIndex() seglog.Index {
+	return max(p.raft.Applied(), p.raft.FlushedIndex())
 }
 
 // startComparisons starts a job for the batches whose originals are written. It runs at the end of
@@ -130,7 +149,7 @@ func (p *Replica) startComparisons() {
 		if len(started) == maxComparedBatches || copied >= maxComparedBytes {
 			break
 		}
-		if sm.originalWritten(w.s.Header.Identity(), w.decision) {
+		if w.awaited <= sm.writtenIndex() {
 			started = append(started, w)
 			retries = append(retries, retry{data: bytes.Clone(w.s.Batch), header: w.s.Header, decision: w.decision})
 			copied += len(w.s.Batch)
@@ -181,13 +200,9 @@ func (p *stateMachine) finishComparisons(now time.Time, results map[*comparison]
 	}
 }
 
-// withdrawComparisons rejects the waiting batches whose originals are staged. It must be called
-// before those are withdrawn.
+// withdrawComparisons rejects the waiting batches whose originals Raft has dropped.
 func (p *stateMachine) withdrawComparisons(reason error) {
-	staged := p.comparisons.take(func(w *comparison) bool {
-		f, _ := p.findOriginal(w.s.Header.Identity(), w.decision)
-		return f != nil && f.index == 0
-	})
+	staged := p.comparisons.take(func(w *comparison) bool { return w.awaited > p.raft.LastIndex() })
 	for _, w := range staged {
 		p.reject(w.s, Ack{Err: reason})
 	}
