@@ -26,7 +26,10 @@ type sequencedProducer struct {
 	sends int64
 }
 
+// sequencedProducer stores the value 0 in partition 0, by which it waits for a leader.
 func (c letterClient) sequencedProducer(topic string) *sequencedProducer {
+	c.want("first record", c.produce(topic, payment(0, "0", "0")), nil)
+
 	id, _, err := c.as("User:admin").Kafka.ProducerID(c.t.Context())
 	c.want("get a producer ID", err, nil)
 	return &sequencedProducer{letterClient: c, topic: topic, id: id}
@@ -47,13 +50,20 @@ func (p *sequencedProducer) send(sequence int32, value string) error {
 	batch.SetCodec(data, 0) // for the length and the CRC
 
 	topics, err := p.Admin.ListTopics(p.t.Context(), p.topic)
-	p.want("find the leader", err, nil)
+	p.want("find the topic", err, nil)
 	request := kmsg.NewPtrProduceRequest()
 	request.Acks, request.TimeoutMillis = -1, 30000
 	request.Topics = []kmsg.ProduceRequestTopic{{Topic: p.topic, TopicID: topics[p.topic].ID, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: data}}}}
-	response, err := request.RequestWith(p.t.Context(), p.Kafka.Broker(int(topics[p.topic].Partitions[0].Leader)))
-	p.want("produce", err, nil)
-	return kerr.ErrorForCode(response.Topics[0].Partitions[0].ErrorCode)
+
+	// The metadata of the other nodes may not name the leader yet, so each node is tried.
+	for node := range p.cores {
+		response, err := request.RequestWith(p.t.Context(), p.Kafka.Broker(node+1))
+		p.want("produce", err, nil)
+		if code := response.Topics[0].Partitions[0].ErrorCode; code != kerr.NotLeaderForPartition.Code {
+			return kerr.ErrorForCode(code)
+		}
+	}
+	return kerr.NotLeaderForPartition
 }
 
 func (c letterClient) wantValues(topic, want string) {
@@ -89,7 +99,7 @@ func TestPaymentsWithReusedSequencesAreStoredOnce(t *testing.T) {
 				c.want("send "+s.value, p.send(s.sequence, s.value), nil)
 			}
 
-			c.wantValues(scope, map[string]string{"partition": "a b c d x x", "topic": "a b c d x"}[scope])
+			c.wantValues(scope, map[string]string{"partition": "0 a b c d x x", "topic": "0 a b c d x"}[scope])
 			c.wantLetters(scope, "")
 		}
 	})
@@ -105,9 +115,10 @@ func TestSettingRejectsReusedSequences(t *testing.T) {
 		c.want("other records by default", p.send(0, "b"), nil)
 
 		c.want("alter", c.alter("plain", "producer.sequence.reuse", "reject"), nil)
+		time.Sleep(time.Second) // the other nodes learn of the change
 		c.want("other records", p.send(0, "b"), kerr.OutOfOrderSequenceNumber)
 		c.want("retry", p.send(0, "a"), nil)
-		c.wantValues("plain", "a")
+		c.wantValues("plain", "0 a")
 	})
 }
 
