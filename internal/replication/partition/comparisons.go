@@ -2,6 +2,7 @@ package partition
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -163,11 +164,27 @@ func (p *Replica) startComparisons() {
 	scheme := sm.pendingKeys().Scheme()
 	p.host.RunKeyJob(KeyCompare, func() {
 		results := make(map[*comparison]likeness, len(started))
+		var failure error
 		for i, w := range started {
-			results[w] = p.compareWithOriginal(retries[i], scheme)
+			result, err := p.compareWithOriginal(retries[i], scheme)
+			results[w], failure = result, cmp.Or(failure, err)
 		}
-		p.loop.Post(func(now time.Time) { sm.finishComparisons(now, results) })
+
+		p.loop.Post(func(now time.Time) {
+			sm.logFailedComparison(now, failure)
+			sm.finishComparisons(now, results)
+		})
 	})
+}
+
+// logFailedComparison logs why a job could not compare a batch, unless err is nil.
+func (p *stateMachine) logFailedComparison(now time.Time, err error) {
+	if err == nil {
+		return
+	}
+	if suppressed, ok := p.comparisons.logs[ReuseUnknown].Allow(now); ok {
+		p.logger.Warn("failed to compare a batch with its original; taking it for a retry", "error", err, "suppressed", suppressed)
+	}
 }
 
 // finishComparisons decides on the batches of a job that still wait.
@@ -230,7 +247,13 @@ func (p *stateMachine) failComparisons() {
 
 // endCanceledComparisons responds to the waiting batches that are canceled, and drops them.
 func (p *stateMachine) endCanceledComparisons() {
-	for _, w := range p.comparisons.take(func(w *comparison) bool { return w.s.canceled.Load() }) {
+	canceled := p.comparisons.take(func(w *comparison) bool { return w.s.canceled.Load() })
+	for _, w := range canceled {
 		p.reject(w.s, Ack{Err: ErrCanceled})
+	}
+
+	// The queue may wait for one of them. It goes on later, because decideQueued may be the caller.
+	if len(canceled) > 0 && p.keys != nil {
+		p.raft.Defer(p.decideQueued)
 	}
 }

@@ -1,9 +1,12 @@
 package partition
 
 import (
+	"errors"
+
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -32,8 +35,8 @@ type retry struct {
 }
 
 // compareWithOriginal reads the disk, and must not run on the loop goroutine. scheme is the one in
-// force, and may be nil.
-func (p *Replica) compareWithOriginal(r retry, scheme *keyrules.Scheme) likeness {
+// force, and may be nil. An error comes with unknownRecords; that the original is gone is none.
+func (p *Replica) compareWithOriginal(r retry, scheme *keyrules.Scheme) (likeness, error) {
 	id, d := r.header.Identity(), r.decision
 	if d.Dropped {
 		return p.compareKeys(r, scheme, d.Last+1, func(e seglog.Entry) (keyrules.Digest, bool) {
@@ -47,19 +50,22 @@ func (p *Replica) compareWithOriginal(r retry, scheme *keyrules.Scheme) likeness
 
 	// Compaction can shorten a batch, so its last sequence is not checked.
 	stored, err := p.readStored(nil, d.Base, d.Last+1, 1, true)
+	if err != nil {
+		return unknownRecords, unlessGone(err)
+	}
 	h, found := batch.ParseHeader(stored)
-	if err != nil || !found || h.BaseOffset != d.Base || h.ProducerID != id.ID || h.BaseSequence != id.First {
-		return unknownRecords
+	if !found || h.BaseOffset != d.Base || h.ProducerID != id.ID || h.BaseSequence != id.First {
+		return unknownRecords, nil
 	}
 
 	same, err := p.host.KeyCodecs().SameRecords(stored, r.data)
 	switch {
 	case err != nil:
-		return unknownRecords
+		return unknownRecords, err
 	case !same:
-		return otherRecords
+		return otherRecords, nil
 	case h.Count == r.header.Count:
-		return sameRecords
+		return sameRecords, nil
 	}
 
 	// The original has lost records. If they were duplicates, its keys frame still covers them.
@@ -74,9 +80,9 @@ func (p *Replica) compareWithOriginal(r retry, scheme *keyrules.Scheme) likeness
 
 // compareKeys compares the idempotency keys of r with the digest in its original's frame, which
 // lies at offset. digestOf recognizes that frame.
-func (p *Replica) compareKeys(r retry, scheme *keyrules.Scheme, offset batch.Offset, digestOf func(seglog.Entry) (keyrules.Digest, bool)) likeness {
+func (p *Replica) compareKeys(r retry, scheme *keyrules.Scheme, offset batch.Offset, digestOf func(seglog.Entry) (keyrules.Digest, bool)) (likeness, error) {
 	if !scheme.Hashed() {
-		return unknownRecords
+		return unknownRecords, nil
 	}
 
 	frame, err := p.log.LastFrameAt(offset, maxSearchedFrames, func(e seglog.Entry) bool {
@@ -84,21 +90,28 @@ func (p *Replica) compareKeys(r retry, scheme *keyrules.Scheme, offset batch.Off
 		return ok
 	})
 	if err != nil {
-		_ = p.corruptionError(err) // it reports corruption, and ignores a frame that is gone
-		return unknownRecords
+		return unknownRecords, unlessGone(p.readError(offset, err))
 	}
 	keys, err := scheme.ExtractBatch(p.host.KeyCodecs(), r.data, r.header)
 	if err != nil {
-		return unknownRecords
+		return unknownRecords, err
 	}
 
 	original, _ := digestOf(frame)
 	switch digest := keys.Digest(); {
 	case !digest.Comparable(original):
-		return unknownRecords
+		return unknownRecords, nil
 	case digest == original:
-		return sameRecords
+		return sameRecords, nil
 	default:
-		return otherRecords
+		return otherRecords, nil
 	}
+}
+
+// unlessGone returns the error of a read, or nil if it only says that the log no longer has the entry.
+func unlessGone(err error) error {
+	if errors.Is(err, ErrOutOfRange) || errors.Is(err, raftgroup.ErrNotLeader) || errors.Is(err, seglog.ErrNoFrame) {
+		return nil
+	}
+	return err
 }

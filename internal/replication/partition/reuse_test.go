@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"compress/gzip"
 	"errors"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -13,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -288,6 +291,49 @@ func TestComparisonEndsWithItsWait(t *testing.T) {
 	wantAckError(t, retry, raftgroup.ErrLeadershipLost)
 	client.want(0, 0)
 }
+
+// The batches that wait behind a comparison go on when it is canceled before its job has started.
+func TestCanceledComparisonReleasesTheQueue(t *testing.T) {
+	c, l := keysCluster(t, nil)
+	wantAck(t, l.send("x=1"), 0, 0)
+	l.frozen = true
+	original := recordsOf(7, 0, "a=1")
+	l.submitKeyed(original, -1)
+	s, retry := newClaimer(l).submit(original, -1)
+	next, other := l.submitKeyed(recordsOf(7, 1, "b=1"), -1), l.submitKeyed(recordsOf(8, 0, "c=1"), -1)
+	c.run()
+
+	l.p.Cancel(s)
+	c.expect(retry, -1, ErrCanceled)
+	l.frozen = false
+	c.expect(next, 2, nil)
+	c.expect(other, 3, nil)
+}
+
+// A true retry must succeed, so a failed read leaves the batch unverified.
+func TestRetryOfAnUnreadableOriginalIsAcknowledged(t *testing.T) {
+	var failing atomic.Bool
+	s := openWith(t, errfs.Wrap(memfs.New(), failReads{&failing}), 1, rejectReuse)
+	defer s.close()
+	b := recordsOf(7, 0, "a=1")
+	wantReuse(t, s.produce(b), 0, NotReused)
+
+	failing.Store(true)
+	wantReuse(t, s.produce(b), 0, ReuseUnknown)
+	failing.Store(false)
+}
+
+// failReads fails all reads while it is on.
+type failReads struct{ on *atomic.Bool }
+
+func (f failReads) Inject(op errfs.Op) error {
+	if op.Kind == errfs.OpRead && f.on.Load() {
+		return syscall.EIO
+	}
+	return nil
+}
+
+func (failReads) String() string { return "failing reads" }
 
 // A late retry has left the window, but the new leader has saved where its original is.
 func TestLateRetryIsCompared(t *testing.T) {
