@@ -87,6 +87,7 @@ var omissions = []struct{ topic, broker, kept, reset string }{
 	{"retention.ms", "log.retention.ms", "-1", "1"},
 	{"retention.ms", "log.retention.ms", "604800001", "604800000"},
 	{"retention.ms", "log.retention.ms", "9223372036854775807", "1000"},
+	{"producer.sequence.reuse", "producer.sequence.reuse", "reject", "acknowledge"},
 	{"", "log.cleaner.threads", "0", "4"},
 	{"", "producer.id.eviction.min.age.ms", "900001", "1"},
 	{"", "producer.id.expiration.ms", "86400001", "1"},
