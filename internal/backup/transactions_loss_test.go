@@ -253,11 +253,13 @@ func TestInterruptedAcceptLossRestoresEachMarkerOnce(t *testing.T) {
 	kept := plan.Partition.Loss.Kept()
 	markers := h.wantOnlyNamedLoss(t, disk, kept, nil)
 
+	repeated := 0
 	for i, disk := range *crashed {
 		// Without the loss file, the repair has not begun or is complete.
 		if i%2 == 1 || !slices.Contains(names(t, disk, h.dir), "loss") {
 			continue
 		}
+		repeated++
 		t.Run(fmt.Sprint("crash ", i), func(t *testing.T) {
 			again, err := acceptLoss(t, disk, "orders", 0)
 			if loss := again.Partition.Loss; err != nil || loss.Kept() != kept || len(loss.Undecided()) > 0 {
@@ -267,6 +269,9 @@ func TestInterruptedAcceptLossRestoresEachMarkerOnce(t *testing.T) {
 				t.Errorf("the log has %d markers, want %d", got, markers)
 			}
 		})
+	}
+	if repeated < 20 {
+		t.Errorf("only %d of %d crashes interrupted the repair", repeated, len(*crashed))
 	}
 }
 

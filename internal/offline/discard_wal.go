@@ -7,6 +7,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // WALDiscardPlan describes what DiscardWAL does.
@@ -69,7 +70,13 @@ func (d *directory) discardWAL(confirm func(WALDiscardPlan) error) (plan WALDisc
 	if _, err := d.OpenState(); err != nil {
 		return plan, err
 	}
-	return plan, raftlog.DiscardWAL(d.State, d.GroupDir, func() error { return d.markPossibleLoss(view, plan) })
+
+	opened := map[seglog.GroupID]bool{}
+	for _, p := range plan.Partitions {
+		opened[p.Partition.Group] = true
+	}
+	opens := func(g seglog.GroupID) bool { return opened[g] }
+	return plan, raftlog.DiscardWAL(d.State, d.GroupDir, opens, func() error { return d.markPossibleLoss(view, plan) })
 }
 
 func (d *directory) planWALDiscard(view *metadata.View, plan *WALDiscardPlan) error {

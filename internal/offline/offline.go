@@ -88,8 +88,7 @@ func (d *directory) openForWriting() error {
 		return err
 	}
 	d.State.Claim() // the command's records must not hide a restored directory
-	_, err := raftlog.ReplayWAL(d.State, d.GroupDir)
-	return err
+	return raftlog.ReplayWALAndKeep(d.State, d.GroupDir)
 }
 
 // logConfig is PartitionConfig for the tools that work on a stopped node.

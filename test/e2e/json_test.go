@@ -31,7 +31,7 @@ var unprintedFields = map[string]string{
 	"check-data": "wal.advice partitions[].why_not partitions[].compacted partitions[].key_runs " +
 		"partitions[].damage[] partitions[].would_be_lost. partitions[].advice",
 	"cluster rebalance":      "*",
-	"cluster recover":        "partitions[] groups[] tears_transactions",
+	"cluster recover":        "partitions[] groups[] tears_transactions open_transactions duplicates keys_unchecked",
 	"cluster recover --data": "*",
 	"cluster status":         "partitions[]",
 	"consume":                "decoded_",

@@ -243,7 +243,7 @@ func (n *Node) replayWAL() error {
 	if report.Missing > 0 {
 		n.env.Logger.Warn("segments are missing or incomplete, so their records from the write-ahead log are kept; "+
 			"if they were moved, put them back and restart",
-			"segments", report.Missing)
+			"partitions", report.Missing)
 	}
 	return err
 }

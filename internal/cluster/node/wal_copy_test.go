@@ -3,6 +3,7 @@ package node
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"path/filepath"
 	"strings"
@@ -111,11 +112,64 @@ var incompleteCopies = map[string]func(name string, whole []byte) []byte{
 	},
 }
 
+// acceptLossOfOther corrupts the topic "other", and accepts the loss.
+func acceptLossOfOther(t *testing.T, fs vfs.FS) {
+	found, err := offline.Inspect(offlineEnv(fs, 2), config.Dir)
+	mustSucceed(t, err)
+	rewriteFile(t, fs, filesOf(t, fs, found.Groups[2].Group, ".log")[0], func(b []byte) []byte {
+		b[30] ^= 1 // in the header, which the WAL does not have
+		return b
+	})
+
+	_, err = offline.DiscardCorrupt(offlineEnv(fs, 2), config.Dir, "other", 0, confirmed, confirmed)
+	mustSucceed(t, err)
+}
+
+// The WAL has all that the copy lacks, so the partition looks whole after the replay.
+func TestCommandKeepsRecordsOfPartitionsThatItLeavesClosed(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := crashAndTakeFiles(t)
+		c.copyBack(c.fs, wholeFile)
+		acceptLossOfOther(t, c.fs)
+
+		c.copyBack(c.fs, wholeFile)
+		c.wantRecords(c.fs, 4)
+	})
+}
+
+// Whatever is missing of a partition, accept-loss --wal ends, also if it is interrupted first.
+func TestDiscardWALWithIncompleteCopySurvivesEveryCrash(t *testing.T) {
+	parts := maps.Clone(incompleteCopies)
+	parts["nothing"] = func(string, []byte) []byte { return nil }
+	for name, part := range parts {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := crashAndTakeFiles(t)
+				corruptFrame(t, c.fs, "copied 2")
+				c.copyBack(c.fs, part)
+
+				for i, fs := range c.crashesOf(func(fs vfs.FS) error {
+					_, err := offline.DiscardWAL(offlineEnv(fs, 2), config.Dir, confirmedWAL)
+					return err
+				}) {
+					found, err := offline.Inspect(offlineEnv(fs, 2), config.Dir)
+					if err == nil && found.WALAdvice != "" {
+						_, err = offline.DiscardWAL(offlineEnv(fs, 2), config.Dir, confirmedWAL)
+					}
+					if err != nil {
+						t.Fatalf("crash %d: %v", i, err)
+					}
+					closeNode(t, open(t, fs, 2))
+				}
+			})
+		})
+	}
+}
+
 func TestReplayIntoIncompleteCopyLosesNothing(t *testing.T) {
 	replays := map[string]func(*testing.T, vfs.FS){
-		"start": func(t *testing.T, fs vfs.FS) { closeNode(t, open(t, fs, 2)) },
-		// Every command that writes replays the WAL in this way, and opens only its own partition.
-		"offline command": func(t *testing.T, fs vfs.FS) { mustSucceed(t, replayedDir(t, fs, 2).Close()) },
+		"start":                            func(t *testing.T, fs vfs.FS) { closeNode(t, open(t, fs, 2)) },
+		"accept-loss of another partition": acceptLossOfOther,
 	}
 	for copyName, part := range incompleteCopies {
 		for replayName, replay := range replays {
@@ -127,7 +181,7 @@ func TestReplayIntoIncompleteCopyLosesNothing(t *testing.T) {
 					c := crashAndTakeFiles(t)
 					c.copyBack(c.fs, part)
 					replay(t, c.fs)
-					replay(t, c.fs)
+					mustSucceed(t, replayedDir(t, c.fs, 2).Close())
 
 					c.copyBack(c.fs, wholeFile)
 					c.wantRecords(c.fs, 4)
@@ -166,7 +220,10 @@ func TestDiscardWALReportsPartitionWhoseFilesAreAway(t *testing.T) {
 					t.Fatalf("Inspect = %+v, want an offline partition with a loss from offset %d", g, test.kept)
 				}
 
-				for _, fs := range c.crashesOfAcceptLoss() {
+				for _, fs := range c.crashesOf(func(fs vfs.FS) error {
+					_, err := offline.DiscardCorrupt(offlineEnv(fs, 2), config.Dir, "copied", 0, confirmed, confirmed)
+					return err
+				}) {
 					if !c.inspect(fs).Opens {
 						again, err := offline.DiscardCorrupt(offlineEnv(fs, 2), config.Dir, "copied", 0, confirmed, confirmed)
 						if err != nil || !again.Partition.Loss.Truncates {
@@ -180,17 +237,15 @@ func TestDiscardWALReportsPartitionWhoseFilesAreAway(t *testing.T) {
 	}
 }
 
-// crashesOfAcceptLoss runs accept-loss for the partition, and returns its disk after a power loss
-// at each sync of a directory, and at the end.
-func (c copiedPartition) crashesOfAcceptLoss() (disks []*memfs.FS) {
+// crashesOf runs a command, and returns the disk after a power loss at each sync, and at the end.
+func (c copiedPartition) crashesOf(command func(vfs.FS) error) (disks []*memfs.FS) {
 	c.fs = c.fs.CrashClone(100, rand.New(rand.NewPCG(1, 1))) // makes the copied files durable
 	fs := errfs.Wrap(c.fs, onOp(func(op errfs.Op) {
-		if op.Kind == errfs.OpSyncDir {
+		if op.Kind == errfs.OpSyncDir || op.Kind == errfs.OpSyncData {
 			disks = append(disks, c.fs.CrashClone(0, nil))
 		}
 	}))
-	_, err := offline.DiscardCorrupt(offlineEnv(fs, 2), config.Dir, "copied", 0, confirmed, confirmed)
-	mustSucceed(c.t, err)
+	mustSucceed(c.t, command(fs))
 	return append(disks, c.fs)
 }
 

@@ -107,9 +107,11 @@ func checkEndKnown(cfg Config) error {
 // at the first gap that such a frame has left, and quarantines the rest as a torn tail. Those of
 // incomplete groups rise to their last record, so that the kept records count.
 //
+// opens reports whether repair opens a group. The others count as incomplete.
+//
 // After an error or a crash the call must be repeated, unless the WAL has ended. Once repair has
 // been called, ReplayWAL fails until then, even if the lost files come back.
-func DiscardWAL(s *statefile.File, groupDir func(seglog.GroupID) string, repair func() error) error {
+func DiscardWAL(s *statefile.File, groupDir func(seglog.GroupID) string, opens func(seglog.GroupID) bool, repair func() error) error {
 	invariant.Check(s.WALLayout().Valid(), "data directory %s has no WAL to discard", s.Dir())
 	r := newReplay(s, groupDir)
 	_, err := r.gatherValid()
@@ -117,7 +119,7 @@ func DiscardWAL(s *statefile.File, groupDir func(seglog.GroupID) string, repair 
 		err = r.restore()
 	}
 	if err == nil {
-		err = r.keepIncomplete()
+		err = r.keepIncomplete(func(last segmentID) bool { return opens(last.group) })
 	}
 	if err == nil {
 		points := maps.Clone(r.proven)

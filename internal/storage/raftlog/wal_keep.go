@@ -18,13 +18,14 @@ import (
 // records, so they must still be somewhere else.
 //
 // A file's size does not show that it is incomplete: a crash also leaves a short segment, a copy
-// may allocate its whole size first, and any other file may be the one that is missing. So the
-// replay checks each log as a start would, and keeps the records of every one that would not open.
+// may allocate its whole size first, and any other file may be the one that is missing. So a start
+// first checks each log, and keeps the records of every one that would not open. A command keeps the
+// records of all logs that it leaves closed.
 
-// keepIncomplete durably keeps the records of the groups that would not open after restore, and
-// removes those of deleted replicas.
-func (r *replay) keepIncomplete() error {
-	r.findIncomplete()
+// keepIncomplete durably keeps the records of the groups that are not about to open, and removes
+// those of deleted replicas. opens is called, concurrently, with the last segment of each group.
+func (r *replay) keepIncomplete(opens func(last segmentID) bool) error {
+	r.findIncomplete(opens)
 
 	// The records of earlier rounds are no longer in memory, so all are read again.
 	again := newReplay(r.state, r.groupDir)
@@ -62,15 +63,15 @@ func (r *replay) lastRecords(g seglog.GroupID) (records []*wal.Record) {
 }
 
 // findIncomplete sets r.incomplete.
-func (r *replay) findIncomplete() {
-	ends := maps.Clone(r.proven)
+func (r *replay) findIncomplete(opens func(last segmentID) bool) {
+	ends := maps.Clone(r.kept)
 	maps.Copy(ends, r.ends)
 	groups := slices.Sorted(maps.Keys(ends))
 
 	complete := make([]bool, len(groups))
 	_ = inParallel(len(groups), func(i int) error {
 		last := segmentID{groups[i], ends[groups[i]].Segment}
-		complete[i] = r.wouldOpen(last) || r.isSealed(last)
+		complete[i] = opens(last) || r.isSealed(last)
 		return nil
 	})
 
@@ -97,7 +98,7 @@ func (r *replay) isSealed(id segmentID) bool {
 }
 
 // wouldOpen reports whether the group with a given last segment has all its files, and an intact
-// log up to its last proven record. Any error counts as no, which only keeps records for longer.
+// log up to its last record. Any error counts as no, which only keeps records for longer.
 func (r *replay) wouldOpen(last segmentID) bool {
 	header, _, err := seglog.ReadHeader(r.state.FS(), r.path(last))
 	if err != nil || !r.isOwn(header, last) {
@@ -116,7 +117,7 @@ func (r *replay) wouldOpen(last segmentID) bool {
 
 	var i Inspection
 	i.State, _ = r.state.Group(last.group)
-	if point, ok := r.proven[last.group]; ok {
+	if point, ok := r.ends[last.group]; ok {
 		i.State.RecoveryPoint = point
 	}
 	i.Prefix = prefix.Inspection{CleanPoint: store.Manifest().CleanPoint, KeysEnd: store.Manifest().KeysEnd}

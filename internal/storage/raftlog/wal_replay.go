@@ -39,12 +39,24 @@ type ReplayReport struct {
 // error or a crash the WAL stays, and the call may be repeated, except after vfs.ErrSync.
 func ReplayWAL(s *statefile.File, groupDir func(seglog.GroupID) string) (ReplayReport, error) {
 	r := newReplay(s, groupDir)
+	return r.replayAll(r.wouldOpen)
+}
+
+// ReplayWALAndKeep is ReplayWAL for a command that does not open the groups. It keeps the records of
+// each one until that group opens, so its files may still be replaced with a copy that lacks them.
+func ReplayWALAndKeep(s *statefile.File, groupDir func(seglog.GroupID) string) error {
+	_, err := newReplay(s, groupDir).replayAll(func(segmentID) bool { return false })
+	return err
+}
+
+// replayAll is ReplayWAL. opens is as for keepIncomplete.
+func (r *replay) replayAll(opens func(last segmentID) bool) (ReplayReport, error) {
 	contents, err := r.scan()
 	if err == nil && contents.Corruption != nil {
 		err = contents.Corruption
 	}
 	if err == nil {
-		err = r.run()
+		err = r.run(opens)
 	}
 	if err != nil {
 		return ReplayReport{}, fmt.Errorf("replay WAL: %w", vfs.WrapDiskFull(err))
@@ -58,9 +70,10 @@ type replay struct {
 	groupDir func(seglog.GroupID) string
 	runs     map[segmentID][]seglog.StoredRun        // yet to be written
 	ends     map[seglog.GroupID]seglog.RecoveryPoint // of each group's last record
-	// proven is ends without the records after a lost frame, so that a log has no gap before it. It
-	// also has the groups whose records an earlier replay has kept.
+	// proven is ends without the records after a lost frame, so that a log has no gap before it.
 	proven map[seglog.GroupID]seglog.RecoveryPoint
+	// kept has the recovery points of the groups whose records an earlier replay has kept.
+	kept map[seglog.GroupID]seglog.RecoveryPoint
 	// incomplete are the groups whose records are kept, ascending.
 	incomplete []seglog.GroupID
 	contents   *wal.Contents
@@ -76,7 +89,8 @@ type segmentID struct {
 
 func newReplay(s *statefile.File, groupDir func(seglog.GroupID) string) *replay {
 	return &replay{
-		state: s, groupDir: groupDir, proven: map[seglog.GroupID]seglog.RecoveryPoint{},
+		state: s, groupDir: groupDir,
+		proven: map[seglog.GroupID]seglog.RecoveryPoint{}, kept: map[seglog.GroupID]seglog.RecoveryPoint{},
 		runs: map[segmentID][]seglog.StoredRun{}, ends: map[seglog.GroupID]seglog.RecoveryPoint{},
 	}
 }
@@ -86,7 +100,7 @@ func (r *replay) scan() (*wal.Contents, error) {
 	err := r.state.VisitKept(func(g seglog.GroupID, record *wal.Record) {
 		id := segmentID{g, record.End.Segment}
 		r.runs[id] = append(r.runs[id], seglog.StoredRun{Position: record.Position(), Bytes: record.Data[0]})
-		r.proven[g] = r.state.Recorded(g).RecoveryPoint
+		r.kept[g] = r.state.Recorded(g).RecoveryPoint
 	})
 	if err == nil {
 		r.contents, err = wal.Scan(r.state.FS(), r.state.Dir(), r.state.WALLayout())
@@ -94,7 +108,7 @@ func (r *replay) scan() (*wal.Contents, error) {
 	return r.contents, err
 }
 
-func (r *replay) run() error {
+func (r *replay) run(opens func(last segmentID) bool) error {
 	err := r.contents.Visit(func(frame wal.Sequence, record *wal.Record) error {
 		r.gather(frame, record)
 		if r.buffered < replayBufferBytes {
@@ -106,7 +120,7 @@ func (r *replay) run() error {
 		err = r.restore()
 	}
 	if err == nil {
-		err = r.keepIncomplete()
+		err = r.keepIncomplete(opens)
 	}
 	if err != nil {
 		return err

@@ -198,7 +198,7 @@ func TestIncompleteSegmentKeepsRecordsOfEveryRound(t *testing.T) {
 		r.gather(frame, record)
 		return r.restoreAndForget()
 	}))
-	must(t, errors.Join(r.keepIncomplete(), state.EndWAL(r.ends)))
+	must(t, errors.Join(r.keepIncomplete(r.wouldOpen), state.EndWAL(r.ends)))
 
 	next := newReplay(state, groupDir)
 	_, err = next.scan()
