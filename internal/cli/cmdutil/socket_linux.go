@@ -1,7 +1,6 @@
 package cmdutil
 
 import (
-	"encoding/binary"
 	"net/netip"
 
 	"golang.org/x/sys/unix"
@@ -13,7 +12,8 @@ func watchSocket(fd int) (state PipeState, receiptOnly bool) {
 	remote, _ := unix.Getpeername(fd)
 	if _, isUnix := local.(*unix.SockaddrUnix); isUnix {
 		kind, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TYPE)
-		return func() (int64, bool) { return unixSocketState(fd) }, kind == unix.SOCK_DGRAM
+		reader := unixPeerOf(fd)
+		return func() (int64, bool) { return unixSocketState(fd, reader) }, kind == unix.SOCK_DGRAM
 	}
 
 	reader := tcpSocket{local: addrPortOf(remote), remote: addrPortOf(local)}
@@ -24,11 +24,15 @@ func watchSocket(fd int) (state PipeState, receiptOnly bool) {
 }
 
 // unixSocketState implements PipeState. The send queue of a Unix socket counts the memory of the
-// writes that are not fully read, which is more than their bytes.
-func unixSocketState(fd int) (unread int64, closed bool) {
+// writes that are not fully read, which is more than their bytes. The reader's queue is exact, but
+// can be seen only in this network namespace, and until it is closed.
+func unixSocketState(fd int, reader unixSocket) (unread int64, closed bool) {
 	// This comes first, so that the count of a closed socket is final.
 	closed = readerClosed(fd)
 	queued, err := unix.IoctlGetUint32(fd, unix.SIOCOUTQ)
+	if exact, found := reader.attribute(showQueue, queueAttribute); found {
+		queued = min(queued, exact)
+	}
 
 	// A reader that closes with unread data empties the queue, but first sets an error. So the
 	// count is valid if there is no error afterward.
@@ -70,78 +74,4 @@ func addrPortOf(address unix.Sockaddr) netip.AddrPort {
 		return netip.AddrPortFrom(netip.AddrFrom16(a.Addr).Unmap(), uint16(a.Port))
 	}
 	return netip.AddrPort{}
-}
-
-// tcpSocket identifies one end of a TCP connection.
-type tcpSocket struct{ local, remote netip.AddrPort }
-
-// These are the structures of sock_diag(7), which package unix lacks.
-type (
-	diagID struct {
-		LocalPort, RemotePort [2]byte
-		Local, Remote         [16]byte
-		Interface             uint32
-		Cookie                uint64
-	}
-	diagRequest struct {
-		Header           unix.NlMsghdr
-		Family, Protocol uint8
-		_                [2]byte
-		States           uint32
-		ID               diagID
-	}
-	diagResponse struct {
-		Header                               unix.NlMsghdr
-		Family, State                        uint8
-		_                                    [2]byte
-		ID                                   diagID
-		Expires, Unread, Unsent, User, Inode uint32
-	}
-)
-
-// lookUp asks the kernel how many bytes the socket has received that its owner has not read, and
-// whether the owner has closed it. found is false unless the socket is in this network namespace.
-func (s tcpSocket) lookUp() (unread int64, closed, found bool) {
-	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, unix.NETLINK_SOCK_DIAG)
-	if err != nil {
-		return 0, false, false
-	}
-	defer unix.Close(fd)
-
-	if _, err := unix.Write(fd, s.request()); err != nil {
-		return 0, false, false
-	}
-	buffer := make([]byte, 1024)
-	n, _, err := unix.Recvfrom(fd, buffer, unix.MSG_DONTWAIT) // the kernel has responded during the write
-	if err != nil {
-		return 0, false, false
-	}
-
-	// Without the connection, the kernel describes the socket that listens on its port.
-	var r diagResponse
-	_, err = binary.Decode(buffer[:n], binary.NativeEndian, &r)
-	if err != nil || r.Header.Type != unix.SOCK_DIAG_BY_FAMILY || r.State == unix.BPF_TCP_LISTEN {
-		return 0, false, false
-	}
-
-	// A connection that is not accepted yet has no inode either.
-	opening := r.State == unix.BPF_TCP_ESTABLISHED || r.State == unix.BPF_TCP_SYN_RECV
-	return int64(r.Unread), r.Inode == 0 && !opening, true
-}
-
-func (s tcpSocket) request() []byte {
-	const anyState, anyCookie = ^uint32(0), ^uint64(0)
-	r := diagRequest{Family: unix.AF_INET, Protocol: unix.IPPROTO_TCP, States: anyState, ID: diagID{Cookie: anyCookie}}
-	r.Header = unix.NlMsghdr{Len: uint32(binary.Size(r)), Type: unix.SOCK_DIAG_BY_FAMILY, Flags: unix.NLM_F_REQUEST}
-	if s.local.Addr().Is6() {
-		r.Family = unix.AF_INET6
-	}
-
-	binary.BigEndian.PutUint16(r.ID.LocalPort[:], s.local.Port())
-	binary.BigEndian.PutUint16(r.ID.RemotePort[:], s.remote.Port())
-	copy(r.ID.Local[:], s.local.Addr().AsSlice())
-	copy(r.ID.Remote[:], s.remote.Addr().AsSlice())
-
-	encoded, _ := binary.Append(nil, binary.NativeEndian, r) // all fields have a fixed size
-	return encoded
 }

@@ -59,17 +59,16 @@ func (c *initialCounts) added(partition topicPartition) bool {
 	return ok && partition.Partition >= count
 }
 
-// adopt applies the commits of a group. If only other clients have committed in a topic, the
-// partitions above their last one count as added, which can repeat records but skips none.
+// adopt applies the commits of a group. If only other clients have committed in a topic, every
+// partition without a commit counts as added, which can repeat records but skips none.
 func (c *initialCounts) adopt(commits kadm.OffsetResponses) {
 	for topic, partitions := range commits {
-		var noted bool
-		var committed int32
+		var committed, noted bool
 		for _, commit := range partitions {
 			if commit.At < 0 {
 				continue
 			}
-			committed = max(committed, commit.Partition+1)
+			committed = true
 
 			text, ours := strings.CutPrefix(commit.Metadata, countPrefix)
 			if count, err := strconv.ParseInt(text, 10, 32); ours && err == nil {
@@ -78,8 +77,17 @@ func (c *initialCounts) adopt(commits kadm.OffsetResponses) {
 			}
 		}
 
-		if !noted && committed > 0 {
-			c.lower(topic, committed)
+		if committed && !noted {
+			c.lower(topic, firstUncommitted(partitions))
+		}
+	}
+}
+
+// firstUncommitted returns the lowest partition without a commit.
+func firstUncommitted(commits map[int32]kadm.OffsetResponse) int32 {
+	for partition := int32(0); ; partition++ {
+		if commit, ok := commits[partition]; !ok || commit.At < 0 {
+			return partition
 		}
 	}
 }

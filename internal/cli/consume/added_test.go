@@ -17,7 +17,8 @@ func TestCommitsShowWhichPartitionsWereAdded(t *testing.T) {
 		"another member has just started": {map[int32]string{0: countPrefix + "6", 1: countPrefix + "6"}, 6},
 		"another member has an added one": {map[int32]string{0: countPrefix + "2", 5: countPrefix + "2"}, 2},
 		"members started at other times":  {map[int32]string{0: countPrefix + "4", 1: countPrefix + "3"}, 3},
-		"only other clients":              {map[int32]string{0: "", 2: "7"}, 3},
+		"only other clients":              {map[int32]string{0: "", 1: "7", 2: ""}, 3},
+		"other clients have left a gap":   {map[int32]string{0: "", 1: "", 4: ""}, 2},
 		"a reset of one partition":        {map[int32]string{0: countPrefix + "2", 4: ""}, 2},
 	} {
 		commits := kadm.OffsetResponses{"a": {3: {Offset: kadm.Offset{Partition: 3, At: -1}}}}

@@ -99,9 +99,10 @@ Consumer groups
   Without --group no offsets are committed. Consumers with the same --group share the partitions
   and resume at the group's committed offsets. -o applies only to partitions without one, and that
   starting offset is committed at once. A partition that was added since the group's first commit
-  starts at its beginning, whatever -o says. If records were deleted or the log was truncated, the
-  group resumes at the first record that it has not read, with a warning. "oncemq group" shows and
-  changes the offsets.
+  starts at its beginning, whatever -o says. So does any partition without a commit, if only other
+  clients have committed in its topic. If records were deleted or the log was truncated, the group
+  resumes at the first record that it has not read, with a warning. "oncemq group" shows and changes
+  the offsets.
 
   Printed records are committed within a second and at exit, so a killed command skips nothing, but
   may print its last records again. Records that a filter rejects or skips are committed too, so the
