@@ -42,6 +42,7 @@ func produceBatch(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	began := c.api.cfg.Now()
 	results, err := c.api.records.Produce(c.ctx, c.recordCaller(), topic, records)
 	if err != nil {
 		return nil, recordError(err)
@@ -50,7 +51,11 @@ func produceBatch(c *call) (any, error) {
 
 	s := summarize(results)
 	if errors.Is(c.ctx.Err(), context.DeadlineExceeded) && s.unfinished > 0 && s.unfinished < len(results) {
-		s.tooSlow = tooSlowAdvice(c.api.cfg.Node.Batching(topic))
+		// A batch that has spent most of its time in an upload or a queue can succeed on a retry.
+		batching := c.api.cfg.Node.Batching(topic)
+		if !batching.Unmixed || c.api.cfg.Now().Sub(began) > requestTimeout/2 {
+			s.tooSlow = tooSlowAdvice(batching)
+		}
 	}
 	writeResults(c.w, topic, s, results)
 	return nil, nil
