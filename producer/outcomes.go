@@ -53,9 +53,9 @@ func (t *outcomeTable) add(b describedBatch) (ticket int64) {
 }
 
 // take returns the real offset and the outcome of a record, given the offset that franz-go has
-// reported. known is false if the response had no outcomes. The records of a partition must be taken
+// reported. described is false if the response had no outcomes. The records of a partition must be taken
 // in order.
-func (t *outcomeTable) take(reported int64) (offset int64, outcome wire.Outcome, known bool) {
+func (t *outcomeTable) take(reported int64) (offset int64, outcome wire.Outcome, described bool) {
 	if reported < ticketMin {
 		return reported, wire.OutcomeStored, false
 	}
@@ -78,10 +78,15 @@ func (t *outcomeTable) take(reported int64) (offset int64, outcome wire.Outcome,
 	return b.offsetOf(index), b.outcomes.Of(int(index)), true
 }
 
-// offsetOf returns the offset of a record or of its original, or unknown.
+// offsetOf returns the offset of a record or of its original, which is negative if it is not known.
 func (b describedBatch) offsetOf(index int64) int64 {
+	if b.base < unknown { // isDuplicate relies on this mark of a batch of duplicates
+		return b.base
+	}
+
 	// In a batch with new records, a dropped one leaves a gap, which says nothing about its original.
-	if b.base < 0 || b.hasNew && b.outcomes.Of(int(index)) != wire.OutcomeStored {
+	outcome := b.outcomes.Of(int(index))
+	if b.base < 0 || b.hasNew && (outcome == wire.OutcomeDuplicate || outcome == wire.OutcomeConflict) {
 		return unknown
 	}
 	return b.base + index
@@ -99,17 +104,20 @@ func withOutcomesRequest(frame []byte) net.Buffers {
 // settle sets the offset of an acknowledged record, and what is known of its outcome. It must be
 // called in the order of each partition. p.mu must be held.
 func (p *Producer) settle(s *send) {
-	offset, outcome, known := s.client.ledger.outcomes.take(s.record.Offset)
+	offset, outcome, described := s.client.ledger.outcomes.take(s.record.Offset)
 	s.record.Offset = offset
 
 	// This runs for every record, because it also keeps track of the committed offsets.
 	s.duplicate = p.isDuplicate(s)
 
-	if known {
+	switch {
+	case !described: // an older broker, or a topic without idempotency keys
+		s.conflictUnknown = s.keys != nil || p.options.FindDuplicates
+	case outcome == wire.OutcomeUnknown:
+		s.conflictUnknown = true
+	default:
 		s.duplicate = outcome != wire.OutcomeStored
 		s.conflict = outcome == wire.OutcomeConflict
-	} else {
-		s.conflictUnknown = s.keys != nil || p.options.FindDuplicates
 	}
 }
 

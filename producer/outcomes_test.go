@@ -41,8 +41,13 @@ func TestReceiptTellsConflictsOrSaysThatItCannot(t *testing.T) {
 
 	// The topic finds the key in a header, whoever has put it there.
 	record := Record{Topic: "t", Headers: []Header{{Key: "idempotency-key", Value: []byte("a")}}}
-	if got, err := open(t, cluster.BootstrapServers(), "").SendWithReceipt(t.Context(), record); err != nil || !got.Conflict {
+	p = open(t, cluster.BootstrapServers(), "")
+	if got, err := p.SendWithReceipt(t.Context(), record); err != nil || !got.Conflict {
 		t.Errorf("SendWithReceipt() = %+v, %v; want a conflict", got, err)
+	}
+	cluster.DropNextProduceResponse()
+	if got, err := p.SendWithReceipt(t.Context(), record); err != nil || !got.ConflictUnknown {
+		t.Errorf("after a lost response: SendWithReceipt() = %+v, %v; want an unknown outcome", got, err)
 	}
 }
 

@@ -70,10 +70,10 @@ type Receipt struct {
 	// payload is not in the topic. The send succeeds unless the topic has dedup.conflict=reject. In a
 	// batch that is rejected for that reason, only the first conflict has this field set.
 	Conflict bool
-	// ConflictUnknown means that the broker has not said what became of a record with an
-	// IdempotencyKey, which may therefore be stored, a duplicate or a conflict. That happens after a
-	// retry, with acks=0, and with OnceMQ up to 0.3.0. Duplicate is then true only if the offset is
-	// negative, or was committed before the record was sent.
+	// ConflictUnknown means that the broker has not said what became of the record, which may
+	// therefore be stored, a duplicate or a conflict. That happens after a retry. With acks=0 and with
+	// OnceMQ up to 0.3.0 it always does, but the field is then set only with an IdempotencyKey.
+	// Duplicate is still true if the offset is negative, or was committed before the record was sent.
 	ConflictUnknown bool
 }
 

@@ -86,6 +86,15 @@ func (p *producedPartition) mixed() bool {
 	return p.acked.Load() && errors.Is(p.ack.Err, partition.ErrKeysMixed)
 }
 
+// outcomes returns what the response says about each record of an acknowledged batch.
+func (p *producedPartition) outcomes() wire.Outcomes {
+	source := p.submission.KeySource
+	if p.ack.Outcomes == nil && p.keys != nil && source != nil && source.Outcomes {
+		return wire.UnknownOutcomes()
+	}
+	return p.ack.Outcomes
+}
+
 // recordErrors returns the records for which the partition has rejected the batch with
 // INVALID_RECORD.
 func (p *producedPartition) recordErrors() wire.RecordErrors {

@@ -271,7 +271,7 @@ func (p *producedPartition) result() (wire.ProduceResult, error) {
 	case errcode.None:
 		r.BaseOffset, r.LogStartOffset, r.AppendTime = int64(p.ack.Base), int64(p.ack.LogStart), p.ack.Decision.AppendTime
 		r.Originals = p.ack.Originals
-		r.Outcomes = p.ack.Outcomes
+		r.Outcomes = p.outcomes()
 		r.Duplicate = p.submission.KeySource != nil && (p.ack.Decision.Dropped || p.ack.Duplicates == p.submission.Header.Count)
 	case errcode.InvalidRecord:
 		r.LogStartOffset, r.RecordErrors = int64(p.ack.LogStart), p.recordErrors()

@@ -21,15 +21,17 @@ const (
 	// OutcomeConflict means that the record was dropped, and differs from its original in record key
 	// or value.
 	OutcomeConflict
+	// OutcomeUnknown, as the outcome of the first record, applies to the whole batch.
+	OutcomeUnknown
 )
 
 // Outcomes holds the Outcome of each record of a batch in two bits, starting with the lowest bits of
-// the first byte. The records beyond its end were stored. Nil means that the outcomes are unknown.
+// the first byte. The records beyond its end were stored. Nil means that a response has none.
 //
 // Unlike Originals, this form is far smaller than the batch, so any client may ask for it.
 type Outcomes []byte
 
-const outcomeBits, outcomesPerByte = 2, 4
+const outcomeBits, outcomeMask, outcomesPerByte = 2, 0b11, 4
 
 // NewOutcomes returns the Outcomes of a batch, which are never nil. dropped has the ascending indexes
 // of the records that were not stored, and conflicting those of them that are conflicts.
@@ -50,16 +52,23 @@ func NewOutcomes(dropped, conflicting []int32) Outcomes {
 	return outcomes
 }
 
+// UnknownOutcomes returns the Outcomes of a retry. They tell the client that the topic has idempotency
+// keys, so that any of the records may have been dropped.
+func UnknownOutcomes() Outcomes { return Outcomes{byte(OutcomeUnknown)} }
+
 // Of returns the outcome of the record with the given index in its batch.
 func (o Outcomes) Of(index int) Outcome {
+	if len(o) > 0 && Outcome(o[0])&outcomeMask == OutcomeUnknown {
+		return OutcomeUnknown
+	}
 	if index/outcomesPerByte >= len(o) {
 		return OutcomeStored
 	}
-	return Outcome(o[index/outcomesPerByte]>>(index%outcomesPerByte*outcomeBits)) & (1<<outcomeBits - 1)
+	return Outcome(o[index/outcomesPerByte]>>(index%outcomesPerByte*outcomeBits)) & outcomeMask
 }
 
 // OutcomesOf returns the Outcomes of a response partition. It returns nil if they were not requested,
-// the topic has no idempotency keys, the batch was a retry, or the broker is older than release 0.4.0.
+// the topic has no idempotency keys, or the broker is Apache Kafka or OnceMQ up to 0.3.0.
 func OutcomesOf(p *kmsg.ProduceResponseTopicPartition) Outcomes {
 	value, found := findTag(&p.UnknownTags, outcomesTag)
 	if !found {
