@@ -68,7 +68,7 @@ func (m *Machine) issue(now Time, r *request, req txn.Init, principal security.P
 	} else {
 		e.pair.Epoch++
 	}
-	
+
 	// No delayed request has the new pair, so any connection may use it. aiokafka does so on an older
 	// one than it has sent this request on.
 	e.connectionMin = 0
