@@ -419,9 +419,9 @@ paths:
       summary: Produce one record
       description: |
         The response is 200 only after an acknowledgment with acks=all. The record is then stored,
-        unless `duplicate` is true. Of the errors, only OUTCOME_UNKNOWN means that the record may be
-        stored. Its status is 504 if an idempotency key makes a retry safe, and otherwise 422. A retry
-        after 504 or after NOT_STORED (503) never stores the record twice.
+        unless `duplicate` is true. Of the errors, only OUTCOME_UNKNOWN (504) means that the record may
+        be stored. Retry that and NOT_STORED (503). Without an idempotency key, a retry after 504 can
+        store a second copy.
       parameters:
         - name: Idempotency-Key
           in: header

@@ -89,7 +89,7 @@ func checkMixedRequests(t *testing.T, topic string, batching *recordio.Batching,
 	told, originals := make(map[int64]string), make(map[string]int)
 	for done, s := range requests {
 		switch o := <-done; {
-		case s.status != 200 && (o.status == s.status || lossy && o.Error.Code == "OUTCOME_UNKNOWN"):
+		case s.status != 200 && (o.status == s.status || lossy && o.status == 504):
 		case s.status != 200 || o.status != 200 || cmp.Or(told[*o.Offset], s.value) != s.value:
 			t.Fatalf("%.20s with key %q: %+v, want status %d and an offset of its own", s.value, s.key, o, s.status)
 		default:

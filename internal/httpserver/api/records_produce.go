@@ -45,20 +45,13 @@ func produceRecord(c *call) (any, error) {
 		records[0].IdempotencyKey = []byte(key)
 	}
 	results, err := c.api.records.Produce(c.ctx, c.recordCaller(), topic, records)
+	if err == nil {
+		err = results[0].Err
+	}
 	if err != nil {
 		return nil, recordError(err)
 	}
-
-	switch result := &results[0]; {
-	case errors.Is(result.Err, recordio.ErrOutcomeUnknown) && !result.Deduplicated:
-		// HTTP clients and proxies repeat a request after a 504, which could store the record twice.
-		return nil, newError(http.StatusUnprocessableEntity, codeOutcomeUnknown,
-			"%v; no idempotency key protects it, so look for it before you send it again", result.Err)
-	case result.Err != nil:
-		return nil, recordError(result.Err)
-	default:
-		return result.Stored(topic), nil
-	}
+	return results[0].Stored(topic), nil
 }
 
 // idempotencyKey returns the key in the header Idempotency-Key, or "" if there is no such header.

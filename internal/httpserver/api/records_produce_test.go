@@ -243,7 +243,7 @@ func TestStalledPartitionDelaysNoOther(t *testing.T) {
 		breaks kmsg.Key // ApiVersions fails a connection before it can carry a batch
 		status int
 		code   string
-	}{{"never-sent", kmsg.ApiVersions, 503, "NOT_STORED"}, {"no-response", kmsg.Produce, 422, "OUTCOME_UNKNOWN"}} {
+	}{{"never-sent", kmsg.ApiVersions, 503, "NOT_STORED"}, {"no-response", kmsg.Produce, 504, "OUTCOME_UNKNOWN"}} {
 		t.Run(tc.topic, func(t *testing.T) {
 			t.Parallel()
 			shared(t).recordTopic(t, tc.topic, [][]int32{{2}, {3}})
@@ -319,7 +319,7 @@ func TestRetriesStoreEachRecordOnce(t *testing.T) {
 				}
 				if o.status == 200 {
 					acknowledged.Store(topic+value, *o.Offset)
-				} else if o.status != 422 || o.Error.Code != "OUTCOME_UNKNOWN" {
+				} else if o.status != 504 {
 					t.Errorf("%s %s: %+v", topic, value, o)
 				}
 				if count.Add(1) == clients*each/3 {

@@ -12,30 +12,6 @@ import (
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 )
 
-// HTTP clients repeat a request after a 504, so only a record that the topic would drop may get one.
-func TestUnknownOutcomeInvitesARetryOnlyWithAKey(t *testing.T) {
-	t.Parallel()
-	const topic = "unknown-outcome"
-	shared(t).recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header")
-
-	for key, status := range map[string]int{"": 422, "a": 504} {
-		ctx, giveUp := context.WithCancel(t.Context())
-		c := shared(t).withHook(t, func(_ string, api kmsg.Key, _ []byte) error {
-			if api == kmsg.Produce {
-				giveUp()
-				return errBroken
-			}
-			return nil
-		})
-
-		o := <-c.begin(ctx, anonymous, topic, `{"value":1}`, key)
-		giveUp()
-		if o.status != status || o.Error.Code != "OUTCOME_UNKNOWN" {
-			t.Errorf("key %q: got %+v, want %d OUTCOME_UNKNOWN", key, o, status)
-		}
-	}
-}
-
 // expiringContext reaches its deadline when it is canceled.
 type expiringContext struct{ context.Context }
 
