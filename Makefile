@@ -121,7 +121,7 @@ integration-core: tools
 	go run ./test/conformance/apps --only streams-eos-short
 
 integration: tools
-	@test/install-tools helm docker kubernetes
+	@test/install-tools helm docker kubernetes node
 	@$(call integration_tests,.) -timeout 30m
 	go run ./test/conformance
 	go run ./test/conformance --tools
@@ -129,6 +129,7 @@ integration: tools
 	go run ./test/conformance --security
 	go run ./test/conformance --compacted --clients franz-go,sarama,kafka-go,kcat,java
 	go run ./test/conformance --keys --clients franz-go,sarama,kafka-go,kcat,java,confluent-kafka
+	PATH="$${XDG_DATA_HOME:-$$HOME/.local/share}/oncemq-tools/node/bin:$$PATH" go run ./test/conformance --failover
 	go run ./test/conformance --consumers
 	go run ./test/conformance --transactions --clients franz-go,sarama
 	go run ./test/conformance/groups
