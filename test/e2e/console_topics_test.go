@@ -136,6 +136,10 @@ func (c *console) checkProducersAndDuplicates() {
 	c.Click(".window a", "offset 8")
 	c.shows(column("#records", 1), counting(8, 11)...)
 
+	_, alterErr := c.admin.AlterTopicConfigs(c.ctx, []kadm.AlterConfig{{Name: "dedup.conflict", Value: new("reject")}}, topic.Name)
+	noError(c.t, alterErr)
+	c.awaitSetting(topic.Name, "dedup.conflict", "reject")
+	c.refresh()
 	c.Click(".tabs a", "Idempotency keys")
 	c.shows(".command code", "oncemq topic alter "+topic.Name+" --idempotency-keys")
 	c.inspect("keys-off")
@@ -148,6 +152,7 @@ func (c *console) checkProducersAndDuplicates() {
 	c.mentions("#keys header", "its record key")
 	c.shows("#keys button") // the recommended settings would replace these keys
 	c.awaitSetting(topic.Name, "dedup.by", "key")
+	c.awaitSetting(topic.Name, "dedup.conflict", "reject")
 
 	c.Click("aside a", "Overview")
 	c.shows(".causes b", "2", "0", "2")

@@ -48,15 +48,19 @@ export function lacksRecommended(configs) {
 
 /**
  * Returns the settings that keyFields stand for. Keys per partition differ from the recommended ones
- * only in their scope and source, so that a conflicting record is not lost either way.
+ * only in their scope and source, so that a conflicting record is not lost either way. A topic
+ * that rejects conflicts loses none, and keeps that setting.
  *
  * @param {Values} values
+ * @param {Configs} [current] those of an existing topic
  * @returns {Configs}
  */
-export function chosenKeys(values) {
+export function chosenKeys(values, current = {}) {
   if (values.recommended) return { ...recommendedKeys };
   if (!values.by || lacksClusterVersion()) return { "dedup.by": values.by || undefined };
-  return { ...recommendedKeys, "dedup.by": values.by, "dedup.scope": "partition" };
+
+  const rejects = current["dedup.conflict"] === "reject" && { "dedup.conflict": "reject" };
+  return { ...recommendedKeys, "dedup.by": values.by, "dedup.scope": "partition", ...rejects };
 }
 
 /** Whether the cluster would reject the recommended settings. */

@@ -16,7 +16,7 @@ export function openTurnOnKeys({ topic, configs, partition_count }) {
   const hasKeys = configs?.["dedup.by"] === "header";
   openDialog(
     (values) => {
-      const set = chosenKeys(values);
+      const set = chosenKeys(values, configs ?? {});
       const after = { ...configs, ...set };
       return {
         title: hasKeys ? "Use the recommended settings" : "Turn on idempotency keys",
