@@ -39,6 +39,7 @@ var batchCauses = map[string]string{
 	"first_contact_not_zero":  "A new producer did not start at sequence 0.",
 	"epoch_not_from_zero":     "A new epoch did not start at sequence 0.",
 	"stale":                   "The batch is too old to deduplicate, or overlaps stored batches only in part.",
+	"reused":                  "The batch has the sequences of a stored one but other records, and `producer.sequence.reuse` is `reject`.",
 	"not_leader":              "This node does not lead the partition, or is not ready to.",
 	"not_enough_replicas":     "Too few replicas are in sync.",
 	"disk_full":               "The disk is out of space.",
