@@ -249,8 +249,8 @@ func (g *GroupInspection) addPrefix(cfg raftlog.Config, found prefix.Inspection)
 	g.Findings = append(findings, g.Findings...)
 	if found.Unproven && found.CleanPoint > 0 {
 		g.Warnings = append(g.Warnings, "the manifest of the compacted prefix is lost: "+
-			"its files are proved by their SHA-256, but a missing one cannot be told from compacted offsets, "+
-			"nor one that a crash has left behind from a current one")
+			"its files are proved by their SHA-256, but a missing file would go unnoticed, "+
+			"and an outdated file that a crash has left behind would be used")
 	}
 	if found.CleanPoint == 0 || len(findings) > 0 {
 		return

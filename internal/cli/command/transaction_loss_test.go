@@ -136,7 +136,7 @@ func TestPlansNameCommittedRecordsThatAreAborted(t *testing.T) {
 			t.Errorf("%s: error %v and output\n%s\nwant it to match %s", command, err, &out, pattern)
 		}
 	}
-	want(asText+`\n.*would keep: the rest of offsets 0 to 1\n`, true, "check-data", dir)
+	want(asText+`\n.*would keep: offsets 0 to 1, but read_committed consumers may not get`, true, "check-data", dir)
 	want(asJSON, true, "check-data --json", dir)
 	want(asText, true, "accept-loss", dir, "t/0", "--confirm", "lose t/0 from 2")
 	want(asText, false, "accept-loss --dry-run", dir, "t/0", "--confirm", "lose t/0 from 0")

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/offline"
@@ -334,8 +335,11 @@ func (a acceptedLoss) String() string {
 	if len(a.Lost.Keys) > 0 {
 		_ = escape.Linef(&b, "forgotten: %s", describeForgottenKeys(a.Lost.Keys))
 	}
+	if a.Lost.Markers > 0 {
+		_ = escape.Linef(&b, "restored: %s", humanize.Count(int64(a.Lost.Markers), "transaction marker"))
+	}
 	if a.Lost.OlderValues {
-		b.WriteString(olderValues + "\n")
+		b.WriteString("warning: " + olderValues + "; write their current values and tombstones again\n")
 	}
 	b.WriteString(a.describeParticipants(""))
 	for _, g := range a.Groups {

@@ -195,10 +195,14 @@ func describeForgottenKeys(keys []lostGap) string {
 
 // kept describes the offsets that are left.
 func (l lossReport) kept() string {
-	if len(l.Gaps)+len(l.Undecided) > 0 {
-		return "the rest of " + describeOffsets(l.Begin, l.End)
+	kept := describeOffsets(l.Begin, l.End)
+	if len(l.Gaps) > 0 {
+		kept = "the rest of " + kept
 	}
-	return describeOffsets(l.Begin, l.End)
+	if len(l.Undecided) > 0 {
+		kept += ", but read_committed consumers may not get those of the undecided transactions"
+	}
+	return kept
 }
 
 // describeOffsets describes the records from begin up to, but not including, end.
