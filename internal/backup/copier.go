@@ -21,9 +21,10 @@ import (
 const restartsMax = 8
 
 var (
-	errDeleted      = errors.New("topic was deleted")
-	errNoSnapshot   = unavailable(errors.New("the leader has no intact snapshot at the start of its log; if that persists, stop it and run `oncemq check-data`, and then any `oncemq accept-loss` that it suggests"))
-	errOvertaken    = unavailable(errors.New("the leader deletes records faster than they are copied"))
+	errDeleted    = errors.New("topic was deleted")
+	errNoSnapshot = unavailable(errors.New("the leader has no intact snapshot at the start of its log; if that persists, stop it and run `oncemq check-data`, and then any `oncemq accept-loss` that it suggests"))
+	errOvertaken  = unavailable(errors.New("the leader deletes records faster than they are copied; " +
+		"if compaction does that, set log.cleaner.threads=0 during the backup"))
 	errLeaderBehind = unavailable(errors.New("the new leader has compacted less or written fewer keys than the previous one"))
 )
 
