@@ -14,7 +14,7 @@ const (
 	conflictsShownMax = 10
 	// listedLinesMax limits the line numbers in a lineList, since the input may be endless.
 	listedLinesMax = 10_000
-	// unknownRangesMax limits the lines in the warning about unknown outcomes, which can be all.
+	// unknownRangesMax limits the lines in a message about unknown outcomes, which can be all.
 	unknownRangesMax = 20
 )
 
@@ -41,6 +41,15 @@ func (l *lineList) ranges(rangesMax int) []string {
 	return ranges
 }
 
+// question asks whether the lines are conflicts, as in "whether line 2 is a conflict".
+func (l *lineList) question() string {
+	lines := strings.Join(l.ranges(unknownRangesMax), ", ")
+	if l.count == 1 {
+		return "whether line " + lines + " is a conflict"
+	}
+	return "whether lines " + lines + " are conflicts"
+}
+
 // reportConflict names a conflict at once, because the summary of a stream may be far away. number
 // counts the conflicts of the run, from 1.
 func (p *produceRun) reportConflict(line, number int64) {
@@ -60,8 +69,12 @@ func (p *produceRun) conflictError() error {
 		return nil
 	}
 
-	parts := []error{fmt.Errorf("%s not stored: the idempotency key is known with another record key or value",
-		humanize.Count(conflicts.count, "conflicting line"))}
+	// reportConflict has explained the first conflicts, so only the others need a description.
+	var parts []error
+	if conflicts.count > conflictsShownMax {
+		parts = append(parts, fmt.Errorf("%s not stored: the idempotency key is known with another record key or value",
+			humanize.Count(conflicts.count, "conflicting line")))
+	}
 	for chunk := range slices.Chunk(conflicts.ranges(listedLinesMax), rangesPerLine) {
 		parts = append(parts, errors.New("conflicting lines: "+strings.Join(chunk, ", ")))
 	}
@@ -75,18 +88,33 @@ func (p *produceRun) conflictError() error {
 	return errors.Join(parts...)
 }
 
-// reportUnknown warns of the acknowledged lines that may be conflicts. The tally must be locked.
-func (p *produceRun) reportUnknown() {
-	unknown := &p.tally.conflictsUnknown
-	if unknown.count == 0 {
-		return
+// uncomparedError describes the dropped lines that may be conflicts, or returns nil if there are none.
+// The tally must be locked.
+func (p *produceRun) uncomparedError() error {
+	lines := &p.tally.uncompared
+	if lines.count == 0 {
+		return nil
 	}
 
-	advice := "`oncemq topic describe " + p.o.topic + "` counts the conflicts"
-	if p.keepsConflicts {
-		advice = "`oncemq key conflicts " + p.o.topic + "` shows any conflicts"
+	err := fmt.Errorf("cannot tell %s: the topic has dropped %s for a known idempotency key, "+
+		"but has not said whether the record key or value differs", lines.question(), humanize.Count(lines.count, "line"))
+	return errors.Join(err, errors.New(p.unknownAdvice()))
+}
+
+// reportUnclear warns of the lines that may be stored, duplicates or conflicts. They do not fail the
+// run, because any failover leaves such lines. The tally must be locked.
+func (p *produceRun) reportUnclear() {
+	if lines := &p.tally.unclear; lines.count > 0 {
+		p.reporter.Printf("warning: cannot tell %s; %s", lines.question(), p.unknownAdvice())
 	}
-	p.reporter.Printf("warning: %s may have been dropped for a known idempotency key, even with another value: %s; "+
-		"the broker does not tell that after a retry, or in release 0.3.0 and older; %s",
-		humanize.Count(unknown.count, "line"), strings.Join(unknown.ranges(unknownRangesMax), ", "), advice)
+}
+
+// unknownAdvice says why an outcome is unknown, and where to look for conflicts.
+func (p *produceRun) unknownAdvice() string {
+	const cause = "a broker reports no outcome after a retry, or in release 0.3.0 and older; "
+
+	if p.keepsConflicts {
+		return cause + "`oncemq key conflicts " + p.o.topic + "` shows any conflicts"
+	}
+	return cause + "`oncemq topic describe " + p.o.topic + "` counts the conflicts"
 }

@@ -60,8 +60,16 @@ func TestUnknownOutcomesAreMarkedAndListed(t *testing.T) {
 		p.done(sentLine{number: int64(i + 1), turn: turn}, result, nil)
 	}
 
-	if err := p.summary(nil); err != nil || !strings.Contains(stderr.String(), "even with another value: 2-3;") {
-		t.Errorf("error = %v, stderr = %q; want a warning for lines 2 and 3", err, stderr.String())
+	if err := p.summary(nil); err == nil || !strings.Contains(err.Error(), "cannot tell whether line 3 is a conflict") {
+		t.Errorf("error = %v, want one for line 3", err)
+	}
+	for _, want := range []string{
+		"; 1 stored for certain, 1 dropped for a known idempotency key, 1 either stored or dropped\n",
+		"warning: cannot tell whether line 2 is a conflict",
+	} {
+		if !strings.Contains(stderr.String(), want) {
+			t.Errorf("stderr = %q, want %q", stderr.String(), want)
+		}
 	}
 	if want := "/0 @ 0\n/0 @ 0 unknown\n/0 @ ? duplicate unknown\n"; stdout.String() != want {
 		t.Errorf("printed %q, want %q", stdout.String(), want)

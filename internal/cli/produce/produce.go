@@ -2,7 +2,8 @@
 //
 // produceRun.scan splits the input into lines, and produceRun.parse turns each into a record.
 // produceRun.send passes the record to package producer, which copies it and blocks while its
-// buffer is full. produceRun.done counts the result.
+// buffer is full. produceRun.done counts the result. If that leaves open whether a dropped line is a
+// conflict, rechecker first sends the line once more.
 //
 // Each run has a new producer ID, so without idempotency keys a second run stores the same lines
 // again. A failed run must therefore say exactly what is stored. If lines 1 to 40 were acknowledged
@@ -17,7 +18,8 @@
 //  2. Every line that is sent ends up acknowledged, failed or unacknowledged, at the latest after
 //     delivery.timeout.ms, and the counts are reported at the end.
 //  3. Memory is limited even for endless input: two input buffers, one line up to the maximum
-//     record size, the producer's buffer, and the results that wait to be printed.
+//     record size, the producer's buffer, the rechecker's copies, and the results that wait to be
+//     printed.
 //  4. Keys and values pass through unchanged, apart from the decoding of text input; see
 //     options.text and package recordfmt.
 package produce
@@ -42,10 +44,12 @@ import (
 
 const produceHelp = `Send each line of stdin, or of a file, as a record to an existing topic.
 
-The exit code is 0 once every record is acknowledged. With the default acks=all, the record is then
+Exit code 0 means that every record is acknowledged. With the default acks=all, the record is then
 stored and fsynced, unless the topic has dedup.by and already knows the record's idempotency key.
 Such a record is acknowledged and dropped. If its record key or value differs, that is a conflict:
-the command names the line, sends the other lines, and exits with code 1.
+the command names the line, sends the other lines, and exits with code 1. It does the same for a
+dropped line that may be a conflict. If it cannot tell whether a line was dropped at all, which
+happens after a retry or with a broker of release 0.3.0 or older, it only warns.
 
 Ctrl-C stops the reading, waits for the records in flight and reports any that were not delivered.
 A second Ctrl-C aborts the wait.
@@ -99,11 +103,14 @@ Duplicates and conflicts
                       dedup.conflict=dead-letter, "oncemq key conflicts" shows it. With
                       dedup.conflict=reject, its whole batch fails instead. The run then ends, and
                       names the first conflict of that batch.
-  unknown             The broker has not said which of these applies, because the batch was a retry
-                      or the broker runs release 0.3.0 or older. The mark can follow "duplicate".
+  duplicate unknown   The record is dropped, and may be a conflict. With --idempotency-field or
+                      --idempotency-run, the command first sends such a line once more to the same
+                      partition, which normally settles that.
+  unknown             The record may be stored, a duplicate or a conflict. It is not sent again.
 
-  Also without -v, stderr counts the duplicates and names the other two kinds of lines. Only a known
-  conflict changes the exit code.
+  An outcome is unknown if the batch was a retry, or the broker runs release 0.3.0 or older. Also
+  without -v, stderr counts the stored and dropped records, and names the lines of the last three
+  kinds. "duplicate conflict" and "duplicate unknown" cause exit code 1, and "unknown" a warning.
 
 Keys and partitions
   -K   Split each line into key and value at the first separator. A line without one is an error.

@@ -23,6 +23,7 @@ type produceRun struct {
 	abort      context.Context // ends the wait for acknowledgments
 	reporter   *cmdutil.Reporter
 	rejections *rejectionReporter
+	rechecker  *rechecker
 	now        func() time.Time
 	started    time.Time
 
@@ -90,8 +91,12 @@ func (p *produceRun) run(in io.Reader, showProgress bool) error {
 	if showProgress {
 		endProgress = p.reporter.Watch(p.progress)
 	}
+
+	p.rechecker = startRechecker(p)
 	readErr := p.scan(in, p.send)
+	p.rechecker.finish()
 	_ = p.producer.Shutdown(p.abort) // the tally has the result of every record
+
 	endProgress()
 	return p.summary(readErr)
 }
@@ -138,14 +143,14 @@ func (p *produceRun) send(r *kgo.Record) error {
 	}
 
 	p.tally.send(sent.bytes)
-	p.producer.SendAsyncWithReceipt(p.abort, record, func(stored producer.Receipt, err error) { p.done(sent, stored, err) })
+	p.producer.SendAsyncWithReceipt(p.abort, record, p.rechecker.callback(sent, record))
 	if p.withdrawn {
 		return errDelivery
 	}
 	return nil
 }
 
-// done is the callback of a record.
+// done takes the final result of a record.
 func (p *produceRun) done(line sentLine, stored producer.Receipt, err error) {
 	switch {
 	case err == nil:

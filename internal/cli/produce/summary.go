@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -21,8 +22,9 @@ import (
 )
 
 // summary reports the totals. It returns an error if readErr ended the input early, a record was
-// not acknowledged or was a conflict, or its offset was not printed. That error says which lines are
-// stored, because a second run of the whole input would store them again.
+// not acknowledged, a dropped record is not known to equal its original, or an offset was not printed.
+// That error says which lines are stored, because a second run of the whole input would store them
+// again.
 func (p *produceRun) summary(readErr error) error {
 	var outErr error
 	if p.out != nil {
@@ -34,14 +36,12 @@ func (p *produceRun) summary(readErr error) error {
 	p.tally.mu.Lock()
 	defer p.tally.mu.Unlock()
 	t := &p.tally
-	outcome := "acknowledged"
-	if p.o.properties.Acks == producerconfig.AcksNone {
-		outcome = "sent without acknowledgment (acks=0)"
-	}
-	p.reporter.Printf("%s: %s %s, %s", p.o.topic, cmdutil.FormatRecords(t.acked.records), outcome, t.acked.summary(took))
+	p.reportTotals(took)
 	missing := t.sent.records - t.acked.records
-	p.reportDuplicates(missing == 0 && readErr == nil)
-	p.reportUnknown()
+	if missing == 0 && readErr == nil { // or else another run name would store the duplicates again
+		p.reportNothingNew()
+	}
+	p.reportUnclear()
 	if p.expired > 0 {
 		p.reporter.Printf("warning: %s had already expired under retention.ms=%d", cmdutil.FormatRecords(p.expired), p.times.retention)
 	}
@@ -49,7 +49,7 @@ func (p *produceRun) summary(readErr error) error {
 	if (missing > 0 || outErr != nil) && (errors.Is(readErr, errDelivery) || errors.Is(readErr, cmdutil.ErrInterrupted)) {
 		readErr = nil
 	}
-	conflicts := p.conflictError()
+	conflicts := errors.Join(p.conflictError(), p.uncomparedError())
 	switch {
 	case missing > 0:
 		return errors.Join(conflicts, p.deliveryError(missing), outErr, readErr, p.afterFailures())
@@ -57,6 +57,20 @@ func (p *produceRun) summary(readErr error) error {
 		return errors.Join(conflicts, outErr, readErr, p.continueAt(p.line+1))
 	}
 	return conflicts
+}
+
+// reportTotals says how many records were acknowledged and, on a topic with idempotency keys, how
+// many of them are stored. The tally must be locked.
+func (p *produceRun) reportTotals(took time.Duration) {
+	t := &p.tally
+
+	verb, outcomes := "acknowledged", ""
+	if p.o.properties.Acks == producerconfig.AcksNone {
+		verb = "sent without acknowledgment (acks=0)"
+	} else if p.topicDedups || !t.allStoredLocked() {
+		outcomes = "; " + t.outcomesLocked()
+	}
+	p.reporter.Printf("%s: %s %s, %s%s", p.o.topic, cmdutil.FormatRecords(t.acked.records), verb, t.acked.summary(took), outcomes)
 }
 
 // deliveryError describes the records that were not acknowledged. The tally must be locked.
@@ -94,7 +108,7 @@ func (p *produceRun) storedBefore(next int64) string {
 	verb := "stored"
 	if p.o.properties.Acks == producerconfig.AcksNone {
 		verb = "sent"
-	} else if p.tally.conflicts.count > 0 {
+	} else if p.tally.conflicts.count+p.tally.uncompared.count+p.tally.unclear.count > 0 {
 		verb = "acknowledged"
 	}
 	if first := p.o.skipLines + 1; first < next-1 {
@@ -172,13 +186,11 @@ func (p *produceRun) rerunAdvice() error {
 	return fmt.Errorf("to continue, run the same command again within dedup.window.ms=%s: stored lines are dropped as duplicates", p.keys.window)
 }
 
-// reportDuplicates says how many acknowledged records are known not to be stored again.
-// complete means that all of the input was acknowledged. The tally must be locked.
-func (p *produceRun) reportDuplicates(complete bool) {
+// reportNothingNew says so if every record is known to equal its original. All of the input must have
+// been acknowledged, and the tally must be locked.
+func (p *produceRun) reportNothingNew() {
 	switch t := &p.tally; {
-	case t.duplicates == 0:
-	case t.duplicates < t.acked.records || !complete: // another run name would store them twice
-		p.reporter.Printf("at least %s dropped by idempotency key", humanize.Count(t.duplicates, "duplicate"))
+	case t.duplicates == 0 || t.duplicates < t.acked.records:
 	case p.o.keyRun != "":
 		p.reporter.Printf("nothing new: run %q has already stored these line numbers; other input needs another run name", p.o.keyRun)
 	default:

@@ -59,13 +59,14 @@ func TestSummarySaysWhichLinesAreStored(t *testing.T) {
 // A rerun that ends among the stored lines has not seen the new ones. Its user must keep the run
 // name.
 func TestOnlyCompleteRerunFindsNothingNew(t *testing.T) {
-	for readErr, want := range map[error]string{nil: "nothing new", cmdutil.ErrInterrupted: "at least 1 duplicate"} {
+	for readErr, want := range map[error]string{nil: "nothing new", cmdutil.ErrInterrupted: "0 stored, 1 dropped"} {
 		var out strings.Builder
 		p := &produceRun{reporter: cmdutil.Env{Err: &out}.Reporter(), rejections: new(rejectionReporter), now: time.Now, line: 1}
 		p.o.properties, p.o.keyRun = producerconfig.Default(), "monday"
 		p.tally.send(1)
 		p.tally.ack(1, 1, producer.Receipt{Metadata: producer.Metadata{Duplicate: true}})
-		if err := p.summary(readErr); (err == nil) != (readErr == nil) || !strings.Contains(out.String(), want) {
+		if err := p.summary(readErr); (err == nil) != (readErr == nil) || !strings.Contains(out.String(), want) ||
+			readErr != nil && strings.Contains(out.String(), "nothing new") {
 			t.Errorf("after %v: summary = %q, error = %v, want %q", readErr, out.String(), err, want)
 		}
 	}

@@ -15,7 +15,7 @@ type tally struct {
 	mu         sync.Mutex
 	sent       counts
 	acked      counts
-	duplicates int64 // acknowledged records that are known to be dropped, apart from the conflicts
+	duplicates int64 // acknowledged records that are known to be dropped and to equal their originals
 	lastAcked  int64 // highest line number that was acknowledged
 	// failed has the line numbers of the failed records. The first one stops the input, so the
 	// producer's buffer limits their number.
@@ -24,8 +24,11 @@ type tally struct {
 	first    int64 // lowest line number that failed
 	firstErr error
 
-	// These have the acknowledged lines that are conflicts, and those that may be.
-	conflicts, conflictsUnknown lineList
+	// An acknowledged line that is neither stored nor a duplicate is in one of these lists.
+	conflicts  lineList
+	uncompared lineList // dropped, and either a duplicate or a conflict
+	unclear    lineList // stored, a duplicate or a conflict
+
 	// rejected has the conflicts for which a topic with dedup.conflict=reject has failed a batch.
 	rejected lineList
 }
@@ -60,15 +63,39 @@ func (t *tally) ack(line int64, bytes int, result producer.Receipt) (last bool, 
 	t.acked.add(bytes)
 	t.lastAcked = max(t.lastAcked, line)
 
-	if result.Conflict {
+	switch {
+	case result.Conflict:
 		t.conflicts.add(line)
-	} else if result.Duplicate {
+	case isUncompared(result):
+		t.uncompared.add(line)
+	case result.ConflictUnknown:
+		t.unclear.add(line)
+	case result.Duplicate:
 		t.duplicates++
 	}
-	if result.ConflictUnknown {
-		t.conflictsUnknown.add(line)
-	}
 	return t.waitingLocked() == 0, t.conflicts.count
+}
+
+// allStoredLocked reports whether every acknowledged record is known to be stored.
+func (t *tally) allStoredLocked() bool {
+	return t.duplicates+t.conflicts.count+t.uncompared.count+t.unclear.count == 0
+}
+
+// outcomesLocked says how many of the acknowledged records are stored, and what became of the others.
+func (t *tally) outcomesLocked() string {
+	dropped := t.duplicates + t.conflicts.count + t.uncompared.count
+
+	text := humanize.Int(t.acked.records-dropped-t.unclear.count) + " stored"
+	if t.unclear.count > 0 {
+		text += " for certain"
+	}
+	if dropped > 0 {
+		text += ", " + humanize.Int(dropped) + " dropped for a known idempotency key"
+	}
+	if t.unclear.count > 0 {
+		text += ", " + humanize.Int(t.unclear.count) + " either stored or dropped"
+	}
+	return text
 }
 
 // fail counts a failed record.
