@@ -3,8 +3,10 @@ package nodesim
 import (
 	"context"
 	"errors"
+	"path"
 	"regexp"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -85,7 +87,15 @@ func (s *drill) restoreCorruptBackup() {
 	s.addConsumedTopic()
 	b := s.newBackup()
 	pause(s.d.between(0, 4*time.Second))
+	if s.d.chance(70) {
+		s.stopClients() // the restore must then list whatever it loses
+	}
 	b.finish(nil)
+
+	// Only the newest segment costs the end of a log, and with it the markers of earlier records.
+	if s.d.chance(70) {
+		s.corrupt(backupHost, flippedBit, nil, b.newestSegment(s.topics[len(s.topics)-1]))
+	}
 	for range 1 + s.d.IntN(3) {
 		s.corrupt(backupHost, pick(s.d, allHarms...), nil, partitionFiles)
 	}
@@ -129,6 +139,17 @@ func (s *drill) newBackup() *drillBackup {
 	b := &drillBackup{drill: s}
 	b.finish(nil)
 	return b
+}
+
+// newestSegment returns the name of the backup's last segment of partition 0 of a topic.
+func (b *drillBackup) newestSegment(t *drillTopic) (newest string) {
+	group := path.Base(b.directoryOf(t))
+	for name := range imageOf(b.machines[backupHost].disk) {
+		if strings.Contains(name, group) && path.Ext(name) == ".segment" {
+			newest = max(newest, name)
+		}
+	}
+	return newest
 }
 
 // finish repeats run until it is not interrupted, and reports whether it has succeeded.

@@ -43,6 +43,9 @@ var drillBugs = []drillBug{
 	{"corruption of the newest bytes of an only replica", "transactional", nodeBug{"nodes: drill: accept-loss ignores the markers that it discards", overlay{
 		raftlogDir + "offline_transactions.go": {{"if i.Loss.Truncates || t.Coordinator < 0 {", "if false {"}},
 	}, "a transaction is torn", 30}},
+	{"restore of a corrupt backup", "transactional", nodeBug{"nodes: drill: a restore ignores the markers that it skips", overlay{
+		"internal/backup/salvage_transactions.go": {{"if len(kept.Segments) == 0 || kept.End == was.End {", "if true {"}},
+	}, "an acknowledged record is lost", 200}},
 	{"corruption while a backup holds files", "compacted", nodeBug{"nodes: drill: accept-loss takes replaced files for the prefix", overlay{
 		"internal/storage/prefix/store.go":   {{"s.setAside(old.Files, m)", ""}},
 		"internal/storage/prefix/salvage.go": {{"listed, proven := s.cfg.listedInRemains(found)", "listed, proven := found, true"}},
