@@ -75,6 +75,7 @@ func (s *drill) backUpAfterLoss() {
 	s.note("the accepted loss no longer excuses any record")
 	s.record(func(h *history) {
 		h.losses = earlier.losses
+		h.duplicates = earlier.duplicates
 		h.undone = earlier.undone
 		h.tears = earlier.tears
 	})

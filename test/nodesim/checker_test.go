@@ -133,7 +133,11 @@ func (c *checker) checkTopic(ops []*op) {
 			return write == t.create || t.mayReach(write) && (write.kind == alterConfig || t.create == nil)
 		})
 		data := filter(ops, func(o *op) bool { return o.kind == produce || o.kind == fetch || o.kind == deleteRecords })
-		cmp.Or(c.features[t.name], plain).rule(c, topicHistory{t, data, retention})
+		f := cmp.Or(c.features[t.name], plain)
+		f.rule(c, topicHistory{t, data, retention})
+		if slices.ContainsFunc(data, (*op).isAck) && slices.ContainsFunc(data, func(o *op) bool { return o.final }) {
+			c.counts[f.topicsChecked()]++
+		}
 	}
 	for group, ops := range groupBy(ops, func(o *op) string { return o.group }) {
 		if group != "" {

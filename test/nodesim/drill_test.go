@@ -135,7 +135,7 @@ func runDrill(t *testing.T, run string, seed uint64, f *feature, episodes []dril
 			}
 		}
 		counts = s.finish(t, run)
-		if counts[recordsVerified] == 0 && !t.Failed() {
+		if (counts[recordsVerified] == 0 || counts[f.topicsChecked()] == 0) && !t.Failed() {
 			t.Errorf("%s verified nothing: %v", run, counts)
 		}
 		maps.Copy(counts, s.counts)

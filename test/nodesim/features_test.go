@@ -17,6 +17,9 @@ type feature struct {
 	rule func(*checker, topicHistory)
 }
 
+// topicsChecked is the key of checkResult.counts for the feature's topics that were written and read.
+func (f *feature) topicsChecked() string { return "topics checked: " + f.name }
+
 // step makes one attempt to write, and reports whether something was acknowledged.
 type step func(rng) (acknowledged bool)
 

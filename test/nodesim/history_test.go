@@ -179,6 +179,8 @@ type loss struct {
 
 	// transactionsOf, if set, limits the loss to the transactional records of some producers.
 	transactionsOf func(batch.ProducerID) bool
+	// copy, if set, is the only place at which a listed duplicate may have its other copy.
+	copy *place
 }
 
 // losses are the ranges that plans have listed for one reason.

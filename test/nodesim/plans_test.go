@@ -70,7 +70,8 @@ func (s *drill) confirmRecovery(plan adminapi.Recovery) {
 	}
 
 	for _, d := range plan.Duplicates {
-		s.confirmDuplicates(loss{topic: d.Topic, partition: d.Partition, first: d.Offset, next: d.Offset + 1})
+		other := &place{d.OtherPartition, d.OtherOffset}
+		s.confirmDuplicates(loss{topic: d.Topic, partition: d.Partition, first: d.Offset, next: d.Offset + 1, copy: other})
 	}
 	for _, r := range plan.KeysUnchecked {
 		s.confirmDuplicates(loss{topic: r.Topic, partition: r.Partition, first: r.Offset, next: logEnd})

@@ -69,6 +69,7 @@ func TestCheckerCompactedTopics(t *testing.T) {
 		{"older value back", []rule{keyRevived}, history{}, []*op{update, readBack(0, 100, noRecord)}},
 		{"tombstone expired", nil, history{}, []*op{tombstone, readBack(0, noRecord, noRecord)}},
 		{"unacknowledged tombstone expired", nil, history{}, []*op{unansweredTombstone, readBack(0, noRecord, noRecord)}},
+		{"unacknowledged tombstone is older", []rule{recordLost}, history{}, []*op{unansweredTombstone, produced(4, 102, 2).withKey("a"), readBack(0, noRecord, 101, noRecord)}},
 		{"deleted key back", []rule{keyRevived}, history{}, []*op{tombstone, readBack(0, 100, noRecord)}},
 		{"deleted key back without a warning", []rule{keyRevived}, secondLost, []*op{tombstone, readBack(0, 100, noRecord)}},
 		{"deleted key back as listed", nil, secondUndone, []*op{tombstone, readBack(0, 100)}},
@@ -82,6 +83,8 @@ func TestCheckerKeyedTopics(t *testing.T) {
 	original := produced(2, 100, 0)
 	dropped := produced(3, 100, elsewhere).in(1)
 	originalLost := history{losses: listedRange(0, 0, 1)}
+	pair := history{duplicates: listedRange(1, 0, 1)}
+	pair.duplicates[0].copy = &place{0, 0}
 
 	checkPlantedDrills(t, "keyed", nil, []plantedDrill{
 		{"copy dropped", nil, history{}, []*op{original, dropped, readBack(0, 100), readBack(1)}},
@@ -92,6 +95,9 @@ func TestCheckerKeyedTopics(t *testing.T) {
 		{"a listed loss excuses no duplicate", []rule{recordDuplicated}, originalLost, []*op{original, readBack(0, 100), readBack(1, 100)}},
 		{"listed duplicate", nil, history{duplicates: listedRange(1, 0, 1)}, []*op{original, readBack(0, 100), readBack(1, 100)}},
 		{"other duplicate", []rule{recordDuplicated}, history{duplicates: listedRange(1, 1, 2)}, []*op{original, readBack(0, 100), readBack(1, 100)}},
+		{"listed pair", nil, pair, []*op{original, readBack(0, 100), readBack(1, 100)}},
+		{"third copy of a listed pair", []rule{recordDuplicated}, pair, []*op{original, readBack(0, 100), readBack(1, 100, 100)}},
+		{"first sent after the plan", []rule{recordDuplicated}, history{duplicates: listedRange(0, 0, logEnd)}, []*op{produced(6, 100, 0), readBack(0, 100), readBack(1, 100)}},
 		{"forgotten key", nil, history{duplicates: listedRange(0, 0, 1)}, []*op{original, produced(6, 100, 1), readBack(0, 100, 100), readBack(1)}},
 	})
 }

@@ -111,8 +111,13 @@ func (listed losses) mayCover(sent *op, before time.Duration) bool {
 // or loses its idempotency key.
 func (c *checker) checkDuplicate(a, b sighting) {
 	listed := slices.ContainsFunc(c.duplicates, func(l loss) bool {
-		inRange := func(p place) bool { return p.partition == l.partition && l.first <= p.offset && p.offset < l.next }
-		return l.topic == a.witness.topic && l.at <= max(a.witness.end, b.witness.end) && (inRange(a.place) || inRange(b.place))
+		names := func(one, other place) bool {
+			return one.partition == l.partition && l.first <= one.offset && one.offset < l.next && (l.copy == nil || *l.copy == other)
+		}
+		sentBefore := func(o *op) bool { return o.kind == produce && o.value == a.value && o.start < l.at }
+
+		return l.topic == a.witness.topic && l.at <= max(a.witness.end, b.witness.end) &&
+			(names(a.place, b.place) || names(b.place, a.place)) && slices.ContainsFunc(c.ops, sentBefore)
 	})
 
 	if listed {
@@ -196,9 +201,11 @@ func (c *checker) checkCompacted(t topicHistory) {
 	}
 
 	// The records of keys that were written once must also be as in a plain topic.
+	// A resend counts as a second write only where a plan has listed duplicates.
+	storesResends := slices.ContainsFunc(c.duplicates, func(l loss) bool { return l.topic == t.name })
 	c.checkRecords(t.without(func(ack *op) bool {
 		return slices.ContainsFunc(sendsOf[recordKey{ack.partition, ack.key}], func(o *op) bool {
-			return o.tombstone || o.value != ack.value || len(c.duplicates) > 0
+			return o.tombstone || o.value != ack.value || storesResends && o != ack
 		})
 	}))
 }
@@ -223,7 +230,7 @@ func (c *checker) checkCompactedKey(s snapshot, sends []*op) {
 	// gone too: an expired tombstone, or a record whose loss was listed.
 	vanished := slices.ContainsFunc(sends, func(o *op) bool {
 		acknowledged := slices.ContainsFunc(sends, func(ack *op) bool { return ack.ok() && ack.value == o.value })
-		return !acknowledged && (o.tombstone || c.losses.mayCover(o, s.at))
+		return !acknowledged && len(s.byValue[o.value]) == 0 && (o.tombstone || c.losses.mayCover(o, s.at))
 	})
 
 	for _, ack := range filter(sends, func(o *op) bool { return o.ok() && o.offset > lastOffset }) {
