@@ -71,13 +71,17 @@ func (s *drill) backUpAfterLoss() {
 	if s.d.chance(50) {
 		s.fill(t) // the log grows past the end of the backup again
 	}
-	b.finish(backup.ErrDiverged)
+	updated := b.finish(backup.ErrDiverged)
 	s.note("the accepted loss no longer excuses any record")
 	s.record(func(h *history) {
 		h.losses = earlier.losses
-		h.duplicates = earlier.duplicates
 		h.undone = earlier.undone
 		h.tears = earlier.tears
+
+		// A backup keeps lost records, but it follows the cluster in forgetting idempotency keys.
+		if !updated {
+			h.duplicates = earlier.duplicates
+		}
 	})
 	s.topics = append(s.topics, t)
 	b.restore(false)
