@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -41,7 +42,13 @@ type ResetPartition struct {
 	Error     string `json:"error,omitempty"`  // why the offset was not reset
 	// TopicID, unless zero, keeps the offset from applying to a later topic of the same name.
 	TopicID [16]byte `json:"-"`
+	// Metadata is committed with the new offset.
+	Metadata string `json:"-"`
 }
+
+// InitialCountPrefix begins the metadata with which `oncemq consume` notes how many partitions a topic
+// had at its group's first run. A reset keeps that metadata, and drops any other.
+const InitialCountPrefix = "oncemq:initial-partitions="
 
 // PlanReset computes the new offset of each partition, and adds those that it cannot to missing. It
 // changes nothing.
@@ -61,6 +68,9 @@ func (l *Leaders) PlanReset(ctx context.Context, r Reset, missing *Failures) []R
 		p := ResetPartition{Group: r.Group, Topic: at.Topic, Partition: at.Partition, DryRun: r.DryRun, TopicID: l.Topics[at.Topic].ID}
 		if old, ok := r.Committed.Lookup(at.Topic, at.Partition); ok && old.At >= 0 {
 			p.Committed = new(old.At)
+			if strings.HasPrefix(old.Metadata, InitialCountPrefix) {
+				p.Metadata = old.Metadata
+			}
 		}
 		if r.Shift != 0 && p.Committed == nil {
 			r.Notef("%v has no committed offset to shift", at)
@@ -139,11 +149,11 @@ func (c *Client) CommitReset(ctx context.Context, group string, list []ResetPart
 // Commit commits the new offsets from outside the group. The coordinator accepts that only while
 // the group has no members, and otherwise the error is ErrMemberJoined.
 func (c *Client) Commit(ctx context.Context, group string, list []ResetPartition) Results[TopicPartition, struct{}] {
-	partitions, targets := make([]TopicPartition, len(list)), make(map[TopicPartition]int64, len(list))
+	partitions, targets := make([]TopicPartition, len(list)), make(map[TopicPartition]ResetPartition, len(list))
 	ids, names := make(map[string][16]byte), make(map[[16]byte]string)
 	for i, p := range list {
 		partitions[i] = TopicPartition{p.Topic, p.Partition}
-		targets[partitions[i]], ids[p.Topic], names[p.TopicID] = p.New, p.TopicID, p.Topic
+		targets[partitions[i]], ids[p.Topic], names[p.TopicID] = p, p.TopicID, p.Topic
 	}
 	results := c.AskInCommitPages(ctx, group, partitions, func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error) {
 		req := kmsg.NewPtrOffsetCommitRequest() // kadm would look up the current topic IDs
@@ -152,7 +162,11 @@ func (c *Client) Commit(ctx context.Context, group string, list []ResetPartition
 			topic := kmsg.OffsetCommitRequestTopic{Topic: t.Topic, TopicID: ids[t.Topic]}
 			for _, partition := range t.Partitions {
 				p := kmsg.NewOffsetCommitRequestTopicPartition()
-				p.Partition, p.Offset = partition, targets[TopicPartition{t.Topic, partition}]
+				target := targets[TopicPartition{t.Topic, partition}]
+				p.Partition, p.Offset = partition, target.New
+				if target.Metadata != "" {
+					p.Metadata = &target.Metadata
+				}
 				topic.Partitions = append(topic.Partitions, p)
 			}
 			req.Topics = append(req.Topics, topic)

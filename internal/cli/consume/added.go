@@ -20,7 +20,7 @@ import (
 const addedInterval = 5 * time.Second
 
 // countPrefix begins the metadata of a commit, and is followed by the topic's initial count.
-const countPrefix = "oncemq:initial-partitions="
+const countPrefix = adminclient.InitialCountPrefix
 
 // initialCounts has the number of partitions that each topic had when the reading began: at the
 // start of the command, or at the first run of its consumer group. It is safe for concurrent use.
