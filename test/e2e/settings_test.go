@@ -162,6 +162,12 @@ var settingCases = map[string]settingCase{
 	"producer.id.expiration.ms":                {"50", nil, (*settingEnv).awaitExpiry},
 	"producer.id.max.per.node":                 {"1", nil, (*settingEnv).rejectsSecondProducer},
 	"producer.id.max.per.partition":            {"1", nil, (*settingEnv).rejectsSecondProducer},
+	"producer.sequence.reuse": {"reject", nil, func(s *settingEnv) {
+		id := newProducerID(s.t, s.c)
+		mustStore(s.t, s.c, s.topic, rawclient.Idempotent(id, 0, 0, []byte("a")).Bytes(), 0)
+		a := produce(s.t, s.c, s.topic, rawclient.Idempotent(id, 0, 0, []byte("b")).Bytes())
+		s.must(a.Code == 45, "other records with the same sequence got code %d", a.Code)
+	}},
 	"socket.request.max.bytes": {"2000", nil, func(s *settingEnv) {
 		err := s.c.Send(rawclient.ProduceRequest(rawclient.ProduceVersion, s.topic, 0, rawclient.Plain(make([]byte, 3000)).Bytes()))
 		s.must(err == nil && s.c.AwaitClose() == nil, "connection was not closed: %v", err)
