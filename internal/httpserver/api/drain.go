@@ -60,7 +60,7 @@ func (d *drainer) stopping() bool { return d.admitting.Err() != nil }
 
 // Drain rejects new requests with 503, ends the long polls, and returns once no request needs the
 // node anymore. When ctx ends, it cancels the remaining requests, which then report what is known of
-// their outcome. Responses may still be on their way to the clients afterward.
+// their outcome. Responses may still be in flight to the clients afterward.
 func (a *API) Drain(ctx context.Context) {
 	d := a.drainer
 	d.mu.Lock()
