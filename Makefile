@@ -55,7 +55,7 @@ CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer
 
 SOAK := soak-build soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
 	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle \
-	soak-transactions soak-suites
+	soak-transactions soak-suites soak-fuzz
 
 .PHONY: build docs packages test lint race race-build sim tools integration-core integration test-monitoring chaos bench bench-scope soak $(SOAK)
 
@@ -189,6 +189,11 @@ soak-race: tools
 soak-timing: tools
 	go test -tags integration,soak -count 1 -timeout 20m -skip TestRollbackAndUpgrade ./test/e2e
 	go run ./test/conformance --check-timing
+
+FUZZ_DURATION ?= 1h
+
+soak-fuzz:
+	go run ./test/fuzz --total $(FUZZ_DURATION) $(FUZZ_FLAGS)
 
 soak-mutants:
 	go run ./test/mutate

@@ -1,6 +1,7 @@
 // Command fuzz runs every fuzz target in the repository for a fixed time.
 //
-//	go run ./test/fuzz --time 60s
+//	go run ./test/fuzz --time 60s  # for each target
+//	go run ./test/fuzz --total 1h  # for all together
 //
 // It finds the targets by parsing the test files and runs a few at a time with go test -fuzz. It
 // prints one line per target: executions, new interesting inputs and elapsed time. A failing
@@ -17,6 +18,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math"
 	"regexp"
 	"runtime"
 	"sync"
@@ -30,17 +32,30 @@ var errFailed = errors.New("a fuzz target failed")
 // config holds the flags.
 type config struct {
 	time     time.Duration
+	total    time.Duration  // 0: time applies
 	only     *regexp.Regexp // nil: all
 	parallel int
+	cpus     int
 	list     bool
+}
+
+// timePerTarget returns how long each of n targets runs.
+func (c config) timePerTarget(n int) time.Duration {
+	if c.total == 0 {
+		return c.time
+	}
+	rounds := (n + c.parallel - 1) / c.parallel
+	return time.Duration(math.Ceil(c.total.Seconds()/float64(rounds))) * time.Second
 }
 
 func parseFlags(args []string) (config, error) {
 	var cfg config
 	flags := flag.NewFlagSet("fuzz", flag.ContinueOnError)
 	flags.DurationVar(&cfg.time, "time", time.Minute, "time per target, at least 1s")
+	flags.DurationVar(&cfg.total, "total", 0, "time for all targets together, without compiling; replaces --time")
 	only := flags.String("only", "", "run only the targets whose --list line matches this regular expression")
 	flags.IntVar(&cfg.parallel, "parallel", min(2, runtime.NumCPU()), "concurrent targets, at least 1; they share the CPUs")
+	flags.IntVar(&cfg.cpus, "cpus", runtime.NumCPU(), "CPUs to use; each concurrent target gets at least one")
 	flags.BoolVar(&cfg.list, "list", false, "list the targets without running them")
 	if err := flags.Parse(args); err != nil {
 		return cfg, err
@@ -50,6 +65,8 @@ func parseFlags(args []string) (config, error) {
 		return cfg, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	case cfg.parallel < 1 || cfg.time < time.Second:
 		return cfg, errors.New("--parallel must be at least 1, and --time at least 1s")
+	case cfg.total < 0:
+		return cfg, errors.New("--total must not be negative")
 	}
 	if *only != "" {
 		var err error
@@ -91,6 +108,10 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 		}
 		return nil
 	}
+
+	cfg.time = cfg.timePerTarget(len(targets))
+	fmt.Fprintf(out, "fuzzing %d targets for %v each\n", len(targets), cfg.time)
+
 	queue := make(chan target)
 	var mu sync.Mutex // guards out and failed
 	failed := 0
@@ -98,7 +119,7 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 	for range cfg.parallel {
 		workers.Go(func() {
 			for t := range queue {
-				r := t.run(ctx, root, cfg.time, max(1, runtime.NumCPU()/cfg.parallel))
+				r := t.run(ctx, root, cfg.time, max(1, cfg.cpus/cfg.parallel))
 				mu.Lock()
 				if r.err != nil {
 					failed++

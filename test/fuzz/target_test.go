@@ -51,6 +51,20 @@ func TestFuzz(f *testing.F) {}
 	}
 }
 
+func TestTotalTimeIsDividedAmongTargets(t *testing.T) {
+	for args, want := range map[string]time.Duration{
+		"--time 5s":               5 * time.Second,
+		"--total 1m --parallel 1": 9 * time.Second,
+		"--total 1m --parallel 2": 15 * time.Second,
+		"--total 1s --parallel 1": time.Second,
+	} {
+		cfg, err := parseFlags(strings.Fields(args))
+		if got := cfg.timePerTarget(7); err != nil || got != want {
+			t.Errorf("%s: each of 7 targets gets %v (error %v), want %v", args, got, err, want)
+		}
+	}
+}
+
 func TestProgress(t *testing.T) {
 	got := progressOf([]byte(`fuzz: elapsed: 0s, gathering baseline coverage: 3/3 completed, now fuzzing with 2 workers
 fuzz: elapsed: 57s, execs: 325 (108/sec), new interesting: 1 (total: 202)
