@@ -126,7 +126,7 @@ var (
 	replicasCorrupt  = gauge("oncemq_replicas_corrupt", "Replicas on this node with corrupt or unreadable data, whether they are offline or still follow. The metadata group counts too.")
 	replicasDiverged = gauge("oncemq_replicas_diverged", "Replicas on this node whose producer state differs from the leader's.")
 	leading          = gauge("oncemq_partitions_led", "Partitions that this node leads.")
-	underReplicated  = gauge("oncemq_partitions_under_replicated", "Partitions that this node leads and that have a replica outside the ISR.")
+	underReplicated  = gauge("oncemq_partitions_under_replicated", "Partitions that this node leads and that lack a replica or have one outside the ISR.")
 	leaderless       = gauge("oncemq_partitions_without_leader", "Partitions in the cluster with no leader known to this node. They cannot be written or read.")
 	unlisted         = gauge("oncemq_partitions_unlisted", "Partitions that this node leads but that have no series of their own because of the series limit.")
 
@@ -140,7 +140,7 @@ var (
 	currentOffset            = gauge("kafka_topic_partition_current_offset", "High watermark of a partition. Reported by the leader.", "topic", "partition")
 	oldestOffset             = gauge("kafka_topic_partition_oldest_offset", "Log start offset of a partition. Reported by the leader.", "topic", "partition")
 	inSync                   = gauge("kafka_topic_partition_in_sync_replica", "Size of a partition's ISR. Reported by the leader.", "topic", "partition")
-	partitionUnderReplicated = gauge("kafka_topic_partition_under_replicated_partition", "1 if a partition has a replica outside the ISR, else 0. Reported by the leader.", "topic", "partition")
+	partitionUnderReplicated = gauge("kafka_topic_partition_under_replicated_partition", "1 if a partition lacks a replica or has one outside the ISR, else 0. Reported by the leader.", "topic", "partition")
 )
 
 var nodeMetrics = []metric{
@@ -276,8 +276,7 @@ func (t *totals) addTopic(n *node.Node, topic *metadata.Topic, s sink) {
 			t.keyedPartitions++
 			s.putKeyTotals(topic, i, status.KeyTotals)
 		}
-		placement := topic.Partitions[i].Placement() // replicas that are being added or removed do not count
-		outOfSync := len(known.InSync) < min(len(placement.Voters), len(placement.Wanted))
+		outOfSync := len(known.InSync) < topic.Partitions[i].FullISR()
 		t.underReplicated += boolToInt(outOfSync)
 		if i == 0 {
 			s.put(partitions, int64(len(topic.Partitions)), topic.Name)

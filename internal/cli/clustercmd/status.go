@@ -37,6 +37,9 @@ list the partitions that are leaderless, under-replicated or moving, in that ord
   ADDING, REMOVING  Replicas of a move that is in progress.
   WAITS FOR         What must happen next.
 
+After a restore or "oncemq cluster recover", a partition is under-replicated until it has grown back
+to its replication factor. To stay on fewer nodes, use "oncemq topic alter --replication-factor".
+
 The command also responds when nodes are down or frozen. Without a majority it warns that the result
 may be outdated. The exit code is 0 even if the cluster is unhealthy.
 

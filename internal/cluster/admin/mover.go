@@ -30,9 +30,9 @@ const (
 	moverTimeout = 10 * time.Second
 )
 
-// mover starts the moves that need no operator: it empties decommissioning and dead nodes, and
-// balances. Every node runs one, to know how long its peers have been silent, and that of the
-// metadata leader acts.
+// mover starts the moves that need no operator: it empties decommissioning and dead nodes, adds the
+// replicas that partitions lack, and balances. Every node runs one, to know how long its peers have
+// been silent, and that of the metadata leader acts.
 type mover struct {
 	*Admin
 	silence map[int32]time.Duration
@@ -60,7 +60,7 @@ func (m *mover) round(running context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(running, moverTimeout)
 	defer cancel()
-	err := cmp.Or(m.evacuate(ctx, cluster), m.reroute(ctx), m.removeEmptyNodes(ctx), m.balance(ctx))
+	err := cmp.Or(m.evacuate(ctx, cluster), m.reroute(ctx), m.grow(ctx), m.removeEmptyNodes(ctx), m.balance(ctx))
 	if err == nil || running.Err() != nil {
 		return
 	}
@@ -129,6 +129,21 @@ func (m *mover) reroute(ctx context.Context) error {
 		return nil
 	}
 	m.node.Events().Warn("keeping intact replicas in place of faulty ones that were to stay", "partitions", len(moves))
+	return m.Reassign(ctx, moves)
+}
+
+// grow adds replicas to the partitions that are below their replication factor, as after a restore.
+func (m *mover) grow(ctx context.Context) error {
+	if !planner.MayGrow(m.node.Topics()) {
+		return nil
+	}
+
+	moves := planner.Grow(m.plannerCluster())
+	if len(moves) == 0 {
+		return nil
+	}
+
+	m.node.Events().Info("adding replicas to partitions below their replication factor", "partitions", len(moves))
 	return m.Reassign(ctx, moves)
 }
 

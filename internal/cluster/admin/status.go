@@ -176,14 +176,8 @@ func countReplicas(nodes map[int32]*adminapi.Node, p metadata.Partition, leader 
 }
 
 // underReplicated reports whether a partition with a leader has fewer good copies than it should.
-// As in Kafka, a move alone does not count.
 func underReplicated(p metadata.Partition, known leaders.Leadership) bool {
-	copies := len(p.Replicas)
-	if !p.Settled() {
-		placement := p.Placement()
-		copies = min(len(placement.Voters), len(placement.Wanted))
-	}
-	return len(known.InSync) < copies || len(known.Corrupt) > 0
+	return len(known.InSync) < p.FullISR() || len(known.Corrupt) > 0
 }
 
 func describePartition(p metadata.Partition, known leaders.Leadership, reports nodeReports) adminapi.Partition {
@@ -208,6 +202,12 @@ func describePartition(p metadata.Partition, known leaders.Leadership, reports n
 		}
 	}
 	row.WaitsFor = waitsFor(row, known, reports)
+
+	// If nothing is wrong with the replicas that exist, the partition waits only for further ones.
+	intact := known.Ready && len(known.InSync) == len(p.Replicas) && len(known.Corrupt) == 0
+	if intact && p.Settled() && p.GrowsTo() > 0 {
+		row.WaitsFor = fmt.Sprintf("another node with room, to grow to %d replicas", p.GrowsTo())
+	}
 	return row
 }
 

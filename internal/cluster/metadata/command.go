@@ -138,6 +138,10 @@ func MinVersion(c Command) Version {
 		if len(c.Disks) > 0 {
 			return Version3
 		}
+	case *Reassign:
+		if slices.ContainsFunc(c.Moves, func(m Move) bool { return m.LowersGoal }) {
+			return Version4
+		}
 	case *AlterQuotas:
 		return c.minVersion()
 	}

@@ -127,25 +127,6 @@ func (e *edit) registered(node Node) {
 	}
 }
 
-// growInternal gives an internal topic three replicas when the cluster reaches three brokers.
-func (e *edit) growInternal(t *Topic) {
-	const replication = 3
-	staying := e.StayingBrokers()
-	if len(staying) != replication {
-		return
-	}
-	for i, partition := range t.Partitions {
-		if partition.ReplicationFactor() < replication {
-			p, nodes := partition.Placement(), make([]int32, replication)
-			for j := range nodes {
-				nodes[j] = staying[(i+j)%replication].ID
-			}
-			p.want(e.replicasOn(p, nodes), nil)
-			e.place(PartitionID{t.ID, int32(i)}, p)
-		}
-	}
-}
-
 // chooseVoters keeps the metadata group's staying voters, and adds more until it has 3 of at least
 // three staying brokers, or 5 of at least five. It prefers racks with few voters.
 func (e *edit) chooseVoters() {

@@ -19,6 +19,9 @@ type Move struct {
 	Nodes []int32 `json:"nodes"`
 	// Pinned is the new Placement.Pinned.
 	Pinned bool `json:"pinned,omitempty"`
+	// LowersGoal means that an operator has chosen fewer replicas than Placement.Goal, so that the
+	// partition grows no further than Nodes. It needs Version4.
+	LowersGoal bool `json:"lowers_goal,omitempty"`
 }
 
 // Report is a Raft group's membership outside of a joint configuration. The leader must have read
@@ -114,6 +117,9 @@ func (c *Reassign) edit(e *edit) error {
 		if m.Nodes == nil {
 			p.Previous = nil
 		}
+		if m.LowersGoal {
+			p.lowerGoal()
+		}
 		p.Pinned = m.Pinned
 		e.place(m.PartitionID, p)
 	}
@@ -189,6 +195,7 @@ func (c *ReportMembers) edit(e *edit) error {
 		if p.Settled() {
 			p.Previous, p.Forced = nil, Forced{}
 		}
+		p.clearReachedGoal()
 		p.Lost = sorted(slices.DeleteFunc(slices.Clone(p.Lost), func(r seglog.ReplicaID) bool {
 			return !slices.Contains(members, r) && !e.isSpare(p, r)
 		}))

@@ -75,6 +75,9 @@ type Placement struct {
 	Pinned bool `json:"pinned,omitempty"`
 	// Forced is set from the recovery of a lost majority until the group is settled again.
 	Forced Forced `json:"forced,omitzero"`
+	// Goal is the replication factor to which a partition grows without an operator. It is 0 once
+	// the partition has settled with that many voters, and below Version4.
+	Goal int `json:"goal,omitempty"`
 }
 
 // initialPlacement returns the placement of a new Raft group.
@@ -107,7 +110,7 @@ func (p Placement) nodes() []int32 { return NodesOf(slices.Concat(p.Wanted, p.Li
 
 func (p Placement) equal(q Placement) bool {
 	return p.Revision == q.Revision && p.Reported == q.Reported && p.Index == q.Index && p.Pinned == q.Pinned && p.Forced == q.Forced &&
-		slices.Equal(p.Wanted, q.Wanted) && slices.Equal(p.Observers, q.Observers) &&
+		p.Goal == q.Goal && slices.Equal(p.Wanted, q.Wanted) && slices.Equal(p.Observers, q.Observers) &&
 		slices.Equal(p.Voters, q.Voters) && slices.Equal(p.Learners, q.Learners) &&
 		slices.Equal(p.Live, q.Live) && slices.Equal(p.Lost, q.Lost) && slices.Equal(p.Previous, q.Previous)
 }

@@ -11,7 +11,8 @@ const RestoredNode = 1
 
 // Restored returns the state of a new cluster at VersionMax whose only node has the given disk and
 // all of s's partitions. It keeps the topics, the deletions and the cluster-wide settings, and skips
-// the next skipBlocks producer ID blocks, which the old cluster may have issued since.
+// the next skipBlocks producer ID blocks, which the old cluster may have issued since. Each
+// partition's replication factor becomes its Placement.Goal.
 func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
 	if uint64(s.view.nextBlock)+uint64(skipBlocks) >= ProducerIDBlockMax {
 		return nil, ErrProducerIDBlocksExhausted
@@ -38,7 +39,7 @@ func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
 	}
 	for _, t := range b.Topics {
 		for i, p := range t.Partitions {
-			t.Partitions[i] = snapshotPartition{Group: p.Group, Replicas: []int32{RestoredNode}}
+			t.Partitions[i] = p.restored()
 		}
 	}
 	restored, err := b.state()
@@ -46,6 +47,16 @@ func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
 		restored.skipSettingsRevisions() // the backup read the logs after the metadata
 	}
 	return restored, err
+}
+
+// restored returns the partition with one replica on the RestoredNode.
+func (p snapshotPartition) restored() snapshotPartition {
+	// The old cluster may itself have been restored, and not have grown back yet.
+	old := Partition{Replicas: p.Replicas, placement: p.Placement}
+	factor := max(old.ReplicationFactor(), old.GrowsTo())
+
+	single := Partition{Replicas: []int32{RestoredNode}}.withGoal(factor)
+	return snapshotPartition{Group: p.Group, Replicas: single.Replicas, Placement: single.placement}
 }
 
 // WithClusterID returns the body of a snapshot with another cluster ID.

@@ -354,6 +354,8 @@ func (v *View) checkPlacement(p Placement) error {
 	switch {
 	case len(p.Initial) == 0 || len(p.Wanted) == 0 || len(p.Voters) == 0:
 		return errors.New("no voters")
+	case p.Goal < 0 || p.Goal > NodesMax || p.Goal > 0 && v.Version() < Version4:
+		return fmt.Errorf("invalid goal of %d replicas at cluster version %d", p.Goal, v.Version())
 	case len(NodesOf(wanted)) != len(wanted):
 		return errors.New("two wanted replicas on one node")
 	case p.Reported > p.Revision || !isSubset(slices.Concat(wanted, p.Voters, p.Learners, p.Lost), p.Live):

@@ -138,6 +138,9 @@ func (c *AddPartitions) apply(s *State) Result {
 	if err := s.addPartitions(&grown, c.Partitions); err != nil {
 		return Result{Rejected: err}
 	}
+	for i := have; i < total; i++ {
+		grown.Partitions[i] = grown.Partitions[i].withGoal(topic.Partitions[0].Placement().Goal)
+	}
 	// The partitions' logs store their count with the key settings. At the same revision, a leader
 	// with stale metadata would write the old count back.
 	if s.view.Version() >= Version3 {

@@ -18,7 +18,11 @@ func ChangeFactor(c Cluster, topic *metadata.Topic, factor int) ([]metadata.Move
 	l := newLayout(c)
 	var changed []*partition
 	for _, p := range l.partitions {
-		if p.id.Topic != topic.ID || len(p.nodes) == factor {
+		if p.id.Topic != topic.ID {
+			continue
+		}
+		p.lowersGoal = factor < p.placement.Goal
+		if len(p.nodes) == factor {
 			continue
 		}
 		if p.placement.Previous != nil {

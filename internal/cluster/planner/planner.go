@@ -8,7 +8,7 @@
 //
 //  1. A replica moves only to a node that is up, stays in the cluster and is below its partition
 //     limit.
-//  2. Only ChangeFactor changes the number of a partition's replicas.
+//  2. Only ChangeFactor and Grow change the number of a partition's replicas.
 //  3. Balance never puts a partition on fewer racks, and leaves alone those that are pinned, are
 //     moving, or have a replica that is faulty or on a node that is down.
 package planner
@@ -67,6 +67,8 @@ type partition struct {
 	bytes     int64
 	faulty    []int32
 	nodes     []*plannedNode // preferred leader first
+	// lowersGoal is metadata.Move.LowersGoal, which needs a move even if the nodes stay.
+	lowersGoal bool
 }
 
 func newLayout(c Cluster) *layout {
@@ -161,8 +163,10 @@ func (l *layout) moves() []metadata.Move {
 		for i, n := range p.nodes {
 			nodes[i] = n.id
 		}
-		if !slices.Equal(nodes, metadata.NodesOf(p.placement.Wanted)) {
-			moves = append(moves, metadata.Move{PartitionID: p.id, Revision: p.placement.Revision, Nodes: nodes, Pinned: p.placement.Pinned})
+		if p.lowersGoal || !slices.Equal(nodes, metadata.NodesOf(p.placement.Wanted)) {
+			moves = append(moves, metadata.Move{
+				PartitionID: p.id, Revision: p.placement.Revision, Nodes: nodes, Pinned: p.placement.Pinned, LowersGoal: p.lowersGoal,
+			})
 		}
 	}
 	return moves

@@ -25,7 +25,7 @@ type Status struct {
 	PartitionCount int `json:"partition_count"` // all partitions, also internal ones
 	Leaderless     int `json:"leaderless"`      // partitions without a leader
 	// UnderReplicated is the number of partitions that have a leader, and a replica that is out of
-	// sync or corrupt.
+	// sync, corrupt, or still missing after a restore or recovery.
 	UnderReplicated int `json:"under_replicated"`
 	// Moving is the number of partitions whose replicas are being added, removed or rebuilt.
 	Moving int `json:"moving"`

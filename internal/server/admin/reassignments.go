@@ -90,6 +90,10 @@ func (r *reassignment) plan(h *Handler, find *request.TopicResolver, name string
 		PartitionID: metadata.PartitionID{Topic: topic.ID, Partition: requested.Partition},
 		Revision:    p.Revision, Nodes: requested.Replicas, Pinned: requested.Replicas != nil || p.Pinned,
 	}
+	// A move that keeps the number of replicas says nothing about the replication factor.
+	if count := len(requested.Replicas); count > 0 && count != len(p.Wanted) {
+		r.move.LowersGoal = count < p.Goal
+	}
 	if r.check(h, find.View) && !factorMayChange && r.move.Nodes != nil && len(r.move.Nodes) != len(p.Wanted) {
 		r.code = errcode.InvalidReplicationFactor
 		r.text = fmt.Sprintf("the request does not allow changing the replication factor from %d to %d", len(p.Wanted), len(r.move.Nodes))
