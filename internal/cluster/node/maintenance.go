@@ -67,10 +67,15 @@ type producerEvictor struct {
 	next    time.Time // earliest time of the next round
 }
 
+// nearProducerLimit reports whether the node has enough producers to start evicting them.
+func (n *Node) nearProducerLimit() bool {
+	return n.producers.Load() > int64(n.cfg.Settings.ProducersPerNode)*95/100
+}
+
 func (r *producerEvictor) step(n *Node, now time.Time) {
 	count, limit := n.producers.Load(), int64(n.cfg.Settings.ProducersPerNode)
 	surplus := count - limit*90/100
-	r.active = surplus > 0 && (r.active || count > limit*95/100)
+	r.active = surplus > 0 && (r.active || n.nearProducerLimit())
 	if !r.active {
 		r.scanned = false
 		return

@@ -45,6 +45,8 @@ type statusReport struct {
 	SlowStart bool `json:"slow_start"`
 	// ReadsHung is set from a hung read until the end of the node's probation.
 	ReadsHung bool `json:"reads_hung,omitempty"`
+	// DiskFull is Node.DiskFull.
+	DiskFull bool `json:"disk_full,omitempty"`
 }
 
 // peerStatus is the latest response of a peer.
@@ -229,6 +231,7 @@ func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
 	report := statusReport{Applied: n.metadata.Applied(), Clock: n.env.Clock.Now().UnixMilli(), Settings: n.cfg.Settings.Expiry()}
 	report.PartitionsMax, report.SlowStart = n.cfg.PartitionsMax, !n.ready.Load() && monotonic.Since(n.cluster.started) > slowStart
 	report.ReadsHung = n.reads.failing.Load() || n.reads.probation.Load()
+	report.DiskFull = n.DiskFull()
 	for _, p := range n.Peers() {
 		if n.cluster.transport.Connected(p.ID) {
 			report.Connected = append(report.Connected, p.ID)
@@ -279,6 +282,16 @@ func (n *Node) Available(node int32) bool {
 	}
 	status, recent := n.peers.recent(transport.NodeID(node))
 	return !recent || !status.SlowStart
+}
+
+// diskFullOn reports whether a node's disk is known to be below its low-water mark.
+func (n *Node) diskFullOn(node int32) bool {
+	if node == n.NodeID() {
+		return n.DiskFull()
+	}
+
+	status, recent := n.peers.recent(transport.NodeID(node))
+	return recent && status.DiskFull
 }
 
 // announceStatus makes the peers read this node's status at once, and then return the leaderships

@@ -86,6 +86,17 @@ func (h *host) ReserveProducer() bool {
 	}
 }
 
+// Conditions implements partition.Host. A leader stays until it has rejected a producer, because
+// only leaders evict. A follower declines earlier, since its count lags behind the leader's.
+func (h *host) Conditions(leads bool) raftgroup.Conditions {
+	return raftgroup.ProducerLimit.If(!leads && h.node.nearProducerLimit())
+}
+
+// ClockCorrection implements partition.Host.
+func (h *host) ClockCorrection() time.Duration {
+	return h.node.ClusterTime().Sub(h.node.env.Clock.Now())
+}
+
 // CountProducers adds n to the node's producer count.
 func (h *host) CountProducers(n int) { h.node.producers.Add(int64(n)) }
 

@@ -83,8 +83,10 @@ func (n *Node) tick(stop <-chan struct{}) {
 		for _, p := range live {
 			peers = append(peers, raftgroup.LivePeer{Node: uint32(p.Node), Process: p.Process})
 		}
-		n.members.scheduler.Tick(peers, n.conditions()|
-			raftgroup.DiskFull.If(n.space.Full())|raftgroup.MetadataStale.If(!n.client.LeaseValid()))
+
+		// Each stage of a filling disk stops other leaders, so each must wake those that sleep.
+		disk := raftgroup.DiskLow.If(n.DiskFull()) | raftgroup.DiskFull.If(n.OffsetsHeadroom() <= 0)
+		n.members.scheduler.Tick(peers, n.conditions()|disk|raftgroup.MetadataStale.If(!n.client.LeaseValid()))
 	}
 }
 

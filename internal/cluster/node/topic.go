@@ -138,10 +138,18 @@ func (n *Node) planTopic(t NewTopic) (command *metadata.CreateTopic, err error) 
 	return command, err
 }
 
-// checkDiskSpace fails if a full disk prevents creating partitions, local of them on this node.
-func (n *Node) checkDiskSpace(topic string, local int) error {
-	if n.space.Full() && (!metadata.IsCoordinatorTopic(topic) || n.OffsetsHeadroom() <= int64(local)*emptyReplicaBytes) {
-		return fmt.Errorf("%w: cannot create partitions", partition.ErrDiskFull)
+// checkDiskSpace fails if this node's disk is full, and a new partition would lack a majority of
+// replicas with space. local counts the new replicas on this node.
+func (n *Node) checkDiskSpace(topic string, partitions [][]int32, local int) error {
+	if !n.DiskFull() || metadata.IsCoordinatorTopic(topic) && n.OffsetsHeadroom() > int64(local)*emptyReplicaBytes {
+		return nil
+	}
+
+	for _, replicas := range partitions {
+		withSpace := slices.DeleteFunc(slices.Clone(replicas), n.diskFullOn)
+		if len(withSpace) <= len(replicas)/2 {
+			return fmt.Errorf("%w: cannot create partitions", partition.ErrDiskFull)
+		}
 	}
 	return nil
 }

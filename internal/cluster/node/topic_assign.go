@@ -97,7 +97,7 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 			continue
 		}
 		if err == nil {
-			err = n.checkDiskSpace(t.Name, added[n.NodeID()].Replicas)
+			err = n.checkDiskSpace(t.Name, partitions, added[n.NodeID()].Replicas)
 		}
 		if err != nil {
 			return nil, err
@@ -107,8 +107,9 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 	}
 }
 
-// assign places new partitions on the available candidates, or on all if those are too few. Nodes
-// that are down create their replicas when they return.
+// assign places new partitions on the candidates. As long as enough remain, it leaves out those
+// that are unavailable, and then those whose disks are full. Nodes that are down create their
+// replicas when they return.
 func (n *Node) assign(t NewTopic, candidates []metadata.Broker, loads metadata.Loads) ([][]int32, error) {
 	if t.Assignment != nil {
 		return t.Assignment, nil
@@ -117,6 +118,11 @@ func (n *Node) assign(t NewTopic, candidates []metadata.Broker, loads metadata.L
 	available := slices.DeleteFunc(slices.Clone(candidates), func(b metadata.Broker) bool { return !n.Available(b.ID) })
 	if len(available) >= int(replication) {
 		candidates = available
+	}
+
+	withSpace := slices.DeleteFunc(slices.Clone(available), func(b metadata.Broker) bool { return n.diskFullOn(b.ID) })
+	if len(withSpace) >= int(replication) {
+		candidates = withSpace
 	}
 	return metadata.Assign(candidates, loads, t.Partitions, replication)
 }

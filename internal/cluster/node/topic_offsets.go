@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
 // offsetsMessageBytes is max.message.bytes of the coordinators' topics. One record holds all
@@ -95,6 +96,17 @@ type offsetsHost struct{ *host }
 
 // DiskFull implements partition.Host.
 func (h offsetsHost) DiskFull() bool { return h.node.OffsetsHeadroom() <= 0 }
+
+// Conditions implements partition.Host. The transaction coordinator begins no transaction while
+// Node.DiskFull holds, although its partition still stores batches.
+func (h offsetsHost) Conditions(bool) raftgroup.Conditions {
+	if !h.node.DiskFull() {
+		return 0
+	}
+
+	topic, ok := h.node.Topics().ByID(h.id.Topic)
+	return raftgroup.DiskLow.If(ok && topic.Name == metadata.TransactionsTopic)
+}
 
 // ClaimSpace implements partition.Host.
 func (h offsetsHost) ClaimSpace(bytes int) bool { return h.node.space.Claim(int64(bytes)) }

@@ -143,7 +143,10 @@ func (p *stateMachine) judge(now time.Time, q *queued, d dedupe.Decision, behind
 		case v.Outcome == keyrules.Mixed && q.s.unmixed():
 			err = &RecordsError{v.Dropped, ErrKeysMixed}
 		case err != nil:
-		case len(v.Added) > 0 && behind, k.uncharged >= maxUnchargedBytes:
+		case len(v.Added) > 0 && behind:
+			p.rejectRetriable(q.s, errRunsBehind)
+			return v, stepDone
+		case k.uncharged >= maxUnchargedBytes:
 			p.rejectRetriable(q.s, ErrKeysBehind)
 			return v, stepDone
 		default:

@@ -33,7 +33,10 @@ const (
 	maxRewrittenBytes = 64 << 20
 )
 
-var errLookupFailed = fmt.Errorf("%w: failed to read the stored keys", ErrKeysBehind)
+var (
+	errLookupFailed = &localError{fmt.Errorf("%w: failed to read the stored keys", ErrKeysBehind), raftgroup.FilesFailing}
+	errRunsBehind   = &localError{ErrKeysBehind, raftgroup.FilesFailing}
+)
 
 // keyStep is what the first batch of the queue needs next.
 type keyStep int

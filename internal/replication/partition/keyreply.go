@@ -224,6 +224,7 @@ func (p *stateMachine) serveInquiries() {
 	r.inquiries = slices.DeleteFunc(r.inquiries, func(in *inquiry) bool {
 		switch {
 		case in.err != nil:
+			p.noteRejection(p.raft.Now(), in.err)
 			in.fail(in.err)
 		case !in.scheme.Equal(p.keys.pending.Scheme()):
 			in.fail(errKeySource)

@@ -78,7 +78,7 @@ func TestLeaderRejectsNewKeysWhileFlushesFail(t *testing.T) {
 	wantAckError(t, rejected, ErrKeysBehind)
 	wantAck(t, l.send(numbered(0, 10)), 0, 10)
 	*fault = failRuns{}
-	c.advance(2 * flushRetryDelay)
+	c.advance(flushRetryDelay + 200*time.Millisecond) // too short for a leadership transfer
 	wantAck(t, l.send(numbered(at, at+10)), batch.Offset(at), 0)
 	wantAck(t, l.send(numbered(0, at)), 0, int32(at))
 }

@@ -2,6 +2,7 @@ package partition
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"time"
 
@@ -103,7 +104,7 @@ func (p *stateMachine) screen(now, arrived time.Time, s *Submission, stale bool)
 		p.rejectRetriable(s, reason)
 		return d, false
 	}
-	if invalid := p.settings.validate(s, now, p.logAppendTime()); invalid != nil {
+	if invalid := p.validate(now, s); invalid != nil {
 		p.rejectInvalid(now, s, d, invalid)
 		return d, false
 	}
@@ -147,6 +148,15 @@ func (p *stateMachine) ensureProducer(now time.Time, s *Submission, d dedupe.Dec
 		p.resumed++
 	}
 	return true
+}
+
+// validate is Settings.validate, except that a wrong clock on this node alone rejects no batch.
+func (p *stateMachine) validate(now time.Time, s *Submission) error {
+	err := p.settings.validate(s, now, p.logAppendTime())
+	if errors.Is(err, ErrTimestamp) {
+		return p.settings.validate(s, now.Add(p.host.ClockCorrection()), p.logAppendTime())
+	}
+	return err
 }
 
 // validate checks a new batch against the cleanup policy and the size and timestamp limits. A retry
@@ -203,6 +213,7 @@ func (p *stateMachine) originalApplied(id batch.Identity, d dedupe.Decision) boo
 // being reported as a loss.
 func (p *stateMachine) rejectRetriable(s *Submission, reason error) {
 	p.expectRetry(s.Header.Identity())
+	p.noteRejection(p.raft.Now(), reason)
 	p.reject(s, Ack{Err: reason})
 }
 

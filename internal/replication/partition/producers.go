@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -71,8 +72,9 @@ func (p *stateMachine) admitProducer(now time.Time) error {
 		}
 	}
 	if !p.host.ReserveProducer() {
-		return fmt.Errorf("%w: node is at producer.id.max.per.node; new producers are accepted once the least recently used "+
+		err := fmt.Errorf("%w: node is at producer.id.max.per.node; new producers are accepted once the least recently used "+
 			"have been idle for %v (producer.id.eviction.min.age.ms)", ErrTooManyProducers, p.settings.ProducerEvictionMinAge)
+		return &localError{err, raftgroup.ProducerLimit}
 	}
 	p.counted++
 	return nil

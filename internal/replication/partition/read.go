@@ -276,7 +276,12 @@ func (p *Replica) readError(from batch.Offset, err error) error {
 		}
 		return raftgroup.ErrNotLeader // a snapshot replaced the log, so another replica leads
 	}
-	return p.corruptionError(err)
+
+	err = p.corruptionError(err)
+	if err != nil && !errors.Is(err, ErrCorrupt) { // corruption is a condition until it is repaired
+		p.noteReadError(err)
+	}
+	return err
 }
 
 // corruptionError reports err to the host and wraps it in ErrCorrupt if it is corruption.

@@ -115,6 +115,14 @@ func (h *testHost) ReserveProducer() bool {
 	return true
 }
 
+func (h *testHost) Conditions(leads bool) raftgroup.Conditions {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return raftgroup.ProducerLimit.If(!leads && h.cap > 0 && h.producers >= h.cap)
+}
+
+func (h *testHost) ClockCorrection() time.Duration { return 0 }
+
 func (h *testHost) CountProducers(n int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

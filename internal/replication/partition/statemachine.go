@@ -56,6 +56,10 @@ type stateMachine struct {
 	appendTimes appendTimes
 	// counted is how many of the node's producer count belong to this partition.
 	counted int
+	// rejectedAt has the time of the last localError of each condition. It may be nil.
+	rejectedAt map[raftgroup.Conditions]time.Time
+	// readErrorPosted limits Replica.noteReadError to one task in the mailbox.
+	readErrorPosted atomic.Bool
 	// compared is when a checksum was last verified.
 	compared   time.Time
 	comparison Comparison
@@ -129,10 +133,7 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 		return nil, err
 	}
 	p.restoreKeys(keys)
-	p.raft.AddConditions(func() raftgroup.Conditions {
-		return raftgroup.DiskFull.If(host.DiskFull() || p.keysOverflow()) | raftgroup.MetadataStale.If(host.MetadataStale()) |
-			raftgroup.Withholding.If(p.stuckBelowTombstoneFloor())
-	})
+	p.raft.AddConditions(p.conditions)
 	p.applyConfig(settings)
 	if p.raft.IsReplicated() { // unapplied entries may be truncated
 		p.next = p.highWatermark

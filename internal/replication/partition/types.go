@@ -334,6 +334,12 @@ type Host interface {
 	// and has the same settings. The replica then rejects batches, deletes and expires nothing,
 	// and transfers leadership.
 	MetadataStale() bool
+	// Conditions returns further reasons why this partition's replica should give up the
+	// leadership if it leads, or decline it otherwise.
+	Conditions(leads bool) raftgroup.Conditions
+	// ClockCorrection returns what to add to the node's wall clock to get the time that most nodes
+	// agree on.
+	ClockCorrection() time.Duration
 	// ProducerExpirationMin is how long a producer must be idle before it expires, if that is
 	// longer than Settings.ProducerExpiration: the other nodes may be configured differently.
 	ProducerExpirationMin() time.Duration

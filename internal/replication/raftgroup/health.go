@@ -63,6 +63,8 @@ type health struct {
 	// The backoff and attempt count of a leader's transfers because of Conditions.
 	nextTransfer time.Time
 	transfers    uint
+	// offeredUnder has the conditions that have held since that backoff began.
+	offeredUnder Conditions
 }
 
 // tick measures the disk and advances the counters.
@@ -77,6 +79,12 @@ func (h *health) tick(conditions Conditions, leaderless bool) {
 	count(&h.unfitFor, conditions&replicaConditions&^Diverged != 0)
 	count(&h.startingFor, conditions&startupConditions != 0)
 	count(&h.leaderlessFor, leaderless)
+
+	// The replicas that have declined so far may not share a new condition.
+	if begun := conditions &^ (h.offeredUnder | Probation | Diverged); begun != 0 {
+		h.offeredUnder |= begun
+		h.nextTransfer, h.transfers = noTime, 0
+	}
 }
 
 // shouldDrop reports whether an outgoing Raft message must be dropped.
@@ -110,8 +118,10 @@ func (c *Core) declines(leader report) bool {
 	if conditions&^mildConditions != 0 || c.inDoubt() || slowerThan(h.disk.Expected, leader.delay()) {
 		return true
 	}
+
 	reluctant := h.backingOff() || conditions&mildConditions != 0
-	return leader&reportRequested == 0 && (h.yielding() || reluctant && leader&reportUrgent == 0)
+	needed := leader&reportUrgent != 0 || leader&reportRejecting != 0 && conditions&partialConditions == 0
+	return leader&reportRequested == 0 && (h.yielding() || reluctant && !needed)
 }
 
 // declineTransfers removes each MsgTimeoutNow that this replica declines from messages. It notifies
@@ -164,7 +174,7 @@ func (c *Core) checkHealth(now time.Time) error {
 		// spread the Raft groups over ticks
 		return c.transferAway(now, conditions)
 	case now.Sub(h.nextTransfer) > maxTransferBackoff:
-		h.transfers = 0
+		h.transfers, h.offeredUnder = 0, 0
 	}
 	return nil
 }
@@ -244,6 +254,8 @@ const (
 	reportRequested
 	// reportUnread means that no client reads the replica, so it may learn of commits late.
 	reportUnread
+	// reportRejecting, in MsgTimeoutNow, means that the sender is under partialConditions.
+	reportRejecting
 
 	reportDelayMask = reportPresent - 1
 )
@@ -285,6 +297,8 @@ func (c *Core) attachReport(m *pb.Message) {
 		m.Commit = c.health.reportWith(reportUrgent)
 	case t == pb.MsgTimeoutNow && c.election.requested:
 		m.Commit = c.health.reportWith(reportRequested)
+	case t == pb.MsgTimeoutNow && c.conditions()&partialConditions != 0:
+		m.Commit = c.health.reportWith(reportRejecting)
 	case t == pb.MsgTimeoutNow || t == pb.MsgHeartbeatResp:
 		m.Commit = c.health.report
 	}

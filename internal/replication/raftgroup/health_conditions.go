@@ -3,8 +3,8 @@ package raftgroup
 import "math/bits"
 
 // Conditions is a set of reasons why a replica should leave leadership to another one. Under any of
-// them it declines leadership transfers, except urgent or requested ones under SlowLinks or
-// Probation. It still follows and votes, and it leads if no other replica can.
+// them it declines leadership transfers, except urgent or requested ones under mildConditions. It
+// still follows and votes, and it leads if no other replica can.
 type Conditions uint16
 
 const (
@@ -25,6 +25,13 @@ const (
 	// Withholding means that the replica cannot serve a part of its log until it has compacted it,
 	// and that its last attempt has failed.
 	Withholding
+	// DiskLow means that the disk is below its low-water mark. It concerns a replica that still
+	// stores batches then, but whose coordinator begins no new work.
+	DiskLow
+	// ProducerLimit means that the node has no room for new producers.
+	ProducerLimit
+	// FilesFailing means that requests fail because of files that are not corrupt.
+	FilesFailing
 	// SlowLinks means that the node's round trips to all peers are too long for a leader. For
 	// example, a metadata lease takes up to three round trips of the metadata leader to renew. At
 	// 900 ms each, the other nodes would reject writes, while that leader's heartbeats still
@@ -36,20 +43,23 @@ const (
 )
 
 const (
+	// partialConditions make a leader reject some requests and serve the others. It hands over to any
+	// replica that has none of them. One that has would be no better, and declines.
+	partialConditions = DiskLow | ProducerLimit | FilesFailing
 	// startupConditions can hold on every node, as after a restart or a lost majority, so elections
 	// must not wait for them. A leader transfers leadership when they have lasted for startupTicks.
-	startupConditions = NotReady | MetadataStale | SlowLinks
+	startupConditions = NotReady | MetadataStale | SlowLinks | partialConditions
 	// replicaConditions make a replica leave campaigning to the others for a while, and make a
 	// leader transfer leadership at once, except for Diverged: the fault may have been its
 	// predecessor's.
 	replicaConditions = DiskFull | ReadsHung | WritesHung | Corrupt | Diverged | Withholding
 	// mildConditions make no transfer urgent, and a replica under them accepts one that is.
-	mildConditions = SlowLinks | Probation
+	mildConditions = SlowLinks | Probation | partialConditions
 )
 
 var conditionNames = [...]string{
 	"node not ready", "metadata stale", "disk full", "disk read hung", "disk write hung", "log corrupt", "state diverged",
-	"compaction failed", "slow links", "probation", "none",
+	"compaction failed", "disk space low", "producer limit", "files failing", "slow links", "probation", "none",
 }
 
 // String names the first condition in the set.
@@ -60,7 +70,7 @@ func (c Conditions) String() string {
 // urgent reports whether a leader under c cannot go on. Reads that hang again during a probation do
 // not count, or slow reads on all nodes would pass leadership around without end.
 func (c Conditions) urgent() bool {
-	return c&^SlowLinks == ReadsHung || c&^(ReadsHung|mildConditions) != 0
+	return c&(ReadsHung|Probation) == ReadsHung || c&^(ReadsHung|mildConditions) != 0
 }
 
 // If returns c if holds is true, and otherwise the empty set.

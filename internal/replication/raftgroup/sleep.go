@@ -336,9 +336,9 @@ func (l *Loop[S]) offerSleep(now time.Time) bool {
 // condition may be that of an overloaded cluster, which must not keep every Raft group awake.
 func (c *Core) leaderIdle(now time.Time) bool {
 	h := &c.health
-	unfit := c.conditions()&^(Probation|Diverged) != 0
-	declined := h.transfers >= uint(len(c.voters)) && now.Before(h.nextTransfer)
-	return c.Ready() && c.applied == c.lastIndex && c.membershipIdle() && (!unfit || declined) &&
+	unfit := c.conditions() &^ (Probation | Diverged)
+	declined := h.transfers >= uint(len(c.voters)) && now.Before(h.nextTransfer) && unfit&^h.offeredUnder == 0
+	return c.Ready() && c.applied == c.lastIndex && c.membershipIdle() && (unfit == 0 || declined) &&
 		len(c.holds.list) == 0 && len(c.space.peers) == 0 && !c.hasFileTransfers() &&
 		c.resignation.started.IsZero() && !c.transferring(now) && c.node.BasicStatus().LeadTransferee == raft.None
 }

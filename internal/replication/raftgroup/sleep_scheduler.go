@@ -201,7 +201,7 @@ func (s *Scheduler) observeConditions(conditions Conditions) {
 	}
 	s.epoch++
 	for _, r := range s.all {
-		if r.basis.voters != nil || r.basis.leader != 0 && begun&DiskFull != 0 {
+		if r.basis.voters != nil || r.basis.leader != 0 && begun&(DiskLow|DiskFull) != 0 {
 			s.queue(r)
 		}
 	}

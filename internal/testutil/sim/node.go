@@ -493,6 +493,12 @@ func (h *host) Background(run func()) {
 	}
 }
 
+// ClockCorrection implements partition.Host.
+func (h *host) ClockCorrection() time.Duration { return 0 }
+
+// Conditions implements partition.Host.
+func (h *host) Conditions(bool) raftgroup.Conditions { return 0 }
+
 // ReserveProducer implements partition.Host.
 func (h *host) ReserveProducer() bool { return true }
 

@@ -1,0 +1,219 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
+)
+
+// handoverCluster is three nodes with small disks that can fail, and one partition under test.
+type handoverCluster struct {
+	*testCluster
+	disks     [3]diskFiller
+	faults    [3]errfs.Faults
+	topic     *metadata.Topic
+	producers batch.ProducerID
+}
+
+// runHandoverTest calls test once the only partition of a topic has a record and sleeps.
+func runHandoverTest(t *testing.T, topic string, test func(*testing.T, *handoverCluster)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := &handoverCluster{testCluster: &testCluster{
+			t: t, net: memnet.New(), fs: make([]vfs.FS, 3), nodes: make([]*Node, 3), boots: make([]byte, 3),
+			configure: func(cfg *Config) {
+				cfg.Settings = smallDiskConfig().Settings
+				cfg.Settings.OffsetsPartitions = 1
+				cfg.Settings.TransactionsPartitions = 1
+				cfg.Settings.LeaderBalanceInterval = 10 * time.Second
+			},
+		}}
+		for i := range c.nodes {
+			c.founders = append(c.founders, fmt.Sprintf("node%d:9192", i+1))
+			c.disks[i].mem = smallDisk()
+			c.fs[i] = errfs.Wrap(c.disks[i].mem, &c.faults[i])
+		}
+		c.startAll()
+		defer c.stopAll()
+
+		var err error
+		switch topic {
+		case metadata.TransactionsTopic:
+			c.topic = enableTransactions(t, c.nodes[0])
+		case metadata.OffsetsTopic:
+			c.topic, err = c.nodes[0].OffsetsTopic(t.Context())
+		default:
+			c.topic = c.create(0, newTopic(topic, 1, 3))
+		}
+		if err != nil || !c.acceptsProducer(c.leader(c.topic, 0)) {
+			t.Fatalf("failed to write to %s: %v", topic, err)
+		}
+
+		advance(5 * time.Second)
+		test(t, c)
+	})
+}
+
+func (c *handoverCluster) fillBelowMark(i int)  { c.disks[i].fill(c.t, 200<<10) }
+func (c *handoverCluster) fillBelowFloor(i int) { c.disks[i].fill(c.t, 56<<10) }
+
+func (c *handoverCluster) reachProducerLimit(i int) {
+	c.nodes[i].producers.Add(int64(c.nodes[i].cfg.Settings.ProducersPerNode))
+}
+
+// failReads makes the partition's reads fail with an error that does not mean corruption.
+func (c *handoverCluster) failReads(i int) {
+	fault := hungReads(c.topic)
+	fault.Hang, fault.Errno = false, syscall.ESTALE
+	c.faults[i].Set(fault)
+}
+
+func (c *handoverCluster) acceptsProducer(i int) bool {
+	c.producers++
+	return produceAt(c.t, c.nodes[i], c.topic, 0, c.producers, 0).Err == nil
+}
+
+func (c *handoverCluster) acceptsFetch(i int) bool {
+	p, _ := c.nodes[i].Partition(c.topic.ID, 0)
+	_, err := p.Read(nil, 0, 1<<20, true)
+	return err == nil
+}
+
+// The coordinators ask these two questions, and reject requests without calling the partition.
+func (c *handoverCluster) acceptsTransaction(i int) bool { return !c.nodes[i].DiskFull() }
+func (c *handoverCluster) acceptsCommit(i int) bool      { return c.nodes[i].OffsetsHeadroom() > 0 }
+
+// retryFor sends work to the current leader once a second. It returns how often the leader changed,
+// and whether the last attempt succeeded.
+func (c *handoverCluster) retryFor(d time.Duration, accepts func(*handoverCluster, int) bool) (changes int, accepted bool) {
+	leader := c.leader(c.topic, 0)
+	for range d / time.Second {
+		advance(time.Second)
+		if next := c.leader(c.topic, 0); next != leader {
+			leader = next
+			changes++
+		}
+		accepted = accepts(c, leader)
+	}
+	return changes, accepted
+}
+
+// localRejections lists the states of a node in which its leaders reject work. Package partition
+// tests those that concern idempotency keys.
+var localRejections = []struct {
+	name, topic string
+	cause       func(c *handoverCluster, node int)
+	accepts     func(c *handoverCluster, node int) bool
+	// sharedChanges is the number of leader changes if all nodes are in that state. It is 0 unless
+	// a replica must lead to find out.
+	sharedChanges int
+}{
+	{"batches below the mark", "payments", (*handoverCluster).fillBelowMark, (*handoverCluster).acceptsProducer, 0},
+	{"transactions below the mark", metadata.TransactionsTopic, (*handoverCluster).fillBelowMark, (*handoverCluster).acceptsTransaction, 0},
+	{"transactions below the floor", metadata.TransactionsTopic, (*handoverCluster).fillBelowFloor, (*handoverCluster).acceptsCommit, 0},
+	{"offsets below the floor", metadata.OffsetsTopic, (*handoverCluster).fillBelowFloor, (*handoverCluster).acceptsCommit, 0},
+	{"producer limit", "payments", (*handoverCluster).reachProducerLimit, (*handoverCluster).acceptsProducer, 0},
+	{"failing fetches", "payments", (*handoverCluster).failReads, (*handoverCluster).acceptsFetch, 2},
+	{"failing coordinator load", metadata.OffsetsTopic, (*handoverCluster).failReads, (*handoverCluster).acceptsFetch, 2},
+}
+
+func TestHandoverFollowsEveryLocalRejection(t *testing.T) {
+	for _, row := range localRejections {
+		t.Run(row.name, func(t *testing.T) {
+			runHandoverTest(t, row.topic, func(t *testing.T, c *handoverCluster) {
+				row.cause(c, c.leader(c.topic, 0))
+				if changes, accepted := c.retryFor(5*time.Second, row.accepts); changes != 1 || !accepted {
+					t.Fatalf("%d leader changes, accepted = %v; want one change to a leader that accepts", changes, accepted)
+				}
+
+				// The balancer tries to return the leadership meanwhile.
+				if changes, accepted := c.retryFor(30*time.Second, row.accepts); changes != 0 || !accepted {
+					t.Errorf("%d further leader changes, accepted = %v; want the new leader to stay", changes, accepted)
+				}
+			})
+		})
+	}
+}
+
+func TestHandoverStopsWhenAllNodesReject(t *testing.T) {
+	for _, row := range localRejections {
+		t.Run(row.name, func(t *testing.T) {
+			runHandoverTest(t, row.topic, func(t *testing.T, c *handoverCluster) {
+				for i := range c.nodes {
+					row.cause(c, i)
+				}
+				if changes, accepted := c.retryFor(90*time.Second, row.accepts); changes > row.sharedChanges || accepted {
+					t.Errorf("%d leader changes, accepted = %v; want at most %d and a rejection", changes, accepted, row.sharedChanges)
+				}
+			})
+		})
+	}
+}
+
+// A node below the low-water mark can still commit offsets and end transactions. So it takes over
+// from one below the floor, although that leader sleeps and its earlier offers were declined.
+func TestHandoverFromBelowTheFloorToBelowTheMark(t *testing.T) {
+	for _, topic := range []string{metadata.OffsetsTopic, metadata.TransactionsTopic} {
+		t.Run(topic, func(t *testing.T) {
+			runHandoverTest(t, topic, func(t *testing.T, c *handoverCluster) {
+				for i := range c.nodes {
+					c.fillBelowMark(i)
+				}
+				advance(20 * time.Second)
+
+				c.fillBelowFloor(c.leader(c.topic, 0))
+				if changes, accepted := c.retryFor(3*time.Second, (*handoverCluster).acceptsCommit); changes != 1 || !accepted {
+					t.Errorf("%d leader changes, accepted = %v; want one change to a leader that accepts", changes, accepted)
+				}
+			})
+		})
+	}
+}
+
+func TestHandoverIsNotNeededForAWrongClock(t *testing.T) {
+	runHandoverTest(t, "payments", func(t *testing.T, c *handoverCluster) {
+		leader := c.leader(c.topic, 0)
+		c.clocks[leader].ahead.Store(int64(-3 * time.Hour))
+
+		for ahead, want := range map[time.Duration]error{0: nil, 2 * time.Hour: partition.ErrTimestamp} {
+			c.producers++
+			d := make(done, 1)
+			s := submission(t, c.producers, 0, d)
+			s.Header.MaxTimestamp = time.Now().Add(ahead).UnixMilli()
+			submit(t, c.nodes[leader], c.topic, s)
+			if err := await(t, d).Err; !errors.Is(err, want) {
+				t.Errorf("timestamp %v ahead of the other clocks: error = %v, want %v", ahead, err, want)
+			}
+		}
+	})
+}
+
+// Every node is a controller to its clients, so there is no leadership to hand over.
+func TestHandoverIsNotNeededToCreateTopics(t *testing.T) {
+	runHandoverTest(t, "payments", func(t *testing.T, c *handoverCluster) {
+		c.fillBelowMark(0)
+		advance(15 * time.Second)
+		for _, replication := range []int16{1, 3} {
+			c.topic = c.create(0, newTopic(fmt.Sprint("orders", replication), 3, replication))
+			if _, accepted := c.retryFor(5*time.Second, (*handoverCluster).acceptsProducer); !accepted {
+				t.Errorf("%s accepts no batch", c.topic.Name)
+			}
+		}
+
+		c.fillBelowMark(1)
+		advance(15 * time.Second)
+		if _, err := c.nodes[0].CreateTopic(t.Context(), newTopic("refunds", 1, 3), false); !errors.Is(err, partition.ErrDiskFull) {
+			t.Errorf("CreateTopic with two of three disks full = %v, want ErrDiskFull", err)
+		}
+	})
+}
