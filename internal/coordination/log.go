@@ -175,9 +175,7 @@ func (s *Shard) trim() {
 				s.Post(func(Time) { r.end() })
 				return
 			}
-			select {
-			case <-time.After(trimRetryInterval):
-			case <-s.ctx.Done():
+			if !s.Sleep(trimRetryInterval) {
 				return
 			}
 		}

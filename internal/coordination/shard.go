@@ -122,6 +122,17 @@ func (s *Shard) Post(f func(now Time)) {
 // Only the shard's goroutine may call Go.
 func (s *Shard) Go(f func()) { s.c.tasks.Go(f) }
 
+// Sleep waits for d, and returns false if the shard is discarded first. The shard's goroutine must
+// not call it.
+func (s *Shard) Sleep(d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-s.ctx.Done():
+		return false
+	}
+}
+
 // AfterCommit runs f on the shard's goroutine once the records produced so far are committed, and
 // never if the shard is discarded first. f may change the state. Only the shard's goroutine may
 // call AfterCommit.

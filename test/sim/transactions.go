@@ -43,7 +43,7 @@ var transactionBugs = []replicaBug{
 	}, 200},
 	// 3: transactions of one ID do not overlap.
 	{"transactions: a join does not wait for the last markers", txnRulesDir + "add.go", []edit{
-		{"return m.joined(e), !e.lacksMarkers()", "return m.joined(e), true"},
+		{"if e.lacksMarkers() {", "if false {"},
 	}, 200},
 	// 4: read_committed consumers get exactly the committed records.
 	{"transactions: the aborted list misses the frames", txnStateDir + "index.go", []edit{
@@ -66,7 +66,7 @@ var transactionBugs = []replicaBug{
 		{"return open\n", "return open && false\n"},
 	}, 700},
 	// 6: every transaction ends.
-	{"transactions: a new coordinator does not restart the timeouts", txnRulesDir + "log.go", []edit{
+	{"transactions: a new coordinator does not continue the timeouts", txnRulesDir + "log.go", []edit{
 		{"m.schedule(e)", ""},
 	}, 200},
 	// 7: partitions without transactions are as before.

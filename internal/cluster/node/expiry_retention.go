@@ -116,6 +116,13 @@ func (n *Node) TransactionExpiryCutoff(ctx context.Context) (time.Time, error) {
 	return cutoff, err
 }
 
+// ReachedTime returns a time that the ClusterTime of every node has passed, even if a minority of the
+// clocks is wrong. It asks the peers as OffsetExpiryCutoff does.
+func (n *Node) ReachedTime(ctx context.Context) (time.Time, error) {
+	_, reached, err := n.expiryCutoff(ctx, func(settings.Values) time.Duration { return clockSkewMax })
+	return reached, err
+}
+
 func (n *Node) expiryCutoff(ctx context.Context, age func(settings.Values) time.Duration) (now, cutoff time.Time, err error) {
 	p, err := n.takePoll(ctx)
 	if err != nil {

@@ -51,10 +51,9 @@ type Description struct {
 	Pair            Pair
 	State           State
 	Timeout         time.Duration
-	// Started is when the ongoing transaction began, or else the last one, in Unix milliseconds. It
-	// is -1 if there is neither.
+	// Started is when the transaction that State refers to began, in Unix milliseconds, or -1.
 	Started int64
-	// Participants are those of the ongoing transaction, or else those that lack the marker of the
-	// last one. Listings leave them out.
+	// Participants are those that may lack the marker of the last transaction, or else those of the
+	// ongoing one. Listings leave them out.
 	Participants []Participant
 }

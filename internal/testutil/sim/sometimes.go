@@ -160,7 +160,6 @@ const (
 	txnsCommitted      = "transactions committed"
 	txnsAborted        = "transactions aborted"
 	txnsTimedOut       = "transactions timed out"
-	txnsOverlapped     = "transactions begun before the last one had its markers"
 	txnsInherited      = "leaders elected with open transactions"
 	txnsInstalled      = "snapshots installed with open transactions"
 	txnRecordsLost     = "coordinator failovers that lost uncommitted records"
@@ -187,7 +186,7 @@ const (
 var txnVerdicts = [...]string{txnrules.Committed: txnsCommitted, txnrules.Aborted: txnsAborted, txnrules.TimedOut: txnsTimedOut}
 
 var txnSituations = []string{
-	txnsCommitted, txnsAborted, txnsTimedOut, txnsOverlapped, txnsInherited, txnsInstalled, txnRecordsLost, txnDeposedAsked,
+	txnsCommitted, txnsAborted, txnsTimedOut, txnsInherited, txnsInstalled, txnRecordsLost, txnDeposedAsked,
 	txnWaitsEnded, txnEndsRefused, txnZombiesFenced, txnEpochsExhausted, txnIDsExpired, txnJoinsOvertaken, txnJoinsOutlived,
 	txnMarkersRepeated, txnMarkersLate, txnMarkersFetched, txnOrphansAborted, txnBeginsDeleted, txnRepeatsRejected,
 	txnBatchesStrayed, txnFramesRead, txnFollowerReads, txnTargetsHeld,

@@ -106,6 +106,11 @@ func (m *txnModel) apply(record txnrules.Record) error {
 		before = &txnID{}
 	}
 	m.ids[id] = after
+
+	// A join and an abort that have both waited for markers share a record.
+	if after.last == nil && r.last.number != 0 {
+		after.last = m.begin(r.last, before.pair, before.last)
+	}
 	if t := after.last; t != nil {
 		if t.verdict != 0 && t.verdict != r.verdict {
 			return fmt.Errorf("the outcome of transaction %x changes from %d to %d", t.number, t.verdict, r.verdict)
@@ -115,9 +120,10 @@ func (m *txnModel) apply(record txnrules.Record) error {
 	}
 	if r.ongoing.number != 0 {
 		if after.ongoing = m.byNumber[r.ongoing.number]; after.ongoing == nil {
-			after.ongoing = &transaction{number: r.ongoing.number, pair: r.pair, previous: after.last, ended: map[int32]seglog.Index{}}
-			m.byNumber[r.ongoing.number], m.all = after.ongoing, append(m.all, after.ongoing)
-			m.world.countIf(txnsOverlapped, !after.last.complete())
+			after.ongoing = m.begin(r.ongoing, r.pair, after.last)
+			if len(r.last.participants) > 0 {
+				return fmt.Errorf("transaction %x begins before the markers of %x are recorded", r.ongoing.number, r.last.number)
+			}
 		}
 		if after.ongoing.verdict != 0 {
 			return fmt.Errorf("transaction %x is ongoing again", r.ongoing.number)
@@ -132,6 +138,14 @@ func (m *txnModel) apply(record txnrules.Record) error {
 		after.ongoing.participants = r.ongoing.participants
 	}
 	return nil
+}
+
+// begin adds a transaction that a record lists for the first time.
+func (m *txnModel) begin(l listing, pair txn.Pair, previous *transaction) *transaction {
+	t := &transaction{number: l.number, pair: pair, previous: previous, participants: l.participants, ended: map[int32]seglog.Index{}}
+	m.byNumber[l.number] = t
+	m.all = append(m.all, t)
+	return t
 }
 
 // checkListed checks that a record lists the participants that lack the marker of t, which may be

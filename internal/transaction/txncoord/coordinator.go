@@ -28,6 +28,8 @@ type Node interface {
 	ProducerIDFor(ctx context.Context, p security.Principal) (batch.ProducerID, error)
 	// ClusterTime returns the wall clock, corrected to the median of the nodes' clocks.
 	ClusterTime() time.Time
+	// ReachedTime returns a time that the ClusterTime of every node has passed.
+	ReachedTime(ctx context.Context) (time.Time, error)
 	// TransactionExpiryCutoff returns the time before which idle transactional IDs are expired, by
 	// the clocks of a majority and the settings of every node. After an error nothing may be
 	// expired.
@@ -103,6 +105,7 @@ type Stats struct {
 	IDs        int
 	Ongoing    int
 	Ending     int   // decided transactions that lack markers
+	Stalled    int   // those of them whose markers have failed for 10 s
 	StateBytes int64 // approximate memory
 	// OldestAge is the age of the oldest ongoing transaction, or 0.
 	OldestAge time.Duration
@@ -119,6 +122,7 @@ func (c *Coordinator) Stats() Stats {
 		total.IDs += stats.IDs
 		total.Ongoing += stats.Ongoing
 		total.Ending += stats.Ending
+		total.Stalled += stats.Stalled
 		total.StateBytes += stats.Bytes
 		if stats.Ongoing > 0 {
 			total.OldestAge = max(total.OldestAge, now.Sub(time.UnixMilli(int64(stats.OldestStarted))))

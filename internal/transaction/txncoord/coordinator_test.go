@@ -64,17 +64,17 @@ func background(request func() error) <-chan error {
 	return done
 }
 
-// A transaction takes one round for the join, beside the last markers, and one for the decision.
-// The third is its batch's.
-func TestConsecutiveTransactionsTakeTwoRoundsHere(t *testing.T) {
+// A transaction takes one round each for the last markers, the join and the decision. The fourth is
+// its batch's.
+func TestConsecutiveTransactionsTakeThreeRoundsHere(t *testing.T) {
 	within(t, func(t *testing.T, c *cluster) {
 		p, began := must(c.a.init(testID)), time.Now()
 		for range 5 {
 			must(c.a.join(p))
 			p = must(c.a.commit(p))
 		}
-		if got := time.Since(began); got != 10*round {
-			t.Errorf("5 transactions took %d rounds, want 10", got/round)
+		if got := time.Since(began); got != 14*round {
+			t.Errorf("5 transactions took %d rounds, want 14", got/round)
 		}
 		if markers, stats := c.takeMarkers(), c.a.txns.Stats(); len(markers) != 5 || stats.Commits != 5 || stats.Ending != 1 {
 			t.Errorf("%d markers and %+v, want 5 commits of which 1 is ending", len(markers), stats)
@@ -150,15 +150,21 @@ func TestAbortByAnotherProducerIsLogged(t *testing.T) {
 	})
 }
 
-func TestTimeoutRestartsAfterFailover(t *testing.T) {
+func TestTimeoutCountsTheTimeWithoutACoordinator(t *testing.T) {
 	within(t, func(t *testing.T, c *cluster) {
 		p, ref := c.a.begin()
-		pass(timeout / 2)
-		c.elect(c.b, false)
 		c.a.stepDown()
-		pass(timeout - round)
-		if got := c.b.txns.Stats(); got.Ongoing != 1 || got.IDs != 1 || got.Partitions != 1 || got.OldestAge != timeout*3/2 {
-			t.Fatalf("Stats() = %+v, want one transaction that is 90 s old", got)
+		pass(timeout / 2)
+
+		// The first attempts to read the clocks fail.
+		c.locked(func() { c.metadataErr = errUnreachable })
+		c.elect(c.b, false)
+		pass(timeout / 4)
+		c.locked(func() { c.metadataErr = nil })
+
+		pass(timeout/4 - 2*round)
+		if got := c.b.txns.Stats(); got.Ongoing != 1 || got.IDs != 1 || got.Partitions != 1 || got.OldestAge != timeout-round {
+			t.Fatalf("Stats() = %+v, want one transaction that is about to time out", got)
 		}
 		pass(3 * round)
 		if got, want := c.takeMarkers(), (txn.Marker{ProducerID: p.ID, Number: ref.Number, CoordinatorEpoch: 2}); !slices.Equal(got, []txn.Marker{want}) {

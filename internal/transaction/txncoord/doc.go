@@ -4,7 +4,7 @@
 //
 // Package txnrules decides everything, and package coordination runs one such state machine per
 // partition. This package connects them to the node: it issues producer IDs, sends markers, and
-// asks the other nodes before it expires IDs.
+// asks the other nodes before it expires IDs or counts downtime toward a timeout.
 //
 // The context of a request cancels the wait, but not the request. Errors are those of package txn,
 // or else retriable, such as coordination.ErrLoading, ErrNotCoordinator and ErrDiskFull.

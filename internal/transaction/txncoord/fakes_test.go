@@ -48,7 +48,7 @@ type cluster struct {
 	markerErr   error
 	owners      []security.Principal // of the producer IDs, which count from 1
 	issuing     chan struct{}        // if set, ProducerIDFor waits for it
-	metadataErr error                // of Refresh, ProducerIDFor and TransactionExpiryCutoff
+	metadataErr error                // of the methods of Node that may block
 	cutoffs     int                  // calls of TransactionExpiryCutoff
 	full        bool
 	headroom    int64
@@ -200,6 +200,10 @@ func (n *fakeNode) ProducerIDFor(_ context.Context, p security.Principal) (id ba
 }
 
 func (n *fakeNode) ClusterTime() time.Time { return time.Now() }
+
+func (n *fakeNode) ReachedTime(ctx context.Context) (time.Time, error) {
+	return time.Now(), n.Refresh(ctx)
+}
 
 func (n *fakeNode) TransactionExpiryCutoff(ctx context.Context) (time.Time, error) {
 	n.locked(func() { n.cutoffs++ })

@@ -14,9 +14,8 @@ import (
 const (
 	// The limits of the time between two checks for expired IDs, which is otherwise the expiration.
 	expiryIntervalMin, expiryIntervalMax = time.Second, 10 * time.Minute
-	// markerPatience is how long, in milliseconds, markers may fail before that is logged. They
-	// fail in every failover of a participant.
-	markerPatience = 10_000
+	// clockRetryInterval is the wait after a failed attempt to read the other nodes' clocks.
+	clockRetryInterval = time.Second
 )
 
 // shard is the coordination.Machine of one partition. Apart from stats, its state belongs to the
@@ -28,8 +27,6 @@ type shard struct {
 	stats atomic.Pointer[txnrules.Stats] // never nil once loaded
 
 	expiryDue coordination.Time // 0 while the node is asked for a cutoff
-	// failingSince is when a marker first failed since all transactions last had theirs, or 0.
-	failingSince coordination.Time
 }
 
 func (c *Coordinator) newShard(s *coordination.Shard) *shard {
@@ -49,6 +46,28 @@ func (s *shard) FinishReplay(now coordination.Time) {
 	s.scheduleExpiry(now)
 	s.AfterFlush()
 	s.logMove("coordinator loaded transactional IDs")
+
+	if s.rules.Stats().Ongoing > 0 {
+		s.Go(s.countDowntime)
+	}
+}
+
+// countDowntime tells the rules what time the cluster's clocks have reached. It runs on a goroutine
+// of its own.
+func (s *shard) countDowntime() {
+	for {
+		reached, err := s.c.config.Node.ReachedTime(s.Context())
+		if err == nil {
+			s.Post(func(now coordination.Time) {
+				s.rules.CountDowntime(txnrules.Time(now), txnrules.Timestamp(reached.UnixMilli()))
+			})
+			return
+		}
+
+		if !s.Sleep(clockRetryInterval) {
+			return
+		}
+	}
 }
 
 // Unload implements coordination.Machine.
@@ -117,9 +136,6 @@ func (s *shard) BeforeRequest() {}
 func (s *shard) AfterFlush() {
 	stats := s.rules.Stats()
 	s.stats.Store(&stats)
-	if stats.Ending == 0 {
-		s.failingSince = 0
-	}
 }
 
 func (s *shard) writeMarker(d txnrules.Delivery) {
@@ -127,18 +143,15 @@ func (s *shard) writeMarker(d txnrules.Delivery) {
 		s.Post(func(now coordination.Time) {
 			s.rules.MarkerDone(txnrules.Time(now), d, err)
 			if err != nil {
-				s.noteFailure(now, d, err)
+				s.noteFailure(d, err)
 			}
 		})
 	})
 }
 
 // noteFailure logs markers that keep failing, because consumers and the producer wait for them.
-func (s *shard) noteFailure(now coordination.Time, d txnrules.Delivery, err error) {
-	if s.failingSince == 0 {
-		s.failingSince = now
-	}
-	if now-s.failingSince < markerPatience {
+func (s *shard) noteFailure(d txnrules.Delivery, err error) {
+	if s.rules.Stats().Stalled == 0 {
 		return
 	}
 	if suppressed, ok := s.c.markerLines.Allow(coordination.MonotonicNow()); ok {

@@ -11,21 +11,25 @@ import (
 
 var errNotAdded = fmt.Errorf("%w: the partition was not added to the transaction", txn.ErrInvalidState)
 
-// Add handles AddPartitionsToTxn and AddOffsetsToTxn. It adds all participants or none. The record
-// is written at once, so that it is replicated while the last transaction's markers are.
+// Add handles AddPartitionsToTxn and AddOffsetsToTxn. It adds all participants or none. A
+// transaction begins only once the last one has all its markers, and one record says both.
 func (m *Machine) Add(now Time, req txn.Add, respond func(Reply)) {
 	m.start(now, req.TransactionalID, respond, func(now Time, r *request) (Reply, bool) {
 		e, err := m.current(req.TransactionalID, req.Pair)
 		if err == nil {
 			err = e.hearOn(req.Connection)
 		}
-		if err == nil {
-			err = m.add(now, r, e, req)
-		}
 		if err != nil {
 			return reject(err)
 		}
-		return m.joined(e), !e.lacksMarkers()
+
+		if e.lacksMarkers() {
+			return wait()
+		}
+		if err := m.add(now, r, e, req); err != nil {
+			return reject(err)
+		}
+		return m.joined(e), true
 	})
 }
 
@@ -82,7 +86,7 @@ func (m *Machine) add(now Time, r *request, e *entry, req txn.Add) error {
 	if e.ongoing == nil {
 		e.previous = txn.NoPair
 		e.ongoing = &ongoing{transaction: transaction{number: m.newNumber(), started: m.env.WallClock()}}
-		m.begin(now, e)
+		m.begin(now, e, 0)
 	}
 	for _, p := range added {
 		i, _ := slices.BinarySearchFunc(have, p, compareParticipants)
@@ -92,14 +96,6 @@ func (m *Machine) add(now Time, r *request, e *entry, req txn.Add) error {
 	m.change(now, e)
 	r.wrote = true
 	return nil
-}
-
-// begin starts the clock of a transaction that is new or was read from the log.
-func (m *Machine) begin(now Time, e *entry) {
-	t := e.ongoing
-	t.deadline = now + Time(e.timeout.Milliseconds())
-	t.element = m.open.PushBack(t)
-	m.byNumber[t.number] = e
 }
 
 func (m *Machine) newNumber() txn.Number {

@@ -7,6 +7,7 @@
 //	Pause, Resume             hold back commit decisions for a backup
 //	MarkerDone                reports an attempt to write a marker
 //	Deadline, Advance         fire timeouts and retries
+//	CountDowntime             shortens the timeouts by the time before the load
 //	Expire                    removes idle transactional IDs
 //	TakeRecords               records to append to the log
 //	TakeEffects               markers to send, and decisions to count
@@ -18,21 +19,23 @@
 // round.
 //
 // A transactional ID remembers two transactions, the ongoing one and the last one. The next
-// transaction may begin while the last one's markers are in flight, but it cannot end before they
-// are written. Otherwise the coordinator would forget a commit, and a participant that asked for
-// its Outcome would abort its part.
+// transaction begins only once the last one has all its markers. Release 0.3.0 did not wait for that,
+// so a record can have both an ongoing transaction and missing markers. That transaction cannot end
+// before they are written. Otherwise the coordinator would forget a commit, and a participant that
+// asked for its Outcome would abort its part.
 //
 // Invariants:
 //
 //  1. A marker is sent only for a committed decision, and a decision never changes.
 //  2. A transaction is remembered until all its participants have its marker.
 //  3. Init, Add and Join succeed only once the last transaction has all its markers.
-//  4. Every transaction ends within its timeout of its beginning or of FinishReplay, provided that
-//     the last transaction's markers can be written.
+//  4. A timeout continues from one Machine to the next, and no step of Env.WallClock changes it.
 //  5. The pairs of a transactional ID never repeat, and no Reply has epoch 32767.
 //  6. One record holds all of an ID's state, so every prefix of the log is a valid state.
 //  7. Memory is limited: StateBytesMax for the IDs, and waitingMax for waiting requests.
-//  8. No timer is set unless a transaction is open, has just ended, or commits are paused.
+//  8. No timer is set unless a transaction is open, lacks markers, or commits are paused.
 //  9. Once an Add or End has used a pair on a connection, no older one begins, extends or ends a
 //     transaction of that pair.
+//  10. Every change to the stored state is in the next TakeRecords, so the next Machine knows
+//     whatever a Reply or a read has reported. A pause is not stored, and Resume reports its loss.
 package txnrules

@@ -45,12 +45,12 @@ func TestInit(t *testing.T) {
 			ref := f.add(p, pa).ok().Ref
 			first, records := f.init(p).waits(), len(f.log)
 			retry := f.init(p).waits()
-			f.wantMarkers(ref, abort, pa)
-			first.returns(raised(p)).confirms(false)
-			retry.returns(raised(p)).confirms(true)
 			if len(f.log) != records {
 				f.t.Errorf("the retry wrote %d records", len(f.log)-records)
 			}
+			f.wantMarkers(ref, abort, pa)
+			first.returns(raised(p)).confirms(false)
+			retry.returns(raised(p)).confirms(true)
 			f.reload()
 			f.deliver(nil)
 			f.init(p).returns(raised(p))
@@ -74,11 +74,12 @@ func TestInit(t *testing.T) {
 		{"the abort waits for the last transaction's markers", func(f *fixture, p txn.Pair) {
 			first := f.add(p, pa).ok().Ref
 			f.end(p, commit, oldClient).ok()
-			add, c := f.add(p, pb).waits(), f.init(txn.NoPair).waits()
-			f.wantState(txn.StateOngoing)
+			second := f.overlap(pb)
+			c := f.init(txn.NoPair).waits()
+			f.wantState(txn.StatePrepareCommit)
 			f.wantMarkers(first, commit, pa)
 			c.waits()
-			f.wantMarkers(add.ok().Ref, abort, pb)
+			f.wantMarkers(second, abort, pb)
 			c.returns(raised(p))
 		}},
 		{"another principal gets its own producer ID", func(f *fixture, p txn.Pair) {
@@ -109,14 +110,12 @@ func TestAddAndJoin(t *testing.T) {
 			f.end(p, commit, oldClient).ok()
 			f.wantMarkers(ref, commit, pa, pb, pc)
 		}},
-		{"the record is written at once and the response waits", func(f *fixture, p txn.Pair) {
+		{"one record completes the last transaction and begins the next", func(f *fixture, p txn.Pair) {
 			first := f.join(p, pa, newClient).ok().Ref
 			p = f.end(p, commit, newClient).ok().Pair
 			records := len(f.log)
 			c := f.join(p, pb, newClient).waits()
-			if len(f.log) != records+1 {
-				f.t.Fatalf("the join wrote %d records, want 1", len(f.log)-records)
-			}
+			f.wantState(txn.StatePrepareCommit)
 			f.wantMarkers(first, commit, pa)
 			if c.confirms(false); c.Ref == first || len(f.log) != records+1 {
 				f.t.Fatalf("ref = %v after %d records, want a new one after 1", c.Ref, len(f.log)-records)
@@ -136,6 +135,7 @@ func TestAddAndJoin(t *testing.T) {
 		{"a wait ends after 2 s", func(f *fixture, p txn.Pair) {
 			f.add(p, pa).ok()
 			f.end(p, commit, oldClient).ok()
+			f.overlap(pb)
 			calls := []*call{f.add(p, pb), f.join(p, pb, oldClient), f.end(p, abort, oldClient), f.init(p)}
 			f.pass(WaitMax - 1)
 			late := f.add(p, pb)
@@ -211,12 +211,21 @@ func TestEnd(t *testing.T) {
 		{"a decision waits for the last transaction's markers", func(f *fixture, p txn.Pair) {
 			first := f.add(p, pa).ok().Ref
 			f.end(p, commit, oldClient).ok()
-			add, c := f.add(p, pb), f.end(p, abort, oldClient).waits()
+			second := f.overlap(pb)
+			c := f.end(p, abort, oldClient).waits()
 			f.wantMarkers(first, commit, pa)
 			c.ok()
-			f.wantMarkers(add.Ref, abort, pb)
+			f.wantMarkers(second, abort, pb)
 		}},
 	})
+}
+
+func (f *fixture) wantTimeoutIn(d Time) {
+	f.t.Helper()
+	f.pass(d - 1)
+	f.wantState(txn.StateOngoing)
+	f.pass(1)
+	f.wantState(txn.StatePrepareAbort)
 }
 
 func TestTimeout(t *testing.T) {
@@ -239,20 +248,44 @@ func TestTimeout(t *testing.T) {
 			f.end(p, abort, newClient).returns(raised(p))
 			f.init(p).returns(raised(p))
 		}},
-		{"it restarts with each coordinator and ignores the wall clock", func(f *fixture, p txn.Pair) {
+		{"it continues with each coordinator and ignores the wall clock", func(f *fixture, p txn.Pair) {
 			f.add(p, pa).ok()
-			f.pass(timeout - 1)
-			f.skew = 1 << 30
+			for _, f.skew = range []Timestamp{1 << 30, -1 << 30, 0, 1 << 30} {
+				f.pass(timeout / 5)
+				f.reload()
+			}
+			f.wantTimeoutIn(timeout / 5)
+		}},
+		{"downtime counts, also for later coordinators", func(f *fixture, p txn.Pair) {
+			f.add(p, pa).ok()
+			f.now += timeout / 2
 			f.reload()
-			f.pass(timeout - 1)
-			f.wantState(txn.StateOngoing)
-			f.pass(1)
-			f.wantState(txn.StatePrepareAbort)
+			f.m.CountDowntime(f.now, f.wall())
+
+			f.pass(ageIntervalMin)
+			f.reload()
+			f.m.CountDowntime(f.now, f.wall()-1<<30)
+			f.wantTimeoutIn(timeout/2 - ageIntervalMin)
+		}},
+		{"downtime does not count for a transaction that began after it", func(f *fixture, p txn.Pair) {
+			f.add(p, pa).ok()
+			f.m.CountDowntime(f.now, f.wall()+1<<30)
+			f.wantTimeoutIn(timeout)
+		}},
+		{"a full disk gets only the decision", func(f *fixture, p txn.Pair) {
+			f.add(p, pa).ok()
+			f.settings.DiskFull = true
+			records := len(f.log)
+
+			f.wantTimeoutIn(timeout)
+			if got := len(f.log) - records; got != 1 {
+				f.t.Errorf("%d records, want 1", got)
+			}
 		}},
 		{"it waits for the last transaction's markers", func(f *fixture, p txn.Pair) {
 			first := f.add(p, pa).ok().Ref
 			f.end(p, commit, oldClient).ok()
-			f.add(p, pb)
+			f.overlap(pb)
 			f.pass(3 * timeout)
 			if got := f.m.Outcome(first.Number); got != txn.Committed {
 				f.t.Fatalf("Outcome() = %d, want Committed", got)

@@ -32,8 +32,6 @@ func (m *Machine) Expire(now Time, expiration time.Duration, cutoff Timestamp) (
 		if e.last != nil {
 			delete(m.byNumber, e.last.number)
 		}
-		e.completionDue = 0
-		m.schedule(e)
 		m.remove(id)
 		m.markDirty(e)
 		expired++

@@ -109,6 +109,18 @@ func (f *fixture) reload() {
 	f.flush()
 }
 
+// overlap loads a record as release 0.3.0 wrote it: a transaction has begun although the last one
+// lacks markers.
+func (f *fixture) overlap(p txn.Participant) txn.Ref {
+	e := f.m.entries[f.id]
+	e.ongoing = &ongoing{transaction: transaction{number: 1, started: f.wall(), participants: []txn.Participant{p}}}
+	f.log = append(f.log, e.record())
+
+	f.reload()
+	f.conn = f.accept()
+	return txn.Ref{Number: 1}
+}
+
 // pass advances the time, and calls Advance only when Deadline asks for it.
 func (f *fixture) pass(d Time) {
 	end := f.now + d

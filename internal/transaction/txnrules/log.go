@@ -63,7 +63,7 @@ func (m *Machine) Replay(r Record) error {
 }
 
 // FinishReplay ends the replay. It sends the markers whose completion was not recorded, and
-// restarts the timeouts, so that no clock of another node can shorten them.
+// continues each timeout from the recorded age.
 func (m *Machine) FinishReplay(now Time) {
 	wall := m.env.WallClock()
 	var open []*entry
@@ -81,7 +81,8 @@ func (m *Machine) FinishReplay(now Time) {
 	}
 	slices.SortStableFunc(open, func(a, b *entry) int { return cmp.Compare(a.ongoing.started, b.ongoing.started) })
 	for _, e := range open {
-		m.begin(now, e)
+		e.ongoing.inherited = true
+		m.begin(now, e, e.changed-e.ongoing.started)
 		m.schedule(e)
 	}
 }

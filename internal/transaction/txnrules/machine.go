@@ -65,6 +65,7 @@ type Machine struct {
 	waiting    int   // requests in all entries
 	ending     int   // IDs whose last transaction lacks markers
 	committing int   // those of them that committed
+	stalled    int   // those of them whose markers have failed for stalledAfter
 
 	dirty     []*entry // for TakeRecords
 	effects   Effects  // for TakeEffects
@@ -82,8 +83,6 @@ type entry struct {
 	waiting   []*request
 	// connectionMin is the oldest connection that may begin, extend or end a transaction.
 	connectionMin txn.Connection
-	// completionDue is when to write that the last transaction has all its markers, or 0.
-	completionDue Time
 	due           Time // the key in Machine.timers
 	heapIndex     int  // 1-based position in Machine.timers; 0 if no timer is set
 }
@@ -96,7 +95,9 @@ type stored struct {
 	timeout  time.Duration
 	owner    security.Principal // for whom pair.ID was issued
 	issuedIn batch.Term         // when pair.ID was issued
-	changed  Timestamp
+	// changed is the time of the last change. While a transaction is ongoing, it is that
+	// transaction's start plus its age, so that no step of a wall clock affects the difference.
+	changed Timestamp
 	// initialized means that no transaction has ended since the last Init.
 	initialized bool
 	ongoing     *ongoing
@@ -107,15 +108,17 @@ type stored struct {
 type transaction struct {
 	number  txn.Number
 	started Timestamp
-	// participants are sorted. An ended transaction keeps only those that lack its marker.
+	// participants are sorted. An ended transaction keeps only those that may lack its marker.
 	participants []txn.Participant
 }
 
 // ongoing is a transaction without a decision. Only its transaction is stored.
 type ongoing struct {
 	transaction
-	deadline Time
-	element  *list.Element // in Machine.open
+	deadline  Time
+	ageDue    Time          // when to record its age
+	inherited bool          // read from the log
+	element   *list.Element // in Machine.open
 }
 
 // ended is a transaction with a decision. Its number is 0 if End aborted while nothing was ongoing.
@@ -124,11 +127,8 @@ type ended struct {
 	pair    txn.Pair
 	verdict Verdict
 
-	// failed are the participants whose markers are sent again at retryDue. These fields are not
-	// stored.
-	failed   []txn.Participant
-	retryDue Time
-	backoff  Time
+	// delivery is not stored, so no response may depend on it. It is nil unless markers are missing.
+	delivery *delivery
 }
 
 // Verdict is how a transaction ended. The numbers are stored.
@@ -151,7 +151,13 @@ func (e *entry) lacksMarkers() bool { return e.last != nil && len(e.last.partici
 
 // change notes that the stored state of e has changed.
 func (m *Machine) change(now Time, e *entry) {
-	e.changed, e.idleSince, e.completionDue = m.env.WallClock(), now, 0
+	e.idleSince = now
+	if e.ongoing != nil {
+		e.changed = e.ongoing.started + e.age(now)
+	} else {
+		e.changed = m.env.WallClock()
+	}
+
 	m.account(e)
 	m.markDirty(e)
 }

@@ -32,30 +32,37 @@ func TestMarkers(t *testing.T) {
 			f.wantMarkers(ref, commit, pb)
 			f.wantState(txn.StateCompleteCommit)
 		}},
-		{"their completion is written after 1 s", func(f *fixture, p txn.Pair) {
+		{"their completion is recorded at once", func(f *fixture, p txn.Pair) {
 			ref := f.add(p, pa).ok().Ref
 			f.end(p, commit, oldClient).ok()
 			f.deliver(nil)
-			f.pass(completionDelay - 1)
-			f.reload()
-			f.wantMarkers(ref, commit, pa)
-			if f.pass(completionDelay); f.m.Deadline() != 0 {
-				f.t.Errorf("Deadline() = %d while idle, want 0", f.m.Deadline())
-			}
+
 			f.reload()
 			f.wantMarkers(ref, commit)
 		}},
-		{"their completion shares the next record", func(f *fixture, p txn.Pair) {
-			ref := f.add(p, pa).ok().Ref
+		{"a retry records which ones are missing", func(f *fixture, p txn.Pair) {
+			ref := f.add(p, pa, pb).ok().Ref
 			f.end(p, commit, oldClient).ok()
-			f.deliver(nil)
-			records := len(f.log)
-			f.add(p, pa).ok()
-			if f.pass(2 * completionDelay); len(f.log) != records+1 {
-				f.t.Errorf("%d records, want 1", len(f.log)-records)
-			}
+			f.m.MarkerDone(f.now, f.markers[0], nil)
+			f.deliver(errLost)
+			f.pass(backoffMin)
+
 			f.reload()
-			f.wantMarkers(ref, commit)
+			f.wantMarkers(ref, commit, pb)
+		}},
+		{"lasting failures count as one stalled transaction", func(f *fixture, p txn.Pair) {
+			f.add(p, pa, pb).ok()
+			f.end(p, commit, oldClient).ok()
+
+			var stalled []int
+			for _, err := range []error{errLost, errLost, errLost, errLost, nil} {
+				f.deliver(err)
+				stalled = append(stalled, f.m.Stats().Stalled)
+				f.pass(stalledAfter / 2)
+			}
+			if want := []int{0, 0, 1, 1, 0}; !reflect.DeepEqual(stalled, want) {
+				f.t.Errorf("stalled transactions = %v, want %v", stalled, want)
+			}
 		}},
 	})
 }

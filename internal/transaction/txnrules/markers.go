@@ -10,9 +10,9 @@ const (
 	// The limits of the exponential backoff before failed markers are sent again. The maximum is
 	// low because consumers wait for the marker, and a failover takes only a fraction of a second.
 	backoffMin, backoffMax Time = 10, 500
-	// completionDelay is how long the completion of the markers waits for another change of the ID,
-	// whose record it can share. Without the completion, the next coordinator repeats the markers.
-	completionDelay Time = 1000
+	// stalledAfter is how long markers may fail before their transaction counts as stalled. They
+	// fail in every failover of a participant.
+	stalledAfter Time = 10_000
 )
 
 // Delivery is one attempt to write a marker.
@@ -21,9 +21,21 @@ type Delivery struct {
 	Marker      txn.Marker
 }
 
+// delivery is the progress of a transaction's markers.
+type delivery struct {
+	unconfirmed []txn.Participant // sorted
+	// failed are the participants whose markers are sent again at retryDue.
+	failed       []txn.Participant
+	retryDue     Time
+	backoff      Time
+	failingSince Time // the first failure, or 0
+	stalled      bool // counted in Machine.stalled
+}
+
 // startMarkers sends the markers of a decision that is new or was read from the log.
 func (m *Machine) startMarkers(e *entry) {
 	if e.lacksMarkers() {
+		e.last.delivery = &delivery{unconfirmed: slices.Clone(e.last.participants)}
 		m.countEnding(e.last, 1)
 		m.send(e.last, e.last.participants)
 	}
@@ -47,28 +59,71 @@ func (m *Machine) send(t *ended, to []txn.Participant) {
 // again.
 func (m *Machine) MarkerDone(now Time, d Delivery, err error) {
 	e := m.byNumber[d.Marker.Number]
-	if e == nil || e.last == nil || e.last.number != d.Marker.Number {
+	if e == nil || !e.lacksMarkers() || e.last.number != d.Marker.Number {
 		return
 	}
-	t := e.last
-	i, lacks := slices.BinarySearchFunc(t.participants, d.Participant, compareParticipants)
+
+	progress := e.last.delivery
+	i, lacks := slices.BinarySearchFunc(progress.unconfirmed, d.Participant, compareParticipants)
 	switch {
 	case !lacks:
 	case err != nil:
-		t.failed = append(t.failed, d.Participant)
-		if t.retryDue == 0 {
-			t.backoff = min(max(2*t.backoff, backoffMin), backoffMax)
-			t.retryDue = now + t.backoff
-			m.schedule(e)
-		}
-	case len(t.participants) > 1:
-		t.participants = slices.Delete(t.participants, i, i+1)
+		m.noteFailure(now, progress, d.Participant)
+		m.schedule(e)
+	case len(progress.unconfirmed) > 1:
+		progress.unconfirmed = slices.Delete(progress.unconfirmed, i, i+1)
 	default:
-		t.participants, t.failed, t.retryDue = nil, nil, 0
-		m.countEnding(t, -1)
-		m.account(e)
-		e.completionDue = now + completionDelay
-		m.wake(now, e)
-		m.reportPause()
+		m.complete(now, e)
 	}
+}
+
+func (m *Machine) noteFailure(now Time, d *delivery, p txn.Participant) {
+	d.failed = append(d.failed, p)
+	if d.retryDue == 0 {
+		d.backoff = min(max(2*d.backoff, backoffMin), backoffMax)
+		d.retryDue = now + d.backoff
+	}
+
+	if d.failingSince == 0 {
+		d.failingSince = now
+	}
+	if !d.stalled && now-d.failingSince >= stalledAfter {
+		d.stalled = true
+		m.stalled++
+	}
+}
+
+// retryMarkers sends the failed markers again. It also records which ones are still missing, so that
+// Describe names only those and the next coordinator does not need the other participants.
+func (m *Machine) retryMarkers(e *entry) {
+	d := e.last.delivery
+	m.send(e.last, d.failed)
+	d.failed = nil
+	d.retryDue = 0
+
+	if len(d.unconfirmed) < len(e.last.participants) {
+		m.recordMissing(e, slices.Clone(d.unconfirmed))
+	}
+}
+
+// complete records that the last transaction has all its markers, and resumes what waits for that.
+//
+// The record must not be put off. The next coordinator would repeat the markers, and if one of their
+// partitions had failed too, it could not end a transaction that this one has allowed to begin.
+func (m *Machine) complete(now Time, e *entry) {
+	if e.last.delivery.stalled {
+		m.stalled--
+	}
+	m.countEnding(e.last, -1)
+	e.last.delivery = nil
+	m.recordMissing(e, nil)
+
+	m.wake(now, e)
+	m.reportPause()
+}
+
+func (m *Machine) recordMissing(e *entry, participants []txn.Participant) {
+	e.last.participants = participants
+	m.account(e)
+	m.markDirty(e)
 }

@@ -1,6 +1,7 @@
 package txnrules
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -37,6 +38,7 @@ type model struct {
 	open      map[slot]string // the transactional ID of each transaction that is open in a participant
 	marked    map[slot]bool
 	decided   map[txn.Number]txn.Outcome // by the committed records
+	began     map[txn.Number]Time
 	writers   map[txn.Number][]*attempt
 	receivers map[txn.Pair]*client
 	commits   int
@@ -102,7 +104,7 @@ func TestModelIsDeterministic(t *testing.T) {
 
 func runModel(t *testing.T, seed uint64, seen map[string]int) []Record {
 	x := &model{
-		world: newWorld(seed), t: t, seen: seen, open: map[slot]string{}, marked: map[slot]bool{},
+		world: newWorld(seed), t: t, seen: seen, open: map[slot]string{}, marked: map[slot]bool{}, began: map[txn.Number]Time{},
 		decided: map[txn.Number]txn.Outcome{}, writers: map[txn.Number][]*attempt{}, receivers: map[txn.Pair]*client{},
 	}
 	for i, id := range []string{"a", "b", "c", "c"} { // the last two fence each other
@@ -146,6 +148,8 @@ func (x *model) step() {
 		x.backup()
 	case n < 990:
 		x.seen["expiry"] += x.m.Expire(x.now, 3*time.Second, x.wall()-3000)
+	case n < 992:
+		x.skew = Timestamp(x.rng.IntN(3)-1) << 30
 	default:
 		x.rewriteChunk()
 	}
@@ -177,6 +181,9 @@ func (x *model) afterCommit(run func()) { x.held = append(x.held, heldAction{-1,
 
 func (x *model) flush() {
 	x.log = append(x.log, x.m.TakeRecords()...)
+	x.checkRecorded()
+	x.checkAges()
+
 	m, effects := x.m, x.m.TakeEffects()
 	for _, d := range effects.Markers {
 		x.afterCommit(func() { x.sendMarker(m, d) })
@@ -192,6 +199,40 @@ func (x *model) flush() {
 	for len(x.held) > 0 && x.held[0].end <= x.committed {
 		x.held[0].run()
 		x.held = x.held[1:]
+	}
+}
+
+// checkRecorded checks that the log holds all the state that a response or a read can depend on.
+// They wait for the log, so the next coordinator then agrees with them.
+func (x *model) checkRecorded() {
+	for _, live := range snapshot(x.m) {
+		var logged Record
+		for i := len(x.log) - 1; i >= 0 && !bytes.Equal(logged.Key, live.Key); i-- {
+			logged = x.log[i]
+		}
+		if !bytes.Equal(logged.Value, live.Value) {
+			x.t.Fatalf("the memory has %x, but the log has %x", live, logged)
+		}
+	}
+}
+
+// checkAges checks that no transaction will time out early, and that the log keeps up with its age.
+func (x *model) checkAges() {
+	for _, e := range x.m.entries {
+		if e.ongoing == nil {
+			continue
+		}
+
+		number := e.ongoing.number
+		if x.began[number] == 0 {
+			x.began[number] = x.now
+		}
+		if early := x.began[number] + timeout - e.ongoing.deadline; early > 0 {
+			x.t.Fatalf("transaction %d will time out %d ms early", number, early)
+		}
+		if behind := e.age(x.now) - (e.changed - e.ongoing.started); Time(behind) > e.ageInterval() {
+			x.t.Fatalf("the recorded age of transaction %d is %d ms behind", number, behind)
+		}
 	}
 }
 
@@ -237,6 +278,9 @@ func (x *model) checkRemembered(s slot) {
 	e := x.durable.byNumber[s.number]
 	switch {
 	case e != nil && e.ongoing != nil && e.ongoing.number == s.number && e.ongoing.has(s.Participant):
+		if e.lacksMarkers() {
+			x.t.Fatalf("after a crash, %+v would wait for the markers of the transaction before it", s)
+		}
 	case e != nil && e.last != nil && e.last.number == s.number && e.last.has(s.Participant):
 	default:
 		x.t.Fatalf("the coordinator has forgotten the open transaction %+v", s)
@@ -462,7 +506,7 @@ func (x *model) finish() {
 			x.flush()
 		}
 	}
-	for _, d := range []Time{0, WaitMax, timeout, completionDelay} {
+	for _, d := range []Time{0, WaitMax, timeout} {
 		x.advance(d)
 		x.flush()
 		settle()

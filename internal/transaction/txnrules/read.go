@@ -47,15 +47,16 @@ func (e *entry) describe() (txn.Description, []txn.Participant) {
 	return txn.Description{TransactionalID: e.id, Pair: e.pair, State: state, Timeout: e.timeout, Started: int64(t.started)}, t.participants
 }
 
-// state returns Kafka's name for the state of e, and the transaction that it refers to.
+// state returns Kafka's name for the state of e, and the transaction that it refers to. Missing
+// markers come first, because everything else waits for them.
 func (e *entry) state() (txn.State, transaction) {
 	switch {
-	case e.ongoing != nil:
-		return txn.StateOngoing, e.ongoing.transaction
 	case e.lacksMarkers() && e.last.verdict == Committed:
 		return txn.StatePrepareCommit, e.last.transaction
 	case e.lacksMarkers():
 		return txn.StatePrepareAbort, e.last.transaction
+	case e.ongoing != nil:
+		return txn.StateOngoing, e.ongoing.transaction
 	case e.last == nil || e.initialized:
 		return txn.StateEmpty, transaction{started: -1}
 	case e.last.verdict == Committed:
@@ -69,6 +70,7 @@ type Stats struct {
 	IDs     int
 	Ongoing int
 	Ending  int   // decided transactions that lack markers
+	Stalled int   // those of them whose markers have failed for 10 s
 	Bytes   int64 // approximate memory, which StateBytesMax limits
 	// OldestStarted is when the oldest ongoing transaction began, if there is one.
 	OldestStarted Timestamp
@@ -76,7 +78,7 @@ type Stats struct {
 
 // Stats takes constant time.
 func (m *Machine) Stats() Stats {
-	s := Stats{IDs: len(m.entries), Ongoing: m.open.Len(), Ending: m.ending, Bytes: m.stateBytes()}
+	s := Stats{IDs: len(m.entries), Ongoing: m.open.Len(), Ending: m.ending, Stalled: m.stalled, Bytes: m.stateBytes()}
 	if oldest := m.open.Front(); oldest != nil {
 		s.OldestStarted = oldest.Value.(*ongoing).started
 	}

@@ -11,7 +11,7 @@ func (m *Machine) Deadline() Time {
 }
 
 // Advance does the work that is due: timeouts of transactions, requests and pauses, retries of
-// markers, and records of their completion.
+// markers, and records of the transactions' ages.
 func (m *Machine) Advance(now Time) {
 	isDue := func(t Time) bool { return t != 0 && t <= now }
 	if isDue(m.pause.deadline) {
@@ -24,36 +24,28 @@ func (m *Machine) Advance(now Time) {
 			e.waiting[0], e.waiting = nil, e.waiting[1:]
 			m.waiting--
 		}
-		if t := e.last; t != nil && isDue(t.retryDue) {
-			m.send(t, t.failed)
-			t.failed, t.retryDue = nil, 0
+		if e.lacksMarkers() && isDue(e.last.delivery.retryDue) {
+			m.retryMarkers(e)
 		}
-		if isDue(e.timeoutDue()) {
+		if e.canTimeOut() && isDue(e.ongoing.deadline) {
 			m.timeOut(now, e)
 			m.wake(now, e)
 		}
-		if isDue(e.completionDue) {
-			e.completionDue = 0
-			m.markDirty(e)
+		if e.canTimeOut() && isDue(e.ongoing.ageDue) {
+			m.recordAge(now, e)
 		}
 		m.schedule(e)
 	}
 }
 
-// timeoutDue returns when the ongoing transaction times out, or 0. Like any decision, a timeout
-// waits for the last transaction's markers.
-func (e *entry) timeoutDue() Time {
-	if e.ongoing == nil || e.lacksMarkers() {
-		return 0
-	}
-	return e.ongoing.deadline
-}
-
 // schedule sets the one timer of e to the earliest of its deadlines.
 func (m *Machine) schedule(e *entry) {
-	e.due = earlier(e.timeoutDue(), e.completionDue)
-	if e.last != nil {
-		e.due = earlier(e.due, e.last.retryDue)
+	e.due = 0
+	if e.canTimeOut() {
+		e.due = min(e.ongoing.deadline, e.ongoing.ageDue)
+	}
+	if e.lacksMarkers() {
+		e.due = e.last.delivery.retryDue
 	}
 	if len(e.waiting) > 0 {
 		e.due = earlier(e.due, e.waiting[0].deadline)
