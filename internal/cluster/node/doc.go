@@ -66,7 +66,8 @@
 //     the start, as does a metadata group that the peers cannot patch.
 //  6. A Raft group's files are removed only on the replica's tombstone in the metadata, or after
 //     the topic's deletion is applied and the metadata commit index is recorded. A group or replica
-//     that the metadata does not know is logged and kept.
+//     that the metadata does not know is logged and kept. The files of a replica that the metadata
+//     records as lost can go earlier, to make room for its successor (mayDropEarly).
 //  7. An accepted batch is eventually written, however long the disk is full. Batches that would
 //     not fit are rejected beforehand.
 //  8. A node is a member only with the data directory that was last admitted for it (package

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/reconciler"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -21,12 +22,13 @@ type moves struct {
 	announced atomic.Uint64
 	// quorum is the placement of the metadata group, also at cluster version 1.
 	quorum atomic.Pointer[metadata.Placement]
-	// changed triggers the reconciler, and sweep the removal of files that were set aside, if
-	// hasAside is set. Their capacity is 1.
-	changed, sweep chan struct{}
-	hasAside       atomic.Bool
-	rebuilds       rebuilder
-	verifier       verifier
+	// changed triggers the reconciler, review the copyReviewer, and sweep the removal of files that
+	// were set aside, if hasAside is set. Their capacity is 1.
+	changed, review, sweep chan struct{}
+	copies                 *copyspace.Gate
+	hasAside               atomic.Bool
+	rebuilds               rebuilder
+	verifier               verifier
 	// rebuilt and removed count local replicas for Stats.
 	rebuilt, removed atomic.Int64
 	// newerMetadata has the replicas that withoutNewerMetadata has logged.
@@ -36,7 +38,9 @@ type moves struct {
 func (m *moves) init(founding metadata.Placement) {
 	m.quorum.Store(&founding)
 	m.changed, m.sweep = make(chan struct{}, 1), make(chan struct{}, 1)
+	m.review = make(chan struct{}, 1)
 	m.verifier.added = make(chan struct{}, 1)
+	m.verifier.calls = make(chan struct{}, verifyCallsMax)
 	m.rebuilds.init()
 }
 
@@ -44,6 +48,7 @@ func (m *moves) init(founding metadata.Placement) {
 func (m *moves) announce(index seglog.Index) {
 	m.announced.Store(uint64(index))
 	workqueue.Signal(m.changed)
+	workqueue.Signal(m.review)
 	if m.hasAside.Load() {
 		workqueue.Signal(m.sweep)
 	}
@@ -67,12 +72,14 @@ func (n *Node) quorumChanged(view *metadata.View) {
 // startMoveTasks runs the tasks of n.moves until the node is closed.
 func (n *Node) startMoveTasks() {
 	d := &reconcileDriver{node: n, groups: map[seglog.GroupID]*unsettledGroup{}, reported: make(chan struct{}, 1)}
-	d.verifyCalls = make(chan struct{}, verifyCallsMax)
 	n.tasks.Go(d.run)
 	n.tasks.Go(d.runReports)
 	n.tasks.Go(n.moves.rebuilds.run)
 	n.tasks.Go(n.moves.verifier.run)
 	n.tasks.Go(n.runSweeps)
+	if n.cluster.multiNode() {
+		n.tasks.Go((&copyReviewer{node: n}).run)
+	}
 }
 
 // metadataVoters returns the nodes that vote in the metadata group, as last reported.
@@ -97,8 +104,6 @@ type reconcileDriver struct {
 	// and those with a round in flight.
 	view   *metadata.View
 	groups map[seglog.GroupID]*unsettledGroup
-
-	verifyCalls chan struct{} // holds a token for each verifiedAmong that makes calls
 
 	mu       sync.Mutex
 	reports  []pendingReport // at most one for each group
@@ -230,7 +235,7 @@ func (d *reconcileDriver) startRounds() {
 }
 
 func (d *reconcileDriver) takeStep(g *unsettledGroup, member raftgroup.Member, step reconciler.Step) {
-	step.Target.Verified = d.verifiedAmong(g.unverified, g.id, g.planned)
+	step.Target.Verified = d.node.moves.verifier.verifiedAmong(g.unverified, g.id, g.planned)
 	ctx, cancel := context.WithTimeout(d.node.running, reconcileTimeout)
 	defer cancel()
 	if g.id == metadata.MetadataGroup {

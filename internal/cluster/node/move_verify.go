@@ -21,7 +21,7 @@ const (
 	// verifyRate is the speed of a verification in bytes per second, unless replica.catchup.rate is
 	// higher. A lower rate would spare only the network, which a verification does not use.
 	verifyRate = 256 << 20
-	// verifyCallsMax limits a leader's requests for verification in flight, to leave room for other
+	// verifyCallsMax limits a node's requests for verification in flight, to leave room for other
 	// calls.
 	verifyCallsMax = 4
 )
@@ -29,7 +29,8 @@ const (
 // verifier queues the local logs that wait for their verification. They are read one at a time,
 // smallest first, so that a small rebuild does not wait for all the moves of a balancing.
 type verifier struct {
-	node *Node
+	node  *Node
+	calls chan struct{} // holds a token for each verifiedAmong that makes calls
 
 	mu    sync.Mutex
 	queue []*storedLog  // each at most once
@@ -49,21 +50,21 @@ type verification struct {
 // It waits for its turn once, and the wait does not count against the calls or the step that
 // follows. Otherwise each of many simultaneous moves would use up its time in the queue, and none
 // would end.
-func (d *reconcileDriver) verifiedAmong(replicas []seglog.ReplicaID, id metadata.PartitionID, revision uint64) []seglog.ReplicaID {
+func (v *verifier) verifiedAmong(replicas []seglog.ReplicaID, id metadata.PartitionID, revision uint64) []seglog.ReplicaID {
 	if len(replicas) == 0 {
 		return nil
 	}
-	ctx := d.node.running
+	ctx := v.node.running
 	select {
-	case d.verifyCalls <- struct{}{}:
-		defer func() { <-d.verifyCalls }()
+	case v.calls <- struct{}{}:
+		defer func() { <-v.calls }()
 	case <-time.After(reconcileTimeout): // the next round may have another target
 		return nil
 	case <-ctx.Done():
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(replicas), func(r seglog.ReplicaID) bool {
-		rows, err := survey.Ask(ctx, d.node, r.Node(), survey.Request{Partitions: []metadata.PartitionID{id}, Verify: revision})
+		rows, err := survey.Ask(ctx, v.node, r.Node(), survey.Request{Partitions: []metadata.PartitionID{id}, Verify: revision})
 		return err != nil || rows[0].ID != r || rows[0].Unverified || !rows[0].Fault.Intact()
 	})
 }

@@ -20,7 +20,13 @@ const nodeReportTimeout = 500 * time.Millisecond
 func (n *Node) localReport(ctx context.Context) peercall.Report {
 	ctx, cancel := context.WithTimeout(ctx, nodeReportTimeout)
 	defer cancel()
-	report := peercall.Report{VersionMax: metadata.VersionMax, Quorum: n.leaderQuorum(ctx)}
+	report := peercall.Report{
+		VersionMax:    metadata.VersionMax,
+		Quorum:        n.leaderQuorum(ctx),
+		CopyRoom:      new(n.space.CopyRoom()),
+		WaitingCopies: n.moves.copies.Waiting(),
+		DiskFull:      n.space.Full(),
+	}
 	report.BytesLeft, report.BytesTotal = n.copyProgress(ctx)
 	if free, _, err := n.Space(); err == nil {
 		report.FreeBytes = &free

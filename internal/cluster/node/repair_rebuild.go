@@ -48,7 +48,7 @@ func (r *rebuilder) init() {
 // request asks for a partition's current local replica to be replaced by a new one, which
 // copies the leader's log. It does not block, and may be called repeatedly. The request stays until
 // it is granted, which takes cluster version 2 and a majority of the other replicas in sync. The
-// old files are kept until the new replica votes.
+// old files are kept until the new replica votes, if both fit on the disk.
 func (r *rebuilder) request(id metadata.PartitionID, why error) {
 	replica := r.node.placer.replicaID(id)
 	r.mu.Lock()
@@ -57,6 +57,20 @@ func (r *rebuilder) request(id metadata.PartitionID, why error) {
 		r.pending[id] = &rebuildRequest{replica: replica, why: why}
 		workqueue.Signal(r.added)
 	}
+}
+
+// requestOnly requests the rebuilds of some partitions, and withdraws the other requests that have the
+// same reason.
+func (r *rebuilder) requestOnly(ids []metadata.PartitionID, why error) {
+	for _, id := range ids {
+		r.request(id, why)
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.pending, func(id metadata.PartitionID, request *rebuildRequest) bool {
+		return errors.Is(request.why, why) && !slices.Contains(ids, id)
+	})
 }
 
 // cancel withdraws a request of rebuilder.request, unless it is being granted already.

@@ -198,6 +198,7 @@ func (w placerWorker) openPartition(j job, id seglog.ReplicaID, settings *partit
 		host = offsetsHost{base}
 	}
 	replica := n.replicaConfig(log, id, placement(), events)
+	base.guardCopies(&replica, id)
 	replica.Scheduler = &n.members.scheduler
 	replica.Throttle = n.learnerThrottle(metadata.PartitionID{Topic: t.ID, Partition: j.partition})
 	p, err := partition.Open(cfg.Identity.Replica, replica, host, settings)

@@ -18,9 +18,9 @@ import (
 )
 
 // A replica of a live topic leaves this node in one of two ways. With a tombstone in the metadata,
-// its files are deleted. If it is rebuilt, they are set aside until it has one. The state file
-// keeps the replica's ID either way, for as long as the topic exists, so no start opens or creates
-// that replica again, however old its metadata is.
+// its files are deleted. If it is rebuilt, they are set aside until it has one, or until its
+// successor needs their space. The state file keeps the replica's ID either way, for as long as the
+// topic exists, so no start opens or creates that replica again, however old its metadata is.
 
 // asideFormat names the directory of a replica that is set aside, by Raft group and incarnation.
 const asideFormat = "%016x.aside-%d"
@@ -157,11 +157,43 @@ func (n *Node) sweepAside() error {
 		if recorded, _ := n.dir.State.Group(group); recorded.Live && recorded.Replica == replica && !view.GroupDeleted(uint64(group)) {
 			continue // still being set aside
 		}
-		if id, live := partitions[group]; live && view.Tombstoned(id, replica) || view.GroupDeleted(uint64(group)) {
-			errs = append(errs, raftlog.RemoveAside(n.env.FS, filepath.Join(n.dir.GroupsDir(), name)))
+
+		dir := filepath.Join(n.dir.GroupsDir(), name)
+		switch id, live := partitions[group]; {
+		case live && view.Tombstoned(id, replica) || view.GroupDeleted(uint64(group)):
+			errs = append(errs, raftlog.RemoveAside(n.env.FS, dir))
+		case live && n.moves.copies.Waiting()[group] > 0 && n.mayDropEarly(id, replica):
+			n.events.Warn("deleting the old files of a rebuilt replica to make room; the other replicas are verified", "dir", dir)
+			errs = append(errs, raftlog.RemoveAside(n.env.FS, dir))
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// mayDropEarly reports whether the files of a lost replica may be deleted before its successor votes,
+// and starts the verification that this needs. Those files never serve again, but could be an
+// operator's last resort. So a majority of the voters must have read back all their own files without
+// a fault. Each committed entry is on one of those.
+func (n *Node) mayDropEarly(id metadata.PartitionID, lost seglog.ReplicaID) bool {
+	p, _ := n.Topics().Placement(id)
+	others := slices.DeleteFunc(slices.Clone(p.Voters), func(r seglog.ReplicaID) bool {
+		return slices.Contains(p.Lost, r) || !n.Up(r.Node())
+	})
+	majority := len(p.Voters)/2 + 1
+	if !slices.Contains(p.Lost, lost) || len(others) < majority {
+		return false
+	}
+
+	if len(n.moves.verifier.verifiedAmong(others, id, p.Revision)) < majority {
+		return false
+	}
+
+	// The confirmation comes last, so that it also covers a change during the verification.
+	if n.client.Confirm(n.running) != nil {
+		return false
+	}
+	current, _ := n.Topics().Placement(id)
+	return current.Revision == p.Revision && slices.Equal(current.Voters, p.Voters)
 }
 
 // partitionsByGroup returns the partition that each Raft group stores.

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -229,6 +230,7 @@ func (n *Node) initSpace() {
 		},
 		OnRecovered: n.resume,
 	})
+	n.moves.copies = copyspace.NewGate(n.space)
 }
 
 // Space returns the free and total bytes of the data directory's file system.

@@ -109,6 +109,11 @@ func DecodeVersion(b []byte) metadata.Version {
 type Report struct {
 	VersionMax metadata.Version `json:"version_max"`
 	FreeBytes  *int64           `json:"free_bytes,omitempty"`
+	// CopyRoom is diskspace.Monitor.CopyRoom, and WaitingCopies is copyspace.Gate.Waiting. DiskFull
+	// means that the node rejects new batches. Release 0.3.0 sends none of them.
+	CopyRoom      *int64                   `json:"copy_room,omitempty"`
+	WaitingCopies map[seglog.GroupID]int64 `json:"waiting_copies,omitempty"`
+	DiskFull      bool                     `json:"disk_full,omitempty"`
 	// Quorum is set by the metadata leader.
 	Quorum *adminapi.Quorum `json:"quorum,omitempty"`
 	// BytesLeft has, for up to adminapi.ListedMax moving partitions that the node leads, what their

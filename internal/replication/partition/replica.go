@@ -56,7 +56,11 @@ type Replica struct {
 // Open starts the replica on cfg.Log with the given initial settings. host replaces cfg.Host. On
 // success the Replica owns the log; it becomes ready later, see WaitOpen.
 func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settings) (*Replica, error) {
-	cfg.Host, cfg.DiskLow = host, host.DiskLow
+	cfg.Host = host
+	if cfg.DiskLow == nil {
+		cfg.DiskLow = host.DiskLow
+	}
+
 	sm, err := newStateMachine(id, cfg, host, settings)
 	if err != nil {
 		return nil, err

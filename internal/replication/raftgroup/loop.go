@@ -53,7 +53,7 @@ type Config struct {
 	// Go runs a read for a lagging follower on a new goroutine, so that a hung read delays nothing
 	// else. If it is nil, Host.Background is used.
 	Go func(read func())
-	// DiskLow, if not nil, reports that the disk is below its low-water mark. A leader then keeps
+	// DiskLow, if not nil, reports that the disk is near its low-water mark. A leader then keeps
 	// no obsolete segments for its followers. It must not block.
 	DiskLow func() bool
 	// ClaimSpace reports whether a follower under the condition DiskFull may write this many bytes

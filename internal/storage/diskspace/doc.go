@@ -10,6 +10,8 @@
 // free space floor, a quarter of the low-water mark. The rest is left to votes, metadata and
 // deletion.
 //
+// Copies of replicas stop earlier than producers, at the copy margin above the low-water mark.
+//
 // Invariants:
 //
 //  1. Each check finds the disk full if a writer is parked, if the free space is below the

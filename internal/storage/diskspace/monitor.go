@@ -66,6 +66,7 @@ type Monitor struct {
 	allowance        allowance
 	writing          atomic.Int64 // bytes between BeginWrite and EndWrite
 	spent, spendable atomic.Int64 // bytes of Spend since the last check, and their limit
+	margin, copyRoom atomic.Int64 // the copy margin, and the free bytes above it at the last check
 
 	mu       iolock.Mutex // guards the reserve file: Run and startup both release it
 	reserved bool         // the reserve file is fully allocated
@@ -142,6 +143,7 @@ func (m *Monitor) check() time.Duration {
 		m.loggedStatError = true
 		m.allowance.unknown()
 		m.renewSpending(math.MaxInt64)
+		m.updateMargin(unknownRoom, 0)
 		return slowInterval
 	}
 	m.loggedStatError = false
@@ -152,6 +154,7 @@ func (m *Monitor) check() time.Duration {
 		m.cfg.ReserveBytes = min(reserveDefault, total/reserveDivisor)
 	}
 	m.renewSpending(free - m.cfg.LowWaterBytes)
+	m.updateMargin(free-m.cfg.LowWaterBytes, total)
 	m.updateState(free, total)
 	if m.reserveEnabled.Load() && !m.full.Load() && !m.reserveUnsupported && free-m.cfg.ReserveBytes >= m.resumeThreshold() {
 		m.ensureReserve()

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io/fs"
 	"slices"
+	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -25,6 +26,17 @@ type downloads struct {
 	mu      iolock.Mutex
 	current *download
 	closed  bool
+	// received and missing are written with mu held, and read without it, since a write may hang.
+	received, missing atomic.Int64
+}
+
+// DownloadProgress has the bytes that a download has written, and those that it lacks. Both are 0
+// without a download.
+type DownloadProgress struct{ Received, Missing int64 }
+
+// DownloadProgress does not block, and may be called at any time.
+func (l *Log) DownloadProgress() DownloadProgress {
+	return DownloadProgress{Received: l.downloads.received.Load(), Missing: l.downloads.missing.Load()}
 }
 
 type download struct {
@@ -55,6 +67,7 @@ func (l *Log) BeginDownload(manifest []byte) error {
 	d.adoptPartial(old)
 	old.close()
 	l.downloads.current = d
+	l.downloads.missing.Store(d.lacks().Bytes)
 	return nil
 }
 
@@ -83,7 +96,11 @@ func (l *Log) receive(b snapshot.Snapshot) (*prefix.Receiver, error) {
 func (l *Log) MissingFiles() Missing {
 	l.downloads.mu.Lock()
 	defer l.downloads.mu.Unlock()
-	d := l.downloads.current
+	return l.downloads.current.lacks()
+}
+
+// lacks returns nothing if d is nil.
+func (d *download) lacks() Missing {
 	if d == nil || len(d.missing) == 0 {
 		return Missing{}
 	}
@@ -120,6 +137,9 @@ func (l *Log) WriteDownload(part FilePart, data []byte) error {
 	if err != nil {
 		d.partial = nil // it has removed its file
 	}
+
+	missing := d.lacks().Bytes
+	l.downloads.received.Add(l.downloads.missing.Swap(missing) - missing)
 	return l.PrefixError(err)
 }
 
@@ -147,6 +167,8 @@ func (s *downloads) end(closed bool) {
 	defer s.mu.Unlock()
 	s.current.close()
 	s.current, s.closed = nil, s.closed || closed
+	s.received.Store(0)
+	s.missing.Store(0)
 }
 
 // close does nothing if d is nil.

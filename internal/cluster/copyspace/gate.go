@@ -1,0 +1,102 @@
+// Package copyspace keeps the copies of replicas from filling the disk of the node that receives
+// them. It has no clock, goroutine or I/O.
+//
+// A move, a rebuild, a replaced disk and a recovery all end in a new replica that copies its
+// leader's log. A voter that has fallen far behind gets a copy too: it downloads the files of a
+// snapshot while it still has its own. Whatever the cause, the replica asks the node's Gate before
+// it takes more, and tells its leader that its disk is full while the Gate holds it.
+//
+// Stopping at the copy margin protects the producers, but is not enough for the copies. Ten copies of
+// 10 GiB that share 60 GiB would all stop at 60%, and none would ever vote. So the node regularly
+// passes its copies to Gate.Review, which lets six of them finish and holds the other four.
+package copyspace
+
+import (
+	"cmp"
+	"slices"
+	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Disk is the part of a diskspace.Monitor that a Gate reads.
+type Disk interface {
+	NearlyFull() bool
+	Room() int64
+	CopyRoom() int64
+}
+
+// Copy is a local replica that gets a copy from its leader.
+type Copy struct {
+	Group seglog.GroupID
+	// BytesLeft is what the replica has yet to store.
+	BytesLeft int64
+	// Repair means that it takes the place of a lost replica.
+	Repair bool
+	// Download means that it is a voter that downloads a snapshot, and not a new replica.
+	Download bool
+}
+
+// Waiting has the copies that do not fit, each with the bytes that must be freed for it.
+type Waiting map[seglog.GroupID]int64
+
+// Gate decides which copies on a node may continue. Its methods do not block, and are safe for
+// concurrent use.
+type Gate struct {
+	disk    Disk
+	waiting atomic.Pointer[Waiting]
+}
+
+// NewGate returns a Gate that holds copies only at the copy margin until its first Review.
+func NewGate(disk Disk) *Gate {
+	g := &Gate{disk: disk}
+	g.waiting.Store(&Waiting{})
+	return g
+}
+
+// HoldsNewReplica reports whether a replica that does not vote yet must take no more records.
+func (g *Gate) HoldsNewReplica(group seglog.GroupID) bool {
+	return g.disk.NearlyFull() || g.Waiting()[group] > 0
+}
+
+// HoldsDownload reports whether a voter must take no more of a snapshot of which it lacks bytesLeft.
+// The install frees the voter's old files, and writes may depend on it. So a download may enter the
+// copy margin if it needs at most half of the space above the low-water mark.
+func (g *Gate) HoldsDownload(bytesLeft int64) bool {
+	return bytesLeft > 0 && g.disk.NearlyFull() && 2*bytesLeft > g.disk.Room()
+}
+
+// Review divides the room among all copies on the node. Repairs come first, and then the copies that
+// are closest to their end. It sorts copies in that order.
+func (g *Gate) Review(copies []Copy) {
+	slices.SortFunc(copies, func(a, b Copy) int {
+		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.BytesLeft, b.BytesLeft), cmp.Compare(a.Group, b.Group))
+	})
+
+	waiting := Waiting{}
+	room := g.disk.CopyRoom()
+	for _, c := range copies {
+		fits := c.BytesLeft <= room
+		if c.Download {
+			fits = fits || !g.HoldsDownload(c.BytesLeft)
+		}
+
+		if fits {
+			room -= c.BytesLeft
+		} else {
+			waiting[c.Group] = c.BytesLeft - room
+		}
+	}
+
+	g.waiting.Store(&waiting)
+}
+
+// Waiting returns the result of the last Review. The caller must not modify it.
+func (g *Gate) Waiting() Waiting { return *g.waiting.Load() }
+
+func (c Copy) rank() int {
+	if c.Download || c.Repair {
+		return 0
+	}
+	return 1
+}

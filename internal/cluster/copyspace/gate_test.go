@@ -1,0 +1,55 @@
+package copyspace
+
+import (
+	"maps"
+	"testing"
+)
+
+// roomOf is a disk with that many bytes above the low-water mark, of which 10 are the copy margin.
+type roomOf int64
+
+func (r roomOf) NearlyFull() bool { return r < 10 }
+func (r roomOf) Room() int64      { return int64(r) }
+func (r roomOf) CopyRoom() int64  { return int64(r) - 10 }
+
+func TestReviewAdmitsWholeCopies(t *testing.T) {
+	for name, test := range map[string]struct {
+		disk   roomOf
+		copies []Copy
+		want   Waiting
+	}{
+		"all fit":                 {110, []Copy{{Group: 1, BytesLeft: 60}, {Group: 2, BytesLeft: 40}}, Waiting{}},
+		"the smaller comes first": {100, []Copy{{Group: 1, BytesLeft: 60}, {Group: 2, BytesLeft: 40}}, Waiting{1: 10}},
+		"a repair comes first":    {100, []Copy{{Group: 1, BytesLeft: 60, Repair: true}, {Group: 2, BytesLeft: 40}}, Waiting{2: 10}},
+		"a large repair holds up no other copy": {
+			100, []Copy{{Group: 1, BytesLeft: 95, Repair: true}, {Group: 2, BytesLeft: 40}}, Waiting{1: 5},
+		},
+		"no new replica within the margin": {8, []Copy{{Group: 1}}, Waiting{1: 2}},
+		"small download within the margin": {8, []Copy{{Group: 1, BytesLeft: 4, Download: true}}, Waiting{}},
+		"large download within the margin": {8, []Copy{{Group: 1, BytesLeft: 5, Download: true}}, Waiting{1: 7}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			g := NewGate(test.disk)
+			g.Review(test.copies)
+			if !maps.Equal(g.Waiting(), test.want) {
+				t.Errorf("waiting = %v, want %v", g.Waiting(), test.want)
+			}
+
+			for _, c := range test.copies {
+				held := g.HoldsNewReplica(c.Group)
+				if c.Download {
+					held = g.HoldsDownload(c.BytesLeft)
+				}
+				if held != (test.want[c.Group] > 0) {
+					t.Errorf("copy %+v: held = %t", c, held)
+				}
+			}
+		})
+	}
+}
+
+func TestMarginHoldsWithoutReview(t *testing.T) {
+	if !NewGate(roomOf(9)).HoldsNewReplica(1) || NewGate(roomOf(10)).HoldsNewReplica(1) {
+		t.Error("a new replica must be held exactly when the disk is within the copy margin")
+	}
+}

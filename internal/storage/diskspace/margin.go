@@ -1,0 +1,33 @@
+package diskspace
+
+import "math"
+
+// The copy margin is 5% of the disk, but at most 4 GiB. A larger one would block even small repairs
+// on a large disk that other programs have mostly filled.
+const marginMax, marginDivisor = 4 << 30, 20
+
+// unknownRoom stands for the room on a disk that cannot be measured. Sums with it do not overflow.
+const unknownRoom = math.MaxInt64 / 4
+
+// updateMargin records a measurement of room bytes above the low-water mark.
+func (m *Monitor) updateMargin(room, total int64) {
+	margin := min(marginMax, total/marginDivisor)
+	m.margin.Store(margin)
+	m.copyRoom.Store(room - margin)
+}
+
+// CopyRoom returns the bytes that copies of replicas may take, as of the last check. It is negative
+// if the free space is within the copy margin of the low-water mark, or the disk is Full. It does no
+// I/O.
+func (m *Monitor) CopyRoom() int64 {
+	if m.Full() {
+		return min(m.copyRoom.Load(), -1)
+	}
+	return m.copyRoom.Load()
+}
+
+// NearlyFull reports whether copies must stop. Unlike CopyRoom, it includes the bytes that Spend has
+// counted since the last check. It does no I/O.
+func (m *Monitor) NearlyFull() bool {
+	return m.Full() || m.Room() < m.margin.Load()
+}
