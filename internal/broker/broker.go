@@ -141,6 +141,7 @@ func (b *Broker) open(ctx context.Context) error {
 	b.openHTTPGate()
 	b.core.Server.DropProduceResponse = cfg.DropProduceResponse
 	metrics.AddNode(b.core.Node)
+	metrics.AddMoves(b.core.Admin.MovesWithoutSpace, b.core.Node.CopiesWithoutSpace)
 	metrics.AddGroups(b.core.Groups, b.core.Node)
 	metrics.AddTransactions(b.core.Transactions, b.core.Calls)
 	metrics.Add(b.core.Server)

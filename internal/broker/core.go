@@ -56,6 +56,7 @@ type CoreConfig struct {
 // them. Core owns its parts, which are exported for metrics and health checks.
 type Core struct {
 	Node   *node.Node
+	Admin  *admin.Admin
 	Groups *coordinator.Coordinator
 	// Transactions is the transaction coordinator, and Calls connects it to the participants.
 	Transactions *txncoord.Coordinator
@@ -118,18 +119,18 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	}
 	c := &Core{Node: n, Calls: calls, drainHTTP: func(context.Context) {}}
 	c.aborted, c.abort = context.WithCancel(context.Background())
-	operator := admin.New(n, admin.Config{
+	c.Admin = admin.New(n, admin.Config{
 		PeerAddress: cfg.Node.PeerAddress, Settings: cfg.Node.Settings, Random: env.Random, Logger: env.Logger,
 	})
 	var moving context.Context
 	moving, c.stopMover = context.WithCancel(context.WithoutCancel(ctx))
 	if cfg.Node.PeerListener != nil {
-		c.mover.Go(func() { operator.RunMover(moving) })
+		c.mover.Go(func() { c.Admin.RunMover(moving) })
 	}
 	c.startCoordinators(env, cfg.Node.Settings)
 	serverConfig := cfg.serverConfig(n, env.Random)
 	serverConfig.Decompressors = decompressors
-	c.Server, err = server.New(serverConfig, serverNode{Node: n, Admin: operator, Service: c.Calls, dir: dir}, c.Groups, c.Transactions, env.Logger, env.Clock.Now)
+	c.Server, err = server.New(serverConfig, serverNode{Node: n, Admin: c.Admin, Service: c.Calls, dir: dir}, c.Groups, c.Transactions, env.Logger, env.Clock.Now)
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}

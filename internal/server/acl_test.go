@@ -399,7 +399,8 @@ func TestChangesAreAudited(t *testing.T) {
 func TestAdminOperationsHaveRules(t *testing.T) {
 	describe := []string{string(adminapi.DescribeStatus), string(adminapi.DescribeStats), string(adminapi.DescribeACLMode), string(adminapi.DescribeDenials)}
 	alter := []string{
-		string(adminapi.Finalize), string(adminapi.SetNodeState), string(adminapi.Rebalance), string(adminapi.SetReplicationFactor),
+		string(adminapi.Finalize), string(adminapi.SetNodeState), string(adminapi.Rebalance), string(adminapi.CancelMoves),
+		string(adminapi.SetReplicationFactor),
 		string(adminapi.PlanRecovery), string(adminapi.Recover), string(adminapi.SetACLMode),
 	}
 	backup := []string{

@@ -31,6 +31,7 @@ var jsonOutputs = []jsonOutput{
 	{"check-data", "cli/offlinecmd.checkReport", ""},
 	{"cluster finalize", "cli/clustercmd.finalized", ""},
 	{"cluster fork", "cli/offlinecmd.forkedDirectory", ""},
+	{"cluster cancel-moves", "cli/clustercmd.plannedMove", ""},
 	{"cluster rebalance", "cli/clustercmd.plannedMove", ""},
 	{"cluster recover", "cli/offlinecmd.recovered", ""},
 	{"cluster recover --data", "cli/offlinecmd.recoveredMetadata", ""},

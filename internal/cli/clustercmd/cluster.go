@@ -21,7 +21,7 @@ func Command(more ...*cobra.Command) *cobra.Command {
 single nodes.`,
 	}
 	cmd.AddCommand(more...)
-	return cmdutil.WithSubcommands(cmd, statusCommand(), rebalanceCommand(), finalizeCommand())
+	return cmdutil.WithSubcommands(cmd, statusCommand(), rebalanceCommand(), cancelMovesCommand(), finalizeCommand())
 }
 
 func findNode(s adminapi.Status, id int32) (adminapi.Node, bool) {

@@ -138,8 +138,8 @@ func nodeDecommissionCommand() *cobra.Command {
 again. Keep the node running until it is removed, unless it is dead already. The command is rejected
 if the other nodes are too few for a topic's replication factor.
 
-Until the node is removed, --cancel makes it active again. Replicas that have moved stay where they
-are; "oncemq cluster rebalance" moves some back.
+Until the node is removed, --cancel makes it active again. That ends the unfinished moves. Replicas
+that have moved stay where they are; "oncemq cluster rebalance" moves some back.
 
 ` + cmdutil.ConfirmHelp + "\n" + cmdutil.WaitHelp + "\n\n" + cmdutil.ClientHelp,
 		Example: `  oncemq node decommission 4 --wait

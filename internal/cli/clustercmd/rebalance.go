@@ -2,7 +2,6 @@ package clustercmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -52,7 +51,7 @@ replica.catchup.rate limits the copying.
 	return cmd
 }
 
-// plannedMove is one line of the output of `cluster rebalance`.
+// plannedMove is one line of the output of `cluster rebalance` and `cluster cancel-moves`.
 type plannedMove struct {
 	adminapi.Move
 	DryRun bool `json:"dry_run"` // true if this is only a preview
@@ -74,35 +73,53 @@ func (o rebalanceOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.C
 	if plan.Pinned > 0 {
 		env.Reporter().Printf("leaving out %s placed with kafka-reassign-partitions; --include-pinned overrides that", cmdutil.FormatPartitions(plan.Pinned))
 	}
+	if plan.WithoutSpace > 0 {
+		env.Reporter().Printf("warning: leaving out %s for lack of disk space; see `oncemq node list`", cmdutil.FormatPartitions(plan.WithoutSpace))
+	}
 	if err := o.print(env, plan, s.Moving); err != nil || !o.wait {
 		return err
 	}
 	if _, err := a.Wait(ctx, adminapi.StatusArguments{}, cmdutil.UntilMoved); err != nil || o.json || plan.Count+s.Moving == 0 {
 		return err
 	}
-	return escape.Linef(env.Out, "all moves are complete")
+	return escape.Linef(env.Out, "no partition is moving any more")
 }
 
 // print prints a plan. moving counts the partitions that were moving before.
 func (o rebalanceOptions) print(env cmdutil.Env, plan adminapi.Plan, moving int) error {
-	if len(plan.Moves) < plan.Count {
-		env.Reporter().Printf("listing only %s of %s moves", humanize.Int(int64(len(plan.Moves))), humanize.Int(int64(plan.Count)))
+	if err := printMoves(env, plan, o.dryRun, o.json); err != nil || o.json {
+		return err
 	}
-	t := cmdutil.NewTable("TOPIC", "PARTITION", "FROM", "TO")
-	var lines []plannedMove
-	for _, m := range plan.Moves {
-		t.Add(m.Topic, m.Partition, cmdutil.FormatNodes(m.From), cmdutil.FormatNodes(m.To))
-		lines = append(lines, plannedMove{m, o.dryRun})
-	}
+
 	switch {
-	case o.json:
-		return cmdutil.PrintJSON(env.Out, lines...)
 	case plan.Count == 0 && moving > 0:
 		return escape.Linef(env.Out, "nothing more to move; %s still moving", humanize.Count(int64(moving), "partition"))
 	case plan.Count == 0:
 		return escape.Linef(env.Out, "nothing to move")
 	case o.dryRun:
-		return errors.Join(t.Print(env.Out), escape.Linef(env.Out, "would move %s", cmdutil.FormatPartitions(plan.Count)))
+		return escape.Linef(env.Out, "would move %s", cmdutil.FormatPartitions(plan.Count))
 	}
-	return errors.Join(t.Print(env.Out), escape.Linef(env.Out, "moving %s", cmdutil.FormatPartitions(plan.Count)))
+	return escape.Linef(env.Out, "moving %s", cmdutil.FormatPartitions(plan.Count))
+}
+
+// printMoves prints the moves of a plan, if it has any, as a table or as JSON.
+func printMoves(env cmdutil.Env, plan adminapi.Plan, dryRun, json bool) error {
+	if len(plan.Moves) < plan.Count {
+		env.Reporter().Printf("listing only %s of %s moves", humanize.Int(int64(len(plan.Moves))), humanize.Int(int64(plan.Count)))
+	}
+
+	t := cmdutil.NewTable("TOPIC", "PARTITION", "FROM", "TO")
+	var lines []plannedMove
+	for _, m := range plan.Moves {
+		t.Add(m.Topic, m.Partition, cmdutil.FormatNodes(m.From), cmdutil.FormatNodes(m.To))
+		lines = append(lines, plannedMove{m, dryRun})
+	}
+
+	switch {
+	case json:
+		return cmdutil.PrintJSON(env.Out, lines...)
+	case plan.Count == 0:
+		return nil
+	}
+	return t.Print(env.Out)
 }

@@ -89,6 +89,9 @@ func printStatus(w io.Writer, s adminapi.Status) error {
 		escape.Linef(w, ""),
 		nodeTable(s, false).Print(w))
 	for _, n := range s.Nodes {
+		if n.DiskFull {
+			err = errors.Join(err, escape.Linef(w, "Node %d is out of disk space, and stores no new records", n.ID))
+		}
 		if n.WaitsFor != "" {
 			err = errors.Join(err, escape.Linef(w, "The decommission of node %d waits for %s", n.ID, n.WaitsFor))
 		}
@@ -143,6 +146,9 @@ func describePartitionCounts(s adminapi.Status) string {
 		humanize.Int(int64(s.Leaderless)), humanize.Int(int64(s.UnderReplicated)), humanize.Int(int64(s.Moving)))
 	if s.BytesLeft > 0 {
 		text += " with " + cmdutil.FormatBytes(float64(s.BytesLeft)) + " left to copy"
+	}
+	if s.WaitingForSpace > 0 {
+		text += "; " + humanize.Int(int64(s.WaitingForSpace)) + " waiting for disk space"
 	}
 	return text
 }

@@ -13,6 +13,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
@@ -55,6 +56,8 @@ type Admin struct {
 	node   Node
 	client *metaclient.Client
 	cfg    Config
+
+	withoutSpace atomic.Int64 // see MovesWithoutSpace
 }
 
 // New returns the Admin of an open node. It starts nothing; see RunMover.

@@ -14,7 +14,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/planner"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
 const (
@@ -26,6 +25,11 @@ const (
 	joinQuiet = 10 * time.Second
 	// replicaBalanceInterval is the interval of replica.balance=always.
 	replicaBalanceInterval = 5 * time.Minute
+	// steadyAfter is how long a node must have been back before its evacuation is withdrawn, so that
+	// a node that keeps crashing is still emptied.
+	steadyAfter = 10 * time.Second
+	// measureInterval is how often the mover measures the disks again while moves wait or run.
+	measureInterval = 5 * time.Second
 	// moverTimeout limits the metadata changes of one round.
 	moverTimeout = 10 * time.Second
 )
@@ -35,32 +39,39 @@ const (
 // been silent, and that of the metadata leader acts.
 type mover struct {
 	*Admin
-	silence map[int32]time.Duration
-	brokers int           // in the previous round
-	quiet   time.Duration // since their number has changed, or a node that awaits balancing has returned
+	silence, uptime map[int32]time.Duration
+	brokers         int           // in the previous round
+	quiet           time.Duration // since their number has changed, or a node that awaits balancing has returned
 	// unbalanced is the time since the last balancing.
 	unbalanced time.Duration
-	// planned is the cluster for which there was nothing to evacuate.
-	planned  planner.Cluster
-	stranded map[int32]int // as last logged
-	failures loglimit.Limiter
+	// planned is the latest cluster that needed no new move, and unmeasured the time since then.
+	planned    planner.Cluster
+	unmeasured time.Duration
+	stranded   map[int32]int // as last logged
+	failures   loglimit.Limiter
 }
 
 // RunMover runs the mover until ctx ends, which must be before the node closes. A node without a
 // peer listener needs none.
 func (a *Admin) RunMover(ctx context.Context) {
-	m := &mover{Admin: a, silence: map[int32]time.Duration{}, failures: loglimit.Limiter{Interval: time.Minute}}
+	m := &mover{
+		Admin:    a,
+		silence:  map[int32]time.Duration{},
+		uptime:   map[int32]time.Duration{},
+		failures: loglimit.Limiter{Interval: time.Minute},
+	}
 	workqueue.Repeat(ctx, moverInterval, nil, func() { m.round(ctx) })
 }
 
 func (m *mover) round(running context.Context) {
 	cluster := m.observe()
 	if cluster.View.Version() < metadata.Version2 || m.client.Leader() != transport.NodeID(m.node.NodeID()) || !m.client.LeaseValid() {
+		m.withoutSpace.Store(0)
 		return
 	}
 	ctx, cancel := context.WithTimeout(running, moverTimeout)
 	defer cancel()
-	err := cmp.Or(m.evacuate(ctx, cluster), m.reroute(ctx), m.grow(ctx), m.removeEmptyNodes(ctx), m.balance(ctx))
+	err := cmp.Or(m.markNodes(ctx, cluster), m.place(ctx, cluster), m.reroute(ctx), m.removeEmptyNodes(ctx), m.balance(ctx))
 	if err == nil || running.Err() != nil {
 		return
 	}
@@ -79,11 +90,18 @@ func (m *mover) observe() planner.Cluster {
 				m.quiet = 0
 			}
 			delete(m.silence, id)
+			m.uptime[id] += moverInterval
+		} else {
+			delete(m.uptime, id)
 		}
+
+		node.Steady = m.uptime[id] >= steadyAfter
 		node.Dead = limit >= 0 && m.silence[id] > limit
 		cluster.Nodes[id] = node
 	}
+
 	m.quiet += moverInterval
+	m.unmeasured += moverInterval
 	m.unbalanced += moverInterval
 	if len(cluster.Nodes) != m.brokers {
 		m.brokers, m.quiet = len(cluster.Nodes), 0
@@ -91,37 +109,70 @@ func (m *mover) observe() planner.Cluster {
 	return cluster
 }
 
-func (m *mover) evacuate(ctx context.Context, c planner.Cluster) error {
-	var leaving, unbalanced []int32
+// markNodes lets the dead nodes whose replicas have another place await balancing, so that they are
+// refilled if they return. It also ends an operator's wait for a node that has returned.
+func (m *mover) markNodes(ctx context.Context, c planner.Cluster) error {
+	var marked []int32
 	for _, node := range c.View.Nodes() {
-		if node.State == metadata.NodeDecommissioning || c.Nodes[node.ID].Dead {
-			leaving = append(leaving, node.ID)
-		}
-		if c.Nodes[node.ID].Dead && !node.AwaitsBalancing {
-			unbalanced = append(unbalanced, node.ID)
+		evacuated := c.Nodes[node.ID].Dead && !node.AwaitsBalancing && hasSpareNode(c.View, node.ID)
+		if evacuated || node.Awaited && c.Nodes[node.ID].Steady {
+			marked = append(marked, node.ID)
 		}
 	}
-	if len(leaving) == 0 || c.View == m.planned.View && maps.Equal(c.Nodes, m.planned.Nodes) {
+
+	if len(marked) == 0 {
 		return nil
 	}
-	moves := planner.Evacuate(c)
-	if len(moves) == 0 {
-		m.planned = c
-		m.logStranded(planner.Stranded(c))
+	return m.client.Execute(ctx, &metadata.Reassign{Unbalanced: marked})
+}
+
+// hasSpareNode reports whether a node has a partition that keeps a majority without it, and that is
+// not on all nodes.
+func hasSpareNode(view *metadata.View, node int32) bool {
+	staying := len(view.StayingBrokers())
+	return anyPartition(view, func(p metadata.Partition) bool {
+		return slices.Contains(p.Replicas, node) && p.ReplicationFactor() > 2 && p.ReplicationFactor() < staying
+	})
+}
+
+// place withdraws obsolete moves, empties dead and decommissioning nodes, and adds the replicas that
+// partitions lack.
+func (m *mover) place(ctx context.Context, c planner.Cluster) error {
+	automatic := func(p metadata.Partition) bool { return !p.Settled() && p.Placement().Reason != metadata.ByOperator }
+	if c.View == m.planned.View && maps.Equal(c.Nodes, m.planned.Nodes) && m.unmeasured < measureInterval {
 		return nil
 	}
-	if len(unbalanced) > 0 { // so that they are refilled if they return
-		if err := m.client.Execute(ctx, &metadata.Reassign{Unbalanced: unbalanced}); err != nil {
-			return err
+
+	var backlog planner.Backlog
+	if mayHaveBacklog(c) || anyPartition(c.View, automatic) {
+		m.measure(ctx, &c)
+
+		// One plan changes the room and the revisions for the next, so a round carries out only one.
+		for _, step := range []struct {
+			plan    func(planner.Cluster) []metadata.Move
+			message string
+		}{
+			{planner.Withdraw, "canceling moves that are no longer needed or no longer fit"},
+			{planner.Evacuate, "moving replicas from decommissioning or dead nodes"},
+			{planner.Grow, "adding replicas to partitions below their replication factor"},
+		} {
+			if moves := step.plan(c); len(moves) > 0 {
+				m.node.Events().Info(step.message, "partitions", len(moves))
+				return m.Reassign(ctx, moves)
+			}
 		}
+		backlog = planner.FindBacklog(c)
 	}
-	m.node.Events().Info("moving replicas from decommissioning or dead nodes", "nodes", leaving, "partitions", len(moves))
-	return m.Reassign(ctx, moves)
+
+	m.planned = c
+	m.unmeasured = 0
+	m.reportBacklog(backlog)
+	return nil
 }
 
 func (m *mover) reroute(ctx context.Context) error {
 	c := m.plannerCluster()
-	if len(c.Faulty) == 0 || !slices.ContainsFunc(c.View.All(), isMoving) {
+	if len(c.Faulty) == 0 || !anyPartition(c.View, isMoving) {
 		return nil
 	}
 	moves := planner.Reroute(c)
@@ -132,28 +183,20 @@ func (m *mover) reroute(ctx context.Context) error {
 	return m.Reassign(ctx, moves)
 }
 
-// grow adds replicas to the partitions that are below their replication factor, as after a restore.
-func (m *mover) grow(ctx context.Context) error {
-	if !planner.MayGrow(m.node.Topics()) {
-		return nil
-	}
-
-	moves := planner.Grow(m.plannerCluster())
-	if len(moves) == 0 {
-		return nil
-	}
-
-	m.node.Events().Info("adding replicas to partitions below their replication factor", "partitions", len(moves))
-	return m.Reassign(ctx, moves)
-}
-
-func (m *mover) logStranded(stranded map[int32]int) {
-	for node, replicas := range stranded {
+// reportBacklog logs the waits that are new, and updates MovesWithoutSpace.
+func (m *mover) reportBacklog(b planner.Backlog) {
+	for node, replicas := range b.Stranded {
 		if m.stranded[node] == 0 {
-			m.node.Events().Warn("decommission waits for a spare node that is up and below partition.max.per.node", "node", node, "replicas", replicas)
+			m.node.Events().Warn("decommission waits for a spare node that is up, has disk space and is below partition.max.per.node",
+				"node", node, "replicas", replicas)
 		}
 	}
-	m.stranded = stranded
+	m.stranded = b.Stranded
+
+	before := m.withoutSpace.Swap(int64(len(b.LacksSpace)))
+	if before == 0 && len(b.LacksSpace) > 0 {
+		m.node.Events().Warn("no node has the disk space for new replicas; waiting", "partitions", len(b.LacksSpace))
+	}
 }
 
 // removeEmptyNodes completes decommissions.
@@ -179,12 +222,7 @@ func (m *mover) removeEmptyNodes(ctx context.Context) error {
 // until a plan has seen none.
 func (m *mover) balance(ctx context.Context) error {
 	view, mode := m.node.Topics(), m.cfg.Settings.ReplicaBalance
-	var joined []int32
-	for _, node := range view.Nodes() {
-		if _, registered := view.Broker(node.ID); node.AwaitsBalancing && registered && m.node.Available(node.ID) {
-			joined = append(joined, node.ID)
-		}
-	}
+	joined := m.awaitingBalance(view)
 	switch due := mode == settings.BalanceAlways && m.unbalanced >= replicaBalanceInterval; {
 	case m.quiet < joinQuiet || len(joined) == 0 && !due:
 		return nil
@@ -192,19 +230,34 @@ func (m *mover) balance(ctx context.Context) error {
 		return m.client.Execute(ctx, &metadata.Reassign{Balanced: joined})
 	}
 	m.quiet, m.unbalanced = 0, 0
-	moves, err := m.Rebalance(ctx, adminapi.RebalanceArguments{})
-	if err != nil {
-		return err
-	}
-	if len(moves) > 0 {
+
+	c := m.plannerCluster()
+	m.measure(ctx, &c)
+	if moves := planner.Balance(c, metadata.ForBalance); len(moves) > 0 {
 		m.node.Events().Info("balancing replicas", "partitions", len(moves))
+		if err := m.Reassign(ctx, moves); err != nil {
+			return err
+		}
 	}
-	if len(joined) == 0 || slices.ContainsFunc(view.All(), isMoving) {
+
+	if len(joined) == 0 || anyPartition(c.View, isMoving) {
 		return nil
 	}
 	return m.client.Execute(ctx, &metadata.Reassign{Balanced: joined})
 }
 
-func isMoving(t *metadata.Topic) bool {
-	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return !p.Settled() })
+// awaitingBalance returns the available nodes that have joined or returned since the last balancing.
+func (a *Admin) awaitingBalance(view *metadata.View) (nodes []int32) {
+	for _, node := range view.Nodes() {
+		if _, registered := view.Broker(node.ID); node.AwaitsBalancing && registered && a.node.Available(node.ID) {
+			nodes = append(nodes, node.ID)
+		}
+	}
+	return nodes
+}
+
+func isMoving(p metadata.Partition) bool { return !p.Settled() }
+
+func anyPartition(view *metadata.View, matches func(metadata.Partition) bool) bool {
+	return slices.ContainsFunc(view.All(), func(t *metadata.Topic) bool { return slices.ContainsFunc(t.Partitions, matches) })
 }

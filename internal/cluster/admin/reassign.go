@@ -3,13 +3,10 @@ package admin
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/planner"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -25,6 +22,15 @@ func (a *Admin) Reassign(ctx context.Context, moves []metadata.Move) error {
 	if err := cmp.Or(a.requireVersion2(ctx), a.checkRoomFor(moves)); err != nil {
 		return err
 	}
+
+	// Older releases cannot read a reason.
+	if a.node.Topics().Version() < metadata.Version4 {
+		moves = slices.Clone(moves)
+		for i := range moves {
+			moves[i].Reason = metadata.ByOperator
+		}
+	}
+
 	for some := range slices.Chunk(moves, movesPerCommand) {
 		if err := a.client.Execute(ctx, &metadata.Reassign{Moves: some}); err != nil {
 			return err
@@ -42,28 +48,37 @@ func (a *Admin) ChangeNodeState(ctx context.Context, node int32, from, to metada
 	return a.client.Execute(ctx, &metadata.SetNodeState{Node: node, From: from, State: to})
 }
 
-// Rebalance returns the moves that even out the nodes, and starts them unless DryRun is set. Errors
-// are those of Reassign.
-func (a *Admin) Rebalance(ctx context.Context, arguments adminapi.RebalanceArguments) ([]metadata.Move, error) {
+// Rebalance returns the moves that even out the nodes, and starts them unless DryRun is set.
+// withoutSpace is how many more partitions would move if the disks had room. Errors are those of
+// Reassign.
+func (a *Admin) Rebalance(ctx context.Context, arguments adminapi.RebalanceArguments) (moves []metadata.Move, withoutSpace int, _ error) {
 	if err := a.requireVersion2(ctx); err != nil {
-		return nil, err
+		return nil, 0, err
 	}
+
 	cluster := a.plannerCluster()
-	cluster.Bytes, cluster.IncludePinned = a.replicaSizes(ctx, cluster), arguments.IncludePinned
-	moves := planner.Balance(cluster)
+	cluster.IncludePinned = arguments.IncludePinned
+	a.measure(ctx, &cluster)
+	moves = planner.Balance(cluster, metadata.ByOperator)
+
+	cluster.Disks = nil
+	withoutSpace = max(len(planner.Balance(cluster, metadata.ByOperator))-len(moves), 0)
+
 	if arguments.DryRun {
-		return moves, nil
+		return moves, withoutSpace, nil
 	}
-	return moves, a.Reassign(ctx, moves)
+	return moves, withoutSpace, a.Reassign(ctx, moves)
 }
 
 // PlanReplicationFactor returns the moves that give a topic's partitions factor replicas, for
 // Reassign. Errors are metadata.ErrNotFinalized and those of planner.ChangeFactor.
-func (a *Admin) PlanReplicationFactor(topic *metadata.Topic, factor int) ([]metadata.Move, error) {
+func (a *Admin) PlanReplicationFactor(ctx context.Context, topic *metadata.Topic, factor int) ([]metadata.Move, error) {
 	cluster := a.plannerCluster()
 	if cluster.View.Version() < metadata.Version2 {
 		return nil, metadata.ErrNotFinalized
 	}
+
+	a.measure(ctx, &cluster)
 	return planner.ChangeFactor(cluster, topic, factor)
 }
 
@@ -100,28 +115,4 @@ func (a *Admin) plannerCluster() planner.Cluster {
 		c.Nodes[b.ID] = planner.Node{Up: a.node.Reachable(b.ID), PartitionsMax: a.node.PartitionsMax(b.ID)}
 	}
 	return c
-}
-
-// replicaSizes returns the size of each Raft group's largest replica on the nodes that respond.
-func (a *Admin) replicaSizes(ctx context.Context, c planner.Cluster) map[uint64]int64 {
-	brokers := c.View.Brokers()
-	responses := make([][]byte, len(brokers))
-	var calls sync.WaitGroup
-	for i, b := range brokers {
-		if a.node.Up(b.ID) {
-			// Without a node's sizes the plan is only less even.
-			calls.Go(func() {
-				responses[i], _ = a.node.Call(ctx, b.ID, peercall.ReplicaSizes, nil)
-			})
-		}
-	}
-	calls.Wait()
-	sizes := map[uint64]int64{}
-	for _, rows := range responses {
-		for ; len(rows) >= 16; rows = rows[16:] {
-			group := binary.BigEndian.Uint64(rows)
-			sizes[group] = max(sizes[group], int64(binary.BigEndian.Uint64(rows[8:])))
-		}
-	}
-	return sizes
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
-	"github.com/oncemq/oncemq/internal/cluster/planner"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -23,18 +22,18 @@ import (
 // majority.
 const clusterStatusTimeout = time.Second
 
-// Status describes the cluster from the metadata, the leader table and one call to each node. It
+// Status describes the cluster from the metadata, the leader table and calls to each node. It
 // wakes no Raft group that is not moving. It fails only with metadata.ErrUnknownTopic.
 func (a *Admin) Status(ctx context.Context, arguments adminapi.StatusArguments) (adminapi.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, clusterStatusTimeout)
 	defer cancel()
 	confirmed := make(chan bool)
 	go func() { confirmed <- a.client.Confirm(ctx) == nil }()
-	reports := a.collectReports(ctx)
+	reports, backlog := a.reportsAndBacklog(ctx)
 	s := adminapi.Status{ClusterID: a.node.ClusterID(), ReportedBy: a.node.NodeID(), Current: <-confirmed}
 	view := a.node.Topics()
 	s.Version, s.Nodes, s.Quorum = int16(view.Version()), a.describeNodes(view, reports), a.describeQuorum(view, reports)
-	a.explainDecommissions(s.Nodes, reports)
+	a.explainDecommissions(s.Nodes, reports, backlog.Stranded)
 	topics := view.All()
 	if arguments.Topic != "" {
 		t, ok := view.ByName(arguments.Topic)
@@ -44,9 +43,13 @@ func (a *Admin) Status(ctx context.Context, arguments adminapi.StatusArguments) 
 		topics = slices.DeleteFunc(topics, func(other *metadata.Topic) bool { return other != t })
 	}
 	addPartitions(&s, topics, a.node.Leaders().Leadership, reports, min(max(arguments.Listed, 0), adminapi.ListedMax))
+
+	space := spaceWaits{reports: reports, backlog: backlog}
+	s.WaitingForSpace = space.count(topics)
 	for i := range s.Partitions {
 		p := &s.Partitions[i]
 		t, _ := view.ByName(p.Topic)
+		space.explain(p, t.Partitions[p.Partition])
 		if remedy := advice.ForPartition(t, p.Partition, a.node.Leaders(), a.node.Up); remedy != "" {
 			p.WaitsFor += "; as a last resort, " + remedy
 		}
@@ -76,19 +79,18 @@ func (a *Admin) describeNodes(view *metadata.View, reports nodeReports) []admina
 		}
 		if r, ok := reports[m.ID]; ok {
 			nodes[i].Up, nodes[i].VersionMax, nodes[i].FreeBytes = true, new(int16(r.VersionMax)), r.FreeBytes
+			nodes[i].DiskFull = r.DiskFull
 		}
 	}
 	return nodes
 }
 
 // explainDecommissions sets WaitsFor of the nodes whose decommission is held up.
-func (a *Admin) explainDecommissions(nodes []adminapi.Node, reports nodeReports) {
+func (a *Admin) explainDecommissions(nodes []adminapi.Node, reports nodeReports, stranded map[int32]int) {
 	if !slices.ContainsFunc(nodes, func(node adminapi.Node) bool { return node.State == adminapi.NodeDecommissioning }) {
 		return
 	}
-	c := a.plannerCluster()
-	stranded := planner.Stranded(c)
-	quorum, _ := c.View.Placement(metadata.MetadataGroup)
+	quorum, _ := a.node.Topics().Placement(metadata.MetadataGroup)
 	down := slices.DeleteFunc(metadata.NodesOf(quorum.Wanted), func(id int32) bool {
 		_, up := reports[id]
 		return up || slices.Contains(metadata.NodesOf(quorum.Voters), id)
@@ -97,7 +99,7 @@ func (a *Admin) explainDecommissions(nodes []adminapi.Node, reports nodeReports)
 		switch {
 		case node.State != adminapi.NodeDecommissioning:
 		case stranded[node.ID] > 0:
-			nodes[i].WaitsFor = fmt.Sprintf("a spare node for %d of its replicas: start or add a node, or raise partition.max.per.node", stranded[node.ID])
+			nodes[i].WaitsFor = fmt.Sprintf("a spare node for %d of its replicas: start or add a node, free disk space, or raise partition.max.per.node", stranded[node.ID])
 		case len(down) > 0 && !quorum.Settled():
 			nodes[i].WaitsFor = advice.NameNodes(down) + " to come up and vote on the metadata"
 		}
@@ -250,8 +252,8 @@ func (r nodeReports) bytesLeft(p metadata.Partition, leader int32) *int64 {
 	return nil
 }
 
-// collectReports asks all nodes at once, until ctx ends.
-func (a *Admin) collectReports(ctx context.Context) nodeReports {
+// collectReports asks this node and the selected peers at once, until ctx ends.
+func (a *Admin) collectReports(ctx context.Context, selected func(node int32) bool) nodeReports {
 	reports := make(nodeReports)
 	var mu sync.Mutex
 	ask := func(node int32) {
@@ -264,7 +266,9 @@ func (a *Admin) collectReports(ctx context.Context) nodeReports {
 	}
 	var calls sync.WaitGroup
 	for _, p := range a.node.Peers() {
-		calls.Go(func() { ask(int32(p.ID)) })
+		if selected(int32(p.ID)) {
+			calls.Go(func() { ask(int32(p.ID)) })
+		}
 	}
 	ask(a.node.NodeID())
 	calls.Wait()

@@ -66,7 +66,7 @@ func ForPartition(t *metadata.Topic, partition int32, table *leaders.Table, up f
 	case len(intact) <= len(p.Voters)/2:
 		return Keep(t.Name, partition, fittest(intact, l, up))
 	case p.Pinned && p.Previous != nil:
-		return "cancel the move with `kafka-reassign-partitions --cancel`, so that the replica can be rebuilt"
+		return fmt.Sprintf("cancel the move with `oncemq cluster cancel-moves %s`, so that the replica can be rebuilt", t.Name)
 	}
 	return ""
 }

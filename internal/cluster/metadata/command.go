@@ -139,9 +139,7 @@ func MinVersion(c Command) Version {
 			return Version3
 		}
 	case *Reassign:
-		if slices.ContainsFunc(c.Moves, func(m Move) bool { return m.LowersGoal }) {
-			return Version4
-		}
+		return c.minVersion()
 	case *AlterQuotas:
 		return c.minVersion()
 	}

@@ -73,6 +73,10 @@ func (e *edit) current(id PartitionID) (Placement, bool) {
 
 // place changes the placement of an existing Raft group.
 func (e *edit) place(id PartitionID, p Placement) {
+	if p.Previous == nil {
+		p.Reason = ByOperator // a reason lasts only as long as its move
+	}
+
 	if id == MetadataGroup {
 		e.quorum, e.membership = p, true
 		return

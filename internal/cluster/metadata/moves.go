@@ -8,6 +8,20 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
+// Reason is why a move was started. The cluster withdraws its own moves when their reason has ended,
+// and never those of an operator.
+type Reason string
+
+// The reasons for a move. Below Version4, all moves count as ByOperator.
+const (
+	ByOperator Reason = ""
+	// ForEvacuation moves a replica from a dead or decommissioning node.
+	ForEvacuation Reason = "evacuation"
+	ForBalance    Reason = "balance"
+	// ForGrowth adds replicas up to Placement.Goal.
+	ForGrowth Reason = "growth"
+)
+
 // Move changes the wanted nodes of one Raft group.
 type Move struct {
 	PartitionID
@@ -17,6 +31,8 @@ type Move struct {
 	// Nodes are the new voters' nodes, preferred leader first. nil cancels the reassignment in
 	// progress, or is rejected with ErrNoReassignment.
 	Nodes []int32 `json:"nodes"`
+	// Reason is the new Placement.Reason.
+	Reason Reason `json:"reason,omitempty"`
 	// Pinned is the new Placement.Pinned.
 	Pinned bool `json:"pinned,omitempty"`
 	// LowersGoal means that an operator has chosen fewer replicas than Placement.Goal, so that the
@@ -89,6 +105,16 @@ type Reassign struct {
 	// Unbalanced are nodes that now await balancing, and Balanced those that no longer do.
 	Unbalanced []int32 `json:"unbalanced,omitempty"`
 	Balanced   []int32 `json:"balanced,omitempty"`
+	// Awaited are nodes that now await balancing and are Node.Awaited. The other two lists end that.
+	Awaited []int32 `json:"awaited,omitempty"`
+}
+
+func (c *Reassign) minVersion() Version {
+	isNew := func(m Move) bool { return m.LowersGoal || m.Reason != ByOperator }
+	if len(c.Awaited) > 0 || slices.ContainsFunc(c.Moves, isNew) {
+		return Version4
+	}
+	return Version2
 }
 
 func (c *Reassign) apply(s *State) Result { return s.applyEdit(c.edit) }
@@ -121,11 +147,13 @@ func (c *Reassign) edit(e *edit) error {
 			p.lowerGoal()
 		}
 		p.Pinned = m.Pinned
+		p.Reason = m.Reason
 		e.place(m.PartitionID, p)
 	}
-	for _, id := range slices.Concat(c.Unbalanced, c.Balanced) {
+	for _, id := range slices.Concat(c.Unbalanced, c.Balanced, c.Awaited) {
 		if n, ok := e.Node(id); ok {
 			n.AwaitsBalancing = !slices.Contains(c.Balanced, id)
+			n.Awaited = slices.Contains(c.Awaited, id)
 			if err := e.setNode(n); err != nil {
 				return err
 			}

@@ -45,6 +45,9 @@ type Node struct {
 	// AwaitsBalancing is set from the node's join, or from its evacuation as a dead node, until
 	// replicas have been balanced with it.
 	AwaitsBalancing bool `json:"awaits_balancing,omitempty"`
+	// Awaited means that an operator has canceled the evacuation of this dead node. It keeps its
+	// replicas until it has returned or is decommissioned.
+	Awaited bool `json:"awaited,omitempty"`
 	// Loss is set from the loss of its disk until it has another. Disk is a placeholder meanwhile.
 	Loss DiskLoss `json:"loss,omitempty"`
 }

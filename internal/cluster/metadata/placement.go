@@ -71,6 +71,8 @@ type Placement struct {
 
 	// Previous are the wanted nodes before the reassignment in progress, or nil if there is none.
 	Previous []int32 `json:"previous,omitempty"`
+	// Reason is why that reassignment was started.
+	Reason Reason `json:"reason,omitempty"`
 	// Pinned means that an operator chose the nodes, so balancing leaves them alone.
 	Pinned bool `json:"pinned,omitempty"`
 	// Forced is set from the recovery of a lost majority until the group is settled again.
@@ -110,7 +112,7 @@ func (p Placement) nodes() []int32 { return NodesOf(slices.Concat(p.Wanted, p.Li
 
 func (p Placement) equal(q Placement) bool {
 	return p.Revision == q.Revision && p.Reported == q.Reported && p.Index == q.Index && p.Pinned == q.Pinned && p.Forced == q.Forced &&
-		p.Goal == q.Goal && slices.Equal(p.Wanted, q.Wanted) && slices.Equal(p.Observers, q.Observers) &&
+		p.Goal == q.Goal && p.Reason == q.Reason && slices.Equal(p.Wanted, q.Wanted) && slices.Equal(p.Observers, q.Observers) &&
 		slices.Equal(p.Voters, q.Voters) && slices.Equal(p.Learners, q.Learners) &&
 		slices.Equal(p.Live, q.Live) && slices.Equal(p.Lost, q.Lost) && slices.Equal(p.Previous, q.Previous)
 }

@@ -106,7 +106,7 @@ func TestBalanceOffLeavesNewNodeEmpty(t *testing.T) {
 			return ok && !node.AwaitsBalancing
 		})
 		awaitReplicas(t, n, 2, 0)
-		if _, err := adminOf(n).Rebalance(t.Context(), adminapi.RebalanceArguments{}); err != nil {
+		if _, _, err := adminOf(n).Rebalance(t.Context(), adminapi.RebalanceArguments{}); err != nil {
 			t.Fatal(err)
 		}
 		awaitReplicas(t, n, 1, 1)
@@ -125,7 +125,7 @@ func TestRebalanceMovesPinnedPartitionsOnRequest(t *testing.T) {
 			}
 		}
 		for want, include := range []bool{false, true} {
-			if moves, err := adminOf(n).Rebalance(t.Context(), adminapi.RebalanceArguments{IncludePinned: include}); err != nil || len(moves) != want {
+			if moves, _, err := adminOf(n).Rebalance(t.Context(), adminapi.RebalanceArguments{IncludePinned: include}); err != nil || len(moves) != want {
 				t.Errorf("IncludePinned = %t: moves %v, %v, want %d", include, moves, err, want)
 			}
 		}
@@ -138,7 +138,7 @@ func TestLowerFactorRemovesCorruptReplica(t *testing.T) {
 	runCorruptible(t, func(t *testing.T, c *corruptible) {
 		c.corruptLeader(c.restartUnpatchable(), 0)
 		c.awaitFaults(nil, []int32{1})
-		moves, err := adminOf(c.nodes[1]).PlanReplicationFactor(c.awaitTopic(1, "payments"), 1)
+		moves, err := adminOf(c.nodes[1]).PlanReplicationFactor(c.t.Context(), c.awaitTopic(1, "payments"), 1)
 		if err != nil || len(moves) != 1 || !slices.Equal(moves[0].Nodes, []int32{2}) {
 			t.Errorf("moves = %+v, %v, want one to node 2", moves, err)
 		}

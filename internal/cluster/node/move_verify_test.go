@@ -36,7 +36,7 @@ func (c *corruptible) awaitIntactOn(replicas int) {
 
 func (c *corruptible) setFactor(factor int) {
 	c.t.Helper()
-	moves, err := adminOf(c.nodes[0]).PlanReplicationFactor(c.awaitTopic(0, "payments"), factor)
+	moves, err := adminOf(c.nodes[0]).PlanReplicationFactor(c.t.Context(), c.awaitTopic(0, "payments"), factor)
 	if err == nil {
 		err = adminOf(c.nodes[0]).Reassign(c.t.Context(), moves)
 	}
@@ -117,7 +117,7 @@ func TestCanceledMoveLetsCorruptReplicaBeRebuilt(t *testing.T) {
 		c.pinTo(2)
 		advance(20 * time.Second) // the next attempt to patch is seconds away
 		s, err := adminOf(c.nodes[0]).Status(t.Context(), adminapi.StatusArguments{Listed: 1})
-		if err != nil || len(s.Partitions) != 1 || !strings.Contains(s.Partitions[0].WaitsFor, "`kafka-reassign-partitions --cancel`") {
+		if err != nil || len(s.Partitions) != 1 || !strings.Contains(s.Partitions[0].WaitsFor, "`oncemq cluster cancel-moves payments`") {
 			t.Fatalf("Status lists %+v, %v, want the advice to cancel the move", s.Partitions, err)
 		}
 		faults.Set() // the new replica's files have the same names

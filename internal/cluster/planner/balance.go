@@ -17,8 +17,8 @@ const (
 )
 
 // Balance spreads each partition over racks, and then evens out the nodes' replica counts, bytes
-// and preferred leaders.
-func Balance(c Cluster) []metadata.Move {
+// and preferred leaders, as far as the copies fit. The moves record reason.
+func Balance(c Cluster, reason metadata.Reason) []metadata.Move {
 	l := newLayout(c)
 	movable := slices.DeleteFunc(slices.Clone(l.partitions), func(p *partition) bool {
 		return p.placement.Pinned && !c.IncludePinned || !p.placement.Settled() || len(p.faulty) > 0 ||
@@ -28,13 +28,13 @@ func Balance(c Cluster) []metadata.Move {
 	l.evenOut(func(n *plannedNode) int64 { return int64(n.replicas) }, 1, func(from, to *plannedNode) bool { return l.shiftReplicas(movable, from, to) })
 	l.evenOut(func(n *plannedNode) int64 { return n.bytes }, bytesToleranceMin, func(from, to *plannedNode) bool { return swapReplicas(movable, from, to) })
 	balanceLeaders(movable)
-	return l.moves()
+	return l.moves(reason)
 }
 
 func (l *layout) spreadRacks(partitions []*partition) {
 	for _, p := range partitions {
 		for _, from := range slices.Backward(p.nodes) {
-			if to := l.spare(p, from); to != nil && p.neighbors(to, from) < p.neighbors(from, nil) {
+			if to := l.spare(p, from, optional); to != nil && p.neighbors(to, from) < p.neighbors(from, nil) {
 				p.move(from, to)
 			}
 		}
@@ -58,9 +58,9 @@ func (l *layout) evenOut(load func(*plannedNode) int64, least int64, reduce func
 	}
 }
 
-// canMove reports whether a replica can go to another node without using fewer racks.
+// canMove reports whether a replica fits on another node, and can go there without using fewer racks.
 func (p *partition) canMove(from, to *plannedNode) bool {
-	return p.isOn(from) && !p.isOn(to) && p.neighbors(to, from) <= p.neighbors(from, nil)
+	return p.isOn(from) && !p.isOn(to) && p.neighbors(to, from) <= p.neighbors(from, nil) && p.fits(to, optional)
 }
 
 // shiftReplicas moves replicas until one of two nodes has the mean count, and at least one. Each
@@ -78,7 +78,7 @@ func (l *layout) shiftReplicas(partitions []*partition, from, to *plannedNode) (
 	}
 	for _, anyTopic := range []bool{false, true} {
 		for _, p := range partitions {
-			if left > 0 && to.hasRoom() && p.canMove(from, to) && (anyTopic || quota[p.id.Topic] > 0) {
+			if left > 0 && to.belowLimit() && p.canMove(from, to) && (anyTopic || quota[p.id.Topic] > 0) {
 				p.move(from, to)
 				quota[p.id.Topic]--
 				left--
@@ -101,7 +101,9 @@ func swapReplicas(partitions []*partition, from, to *plannedNode) (swapped bool)
 		if len(small) == 0 || large.bytes <= small[0].bytes {
 			break
 		}
-		if large.bytes-small[0].bytes <= (from.bytes-to.bytes)/2 {
+		// The earlier swaps have taken some of the room.
+		fit := large.fits(to, optional) && small[0].fits(from, optional)
+		if fit && large.bytes-small[0].bytes <= (from.bytes-to.bytes)/2 {
 			large.move(from, to)
 			small[0].move(to, from)
 			small, swapped = small[1:], true

@@ -1,6 +1,7 @@
 package planner
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -15,24 +16,15 @@ import (
 func Evacuate(c Cluster) []metadata.Move {
 	l := newLayout(c)
 	l.evacuate(c)
-	return append(l.moves(), l.replaceVoters(c)...)
-}
-
-// Stranded returns, for each decommissioning node that has any, the number of replicas for which
-// Evacuate finds no spare node.
-func Stranded(c Cluster) map[int32]int {
-	l, stranded := newLayout(c), map[int32]int{}
-	l.evacuate(c)
-	for id, n := range l.nodes {
-		if !n.staying && n.replicas > 0 {
-			stranded[id] = n.replicas
-		}
-	}
-	return stranded
+	return append(l.moves(metadata.ForEvacuation), l.replaceVoters(c)...)
 }
 
 func (l *layout) evacuate(c Cluster) {
-	for _, p := range l.partitions {
+	// If room is short, it goes to as many partitions as possible.
+	smallestFirst := slices.Clone(l.partitions)
+	slices.SortStableFunc(smallestFirst, func(a, b *partition) int { return cmp.Compare(a.bytes, b.bytes) })
+
+	for _, p := range smallestFirst {
 		up := 0
 		for _, replica := range p.placement.Voters {
 			if c.Nodes[replica.Node()].Up {
@@ -40,20 +32,20 @@ func (l *layout) evacuate(c Cluster) {
 			}
 		}
 		before := p.nodes
-		if !l.leave(p, func(n *plannedNode) bool { return !n.staying }) {
+		if !l.leave(p, required, func(n *plannedNode) bool { return !n.staying }) {
 			p.set(before)
 		} else if up > len(p.placement.Voters)/2 {
-			l.leave(p, func(n *plannedNode) bool { return n.Dead })
+			l.leave(p, optional, func(n *plannedNode) bool { return n.Dead && !n.awaited })
 		}
 	}
 }
 
 // leave moves a partition's replicas from the selected nodes to spare ones, and reports whether
 // there were enough.
-func (l *layout) leave(p *partition, selected func(*plannedNode) bool) bool {
+func (l *layout) leave(p *partition, u urgency, selected func(*plannedNode) bool) bool {
 	for _, from := range p.nodes {
 		if selected(from) {
-			to := l.spare(p, from)
+			to := l.spare(p, from, u)
 			if to == nil {
 				return false
 			}
@@ -104,5 +96,5 @@ func Reroute(c Cluster) []metadata.Move {
 			}
 		}
 	}
-	return l.moves()
+	return l.moves(metadata.ForBalance) // any other reason is inherited
 }

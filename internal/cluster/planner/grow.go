@@ -21,21 +21,7 @@ func MayGrow(view *metadata.View) bool {
 // are spare nodes. It removes none.
 func Grow(c Cluster) []metadata.Move {
 	l := newLayout(c)
-
-	// Each pass adds one replica to a partition. If room is short, second copies then come before
-	// third ones.
-	for added := true; added; {
-		added = false
-		for _, p := range l.partitions {
-			if len(p.nodes) >= p.placement.Goal || !p.canGrow(c) {
-				continue
-			}
-			if to := l.spare(p, nil); to != nil {
-				p.set(append(slices.Clone(p.nodes), to))
-				added = true
-			}
-		}
-	}
+	l.grow(c)
 
 	var grown []*partition
 	for _, p := range l.partitions {
@@ -45,7 +31,24 @@ func Grow(c Cluster) []metadata.Move {
 	}
 	balanceLeaders(grown)
 
-	return l.moves()
+	return l.moves(metadata.ForGrowth)
+}
+
+func (l *layout) grow(c Cluster) {
+	// Each pass adds one replica to a partition. If room is short, second copies then come before
+	// third ones.
+	for added := true; added; {
+		added = false
+		for _, p := range l.partitions {
+			if len(p.nodes) >= p.placement.Goal || !p.canGrow(c) {
+				continue
+			}
+			if to := l.spare(p, nil, required); to != nil {
+				p.set(append(slices.Clone(p.nodes), to))
+				added = true
+			}
+		}
+	}
 }
 
 // canGrow reports whether a replica can be added to the partition now.

@@ -75,7 +75,7 @@ func TestGoalSurvivesOtherChanges(t *testing.T) {
 			c.complete(Grow(c.cluster()))
 			c.restore()
 		},
-		"balancing": func(c *testCluster) { c.complete(Balance(c.cluster())) },
+		"balancing": func(c *testCluster) { c.complete(Balance(c.cluster(), metadata.ForBalance)) },
 		"added partition": func(c *testCluster) {
 			c.apply(&metadata.AddPartitions{Name: "a", ID: metadata.ID{'a'}, From: 6, Partitions: [][]int32{{1}}})
 		},

@@ -6,8 +6,8 @@
 //
 // Invariants:
 //
-//  1. A replica moves only to a node that is up, stays in the cluster and is below its partition
-//     limit.
+//  1. A replica moves only to a node that is up, stays in the cluster, is below its partition
+//     limit and has room for it.
 //  2. Only ChangeFactor and Grow change the number of a partition's replicas.
 //  3. Balance never puts a partition on fewer racks, and leaves alone those that are pinned, are
 //     moving, or have a replica that is faulty or on a node that is down.
@@ -28,6 +28,9 @@ type Cluster struct {
 	Nodes map[int32]Node
 	// Bytes is the size of one replica by Raft group. A group without an entry is empty.
 	Bytes map[uint64]int64
+	// Disks has the nodes' space. A node without an entry counts as having enough, since it still
+	// checks each copy itself.
+	Disks map[int32]Disk
 	// Faulty has the nodes whose replica is not intact, by Raft group.
 	Faulty map[uint64][]int32
 	// IncludePinned lets Balance move the partitions that an operator has placed.
@@ -39,6 +42,8 @@ type Node struct {
 	Up bool
 	// Dead means that it has been silent for so long that its replicas should move.
 	Dead bool
+	// Steady means that it has been up for long enough to be relied on again.
+	Steady bool
 	// PartitionsMax limits its replicas; 0 means no limit.
 	PartitionsMax int
 }
@@ -55,6 +60,8 @@ type plannedNode struct {
 	id      int32
 	rack    string
 	staying bool
+	awaited bool // metadata.Node.Awaited
+	space
 	// The totals of its wanted replicas.
 	replicas, leaders int
 	bytes             int64
@@ -63,10 +70,13 @@ type plannedNode struct {
 
 type partition struct {
 	id        metadata.PartitionID
+	group     uint64
 	placement metadata.Placement
 	bytes     int64
 	faulty    []int32
 	nodes     []*plannedNode // preferred leader first
+	// lacksSpace is set if only disk space has kept a replica from a node.
+	lacksSpace bool
 	// lowersGoal is metadata.Move.LowersGoal, which needs a move even if the nodes stay.
 	lowersGoal bool
 }
@@ -75,7 +85,15 @@ func newLayout(c Cluster) *layout {
 	l := &layout{nodes: map[int32]*plannedNode{}}
 	for _, b := range c.View.Brokers() {
 		member, _ := c.View.Node(b.ID)
-		n := &plannedNode{Node: c.Nodes[b.ID], id: b.ID, rack: b.Rack, staying: member.State.Staying(), byTopic: map[metadata.ID]int{}}
+		n := &plannedNode{
+			Node:    c.Nodes[b.ID],
+			id:      b.ID,
+			rack:    b.Rack,
+			staying: member.State.Staying(),
+			awaited: member.Awaited,
+			space:   spaceOf(c, b.ID),
+			byTopic: map[metadata.ID]int{},
+		}
 		l.nodes[b.ID] = n
 		if n.Up && n.staying {
 			l.targets = append(l.targets, n)
@@ -83,8 +101,13 @@ func newLayout(c Cluster) *layout {
 	}
 	for _, t := range c.View.All() {
 		for i, stored := range t.Partitions {
-			p := &partition{id: metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, placement: stored.Placement(), bytes: c.Bytes[stored.Group]}
-			p.faulty = c.Faulty[stored.Group]
+			p := &partition{
+				id:        metadata.PartitionID{Topic: t.ID, Partition: int32(i)},
+				group:     stored.Group,
+				placement: stored.Placement(),
+				bytes:     c.Bytes[stored.Group],
+				faulty:    c.Faulty[stored.Group],
+			}
 			var nodes []*plannedNode
 			for _, id := range stored.Replicas[:stored.ReplicationFactor()] {
 				nodes = append(nodes, l.nodes[id])
@@ -107,6 +130,7 @@ func (p *partition) count(times int) {
 	for i, n := range p.nodes {
 		n.replicas += times
 		n.bytes += int64(times) * p.bytes
+		n.incoming += int64(times) * p.bytesToCopy(n)
 		n.byTopic[p.id.Topic] += times
 		if i == 0 {
 			n.leaders += times
@@ -135,28 +159,53 @@ func (p *partition) neighbors(n, except *plannedNode) int {
 	return count
 }
 
-func (n *plannedNode) hasRoom() bool { return n.replicas < cmp.Or(n.PartitionsMax, math.MaxInt) }
+func (n *plannedNode) belowLimit() bool { return n.replicas < cmp.Or(n.PartitionsMax, math.MaxInt) }
+
+// votesOn reports whether a node has a complete replica, wanted or not.
+func (p *partition) votesOn(n *plannedNode) bool {
+	replica, ok := p.placement.On(n.id)
+	return ok && slices.Contains(p.placement.Voters, replica)
+}
+
+// copiesTo returns how many copies it takes to have a replica on a node: 0 or 1.
+func (p *partition) copiesTo(n *plannedNode) int {
+	if p.votesOn(n) {
+		return 0
+	}
+	return 1
+}
 
 // spare returns the best node for a replica that is added, or that leaves from, or nil if there is
 // none.
-func (l *layout) spare(p *partition, from *plannedNode) *plannedNode {
+func (l *layout) spare(p *partition, from *plannedNode, u urgency) *plannedNode {
 	var best *plannedNode
+	candidates := 0
 	for _, n := range l.targets {
-		if p.isOn(n) || !n.hasRoom() {
+		if p.isOn(n) || !n.belowLimit() {
 			continue
 		}
+
+		candidates++
+		if !p.fits(n, u) {
+			continue
+		}
+
 		if best == nil || cmp.Or(
 			cmp.Compare(p.neighbors(n, from), p.neighbors(best, from)),
-			cmp.Compare(n.replicas, best.replicas), cmp.Compare(n.bytes, best.bytes),
+			cmp.Compare(p.copiesTo(n), p.copiesTo(best)),
+			cmp.Compare(n.replicas, best.replicas),
+			cmp.Compare(n.bytes, best.bytes),
 		) < 0 {
 			best = n
 		}
 	}
+
+	p.lacksSpace = best == nil && candidates > 0
 	return best
 }
 
 // moves returns a move for each partition whose nodes differ from the metadata.
-func (l *layout) moves() []metadata.Move {
+func (l *layout) moves(reason metadata.Reason) []metadata.Move {
 	var moves []metadata.Move
 	for _, p := range l.partitions {
 		nodes := make([]int32, len(p.nodes))
@@ -166,8 +215,18 @@ func (l *layout) moves() []metadata.Move {
 		if p.lowersGoal || !slices.Equal(nodes, metadata.NodesOf(p.placement.Wanted)) {
 			moves = append(moves, metadata.Move{
 				PartitionID: p.id, Revision: p.placement.Revision, Nodes: nodes, Pinned: p.placement.Pinned, LowersGoal: p.lowersGoal,
+				Reason: p.reasonFor(reason),
 			})
 		}
 	}
 	return moves
+}
+
+// reasonFor returns the reason that a new move records. Withdrawing a move also undoes the one that
+// it has replaced, so an automatic move inherits any reason other than balancing.
+func (p *partition) reasonFor(reason metadata.Reason) metadata.Reason {
+	if reason != metadata.ByOperator && p.placement.Previous != nil && p.placement.Reason != metadata.ForBalance {
+		return p.placement.Reason
+	}
+	return reason
 }

@@ -22,7 +22,7 @@ type testCluster struct {
 func newTestCluster(t *testing.T, racks ...string) *testCluster {
 	c := &testCluster{t: t, state: metadata.New(), nodes: map[int32]Node{}, bytes: map[uint64]int64{}}
 	c.apply(&metadata.CreateCluster{ID: metadata.ID{1}, FirstProducerIDBlock: 1})
-	c.apply(&metadata.Finalize{Version: metadata.Version2, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}}}})
+	c.apply(&metadata.Finalize{Version: metadata.Version4, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}}}})
 	for i, rack := range racks {
 		node := int32(i + 1)
 		c.apply(&metadata.JoinNode{Disk: metadata.ID{byte(node)}, Address: fmt.Sprint("host:", node)})
@@ -68,7 +68,7 @@ func TestBalanceLeavesFaultyPartitionsAlone(t *testing.T) {
 	for _, p := range topic.Partitions[:3] {
 		cluster.Faulty[p.Group] = []int32{1}
 	}
-	if moves := Balance(cluster); len(moves) != 1 || moves[0].Partition != 3 {
+	if moves := Balance(cluster, metadata.ForBalance); len(moves) != 1 || moves[0].Partition != 3 {
 		t.Errorf("moves = %+v, want only that of the intact partition 3", moves)
 	}
 }
@@ -95,7 +95,7 @@ func TestBalanceSpreadsEachTopicAndThenRests(t *testing.T) {
 	c := newTestCluster(t, "", "", "", "", "")
 	c.create("a", 100, 1, 2, 3)
 	c.create("b", 100, 1, 2, 3)
-	c.complete(Balance(c.cluster()))
+	c.complete(Balance(c.cluster(), metadata.ForBalance))
 	c.wantLoads("a", 54, 66, 1, 2, 3, 4, 5)
 	c.wantLoads("b", 54, 66, 1, 2, 3, 4, 5)
 	for node, load := range c.state.View().Loads() {
@@ -103,7 +103,7 @@ func TestBalanceSpreadsEachTopicAndThenRests(t *testing.T) {
 			t.Errorf("node %d is the preferred leader of %d of 200 partitions", node, load.Leaders)
 		}
 	}
-	if moves := Balance(c.cluster()); len(moves) > 0 {
+	if moves := Balance(c.cluster(), metadata.ForBalance); len(moves) > 0 {
 		t.Errorf("a balanced cluster needs %d more moves", len(moves))
 	}
 }
@@ -111,7 +111,7 @@ func TestBalanceSpreadsEachTopicAndThenRests(t *testing.T) {
 func TestBalancePutsRacksBeforeCounts(t *testing.T) {
 	c := newTestCluster(t, "x", "x", "x", "y", "z")
 	c.create("a", 30, 1, 2, 3)
-	c.complete(Balance(c.cluster()))
+	c.complete(Balance(c.cluster(), metadata.ForBalance))
 	want := map[int32]int{1: 10, 2: 10, 3: 10, 4: 30, 5: 30}
 	for node, load := range c.state.View().Loads() {
 		if load.Replicas != want[node] {
@@ -126,7 +126,7 @@ func TestBalanceEvensOutBytes(t *testing.T) {
 		c.bytes[p.Group] = 10 << 30
 	}
 	c.create("small", 4, 2)
-	c.complete(Balance(c.cluster()))
+	c.complete(Balance(c.cluster(), metadata.ForBalance))
 	c.wantLoads("large", 2, 2, 1, 2)
 	c.wantLoads("small", 2, 2, 1, 2)
 }
@@ -138,7 +138,7 @@ func TestBalanceRespectsPinsLimitsAndDownNodes(t *testing.T) {
 	c.create("down", 10, 1, 4)
 	c.create("free", 10, 1)
 	c.nodes[2], c.nodes[3], c.nodes[4] = Node{Up: true, PartitionsMax: 2}, Node{}, Node{}
-	c.complete(Balance(c.cluster()))
+	c.complete(Balance(c.cluster(), metadata.ForBalance))
 	c.wantLoads("pinned", 1, 1, 1)
 	c.wantLoads("down", 10, 10, 1, 4)
 	if got := c.state.View().Loads()[2].Replicas; got != 2 {
@@ -183,7 +183,7 @@ func TestPartitionWithTooFewSparesHoldsUpNoOther(t *testing.T) {
 	c.wantLoads("both", 1, 1, 1, 4, 5)
 	c.wantLoads("dead", 1, 1, 1, 2, 3)
 	c.wantLoads("one", 1, 1, 2)
-	if got := Stranded(c.cluster()); len(got) != 2 || got[4] != 1 || got[5] != 1 {
+	if got := FindBacklog(c.cluster()).Stranded; len(got) != 2 || got[4] != 1 || got[5] != 1 {
 		t.Errorf("stranded replicas = %v, want one on each of nodes 4 and 5", got)
 	}
 }

@@ -656,7 +656,7 @@ components:
     Cluster:
       type: object
       required: [cluster_id, cluster_version, reported_by, current, nodes, metadata_quorum, partition_count, leaderless,
-        under_replicated, moving, affected, bytes_left, partitions, total]
+        under_replicated, moving, waiting_for_space, affected, bytes_left, partitions, total]
       properties:
         cluster_id: {type: string}
         cluster_version: {type: integer, format: int32}
@@ -668,13 +668,15 @@ components:
         leaderless: {type: integer, format: int32}
         under_replicated: {type: integer, format: int32}
         moving: {type: integer, format: int32}
+        waiting_for_space: {type: integer, format: int32, description: Partitions of which a copy waits for disk space.}
         affected: {type: integer, format: int32, description: "Partitions that are leaderless, under-replicated or moving."}
         bytes_left: {type: integer, format: int64, description: What all moves have yet to copy.}
         partitions: {type: array, items: {$ref: "#/components/schemas/AffectedPartition"}}
         total: {type: integer, format: int32, description: "The affected partitions that can be listed, at most 10,000."}
     Node:
       type: object
-      required: [node, address, peer_address, rack, state, up, max_cluster_version, replicas, leaders, sole_leaders, free_bytes, waits_for]
+      required: [node, address, peer_address, rack, state, up, max_cluster_version, replicas, leaders, sole_leaders, free_bytes, disk_full,
+        waits_for]
       properties:
         node: {type: integer, format: int32}
         address: {type: string}
@@ -687,6 +689,7 @@ components:
         leaders: {type: integer, format: int32}
         sole_leaders: {type: integer, format: int32, description: Led partitions that no other active node has a replica of.}
         free_bytes: {type: integer, format: int64, nullable: true}
+        disk_full: {type: boolean, description: Whether it rejects new batches for lack of space.}
         waits_for: {type: string, description: "What holds up its decommission, or empty."}
     Quorum:
       type: object

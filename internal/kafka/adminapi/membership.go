@@ -11,6 +11,8 @@ const (
 	SetNodeState Operation[NodeStateArguments, struct{}] = "set_node_state"
 	// Rebalance evens out the replicas over the nodes.
 	Rebalance Operation[RebalanceArguments, Plan] = "rebalance"
+	// CancelMoves returns moving partitions to their previous nodes.
+	CancelMoves Operation[CancelArguments, Cancellation] = "cancel_moves"
 	// SetReplicationFactor adds or removes replicas of all partitions of a topic.
 	SetReplicationFactor Operation[ReplicationFactorArguments, Plan] = "set_replication_factor"
 )
@@ -65,6 +67,25 @@ type Plan struct {
 	Moves []Move `json:"moves"` // the first ListedMax
 	// Pinned counts the partitions that Rebalance left alone because an operator has placed them.
 	Pinned int `json:"pinned,omitempty"`
+	// WithoutSpace counts the further partitions that Rebalance would move if the disks had room.
+	WithoutSpace int `json:"without_space,omitempty"`
+}
+
+// CancelArguments are the arguments of CancelMoves.
+type CancelArguments struct {
+	Topic  string `json:"topic,omitempty"` // empty for all topics
+	DryRun bool   `json:"dry_run,omitempty"`
+}
+
+// Cancellation is the result of CancelMoves.
+type Cancellation struct {
+	// Plan has the canceled moves. Their partitions go back to Move.From.
+	Plan
+	// Awaited are the dead nodes that now keep their replicas until they return.
+	Awaited []int32 `json:"awaited,omitempty"`
+	// Required counts the partitions that keep moving, for a rebuild, a decommission or their
+	// replication factor.
+	Required int `json:"required,omitempty"`
 }
 
 // Move is a change of a partition's replicas. Both lists start with the preferred leader.

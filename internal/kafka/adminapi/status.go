@@ -29,6 +29,9 @@ type Status struct {
 	UnderReplicated int `json:"under_replicated"`
 	// Moving is the number of partitions whose replicas are being added, removed or rebuilt.
 	Moving int `json:"moving"`
+	// WaitingForSpace is the number of partitions of which a copy waits for disk space, whether or not
+	// their move has started.
+	WaitingForSpace int `json:"waiting_for_space"`
 	// Affected is the number of partitions that are leaderless, under-replicated or moving.
 	Affected int `json:"affected"`
 	// BytesLeft is what the moves have yet to copy, as far as their leaders reported it.
@@ -57,6 +60,7 @@ type Node struct {
 	// replica.
 	SoleLeaders int    `json:"sole_leaders"`
 	FreeBytes   *int64 `json:"free_bytes"` // the free space on its disk
+	DiskFull    bool   `json:"disk_full"`  // true if it rejects new batches for lack of space
 	// WaitsFor is what holds up the node's decommission, or empty.
 	WaitsFor string `json:"waits_for"`
 }

@@ -51,6 +51,7 @@ func (h *Handler) operationTable(c *request.Call) []operation {
 		serve(adminapi.Finalize, changes, acl.Alter, h.finalize),
 		serve(adminapi.SetNodeState, changes, acl.Alter, h.setNodeState),
 		serve(adminapi.Rebalance, changes, acl.Alter, h.rebalance),
+		serve(adminapi.CancelMoves, changes, acl.Alter, h.Node.CancelMoves),
 		serve(adminapi.SetReplicationFactor, changes, acl.Alter, h.setReplicationFactor),
 		serve(adminapi.PlanRecovery, reads, acl.Alter, h.Node.PlanRecovery),
 		serve(adminapi.Recover, changes, acl.Alter, h.Node.Recover),

@@ -41,8 +41,9 @@ func (h *Handler) rebalance(ctx context.Context, a adminapi.RebalanceArguments) 
 		return adminapi.Plan{}, err
 	}
 	before := h.Node.Topics()
-	moves, err := h.Node.Rebalance(ctx, a)
+	moves, withoutSpace, err := h.Node.Rebalance(ctx, a)
 	plan := describePlan(before, moves)
+	plan.WithoutSpace = withoutSpace
 	for _, t := range before.All() {
 		for _, p := range t.Partitions {
 			if !a.IncludePinned && p.Placement().Pinned {
@@ -66,14 +67,15 @@ func (h *Handler) setReplicationFactor(ctx context.Context, a adminapi.Replicati
 		return adminapi.Plan{}, metadata.ErrNotFinalized
 	}
 	// A partition that already moves to this factor is no conflict, so a command can be repeated.
+	// Neither is an automatic move, which the operator's replaces.
 	if i := slices.IndexFunc(topic.Partitions, func(p metadata.Partition) bool {
-		return p.ReplicationFactor() != int(a.Factor) && p.Placement().Previous != nil
+		return p.ReplicationFactor() != int(a.Factor) && p.Placement().Previous != nil && p.Placement().Reason == metadata.ByOperator
 	}); i >= 0 {
 		return adminapi.Plan{}, fmt.Errorf("%w: %s/%d is already moving to nodes %v; wait with `oncemq cluster status --wait`, "+
-			"or cancel the move with `kafka-reassign-partitions --cancel`",
+			"or cancel the move with `oncemq cluster cancel-moves %[2]s`",
 			metadata.ErrConflict, topic.Name, i, metadata.NodesOf(topic.Partitions[i].Placement().Wanted))
 	}
-	moves, err := h.Node.PlanReplicationFactor(topic, int(a.Factor))
+	moves, err := h.Node.PlanReplicationFactor(ctx, topic, int(a.Factor))
 	if err == nil && !a.DryRun && len(moves) > 0 {
 		err = h.Node.Reassign(ctx, moves)
 	}

@@ -25,9 +25,12 @@ type Membership interface {
 	// Reassign starts each 10,000 of the moves together or not at all.
 	Reassign(ctx context.Context, moves []metadata.Move) error
 	// Rebalance returns the moves that even out the replicas, and starts them unless DryRun is set.
-	Rebalance(ctx context.Context, arguments adminapi.RebalanceArguments) ([]metadata.Move, error)
+	// withoutSpace is how many more partitions would move if the disks had room.
+	Rebalance(ctx context.Context, arguments adminapi.RebalanceArguments) (moves []metadata.Move, withoutSpace int, _ error)
+	// CancelMoves returns moving partitions to their previous nodes, unless DryRun is set.
+	CancelMoves(ctx context.Context, arguments adminapi.CancelArguments) (adminapi.Cancellation, error)
 	// PlanReplicationFactor returns the moves that give each partition of a topic factor replicas.
-	PlanReplicationFactor(topic *metadata.Topic, factor int) ([]metadata.Move, error)
+	PlanReplicationFactor(ctx context.Context, topic *metadata.Topic, factor int) ([]metadata.Move, error)
 	// PlanRecovery returns what Recover would do.
 	PlanRecovery(ctx context.Context, arguments adminapi.RecoverArguments) (adminapi.Recovery, error)
 	// Recover gives up the disks of lost nodes, and the records that only they had.

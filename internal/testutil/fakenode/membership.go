@@ -46,13 +46,18 @@ func (n *Node) Reassign(_ context.Context, moves []metadata.Move) error {
 }
 
 // Rebalance implements request.Node. The cluster is always balanced.
-func (n *Node) Rebalance(context.Context, adminapi.RebalanceArguments) ([]metadata.Move, error) {
-	return nil, nil
+func (n *Node) Rebalance(context.Context, adminapi.RebalanceArguments) ([]metadata.Move, int, error) {
+	return nil, 0, nil
+}
+
+// CancelMoves implements request.Node. The fake cancels moves only through Reassign.
+func (n *Node) CancelMoves(context.Context, adminapi.CancelArguments) (adminapi.Cancellation, error) {
+	return adminapi.Cancellation{}, nil
 }
 
 // PlanReplicationFactor implements request.Node. It moves each partition that has another factor to
 // the first brokers.
-func (n *Node) PlanReplicationFactor(topic *metadata.Topic, factor int) (moves []metadata.Move, _ error) {
+func (n *Node) PlanReplicationFactor(_ context.Context, topic *metadata.Topic, factor int) (moves []metadata.Move, _ error) {
 	brokers := n.Brokers()
 	if factor < 1 || factor > len(brokers) {
 		return nil, metadata.ErrInvalidReplication

@@ -96,12 +96,14 @@ export function nodeList(ids) {
 export function health(cluster) {
   const nodes = members(cluster);
   const down = nodes.filter((n) => !n.up).map((n) => n.node);
+  const full = nodes.filter((n) => n.disk_full).map((n) => n.node);
   /** @type {(n: number, one: string, many: string) => string | false} */
   const partitions = (n, one, many) =>
     n > 0 && `${plural(n, "partition")} ${n === 1 ? one : many}.`;
   const text = [
     !cluster.current && "This node cannot reach a majority, so what it reports may be outdated.",
     down.length > 0 && `${nodeList(down)} ${down.length === 1 ? "is" : "are"} down.`,
+    full.length > 0 && `${nodeList(full)} ${full.length === 1 ? "is" : "are"} out of disk space.`,
     partitions(
       cluster.leaderless,
       "has no leader and serves no client",
@@ -109,13 +111,15 @@ export function health(cluster) {
     ),
     partitions(cluster.under_replicated, "is under-replicated", "are under-replicated"),
     partitions(cluster.moving, "is being moved or rebuilt", "are being moved or rebuilt"),
+    partitions(cluster.waiting_for_space, "waits for disk space", "wait for disk space"),
   ]
     .filter(Boolean)
     .join(" ");
 
   if (!cluster.current) return { tone: "bad", title: "No quorum", text };
   if (cluster.leaderless > 0) return { tone: "bad", title: "Partly unavailable", text };
-  if (down.length > 0 || cluster.under_replicated > 0) {
+  const lacksSpace = full.length > 0 || cluster.waiting_for_space > 0;
+  if (down.length > 0 || cluster.under_replicated > 0 || lacksSpace) {
     return {
       tone: "warning",
       title: "Degraded",

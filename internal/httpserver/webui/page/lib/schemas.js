@@ -11,6 +11,7 @@
  * @property {number} replicas
  * @property {number} leaders
  * @property {number | null} free_bytes
+ * @property {boolean} disk_full
  * @property {string} waits_for
  */
 
@@ -45,6 +46,7 @@
  * @property {number} leaderless
  * @property {number} under_replicated
  * @property {number} moving
+ * @property {number} waiting_for_space
  * @property {number} affected
  * @property {number} bytes_left
  * @property {(Replicas & Move)[]} partitions

@@ -1,0 +1,100 @@
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// reasonsVersion is the first cluster version that records why a move was started.
+const reasonsVersion = 4
+
+// cancelOptions is the command line of `cluster cancel-moves`.
+type cancelOptions struct {
+	adminapi.CancelArguments
+	json bool
+}
+
+func cancelMovesCommand() *cobra.Command {
+	var o cancelOptions
+	cmd := &cobra.Command{
+		Use:   "cancel-moves [TOPIC]",
+		Short: "Cancel the moves of replicas that are in progress",
+		Long: `Cancel the moves of one topic, or of all topics. Each partition goes back to the nodes in the column
+FROM, and its unfinished copies are deleted.
+
+If you cancel a move from a dead node, the node keeps its replicas until it returns or you
+decommission it. With replica.balance=always, balancing starts again within 5 minutes.
+
+Some moves continue, and the command then exits with 1 after it has canceled the others. A rebuild
+cannot be canceled. "oncemq node decommission --cancel" ends the moves of a decommission, and
+"oncemq topic alter --replication-factor" those that bring a restored topic back to its factor.
+
+` + cmdutil.ClientHelp,
+		Example: `  # only print the moves
+  oncemq cluster cancel-moves --dry-run
+  oncemq cluster cancel-moves payments`,
+		Args: cobra.MaximumNArgs(1),
+	}
+	client := cmdutil.ClientFlags(cmd)
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "print the moves without canceling them")
+	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if len(args) == 1 {
+			// An unset variable in a script must not cancel the moves of all topics.
+			if args[0] == "" {
+				return errors.New("the topic name is empty")
+			}
+			o.Topic = args[0]
+		}
+		return client.RunAdmin(o.run)
+	}
+	return cmd
+}
+
+func (o cancelOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.ClusterAdmin) error {
+	var result adminapi.Cancellation
+	s, err := a.CurrentStatus(ctx, adminapi.StatusArguments{})
+	if err == nil {
+		result, err = cmdutil.Change(ctx, a, adminapi.CancelMoves, o.CancelArguments)
+	}
+	if err != nil {
+		return fmt.Errorf("cancel moves: %w", err)
+	}
+
+	if err := o.print(env, result.Plan); err != nil {
+		return err
+	}
+	if len(result.Awaited) > 0 {
+		env.Reporter().Printf("warning: without these moves, partitions stay under-replicated until you start or decommission %s", cmdutil.NameNodes(result.Awaited))
+	}
+	if result.Count > 0 && s.Version < reasonsVersion {
+		env.Reporter().Printf("warning: until `oncemq cluster finalize`, the cluster may start its own moves again")
+	}
+
+	if result.Required > 0 {
+		return fmt.Errorf("cannot cancel the moves of %s, which a rebuild, a decommission or a replication factor needs; "+
+			"see `oncemq cluster cancel-moves --help`", cmdutil.FormatPartitions(result.Required))
+	}
+	return nil
+}
+
+func (o cancelOptions) print(env cmdutil.Env, plan adminapi.Plan) error {
+	if err := printMoves(env, plan, o.DryRun, o.json); err != nil || o.json {
+		return err
+	}
+
+	switch {
+	case plan.Count == 0:
+		return escape.Linef(env.Out, "no move was canceled")
+	case o.DryRun:
+		return escape.Linef(env.Out, "would cancel the moves of %s", cmdutil.FormatPartitions(plan.Count))
+	}
+	return escape.Linef(env.Out, "canceled the moves of %s", cmdutil.FormatPartitions(plan.Count))
+}

@@ -1,0 +1,61 @@
+package admin
+
+import (
+	"context"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/cluster/planner"
+	"github.com/oncemq/oncemq/internal/cluster/survey"
+)
+
+// measure adds the sizes of the replicas and the room on the disks to a cluster. It returns the
+// nodes' reports.
+func (a *Admin) measure(ctx context.Context, c *planner.Cluster) nodeReports {
+	var up []int32
+	for _, b := range c.View.Brokers() {
+		if a.node.Up(b.ID) {
+			up = append(up, b.ID)
+		}
+	}
+
+	asked := make(chan survey.Sizes)
+	go func() { asked <- survey.AskSizes(ctx, a.node, up) }()
+	reports := a.collectReports(ctx, a.node.Up)
+	sizes := <-asked
+
+	c.Bytes = sizes.Largest()
+	c.Disks = map[int32]planner.Disk{}
+	for node, report := range reports {
+		if room, ok := copyRoom(report); ok {
+			c.Disks[node] = planner.Disk{Room: room, Stored: sizes[node], Waiting: report.WaitingCopies}
+		}
+	}
+	return reports
+}
+
+// oldNodeKeepsFree is the default low-water mark and the largest copy margin. A node of release 0.3.0
+// reports only its free space.
+const oldNodeKeepsFree = 256<<20 + 4<<30
+
+func copyRoom(report peercall.Report) (bytes int64, ok bool) {
+	switch {
+	case report.CopyRoom != nil:
+		return *report.CopyRoom, true
+	case report.FreeBytes != nil:
+		return *report.FreeBytes - oldNodeKeepsFree, true
+	}
+	return 0, false
+}
+
+// mayHaveBacklog reports whether planner.FindBacklog could find anything. It makes no calls.
+func mayHaveBacklog(c planner.Cluster) bool {
+	return planner.MayGrow(c.View) || slices.ContainsFunc(c.View.Nodes(), func(n metadata.Node) bool {
+		return n.State == metadata.NodeDecommissioning || c.Nodes[n.ID].Dead
+	})
+}
+
+// MovesWithoutSpace returns the number of partitions that the mover would copy if a node had room for
+// them. It is 0 unless this node is the metadata leader.
+func (a *Admin) MovesWithoutSpace() int { return int(a.withoutSpace.Load()) }

@@ -1,0 +1,93 @@
+package planner
+
+import (
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Withdraw cancels the automatic moves that have lost their reason: evacuations of nodes that are
+// back in service, and optional copies that no longer fit, whose finished part only takes space.
+func Withdraw(c Cluster) []metadata.Move {
+	l := newLayout(c)
+	var moves []metadata.Move
+	for _, p := range l.partitions {
+		if l.isObsolete(p) && c.View.CheckMove(p.cancellation()) == nil {
+			moves = append(moves, p.cancellation())
+		}
+	}
+	return moves
+}
+
+func (l *layout) isObsolete(p *partition) bool {
+	reason := p.placement.Reason
+	if reason != metadata.ForEvacuation && reason != metadata.ForBalance {
+		return false
+	}
+
+	// A partition goes back only to replicas that are complete and may stay.
+	back := true
+	for _, n := range l.leaving(p) {
+		if n == nil || !n.staying || !p.votesOn(n) {
+			return false
+		}
+		back = back && n.Steady && !slices.Contains(p.faulty, n.id)
+	}
+
+	holdsCopy := func(n *plannedNode) bool {
+		return !slices.Contains(p.placement.Previous, n.id) && n.disk.Waiting[seglog.GroupID(p.group)] > 0
+	}
+	return reason == metadata.ForEvacuation && back || slices.ContainsFunc(p.nodes, holdsCopy)
+}
+
+// leaving returns the nodes from which a partition is moving. A node that was removed is nil.
+func (l *layout) leaving(p *partition) (nodes []*plannedNode) {
+	for _, id := range p.placement.Previous {
+		if !p.isOn(l.nodes[id]) {
+			nodes = append(nodes, l.nodes[id])
+		}
+	}
+	return nodes
+}
+
+func (p *partition) cancellation() metadata.Move {
+	return metadata.Move{PartitionID: p.id, Revision: p.placement.Revision, Pinned: p.placement.Pinned}
+}
+
+// Cancellation is the plan for an operator's request to cancel moves.
+type Cancellation struct {
+	Moves []metadata.Move
+	// Awaited are the dead nodes whose evacuation is canceled, and must not start again.
+	Awaited []int32
+	// Required counts the partitions that keep moving: rebuilds, and the moves that the cluster would
+	// start again at once, for a decommission or to reach a replication factor.
+	Required int
+}
+
+// Cancel returns the moving partitions of a topic to their previous nodes. nil means all topics.
+func Cancel(c Cluster, topic *metadata.Topic) Cancellation {
+	l := newLayout(c)
+	var plan Cancellation
+	for _, p := range l.partitions {
+		copies := slices.ContainsFunc(p.nodes, func(n *plannedNode) bool { return !p.votesOn(n) })
+		if topic != nil && p.id.Topic != topic.ID || p.placement.Previous == nil && !copies {
+			continue
+		}
+
+		reason := p.placement.Reason
+		decommissions := slices.ContainsFunc(l.leaving(p), func(n *plannedNode) bool { return n == nil || !n.staying })
+		if reason == metadata.ForGrowth || reason == metadata.ForEvacuation && decommissions || c.View.CheckMove(p.cancellation()) != nil {
+			plan.Required++
+			continue
+		}
+
+		plan.Moves = append(plan.Moves, p.cancellation())
+		for _, n := range l.leaving(p) {
+			if reason == metadata.ForEvacuation && !n.Up && !slices.Contains(plan.Awaited, n.id) {
+				plan.Awaited = append(plan.Awaited, n.id)
+			}
+		}
+	}
+	return plan
+}
