@@ -94,6 +94,17 @@ groups:
             status` says what each move waits for.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operate.md#move-replicas
 
+      - alert: OnceMQMovesWaitForSpace
+        expr: max_over_time(oncemq_moves_waiting_for_space[2m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} copies of replicas wait for disk space"
+          description: >-
+            A move or repair does not fit, so partitions may lack a replica. `oncemq cluster status`
+            says where space is needed.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-move-waits-for-disk-space
+
       - alert: OnceMQClockSkew
         expr: abs(oncemq_node_clock_skew_seconds) > 10
         for: 5m

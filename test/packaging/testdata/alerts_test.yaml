@@ -78,6 +78,18 @@ tests:
           - {labels: '{alertname="OnceMQBatchesPostponed", instance="b"}', value: 1}
           - {labels: '{alertname="OnceMQReassignmentStuck", instance="b"}', value: 1}
 
+  - name: a copy keeps waiting for space, and another waits only for a verification
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="a"}', values: 1x15}
+      - {series: 'oncemq_moves_waiting_for_space{job="oncemq", instance="a", stage="copying"}', values: 0x10 1x4}
+      - {series: 'oncemq_moves_waiting_for_space{job="oncemq", instance="b", stage="planning"}', values: 3x8 0 3x5}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="OnceMQMovesWaitForSpace", instance="b"}', value: 1}
+
   - name: retention overtakes a stopped group, but not one whose commit is scraped late
     interval: 1m
     input_series:
