@@ -16,6 +16,9 @@ const chart = "packaging/helm/oncemq"
 
 // startControlPlane starts Kubernetes with one node and no kubelet, and returns its directory.
 func startControlPlane(t *testing.T) string {
+	// Reading the chart's directories makes a change invalidate the test cache.
+	_ = fs.WalkDir(os.DirFS(repository), chart, func(string, fs.DirEntry, error) error { return nil })
+
 	dir := t.TempDir()
 	t.Setenv("HOME", dir)
 	t.Setenv("KUBECONFIG", dir+"/kubeconfig")
@@ -58,8 +61,6 @@ func awaitRollout(t *testing.T) {
 }
 
 func TestChartGrowsAndShrinksOnOneKubernetesNode(t *testing.T) {
-	// Reading the chart's directories makes a change invalidate the test cache.
-	_ = fs.WalkDir(os.DirFS(repository), chart, func(string, fs.DirEntry, error) error { return nil })
 	dir := startControlPlane(t)
 	upgrade := func(values string) error {
 		_, err := try("", "helm", "upgrade", "--install", "oncemq", chart, "--set", "founders=1,minReadySeconds=0,"+values)

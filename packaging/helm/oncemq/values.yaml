@@ -90,6 +90,9 @@ podLabels: {}
 podAnnotations: {}
 clusterDomain: cluster.local
 
+# RollingUpdate restarts one pod after another, and `helm upgrade` fails if that is unsafe because a
+# pod is down. OnDelete restarts none: a pod gets the new values when you delete it.
+updateStrategy: RollingUpdate
 # Pause between the pods of a rolling update, in which cached DNS records of the old pod expire.
 minReadySeconds: 30
 # A restarted pod is ready only once its replicas are back in the ISR. false lets an update proceed

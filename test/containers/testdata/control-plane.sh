@@ -20,7 +20,8 @@ kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir certs --token-aut
 until kubectl get --raw /readyz; do sleep 1; done
 options=(--kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0)
 kube-scheduler "${options[@]}" &>scheduler.log &
-kube-controller-manager "${options[@]}" --controllers statefulset,persistentvolume-binder &>controllers.log &
+kube-controller-manager "${options[@]}" \
+  --controllers statefulset,persistentvolume-binder,garbagecollector &>controllers.log &
 
 {
   echo '{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node", "labels": {"kubernetes.io/hostname": "node"}},

@@ -22,6 +22,10 @@
 {{- end -}}
 {{- end }}
 
+{{- define "oncemq.image" -}}
+{{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+{{- end }}
+
 {{- define "oncemq.selector" -}}
 app.kubernetes.io/name: oncemq
 app.kubernetes.io/instance: {{ .Release.Name | quote }}

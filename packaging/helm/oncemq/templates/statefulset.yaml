@@ -4,6 +4,8 @@
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secretName) -}}
 {{- $secrets := dict "cluster" .Values.clusterSecret.secretName "tls" .Values.tls.secretName "admin" .Values.admin.secretName -}}
 {{- $profile := or .Values.tls.secretName .Values.sasl.mechanisms -}}
+{{- /* With --reuse-values, a release from an older chart lacks this value. */ -}}
+{{- $strategy := .Values.updateStrategy | default "RollingUpdate" -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -16,7 +18,7 @@ spec:
   # No pod is ready before a majority runs, and the first start needs all founders.
   podManagementPolicy: Parallel
   updateStrategy:
-    type: RollingUpdate
+    type: {{ $strategy }}
   minReadySeconds: {{ .Values.minReadySeconds }}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
@@ -72,7 +74,7 @@ spec:
             {{- end }}
       containers:
         - name: oncemq
-          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          image: {{ include "oncemq.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
             - serve
@@ -203,3 +205,9 @@ spec:
         resources:
           requests:
             storage: {{ quote .Values.storage.size }}
+{{- if and .Release.IsUpgrade (eq $strategy "RollingUpdate") }}
+{{- with include "oncemq.prepareUpgrade" . }}
+---
+{{ . }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,117 @@
+//go:build integration
+
+package packaging_test
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
+)
+
+// discovery has the responses from which Helm learns the kinds of objects, by path.
+var discovery = map[string]string{
+	"/version": `{"major": "1", "minor": "34", "gitVersion": "v1.34.0"}`,
+	"/api":     `{"versions": ["v1"]}`,
+	"/apis": `{"groups": [
+		{"name": "apps", "versions": [{"groupVersion": "apps/v1", "version": "v1"}]},
+		{"name": "policy", "versions": [{"groupVersion": "policy/v1", "version": "v1"}]}]}`,
+	"/api/v1": `{"resources": [
+		{"name": "pods", "kind": "Pod", "namespaced": true},
+		{"name": "services", "kind": "Service", "namespaced": true}]}`,
+	"/apis/apps/v1":   `{"resources": [{"name": "statefulsets", "kind": "StatefulSet", "namespaced": true}]}`,
+	"/apis/policy/v1": `{"resources": [{"name": "poddisruptionbudgets", "kind": "PodDisruptionBudget", "namespaced": true}]}`,
+}
+
+// podStates has the metadata and status of a pod in each state.
+var podStates = map[string]string{
+	"ready":       `"metadata": {}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}`,
+	"terminating": `"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}`,
+	"down":        `"metadata": {}, "status": {"conditions": [{"type": "Ready", "status": "False"}]}`,
+	"behind":      `"metadata": {}, "status": {"containerStatuses": [{"name": "oncemq", "started": true, "ready": false}]}`,
+	// The container status of a pod on a dead Kubernetes node is stale.
+	"unreachable": `"metadata": {}, "status": {"containerStatuses": [{"name": "oncemq", "started": true, "ready": true}]}`,
+}
+
+// servePods starts a Kubernetes API that has the release "pay" with pods in the given states, and
+// returns its kubeconfig file.
+func servePods(t *testing.T, states []string) string {
+	const spec = `{"containers": [{"readinessProbe": {"httpGet": {"path": "/readyz?caught-up"}}}]}`
+	responses := maps.Clone(discovery)
+	responses["/apis/apps/v1/namespaces/shop/statefulsets/pay-oncemq"] = fmt.Sprintf(
+		`{"apiVersion": "apps/v1", "kind": "StatefulSet", "spec": {"replicas": %d}}`, len(states))
+	for i, state := range states {
+		if state != "missing" {
+			path := fmt.Sprint("/api/v1/namespaces/shop/pods/pay-oncemq-", i)
+			responses[path] = fmt.Sprintf(`{"apiVersion": "v1", "kind": "Pod", "spec": %s, %s}`, spec, podStates[state])
+		}
+	}
+
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		response, found := responses[r.URL.Path]
+		if !found {
+			http.NotFound(w, r)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = io.WriteString(w, response)
+	}))
+	t.Cleanup(server.Close)
+
+	return testcert.WriteFile(t.TempDir(), "kubeconfig", fmt.Appendf(nil, `
+clusters: [{name: test, cluster: {server: %q}}]
+contexts: [{name: test, context: {cluster: test}}]
+current-context: test`, server.URL))
+}
+
+// This test checks what the chart decides. test/containers checks what Kubernetes makes of it.
+func TestChartUpgradeDependsOnThePodsThatAreDown(t *testing.T) {
+	t.Setenv("KUBECACHEDIR", t.TempDir())
+	for _, c := range []struct{ pods, values, want string }{
+		{"ready ready ready", "", "RollingUpdate"},
+		{"ready ready down", "", "RollingUpdate"},
+		{"ready ready ready", "replicas: 5", "RollingUpdate"},
+		{"ready ready ready down", "replicas: 3", "RollingUpdate"},
+
+		{"down ready ready", "", "rejected"},
+		{"ready missing ready", "", "rejected"},
+		{"terminating ready ready", "", "rejected"},
+		{"ready ready down ready down", "replicas: 5", "rejected"},
+		{"down ready ready", "updateStrategy: null", "rejected"},
+		{"down ready ready", "updateStrategy: OnDelete", "OnDelete"},
+
+		{"ready behind ready", "", "rejected"},
+		{"ready behind ready", "waitForReplicas: false", "RollingUpdate"},
+		{"ready unreachable ready", "waitForReplicas: false", "rejected"},
+
+		{"down down down", "", "recreated"},
+		{"down missing behind", "", "recreated"},
+		{"down down down", "updateStrategy: OnDelete", "OnDelete"},
+	} {
+		kubeconfig := servePods(t, strings.Fields(c.pods))
+		out, err := helm(t, c.values, "template", "pay", "--is-upgrade", "--dry-run=server",
+			"--disable-openapi-validation", "--kubeconfig", kubeconfig)
+
+		var got string
+		switch {
+		case err != nil && strings.Contains(err.Error(), "could take a majority down"):
+			got = "rejected"
+		case err != nil:
+			t.Fatal(err)
+		case strings.Contains(out, "helm.sh/hook: pre-upgrade\n"):
+			got = "recreated"
+		case strings.Contains(out, "type: OnDelete"):
+			got = "OnDelete"
+		case strings.Contains(out, "type: RollingUpdate"):
+			got = "RollingUpdate"
+		}
+		if got != c.want {
+			t.Errorf("pods %q, values %q: upgrade is %s, want %s", c.pods, c.values, got, c.want)
+		}
+	}
+}
