@@ -160,6 +160,7 @@ func TestExpiryNeedsTheMajorityCutoff(t *testing.T) {
 	within(t, 3, Config{}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]
 		n.groups.config.Offsets.OffsetsRetention = 60_000
+		n.groups.config.Offsets.OffsetsInterval = 60_000
 		n.restart()
 		mustCommit(t, n, 7)
 		pass(retention - time.Minute)
@@ -168,6 +169,22 @@ func TestExpiryNeedsTheMajorityCutoff(t *testing.T) {
 		pass(time.Hour)
 		wantOffset(t, n, 7)
 		c.set(func() { n.stale = nil })
+		pass(2 * time.Minute)
+		wantOffset(t, n, -1)
+	})
+}
+
+// The restore runbook keeps expired offsets with a check interval that is longer than their retention.
+func TestLongCheckIntervalPostponesExpiry(t *testing.T) {
+	within(t, 1, Config{}, func(t *testing.T, c *cluster) {
+		n := c.nodes[0]
+		n.groups.config.Offsets.OffsetsInterval = 3 * offsetSettings.OffsetsRetention
+		n.restart()
+		mustCommit(t, n, 7)
+
+		pass(3*retention - time.Minute)
+		wantOffset(t, n, 7)
+
 		pass(2 * time.Minute)
 		wantOffset(t, n, -1)
 	})

@@ -9,7 +9,7 @@ import (
 
 // ExpiryInterval returns the time between two calls of Expire, at least 1 ms.
 func (s Settings) ExpiryInterval() Millis {
-	return max(min(cmp.Or(s.OffsetsInterval, s.OffsetsRetention), s.OffsetsRetention), 1)
+	return max(cmp.Or(s.OffsetsInterval, s.OffsetsRetention), 1)
 }
 
 // Horizon is the wall clock time on which the cluster agrees for one call of Expire. Cutoff is the
