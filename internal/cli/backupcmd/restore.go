@@ -24,10 +24,13 @@ func RestoreCommand() *cobra.Command {
 		Use:   "restore DIR --data NEW",
 		Short: "Create a new cluster of one node from a backup",
 		Long: `Verify the backup in DIR and write it into the empty data directory NEW, as node 1 of a cluster with
-a new ID. Topic IDs, configs, offsets and committed offsets stay the same, and every partition has
-one replica. To grow the cluster, start nodes with --join and run "oncemq topic alter
---replication-factor". A restore that fails leaves nothing that a broker would start on.
-Run the command as the user that runs the broker.
+a new ID. Topic IDs, configs, offsets and committed offsets stay the same. A restore that fails
+leaves nothing that a broker would start on. Run the command as the user that runs the broker.
+
+Replicas
+  Every partition starts with one replica, and grows back to its replication factor as you start
+  nodes with --join. Until then it is under-replicated, and rejects acks=all if min.insync.replicas
+  asks for more. To stay on one node, run "oncemq topic alter TOPIC --replication-factor 1".
 
 What may be lost
   Records, commits and topic changes from after the start of the last backup run. New records reuse
@@ -130,10 +133,11 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 			"  1. Stop the old cluster's nodes, and all producers and consumers.",
 			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. A backup of release 0.2.0 or earlier lacks",
 			"     the old nodes' retention. Expired records are deleted at the first retention check, by default after 5 minutes.",
-			"     Leave out --founders, and change any --cluster-id to the new ID.",
-			"  3. Restart all producers and consumers. A record that a restarted producer sends again is deduplicated only by an idempotency key.",
-			"  4. Every partition has one replica, and acknowledges with one copy whatever min.insync.replicas says. To grow, give this node",
-			"     --peer-listen, start others with --join, and run `oncemq topic alter TOPIC --replication-factor 3`.")
+			"     Leave out --founders, --join and --node-id, and change any --cluster-id to the new ID.",
+			"  3. Give this node --peer-listen, start the others with --join, and run `oncemq cluster status --wait`. Partitions grow",
+			"     back to their replication factor, and reject acks=all while they have fewer replicas than min.insync.replicas.",
+			"     To stay on one node, run `oncemq topic alter TOPIC --replication-factor 1` for each under-replicated topic.",
+			"  4. Restart all producers and consumers. A record that a restarted producer sends again is deduplicated only by an idempotency key.")
 	}
 	return printLines(env.Out, lines)
 }

@@ -169,8 +169,15 @@ func (p *stateMachine) abandon(entries []inFlight, reason error) {
 
 // checkMinISR returns ErrNotEnoughReplicas if the ISR is too small for an acks=all batch.
 func (p *stateMachine) checkMinISR(now time.Time, acks int16) error {
-	minInSync := p.requiredISR()
-	if acks != -1 || len(p.raft.ISR()) >= minInSync {
+	if acks != -1 {
+		return nil
+	}
+	return p.checkISR(now, p.requiredISR())
+}
+
+// checkISR returns ErrNotEnoughReplicas if fewer than minInSync replicas are in sync.
+func (p *stateMachine) checkISR(now time.Time, minInSync int) error {
+	if len(p.raft.ISR()) >= minInSync {
 		return nil
 	}
 	p.raft.UpdateISR(now)
@@ -181,7 +188,7 @@ func (p *stateMachine) checkMinISR(now time.Time, acks int16) error {
 }
 
 // requiredISR returns min.insync.replicas, capped at the replication factor. That is the number of
-// voters, except while a recovered partition grows back.
+// voters, except while a restored or recovered partition grows back.
 func (p *stateMachine) requiredISR() int {
 	capped := p.raft.MinISR()
 	if capped >= p.settings.MinInSync {
@@ -191,7 +198,7 @@ func (p *stateMachine) requiredISR() int {
 }
 
 // retryIndex returns the last entry whose retries succeed with acks=all. There is none while a
-// recovered partition has too few voters.
+// restored or recovered partition has too few voters.
 func (p *stateMachine) retryIndex() seglog.Index {
 	if p.raft.MinISR() < p.requiredISR() {
 		return 0

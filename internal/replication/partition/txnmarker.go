@@ -35,8 +35,11 @@ func (p *stateMachine) decideMarker(now time.Time, s *Submission) {
 		p.reject(s, Ack{Err: err})
 		return
 	}
+
+	// A marker does not wait for a restored or recovered partition to grow back. It is as durable as
+	// the records that it decides, and without it neither their producer nor consumers could go on.
 	open, ok := p.txns.pending.Find(m.ProducerID)
-	switch err := p.checkMinISR(now, s.Acks); {
+	switch err := p.checkISR(now, p.raft.MinISR()); {
 	case !ok || open.Number != m.Number:
 		// Like a fatal error, this success must not depend on a lost proposal or a deposed leader.
 		p.rejectFatal(s, Ack{})

@@ -344,7 +344,8 @@ type Host interface {
 	// longer than Settings.ProducerExpiration: the other nodes may be configured differently.
 	ProducerExpirationMin() time.Duration
 	// RecoveringReplicas returns the replication factor of a partition that has not grown back to
-	// it since the recovery of a lost majority, and otherwise 0.
+	// it since a restore or the recovery of a lost majority. It returns 0 if min.insync.replicas is
+	// capped at the number of voters instead.
 	RecoveringReplicas() int
 	// Rules returns the newest version of the deduplication rules that every node of the cluster
 	// supports. A partition with an older one switches at its next batch.
