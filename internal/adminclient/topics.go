@@ -2,6 +2,7 @@ package adminclient
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -69,28 +70,35 @@ func (c *Client) NonDefaultConfigs(ctx context.Context, topics []string) Results
 // corruptReplicas returns the nodes with a corrupt replica, by topic and partition. They are nil if
 // the broker does not report them.
 func (c *Client) corruptReplicas(ctx context.Context, topics []string) Results[string, map[int32][]int32] {
+	return partitionTags(ctx, c, topics, wire.RequestCorruptReplicas, wire.CorruptReplicas)
+}
+
+// partitionTags returns one of OnceMQ's tagged fields of Metadata, by topic and partition.
+func partitionTags[T any](
+	ctx context.Context, c *Client, topics []string, ask func(*kmsg.MetadataRequest), read func(*kmsg.MetadataResponseTopicPartition) T,
+) Results[string, map[int32]T] {
 	pages := c.topicPages()
 	pages.Timeout = c.Timeouts.Leader
-	return AskInPages(ctx, pages, topics, NameBytes, func(ctx context.Context, page []string) (Results[string, map[int32][]int32], error) {
+	return AskInPages(ctx, pages, topics, NameBytes, func(ctx context.Context, page []string) (Results[string, map[int32]T], error) {
 		resp, err := Hedged(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
 			req := kmsg.NewPtrMetadataRequest()
 			for _, name := range page {
 				req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
 			}
-			wire.RequestCorruptReplicas(req)
+			ask(req)
 			return req.RequestWith(ctx, c.Kafka)
 		})
 		if err != nil {
 			return nil, err
 		}
-		got := make(Results[string, map[int32][]int32], len(page))
+		got := make(Results[string, map[int32]T], len(page))
 		for _, topic := range resp.Topics {
-			nodes := make(map[int32][]int32, len(topic.Partitions))
+			values := make(map[int32]T, len(topic.Partitions))
 			for i := range topic.Partitions {
-				nodes[topic.Partitions[i].Partition] = wire.CorruptReplicas(&topic.Partitions[i])
+				values[topic.Partitions[i].Partition] = read(&topic.Partitions[i])
 			}
 			if topic.Topic != nil {
-				got[*topic.Topic] = Result[map[int32][]int32]{Value: nodes}
+				got[*topic.Topic] = Result[map[int32]T]{Value: values}
 			}
 		}
 		return got, nil
@@ -101,16 +109,42 @@ func (c *Client) corruptReplicas(ctx context.Context, topics []string) Results[s
 // and the commands that ask must still be quick then.
 const movesTimeout = time.Second
 
-// Move is the number of a partition's replicas before and after its reassignment. Metadata lists
-// both sets meanwhile. The zero value means that there is no reassignment.
-type Move struct{ before, after int }
+// Move is how the number of a partition's replicas is changing. The zero value means that it is not.
+type Move struct {
+	// The numbers before and after a reassignment. Metadata lists both sets meanwhile.
+	before, after int
+	// growsTo is the replication factor of a partition that lacks replicas, as after a restore.
+	growsTo int
+}
 
-// Moves are the reassignments in progress.
+// Moves are the partitions that are being reassigned or have yet to grow.
 type Moves map[TopicPartition]Move
 
-// MovesOf returns the cluster's reassignments, or none if the broker cannot list them. It asks only
-// if a replica of these topics is outside the ISR, as one is while it is added or removed.
+// MovesOf returns the moves of these topics, and possibly of others.
 func (c *Client) MovesOf(ctx context.Context, topics ...kadm.TopicDetail) Moves {
+	moves := Moves{}
+	maps.Copy(moves, c.reassignments(ctx, topics))
+
+	names := make([]string, len(topics))
+	for i, topic := range topics {
+		names[i] = topic.Topic
+	}
+
+	for name, growth := range partitionTags(ctx, c, names, wire.RequestGrowth, wire.GrowsTo) {
+		for partition, factor := range growth.Value {
+			if at := (TopicPartition{name, partition}); factor > 0 {
+				move := moves[at]
+				move.growsTo = factor
+				moves[at] = move
+			}
+		}
+	}
+	return moves
+}
+
+// reassignments returns the cluster's reassignments, or none if the broker cannot list them. It asks
+// only if a replica of these topics is outside the ISR, as one is while it is added or removed.
+func (c *Client) reassignments(ctx context.Context, topics []kadm.TopicDetail) Moves {
 	if !slices.ContainsFunc(topics, hasReplicaOutsideISR) {
 		return nil
 	}
@@ -127,7 +161,10 @@ func (c *Client) MovesOf(ctx context.Context, topics ...kadm.TopicDetail) Moves 
 	all := Moves{}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			all[TopicPartition{t.Topic, p.Partition}] = Move{len(p.Replicas) - len(p.AddingReplicas), len(p.Replicas) - len(p.RemovingReplicas)}
+			all[TopicPartition{t.Topic, p.Partition}] = Move{
+				before: len(p.Replicas) - len(p.AddingReplicas),
+				after:  len(p.Replicas) - len(p.RemovingReplicas),
+			}
 		}
 	}
 	return all
@@ -145,7 +182,7 @@ func hasReplicaOutsideISR(topic kadm.TopicDetail) bool {
 // ReplicationFactor returns the number of replicas that a topic's first partition is to have.
 func (m Moves) ReplicationFactor(topic kadm.TopicDetail) int {
 	if moving, ok := m[TopicPartition{topic.Topic, 0}]; ok {
-		return moving.after
+		return max(moving.after, moving.growsTo)
 	}
 	return len(topic.Partitions[0].Replicas)
 }
@@ -156,5 +193,8 @@ func (m Move) UnderReplicated(p kadm.PartitionDetail) bool {
 	if m == (Move{}) {
 		return len(InSync(p)) < len(p.Replicas)
 	}
-	return len(InSync(p)) < min(m.before, m.after)
+	return len(InSync(p)) < max(min(m.before, m.after), m.growsTo)
 }
+
+// Growing reports whether the partition has yet to reach its replication factor.
+func (m Move) Growing() bool { return m.growsTo > 0 }

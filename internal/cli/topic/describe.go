@@ -81,7 +81,7 @@ command warns and exits with 0. If any other value is unavailable, the exit code
 	}
 	flags := cmd.Flags()
 	client := cmdutil.ClientFlags(cmd)
-	flags.BoolVar(&o.underReplicated, "under-replicated", false, "show only partitions with a replica that is not in sync")
+	flags.BoolVar(&o.underReplicated, "under-replicated", false, "show only partitions with a replica that is missing or not in sync")
 	flags.BoolVar(&o.unavailable, "unavailable", false, "show only partitions without a leader")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -110,10 +110,29 @@ func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Co
 		return cmdutil.ErrInterrupted
 	}
 	err := printDescribedTopics(env.Out, list, o.json)
-	for _, warning := range warnings {
+	for _, warning := range append(warnings, growthWarnings(list, moves)...) {
 		env.Reporter().Printf("warning: %s", warning)
 	}
 	return errors.Join(err, missing.Err())
+}
+
+// growthWarnings returns a warning for each topic whose partitions lack replicas, since the table
+// shows only the replicas that exist.
+func growthWarnings(list []adminclient.Topic, moves adminclient.Moves) (warnings []string) {
+	for _, t := range list {
+		growing := 0
+		for _, p := range t.Partitions {
+			if moves[adminclient.TopicPartition{Topic: t.Topic, Partition: p.Partition}].Growing() {
+				growing++
+			}
+		}
+
+		if growing > 0 {
+			warnings = append(warnings, "topic "+t.Topic+" is under-replicated: "+cmdutil.FormatPartitions(growing)+
+				" must still grow to the replication factor; see `oncemq cluster status`")
+		}
+	}
+	return warnings
 }
 
 // selects reports whether a partition is to be printed.

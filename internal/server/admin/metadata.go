@@ -27,6 +27,10 @@ func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 	if withCorrupt {
 		size += corruptReplicasSize(listRows())
 	}
+	withGrowth := wire.RequestsGrowth(req)
+	if withGrowth {
+		size += growthSize(listRows())
+	}
 	withKeys, _ := wire.RequestsKeySources(req)
 	if withKeys {
 		size += len(listRows()) * wire.KeySourceBytes
@@ -45,6 +49,9 @@ func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 			resp.Topics[i] = h.describeTopic(c, row)
 			if withCorrupt {
 				h.addCorruptReplicas(row.topic, resp.Topics[i].Partitions)
+			}
+			if withGrowth {
+				addGrowth(row.topic, resp.Topics[i].Partitions)
 			}
 			if withKeys && row.topic != nil {
 				keys := settings.TopicKeys(row.topic.Settings)
@@ -113,6 +120,23 @@ func corruptReplicasSize(rows []metadataRow) (size int) {
 func (h *Handler) addCorruptReplicas(topic *metadata.Topic, partitions []kmsg.MetadataResponseTopicPartition) {
 	for i := range partitions {
 		wire.SetCorruptReplicas(&partitions[i], h.Node.Leadership(topic, partitions[i].Partition).Corrupt)
+	}
+}
+
+// growthSize returns an upper bound on what addGrowth adds to the response.
+func growthSize(rows []metadataRow) (size int) {
+	for _, row := range rows {
+		if row.topic != nil {
+			size += wire.GrowthBytes * len(row.topic.Partitions)
+		}
+	}
+	return size
+}
+
+// addGrowth marks the response rows of a topic's partitions that lack replicas.
+func addGrowth(topic *metadata.Topic, partitions []kmsg.MetadataResponseTopicPartition) {
+	for i := range partitions {
+		wire.SetGrowsTo(&partitions[i], topic.Partitions[partitions[i].Partition].GrowsTo())
 	}
 }
 

@@ -92,7 +92,7 @@ func (c *lifecycle) restore(ctx context.Context, dir string) error {
 		return err
 	}
 	var restored adminapi.Status
-	if err := c.oncemq(ctx, &restored, "cluster", "status", "--wait", "-b", c.nodes.Addr(restoredNode)); err != nil {
+	if err := c.oncemq(ctx, &restored, "cluster", "status", "-b", c.nodes.Addr(restoredNode)); err != nil {
 		return err
 	}
 	if restored.ClusterID == original.ClusterID || restored.PartitionCount != original.PartitionCount {

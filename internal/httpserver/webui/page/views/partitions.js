@@ -31,8 +31,11 @@ export function partitionsTab(name, topic) {
           {
             title: "In sync",
             class: "optional",
-            cell: (p) =>
-              p.in_sync_replicas ? `${p.in_sync_replicas.length} of ${p.replicas.length}` : unknown,
+            cell: (p) => {
+              // A restored partition does not list the replicas that it still lacks.
+              const all = Math.max(p.replicas.length, data.replication_factor);
+              return p.in_sync_replicas ? `${p.in_sync_replicas.length} of ${all}` : unknown;
+            },
           },
           { title: "Start offset", class: "number optional", cell: (p) => count(p.begin_offset) },
           {
