@@ -6,12 +6,12 @@ import (
 	"encoding/base64"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
@@ -107,7 +107,7 @@ func FormatTopicID(id [16]byte) string { return base64.RawURLEncoding.EncodeToSt
 // missing.
 func (l *Leaders) Describe(ctx context.Context, moves Moves, selected []TopicPartition, missing *Failures) (list []Topic, warnings []string) {
 	var configs Results[string, map[string]string]
-	var wg sync.WaitGroup
+	var wg panics.Group
 	wg.Go(func() { configs = l.c.NonDefaultConfigs(ctx, ByTopic(selected).Topics()) })
 	var corrupt Results[string, map[int32][]int32]
 	wg.Go(func() { corrupt = l.c.corruptReplicas(ctx, ByTopic(selected).Topics()) })

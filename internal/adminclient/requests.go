@@ -12,6 +12,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/base/panics"
 )
 
 // Paging limits one request for a list of items. Brokers limit the size of a request, and the
@@ -107,7 +109,7 @@ func (e unsentError) Unwrap() error { return e.cause }
 func AskNodes[K comparable, V any](byNode map[int32][]K, ask func(node int32, keys []K) Results[K, V]) Results[K, V] {
 	all := make(Results[K, V])
 	var mu sync.Mutex
-	var wg sync.WaitGroup
+	var wg panics.Group
 	for node, keys := range byNode {
 		wg.Go(func() {
 			got := ask(node, keys)
@@ -184,20 +186,25 @@ func firstResult[R any](ctx context.Context, request func(context.Context) (R, e
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type outcome struct {
-		result R
-		err    error
+		result   R
+		err      error
+		panicked *panics.Panic
 	}
 	first := make(chan outcome, 1)
 	for {
 		go func() {
-			result, err := request(ctx)
+			var o outcome
+			o.panicked = panics.Catch(func() { o.result, o.err = request(ctx) })
 			select {
-			case first <- outcome{result, err}:
+			case first <- o:
 			default:
 			}
 		}()
 		select {
 		case o := <-first:
+			if o.panicked != nil {
+				panic(o.panicked)
+			}
 			return o.result, o.err
 		case <-time.After(HedgeAfter):
 		}

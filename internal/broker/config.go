@@ -12,6 +12,7 @@ import (
 	"strconv"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -104,6 +105,8 @@ type Config struct {
 	// or cut the broker off from its disk and network. It may be called more than once and
 	// concurrently.
 	OnFatal func(error)
+	// Panics contains the panics of logins and reads. With nil, as in tests, each ends the process.
+	Panics *panics.Guard
 }
 
 // FileShares divides the available file descriptors among their users, so that one cannot starve

@@ -56,7 +56,9 @@ func (b *Broker) serveHTTP(ctx context.Context) (err error) {
 	}
 	b.httpSockets, b.httpAddr = l, l.Addr().String()
 	// The shares of the open file limit leave half as many files as Kafka connections get.
-	b.http = httpserver.Serve(l, handler, httpserver.Options{TLS: secure, Connections: cfg.Files.Connections / 8 * 3, Log: cfg.Logger, Now: time.Now})
+	b.http = httpserver.Serve(l, handler, httpserver.Options{
+		TLS: secure, Connections: cfg.Files.Connections / 8 * 3, Log: cfg.Logger, Now: time.Now, Panics: cfg.Panics,
+	})
 	return nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
 )
 
@@ -24,6 +25,7 @@ type limitConn struct {
 	socket    net.Conn // below TLS
 	listener  *limitListener
 	handshake sync.Once
+	panicked  error // of the handshake
 
 	inHeader    atomic.Bool
 	headerLines atomic.Int32
@@ -40,7 +42,13 @@ type limitConn struct {
 
 // Read implements net.Conn.
 func (c *limitConn) Read(b []byte) (int, error) {
-	c.handshake.Do(c.shakeHands)
+	c.handshake.Do(func() {
+		c.panicked = c.listener.options.Panics.Run(panics.HTTP, c.shakeHands, "remote", c.RemoteAddr().String())
+	})
+	if c.panicked != nil {
+		return 0, io.EOF // net/http would respond to another error, and so resume the handshake
+	}
+
 	if !c.inHeader.Load() {
 		return c.Conn.Read(b)
 	}

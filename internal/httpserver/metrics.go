@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
@@ -35,6 +36,7 @@ const (
 type Metrics struct {
 	registry *prometheus.Registry
 	syncs    prometheus.Histogram
+	guard    *panics.Guard // see AddGuard
 }
 
 // NewMetrics returns a registry with the process metrics. version and revision label
@@ -57,7 +59,11 @@ func NewMetrics(version, revision string) *Metrics {
 func (m *Metrics) ObserveFsync(took time.Duration) { m.syncs.Observe(took.Seconds()) }
 
 // Add registers collectors. It panics if a metric is already registered.
-func (m *Metrics) Add(c ...prometheus.Collector) { m.registry.MustRegister(c...) }
+func (m *Metrics) Add(all ...prometheus.Collector) {
+	for _, c := range all {
+		m.registry.MustRegister(guardedCollector{c, m.guard})
+	}
+}
 
 // handler serves all metrics in a Prometheus exposition format.
 func (m *Metrics) handler() http.Handler {

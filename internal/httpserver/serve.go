@@ -7,6 +7,8 @@ import (
 	"net"
 	"net/http"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/panics"
 )
 
 const (
@@ -29,6 +31,8 @@ type Options struct {
 	Connections int
 	Log         *slog.Logger
 	Now         func() time.Time
+	// Panics, if set, lets a panic end only its connection.
+	Panics *panics.Guard
 }
 
 // Serve serves HTTP on l in the background, with limits on connections, time and header size, until
@@ -37,7 +41,7 @@ type Options struct {
 func Serve(l net.Listener, handler http.Handler, o Options) *http.Server {
 	limited := newLimitListener(l, o)
 	web := &http.Server{
-		Handler: limited.wrap(handler), ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytesMax,
+		Handler: guardHandler(o.Panics, limited.wrap(handler)), ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytesMax,
 		ErrorLog: slog.NewLogLogger(o.Log.Handler(), slog.LevelWarn), ConnState: limited.noteState, ConnContext: withConn,
 	}
 	web.RegisterOnShutdown(limited.closeCrowds)

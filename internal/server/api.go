@@ -5,6 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -44,7 +45,7 @@ func checkRules(apis []api) error {
 //  1. Add its row to apis in kafka/wire/apis.go, with its key, versions and layouts.
 //  2. Write a Handler method in package fetch (log reads), groups (consumer groups), txns
 //     (transactions) or admin (topics, configs, cluster).
-//  3. Add its row here, with Kafka's ACL rule.
+//  3. Add its row here, with Kafka's ACL rule. Use readRoute if the handler changes nothing.
 //  4. Add a request of variable size to sizedAPIs in limits_requests_test.go.
 //  5. Add a case to cases.go in test/conformance/access, and its request to requests.go.
 //  6. Regenerate the table in docs/reference/apis.md, and record Apache Kafka's responses to the
@@ -58,59 +59,59 @@ func checkRules(apis []api) error {
 func (s *Server) dispatchTable() []api {
 	return []api{
 		newAPI(wire.KeyProduce, nil, produceRule),
-		route(s.Fetch.Fetch, rule{Topics: acl.Read}),
-		route(s.Fetch.ListOffsets, rule{Topics: acl.Describe}),
-		route(s.admin.Metadata, rule{Topics: acl.Describe}),
+		readRoute(s.Fetch.Fetch, rule{Topics: acl.Read}),
+		readRoute(s.Fetch.ListOffsets, rule{Topics: acl.Describe}),
+		readRoute(s.admin.Metadata, rule{Topics: acl.Describe}),
 		route(s.groups.OffsetCommit, rule{Group: acl.Read, Topics: acl.Read}),
-		route(s.groups.OffsetFetch, rule{Groups: acl.Describe, Topics: acl.Describe}),
-		route(s.groups.FindCoordinator, rule{Groups: acl.Describe}),
+		readRoute(s.groups.OffsetFetch, rule{Groups: acl.Describe, Topics: acl.Describe}),
+		readRoute(s.groups.FindCoordinator, rule{Groups: acl.Describe}),
 		route(s.groups.JoinGroup, rule{Group: acl.Read}).keepingBytes(),
 		route(s.groups.Heartbeat, rule{Group: acl.Read}),
 		route(s.groups.LeaveGroup, rule{Group: acl.Read}),
 		route(s.groups.SyncGroup, rule{Group: acl.Read}).keepingBytes(),
-		route(s.groups.DescribeGroups, rule{Groups: acl.Describe}),
-		route(s.groups.ListGroups, rule{Groups: acl.Describe, OrCluster: acl.Describe}),
-		route(saslHandshake, rule{Open: true}),
-		route(s.apiVersions, rule{Open: true}),
+		readRoute(s.groups.DescribeGroups, rule{Groups: acl.Describe}),
+		readRoute(s.groups.ListGroups, rule{Groups: acl.Describe, OrCluster: acl.Describe}),
+		readRoute(saslHandshake, rule{Open: true}),
+		readRoute(s.apiVersions, rule{Open: true}),
 		route(s.admin.CreateTopics, rule{Topics: acl.Create, OrCluster: acl.Create, Changes: true}),
 		route(s.admin.DeleteTopics, rule{Topics: acl.Delete, OrCluster: acl.Delete, Changes: true}),
 		route(s.admin.DeleteRecords, rule{Topics: acl.Delete, Changes: true}),
 		route(s.initProducerID, rule{Custom: true}),
-		route(s.Fetch.OffsetForLeaderEpoch, rule{Topics: acl.Describe, OrCluster: acl.ClusterAction}),
+		readRoute(s.Fetch.OffsetForLeaderEpoch, rule{Topics: acl.Describe, OrCluster: acl.ClusterAction}),
 		route(s.txns.AddPartitionsToTxn, rule{TransactionalID: acl.Write, Topics: acl.Write}).withTransactions(),
 		route(s.txns.AddOffsetsToTxn, rule{TransactionalID: acl.Write, Groups: acl.Read}).withTransactions(),
 		route(s.txns.EndTxn, rule{TransactionalID: acl.Write}).withTransactions(),
 		route(s.groups.TxnOffsetCommit, rule{TransactionalID: acl.Write, Groups: acl.Read, Topics: acl.Read}).withTransactions(),
-		route(s.admin.DescribeACLs, rule{Cluster: acl.Describe}),
+		readRoute(s.admin.DescribeACLs, rule{Cluster: acl.Describe}),
 		route(s.admin.CreateACLs, rule{Cluster: acl.Alter, Changes: true}),
 		route(s.admin.DeleteACLs, rule{Cluster: acl.Alter, Changes: true}),
-		route(s.admin.DescribeConfigs, rule{Topics: acl.DescribeConfigs}),
+		readRoute(s.admin.DescribeConfigs, rule{Topics: acl.DescribeConfigs}),
 		route(s.admin.AlterConfigs, rule{Topics: acl.AlterConfigs, Changes: true}),
 		route(s.admin.AlterReplicaLogDirs, rule{Cluster: acl.Alter, Changes: true}),
-		route(s.admin.DescribeLogDirs, rule{Cluster: acl.Describe}),
-		route(saslAuthenticate, rule{Open: true}),
+		readRoute(s.admin.DescribeLogDirs, rule{Cluster: acl.Describe}),
+		readRoute(saslAuthenticate, rule{Open: true}),
 		route(s.admin.CreatePartitions, rule{Topics: acl.Alter, Changes: true}),
 		route(s.groups.DeleteGroups, rule{Groups: acl.Delete, Changes: true}),
 		route(s.admin.ElectLeaders, rule{Cluster: acl.Alter, Changes: true}),
 		route(s.admin.IncrementalAlterConfigs, rule{Topics: acl.AlterConfigs, Changes: true}),
 		route(s.admin.AlterPartitionReassignments, rule{Cluster: acl.Alter, Changes: true}),
-		route(s.admin.ListPartitionReassignments, rule{Cluster: acl.Describe}),
+		readRoute(s.admin.ListPartitionReassignments, rule{Cluster: acl.Describe}),
 		route(s.groups.OffsetDelete, rule{Group: acl.Delete, Topics: acl.Read, Changes: true}),
-		route(s.admin.DescribeClientQuotas, rule{Cluster: acl.DescribeConfigs}),
+		readRoute(s.admin.DescribeClientQuotas, rule{Cluster: acl.DescribeConfigs}),
 		route(s.admin.AlterClientQuotas, rule{Cluster: acl.AlterConfigs, Changes: true}),
-		route(s.admin.DescribeUserScramCredentials, rule{Cluster: acl.Describe}),
+		readRoute(s.admin.DescribeUserScramCredentials, rule{Cluster: acl.Describe}),
 		route(s.admin.AlterUserScramCredentials, rule{Custom: true, Changes: true}).keepingBytes(),
-		route(s.admin.DescribeQuorum, rule{Cluster: acl.Describe}),
+		readRoute(s.admin.DescribeQuorum, rule{Cluster: acl.Describe}),
 		route(s.admin.UpdateFeatures, rule{Cluster: acl.Alter, Changes: true}),
-		route(s.admin.DescribeCluster, rule{Open: true}),
-		route(s.admin.DescribeProducers, rule{Topics: acl.Read}),
+		readRoute(s.admin.DescribeCluster, rule{Open: true}),
+		readRoute(s.admin.DescribeProducers, rule{Topics: acl.Read}),
 		route(s.admin.UnregisterBroker, rule{Cluster: acl.Alter, Changes: true}),
-		route(s.txns.DescribeTransactions, rule{Custom: true, Topics: acl.Describe}).withTransactions(),
-		route(s.txns.ListTransactions, rule{Custom: true}).withTransactions(),
+		readRoute(s.txns.DescribeTransactions, rule{Custom: true, Topics: acl.Describe}).withTransactions(),
+		readRoute(s.txns.ListTransactions, rule{Custom: true}).withTransactions(),
 		route(s.groups.ConsumerGroupHeartbeat, rule{Group: acl.Read, Topics: acl.Describe}).keepingBytes(),
-		route(s.groups.ConsumerGroupDescribe, rule{Groups: acl.Describe, Topics: acl.Describe}),
-		route(s.admin.ListConfigResources, rule{Cluster: acl.DescribeConfigs}),
-		route(s.admin.DescribeTopicPartitions, rule{Topics: acl.Describe}),
+		readRoute(s.groups.ConsumerGroupDescribe, rule{Groups: acl.Describe, Topics: acl.Describe}),
+		readRoute(s.admin.ListConfigResources, rule{Cluster: acl.DescribeConfigs}),
+		readRoute(s.admin.DescribeTopicPartitions, rule{Topics: acl.Describe}),
 	}
 }
 
@@ -127,8 +128,18 @@ func newAPI(key wire.Key, handle func(*request.Call) error, r rule) api {
 
 // route returns the row for a handler, whose request type determines the API. The frame is released
 // before the handler runs, since it may wait for minutes. A handler that needs ClientID or byte
-// fields of the request therefore needs keepingBytes.
+// fields of the request therefore needs keepingBytes. A panic in the handler stops the broker.
 func route[R any, P kmsgRequest[R]](handle func(*request.Call, P) error, r rule) api {
+	change := func(c *request.Call, req P) error {
+		defer invariant.NoPanic("executing a request that changes state")
+		return handle(c, req)
+	}
+	return readRoute(change, r)
+}
+
+// readRoute is route for a handler whose panic ends only its connection. The handler must follow
+// the rules of package panics.
+func readRoute[R any, P kmsgRequest[R]](handle func(*request.Call, P) error, r rule) api {
 	decodeAndHandle := func(c *request.Call) error {
 		req := P(new(R))
 		if ok, err := c.Decode(req); !ok {

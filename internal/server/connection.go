@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
@@ -135,7 +136,12 @@ func newConnection(s *Server, g *connections, nc net.Conn, l *request.Listener, 
 
 // run serves the connection until it is closed.
 func (c *connection) run() {
-	e := c.read()
+	var e closeReason
+	remote := c.nc.RemoteAddr().String()
+	if err := c.server.Config.Panics.Run(panics.Kafka, func() { e = c.read() }, "remote", remote); err != nil {
+		e = drain(err) // earlier produce requests still get their responses
+	}
+
 	if e.mode != closeDrain {
 		c.abort(e)
 	} else if errors.Is(e, errClientClosed) {
@@ -146,7 +152,7 @@ func (c *connection) run() {
 		<-c.written
 	}
 	c.abort(quiet(e))
-	level, what := slog.LevelDebug, []any{"remote", c.nc.RemoteAddr().String(), "reason", c.closeReason.err}
+	level, what := slog.LevelDebug, []any{"remote", remote, "reason", c.closeReason.err}
 	if mode := c.closeReason.mode; mode == closeLogged || mode == closeNoted {
 		if suppressed, ok := c.server.closeLog.AllowKey(c.server.Now(), mode); ok {
 			if level = slog.LevelInfo; mode == closeLogged {
@@ -372,11 +378,9 @@ func (c *connection) execute(a api, supported bool, f *request.Frame, size int) 
 	defer call.Release()
 	var err error
 	if !supported {
-		f.Release()
+		call.ReleaseFrame()
 		err = unsupportedApiVersions(&call, a)
-	} else if call.ClientID, call.Body, err = c.prefix.ParseHeader(f.Buf[:size]); err != nil {
-		f.Release()
-	} else {
+	} else if call.ClientID, call.Body, err = c.prefix.ParseHeader(f.Buf[:size]); err == nil {
 		call.Aborted = c.watch.begin(c.ticks.Load(), a.key == wire.KeyFetch || a.key == wire.KeyListOffsets)
 		err = a.handle(&call)
 		c.watch.end()

@@ -48,7 +48,13 @@ func (c *connection) readMeteredFrame(size int) (*request.Frame, error) {
 
 // fillFrame reads size bytes into f, which it owns. It replaces a full frame with a larger one,
 // whose size and reservation it gets from grow.
-func (c *connection) fillFrame(f *request.Frame, size int, grow func(have int) (int, memlimit.Reservation, error)) (*request.Frame, error) {
+func (c *connection) fillFrame(f *request.Frame, size int, grow func(have int) (int, memlimit.Reservation, error)) (filled *request.Frame, _ error) {
+	defer func() {
+		if filled == nil {
+			f.Release()
+		}
+	}()
+
 	for have := 0; ; {
 		n := min(size, len(f.Buf))
 		c.startRead(f.Mem.Budget())
@@ -63,7 +69,6 @@ func (c *connection) fillFrame(f *request.Frame, size int, grow func(have int) (
 			next, mem, err = grow(have)
 		}
 		if err != nil {
-			f.Release()
 			return nil, err
 		}
 		full := f

@@ -62,6 +62,9 @@
 //     partition, topic and connection each hold only a share (request.Budgets.Partitions). A request
 //     that waits for a Raft group or for a share ends at its deadline or with its connection, and
 //     within seconds if others wait for its memory. It then releases all that it holds.
+//  10. A panic on a reader goroutine ends only its connection, which releases all that it holds
+//     (Config.Panics). The exceptions are a failed invariant, the submission of batches and the
+//     handlers that change state (route).
 //
 // The package has no state outside Server and reads only the clock it is given; timers come from
 // package time. What it needs from the node is declared in request/backend.go.

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -255,12 +256,14 @@ func (c *connection) produce(size int) error {
 	if err != nil {
 		return err
 	}
+
+	defer invariant.NoPanic("submitting batches")
 	c.enqueue(call)
 	return c.submit(call)
 }
 
 // newProduceCall parses a request and validates all that does not depend on partition state.
-func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, error) {
+func (c *connection) newProduceCall(f *request.Frame, size int) (validated *produceCall, _ error) {
 	clientID, body, err := c.prefix.ParseHeader(f.Buf[:size])
 	if err != nil {
 		return nil, err
@@ -276,6 +279,12 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (*produceCall, e
 			return nil, request.ErrAborted
 		}
 	}
+	defer func() {
+		if validated == nil { // after a panic
+			producing.Release()
+		}
+	}()
+
 	call := c.server.newProduceCall(&req)
 	call.prefix, call.acks, call.size, call.frame, call.callMem = c.prefix, req.Acks, size, f, producing
 	call.fromVerify = string(clientID) == adminapi.VerifyClientID

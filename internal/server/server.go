@@ -84,7 +84,7 @@ func New(config Config, node request.Node, coord *coordinator.Coordinator, trans
 	s.throttling.limiter = quota.NewLimiter(func() *quota.Set { return node.Topics().Quotas() }, now)
 	s.Logins, s.loginMetrics = sasl.New(node, env.Config.Random), newLoginMetrics()
 	s.closeLog.Lines, s.acceptErrorLog.Lines = 100, 10
-	s.apis = append(s.dispatchTable(), route(s.admin.Admin, rule{Custom: true}).keepingBytes())
+	s.apis = append(s.dispatchTable(), readRoute(s.admin.Admin, rule{Custom: true}).keepingBytes())
 	if err := checkRules(s.apis); err != nil {
 		return nil, err
 	}

@@ -19,3 +19,12 @@ func Check(ok bool, format string, args ...any) {
 func Bug(format string, args ...any) {
 	panic("BUG: " + fmt.Sprintf(format, args...))
 }
+
+// NoPanic, when deferred, turns a panic into a failed invariant, which package panics never
+// contains. It is for code that changes shared state on behalf of a request, because a panic may
+// leave that state half changed. doing completes "panic while".
+func NoPanic(doing string) {
+	if value := recover(); value != nil {
+		Bug("panic while %s: %v", doing, value)
+	}
+}

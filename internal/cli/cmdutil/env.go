@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"os"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
@@ -50,6 +52,9 @@ type Env struct {
 // Reporter returns a new Reporter on Err. While one shows a status line, all messages must go
 // through that one.
 func (e Env) Reporter() *Reporter { return &Reporter{w: e.Err, Terminal: e.ErrTerminal, now: e.Now} }
+
+// NewGuard returns a guard on the system's clock.
+func NewGuard(log *slog.Logger) *panics.Guard { return panics.NewGuard(log, time.Now) }
 
 // envKey is the context key of the Env that replaces that of the process.
 type envKey struct{}

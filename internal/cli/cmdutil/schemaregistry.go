@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/kafka/keystore"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
@@ -32,8 +33,8 @@ func (r *SchemaRegistry) AddFlags(flags *pflag.FlagSet) {
 
 // Open reads the files and returns a decoder, or nil without a URL. It does not contact the
 // registry. In an error, source names where a flag's value was set.
-func (r SchemaRegistry) Open(memory memlimit.Plan, source func(flag string) string) (d *schemaregistry.Decoder, err error) {
-	cfg := schemaregistry.Config{URL: r.URL, Memory: memory}
+func (r SchemaRegistry) Open(memory memlimit.Plan, guard *panics.Guard, source func(flag string) string) (d *schemaregistry.Decoder, err error) {
+	cfg := schemaregistry.Config{URL: r.URL, Memory: memory, Panics: guard}
 	switch {
 	case r == SchemaRegistry{}:
 		return nil, nil

@@ -2,6 +2,7 @@ package consume
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -41,7 +42,8 @@ func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 		if !flags.Changed(cmdutil.SchemaRegistryFlag) {
 			registry.URL = os.Getenv(config.ConsumeSchemaRegistryEnv)
 		}
-		to.decoder, err = registry.Open(memlimit.Plan{}, func(flag string) string {
+		guard := cmdutil.NewGuard(slog.New(slog.DiscardHandler)) // the record's error names the panic
+		to.decoder, err = registry.Open(memlimit.Plan{}, guard, func(flag string) string {
 			if !flags.Changed(flag) {
 				return config.ConsumeSchemaRegistryEnv
 			}

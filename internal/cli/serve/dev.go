@@ -71,11 +71,12 @@ func DevCommand(version string) *cobra.Command {
 			if err := log.validate(source); err != nil {
 				return err
 			}
-			if cfg.Schemas, err = registry.Open(processMemory(), source); err != nil {
+			cfg.Logger, cfg.Version = log.logger(cmd.ErrOrStderr()), version
+			cfg.Panics = cmdutil.NewGuard(cfg.Logger)
+			if cfg.Schemas, err = registry.Open(processMemory(), cfg.Panics, source); err != nil {
 				return err
 			}
 			defer cfg.Schemas.Close()
-			cfg.Logger, cfg.Version = log.logger(cmd.ErrOrStderr()), version
 			return cmdutil.Failed(dev(cmd, cfg))
 		},
 	}

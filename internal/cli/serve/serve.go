@@ -17,6 +17,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/broker/config"
@@ -44,6 +45,7 @@ type serveOptions struct {
 	protection                          protectionOptions
 	registry                            cmdutil.SchemaRegistry
 	log                                 logOptions
+	guard                               *panics.Guard
 	pprof                               bool
 	settings                            map[string]string // validated broker settings, by name
 }
@@ -236,7 +238,8 @@ func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
 	if err := o.applyProtection(cfg); err != nil {
 		return err
 	}
-	if o.protection.console.Schemas, err = o.registry.Open(processMemory(), cfg.Source); err != nil {
+	o.guard = cmdutil.NewGuard(o.log.logger(os.Stderr))
+	if o.protection.console.Schemas, err = o.registry.Open(processMemory(), o.guard, cfg.Source); err != nil {
 		return err
 	}
 	if err := o.log.validate(cfg.Source); err != nil {
@@ -285,7 +288,7 @@ func serve(ctx context.Context, process Process, o serveOptions) error {
 		ClusterSecretFile: o.protection.clusterSecretFile, PeerTLS: o.protection.peerTLS,
 		HTTPTLS: o.protection.httpTLS, HTTPAuth: o.protection.httpAuth, Console: o.protection.console, AuditLog: o.protection.auditLog,
 		Settings: o.settings, Files: files, Memory: memory, Version: process.Version, Revision: process.Revision,
-		Logger: logger, OnReady: systemdNotifier(logger), OnFatal: func(err error) { process.Exit(logger, err) },
+		Logger: logger, Panics: o.guard, OnReady: systemdNotifier(logger), OnFatal: func(err error) { process.Exit(logger, err) },
 	})
 	if errors.Is(err, context.Canceled) {
 		logger.Info("stopped during startup", "reason", err)

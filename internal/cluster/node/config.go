@@ -7,6 +7,7 @@ import (
 	"net"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
@@ -30,6 +31,8 @@ type Env struct {
 	// with ErrSuperseded or ErrRejected. The process must then exit. Fatal may be called repeatedly
 	// and concurrently.
 	Fatal func(error)
+	// Panics contains the panics of handshakes and requests. With nil, each ends the process.
+	Panics *panics.Guard
 }
 
 // Config is a node's static configuration. Fields without a stated default are required.

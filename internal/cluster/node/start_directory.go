@@ -157,7 +157,7 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	if n.cfg.PeerListener == nil {
 		return nil
 	}
-	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.cfg.PeerTLS, n.env.Logger, identity.HandleRequest)
+	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.cfg.PeerTLS, n.env.Logger, n.env.Panics, identity.HandleRequest)
 	close(listening)
 	_, err = n.awaitStanding(ctx, "waiting for the nodes to join", nil, func(time.Duration) (standing.Evidence, error) {
 		return identity.ProbeSeeds(ctx, n.sendBootstrapQuery)

@@ -31,7 +31,7 @@ func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		third := transport.Listen(c.net.Listen(c.founders[2]), nil, e.Logger, identity.HandleRequest)
+		third := transport.Listen(c.net.Listen(c.founders[2]), nil, e.Logger, nil, identity.HandleRequest)
 		defer third.Close()
 		done := make(chan error, 2)
 		for i := range 2 {

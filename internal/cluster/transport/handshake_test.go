@@ -197,7 +197,7 @@ func TestBootstrapQueryLimit(t *testing.T) {
 		w := newTestNetwork(true)
 		l, address := w.listen(t, 2, "")
 		until := make(chan struct{})
-		here := Listen(l, nil, discard, func(q []byte) []byte { <-until; return q })
+		here := Listen(l, nil, discard, nil, func(q []byte) []byte { <-until; return q })
 		responses := make(chan error, 3*queriesMax)
 		for range cap(responses) {
 			go func() {

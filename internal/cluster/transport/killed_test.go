@@ -25,7 +25,7 @@ func childNode(parent string) {
 	}
 	up := make(chan struct{}, 1)
 	secure := defaultTLS()
-	here := Listen(l, secure, slog.New(slog.DiscardHandler), func([]byte) []byte { return nil })
+	here := Listen(l, secure, slog.New(slog.DiscardHandler), nil, func([]byte) []byte { return nil })
 	transport := here.Join(Config{Cluster: testCluster, Self: 2, Disk: diskOf(2), Peers: []Peer{{ID: 1, Address: parent, Disk: diskOf(1)}},
 		Dial: secure.Dialer(nil), Logger: slog.New(slog.DiscardHandler), Handler: &upOnly{up: up}})
 	json.NewEncoder(os.Stdout).Encode(l.Addr().String())

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
@@ -33,6 +34,7 @@ type Listener struct {
 	tls         *TLS
 	handleQuery func(query []byte) []byte
 	log         *limitedLog
+	guard       *panics.Guard
 	ticks       atomic.Int64
 	joined      atomic.Pointer[Transport]
 	done        chan struct{}
@@ -48,9 +50,9 @@ type Listener struct {
 
 // Listen takes ownership of l and serves bootstrap queries on it by calling handleQuery,
 // concurrently. Responses must not exceed 64 KiB. Peers get a retriable rejection until Join is
-// called. secure may be nil.
-func Listen(l net.Listener, secure *TLS, logger *slog.Logger, handleQuery func(query []byte) []byte) *Listener {
-	here := &Listener{listener: l, tls: secure, handleQuery: handleQuery, done: make(chan struct{}), queries: make(chan struct{}, queriesMax)}
+// called. secure may be nil, and so may guard, which contains the panics of handshakes.
+func Listen(l net.Listener, secure *TLS, logger *slog.Logger, guard *panics.Guard, handleQuery func(query []byte) []byte) *Listener {
+	here := &Listener{listener: l, tls: secure, guard: guard, handleQuery: handleQuery, done: make(chan struct{}), queries: make(chan struct{}, queriesMax)}
 	here.log = newLimitedLog(logger, &here.ticks)
 	here.running.Go(here.acceptAll)
 	here.running.Go(here.tickLoop)
@@ -164,12 +166,24 @@ func (l *Listener) serve(nc net.Conn) {
 	defer nc.Close()
 	timer := time.AfterFunc(handshakeTimeout, func() { nc.Close() })
 	defer timer.Stop()
+
+	var conn net.Conn
 	var c handshaken
-	conn, in, err := l.open(nc)
-	if err == nil {
+	var err error
+	panicked := l.guard.Run(panics.Peer, func() {
+		var in *frameReader
+		if conn, in, err = l.open(nc); err == nil {
+			c, err = l.handshake(conn, in)
+		}
+	}, "remote", remoteHost(nc))
+	if conn != nil {
 		defer conn.Close()
-		c, err = l.handshake(conn, in)
 	}
+	if panicked != nil {
+		l.endHandshake(nc)
+		return
+	}
+
 	if err == nil && c != nil {
 		err = c.serve(func() {
 			timer.Stop()
@@ -291,6 +305,8 @@ func (l *Listener) handshake(nc net.Conn, in *frameReader) (handshaken, error) {
 
 // reply responds to a bootstrap query.
 func (l *Listener) reply(nc net.Conn, query []byte) error {
+	defer invariant.NoPanic("responding to a bootstrap query")
+
 	select {
 	case l.queries <- struct{}{}:
 		defer func() { <-l.queries }()
@@ -315,6 +331,8 @@ func reject(nc net.Conn, r *rejection) error {
 
 // acceptHello responds to a hello and waits for the dialer's begin.
 func (t *Transport) acceptHello(nc net.Conn, in *frameReader, h hello) (handshaken, error) {
+	defer invariant.NoPanic("admitting a peer")
+
 	p, rej := t.validateHello(h)
 	if rej != nil {
 		return nil, reject(nc, rej)

@@ -300,7 +300,7 @@ func (w *testNetwork) newTLSNode(t testing.TB, id NodeID, address string, secure
 	l, at := w.listen(t, id, address)
 	n.address = at
 	logger := slog.New(slog.NewTextHandler(n.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	n.listener = Listen(l, secure, logger, func(q []byte) []byte { return append([]byte("response to "), q...) })
+	n.listener = Listen(l, secure, logger, nil, func(q []byte) []byte { return append([]byte("response to "), q...) })
 	n.config = Config{Cluster: testCluster, Self: id, Disk: diskOf(id), Dial: w.dialer(id), Logger: logger, Handler: n, Expelled: n.expel}
 	t.Cleanup(func() { n.listener.Close() })
 	return n

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"sync"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/security"
 )
@@ -83,7 +83,7 @@ func getStats(c *call) (any, error) {
 	ctx, cancel := c.partial()
 	defer cancel()
 	nodes := make([]nodeStats, len(local.Up))
-	var asking sync.WaitGroup
+	var asking panics.Group
 	for i, id := range local.Up {
 		asking.Go(func() {
 			s, err := adminclient.Call(ctx, c.client.Broker(int(id)), adminapi.DescribeStats, struct{}{}, partialTimeout)

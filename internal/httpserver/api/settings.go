@@ -8,11 +8,11 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"sync"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
@@ -61,7 +61,7 @@ func listSettings(c *call) (any, error) {
 	ctx, cancel := c.partial()
 	defer cancel()
 	nodes := make([]nodeConfigs, len(cluster.Brokers))
-	var asking sync.WaitGroup
+	var asking panics.Group
 	for i, b := range cluster.Brokers {
 		nodes[i] = nodeConfigs{node: b.NodeID, err: errNodeDown}
 		if !b.IsFenced {

@@ -8,7 +8,6 @@ import (
 	"math"
 	"net/http"
 	"slices"
-	"sync"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/humanize"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
@@ -54,7 +54,7 @@ func getTopic(c *call) (any, error) {
 	detail := topicDetail(row)
 	var configs adminclient.Result[[]topicConfig]
 	var moves adminclient.Moves
-	var wg sync.WaitGroup
+	var wg panics.Group
 	wg.Go(func() { configs = c.optionalConfigs([]string{detail.Topic})[detail.Topic] })
 	wg.Go(func() { moves = c.admin().MovesOf(c.ctx, detail) })
 	var missing adminclient.Failures

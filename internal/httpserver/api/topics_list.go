@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
@@ -71,7 +71,7 @@ func listTopics(c *call) (any, error) {
 	// The two parts run at once, so that an unreachable node is waited for only once.
 	var missing, missingActivity adminclient.Failures
 	var activities map[string]*topicActivity
-	var wg sync.WaitGroup
+	var wg panics.Group
 	if (activity || c.query.Get("sort") == "lag") && len(details) > 0 {
 		own := *c // for the reasons of withOwnClient
 		if own.client, err = newClient(c.api.cfg, c.caller); err != nil {
@@ -100,7 +100,7 @@ func (c *call) summarizeTopics(details []kadm.TopicDetail, missing *adminclient.
 	}
 	var configs adminclient.Results[string, []topicConfig]
 	var moves adminclient.Moves
-	var wg sync.WaitGroup
+	var wg panics.Group
 	wg.Go(func() {
 		configs = c.optionalConfigs(names, settings.KeyBySetting, settings.KeyScopeSetting, cleanupPolicySetting)
 	})

@@ -51,13 +51,13 @@ func (c *conn) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, er
 
 // roundTrip sends a request of a flexible version, for which the node may wait as long as wait. The
 // caller must release the frame, after which a fetch response is invalid.
-func (c *conn) roundTrip(ctx context.Context, req kmsg.Request, wait time.Duration) (_ kmsg.Response, f frame, err error) {
+func (c *conn) roundTrip(ctx context.Context, req kmsg.Request, wait time.Duration) (response kmsg.Response, f frame, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	silence := time.AfterFunc(wait+silenceMax, func() { cancel(adminclient.ErrTimedOut) })
 	defer silence.Stop()
 	defer func() {
-		if err != nil {
+		if err != nil || response == nil { // the latter after a panic
 			c.close()
 			f.release()
 			if ctx.Err() != nil && !errors.Is(err, errBusy) {

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 )
 
@@ -222,6 +223,8 @@ func (p *production) group(placed []placement) (senders []*sender) {
 // node delays no other. A sender gives way after each step, so a partition without a leader does not
 // keep one of them.
 func (p *production) run(ctx context.Context, senders []*sender) {
+	defer invariant.NoPanic("sending records with shared producers")
+
 	if len(senders) == 1 { // a single record must not cost a goroutine
 		for len(senders[0].pending) > 0 {
 			senders[0].step(ctx)

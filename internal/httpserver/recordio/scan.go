@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 )
@@ -120,7 +120,7 @@ func (s *scanner) refresh(ctx context.Context, name string) error {
 func (s *scanner) scan(ctx context.Context, spans []*span, wait time.Duration, visit visitor) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var nodes sync.WaitGroup
+	var nodes panics.Group
 	for n, led := range s.byLeader(spans) {
 		nodes.Go(func() {
 			if n.scan(ctx, s.topic, led, wait, visit) && wait > 0 {

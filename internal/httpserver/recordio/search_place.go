@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -20,6 +21,9 @@ func (s *step) withClient(ctx context.Context, f func()) error {
 	if err != nil {
 		return err
 	}
+	release = sync.OnceFunc(release)
+	defer release()
+
 	s.caller.Client = client
 	f()
 	release()

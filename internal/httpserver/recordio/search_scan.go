@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/httpserver/turns"
 	"github.com/oncemq/oncemq/internal/kafka/recordfilter"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
@@ -68,7 +68,7 @@ var errFull = errors.New("the result is full")
 func (s *step) scanOpen(ctx context.Context) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var nodes sync.WaitGroup
+	var nodes panics.Group
 	for n, led := range s.byLeader(slices.DeleteFunc(slices.Clone(s.at.open), (*span).done)) {
 		w := &searchWorker{step: s, node: n, ctx: ctx, cancel: cancel, turn: cpuTurn{queue: s.store.cpus, owner: s.Owner}}
 		nodes.Go(func() { w.run(led) })
@@ -91,6 +91,8 @@ func (w *searchWorker) run(spans []*span) {
 	s, n := w.step, w.node
 	n.beforeRead, n.wide = func() error { return w.turn.take(w.ctx) }, true
 	defer func() { n.beforeRead, n.wide, n.halted = nil, false, false }()
+	defer w.turn.release()
+
 	for len(spans) > 0 && n.hasRoom() {
 		moved, err := n.fetch(w.ctx, s.topic, spans, 0, w.visit)
 		w.turn.release()

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
@@ -43,6 +44,7 @@ type download struct {
 	// writing gets the result of the write in progress. It is nil if there is none.
 	writing chan error
 	err     error
+	writers panics.Group
 }
 
 // CopyValue writes the value of one record to the writer that open returns for its size in bytes.
@@ -54,6 +56,8 @@ type download struct {
 func (s *Store) CopyValue(ctx context.Context, caller *Caller, topic string, partition int32, offset int64, uncommitted bool, open func(size int) io.Writer) error {
 	d := download{scanner: scanner{store: s, caller: caller, uncommitted: uncommitted}, open: open}
 	defer d.close()
+	defer d.writers.Wait() // no write may outlive the request
+
 	for d.err == nil && (d.w == nil || d.sent < d.size) {
 		err := d.find(ctx, topic, partition, offset, d.write)
 		if d.writing != nil {
@@ -177,10 +181,11 @@ func (d *download) write(_ *span, e *entry) bool {
 		if d.writing == nil {
 			chunk, writing := d.chunk[:copy(d.chunk, e.Value[d.sent:])], make(chan error, 1)
 			d.sent, d.writing = d.sent+len(chunk), writing
-			go func() {
-				_, err := d.w.Write(chunk)
-				writing <- err
-			}()
+			d.writers.Go(func() {
+				err := io.ErrShortWrite // if Write panics
+				defer func() { writing <- err }()
+				_, err = d.w.Write(chunk)
+			})
 			continue
 		}
 		select {

@@ -18,13 +18,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
@@ -198,7 +198,7 @@ func (s *search) attempt(ctx context.Context) error {
 			byLeader[leader] = append(byLeader[leader], int32(i))
 		}
 	}
-	var asking sync.WaitGroup
+	var asking panics.Group
 	for _, leader := range slices.Sorted(maps.Keys(byLeader)) {
 		asking.Go(func() { s.ask(ctx, leader, byLeader[leader]) })
 	}

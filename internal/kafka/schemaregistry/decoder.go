@@ -17,6 +17,7 @@
 package schemaregistry
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/binary"
@@ -26,6 +27,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/secret"
 )
 
@@ -67,6 +69,8 @@ type Config struct {
 	Transport http.RoundTripper
 	// Now replaces the system's clock.
 	Now func() time.Time
+	// Panics, if set, turns a panic over a schema or a record into the error of Decode.
+	Panics *panics.Guard
 }
 
 // Decoded is a decoded key or value.
@@ -84,6 +88,7 @@ type Decoder struct {
 	client *client
 	cache  *cache
 	limits *limits
+	guard  *panics.Guard
 	large  chan struct{} // has an element for each large payload that is being decoded
 }
 
@@ -96,9 +101,15 @@ func New(cfg Config) (*Decoder, error) {
 	if cfg.Now == nil {
 		cfg.Now = time.Now //nolint:forbidigo // the constructor's default
 	}
+
+	schemas := newLoader(c)
+	load := func(ctx context.Context, id int32) (s *schema, err error) {
+		panicked := cfg.Panics.Run(panics.Schema, func() { s, err = schemas.load(ctx, id) }, "schema", id)
+		return s, cmp.Or(panicked, err)
+	}
 	return &Decoder{
-		client: c, cache: newCache(newLoader(c).load, c.limits.cacheBytes, cfg.Now),
-		limits: c.limits, large: make(chan struct{}, largeDecodesMax),
+		client: c, cache: newCache(load, c.limits.cacheBytes, cfg.Now),
+		limits: c.limits, guard: cfg.Panics, large: make(chan struct{}, largeDecodesMax),
 	}, nil
 }
 
@@ -143,8 +154,10 @@ func (d *Decoder) Decode(ctx context.Context, data []byte) (*Decoded, error) {
 		d.large <- struct{}{} // the holders wait for nothing
 		defer func() { <-d.large }()
 	}
-	text, err := s.decode(data[headerBytes:], d.limits)
-	if err != nil {
+
+	var text []byte
+	panicked := d.guard.Run(panics.Schema, func() { text, err = s.decode(data[headerBytes:], d.limits) }, "schema", id)
+	if err := cmp.Or(panicked, err); err != nil {
 		return nil, fmt.Errorf("cannot decode with %s schema %d: %w", s.format, id, err)
 	}
 	return &Decoded{SchemaID: id, Format: s.format, JSON: text}, nil

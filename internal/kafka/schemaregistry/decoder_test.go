@@ -170,7 +170,7 @@ func FuzzDecode(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, isAvro bool, text string, payload []byte) {
-		parser := parseAvro // without parse, which would hide a panic
+		parser := parseAvro
 		if !isAvro {
 			parser = func(sources []source) (*schema, error) { return parseProtobuf(sources, protoElementsMax) }
 		}

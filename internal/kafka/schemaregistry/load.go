@@ -70,11 +70,6 @@ func (l *loader) load(ctx context.Context, id int32) (*schema, error) {
 
 // parse parses the last of the sources. Each source may use those before it.
 func parse(schemaType string, sources []source, l *limits) (s *schema, err error) {
-	defer func() {
-		if r := recover(); r != nil { // a parser's bug must not stop the broker
-			s, err = nil, fmt.Errorf("the parser failed: %.300v", r)
-		}
-	}()
 	switch schemaType {
 	case "", "AVRO":
 		s, err = parseAvro(sources)

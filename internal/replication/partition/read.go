@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -289,6 +290,8 @@ func (p *Replica) corruptionError(err error) error {
 	if _, corrupt := errors.AsType[*seglog.CorruptionError](err); !corrupt {
 		return err
 	}
+
+	defer invariant.NoPanic("reporting corruption")
 	p.host.ReportCorruption(err)
 	return fmt.Errorf("%w: %w", ErrCorrupt, err)
 }

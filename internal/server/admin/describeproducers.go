@@ -55,7 +55,7 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 			requested = append(requested, producerQuery{topic: found, code: find.Failure(found, errcode.NotLeaderOrFollower), index: index, only: only})
 		}
 	}
-	request.Parallel(len(requested), func(i int) { requested[i].find(ctx, h, windows) })
+	request.ParallelReads(len(requested), func(i int) { requested[i].find(ctx, h, windows) })
 	producers := 0
 	for i := range requested {
 		if producers > 0 && producers+requested[i].producers > producersMax {

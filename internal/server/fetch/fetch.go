@@ -28,6 +28,8 @@ func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 	f := fetchCall{handler: h, call: c, ctx: c.Ctx, access: c.Access(), version: c.Version(), maxBytes: h.Config.FetchBytesMax, leaders: request.LeaderHints{Env: h.Env, Listener: c.Session.Listener}}
 	f.maxBytes = min(f.maxBytes, int(max(req.MaxBytes, 0)), c.Meter.Burst(quota.FetchedBytes))
 	f.rack = h.consumerRack(req.Rack, c.Session.Listener)
+	defer f.end()
+
 	if code := f.begin(req); code != errcode.None {
 		f.reject(c, code)
 		return nil
@@ -45,12 +47,13 @@ func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 		f.finishLocal(c)
 	}
 	f.addLeaderHints()
-	err := f.reserveResponse(c)
-	if err == nil {
-		f.respond(c)
+	if err := f.reserveResponse(c); err != nil {
+		return err
 	}
-	f.end(err)
-	return err
+
+	f.respond(c)
+	f.responded = true
+	return nil
 }
 
 // fetchCall is one Fetch request.
@@ -73,6 +76,7 @@ type fetchCall struct {
 	session    *fetchSession // nil without a session
 	full       bool          // the response lists all partitions, even those without an update
 	changes    *changeSet    // nil until partitions are watched
+	responded  bool          // the response is complete
 }
 
 // fetchedBytes is an upper bound on the memory of one topic or partition of a waiting request.
@@ -251,7 +255,7 @@ func (f *fetchCall) planPartition(p *fetchedPartition) {
 func (f *fetchCall) confirmOutOfRange(outOfRange []*fetchedPartition) {
 	ctx, cancel := context.WithTimeout(f.ctx, request.ConfirmTimeout)
 	defer cancel()
-	request.Parallel(len(outOfRange), func(i int) { outOfRange[i].confirmOutOfRange(ctx, f.handler) })
+	request.ParallelReads(len(outOfRange), func(i int) { outOfRange[i].confirmOutOfRange(ctx, f.handler) })
 }
 
 // addLeaderHints adds the current leader to partitions that are led elsewhere or in a newer epoch.

@@ -165,11 +165,11 @@ func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []loo
 	}
 	// Searches come second, so that a slow disk does not use up the time for the confirmations.
 	if byKey {
-		request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].findKey(ctx, idempotencyKey) })
-		request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].readTimestamp(h, c) })
+		request.ParallelReads(len(waiting), func(i int) { lookups[waiting[i]].findKey(ctx, idempotencyKey) })
+		request.ParallelReads(len(waiting), func(i int) { lookups[waiting[i]].readTimestamp(h, c) })
 	} else {
-		request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].confirm(ctx, h, c.Version()) })
-		request.Parallel(len(waiting), func(i int) { lookups[waiting[i]].execute(h, c) })
+		request.ParallelReads(len(waiting), func(i int) { lookups[waiting[i]].confirm(ctx, h, c.Version()) })
+		request.ParallelReads(len(waiting), func(i int) { lookups[waiting[i]].execute(h, c) })
 	}
 	for i := range lookups {
 		if l := &lookups[i]; l.code == errcode.NotLeaderOrFollower && l.hidden == errcode.None {

@@ -28,7 +28,7 @@ func (h *Handler) OffsetForLeaderEpoch(c *request.Call, req *kmsg.OffsetForLeade
 			ends = append(ends, epochEnd{topic: found, code: find.Failure(found, errcode.NotLeaderOrFollower), requested: &req.Topics[i].Partitions[j]})
 		}
 	}
-	request.Parallel(len(ends), func(i int) { ends[i].find(ctx, h) })
+	request.ParallelReads(len(ends), func(i int) { ends[i].find(ctx, h) })
 	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrOffsetForLeaderEpochResponse()
 		resp.Topics = make([]kmsg.OffsetForLeaderEpochResponseTopic, len(req.Topics))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
@@ -182,10 +183,14 @@ func (s *fetchSessions) init(sessions int, plan memlimit.Plan) {
 
 // withCache calls f under the lock, then frees the sessions that f returns as ended.
 func (s *fetchSessions) withCache(f func(*session.Cache[*sessionPartitions]) (ended []*sessionPartitions)) {
-	s.mu.Lock()
-	ended := f(s.cache)
-	s.mu.Unlock()
-	for _, e := range ended {
+	defer invariant.NoPanic("changing the fetch sessions")
+
+	change := func() []*sessionPartitions {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return f(s.cache)
+	}
+	for _, e := range change() {
 		for _, p := range e.partitions {
 			p.unwatch()
 		}
@@ -269,13 +274,16 @@ func (f *fetchCall) continueSession(req *kmsg.FetchRequest) (code errcode.Code) 
 
 // end releases the session. If no response was built, it also ends the session, because the client
 // cannot know its state.
-func (f *fetchCall) end(failed error) {
+func (f *fetchCall) end() {
 	if f.session == nil {
 		return
 	}
-	f.session.State.requeue(f.partitions)
+	if f.responded {
+		f.session.State.requeue(f.partitions)
+	}
+
 	f.handler.sessions.withCache(func(c *session.Cache[*sessionPartitions]) (ended []*sessionPartitions) {
-		if failed != nil {
+		if !f.responded {
 			ended = c.End(f.session.ID())
 		}
 		return append(ended, c.Release(f.handler.Now(), f.session)...)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/coordination"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -146,6 +147,8 @@ func (h *Handler) coordinatorOf(topic *metadata.Topic, partition int32, brokers 
 
 // offsetsTopic returns __consumer_offsets, creating it if necessary.
 func (h *Handler) offsetsTopic(ctx context.Context) (*metadata.Topic, error) {
+	defer invariant.NoPanic("creating the offsets topic")
+
 	topic, err := h.Node.OffsetsTopic(ctx)
 	if err != nil {
 		if suppressed, ok := h.StorageErrorLog.Allow(h.Now()); ok {
@@ -157,6 +160,8 @@ func (h *Handler) offsetsTopic(ctx context.Context) (*metadata.Topic, error) {
 
 // transactionsTopic returns __transaction_state, creating it if necessary.
 func (h *Handler) transactionsTopic(ctx context.Context) (*metadata.Topic, error) {
+	defer invariant.NoPanic("creating the transaction state topic")
+
 	topic, err := h.Node.TransactionsTopic(ctx)
 	if err != nil {
 		if suppressed, ok := h.StorageErrorLog.Allow(h.Now()); ok {

@@ -91,9 +91,18 @@ func (c *Call) ReleaseDecoded() {
 	c.Holdings.Clear()
 }
 
+// ReleaseFrame frees Frame, and with it Body. It is idempotent.
+func (c *Call) ReleaseFrame() {
+	if c.Frame != nil {
+		c.Frame.Release()
+	}
+	c.Frame, c.Body = nil, nil
+}
+
 // Release frees the call's memory. The call must not be used afterward.
 func (c *Call) Release() {
 	c.endAudit()
+	c.ReleaseFrame()
 	c.DecodedMem.Release()
 	c.OutMem.Release()
 	if c.OutFrame != nil {
@@ -126,8 +135,7 @@ const (
 // connection, or it is nil and Out rejects the request as too large or by its Rule.
 func (c *Call) Decode(req kmsg.Request) (bool, error) {
 	defer func() {
-		c.Frame.Release()
-		c.Frame, c.Body = nil, nil
+		c.ReleaseFrame()
 		if !c.KeepsBytes {
 			c.ClientID = nil
 		}

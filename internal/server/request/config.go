@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/audit"
 )
@@ -78,6 +79,8 @@ type Config struct {
 	SuperUsers []security.Principal
 	// Audit, if set, receives the events of the audit log. It must not block.
 	Audit func(audit.Event)
+	// Panics, if set, lets a panic end only its connection, unless it occurs during a change.
+	Panics *panics.Guard
 }
 
 // DefaultPendingLogins is the default of Config.PendingLoginsMax.

@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -142,14 +143,22 @@ func untilStopped(ctx context.Context, cancel context.CancelFunc, stop context.C
 }
 
 // Parallel calls change for 0 to n-1, up to ParallelMax at a time, and waits for all calls. One
-// slow operation thus does not use up the timeout of the others.
+// slow operation thus does not use up the timeout of the others. A panic stops the broker.
 func Parallel(n int, change func(i int)) {
-	var group sync.WaitGroup
+	ParallelReads(n, func(i int) {
+		defer invariant.NoPanic("executing a change")
+		change(i)
+	})
+}
+
+// ParallelReads is Parallel for calls that change nothing. A panic continues in the caller.
+func ParallelReads(n int, read func(i int)) {
+	var group panics.Group
 	var started atomic.Int64
 	for range min(n, ParallelMax) {
 		group.Go(func() {
 			for i := int(started.Add(1)) - 1; i < n; i = int(started.Add(1)) - 1 {
-				change(i)
+				read(i)
 			}
 		})
 	}

@@ -64,21 +64,35 @@ func (f *Decompressors) run(meter *quota.Meter, decode decodeFunc, b []byte, h b
 		defer meter.StartWork().End()
 		return use(b[batch.HeaderSize:])
 	}
-	usual := <-f.usual
-	work := meter.StartWork()
-	plain, err := decode(usual, h, b[batch.HeaderSize:])
-	if err == nil {
-		err = use(plain)
-	}
-	work.End()
-	f.usual <- usual
-	if !errors.Is(err, record.ErrTooLarge) {
+	if err := f.runUsual(meter, decode, b, h, use); !errors.Is(err, record.ErrTooLarge) {
 		return err
 	}
+
 	turn, _ := f.large.Reserve(1, nil, nil)
 	defer turn.Release()
 	defer meter.StartWork().End()
-	if plain, err = f.decodeLarge(decode, h, b[batch.HeaderSize:]); err != nil {
+	plain, err := f.decodeLarge(decode, h, b[batch.HeaderSize:])
+	if err != nil {
+		return err
+	}
+	return use(plain)
+}
+
+// runUsual is run for a batch of up to DecompressedBytesUsual.
+func (f *Decompressors) runUsual(meter *quota.Meter, decode decodeFunc, b []byte, h batch.Header, use func(plain []byte) error) error {
+	usual := <-f.usual
+	intact := false
+	defer func() {
+		if !intact { // a panic has left the codec in an unknown state
+			usual = record.NewDecompressor(DecompressedBytesUsual)
+		}
+		f.usual <- usual
+	}()
+	defer meter.StartWork().End()
+
+	plain, err := decode(usual, h, b[batch.HeaderSize:])
+	intact = true
+	if err != nil {
 		return err
 	}
 	return use(plain)
@@ -96,6 +110,12 @@ func (f *Decompressors) DecompressLargeContext(ctx context.Context, b []byte, h 
 	if !ok {
 		return nil, turn.Release, ctx.Err()
 	}
+	defer func() {
+		if release == nil { // after a panic
+			turn.Release()
+		}
+	}()
+
 	plain, err = f.decodeLarge((*record.Decompressor).Decompress, h, b[batch.HeaderSize:])
 	return plain, turn.Release, err
 }

@@ -10,6 +10,8 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
 )
 
 // CorruptSegment is a segment in which a read has found corruption, or which it could not read.
@@ -56,6 +58,8 @@ func (l *Log) OnCorruptionChange(changed func()) {
 
 // markCorrupt marks the segment in which a read has failed, unless it has left the log.
 func (l *Log) markCorrupt(corruption *CorruptionError) {
+	defer invariant.NoPanic("marking a segment as corrupt")
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	k := slices.IndexFunc(l.segments, func(s *segment) bool { return s.name == corruption.File })

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -337,6 +338,8 @@ func (l *Log) retryRead(read func() error) error {
 // Each segment is rescanned at most once while the log is open. It returns the segment, or nil if
 // no sealed segment matches, and the error of the rebuild.
 func (l *Log) rebuildIndex(corruption *CorruptionError) (*segment, error) {
+	defer invariant.NoPanic("rebuilding an index")
+
 	l.removal.Lock() // keeps the segment in the log; other readers wait for the rebuild
 	defer l.removal.Unlock()
 	v := l.view()

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
 )
 
 // LimitOpenFiles returns a file system that keeps at most files handles open on inner. To open
@@ -109,6 +111,8 @@ func (b *limitedFS) openNew(name string, open func(string) (File, error)) (File,
 
 // openHandle opens the handle of f. The caller must write-lock f.use.
 func (b *limitedFS) openHandle(f *limitedFile, open func(string) (File, error)) error {
+	defer invariant.NoPanic("opening and evicting file handles")
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for b.count >= b.max && b.evictOne() {

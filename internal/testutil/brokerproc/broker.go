@@ -120,6 +120,7 @@ type Broker struct {
 }
 
 // Start runs `serve` without waiting for readiness. The caller must kill or terminate the process.
+// Every panic ends the process, even one that the broker contains.
 func Start(cfg Config) (*Broker, error) {
 	for _, addr := range []*string{&cfg.Kafka, &cfg.HTTP} {
 		if *addr == "" {
@@ -133,9 +134,9 @@ func Start(cfg Config) (*Broker, error) {
 	command := slices.Concat(cfg.Wrapper, []string{cfg.Binary}, cfg.arguments())
 	b.cmd = exec.Command(command[0], command[1:]...)
 	b.cmd.Env = append(os.Environ(), cfg.Env...)
-	var out io.Writer = &b.output
+	out := io.MultiWriter(&b.output, &panicWatch{found: func() { _ = b.cmd.Process.Kill() }})
 	if cfg.Output != nil {
-		out = io.MultiWriter(&b.output, cfg.Output)
+		out = io.MultiWriter(out, cfg.Output)
 	}
 	b.cmd.Stdout, b.cmd.Stderr = out, out
 	b.started = time.Now()

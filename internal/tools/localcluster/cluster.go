@@ -128,7 +128,7 @@ func (c *Cluster) startNode(node int) *process {
 	cfg := broker.Config{
 		Dir: filepath.Join(c.dir, fmt.Sprint("node", node)), Listen: c.kafka[node-1].address.String(),
 		Settings: c.cfg.Settings, Memory: c.cfg.Memory, Files: broker.FileShares{Data: openFiles(c.cfg.Nodes)},
-		Logger: c.cfg.Logger.With("broker", node), DropProduceResponse: c.drops.take,
+		Logger: c.cfg.Logger.With("broker", node), DropProduceResponse: c.drops.take, Panics: c.cfg.Panics,
 		NewAddresses: true, // all nodes of the cluster are founders
 	}
 	if c.cfg.HTTP {

@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
@@ -35,6 +36,8 @@ type Config struct {
 	Version string
 	// Schemas, if set, decodes records for the HTTP servers. The caller closes it.
 	Schemas *schemaregistry.Decoder
+	// Panics is broker.Config.Panics, for all nodes.
+	Panics *panics.Guard
 	// Settings are static broker settings by Kafka name, for all nodes. They override
 	// defaultSettings. transactions.enable, which cannot be static, is set once the nodes run.
 	Settings map[string]string
