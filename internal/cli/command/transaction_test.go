@@ -90,7 +90,7 @@ func (t transactionTest) checkDescriptions() {
 	t.want("transaction list --min-age 1h", 0, "^$")
 	t.want("transaction list --state open", exitUsage, "unknown state")
 	t.want("transaction describe a absent b", exitFailure, `^a: Empty, producer ID \d+, epoch 2, timeout 7m0s, coordinator 1\n\n`+
-		`b: Ongoing, .*\nstarted .*Z, \w+ ago\nTOPIC +PARTITIONS\nt +0\ndescribe transactional ID absent: it does not exist`)
+		`b: Ongoing, .*\nstarted .*Z, \w+ ago\nTOPIC +PARTITIONS\nt +0\nwaiting for its producer.*\ndescribe transactional ID absent: it does not exist`)
 	t.want("topic describe t", 0, "t/0: an open transaction holds read_committed consumers at offset 5; see `oncemq producers t -p 0`")
 	t.want("producers t", 0, `\nopen transactions:\n.*\n0 +\d+ +5 +b\n$`)
 	t.want("producers t --json", 0, `"transaction_start_offset":5,"transactional_id":"b"}`)

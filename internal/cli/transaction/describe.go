@@ -32,6 +32,9 @@ or last transaction of each began. "oncemq transaction list --help" explains the
 The table has the partitions on which the transaction is open, if you may describe their topic. A
 partition of __consumer_offsets means that the transaction commits offsets of a consumer group.
 
+The last lines say what an open transaction waits for: its producer, or the markers that tell its
+partitions the outcome. They name those of the partitions that lack a leader or replicas.
+
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq transaction describe billing-1
   oncemq transaction describe billing-1 --json | jq -r '.topics[].topic'`,
@@ -76,6 +79,9 @@ func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Co
 			_ = escape.Linef(out, "%s", formatStart(t))
 		}
 		printPartitions(out, t)
+		for _, line := range explainWait(t, lookUpAwaited(ctx, c, t)) {
+			_ = escape.Linef(out, "%s", line)
+		}
 	}
 	return errors.Join(out.Flush(), missing.Err())
 }
