@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/admin"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -127,7 +128,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	if cfg.Node.PeerListener != nil {
 		c.mover.Go(func() { c.Admin.RunMover(moving) })
 	}
-	c.startCoordinators(env, cfg.Node.Settings)
+	c.startCoordinators(env, cfg.Node.Settings, cfg.Node.Memory)
 	serverConfig := cfg.serverConfig(n, env.Random)
 	serverConfig.Decompressors = decompressors
 	c.Server, err = server.New(serverConfig, serverNode{Node: n, Admin: c.Admin, Service: c.Calls, dir: dir}, c.Groups, c.Transactions, env.Logger, env.Clock.Now)
@@ -140,13 +141,13 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 
 // startCoordinators starts the group and transaction coordinators, and the calls between them and
 // the partitions.
-func (c *Core) startCoordinators(env node.Env, v settings.Values) {
+func (c *Core) startCoordinators(env node.Env, v settings.Values, memory memlimit.Plan) {
 	n, groups := coordinatorNode{c.Node}, groupsConfig(v)
 	groups.Transactions = c.Calls
 	c.Groups = coordinator.New(groups, n, env.Random, env.Logger, env.Clock.Now)
 	c.Transactions = txncoord.New(txncoord.Config{
 		Node: n, WriteMarker: c.Calls.WriteMarker, TimeoutMax: v.TransactionTimeoutMax, IDExpiration: v.TransactionalIDExpiration,
-		Random: env.Random, Log: env.Logger, WallClock: env.Clock.Now,
+		Memory: memory, Random: env.Random, Log: env.Logger, WallClock: env.Clock.Now,
 	})
 	c.Calls.Start(txncalls.Parts{Node: c.Node, Coordinator: c.Transactions, Participants: txncalls.Local{Replicas: c.Node, Groups: c.Groups}})
 	c.Groups.Start()

@@ -70,6 +70,13 @@ func (p Plan) Window() int64 { return p.share(32, 32*mib) }
 // Backlog sizes the appends that followers have received and not yet written.
 func (p Plan) Backlog() int64 { return p.share(8, 1024*mib) }
 
+// TransactionState sizes each partition of __transaction_state, which has ceiling bytes without a
+// limit. After failovers, one node may coordinate all of them.
+func (p Plan) TransactionState(partitions int, ceiling int64) int64 {
+	n := int64(max(partitions, 1))
+	return p.share(8, n*ceiling) / n
+}
+
 // HugeBuffer returns the size above which one allocation on top of a full heap could exceed the
 // limit, or 0 without a limit.
 func (p Plan) HugeBuffer() int64 { return p.Limit / 15 }

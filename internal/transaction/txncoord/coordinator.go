@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/coordination"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -41,7 +42,7 @@ type Node interface {
 	OffsetsHeadroom() int64
 }
 
-// Config holds the coordinator's settings and dependencies. Only RewriteBytesMin is optional.
+// Config holds the coordinator's settings and dependencies. Memory and RewriteBytesMin are optional.
 type Config struct {
 	Node Node
 	// WriteMarker makes one attempt to write a marker. It must not block, and must call done
@@ -51,6 +52,7 @@ type Config struct {
 
 	TimeoutMax   time.Duration // transaction.max.timeout.ms
 	IDExpiration time.Duration // transactional.id.expiration.ms
+	Memory       memlimit.Plan
 	// RewriteBytesMin is the smallest log size at which a partition is rewritten; 0 means 1 MiB.
 	RewriteBytesMin int64
 
@@ -69,6 +71,9 @@ type Coordinator struct {
 	accepted                              atomic.Uint64 // the last txn.Connection
 	commits, aborts, timeouts             atomic.Int64
 	timeoutLines, fenceLines, markerLines loglimit.Limiter
+
+	evictions, rejections         atomic.Int64
+	evictionLines, rejectionLines loglimit.Limiter
 }
 
 // New returns a coordinator that is idle until Start.
@@ -97,6 +102,8 @@ func (c *Coordinator) Accept() txn.Connection { return txn.Connection(c.accepted
 type Stats struct {
 	// The transactions that this node has decided since it started. Aborts excludes Timeouts.
 	Commits, Aborts, Timeouts int64
+	// The IDs that were evicted since the start, and the requests that got txn.ErrFull.
+	Evictions, Rejections int64
 	// Loads of partitions since the start, and the unreadable records that they skipped.
 	Loads, SkippedRecords int64
 
@@ -107,6 +114,8 @@ type Stats struct {
 	Ending     int   // decided transactions that lack markers
 	Stalled    int   // those of them whose markers have failed for 10 s
 	StateBytes int64 // approximate memory
+	// Usage is the state of the fullest partition, as a fraction of the limit for new IDs.
+	Usage float64
 	// OldestAge is the age of the oldest ongoing transaction, or 0.
 	OldestAge time.Duration
 }
@@ -115,7 +124,11 @@ type Stats struct {
 func (c *Coordinator) Stats() Stats {
 	total := Stats{Commits: c.commits.Load(), Aborts: c.aborts.Load(), Timeouts: c.timeouts.Load()}
 	total.Loads, total.SkippedRecords = c.runtime.Counts()
+	total.Evictions = c.evictions.Load()
+	total.Rejections = c.rejections.Load()
+
 	now := c.config.Node.ClusterTime()
+	limit := c.settings().NewIDBytesMax()
 	for _, s := range c.runtime.Loaded() {
 		stats := s.stats.Load()
 		total.Partitions++
@@ -124,6 +137,7 @@ func (c *Coordinator) Stats() Stats {
 		total.Ending += stats.Ending
 		total.Stalled += stats.Stalled
 		total.StateBytes += stats.Bytes
+		total.Usage = max(total.Usage, float64(stats.Bytes)/float64(limit))
 		if stats.Ongoing > 0 {
 			total.OldestAge = max(total.OldestAge, now.Sub(time.UnixMilli(int64(stats.OldestStarted))))
 		}
@@ -133,10 +147,19 @@ func (c *Coordinator) Stats() Stats {
 
 func (c *Coordinator) settings() txnrules.Settings {
 	view := c.config.Node.Topics()
-	return txnrules.Settings{
-		Enabled: view.TransactionsEnabled(), TimeoutMax: c.config.TimeoutMax,
-		DiskFull: c.config.Node.DiskFull(),
+	settings := txnrules.Settings{
+		Enabled:    view.TransactionsEnabled(),
+		TimeoutMax: c.config.TimeoutMax,
+		DiskFull:   c.config.Node.DiskFull(),
+		Evict:      view.Version() >= metadata.Version4,
 	}
+
+	// Without evictions, a lower limit would stop the producers that an earlier release has admitted.
+	if settings.Evict {
+		share := c.config.Memory.TransactionState(c.runtime.Partitions(), txnrules.StateBytesMax)
+		settings.BytesMax = max(share, txnrules.StateBytesMin)
+	}
+	return settings
 }
 
 func (c *Coordinator) random() uint64 {

@@ -95,6 +95,9 @@ func (c *Coordinator) write(ctx context.Context, id string, handle handler) txnr
 			refreshed, err = true, c.config.Node.Refresh(ctx)
 		case errors.Is(reply.Err, txnrules.ErrDiskFull):
 			return failure(coordination.ErrDiskFull)
+		case errors.Is(reply.Err, txn.ErrFull):
+			s.noteRejection(id)
+			return reply
 		default:
 			return reply
 		}

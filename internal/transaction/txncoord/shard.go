@@ -91,13 +91,16 @@ func (s *shard) TakeRecords() []coordination.Record {
 	for _, r := range s.rules.TakeRecords() {
 		records = append(records, coordination.Record(r))
 	}
-	if effects := s.rules.TakeEffects(); len(effects.Markers)+len(effects.Decisions) > 0 {
+	if effects := s.rules.TakeEffects(); len(effects.Markers)+len(effects.Decisions)+effects.Evictions > 0 {
 		s.AfterCommit(func() {
 			for _, d := range effects.Markers {
 				s.writeMarker(d)
 			}
 			for _, d := range effects.Decisions {
 				s.c.count(d)
+			}
+			if effects.Evictions > 0 {
+				s.noteEvictions(effects.Evictions)
 			}
 		})
 	}
@@ -161,6 +164,23 @@ func (s *shard) noteFailure(d txnrules.Delivery, err error) {
 		}
 		s.c.config.Log.Warn("failed to write transaction marker; retrying", "topic", name, "partition", d.Participant.Partition,
 			"producer_id", int64(d.Marker.ProducerID), "commit", d.Marker.Commit, "error", err, "suppressed", suppressed)
+	}
+}
+
+func (s *shard) noteEvictions(ids int) {
+	s.c.evictions.Add(int64(ids))
+	if suppressed, ok := s.c.evictionLines.Allow(coordination.MonotonicNow()); ok {
+		s.c.config.Log.Warn("transaction coordinator is full; evicting the oldest finished IDs",
+			"partition", s.Index(), "evicted", ids, "suppressed", suppressed)
+	}
+}
+
+// noteRejection notes a request that got txn.ErrFull. Any goroutine may call it.
+func (s *shard) noteRejection(id string) {
+	s.c.rejections.Add(1)
+	if suppressed, ok := s.c.rejectionLines.Allow(coordination.MonotonicNow()); ok {
+		s.c.config.Log.Warn("transaction coordinator is full and cannot evict; request rejected",
+			"partition", s.Index(), "transactional_id", id, "suppressed", suppressed)
 	}
 }
 

@@ -73,16 +73,20 @@ func (m *Machine) add(now Time, r *request, e *entry, req txn.Add) error {
 	}
 	slices.SortFunc(added, compareParticipants)
 	added = slices.Compact(added)
-	switch settings := m.env.Settings(); {
+
+	settings := m.env.Settings()
+	switch {
 	case e.ongoing == nil && !settings.Enabled:
 		return txn.ErrDisabled
 	case len(have)+len(added) > txn.ParticipantsMax:
 		return fmt.Errorf("%w: the limit is %d", txn.ErrTooManyParticipants, txn.ParticipantsMax)
 	case e.ongoing == nil && settings.DiskFull:
 		return ErrDiskFull
-	case m.stateBytes()+participantBytes*int64(len(added)) > StateBytesMax:
-		return txn.ErrFull
 	}
+	if err := m.makeRoom(now, settings.bytesMax()-participantBytes*int64(len(added)), e); err != nil {
+		return err
+	}
+
 	if e.ongoing == nil {
 		e.previous = txn.NoPair
 		e.ongoing = &ongoing{transaction: transaction{number: m.newNumber(), started: m.env.WallClock()}}

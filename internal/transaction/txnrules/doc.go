@@ -32,10 +32,11 @@
 //  4. A timeout continues from one Machine to the next, and no step of Env.WallClock changes it.
 //  5. The pairs of a transactional ID never repeat, and no Reply has epoch 32767.
 //  6. One record holds all of an ID's state, so every prefix of the log is a valid state.
-//  7. Memory is limited: StateBytesMax for the IDs, and waitingMax for waiting requests.
+//  7. Memory is limited: Settings.BytesMax for the IDs, and waitingMax for waiting requests.
 //  8. No timer is set unless a transaction is open, lacks markers, or commits are paused.
 //  9. Once an Add or End has used a pair on a connection, no older one begins, extends or ends a
 //     transaction of that pair.
 //  10. Every change to the stored state is in the next TakeRecords, so the next Machine knows
 //     whatever a Reply or a read has reported. A pause is not stored, and Resume reports its loss.
+//  11. Only finished IDs are evicted, and their pairs stay fenced until they would have expired.
 package txnrules

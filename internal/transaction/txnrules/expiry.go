@@ -20,23 +20,33 @@ func (m *Machine) Idle(now Time, expiration time.Duration) []string {
 
 // Expire removes the Idle IDs whose last change was at or before cutoff, on which the cluster's
 // clocks agree, and returns their number. Being idle protects an ID on a single node, whose cutoff
-// steps with its own wall clock.
+// steps with its own wall clock. The eviction mark expires in the same way.
 func (m *Machine) Expire(now Time, expiration time.Duration, cutoff Timestamp) (expired int) {
+	// A clock that was years ahead for a moment must not keep an ID for years.
 	wall := m.env.WallClock()
+	beforeCutoff := func(at Timestamp, since Time) bool { return min(at, wall-Timestamp(now-since)) <= cutoff }
+
 	for _, id := range m.Idle(now, expiration) {
-		// A clock that was years ahead for a moment must not keep an ID for years.
-		e := m.entries[id]
-		if min(e.changed, wall-Timestamp(now-e.idleSince)) > cutoff {
-			continue
+		if e := m.entries[id]; beforeCutoff(e.changed, e.idleSince) {
+			m.forget(e)
+			expired++
 		}
-		if e.last != nil {
-			delete(m.byNumber, e.last.number)
-		}
-		m.remove(id)
-		m.markDirty(e)
-		expired++
+	}
+
+	if k := m.mark; k.exists() && int64(now-k.since) >= expiration.Milliseconds() && beforeCutoff(k.at, k.since) {
+		m.setMark(evictionMark{})
 	}
 	return expired
+}
+
+// forget deletes a finished ID from the state and the log.
+func (m *Machine) forget(e *entry) {
+	if e.last != nil {
+		delete(m.byNumber, e.last.number)
+	}
+	m.finished.Remove(e.queued)
+	m.remove(e.id)
+	m.markDirty(e)
 }
 
 func (m *Machine) remove(id string) {

@@ -52,6 +52,9 @@ func (m *Machine) issue(now Time, r *request, req txn.Init, principal security.P
 	case renew && fresh == NoProducerID:
 		return reject(NeedProducerID{principal})
 	case e == nil:
+		if err := m.makeRoom(now, settings.NewIDBytesMax(), nil); err != nil {
+			return reject(err)
+		}
 		e = &entry{id: req.TransactionalID, stored: stored{pair: txn.NoPair}}
 		m.entries[e.id] = e
 	case e.ongoing != nil && req.Connection < e.connectionMin:
@@ -90,8 +93,8 @@ func (m *Machine) checkInit(settings Settings, e *entry, req txn.Init) error {
 			txn.ErrTimeout, req.Timeout.Milliseconds(), settings.TimeoutMax.Milliseconds())
 	case e == nil && settings.DiskFull:
 		return ErrDiskFull
-	case e == nil && m.stateBytes() > StateBytesMax/2:
-		return txn.ErrFull
+	case e == nil && req.Pair != txn.NoPair && m.mark.exists():
+		return errEvicted
 	case e != nil && req.Pair != txn.NoPair && !e.isCurrent(req.Pair) && !e.isPrevious(req.Pair):
 		return txn.ErrFenced
 	}

@@ -1,6 +1,7 @@
 package txnrules
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 )
@@ -8,7 +9,13 @@ import (
 // TakeRecords returns one record for each ID that has changed since the last call. The joins of a
 // transaction with many partitions thus share a record.
 func (m *Machine) TakeRecords() []Record {
+	// The eviction mark comes first, so that no prefix of the log has an eviction without it.
 	var records []Record
+	if m.markChanged {
+		m.markChanged = false
+		records = append(records, m.mark.record())
+	}
+
 	for _, e := range m.dirty {
 		e.dirty = false
 		if m.entries[e.id] == e {
@@ -31,6 +38,9 @@ func (m *Machine) TakeRecords() []Record {
 func (m *Machine) LiveRecords(from string, record func(Record) bool) (next string) {
 	if from == "" {
 		m.rewriting = m.IDs()
+		if m.mark.exists() {
+			record(m.mark.record()) // shares a chunk with the first ID
+		}
 	}
 	first, _ := slices.BinarySearch(m.rewriting, from)
 	more := true
@@ -49,6 +59,10 @@ func (m *Machine) LiveRecords(from string, record func(Record) bool) (next strin
 // Replay applies a record of the log, and keeps none of its memory. It returns an error and changes
 // nothing if the record is corrupt or of another type; replay can continue with the next record.
 func (m *Machine) Replay(r Record) error {
+	if bytes.Equal(r.Key, markKey()) {
+		return m.mark.decode(r.Value)
+	}
+
 	id, state, err := decode(r)
 	if err != nil {
 		return err
@@ -66,7 +80,9 @@ func (m *Machine) Replay(r Record) error {
 // continues each timeout from the recorded age.
 func (m *Machine) FinishReplay(now Time) {
 	wall := m.env.WallClock()
-	var open []*entry
+	m.mark.since = now - Time(max(wall-m.mark.at, 0))
+
+	var open, others []*entry
 	for _, id := range m.IDs() {
 		e := m.entries[id]
 		e.idleSince = now - Time(max(wall-e.changed, 0))
@@ -77,8 +93,16 @@ func (m *Machine) FinishReplay(now Time) {
 		}
 		if e.ongoing != nil {
 			open = append(open, e)
+		} else {
+			others = append(others, e)
 		}
 	}
+
+	slices.SortStableFunc(others, func(a, b *entry) int { return cmp.Compare(a.changed, b.changed) })
+	for _, e := range others {
+		m.requeue(e)
+	}
+
 	slices.SortStableFunc(open, func(a, b *entry) int { return cmp.Compare(a.ongoing.started, b.ongoing.started) })
 	for _, e := range open {
 		e.ongoing.inherited = true

@@ -1,6 +1,7 @@
 package txnrules
 
 import (
+	"cmp"
 	"container/list"
 	"errors"
 	"maps"
@@ -19,9 +20,10 @@ type Time int64
 type Timestamp int64
 
 const (
-	// StateBytesMax limits the state of one Machine: above it, no transaction begins or grows. New
-	// transactional IDs are rejected above half of it, so that existing ones keep working.
+	// StateBytesMax is the highest Settings.BytesMax, and StateBytesMin the lowest that leaves room
+	// for a transaction with txn.ParticipantsMax participants.
 	StateBytesMax = 128 << 20
+	StateBytesMin = 512 << 10
 	// entryBytes is the approximate memory of an ID beyond its record.
 	entryBytes = 400
 )
@@ -36,7 +38,17 @@ type Settings struct {
 	TimeoutMax time.Duration // transaction.max.timeout.ms
 	// DiskFull means that the remaining space is reserved for ending the open transactions.
 	DiskFull bool
+	// BytesMax limits the state: above it, no transaction begins or grows. 0 means StateBytesMax.
+	BytesMax int64
+	// Evict permits evictions, for which every node must be able to read the eviction mark.
+	Evict bool
 }
+
+func (s Settings) bytesMax() int64 { return cmp.Or(s.BytesMax, StateBytesMax) }
+
+// NewIDBytesMax returns the state above which there is no room for a new transactional ID. The rest
+// of BytesMax keeps the existing ones working.
+func (s Settings) NewIDBytesMax() int64 { return s.bytesMax() / 2 }
 
 // Env is what a Machine needs from outside. The functions must not block or call the Machine.
 type Env struct {
@@ -58,6 +70,8 @@ type Machine struct {
 	entries  map[string]*entry
 	byNumber map[txn.Number]*entry // the ongoing and the last transaction of each ID
 	open     list.List             // of *ongoing, oldest first
+	finished list.List             // of *entry, in the order of eviction
+	mark     evictionMark
 	timers   timers
 	pause    pause
 
@@ -67,9 +81,10 @@ type Machine struct {
 	committing int   // those of them that committed
 	stalled    int   // those of them whose markers have failed for stalledAfter
 
-	dirty     []*entry // for TakeRecords
-	effects   Effects  // for TakeEffects
-	rewriting []string // the sorted IDs at the start of the current rewrite
+	dirty       []*entry // for TakeRecords
+	markChanged bool     // for TakeRecords
+	effects     Effects  // for TakeEffects
+	rewriting   []string // the sorted IDs at the start of the current rewrite
 }
 
 // entry is a transactional ID.
@@ -77,9 +92,10 @@ type entry struct {
 	id string
 	stored
 
-	bytes     int64 // as counted in Machine.bytes
-	dirty     bool  // in Machine.dirty
-	idleSince Time  // the last change; may be negative if that was read from the log
+	bytes     int64         // as counted in Machine.bytes
+	dirty     bool          // in Machine.dirty
+	idleSince Time          // the last change; may be negative if that was read from the log
+	queued    *list.Element // in Machine.finished, or nil
 	waiting   []*request
 	// connectionMin is the oldest connection that may begin, extend or end a transaction.
 	connectionMin txn.Connection
@@ -158,6 +174,7 @@ func (m *Machine) change(now Time, e *entry) {
 		e.changed = m.env.WallClock()
 	}
 
+	m.requeue(e)
 	m.account(e)
 	m.markDirty(e)
 }
@@ -189,6 +206,8 @@ type Effects struct {
 	Markers []Delivery
 	// Decisions are for metrics and the operator log.
 	Decisions []Decision
+	// Evictions is the number of evicted IDs.
+	Evictions int
 }
 
 // Decision is the end of a transaction.

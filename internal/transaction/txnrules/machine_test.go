@@ -376,6 +376,9 @@ func TestRewriteInChunks(t *testing.T) {
 
 // snapshot returns the stored state.
 func snapshot(m *Machine) (records []Record) {
+	if m.mark.exists() {
+		records = append(records, m.mark.record())
+	}
 	for _, id := range m.IDs() {
 		records = append(records, m.entries[id].record())
 	}

@@ -117,6 +117,7 @@ func (m *Machine) complete(now Time, e *entry) {
 	m.countEnding(e.last, -1)
 	e.last.delivery = nil
 	m.recordMissing(e, nil)
+	m.requeue(e)
 
 	m.wake(now, e)
 	m.reportPause()

@@ -81,8 +81,8 @@ func TestModel(t *testing.T) {
 	for seed := range uint64(16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { runModel(t, seed, seen) })
 	}
-	for _, event := range []string{"commit", "abort", "timeout", "overflow", "rewrite", "crash", "pause held", "expiry",
-		txn.ErrAbandonedConnection.Error(), txn.ErrMarkersPending.Error(), txn.ErrFenced.Error()} {
+	for _, event := range []string{"commit", "abort", "timeout", "overflow", "rewrite", "crash", "pause held", "expiry", "eviction",
+		txn.ErrAbandonedConnection.Error(), txn.ErrMarkersPending.Error(), txn.ErrFenced.Error(), errEvicted.Error()} {
 		if seen[event] < 5 {
 			t.Errorf("%q happened %d times, want at least 5", event, seen[event])
 		}
@@ -111,6 +111,13 @@ func runModel(t *testing.T, seed uint64, seen map[string]int) []Record {
 		x.clients = append(x.clients, &client{id: id, isNew: i%2 == 0, pair: txn.NoPair, conn: x.accept()})
 		x.log = append(x.log, idleRecord(id, txn.Pair{ID: batch.ProducerID(i), Epoch: epochMax - batch.Epoch(x.rng.IntN(6))}))
 	}
+
+	// Some runs have evictions in place of expiry, which lets zombies return.
+	if seed%4 == 3 {
+		x.settings.Evict = true
+		x.settings.BytesMax = 8 * (entryBytes + fixedBytes)
+	}
+
 	x.committed = len(x.log)
 	x.crash()
 	for range 6000 {
@@ -146,12 +153,31 @@ func (x *model) step() {
 		x.crash()
 	case n < 988:
 		x.backup()
-	case n < 990:
+	case n < 990 && !x.settings.Evict:
 		x.seen["expiry"] += x.m.Expire(x.now, 3*time.Second, x.wall()-3000)
-	case n < 992:
+	case n < 992 && x.settings.Evict:
+		x.crowd()
+	case n < 993:
 		x.skew = Timestamp(x.rng.IntN(3)-1) << 30
 	default:
 		x.rewriteChunk()
+	}
+}
+
+// crowd lets the finished IDs grow old, and then initializes one that is never used again.
+func (x *model) crowd() {
+	x.advance(keepAfterEnd)
+	fresh := x.issue()
+	req := txn.Init{TransactionalID: fmt.Sprint(fresh), Pair: txn.NoPair, Timeout: time.Second}
+	x.m.Init(x.now, req, alice, fresh, func(Reply) {})
+}
+
+// init handles an Init, and checks that an evicted ID does not return with its old pair.
+func (x *model) init(req txn.Init, fresh batch.ProducerID, respond func(Reply)) {
+	evicted := x.settings.Evict && x.m.entries[req.TransactionalID] == nil
+	x.m.Init(x.now, req, alice, fresh, respond)
+	if evicted && req.Pair != txn.NoPair && x.m.entries[req.TransactionalID] != nil {
+		x.t.Fatalf("%+v has revived an evicted ID", req)
 	}
 }
 
@@ -191,6 +217,7 @@ func (x *model) flush() {
 	for _, d := range effects.Decisions {
 		x.seen[map[Verdict]string{Committed: "commit", Aborted: "abort", TimedOut: "timeout"}[d.Verdict]]++
 	}
+	x.seen["eviction"] += effects.Evictions
 	for i := range x.held {
 		if x.held[i].end < 0 {
 			x.held[i].end = len(x.log)
@@ -429,7 +456,7 @@ func (x *model) act(c *client) {
 	switch a := c.attempt; {
 	case !c.ready:
 		req := txn.Init{TransactionalID: c.id, Pair: c.pair, Timeout: time.Duration(timeout) * time.Millisecond, Connection: c.conn}
-		x.send(c, func(fresh batch.ProducerID, respond func(Reply)) { x.m.Init(x.now, req, alice, fresh, respond) },
+		x.send(c, func(fresh batch.ProducerID, respond func(Reply)) { x.init(req, fresh, respond) },
 			func(Reply) {}, func(r Reply) { x.adopt(c, r.Pair) })
 	case len(a.todo) == 0:
 		x.end(c, a)

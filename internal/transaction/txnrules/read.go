@@ -71,7 +71,7 @@ type Stats struct {
 	Ongoing int
 	Ending  int   // decided transactions that lack markers
 	Stalled int   // those of them whose markers have failed for 10 s
-	Bytes   int64 // approximate memory, which StateBytesMax limits
+	Bytes   int64 // approximate memory, which Settings.BytesMax limits
 	// OldestStarted is when the oldest ongoing transaction began, if there is one.
 	OldestStarted Timestamp
 }

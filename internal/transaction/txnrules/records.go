@@ -19,8 +19,8 @@ import (
 type Record struct{ Key, Value []byte }
 
 const (
-	// idType starts a key.
-	idType = 1100
+	// The types, one of which starts a key.
+	idType, markType = 1100, 1101
 	// valueVersion starts every value.
 	valueVersion = 0
 	// The flags of an ID's value.
@@ -30,6 +30,28 @@ const (
 	// its strings and participants.
 	participantBytes, fixedBytes = 20, 100
 )
+
+func markKey() []byte { return kbin.AppendInt16(nil, markType) }
+
+func (k evictionMark) record() Record {
+	if !k.exists() {
+		return Record{Key: markKey()}
+	}
+	return Record{Key: markKey(), Value: kbin.AppendInt64(kbin.AppendInt16(nil, valueVersion), int64(k.at))}
+}
+
+// decode sets k to the value of a record, unless that is malformed.
+func (k *evictionMark) decode(value []byte) error {
+	b := kbin.Reader{Src: value}
+	b.Int16() // the comparison checks the version
+	read := evictionMark{at: Timestamp(b.Int64())}
+	if value != nil && (!read.exists() || !bytes.Equal(read.record().Value, value)) {
+		return errors.New("malformed eviction mark")
+	}
+
+	*k = read
+	return nil
+}
 
 func idKey(id string) []byte {
 	return kbin.AppendString(kbin.AppendInt16(make([]byte, 0, 4+len(id)), idType), id)

@@ -29,6 +29,7 @@ func TestRecordBytes(t *testing.T) {
 		{fullEntry().record(), "044c 0002 6964", "0000 06 0000000000000001 0002 ffffffffffffffff ffff 00000003 0255 00000004 0000000000000005" +
 			"0000000000000006 0000000000000007 02 01000000000000000000000000000000 00000001" +
 			"0000000000000008 0000000000000009 02 00000000000000000000000000000000 00000002 0000000000000001 0001 01"},
+		{evictionMark{at: 5}.record(), "044d", "0000 0000000000000005"},
 	} {
 		got, want := hex.EncodeToString(x.record.Key)+"="+hex.EncodeToString(x.record.Value), strings.ReplaceAll(x.key+"="+x.value, " ", "")
 		if got != want {
@@ -44,6 +45,10 @@ func TestMalformedRecordsChangeNothing(t *testing.T) {
 		{Key: good.Key, Value: append(slices.Clone(good.Value), 0)},
 		{Key: good.Key, Value: append([]byte{0, 1}, good.Value[2:]...)},
 		{Key: good.Key, Value: append([]byte{0, 0, 14}, good.Value[3:]...)},
+	}
+	mark := evictionMark{at: 5}.record()
+	for n := range mark.Value {
+		bad = append(bad, Record{mark.Key, mark.Value[:n]})
 	}
 	for n := range good.Value {
 		bad = append(bad, Record{good.Key, good.Value[:n]})
@@ -73,7 +78,7 @@ func TestMalformedRecordsChangeNothing(t *testing.T) {
 
 // A record that is accepted is written back unchanged, and its transactions can end.
 func FuzzReplay(f *testing.F) {
-	for _, r := range []Record{fullEntry().record(), idleRecord("id", txn.Pair{ID: 1}), {Key: idKey("id")}} {
+	for _, r := range []Record{fullEntry().record(), idleRecord("id", txn.Pair{ID: 1}), {Key: idKey("id")}, evictionMark{at: 5}.record()} {
 		f.Add(r.Key, r.Value)
 	}
 	f.Fuzz(func(t *testing.T, key, value []byte) {
