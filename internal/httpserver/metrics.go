@@ -404,6 +404,12 @@ var (
 	transactionOrphans = counter("oncemq_transaction_orphans_aborted_total", "Open transactions that a partition's leader on this node has aborted because no coordinator knew them, as after a restore or data loss.")
 	transactionalIDs   = gauge("oncemq_transactional_ids", "Transactional IDs that this node coordinates.")
 	transactionSkipped = counter("oncemq_transaction_records_skipped_total", "Records in __transaction_state that were skipped as corrupt or of an unknown type.")
+
+	transactionsStalled   = gauge("oncemq_transactions_stalled", "Decided transactions that this node coordinates and whose markers have failed for 10 seconds or more.")
+	transactionBytes      = gauge("oncemq_transaction_state_bytes", "Approximate memory of the transactional IDs that this node coordinates.")
+	transactionUsage      = gauge("oncemq_transaction_state_usage_ratio", "How full this node's fullest partition of __transaction_state is. From 1, new transactional IDs evict old ones.")
+	transactionEvictions  = counter("oncemq_transactional_ids_evicted_total", "Transactional IDs without an open transaction that this node has evicted to make room.")
+	transactionRejections = counter("oncemq_transaction_state_rejections_total", "Requests that this node has rejected because a partition of __transaction_state was full and could evict nothing.")
 )
 
 // AddTransactions registers the transaction metrics.
@@ -419,6 +425,12 @@ func (m *Metrics) AddTransactions(c *txncoord.Coordinator, calls *txncalls.Servi
 		s.put(transactionOrphans, calls.OrphansAborted())
 		s.put(transactionalIDs, int64(v.IDs))
 		s.put(transactionSkipped, v.SkippedRecords)
+
+		s.put(transactionsStalled, int64(v.Stalled))
+		s.put(transactionBytes, v.StateBytes)
+		s <- prometheus.MustNewConstMetric(transactionUsage.desc, transactionUsage.kind, v.Usage)
+		s.put(transactionEvictions, v.Evictions)
+		s.put(transactionRejections, v.Rejections)
 	}))
 }
 

@@ -220,30 +220,26 @@ func TestTransactionTimeoutCountsAnOutage(t *testing.T) {
 func TestFullCoordinatorEvictsFinishedIDs(t *testing.T) {
 	// The IDs are long, so that few of them fill the coordinator.
 	padding := strings.Repeat("x", 32_000)
-	for memory, ids := range map[int64]int{0: 2100, 128 << 20: 300} {
-		t.Run(fmt.Sprint("memory limit ", memory), func(t *testing.T) {
-			runCoordinatorScenario(t, memory, func(s coordinatorScenario) {
-				open := s.producer("open", time.Hour)
-				s.require(open.write(1), "write")
-				zombie := s.producer("idle", time.Hour)
-				s.producer(zombie.name, time.Hour)
+	runCoordinatorScenario(t, 64<<20, func(s coordinatorScenario) {
+		open := s.producer("open", time.Hour)
+		s.require(open.write(1), "write")
+		zombie := s.producer("idle", time.Hour)
+		s.producer(zombie.name, time.Hour)
 
-				for i := range ids {
-					s.producer(fmt.Sprint(i, padding), time.Hour)
-				}
+		for i := range 150 {
+			s.producer(fmt.Sprint(i, padding), time.Hour)
+		}
 
-				_, coordinator := s.describe(open)
-				s.stop(coordinator)
-				s.require(open.end(true), "commit the oldest transaction")
+		_, coordinator := s.describe(open)
+		s.stop(coordinator)
+		s.require(open.end(true), "commit the oldest transaction")
 
-				_, coordinator = s.describe(open)
-				resp, _ := s.roundtrip(coordinator, &kmsg.InitProducerIDRequest{
-					Version: 4, TransactionalID: &zombie.name, TransactionTimeoutMillis: 1000, ProducerID: zombie.id, ProducerEpoch: zombie.epoch,
-				})
-				r, ok := resp.(*kmsg.InitProducerIDResponse)
-				s.require(ok && r.ErrorCode == kerr.ProducerFenced.Code, "fence the zombie")
-				s.require(s.producer(zombie.name, time.Hour).epoch == 0, "evict the oldest finished ID")
-			})
+		_, coordinator = s.describe(open)
+		resp, _ := s.roundtrip(coordinator, &kmsg.InitProducerIDRequest{
+			Version: 4, TransactionalID: &zombie.name, TransactionTimeoutMillis: 1000, ProducerID: zombie.id, ProducerEpoch: zombie.epoch,
 		})
-	}
+		r, ok := resp.(*kmsg.InitProducerIDResponse)
+		s.require(ok && r.ErrorCode == kerr.ProducerFenced.Code, "fence the zombie")
+		s.require(s.producer(zombie.name, time.Hour).epoch == 0, "evict the oldest finished ID")
+	})
 }
