@@ -45,6 +45,8 @@ type Waiting map[seglog.GroupID]int64
 type Gate struct {
 	disk    Disk
 	waiting atomic.Pointer[Waiting]
+	// heldDownload is set if HoldsDownload has returned true since the last Review.
+	heldDownload atomic.Bool
 }
 
 // NewGate returns a Gate that holds copies only at the copy margin until its first Review.
@@ -63,12 +65,26 @@ func (g *Gate) HoldsNewReplica(group seglog.GroupID) bool {
 // The install frees the voter's old files, and writes may depend on it. So a download may enter the
 // copy margin if it needs at most half of the space above the low-water mark.
 func (g *Gate) HoldsDownload(bytesLeft int64) bool {
-	return bytesLeft > 0 && g.disk.NearlyFull() && 2*bytesLeft > g.disk.Room()
+	if bytesLeft == 0 {
+		return false
+	}
+
+	entersMargin := g.disk.NearlyFull() || bytesLeft > g.disk.CopyRoom()
+	held := entersMargin && 2*bytesLeft > g.disk.Room()
+	if held {
+		g.heldDownload.Store(true)
+	}
+	return held
 }
+
+// ReviewDue reports whether the Gate has held a download since the last Review began. The metadata
+// shows all other copies.
+func (g *Gate) ReviewDue() bool { return g.heldDownload.Load() }
 
 // Review divides the room among all copies on the node. Repairs come first, and then the copies that
 // are closest to their end. It sorts copies in that order.
 func (g *Gate) Review(copies []Copy) {
+	g.heldDownload.Store(false)
 	slices.SortFunc(copies, func(a, b Copy) int {
 		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.BytesLeft, b.BytesLeft), cmp.Compare(a.Group, b.Group))
 	})

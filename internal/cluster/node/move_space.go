@@ -86,8 +86,7 @@ func (r *copyReviewer) review() {
 		return
 	}
 
-	// A new replica changes the View, and a download matters only on a disk that is nearly full.
-	if view == r.idle && !n.space.NearlyFull() {
+	if view == r.idle && !n.moves.copies.ReviewDue() {
 		return
 	}
 	local := r.findCopies(view)

@@ -237,6 +237,7 @@ func TestSnapshotWithoutRoomBesideTheOldFiles(t *testing.T) {
 			p.TransferLeadership(c.replicaID(1))
 			return !p.Status().Ready
 		})
+		advance(30 * time.Second) // node 1 deletes its segments when the partition next wakes
 		k.awaitCompacted(c.nodes[:2]...)
 
 		c.mustRestart(2)
