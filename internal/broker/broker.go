@@ -96,6 +96,7 @@ func (b *Broker) open(ctx context.Context) error {
 		return err
 	}
 	metrics := httpserver.NewMetrics(cfg.Version, cfg.Revision)
+	metrics.AddGuard(cfg.Panics)
 	b.metrics = metrics
 	for _, l := range cfg.Listeners {
 		if err := b.listenForClients(ctx, l); err != nil {
@@ -120,7 +121,7 @@ func (b *Broker) open(ctx context.Context) error {
 	}
 	env := node.Env{
 		FS: vfs.Timed(cfg.FS, time.Now, metrics.ObserveFsync), Clock: wallClock{},
-		Random: rand.Reader, Logger: cfg.Logger, Boot: boot, Fatal: cfg.OnFatal, Dial: cfg.Dial,
+		Random: rand.Reader, Logger: cfg.Logger, Boot: boot, Fatal: cfg.OnFatal, Dial: cfg.Dial, Panics: cfg.Panics,
 	}
 	defer b.turnAwayWhileWaiting()()
 	b.core, err = OpenCore(ctx, env, CoreConfig{

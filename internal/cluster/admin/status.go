@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -27,7 +28,7 @@ const clusterStatusTimeout = time.Second
 func (a *Admin) Status(ctx context.Context, arguments adminapi.StatusArguments) (adminapi.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, clusterStatusTimeout)
 	defer cancel()
-	confirmed := make(chan bool)
+	confirmed := make(chan bool, 1)
 	go func() { confirmed <- a.client.Confirm(ctx) == nil }()
 	reports, backlog := a.reportsAndBacklog(ctx)
 	s := adminapi.Status{ClusterID: a.node.ClusterID(), ReportedBy: a.node.NodeID(), Current: <-confirmed}
@@ -264,7 +265,7 @@ func (a *Admin) collectReports(ctx context.Context, selected func(node int32) bo
 			reports[node] = report
 		}
 	}
-	var calls sync.WaitGroup
+	var calls panics.Group
 	for _, p := range a.node.Peers() {
 		if selected(int32(p.ID)) {
 			calls.Go(func() { ask(int32(p.ID)) })

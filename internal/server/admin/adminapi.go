@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -73,6 +74,10 @@ func serve[Arguments, Result any](o adminapi.Operation[Arguments, Result], a acc
 		arguments, err := o.DecodeArguments(encoded)
 		if err != nil {
 			return nil, fmt.Errorf("%w: %s", errcode.ErrInvalidRequest, err.Error())
+		}
+
+		if a != reads { // a backup's operations also pause commits
+			defer invariant.NoPanic("executing " + string(o))
 		}
 		result, err := handle(ctx, arguments)
 		if err != nil {
