@@ -327,6 +327,17 @@ groups:
           description: The previous files stay in use until the next start. The log gives the cause.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
+      - alert: OnceMQPanicRecovered
+        # The second part covers a panic before the node's first scrape.
+        expr: >-
+          increase(oncemq_panics_recovered_total[15m]) > 0
+          or (oncemq_panics_recovered_total > 0 unless oncemq_panics_recovered_total offset 15m)
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} has recovered from a panic
+          description: A bug has ended a request. The node keeps serving, and its log has the stack.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-panic
+
       - alert: OnceMQAuditEventsDropped
         expr: increase(oncemq_audit_events_dropped_total[15m]) > 0
         labels: {severity: warning}

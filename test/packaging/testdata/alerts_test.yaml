@@ -35,6 +35,21 @@ tests:
           - {labels: '{alertname="OnceMQNodeMissing"}', value: 1}
           - {labels: '{alertname="OnceMQNodeNotStarted", instance="b"}', value: 1}
 
+  - name: a panic raises an alert for a while, even if it precedes the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="a"}', values: 1x45}
+      - {series: 'oncemq_panics_recovered_total{job="oncemq", instance="a", in="kafka"}', values: 0x20 1x24}
+      - {series: 'oncemq_panics_recovered_total{job="oncemq", instance="b", in="http"}', values: 1x45}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="OnceMQPanicRecovered", instance="b"}', value: 1}]
+      - expr: *firing
+        eval_time: 25m
+        exp_samples: [{labels: '{alertname="OnceMQPanicRecovered", instance="a"}', value: 1}]
+      - {expr: *firing, eval_time: 45m}
+
   - name: records that were skipped before the first scrape
     interval: 1m
     input_series:
