@@ -131,6 +131,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	c.startCoordinators(env, cfg.Node.Settings, cfg.Node.Memory)
 	serverConfig := cfg.serverConfig(n, env.Random)
 	serverConfig.Decompressors = decompressors
+	serverConfig.Panics = env.Panics
 	c.Server, err = server.New(serverConfig, serverNode{Node: n, Admin: c.Admin, Service: c.Calls, dir: dir}, c.Groups, c.Transactions, env.Logger, env.Clock.Now)
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
