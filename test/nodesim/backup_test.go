@@ -37,7 +37,7 @@ func (s *drill) backUpIncrementally() {
 	s.addConsumedTopic()
 	b := s.newBackup()
 	for range 3 {
-		victim := s.d.node()
+		victim := s.anyMember()
 		s.end(s.anyEnding(), victim)
 		s.startAll(victim)
 		pause(s.d.between(0, 4*time.Second))
@@ -126,7 +126,7 @@ func (s *drill) corruptDuringBackup() {
 
 // addConsumedTopic gives the clients a topic with several segments, which readerGroup has read.
 func (s *drill) addConsumedTopic() {
-	t := s.createWith(s.feature, "receipts", topicSpec{replicas: s.everywhere(2)})
+	t := s.createWith(s.feature, "receipts", topicSpec{replicas: s.anyPlacement(2)})
 	s.fillAndConsume(t)
 	s.addClients(t)
 }
@@ -140,7 +140,7 @@ type drillBackup struct {
 
 // newBackup makes a backup in a new directory.
 func (s *drill) newBackup() *drillBackup {
-	s.machines[backupHost] = &machine{disk: memfs.New()}
+	s.addMachine(backupHost, memfs.New())
 	b := &drillBackup{drill: s}
 	b.finish(nil)
 	return b
@@ -212,7 +212,7 @@ func (b *drillBackup) restore(skipCorrupt bool) {
 	b.end(byPowerCut, b.members...)
 	clear(b.suspects)
 	for _, id := range b.members {
-		b.machines[id].disk = memfs.New()
+		b.machines[id].disk = b.newDisk()
 	}
 	b.note("the operator restores the backup")
 	env := b.offlineEnv(1)

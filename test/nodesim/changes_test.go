@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -31,7 +32,7 @@ func (s *drill) stallConnections() {
 
 // restartAny ends a node in any way, and starts it again.
 func (s *drill) restartAny() {
-	victim := s.d.node()
+	victim := s.anyMember()
 	s.end(s.anyEnding(), victim)
 	pause(s.d.between(0, 2*time.Second))
 	s.startAll(victim)
@@ -40,13 +41,13 @@ func (s *drill) restartAny() {
 // moveUnderLoad moves the partitions of a topic with several segments to random nodes. A move may
 // be interrupted by a restart, or replaced by the next one.
 func (s *drill) moveUnderLoad() {
-	t := s.createWith(s.feature, "moving", topicSpec{replicas: [][]nodeID{{s.d.node()}, {s.d.node()}}})
+	t := s.createWith(s.feature, "moving", topicSpec{replicas: [][]nodeID{{s.anyMember()}, {s.anyMember()}}})
 	s.fill(t)
 	s.addClients(t)
 
 	for range 4 {
 		for partition := range t.partitions() {
-			s.move(t, partition, s.shuffled()[:1+s.d.IntN(len(nodes))])
+			s.move(t, partition, s.shuffled()[:1+s.d.IntN(len(s.members))])
 		}
 		pause(s.d.between(0, 3*time.Second>>s.d.IntN(6)))
 		if s.d.chance(40) {
@@ -56,11 +57,11 @@ func (s *drill) moveUnderLoad() {
 	}
 
 	for partition := range t.partitions() {
-		s.move(t, partition, s.shuffled())
+		s.move(t, partition, s.anyReplicas())
 	}
 }
 
-// move starts to move a partition.
+// move starts to move a partition. Without replicas it cancels the move, if there still is one.
 func (s *drill) move(t *drillTopic, partition int32, replicas []nodeID) {
 	s.note("the operator moves %s to %v", t.subject(partition), replicas)
 	req := &kmsg.AlterPartitionAssignmentsRequest{
@@ -72,9 +73,13 @@ func (s *drill) move(t *drillTopic, partition int32, replicas []nodeID) {
 	}
 
 	s.eventually(t.subject(partition)+" begins to move", func() bool {
-		resp, _ := s.roundtrip(pick(s.d, s.members...), req)
+		resp, _ := s.roundtrip(s.anyMember(), req)
 		r, ok := resp.(*kmsg.AlterPartitionAssignmentsResponse)
-		return ok && r.ErrorCode == 0 && r.Topics[0].Partitions[0].ErrorCode == 0
+		if !ok || r.ErrorCode != 0 {
+			return false
+		}
+		code := r.Topics[0].Partitions[0].ErrorCode
+		return code == 0 || replicas == nil && code == kerr.NoReassignmentInProgress.Code
 	})
 }
 
@@ -90,7 +95,7 @@ var harmlessSettings = map[string][]string{
 
 // changeSettings changes each of harmlessSettings while nodes restart.
 func (s *drill) changeSettings() {
-	t := s.createWith(s.feature, "tuned", topicSpec{replicas: s.everywhere(2)})
+	t := s.createWith(s.feature, "tuned", topicSpec{replicas: s.anyPlacement(2)})
 	s.addClients(t)
 
 	keys := slices.Sorted(maps.Keys(harmlessSettings))
@@ -108,7 +113,7 @@ func (s *drill) changeSettings() {
 // operator soon sets the others again. Whether the broker accepts the request or not, the omission
 // must destroy nothing.
 func (s *drill) omitSettings() {
-	t := s.createWith(s.feature, "reconfigured", topicSpec{replicas: s.everywhere(2)})
+	t := s.createWith(s.feature, "reconfigured", topicSpec{replicas: s.anyPlacement(2)})
 	s.fill(t)
 	s.addClients(t)
 
@@ -118,7 +123,7 @@ func (s *drill) omitSettings() {
 		Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: "retention.ms", Value: &retention}},
 	}}}
 	s.eventually("AlterConfigs gets a response", func() bool {
-		resp, _ := s.roundtrip(s.d.node(), req)
+		resp, _ := s.roundtrip(s.anyMember(), req)
 		r, ok := resp.(*kmsg.AlterConfigsResponse)
 		if ok {
 			s.note("AlterConfigs with only retention.ms for %s gets code %d", t.topic.name, r.Resources[0].ErrorCode)

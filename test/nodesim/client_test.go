@@ -136,6 +136,7 @@ type topicSpec struct {
 	extraAge  time.Duration // see newConfig
 	minInSync int           // 0: the default
 	replicas  [][]nodeID
+	automatic bool              // the cluster chooses as many other replicas, and may balance them
 	configs   map[string]string // further topic settings
 }
 
@@ -164,6 +165,11 @@ func (c *cluster) createTopicAs(to nodeID, name string, spec topicSpec) *op {
 	for i, ids := range replicas {
 		topic.ReplicaAssignment = append(topic.ReplicaAssignment,
 			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(i), Replicas: convert[int32](ids)})
+	}
+	if spec.automatic {
+		topic.ReplicaAssignment = nil
+		topic.NumPartitions = int32(len(replicas))
+		topic.ReplicationFactor = int16(len(replicas[0]))
 	}
 	req := &kmsg.CreateTopicsRequest{Version: 7, TimeoutMillis: millis(adminTimeout), Topics: []kmsg.CreateTopicsRequestTopic{topic}}
 	return send(c, o, req, func(r *kmsg.CreateTopicsResponse) { o.code, o.id = r.Topics[0].ErrorCode, r.Topics[0].TopicID })

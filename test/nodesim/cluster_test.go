@@ -74,6 +74,7 @@ type machine struct {
 	founders   []string                // the list of the next start; nil: the right one
 	configure  func(*node.Config)      // changes the flags of each start; may be nil
 	process    atomic.Pointer[process] // nil: down
+	filled     atomic.Bool             // another program has taken the disk below its low-water mark
 }
 
 // process is one run of a broker.
@@ -90,7 +91,8 @@ type process struct {
 	done            chan struct{}
 }
 
-// cluster is three brokers, the connections of their clients, and the history of both.
+// cluster is three founders and any nodes that join them, the connections of their clients, and
+// the history of both.
 type cluster struct {
 	net      *network
 	machines map[nodeID]*machine
@@ -105,6 +107,7 @@ type cluster struct {
 	overrides      map[string]string
 	requestTimeout time.Duration
 	operated       bool
+	diskBytes      int64 // the size of a new disk in a drill; 0: unlimited
 
 	mu      sync.Mutex
 	history history
@@ -133,6 +136,13 @@ func newCluster(seed uint64) *cluster {
 	return c
 }
 
+// addMachine adds a machine while clients may be calling hasMajorities.
+func (c *cluster) addMachine(id nodeID, disk *memfs.FS) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.machines[id] = &machine{disk: disk}
+}
+
 // now is the time of the history.
 func (c *cluster) now() time.Duration { return time.Since(c.began) }
 
@@ -155,7 +165,7 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 		}
 	}
 	env := node.Env{
-		FS: errfs.Wrap(m.disk, &p.disk), Clock: &m.clock, Random: c.random, Dial: p.host.dial, Boot: [16]byte{1, m.boots},
+		FS: errfs.Wrap(c.withGauge(m, p), &p.disk), Clock: &m.clock, Random: c.random, Dial: p.host.dial, Boot: [16]byte{1, m.boots},
 		Logger: c.logger(id), Fatal: fatal,
 	}
 	cfg := broker.CoreConfig{Settings: settings.byName(), Node: node.Config{
@@ -318,10 +328,14 @@ func (c *cluster) eventually(what string, try func() bool) bool {
 
 // logger returns a logger whose lines carry the time of the history.
 func (c *cluster) logger(id nodeID) *slog.Logger {
+	m := c.machines[id]
 	return slog.New(slog.NewTextHandler(&c.logs, &slog.HandlerOptions{
 		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
-			if a.Key == slog.TimeKey {
+			switch a.Key {
+			case slog.TimeKey:
 				return slog.String("at", seconds(c.now()))
+			case slog.MessageKey:
+				c.checkWarning(id, m, a.Value.String())
 			}
 			return a
 		},

@@ -17,8 +17,9 @@ import (
 )
 
 var (
-	drillSeeds  = flag.Uint64("drill-seeds", 1, "number of seeds that TestDrillEpisodes and TestDrillSeeds run")
-	allFeatures = flag.Bool("all-features", false, "make TestDrillEpisodes run each episode on all features")
+	drillSeeds  = flag.Uint64("drill-seeds", 1, "number of seeds that each test of drills runs")
+	clusterSize = flag.Int("nodes", 0, "size of the cluster in the episodes that allow it; 0: it changes with the seed")
+	allFeatures = flag.Bool("all-features", false, "run each episode of the drills on all features")
 )
 
 // The rules of a drill, besides those of the checker.
@@ -47,7 +48,9 @@ func TestDrillEpisodes(t *testing.T) {
 					continue
 				}
 				t.Run(f.name, func(t *testing.T) {
-					runDrills(t, func(rng) (*feature, []drillEpisode) { return f, []drillEpisode{e} })
+					runDrills(t, func(seed uint64) script {
+						return script{settings: drillSettings, feature: f, scenes: []scene{e.inTurn(seed - defaultFirstSeed)}}
+					})
 				})
 			}
 		})
@@ -57,27 +60,56 @@ func TestDrillEpisodes(t *testing.T) {
 // So do random episodes, each on the cluster that the previous one has left.
 func TestDrillSeeds(t *testing.T) {
 	t.Parallel()
-	runDrills(t, func(d rng) (_ *feature, chosen []drillEpisode) {
-		for range max(*episodes, 2) {
-			chosen = append(chosen, pick(d, drillEpisodes...))
-		}
-		// A cluster does not shrink to a single node, so the episodes that need one come first.
-		slices.SortStableFunc(chosen, func(a, b drillEpisode) int { return cmp.Compare(a.nodes, b.nodes) })
-		return pick(d, features...), chosen
+	runDrills(t, func(seed uint64) script {
+		d := newRNG(^seed)
+		return script{settings: drillSettings, scenes: randomScenes(d, drillEpisodes), feature: pick(d, features...)}
 	})
 }
 
-func runDrills(t *testing.T, choose func(rng) (*feature, []drillEpisode)) {
+// script is what one drill does.
+type script struct {
+	settings  map[string]string // beyond commonSettings
+	diskBytes int64             // 0: unlimited
+	extraAge  time.Duration     // of the segments of the feature's first topic
+	feature   *feature
+	scenes    []scene
+}
+
+// scene is an episode, and the size of the cluster at its beginning.
+type scene struct {
+	drillEpisode
+	size int
+}
+
+// inTurn returns the episode with one of its sizes. Consecutive turns cover all of them.
+func (e drillEpisode) inTurn(turn uint64) scene {
+	if slices.Contains(e.sizes, *clusterSize) {
+		return scene{e, *clusterSize}
+	}
+	return scene{e, e.sizes[turn%uint64(len(e.sizes))]}
+}
+
+func randomScenes(d rng, from []drillEpisode) (scenes []scene) {
+	for range max(*episodes, 2) {
+		scenes = append(scenes, pick(d, from...).inTurn(d.Uint64()))
+	}
+
+	// A cluster does not shrink to a single node, so the small sizes come first.
+	slices.SortStableFunc(scenes, func(a, b scene) int { return cmp.Compare(a.size, b.size) })
+	return scenes
+}
+
+func runDrills(t *testing.T, choose func(seed uint64) script) {
 	total := map[string]int{}
 	for seed := *firstSeed; seed < *firstSeed+*drillSeeds; seed++ {
 		run := fmt.Sprint(strings.ReplaceAll(t.Name(), "/", " "), " seed ", seed)
 		if !t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			f, episodes := choose(newRNG(^seed))
-			for what, n := range runDrill(t, run, seed, f, episodes) {
+			for what, n := range runDrill(t, run, seed, choose(seed)) {
 				total[what] += n
 			}
 		}) {
-			t.Logf("to run it again: go test ./test/nodesim -run '%s' -first-seed %d -episodes %d -count 10 -dump DIR", t.Name(), seed, *episodes)
+			t.Logf("to run it again: go test ./test/nodesim -run '%s' -first-seed %d -episodes %d -nodes %d -all-features -count 10 -dump DIR",
+				t.Name(), seed, *episodes, *clusterSize)
 		}
 	}
 	for _, what := range slices.Sorted(maps.Keys(total)) {
@@ -120,22 +152,25 @@ type drillTopic struct {
 func (t *drillTopic) partitions() int32 { return int32(len(t.spec.replicas)) }
 
 // runDrill plays episodes until one fails, and returns what happened how often.
-func runDrill(t *testing.T, run string, seed uint64, f *feature, episodes []drillEpisode) (counts map[string]int) {
+func runDrill(t *testing.T, run string, seed uint64, sc script) (counts map[string]int) {
 	watchdog := startWatchdog(run)
 	defer watchdog.stop()
 	synctest.Test(t, func(t *testing.T) {
 		defer watchdog.feed()()
-		s := startDrill(seed, episodes[0].nodes, f)
-		for _, e := range episodes {
-			if len(s.members) < e.nodes && s.passes() {
-				s.grow(keepAll)
+		s := startDrill(seed, sc)
+		for _, e := range sc.scenes {
+			if e.size == 1 && len(s.members) > 1 {
+				continue // an earlier episode has added nodes
 			}
-			if len(s.members) == e.nodes && s.passes() {
-				s.play(e)
+			if len(s.members) != e.size && s.passes() {
+				s.resize(e.size)
+			}
+			if s.passes() {
+				s.play(e.drillEpisode)
 			}
 		}
 		counts = s.finish(t, run)
-		if (counts[recordsVerified] == 0 || counts[f.topicsChecked()] == 0) && !t.Failed() {
+		if (counts[recordsVerified] == 0 || counts[sc.feature.topicsChecked()] == 0) && !t.Failed() {
 			t.Errorf("%s verified nothing: %v", run, counts)
 		}
 		maps.Copy(counts, s.counts)
@@ -143,15 +178,28 @@ func runDrill(t *testing.T, run string, seed uint64, f *feature, episodes []dril
 	return counts
 }
 
-func startDrill(seed uint64, size int, f *feature) *drill {
-	s := &drill{cluster: newCluster(seed), d: newRNG(seed).fork(), feature: f, members: nodes[:size], suspects: map[nodeID]bool{}, counts: map[string]int{}}
+func startDrill(seed uint64, sc script) *drill {
+	size, f := sc.scenes[0].size, sc.feature
+	s := &drill{cluster: newCluster(seed), d: newRNG(seed).fork(), feature: f, suspects: map[nodeID]bool{}, counts: map[string]int{}}
 	s.history.features = map[string]*feature{}
 	s.committer = s.newSession(s.d.fork(), busyGroups[0], stableTopic)
-	s.overrides, s.operated, s.settings = drillSettings, true, keepAll
+	s.overrides, s.operated, s.settings = sc.settings, true, keepAll
+	s.diskBytes = sc.diskBytes
+
+	s.members = nodes[:min(size, len(nodes))]
+	for _, id := range s.members {
+		s.machines[id].disk = s.newDisk()
+	}
+	for len(s.members) < size {
+		s.addMember()
+	}
 	if size == 1 {
 		s.machines[1].configure = alone
 	}
 	s.startAll(s.members...)
+	if size > len(nodes) {
+		s.repair() // waits for the nodes that join
+	}
 	s.awaitCoordinator(busyGroups[0])
 
 	s.note("the feature is %s", f.name)
@@ -159,8 +207,8 @@ func startDrill(seed uint64, size int, f *feature) *drill {
 		s.alter(allBrokers, key, value)
 	}
 	s.topics = []*drillTopic{
-		s.createWith(plain, stableTopic, topicSpec{extraAge: rarely, minInSync: 2, replicas: s.everywhere(1)}),
-		s.createWith(f, "payments", topicSpec{minInSync: 2, replicas: s.everywhere(2)}),
+		s.createWith(plain, stableTopic, topicSpec{extraAge: rarely, minInSync: 2, replicas: s.anyPlacement(1)}),
+		s.createWith(f, "payments", topicSpec{extraAge: sc.extraAge, minInSync: 2, replicas: s.anyPlacement(2)}),
 	}
 	return s
 }
@@ -168,6 +216,7 @@ func startDrill(seed uint64, size int, f *feature) *drill {
 // play runs an episode under load, lets the operator repair what it has left, and reads everything.
 func (s *drill) play(e drillEpisode) {
 	s.note("next episode: %s; the metadata leader is %v", e.name, s.metadataLeader())
+	s.counts[fmt.Sprintf("episodes on %d nodes", len(s.members))]++
 	s.startClients()
 	pause(s.d.between(3*time.Second, 7*time.Second))
 	e.play(s)
@@ -181,10 +230,14 @@ func (s *drill) play(e drillEpisode) {
 	s.lossForbidden = false
 }
 
-// violate records that a rule is broken.
+// violate records the first violation of a rule.
 func (c *cluster) violate(r rule, format string, args ...any) {
 	detail := fmt.Sprintf("    %s %s\n", seconds(c.now()), fmt.Sprintf(format, args...))
-	c.record(func(h *history) { h.broken = append(h.broken, violation{rule: r, detail: detail}) })
+	c.record(func(h *history) {
+		if !slices.ContainsFunc(h.broken, func(v violation) bool { return v.rule == r }) {
+			h.broken = append(h.broken, violation{rule: r, detail: detail})
+		}
+	})
 }
 
 // hasFailed reports whether the run has failed, without asking the checker.
@@ -216,12 +269,21 @@ func (s *drill) awaitStart(ids ...nodeID) {
 	}
 }
 
-// everywhere returns the replicas of partitions that are on all members.
-func (s *drill) everywhere(partitions int) (replicas [][]nodeID) {
+// anyPlacement returns the replicas of some partitions.
+func (s *drill) anyPlacement(partitions int) (replicas [][]nodeID) {
 	for range partitions {
-		replicas = append(replicas, s.shuffled())
+		replicas = append(replicas, s.anyReplicas())
 	}
 	return replicas
+}
+
+// anyReplicas returns three members in random order, or the only one.
+func (s *drill) anyReplicas() []nodeID { return s.shuffled()[:min(len(s.members), len(nodes))] }
+
+func (s *drill) anyMember() nodeID { return pick(s.d, s.members...) }
+
+func (s *drill) membersBut(id nodeID) []nodeID {
+	return filter(s.members, func(member nodeID) bool { return member != id })
 }
 
 // shuffled returns the members in random order.

@@ -2,6 +2,7 @@ package nodesim
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -20,6 +21,7 @@ type writer struct {
 	partition int32
 	key       string
 	tombstone bool
+	padding   int       // bytes after each value; 0: up to a few hundred
 	via       transport // nil: connections that do not stall
 
 	producer batch.ProducerID
@@ -46,7 +48,7 @@ func (w *writer) attempt() *op {
 		}
 		r := record{
 			producer: w.producer, sequence: w.sequence, value: w.value, timestamp: -oldAge,
-			key: w.key, tombstone: w.tombstone, padding: int(w.value % 7 * 100),
+			key: w.key, tombstone: w.tombstone, padding: cmp.Or(w.padding, int(w.value%7*100)),
 		}
 		if r.key == "" {
 			r.key = fmt.Sprint(r.value)
@@ -105,9 +107,9 @@ func (s *drill) startClients() {
 
 	to := s.members[0]
 	s.committer.restart()
-	s.clients.repeat(s.d, time.Second, func(rng) bool {
+	s.clients.repeat(s.d, time.Second, func(d rng) bool {
 		if !s.commitOffsetVia(s.committer.roundtrip, to, busyGroups[0], topicRef{name: stableTopic}).ok() {
-			to = to.next()
+			to = cmp.Or(s.findCoordinator(d.node(), busyGroups[0]), to.next())
 		}
 		return true
 	})
@@ -280,7 +282,7 @@ func (s *drill) alter(topic, key, value string) {
 		ResourceType: resource, ResourceName: topic, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: key, Value: &value}},
 	}}}
 	s.eventually(key+" is set", func() bool {
-		resp, _ := s.roundtrip(pick(s.d, s.members...), req)
+		resp, _ := s.roundtrip(s.anyMember(), req)
 		r, ok := resp.(*kmsg.IncrementalAlterConfigsResponse)
 		return ok && r.Resources[0].ErrorCode == 0
 	})

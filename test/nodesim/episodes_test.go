@@ -15,50 +15,58 @@ import (
 // running clients, and may leave nodes down: drill.repair follows.
 type drillEpisode struct {
 	name  string
-	nodes int // size of the cluster: 1 or 3
+	sizes []int // of the clusters on which it can begin
 	play  func(*drill)
 }
 
+// The sizes of clusters.
+var (
+	oneNode        = []int{1}
+	threeNodes     = []int{3}
+	anyCluster     = []int{3, 4, 5}
+	withSpareNodes = []int{4, 5}
+)
+
 var drillEpisodes = []drillEpisode{
-	{"bit flips on a running node", 3, withoutLoss((*drill).flipWhileRunning)},
-	{"corruption of a stopped node", 3, withoutLoss((*drill).corruptStoppedNode)},
-	{"corruption of the newest bytes with a follower behind", 3, withoutLoss((*drill).corruptNewestBytes)},
-	{"power loss with one node gone for good", 3, withoutLoss((*drill).loseNodeInPowerCut)},
-	{"corruption of a single node", 1, (*drill).corruptSingleNode},
-	{"corruption of the newest bytes of a single node", 1, (*drill).corruptIdleSingleNode},
-	{"segments are moved away and back", 3, withoutLoss((*drill).moveSegmentsAway)},
-	{"stale directory", 3, withoutLoss((*drill).startStaleDirectory)},
+	{"bit flips on a running node", anyCluster, withoutLoss((*drill).flipWhileRunning)},
+	{"corruption of a stopped node", anyCluster, withoutLoss((*drill).corruptStoppedNode)},
+	{"corruption of the newest bytes with a follower behind", threeNodes, withoutLoss((*drill).corruptNewestBytes)},
+	{"power loss with one node gone for good", anyCluster, withoutLoss((*drill).loseNodeInPowerCut)},
+	{"corruption of a single node", oneNode, (*drill).corruptSingleNode},
+	{"corruption of the newest bytes of a single node", oneNode, (*drill).corruptIdleSingleNode},
+	{"segments are moved away and back", anyCluster, withoutLoss((*drill).moveSegmentsAway)},
+	{"stale directory", threeNodes, withoutLoss((*drill).startStaleDirectory)},
 
-	{"nodes join with other defaults", 1, (*drill).joinWithDefaults},
-	{"compaction is set and reverted", 3, (*drill).revertCompaction},
-	{"idempotency keys are turned off and on", 3, (*drill).forgetKeys},
-	{"duplicates under a size limit", 3, (*drill).floodWithDuplicates},
-	{"settings change under load", 3, withoutLoss((*drill).changeSettings)},
-	{"settings are omitted", 3, withoutLoss((*drill).omitSettings)},
+	{"nodes join with other defaults", oneNode, (*drill).joinWithDefaults},
+	{"compaction is set and reverted", anyCluster, (*drill).revertCompaction},
+	{"idempotency keys are turned off and on", threeNodes, (*drill).forgetKeys},
+	{"duplicates under a size limit", threeNodes, (*drill).floodWithDuplicates},
+	{"settings change under load", anyCluster, withoutLoss((*drill).changeSettings)},
+	{"settings are omitted", threeNodes, withoutLoss((*drill).omitSettings)},
 
-	{"connections stall", 3, withoutLoss((*drill).stallConnections)},
-	{"moves under load", 3, withoutLoss((*drill).moveUnderLoad)},
-	{"fewer replicas with one corrupt", 3, (*drill).shrinkCorruptTopic},
+	{"connections stall", anyCluster, withoutLoss((*drill).stallConnections)},
+	{"moves under load", anyCluster, withoutLoss((*drill).moveUnderLoad)},
+	{"fewer replicas with one corrupt", anyCluster, (*drill).shrinkCorruptTopic},
 
-	{"copy of one node", 3, (*drill).startCopyOfNode},
-	{"copy of the cluster", 3, (*drill).startCopyOfCluster},
-	{"lost majority", 3, (*drill).loseMajority},
-	{"lost majority after a leader has crashed", 3, (*drill).recoverCrashedLeader},
-	{"recovery on two survivors", 3, (*drill).recoverTwoSurvivors},
+	{"copy of one node", anyCluster, (*drill).startCopyOfNode},
+	{"copy of the cluster", threeNodes, (*drill).startCopyOfCluster},
+	{"lost majority", threeNodes, (*drill).loseMajority},
+	{"lost majority after a leader has crashed", threeNodes, (*drill).recoverCrashedLeader},
+	{"recovery on two survivors", threeNodes, (*drill).recoverTwoSurvivors},
 
-	{"corruption of an only replica", 3, (*drill).acceptLossOfOnlyReplica},
-	{"corruption of the newest bytes of an only replica", 3, (*drill).acceptLossOfEnd},
-	{"move of a corrupt only replica", 3, (*drill).moveCorruptReplica},
-	{"corruption of one of two replicas", 3, (*drill).corruptOneOfTwo},
-	{"lost majority with a corrupt survivor", 3, (*drill).recoverCorruptSurvivor},
-	{"new disk dies", 3, (*drill).loseNewDisk},
-	{"second disk dies", 3, (*drill).loseSecondDisk},
+	{"corruption of an only replica", anyCluster, (*drill).acceptLossOfOnlyReplica},
+	{"corruption of the newest bytes of an only replica", anyCluster, (*drill).acceptLossOfEnd},
+	{"move of a corrupt only replica", anyCluster, (*drill).moveCorruptReplica},
+	{"corruption of one of two replicas", anyCluster, (*drill).corruptOneOfTwo},
+	{"lost majority with a corrupt survivor", threeNodes, (*drill).recoverCorruptSurvivor},
+	{"new disk dies", anyCluster, (*drill).loseNewDisk},
+	{"second disk dies", threeNodes, (*drill).loseSecondDisk},
 
-	{"incremental backups", 3, (*drill).backUpIncrementally},
-	{"bit flip in a backup", 3, (*drill).flipBitInBackup},
-	{"corruption while a backup holds files", 3, (*drill).corruptDuringBackup},
-	{"backup after an accepted loss", 3, (*drill).backUpAfterLoss},
-	{"restore of a corrupt backup", 3, (*drill).restoreCorruptBackup},
+	{"incremental backups", anyCluster, (*drill).backUpIncrementally},
+	{"bit flip in a backup", anyCluster, (*drill).flipBitInBackup},
+	{"corruption while a backup holds files", anyCluster, (*drill).corruptDuringBackup},
+	{"backup after an accepted loss", anyCluster, (*drill).backUpAfterLoss},
+	{"restore of a corrupt backup", anyCluster, (*drill).restoreCorruptBackup},
 }
 
 // withoutLoss marks an episode that harms only a minority, so that no command may propose a loss.
@@ -128,7 +136,7 @@ func (s *drill) directoryOf(t *drillTopic) string {
 
 // flipWhileRunning flips bits in the files of a running node, mostly in its logs.
 func (s *drill) flipWhileRunning() {
-	victim := s.d.node()
+	victim := s.anyMember()
 	for range 1 + s.d.IntN(3) {
 		s.corrupt(victim, flippedBit, nil, pick(s.d, "/groups/", ""))
 		pause(s.d.between(0, 2*time.Second))
@@ -140,10 +148,10 @@ func (s *drill) flipWhileRunning() {
 
 // corruptStoppedNode harms any files of a node after it, or the whole cluster, has gone down.
 func (s *drill) corruptStoppedNode() {
-	victim := s.d.node()
+	victim := s.anyMember()
 	earlier := pick(s.d, nil, imageOf(s.machines[victim].disk))
 	pause(s.d.between(0, 3*time.Second))
-	s.end(s.anyEnding(), pick(s.d, []nodeID{victim}, nodes)...)
+	s.end(s.anyEnding(), pick(s.d, []nodeID{victim}, s.members)...)
 	for range 1 + s.d.IntN(2) {
 		s.corrupt(victim, pick(s.d, allHarms...), earlier, "")
 	}
@@ -168,11 +176,12 @@ func (s *drill) corruptNewestBytes() {
 	pause(s.d.between(0, 15*time.Second)) // an election waits 20 s for a missing voter
 }
 
-// loseNodeInPowerCut requires that two nodes with torn writes serve again without an operator.
+// loseNodeInPowerCut requires that the other nodes, with torn writes, serve again without an
+// operator.
 func (s *drill) loseNodeInPowerCut() {
-	gone := s.d.node()
-	s.end(byPowerCut, nodes...)
-	s.startAll(gone.others()...)
+	gone := s.anyMember()
+	s.end(byPowerCut, s.members...)
+	s.startAll(s.membersBut(gone)...)
 	s.stopClients()
 	s.verify(s.topics...)
 	s.replaceDisk(gone)
@@ -269,7 +278,7 @@ func (s *drill) joinWithDefaults() {
 // finish a pass. All its records have the same key.
 func (s *drill) revertCompaction() {
 	const cleanerRate = "log.cleaner.io.max.bytes.per.second"
-	t := s.create("history", topicSpec{replicas: s.everywhere(1), configs: map[string]string{"max.compaction.lag.ms": "1000"}})
+	t := s.create("history", topicSpec{replicas: s.anyPlacement(1), configs: map[string]string{"max.compaction.lag.ms": "1000"}})
 	w := &writer{drillTopic: t, key: "account"}
 	for range 20 {
 		w.write(0)
@@ -282,7 +291,7 @@ func (s *drill) revertCompaction() {
 	s.alter(t.topic.name, "cleanup.policy", "delete")
 	pause(time.Second)
 	s.alter(allBrokers, cleanerRate, "1000000000")
-	s.end(s.anyEnding(), s.shuffled()[:s.d.IntN(len(nodes)+1)]...)
+	s.end(s.anyEnding(), s.shuffled()[:s.d.IntN(len(s.members)+1)]...)
 	s.repair()
 	pause(5 * time.Second)
 	s.verify(t)
@@ -290,7 +299,7 @@ func (s *drill) revertCompaction() {
 
 // forgetKeys turns idempotency keys off and on, after which a record with an old key is stored.
 func (s *drill) forgetKeys() {
-	t := s.create("corrections", topicSpec{replicas: s.everywhere(1), configs: map[string]string{"dedup.by": "key"}})
+	t := s.create("corrections", topicSpec{replicas: s.anyPlacement(1), configs: map[string]string{"dedup.by": "key"}})
 	w := &writer{drillTopic: t, key: "invoice"}
 	w.write(0)
 	s.alter(t.topic.name, "dedup.by", "none")
@@ -305,7 +314,7 @@ func (s *drill) forgetKeys() {
 
 // floodWithDuplicates resends the few records of a topic whose size limit they do not reach.
 func (s *drill) floodWithDuplicates() {
-	t := s.create("invoices", topicSpec{replicas: s.everywhere(1), configs: map[string]string{"dedup.by": "header", "retention.bytes": "6000"}})
+	t := s.create("invoices", topicSpec{replicas: s.anyPlacement(1), configs: map[string]string{"dedup.by": "header", "retention.bytes": "6000"}})
 	w := &writer{drillTopic: t}
 	values := []int64{w.write(0).value, w.write(0).value}
 	for range 300 {
@@ -318,9 +327,9 @@ func (s *drill) floodWithDuplicates() {
 // shrinkCorruptTopic lowers the replication factor to 1 before anything has noticed that one replica
 // is corrupt. No command names a loss, so the replica that stays must be intact.
 func (s *drill) shrinkCorruptTopic() {
-	t := s.createWith(s.feature, "archive", topicSpec{replicas: s.everywhere(2)})
+	t := s.createWith(s.feature, "archive", topicSpec{replicas: s.anyPlacement(2)})
 	s.fill(t)
-	victim := pick(s.d, t.leader(0), t.leader(0), s.d.node())
+	victim := pick(s.d, t.leader(0), t.leader(0), pick(s.d, t.spec.replicas[0]...))
 	s.corrupt(victim, flippedBit, nil, s.directoryOf(t)+oldRecords)
 	delete(s.suspects, victim)
 	s.setReplicationFactor(t.topic.name, 1)
@@ -347,8 +356,8 @@ func copyOf(id nodeID) nodeID { return id + 100 }
 
 // startCopyOfNode runs a copy of a node beside the original. Either may be told to exit.
 func (s *drill) startCopyOfNode() {
-	original := s.d.node()
-	copied := s.addCopy(original, original.others()...)
+	original := s.anyMember()
+	copied := s.addCopy(original, s.membersBut(original)...)
 	s.suspects[original] = true
 	pause(pick(s.d, 0, 3*time.Second))
 	s.startAll(copied)
@@ -391,7 +400,7 @@ func (s *drill) startCopyOfCluster() {
 // loseMajority loses two disks and recovers from the third, which may be behind. A topic is created
 // between the two steps, and the survivor restarts while the emptied nodes return.
 func (s *drill) loseMajority() {
-	survivor := s.d.node()
+	survivor := s.anyMember()
 	heal := func() {}
 	if s.d.chance(50) {
 		heal = s.isolate(survivor)
@@ -491,7 +500,7 @@ func (s *drill) recoverTwoSurvivors() {
 
 // createOnlyReplica creates a topic with one replica that readerGroup has read.
 func (s *drill) createOnlyReplica() *drillTopic {
-	t := s.createWith(s.feature, "solo", topicSpec{replicas: [][]nodeID{{s.d.node()}, {s.d.node()}}})
+	t := s.createWith(s.feature, "solo", topicSpec{replicas: [][]nodeID{{s.anyMember()}, {s.anyMember()}}})
 	s.fillAndConsume(t)
 	return t
 }
@@ -515,8 +524,8 @@ func (s *drill) acceptLossOfOnlyReplica() {
 // acceptLossOfEnd flips a bit in the newest segment of an only replica, so that accept-loss cuts the
 // log at any entry, such as a commit marker.
 func (s *drill) acceptLossOfEnd() {
-	victim := s.d.node()
-	t := s.createWith(s.feature, "solo", topicSpec{extraAge: rarely, replicas: [][]nodeID{{victim}, {s.d.node()}}})
+	victim := s.anyMember()
+	t := s.createWith(s.feature, "solo", topicSpec{extraAge: rarely, replicas: [][]nodeID{{victim}, {s.anyMember()}}})
 	dir := s.directoryOf(t)
 	s.writeSome(t)
 	earlier := imageOf(s.machines[victim].disk)
@@ -570,7 +579,7 @@ func (s *drill) corruptOneOfTwo() {
 
 // recoverCorruptSurvivor loses two disks, and corrupts a partition on the third.
 func (s *drill) recoverCorruptSurvivor() {
-	survivor, dir := s.d.node(), s.directoryOf(s.anyTopic())
+	survivor, dir := s.anyMember(), s.directoryOf(s.anyTopic())
 	s.end(byPowerCut, survivor.others()...)
 	s.stopClients()
 	pause(3 * time.Second)
@@ -586,7 +595,7 @@ func (s *drill) recoverCorruptSurvivor() {
 
 // loseNewDisk replaces a disk, and loses the new one too while it is being filled.
 func (s *drill) loseNewDisk() {
-	victim := s.d.node()
+	victim := s.anyMember()
 	for range 2 + s.d.IntN(2) {
 		s.end(byPowerCut, victim)
 		s.replaceDisk(victim)

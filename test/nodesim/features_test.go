@@ -27,14 +27,17 @@ var features = []*feature{
 	plain,
 	{name: "compacted", configs: compactedConfigs, workload: updateAndDelete, rule: (*checker).checkCompacted},
 	{name: "keyed", configs: topicScope, workload: resendKeys, rule: (*checker).checkKeyed},
-	{name: "transactional", clusterConfigs: transactionsOn, workload: transact, rule: (*checker).checkTransactions},
+	transactional,
 
 	// A partition of this feature has every kind of file.
 	{name: "compacted with keys", configs: with(compactedConfigs, "dedup.by", "header"), workload: resendKeys, rule: (*checker).checkCompacted},
 	{name: "compacted with transactions", configs: compactedConfigs, clusterConfigs: transactionsOn, workload: transact, rule: (*checker).checkTransactions},
 }
 
-var plain = &feature{name: "plain", workload: appendRecords, rule: (*checker).checkRecords}
+var (
+	plain         = &feature{name: "plain", workload: appendRecords, rule: (*checker).checkRecords}
+	transactional = &feature{name: "transactional", clusterConfigs: transactionsOn, workload: transact, rule: (*checker).checkTransactions}
+)
 
 var (
 	// compactedConfigs make tombstones expire within an episode. retention.ms has no effect, unless

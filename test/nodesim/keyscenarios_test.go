@@ -276,8 +276,8 @@ func TestKeysHoldWhileLeadersMove(t *testing.T) {
 func TestKeysHoldOnASingleNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &keyScenario{t: t, drill: startDrill(1, 1, plain)}
-		s.raced = s.createRaced(racedTopic, topicScope, s.everywhere(3)...)
+		s := &keyScenario{t: t, drill: startDrill(1, script{settings: drillSettings, feature: plain, scenes: []scene{{size: 1}}})}
+		s.raced = s.createRaced(racedTopic, topicScope, s.anyPlacement(3)...)
 		s.whileRacing(3, func() { pause(time.Second) })
 		s.raced.readAll()
 		if counts := s.finish(t, t.Name()); counts[copiesDropped] == 0 {

@@ -9,13 +9,15 @@ import (
 
 // The rules of liveness. They hold while a majority of the nodes, and the links between them, work.
 const (
-	commitStalled   rule = "a partition did not commit in time"
-	readStalled     rule = "a committed record was not readable in time"
-	groupStalled    rule = "a consumer group could not commit in time"
-	adminStalled    rule = "an admin request did not complete in time"
-	spaceNotFreed   rule = "a full follower did not get its space back"
-	replicaBehind   rule = "a replica did not catch up after the fault"
-	leadersUnstable rule = "leaders changed too often"
+	commitStalled      rule = "a partition did not commit in time"
+	readStalled        rule = "a committed record was not readable in time"
+	groupStalled       rule = "a consumer group could not commit in time"
+	transactionStalled rule = "a transaction did not commit in time"
+	transactionOpen    rule = "an abandoned transaction did not end in time"
+	adminStalled       rule = "an admin request did not complete in time"
+	spaceNotFreed      rule = "a full follower did not get its space back"
+	replicaBehind      rule = "a replica did not catch up after the fault"
+	leadersUnstable    rule = "leaders changed too often"
 )
 
 const (
@@ -55,7 +57,7 @@ type episode struct {
 func (c *checker) checkLiveness(ops []*op) {
 	for _, w := range c.waits {
 		if took := w.until - w.from; took > w.limit() {
-			c.reportLate(w.rule, w.last, "%s: waited from %s for %v, limit %v, %s", w.subject, seconds(w.from), took, w.limit(), c.during(w))
+			c.reportLate(w.rule, w.last, "%s: waited from %s for %v, limit %v%s", w.subject, seconds(w.from), took, w.limit(), c.during(w))
 		} else {
 			c.counts[waitsVerified]++
 		}
@@ -81,14 +83,14 @@ func (c *checker) reportLate(r rule, evidence *op, format string, args ...any) {
 	}
 }
 
-// during names the last fault that began before a wait ended.
+// during names the last fault that began before a wait ended, if a trial has recorded one.
 func (c *checker) during(w wait) string {
 	for _, e := range slices.Backward(c.episodes) {
 		if e.from < w.until {
-			return fmt.Sprintf("during or after %q", e.name)
+			return fmt.Sprintf(", during or after %q", e.name)
 		}
 	}
-	return "before any fault"
+	return ""
 }
 
 // latestEpochs returns the highest leader epoch of each partition that Metadata showed by a time.

@@ -118,13 +118,13 @@ func (s *drill) handleExit(id nodeID, reason error) {
 func (s *drill) replaceDisk(id nodeID) {
 	s.note("the operator empties the directory of %v", id)
 	s.counts["operator: replaces a disk"]++
-	s.machines[id].disk = memfs.New()
+	s.machines[id].disk = s.newDisk()
 	delete(s.suspects, id)
 }
 
 // takeLastResort runs a command that `oncemq cluster status` names, if there is one.
 func (s *drill) takeLastResort() bool {
-	via := pick(s.d, s.members...)
+	via := s.anyMember()
 	status, _ := operate(s, via, adminapi.DescribeStatus, adminapi.StatusArguments{Listed: adminapi.ListedMax})
 	return len(s.suspects) > 0 && slices.ContainsFunc(status.Partitions, func(p adminapi.Partition) bool {
 		return s.follow(via, p.Topic, p.Partition, p.WaitsFor)
@@ -134,8 +134,13 @@ func (s *drill) takeLastResort() bool {
 // checkStatus returns why `oncemq cluster status --wait` or a node's /readyz would wait.
 func (s *drill) checkStatus() error {
 	for _, id := range s.members {
+		b := s.machines[id].process.Load().broker.Load()
+		if b == nil {
+			return fmt.Errorf("%v has not started", id)
+		}
+
 		status, err := operate(s, id, adminapi.DescribeStatus, adminapi.StatusArguments{Listed: 1})
-		switch missing := s.machines[id].process.Load().broker.Load().Node.MissingRedundancy(); {
+		switch missing := b.Node.MissingRedundancy(); {
 		case err != nil:
 			return err
 		case missing != "":
@@ -336,7 +341,7 @@ func (s *drill) fork(id nodeID) {
 func (s *drill) setReplicationFactor(topic string, factor int) {
 	s.note("the operator gives %s %d replicas", topic, factor)
 	s.insist("set the replication factor", func() error {
-		_, err := operate(s, pick(s.d, s.members...), adminapi.SetReplicationFactor, adminapi.ReplicationFactorArguments{Topic: topic, Factor: int16(factor)})
+		_, err := operate(s, s.anyMember(), adminapi.SetReplicationFactor, adminapi.ReplicationFactorArguments{Topic: topic, Factor: int16(factor)})
 		return err
 	})
 }
@@ -383,29 +388,57 @@ func (s *drill) addJoin(id, other nodeID) {
 	}
 }
 
+// resize adds nodes, or removes the newest ones, until the cluster has a size.
+func (s *drill) resize(size int) {
+	if len(s.members) == 1 && size > 1 {
+		s.grow(keepAll)
+	}
+
+	if missing := size - len(s.members); missing > 0 {
+		s.addNodes(missing)
+	} else {
+		s.decommission(s.members[size:])
+	}
+}
+
+// addMember adds a machine that joins the cluster when it starts.
+func (s *drill) addMember() nodeID {
+	id := nodes[len(nodes)-1] + 1
+	for s.machines[id] != nil {
+		id++
+	}
+
+	s.note("%v is added", id)
+	s.addMachine(id, s.newDisk())
+	s.members = append(slices.Clone(s.members), id)
+	return id
+}
+
 // addNodes joins new nodes to a cluster, and waits until it is healthy.
 func (s *drill) addNodes(n int) (added []nodeID) {
 	for range n {
-		id := nodes[len(nodes)-1] + 1
-		for s.machines[id] != nil {
-			id++
-		}
-		s.addNode(id, keepAll)
-		added, s.members = append(added, id), append(slices.Clone(s.members), id)
+		id := s.addMember()
+		added = append(added, id)
+		s.start(id, keepAll)
 		s.repair()
 	}
 	return added
 }
 
+// beginDecommission has the cluster move all replicas away from a node.
+func (s *drill) beginDecommission(id nodeID) {
+	s.note("the operator decommissions %v", id)
+	s.members = s.membersBut(id)
+	s.insist("decommission "+id.String(), func() error {
+		_, err := operate(s, s.anyMember(), adminapi.SetNodeState, adminapi.NodeStateArguments{Node: int32(id), State: adminapi.NodeDecommissioning})
+		return err
+	})
+}
+
 // decommission removes nodes from the cluster, and shuts them down.
 func (s *drill) decommission(ids []nodeID) {
 	for _, id := range ids {
-		s.note("the operator decommissions %v", id)
-		s.members = filter(s.members, func(member nodeID) bool { return member != id })
-		s.insist("decommission "+id.String(), func() error {
-			_, err := operate(s, s.d.node(), adminapi.SetNodeState, adminapi.NodeStateArguments{Node: int32(id), State: adminapi.NodeDecommissioning})
-			return err
-		})
+		s.beginDecommission(id)
 		s.repair()
 		s.end(byKill, id)
 	}

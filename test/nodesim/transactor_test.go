@@ -25,8 +25,9 @@ const (
 // gives up a batch in flight only together with its epoch.
 type transactor struct {
 	*application
-	name string
-	old  bool
+	name    string
+	old     bool
+	timeout time.Duration // of its transactions
 
 	initialized  bool
 	producer     batch.ProducerID
@@ -43,9 +44,10 @@ type transactor struct {
 }
 
 // transact is the workload of transactors. Every second one is an old client.
-func transact(a *application) step {
-	p := &transactor{application: a, name: a.session.name, old: a.partition%2 == 0, coordinators: map[int8]nodeID{}}
-	return p.step
+func transact(a *application) step { return newTransactor(a, a.partition%2 == 0).step }
+
+func newTransactor(a *application, old bool) *transactor {
+	return &transactor{application: a, name: a.session.name, old: old, timeout: transactionTimeout, coordinators: map[int8]nodeID{}}
 }
 
 // progress is how far the writes of a transaction got.
@@ -86,7 +88,7 @@ func (p *transactor) step(d rng) (committed bool) {
 
 func (p *transactor) initialize() bool {
 	req := &kmsg.InitProducerIDRequest{
-		Version: 4, TransactionalID: &p.name, TransactionTimeoutMillis: millis(transactionTimeout), ProducerID: -1, ProducerEpoch: -1,
+		Version: 4, TransactionalID: &p.name, TransactionTimeoutMillis: millis(p.timeout), ProducerID: -1, ProducerEpoch: -1,
 	}
 	return p.retry(func() *op {
 		return callCoordinator(p, transactionCoordinator, req, func(r *kmsg.InitProducerIDResponse) int16 {

@@ -1,0 +1,137 @@
+package nodesim
+
+import (
+	"errors"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+// diskFilled is the rule of limited disks. The clients write too little to fill one, so only a copy
+// can break it.
+const diskFilled rule = "the cluster took a node to its low-water mark"
+
+const (
+	// roomyDisk is a size that no episode fills.
+	roomyDisk = 128 << 20
+	// drillLowWater is disk.low.water.bytes on limited disks.
+	drillLowWater = 512 << 10
+	// lowSpaceWarning is what a node logs at its low-water mark.
+	lowSpaceWarning = "disk space low; rejecting new batches"
+	// foreignFile belongs to another program on a node's disk.
+	foreignFile = "/foreign"
+)
+
+func (c *cluster) newDisk() *memfs.FS {
+	disk := memfs.New()
+	disk.SetCapacity(c.diskBytes)
+	return disk
+}
+
+func spaceOf(disk *memfs.FS) (free, used int64) {
+	free, total, _ := disk.Space("/") // the root always exists
+	return free, total - free
+}
+
+// checkWarning reports a node that rejects batches although no other program has filled its disk. A
+// node does so just before its writes reach the low-water mark, which a gauge does not see.
+func (c *cluster) checkWarning(id nodeID, m *machine, message string) {
+	if c.diskBytes > 0 && message == lowSpaceWarning && !m.filled.Load() {
+		c.violate(diskFilled, "%v logs %q", id, message)
+	}
+}
+
+// gauge checks the free space before each disk operation of a process, so that it also sees a
+// shortage that the broker ends at once.
+type gauge struct {
+	cluster *cluster
+	machine *machine
+	process *process
+	disk    *memfs.FS
+}
+
+// withGauge returns the disk for a new process.
+func (c *cluster) withGauge(m *machine, p *process) vfs.FS {
+	if c.diskBytes == 0 {
+		return m.disk
+	}
+	return errfs.Wrap(m.disk, &gauge{cluster: c, machine: m, process: p, disk: m.disk})
+}
+
+func (g *gauge) Inject(op errfs.Op) error {
+	// The other program may begin or end during the measurement.
+	excused := g.machine.filled.Load()
+	free, used := spaceOf(g.disk)
+	excused = excused || g.machine.filled.Load() || !g.process.poweredOn.Load()
+
+	if free < drillLowWater && !excused {
+		g.cluster.violate(diskFilled, "%v has %d of %d bytes free before %s %s", g.process.host.id, free, free+used, op.Kind, op.Path)
+	}
+	return nil
+}
+
+func (*gauge) String() string { return "gauge" }
+
+func (s *drill) usedBytes(id nodeID) int64 {
+	_, used := spaceOf(s.machines[id].disk)
+	return used
+}
+
+func (s *drill) resizeDisk(id nodeID, bytes int64) {
+	s.note("the disk of %v has %d bytes, of which %d are used", id, bytes, s.usedBytes(id))
+	s.machines[id].disk.SetCapacity(bytes)
+}
+
+// limitDisks gives all disks the size at which the fullest one is used to a percentage.
+func (s *drill) limitDisks(percent int64) {
+	var used int64
+	for _, id := range s.members {
+		used = max(used, s.usedBytes(id))
+	}
+
+	for _, id := range s.members {
+		s.resizeDisk(id, used*100/percent)
+	}
+	pause(2 * time.Second) // the nodes notice
+}
+
+func (s *drill) enlargeDisks() {
+	for _, id := range s.members {
+		s.resizeDisk(id, roomyDisk)
+	}
+}
+
+// occupy has another program write to a disk until at most some bytes are free. It returns a
+// function that deletes the program's file.
+func (s *drill) occupy(id nodeID, leave int64) (release func()) {
+	const stepBytes, stepPause = 128 << 10, 50 * time.Millisecond
+
+	m := s.machines[id]
+	s.note("another program fills the disk of %v until %d bytes are free", id, leave)
+	m.filled.Store(leave < drillLowWater)
+	file, err := m.disk.Create(foreignFile)
+	if err != nil {
+		s.fail("create a file on %v: %v", id, err)
+		return func() {}
+	}
+
+	var size int64
+	for free, _ := spaceOf(m.disk); free > leave; free, _ = spaceOf(m.disk) {
+		// An allocation fails if the broker has just taken the space.
+		if larger := size + min(stepBytes, free-leave); file.Allocate(larger) == nil {
+			size = larger
+		}
+		pause(stepPause)
+	}
+	err = errors.Join(file.SyncData(), file.Close(), m.disk.SyncDir("/"))
+
+	return func() {
+		s.note("the other program frees its space on %v", id)
+		if err := errors.Join(err, m.disk.Remove(foreignFile), m.disk.SyncDir("/")); err != nil {
+			s.fail("write and delete a file on %v: %v", id, err)
+		}
+		m.filled.Store(false)
+	}
+}
