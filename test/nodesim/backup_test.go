@@ -3,6 +3,7 @@ package nodesim
 import (
 	"context"
 	"errors"
+	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -11,7 +12,6 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/backup"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -204,9 +204,55 @@ func (b *drillBackup) run(allowed error) (succeeded, interrupted bool) {
 	return err == nil, false
 }
 
-// restore loses all nodes, and restores the backup as a cluster of three. The operator has not saved
-// the static settings, and by the defaults all records have expired.
+// restore loses all nodes, and restores the backup as a cluster of three. Each topic must return to
+// its replication factor without a command.
 func (b *drillBackup) restore(skipCorrupt bool) {
+	factors := b.replicationFactors()
+	if !b.restoreAlone(skipCorrupt) {
+		return
+	}
+
+	b.joinSingleNode(defaultRetention)
+	if !b.repair() {
+		return
+	}
+	b.checkFactors(factors)
+	b.verify(b.topics...)
+
+	// The other nodes must be able to serve everything.
+	for _, topic := range slices.Sorted(maps.Keys(factors)) {
+		if factors[topic] < len(nodes) {
+			b.setReplicationFactor(topic, len(nodes))
+		}
+	}
+	if b.repair() {
+		b.end(bySignal, 1)
+		b.verify(b.topics...)
+	}
+}
+
+// replicationFactors returns the fewest replicas that a partition of each topic has.
+func (s *drill) replicationFactors() map[string]int {
+	s.awaitStart(1)
+	factors := map[string]int{}
+	for _, t := range s.machines[1].process.Load().broker.Load().Node.Topics().All() {
+		factors[t.Name] = len(s.members)
+		for _, p := range t.Partitions {
+			factors[t.Name] = min(factors[t.Name], p.ReplicationFactor())
+		}
+	}
+	return factors
+}
+
+func (s *drill) checkFactors(want map[string]int) {
+	if got := s.replicationFactors(); !maps.Equal(got, want) {
+		s.violate(factorForgotten, "the topics have %v replicas, want %v", got, want)
+	}
+}
+
+// restoreAlone loses all nodes, and restores the backup on node 1. The operator has not saved the
+// static settings, and by the defaults all records have expired.
+func (b *drillBackup) restoreAlone(skipCorrupt bool) bool {
 	pause(b.d.between(0, 2*time.Second)) // the clients write records that the backup lacks
 	b.stopClients()
 	b.end(byPowerCut, b.members...)
@@ -222,32 +268,27 @@ func (b *drillBackup) restore(skipCorrupt bool) {
 	})
 	if err != nil {
 		b.violate(deadEnd, "restore: %v", err)
-		return
+		return false
 	}
 	how := pick(b.d, byKill, byPowerCut)
 	b.boot(1, how, remains(b.machines[1].disk, how, b.d.fork()))
 	b.confirmRestore(restored, b.asOf)
 	b.commitsInDoubt = true
 	b.members, b.settings, b.machines[1].configure = nodes[:1], defaultRetention, alone
-	if !b.repair() {
-		return
-	}
+
+	b.startAll(1)
+	b.awaitStart(1)
 	pause(2 * time.Second) // retention runs
 	for _, t := range b.topics {
-		t.leaders = slices.Repeat([]leadership{{leader: 1}}, len(t.leaders)) // the clients restart
+		t.forgetLeaders()
 		b.checkPosition(t)
 	}
-	b.verify(b.topics...)
-	b.grow(defaultRetention)
-	for _, p := range restored.Backup.Partitions { // earlier episodes have left topics without clients
-		if p.Partition == 0 && p.Topic != metadata.OffsetsTopic && p.Topic != metadata.TransactionsTopic {
-			b.setReplicationFactor(p.Topic, len(nodes))
-		}
-	}
-	if b.repair() {
-		b.end(bySignal, 1)
-		b.verify(b.topics...)
-	}
+	return !b.hasFailed()
+}
+
+// forgetLeaders restarts the clients of a restored topic, whose leader epochs may be lower now.
+func (t *drillTopic) forgetLeaders() {
+	t.leaders = slices.Repeat([]leadership{{leader: 1}}, len(t.leaders))
 }
 
 func (b *drillBackup) ReadMetadata(_ context.Context, a adminapi.ReadMetadataArguments) (adminapi.Chunk, error) {

@@ -27,6 +27,7 @@ const (
 	deadEnd          rule = "the operator is at a dead end"
 	intactNodeExited rule = "a node with an intact directory exited"
 	groupSkips       rule = "a consumer group would skip records"
+	factorForgotten  rule = "a restored topic has another replication factor"
 	needlessLoss     rule = "a command proposed a loss although a majority is intact"
 )
 

@@ -346,19 +346,27 @@ func (s *drill) setReplicationFactor(topic string, factor int) {
 	})
 }
 
-// grow turns a single node into a cluster of three, whose new nodes start with these settings.
-func (s *drill) grow(settings staticSettings) {
+// joinSingleNode turns a single node into a cluster of three, whose new nodes start with these
+// settings.
+func (s *drill) joinSingleNode(settings staticSettings) {
 	s.note("the operator adds two nodes")
 	s.end(bySignal, 1)
 	s.machines[1].configure = func(cfg *node.Config) { cfg.Founders = nil }
 	s.startAll(1)
+	s.machines[1].configure = joining(1)
+
 	s.members = nodes
 	for _, id := range nodes[1:] {
 		s.machines[id].configure = joining(id)
 		s.start(id, settings)
 	}
+}
+
+// grow is joinSingleNode, after which the clients' topics get three replicas.
+func (s *drill) grow(settings staticSettings) {
+	s.joinSingleNode(settings)
 	s.repair()
-	s.machines[1].configure = joining(1)
+
 	for _, t := range s.topics {
 		s.setReplicationFactor(t.topic.name, len(nodes))
 	}
