@@ -71,7 +71,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} are under-replicated"
-          description: A replica is behind or down. One more failure may stop the partition.
+          description: A replica is behind, down, or still missing after a restore. One more failure may stop the partition.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-node-is-down
 
       - alert: OnceMQLeadersResigning
