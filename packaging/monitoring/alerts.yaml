@@ -304,6 +304,46 @@ groups:
           description: A producer reuses its keys. The log names the partition. With dedup.conflict=dead-letter, oncemq key conflicts shows the records.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
+  - name: oncemq-transactions
+    rules:
+      # The range bridges a change of coordinator, after which the gauge starts at 0.
+      - alert: OnceMQTransactionsStalled
+        expr: max by (job) (max_over_time(oncemq_transactions_stalled[2m])) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Transactions of {{ $labels.job }} cannot end
+          description: >-
+            A partition does not accept their markers, so their producers wait. `oncemq transaction
+            describe` names it.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-transaction-is-stalled
+
+      - alert: OnceMQTransactionOpenTooLong
+        expr: max by (job) (oncemq_transaction_oldest_age_seconds) > 15 * 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A transaction of {{ $labels.job }} has been open for {{ $value | humanizeDuration }}
+          description: It holds back read_committed consumers. Its producer may have died.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-consumer-waits-for-a-transaction
+
+      - alert: OnceMQTransactionalIDsNearLimit
+        expr: oncemq_transaction_state_usage_ratio > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} evicts transactional IDs, or soon will
+          description: Reuse IDs, or lower transactional.id.expiration.ms.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-transaction-coordinator-is-full
+
+      - alert: OnceMQTransactionCoordinatorFull
+        expr: increase(oncemq_transaction_state_rejections_total[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Node {{ $labels.instance }} rejects new transactional IDs or transactions
+          description: A partition of __transaction_state is full, and has no ID that it may evict.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-transaction-coordinator-is-full
+
   - name: oncemq-security
     rules:
       - alert: OnceMQCertificateExpiring

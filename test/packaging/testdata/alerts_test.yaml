@@ -117,3 +117,35 @@ tests:
       - expr: count by (alertname, consumergroup) (ALERTS)
         eval_time: 10m
         exp_samples: [{labels: '{alertname="OnceMQGroupMissedRecords", consumergroup="stopped"}', value: 1}]
+
+  - name: a transaction stalls across a change of coordinator, and another only briefly
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="a"}', values: 1x6}
+      - {series: 'oncemq_transactions_stalled{job="oncemq", instance="a"}', values: 1 1 1 0 0 0 0}
+      - {series: 'oncemq_transactions_stalled{job="oncemq", instance="b"}', values: 0 0 0 0 1 1 1}
+      - {series: 'oncemq_transactions_stalled{job="oncemq-2", instance="c"}', values: 0 1 1 0 0 0 0}
+      - {series: 'oncemq_transaction_oldest_age_seconds{job="oncemq", instance="a"}', values: 0+60x6}
+      - {series: 'oncemq_transaction_oldest_age_seconds{job="oncemq-2", instance="c"}', values: 700+60x6}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m}
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="OnceMQTransactionsStalled", job="oncemq"}', value: 1}
+          - {labels: '{alertname="OnceMQTransactionOpenTooLong", job="oncemq-2"}', value: 1}
+
+  - name: one transaction coordinator evicts, and another rejects a burst
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="a"}', values: 1x6}
+      - {series: 'oncemq_transaction_state_usage_ratio{job="oncemq", instance="a"}', values: 1x6}
+      - {series: 'oncemq_transaction_state_usage_ratio{job="oncemq", instance="b"}', values: 0.5x5 1}
+      - {series: 'oncemq_transaction_state_rejections_total{job="oncemq", instance="a"}', values: 7x6}
+      - {series: 'oncemq_transaction_state_rejections_total{job="oncemq", instance="b"}', values: 0x5 9}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="OnceMQTransactionalIDsNearLimit", instance="a"}', value: 1}
+          - {labels: '{alertname="OnceMQTransactionCoordinatorFull", instance="b"}', value: 1}
