@@ -252,10 +252,12 @@ func (t *Table) Changed() <-chan struct{} {
 // reported them.
 func (t *Table) Leadership(p *metadata.Partition) Leadership {
 	t.mu.Lock()
+	defer t.mu.Unlock()
+
 	r := t.rows[seglog.GroupID(p.Group)]
 	known := Leadership{Leader: -1, Epoch: int32(min(max(r.Term, 1), maxTerm)), InSync: p.Replicas}
 	known.Offline, known.Corrupt = t.faultyLocked(p, Offline), t.faultyLocked(p, Corrupt)
-	t.mu.Unlock()
+
 	// Never send clients to a node without a replica, whatever it claims.
 	if leader := r.Leader.Node(); r.Ready && slices.Contains(p.Replicas, leader) {
 		known.Leader, known.Ready = leader, true

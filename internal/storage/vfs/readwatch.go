@@ -67,13 +67,16 @@ type watchedFile struct {
 
 func (f *watchedFile) ReadAt(p []byte, off int64) (done int, err error) {
 	for {
-		count := f.watch.begin()
-		n, err := f.File.ReadAt(p[done:min(done+watchedReadBytes, len(p))], off+int64(done))
-		count.Add(-1)
+		n, err := f.readPart(p[done:min(done+watchedReadBytes, len(p))], off+int64(done))
 		if done += n; err != nil || done == len(p) {
 			return done, err
 		}
 	}
+}
+
+func (f *watchedFile) readPart(p []byte, off int64) (int, error) {
+	defer f.watch.begin().Add(-1)
+	return f.File.ReadAt(p, off)
 }
 
 func (f *watchedFile) SendAt(socket uintptr, off int64, n int) (int, error) {

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -48,6 +49,24 @@ func TestReadWatchAgesHungOperations(t *testing.T) {
 				t.Errorf("%s: age after it returned = %d, want 0", kind, got)
 			}
 		})
+	}
+}
+
+// hollowFS opens files whose methods panic.
+type hollowFS struct{ vfs.FS }
+
+func (hollowFS) Open(string) (vfs.File, error) { return struct{ vfs.File }{}, nil }
+
+func TestReadThatPanicsDoesNotLookHung(t *testing.T) {
+	w := vfs.WatchReads(hollowFS{})
+	f, _ := w.Open("/f")
+	if panics.Catch(func() { _, _ = f.ReadAt(make([]byte, 1), 0) }) == nil {
+		t.Fatal("the read did not panic")
+	}
+
+	w.Tick()
+	if age := w.Tick(); age != 0 {
+		t.Errorf("age = %d, want 0", age)
 	}
 }
 
