@@ -126,15 +126,18 @@ func (r *repairer) serveReadOnly(s *storedLog) {
 		s.logger.Warn("corrupt partition cannot be read either", "error", err)
 		return
 	}
+
+	status := p.Status()
+	if isCorruptRun(s.openErr) {
+		status.Offline = fmt.Errorf("%w: %w", partition.ErrKeysCorrupt, s.openErr)
+		s.logger.Error("key run of the only replica is corrupt; to write again, stop the broker and run the command",
+			"command", fmt.Sprintf("oncemq accept-loss %s %s/%d", n.cfg.Dir, topic.Name, id.Partition), "error", s.openErr)
+	}
+	term, report := max(status.Term, 1), n.newHost(id.Group, s.logger, nil).ReportCorruption
+	readOnly := partition.OpenReadOnly(id.Replica, term, status.Offline, log, report)
+
 	_ = r.whileInSlot(s, p, func(j job) error {
-		status := p.Status()
-		if isCorruptRun(s.openErr) {
-			status.Offline = fmt.Errorf("%w: %w", partition.ErrKeysCorrupt, s.openErr)
-			s.logger.Error("key run of the only replica is corrupt; to write again, stop the broker and run the command",
-				"command", fmt.Sprintf("oncemq accept-loss %s %s/%d", n.cfg.Dir, topic.Name, id.Partition), "error", s.openErr)
-		}
-		term, report := max(status.Term, 1), n.newHost(id.Group, s.logger, nil).ReportCorruption
-		j.topic.slot(j.partition).replica.Store(partition.OpenReadOnly(id.Replica, term, status.Offline, log, report))
+		j.topic.slot(j.partition).replica.Store(readOnly)
 		n.leaders.ApplyLocal(id.Group, leaders.Row{Leader: id.Replica, Term: term, Ready: true, InSync: []seglog.ReplicaID{id.Replica}})
 		s.logger.Warn("serving the intact records of the corrupt replica; writes are rejected",
 			"log_start", int64(log.LogStart), "end", int64(log.End))

@@ -1,6 +1,9 @@
 package batch
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"math"
+)
 
 // Transactional reports whether the batch belongs to a transaction, as its records or its marker.
 func (h Header) Transactional() bool { return h.Attributes&transactionalBit != 0 }
@@ -34,6 +37,16 @@ func NewMarker(id ProducerID, epoch Epoch, commit bool, coordinatorEpoch Term, m
 	}
 	binary.BigEndian.PutUint32(b[atCoordinatorEpoch:], uint32(coordinatorEpoch))
 	return b, SetMaxTimestamp(b, milliseconds)
+}
+
+// NewGapMarker returns a control batch that only moves a consumer past an offset whose record is
+// gone. It is never stored. It commits for a producer ID that is never issued, and has neither a
+// timestamp nor a leader epoch. A batch without records would do, but some clients fail on those.
+func NewGapMarker(offset Offset) []byte {
+	b, _ := NewMarker(math.MaxInt64, 0, true, 0, -1)
+	binary.BigEndian.PutUint64(b[atBaseOffset:], uint64(offset))
+	binary.BigEndian.PutUint32(b[atTerm:], math.MaxUint32) // -1
+	return b
 }
 
 // Commits reports whether the control batch at the start of b commits its transaction, rather than

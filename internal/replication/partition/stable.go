@@ -2,7 +2,6 @@ package partition
 
 import (
 	"errors"
-	"fmt"
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -10,9 +9,6 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
-
-// errOutcomesUnknown rejects a read_committed fetch from a read-only replica, which has no state.
-var errOutcomesUnknown = fmt.Errorf("%w: a read-only partition cannot tell which transactions were committed", raftgroup.ErrOffline)
 
 // StableLog is what a read_committed consumer may read: a replica's log up to the last stable
 // offset at the time of Replica.Stable. It is safe for concurrent use.
@@ -47,7 +43,17 @@ func (p *Replica) ReadStable(dst []byte, from batch.Offset, maxBytes int) ([]byt
 
 // Available is Replica.Available up to the last stable offset.
 func (l StableLog) Available(from batch.Offset, maxBytes int) (Availability, error) {
+	if l.replica.readOnly != nil {
+		read, aborted, err := l.Read(nil, from, maxBytes, true)
+		a := l.replica.readOnly.describe(read, from)
+		a.MayListAborted = len(aborted) > 0
+		return a, err
+	}
+
 	a, err := l.replica.available(from, l.end, maxBytes)
+	if err == nil && a.Bytes == 0 && l.inLastGap(from) {
+		a.Bytes = batch.MarkerSize
+	}
 	a.MayListAborted = l.aborted.Reaches(from)
 	return a, err
 }
@@ -67,16 +73,22 @@ func (l StableLog) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
 }
 
 // Read is Replica.Read up to the last stable offset. It also returns the aborted transactions that
-// have a batch or marker among the appended batches, and fails if it cannot find them.
+// have a batch or marker among the appended batches, and fails if it cannot find them. If no batch
+// is left before the last stable offset, it appends a batch.NewGapMarker that ends there.
 func (l StableLog) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, []txnstate.Listed, error) {
-	p := l.replica
-	if p.readOnly != nil {
-		read, err := p.readOnly.read(dst, from, maxBytes, minOne)
-		if n := plainBytes(read[len(dst):]); n > 0 || len(read) == len(dst) {
-			return read[:len(dst)+n], nil, err
-		}
-		return dst, nil, errOutcomesUnknown
+	if l.replica.readOnly != nil {
+		return l.replica.readDecided(dst, from, maxBytes, minOne)
 	}
+
+	read, aborted, err := l.readStored(dst, from, maxBytes, minOne)
+	if err == nil && len(read) == len(dst) && (minOne || maxBytes >= batch.MarkerSize) && l.inLastGap(from) {
+		read = append(read, batch.NewGapMarker(l.end-1)...)
+	}
+	return read, aborted, err
+}
+
+func (l StableLog) readStored(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, []txnstate.Listed, error) {
+	p := l.replica
 	if l.aborted == nil {
 		read, err := p.read(dst, from, l.end, maxBytes, minOne)
 		return read, nil, err
@@ -98,16 +110,22 @@ func (l StableLog) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool
 	}
 }
 
-// plainBytes returns the size of the whole batches before the first transactional one.
-func plainBytes(batches []byte) (n int) {
-	for n < len(batches) {
-		h, _ := batch.ParseHeader(batches[n:])
-		if h.Transactional() {
-			break
-		}
-		n += h.Size
+// inLastGap reports whether compaction has removed every batch between an offset and the last
+// stable offset. That happens if the prefix ended with aborted records, and an open transaction
+// precedes their marker. Consumers advance only by batches, so they would never reach the end.
+func (l StableLog) inLastGap(from batch.Offset) bool {
+	p := l.replica
+	if from >= l.end || l.end > p.prefix.Manifest().CleanPoint {
+		return false
 	}
-	return n
+
+	if rest, err := p.prefix.Available(from, l.end, 0, true); err != nil || rest.Bytes > 0 {
+		return false
+	}
+
+	// This comes last, so that records that were deleted meanwhile do not count as a gap.
+	_, withheld, err := p.readable(from)
+	return err == nil && !withheld
 }
 
 // nextOffset returns the offset after whole batches, or 0 if there are none.
@@ -145,7 +163,7 @@ func (p *Replica) readFrame(span txnstate.Span) (txnstate.Frame, error) {
 			return c.frame, nil
 		}
 	}
-	e, err := p.log.FindFrame(seglog.KindAborted, span.Last+1, raftgroup.MaxIndex)
+	e, err := p.findAbortedFrame(span.Last + 1)
 	if errors.Is(err, seglog.ErrNoFrame) {
 		return nil, seglog.ErrOutOfRange
 	}
@@ -161,4 +179,12 @@ func (p *Replica) readFrame(span txnstate.Span) (txnstate.Frame, error) {
 	}
 	cache.frames[cache.next.Add(1)%uint32(len(cache.frames))].Store(&cachedFrame{span, frame})
 	return frame, nil
+}
+
+// findAbortedFrame returns the first aborted frame that follows the offsets below next.
+func (p *Replica) findAbortedFrame(next batch.Offset) (seglog.Entry, error) {
+	if p.readOnly != nil {
+		return p.readOnly.Segments.FindFrame(seglog.KindAborted, next)
+	}
+	return p.log.FindFrame(seglog.KindAborted, next, raftgroup.MaxIndex)
 }

@@ -24,6 +24,8 @@ type txnModel struct {
 	producers [3]modelProducer // by ID
 	committed map[batch.Offset]string
 	number    txn.Number
+	// keepsEpochs makes a producer use one epoch for all its transactions, as older clients do.
+	keepsEpochs bool
 }
 
 type modelProducer struct {
@@ -73,7 +75,10 @@ func (m *txnModel) end(id batch.ProducerID, commit bool) {
 			m.committed[offset] = word
 		}
 	}
-	*p = modelProducer{epoch: p.epoch + 1}
+	p.number = 0
+	if !m.keepsEpochs {
+		*p = modelProducer{epoch: p.epoch + 1}
+	}
 }
 
 func (m *txnModel) step() {
@@ -130,7 +135,7 @@ func (m *txnModel) checkRead(n *clusterNode, from batch.Offset) {
 		return
 	}
 	got, next, err := consumeCommitted(n.p, from, 1<<m.random.IntN(13))
-	if err != nil || next > max(from, s.LastStable) || s.OpenTransactions == 0 && next != s.HighWatermark {
+	if err != nil || next != max(from, s.LastStable) {
 		m.t.Fatalf("node %d read from offset %d up to %d, %v; status %+v", n.n, from, next, err, s)
 	}
 	for offset, word := range got {

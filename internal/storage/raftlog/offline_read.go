@@ -154,8 +154,12 @@ func ReadCommittedMembers(cfg Config) (snapshot.Members, error) {
 
 // ReadOnlyLog is what can be read of a Raft group that OpenGroup rejects.
 type ReadOnlyLog struct {
-	segments *seglog.Salvage
+	Segments *seglog.Salvage
 	prefix   *prefix.Salvage
+	// Snapshot is the newest valid snapshot, or the zero value if there is none.
+	Snapshot snapshot.Snapshot
+	// CleanPoint is where the compacted prefix ends. No read returns batches from both sides of it.
+	CleanPoint batch.Offset
 	// LogStart is the highest log start offset that is still readable. Records below it stay
 	// deleted. If LogStartLimit is higher, an unreadable entry has deleted records up to that offset
 	// at most. Those are served, because hiding them could hide records that were not deleted.
@@ -174,12 +178,13 @@ func OpenReadOnly(cfg Config) (*ReadOnlyLog, error) {
 		return nil, fmt.Errorf("open group %d for reading: an interrupted operation is pending", group)
 	}
 	recorded, _ := cfg.State.Group(group)
-	l := &ReadOnlyLog{segments: NewSalvage(cfg)}
+	l := &ReadOnlyLog{Segments: NewSalvage(cfg)}
 	opt := seglog.OpenOptions{RecoveryPoint: recorded.RecoveryPoint, SameBoot: cfg.SameBoot}
 	if found, err := findSnapshots(cfg); err == nil {
 		opt.From, l.LogStart = found.newest.Index+1, found.newest.LogStart
+		l.Snapshot = found.newest
 	}
-	log, err := l.segments.Inspect(opt)
+	log, err := l.Segments.Inspect(opt)
 	if err == nil {
 		l.prefix, err = prefix.OpenSalvage(cfg.prefix())
 	}
@@ -200,6 +205,7 @@ func OpenReadOnly(cfg Config) (*ReadOnlyLog, error) {
 		l.End = max(l.End, last.NextOffset+1, cleanPoint+1)
 	}
 	l.End = max(l.End, l.LogStart, cleanPoint)
+	l.CleanPoint = cleanPoint
 	return l, nil
 }
 
@@ -208,12 +214,12 @@ func OpenReadOnly(cfg Config) (*ReadOnlyLog, error) {
 // If that batch may be corrupt, it returns a *seglog.CorruptionError that names the next intact
 // offset.
 func (l *ReadOnlyLog) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
-	if _, cleanPoint := l.prefix.Bounds(); from < cleanPoint {
+	if from < l.CleanPoint {
 		read, extent, err := l.prefix.Read(dst, from, maxBytes, minOne)
-		if err != nil || extent.Bytes > 0 || extent.More || cleanPoint >= l.End {
+		if err != nil || extent.Bytes > 0 || extent.More || l.CleanPoint >= l.End {
 			return read, err
 		}
-		from = cleanPoint
+		from = l.CleanPoint
 	}
-	return l.segments.Read(dst, from, maxBytes, minOne)
+	return l.Segments.Read(dst, from, maxBytes, minOne)
 }

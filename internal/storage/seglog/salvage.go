@@ -86,14 +86,8 @@ func (s *Salvage) findOffset(offset batch.Offset) (Index, stretch, error) {
 	if err := s.list(); err != nil {
 		return 0, stretch{}, err
 	}
-	start := 0
-	for k, known := range s.segments {
-		if known.firstOffset >= 0 && known.firstOffset <= offset {
-			start = k
-		}
-	}
 	lost := &CorruptionError{File: s.cfg.Dir, Detail: fmt.Sprintf("no intact record from offset %d on", offset)}
-	for k := start; k < len(s.segments); k++ {
+	for k := s.segmentOf(offset); k < len(s.segments); k++ {
 		stretches, err := s.stretches(k)
 		if err != nil {
 			return 0, stretch{}, err
@@ -110,6 +104,52 @@ func (s *Salvage) findOffset(offset batch.Offset) (Index, stretch, error) {
 		}
 	}
 	return 0, stretch{}, lost
+}
+
+// FindFrame returns the first intact frame of a kind that follows the offsets below next. It
+// searches only the stretches that touch that offset, and returns ErrNoFrame if they have none.
+func (s *Salvage) FindFrame(kind Kind, next batch.Offset) (frame Entry, _ error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.list(); err != nil {
+		return Entry{}, err
+	}
+
+	found := false
+	visit := func(before tail, c *scanner) bool {
+		if found = c.entry.Kind == kind && before.offset >= next; found {
+			frame = c.entry
+			frame.Data = slices.Clone(frame.Data)
+		}
+		return !found
+	}
+
+	for k := s.segmentOf(next - 1); k < len(s.segments) && s.segments[k].firstOffset <= next; k++ {
+		stretches, err := s.stretches(k)
+		if err != nil {
+			return Entry{}, err
+		}
+		for _, r := range stretches {
+			if next < r.from.offset || r.to.offset < next {
+				continue
+			}
+			if err := s.scan(s.segments[k].first, r, visit); err != nil || found {
+				return frame, err
+			}
+		}
+	}
+	return Entry{}, ErrNoFrame
+}
+
+// segmentOf returns the position of the last segment that is known to start at or below an offset,
+// or 0. The caller must hold mu.
+func (s *Salvage) segmentOf(offset batch.Offset) (position int) {
+	for k, known := range s.segments {
+		if known.firstOffset >= 0 && known.firstOffset <= offset {
+			position = k
+		}
+	}
+	return position
 }
 
 // Lend is Log.Lend for the intact entries.

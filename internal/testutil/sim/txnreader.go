@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -65,6 +66,12 @@ func (w *world) consumeStable(m *member, view partition.StableLog, from batch.Of
 	}
 	if m.checkReadError(from, err); len(data) == 0 {
 		return from
+	}
+	if h, _ := batch.ParseHeader(data); h.BaseOffset < s.LastStable && bytes.Equal(data, batch.NewGapMarker(h.BaseOffset)) {
+		if err := l.keyed.checkRemoved(from, h.NextOffset()); err != nil {
+			w.fail("node %d group %d: gap marker in a read from offset %d: %v", m.process.node.id, m.spec.group, from, err)
+		}
+		return h.NextOffset()
 	}
 	w.countIf(txnFramesRead, len(listed) > 0 && len(l.txns.frames) > 0 && listed[0].FirstOffset <= l.txns.frames[len(l.txns.frames)-1][1])
 	w.countIf(txnFollowerReads, len(listed) > 0 && !s.Ready)
