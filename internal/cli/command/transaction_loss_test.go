@@ -11,8 +11,6 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -77,30 +75,30 @@ func TestAcceptLossKeepsTheOutcomesOfTransactions(t *testing.T) {
 	}, smallSegments...)
 }
 
-func TestReadOnlyPartitionServesNoTransactionAsCommitted(t *testing.T) {
+// The records of the open transaction have the offsets 3, 6, 9, 12 and 15.
+func TestConsumeSavesTheCommittedRecordsOfAReadOnlyPartition(t *testing.T) {
 	dir := interleaveTransactions(t)
 	corruptRecord(t, dir, "open-4.")
 	withBroker(t, dir, func(_ *rawclient.Client, addr string) {
-		versions := kversion.Stable()
-		versions.SetMaxKeyVersion(int16(kmsg.Fetch), 12) // the last with topic names
-		client, _ := newClient(t, kgo.SeedBrokers(addr), kgo.MaxVersions(versions))
-		fetch := func(offset int64, isolation int8) kmsg.FetchResponseTopicPartition {
-			req, p := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
-			p.FetchOffset, p.PartitionMaxBytes = offset, 1<<20
-			req.IsolationLevel, req.Topics = isolation, []kmsg.FetchRequestTopic{{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{p}}}
-			resp, err := req.RequestWith(t.Context(), client.SeedBrokers()[0])
-			transactionTest{t, addr}.must(err)
-			return resp.Topics[0].Partitions[0]
+		x := transactionTest{t, addr}
+		for runAt(t, addr, "consume t -o beginning -c 1").code != 0 { // until it is open for reading
+			x.must(t.Context().Err())
 		}
-		for !bytes.Contains(fetch(0, 0).RecordBatches, []byte("aborted-0.")) { // until it is open for reading
-			transactionTest{t, addr}.must(t.Context().Err())
+
+		const save = "consume t -e --isolation-level read_committed -f %k"
+		got := runAt(t, addr, save)
+		keys := strings.Join(regexp.MustCompile(`(committed|aborted|open)-\d`).FindAllString(got.out, -1), " ")
+		if keys != "committed-0 committed-1 committed-2 committed-3 committed-4" || got.code != exitFailure {
+			t.Errorf("%+v, want only the committed records, and a failure", got)
 		}
-		if got := fetch(0, 1).RecordBatches; !bytes.Contains(got, []byte("plain")) || bytes.Contains(got, []byte("-0.")) {
-			t.Errorf("read_committed from offset 0 gets %d bytes, want only the plain record", len(got))
+		for _, want := range []string{"left out offsets 3 to 3", "left out offsets 12 to 12", "left out 4 records", "at offset 15"} {
+			if !strings.Contains(got.out+got.err, want) {
+				t.Errorf("the output lacks %q: %+v", want, got)
+			}
 		}
-		if got := fetch(2, 1); got.ErrorCode == 0 || len(got.RecordBatches) > 0 {
-			t.Errorf("read_committed at an aborted record gets error %d and %d bytes, want an error", got.ErrorCode, len(got.RecordBatches))
-		}
+
+		x.want(save+" -o 16", 0, "^$")
+		x.want("consume t -e -f %k", exitFailure, `(?s)aborted-4.*may include aborted records`)
 	}, smallSegments...)
 }
 

@@ -81,6 +81,8 @@ Transactions
   As in Kafka, the records of open and aborted transactions are printed too, unless you pass
   --isolation-level read_committed. A partition then ends at its last stable offset, where its oldest
   open transaction begins: -e stops there with a warning, and -o end starts there.
+  In a corrupt partition with one replica, a transaction may have no known outcome. With -e and no
+  --group, read_committed leaves its records out, names their offsets on stderr, and exits with 1.
 
 Output
   By default each value is printed unchanged, followed by a newline or the -D delimiter. -K prints
@@ -372,5 +374,5 @@ func consume(stop context.Context, env cmdutil.Env, o options) error {
 		defer run.followAdded(stop)()
 	}
 	err = run.run(stop)
-	return errors.Join(err, run.selector.incomplete())
+	return errors.Join(err, run.selector.incomplete(), run.undecidedError())
 }

@@ -45,6 +45,7 @@ type consumer struct {
 	started, shown time.Time
 	printed        struct{ records, bytes int64 }
 	lastFetch      time.Time // time of the last non-empty fetch
+	undecided      int64     // records that passUndecided has left out
 
 	// These are used only in a group.
 	commits    *commitTracker
@@ -87,6 +88,14 @@ type partitionState struct {
 	// code is the error of the latest probe, or nil, and replicas the replica count at that time.
 	code     *kerr.Error
 	replicas int
+
+	transactional bool // a record of a transaction was read
+	takenOver     bool // passUndecided fetches in place of the client
+}
+
+// unreadable reports whether the latest probe got a storage error from the only replica.
+func (at *partitionState) unreadable() bool {
+	return at.code == kerr.KafkaStorageError && at.replicas <= 1
 }
 
 // run polls and prints records until the requested end.
@@ -128,6 +137,9 @@ func (c *consumer) run(stop context.Context) error {
 			c.lastFetch = c.now()
 		} else if c.o.toEnd {
 			c.finishGaps(stop)
+			if err := c.passUndecided(stop); err != nil {
+				return err
+			}
 		}
 		c.client.AllowRebalance()
 	}
@@ -210,7 +222,7 @@ func (c *consumer) stallTimeout() time.Duration {
 	defer c.mu.Unlock()
 	limit := fetchStallTimeout
 	for _, at := range c.reading {
-		if at.code != kerr.KafkaStorageError || at.replicas > 1 {
+		if !at.unreadable() {
 			return fetchStallTimeout
 		}
 		limit = unreadableTimeout
@@ -279,6 +291,7 @@ func (c *consumer) handleRecord(stop context.Context, r *kgo.Record) error {
 	}
 	c.offsetsDone += r.Offset + 1 - at.next
 	at.next, at.probed, at.code = r.Offset+1, false, nil
+	at.transactional = at.transactional || r.Attrs.IsTransactional()
 	if c.o.toEnd && at.next >= at.end {
 		c.finish(partition)
 	}

@@ -66,7 +66,7 @@ func (c *consumer) finishGaps(stop context.Context) {
 // returns false if the client is about to get a record.
 func (c *consumer) finishGap(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64) bool {
 	for maxBytes := int32(1); ; maxBytes = fetchBytes {
-		records, next, header, err := c.fetchAt(ctx, l, partition, from, maxBytes)
+		records, next, header, err := c.fetchAt(ctx, l, partition, from, maxBytes, c.o.committedOnly())
 		c.noteProbe(partition, err, len(l.Topics[partition.Topic].Partitions[partition.Partition].Replicas))
 		if err != nil {
 			return true
@@ -97,6 +97,9 @@ func (c *consumer) noteProbe(partition topicPartition, err error, replicas int) 
 	code, _ := errors.AsType[*kerr.Error](err)
 	if code == kerr.KafkaStorageError && at.code != code {
 		c.reporter.Printf("%v is corrupt or offline at offset %d: %s (%d); see the broker's log", partition, at.next, code.Message, code.Code)
+		if at.transactional && !c.o.committedOnly() {
+			c.reporter.Printf("warning: the output may include aborted records of %v; --isolation-level read_committed leaves them out", partition)
+		}
 	}
 	at.code, at.replicas = code, replicas
 }
@@ -139,14 +142,16 @@ func (c *consumer) passGap(partition topicPartition, from int64, gapEnd kgo.Epoc
 var errNoBatch = errors.New("the leader served no batch")
 
 // fetchAt fetches one batch, or as many as fit into maxBytes. It returns their records from offset
-// from at the run's isolation level, the offset after the batches and the first header.
-func (c *consumer) fetchAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64, maxBytes int32) (_ []*kgo.Record, next int64, first batch.Header, err error) {
+// from, the offset after the batches and the first header.
+func (c *consumer) fetchAt(ctx context.Context, l *adminclient.Leaders, partition topicPartition, from int64, maxBytes int32, committedOnly bool) (_ []*kgo.Record, next int64, first batch.Header, err error) {
 	wanted := kmsg.NewFetchRequestTopicPartition()
 	wanted.Partition, wanted.FetchOffset, wanted.PartitionMaxBytes = partition.Partition, from, maxBytes
 	request := kmsg.NewPtrFetchRequest()
 	request.MaxBytes, request.SessionEpoch = maxBytes, -1
-	if c.o.committedOnly() {
+	reading := kgo.ProcessFetchPartitionOpts{Topic: partition.Topic, Partition: partition.Partition, Offset: from, KeepControlRecords: true}
+	if committedOnly {
 		request.IsolationLevel = 1
+		reading.IsolationLevel = kgo.ReadCommitted()
 	}
 	request.Topics = []kmsg.FetchRequestTopic{{
 		Topic: partition.Topic, TopicID: l.Topics[partition.Topic].ID, Partitions: []kmsg.FetchRequestTopicPartition{wanted},
@@ -163,7 +168,6 @@ func (c *consumer) fetchAt(ctx context.Context, l *adminclient.Leaders, partitio
 	if !ok {
 		return nil, 0, first, cmp.Or(kerr.ErrorForCode(served.ErrorCode), errNoBatch)
 	}
-	reading := kgo.ProcessFetchPartitionOpts{Offset: from, KeepControlRecords: true, IsolationLevel: c.o.isolationLevel()}
 	fetched, next := kgo.ProcessFetchPartition(reading, served, kgo.DefaultDecompressor(), nil)
 	if fetched.Err != nil || next <= from {
 		return nil, 0, first, errNoBatch
@@ -211,7 +215,7 @@ func (c *consumer) findLast(ctx context.Context, l *adminclient.Leaders, partiti
 		for at := from; at < end; {
 			var records []*kgo.Record
 			var err error
-			if records, at, _, err = c.fetchAt(ctx, l, partition, at, fetchBytes); err != nil {
+			if records, at, _, err = c.fetchAt(ctx, l, partition, at, fetchBytes, c.o.committedOnly()); err != nil {
 				return 0, false
 			}
 			for _, r := range records {
