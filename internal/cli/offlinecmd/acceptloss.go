@@ -23,8 +23,9 @@ before or after them. Those records were acknowledged and are lost permanently. 
 the log start offset loses no records, and deleted records stay deleted.
 
 This is the last resort, for a partition with one replica. A running node repairs a replicated
-partition from the other nodes without loss. Read out the intact records first, which the broker
-still serves, and on a single node prefer a recent backup. No broker may be using the directory.
+partition from the other nodes without loss. On a single node, prefer a recent backup. First save
+the intact records with "oncemq consume -e --isolation-level read_committed", while the broker still
+serves them. Then stop the broker, since none may be using the directory.
 
 The command prints every offset range that would be lost and asks for a confirmation phrase that
 names the first offset; scripts pass it with --confirm. The discarded data stays next to the log in
