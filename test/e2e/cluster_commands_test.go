@@ -71,6 +71,11 @@ func TestMembershipCommands(t *testing.T) {
 		t.Errorf("after a rebalance, another one prints:\n%s", out)
 	}
 
+	reject("cluster cancel-moves refunds", "refunds")
+	if out := run(1, "cluster cancel-moves payments"); out != "no move was canceled\n" {
+		t.Errorf("without a move, cancel-moves prints:\n%s", out)
+	}
+
 	// The command talks to the node that it removes.
 	if out := run(4, "node decommission 4 --yes --wait"); !strings.Contains(out, "node 4 is removed") {
 		t.Errorf("decommission prints:\n%s", out)

@@ -29,8 +29,9 @@ func cancelMovesCommand() *cobra.Command {
 		Long: `Cancel the moves of one topic, or of all topics. Each partition goes back to the nodes in the column
 FROM, and its unfinished copies are deleted.
 
-If you cancel a move from a dead node, the node keeps its replicas until it returns or you
-decommission it. With replica.balance=always, balancing starts again within 5 minutes.
+If you cancel a move from a dead node, no further move of any topic starts from that node until it
+returns or you decommission it. With replica.balance=always, balancing starts again within 5
+minutes. Below cluster version 4, the cluster may start all its own moves again.
 
 Some moves continue, and the command then exits with 1 after it has canceled the others. A rebuild
 cannot be canceled. "oncemq node decommission --cancel" ends the moves of a decommission, and
@@ -72,7 +73,8 @@ func (o cancelOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.Clus
 		return err
 	}
 	if len(result.Awaited) > 0 {
-		env.Reporter().Printf("warning: without these moves, partitions stay under-replicated until you start or decommission %s", cmdutil.NameNodes(result.Awaited))
+		env.Reporter().Printf("warning: this ends the evacuation of %s: partitions of any topic that are not moving stay under-replicated "+
+			"until it returns or is decommissioned", cmdutil.NameNodes(result.Awaited))
 	}
 	if result.Count > 0 && s.Version < reasonsVersion {
 		env.Reporter().Printf("warning: until `oncemq cluster finalize`, the cluster may start its own moves again")

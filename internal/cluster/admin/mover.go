@@ -153,6 +153,7 @@ func (m *mover) place(ctx context.Context, c planner.Cluster) error {
 			message string
 		}{
 			{planner.Withdraw, "canceling moves that are no longer needed or no longer fit"},
+			{planner.Redirect, "choosing other nodes for copies that no longer fit"},
 			{planner.Evacuate, "moving replicas from decommissioning or dead nodes"},
 			{planner.Grow, "adding replicas to partitions below their replication factor"},
 		} {
@@ -233,7 +234,11 @@ func (m *mover) balance(ctx context.Context) error {
 
 	c := m.plannerCluster()
 	m.measure(ctx, &c)
-	if moves := planner.Balance(c, metadata.ForBalance); len(moves) > 0 {
+	moves := planner.Balance(c, metadata.ForBalance)
+	if left := planner.CountWithoutSpace(c, moves); left > 0 {
+		m.node.Events().Warn("balancing leaves out partitions for lack of disk space; free some and run `oncemq cluster rebalance`", "partitions", left)
+	}
+	if len(moves) > 0 {
 		m.node.Events().Info("balancing replicas", "partitions", len(moves))
 		if err := m.Reassign(ctx, moves); err != nil {
 			return err

@@ -60,9 +60,7 @@ func (a *Admin) Rebalance(ctx context.Context, arguments adminapi.RebalanceArgum
 	cluster.IncludePinned = arguments.IncludePinned
 	a.measure(ctx, &cluster)
 	moves = planner.Balance(cluster, metadata.ByOperator)
-
-	cluster.Disks = nil
-	withoutSpace = max(len(planner.Balance(cluster, metadata.ByOperator))-len(moves), 0)
+	withoutSpace = planner.CountWithoutSpace(cluster, moves)
 
 	if arguments.DryRun {
 		return moves, withoutSpace, nil

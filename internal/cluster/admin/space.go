@@ -25,6 +25,8 @@ func (a *Admin) measure(ctx context.Context, c *planner.Cluster) nodeReports {
 	reports := a.collectReports(ctx, a.node.Up)
 	sizes := <-asked
 
+	// A plan is rejected as a whole if one of its partitions has changed during the calls.
+	c.View = a.node.Topics()
 	c.Bytes = sizes.Largest()
 	c.Disks = map[int32]planner.Disk{}
 	for node, report := range reports {
@@ -36,7 +38,7 @@ func (a *Admin) measure(ctx context.Context, c *planner.Cluster) nodeReports {
 }
 
 // oldNodeKeepsFree is the default low-water mark and the largest copy margin. A node of release 0.3.0
-// reports only its free space.
+// reports only its free space, of which a small disk keeps half.
 const oldNodeKeepsFree = 256<<20 + 4<<30
 
 func copyRoom(report peercall.Report) (bytes int64, ok bool) {
@@ -44,7 +46,7 @@ func copyRoom(report peercall.Report) (bytes int64, ok bool) {
 	case report.CopyRoom != nil:
 		return *report.CopyRoom, true
 	case report.FreeBytes != nil:
-		return *report.FreeBytes - oldNodeKeepsFree, true
+		return *report.FreeBytes - min(oldNodeKeepsFree, *report.FreeBytes/2), true
 	}
 	return 0, false
 }

@@ -21,8 +21,8 @@ import (
 
 // Disk is the part of a diskspace.Monitor that a Gate reads.
 type Disk interface {
-	NearlyFull() bool
-	Room() int64
+	Margin() int64
+	Within(bytes int64) bool
 	CopyRoom() int64
 }
 
@@ -37,7 +37,8 @@ type Copy struct {
 	Download bool
 }
 
-// Waiting has the copies that do not fit, each with the bytes that must be freed for it.
+// Waiting has the copies that do not fit, each with the bytes that must be freed for it and
+// for those that come before it.
 type Waiting map[seglog.GroupID]int64
 
 // Gate decides which copies on a node may continue. Its methods do not block, and are safe for
@@ -45,8 +46,8 @@ type Waiting map[seglog.GroupID]int64
 type Gate struct {
 	disk    Disk
 	waiting atomic.Pointer[Waiting]
-	// heldDownload is set if HoldsDownload has returned true since the last Review.
-	heldDownload atomic.Bool
+	// downloading is set if HoldsDownload has seen a download since the last Review.
+	downloading atomic.Bool
 }
 
 // NewGate returns a Gate that holds copies only at the copy margin until its first Review.
@@ -58,52 +59,53 @@ func NewGate(disk Disk) *Gate {
 
 // HoldsNewReplica reports whether a replica that does not vote yet must take no more records.
 func (g *Gate) HoldsNewReplica(group seglog.GroupID) bool {
-	return g.disk.NearlyFull() || g.Waiting()[group] > 0
+	return g.disk.Within(g.disk.Margin()) || g.Waiting()[group] > 0
 }
 
 // HoldsDownload reports whether a voter must take no more of a snapshot of which it lacks bytesLeft.
-// The install frees the voter's old files, and writes may depend on it. So a download may enter the
-// copy margin if it needs at most half of the space above the low-water mark.
-func (g *Gate) HoldsDownload(bytesLeft int64) bool {
+func (g *Gate) HoldsDownload(group seglog.GroupID, bytesLeft int64) bool {
 	if bytesLeft == 0 {
 		return false
 	}
 
-	entersMargin := g.disk.NearlyFull() || bytesLeft > g.disk.CopyRoom()
-	held := entersMargin && 2*bytesLeft > g.disk.Room()
-	if held {
-		g.heldDownload.Store(true)
-	}
-	return held
+	g.downloading.Store(true)
+	return g.HalfMarginUsed() || bytesLeft > g.disk.CopyRoom()+g.halfMargin() || g.Waiting()[group] > 0
 }
 
-// ReviewDue reports whether the Gate has held a download since the last Review began. The metadata
+// halfMargin is the part of the copy margin that may be used for a while. A download may take it,
+// because its install frees the voter's old files.
+func (g *Gate) halfMargin() int64 { return g.disk.Margin() / 2 }
+
+// HalfMarginUsed reports whether even the temporary files of a copy must not grow.
+func (g *Gate) HalfMarginUsed() bool { return g.disk.Within(g.halfMargin()) }
+
+// ReviewDue reports whether the Gate has seen a download since the last Review began. The metadata
 // shows all other copies.
-func (g *Gate) ReviewDue() bool { return g.heldDownload.Load() }
+func (g *Gate) ReviewDue() bool { return g.downloading.Load() }
 
 // Review divides the room among all copies on the node. Repairs come first, and then the copies that
 // are closest to their end. It sorts copies in that order.
 func (g *Gate) Review(copies []Copy) {
-	g.heldDownload.Store(false)
+	g.downloading.Store(false)
 	slices.SortFunc(copies, func(a, b Copy) int {
 		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.BytesLeft, b.BytesLeft), cmp.Compare(a.Group, b.Group))
 	})
 
-	waiting := Waiting{}
+	var held []Copy
 	room := g.disk.CopyRoom()
 	for _, c := range copies {
-		fits := c.BytesLeft <= room
-		if c.Download {
-			fits = fits || !g.HoldsDownload(c.BytesLeft)
-		}
-
-		if fits {
+		if c.BytesLeft <= room || c.Download && c.BytesLeft <= room+g.halfMargin() {
 			room -= c.BytesLeft
 		} else {
-			waiting[c.Group] = c.BytesLeft - room
+			held = append(held, c)
 		}
 	}
 
+	waiting := Waiting{}
+	for _, c := range held {
+		room -= c.BytesLeft
+		waiting[c.Group] = -room
+	}
 	g.waiting.Store(&waiting)
 }
 

@@ -8,9 +8,9 @@ import (
 // roomOf is a disk with that many bytes above the low-water mark, of which 10 are the copy margin.
 type roomOf int64
 
-func (r roomOf) NearlyFull() bool { return r < 10 }
-func (r roomOf) Room() int64      { return int64(r) }
-func (r roomOf) CopyRoom() int64  { return int64(r) - 10 }
+func (roomOf) Margin() int64             { return 10 }
+func (r roomOf) Within(bytes int64) bool { return int64(r) < bytes }
+func (r roomOf) CopyRoom() int64         { return int64(r) - 10 }
 
 func TestReviewAdmitsWholeCopies(t *testing.T) {
 	for name, test := range map[string]struct {
@@ -22,10 +22,14 @@ func TestReviewAdmitsWholeCopies(t *testing.T) {
 		"the smaller comes first": {100, []Copy{{Group: 1, BytesLeft: 60}, {Group: 2, BytesLeft: 40}}, Waiting{1: 10}},
 		"a repair comes first":    {100, []Copy{{Group: 1, BytesLeft: 60, Repair: true}, {Group: 2, BytesLeft: 40}}, Waiting{2: 10}},
 		"a large repair holds up no other copy": {
-			100, []Copy{{Group: 1, BytesLeft: 95, Repair: true}, {Group: 2, BytesLeft: 40}}, Waiting{1: 5},
+			100, []Copy{{Group: 1, BytesLeft: 95, Repair: true}, {Group: 2, BytesLeft: 40}}, Waiting{1: 45},
+		},
+		"shortfalls add up": {19, []Copy{{Group: 1, BytesLeft: 10}, {Group: 2, BytesLeft: 10}}, Waiting{1: 1, 2: 11}},
+		"downloads share the room": {
+			60, []Copy{{Group: 1, BytesLeft: 30, Download: true}, {Group: 2, BytesLeft: 30, Download: true}}, Waiting{2: 10},
 		},
 		"no new replica within the margin": {8, []Copy{{Group: 1}}, Waiting{1: 2}},
-		"small download within the margin": {8, []Copy{{Group: 1, BytesLeft: 4, Download: true}}, Waiting{}},
+		"small download within the margin": {8, []Copy{{Group: 1, BytesLeft: 3, Download: true}}, Waiting{}},
 		"large download within the margin": {8, []Copy{{Group: 1, BytesLeft: 5, Download: true}}, Waiting{1: 7}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -38,7 +42,7 @@ func TestReviewAdmitsWholeCopies(t *testing.T) {
 			for _, c := range test.copies {
 				held := g.HoldsNewReplica(c.Group)
 				if c.Download {
-					held = g.HoldsDownload(c.BytesLeft)
+					held = g.HoldsDownload(c.Group, c.BytesLeft)
 				}
 				if held != (test.want[c.Group] > 0) {
 					t.Errorf("copy %+v: held = %t", c, held)

@@ -81,3 +81,25 @@ func TestOperatorReplacesButCannotCancelMovesOfDecommission(t *testing.T) {
 		c.awaitOn(topic, 1, 2)
 	})
 }
+
+func TestWaitingMoveIsCountedUntilCanceled(t *testing.T) {
+	runTight(t, 3, nil, func(c *tightCluster) {
+		topic := c.load("a", 1, 2)
+		c.leaveRoom(2, 200<<10)
+		if _, err := adminOf(c.nodes[0]).PlanReplicationFactor(c.t.Context(), topic, 3); !errors.Is(err, metadata.ErrInvalidReplication) {
+			c.t.Errorf("a replication factor that does not fit: %v", err)
+		}
+
+		counted := func(want int) func() bool {
+			return func() bool {
+				s, err := adminOf(c.nodes[0]).Status(c.t.Context(), adminapi.StatusArguments{})
+				return err == nil && s.WaitingForSpace == want && c.nodes[2].CopiesWithoutSpace() == want
+			}
+		}
+		reassign(c.t, c.nodes[0], topic, 1, 2, 3)
+		eventually(c.t, "one waiting copy", counted(1))
+
+		c.cancelMoves(adminapi.CancelArguments{}, 1, 0)
+		eventually(c.t, "no waiting copy", counted(0))
+	})
+}

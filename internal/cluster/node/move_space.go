@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -27,22 +28,27 @@ var errNoRoomForSnapshot = errors.New("the disk has no room for the leader's sna
 // guardCopies makes a replica act as if its disk were full while the node's copyspace.Gate holds it.
 func (h *host) guardCopies(cfg *raftgroup.Config, id seglog.ReplicaID) {
 	space, gate, log := h.node.space, h.node.moves.copies, cfg.Log
-	holdsDownload := func() bool { return gate.HoldsDownload(log.DownloadProgress().Missing) }
 
 	conditions := cfg.Conditions
 	cfg.Conditions = func() raftgroup.Conditions {
-		held := gate.HoldsNewReplica(h.group) && !h.votes(id) || holdsDownload()
+		held := gate.HoldsNewReplica(h.group) && !h.votes(id) || gate.HoldsDownload(h.group, log.DownloadProgress().Missing)
 		return conditions() | raftgroup.DiskFull.If(held)
 	}
 
 	// A fast copy could cross the whole margin between two ticks, so each batch is checked.
-	cfg.SpendSpace = func(bytes int) bool { return space.Spend(int64(bytes)) || space.NearlyFull() }
+	cfg.SpendSpace = func(bytes int) bool { return space.Spend(int64(bytes)) || space.Within(space.Margin()) }
 
-	// A leader's need for this voter does not justify stopping the node's other partitions.
-	cfg.ClaimSpace = func(bytes int) bool { return (space.Full() || !holdsDownload()) && space.Claim(int64(bytes)) }
+	// If writes depend on this voter, its download goes on regardless, provided that it can finish.
+	cfg.ClaimSpace = func(bytes int) bool {
+		room := space.Room()
+		if space.Full() {
+			room = space.Headroom() + space.Floor()/2
+		}
+		return log.DownloadProgress().Missing <= max(room, 0) && space.Claim(int64(bytes))
+	}
 
 	// The obsolete files that a leader keeps for a copy take space on its own disk.
-	cfg.DiskLow = space.NearlyFull
+	cfg.DiskLow = gate.HalfMarginUsed
 }
 
 // votes reports whether the replica is a voter. Either the metadata or its own log may learn of its
@@ -60,6 +66,8 @@ type copyReviewer struct {
 	idle *metadata.View
 	// waited counts the consecutive reviews that each copy has waited for.
 	waited map[seglog.GroupID]int
+	// totals has localCopy.total of the last review.
+	totals map[seglog.GroupID]int64
 }
 
 // localCopy is a copy with what the node knows about its replica.
@@ -69,8 +77,7 @@ type localCopy struct {
 	id    metadata.PartitionID
 	// source is the node of the partition's leader, or 0 if there is none.
 	source int32
-	// stored is the size of the replica with its download, and total that of the leader's replica, or
-	// 0 if that is unknown.
+	// stored is the size of the replica, and total that of the leader's, or 0 if that is unknown.
 	stored, total int64
 }
 
@@ -140,8 +147,8 @@ func (r *copyReviewer) downloadOf(group seglog.GroupID) raftlog.DownloadProgress
 	return raftlog.DownloadProgress{}
 }
 
-// measure sets the sizes of the copies. One whose leader does not respond counts as small, and so
-// stops only at the copy margin.
+// measure sets the sizes of the copies. One whose leader does not respond keeps its last total.
+// Without any, it stops only at the copy margin.
 func (r *copyReviewer) measure(local []localCopy) {
 	n := r.node
 	var sources []int32
@@ -152,21 +159,24 @@ func (r *copyReviewer) measure(local []localCopy) {
 	}
 	sizes := survey.AskSizes(n.running, n, sources)
 
+	before := r.totals
+	r.totals = map[seglog.GroupID]int64{}
 	for i := range local {
 		c := &local[i]
-		c.total = sizes[c.source][uint64(c.Group)]
+		c.total = cmp.Or(sizes[c.source][uint64(c.Group)], before[c.Group])
+		r.totals[c.Group] = c.total
 
 		// At the start of a rebuild, the slot still has the old replica.
 		var download raftlog.DownloadProgress
 		wanted, _ := c.topic.Partitions[c.id.Partition].Placement().On(n.NodeID())
 		if replica, open := n.Partition(c.id.Topic, c.id.Partition); open && n.placer.replicaID(c.id) == wanted {
 			download = r.downloadOf(c.Group)
-			c.stored = replica.Size() + download.Received
+			c.stored = replica.Size()
 		}
 
 		c.BytesLeft = download.Missing
 		if !c.Download {
-			c.BytesLeft = max(c.BytesLeft, c.total-c.stored)
+			c.BytesLeft = max(c.BytesLeft, c.total-c.stored-download.Received)
 		}
 	}
 }

@@ -182,6 +182,7 @@ func TestCopyStopsWhenItsRoomIsTaken(t *testing.T) {
 		c.awaitWaiting(1)
 		advance(30 * time.Second)
 		c.append(topic, 1)
+		c.append(c.create(0, NewTopic{Name: "local", Assignment: [][]int32{{3}}}), 1)
 	})
 }
 
@@ -221,28 +222,52 @@ func TestOldFilesStayUnlessTheOthersAreIntact(t *testing.T) {
 	})
 }
 
+// leaveBehind stops node 3 with room bytes on its disk, until it needs a snapshot of 768 KiB.
+func (c *tightCluster) leaveBehind(room int64) *keyedTopic {
+	k := c.compacted()
+	c.fillCompacted(k)
+	k.awaitCompacted(c.nodes...)
+	c.leaveRoom(2, room)
+
+	// A leader keeps segments for a follower, so node 2 must take over for a snapshot to be needed.
+	c.stop(2)
+	k.write(c.nodes[0], 5)
+	k.awaitCompacted(c.nodes[1])
+	eventually(c.t, "a leadership transfer", func() bool {
+		p, _ := c.nodes[0].Partition(k.topic.ID, 0)
+		p.TransferLeadership(c.replicaID(1))
+		return !p.Status().Ready
+	})
+	advance(30 * time.Second) // node 1 deletes its segments when the partition next wakes
+	k.awaitCompacted(c.nodes[:2]...)
+
+	return k
+}
+
 func TestSnapshotWithoutRoomBesideTheOldFiles(t *testing.T) {
 	runTight(t, 3, nil, func(c *tightCluster) {
-		k := c.compacted()
-		c.fillCompacted(k)
-		k.awaitCompacted(c.nodes...)
-		c.leaveRoom(2, 200<<10)
-
-		// A leader keeps segments for a follower, so node 2 must take over for a snapshot to be needed.
-		c.stop(2)
-		k.write(c.nodes[0], 5)
-		k.awaitCompacted(c.nodes[1])
-		eventually(c.t, "a leadership transfer", func() bool {
-			p, _ := c.nodes[0].Partition(k.topic.ID, 0)
-			p.TransferLeadership(c.replicaID(1))
-			return !p.Status().Ready
-		})
-		advance(30 * time.Second) // node 1 deletes its segments when the partition next wakes
-		k.awaitCompacted(c.nodes[:2]...)
-
+		k := c.leaveBehind(200 << 10)
 		c.mustRestart(2)
 		c.awaitRebuilt(2)
 		k.awaitCompacted(c.nodes...)
+	})
+}
+
+// Without node 1 there is no majority for a rebuild, and writes need node 3.
+func TestNeededVoterTakesSnapshotWithinTheMargin(t *testing.T) {
+	runTight(t, 3, nil, func(c *tightCluster) {
+		k := c.leaveBehind(480 << 10)
+		c.mustRestart(2)
+		c.awaitWaiting(1)
+
+		c.stop(0)
+		k.awaitCompacted(c.nodes[1:]...)
+		advance(5 * time.Second)
+		k.write(c.nodes[c.leader(k.topic, 0)], 1)
+
+		if free := c.crowded[2].Swap(0); free < tightLowWater {
+			c.t.Errorf("node 3 had %d free bytes during the download, want it between its low-water mark and half of the margin", free)
+		}
 	})
 }
 

@@ -173,7 +173,7 @@ func (n *Node) sweepAside() error {
 // mayDropEarly reports whether the files of a lost replica may be deleted before its successor votes,
 // and starts the verification that this needs. Those files never serve again, but could be an
 // operator's last resort. So a majority of the voters must have read back all their own files without
-// a fault. Each committed entry is on one of those.
+// a fault.
 func (n *Node) mayDropEarly(id metadata.PartitionID, lost seglog.ReplicaID) bool {
 	p, _ := n.Topics().Placement(id)
 	others := slices.DeleteFunc(slices.Clone(p.Voters), func(r seglog.ReplicaID) bool {
@@ -181,6 +181,12 @@ func (n *Node) mayDropEarly(id metadata.PartitionID, lost seglog.ReplicaID) bool
 	})
 	majority := len(p.Voters)/2 + 1
 	if !slices.Contains(p.Lost, lost) || len(others) < majority {
+		return false
+	}
+
+	// After a recovery, the majority is a single replica. The files then stay unless the new copy can
+	// take their place.
+	if len(others) == 1 && n.space.CopyRoom() < 0 {
 		return false
 	}
 

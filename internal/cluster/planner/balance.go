@@ -31,6 +31,13 @@ func Balance(c Cluster, reason metadata.Reason) []metadata.Move {
 	return l.moves(reason)
 }
 
+// CountWithoutSpace returns how many more partitions than planned Balance would move if all disks had
+// room.
+func CountWithoutSpace(c Cluster, planned []metadata.Move) int {
+	c.Disks = nil
+	return max(len(Balance(c, metadata.ForBalance))-len(planned), 0)
+}
+
 func (l *layout) spreadRacks(partitions []*partition) {
 	for _, p := range partitions {
 		for _, from := range slices.Backward(p.nodes) {

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Withdraw cancels the automatic moves that have lost their reason: evacuations of nodes that are
@@ -32,13 +31,34 @@ func (l *layout) isObsolete(p *partition) bool {
 		if n == nil || !n.staying || !p.votesOn(n) {
 			return false
 		}
-		back = back && n.Steady && !slices.Contains(p.faulty, n.id)
+		back = back && n.Steady && n.disk.Room >= 0 && !slices.Contains(p.faulty, n.id)
 	}
 
-	holdsCopy := func(n *plannedNode) bool {
-		return !slices.Contains(p.placement.Previous, n.id) && n.disk.Waiting[seglog.GroupID(p.group)] > 0
+	return reason == metadata.ForEvacuation && back || slices.ContainsFunc(p.nodes, p.isStuckOn)
+}
+
+// isStuckOn reports whether a node that the move adds holds back its copy.
+func (p *partition) isStuckOn(n *plannedNode) bool {
+	return !slices.Contains(p.placement.Previous, n.id) && p.isHeldOn(n)
+}
+
+// Redirect gives another node to the automatic moves whose copy no longer fits. That node needs room
+// to spare, so that a copy does not go back and forth.
+func Redirect(c Cluster) []metadata.Move {
+	l := newLayout(c)
+	for _, p := range l.partitions {
+		for _, from := range p.nodes {
+			if p.placement.Reason == metadata.ByOperator || !p.isStuckOn(from) {
+				continue
+			}
+			if to := l.spare(p, from, optional); to != nil {
+				p.move(from, to)
+			}
+		}
 	}
-	return reason == metadata.ForEvacuation && back || slices.ContainsFunc(p.nodes, holdsCopy)
+
+	moves := l.moves(metadata.ForBalance) // any other reason is inherited
+	return slices.DeleteFunc(moves, func(m metadata.Move) bool { return c.View.CheckMove(m) != nil })
 }
 
 // leaving returns the nodes from which a partition is moving. A node that was removed is nil.

@@ -130,7 +130,7 @@ func (p *partition) count(times int) {
 	for i, n := range p.nodes {
 		n.replicas += times
 		n.bytes += int64(times) * p.bytes
-		n.incoming += int64(times) * p.bytesToCopy(n)
+		n.incoming += int64(times) * p.bytesReserved(n)
 		n.byTopic[p.id.Topic] += times
 		if i == 0 {
 			n.leaders += times

@@ -1,6 +1,9 @@
 package planner
 
-import "github.com/oncemq/oncemq/internal/cluster/copyspace"
+import (
+	"github.com/oncemq/oncemq/internal/cluster/copyspace"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
 
 // Disk is the space on a node.
 type Disk struct {
@@ -52,6 +55,18 @@ func (p *partition) bytesToCopy(n *plannedNode) int64 {
 		return 0
 	}
 	return max(p.bytes-n.disk.Stored[p.group], 0)
+}
+
+// isHeldOn reports whether a node holds back its copy of the partition.
+func (p *partition) isHeldOn(n *plannedNode) bool { return n.disk.Waiting[seglog.GroupID(p.group)] > 0 }
+
+// bytesReserved returns the room that a wanted replica keeps from other plans. A move that does not
+// fit keeps none, or it would block all smaller ones. A repair has no other place to go.
+func (p *partition) bytesReserved(n *plannedNode) int64 {
+	if p.isHeldOn(n) && !p.placement.Repairing() {
+		return 0
+	}
+	return p.bytesToCopy(n)
 }
 
 // fits reports whether a node that is not among the partition's wanted ones has room for a replica.

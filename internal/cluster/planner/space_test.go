@@ -6,7 +6,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Plans follow each other while the earlier moves have copied nothing, so they share the same room.
@@ -114,5 +116,28 @@ func TestChangeFactorReplacesBalancing(t *testing.T) {
 		if m.Reason != metadata.ByOperator || !slices.Contains(m.Nodes, 1) {
 			t.Errorf("move %+v, want an operator's that keeps the replica on node 1", m)
 		}
+	}
+}
+
+func TestHeldCopyGetsAnotherNodeAndBlocksNoOther(t *testing.T) {
+	c := newTestCluster(t, "", "", "", "")
+	large, small := c.create("large", 1, 1), c.create("small", 1, 4)
+	group := large.Partitions[0].Group
+	c.bytes[group] = 500
+	c.apply(&metadata.SetNodeState{Node: 1, State: metadata.NodeDecommissioning})
+	c.apply(&metadata.Reassign{Moves: Evacuate(c.cluster())})
+
+	cluster := c.cluster()
+	cluster.Disks = map[int32]Disk{2: {Room: 100, Waiting: copyspace.Waiting{seglog.GroupID(group): 400}}, 3: {Room: -1}, 4: {}}
+	if moves := append(Withdraw(cluster), Redirect(cluster)...); len(moves) > 0 {
+		t.Errorf("moves = %+v, want the decommission to wait", moves)
+	}
+	if _, err := ChangeFactor(cluster, small, 2); err != nil {
+		t.Errorf("an empty partition cannot go to node 2: %v", err)
+	}
+
+	cluster.Disks[3] = Disk{Room: 1000}
+	if moves := Redirect(cluster); len(moves) != 1 || !slices.Equal(moves[0].Nodes, []int32{3}) || moves[0].Reason != metadata.ForEvacuation {
+		t.Errorf("moves = %+v, want the evacuation to go to node 3", moves)
 	}
 }

@@ -123,6 +123,9 @@ func (c *Core) advanceDownload(now time.Time) (acted bool, err error) {
 		c.download = nil
 	case d.stepped || c.applied >= d.index || now.Sub(d.progressAt) >= transferTimeout:
 		c.endDownload(now)
+	case d.held == nil && c.diskFull():
+		// The download may be the only reason why this follower refuses the next leader's entries.
+		c.endDownload(now)
 	case d.held == nil:
 		d.parts, d.partBytes = nil, 0
 	case now.Before(d.retryAt):
