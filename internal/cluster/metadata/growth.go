@@ -35,6 +35,28 @@ func (p Partition) FullISR() int {
 	return max(p.GrowsTo(), min(len(p.placement.Voters), len(p.placement.Wanted)))
 }
 
+// MinISRCap returns the cap on min.insync.replicas of a topic's partition that lacks replicas, or 0
+// if it lacks none. The cap is the replication factor, so acks=all may have to wait for further nodes.
+//
+// An internal topic waits only for the replicas that have a disk to go to. Otherwise a node that is
+// left alone could end no transaction and commit no offset, even for topics that accept writes.
+func (v *View) MinISRCap(topic ID, p Placement) int {
+	if p.GrowsTo() == 0 {
+		return 0
+	}
+	if t, exists := v.ByID(topic); !exists || !t.Internal() {
+		return p.GrowsTo()
+	}
+
+	disks := 0
+	for _, replica := range p.Wanted {
+		if n, _ := v.Node(replica.Node()); n.Loss == "" {
+			disks++
+		}
+	}
+	return disks
+}
+
 // withGoal returns the partition with a Goal, unless it has that many replicas.
 func (p Partition) withGoal(goal int) Partition {
 	if goal <= p.ReplicationFactor() {

@@ -59,17 +59,7 @@ func (h *host) MetadataStale() bool {
 
 // RecoveringReplicas implements partition.Host.
 func (h *host) RecoveringReplicas() int {
-	factor := h.placement().GrowsTo()
-	if factor == 0 {
-		return 0
-	}
-
-	// An internal topic goes on with the replicas that it has. Otherwise no transaction could end and
-	// no consumer group could commit, even on the topics that accept writes.
-	if topic, exists := h.node.Topics().ByID(h.id.Topic); exists && topic.Internal() {
-		return 0
-	}
-	return factor
+	return h.node.Topics().MinISRCap(h.id.Topic, h.placement())
 }
 
 // ProducerExpirationMin returns the producer expiration that all nodes last agreed on.

@@ -35,11 +35,22 @@ func Grow(c Cluster) []metadata.Move {
 }
 
 func (l *layout) grow(c Cluster) {
+	// Internal topics come first, because they accept writes with one copy until they get a second.
+	var internal, others []*partition
+	for _, p := range l.partitions {
+		if t, _ := c.View.ByID(p.id.Topic); t.Internal() {
+			internal = append(internal, p)
+		} else {
+			others = append(others, p)
+		}
+	}
+	ordered := slices.Concat(internal, others)
+
 	// Each pass adds one replica to a partition. If room is short, second copies then come before
 	// third ones.
 	for added := true; added; {
 		added = false
-		for _, p := range l.partitions {
+		for _, p := range ordered {
 			if len(p.nodes) >= p.placement.Goal || !p.canGrow(c) {
 				continue
 			}

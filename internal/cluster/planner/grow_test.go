@@ -105,6 +105,19 @@ func TestGrowMakesSecondCopiesFirst(t *testing.T) {
 	c.wantGrowth("a", 2, 3)
 }
 
+func TestGrowServesInternalTopicsFirst(t *testing.T) {
+	c := newTestCluster(t, "", "")
+	c.create("A", 1, 1, 2) // sorts before the internal topic
+	c.create(metadata.TransactionsTopic, 1, 1, 2)
+	c.restore()
+	c.join(2)
+	c.nodes[2] = Node{Up: true, PartitionsMax: 1}
+
+	c.complete(Grow(c.cluster()))
+	c.wantGrowth(metadata.TransactionsTopic, 2, 0)
+	c.wantGrowth("A", 1, 2)
+}
+
 func TestChangeFactorEndsGrowth(t *testing.T) {
 	for factor := 1; factor <= 3; factor++ {
 		c := newRestoredCluster(t)

@@ -343,9 +343,8 @@ type Host interface {
 	// ProducerExpirationMin is how long a producer must be idle before it expires, if that is
 	// longer than Settings.ProducerExpiration: the other nodes may be configured differently.
 	ProducerExpirationMin() time.Duration
-	// RecoveringReplicas returns the replication factor of a partition that has not grown back to
-	// it since a restore or the recovery of a lost majority. It returns 0 if min.insync.replicas is
-	// capped at the number of voters instead.
+	// RecoveringReplicas returns the cap on min.insync.replicas of a partition that has not grown back
+	// since a restore or the recovery of a lost majority, and otherwise 0.
 	RecoveringReplicas() int
 	// Rules returns the newest version of the deduplication rules that every node of the cluster
 	// supports. A partition with an older one switches at its next batch.
