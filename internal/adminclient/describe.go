@@ -22,8 +22,8 @@ type Topic struct {
 	// ID is the topic ID, which changes if the topic is created again.
 	ID             string `json:"topic_id"`
 	PartitionCount int    `json:"partition_count"` // the number of partitions
-	// ReplicationFactor is the number of replicas of partition 0. During a move, it is the number
-	// that the partition will have afterward.
+	// ReplicationFactor is the number of replicas of partition 0. During a move or after a restore, it
+	// is the number that the partition will have in the end.
 	ReplicationFactor int `json:"replication_factor"`
 	// Configs holds the non-default settings by name, or null if they are unavailable.
 	Configs map[string]string `json:"configs"`

@@ -1,6 +1,7 @@
 package adminclient
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -120,9 +121,10 @@ type Move struct {
 // Moves are the partitions that are being reassigned or have yet to grow.
 type Moves map[TopicPartition]Move
 
-// MovesOf returns the moves of these topics, and possibly of others.
-func (c *Client) MovesOf(ctx context.Context, topics ...kadm.TopicDetail) Moves {
-	moves := Moves{}
+// MovesOf returns the moves of these topics, and possibly of others. After an error the result is
+// still usable, but a partition that lacks replicas may look healthy.
+func (c *Client) MovesOf(ctx context.Context, topics ...kadm.TopicDetail) (moves Moves, err error) {
+	moves = Moves{}
 	maps.Copy(moves, c.reassignments(ctx, topics))
 
 	names := make([]string, len(topics))
@@ -131,6 +133,7 @@ func (c *Client) MovesOf(ctx context.Context, topics ...kadm.TopicDetail) Moves 
 	}
 
 	for name, growth := range partitionTags(ctx, c, names, wire.RequestGrowth, wire.GrowsTo) {
+		err = cmp.Or(err, growth.Err)
 		for partition, factor := range growth.Value {
 			if at := (TopicPartition{name, partition}); factor > 0 {
 				move := moves[at]
@@ -139,7 +142,7 @@ func (c *Client) MovesOf(ctx context.Context, topics ...kadm.TopicDetail) Moves 
 			}
 		}
 	}
-	return moves
+	return moves, err
 }
 
 // reassignments returns the cluster's reassignments, or none if the broker cannot list them. It asks

@@ -160,7 +160,8 @@ func (o alterOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 	if o.replication > 0 {
 		a.Replication, a.Moves = o.replication, &plan.Count
 	} else {
-		replicas = c.MovesOf(ctx, detail).ReplicationFactor(detail)
+		moves, _ := c.MovesOf(ctx, detail) // only a warning depends on them
+		replicas = moves.ReplicationFactor(detail)
 	}
 	minimum := o.set[minInSync]
 	if minimum == "" && (!o.dryRun || a.Partitions != nil && !slices.Contains(o.reset, minInSync)) {

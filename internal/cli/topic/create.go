@@ -190,7 +190,11 @@ func inherit(ctx context.Context, c *cmdutil.Connection, o *createOptions) error
 		o.partitions = int32(len(source.Partitions))
 	}
 	if o.replication == brokerDefault {
-		o.replication = int16(c.MovesOf(ctx, source).ReplicationFactor(source))
+		moves, err := c.MovesOf(ctx, source)
+		if err != nil {
+			return err
+		}
+		o.replication = int16(moves.ReplicationFactor(source))
 	}
 	merged := make(map[string]string)
 	for name, config := range configs {

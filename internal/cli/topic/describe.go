@@ -96,7 +96,8 @@ command warns and exits with 0. If any other value is unavailable, the exit code
 // without any leader. Any other missing value is returned as an error at the end.
 func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	details, missing := topicsAfterLeaderWait(ctx, c, o.underReplicated || o.unavailable, o.names)
-	moves := c.MovesOf(ctx, details...)
+	moves, movesErr := c.MovesOf(ctx, details...)
+	missing.Add(movesErr, "check for missing replicas")
 	var selected []adminclient.TopicPartition
 	for _, detail := range details {
 		for _, p := range detail.Partitions.Sorted() {

@@ -54,12 +54,14 @@ func getTopic(c *call) (any, error) {
 	detail := topicDetail(row)
 	var configs adminclient.Result[[]topicConfig]
 	var moves adminclient.Moves
+	var movesErr error
 	var wg panics.Group
 	wg.Go(func() { configs = c.optionalConfigs([]string{detail.Topic})[detail.Topic] })
-	wg.Go(func() { moves = c.admin().MovesOf(c.ctx, detail) })
+	wg.Go(func() { moves, movesErr = c.admin().MovesOf(c.ctx, detail) })
 	var missing adminclient.Failures
 	partitions, leaderless := c.admin().Leaders(c.api.cfg.Now, detail).DescribePartitions(c.ctx, paged(p, allPartitions(detail)), &missing)
 	wg.Wait()
+	missing.Add(movesErr, "check for missing replicas")
 	for i := range partitions { // OnceMQ lists partitions in order
 		partitions[i].Corrupt = wire.CorruptReplicas(&row.Partitions[partitions[i].Partition])
 	}

@@ -100,15 +100,17 @@ func (c *call) summarizeTopics(details []kadm.TopicDetail, missing *adminclient.
 	}
 	var configs adminclient.Results[string, []topicConfig]
 	var moves adminclient.Moves
+	var movesErr error
 	var wg panics.Group
 	wg.Go(func() {
 		configs = c.optionalConfigs(names, settings.KeyBySetting, settings.KeyScopeSetting, cleanupPolicySetting)
 	})
-	wg.Go(func() { moves = c.admin().MovesOf(c.ctx, details...) })
+	wg.Go(func() { moves, movesErr = c.admin().MovesOf(c.ctx, details...) })
 	l := c.admin().Leaders(c.api.cfg.Now, details...)
 	l.SkipLeaderless = true
 	sizes := l.Sizes(c.ctx, partitions)
 	wg.Wait()
+	missing.Add(movesErr, "check for missing replicas")
 	list := make([]listedTopic, len(details))
 	for i, detail := range details {
 		t := listedTopic{Topic: detail.Topic, PartitionCount: len(detail.Partitions), ReplicationFactor: moves.ReplicationFactor(detail)}
