@@ -38,6 +38,9 @@ func (h *host) guardCopies(cfg *raftgroup.Config, id seglog.ReplicaID) {
 	// A fast copy could cross the whole margin between two ticks, so each batch is checked.
 	cfg.SpendSpace = func(bytes int) bool { return space.Spend(int64(bytes)) || space.Within(space.Margin()) }
 
+	// So could the parts of several downloads that arrive together.
+	cfg.AdmitPart = func(bytes int) bool { return space.SpendAbove(int64(bytes), space.Margin()/2) }
+
 	// If writes depend on this voter, its download goes on regardless, provided that it can finish.
 	cfg.ClaimSpace = func(bytes int) bool {
 		room := space.Room()

@@ -98,16 +98,13 @@ func (c *Core) receivePart(now time.Time, m *pb.Message, note fileNote) bool {
 	return true
 }
 
-// hasSpaceFor reports whether this follower may write bytes for the snapshot at index, by the rule
-// for batches.
+// hasSpaceFor reports whether this follower may write bytes for the snapshot at index. The leader
+// sends a rejected part again.
 func (c *Core) hasSpaceFor(now time.Time, index seglog.Index, bytes int) bool {
 	if c.diskFull() {
 		return c.mayTake(now, index, bytes)
 	}
-	if c.space.spend != nil {
-		c.space.spend(bytes)
-	}
-	return true
+	return c.space.admitPart == nil || c.space.admitPart(bytes)
 }
 
 // advanceDownload takes the next step of a download. Raft must have no output left. It reports

@@ -62,6 +62,9 @@ type Config struct {
 	// SpendSpace, if not nil, is told of each other batch that a follower takes, and reports
 	// whether DiskFull may hold after it. It must not block.
 	SpendSpace func(bytes int) (low bool)
+	// AdmitPart reports whether a follower without DiskFull may write a part of a snapshot's files, and
+	// counts its bytes if so. It must not block. nil allows everything.
+	AdmitPart func(bytes int) bool
 	// Preferred makes this replica of a replicated group campaign first when it is opened.
 	Preferred bool
 	// After calls f once on any goroutine after d, like time.AfterFunc. If it is nil, scheduled
@@ -142,6 +145,7 @@ func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
 		c.AddConditions(cfg.Conditions)
 	}
 	c.space.claim, c.space.spend = cfg.ClaimSpace, cfg.SpendSpace
+	c.space.admitPart = cfg.AdmitPart
 	c.late.allowed = cfg.LateCommits && cfg.Peers != nil
 	l.box.peers, l.box.group, l.box.backlog.budget = cfg.Peers, c.group(), cfg.Backlog
 	l.box.maxReceivedBytes = 2 * c.followers.window

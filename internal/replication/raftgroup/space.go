@@ -29,9 +29,10 @@ type space struct {
 	majorityFull bool
 	progress     map[uint64]voterProgress // by voter; kept only while there are peers
 
-	claim func(bytes int) bool // Config.ClaimSpace
-	spend func(bytes int) bool // Config.SpendSpace
-	ticks uint
+	claim     func(bytes int) bool // Config.ClaimSpace
+	spend     func(bytes int) bool // Config.SpendSpace
+	admitPart func(bytes int) bool // Config.AdmitPart
+	ticks     uint
 }
 
 const (

@@ -60,3 +60,19 @@ func TestSpareNeverReachesMark(t *testing.T) {
 		}
 	})
 }
+
+// The low-water mark is 10 MiB.
+func TestSpendAboveCountsOnlyWhatFits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := startMonitor(t, plain)
+		f.fill(t, 16<<20)
+		advance(time.Second)
+
+		if f.SpendAbove(7<<20, 2<<20) || f.Full() {
+			t.Fatal("want 7 MiB of 6 MiB to be rejected, without a full disk")
+		}
+		if !f.SpendAbove(4<<20, 2<<20) || f.SpendAbove(1, 2<<20) {
+			t.Error("want exactly 4 MiB of 6 MiB to be spent while 2 MiB are kept")
+		}
+	})
+}

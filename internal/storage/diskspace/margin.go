@@ -33,3 +33,17 @@ func (m *Monitor) Margin() int64 { return m.margin.Load() }
 // Within reports whether the disk is Full, or less than bytes from it. Unlike CopyRoom, it includes
 // what Spend has counted since the last check. It does no I/O.
 func (m *Monitor) Within(bytes int64) bool { return m.Full() || m.Room() < bytes }
+
+// SpendAbove counts bytes as Spend does if that leaves at least kept bytes of Room, and reports
+// whether it has. Concurrent callers never take more together. It does no I/O.
+func (m *Monitor) SpendAbove(bytes, kept int64) bool {
+	for {
+		spent := m.spent.Load()
+		if m.spendable.Load()-spent-bytes < kept {
+			return false
+		}
+		if m.spent.CompareAndSwap(spent, spent+bytes) {
+			return true
+		}
+	}
+}
