@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/base/panics"
 )
@@ -164,25 +163,10 @@ func Retry[R any](ctx context.Context, timeout time.Duration, request func(conte
 // one.
 const HedgeAfter = 500 * time.Millisecond
 
-// closedAttemptsMax is how often Hedged tries a request whose connection is closed at once.
-const closedAttemptsMax = 3
-
 // Hedged repeats a read-only request every HedgeAfter and returns the first result. The client
 // sends each attempt to the next broker, so a frozen or partitioned broker does not use up the
 // deadline of ctx. request must return when its context ends.
 func Hedged[R any](ctx context.Context, request func(context.Context) (R, error)) (R, error) {
-	for attempt := 1; ; attempt++ {
-		result, err := firstResult(ctx, request)
-
-		// A proxy in front of a dead broker accepts a connection and closes it. The client takes that
-		// for a wrong TLS setting, and does not try the next broker itself.
-		if _, closed := errors.AsType[*kgo.ErrFirstReadEOF](err); !closed || attempt == closedAttemptsMax {
-			return result, err
-		}
-	}
-}
-
-func firstResult[R any](ctx context.Context, request func(context.Context) (R, error)) (R, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type outcome struct {

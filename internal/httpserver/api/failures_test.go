@@ -135,17 +135,36 @@ func TestFrozenNodeLeavesPartialStats(t *testing.T) {
 	totals(t, c)
 }
 
-// franz-go sends Metadata and FindCoordinator requests to the nodes in turn.
 func TestRequestForAnyNodeSkipsOneWhoseDialTimesOut(t *testing.T) {
 	t.Parallel()
+	checkNode3IsSkipped(t, func() (net.Conn, error) {
+		return nil, fmt.Errorf("node 3: %w", context.DeadlineExceeded)
+	})
+}
+
+func TestRequestForAnyNodeSkipsOneThatClosesConnections(t *testing.T) {
+	t.Parallel()
+	checkNode3IsSkipped(t, func() (net.Conn, error) {
+		client, node := net.Pipe()
+		go func() {
+			defer node.Close()
+			_, _ = node.Read(make([]byte, 4096))
+		}()
+		return client, nil
+	})
+}
+
+// checkNode3IsSkipped sends requests until one has tried node 3. franz-go sends Metadata and
+// FindCoordinator requests to the nodes in turn.
+func checkNode3IsSkipped(t *testing.T, dialNode3 func() (net.Conn, error)) {
 	base := shared(t)
-	var timedOut atomic.Bool
+	var tried atomic.Bool
 	dial := func(ctx context.Context, caller *request.Session, address string) (net.Conn, error) {
 		if address != request.NodeAddress(3) {
 			return base.nodes[0].Dial(ctx, caller, address)
 		}
-		timedOut.Store(true)
-		return nil, fmt.Errorf("node 3: %w", context.DeadlineExceeded)
+		tried.Store(true)
+		return dialNode3()
 	}
 	caller := request.NewHTTPSession(security.Anonymous, netip.MustParseAddr("127.0.0.1"))
 	client, err := api.NewClient(api.Config{Dial: dial, Seed: request.NodeAddress(1)}, caller)
@@ -154,7 +173,7 @@ func TestRequestForAnyNodeSkipsOneWhoseDialTimesOut(t *testing.T) {
 	eventually(t, func() bool {
 		_, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(testContext(t), client)
 		must(t, err)
-		return timedOut.Load()
+		return tried.Load()
 	})
 }
 

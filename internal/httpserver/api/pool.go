@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/turns"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -241,7 +242,7 @@ func dial(ctx context.Context, cfg Config, caller *request.Session, address stri
 	defer cancel()
 	conn, err := cfg.Dial(limited, caller, address)
 	if err == nil {
-		return conn, nil
+		return clientsecurity.EarlyCloseAsDialError(conn), nil
 	}
 	// franz-go takes a context's error for the end of the request, and would not try another node.
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {

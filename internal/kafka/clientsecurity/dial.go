@@ -50,12 +50,12 @@ func (c *Config) Redirect(from, to string) *Config {
 	return &redirected
 }
 
-// Secure adds the TLS layer, if there is one, to a connection to the broker at address. After an
-// error, which is a *net.OpError, conn is closed.
+// Secure adds the TLS layer, if there is one, to a connection to the broker at address, and
+// applies EarlyCloseAsDialError. After an error, which is a *net.OpError, conn is closed.
 func (c *Config) Secure(ctx context.Context, conn net.Conn, address string) (net.Conn, error) {
 	config := c.layers().TLS
 	if config == nil {
-		return conn, nil
+		return EarlyCloseAsDialError(conn), nil
 	}
 	if config = config.Clone(); config.ServerName == "" {
 		config.ServerName, _, _ = net.SplitHostPort(address)
@@ -66,5 +66,5 @@ func (c *Config) Secure(ctx context.Context, conn net.Conn, address string) (net
 		// After a dial error franz-go tries another broker, and keeps the buffered records.
 		return nil, &net.OpError{Op: "dial", Net: "tls", Addr: conn.RemoteAddr(), Err: err}
 	}
-	return secured, nil
+	return EarlyCloseAsDialError(secured), nil
 }

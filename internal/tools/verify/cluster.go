@@ -154,14 +154,19 @@ func (c *cluster) brokers(ctx context.Context) (addrs []string, err error) {
 
 // initProducer returns an empty batch with a new producer ID and its epoch.
 func (c *cluster) initProducer(ctx context.Context) (b rawclient.Batch, err error) {
-	err = retry(ctx, c.timeout, func(ctx context.Context) error {
-		versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, c.client)
-		if err != nil {
-			return err
+	var versions *kmsg.ApiVersionsResponse
+	err = retry(ctx, c.timeout, func(ctx context.Context) (err error) {
+		// The client takes the brokers in turn. If each attempt sent both requests, the second could
+		// always go to the same dead broker.
+		if versions == nil {
+			if versions, err = kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, c.client); err != nil {
+				return err
+			}
 		}
 		if _, ok := kversion.FromApiVersionsResponse(versions).LookupMaxKeyVersion(int16(kmsg.InitProducerID)); !ok {
 			return finalError{errors.New("the cluster does not support InitProducerId")}
 		}
+
 		resp, err := kmsg.NewPtrInitProducerIDRequest().RequestWith(ctx, c.client)
 		switch {
 		case err != nil:

@@ -48,6 +48,9 @@ func (l *link) closeBoth() {
 func (l *link) abort(reset bool) {
 	if reset {
 		for _, conn := range []net.Conn{l.client, l.broker} {
+			if wrapper, ok := conn.(interface{ NetConn() net.Conn }); ok {
+				conn = wrapper.NetConn()
+			}
 			if tcp, ok := conn.(*net.TCPConn); ok {
 				_ = tcp.SetLinger(0)
 			}

@@ -1,0 +1,119 @@
+package command
+
+import (
+	"io"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/testutil/brokershim"
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+)
+
+// clientCommandLines has a line for every command that connects to brokers. In this order, all
+// succeed on a single node with the topic t and an open transaction of the ID "open". They run in a
+// directory with the file "password".
+var clientCommandLines = []string{
+	"topic create keyed --partitions 1 --config dedup.by=key",
+	"topic list",
+	"topic describe t",
+	"topic alter t --partitions 2 --config retention.ms=-1",
+	"produce keyed -K :",
+	"producers t",
+	"key get keyed a",
+	"key conflicts keyed",
+
+	"transaction list",
+	"transaction describe open",
+	"transaction abort open --yes",
+	"transaction disable",
+	"transaction enable",
+
+	"consume t -e",
+	"consume keyed -e --group g",
+	"group list",
+	"group describe g",
+	"group reset g --topic keyed --to beginning --execute",
+	"group delete g",
+
+	"user create app --password-file password",
+	"user password app --password-file password",
+	"user list",
+	"user delete app",
+	"acl mode audit",
+	"acl allow User:app --produce --topic t",
+	"acl deny User:app --produce --topic keyed",
+	"acl list",
+	"acl denials",
+	"acl delete User:app --yes",
+	"quota set --user app producer_byte_rate=1MiB",
+	"quota list",
+	"quota delete --user app",
+
+	"cluster status",
+	"cluster rebalance",
+	"cluster cancel-moves",
+	"cluster finalize",
+	"cluster recover",
+	"node list",
+	"node drain 1 --cancel",
+	"node decommission 1 --cancel",
+	"backup backup",
+	"profile create p --check",
+
+	"topic trim keyed --before end",
+	"topic delete keyed",
+	"bench --duration 100ms --warmup 0s --rate 100 --partitions 1",
+	"verify --duration 100ms --partitions 1",
+}
+
+func TestEveryClientCommandHasALine(t *testing.T) {
+	var check func(*cobra.Command)
+	check = func(cmd *cobra.Command) {
+		runsCommand := func(line string) bool { return strings.HasPrefix("oncemq "+line+" ", cmd.CommandPath()+" ") }
+		if cmd.Flag("bootstrap") != nil && !slices.ContainsFunc(clientCommandLines, runsCommand) {
+			t.Errorf("clientCommandLines has no line for %s", cmd.CommandPath())
+		}
+		for _, child := range cmd.Commands() {
+			check(child)
+		}
+	}
+	check(rootCommand(nil))
+}
+
+func TestEveryClientCommandSkipsANodeThatClosesConnections(t *testing.T) {
+	for place, addClosingNode := range brokershim.ClosingNodePlaces {
+		t.Run(place, func(t *testing.T) { runClientCommands(t, addClosingNode) })
+	}
+}
+
+func runClientCommands(t *testing.T, bootstrapFor func(t testing.TB, broker string) string) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	t.Setenv("XDG_CONFIG_HOME", dir)
+	testcert.WriteFile(dir, "password", []byte("correct horse"))
+
+	withBroker(t, filepath.Join(dir, "data"), func(_ *rawclient.Client, addr string) {
+		setup := transactionTest{t, addr}
+		setup.want("topic create t --partitions 1", 0, "created")
+		setup.want("transaction enable", 0, "enabled")
+		producer := setup.producer("open")
+		defer producer.Close()
+		setup.begin(producer, "record")
+
+		bootstrap := bootstrapFor(t, addr)
+		for _, line := range clientCommandLines {
+			env := cmdutil.Env{In: strings.NewReader("a:1\n"), Out: io.Discard, Err: io.Discard, Now: time.Now, Random: rand.Float64}
+			if err := runIn(t.Context(), env, line, "-b", bootstrap); err != nil {
+				t.Errorf("%s: %v", line, err)
+			}
+		}
+	}, "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1", "group.initial.rebalance.delay.ms=0")
+}
