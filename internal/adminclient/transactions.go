@@ -165,20 +165,35 @@ func (l *Leaders) ListTransactions(ctx context.Context, f TransactionFilter, mis
 	return slices.SortedFunc(maps.Values(listed), func(a, b ListedTransaction) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// askAllNodes returns the result of ask for each node in the metadata.
+// askAllNodes returns the result of ask for each node in the metadata. After a transient error it
+// starts over, because a node that is down leaves the metadata, and others take over its work.
 func askAllNodes[R any](ctx context.Context, c *Client, ask func(context.Context, *kgo.Broker) (R, error), missing *Failures) Results[int32, R] {
-	listing, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
-	defer cancel()
-	brokers, err := Hedged(listing, c.Admin.ListBrokers)
-	missing.Add(err, "list the nodes")
-	nodes := make(map[int32][]int32)
-	for _, id := range brokers.NodeIDs() {
-		nodes[id] = nil
-	}
-	return AskNodes(nodes, func(node int32, _ []int32) Results[int32, R] {
-		resp, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (R, error) { return ask(ctx, c.Kafka.Broker(int(node))) })
-		return Results[int32, R]{node: {resp, err}}
+	results, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (Results[int32, R], error) {
+		brokers, err := Hedged(ctx, c.Admin.ListBrokers)
+		if err != nil {
+			return nil, err
+		}
+		nodes := make(map[int32][]int32)
+		for _, id := range brokers.NodeIDs() {
+			nodes[id] = nil
+		}
+
+		results := AskNodes(nodes, func(node int32, _ []int32) Results[int32, R] {
+			resp, err := ask(ctx, c.Kafka.Broker(int(node)))
+			return Results[int32, R]{node: {resp, err}}
+		})
+		for _, id := range brokers.NodeIDs() {
+			if isTransient(results[id].Err) {
+				return results, results[id].Err
+			}
+		}
+		return results, nil
 	})
+
+	if results == nil {
+		missing.Add(err, "list the nodes")
+	}
+	return results
 }
 
 // AddAges fills in the ages of the open transactions in list, and adds those that it could not get

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/testutil/brokershim"
@@ -116,4 +117,29 @@ func runClientCommands(t *testing.T, bootstrapFor func(t testing.TB, broker stri
 			}
 		}
 	}, "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1", "group.initial.rebalance.delay.ms=0")
+}
+
+// Without their coordinators' topic, these commands ask every node. A node that is down leaves the
+// metadata after some seconds, and here once the other node has been asked.
+func TestListingsOutlastANodeThatClosesConnections(t *testing.T) {
+	withBroker(t, filepath.Join(t.TempDir(), "data"), func(_ *rawclient.Client, addr string) {
+		transactionTest{t, addr}.want("transaction enable", 0, "enabled")
+		closing := brokershim.StartClosingNode(t)
+
+		for line, listing := range map[string]kmsg.Key{"group list": kmsg.ListGroups, "transaction list": kmsg.ListTransactions} {
+			asked := false
+			shim := brokershim.Start(t, addr, func(req kmsg.Request, forward brokershim.Forward) kmsg.Response {
+				asked = asked || req.Key() == listing.Int16()
+				resp := forward(req)
+				if metadata, ok := resp.(*kmsg.MetadataResponse); ok && !asked {
+					metadata.Brokers = append(metadata.Brokers, closing)
+				}
+				return resp
+			})
+
+			if got := runAt(t, shim, line); got.code != 0 {
+				t.Errorf("%s: %s", line, got.err)
+			}
+		}
+	})
 }

@@ -3,6 +3,7 @@ package brokershim
 import (
 	"context"
 	"encoding/binary"
+	"fmt"
 	"io"
 	"net"
 	"testing"
@@ -23,25 +24,27 @@ var ClosingNodePlaces = map[string]func(t testing.TB, broker string) string{
 	"metadata":       addToMetadata,
 }
 
-// startClosingNode reads a request before it closes, so that the client sees EOF and never a reset.
-func startClosingNode(t testing.TB) *net.TCPAddr {
+// StartClosingNode runs a node that closes each connection, and returns its entry for the metadata.
+// It first reads a request, so that the client sees EOF and never a reset.
+func StartClosingNode(t testing.TB) kmsg.MetadataResponseBroker {
 	listener := kafkatest.Listen(t, func(conn net.Conn) {
 		defer conn.Close()
 		_, _ = readFrame(conn)
 	})
-	return listener.Addr().(*net.TCPAddr)
+
+	addr := listener.Addr().(*net.TCPAddr)
+	return kmsg.MetadataResponseBroker{NodeID: closingNodeID, Host: addr.IP.String(), Port: int32(addr.Port)}
 }
 
 func addToBootstrapList(t testing.TB, broker string) string {
-	return startClosingNode(t).String() + "," + broker
+	node := StartClosingNode(t)
+	return fmt.Sprintf("%s:%d,%s", node.Host, node.Port, broker)
 }
 
 // addToMetadata makes the closing node the only one in the first metadata of each bootstrap
 // connection. Among several nodes, a client would pick it only by chance.
 func addToMetadata(t testing.TB, broker string) string {
-	closing := startClosingNode(t)
-	node := kmsg.MetadataResponseBroker{NodeID: closingNodeID, Host: closing.IP.String(), Port: int32(closing.Port)}
-
+	node := StartClosingNode(t)
 	bootstrap := kafkatest.Listen(t, func(client net.Conn) {
 		defer client.Close()
 		context.AfterFunc(t.Context(), func() { _ = client.Close() })
