@@ -54,6 +54,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/raftlog/delete.go", "removes directories in parallel"},
 	{"concurrency", "internal/storage/raftlog/flusher.go", "the pool of goroutines that wait for the disk"},
 	{"concurrency", "internal/storage/raftlog/log.go", "the node asks whether a flusher has parked batches"},
+	{"concurrency", "internal/storage/raftlog/prefix_download.go", "the node reads the progress of a download while a write may hang"},
 	{"concurrency", "internal/storage/raftlog/recorder.go", "one goroutine writes all recovery points"},
 	{"concurrency", "internal/storage/raftlog/snapshot_set.go", "snapshots are written and removed in the background"},
 	{"concurrency", "internal/storage/raftlog/wal.go", "loops announce their appends without a lock"},
