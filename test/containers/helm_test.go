@@ -56,7 +56,7 @@ func awaitRollout(t *testing.T) {
 				return err
 			}
 		}
-		return contains(run(t, "", "kubectl", "rollout", "status", "statefulset/oncemq", "--watch=false"), "complete")
+		return contains(run(t, "", "kubectl", "rollout", "status", "statefulset/oncemq", "--watch=false"), "update complete")
 	})
 }
 
