@@ -229,6 +229,7 @@ func (d *reconcileDriver) startRounds() {
 			r.group.planned, r.group.pause, r.group.unverified = p.Revision, 0, nil
 		}
 		step.Target.Verify = r.group.id != metadata.MetadataGroup && reconciler.NeedsVerification(view, p, r.member.Membership())
+		step.Target.Repair = step.Target.Repair || reconciler.GrowsFirst(view, r.group.id.Topic, p)
 		r.group.busy.Store(true)
 		n.tasks.Go(func() { d.takeStep(r.group, r.member, step) })
 	}

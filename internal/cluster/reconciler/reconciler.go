@@ -83,6 +83,14 @@ func NeedsVerification(v *metadata.View, p metadata.Placement, members raftgroup
 	})
 }
 
+// GrowsFirst reports whether a partition's copies get the priority of a repair although it has lost
+// no replica. An internal topic that lacks replicas may reject writes until they have caught up,
+// which stops consumer groups and transactions on all topics.
+func GrowsFirst(v *metadata.View, topic metadata.ID, p metadata.Placement) bool {
+	t, exists := v.ByID(topic)
+	return exists && t.Internal() && p.GrowsTo() > 0
+}
+
 // Report returns the report for the result of a successful Reconcile. ok is false if none is due.
 func (s Step) Report(result raftgroup.Reconciled) (_ metadata.Report, ok bool) {
 	m := result.Membership
