@@ -39,7 +39,13 @@ func (h *host) guardCopies(cfg *raftgroup.Config, id seglog.ReplicaID) {
 	cfg.SpendSpace = func(bytes int) bool { return space.Spend(int64(bytes)) || space.Within(space.Margin()) }
 
 	// So could the parts of several downloads that arrive together.
-	cfg.AdmitPart = func(bytes int) bool { return space.SpendAbove(int64(bytes), space.Margin()/2) }
+	cfg.AdmitPart = func(bytes int) bool {
+		kept := space.Margin()
+		if h.votes(id) {
+			kept /= 2 // the install frees the voter's old files
+		}
+		return space.SpendAbove(int64(bytes), kept)
+	}
 
 	// If writes depend on this voter, its download goes on regardless, provided that it can finish.
 	cfg.ClaimSpace = func(bytes int) bool {
