@@ -39,12 +39,13 @@ var podStates = map[string]string{
 }
 
 // servePods starts a Kubernetes API that has the release "pay" with pods in the given states, and
-// returns its kubeconfig file.
-func servePods(t *testing.T, states []string) string {
+// returns its kubeconfig file. whenDeleted is the retention policy of the volume claims.
+func servePods(t *testing.T, whenDeleted string, states []string) string {
 	const spec = `{"containers": [{"readinessProbe": {"httpGet": {"path": "/readyz?caught-up"}}}]}`
 	responses := maps.Clone(discovery)
 	responses["/apis/apps/v1/namespaces/shop/statefulsets/pay-oncemq"] = fmt.Sprintf(
-		`{"apiVersion": "apps/v1", "kind": "StatefulSet", "spec": {"replicas": %d}}`, len(states))
+		`{"apiVersion": "apps/v1", "kind": "StatefulSet", "spec": {"replicas": %d, "persistentVolumeClaimRetentionPolicy": {"whenDeleted": %q}}}`,
+		len(states), whenDeleted)
 	for i, state := range states {
 		if state != "missing" {
 			path := fmt.Sprint("/api/v1/namespaces/shop/pods/pay-oncemq-", i)
@@ -69,9 +70,20 @@ contexts: [{name: test, context: {cluster: test}}]
 current-context: test`, server.URL))
 }
 
+func renderUpgrade(t *testing.T, values, kubeconfig string) (string, error) {
+	t.Setenv("KUBECACHEDIR", t.TempDir())
+	return helm(t, values, "template", "pay", "--is-upgrade", "--dry-run=server", "--disable-openapi-validation", "--kubeconfig", kubeconfig)
+}
+
+func TestChartUpgradeKeepsAStatefulSetThatOwnsItsClaims(t *testing.T) {
+	out, err := renderUpgrade(t, "", servePods(t, "Delete", []string{"down", "down", "down"}))
+	if recreated := strings.Contains(out, "helm.sh/hook: pre-upgrade\n"); err != nil || recreated {
+		t.Errorf("recreated = %t, error = %v, want an ordinary update", recreated, err)
+	}
+}
+
 // This test checks what the chart decides. test/containers checks what Kubernetes makes of it.
 func TestChartUpgradeDependsOnThePodsThatAreDown(t *testing.T) {
-	t.Setenv("KUBECACHEDIR", t.TempDir())
 	for _, c := range []struct{ pods, values, want string }{
 		{"ready ready ready", "", "RollingUpdate"},
 		{"ready ready down", "", "RollingUpdate"},
@@ -89,13 +101,20 @@ func TestChartUpgradeDependsOnThePodsThatAreDown(t *testing.T) {
 		{"ready behind ready", "waitForReplicas: false", "RollingUpdate"},
 		{"ready unreachable ready", "waitForReplicas: false", "rejected"},
 
+		// A pod that runs may vote and serve, although it is not ready.
+		{"ready ready behind", "", "RollingUpdate"},
+		{"ready down behind", "", "rejected"},
+		{"behind behind behind", "", "rejected"},
+		{"behind behind down", "", "rejected"},
+		{"unreachable unreachable unreachable", "", "rejected"},
+		{"behind behind behind", "waitForReplicas: false", "RollingUpdate"},
+		{"behind", "{replicas: 1, founders: 1}", "RollingUpdate"},
+
 		{"down down down", "", "recreated"},
 		{"down missing behind", "", "recreated"},
 		{"down down down", "updateStrategy: OnDelete", "OnDelete"},
 	} {
-		kubeconfig := servePods(t, strings.Fields(c.pods))
-		out, err := helm(t, c.values, "template", "pay", "--is-upgrade", "--dry-run=server",
-			"--disable-openapi-validation", "--kubeconfig", kubeconfig)
+		out, err := renderUpgrade(t, c.values, servePods(t, "Retain", strings.Fields(c.pods)))
 
 		var got string
 		switch {

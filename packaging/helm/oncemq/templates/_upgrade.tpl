@@ -9,22 +9,30 @@ ready without a majority.
 {{- define "oncemq.prepareUpgrade" -}}
 {{- $name := include "oncemq.name" . -}}
 {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
-{{- $anyUp := false -}}
-{{- $down := "" -}}
+{{- $states := list -}}
+{{- $unready := "" -}}
+{{- $danger := "" -}}
 
-{{- /* Pods may be down only at the end, where the controller begins. */ -}}
+{{- /* No pod may run after one that is not ready, because the controller begins at the end. */ -}}
 {{- range $i := until (min .Values.replicas (dig "spec" "replicas" 0 $installed) | int) -}}
   {{- $pod := printf "%s-%d" $name $i -}}
-  {{- if not (include "oncemq.isUp" (list $ $pod)) -}}
-    {{- $down = $pod -}}
-  {{- else if $down -}}
-    {{- fail (printf "pod %s is not ready, and restarting %s too could take a majority down: wait for the pod, or set updateStrategy=OnDelete to upgrade without restarting any" $down $pod) -}}
-  {{- else -}}
-    {{- $anyUp = true -}}
+  {{- $state := include "oncemq.podState" (list $ $pod) -}}
+  {{- $states = append $states $state -}}
+  {{- if and $unready (ne $state "down") -}}
+    {{- $danger = printf "pod %s is not ready, and restarting %s too could take a majority down" $unready $pod -}}
+  {{- else if ne $state "ready" -}}
+    {{- $unready = $pod -}}
   {{- end -}}
 {{- end -}}
 
-{{- if and $installed (not $anyUp) -}}
+{{- /* Two running pods may be a majority that serves, even if neither is ready. */ -}}
+{{- $broken := and $installed (not (has "ready" $states)) (lt (len (without $states "down")) 2) -}}
+{{- if and $danger (not $broken) -}}
+  {{- fail (printf "%s: wait for the pod, or set updateStrategy=OnDelete to upgrade without restarting any" $danger) -}}
+{{- end -}}
+
+{{- $keepsClaims := eq (dig "spec" "persistentVolumeClaimRetentionPolicy" "whenDeleted" "Retain" $installed) "Retain" -}}
+{{- if and $broken $keepsClaims (gt (int .Values.replicas) 1) -}}
 # No pod is ready, so a rolling update would wait forever for its first pod, which has no majority.
 # This empty hook has the StatefulSet's name, which makes Helm delete the StatefulSet with its pods.
 # The upgrade then creates them again. The volume claims stay.
@@ -51,21 +59,25 @@ spec:
 {{- end -}}
 {{- end }}
 
-{{/* Renders "true" if a pod is up, or else nothing. Takes a list of the context and the pod's name. */}}
-{{- define "oncemq.isUp" -}}
+{{/* Renders "ready", "running" or "down". Takes a list of the context and the pod's name. */}}
+{{- define "oncemq.podState" -}}
 {{- $context := first . -}}
 {{- $pod := lookup "v1" "Pod" $context.Release.Namespace (last .) -}}
-{{- $up := false -}}
-{{- range dig "status" "conditions" list $pod -}}
-  {{- $up = or $up (and (eq .type "Ready") (eq .status "True")) -}}
-{{- end -}}
+{{- $state := "down" -}}
 
 {{- /* An upgrade that turns waitForReplicas off is meant to pass a pod that runs but is behind. */ -}}
-{{- if and (not $context.Values.waitForReplicas) (toJson $pod.spec | contains "/readyz?caught-up") -}}
-  {{- range dig "status" "containerStatuses" list $pod -}}
-    {{- $up = or $up (and (eq .name "oncemq") .started (not .ready)) -}}
+{{- $stopsWaiting := and (not $context.Values.waitForReplicas) (toJson $pod.spec | contains "/readyz?caught-up") -}}
+{{- range dig "status" "containerStatuses" list $pod -}}
+  {{- if and (eq .name "oncemq") .started -}}
+    {{- $state = ternary "ready" "running" (and $stopsWaiting (not .ready)) -}}
   {{- end -}}
 {{- end -}}
 
-{{- if and $up (not $pod.metadata.deletionTimestamp) }}true{{ end -}}
+{{- range dig "status" "conditions" list $pod -}}
+  {{- if and (eq .type "Ready") (eq .status "True") -}}
+    {{- $state = "ready" -}}
+  {{- end -}}
+{{- end -}}
+
+{{- if dig "metadata" "deletionTimestamp" "" $pod }}down{{ else }}{{ $state }}{{ end -}}
 {{- end }}
