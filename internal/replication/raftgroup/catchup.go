@@ -134,7 +134,7 @@ func (c *Core) advanceCatchUp(now time.Time) (err error) {
 		if v := c.followers.peer(id); v != nil && id != uint64(c.id) && err == nil {
 			err = c.advanceStream(now, v, &p)
 			c.catchUp.active = c.catchUp.active || v.behind || v.fileTransfer != nil
-			if !v.behind || !v.learner || !v.responsive(now) {
+			if !v.behind || !c.needsSlot(v) || !v.responsive(now) {
 				c.releaseSlot(now, v)
 			}
 		}

@@ -192,7 +192,7 @@ func (c *Core) grantRound(now time.Time, v *peerProgress) (ok bool) {
 	if l.slot == nil {
 		l.slot, l.madeUp = &slot{wake: k.wake}, k.proposedBytes
 	}
-	if !k.budget.learners.acquire(now, l.slot, c.reconciler.repair) {
+	if c.needsSlot(v) && !k.budget.learners.acquire(now, l.slot, c.reconciler.repair) {
 		l.madeUp = k.proposedBytes
 		return false
 	}
@@ -208,6 +208,10 @@ func (c *Core) grantRound(now time.Time, v *peerProgress) (ok bool) {
 	}
 	return ok
 }
+
+// needsSlot reports whether a follower counts toward maxLearners. A learner that waits for disk space
+// does not, or it would hold up the copies that fit. It is sent only snapshots, which may free space.
+func (c *Core) needsSlot(v *peerProgress) bool { return v.learner && c.fullPeer(v.id) == nil }
 
 // settleRound accounts for the bytes that were read under a follower's grant.
 func (c *Core) settleRound(v *peerProgress, bytes int) {
