@@ -104,16 +104,15 @@ func TestBackupRestoresAndGrows(t *testing.T) {
 		joined = ownBroker(t, brokerproc.Config{Data: filepath.Join(t.TempDir(), "data"), Set: set, Peer: freePeer(t), Join: []string{first.Peer}})
 	}
 	mustRun(t, restored, "", "cluster", "status", "--wait")
-	mustRun(t, restored, "", "topic", "alter", topic, "--replication-factor", "3", "--wait")
-	mustRun(t, restored, "", "cluster", "status", "--wait")
 	terminate(t, restored)
 	wantBackup(joined)
 	mustRun(t, joined, "more\n", "produce", topic)
 }
 
-func freePeer(t *testing.T) string {
-	t.Helper()
-	address, err := brokerproc.FreeAddr()
-	noError(t, err)
-	return address
+// The runbook also restores the backups of earlier releases, with their replication factors.
+func TestBackupRestoresAndGrowsFromEarlierReleases(t *testing.T) {
+	t.Parallel()
+	for _, release := range []string{brokerproc.SecondRelease, brokerproc.ThirdRelease} {
+		t.Run(release, func(t *testing.T) { followRestoreRunbook(t, buildRelease(t, release)) })
+	}
 }
