@@ -205,9 +205,11 @@ soak-sim:
 	go test -tags soak -count 1 -run MovesSurviveFaults ./internal/replication/partition
 
 soak-nodesim:
-	go test -count 1 -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -skip Drill -seeds 200 -partial-seeds 100 -episodes 3 -all-faults
+	go test -count 1 -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -skip 'Drill|Outage' -seeds 200 -partial-seeds 100 -episodes 3 -all-faults
 	go test -count 1 -timeout 120m ./test/nodesim -run DrillEpisodes -all-features -drill-seeds 20
 	go test -count 1 -timeout 60m ./test/nodesim -run DrillSeeds -drill-seeds 200 -episodes 4
+	go test -count 1 -timeout 120m ./test/nodesim -run OutageEpisodes -all-features -drill-seeds 6
+	go test -count 1 -timeout 60m ./test/nodesim -run OutageSeeds -drill-seeds 100 -episodes 3
 
 soak-planted:
 	go run ./test/sim --planted

@@ -16,6 +16,9 @@ const diskFilled rule = "the cluster took a node to its low-water mark"
 const (
 	// roomyDisk is a size that no episode fills.
 	roomyDisk = 128 << 20
+	// systemBytes are taken on each limited disk from the start, and left out of all other sizes. The
+	// copy margin is a share of the whole disk, and must exceed what the clients write in an episode.
+	systemBytes = 16 << 20
 	// drillLowWater is disk.low.water.bytes on limited disks.
 	drillLowWater = 512 << 10
 	// lowSpaceWarning is what a node logs at its low-water mark.
@@ -26,13 +29,24 @@ const (
 
 func (c *cluster) newDisk() *memfs.FS {
 	disk := memfs.New()
-	disk.SetCapacity(c.diskBytes)
+	if c.diskBytes == 0 {
+		return disk
+	}
+
+	disk.SetCapacity(systemBytes + c.diskBytes)
+	file, err := disk.Create("/system")
+	if err == nil {
+		err = errors.Join(file.Allocate(systemBytes), file.SyncData(), file.Close(), disk.SyncDir("/"))
+	}
+	if err != nil {
+		c.fail("prepare a disk: %v", err)
+	}
 	return disk
 }
 
 func spaceOf(disk *memfs.FS) (free, used int64) {
 	free, total, _ := disk.Space("/") // the root always exists
-	return free, total - free
+	return free, total - free - systemBytes
 }
 
 // checkWarning reports a node that rejects batches although no other program has filled its disk. A
@@ -57,7 +71,11 @@ func (c *cluster) withGauge(m *machine, p *process) vfs.FS {
 	if c.diskBytes == 0 {
 		return m.disk
 	}
-	return errfs.Wrap(m.disk, &gauge{cluster: c, machine: m, process: p, disk: m.disk})
+
+	// Write buffers reserve up to 256 KiB for each partition, which is out of scale on these disks. A
+	// broker has no buffers on a file system that cannot reserve space.
+	disk := errfs.Wrap(m.disk, errfs.PathSuffix(".log", errfs.On(errfs.OpAllocate, errfs.Fail(errors.ErrUnsupported))))
+	return errfs.Wrap(disk, &gauge{cluster: c, machine: m, process: p, disk: m.disk})
 }
 
 func (g *gauge) Inject(op errfs.Op) error {
@@ -81,18 +99,16 @@ func (s *drill) usedBytes(id nodeID) int64 {
 
 func (s *drill) resizeDisk(id nodeID, bytes int64) {
 	s.note("the disk of %v has %d bytes, of which %d are used", id, bytes, s.usedBytes(id))
-	s.machines[id].disk.SetCapacity(bytes)
+	s.machines[id].disk.SetCapacity(systemBytes + bytes)
 }
 
-// limitDisks gives all disks the size at which the fullest one is used to a percentage.
+// limitDisks gives each disk the size at which it is used to a percentage. A disk that is nearly
+// empty keeps some room for the clients.
 func (s *drill) limitDisks(percent int64) {
-	var used int64
-	for _, id := range s.members {
-		used = max(used, s.usedBytes(id))
-	}
+	const usedMin = 3 << 20
 
 	for _, id := range s.members {
-		s.resizeDisk(id, used*100/percent)
+		s.resizeDisk(id, max(s.usedBytes(id), usedMin)*100/percent)
 	}
 	pause(2 * time.Second) // the nodes notice
 }

@@ -12,12 +12,18 @@
 //
 // A third kind, a drill, has storage faults and an operator who follows docs/troubleshooting.md.
 // A record may then disappear only if the operator has confirmed a command that names its offset.
-// Each episode runs on each feature: plain, compacted, keyed and transactional topics.
+// Each episode runs on each feature: plain, compacted, keyed and transactional topics. Most
+// also run on four and five nodes.
+//
+// An outage drill adds disks of limited size, and probes whose waits are checked. A partition with a
+// healthy majority must accept writes and transactions, every transaction must end, and no copy may
+// take a node to its low-water mark.
 //
 //	go test ./test/nodesim                                             # scenarios and a few seeds
 //	go test ./test/nodesim -run TestSeeds -seeds 500 -first-seed 1000  # a long run
 //	go test ./test/nodesim -run TestPartialFailure -all-faults         # each partial failure
 //	go test ./test/nodesim -run TestDrill -all-features -drill-seeds 5  # each drill on each feature
+//	go test ./test/nodesim -run TestOutage -all-faults -drill-seeds 3  # each outage on each size
 //	go run ./test/sim --planted --only nodes:                          # planted bugs must be found
 //
 // A seed fixes the random choices but not the goroutine schedule, so a failure may need several
@@ -39,5 +45,6 @@
 //	session, transactor             connections that delay requests, and transactional clients
 //	corruption, operator, plans     the storage faults, the operator, and what that operator confirms
 //	backup, changes                 episodes with backups, and with moves and changed settings
+//	outages, availability, disks    the episodes, probes and disks of outage drills
 //	watchdog                        explains a stop of virtual time
 package nodesim

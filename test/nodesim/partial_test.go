@@ -18,7 +18,7 @@ import (
 var (
 	partialSeeds = flag.Uint64("partial-seeds", 1, "number of seeds that TestPartialSeeds runs")
 	episodes     = flag.Uint("episodes", 1, "number of faults in a seed of TestPartialSeeds, at most one of each family")
-	allFaults    = flag.Bool("all-faults", false, "make TestPartialFailure run every fault")
+	allFaults    = flag.Bool("all-faults", false, "make TestPartialFailure run every fault, and TestOutageEpisodes every episode")
 )
 
 const (
