@@ -53,6 +53,10 @@ var drillBugs = []drillBug{
 }
 
 func (b drillBug) find(ctx context.Context, _ config, tmp string) (string, error) {
-	test := fmt.Sprintf("^TestDrillEpisodes$/^%s$/^%s$", b.episode, b.feature)
-	return b.findWith(ctx, strings.ReplaceAll(test, " ", "_"), tmp)
+	return b.findWith(ctx, b.subtestOf("TestDrillEpisodes"), tmp)
+}
+
+// subtestOf returns the pattern that selects the bug's episode and feature in a test.
+func (b drillBug) subtestOf(test string) string {
+	return strings.ReplaceAll(fmt.Sprintf("^%s$/^%s$/^%s$", test, b.episode, b.feature), " ", "_")
 }

@@ -110,7 +110,7 @@ func (b nodeBug) findWith(ctx context.Context, test, tmp string) (string, error)
 	}
 	for seed := uint64(1); seed <= b.maxSeeds && ctx.Err() == nil; seed++ {
 		text, err := exec.CommandContext(ctx, binary, "-test.run", test, "-test.timeout", "5m",
-			"-seeds", "1", "-partial-seeds", "1", "-episodes", "3", "-all-features", "-first-seed", fmt.Sprint(seed)).CombinedOutput()
+			"-seeds", "1", "-partial-seeds", "1", "-episodes", "3", "-all-features", "-nodes", "3", "-first-seed", fmt.Sprint(seed)).CombinedOutput()
 		switch failure := failureLine.FindString(string(text)); {
 		case err == nil:
 		case failure == "":
