@@ -106,11 +106,21 @@ func (s *drill) resizeDisk(id nodeID, bytes int64) {
 // empty keeps some room for the clients.
 func (s *drill) limitDisks(percent int64) {
 	const usedMin = 3 << 20
+	s.shrinkDisks(func(used int64) int64 { return max(used, usedMin) * 100 / percent })
+}
+
+// shrinkDisks gives each disk a size that depends on its use. No real disk loses most of its space
+// in an instant, so compaction pauses until the nodes have noticed.
+func (s *drill) shrinkDisks(size func(used int64) int64) {
+	s.alter(allBrokers, "log.cleaner.threads", "0")
+	pause(2 * time.Second)
 
 	for _, id := range s.members {
-		s.resizeDisk(id, max(s.usedBytes(id), usedMin)*100/percent)
+		s.resizeDisk(id, size(s.usedBytes(id)))
 	}
-	pause(2 * time.Second) // the nodes notice
+
+	pause(time.Second)
+	s.alter(allBrokers, "log.cleaner.threads", "1")
 }
 
 func (s *drill) enlargeDisks() {
@@ -122,7 +132,7 @@ func (s *drill) enlargeDisks() {
 // occupy has another program write to a disk until at most some bytes are free. It returns a
 // function that deletes the program's file.
 func (s *drill) occupy(id nodeID, leave int64) (release func()) {
-	const stepBytes, stepPause = 128 << 10, 50 * time.Millisecond
+	const stepBytes, stepPause = 256 << 10, 50 * time.Millisecond
 
 	m := s.machines[id]
 	s.note("another program fills the disk of %v until %d bytes are free", id, leave)

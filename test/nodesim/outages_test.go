@@ -247,7 +247,7 @@ func (w *watch) exhaustDisk() {
 // stays well above the low-water mark, and so must the copy.
 func (w *watch) occupyDuringCopy() {
 	t := w.createBulk(1)
-	w.limitDisks(25)
+	w.shrinkDisks(func(int64) int64 { return 2 * bulkPerNode })
 
 	lift := w.throttle()
 	w.setReplicationFactor(t.topic.name, 3)
