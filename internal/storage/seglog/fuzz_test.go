@@ -135,10 +135,11 @@ func FuzzSegment(f *testing.F) {
 	f.Add(content, true)
 	f.Add(content[:len(content)-40], false)
 	f.Add(content[:headerSize], true)
-	for _, at := range []int{headerSize + 7, headerSize + batch.HeaderSize - 1, headerSize + 23, 21, 43} {
+	for _, at := range []int{headerSize + 7, headerSize + batch.HeaderSize - 1, headerSize + 23, 21, 22, 40, 43} {
 		changed := bytes.Clone(content)
 		changed[at] ^= 1
 		f.Add(changed, true)
+		f.Add(changed[:len(changed)-40], true)
 	}
 	empty := newDisk(f)
 	f.Fuzz(func(t *testing.T, content []byte, sameBoot bool) {

@@ -156,13 +156,16 @@ func (l *Log) verify(ctx context.Context, v view, k int, failedAt tail) (tail, b
 	return tail{}, true
 }
 
-// verifyHeader reads the segment's header frame and compares it with what was written.
+// verifyHeader reads the segment's header frame and compares it with what was written. It compares
+// values and not bytes, because Open also accepts the header of a compatible newer format.
 func (s *segment) verifyHeader(id Identity) error {
 	header := make([]byte, headerSize)
 	if err := readFull(s.file, header, 0); err != nil {
 		return fmt.Errorf("read header: %w", err)
 	}
-	if !slices.Equal(header, appendHeader(nil, id, logPosition{index: s.first, offset: s.firstOffset, term: s.previousTerm})) {
+
+	stored, at, err := parseHeader(header)
+	if err != nil || stored != id || at != (logPosition{index: s.first, offset: s.firstOffset, term: s.previousTerm}) {
 		return errHeaderChanged
 	}
 	return nil
