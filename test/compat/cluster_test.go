@@ -35,8 +35,8 @@ func (c shiftedClock) Now() time.Time { return time.Now().Add(time.Duration(c)) 
 // startCluster opens the data directories under dir in this process, as they are, and returns the
 // Kafka addresses. The nodes stop when the test ends.
 //
-// Two parts of the environment are replaced. The clock starts one hour after the release was
-// stopped, so no record, producer or committed offset has expired, whatever today's date. And the
+// Two parts of the environment are replaced. The clock starts a minute after the release was
+// stopped, so no record, producer, offset or transaction has expired, whatever the date. And the
 // founders' addresses stored in the directories are never bound or dialed: the dialer maps them to
 // listeners on free ports.
 func startCluster(ctx context.Context, t *testing.T, dir string, m *compat.Manifest, boot [16]byte) []string {
@@ -46,7 +46,7 @@ func startCluster(ctx context.Context, t *testing.T, dir string, m *compat.Manif
 		peers[founder] = listen(t)
 	}
 	env := node.Env{
-		FS: vfs.OS(), Clock: shiftedClock(time.Until(m.StoppedAt) + time.Hour), Random: rand.Reader, Boot: boot,
+		FS: vfs.OS(), Clock: shiftedClock(time.Until(m.StoppedAt) + time.Minute), Random: rand.Reader, Boot: boot,
 		Fatal: func(err error) { t.Errorf("fatal broker error: %v", err) },
 		Dial: func(ctx context.Context, founder string) (net.Conn, error) {
 			if peers[founder] == nil {
