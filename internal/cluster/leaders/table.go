@@ -262,7 +262,7 @@ func (t *Table) Leadership(p *metadata.Partition) Leadership {
 	if leader := r.Leader.Node(); r.Ready && slices.Contains(p.Replicas, leader) {
 		known.Leader, known.Ready = leader, true
 		// During a move, the leader's members may be ahead of or behind this node's metadata.
-		known.InSync = slices.DeleteFunc(metadata.NodesOf(r.InSync), func(node int32) bool { return !slices.Contains(p.Replicas, node) })
+		known.InSync = slices.DeleteFunc(metadata.NodesOf(r.runningISR(p)), func(node int32) bool { return !slices.Contains(p.Replicas, node) })
 	}
 	return known
 }
@@ -278,3 +278,14 @@ func (t *Table) Leader(g seglog.GroupID) (node int32, term batch.Term) {
 
 // maxTerm is the highest term that fits into Kafka's leader epoch.
 const maxTerm = 1<<31 - 1
+
+// runningISR returns the ISR without the followers that the metadata has given up. Their node is
+// still up, so the leader counts them until they have lagged for replica.lag.time.max.ms.
+func (r Row) runningISR(p *metadata.Partition) []seglog.ReplicaID {
+	if p.Settled() {
+		return r.InSync
+	}
+
+	lost := p.Placement().Lost
+	return slices.DeleteFunc(slices.Clone(r.InSync), func(id seglog.ReplicaID) bool { return id != r.Leader && slices.Contains(lost, id) })
+}

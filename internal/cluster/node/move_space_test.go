@@ -199,6 +199,19 @@ func TestRebuildWithoutRoomForTwoCopies(t *testing.T) {
 	})
 }
 
+func TestRebuiltReplicaIsOutOfSyncFromTheStart(t *testing.T) {
+	runTight(t, 3, slowCopies, func(c *tightCluster) {
+		topic := c.load("a", 1, 2, 3)
+		c.nodes[2].moves.rebuilds.request(metadata.PartitionID{Topic: topic.ID}, errLostEntries)
+		c.awaitMove(topic)
+
+		s, err := adminOf(c.nodes[0]).Status(c.t.Context(), adminapi.StatusArguments{Listed: 1})
+		if err != nil || s.UnderReplicated != 1 || s.Partitions[0].WaitsFor != "node 3 to catch up" {
+			c.t.Errorf("status = %+v, %v, want a partition that waits for node 3", s, err)
+		}
+	})
+}
+
 // The old files of node 3 may have the last intact copy of what is corrupt on node 2.
 func TestOldFilesStayUnlessTheOthersAreIntact(t *testing.T) {
 	runTight(t, 3, nil, func(c *tightCluster) {
