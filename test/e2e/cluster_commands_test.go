@@ -72,7 +72,7 @@ func TestMembershipCommands(t *testing.T) {
 	}
 
 	reject("cluster cancel-moves refunds", "refunds")
-	if out := run(1, "cluster cancel-moves payments"); out != "no move was canceled\n" {
+	if out := run(1, "cluster cancel-moves payments"); out != "nothing to cancel\n" {
 		t.Errorf("without a move, cancel-moves prints:\n%s", out)
 	}
 

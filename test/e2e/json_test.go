@@ -53,7 +53,7 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 	printed := make(map[string]string)
 	run := func(args string) {
 		e := runCLI(t, b, strings.NewReader(`{"payload":"a record","headers":["a","b"]}`), append(strings.Fields(args), "--json")...)
-		command := regexp.MustCompile(`^((topic|group|transaction|quota|user|acl|profile|node|cluster) \w+|produce -v|\w+)`).FindString(args)
+		command := regexp.MustCompile(`^((topic|group|transaction|quota|user|acl|profile|node|cluster) [\w-]+|produce -v|\w+)`).FindString(args)
 		printed[command] += e.stdout
 	}
 	runCLI(t, b, nil, "transaction", "enable")

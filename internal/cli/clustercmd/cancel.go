@@ -2,7 +2,6 @@ package clustercmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -41,17 +40,18 @@ cannot be canceled. "oncemq node decommission --cancel" ends the moves of a deco
 		Example: `  # only print the moves
   oncemq cluster cancel-moves --dry-run
   oncemq cluster cancel-moves payments`,
-		Args: cobra.MaximumNArgs(1),
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return nil
+			}
+			return cmdutil.ExactlyOne("topic")(cmd, args)
+		},
 	}
 	client := cmdutil.ClientFlags(cmd)
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "print the moves without canceling them")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if len(args) == 1 {
-			// An unset variable in a script must not cancel the moves of all topics.
-			if args[0] == "" {
-				return errors.New("the topic name is empty")
-			}
 			o.Topic = args[0]
 		}
 		return client.RunAdmin(o.run)
@@ -81,8 +81,8 @@ func (o cancelOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.Clus
 	}
 
 	if result.Required > 0 {
-		return fmt.Errorf("cannot cancel the moves of %s, which a rebuild, a decommission or a replication factor needs; "+
-			"see `oncemq cluster cancel-moves --help`", cmdutil.FormatPartitions(result.Required))
+		return fmt.Errorf("cannot cancel the moves of %s, which a rebuild, a decommission or a restore needs; "+
+			"`oncemq cluster status` lists them, and --help says how to end them", cmdutil.FormatPartitions(result.Required))
 	}
 	return nil
 }
@@ -94,9 +94,9 @@ func (o cancelOptions) print(env cmdutil.Env, plan adminapi.Plan) error {
 
 	switch {
 	case plan.Count == 0:
-		return escape.Linef(env.Out, "no move was canceled")
+		return escape.Linef(env.Out, "nothing to cancel")
 	case o.DryRun:
 		return escape.Linef(env.Out, "would cancel the moves of %s", cmdutil.FormatPartitions(plan.Count))
 	}
-	return escape.Linef(env.Out, "canceled the moves of %s", cmdutil.FormatPartitions(plan.Count))
+	return escape.Linef(env.Out, "canceled the moves of %s, back to the nodes in FROM", cmdutil.FormatPartitions(plan.Count))
 }

@@ -68,6 +68,9 @@ func (o abortOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 		return fmt.Errorf("describe transactional ID %s: %w", name, adminclient.Simplify(described.Err))
 	}
 	t := described.Value
+	if t.State == txn.StatePrepareCommit || t.State == txn.StatePrepareAbort {
+		return o.print(env, t, fmt.Sprintf("the transaction of %s is already decided (%s), and `oncemq transaction describe` shows what it waits for", name, t.State))
+	}
 	if t.State != txn.StateOngoing || t.Started == nil {
 		return o.print(env, t, fmt.Sprintf("%s is %s, so it has no transaction to abort", name, t.State))
 	}

@@ -57,6 +57,7 @@ func (a *Admin) cancelOnce(ctx context.Context, arguments adminapi.CancelArgumen
 		return result, err
 	}
 
+	a.node.Events().Info("canceling moves for an operator", "partitions", len(plan.Moves), "awaited_nodes", plan.Awaited)
 	return result, a.Reassign(ctx, plan.Moves)
 }
 

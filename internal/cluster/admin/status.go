@@ -51,6 +51,11 @@ func (a *Admin) Status(ctx context.Context, arguments adminapi.StatusArguments) 
 		p := &s.Partitions[i]
 		t, _ := view.ByName(p.Topic)
 		space.explain(p, t.Partitions[p.Partition])
+		for _, id := range p.Replicas {
+			if member, _ := view.Node(id); member.Awaited {
+				p.WaitsFor += fmt.Sprintf("; the evacuation of node %d was canceled", id)
+			}
+		}
 		if remedy := advice.ForPartition(t, p.Partition, a.node.Leaders(), a.node.Up); remedy != "" {
 			p.WaitsFor += "; as a last resort, " + remedy
 		}

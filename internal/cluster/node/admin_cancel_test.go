@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -49,6 +50,10 @@ func TestCanceledEvacuationLastsUntilTheNodeReturns(t *testing.T) {
 		if result := c.cancelMoves(adminapi.CancelArguments{}, 1, 0); !slices.Equal(result.Awaited, []int32{4}) {
 			c.t.Errorf("awaited nodes = %v, want 4", result.Awaited)
 		}
+		eventually(c.t, "a status that names the cancellation", func() bool {
+			s, err := adminOf(c.nodes[0]).Status(c.t.Context(), adminapi.StatusArguments{Listed: 1})
+			return err == nil && len(s.Partitions) == 1 && strings.Contains(s.Partitions[0].WaitsFor, "evacuation of node 4 was canceled")
+		})
 		c.awaitOn(topic, 1, 2, 4)
 
 		for i := range 3 {

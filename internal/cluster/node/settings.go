@@ -91,7 +91,7 @@ func (n *Node) warnAboutSettings() {
 }
 
 func (n *Node) warnIfMinISRCapped(t *metadata.Topic, minInSync int) {
-	if replicas := t.Partitions[0].ReplicationFactor(); minInSync > replicas {
+	if replicas := max(t.Partitions[0].ReplicationFactor(), t.Partitions[0].GrowsTo()); minInSync > replicas {
 		n.events.Warn("min.insync.replicas exceeds the replication factor; acks=all waits for all replicas",
 			"topic", t.Name, "min_insync_replicas", minInSync, "replication_factor", replicas)
 	}

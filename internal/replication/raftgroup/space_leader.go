@@ -60,7 +60,9 @@ func (c *Core) receiveFollowerNote(now time.Time, from uint64, note spaceNote) {
 			c.space.progress = make(map[uint64]voterProgress)
 		}
 		c.space.peers = append(c.space.peers, added)
-		c.logger.Warn("follower's disk is full; replicating to it only what cannot commit otherwise", "follower", nodeOf(from))
+		if c.members.Votes(seglog.ReplicaID(from)) { // a learner's node reports a copy that has to wait
+			c.logger.Warn("follower's disk is full; replicating to it only what cannot commit otherwise", "follower", nodeOf(from))
+		}
 		c.UpdateISR(now)
 		c.RequestSweep() // it no longer holds back segments
 	}

@@ -111,7 +111,11 @@ export function health(cluster) {
     ),
     partitions(cluster.under_replicated, "is under-replicated", "are under-replicated"),
     partitions(cluster.moving, "is being moved or rebuilt", "are being moved or rebuilt"),
-    partitions(cluster.waiting_for_space, "waits for disk space", "wait for disk space"),
+    partitions(
+      cluster.waiting_for_space,
+      "needs disk space for a new replica",
+      "need disk space for new replicas",
+    ),
   ]
     .filter(Boolean)
     .join(" ");
