@@ -18,7 +18,7 @@ var outageBugs = []drillBug{
 	{"dead node with full disks", "plain", nodeBug{"nodes: outage: an evacuation ignores disk space", overlay{
 		copyGate:                            unheldCopies,
 		"internal/cluster/planner/space.go": {{"u urgency) bool {", "u urgency) bool {\nreturn true"}},
-	}, "a partition did not commit in time", 10}},
+	}, diskFilled, 10}},
 	{"disk shrinks during a copy", "plain", nodeBug{"nodes: outage: only the plan checks that a copy fits", overlay{
 		copyGate: unheldCopies,
 	}, diskFilled, 10}},
