@@ -41,6 +41,7 @@ var outageEpisodes = []drillEpisode{
 	{"more replicas than fit", anyCluster, watched((*watch).raiseReplicationFactor)},
 	{"canceled moves", anyCluster, watched((*watch).cancelMoves)},
 	{"voter far behind", threeNodes, watched((*watch).outrunVoter)},
+	{"new replica far behind", []int{4}, watched((*watch).outrunNewReplica)},
 	{"restore with a small disk", threeNodes, watched((*watch).restoreWithSmallDisk)},
 	{"coordinator restarts", anyCluster, watched((*watch).restartCoordinators)},
 	{"coordinator dies with an only replica", anyCluster, watched((*watch).loseParticipant)},
@@ -381,7 +382,27 @@ func (w *watch) outrunVoter() {
 	victim := w.anyMember()
 	w.end(w.anyEnding(), victim)
 	w.resizeDisk(victim, w.usedBytes(victim)*100/(60+w.d.Int64N(15)))
+	w.compactWithout(t, victim)
+}
 
+// outrunNewReplica does the same to a replica that has copied most of the log, but does not vote yet.
+func (w *watch) outrunNewReplica() {
+	order := w.shuffled()
+	victim := order[3]
+	t := w.createLarge(topicSpec{replicas: [][]nodeID{order[:3]}}, bulkPerNode)
+
+	lift := w.throttle()
+	w.move(t, 0, order)
+	w.eventually("most of the log is copied", func() bool { return w.usedBytes(victim) > bulkPerNode*7/10 })
+	w.end(bySignal, victim)
+	lift()
+
+	w.resizeDisk(victim, bulkPerNode*3/2)
+	w.compactWithout(t, victim)
+}
+
+// compactWithout compacts a topic while a node is down. That node must then catch up on its disk.
+func (w *watch) compactWithout(t *drillTopic, victim nodeID) {
 	w.alter(t.topic.name, "cleanup.policy", "compact")
 	w.alter(t.topic.name, "max.compaction.lag.ms", "3000")
 	pause(10 * time.Second)

@@ -209,7 +209,11 @@ func (r *copyReviewer) makeRoom(local []localCopy) {
 
 		// A voter must not forget its log, so it can give up its files only through a rebuild.
 		fitsInPlace := c.total > 0 && c.total <= n.space.CopyRoom()+c.stored
-		if c.Download && fitsInPlace && waited[c.Group] >= reviewsBeforeRebuild {
+
+		// The same goes for a new replica that has installed a snapshot, and needs another before it
+		// votes.
+		blockedByOwnFiles := c.Download || r.downloadOf(c.Group).Missing > n.space.CopyRoom()
+		if blockedByOwnFiles && fitsInPlace && waited[c.Group] >= reviewsBeforeRebuild {
 			replaced = append(replaced, c.id)
 		}
 	}
