@@ -20,7 +20,7 @@ func Bug(format string, args ...any) {
 	panic("BUG: " + fmt.Sprintf(format, args...))
 }
 
-// NoPanic, when deferred, turns a panic into a failed invariant, which package panics never
+// NoPanic is deferred to turn a panic into a failed invariant, which package panics never
 // contains. It is for code that changes shared state on behalf of a request, because a panic may
 // leave that state half changed. doing completes "panic while".
 func NoPanic(doing string) {
