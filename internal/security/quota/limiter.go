@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
 )
 
 const (
@@ -118,6 +120,9 @@ func (l *Limiter) Connect(address netip.Addr) (delay time.Duration, ok bool) {
 
 // lock locks mu, applies a change of the quotas to the buckets, and returns the time.
 func (l *Limiter) lock() time.Time {
+	// The caller has not deferred the unlock yet, so a contained panic would block all clients.
+	defer invariant.NoPanic("updating the quotas")
+
 	l.mu.Lock()
 	now := l.now()
 	set := l.quotas()
