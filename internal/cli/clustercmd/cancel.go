@@ -69,11 +69,11 @@ func (o cancelOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.Clus
 		return fmt.Errorf("cancel moves: %w", err)
 	}
 
-	if err := o.print(env, result.Plan); err != nil {
+	if err := o.print(env, result); err != nil {
 		return err
 	}
 	if len(result.Awaited) > 0 {
-		env.Reporter().Printf("warning: this ends the evacuation of %s: partitions of any topic that are not moving stay under-replicated "+
+		env.Reporter().Printf("warning: canceling ends the evacuation of %s: partitions of any topic that are not moving stay under-replicated "+
 			"until it returns or is decommissioned", cmdutil.NameNodes(result.Awaited))
 	}
 	if result.Count > 0 && s.Version < reasonsVersion {
@@ -87,12 +87,14 @@ func (o cancelOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.Clus
 	return nil
 }
 
-func (o cancelOptions) print(env cmdutil.Env, plan adminapi.Plan) error {
-	if err := printMoves(env, plan, o.DryRun, o.json); err != nil || o.json {
+func (o cancelOptions) print(env cmdutil.Env, plan adminapi.Cancellation) error {
+	if err := printMoves(env, plan.Plan, o.DryRun, o.json); err != nil || o.json {
 		return err
 	}
 
 	switch {
+	case plan.Count == 0 && plan.Required > 0:
+		return nil // the error explains it
 	case plan.Count == 0:
 		return escape.Linef(env.Out, "nothing to cancel")
 	case o.DryRun:
