@@ -48,6 +48,7 @@ func followRestoreRunbook(t *testing.T, binary string) {
 	keepExpired := "[broker]\n" + runbookSettings(t)
 	first := ownBroker(t, brokerproc.Config{Data: data, Set: twoCopies, Peer: freePeer(t), Args: configArguments(t, pinned+keepExpired)})
 	wantUnderReplicated(t, first)
+	wantExpiryPostponed(t, first)
 
 	// The new cluster ID keeps a node of the drill from joining the original by mistake.
 	stray := append(serveArgs(t, t.TempDir()), "--peer-listen", freePeer(t), "--join", original.Config(0).Peer)
@@ -115,6 +116,23 @@ func fillAndBackUp(t *testing.T, b *brokerproc.Broker) (dir string) {
 
 	mustRun(t, b, "after\n", "produce", "payments")
 	return dir
+}
+
+// wantExpiryPostponed checks the settings of step 4. Even the default intervals outlast the test.
+func wantExpiryPostponed(t *testing.T, b *brokerproc.Broker) {
+	t.Helper()
+	described, err := kadm.NewClient(impatientClient(t, []string{b.Addr()})).DescribeBrokerConfigs(t.Context(), 1)
+	noError(t, err)
+
+	values := map[string]string{}
+	for _, config := range described[0].Configs {
+		values[config.Key] = config.MaybeValue()
+	}
+	for _, name := range []string{"log.retention.check.interval.ms", "offsets.retention.check.interval.ms"} {
+		if year := 365 * 24 * time.Hour; values[name] != fmt.Sprint(year.Milliseconds()) {
+			t.Errorf("%s = %q, want a year", name, values[name])
+		}
+	}
 }
 
 // wantUnderReplicated checks that nothing calls the only node of a restored cluster healthy.

@@ -51,7 +51,7 @@ var outageEpisodes = []drillEpisode{
 var everydayOutages = []string{
 	"dead node with full disks", "rebuild on a disk over half full", "coordinator below its low-water mark",
 	"disk shrinks during a copy", "smaller disk", "canceled moves", "restore with a small disk",
-	"coordinator restarts", "coordinator dies with an only replica",
+	"coordinator restarts", "coordinator dies with an only replica", "new replica far behind",
 }
 
 func outageScript(f *feature, scenes ...scene) script {
@@ -80,7 +80,7 @@ func TestOutageEpisodes(t *testing.T) {
 					continue
 				}
 				t.Run(f.name, func(t *testing.T) {
-					runDrills(t, func(seed uint64) script { return outageScript(f, e.inTurn(seed-defaultFirstSeed)) })
+					runDrills(t, func(seed uint64) script { return outageScript(f, e.inTurn(seed-defaultFirstSeed+uint64(i))) })
 				})
 			}
 		})

@@ -81,9 +81,7 @@ func TestConsumeSavesTheCommittedRecordsOfAReadOnlyPartition(t *testing.T) {
 	corruptRecord(t, dir, "open-4.")
 	withBroker(t, dir, func(_ *rawclient.Client, addr string) {
 		x := transactionTest{t, addr}
-		for runAt(t, addr, "consume t -o beginning -c 1").code != 0 { // until it is open for reading
-			x.must(t.Context().Err())
-		}
+		x.awaitSuccess("consume t -o beginning -c 1", func(out string) bool { return out != "" })
 
 		const save = "consume t -e --isolation-level read_committed -f %k"
 		got := runAt(t, addr, save)
