@@ -22,15 +22,6 @@ func (a *Admin) Reassign(ctx context.Context, moves []metadata.Move) error {
 	if err := cmp.Or(a.requireVersion2(ctx), a.checkRoomFor(moves)); err != nil {
 		return err
 	}
-
-	// Older releases cannot read a reason.
-	if a.node.Topics().Version() < metadata.Version4 {
-		moves = slices.Clone(moves)
-		for i := range moves {
-			moves[i].Reason = metadata.ByOperator
-		}
-	}
-
 	for some := range slices.Chunk(moves, movesPerCommand) {
 		if err := a.client.Execute(ctx, &metadata.Reassign{Moves: some}); err != nil {
 			return err

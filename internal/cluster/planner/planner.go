@@ -50,6 +50,7 @@ type Node struct {
 
 // layout is the wanted replicas of all partitions while a plan is made.
 type layout struct {
+	version    metadata.Version
 	nodes      map[int32]*plannedNode
 	targets    []*plannedNode // the nodes that may be given replicas, by ID
 	partitions []*partition
@@ -82,7 +83,7 @@ type partition struct {
 }
 
 func newLayout(c Cluster) *layout {
-	l := &layout{nodes: map[int32]*plannedNode{}}
+	l := &layout{version: c.View.Version(), nodes: map[int32]*plannedNode{}}
 	for _, b := range c.View.Brokers() {
 		member, _ := c.View.Node(b.ID)
 		n := &plannedNode{
@@ -206,6 +207,10 @@ func (l *layout) spare(p *partition, from *plannedNode, u urgency) *plannedNode 
 
 // moves returns a move for each partition whose nodes differ from the metadata.
 func (l *layout) moves(reason metadata.Reason) []metadata.Move {
+	if l.version < metadata.Version4 {
+		reason = metadata.ByOperator // older releases cannot read any other
+	}
+
 	var moves []metadata.Move
 	for _, p := range l.partitions {
 		nodes := make([]int32, len(p.nodes))
