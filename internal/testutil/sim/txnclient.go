@@ -238,6 +238,8 @@ func (c *txnClient) proceed() {
 	switch {
 	case c.attempt.failed || w.fault(60):
 		c.end(false)
+	case c.kind == reusingClient && w.fault(400): // so that some of its batches reach the next transaction
+		c.end(false)
 	case len(c.attempt.sends) < maxInFlight && w.chance(600):
 		c.write()
 	default:

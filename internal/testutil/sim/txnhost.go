@@ -97,6 +97,12 @@ func (c *txnCoordinator) sendMarker(d txnrules.Delivery) {
 	if m := w.route(spec); m != nil && (w.healed || w.now >= w.txns.withheld[spec]) {
 		to = m.process
 	}
+
+	// A late copy of the marker may meet its producer's next transaction.
+	if to != nil && !to.ended && w.fault(50) {
+		to.later(w.between(0, 300*time.Millisecond), func() { to.writeMarker(spec, d.Marker, func(partition.Ack) {}) })
+	}
+
 	c.process.callNode(to, func(respond func(txnrules.Reply)) {
 		to.writeMarker(spec, d.Marker, func(ack partition.Ack) {
 			w.countIf(txnMarkersRepeated, ack.Err == nil && ack.Base < 0)
