@@ -20,10 +20,10 @@ type Time int64
 type Timestamp int64
 
 const (
-	// StateBytesMax is the highest Settings.BytesMax, and StateBytesMin the lowest that leaves room
-	// for a transaction with txn.ParticipantsMax participants.
+	// StateBytesMax is the highest Settings.BytesMax.
 	StateBytesMax = 128 << 20
-	// StateBytesMin is the least that a memory limit leaves to one partition.
+	// StateBytesMin is the lowest that leaves room for a transaction with txn.ParticipantsMax
+	// participants.
 	StateBytesMin = 512 << 10
 	// entryBytes is the approximate memory of an ID beyond its record.
 	entryBytes = 400
