@@ -108,7 +108,7 @@ func (m *Machine) retryMarkers(e *entry) {
 
 // complete records that the last transaction has all its markers, and resumes what waits for that.
 //
-// The record must not be put off. The next coordinator would repeat the markers, and if one of their
+// The record must not be delayed. The next coordinator would repeat the markers, and if one of their
 // partitions had failed too, it could not end a transaction that this one has allowed to begin.
 func (m *Machine) complete(now Time, e *entry) {
 	if e.last.delivery.stalled {
