@@ -124,6 +124,9 @@ func (t transactionTest) checkHarmlessAborts(b *kgo.Client) {
 	if err := runIn(t.Context(), env, "transaction abort b -b", t.addr); err != nil || !strings.Contains(out.String(), "has ended by itself") {
 		t.Errorf("after a commit during the prompt: output %q, error %v", out, err)
 	}
+
+	// EndTxn responds before the markers are written, and until then the state is PrepareCommit.
+	t.awaitSuccess("transaction describe b", func(out string) bool { return strings.Contains(out, "CompleteCommit") })
 	t.want("transaction abort b --yes", 0, "no transaction to abort; nothing was changed")
 }
 

@@ -89,6 +89,10 @@ func TestDisabledTransactionsNameTheSetting(t *testing.T) {
 	formerly := transactionalRun(t, 1)
 	mustRun(t, formerly)
 	setTransactions(t, formerly.Brokers[0], false)
+
+	// The name gives the run its own transactional IDs, as in the command. Those of the first run are
+	// still accepted until their last markers are confirmed.
+	formerly.Topic.Name = "second"
 	for _, o := range []Options{never, formerly} {
 		o.Timeout = time.Hour // the failure must not be a timeout
 		if report, err := Run(t.Context(), t.Context(), o, new(Progress)); report != nil || err == nil || !strings.Contains(err.Error(), "transactions.enable") {
