@@ -3,7 +3,6 @@ package clustercmd
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -80,31 +79,12 @@ func (o rebalanceOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.C
 	if err := o.print(env, plan, s.Moving); err != nil || !o.wait {
 		return err
 	}
-	if _, err := a.Wait(ctx, adminapi.StatusArguments{}, cmdutil.UntilMoved); err != nil || plan.Count+s.Moving == 0 {
-		return err
-	}
-	if err := o.checkDone(ctx, a, plan); err != nil || o.json {
+
+	done := untilRebalanced(ctx, env.Reporter(), a, plan.Moves)
+	if _, err := a.Wait(ctx, adminapi.StatusArguments{}, done); err != nil || o.json || plan.Count+s.Moving == 0 {
 		return err
 	}
 	return escape.Linef(env.Out, "no partition is moving any more")
-}
-
-// checkDone fails if a new plan has a move of the old one again, which was therefore canceled.
-func (o rebalanceOptions) checkDone(ctx context.Context, a *cmdutil.ClusterAdmin, plan adminapi.Plan) error {
-	next, err := cmdutil.Change(ctx, a, adminapi.Rebalance, adminapi.RebalanceArguments{IncludePinned: o.includePinned, DryRun: true})
-	if err != nil {
-		return fmt.Errorf("check the result of the moves: %w", err)
-	}
-
-	for _, m := range next.Moves {
-		unmoved := func(old adminapi.Move) bool {
-			return old.Partition == m.Partition && old.Topic == m.Topic && slices.Equal(old.From, m.From)
-		}
-		if slices.ContainsFunc(plan.Moves, unmoved) {
-			return fmt.Errorf("another operator canceled the move of %s/%d: see `oncemq cluster rebalance --dry-run`", m.Topic, m.Partition)
-		}
-	}
-	return nil
 }
 
 // print prints a plan. moving counts the partitions that were moving before.

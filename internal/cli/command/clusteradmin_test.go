@@ -173,6 +173,59 @@ func TestRebalanceSaysWhatItLeavesOut(t *testing.T) {
 	}
 }
 
+// No further move is planned in any of these cases, as when the target node has died.
+func TestRebalanceWaitChecksWhereThePartitionIs(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		end   func(*fakenode.Node, metadata.Move)
+		fails bool
+		want  string
+	}{
+		"finished": {end: finishMove, want: "no partition is moving any more"},
+		"canceled": {end: func(*fakenode.Node, metadata.Move) {}, fails: true, want: "t/0 is still on nodes 7,8,9"},
+		"topic deleted": {
+			end:  func(node *fakenode.Node, m metadata.Move) { node.Apply(&metadata.DeleteTopic{Name: "t", ID: m.Topic}) },
+			want: "cannot check the moves of 1 partition",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			node := adminNode(t, adminapi.NodeActive)
+			node.Mu.Lock()
+			topic := node.PlaceTopic("t", [][]int32{{7, 8, 9}}, nil)
+			node.Mu.Unlock()
+
+			move := metadata.Move{PartitionID: metadata.PartitionID{Topic: topic.ID}, Nodes: []int32{7, 8, 10}}
+			node.BalancingMoves = []metadata.Move{move}
+			node.ClusterStatus.Moving = 1
+			address, _ := serveAdmin(t, node)
+
+			env, stdout, stderr := adminEnv("")
+			stderr.onWrite = func(text string) {
+				if strings.Contains(text, "1 partition moving") {
+					test.end(node, move)
+					node.Mu.Lock()
+					defer node.Mu.Unlock()
+					node.ClusterStatus.Moving = 0
+				}
+			}
+
+			err := runIn(t.Context(), env, "cluster rebalance --wait -b", address)
+			if got := fmt.Sprint(stdout, stderr.String(), err); (err != nil) != test.fails || !strings.Contains(got, test.want) {
+				t.Errorf("output and error = %q, want %q and failure %t", got, test.want, test.fails)
+			}
+		})
+	}
+}
+
+func finishMove(node *fakenode.Node, m metadata.Move) {
+	node.Apply(&metadata.Reassign{Moves: []metadata.Move{m}})
+
+	p, _ := node.Topics().Placement(m.PartitionID)
+	report := metadata.Report{PartitionID: m.PartitionID, Revision: p.Revision, Index: p.Index + 1, Voters: p.Wanted}
+	node.Apply(&metadata.ReportMembers{Reports: []metadata.Report{report}})
+}
+
 // The first node exits during the wait, and the others first have outdated metadata.
 func TestWaitOutlastsItsNodeAndIgnoresOutdatedStatus(t *testing.T) {
 	t.Parallel()

@@ -45,9 +45,14 @@ func (n *Node) Reassign(_ context.Context, moves []metadata.Move) error {
 	return n.change(&metadata.Reassign{Moves: moves})
 }
 
-// Rebalance implements request.Node. The cluster is always balanced.
+// Rebalance implements request.Node. It returns BalancingMoves once, and does not start them.
 func (n *Node) Rebalance(context.Context, adminapi.RebalanceArguments) ([]metadata.Move, int, error) {
-	return nil, 0, nil
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+
+	moves := n.BalancingMoves
+	n.BalancingMoves = nil
+	return moves, 0, nil
 }
 
 // CancelMoves implements request.Node. The fake cancels moves only through Reassign.

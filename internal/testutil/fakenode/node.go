@@ -57,8 +57,10 @@ type Node struct {
 	Joins         []txn.Join // of the group coordinator
 	changed       chan struct{}
 	// DeleteTopic waits for the topic's channel or its context
-	DeleteGates    map[string]chan struct{}
-	ClusterStatus  adminapi.Status
+	DeleteGates   map[string]chan struct{}
+	ClusterStatus adminapi.Status
+	// BalancingMoves is the next result of Rebalance.
+	BalancingMoves []metadata.Move
 	BeforeChange   func() // if set, each change of settings or other command calls it first, without the lock
 	BeforeReassign func() // if set, Reassign calls it first, without the lock
 }
