@@ -182,6 +182,11 @@ type Rebuild struct {
 	Replica seglog.ReplicaID `json:"replica"`
 }
 
+// CheckRebuild returns the reason why the command would be rejected, or nil.
+func (v *View) CheckRebuild(c *Rebuild) error {
+	return c.edit(&edit{View: *v, topics: map[ID]*Topic{}})
+}
+
 func (c *Rebuild) apply(s *State) Result { return s.applyEdit(c.edit) }
 
 func (c *Rebuild) edit(e *edit) error {

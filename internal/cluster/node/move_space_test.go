@@ -356,3 +356,27 @@ func TestMoveEndsWithItsReason(t *testing.T) {
 		})
 	}
 }
+
+// A rebuild is tried every second, and a rejected command would still take an entry of the log.
+func TestRebuildThatMustWaitWritesNoMetadata(t *testing.T) {
+	runTight(t, 3, nil, func(c *tightCluster) {
+		topic := c.load("a", 1, 2)
+		c.leaveRoom(2, 200<<10)
+		reassign(c.t, c.nodes[0], topic, 1, 2, 3)
+		n := c.nodes[2]
+		eventually(c.t, "one waiting copy", func() bool { return n.CopiesWithoutSpace() == 1 })
+		advance(10 * time.Second)
+
+		id := metadata.PartitionID{Topic: topic.ID}
+		before := n.metadata.Applied()
+		n.moves.rebuilds.request(id, errLostEntries)
+		advance(10 * rebuildInterval)
+
+		if n.moves.rebuilds.reason(id) == nil {
+			c.t.Error("the rebuild is not pending, although the partition has only two voters")
+		}
+		if after := n.metadata.Applied(); after != before {
+			c.t.Errorf("the metadata log grew from %d to %d", before, after)
+		}
+	})
+}

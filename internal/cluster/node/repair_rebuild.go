@@ -139,12 +139,22 @@ func (r *rebuilder) try(id metadata.PartitionID, request *rebuildRequest) bool {
 			err = fmt.Errorf("%w; otherwise %s", err, remedy)
 		}
 	default:
-		ctx, cancel := context.WithTimeout(n.running, reconcileTimeout)
-		defer cancel()
-		err = n.client.Execute(ctx, &metadata.Rebuild{PartitionID: id, Replica: request.replica})
+		err = r.propose(view, &metadata.Rebuild{PartitionID: id, Replica: request.replica})
 	}
 	request.log(logger, err)
 	return err == nil
+}
+
+// propose commits a rebuild, unless the local metadata already rejects it. A request may wait for
+// hours, and each rejected attempt would add an entry to the metadata log.
+func (r *rebuilder) propose(view *metadata.View, rebuild *metadata.Rebuild) error {
+	if err := view.CheckRebuild(rebuild); err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(r.node.running, reconcileTimeout)
+	defer cancel()
+	return r.node.client.Execute(ctx, rebuild)
 }
 
 func (r *rebuildRequest) log(logger *slog.Logger, obstacle error) {
