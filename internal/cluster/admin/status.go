@@ -52,7 +52,7 @@ func (a *Admin) Status(ctx context.Context, arguments adminapi.StatusArguments) 
 		t, _ := view.ByName(p.Topic)
 		space.explain(p, t.Partitions[p.Partition])
 		for _, id := range p.Replicas {
-			if member, _ := view.Node(id); member.Awaited {
+			if member, _ := view.Node(id); member.Awaited && member.State.Staying() && !slices.Contains(p.Removing, id) {
 				p.WaitsFor += fmt.Sprintf("; the evacuation of node %d was canceled", id)
 			}
 		}

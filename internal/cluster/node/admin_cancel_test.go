@@ -71,6 +71,26 @@ func TestCanceledEvacuationLastsUntilTheNodeReturns(t *testing.T) {
 	})
 }
 
+func TestStatusCallsNoRunningEvacuationCanceled(t *testing.T) {
+	runTight(t, 4, slowCopies, func(c *tightCluster) {
+		topic := c.load("a", 1, 2, 4)
+		c.stop(3)
+		advance(tightDead)
+		c.awaitMove(topic)
+		c.cancelMoves(adminapi.CancelArguments{}, 1, 0)
+		c.awaitOn(topic, 1, 2, 4)
+
+		operator := adminOf(c.nodes[0])
+		mustSucceed(c.t, operator.ChangeNodeState(c.t.Context(), 4, "", metadata.NodeDecommissioning))
+		c.awaitMove(topic)
+
+		s, err := operator.Status(c.t.Context(), adminapi.StatusArguments{Listed: 1})
+		if err != nil || len(s.Partitions) != 1 || strings.Contains(s.Partitions[0].WaitsFor, "canceled") {
+			c.t.Errorf("partitions = %+v, %v, want one that does not mention the cancellation", s.Partitions, err)
+		}
+	})
+}
+
 func TestOperatorReplacesButCannotCancelMovesOfDecommission(t *testing.T) {
 	runTight(t, 4, slowCopies, func(c *tightCluster) {
 		topic := c.load("a", 1, 2, 4)
