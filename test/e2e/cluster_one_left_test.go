@@ -88,6 +88,7 @@ func writeInTransaction(t *testing.T, b *brokerproc.Broker, topic, value string)
 // wantServiceWithOneCopy checks that min.insync.replicas stops only the records of producers.
 func wantServiceWithOneCopy(t *testing.T, b *brokerproc.Broker) {
 	writeInTransaction(t, b, "lenient", "new")()
+	awaitPrinted(t, b, "consume lenient -e --isolation-level read_committed", `^new\n$`)
 	awaitPrinted(t, b, "consume lenient -e -G billing --isolation-level read_committed", `^new\n$`)
 	awaitPrinted(t, b, "group describe billing --json", `"lenient"[^}]*"committed_offset":[12]\b`)
 

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -31,7 +32,7 @@ func interleaveTransactions(t *testing.T) (dir string) {
 		names, producers := []string{"committed", "aborted", "open"}, []*kgo.Client{}
 		for _, name := range names {
 			p, _ := newClient(t, kgo.SeedBrokers(addr), kgo.TransactionalID(name), kgo.DefaultProduceTopic("t"),
-				kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()))
+				kgo.TransactionTimeout(7*time.Minute), kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()))
 			x.begin(p)
 			producers = append(producers, p)
 		}
