@@ -43,6 +43,8 @@ type Partition struct {
 	Partition int32   `json:"partition"`
 	Leader    *int32  `json:"leader"`   // the leader's node ID
 	Replicas  []int32 `json:"replicas"` // the node IDs of the replicas
+	// GrowsTo is the number of replicas that a restored partition has yet to reach.
+	GrowsTo int `json:"grows_to,omitempty"`
 	// InSync holds the replicas that are up and in sync, or null without a leader.
 	InSync []int32 `json:"in_sync_replicas"`
 	Begin  *int64  `json:"begin_offset"` // the log start offset
@@ -120,6 +122,7 @@ func (l *Leaders) Describe(ctx context.Context, moves Moves, selected []TopicPar
 		}
 		t := &list[len(list)-1]
 		partitions[i].Corrupt = corrupt[at.Topic].Value[at.Partition]
+		partitions[i].GrowsTo = moves[at].GrowsTo()
 		t.Partitions = append(t.Partitions, partitions[i])
 	}
 	var withoutSettings int64

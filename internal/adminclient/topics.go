@@ -199,5 +199,5 @@ func (m Move) UnderReplicated(p kadm.PartitionDetail) bool {
 	return len(InSync(p)) < max(min(m.before, m.after), m.growsTo)
 }
 
-// Growing reports whether the partition has yet to reach its replication factor.
-func (m Move) Growing() bool { return m.growsTo > 0 }
+// GrowsTo returns the replication factor that the partition has yet to reach, or else 0.
+func (m Move) GrowsTo() int { return m.growsTo }

@@ -86,6 +86,7 @@ func followRestoreRunbook(t *testing.T, binary string) {
 	// The restored disk can now fail.
 	noError(t, nodes[0].Kill())
 	mustRun(t, nodes[1], "last\n", "produce", "payments")
+	awaitPrinted(t, nodes[1], "group describe billing --json", `"committed_offset":1\b`)
 	awaitPrinted(t, nodes[1], "consume payments -e -G billing", `^after\nlast\n$`)
 	awaitPrinted(t, nodes[1], "consume payments -e", `^before\nafter\nlast\n$`)
 	awaitPrinted(t, nodes[1], "consume kept -e", `^old\n$`)
@@ -144,16 +145,20 @@ func wantUnderReplicated(t *testing.T, b *brokerproc.Broker) {
 	wantMetric(t, b, 4, "oncemq_partitions_under_replicated")
 	wantTooFewReplicas(t, b, "payments")
 
-	for path, want := range map[string]string{
-		"cluster": `"under_replicated":4`, "topics": `"under_replicated":1`, "topics/payments": `"replication_factor":3`,
+	for want, path := range map[string]string{
+		`"under_replicated":4`:   "cluster",
+		`"under_replicated":1`:   "topics",
+		`"replication_factor":3`: "topics/payments",
+		`"grows_to":3`:           "topics/payments",
 	} {
-		resp, err := http.Get("http://" + b.Config().HTTP + "/v1/" + path)
-		noError(t, err)
-		body, err := io.ReadAll(resp.Body)
-		noError(t, resp.Body.Close())
-		if !strings.Contains(string(body), want) {
-			t.Errorf("GET /v1/%s = %s, %v, want %s", path, body, err, want)
-		}
+		// A response of a slow node has a warning in place of the missing replicas.
+		eventually(t, func() (bool, string) {
+			resp, err := http.Get("http://" + b.Config().HTTP + "/v1/" + path)
+			noError(t, err)
+			body, err := io.ReadAll(resp.Body)
+			noError(t, resp.Body.Close())
+			return strings.Contains(string(body), want), fmt.Sprintf("GET /v1/%s = %s, %v, want %s", path, body, err, want)
+		})
 	}
 }
 

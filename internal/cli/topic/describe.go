@@ -111,7 +111,7 @@ func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Co
 		return cmdutil.ErrInterrupted
 	}
 	err := printDescribedTopics(env.Out, list, o.json)
-	for _, warning := range append(warnings, growthWarnings(list, moves)...) {
+	for _, warning := range append(warnings, growthWarnings(list)...) {
 		env.Reporter().Printf("warning: %s", warning)
 	}
 	return errors.Join(err, missing.Err())
@@ -119,11 +119,11 @@ func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Co
 
 // growthWarnings returns a warning for each topic whose partitions lack replicas, since the table
 // shows only the replicas that exist.
-func growthWarnings(list []adminclient.Topic, moves adminclient.Moves) (warnings []string) {
+func growthWarnings(list []adminclient.Topic) (warnings []string) {
 	for _, t := range list {
 		growing := 0
 		for _, p := range t.Partitions {
-			if moves[adminclient.TopicPartition{Topic: t.Topic, Partition: p.Partition}].Growing() {
+			if p.GrowsTo > 0 {
 				growing++
 			}
 		}

@@ -62,8 +62,9 @@ func getTopic(c *call) (any, error) {
 	partitions, leaderless := c.admin().Leaders(c.api.cfg.Now, detail).DescribePartitions(c.ctx, paged(p, allPartitions(detail)), &missing)
 	wg.Wait()
 	missing.Add(movesErr, "check for missing replicas")
-	for i := range partitions { // OnceMQ lists partitions in order
-		partitions[i].Corrupt = wire.CorruptReplicas(&row.Partitions[partitions[i].Partition])
+	for i, p := range partitions { // OnceMQ lists partitions in order
+		partitions[i].Corrupt = wire.CorruptReplicas(&row.Partitions[p.Partition])
+		partitions[i].GrowsTo = moves[adminclient.TopicPartition{Topic: detail.Topic, Partition: p.Partition}].GrowsTo()
 	}
 	t := describedTopic{Topic: adminclient.NewTopic(detail, moves), Total: len(detail.Partitions)}
 	missing.Add(configs.Err, "read the settings")

@@ -20,6 +20,7 @@
  * @property {number} partition
  * @property {number | null} leader
  * @property {number[]} replicas
+ * @property {number} [grows_to]
  * @property {number[] | null} in_sync_replicas
  * @property {number[] | null} corrupt_replicas
  * @property {number[]} [offline_replicas]

@@ -33,7 +33,7 @@ export function partitionsTab(name, topic) {
             class: "optional",
             cell: (p) => {
               // A restored partition does not list the replicas that it still lacks.
-              const all = Math.max(p.replicas.length, data.replication_factor);
+              const all = Math.max(p.replicas.length, p.grows_to ?? 0);
               return p.in_sync_replicas ? `${p.in_sync_replicas.length} of ${all}` : unknown;
             },
           },
