@@ -80,7 +80,8 @@ func (o rebalanceOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.C
 		return err
 	}
 
-	done := untilRebalanced(ctx, env.Reporter(), a, plan.Moves)
+	// Only the node that gave the latest status is known to have seen the moves end.
+	done := untilRebalanced(env.Reporter(), plan, func() (replicaNodes, error) { return listReplicas(ctx, a.Node()) })
 	if _, err := a.Wait(ctx, adminapi.StatusArguments{}, done); err != nil || o.json || plan.Count+s.Moving == 0 {
 		return err
 	}

@@ -13,26 +13,28 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
+// replicaNodes has the nodes of each partition's replicas.
+type replicaNodes map[adminclient.TopicPartition][]int32
+
 // untilRebalanced is the Goal that no partition is moving. It fails if one of the moves has ended
 // on the nodes where it began.
-func untilRebalanced(ctx context.Context, reporter *cmdutil.Reporter, a *cmdutil.ClusterAdmin, moves []adminapi.Move) cmdutil.Goal {
+func untilRebalanced(reporter *cmdutil.Reporter, plan adminapi.Plan, list func() (replicaNodes, error)) cmdutil.Goal {
 	return func(s adminapi.Status) (cmdutil.WorkLeft, error) {
-		if s.Moving > 0 || len(moves) == 0 {
+		if s.Moving > 0 || plan.Count == 0 {
 			return cmdutil.UntilMoved(s)
 		}
 
-		// Only the node that gave the status is known to have seen the moves end. If it fails now, the
-		// wait continues with another.
-		replicas, err := listReplicas(ctx, a.Node())
+		replicas, err := list()
 		if err != nil {
+			// The wait continues, if necessary with another node.
 			return cmdutil.WorkLeft{Steps: 1, Text: fmt.Sprint("checking the moves: ", adminclient.Simplify(err))}, nil
 		}
-		return cmdutil.WorkLeft{}, checkMoved(reporter, moves, replicas)
+		return cmdutil.WorkLeft{}, checkMoved(reporter, plan, replicas)
 	}
 }
 
 // listReplicas returns the replicas of all partitions that the principal may describe.
-func listReplicas(ctx context.Context, node *kgo.Broker) (map[adminclient.TopicPartition][]int32, error) {
+func listReplicas(ctx context.Context, node *kgo.Broker) (replicaNodes, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmdutil.RequestTimeout)
 	defer cancel()
 
@@ -41,7 +43,7 @@ func listReplicas(ctx context.Context, node *kgo.Broker) (map[adminclient.TopicP
 		return nil, err
 	}
 
-	replicas := map[adminclient.TopicPartition][]int32{}
+	replicas := replicaNodes{}
 	for _, t := range resp.Topics {
 		if t.Topic == nil {
 			continue
@@ -55,24 +57,30 @@ func listReplicas(ctx context.Context, node *kgo.Broker) (map[adminclient.TopicP
 
 // checkMoved fails for a partition that is still on its old nodes. It accepts any other nodes,
 // because a later move may have taken the partition there.
-func checkMoved(reporter *cmdutil.Reporter, moves []adminapi.Move, replicas map[adminclient.TopicPartition][]int32) error {
-	unlisted := 0
-	for _, m := range moves {
+func checkMoved(reporter *cmdutil.Reporter, plan adminapi.Plan, replicas replicaNodes) error {
+	unchecked := plan.Count - len(plan.Moves)
+	var unmoved []adminapi.Move
+	for _, m := range plan.Moves {
 		nodes, listed := replicas[adminclient.TopicPartition{Topic: m.Topic, Partition: m.Partition}]
 		switch {
 		case !listed:
-			unlisted++
+			unchecked++
 		case sameNodes(nodes, m.From) && !sameNodes(nodes, m.To):
-			return fmt.Errorf("%s/%d is still on %s, because its move was canceled or reversed; see `oncemq cluster status`",
-				m.Topic, m.Partition, cmdutil.NameNodes(nodes))
+			unmoved = append(unmoved, m)
 		}
 	}
 
-	if unlisted > 0 {
-		reporter.Printf("warning: cannot check the moves of %s, in topics that were deleted or that you may not describe",
-			cmdutil.FormatPartitions(unlisted))
+	if unchecked > 0 {
+		reporter.Printf("warning: cannot check the moves of %s: they were not listed, their topics were deleted, "+
+			"or you may not describe them", cmdutil.FormatPartitions(unchecked))
 	}
-	return nil
+	if len(unmoved) == 0 {
+		return nil
+	}
+
+	first := unmoved[0]
+	return fmt.Errorf("the moves of %s were canceled or reversed; %s/%d is still on %s",
+		cmdutil.FormatPartitions(len(unmoved)), first.Topic, first.Partition, cmdutil.NameNodes(first.From))
 }
 
 func sameNodes(a, b []int32) bool {
