@@ -43,7 +43,7 @@ type Partition struct {
 	Partition int32   `json:"partition"`
 	Leader    *int32  `json:"leader"`   // the leader's node ID
 	Replicas  []int32 `json:"replicas"` // the node IDs of the replicas
-	// GrowsTo is the number of replicas that a restored partition has yet to reach.
+	// GrowsTo is the replication factor that the partition is still growing to.
 	GrowsTo int `json:"grows_to,omitempty"`
 	// InSync holds the replicas that are up and in sync, or null without a leader.
 	InSync []int32 `json:"in_sync_replicas"`

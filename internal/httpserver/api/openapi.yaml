@@ -1175,7 +1175,7 @@ components:
         partition: {type: integer, format: int32}
         leader: {type: integer, format: int32, nullable: true}
         replicas: {$ref: "#/components/schemas/NodeIDs"}
-        grows_to: {type: integer, format: int32, description: The number of replicas that a restored partition has yet to reach.}
+        grows_to: {type: integer, format: int32, description: The replication factor that the partition is still growing to.}
         in_sync_replicas: {$ref: "#/components/schemas/NodeIDsOrNull"}
         begin_offset: {type: integer, format: int64, nullable: true}
         end_offset: {type: integer, format: int64, nullable: true}
