@@ -41,20 +41,17 @@ func (l *Log) PinSnapshot() (OutgoingSnapshot, error) {
 	if err != nil {
 		return OutgoingSnapshot{}, err
 	}
+	needed := l.keysToSend(b)
+
 	// The clean point rises before segments are dropped, and the keys are durable before their
 	// snapshot, so the manifest is read second.
-	if !prefixReaches(l.prefix.Manifest(), b) && b.KeysNeeded == 0 {
+	if !prefixReaches(l.prefix.Manifest(), b) && needed == 0 {
 		b = b.AsReceived()
 		return OutgoingSnapshot{Snapshot: b.ToRaft(), LogStart: b.LogStart}, nil
 	}
-	// After a loss the log may start with a batch whose keys frame is gone, and may have records below
-	// the clean point that were given up. Only the runs have the right keys for those.
-	needed := b.KeysNeeded
-	if needed > 0 {
-		if first, err := l.segments.Entry(b.Index + 1); err == nil && first.Kind == seglog.KindBatch {
-			needed++
-		}
-	}
+
+	// After a loss the log may have records below the clean point that were given up. Only the runs
+	// have the right keys for those.
 	pin := l.prefix.PinPart(func(m prefix.Manifest) prefix.Manifest {
 		if !prefixReaches(m, b) {
 			m = prefix.Manifest{Generation: m.Generation, KeysEnd: m.KeysEnd, Runs: m.Runs}
@@ -68,6 +65,21 @@ func (l *Log) PinSnapshot() (OutgoingSnapshot, error) {
 	}
 	b.Manifest, b.LogStart = m.AppendTo(nil), min(max(b.LogStart, coveredFrom(m, b.NextOffset)), b.NextOffset)
 	return OutgoingSnapshot{Snapshot: b.ToRaft(), LogStart: b.LogStart, Files: &PinnedFiles{store: l.prefix, pin: pin}}, nil
+}
+
+// keysToSend returns the offset below which the receiver of a snapshot needs the key runs. That
+// includes a batch right after the snapshot, whose keys frame a loss may have removed.
+func (l *Log) keysToSend(b snapshot.Snapshot) batch.Offset {
+	// KeysNeeded is 0 if no key counts, but also in every snapshot at offset 0.
+	keysFollow := b.NextOffset == 0 && len(b.Keys) > 0 && l.prefix.Manifest().KeysEnd > 0
+	if b.KeysNeeded == 0 && !keysFollow {
+		return 0
+	}
+
+	if first, err := l.segments.Entry(b.Index + 1); err == nil && first.Kind == seglog.KindBatch {
+		return b.KeysNeeded + 1
+	}
+	return b.KeysNeeded
 }
 
 // prefixReaches reports whether m has a prefix that ends at or above the snapshot.
