@@ -32,7 +32,7 @@ var unprintedFields = map[string]string{
 		"partitions[].damage[] partitions[].would_be_lost. partitions[].advice",
 	"cluster cancel-moves":   "*",
 	"cluster rebalance":      "*",
-	"cluster recover":        "partitions[] groups[] tears_transactions open_transactions duplicates keys_unchecked",
+	"cluster recover":        "partitions[] groups[] tears_transactions open_transactions duplicates keys_unchecked may_forget_keys",
 	"cluster recover --data": "*",
 	"cluster status":         "partitions[]",
 	"consume":                "decoded_",

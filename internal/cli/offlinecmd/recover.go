@@ -274,6 +274,11 @@ func (r recovered) describeDuplicates(b *strings.Builder) {
 
 	listRecords(b, r.KeysUnchecked, "the idempotency keys of these kept records could not all be compared with "+
 		"those of the other partitions, so consumers may get some of them twice:")
+
+	if r.MayForgetKeys {
+		b.WriteString("warning: the survivors verify their idempotency keys only after this command; if one logs " +
+			"\"dropped corrupt key run\", resends of the records that it names are stored again\n")
+	}
 }
 
 // listRecords writes a heading and a line for each partition, unless there are none.

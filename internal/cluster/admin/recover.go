@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
@@ -221,6 +222,9 @@ func (a *Admin) describeRecovery(ctx context.Context, r *recovery) adminapi.Reco
 		default:
 			row.LostFrom, row.NextOffset = new(int64(p.lostFrom)), new(int64(p.next))
 			ends = append(ends, survey.PartitionEnd{PartitionID: p.PartitionID, Next: p.next})
+		}
+		if p.outcome == adminapi.RecoveryForced && settings.TopicKeys(t.Settings).Scope() != "" {
+			result.MayForgetKeys = true
 		}
 		rows[p.outcome] = append(rows[p.outcome], row)
 	}

@@ -346,6 +346,65 @@ func TestDiscardWALRemovesKeysOfLostRecords(t *testing.T) {
 	})
 }
 
+// Whichever entry was corrupt, a replica that is added after accept-loss stores only the resends of
+// lost records. That also holds for a copy of that replica.
+func TestNewReplicaHasTheKeysThatAcceptLossKeeps(t *testing.T) {
+	t.Parallel()
+	for entry, distance := range map[string]int{"batch": 0, "keys frame": inKeysFrame} {
+		for number := range 16 {
+			t.Run(fmt.Sprint(entry, " ", number), func(t *testing.T) {
+				inBubble(t, func(t *testing.T) { replicateAfterLoss(t, fmt.Sprintf("<%d>", number), distance) })
+			})
+		}
+	}
+}
+
+func replicateAfterLoss(t *testing.T, text string, distance int) {
+	c := &corruptible{testCluster: startClusterWith(t, 3, shortSegments)}
+	defer c.stopAll()
+	c.topic = c.createOn("payments", dedupByHeader(), 0)
+	c.awaitLeader(0)
+	wantStored(t, c.nodes[0], c.topic, 30, numbers(0, 30))
+	advance(time.Second)
+
+	var lost []int
+	c.whileDown(0, func(fs vfs.FS) {
+		flipInLog(t, fs, text, distance)
+		plan, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "payments", 0, confirmed, confirmed)
+		mustSucceed(t, err)
+		lost = numbers(0, int(plan.Partition.Loss.Head.Next))
+	})
+
+	for _, node := range []int32{2, 3} {
+		n := c.nodes[node-1]
+		reassign(t, n, c.topic, node)
+		eventually(t, "the move to end", func() bool {
+			c.topic, _ = n.Topics().ByID(c.topic.ID)
+			return slices.Equal(c.topic.Partitions[0].Replicas, []int32{node})
+		})
+	}
+	c.awaitLeader(2)
+	wantStored(t, c.nodes[2], c.topic, 30, lost)
+}
+
+// Compaction has removed the keys frames from which the survivor could write its runs again.
+func TestRecoveryWarnsOfForgottenKeys(t *testing.T) {
+	settings := dedupByHeader()
+	maps.Copy(settings, compactedSoon())
+	runDeduplicated(t, settings, func(*Config) {}, func(c *corruptible) {
+		c.stopAll()
+		flipRuns(c.t, c.fs[2])
+		_, err := c.recoverMetadata(2, 1, 2)
+		mustSucceed(c.t, err)
+		mustSucceed(c.t, c.start(2))
+
+		plan, err := adminOf(c.nodes[2]).PlanRecovery(c.t.Context(), lose(1, 2))
+		if err != nil || !plan.MayForgetKeys {
+			c.t.Errorf("plan = %+v, %v, want a warning about the keys", plan, err)
+		}
+	})
+}
+
 // The survivor misses the last keys and a change of the settings, and has corrupt runs that nothing
 // has read yet.
 func TestRecoveredPartitionKeepsTheKeysOfItsRecords(t *testing.T) {

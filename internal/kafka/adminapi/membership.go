@@ -151,6 +151,9 @@ type Recovery struct {
 	Duplicates []DuplicateKey `json:"duplicates,omitempty"`
 	// KeysUnchecked holds the records that may be such duplicates without being listed.
 	KeysUnchecked []RecordsFrom `json:"keys_unchecked,omitempty"`
+	// MayForgetKeys is true if a survivor has idempotency keys. It verifies them only after the
+	// confirmation, and logs the offsets of those that are corrupt and cannot be restored.
+	MayForgetKeys bool `json:"may_forget_keys,omitempty"`
 }
 
 // RecordsFrom names the records of a partition from an offset on.
