@@ -135,6 +135,7 @@ type drill struct {
 	committer  *session      // of the client that commits offsets
 	// commitsInDoubt is set by a command that may have lost or moved committed offsets.
 	commitsInDoubt bool
+	keysInDoubt    bool // see confirmDroppedKeyRuns
 	lossForbidden  bool // see withoutLoss
 	counts         map[string]int
 }
@@ -223,6 +224,7 @@ func (s *drill) play(e drillEpisode) {
 	e.play(s)
 	s.note("the episode's faults have ended")
 	healthy := s.repair()
+	s.confirmDroppedKeyRuns()
 	if s.stopClients(); healthy {
 		s.verify(s.topics...)
 		s.verifyCommit()

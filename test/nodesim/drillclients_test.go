@@ -306,19 +306,24 @@ func (s *drill) commitPosition(topic string, partition int32, offset int64) {
 	})
 }
 
-// checkPosition fails if readerGroup has committed an offset outside partition 0 of a topic, from
-// where it would skip records.
-func (s *drill) checkPosition(t *drillTopic) {
-	req := &kmsg.OffsetFetchRequest{Version: 7, Group: readerGroup, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: t.topic.name, Partitions: []int32{0}}}}
-	position := s.onMember("the offset of "+readerGroup+" is read", func(to nodeID) *op {
+// readerPosition returns the committed offset of readerGroup, or -1.
+func (s *drill) readerPosition(topic string, partition int32) int64 {
+	req := &kmsg.OffsetFetchRequest{Version: 7, Group: readerGroup, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{partition}}}}
+	return s.onMember("the offset of "+readerGroup+" is read", func(to nodeID) *op {
 		resp, _ := s.roundtrip(to, req)
 		if r, ok := resp.(*kmsg.OffsetFetchResponse); ok && r.ErrorCode == 0 {
 			return &op{code: r.Topics[0].Partitions[0].ErrorCode, offset: r.Topics[0].Partitions[0].Offset}
 		}
 		return &op{code: noResponse}
-	})
+	}).offset
+}
+
+// checkPosition fails if readerGroup has committed an offset outside partition 0 of a topic, from
+// where it would skip records.
+func (s *drill) checkPosition(t *drillTopic) {
+	position := s.readerPosition(t.topic.name, 0)
 	read := s.onMember(t.subject(0)+" is read", func(to nodeID) *op { return t.scan(to, 0, notFinal) })
-	if read.ok() && (position.offset > read.highWatermark || position.offset >= 0 && position.offset < read.logStart) {
-		s.violate(groupSkips, "it has committed %d, but %s has the offsets from %d to %d", position.offset, t.subject(0), read.logStart, read.highWatermark)
+	if read.ok() && (position > read.highWatermark || position >= 0 && position < read.logStart) {
+		s.violate(groupSkips, "it has committed %d, but %s has the offsets from %d to %d", position, t.subject(0), read.logStart, read.highWatermark)
 	}
 }

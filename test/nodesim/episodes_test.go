@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -130,8 +131,13 @@ func (s *drill) breakLinksOf(id nodeID, fault linkFault) (heal func()) {
 
 // directoryOf returns the directory of partition 0 of a topic.
 func (s *drill) directoryOf(t *drillTopic) string {
+	return fmt.Sprintf("/groups/%016x/", s.firstPartition(t).Group)
+}
+
+// firstPartition returns the current metadata of a topic's partition 0.
+func (s *drill) firstPartition(t *drillTopic) metadata.Partition {
 	topic, _ := s.machines[t.spec.replicas[0][0]].process.Load().broker.Load().Node.Topics().ByName(t.topic.name)
-	return fmt.Sprintf("/groups/%016x/", topic.Partitions[0].Group)
+	return topic.Partitions[0]
 }
 
 // flipWhileRunning flips bits in the files of a running node, mostly in its logs.
@@ -329,7 +335,10 @@ func (s *drill) floodWithDuplicates() {
 func (s *drill) shrinkCorruptTopic() {
 	t := s.createWith(s.feature, "archive", topicSpec{replicas: s.anyPlacement(2)})
 	s.fill(t)
-	victim := pick(s.d, t.leader(0), t.leader(0), pick(s.d, t.spec.replicas[0]...))
+
+	// Balancing may have moved the partition since its creation.
+	voters := convert[nodeID](metadata.NodesOf(s.firstPartition(t).Placement().Voters))
+	victim := pick(s.d, t.leader(0), t.leader(0), pick(s.d, voters...))
 	s.corrupt(victim, flippedBit, nil, s.directoryOf(t)+oldRecords)
 	delete(s.suspects, victim)
 	s.setReplicationFactor(t.topic.name, 1)

@@ -237,22 +237,40 @@ func (s *drill) runOffline(id nodeID, name string, command func(offline.Env) err
 func (s *drill) acceptLoss(id nodeID, topic string, partition int32) {
 	s.stopClients()
 	s.end(bySignal, id)
-	var groups []offline.AffectedGroup
+	var last *offline.DiscardPlan
 	s.runOffline(id, "accept-loss", func(env offline.Env) error {
 		_, err := offline.DiscardCorrupt(env, dataDir, topic, partition, func(plan offline.DiscardPlan) error {
 			s.confirmDiscard(plan)
-			groups = plan.Groups
+			last = &plan
 			return nil
 		}, func(offline.DiscardPlan) error { return nil })
 		return err
 	})
 	s.startAll(id)
-	for _, g := range groups {
-		if g.Name == readerGroup && !g.Clamped {
-			s.commitPosition(topic, partition, int64(g.Resume))
-		}
+	if last != nil {
+		s.resetReader(*last)
 	}
 	s.commitsInDoubt = true
+}
+
+// resetReader moves the offset of readerGroup as the plan of accept-loss advises.
+func (s *drill) resetReader(plan offline.DiscardPlan) {
+	p := plan.Partition
+	for _, g := range plan.Groups {
+		if g.Name == readerGroup && !g.Clamped {
+			s.commitPosition(p.Topic, p.Partition, int64(g.Resume))
+		}
+	}
+
+	// With up to three nodes, each has all offsets, and the plan must name the group. Otherwise it
+	// tells the operator to look for groups outside the kept records.
+	if plan.GroupsComplete || len(s.members) <= len(nodes) {
+		return
+	}
+	position, kept := s.readerPosition(p.Topic, p.Partition), p.Loss.Kept()
+	if resume := min(max(position, int64(kept.First)), int64(kept.Next)); position >= 0 && resume != position {
+		s.commitPosition(p.Topic, p.Partition, resume)
+	}
 }
 
 func (s *drill) acceptWALLoss(id nodeID) {

@@ -3,6 +3,7 @@ package nodesim
 import (
 	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"time"
 
@@ -77,6 +78,29 @@ func (s *drill) confirmRecovery(plan adminapi.Recovery) {
 		s.confirmDuplicates(loss{topic: r.Topic, partition: r.Partition, first: r.Offset, next: logEnd})
 	}
 	s.confirmTears(plan.TearsTransactions)
+	s.keysInDoubt = s.keysInDoubt || plan.MayForgetKeys
+}
+
+var droppedKeyRun = regexp.MustCompile(`at=(\S+) level=WARN msg="dropped corrupt key run.* topic=(\S+) partition=(\d+) first_offset=(\d+) last_offset=(\d+)`)
+
+// confirmDroppedKeyRuns searches the logs, if the plan of a recovery has said to. It allows copies
+// only of the records that they name.
+func (s *drill) confirmDroppedKeyRuns() {
+	if !s.keysInDoubt {
+		return
+	}
+	s.keysInDoubt = false
+
+	for _, m := range droppedKeyRun.FindAllStringSubmatch(s.logs.String(), -1) {
+		at, err := time.ParseDuration(m[1] + "s")
+		if err != nil {
+			s.fail("time of %q: %v", m[0], err)
+		}
+
+		l := loss{at: at, topic: m[2], partition: int32(s.parse(m[3])), first: s.parse(m[4]), next: s.parse(m[5]) + 1}
+		s.note("the operator finds forgotten keys of %v in the log", l)
+		s.record(func(h *history) { h.duplicates = append(h.duplicates, l) })
+	}
 }
 
 // confirmRestore confirms what a restore has listed. It also loses what was acknowledged since the
