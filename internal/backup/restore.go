@@ -155,6 +155,7 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 	} else if err = r.restore(ctx); err == nil {
 		result.ClusterID = new(bootstrap.FormatClusterID(r.target.cluster))
 	}
+	result.ForgottenKeys = r.forgottenKeys()
 	for _, b := range r.state.View().Brokers() {
 		if len(settings.Load(r.state.View().Settings(b.ID))) > 0 {
 			result.DroppedSettings = append(result.DroppedSettings, b.ID)

@@ -50,9 +50,6 @@ func (r *restorer) salvage(ctx context.Context, result *Restored) error {
 		if r.log(&kept).loss.UncoversOlderValues() && r.isCompacted(was) {
 			add(&result.OlderValues, kept.End.Offset, was.End.Offset)
 		}
-		for _, offsets := range r.log(&kept).forgotten {
-			add(&result.ForgottenKeys, offsets.First, offsets.Next)
-		}
 		for _, t := range r.log(&kept).loss.Undecided() {
 			result.Undecided = append(result.Undecided, UndecidedTransaction{
 				Topic: was.Topic, Partition: was.Partition, ProducerID: int64(t.Producer), From: int64(t.Offsets.First), To: int64(t.Offsets.Next),
@@ -84,8 +81,20 @@ func (r *restorer) settle(l *restoredLog, w *groupWriter) error {
 	}
 	t, _ := r.state.View().ByID(l.TopicID)
 	cfg := raftlog.Config{FS: w.fs, Dir: w.groupDir(l.Group), Identity: w.id, State: w.state, SameBoot: true}
-	_, err := raftlog.Settle(cfg, lossrules.Rules{Version: t.Rules}, l.loss, l.corrupt)
-	return err
+	return raftlog.Settle(cfg, lossrules.Rules{Version: t.Rules}, l.loss, l.corrupt, func(forgotten []raftlog.OffsetRange) {
+		l.forgotten = raftlog.Subtract(slices.Concat(l.forgotten, forgotten), nil)
+	})
+}
+
+// forgottenKeys lists the records whose keys are left out. It is complete only after settle, which
+// alone notices a first batch without its keys frame.
+func (r *restorer) forgottenKeys() (list []SkippedRecords) {
+	for _, l := range r.manifest.Logs {
+		for _, offsets := range r.log(&l).forgotten {
+			list = append(list, SkippedRecords{l.Topic, l.Partition, int64(offsets.First), int64(offsets.Next)})
+		}
+	}
+	return list
 }
 
 // newestIntact returns a log's newest run of intact files. A log cannot have a gap, and one in a

@@ -28,7 +28,7 @@ func dedupByHeader() map[string]string { return map[string]string{"dedup.by": "h
 func shortSegments(cfg *Config) { cfg.Settings.SegmentEntries = 16 }
 
 // sendNumbered submits one batch without a producer ID. Each number is a record's idempotency key,
-// and modulo 5 its record key.
+// and modulo 5 its record key. A negative number gives a record without an idempotency key.
 func sendNumbered(t *testing.T, n *Node, topic *metadata.Topic, numbers ...int) partition.Ack {
 	t.Helper()
 	b := make([]byte, batch.HeaderSize)
@@ -36,6 +36,9 @@ func sendNumbered(t *testing.T, n *Node, topic *metadata.Topic, numbers ...int) 
 		r := kmsg.Record{
 			OffsetDelta: int32(i), Key: fmt.Append(nil, number%5), Value: fmt.Appendf(nil, "<%d>", number),
 			Headers: []kmsg.Header{{Key: "idempotency-key", Value: fmt.Append(nil, number)}},
+		}
+		if number < 0 {
+			r.Headers = nil
 		}
 		body := r.AppendTo(nil)[1:] // without the length 0
 		b = append(binary.AppendVarint(b, int64(len(body))), body...)
@@ -375,16 +378,79 @@ func replicateAfterLoss(t *testing.T, text string, distance int) {
 		lost = numbers(0, int(plan.Partition.Loss.Head.Next))
 	})
 
-	for _, node := range []int32{2, 3} {
-		n := c.nodes[node-1]
-		reassign(t, n, c.topic, node)
-		eventually(t, "the move to end", func() bool {
-			c.topic, _ = n.Topics().ByID(c.topic.ID)
-			return slices.Equal(c.topic.Partitions[0].Replicas, []int32{node})
-		})
-	}
-	c.awaitLeader(2)
+	c.moveTo(2)
+	c.moveTo(3)
 	wantStored(t, c.nodes[2], c.topic, 30, lost)
+}
+
+// moveTo reassigns the partition, and waits until the move has ended.
+func (c *corruptible) moveTo(nodes ...int32) {
+	n := c.nodes[nodes[0]-1]
+	reassign(c.t, n, c.topic, nodes...)
+	eventually(c.t, "the move to end", func() bool {
+		c.topic, _ = n.Topics().ByID(c.topic.ID)
+		p := c.topic.Partitions[0]
+		return p.Settled() && slices.Equal(p.Replicas, nodes)
+	})
+	c.awaitLeader(int(nodes[0] - 1))
+}
+
+// runWithoutFirstFrame runs test on an only replica with the keys 0 to 29. Its first batch has a
+// record without a key and then the keys 0 and 1, and accept-loss has removed its keys frame.
+func runWithoutFirstFrame(t *testing.T, test func(c *corruptible)) {
+	inBubble(t, func(t *testing.T) {
+		c := &corruptible{testCluster: startClusterWith(t, 3, shortSegments)}
+		defer c.stopAll()
+		c.topic = c.createOn("payments", dedupByHeader(), 0)
+		c.awaitLeader(0)
+		mustSucceed(t, sendNumbered(t, c.nodes[0], c.topic, -1, 0, 1).Err)
+		wantStored(t, c.nodes[0], c.topic, 30, numbers(2, 30))
+		advance(time.Second)
+
+		c.whileDown(0, func(fs vfs.FS) {
+			flipInLog(t, fs, "<-1>", inKeysFrame)
+			_, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "payments", 0, confirmed, confirmed)
+			mustSucceed(t, err)
+		})
+		test(c)
+	})
+}
+
+func TestNewReplicaHasAllKeysOfABatchWithoutItsFrame(t *testing.T) {
+	runWithoutFirstFrame(t, func(c *corruptible) {
+		c.moveTo(2)
+		c.moveTo(3)
+		wantStored(c.t, c.nodes[2], c.topic, 30, nil)
+	})
+}
+
+func TestKeyRunOfABatchWithoutItsFrameIsNotPatchedFromTheLog(t *testing.T) {
+	runWithoutFirstFrame(t, func(c *corruptible) {
+		c.moveTo(1, 2, 3)
+		flipRuns(c.t, c.fs[0])
+		if a := sendNumbered(c.t, c.nodes[0], c.topic, 0); a.Err == nil {
+			c.t.Fatalf("a key of the corrupt run got the response %+v", a)
+		}
+
+		advance(30 * time.Second)
+		c.moveTo(1)
+		wantStored(c.t, c.nodes[0], c.topic, 30, nil)
+	})
+}
+
+func TestAcceptLossNamesTheCorruptKeysOfABatchWithoutItsFrame(t *testing.T) {
+	runWithoutFirstFrame(t, func(c *corruptible) {
+		t := c.t
+		c.whileDown(0, func(fs vfs.FS) {
+			flipRuns(t, fs)
+			plan, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "payments", 0, confirmed, confirmed)
+			if keys := plan.Partition.Loss.Keys; err != nil || !slices.Equal(keys, []raftlog.OffsetRange{{First: 1, Next: 3}}) {
+				t.Fatalf("forgotten keys = %v, %v, want those of offsets 1 and 2", keys, err)
+			}
+		})
+		c.awaitLeader(0)
+		wantStored(t, c.nodes[0], c.topic, 30, []int{0, 1})
+	})
 }
 
 // Compaction has removed the keys frames from which the survivor could write its runs again.

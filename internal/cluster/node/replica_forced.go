@@ -76,11 +76,11 @@ func (w placerWorker) openForced(j job, cfg raftlog.Config, logger *slog.Logger)
 // that is to be forced. As the only voter it could no longer be rebuilt, and no other replica could
 // be built from it.
 func settleBeforeForcing(cfg raftlog.Config, t *metadata.Topic, logger *slog.Logger) error {
-	forgotten, err := raftlog.Settle(cfg, lossrules.Rules{Version: t.Rules}, raftlog.Loss{}, nil)
-	for _, r := range forgotten {
-		logger.Warn("dropped corrupt key run; resends of its records are stored again", "first_offset", r.First, "last_offset", r.Next-1)
-	}
-	return err
+	return raftlog.Settle(cfg, lossrules.Rules{Version: t.Rules}, raftlog.Loss{}, nil, func(forgotten []raftlog.OffsetRange) {
+		for _, r := range forgotten {
+			logger.Warn("dropped corrupt key run; resends of its records are stored again", "first_offset", r.First, "last_offset", r.Next-1)
+		}
+	})
 }
 
 // withoutNewerMetadata narrows the target of a forced metadata group to the replicas that are known

@@ -43,6 +43,9 @@ type Inspection struct {
 	hasKeys bool        // a snapshot or an entry has idempotency keys or their settings
 	plan    discardPlan // set if Salvageable
 	salvage *prefix.Salvage
+	// framedFrom is the offset after the log's first entry if that is a batch, and otherwise 0. An
+	// earlier loss may have removed that batch's keys frame.
+	framedFrom batch.Offset
 	// interrupted is the loss file, or nil.
 	interrupted *lossFile
 }
@@ -135,10 +138,16 @@ func (i *Inspection) readAll(cfg Config) error {
 	if err := i.readPrefix(cfg); err != nil {
 		return err
 	}
+
+	first := true
 	i.Log, err = seglog.Inspect(cfg.segments(), seglog.OpenOptions{
 		RecoveryPoint: i.State.RecoveryPoint, SameBoot: cfg.SameBoot,
-		Visit: func(_ seglog.Index, e seglog.Entry, _ batch.Header) error {
+		Visit: func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
 			i.hasKeys = i.hasKeys || e.Kind == seglog.KindKeys || e.Kind == seglog.KindKeySettings
+			if first && e.Kind == seglog.KindBatch {
+				i.framedFrom = h.NextOffset()
+			}
+			first = false
 			return nil
 		},
 	})

@@ -60,7 +60,8 @@ func (i *Inspection) planKeys(run seglog.Run, snap snapshot.Snapshot, lost, miss
 
 	// A segment may still have records that an earlier repair has given up, but only below the log
 	// start or the clean point, and never above the KeysEnd that it left.
-	readable, unflushed := i.firstHeaderIn(run), OffsetRange{known, p.end}
+	readable := max(i.firstHeaderIn(run), i.framedFrom)
+	unflushed := OffsetRange{known, p.end}
 	restorable := []OffsetRange{{max(readable, i.neededFrom()), end}}
 	if !found.ManifestLost {
 		restorable = append(restorable, OffsetRange{max(readable, known), end})
@@ -207,6 +208,9 @@ func replayKeys(ctx context.Context, cfg Config, keys *prefix.Keys, frameRows Ke
 			Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
 				if ctx.Err() != nil {
 					return context.Cause(ctx)
+				}
+				if index == starts[0].First && e.Kind == seglog.KindBatch && wanted[0].First < h.NextOffset() {
+					return ErrKeysNotInLog // see Inspection.framedFrom
 				}
 				return r.visit(index, e, h)
 			},

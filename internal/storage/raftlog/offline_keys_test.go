@@ -304,10 +304,30 @@ func TestRaiseWatermarksCutsKeyRunsThroughEveryCrash(t *testing.T) {
 	wantKeys(t, p.on(t, p.disk.CrashClone(0, nil), boot2), "raised", keyedLogEnd)
 }
 
+func TestSettleReportsForgottenKeysThroughEveryCrash(t *testing.T) {
+	p := keyedShape{keysEnd: 18}.build(t)
+	disk := p.corrupted(t, "flip 0.keys")
+
+	var beforeCrash []OffsetRange
+	check := func(disk *memfs.FS, boot [16]byte, op errfs.Op) {
+		reported := beforeCrash
+		must(t, Settle(p.on(t, disk, boot), testRules{}, Loss{}, nil, func(keys []OffsetRange) { reported = keys }))
+		if want := []OffsetRange{{0, 4}}; !slices.Equal(reported, want) {
+			t.Fatalf("after a crash before %v: reported %v, want %v", op, reported, want)
+		}
+	}
+
+	cfg := p.on(t, errfs.Wrap(disk, p.atEachCrash(disk, check)), boot1)
+	must(t, Settle(cfg, testRules{}, Loss{}, nil, func(keys []OffsetRange) { beforeCrash = keys }))
+	check(disk.KillClone(), boot1, errfs.Op{})
+}
+
 func TestSettleRepairsKeys(t *testing.T) {
 	p := keyedShape{keysEnd: 18}.build(t)
 	before := filesOf(t, p.disk, p.cfg.Dir)
-	forgotten, err := Settle(p.on(t, p.disk, boot1), testRules{}, Loss{}, nil)
+	var forgotten []OffsetRange
+	report := func(keys []OffsetRange) { forgotten = keys }
+	err := Settle(p.on(t, p.disk, boot1), testRules{}, Loss{}, nil, report)
 	if err != nil || forgotten != nil || !maps.Equal(filesOf(t, p.disk, p.cfg.Dir), before) {
 		t.Fatalf("Settle of intact runs = %v, %v, or has changed files", forgotten, err)
 	}
@@ -315,7 +335,7 @@ func TestSettleRepairsKeys(t *testing.T) {
 	p = keyedShape{keysEnd: 30}.build(t)
 	disk := p.corrupted(t, "flip 0.keys", "flip 18.keys")
 	cfg := p.on(t, disk, boot1)
-	forgotten, err = Settle(cfg, testRules{}, Loss{Gaps: []OffsetRange{{7, 9}}}, nil)
+	err = Settle(cfg, testRules{}, Loss{Gaps: []OffsetRange{{7, 9}}}, nil, report)
 	if want := []OffsetRange{{0, 4}}; err != nil || !slices.Equal(forgotten, want) {
 		t.Fatalf("Settle = %v, %v, want %v", forgotten, err, want)
 	}

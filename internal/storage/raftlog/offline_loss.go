@@ -128,12 +128,13 @@ type ReplayedState interface {
 // Settle makes all that is derived from the log of a partition that is not open agree with its
 // entries, which stay. The caller has left out the records of loss, if any, and the key runs for
 // the offsets in missing. Settle reads those keys and the ones of corrupt runs from the log again,
-// and returns the offsets for which the log has none any more. It writes nothing if all agrees.
+// and passes report the offsets for which the log has none any more, before the loss counts as
+// finished. If all agrees, it writes and reports nothing.
 //
 // The newest snapshot, the segments after it and the manifest must be intact; DiscardCorrupt
 // handles the other cases. The replica must be the only member, or be forced before it runs again.
 // After a crash or an error, repeat the call.
-func Settle(cfg Config, rules LossRules, loss Loss, missing []OffsetRange) (forgotten []OffsetRange, err error) {
+func Settle(cfg Config, rules LossRules, loss Loss, missing []OffsetRange, report func(forgotten []OffsetRange)) error {
 	i := Inspection{Loss: loss}
 	i.State, _ = cfg.State.Group(cfg.Identity.Group)
 	found, err := findSnapshots(cfg)
@@ -147,13 +148,16 @@ func Settle(cfg Config, rules LossRules, loss Loss, missing []OffsetRange) (forg
 		i.plan = discardPlan{run: i.runOf(found.newest), snap: found.newest, keepsEntries: true, raisesWatermarks: loss.Truncates}
 		i.planDerived(cfg, missing)
 		if i.interrupted != nil || i.plan.keys.needed || i.plan.rewinds || loss.Head.Len() > 0 || loss.Truncates {
-			err = i.giveUp(cfg, rules, nil)
+			err = i.giveUp(cfg, rules, func() error {
+				report(i.Loss.Keys)
+				return nil
+			})
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("settle the state of group %d: %w", cfg.Identity.Group, vfs.WrapDiskFull(err))
+		return fmt.Errorf("settle the state of group %d: %w", cfg.Identity.Group, vfs.WrapDiskFull(err))
 	}
-	return i.Loss.Keys, nil
+	return nil
 }
 
 // planDerived completes a plan that has its run, its snapshot and its loss of records.

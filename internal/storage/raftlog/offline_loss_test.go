@@ -22,7 +22,7 @@ func TestSettleReplacesAllSnapshotsThroughEveryCrash(t *testing.T) {
 	}
 	check := func(disk *memfs.FS, boot [16]byte, op errfs.Op) {
 		cfg := p.on(t, disk, boot)
-		_, err := Settle(cfg, testRules{}, Loss{}, nil)
+		err := Settle(cfg, testRules{}, Loss{}, nil, func([]OffsetRange) {})
 		must(t, err)
 		wantKeysAfter(t, cfg, fmt.Sprint("before ", op), Loss{Tail: OffsetRange{keyedLogEnd, keyedLogEnd}})
 		for name, content := range filesOf(t, disk, cfg.Dir) {
@@ -32,7 +32,7 @@ func TestSettleReplacesAllSnapshotsThroughEveryCrash(t *testing.T) {
 		}
 	}
 	check(disk.KillClone(), boot1, errfs.Op{})
-	_, err := Settle(p.on(t, errfs.Wrap(disk, p.atEachCrash(disk, check)), boot1), testRules{}, Loss{}, nil)
+	err := Settle(p.on(t, errfs.Wrap(disk, p.atEachCrash(disk, check)), boot1), testRules{}, Loss{}, nil, func([]OffsetRange) {})
 	must(t, err)
 }
 
@@ -49,7 +49,7 @@ func TestUnreportedLossKeepsTheReplicaClosed(t *testing.T) {
 		t.Errorf("salvageable %t with loss %+v in term %d, want %+v and a jump of the term", i.Salvageable, i.Loss, i.State.Term, loss)
 	}
 	_, _, openErr := OpenGroup(cfg)
-	_, settleErr := Settle(cfg, testRules{}, Loss{}, nil)
+	settleErr := Settle(cfg, testRules{}, Loss{}, nil, func([]OffsetRange) {})
 	if !errors.Is(openErr, ErrLossUnfinished) || !IsCorruption(openErr) || !errors.Is(settleErr, ErrLossUnfinished) {
 		t.Errorf("OpenGroup = %v, Settle = %v, want ErrLossUnfinished", openErr, settleErr)
 	}

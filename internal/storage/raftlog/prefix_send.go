@@ -71,15 +71,21 @@ func (l *Log) PinSnapshot() (OutgoingSnapshot, error) {
 // includes a batch right after the snapshot, whose keys frame a loss may have removed.
 func (l *Log) keysToSend(b snapshot.Snapshot) batch.Offset {
 	// KeysNeeded is 0 if no key counts, but also in every snapshot at offset 0.
-	keysFollow := b.NextOffset == 0 && len(b.Keys) > 0 && l.prefix.Manifest().KeysEnd > 0
-	if b.KeysNeeded == 0 && !keysFollow {
+	if b.KeysNeeded == 0 && (b.NextOffset > 0 || len(b.Keys) == 0) {
 		return 0
 	}
 
-	if first, err := l.segments.Entry(b.Index + 1); err == nil && first.Kind == seglog.KindBatch {
-		return b.KeysNeeded + 1
+	first, err := l.segments.Entry(b.Index + 1)
+	if errors.Is(err, seglog.ErrOutOfRange) || err == nil && first.Kind != seglog.KindBatch {
+		return b.KeysNeeded
 	}
-	return b.KeysNeeded
+
+	// An entry that cannot be read may be a batch of any length.
+	end := l.prefix.Manifest().KeysEnd
+	if h, ok := batch.ParseHeader(first.Data); ok {
+		end = min(end, h.NextOffset())
+	}
+	return max(end, b.KeysNeeded)
 }
 
 // prefixReaches reports whether m has a prefix that ends at or above the snapshot.
