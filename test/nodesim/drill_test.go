@@ -135,7 +135,7 @@ type drill struct {
 	committer  *session      // of the client that commits offsets
 	// commitsInDoubt is set by a command that may have lost or moved committed offsets.
 	commitsInDoubt bool
-	keysInDoubt    bool // see confirmDroppedKeyRuns
+	keysWarnedAt   int  // the length of the logs when a plan warned of forgotten keys, or 0
 	lossForbidden  bool // see withoutLoss
 	counts         map[string]int
 }

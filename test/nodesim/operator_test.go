@@ -268,8 +268,11 @@ func (s *drill) resetReader(plan offline.DiscardPlan) {
 		return
 	}
 	position, kept := s.readerPosition(p.Topic, p.Partition), p.Loss.Kept()
-	if resume := min(max(position, int64(kept.First)), int64(kept.Next)); position >= 0 && resume != position {
-		s.commitPosition(p.Topic, p.Partition, resume)
+	switch {
+	case p.Loss.Head.Len() > 0 && position >= 0 && position < int64(kept.First):
+		s.commitPosition(p.Topic, p.Partition, int64(kept.First))
+	case p.Loss.Truncates && position > int64(kept.Next):
+		s.commitPosition(p.Topic, p.Partition, int64(kept.Next))
 	}
 }
 

@@ -78,7 +78,9 @@ func (s *drill) confirmRecovery(plan adminapi.Recovery) {
 		s.confirmDuplicates(loss{topic: r.Topic, partition: r.Partition, first: r.Offset, next: logEnd})
 	}
 	s.confirmTears(plan.TearsTransactions)
-	s.keysInDoubt = s.keysInDoubt || plan.MayForgetKeys
+	if plan.MayForgetKeys && s.keysWarnedAt == 0 {
+		s.keysWarnedAt = len(s.logs.String())
+	}
 }
 
 var droppedKeyRun = regexp.MustCompile(`at=(\S+) level=WARN msg="dropped corrupt key run.* topic=(\S+) partition=(\d+) first_offset=(\d+) last_offset=(\d+)`)
@@ -86,12 +88,13 @@ var droppedKeyRun = regexp.MustCompile(`at=(\S+) level=WARN msg="dropped corrupt
 // confirmDroppedKeyRuns searches the logs, if the plan of a recovery has said to. It allows copies
 // only of the records that they name.
 func (s *drill) confirmDroppedKeyRuns() {
-	if !s.keysInDoubt {
+	if s.keysWarnedAt == 0 {
 		return
 	}
-	s.keysInDoubt = false
+	logs := s.logs.String()[s.keysWarnedAt:]
+	s.keysWarnedAt = 0
 
-	for _, m := range droppedKeyRun.FindAllStringSubmatch(s.logs.String(), -1) {
+	for _, m := range droppedKeyRun.FindAllStringSubmatch(logs, -1) {
 		at, err := time.ParseDuration(m[1] + "s")
 		if err != nil {
 			s.fail("time of %q: %v", m[0], err)

@@ -202,9 +202,15 @@ func (c *checker) checkCompacted(t topicHistory) {
 
 	// The records of keys that were written once must also be as in a plain topic.
 	// A resend counts as a second write only where a plan has listed duplicates.
-	storesResends := slices.ContainsFunc(c.duplicates, func(l loss) bool { return l.topic == t.name })
+	listed := func(o *op) bool {
+		return o.ok() && slices.ContainsFunc(c.duplicates, func(l loss) bool {
+			return l.topic == t.name && l.partition == o.partition && l.first <= o.offset && o.offset < l.next
+		})
+	}
 	c.checkRecords(t.without(func(ack *op) bool {
-		return slices.ContainsFunc(sendsOf[recordKey{ack.partition, ack.key}], func(o *op) bool {
+		sameKey := sendsOf[recordKey{ack.partition, ack.key}]
+		storesResends := slices.ContainsFunc(sameKey, listed)
+		return slices.ContainsFunc(sameKey, func(o *op) bool {
 			return o.tombstone || o.value != ack.value || storesResends && o != ack
 		})
 	}))
