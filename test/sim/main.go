@@ -132,9 +132,9 @@ func (p *seedPool) checkCoverage(out io.Writer) error {
 	return nil
 }
 
-// build compiles a simulation.
+// build compiles a simulation or another package's tests, including the long ones.
 func build(ctx context.Context, simulation, binary string, flags ...string) error {
-	args := slices.Concat([]string{"test", "-c", "-o", binary}, flags, []string{simulation})
+	args := slices.Concat([]string{"test", "-c", "-vet=off", "-tags", "integration", "-o", binary}, flags, []string{simulation})
 	if text, err := exec.CommandContext(ctx, "go", args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("build simulation: %w\n%s", err, text)
 	}

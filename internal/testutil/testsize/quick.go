@@ -1,0 +1,5 @@
+//go:build !integration
+
+package testsize
+
+const integration = false
