@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -241,7 +242,7 @@ func (c *copier) beginSegment(ctx context.Context, first seglog.Index) error {
 	if encoded.Gone {
 		return errNoSnapshot
 	}
-	snap, err := snapshot.Decode("of the leader", encoded.Data)
+	snap, err := snapshot.Decode("of the leader", encoded.Data, sections.Schema)
 	if err != nil {
 		return err
 	}

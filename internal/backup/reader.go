@@ -10,8 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/keyrules"
-	"github.com/oncemq/oncemq/internal/replication/txnstate"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -123,7 +122,7 @@ func decodeSnapshot(in io.Reader, s segment) (none snapshot.Snapshot, _ error) {
 	if _, err := io.ReadFull(in, encoded); err != nil {
 		return none, err
 	}
-	snap, err := snapshot.Decode("at the start", encoded)
+	snap, err := snapshot.Decode("at the start", encoded, sections.Schema)
 	if err != nil {
 		return none, err
 	}
@@ -131,10 +130,7 @@ func decodeSnapshot(in io.Reader, s segment) (none snapshot.Snapshot, _ error) {
 		return none, fmt.Errorf("snapshot is at %+v, expected %+v", at, s.Start)
 	}
 	if _, err = dedupe.Parse(snap.Body); err == nil {
-		_, err = keyrules.ParseState(snap.Keys)
-	}
-	if err == nil {
-		_, err = txnstate.Parse(snap.Transactions)
+		_, err = sections.Decode(snap.Sections)
 	}
 	return snap, err
 }

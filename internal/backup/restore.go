@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -272,9 +273,10 @@ func (r *restorer) replay(ctx context.Context, l *logCopy, v logVisitor) error {
 	if len(l.Segments) == 0 {
 		t, _ := r.state.View().ByID(l.TopicID)
 		floor := l.Prefix.Floor // salvage may leave only a prefix
+		compaction := sections.Compaction{Floor: floor, Mark: floor, Target: l.Prefix.CleanPoint}
 		return v.snapshot(snapshot.Snapshot{
 			Index: max(l.End.Index, 1), Term: max(l.End.Term, 1), NextOffset: l.End.Offset, Body: dedupe.New(t.Rules, t.ProducerIDFloor).AppendTo(nil),
-			Compaction: snapshot.Compaction{Floor: floor, Mark: floor, Target: l.Prefix.CleanPoint},
+			Sections: sections.State{Compaction: compaction}.Encode(),
 		})
 	}
 	var commits *commitReader

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -80,7 +81,10 @@ func (r *restorer) settle(l *restoredLog, w *groupWriter) error {
 		return nil
 	}
 	t, _ := r.state.View().ByID(l.TopicID)
-	cfg := raftlog.Config{FS: w.fs, Dir: w.groupDir(l.Group), Identity: w.id, State: w.state, SameBoot: true}
+	cfg := raftlog.Config{
+		FS: w.fs, Dir: w.groupDir(l.Group), Identity: w.id, State: w.state, SameBoot: true,
+		Sections: sections.Schema,
+	}
 	return raftlog.Settle(cfg, lossrules.Rules{Version: t.Rules}, l.loss, l.corrupt, func(forgotten []raftlog.OffsetRange) {
 		l.forgotten = raftlog.Subtract(slices.Concat(l.forgotten, forgotten), nil)
 	})

@@ -32,7 +32,7 @@ var compactionBugs = []replicaBug{
 		{"= max(min(c.Mark, cleaned), c.Floor)", "= min(c.Mark, cleaned)"},
 	}, 300},
 	{"compaction: a snapshot install loses the floor", partitionDir + "statemachine.go", []edit{
-		{"p.compaction, p.compactionChanged = b.Compaction, true", "p.compaction, p.compactionChanged = snapshot.Compaction{}, true"},
+		{"p.installs.Add(1)", "p.installs.Add(1)\np.compaction = sections.Compaction{}"},
 	}, 300},
 	{"compaction: a restart takes the log start offset from the segments", partitionDir + "statemachine.go", []edit{
 		{"cfg.Log.FirstOffset()", "segments.FirstOffset()"},

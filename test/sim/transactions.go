@@ -60,7 +60,7 @@ var transactionBugs = []replicaBug{
 	}, 200},
 	// 5: the state is a function of the log.
 	{"transactions: a snapshot has no transaction state", partitionDir + "statemachine.go", []edit{
-		{"s.Transactions = p.txns.applied.AppendTo(nil)", ""},
+		{"Transactions: p.txns.applied,", ""},
 	}, 50},
 	{"transactions: a producer with an open transaction expires", partitionDir + "producers.go", []edit{
 		{"return open\n", "return open && false\n"},

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -55,6 +56,7 @@ func (d *Dir) GroupConfig(group seglog.GroupID, topic [16]byte, partition int32)
 		SameBoot:       d.SameBoot,
 		SegmentBytes:   d.SegmentBytes,
 		SegmentEntries: d.SegmentEntries,
+		Sections:       sections.Schema,
 	}
 }
 

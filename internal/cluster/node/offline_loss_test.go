@@ -28,6 +28,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -773,7 +774,7 @@ func TestOfflineReplayMatchesTheReplicas(t *testing.T) {
 
 		snapshots := map[seglog.Index]snapshot.Snapshot{}
 		for _, name := range filesOf(t, cfg.FS, 1, ".base") {
-			snap, err := snapshot.Read(cfg.FS, name)
+			snap, err := snapshot.Read(cfg.FS, name, sections.Schema)
 			mustSucceed(t, err)
 			snapshots[snap.Index] = snap
 		}
@@ -787,7 +788,7 @@ func TestOfflineReplayMatchesTheReplicas(t *testing.T) {
 				if snap, ok := snapshots[index]; ok {
 					var replayed snapshot.Snapshot
 					state.Encode(&replayed)
-					if !bytes.Equal(replayed.Body, snap.Body) || !bytes.Equal(replayed.Keys, snap.Keys) {
+					if !bytes.Equal(replayed.Body, snap.Body) || !maps.EqualFunc(replayed.Sections, snap.Sections, bytes.Equal) {
 						t.Fatalf("the replay differs from the snapshot at index %d", index)
 					}
 					maps.Copy(compared, seen)

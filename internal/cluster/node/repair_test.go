@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -227,7 +228,7 @@ func (c *corruptible) diverge(victim int) {
 	t.Helper()
 	c.stop(victim)
 	names := filesOf(t, c.fs[victim], 1, ".base")
-	snap, err := snapshot.Read(c.fs[victim], names[len(names)-1])
+	snap, err := snapshot.Read(c.fs[victim], names[len(names)-1], sections.Schema)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -140,7 +141,7 @@ func TestNewerSnapshotFailsWithNewerFormat(t *testing.T) {
 
 func rewriteSnapshot(t *testing.T, fs vfs.FS, dir string, change func([]byte) []byte) {
 	t.Helper()
-	base, err := snapshot.Read(fs, filepath.Join(dir, "00000000000000000002.base"))
+	base, err := snapshot.Read(fs, filepath.Join(dir, "00000000000000000002.base"), sections.Schema)
 	if err != nil {
 		t.Fatal(err)
 	}

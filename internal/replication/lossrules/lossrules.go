@@ -7,7 +7,7 @@
 //  1. Every entry that remains applies to a derived state, and is decided as it was before.
 //  2. A producer is forgotten only if none of the batches in its window remains, or if the replay of
 //     the log brings it back.
-//  3. A replay gives the same producer, key and transaction state as package partition does when it
+//  3. A replay gives the same producer state and sections as package partition does when it
 //     applies the same entries.
 package lossrules
 
@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -56,7 +57,7 @@ func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Lo
 		case seglog.KindBatch:
 			replayed[h.Identity().ID]++
 			counted = counted.Plus(counts)
-			if h.NextOffset() > s.keys.Floor() {
+			if h.NextOffset() > s.Keys.Floor() {
 				replayedKeys += added
 			}
 		case seglog.KindKeys:
@@ -68,6 +69,9 @@ func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Lo
 			frame, err = keyrules.ParseDuplicates(e.Data)
 			replayed[frame.Identity.ID]++
 			counted = counted.Plus(frame.Counts)
+		case seglog.KindCompact:
+			// The earlier value is unknown, but any such entry applies to the zero value.
+			s.Compaction = sections.Compaction{}
 		}
 		return err
 	})
@@ -80,8 +84,8 @@ func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Lo
 		}
 	}
 	s.table.RaiseAllWatermarks()
-	s.keys = s.keys.Rewind(start, replayedKeys, counted)
-	s.txns = s.txns.Rewind(start)
+	s.Keys = s.Keys.Rewind(start, replayedKeys, counted)
+	s.Transactions = s.Transactions.Rewind(start)
 	return s, nil
 }
 

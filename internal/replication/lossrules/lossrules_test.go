@@ -146,7 +146,7 @@ func TestRewindAndReplayKeepTheCounts(t *testing.T) {
 		check(walk(entries)(s.Apply))
 		snap = snapshot.Snapshot{NextOffset: s.next}
 		s.Encode(&snap)
-		return snap, s.keys.Counts()
+		return snap, s.Keys.Counts()
 	}
 	empty := snapshot.Snapshot{Body: Rules{dedupe.RulesVersion}.Empty()}
 	later, _ := replay(empty, log)

@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -19,9 +20,8 @@ var errUnknownEntry = errors.New("unknown entry")
 // state follows a log without a replica (invariant 3). A replica could do the same at its next start, but
 // holds all the entries that it has yet to apply in memory, and these may be those of a whole partition.
 type state struct {
+	sections.State
 	table *dedupe.Table
-	keys  *keyrules.State
-	txns  txnstate.State
 	next  batch.Offset
 	// frameKeys and frameCounts are those of the previous entry, if that is a keys frame.
 	frameKeys   int
@@ -36,17 +36,14 @@ func load(snap snapshot.Snapshot) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
-	keys, err := keyrules.ParseState(snap.Keys)
-	if err != nil {
-		return nil, err
-	}
-	txns, err := txnstate.Parse(snap.Transactions)
-	return &state{table: table, keys: keys, txns: txns, next: snap.NextOffset}, err
+	decoded, err := sections.Decode(snap.Sections)
+	return &state{State: decoded, table: table, next: snap.NextOffset}, err
 }
 
 // Encode implements raftlog.ReplayedState.
 func (s *state) Encode(snap *snapshot.Snapshot) {
-	snap.Body, snap.Keys, snap.Transactions = s.table.AppendTo(nil), s.keys.AppendTo(nil), s.txns.AppendTo(nil)
+	snap.Body = s.table.AppendTo(nil)
+	snap.Sections = s.State.Encode()
 }
 
 // Apply implements raftlog.ReplayedState. A replica has applied the entries before, so they are valid.
@@ -60,15 +57,19 @@ func (s *state) Apply(e seglog.Entry, h batch.Header) error {
 		}
 		s.table.RecordWithTime(h.Identity(), h.BaseOffset, h.AppendTime())
 		s.next = h.NextOffset()
-		s.keys.AddKeys(s.table.Clock(), added, s.next)
-		s.keys.Count(counts)
+		s.Keys.AddKeys(s.table.Clock(), added, s.next)
+		s.Keys.Count(counts)
 		if h.Transactional() {
-			return s.txns.ApplyBatch(h, e.Data)
+			return s.Transactions.ApplyBatch(h, e.Data)
 		}
 	case seglog.KindBegin, seglog.KindAborted, seglog.KindLogStart:
 		return s.applyTransactionCommand(e)
 	case seglog.KindKeySettings, seglog.KindKeys, seglog.KindDuplicates:
 		return s.applyKeyCommand(e)
+	case seglog.KindCompact:
+		var err error
+		s.Compaction, err = sections.ParseCompaction(e.Data)
+		return err
 	default:
 		return s.applyCommand(e)
 	}
@@ -87,7 +88,7 @@ func (s *state) applyCommand(e seglog.Entry) error {
 	case e.Kind.KeepsDedupState():
 	case e.Kind == seglog.KindClock && len(e.Data) == 8:
 		s.table.SetClock(int64(binary.BigEndian.Uint64(e.Data)))
-		s.keys.Expire(s.table.Clock())
+		s.Keys.Expire(s.table.Clock())
 	case e.Kind == seglog.KindExpire || e.Kind == seglog.KindEvict:
 		list, err := dedupe.ParseExpired(e.Data)
 		s.table.Expire(list)
@@ -111,15 +112,15 @@ func (s *state) applyTransactionCommand(e seglog.Entry) error {
 		if err != nil {
 			return err
 		}
-		return s.txns.Begin(b, s.next)
+		return s.Transactions.Begin(b, s.next)
 	case e.Kind == seglog.KindAborted:
 		frame, err := txnstate.ParseFrame(e.Data)
 		if err != nil {
 			return err
 		}
-		s.txns.ApplyFrame(frame)
+		s.Transactions.ApplyFrame(frame)
 	case len(e.Data) == 8:
-		s.txns.DropBefore(batch.Offset(binary.BigEndian.Uint64(e.Data)))
+		s.Transactions.DropBefore(batch.Offset(binary.BigEndian.Uint64(e.Data)))
 	}
 	return nil
 }
@@ -131,10 +132,10 @@ func (s *state) applyKeyCommand(e seglog.Entry) error {
 		if err != nil {
 			return err
 		}
-		if s.keys == nil {
-			s.keys = keyrules.NewState()
+		if s.Keys == nil {
+			s.Keys = keyrules.NewState()
 		}
-		s.keys.Apply(change)
+		s.Keys.Apply(change)
 	case seglog.KindKeys:
 		frame, err := keyrules.ParseKeys(e.Data)
 		s.frameKeys, s.frameCounts = frame.Len(), frame.Counts
@@ -148,7 +149,7 @@ func (s *state) applyKeyCommand(e seglog.Entry) error {
 			return err
 		}
 		s.table.RecordDuplicates(frame.Identity, s.next, frame.Response)
-		s.keys.Count(frame.Counts)
+		s.Keys.Count(frame.Counts)
 	}
 	return nil
 }

@@ -101,7 +101,7 @@ func (s *state) batchOf(p *dedupe.ProducerState, i int, loss raftlog.Loss) (fram
 	first, last, base := p.Batch(i)
 	frame.Identity = batch.Identity{ID: p.ID, Epoch: p.Epoch(), First: first, Last: last}
 	frame.Response = p.Decide(frame.Identity).Base
-	return frame, isLost(frame, base < 0 && s.keys.Enabled(), loss)
+	return frame, isLost(frame, base < 0 && s.Keys.Enabled(), loss)
 }
 
 // isLost reports whether the response to a batch names a lost record. One without offsets never does.

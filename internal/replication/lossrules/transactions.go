@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -26,7 +27,7 @@ type Tracker struct {
 
 // Load implements raftlog.TransactionTracker.
 func (t *Tracker) Load(snap snapshot.Snapshot) error {
-	txns, err := txnstate.Parse(snap.Transactions)
+	txns, err := txnstate.Parse(snap.Sections[sections.TransactionsTag])
 	*t = Tracker{
 		txns: txns, loaded: snap.NextOffset, next: snap.NextOffset,
 		ends: map[batch.ProducerID]batch.Offset{}, markers: map[batch.ProducerID][]byte{},

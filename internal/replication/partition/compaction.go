@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // This file proposes and applies the compact entry. compactionrules.go decides what it holds.
@@ -113,7 +113,7 @@ func (p *stateMachine) proposeLowerCompactionMark(time.Time) {
 }
 
 // proposeCompaction proposes next, unless it is the applied state, after any staged entries.
-func (p *stateMachine) proposeCompaction(next snapshot.Compaction) {
+func (p *stateMachine) proposeCompaction(next sections.Compaction) {
 	if next != p.compaction {
 		p.stageCommand(compactCommand{next})
 	}
@@ -126,10 +126,10 @@ func (p *stateMachine) compactionInFlight() (found bool) {
 }
 
 // compactCommand sets the compaction target, the compaction mark and the tombstone floor.
-type compactCommand struct{ snapshot.Compaction }
+type compactCommand struct{ sections.Compaction }
 
 func decodeCompact(payload []byte) (command, error) {
-	c, err := snapshot.ParseCompaction(payload)
+	c, err := sections.ParseCompaction(payload)
 	if err != nil {
 		return nil, errPayload
 	}

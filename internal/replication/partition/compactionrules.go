@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // This file holds the leader's rules for log compaction, as pure functions. The leader raises the
@@ -38,7 +38,7 @@ const (
 // compactionInput is what a leader decides on.
 type compactionInput struct {
 	settings Compaction
-	applied  snapshot.Compaction
+	applied  sections.Compaction
 	// wall is the leader's clock in Unix milliseconds, and logTime the partition's time.
 	wall, logTime int64
 	// staleness is how long another replica may serve reads without having applied a new compaction
@@ -66,7 +66,7 @@ type compactionInput struct {
 // compactionDecision is what a leader does next.
 type compactionDecision struct {
 	// next is proposed if it differs from the applied state.
-	next snapshot.Compaction
+	next sections.Compaction
 	// newMark means that next needs a clock entry before it, whose time becomes its MarkTime.
 	newMark bool
 	// clockInterval, if not 0, is the age at which the latest clock entry needs a successor.
@@ -103,7 +103,7 @@ func decideCompaction(in compactionInput) compactionDecision {
 // lowerCompactionMark returns c with the compaction mark lowered to cleaned, the offset up to which
 // the leader has cleaned, but not below the tombstone floor. The lower mark keeps its time: since
 // then, no reader has got a value that a tombstone below it replaces.
-func lowerCompactionMark(c snapshot.Compaction, cleaned batch.Offset) snapshot.Compaction {
+func lowerCompactionMark(c sections.Compaction, cleaned batch.Offset) sections.Compaction {
 	c.Mark = max(min(c.Mark, cleaned), c.Floor)
 	if c.Mark == c.Floor {
 		c.MarkTime = 0

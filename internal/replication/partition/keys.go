@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // Sequences recognize a retry only from the same producer instance. An idempotency key also
@@ -147,12 +148,11 @@ func (p *stateMachine) stopServingKeys() {
 	}
 }
 
-// snapshotKeys adds the key state to s, which is then written only after the keys before it.
+// snapshotKeys counts the key state in the size of s, and has s written only after the keys before
+// it.
 func (p *stateMachine) snapshotKeys(s *raftgroup.Snapshot) {
-	applied := p.appliedKeys()
-	s.Keys = applied.AppendTo(nil)
-	s.Size += len(s.Keys)
-	if applied.Held() > 0 {
+	s.Size += len(s.Sections[snapshot.KeyRunsTag])
+	if p.appliedKeys().Held() > 0 {
 		s.KeysNeeded, s.Prepare = p.highWatermark, p.keys.index.Seal(p.highWatermark)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -47,7 +48,7 @@ func OpenReadOnly(id seglog.ReplicaID, term batch.Term, err error, log *raftlog.
 // readOutcomes finds out how the transactions of a log have ended. After an error, which it passes
 // to report, those that it has not seen end are undecided.
 func readOutcomes(log *raftlog.ReadOnlyLog, report func(error)) *txnstate.Salvage {
-	state, err := txnstate.Parse(log.Snapshot.Transactions)
+	state, err := txnstate.Parse(log.Snapshot.Sections[sections.TransactionsTag])
 	if err != nil {
 		report(fmt.Errorf("read the transactions of the snapshot: %w", err))
 		return txnstate.NewSalvage(txnstate.State{}, 0)

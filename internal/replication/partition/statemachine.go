@@ -11,10 +11,9 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
-	"github.com/oncemq/oncemq/internal/replication/txnstate"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
@@ -39,7 +38,7 @@ type stateMachine struct {
 	// prefix and the segments when the log was opened.
 	logStart, proposedLogStart, firstRetained batch.Offset
 	// compaction comes from the latest applied compact entry.
-	compaction snapshot.Compaction
+	compaction sections.Compaction
 	// installs counts the installed snapshots. A running pass reads it.
 	installs atomic.Uint32
 	// leaderStart is the high watermark at which this replica last took over from another leader.
@@ -106,33 +105,28 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 	}
 	segments := cfg.Log.Segments()
 	p := &stateMachine{
-		settings:          settings,
-		host:              host,
-		logger:            cfg.Logger,
-		table:             table,
-		pending:           dedupe.NewPendingState(table),
-		highWatermark:     snapshot.NextOffset,
-		next:              segments.NextOffset(),
-		logStart:          snapshot.LogStart,
-		proposedLogStart:  snapshot.LogStart,
-		firstRetained:     cfg.Log.FirstOffset(),
-		compaction:        snapshot.Compaction,
-		compactionChanged: true,
-		clockApplied:      cfg.Clock.Now(),
-		segmentClock:      -1,
-		claimReserve:      cfg.ClaimSpace,
+		settings:         settings,
+		host:             host,
+		logger:           cfg.Logger,
+		table:            table,
+		pending:          dedupe.NewPendingState(table),
+		highWatermark:    snapshot.NextOffset,
+		next:             segments.NextOffset(),
+		logStart:         snapshot.LogStart,
+		proposedLogStart: snapshot.LogStart,
+		firstRetained:    cfg.Log.FirstOffset(),
+		clockApplied:     cfg.Clock.Now(),
+		segmentClock:     -1,
+		claimReserve:     cfg.ClaimSpace,
 	}
-	keys, err := keyrules.ParseState(snapshot.Keys)
-	if err == nil {
-		p.txns.applied, err = txnstate.Parse(snapshot.Transactions)
-	}
+	state, err := sections.Decode(snapshot.Sections)
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot at index %d: %w", snapshot.Index, err)
 	}
 	if p.raft, err = raftgroup.NewCore(id, cfg, p); err != nil {
 		return nil, err
 	}
-	p.restoreKeys(keys)
+	p.restoreSections(state)
 	p.raft.AddConditions(p.conditions)
 	p.applyConfig(settings)
 	if p.raft.IsReplicated() { // unapplied entries may be truncated
@@ -226,12 +220,28 @@ func (p *stateMachine) Fail(err error) {
 func (p *stateMachine) Snapshot() raftgroup.Snapshot {
 	p.segmentClock = -1
 	s := raftgroup.Snapshot{
-		LogStart: p.logStart, NextOffset: p.highWatermark, Compaction: p.compaction,
+		LogStart: p.logStart, NextOffset: p.highWatermark, Sections: p.appliedSections().Encode(),
 		Body: p.table.Clone(), Size: tableBytes + p.table.Producers()*producerBytes + p.table.TimedProducers()*appendTimesBytes,
 	}
-	s.Transactions = p.txns.applied.AppendTo(nil)
 	p.snapshotKeys(&s)
 	return s
+}
+
+// appliedSections returns the applied state that goes into a snapshot's sections.
+func (p *stateMachine) appliedSections() sections.State {
+	return sections.State{
+		Compaction:   p.compaction,
+		Keys:         p.appliedKeys(),
+		Transactions: p.txns.applied,
+	}
+}
+
+// restoreSections is the reverse of appliedSections, for a start and for an installed snapshot.
+func (p *stateMachine) restoreSections(s sections.State) {
+	p.compaction = s.Compaction
+	p.compactionChanged = true
+	p.txns.applied = s.Transactions
+	p.restoreKeys(s.Keys)
 }
 
 // A cloned table takes about producerBytes per producer, appendTimesBytes more for each with log
@@ -244,10 +254,7 @@ const (
 
 // ParseSnapshot implements raftgroup.StateMachine.
 func (p *stateMachine) ParseSnapshot(b snapshot.Snapshot) (any, error) {
-	if _, err := keyrules.ParseState(b.Keys); err != nil {
-		return nil, err
-	}
-	if _, err := txnstate.Parse(b.Transactions); err != nil {
+	if _, err := sections.Decode(b.Sections); err != nil {
 		return nil, err
 	}
 	return dedupe.Parse(b.Body)
@@ -256,18 +263,14 @@ func (p *stateMachine) ParseSnapshot(b snapshot.Snapshot) (any, error) {
 // Restore implements raftgroup.StateMachine.
 func (p *stateMachine) Restore(now time.Time, b snapshot.Snapshot, parsed any) {
 	p.table = parsed.(*dedupe.Table)
-	keys, err := keyrules.ParseState(b.Keys)
-	if err == nil {
-		p.txns.applied, err = txnstate.Parse(b.Transactions)
-	}
+	state, err := sections.Decode(b.Sections)
 	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
-	p.restoreKeys(keys)
+	p.restoreSections(state)
 	p.highWatermark, p.logStart, p.firstRetained = b.NextOffset, b.LogStart, p.raft.Log().FirstOffset()
 	p.resetPending()
 	p.clockApplied, p.inheritedClock, p.segmentClock = now, p.table.Clock(), -1
 	// the entries that would clear them are never applied here
 	p.gaps, p.priorWindows = reorder.Gaps{}, reorder.PriorTermWindows{}
-	p.compaction, p.compactionChanged = b.Compaction, true
 	p.installs.Add(1)
 	p.startMoved = true
 	p.comparison = Comparison{}

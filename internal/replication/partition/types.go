@@ -12,10 +12,10 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // Errors of submissions and reads, in addition to those of package raftgroup. They may be wrapped.
@@ -208,7 +208,7 @@ type Status struct {
 	// Current has bit i set if InSync[i] lags by at most a second.
 	Current uint64
 	// Compaction is the content of the last applied compact entry.
-	Compaction snapshot.Compaction
+	Compaction sections.Compaction
 	// Withholding means that this replica serves no records below Compaction.Mark until it has
 	// cleaned up to there.
 	Withholding bool

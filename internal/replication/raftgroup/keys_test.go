@@ -127,7 +127,8 @@ func TestSnapshotIsWrittenOnlyAfterPrepare(t *testing.T) {
 		k := newSnapshotWriter(Config{Log: log, Host: host, Flushers: flushers, Logger: slog.New(slog.DiscardHandler)},
 			newPendingSnapshots(log.LoadedSnapshot()), func(f task) bool { f(time.Time{}); return true }, nil)
 		failure := c.failure
-		k.pending.add(2, 1, Snapshot{Keys: []byte("k"), Body: prefix.Manifest{}, Prepare: func() error {
+		keys := snapshot.Sections{snapshot.KeyRunsTag: []byte("k")}
+		k.pending.add(2, 1, Snapshot{Sections: keys, Body: prefix.Manifest{}, Prepare: func() error {
 			if c.install {
 				k.pending.reset(snapshot.Snapshot{Index: 9})
 			}

@@ -45,8 +45,7 @@ type pendingSnapshot struct {
 }
 
 func newPendingSnapshots(template snapshot.Snapshot) *pendingSnapshots {
-	template.Body, template.Keys, template.Transactions, template.Manifest = nil, nil, nil, nil
-	return &pendingSnapshots{template: template}
+	return &pendingSnapshots{template: template.WithoutState()}
 }
 
 // reset empties the queue after an installed snapshot has replaced the log.
@@ -87,13 +86,21 @@ func (s *pendingSnapshots) requeue(u pendingSnapshot) {
 	}
 }
 
-// encode fills the template b with the snapshot. It is slow, so it runs outside the loop.
-func (u pendingSnapshot) encode(b snapshot.Snapshot) snapshot.Snapshot {
-	b.Index, b.Term, b.Members = u.index, u.term, u.members
-	b.LogStart, b.NextOffset, b.Compaction = u.state.LogStart, u.state.NextOffset, u.state.Compaction
-	b.Keys, b.KeysNeeded, b.Transactions = u.state.Keys, u.state.KeysNeeded, u.state.Transactions
-	b.Body = u.state.Body.AppendTo(make([]byte, 0, u.state.Size))
-	return b
+// encode returns the snapshot for the Raft group of template. It is slow, so it runs outside the
+// loop.
+func (u pendingSnapshot) encode(template snapshot.Snapshot) snapshot.Snapshot {
+	return snapshot.Snapshot{
+		Cluster:    template.Cluster,
+		Group:      template.Group,
+		Index:      u.index,
+		Term:       u.term,
+		Members:    u.members,
+		LogStart:   u.state.LogStart,
+		NextOffset: u.state.NextOffset,
+		Sections:   u.state.Sections,
+		KeysNeeded: u.state.KeysNeeded,
+		Body:       u.state.Body.AppendTo(make([]byte, 0, u.state.Size)),
+	}
 }
 
 // snapshotWriter writes a replica's snapshots and deletes obsolete segments in background jobs, one

@@ -23,7 +23,7 @@ type StateMachine interface {
 	// Snapshot returns the state after the last applied entry. It is called at segment boundaries
 	// and must be fast.
 	Snapshot() Snapshot
-	// ParseSnapshot decodes a snapshot's Body and Keys without side effects.
+	// ParseSnapshot decodes a snapshot's Body and Sections without side effects.
 	ParseSnapshot(b snapshot.Snapshot) (any, error)
 	// Restore replaces the state with the result of ParseSnapshot for b.
 	Restore(now time.Time, b snapshot.Snapshot, parsed any)
@@ -46,12 +46,9 @@ type StateMachine interface {
 // Snapshot is a point-in-time copy of a StateMachine.
 type Snapshot struct {
 	LogStart, NextOffset batch.Offset
-	Compaction           snapshot.Compaction
-	// Keys and KeysNeeded are those of snapshot.Snapshot. Keys must not be modified afterward.
-	Keys       []byte
+	// Sections and KeysNeeded are those of snapshot.Snapshot. Sections must not be modified afterward.
+	Sections   snapshot.Sections
 	KeysNeeded batch.Offset
-	// Transactions is that of snapshot.Snapshot, and must not be modified afterward.
-	Transactions []byte
 	// Prepare, if set, is called on a background goroutine before the snapshot is written, to make
 	// the keys below KeysNeeded durable. It may block. After an error the snapshot is tried again
 	// later, unless an install has replaced its log. It may be called several times, or never.

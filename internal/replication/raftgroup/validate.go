@@ -189,7 +189,7 @@ func (c *Core) validateSnapshot(s *pb.Snapshot) error {
 
 // decodeSnapshot decodes the snapshot in s. The result's body aliases s.
 func (c *Core) decodeSnapshot(s *pb.Snapshot) (snapshot.Snapshot, error) {
-	b, err := snapshot.Decode("received", s.GetData())
+	b, err := snapshot.Decode("received", s.GetData(), c.log.Schema())
 	if err != nil {
 		return b, err
 	}

@@ -195,7 +195,7 @@ func (w *Writer) gatherEntries(entries []*pb.Entry, next seglog.Index) seglog.In
 
 // decodeSnapshot decodes a Raft snapshot that the receiver has already verified.
 func (w *Writer) decodeSnapshot(s *pb.Snapshot) snapshot.Snapshot {
-	snap, err := snapshot.Decode("received snapshot", s.GetData())
+	snap, err := snapshot.Decode("received snapshot", s.GetData(), w.log.Schema())
 	meta, identity := s.GetMetadata(), w.log.cfg.Identity
 	invariant.Check(err == nil, "snapshot of group %d was not verified: %v", w.log.group, err)
 	invariant.Check(snap.Cluster == identity.Cluster && snap.Group == identity.Group &&

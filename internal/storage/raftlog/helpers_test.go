@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -32,6 +33,11 @@ var (
 	boot1    = [16]byte{0xb1}
 	boot2    = [16]byte{0xb2}
 )
+
+// testTag is a snapshot section that no real state machine has.
+const testTag snapshot.Tag = 900
+
+var testSchema = snapshot.Schema{snapshot.KeyRunsTag: nil, testTag: nil}
 
 func newStateFS(t testing.TB) *memfs.FS {
 	t.Helper()

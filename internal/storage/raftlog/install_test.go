@@ -88,7 +88,7 @@ func (p *parkedInstall) install(t *testing.T) {
 	must(t, p.failed)
 	p.possible = p.possible[1:]
 	p.log.Restored(installed)
-	if _, err := snapshot.Read(p.mem, snapshot.Path(p.cfg.Dir, installed.Index)); err != nil {
+	if _, err := snapshot.Read(p.mem, snapshot.Path(p.cfg.Dir, installed.Index), testSchema); err != nil {
 		t.Fatalf("acknowledged snapshot is not on disk: %v", err)
 	}
 	if _, err := p.log.Snapshot(); err != nil {

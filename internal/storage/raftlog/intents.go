@@ -182,7 +182,7 @@ func decodeReceived(cfg Config, index seglog.Index) (snapshot.Snapshot, error) {
 	if err != nil {
 		return snapshot.Snapshot{}, fmt.Errorf("read received snapshot: %w", err)
 	}
-	snap, err := snapshot.ReadAndClose(file, path)
+	snap, err := snapshot.ReadAndClose(file, path, cfg.Sections)
 	if err == nil && (snap.Cluster != cfg.Identity.Cluster || snap.Group != cfg.Identity.Group || snap.Index != index) {
 		err = &snapshot.CorruptionError{Path: path, Detail: fmt.Sprintf(
 			"belongs to cluster %x group %d index %d", snap.Cluster, snap.Group, snap.Index)}

@@ -32,7 +32,8 @@ func needKeys(t testing.TB, l *Log) error {
 	t.Helper()
 	snap, err := readGroupSnapshot(l.cfg, l.snapshots.newest())
 	must(t, err)
-	snap.Keys, snap.KeysNeeded = []byte("keys"), snap.NextOffset
+	snap.Sections = snapshot.Sections{snapshot.KeyRunsTag: []byte("keys")}
+	snap.KeysNeeded = snap.NextOffset
 	return l.AddSnapshot(snap)
 }
 
@@ -72,7 +73,7 @@ func sent(t testing.TB, l *Log) (OutgoingSnapshot, snapshot.Snapshot) {
 	t.Helper()
 	out, err := l.PinSnapshot()
 	must(t, err)
-	b, err := snapshot.Decode("sent", out.Snapshot.GetData())
+	b, err := snapshot.Decode("sent", out.Snapshot.GetData(), testSchema)
 	must(t, errors.Join(err, CheckManifest(b)))
 	return out, b
 }
@@ -115,7 +116,7 @@ func TestSnapshotIsSentWithOnlyWhatItNeeds(t *testing.T) {
 	}
 	b.Manifest, b.KeysNeeded = nil, 0 // all keys have expired
 	must(t, l.AddSnapshot(b))
-	if out, b = sent(t, l); out.Files != nil || string(b.Keys) != "keys" {
+	if out, b = sent(t, l); out.Files != nil || string(b.Sections[snapshot.KeyRunsTag]) != "keys" {
 		t.Errorf("sent %+v, want key state without files", b)
 	}
 }

@@ -28,6 +28,9 @@ type Config struct {
 	Identity seglog.Identity
 	// State is the node's state file, shared by all Raft groups.
 	State *statefile.File
+	// Sections lists the snapshot sections that the group's state machine knows. A snapshot with any
+	// other is rejected as a newer format.
+	Sections snapshot.Schema
 	// SameBoot reports that the machine has not restarted since the last write, so at most the
 	// process has crashed.
 	SameBoot bool
@@ -93,11 +96,12 @@ type Log struct {
 // ReleaseSnapshotBody.
 func (l *Log) LoadedSnapshot() snapshot.Snapshot { return l.snap }
 
-// ReleaseSnapshotBody frees the Body, Keys and Manifest of LoadedSnapshot, which are nil from then
-// on.
-func (l *Log) ReleaseSnapshotBody() {
-	l.snap.Body, l.snap.Keys, l.snap.Transactions, l.snap.Manifest = nil, nil, nil, nil
-}
+// ReleaseSnapshotBody frees the Body, Sections and Manifest of LoadedSnapshot, which are nil from
+// then on.
+func (l *Log) ReleaseSnapshotBody() { l.snap = l.snap.WithoutState() }
+
+// Schema returns Config.Sections, for decoding a received snapshot. It is safe for concurrent use.
+func (l *Log) Schema() snapshot.Schema { return l.cfg.Sections }
 
 // Segments returns the segment log for reading, which is safe concurrently with the appender.
 func (l *Log) Segments() *seglog.Log { return l.segments }

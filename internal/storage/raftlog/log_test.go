@@ -27,7 +27,8 @@ const logReplica = seglog.ReplicaID(1<<32 | 1)
 
 func logConfig(fs vfs.FS, state *statefile.File, group seglog.GroupID) Config {
 	return Config{
-		FS: fs, Dir: "groups/" + string(rune('a'+group)), State: state, SameBoot: true,
+		Sections: testSchema,
+		FS:       fs, Dir: "groups/" + string(rune('a'+group)), State: state, SameBoot: true,
 		Identity: seglog.Identity{Cluster: testNode.Cluster, Group: group, Replica: logReplica},
 	}
 }
@@ -132,7 +133,7 @@ func TestStorageBoundsAndTerms(t *testing.T) {
 	}
 	sent, err := l.Snapshot()
 	must(t, err)
-	snap, err := snapshot.Decode("snapshot", sent.GetData())
+	snap, err := snapshot.Decode("snapshot", sent.GetData(), testSchema)
 	if err != nil || sent.GetMetadata().GetIndex() != 1 || snap.Index != 1 || string(snap.Body) != "body" {
 		t.Errorf("Snapshot = %v, %v, want the initial one", sent, err)
 	}

@@ -71,17 +71,21 @@ func (testRules) KeyRows(dst []keyindex.Row, frame []byte, h batch.Header) []key
 func (testRules) Empty() []byte { return []byte(emptyBody) }
 
 func (testRules) Rewind(later snapshot.Snapshot, _ batch.Offset, _ Loss, entries EntryWalk) (ReplayedState, error) {
-	return testState{later.Keys}, entries(func(seglog.Entry, batch.Header) error { return nil })
+	return testState{later.Sections}, entries(func(seglog.Entry, batch.Header) error { return nil })
 }
 
 func (testRules) Load(snap snapshot.Snapshot) (ReplayedState, error) {
-	return testState{snap.Keys}, nil
+	return testState{snap.Sections}, nil
 }
 
-type testState struct{ keys []byte }
+type testState struct{ sections snapshot.Sections }
 
 func (testState) Apply(seglog.Entry, batch.Header) error { return nil }
-func (s testState) Encode(snap *snapshot.Snapshot)       { snap.Body, snap.Keys = []byte(emptyBody), s.keys }
+
+func (s testState) Encode(snap *snapshot.Snapshot) {
+	snap.Body = []byte(emptyBody)
+	snap.Sections = s.sections
+}
 
 func (testRules) ForgetLost(_ snapshot.Snapshot, _ Loss, entries EntryWalk) ([]seglog.Entry, error) {
 	return nil, entries(func(seglog.Entry, batch.Header) error { return nil })

@@ -37,7 +37,7 @@ type Inspection struct {
 	// remove it, at the cost of Loss. That includes what an interrupted call has already given up.
 	Salvageable bool
 	Loss        Loss
-	// KeyState is Snapshot.Keys of the newest valid snapshot that has any.
+	// KeyState is the section with snapshot.KeyRunsTag of the newest valid snapshot that has one.
 	KeyState []byte
 
 	hasKeys bool        // a snapshot or an entry has idempotency keys or their settings
@@ -126,13 +126,17 @@ func (i *Inspection) readAll(cfg Config) error {
 	}
 	for _, index := range indexes {
 		snap, err := readGroupSnapshot(cfg, index)
-		snap.Body = nil
 		if err == nil {
 			i.LogStart = max(i.LogStart, snap.LogStart)
 		}
-		if len(snap.Keys) > 0 && err == nil {
-			i.KeyState, i.hasKeys, snap.Keys = snap.Keys, true, nil
+		if keys, ok := snap.Sections[snapshot.KeyRunsTag]; ok && err == nil {
+			i.KeyState = keys
+			i.hasKeys = true
 		}
+
+		// A log can have many snapshots, so the large parts that no plan needs are not kept.
+		snap.Body = nil
+		delete(snap.Sections, snapshot.KeyRunsTag)
 		i.Snapshots = append(i.Snapshots, SnapshotInspection{Index: index, Err: err, snap: snap})
 	}
 	if err := i.readPrefix(cfg); err != nil {

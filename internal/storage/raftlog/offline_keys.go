@@ -152,8 +152,8 @@ var ErrKeysNotInLog = errors.New("the log no longer has the keys of the corrupt 
 
 // PatchKeyRuns writes the corrupt and missing key runs of a Raft group that is not open again from
 // its log, atomically, and returns their number. It forgets no key, so any replica may use it.
-// floor returns the key floor in a Snapshot.Keys. guard is as for Patch. After ErrKeysNotInLog the
-// runs are as before.
+// floor returns the key floor in the section with snapshot.KeyRunsTag. guard is as for Patch. After
+// ErrKeysNotInLog the runs are as before.
 func PatchKeyRuns(ctx context.Context, cfg Config, rows KeyRows, floor func([]byte) batch.Offset, guard func(func() error) error) (int, error) {
 	var i Inspection
 	found, err := findSnapshots(cfg)
@@ -163,7 +163,9 @@ func PatchKeyRuns(ctx context.Context, cfg Config, rows KeyRows, floor func([]by
 	if _, pending := cfg.State.Pending(cfg.Identity.Group); err != nil || pending || len(i.Prefix.CorruptRuns) == 0 {
 		return 0, err
 	}
-	plan := keyPlan{needed: true, end: i.Prefix.KeysEnd, replayed: Subtract(i.corruptRuns(), []OffsetRange{{0, floor(found.newest.Keys)}})}
+
+	expired := []OffsetRange{{0, floor(found.newest.Sections[snapshot.KeyRunsTag])}}
+	plan := keyPlan{needed: true, end: i.Prefix.KeysEnd, replayed: Subtract(i.corruptRuns(), expired)}
 	if len(plan.replayed) > 0 && plan.replayed[0].First < max(i.neededFrom(), found.newest.LogStart) { // see planKeys
 		return 0, ErrKeysNotInLog
 	}

@@ -58,7 +58,8 @@ func (s keyedShape) build(t *testing.T) *closedGroup {
 		}
 		if offset%3 == 0 && offset <= s.keysEnd {
 			snap.Index, snap.NextOffset, snap.LogStart = log.LastIndex(), offset, min(offset, keyedLogStart)
-			snap.Keys, snap.KeysNeeded = []byte("key state"), offset
+			snap.Sections = snapshot.Sections{snapshot.KeyRunsTag: []byte("key state")}
+			snap.KeysNeeded = offset
 			must(t, snapshot.Write(mem, cfg.Dir, snap))
 		}
 		if offset == 10 { // a frame that an election has left without its batch

@@ -121,7 +121,7 @@ type LossRules interface {
 type ReplayedState interface {
 	// Apply applies the next entry exactly as a replica does.
 	Apply(seglog.Entry, batch.Header) error
-	// Encode sets the Body, Keys and Transactions of a snapshot.
+	// Encode sets the Body and Sections of a snapshot.
 	Encode(*snapshot.Snapshot)
 }
 

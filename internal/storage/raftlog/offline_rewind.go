@@ -78,9 +78,6 @@ func (i *Inspection) writeRewound(cfg Config, rules LossRules, start seglog.Segm
 	snap.LogStart, snap.KeysNeeded = min(max(i.LogStart, i.Loss.Kept().First), snap.NextOffset), min(later.KeysNeeded, snap.NextOffset)
 	state, err := rules.Rewind(later, snap.NextOffset, i.Loss, func(visit func(seglog.Entry, batch.Header) error) error {
 		return walkEntries(cfg, start.First, last, func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
-			if e.Kind == seglog.KindCompact {
-				snap.Compaction = snapshot.Compaction{} // to which any such entry applies
-			}
 			if e.Kind == seglog.KindConfChangeV2 && !membersChange {
 				change, err := snapshot.DecodeChange(e.Data)
 				if err != nil {

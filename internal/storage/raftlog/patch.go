@@ -115,7 +115,7 @@ func raiseLogStart(b *snapshot.Snapshot, first batch.Offset) {
 func borrowSnapshot(cfg Config, s seglog.SegmentInfo, lenders []Lender) (snapshot.Snapshot, error) {
 	for _, lender := range lenders {
 		encoded := snapshot.Assemble(func(skip int) ([]byte, error) { return lender.Snapshot(s.First-1, skip) })
-		snap, err := snapshot.Decode("", encoded)
+		snap, err := snapshot.Decode("", encoded, cfg.Sections)
 		if err == nil && snap.Cluster == cfg.Identity.Cluster && snap.Group == cfg.Identity.Group && snap.MatchesSegment(s) {
 			return snap, nil
 		}

@@ -71,7 +71,7 @@ func (l *Log) PinSnapshot() (OutgoingSnapshot, error) {
 // includes a batch right after the snapshot, whose keys frame a loss may have removed.
 func (l *Log) keysToSend(b snapshot.Snapshot) batch.Offset {
 	// KeysNeeded is 0 if no key counts, but also in every snapshot at offset 0.
-	if b.KeysNeeded == 0 && (b.NextOffset > 0 || len(b.Keys) == 0) {
+	if b.KeysNeeded == 0 && (b.NextOffset > 0 || len(b.Sections[snapshot.KeyRunsTag]) == 0) {
 		return 0
 	}
 

@@ -29,7 +29,8 @@ func compactedLog(t testing.TB, fsys vfs.FS, end batch.Offset, kept ...batch.Off
 	}
 	must(t, errors.Join(l.segments.Roll(), l.segments.Sync()))
 	snap := l.LoadedSnapshot()
-	snap.Index, snap.NextOffset, snap.Compaction.Target = l.segments.LastIndex(), end, end
+	snap.Index, snap.NextOffset = l.segments.LastIndex(), end
+	snap.Sections = snapshot.Sections{testTag: []byte("compacted")}
 	must(t, l.AddSnapshot(snap))
 	publish(t, l, prefix.Change{CleanPoint: end}, kept...)
 	must(t, l.DropBefore(snap.Index+1))
@@ -82,7 +83,7 @@ func reopenLog(t testing.TB, fsys vfs.FS) (*Log, error) {
 // bytes that it has copied.
 func receiveSnapshot(t testing.TB, l *Log, out OutgoingSnapshot) (copied int, err error) {
 	t.Helper()
-	b, err := snapshot.Decode("sent", out.Snapshot.GetData())
+	b, err := snapshot.Decode("sent", out.Snapshot.GetData(), testSchema)
 	must(t, errors.Join(err, CheckManifest(b)))
 	if out.Files != nil && l.installing == nil {
 		must(t, l.BeginDownload(b.Manifest))
@@ -113,7 +114,7 @@ func installCases(t *testing.T) map[string]OutgoingSnapshot {
 	t.Helper()
 	with, err := compactedLog(t, newStateFS(t), 9, 1, 6, 8).PinSnapshot()
 	must(t, err)
-	b, err := snapshot.Decode("sent", with.Snapshot.GetData())
+	b, err := snapshot.Decode("sent", with.Snapshot.GetData(), testSchema)
 	must(t, err)
 	b.Manifest = nil
 	keyed, _ := sent(t, keyedLog(t, newStateFS(t)))
@@ -201,7 +202,7 @@ func TestDownloadKeepsFilesOfEarlierSnapshot(t *testing.T) {
 	must(t, err)
 
 	l := compactedLog(t, newStateFS(t), 4, 1, 3)
-	b, err := snapshot.Decode("sent", first.Snapshot.GetData())
+	b, err := snapshot.Decode("sent", first.Snapshot.GetData(), testSchema)
 	must(t, errors.Join(err, l.BeginDownload(b.Manifest)))
 	for _, f := range files[1:] { // the second is there only because of the pin
 		data, err := first.Files.Read(FilePart{File: f.SHA256}, 1<<20)
@@ -255,7 +256,7 @@ func TestSnapshotHasManifestOnlyIfPrefixReachesIt(t *testing.T) {
 	if must(t, err); out.LogStart != 3 || out.Files == nil {
 		t.Errorf("snapshot = %+v, want one with files from offset 3", out)
 	}
-	b, err := snapshot.Decode("sent", out.Snapshot.GetData())
+	b, err := snapshot.Decode("sent", out.Snapshot.GetData(), testSchema)
 	must(t, errors.Join(err, CheckManifest(b)))
 	for _, change := range []func(*snapshot.Snapshot){
 		func(b *snapshot.Snapshot) { b.NextOffset++ }, func(b *snapshot.Snapshot) { b.LogStart-- }, func(b *snapshot.Snapshot) { b.Manifest = b.Manifest[1:] },

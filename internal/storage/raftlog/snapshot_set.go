@@ -245,7 +245,7 @@ func (l *Log) oldestSnapshot() (snapshot.Snapshot, error) {
 // readGroupSnapshot reads the snapshot at index and checks that it belongs to the Raft group.
 func readGroupSnapshot(cfg Config, index seglog.Index) (snapshot.Snapshot, error) {
 	path := snapshot.Path(cfg.Dir, index)
-	snap, err := snapshot.Read(cfg.FS, path)
+	snap, err := snapshot.Read(cfg.FS, path, cfg.Sections)
 	if err == nil && (snap.Cluster != cfg.Identity.Cluster || snap.Group != cfg.Identity.Group) {
 		err = &snapshot.CorruptionError{Path: path, Detail: fmt.Sprintf("belongs to cluster %x group %d", snap.Cluster, snap.Group)}
 	}

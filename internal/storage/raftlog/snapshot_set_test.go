@@ -211,7 +211,7 @@ func TestStorageStartsAtOldestSnapshot(t *testing.T) {
 		sent, err := l.Snapshot()
 		must(t, err)
 		m := sent.GetMetadata()
-		snap, err := snapshot.Decode("snapshot", sent.GetData())
+		snap, err := snapshot.Decode("snapshot", sent.GetData(), testSchema)
 		must(t, err)
 		if snap.LogStart != snap.NextOffset {
 			t.Fatalf("log start offset in the snapshot = %d, want %d", snap.LogStart, snap.NextOffset)

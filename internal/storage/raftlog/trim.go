@@ -80,7 +80,7 @@ func (l *Log) replayTo(first, last seglog.Index, offset batch.Offset, rules Loss
 		return snap, err
 	}
 	state.Encode(&snap)
-	if len(snap.Keys) > 0 {
+	if len(snap.Sections[snapshot.KeyRunsTag]) > 0 {
 		// The later snapshot shows that any key that the runs lack has expired since (invariant 18).
 		snap.KeysNeeded = min(offset, l.prefix.Manifest().KeysEnd)
 	}
@@ -88,13 +88,11 @@ func (l *Log) replayTo(first, last seglog.Index, offset batch.Offset, rules Loss
 }
 
 // advanceSnapshot applies the next entry to the fields that a ReplayedState does not have.
-func advanceSnapshot(snap *snapshot.Snapshot, e seglog.Entry, h batch.Header) (err error) {
+func advanceSnapshot(snap *snapshot.Snapshot, e seglog.Entry, h batch.Header) error {
 	snap.Index, snap.Term = snap.Index+1, e.Term
 	switch e.Kind {
 	case seglog.KindBatch:
 		snap.NextOffset = h.NextOffset()
-	case seglog.KindCompact:
-		snap.Compaction, err = snapshot.ParseCompaction(e.Data)
 	case seglog.KindConfChangeV2:
 		change, err := snapshot.DecodeChange(e.Data)
 		if err == nil {
@@ -104,7 +102,7 @@ func advanceSnapshot(snap *snapshot.Snapshot, e seglog.Entry, h batch.Header) (e
 	default:
 		snap.LogStart = max(snap.LogStart, logStartOf(e))
 	}
-	return err
+	return nil
 }
 
 // startAfter makes snap the oldest snapshot, and removes the entries that it covers.

@@ -32,12 +32,12 @@ func Write(fsys vfs.FS, dir string, snap Snapshot) error {
 
 // Read reads a snapshot and checks that its index matches the file name. The errors are
 // *CorruptionError, *seglog.NewerFormatError and those of the file system.
-func Read(fsys vfs.FS, path string) (Snapshot, error) {
+func Read(fsys vfs.FS, path string, schema ...Schema) (Snapshot, error) {
 	file, err := fsys.Open(path)
 	if err != nil {
 		return Snapshot{}, fmt.Errorf("read snapshot: %w", err)
 	}
-	snap, err := ReadAndClose(file, path)
+	snap, err := ReadAndClose(file, path, schemaOrDefault(schema))
 	if err != nil {
 		return Snapshot{}, err
 	}
@@ -48,12 +48,12 @@ func Read(fsys vfs.FS, path string) (Snapshot, error) {
 }
 
 // ReadAndClose is Read for an open file of any name, which it closes.
-func ReadAndClose(file vfs.File, path string) (Snapshot, error) {
+func ReadAndClose(file vfs.File, path string, schema Schema) (Snapshot, error) {
 	b, err := readSnapshotBytes(file, path)
 	if err = errors.Join(err, file.Close()); err != nil {
 		return Snapshot{}, fmt.Errorf("read snapshot %s: %w", path, err)
 	}
-	return Decode(path, b)
+	return Decode(path, b, schema)
 }
 
 func readSnapshotBytes(file vfs.File, path string) ([]byte, error) {

@@ -53,17 +53,11 @@ type Snapshot struct {
 	// LogStart is the log start offset, and NextOffset the offset of the first record after Index.
 	// Both are 0 for the metadata group.
 	LogStart, NextOffset batch.Offset
-	// Compaction needs cluster version 2 unless it is the zero value.
-	Compaction Compaction
-	// Keys is a partition's encoded state for idempotency keys, if it has any. It needs cluster
-	// version 2.
-	Keys []byte
-	// KeysNeeded is the offset below which the manifest's key runs must hold all keys.
-	// It is at most NextOffset, and 0 if no key counts or Keys is empty.
+	// Sections and Body together are the state machine's state.
+	Sections Sections
+	// KeysNeeded is the offset below which the manifest's key runs must hold all keys. It is at most
+	// NextOffset, and 0 if no key counts or there is no section with KeyRunsTag.
 	KeysNeeded batch.Offset
-	// Transactions is a partition's encoded state for transactions, if it has any. It needs cluster
-	// version 3.
-	Transactions []byte
 	// Manifest is the encoded manifest of the sender's compacted prefix and key runs, if the snapshot
 	// needs them. It is set only in a MsgSnap: on disk the manifest is a file of its own.
 	Manifest []byte
@@ -87,12 +81,15 @@ func (b Snapshot) validate() error {
 	if b.Index == 0 || b.Index+1 == 0 || b.LogStart < 0 || b.NextOffset < b.LogStart {
 		return fmt.Errorf("invalid index %d, log start %d or next offset %d", b.Index, b.LogStart, b.NextOffset)
 	}
-	if c := b.Compaction; min(c.Floor, c.Mark, c.Target) < 0 {
-		return fmt.Errorf("invalid floor %d, mark %d or target %d", c.Floor, c.Mark, c.Target)
+
+	if err := b.Sections.validate(); err != nil {
+		return err
 	}
-	if b.KeysNeeded < 0 || b.KeysNeeded > b.NextOffset || b.KeysNeeded > 0 && len(b.Keys) == 0 {
-		return fmt.Errorf("invalid need for keys below offset %d, with %d bytes of key state", b.KeysNeeded, len(b.Keys))
+	keyBytes := len(b.Sections[KeyRunsTag])
+	if b.KeysNeeded < 0 || b.KeysNeeded > b.NextOffset || b.KeysNeeded > 0 && keyBytes == 0 {
+		return fmt.Errorf("invalid need for keys below offset %d, with %d bytes of key state", b.KeysNeeded, keyBytes)
 	}
+
 	if len(b.Members.Voters) == 0 {
 		return errors.New("no voters")
 	}
@@ -118,7 +115,8 @@ func (b Snapshot) kind() byte {
 	return snapshotKindPartition
 }
 
-// AppendTo appends the encoded snapshot to dst. It panics if Decode would reject it.
+// AppendTo appends the encoded snapshot to dst. It panics if Decode would reject it with every
+// Schema.
 func (b Snapshot) AppendTo(dst []byte) []byte {
 	if err := b.validate(); err != nil {
 		invariant.Bug("invalid snapshot of group %d: %v", b.Group, err)
@@ -127,8 +125,8 @@ func (b Snapshot) AppendTo(dst []byte) []byte {
 	start := len(dst)
 	dst = append(dst, snapshotMagic...)
 	dst = be.AppendUint64(dst, 0) // length and CRC, set below
-	sections, format := b.sections(), uint16(snapshotFormat)
-	if len(sections) > 0 {
+	format := uint16(snapshotFormat)
+	if len(b.Sections) > 0 || len(b.Manifest) > 0 {
 		format = sectionsFormat
 	}
 	dst = be.AppendUint16(dst, format)
@@ -149,7 +147,7 @@ func (b Snapshot) AppendTo(dst []byte) []byte {
 	dst = be.AppendUint64(dst, uint64(b.LogStart))
 	dst = be.AppendUint64(dst, uint64(b.NextOffset))
 	if format == sectionsFormat {
-		dst = appendSections(dst, sections)
+		dst = b.appendSections(dst)
 	}
 	dst = append(dst, b.Body...)
 	made := dst[start:]
@@ -164,8 +162,9 @@ func snapshotCRC(b []byte) uint32 {
 }
 
 // Decode decodes the output of AppendTo. The byte slices alias b. path is used only
-// in the errors, which are *CorruptionError and *seglog.NewerFormatError.
-func Decode(path string, b []byte) (Snapshot, error) {
+// in the errors, which are *CorruptionError and *seglog.NewerFormatError. A section that is not in
+// schema counts as a newer format.
+func Decode(path string, b []byte, schema ...Schema) (Snapshot, error) {
 	be := binary.BigEndian
 	corruptf := func(format string, args ...any) (Snapshot, error) {
 		return Snapshot{}, &CorruptionError{Path: path, Detail: fmt.Sprintf(format, args...)}
@@ -210,7 +209,7 @@ func Decode(path string, b []byte) (Snapshot, error) {
 	var err error
 	snap.Body = rest[16:]
 	if format == sectionsFormat {
-		snap.Body, err = snap.readSections(snap.Body)
+		snap.Body, err = snap.readSections(snap.Body, schemaOrDefault(schema))
 	}
 	if newer, ok := errors.AsType[unknownSectionError](err); ok {
 		return Snapshot{}, &seglog.NewerFormatError{File: path, Position: int64(len(b) - len(rest) + 16), Detail: newer.Error()}
@@ -234,6 +233,14 @@ func readIDs(b []byte) (ids []uint64, rest []byte, ok bool) {
 		ids = append(ids, binary.BigEndian.Uint64(b[8*i:]))
 	}
 	return ids, b[8*n:], true
+}
+
+// WithoutState returns the snapshot without the parts that can be large.
+func (b Snapshot) WithoutState() Snapshot {
+	b.Sections = nil
+	b.Manifest = nil
+	b.Body = nil
+	return b
 }
 
 // AsReceived returns the snapshot for a log that starts with it. Without a prefix, nothing earlier

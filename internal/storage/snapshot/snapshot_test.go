@@ -57,13 +57,13 @@ func TestSnapshotRoundTrip(t *testing.T) {
 		if !bytes.HasPrefix(b, prefix) {
 			t.Fatal("AppendTo dropped the prefix")
 		}
-		got, err := Decode("x", b[len(prefix):])
+		got, err := Decode("x", b[len(prefix):], testSchema)
 		must(t, err)
 		if !reflect.DeepEqual(got, snap) {
 			t.Fatalf("Decode = %+v, want %+v", got, snap)
 		}
 		must(t, Write(mem, testDir, snap))
-		got, err = Read(mem, Path(testDir, snap.Index))
+		got, err = Read(mem, Path(testDir, snap.Index), testSchema)
 		must(t, err)
 		if !reflect.DeepEqual(got, snap) {
 			t.Fatalf("Read = %+v, want %+v", got, snap)
@@ -104,18 +104,18 @@ func TestDecodeSnapshotDetectsEveryFlippedByte(t *testing.T) {
 			for _, mask := range []byte{0x01, 0x80, 0xff} {
 				flipped := slices.Clone(b)
 				flipped[i] ^= mask
-				_, err := Decode("g/1.base", flipped)
+				_, err := Decode("g/1.base", flipped, testSchema)
 				if corruption, ok := errors.AsType[*CorruptionError](err); !ok || corruption.Path != "g/1.base" {
 					t.Fatalf("byte %d ^ %#x: err = %v, want a *CorruptionError", i, mask, err)
 				}
 			}
 		}
 		for n := range b {
-			if _, err := Decode("x", b[:n]); err == nil {
+			if _, err := Decode("x", b[:n], testSchema); err == nil {
 				t.Fatalf("a prefix of %d bytes decoded as a snapshot", n)
 			}
 		}
-		if _, err := Decode("x", append(slices.Clone(b), 0)); err == nil {
+		if _, err := Decode("x", append(slices.Clone(b), 0), testSchema); err == nil {
 			t.Fatal("a trailing byte was not detected")
 		}
 	}
@@ -148,7 +148,7 @@ func TestInvalidSnapshotWithValidCRCIsRejected(t *testing.T) {
 	} {
 		b := good.AppendTo(nil)
 		change(b)
-		if _, err := Decode("x", sealSnapshot(b)); err == nil {
+		if _, err := Decode("x", sealSnapshot(b), testSchema); err == nil {
 			t.Errorf("%s was not detected", name)
 		} else if _, ok := errors.AsType[*CorruptionError](err); !ok {
 			t.Errorf("%s: %v", name, err)
@@ -156,7 +156,7 @@ func TestInvalidSnapshotWithValidCRCIsRejected(t *testing.T) {
 	}
 	b := good.AppendTo(nil)
 	b[17] = 3
-	_, err := Decode("x", sealSnapshot(b))
+	_, err := Decode("x", sealSnapshot(b), testSchema)
 	if _, ok := errors.AsType[*seglog.NewerFormatError](err); !ok {
 		t.Errorf("format 3: err = %v, want a *seglog.NewerFormatError", err)
 	}
@@ -179,7 +179,7 @@ func TestReadSnapshotRejectsWrongFileName(t *testing.T) {
 	must(t, Write(mem, testDir, testSnapshots()[0]))
 	other := Path(testDir, 8)
 	must(t, mem.Rename(Path(testDir, 1), other))
-	_, err := Read(mem, other)
+	_, err := Read(mem, other, testSchema)
 	if corruption, ok := errors.AsType[*CorruptionError](err); !ok || !strings.Contains(corruption.Detail, "index 1") {
 		t.Fatalf("err = %v, want a *CorruptionError with details", err)
 	}
@@ -199,7 +199,7 @@ func TestWriteSnapshotIsAtomicAtEveryCrash(t *testing.T) {
 		for _, percent := range []int{0, 30, 70, 100} {
 			crashes++
 			clone := mem.CrashClone(percent, rng)
-			got, err := Read(clone, Path(testDir, 1))
+			got, err := Read(clone, Path(testDir, 1), testSchema)
 			must(t, err)
 			if !reflect.DeepEqual(got, older) && !reflect.DeepEqual(got, newer) {
 				t.Fatal("snapshot is neither the old nor the new one")
@@ -211,7 +211,7 @@ func TestWriteSnapshotIsAtomicAtEveryCrash(t *testing.T) {
 	if crashes < 20 {
 		t.Fatalf("only %d crashes", crashes)
 	}
-	got, err := Read(mem.CrashClone(0, nil), Path(testDir, 1))
+	got, err := Read(mem.CrashClone(0, nil), Path(testDir, 1), testSchema)
 	must(t, err)
 	if !reflect.DeepEqual(got, newer) {
 		t.Fatal("snapshot is not durable when Write returns")
@@ -227,7 +227,7 @@ func TestSnapshotIOCanBeRetriedAfterEveryError(t *testing.T) {
 			faulty := errfs.Wrap(mem, injector)
 			err := Write(faulty, testDir, snap)
 			if err == nil {
-				_, err = Read(faulty, Path(testDir, 1))
+				_, err = Read(faulty, Path(testDir, 1), testSchema)
 			}
 			if err == nil {
 				_, err = List(faulty, testDir)
@@ -240,7 +240,7 @@ func TestSnapshotIOCanBeRetriedAfterEveryError(t *testing.T) {
 				t.Fatalf("%s: err = %v, want an error with the path", injector, err)
 			}
 			must(t, Write(mem, testDir, snap))
-			_, err = Read(mem, Path(testDir, 1))
+			_, err = Read(mem, Path(testDir, 1), testSchema)
 			must(t, err)
 		}
 	}
@@ -252,11 +252,11 @@ func FuzzDecodeSnapshot(f *testing.F) {
 	}
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if snap, err := Decode("x", b); err == nil && !bytes.Equal(snap.AppendTo(nil), b) {
+		if snap, err := Decode("x", b, testSchema); err == nil && !bytes.Equal(snap.AppendTo(nil), b) {
 			t.Fatal("decoding and encoding changed the bytes")
 		}
 		b = sealSnapshot(slices.Clone(b))
-		if snap, err := Decode("x", b); err == nil && !bytes.Equal(snap.AppendTo(nil), b) {
+		if snap, err := Decode("x", b, testSchema); err == nil && !bytes.Equal(snap.AppendTo(nil), b) {
 			t.Fatal("decoding and encoding changed the sealed bytes")
 		}
 	})
@@ -272,7 +272,7 @@ func TestReadSnapshotRejectsCorruptLength(t *testing.T) {
 	must(t, err)
 	must(t, f.WriteVAt([][]byte{{0xff, 0xff, 0xff, 0xff}}, 8))
 	must(t, f.Close())
-	_, err = Read(mem, path)
+	_, err = Read(mem, path, testSchema)
 	if corruption, ok := errors.AsType[*CorruptionError](err); !ok || !strings.Contains(fmt.Sprint(corruption), path) {
 		t.Fatalf("err = %v, want a *CorruptionError with details", err)
 	}

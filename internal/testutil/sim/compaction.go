@@ -12,8 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	kafkarecord "github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 )
 
@@ -49,7 +49,7 @@ type keyedRecord struct {
 }
 
 type compactionState struct {
-	snapshot.Compaction
+	sections.Compaction
 	seen time.Duration // when a replica first applied it
 }
 
@@ -57,7 +57,7 @@ func newKeyedLog() *keyedLog {
 	return &keyedLog{newest: map[string]batch.Offset{}, states: []compactionState{{}}}
 }
 
-func (k *keyedLog) state() snapshot.Compaction { return k.states[len(k.states)-1].Compaction }
+func (k *keyedLog) state() sections.Compaction { return k.states[len(k.states)-1].Compaction }
 
 // appendKeyed appends count records with recent keys. The first is never a tombstone, since its value
 // identifies them all.
@@ -131,7 +131,7 @@ func (k *keyedLog) asReads(from, to batch.Offset) (reads []history.Read) {
 }
 
 // survives reports whether a record is left after cleaning up to a target with a floor.
-func (k *keyedLog) survives(at batch.Offset, c snapshot.Compaction) bool {
+func (k *keyedLog) survives(at batch.Offset, c sections.Compaction) bool {
 	r := k.records[at]
 	if k.hidden(at) {
 		return at >= c.Target || at == c.Target-1 && at == r.part.marker

@@ -11,6 +11,7 @@ import (
 	kafkarecord "github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
@@ -60,7 +61,7 @@ type record struct {
 	sum            uint64 // checksum of kind, version, term and data
 	state          uint64 // checksum of the encoded state
 	logStart, high batch.Offset
-	compaction     snapshot.Compaction
+	compaction     sections.Compaction
 	keysHeld       int64
 	agreement      keyrules.Agreement
 }
@@ -193,8 +194,8 @@ func (l *ledger) applyKind(i seglog.Index, e seglog.Entry) (err error) {
 	case seglog.KindAborted:
 		err = l.txns.applyFrame(e)
 	case seglog.KindCompact:
-		var c snapshot.Compaction
-		c, err = snapshot.ParseCompaction(e.Data)
+		var c sections.Compaction
+		c, err = sections.ParseCompaction(e.Data)
 		l.keyed.states = append(l.keyed.states, compactionState{Compaction: c})
 		if stable := max(l.txns.stableAt(l.high), l.logStart); c.Target > stable {
 			err = fmt.Errorf("compaction target %d is above the last stable offset %d", c.Target, stable)
@@ -323,10 +324,17 @@ func (l *ledger) checkSnapshot(b snapshot.Snapshot) (known bool, err error) {
 	if want := l.membersAt(b.Index); !b.Members.Equal(want.Members) {
 		return true, fmt.Errorf("snapshot %d has the members %x, want %x", b.Index, configuration{Members: b.Members}.lists(), want.lists())
 	}
-	if b.Compaction != r.compaction {
-		return true, fmt.Errorf("snapshot %d has the compaction state %+v, want %+v", b.Index, b.Compaction, r.compaction)
+
+	state, err := sections.Decode(b.Sections)
+	if err != nil {
+		return true, fmt.Errorf("snapshot %d: %w", b.Index, err)
 	}
-	if sum := crc64.Checksum(slices.Concat(b.Body, b.Keys, b.Transactions), polynomial); sum != r.state || b.Term != r.term || b.NextOffset != r.high ||
+	if state.Compaction != r.compaction {
+		return true, fmt.Errorf("snapshot %d has the compaction state %+v, want %+v", b.Index, state.Compaction, r.compaction)
+	}
+
+	encoded := slices.Concat(b.Body, b.Sections[snapshot.KeyRunsTag], b.Sections[sections.TransactionsTag])
+	if sum := crc64.Checksum(encoded, polynomial); sum != r.state || b.Term != r.term || b.NextOffset != r.high ||
 		b.LogStart < r.logStart || b.LogStart > r.high {
 		return true, fmt.Errorf("snapshot %d has term %d, offsets %d to %d, %d bytes; replay has term %d, offsets %d to %d, same state: %t",
 			b.Index, b.Term, b.LogStart, b.NextOffset, len(b.Body), r.term, r.logStart, r.high, sum == r.state)

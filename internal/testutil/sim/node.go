@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -247,6 +248,7 @@ func (p *process) logConfig(spec *groupSpec, id seglog.ReplicaID) raftlog.Config
 	cfg := raftlog.Config{
 		FS: n.disk, Dir: spec.dir(), State: p.state, SameBoot: p.sameBoot, Identity: spec.identity(id),
 		SegmentBytes: n.world.swarm.SegmentBytes, SegmentEntries: n.world.swarm.SegmentEntries,
+		Sections: sections.Schema,
 	}
 	if n.world.moving() {
 		cfg.InitialSnapshot = new(spec.initialSnapshot())

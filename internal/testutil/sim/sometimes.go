@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/transaction/txnrules"
@@ -254,7 +255,7 @@ func (n *network) overtaken(from *process, group seglog.GroupID, m *pb.Message) 
 	if m.GetType() != pb.MsgSnap || from.ended {
 		return
 	}
-	snapshot, err := snapshot.Decode("sent", m.GetSnapshot().GetData())
+	snapshot, err := snapshot.Decode("sent", m.GetSnapshot().GetData(), sections.Schema)
 	if r := from.replicas[group]; err == nil && r != nil && r.partition != nil && r.partition.Status().LogStart > snapshot.NextOffset {
 		n.world.counts[snapshotOvertaken]++
 	}

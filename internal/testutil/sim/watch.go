@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -212,7 +213,7 @@ func (m *member) checkSnapshots() {
 			continue
 		}
 		m.compare(i)
-		snapshot, err := snapshot.Read(n.disk, snapshotFile(m.spec.dir(), i))
+		snapshot, err := snapshot.Read(n.disk, snapshotFile(m.spec.dir(), i), sections.Schema)
 		if m.expectedCorruption(err) {
 			m.watched.snapshots[i] = true
 			continue

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -125,7 +126,7 @@ func openPrefix(dir string) (*prefix.Store, error) {
 	if err != nil || len(snapshots) == 0 {
 		return nil, fmt.Errorf("no snapshot in %s: %w", dir, err)
 	}
-	b, err := snapshot.Read(fsys, filepath.Join(dir, fmt.Sprintf("%020d.base", snapshots[0]+1)))
+	b, err := snapshot.Read(fsys, filepath.Join(dir, fmt.Sprintf("%020d.base", snapshots[0]+1)), sections.Schema)
 	if err != nil {
 		return nil, err
 	}
