@@ -18,6 +18,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -46,6 +47,9 @@ type Dir struct {
 	SameBoot bool
 
 	lock io.Closer
+
+	// Creator creates the Raft groups, so that concurrent creations share their syncs.
+	Creator raftlog.Creator
 }
 
 // Lock keeps other processes out until Close. It fails with vfs.ErrLocked, and does nothing if d

@@ -41,8 +41,8 @@ func TestRecoverLeavesIntactOfflineReplicaAlone(t *testing.T) {
 		c.mustRestart(1)
 		advance(5 * time.Second)
 		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpOpen}, Path: datadir.GroupName(1), Errno: syscall.EMFILE})
-		set, _ := c.nodes[1].placer.find(c.topic.ID, 0)
-		c.nodes[1].reopenReplica(job{topic: set}, set.slot(0).replica.Load()) // as on a full disk
+		slot, _ := c.nodes[1].placer.Find(c.topic.ID, 0)
+		c.nodes[1].reopenReplica(slot, slot.Replica()) // as on a full disk
 		flipFirstRecord(t, c.fs[0], 1)
 		log := c.nodes[0].repair.logs.get(1).log.Segments()
 		_ = log.Scrub(log.Segments()[1].First, func(int) error { return nil })

@@ -95,14 +95,14 @@ func checkAgainstMetadata(t *testing.T, c *testCluster) {
 				if l := n.Leadership(topic, int32(p)); !l.Ready {
 					t.Errorf("node %d: %s/%d has no leader", i+1, topic.Name, p)
 				}
-				placed, ok := n.placer.find(topic.ID, int32(p))
-				if !ok || *placed.settings.Load() != want {
+				placed, ok := n.placer.Find(topic.ID, int32(p))
+				if !ok || *placed.Settings() != want {
 					t.Errorf("node %d: %s/%d has wrong settings", i+1, topic.Name, p)
 				}
 			}
 			local += n.countLocal(replicasOf(topic))
 		}
-		if left := n.partitionLimit.available(); left != n.cfg.PartitionsMax-local {
+		if left := n.partitionLimit.Available(); left != n.cfg.PartitionsMax-local {
 			t.Errorf("node %d: capacity = %d with %d local replicas and limit %d", i+1, left, local, n.cfg.PartitionsMax)
 		}
 		if files, err := n.env.FS.List(n.dir.GroupsDir()); err != nil || len(files) != local+1 {

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/cleanerpool"
+	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/cleaner"
@@ -226,8 +227,8 @@ func (c *cleaning) stats() CleanerStats {
 		Running: c.running.Load(),
 	}
 	for _, set := range c.compactedTopics() {
-		for _, i := range set.occupied() {
-			if r := set.slot(i).replica.Load(); r != nil {
+		for slot := range set.Slots() {
+			if r := slot.Replica(); r != nil {
 				s := r.Cleaning()
 				v.DirtyBytes += s.DirtyBytes
 				v.Backlog += int64(max(s.Target-s.CleanPoint, 0))
@@ -274,21 +275,21 @@ func (c *cleaning) runCompactionChecks() {
 	}
 }
 
-func (c *cleaning) compactedTopics() []*partitionSet {
-	return slices.DeleteFunc(c.node.placer.all(), func(set *partitionSet) bool {
-		return set.deleted.Load() || !set.settings.Load().Compaction.Compact
+func (c *cleaning) compactedTopics() []*placer.Set {
+	return slices.DeleteFunc(c.node.placer.Sets(), func(set *placer.Set) bool {
+		return set.Deleted() || !set.Settings().Compaction.Compact
 	})
 }
 
 // applyCompaction lets the local leaders raise their targets and tombstone floors, as far as a poll
 // allows. As in applyRetention, the logs are read before the metadata is confirmed.
-func (c *cleaning) applyCompaction(topics []*partitionSet) {
+func (c *cleaning) applyCompaction(topics []*placer.Set) {
 	var led []ledPartition
 	for _, set := range topics {
-		for _, index := range set.occupied() {
-			if r := set.slot(index).replica.Load(); r != nil {
+		for slot := range set.Slots() {
+			if r := slot.Replica(); r != nil {
 				if extent, leads := r.Extent(); leads {
-					led = append(led, ledPartition{set.topic.ID, index, r, extent})
+					led = append(led, ledPartition{set.Topic().ID, slot.Index(), r, extent})
 				}
 			}
 		}

@@ -40,14 +40,14 @@ func (n *Node) runErasing() {
 }
 
 func (n *Node) erasePartitions() {
-	for _, set := range n.placer.all() {
-		for _, index := range set.occupied() {
-			r := set.slot(index).replica.Load()
+	for _, set := range n.placer.Sets() {
+		for slot := range set.Slots() {
+			r := slot.Replica()
 			if r == nil || n.running.Err() != nil {
 				continue
 			}
 			if err := n.eraseReplica(r); cleanerpool.IsFailure(err) {
-				n.events.Warn(eraseFailed, "topic", set.topic.Name, "partition", index, "error", err)
+				n.events.Warn(eraseFailed, "topic", set.Topic().Name, "partition", slot.Index(), "error", err)
 			}
 		}
 	}

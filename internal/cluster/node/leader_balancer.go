@@ -106,15 +106,15 @@ func (b *balancer) run() {
 func (b *balancer) transfers() []plannedTransfer {
 	n := b.node
 	var list []plannedTransfer
-	for _, t := range n.placer.all() {
-		for _, i := range t.occupied() {
-			p := t.partition(i)
+	for _, t := range n.placer.Sets() {
+		for slot := range t.Slots() {
+			p := slot.Partition()
 			to := p.Replicas[0]
 			if to == n.NodeID() || n.leaders.Fault(uint32(to), seglog.GroupID(p.Group)) != 0 {
 				continue
 			}
 			group := seglog.GroupID(p.Group)
-			r, ok := n.members.get(group)
+			r, ok := n.members.Get(group)
 			if ok && slices.Contains(n.transferees(r.Leadership()), to) {
 				list = append(list, plannedTransfer{r, to})
 			}

@@ -117,7 +117,7 @@ func (n *Node) serveTransfer(body []byte) error {
 
 // transfer starts a leadership transfer of a Raft group that this node leads.
 func (n *Node) transfer(group seglog.GroupID, to int32) error {
-	r, ok := n.members.get(group)
+	r, ok := n.members.Get(group)
 	if !ok {
 		return ErrNoLeader
 	}
@@ -221,10 +221,10 @@ func (n *Node) drainTransfers(round int) []plannedTransfer {
 		slices.SortFunc(candidates, func(a, b int32) int { return cmp.Compare(slices.Index(order, a), slices.Index(order, b)) })
 		list = append(list, plannedTransfer{r, candidates[round%len(candidates)]})
 	}
-	for _, t := range n.placer.all() {
-		for _, i := range t.occupied() {
-			p := t.partition(i)
-			if r, ok := n.members.get(seglog.GroupID(p.Group)); ok {
+	for _, t := range n.placer.Sets() {
+		for slot := range t.Slots() {
+			p := slot.Partition()
+			if r, ok := n.members.Get(seglog.GroupID(p.Group)); ok {
 				add(seglog.GroupID(p.Group), r, p.Replicas)
 			}
 		}
@@ -260,4 +260,11 @@ func (n *Node) followNodeState() {
 			round++
 		}
 	})
+}
+
+// handOver transfers the leadership of a replica, if it has it and another node can take it.
+func (n *Node) handOver(ctx context.Context, r raftgroup.Member) {
+	if to := n.transferees(r.Leadership()); len(to) > 0 {
+		n.transferAll(ctx, []plannedTransfer{{r, to[0]}}, 1)
+	}
 }

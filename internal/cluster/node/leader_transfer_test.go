@@ -33,13 +33,11 @@ func (c *testCluster) awaitInSync(groups int) {
 	eventually(c.t, "all replicas in sync", func() bool {
 		inSync := 0
 		for _, n := range c.nodes {
-			n.members.mu.RLock()
-			for _, r := range n.members.byGroup {
+			for _, r := range n.members.All() {
 				if l := r.Leadership(); l.Ready && len(l.InSync) == len(c.nodes) {
 					inSync++
 				}
 			}
-			n.members.mu.RUnlock()
 		}
 		return inSync == groups
 	})

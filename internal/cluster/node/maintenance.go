@@ -49,7 +49,7 @@ func (n *Node) runMaintenance() {
 // scheduleOnAll schedules maintenance tasks on every replica without waiting for them.
 func (n *Node) scheduleOnAll(tasks raftgroup.MaintenanceTask) {
 	n.metadata.ScheduleMaintenance(tasks)
-	for _, p := range n.placer.replicas() {
+	for _, p := range n.placer.Replicas() {
 		p.ScheduleMaintenance(tasks)
 	}
 }
@@ -117,7 +117,7 @@ type evictionCandidate struct {
 // producer must not set the threshold for the others.
 func (n *Node) evictionCandidates() []evictionCandidate {
 	var all []evictionCandidate
-	for _, p := range n.placer.replicas() {
+	for _, p := range n.placer.Replicas() {
 		if s := p.Status(); s.Ready {
 			all = append(all, evictionCandidate{p, s.OldestIdle, s.Producers})
 		}

@@ -139,9 +139,9 @@ func TestOfflinePartitionIsNoEvictionCandidate(t *testing.T) {
 	if got := len(n.evictionCandidates()); got != 3 {
 		t.Errorf("candidates = %d, want 3", got)
 	}
-	b, _ := n.placer.find(topic.ID, 0)
-	before := b.partitions[0].replica.Swap(partition.OpenOffline(1, errors.New("input/output error")))
-	defer b.partitions[0].replica.Store(before)
+	b, _ := n.placer.Find(topic.ID, 0)
+	defer b.Replace(b.Replica())
+	b.Replace(partition.OpenOffline(1, errors.New("input/output error")))
 	if got := len(n.evictionCandidates()); got != 2 {
 		t.Errorf("candidates with one partition offline = %d, want 2", got)
 	}

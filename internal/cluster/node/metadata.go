@@ -54,7 +54,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 		Running: n.running, Tasks: &n.tasks,
 	})
 	if n.cluster.multiNode() {
-		n.members.add(metadataGroup, cfg.Identity.Replica, n.metadata)
+		n.members.Add(metadataGroup, cfg.Identity.Replica, n.metadata)
 		n.metadataOpen.Store(true)
 		n.announceStatus()
 		n.tasks.Go(func() { n.client.RenewLease(n.env.Logger, n.ready.Load) })

@@ -29,6 +29,7 @@ type moves struct {
 	hasAside               atomic.Bool
 	rebuilds               rebuilder
 	verifier               verifier
+	throttledSenders       throttledSenders
 	// rebuilt and removed count local replicas for Stats.
 	rebuilt, removed atomic.Int64
 	// newerMetadata has the replicas that withoutNewerMetadata has logged.
@@ -207,7 +208,7 @@ func (d *reconcileDriver) startRounds() {
 	n, now := d.node, monotonic.Now()
 	var rounds []begun
 	for group, g := range d.groups {
-		member, open := n.members.get(group)
+		member, open := n.members.Get(group)
 		if !open || g.busy.Load() || g.planned == g.revision && now.Before(g.next) {
 			continue
 		}

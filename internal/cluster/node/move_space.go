@@ -178,7 +178,7 @@ func (r *copyReviewer) measure(local []localCopy) {
 		// At the start of a rebuild, the slot still has the old replica.
 		var download raftlog.DownloadProgress
 		wanted, _ := c.topic.Partitions[c.id.Partition].Placement().On(n.NodeID())
-		if replica, open := n.Partition(c.id.Topic, c.id.Partition); open && n.placer.replicaID(c.id) == wanted {
+		if replica, open := n.Partition(c.id.Topic, c.id.Partition); open && n.placer.ReplicaID(c.id) == wanted {
 			download = r.downloadOf(c.Group)
 			c.stored = replica.Size()
 		}

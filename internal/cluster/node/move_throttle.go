@@ -52,7 +52,7 @@ func rateShare(rate int64, shares int) int64 {
 // countThrottledSenders returns how many nodes lead a partition with a throttled learner on a node.
 // Leaders enforce that node's rate, so each of them gets an equal share.
 func (n *Node) countThrottledSenders(view *metadata.View, node int32) int {
-	s, now := &n.members.throttledSenders, n.env.Clock.Now()
+	s, now := &n.moves.throttledSenders, n.env.Clock.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if now.Sub(s.countedAt) >= senderCountAge {

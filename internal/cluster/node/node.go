@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/keycalls"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
+	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/producerids"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -66,11 +67,11 @@ type Node struct {
 	producerIDs    *producerids.Issuer
 	deletions      recentDeletions
 	pending        pendingPartitions
-	partitionLimit partitionLimit
+	partitionLimit *placer.Limit
 
 	// The local replicas, and the background work on them.
-	placer     placer
-	members    memberSet
+	placer     *placer.Placer
+	members    *placer.Members
 	removal    removal
 	moves      moves
 	faults     faultTracker
@@ -195,7 +196,7 @@ func (n *Node) startParts(ctx context.Context) error {
 	if err := n.openPartitions(ctx); err != nil {
 		return err
 	}
-	if err := n.placer.awaitAllOpen(ctx); err != nil {
+	if err := n.placer.AwaitAllOpen(ctx); err != nil {
 		return err
 	}
 	n.startMoveTasks()
@@ -218,7 +219,7 @@ func (n *Node) startParts(ctx context.Context) error {
 // when the View shows all earlier ones: a single node has it as soon as the metadata group is open,
 // a cluster member once it has applied its own registration.
 func (n *Node) openPartitions(ctx context.Context) error {
-	n.placer.start()
+	n.placer.Start()
 	if !n.cluster.multiNode() {
 		if err := n.removal.resumeDeletions(); err != nil {
 			return err
@@ -240,14 +241,15 @@ func (n *Node) openPartitions(ctx context.Context) error {
 }
 
 func (n *Node) initPartitions() {
-	n.partitionLimit.init(n.cfg.PartitionsMax)
-	n.members.init(n.cfg.Memory.Backlog())
+	n.partitionLimit = placer.NewLimit(n.cfg.PartitionsMax)
+	n.members = placer.NewMembers(n.cfg.Memory.Backlog())
 	n.leaders = leaders.New(n.dir.State.Node().Node)
-	n.events.Leaders.Init(n.NodeID(), n.Up, n.members.scheduler.Starting)
+	n.events.Leaders.Init(n.NodeID(), n.Up, n.members.Scheduler.Starting)
 	n.balancer.init()
 	n.faults.init()
 	n.moves.init(n.dir.FoundingPlacement())
-	n.placer.init(n.NodeID(), n.dir.Identity.Admitted(), &n.partitionLimit)
+	n.placer = placer.New(n.NodeID(), n.dir.Identity.Admitted(), n.partitionLimit, n.members)
+	n.dir.Creator.After = afterFunc
 }
 
 // finishRecovery records that all logs were read back since the machine booted, so that later
@@ -255,7 +257,7 @@ func (n *Node) initPartitions() {
 // while a replica is postponed (it is called again after the retry) or a log was unreadable. A
 // corrupt log counts as read.
 func (n *Node) finishRecovery() error {
-	if n.recovered.Load() || n.unreadable.Load() || n.placer.hasPostponed() {
+	if n.recovered.Load() || n.unreadable.Load() || n.placer.HasPostponed() {
 		return nil
 	}
 	err := n.dir.State.FinishRecovery()
@@ -272,8 +274,13 @@ func (n *Node) resume() {
 	if !n.ready.Load() {
 		return // still starting
 	}
-	n.placer.resume()
+	n.placer.Resume()
 	n.removal.resume()
+	n.mustFinishRecovery()
+}
+
+// mustFinishRecovery is finishRecovery for background work, and ends the node if that fails.
+func (n *Node) mustFinishRecovery() {
 	if err := n.finishRecovery(); err != nil {
 		n.env.Fatal(err)
 	}
@@ -289,7 +296,7 @@ func (n *Node) Close() error {
 		n.cleaning.pool.Close()
 		n.keys.letters.Close()
 		n.tasks.Wait()
-		errs = append(errs, n.placer.closeAll())
+		errs = append(errs, n.placer.CloseAll())
 	}
 	n.metadataOpen.Store(false)
 	if n.metadata != nil {

@@ -118,23 +118,23 @@ func (p peerHandler) Message(from transport.NodeID, group seglog.GroupID, m *pb.
 	if seglog.ReplicaID(m.GetFrom()).Node() != int32(from) || p.node.mustFinalizeFor(from) {
 		return
 	}
-	if r, ok := p.node.members.addressee(group, seglog.ReplicaID(m.GetTo())); ok {
+	if r, ok := p.node.members.Addressee(group, seglog.ReplicaID(m.GetTo())); ok {
 		r.Receive(m)
 	}
 }
 
 // Unreachable implements transport.Handler.
 func (p peerHandler) Unreachable(node transport.NodeID) {
-	p.node.members.scheduler.Unreachable(uint32(node))
+	p.node.members.Scheduler.Unreachable(uint32(node))
 	_, relayed := p.node.relay.via(node)
-	if r, ok := p.node.members.get(metadataGroup); ok && !relayed && p.node.isLocal(r.Leadership().Leader) {
+	if r, ok := p.node.members.Get(metadataGroup); ok && !relayed && p.node.isLocal(r.Leadership().Leader) {
 		r.ReportUnreachable(uint32(node))
 	}
 }
 
 // SnapshotSent implements transport.Handler.
 func (p peerHandler) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool) {
-	if r, known := p.node.members.get(group); known {
+	if r, known := p.node.members.Get(group); known {
 		r.ReportSnapshot(to, ok)
 	}
 }
@@ -153,8 +153,8 @@ func (p peerHandler) Up(node transport.NodeID, process uint64) {
 func (p peerHandler) Down(node transport.NodeID) {
 	p.node.leaders.NodeDown(uint32(node))
 	p.node.leaders.SetDraining(uint32(node), false) // its next process is not draining
-	p.node.members.scheduler.NodeDown(uint32(node))
-	if r, ok := p.node.members.get(metadataGroup); ok {
+	p.node.members.Scheduler.NodeDown(uint32(node))
+	if r, ok := p.node.members.Get(metadataGroup); ok {
 		r.ReportNodeDown(uint32(node))
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -218,7 +219,7 @@ func (r *repairer) attemptPatch(s *storedLog, c *repairCase) {
 		return
 	default:
 		patched, err = r.patchClosedLog(r.node.running, s, b.lenders, func(change func() error) error {
-			return r.whileInSlot(s, p, func(job) error { return change() })
+			return r.whileInSlot(s, p, func(placer.Slot) error { return change() })
 		})
 		if isCorruptRun(s.openErr) {
 			err = r.patchKeyRuns(s, p)
@@ -235,7 +236,7 @@ func (r *repairer) attemptPatch(s *storedLog, c *repairCase) {
 	case offline && (s.log != nil || patched != raftlog.Patched{} || err == nil && datadir.IsUnreadable(s.openErr)):
 		s.reopening = r.reopenOffline(s, p) == nil
 	case r.findings(s) > 0:
-		r.node.members.scheduler.Wake(s.cfg.Identity.Group) // a corrupt leader transfers leadership
+		r.node.members.Scheduler.Wake(s.cfg.Identity.Group) // a corrupt leader transfers leadership
 		if c.failures == 1 && len(b.lenders) > 0 {
 			s.logger.Warn("failed to patch corrupt replica from its peers; retrying", "error", c.reason)
 		}

@@ -158,7 +158,7 @@ func (f *faultTracker) reportFaults() {
 	found := leaders.Faults{}
 	for _, s := range f.all() {
 		group, id := s.id.Group, partitionOf(s.id)
-		if group != metadataGroup && n.placer.replicaID(id) != s.id.Replica {
+		if group != metadataGroup && n.placer.ReplicaID(id) != s.id.Replica {
 			f.mu.Lock()
 			if f.suspects[group].id == s.id { // deleted, moved away or replaced
 				delete(f.suspects, group)

@@ -7,6 +7,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -48,7 +49,7 @@ func (r *repairer) openVerified(cfg raftlog.Config) (*raftlog.Log, raftlog.Repor
 // it.
 func (r *repairer) patchKeyRuns(s *storedLog, p *partition.Replica) error {
 	runs, err := raftlog.PatchKeyRuns(r.node.running, s.cfg, keyrules.AppendFrameRows, datadir.KeyFloor, func(change func() error) error {
-		return r.whileInSlot(s, p, func(job) error { return change() })
+		return r.whileInSlot(s, p, func(placer.Slot) error { return change() })
 	})
 	if runs > 0 {
 		s.logger.Warn("wrote corrupt key runs again from the log; check this disk", "runs", runs)
@@ -67,37 +68,28 @@ func (r *repairer) offlineByCorruption(s *storedLog) (*partition.Replica, bool) 
 	return p, datadir.IsCorruption(err) || datadir.IsUnreadable(err)
 }
 
-var errReplicaReplaced = errors.New("replica was closed or replaced")
-
 // whileInSlot runs f if p is still the replica of a log's partition, and keeps it from being
 // replaced meanwhile.
-func (r *repairer) whileInSlot(s *storedLog, p *partition.Replica, f func(job) error) error {
+func (r *repairer) whileInSlot(s *storedLog, p *partition.Replica, f func(placer.Slot) error) error {
 	id := s.partition()
-	set, ok := r.node.placer.find(id.Topic, id.Partition)
+	slot, ok := r.node.placer.Find(id.Topic, id.Partition)
 	if !ok {
-		return errReplicaReplaced
+		return placer.ErrReplaced
 	}
-	slot := set.slot(id.Partition)
-	slot.busy.Lock()
-	defer slot.busy.Unlock()
-	if set.deleted.Load() || slot.replica.Load() != p || r.logs.get(s.cfg.Identity.Group) != s {
-		return errReplicaReplaced
-	}
-	return f(job{topic: set, partition: id.Partition})
+	return slot.WhileHolding(p, func() error {
+		if r.logs.get(s.cfg.Identity.Group) != s {
+			return placer.ErrReplaced
+		}
+		return f(slot)
+	})
 }
 
 // reopenOffline closes the offline replica p and has the placer open it again.
 func (r *repairer) reopenOffline(s *storedLog, p *partition.Replica) error {
-	return r.whileInSlot(s, p, func(j job) error {
+	return r.whileInSlot(s, p, func(slot placer.Slot) error {
 		status := p.Status()
-		r.node.members.remove(s.cfg.Identity.Group)
-		j.topic.slot(j.partition).replica.Store(partition.OpenOffline(status.Term, status.Offline))
-		if err := p.Close(); err != nil {
-			s.logger.Warn("failed to close replica", "error", err)
-		}
 		s.logger.Info("reopening offline replica")
-		r.node.placer.postpone(j)
-		r.node.placer.resume()
+		r.node.placer.Reopen(slot, partition.OpenOffline(status.Term, status.Offline), s.logger)
 		return nil
 	})
 }
@@ -136,8 +128,8 @@ func (r *repairer) serveReadOnly(s *storedLog) {
 	term, report := max(status.Term, 1), n.newHost(id.Group, s.logger, nil).ReportCorruption
 	readOnly := partition.OpenReadOnly(id.Replica, term, status.Offline, log, report)
 
-	_ = r.whileInSlot(s, p, func(j job) error {
-		j.topic.slot(j.partition).replica.Store(readOnly)
+	_ = r.whileInSlot(s, p, func(slot placer.Slot) error {
+		slot.Replace(readOnly)
 		n.leaders.ApplyLocal(id.Group, leaders.Row{Leader: id.Replica, Term: term, Ready: true, InSync: []seglog.ReplicaID{id.Replica}})
 		s.logger.Warn("serving the intact records of the corrupt replica; writes are rejected",
 			"log_start", int64(log.LogStart), "end", int64(log.End))

@@ -50,7 +50,7 @@ func (r *rebuilder) init() {
 // it is granted, which takes cluster version 2 and a majority of the other replicas in sync. The
 // old files are kept until the new replica votes, if both fit on the disk.
 func (r *rebuilder) request(id metadata.PartitionID, why error) {
-	replica := r.node.placer.replicaID(id)
+	replica := r.node.placer.ReplicaID(id)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if known := r.pending[id]; replica != 0 && (known == nil || known.replica != replica) {

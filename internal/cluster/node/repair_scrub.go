@@ -286,7 +286,7 @@ func (s *scrubber) scrubPrefix(stored *storedLog) {
 		s.report(stored, err)
 		if datadir.IsCorruption(err) {
 			n.faults.add(newSuspect(stored.cfg.Identity, stored.log, stored.logger))
-			n.members.scheduler.Wake(stored.cfg.Identity.Group) // a corrupt leader transfers leadership
+			n.members.Scheduler.Wake(stored.cfg.Identity.Group) // a corrupt leader transfers leadership
 		}
 		s.advanceTo(done)
 	}
@@ -311,6 +311,6 @@ func recheckPrefix(ctx context.Context, store *prefix.Store) error {
 func (r *repairer) reportCorruptPrefix(g seglog.GroupID) {
 	if s := r.logs.get(g); s != nil && s.log != nil {
 		r.node.faults.add(newSuspect(s.cfg.Identity, s.log, s.logger))
-		r.node.members.scheduler.Wake(g) // a corrupt leader transfers leadership
+		r.node.members.Scheduler.Wake(g) // a corrupt leader transfers leadership
 	}
 }

@@ -9,45 +9,17 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
-	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// This file carries out metadata.Placement.Forced. The term in the state file shows whether a
-// replica has been forced, so neither a crash nor a replay of old metadata forces it twice.
-
-// forcingDue returns the request to force a job's replica, if that has not happened yet.
-func (w placerWorker) forcingDue(j job, id seglog.ReplicaID) (_ metadata.Forced, due bool) {
-	p := j.topic.partition(j.partition)
-	if p.Settled() {
-		return metadata.Forced{}, false
-	}
-	forced := p.Placement().Forced
-	recorded, _ := w.node.dir.State.Group(j.group())
-	return forced, id != 0 && forced.Replica == id && (recorded.Replica != id || !datadir.IsForced(forced, batch.Term(recorded.Term)))
-}
-
-// closeForForcing closes the slot's replica if it is to be forced. The caller must hold the slot's
-// lock.
-func (w placerWorker) closeForForcing(j job, id seglog.ReplicaID, logger *slog.Logger) {
-	if _, due := w.forcingDue(j, id); !due {
-		return
-	}
-	if r := j.slot().replica.Swap(nil); r != nil {
-		w.node.members.remove(j.group())
-		if err := r.Close(); err != nil {
-			logger.Warn("failed to close replica", "error", err)
-		}
-	}
-}
-
 // openForced is openGroup, and forces the log if that is due.
-func (w placerWorker) openForced(j job, cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
-	log, err := w.node.openGroup(cfg, logger)
-	forced, due := w.forcingDue(j, cfg.Identity.Replica)
+func (n *Node) openForced(slot placer.Slot, cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
+	log, err := n.openGroup(cfg, logger)
+	forced, due := placer.ForcingDue(n.dir.State, slot, cfg.Identity.Replica)
 	if !due {
 		return log, err
 	}
@@ -57,13 +29,13 @@ func (w placerWorker) openForced(j job, cfg raftlog.Config, logger *slog.Logger)
 		err = log.Close()
 	}
 	if unsettled && (err == nil || log == nil) {
-		err = settleBeforeForcing(cfg, j.topic.topic, logger)
+		err = settleBeforeForcing(cfg, slot.Topic(), logger)
 	}
 	if err == nil {
 		err = raftlog.ForceSoleVoter(cfg, forced.Term)
 	}
 	if err == nil {
-		log, err = w.node.openGroup(cfg, logger)
+		log, err = n.openGroup(cfg, logger)
 	}
 	if err != nil {
 		return nil, err
@@ -108,10 +80,4 @@ func (n *Node) withoutNewerMetadata(ctx context.Context, target raftgroup.Target
 	target.Voters = slices.DeleteFunc(slices.Clone(target.Voters), unsafe)
 	target.Learners = slices.DeleteFunc(slices.Clone(target.Learners), unsafe)
 	return target
-}
-
-// isNewlyForced reports whether a change of a partition makes the local replica its only voter.
-func (p *placer) isNewlyForced(before, now *metadata.Partition) bool {
-	forced := now.Placement().Forced
-	return forced.Replica.Node() == p.node && forced != before.Placement().Forced
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/eventlog"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -21,7 +22,7 @@ type host struct {
 	logger    *slog.Logger         // has the topic and partition as attributes
 	leaderLog *eventlog.Replica    // nil in an unreplicated group
 	replica   *suspect             // for Node.faults; nil in the metadata group
-	slot      *slot                // nil in the metadata group
+	slot      placer.Slot          // zero in the metadata group
 	id        metadata.PartitionID // zero in the metadata group
 	// placement returns the partition's newest placement. It is nil in the metadata group.
 	placement func() metadata.Placement
@@ -110,7 +111,7 @@ func (h *host) ProducersRemoved(n int, evicted bool) {
 func (h *host) ReportCorruption(err error) {
 	if h.replica != nil && !h.node.faults.has(h.group) { // it may be going offline
 		h.node.faults.add(*h.replica)
-		h.node.members.scheduler.Wake(h.group) // a corrupt leader transfers leadership
+		h.node.members.Scheduler.Wake(h.group) // a corrupt leader transfers leadership
 	}
 	text := err.Error()
 	h.mu.Lock()

@@ -7,15 +7,13 @@ import (
 	"io/fs"
 	"runtime"
 	"strings"
-	"sync/atomic"
-	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
-	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/keycalls"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
@@ -45,7 +43,7 @@ type keyWork struct {
 	budget  *keyindex.Budget
 	queues  [partition.KeyMerge + 1]workqueue.Queue // by partition.KeyJob
 	codecs  keyrules.Codecs
-	counts  keyCounters
+	counts  placer.KeyCounters
 	calls   *keycalls.Router // set before any replica is opened
 	letters *deadletter.Service
 }
@@ -106,50 +104,11 @@ func (h *host) KeyMergePause() func() error {
 // maintainKeys lets idle replicas expire their idempotency keys and give memory back, whatever the
 // intervals of the retention and producer checks are.
 func (n *Node) maintainKeys() {
-	for _, r := range n.placer.replicas() {
+	for _, r := range n.placer.Replicas() {
 		if r.Status().KeysHeld > 0 {
 			r.ScheduleMaintenance(raftgroup.TaskRetention)
 		}
 	}
-}
-
-// keyCounters sums partition.KeyCounts.
-type keyCounters struct {
-	duplicates, conflicts, missing, otherCase, evictedEarly, withoutRecordKey atomic.Int64
-
-	spelling atomic.Pointer[seenSpelling] // the latest
-}
-
-type seenSpelling struct {
-	header string
-	at     time.Time
-}
-
-// spellingLifetime is how long a header in another case is reported, so that the warning ends once
-// its producer is corrected.
-const spellingLifetime = 24 * time.Hour
-
-func (c *keyCounters) add(more partition.KeyCounts) {
-	c.duplicates.Add(more.Duplicates)
-	c.conflicts.Add(more.Conflicts)
-	c.missing.Add(more.Missing)
-	c.evictedEarly.Add(more.EvictedEarly)
-	c.withoutRecordKey.Add(more.WithoutRecordKey)
-	if more.OtherCase > 0 {
-		c.otherCase.Add(more.OtherCase)
-		c.spelling.Store(&seenSpelling{more.Spelling, monotonic.Now()})
-	}
-}
-
-func (c *keyCounters) load() partition.KeyCounts {
-	counts := partition.KeyCounts{
-		Duplicates: c.duplicates.Load(), Conflicts: c.conflicts.Load(), Missing: c.missing.Load(),
-		EvictedEarly: c.evictedEarly.Load(), WithoutRecordKey: c.withoutRecordKey.Load(), OtherCase: c.otherCase.Load(),
-	}
-	if s := c.spelling.Load(); s != nil && monotonic.Now().Sub(s.at) < spellingLifetime {
-		counts.Spelling = s.header
-	}
-	return counts
 }
 
 // ReplicatesKeyCounts implements partition.KeyHost.
@@ -160,10 +119,7 @@ func (h *host) HashesPayloads() bool { return h.node.Topics().Version() >= metad
 
 // CountKeys implements partition.KeyHost.
 func (h *host) CountKeys(counts partition.KeyCounts) {
-	if h.slot.keyCounts.Load() == nil {
-		h.slot.keyCounts.CompareAndSwap(nil, new(keyCounters))
-	}
-	h.slot.keyCounts.Load().add(counts)
+	h.slot.CountKeys(counts)
 	if t, ok := h.node.Topics().ByID(h.id.Topic); ok {
 		if t.Internal() { // dead letters are counted as conflicts of their own topics
 			return
@@ -173,15 +129,13 @@ func (h *host) CountKeys(counts partition.KeyCounts) {
 			counts.Conflicts = 0
 		}
 	}
-	h.node.keys.counts.add(counts)
+	h.node.keys.counts.Add(counts)
 }
 
 // KeyCounts returns what this node has counted as the leader of a partition since it started.
 func (n *Node) KeyCounts(topic [16]byte, index int32) partition.KeyCounts {
-	if set, ok := n.placer.find(topic, index); ok {
-		if c := set.slot(index).keyCounts.Load(); c != nil {
-			return c.load()
-		}
+	if slot, ok := n.placer.Find(topic, index); ok {
+		return slot.KeyCounts()
 	}
 	return partition.KeyCounts{}
 }
@@ -196,8 +150,8 @@ type KeyStats struct {
 }
 
 func (n *Node) keyStats() KeyStats {
-	v := KeyStats{Counts: n.keys.counts.load(), Index: n.keys.budget.Stats()}
-	for _, r := range n.placer.replicas() {
+	v := KeyStats{Counts: n.keys.counts.Load(), Index: n.keys.budget.Stats()}
+	for _, r := range n.placer.Replicas() {
 		v.DiskBytes += r.KeyBytes()
 	}
 	return v

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"sync"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -11,55 +10,6 @@ import (
 
 // tickInterval is the duration of a Raft tick. The election timeout is 10 to 20 ticks.
 const tickInterval = 100 * time.Millisecond
-
-// memberSet holds the local replicas of replicated Raft groups, which exchange messages and are
-// ticked.
-type memberSet struct {
-	mu      sync.RWMutex
-	byGroup map[seglog.GroupID]raftgroup.Member
-	ids     map[seglog.GroupID]seglog.ReplicaID
-
-	// scheduler ticks the partitions. The metadata group never sleeps: it confirms the leases.
-	scheduler raftgroup.Scheduler
-	// backlog limits the appends that the partitions have received and not yet written.
-	backlog raftgroup.BacklogBudget
-
-	throttledSenders throttledSenders
-}
-
-func (m *memberSet) init(backlogBytes int64) {
-	m.backlog.Limit = backlogBytes
-	m.byGroup, m.ids = make(map[seglog.GroupID]raftgroup.Member), make(map[seglog.GroupID]seglog.ReplicaID)
-}
-
-func (m *memberSet) add(g seglog.GroupID, id seglog.ReplicaID, r raftgroup.Member) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.byGroup[g], m.ids[g] = r, id
-}
-
-func (m *memberSet) remove(g seglog.GroupID) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	delete(m.byGroup, g)
-	delete(m.ids, g)
-}
-
-func (m *memberSet) get(g seglog.GroupID) (raftgroup.Member, bool) {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	r, ok := m.byGroup[g]
-	return r, ok
-}
-
-// addressee is like get, but fails unless the replica has the given ID. A Raft group keeps sending
-// to a replaced replica until it has removed that member.
-func (m *memberSet) addressee(g seglog.GroupID, id seglog.ReplicaID) (raftgroup.Member, bool) {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	r, ok := m.byGroup[g]
-	return r, ok && m.ids[g] == id
-}
 
 // tick ticks the metadata group and the partitions that are awake until stop is closed. Ticks
 // missed while the process was paused are dropped: a burst would make every follower of a healthy
@@ -76,7 +26,7 @@ func (n *Node) tick(stop <-chan struct{}) {
 		case <-ticker.C:
 		}
 		n.flushers.Tick()
-		if r, ok := n.members.get(metadataGroup); ok {
+		if r, ok := n.members.Get(metadataGroup); ok {
 			r.Tick()
 		}
 		live, peers = n.cluster.transport.AppendLive(live[:0]), peers[:0]
@@ -86,7 +36,7 @@ func (n *Node) tick(stop <-chan struct{}) {
 
 		// Each stage of a filling disk stops other leaders, so each must wake those that sleep.
 		disk := raftgroup.DiskLow.If(n.DiskFull()) | raftgroup.DiskFull.If(n.OffsetsHeadroom() <= 0)
-		n.members.scheduler.Tick(peers, n.conditions()|disk|raftgroup.MetadataStale.If(!n.client.LeaseValid()))
+		n.members.Scheduler.Tick(peers, n.conditions()|disk|raftgroup.MetadataStale.If(!n.client.LeaseValid()))
 	}
 }
 

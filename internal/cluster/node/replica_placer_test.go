@@ -16,6 +16,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -125,8 +126,8 @@ func (m *movingPartition) awaitSettled(nodes ...int32) {
 		eventually(m.t, fmt.Sprintf("node %d has %d replicas", i+1, replicas), func() bool {
 			p, open := n.Partition(topic.ID, 0)
 			return open == (id != 0) && (!open || p.Status().HighWatermark == batch.Offset(m.written)) &&
-				n.placer.replicaID(m.id) == id && len(m.dirs(i)) == replicas &&
-				n.partitionLimit.available() == n.cfg.PartitionsMax-replicas && n.producers.Load() == int64(replicas)
+				n.placer.ReplicaID(m.id) == id && len(m.dirs(i)) == replicas &&
+				n.partitionLimit.Available() == n.cfg.PartitionsMax-replicas && n.producers.Load() == int64(replicas)
 		})
 		eventually(m.t, fmt.Sprintf("node %d sees the ISR", i+1), func() bool {
 			l := n.Leadership(topic, 0)
@@ -255,11 +256,11 @@ func TestRebuildSetsReplicaAside(t *testing.T) {
 		}))
 		m.restart(2)
 		m.awaitSettled(1, 2, 3)
-		n, old := m.nodes[2], m.nodes[2].placer.replicaID(m.id)
+		n, old := m.nodes[2], m.nodes[2].placer.ReplicaID(m.id)
 		m.stop(1)
 		advance(time.Second)
 		n.moves.rebuilds.request(m.id, errors.New("test"))
-		if advance(10 * time.Second); !m.placement().Settled() || n.placer.replicaID(m.id) != old {
+		if advance(10 * time.Second); !m.placement().Settled() || n.placer.ReplicaID(m.id) != old {
 			t.Fatal("the replica was given up while another one was down")
 		}
 		m.restart(1)
@@ -334,7 +335,7 @@ func TestReplacedDiskGetsNewReplicas(t *testing.T) {
 		close(creating)
 		m.awaitSettled(1, 2, 3)
 		eventually(t, "redundancy", func() bool { return n.MissingRedundancy() == "" })
-		if id := n.placer.replicaID(m.id); id <= old || n.dir.MetadataReplica() <= old {
+		if id := n.placer.ReplicaID(m.id); id <= old || n.dir.MetadataReplica() <= old {
 			t.Errorf("replica IDs %x and %x, want more than %x", id, n.dir.MetadataReplica(), old)
 		}
 	})
@@ -378,9 +379,10 @@ func TestOldReplicaIDsAreNeverOpened(t *testing.T) {
 	t.Parallel()
 	withMovingPartition(t, []int32{1}, func(t *testing.T, m *movingPartition) {
 		n, topic, old := m.nodes[0], m.topic(), m.placement().Wanted[0]
-		replaced := placer{node: 1, admitted: metadata.IncarnationOf(old) + 1}
-		if id := replaced.replicaFor(&topic.Partitions[0]); id != 0 {
-			t.Errorf("a disk that was admitted later is to run replica %x", id)
+		replaced := placer.New(1, metadata.IncarnationOf(old)+1, placer.NewLimit(1), nil)
+		replaced.Add(topic, nil)
+		for slot := range replaced.Slots() {
+			t.Errorf("a disk that was admitted later is to run a replica of partition %d", slot.Index())
 		}
 		for _, node := range []int32{2, 1} {
 			m.moveTo(node)
@@ -418,7 +420,7 @@ func crashDuring(t *testing.T, change func(*movingPartition), nodes ...int32) {
 			}))
 			m.restart(2)
 			m.awaitSettled(1, 2, 3)
-			old := m.nodes[2].placer.replicaID(m.id)
+			old := m.nodes[2].placer.ReplicaID(m.id)
 			mu.Lock()
 			left = at
 			mu.Unlock()

@@ -115,22 +115,6 @@ func (r *removal) resume() {
 	r.add(postponed...)
 }
 
-// deleteReplica closes a replica of a deleted topic and queues its files for removal.
-func (w placerWorker) deleteReplica(j job) {
-	n := w.node
-	t := j.topic.topic
-	if err := j.topic.slot(j.partition).close(); err != nil {
-		n.env.Logger.Warn("failed to close partition of deleted topic", "topic", t.Name, "partition", j.partition, "error", err)
-	}
-	group := seglog.GroupID(t.Partitions[j.partition].Group)
-	n.members.remove(group) // after close, since a concurrent open may have just added it
-	n.partitionLimit.free(1)
-	n.removal.add(group)
-	if j.topic.unclosed.Add(-1) == 0 {
-		n.placer.markClosed(j.topic)
-	}
-}
-
 // storedGroups returns the Raft groups with a directory or a record in the state file, ascending,
 // and the names of all directories.
 func (n *Node) storedGroups() (groups []seglog.GroupID, names []string, err error) {
@@ -151,15 +135,16 @@ func (n *Node) storedGroups() (groups []seglog.GroupID, names []string, err erro
 // replica may have got a tombstone since, which a metadata snapshot does not show as a change.
 func (n *Node) findStoredGroups() error {
 	groups, names, err := n.storedGroups()
-	n.placer.stored = make(map[seglog.GroupID]bool, len(groups))
+	stored := make(map[seglog.GroupID]bool, len(groups))
 	for _, g := range groups {
 		_, hasDirectory := slices.BinarySearch(names, datadir.GroupName(g))
 		recorded, _ := n.dir.State.Group(g)
 		if g == metadataGroup && recorded.Live && !hasDirectory {
 			return fmt.Errorf("%w: %s is missing; if it is on another volume, mount that", datadir.ErrCorrupt, n.dir.GroupDir(g))
 		}
-		n.placer.stored[g] = hasDirectory || recorded.Live
+		stored[g] = hasDirectory || recorded.Live
 	}
+	n.placer.SetStored(stored)
 	n.moves.hasAside.Store(slices.ContainsFunc(names, func(name string) bool { _, _, ok := parseAside(name); return ok }))
 	return err
 }
@@ -173,7 +158,7 @@ func (r *removal) resumeDeletions() error {
 	}
 	view := r.node.Topics()
 	live := datadir.LiveGroups(view)
-	for _, t := range r.node.placer.endReplay() {
+	for _, t := range r.node.placer.EndReplay() {
 		for _, p := range t.Partitions {
 			live[seglog.GroupID(p.Group)] = true // removed when its replica is closed
 		}

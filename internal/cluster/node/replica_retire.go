@@ -1,20 +1,18 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"path/filepath"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/reconciler"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // A replica of a live topic leaves this node in one of two ways. With a tombstone in the metadata,
@@ -28,28 +26,14 @@ const asideFormat = "%016x.aside-%d"
 // errUnknownReplica means that the metadata neither wants a local replica nor has given it up.
 var errUnknownReplica = errors.New("the metadata does not know the local replica")
 
-// vacate closes a slot's replica and retires its files, unless its ID is next. next is 0 if the
-// node is to have none. The caller must hold the slot's lock.
-func (w placerWorker) vacate(j job, next seglog.ReplicaID, logger *slog.Logger) error {
-	n := w.node
-	s, group := j.slot(), j.group()
-	if seglog.ReplicaID(s.id.Swap(uint64(next))) != next {
-		if r := s.replica.Swap(nil); r != nil {
-			if to := n.transferees(r.Leadership()); len(to) > 0 { // spares the others an election
-				n.transferAll(n.running, []plannedTransfer{{r, to[0]}}, 1)
-			}
-			n.members.remove(group)
-			if err := r.Close(); err != nil {
-				logger.Warn("failed to close replica", "error", err)
-			}
-			workqueue.Signal(n.faults.report)
-		}
-	}
-	recorded, _ := n.dir.State.Group(group)
-	cfg := n.dir.GroupConfig(group, j.topic.topic.ID, j.partition)
+// retireFiles disposes of the files of a slot's closed replica, unless its ID is next. next is 0 if
+// the node is to have none.
+func (n *Node) retireFiles(slot placer.Slot, next seglog.ReplicaID) error {
+	recorded, _ := n.dir.State.Group(slot.Group())
+	cfg := n.dir.GroupConfig(slot.Group(), slot.Topic().ID, slot.Index())
 	switch {
 	case recorded.Live && recorded.Replica != next:
-		return w.retire(j.id(), cfg)
+		return n.retire(slot.ID(), cfg)
 	case !recorded.Live && next == 0: // a crash may have interrupted its creation
 		return raftlog.DeleteGroups(n.running, []raftlog.Config{cfg})[0]
 	}
@@ -57,15 +41,14 @@ func (w placerWorker) vacate(j job, next seglog.ReplicaID, logger *slog.Logger) 
 }
 
 // retire deletes a closed replica or sets it aside, as the metadata says.
-func (w placerWorker) retire(id metadata.PartitionID, cfg raftlog.Config) error {
-	n := w.node
+func (n *Node) retire(id metadata.PartitionID, cfg raftlog.Config) error {
 	view, err := n.announcedView()
 	if err != nil {
 		return err
 	}
 	topic, exists := view.ByID(id.Topic)
 	if !exists {
-		return errTopicDeleted
+		return placer.ErrTopicDeleted
 	}
 	replica, logger := cfg.Identity.Replica, n.events.With("topic", topic.Name, "partition", id.Partition)
 	switch reconciler.FateOf(view, id, replica) {
@@ -89,29 +72,6 @@ func (w placerWorker) retire(id metadata.PartitionID, cfg raftlog.Config) error 
 	}
 	workqueue.Signal(n.moves.sweep)
 	return err
-}
-
-// errTopicDeleted means that a job is obsolete: the deletion of its topic takes over.
-var errTopicDeleted = errors.New("topic was deleted")
-
-// leaveSlot ends the job of a partition that this node is to have no replica of. err is the result
-// of vacate. It returns only errors that are fatal for the node.
-func (w placerWorker) leaveSlot(j job, err error, logger *slog.Logger) error {
-	switch {
-	case err == nil:
-		w.node.placer.release(j)
-	case errors.Is(err, vfs.ErrSync):
-		return err
-	case datadir.IsCorruption(err):
-		logger.Error("orphaned partition directory; not removing it", "error", err)
-	case !errors.Is(err, context.Canceled):
-		if datadir.IsDiskFull(err) {
-			w.node.space.ReportFull(err)
-		}
-		logger.Error("failed to remove replica that has left its partition; retrying", "error", err)
-		w.node.placer.postpone(j)
-	}
-	return nil
 }
 
 // parseAside returns the Raft group and incarnation in the name of a directory that was set aside.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -115,27 +114,6 @@ func TestElectLeaderAfterTimeoutTransfersNothing(t *testing.T) {
 			t.Errorf("leader = %d, want 2", leader)
 		}
 	})
-}
-
-func TestSmallTopicOpensBeforeALargeOneIsDone(t *testing.T) {
-	var limit partitionLimit
-	limit.init(metadata.PartitionsMax)
-	var p placer
-	p.init(1, metadata.FirstIncarnation, &limit)
-	for i, partitions := range []int{metadata.PartitionsPerTopicMax, 2} {
-		p.add(&metadata.Topic{
-			Name: fmt.Sprint(partitions), ID: [16]byte{byte(i)},
-			Partitions: slices.Repeat([]metadata.Partition{{Replicas: []int32{1}}}, partitions),
-		}, partitionSettings(testSettings()))
-	}
-	var got []string
-	for range 6 {
-		j, _ := p.next()
-		got = append(got, fmt.Sprintf("%s/%d", j.topic.topic.Name, j.partition))
-	}
-	if want := []string{"10000/0", "2/0", "10000/1", "2/1", "10000/2", "10000/3"}; !slices.Equal(got, want) {
-		t.Errorf("jobs = %v, want %v", got, want)
-	}
 }
 
 // Clients learn why a change timed out, but not how the calls to the peers failed.

@@ -43,7 +43,7 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 	if v.Keys.AcrossPartitions() {
 		s.Keys.Partitions = int32(len(t.Partitions))
 	}
-	n.placer.add(t, s)
+	n.placer.Add(t, s)
 	if s.Compaction.Compact {
 		n.cleaning.startCompactionChecks()
 	}

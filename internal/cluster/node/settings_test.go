@@ -19,11 +19,11 @@ import (
 // effectiveSettingsOf returns the settings of a topic's partition 0 on a node, or nil if the node
 // does not know it.
 func effectiveSettingsOf(n *Node, topic *metadata.Topic) *partition.Settings {
-	t, ok := n.placer.find(topic.ID, 0)
+	t, ok := n.placer.Find(topic.ID, 0)
 	if !ok {
 		return nil
 	}
-	return t.settings.Load()
+	return t.Settings()
 }
 
 func set(assignments map[string]string) metadata.Change { return metadata.Change{Set: assignments} }
@@ -245,11 +245,11 @@ func TestSamePartitionsAddedTwice(t *testing.T) {
 	if err := n.AddPartitions(t.Context(), topic, 2, nil, false); err != nil {
 		t.Fatal(err)
 	}
-	free := n.partitionLimit.available()
+	free := n.partitionLimit.Available()
 	if err := n.proposePartitions(t.Context(), second.ID, second.Partitions, second); err != nil {
 		t.Fatal(err)
 	}
-	if now := n.partitionLimit.available(); now != free {
+	if now := n.partitionLimit.Available(); now != free {
 		t.Errorf("capacity = %d, want %d", now, free)
 	}
 	if err := n.AddPartitions(t.Context(), topic, 3, nil, false); err != nil {

@@ -18,7 +18,7 @@ func (c *testCluster) awake() (count int) {
 	synctest.Wait()
 	for _, n := range c.nodes {
 		if n != nil {
-			awake, _ := n.members.scheduler.Counts()
+			awake, _ := n.members.Scheduler.Counts()
 			count += awake
 		}
 	}
@@ -184,16 +184,16 @@ func TestSleepingLeaderFindsFollowerThatIsNotDown(t *testing.T) {
 	t.Parallel()
 	for name, mistake := range map[string]func(*testing.T, *testCluster, *metadata.Topic, *partition.Replica){
 		"node is back before the leader learns that it was down": func(_ *testing.T, c *testCluster, topic *metadata.Topic, p *partition.Replica) {
-			set, _ := c.nodes[0].placer.find(topic.ID, 0)
+			set, _ := c.nodes[0].placer.Find(topic.ID, 0)
 			var calls atomic.Int32
 			p.ApplyConfig(func() *partition.Settings {
 				if calls.Add(1) == 2 { // on the loop goroutine
 					<-time.After(3 * tickInterval) // virtual time
 				}
-				return set.settings.Load()
+				return set.Settings()
 			})
 			synctest.Wait()
-			c.nodes[0].members.scheduler.NodeDown(3)
+			c.nodes[0].members.Scheduler.NodeDown(3)
 		},
 		"produce is rejected": func(t *testing.T, c *testCluster, topic *metadata.Topic, p *partition.Replica) {
 			p.ReportNodeDown(3)
@@ -242,7 +242,7 @@ func TestSleepingPartitionExpiresDataAndIsDeleted(t *testing.T) {
 		}
 		eventually(t, "the replicas are gone", func() bool {
 			return !slices.ContainsFunc(c.nodes, func(n *Node) bool {
-				awake, asleep := n.members.scheduler.Counts()
+				awake, asleep := n.members.Scheduler.Counts()
 				return awake+asleep > 0 || n.dir.State.HasReplica(1)
 			})
 		})

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
@@ -115,9 +116,9 @@ func (r *rescue) reopenParked() {
 			delete(r.reopenAt, group)
 		}
 	}
-	for _, set := range n.placer.all() {
-		for _, i := range set.occupied() {
-			p, placement := set.slot(i).replica.Load(), set.partition(i)
+	for _, set := range n.placer.Sets() {
+		for slot := range set.Slots() {
+			p, placement := slot.Replica(), slot.Partition()
 			if p == nil || len(placement.Replicas) == 1 || !p.BatchesParked() {
 				continue
 			}
@@ -126,30 +127,21 @@ func (r *rescue) reopenParked() {
 				r.reopenAt[group] = now.Add(reopenAfter)
 			} else if !now.Before(at) {
 				r.reopenAt[group] = now.Add(reopenPause)
-				n.reopenReplica(job{topic: set, partition: i}, p)
+				n.reopenReplica(slot, p)
 			}
 		}
 	}
 }
 
 // reopenReplica closes p, unless it was deleted or replaced, and has the placer open it again.
-func (n *Node) reopenReplica(j job, p *partition.Replica) {
-	s := j.topic.slot(j.partition)
-	s.busy.Lock()
-	defer s.busy.Unlock()
-	if j.topic.deleted.Load() || s.replica.Load() != p {
-		return
-	}
-	logger := n.events.With("topic", j.topic.topic.Name, "partition", j.partition)
-	logger.Warn("disk full; reopening replica without its unwritten batches, which it has not acknowledged")
-	n.reopened.Add(1)
-	n.members.remove(seglog.GroupID(j.topic.topic.Partitions[j.partition].Group))
-	s.replica.Store(partition.OpenOffline(p.Status().Term, partition.ErrDiskFull))
-	if err := p.Close(); err != nil {
-		logger.Warn("failed to close replica", "error", err)
-	}
-	n.placer.postpone(j)
-	n.placer.resume()
+func (n *Node) reopenReplica(slot placer.Slot, p *partition.Replica) {
+	_ = slot.WhileHolding(p, func() error {
+		logger := n.events.With("topic", slot.Topic().Name, "partition", slot.Index())
+		logger.Warn("disk full; reopening replica without its unwritten batches, which it has not acknowledged")
+		n.reopened.Add(1)
+		n.placer.Reopen(slot, partition.OpenOffline(p.Status().Term, partition.ErrDiskFull), logger)
+		return nil
+	})
 }
 
 // shedDeleted sheds the indexes of the local Raft groups whose topics a peer knows to be deleted.
@@ -209,7 +201,7 @@ func (n *Node) createGroup(cfg raftlog.Config) (*raftlog.Log, error) {
 		}
 		defer gate.EndWrite(emptyReplicaBytes)
 	}
-	return n.placer.creator.Create(cfg)
+	return n.dir.Creator.Create(cfg)
 }
 
 func (n *Node) initSpace() {

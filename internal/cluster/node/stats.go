@@ -78,7 +78,7 @@ func (n *Node) Stats() Stats {
 		FlushDelay: time.Duration(n.flushers.ExpectedDelay()) * tickInterval, WAL: n.flushers.WALStats(),
 	}
 	if n.cluster.multiNode() {
-		v.AwakeReplicas, v.SleepingReplicas = n.members.scheduler.Counts()
+		v.AwakeReplicas, v.SleepingReplicas = n.members.Scheduler.Counts()
 		v.StalledConnections = n.cluster.transport.StalledConnections()
 	}
 	n.addMoveStats(&v)

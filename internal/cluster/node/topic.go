@@ -98,8 +98,8 @@ func (n *Node) createWithAnyName(ctx context.Context, t NewTopic, validateOnly b
 // awaitPartitions waits until each partition from first on has a ready leader, or the topic is
 // deleted. It fails if a partition whose only replica is local cannot be created.
 func (n *Node) awaitPartitions(ctx context.Context, topic *metadata.Topic, first int32) error {
-	if created, ok := n.placer.find(topic.ID, first); ok {
-		if err := created.awaitUsable(ctx); err != nil {
+	if created, ok := n.placer.Find(topic.ID, first); ok {
+		if err := created.Set().AwaitUsable(ctx); err != nil {
 			return err
 		}
 	}
@@ -248,18 +248,18 @@ func (n *Node) countLocal(partitions [][]int32) int {
 // partition limit thus also limits the proposals that outlive their callers.
 func (n *Node) proposePartitions(ctx context.Context, topic metadata.ID, partitions [][]int32, command metadata.Command) error {
 	local := n.countLocal(partitions)
-	if !n.partitionLimit.reserve(topic, local) {
+	if !n.partitionLimit.Reserve(topic, local) {
 		return n.reservationError(local)
 	}
 	result, err := n.client.Propose(ctx, command)
 	switch {
 	case outcomeKnown(err), n.cluster.multiNode():
 		// if the command is applied later, it is counted like another node's
-		n.partitionLimit.release(topic)
+		n.partitionLimit.Release(topic)
 	case ctx.Err() != nil && local > 0:
 		n.tasks.Go(func() {
 			if _, err := n.client.Propose(n.running, command); outcomeKnown(err) {
-				n.partitionLimit.release(topic)
+				n.partitionLimit.Release(topic)
 			}
 		})
 	}
@@ -273,9 +273,9 @@ func outcomeKnown(err error) bool {
 	return err == nil || errors.Is(err, raftgroup.ErrNotLeader) || errors.Is(err, raftgroup.ErrOffline)
 }
 
-// reservationError explains why partitionLimit.reserve has failed.
+// reservationError explains why placer.Limit.Reserve has failed.
 func (n *Node) reservationError(partitions int) error {
-	free := n.partitionLimit.available()
+	free := n.partitionLimit.Available()
 	if partitions <= free {
 		return fmt.Errorf("%w: partitions are already being added to this topic", metadata.ErrInvalidPartitions)
 	}
@@ -286,9 +286,9 @@ func (n *Node) reservationError(partitions int) error {
 func (n *Node) awaitLeadership(ctx context.Context, t *metadata.Topic, partition int32, accept func(Leadership) bool) error {
 	for {
 		changed := n.leaders.Changed()
-		set, there := n.placer.find(t.ID, partition)
+		slot, there := n.placer.Find(t.ID, partition)
 		if there {
-			t = set.latest.Load() // the leader may be on a node that a move has added
+			t = slot.Topic() // the leader may be on a node that a move has added
 		}
 		if accept(n.Leadership(t, partition)) {
 			return nil
@@ -318,8 +318,8 @@ func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 		return err
 	}
 	for {
-		closing := n.placer.closing(topic.ID)
-		if closing == closedChannel {
+		closing := n.placer.Closing(topic.ID)
+		if closing == nil {
 			return nil
 		}
 		select {
@@ -335,7 +335,7 @@ func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 // topicDeleted handles a deleted topic. The metadata group's loop calls it.
 func (n *Node) topicDeleted(t *metadata.Topic) {
 	n.deletions.record(t.Name)
-	n.placer.remove(t)
+	n.placer.Remove(t)
 	n.leaders.WakeWatchers()
 }
 

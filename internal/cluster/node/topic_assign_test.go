@@ -182,12 +182,12 @@ func TestRejectedTopicReleasesReservation(t *testing.T) {
 	fs := &syncGate{FS: memfs.New()}
 	n := openWith(t, fs, config)
 	defer closeNode(t, n)
-	before := n.partitionLimit.available()
+	before := n.partitionLimit.Available()
 	taken := func(topics int) {
 		t.Helper()
-		for deadline := time.Now().Add(30 * time.Second); n.partitionLimit.available() != before-3*topics; runtime.Gosched() {
+		for deadline := time.Now().Add(30 * time.Second); n.partitionLimit.Available() != before-3*topics; runtime.Gosched() {
 			if time.Now().After(deadline) {
-				t.Fatalf("capacity was %d and is %d, want a reservation for %d topics", before, n.partitionLimit.available(), topics)
+				t.Fatalf("capacity was %d and is %d, want a reservation for %d topics", before, n.partitionLimit.Available(), topics)
 			}
 		}
 	}
@@ -224,14 +224,14 @@ func TestDeleteTopicHonorsDeadline(t *testing.T) {
 	fs := &syncGate{FS: memfs.New()}
 	n := openWith(t, fs, config)
 	defer closeNode(t, n)
-	topic, before := create(t, n, "x", 1), n.partitionLimit.available()
+	topic, before := create(t, n, "x", 1), n.partitionLimit.Available()
 	fs.gate.Lock()
 	created, deleted := make(chan error, 1), make(chan error, 1)
 	go func() {
 		_, err := n.CreateTopic(t.Context(), NewTopic{Name: "y", Partitions: 1, Replication: -1}, false)
 		created <- err
 	}()
-	for n.partitionLimit.available() == before {
+	for n.partitionLimit.Available() == before {
 		runtime.Gosched()
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)

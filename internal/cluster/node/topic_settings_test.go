@@ -278,17 +278,3 @@ func TestCompactionSettingsReachPartitions(t *testing.T) {
 		t.Errorf("%s inherits the broker's policy: %+v", metadata.OffsetsTopic, got)
 	}
 }
-
-func TestSpellingIsReportedForADay(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var c keyCounters
-		c.add(partition.KeyCounts{OtherCase: 2, Spelling: "ID"})
-		for _, want := range []string{"ID", ""} {
-			<-time.After(23 * time.Hour)
-			c.add(partition.KeyCounts{Missing: 1})
-			if got := c.load(); got.Spelling != want || got.OtherCase != 2 {
-				t.Errorf("counts = %+v, want 2 in another case and the spelling %q", got, want)
-			}
-		}
-	})
-}

@@ -100,11 +100,9 @@ func TestTopicDeletedWhileOpeningLeavesNoReplicas(t *testing.T) {
 		}
 		time.Sleep(30 * time.Second)
 		for i, n := range c.nodes {
-			n.members.mu.Lock()
-			if left := len(n.members.byGroup); left != 1 {
+			if left := len(n.members.All()); left != 1 {
 				t.Errorf("node %d: %d members, want only the metadata group", i+1, left)
 			}
-			n.members.mu.Unlock()
 		}
 	})
 }
