@@ -86,7 +86,7 @@ var moveBugs = []replicaBug{
 		{"c.includeSelf(m)", ""},
 	}, 200},
 	{"moves: snapshots keep the initial members", raftgroupDir + "snapshots.go", []edit{
-		{"u.index, u.term, u.members", "u.index, u.term, snapshot.Members{Voters: u.members.Voters}"},
+		{"u.members", "snapshot.Members{Voters: u.members.Voters}"},
 	}, 200},
 	{"moves: learners count for min.insync.replicas", raftgroupDir + "followers.go", []edit{
 		{"v != nil && v.staying", "v != nil"},
