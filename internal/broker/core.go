@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/admin"
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
@@ -95,7 +96,8 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 		decompressors = request.NewDecompressors(cfg.Node.Memory)
 		cfg.Node.DecompressLarge = decompressors.DecompressLarge
 	}
-	calls, err := txncalls.New(env.Random)
+	cfg.Node.Calls = leadercall.NewHub()
+	calls, err := txncalls.New(cfg.Node.Calls, env.Random)
 	if err != nil {
 		return nil, err
 	}
@@ -104,6 +106,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	if err != nil {
 		return nil, err
 	}
+	cfg.Node.Calls.MustHandleAll()
 	if cfg.Node.Settings.LogAppendTime && n.Topics().Version() < metadata.Version2 {
 		err := fmt.Errorf("log.message.timestamp.type=LogAppendTime: %w; start without the setting until then", metadata.ErrNotFinalized)
 		return nil, errors.Join(err, n.Close())

@@ -47,6 +47,7 @@ type letter struct {
 func (l *letter) identify() {
 	h := sha256.New()
 	for _, field := range [][]byte{l.source.Topic[:], l.key, l.record.Key, l.record.Value} {
+		// The length keeps the fields apart, and tells a null field from an empty one.
 		length := int32(len(field))
 		if field == nil {
 			length = -1
@@ -62,6 +63,7 @@ func (l *letter) headers() iter.Seq2[[]byte, []byte] {
 	var added [][2][]byte
 	add := func(name string, value []byte) { added = append(added, [2][]byte{[]byte(name), value}) }
 	addNumber := func(name string, n int64) { add(name, strconv.AppendInt(nil, n, 10)) }
+
 	add(headerTopic, []byte(l.source.name))
 	add(headerTopicID, formatID(l.source.Topic))
 	addNumber(headerPartition, int64(l.source.Partition))
@@ -72,8 +74,10 @@ func (l *letter) headers() iter.Seq2[[]byte, []byte] {
 		addNumber(headerOriginalOffset, int64(l.original.Offset))
 	}
 	add(metadata.DeadLetterIDHeader, hex.AppendEncode(nil, l.id[:]))
+
 	return func(yield func(name, value []byte) bool) {
 		for name, value := range l.record.Headers() {
+			// A producer's header must not pass for one that the broker has added.
 			if bytes.HasPrefix(name, []byte(headerPrefix)) {
 				name = append([]byte(escapePrefix), name...)
 			}
@@ -81,6 +85,7 @@ func (l *letter) headers() iter.Seq2[[]byte, []byte] {
 				return
 			}
 		}
+
 		for _, header := range added {
 			if !yield(header[0], header[1]) {
 				return

@@ -34,21 +34,16 @@ func ReadPage(log Log, topic metadata.ID, a adminapi.ConflictsArguments) (_ admi
 	status := log.Status()
 	p := page{topic: formatID(topic), limit: a.Limit, room: a.MaxBytes, conflicts: []adminapi.Conflict{}}
 	p.next = min(max(batch.Offset(a.From), status.LogStart), status.HighWatermark)
+
 	if a.Since > 0 {
 		var first batch.Offset
 		first, err = log.FindTime(p.next, status.HighWatermark, a.Since)
 		p.next = max(p.next, first)
 	}
-	var data []byte
-	for scanned := 0; err == nil && !p.full && p.next < status.HighWatermark && scanned < scanBytes; scanned += len(data) {
-		if data, err = log.Read(data[:0], p.next, readBytes, true); err != nil {
-			break
-		}
-		if len(data) == 0 { // the remaining offsets have no records
-			p.next = status.HighWatermark
-		}
-		err = p.addBatches(data)
+	if err == nil {
+		err = p.fill(log, status.HighWatermark)
 	}
+
 	return adminapi.ConflictPage{Conflicts: p.conflicts, Next: int64(p.next), More: p.next < status.HighWatermark}, err
 }
 
@@ -61,6 +56,25 @@ type page struct {
 	full        bool
 }
 
+// fill adds dead letters below end. Other topics share the log, so the search has its own limit.
+func (p *page) fill(log Log, end batch.Offset) (err error) {
+	var data []byte
+	for scanned := 0; !p.full && p.next < end && scanned < scanBytes; scanned += len(data) {
+		data, err = log.Read(data[:0], p.next, readBytes, true)
+		if err != nil {
+			return err
+		}
+
+		if len(data) == 0 { // the remaining offsets have no records
+			p.next = end
+		}
+		if err := p.addBatches(data); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // addBatches adds the dead letters of stored batches from p.next on, until the page is full.
 func (p *page) addBatches(data []byte) error {
 	for len(data) > 0 {
@@ -68,6 +82,7 @@ func (p *page) addBatches(data []byte) error {
 		if err != nil {
 			return fmt.Errorf("%w: %w", partition.ErrCorrupt, err)
 		}
+
 		for r, err := range record.All(data[batch.HeaderSize:h.Size], h) {
 			if err != nil {
 				return fmt.Errorf("%w: %w", partition.ErrCorrupt, err)
@@ -75,6 +90,8 @@ func (p *page) addBatches(data []byte) error {
 			if r.Offset < p.next || !bytes.Equal(r.LastHeader(headerTopicID), p.topic) {
 				continue
 			}
+
+			// A dead letter that does not fit begins the next page. Only the first one is cut short.
 			c := p.decode(&r)
 			p.full = len(p.conflicts) == p.limit || c.Truncated && len(p.conflicts) > 0
 			if p.full {
@@ -83,7 +100,9 @@ func (p *page) addBatches(data []byte) error {
 			}
 			p.conflicts = append(p.conflicts, c)
 		}
-		p.next, data = h.NextOffset(), data[h.Size:]
+
+		p.next = h.NextOffset()
+		data = data[h.Size:]
 	}
 	return nil
 }
@@ -94,24 +113,37 @@ func (p *page) decode(r *record.Record) adminapi.Conflict {
 		n, _ := strconv.ParseInt(string(r.LastHeader(header)), 10, 64) // only brokers write it
 		return n
 	}
+
 	c := adminapi.Conflict{
-		Position: int64(r.Offset), Received: r.Timestamp, Partition: int32(number(headerPartition)), Timestamp: number(headerTimestamp),
-		IdempotencyKey: p.take(r.LastHeader(headerKey)), Key: p.take(r.Key), Value: p.take(r.Value), Headers: []adminapi.RecordHeader{},
+		Position:       int64(r.Offset),
+		Received:       r.Timestamp,
+		Partition:      int32(number(headerPartition)),
+		Timestamp:      number(headerTimestamp),
+		IdempotencyKey: p.take(r.LastHeader(headerKey)),
+		Key:            p.take(r.Key),
+		Value:          p.take(r.Value),
+		Headers:        []adminapi.RecordHeader{},
 	}
 	if r.LastHeader(headerOriginalOffset) != nil {
-		c.Original = &adminapi.RecordLocation{Partition: int32(number(headerOriginalPartition)), Offset: number(headerOriginalOffset)}
+		c.Original = &adminapi.RecordLocation{
+			Partition: int32(number(headerOriginalPartition)),
+			Offset:    number(headerOriginalOffset),
+		}
 	}
+
 	for name, value := range r.Headers() {
 		name, escaped := bytes.CutPrefix(name, []byte(escapePrefix))
 		if !escaped && bytes.HasPrefix(name, []byte(headerPrefix)) {
-			break
+			break // the broker's headers follow the record's own
 		}
+
 		p.room -= headerBytes
 		if p.room < 0 {
 			break
 		}
 		c.Headers = append(c.Headers, adminapi.RecordHeader{Name: p.take(name), Value: p.take(value)})
 	}
+
 	c.Truncated = p.room < 0
 	return c
 }

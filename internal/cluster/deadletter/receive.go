@@ -39,23 +39,33 @@ func (c chunk) isLast() bool { return c.offset+len(c.data) == c.size }
 
 func (c chunk) encode() []byte {
 	b := make([]byte, 0, chunkHeadBytes+len(c.data))
-	for _, field := range []uint32{uint32(c.upload.node), c.upload.number, uint32(c.index), uint32(c.size), uint32(c.offset)} {
-		b = binary.BigEndian.AppendUint32(b, field)
-	}
+	b = binary.BigEndian.AppendUint32(b, uint32(c.upload.node))
+	b = binary.BigEndian.AppendUint32(b, c.upload.number)
+	b = binary.BigEndian.AppendUint32(b, uint32(c.index))
+	b = binary.BigEndian.AppendUint32(b, uint32(c.size))
+	b = binary.BigEndian.AppendUint32(b, uint32(c.offset))
 	return append(b, c.data...)
 }
 
-// Serve responds to peercall.DeadLetters. It takes ownership of request.
-func (s *Service) Serve(ctx context.Context, request []byte) error {
+// serve is the leadercall.Method of peercall.DeadLetters.
+func (s *Service) serve(ctx context.Context, request []byte) ([]byte, error) {
 	if len(request) < chunkHeadBytes {
-		return peercall.ErrMalformed
+		return nil, peercall.ErrMalformed
 	}
+
 	field := func(i int) uint32 { return binary.BigEndian.Uint32(request[4*i:]) }
-	c := chunk{uploadID{int32(field(0)), field(1)}, int32(field(2)), int(field(3)), int(field(4)), request[chunkHeadBytes:]}
-	if field(2) >= Partitions || c.size > metadata.DeadLetterBytesMax || c.offset+len(c.data) > c.size {
-		return peercall.ErrMalformed
+	c := chunk{
+		upload: uploadID{node: int32(field(0)), number: field(1)},
+		index:  int32(field(2)),
+		size:   int(field(3)),
+		offset: int(field(4)),
+		data:   request[chunkHeadBytes:],
 	}
-	return s.receive(ctx, c)
+	if c.index < 0 || c.index >= Partitions || c.size > metadata.DeadLetterBytesMax || c.offset+len(c.data) > c.size {
+		return nil, peercall.ErrMalformed
+	}
+
+	return nil, s.receive(ctx, c)
 }
 
 // upload is the chunks of a batch so far.
@@ -69,20 +79,20 @@ type upload struct {
 func (s *Service) receive(ctx context.Context, c chunk) error {
 	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
 	defer cancel()
+
 	replica, err := s.localLeader(c.index)
 	if err != nil {
 		return err
 	}
+
+	// While the upload is out of the table, neither its timer nor another call can touch it.
 	u := s.swapUpload(c.upload, nil)
 	switch {
 	case c.offset == 0:
-		u.drop()
-		u = &upload{data: c.data}
-		if u.claim, err = claimMemory(ctx, &s.receiving, c.index, partition.ClaimBytes(c.size)); err != nil {
+		u.drop() // left by an earlier process of the sender
+		u, err = s.beginUpload(ctx, c)
+		if err != nil {
 			return err
-		}
-		if !c.isLast() {
-			u.data = append(make([]byte, 0, c.size), c.data...)
 		}
 	case u == nil || len(u.data) != c.offset || cap(u.data) != c.size:
 		u.drop()
@@ -90,11 +100,28 @@ func (s *Service) receive(ctx context.Context, c chunk) error {
 	default:
 		u.data = append(u.data, c.data...)
 	}
+
 	if c.isLast() {
 		return u.commit(ctx, replica)
 	}
-	s.swapUpload(c.upload, u).drop()
+
+	replaced := s.swapUpload(c.upload, u)
+	replaced.drop()
 	return nil
+}
+
+// beginUpload takes the first chunk of a batch, and claims the memory for all of them.
+func (s *Service) beginUpload(ctx context.Context, c chunk) (*upload, error) {
+	claim, err := claimMemory(ctx, &s.receiving, c.index, partition.ClaimBytes(c.size))
+	if err != nil {
+		return nil, err
+	}
+
+	u := &upload{data: c.data, claim: claim}
+	if !c.isLast() {
+		u.data = append(make([]byte, 0, c.size), c.data...)
+	}
+	return u, nil
 }
 
 // localLeader returns this node's replica of a dead-letter partition, if that is the leader.
@@ -112,11 +139,13 @@ func (s *Service) localLeader(index int32) (*partition.Replica, error) {
 func (s *Service) swapUpload(id uploadID, next *upload) *upload {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	previous := s.uploads[id]
 	if previous != nil {
 		previous.expiry.Stop()
 		delete(s.uploads, id)
 	}
+
 	if next != nil {
 		next.expiry = time.AfterFunc(keyround.Timeout, func() { s.swapUpload(id, nil).drop() })
 		s.uploads[id] = next
@@ -131,20 +160,21 @@ func (u *upload) drop() {
 }
 
 // commit submits the complete upload and waits for the result.
-//
-// A probe submits a batch that is marked as invalid. The partition says so only if it has no
-// retriable reason to reject a batch, and a majority has confirmed its leader.
 func (u *upload) commit(ctx context.Context, replica *partition.Replica) error {
+	// A probe submits a batch that is marked as invalid. The partition says so only if it has no
+	// retriable reason to reject a batch, and a majority has confirmed its leader.
 	probe := len(u.data) == 0
 	if probe {
 		u.data = record.Append(make([]byte, batch.HeaderSize), 0, nil, nil)
 		batch.PutHeader(u.data, 1, 0)
 	}
+
 	header, fault := batch.CheckProduce(u.data)
 	if fault != batch.FaultNone {
 		u.drop()
 		return peercall.ErrMalformed
 	}
+
 	result := make(completion, 1)
 	s := &partition.Submission{Batch: u.data, Header: header, Acks: -1, Invalid: probe, Claim: u.claim, Done: result}
 	if scheme := replica.Status().KeyScheme; scheme != nil { // spares the partition a copy of the batch
@@ -152,10 +182,13 @@ func (u *upload) commit(ctx context.Context, replica *partition.Replica) error {
 			s.Keys = &keys
 		}
 	}
+
+	// Once the partition has taken the submission, it releases the claim.
 	if err := replica.Submit(s); err != nil {
 		u.drop()
 		return err
 	}
+
 	select {
 	case err := <-result:
 		if probe && errors.Is(err, partition.ErrInvalid) {

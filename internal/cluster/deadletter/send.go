@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -50,16 +51,28 @@ func (w *write) run(ctx context.Context) error {
 		return metadata.ErrUnknownTopic
 	}
 	w.source.name = topic.Name
-	letters, err := w.findLeader(ctx)
+
+	target, err := w.findPartition(ctx)
 	if err != nil {
 		return err
 	}
+	w.leader = w.cfg.Hub.Leader(target).Node
+	if w.leader == 0 {
+		return errNoLeader
+	}
+
 	// The source's other batches wait for the write, so it must not wait for a replaced leader.
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watcher.Go(func() { cancel(w.watchLeader(ctx, letters)) })
+	watcher.Go(func() {
+		replaced := func(l leadercall.Leader) bool { return l.Node != w.leader }
+		if _, err := w.cfg.Hub.WatchLeader(ctx, target, replaced); err == nil {
+			cancel(errLeaderChanged)
+		}
+	})
+
 	err = w.sendAll(ctx)
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -67,51 +80,43 @@ func (w *write) run(ctx context.Context) error {
 	return err
 }
 
-// watchLeader waits until w.leader no longer leads, or ctx ends.
-func (w *write) watchLeader(ctx context.Context, letters *metadata.Topic) error {
-	for {
-		changed := w.cfg.Node.Leaders().Changed()
-		if w.leaderOf(letters, w.index) != w.leader {
-			return errLeaderChanged
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+// findPartition returns the dead-letter partition, and creates its topic if necessary.
+func (w *write) findPartition(ctx context.Context) (metadata.PartitionID, error) {
+	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
+	defer cancel()
+
+	topic, err := w.cfg.Node.DeadLetterTopic(ctx)
+	if err != nil {
+		return metadata.PartitionID{}, err
 	}
+	return metadata.PartitionID{Topic: topic.ID, Partition: w.index}, nil
 }
 
 func (w *write) sendAll(ctx context.Context) error {
+	// A write without conflicts is a probe, which asks whether dead letters would be accepted.
 	if len(w.conflicts.Deltas) == 0 {
 		return w.send(ctx, nil)
 	}
-	spans, err := w.plan()
-	for i := 0; err == nil && i < len(spans); i++ {
-		err = w.writeSpan(ctx, spans[i])
-	}
-	return err
-}
 
-// findLeader sets w.leader, and returns the internal topic.
-func (w *write) findLeader(ctx context.Context) (*metadata.Topic, error) {
-	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
-	defer cancel()
-	topic, err := w.cfg.Node.DeadLetterTopic(ctx)
+	// All batches are planned first, so that none is written if one is too large.
+	spans, err := w.plan()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	w.leader = w.leaderOf(topic, w.index)
-	if w.leader == 0 {
-		return nil, errNoLeader
+
+	for _, s := range spans {
+		if err := w.writeSpan(ctx, s); err != nil {
+			return err
+		}
 	}
-	return topic, nil
+	return nil
 }
 
 // eachLetter visits the conflicts [from, to). It decompresses their batch at each call, because
 // producers need that memory too, so a write must not hold it while it waits for another node.
 func (w *write) eachLetter(from, to int, visit func(*letter)) error {
-	c, result := &w.conflicts, make(chan error, 1)
+	c := &w.conflicts
+	result := make(chan error, 1)
 	w.cfg.Decompression.Add(func() {
 		result <- w.cfg.Codecs.Select(c.Batch, c.Header, c.Deltas[from:to], func(i int, r record.Record) {
 			visit(&letter{source: w.source, record: r, key: c.Scheme.KeyOf(&r), original: c.Originals[from+i]})
@@ -120,22 +125,33 @@ func (w *write) eachLetter(from, to int, visit func(*letter)) error {
 	return <-result
 }
 
-// plan divides the dead letters into batches, so that none is written if one is too large.
+// plan divides the dead letters into batches.
 func (w *write) plan() ([]span, error) {
 	spans := []span{{size: batch.HeaderSize}}
 	err := w.eachLetter(0, len(w.conflicts.Deltas), func(l *letter) {
-		last, headers := &spans[len(spans)-1], l.headers()
-		size := last.size + record.Size(int32(last.to-last.from), l.record.Key, l.record.Value, headers)
-		if size <= batchBytes || last.to == 0 {
-			last.to, last.size = last.to+1, size
-		} else {
-			spans = append(spans, span{last.to, last.to + 1, batch.HeaderSize + record.Size(0, l.record.Key, l.record.Value, headers)})
+		last := &spans[len(spans)-1]
+		count := int32(last.to - last.from)
+		headers := l.headers()
+
+		// A batch takes its first dead letter, however large that is.
+		size := last.size + record.Size(count, l.record.Key, l.record.Value, headers)
+		if size <= batchBytes || count == 0 {
+			last.to++
+			last.size = size
+			return
 		}
+
+		// A record's size depends on its position in the batch.
+		size = batch.HeaderSize + record.Size(0, l.record.Key, l.record.Value, headers)
+		spans = append(spans, span{from: last.to, to: last.to + 1, size: size})
 	})
+
 	for _, s := range spans {
 		if s.size > metadata.DeadLetterBytesMax {
-			return nil, fmt.Errorf("%w: record %d is a conflict, and its dead letter has %d bytes, but %s takes at most %d",
-				partition.ErrTooLarge, w.conflicts.Deltas[s.from], s.size, metadata.DeadLetterTopic, metadata.DeadLetterBytesMax)
+			return nil, fmt.Errorf(
+				"%w: record %d is a conflict, and its dead letter has %d bytes, but %s takes at most %d",
+				partition.ErrTooLarge, w.conflicts.Deltas[s.from], s.size,
+				metadata.DeadLetterTopic, metadata.DeadLetterBytesMax)
 		}
 	}
 	return spans, err
@@ -147,7 +163,9 @@ func (w *write) writeSpan(ctx context.Context, s span) error {
 		return err
 	}
 	defer claim.Release()
-	data, count := make([]byte, batch.HeaderSize, s.size), int32(0)
+
+	data := make([]byte, batch.HeaderSize, s.size)
+	var count int32
 	err = w.eachLetter(s.from, s.to, func(l *letter) {
 		l.identify()
 		data = record.AppendWithHeaders(data, count, l.record.Key, l.record.Value, l.headers())
@@ -157,32 +175,48 @@ func (w *write) writeSpan(ctx context.Context, s span) error {
 		return err
 	}
 	batch.PutHeader(data, count, 0) // the topic has log append time
+
 	return w.send(ctx, data)
 }
 
 // send has the leader commit a batch. Without data it is a probe.
 func (w *write) send(ctx context.Context, data []byte) error {
-	c := chunk{upload: uploadID{w.cfg.Node.NodeID(), w.lastUpload.Add(1)}, index: w.index, size: len(data), data: data}
-	if w.leader == c.upload.node {
+	self := w.cfg.Hub.Self()
+	c := chunk{
+		upload: uploadID{node: self, number: w.lastUpload.Add(1)},
+		index:  w.index,
+		size:   len(data),
+		data:   data,
+	}
+	if w.leader == self {
 		return w.receive(ctx, c)
 	}
-	for ; ; c.offset += chunkBytes {
+
+	// Calls share a connection with heartbeats, which a whole batch would hold up.
+	for {
 		c.data = data[c.offset:min(c.offset+chunkBytes, len(data))]
-		if err := w.call(ctx, c); err != nil || c.isLast() {
+		if err := w.call(ctx, c); err != nil {
 			return err
 		}
+		if c.isLast() {
+			return nil
+		}
+		c.offset += chunkBytes
 	}
 }
 
 func (w *write) call(ctx context.Context, c chunk) error {
 	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
 	defer cancel()
+
+	// A stalled dead-letter partition must not take all of the peer's slots for calls.
 	select {
 	case w.calls[w.index] <- struct{}{}:
 		defer func() { <-w.calls[w.index] }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	_, err := w.cfg.Call(ctx, w.leader, peercall.DeadLetters, c.encode())
+
+	_, err := w.cfg.Hub.CallMethod(ctx, w.leader, peercall.DeadLetters, c.encode())
 	return err
 }

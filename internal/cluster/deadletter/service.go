@@ -9,12 +9,12 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Partitions is the partition count of metadata.DeadLetterTopic.
@@ -36,19 +36,16 @@ func PartitionOf(topic metadata.ID) int32 { return int32(topic[len(topic)-1] % P
 
 // Node is the node on which a Service runs.
 type Node interface {
-	NodeID() int32
 	Topics() *metadata.View
 	// DeadLetterTopic returns the internal topic, creating it if necessary.
 	DeadLetterTopic(context.Context) (*metadata.Topic, error)
-	Leaders() *leaders.Table
 	Partition(topic [16]byte, index int32) (*partition.Replica, bool)
 }
 
 // Config holds what a Service needs.
 type Config struct {
 	Node Node
-	// Call is like peercall.Caller.Call.
-	Call func(ctx context.Context, node int32, method uint8, request []byte) ([]byte, error)
+	Hub  *leadercall.Hub
 	// Decompression runs the jobs that use Codecs.
 	Decompression *workqueue.Queue
 	Codecs        *keyrules.Codecs
@@ -69,37 +66,36 @@ type Service struct {
 	uploads map[uploadID]*upload // limited by receiving
 }
 
-// New returns a Service, which has no goroutine while it is idle.
+// New registers a Service with cfg.Hub. It has no goroutine while it is idle.
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, writes: workqueue.Queue{Limit: math.MaxInt}, uploads: make(map[uploadID]*upload)}
 	for i := range s.calls {
 		s.calls[i] = make(chan struct{}, callsPerPartition)
 	}
+
 	limit := cfg.Memory.Requests(memoryBytes)
 	s.sending.SetLimits(limit, limit, chunkBytes)
 	s.receiving.SetLimits(limit, limit, chunkBytes)
+
+	cfg.Hub.HandleMethod(peercall.DeadLetters, s.serve)
 	return s
 }
 
 // Close waits for the running writes. Later ones never end, so their replicas must be closed next.
 func (s *Service) Close() { s.writes.Close() }
 
-// leaderOf returns the newest known leader of a dead-letter partition, or 0.
-func (s *Service) leaderOf(topic *metadata.Topic, index int32) int32 {
-	node, _ := s.cfg.Node.Leaders().Leader(seglog.GroupID(topic.Partitions[index].Group))
-	return node
-}
-
 // claimMemory waits at most keyround.Timeout for memory in the share of a dead-letter partition.
 func claimMemory(ctx context.Context, shares *memlimit.Shares, index int32, bytes int64) (memlimit.Claim, error) {
 	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
 	defer cancel()
+
 	// Each partition counts as a topic, since it serves other topics than the rest.
 	ticket := shares.Enqueue(memlimit.Partition{Topic: [16]byte{byte(index)}}, new(memlimit.Client), bytes)
 	select {
 	case <-ticket.Granted:
 	case <-ctx.Done():
 	}
+
 	claim, ok := ticket.End()
 	if !ok {
 		return claim, fmt.Errorf("wait for memory: %w", ctx.Err())

@@ -1,5 +1,5 @@
 // Package keycalls carries the queries of package keyround to the leaders of a topic's partitions,
-// and collects their replies.
+// and collects their replies. It finds and reaches the leaders through a leadercall.Hub.
 //
 // A call is one query message to each node that leads some of the partitions, and one reply message
 // from each partition. Both are one-way messages, which the transport combines into few writes. The
@@ -15,5 +15,4 @@
 //  1. Each call ends exactly once, at most checkInterval after keyround.Timeout.
 //  2. A reply counts only for the call that caused it, even across restarts of the calling node.
 //  3. The findings of a reply name distinct keys of its query, in order.
-//  4. A message passes through at most one other node.
 package keycalls

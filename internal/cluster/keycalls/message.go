@@ -51,39 +51,58 @@ func appendBool(b []byte, v bool) []byte {
 
 // begin returns the start of a message, with room for about size more bytes.
 func (e envelope) begin(size int) []byte {
-	b := appendNumber(make([]byte, 0, 24+size), e.kind)
-	return binary.BigEndian.AppendUint64(appendNumber(appendNumber(b, e.sender), e.target), e.call)
+	b := make([]byte, 0, 24+size)
+	b = appendNumber(b, e.kind)
+	b = appendNumber(b, e.sender)
+	b = appendNumber(b, e.target)
+	return binary.BigEndian.AppendUint64(b, e.call)
 }
 
 func (m queryMessage) encode(e envelope) []byte {
-	a := m.Agreement
-	size := 32 + len(a.Header) + 2*len(m.partitions)
+	size := 32 + len(m.Agreement.Header) + 2*len(m.partitions)
 	for _, key := range m.Keys {
 		size += 2 + len(key)
 	}
-	b := appendNumber(append(e.begin(size), m.topic[:]...), m.From)
-	b = appendBool(appendNumber(appendNumber(b, a.Partitions), a.By), a.IgnoreCase)
-	b = append(appendNumber(b, len(a.Header)), a.Header...)
+
+	b := e.begin(size)
+	b = append(b, m.topic[:]...)
+	b = appendNumber(b, m.From)
+
+	b = appendNumber(b, m.Agreement.Partitions)
+	b = appendNumber(b, m.Agreement.By)
+	b = appendBool(b, m.Agreement.IgnoreCase)
+	b = appendNumber(b, len(m.Agreement.Header))
+	b = append(b, m.Agreement.Header...)
+
 	b = appendNumber(b, len(m.partitions))
 	for _, partition := range m.partitions {
 		b = appendNumber(b, partition)
 	}
+
 	b = appendNumber(b, len(m.Keys))
 	for _, key := range m.Keys {
-		b = append(appendNumber(b, len(key)), key...)
+		b = appendNumber(b, len(key))
+		b = append(b, key...)
 	}
 	return b
 }
 
 func (m replyMessage) encode(e envelope) []byte {
-	b := appendBool(appendNumber(e.begin(12*len(m.Findings)), m.partition), m.OK)
+	b := e.begin(12 * len(m.Findings))
+	b = appendNumber(b, m.partition)
+	b = appendBool(b, m.OK)
+
 	b = appendNumber(b, len(m.Findings))
 	for _, f := range m.Findings {
-		if b = appendNumber(appendNumber(b, f.Key), f.State); f.State == keyround.Stored {
-			b = binary.BigEndian.AppendUint32(appendNumber(b, f.Offset), f.Checksum)
+		b = appendNumber(b, f.Key)
+		b = appendNumber(b, f.State)
+		if f.State == keyround.Stored {
+			b = appendNumber(b, f.Offset)
+			b = binary.BigEndian.AppendUint32(b, f.Checksum)
 		}
 	}
 
+	// A reply without a secret must keep the bytes of cluster version 3.
 	if m.ChecksumSecret != (keyrules.Secret{}) {
 		b = append(b, m.ChecksumSecret[:]...)
 	}
@@ -128,23 +147,30 @@ func (d *decoder) bytes(n int) []byte {
 
 func (d *decoder) envelope() envelope {
 	return envelope{
-		kind: int(d.number(kindReply)), sender: int32(d.number(math.MaxInt32)), target: int32(d.number(math.MaxInt32)),
-		call: binary.BigEndian.Uint64(d.bytes(8)),
+		kind:   int(d.number(kindReply)),
+		sender: int32(d.number(math.MaxInt32)),
+		target: int32(d.number(math.MaxInt32)),
+		call:   binary.BigEndian.Uint64(d.bytes(8)),
 	}
 }
 
 // query returns keys that alias the message.
 func (d *decoder) query() (m queryMessage) {
-	m.topic, m.From = [16]byte(d.bytes(16)), d.partition()
+	m.topic = [16]byte(d.bytes(16))
+	m.From = d.partition()
 	m.Agreement = keyrules.Agreement{
-		Partitions: int32(d.number(metadata.PartitionsPerTopicMax)), By: keyrules.By(d.number(math.MaxUint8)),
-		IgnoreCase: d.number(1) == 1, Header: string(d.bytes(d.length(keyrules.HeaderBytesMax))),
+		Partitions: int32(d.number(metadata.PartitionsPerTopicMax)),
+		By:         keyrules.By(d.number(math.MaxUint8)),
+		IgnoreCase: d.number(1) == 1,
+		Header:     string(d.bytes(d.length(keyrules.HeaderBytesMax))),
 	}
+
 	m.partitions = make([]int32, d.length(metadata.PartitionsPerTopicMax))
 	for i := range m.partitions {
 		m.partitions[i] = d.partition()
 		d.require(i == 0 || m.partitions[i] > m.partitions[i-1])
 	}
+
 	m.Keys = make([][]byte, d.length(keyround.QueryKeysMax))
 	room := keyround.QueryBytesMax
 	for i := range m.Keys {
@@ -155,16 +181,23 @@ func (d *decoder) query() (m queryMessage) {
 }
 
 func (d *decoder) reply() (m replyMessage) {
-	m.partition, m.OK = d.partition(), d.number(1) == 1
+	m.partition = d.partition()
+	m.OK = d.number(1) == 1
+
 	if n := d.length(keyround.QueryKeysMax); n > 0 {
+		d.require(m.OK)
 		m.Findings = make([]keyround.Finding, n)
 	}
 	for i := range m.Findings {
 		f := &m.Findings[i]
-		f.Key, f.State = int32(d.number(keyround.QueryKeysMax-1)), keyround.State(d.number(int64(keyround.Stored)))
-		d.require(m.OK && f.State != keyround.Free && (i == 0 || f.Key > m.Findings[i-1].Key))
+		f.Key = int32(d.number(keyround.QueryKeysMax - 1))
+		d.require(i == 0 || f.Key > m.Findings[i-1].Key)
+
+		f.State = keyround.State(d.number(int64(keyround.Stored)))
+		d.require(f.State != keyround.Free) // a reply omits the free keys
 		if f.State == keyround.Stored {
-			f.Offset, f.Checksum = batch.Offset(d.number(math.MaxInt64)), binary.BigEndian.Uint32(d.bytes(4))
+			f.Offset = batch.Offset(d.number(math.MaxInt64))
+			f.Checksum = binary.BigEndian.Uint32(d.bytes(4))
 		}
 	}
 

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
@@ -29,6 +30,11 @@ func replyOf(partition int32) keyround.Reply {
 	return keyround.Reply{OK: true, Findings: []keyround.Finding{
 		{Key: 0, State: keyround.Busy}, {Key: 1, State: keyround.Stored, Offset: batch.Offset(partition), Checksum: 9},
 	}}
+}
+
+type leader struct {
+	node int32
+	term batch.Term
 }
 
 type link struct{ from, to int32 }
@@ -53,7 +59,7 @@ func run(t *testing.T, test func(*cluster)) {
 			c.leaders[partition] = leader{partition%3 + 1, 1}
 		}
 		for id := int32(1); id <= 3; id++ {
-			c.routers[id] = New(node{c, id}, id, 1)
+			c.routers[id] = newRouter(node{cluster: c, id: id}, 1)
 		}
 		test(c)
 		if open := c.routers[1].openCalls(); len(open) > 0 {
@@ -68,10 +74,26 @@ func (c *cluster) change(f func()) {
 	f()
 }
 
+// host is all that a Router and its Hub use. The fakes embed a nil one for what a Router never calls.
+type host interface {
+	leadercall.Node
+	leadercall.Network
+	CheckKeys([16]byte, int32, keyround.Query, func(keyround.Reply))
+}
+
+func newRouter(h host, firstID uint64) *Router {
+	hub := leadercall.NewHub()
+	hub.Attach(h, h)
+	return New(hub, h.CheckKeys, firstID)
+}
+
 type node struct {
+	host
 	*cluster
 	id int32
 }
+
+func (n node) NodeID() int32 { return n.id }
 
 func (n node) Leader(_ [16]byte, partition int32) (int32, batch.Term) {
 	n.mu.Lock()
@@ -97,11 +119,11 @@ func (n node) NextHop(to int32) int32 {
 	return to
 }
 
-func (n node) Send(to int32, message []byte) bool {
+func (n node) Send(to int32, kind leadercall.Kind, message []byte) bool {
 	l, lost := link{n.id, to}, false
 	n.change(func() { n.sent[l], lost = n.sent[l]+1, n.silent[l] || n.down[l] })
 	if !lost {
-		if err := n.routers[to].Receive(n.id, message); err != nil {
+		if err := n.routers[to].hub.Receive(n.id, kind, message); err != nil {
 			n.t.Error(err)
 		}
 	}
@@ -163,7 +185,7 @@ func TestLateRepliesCountForNoOtherCall(t *testing.T) {
 		c.hung[0], c.hung[1] = true, true
 		c.ask(0, 1)(keyround.Timeout, 0, 1)
 		late := c.late
-		for _, r := range []*Router{c.routers[1], New(node{c, 1}, 1, 1000)} {
+		for _, r := range []*Router{c.routers[1], newRouter(node{cluster: c, id: 1}, 1000)} {
 			c.routers[1] = r
 			want := c.ask(0, 1)
 			for _, reply := range late {
@@ -254,13 +276,13 @@ func TestMalformedMessagesAreRejected(t *testing.T) {
 		c.hung[1], c.hung[2] = true, true
 		want := c.ask(1, 2)
 		for name, message := range malformedMessages() {
-			if c.routers[1].Receive(2, message) == nil {
+			if c.routers[1].receive(2, message) == nil {
 				c.t.Errorf("%s: accepted", name)
 			}
 		}
 		for _, message := range validMessages {
 			for n := range message {
-				if c.routers[1].Receive(2, message[:n]) == nil {
+				if c.routers[1].receive(2, message[:n]) == nil {
 					c.t.Errorf("the first %d bytes of %x were accepted", n, message)
 				}
 			}
@@ -328,11 +350,12 @@ func reencode(message []byte) (again []byte, valid bool) {
 }
 
 // lonely is a node whose messages are all lost.
-type lonely struct{}
+type lonely struct{ host }
 
+func (lonely) NodeID() int32                              { return 1 }
 func (lonely) Leader([16]byte, int32) (int32, batch.Term) { return 2, 1 }
 func (lonely) NextHop(node int32) int32                   { return node }
-func (lonely) Send(int32, []byte) bool                    { return true }
+func (lonely) Send(int32, leadercall.Kind, []byte) bool   { return true }
 func (lonely) CheckKeys(_ [16]byte, _ int32, _ keyround.Query, done func(keyround.Reply)) {
 	done(keyround.Reply{})
 }
@@ -347,9 +370,9 @@ func FuzzReceive(f *testing.F) {
 				t.Errorf("%x is encoded as %x, and then as %x", message, once, twice)
 			}
 		}
-		r, replies := New(lonely{}, 1, 1), make(chan keyround.Reply, 1)
+		r, replies := newRouter(lonely{}, 1), make(chan keyround.Reply, 1)
 		r.Query(topic, query, []int32{1}, func(all []keyround.Reply) { replies <- all[0] })
-		err := r.Receive(2, message)
+		err := r.receive(2, message)
 		r.Close()
 		reply := <-replies
 		if err != nil && reply.OK || slices.ContainsFunc(reply.Findings, func(f keyround.Finding) bool { return uint(f.Key) >= uint(len(query.Keys)) }) {

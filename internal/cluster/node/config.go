@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -88,6 +89,9 @@ type Config struct {
 	// DecompressLarge, if set, decompresses large batches for the log cleaner and for deduplication.
 	DecompressLarge record.SharedDecompressor
 
+	// Calls has the receivers of the features above the node that call partitions' leaders. It may
+	// be nil if there are none, and serves for only one Open.
+	Calls *leadercall.Hub
 	// Transactions connects the partitions to the transaction coordinators. It may be nil if no
 	// transactional batch is ever submitted.
 	Transactions Transactions

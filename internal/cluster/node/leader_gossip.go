@@ -13,7 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// The kinds of one-way messages between nodes.
+// The kinds of one-way messages between nodes. Each leadercall.Kind is one too.
 const (
 	// notifyLeaders carries rows of the leader table, as leaders.GroupRow encodes them. One without
 	// rows asks for all of the recipient's.
@@ -33,11 +33,6 @@ const (
 	// notifyRelayedLeaders is a notifyLeaders through a third node. The sending and the receiving
 	// node precede the rows, each as u32.
 	notifyRelayedLeaders = 5
-	// notifyKeys carries a message of package keycalls.
-	notifyKeys = 6
-	// notifyTransactions carries a message for Config.Transactions. The sending and the receiving
-	// node precede it, each as u32.
-	notifyTransactions = 7
 )
 
 const (

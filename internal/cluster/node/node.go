@@ -14,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/eventlog"
-	"github.com/oncemq/oncemq/internal/cluster/keycalls"
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/placer"
@@ -120,6 +120,9 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 		env.FS = vfs.LimitOpenFiles(env.FS, cfg.OpenFiles)
 	}
 	cfg.PartitionsMax = cmp.Or(cfg.PartitionsMax, cfg.Settings.PartitionsPerNode)
+	if cfg.Calls == nil {
+		cfg.Calls = leadercall.NewHub()
+	}
 	n := &Node{
 		env: env, cfg: cfg, pending: pendingPartitions{assigned: map[partitionRange]*pendingRange{}},
 		retentionRequested: make(chan struct{}, 1), reads: readHealth{watch: reads},
@@ -175,7 +178,7 @@ func (n *Node) startParts(ctx context.Context) error {
 		}
 	} else {
 		n.client = n.newClient(nil)
-		n.keys.calls = keycalls.New(keyCallHost{n}, n.NodeID(), 0)
+		n.connectLeaderCalls()
 	}
 	// after the peers' verdict, because the replay changes the directory and its state sequence
 	if err := n.retryWithSpace(ctx, n.replayWAL); err != nil {

@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
-	"github.com/oncemq/oncemq/internal/cluster/keycalls"
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
@@ -58,7 +58,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	n.producerExpirationMin.Store(math.MaxInt64) // until the first poll
 	n.cluster.transport = n.cluster.listener.NewTransport(cfg)
 	n.client = n.newClient(n.cluster.transport)
-	n.keys.calls = keycalls.New(keyCallHost{n}, n.NodeID(), n.cluster.transport.Process())
+	n.connectLeaderCalls()
 	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport, n.cfg.Memory)
 	n.cluster.listener.Start(n.cluster.transport)
 	n.roster.publish(cfg.Peers)
@@ -176,14 +176,12 @@ func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
 		p.node.balancer.nodeUp()
 	case notifyFaults:
 		p.node.faults.receiveFaults(uint32(from), body)
-	case notifyKeys:
-		err = p.node.keys.calls.Receive(int32(from), body)
-	case notifyTransactions:
-		err = p.node.receiveTransactionMessage(from, body)
 	case notifyRaftMessage:
 		if !p.node.mustFinalizeFor(from) {
 			p.node.relay.receive(body)
 		}
+	default:
+		err = p.node.cfg.Calls.Receive(int32(from), leadercall.Kind(kind), body)
 	}
 	if err != nil {
 		p.node.events.Warn("ignoring peer message in an unknown format", "peer", from, "error", err)
@@ -235,11 +233,14 @@ func (n *Node) serve(ctx context.Context, from transport.NodeID, method uint8, b
 		return n.serveSurvey(ctx, method, body)
 	case peercall.ReplicaSizes:
 		return n.serveReplicaSizes(), nil
-	case peercall.DeadLetters:
-		return nil, n.keys.letters.Serve(ctx, body)
 	case peercall.Transfer:
 		return nil, n.serveTransfer(body)
 	}
+
+	if serve := n.cfg.Calls.Method(method); serve != nil {
+		return serve(ctx, body)
+	}
+
 	// Peers parse this text, so it must not change.
 	return nil, fmt.Errorf("node %d calls method %d, which this version does not have", from, method)
 }

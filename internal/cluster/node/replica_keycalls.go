@@ -3,9 +3,9 @@ package node
 import (
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/cluster/keycalls"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 // Partition implements partition.TopicHost.
@@ -19,24 +19,13 @@ func (h *host) QueryKeys(q keyround.Query, to []int32, done func([]keyround.Repl
 	h.node.keys.calls.Query(h.id.Topic, q, to, done)
 }
 
-// keyCallHost implements keycalls.Host. A node without a transport knows no leader but itself, so it
-// never sends.
-type keyCallHost struct{ node *Node }
-
-func (h keyCallHost) Leader(topic [16]byte, partition int32) (int32, batch.Term) {
-	return h.node.Leader(topic, partition)
-}
-
-func (h keyCallHost) CheckKeys(topic [16]byte, partition int32, q keyround.Query, done func(keyround.Reply)) {
-	if p, ok := h.node.Partition(topic, partition); ok {
-		p.CheckKeys(q, done)
-	} else {
-		done(keyround.Reply{})
+// keyChecker passes each query to the local replica that find returns.
+func keyChecker(find func(topic [16]byte, index int32) (*partition.Replica, bool)) keycalls.Checker {
+	return func(topic [16]byte, index int32, q keyround.Query, done func(keyround.Reply)) {
+		if replica, ok := find(topic, index); ok {
+			replica.CheckKeys(q, done)
+		} else {
+			done(keyround.Reply{})
+		}
 	}
-}
-
-func (h keyCallHost) NextHop(node int32) int32 { return int32(h.node.relay.nextHop(node)) }
-
-func (h keyCallHost) Send(node int32, message []byte) bool {
-	return h.node.cluster.transport.NotifyBulk(transport.NodeID(node), notifyKeys, message)
 }

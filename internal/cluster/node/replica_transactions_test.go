@@ -2,12 +2,12 @@ package node
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 )
@@ -88,31 +88,44 @@ func TestRecoveryWarnsOfTornTransactions(t *testing.T) {
 	})
 }
 
-// echo is a Transactions that reports each message, and responds to a ping.
-type echo struct {
-	Transactions
-	received chan string
-}
-
-func (e echo) Receive(from int32, message []byte, respond func([]byte)) error {
-	e.received <- fmt.Sprintf("%s from %d", message, from)
-	if string(message) == "ping" {
-		respond([]byte("pong"))
-	}
-	return nil
-}
-
-func TestTransactionMessagesAreRelayed(t *testing.T) {
+func TestLeaderCallMessagesAreRelayed(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		e := echo{received: make(chan string, 10)}
-		c := startClusterWith(t, 3, func(cfg *Config) { cfg.Transactions = e })
+		const kind = leadercall.Transactions
+		received := make(chan leadercall.Route, 10)
+		hubs := make(chan *leadercall.Hub, 3)
+
+		// A message is only its route, and node 3 sends one back.
+		c := startClusterWith(t, 3, func(cfg *Config) {
+			hub := leadercall.NewHub()
+			hub.Handle(kind, func(from int32, message []byte) error {
+				route := leadercall.Route{Sender: int32(message[0]), Target: int32(message[1])}
+				if route.Target != hub.Self() {
+					hub.Forward(from, route, kind, message)
+					return nil
+				}
+
+				received <- route
+				if route.Target == 3 {
+					hub.Send(2, kind, []byte{3, 2})
+				}
+				return nil
+			})
+			cfg.Calls = hub
+			hubs <- hub
+		})
 		defer c.stopAll()
+
+		sender := <-hubs
+		for sender.Self() != 2 {
+			sender = <-hubs
+		}
+
 		for _, link := range []string{"up", "down"} {
 			advance(5*time.Second + 2*statusInterval)
-			sent := c.nodes[1].SendTransactionMessage(3, []byte("ping"))
+			sent := sender.Send(3, kind, []byte{2, 3})
 			advance(time.Second)
-			if !sent || len(e.received) != 2 || <-e.received != "ping from 2" || <-e.received != "pong from 3" {
-				t.Fatalf("with the link %s: sent = %t, want a ping from node 2 and a pong from node 3", link, sent)
+			if !sent || len(received) != 2 || (<-received).Sender != 2 || (<-received).Sender != 3 {
+				t.Fatalf("with the link %s: sent = %t, want a message from node 2 and one from node 3", link, sent)
 			}
 			if link == "up" {
 				linkFaults["both ways"](c, c.founders[1], c.founders[2])

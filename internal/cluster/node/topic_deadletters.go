@@ -12,7 +12,11 @@ import (
 
 func (n *Node) newDeadLetters() *deadletter.Service {
 	return deadletter.New(deadletter.Config{
-		Node: n, Call: n.relay.call, Decompression: &n.keys.queues[partition.KeyRewrite], Codecs: &n.keys.codecs, Memory: n.cfg.Memory,
+		Node:          n,
+		Hub:           n.cfg.Calls,
+		Decompression: &n.keys.queues[partition.KeyRewrite],
+		Codecs:        &n.keys.codecs,
+		Memory:        n.cfg.Memory,
 	})
 }
 

@@ -2,7 +2,7 @@
 //
 // To add a call, give it a number here, a case in Node.serve of package node, and a row in
 // docs/design/formats.md. During a rolling upgrade, a peer of the previous release responds with an
-// error.
+// error. A call to the leader of a partition belongs in package leadercall instead.
 package peercall
 
 import (

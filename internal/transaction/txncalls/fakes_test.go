@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
@@ -28,18 +29,24 @@ const partitionCount = 8
 func payments(i int32) txn.Participant    { return txn.Participant{Topic: paymentsID, Partition: i} }
 func coordinator(i int32) txn.Participant { return txn.Participant{Topic: stateID, Partition: i} }
 
+type leader struct {
+	node int32
+	term batch.Term
+}
+
 // world is a cluster of two nodes. At first, node 1 leads the topic payments, and node 2 leads
 // __transaction_state. Change its fields only within set.
 type world struct {
 	t        *testing.T
 	services [3]*Service // by node ID
+	hubs     [3]*leadercall.Hub
 
 	mu              sync.Mutex
 	changed         chan struct{}
 	view, confirmed *metadata.View // confirmed is nil if Refresh fails
 	leaders         map[txn.Participant]leader
 	hung            map[txn.Participant]bool // their requests end only with the context
-	lose, refuse    bool                     // messages
+	lose            bool                     // messages
 	sent            [][]byte
 
 	joinErr  error
@@ -82,8 +89,12 @@ func inWorld(t *testing.T, test func(*testing.T, *world), started ...int32) {
 			w.leaders[payments(i)], w.leaders[coordinator(i)] = leader{1, 1}, leader{2, 1}
 		}
 		for id := 1; id <= 2; id++ {
+			n := fakeNode{w, int32(id)}
+			w.hubs[id] = leadercall.NewHub()
+			w.hubs[id].Attach(n, n)
+
 			var err error
-			if w.services[id], err = New(rand.NewChaCha8([32]byte{byte(id)})); err != nil {
+			if w.services[id], err = New(w.hubs[id], rand.NewChaCha8([32]byte{byte(id)})); err != nil {
 				t.Fatal(err)
 			}
 			defer w.services[id].Close()
@@ -141,7 +152,7 @@ func (w *world) mark(from int32, p txn.Participant, m txn.Marker) <-chan result 
 	return results
 }
 
-// fakeNode implements all Parts.
+// fakeNode implements all Parts, and what a leadercall.Hub needs.
 type fakeNode struct {
 	*world
 	id int32
@@ -180,18 +191,24 @@ func (n fakeNode) Changed() <-chan struct{} {
 	return n.changed
 }
 
-func (n fakeNode) SendTransactionMessage(to int32, message []byte) bool {
+func (n fakeNode) NextHop(to int32) int32 { return to }
+
+func (n fakeNode) Send(to int32, kind leadercall.Kind, message []byte) bool {
 	n.mu.Lock()
 	n.sent = append(n.sent, message)
-	lose, refuse := n.lose, n.refuse
+	lose := n.lose
 	n.mu.Unlock()
-	if !lose && !refuse {
-		respond := func(reply []byte) { fakeNode{n.world, to}.SendTransactionMessage(n.id, reply) }
-		if err := n.services[to].Receive(n.id, message, respond); err != nil {
+
+	if !lose {
+		if err := n.hubs[to].Receive(n.id, kind, message); err != nil {
 			n.t.Error(err)
 		}
 	}
-	return !refuse
+	return true
+}
+
+func (n fakeNode) Call(context.Context, int32, uint8, []byte) ([]byte, error) {
+	return nil, errors.ErrUnsupported
 }
 
 // reach fails unless the node leads a partition that does not hang.

@@ -2,43 +2,65 @@ package txncalls
 
 import (
 	"errors"
-	"slices"
+	"math"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
-	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/transaction/txnrules"
 )
 
-// docs/design/formats.md has the layout of the messages.
-
-// kind is the first byte of a message.
-type kind int8
-
+// Each operation has its own limits, so joins that wait for markers cannot keep those out.
 const (
-	kindReply kind = iota
-	kindJoin
-	kindMarker
-	kindOutcomes
-	kindPause
-	kindResume
-	kinds
+	opJoin leadercall.Op = iota + 1
+	opMarker
+	opOutcomes
+	opPause
+	opResume
 )
 
 const (
+	// callTimeout is above the 2 s for which a coordinator lets a join wait for markers.
+	callTimeout = 3 * time.Second
 	// numbersMax is the most transactions of one outcome query.
 	numbersMax = 8192
-	// errorBytesMax limits the text of an error in a reply.
-	errorBytesMax = 1024
 )
 
-var errMalformed = errors.New("malformed message about transactions")
+// protocol describes the calls. docs/design/formats.md has the layout of their messages.
+var protocol = &leadercall.Protocol[request, reply]{
+	Kind:   leadercall.Transactions,
+	LastOp: opResume,
 
-// request is a call to the leader of a partition. Its kind says which other fields are set.
+	Timeout:    callTimeout,
+	LeaderWait: time.Second,
+	Limits:     leadercall.Limits{PerPartition: 4096, Total: 4 * 4096},
+
+	TargetOf:      request.target,
+	AppendRequest: request.appendTo,
+	DecodeRequest: decodeRequest,
+	AppendReply:   reply.appendTo,
+	DecodeReply:   decodeReply,
+	Answers:       reply.answers,
+
+	Errors: []error{
+		2: txn.ErrDisabled,
+		3: txn.ErrFenced,
+		4: txn.ErrProducerID,
+		5: txn.ErrInvalidState,
+		6: txn.ErrTooManyParticipants,
+		7: txnrules.ErrPauseLapsed,
+	},
+	ErrBusy:      errors.New("too many transaction calls are in flight"),
+	ErrMalformed: errors.New("malformed message about transactions"),
+}
+
+// request is a call to the leader of a partition. Its operation says which other fields are set.
 type request struct {
-	kind    kind
+	op      leadercall.Op
 	to      txn.Participant
 	join    txn.Join
 	marker  txn.Marker
@@ -46,150 +68,106 @@ type request struct {
 	token   txnrules.PauseToken
 }
 
-// reply is the result of a call. The fields that its kind does not use are zero.
+// reply is the result of a call. The fields that its operation does not use are zero.
 type reply struct {
-	err      error
 	ref      txn.Ref
 	outcomes []txn.Outcome
 	token    txnrules.PauseToken
 }
 
-// errorCodes numbers the errors of a reply. The numbers never change.
-var errorCodes = []error{
-	0: nil,
-	1: errors.New("retriable error"), // any other
-	2: txn.ErrDisabled,
-	3: txn.ErrFenced,
-	4: txn.ErrProducerID,
-	5: txn.ErrInvalidState,
-	6: txn.ErrTooManyParticipants,
-	7: txnrules.ErrPauseLapsed,
+func partitionID(p txn.Participant) metadata.PartitionID {
+	return metadata.PartitionID{Topic: p.Topic, Partition: p.Partition}
 }
 
-// remoteError is an error that another node has sent.
-type remoteError struct {
-	reason error
-	text   string
+func participant(p metadata.PartitionID) txn.Participant {
+	return txn.Participant{Topic: p.Topic, Partition: p.Partition}
 }
 
-func (e *remoteError) Error() string { return e.text }
-func (e *remoteError) Unwrap() error { return e.reason }
-
-func begin(k kind, id uint64) []byte {
-	return kbin.AppendInt64(append(make([]byte, 0, 128), byte(k)), int64(id))
+func (q request) target() leadercall.Target {
+	return leadercall.Target{Op: q.op, Partition: partitionID(q.to)}
 }
 
-func appendPartition(b []byte, p txn.Participant) []byte {
-	return kbin.AppendInt32(kbin.AppendUuid(b, p.Topic), p.Partition)
-}
+func (q request) appendTo(b []byte) []byte {
+	switch q.op {
+	case opJoin:
+		b = kbin.AppendInt64(b, int64(q.join.ID))
+		b = kbin.AppendInt16(b, int16(q.join.Epoch))
+		b = leadercall.AppendPartition(b, partitionID(q.join.Participant))
+		b = kbin.AppendBool(b, q.join.Add)
+		b = kbin.AppendBytes(b, []byte(q.join.TransactionalID))
 
-func (q request) encode(id uint64) []byte {
-	b := appendPartition(begin(q.kind, id), q.to)
-	switch j, m := q.join, q.marker; q.kind {
-	case kindJoin:
-		b = kbin.AppendInt16(kbin.AppendInt64(b, int64(j.ID)), int16(j.Epoch))
-		b = kbin.AppendBool(appendPartition(b, j.Participant), j.Add)
-		b = kbin.AppendBytes(b, []byte(j.TransactionalID))
-	case kindMarker:
-		b = kbin.AppendInt64(kbin.AppendInt64(b, int64(m.ProducerID)), int64(m.Number))
-		b = kbin.AppendInt32(kbin.AppendBool(b, m.Commit), int32(m.CoordinatorEpoch))
-	case kindOutcomes:
+	case opMarker:
+		b = kbin.AppendInt64(b, int64(q.marker.ProducerID))
+		b = kbin.AppendInt64(b, int64(q.marker.Number))
+		b = kbin.AppendBool(b, q.marker.Commit)
+		b = kbin.AppendInt32(b, int32(q.marker.CoordinatorEpoch))
+
+	case opOutcomes:
 		b = kbin.AppendInt32(b, int32(len(q.numbers)))
 		for _, n := range q.numbers {
 			b = kbin.AppendInt64(b, int64(n))
 		}
-	case kindResume:
+
+	case opResume:
 		b = kbin.AppendInt64(b, int64(q.token))
 	}
 	return b
 }
 
-func (r reply) encode(id uint64) []byte {
-	b := begin(kindReply, id)
-	if r.err != nil {
-		code := max(slices.IndexFunc(errorCodes, func(known error) bool { return errors.Is(r.err, known) }), 1)
-		return kbin.AppendBytes(append(b, byte(code)), []byte(loglimit.Shorten(r.err.Error(), errorBytesMax)))
+func decodeRequest(d *leadercall.Decoder, t leadercall.Target) request {
+	q := request{op: t.Op, to: participant(t.Partition)}
+
+	switch q.op {
+	case opJoin:
+		q.join.ID = batch.ProducerID(d.Int64())
+		q.join.Epoch = batch.Epoch(d.Int16())
+		q.join.Participant = participant(d.Partition())
+		q.join.Add = d.Flag()
+		q.join.TransactionalID = d.Text(math.MaxInt32)
+
+	case opMarker:
+		q.marker.ProducerID = batch.ProducerID(d.Int64())
+		q.marker.Number = txn.Number(d.Int64())
+		q.marker.Commit = d.Flag()
+		q.marker.CoordinatorEpoch = batch.Term(d.Int32())
+
+	case opOutcomes:
+		for range d.Length(numbersMax) {
+			q.numbers = append(q.numbers, txn.Number(d.Int64()))
+		}
+
+	case opResume:
+		q.token = txnrules.PauseToken(d.Int64())
 	}
-	b = kbin.AppendInt32(kbin.AppendInt64(append(b, 0), int64(r.ref.Number)), r.ref.Coordinator)
-	b = kbin.AppendInt32(kbin.AppendInt64(b, int64(r.token)), int32(len(r.outcomes)))
+	return q
+}
+
+func (r reply) appendTo(b []byte) []byte {
+	b = kbin.AppendInt64(b, int64(r.ref.Number))
+	b = kbin.AppendInt32(b, r.ref.Coordinator)
+	b = kbin.AppendInt64(b, int64(r.token))
+
+	b = kbin.AppendInt32(b, int32(len(r.outcomes)))
 	for _, o := range r.outcomes {
 		b = append(b, byte(o))
 	}
 	return b
 }
 
-// decoder reads the fields of a message. Its results mean nothing unless complete returns true.
-type decoder struct {
-	kbin.Reader
-	invalid bool
-}
-
-// complete reports whether the message was valid and has been read to its end.
-func (d *decoder) complete() bool { return !d.invalid && d.Ok() && len(d.Src) == 0 }
-
-// within returns n, or low if n makes the message invalid.
-func (d *decoder) within(n, low, high int) int {
-	if n < low || n > high {
-		d.invalid = true
-		return low
-	}
-	return n
-}
-
-func (d *decoder) flag() bool { return d.within(int(d.Int8()), 0, 1) == 1 }
-
-// length reads the length of a list whose elements have at least one byte each.
-func (d *decoder) length(limit int) int {
-	n := int(d.Int32())
-	return d.within(n, 0, min(limit, len(d.Src)))
-}
-
-func (d *decoder) partition() txn.Participant {
-	p := txn.Participant{Topic: d.Uuid(), Partition: d.Int32()}
-	d.invalid = d.invalid || p.Partition < 0
-	return p
-}
-
-func (d *decoder) header() (k kind, id uint64) {
-	return kind(d.within(int(d.Int8()), 0, int(kinds)-1)), uint64(d.Int64())
-}
-
-func (d *decoder) request(k kind) request {
-	q := request{kind: k, to: d.partition()}
-	switch j := &q.join; k {
-	case kindJoin:
-		j.ID, j.Epoch = batch.ProducerID(d.Int64()), batch.Epoch(d.Int16())
-		j.Participant, j.Add = d.partition(), d.flag()
-		j.TransactionalID = string(d.Span(d.length(len(d.Src))))
-	case kindMarker:
-		q.marker = txn.Marker{
-			ProducerID: batch.ProducerID(d.Int64()), Number: txn.Number(d.Int64()),
-			Commit: d.flag(), CoordinatorEpoch: batch.Term(d.Int32()),
-		}
-	case kindOutcomes:
-		for range d.length(numbersMax) {
-			q.numbers = append(q.numbers, txn.Number(d.Int64()))
-		}
-	case kindResume:
-		q.token = txnrules.PauseToken(d.Int64())
-	}
-	return q
-}
-
-func (d *decoder) reply() (r reply) {
-	if code := d.within(int(d.Int8()), 0, len(errorCodes)-1); code != 0 {
-		return reply{err: &remoteError{errorCodes[code], string(d.Span(d.length(errorBytesMax)))}}
-	}
-	r.ref = txn.Ref{Number: txn.Number(d.Int64()), Coordinator: d.Int32()}
+func decodeReply(d *leadercall.Decoder) (r reply) {
+	r.ref.Number = txn.Number(d.Int64())
+	r.ref.Coordinator = d.Int32()
 	r.token = txnrules.PauseToken(d.Int64())
-	for range d.length(numbersMax) {
-		r.outcomes = append(r.outcomes, txn.Outcome(d.within(int(d.Int8()), int(txn.Ongoing), int(txn.Unknown))))
+
+	for range d.Length(numbersMax) {
+		r.outcomes = append(r.outcomes, txn.Outcome(d.Enum(int(txn.Ongoing), int(txn.Unknown))))
 	}
 	return r
 }
 
-// answers reports whether a reply has the results that a request asks for.
+// answers reports whether a reply has the results that a request asks for, and no others.
 func (r reply) answers(q request) bool {
-	return r.err != nil || len(r.outcomes) == len(q.numbers) && (r.ref.Number != 0) == (q.kind == kindJoin) &&
-		(r.token != 0) == (q.kind == kindPause)
+	return len(r.outcomes) == len(q.numbers) &&
+		(r.ref.Number != 0) == (q.op == opJoin) &&
+		(r.token != 0) == (q.op == opPause)
 }

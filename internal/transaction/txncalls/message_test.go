@@ -3,44 +3,51 @@ package txncalls
 import (
 	"bytes"
 	"encoding/hex"
-	"errors"
 	"strings"
 	"testing"
 
-	"github.com/twmb/franz-go/pkg/kbin"
-
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 )
+
+func ask(q request) []byte {
+	return protocol.Append(nil, leadercall.Message[request, reply]{ID: 9, Request: q})
+}
+
+func answer(r reply, err error) []byte {
+	return protocol.Append(nil, leadercall.Message[request, reply]{ID: 9, IsReply: true, Reply: r, Err: err})
+}
+
+// shortError replaces the text of an error.
+type shortError struct{ reason error }
+
+func (shortError) Error() string   { return "x" }
+func (e shortError) Unwrap() error { return e.reason }
 
 // examples has a message of each kind, with the bytes that docs/design/formats.md describes.
 func examples() map[string][]byte {
 	const id, to = " 0000000000000009 ", "01000000000000000000000000000000 00000002 "
 	p := payments(2)
 	return map[string][]byte{
-		"01" + id + to + "0000000000000007 0003" + to + "01 00000007 62696c6c696e67": request{kind: kindJoin, to: p, join: aJoin}.encode(9),
-		"02" + id + to + "0000000000000007 fffffffffffffffb 01 00000004":             request{kind: kindMarker, to: p, marker: aMarker}.encode(9),
-		"03" + id + to + "00000001 0000000000000005":                                 request{kind: kindOutcomes, to: p, numbers: []txn.Number{5}}.encode(9),
-		"04" + id + to:                      request{kind: kindPause, to: p}.encode(9),
-		"05" + id + to + "0000000000000006": request{kind: kindResume, to: p, token: 6}.encode(9),
-		"00" + id + "00 0000000000000005 00000003 0000000000000006 00000002 0104": reply{
+		"01" + id + to + "0000000000000007 0003" + to + "01 00000007 62696c6c696e67": ask(request{op: opJoin, to: p, join: aJoin}),
+		"02" + id + to + "0000000000000007 fffffffffffffffb 01 00000004":             ask(request{op: opMarker, to: p, marker: aMarker}),
+		"03" + id + to + "00000001 0000000000000005":                                 ask(request{op: opOutcomes, to: p, numbers: []txn.Number{5}}),
+		"04" + id + to:                      ask(request{op: opPause, to: p}),
+		"05" + id + to + "0000000000000006": ask(request{op: opResume, to: p, token: 6}),
+		"00" + id + "00 0000000000000005 00000003 0000000000000006 00000002 0104": answer(reply{
 			ref: txn.Ref{Number: 5, Coordinator: 3}, token: 6, outcomes: []txn.Outcome{txn.Ongoing, txn.Unknown},
-		}.encode(9),
-		"00" + id + "03 00000001 78": reply{err: &remoteError{txn.ErrFenced, "x"}}.encode(9),
+		}, nil),
+		"00" + id + "03 00000001 78": answer(reply{}, shortError{txn.ErrFenced}),
 	}
 }
 
 // recode decodes a message and encodes it again. It returns nil if the message is malformed.
-func recode(message []byte) (again []byte) {
-	d := decoder{Reader: kbin.Reader{Src: message}}
-	if k, id := d.header(); k == kindReply {
-		again = d.reply().encode(id)
-	} else {
-		again = d.request(k).encode(id)
-	}
-	if !d.complete() {
+func recode(message []byte) []byte {
+	m, err := protocol.Decode(message)
+	if err != nil {
 		return nil
 	}
-	return again
+	return protocol.Append(nil, m)
 }
 
 func TestMessageLayout(t *testing.T) {
@@ -57,8 +64,18 @@ func TestMessageLayout(t *testing.T) {
 			t.Errorf("accepted a byte after %s", want)
 		}
 	}
-	if recode(reply{err: errors.New(strings.Repeat("x", 10*errorBytesMax))}.encode(9)) == nil {
-		t.Error("a long error makes its reply malformed")
+}
+
+func TestReplyAnswersOnlyItsOperation(t *testing.T) {
+	requests := []request{{op: opJoin}, {op: opMarker}, {op: opOutcomes, numbers: []txn.Number{5}}, {op: opPause}}
+	replies := []reply{{ref: txn.Ref{Number: 1}}, {}, {outcomes: []txn.Outcome{txn.Ongoing}}, {token: 1}}
+
+	for i, q := range requests {
+		for j, r := range replies {
+			if got := protocol.Answers(r, q); got != (i == j) {
+				t.Errorf("Answers(%+v, operation %d) = %t", r, q.op, got)
+			}
+		}
 	}
 }
 

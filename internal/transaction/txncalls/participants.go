@@ -22,13 +22,15 @@ type Local struct {
 	}
 }
 
-// find returns the replica of a partition that the node leads, and whether it holds offsets. The
-// topic must be known: the replica of __consumer_offsets would confirm a marker without its effect.
+// find returns the replica of a partition that the node leads, and whether it holds offsets.
 func (l Local) find(p txn.Participant) (_ *partition.Replica, offsets bool, _ error) {
+	// Without the topic's name, a marker for __consumer_offsets could go to its replica, which
+	// would confirm it although the offsets are still pending.
 	t, known := l.Replicas.Topics().ByID(p.Topic)
 	if !known || int(p.Partition) >= len(t.Partitions) {
 		return nil, false, raftgroup.ErrNotLeader
 	}
+
 	replica, open := l.Replicas.Partition(p.Topic, p.Partition)
 	if !open || !replica.Status().Ready {
 		return nil, false, raftgroup.ErrNotLeader
@@ -45,11 +47,13 @@ func (l Local) WriteMarker(ctx context.Context, p txn.Participant, m txn.Marker)
 	if offsets {
 		return l.Groups.WriteMarker(ctx, p.Partition, m)
 	}
+
 	done := make(markerResult, 1)
 	s := partition.NewMarkerSubmission(m, done)
 	if err := replica.Submit(s); err != nil {
 		return err
 	}
+
 	select {
 	case err := <-done:
 		return err

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/transaction/txnrules"
@@ -16,10 +17,11 @@ import (
 // coordinators that it could reach.
 func (s *Service) PauseCommits(ctx context.Context, _ struct{}) (adminapi.Pause, error) {
 	var pause adminapi.Pause
-	replies, err := s.callCoordinators(ctx, func(int) request { return request{kind: kindPause} })
+	replies, err := s.callCoordinators(ctx, func(int) request { return request{op: opPause} })
 	for _, r := range replies {
 		pause.Tokens = append(pause.Tokens, uint64(r.token))
 	}
+
 	if err != nil {
 		_, _ = s.ResumeCommits(ctx, pause) // fails for those that did not pause
 	}
@@ -29,7 +31,7 @@ func (s *Service) PauseCommits(ctx context.Context, _ struct{}) (adminapi.Pause,
 // ResumeCommits serves adminapi.ResumeCommits, within 3 s.
 func (s *Service) ResumeCommits(ctx context.Context, pause adminapi.Pause) (struct{}, error) {
 	_, err := s.callCoordinators(ctx, func(partition int) request {
-		q := request{kind: kindResume} // no pause has the token 0
+		q := request{op: opResume} // no pause has the token 0
 		if partition < len(pause.Tokens) {
 			q.token = txnrules.PauseToken(pause.Tokens[partition])
 		}
@@ -41,28 +43,41 @@ func (s *Service) ResumeCommits(ctx context.Context, pause adminapi.Pause) (stru
 // callCoordinators calls every partition of __transaction_state at once. It returns their replies,
 // and an error if one has failed.
 func (s *Service) callCoordinators(ctx context.Context, requestFor func(partition int) request) ([]reply, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, callTimeout, errTimeout)
+	ctx, cancel := s.calls.WithTimeout(ctx)
 	defer cancel()
-	defer context.AfterFunc(s.running, cancel)()
-	t, err := s.findCoordinators(ctx)
-	if t == nil {
+
+	// Close waits for the calls, so it must be able to end them.
+	stop := context.AfterFunc(s.calls.Running(), cancel)
+	defer stop()
+
+	topic, err := s.findCoordinators(ctx)
+	if topic == nil {
 		return nil, cmp.Or(err, errors.ErrUnsupported)
 	}
-	replies := make([]reply, len(t.Partitions))
+
+	replies := make([]reply, len(topic.Partitions))
+	errs := make([]error, len(topic.Partitions))
 	var calls sync.WaitGroup
 	for i := range replies {
 		q := requestFor(i)
-		q.to = txn.Participant{Topic: t.ID, Partition: int32(i)}
+		q.to = txn.Participant{Topic: topic.ID, Partition: int32(i)}
+
 		calls.Add(1)
-		if !s.spawn(func() { replies[i] = s.call(ctx, q); calls.Done() }) {
-			replies[i].err = errStopped
+		started := s.calls.Go(func() {
+			replies[i], errs[i] = s.calls.Call(ctx, q)
+			calls.Done()
+		})
+		if !started {
+			errs[i] = leadercall.ErrStopped
 			calls.Done()
 		}
 	}
 	calls.Wait()
-	for i, r := range replies {
-		if r.err != nil {
-			return replies, clienterr.New("the coordinator of %s/%d is unavailable, or has waited too long", t.Name, i)
+
+	for i, err := range errs {
+		if err != nil {
+			return replies, clienterr.New("the coordinator of %s/%d is unavailable, or has waited too long",
+				topic.Name, i)
 		}
 	}
 	return replies, nil

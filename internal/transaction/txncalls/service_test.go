@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/coordination"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 )
@@ -40,8 +41,8 @@ func TestCallsReachLocalAndRemoteLeaders(t *testing.T) {
 			if _, err := s.ResumeCommits(t.Context(), pause); err == nil {
 				t.Errorf("resume with a wrong token from node %d succeeded", from)
 			}
-			if len(w.sent) != messages || len(s.calls) > 0 {
-				t.Errorf("node %d: %d messages, want %d; %d calls are left", from, len(w.sent), messages, len(s.calls))
+			if len(w.sent) != messages {
+				t.Errorf("node %d: %d messages, want %d", from, len(w.sent), messages)
 			}
 		}, 1, 2)
 	}
@@ -75,13 +76,10 @@ func TestCallEndsOnceDespiteFaults(t *testing.T) {
 		want          error
 		took          time.Duration
 	}{
-		{"lost request", 1, lose, nothing, errTimeout, callTimeout},
-		{"no connection", 1, func(w *world) { w.refuse = true }, nothing, errUnreachable, 0},
-		{"hung local leader", 2, hang, nothing, errTimeout, callTimeout},
-		{"new leader", 1, lose, lead(leader{1, 2}), errLeaderChanged, later},
-		{"new term", 1, lose, lead(leader{2, 2}), errLeaderChanged, later},
-		{"hung local leader is replaced", 2, hang, lead(leader{1, 2}), errLeaderChanged, later},
-		{"no leader", 1, lead(leader{}), nothing, errNoLeader, leaderWait},
+		{"lost request", 1, lose, nothing, leadercall.ErrTimeout, callTimeout},
+		{"hung local leader", 2, hang, nothing, leadercall.ErrTimeout, callTimeout},
+		{"new leader", 1, lose, lead(leader{1, 2}), leadercall.ErrLeaderChanged, later},
+		{"no leader", 1, lead(leader{}), nothing, leadercall.ErrNoLeader, time.Second},
 		{"election", 1, lead(leader{}), lead(leader{2, 2}), nil, later},
 		{"stale metadata", 1, func(w *world) { w.view = viewOf(w.t) }, nothing, nil, 0},
 		{"unconfirmed metadata", 1, func(w *world) { w.view, w.confirmed = viewOf(w.t), nil }, nothing, errInjected, 0},
@@ -117,27 +115,6 @@ func TestStartingAndClosedNodesFailCallsAtOnce(t *testing.T) {
 	}, 1)
 }
 
-func TestReplyCountsOnlyForItsCall(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		w.set(func() { w.lose = true })
-		s, valid := w.services[1], reply{ref: txn.Ref{Number: 1}}
-		<-w.join(1, aJoin)
-		for name, c := range map[string]struct {
-			from  int32
-			reply reply
-		}{"another sender": {3, valid}, "no number": {2, reply{}}} {
-			results := w.join(1, aJoin)
-			synctest.Wait()
-			if err := s.Receive(2, valid.encode(s.lastID-1), nil); err != nil {
-				t.Errorf("late reply: %v", err)
-			}
-			if err := s.Receive(c.from, c.reply.encode(s.lastID), nil); !errors.Is(err, errMalformed) || (<-results).err == nil {
-				t.Errorf("%s: Receive = %v, want the call to fail", name, err)
-			}
-		}
-	}, 1)
-}
-
 func TestMarkerSkipsOnlyConfirmedDeletions(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		with, without := w.view, viewOf(t, stateID)
@@ -152,40 +129,6 @@ func TestMarkerSkipsOnlyConfirmedDeletions(t *testing.T) {
 		w.set(func() { w.confirmed = with })
 		if r := <-w.mark(2, payments(0), aMarker); r.err != nil || len(w.markers) != 1 {
 			t.Errorf("stale metadata: %v, and markers %v", r.err, w.markers)
-		}
-	}, 1, 2)
-}
-
-func TestHungPartitionsLeaveRoomForOthers(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		const hung = perKindMax / perPartitionMax
-		s, rejected := w.services[1], make(chan struct{}, perKindMax)
-		for i := range int32(hung) {
-			w.set(func() { w.hung[payments(i)] = true })
-			message := request{kind: kindMarker, to: payments(i)}.encode(1)
-			for range perPartitionMax + 1 {
-				_ = s.Receive(2, message, func([]byte) { rejected <- struct{}{} })
-			}
-		}
-		w.set(func() { w.leaders[coordinatorOf(aJoin)] = leader{1, 1} })
-		if len(rejected) != hung {
-			t.Errorf("%d requests were rejected, want one for each of %d partitions", len(rejected), hung)
-		}
-		for len(rejected) > 0 {
-			<-rejected
-		}
-		if marker, join := <-w.mark(2, payments(hung), aMarker), <-w.join(2, aJoin); marker.err != nil || join.err != nil {
-			t.Errorf("marker for another partition: %v; join: %v", marker.err, join.err)
-		}
-		w.set(func() { w.hung[payments(hung)] = true })
-		w.mark(2, payments(hung), aMarker)
-		synctest.Wait()
-		if r := <-w.mark(2, payments(hung), aMarker); r.err == nil || r.took != 0 {
-			t.Errorf("second marker above the limit of its kind: %+v, want a rejection", r)
-		}
-		w.pass(callTimeout)
-		if s.serving.perKind != [kinds]int{} || len(s.serving.perPartition) > 0 {
-			t.Errorf("requests after the timeout: %v", s.serving.perKind)
 		}
 	}, 1, 2)
 }

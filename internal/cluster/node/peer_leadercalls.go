@@ -1,0 +1,39 @@
+package node
+
+import (
+	"context"
+
+	"github.com/oncemq/oncemq/internal/cluster/keycalls"
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+)
+
+// connectLeaderCalls attaches the node to its leadercall.Hub. The transport, if there is one, must
+// exist and not have started yet.
+func (n *Node) connectLeaderCalls() {
+	var network leadercall.Network
+	var firstID uint64
+	if t := n.cluster.transport; t != nil {
+		network = callNetwork{transport: t, relay: &n.relay}
+		firstID = t.Process()
+	}
+
+	n.cfg.Calls.Attach(n, network)
+	n.keys.calls = keycalls.New(n.cfg.Calls, keyChecker(n.Partition), firstID)
+}
+
+// callNetwork implements leadercall.Network.
+type callNetwork struct {
+	transport *transport.Transport
+	relay     *relay
+}
+
+func (c callNetwork) NextHop(node int32) int32 { return int32(c.relay.nextHop(node)) }
+
+func (c callNetwork) Send(node int32, kind leadercall.Kind, message []byte) bool {
+	return c.transport.NotifyBulk(transport.NodeID(node), uint8(kind), message)
+}
+
+func (c callNetwork) Call(ctx context.Context, node int32, method uint8, request []byte) ([]byte, error) {
+	return c.relay.call(ctx, node, method, request)
+}
