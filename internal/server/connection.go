@@ -53,9 +53,9 @@ const (
 func (e closeReason) Error() string { return e.err.Error() }
 func (e closeReason) Unwrap() error { return e.err }
 
-func logged(err error) closeReason { return closeReason{err, closeLogged} }
-func quiet(err error) closeReason  { return closeReason{err, closeQuiet} }
-func drain(err error) closeReason  { return closeReason{err, closeDrain} }
+func logged(err error) closeReason { return closeReason{err: err, mode: closeLogged} }
+func quiet(err error) closeReason  { return closeReason{err: err, mode: closeQuiet} }
+func drain(err error) closeReason  { return closeReason{err: err, mode: closeDrain} }
 
 var (
 	errServerStopping = errors.New("server stopping")
@@ -111,9 +111,16 @@ type connection struct {
 	closeReason closeReason
 }
 
-func newConnection(s *Server, g *connections, nc net.Conn, l *request.Listener, ctx context.Context, stopping <-chan struct{}) *connection {
+func newConnection(
+	s *Server, g *connections, nc net.Conn, l *request.Listener, ctx context.Context, stopping <-chan struct{},
+) *connection {
 	c := &connection{
-		server: s, nc: nc, ctx: ctx, stopping: stopping, ticks: &g.ticks, group: g,
+		server:         s,
+		nc:             nc,
+		ctx:            ctx,
+		stopping:       stopping,
+		ticks:          &g.ticks,
+		group:          g,
 		session:        request.NewSession(l, nc.RemoteAddr()),
 		number:         s.txns.Accept(),
 		share:          new(memlimit.Client),
@@ -121,15 +128,21 @@ func newConnection(s *Server, g *connections, nc net.Conn, l *request.Listener, 
 		watch:          callWatch{aborted: make(chan struct{})},
 		aborted:        make(chan struct{}),
 	}
+
+	// The connection also works if the buffers cannot be set.
 	if tcp, ok := nc.(*net.TCPConn); ok && s.Config.Memory.SocketBuffer() > 0 {
 		bytes := int(s.Config.Memory.SocketBuffer())
-		_, _ = tcp.SetReadBuffer(bytes), tcp.SetWriteBuffer(bytes) // the connection also works without
+		_ = tcp.SetReadBuffer(bytes)
+		_ = tcp.SetWriteBuffer(bytes)
 	}
+
 	if l.TLS != nil {
 		c.tls = newTLSConn(nc, l.TLS)
-		c.in, c.socket = bufio.NewReaderSize(c.tls, readAhead), c.tls
+		c.in = bufio.NewReaderSize(c.tls, readAhead)
+		c.socket = c.tls
 	} else {
-		c.in, c.socket = bufio.NewReaderSize(rawsock.NewReader(nc), readAhead), rawsock.NewWriter(nc)
+		c.in = bufio.NewReaderSize(rawsock.NewReader(nc), readAhead)
+		c.socket = rawsock.NewWriter(nc)
 	}
 	return c
 }
@@ -142,28 +155,41 @@ func (c *connection) run() {
 		e = drain(err) // earlier produce requests still get their responses
 	}
 
+	// A connection that drains stays open until its produce requests have their responses.
 	if e.mode != closeDrain {
 		c.abort(e)
 	} else if errors.Is(e, errClientClosed) {
 		c.activity.drainingSince.Store(c.ticks.Load())
 	}
+
 	if c.queue != nil {
 		close(c.queue)
 		<-c.written
 	}
-	c.abort(quiet(e))
-	level, what := slog.LevelDebug, []any{"remote", remote, "reason", c.closeReason.err}
+
+	c.abort(quiet(e)) // has no effect after an earlier abort
+	c.logClose(remote)
+}
+
+// logClose logs why the connection was closed. A quiet reason, and one beyond the rate limit, gets
+// the level debug.
+func (c *connection) logClose(remote string) {
+	level := slog.LevelDebug
+	attrs := []any{"remote", remote, "reason", c.closeReason.err}
+
 	if mode := c.closeReason.mode; mode == closeLogged || mode == closeNoted {
 		if suppressed, ok := c.server.closeLog.AllowKey(c.server.Now(), mode); ok {
-			if level = slog.LevelInfo; mode == closeLogged {
+			level = slog.LevelInfo
+			if mode == closeLogged {
 				level = slog.LevelWarn
 			}
 			if suppressed > 0 {
-				what = append(what, "suppressed", suppressed)
+				attrs = append(attrs, "suppressed", suppressed)
 			}
 		}
 	}
-	c.server.Log.Log(c.ctx, level, "connection closed", what...)
+
+	c.server.Log.Log(c.ctx, level, "connection closed", attrs...)
 }
 
 // abort closes the connection immediately. The first reason wins. Any goroutine may call it.
@@ -172,6 +198,7 @@ func (c *connection) abort(e closeReason) {
 		c.closeReason = e
 		close(c.aborted)
 		c.watch.close()
+
 		if c.tls != nil {
 			c.tls.notifyClose()
 		}
@@ -190,11 +217,13 @@ func (c *connection) read() closeReason {
 	if e, ok := errors.AsType[closeReason](c.login()); ok {
 		return e
 	}
+
 	for {
 		size, err := c.readHead()
 		if err == nil {
 			err = c.serveRequest(size)
 		}
+
 		if e, ok := errors.AsType[closeReason](err); ok {
 			return e
 		}
@@ -202,7 +231,7 @@ func (c *connection) read() closeReason {
 			return quiet(err)
 		}
 		if errors.Is(err, txn.ErrAbandonedConnection) || errors.Is(err, txns.ErrOutdatedVersions) {
-			return closeReason{err, closeNoted} // a live client retries on a new connection
+			return closeReason{err: err, mode: closeNoted} // a live client retries on a new connection
 		}
 		if err != nil {
 			return logged(err)
@@ -222,6 +251,7 @@ func closed(c <-chan struct{}) bool {
 // readHead reads the length and prefix of the next request, and returns the number of bytes that
 // follow.
 func (c *connection) readHead() (int, error) {
+	// Only during this wait may the reaper close the connection as idle.
 	c.activity.idleSince.Store(c.ticks.Load())
 	err := c.fill(c.length[:], false)
 	if c.activity.idleSince.Swap(0) == idleClosed {
@@ -230,6 +260,7 @@ func (c *connection) readHead() (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	length, err := wire.ParseLength(c.length, c.server.Config.RequestBytesMax)
 	if err != nil && c.tls == nil && isTLSHello(c.length) {
 		return 0, c.wrongTransport(errTLSOnPlaintext)
@@ -237,12 +268,14 @@ func (c *connection) readHead() (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	c.startRead(nil)
 	defer c.endRead()
 	if err := c.fill(c.head[:], true); err != nil {
 		return 0, err
 	}
 	c.prefix = wire.ParsePrefix(c.head)
+
 	if c.exceeds != nil {
 		err = c.checkReserve(length - wire.PrefixSize)
 	}
@@ -262,15 +295,17 @@ func (c *connection) endRead() {
 
 // fill reads len(b) bytes. midFrame reports whether part of the frame was already read.
 func (c *connection) fill(b []byte, midFrame bool) error {
-	have, marked := 0, 0
+	have := 0
+	reported := 0 // the value of have when the reaper last heard of progress
 	for have < len(b) {
 		n, err := c.in.Read(b[have:])
 		have += n
 		if err != nil && have < len(b) {
 			return c.readFailure(err, midFrame || have > 0)
 		}
-		if midFrame && have-marked >= readProgressBytes {
-			marked = have
+
+		if midFrame && have-reported >= readProgressBytes {
+			reported = have
 			c.activity.readingSince.Store(c.ticks.Load())
 		}
 	}
@@ -288,7 +323,7 @@ func (c *connection) readFailure(err error, midFrame bool) error {
 		}
 		// This is no cause for a warning: any client can exit or lose its network while it writes,
 		// and nothing of the request was executed.
-		return closeReason{fmt.Errorf("truncated request: %w", err), closeNoted}
+		return closeReason{err: fmt.Errorf("truncated request: %w", err), mode: closeNoted}
 	case err == io.EOF:
 		return drain(errClientClosed)
 	default:
@@ -314,24 +349,37 @@ func (c *connection) serveRequest(size int) error {
 			return err
 		}
 	}
+
+	// A request that is merely too large may still get a response, so that error waits.
 	frameErr := c.prefix.CheckFrame(wire.PrefixSize + size)
 	if frameErr != nil && !errors.Is(frameErr, wire.ErrTooLarge) {
 		return frameErr
 	}
+
 	a, ok := c.server.api(c.prefix.Key)
 	if !ok && a.transactional {
 		return fmt.Errorf("unsupported %s: %w", a.key, txn.ErrDisabled)
 	}
+
+	// A client sends ApiVersions before it knows the broker's versions, so a newer version of that
+	// API gets a response.
 	supported := ok && c.prefix.Version >= a.min && c.prefix.Version <= a.max
 	if !supported && (c.prefix.Key != wire.KeyApiVersions || c.prefix.Version < 0) {
-		return fmt.Errorf("unsupported %s version %d: supported versions are %d to %d", c.prefix.Key, c.prefix.Version, a.min, a.max)
+		return fmt.Errorf("unsupported %s version %d: supported versions are %d to %d",
+			c.prefix.Key, c.prefix.Version, a.min, a.max)
 	}
+
 	if err := c.awaitQuota(size); err != nil {
 		return err
 	}
+
+	// Produce has no handler in the table, because it is pipelined: the writer goroutine responds,
+	// while this one reads the next request.
 	if a.handle == nil {
 		return c.produce(size)
 	}
+
+	// This goroutine writes any other response itself, which must follow all earlier ones.
 	c.awaitProduces()
 	if frameErr != nil {
 		return c.rejectFrame(size, supported, frameErr)
@@ -340,6 +388,7 @@ func (c *connection) serveRequest(size int) error {
 	if err != nil {
 		return err
 	}
+
 	start := c.server.Now()
 	err = c.execute(a, supported, f, size)
 	c.server.Metrics.ObserveRequest(a.key, c.server.Now().Sub(start))
@@ -355,6 +404,7 @@ func (c *connection) rejectFrame(size int, supported bool, tooLarge error) error
 	if err := c.skipFrame(size); err != nil {
 		return err
 	}
+
 	call := c.newCall()
 	defer call.Release()
 	if err := call.RejectTooLarge(tooLarge); err != nil {
@@ -365,8 +415,17 @@ func (c *connection) rejectFrame(size int, supported bool, tooLarge error) error
 
 func (c *connection) newCall() request.Call {
 	return request.Call{
-		Env: c.server.Env, Session: c.session, Ctx: c.ctx, Stopping: c.stopping, Closed: c.aborted, Holdings: &c.watch.holdings,
-		Prefix: c.prefix, RemoteAddr: c.nc.RemoteAddr(), Out: c.out[:0], CanSplice: c.canSplice(), Meter: c.meter,
+		Env:        c.server.Env,
+		Session:    c.session,
+		Ctx:        c.ctx,
+		Stopping:   c.stopping,
+		Closed:     c.aborted,
+		Holdings:   &c.watch.holdings,
+		Prefix:     c.prefix,
+		RemoteAddr: c.nc.RemoteAddr(),
+		Out:        c.out[:0],
+		CanSplice:  c.canSplice(),
+		Meter:      c.meter,
 		Connection: c.number,
 	}
 }
@@ -374,8 +433,10 @@ func (c *connection) newCall() request.Call {
 // execute runs a request other than Produce and writes the response. It takes ownership of f.
 func (c *connection) execute(a api, supported bool, f *request.Frame, size int) error {
 	call := c.newCall()
-	call.Frame, call.Rule = f, a.rule
+	call.Frame = f
+	call.Rule = a.rule
 	defer call.Release()
+
 	var err error
 	if !supported {
 		call.ReleaseFrame()
@@ -385,12 +446,16 @@ func (c *connection) execute(a api, supported bool, f *request.Frame, size int) 
 		err = a.handle(&call)
 		c.watch.end()
 	}
+
+	// The write lasts as long as the client likes, so only the response stays reserved. The reaper
+	// learns which budget a stalled client would hold up.
 	if err == nil {
 		call.DecodedMem.Release()
 		c.throttleResponse(&call)
 		c.activity.budget.Store(call.OutMem.Budget())
 		err = c.sendSpliced(call.Out, call.Splices)
 	}
+
 	if call.OutFrame == nil && cap(call.Out) <= request.KeptBufferBytes {
 		c.out = call.Out[:0]
 	}
@@ -400,6 +465,7 @@ func (c *connection) execute(a api, supported bool, f *request.Frame, size int) 
 // send writes b in chunks, so that the reaper can tell a slow reader from a stalled one.
 func (c *connection) send(b []byte) error {
 	defer c.activity.writingSince.Store(0)
+
 	for len(b) > 0 {
 		c.activity.writingSince.Store(c.ticks.Load())
 		n, err := c.socket.Write(b[:min(len(b), writeProgressBytes)])

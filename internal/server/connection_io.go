@@ -21,6 +21,7 @@ import (
 func (c *connection) readFrame(size int, mem memlimit.Reservation) (*request.Frame, error) {
 	f := c.server.Frames.Get(min(size, firstStep))
 	f.Mem = mem
+
 	return c.fillFrame(f, size, func(int) (int, memlimit.Reservation, error) {
 		mem, err := c.reserveMemory(&c.server.Budgets.ProduceLarge, request.BufferSize(size))
 		return size, mem, err
@@ -36,11 +37,14 @@ func (c *connection) readFrame(size int, mem memlimit.Reservation) (*request.Fra
 func (c *connection) readMeteredFrame(size int) (*request.Frame, error) {
 	budget := c.server.Budgets.ForFrame(size)
 	f := c.server.Frames.Get(min(size, request.UnmeteredBytes))
+
 	return c.fillFrame(f, size, func(have int) (int, memlimit.Reservation, error) {
-		next, half := min(size, 2*have), budget.Limit()/2
+		next := min(size, 2*have)
+		half := budget.Limit() / 2
 		if mem, ok := budget.ReserveBelow(int64(request.BufferSize(next)-request.UnmeteredBytes), half); ok {
 			return next, mem, nil
 		}
+
 		mem, err := c.reserveMemory(budget, min(request.BufferSize(size)-request.UnmeteredBytes, int(half)))
 		return size, mem, err
 	})
@@ -48,7 +52,9 @@ func (c *connection) readMeteredFrame(size int) (*request.Frame, error) {
 
 // fillFrame reads size bytes into f, which it owns. It replaces a full frame with a larger one,
 // whose size and reservation it gets from grow.
-func (c *connection) fillFrame(f *request.Frame, size int, grow func(have int) (int, memlimit.Reservation, error)) (filled *request.Frame, _ error) {
+func (c *connection) fillFrame(
+	f *request.Frame, size int, grow func(have int) (int, memlimit.Reservation, error),
+) (filled *request.Frame, _ error) {
 	defer func() {
 		if filled == nil {
 			f.Release()
@@ -60,14 +66,18 @@ func (c *connection) fillFrame(f *request.Frame, size int, grow func(have int) (
 		c.startRead(f.Mem.Budget())
 		err := c.fill(f.Buf[have:n], true)
 		c.endRead()
-		if have = n; err == nil && have == size {
+		if err != nil {
+			return nil, err
+		}
+
+		have = n
+		if have == size {
 			return f, nil
 		}
-		var mem memlimit.Reservation
-		var next int
-		if err == nil {
-			next, mem, err = grow(have)
-		}
+
+		// grow may wait for memory. That is outside startRead and endRead, so the reaper does not
+		// blame the client for it.
+		next, mem, err := grow(have)
 		if err != nil {
 			return nil, err
 		}
@@ -84,6 +94,7 @@ func (c *connection) skipFrame(size int) error {
 	f := c.server.Frames.Get(request.UnmeteredBytes)
 	defer f.Release()
 	defer c.endRead()
+
 	for ; size > 0; size -= len(f.Buf) {
 		c.startRead(nil)
 		if err := c.fill(f.Buf[:min(size, len(f.Buf))], true); err != nil {
@@ -109,11 +120,13 @@ func (c *connection) sendSpliced(b []byte, splices []request.Splice) error {
 		if err := c.send(b[sent:s.At]); err != nil {
 			return err
 		}
+
 		if err := c.sendRange(s.Batches, b[len(b):cap(b)]); err != nil {
 			return err
 		}
 		sent = s.At
 	}
+
 	return c.send(b[sent:])
 }
 
@@ -127,6 +140,7 @@ func (c *connection) sendRange(batches seglog.Range, spare []byte) error {
 	if len(spare) == 0 {
 		invariant.Bug("response has no room for its splices")
 	}
+
 	defer c.activity.writingSince.Store(0)
 	for sent := 0; sent < batches.Length; {
 		chunk := spare[:min(len(spare), batches.Length-sent, writeProgressBytes)]
@@ -136,6 +150,7 @@ func (c *connection) sendRange(batches seglog.Range, spare []byte) error {
 		} else if err != nil {
 			return err
 		}
+
 		if err := c.send(chunk); err != nil {
 			return err
 		}
@@ -151,26 +166,36 @@ func (c *connection) sendFile(batches seglog.Range) error {
 	if err != nil {
 		return quiet(err)
 	}
+
 	c.activity.writingSince.Store(c.ticks.Load())
 	defer c.activity.writingSince.Store(0)
+
+	// When the function returns false, raw.Write waits until the socket has room and calls it
+	// again.
 	var failed error
-	sent, marked := 0, 0
+	sent := 0
+	reported := 0 // the value of sent when the reaper last heard of progress
 	err = raw.Write(func(socket uintptr) (done bool) {
 		for sent < batches.Length {
 			var n int
-			if n, failed = batches.Send(socket, sent); n == 0 || failed != nil {
+			n, failed = batches.Send(socket, sent)
+			if n == 0 || failed != nil {
 				return failed != nil
 			}
-			if sent += n; sent-marked >= writeProgressBytes {
-				marked = sent
+
+			sent += n
+			if sent-reported >= writeProgressBytes {
+				reported = sent
 				c.activity.writingSince.Store(c.ticks.Load())
 			}
 		}
 		return true
 	})
+
 	// The response length is already sent, so a failure can only close the connection. It is logged
 	// unless the client disconnected or the segment was deleted meanwhile.
-	if err != nil || errors.Is(failed, fs.ErrClosed) || errors.Is(failed, syscall.EPIPE) || errors.Is(failed, syscall.ECONNRESET) {
+	if err != nil || errors.Is(failed, fs.ErrClosed) || errors.Is(failed, syscall.EPIPE) ||
+		errors.Is(failed, syscall.ECONNRESET) {
 		return quiet(cmp.Or(failed, err))
 	}
 	return failed

@@ -110,7 +110,8 @@ type producedPartition struct {
 
 // markInvalid makes the partition reject the batch with r, unless it has stored the batch before.
 func (p *producedPartition) markInvalid(r rejection) {
-	p.invalid, p.submission.Invalid = r, true
+	p.invalid = r
+	p.submission.Invalid = true
 }
 
 // claimBytes returns an upper bound on what the partition will need for the batch.
@@ -137,11 +138,16 @@ func (p *producedPartition) takeBuffer(env *request.Env) {
 	if request.MustRecompress(s.Header, p.compression) {
 		r, err := env.Recompress(p.call.meter, s.Batch, s.Header, p.plainBytes, p.compression)
 		if err == nil {
-			s.Batch, s.Header, p.frame, p.mem = r.Frame.Buf[:r.Header.Size], r.Header, r.Frame, r.Mem
+			s.Batch = r.Frame.Buf[:r.Header.Size]
+			s.Header = r.Header
+			p.frame = r.Frame
+			p.mem = r.Mem
 			return
 		}
 		p.markInvalid(reject(errcode.MessageTooLarge, err.Error()))
 	}
+
+	// The batch stays in the request's frame, which all batches of the request share.
 	p.frame = p.call.frame
 	p.frame.Retain()
 }
@@ -150,7 +156,12 @@ func (p *producedPartition) takeBuffer(env *request.Env) {
 func (p *producedPartition) ReleaseBuffer() {
 	p.frame.Release()
 	p.mem.Release()
-	p.frame, p.submission.Batch, p.submission.Transaction = nil, nil, nil
+
+	// The call may wait for a long time yet, and must not keep released memory alive.
+	p.frame = nil
+	p.submission.Batch = nil
+	p.submission.Transaction = nil
+
 	p.call.buffers.Add(-1)
 }
 
@@ -159,7 +170,8 @@ func (p *producedPartition) ReleaseBuffer() {
 // applications.
 func (p *producedPartition) provoked(ack *partition.Ack) bool {
 	return p.call.fromVerify && strings.HasPrefix(p.topic, adminapi.VerifyTopicPrefix) &&
-		(errors.Is(ack.Err, partition.ErrRejected) || errors.Is(ack.Err, partition.ErrEndedTransaction) || txn.IsFatal(ack.Err))
+		(errors.Is(ack.Err, partition.ErrRejected) || errors.Is(ack.Err, partition.ErrEndedTransaction) ||
+			txn.IsFatal(ack.Err))
 }
 
 // Done implements partition.Completion.
@@ -171,11 +183,16 @@ func (p *producedPartition) Done(ack partition.Ack) {
 	} else {
 		p.call.metrics.CountBatch(&p.submission.Header, &ack)
 	}
-	p.ack, p.submission.Keys = ack, nil // the claim no longer covers them
+
+	p.submission.Keys = nil // the claim no longer covers them
+
+	// The writer goroutine may read ack as soon as acked is set.
+	p.ack = ack
 	p.acked.Store(true)
 	p.call.closeOne()
 }
 
+// closeOne counts down c.open, and wakes the writer goroutine at 0.
 func (c *produceCall) closeOne() {
 	if c.open.Add(-1) == 0 {
 		c.leave() // before signaling: the receiver may reuse the call
@@ -188,6 +205,7 @@ func (c *produceCall) closeOne() {
 func (c *produceCall) end(now time.Time) {
 	c.waited = min(now.Sub(c.start).Round(time.Millisecond), c.timeout)
 	c.ended.Store(true)
+
 	for i := range c.partitions {
 		c.partitions[i].cancel()
 	}
@@ -212,6 +230,7 @@ func (s *Server) newProduceCall(req *wire.ProduceRequest) *produceCall {
 	if call == nil {
 		call = &produceCall{complete: make(chan struct{}, 1), metrics: s.Metrics}
 	}
+
 	call.topics = slices.Grow(call.topics, req.Topics)
 	if cap(call.partitions) < req.Partitions { // slices.Grow allocates twice under the race detector
 		call.partitions = make([]producedPartition, req.Partitions)
@@ -225,9 +244,11 @@ func (s *Server) recycle(call *produceCall) {
 	if cap(call.partitions) > partitionsKept || cap(call.topics) > partitionsKept {
 		return
 	}
+
 	clear(call.topics)
 	clear(call.partitions)
-	call.topics, call.partitions = call.topics[:0], call.partitions[:0]
+	call.topics = call.topics[:0]
+	call.partitions = call.partitions[:0]
 	s.produceCalls.Put(call)
 }
 
@@ -239,24 +260,30 @@ const producedBytes = 1024
 // responds.
 func (c *connection) produce(size int) error {
 	c.awaitProduceSlot(size)
-	b := &c.server.Budgets.Produce
+
+	// Memory is reserved before the request is read, so at a limit the client has to wait.
+	budget := &c.server.Budgets.Produce
 	if size > firstStep {
-		b = &c.server.Budgets.ProduceLargeStart
+		budget = &c.server.Budgets.ProduceLargeStart
 	}
-	mem, err := c.reserveMemory(b, request.BufferSize(min(size, firstStep)))
+	mem, err := c.reserveMemory(budget, request.BufferSize(min(size, firstStep)))
 	if err != nil {
 		return err
 	}
+
 	f, err := c.readFrame(size, mem)
 	if err != nil {
 		return err
 	}
-	defer f.Release()
+	defer f.Release() // a batch that is submitted in this frame retains it
+
 	call, err := c.newProduceCall(f, size)
 	if err != nil {
 		return err
 	}
 
+	// The writer goroutine gets the call first. It can then respond at the deadline, even if submit
+	// is still waiting.
 	defer invariant.NoPanic("submitting batches")
 	c.enqueue(call)
 	return c.submit(call)
@@ -272,39 +299,69 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (validated *prod
 	if err != nil {
 		return nil, err
 	}
-	var producing memlimit.Reservation
+
+	// The smallest request, with one topic and one partition, needs no reservation.
+	var callMem memlimit.Reservation
 	if entries := req.Topics + req.Partitions; entries > 2 {
 		var ok bool
-		if producing, ok = c.server.Budgets.ProducePartitions.Reserve(int64(entries)*producedBytes, c.aborted, nil); !ok {
+		callMem, ok = c.server.Budgets.ProducePartitions.Reserve(int64(entries)*producedBytes, c.aborted, nil)
+		if !ok {
 			return nil, request.ErrAborted
 		}
 	}
 	defer func() {
 		if validated == nil { // after a panic
-			producing.Release()
+			callMem.Release()
 		}
 	}()
 
+	// The call may come from the pool, with the values of an earlier request.
 	call := c.server.newProduceCall(&req)
-	call.prefix, call.acks, call.size, call.frame, call.callMem = c.prefix, req.Acks, size, f, producing
+	call.prefix = c.prefix
+	call.acks = req.Acks
+	call.size = size
 	call.fromVerify = string(clientID) == adminapi.VerifyClientID
+	call.recordErrors = 0
+
+	call.start = c.server.Now()
 	call.timeout = time.Duration(req.TimeoutMillis) * time.Millisecond
 	if call.timeout <= 0 {
 		call.timeout = defaultProduceTimeout
 	}
-	call.start, call.frameBudget, call.callBudget = c.server.Now(), f.Mem.Budget(), producing.Budget()
-	call.meter, call.mutes, call.recordErrors = c.meter, c.mutes, 0
+
+	call.frame = f
+	call.frameBudget = f.Mem.Budget()
+	call.callMem = callMem
+	call.callBudget = callMem.Budget()
+
+	call.meter = c.meter
+	call.mutes = c.mutes
 	c.meter.Charge(quota.ProducedBytes, wire.LengthSize+wire.PrefixSize+size)
-	call.open.Store(1)
-	call.users.Store(2)
+
+	call.open.Store(1)  // this goroutine, until it has submitted all batches
+	call.users.Store(2) // the partitions and the writer goroutine
+
+	c.validateProduce(call, &req)
+	return call, nil
+}
+
+// validateProduce gives each partition of a call either a submission or a rejection.
+func (c *connection) validateProduce(call *produceCall, req *wire.ProduceRequest) {
 	access := request.Access{Session: c.session, Action: wire.KeyProduce.String(), Rule: produceRule}
-	check := produceCheck{server: c.server, topics: c.server.Resolver(c.ctx, access), call: call, req: req, seen: c.seenPartitions}
+	check := produceCheck{
+		server: c.server,
+		topics: c.server.Resolver(c.ctx, access),
+		call:   call,
+		req:    *req,
+		seen:   c.seenPartitions,
+	}
 	check.owners = ownerCheck{c: c, view: check.topics.View}
 	check.run()
 	c.meter.ChargeRequest()
+
+	// The next request reuses the map, unless it has grown large: clear would not shrink it.
 	if len(c.seenPartitions) > partitionsKept {
 		c.seenPartitions = make(map[partitionKey]int)
 	}
 	clear(c.seenPartitions)
-	return call, nil
 }

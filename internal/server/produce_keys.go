@@ -33,12 +33,15 @@ type batchKeys struct {
 
 // planKeys prepares p for a partition with idempotency keys. It returns the scheme with which to
 // validate the batch, or nil if the fingerprints must wait.
-func (k *produceCheck) planKeys(p *producedPartition, topic *metadata.Topic, scheme *keyrules.Scheme, h batch.Header) *keyrules.Scheme {
+func (k *produceCheck) planKeys(
+	p *producedPartition, topic *metadata.Topic, scheme *keyrules.Scheme, h batch.Header,
+) *keyrules.Scheme {
 	bytes := keyrules.KeysBytesMax(h.Count)
 	p.keys = &batchKeys{scheme: scheme, topic: topic, late: k.keyBytes+bytes > earlyKeyBytes+k.call.size}
 	if p.keys.late {
 		return nil
 	}
+
 	k.keyBytes += bytes
 	return scheme
 }
@@ -49,7 +52,8 @@ func (p *producedPartition) keyClaimBytes() int64 {
 	case s.Keys != nil:
 		return partition.KeyClaimBytes(len(s.Keys.List), s.Keys.RawBytes())
 	case p.keys != nil && p.keys.late:
-		return partition.KeyClaimBytes(min(int(s.Header.Count), keyrules.MaxKeysPerBatch), request.RawKeyBytesMax(p.keys.scheme, s.Header))
+		keys := min(int(s.Header.Count), keyrules.MaxKeysPerBatch)
+		return partition.KeyClaimBytes(keys, request.RawKeyBytesMax(p.keys.scheme, s.Header))
 	default:
 		return 0
 	}
@@ -58,7 +62,8 @@ func (p *producedPartition) keyClaimBytes() int64 {
 // finishKeys computes the fingerprints that have waited for the claim, and finds the records for
 // which the partition may reject the batch.
 func (p *producedPartition) finishKeys(env *request.Env) {
-	s, k := &p.submission, p.keys
+	s := &p.submission
+	k := p.keys
 	if k.late && !s.Invalid {
 		// The batch has passed validation. Should it fail here, the partition tries again and says why.
 		_ = env.Decompressors.Decompress(p.call.meter, s.Batch, s.Header, func(plain []byte) (err error) {
@@ -67,10 +72,14 @@ func (p *producedPartition) finishKeys(env *request.Env) {
 		})
 	}
 	k.late = false
+
 	if s.Keys == nil || s.Keys.Missing == 0 || !settings.TopicKeys(k.topic.Settings).RejectMissing {
 		return
 	}
-	keyed, most := s.Keys.List, p.call.recordErrorsLeft()
+
+	// The list of keys is in record order, so the records without one are its holes.
+	keyed := s.Keys.List
+	most := p.call.recordErrorsLeft()
 	for index := int32(0); index < s.Header.Count && len(k.missing) < most; index++ {
 		if len(keyed) > 0 && keyed[0].Delta == index {
 			keyed = keyed[1:]
@@ -101,6 +110,7 @@ func (p *producedPartition) recordErrors() wire.RecordErrors {
 	if long, ok := errors.AsType[*keyrules.TooLongError](p.ack.Err); ok {
 		return wire.RecordErrors{Indexes: []int32{long.Delta}, Message: keyrules.ErrKeyTooLong.Error()}
 	}
+
 	switch named, ok := errors.AsType[*partition.RecordsError](p.ack.Err); {
 	case ok && p.mixed():
 		return wire.RecordErrors{Indexes: named.Deltas, Message: errcode.MsgKeyDuplicate}
@@ -122,18 +132,22 @@ const (
 	msgKeyless      = "the topic is compacted, and this record has no key"
 )
 
-// keyless prepares for the rejection of a batch with a record without a key. The partition decides,
-// because the batch may be a retry of one that was stored before the topic was compacted.
+// noteKeyless prepares for the rejection of a batch with a record without a key. The partition
+// decides, because the batch may be a retry of one that was stored before the topic was compacted.
 //
 // Clients take that rejection as final, and compaction may just have been turned off through
 // another node. So the metadata is confirmed first, which also updates the partition's settings.
-func (k *produceCheck) keyless(p *producedPartition) {
+func (k *produceCheck) noteKeyless(p *producedPartition) {
 	if !k.owners.confirm() {
 		k.owners.c.noteFirstSkipped(p.key, p.id)
-		p.rejection = reject(errcode.NotLeaderOrFollower, "this node cannot confirm the topic's cleanup.policy: retry later")
+		p.rejection = reject(errcode.NotLeaderOrFollower,
+			"this node cannot confirm the topic's cleanup.policy: retry later")
 		return
 	}
-	s, most := &p.submission, k.call.recordErrorsLeft()
+
+	s := &p.submission
+	most := k.call.recordErrorsLeft()
+
 	// The batch has passed validation, so neither decompressing nor reading it fails.
 	_ = k.server.Decompressors.Decompress(p.call.meter, s.Batch, s.Header, func(plain []byte) error {
 		index := int32(0)

@@ -26,35 +26,51 @@ const (
 	slowWait = 2 * slowShare
 )
 
-// submit hands the batches of a call to their partitions. Those whose share is full go last, so
-// that they hold up no others. A batch that gets no share is skipped. The error, if acks is 0 and a
+// submit hands the batches of a call to their partitions. Each first needs a claim on its
+// partition's share of the memory, and is skipped if it gets none. The error, if acks is 0 and a
 // batch was skipped, must close the connection, since there is no other way to tell the client.
 func (c *connection) submit(call *produceCall) (err error) {
 	defer call.closeOne()
+
+	// The batches whose share is full go last, so that they hold up no others.
 	var full []*producedPartition
 	for i := range call.partitions {
 		p := &call.partitions[i]
 		if p.rejection.code != errcode.None {
-			p.submission.Batch, p.submission.Keys, p.submission.Transaction = nil, nil, nil
+			p.submission.Batch = nil
+			p.submission.Keys = nil
+			p.submission.Transaction = nil
 			call.metrics.CountRejectedBatch(p.rejection.code)
-		} else if claim, ok := c.server.Budgets.Partitions.TryClaim(p.key, c.share, p.claimBytes()); ok {
+			continue
+		}
+
+		if claim, ok := c.server.Budgets.Partitions.TryClaim(p.key, c.share, p.claimBytes()); ok {
 			c.submitBatch(p, claim)
 		} else {
 			full = append(full, p)
 		}
 	}
-	wait := true
+
+	// After one wait has failed, the other batches take only what is free at once. A lost
+	// leadership is the exception, because it concerns only one partition.
+	keepWaiting := true
 	for _, p := range full {
 		ticket := c.server.Budgets.Partitions.Enqueue(p.key, c.share, p.claimBytes())
-		wait = wait && (c.awaitShare(p, ticket) || !p.leads())
+		if keepWaiting {
+			granted := c.awaitShare(p, ticket)
+			keepWaiting = granted || !p.leads()
+		}
 		if claim, ok := ticket.End(); ok {
 			c.submitBatch(p, claim)
 			continue
 		}
-		if reason := c.skip(p); call.acks == 0 {
+
+		reason := c.skip(p)
+		if call.acks == 0 {
 			err = fmt.Errorf("produce with acks=0 failed: %w", reason)
 		}
 	}
+
 	call.frame = nil // a call that waits must not keep a released buffer alive
 	return err
 }
@@ -62,30 +78,38 @@ func (c *connection) submit(call *produceCall) (err error) {
 // leads reports whether the local replica accepts batches.
 func (p *producedPartition) leads() bool { return p.partition.Status().Ready }
 
-// awaitShare reports whether ticket is granted before p has to give up: at its call's deadline, with
-// its connection or the replica's leadership, or once the share is slow and other requests wait for
-// memory that the call holds. With acks=0 the client waits for nothing, so neither its timeout nor
-// its hang-up counts.
+// awaitShare reports whether ticket is granted before p has to give up.
 func (c *connection) awaitShare(p *producedPartition, ticket *memlimit.Ticket) bool {
-	call, limit := p.call, shareWaitMax
+	// With acks=0 the client waits for nothing, so neither its timeout nor its hang-up counts.
+	call := p.call
+	limit := shareWaitMax
 	if call.acks != 0 {
 		limit = min(limit, call.timeout)
 	}
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
+
 	for !closed(ticket.Granted) {
 		now := c.server.Now()
 		waited := now.Sub(call.start)
 		if waited >= limit || !p.leads() || call.acks != 0 && waited >= hangUpAfter && hungUp(c.nc) {
 			return false
 		}
+
+		// Once the wait has become slow, the batch gives way to requests that need the memory which
+		// its call holds. Until then both channels are nil.
 		var frameWanted, callWanted <-chan struct{}
 		pause := request.Tick
-		if left := min(slowWait-waited, slowShare-now.Sub(ticket.SlowSince(now))); left > 0 {
-			pause = min(pause, left)
-		} else if frameWanted = call.frameBudget.Contended(); call.callBudget != nil {
-			callWanted = call.callBudget.Contended()
+		untilSlow := min(slowWait-waited, slowShare-now.Sub(ticket.SlowSince(now)))
+		if untilSlow > 0 {
+			pause = min(pause, untilSlow)
+		} else {
+			frameWanted = call.frameBudget.Contended()
+			if call.callBudget != nil {
+				callWanted = call.callBudget.Contended()
+			}
 		}
+
 		timer.Reset(min(pause, limit-waited))
 		select {
 		case <-ticket.Granted:
@@ -101,20 +125,26 @@ func (c *connection) awaitShare(p *producedPartition, ticket *memlimit.Ticket) b
 	return true
 }
 
-// submitBatch hands one batch and its claim to its partition. It recompresses the batch only now,
-// because a request's batches together may be far larger than the request.
+// submitBatch hands one batch and its claim to its partition.
 func (c *connection) submitBatch(p *producedPartition, claim memlimit.Claim) {
-	call, s := p.call, &p.submission
+	call := p.call
+	s := &p.submission
 	call.open.Add(1)
+
+	// Recompression and late fingerprints have waited for the claim, because for all batches
+	// together they may be far larger than the request. The claim was for an upper bound.
 	if p.keys != nil {
 		p.finishKeys(c.server.Env)
 	}
 	p.takeBuffer(c.server.Env)
 	claim.Shrink(p.claimBytesFor(s.Header.Size))
-	s.Claim, s.StoredLate = claim, c.server.storedLate
+	s.Claim = claim
+	s.StoredLate = c.server.storedLate
+
 	if len(c.skipped) > 0 {
 		c.renewSkipped(p)
 	}
+
 	err := p.partition.Submit(s)
 	call.submittedAt.Store(c.ticks.Load())
 	call.buffers.Add(1)
@@ -128,6 +158,9 @@ func (c *connection) submitBatch(p *producedPartition, claim memlimit.Claim) {
 		p.Done(partition.Ack{Base: -1, Err: raftgroup.ErrNotLeader})
 		return
 	}
+
+	// The writer goroutine sets ended and then reads submitted. With the opposite order here, at
+	// least one of the two cancels the batch of a call that has ended.
 	p.submitted.Store(true)
 	if call.ended.Load() {
 		p.cancel()
@@ -139,17 +172,23 @@ func (c *connection) submitBatch(p *producedPartition, claim memlimit.Claim) {
 // the client instead: its share stays full until it hears from its successor.
 func (c *connection) skip(p *producedPartition) error {
 	s := c.server
+
+	// The producer's later batches will arrive with a gap, which must not look like a loss.
 	p.partition.ExpectRetry(p.id)
 	c.noteSkipped(p)
+
 	reason := request.ErrShareFull
 	if !p.leads() {
 		reason = raftgroup.ErrNotLeader
 	} else if suppressed, ok := s.shareLog.Allow(s.Now()); ok {
-		s.Log.Warn("partition is at its share of produce memory; rejecting batches", "topic", loglimit.Text(p.topic), "partition", p.index,
+		s.Log.Warn("partition is at its share of produce memory; rejecting batches",
+			"topic", loglimit.Text(p.topic), "partition", p.index,
 			"remote", c.nc.RemoteAddr().String(), "suppressed", suppressed)
 	}
-	p.submission.Batch, p.submission.Transaction = nil, nil
-	p.call.open.Add(1)
+
+	p.submission.Batch = nil
+	p.submission.Transaction = nil
+	p.call.open.Add(1) // Done counts it down
 	p.Done(partition.Ack{Base: -1, LogStart: -1, Err: reason})
 	return reason
 }
@@ -182,26 +221,33 @@ func (c *connection) noteSkipped(p *producedPartition) {
 	if p.id.ID < 0 {
 		return
 	}
+
 	if c.skipped == nil || len(c.skipped) >= skippedMax {
 		c.skipped = make(map[producerKey]skippedBatch)
 	}
-	c.skipped[producerKey{p.key, p.id.ID}] = skippedBatch{p.id, c.server.Now().Add(skippedTTL), producerWindow}
+	c.skipped[producerKey{
+		partition: p.key,
+		producer:  p.id.ID,
+	}] = skippedBatch{id: p.id, until: c.server.Now().Add(skippedTTL), behind: producerWindow}
 }
 
 // renewSkipped reminds the partition of a skipped batch that p may be behind. The partition excuses
 // the gap for only some seconds, and p may have waited longer, in the socket or for its share.
 func (c *connection) renewSkipped(p *producedPartition) {
 	id := p.submission.Header.Identity()
-	key := producerKey{p.key, id.ID}
+	key := producerKey{partition: p.key, producer: id.ID}
 	skipped, ok := c.skipped[key]
 	if !ok {
 		return
 	}
+
 	delete(c.skipped, key)
 	if !c.server.Now().Before(skipped.until) || id.Epoch > skipped.id.Epoch { // a new epoch starts at 0
 		return
 	}
 	p.partition.ExpectRetry(skipped.id)
+
+	// The reminders end with the retry itself, or after all batches that can have been in flight.
 	skipped.behind--
 	if skipped.behind > 0 && id != skipped.id {
 		c.skipped[key] = skipped

@@ -51,10 +51,14 @@ type partitionKey struct {
 	index int32
 }
 
+// run fills in the call's topics and partitions.
 func (k *produceCheck) run() {
 	if k.req.KeySource != nil && k.owners.c.session.Listener.Name != request.HTTPListener {
 		k.req.KeySource.Unmixed = false // a response could name far more than recordErrorsMax records
 	}
+
+	// The loop goes on after a rejection of the whole request, because the response must still name
+	// every partition.
 	whole := k.validateRequest()
 	i := 0
 	for cursor := k.req.Cursor(); ; {
@@ -64,24 +68,30 @@ func (k *produceCheck) run() {
 		}
 		topic := producedTopic{id: requested.ID}
 		found := topic.find(&k.topics, k.req.Version, requested)
+
 		for {
 			entry, ok := cursor.NextPartition()
 			if !ok {
 				break
 			}
 			p := &k.call.partitions[i]
-			p.call, p.index = k.call, entry.Index
+			p.call = k.call
+			p.index = entry.Index
+
 			if whole.code == errcode.None {
-				whole = k.partition(i, found, entry.Records)
+				whole = k.checkPartition(i, found, entry.Records)
 			}
 			if k.topics.Unconfirmed && (found == nil || whole.code == errcode.NotLeaderOrFollower) {
 				k.expectRetry(requested, entry)
 			}
+
 			topic.partitions++
 			i++
 		}
 		k.call.topics = append(k.call.topics, topic)
 	}
+
+	// This includes the partitions that had passed before one of them rejected the request.
 	if whole.code != errcode.None {
 		for i := range k.call.partitions {
 			k.call.partitions[i].rejection = whole
@@ -97,14 +107,19 @@ type rejection struct {
 }
 
 func reject(c errcode.Code, text string) rejection {
-	return rejection{c, text, -1}
+	return rejection{code: c, text: text, logStart: -1}
+}
+
+func invalidRecord(text string, logStart batch.Offset) rejection {
+	return rejection{code: errcode.InvalidRecord, text: text, logStart: logStart}
 }
 
 // validateRequest checks the fields that apply to the whole request.
 func (k *produceCheck) validateRequest() rejection {
 	req := &k.req
 	if req.Version < batchVersionMin {
-		return reject(errcode.UnsupportedVersion, "message formats older than Kafka 0.11 are not supported: use a newer client")
+		return reject(errcode.UnsupportedVersion,
+			"message formats older than Kafka 0.11 are not supported: use a newer client")
 	}
 	if req.TransactionalID != nil {
 		if r := k.admitTransaction(); r.code != errcode.None {
@@ -124,11 +139,13 @@ func (k *produceCheck) admitTransaction() rejection {
 	if !guard.View.HasTransactions() {
 		guard.Confirm() // the rejection is fatal, and another node may just have enabled them
 	}
+
 	text := errcode.MsgNoTransactions
 	if guard.View.HasTransactions() {
 		if n := len(k.req.TransactionalID); n == 0 || n > txn.IDBytesMax {
 			return reject(errcode.InvalidRequest, txn.ErrInvalidID.Error())
 		}
+
 		id := string(k.req.TransactionalID) // a copy, since a join can outlast the frame
 		if guard.Authorize(acl.Write, acl.TransactionalID(id)) {
 			k.transaction = &txn.Writer{TransactionalID: id, Add: k.req.Version >= addsPartitionVersionMin}
@@ -136,8 +153,10 @@ func (k *produceCheck) admitTransaction() rejection {
 		}
 		text = errcode.MsgTransactionalIDDenied
 	}
+
 	if guard.Unconfirmed {
-		return reject(errcode.NotLeaderOrFollower, "this node cannot confirm whether the transactional ID may be used: retry later")
+		return reject(errcode.NotLeaderOrFollower,
+			"this node cannot confirm whether the transactional ID may be used: retry later")
 	}
 	return reject(errcode.TransactionalIDNotAllowed, text)
 }
@@ -150,31 +169,35 @@ func (k *produceCheck) closeIfAbandoned(header batch.Header) bool {
 
 	err := k.server.TransactionWriters.Admit(kmsg.Produce, *k.transaction, pair, c.number)
 	if err != nil {
-		c.abort(closeReason{err, closeNoted})
+		c.abort(closeReason{err: err, mode: closeNoted})
 	}
 	return err != nil
 }
 
 // find resolves the topic, by name before v13 and by ID from v13, and copies what the response
 // needs.
-func (t *producedTopic) find(topics *request.TopicResolver, version int16, requested wire.ProduceTopic) *metadata.Topic {
+func (t *producedTopic) find(
+	topics *request.TopicResolver, version int16, requested wire.ProduceTopic,
+) *metadata.Topic {
 	var topic *metadata.Topic
 	if version >= request.TopicIDVersionMin {
 		topic = topics.ByID(requested.ID)
 	} else {
 		topic = topics.ByName(string(requested.Name))
 	}
+
 	if topic == nil {
 		t.name = string(requested.Name)
 		return nil
 	}
-	t.name, t.topic = topic.Name, topic
+	t.name = topic.Name
+	t.topic = topic
 	return topic
 }
 
-// partition validates one partition's records and prepares their submission or rejection. A
+// checkPartition validates one partition's batch and prepares its submission or rejection. A
 // returned rejection applies to the whole request.
-func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (whole rejection) {
+func (k *produceCheck) checkPartition(i int, topic *metadata.Topic, records []byte) (whole rejection) {
 	p := &k.call.partitions[i]
 	header, fault := batch.CheckProduce(records)
 	if fault == batch.FaultProducer && header.ProducerID == -1 && header.ProducerEpoch == 0 {
@@ -182,23 +205,20 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 		batch.ClearEpoch(records)
 		header, fault = batch.CheckProduce(records)
 	}
-	switch {
-	case fault != batch.FaultTransactional:
-	case k.transaction != nil:
-		fault = header.CheckTransactional()
-		if k.closeIfAbandoned(header) {
-			return reject(errcode.NotLeaderOrFollower, txn.ErrAbandonedConnection.Error())
+
+	if fault == batch.FaultTransactional {
+		fault, whole = k.checkTransactional(header, len(records))
+		if whole.code != errcode.None {
+			return whole
 		}
-	case k.topics.View.HasTransactions():
-		return reject(errcode.OfFault(fault), errcode.FaultMessage(fault, header, len(records)))
-	default:
-		return reject(errcode.TransactionalIDNotAllowed, errcode.MsgNoTransactions)
 	}
+
 	replica, code := k.server.LocalPartition(topic, p.index)
 	switch {
 	case code != errcode.None:
 		p.rejection = reject(k.notFound(code, topic))
-	case k.rejectDuplicate(partitionKey{topic.ID, p.index}, i, replica):
+	case k.rejectRepeated(partitionKey{topic: topic.ID, index: p.index}, i, replica):
+		// rejectRepeated has set the rejection.
 	case topic.Internal():
 		p.rejection = reject(errcode.InvalidTopic, errcode.MsgInternalTopic)
 	case fault != batch.FaultNone:
@@ -207,46 +227,81 @@ func (k *produceCheck) partition(i int, topic *metadata.Topic, records []byte) (
 			p.rejection.logStart = replica.Status().LogStart
 		}
 	case header.Codec() == codecZstd && k.req.Version < zstdVersionMin:
-		p.rejection = reject(errcode.UnsupportedCompressionType, "zstd requires Produce version 7 or later: use a newer client or another codec")
+		p.rejection = reject(errcode.UnsupportedCompressionType,
+			"zstd requires Produce version 7 or later: use a newer client or another codec")
 	default:
-		p.topic, p.key, p.id = topic.Name, memlimit.Partition{Topic: topic.ID, Index: p.index}, header.Identity()
+		p.topic = topic.Name
+		p.key = memlimit.Partition{Topic: topic.ID, Index: p.index}
+		p.id = header.Identity()
+
 		p.rejection = k.owners.check(p)
 		if p.rejection.code == errcode.None {
-			k.records(p, topic, replica, records, header)
+			k.checkRecords(p, topic, replica, records, header)
 		}
 	}
 	return rejection{}
 }
 
-// records validates the records of a batch with a valid header, and prepares its submission or
+// checkTransactional continues the validation of a transactional batch that came in size bytes. It
+// returns the batch's own fault, and a rejection for the whole request.
+func (k *produceCheck) checkTransactional(header batch.Header, size int) (batch.Fault, rejection) {
+	if k.transaction == nil {
+		const fault = batch.FaultTransactional
+		if k.topics.View.HasTransactions() {
+			return fault, reject(errcode.OfFault(fault), errcode.FaultMessage(fault, header, size))
+		}
+		return fault, reject(errcode.TransactionalIDNotAllowed, errcode.MsgNoTransactions)
+	}
+
+	fault := header.CheckTransactional()
+	if k.closeIfAbandoned(header) {
+		return fault, reject(errcode.NotLeaderOrFollower, txn.ErrAbandonedConnection.Error())
+	}
+	return fault, rejection{}
+}
+
+// checkRecords validates the records of a batch with a valid header, and prepares its submission or
 // rejection.
-//
-// An invalid compressed batch may be a retry of a stored one: release 0.1.0 accepted more formats,
-// and the check can be turned off. Only the partition knows, so such a batch is submitted as
-// invalid.
-func (k *produceCheck) records(p *producedPartition, topic *metadata.Topic, replica request.Partition, records []byte, header batch.Header) {
+func (k *produceCheck) checkRecords(
+	p *producedPartition, topic *metadata.Topic, replica request.Partition, records []byte, header batch.Header,
+) {
+	// The same pass over the records computes the fingerprints, if the topic has idempotency keys.
 	status := replica.Status()
 	scheme := status.KeyScheme
 	if scheme != nil {
 		scheme = k.planKeys(p, topic, scheme, header)
 	}
 	v, err := k.server.ValidateRecords(k.call.meter, records, header, &status, scheme)
+
 	p.partition = replica
-	p.submission = partition.Submission{Batch: records, Header: v.Header, MinTimestamp: v.MinTimestamp, Keyless: v.Keyless, Keys: v.Keys, Acks: k.req.Acks, Done: p}
-	p.submission.KeySource = k.req.KeySource
+	p.submission = partition.Submission{
+		Batch:        records,
+		Header:       v.Header,
+		MinTimestamp: v.MinTimestamp,
+		Keyless:      v.Keyless,
+		Keys:         v.Keys,
+		KeySource:    k.req.KeySource,
+		Acks:         k.req.Acks,
+		Done:         p,
+	}
 	if header.Transactional() {
 		p.submission.Transaction = k.transaction
 	}
+
 	switch {
 	case err == nil:
-		p.compression, p.plainBytes = status.Compression, v.PlainBytes
+		p.compression = status.Compression
+		p.plainBytes = v.PlainBytes
 		if v.Keyless && status.NeedsKeys {
-			k.keyless(p)
+			k.noteKeyless(p)
 		}
 	case header.Codec() == 0:
-		p.rejection = rejection{errcode.InvalidRecord, err.Error(), status.LogStart}
+		p.rejection = invalidRecord(err.Error(), status.LogStart)
 	default:
-		p.markInvalid(rejection{errcode.InvalidRecord, err.Error(), status.LogStart})
+		// An invalid compressed batch may be a retry of a stored one: release 0.1.0 accepted more
+		// formats, and the check can be turned off. Only the partition knows, so the batch is
+		// submitted as invalid.
+		p.markInvalid(invalidRecord(err.Error(), status.LogStart))
 	}
 }
 
@@ -276,6 +331,7 @@ func (k *produceCheck) expectRetry(requested wire.ProduceTopic, entry wire.Produ
 	if k.req.Version < request.TopicIDVersionMin {
 		topic, exists = k.topics.View.ByName(string(requested.Name))
 	}
+
 	if header, ok := batch.ParseHeader(entry.Records); ok && exists {
 		k.owners.c.noteFirstSkipped(memlimit.Partition{Topic: topic.ID, Index: entry.Index}, header.Identity())
 	}
@@ -284,24 +340,26 @@ func (k *produceCheck) expectRetry(requested wire.ProduceTopic, entry wire.Produ
 // noteFirstSkipped is noteSkipped for a batch that its partition does not hear of. It keeps an earlier
 // such batch, where the gap starts.
 func (c *connection) noteFirstSkipped(key memlimit.Partition, id batch.Identity) {
-	earlier, ok := c.skipped[producerKey{key, id.ID}]
+	earlier, ok := c.skipped[producerKey{partition: key, producer: id.ID}]
 	if !ok || earlier.id.Epoch != id.Epoch || !c.server.Now().Before(earlier.until) {
 		c.noteSkipped(&producedPartition{key: key, id: id})
 	}
 }
 
-// rejectDuplicate rejects every occurrence of a partition that the request lists more than once. A
+// rejectRepeated rejects every occurrence of a partition that the request lists more than once. A
 // request has exactly one batch per partition (KIP-98), so their order has no meaning.
-func (k *produceCheck) rejectDuplicate(key partitionKey, i int, partition request.Partition) bool {
+func (k *produceCheck) rejectRepeated(key partitionKey, i int, partition request.Partition) bool {
 	if len(k.call.partitions) == 1 {
 		return false
 	}
+
 	first, again := k.seen[key]
 	if !again {
 		k.seen[key] = i
 		return false
 	}
-	twice := rejection{errcode.InvalidRecord, "duplicate partition in request", partition.Status().LogStart}
+
+	twice := invalidRecord("duplicate partition in request", partition.Status().LogStart)
 	k.call.partitions[first].rejection = twice
 	k.call.partitions[i].rejection = twice
 	return true

@@ -53,6 +53,7 @@ func (c *connection) free(o outstanding) {
 
 // enqueue hands a call to the writer goroutine. It never blocks, thanks to awaitProduceSlot.
 func (c *connection) enqueue(call *produceCall) {
+	// A connection gets its writer goroutine with its first produce request.
 	if c.queue == nil {
 		c.queue = make(chan *produceCall, outstandingMax)
 		c.freed = make(chan outstanding, outstandingMax)
@@ -60,6 +61,7 @@ func (c *connection) enqueue(call *produceCall) {
 		w := produceWriter{c: c, timer: time.NewTimer(0)}
 		go w.run()
 	}
+
 	c.outstanding.calls++
 	c.outstanding.bytes += call.size
 	c.activity.inFlight.Add(1)
@@ -82,25 +84,31 @@ type produceWriter struct {
 func (w *produceWriter) run() {
 	defer close(w.c.written)
 	defer w.timer.Stop()
+
 	for {
 		call, ok := w.next()
 		if !ok {
 			return
 		}
+
 		complete := w.await(call)
 		if !complete {
 			call.end(w.c.server.Now())
 		}
+
 		call.chargeProducers()
 		if !closed(w.c.aborted) {
 			w.respond(call)
 			w.c.server.Metrics.ObserveRequest(wire.KeyProduce, w.c.server.Now().Sub(call.start))
 		}
+
 		w.done.calls++
 		w.done.bytes += call.size
 		if len(w.out) >= flushBytes {
 			w.flush()
 		}
+
+		// A partition may still write to a call that is not complete, so that is never reused.
 		call.leave()
 		if complete {
 			w.c.server.recycle(call)
@@ -115,6 +123,7 @@ func (w *produceWriter) next() (*produceCall, bool) {
 		w.backlog = slices.Delete(w.backlog, 0, 1)
 		return call, true
 	}
+
 	select {
 	case call, ok := <-w.c.queue:
 		if !ok {
@@ -137,6 +146,7 @@ func (w *produceWriter) await(call *produceCall) bool {
 		return true
 	default:
 	}
+
 	w.flush()
 	for {
 		waited := w.c.server.Now().Sub(call.start)
@@ -147,6 +157,7 @@ func (w *produceWriter) await(call *produceCall) bool {
 			w.c.server.reportPreempted(w.c)
 			return false
 		}
+
 		w.timer.Reset(min(call.timeout-waited, request.Tick))
 		select {
 		case <-call.complete:
@@ -158,16 +169,22 @@ func (w *produceWriter) await(call *produceCall) bool {
 	}
 }
 
-// holdsWantedMemory reports whether a request waits for a budget of which first, or a call behind it,
-// holds a part. A buffer counts only after a whole tick, when its partition's goroutine hangs.
+// holdsWantedMemory reports whether a request waits for a budget of which first, or a call behind
+// it, holds a part.
 func (w *produceWriter) holdsWantedMemory(first *produceCall) bool {
+	// The calls in the channel can be inspected only by receiving them.
 	for range len(w.c.queue) {
 		w.backlog = append(w.backlog, <-w.c.queue)
 	}
+
 	holds := func(call *produceCall) bool {
-		return call.callBudget != nil && call.callBudget.Waiters() > 0 ||
-			call.buffers.Load() > 0 && w.c.ticks.Load()-call.submittedAt.Load() > 1 &&
-				call.frameBudget.Waiters()+w.c.server.Budgets.Recompressed.Waiters() > 0
+		if call.callBudget != nil && call.callBudget.Waiters() > 0 {
+			return true
+		}
+
+		// A buffer counts only after a whole tick, when its partition's goroutine hangs.
+		stuck := call.buffers.Load() > 0 && w.c.ticks.Load()-call.submittedAt.Load() > 1
+		return stuck && call.frameBudget.Waiters()+w.c.server.Budgets.Recompressed.Waiters() > 0
 	}
 	return holds(first) || slices.ContainsFunc(w.backlog, holds)
 }
@@ -183,6 +200,9 @@ func (w *produceWriter) flush() {
 			w.out = nil
 		}
 	}
+
+	// This comes after the write, because the reader goroutine uses the socket itself once no call
+	// is in flight.
 	if w.done.calls > 0 {
 		w.c.activity.responded(w.done.calls, w.c.ticks.Load())
 		w.c.freed <- w.done
@@ -190,32 +210,42 @@ func (w *produceWriter) flush() {
 	}
 }
 
-// respond buffers the response, unless acks is 0. It closes the connection if a batch's outcome is
-// unknown or an acks=0 request failed, since there is no other way to tell the client.
+// respond buffers the response, unless acks is 0, or closes the connection instead.
 func (w *produceWriter) respond(call *produceCall) {
+	// The response is encoded behind w.out, and becomes part of it only in the last line. Every
+	// earlier return discards it.
 	start := len(w.out)
 	e := wire.ProduceEncoder{Dst: call.prefix.BeginResponse(w.out), Version: call.prefix.Version}
 	e.ThrottleMillis = w.c.throttleMillis(call.meter)
 	e.Begin(len(call.topics))
+
 	leaders := request.LeaderHints{Env: w.c.server.Env, Listener: w.c.session.Listener}
-	partitions, acknowledged := call.partitions, false
+	partitions := call.partitions
+	acknowledged := false
 	for i := range call.topics {
 		topic := &call.topics[i]
 		e.Topic(topic.name, topic.id, topic.partitions)
+
 		for j := range partitions[:topic.partitions] {
-			result, err := partitions[j].result()
-			w.gaps.excuse(&partitions[j], &result)
+			p := &partitions[j]
+			result, err := p.result()
+			w.gaps.excuse(p, &result)
+
+			// Only a closed connection can tell the client that the outcome is unknown, or that a
+			// batch with acks=0 has failed.
 			stored := result.Code == int16(errcode.None) || result.Code == int16(errcode.DuplicateSequenceNumber)
 			if err == nil && call.acks == 0 && !stored && result.Code != int16(errcode.RequestTimedOut) {
 				err = fmt.Errorf("produce with acks=0 failed with error code %d: %s", result.Code, result.Message)
 			}
 			if err != nil {
 				w.flush() // earlier responses are still valid
-				w.c.abort(logged(fmt.Errorf("topic %q partition %d: %w", loglimit.Text(topic.name), result.Index, err)))
+				err = fmt.Errorf("topic %q partition %d: %w", loglimit.Text(topic.name), result.Index, err)
+				w.c.abort(logged(err))
 				return
 			}
-			if !partitions[j].mixed() {
-				w.c.logRejection(topic.name, &partitions[j], result)
+
+			if !p.mixed() {
+				w.c.logRejection(topic.name, p, result)
 				w.c.server.Metrics.CountError(wire.KeyProduce, result.Code)
 			}
 			if wire.KeyProduce.HasLeader(e.Version) && result.Code != int16(errcode.None) {
@@ -224,11 +254,13 @@ func (w *produceWriter) respond(call *produceCall) {
 			e.Partition(result)
 			acknowledged = acknowledged || stored
 		}
+
 		e.EndTopic()
 		partitions = partitions[topic.partitions:]
 	}
 	e.End(leaders.Endpoints)
 	wire.EndResponse(e.Dst, start)
+
 	if call.acks == 0 {
 		return
 	}
@@ -241,7 +273,13 @@ func (w *produceWriter) respond(call *produceCall) {
 }
 
 func (r rejection) result(index int32) wire.ProduceResult {
-	return wire.ProduceResult{Index: index, Code: int16(r.code), Message: r.text, BaseOffset: -1, LogStartOffset: int64(r.logStart)}
+	return wire.ProduceResult{
+		Index:          index,
+		Code:           int16(r.code),
+		Message:        r.text,
+		BaseOffset:     -1,
+		LogStartOffset: int64(r.logStart),
+	}
 }
 
 // result returns the partition's current result. An error means that no response may be sent.
@@ -250,15 +288,21 @@ func (p *producedPartition) result() (wire.ProduceResult, error) {
 	if p.rejection.code != errcode.None {
 		return p.rejection.result(p.index), nil
 	}
+
+	// After a timeout or a full share, the batch or an earlier copy of it may be stored.
+	// REQUEST_TIMED_OUT leaves that open.
 	if !p.acked.Load() || errors.Is(p.ack.Err, partition.ErrCanceled) {
 		r.Code = int16(errcode.RequestTimedOut)
-		r.Message = fmt.Sprintf("not fsynced on enough replicas within %v: the batch may still be stored; retry to find out", p.call.waited)
+		r.Message = fmt.Sprintf("not fsynced on enough replicas within %v: "+
+			"the batch may still be stored; retry to find out", p.call.waited)
 		return r, nil
 	}
 	if errors.Is(p.ack.Err, request.ErrShareFull) {
-		r.Code, r.Message = int16(errcode.RequestTimedOut), request.ErrShareFull.Error()+": retry later"
+		r.Code = int16(errcode.RequestTimedOut)
+		r.Message = request.ErrShareFull.Error() + ": retry later"
 		return r, nil
 	}
+
 	if errors.Is(p.ack.Err, partition.ErrInvalid) {
 		return p.invalid.result(p.index), nil
 	}
@@ -266,15 +310,21 @@ func (p *producedPartition) result() (wire.ProduceResult, error) {
 	if !ok {
 		return r, fmt.Errorf("%w: %w", errOutcomeUnknown, p.ack.Err)
 	}
-	r.Code, r.Message = int16(code), text
+	r.Code = int16(code)
+	r.Message = text
+
 	switch code {
 	case errcode.None:
-		r.BaseOffset, r.LogStartOffset, r.AppendTime = int64(p.ack.Base), int64(p.ack.LogStart), p.ack.Decision.AppendTime
+		r.BaseOffset = int64(p.ack.Base)
+		r.LogStartOffset = int64(p.ack.LogStart)
+		r.AppendTime = p.ack.Decision.AppendTime
 		r.Originals = p.ack.Originals
 		r.Outcomes = p.outcomes()
-		r.Duplicate = p.submission.KeySource != nil && (p.ack.Decision.Dropped || p.ack.Duplicates == p.submission.Header.Count)
+		allDropped := p.ack.Decision.Dropped || p.ack.Duplicates == p.submission.Header.Count
+		r.Duplicate = p.submission.KeySource != nil && allDropped
 	case errcode.InvalidRecord:
-		r.LogStartOffset, r.RecordErrors = int64(p.ack.LogStart), p.recordErrors()
+		r.LogStartOffset = int64(p.ack.LogStart)
+		r.RecordErrors = p.recordErrors()
 	case errcode.DuplicateSequenceNumber, errcode.OutOfOrderSequenceNumber, errcode.InvalidProducerEpoch:
 		r.LogStartOffset = int64(p.ack.LogStart)
 	}
@@ -302,16 +352,22 @@ func (c *connection) logRejection(topic string, p *producedPartition, result wir
 		// logged as a denial
 		return
 	}
+
 	s := c.server
 	if p.provoked(&p.ack) { // its own key keeps it from suppressing an application's warning
 		if suppressed, ok := s.rejectionLog.AllowKey(s.Now(), code); ok {
-			s.Log.Info("test batch of oncemq verify rejected", "topic", topic, "partition", result.Index, "code", code.Name(),
-				"producer_id", int64(p.id.ID), "sequence", int64(p.id.First), "remote", c.nc.RemoteAddr().String(), "suppressed", suppressed)
+			s.Log.Info("test batch of oncemq verify rejected",
+				"topic", topic, "partition", result.Index, "code", code.Name(),
+				"producer_id", int64(p.id.ID), "sequence", int64(p.id.First),
+				"remote", c.nc.RemoteAddr().String(), "suppressed", suppressed)
 		}
 		return
 	}
-	if suppressed, ok := s.rejectionLog.AllowKey(s.Now(), rejectionCause{code, p.ack.Decision.Reason}); ok {
-		s.Log.Warn("batch rejected", "topic", loglimit.Text(topic), "partition", result.Index, "code", code.Name(), "reason", result.Message,
+
+	cause := rejectionCause{code: code, reason: p.ack.Decision.Reason}
+	if suppressed, ok := s.rejectionLog.AllowKey(s.Now(), cause); ok {
+		s.Log.Warn("batch rejected",
+			"topic", loglimit.Text(topic), "partition", result.Index, "code", code.Name(), "reason", result.Message,
 			"remote", c.nc.RemoteAddr().String(), "suppressed", suppressed)
 	}
 }

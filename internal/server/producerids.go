@@ -21,8 +21,10 @@ func (s *Server) initProducerID(c *request.Call, req *kmsg.InitProducerIDRequest
 	if req.TransactionalID != nil {
 		return s.txns.InitProducerID(c, req)
 	}
+
 	resp := kmsg.NewPtrInitProducerIDResponse()
 	resp.ProducerID, resp.ProducerEpoch = -1, -1
+
 	guard := c.Guard(c.Ctx)
 	switch {
 	case !guard.AuthorizeProducerID():
@@ -33,10 +35,12 @@ func (s *Server) initProducerID(c *request.Call, req *kmsg.InitProducerIDRequest
 		if id, err := s.Node.ProducerIDFor(c.Ctx, c.Session.Principal); err != nil {
 			resp.ErrorCode = int16(errcode.CoordinatorLoadInProgress)
 		} else {
-			resp.ProducerID, resp.ProducerEpoch = int64(id), 0
+			resp.ProducerID = int64(id)
+			resp.ProducerEpoch = 0
 			s.Metrics.ProducerIDs.Inc()
 		}
 	}
+
 	const size = 32
 	return c.Reply(size, func() kmsg.Response { return resp })
 }
@@ -56,13 +60,17 @@ func (k *ownerCheck) check(p *producedPartition) rejection {
 	if p.id.ID < 0 {
 		return rejection{}
 	}
+
+	// The usual case is an ID that the cluster has issued, and to no other principal.
 	block := uint32(p.id.ID >> 32)
 	if block < k.view.NextProducerIDBlock() && !k.foreign(block) {
 		return rejection{}
 	}
+
 	// Another node may just have issued the ID, or created the ACL that names a successor.
 	confirmed := k.confirm()
-	unissued, foreign := block >= k.view.NextProducerIDBlock(), k.foreign(block)
+	unissued := block >= k.view.NextProducerIDBlock()
+	foreign := k.foreign(block)
 	switch {
 	case (unissued || foreign) && !confirmed:
 		// The partition learns of the gap only from a later batch that passes this check.
@@ -84,14 +92,17 @@ func (k *ownerCheck) foreign(block uint32) bool {
 	if !owned || owner == k.c.ownerID() {
 		return false
 	}
-	predecessors := k.view.ACLs().Predecessors(acl.Client{Principal: k.c.session.Principal, Address: k.c.session.Address})
+
+	client := acl.Client{Principal: k.c.session.Principal, Address: k.c.session.Address}
+	predecessors := k.view.ACLs().Predecessors(client)
 	return !slices.ContainsFunc(predecessors, func(p security.Principal) bool { return metadata.OwnerID(p) == owner })
 }
 
 // confirm confirms the metadata, once per request, and reports whether that succeeded.
 func (k *ownerCheck) confirm() bool {
 	if !k.refreshed {
-		k.refreshed, k.confirmed = true, k.c.server.Node.Refresh(k.c.ctx) == nil
+		k.refreshed = true
+		k.confirmed = k.c.server.Node.Refresh(k.c.ctx) == nil
 		k.view = k.c.server.Node.Topics()
 	}
 	return k.confirmed

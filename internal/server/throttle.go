@@ -41,10 +41,14 @@ type throttling struct {
 }
 
 var (
-	throttledDesc = prometheus.NewDesc("oncemq_quota_exceeded_total", "Times that a client exceeded a quota, by key.", []string{"quota"}, nil)
-	mutedDesc     = prometheus.NewDesc("oncemq_quota_muted_connections", "Connections with a request that waits for a quota.", nil, nil)
-	mutedForDesc  = prometheus.NewDesc("oncemq_quota_muted_seconds_total", "Time that requests have waited for quotas.", nil, nil)
-	bucketsDesc   = prometheus.NewDesc("oncemq_quota_buckets", "Token buckets of the users, client IDs and IP addresses with a quota.", nil, nil)
+	throttledDesc = prometheus.NewDesc("oncemq_quota_exceeded_total",
+		"Times that a client exceeded a quota, by key.", []string{"quota"}, nil)
+	mutedDesc = prometheus.NewDesc("oncemq_quota_muted_connections",
+		"Connections with a request that waits for a quota.", nil, nil)
+	mutedForDesc = prometheus.NewDesc("oncemq_quota_muted_seconds_total",
+		"Time that requests have waited for quotas.", nil, nil)
+	bucketsDesc = prometheus.NewDesc("oncemq_quota_buckets",
+		"Token buckets of the users, client IDs and IP addresses with a quota.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.
@@ -54,10 +58,13 @@ func (t *throttling) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeB
 func (t *throttling) Collect(to chan<- prometheus.Metric) {
 	buckets, throttled := t.limiter.Stats()
 	for kind, n := range throttled {
-		to <- prometheus.MustNewConstMetric(throttledDesc, prometheus.CounterValue, float64(n), quota.Kind(kind).String())
+		name := quota.Kind(kind).String()
+		to <- prometheus.MustNewConstMetric(throttledDesc, prometheus.CounterValue, float64(n), name)
 	}
+
+	mutedFor := time.Duration(t.mutedFor.Load())
 	to <- prometheus.MustNewConstMetric(mutedDesc, prometheus.GaugeValue, float64(t.muted.Load()))
-	to <- prometheus.MustNewConstMetric(mutedForDesc, prometheus.CounterValue, time.Duration(t.mutedFor.Load()).Seconds())
+	to <- prometheus.MustNewConstMetric(mutedForDesc, prometheus.CounterValue, mutedFor.Seconds())
 	to <- prometheus.MustNewConstMetric(bucketsDesc, prometheus.GaugeValue, float64(buckets))
 }
 
@@ -68,6 +75,9 @@ func (c *connection) awaitQuota(size int) error {
 	if c.meter == nil && c.server.Node.Topics().Quotas() == nil {
 		return nil
 	}
+
+	// A quota can depend on the client ID, which is in the part of the request that is not read
+	// yet.
 	c.startRead(nil)
 	start, err := c.in.Peek(min(size, peekBytes))
 	c.endRead()
@@ -75,6 +85,7 @@ func (c *connection) awaitQuota(size int) error {
 		return c.readFailure(err, true)
 	}
 	clientID, awaited := c.prefix.Peek(start)
+
 	if c.meter == nil {
 		user := strings.TrimPrefix(string(c.session.Principal), security.UserPrefix)
 		c.meter = c.server.throttling.limiter.NewMeter(quota.Client{User: user})
@@ -83,6 +94,9 @@ func (c *connection) awaitQuota(size int) error {
 	if err := c.mute(awaited); err != nil {
 		return err
 	}
+
+	// A connection that is new to a quota also waits for that quota's debt. Otherwise a client
+	// could escape it by reconnecting.
 	c.meter.Join(quota.RequestTime)
 	switch {
 	case c.prefix.Key == wire.KeyProduce:
@@ -103,15 +117,20 @@ func (c *connection) mute(awaited bool) error {
 	if delay == 0 {
 		return nil
 	}
-	t, start, lingers := &c.server.throttling, c.server.Now(), false
+
+	t := &c.server.throttling
+	start := c.server.Now()
 	c.mutes++
 	t.muted.Add(1)
 	defer func() {
 		t.muted.Add(-1)
 		t.mutedFor.Add(int64(max(c.server.Now().Sub(start), 0)))
 	}()
+
 	timer := time.NewTimer(delay)
 	defer timer.Stop()
+
+	lingers := false // the client has hung up, and its request is to be executed anyway
 	for ; delay > 0; delay = c.meter.Delay() {
 		if !lingers && hungUp(c.nc) {
 			if awaited {
@@ -123,6 +142,7 @@ func (c *connection) mute(awaited bool) error {
 				return logged(errLingering)
 			}
 		}
+
 		timer.Reset(min(delay, request.Tick))
 		select {
 		case <-timer.C:
@@ -141,6 +161,7 @@ func (c *connection) throttleMillis(meter *quota.Meter) int32 {
 	if meter == nil {
 		return 0
 	}
+
 	delay := meter.Delay()
 	c.activity.throttledUntil.Store(c.ticks.Load() + request.Ticks(delay))
 	return int32(delay.Milliseconds())
@@ -152,6 +173,7 @@ func (c *connection) throttleResponse(call *request.Call) {
 	if call.Meter == nil || len(call.Out) == 0 {
 		return
 	}
+
 	call.Meter.ChargeRequest()
 	if call.Prefix.Key == wire.KeyFetch {
 		call.Meter.Charge(quota.FetchedBytes, wire.FrameSize(call.Out))
@@ -165,6 +187,7 @@ func (c *produceCall) chargeProducers() {
 	if c.meter == nil {
 		return
 	}
+
 	n := 0
 	for i := range c.partitions {
 		p := &c.partitions[i]
@@ -200,17 +223,20 @@ func (g *mutedGaps) excuse(p *producedPartition, result *wire.ProduceResult) {
 	if p.call.meter == nil || code == errcode.None || p.rejection.code != errcode.None {
 		return
 	}
-	key := producerKey{p.key, p.id.ID}
+
+	key := producerKey{partition: p.key, producer: p.id.ID}
 	switch gap := (*g)[key]; code {
-	case errcode.NotLeaderOrFollower, errcode.RequestTimedOut, errcode.NotEnoughReplicas, errcode.NotEnoughAfterAppend, errcode.StorageError:
+	case errcode.NotLeaderOrFollower, errcode.RequestTimedOut, errcode.NotEnoughReplicas,
+		errcode.NotEnoughAfterAppend, errcode.StorageError:
 		if *g == nil || len(*g) >= skippedMax {
 			*g = make(mutedGaps)
 		}
-		(*g)[key] = mutedGap{p.call.mutes, producerWindow}
+		(*g)[key] = mutedGap{mutes: p.call.mutes, behind: producerWindow}
 	case errcode.OutOfOrderSequenceNumber:
 		if gap.behind > 0 && gap.mutes != p.call.mutes && p.ack.Decision.Reason != dedupe.Stale {
-			(*g)[key] = mutedGap{gap.mutes, gap.behind - 1}
-			result.Code, result.LogStartOffset = int16(errcode.NotLeaderOrFollower), -1
+			(*g)[key] = mutedGap{mutes: gap.mutes, behind: gap.behind - 1}
+			result.Code = int16(errcode.NotLeaderOrFollower)
+			result.LogStartOffset = -1
 			result.Message = "sequence gap after a retriable error and a quota delay: " + batch.GapAdvice
 		}
 	}

@@ -131,7 +131,7 @@ func (t *tlsConn) Write(b []byte) (n int, err error) {
 	buffer := recordBuffers.Get().(*[tlsRecordsBytes]byte)
 	defer recordBuffers.Put(buffer)
 	for n < len(b) {
-		t.socket.gather(buffer[:0])
+		t.socket.bufferWrites(buffer[:0])
 		written, err := t.Conn.Write(b[n:min(len(b), n+tlsWriteBytes)])
 		if err = errors.Join(err, t.socket.flush()); err != nil {
 			return n, err
@@ -162,7 +162,7 @@ type tlsSocket struct {
 	// mu orders the writes of responses and those of a read, which answers key updates.
 	mu       sync.Mutex
 	out      *rawsock.Writer
-	gathered []byte // not nil between gather and flush
+	buffered []byte // not nil between bufferWrites and flush
 	closing  bool   // writes must not wait
 }
 
@@ -181,25 +181,25 @@ func (s *tlsSocket) Read(b []byte) (int, error) {
 func (s *tlsSocket) Write(b []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.gathered != nil {
-		s.gathered = append(s.gathered, b...)
+	if s.buffered != nil {
+		s.buffered = append(s.buffered, b...)
 		return len(b), nil
 	}
 	return s.writeThrough(b)
 }
 
-// gather makes writes append to buffer until flush.
-func (s *tlsSocket) gather(buffer []byte) {
+// bufferWrites makes writes append to buffer until flush.
+func (s *tlsSocket) bufferWrites(buffer []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.gathered = buffer
+	s.buffered = buffer
 }
 
 func (s *tlsSocket) flush() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, err := s.writeThrough(s.gathered)
-	s.gathered = nil
+	_, err := s.writeThrough(s.buffered)
+	s.buffered = nil
 	return err
 }
 

@@ -67,7 +67,8 @@ var livenessBugs = []livenessBug{
 	{nodeBug{"nodes: liveness: produce requests that timed out keep their memory", overlay{
 		"internal/server/produce_writer.go": {{"call.end(w.c.server.Now())", "_ = call"}},
 		"internal/server/produce.go": {
-			{"p.frame.Release()\n\tp.mem.Release()\n\tp.frame, p.submission.Batch, p.submission.Transaction = nil, nil, nil", "p.mem.Release()"},
+			{"p.frame.Release()", ""},
+			{"p.frame = nil\n\tp.submission.Batch = nil\n\tp.submission.Transaction = nil", ""},
 			{"p.acked.Store(true)", "if p.frame != nil { p.frame.Release() }\n\tp.acked.Store(true)"},
 		},
 	}, "a partition did not commit in time", 20}},

@@ -109,6 +109,9 @@ func CheckProduce(records []byte) (Header, Fault) {
 	if len(records) == 0 {
 		return Header{}, FaultEmpty
 	}
+
+	// The CRC comes before the fields. A batch that was damaged in transit then gets a retriable
+	// error, whatever the damage makes them say.
 	h, fault := checkFraming(records)
 	if fault == FaultNone {
 		fault = h.checkProduced(len(records))
@@ -133,6 +136,8 @@ func (h Header) CheckTransactional() Fault {
 // entries.
 func CheckStored(b []byte) (Header, error) { return checkLogged(b, false) }
 
+// checkLogged validates a batch from the log. With compacted it may have fewer records than
+// offsets.
 func checkLogged(b []byte, compacted bool) (Header, error) {
 	h, fault := checkFraming(b)
 	switch {
@@ -144,13 +149,14 @@ func checkLogged(b []byte, compacted bool) (Header, error) {
 	case h.BaseOffset < 0 || h.BaseOffset > MaxBaseOffset:
 		return h, fmt.Errorf("check stored batch of %d bytes: base offset %d is out of range", h.Size, h.BaseOffset)
 	}
+
 	if fault != FaultNone {
 		return h, fmt.Errorf("check stored batch at offset %d: %s", h.BaseOffset, fault)
 	}
 	return h, nil
 }
 
-// checkFraming verifies (B1) and that the format is v2.
+// checkFraming verifies that b starts with a whole batch of format v2, whose CRC matches.
 func checkFraming(b []byte) (Header, Fault) {
 	h, ok := ParseHeader(b)
 	switch {
@@ -173,7 +179,7 @@ func (h Header) checkProduced(size int) Fault {
 	switch {
 	case h.Size != size:
 		return FaultTrailing
-	case h.BaseOffset != 0: // implies (B4)
+	case h.BaseOffset != 0: // so NextOffset cannot overflow
 		return FaultBaseOffset
 	case !h.validCount():
 		return FaultCount
@@ -193,16 +199,21 @@ func (h Header) checkProduced(size int) Fault {
 	return FaultNone
 }
 
-// validCount verifies (B2). It adds in 64 bits so that a delta of 2147483647 cannot overflow.
+// validCount reports whether the batch has records, and one for each of its offsets. It adds in 64
+// bits so that a delta of 2147483647 cannot overflow.
 func (h Header) validCount() bool {
 	return h.Count >= 1 && int64(h.Count) == int64(h.LastOffsetDelta)+1
 }
 
-// validProducer verifies (B3). The sequence is ignored without a producer ID: the Java client and
-// librdkafka send -1, franz-go and sarama send 0.
+// validProducer reports whether the batch has either no producer, or a producer ID with an epoch
+// and a sequence.
 func (h Header) validProducer() bool {
+	// The sequence is ignored without a producer ID: the Java client and librdkafka send -1,
+	// franz-go and sarama send 0.
 	if h.ProducerID == -1 {
 		return h.ProducerEpoch == -1
 	}
+
+	// A transaction marker has no sequence.
 	return h.ProducerID >= 0 && h.ProducerEpoch >= 0 && (h.BaseSequence >= 0 || h.Control())
 }

@@ -23,6 +23,7 @@ func (p *fetchedPartition) watch(partition request.Partition) {
 	before := p.watched
 	p.watched = partition // set before Watch, which may fire at once
 	p.changes.mu.Unlock()
+
 	if before == partition {
 		return
 	}
@@ -38,6 +39,7 @@ func (p *fetchedPartition) unwatch() {
 	partition := p.watched
 	p.watched = nil
 	p.changes.mu.Unlock()
+
 	if partition != nil {
 		partition.Unwatch(p)
 	}
@@ -50,6 +52,7 @@ func (p *fetchedPartition) Changed() {
 	p.watched = nil
 	c.changed = append(c.changed, p)
 	c.mu.Unlock()
+
 	select {
 	case c.wake <- struct{}{}:
 	default:

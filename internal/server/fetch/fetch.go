@@ -20,12 +20,16 @@ const fetchWaitMax = 5 * time.Minute
 // Fetch handles Fetch v4-17. It returns records below the high watermark, or with read_committed
 // below the last stable offset, for the partitions named in the request or its session
 // (sessions.go).
-//
-// Fetch first plans the response from offsets and sizes alone. It then waits, replanning after each
-// commit, until there is enough data. It shrinks the plan if unread responses hold too much memory.
-// Finally it reads the records into the response, except for those sent with sendfile.
 func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
-	f := fetchCall{handler: h, call: c, ctx: c.Ctx, access: c.Access(), version: c.Version(), maxBytes: h.Config.FetchBytesMax, leaders: request.LeaderHints{Env: h.Env, Listener: c.Session.Listener}}
+	f := fetchCall{
+		handler:  h,
+		call:     c,
+		ctx:      c.Ctx,
+		access:   c.Access(),
+		version:  c.Version(),
+		maxBytes: h.Config.FetchBytesMax,
+		leaders:  request.LeaderHints{Env: h.Env, Listener: c.Session.Listener},
+	}
 	f.maxBytes = min(f.maxBytes, int(max(req.MaxBytes, 0)), c.Meter.Burst(quota.FetchedBytes))
 	f.rack = h.consumerRack(req.Rack, c.Session.Listener)
 	defer f.end()
@@ -35,11 +39,16 @@ func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 		return nil
 	}
 	c.DecodedMem.Shrink(f.memory() - request.UnmeteredBytes) // req is not used once the wait starts
+
+	// The response is planned from offsets and sizes, and again after each commit until there is
+	// enough data. So a waiting request holds no records.
 	timeout := time.Duration(req.MaxWaitMillis) * time.Millisecond
 	if expiry := c.Session.Expiry; !expiry.IsZero() { // later records are not for this session
 		timeout = min(timeout, expiry.Sub(h.Now()))
 	}
 	f.wait(c, max(timeout, 0), int(req.MinBytes))
+
+	// The ACLs, or the state of a follower, may have changed during the wait.
 	if f.reauthorize() {
 		f.plan(0)
 	}
@@ -47,6 +56,8 @@ func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 		f.finishLocal(c)
 	}
 	f.addLeaderHints()
+
+	// The records are read only once the response has its memory.
 	if err := f.reserveResponse(c); err != nil {
 		return err
 	}
@@ -88,9 +99,12 @@ func (f *fetchCall) memory() int64 {
 	if f.session != nil {
 		return 0
 	}
-	n, topic := 0, (*fetchedTopic)(nil)
+
+	n := 0
+	var topic *fetchedTopic
 	for _, p := range f.partitions {
-		if n += fetchedBytes; p.topic != topic {
+		n += fetchedBytes
+		if p.topic != topic {
 			topic = p.topic
 			n += fetchedBytes + len(topic.name)
 		}
@@ -104,15 +118,19 @@ func (f *fetchCall) resolve(req *kmsg.FetchRequest) {
 	for i := range req.Topics {
 		total += len(req.Topics[i].Partitions)
 	}
-	partitions, find := make([]fetchedPartition, total), f.resolver()
-	f.policy = find.Policy()
+	partitions := make([]fetchedPartition, total) // one allocation for all
 	f.partitions = make([]*fetchedPartition, 0, total)
+
+	find := f.resolver()
+	f.policy = find.Policy()
+
 	for i := range req.Topics {
 		requested := &req.Topics[i]
-		topic := &fetchedTopic{fetchedName: fetchedName{requested.Topic, requested.TopicID}}
+		topic := &fetchedTopic{fetchedName: fetchedName{name: requested.Topic, id: requested.TopicID}}
 		for j := range requested.Partitions {
 			p := &partitions[len(f.partitions)]
-			p.topic, p.index = topic, requested.Partitions[j].Partition
+			p.topic = topic
+			p.index = requested.Partitions[j].Partition
 			p.update(&requested.Partitions[j])
 			f.admit(&find, p)
 			f.partitions = append(f.partitions, p)
@@ -131,31 +149,40 @@ func (f *fetchCall) admit(find *request.TopicResolver, p *fetchedPartition) {
 		}
 		return
 	}
+
 	p.code = p.topic.resolve(find, f.version)
 }
 
-// wait blocks until minBytes are available, a partition fails, or timeout expires. A request that
-// holds reserved memory returns early when others need it; a shorter response is always valid.
+// wait plans the response until minBytes are available, a partition fails, or timeout expires.
 func (f *fetchCall) wait(c *request.Call, timeout time.Duration, minBytes int) {
 	minBytes = min(minBytes, f.maxBytes)
 	if f.plan(minBytes) || timeout == 0 || f.session == nil && len(f.partitions) == 0 {
 		return
 	}
+
+	// The partitions of a session are watched already.
 	if f.session == nil {
-		defer f.watch()()
+		unwatch := f.watch()
+		defer unwatch()
 	}
 	timer := time.NewTimer(min(timeout, fetchWaitMax))
 	defer timer.Stop()
+
+	// A request that holds reserved memory returns early when others need it. A shorter response is
+	// always valid.
 	var contended <-chan struct{}
 	if c.DecodedMem.Bytes() > 0 {
 		contended = c.DecodedMem.Budget().Contended()
 	}
+
 	var recheck <-chan time.Time
 	if interval := f.checkInterval(timeout); interval > 0 {
 		ticker := time.NewTicker(interval)
 		defer ticker.Stop()
 		recheck = ticker.C
 	}
+
+	// The loop plans before it first sleeps, which finds a commit from before the watches were set.
 	for !f.plan(minBytes) {
 		select {
 		case <-recheck:
@@ -180,8 +207,10 @@ func (f *fetchCall) wait(c *request.Call, timeout time.Duration, minBytes int) {
 func (f *fetchCall) watch() (end func()) {
 	f.changes = newChangeSet()
 	for _, p := range f.partitions {
-		p.changes, p.loaded = f.changes, false
+		p.changes = f.changes
+		p.loaded = false
 	}
+
 	return func() {
 		for _, p := range f.partitions {
 			p.unwatch()
@@ -194,6 +223,8 @@ func (f *fetchCall) takeChanged() {
 	find := f.resolver()
 	for _, p := range f.changes.take() {
 		p.loaded = false
+
+		// A partition that was idle in the session becomes part of the request.
 		if f.session != nil && !p.queued && !p.forgotten {
 			p.queued = true
 			f.admit(&find, p)
@@ -203,16 +234,19 @@ func (f *fetchCall) takeChanged() {
 }
 
 // plan decides how much to read from each partition, in order, and reports whether to respond now.
-// A partition error ends the wait, because the partition may have lost its leader. As in Kafka, so
-// does a preferred read replica, or a full partition that reads a sealed segment.
 func (f *fetchCall) plan(minBytes int) bool {
 	f.planned = 0
-	available, urgent := 0, false
+	available := 0
+	urgent := false
 	var outOfRange, inLastGap []*fetchedPartition
+
 	for _, p := range f.partitions {
 		if p.code == errcode.None {
 			f.planPartition(p)
 		}
+
+		// An error ends the wait, because the partition may have lost its leader. As in Kafka, so
+		// does a preferred read replica.
 		if p.code != errcode.None || p.preferred != 0 {
 			urgent = true
 			continue
@@ -225,15 +259,20 @@ func (f *fetchCall) plan(minBytes int) bool {
 			inLastGap = append(inLastGap, p)
 			continue
 		}
+
 		f.planned += p.size
 		available += p.available()
-		urgent = urgent || p.lagging
+		urgent = urgent || p.lagging // as in Kafka
 	}
-	for _, p := range inLastGap { // their batches offer no record, so they get only the room that is left
+
+	// These batches offer no record, so they get only the room that is left, and do not count
+	// toward minBytes.
+	for _, p := range inLastGap {
 		f.planPartition(p)
 		f.planned += p.size
 		urgent = urgent || p.code != errcode.None
 	}
+
 	if len(outOfRange) > 0 {
 		f.confirmOutOfRange(outOfRange)
 		return true
@@ -244,7 +283,10 @@ func (f *fetchCall) plan(minBytes int) bool {
 // planPartition plans the next partition of the response.
 func (f *fetchCall) planPartition(p *fetchedPartition) {
 	p.planWithin(f.handler, f.rack, f.maxBytes-f.planned, f.planned == 0)
-	if p.inside && !p.searched && p.size > 0 && f.call != nil && p.findGap(f.handler, f.call) {
+
+	// An offset inside a batch may lie behind its last record, and the plan must then skip it.
+	mayBeInGap := p.inside && !p.searched && p.size > 0
+	if mayBeInGap && f.call != nil && p.findGap(f.handler, f.call) {
 		p.sized = false
 		p.planWithin(f.handler, f.rack, f.maxBytes-f.planned, f.planned == 0)
 	}
@@ -263,6 +305,7 @@ func (f *fetchCall) addLeaderHints() {
 	if !wire.KeyFetch.HasLeader(f.version) {
 		return
 	}
+
 	for _, p := range f.partitions {
 		if p.code != errcode.None {
 			p.leader = f.leaders.For(p.topic.found, p.index, p.code)
@@ -275,21 +318,29 @@ func (f *fetchCall) addLeaderHints() {
 func (f *fetchCall) reserveResponse(c *request.Call) error {
 	size := f.responseSize()
 	f.call = nil
+
+	// Take what is free without waiting. If that is too little, plan fewer records.
 	c.OutMem = f.handler.Budgets.Responses.ReserveUpTo(meteredBytes(size))
 	if meteredBytes(size) > c.OutMem.Bytes() {
 		lists := f.abortedBytes()
-		f.maxBytes = max(request.BufferWithin(int(c.OutMem.Bytes())+request.UnmeteredBytes)-(size-f.planned-lists), 0)
+		room := request.BufferWithin(int(c.OutMem.Bytes()) + request.UnmeteredBytes)
+		fixedParts := size - f.planned - lists
+		f.maxBytes = max(room-fixedParts, 0)
 		if lists > 0 { // they shrink with the records
 			f.maxBytes = f.maxBytes / (batch.HeaderSize + wire.AbortedTransactionBytes) * batch.HeaderSize
 		}
 		f.plan(0)
 		size = f.responseSize()
 	}
+
 	c.OutMem.Shrink(meteredBytes(size))
 	if c.OutMem.Bytes() >= meteredBytes(size) {
 		c.AllocOut(size)
 		return nil
 	}
+
+	// Not even the minimum fits. Requests that each kept a part of the budget while they waited for
+	// more could deadlock.
 	c.OutMem.Release()
 	return c.ReserveOut(size, int64(request.BufferSize(size)))
 }
@@ -302,12 +353,15 @@ func meteredBytes(size int) int64 {
 // responseSize returns an upper bound on the encoded size of the response.
 func (f *fetchCall) responseSize() int {
 	const response, topic, partition = 32, 32, 64 // upper bounds on the fixed parts
-	size, last := response+f.planned+f.abortedBytes()+f.leaders.Size(), (*fetchedTopic)(nil)
+	size := response + f.planned + f.abortedBytes() + f.leaders.Size()
+
+	var last *fetchedTopic
 	for _, p := range f.partitions {
 		if !f.full && !p.hasUpdate() {
 			continue
 		}
-		if size += partition; p.topic != last {
+		size += partition
+		if p.topic != last {
 			last = p.topic
 			size += topic + len(last.name)
 		}
@@ -337,6 +391,7 @@ func (f *fetchCall) reject(c *request.Call, code errcode.Code) {
 // respond encodes the response, with the records or their file ranges.
 func (f *fetchCall) respond(c *request.Call) {
 	defer c.Meter.StartWork().End()
+
 	included := f.partitions
 	if !f.full {
 		included = nil
@@ -346,30 +401,44 @@ func (f *fetchCall) respond(c *request.Call) {
 			}
 		}
 	}
+
+	// The partitions stay in planning order, so a topic gets an entry for each run of them.
 	topics := 0
 	for rest := included; len(rest) > 0; rest = rest[sameTopic(rest):] {
 		topics++
 	}
+
 	e := wire.FetchEncoder{Dst: c.Prefix.BeginResponse(c.Out), Version: f.version}
 	e.Begin(int16(errcode.None), f.sessionID(), topics)
 	for len(included) > 0 {
 		partitions := included[:sameTopic(included)]
 		included = included[len(partitions):]
+
 		e.Topic(partitions[0].topic.name, partitions[0].topic.id, len(partitions))
 		for _, p := range partitions {
-			result, spliced := p.splice(c, &e)
-			if !spliced {
-				e.BeginPartition(p.size)
-				e.Dst, result = p.read(f.handler, e.Dst)
-				e.EndPartition(result)
-			}
-			f.handler.Metrics.CountError(wire.KeyFetch, result.Code)
-			p.sentHighWatermark, p.sentLastStable, p.sentLogStart = result.HighWatermark, result.LastStableOffset, result.LogStartOffset
+			f.encodePartition(c, &e, p)
 		}
 		e.EndTopic()
 	}
 	e.End(f.leaders.Endpoints)
 	c.Out = e.EndFrame()
+}
+
+// encodePartition adds p to the response. Its records are left for sendfile if possible, and
+// otherwise read into the response.
+func (f *fetchCall) encodePartition(c *request.Call, e *wire.FetchEncoder, p *fetchedPartition) {
+	result, spliced := p.splice(c, e)
+	if !spliced {
+		e.BeginPartition(p.size)
+		e.Dst, result = p.read(f.handler, e.Dst)
+		e.EndPartition(result)
+	}
+	f.handler.Metrics.CountError(wire.KeyFetch, result.Code)
+
+	// A session remembers what the client knows; see hasUpdate.
+	p.sentHighWatermark = result.HighWatermark
+	p.sentLastStable = result.LastStableOffset
+	p.sentLogStart = result.LogStartOffset
 }
 
 // sameTopic returns the number of leading partitions that belong to one topic.
@@ -407,6 +476,7 @@ func (f *fetchCall) reauthorize() bool {
 	if find.Policy() == f.policy {
 		return false
 	}
+
 	f.policy = find.Policy()
 	if f.session != nil {
 		s := f.session.State
@@ -414,6 +484,7 @@ func (f *fetchCall) reauthorize() bool {
 		s.enqueueAll(f.policy)
 		f.partitions = s.queue
 	}
+
 	for _, p := range f.partitions {
 		f.admit(&find, p)
 	}

@@ -23,7 +23,8 @@ type consumerRack struct {
 }
 
 func (h *Handler) consumerRack(name string, listener *request.Listener) consumerRack {
-	return consumerRack{name, name != "" && h.rackOf(h.Node.NodeID()) == name, listener}
+	local := name != "" && h.rackOf(h.Node.NodeID()) == name
+	return consumerRack{name: name, local: local, listener: listener}
 }
 
 func (h *Handler) rackOf(node int32) string {
@@ -33,20 +34,30 @@ func (h *Handler) rackOf(node int32) string {
 
 // preferredReplica returns the follower to which the leader sends a consumer in rack, or 0 if the
 // leader serves it. The leader is stricter than servesAsFollower, so that no consumer goes back and
-// forth: below the compaction mark, a follower that has not cleaned yet would send it back.
-// Partitions take turns if the rack has several replicas.
+// forth.
 func (p *fetchedPartition) preferredReplica(h *Handler, rack consumerRack, status *partition.Status) int32 {
-	if rack.name == "" || rack.local || h.Config.NoFollowerFetching || p.from < status.Compaction.Mark {
+	if rack.name == "" || rack.local || h.Config.NoFollowerFetching {
 		return 0
 	}
+
+	// Below the compaction mark, a follower that has not cleaned yet would send the consumer back.
+	if p.from < status.Compaction.Mark {
+		return 0
+	}
+
+	// Each partition starts its search elsewhere, so that several replicas in a rack share the
+	// load.
 	for i := range status.InSync {
 		at := (i + int(p.index)) % len(status.InSync)
 		node := status.InSync[at].Node()
-		if status.Current>>at&1 == 0 || h.rackOf(node) != rack.name || !h.Node.ServesAsFollower(node) ||
+		lags := status.Current>>at&1 == 0
+		if lags || h.rackOf(node) != rack.name || !h.Node.ServesAsFollower(node) ||
 			h.LacksListener(node, rack.listener) {
 			continue
 		}
-		if known := h.Node.Leadership(p.topic.found, p.index); !slices.Contains(known.Offline, node) && !slices.Contains(known.Corrupt, node) {
+
+		known := h.Node.Leadership(p.topic.found, p.index)
+		if !slices.Contains(known.Offline, node) && !slices.Contains(known.Corrupt, node) {
 			return node
 		}
 	}
@@ -59,6 +70,7 @@ func (p *fetchedPartition) servesAsFollower(h *Handler, status *partition.Status
 	if !status.Following || !h.Node.ServesAsFollower(h.Node.NodeID()) {
 		return false
 	}
+
 	known := h.Node.Leadership(p.topic.found, p.index)
 	return known.Ready && int64(known.Epoch) == int64(status.Term) && slices.Contains(known.InSync, h.Node.NodeID())
 }
@@ -70,6 +82,7 @@ func (p *fetchedPartition) loadFollower(replica request.Partition, status *parti
 		p.code = errcode.NotLeaderOrFollower
 		return
 	}
+
 	p.setOffsets(replica, status)
 	p.logEnd = status.LogEnd
 }
@@ -82,21 +95,29 @@ func (f *fetchCall) finishLocal(c *request.Call) {
 		stopping = true
 	default:
 	}
+
 	for _, p := range f.partitions {
 		p.endFollowerWait(stopping)
 		p.findWayBack(f.handler, f.rack.listener)
 	}
 }
 
-// endFollowerWait fails a partition whose follower has not committed the requested offset by the end
-// of the wait. If the follower lacks even the records, the offset may be wrong, and the consumer has
-// to ask the leader. So it does if this node is stopping: franz-go would wait for its return.
+// endFollowerWait fails a partition whose follower is stopping, or has not committed the requested
+// offset by the end of the wait.
 func (p *fetchedPartition) endFollowerWait(stopping bool) {
+	if !p.following || p.code != errcode.None {
+		return
+	}
+
 	switch {
-	case !p.following || p.code != errcode.None || p.from <= p.highWatermark && !stopping:
-	case p.from <= p.logEnd && !stopping:
+	case stopping:
+		// franz-go would otherwise wait for this node's return.
+		p.code = errcode.NotLeaderOrFollower
+	case p.from <= p.highWatermark: // the follower can serve it
+	case p.from <= p.logEnd:
 		p.code = errcode.OffsetNotAvailable
 	default:
+		// The follower lacks even the records, so the offset may be wrong. Only the leader knows.
 		p.code = errcode.NotLeaderOrFollower
 	}
 }
@@ -108,6 +129,7 @@ func (p *fetchedPartition) findWayBack(h *Handler, listener *request.Listener) {
 	if p.topic.found == nil || !p.following && p.code != errcode.NotLeaderOrFollower && p.code != errcode.StorageError {
 		return
 	}
+
 	leader := p.lastLeader
 	if known := h.Node.Leadership(p.topic.found, p.index); known.Ready {
 		leader = known.Leader

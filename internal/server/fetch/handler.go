@@ -52,13 +52,16 @@ var errUnreadable = errors.New("cannot decode the records of a stored batch")
 
 // withBatch reads the first batch that ends at or above an offset, calls use with it, and returns
 // its header. The read waits for the response budget, so the caller must hold none of that.
-func (h *Handler) withBatch(c *request.Call, log request.Partition, at batch.Offset, use func([]byte, batch.Header) error) (batch.Header, error) {
+func (h *Handler) withBatch(
+	c *request.Call, log request.Partition, at batch.Offset, use func([]byte, batch.Header) error,
+) (batch.Header, error) {
 	work := c.Meter.StartWork()
 	available, err := log.Available(at, 0)
 	work.End()
 	if err != nil {
 		return batch.Header{}, err
 	}
+
 	mem, ok := h.Budgets.Responses.Reserve(int64(request.BufferSize(available.Bytes)), c.Aborted, nil)
 	if !ok {
 		return batch.Header{}, raftgroup.ErrStopped
@@ -66,12 +69,14 @@ func (h *Handler) withBatch(c *request.Call, log request.Partition, at batch.Off
 	defer mem.Release()
 	f := h.Frames.Get(available.Bytes)
 	defer f.Release()
+
 	work = c.Meter.StartWork()
 	b, err := log.Read(f.Buf[:0], at, 0, true)
 	work.End()
 	if err != nil {
 		return batch.Header{}, err
 	}
+
 	header, ok := batch.ParseHeader(b)
 	if !ok { // the leader has begun to withhold the offset, or compaction has removed the last batch
 		return header, raftgroup.ErrNotLeader
@@ -81,7 +86,9 @@ func (h *Handler) withBatch(c *request.Call, log request.Partition, at batch.Off
 
 // eachRecord calls see for each record of batch b until see returns true. It fails with
 // errUnreadable.
-func (h *Handler) eachRecord(c *request.Call, b []byte, header batch.Header, see func(record.Record) (enough bool)) error {
+func (h *Handler) eachRecord(
+	c *request.Call, b []byte, header batch.Header, see func(record.Record) (enough bool),
+) error {
 	err := h.Decompressors.Decompress(c.Meter, b, header, func(plain []byte) error {
 		for r, err := range record.All(plain, header) {
 			if err != nil || see(r) {

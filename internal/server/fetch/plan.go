@@ -36,6 +36,7 @@ func (t *fetchedTopic) resolve(find *request.TopicResolver, version int16) errco
 	if t.view == find.View {
 		return t.code
 	}
+
 	absent := errcode.UnknownTopicOrPartition
 	if version >= request.TopicIDVersionMin {
 		absent = errcode.UnknownTopicID
@@ -43,7 +44,9 @@ func (t *fetchedTopic) resolve(find *request.TopicResolver, version int16) errco
 	} else {
 		t.found = find.ByName(t.name)
 	}
-	t.view, t.code = find.View, errcode.None
+
+	t.view = find.View
+	t.code = errcode.None
 	if t.found == nil {
 		t.code = find.NotFoundCode(absent, errcode.NotLeaderOrFollower)
 	}
@@ -97,12 +100,14 @@ type fetchPlan struct {
 
 // update takes the fetch position and limits from the request.
 func (p *fetchedPartition) update(requested *kmsg.FetchRequestTopicPartition) {
-	p.epoch, p.from, p.lastFetchedEpoch = requested.CurrentLeaderEpoch, batch.Offset(requested.FetchOffset), requested.LastFetchedEpoch
+	p.epoch = requested.CurrentLeaderEpoch
+	p.from = batch.Offset(requested.FetchOffset)
+	p.lastFetchedEpoch = requested.LastFetchedEpoch
 	p.maxBytes = max(requested.PartitionMaxBytes, 0)
 }
 
-// planWithin plans one partition given the remaining bytes of the response. The first batch of a
-// response is returned even if it exceeds every limit, so that consumers always progress (KIP-74).
+// planWithin plans one partition given the remaining bytes of the response. first means that no
+// records are planned before it.
 func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining int, first bool) {
 	if !p.loaded && p.diverging == nil {
 		p.load(h, rack)
@@ -110,14 +115,21 @@ func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining i
 	if p.code != errcode.None || p.diverging != nil || p.outOfRange != nil || p.preferred != 0 {
 		return
 	}
+
 	limit := max(min(int(p.maxBytes), remaining), 0)
 	if p.sized && limit == p.limit && first == p.first {
 		return // the previous plan still holds
 	}
-	p.sized, p.limit, p.first, p.size, p.full, p.lagging = true, limit, first, 0, false, false
+	p.sized = true
+	p.limit = limit
+	p.first = first
+	p.size = 0
+	p.full = false
+	p.lagging = false
 	if p.from >= p.end() || limit == 0 && !first {
 		return
 	}
+
 	available := request.Partition.Available
 	if p.committed {
 		available = request.Partition.AvailableStable
@@ -127,11 +139,16 @@ func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining i
 		p.code = h.readErrorCode(p, err)
 		return
 	}
+
+	// The first batch of a response is returned even if it exceeds every limit, so that consumers
+	// always progress (KIP-74).
 	if a.Bytes <= limit || first {
 		p.size = a.Bytes
 	}
 	p.full = a.More || p.size < a.Bytes
-	p.lagging, p.inside, p.mayListAborted = p.full && a.Sealed, a.Inside, a.MayListAborted
+	p.lagging = p.full && a.Sealed
+	p.inside = a.Inside
+	p.mayListAborted = a.MayListAborted
 }
 
 // end returns the first offset that the consumer may not read yet.
@@ -153,7 +170,10 @@ func (p *fetchedPartition) abortedMax() int {
 
 // setOffsets makes the plan use a replica with the given status.
 func (p *fetchedPartition) setOffsets(replica request.Partition, status *partition.Status) {
-	p.partition, p.highWatermark, p.lastStable, p.logStart = replica, status.HighWatermark, status.LastStable, status.LogStart
+	p.partition = replica
+	p.highWatermark = status.HighWatermark
+	p.lastStable = status.LastStable
+	p.logStart = status.LogStart
 }
 
 // available returns the bytes that count toward the request's minimum. Whole batches rarely add up
@@ -165,17 +185,22 @@ func (p *fetchedPartition) available() int {
 	return p.size
 }
 
-// load reads the replica's status. Any watch is set first, so that no later change is missed.
+// load reads the replica's status, and checks that the replica may serve the fetch offset.
 func (p *fetchedPartition) load(h *Handler, rack consumerRack) {
-	p.sized, p.size, p.preferred = false, 0, 0
+	p.sized = false
+	p.size = 0
+	p.preferred = 0
+
 	replica, code := h.LocalPartition(p.topic.found, p.index)
 	var status partition.Status
 	if code == errcode.None {
+		// The watch is set before the status is read, so that no later change is missed.
 		if p.changes != nil {
 			p.watch(replica)
 		}
 		status, code = request.CheckLeader(replica, p.epoch)
 		p.lastLeader = status.LastLeader.Node()
+
 		p.following = rack.local && p.servesAsFollower(h, &status)
 		if p.following {
 			code = request.CheckEpoch(status.Term, p.epoch)
@@ -188,16 +213,21 @@ func (p *fetchedPartition) load(h *Handler, rack consumerRack) {
 	if code != errcode.None {
 		return
 	}
+
 	firstLoad := p.term == 0
-	p.loaded, p.term = true, status.Term
+	p.loaded = true
+	p.term = status.Term
 	if p.following {
 		p.loadFollower(replica, &status)
 		return
 	}
+
+	// This is only a suspicion until confirmOutOfRange, because the leader may have been deposed.
 	if p.from < status.LogStart || p.from > status.NextOffset || firstLoad && p.diverges(replica) {
 		p.outOfRange = replica
 		return
 	}
+
 	p.setOffsets(replica, &status)
 	if p.from <= status.HighWatermark {
 		p.preferred = p.preferredReplica(h, rack, &status)
@@ -224,13 +254,15 @@ func (p *fetchedPartition) continuesLog(epoch int32, end batch.Offset) bool {
 func (p *fetchedPartition) confirmOutOfRange(ctx context.Context, h *Handler) {
 	status, code := h.ConfirmLeader(ctx, p.outOfRange, p.topic.found, p.index, p.epoch)
 	p.code = code
-	switch {
-	case code != errcode.None:
-	case p.from < status.LogStart || p.from > status.NextOffset && p.lastFetchedEpoch < 0:
-		p.code = errcode.OffsetOutOfRange
-	default:
-		p.setDiverging(status)
+	if code != errcode.None {
+		return
 	}
+
+	if p.from < status.LogStart || p.from > status.NextOffset && p.lastFetchedEpoch < 0 {
+		p.code = errcode.OffsetOutOfRange
+		return
+	}
+	p.setDiverging(status)
 }
 
 // setDiverging records where the log diverges from what the client has read, or sets an error code.
@@ -238,6 +270,7 @@ func (p *fetchedPartition) setDiverging(status partition.Status) {
 	epoch, end, err := p.outOfRange.EpochEnd(p.lastFetchedEpoch)
 	switch {
 	case err != nil || p.continuesLog(epoch, end):
+		// Nothing proves the position wrong, so the client keeps it and tries again.
 		p.code = errcode.NotLeaderOrFollower
 	case end < 0:
 		p.code = errcode.OffsetOutOfRange
@@ -264,10 +297,12 @@ func (p *fetchedPartition) read(h *Handler, dst []byte) ([]byte, wire.FetchResul
 	if p.code != errcode.None || p.size == 0 {
 		return dst, p.result(p.code)
 	}
+
 	read, aborted, err := p.readPlanned(dst)
 	if err != nil {
 		return dst, p.result(h.readErrorCode(p, err))
 	}
+
 	result := p.result(errcode.None)
 	if len(aborted) > p.abortedMax() { // compaction has removed the planned records, and these follow
 		return dst, result
@@ -276,6 +311,7 @@ func (p *fetchedPartition) read(h *Handler, dst []byte) ([]byte, wire.FetchResul
 	for i, t := range aborted {
 		result.Aborted[i] = wire.AbortedTransaction{ProducerID: int64(t.ProducerID), FirstOffset: int64(t.FirstOffset)}
 	}
+
 	h.Metrics.CountFetched(len(read)-len(dst), countRecords(read[len(dst):]))
 	return read, result
 }
@@ -294,19 +330,23 @@ func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.F
 	if !c.CanSplice || p.code != errcode.None || p.size < spliceBytesMin {
 		return wire.FetchResult{}, false
 	}
+
 	fresh := request.Partition.Fresh
 	if p.committed {
 		fresh = request.Partition.FreshStable
 	}
-	ranges, size := fresh(p.partition, p.start(), p.size), 0
+	ranges := fresh(p.partition, p.start(), p.size)
 	if len(ranges) == 0 {
 		return wire.FetchResult{}, false
 	}
+
+	size := 0
 	for _, r := range ranges {
 		first, next := r.Offsets()
 		c.Env.Metrics.CountFetched(r.Length, int(next-first))
 		size += r.Length
 	}
+
 	result := p.result(errcode.None)
 	at := e.SplicedPartition(result, size)
 	for _, r := range ranges {
@@ -317,12 +357,23 @@ func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.F
 
 // result returns the partition's response fields.
 func (p *fetchedPartition) result(code errcode.Code) wire.FetchResult {
-	result := wire.FetchResult{Index: p.index, Code: int16(code), HighWatermark: -1, LastStableOffset: -1, LogStartOffset: -1, Leader: p.leader, Diverging: p.diverging}
+	result := wire.FetchResult{
+		Index:            p.index,
+		Code:             int16(code),
+		HighWatermark:    -1,
+		LastStableOffset: -1,
+		LogStartOffset:   -1,
+		Leader:           p.leader,
+		Diverging:        p.diverging,
+	}
+
 	if code == errcode.None {
 		// The records are newer than the loaded status and may extend past its offsets.
 		status := p.partition.Status()
-		result.HighWatermark, result.LastStableOffset = int64(max(p.highWatermark, status.HighWatermark)), int64(max(p.lastStable, status.LastStable))
-		result.LogStartOffset, result.PreferredReplica = int64(p.logStart), p.preferred
+		result.HighWatermark = int64(max(p.highWatermark, status.HighWatermark))
+		result.LastStableOffset = int64(max(p.lastStable, status.LastStable))
+		result.LogStartOffset = int64(p.logStart)
+		result.PreferredReplica = p.preferred
 	} else if code == errcode.NotLeaderOrFollower || code == errcode.StorageError {
 		result.PreferredReplica = p.wayBack
 	}
@@ -357,6 +408,7 @@ const spliceBytesMin = 64 << 10
 // After an error the fetch goes on as planned, and its own read reports what is wrong.
 func (p *fetchedPartition) findGap(h *Handler, c *request.Call) bool {
 	p.searched = true
+
 	hasRecord := true
 	header, err := h.withBatch(c, p.partition, p.from, func(b []byte, header batch.Header) error {
 		if p.from < header.BaseOffset+batch.Offset(header.Count) {
@@ -370,6 +422,7 @@ func (p *fetchedPartition) findGap(h *Handler, c *request.Call) bool {
 	if err != nil || hasRecord {
 		return false
 	}
+
 	p.gapEnd = header.NextOffset()
 	return true
 }

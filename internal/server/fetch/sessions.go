@@ -64,11 +64,19 @@ const (
 const sessionsBytesMax = 128 << 20
 
 func newSessionPartitions(owner acl.Client) *sessionPartitions {
-	return &sessionPartitions{owner: owner, topics: make(map[fetchedName]*fetchedTopic), partitions: make(map[sessionKey]*fetchedPartition), changes: newChangeSet()}
+	return &sessionPartitions{
+		owner:      owner,
+		topics:     make(map[fetchedName]*fetchedTopic),
+		partitions: make(map[sessionKey]*fetchedPartition),
+		changes:    newChangeSet(),
+	}
 }
 
 func (s *sessionPartitions) size() session.Size {
-	return session.Size{Partitions: len(s.partitions), Bytes: int64(len(s.partitions)*sessionPartitionBytes + len(s.topics)*sessionTopicBytes + s.nameBytes)}
+	return session.Size{
+		Partitions: len(s.partitions),
+		Bytes:      int64(len(s.partitions)*sessionPartitionBytes + len(s.topics)*sessionTopicBytes + s.nameBytes),
+	}
 }
 
 // sessionSizeOf returns an upper bound on the session size for the partitions of req.
@@ -89,18 +97,29 @@ func (s *sessionPartitions) update(req *kmsg.FetchRequest) {
 		if len(requested.Partitions) == 0 {
 			continue
 		}
-		name := fetchedName{requested.Topic, requested.TopicID}
+
+		name := fetchedName{name: requested.Topic, id: requested.TopicID}
 		topic := s.topics[name]
 		if topic == nil {
 			topic = &fetchedTopic{fetchedName: name}
 			s.topics[name] = topic
 			s.nameBytes += len(name.name)
 		}
+
 		for j := range requested.Partitions {
-			key := sessionKey{topic, requested.Partitions[j].Partition}
+			key := sessionKey{topic: topic, index: requested.Partitions[j].Partition}
 			p := s.partitions[key]
 			if p == nil {
-				p = &fetchedPartition{topic: topic, index: key.index, sessionState: sessionState{sentHighWatermark: -1, sentLastStable: -1, sentLogStart: -1, changes: s.changes}}
+				p = &fetchedPartition{
+					topic: topic,
+					index: key.index,
+					sessionState: sessionState{
+						sentHighWatermark: -1,
+						sentLastStable:    -1,
+						sentLogStart:      -1,
+						changes:           s.changes,
+					},
+				}
 				s.partitions[key] = p
 				topic.partitions++
 			}
@@ -108,11 +127,12 @@ func (s *sessionPartitions) update(req *kmsg.FetchRequest) {
 			s.enqueue(p)
 		}
 	}
+
 	for i := range req.ForgottenTopics {
 		forgotten := &req.ForgottenTopics[i]
-		if topic := s.topics[fetchedName{forgotten.Topic, forgotten.TopicID}]; topic != nil {
+		if topic := s.topics[fetchedName{name: forgotten.Topic, id: forgotten.TopicID}]; topic != nil {
 			for _, index := range forgotten.Partitions {
-				s.forget(sessionKey{topic, index})
+				s.forget(sessionKey{topic: topic, index: index})
 			}
 		}
 	}
@@ -130,9 +150,11 @@ func (s *sessionPartitions) forget(key sessionKey) {
 	if p == nil {
 		return
 	}
+
 	p.forgotten = true
 	p.unwatch()
 	delete(s.partitions, key)
+
 	key.topic.partitions--
 	if key.topic.partitions == 0 {
 		delete(s.topics, key.topic.fetchedName)
@@ -143,18 +165,21 @@ func (s *sessionPartitions) forget(key sessionKey) {
 // hasUpdate reports whether an incremental response must include the partition.
 func (p *fetchedPartition) hasUpdate() bool {
 	return p.code != errcode.None || p.size > 0 || p.diverging != nil || p.preferred != 0 ||
-		int64(p.highWatermark) != p.sentHighWatermark || int64(p.lastStable) != p.sentLastStable || int64(p.logStart) != p.sentLogStart
+		int64(p.highWatermark) != p.sentHighWatermark || int64(p.lastStable) != p.sentLastStable ||
+		int64(p.logStart) != p.sentLogStart
 }
 
 // idle reports whether the partition can have no update until it changes. A follower can leave
 // the ISR without a change.
 func (p *fetchedPartition) idle() bool {
-	return p.loaded && p.code == errcode.None && p.diverging == nil && p.preferred == 0 && !p.following && p.from >= p.end()
+	return p.loaded && p.code == errcode.None && p.diverging == nil && p.preferred == 0 && !p.following &&
+		p.from >= p.end()
 }
 
 // requeue prepares the queue for the next request after a response.
 func (s *sessionPartitions) requeue(partitions []*fetchedPartition) {
-	queue, served := partitions[:0], []*fetchedPartition(nil)
+	queue := partitions[:0]
+	var served []*fetchedPartition
 	for _, p := range partitions {
 		switch {
 		case p.size > 0:
@@ -164,9 +189,14 @@ func (s *sessionPartitions) requeue(partitions []*fetchedPartition) {
 		default:
 			queue = append(queue, p)
 		}
+
 		// Drop references to replicas and metadata: the client may never come back.
-		p.fetchPlan, p.topic.found, p.topic.view = fetchPlan{}, nil, nil
+		p.fetchPlan = fetchPlan{}
+		p.topic.found = nil
+		p.topic.view = nil
 	}
+
+	// The partitions that returned records go last, so that size limits starve none.
 	s.queue = append(queue, served...)
 }
 
@@ -201,20 +231,28 @@ func (s *fetchSessions) withCache(f func(*session.Cache[*sessionPartitions]) (en
 func (f *fetchCall) begin(req *kmsg.FetchRequest) errcode.Code {
 	f.follower = req.ReplicaID >= 0 || req.ReplicaState.ID >= 0
 	f.committed = req.IsolationLevel != readUncommitted
-	var err error
-	now, byID := f.handler.Now(), f.version >= request.TopicIDVersionMin
-	guard, id := f.handler.Guard(f.ctx, f.access), req.SessionID
+	now := f.handler.Now()
+	byID := f.version >= request.TopicIDVersionMin
+	guard := f.handler.Guard(f.ctx, f.access)
+	id := req.SessionID
+
 	// A client that can read nothing must not evict the sessions of others.
 	open := req.SessionEpoch == 0 && !f.follower && guard.AllowsAnyTopic(acl.Read)
+
+	var err error
 	f.handler.sessions.withCache(func(c *session.Cache[*sessionPartitions]) (ended []*sessionPartitions) {
 		if s, ok := c.State(id); ok && s.owner != guard.Client() {
 			id = 0 // no session has this ID
 		}
+
+		// The epochs 0 and -1 both end the client's session, and 0 asks for a new one. Any other
+		// epoch continues the session.
 		f.full = req.SessionEpoch == 0 || req.SessionEpoch == -1
 		if !f.full {
 			f.session, err = c.Acquire(id, req.SessionEpoch, byID)
 			return nil
 		}
+
 		ended = c.End(id)
 		if open {
 			var evicted []*sessionPartitions
@@ -223,6 +261,7 @@ func (f *fetchCall) begin(req *kmsg.FetchRequest) errcode.Code {
 		}
 		return ended
 	})
+
 	switch {
 	case err != nil:
 		code, _ := errcode.Of(err)
@@ -238,6 +277,7 @@ func (f *fetchCall) begin(req *kmsg.FetchRequest) errcode.Code {
 func (f *fetchCall) continueSession(req *kmsg.FetchRequest) (code errcode.Code) {
 	s := f.session.State
 	s.update(req)
+
 	f.handler.sessions.withCache(func(c *session.Cache[*sessionPartitions]) []*sessionPartitions {
 		ok, ended := c.Resize(f.handler.Now(), f.session, s.size())
 		switch {
@@ -246,6 +286,7 @@ func (f *fetchCall) continueSession(req *kmsg.FetchRequest) (code errcode.Code) 
 		case len(s.partitions) > 0 || f.full:
 			return ended
 		}
+
 		// The session is too large or empty. Like Kafka, continue without one.
 		ended = append(ended, c.End(f.session.ID())...)
 		ended = append(ended, c.Release(f.handler.Now(), f.session)...)
@@ -255,6 +296,9 @@ func (f *fetchCall) continueSession(req *kmsg.FetchRequest) (code errcode.Code) 
 	if f.session == nil {
 		return code
 	}
+
+	// Idle partitions return to the queue if they have changed since the last request. All do if
+	// they became idle under other ACLs or another isolation level.
 	f.changes = s.changes
 	for _, p := range s.changes.take() {
 		s.enqueue(p)
@@ -265,6 +309,7 @@ func (f *fetchCall) continueSession(req *kmsg.FetchRequest) (code errcode.Code) 
 		s.committed = f.committed
 		s.enqueueAll(f.policy)
 	}
+
 	f.partitions = slices.DeleteFunc(s.queue, func(p *fetchedPartition) bool { return p.forgotten })
 	for _, p := range f.partitions {
 		f.admit(&find, p)
