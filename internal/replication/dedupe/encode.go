@@ -53,6 +53,7 @@ func appendHeader(dst []byte, rules uint16, clock int64, leaderStart batch.Offse
 	if rules >= Rules2 {
 		dst = order.AppendUint64(dst, uint64(leaderStart))
 	}
+
 	dst = order.AppendUint32(dst, m.floor)
 	dst = order.AppendUint32(dst, uint32(len(m.list)))
 	for _, k := range m.list {
@@ -68,6 +69,7 @@ func (p *producer) appendTo(dst []byte, id batch.ProducerID, rules uint16, x ext
 	dst = order.AppendUint16(dst, uint16(p.epoch))
 	dst = order.AppendUint32(dst, uint32(p.next()))
 	dst = order.AppendUint64(dst, uint64(p.clock))
+
 	dst = append(dst, p.n)
 	for k := range int(p.n) {
 		dst = order.AppendUint32(dst, uint32(p.firstOf(k)))
@@ -77,6 +79,7 @@ func (p *producer) appendTo(dst []byte, id batch.ProducerID, rules uint16, x ext
 	if rules < Rules2 {
 		return dst
 	}
+
 	dst = order.AppendUint32(dst, p.run.length)
 	dst = order.AppendUint32(dst, p.run.recent)
 	if x == (extras{}) {
@@ -101,6 +104,7 @@ func Parse(src []byte) (*Table, error) {
 	if !SupportsRules(rules) {
 		return nil, fmt.Errorf("parse producer state with rules version %d: %w", rules, ErrUnknownRules)
 	}
+
 	t := New(rules, 0)
 	t.clock = int64(r.u64())
 	if t.clock < -1 {
@@ -115,6 +119,7 @@ func Parse(src []byte) (*Table, error) {
 			return nil, r.fail("invalid leader start %d", t.leaderStart)
 		}
 	}
+
 	t.watermarks.floor = r.u32()
 	if err := t.parseWatermarks(&r); err != nil {
 		return nil, err
@@ -122,6 +127,7 @@ func Parse(src []byte) (*Table, error) {
 	if err := t.parseProducers(&r); err != nil {
 		return nil, err
 	}
+
 	if r.at != len(src) {
 		return nil, r.fail("%d trailing bytes", len(src)-r.at)
 	}
@@ -133,6 +139,7 @@ func (t *Table) parseWatermarks(r *reader) error {
 	if n > maxWatermarks || !r.has(int(n)*watermarkBytes+4) {
 		return r.fail("invalid watermark count %d: limit is %d, %d bytes remain", n, maxWatermarks, len(r.src)-r.at)
 	}
+
 	t.watermarks.list = make([]watermark, n)
 	for i := range t.watermarks.list {
 		t.watermarks.list[i] = watermark{block: r.u32(), counter: r.u32()}
@@ -144,11 +151,13 @@ func (t *Table) parseWatermarks(r *reader) error {
 }
 
 func (t *Table) parseProducers(r *reader) error {
+	// The count is checked against the remaining bytes before it sizes an allocation.
 	n := r.u32()
 	if uint64(n) > uint64(len(r.src)-r.at)/(producerBytes+batchBytes) {
 		return r.fail("invalid producer count %d: %d bytes remain", n, len(r.src)-r.at)
 	}
 	t.producers = newByID[producer](int(n))
+
 	previous := batch.ProducerID(-1)
 	for range n {
 		if !r.has(producerBytes) {
@@ -159,6 +168,7 @@ func (t *Table) parseProducers(r *reader) error {
 			return r.fail("producer IDs not ascending: %d after %d", id, previous)
 		}
 		previous = id
+
 		p, err := r.producer(id)
 		if err == nil && t.rules >= Rules2 {
 			err = t.parseRunAndExtras(r, id, &p)
@@ -166,6 +176,7 @@ func (t *Table) parseProducers(r *reader) error {
 		if err != nil {
 			return err
 		}
+
 		if err := t.check(id, &p); err != nil {
 			return r.fail("%w", err)
 		}
@@ -180,12 +191,15 @@ func (t *Table) parseRunAndExtras(r *reader, id batch.ProducerID, p *producer) e
 		return r.fail("producer %d: truncated run", id)
 	}
 	p.run = run{length: r.u32(), recent: r.u32()}
+
 	flags := r.src[r.at]
 	r.at++
 	p.dropped = flags >> 1
 	if p.dropped>>p.n != 0 {
 		return r.fail("producer %d: invalid flags %#x", id, flags)
 	}
+
+	// Extras that are truncated stay zero, and AppendTo never writes extras that are all zero.
 	var x extras
 	hasExtras := flags&1 != 0
 	if hasExtras && r.has(int(p.n)*extraBytes) {
@@ -229,6 +243,7 @@ func (r *reader) producer(id batch.ProducerID) (producer, error) {
 	if p.n < 1 || p.n > windowMax || !r.has(int(p.n)*batchBytes) {
 		return p, r.fail("producer %d: invalid batch count %d", id, p.n)
 	}
+
 	for i := range int(p.n) {
 		first := batch.Sequence(r.u32())
 		if i == 0 {
@@ -236,8 +251,10 @@ func (r *reader) producer(id batch.ProducerID) (producer, error) {
 		} else if first != p.firstOf(i) {
 			return p, r.fail("producer %d: batch %d starts at sequence %d after %d", id, i, first, p.last[i-1])
 		}
-		p.last[i], p.base[i] = batch.Sequence(r.u32()), batch.Offset(r.u64())
+		p.last[i] = batch.Sequence(r.u32())
+		p.base[i] = batch.Offset(r.u64())
 	}
+
 	if next != p.next() {
 		return p, r.fail("producer %d: next sequence %d after %d", id, next, p.last[p.n-1])
 	}

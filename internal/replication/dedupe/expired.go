@@ -31,6 +31,7 @@ func AppendExpired(dst []byte, list []ExpiredProducer) []byte {
 	if len(list) < 1 || len(list) > MaxExpiredPerEntry {
 		invariant.Bug("expire entry with %d producers, must be 1 to %d", len(list), MaxExpiredPerEntry)
 	}
+
 	order := binary.BigEndian
 	dst = order.AppendUint32(dst, uint32(len(list)))
 	for _, f := range list {
@@ -53,9 +54,14 @@ func ParseExpired(src []byte) ([]ExpiredProducer, error) {
 	if n < 1 || n > MaxExpiredPerEntry || len(src)-r.at != int(n)*expiredBytes {
 		return nil, r.fail("invalid count %d for %d bytes", n, len(src)-r.at)
 	}
+
 	list := make([]ExpiredProducer, n)
 	for i := range list {
-		f := ExpiredProducer{ID: batch.ProducerID(r.u64()), Epoch: batch.Epoch(r.u16()), NextSequence: batch.Sequence(r.u32())}
+		f := ExpiredProducer{
+			ID:           batch.ProducerID(r.u64()),
+			Epoch:        batch.Epoch(r.u16()),
+			NextSequence: batch.Sequence(r.u32()),
+		}
 		if f.ID < 0 || f.Epoch < 0 || f.NextSequence < 0 {
 			return nil, r.fail("negative field: producer %d epoch %d next sequence %d", f.ID, f.Epoch, f.NextSequence)
 		}
@@ -118,11 +124,13 @@ func (m *expiryWatermarks) add(id batch.ProducerID) {
 	if k.block < m.floor {
 		return
 	}
+
 	i, ok := m.find(k.block)
 	if ok {
 		m.list[i].counter = max(m.list[i].counter, k.counter)
 		return
 	}
+
 	m.list = slices.Insert(m.list, i, k)
 	if len(m.list) > maxWatermarks {
 		m.floor = m.list[0].block + 1
@@ -130,7 +138,7 @@ func (m *expiryWatermarks) add(id batch.ProducerID) {
 	}
 }
 
-// check verifies (D6).
+// check verifies that the watermarks are within their limit, and ascend from the floor.
 func (m *expiryWatermarks) check() error {
 	if len(m.list) > maxWatermarks {
 		return fmt.Errorf("check watermarks: %d blocks, limit is %d", len(m.list), maxWatermarks)

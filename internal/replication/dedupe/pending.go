@@ -87,6 +87,8 @@ func (ps *PendingState) Producers() int { return ps.table.Producers() + ps.produ
 func (ps *PendingState) Decide(s batch.Identity) (d Decision) {
 	p := ps.find(s)
 	decide(p, ps.watermarks, s, &d)
+
+	// The response to a retry repeats details that are kept outside the window.
 	if d.Reason == InWindow {
 		x := ps.table.extrasOf(s.ID)
 		if pending := ps.overlay.get(s.ID); pending != nil {
@@ -99,9 +101,10 @@ func (ps *PendingState) Decide(s batch.Identity) (d Decision) {
 
 // find returns the state of the batch's producer, or nil if it is unknown or the batch has none.
 func (ps *PendingState) find(s batch.Identity) *producer {
+	// The overlay comes first: the table would take the retry of a proposed batch for a new one.
 	if p := ps.overlay.get(s.ID); p != nil {
 		checkIdentity(s)
-		if p.n == 0 {
+		if p.n == 0 { // its expiry is proposed
 			return nil
 		}
 		return &p.producer
@@ -129,19 +132,25 @@ func (ps *PendingState) record(s batch.Identity, at placement) {
 	if s.ID < 0 {
 		return
 	}
+
 	known := ps.find(s)
 	mustAppend(known, ps.watermarks, s, at)
+
+	// A producer's first pending proposal copies its state from the table into the overlay.
 	p := ps.overlay.get(s.ID)
 	if p == nil {
 		p = ps.overlay.add(s.ID)
 		if known != nil {
-			p.producer, p.extras = *known, ps.table.extrasOf(s.ID)
+			p.producer = *known
+			p.extras = ps.table.extrasOf(s.ID)
 		}
 	}
 	if known == nil {
 		p.notInTable = true
 		ps.producerDelta++
 	}
+
+	// The copy must change exactly as Table.record will change the table.
 	rules2 := ps.Rules() >= Rules2
 	if rules2 {
 		p.extendRun(s, ps.LeaderStart(), ps.watermarks)
@@ -150,6 +159,7 @@ func (ps *PendingState) record(s batch.Identity, at placement) {
 	if rules2 {
 		p.extras.add(&p.producer, at.extra)
 	}
+
 	p.pending++
 }
 
@@ -159,10 +169,14 @@ func (ps *PendingState) Applied(s batch.Identity) {
 	if s.ID < 0 {
 		return
 	}
+
 	p := ps.overlay.get(s.ID)
 	if p == nil {
-		invariant.Bug("applied a batch that was not proposed: producer %d epoch %d sequences %d to %d", s.ID, s.Epoch, s.First, s.Last)
+		invariant.Bug("applied a batch that was not proposed: producer %d epoch %d sequences %d to %d",
+			s.ID, s.Epoch, s.First, s.Last)
 	}
+
+	// The table now counts a new producer itself.
 	if p.notInTable {
 		p.notInTable = false
 		ps.producerDelta--
@@ -170,6 +184,7 @@ func (ps *PendingState) Applied(s batch.Identity) {
 	ps.applied(s.ID, p)
 }
 
+// applied counts off one proposal. After the last one the table agrees with the overlay's copy.
 func (ps *PendingState) applied(id batch.ProducerID, p *pendingProducer) {
 	p.pending--
 	if p.pending == 0 {
@@ -184,10 +199,13 @@ func (ps *PendingState) Expire(list []ExpiredProducer) {
 	for i, f := range list {
 		p := ps.table.producers.get(f.ID)
 		if p == nil || p.epoch != f.Epoch || p.next() != f.NextSequence || ps.overlay.get(f.ID) != nil {
-			invariant.Bug("expire a producer that is not idle: producer %d epoch %d next sequence %d, list index %d", f.ID, f.Epoch, f.NextSequence, i)
+			invariant.Bug("expire a producer that is not idle: producer %d epoch %d next sequence %d, list index %d",
+				f.ID, f.Epoch, f.NextSequence, i)
 		}
-		*ps.overlay.add(f.ID) = pendingProducer{pending: 1}
+		*ps.overlay.add(f.ID) = pendingProducer{pending: 1} // its empty window hides the table's
 	}
+
+	// The table's watermarks must not rise before the entry is applied.
 	if ps.pendingExpiries == 0 {
 		m := ps.table.watermarks.clone()
 		ps.watermarks = &m
@@ -195,6 +213,7 @@ func (ps *PendingState) Expire(list []ExpiredProducer) {
 	for _, f := range list {
 		ps.watermarks.add(f.ID)
 	}
+
 	ps.pendingExpiries++
 	ps.producerDelta -= len(list)
 }
@@ -205,10 +224,12 @@ func (ps *PendingState) ExpireApplied(list []ExpiredProducer) {
 	for _, f := range list {
 		p := ps.overlay.get(f.ID)
 		if p == nil {
-			invariant.Bug("applied an expiry that was not proposed: producer %d epoch %d next sequence %d", f.ID, f.Epoch, f.NextSequence)
+			invariant.Bug("applied an expiry that was not proposed: producer %d epoch %d next sequence %d",
+				f.ID, f.Epoch, f.NextSequence)
 		}
 		ps.applied(f.ID, p)
 	}
+
 	ps.producerDelta += len(list)
 	ps.pendingExpiries--
 	if ps.pendingExpiries == 0 {
@@ -237,6 +258,7 @@ func (ps *PendingState) Idle(before int64, limit int) []ExpiredProducer {
 	if before < ps.oldest || limit < 1 {
 		return nil
 	}
+
 	found := ps.scanIdle(before, min(limit, MaxExpiredPerEntry))
 	list := make([]ExpiredProducer, len(found))
 	for i, f := range found {
@@ -265,26 +287,36 @@ func (ps *PendingState) scanIdle(before int64, limit int) []idleProducer {
 	// Producers with pending proposals can be skipped: their last batch follows every applied clock
 	// entry.
 	ps.oldest = ps.table.clock
+
 	var found []idleProducer
 	// producers that sort after it cannot make the limit
 	bound := idleProducer{clock: math.MaxInt64}
 	m := &ps.table.producers
 	for i := range m.slots {
-		p, id := &m.slots[i].value, m.slots[i].id
+		p := &m.slots[i].value
+		id := m.slots[i].id
 		if m.tags[i] == 0 || ps.overlay.get(id) != nil {
 			continue
 		}
 		ps.oldest = min(ps.oldest, p.clock)
-		f := idleProducer{p.clock, ExpiredProducer{ID: id, Epoch: p.epoch, NextSequence: p.next()}}
+
+		f := idleProducer{
+			clock:           p.clock,
+			ExpiredProducer: ExpiredProducer{ID: id, Epoch: p.epoch, NextSequence: p.next()},
+		}
 		if p.clock > before || compareIdle(f, bound) > 0 {
 			continue
 		}
-		if found = append(found, f); len(found) == 2*limit {
+
+		// Cutting the list back now and then keeps it small, however many producers are idle.
+		found = append(found, f)
+		if len(found) == 2*limit {
 			slices.SortFunc(found, compareIdle)
 			found = found[:limit]
 			bound = found[limit-1]
 		}
 	}
+
 	slices.SortFunc(found, compareIdle)
 	return found[:min(limit, len(found))]
 }
@@ -301,6 +333,7 @@ func (ps *PendingState) Checksum() uint64 {
 	rules := ps.Rules()
 	b := appendHeader(nil, rules, ps.Clock(), ps.LeaderStart(), ps.watermarks)
 	sum := uint64(crc32.Checksum(b, castagnoli))
+
 	add := func(id batch.ProducerID, p *producer, x extras) {
 		b = p.appendTo(b[:0], id, rules, x)
 		sum += uint64(crc32.Checksum(b, castagnoli))

@@ -65,34 +65,48 @@ func (p *producer) mayFollow(i int, base batch.Offset, dropped bool) bool {
 // distance returns to - from modulo 2^31.
 func distance(from, to batch.Sequence) uint32 { return (uint32(to) - uint32(from)) & math.MaxInt32 }
 
-// decide applies rules 1 to 4, 6 and 7 to a producer with a non-empty window. It writes the result to
-// d because copying a returned Decision through each call cost more than the rules themselves.
+// decide checks a batch of a known producer, whose window is not empty. It writes the result to d
+// because copying a returned Decision through each call cost more than the rules themselves.
 func (p *producer) decide(s batch.Identity, d *Decision) {
 	next := p.next()
 	*d = Decision{Base: -1, Last: -1, Expected: next, SeenEpoch: p.epoch}
+
+	// Each epoch counts its sequences from 0, so the window says nothing about another epoch.
 	if s.Epoch != p.epoch {
 		switch {
 		case s.Epoch < p.epoch:
-			d.Outcome, d.Reason, d.Expected = Fenced, OldEpoch, -1
+			d.Outcome, d.Reason = Fenced, OldEpoch
+			d.Expected = -1
 		case s.First == 0:
-			d.Outcome, d.Reason, d.Expected = Append, NewEpoch, 0
+			d.Outcome, d.Reason = Append, NewEpoch
+			d.Expected = 0
 		default:
-			d.Outcome, d.Reason, d.Expected = OutOfOrder, EpochNotFromZero, 0
+			d.Outcome, d.Reason = OutOfOrder, EpochNotFromZero
+			d.Expected = 0
 		}
 		return
 	}
+
+	// A retry matches a remembered batch at both ends. A batch that shares only its first sequence
+	// may have new records, which would be lost if it were acknowledged.
 	for i, last := range p.last[:min(p.n, windowMax)] {
 		if last == s.Last && p.firstOf(i) == s.First {
-			d.Outcome, d.Reason, d.Base, d.Last, d.Dropped = Duplicate, InWindow, p.base[i], p.lastOffset(i), p.isDropped(i)
+			d.Outcome, d.Reason = Duplicate, InWindow
+			d.Base = p.base[i]
+			d.Last = p.lastOffset(i)
+			d.Dropped = p.isDropped(i)
 			return
 		}
 	}
+
 	switch {
 	case s.First == next:
 		d.Outcome, d.Reason = Append, NextInSequence
 	case distance(next, s.First) <= math.MaxInt32/2:
+		// Sequences wrap, so half of them count as ahead of next, and the others as behind it.
 		d.Outcome, d.Reason = OutOfOrder, Gap
 	case p.storedBeforeLeaderChange(s):
+		// While the batch waited at a deposed leader, later ones pushed it out of the window.
 		d.Outcome, d.Reason = Duplicate, BeforeLeaderChange
 	default:
 		d.Outcome, d.Reason = OutOfOrder, Stale
@@ -109,7 +123,8 @@ type placement struct {
 // droppedBefore returns the placement of a dropped batch whose entry precedes the offset next.
 //
 // The entry and a leader change may lie at the same offset, in either order. With the offset before
-// it, the batch counts as older, which at worst lets rule 6 recognize more stored batches.
+// it, the batch counts as older, which at worst gives more stored batches the reason
+// BeforeLeaderChange.
 func droppedBefore(next, response batch.Offset) placement {
 	if response >= next || response < 0 && response != NoOffset {
 		invariant.Bug("record a dropped batch before offset %d with the response %d", next, response)
@@ -119,8 +134,10 @@ func droppedBefore(next, response batch.Offset) placement {
 
 // record adds a batch with outcome Append at log time clock.
 func (p *producer) record(s batch.Identity, at placement, clock int64) {
+	// A new epoch starts with an empty window, and a full window forgets its oldest batch.
 	if s.Epoch != p.epoch {
-		p.n, p.dropped = 0, 0
+		p.n = 0
+		p.dropped = 0
 	}
 	if p.n == windowMax {
 		p.first = p.firstOf(1)
@@ -129,28 +146,35 @@ func (p *producer) record(s batch.Identity, at placement, clock int64) {
 		p.dropped >>= 1
 		p.n--
 	}
+
 	if p.n == 0 {
 		p.first = s.First
 	}
-	p.base[p.n], p.last[p.n] = at.base, s.Last
+	p.base[p.n] = at.base
+	p.last[p.n] = s.Last
 	if at.dropped {
 		p.dropped |= 1 << p.n
 	}
 	p.n++
-	p.epoch, p.clock = s.Epoch, clock
+
+	p.epoch = s.Epoch
+	p.clock = clock
 }
 
-// check verifies (D1) to (D3). The representation already rules out sequence gaps.
+// check verifies that the window has 1 to 5 batches, with valid sequences and ascending offsets.
+// The representation already rules out sequence gaps.
 func (p *producer) check(id batch.ProducerID) error {
 	if id < 0 || p.epoch < 0 || p.n < 1 || p.n > windowMax || p.first < 0 {
 		return fmt.Errorf("check producer %d: epoch %d, %d batches, first sequence %d", id, p.epoch, p.n, p.first)
 	}
+
 	for i := range int(p.n) {
 		switch {
 		case p.last[i] < 0 || distance(p.firstOf(i), p.last[i]) == math.MaxInt32:
 			return fmt.Errorf("check producer %d: invalid sequences %d to %d", id, p.firstOf(i), p.last[i])
 		case !validBase(p.base[i], p.isDropped(i)) || i > 0 && !p.mayFollow(i-1, p.base[i], p.isDropped(i)):
-			return fmt.Errorf("check producer %d: batch %d at offset %d is out of range or overlaps the previous one", id, i, p.base[i])
+			return fmt.Errorf("check producer %d: batch %d at offset %d is out of range or overlaps the previous one",
+				id, i, p.base[i])
 		}
 	}
 	return nil
@@ -159,7 +183,8 @@ func (p *producer) check(id batch.ProducerID) error {
 // checkIdentity panics if s could not have come from a validated batch.
 func checkIdentity(s batch.Identity) {
 	if s.Epoch < 0 || s.First < 0 || s.Last < 0 || distance(s.First, s.Last) == math.MaxInt32 {
-		invariant.Bug("decide on an unvalidated batch: producer %d epoch %d sequences %d to %d", s.ID, s.Epoch, s.First, s.Last)
+		invariant.Bug("decide on an unvalidated batch: producer %d epoch %d sequences %d to %d",
+			s.ID, s.Epoch, s.First, s.Last)
 	}
 }
 
@@ -187,7 +212,9 @@ func (p *producer) windowRecords() uint32 {
 // storedBeforeLeaderChange reports whether all sequences of s are in the run, before the producer's
 // first write under its newest leader, and older than the window.
 func (p *producer) storedBeforeLeaderChange(s batch.Identity) bool {
-	first, last := distance(s.First, p.next()), distance(s.Last, p.next())
+	// Like the fields of a run, these count back from the next sequence: larger means older.
+	first := distance(s.First, p.next())
+	last := distance(s.Last, p.next())
 	return first <= p.run.length && last <= first && last > max(p.run.recent, p.windowRecords())
 }
 
@@ -206,18 +233,24 @@ func (p *producer) extendRun(s batch.Identity, leaderStart batch.Offset, m *expi
 			}
 			p.run = run{length: known, recent: known}
 		}
+
+		// If the previous batch is from before the leader change, this is the producer's first
+		// write under its newest leader.
 		if p.base[p.n-1] < leaderStart {
 			p.run.recent = 0
 		}
 	}
+
 	records := distance(s.First, s.Last) + 1
 	p.run = run{length: min(p.run.length+records, runMax), recent: min(p.run.recent+records, runMax)}
 }
 
-// checkRun verifies (D7).
+// checkRun verifies that the run is zero, or else covers the window and has its fields in range.
 func (p *producer) checkRun(id batch.ProducerID) error {
-	if r := p.run; r != (run{}) && (r.recent < 1 || r.recent > r.length || r.length > runMax || r.length < p.windowRecords()) {
-		return fmt.Errorf("check producer %d: invalid run of %d records, %d under the newest leader", id, r.length, r.recent)
+	r := p.run
+	if r != (run{}) && (r.recent < 1 || r.recent > r.length || r.length > runMax || r.length < p.windowRecords()) {
+		return fmt.Errorf("check producer %d: invalid run of %d records, %d under the newest leader",
+			id, r.length, r.recent)
 	}
 	return nil
 }
@@ -244,6 +277,7 @@ func (x *extras) complete(p *producer, s batch.Identity, d *Decision) {
 	for p.last[i] != s.Last || p.firstOf(i) != s.First {
 		i++
 	}
+
 	if d.Dropped {
 		d.Base = batch.Offset(x.of(p, i))
 	} else {

@@ -12,7 +12,7 @@ import (
 const (
 	// Rules1 is the version of release 0.1.0 and of cluster version 1.
 	Rules1 uint16 = 1
-	// Rules2 adds rule 6, log append times and dropped batches.
+	// Rules2 adds the reason BeforeLeaderChange, log append times and dropped batches.
 	Rules2 uint16 = 2
 	// RulesVersion is the newest version.
 	RulesVersion = Rules2
@@ -92,6 +92,8 @@ func (t *Table) Clone() *Table {
 func (t *Table) Decide(s batch.Identity) (d Decision) {
 	p := t.find(s)
 	decide(p, &t.watermarks, s, &d)
+
+	// The response to a retry repeats details that are kept outside the window.
 	if d.Reason == InWindow {
 		x := t.extrasOf(s.ID)
 		x.complete(p, s, &d)
@@ -117,18 +119,21 @@ func decide(p *producer, m *expiryWatermarks, s batch.Identity, d *Decision) {
 	}
 }
 
-// decideUnknown applies rule 5 to a batch of an unknown producer. It also handles batches without a
-// producer ID.
+// decideUnknown checks a batch whose producer has no state, or that has no producer ID.
 func (m *expiryWatermarks) decideUnknown(s batch.Identity, d *Decision) {
 	*d = Decision{Outcome: Append, Base: -1, Last: -1, SeenEpoch: -1}
+
 	switch {
 	case s.ID < 0:
-		d.Reason, d.Expected = NoProducer, -1
+		d.Reason = NoProducer
+		d.Expected = -1
 	case s.First == 0:
 		d.Reason = UnknownProducer
 	case m.covers(s.ID):
+		// A producer does not learn that its state has expired, and continues its sequence.
 		d.Reason = UnknownProducerMaybeExpired
 	default:
+		// The producer's first batch is missing, and could never be stored after this one.
 		d.Outcome, d.Reason = OutOfOrder, UnknownProducerNotFromZero
 	}
 }
@@ -157,15 +162,20 @@ func (t *Table) record(s batch.Identity, at placement) {
 	if s.ID < 0 {
 		return
 	}
+
 	p := t.find(s)
 	mustAppend(p, &t.watermarks, s, at)
 	if p == nil {
 		p = t.producers.add(s.ID)
 	}
+
+	// extendRun needs the window as it was before this batch.
 	if t.rules >= Rules2 {
 		p.extendRun(s, t.leaderStart, &t.watermarks)
 	}
 	p.record(s, at, t.clock)
+
+	// Even a batch without an extra value moves those of the earlier batches along.
 	if t.rules >= Rules2 && (at.extra != 0 || t.extras.n > 0) {
 		x := t.extrasOf(s.ID)
 		x.add(p, at.extra)
@@ -182,6 +192,7 @@ func mustAppend(p *producer, m *expiryWatermarks, s batch.Identity, at placement
 		invariant.Bug("record producer %d epoch %d sequences %d to %d: %v, %v",
 			s.ID, s.Epoch, s.First, s.Last, d.Outcome, d.Reason)
 	}
+
 	if !validBase(at.base, at.dropped) || p != nil && !p.mayFollow(int(p.n)-1, at.base, at.dropped) {
 		invariant.Bug("record producer %d epoch %d sequences %d to %d at invalid or used offset %d",
 			s.ID, s.Epoch, s.First, s.Last, at.base)
@@ -197,6 +208,7 @@ func (t *Table) Expire(list []ExpiredProducer) {
 		if p == nil || p.epoch != f.Epoch || p.next() != f.NextSequence {
 			continue
 		}
+
 		t.producers.remove(f.ID)
 		t.setExtras(f.ID, extras{})
 		t.watermarks.add(f.ID)
@@ -220,14 +232,18 @@ func (t *Table) Check() error {
 	return nil
 }
 
-// check verifies (D1) to (D5) and (D7) for one producer. The watermarks must be valid.
+// check verifies one producer, also against the table's clock and watermarks, which must be valid.
 func (t *Table) check(id batch.ProducerID, p *producer) error {
 	if err := p.check(id); err != nil {
 		return err
 	}
+
+	// A window that is not full still has the first batch since the producer was unknown or began
+	// its epoch. Only after an expiry can that start above 0.
 	if p.n < windowMax && p.first != 0 && !t.watermarks.covers(id) {
 		return fmt.Errorf("check producer %d: starts at sequence %d but no watermark covers it", id, p.first)
 	}
+
 	if p.clock < -1 || p.clock > t.clock {
 		return fmt.Errorf("check producer %d: clock %d out of range, table clock is %d", id, p.clock, t.clock)
 	}

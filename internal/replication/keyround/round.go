@@ -39,22 +39,30 @@ type outcome struct {
 
 // New returns an empty round with room for this many keys.
 func New(keys int) *Round {
-	return &Round{positions: make(map[keyindex.Fingerprint]int32, keys), keys: make([][]byte, 0, keys), outcomes: make([]outcome, 0, keys)}
+	return &Round{
+		positions: make(map[keyindex.Fingerprint]int32, keys),
+		keys:      make([][]byte, 0, keys),
+		outcomes:  make([]outcome, 0, keys),
+	}
 }
 
 // Add records the intent to store a key, which it retains. Adding a key again has no effect.
 func (r *Round) Add(fp keyindex.Fingerprint, key []byte) {
 	if _, added := r.positions[fp]; !added {
 		r.positions[fp] = int32(len(r.keys))
-		r.keys, r.outcomes = append(r.keys, key), append(r.outcomes, outcome{fingerprint: fp})
+		r.keys = append(r.keys, key)
+		r.outcomes = append(r.outcomes, outcome{fingerprint: fp})
 	}
 }
 
 // Next returns the keys of the next query, or none if all have been sent.
 func (r *Round) Next() [][]byte {
 	r.start = r.end
-	for bytes := 0; r.end < min(len(r.keys), r.start+QueryKeysMax); r.end++ {
-		if bytes += len(r.keys[r.end]); bytes > QueryBytesMax {
+	limit := min(len(r.keys), r.start+QueryKeysMax)
+
+	for bytes := 0; r.end < limit; r.end++ {
+		bytes += len(r.keys[r.end])
+		if bytes > QueryBytesMax {
 			break
 		}
 	}
@@ -63,19 +71,26 @@ func (r *Round) Next() [][]byte {
 
 // Record takes a partition's reply to the latest query. Its findings must name keys of that query.
 func (r *Round) Record(partition int32, reply Reply) {
+	// A partition that has not replied may hold any of the keys.
 	if !reply.OK {
 		r.raiseAll(partition, Busy)
 	}
+
 	for _, f := range reply.Findings {
 		o := &r.outcomes[r.start:r.end][f.Key]
 		o.raise(partition, f.State)
 		if f.State != Stored {
 			continue
 		}
+
 		if r.holders == nil {
 			r.holders = make(map[keyindex.Fingerprint][]holder)
 		}
-		r.holders[o.fingerprint] = append(r.holders[o.fingerprint], holder{partition: partition, offset: f.Offset, checksum: f.Checksum})
+		r.holders[o.fingerprint] = append(r.holders[o.fingerprint], holder{
+			partition: partition,
+			offset:    f.Offset,
+			checksum:  f.Checksum,
+		})
 	}
 
 	if reply.ChecksumSecret != (keyrules.Secret{}) {
@@ -95,9 +110,11 @@ func (r *Round) raiseAll(partition int32, state State) {
 	}
 }
 
+// raise keeps the higher state, so that a key stays Free only while no partition objects.
 func (o *outcome) raise(partition int32, state State) {
 	if state > o.state {
-		o.state, o.partition = state, partition
+		o.state = state
+		o.partition = partition
 	}
 }
 
@@ -117,9 +134,11 @@ func (r *Round) Contest(fp keyindex.Fingerprint, own, other int32) State {
 	o := r.find(fp)
 	switch {
 	case o == nil || o.state != Free:
+		// This round will not store the key.
 	case own < other:
 		return Busy
 	default:
+		// The intent is canceled, so this round can no longer add the key.
 		o.raise(other, Busy)
 	}
 	return Free

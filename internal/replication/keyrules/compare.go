@@ -44,7 +44,9 @@ func (c *Codecs) SameRecords(stored, sent []byte) (bool, error) {
 }
 
 // hashRecords returns the SHA-256 of the keys, values and headers of the records that include accepts.
-func (c *Codecs) hashRecords(b []byte, h batch.Header, include func(delta int32) bool) (sum [sha256.Size]byte, err error) {
+func (c *Codecs) hashRecords(
+	b []byte, h batch.Header, include func(delta int32) bool,
+) (sum [sha256.Size]byte, err error) {
 	f := c.get()
 	defer c.put(f)
 	plain, err := f.Parse(b, h)

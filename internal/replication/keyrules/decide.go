@@ -37,7 +37,8 @@ type TooLongError struct {
 }
 
 func (e *TooLongError) Error() string {
-	return fmt.Sprintf("%v: that of record %d has %d bytes, and dedup.scope=topic allows %d", ErrKeyTooLong, e.Delta, e.bytes, TopicKeyBytesMax)
+	return fmt.Sprintf("%v: that of record %d has %d bytes, and dedup.scope=topic allows %d",
+		ErrKeyTooLong, e.Delta, e.bytes, TopicKeyBytesMax)
 }
 
 func (e *TooLongError) Unwrap() error { return ErrKeyTooLong }
@@ -85,23 +86,32 @@ func (v *Verdict) NeedsFrame() bool { return v.Outcome != AllNew || len(v.Added)
 //
 // The error wraps ErrMissingKey, ErrKeyTooLong, ErrTooManyKeys or ErrConflict. With the last, the
 // verdict is complete.
-func (s *State) Decide(k *Keys, lookup func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool), elsewhere func(Key) (wire.Original, bool)) (Verdict, error) {
+func (s *State) Decide(
+	k *Keys,
+	lookup func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool),
+	elsewhere func(Key) (wire.Original, bool),
+) (Verdict, error) {
 	invariant.Check(k.From(s.Scheme()), "decide on keys from another scheme")
 	settings := &s.last.Settings
+
 	switch {
 	case k.tooLong != nil:
 		return Verdict{}, k.tooLong
 	case k.TooMany && k.scheme.topicScope:
-		return Verdict{}, fmt.Errorf("%w: expected at most %d, with %d bytes together: send smaller batches", ErrTooManyKeys, MaxKeysPerBatch, RawBytesPerBatchMax)
+		return Verdict{}, fmt.Errorf("%w: expected at most %d, with %d bytes together: send smaller batches",
+			ErrTooManyKeys, MaxKeysPerBatch, RawBytesPerBatchMax)
 	case k.TooMany:
 		return Verdict{}, fmt.Errorf("%w: expected at most %d: send smaller batches", ErrTooManyKeys, MaxKeysPerBatch)
 	case k.Missing > 0 && settings.Missing == MissingReject:
-		return Verdict{}, fmt.Errorf("%w: record %d of %d has %s, and dedup.missing=reject", ErrMissingKey, k.firstMissing, k.Records, settings.lack())
+		return Verdict{}, fmt.Errorf("%w: record %d of %d has %s, and dedup.missing=reject",
+			ErrMissingKey, k.firstMissing, k.Records, settings.lack())
 	}
+
 	v := s.findDuplicates(k, lookup, elsewhere)
 	if v.Conflicts == 0 || settings.Conflict != ConflictReject {
 		return v, nil
 	}
+
 	original := "an earlier record of the batch"
 	if v.ConflictWith.Offset >= 0 {
 		original = fmt.Sprintf("the record at offset %d", v.ConflictWith.Offset)
@@ -109,7 +119,8 @@ func (s *State) Decide(k *Keys, lookup func(i int, fp keyindex.Fingerprint) (key
 	if v.ConflictWith.Partition != wire.SamePartition {
 		original += fmt.Sprintf(" of partition %d", v.ConflictWith.Partition)
 	}
-	return v, fmt.Errorf("%w: record %d of %d differs from %s, and dedup.conflict=reject", ErrConflict, v.FirstConflict, k.Records, original)
+	return v, fmt.Errorf("%w: record %d of %d differs from %s, and dedup.conflict=reject",
+		ErrConflict, v.FirstConflict, k.Records, original)
 }
 
 // lack describes a record without an idempotency key.
@@ -124,39 +135,61 @@ func (s *Settings) lack() string {
 	}
 }
 
-func (s *State) findDuplicates(k *Keys, lookup func(int, keyindex.Fingerprint) (keyindex.Row, bool), elsewhere func(Key) (wire.Original, bool)) Verdict {
+// findDuplicates looks for each key's original: in this partition, in another one, or else earlier
+// in the batch.
+func (s *State) findDuplicates(
+	k *Keys, lookup func(int, keyindex.Fingerprint) (keyindex.Row, bool), elsewhere func(Key) (wire.Original, bool),
+) Verdict {
 	v := Verdict{Outcome: AllNew, Added: k.List}
+
 	// originals holds the row that the repeats of each first key are compared with. Its offset is
 	// -1 if the first key is new, because the batch has no offset yet.
 	var originals []keyindex.Row
 	if k.firsts != nil {
 		originals = make([]keyindex.Row, len(k.List))
 	}
+
 	for i := range k.List {
 		key := &k.List[i]
+
 		var original keyindex.Row
 		duplicate := true
 		if k.firsts != nil && int(k.firsts[i]) != i {
-			original = originals[k.firsts[i]]
-		} else if original, duplicate = lookup(i, key.Fingerprint); !duplicate || original.Offset < s.last.Floor {
-			original, duplicate = keyindex.Row{Offset: -1, Checksum: key.Checksum}, false
+			original = originals[k.firsts[i]] // an earlier record of the batch has the same key
+		} else {
+			// A row below the key floor no longer counts, although no merge has deleted it yet.
+			original, duplicate = lookup(i, key.Fingerprint)
+			if !duplicate || original.Offset < s.last.Floor {
+				original = keyindex.Row{Offset: -1, Checksum: key.Checksum}
+				duplicate = false
+			}
 		}
 		if originals != nil {
 			originals[i] = original
 		}
-		holder := wire.Original{Partition: wire.SamePartition, Offset: original.Offset, Conflict: !key.Matches(original.Checksum)}
+
+		// Other partitions matter only for a key that this one does not hold.
+		holder := wire.Original{
+			Partition: wire.SamePartition,
+			Offset:    original.Offset,
+			Conflict:  !key.Matches(original.Checksum),
+		}
 		if original.Offset < 0 && elsewhere != nil {
 			if other, held := elsewhere(*key); held {
-				holder, duplicate = other, true
+				holder = other
+				duplicate = true
 			}
 		}
+
 		switch {
 		case duplicate:
 			v.drop(k, i, holder)
-		case v.Outcome == Mixed:
+		case v.Outcome == Mixed: // before the first duplicate, Added is still the whole list
 			v.Added = append(v.Added, *key)
 		}
 	}
+
+	// A record without a key is never dropped, so this compares with all records.
 	if len(v.Dropped) == int(k.Records) {
 		v.Outcome = DuplicatesOnly
 	} else {
@@ -168,18 +201,27 @@ func (s *State) findDuplicates(k *Keys, lookup func(int, keyindex.Fingerprint) (
 // drop adds k.List[i] to the duplicates.
 func (v *Verdict) drop(k *Keys, i int, original wire.Original) {
 	key := &k.List[i]
+
 	if v.Outcome == AllNew {
-		v.Outcome, v.Added, v.Response = Mixed, slices.Clip(k.List[:i]), original.Offset
+		v.Outcome = Mixed
+		v.Added = slices.Clip(k.List[:i]) // so that an append does not overwrite k.List
+		v.Response = original.Offset
 	}
+
+	// A client adds each record's index to the base offset. That must give the record's original,
+	// or else a negative offset.
 	if original.Partition != wire.SamePartition || original.Offset != v.Response+batch.Offset(key.Delta) {
 		v.Response = NoOffset
 	}
-	v.Dropped, v.Originals = append(v.Dropped, key.Delta), append(v.Originals, original)
+
+	v.Dropped = append(v.Dropped, key.Delta)
+	v.Originals = append(v.Originals, original)
 	if original.Conflict {
 		v.Conflicting = append(v.Conflicting, key.Delta)
 		v.Conflicts++
 		if v.Conflicts == 1 {
-			v.FirstConflict, v.ConflictWith = key.Delta, original
+			v.FirstConflict = key.Delta
+			v.ConflictWith = original
 		}
 	}
 }

@@ -32,8 +32,12 @@ func (k *Keys) Digest() (d Digest) {
 	if s.topicScope {
 		flags |= flagTopicScope
 	}
+
 	var space [2 * sha256.BlockSize]byte
-	scheme := sha256.Sum256(append(append(append(space[:0], s.checksumSecret[:]...), flags), s.header...))
+	input := append(space[:0], s.checksumSecret[:]...)
+	input = append(input, flags)
+	input = append(input, s.header...)
+	scheme := sha256.Sum256(input)
 	copy(d[:digestSchemeBytes], scheme[:])
 
 	hash := sha256.New()

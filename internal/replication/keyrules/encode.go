@@ -37,8 +37,10 @@ func (s *State) AppendTo(dst []byte) []byte {
 	if s == nil {
 		return dst
 	}
+
 	dst = s.last.AppendTo(dst)
 	dst = order.AppendUint64(dst, uint64(s.removed))
+
 	dst = order.AppendUint32(dst, uint32(s.spans()))
 	for i := range s.spans() {
 		sp := s.span(i)
@@ -65,6 +67,7 @@ func ParseState(b []byte) (*State, error) {
 	if len(b) == 0 {
 		return nil, nil //nolint:nilnil // a nil State is valid
 	}
+
 	c, b, err := cutChange(b)
 	if err != nil {
 		return nil, err
@@ -74,25 +77,36 @@ func ParseState(b []byte) (*State, error) {
 	}
 	s := NewState()
 	s.Apply(c)
+
 	s.removed = int64(order.Uint64(b))
 	n := int64(order.Uint32(b[8:]))
-	if b = b[stateBytes:]; s.removed < -1 || n > int64(spansMax) || int64(len(b)) < n*spanBytes || n > 0 && !s.Enabled() {
-		return nil, fmt.Errorf("parse key state: invalid log time %d, or %d spans in %d bytes with dedup.by=%v", s.removed, n, len(b), c.Settings.By)
+	b = b[stateBytes:]
+	if s.removed < -1 || n > int64(spansMax) || int64(len(b)) < n*spanBytes || n > 0 && !s.Enabled() {
+		return nil, fmt.Errorf("parse key state: invalid log time %d, or %d spans in %d bytes with dedup.by=%v",
+			s.removed, n, len(b), c.Settings.By)
 	}
 	if s.counts, err = parseCounts(b[n*spanBytes:]); err != nil {
 		return nil, fmt.Errorf("parse key state: %w", err)
 	}
+
+	// The last span becomes the open one.
 	s.closed = make([]span, 0, max(n-1, 0))
 	previous := span{clock: max(s.removed, 0), end: c.Floor}
 	for b = b[:n*spanBytes]; len(b) > 0; b = b[spanBytes:] {
-		sp := span{clock: int64(order.Uint64(b)), end: batch.Offset(order.Uint64(b[8:])), keys: int64(order.Uint64(b[16:]))}
+		sp := span{
+			clock: int64(order.Uint64(b)),
+			end:   batch.Offset(order.Uint64(b[8:])),
+			keys:  int64(order.Uint64(b[16:])),
+		}
 		if sp.clock < previous.clock || sp.end <= previous.end || sp.keys < 1 || sp.keys > math.MaxInt64/2-s.held {
 			return nil, fmt.Errorf("parse key state: invalid span %+v after %+v", sp, previous)
 		}
+
 		if s.held > 0 {
 			s.closed = append(s.closed, s.open)
 		}
-		s.open, previous = sp, sp
+		s.open = sp
+		previous = sp
 		s.held += sp.keys
 	}
 	return s, nil

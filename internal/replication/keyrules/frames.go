@@ -45,6 +45,7 @@ func (c Change) AppendTo(dst []byte) []byte {
 	dst = order.AppendUint64(dst, c.Revision)
 	dst = order.AppendUint64(dst, uint64(c.Floor))
 	dst = append(dst, c.Secret[:]...)
+
 	by := byte(s.By)
 	if s.IgnoreCase {
 		by |= flagIgnoreCase
@@ -56,10 +57,13 @@ func (c Change) AppendTo(dst []byte) []byte {
 		by |= flagHashed
 	}
 	dst = append(dst, by, byte(s.Missing), byte(s.Conflict))
+
 	dst = order.AppendUint64(dst, uint64(s.Window.Milliseconds()))
 	dst = order.AppendUint64(dst, uint64(s.WindowMin.Milliseconds()))
 	dst = order.AppendUint64(dst, uint64(s.KeysMax))
-	dst = append(append(dst, byte(len(s.Header))), s.Header...)
+
+	dst = append(dst, byte(len(s.Header)))
+	dst = append(dst, s.Header...)
 	if s.Partitions > 0 {
 		dst = order.AppendUint32(dst, uint32(s.Partitions))
 	}
@@ -82,17 +86,27 @@ func cutChange(b []byte) (c Change, rest []byte, err error) {
 		return Change{}, nil, fmt.Errorf("parse key settings: truncated at %d bytes", len(b))
 	}
 	end := changeBytes + int(b[changeBytes-1])
+
 	milliseconds := func(b []byte) time.Duration { // too large a value stays too large
 		return time.Duration(min(order.Uint64(b), math.MaxUint32)) * time.Millisecond
 	}
 	c = Change{
-		Revision: order.Uint64(b), Floor: batch.Offset(order.Uint64(b[8:])), Secret: Secret(b[16:]),
+		Revision: order.Uint64(b),
+		Floor:    batch.Offset(order.Uint64(b[8:])),
+		Secret:   Secret(b[16:]),
 		Settings: Settings{
-			By: By(b[48] &^ (flagIgnoreCase | flagTopicScope | flagHashed)), Missing: Missing(b[49]), Conflict: Conflict(b[50]),
-			Window: milliseconds(b[51:]), WindowMin: milliseconds(b[59:]), KeysMax: int64(order.Uint64(b[67:])),
-			Header: string(b[changeBytes:end]), IgnoreCase: b[48]&flagIgnoreCase != 0, Hashed: b[48]&flagHashed != 0,
+			By:         By(b[48] &^ (flagIgnoreCase | flagTopicScope | flagHashed)),
+			Missing:    Missing(b[49]),
+			Conflict:   Conflict(b[50]),
+			Window:     milliseconds(b[51:]),
+			WindowMin:  milliseconds(b[59:]),
+			KeysMax:    int64(order.Uint64(b[67:])),
+			Header:     string(b[changeBytes:end]),
+			IgnoreCase: b[48]&flagIgnoreCase != 0,
+			Hashed:     b[48]&flagHashed != 0,
 		},
 	}
+
 	if b[48]&flagTopicScope != 0 {
 		if len(b) < end+partitionsBytes || order.Uint32(b[end:]) == 0 {
 			return Change{}, nil, errors.New("parse key settings: dedup.scope=topic without a partition count")
@@ -100,11 +114,13 @@ func cutChange(b []byte) (c Change, rest []byte, err error) {
 		c.Settings.Partitions = int32(order.Uint32(b[end:]))
 		end += partitionsBytes
 	}
+
 	if err := c.Settings.Check(); err != nil {
 		return Change{}, nil, fmt.Errorf("parse key settings: %w", err)
 	}
 	if c.Floor < 0 || c.Settings != c.Settings.canonical() {
-		return Change{}, nil, fmt.Errorf("parse key settings: floor %d is negative, or the settings are not canonical", c.Floor)
+		return Change{}, nil, fmt.Errorf("parse key settings: floor %d is negative, or the settings are not canonical",
+			c.Floor)
 	}
 	return c, b[end:], nil
 }
@@ -131,6 +147,7 @@ func AppendKeysWithDigest(dst []byte, h batch.Header, added []Key, counts Counts
 	if len(added) > min(MaxKeysPerBatch, int(h.Count)) {
 		invariant.Bug("keys frame with %d keys for %d records", len(added), h.Count)
 	}
+
 	var flags byte
 	if h.HasGaps() {
 		flags = flagGaps
@@ -142,7 +159,8 @@ func AppendKeysWithDigest(dst []byte, h batch.Header, added []Key, counts Counts
 		flags |= flagDigest
 	}
 
-	dst = append(slices.Grow(dst, keysHeaderBytes+counts.size()+len(digest)+len(added)*keyBytes), flags)
+	dst = slices.Grow(dst, keysHeaderBytes+counts.size()+len(digest)+len(added)*keyBytes)
+	dst = append(dst, flags)
 	dst = order.AppendUint64(dst, uint64(h.BaseOffset))
 	dst = order.AppendUint32(dst, h.CRC)
 	dst = counts.appendTo(dst)
@@ -192,10 +210,19 @@ func ParseKeys(b []byte) (KeysFrame, error) {
 		return KeysFrame{}, fmt.Errorf("parse keys frame: %w", err)
 	}
 
-	f := KeysFrame{Counts: counts, Digest: digest, gaps: b[0]&flagGaps != 0, base: batch.Offset(order.Uint64(b[1:])), crc: order.Uint32(b[9:]), lastDelta: -1, keys: b[start:]}
+	f := KeysFrame{
+		Counts:    counts,
+		Digest:    digest,
+		gaps:      b[0]&flagGaps != 0,
+		base:      batch.Offset(order.Uint64(b[1:])),
+		crc:       order.Uint32(b[9:]),
+		lastDelta: -1,
+		keys:      b[start:],
+	}
 	if b[0]&^(flagGaps|flagCounts|flagDigest) != 0 || f.base < 0 || f.base > batch.MaxBaseOffset {
 		return KeysFrame{}, fmt.Errorf("parse keys frame: invalid flags %#x or base offset %d", b[0], f.base)
 	}
+
 	for key := range slices.Chunk(f.keys, keyBytes) {
 		delta := int32(order.Uint32(key[20:]))
 		if delta <= f.lastDelta {
@@ -211,7 +238,8 @@ func (f KeysFrame) Len() int { return len(f.keys) / keyBytes }
 
 // Belongs reports whether the frame was written for the batch with header h.
 func (f KeysFrame) Belongs(h batch.Header) bool {
-	return f.base == h.BaseOffset && f.crc == h.CRC && f.gaps == h.HasGaps() && f.lastDelta <= h.LastOffsetDelta && f.Len() <= int(h.Count)
+	return f.base == h.BaseOffset && f.crc == h.CRC && f.gaps == h.HasGaps() &&
+		f.lastDelta <= h.LastOffsetDelta && f.Len() <= int(h.Count)
 }
 
 // AppendRows appends the frame's keys to dst, by ascending offset, and returns the result.
@@ -219,7 +247,9 @@ func (f KeysFrame) AppendRows(dst []keyindex.Row) []keyindex.Row {
 	dst = slices.Grow(dst, f.Len())
 	for key := range slices.Chunk(f.keys, keyBytes) {
 		dst = append(dst, keyindex.Row{
-			Fingerprint: keyindex.Fingerprint(key), Checksum: order.Uint32(key[16:]), Offset: f.base + batch.Offset(order.Uint32(key[20:])),
+			Fingerprint: keyindex.Fingerprint(key),
+			Checksum:    order.Uint32(key[16:]),
+			Offset:      f.base + batch.Offset(order.Uint32(key[20:])),
 		})
 	}
 	return dst
@@ -275,13 +305,17 @@ func ParseDuplicates(b []byte) (Duplicates, error) {
 	}
 
 	id := batch.Identity{
-		ID: batch.ProducerID(order.Uint64(b)), Epoch: batch.Epoch(order.Uint16(b[8:])),
-		First: batch.Sequence(order.Uint32(b[10:])), Last: batch.Sequence(order.Uint32(b[14:])),
+		ID:    batch.ProducerID(order.Uint64(b)),
+		Epoch: batch.Epoch(order.Uint16(b[8:])),
+		First: batch.Sequence(order.Uint32(b[10:])),
+		Last:  batch.Sequence(order.Uint32(b[14:])),
 	}
 	d := Duplicates{Identity: id, Response: batch.Offset(order.Uint64(b[18:])), Counts: counts, Digest: digest}
+
 	none := id == batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}
 	if !none && (id.ID < 0 || id.Epoch < 0 || id.First < 0 || id.Last < 0 || d.LastDelta() >= MaxKeysPerBatch) {
-		return Duplicates{}, fmt.Errorf("parse duplicates frame: invalid producer %d epoch %d sequences %d to %d", id.ID, id.Epoch, id.First, id.Last)
+		return Duplicates{}, fmt.Errorf("parse duplicates frame: invalid producer %d epoch %d sequences %d to %d",
+			id.ID, id.Epoch, id.First, id.Last)
 	}
 	if d.Response < 0 && d.Response != NoOffset {
 		return Duplicates{}, fmt.Errorf("parse duplicates frame: invalid response %d", d.Response)

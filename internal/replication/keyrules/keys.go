@@ -78,6 +78,7 @@ func (k *Keys) noteMissing(r *record.Record, delta int32) {
 	if k.Missing == 1 {
 		k.firstMissing = delta
 	}
+
 	if name, value := k.scheme.headerInOtherCase(r); len(value) > 0 {
 		k.OtherCase++
 		if k.OtherCase == 1 {
@@ -89,8 +90,10 @@ func (k *Keys) noteMissing(r *record.Record, delta int32) {
 // keepRaw copies the next key of a batch whose records have plainBytes. Keys often have one length.
 func (k *Keys) keepRaw(key []byte, plainBytes int) {
 	if k.bounds == nil {
-		k.raw, k.bounds = make([]byte, 0, min(cap(k.List)*len(key), plainBytes, RawBytesPerBatchMax)), make([]int32, 1, cap(k.List)+1)
+		k.raw = make([]byte, 0, min(cap(k.List)*len(key), plainBytes, RawBytesPerBatchMax))
+		k.bounds = make([]int32, 1, cap(k.List)+1)
 	}
+
 	k.raw = append(k.raw, key...)
 	k.bounds = append(k.bounds, int32(len(k.raw)))
 }
@@ -120,12 +123,15 @@ func findRepeats(list []Key) []int32 {
 	if len(list) < 2 {
 		return nil
 	}
+
+	// slots is a hash table with linear probing. That of a small batch needs no allocation.
 	var small [256]int32
 	slots := small[:] // positions plus 1; at most half are used
 	if 2*len(list) > len(small) {
 		slots = make([]int32, 1<<bits.Len(uint(2*len(list)-1)))
 	}
 	mask := uint32(len(slots) - 1)
+
 	var firsts []int32
 	for i := range list {
 		at := binary.LittleEndian.Uint32(list[i].Fingerprint[:]) & mask
@@ -136,6 +142,8 @@ func findRepeats(list []Key) []int32 {
 			slots[at] = int32(i) + 1
 			continue
 		}
+
+		// The key is a repeat. Most batches have none, and need no result.
 		if firsts == nil {
 			firsts = make([]int32, len(list))
 			for j := range firsts {

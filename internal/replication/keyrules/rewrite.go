@@ -40,6 +40,7 @@ func (c *Codecs) Select(b []byte, h batch.Header, deltas []int32, visit func(i i
 	if err != nil {
 		return err
 	}
+
 	i := 0
 	for r := range record.All(plain, h) { // Parse has checked them
 		if i < len(deltas) && r.Offset == h.BaseOffset+batch.Offset(deltas[i]) {
@@ -62,8 +63,10 @@ func Rewrite(codecs *Codecs, b []byte, h batch.Header, dropped []int32, limit in
 	if len(dropped) == 0 || len(dropped) >= int(h.Count) {
 		invariant.Bug("rewrite a batch of %d records without %d", h.Count, len(dropped))
 	}
+
 	f := codecs.get()
 	defer codecs.put(f)
+
 	rest := dropped
 	out, err := f.Drop(b, h, func(r *record.Record) bool {
 		if len(rest) > 0 && r.Offset == h.BaseOffset+batch.Offset(rest[0]) {
@@ -76,10 +79,14 @@ func Rewrite(codecs *Codecs, b []byte, h batch.Header, dropped []int32, limit in
 		return nil, batch.Header{}, err
 	}
 	invariant.Check(len(rest) == 0, "rewrite a batch without records that it does not have")
+
 	if len(out) > limit {
-		return nil, batch.Header{}, fmt.Errorf("%w: expected at most %d bytes without the duplicates, got %d: send smaller batches",
+		return nil, batch.Header{}, fmt.Errorf(
+			"%w: expected at most %d bytes without the duplicates, got %d: send smaller batches",
 			record.ErrNoRoom, limit, len(out))
 	}
+
+	// out belongs to the filter, which returns to the pool.
 	rewritten, _ := batch.ParseHeader(out)
 	return slices.Clone(out), rewritten, nil
 }

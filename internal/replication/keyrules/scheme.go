@@ -106,6 +106,7 @@ func (s *Scheme) getHasher() *hasher {
 func (s *Scheme) Fingerprints(keys [][]byte) []keyindex.Fingerprint {
 	hasher := s.getHasher()
 	defer s.hashers.Put(hasher)
+
 	list := make([]keyindex.Fingerprint, len(keys))
 	for i, key := range keys {
 		list[i] = hasher.sum(s.by, key)
@@ -119,19 +120,25 @@ func (s *Scheme) Extract(plain []byte, h batch.Header) (Keys, error) {
 	invariant.Check(!h.HasGaps(), "extract the keys of a batch with gaps")
 	hasher := s.getHasher()
 	defer s.hashers.Put(hasher)
+
 	k := Keys{Records: h.Count, scheme: s}
 	for r, err := range record.All(plain, h) {
 		if err != nil {
 			return Keys{}, err
 		}
+
 		delta := int32(r.Offset - h.BaseOffset)
-		key, raw := Key{Delta: delta}, s.KeyOf(&r)
+		key := Key{Delta: delta}
+		raw := s.KeyOf(&r)
 		if !s.fingerprint(hasher, &r, raw, &key) {
 			k.noteMissing(&r, delta)
 			continue
 		}
+
+		// A batch beyond a limit is no error here, because it may be a retry of a stored one.
+		// State.Decide rejects it otherwise.
 		if s.topicScope && len(raw) > TopicKeyBytesMax {
-			return Keys{Records: h.Count, tooLong: &TooLongError{delta, len(raw)}, scheme: s}, nil
+			return Keys{Records: h.Count, tooLong: &TooLongError{Delta: delta, bytes: len(raw)}, scheme: s}, nil
 		}
 		if r.Key == nil && !s.topicScope {
 			k.Keyless++
@@ -139,6 +146,7 @@ func (s *Scheme) Extract(plain []byte, h batch.Header) (Keys, error) {
 		if len(k.List) == MaxKeysPerBatch || len(k.raw) > RawBytesPerBatchMax {
 			return Keys{Records: h.Count, TooMany: true, scheme: s}, nil
 		}
+
 		if k.List == nil { // the count is not verified yet, and a record has at least 7 bytes
 			k.List = make([]Key, 0, min(int(h.Count-delta), len(plain)/7, MaxKeysPerBatch))
 		}
@@ -147,6 +155,7 @@ func (s *Scheme) Extract(plain []byte, h batch.Header) (Keys, error) {
 		}
 		k.List = append(k.List, key)
 	}
+
 	k.firsts = findRepeats(k.List)
 	return k, nil
 }
@@ -170,7 +179,8 @@ func (s *Scheme) KeyOf(r *record.Record) (key []byte) {
 	case ByKey:
 		key = r.Key
 	case ByHeader:
-		if key = r.LastHeader(s.header); len(key) == 0 && s.ignoreCase {
+		key = r.LastHeader(s.header)
+		if len(key) == 0 && s.ignoreCase {
 			_, key = s.headerInOtherCase(r)
 		}
 	}
@@ -220,16 +230,21 @@ type hasher struct {
 func newHasher(secret Secret) *hasher { return &hasher{mac: hmac.New(sha256.New, secret[:])} }
 
 // sum returns the first half of the HMAC-SHA-256 of: by u8, and for each field its big-endian
-// length i32 (-1: null) and its bytes. Short fields are gathered, because each write has a cost.
+// length i32 (-1: null) and its bytes.
 func (h *hasher) sum(by By, fields ...[]byte) keyindex.Fingerprint {
 	h.mac.Reset()
 	b := append(h.buf[:0], byte(by))
+
 	for _, field := range fields {
 		length := uint32(len(field))
 		if field == nil {
 			length = math.MaxUint32
 		}
-		if b = binary.BigEndian.AppendUint32(b, length); len(b)+len(field)+4 <= len(h.buf) {
+		b = binary.BigEndian.AppendUint32(b, length)
+
+		// Short fields are collected in the buffer, because each write has a cost. Room is left for
+		// the next length.
+		if len(b)+len(field)+4 <= len(h.buf) {
 			b = append(b, field...)
 			continue
 		}
@@ -237,6 +252,7 @@ func (h *hasher) sum(by By, fields ...[]byte) keyindex.Fingerprint {
 		h.mac.Write(field)
 		b = b[:0]
 	}
+
 	h.mac.Write(b)
 	return keyindex.Fingerprint(h.mac.Sum(h.buf[:0]))
 }

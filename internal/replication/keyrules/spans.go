@@ -59,12 +59,16 @@ func (s *State) AddKeys(clock int64, count int, next batch.Offset) {
 	if count == 0 || !s.Enabled() || next <= s.last.Floor {
 		return
 	}
+
+	// A span ends with its minute, or earlier if an eviction would otherwise remove too many keys
+	// at once.
 	clock = max(clock, s.open.clock, s.removed)
 	ends := clock/minute != s.open.clock/minute || s.open.keys >= s.last.Settings.KeysMax/evictionDivisor
 	if s.held > 0 && ends && s.spans() < spansMax {
 		s.closed = append(s.closed, s.open)
 		s.open.keys = 0
 	}
+
 	s.open = span{clock: clock, end: next, keys: s.open.keys + int64(count)}
 	s.held += int64(count)
 }
@@ -86,7 +90,9 @@ func (s *State) removeWhile(goes func(oldest span) bool) (removed int64) {
 		default:
 			s.closed = s.closed[1:]
 		}
-		s.last.Floor, s.removed = oldest.end, oldest.clock
+
+		s.last.Floor = oldest.end
+		s.removed = oldest.clock
 		s.held -= oldest.keys
 		removed += oldest.keys
 	}
@@ -118,26 +124,35 @@ func (s *State) Admit(logTime int64, added int) (evict Change, must bool, err er
 	if !s.Enabled() {
 		return Change{}, false, nil
 	}
+
 	settings := &s.last.Settings
 	excess := s.held + int64(added) - settings.KeysMax
 	switch {
 	case excess <= 0:
 		return Change{}, false, nil
 	case int64(added) > settings.KeysMax:
-		return Change{}, false, fmt.Errorf("%w: %d are new, and dedup.keys.max=%d: send smaller batches", ErrTooManyKeys, added, settings.KeysMax)
+		return Change{}, false, fmt.Errorf("%w: %d are new, and dedup.keys.max=%d: send smaller batches",
+			ErrTooManyKeys, added, settings.KeysMax)
 	}
+
+	// Whole spans go, oldest first.
 	evict = s.last
 	for i := 0; excess > 0; i++ { // the spans hold at least the excess
 		oldest := s.span(i)
 		if oldest.minAge(logTime) >= settings.WindowMin {
-			evict.Floor, excess, must = oldest.end, excess-oldest.keys, true
+			evict.Floor = oldest.end
+			excess -= oldest.keys
+			must = true
 			continue
 		}
+
+		// The remaining keys are too young to go.
 		if added == 0 {
 			break
 		}
 		wait := settings.WindowMin + time.Duration(oldest.clock+minute-logTime)*time.Millisecond
-		return Change{}, false, fmt.Errorf("%w (%d): keys younger than dedup.window.min.ms=%d are not evicted; there is room in %v at the earliest",
+		return Change{}, false, fmt.Errorf("%w (%d): keys younger than dedup.window.min.ms=%d are not evicted; "+
+			"there is room in %v at the earliest",
 			ErrFull, settings.KeysMax, settings.WindowMin.Milliseconds(), wait)
 	}
 	return evict, must, nil

@@ -83,28 +83,32 @@ func (s *State) Held() int64 { return s.orEmpty().held }
 
 // Reconfigure returns the entry that puts want in force, where next is the offset of the next
 // batch. It returns false if want is in force already, or comes from older metadata than the
-// settings in force. At the same revision the leader's settings win, because a release can
-// change a default. newSecret is called for a partition's first entry.
-//
-// want must pass Check. Another dedup.by or dedup.header raises the floor above all keys, and so
-// does a change of them that was undone before it reached the log.
+// settings in force. want must pass Check. newSecret is called for a partition's first entry.
 func (s *State) Reconfigure(want Settings, revision uint64, next batch.Offset, newSecret func() Secret) (Change, bool) {
 	c := s.orEmpty().last
 	want.Hashed = want.Hashed || c.Settings.Hashed // this leader may not know the cluster version yet
+
+	// Another dedup.by or dedup.header ends all keys. So does a change of them that was undone
+	// before it reached this log, because other partitions may have seen it.
 	newSource := !want.SameSource(c.Settings) || want.Enabled() && want.SourceRevision > c.Revision
-	if want = want.canonical(); want == c.Settings && !newSource || revision < c.Revision {
+
+	// At the same revision the leader's settings win, because a release can change a default.
+	want = want.canonical()
+	if want == c.Settings && !newSource || revision < c.Revision {
 		return Change{}, false
 	}
 	if err := want.Check(); err != nil {
 		invariant.Bug("reconfigure idempotency keys: %v", err)
 	}
+
 	if newSource {
 		c.Floor = max(c.Floor, next)
 	}
 	if c.Secret == (Secret{}) {
 		c.Secret = newSecret()
 	}
-	c.Settings, c.Revision = want, revision
+	c.Settings = want
+	c.Revision = revision
 	return c, true
 }
 
@@ -114,9 +118,12 @@ func (s *State) Apply(c Change) (removed int64) {
 	floor := max(s.last.Floor, c.Floor)
 	sameSource := c.Settings.SameSource(s.last.Settings) && c.Secret == s.last.Secret
 	removed = s.removeWhile(func(oldest span) bool { return oldest.end <= floor || !sameSource })
+
 	if scheme := NewScheme(c.Settings, c.Secret); !scheme.Equal(s.scheme) {
 		s.scheme = scheme
 	}
+
+	// removeWhile may have raised the key floor further.
 	c.Floor = max(floor, s.last.Floor)
 	s.last = c
 	return removed
@@ -128,9 +135,12 @@ func (s *State) Rewind(start batch.Offset, replayed int64, counted Counts) *Stat
 	if s == nil {
 		return nil
 	}
-	earlier, c := &State{removed: s.removed, counts: s.counts.add(counted, -1)}, s.last
+
+	earlier := &State{removed: s.removed, counts: s.counts.add(counted, -1)}
+	c := s.last
 	c.Floor = min(c.Floor, start)
 	earlier.Apply(c)
+
 	for i := 0; earlier.held < s.held-replayed && max(earlier.open.end, c.Floor) < start; i++ {
 		if earlier.held > 0 {
 			earlier.closed = append(earlier.closed, earlier.open)

@@ -89,13 +89,17 @@ func (g *Gaps) BeginFailover(now time.Time) {
 // The batch may have waited since it arrived. Its arrival must meet the deadlines, and a new one
 // runs from now, when the producer gets the error.
 func (g *Gaps) Check(d *dedupe.Decision, s batch.Identity, arrived, now time.Time) Cause {
+	// Only a batch that follows a gap, or would start its producer, can have overtaken another.
 	if !d.AddsProducer() && (d.Outcome != dedupe.OutOfOrder || d.Reason == dedupe.Stale) {
 		return None
 	}
+
+	// This replica may know of an earlier batch that is missing.
 	e := g.find(s, now)
 	if e != nil && e.first.Precedes(s.First) {
 		if d.AddsProducer() {
-			d.Outcome, d.Reason, d.Expected = dedupe.OutOfOrder, dedupe.Gap, e.first
+			d.Outcome, d.Reason = dedupe.OutOfOrder, dedupe.Gap
+			d.Expected = e.first
 		}
 		if arrived.Before(e.deadline) && !e.last.Precedes(d.Expected) {
 			e.last = later(e.last, s.Last) // s is missing too
@@ -105,6 +109,8 @@ func (g *Gaps) Check(d *dedupe.Decision, s batch.Identity, arrived, now time.Tim
 			return AfterRejection
 		}
 	}
+
+	// After a failover, the missing batch may also be one that only an earlier leader has seen.
 	if !arrived.Before(g.graceUntil) {
 		return None
 	}
@@ -113,24 +119,29 @@ func (g *Gaps) Check(d *dedupe.Decision, s batch.Identity, arrived, now time.Tim
 	case d.Reason == dedupe.UnknownProducerMaybeExpired && !graced:
 		// Only once: the batch is probably in order, and some clients try at most four times.
 		g.add(s, now, RetryTimeout).graced = true
-	case d.Reason != dedupe.Gap && d.Reason != dedupe.UnknownProducerNotFromZero, graced && e.first == d.Expected:
+	case d.Reason != dedupe.Gap && d.Reason != dedupe.UnknownProducerNotFromZero:
+		return None
+	case graced && e.first == d.Expected: // this gap has had its grace period
 		return None
 	default:
 		e = g.add(s, now, 0)
-		e.first, e.deadline, e.graced = d.Expected, now.Add(GracePeriod), true
+		e.first = d.Expected
+		e.deadline = now.Add(GracePeriod)
+		e.graced = true
 	}
 	return AfterFailover
 }
 
 // Applied records that the sequences up to the end of s are stored, by whichever leader.
 func (g *Gaps) Applied(s batch.Identity) {
-	key := producerEpoch{s.ID, s.Epoch}
+	key := producerEpoch{id: s.ID, epoch: s.Epoch}
 	switch e := g.entries[key]; {
 	case e == nil:
 	case !s.Last.Precedes(e.last):
 		delete(g.entries, key)
 	case !s.Last.Precedes(e.first):
-		e.first, e.graced = batch.AddSequence(s.Last, 1), false
+		e.first = batch.AddSequence(s.Last, 1)
+		e.graced = false
 	}
 }
 
@@ -140,8 +151,9 @@ func (g *Gaps) add(s batch.Identity, now time.Time, wait time.Duration) *gap {
 	if e == nil {
 		g.makeRoom()
 		e = &gap{first: s.First, last: s.Last}
-		g.entries[producerEpoch{s.ID, s.Epoch}] = e
+		g.entries[producerEpoch{id: s.ID, epoch: s.Epoch}] = e
 	}
+
 	if s.First.Precedes(e.first) {
 		e.first = s.First
 	}
@@ -154,7 +166,7 @@ func (g *Gaps) add(s batch.Identity, now time.Time, wait time.Duration) *gap {
 
 // find returns the producer's entry, or nil if it has none or the entry has expired.
 func (g *Gaps) find(s batch.Identity, now time.Time) *gap {
-	if e := g.entries[producerEpoch{s.ID, s.Epoch}]; e != nil && now.Sub(e.deadline) < gapTTL {
+	if e := g.entries[producerEpoch{id: s.ID, epoch: s.Epoch}]; e != nil && now.Sub(e.deadline) < gapTTL {
 		return e
 	}
 	return nil
@@ -164,9 +176,14 @@ func (g *Gaps) makeRoom() {
 	if g.entries == nil {
 		g.entries = make(map[producerEpoch]*gap)
 	}
+
 	if len(g.entries) >= maxGaps {
 		byDeadline := func(a, b producerEpoch) int {
-			return cmp.Or(g.entries[a].deadline.Compare(g.entries[b].deadline), cmp.Compare(a.id, b.id), cmp.Compare(a.epoch, b.epoch))
+			return cmp.Or(
+				g.entries[a].deadline.Compare(g.entries[b].deadline),
+				cmp.Compare(a.id, b.id),
+				cmp.Compare(a.epoch, b.epoch),
+			)
 		}
 		for _, key := range slices.SortedFunc(maps.Keys(g.entries), byDeadline)[:maxGaps/2] {
 			delete(g.entries, key)

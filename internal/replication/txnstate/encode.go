@@ -45,12 +45,20 @@ func ParseBegin(data []byte) (Begin, error) {
 	if len(data) != beginBytes {
 		return Begin{}, fmt.Errorf("begin frame has %d bytes, expected %d", len(data), beginBytes)
 	}
+
 	b := Begin{
-		Pair:          txn.Pair{ID: batch.ProducerID(order.Uint64(data)), Epoch: batch.Epoch(order.Uint16(data[8:]))},
+		Pair: txn.Pair{
+			ID:    batch.ProducerID(order.Uint64(data)),
+			Epoch: batch.Epoch(order.Uint16(data[8:])),
+		},
 		FirstSequence: batch.Sequence(order.Uint32(data[10:])),
-		Ref:           txn.Ref{Number: txn.Number(order.Uint64(data[14:])), Coordinator: int32(order.Uint32(data[22:]))},
+		Ref: txn.Ref{
+			Number:      txn.Number(order.Uint64(data[14:])),
+			Coordinator: int32(order.Uint32(data[22:])),
+		},
 	}
-	if b.ID < 0 || b.Epoch < 0 || b.FirstSequence < 0 || b.Coordinator < -1 || (b.Number == 0) != (b.Coordinator == -1) {
+	if b.ID < 0 || b.Epoch < 0 || b.FirstSequence < 0 || b.Coordinator < -1 ||
+		(b.Number == 0) != (b.Coordinator == -1) {
 		return Begin{}, fmt.Errorf("invalid transaction %+v", b)
 	}
 	return b, nil
@@ -59,7 +67,9 @@ func ParseBegin(data []byte) (Begin, error) {
 // AppendTo appends the payload of an aborted frame.
 func (f Frame) AppendTo(dst []byte) []byte {
 	for _, r := range f {
-		dst = appendOffset(appendOffset(order.AppendUint64(dst, uint64(r.ProducerID)), r.First), r.Marker)
+		dst = order.AppendUint64(dst, uint64(r.ProducerID))
+		dst = appendOffset(dst, r.First)
+		dst = appendOffset(dst, r.Marker)
 	}
 	return dst
 }
@@ -76,11 +86,16 @@ func ParseFrame(data []byte) (Frame, error) {
 func parseRanges(data []byte, previous batch.Offset) ([]Range, error) {
 	ranges := make([]Range, 0, len(data)/rangeBytes)
 	for ; len(data) > 0; data = data[rangeBytes:] {
-		r := Range{batch.ProducerID(order.Uint64(data)), offsetAt(data[8:]), offsetAt(data[16:])}
+		r := Range{
+			ProducerID: batch.ProducerID(order.Uint64(data)),
+			First:      offsetAt(data[8:]),
+			Marker:     offsetAt(data[16:]),
+		}
 		if r.ProducerID < 0 || r.First < 0 || r.Marker < r.First || r.Marker <= previous {
 			return nil, fmt.Errorf("invalid aborted transaction %+v after offset %d", r, previous)
 		}
-		ranges, previous = append(ranges, r), r.Marker
+		ranges = append(ranges, r)
+		previous = r.Marker
 	}
 	return ranges, nil
 }
@@ -91,18 +106,23 @@ func offsetAt(data []byte) batch.Offset { return batch.Offset(order.Uint64(data)
 
 // AppendTo appends the state's section of a snapshot. Equal states have equal encodings.
 func (s *State) AppendTo(dst []byte) []byte {
+	// An empty state has no encoding, so a partition without transactions stores nothing for them.
 	frames, recent := s.aborted.parts()
 	if len(s.open)+len(frames)+len(recent) == 0 {
 		return dst
 	}
+
 	for _, n := range []int{len(s.open), len(frames), len(recent)} {
 		dst = order.AppendUint32(dst, uint32(n))
 	}
+
 	for _, o := range s.All() {
-		dst = appendOffset(Begin{o.Pair, o.Ref, o.FirstSequence}.AppendTo(dst), o.FirstOffset)
+		dst = Begin{Pair: o.Pair, Ref: o.Ref, FirstSequence: o.FirstSequence}.AppendTo(dst)
+		dst = appendOffset(dst, o.FirstOffset)
 	}
 	for _, span := range frames {
-		dst = appendOffset(appendOffset(dst, span.First), span.Last)
+		dst = appendOffset(dst, span.First)
+		dst = appendOffset(dst, span.Last)
 	}
 	return Frame(recent).AppendTo(dst)
 }
@@ -120,10 +140,16 @@ func Parse(data []byte) (s State, _ error) {
 	if len(data) <= countsBytes {
 		return s, errSize
 	}
-	open, spans, ranges := int64(order.Uint32(data)), int64(order.Uint32(data[4:])), int64(order.Uint32(data[8:]))
-	if data = data[countsBytes:]; int64(len(data)) != open*openBytes+spans*spanBytes+ranges*rangeBytes {
+
+	// The counts must explain the length exactly, so nothing below reads past the end.
+	open := int64(order.Uint32(data))
+	spans := int64(order.Uint32(data[4:]))
+	ranges := int64(order.Uint32(data[8:]))
+	data = data[countsBytes:]
+	if int64(len(data)) != open*openBytes+spans*spanBytes+ranges*rangeBytes {
 		return s, errSize
 	}
+
 	previousID := batch.ProducerID(-1)
 	for range open {
 		b, err := ParseBegin(data[:beginBytes])
@@ -134,17 +160,25 @@ func Parse(data []byte) (s State, _ error) {
 		if b.ID <= previousID || first < 0 {
 			return State{}, fmt.Errorf("invalid open transaction of producer %d from offset %d", b.ID, first)
 		}
-		s.add(Open{txn.Open{Pair: b.Pair, Ref: b.Ref, FirstOffset: first}, b.FirstSequence})
-		data, previousID = data[openBytes:], b.ID
+
+		s.add(b.openAt(first))
+		data = data[openBytes:]
+		previousID = b.ID
 	}
-	frames, previous := make([]Span, spans), batch.Offset(-1)
+
+	frames := make([]Span, spans)
+	previous := batch.Offset(-1)
 	for i := range frames {
-		span := Span{offsetAt(data), offsetAt(data[8:])}
+		span := Span{First: offsetAt(data), Last: offsetAt(data[8:])}
 		if span.First < 0 || span.Last < span.First || span.Last <= previous {
 			return State{}, fmt.Errorf("invalid aborted frame %+v after offset %d", span, previous)
 		}
-		frames[i], data, previous = span, data[spanBytes:], span.Last
+
+		frames[i] = span
+		data = data[spanBytes:]
+		previous = span.Last
 	}
+
 	recent, err := parseRanges(data, previous)
 	s.aborted = newIndex(frames, recent)
 	return s, err

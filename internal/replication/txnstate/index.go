@@ -27,7 +27,7 @@ type Span struct{ First, Last batch.Offset }
 // Span returns the offsets that the frame covers.
 func (f Frame) Span() Span {
 	oldest := slices.MinFunc(f, func(a, b Range) int { return cmp.Compare(a.First, b.First) })
-	return Span{oldest.First, f[len(f)-1].Marker}
+	return Span{First: oldest.First, Last: f[len(f)-1].Marker}
 }
 
 // Index locates a partition's aborted transactions. It is immutable. A nil Index has none.
@@ -40,7 +40,7 @@ func newIndex(frames []Span, recent []Range) *Index {
 	if len(frames)+len(recent) == 0 {
 		return nil
 	}
-	return &Index{frames, recent}
+	return &Index{frames: frames, recent: recent}
 }
 
 func (x *Index) parts() ([]Span, []Range) {
@@ -53,8 +53,9 @@ func (x *Index) parts() ([]Span, []Range) {
 // from returns the frames and recent ranges that end at or above an offset.
 func (x *Index) from(offset batch.Offset) ([]Span, []Range) {
 	frames, recent := x.parts()
-	return frames[sort.Search(len(frames), func(i int) bool { return frames[i].Last >= offset }):],
-		recent[sort.Search(len(recent), func(i int) bool { return recent[i].Marker >= offset }):]
+	firstFrame := sort.Search(len(frames), func(i int) bool { return frames[i].Last >= offset })
+	firstRecent := sort.Search(len(recent), func(i int) bool { return recent[i].Marker >= offset })
+	return frames[firstFrame:], recent[firstRecent:]
 }
 
 // Reaches reports whether an aborted transaction ends at or above an offset.
@@ -69,6 +70,7 @@ func (x *Index) Between(from, to batch.Offset, read func(Span) (Frame, error)) (
 	if from >= to {
 		return nil, nil
 	}
+
 	var found Ranges
 	collect := func(ranges []Range) {
 		for _, r := range ranges {
@@ -77,6 +79,9 @@ func (x *Index) Between(from, to batch.Offset, read func(Span) (Frame, error)) (
 			}
 		}
 	}
+
+	// Frames ascend by their markers, not by their first offsets. Any later frame may have a long
+	// transaction that began before to, so the loop cannot stop early.
 	frames, recent := x.from(from)
 	for _, span := range frames {
 		if span.First < to {
@@ -88,6 +93,8 @@ func (x *Index) Between(from, to batch.Offset, read func(Span) (Frame, error)) (
 		}
 	}
 	collect(recent)
+
+	// A stable sort keeps each producer's ranges in the order of their offsets.
 	slices.SortStableFunc(found, func(a, b Range) int { return cmp.Compare(a.ProducerID, b.ProducerID) })
 	return found, nil
 }
@@ -100,6 +107,9 @@ func (rs Ranges) find(h batch.Header) int {
 	if !h.Transactional() {
 		return -1
 	}
+
+	// A producer's transactions do not overlap, so only the first that ends at or after the batch
+	// can contain it.
 	i := sort.Search(len(rs), func(i int) bool {
 		return rs[i].ProducerID > h.ProducerID || rs[i].ProducerID == h.ProducerID && rs[i].Marker >= h.BaseOffset
 	})
@@ -126,7 +136,8 @@ func (rs Ranges) In(batches []byte) (list []Listed) {
 	for len(list) < len(rs) && len(batches) > 0 {
 		h, _ := batch.ParseHeader(batches)
 		if i := rs.find(h); i >= 0 && !listed[i] {
-			listed[i], list = true, append(list, Listed{h.ProducerID, h.BaseOffset})
+			listed[i] = true
+			list = append(list, Listed{ProducerID: h.ProducerID, FirstOffset: h.BaseOffset})
 		}
 		batches = batches[h.Size:]
 	}

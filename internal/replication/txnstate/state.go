@@ -31,7 +31,7 @@ type State struct {
 func (s *State) Clone() State {
 	c := State{open: maps.Clone(s.open), oldest: s.oldest}
 	if s.aborted != nil { // without spare capacity, which s appends to
-		c.aborted = &Index{slices.Clip(s.aborted.frames), slices.Clip(s.aborted.recent)}
+		c.aborted = &Index{frames: slices.Clip(s.aborted.frames), recent: slices.Clip(s.aborted.recent)}
 	}
 	return c
 }
@@ -77,23 +77,31 @@ func (s *State) Begin(b Begin, next batch.Offset) error {
 		}
 		return fmt.Errorf("producer %d begins a transaction while the one from offset %d is open", b.ID, o.FirstOffset)
 	}
-	s.add(Open{txn.Open{Pair: b.Pair, Ref: b.Ref, FirstOffset: next}, b.FirstSequence})
+
+	s.add(b.openAt(next))
 	return nil
+}
+
+// openAt returns the transaction that b opens if its first offset is first.
+func (b Begin) openAt(first batch.Offset) Open {
+	return Open{
+		Open:          txn.Open{Pair: b.Pair, Ref: b.Ref, FirstOffset: first},
+		FirstSequence: b.FirstSequence,
+	}
 }
 
 func (s *State) add(o Open) {
 	if len(s.open) == 0 {
-		s.open, s.oldest = map[batch.ProducerID]Open{}, o.FirstOffset
+		s.open = map[batch.ProducerID]Open{}
+		s.oldest = o.FirstOffset
 	}
-	s.open[o.ID], s.oldest = o, min(s.oldest, o.FirstOffset)
+
+	s.open[o.ID] = o
+	s.oldest = min(s.oldest, o.FirstOffset)
 }
 
 // ApplyBatch applies a transactional batch or a marker. It fails, and changes nothing, if data
 // lacks part of a marker, or if the producer's open transaction has another epoch.
-//
-// No leader stores a batch outside an open transaction, but `oncemq accept-loss` can discard the
-// begin frame of batches that remain. Such a batch opens a transaction without a number. Its marker
-// ends it if that remains too, and otherwise the leader aborts it.
 func (s *State) ApplyBatch(h batch.Header, data []byte) error {
 	switch o, ok := s.open[h.ProducerID]; {
 	case ok && o.Epoch != h.ProducerEpoch:
@@ -103,8 +111,15 @@ func (s *State) ApplyBatch(h batch.Header, data []byte) error {
 	case h.Control():
 		s.End(h.ProducerID, batch.Commits(data), h.BaseOffset)
 	case !ok:
-		pair := txn.Pair{ID: h.ProducerID, Epoch: h.ProducerEpoch}
-		s.add(Open{txn.Open{Pair: pair, Ref: txn.Ref{Coordinator: -1}, FirstOffset: h.BaseOffset}, h.BaseSequence})
+		// No leader stores a batch outside an open transaction, but `oncemq accept-loss` can
+		// discard the begin frame of batches that remain. Such a batch opens a transaction without
+		// a number. Its marker ends it if that remains too, and otherwise the leader aborts it.
+		lost := Begin{
+			Pair:          txn.Pair{ID: h.ProducerID, Epoch: h.ProducerEpoch},
+			Ref:           txn.Ref{Coordinator: -1},
+			FirstSequence: h.BaseSequence,
+		}
+		s.add(lost.openAt(h.BaseOffset))
 	}
 	return nil
 }
@@ -116,15 +131,21 @@ func (s *State) End(id batch.ProducerID, commit bool, marker batch.Offset) {
 		return
 	}
 	delete(s.open, id)
+
+	// Only the end of the oldest transaction moves the last stable offset.
 	if o.FirstOffset == s.oldest {
 		s.oldest = marker
 		for _, other := range s.open {
 			s.oldest = min(s.oldest, other.FirstOffset)
 		}
 	}
+
+	// Aborted records stay in the log, and consumers skip them by their range. The Index is
+	// replaced, because other goroutines may be reading it.
 	if !commit {
 		frames, recent := s.aborted.parts()
-		s.aborted = &Index{frames, append(recent, Range{id, o.FirstOffset, marker})}
+		aborted := Range{ProducerID: id, First: o.FirstOffset, Marker: marker}
+		s.aborted = &Index{frames: frames, recent: append(recent, aborted)}
 	}
 }
 
