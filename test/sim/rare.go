@@ -11,7 +11,7 @@ var rareBugs = []testedBug{
 	}, "TestDeposedLeaderAcknowledgesNoReusedSequences"},
 	{"sleep: a new leader drops its probes", sleepFile, []edit{
 		{"id == m.GetTo() && p.State == tracker.StateReplicate &&", "id == m.GetTo() &&"},
-	}, partitionDir + "TestIdleNewLeaderProbesUnreachableFollower"},
+	}, "TestIdleNewLeaderProbesUnreachableFollower"},
 	{"keys: a batch is not decided again after an eviction", keyLeadFile, []edit{
 		{"case !evicted:", "case !evicted || true:"},
 	}, partitionDir + "TestFloodOfNewKeysEvictsOnlyOldOnes"},

@@ -167,7 +167,7 @@ func TestDeposedLeaderCatchesUpBySnapshot(t *testing.T) {
 	}
 	next.m.ScheduleMaintenance(raftgroup.TaskRetrySnapshots)
 	deletable := c.clock.Now()
-	c.until("the catch-up timeout", func() bool { return c.clock.Now().Sub(deletable) > raftgroup.TestCatchUpTimeout })
+	c.until("the catch-up timeout", func() bool { return c.clock.Now().Sub(deletable) > replicatest.CatchUpTimeout })
 	c.until("old segments to be deleted", func() bool { return next.log.Segments().FirstIndex() > old.m.sm.raft.LastIndex() })
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

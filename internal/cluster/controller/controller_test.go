@@ -123,7 +123,7 @@ func (s *metadataStack) close() {
 }
 
 func (s *metadataStack) held() int {
-	return s.metadata.loop.TestHooks().HeldBytes()
+	return s.metadata.loop.HeldBytes()
 }
 
 func registerCommand(nonce uint32) *metadata.RegisterNode {

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
 // chaos injects faults into a cluster while its producers send one batch at a time and retry it
@@ -30,23 +31,23 @@ type chaosRequest struct {
 
 // turn injects a random fault and advances the producers.
 func (c *chaos) turn() {
-	n := c.nodes[c.rng.IntN(3)]
-	switch k := c.rng.IntN(100); {
+	n := c.nodes[c.Rand.IntN(3)]
+	switch k := c.Rand.IntN(100); {
 	case k < 4:
-		c.isolate(n, true)
+		n.Isolate(true)
 	case k < 6:
-		o := c.nodes[c.rng.IntN(3)]
-		c.cut[[2]int{n.n, o.n}] = true
+		o := c.nodes[c.Rand.IntN(3)]
+		c.Cut[[2]int{n.ID, o.ID}] = true
 	case k < 16:
-		clear(c.cut)
+		clear(c.Cut)
 	case k < 18:
-		n.frozen = true
+		n.Frozen = true
 	case k < 28:
 		for _, n := range c.nodes {
-			n.frozen = false
+			n.Frozen = false
 		}
-	case k < 30 && !n.stopped:
-		n.kill(c.rng.IntN(2) == 0)
+	case k < 30 && !n.Stopped:
+		n.Kill(c.Rand.IntN(2) == 0)
 		for _, q := range c.asked {
 			if q.to == n && !q.ended() {
 				q.dead = true
@@ -54,46 +55,46 @@ func (c *chaos) turn() {
 		}
 	case k < 45:
 		for _, n := range c.nodes {
-			if n.stopped {
-				n.start()
+			if n.Stopped {
+				n.Start()
 			}
 		}
-	case k < 49 && !n.stopped:
-		n.p.TransferLeadership(replicaOf(c.rng.IntN(3) + 1))
-	case k < 52 && !n.stopped:
+	case k < 49 && !n.Stopped:
+		n.p.TransferLeadership(steptest.ReplicaOf(c.Rand.IntN(3) + 1))
+	case k < 52 && !n.Stopped:
 		n.p.loop.Post(func(time.Time) { n.p.sm.raft.RequestRoll() })
-	case k < 54 && !n.stopped:
+	case k < 54 && !n.Stopped:
 		start := n.p.Status().HighWatermark - 5
 		n.p.loop.Post(func(time.Time) { n.p.sm.proposeLogStart(start, reasonDeleteRecords) })
 		maintain(n.p, raftgroup.TaskRetention)
-	case k < 56 && !n.stopped:
-		n.p.ReportNodeDown(uint32(c.rng.IntN(3) + 1))
+	case k < 56 && !n.Stopped:
+		n.p.ReportNodeDown(uint32(c.Rand.IntN(3) + 1))
 	}
 	c.produce()
-	for range c.rng.IntN(4) {
-		c.deliver()
+	for range c.Rand.IntN(4) {
+		c.Deliver()
 		for _, n := range c.nodes {
-			if !n.stopped && c.rng.IntN(2) == 0 {
-				n.step()
+			if !n.Stopped && c.Rand.IntN(2) == 0 {
+				n.Step()
 			}
-			if !n.stopped && !n.frozen && c.rng.IntN(2) == 0 {
-				n.flushers.Step()
+			if !n.Stopped && !n.Frozen && c.Rand.IntN(2) == 0 {
+				n.Flushers.Step()
 			}
 		}
 	}
-	c.advance(time.Duration(c.rng.IntN(20)) * 10 * time.Millisecond)
+	c.Advance(time.Duration(c.Rand.IntN(20)) * 10 * time.Millisecond)
 	c.checkResponses()
 }
 
 // produce has a random subset of the producers send or resend their current batch.
 func (c *chaos) produce() {
 	for id := range c.next {
-		to := c.nodes[c.rng.IntN(3)]
-		if to.stopped || c.rng.IntN(2) == 0 {
+		to := c.nodes[c.Rand.IntN(3)]
+		if to.Stopped || c.Rand.IntN(2) == 0 {
 			continue
 		}
 		acks := int16(-1)
-		if c.rng.IntN(4) == 0 {
+		if c.Rand.IntN(4) == 0 {
 			acks = 1
 		}
 		p := to.submit(c.batch(id, c.next[id]), acks)
@@ -127,7 +128,7 @@ func (c *chaos) checkResponse(q *chaosRequest) {
 	case err == nil && q.acks == 1:
 	case err == nil:
 		if had, known := c.stored[q.ack.Base]; known && had != key {
-			c.t.Fatalf("offset %d was acknowledged for %q and then for %q", q.ack.Base, had, key)
+			c.T.Fatalf("offset %d was acknowledged for %q and then for %q", q.ack.Base, had, key)
 		}
 		c.stored[q.ack.Base] = key
 		if q.sequence == c.next[q.id] {
@@ -136,10 +137,10 @@ func (c *chaos) checkResponse(q *chaosRequest) {
 	case errors.Is(err, ErrRejected):
 		// Correct for an old retry that has left the window.
 		if q.ack.Decision.Reason == dedupe.Gap || q.sequence >= c.next[q.id] {
-			c.t.Fatalf("%q was rejected with %+v, next sequence is %d", key, q.ack.Decision, c.next[q.id])
+			c.T.Fatalf("%q was rejected with %+v, next sequence is %d", key, q.ack.Decision, c.next[q.id])
 		}
 	case !errors.Is(err, raftgroup.ErrNotLeader) && !errors.Is(err, raftgroup.ErrLeadershipLost) && !errors.Is(err, ErrNotEnoughReplicas):
-		c.t.Fatalf("%q: unexpected error %v", key, err)
+		c.T.Fatalf("%q: unexpected error %v", key, err)
 	}
 }
 
@@ -152,8 +153,8 @@ func TestRandomFaultsLoseAndDuplicateNothing(t *testing.T) {
 			c := &chaos{stored: map[batch.Offset]string{}, next: make([]batch.Sequence, 4)}
 			c.cluster = newCluster(t, seed, func(c *cluster) {
 				c.minInSync = 1 + int(seed%3)
-				c.loss = int(seed%4) * 5
-				c.late = time.Duration(seed%3) * 60 * time.Millisecond
+				c.Loss = int(seed%4) * 5
+				c.Late = time.Duration(seed%3) * 60 * time.Millisecond
 				c.lagMax = 3 * time.Second
 			})
 			for range 150 {
@@ -172,25 +173,25 @@ func TestRandomFaultsLoseAndDuplicateNothing(t *testing.T) {
 // twice.
 func (c *chaos) check() {
 	seen := map[string]batch.Offset{}
-	log := c.nodes[0].log.Segments()
+	log := c.nodes[0].Log.Segments()
 	for i := log.FirstIndex(); i <= log.LastIndex(); i++ {
 		e, err := log.Entry(i)
-		must(c.t, err)
+		must(c.T, err)
 		h, ok := batch.ParseHeader(e.Data)
 		if e.Kind != 0 && !ok || len(e.Data) < batch.HeaderSize || h.ProducerID < 1 || h.ProducerID > 4 {
 			continue
 		}
 		key := fmt.Sprint(int(h.ProducerID)-1, " ", h.BaseSequence)
 		if at, twice := seen[key]; twice {
-			c.t.Fatalf("%q is stored at %d and at %d", key, at, h.BaseOffset)
+			c.T.Fatalf("%q is stored at %d and at %d", key, at, h.BaseOffset)
 		}
 		seen[key] = h.BaseOffset
 	}
 	for offset, key := range c.stored {
 		if at, found := seen[key]; found && at != offset {
-			c.t.Fatalf("%q is stored at %d, but was acknowledged with %d", key, at, offset)
+			c.T.Fatalf("%q is stored at %d, but was acknowledged with %d", key, at, offset)
 		} else if !found && offset >= log.FirstOffset() {
-			c.t.Fatalf("%q was acknowledged with offset %d, but is not stored", key, offset)
+			c.T.Fatalf("%q was acknowledged with offset %d, but is not stored", key, offset)
 		}
 	}
 }

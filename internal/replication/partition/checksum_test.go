@@ -14,16 +14,16 @@ func (c *cluster) diverge(leader, wrong *clusterNode) {
 	leader.stored(batchOf(7, 0, 0, 1, []byte("x")))
 	c.wantDiverged()
 	wrong.p.sm.table.Record(batch.Identity{ID: 666}, 0)
-	c.advance(maxClockInterval)
+	c.Advance(maxClockInterval)
 	leader.stored(batchOf(7, 0, 1, 1, []byte("x")))
 }
 
 func (c *cluster) wantDiverged(want ...*clusterNode) {
-	c.t.Helper()
-	c.advance(time.Second)
+	c.T.Helper()
+	c.Advance(time.Second)
 	for _, n := range c.nodes {
-		if s := n.p.Status(); !n.stopped && (s.Diverged != slices.Contains(want, n) || s.Offline != nil) {
-			c.t.Fatalf("node %d: %+v", n.n, s)
+		if s := n.p.Status(); !n.Stopped && (s.Diverged != slices.Contains(want, n) || s.Offline != nil) {
+			c.T.Fatalf("node %d: %+v", n.ID, s)
 		}
 	}
 }
@@ -35,13 +35,13 @@ func TestDivergedFollowerAvoidsLeadership(t *testing.T) {
 	leader, wrong, right := c.leader(), c.nodes[1], c.nodes[2]
 	c.diverge(leader, wrong)
 	c.wantDiverged(wrong)
-	leader.kill(true)
-	if next := c.leader(leader.n); next != right {
-		t.Fatalf("node %d leads", next.n)
+	leader.Kill(true)
+	if next := c.leader(leader.ID); next != right {
+		t.Fatalf("node %d leads", next.ID)
 	}
 	right.stored(batchOf(7, 0, 2, 1, []byte("x")))
-	wrong.kill(true)
-	wrong.start()
+	wrong.Kill(true)
+	wrong.Start()
 	c.wantDiverged()
 }
 
@@ -51,10 +51,10 @@ func TestFollowersDetectDivergedLeader(t *testing.T) {
 	wrong := c.leader()
 	c.diverge(wrong, wrong)
 	c.wantDiverged(c.others(wrong))
-	wrong.kill(true)
-	next := c.leader(wrong.n)
-	wrong.start()
-	c.advance(maxClockInterval)
+	wrong.Kill(true)
+	next := c.leader(wrong.ID)
+	wrong.Start()
+	c.Advance(maxClockInterval)
 	next.stored(batchOf(7, 0, 2, 1, []byte("x")))
 	c.wantDiverged()
 }
@@ -63,7 +63,7 @@ func TestFollowersDetectDivergedLeader(t *testing.T) {
 // however soon that follows.
 func TestNextMatchingChecksumClearsDivergence(t *testing.T) {
 	c := newCluster(t, 1, nil)
-	p, now := c.nodes[1].p.sm, c.clock.Now()
+	p, now := c.nodes[1].p.sm, c.Clock.Now()
 	must(t, checksumCommand{p.table.Checksum() + 1}.apply(p, now))
 	found := p.raft.Diverged()
 	if must(t, checksumCommand{p.table.Checksum()}.apply(p, now)); !found || p.raft.Diverged() {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -28,53 +28,44 @@ func (n *clusterNode) useCompaction() {
 }
 
 // decide runs a compaction check and lets the followers apply its result.
-func (n *clusterNode) decide() snapshot.Compaction {
+func (n *clusterNode) decide() sections.Compaction {
 	n.p.ApplyCompaction(math.MaxInt64, 0)
-	n.c.advance(500 * time.Millisecond)
+	n.c.Advance(500 * time.Millisecond)
 	return n.p.Status().Compaction
 }
 
 // order has the leader store batches and raise the target past them. The given nodes then clean.
 func (n *clusterNode) order(batches []string, cleaners ...*clusterNode) {
-	n.c.t.Helper()
+	n.c.T.Helper()
 	for _, records := range batches {
-		n.stored(keyed(-1, 0, n.c.clock.Now(), records))
+		n.stored(keyed(-1, 0, n.c.Clock.Now(), records))
 	}
 	n.p.loop.Post(func(time.Time) { n.p.sm.raft.RequestRoll() })
-	n.c.run()
+	n.c.Run()
 	n.decide()
 	n.c.clean(cleaners...)
 }
 
 func (c *cluster) clean(nodes ...*clusterNode) {
-	c.t.Helper()
+	c.T.Helper()
 	for _, n := range nodes {
-		cleanFully(c.t, n.p)
+		cleanFully(c.T, n.p)
 	}
-	c.run()
+	c.Run()
 }
 
 // expireTombstones has the leader set the mark and raise the floor to it.
 func (n *clusterNode) expireTombstones() {
-	n.c.t.Helper()
+	n.c.T.Helper()
 	mark := n.decide().Mark
-	n.c.advance(testDeleteRetention)
+	n.c.Advance(testDeleteRetention)
 	if c := n.decide(); c.Floor == mark {
-		n.c.t.Fatalf("floor rose without the time for stale replicas: %+v", c)
+		n.c.T.Fatalf("floor rose without the time for stale replicas: %+v", c)
 	}
-	n.c.advance(testDeleteRetention)
+	n.c.Advance(testDeleteRetention)
 	if c := n.decide(); c.Floor != mark {
-		n.c.t.Fatalf("compaction = %+v, want the floor at %d", c, mark)
+		n.c.T.Fatalf("compaction = %+v, want the floor at %d", c, mark)
 	}
-}
-
-func (n *clusterNode) transferTo(next *clusterNode) {
-	n.c.t.Helper()
-	n.c.until("the transfer", func() bool {
-		n.p.TransferLeadership(next.id()) // a replica that has just returned may be passed over
-		return next.p.Status().Ready
-	})
-	n.c.advance(500 * time.Millisecond)
 }
 
 type changeCounter struct{ changes int }
@@ -83,17 +74,17 @@ func (c *changeCounter) Changed() { c.changes++ }
 
 func TestFollowersRollAtTargetAndCleanAlike(t *testing.T) {
 	c, l := compactedCluster(t)
-	original := keyed(7, 0, c.clock.Now(), "a=1 b=1")
+	original := keyed(7, 0, c.Clock.Now(), "a=1 b=1")
 	l.stored(original)
 	l.order([]string{"a=2", "b=2"}, c.nodes...)
-	c.advance(2 * time.Second)
+	c.Advance(2 * time.Second)
 	for _, n := range c.nodes {
 		wantRecords(t, n.p, "2:a=2 3:b=2")
-		if first := n.log.Segments().FirstOffset(); first != 4 {
-			t.Errorf("node %d keeps segments from offset %d, want 4", n.n, first)
+		if first := n.Log.Segments().FirstOffset(); first != 4 {
+			t.Errorf("node %d keeps segments from offset %d, want 4", n.ID, first)
 		}
 	}
-	l.kill(true)
+	l.Kill(true)
 	if a := c.leader().produce(original); a.Err != nil || a.Base != 0 || a.Decision.Outcome != dedupe.Duplicate {
 		t.Errorf("retry after a failover = %+v, want a duplicate at offset 0", a)
 	}
@@ -113,7 +104,7 @@ func TestSlowCleanerWithholdsBelowFloor(t *testing.T) {
 		t.Fatalf("read from the slow follower: %v, %+v", err, slow.p.Cleaning())
 	}
 
-	l.transferTo(slow)
+	l.TransferTo(slow.Node)
 	if got := slow.p.Status().Compaction; got.Mark != 4 || !slow.p.Cleaning().ReadersWait {
 		t.Fatalf("new leader has %+v and %+v, want the mark at the floor and waiting readers", got, slow.p.Cleaning())
 	}
@@ -146,28 +137,28 @@ func TestLeaderThatCannotCleanUpToFloorTransfersLeadership(t *testing.T) {
 			if _, err := slow.p.Clean(t.Context(), passOptions(func() error { return failure })); !errors.Is(err, failure) {
 				t.Fatalf("Clean = %v, want %v", err, failure)
 			}
-			c.advance(5 * time.Second)
+			c.Advance(5 * time.Second)
 		}
 		l.order([]string{"a=1 b=1", "a", "c=1"}, l, other)
-		l.transferTo(slow)
+		l.TransferTo(slow.Node)
 		if failPass(); c.leader() != slow {
 			t.Fatal("a leader that serves every offset has transferred leadership")
 		}
-		slow.transferTo(l)
+		slow.TransferTo(l.Node)
 		l.expireTombstones()
-		l.p.TransferLeadership(slow.id())
-		if c.advance(5 * time.Second); c.leader() == slow {
+		l.p.TransferLeadership(slow.ReplicaID())
+		if c.Advance(5 * time.Second); c.leader() == slow {
 			t.Fatal("a replica that cannot clean up to the floor has accepted leadership")
 		}
 
 		slow.p.loop.Post(func(time.Time) { slow.p.sm.passFailed = false }) // as after a restart
-		c.leader().transferTo(slow)
+		c.leader().TransferTo(slow.Node)
 		if failPass(); c.leader() == slow {
 			t.Fatalf("after %v the leader keeps leading with %+v", failure, slow.p.Cleaning())
 		}
-		c.leader().stored(keyed(-1, 0, c.clock.Now(), "d=1"))
+		c.leader().stored(keyed(-1, 0, c.Clock.Now(), "d=1"))
 		c.clean(slow)
-		c.leader().transferTo(slow)
+		c.leader().TransferTo(slow.Node)
 		wantRecords(t, slow.p, "1:b=1 3:c=1 4:d=1")
 	}
 }
@@ -177,9 +168,9 @@ func TestSlowCleanerLowersMarkAndServes(t *testing.T) {
 	slow, _ := c.others(l)
 	l.order([]string{"a=1", "a", "b=1"}, l)
 	l.decide()
-	l.transferTo(slow)
-	c.advance(3 * testDeleteRetention)
-	if got := slow.decide(); got != (snapshot.Compaction{Target: 3}) {
+	l.TransferTo(slow.Node)
+	c.Advance(3 * testDeleteRetention)
+	if got := slow.decide(); got != (sections.Compaction{Target: 3}) {
 		t.Errorf("compaction = %+v, want neither mark nor floor", got)
 	}
 	wantRecords(t, slow.p, "0:a=1 1:a 2:b=1")
@@ -191,24 +182,24 @@ func TestAbsentReplicaMissesNoTombstone(t *testing.T) {
 		absent, other := c.others(l)
 		l.order([]string{"a=1 b=1"}, c.nodes...)
 		l.order([]string{"c=1"})
-		c.isolate(absent, true)
+		absent.Isolate(true)
 		l.order([]string{"a", "c=2"}, l, other)
 		l.expireTombstones()
 		c.clean(l, other)
 		if bySnapshot {
-			c.clock.Advance(11 * time.Minute) // the leader stops keeping segments for it
-			c.advance(2 * time.Second)
+			c.Clock.Advance(11 * time.Minute) // the leader stops keeping segments for it
+			c.Advance(2 * time.Second)
 		}
 		// The replica returns during a pass toward its old target.
 		_, err := absent.p.Clean(t.Context(), passOptions(func() error {
-			c.isolate(absent, false)
-			c.until("the replica to catch up", func() bool { return absent.p.Status().Compaction.Floor == 5 })
+			absent.Isolate(false)
+			c.Until("the replica to catch up", func() bool { return absent.p.Status().Compaction.Floor == 5 })
 			return nil
 		}))
 		if installed := absent.p.sm.installs.Load() > 0; installed != bySnapshot || errors.Is(err, ErrInterrupted) != bySnapshot {
 			t.Fatalf("snapshot installed: %t, want %t; pass ended with %v", installed, bySnapshot, err)
 		}
-		c.leader().transferTo(absent)
+		c.leader().TransferTo(absent.Node)
 		c.clean(absent)
 		wantRecords(t, absent.p, "1:b=1 4:c=2")
 	}
@@ -225,7 +216,7 @@ func TestWithdrawnCompactionEndsAtTheMark(t *testing.T) {
 		n.p.ApplyConfig(testSettings)
 	}
 	c.clean(c.nodes...)
-	l.transferTo(slow)
+	l.TransferTo(slow.Node)
 	for _, n := range c.nodes {
 		wantRecords(t, n.p, "1:b=1 2:a 3:c=1 4:b=2 5:c=2")
 	}

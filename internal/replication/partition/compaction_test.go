@@ -12,13 +12,12 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/cleaner"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
@@ -40,58 +39,11 @@ func passOptions(pace func() error) cleaner.Options {
 	return o
 }
 
-// keyed returns a batch of records such as "a=1 b", where b is a tombstone. An id of -1 makes it
-// anonymous.
-func keyed(id batch.ProducerID, first batch.Sequence, at time.Time, records string) []byte {
-	var payload []byte
-	words := strings.Fields(records)
-	for i, word := range words {
-		var value []byte
-		key, text, valued := strings.Cut(word, "=")
-		if valued {
-			value = []byte(text)
-		}
-		payload = record.Append(payload, int32(i), []byte(key), value)
-	}
-	if id < 0 {
-		return withTimestamp(batchOf(-1, -1, -1, int32(len(words)), payload), at)
-	}
-	return withTimestamp(batchOf(id, 0, first, int32(len(words)), payload), at)
-}
-
 // put stores anonymous batches with the current time.
 func (s *stack) put(batches ...string) {
 	s.t.Helper()
 	for _, records := range batches {
 		must(s.t, s.produce(keyed(-1, 0, s.clock.Now(), records)).Err)
-	}
-}
-
-// consume reads one batch at a time until a read is empty, and returns records such as "0:a=1 3:b"
-// with the next offset.
-func consume(p *Replica, from batch.Offset) (records string, next batch.Offset, err error) {
-	var words []string
-	for {
-		data, err := p.Read(nil, from, 1, true)
-		if err != nil || len(data) == 0 {
-			return strings.Join(words, " "), from, err
-		}
-		h, err := batch.CheckCompacted(data)
-		if err != nil || h.Size != len(data) || h.NextOffset() <= from {
-			return "", from, fmt.Errorf("read from %d returned %d bytes with header %+v: %w", from, len(data), h, err)
-		}
-		for r, err := range record.All(data[batch.HeaderSize:], h) {
-			switch {
-			case err != nil:
-				return "", from, err
-			case r.Offset < from:
-			case r.Value == nil:
-				words = append(words, fmt.Sprintf("%d:%s", r.Offset, r.Key))
-			default:
-				words = append(words, fmt.Sprintf("%d:%s=%s", r.Offset, r.Key, r.Value))
-			}
-		}
-		from = h.NextOffset()
 	}
 }
 
@@ -113,7 +65,7 @@ func cleanFully(t testing.TB, p *Replica) {
 }
 
 // decide runs a compaction check that the other nodes do not limit.
-func (s *stack) decide() snapshot.Compaction {
+func (s *stack) decide() sections.Compaction {
 	s.t.Helper()
 	s.partition.ApplyCompaction(math.MaxInt64, 0)
 	s.settle()
@@ -265,8 +217,8 @@ func TestCompactionLagsOnIdlePartition(t *testing.T) {
 }
 
 func TestApplyRejectsImpossibleCompaction(t *testing.T) {
-	applied := snapshot.Compaction{Floor: 2, Mark: 4, Target: 6}
-	for _, c := range []snapshot.Compaction{
+	applied := sections.Compaction{Floor: 2, Mark: 4, Target: 6}
+	for _, c := range []sections.Compaction{
 		{Floor: 1, Mark: 4, Target: 6}, {Floor: 5, Mark: 4, Target: 6}, {Floor: 2, Mark: 7, Target: 6},
 		{Floor: 2, Mark: 4, Target: 5}, {Floor: 2, Mark: 4, Target: 9},
 	} {

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 const (
@@ -16,7 +16,7 @@ const (
 )
 
 type (
-	offsets  = snapshot.Compaction
+	offsets  = sections.Compaction
 	decision = compactionDecision
 )
 

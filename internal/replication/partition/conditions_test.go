@@ -25,10 +25,10 @@ func TestHandoverFollowsFailingKeyRuns(t *testing.T) {
 			var faults [3]failRuns
 			c := newCluster(t, 24, func(c *cluster) {
 				c.configure = byKey
-				c.wrap = func(n *clusterNode, fs vfs.FS) vfs.FS { return errfs.Wrap(fs, &faults[n.n-1]) }
+				c.Wrap = func(node int, fs vfs.FS) vfs.FS { return errfs.Wrap(fs, &faults[node-1]) }
 			})
 			wantAck(t, c.leader().send(numbered(0, 10)), 0, 0)
-			c.advance(time.Second)
+			c.Advance(time.Second)
 			before := c.leader().p.Status().Term
 
 			for i := range row.nodes {
@@ -37,7 +37,7 @@ func TestHandoverFollowsFailingKeyRuns(t *testing.T) {
 			var last Ack
 			for i := 10; i < 400; i += 10 {
 				last = c.leader().send("k0=v " + numbered(i, i+10))
-				c.advance(time.Second)
+				c.Advance(time.Second)
 			}
 
 			changes := int(c.leader().p.Status().Term - before)
@@ -52,12 +52,17 @@ func TestHandoverFollowsFailingKeyRuns(t *testing.T) {
 // A replica that has resigned declines leader balancing, but not a leader that rejects work.
 func TestHandoverReachesAReplicaThatBacksOff(t *testing.T) {
 	c := newCluster(t, 301, nil)
-	old, _ := stallLeader(c)
-	l := c.leader(old.n)
-	old.frozen = false
+	old := c.leader()
+	old.stored(sequence(0))
+	c.Advance(time.Second)
+	old.Frozen = true
+	old.submit(sequence(1), -1)
+
+	l := c.leader(old.ID)
+	old.Frozen = false
 	for range 20 { // its disk proves to be fast again
 		must(t, l.produce(recordsOf(-1, 0, "a=1")).Err)
-		c.advance(300 * time.Millisecond)
+		c.Advance(300 * time.Millisecond)
 	}
 
 	for _, n := range c.nodes {
@@ -69,7 +74,7 @@ func TestHandoverReachesAReplicaThatBacksOff(t *testing.T) {
 		t.Fatal("the leader accepted a producer above its limit")
 	}
 
-	c.advance(5 * time.Second)
+	c.Advance(5 * time.Second)
 	if !old.p.Status().Ready {
 		t.Error("the only replica with room for the producer does not lead")
 	}

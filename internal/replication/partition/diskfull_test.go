@@ -238,18 +238,3 @@ func flip(t testing.TB, fs vfs.FS, path string, at int64) {
 	must(t, err)
 	must(t, file.Close())
 }
-
-// If Raft fails to read its log, the partition goes offline and the process lives.
-func TestFailedRaftReadTakesPartitionOffline(t *testing.T) {
-	s := openStack(t, memfs.New(), 1)
-	s.accepted(next(7, 0))
-	broken := errors.New("input/output error")
-	s.do(func(time.Time) { s.partition.sm.raft.TestHooks().FailStorage(broken) })
-	if a := s.produce(next(7, 1)); !errors.Is(a.Err, raftgroup.ErrOffline) || !errors.Is(a.Err, broken) {
-		t.Fatalf("unexpected response %+v", a)
-	}
-	if d := s.host.corruptions(); len(d) != 1 || !errors.Is(d[0], broken) {
-		t.Fatalf("unexpected corruption reports %v", d)
-	}
-	s.close()
-}

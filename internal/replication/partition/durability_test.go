@@ -4,17 +4,17 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/replicatest"
+	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
 // disks checks, at each acknowledgment, what the three disks would hold after a simultaneous power
@@ -53,10 +53,10 @@ func (w *witness) Done(a Ack) {
 func newDisks(t *testing.T, seed uint64, minInSync int) *disks {
 	d := &disks{cluster: newCluster(t, seed, func(c *cluster) {
 		c.minInSync = minInSync
-		c.loss, c.late = int(seed%2)*10, 30*time.Millisecond
+		c.Loss, c.Late = int(seed%2)*10, 30*time.Millisecond
 	})}
 	for _, n := range d.nodes { // as the broker does before it opens a node
-		must(t, errors.Join(n.fs.SyncDir("data"), n.fs.SyncDir(".")))
+		must(t, errors.Join(n.FS.SyncDir("data"), n.FS.SyncDir(".")))
 	}
 	return d
 }
@@ -66,11 +66,11 @@ func (d *disks) submit(n *clusterNode, sent []byte) *pending {
 	mine := bytes.Clone(sent)
 	h, fault := batch.CheckProduce(mine)
 	if fault != batch.FaultNone {
-		d.t.Fatalf("invalid test batch: %v", fault)
+		d.T.Fatalf("invalid test batch: %v", fault)
 	}
 	w := &witness{pending: newPending(), d: d, sent: sent}
 	w.batch, w.size = mine, len(mine)
-	must(d.t, n.p.Submit(&Submission{Batch: mine, Header: h, Acks: -1, Done: w}))
+	must(d.T, n.p.Submit(&Submission{Batch: mine, Header: h, Acks: -1, Done: w}))
 	d.open = append(d.open, w.pending)
 	return w.pending
 }
@@ -80,14 +80,14 @@ func (d *disks) look(sent []byte, base batch.Offset) {
 	left := outage{sent: sent, base: base}
 	have := 0
 	for _, n := range d.nodes {
-		fs := n.fs.CrashClone(0, nil)
+		fs := n.FS.CrashClone(0, nil)
 		left.fs = append(left.fs, fs)
 		if d.has(fs, sent[batch.HeaderSize:]) {
 			have++
 		}
 	}
 	if have < max(2, d.minInSync) {
-		d.t.Errorf("acknowledged with offset %d, but only %d disks have the batch", base, have)
+		d.T.Errorf("acknowledged with offset %d, but only %d disks have the batch", base, have)
 	}
 	d.responses++
 	if d.responses%powerCutIn == 0 {
@@ -99,15 +99,15 @@ func (d *disks) look(sent []byte, base batch.Offset) {
 func (d *disks) has(fs *memfs.FS, record []byte) bool {
 	const dir = "data/groups/7"
 	names, err := fs.List(dir)
-	must(d.t, err)
+	must(d.T, err)
 	for _, name := range names {
 		f, err := fs.Open(filepath.Join(dir, name))
-		must(d.t, err)
+		must(d.T, err)
 		size, err := f.Size()
-		must(d.t, err)
+		must(d.T, err)
 		content := make([]byte, size)
 		_, _ = f.ReadAt(content, 0)
-		must(d.t, f.Close())
+		must(d.T, f.Close())
 		if bytes.Contains(content, record) {
 			return true
 		}
@@ -118,17 +118,17 @@ func (d *disks) has(fs *memfs.FS, record []byte) bool {
 // turn steps the nodes at random speeds.
 func (d *disks) turn() {
 	for range 4 {
-		d.deliver()
+		d.Deliver()
 		for _, n := range d.nodes {
-			if !n.stopped && d.rng.IntN(2) == 0 {
-				n.step()
+			if !n.Stopped && d.Rand.IntN(2) == 0 {
+				n.Step()
 			}
-			if !n.stopped && !n.frozen && d.rng.IntN(3) == 0 {
-				n.flushers.Step()
+			if !n.Stopped && !n.Frozen && d.Rand.IntN(3) == 0 {
+				n.Flushers.Step()
 			}
 		}
 	}
-	d.advance(time.Duration(d.rng.IntN(20)) * 10 * time.Millisecond)
+	d.Advance(time.Duration(d.Rand.IntN(20)) * 10 * time.Millisecond)
 }
 
 // Regression test for acknowledging before the fsync (nats-io/nats-server issue 7564). At each
@@ -144,16 +144,16 @@ func TestAcknowledgedBatchSurvivesPowerLoss(t *testing.T) {
 				l := d.leader()
 				if round%10 == 9 && d.minInSync < 3 {
 					_, slow := d.others(l)
-					slow.frozen = !slow.frozen
+					slow.Frozen = !slow.Frozen
 				}
 				if round%13 == 12 {
 					a, _ := d.others(l)
-					l.p.TransferLeadership(replicaOf(a.n))
+					l.p.TransferLeadership(a.ReplicaID())
 				}
 				for id := range next {
 					raw := d.batch(id, next[id])
 					p := d.submit(l, raw)
-					if d.rng.IntN(3) == 0 {
+					if d.Rand.IntN(3) == 0 {
 						d.submit(l, raw) // a retry waits for the same disks
 					}
 					d.turn()
@@ -186,45 +186,39 @@ func (d *disks) batch(id int, first batch.Sequence) []byte {
 // restartWithout restarts two of the three machines after the power loss and retries the batch.
 func (o outage) restartWithout(t *testing.T, down int) {
 	t.Helper()
-	c := &cluster{t: t, rng: rand.New(rand.NewPCG(uint64(down), 17)), clock: replicatest.NewClock(), cut: map[[2]int]bool{}, minInSync: 1}
-	for i, fs := range o.fs {
-		n := &clusterNode{testHost: &testHost{}, c: c, n: i + 1, fs: fs.CrashClone(0, nil), stopped: i == down}
-		c.nodes = append(c.nodes, n)
-		if !n.stopped {
+	c := newStoppedCluster(t, uint64(down), func(c *cluster) { c.minInSync = 1 })
+	for i, n := range c.nodes {
+		if i != down {
+			n.FS = o.fs[i].CrashClone(0, nil)
 			n.recover()
-			n.start()
+			n.Start()
 		}
 	}
 	l := c.leader()
 	p := l.submit(o.sent, -1)
-	c.until("a response", p.ended)
+	c.Until("a response", p.ended)
 	if p.ack.Err != nil || p.ack.Base != o.base || p.ack.Decision.Outcome != dedupe.Duplicate {
 		t.Errorf("acknowledged with offset %d before the power loss; retry without node %d: %+v", o.base, down+1, p.ack)
 	}
-	for _, n := range c.nodes {
-		if !n.stopped {
-			for n.flushers.Step() {
-			}
-			must(t, n.p.Close())
-			n.flushers.Close()
-			must(t, n.state.Close())
-		}
-	}
+	c.Close()
 }
 
 // recover runs the recovery after a reboot, which trusts only fsynced data.
 func (n *clusterNode) recover() {
-	t := n.c.t
+	t := n.c.T
 	t.Helper()
-	state, report, err := statefile.Open(n.fs, "data", [16]byte{2})
+	state, report, err := statefile.Open(n.FS, "data", [16]byte{2})
 	must(t, err)
 	if report.SameBoot {
 		t.Error("state file mistakes a power loss for a process crash")
 	}
-	identity := testIdentity
-	identity.Replica = replicaOf(n.n)
 	log, _, err := raftlog.OpenGroup(raftlog.Config{
-		FS: n.fs, Dir: "data/groups/7", Identity: identity, State: state, SegmentBytes: segmentBytes,
+		FS:           n.FS,
+		Dir:          steptest.Dir,
+		Identity:     n.Identity(),
+		State:        state,
+		SegmentBytes: segmentBytes,
+		Sections:     sections.Schema,
 	})
 	must(t, err)
 	must(t, errors.Join(state.FinishRecovery(), log.Close(), state.Close()))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
 // epochCache models Kafka's leader epoch cache (KIP-101): the start offset of each epoch that has
@@ -70,37 +71,37 @@ func TestEpochEndMatchesKafka(t *testing.T) {
 		l := c.leader()
 		next := 0
 		for range 25 {
-			switch c.rng.IntN(6) {
+			switch c.Rand.IntN(6) {
 			case 0: // failover with truncation
 				old := l
-				c.isolate(old, true)
-				for range c.rng.IntN(3) {
+				old.Isolate(true)
+				for range c.Rand.IntN(3) {
 					old.submit(batchOf(-1, -1, -1, 1, []byte("lost")), 1)
 				}
-				c.run()
-				c.leader(old.n)
-				c.isolate(old, false)
-				c.advance(time.Second)
+				c.Run()
+				c.leader(old.ID)
+				old.Isolate(false)
+				c.Advance(time.Second)
 				l = c.leader()
 			case 1:
 				a, _ := c.others(l)
-				l.p.TransferLeadership(replicaOf(a.n))
-				c.advance(time.Second)
+				l.p.TransferLeadership(a.ReplicaID())
+				c.Advance(time.Second)
 				l = c.leader()
 			case 2:
-				to := batch.Offset(c.rng.IntN(next + 1))
+				to := batch.Offset(c.Rand.IntN(next + 1))
 				l.p.loop.Post(func(time.Time) { l.p.sm.proposeLogStart(to, reasonDeleteRecords) })
-				c.advance(raftgroup.TestCatchUpTimeout)
+				c.Advance(replicatest.CatchUpTimeout)
 				l = c.leader()
 				maintain(l.p, raftgroup.TaskRetention)
-				c.run()
+				c.Run()
 			}
 			now := l.p.Status()
 			if term := int32(now.Term); len(cache) == 0 || cache[len(cache)-1].epoch != term {
 				cache.begin(term, now.HighWatermark)
 			}
 			cache.trim(now.LogStart)
-			for range c.rng.IntN(6) {
+			for range c.Rand.IntN(6) {
 				l.stored(sequence(next))
 				next++
 			}
@@ -123,18 +124,18 @@ func TestSubmissionIsFencedByTerm(t *testing.T) {
 	term := old.p.Status().Term
 	within := func(term batch.Term) Ack {
 		p := old.submitWithin(term, batchOf(-1, -1, -1, 1, []byte("x")), -1)
-		c.until("a response", p.ended)
+		c.Until("a response", p.ended)
 		return p.ack
 	}
 	if a := within(term); a.Err != nil || a.Base != 0 {
 		t.Fatalf("in its term: response = %+v, want offset 0", a)
 	}
 	next, _ := c.others(old)
-	old.p.TransferLeadership(replicaOf(next.n))
-	c.until("the transferee to lead", func() bool { return next.p.Status().Ready })
+	old.p.TransferLeadership(next.ReplicaID())
+	c.Until("the transferee to lead", func() bool { return next.p.Status().Ready })
 	next.stored(sequence(0))
-	next.p.TransferLeadership(replicaOf(old.n))
-	c.until("the old leader to lead again", func() bool { return old.p.Status().Ready })
+	next.p.TransferLeadership(old.ReplicaID())
+	c.Until("the old leader to lead again", func() bool { return old.p.Status().Ready })
 	if a := within(term); !errors.Is(a.Err, raftgroup.ErrNotLeader) {
 		t.Fatalf("in a later term: response = %+v, want ErrNotLeader", a)
 	}

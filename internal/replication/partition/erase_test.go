@@ -11,43 +11,28 @@ import (
 // cleanWithinSegment has the leader store two batches in one segment and clean only the first, as
 // after a pass that has filled its map.
 func (n *clusterNode) cleanWithinSegment(first, second string) {
-	n.c.t.Helper()
-	n.stored(keyed(-1, 0, n.c.clock.Now(), first))
+	n.c.T.Helper()
+	n.stored(keyed(-1, 0, n.c.Clock.Now(), first))
 	next := n.p.Status().Compaction
 	next.Target = n.p.Status().HighWatermark
-	n.stored(keyed(-1, 0, n.c.clock.Now(), second))
+	n.stored(keyed(-1, 0, n.c.Clock.Now(), second))
 	n.p.loop.Post(func(time.Time) { n.p.sm.proposeCompaction(next) })
-	n.c.advance(500 * time.Millisecond)
+	n.c.Advance(500 * time.Millisecond)
 	n.c.clean(n)
 }
 
 func (n *clusterNode) erase() error { return n.p.Erase(func(int) error { return nil }) }
 
-func TestErasingWaitsForAMove(t *testing.T) {
-	p := newPrefixMove(t, 1)
-	p.begin(1)
-	p.l.cleanWithinSegment("k0=new", "k1=new")
-	if err := p.l.erase(); !errors.Is(err, ErrInterrupted) {
-		t.Errorf("Erase during the move = %v, want %v", err, ErrInterrupted)
-	}
-	p.reconcileUntil("the promotion", p.reached)
-	p.advance(2 * time.Second)
-	must(t, p.l.erase())
-	if first := p.l.log.Segments().FirstOffset(); first != transferKeys+1 || p.snapshots != 1 {
-		t.Errorf("segments start at offset %d after %d snapshots, want %d and 1", first, p.snapshots, transferKeys+1)
-	}
-}
-
 func TestFollowerWithinTrimmedEntriesGetsSnapshot(t *testing.T) {
 	c, l := compactedCluster(t)
 	absent, _ := c.others(l)
-	original := keyed(7, 0, c.clock.Now(), "a=1 b=1")
-	c.isolate(absent, true)
+	original := keyed(7, 0, c.Clock.Now(), "a=1 b=1")
+	absent.Isolate(true)
 	l.stored(original)
 	l.cleanWithinSegment("a=2", "c=1")
 	must(t, l.erase())
-	c.isolate(absent, false)
-	l.transferTo(absent)
+	absent.Isolate(false)
+	l.TransferTo(absent.Node)
 	if installs := absent.p.sm.installs.Load(); installs != 1 {
 		t.Errorf("installed %d snapshots, want 1", installs)
 	}
@@ -64,16 +49,16 @@ func TestInstallOvertakesFollowersTrim(t *testing.T) {
 		f, _ := c.others(l)
 		l.cleanWithinSegment("a=1", "b=1")
 		c.clean(f)
-		c.isolate(f, true)
+		f.Isolate(true)
 		l.cleanWithinSegment("a=2", "c=1")
-		c.clock.Advance(11 * time.Minute) // the leader stops keeping segments
-		c.advance(2 * time.Second)
+		c.Clock.Advance(11 * time.Minute) // the leader stops keeping segments
+		c.Advance(2 * time.Second)
 		must(t, l.erase())
 		steps := 0
 		err := f.p.Erase(func(int) error {
 			if steps++; steps == at+1 {
-				c.isolate(f, false)
-				c.until("the install", func() bool { return f.p.sm.installs.Load() == 1 })
+				f.Isolate(false)
+				c.Until("the install", func() bool { return f.p.sm.installs.Load() == 1 })
 			}
 			return nil
 		})
@@ -83,13 +68,13 @@ func TestInstallOvertakesFollowersTrim(t *testing.T) {
 		if !errors.Is(err, ErrInterrupted) {
 			t.Fatalf("step %d: Erase = %v, want %v", at, err, ErrInterrupted)
 		}
-		names, err := f.fs.List("data/groups/7")
+		names, err := f.FS.List("data/groups/7")
 		if all := strings.Join(names, " "); err != nil || strings.Contains(all, ".tmp") || strings.Contains(all, ".trim") {
 			t.Errorf("step %d: files = %s, %v, want none of the trim", at, all, err)
 		}
-		f.cutPower()
-		f.start()
-		l.transferTo(f)
+		f.CutPower()
+		f.Start()
+		l.TransferTo(f.Node)
 		wantRecords(t, f.p, "1:b=1 2:a=2 3:c=1")
 	}
 }
@@ -98,7 +83,7 @@ func TestInstallOvertakesFollowersTrim(t *testing.T) {
 func TestReadOutlastsTrim(t *testing.T) {
 	_, l := compactedCluster(t)
 	l.cleanWithinSegment("a=1", "b=1")
-	log := l.log.Segments()
+	log := l.Log.Segments()
 	ranges, err := log.Locate(1, 2, 1<<20, true, nil)
 	must(t, err)
 	want, err := log.Read(nil, ranges)

@@ -33,12 +33,12 @@ func TestGapAfterFailoverIsRetriable(t *testing.T) {
 				c := newCluster(t, 205, func(c *cluster) { c.expired = 100 })
 				old := c.leader()
 				old.stored(next(7, 0))
-				c.isolate(old, true)
+				old.Isolate(true)
 				for n := range batch.Sequence(5) {
 					old.submit(nth(n), -1)
 				}
-				l := c.leader(old.n)
-				c.advance(later)
+				l := c.leader(old.ID)
+				c.Advance(later)
 				for n := range missing {
 					l.produce(nth(n))
 				}
@@ -62,12 +62,12 @@ func TestFailoverGraceCoversOnlyBriefGaps(t *testing.T) {
 	old := c.leader()
 	old.stored(next(7, 0))
 	wantRejected(t, old.produce(next(7, 2)), dedupe.Gap)
-	old.kill(true)
+	old.Kill(true)
 	l := c.leader()
 	wantRejected(t, l.produce(batchOf(7, 0, 0, 2, []byte("cut differently"))), dedupe.Stale)
 	wantRejected(t, l.produce(batchOf(7, 1, 5, 1, []byte("x"))), dedupe.EpochNotFromZero)
 	wantGapAfterFailover(t, l.produce(next(7, 2)))
-	c.advance(reorder.GracePeriod)
+	c.Advance(reorder.GracePeriod)
 	wantRejected(t, l.produce(next(7, 2)), dedupe.Gap)
 	wantRejected(t, l.produce(next(7, 3)), dedupe.Gap)
 }
@@ -78,12 +78,12 @@ func failOverWithUnackedBatches(c *cluster) *clusterNode {
 	old := c.leader()
 	old.stored(next(7, 0))
 	a, b := c.others(old)
-	c.cut[[2]int{a.n, old.n}], c.cut[[2]int{b.n, old.n}] = true, true
+	c.Cut[[2]int{a.ID, old.ID}], c.Cut[[2]int{b.ID, old.ID}] = true, true
 	for n := range batch.Sequence(5) {
 		old.submit(next(7, 1+n), -1)
 	}
-	l := c.leader(old.n)
-	c.isolate(old, false)
+	l := c.leader(old.ID)
+	old.Isolate(false)
 	return l
 }
 
@@ -93,14 +93,14 @@ func failOverWithUnackedBatches(c *cluster) *clusterNode {
 func TestRetryOutsideWindowIsRecognizedAfterFailover(t *testing.T) {
 	meanwhile := map[string]func(*cluster, *clusterNode){
 		"nothing is applied": nil,
-		"a minute passes":    func(c *cluster, _ *clusterNode) { c.advance(time.Minute) },
-		"second failover":    func(c *cluster, l *clusterNode) { c.advance(time.Second); l.kill(true) },
+		"a minute passes":    func(c *cluster, _ *clusterNode) { c.Advance(time.Minute) },
+		"second failover":    func(c *cluster, l *clusterNode) { c.Advance(time.Second); l.Kill(true) },
 		"all restart": func(c *cluster, l *clusterNode) {
-			c.advance(time.Second)
+			c.Advance(time.Second)
 			a, b := c.others(l)
 			for _, n := range []*clusterNode{l, a, b} {
-				n.kill(true)
-				n.start()
+				n.Kill(true)
+				n.Start()
 			}
 		},
 	}

@@ -82,18 +82,25 @@ func TestOversizedFirstBatchKeepsItsPlace(t *testing.T) {
 	checkFirstBatchRetry(t, s, large, half, next(7, 7), ErrTooLarge, func() {})
 }
 
+// unelectedCore returns a second Core on the partition's log, which is not ready.
+func (s *stack) unelectedCore() *raftgroup.Core {
+	core, err := raftgroup.NewCore(testReplica, s.config(), s.partition.sm)
+	must(s.t, err)
+	return core
+}
+
 // A partition that is not ready cannot tell which batches are first batches.
 func TestFirstBatchRejectedBeforeReadyKeepsItsPlace(t *testing.T) {
 	s := openWithExpired(t, func(*Settings) {})
 	b := next(7, 5)
-	s.do(func(now time.Time) { // as before the term's first entry is applied
+	s.do(func(now time.Time) {
 		c := s.partition.sm
-		own := c.raft.TermStart()
-		c.raft.TestHooks().SetTermStart(c.raft.Applied() + 1)
+		leader := c.raft
+		c.raft = s.unelectedCore()
 		h, _ := batch.ParseHeader(b)
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
 		c.responses, c.freed = c.responses[:0], 0 // its bytes are not held in the mailbox
-		c.raft.TestHooks().SetTermStart(own)
+		c.raft = leader
 	})
 	if a := s.produce(next(7, 6)); a.Err != errGapAfterRejection {
 		t.Fatalf("second batch right after the rejection = %+v, want errGapAfterRejection", a)
@@ -116,11 +123,11 @@ func TestStoredBatchIsNotAPendingFirstBatch(t *testing.T) {
 	s.accepted(bytes.Clone(b))
 	s.do(func(now time.Time) {
 		c := s.partition.sm
-		own := c.raft.TermStart()
-		c.raft.TestHooks().SetTermStart(c.raft.Applied() + 1)
+		leader := c.raft
+		c.raft = s.unelectedCore()
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
 		c.responses, c.freed = c.responses[:0], 0
-		c.raft.TestHooks().SetTermStart(own)
+		c.raft = leader
 		if awaitsFirstBatch(c, h.Identity()) {
 			t.Error("stored batch is tracked as a pending first batch")
 		}
@@ -184,7 +191,7 @@ func TestOfflinePartitionNeverDeniesAcceptedBatch(t *testing.T) {
 		b := append([]byte(nil), under...)
 		h, _ := batch.ParseHeader(b)
 		c.produce(now, []*Submission{{Batch: b, Header: h, Done: ignored{}}})
-		s.partition.loop.TestHooks().Fail(broken)
+		s.partition.loop.FailCorrupt(broken)
 		c.responses, c.freed = c.responses[:0], 0 // its bytes are not held in the mailbox
 	})
 	if a := s.produce(applied); a.Err != nil || a.Base != base || a.Decision.Outcome != dedupe.Duplicate {
@@ -209,7 +216,7 @@ func TestOfflinePartitionReportsNoIdleProducer(t *testing.T) {
 	if idle := s.partition.Status().OldestIdle; idle < 30*time.Minute {
 		t.Fatalf("OldestIdle = %v, want at least 30m", idle)
 	}
-	s.do(func(time.Time) { s.partition.loop.TestHooks().Fail(errors.New("input/output error")) })
+	s.do(func(time.Time) { s.partition.loop.FailCorrupt(errors.New("input/output error")) })
 	if st := s.partition.Status(); st.Offline == nil || st.OldestIdle != 0 || st.Producers != 1 {
 		t.Errorf("unexpected status %+v", st)
 	}
@@ -233,12 +240,12 @@ func TestLateRetryOnFollowerDoesNotBlockExpiredProducer(t *testing.T) {
 			n.p.sm.settings.ProducerExpiration = time.Second
 			n.produce(batchOf(7, 0, late, 1, []byte("x")))
 		}
-		first.kill(true)
-		next := c.leader(first.n)
-		c.advance(2 * maxClockInterval)
+		first.Kill(true)
+		next := c.leader(first.ID)
+		c.Advance(2 * maxClockInterval)
 		next.p.ScheduleMaintenance(raftgroup.TaskExpireProducers)
 		if applied {
-			c.run()
+			c.Run()
 		}
 		put := next.submit(batchOf(7, 0, batches, 1, []byte("x")), -1)
 		if ack := next.produce(batchOf(7, 0, batches, 1, []byte("x"))); ack.Decision.Reason != dedupe.UnknownProducerMaybeExpired || ack.Err != nil {

@@ -38,7 +38,7 @@ func (*testTopic) Partition() int32 { return 1 }
 
 func (*testTopic) After(d time.Duration, f func()) { time.AfterFunc(d, f) }
 
-func (n *clusterNode) After(d time.Duration, f func()) { n.c.after(d, f) }
+func (n *clusterNode) After(d time.Duration, f func()) { n.c.After(d, f) }
 
 func (h *testTopic) QueryKeys(q keyround.Query, to []int32, done func([]keyround.Reply)) {
 	if len(q.Keys) > 0 {
@@ -107,21 +107,21 @@ func (n *clusterNode) storedAt7(record string) keyround.Finding {
 	b := recordsOf(-1, 0, record)
 	h, _ := batch.CheckProduce(b)
 	keys, err := n.p.Status().KeyScheme.ExtractBatch(&testCodecs, b, h)
-	must(n.c.t, err)
+	must(n.c.T, err)
 	return keyround.Finding{State: keyround.Stored, Offset: 7, Checksum: keys.List[0].CRC}
 }
 
 // begin submits anonymous records, and lets no time pass.
 func (n *clusterNode) begin(records string) *pending {
 	p := n.submitKeyed(recordsOf(-1, 0, records), -1)
-	n.c.run()
+	n.c.Run()
 	return p
 }
 
 func (n *clusterNode) wantAsked(want ...string) {
-	n.c.t.Helper()
+	n.c.T.Helper()
 	if !slices.Equal(n.asked, want) {
-		n.c.t.Fatalf("queries = %v, want %v", n.asked, want)
+		n.c.T.Fatalf("queries = %v, want %v", n.asked, want)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestOneRoundAsksForTheNewKeysOfAllQueuedBatches(t *testing.T) {
 	first, mixed, copies := l.begin("b=1"), l.begin("a=1 b=1 c=1 x=1"), l.begin("x=1 x=1 c=1")
 	wantWaiting(t, first, mixed, copies)
 	l.release()
-	c.until("the responses", copies.ended)
+	c.Until("the responses", copies.ended)
 	wantAck(t, first.ack, 1, 0)
 	wantAck(t, mixed.ack, 2, 3)
 	wantAck(t, copies.ack, NoOffset, 3)
@@ -166,14 +166,14 @@ func TestSilentPartitionStopsOnlyNewKeysAndOnlyWhileItIsSilent(t *testing.T) {
 	c, l := topicCluster(t, nil)
 	l.silent[2] = true
 	p := l.begin("b=1")
-	c.advance(keyround.Timeout - 100*time.Millisecond)
+	c.Advance(keyround.Timeout - 100*time.Millisecond)
 	wantWaiting(t, p)
-	c.advance(200 * time.Millisecond)
+	c.Advance(200 * time.Millisecond)
 	wantAckError(t, p, ErrKeysUnchecked)
 	wantAckError(t, l.begin("c=1"), ErrKeysUnchecked)
 	wantAck(t, l.send("a=1 x=1"), NoOffset, 2)
 	l.silent[2] = false
-	c.advance(probeInterval)
+	c.Advance(probeInterval)
 	wantAck(t, l.send("b=1"), 1, 0)
 }
 
@@ -184,19 +184,19 @@ func TestFailingPartitionsShareOneProbe(t *testing.T) {
 	l.silent[5] = true
 	l.send("b=1")
 	l.probes = 0
-	if c.advance(20 * probeInterval); l.probes == 0 || l.probes > 20 {
+	if c.Advance(20 * probeInterval); l.probes == 0 || l.probes > 20 {
 		t.Errorf("%d probes in 20 intervals, want 1 to 20", l.probes)
 	}
 	l.silent = map[int32]bool{5: true}
-	c.advance(keyround.Timeout)
+	c.Advance(keyround.Timeout)
 	if p := l.begin("b=1"); !p.ended() || !strings.Contains(fmt.Sprint(p.ack.Err), "partition 5 may hold") {
 		t.Errorf("error = %v, want one that names partition 5", p.ack.Err)
 	}
 	l.silent = nil
-	c.advance(2 * probeInterval)
+	c.Advance(2 * probeInterval)
 	l.probes = 0
 	wantAck(t, l.send("b=1"), 1, 0)
-	if c.advance(20 * probeInterval); l.probes != 0 {
+	if c.Advance(20 * probeInterval); l.probes != 0 {
 		t.Errorf("%d probes after all partitions have replied, want none", l.probes)
 	}
 }
@@ -206,12 +206,12 @@ func TestReplyEndsAFailureWhileTheProbeHangs(t *testing.T) {
 	l.probesHang, l.silent = true, map[int32]bool{0: true, 2: true}
 	p := l.begin("b=1")
 	l.silent[0] = false
-	c.until("the response", p.ended)
+	c.Until("the response", p.ended)
 	wantAckError(t, p, ErrKeysUnchecked)
 	wantAck(t, l.send("x=1"), NoOffset, 1)
 	l.probesHang, l.silent = false, nil
 	l.endProbe()
-	c.advance(2 * probeInterval)
+	c.Advance(2 * probeInterval)
 	wantAck(t, l.send("b=1"), 1, 0)
 }
 
@@ -219,7 +219,7 @@ func TestKeyThatStaysBusyFailsOnlyItsBatch(t *testing.T) {
 	c, l := topicCluster(t, nil)
 	l.findings[2]["b"] = keyround.Finding{State: keyround.Busy}
 	stuck, behind := l.begin("b=1"), l.begin("c=1")
-	c.until("the responses", behind.ended)
+	c.Until("the responses", behind.ended)
 	wantAckError(t, stuck, ErrKeysUnchecked)
 	wantAck(t, behind.ack, 1, 0)
 }
@@ -228,7 +228,7 @@ func TestQueuedBatchesThatFailShareOneTimeout(t *testing.T) {
 	c, l := topicCluster(t, func(s *Settings) { s.Keys.Conflict = keyrules.ConflictDeadLetter })
 	l.letterErr, l.probesPass = ErrKeysBehind, true
 	first, second, behind := l.begin("a=2"), l.begin("a=3"), l.begin("b=1")
-	c.advance(keyround.Timeout + 200*time.Millisecond)
+	c.Advance(keyround.Timeout + 200*time.Millisecond)
 	wantAckError(t, first, ErrDeadLetters)
 	wantAckError(t, second, ErrDeadLetters)
 	wantAck(t, behind.ack, 1, 0)
@@ -240,7 +240,7 @@ func TestQueuedBatchesThatFailShareOneTimeout(t *testing.T) {
 	l.letterErr = ErrKeysBehind
 	later := l.begin("a=3")
 	wantWaiting(t, later)
-	c.until("the response", later.ended)
+	c.Until("the response", later.ended)
 }
 
 // Probes with outdated settings never succeed, and no batch or query may come to update those.
@@ -250,9 +250,9 @@ func TestPartitionWithoutKeysStopsProbingAfterTopicScopeEnds(t *testing.T) {
 	l.send("a=1")
 	c.changeKeys(func(k *keyrules.Settings) { k.Partitions = 0 }, c.nodes...)
 	maintain(l.p, raftgroup.TaskRetention)
-	c.run()
+	c.Run()
 	l.holding = true
-	if c.advance(2 * probeInterval); len(l.testTopic.held) > 0 {
+	if c.Advance(2 * probeInterval); len(l.testTopic.held) > 0 {
 		t.Error("the leader still sends probes")
 	}
 }
@@ -265,13 +265,13 @@ func TestRoundEndsWithTheSettingsAndTheLeadership(t *testing.T) {
 	c.changeKeys(func(k *keyrules.Settings) { k.Partitions = 4 }, c.nodes...)
 	l.check(3, "") // which writes the settings into the log
 	l.release()
-	c.until("the response", p.ended)
+	c.Until("the response", p.ended)
 	wantAck(t, p.ack, NoOffset, 1)
 
 	l.holding = true
 	p = l.begin("c=1")
-	c.isolate(l, true)
-	c.until("the response", p.ended)
+	l.Isolate(true)
+	c.Until("the response", p.ended)
 	wantAckError(t, p, raftgroup.ErrNotLeader)
 	l.release()
 }
@@ -289,12 +289,12 @@ func TestDeadLettersPrecedeTheirBatch(t *testing.T) {
 
 	l.letterErr = ErrDiskFull
 	p := l.begin("a=3 c=1")
-	c.until("the response", p.ended)
+	c.Until("the response", p.ended)
 	wantAckError(t, p, ErrDeadLetters)
 	wantAckError(t, l.begin("a=4"), ErrDeadLetters)
 	wantAck(t, l.send("c=1"), 6, 0)
 
 	l.letterErr = nil
-	c.advance(probeInterval)
+	c.Advance(probeInterval)
 	wantAck(t, l.send("a=3"), 0, 1)
 }

@@ -23,8 +23,8 @@ func selfChecking(id batch.ProducerID, first batch.Sequence, key string, amount 
 
 // pay sends an amount with a key from a new producer.
 func (n *clusterNode) pay(key string, amount uint32) Ack {
-	n.c.t.Helper()
-	id := batch.ProducerID(1000 + n.log.Segments().LastIndex())
+	n.c.T.Helper()
+	id := batch.ProducerID(1000 + n.Log.Segments().LastIndex())
 	return n.produce(selfChecking(id, 0, key, amount))
 }
 
@@ -37,7 +37,7 @@ func (c *cluster) setVersion3(on bool) {
 // wantVersion3Entries checks that the log has nothing that needs cluster version 4.
 func wantVersion3Entries(t *testing.T, n *clusterNode) {
 	t.Helper()
-	log := n.log.Segments()
+	log := n.Log.Segments()
 	for i := log.FirstIndex(); i <= log.LastIndex(); i++ {
 		e, err := log.Entry(i)
 		must(t, err)
@@ -96,7 +96,7 @@ func TestRowsFromBeforeVersion4StayValid(t *testing.T) {
 	l.version3.Store(false)
 	wantAck(t, l.pay("new", 1), 3, 0)
 	behind, _ := c.others(l)
-	l.transferTo(behind)
+	l.TransferTo(behind.Node)
 	wantAck(t, behind.pay("newer", 1), 4, 0)
 
 	behind = leaderChanges()["power loss"](c, behind)
@@ -154,7 +154,7 @@ func TestReplyHasTheChecksumSecretOnlyFromVersion4(t *testing.T) {
 		var reply *keyround.Reply
 		query := keyround.Query{Agreement: l.p.sm.keys.pending.Settings().Agreement(), Keys: [][]byte{[]byte(key)}}
 		l.p.CheckKeys(query, func(r keyround.Reply) { reply = &r })
-		c.until("the reply", func() bool { return reply != nil })
+		c.Until("the reply", func() bool { return reply != nil })
 		return *reply
 	}
 

@@ -40,21 +40,21 @@ func TestBatchesWithKeysAndTheirRetries(t *testing.T) {
 	}
 	next, _ := c.others(l)
 	for _, n := range []*clusterNode{l, next} {
-		l.transferTo(n)
+		l.TransferTo(n.Node)
 		last, counts := n.p.sm.raft.LastIndex(), n.keyCounts
 		for _, k := range cases {
 			wantAck(t, n.produce(recordsOf(7, k.first, k.records)), k.base, 0)
 		}
 		if n.p.sm.raft.LastIndex() != last || n.keyCounts != counts {
-			t.Errorf("node %d: retries added entries or counts", n.n)
+			t.Errorf("node %d: retries added entries or counts", n.ID)
 		}
 		wantRecords(t, n.p, "0:a=1 1:b=1 2:c=1 4:d=1 6:e=1 8:=1 10:=1")
 		if s := n.p.Status(); s.KeysHeld != 5 || s.KeyWindow != time.Hour {
-			t.Errorf("node %d holds %d keys for %v, want 5 for 1h", n.n, s.KeysHeld, s.KeyWindow)
+			t.Errorf("node %d holds %d keys for %v, want 5 for 1h", n.ID, s.KeysHeld, s.KeyWindow)
 		}
 	}
 	// The sequence rule comes first, although all keys are known.
-	c.skip(10 * time.Minute)
+	c.Skip(10 * time.Minute)
 	wantRejected(t, next.produce(recordsOf(7, 99, "a=1")), dedupe.Gap)
 }
 
@@ -75,22 +75,22 @@ func TestDuplicatesWaitForTheirOwnEntry(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.send("a=1"), 0, 0)
 	for _, n := range c.nodes {
-		n.frozen = true
+		n.Frozen = true
 	}
 	original := l.submitKeyed(recordsOf(-1, 0, "b=1"), -1)
 	var fsynced, committed []*pending
 	for _, b := range [][]byte{recordsOf(-1, 0, "a=1"), recordsOf(-1, 0, "b=1"), recordsOf(7, 0, "a=1"), recordsOf(7, 0, "a=1")} {
 		fsynced, committed = append(fsynced, l.submitKeyed(b, 1)), append(committed, l.submitKeyed(b, -1))
 	}
-	c.run()
+	c.Run()
 	wantWaiting(t, slices.Concat(fsynced, committed)...)
-	l.frozen = false
-	c.run()
+	l.Frozen = false
+	c.Run()
 	wantWaiting(t, append(committed, original)...)
-	c.nodes[1].frozen = false
+	c.nodes[1].Frozen = false
 	for i, base := range []batch.Offset{0, 1, 0, 0} {
 		early := fsynced[i].ended()
-		c.until("the commit", committed[i].ended)
+		c.Until("the commit", committed[i].ended)
 		if !early || fsynced[i].ack.Base != base || committed[i].ack.Base != base {
 			t.Errorf("batch %d: acks=1 got %+v, acks=all %+v; want base %d", i, fsynced[i].ack, committed[i].ack, base)
 		}
@@ -101,10 +101,10 @@ func TestDuplicatesWaitForTheirOwnEntry(t *testing.T) {
 func TestQueuedBatchWithOneAckNeedsNoFollower(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.send("a=1"), 0, 0)
-	c.advance(time.Second)
-	c.isolate(l, true)
+	c.Advance(time.Second)
+	l.Isolate(true)
 	p := l.submit(recordsOf(7, 0, "b=1"), 1)
-	if c.run(); !p.ended() {
+	if c.Run(); !p.ended() {
 		t.Fatal("no response after the leader's fsync")
 	}
 }
@@ -116,15 +116,15 @@ func TestOfflineLeaderAcknowledgesOnlyAppliedDuplicates(t *testing.T) {
 	applied, proposed := recordsOf(7, 0, "a=1"), recordsOf(7, 1, "a=1")
 	wantAck(t, l.send("a=1"), 0, 0)
 	wantAck(t, l.produce(applied), 0, 1)
-	c.isolate(l, true)
+	l.Isolate(true)
 	l.submit(proposed, -1)
-	c.run()
-	l.p.loop.TestHooks().FailWrite(errors.New("disk failed"))
+	c.Run()
+	l.takeOffline()
 	wantAck(t, l.produce(applied), 0, 0)
 	if a := l.produce(proposed); !errors.Is(a.Err, raftgroup.ErrStopped) {
 		t.Errorf("ack = %+v, want ErrStopped", a)
 	}
-	l.kill(true)
+	l.Kill(true)
 }
 
 // A batch that went to an earlier leader keeps its response when later ones have filled the window.
@@ -133,7 +133,7 @@ func TestDuplicatesOfAnEarlierLeaderKeepTheirResponse(t *testing.T) {
 	wantAck(t, l.produce(recordsOf(7, 0, "a=1 b=1")), 0, 0)
 	wantAck(t, l.produce(recordsOf(7, 2, "b=1 a=1")), NoOffset, 2)
 	next, _ := c.others(l)
-	l.transferTo(next)
+	l.TransferTo(next.Node)
 	for first := batch.Sequence(4); first < 10; first++ {
 		wantAck(t, next.produce(recordsOf(7, first, "b=1")), 1, 1)
 	}
@@ -166,22 +166,22 @@ func TestRejectionsForKeysAreConfirmedAndSpareRetries(t *testing.T) {
 	wantAck(t, l.produce(stored), 0, 0)
 
 	// Another leader may have stored the batches under other settings.
-	c.isolate(l, true)
+	l.Isolate(true)
 	for _, k := range cases {
 		l.submit(k.batch, -1)
 	}
-	c.advance(5 * time.Second)
+	c.Advance(5 * time.Second)
 	for _, p := range c.open[len(c.open)-len(cases):] {
 		wantAckError(t, p, raftgroup.ErrNotLeader)
 	}
-	wantAck(t, c.leader(l.n).send("b=1"), 3, 0) // the rejected batches have left no key
+	wantAck(t, c.leader(l.ID).send("b=1"), 3, 0) // the rejected batches have left no key
 }
 
 // New keys get a retriable error until the oldest are old enough to be evicted.
 func TestFloodOfNewKeysEvictsOnlyOldOnes(t *testing.T) {
 	c, l := keysCluster(t, func(s *Settings) { s.Keys.KeysMax = 100 })
 	wantAck(t, l.send(numbered(0, 50)), 0, 0)
-	c.skip(5 * time.Minute)
+	c.Skip(5 * time.Minute)
 	wantAck(t, l.send(numbered(50, 100)), 50, 0)
 	flood := recordsOf(7, 0, "k0=v "+numbered(100, 140))
 	if a := l.produce(flood); !errors.Is(a.Err, ErrTooManyKeys) {
@@ -190,14 +190,14 @@ func TestFloodOfNewKeysEvictsOnlyOldOnes(t *testing.T) {
 	wantGapAfterRejection(t, l.produce(recordsOf(7, 41, "k1=v")))
 	wantAck(t, l.send("k1=v"), 1, 1)
 
-	c.skip(13 * time.Minute)
+	c.Skip(13 * time.Minute)
 	wantAck(t, l.produce(flood), 100, 0) // the eviction has made k0 new
 	wantAck(t, l.send("k50=v"), 50, 1)
 	if s := l.p.Status(); s.KeysHeld != 91 || s.KeyWindow >= time.Hour || l.keyCounts.EvictedEarly != 50 {
 		t.Errorf("%d keys held for %v, counts %+v; want 91 for less than 1h, and 50 evicted", s.KeysHeld, s.KeyWindow, l.keyCounts)
 	}
 
-	c.skip(5 * time.Minute)
+	c.Skip(5 * time.Minute)
 	c.changeKeys(func(s *keyrules.Settings) { s.KeysMax = 50 }, c.nodes...)
 	wantAck(t, l.send("k50=v"), 141, 0) // the lower limit evicts it first
 }
@@ -205,13 +205,13 @@ func TestFloodOfNewKeysEvictsOnlyOldOnes(t *testing.T) {
 func TestKeysExpireByLogTime(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.send("a=1"), 0, 0)
-	c.skip(time.Hour - 10*time.Second)
+	c.Skip(time.Hour - 10*time.Second)
 	wantAck(t, l.send("a=1"), 0, 1)
-	c.skip(2*time.Minute + 10*time.Second)
+	c.Skip(2*time.Minute + 10*time.Second)
 	wantAck(t, l.send("a=1"), 1, 0) // the duplicate has not extended the window
 
 	// A shorter window needs a clock entry, although the latest one is recent.
-	c.skip(5 * time.Minute)
+	c.Skip(5 * time.Minute)
 	wantAck(t, l.send("a=1"), 1, 1)
 	c.changeKeys(func(s *keyrules.Settings) { s.Window = time.Minute }, c.nodes...)
 	wantAck(t, l.send("a=1"), 2, 0)
@@ -239,7 +239,7 @@ func TestRevertedWindowExpiresNoKey(t *testing.T) {
 			if name != "compaction" { // so does a segment without timestamps
 				b = withTimestamp(b, time.UnixMilli(-1))
 			}
-			c.until("a response", l.submitKeyed(b, -1).ended)
+			c.Until("a response", l.submitKeyed(b, -1).ended)
 			revert := func() { c.changeKeys(func(s *keyrules.Settings) { s.Window = time.Hour }, c.nodes...) }
 			setStale := func(stale bool) {
 				for _, n := range c.nodes {
@@ -249,9 +249,9 @@ func TestRevertedWindowExpiresNoKey(t *testing.T) {
 			if setStale(test.stale); !test.stale {
 				revert()
 			}
-			c.skip(5 * time.Minute)
+			c.Skip(5 * time.Minute)
 			test.writeClock(l)
-			c.advance(time.Second)
+			c.Advance(time.Second)
 			setStale(false)
 			revert()
 			wantAck(t, l.send("x/b=1"), 2, 1)
@@ -268,9 +268,9 @@ func TestIdlePartitionExpiresKeys(t *testing.T) {
 		t.Fatal("no run was written")
 	}
 	idle := func() {
-		c.skip(11 * time.Minute)
+		c.Skip(11 * time.Minute)
 		l.p.ScheduleMaintenance(raftgroup.TaskExpireProducers)
-		c.advance(time.Second)
+		c.Advance(time.Second)
 	}
 	for i := range 6 {
 		if held := l.p.Status().KeysHeld; held != 20 {
@@ -278,7 +278,7 @@ func TestIdlePartitionExpiresKeys(t *testing.T) {
 		}
 		idle()
 		next, _ := c.others(l)
-		l.transferTo(next)
+		l.TransferTo(next.Node)
 		l = next
 	}
 	last := l.p.sm.raft.LastIndex()
@@ -286,7 +286,7 @@ func TestIdlePartitionExpiresKeys(t *testing.T) {
 	for _, n := range c.nodes {
 		if n.p.Status().KeysHeld != 0 || n.p.KeyBytes() != 0 || n.p.sm.raft.LastIndex() != last {
 			t.Errorf("node %d: %d keys, %d bytes of runs, %d new entries; want none",
-				n.n, n.p.Status().KeysHeld, n.p.KeyBytes(), n.p.sm.raft.LastIndex()-last)
+				n.ID, n.p.Status().KeysHeld, n.p.KeyBytes(), n.p.sm.raft.LastIndex()-last)
 		}
 	}
 }
@@ -299,12 +299,12 @@ func TestLeaderWithOlderMetadataKeepsTheKeySettings(t *testing.T) {
 	c.changeKeys(func(s *keyrules.Settings) { *s = enabled.Keys }, l)
 	wantAck(t, l.send("a=1"), 1, 0) // records from before are not known
 	behind, _ := c.others(l)
-	l.transferTo(behind)
+	l.TransferTo(behind.Node)
 	wantAck(t, behind.send("a=1"), 1, 1)
 
 	c.changeKeys(func(s *keyrules.Settings) { *s = keyrules.Settings{} }, behind)
 	wantAck(t, behind.send("a=1"), 2, 0)
-	behind.transferTo(l)
+	behind.TransferTo(l.Node)
 	wantAck(t, l.send("a=1"), 3, 0)
 	if s := l.p.Status(); s.KeyScheme != nil || s.KeysHeld != 0 || s.KeyWindow != 0 {
 		t.Errorf("status = %+v, want no keys", s)
@@ -317,7 +317,7 @@ func TestMixedBatchGetsLogAppendTime(t *testing.T) {
 	mixed := recordsOf(7, 0, "a=1 b=1")
 	a := l.produce(mixed)
 	wantAck(t, a, 1, 1)
-	c.advance(time.Second)
+	c.Advance(time.Second)
 	data, err := l.p.Read(nil, 1, 1, true)
 	must(t, err)
 	h, err := batch.CheckCompacted(data)
@@ -375,12 +375,12 @@ func TestChecksumCoversTheKeyState(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wrong, _ := c.others(l)
 	wantAck(t, l.send("a=1"), 0, 0)
-	c.skip(2 * time.Minute)
+	c.Skip(2 * time.Minute)
 	wantAck(t, l.send("b=1"), 1, 0)
 	c.wantDiverged()
 	wrong.p.sm.keys.applied.AddKeys(wrong.p.sm.table.Clock(), 1, 2)
-	c.skip(2 * time.Minute)
+	c.Skip(2 * time.Minute)
 	wantAck(t, l.send("c=1"), 2, 0)
 	c.wantDiverged(wrong)
-	wrong.kill(false) // the restart replays the log
+	wrong.Kill(false) // the restart replays the log
 }

@@ -54,7 +54,7 @@ func (h *testHost) CountKeys(c KeyCounts) {
 // RunKeyJob implements Host.
 func (n *clusterNode) RunKeyJob(kind KeyJob, job func()) {
 	if n.keyJobs[kind] != nil {
-		n.c.t.Errorf("node %d: two key jobs of kind %d at a time", n.n, kind)
+		n.c.T.Errorf("node %d: two key jobs of kind %d at a time", n.ID, kind)
 	}
 	n.keyJobs[kind] = job
 }
@@ -73,10 +73,10 @@ func (n *clusterNode) runKeyJobs() (some bool) {
 func (c *cluster) compareKeys(l *clusterNode) {
 	for _, n := range c.nodes {
 		if !bytes.Equal(n.p.sm.appliedKeys().AppendTo(nil), l.p.sm.appliedKeys().AppendTo(nil)) {
-			c.t.Errorf("nodes %d and %d have different key states", n.n, l.n)
+			c.T.Errorf("nodes %d and %d have different key states", n.ID, l.ID)
 		}
 		if k := n.p.sm.keys; k != nil && (len(k.queue) > 0 || k.head != nil || k.uncharged != 0) {
-			c.t.Errorf("node %d: %d queued batches, %d keys in the head, %d uncharged bytes", n.n, len(k.queue), len(k.head), k.uncharged)
+			c.T.Errorf("node %d: %d queued batches, %d keys in the head, %d uncharged bytes", n.ID, len(k.queue), len(k.head), k.uncharged)
 		}
 	}
 }
@@ -98,7 +98,7 @@ func keysCluster(t *testing.T, change func(*Settings)) (*cluster, *clusterNode) 
 		}
 	})
 	l := c.leader()
-	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.Until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	return c, l
 }
 
@@ -161,19 +161,19 @@ func (n *clusterNode) submitKeyed(b []byte, acks int16) *pending {
 	s.Header, _ = batch.CheckProduce(b)
 	if scheme := n.p.Status().KeyScheme; scheme != nil {
 		keys, err := scheme.ExtractBatch(&testCodecs, b, s.Header)
-		must(n.c.t, err)
+		must(n.c.T, err)
 		s.Keys = &keys
 	}
-	must(n.c.t, n.p.Submit(s))
+	must(n.c.T, n.p.Submit(s))
 	n.c.open = append(n.c.open, p)
 	return p
 }
 
 // send submits anonymous records with acks=all and waits for the response.
 func (n *clusterNode) send(records string) Ack {
-	n.c.t.Helper()
+	n.c.T.Helper()
 	p := n.submitKeyed(recordsOf(-1, 0, records), -1)
-	n.c.until("a response", p.ended)
+	n.c.Until("a response", p.ended)
 	return p.ack
 }
 

@@ -138,7 +138,7 @@ func (m *keyModel) visit(e seglog.Entry) {
 
 // check replays the log of n and compares every successful response.
 func (m *keyModel) check(n *clusterNode) {
-	log := n.log.Segments()
+	log := n.Log.Segments()
 	for i := log.FirstIndex(); i <= log.LastIndex(); i++ {
 		e, err := log.Entry(i)
 		must(m.t, err)
@@ -161,12 +161,12 @@ type keyScript struct {
 }
 
 func (s *keyScript) produce() {
-	id := s.rng.IntN(len(s.producers))
+	id := s.Rand.IntN(len(s.producers))
 	sends := s.producers[id]
 	// As a client does, it retries in order and has at most five batches without a response.
 	open := slices.IndexFunc(sends, func(s *keyedSend) bool { return !s.acknowledged() })
-	from := max(len(sends)-s.rng.IntN(8)/6, 0)
-	if open >= 0 && (len(sends)-open == 4 || s.rng.IntN(2) == 0) {
+	from := max(len(sends)-s.Rand.IntN(8)/6, 0)
+	if open >= 0 && (len(sends)-open == 4 || s.Rand.IntN(2) == 0) {
 		from = open
 	}
 	if open < 0 || len(sends)-open < 4 {
@@ -174,17 +174,17 @@ func (s *keyScript) produce() {
 		if len(sends) > 0 {
 			send.first = sends[len(sends)-1].first + batch.Sequence(len(sends[len(sends)-1].words))
 		}
-		for k := len(s.model.sends) + s.rng.IntN(30); len(send.words) == 0 || s.rng.IntN(4) > 0; k += 1 + s.rng.IntN(8)/7*10 {
-			send.words = append(send.words, fmt.Sprintf("%s/k%d=%d", strings.Repeat(fmt.Sprint(k/2), min(k%11, 1)), k, s.rng.IntN(5)/4))
+		for k := len(s.model.sends) + s.Rand.IntN(30); len(send.words) == 0 || s.Rand.IntN(4) > 0; k += 1 + s.Rand.IntN(8)/7*10 {
+			send.words = append(send.words, fmt.Sprintf("%s/k%d=%d", strings.Repeat(fmt.Sprint(k/2), min(k%11, 1)), k, s.Rand.IntN(5)/4))
 		}
 		s.producers[id] = append(sends, send)
 		s.model.sends[[2]int64{int64(id), int64(send.first)}] = send
 	}
 	for _, n := range s.nodes {
-		if n.stopped || !n.p.Status().Ready {
+		if n.Stopped || !n.p.Status().Ready {
 			continue
 		}
-		submit := []func([]byte, int16) *pending{n.submit, n.submitKeyed, n.submitKeyed}[s.rng.IntN(3)]
+		submit := []func([]byte, int16) *pending{n.submit, n.submitKeyed, n.submitKeyed}[s.Rand.IntN(3)]
 		for _, send := range s.producers[id][from:] {
 			send.responses = append(send.responses, submit(recordsOf(send.id, send.first, strings.Join(send.words, " ")), -1))
 		}
@@ -195,51 +195,51 @@ func (s *keyScript) produce() {
 func (s *keyScript) produceUnmixed(n *clusterNode) {
 	k, p := len(s.model.sends), newPending()
 	send := &keyedSend{id: batch.ProducerID(1000 + k), unmixed: true, responses: []*pending{p}}
-	for _, k := range []int{k + 3, k, k + s.rng.IntN(30)} {
+	for _, k := range []int{k + 3, k, k + s.Rand.IntN(30)} {
 		send.words = append(send.words, fmt.Sprintf("%d/k%d=0", k/2, k))
 	}
 	s.model.sends[[2]int64{int64(send.id), 0}] = send
 	p.batch = recordsOf(send.id, 0, strings.Join(send.words, " "))
 	header, _ := batch.CheckProduce(p.batch)
-	must(s.t, n.p.Submit(&Submission{Batch: p.batch, Header: header, Acks: -1, KeySource: &wire.KeySource{Unmixed: true}, Done: p}))
+	must(s.T, n.p.Submit(&Submission{Batch: p.batch, Header: header, Acks: -1, KeySource: &wire.KeySource{Unmixed: true}, Done: p}))
 	s.open = append(s.open, p)
 }
 
 func (s *keyScript) turn() {
-	n := s.nodes[s.rng.IntN(3)]
-	switch k := s.rng.IntN(100); {
-	case n.stopped:
-		n.start()
+	n := s.nodes[s.Rand.IntN(3)]
+	switch k := s.Rand.IntN(100); {
+	case n.Stopped:
+		n.Start()
 	case k < 20 && n.p.Status().Ready:
 		s.produceUnmixed(n)
 	case k < 68:
 		s.produce()
 	case k < 80:
-		kind := s.rng.IntN(len(n.keyJobsHeld))
-		n.keyJobsHeld[kind] = s.rng.IntN(2) == 0
+		kind := s.Rand.IntN(len(n.keyJobsHeld))
+		n.keyJobsHeld[kind] = s.Rand.IntN(2) == 0
 	case k < 84:
-		n.frozen = s.rng.IntN(3) == 0
+		n.Frozen = s.Rand.IntN(3) == 0
 	case k < 87:
 		s.changeKeys(func(k *keyrules.Settings) {
-			if k.KeysMax, k.WindowMin = 40+s.rng.Int64N(100), time.Second; s.rng.IntN(2) == 0 {
-				k.By = keyrules.By(s.rng.IntN(4))
+			if k.KeysMax, k.WindowMin = 40+s.Rand.Int64N(100), time.Second; s.Rand.IntN(2) == 0 {
+				k.By = keyrules.By(s.Rand.IntN(4))
 			}
 		}, n, s.nodes[0])
 	case k < 90:
-		s.clock.Advance(time.Minute)
+		s.Clock.Advance(time.Minute)
 		n.p.ScheduleMaintenance(raftgroup.TaskExpireProducers)
 	case k < 94:
-		n.p.TransferLeadership(s.nodes[s.rng.IntN(3)].id())
+		n.p.TransferLeadership(s.nodes[s.Rand.IntN(3)].ReplicaID())
 	case k < 96:
 		for _, p := range s.open {
 			p.dead = true
 		}
-		n.cutPower()
+		n.CutPower()
 	default:
-		s.isolate(n, s.rng.IntN(4) == 0)
+		n.Isolate(s.Rand.IntN(4) == 0)
 	}
-	if s.rng.IntN(2) == 0 {
-		s.advance(100 * time.Millisecond)
+	if s.Rand.IntN(2) == 0 {
+		s.Advance(100 * time.Millisecond)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
 // Batches that need no job wait behind one that does, and are decided with the settings of then.
@@ -20,10 +21,10 @@ func TestQueuedBatchesKeepTheirOrder(t *testing.T) {
 	l.keyJobsHeld[KeyRewrite] = true
 	mixed, next := l.submitKeyed(recordsOf(7, 0, "a=1 b=1"), -1), l.submitKeyed(recordsOf(7, 2, "c=1"), -1)
 	retry, same := l.submitKeyed(recordsOf(7, 0, "a=1 b=1"), -1), l.submitKeyed(recordsOf(8, 0, "b=1"), -1)
-	c.advance(time.Second)
+	c.Advance(time.Second)
 	wantWaiting(t, mixed, next, retry, same)
 	l.keyJobsHeld[KeyRewrite] = false
-	c.until("the responses", same.ended)
+	c.Until("the responses", same.ended)
 	wantAck(t, mixed.ack, 1, 1)
 	wantAck(t, next.ack, 3, 0)
 	wantAck(t, retry.ack, 1, 0)
@@ -32,10 +33,10 @@ func TestQueuedBatchesKeepTheirOrder(t *testing.T) {
 	// The rewrite and the fingerprints are both out of date when the job ends.
 	l.keyJobsHeld[KeyRewrite] = true
 	stale := l.submitKeyed(recordsOf(7, 3, "a=1 d=1 d=2 d=1"), -1)
-	c.run()
+	c.Run()
 	c.changeKeys(func(s *keyrules.Settings) { s.By = keyrules.ByContent }, c.nodes...)
 	l.keyJobsHeld[KeyRewrite] = false
-	c.until("the response", stale.ended)
+	c.Until("the response", stale.ended)
 	wantAck(t, stale.ack, 4, 1)
 	wantRecords(t, l.p, "0:a=1 2:b=1 3:c=1 4:a=1 5:d=1 6:d=2")
 }
@@ -46,11 +47,11 @@ func TestKeysFlushedDuringALookupAreFound(t *testing.T) {
 	wantAck(t, l.send("a=1"), 0, 0)
 	l.keyJobsHeld[KeyRewrite] = true
 	original, again := l.submitKeyed(recordsOf(7, 0, numbered(0, 10)), -1), l.submit(recordsOf(8, 0, numbered(0, 10)), -1)
-	if c.until("the original", original.ended); l.p.KeyBytes() == 0 || l.keyJobs[KeyRewrite] == nil {
+	if c.Until("the original", original.ended); l.p.KeyBytes() == 0 || l.keyJobs[KeyRewrite] == nil {
 		t.Fatal("no run was written during a lookup")
 	}
 	l.keyJobsHeld[KeyRewrite] = false
-	c.until("the response", again.ended)
+	c.Until("the response", again.ended)
 	wantAck(t, again.ack, 1, 10)
 }
 
@@ -64,7 +65,7 @@ func TestCancelWhileQueued(t *testing.T) {
 	client.timeOut(duplicates)
 	client.want(ClaimBytes(len(mixed))+ClaimBytes(len(duplicates)), 0)
 	l.keyJobsHeld[KeyRewrite] = false
-	c.advance(time.Second)
+	c.Advance(time.Second)
 	client.want(0, 1)
 	wantRecords(t, l.p, "0:a=1 2:b=1")
 	wantAck(t, l.produce(duplicates), 2, 0)
@@ -75,16 +76,16 @@ func TestStepDownRejectsQueuedBatchesAndExpectsTheirRetries(t *testing.T) {
 	wantAck(t, l.produce(recordsOf(7, 0, "a=1")), 0, 0)
 	l.keyJobsHeld[KeyRewrite] = true
 	queued := l.submit(recordsOf(7, 1, "b=1"), -1)
-	c.run()
+	c.Run()
 	next, _ := c.others(l)
-	l.transferTo(next)
+	l.TransferTo(next.Node)
 	wantAckError(t, queued, raftgroup.ErrNotLeader)
-	next.transferTo(l)
+	next.TransferTo(l.Node)
 	wantGapAfterRejection(t, l.produce(recordsOf(7, 2, "c=1")))
 	retry := l.submit(recordsOf(7, 1, "b=1"), -1) // while the job of the earlier term still runs
-	c.run()
+	c.Run()
 	l.keyJobsHeld[KeyRewrite] = false
-	c.until("the response", retry.ended)
+	c.Until("the response", retry.ended)
 	wantAck(t, retry.ack, 1, 0)
 }
 
@@ -94,16 +95,16 @@ func TestKeysOfAWithdrawnProposalAreNew(t *testing.T) {
 	wantAck(t, l.send("a=1"), 0, 0)
 	l.keyJobsHeld[KeyRewrite] = true
 	dropped, behind := l.submit(recordsOf(7, 0, "b=1"), -1), l.submit(recordsOf(7, 1, "a=1 c=1"), -1)
-	c.run()
+	c.Run()
 	next, _ := c.others(l)
-	c.isolate(next, true)
-	l.p.TransferLeadership(next.id())
-	c.run()
+	next.Isolate(true)
+	l.p.TransferLeadership(next.ReplicaID())
+	c.Run()
 	l.keyJobsHeld[KeyRewrite] = false
-	c.run()
+	c.Run()
 	wantAckError(t, dropped, raftgroup.ErrNotLeader)
 	wantAckError(t, behind, raftgroup.ErrNotLeader)
-	c.advance(3 * time.Second)
+	c.Advance(3 * time.Second)
 	wantAck(t, l.produce(recordsOf(8, 0, "b=1")), 1, 0)
 }
 
@@ -111,11 +112,11 @@ func TestKeysOfAWithdrawnProposalAreNew(t *testing.T) {
 func TestWithdrawnSettingsEntryRejectsTheQueue(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	next, _ := c.others(l)
-	c.isolate(next, true)
-	l.p.TransferLeadership(next.id())
-	c.run()
+	next.Isolate(true)
+	l.p.TransferLeadership(next.ReplicaID())
+	c.Run()
 	p := l.submit(recordsOf(7, 0, "a=1"), -1)
-	c.until("the response", p.ended)
+	c.Until("the response", p.ended)
 	wantAckError(t, p, raftgroup.ErrNotLeader)
 }
 
@@ -127,29 +128,29 @@ func TestHeadKeepsAKeyThatWasAddedAgain(t *testing.T) {
 	c.replicateUpTo(l, limit)
 	first := l.submit(recordsOf(7, 0, "b=1"), -1)
 	a, b := c.others(l)
-	a.frozen, b.frozen = true, true
+	a.Frozen, b.Frozen = true, true
 	for i, by := range []keyrules.By{keyrules.ByNone, keyrules.ByKey} {
-		c.run()
+		c.Run()
 		c.changeKeys(func(s *keyrules.Settings) { s.By = by }, c.nodes...)
 		l.submit(recordsOf(7, batch.Sequence(i+1), "b=1"), -1)
 	}
-	c.run()
-	a.frozen = false
-	c.until("the first batch", first.ended)
+	c.Run()
+	a.Frozen = false
+	c.Until("the first batch", first.ended)
 	again := l.submit(recordsOf(8, 0, "b=1"), 1)
-	c.until("the response", again.ended)
+	c.Until("the response", again.ended)
 	wantAck(t, again.ack, 3, 1)
 }
 
 // replicateUpTo keeps the entries of l after limit from its followers.
 func (c *cluster) replicateUpTo(l *clusterNode, limit uint64) {
-	c.lose = func(p packet) bool {
-		entries := p.m.GetEntries()
-		if p.from != l.n || len(entries) == 0 {
+	c.Lose = func(p steptest.Packet) bool {
+		entries := p.Message.GetEntries()
+		if p.From != l.ID || len(entries) == 0 {
 			return false
 		}
-		p.m.Entries = entries[:min(uint64(len(entries)), limit-min(limit, p.m.GetIndex()))]
-		return len(p.m.GetEntries()) == 0
+		p.Message.Entries = entries[:min(uint64(len(entries)), limit-min(limit, p.Message.GetIndex()))]
+		return len(p.Message.GetEntries()) == 0
 	}
 }
 
@@ -158,29 +159,29 @@ func TestCloseRejectsQueuedBatches(t *testing.T) {
 	wantAck(t, l.send(numbered(0, 10)), 0, 0)
 	l.keyJobsHeld[KeyRewrite] = true
 	queued := l.submit(recordsOf(7, 0, "k0=v"), -1)
-	c.run()
+	c.Run()
 	must(t, l.p.Close())
 	wantAckError(t, queued, raftgroup.ErrStopped)
 	l.keyJobs[KeyRewrite]() // a late job does no harm
 	if used := l.KeyBudget().Stats().Bytes; used != 0 {
 		t.Errorf("a closed replica holds %d bytes of the budget", used)
 	}
-	l.kill(true)
+	l.Kill(true)
 }
 
 // Keys that the submitter has not paid for are bounded while nothing commits.
 func TestUnchargedKeysAreBounded(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.send("a=1"), 0, 0)
-	c.isolate(l, true)
+	l.Isolate(true)
 	first := l.submit(recordsOf(7, 0, "b=1 c=1"), -1)
-	if c.run(); l.p.sm.keys.uncharged != 2*keyBytes {
+	if c.Run(); l.p.sm.keys.uncharged != 2*keyBytes {
 		t.Fatalf("%d uncharged bytes, want %d", l.p.sm.keys.uncharged, 2*keyBytes)
 	}
 	const rest = maxUnchargedBytes - 2*keyBytes
 	l.p.sm.keys.uncharged += rest
 	second := l.submit(recordsOf(7, 2, "d=1"), -1)
-	c.run()
+	c.Run()
 	l.p.sm.keys.uncharged -= rest
 	wantWaiting(t, first)
 	wantAckError(t, second, ErrKeysBehind)
@@ -198,15 +199,15 @@ func TestLeaderChangeAtEveryEntryStoresEachKeyOnce(t *testing.T) {
 		for i, first := range []batch.Sequence{0, 2, 4} {
 			sent = append(sent, l.submit(recordsOf(7, first, batches[i]), -1))
 		}
-		c.run()
+		c.Run()
 		all = limit >= uint64(l.p.sm.raft.LastIndex())
-		c.isolate(l, true)
-		next := c.leader(l.n)
-		c.lose = nil
-		c.isolate(l, false)
-		c.until("the old leader to follow", func() bool { return sent[2].ended() && l.p.Status().Following })
+		l.Isolate(true)
+		next := c.leader(l.ID)
+		c.Lose = nil
+		l.Isolate(false)
+		c.Until("the old leader to follow", func() bool { return sent[2].ended() && l.p.Status().Following })
 		if replicated%2 == 0 { // the keys of its truncated proposals must be gone
-			next.transferTo(l)
+			next.TransferTo(l.Node)
 			next = l
 		}
 		for i, records := range batches {
@@ -262,20 +263,20 @@ func TestTimeInTheQueueDoesNotMakeAGapFatal(t *testing.T) {
 	c, old := keysCluster(t, nil)
 	wantAck(t, old.produce(recordsOf(7, 0, numbered(0, 10))), 0, 0)
 	l, _ := c.others(old)
-	old.transferTo(l)
+	old.TransferTo(l.Node)
 	first := l.submitKeyed(recordsOf(7, 11, "b=1"), -1)
-	c.run()
+	c.Run()
 	wantAckError(t, first, errGapAfterFailover)
 	l.keyJobsHeld[KeyLookup] = true
 	l.submitKeyed(recordsOf(8, 0, "k0=v"), -1)
 	inTime := l.submitKeyed(recordsOf(7, 12, "c=1"), -1)
-	c.run()
-	c.advance(2 * reorder.GracePeriod)
+	c.Run()
+	c.Advance(2 * reorder.GracePeriod)
 	late := l.submitKeyed(recordsOf(7, 13, "d=1"), -1)
-	c.run()
+	c.Run()
 	wantWaiting(t, inTime, late)
 	l.keyJobsHeld[KeyLookup] = false
-	c.until("the responses", late.ended)
+	c.Until("the responses", late.ended)
 	wantAckError(t, inTime, errGapAfterFailover)
 	wantAckError(t, late, ErrRejected)
 }

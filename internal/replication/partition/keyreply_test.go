@@ -21,7 +21,7 @@ func (n *clusterNode) check(from int32, keys string) *string {
 			*reply += fmt.Sprintf(" %s:%v", q.Keys[f.Key], []any{keyround.Busy: "busy", keyround.Unavailable: "unavailable", keyround.Stored: f.Offset}[f.State])
 		}
 	})
-	n.c.run()
+	n.c.Run()
 	return reply
 }
 
@@ -34,9 +34,9 @@ func wantReply(t *testing.T, reply *string, want string) {
 
 func (c *cluster) freeze(frozen bool) {
 	for _, n := range c.nodes {
-		n.frozen = frozen
+		n.Frozen = frozen
 	}
-	c.run()
+	c.Run()
 }
 
 func TestReplyFollowsAKeyFromIntentToCommit(t *testing.T) {
@@ -54,11 +54,11 @@ func TestReplyFollowsAKeyFromIntentToCommit(t *testing.T) {
 // Only the keys of the stalled entries are unavailable, and the time without entries does not count.
 func TestProposalThatStallsBecomesUnavailable(t *testing.T) {
 	c, l := topicCluster(t, nil)
-	c.advance(2 * keyround.Timeout)
+	c.Advance(2 * keyround.Timeout)
 	c.freeze(true)
 	l.begin("b=1")
 	wantReply(t, l.check(0, "a b c"), "ok a:0 b:busy")
-	c.advance(keyround.Timeout)
+	c.Advance(keyround.Timeout)
 	wantReply(t, l.check(0, "a b c"), "ok a:0 b:unavailable")
 	c.freeze(false)
 	wantReply(t, l.check(0, "b"), "ok b:1")
@@ -75,7 +75,7 @@ func TestLowerPartitionCancelsAnIntent(t *testing.T) {
 	wantReply(t, l.check(0, "b"), "ok")
 	l.findings[0]["b"] = l.storedAt7("b=1")
 	l.release()
-	c.until("the response", p.ended)
+	c.Until("the response", p.ended)
 	wantAck(t, p.ack, NoOffset, 1)
 }
 
@@ -90,20 +90,20 @@ func TestOnlyAConfirmedLeaderWithCommittedSettingsReplies(t *testing.T) {
 	c.freeze(false)
 	wantReply(t, l.check(3, "a"), "ok a:0")
 
-	c.isolate(l, true)
+	l.Isolate(true)
 	reply := l.check(0, "a")
-	c.until("the reply", func() bool { return *reply != "waiting" })
+	c.Until("the reply", func() bool { return *reply != "waiting" })
 	wantReply(t, reply, "failed")
 }
 
 func TestKeyIsStoredOnlyOnMinInSyncReplicas(t *testing.T) {
 	c, l := topicCluster(t, func(s *Settings) { s.MinInSync = 3 })
 	follower, _ := c.others(l)
-	follower.frozen = true
+	follower.Frozen = true
 	l.begin("b=1")
 	wantReply(t, l.check(0, "a b c"), "ok a:0 b:busy")
-	follower.kill(true)
-	c.advance(5 * time.Second)
+	follower.Kill(true)
+	c.Advance(5 * time.Second)
 	wantReply(t, l.check(0, "a b c"), "ok a:0 b:unavailable")
 }
 
@@ -120,7 +120,7 @@ func TestHungSearchHoldsProbesAndLimitedMemory(t *testing.T) {
 	}
 	wantReply(t, l.check(0, "b"), "failed")
 	l.keyJobsHeld[KeyInquiry] = false
-	c.run()
+	c.Run()
 	wantReply(t, reply, "ok a:0")
 	wantReply(t, probe, "ok")
 }
@@ -134,7 +134,7 @@ func TestHungLoopHoldsLimitedInquiries(t *testing.T) {
 	if ended == 0 {
 		t.Error("no inquiry was rejected")
 	}
-	c.run()
+	c.Run()
 	wantReply(t, l.check(0, "b"), "ok")
 }
 
@@ -145,7 +145,7 @@ func TestHungSearchReleasesFlushedMemtables(t *testing.T) {
 	reply := l.check(0, "a")
 	l.send(numbered(40, 80))
 	before := l.KeyBudget().Stats().Bytes
-	c.advance(keyround.Timeout + time.Second)
+	c.Advance(keyround.Timeout + time.Second)
 	wantReply(t, reply, "failed")
 	if after := l.KeyBudget().Stats().Bytes; after >= before {
 		t.Errorf("the index holds %d bytes, want less than %d", after, before)

@@ -14,19 +14,20 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
 // sendUntil sends ten new keys at a time, starting at k<from>, until a batch is not acknowledged
 // at once. It returns that batch and its first key.
 func (n *clusterNode) sendUntil(from int) (*pending, int) {
-	n.c.t.Helper()
+	n.c.T.Helper()
 	for i := from; i < from+1000; i += 10 {
 		p := n.submitKeyed(recordsOf(-1, 0, numbered(i, i+10)), -1)
-		if n.c.run(); !p.ended() || p.ack.Err != nil {
+		if n.c.Run(); !p.ended() || p.ack.Err != nil {
 			return p, i
 		}
 	}
-	n.c.t.Fatal("the leader accepts keys without end")
+	n.c.T.Fatal("the leader accepts keys without end")
 	return nil, 0
 }
 
@@ -34,10 +35,10 @@ func TestLeaderWaitsForASlowFlush(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	l.keyJobsHeld[KeyFlush] = true
 	waiting, at := l.sendUntil(0)
-	c.advance(time.Second)
+	c.Advance(time.Second)
 	wantWaiting(t, waiting)
 	l.keyJobsHeld[KeyFlush] = false
-	c.until("the response", waiting.ended)
+	c.Until("the response", waiting.ended)
 	wantAck(t, waiting.ack, batch.Offset(at), 0)
 }
 
@@ -61,8 +62,8 @@ func withFailingRuns(t *testing.T) (*cluster, *clusterNode, *failRuns) {
 	fault := &failRuns{}
 	c := newCluster(t, 24, func(c *cluster) {
 		c.configure = byKey
-		c.wrap = func(n *clusterNode, fs vfs.FS) vfs.FS {
-			if n.n == 1 {
+		c.Wrap = func(node int, fs vfs.FS) vfs.FS {
+			if node == 1 {
 				return errfs.Wrap(fs, fault)
 			}
 			return fs
@@ -78,7 +79,7 @@ func TestLeaderRejectsNewKeysWhileFlushesFail(t *testing.T) {
 	wantAckError(t, rejected, ErrKeysBehind)
 	wantAck(t, l.send(numbered(0, 10)), 0, 10)
 	*fault = failRuns{}
-	c.advance(flushRetryDelay + 200*time.Millisecond) // too short for a leadership transfer
+	c.Advance(flushRetryDelay + 200*time.Millisecond) // too short for a leadership transfer
 	wantAck(t, l.send(numbered(at, at+10)), batch.Offset(at), 0)
 	wantAck(t, l.send(numbered(0, at)), 0, int32(at))
 }
@@ -104,31 +105,31 @@ func TestFollowerWithStalledFlushesRefusesBatches(t *testing.T) {
 	}
 	slow.p.sm.keys.overflow += maxOverflowKeys // in place of a million more
 	must(t, l.send("a=1").Err)
-	if c.advance(time.Second); slow.p.Status().KeysHeld != int64(sent) {
+	if c.Advance(time.Second); slow.p.Status().KeysHeld != int64(sent) {
 		t.Fatalf("follower holds %d keys, want %d", slow.p.Status().KeysHeld, sent)
 	}
 	slow.keyJobsHeld[KeyFlush] = false
-	c.until("the follower to catch up", func() bool { return slow.p.Status().KeysHeld == int64(sent+1) })
+	c.Until("the follower to catch up", func() bool { return slow.p.Status().KeysHeld == int64(sent+1) })
 }
 
 func TestSnapshotBringsTheKeysOfDeletedRecords(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	behind, _ := c.others(l)
 	wantAck(t, l.send(numbered(0, 10)), 0, 0)
-	c.advance(time.Second)
-	c.isolate(behind, true)
+	c.Advance(time.Second)
+	behind.Isolate(true)
 	wantAck(t, l.send(numbered(10, 20)), 10, 0)
 	wantAck(t, l.send(numbered(20, 23)), 20, 0) // only the snapshot flushes these
-	c.skip(time.Minute)
+	c.Skip(time.Minute)
 	l.p.loop.Post(func(time.Time) { l.p.sm.raft.RequestRoll() })
-	c.run()
+	c.Run()
 	l.deleteBefore(23)
 	wantAck(t, l.send(numbered(23, 33)), 23, 0)
-	c.skip(10 * time.Minute)
+	c.Skip(10 * time.Minute)
 	maintain(l.p, raftgroup.TaskRetention)
-	c.run()
-	c.isolate(behind, false)
-	l.transferTo(behind)
+	c.Run()
+	behind.Isolate(false)
+	l.TransferTo(behind.Node)
 	if behind.p.sm.installs.Load() != 1 {
 		t.Fatal("the follower has installed no snapshot")
 	}
@@ -139,8 +140,10 @@ func TestSnapshotBringsTheKeysOfDeletedRecords(t *testing.T) {
 func TestCorruptRunTakesTheLeaderOffline(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.send(numbered(0, 10)), 0, 0)
-	runs := slices.DeleteFunc(l.prefixFiles(), func(name string) bool { return !strings.HasSuffix(name, ".keys") })
-	l.flipByte(runs[0], 100)
+	names, err := l.FS.List(steptest.Dir)
+	must(t, err)
+	runs := slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".keys") })
+	l.FlipByte(runs[0], 100)
 	if a := l.send(numbered(0, 10)); !errors.Is(a.Err, raftgroup.ErrOffline) {
 		t.Fatalf("ack = %+v, want ErrOffline", a)
 	}
@@ -149,9 +152,9 @@ func TestCorruptRunTakesTheLeaderOffline(t *testing.T) {
 		t.Fatalf("offline = %v, reported %v; want corruption in %s", l.p.Status().Offline, l.corruptions(), runs[0])
 	}
 	wantAck(t, c.leader().send(numbered(0, 10)), 0, 10)
-	l.flipByte(runs[0], 100)
+	l.FlipByte(runs[0], 100)
 	l.corruption = nil
-	l.kill(true)
+	l.Kill(true)
 }
 
 // Errors 19 and 56 tell a client that its batch is not stored.
@@ -162,20 +165,20 @@ func TestQueuedRetryOfAStoredBatchSurvivesAFailure(t *testing.T) {
 		wantAck(t, l.produce(stored), 0, 0)
 		l.keyJobsHeld[KeyLookup] = true
 		other, retry := l.submitKeyed(recordsOf(8, 0, "k0=v"), -1), l.submitKeyed(stored, -1)
-		c.run()
+		c.Run()
 		wantWaiting(t, other, retry)
 		want := ErrKeysBehind
 		if *fault = (failRuns{errfs.OpOpen, syscall.EMFILE}); offline {
 			want = raftgroup.ErrOffline
-			l.p.loop.TestHooks().FailWrite(errors.New("disk failed"))
-			c.run()
+			l.takeOffline()
+			c.Run()
 		}
 		l.keyJobsHeld[KeyLookup] = false
-		c.until("the response", retry.ended)
+		c.Until("the response", retry.ended)
 		wantAckError(t, other, want)
 		wantAck(t, retry.ack, 0, 0)
 		if *fault = (failRuns{}); offline {
-			l.kill(true)
+			l.Kill(true)
 		}
 	}
 }

@@ -19,7 +19,7 @@ func TestBatchThatRequiresAnotherKeySourceIsRejectedUnlessStored(t *testing.T) {
 			s.Header, _ = batch.CheckProduce(s.Batch)
 			p.batch = s.Batch
 			must(t, l.p.Submit(s))
-			c.until("a response", p.ended)
+			c.Until("a response", p.ended)
 			return p.ack
 		}
 		other := wire.KeySource{By: "header", Header: "id"}

@@ -11,9 +11,9 @@ import (
 )
 
 func (n *clusterNode) wantTotals(want keyrules.Counts) {
-	n.c.t.Helper()
+	n.c.T.Helper()
 	if got := n.p.Status().KeyTotals; got != want {
-		n.c.t.Fatalf("node %d: totals = %+v, want %+v", n.n, got, want)
+		n.c.T.Fatalf("node %d: totals = %+v, want %+v", n.ID, got, want)
 	}
 }
 
@@ -31,7 +31,7 @@ func TestEveryReplicaCountsEachAcceptedRecordOnce(t *testing.T) {
 			t.Fatalf("error = %v, want a conflict", err)
 		}
 		c.changeKeys(func(s *keyrules.Settings) { s.By = keyrules.ByNone }, c.nodes[:]...)
-		c.skip(2 * time.Minute)
+		c.Skip(2 * time.Minute)
 		must(t, l.send("k=1").Err)
 		c.wantDiverged()
 		for _, n := range c.nodes {
@@ -49,22 +49,22 @@ func TestEmptyPartitionRecognizesRetriesOfDuplicates(t *testing.T) {
 	wantAck(t, l.produce(recordsOf(7, 0, "x=1")), NoOffset, 1)
 	wantAck(t, l.produce(recordsOf(7, 0, "x=1")), NoOffset, 0)
 	next, _ := c.others(l)
-	l.transferTo(next)
+	l.TransferTo(next.Node)
 	for first := batch.Sequence(1); first < 7; first++ {
 		wantAck(t, next.produce(recordsOf(7, first, "x=1")), NoOffset, 1)
 	}
 	wantAck(t, next.produce(recordsOf(7, 0, "x=1")), NoOffset, 0) // it has left the window
 
 	// The segment has no records, so it is deleted at once, and only the snapshot knows the producer.
-	c.advance(time.Second)
+	c.Advance(time.Second)
 	l.p.loop.Post(func(time.Time) { l.p.sm.raft.RequestRoll() })
-	c.advance(time.Second)
+	c.Advance(time.Second)
 	if first, applied := l.p.sm.raft.Log().Segments().FirstIndex(), l.p.sm.raft.Applied(); first <= applied {
 		t.Fatalf("the log still has the entries %d to %d", first, applied)
 	}
-	l.kill(false)
-	l.start()
-	next.transferTo(l)
+	l.Kill(false)
+	l.Start()
+	next.TransferTo(l.Node)
 	wantAck(t, l.produce(recordsOf(7, 6, "x=1")), NoOffset, 0)
 	wantAck(t, l.produce(recordsOf(7, 7, "a=1")), 0, 0)
 	l.wantTotals(keyrules.Counts{Stored: 1, Conflicting: 7})
@@ -77,16 +77,16 @@ func TestTotalsSurviveTrim(t *testing.T) {
 		s.Keys.By = keyrules.ByHeader
 	})
 	absent, _ := c.others(l)
-	c.isolate(absent, true)
+	absent.Isolate(true)
 	for _, records := range []string{"a/k=1 b/k=1", "a/k=1 b/k=2", "a/k=1 c/k=1"} {
 		must(t, l.send(records).Err)
 	}
 	l.cleanWithinSegment("k=2", "x=1 y=1 z=1")
 	must(t, l.erase())
-	if first := l.log.Segments().FirstOffset(); first != 5 {
+	if first := l.Log.Segments().FirstOffset(); first != 5 {
 		t.Fatalf("segments start at offset %d, want 5", first)
 	}
-	c.isolate(absent, false)
-	l.transferTo(absent)
+	absent.Isolate(false)
+	l.TransferTo(absent.Node)
 	absent.wantTotals(keyrules.Counts{Stored: 3, Duplicate: 2, Conflicting: 1, Unchecked: 4})
 }

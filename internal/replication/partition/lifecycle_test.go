@@ -23,7 +23,7 @@ import (
 
 // held returns the bytes held in the mailbox.
 func (s *stack) held() int {
-	return s.partition.loop.TestHooks().HeldBytes()
+	return s.partition.loop.HeldBytes()
 }
 
 // background runs f and closes the channel when it returns.
@@ -157,7 +157,7 @@ func TestFsyncFailureDuringCloseFailsBatchesInFlight(t *testing.T) {
 	<-gate.Blocked
 	ended := background(func() { _ = s.partition.Close() })
 	replicatest.WaitFor(t, func() bool {
-		return s.partition.loop.TestHooks().Closed()
+		return !s.partition.loop.Post(func(time.Time) {}) // Close has begun
 	})
 	select {
 	case <-ended:
@@ -248,7 +248,7 @@ func TestLogTimeResumesFromSnapshot(t *testing.T) {
 func TestCommittedEntriesSpanningSeveralReadysAreApplied(t *testing.T) {
 	fs := memfs.New()
 	s := openStack(t, fs, 1)
-	const batches = 2 * raftgroup.TestMaxMessageBytes / (batch.HeaderSize + 10) // header stubs
+	const batches = 2 * replicatest.MaxMessageBytes / (batch.HeaderSize + 10) // header stubs
 	var all []*pending
 	for range batches / 3 {
 		all = append(all, s.submit(batchOf(-1, -1, -1, 3, nil)))

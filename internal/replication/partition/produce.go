@@ -287,7 +287,7 @@ func (p *stateMachine) proposeStaged() {
 	if len(p.entries) == 0 {
 		return
 	}
-	first, err := p.raft.Propose(p.entries)
+	first, err := p.propose(p.entries)
 	for _, s := range p.staged {
 		s.Done.ReleaseBuffer()
 	}

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/goleak"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -224,7 +226,7 @@ func TestMailboxLimitBlocksSubmitters(t *testing.T) {
 		})
 	}
 	replicatest.WaitFor(t, func() bool { return submitted.Load() == raftgroup.MaxHeldBytes/(1<<20) })
-	held := s.partition.loop.TestHooks().HeldBytes()
+	held := s.partition.loop.HeldBytes()
 	if held > raftgroup.MaxHeldBytes || submitted.Load() >= n {
 		t.Fatalf("%d bytes held, %d of %d submitted", held, submitted.Load(), n)
 	}
@@ -232,7 +234,7 @@ func TestMailboxLimitBlocksSubmitters(t *testing.T) {
 	close(gate)
 	all.Wait()
 	replicatest.WaitFor(t, func() bool {
-		return s.partition.loop.TestHooks().HeldBytes() == 0
+		return s.partition.loop.HeldBytes() == 0
 	})
 }
 
@@ -340,32 +342,30 @@ func TestMismatchTakesThePartitionOffline(t *testing.T) {
 	}
 }
 
+// dropProposal is what Raft does with a proposal during a leadership transfer.
+func dropProposal([]*pb.Entry) (seglog.Index, error) { return 0, raft.ErrProposalDropped }
+
 // A proposal that Raft drops consumes no offset and no sequence number.
 func TestDroppedProposalLeavesNoTrace(t *testing.T) {
-	s := openStack(t, memfs.New(), 1)
-	s.produce(batchOf(7, 0, 0, 1, []byte("a")))
-	s.close()
+	c := newCluster(t, 1, nil)
+	l := c.leader()
+	l.stored(sequence(0))
+	sm := l.p.sm
+	before := fmt.Sprintf("%+v", sm.status())
 
-	// The Core considers itself ready, but its Raft node is not the leader and drops proposals.
-	core := s.partition.sm
-	fresh, err := raftgroup.NewCore(testReplica, raftgroup.Config{Log: s.log, Logger: quiet()}, core)
-	must(t, err)
-	fresh.TestHooks().CopyPosition(core.raft)
-	core.raft = fresh
-	before := fmt.Sprintf("%+v", core.status())
-	b := batchOf(7, 0, 1, 1, []byte("b"))
-	h, _ := batch.CheckProduce(b)
-	core.produce(time.Now(), []*Submission{
-		{Batch: b, Header: h, Done: newPending()},
-		{Batch: b, Header: h, Done: newPending()}, // a retry of it
-	})
-	if len(core.responses) != 2 || !errors.Is(core.responses[0].ack.Err, raftgroup.ErrNotLeader) || !errors.Is(core.responses[1].ack.Err, raftgroup.ErrNotLeader) {
-		t.Fatalf("unexpected responses %+v", core.responses)
-	}
-	if after := fmt.Sprintf("%+v", core.status()); after != before {
+	sm.propose = dropProposal
+	b := sequence(1)
+	original, retry := l.submit(b, -1), l.submit(b, -1)
+	c.Run()
+	sm.propose = sm.raft.Propose
+
+	wantAckError(t, original, raftgroup.ErrNotLeader)
+	wantAckError(t, retry, raftgroup.ErrNotLeader)
+	if after := fmt.Sprintf("%+v", sm.status()); after != before {
 		t.Fatalf("status %s, before %s", after, before)
 	}
-	if d := core.pending.Decide(h.Identity()); d.Outcome != dedupe.Append {
+	h, _ := batch.CheckProduce(b)
+	if d := sm.pending.Decide(h.Identity()); d.Outcome != dedupe.Append {
 		t.Fatalf("dropped batch is in the pending state: %+v", d)
 	}
 }

@@ -306,10 +306,8 @@ func TestDroppedProposalKeepsProducerCount(t *testing.T) {
 	s.accepted(next(1, 0))
 	s.accepted(next(2, 0))
 	s.clock.Advance(time.Hour)
-	follower, err := raftgroup.NewCore(testReplica, raftgroup.Config{Log: s.log, Logger: quiet()}, s.partition.sm)
-	must(t, err)
-	var leader = s.partition.sm.raft.TestHooks().Raft()
-	s.do(func(time.Time) { s.partition.sm.raft.TestHooks().SetRaft(follower.TestHooks().Raft()) })
+	sm := s.partition.sm
+	s.do(func(time.Time) { sm.propose = dropProposal })
 	if a := s.produce(next(3, 0)); !errors.Is(a.Err, raftgroup.ErrNotLeader) || s.host.counted() != 2 {
 		t.Fatalf("%+v, counted %d", a, s.host.counted())
 	}
@@ -317,7 +315,7 @@ func TestDroppedProposalKeepsProducerCount(t *testing.T) {
 		t.Fatalf("DeleteRecords: %v", err)
 	}
 	s.partition.ScheduleMaintenance(raftgroup.TaskExpireProducers)
-	s.do(func(time.Time) { s.partition.sm.raft.TestHooks().SetRaft(leader) })
+	s.do(func(time.Time) { sm.propose = sm.raft.Propose })
 	if !s.remembered(next(1, 0)) || !s.remembered(next(2, 0)) || s.partition.sm.proposedLogStart != 0 {
 		t.Fatal("a dropped entry took effect")
 	}

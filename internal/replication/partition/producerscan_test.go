@@ -92,30 +92,30 @@ func TestIdleTimeCountsFromTheLastBatch(t *testing.T) {
 	wantIdle := func(n *clusterNode, want ...time.Duration) {
 		t.Helper()
 		scan := n.p.scanner.join(0, func() bool { return n.p.loop.Post(n.p.scanProducers) })
-		c.run()
+		c.Run()
 		if scan.err != nil || len(scan.producers.List) != len(want) {
-			t.Fatalf("node %d: %d producers, %v; want %d", n.n, len(scan.producers.List), scan.err, len(want))
+			t.Fatalf("node %d: %d producers, %v; want %d", n.ID, len(scan.producers.List), scan.err, len(want))
 		}
 		for _, r := range scan.producers.List {
 			if idle := time.Duration(r.Idle(scan.producers.LogTime)) * time.Millisecond; idle.Round(time.Second) != want[r.ID] {
-				t.Errorf("node %d: producer %d is idle for %v, want %v", n.n, r.ID, idle, want[r.ID])
+				t.Errorf("node %d: producer %d is idle for %v, want %v", n.ID, r.ID, idle, want[r.ID])
 			}
 		}
 	}
 	l := c.leader()
 	l.stored(next(0, 0))
 	l.stored(next(1, 0))
-	c.advance(45 * time.Second)
+	c.Advance(45 * time.Second)
 	l.stored(next(1, 1))
-	c.advance(time.Second)
+	c.Advance(time.Second)
 	follower, third := c.others(l)
 	wantIdle(l, 46*time.Second, time.Second)
 	wantIdle(follower, 46*time.Second, time.Second)
 
-	c.advance(3 * time.Minute)
-	l.kill(true)
-	l = c.leader(l.n)
-	c.advance(10 * time.Second)
+	c.Advance(3 * time.Minute)
+	l.Kill(true)
+	l = c.leader(l.ID)
+	c.Advance(10 * time.Second)
 	l.stored(next(0, 1))
 	wantIdle(l, 0, 10*time.Second)
 
@@ -123,9 +123,9 @@ func TestIdleTimeCountsFromTheLastBatch(t *testing.T) {
 	if follower == l {
 		follower = third
 	}
-	c.advance(2 * time.Minute)
+	c.Advance(2 * time.Minute)
 	l.stored(next(1, 2))
-	c.advance(time.Second)
+	c.Advance(time.Second)
 	wantIdle(l, 121*time.Second, time.Second)
 	wantIdle(follower, 131*time.Second, time.Second)
 	if got, want := follower.p.sm.table.AppendTo(nil), l.p.sm.table.AppendTo(nil); !bytes.Equal(got, want) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -91,7 +92,7 @@ func rebuild(t testing.TB, fsys vfs.FS) *rebuilt {
 	indexes, err := snapshot.List(fsys, cfg.Dir)
 	must(t, err)
 	for _, index := range indexes {
-		b, err := snapshot.Read(fsys, filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", index+1)))
+		b, err := snapshot.Read(fsys, filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", index+1)), sections.Schema)
 		must(t, err)
 		snapshots[index] = b
 	}
@@ -127,7 +128,11 @@ func rebuild(t testing.TB, fsys vfs.FS) *rebuilt {
 func (s *stack) snapshot() snapshot.Snapshot {
 	p := s.partition.sm
 	return snapshot.Snapshot{
-		Index: p.raft.Applied(), Term: p.raft.TestHooks().AppliedTerm(), LogStart: p.logStart, NextOffset: p.highWatermark, Body: p.table.AppendTo(nil),
+		Index:      p.raft.Applied(),
+		Term:       p.raft.Term(), // a ready leader has applied an entry of its own term
+		LogStart:   p.logStart,
+		NextOffset: p.highWatermark,
+		Body:       p.table.AppendTo(nil),
 	}
 }
 

@@ -20,12 +20,12 @@ func leaderWithPendingRejection(t *testing.T, seed uint64) (c *cluster, l *clust
 	t.Helper()
 	c = newCluster(t, seed, nil)
 	l = c.leader()
-	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.Until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	l.stored(sequence(0))
 	a, b := c.others(l)
-	a.frozen, b.frozen = true, true
+	a.Frozen, b.Frozen = true, true
 	earlier, rejection = l.submit(newEpoch(), -1), l.submit(oldEpoch(), -1)
-	c.advance(300 * time.Millisecond)
+	c.Advance(300 * time.Millisecond)
 	if v := l.p.sm.rejections; earlier.ended() || rejection.ended() || len(v) != 1 || !v[0].confirmed {
 		t.Fatalf("responses %+v, %+v, rejections %+v; want no response and one confirmed rejection", earlier.ack, rejection.ack, v)
 	}
@@ -35,8 +35,8 @@ func leaderWithPendingRejection(t *testing.T, seed uint64) (c *cluster, l *clust
 func TestRejectionWaitsForEarlierEntriesToCommit(t *testing.T) {
 	c, l, earlier, rejection := leaderWithPendingRejection(t, 301)
 	a, _ := c.others(l)
-	a.frozen = false
-	c.until("the responses", func() bool { return earlier.ended() && rejection.ended() })
+	a.Frozen = false
+	c.Until("the responses", func() bool { return earlier.ended() && rejection.ended() })
 	if earlier.ack.Err != nil {
 		t.Fatalf("%+v", earlier.ack)
 	}
@@ -48,16 +48,16 @@ func TestRejectionWaitsForEarlierEntriesToCommit(t *testing.T) {
 func TestRejectionIsCanceledByFailover(t *testing.T) {
 	c, l, earlier, rejection := leaderWithPendingRejection(t, 302)
 	a, b := c.others(l)
-	c.isolate(l, true)
+	l.Isolate(true)
 	for _, n := range []*clusterNode{a, b} { // the batch was not on their disks
-		n.kill(false)
-		n.frozen = false
-		n.start()
+		n.Kill(false)
+		n.Frozen = false
+		n.Start()
 	}
-	next := c.leader(l.n)
+	next := c.leader(l.ID)
 	next.stored(oldEpoch())
-	c.isolate(l, false)
-	c.until("the responses", func() bool { return earlier.ended() && rejection.ended() })
+	l.Isolate(false)
+	c.Until("the responses", func() bool { return earlier.ended() && rejection.ended() })
 	if !errors.Is(earlier.ack.Err, raftgroup.ErrLeadershipLost) || !errors.Is(rejection.ack.Err, raftgroup.ErrNotLeader) {
 		t.Fatalf("unexpected responses %+v, %+v", earlier.ack, rejection.ack)
 	}

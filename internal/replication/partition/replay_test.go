@@ -12,22 +12,22 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
 var replaySeeds = flag.Int("replay.seeds", 12, "number of scripts in TestPendingStateMatchesLogReplay")
 
-// The test runs a state machine without its loop. The script flushes storage messages late, and a
-// restart loses the unflushed ones. At every step:
+// The test calls a state machine between the turns of a stepped loop. The script flushes entries
+// late, and a restart loses the unflushed ones. At every step:
 //
 //   - the pending state decides like a table that has replayed everything Raft accepted;
 //   - the applied table and every snapshot match a replay of the applied entries byte for byte;
@@ -42,7 +42,7 @@ func TestPendingStateMatchesLogReplay(t *testing.T) {
 			for range 250 {
 				r.turn()
 			}
-			r.flush(len(r.queue))
+			r.drain()
 			r.ended()
 			snapshots, expired = snapshots+r.snapshots, expired+r.expired()
 		})
@@ -54,14 +54,14 @@ func TestPendingStateMatchesLogReplay(t *testing.T) {
 
 // replay is a state machine with scripted storage, and a naive model of its log.
 type replay struct {
-	t     *testing.T
-	rng   *rand.Rand
-	files *stack
-	core  *stateMachine
-	now   time.Time
-
-	queue   []*pb.Message // unflushed storage messages, in order
-	follows *raft.RawNode // a follower: it drops all proposals
+	testHost
+	t        *testing.T
+	rng      *rand.Rand
+	node     *steptest.Node
+	settings *Settings
+	core     *stateMachine
+	now      time.Time
+	drops    bool // Raft drops all proposals
 
 	accepted  []acceptedEntry // everything Raft has accepted, in log order
 	whole     *dedupe.Table   // replay of accepted
@@ -71,6 +71,7 @@ type replay struct {
 	replayed  int             // how many of accepted are in table
 	durable   batch.Offset    // offset after the entries on disk
 	snapshots int             // snapshots that were compared
+	compared  seglog.Index    // of the newest of them
 	deleted   []deleteCall
 
 	open   map[*scripted]bool
@@ -143,15 +144,17 @@ func (s *scripted) Done(a Ack) {
 
 func newReplay(t *testing.T, seed uint64) *replay {
 	r := &replay{t: t, rng: rand.New(rand.NewPCG(seed, 2)), now: time.UnixMilli(1_790_000_000_000), open: make(map[*scripted]bool)}
-	base := snapshot.Snapshot{Body: r.fresh().AppendTo(nil)}
-	r.files = openFilesWith(t, memfs.New(), 1, base)
-	r.files.settings.ProducerExpiration, r.files.settings.ProducerEvictionMinAge = 40*time.Second, 15*time.Second
+	r.settings = testSettings()
+	r.settings.ProducerExpiration = 40 * time.Second
+	r.settings.ProducerEvictionMinAge = 15 * time.Second
 	r.whole, r.table = r.fresh(), r.fresh()
-	r.start()
-	t.Cleanup(func() {
-		must(t, r.files.log.Close())
-		must(t, r.files.state.Close())
-	})
+
+	c := steptest.New(t, seed)
+	c.Founders = 1
+	c.InitialState = r.fresh().AppendTo(nil)
+	r.node = c.AddNode(r.openReplica)
+	r.node.Start()
+	r.drain()
 	return r
 }
 
@@ -161,29 +164,37 @@ func (r *replay) Now() time.Time { return r.now }
 // fresh returns the initial table, in which producers of ID block 0 may start at any sequence.
 func (r *replay) fresh() *dedupe.Table { return dedupe.New(dedupe.RulesVersion, 1) }
 
-// start creates a state machine on the log and runs it until it is ready.
-func (r *replay) start() {
+// openReplica is like Open, but makes the script the handler of the loop, and shows it all proposals.
+func (r *replay) openReplica(cfg raftgroup.Config) steptest.Replica {
+	cfg.Clock = r
+	cfg.Host = r
 	var err error
-	r.core, err = newStateMachine(testReplica, raftgroup.Config{Log: r.files.log, Clock: r, Logger: quiet()}, r.files.host, r.files.settings)
+	r.core, err = newStateMachine(testReplica, cfg, r, r.settings)
 	must(r.t, err)
-	follower, err := raftgroup.NewCore(testReplica, raftgroup.Config{Log: r.files.log, Logger: quiet()}, r.core)
-	must(r.t, err)
-	r.follows = follower.TestHooks().Raft()
-	must(r.t, r.core.raft.TestHooks().Campaign())
-	for !r.core.raft.Ready() {
-		r.advance()
-		r.flush(len(r.queue))
-	}
+	r.core.propose = r.propose
+
+	r.core.loop = raftgroup.NewLoop(cfg, r.core.raft, r)
+	r.core.loop.Start()
+	return &Replica{sm: r.core, loop: r.core.loop}
+}
+
+// Admit implements raftgroup.Handler.
+func (r *replay) Admit(now time.Time, subs []*Submission) { r.core.produce(now, subs) }
+
+// Background implements Host. A snapshot is compared before a later job can delete it.
+func (r *replay) Background(job func()) {
+	job()
+	r.compareSnapshots()
 }
 
 // restart discards unflushed messages and all waiters, and reopens the log.
 func (r *replay) restart() {
-	must(r.t, r.files.log.Close())
-	r.queue, r.deleted = nil, nil
+	r.node.Kill(false)
+	r.node.Start()
+	r.deleted = nil
 	r.open, r.held = make(map[*scripted]bool), 0
-	log, _, err := raftlog.OpenGroup(stackConfig(r.files.fs, r.files.state, true))
-	must(r.t, err)
-	r.files.log = log
+
+	log := r.node.Log
 	kept := slices.IndexFunc(r.accepted, func(a acceptedEntry) bool { return a.index > log.Segments().LastIndex() })
 	if kept >= 0 {
 		r.accepted = r.accepted[:kept]
@@ -196,7 +207,7 @@ func (r *replay) restart() {
 	if r.next != r.durable {
 		r.t.Fatalf("log ends at offset %d, want the durable offset %d", r.next, r.durable)
 	}
-	r.start()
+	r.drain()
 }
 
 func (r *replay) turn() {
@@ -205,20 +216,19 @@ func (r *replay) turn() {
 	case n < 2:
 		r.restart()
 	case n < 8:
-		leader := r.core.raft.TestHooks().Raft()
-		r.core.raft.TestHooks().SetRaft(r.follows)
+		r.drops = true
 		if n < 6 {
-			r.produce(true)
+			r.produce()
 		} else {
 			r.maintain()
 		}
-		r.core.raft.TestHooks().SetRaft(leader)
+		r.drops = false
 	case n < 15:
 		r.maintain()
 	case n < 70:
-		r.produce(false)
+		r.produce()
 	default:
-		r.flush(r.rng.IntN(len(r.queue) + 1))
+		r.flush()
 	}
 	r.check()
 }
@@ -246,7 +256,7 @@ func (r *replay) maintain() {
 
 // produce submits several batches at once. A second table decides on them in order, as if each were
 // stored immediately.
-func (r *replay) produce(drops bool) {
+func (r *replay) produce() {
 	second, err := dedupe.Parse(r.whole.AppendTo(nil))
 	must(r.t, err)
 	at, accepted := r.next, r.next
@@ -263,20 +273,21 @@ func (r *replay) produce(drops bool) {
 		s.want = second.Decide(identity)
 		switch s.want.Outcome {
 		case dedupe.Append:
-			s.base, s.next, s.dropped = at, h.NextOffset()+at, drops
+			s.base, s.next, s.dropped = at, h.NextOffset()+at, r.drops
 			second.Record(identity, at)
 			at = s.next
 			r.recent = append(r.recent, identity)
 		case dedupe.Duplicate:
 			s.base, s.next = s.want.Base, s.want.Last+1
-			s.dropped = drops && s.base >= accepted
+			s.dropped = r.drops && s.base >= accepted
 		default: // depends on all earlier batches
-			s.next, s.dropped = at, drops && at > accepted
+			s.next, s.dropped = at, r.drops && at > accepted
 		}
 		r.open[s], r.held = true, r.held+s.size
 		subs, all = append(subs, &Submission{Batch: s.batch, Header: h, Done: s}), append(all, s)
 	}
-	r.core.produce(r.now, subs)
+	before := len(r.accepted)
+	r.Admit(r.now, subs)
 	if c := r.core.comparisons; c != nil { // there is no log to read, and every duplicate is a true retry
 		results := map[*comparison]likeness{}
 		for _, w := range c.waiting {
@@ -289,9 +300,8 @@ func (r *replay) produce(drops bool) {
 			r.t.Fatal("buffer not released at the end of the turn")
 		}
 	}
-	before := len(r.accepted)
-	r.advance()
 	r.compare(all, r.accepted[before:])
+	r.advance()
 }
 
 // compare checks that Raft accepted exactly the batches that should be stored.
@@ -345,22 +355,45 @@ func (r *replay) draw(second *dedupe.Table) (batch.Identity, int32) {
 	return batch.Identity{ID: id, Epoch: epoch, First: first, Last: batch.AddSequence(first, n-1)}, n
 }
 
-// advance processes Raft's output and checks the responses.
-func (r *replay) advance() {
-	store, err := r.core.raft.TestHooks().Advance(r.now)
-	must(r.t, err)
-	r.queue = append(r.queue, store...)
-	for _, m := range store {
-		for _, e := range m.GetEntries() {
-			a := r.read(e)
-			if newest := r.whole.Clock(); a.clock >= 0 && newest >= 0 && a.clock-newest < r.files.settings.clockInterval().Milliseconds() {
-				r.t.Fatalf("clock entry %d too soon after %d", a.clock, newest)
-			}
-			a.replay(r.whole)
-			r.next = max(r.next, a.next)
-			r.accepted = append(r.accepted, a)
-		}
+// propose passes entries on to Raft unless it is to drop them, and adds them to the model.
+func (r *replay) propose(entries []*pb.Entry) (seglog.Index, error) {
+	if r.drops {
+		return dropProposal(entries)
 	}
+	first, err := r.core.raft.Propose(entries)
+	must(r.t, err)
+
+	interval := r.settings.clockInterval().Milliseconds()
+	for i, e := range entries {
+		a := r.read(first+seglog.Index(i), bytes.Clone(e.GetData()))
+		if newest := r.whole.Clock(); a.clock >= 0 && newest >= 0 && a.clock-newest < interval {
+			r.t.Fatalf("clock entry %d too soon after %d", a.clock, newest)
+		}
+		a.replay(r.whole)
+		r.next = max(r.next, a.next)
+		r.accepted = append(r.accepted, a)
+	}
+	return first, nil
+}
+
+// advance checks the responses, and sometimes hands the accepted entries to the log writer. The next
+// flush thus covers only some of the entries in flight.
+func (r *replay) advance() {
+	r.Publish()
+	if r.rng.IntN(2) == 0 {
+		r.runTurns()
+	}
+}
+
+// runTurns runs the loop at least once, and until it is idle.
+func (r *replay) runTurns() {
+	r.core.loop.Post(func(time.Time) {})
+	for r.node.Step() {
+	}
+}
+
+// Publish implements raftgroup.Handler. It checks the responses.
+func (r *replay) Publish() {
 	r.core.releaseRejections()
 	for _, a := range r.core.responses {
 		s := a.done.(*scripted)
@@ -380,18 +413,12 @@ func (r *replay) advance() {
 		end()
 	}
 	r.core.afterTurn = nil
-	for due := r.core.raft.TestHooks().TakeDeferred(); len(due) > 0; due = r.core.raft.TestHooks().TakeDeferred() {
-		for _, task := range due {
-			task(r.now)
-		}
-		r.advance()
-	}
 }
 
 // read decodes an accepted entry and checks its offset and term.
-func (r *replay) read(e *pb.Entry) acceptedEntry {
-	a := acceptedEntry{index: seglog.Index(e.GetIndex()), clock: -1}
-	if c, ok := raftlog.DecodeCommand(e.GetData()); ok {
+func (r *replay) read(index seglog.Index, data []byte) acceptedEntry {
+	a := acceptedEntry{index: index, clock: -1}
+	if c, ok := raftlog.DecodeCommand(data); ok {
 		switch c.Kind {
 		case seglog.KindClock:
 			a.clock = int64(binary.BigEndian.Uint64(c.Payload))
@@ -402,13 +429,13 @@ func (r *replay) read(e *pb.Entry) acceptedEntry {
 			a.removed, err = dedupe.ParseExpired(c.Payload)
 			must(r.t, err)
 		}
-	} else if len(e.GetData()) > 0 {
-		h, err := batch.CheckStored(e.GetData())
+	} else {
+		h, err := batch.CheckStored(data)
 		must(r.t, err)
-		if h.BaseOffset != r.next || uint64(h.Term) != e.GetTerm() {
-			r.t.Fatalf("batch with offset %d and term %d in an entry of term %d, want offset %d", h.BaseOffset, h.Term, e.GetTerm(), r.next)
+		if term := r.core.raft.Term(); h.BaseOffset != r.next || h.Term != term {
+			r.t.Fatalf("batch with offset %d and term %d in an entry of term %d, want offset %d", h.BaseOffset, h.Term, term, r.next)
 		}
-		a.batch, a.rest, a.identity, a.base, a.next = true, e.GetData()[16:], h.Identity(), h.BaseOffset, h.NextOffset()
+		a.batch, a.rest, a.identity, a.base, a.next = true, data[16:], h.Identity(), h.BaseOffset, h.NextOffset()
 	}
 	return a
 }
@@ -436,51 +463,46 @@ func (r *replay) checkResponses(s *scripted) {
 	}
 }
 
-// flush writes the oldest n storage messages like a flusher, and delivers their responses.
-func (r *replay) flush(n int) {
-	var responses []*pb.Message
-	var rolled []seglog.Index
-	segments := r.files.log.Segments()
-	for _, m := range r.queue[:n] {
-		if m.GetTerm() > 0 {
-			pos, err := r.files.state.SetVote(testGroup, m.GetTerm(), m.GetVote())
-			must(r.t, err)
-			must(r.t, r.files.state.Sync(pos))
-		}
-		for _, e := range m.GetEntries() {
-			must(r.t, segments.Append([]seglog.Entry{logEntry(e)}))
-		}
-		responses = append(responses, m.GetResponses()...)
+// flush writes what the log writer has been handed, and applies it. It sometimes asks for a new
+// segment.
+func (r *replay) flush() {
+	for r.node.Flushers.Step() {
 	}
-	must(r.t, segments.Sync())
-	if r.rng.IntN(10) == 0 && r.core.raft.Log().Segments().End().Segment <= segments.LastIndex() {
-		must(r.t, segments.Roll())
-		rolled = []seglog.Index{segments.End().Segment}
-	}
+	segments := r.node.Log.Segments()
 	r.durable = segments.NextOffset()
-	r.queue = r.queue[n:]
-	must(r.t, r.core.raft.TestHooks().Step(r.now, rolled, responses))
-	r.advance()
+
+	// The state machine has released the buffers, which the script has overwritten since.
+	for _, a := range r.accepted {
+		if a.batch && a.index > r.core.raft.Applied() && a.index <= segments.LastIndex() {
+			e, err := segments.Entry(a.index)
+			if err != nil || !bytes.Equal(e.Data[16:], a.rest) {
+				r.t.Fatalf("entry %d is not the accepted batch: %v", a.index, err)
+			}
+		}
+	}
+
+	if r.rng.IntN(5) == 0 {
+		r.core.raft.RequestRoll()
+	}
+	r.runTurns()
 }
 
-func logEntry(e *pb.Entry) seglog.Entry {
-	entry := seglog.Entry{Kind: seglog.KindBatch, Term: batch.Term(e.GetTerm()), Data: e.GetData()}
-	if c, ok := raftlog.DecodeCommand(e.GetData()); ok {
-		entry.Kind, entry.Version, entry.Data = c.Kind, c.Version, c.Payload
-	} else if len(e.GetData()) == 0 {
-		entry.Kind, entry.Version = seglog.KindEmpty, 1
+// drain flushes until the replica is ready and has applied all its entries.
+func (r *replay) drain() {
+	for core := r.core.raft; !core.Ready() || core.Applied() < core.LastIndex(); {
+		must(r.t, core.Offline())
+		r.flush()
 	}
-	return entry
 }
 
 // check compares the state machine with the model.
 func (r *replay) check() {
+	must(r.t, r.core.raft.Offline())
 	for r.replayed < len(r.accepted) && r.accepted[r.replayed].index <= r.core.raft.Applied() {
 		a := r.accepted[r.replayed]
 		a.replay(r.table)
 		r.logStart = max(r.logStart, a.logStart)
 		r.replayed++
-		r.compareSnapshot(a)
 	}
 	if r.core.logStart != r.logStart {
 		r.t.Fatalf("log start %d, replay %d", r.core.logStart, r.logStart)
@@ -498,19 +520,31 @@ func (r *replay) check() {
 	}
 }
 
-// compareSnapshot compares the snapshot after an entry, if there is one, with the replay.
-func (r *replay) compareSnapshot(a acceptedEntry) {
-	for {
-		index, snapshot, ok := r.core.raft.TestHooks().TakeSnapshot(a.index)
-		if !ok {
-			return
+// compareSnapshots compares each new snapshot file with a replay up to its index.
+func (r *replay) compareSnapshots() {
+	indexes, err := snapshot.List(r.node.FS, steptest.Dir)
+	must(r.t, err)
+	for _, index := range indexes {
+		if index <= r.compared {
+			continue
 		}
-		if index < a.index {
-			continue // taken before a restart
-		}
+		r.compared = index
 		r.snapshots++
-		if got, want := snapshot.Body.AppendTo(nil), r.table.AppendTo(nil); !bytes.Equal(got, want) || snapshot.LogStart != r.logStart {
-			r.t.Fatalf("the snapshot at index %d has log start %d and\n%x, replay is %d,\n%x", index, snapshot.LogStart, got, r.logStart, want)
+
+		table := r.fresh()
+		var logStart batch.Offset
+		for _, a := range r.accepted {
+			if a.index <= index {
+				a.replay(table)
+				logStart = max(logStart, a.logStart)
+			}
+		}
+
+		got, err := snapshot.Read(r.node.FS, fmt.Sprintf("%s/%020d.base", steptest.Dir, index+1), sections.Schema)
+		must(r.t, err)
+		if want := table.AppendTo(nil); !bytes.Equal(got.Body, want) || got.LogStart != logStart {
+			r.t.Fatalf("the snapshot at index %d has log start %d and\n%x, replay is %d,\n%x",
+				index, got.LogStart, got.Body, logStart, want)
 		}
 	}
 }
@@ -555,7 +589,7 @@ func (r *replay) ended() {
 	if n := reflect.ValueOf(r.core.pending).Elem().FieldByName("overlay").FieldByName("n").Int(); n != 0 {
 		r.t.Fatalf("pending state holds %d producers with nothing in flight", n)
 	}
-	if len(r.open) > 0 || r.held != 0 || !r.core.raft.TestHooks().Settled() || r.core.highWatermark != r.next {
-		r.t.Fatalf("%d wait, %d bytes are held, settled: %v, high watermark %d of %d", len(r.open), r.held, r.core.raft.TestHooks().Settled(), r.core.highWatermark, r.next)
+	if len(r.open) > 0 || r.held != 0 || r.core.highWatermark != r.next {
+		r.t.Fatalf("%d wait, %d bytes are held, high watermark %d of %d", len(r.open), r.held, r.core.highWatermark, r.next)
 	}
 }

@@ -10,14 +10,16 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/testutil/replicatest"
+	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
 // Three replicas elect the preferred leader and replicate its batches.
 func TestClusterElectsAndStores(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	l := c.leader()
-	if l.n != 1 {
-		t.Fatalf("node %d leads, want node 1", l.n)
+	if l.ID != 1 {
+		t.Fatalf("node %d leads, want node 1", l.ID)
 	}
 	for i := range 20 {
 		if base := l.stored(batchOf(7, 0, batch.Sequence(i), 1, []byte("x"))); int(base) != i {
@@ -31,7 +33,7 @@ func TestClusterElectsAndStores(t *testing.T) {
 	if got := a.produce(batchOf(7, 0, 20, 1, []byte("x"))); !errors.Is(got.Err, raftgroup.ErrNotLeader) {
 		t.Fatalf("follower's response = %+v, want ErrNotLeader", got)
 	}
-	if st := a.p.Status(); st.Leader != replicaOf(1) || st.Ready || st.HighWatermark != 20 {
+	if st := a.p.Status(); st.Leader != steptest.ReplicaOf(1) || st.Ready || st.HighWatermark != 20 {
 		t.Fatalf("status of a follower: %+v", st)
 	}
 	if in := l.p.Leadership().InSync; len(in) != 3 {
@@ -47,10 +49,10 @@ func TestRetriesKeepOffsetsAfterFailover(t *testing.T) {
 	for i := range 5 {
 		l.stored(batchOf(7, 0, batch.Sequence(i), 1, []byte("x")))
 	}
-	l.kill(true)
-	before := c.clock.Now()
-	next := c.leader(l.n)
-	if took := c.clock.Now().Sub(before); took > 500*time.Millisecond {
+	l.Kill(true)
+	before := c.Clock.Now()
+	next := c.leader(l.ID)
+	if took := c.Clock.Now().Sub(before); took > 500*time.Millisecond {
 		t.Errorf("failover took %v, want at most 500ms", took)
 	}
 	for i := range 5 {
@@ -75,22 +77,22 @@ func TestTruncatedBatchFailsWithLeadershipLost(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	old := c.leader()
 	old.stored(sequence(0))
-	c.isolate(old, true)
+	old.Isolate(true)
 	lost, again := old.submit(sequence(1), -1), old.submit(sequence(1), -1)
 	expired := old.submit(batchOf(8, 0, 0, 3, []byte("of another producer")), 1)
-	c.run()
+	c.Run()
 	if lost.ended() || again.ended() || !expired.ended() || expired.ack.Err != nil {
 		t.Fatalf("leader without a majority: acks=all done = %v, %v, acks=1 response = %+v; want only acks=1 to succeed", lost.ended(), again.ended(), expired.ack)
 	}
-	next := c.leader(old.n)
+	next := c.leader(old.ID)
 	for i := range 3 { // at the same indexes
 		next.stored(batchOf(-1, -1, -1, 1, []byte(fmt.Sprint("other ", i))))
 	}
 	if lost.ended() {
 		t.Fatalf("partitioned leader responded with %+v", lost.ack)
 	}
-	c.isolate(old, false)
-	c.until("the responses", func() bool { return lost.ended() && again.ended() })
+	old.Isolate(false)
+	c.Until("the responses", func() bool { return lost.ended() && again.ended() })
 	if !errors.Is(lost.ack.Err, raftgroup.ErrLeadershipLost) || !errors.Is(again.ack.Err, raftgroup.ErrLeadershipLost) {
 		t.Fatalf("responses for truncated batches = %+v, %+v; want ErrLeadershipLost", lost.ack, again.ack)
 	}
@@ -110,24 +112,24 @@ func TestNewLeaderDeduplicatesUncommittedTail(t *testing.T) {
 	a, b := c.others(old)
 	old.stored(sequence(0))
 	old.stored(sequence(1))
-	c.cut[[2]int{a.n, old.n}], c.cut[[2]int{b.n, old.n}] = true, true // drop the acknowledgments
-	c.cut[[2]int{old.n, b.n}] = true
+	c.Cut[[2]int{a.ID, old.ID}], c.Cut[[2]int{b.ID, old.ID}] = true, true // drop the acknowledgments
+	c.Cut[[2]int{old.ID, b.ID}] = true
 	var tail []*pending
 	for i := 2; i < 5; i++ {
 		tail = append(tail, old.submit(sequence(i), -1))
 	}
-	c.run()
-	old.kill(true)
+	c.Run()
+	old.Kill(true)
 	for _, p := range tail {
 		if p.ended() {
 			t.Fatal("response without a majority")
 		}
 		p.dead = true
 	}
-	clear(c.cut)
-	next := c.leader(old.n)
+	clear(c.Cut)
+	next := c.leader(old.ID)
 	if next != a {
-		t.Fatalf("node %d leads without the tail of node %d", next.n, a.n)
+		t.Fatalf("node %d leads without the tail of node %d", next.ID, a.ID)
 	}
 	for i := range 5 {
 		if got := next.produce(sequence(i)); got.Err != nil || got.Base != batch.Offset(i) || got.Decision.Outcome != dedupe.Duplicate {
@@ -144,21 +146,21 @@ func TestDeposedLeaderAcknowledgesCommittedBatch(t *testing.T) {
 	old := c.leader()
 	a, b := c.others(old)
 	old.stored(sequence(0))
-	c.cut[[2]int{a.n, old.n}], c.cut[[2]int{b.n, old.n}] = true, true
+	c.Cut[[2]int{a.ID, old.ID}], c.Cut[[2]int{b.ID, old.ID}] = true, true
 	staged := old.submit(sequence(1), -1)
-	c.run()
-	next := c.leader(old.n)
+	c.Run()
+	next := c.leader(old.ID)
 	if staged.ended() {
 		t.Fatalf("leader that receives nothing responded with %+v", staged.ack)
 	}
-	clear(c.cut)
-	c.until("the response", staged.ended)
+	clear(c.Cut)
+	c.Until("the response", staged.ended)
 	if staged.ack.Err != nil || staged.ack.Base != 1 {
 		t.Fatalf("deposed leader's response = %+v, want offset 1", staged.ack)
 	}
-	c.advance(time.Second)
-	next.p.TransferLeadership(replicaOf(old.n))
-	c.until("the old leader to lead again", func() bool { return old.p.Status().Ready })
+	c.Advance(time.Second)
+	next.p.TransferLeadership(old.ReplicaID())
+	c.Until("the old leader to lead again", func() bool { return old.p.Status().Ready })
 	if got := old.produce(sequence(1)); got.Err != nil || got.Base != 1 || got.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("retry: %+v", got)
 	}
@@ -172,35 +174,35 @@ func TestDeposedLeaderAcknowledgesCommittedBatch(t *testing.T) {
 func TestAcksAllWaitsForMinISRAboveMajority(t *testing.T) {
 	c := newCluster(t, 6, func(c *cluster) { c.minInSync = 3 })
 	l := c.leader()
-	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.Until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	a, slow := c.others(l)
 	l.stored(sequence(0))
-	slow.frozen = true
+	slow.Frozen = true
 	first, fast := l.submit(sequence(1), -1), l.submit(sequence(1), 1)
-	c.advance(300 * time.Millisecond)
+	c.Advance(300 * time.Millisecond)
 	if st := l.p.Status(); st.HighWatermark != 2 || first.ended() || !fast.ended() || fast.ack.Base != 1 {
 		t.Fatalf("high watermark %d, acks=all done = %v, acks=1 done = %v; want 2, false, true", st.HighWatermark, first.ended(), fast.ended())
 	}
 	retry := l.submit(sequence(1), -1)
-	c.advance(300 * time.Millisecond)
+	c.Advance(300 * time.Millisecond)
 	if retry.ended() {
 		t.Fatalf("retry of a waiting batch got %+v", retry.ack)
 	}
-	c.advance(time.Second)
-	l.p.TransferLeadership(replicaOf(a.n))
-	c.until("the transferee to lead", func() bool { return a.p.Status().Ready })
+	c.Advance(time.Second)
+	l.p.TransferLeadership(a.ReplicaID())
+	c.Until("the transferee to lead", func() bool { return a.p.Status().Ready })
 	for _, p := range []*pending{first, retry} {
 		if !p.ended() || !errors.Is(p.ack.Err, raftgroup.ErrLeadershipLost) {
 			t.Fatalf("deposed leader: done = %v, response = %+v; want ErrLeadershipLost", p.ended(), p.ack)
 		}
 	}
 	failOverWithUnackedBatches := a.submit(sequence(1), -1)
-	c.advance(300 * time.Millisecond)
+	c.Advance(300 * time.Millisecond)
 	if failOverWithUnackedBatches.ended() {
 		t.Fatalf("retry of a batch on only two replicas got %+v", failOverWithUnackedBatches.ack)
 	}
-	slow.frozen = false
-	c.until("the response", failOverWithUnackedBatches.ended)
+	slow.Frozen = false
+	c.Until("the response", failOverWithUnackedBatches.ended)
 	if failOverWithUnackedBatches.ack.Err != nil || failOverWithUnackedBatches.ack.Base != 1 || failOverWithUnackedBatches.ack.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("%+v", failOverWithUnackedBatches.ack)
 	}
@@ -210,10 +212,10 @@ func TestAcksAllWaitsForMinISRAboveMajority(t *testing.T) {
 func TestConfigChangeAppliesToWaitingBatches(t *testing.T) {
 	c := newCluster(t, 6, func(c *cluster) { c.minInSync = 3 })
 	l := c.leader()
-	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.Until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	_, slow := c.others(l)
 	l.stored(sequence(0))
-	slow.frozen = true
+	slow.Frozen = true
 	applyConfig := func(change func(*Settings)) {
 		s := testSettings()
 		s.LagMax = c.lagMax
@@ -221,32 +223,32 @@ func TestConfigChangeAppliesToWaitingBatches(t *testing.T) {
 		l.p.ApplyConfig(func() *Settings { return s })
 	}
 	first := l.submit(sequence(1), -1)
-	c.advance(300 * time.Millisecond)
+	c.Advance(300 * time.Millisecond)
 	if first.ended() {
 		t.Fatalf("response %+v with only two of three replicas", first.ack)
 	}
 	applyConfig(func(s *Settings) { s.MinInSync = 1 })
-	c.until("the response", first.ended)
+	c.Until("the response", first.ended)
 	if first.ack.Err != nil || first.ack.Base != 1 {
 		t.Fatalf("%+v", first.ack)
 	}
 	l.stored(sequence(2))
 	applyConfig(func(s *Settings) { s.MinInSync, s.MaxMessageBytes = 3, 300 })
 	second, large := l.submit(sequence(3), -1), l.submit(batchOf(8, 0, 0, 1, make([]byte, 300)), 1)
-	c.until("the rejection", large.ended)
+	c.Until("the rejection", large.ended)
 	if !errors.Is(large.ack.Err, ErrTooLarge) || second.ended() {
 		t.Fatalf("oversized batch = %+v, acks=all done with two of three replicas = %v; want ErrTooLarge, false", large.ack, second.ended())
 	}
-	slow.frozen = false
-	c.until("the response from three replicas", second.ended)
+	slow.Frozen = false
+	c.Until("the response from three replicas", second.ended)
 	if second.ack.Err != nil || second.ack.Base != 3 {
 		t.Fatalf("%+v", second.ack)
 	}
 	applyConfig(func(s *Settings) { s.SegmentBytes = 1 })
-	before := len(l.log.Segments().Segments())
+	before := len(l.Log.Segments().Segments())
 	l.stored(sequence(4))
 	l.stored(sequence(5))
-	if now := len(l.log.Segments().Segments()); now < before+2 {
+	if now := len(l.Log.Segments().Segments()); now < before+2 {
 		t.Errorf("%d segments, %d before", now, before)
 	}
 }
@@ -256,35 +258,35 @@ func TestConfigChangeAppliesToWaitingBatches(t *testing.T) {
 func TestAcks1AfterWaitingAcksAllReleasesMailbox(t *testing.T) {
 	c := newCluster(t, 13, func(c *cluster) { c.minInSync = 3 })
 	l := c.leader()
-	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.Until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	a, slow := c.others(l)
 	l.stored(sequence(0))
-	slow.frozen = true
+	slow.Frozen = true
 	all := l.submit(sequence(1), -1)
-	c.advance(300 * time.Millisecond)
+	c.Advance(300 * time.Millisecond)
 	held := func(batches int) {
 		t.Helper()
-		if got := l.p.loop.TestHooks().HeldBytes(); got != submissionBytes+batches*submissionBytes {
+		if got := l.p.loop.HeldBytes(); got != submissionBytes+batches*submissionBytes {
 			t.Fatalf("%d bytes held for %d acknowledged batches, want only their overhead", got-submissionBytes, batches)
 		}
 	}
-	a.frozen = true
+	a.Frozen = true
 	one := l.submit(batchOf(8, 0, 0, 1, make([]byte, 1000)), 1)
-	c.advance(300 * time.Millisecond)
-	if got := l.p.loop.TestHooks().HeldBytes(); !one.ended() || got != one.size+2*submissionBytes {
+	c.Advance(300 * time.Millisecond)
+	if got := l.p.loop.HeldBytes(); !one.ended() || got != one.size+2*submissionBytes {
 		t.Fatalf("unapplied batch: done = %v, %d bytes held; want done with its full size held", one.ended(), got)
 	}
-	a.frozen = false
-	c.advance(300 * time.Millisecond)
+	a.Frozen = false
+	c.Advance(300 * time.Millisecond)
 	held(1)
-	l.frozen = true
+	l.Frozen = true
 	last := l.submit(batchOf(8, 0, 1, 1, make([]byte, 1000)), 1)
-	c.advance(300 * time.Millisecond)
+	c.Advance(300 * time.Millisecond)
 	if last.ended() {
 		t.Fatalf("response before the leader's fsync: %+v", last.ack)
 	}
-	l.frozen = false
-	c.advance(300 * time.Millisecond)
+	l.Frozen = false
+	c.Advance(300 * time.Millisecond)
 	if !last.ended() || all.ended() || last.ack.Err != nil {
 		t.Fatalf("acks=1 done = %v, acks=all done = %v, response %+v; want only acks=1 to succeed", last.ended(), all.ended(), last.ack)
 	}
@@ -297,14 +299,14 @@ func TestShrunkISRRejectsNewBatches(t *testing.T) {
 	c := newCluster(t, 7, func(c *cluster) { c.minInSync, c.lagMax = 3, 2*time.Second })
 	l := c.leader()
 	_, slow := c.others(l)
-	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.Until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	l.stored(sequence(0))
-	c.isolate(slow, true)
-	c.advance(time.Second)
+	slow.Isolate(true)
+	c.Advance(time.Second)
 	if in := l.p.Status().InSync; len(in) != 3 {
 		t.Fatalf("ISR after 1 s = %x, want three replicas", in)
 	}
-	c.advance(2 * time.Second)
+	c.Advance(2 * time.Second)
 	if in := l.led[len(l.led)-1].InSync; len(in) != 2 {
 		t.Fatalf("ISR reported to the node = %x, want two replicas", in)
 	}
@@ -315,12 +317,12 @@ func TestShrunkISRRejectsNewBatches(t *testing.T) {
 		t.Fatalf("retry = %+v, want offset 0", a)
 	}
 	one := l.submit(sequence(1), 1)
-	c.until("the response", one.ended)
+	c.Until("the response", one.ended)
 	if one.ack.Err != nil || one.ack.Base != 1 {
 		t.Fatalf("with acks=1: %+v", one.ack)
 	}
-	c.isolate(slow, false)
-	c.until("a full ISR again", func() bool { return len(l.p.Status().InSync) == 3 })
+	slow.Isolate(false)
+	c.Until("a full ISR again", func() bool { return len(l.p.Status().InSync) == 3 })
 	l.stored(sequence(2))
 }
 
@@ -331,36 +333,36 @@ func TestLaggingReplicaCatchesUpBySnapshot(t *testing.T) {
 	c := newCluster(t, 8, nil)
 	l := c.leader()
 	_, down := c.others(l)
-	c.isolate(down, true)
+	down.Isolate(true)
 	for i := range 60 {
 		l.stored(batchOf(7, 0, batch.Sequence(i), 1, make([]byte, 300)))
 	}
 	l.p.loop.Post(func(now time.Time) { l.p.sm.proposeLogStart(50, reasonDeleteRecords) })
-	c.advance(time.Second)
-	if first := l.log.Segments().FirstIndex(); first != 2 {
+	c.Advance(time.Second)
+	if first := l.Log.Segments().FirstIndex(); first != 2 {
 		t.Fatalf("log starts at index %d, want 2 while an active follower needs it", first)
 	}
-	c.advance(raftgroup.TestCatchUpTimeout)
+	c.Advance(replicatest.CatchUpTimeout)
 	maintain(l.p, raftgroup.TaskRetention)
-	c.run()
-	if first := l.log.Segments().FirstIndex(); first < 40 {
+	c.Run()
+	if first := l.Log.Segments().FirstIndex(); first < 40 {
 		t.Fatalf("log starts at index %d, want at least 40", first)
 	}
-	c.isolate(down, false)
-	c.until("the replica to catch up", func() bool { return down.p.Status().HighWatermark == 60 })
+	down.Isolate(false)
+	c.Until("the replica to catch up", func() bool { return down.p.Status().HighWatermark == 60 })
 	if st := down.p.Status(); st.LogStart != 50 && st.LogStart != l.p.Status().LogStart {
 		t.Fatalf("log start %d", st.LogStart)
 	}
-	c.advance(time.Second)
-	c.leader().p.TransferLeadership(replicaOf(down.n))
-	c.until("the replica to lead", func() bool { return down.p.Status().Ready })
+	c.Advance(time.Second)
+	c.leader().p.TransferLeadership(down.ReplicaID())
+	c.Until("the replica to lead", func() bool { return down.p.Status().Ready })
 	for i := 55; i < 60; i++ {
 		if a := down.produce(batchOf(7, 0, batch.Sequence(i), 1, make([]byte, 300))); a.Err != nil || a.Base != batch.Offset(i) {
 			t.Fatalf("retry of batch %d: %+v", i, a)
 		}
 	}
 	down.stored(batchOf(7, 0, 60, 1, make([]byte, 300)))
-	down.kill(true) // the cleanup restarts it
+	down.Kill(true) // the cleanup restarts it
 }
 
 // A partitioned leader does not know what the new leader stores, so it never rejects a batch as out
@@ -372,17 +374,17 @@ func TestPartitionedLeaderReturnsNoFatalError(t *testing.T) {
 	if a := old.produce(sequence(5)); !errors.Is(a.Err, ErrRejected) || a.Decision.Reason != dedupe.Gap {
 		t.Fatalf("gap = %+v, want ErrRejected", a)
 	}
-	c.isolate(old, true)
+	old.Isolate(true)
 	gap := old.submit(sequence(2), -1)
 	large := old.submit(batchOf(7, 0, 1, 1, make([]byte, testMaxMessageBytes)), -1)
-	c.run()
+	c.Run()
 	if gap.ended() || large.ended() {
 		t.Fatalf("partitioned leader responded with %+v, %+v", gap.ack, large.ack)
 	}
-	next := c.leader(old.n)
+	next := c.leader(old.ID)
 	next.stored(sequence(1))
 	next.stored(sequence(2))
-	c.until("the responses", func() bool { return gap.ended() && large.ended() })
+	c.Until("the responses", func() bool { return gap.ended() && large.ended() })
 	if !errors.Is(gap.ack.Err, raftgroup.ErrNotLeader) || !errors.Is(large.ack.Err, raftgroup.ErrNotLeader) {
 		t.Fatalf("deposed leader's responses = %+v, %+v; want ErrNotLeader", gap.ack, large.ack)
 	}
@@ -397,8 +399,8 @@ func TestTransfersUnderLoadReturnOnlyRetriableErrors(t *testing.T) {
 		l := c.leader()
 		if i == 10*moves+5 {
 			a, _ := c.others(l)
-			c.advance(100 * time.Millisecond)
-			l.p.TransferLeadership(replicaOf(a.n))
+			c.Advance(100 * time.Millisecond)
+			l.p.TransferLeadership(a.ReplicaID())
 			moves++
 		}
 		got := l.produce(sequence(i))
@@ -422,20 +424,20 @@ func TestFailedTransferHoldsSubmissionsBriefly(t *testing.T) {
 	l := c.leader()
 	a, b := c.others(l)
 	l.stored(sequence(0))
-	c.cut[[2]int{l.n, a.n}] = true
-	l.p.TransferLeadership(replicaOf(a.n))
-	c.run()
+	c.Cut[[2]int{l.ID, a.ID}] = true
+	l.p.TransferLeadership(a.ReplicaID())
+	c.Run()
 	held := l.submit(sequence(1), -1)
-	c.advance(300 * time.Millisecond)
+	c.Advance(300 * time.Millisecond)
 	if held.ended() {
 		t.Fatalf("response %+v during the leadership transfer", held.ack)
 	}
-	c.advance(400 * time.Millisecond)
+	c.Advance(400 * time.Millisecond)
 	if !held.ended() || !errors.Is(held.ack.Err, raftgroup.ErrNotLeader) {
 		t.Fatalf("done = %v, response = %+v", held.ended(), held.ack)
 	}
-	clear(c.cut)
-	c.advance(2 * time.Second)
+	clear(c.Cut)
+	c.Advance(2 * time.Second)
 	_ = b
 	c.leader().stored(sequence(1))
 }
@@ -448,7 +450,7 @@ func TestReadIndexSucceedsOnlyOnCurrentLeader(t *testing.T) {
 		ended := false
 		n.p.loop.Post(func(time.Time) { n.p.sm.raft.ReadIndex(nil, func(err error) { got, ended = err, true }) })
 		return func() error {
-			c.until("the response", func() bool { return ended })
+			c.Until("the response", func() bool { return ended })
 			return got
 		}
 	}
@@ -459,9 +461,9 @@ func TestReadIndexSucceedsOnlyOnCurrentLeader(t *testing.T) {
 	if err := ask(a)(); !errors.Is(err, raftgroup.ErrNotLeader) {
 		t.Fatalf("ReadIndex on a follower = %v, want ErrNotLeader", err)
 	}
-	c.isolate(l, true)
+	l.Isolate(true)
 	first, second := ask(l), ask(l)
-	next := c.leader(l.n)
+	next := c.leader(l.ID)
 	next.stored(sequence(0))
 	if err := errors.Join(first(), second()); !errors.Is(err, raftgroup.ErrNotLeader) {
 		t.Fatalf("ReadIndex on a deposed leader = %v, want ErrNotLeader", err)
@@ -482,24 +484,61 @@ func TestLeaderWithOlderProcessDoesNotExpireEarly(t *testing.T) {
 	c := newCluster(t, 13, nil)
 	l := c.leader()
 	l.stored(sequence(0))
-	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
-	c.clock.Advance(2 * testSettings().ProducerExpiration)
+	c.Until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.Clock.Advance(2 * testSettings().ProducerExpiration)
 	young, old := c.others(l)
-	young.kill(true)
-	young.start()
+	young.Kill(true)
+	young.Start()
 	leads := func(n *clusterNode) func() bool {
 		return func() bool {
-			c.leader().p.TransferLeadership(replicaOf(n.n))
-			c.run()
+			c.leader().p.TransferLeadership(n.ReplicaID())
+			c.Run()
 			return n.p.Status().Ready
 		}
 	}
-	c.until("the restarted node to lead", leads(young))
+	c.Until("the restarted node to lead", leads(young))
 	base := young.stored(sequence(1))
-	c.until("the long-running node to lead", leads(old))
+	c.Until("the long-running node to lead", leads(old))
 	old.p.ScheduleMaintenance(raftgroup.TaskExpireProducers)
-	c.run()
+	c.Run()
 	if a := old.produce(sequence(1)); a.Err != nil || a.Base != base {
 		t.Errorf("batch stored at %d, but its immediate retry got %+v", base, a)
+	}
+}
+
+func TestBatchWithAnEndIsNotStoredAfterARejectedOne(t *testing.T) {
+	c := newCluster(t, 1, nil)
+	l := c.leader()
+	submit := func(end batch.Offset) *pending {
+		b, p := batchOf(-1, -1, -1, 2, nil), newPending()
+		must(t, l.p.Submit(&Submission{Batch: b, Header: batch.SetMaxTimestamp(b, 0), Acks: -1, End: end, Done: p}))
+		return p
+	}
+	l.full.Store(true)
+	c.expect(submit(2), -1, ErrDiskFull)
+	l.full.Store(false)
+	c.expect(submit(4), -1, errOtherEnd)
+	first, second := submit(2), submit(4)
+	c.expect(first, 0, nil)
+	c.expect(second, 2, nil)
+}
+
+// With min.insync.replicas above the majority and a follower down, acks=1 keeps working.
+func TestAcks1ReleasesMailboxWhileFollowerIsDown(t *testing.T) {
+	c := newCluster(t, 102, func(c *cluster) { c.minInSync = 3; c.lagMax = 2 * time.Second })
+	l := c.leader()
+	c.Until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
+	_, dead := c.others(l)
+	dead.Kill(true)
+	for i := range 2 * raftgroup.MaxHeldBytes / 100_000 {
+		p := l.submit(batchOf(7, 0, batch.Sequence(i), 1, make([]byte, 100_000)), 1)
+		c.Run()
+		if !p.ended() || p.ack.Err != nil {
+			t.Fatalf("%d: %v %+v", i, p.ended(), p.ack)
+		}
+	}
+	if l.p.loop.HeldBytes() > 0 {
+		t.Errorf("all batches are acknowledged and applied (high watermark %d, ISR %v), but %d bytes are held; Submit would block until the follower returns",
+			l.p.Status().HighWatermark, l.p.Status().InSync, l.p.loop.HeldBytes())
 	}
 }

@@ -2,10 +2,8 @@ package partition
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -21,14 +19,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
-
-// withTimestamp sets the timestamps of a batch.
-func withTimestamp(b []byte, at time.Time) []byte {
-	binary.BigEndian.PutUint64(b[27:], uint64(at.UnixMilli()))
-	binary.BigEndian.PutUint64(b[35:], uint64(at.UnixMilli()))
-	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
-	return b
-}
 
 // files returns the names in the partition's directory that end in suffix.
 func (s *stack) files(suffix string) []string {
@@ -176,19 +166,19 @@ func TestSegmentRollsAgainAfterTruncation(t *testing.T) {
 	roll := func(want batch.Offset) {
 		t.Helper()
 		old.p.loop.Post(func(time.Time) { old.p.sm.raft.RequestRoll() })
-		c.run()
-		if got := old.log.Segments().ActiveOffset(); got != want {
+		c.Run()
+		if got := old.Log.Segments().ActiveOffset(); got != want {
 			t.Fatalf("active segment starts at offset %d, want %d", got, want)
 		}
 	}
 	old.stored(sequence(0))
-	c.isolate(old, true)
+	old.Isolate(true)
 	lost := old.submit(sequence(1), -1)
-	c.run()
+	c.Run()
 	roll(2)
-	c.leader(old.n)
-	c.isolate(old, false)
-	c.until("the truncation", lost.ended)
+	c.leader(old.ID)
+	old.Isolate(false)
+	c.Until("the truncation", lost.ended)
 	roll(1)
 }
 
@@ -515,4 +505,44 @@ func TestDeletionsShareAnEntry(t *testing.T) {
 		t.Fatalf("unexpected status %+v, entries %v", st, s.kinds())
 	}
 	s.close()
+}
+
+// A follower rolls by segment.ms, and also if its own segment.ms is far longer than the leader's. It
+// deletes only what the leader has deleted, whatever its own retention.ms.
+func TestFollowersHoldAboutAsManyBytesAsTheLeader(t *testing.T) {
+	c := newCluster(t, 221, nil)
+	l := c.leader()
+	same, other := c.others(l)
+	for n, age := range map[*clusterNode]time.Duration{l: time.Minute, same: time.Minute, other: time.Hour} {
+		settings := testSettings()
+		if settings.SegmentAge, settings.Retention = age, 0; n == l {
+			settings.Retention = 5 * time.Minute
+		}
+		n.p.ApplyConfig(func() *Settings { return settings })
+	}
+	minute := func() {
+		c.Skip(time.Minute)
+		for _, n := range c.nodes {
+			maintain(n.p, raftgroup.TaskRetention)
+		}
+		c.Run()
+	}
+	for range 40 {
+		l.stored(withTimestamp(batchOf(-1, -1, -1, 1, make([]byte, 10_000)), c.Clock.Now()))
+		minute()
+		for n, most := range map[*clusterNode]int64{same: l.p.Size() * 11 / 10, other: 3 * l.p.Size()} {
+			if n.p.Size() > most || n.Log.Segments().FirstOffset() > l.p.Status().LogStart {
+				t.Fatalf("node %d holds %d bytes from offset %d, the leader %d from %d",
+					n.ID, n.p.Size(), n.Log.Segments().FirstOffset(), l.p.Size(), l.p.Status().LogStart)
+			}
+		}
+	}
+	for range 7 {
+		minute()
+	}
+	for _, n := range c.nodes {
+		if first := n.Log.Segments().FirstOffset(); first != 40 {
+			t.Errorf("node %d: idle log starts at offset %d, want 40", n.ID, first)
+		}
+	}
 }

@@ -36,7 +36,7 @@ func TestRejectionByFutureLeaderKeepsGapsRetriable(t *testing.T) {
 	c := newCluster(t, 201, nil)
 	l := c.leader()
 	soon, _ := c.others(l)
-	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.Until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	l.stored(sequence(0))
 	l.stored(batchOf(9, 0, 0, 1, []byte("epoch 0")))
 	producers := [][]byte{sequence(1), batchOf(8, 0, 0, 1, []byte("a")), batchOf(9, 1, 0, 1, []byte("epoch 1"))}
@@ -49,8 +49,8 @@ func TestRejectionByFutureLeaderKeepsGapsRetriable(t *testing.T) {
 			t.Fatalf("follower's response = %+v, want ErrNotLeader", a)
 		}
 	}
-	l.p.TransferLeadership(replicaOf(soon.n))
-	c.until("the transferee to lead", func() bool { return soon.p.Status().Ready })
+	l.p.TransferLeadership(soon.ReplicaID())
+	c.Until("the transferee to lead", func() bool { return soon.p.Status().Ready })
 	for _, b := range later {
 		wantGapAfterRejection(t, soon.produce(b))
 	}
@@ -64,7 +64,7 @@ func TestRejectionByFutureLeaderKeepsGapsRetriable(t *testing.T) {
 		soon.stored(b)
 	}
 	wantGapAfterFailover(t, soon.produce(sequence(5)))
-	c.advance(reorder.GracePeriod)
+	c.Advance(reorder.GracePeriod)
 	wantRejected(t, soon.produce(sequence(5)), dedupe.Gap)
 }
 
@@ -75,17 +75,17 @@ func TestFailedLeaderTransferKeepsGapsRetriable(t *testing.T) {
 	l := c.leader()
 	a, _ := c.others(l)
 	l.stored(sequence(0))
-	c.cut[[2]int{l.n, a.n}] = true
-	l.p.TransferLeadership(replicaOf(a.n))
+	c.Cut[[2]int{l.ID, a.ID}] = true
+	transfer := l.p.TransferLeadership(a.ReplicaID())
 	held, gap := l.submit(sequence(1), -1), l.submit(sequence(5), -1)
-	c.advance(700 * time.Millisecond)
+	c.Advance(700 * time.Millisecond)
 	for _, p := range []*pending{held, gap} { // the rejection depends on the withdrawn batch
 		if !p.ended() || !errors.Is(p.ack.Err, raftgroup.ErrNotLeader) {
 			t.Fatalf("done = %v, response = %+v", p.ended(), p.ack)
 		}
 	}
-	clear(c.cut)
-	c.until("the transfer to end", func() bool { return l.p.sm.raft.TestHooks().Raft().BasicStatus().LeadTransferee == 0 })
+	clear(c.Cut)
+	c.Until("the transfer to end", func() bool { return isClosed(transfer) })
 	if !l.p.Status().Ready {
 		t.Fatal("not the leader after the failed transfer")
 	}
@@ -93,7 +93,7 @@ func TestFailedLeaderTransferKeepsGapsRetriable(t *testing.T) {
 	l.stored(sequence(1))
 	l.stored(sequence(2))
 	wantGapAfterRejection(t, l.produce(sequence(6))) // 5 got a retriable error too
-	c.advance(reorder.RetryTimeout)
+	c.Advance(reorder.RetryTimeout)
 	wantRejected(t, l.produce(sequence(6)), dedupe.Gap)
 }
 
@@ -102,22 +102,22 @@ func TestTruncationKeepsGapsRetriable(t *testing.T) {
 	c := newCluster(t, 203, nil)
 	old := c.leader()
 	old.stored(sequence(0))
-	c.isolate(old, true)
+	old.Isolate(true)
 	all, leader := old.submit(sequence(1), -1), old.submit(batchOf(8, 0, 0, 1, []byte("acks=1")), 1)
-	next := c.leader(old.n)
+	next := c.leader(old.ID)
 	next.stored(batchOf(-1, -1, -1, 1, []byte("at the same index")))
-	c.isolate(old, false)
-	c.until("the responses", func() bool { return all.ended() && leader.ended() })
+	old.Isolate(false)
+	c.Until("the responses", func() bool { return all.ended() && leader.ended() })
 	if !errors.Is(all.ack.Err, raftgroup.ErrLeadershipLost) || leader.ack.Err != nil {
 		t.Fatalf("unexpected responses %+v, %+v", all.ack, leader.ack)
 	}
-	c.until("the old leader to lead again", func() bool { next.p.TransferLeadership(replicaOf(old.n)); return old.p.Status().Ready })
+	c.Until("the old leader to lead again", func() bool { next.p.TransferLeadership(old.ReplicaID()); return old.p.Status().Ready })
 	wantGapAfterRejection(t, old.produce(sequence(2)))
 	old.stored(sequence(1))
 	old.stored(sequence(2))
 	goneOn := batchOf(8, 0, 1, 1, []byte("its producer has gone on"))
 	wantGapAfterFailover(t, old.produce(goneOn))
-	c.advance(reorder.GracePeriod)
+	c.Advance(reorder.GracePeriod)
 	wantRejected(t, old.produce(goneOn), dedupe.UnknownProducerNotFromZero)
 }
 
@@ -127,16 +127,16 @@ func TestTruncatedFirstBatchKeepsItsPlace(t *testing.T) {
 	c := newCluster(t, 204, func(c *cluster) { c.expired = 100 })
 	old := c.leader()
 	old.stored(sequence(0))
-	c.isolate(old, true)
+	old.Isolate(true)
 	first := old.submit(batchOf(8, 0, 5, 1, []byte("a")), -1)
-	next := c.leader(old.n)
+	next := c.leader(old.ID)
 	next.stored(batchOf(-1, -1, -1, 1, []byte("at the same index")))
-	c.isolate(old, false)
-	c.until("the response", first.ended)
+	old.Isolate(false)
+	c.Until("the response", first.ended)
 	if !errors.Is(first.ack.Err, raftgroup.ErrLeadershipLost) {
 		t.Fatalf("unexpected response %+v", first.ack)
 	}
-	c.until("the old leader to lead again", func() bool { next.p.TransferLeadership(replicaOf(old.n)); return old.p.Status().Ready })
+	c.Until("the old leader to lead again", func() bool { next.p.TransferLeadership(old.ReplicaID()); return old.p.Status().Ready })
 	wantGapAfterRejection(t, old.produce(batchOf(8, 0, 6, 1, []byte("b"))))
 	wantGapAfterFailover(t, old.produce(batchOf(8, 0, 5, 1, []byte("a"))))
 	old.stored(batchOf(8, 0, 5, 1, []byte("a")))

@@ -68,18 +68,18 @@ func leaderChanges() map[string]func(*cluster, *clusterNode) *clusterNode {
 	return map[string]func(*cluster, *clusterNode) *clusterNode{
 		"same leader": func(_ *cluster, l *clusterNode) *clusterNode { return l },
 		"failover": func(c *cluster, l *clusterNode) *clusterNode {
-			l.kill(true)
-			next := c.leader(l.n)
-			l.start()
+			l.Kill(true)
+			next := c.leader(l.ID)
+			l.Start()
 			return next
 		},
 		"power loss": func(c *cluster, _ *clusterNode) *clusterNode {
 			for _, n := range c.nodes {
-				n.cutPower()
+				n.CutPower()
 			}
 			for _, n := range c.nodes {
-				if n.stopped {
-					n.start()
+				if n.Stopped {
+					n.Start()
 				}
 			}
 			return c.leader()
@@ -199,9 +199,9 @@ func TestReusedSequenceIsNotStoredAfterKeysAreTurnedOff(t *testing.T) {
 
 	l.keyJobsHeld[KeyCompare] = true
 	other := l.submitKeyed(recordsOf(7, 0, "b=1"), -1)
-	c.run()
+	c.Run()
 	c.changeKeys(func(s *keyrules.Settings) { *s = keyrules.Settings{} }, l)
-	c.run()
+	c.Run()
 	l.keyJobsHeld[KeyCompare] = false
 
 	c.expect(other, -1, ErrSequenceReused)
@@ -222,7 +222,7 @@ func TestReusedSequenceWithAnotherCountIsOutOfOrder(t *testing.T) {
 func TestReusedSequenceBehindAnUndecidedOriginal(t *testing.T) {
 	c, l := keysCluster(t, rejectReuse)
 	wantAck(t, l.send("x=1"), 0, 0)
-	l.keyJobsHeld[KeyRewrite], l.frozen = true, true
+	l.keyJobsHeld[KeyRewrite], l.Frozen = true, true
 
 	original := recordsOf(7, 0, "x=1 a=1")
 	all := []*pending{
@@ -232,12 +232,12 @@ func TestReusedSequenceBehindAnUndecidedOriginal(t *testing.T) {
 		l.submitKeyed(recordsOf(7, 0, "d=1 e=1"), -1),
 		l.submitKeyed(recordsOf(7, 2, "f=1"), -1),
 	}
-	c.run()
+	c.Run()
 	l.keyJobsHeld[KeyRewrite] = false
-	c.run()
+	c.Run()
 	wantWaiting(t, all...)
 
-	l.frozen = false
+	l.Frozen = false
 	for i, base := range []batch.Offset{1, 3, 1, 5, 7} {
 		c.expect(all[i], base, nil)
 	}
@@ -247,12 +247,12 @@ func TestReusedSequenceBehindAnUndecidedOriginal(t *testing.T) {
 // If the original is lost, the batch that reused its sequences is simply new.
 func TestRejectionWaitsForTheOriginal(t *testing.T) {
 	c, l := rejectingCluster(t)
-	c.isolate(l, true)
+	l.Isolate(true)
 	l.submit(recordsOf(7, 0, "a=1"), -1)
 	other := l.submit(recordsOf(7, 0, "b=1"), -1)
 
 	c.expect(other, -1, raftgroup.ErrNotLeader)
-	wantReuse(t, c.leader(l.n).produce(recordsOf(7, 0, "b=1")), 0, NotReused)
+	wantReuse(t, c.leader(l.ID).produce(recordsOf(7, 0, "b=1")), 0, NotReused)
 }
 
 // A slow read delays only the retry, which succeeds although the window has moved on meanwhile.
@@ -285,9 +285,9 @@ func TestComparisonEndsWithItsWait(t *testing.T) {
 	client.want(0, 0)
 
 	_, retry := client.submit(b, -1)
-	c.run()
+	c.Run()
 	next, _ := c.others(l)
-	l.transferTo(next)
+	l.TransferTo(next.Node)
 	wantAckError(t, retry, raftgroup.ErrLeadershipLost)
 	client.want(0, 0)
 }
@@ -296,16 +296,16 @@ func TestComparisonEndsWithItsWait(t *testing.T) {
 func TestCanceledComparisonReleasesTheQueue(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.send("x=1"), 0, 0)
-	l.frozen = true
+	l.Frozen = true
 	original := recordsOf(7, 0, "a=1")
 	l.submitKeyed(original, -1)
 	s, retry := newClaimer(l).submit(original, -1)
 	next, other := l.submitKeyed(recordsOf(7, 1, "b=1"), -1), l.submitKeyed(recordsOf(8, 0, "c=1"), -1)
-	c.run()
+	c.Run()
 
 	l.p.Cancel(s)
 	c.expect(retry, -1, ErrCanceled)
-	l.frozen = false
+	l.Frozen = false
 	c.expect(next, 2, nil)
 	c.expect(other, 3, nil)
 }
@@ -340,7 +340,7 @@ func TestLateRetryIsCompared(t *testing.T) {
 	c, l := rejectingCluster(t)
 	wantReuse(t, l.produce(recordsOf(7, 0, "a=1")), 0, NotReused)
 	next, _ := c.others(l)
-	l.transferTo(next)
+	l.TransferTo(next.Node)
 	for first := batch.Sequence(1); first < 10; first++ {
 		next.stored(recordsOf(7, first, "b=1"))
 	}
@@ -356,7 +356,7 @@ func TestReusedSequenceWithinATransaction(t *testing.T) {
 		h, _ := batch.ParseHeader(b)
 		p := newPending()
 		must(t, l.p.Submit(&Submission{Batch: b, Header: batch.SetMaxTimestamp(b, h.MaxTimestamp), Transaction: &txn.Writer{TransactionalID: "app"}, Done: p}))
-		c.run()
+		c.Run()
 		return p
 	}
 	first := submit(recordsOf(7, 0, "debit=1"))
@@ -413,7 +413,7 @@ func TestRetryOfDuplicatesOutlastsTheirKeys(t *testing.T) {
 		forget func(*cluster, *clusterNode)
 		want   Reuse
 	}{
-		"expired": {func(c *cluster, _ *clusterNode) { c.skip(70 * time.Minute) }, NotReused},
+		"expired": {func(c *cluster, _ *clusterNode) { c.Skip(70 * time.Minute) }, NotReused},
 		"other source": {func(c *cluster, l *clusterNode) {
 			c.changeKeys(func(s *keyrules.Settings) { s.By = keyrules.ByContent }, l)
 		}, ReuseUnknown},

@@ -20,9 +20,9 @@ func (c *cluster) rollingRestart() *clusterNode {
 	for _, n := range c.nodes {
 		c.leader().stored(batchOf(-1, -1, -1, 1, make([]byte, segmentBytes)))
 		c.leader().stored(batchOf(-1, -1, -1, 1, []byte("x")))
-		c.advance(time.Second)
-		n.kill(true)
-		n.start()
+		c.Advance(time.Second)
+		n.Kill(true)
+		n.Start()
 	}
 	return c.leader()
 }
@@ -96,10 +96,10 @@ func TestRulesSwitchWithNextBatch(t *testing.T) {
 		for _, n := range c.nodes {
 			n.rules.Store(uint32(rules))
 		}
-		c.advance(time.Second)
+		c.Advance(time.Second)
 	}
 	newEntries := func() (kinds []seglog.Kind) {
-		for i, log := firstLeaderIndex, l.log.Segments(); i <= log.LastIndex(); i++ {
+		for i, log := firstLeaderIndex, l.Log.Segments(); i <= log.LastIndex(); i++ {
 			e, err := log.Entry(i)
 			must(t, err)
 			if e.Kind == seglog.KindRules || e.Kind == seglog.KindLeaderChange {
@@ -118,9 +118,9 @@ func TestRulesSwitchWithNextBatch(t *testing.T) {
 	if got, want := newEntries(), []seglog.Kind{seglog.KindRules, seglog.KindLeaderChange}; !slices.Equal(got, want) {
 		t.Fatalf("entries = %v, want %v", got, want)
 	}
-	c.advance(time.Second)
-	l.kill(true)
-	l.start()
+	c.Advance(time.Second)
+	l.Kill(true)
+	l.Start()
 	l = c.rollingRestart()
 	l.stored(next(7, 10))
 	wantStoredWithoutOffset(t, l.produce(next(7, 0)))
@@ -135,7 +135,7 @@ func (c *cluster) setLogAppendTime(on bool) {
 	for _, n := range c.nodes {
 		n.p.ApplyConfig(func() *Settings { return settings })
 	}
-	c.run()
+	c.Run()
 }
 
 func TestRetryGetsOriginalAppendTime(t *testing.T) {
@@ -144,15 +144,15 @@ func TestRetryGetsOriginalAppendTime(t *testing.T) {
 	l.stored(next(7, 0))
 	c.setLogAppendTime(true)
 	a, b := c.others(l)
-	a.frozen, b.frozen = true, true
+	a.Frozen, b.Frozen = true, true
 	original := l.submit(next(7, 1), -1)
-	c.run()
-	want := c.clock.Now().UnixMilli()
-	c.advance(50 * time.Millisecond)
+	c.Run()
+	want := c.Clock.Now().UnixMilli()
+	c.Advance(50 * time.Millisecond)
 	retry := l.submit(next(7, 1), -1)
-	c.run()
-	a.frozen, b.frozen = false, false
-	c.until("the retry is acknowledged", retry.ended)
+	c.Run()
+	a.Frozen, b.Frozen = false, false
+	c.Until("the retry is acknowledged", retry.ended)
 	check := func(when string, a Ack, want int64) {
 		t.Helper()
 		if a.Err != nil || a.Decision.AppendTime != want {

@@ -60,8 +60,9 @@ func TestEverySegmentGetsASnapshot(t *testing.T) {
 	// A restart loads the newest snapshot and rewrites none.
 	before := read(t, fs, s.files(".base"))
 	s = openStack(t, fs, 1)
-	if n := s.partition.sm.raft.TestHooks().PendingSnapshots(); s.log.LoadedSnapshot().Index+1 != newest(s).First || n != 0 {
-		t.Fatalf("after restart: loaded snapshot %d, newest segment %d, %d pending; want the newest snapshot and none pending", s.log.LoadedSnapshot().Index, newest(s).First, n)
+	if n := len(s.log.MissingSnapshots()); s.log.LoadedSnapshot().Index+1 != newest(s).First || n != 0 {
+		t.Fatalf("after restart: loaded snapshot %d, newest segment %d, %d missing; want the newest and none missing",
+			s.log.LoadedSnapshot().Index, newest(s).First, n)
 	}
 	s.settle()
 	s.close()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -19,7 +20,7 @@ var prefixEndings = []struct {
 	name  string
 	write func(*txnModel)
 }{
-	{"plain", func(m *txnModel) { m.committed[m.leader().stored(keyed(-1, 0, m.clock.Now(), "a=1"))] = "a=1" }},
+	{"plain", func(m *txnModel) { m.committed[m.leader().stored(keyed(-1, 0, m.Clock.Now(), "a=1"))] = "a=1" }},
 	{"aborted", func(m *txnModel) { m.write(0, "a=2 b=2") }},
 	{"abort marker", func(m *txnModel) { m.write(0, "b=3"); m.end(0, false) }},
 	{"committed tombstone", func(m *txnModel) { m.write(1, "c=4 a") }},
@@ -61,7 +62,7 @@ func TestConsumersReachTheEndBehindAnyPrefix(t *testing.T) {
 			}
 			for range 3 { // the compaction mark, then the tombstone floor
 				l.decide()
-				m.advance(2 * testDeleteRetention)
+				m.Advance(2 * testDeleteRetention)
 				m.clean(m.nodes...)
 			}
 			m.checkProgress()
@@ -72,7 +73,7 @@ func TestConsumersReachTheEndBehindAnyPrefix(t *testing.T) {
 // checkProgress checks that a fetch advances from every offset, at both isolation levels and on
 // all replicas. Like the server, it reads only as much as is reported to be available.
 func (m *txnModel) checkProgress() {
-	m.t.Helper()
+	m.T.Helper()
 	for _, n := range m.nodes {
 		m.checkEveryOffset(n)
 
@@ -80,14 +81,14 @@ func (m *txnModel) checkProgress() {
 		for from := range s.HighWatermark {
 			a, planErr := n.p.Available(from, 1)
 			data, err := n.p.Read(nil, from, a.Bytes, false)
-			if must(m.t, errors.Join(planErr, err)); nextOffset(data) <= from {
-				m.t.Fatalf("node %d: read_uncommitted is stuck at offset %d of %d", n.n, from, s.HighWatermark)
+			if must(m.T, errors.Join(planErr, err)); nextOffset(data) <= from {
+				m.T.Fatalf("node %d: read_uncommitted is stuck at offset %d of %d", n.ID, from, s.HighWatermark)
 			}
 
 			a, planErr = n.p.AvailableStable(from, 1)
 			data, _, err = n.p.ReadStable(nil, from, a.Bytes)
-			if must(m.t, errors.Join(planErr, err)); (nextOffset(data) > from) != (from < s.LastStable) {
-				m.t.Fatalf("node %d: read_committed gets %d bytes at offset %d of %d", n.n, len(data), from, s.LastStable)
+			if must(m.T, errors.Join(planErr, err)); (nextOffset(data) > from) != (from < s.LastStable) {
+				m.T.Fatalf("node %d: read_committed gets %d bytes at offset %d of %d", n.ID, len(data), from, s.LastStable)
 			}
 		}
 	}
@@ -108,17 +109,24 @@ func TestReadOnlyReplicaServesExactlyTheCommittedRecords(t *testing.T) {
 		m.write(0, "a=open")
 		m.write(1, "b=behind")
 		m.end(1, true)
-		m.advance(time.Second)
+		m.Advance(time.Second)
 
 		n := m.leader()
-		cfg := raftlog.Config{FS: n.fs, Dir: "data/groups/7", Identity: testIdentity, State: n.state, SameBoot: true}
-		cfg.Identity.Replica = n.id()
+		cfg := raftlog.Config{
+			FS:       n.FS,
+			Dir:      "data/groups/7",
+			Identity: testIdentity,
+			State:    n.State,
+			SameBoot: true,
+			Sections: sections.Schema,
+		}
+		cfg.Identity.Replica = n.ReplicaID()
 		lists := countAbortedLists(t, cfg)
-		names, err := n.fs.List(cfg.Dir)
+		names, err := n.FS.List(cfg.Dir)
 		must(t, err)
 
 		for _, name := range slices.DeleteFunc(names, func(name string) bool { return strings.HasSuffix(name, ".idx") }) {
-			file, err := n.fs.Open(filepath.Join(cfg.Dir, name))
+			file, err := n.FS.Open(filepath.Join(cfg.Dir, name))
 			must(t, err)
 			size, err := file.Size()
 			must(t, errors.Join(err, file.Close()))
@@ -127,7 +135,7 @@ func TestReadOnlyReplicaServesExactlyTheCommittedRecords(t *testing.T) {
 				for _, length := range []int64{1, min(300, size-at)} {
 					flip := func() {
 						for i := range length {
-							n.flipByte(name, at+i)
+							n.FlipByte(name, at+i)
 						}
 					}
 
@@ -155,20 +163,20 @@ func countAbortedLists(t *testing.T, cfg raftlog.Config) (count int) {
 // checkReadOnly consumes a log read-only, and goes on behind each error. It returns the offsets of
 // the intact committed records that it got an error for.
 func (m *txnModel) checkReadOnly(cfg raftlog.Config) (hidden []batch.Offset) {
-	m.t.Helper()
+	m.T.Helper()
 	log, err := raftlog.OpenReadOnly(cfg)
-	must(m.t, err)
+	must(m.T, err)
 	p := OpenReadOnly(cfg.Identity.Replica, 1, ErrCorrupt, log, func(error) {})
 	cleanPoint := m.leader().p.Cleaning().CleanPoint
 
 	for from := log.LogStart; from < log.End; from++ {
 		got, next, err := consumeCommitted(p, from, 1<<m.random.IntN(13))
 		if err == nil && next < log.End {
-			m.t.Fatalf("the consumer waits at offset %d of %d without an error", next, log.End)
+			m.T.Fatalf("the consumer waits at offset %d of %d without an error", next, log.End)
 		}
 		for ; from < next; from++ {
 			if got[from] != m.committed[from] && (from >= cleanPoint || got[from] != "") {
-				m.t.Fatalf("offset %d has %q, want %q", from, got[from], m.committed[from])
+				m.T.Fatalf("offset %d has %q, want %q", from, got[from], m.committed[from])
 			}
 		}
 

@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -61,6 +62,8 @@ type testHost struct {
 	held       bool // background jobs wait in jobs
 	jobs       []func()
 
+	jobsStarted, jobsEnded atomic.Int64
+
 	keyBudget *keyindex.Budget
 	keyCounts KeyCounts
 }
@@ -79,7 +82,13 @@ func (h *testHost) Rules() uint16 { return uint16(h.rules.Load()) }
 
 func (h *testHost) ProducerExpirationMin() time.Duration { return 0 }
 
-func (h *testHost) Background(job func()) {
+func (h *testHost) Background(work func()) {
+	h.jobsStarted.Add(1)
+	job := func() {
+		work()
+		h.jobsEnded.Add(1)
+	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.held {
@@ -176,7 +185,15 @@ func setSegmentBytes(t testing.TB, n int64) {
 }
 
 func stackConfig(fs vfs.FS, state *statefile.File, sameBoot bool) raftlog.Config {
-	return raftlog.Config{FS: fs, Dir: "data/groups/7", Identity: testIdentity, State: state, SameBoot: sameBoot, SegmentBytes: segmentBytes}
+	return raftlog.Config{
+		FS:           fs,
+		Dir:          "data/groups/7",
+		Identity:     testIdentity,
+		State:        state,
+		SameBoot:     sameBoot,
+		SegmentBytes: segmentBytes,
+		Sections:     sections.Schema,
+	}
 }
 
 // openStack opens a partition, creating it if needed, and waits until it is ready.
@@ -327,18 +344,27 @@ func (s *stack) awaitComparison(retry *pending) {
 // settle waits until no entry, task, snapshot or deletion is pending.
 func (s *stack) settle() {
 	s.t.Helper()
-	var busy string
-	looks := 0 // a deferred task may be queued after the first check
-	for deadline := time.Now().Add(30 * time.Second); looks < 2; looks++ {
-		s.do(func(time.Time) { busy = s.partition.loop.TestHooks().Busy() })
-		if busy == "" {
-			continue
-		}
-		if looks = -1; time.Now().After(deadline) {
-			s.t.Fatalf("partition does not settle: %s", busy)
-		}
-		time.Sleep(time.Millisecond)
+	replicatest.WaitFor(s.t, s.staysIdle)
+}
+
+// staysIdle reports whether several turns pass without a proposal, a flush or a background job. One
+// turn is not enough: the result of a flush or job arrives in the next turn, which may defer a task
+// to a third, whose work only a fourth can see.
+func (s *stack) staysIdle() bool {
+	s.t.Helper()
+	core := s.partition.sm.raft
+	jobs := s.host.jobsEnded.Load()
+	var applied seglog.Index
+	s.do(func(time.Time) { applied = core.Applied() })
+
+	idle := true
+	for turn := 0; idle && turn < 5; turn++ {
+		s.do(func(time.Time) {
+			busy := core.LastIndex() > applied || s.partition.loop.Flushing() || s.host.jobsStarted.Load() > jobs
+			idle = !busy || core.Offline() != nil
+		})
 	}
+	return idle
 }
 
 // maintain runs maintenance tasks and waits until they are done.
@@ -472,4 +498,9 @@ func entryOf(index uint64, data []byte) *pb.Entry {
 	return &pb.Entry{Type: pb.EntryNormal.Enum(), Index: &index, Data: data}
 }
 
-var batchOf = replicatest.Batch
+var (
+	batchOf       = replicatest.Batch
+	withTimestamp = replicatest.WithTimestamp
+	keyed         = replicatest.Keyed
+	consume       = replicatest.Consume
+)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
 // A leader with stale metadata rejects batches with a retriable error, also those that follow them
@@ -31,15 +32,15 @@ func TestStaleLeaderTransfersLeadership(t *testing.T) {
 	c := newCluster(t, 312, nil)
 	old := c.leader()
 	old.stored(sequence(0))
-	current := old.n%3 + 1
+	current := old.ID%3 + 1
 	for _, n := range c.nodes {
-		n.stale.Store(n.n != current)
+		n.stale.Store(n.ID != current)
 	}
-	c.advance(10 * time.Second)
+	c.Advance(10 * time.Second)
 	term := c.leader().p.Status().Term
-	c.advance(30 * time.Second)
-	if l := c.leader(); l.n != current || l.p.Status().Term != term {
-		t.Errorf("node %d leads in term %d, want node %d in term %d", l.n, l.p.Status().Term, current, term)
+	c.Advance(30 * time.Second)
+	if l := c.leader(); l.ID != current || l.p.Status().Term != term {
+		t.Errorf("node %d leads in term %d, want node %d in term %d", l.ID, l.p.Status().Term, current, term)
 	}
 }
 
@@ -51,10 +52,10 @@ func TestStaleReplicasElect(t *testing.T) {
 	for _, n := range c.nodes {
 		n.stale.Store(true)
 	}
-	c.lose = func(p packet) bool { return p.from == old.n }
-	before := c.clock.Now()
-	c.leader(old.n)
-	if took := c.clock.Now().Sub(before); took > 2500*time.Millisecond {
+	c.Lose = func(p steptest.Packet) bool { return p.From == old.ID }
+	before := c.Clock.Now()
+	c.leader(old.ID)
+	if took := c.Clock.Now().Sub(before); took > 2500*time.Millisecond {
 		t.Errorf("failover took %v, want at most 2.5s", took)
 	}
 	for _, n := range c.nodes {

@@ -25,6 +25,8 @@ type stateMachine struct {
 	settings *Settings
 	host     Host
 	logger   *slog.Logger
+	// propose is raft.Propose, unless a test watches or drops the proposals.
+	propose func([]*pb.Entry) (seglog.Index, error)
 
 	// table is the producer state of the committed entries alone. pending adds this leader's
 	// proposals.
@@ -126,6 +128,7 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 	if p.raft, err = raftgroup.NewCore(id, cfg, p); err != nil {
 		return nil, err
 	}
+	p.propose = p.raft.Propose
 	p.restoreSections(state)
 	p.raft.AddConditions(p.conditions)
 	p.applyConfig(settings)

@@ -15,47 +15,47 @@ import (
 
 // submitTransactional submits a transactional batch with one record, and acks=1.
 func (n *clusterNode) submitTransactional(id batch.ProducerID, epoch batch.Epoch, sequence batch.Sequence) *pending {
-	n.c.t.Helper()
+	n.c.T.Helper()
 	b := batchOf(id, epoch, sequence, 1, []byte("record"))
 	b[22] |= 1 << 4
 	p := newPending()
 	p.batch, p.size = b, len(b)
 	s := &Submission{Batch: b, Header: batch.SetMaxTimestamp(b, 0), Acks: 1, Transaction: &txn.Writer{TransactionalID: "app"}, Done: p}
-	must(n.c.t, n.p.Submit(s))
+	must(n.c.T, n.p.Submit(s))
 	n.c.open = append(n.c.open, p)
-	n.c.run()
+	n.c.Run()
 	return p
 }
 
 // onlyJoin returns the one join that the replica has started since the last call.
 func (n *clusterNode) onlyJoin() testJoin {
-	n.c.t.Helper()
+	n.c.T.Helper()
 	joins := n.takeJoins()
 	if len(joins) != 1 {
-		n.c.t.Fatalf("node %d started %d joins, want 1", n.n, len(joins))
+		n.c.T.Fatalf("node %d started %d joins, want 1", n.ID, len(joins))
 	}
 	return joins[0]
 }
 
 func (n *clusterNode) submitMarker(id batch.ProducerID, number txn.Number, commit bool) *pending {
 	p := newPending()
-	must(n.c.t, n.p.Submit(NewMarkerSubmission(txn.Marker{ProducerID: id, Number: number, Commit: commit}, p)))
+	must(n.c.T, n.p.Submit(NewMarkerSubmission(txn.Marker{ProducerID: id, Number: number, Commit: commit}, p)))
 	n.c.open = append(n.c.open, p)
 	return p
 }
 
 // expect waits for a response, which must have the error want, or else the base offset.
 func (c *cluster) expect(p *pending, base batch.Offset, want error) {
-	c.t.Helper()
-	c.until("a response", p.ended)
+	c.T.Helper()
+	c.Until("a response", p.ended)
 	if !errors.Is(p.ack.Err, want) || p.ack.Base != base {
-		c.t.Fatalf("response = offset %d, error %v; want offset %d, error %v", p.ack.Base, p.ack.Err, base, want)
+		c.T.Fatalf("response = offset %d, error %v; want offset %d, error %v", p.ack.Base, p.ack.Err, base, want)
 	}
 }
 
 // beginTransaction stores the first batch of a transaction, and returns its offset.
 func (n *clusterNode) beginTransaction(id batch.ProducerID, epoch batch.Epoch, sequence batch.Sequence, number txn.Number) batch.Offset {
-	n.c.t.Helper()
+	n.c.T.Helper()
 	next := n.p.Status().NextOffset
 	p := n.submitTransactional(id, epoch, sequence)
 	n.onlyJoin().done(txn.Ref{Number: number}, nil)
@@ -64,9 +64,9 @@ func (n *clusterNode) beginTransaction(id batch.ProducerID, epoch batch.Epoch, s
 }
 
 func (n *clusterNode) expectOffsets(lastStable, highWatermark batch.Offset) {
-	n.c.t.Helper()
+	n.c.T.Helper()
 	if s := n.p.Status(); s.LastStable != lastStable || s.HighWatermark != highWatermark {
-		n.c.t.Fatalf("node %d: last stable offset %d, high watermark %d; want %d and %d", n.n, s.LastStable, s.HighWatermark, lastStable, highWatermark)
+		n.c.T.Fatalf("node %d: last stable offset %d, high watermark %d; want %d and %d", n.ID, s.LastStable, s.HighWatermark, lastStable, highWatermark)
 	}
 }
 
@@ -95,7 +95,7 @@ func TestOpenTransactionHoldsBackCommittedReads(t *testing.T) {
 	for _, n := range c.nodes {
 		data, aborted, err := n.p.Stable().Read(nil, 3, 1<<20, true)
 		if want := []txnstate.Listed{{ProducerID: 1, FirstOffset: 3}}; err != nil || nextOffset(data) != 7 || !slices.Equal(aborted, want) {
-			t.Errorf("node %d: read up to offset %d with %v, %v; want 7 with %v", n.n, nextOffset(data), aborted, err, want)
+			t.Errorf("node %d: read up to offset %d with %v, %v; want 7 with %v", n.ID, nextOffset(data), aborted, err, want)
 		}
 	}
 }
@@ -110,14 +110,14 @@ func TestCommitMarkerIsNotAppliedAsAnAbort(t *testing.T) {
 		c.settle()
 		for _, n := range c.nodes {
 			if data, aborted, err := n.p.Stable().Read(nil, first, 1<<20, true); err != nil || len(data) == 0 || len(aborted) > 0 {
-				t.Errorf("%s: node %d read %d bytes with the aborted transactions %v, %v; want none", when, n.n, len(data), aborted, err)
+				t.Errorf("%s: node %d read %d bytes with the aborted transactions %v, %v; want none", when, n.ID, len(data), aborted, err)
 			}
 		}
 	}
 	check("after the commit")
 	for _, n := range c.nodes {
-		n.kill(false)
-		n.start()
+		n.Kill(false)
+		n.Start()
 	}
 	check("after a restart")
 }
@@ -129,8 +129,8 @@ func TestOutdatedJoinOpensNothing(t *testing.T) {
 		"new term": func(l *clusterNode) {
 			other, _ := l.c.others(l)
 			for _, step := range [][2]*clusterNode{{l, other}, {other, l}} {
-				step[0].p.TransferLeadership(step[1].id())
-				l.c.until("the transfer", func() bool { return step[1].p.Status().Ready })
+				step[0].p.TransferLeadership(step[1].ReplicaID())
+				l.c.Until("the transfer", func() bool { return step[1].p.Status().Ready })
 			}
 		},
 	} {
@@ -141,7 +141,7 @@ func TestOutdatedJoinOpensNothing(t *testing.T) {
 			j := l.onlyJoin()
 			meanwhile(l)
 			j.done(txn.Ref{Number: 7}, nil)
-			c.until("a response", p.ended)
+			c.Until("a response", p.ended)
 			c.settle()
 			if err := p.ack.Err; !errors.Is(err, ErrNotJoined) && !errors.Is(err, raftgroup.ErrNotLeader) || l.p.Status().OpenTransactions != 0 {
 				t.Errorf("error %v with %d open transactions, want a retriable error and none", err, l.p.Status().OpenTransactions)
@@ -199,13 +199,13 @@ func TestGapAtTheStartOfATransactionIsRetriableAfterAFailover(t *testing.T) {
 	old := c.leader()
 	old.beginTransaction(1, 0, 0, 7)
 	c.expect(old.submitMarker(1, 7, true), 1, nil)
-	old.kill(true)
-	l := c.leader(old.n)
+	old.Kill(true)
+	l := c.leader(old.ID)
 	p := l.submitTransactional(1, 1, 1)
 	l.onlyJoin().done(txn.Ref{Number: 8}, nil)
 	c.expect(p, -1, errGapAfterFailover)
 	l.beginTransaction(1, 1, 0, 8)
-	old.start()
+	old.Start()
 }
 
 func TestSequencesOfAnEndedTransactionAreNotAcknowledged(t *testing.T) {
@@ -225,10 +225,10 @@ func TestDeposedLeaderAcknowledgesNoReusedSequences(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	old := c.leader()
 	first := old.beginTransaction(1, 0, 0, 7)
-	c.isolate(old, true)
+	old.Isolate(true)
 	reused := old.submitTransactional(1, 0, 0)
-	c.expect(c.leader(old.n).submitMarker(1, 7, false), first+1, nil)
-	c.isolate(old, false)
+	c.expect(c.leader(old.ID).submitMarker(1, 7, false), first+1, nil)
+	old.Isolate(false)
 	c.expect(reused, -1, raftgroup.ErrLeadershipLost)
 }
 
@@ -236,11 +236,11 @@ func TestDeposedLeaderAcknowledgesNoReusedSequences(t *testing.T) {
 func TestDeposedLeaderConfirmsNoMarker(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	old := c.leader()
-	c.isolate(old, true)
+	old.Isolate(true)
 	marker, data := old.submitMarker(1, 7, true), old.submitTransactional(2, 0, 0)
 	old.onlyJoin().done(txn.Ref{Number: 8}, nil)
-	c.leader(old.n).beginTransaction(1, 0, 0, 7)
-	c.isolate(old, false)
+	c.leader(old.ID).beginTransaction(1, 0, 0, 7)
+	old.Isolate(false)
 	c.expect(marker, -1, raftgroup.ErrNotLeader)
 	c.expect(data, -1, raftgroup.ErrLeadershipLost) // although it has acks=1
 }
@@ -262,8 +262,8 @@ func TestTransactionsSurviveFailoverAndRestart(t *testing.T) {
 	}
 	c.settle()
 	for _, n := range c.nodes {
-		n.kill(false)
-		n.start()
+		n.Kill(false)
+		n.Start()
 	}
 	c.settle()
 	l = c.leader()
@@ -271,7 +271,7 @@ func TestTransactionsSurviveFailoverAndRestart(t *testing.T) {
 	for _, n := range c.nodes {
 		n.expectOffsets(open, end)
 		if _, aborted, err := n.p.Stable().Read(nil, 0, 1<<20, true); err != nil || !slices.Equal(aborted, want) {
-			t.Errorf("node %d lists %v, %v; want %v", n.n, aborted, err, want)
+			t.Errorf("node %d lists %v, %v; want %v", n.ID, aborted, err, want)
 		}
 	}
 	if l.checks.Load() == 0 {
@@ -286,7 +286,7 @@ func TestProducerWithAnOpenTransactionDoesNotExpire(t *testing.T) {
 	l.beginTransaction(1, 0, 0, 7)
 	l.stored(batchOf(2, 0, 0, 1, nil))
 	expireTo := func(producers int) {
-		c.until("the expiry", func() bool {
+		c.Until("the expiry", func() bool {
 			l.p.ScheduleMaintenance(raftgroup.TaskExpireProducers)
 			return l.p.Status().Producers <= producers
 		})

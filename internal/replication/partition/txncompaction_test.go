@@ -45,12 +45,12 @@ func newTxnModel(t *testing.T, seed uint64) *txnModel {
 // write adds records to a producer's transaction, which it begins if necessary.
 func (m *txnModel) write(id batch.ProducerID, records string) {
 	l, p, words := m.leader(), &m.producers[id], strings.Fields(records)
-	plain := keyed(id, 0, m.clock.Now(), records)
-	b := kafkatest.Transactional(withTimestamp(batchOf(id, p.epoch, p.sequence, int32(len(words)), plain[batch.HeaderSize:]), m.clock.Now()))
+	plain := keyed(id, 0, m.Clock.Now(), records)
+	b := kafkatest.Transactional(withTimestamp(batchOf(id, p.epoch, p.sequence, int32(len(words)), plain[batch.HeaderSize:]), m.Clock.Now()))
 	h, _ := batch.ParseHeader(b)
 	done, base := newPending(), l.p.Status().NextOffset
-	must(m.t, l.p.Submit(&Submission{Batch: b, Header: h, Transaction: &txn.Writer{TransactionalID: "app"}, Done: done}))
-	if m.run(); p.number == 0 {
+	must(m.T, l.p.Submit(&Submission{Batch: b, Header: h, Transaction: &txn.Writer{TransactionalID: "app"}, Done: done}))
+	if m.Run(); p.number == 0 {
 		m.number++
 		p.number, p.records = m.number, map[batch.Offset]string{}
 		l.onlyJoin().done(txn.Ref{Number: p.number}, nil)
@@ -89,7 +89,7 @@ func (m *txnModel) step() {
 		}
 	}
 	if m.random.IntN(6) == 0 {
-		m.committed[m.leader().stored(keyed(-1, 0, m.clock.Now(), words[0]))] = words[0]
+		m.committed[m.leader().stored(keyed(-1, 0, m.Clock.Now(), words[0]))] = words[0]
 		return
 	}
 	if m.write(id, strings.Join(words, " ")); m.random.IntN(3) > 0 {
@@ -129,18 +129,18 @@ func consumeCommitted(p *Replica, from batch.Offset, maxBytes int) (map[batch.Of
 
 // checkRead checks that a consumer gets only committed records, and all that may not be removed.
 func (m *txnModel) checkRead(n *clusterNode, from batch.Offset) {
-	m.t.Helper()
+	m.T.Helper()
 	s := n.p.Status()
 	if s.Withholding && from < s.Compaction.Mark {
 		return
 	}
 	got, next, err := consumeCommitted(n.p, from, 1<<m.random.IntN(13))
 	if err != nil || next != max(from, s.LastStable) {
-		m.t.Fatalf("node %d read from offset %d up to %d, %v; status %+v", n.n, from, next, err, s)
+		m.T.Fatalf("node %d read from offset %d up to %d, %v; status %+v", n.ID, from, next, err, s)
 	}
 	for offset, word := range got {
 		if m.committed[offset] != word {
-			m.t.Fatalf("node %d returns %q at offset %d, which was not committed", n.n, word, offset)
+			m.T.Fatalf("node %d returns %q at offset %d, which was not committed", n.ID, word, offset)
 		}
 	}
 	newest := map[byte]batch.Offset{}
@@ -152,13 +152,13 @@ func (m *txnModel) checkRead(n *clusterNode, from batch.Offset) {
 	for offset, word := range m.committed {
 		removable := offset < newest[word[0]] || len(word) == 1 && offset < s.Compaction.Floor
 		if from <= offset && offset < s.LastStable && !removable && got[offset] == "" {
-			m.t.Fatalf("node %d lacks %q at offset %d in a read from %d; status %+v", n.n, word, offset, from, s)
+			m.T.Fatalf("node %d lacks %q at offset %d in a read from %d; status %+v", n.ID, word, offset, from, s)
 		}
 	}
 }
 
 func (m *txnModel) checkEveryOffset(n *clusterNode) {
-	m.t.Helper()
+	m.T.Helper()
 	for s := n.p.Status(); s.LogStart <= s.HighWatermark; s.LogStart++ {
 		m.checkRead(n, s.LogStart)
 	}
@@ -176,17 +176,17 @@ func (m *txnModel) interruptedPass(n *clusterNode) {
 		return nil
 	})
 	o.MapBytes, o.FileBytes = 64<<m.random.IntN(4), 64<<m.random.IntN(4)
-	if _, err := n.p.Clean(m.t.Context(), o); !errors.Is(err, stop) && !errors.Is(err, ErrPostponed) {
-		must(m.t, err)
+	if _, err := n.p.Clean(m.T.Context(), o); !errors.Is(err, stop) && !errors.Is(err, ErrPostponed) {
+		must(m.T, err)
 	}
-	m.run()
+	m.Run()
 }
 
 func (m *txnModel) restart(n *clusterNode) {
-	n.kill(true)
-	n.start()
+	n.Kill(true)
+	n.Start()
 	m.leader()
-	m.advance(time.Second)
+	m.Advance(time.Second)
 }
 
 // Replicas clean in different steps while transactions interleave, the log start moves into them
@@ -222,7 +222,7 @@ func TestCompactionOfTransactionsMatchesTheModel(t *testing.T) {
 			m.leader().order(nil, m.nodes...)
 			for range 3 { // the mark, then the floor
 				m.leader().decide()
-				m.advance(2 * testDeleteRetention)
+				m.Advance(2 * testDeleteRetention)
 				m.clean(m.nodes...)
 			}
 			m.checkPrefixesEqual()
@@ -233,9 +233,9 @@ func TestCompactionOfTransactionsMatchesTheModel(t *testing.T) {
 // moveLogStart deletes the records below an offset, if that is in the log.
 func (n *clusterNode) moveLogStart(to batch.Offset) {
 	if s := n.p.Status(); s.LogStart < to && to <= s.HighWatermark {
-		go func() { _, _ = n.p.DeleteRecords(n.c.t.Context(), to) }() // the status shows the result
+		go func() { _, _ = n.p.DeleteRecords(n.c.T.Context(), to) }() // the status shows the result
 		for n.p.Status().LogStart < to {
-			n.c.advance(10 * time.Millisecond)
+			n.c.Advance(10 * time.Millisecond)
 			runtime.Gosched()
 		}
 	}
@@ -244,12 +244,12 @@ func (n *clusterNode) moveLogStart(to batch.Offset) {
 func (m *txnModel) checkPrefixesEqual() {
 	s := m.leader().p.Status()
 	want, err := m.leader().p.prefix.Digest(s.LogStart, s.HighWatermark)
-	must(m.t, err)
+	must(m.T, err)
 	for _, n := range m.nodes {
 		m.checkEveryOffset(n)
 		got, err := n.p.prefix.Digest(s.LogStart, s.HighWatermark)
 		if cleanPoint := n.p.prefix.Manifest().CleanPoint; got != want || err != nil || cleanPoint != s.HighWatermark {
-			m.t.Errorf("node %d has the digest %x up to offset %d, %v; want %x up to %d", n.n, got, cleanPoint, err, want, s.HighWatermark)
+			m.T.Errorf("node %d has the digest %x up to offset %d, %v; want %x up to %d", n.ID, got, cleanPoint, err, want, s.HighWatermark)
 		}
 	}
 }
@@ -285,7 +285,7 @@ func TestPassCleansNothingOfUnknownOutcome(t *testing.T) {
 	l := m.leader()
 	l.order(nil)
 	l.p.loop.Post(func(time.Time) { l.p.sm.txns.applied.ApplyFrame(txnstate.Frame{{Marker: 1}}) })
-	m.run()
+	m.Run()
 	if stats, err := l.p.Clean(t.Context(), passOptions(nil)); !errors.Is(err, errFrameMissing) || stats.CleanPoint != 0 {
 		t.Errorf("pass without the frame = %+v, %v; want a failure", stats, err)
 	}

@@ -35,36 +35,36 @@ func (c *claimer) submit(b []byte, acks int16) (*Submission, *pending) {
 	s := &Submission{Batch: p.batch, Acks: acks, Done: p, StoredLate: func(batch.Header) { c.late++ }}
 	s.Header, _ = batch.CheckProduce(b)
 	s.Claim, _ = c.shares.TryClaim(memlimit.Partition{}, new(memlimit.Client), ClaimBytes(len(b)))
-	must(c.n.c.t, c.n.p.Submit(s))
+	must(c.n.c.T, c.n.p.Submit(s))
 	return s, p
 }
 
 // timeOut submits a batch that must wait, and cancels it.
 func (c *claimer) timeOut(b []byte) {
-	t := c.n.c.t
+	t := c.n.c.T
 	t.Helper()
 	s, p := c.submit(b, -1)
-	if c.n.c.run(); p.ended() {
+	if c.n.c.Run(); p.ended() {
 		t.Fatalf("ack = %+v before Cancel, want none", p.ack)
 	}
 	c.n.p.Cancel(s)
 	c.n.p.Cancel(s)
-	if c.n.c.run(); !p.ended() || !errors.Is(p.ack.Err, ErrCanceled) {
+	if c.n.c.Run(); !p.ended() || !errors.Is(p.ack.Err, ErrCanceled) {
 		t.Fatalf("after Cancel: ended = %v, ack = %+v; want ErrCanceled", p.ended(), p.ack)
 	}
 }
 
 func (c *claimer) want(held int64, late int) {
-	c.n.c.t.Helper()
+	c.n.c.T.Helper()
 	if got := c.shares.Reserved(); got != held || c.late != late {
-		c.n.c.t.Fatalf("%d bytes claimed and %d batches stored late, want %d and %d", got, c.late, held, late)
+		c.n.c.T.Fatalf("%d bytes claimed and %d batches stored late, want %d and %d", got, c.late, held, late)
 	}
 }
 
 func fullISR(t *testing.T, minInSync int) (*cluster, *clusterNode) {
 	c := newCluster(t, 181, func(c *cluster) { c.minInSync = minInSync })
 	l := c.leader()
-	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.Until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	l.stored(sequence(0))
 	return c, l
 }
@@ -74,7 +74,7 @@ func fullISR(t *testing.T, minInSync int) (*cluster, *clusterNode) {
 func TestCanceledWaitersForMinISRHoldNothing(t *testing.T) {
 	c, l := fullISR(t, 3)
 	_, slow := c.others(l)
-	slow.frozen = true
+	slow.Frozen = true
 	client := newClaimer(l)
 	for range 20 {
 		client.timeOut(sequence(1))
@@ -84,12 +84,12 @@ func TestCanceledWaitersForMinISRHoldNothing(t *testing.T) {
 		t.Fatalf("%d entries and %d retries still wait", len(sm.flight.queue), len(sm.waitingRetries))
 	}
 	_, retry := client.submit(sequence(1), -1)
-	if c.advance(time.Second); retry.ended() {
+	if c.Advance(time.Second); retry.ended() {
 		t.Fatalf("retry got %+v before the last replica had the batch", retry.ack)
 	}
 	client.want(submissionBytes, 1)
-	slow.frozen = false
-	if c.until("the retry", retry.ended); retry.ack.Err != nil || retry.ack.Base != 1 {
+	slow.Frozen = false
+	if c.Until("the retry", retry.ended); retry.ack.Err != nil || retry.ack.Base != 1 {
 		t.Fatalf("retry: ack = %+v, want offset 1", retry.ack)
 	}
 	client.want(0, 1)
@@ -100,7 +100,7 @@ func TestCanceledWaitersForMinISRHoldNothing(t *testing.T) {
 func TestUncommittedBatchesStayCharged(t *testing.T) {
 	for _, truncated := range []bool{false, true} {
 		c, l := fullISR(t, 2)
-		c.isolate(l, true)
+		l.Isolate(true)
 		client := newClaimer(l)
 		other := batchOf(8, 0, 0, 1, []byte("acks=1"))
 		client.submit(other, 1)
@@ -115,11 +115,11 @@ func TestUncommittedBatchesStayCharged(t *testing.T) {
 		}
 		late := 1
 		if truncated {
-			c.leader(l.n).stored(batchOf(10, 0, 0, 1, []byte("x")))
+			c.leader(l.ID).stored(batchOf(10, 0, 0, 1, []byte("x")))
 			late = 0
 		}
-		c.isolate(l, false)
-		c.until("the entries to end", l.p.sm.flight.empty)
+		l.Isolate(false)
+		c.Until("the entries to end", l.p.sm.flight.empty)
 		client.want(0, late)
 	}
 }
@@ -130,24 +130,24 @@ func TestCancelBeforeDecisionKeepsBatch(t *testing.T) {
 		c, l := fullISR(t, 2)
 		client := newClaimer(l)
 		if to, _ := c.others(l); transfer {
-			to.stopped = true
-			l.p.TransferLeadership(replicaOf(to.n))
-			defer func() { to.stopped = false }()
+			to.Stopped = true
+			l.p.TransferLeadership(to.ReplicaID())
+			defer func() { to.Stopped = false }()
 		}
 		s, p := client.submit(sequence(1), -1)
 		if transfer {
-			if c.run(); l.p.loop.TestHooks().Waiting() != 1 {
+			if c.Run(); len(l.p.loop.Held()) != 1 {
 				t.Fatal("submission is not held for the transfer")
 			}
 		}
 		if l.p.Cancel(s); transfer {
-			c.run()
+			c.Run()
 		}
 		if !p.ended() || !errors.Is(p.ack.Err, ErrCanceled) {
 			t.Fatalf("transfer %v: ended = %v, ack = %+v; want ErrCanceled", transfer, p.ended(), p.ack)
 		}
 		client.want(ClaimBytes(len(sequence(1))), 0)
-		c.until("the claim to end", func() bool { return client.shares.Reserved() == 0 })
+		c.Until("the claim to end", func() bool { return client.shares.Reserved() == 0 })
 		if transfer {
 			continue // Raft drops the proposal
 		}
@@ -162,7 +162,7 @@ func TestCancelBeforeDecisionKeepsBatch(t *testing.T) {
 // The batches behind one that was never submitted get a retriable error, also from a new producer.
 func TestExpectRetryKeepsGapRetriable(t *testing.T) {
 	c, l := fullISR(t, 2)
-	c.advance(time.Minute)
+	c.Advance(time.Minute)
 	for id, first := range []batch.Sequence{7: 1, 8: 0}[7:] {
 		of := func(s batch.Sequence) []byte { return batchOf(batch.ProducerID(7+id), 0, s, 1, []byte("x")) }
 		h, _ := batch.CheckProduce(of(first))

@@ -98,7 +98,7 @@ type claim struct {
 	bytes    int
 	deadline time.Time
 
-	sent bool // for TestSentRounds; the owner's loop sets it without the lock
+	sent bool // for SentRounds; the owner's loop sets it without the lock
 }
 
 // NewCatchUpBudget returns a budget whose traffic goes through bulk, or through each replica's

@@ -3,13 +3,18 @@
 package replicatest
 
 import (
-	"encoding/binary"
-	"hash/crc32"
 	"sync"
 	"testing"
 	"time"
+)
 
-	"github.com/oncemq/oncemq/internal/kafka/batch"
+// Limits of package raftgroup from which the tests of state machines derive their scenarios. The
+// tests of raftgroup do not compile if they differ.
+const (
+	// CatchUpTimeout is how long a leader keeps obsolete segments for a follower.
+	CatchUpTimeout = 10 * time.Minute
+	// MaxMessageBytes limits the entries that Raft sends or applies at once.
+	MaxMessageBytes = 1 << 20
 )
 
 // Clock is a raftgroup.Clock that moves only when Advance is called. It is safe for concurrent use.
@@ -43,21 +48,4 @@ func WaitFor(t testing.TB, ok func() bool) {
 			t.Fatal("timed out waiting for a condition")
 		}
 	}
-}
-
-// Batch returns a record batch that claims n records and has payload as its record bytes. Replicas
-// do not decode records, so payload is arbitrary.
-func Batch(id batch.ProducerID, epoch batch.Epoch, first batch.Sequence, n int32, payload []byte) []byte {
-	b := make([]byte, batch.HeaderSize, batch.HeaderSize+len(payload))
-	b = append(b, payload...)
-	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))
-	binary.BigEndian.PutUint32(b[12:], ^uint32(0))
-	b[16] = 2
-	binary.BigEndian.PutUint32(b[23:], uint32(n-1))
-	binary.BigEndian.PutUint64(b[43:], uint64(id))
-	binary.BigEndian.PutUint16(b[51:], uint16(epoch))
-	binary.BigEndian.PutUint32(b[53:], uint32(first))
-	binary.BigEndian.PutUint32(b[57:], uint32(n))
-	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
-	return b
 }

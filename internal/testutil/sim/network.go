@@ -59,7 +59,7 @@ func (n *network) send(from *process, group seglog.GroupID, m *pb.Message) {
 	}
 	w.checkSent(m)
 	if r := from.replicas[group]; r != nil && r.catchUp != nil && len(m.GetEntries()) > 0 {
-		overlaps := r.catchUp.TestSentRounds(to.id) > 1
+		overlaps := r.catchUp.SentRounds(to.id) > 1
 		w.countIf(entriesOverlapped, overlaps && !raftgroup.IsFilePart(m))
 		w.countIf(partsOverlapped, overlaps && raftgroup.IsFilePart(m))
 	}

@@ -297,7 +297,7 @@ func (m *member) open() error {
 
 func (m *member) openWith(cfg raftgroup.Config) (err error) {
 	if bytes := m.process.node.world.swarm.RoundBytes; bytes > 0 {
-		m.catchUp = raftgroup.TestCatchUpBudget(bytes, 8)
+		m.catchUp = raftgroup.NewSmallCatchUpBudget(bytes, 8)
 		cfg.CatchUp = m.catchUp
 	}
 	if m.spec.group == 0 {

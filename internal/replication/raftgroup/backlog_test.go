@@ -1,4 +1,4 @@
-package partition
+package raftgroup_test
 
 import (
 	"testing"
@@ -10,21 +10,21 @@ import (
 func TestStalledFollowerStaysWithinItsBacklog(t *testing.T) {
 	const batchBytes, overhead = 5000, 1000
 	for _, limit := range []int64{1, 3 * batchBytes} {
-		c := newCluster(t, 1, nil)
+		c := newCluster(t, 1)
 		l := c.leader()
 		slow, other := c.others(l)
 		l.storeBatches(1, 100) // other entries precede the first batch
-		slow.backlog.Limit, slow.frozen = limit, true
-		before := slow.p.sm.raft.LastIndex()
+		slow.Backlog.Limit, slow.Frozen = limit, true
+		before := slow.core.LastIndex()
 		l.storeBatches(10, batchBytes)
-		c.advance(time.Second)
-		taken := int64(slow.p.sm.raft.LastIndex()-before) * batchBytes
-		if held := slow.backlog.Held(); taken == 0 || held < limit || held > limit+batchBytes+overhead || taken > held+batchBytes {
+		c.Advance(time.Second)
+		taken := int64(slow.core.LastIndex()-before) * batchBytes
+		if held := slow.Backlog.Held(); taken == 0 || held < limit || held > limit+batchBytes+overhead || taken > held+batchBytes {
 			t.Errorf("limit %d: the follower has taken %d bytes and holds %d", limit, taken, held)
 		}
-		slow.frozen = false
-		c.until("catch-up", func() bool { return slow.hasAllOf(l) })
-		if held := slow.backlog.Held() + other.backlog.Held(); held != 0 {
+		slow.Frozen = false
+		c.Until("catch-up", func() bool { return slow.hasAllOf(l) })
+		if held := slow.Backlog.Held() + other.Backlog.Held(); held != 0 {
 			t.Errorf("limit %d: idle followers hold %d bytes, want 0", limit, held)
 		}
 	}
@@ -32,17 +32,17 @@ func TestStalledFollowerStaysWithinItsBacklog(t *testing.T) {
 
 // While other partitions fill the budget on both followers, small batches commit and large ones wait.
 func TestFullBacklogDelaysOnlyLargeBatches(t *testing.T) {
-	c := newCluster(t, 1, nil)
+	c := newCluster(t, 1)
 	l := c.leader()
 	a, b := c.others(l)
-	a.backlog.Limit, b.backlog.Limit = 0, 0
+	a.Backlog.Limit, b.Backlog.Limit = 0, 0
 	l.storeBatches(3, 100)
 	large := l.submit(batchOf(-1, -1, -1, 1, make([]byte, 5000)), -1)
-	if c.advance(time.Second); large.ended() {
+	if c.Advance(time.Second); large.ended() {
 		t.Fatalf("large batch has ended with %+v, want it to wait", large.ack)
 	}
-	a.backlog.Limit, b.backlog.Limit = 1, 1
-	if c.until("the response", large.ended); large.ack.Err != nil {
+	a.Backlog.Limit, b.Backlog.Limit = 1, 1
+	if c.Until("the response", large.ended); large.ack.Err != nil {
 		t.Errorf("large batch: %v", large.ack.Err)
 	}
 }

@@ -1,6 +1,6 @@
 //go:build soak
 
-package partition
+package raftgroup_test
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package partition
+package raftgroup_test
 
 import (
 	"testing"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
 const (
@@ -15,22 +16,18 @@ const (
 )
 
 func smallWindow() *raftgroup.CatchUpBudget {
-	return raftgroup.TestCatchUpBudget(roundBytes, windowRounds)
+	return raftgroup.NewSmallCatchUpBudget(roundBytes, windowRounds)
 }
 
 // roundTripsUntil counts the round trips until so returns true.
 func (c *cluster) roundTripsUntil(what string, so func() bool) (count int) {
-	c.t.Helper()
-	for c.run(); !so(); count++ {
+	c.T.Helper()
+	for c.Run(); !so(); count++ {
 		if count == 1000 {
-			c.t.Fatalf("timed out waiting for: %s", what)
+			c.T.Fatalf("timed out waiting for: %s", what)
 		}
-		if c.advance(roundTrip); count%5 == 4 { // advance ticks only within 100 ms or more
-			for _, n := range c.nodes {
-				if !n.stopped {
-					n.tick()
-				}
-			}
+		if c.Advance(roundTrip); count%5 == 4 { // Advance ticks only within 100 ms or more
+			c.Tick()
 		}
 	}
 	return count
@@ -53,11 +50,11 @@ func TestLiveWindowFollowsMemoryPlan(t *testing.T) {
 			})
 			l := c.leader()
 			l.storeBatches(1, 100)
-			c.delay = roundTrip / 2
+			c.Delay = roundTrip / 2
 			var last *pending
 			for range test.count {
 				last = l.submit(batchOf(-1, -1, -1, 1, make([]byte, test.size)), -1)
-				c.run()
+				c.Run()
 			}
 			if got := c.roundTripsUntil("the last response", last.ended); got != test.want || last.ack.Err != nil {
 				t.Errorf("took %d round trips with error %v, want %d", got, last.ack.Err, test.want)
@@ -67,7 +64,7 @@ func TestLiveWindowFollowsMemoryPlan(t *testing.T) {
 }
 
 func (n *clusterNode) roundsTo(follower *clusterNode) int {
-	return n.budget.TestSentRounds(uint32(follower.n))
+	return n.budget.SentRounds(uint32(follower.ID))
 }
 
 // newRebuild adds a learner over a long link. It lacks count batches of size bytes, and the leader
@@ -80,7 +77,7 @@ func newRebuild(t *testing.T, limit int64, count, size int) (k *mover, l, learne
 	})
 	l, learner = k.leader(), k.node(4)
 	l.storeBatches(count, size)
-	k.delay = roundTrip / 2
+	k.Delay = roundTrip / 2
 	k.want(1, 2, 3, 4)
 	k.reconcile()
 	return k, l, learner
@@ -105,7 +102,7 @@ func TestFullRoundsFillWindow(t *testing.T) {
 		if most != test.want {
 			t.Errorf("memory limit of %d MiB: %d rounds in flight, want %d", test.limit>>20, most, test.want)
 		}
-		k.advance(time.Second)
+		k.Advance(time.Second)
 	}
 }
 
@@ -113,29 +110,29 @@ func TestFullRoundsFillWindow(t *testing.T) {
 func TestWindowShrinksToFollowersBacklog(t *testing.T) {
 	k, l, learner := newRebuild(t, 512<<20, 40, 1_000_000)
 	k.roundTripsUntil("the learner", func() bool {
-		if learner.backlog != nil {
-			learner.backlog.Limit = 8 << 20
+		if learner.Backlog != nil {
+			learner.Backlog.Limit = 8 << 20
 		}
 		return learner.hasAllOf(l)
 	})
 	if s := l.budget.Stats(); s.Stalls != 1 || s.ReadBytes > 40_000_000+16<<20 {
 		t.Errorf("budget = %+v, want one loss and at most one window read twice", s)
 	}
-	k.advance(time.Second)
+	k.Advance(time.Second)
 }
 
 func TestWindowGrowsBackAfterLoss(t *testing.T) {
 	k := newLongLink(t)
 	lost := false
-	k.lose = func(p packet) bool {
-		first := !lost && carriesEntriesTo(p, k.learner)
+	k.Lose = func(p steptest.Packet) bool {
+		first := !lost && p.CarriesEntriesTo(k.learner.ID)
 		lost = lost || first
 		return first
 	}
 	k.roundTripsUntil("the loss", func() bool { return k.l.budget.Stats().Stalls > 0 })
 	k.roundTripsUntil("a full window", func() bool { return k.l.roundsTo(k.learner) == windowRounds })
 	k.roundTripsUntil("the learner", func() bool { return k.learner.hasAllOf(k.l) })
-	k.advance(time.Second)
+	k.Advance(time.Second)
 }
 
 // longLink is a learner that lacks lackedRounds rounds, and has a whole window of them in flight.
@@ -150,7 +147,7 @@ func newLongLink(t *testing.T) *longLink {
 	k := &longLink{mover: newMover(t, 3, func(c *cluster) { c.newBudget = smallWindow })}
 	k.l, k.learner = k.leader(), k.node(4)
 	k.l.storeBatches(lackedRounds, roundBytes)
-	k.delay = roundTrip / 2
+	k.Delay = roundTrip / 2
 	k.want(1, 2, 3, 4)
 	k.reconcile()
 	k.roundTripsUntil("a full window", func() bool { return k.l.roundsTo(k.learner) == windowRounds })
@@ -160,17 +157,17 @@ func newLongLink(t *testing.T) *longLink {
 // finish waits until the learner has caught up, and checks that the leader read at most extra
 // rounds twice. It returns the round trips.
 func (k *longLink) finish(extra int64) int {
-	k.t.Helper()
+	k.T.Helper()
 	count := k.roundTripsUntil("the learner", func() bool {
 		if s := k.l.budget.Stats(); k.l.roundsTo(k.learner) > windowRounds || s.Active+s.Waiting > 1 {
-			k.t.Fatalf("budget = %+v, want one follower with at most %d rounds", s, windowRounds)
+			k.T.Fatalf("budget = %+v, want one follower with at most %d rounds", s, windowRounds)
 		}
 		return k.learner.hasAllOf(k.leader())
 	})
-	k.advance(time.Second)
+	k.Advance(time.Second)
 	const overhead = 100 // of a batch
 	if s := k.l.budget.Stats(); s.Active > 0 || s.ReadBytes > (lackedRounds+extra)*(roundBytes+overhead) {
-		k.t.Errorf("budget = %+v, want no rounds left and at most %d read twice", s, extra)
+		k.T.Errorf("budget = %+v, want no rounds left and at most %d read twice", s, extra)
 	}
 	return count
 }
@@ -185,8 +182,8 @@ func TestFaultsWithSeveralRoundsInFlight(t *testing.T) {
 	for _, nth := range []int{1, windowRounds / 2, windowRounds} {
 		t.Run("lost round", func(t *testing.T) {
 			k, seen := newLongLink(t), 0
-			k.lose = func(p packet) bool {
-				if !carriesEntriesTo(p, k.learner) {
+			k.Lose = func(p steptest.Packet) bool {
+				if !p.CarriesEntriesTo(k.learner.ID) {
 					return false
 				}
 				seen++
@@ -204,25 +201,25 @@ func TestFaultsWithSeveralRoundsInFlight(t *testing.T) {
 	})
 	t.Run("stalled disk", func(t *testing.T) {
 		k := newLongLink(t)
-		k.learner.frozen = true
-		k.advance(100 * time.Millisecond)
+		k.learner.Frozen = true
+		k.Advance(100 * time.Millisecond)
 		before := k.l.budget.Stats().ReadBytes
-		if k.advance(10 * time.Second); k.l.budget.Stats().ReadBytes != before {
+		if k.Advance(10 * time.Second); k.l.budget.Stats().ReadBytes != before {
 			t.Errorf("%d more bytes read while the claims expired", k.l.budget.Stats().ReadBytes-before)
 		}
-		k.learner.frozen = false
+		k.learner.Frozen = false
 		k.finish(0)
 	})
 	t.Run("power cut", func(t *testing.T) {
 		k := newLongLink(t)
-		k.learner.cutPower()
-		k.advance(roundTrip)
-		k.learner.start()
+		k.learner.CutPower()
+		k.Advance(roundTrip)
+		k.learner.Start()
 		k.finish(windowRounds)
 	})
 	t.Run("new term", func(t *testing.T) {
 		k := newLongLink(t)
-		k.l.p.TransferLeadership(replicaOf(2))
+		k.l.p.TransferLeadership(steptest.ReplicaOf(2))
 		k.roundTripsUntil("the new leader", func() bool { return k.node(2).p.Status().Ready })
 		if s := k.l.budget.Stats(); s.Active+s.Waiting > 0 {
 			t.Errorf("old leader's budget = %+v, want no claims", s)
@@ -245,19 +242,19 @@ func TestFaultsWithSeveralRoundsInFlight(t *testing.T) {
 // newLongTransfer starts an unthrottled transfer of about ten files, of five rounds each.
 func newLongTransfer(t *testing.T) (p *prefixMove, bytes int64) {
 	p = newPrefixMoveWith(t, 1, func(c *cluster) { c.throttle, c.newBudget = nil, smallWindow })
-	p.delay = roundTrip / 2
+	p.Delay = roundTrip / 2
 	p.want(1, 4)
 	p.reconcile()
 	p.roundTripsUntil("the first parts", func() bool { return p.sent > 0 })
-	return p, p.l.log.Prefix().Manifest().Bytes()
+	return p, p.l.Log.Prefix().Manifest().Bytes()
 }
 
 func TestFileTransferSendsWindowPerRoundTrip(t *testing.T) {
 	for _, lost := range []int{0, 3, 20} {
 		p, bytes := newLongTransfer(t)
-		count, seen := p.lose, 0
-		p.lose = func(k packet) bool {
-			if count(k); !raftgroup.IsFilePart(k.m) {
+		count, seen := p.Lose, 0
+		p.Lose = func(k steptest.Packet) bool {
+			if count(k); !raftgroup.IsFilePart(k.Message) {
 				return false
 			}
 			seen++
@@ -268,12 +265,12 @@ func TestFileTransferSendsWindowPerRoundTrip(t *testing.T) {
 		if lost > 0 {
 			wantTrips, wantBytes = wantTrips+3, wantBytes+window
 		}
-		got := p.roundTripsUntil("the install", func() bool { return p.learner.log.Prefix().Manifest().Bytes() == bytes })
+		got := p.roundTripsUntil("the install", func() bool { return p.learner.Log.Prefix().Manifest().Bytes() == bytes })
 		if got > wantTrips || p.sent > wantBytes || p.snapshots != 1 {
 			t.Errorf("part %d lost: sent %d bytes and %d snapshots in %d round trips, want at most %d bytes in %d",
 				lost, p.sent, p.snapshots, got, wantBytes, wantTrips)
 		}
-		p.delay = 0
+		p.Delay = 0
 		p.complete()
 	}
 }
@@ -281,18 +278,18 @@ func TestFileTransferSendsWindowPerRoundTrip(t *testing.T) {
 func TestUnwrittenFilePartsCountAsBacklog(t *testing.T) {
 	p, _ := newLongTransfer(t)
 	var held []func()
-	step := p.learner.step
-	p.learner.step = func() bool {
+	step := p.learner.Step
+	p.learner.Step = func() bool {
 		worked := step()
-		held, p.learner.jobs = append(held, p.learner.jobs...), nil
+		held, p.learner.Jobs = append(held, p.learner.Jobs...), nil
 		return worked
 	}
-	p.advance(5 * time.Second)
-	if got := p.learner.backlog.Held(); got != windowRounds*roundBytes {
+	p.Advance(5 * time.Second)
+	if got := p.learner.Backlog.Held(); got != windowRounds*roundBytes {
 		t.Errorf("backlog during a hung write = %d bytes, want the window of %d", got, windowRounds*roundBytes)
 	}
-	p.learner.step, p.learner.jobs, p.delay = step, held, 0
-	backlog := p.learner.backlog
+	p.learner.Step, p.learner.Jobs, p.Delay = step, held, 0
+	backlog := p.learner.Backlog
 	if p.reconcileUntil("the promotion", p.reached); backlog.Held() != 0 {
 		t.Errorf("backlog after the transfer = %d bytes, want 0", backlog.Held())
 	}

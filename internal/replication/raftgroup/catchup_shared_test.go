@@ -1,4 +1,4 @@
-package partition
+package raftgroup_test
 
 import (
 	"testing"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
 // sharedBudget is several partitions that node 1 leads with one budget. Node 3 is behind in all of
@@ -23,20 +24,20 @@ func newSharedBudget(t *testing.T, partitions int) *sharedBudget {
 	for i := range partitions {
 		c := newCluster(t, 210, func(c *cluster) {
 			if c.budget = s.budget; i > 0 {
-				c.clock = s.partitions[0].clock
+				c.Clock = s.partitions[0].Clock
 			}
 		})
 		s.partitions = append(s.partitions, c)
 		l := c.leader()
-		c.nodes[2].kill(true)
+		c.nodes[2].Kill(true)
 		l.p.ReportUnreachable(3)
 		l.storeBatches(3, 100)
-		c.nodes[2].start()
-		step := l.step
-		s.hung[i], l.step = true, func() bool {
+		c.nodes[2].Start()
+		step := l.Step
+		s.hung[i], l.Step = true, func() bool {
 			worked := step()
-			if s.reads[i], l.jobs = append(s.reads[i], l.jobs...), nil; !s.hung[i] {
-				s.reads[i], l.jobs = nil, s.reads[i]
+			if s.reads[i], l.Jobs = append(s.reads[i], l.Jobs...), nil; !s.hung[i] {
+				s.reads[i], l.Jobs = nil, s.reads[i]
 			}
 			return worked
 		}
@@ -48,14 +49,14 @@ func newSharedBudget(t *testing.T, partitions int) *sharedBudget {
 // advance ticks all partitions for d.
 func (s *sharedBudget) advance(d time.Duration) {
 	for ; d > 0; d -= 100 * time.Millisecond {
-		s.partitions[0].clock.Advance(100 * time.Millisecond)
+		s.partitions[0].Clock.Advance(100 * time.Millisecond)
 		for _, c := range s.partitions {
 			for _, n := range c.nodes {
-				if !n.stopped {
+				if !n.Stopped {
 					n.p.Tick()
 				}
 			}
-			c.run()
+			c.Run()
 		}
 	}
 }
@@ -88,7 +89,7 @@ func TestPartitionThatCannotCommitCatchesUpFirst(t *testing.T) {
 	s := newSharedBudget(t, 7)
 	s.advance(500 * time.Millisecond)
 	last := s.partitions[6]
-	last.nodes[1].kill(true)
+	last.nodes[1].Kill(true)
 	p := last.nodes[0].submit(sequence(0), -1)
 	s.advance(200 * time.Millisecond)
 	s.want(t, 4, 3)
@@ -103,11 +104,11 @@ func TestPartitionThatCannotCommitCatchesUpFirst(t *testing.T) {
 func TestCatchUpClaimsAreReleased(t *testing.T) {
 	s := newSharedBudget(t, 6)
 	s.advance(500 * time.Millisecond)
-	s.partitions[5].nodes[2].kill(true)
+	s.partitions[5].nodes[2].Kill(true)
 	s.advance(100 * time.Millisecond)
 	s.want(t, 4, 1)
 	for _, c := range s.partitions[:2] {
-		c.nodes[0].p.TransferLeadership(replicaOf(2))
+		c.nodes[0].p.TransferLeadership(steptest.ReplicaOf(2))
 	}
 	s.advance(200 * time.Millisecond)
 	s.want(t, 3, 0)
@@ -118,10 +119,10 @@ func TestWaitingForCatchUpReadsIsNoReasonToResign(t *testing.T) {
 	s := newSharedBudget(t, 6)
 	for _, c := range s.partitions {
 		l := c.nodes[0]
-		c.lose = func(p packet) bool { return carriesEntriesTo(p, c.nodes[1]) }
+		c.Lose = func(p steptest.Packet) bool { return p.CarriesEntriesTo(c.nodes[1].ID) }
 		l.submit(sequence(0), -1)
-		c.run()
-		c.lose = nil
+		c.Run()
+		c.Lose = nil
 		l.p.ReportUnreachable(2)
 	}
 	s.advance(8 * time.Second)

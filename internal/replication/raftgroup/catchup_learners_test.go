@@ -1,4 +1,4 @@
-package partition
+package raftgroup_test
 
 import (
 	"testing"
@@ -19,13 +19,13 @@ func TestLearnerCatchesUpAtThrottleRate(t *testing.T) {
 		l := m.leader()
 		l.storeBatches(backlog, size)
 		m.want(1, 2)
-		start := m.clock.Now()
-		m.until("the promotion", func() bool {
+		start := m.Clock.Now()
+		m.Until("the promotion", func() bool {
 			l.storeBatches(perTick, size)
 			m.reconcile()
 			return m.reached()
 		})
-		if took, want := m.clock.Now().Sub(start), backlog*size*time.Second/rate; took < want*9/10 || took > want*13/10 {
+		if took, want := m.Clock.Now().Sub(start), backlog*size*time.Second/rate; took < want*9/10 || took > want*13/10 {
 			t.Errorf("with %d batches per tick: move took %v, want about %v", perTick, took, want)
 		}
 	}
@@ -39,11 +39,11 @@ type sharedMoves struct {
 
 // add returns a new partition with one batch of each of its producers.
 func (s *sharedMoves) add(t *testing.T, producers batch.ProducerID) *mover {
-	m := newMover(t, 1, func(c *cluster) {
+	m := newMover(t, 1, smallSegments, func(c *cluster) {
 		c.budget = s.budget
 		c.throttle = func(uint32) raftgroup.Throttle { return raftgroup.Throttle{} }
 		if len(s.movers) > 0 {
-			c.clock = s.movers[0].clock
+			c.Clock = s.movers[0].Clock
 		}
 	})
 	s.movers = append(s.movers, m)
@@ -67,7 +67,6 @@ func (s *sharedMoves) reconcileFor(d time.Duration) {
 
 // A node copies to 16 learners at a time. Those that wait for disk space must not be among them.
 func TestFullLearnersDelayNoOtherMove(t *testing.T) {
-	setSegmentBytes(t, 4<<10)
 	for _, needSnapshots := range []bool{false, true} {
 		var s sharedMoves
 		s.budget = raftgroup.NewCatchUpBudget(nil, memlimit.Plan{})
@@ -81,7 +80,7 @@ func TestFullLearnersDelayNoOtherMove(t *testing.T) {
 		}
 		for _, m := range s.movers {
 			m.want(1, 2)
-			m.node(2).full.Store(true)
+			m.node(2).full = true
 		}
 		s.reconcileFor(3 * time.Second)
 
@@ -93,7 +92,7 @@ func TestFullLearnersDelayNoOtherMove(t *testing.T) {
 		}
 
 		for _, m := range s.movers {
-			m.node(2).full.Store(false)
+			m.node(2).full = false
 		}
 		s.reconcileFor(15 * time.Second)
 		for i, m := range s.movers {

@@ -1,4 +1,4 @@
-package partition
+package raftgroup_test
 
 import (
 	"slices"
@@ -10,15 +10,15 @@ import (
 func TestIdleNewLeaderProbesUnreachableFollower(t *testing.T) {
 	c := newCluster(t, 1, func(c *cluster) { c.sleeps = true })
 	slow := c.nodes[2]
-	slow.frozen = true // delays the offer
+	slow.Frozen = true // delays the offer
 	l := c.leader()
 	follower, _ := c.others(l)
-	l.scheduler.Unreachable(uint32(follower.n))
-	c.run()
-	slow.frozen = false
-	c.until("sleep with a full ISR", func() bool {
+	l.Scheduler.Unreachable(uint32(follower.ID))
+	c.Run()
+	slow.Frozen = false
+	c.Until("sleep with a full ISR", func() bool {
 		return len(l.p.Status().InSync) == 3 && !slices.ContainsFunc(c.nodes, func(n *clusterNode) bool {
-			awake, _ := n.scheduler.Counts()
+			awake, _ := n.Scheduler.Counts()
 			return awake > 0
 		})
 	})

@@ -1,4 +1,4 @@
-package partition
+package raftgroup_test
 
 import (
 	"math"
@@ -9,7 +9,7 @@ import (
 
 // A message that no correct replica sends has no effect on a follower or a leader.
 func TestInvalidRaftMessagesAreDropped(t *testing.T) {
-	c := newCluster(t, 20, nil)
+	c := newCluster(t, 20)
 	l := c.leader()
 	l.stored(sequence(0))
 	f, _ := c.others(l)
@@ -20,13 +20,13 @@ func TestInvalidRaftMessagesAreDropped(t *testing.T) {
 		}
 		before := to.p.Status()
 		for i, m := range invalidMessages(from, to) {
-			m.From, m.To = or(m.From, uint64(replicaOf(from.n))), or(m.To, uint64(replicaOf(to.n)))
+			m.From, m.To = or(m.From, uint64(from.ReplicaID())), or(m.To, uint64(to.ReplicaID()))
 			m.Term = or(m.Term, uint64(before.Term))
-			if to.p.sm.raft.TestHooks().Validate(m) == nil {
-				t.Errorf("message %d to node %d passed validation: %v", i, to.n, m)
+			if to.core.Validate(m) == nil {
+				t.Errorf("message %d to node %d passed validation: %v", i, to.ID, m)
 			}
 			to.p.Receive(m)
-			c.run()
+			c.Run()
 		}
 		if now := to.p.Status(); now.Term != before.Term || now.Offline != nil || now.HighWatermark != before.HighWatermark {
 			t.Errorf("unexpected status %+v, was %+v", now, before)
@@ -43,15 +43,15 @@ func or(have *uint64, instead uint64) *uint64 {
 }
 
 func invalidMessages(from, to *clusterNode) []*pb.Message {
-	last := uint64(to.p.sm.raft.LastIndex())
-	term := uint64(to.p.sm.raft.Term())
+	last := uint64(to.core.LastIndex())
+	term := uint64(to.core.Term())
 	entry := func(index, term uint64, data []byte) *pb.Entry {
 		return &pb.Entry{Type: pb.EntryNormal.Enum(), Index: &index, Term: &term, Data: data}
 	}
 	app := func(entries ...*pb.Entry) *pb.Message {
 		return &pb.Message{Type: pb.MsgApp.Enum(), Index: &last, LogTerm: &term, Entries: entries}
 	}
-	snapshot, _ := from.log.Snapshot()
+	snapshot, _ := from.Log.Snapshot()
 	broken := &pb.Snapshot{Metadata: snapshot.GetMetadata(), Data: append([]byte(nil), snapshot.GetData()...)}
 	broken.Data[len(broken.Data)-1]++
 	other := &pb.Snapshot{Metadata: &pb.SnapshotMetadata{Index: new(last + 5), Term: &term, ConfState: snapshot.GetMetadata().GetConfState()}, Data: snapshot.GetData()}
@@ -69,9 +69,9 @@ func invalidMessages(from, to *clusterNode) []*pb.Message {
 		{Type: pb.MsgVote.Enum(), Term: new(uint64(0))},
 		{Type: pb.MsgVote.Enum(), Term: new(uint64(math.MaxInt32))},
 		{Type: pb.MsgVote.Enum(), From: new(uint64(math.MaxUint64))},
-		{Type: pb.MsgVote.Enum(), From: new(uint64(replicaOf(to.n) + 1))},
-		{Type: pb.MsgVote.Enum(), From: new(uint64(replicaOf(to.n)))},
-		{Type: pb.MsgVote.Enum(), To: new(uint64(replicaOf(from.n)))},
+		{Type: pb.MsgVote.Enum(), From: new(uint64(to.ReplicaID() + 1))},
+		{Type: pb.MsgVote.Enum(), From: new(uint64(to.ReplicaID()))},
+		{Type: pb.MsgVote.Enum(), To: new(uint64(from.ReplicaID()))},
 		app(entry(last+2, term, nil)),
 		app(entry(last+1, term+1, nil)),
 		app(entry(last+1, term-1, nil)),

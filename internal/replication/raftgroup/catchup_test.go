@@ -1,4 +1,4 @@
-package partition
+package raftgroup_test
 
 import (
 	"errors"
@@ -6,10 +6,9 @@ import (
 	"testing"
 	"time"
 
-	pb "go.etcd.io/raft/v3/raftpb"
-
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
 // readMeter counts the bytes that the nodes of a stepped cluster read from their logs.
@@ -46,10 +45,10 @@ func (f meteredFile) ReadAt(p []byte, off int64) (int, error) {
 }
 
 func (m *readMeter) install(c *cluster) {
-	c.wrap = func(n *clusterNode, fs vfs.FS) vfs.FS {
+	c.Wrap = func(node int, fs vfs.FS) vfs.FS {
 		return meteredFS{fs, func(bytes int) {
-			if m.bytes[n.n] += bytes; m.inTurn {
-				m.onLoop[n.n] += bytes
+			if m.bytes[node] += bytes; m.inTurn {
+				m.onLoop[node] += bytes
 			}
 		}}
 	}
@@ -58,29 +57,12 @@ func (m *readMeter) install(c *cluster) {
 // watch resets the counts and starts to attribute the reads of n's turns.
 func (m *readMeter) watch(n *clusterNode) {
 	*m = readMeter{}
-	step := n.step
-	n.step = func() bool {
+	step := n.Step
+	n.Step = func() bool {
 		m.inTurn = true
 		defer func() { m.inTurn = false }()
 		return step()
 	}
-}
-
-// storeBatches stores count batches with size bytes of records each.
-func (n *clusterNode) storeBatches(count, size int) {
-	n.c.t.Helper()
-	b := batchOf(-1, -1, -1, 1, make([]byte, size))
-	for range count {
-		n.stored(b)
-	}
-}
-
-func (n *clusterNode) hasAllOf(leader *clusterNode) bool {
-	return n.p.sm.raft.Applied() == leader.p.sm.raft.LastIndex()
-}
-
-func carriesEntriesTo(p packet, n *clusterNode) bool {
-	return p.to == n.n && p.m.GetType() == pb.MsgApp && len(p.m.GetEntries()) > 0
 }
 
 // A leader reads what a follower lacks once, and outside its loop, however often the follower is
@@ -88,33 +70,32 @@ func carriesEntriesTo(p packet, n *clusterNode) bool {
 // message.
 func TestCatchUpReadsEachEntryOnce(t *testing.T) {
 	const count, size = 10, 600_000
-	setSegmentBytes(t, 2<<20)
 	var meter readMeter
-	c := newCluster(t, 201, meter.install)
+	c := newCluster(t, 201, func(c *cluster) { c.SegmentBytes = 2 << 20 }, meter.install)
 	l := c.leader()
 	_, back := c.others(l)
-	back.kill(true)
-	l.p.ReportUnreachable(uint32(back.n))
+	back.Kill(true)
+	l.p.ReportUnreachable(uint32(back.ID))
 	meter.watch(l)
 	l.storeBatches(count, size)
-	c.advance(3 * time.Second)
-	if read := meter.bytes[l.n]; read > 0 {
+	c.Advance(3 * time.Second)
+	if read := meter.bytes[l.ID]; read > 0 {
 		t.Errorf("%d bytes read for a follower that is down", read)
 	}
-	back.start()
-	back.frozen = true // the entries stay unacknowledged
+	back.Start()
+	back.Frozen = true // the entries stay unacknowledged
 	for i := 0; !back.hasAllOf(l); i++ {
-		if back.frozen = i%10 != 0; i == 600 {
+		if back.Frozen = i%10 != 0; i == 600 {
 			t.Fatal("the follower has not caught up")
 		}
-		l.p.ReportUnreachable(uint32(back.n))
-		c.advance(100 * time.Millisecond)
+		l.p.ReportUnreachable(uint32(back.ID))
+		c.Advance(100 * time.Millisecond)
 	}
-	if read := meter.bytes[l.n]; read < count*size || read > count*size*101/100 {
+	if read := meter.bytes[l.ID]; read < count*size || read > count*size*101/100 {
 		t.Errorf("%d bytes read, want the %d that the follower needed", read, count*size)
 	}
-	if meter.onLoop[l.n] > 0 {
-		t.Errorf("%d bytes read on the loop goroutine", meter.onLoop[l.n])
+	if meter.onLoop[l.ID] > 0 {
+		t.Errorf("%d bytes read on the loop goroutine", meter.onLoop[l.ID])
 	}
 }
 
@@ -122,26 +103,25 @@ func TestCatchUpReadsEachEntryOnce(t *testing.T) {
 // snapshot, without a read on its loop.
 func TestColdReadsStayOffTheLoop(t *testing.T) {
 	for _, deleted := range []batch.Offset{0, 30} {
-		setSegmentBytes(t, 4<<10)
 		var meter readMeter
-		c := newCluster(t, 202, meter.install)
+		c := newCluster(t, 202, smallSegments, meter.install)
 		old := c.leader()
 		old.storeBatches(12, 300)
-		c.isolate(old, true)
+		old.Isolate(true)
 		for range 5 {
 			old.submit(batchOf(-1, -1, -1, 1, []byte("lost")), 1)
 		}
-		l := c.leader(old.n)
+		l := c.leader(old.ID)
 		l.storeBatches(40, 300)
-		l.full.Store(deleted > 0)
+		l.full = deleted > 0
 		l.deleteBefore(deleted)
-		l.full.Store(false)
-		c.advance(2 * time.Second)
+		l.full = false
+		c.Advance(2 * time.Second)
 		meter.watch(l)
-		c.isolate(old, false)
-		c.until("the old leader to catch up", func() bool { return old.hasAllOf(l) })
-		if snapshot := old.log.Segments().FirstIndex() > 2; snapshot != (deleted > 0) || meter.onLoop[l.n] > 0 {
-			t.Errorf("log start %d: snapshot = %v, %d bytes read on the loop goroutine", deleted, snapshot, meter.onLoop[l.n])
+		old.Isolate(false)
+		c.Until("the old leader to catch up", func() bool { return old.hasAllOf(l) })
+		if snapshot := old.Log.Segments().FirstIndex() > 2; snapshot != (deleted > 0) || meter.onLoop[l.ID] > 0 {
+			t.Errorf("log start %d: snapshot = %v, %d bytes read on the loop goroutine", deleted, snapshot, meter.onLoop[l.ID])
 		}
 	}
 }
@@ -154,41 +134,40 @@ func TestFollowerThatDropsEntriesCostsFewReads(t *testing.T) {
 	c := newCluster(t, 203, meter.install)
 	l := c.leader()
 	_, full := c.others(l)
-	c.lose = func(p packet) bool { return carriesEntriesTo(p, full) }
+	c.Lose = func(p steptest.Packet) bool { return p.CarriesEntriesTo(full.ID) }
 	meter.watch(l)
 	l.storeBatches(count, size)
-	c.advance(time.Minute)
-	if read := meter.bytes[l.n]; read > count*size*5/4 {
+	c.Advance(time.Minute)
+	if read := meter.bytes[l.ID]; read > count*size*5/4 {
 		t.Errorf("%d bytes read for a follower that needs %d", read, count*size)
 	}
-	c.lose = nil
-	c.until("the follower to catch up", func() bool { return full.hasAllOf(l) })
+	c.Lose = nil
+	c.Until("the follower to catch up", func() bool { return full.hasAllOf(l) })
 }
 
 // A voter without the first records would count as a whole copy, and could later supply a rebuild.
 func TestVoterGetsNoSnapshotAfterLogStart(t *testing.T) {
-	setSegmentBytes(t, 4<<10)
-	c := newCluster(t, 203, nil)
+	c := newCluster(t, 203, smallSegments)
 	l := c.leader()
 	_, back := c.others(l)
-	back.kill(true)
+	back.Kill(true)
 	l.storeBatches(60, 300)
-	l.full.Store(true) // the leader keeps no segment for the follower
+	l.full = true // the leader keeps no segment for the follower
 	l.deleteBefore(30)
-	l.full.Store(false)
-	c.advance(2 * time.Second)
+	l.full = false
+	c.Advance(2 * time.Second)
 	l = c.leader()
 	l.corruptOldestSnapshot()
-	back.start()
-	c.until("the follower to catch up", func() bool { return back.hasAllOf(l) })
-	if first := back.log.Segments().FirstOffset(); first > 30 {
+	back.Start()
+	c.Until("the follower to catch up", func() bool { return back.hasAllOf(l) })
+	if first := back.Log.Segments().FirstOffset(); first > 30 {
 		t.Fatalf("follower has records from offset %d, but the log starts at 30", first)
 	}
 }
 
 func (n *clusterNode) corruptOldestSnapshot() {
-	file, err := n.fs.Open(fmt.Sprintf("data/groups/7/%020d.base", n.log.Segments().FirstIndex()))
-	must(n.c.t, err)
+	file, err := n.FS.Open(fmt.Sprintf("%s/%020d.base", steptest.Dir, n.Log.Segments().FirstIndex()))
+	must(n.c.T, err)
 	_, err = file.WriteAt([]byte("corrupt"), 60)
-	must(n.c.t, errors.Join(err, file.Close()))
+	must(n.c.T, errors.Join(err, file.Close()))
 }

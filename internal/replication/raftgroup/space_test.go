@@ -1,4 +1,4 @@
-package partition
+package raftgroup_test
 
 import (
 	"bytes"
@@ -10,6 +10,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
 // largeBatch is a batch of producer 1. Eight of them fill a segment.
@@ -20,45 +22,47 @@ func largeBatch(sequence int) []byte {
 // startInSync returns the leader and the followers of a cluster with a full ISR and stored batches.
 func startInSync(c *cluster, batches int) (l, a, b *clusterNode) {
 	l = c.leader()
-	c.until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
+	c.Until("a full ISR", func() bool { return len(l.p.Status().InSync) == 3 })
 	for i := range batches {
 		l.stored(largeBatch(i))
 	}
-	c.advance(300 * time.Millisecond)
+	c.Advance(300 * time.Millisecond)
 	a, b = c.others(l)
 	return l, a, b
 }
 
 // commitLogStart advances the log start offset and waits until the leader has applied that.
 func (n *clusterNode) commitLogStart(offset batch.Offset) {
-	n.c.t.Helper()
+	n.c.T.Helper()
 	n.deleteBefore(offset)
-	n.c.until("the log start offset", func() bool { return n.p.Status().LogStart == offset })
+	n.c.Until("the log start offset", func() bool { return n.p.Status().LogStart == offset })
 }
 
 // isSpaceNote reports whether p carries a note about a full disk.
-func isSpaceNote(p packet) bool { return p.m.GetType() == pb.MsgAppResp && len(p.m.GetContext()) > 0 }
+func isSpaceNote(p steptest.Packet) bool {
+	return p.Message.GetType() == pb.MsgAppResp && len(p.Message.GetContext()) > 0
+}
 
 // A full follower writes no batch, leaves the ISR, and is not sent the same batches repeatedly.
 func TestFullFollowerTakesNoBatches(t *testing.T) {
-	c := newCluster(t, 1, nil)
+	c := newCluster(t, 1)
 	l, full, _ := startInSync(c, 3)
-	full.full.Store(true)
+	full.full = true
 	sent := 0
-	c.lose = func(p packet) bool {
-		if p.to == full.n {
-			sent += len(p.m.GetEntries())
+	c.Lose = func(p steptest.Packet) bool {
+		if p.To == full.ID {
+			sent += len(p.Message.GetEntries())
 		}
 		return false
 	}
 	for i := range 20 {
 		l.stored(largeBatch(3 + i))
-		c.advance(500 * time.Millisecond)
+		c.Advance(500 * time.Millisecond)
 	}
-	if next := full.log.Segments().NextOffset(); next != 3 {
+	if next := full.Log.Segments().NextOffset(); next != 3 {
 		t.Errorf("the full follower's log ends at offset %d, want 3", next)
 	}
-	if isr := l.p.Status().InSync; len(isr) != 2 || slices.Contains(isr, replicaOf(full.n)) {
+	if isr := l.p.Status().InSync; len(isr) != 2 || slices.Contains(isr, full.ReplicaID()) {
 		t.Errorf("ISR = %x, want the two replicas with space", isr)
 	}
 	if sent > 3 {
@@ -69,22 +73,22 @@ func TestFullFollowerTakesNoBatches(t *testing.T) {
 // The log start offset lies inside the full follower's log. It deletes the segments below it and
 // keeps the rest, also across a restart.
 func TestFullFollowerDeletesBelowCommittedLogStart(t *testing.T) {
-	c := newCluster(t, 2, nil)
+	c := newCluster(t, 2)
 	l, full, _ := startInSync(c, 30)
-	full.full.Store(true)
+	full.full = true
 	l.stored(largeBatch(30))
 	l.commitLogStart(20)
-	c.until("deleted segments", func() bool { return full.log.Segments().FirstOffset() == 16 })
-	full.kill(true)
-	full.start()
-	if s := full.log.Segments(); s.FirstOffset() != 16 || s.NextOffset() != 30 {
+	c.Until("deleted segments", func() bool { return full.Log.Segments().FirstOffset() == 16 })
+	full.Kill(true)
+	full.Start()
+	if s := full.Log.Segments(); s.FirstOffset() != 16 || s.NextOffset() != 30 {
 		t.Fatalf("log after a restart = offsets %d to %d, want 16 to 30", s.FirstOffset(), s.NextOffset())
 	}
 	// The leader keeps the segment with the follower's end, so no snapshot frees it.
 	l.commitLogStart(30)
-	c.until("an empty log", func() bool { return full.log.Segments().FirstOffset() == 30 })
-	full.kill(true)
-	full.start()
+	c.Until("an empty log", func() bool { return full.Log.Segments().FirstOffset() == 30 })
+	full.Kill(true)
+	full.Start()
 }
 
 // Batches that were accepted before the leader knew of the full disks commit, and later ones are
@@ -95,12 +99,12 @@ func TestFullFollowersTakeWhatCannotCommitOtherwise(t *testing.T) {
 		fault     func(a, b *clusterNode)
 		want      error
 	}{
-		"two full":              {1, func(a, b *clusterNode) { a.full.Store(true); b.full.Store(true) }, ErrDiskFull},
-		"full and down":         {1, func(a, b *clusterNode) { a.full.Store(true); b.kill(true) }, ErrDiskFull},
-		"min.insync.replicas=3": {3, func(a, _ *clusterNode) { a.full.Store(true) }, ErrNotEnoughReplicas},
+		"two full":              {1, func(a, b *clusterNode) { a.full = true; b.full = true }, partition.ErrDiskFull},
+		"full and down":         {1, func(a, b *clusterNode) { a.full = true; b.Kill(true) }, partition.ErrDiskFull},
+		"min.insync.replicas=3": {3, func(a, _ *clusterNode) { a.full = true }, partition.ErrNotEnoughReplicas},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newCluster(t, 3, func(c *cluster) { c.minInSync = test.minInSync })
+			c := newCluster(t, 3, minInSync(test.minInSync))
 			l, a, b := startInSync(c, 1)
 			test.fault(a, b)
 			l.stored(largeBatch(1))
@@ -108,8 +112,8 @@ func TestFullFollowersTakeWhatCannotCommitOtherwise(t *testing.T) {
 				t.Fatalf("next batch: %v, want %v", ack.Err, test.want)
 			}
 			l.commitLogStart(2)
-			a.full.Store(false)
-			c.advance(time.Second)
+			a.full = false
+			c.Advance(time.Second)
 			l.stored(largeBatch(2))
 		})
 	}
@@ -117,56 +121,56 @@ func TestFullFollowersTakeWhatCannotCommitOtherwise(t *testing.T) {
 
 // The replica with space has a stalled disk, so the deletion needs the full one to catch up.
 func TestFullFollowerReplacesStalledOne(t *testing.T) {
-	c := newCluster(t, 4, nil)
+	c := newCluster(t, 4)
 	l, full, other := startInSync(c, 1)
-	full.full.Store(true)
+	full.full = true
 	l.stored(largeBatch(1))
-	other.frozen = true
+	other.Frozen = true
 	l.commitLogStart(2)
 }
 
 // Full followers take a batch only once a note says that the leader needs it.
 func TestFullFollowersCommitAfterLostNotes(t *testing.T) {
-	c := newCluster(t, 5, nil)
+	c := newCluster(t, 5)
 	l, a, b := startInSync(c, 1)
-	c.lose = isSpaceNote
-	a.full.Store(true)
-	b.full.Store(true)
+	c.Lose = isSpaceNote
+	a.full = true
+	b.full = true
 	waiting := l.submit(largeBatch(1), -1)
-	c.advance(4 * time.Second)
+	c.Advance(4 * time.Second)
 	if waiting.ended() {
 		t.Fatalf("without notes: response = %+v, want none", waiting.ack)
 	}
-	c.lose = nil
-	c.until("a response", waiting.ended)
+	c.Lose = nil
+	c.Until("a response", waiting.ended)
 	must(t, waiting.ack.Err)
 	c.leader().commitLogStart(2)
 }
 
 // A new leader sends notes before it is ready, since its first entry follows a refused batch.
 func TestNewLeaderBecomesReadyWithFullFollower(t *testing.T) {
-	c := newCluster(t, 6, nil)
+	c := newCluster(t, 6)
 	l, full, _ := startInSync(c, 1)
-	full.full.Store(true)
+	full.full = true
 	l.stored(largeBatch(1))
-	l.kill(true)
+	l.Kill(true)
 	c.leader().commitLogStart(2)
 }
 
 // A full follower misses the membership changes after the batch that it has refused. It must still
 // take the notes of a leader that has joined since.
 func TestFullFollowerHelpsLeaderThatItDoesNotKnow(t *testing.T) {
-	m := newMover(t, 3, nil)
+	m := newMover(t, 3)
 	l, full, _ := startInSync(m.cluster, 0)
-	full.full.Store(true)
+	full.full = true
 	m.fill(1)
-	m.want(slices.Sorted(slices.Values([]int{l.n, full.n, 4}))...)
+	m.want(slices.Sorted(slices.Values([]int{l.ID, full.ID, 4}))...)
 	m.turnsUntil("the target membership", m.reached)
 	joined := m.node(4)
-	if voters := full.p.Membership().Voters; slices.Contains(voters, joined.id()) {
+	if voters := full.p.Membership().Voters; slices.Contains(voters, joined.ReplicaID()) {
 		t.Fatalf("the full follower's voters = %x, want those before the move", voters)
 	}
-	l.kill(true)
-	m.until("a ready leader", func() bool { return joined.p.Status().Ready })
+	l.Kill(true)
+	m.Until("a ready leader", func() bool { return joined.p.Status().Ready })
 	joined.commitLogStart(1)
 }

@@ -1,18 +1,15 @@
-package partition
+package raftgroup_test
 
 import (
 	"bytes"
-	"errors"
-	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
 // mover is a cluster of six nodes whose membership a test changes, as the nodes would. One producer
@@ -20,7 +17,7 @@ import (
 type mover struct {
 	*cluster
 	target  raftgroup.Target
-	calling map[*Replica]bool // those with a call of Reconcile in progress
+	calling map[*partition.Replica]bool // those with a call of Reconcile in progress
 	proven  raftgroup.Membership
 
 	acked   batch.Sequence
@@ -29,27 +26,22 @@ type mover struct {
 }
 
 // newMover starts the first founders nodes as the voters.
-func newMover(t *testing.T, founders int, change func(*cluster)) *mover {
+func newMover(t *testing.T, founders int, options ...func(*cluster)) *mover {
 	t.Helper()
-	c := &cluster{t: t, rng: rand.New(rand.NewPCG(1, 6)), clock: replicatest.NewClock(), cut: map[[2]int]bool{}, founders: founders}
-	if change != nil {
-		change(c)
-	}
-	for n := 1; n <= 6; n++ {
-		c.nodes = append(c.nodes, &clusterNode{testHost: &testHost{}, c: c, n: n, fs: memfs.New(), stopped: true})
-	}
+	c := newStoppedCluster(t, 1, 6, options)
+	c.Founders = founders
 	for _, n := range c.nodes[:founders] {
-		n.start()
+		n.Start()
 	}
 	c.leader()
-	return &mover{cluster: c, calling: map[*Replica]bool{}}
+	return &mover{cluster: c, calling: map[*partition.Replica]bool{}}
 }
 
 func (m *mover) node(n int) *clusterNode { return m.nodes[n-1] }
 
 func (m *mover) ids(nodes ...int) (ids []seglog.ReplicaID) {
 	for _, n := range nodes {
-		ids = append(ids, m.node(n).id())
+		ids = append(ids, m.node(n).ReplicaID())
 	}
 	return ids
 }
@@ -59,34 +51,23 @@ func (m *mover) want(nodes ...int) {
 	m.target, m.proven = raftgroup.Target{Voters: m.ids(nodes...)}, raftgroup.Membership{}
 	for _, n := range nodes {
 		if m.node(n).p == nil {
-			m.node(n).start()
+			m.node(n).Start()
 		}
 	}
 }
 
 // replaceDisk stops a node and gives it an empty disk, and so a new replica ID.
 func (m *mover) replaceDisk(n int) {
-	node := m.node(n)
-	node.kill(true)
-	node.fs, node.p, node.jobs = memfs.New(), nil, nil
-	node.disks++
-}
-
-// cutPower stops a running node, which loses what it has not synced.
-func (n *clusterNode) cutPower() {
-	if fs := n.fs; !n.stopped {
-		must(n.c.t, errors.Join(fs.SyncDir("."), fs.SyncDir("data")))
-		n.kill(false)
-		n.fs, n.jobs = fs.CrashClone(0, nil), nil
-	}
+	m.node(n).ReplaceDisk()
+	m.node(n).p = nil
 }
 
 // heal reconnects all nodes, thaws their disks, and restarts those that have a replica.
 func (m *mover) heal() {
-	clear(m.cut)
+	clear(m.Cut)
 	for _, n := range m.nodes {
-		if n.frozen = false; n.stopped && n.p != nil {
-			n.start()
+		if n.Frozen = false; n.Stopped && n.p != nil {
+			n.Start()
 		}
 	}
 }
@@ -94,14 +75,14 @@ func (m *mover) heal() {
 // reconcile makes each ready leader take a step, unless it is busy with one.
 func (m *mover) reconcile() {
 	for _, n := range m.nodes {
-		p := n.p
-		if n.stopped || !p.Status().Ready || m.calling[p] {
+		p, core := n.p, n.core
+		if n.Stopped || !p.Status().Ready || m.calling[p] {
 			continue
 		}
 		m.calling[p] = true
 		term, target := p.Status().Term, m.target
-		p.loop.Post(func(now time.Time) {
-			p.sm.raft.TestHooks().Reconcile(now, term, target, true, func(r raftgroup.Reconciled, _ error) {
+		n.loop.Post(func(now time.Time) {
+			core.Reconcile(now, term, target, true, func(r raftgroup.Reconciled, _ error) {
 				if m.calling[p] = false; r.Proven && r.Membership.Index > m.proven.Index {
 					m.proven = r.Membership
 				}
@@ -112,42 +93,42 @@ func (m *mover) reconcile() {
 
 // write checks the response to the producer's batch, and sends the next one or a retry.
 func (m *mover) write() {
-	m.t.Helper()
+	m.T.Helper()
 	switch r := m.request; {
 	case r == nil:
-	case !r.ended() && m.clock.Now().Sub(m.askedAt) < time.Second:
+	case !r.ended() && m.Clock.Now().Sub(m.askedAt) < time.Second:
 		return
 	case r.ended() && r.ack.Err == nil:
 		if r.ack.Base != batch.Offset(m.acked) {
-			m.t.Fatalf("batch %d was stored at offset %d", m.acked, r.ack.Base)
+			m.T.Fatalf("batch %d was stored at offset %d", m.acked, r.ack.Base)
 		}
 		m.acked++
 	}
 	m.request = nil
 	for _, n := range m.nodes {
-		if !n.stopped && n.p.Status().Ready {
-			m.request, m.askedAt = n.submit(batchOf(7, 0, m.acked, 1, make([]byte, 100)), -1), m.clock.Now()
+		if !n.Stopped && n.p.Status().Ready {
+			m.request, m.askedAt = n.submit(batchOf(7, 0, m.acked, 1, make([]byte, 100)), -1), m.Clock.Now()
 		}
 	}
 }
 
 // turn lets the producer and the leaders act, and checks every replica's membership.
 func (m *mover) turn() {
-	m.t.Helper()
+	m.T.Helper()
 	m.write()
 	m.reconcile()
-	m.run()
+	m.Run()
 	for _, n := range m.nodes {
-		if n.stopped {
+		if n.Stopped {
 			continue
 		}
 		if err := n.p.Status().Offline; err != nil {
-			m.t.Fatalf("node %d is offline: %v", n.n, err)
+			m.T.Fatalf("node %d is offline: %v", n.ID, err)
 		}
 		members := n.p.Membership()
 		for _, ids := range [][]seglog.ReplicaID{members.Voters, members.Outgoing, n.p.Status().InSync} {
 			if len(slices.CompactFunc(slices.Clone(ids), func(a, b seglog.ReplicaID) bool { return a>>32 == b>>32 })) < len(ids) {
-				m.t.Fatalf("node %d has two replicas of one node in %x", n.n, ids)
+				m.T.Fatalf("node %d has two replicas of one node in %x", n.ID, ids)
 			}
 		}
 	}
@@ -155,17 +136,17 @@ func (m *mover) turn() {
 
 // during takes turns for a time.
 func (m *mover) during(d time.Duration) {
-	m.t.Helper()
+	m.T.Helper()
 	for ; d > 0; d -= 100 * time.Millisecond {
 		m.turn()
-		m.advance(100 * time.Millisecond)
+		m.Advance(100 * time.Millisecond)
 	}
 }
 
 // turnsUntil takes turns until so returns true.
 func (m *mover) turnsUntil(what string, so func() bool) {
-	m.t.Helper()
-	m.until(what, func() bool {
+	m.T.Helper()
+	m.Until(what, func() bool {
 		m.turn()
 		return so()
 	})
@@ -178,35 +159,35 @@ func (m *mover) reached() bool {
 // finish completes the move. It then checks that the wanted voters alone, after a power cut, hold
 // all acknowledged batches and the same producer state.
 func (m *mover) finish() {
-	m.t.Helper()
+	m.T.Helper()
 	m.turnsUntil("the target membership", m.reached)
 	for _, n := range m.nodes {
-		if n.cutPower(); slices.Contains(m.target.Voters, n.id()) {
-			n.start()
+		if n.CutPower(); slices.Contains(m.target.Voters, n.ReplicaID()) {
+			n.Start()
 		}
 	}
-	m.net, m.request = nil, nil
+	m.Net, m.request = nil, nil
 	before := m.acked
 	m.turnsUntil("a batch on the wanted voters", func() bool { return m.acked > before })
 	l := m.leader()
 	for _, id := range m.target.Voters {
 		n := m.node(int(id >> 32))
-		m.until("a voter to catch up", func() bool { return n.hasAllOf(l) })
+		m.Until("a voter to catch up", func() bool { return n.hasAllOf(l) })
 		if got := n.p.Membership(); !slices.Equal(got.Voters, m.target.Voters) || got.Joint() {
-			m.t.Fatalf("node %d has membership %x", n.n, got)
+			m.T.Fatalf("node %d has membership %x", n.ID, got)
 		}
-		if !bytes.Equal(n.p.sm.table.AppendTo(nil), l.p.sm.table.AppendTo(nil)) || n.p.sm.highWatermark < batch.Offset(m.acked) {
-			m.t.Fatalf("node %d has another producer state than the leader, or lacks batches", n.n)
+		if !bytes.Equal(n.core.State(), l.core.State()) || n.p.Status().HighWatermark < batch.Offset(m.acked) {
+			m.T.Fatalf("node %d has another producer state than the leader, or lacks batches", n.ID)
 		}
-		if first := n.log.Segments().FirstOffset(); first > l.p.sm.logStart {
-			m.t.Fatalf("node %d has records from offset %d, but the log starts at %d", n.n, first, l.p.sm.logStart)
+		if first := n.Log.Segments().FirstOffset(); first > l.p.Status().LogStart {
+			m.T.Fatalf("node %d has records from offset %d, but the log starts at %d", n.ID, first, l.p.Status().LogStart)
 		}
 	}
 }
 
 // fill stores count batches of the producer.
 func (m *mover) fill(count int) {
-	m.t.Helper()
+	m.T.Helper()
 	for l := m.leader(); count > 0; count-- {
 		l.stored(batchOf(7, 0, m.acked, 1, make([]byte, 1000)))
 		m.acked++
@@ -215,8 +196,8 @@ func (m *mover) fill(count int) {
 
 // trim deletes the segments below an offset on all replicas, so that a new one needs a snapshot.
 func (m *mover) trim(start batch.Offset) {
-	m.t.Helper()
+	m.T.Helper()
 	l := m.leader()
-	l.p.loop.Post(func(time.Time) { l.p.sm.proposeLogStart(start, reasonDeleteRecords) })
-	m.until("the first segment to be deleted", func() bool { return l.log.Segments().FirstOffset() > 0 })
+	l.requestDeletion(start)
+	m.Until("the first segment to be deleted", func() bool { return l.Log.Segments().FirstOffset() > 0 })
 }
