@@ -10,7 +10,9 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -221,7 +223,7 @@ func TestDecommissionWithoutRoomSaysWhy(t *testing.T) {
 		c.logs, c.configure = make([]logtest.Buffer, 3), func(cfg *Config) { cfg.PartitionsMax = 1 }
 		c.startAll()
 		c.create(0, newTopic("payments", 3, 1))
-		advance(2 * statusInterval) // the nodes report their limits
+		advance(2 * peers.StatusInterval) // the nodes report their limits
 		if err := adminOf(c.nodes[0]).ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); err != nil {
 			t.Fatal(err)
 		}
@@ -255,7 +257,7 @@ func TestDrainedNodeLeadsNothing(t *testing.T) {
 		if err := c.start(1); err != nil {
 			t.Fatal(err)
 		}
-		advance(3 * rebalanceDelay)
+		advance(3 * leadership.RebalanceDelay)
 		if now := c.nodes[0].Leadership(topic, 0); now.Leader == 2 || now.Epoch > epoch+1 {
 			t.Fatalf("leadership %+v after a restart of the drained node, was epoch %d", now, epoch)
 		}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/admission"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -498,9 +500,24 @@ func TestOvertakenApplicationRetiresNoNewDisk(t *testing.T) {
 		m.moveTo()
 		m.returnEmpty(1)
 		admitted, _ := n.Topics().Node(2)
-		err := (admitter{n}).retireIfNotVoting(t.Context(), old, 2, nil, nil)
+		slower := n.newAdmitter()
+		slower.Metadata = &firstView{Metadata: slower.Metadata, first: old}
+		slower.RunningNodes = func(context.Context) (map[int32]bool, error) { return nil, nil }
+		_, err := slower.Admit(t.Context(), bootstrap.Application{Disk: [16]byte{1}, Address: admitted.Address})
 		if n.Topics().DiskRetired(admitted.Disk) || err == nil || err.Error() != "another disk was admitted at the same time" {
-			t.Errorf("retireIfNotVoting on outdated metadata = %v, want a refusal that leaves the new disk alone", err)
+			t.Errorf("Admit on outdated metadata = %v, want a refusal that leaves the new disk alone", err)
 		}
 	})
+}
+
+// firstView returns an outdated view once.
+type firstView struct {
+	admission.Metadata
+	first *metadata.View
+}
+
+func (m *firstView) View() *metadata.View {
+	view := cmp.Or(m.first, m.Metadata.View())
+	m.first = nil
+	return view
 }

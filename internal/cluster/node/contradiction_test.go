@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
@@ -23,7 +24,7 @@ func TestIntactNodeKeepsRecordsThatARestoredOneOutvoted(t *testing.T) {
 				for range 5 {
 					m.write()
 				}
-				advance(peersSaveInterval + 3*time.Second)
+				advance(peers.SaveInterval + 3*time.Second)
 				end(m.testCluster, 0)
 				m.stop(1)
 

@@ -46,7 +46,7 @@ func (n *Node) takePoll(ctx context.Context) (*poll, error) {
 	var calls sync.WaitGroup
 	for _, other := range n.Peers() {
 		calls.Go(func() {
-			status, err := n.peers.fetchStatus(ctx, other.ID, 0)
+			status, err := n.peers.Fetch(ctx, other.ID, 0)
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil {

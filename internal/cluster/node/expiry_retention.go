@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -119,7 +120,7 @@ func (n *Node) TransactionExpiryCutoff(ctx context.Context) (time.Time, error) {
 // ReachedTime returns a time that the ClusterTime of every node has passed, even if a minority of the
 // clocks is wrong. It asks the peers as OffsetExpiryCutoff does.
 func (n *Node) ReachedTime(ctx context.Context) (time.Time, error) {
-	_, reached, err := n.expiryCutoff(ctx, func(settings.Values) time.Duration { return clockSkewMax })
+	_, reached, err := n.expiryCutoff(ctx, func(settings.Values) time.Duration { return peers.ClockSkewMax })
 	return reached, err
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -349,7 +350,7 @@ func TestOneNodeDrifts(t *testing.T) {
 		c.restartWith(1, func(v *settings.Values) { v.OffsetsRetention = time.Minute })
 		for _, ahead := range []time.Duration{8 * day, -8 * day, 0} {
 			c.clocks[0].ahead.Store(int64(ahead))
-			advance(2 * statusInterval)
+			advance(2 * peers.StatusInterval)
 			n := c.nodes[0]
 			now, cutoff, err := n.OffsetExpiryCutoff(t.Context())
 			if off := time.Until(now) - min(ahead, 0); off.Abs() > time.Second {
@@ -421,7 +422,7 @@ func TestRecreationWithAPeersClockAhead(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.clocks[1].ahead.Store(int64(8 * day))
-		advance(2 * statusAgeMax)
+		advance(2 * peers.StatusAgeMax)
 		if a := produceAt(t, n, c.createOn("payments", nil, 0), 0, id, 5); a.Err != nil {
 			t.Errorf("the surviving producer: %+v", a)
 		}

@@ -88,7 +88,7 @@ func (n *Node) ServesAsFollower(node int32) bool {
 	case node == n.NodeID():
 		return !n.draining.Load() && !n.reads.failing.Load()
 	}
-	status, recent := n.peers.recent(transport.NodeID(node))
+	status, recent := n.peers.Recent(transport.NodeID(node))
 	return n.Available(node) && !n.leaders.Draining(uint32(node)) && (!recent || !status.ReadsHung)
 }
 

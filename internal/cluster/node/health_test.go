@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -40,7 +41,7 @@ func TestStartingNodeDoesNotLead(t *testing.T) {
 		faults.Set(hungReads(large))
 		started := make(chan error)
 		go func() { started <- c.start(0) }()
-		advance(3 * rebalanceDelay)
+		advance(3 * leadership.RebalanceDelay)
 		second := c.nodes[1]
 		if l := second.Leadership(healthy, 0); l.Leader < 2 || len(l.InSync) != 3 || second.Available(1) {
 			t.Errorf("leadership = %+v, available = %v; want node 1 in sync, but neither leader nor available", l, second.Available(1))
@@ -56,7 +57,7 @@ func TestStartingNodeDoesNotLead(t *testing.T) {
 		begin := time.Now()
 		c.nodes[leader].Drain(t.Context())
 		next := c.leader(healthy, 0)
-		if took := time.Since(begin); next == 0 || next == leader || took >= transferTimeout {
+		if took := time.Since(begin); next == 0 || next == leader || took >= leadership.TransferTimeout {
 			t.Errorf("Drain moved leadership from node %d to %d in %v, want the other ready node at once", leader+1, next+1, took)
 		}
 		c.stop(leader)
@@ -70,12 +71,12 @@ func TestStartingNodeDoesNotLead(t *testing.T) {
 			t.Errorf("node %d leads after the election, want node %d", got+1, leader+1)
 		}
 
-		advance(2 * rebalanceDelay)
+		advance(2 * leadership.RebalanceDelay)
 		faults.Set()
 		if err := <-started; err != nil {
 			t.Fatal(err)
 		}
-		advance(rebalanceDelay + time.Second)
+		advance(leadership.RebalanceDelay + time.Second)
 		if got := c.leader(healthy, 0); got != 0 || !c.nodes[leader].Available(1) {
 			t.Errorf("node %d leads, want node 1, which is available", got+1)
 		}
@@ -113,13 +114,13 @@ func TestHungReadMovesLeadership(t *testing.T) {
 		faults.Set()
 		advance(readProbation / 2)
 		for _, peer := range c.nodes {
-			peer.balancer.nodeUp()
+			peer.balancer.Wake()
 		}
-		advance(2 * rebalanceDelay)
+		advance(2 * leadership.RebalanceDelay)
 		if err := n.ElectLeader(t.Context(), topic, 0); err != nil || leading(n, topic) != 1 {
 			t.Errorf("ElectLeader during the probation = %v with %d leaderships, want only the requested one", err, leading(n, topic))
 		}
-		advance(readProbation/2 + rebalanceDelay)
+		advance(readProbation/2 + leadership.RebalanceDelay)
 		if led := leading(n, topic); led != 2 || n.Stats().ReadsHung {
 			t.Errorf("node 1 leads %d partitions, want 2; stats = %+v", led, n.Stats())
 		}

@@ -4,6 +4,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/leadership"
+	"github.com/oncemq/oncemq/internal/cluster/peers"
 )
 
 // The link between nodes 2 and 3 comes back in one direction first: node 3 connects to node 2 and
@@ -48,7 +51,7 @@ func TestLeadersAreKnownAcrossBrokenLink(t *testing.T) {
 			t.Errorf("node 2 reports %+v and %+v, want leader 3", a, b)
 		}
 		c.kill(2)
-		advance(statusInterval + gossipRelayInterval + time.Second)
+		advance(peers.StatusInterval + leadership.RelayInterval + time.Second)
 		if l := n.Leadership(during, 0); l.Leader != -1 {
 			t.Errorf("node 2 reports %+v after node 3 died, want no leader", l)
 		}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -185,7 +186,7 @@ func TestPreferredLeaderElection(t *testing.T) {
 			}
 			if took := eventually(t, "the preferred replica leads", func() bool {
 				return c.nodes[0].Leadership(topic, 0).Leader == int32(preferred)+1
-			}); asked < 0 && took > rebalanceDelay+2*time.Second {
+			}); asked < 0 && took > leadership.RebalanceDelay+2*time.Second {
 				t.Errorf("leader balancing took too long: %v", took)
 			}
 		}
@@ -208,7 +209,7 @@ func TestLeaderBalanceFollowsSettings(t *testing.T) {
 			c.startAll()
 			topic := c.create(0, newTopic("payments", 1, 3))
 			preferred := topic.Partitions[0].Replicas[0]
-			time.Sleep(2 * rebalanceDelay)
+			time.Sleep(2 * leadership.RebalanceDelay)
 			leader := c.nodes[c.leader(topic, 0)]
 			if err := leader.transfer(seglog.GroupID(topic.Partitions[0].Group), preferred%3+1); err != nil && leader.NodeID() == preferred {
 				t.Fatal(err)
@@ -239,25 +240,25 @@ func TestLeaderBalanceWaitsForStableConnection(t *testing.T) {
 				t.Fatalf("node 3 leads %v after it has reconnected", connectedFor)
 			}
 		}
-		flap(rebalanceDelay - time.Second)
+		flap(leadership.RebalanceDelay - time.Second)
 		advance(100 * time.Millisecond) // between two rounds of the balancer
 		if err := c.nodes[c.leader(topic, 1)].transfer(seglog.GroupID(topic.Partitions[1].Group), 1); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "node 1 to lead partition 1", func() bool { return c.leader(topic, 1) == 0 })
-		flap(2*rebalanceDelay - time.Second)
-		flap(4*rebalanceDelay - time.Second)
+		flap(2*leadership.RebalanceDelay - time.Second)
+		flap(4*leadership.RebalanceDelay - time.Second)
 		if got := c.leader(topic, 1) + 1; got != 2 {
 			t.Errorf("leader of partition 1 = node %d, want 2", got)
 		}
-		if advance(rebalanceDelay); c.leader(topic, 0) != 2 {
+		if advance(leadership.RebalanceDelay); c.leader(topic, 0) != 2 {
 			t.Error("node 3 does not lead although it has stayed connected")
 		}
 		c.stop(2)
 		if err := c.start(2); err != nil {
 			t.Fatal(err)
 		}
-		if advance(2 * rebalanceDelay); c.leader(topic, 0) != 2 {
+		if advance(2 * leadership.RebalanceDelay); c.leader(topic, 0) != 2 {
 			t.Error("node 3 does not lead after a restart: the breaks of its old process still count")
 		}
 	})
@@ -315,7 +316,7 @@ func TestDecliningPreferredLeaderDelaysNoProducer(t *testing.T) {
 		leader := c.nodes[c.leader(topic, 0)]
 		eventually(t, "all are in sync", func() bool { return len(leader.Leadership(topic, 0).InSync) == 3 })
 		// The deadline falls within ElectLeader's last attempt.
-		ctx, cancel := context.WithTimeout(t.Context(), electAttempts*transferTimeout-transferTimeout/2)
+		ctx, cancel := context.WithTimeout(t.Context(), electAttempts*leadership.TransferTimeout-leadership.TransferTimeout/2)
 		defer cancel()
 		elected := make(chan error, 1)
 		go func() { elected <- leader.ElectLeader(ctx, topic, 0) }()

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -24,7 +25,7 @@ import (
 // leader and its two followers.
 func (c *testCluster) roles() (leader, follower, third int) {
 	c.t.Helper()
-	advance(2 * statusInterval)
+	advance(2 * peers.StatusInterval)
 	leader = int(c.nodes[0].client.Leader()) - 1
 	return leader, (leader + 1) % 3, (leader + 2) % 3
 }
@@ -120,28 +121,6 @@ func TestLargeMetadataIsRelayed(t *testing.T) {
 				}
 			})
 		})
-	}
-}
-
-func TestChunksOutOfOrderAreRejected(t *testing.T) {
-	t.Parallel()
-	var r relay
-	for i, step := range []struct {
-		offset, size int
-		chunk, want  string
-		fails        bool
-	}{
-		{offset: 2, size: 4, chunk: "cd", fails: true},
-		{offset: 0, size: 4, chunk: "ab"},
-		{offset: 0, size: 3, chunk: "x"}, // the sender starts over
-		{offset: 1, size: 3, chunk: "yz", want: "xyz"},
-		{offset: 3, size: 4, chunk: "d", fails: true},
-		{offset: 0, size: 1, chunk: "ab", fails: true},
-	} {
-		got, err := r.addChunk(1, step.offset, step.size, []byte(step.chunk))
-		if string(got) != step.want || (err != nil) != step.fails {
-			t.Errorf("step %d: %q, %v", i, got, err)
-		}
 	}
 }
 
@@ -280,7 +259,7 @@ func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
 					t.Errorf("node %d still has the topic", n.NodeID())
 				}
 			}
-			if took := time.Since(start); took >= statusInterval {
+			if took := time.Since(start); took >= peers.StatusInterval {
 				t.Errorf("round %d took %v of virtual time", i, took)
 			}
 		}
@@ -299,7 +278,7 @@ func TestDeletionWaitsForARelayedLeaseOfAnOlderRelease(t *testing.T) {
 		c.stop(follower)
 		advance(2 * barrierDelay)
 		asked, request := time.Now(), peercall.RelayRequest(peercall.ToLeader, peercall.ReadIndex, nil)
-		if _, err := (peerHandler{c.nodes[third]}).Call(t.Context(), transport.NodeID(follower+1), peercall.Relay, request); err != nil {
+		if _, err := c.nodes[third].peerCalled(t.Context(), transport.NodeID(follower+1), peercall.Relay, request); err != nil {
 			t.Fatal(err)
 		}
 		advance(2 * time.Second)
@@ -383,7 +362,7 @@ func TestMalformedCallsAreRejected(t *testing.T) {
 			peercall.Relay:       {make([]byte, 4), peercall.RelayRequest(3, peercall.Relay, nil), peercall.RelayRequest(peercall.ToLeader, peercall.Transfer, nil)},
 		} {
 			for _, body := range bodies {
-				if _, err := (peerHandler{c.nodes[0]}).Call(t.Context(), 2, method, body); !errors.Is(err, peercall.ErrMalformed) {
+				if _, err := c.nodes[0].peerCalled(t.Context(), 2, method, body); !errors.Is(err, peercall.ErrMalformed) {
 					t.Errorf("method %d, body %x: %v", method, body, err)
 				}
 			}

@@ -41,7 +41,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 		n.events.Logger, n.metadataOpen.Load)
 	replicaConfig.Host = n.newHost(metadataGroup, logger, leaderLog)
 	if n.cluster.multiNode() {
-		replicaConfig.Peers = metadataPeers{n}
+		replicaConfig.Peers = &n.relay
 		replicaConfig.CatchUp, replicaConfig.Backlog, replicaConfig.DiskLow = nil, nil, n.space.Full // it never waits for partitions
 	}
 	n.metadata, err = controller.Open(cfg.Identity.Replica, replicaConfig, n.metadataListener(log))
@@ -88,7 +88,7 @@ func (n *Node) metadataListener(log *raftlog.Log) controller.Listener {
 		},
 		Membership: func(view *metadata.View) {
 			n.quorumChanged(view)
-			n.roster.nodesChanged(view)
+			n.nodesChanged(view)
 			n.moves.announce(log.AppliedIndex())
 		},
 		Snapshot: n.deletions.recordSnapshot,

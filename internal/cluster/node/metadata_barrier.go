@@ -109,7 +109,7 @@ func (n *Node) awaitBarrier(ctx context.Context, leasesEnd time.Time, reason err
 		return nil
 	}
 	index := n.metadata.Applied()
-	if behind, _ := n.peers.behind(index); len(behind) == 0 {
+	if behind, _ := n.peers.Behind(index); len(behind) == 0 {
 		return nil
 	}
 	asking, cancel := context.WithDeadline(ctx, leasesEnd)
@@ -117,7 +117,7 @@ func (n *Node) awaitBarrier(ctx context.Context, leasesEnd time.Time, reason err
 	silences, _ := n.client.ConfirmSilences(asking) // after an error, no node counts as silent
 	confirmed := monotonic.Now()
 	for {
-		behind, changed := n.peers.behind(index)
+		behind, changed := n.peers.Behind(index)
 		youngest := barrierDelay
 		for _, node := range behind {
 			youngest = min(youngest, silences[node])

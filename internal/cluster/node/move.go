@@ -193,7 +193,7 @@ func (d *reconcileDriver) scan(view *metadata.View) {
 	for group, g := range d.groups {
 		if g.seen != view && !g.busy.Load() {
 			delete(d.groups, group)
-			n.balancer.nodeUp() // its preferred leader may be a new one
+			n.balancer.Wake() // its preferred leader may be a new one
 		}
 	}
 }

@@ -16,9 +16,12 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/eventlog"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
+	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/producerids"
+	"github.com/oncemq/oncemq/internal/cluster/relay"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
@@ -53,10 +56,10 @@ type Node struct {
 
 	// The other nodes.
 	cluster   cluster
-	roster    roster
-	peerFile  peerFile
-	peers     peerStatuses
-	relay     relay
+	roster    peers.Roster
+	peerFile  *peers.File
+	peers     peers.Statuses
+	relay     relay.Relay
 	expulsion expulsion
 	streams   atomic.Pointer[transport.StreamHandler] // see ServeStreams
 
@@ -82,11 +85,11 @@ type Node struct {
 	backupPins backupPins
 
 	// Leadership.
-	leaders       *leaders.Table
-	balancer      balancer
-	transferCalls chan struct{} // holds a token for each peercall.Transfer in flight
-	draining      atomic.Bool   // set by Drain
-	drained       atomic.Bool   // by an operator; see followNodeState
+	leaders  *leaders.Table
+	balancer leadership.Balancer
+	leading  leaderParts
+	draining atomic.Bool // set by Drain
+	drained  atomic.Bool // by an operator; see followNodeState
 
 	// retentionRequested triggers a retention check before the next regular one. Its capacity is 1.
 	retentionRequested chan struct{}
@@ -126,7 +129,6 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n := &Node{
 		env: env, cfg: cfg, pending: pendingPartitions{assigned: map[partitionRange]*pendingRange{}},
 		retentionRequested: make(chan struct{}, 1), reads: readHealth{watch: reads},
-		transferCalls: make(chan struct{}, transferCallsMax),
 	}
 	n.dir = &datadir.Dir{
 		FS: env.FS, Path: cfg.Dir, Boot: env.Boot,
@@ -150,9 +152,8 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 
 // connectParts gives the parts that call each other their way back to the node.
 func (n *Node) connectParts() {
-	n.roster.node, n.peerFile.node, n.peers.node, n.relay.node = n, n, n, n
 	n.faults.node, n.repair.node, n.moves.rebuilds.node, n.moves.verifier.node = n, n, n, n
-	n.balancer.node, n.removal.node, n.cleaning.node = n, n, n
+	n.removal.node, n.cleaning.node = n, n
 }
 
 func (n *Node) startParts(ctx context.Context) error {
@@ -178,6 +179,7 @@ func (n *Node) startParts(ctx context.Context) error {
 		}
 	} else {
 		n.client = n.newClient(nil)
+		n.initPeerParts()
 		n.connectLeaderCalls()
 	}
 	// after the peers' verdict, because the replay changes the directory and its state sequence
@@ -248,7 +250,6 @@ func (n *Node) initPartitions() {
 	n.members = placer.NewMembers(n.cfg.Memory.Backlog())
 	n.leaders = leaders.New(n.dir.State.Node().Node)
 	n.events.Leaders.Init(n.NodeID(), n.Up, n.members.Scheduler.Starting)
-	n.balancer.init()
 	n.faults.init()
 	n.moves.init(n.dir.FoundingPlacement())
 	n.placer = placer.New(n.NodeID(), n.dir.Identity.Admitted(), n.partitionLimit, n.members)

@@ -10,13 +10,10 @@ import (
 	"slices"
 	"time"
 
-	pb "go.etcd.io/raft/v3/raftpb"
-
-	"github.com/oncemq/oncemq/internal/base/workqueue"
-	"github.com/oncemq/oncemq/internal/cluster/leadercall"
-	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/cluster/peers"
+	"github.com/oncemq/oncemq/internal/cluster/relay"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -39,47 +36,75 @@ func (c *cluster) multiNode() bool { return c.listener != nil }
 // joinPeers starts the transport, and lets the peers reject this data directory before
 // any replica is opened. From then on messages can arrive, even for replicas that are not open yet.
 func (n *Node) joinPeers(ctx context.Context) error {
-	saved := n.peerFile.load()
+	saved := n.openPeerFile()
 	if saved.Restored {
 		return n.decide(standing.Rejected{Verdict: fmt.Errorf("%w, as an earlier start found", standing.ErrRestored)}).Refusal
 	}
 	// The identity has the addresses of its time. If this node and its peers are copies that have
 	// moved, the originals run there.
-	others := slices.DeleteFunc(slices.Clone(n.cluster.peers), func(p transport.Peer) bool { return containsPeer(saved.ForTransport(), p.ID) })
+	others := slices.DeleteFunc(slices.Clone(n.cluster.peers), func(p transport.Peer) bool { return saved.Peer(p.ID).ID == p.ID })
 	cfg := transport.Config{
 		Cluster: n.dir.Cluster(), Self: transport.NodeID(n.NodeID()), Disk: n.dir.Identity.Disk(),
 		Address: n.cfg.PeerAddress, Admitted: n.dir.Identity.Admitted(), Sequence: transport.Sequence(n.dir.State.Claim()),
 		Peers: slices.Concat(saved.ForTransport(), others), Seeds: n.seeds(), RequireProtocol: uint16(n.dir.Identity.Version()),
-		Dial: n.cfg.PeerTLS.Dialer(n.env.Dial), Logger: n.events.Logger, GroupAttrs: n.groupAttrs, Handler: peerHandler{n}, Expelled: n.expel,
+		Dial: n.cfg.PeerTLS.Dialer(n.env.Dial), Logger: n.events.Logger, GroupAttrs: n.groupAttrs, Handler: n.newPeerHandler(), Expelled: n.expel,
 		Streams: n.serveStream, Memory: n.cfg.Memory,
 	}
-	n.peers.init()
-	n.roster.changed = make(chan struct{}, 1)
 	n.producerExpirationMin.Store(math.MaxInt64) // until the first poll
 	n.cluster.transport = n.cluster.listener.NewTransport(cfg)
 	n.client = n.newClient(n.cluster.transport)
+	n.initPeerParts()
 	n.connectLeaderCalls()
 	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport, n.cfg.Memory)
 	n.cluster.listener.Start(n.cluster.transport)
-	n.roster.publish(cfg.Peers)
+	n.roster.Start(cfg.Peers)
 	if err := n.awaitPeers(ctx, saved); err != nil {
 		return err
 	}
 	n.stopTicks = make(chan struct{})
 	n.ticking.Go(func() { n.tick(n.stopTicks) })
-	n.tasks.Go(n.gossip)
-	n.tasks.Go(n.relay.exchangeRows)
-	n.tasks.Go(n.peers.watchPeers)
-	n.tasks.Go(n.peerFile.run)
+	n.tasks.Go(func() { n.leading.gossip.Run(n.running) })
+	n.tasks.Go(func() { n.leading.gossip.RunRelayed(n.running) })
+	n.tasks.Go(func() { n.peers.Run(n.running) })
+	n.tasks.Go(func() { n.peerFile.Run(n.running) })
 	if n.cfg.Settings.LeaderBalance {
-		n.tasks.Go(n.balancer.run)
+		n.tasks.Go(func() { n.balancer.Run(n.running) })
 	}
 	return nil
 }
 
+// initPeerParts prepares the parts that talk to other nodes. A node without a transport has no
+// peers, so its parts never use one.
+func (n *Node) initPeerParts() {
+	t := n.cluster.transport
+	n.roster.Init(t, n.rosterChanged)
+	n.peers.Init(peers.StatusConfig{
+		Self:       n.NodeID(),
+		Logger:     n.env.Logger,
+		Now:        n.env.Clock.Now,
+		Settings:   n.cfg.Settings.Expiry,
+		Peers:      n.roster.Peers,
+		Call:       t.Call,
+		BeforePoll: n.followFinalizedPeer,
+	})
+	n.relay.Init(relay.Config{
+		Self:         transport.NodeID(n.NodeID()),
+		Transport:    t,
+		Roster:       &n.roster,
+		Metadata:     n.client,
+		Inbox:        n.newRaftInbox(),
+		Status:       n.peers.Recent,
+		Call:         n.Call,
+		MetadataOpen: n.metadataOpen.Load,
+		Running:      n.running,
+		Tasks:        &n.ticking, // unlike n.tasks, these outlive the metadata replica
+	})
+	n.initLeadership(t)
+}
+
 // announceStart follows the registration of a node with a peer listener.
 func (n *Node) announceStart(ctx context.Context) error {
-	n.roster.confirm()
+	n.roster.Confirm()
 	if err := n.advanceSequence(); err != nil {
 		return err
 	}
@@ -106,116 +131,18 @@ func (n *Node) leavePeers() error {
 	return errors.Join(errs...)
 }
 
-// peerHandler handles the events of the transport. Only Call may block.
-type peerHandler struct{ node *Node }
-
-var _ transport.Handler = peerHandler{}
-
-// Message implements transport.Handler. It drops a message if the replica is not open here, the
-// sender is not on the node that sent it, or this node must be finalized first. Raft resends
-// whatever still matters.
-func (p peerHandler) Message(from transport.NodeID, group seglog.GroupID, m *pb.Message) {
-	if seglog.ReplicaID(m.GetFrom()).Node() != int32(from) || p.node.mustFinalizeFor(from) {
-		return
-	}
-	if r, ok := p.node.members.Addressee(group, seglog.ReplicaID(m.GetTo())); ok {
-		r.Receive(m)
-	}
-}
-
-// Unreachable implements transport.Handler.
-func (p peerHandler) Unreachable(node transport.NodeID) {
-	p.node.members.Scheduler.Unreachable(uint32(node))
-	_, relayed := p.node.relay.via(node)
-	if r, ok := p.node.members.Get(metadataGroup); ok && !relayed && p.node.isLocal(r.Leadership().Leader) {
-		r.ReportUnreachable(uint32(node))
-	}
-}
-
-// SnapshotSent implements transport.Handler.
-func (p peerHandler) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool) {
-	if r, known := p.node.members.Get(group); known {
-		r.ReportSnapshot(to, ok)
-	}
-}
-
-// Up implements transport.Handler.
-func (p peerHandler) Up(node transport.NodeID, process uint64) {
-	p.node.leaders.RequestFullSync(uint32(node))
-	p.node.faults.peerUp(node)
-	p.node.repair.connects.Add(1)
-	p.node.balancer.connected(node, process)
-	p.node.peers.wake(node)
-	workqueue.Signal(p.node.roster.changed) // it may have a new address or disk
-}
-
-// Down implements transport.Handler.
-func (p peerHandler) Down(node transport.NodeID) {
-	p.node.leaders.NodeDown(uint32(node))
-	p.node.leaders.SetDraining(uint32(node), false) // its next process is not draining
-	p.node.members.Scheduler.NodeDown(uint32(node))
-	if r, ok := p.node.members.Get(metadataGroup); ok {
-		r.ReportNodeDown(uint32(node))
-	}
-}
-
-// Notified implements transport.Handler. Unknown kinds come from newer versions and are ignored.
-func (p peerHandler) Notified(from transport.NodeID, kind uint8, body []byte) {
-	var err error
-	switch kind {
-	case notifyLeaders:
-		p.node.receiveRows(uint32(from), body)
-	case notifyDraining:
-		p.node.events.Info("peer is shutting down", "peer", from)
-		p.node.leaders.SetDraining(uint32(from), true)
-	case notifyRelayedLeaders:
-		p.node.relay.receiveRelayedRows(body)
-	case notifyStatusChanged:
-		p.node.peers.wake(from)
-		workqueue.Signal(p.node.roster.changed) // if it has just started, it has advanced its state sequence
-		p.node.balancer.nodeUp()
-	case notifyFaults:
-		p.node.faults.receiveFaults(uint32(from), body)
-	case notifyRaftMessage:
-		if !p.node.mustFinalizeFor(from) {
-			p.node.relay.receive(body)
-		}
-	default:
-		err = p.node.cfg.Calls.Receive(int32(from), leadercall.Kind(kind), body)
-	}
-	if err != nil {
-		p.node.events.Warn("ignoring peer message in an unknown format", "peer", from, "error", err)
-	}
-}
-
-// Call implements transport.Handler.
-func (p peerHandler) Call(ctx context.Context, from transport.NodeID, method uint8, body []byte) ([]byte, error) {
-	if method == peercall.LendEntries || method == peercall.LendSnapshot {
-		return p.node.repair.serveLend(method, body)
-	}
-	if !p.node.metadataOpen.Load() { // starting or shutting down
-		if method == peercall.MetadataEnd {
-			return p.node.serveOrder()
-		}
-		return nil, metaclient.ErrNoLeader
-	}
-	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout)
-	defer cancel()
-	return p.node.serve(ctx, from, method, body)
-}
-
 // serve responds to a call. The metadata group must be open.
 func (n *Node) serve(ctx context.Context, from transport.NodeID, method uint8, body []byte) ([]byte, error) {
 	switch method {
 	case peercall.ReadIndex, peercall.ProposeOnce:
 		return n.client.Serve(ctx, method, body)
 	case peercall.Relay:
-		return n.relay.serveCall(ctx, body)
+		return n.relay.ServeCall(ctx, body)
 	case peercall.RaftChunk:
 		if n.mustFinalizeFor(from) {
 			return nil, errors.New("node is not finalized yet")
 		}
-		return nil, n.relay.serveRaftChunk(body)
+		return nil, n.relay.ServeChunk(body)
 	case peercall.Status:
 		return n.serveStatus(ctx, body)
 	case peercall.NodeReport:

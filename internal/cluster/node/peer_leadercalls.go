@@ -5,6 +5,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/keycalls"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
+	"github.com/oncemq/oncemq/internal/cluster/relay"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
@@ -25,15 +26,15 @@ func (n *Node) connectLeaderCalls() {
 // callNetwork implements leadercall.Network.
 type callNetwork struct {
 	transport *transport.Transport
-	relay     *relay
+	relay     *relay.Relay
 }
 
-func (c callNetwork) NextHop(node int32) int32 { return int32(c.relay.nextHop(node)) }
+func (c callNetwork) NextHop(node int32) int32 { return int32(c.relay.NextHop(node)) }
 
 func (c callNetwork) Send(node int32, kind leadercall.Kind, message []byte) bool {
 	return c.transport.NotifyBulk(transport.NodeID(node), uint8(kind), message)
 }
 
 func (c callNetwork) Call(ctx context.Context, node int32, method uint8, request []byte) ([]byte, error) {
-	return c.relay.call(ctx, node, method, request)
+	return c.relay.Call(ctx, node, method, request)
 }

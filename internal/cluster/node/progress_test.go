@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -81,13 +82,13 @@ func TestSlowDisksPostponeLeaderBalancing(t *testing.T) {
 			if err := w.nodes[0].transfer(seglog.GroupID(w.topic.Partitions[0].Group), 2); err != nil {
 				advance(2 * time.Second) // the votes can outlast the transfer's timeout
 			}
-			if advance(3 * rebalanceDelay); w.leaderOf(0) != 1 {
+			if advance(3 * leadership.RebalanceDelay); w.leaderOf(0) != 1 {
 				t.Fatalf("leader = node %d while the disks are slow, want 2", w.leaderOf(0)+1)
 			}
-			wait := (balancePostponementsMax + 1) * rebalanceDelay
+			wait := (leadership.PostponementsMax + 1) * leadership.RebalanceDelay
 			if recovers {
 				w.heal()
-				wait = 2 * rebalanceDelay
+				wait = 2 * leadership.RebalanceDelay
 			}
 			if advance(wait); w.leaderOf(0) != 0 {
 				t.Errorf("disks recover: %v; leader = node %d after %v, want 1", recovers, w.leaderOf(0)+1, wait)

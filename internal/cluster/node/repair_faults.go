@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -181,7 +182,7 @@ func (f *faultTracker) reportFaults() {
 	}
 	for _, p := range n.Peers() {
 		if !f.informed[p.ID] && n.cluster.transport.Connected(p.ID) {
-			f.informed[p.ID] = n.cluster.transport.Notify(p.ID, notifyFaults, found.AppendTo(nil))
+			f.informed[p.ID] = n.cluster.transport.Notify(p.ID, peercall.NotifyFaults, found.AppendTo(nil))
 		}
 	}
 }
@@ -206,7 +207,7 @@ func (s suspect) logChange(before, now leaders.Fault) {
 	}
 }
 
-// receiveFaults applies a peer's notifyFaults message.
+// receiveFaults applies a peer's peercall.NotifyFaults message.
 func (f *faultTracker) receiveFaults(from uint32, body []byte) {
 	faults, err := leaders.ParseFaults(body)
 	if err != nil {

@@ -27,7 +27,7 @@ func (n *Node) runPlacer() {
 		State:      n.dir.State,
 		Logger:     n.env.Logger,
 		Open:       n.openPartition,
-		HandOver:   n.handOver,
+		HandOver:   n.leading.transfers.HandOver,
 		Retire:     n.retireFiles,
 		Remove:     n.removal.add,
 		OnOffline:  n.reportUnopened,

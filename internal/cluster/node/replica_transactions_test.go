@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 )
 
@@ -121,7 +122,7 @@ func TestLeaderCallMessagesAreRelayed(t *testing.T) {
 		}
 
 		for _, link := range []string{"up", "down"} {
-			advance(5*time.Second + 2*statusInterval)
+			advance(5*time.Second + 2*peers.StatusInterval)
 			sent := sender.Send(3, kind, []byte{2, 3})
 			advance(time.Second)
 			if !sent || len(received) != 2 || (<-received).Sender != 2 || (<-received).Sender != 3 {

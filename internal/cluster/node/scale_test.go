@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
@@ -99,17 +100,17 @@ func TestElectLeaderAfterTimeoutTransfersNothing(t *testing.T) {
 		c := startCluster(t, 3)
 		defer c.stopAll()
 		topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
-		advance(2 * rebalanceDelay)
+		advance(2 * leadership.RebalanceDelay)
 		if err := c.nodes[0].transfer(1, 2); err != nil {
 			t.Fatal(err)
 		}
-		advance(transferTimeout)
+		advance(leadership.TransferTimeout)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := c.nodes[1].ElectLeader(ctx, topic, 0); !errors.Is(err, context.Canceled) {
 			t.Errorf("ElectLeader = %v, want context.Canceled", err)
 		}
-		advance(transferTimeout)
+		advance(leadership.TransferTimeout)
 		if leader := c.leader(topic, 0) + 1; leader != 2 {
 			t.Errorf("leader = %d, want 2", leader)
 		}

@@ -132,7 +132,7 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	}
 	cfg := bootstrap.IdentityConfig{
 		FS: n.env.FS, Dir: n.cfg.Dir, Random: n.env.Random, Founders: n.cfg.Founders, Join: n.cfg.Join, Node: uint32(n.cfg.NodeID),
-		ClusterID: n.cfg.ClusterID, Version1: n.cfg.Version1, Admit: admitter{n}.admit, Logger: n.env.Logger, OnWaiting: n.reportWaiting,
+		ClusterID: n.cfg.ClusterID, Version1: n.cfg.Version1, Admit: n.admit, Logger: n.env.Logger, OnWaiting: n.reportWaiting,
 	}
 	listening := make(chan struct{}) // a request can arrive before Listen has returned
 	if began := monotonic.Now(); !n.cfg.NewAddresses {

@@ -122,7 +122,7 @@ func (n *Node) awaitPeers(ctx context.Context, saved datadir.PeersRecord) error 
 // standing.ErrRestored.
 func (n *Node) expel(verdict error) {
 	if errors.Is(verdict, standing.ErrRestored) {
-		n.peerFile.update(func(r *datadir.PeersRecord) { r.Restored = true })
+		n.peerFile.MarkRestored()
 	}
 	n.decide(standing.Rejected{Verdict: verdict})
 }

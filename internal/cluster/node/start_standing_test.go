@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
@@ -111,7 +112,7 @@ func TestSilentPeerDelaysStartWithinLimits(t *testing.T) {
 // node 1 may have run with a later state of node 2's directory.
 func TestRestartDoesNotWaitForPeerThatWasGone(t *testing.T) {
 	t.Parallel()
-	const outage = standing.PeerWait + 3*peersSaveInterval
+	const outage = standing.PeerWait + 3*peers.SaveInterval
 	for name, test := range map[string]struct {
 		before func(c *testCluster) // ends with node 2 stopped and node 1 frozen
 		waits  bool

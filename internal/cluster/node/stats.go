@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -62,7 +63,7 @@ type Stats struct {
 	// rebuild, and those that were deleted after they had left their partition.
 	ReplicasRebuilt, ReplicasRemoved int64
 	// Drift has this node and the peers that have reported their clocks and settings recently.
-	Drift []Drift
+	Drift []peers.Drift
 }
 
 // Stats returns the node's metrics. It queries the file system, and waits up to 500 ms for the
@@ -72,7 +73,7 @@ func (n *Node) Stats() Stats {
 		Producers: n.producers.Load(), ProducersMax: int64(n.cfg.Settings.ProducersPerNode),
 		Expired: n.expired.Load(), Evicted: n.evicted.Load(), ElectionsWon: n.leaders.ElectionsWon(),
 		DiskFull: n.space.Full(), Parked: n.flushers.Parked(), Reopened: n.reopened.Load(),
-		MetadataCurrent: n.client.LeaseValid(), Drift: n.drift(), ReadsHung: n.reads.failing.Load() || n.reads.probation.Load(),
+		MetadataCurrent: n.client.LeaseValid(), Drift: n.peers.Drift(), ReadsHung: n.reads.failing.Load() || n.reads.probation.Load(),
 		CatchUp: n.cluster.catchUp.Stats(), Cleaner: n.cleaning.stats(), Keys: n.keyStats(),
 		DiskResignations: n.resignations[raftgroup.DiskStall].Load(), LinkResignations: n.resignations[raftgroup.LinkStall].Load(),
 		FlushDelay: time.Duration(n.flushers.ExpectedDelay()) * tickInterval, WAL: n.flushers.WALStats(),

@@ -145,7 +145,7 @@ func (n *Node) PartitionsMax(node int32) int {
 	if node == n.NodeID() {
 		return n.cfg.PartitionsMax
 	}
-	status, _ := n.peers.recent(transport.NodeID(node))
+	status, _ := n.peers.Recent(transport.NodeID(node))
 	return status.PartitionsMax
 }
 

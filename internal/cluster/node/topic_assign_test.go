@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -56,7 +57,7 @@ func TestPartitionLimitOfPeerIsEnforced(t *testing.T) {
 			if c.nodes[2] != nil {
 				c.create(0, newTopic("elsewhere", 9, 2))
 				c.stop(2)
-				advance(2 * statusAgeMax)
+				advance(2 * peers.StatusAgeMax)
 			}
 		}
 		if got := n.Topics().Loads()[3].Replicas; got != 3 {

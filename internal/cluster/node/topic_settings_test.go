@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -163,7 +164,7 @@ func TestChangeOfKeysWaitsForAnIsolatedNode(t *testing.T) {
 			return c.nodes[leader].AlterTopic(ctx, topic, metadata.Change{Set: metadata.Settings{"dedup.by": by}})
 		}
 		err := set(t.Context(), "content")
-		if seen, _ := n.Topics().ByID(topic.ID); err != nil || seen.Settings["dedup.by"] != "content" || time.Since(began) >= statusInterval {
+		if seen, _ := n.Topics().ByID(topic.ID); err != nil || seen.Settings["dedup.by"] != "content" || time.Since(began) >= peers.StatusInterval {
 			t.Fatalf("with all nodes up: %v after %v, and the leader has %v", err, time.Since(began), seen.Settings)
 		}
 
