@@ -181,11 +181,11 @@ func (r *run) copyLogs(ctx context.Context) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		var phases [phaseCount][]logCopy
+		var phases [len(copyOrder)][]logCopy
 		due := 0
-		for phase := range phases {
+		for phase, order := range copyOrder {
 			for _, l := range r.next.Logs {
-				if copyPhase(l.Topic) == phase && (!visited[l.Group] || due > 0) {
+				if l.order() == order && (!visited[l.Group] || due > 0) {
 					phases[phase] = append(phases[phase], l)
 				}
 			}
@@ -206,20 +206,11 @@ func (r *run) copyLogs(ctx context.Context) ([]byte, error) {
 	}
 }
 
-const phaseCount = 3
+// copyOrder has the phases of a backup. The table of internal topics gives their reasons.
+var copyOrder = [...]metadata.BackupOrder{metadata.BackupFirst, metadata.BackupOrdinary, metadata.BackupLast}
 
-// copyPhase returns a topic's place in the order of invariant 2, or -1 if it is not copied.
-func copyPhase(topic string) int {
-	switch topic {
-	case metadata.TransactionsTopic: // a restored coordinator must not finish what the cut left open
-		return -1
-	case metadata.OffsetsTopic:
-		return 0
-	case metadata.DeadLetterTopic:
-		return 2
-	}
-	return 1
-}
+// order returns when the log is copied.
+func (l *logCopy) order() metadata.BackupOrder { return metadata.TraitsOf(l.Topic).Backup }
 
 // readMetadata returns the cluster's metadata, and lists its partitions in the next manifest.
 func (r *run) readMetadata(ctx context.Context) ([]byte, error) {
@@ -262,9 +253,13 @@ func (r *run) listLogs(view *metadata.View) error {
 		for i, p := range t.Partitions {
 			l := r.logs[seglog.GroupID(p.Group)]
 			l.Group, l.Topic, l.TopicID, l.Partition = seglog.GroupID(p.Group), t.Name, t.ID, int32(i)
+			if l.order() == metadata.BackupNever { // an empty copy is never stale
+				l.AsOf = r.next.Started
+			}
+
 			switch {
 			case t.Name == metadata.TransactionsTopic:
-				l.AsOf, r.next.Format = r.next.Started, transactionsFormat
+				r.next.Format = transactionsFormat
 			case !l.Prefix.IsZero() || !l.Keys.IsZero():
 				r.next.Format = max(r.next.Format, prefixFormat)
 			}

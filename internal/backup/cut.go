@@ -43,7 +43,7 @@ func (r *run) cut(ctx context.Context) ([]byte, error) {
 	}
 	logs := r.next.Logs
 	return body, forEach(ctx, len(logs), func(ctx context.Context, i int) error {
-		if logs[i].Topic == metadata.TransactionsTopic {
+		if logs[i].order() == metadata.BackupNever {
 			return nil
 		}
 		err := unavailable(errors.New("it has no leader, or was just created"))
@@ -65,10 +65,10 @@ func (r *run) noteEnds(ctx context.Context) (ends, error) {
 		return nil, fmt.Errorf("pause the commits of transactions: %w", err)
 	}
 	noted := ends{}
-	for phase := range phaseCount {
+	for _, order := range copyOrder {
 		var groups []uint64
 		for _, l := range r.next.Logs {
-			if copyPhase(l.Topic) == phase {
+			if l.order() == order {
 				groups = append(groups, uint64(l.Group))
 			}
 		}

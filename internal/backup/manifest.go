@@ -249,7 +249,7 @@ func (m *manifest) summary() Summary {
 		s.Bytes += c.Bytes
 	}
 	for _, l := range m.Logs {
-		if l.Topic == metadata.TransactionsTopic {
+		if l.order() == metadata.BackupNever {
 			continue
 		}
 		p := Partition{Topic: l.Topic, Partition: l.Partition, LogStart: int64(l.LogStart), End: int64(l.End.Offset), Stale: !l.AsOf.Equal(m.Started)}
@@ -257,7 +257,7 @@ func (m *manifest) summary() Summary {
 			p.AsOf = &l.AsOf
 		}
 		s.Partitions = append(s.Partitions, p)
-		if l.Topic == metadata.OffsetsTopic {
+		if metadata.IsCoordinatorTopic(l.Topic) {
 			continue
 		}
 		if l.Partition == 0 {

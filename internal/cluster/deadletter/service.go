@@ -18,7 +18,7 @@ import (
 )
 
 // Partitions is the partition count of metadata.DeadLetterTopic.
-const Partitions = 8
+const Partitions = metadata.DeadLetterPartitions
 
 const (
 	// batchBytes limits a batch of several dead letters.

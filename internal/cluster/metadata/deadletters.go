@@ -10,6 +10,9 @@ import (
 // DeadLetterTopic stores the conflicting records of all topics with dedup.conflict=dead-letter.
 const DeadLetterTopic = "__dedup_conflicts"
 
+// DeadLetterPartitions is the partition count of the DeadLetterTopic.
+const DeadLetterPartitions = 8
+
 // DeadLetterBytesMax is max.message.bytes of the DeadLetterTopic.
 const DeadLetterBytesMax = 64 << 20
 
@@ -32,10 +35,10 @@ func DeadLetterSettings() Settings {
 	}
 }
 
-// KeepDeadLetterSettings returns a change of the DeadLetterTopic that resets settings to
+// keepDeadLetterSettings returns a change of the DeadLetterTopic that resets settings to
 // DeadLetterSettings, where c would reset them to the broker's defaults. It fails with
 // ErrInvalidSetting if c changes one that dead letters depend on.
-func KeepDeadLetterSettings(c Change) (Change, error) {
+func keepDeadLetterSettings(c Change) (Change, error) {
 	initial := DeadLetterSettings()
 	for _, name := range slices.Sorted(maps.Keys(c.Set)) {
 		value, preset := initial[name]
@@ -56,7 +59,7 @@ func (s Settings) NeedDeadLetters() bool { return s["dedup.conflict"] == "dead-l
 
 // HoldsDeadLetters reports whether t is the internal DeadLetterTopic.
 func (t *Topic) HoldsDeadLetters() bool {
-	return t.Name == DeadLetterTopic && t.Settings[deadLetterNote] != ""
+	return t.Name == DeadLetterTopic && t.Internal()
 }
 
 // DeadLetters returns the internal DeadLetterTopic, or nil if it does not exist.

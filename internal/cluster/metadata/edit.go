@@ -124,8 +124,8 @@ func (e *edit) registered(node Node) {
 		return // a founder
 	}
 	e.chooseVoters()
-	for _, name := range []string{OffsetsTopic, TransactionsTopic, DeadLetterTopic} {
-		if t, exists := e.ByName(name); exists && t.Internal() {
+	for _, traits := range internalTopics {
+		if t, exists := e.ByName(traits.Name); exists && t.Internal() {
 			e.growInternal(t)
 		}
 	}

@@ -153,8 +153,8 @@ func (c *AddPartitions) apply(s *State) Result {
 func (p Partition) isOn(nodes []int32) bool { return slices.Equal(p.Replicas, nodes) }
 
 // DeleteTopic permanently deletes the topic with this name and ID, and its Raft groups. It is safe
-// to retry: once the topic is deleted, it is rejected with ErrUnknownTopic. Deleting the
-// TransactionsTopic is rejected with ErrInvalidName.
+// to retry: once the topic is deleted, it is rejected with ErrUnknownTopic. Deleting a
+// Permanent topic is rejected with ErrInvalidName.
 type DeleteTopic struct {
 	Name string `json:"name"`
 	ID   ID     `json:"id"`
@@ -167,7 +167,7 @@ func (c *DeleteTopic) apply(s *State) Result {
 	if err != nil {
 		return Result{Rejected: err}
 	}
-	if c.Name == TransactionsTopic { // decided transactions would never get their markers
+	if topic.Traits().Permanent {
 		return Result{Rejected: fmt.Errorf("%w: %s cannot be deleted", ErrInvalidName, c.Name)}
 	}
 	next := s.view.without(topic)
@@ -215,12 +215,6 @@ func (v *View) checkNewReplicas(replicas []int32) error {
 // partition number then fit into a file name.
 const TopicNameMax = 249
 
-// OffsetsTopic stores consumer groups and their committed offsets.
-const OffsetsTopic = "__consumer_offsets"
-
-// Internal reports whether only brokers write to the topic.
-func (t *Topic) Internal() bool { return IsCoordinatorTopic(t.Name) || t.HoldsDeadLetters() }
-
 // CheckTopicName returns an error wrapping ErrInvalidName unless Kafka allows the name: 1 to 249
 // characters from a-z, A-Z, 0-9, '.', '_' and '-', other than "." and "..".
 func CheckTopicName(name string) error {
@@ -241,11 +235,15 @@ func CheckTopicName(name string) error {
 	return nil
 }
 
+// kafkaOnlyTopics are the internal topics of Kafka that OnceMQ does not have.
+var kafkaOnlyTopics = []string{"__share_group_state", "__cluster_metadata", "__remote_log_metadata"}
+
 // CheckReserved returns an error wrapping ErrInvalidName for the names of Kafka's internal topics.
 // Clients must not create them, or their records would later be read as broker state.
 func CheckReserved(name string) error {
-	switch name {
-	case OffsetsTopic, TransactionsTopic, "__share_group_state", "__cluster_metadata", "__remote_log_metadata":
+	traits := TraitsOf(name)
+	alwaysInternal := traits != &ordinaryTraits && traits.note == ""
+	if alwaysInternal || slices.Contains(kafkaOnlyTopics, name) {
 		return fmt.Errorf("%w: %q is reserved for brokers", ErrInvalidName, name)
 	}
 	return nil

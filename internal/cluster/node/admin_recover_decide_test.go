@@ -70,7 +70,7 @@ func TestRepeatedRecoveryNamesGroupsAgain(t *testing.T) {
 		c := startClusterWith(t, 3, func(cfg *Config) { cfg.Settings.OffsetsPartitions = 1 })
 		defer c.stopAll()
 		m := c.withPartitionOn(2, 3)
-		offsets, err := c.nodes[0].OffsetsTopic(t.Context())
+		offsets, err := c.nodes[0].InternalTopic(t.Context(), metadata.OffsetsTopic)
 		if err != nil {
 			t.Fatal(err)
 		}

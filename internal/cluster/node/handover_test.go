@@ -51,7 +51,7 @@ func runHandoverTest(t *testing.T, topic string, test func(*testing.T, *handover
 		case metadata.TransactionsTopic:
 			c.topic = enableTransactions(t, c.nodes[0])
 		case metadata.OffsetsTopic:
-			c.topic, err = c.nodes[0].OffsetsTopic(t.Context())
+			c.topic, err = c.nodes[0].InternalTopic(t.Context(), metadata.OffsetsTopic)
 		default:
 			c.topic = c.create(0, newTopic(topic, 1, 3))
 		}

@@ -34,7 +34,7 @@ func TestGrowingInternalTopicOvertakesOtherMoves(t *testing.T) {
 			}
 		}
 
-		offsets, err := n.OffsetsTopic(t.Context())
+		offsets, err := n.InternalTopic(t.Context(), metadata.OffsetsTopic)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -122,7 +122,7 @@ func TestDiscardBelowLogStartKeepsLiveRecords(t *testing.T) {
 // commitOffset appends a commit to partition 0 of __consumer_offsets. Offset -1 deletes it.
 func commitOffset(t *testing.T, n *Node, name string, topic *metadata.Topic, index int32, offset int64) {
 	t.Helper()
-	offsets, err := n.OffsetsTopic(t.Context())
+	offsets, err := n.InternalTopic(t.Context(), metadata.OffsetsTopic)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -147,7 +147,7 @@ func mustSucceed(t *testing.T, err error) {
 }
 
 func (l *ledger) commitGroups() {
-	offsets, err := l.nodes[0].OffsetsTopic(l.t.Context())
+	offsets, err := l.nodes[0].InternalTopic(l.t.Context(), metadata.OffsetsTopic)
 	mustSucceed(l.t, err)
 	for _, offset := range ledgerGroups {
 		commitOffset(l.t, l.nodes[l.leader(offsets, 0)], groupAt(offset), l.topic, 0, int64(offset))

@@ -160,7 +160,7 @@ func (n *Node) readStoredBatches(ctx context.Context, offsets *metadata.Topic, i
 		return errReplicaNotOpen
 	}
 	for from, to := log.FirstIndex(), log.LastIndex()+1; from < to; {
-		entries, err := log.Entries(from, to, offsetsMessageBytes)
+		entries, err := log.Entries(from, to, metadata.CoordinatorMessageBytes)
 		if err = cmp.Or(err, context.Cause(ctx)); err != nil {
 			return err
 		}

@@ -19,7 +19,7 @@ func enableTransactions(t *testing.T, n *Node) *metadata.Topic {
 	if err != nil {
 		t.Fatal(err)
 	}
-	topic, err := n.TransactionsTopic(t.Context())
+	topic, err := n.InternalTopic(t.Context(), metadata.TransactionsTopic)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func TestTransactionsTopicFollowsSettings(t *testing.T) {
 		})
 		defer c.stopAll()
 		n := c.nodes[0]
-		if _, err := n.TransactionsTopic(t.Context()); !errors.Is(err, txn.ErrDisabled) || n.Topics().HasTransactions() {
+		if _, err := n.InternalTopic(t.Context(), metadata.TransactionsTopic); !errors.Is(err, txn.ErrDisabled) || n.Topics().HasTransactions() {
 			t.Errorf("TransactionsTopic = %v, want %v", err, txn.ErrDisabled)
 		}
 		topic := enableTransactions(t, n)
@@ -50,7 +50,7 @@ func TestTransactionsTopicFollowsSettings(t *testing.T) {
 			t.Errorf("DeleteTopic = %v, want %v", err, metadata.ErrInvalidName)
 		}
 		err := n.AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Unset: []string{settings.TransactionsSetting}})
-		if _, found := n.TransactionsTopic(t.Context()); errors.Join(err, found) != nil || n.Topics().TransactionsEnabled() || !n.Topics().HasTransactions() {
+		if _, found := n.InternalTopic(t.Context(), metadata.TransactionsTopic); errors.Join(err, found) != nil || n.Topics().TransactionsEnabled() || !n.Topics().HasTransactions() {
 			t.Errorf("after turning transactions off: %v, %v; want the topic to stay", err, found)
 		}
 	})

@@ -63,7 +63,7 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 func topicSettings(broker settings.Values, t *metadata.Topic) settings.Values {
 	v := broker.ForTopic(t.Settings)
 	if metadata.IsCoordinatorTopic(t.Name) {
-		v.MessageBytes = max(v.MessageBytes, offsetsMessageBytes)
+		v.MessageBytes = max(v.MessageBytes, metadata.CoordinatorMessageBytes)
 		v.TimestampBeforeMax, v.TimestampAfterMax = math.MaxInt64, math.MaxInt64
 		v.CleanupPolicy, v.Keys.By = settings.PolicyDelete, settings.KeyByNone
 	}

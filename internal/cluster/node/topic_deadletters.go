@@ -28,10 +28,7 @@ func (h *host) WriteDeadLetters(c partition.Conflicts, done func(error)) {
 // DeadLetterTopic returns __dedup_conflicts, creating it if necessary. It fails like CreateTopic, or
 // with metadata.ErrInvalidSetting if an ordinary topic has the name.
 func (n *Node) DeadLetterTopic(ctx context.Context) (*metadata.Topic, error) {
-	if topic := n.Topics().DeadLetters(); topic != nil {
-		return topic, nil
-	}
-	topic, err := n.internalTopic(ctx, metadata.DeadLetterTopic, deadletter.Partitions, n.cfg.Settings.OffsetsReplication, metadata.DeadLetterSettings())
+	topic, err := n.InternalTopic(ctx, metadata.DeadLetterTopic)
 	if blocked := n.Topics().CheckDeadLetterName(); blocked != nil {
 		return nil, blocked
 	}

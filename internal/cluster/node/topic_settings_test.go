@@ -93,7 +93,7 @@ func TestLimitsForClientsDoNotApplyToOffsetsTopic(t *testing.T) {
 	if a := produceAt(t, n, create(t, n, "payments", 1), 0, 1<<40, 0); !errors.Is(a.Err, partition.ErrTooLarge) {
 		t.Errorf("batch for an ordinary topic = %+v, want ErrTooLarge", a)
 	}
-	offsets, err := n.OffsetsTopic(t.Context())
+	offsets, err := n.InternalTopic(t.Context(), metadata.OffsetsTopic)
 	if err != nil {
 		t.Fatal(err)
 	}

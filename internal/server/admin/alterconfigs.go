@@ -66,7 +66,7 @@ func (l *alterations) add(h *Handler, find *request.TopicResolver, r resource) *
 func (l *alterations) execute(ctx context.Context, h *Handler, c *request.Call, validateOnly bool) {
 	for i := range l.list {
 		l.list[i].protectCoordinatorTopic()
-		l.list[i].protectDeadLetters(h.Node.Topics())
+		l.list[i].protectInternalTopics(h.Node.Topics())
 	}
 	if validateOnly {
 		return
@@ -136,11 +136,12 @@ func (a *alteration) protectCoordinatorTopic() {
 	}
 }
 
-// protectDeadLetters rejects a change after which dead letters could not be stored.
-func (a *alteration) protectDeadLetters(view *metadata.View) {
+// protectInternalTopics rejects a change that would break an internal topic, or that needs one
+// which cannot be created.
+func (a *alteration) protectInternalTopics(view *metadata.View) {
 	var err error
-	if a.target.topic != nil && a.target.topic.HoldsDeadLetters() {
-		a.change, err = metadata.KeepDeadLetterSettings(a.change)
+	if topic := a.target.topic; topic != nil && topic.Traits().Protect != nil {
+		a.change, err = topic.Traits().Protect(a.change)
 	} else if a.change.Set.NeedDeadLetters() {
 		err = view.CheckDeadLetterName()
 	}

@@ -214,7 +214,7 @@ func (h *Handler) autoCreate(ctx context.Context, c *request.Call, guard *reques
 	var missing []*metadataRow
 	for i := range rows {
 		if row := &rows[i]; row.topic == nil && row.code == errcode.UnknownTopicOrPartition {
-			if *row.name == metadata.DeadLetterTopic && guard.View.Version() >= metadata.Version3 {
+			if from := metadata.TraitsOf(*row.name).NoAutoCreateFrom; from != 0 && guard.View.Version() >= from {
 				continue // a consumer that starts early must not take the name
 			}
 			if !guard.AuthorizeEither(acl.Create, acl.Topic(*row.name), acl.Create) {

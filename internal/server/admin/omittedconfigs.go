@@ -85,8 +85,8 @@ func (e *configEdit) inheritedValues() []settings.Values {
 			delete(layers, e.source())
 		}
 		values[i] = layers.Values()
-		if e.target.topic != nil && e.target.topic.HoldsDeadLetters() {
-			values[i] = values[i].ForTopic(metadata.DeadLetterSettings()) // see protectDeadLetters
+		if topic := e.target.topic; topic != nil && topic.Traits().Defaults != nil {
+			values[i] = values[i].ForTopic(topic.Traits().Defaults()) // see protectInternalTopics
 		}
 	}
 	return values

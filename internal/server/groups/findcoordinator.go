@@ -31,7 +31,9 @@ func (h *Handler) FindCoordinator(c *request.Call, req *kmsg.FindCoordinatorRequ
 		return h.findCoordinators(c, req, &guard, coordinatorKind{
 			authorize: guard.AuthorizeGroup,
 			denied:    coordinatorResult{code: errcode.GroupAuthorizationFailed, text: errcode.ErrGroupDenied.Error()},
-			topic:     h.offsetsTopic,
+			topic:     metadata.OffsetsTopic,
+			creating:  "creating the offsets topic",
+			failure:   "failed to create the offsets topic; consumer groups are unavailable",
 		})
 	case req.CoordinatorType != coordinatorTransaction:
 		text := fmt.Sprintf("coordinator type %d is not supported", req.CoordinatorType)
@@ -40,7 +42,9 @@ func (h *Handler) FindCoordinator(c *request.Call, req *kmsg.FindCoordinatorRequ
 		return h.findCoordinators(c, req, &guard, coordinatorKind{
 			authorize: func(id string) bool { return guard.Authorize(acl.Describe, acl.TransactionalID(id)) },
 			denied:    coordinatorResult{code: errcode.TransactionalIDNotAllowed, text: errcode.MsgTransactionalIDDenied},
-			topic:     h.transactionsTopic,
+			topic:     metadata.TransactionsTopic,
+			creating:  "creating the transaction state topic",
+			failure:   "failed to create the transaction state topic; transactions are unavailable",
 		})
 	case guard.Unconfirmed:
 		const text = "the node cannot confirm at the moment whether transactions.enable is set"
@@ -92,8 +96,9 @@ func sameForAll(f coordinatorResult) func(string) *coordinatorResult {
 type coordinatorKind struct {
 	authorize func(key string) bool
 	denied    coordinatorResult
-	// topic returns the topic with the coordinators' state, creating it if necessary.
-	topic func(context.Context) (*metadata.Topic, error)
+	topic     string // has the coordinators' state
+	// creating and failure report a panic and an error while the topic is created.
+	creating, failure string
 }
 
 // findCoordinators returns for each key the leader of its partition of the coordinators' topic. The
@@ -116,9 +121,9 @@ func (h *Handler) findCoordinators(c *request.Call, req *kmsg.FindCoordinatorReq
 
 // coordinatorLocator returns a function that finds the coordinator of a key.
 func (h *Handler) coordinatorLocator(ctx context.Context, c *request.Call, kind coordinatorKind) func(key string) *coordinatorResult {
-	topic, err := kind.topic(ctx)
+	topic, err := h.coordinatorTopic(ctx, kind)
 	if err != nil {
-		text, _ := errcode.Message(errcode.CoordinatorNotAvailable, err) // kind.topic logs the cause
+		text, _ := errcode.Message(errcode.CoordinatorNotAvailable, err) // coordinatorTopic logs the cause
 		return sameForAll(coordinatorResult{code: errcode.CoordinatorNotAvailable, text: text})
 	}
 	brokers := c.Brokers()
@@ -145,27 +150,14 @@ func (h *Handler) coordinatorOf(topic *metadata.Topic, partition int32, brokers 
 	return &coordinatorResult{broker: brokers[at]}
 }
 
-// offsetsTopic returns __consumer_offsets, creating it if necessary.
-func (h *Handler) offsetsTopic(ctx context.Context) (*metadata.Topic, error) {
-	defer invariant.NoPanic("creating the offsets topic")
+// coordinatorTopic returns the topic with the coordinators' state, creating it if necessary.
+func (h *Handler) coordinatorTopic(ctx context.Context, kind coordinatorKind) (*metadata.Topic, error) {
+	defer invariant.NoPanic(kind.creating)
 
-	topic, err := h.Node.OffsetsTopic(ctx)
+	topic, err := h.Node.InternalTopic(ctx, kind.topic)
 	if err != nil {
 		if suppressed, ok := h.StorageErrorLog.Allow(h.Now()); ok {
-			h.Log.Error("failed to create the offsets topic; consumer groups are unavailable", "topic", metadata.OffsetsTopic, "error", err, "suppressed", suppressed)
-		}
-	}
-	return topic, err
-}
-
-// transactionsTopic returns __transaction_state, creating it if necessary.
-func (h *Handler) transactionsTopic(ctx context.Context) (*metadata.Topic, error) {
-	defer invariant.NoPanic("creating the transaction state topic")
-
-	topic, err := h.Node.TransactionsTopic(ctx)
-	if err != nil {
-		if suppressed, ok := h.StorageErrorLog.Allow(h.Now()); ok {
-			h.Log.Error("failed to create the transaction state topic; transactions are unavailable", "topic", metadata.TransactionsTopic, "error", err, "suppressed", suppressed)
+			h.Log.Error(kind.failure, "topic", kind.topic, "error", err, "suppressed", suppressed)
 		}
 	}
 	return topic, err

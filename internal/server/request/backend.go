@@ -95,11 +95,9 @@ type Topics interface {
 	// validateOnly it changes nothing and returns the partitions and replicas that the topic would
 	// have. It fails with an error of package metadata or a context error.
 	CreateTopic(ctx context.Context, topic NewTopic, validateOnly bool) (*metadata.Topic, error)
-	// OffsetsTopic returns __consumer_offsets, creating it if necessary. It fails like CreateTopic.
-	OffsetsTopic(ctx context.Context) (*metadata.Topic, error)
-	// TransactionsTopic is like OffsetsTopic for __transaction_state. It fails with txn.ErrDisabled
-	// if the topic does not exist and transactions.enable is false.
-	TransactionsTopic(ctx context.Context) (*metadata.Topic, error)
+	// InternalTopic returns a topic of the table in package metadata, creating it if necessary. It
+	// fails like CreateTopic, or like the topic's Traits.CheckCreate.
+	InternalTopic(ctx context.Context, name string) (*metadata.Topic, error)
 	// DeleteTopic returns once the topic's local replicas are closed; their files are removed
 	// later. It never deletes another topic of the same name. It fails with
 	// metadata.ErrUnknownTopic if the topic is already deleted, a replication error if it was not

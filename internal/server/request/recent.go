@@ -65,7 +65,7 @@ func (a *attempt) isProbe() bool {
 	switch r := a.need.resource; {
 	case a.need.op != acl.Describe && a.need.op != acl.DescribeConfigs:
 		return false
-	case r == acl.Topic(metadata.OffsetsTopic), r == acl.Topic(metadata.TransactionsTopic),
+	case r == acl.Topic(r.Name) && metadata.IsCoordinatorTopic(r.Name),
 		a.action == kmsg.ListPartitionReassignments.Name():
 		return true
 	}

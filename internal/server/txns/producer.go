@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/coordination"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -156,7 +157,7 @@ func (h *Handler) addOffsets(ctx context.Context, c *request.Call, req *kmsg.Add
 	if resolver.Unconfirmed || !resolver.AuthorizeGroup(req.Group) {
 		return resolver.DenialCode(errcode.GroupAuthorizationFailed, errcode.CoordinatorLoadInProgress), nil
 	}
-	topic, err := h.Node.OffsetsTopic(ctx)
+	topic, err := h.Node.InternalTopic(ctx, metadata.OffsetsTopic)
 	if err != nil {
 		return errcode.CoordinatorNotAvailable, nil // FindCoordinator logs why the topic cannot be created
 	}

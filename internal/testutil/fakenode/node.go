@@ -282,23 +282,17 @@ func (n *Node) CreateTopic(ctx context.Context, spec request.NewTopic, validateO
 	return n.PlaceTopic(spec.Name, assignment, spec.Settings), nil
 }
 
-// OffsetsTopic implements request.Node.
-func (n *Node) OffsetsTopic(ctx context.Context) (*metadata.Topic, error) {
-	return n.internalTopic(ctx, metadata.OffsetsTopic)
-}
-
-// TransactionsTopic implements request.Node.
-func (n *Node) TransactionsTopic(ctx context.Context) (*metadata.Topic, error) {
-	if !n.Topics().HasTransactions() {
-		return nil, txn.ErrDisabled
-	}
-	return n.internalTopic(ctx, metadata.TransactionsTopic)
-}
-
-func (n *Node) internalTopic(ctx context.Context, name string) (*metadata.Topic, error) {
+// InternalTopic implements request.Node.
+func (n *Node) InternalTopic(ctx context.Context, name string) (*metadata.Topic, error) {
 	if topic, ok := n.Topics().ByName(name); ok {
 		return topic, nil
 	}
+	if check := metadata.TraitsOf(name).CheckCreate; check != nil {
+		if err := check(n.Topics()); err != nil {
+			return nil, err
+		}
+	}
+
 	topic, err := n.CreateTopic(ctx, request.NewTopic{Name: name, Partitions: 5, Replication: -1}, false)
 	if existing, ok := n.Topics().ByName(name); ok && errors.Is(err, metadata.ErrTopicExists) {
 		return existing, nil // created concurrently

@@ -1,0 +1,58 @@
+package metadata
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+)
+
+func TestEachInternalTopicHasARow(t *testing.T) {
+	names := findInSource(t, `const \w+Topic = "(\w+)"`)
+	if len(names) != len(internalTopics) {
+		t.Errorf("internalTopics has %d rows, want one for each of %q", len(internalTopics), names)
+	}
+	for _, name := range names {
+		if TraitsOf(name).Spec == nil {
+			t.Errorf("%s has no row with a Spec in internalTopics", name)
+		}
+	}
+}
+
+func TestInternalTopicsBehaveAsDocumented(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/design/metadata.md")
+	must(t, err)
+	yesNo := map[bool]string{true: "yes", false: "no"}
+	copied := map[BackupOrder]string{
+		BackupOrdinary: "with the others", BackupFirst: "first", BackupLast: "last", BackupNever: "never",
+	}
+
+	for _, traits := range internalTopics {
+		name := traits.Name
+		spec := traits.Spec(new(settings.Defaults()), 3)
+		if spec.Partitions < 1 || spec.Replication != 3 {
+			t.Errorf("%s: spec = %+v, want partitions with the default replication", name, spec)
+		}
+		if created := (&Topic{Name: name, Settings: spec.Settings}); !created.Internal() {
+			t.Errorf("%s is not internal with the settings of its Spec", name)
+		}
+
+		// A client's topic must never be taken for the internal one.
+		reserved := CheckReserved(name) != nil
+		if plain := (&Topic{Name: name}); plain.Internal() != reserved {
+			t.Errorf("%s: reserved = %t, but without settings Internal = %t", name, reserved, plain.Internal())
+		}
+
+		s := newCluster(t)
+		mustCreate(t, s, name, 1, 1)
+		deletable := rejectionOf(t, s, &DeleteTopic{Name: name, ID: number(1)}) == nil
+
+		row := fmt.Sprintf("| `%s` | %s | %s | %s | %s |",
+			name, yesNo[reserved], yesNo[deletable], yesNo[IsCoordinatorTopic(name)], copied[traits.Backup])
+		if !strings.Contains(string(page), row) {
+			t.Errorf("docs/design/metadata.md lacks the row %s", row)
+		}
+	}
+}
