@@ -21,7 +21,7 @@ import (
 // outputBytesMax is how much of the tail of a process's output is kept.
 const outputBytesMax = 64 << 10
 
-// Build compiles the oncemq binary into dir and returns its path. The working directory must be
+// Build puts the oncemq binary into dir and returns its path. The working directory must be
 // inside the module. Call it from a test, not from TestMain: see touchSources.
 func Build(ctx context.Context, dir string) (string, error) { return build(ctx, dir, "cmd/oncemq") }
 
@@ -38,8 +38,14 @@ func build(ctx context.Context, dir, pkg string) (string, error) {
 	if err := touchSources(strings.TrimSpace(string(root))); err != nil {
 		return "", err
 	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return "", err
+	}
+
+	// Unlike `go build`, `go run` keeps the executable in the build cache, so all tests and programs
+	// share one build. With -exec, it copies the executable instead of running it.
 	binary := filepath.Join(dir, filepath.Base(pkg))
-	cmd := exec.CommandContext(ctx, "go", "build", "-o", binary, "github.com/oncemq/oncemq/"+pkg)
+	cmd := exec.CommandContext(ctx, "go", "run", "-exec", "cp", "github.com/oncemq/oncemq/"+pkg, binary)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build binary: %w\n%s", err, out)
 	}
