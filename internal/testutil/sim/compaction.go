@@ -17,7 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 )
 
-// This file holds the reference model of a compacted partition, and checks invariants 19 to 21.
+// This file holds the reference model of a compacted partition, and checks that replicas remove
+// exactly the replaced records and the expired tombstones.
 
 // keyInterval is how often a new key comes into use and the oldest is left alone, deleted or not.
 const keyInterval = 50 * time.Millisecond

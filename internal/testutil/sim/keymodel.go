@@ -16,9 +16,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// This file holds the reference model of idempotency keys, and checks invariants 23 to 25. The
-// model decides every committed batch again from the messages that its client sent. It compares
-// keys and payloads byte for byte, and so shares no fingerprint, CRC or lookup with the product.
+// This file holds the reference model of idempotency keys, and checks which records are dropped,
+// what their responses say and how long keys last. The model decides every committed batch again
+// from the messages that its client sent. It compares keys and payloads byte for byte, and so
+// shares no fingerprint, CRC or lookup with the product.
 
 // keyModel follows the committed log of one partition.
 type keyModel struct {

@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 )
 
-// This file compares the keys that replicas hold with the model, and checks invariant 26.
+// This file checks that every replica holds and counts exactly the keys of the model.
 
 // watchKeys checks a replica of a partition with idempotency keys after a turn.
 func (m *member) watchKeys(now partition.Status) {

@@ -75,7 +75,8 @@ func (l *ledger) termStart(i seglog.Index) seglog.Index {
 	return i
 }
 
-// checkMembership checks invariants 12 to 14 after a Raft group has committed more entries.
+// checkMembership checks the members of a Raft group that has committed more entries. None may have
+// a tombstone, each voter set must keep its majority, and a promoted learner must have the log.
 func (w *world) checkMembership(spec *groupSpec) {
 	if !w.moving() {
 		return
@@ -148,8 +149,8 @@ func (w *world) checkPromoted(spec *groupSpec, id seglog.ReplicaID, index seglog
 	}
 }
 
-// checkInitialCommit checks invariant 17 on a log that was just opened. A replica that is two
-// memberships behind can form a majority that no current one intersects.
+// checkInitialCommit checks that a log that was just opened is at most one membership behind. A
+// replica that is two memberships behind can form a majority that no current one intersects.
 func (m *member) checkInitialCommit() {
 	w, l := m.process.node.world, m.spec.ledger
 	want := m.spec.stopped[m.id]

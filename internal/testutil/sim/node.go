@@ -263,7 +263,8 @@ func (p *groupSpec) initialSnapshot() snapshot.Snapshot {
 	}
 }
 
-// openLog opens a replica's files, creating them if needed, and checks invariant 11.
+// openLog opens a replica's files, creating them if needed, and checks that a replica that has sent
+// a message or led is never created again.
 func (p *process) openLog(spec *groupSpec, id seglog.ReplicaID) (*raftlog.Log, error) {
 	cfg := p.logConfig(spec, id)
 	if recorded, _ := p.state.Group(spec.group); !recorded.Live {

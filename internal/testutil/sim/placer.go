@@ -118,7 +118,8 @@ func (p *process) closeReplica(spec *groupSpec) error {
 	return err
 }
 
-// retire carries out the fate of a replica, and checks invariant 12.
+// retire carries out the fate of a replica, and checks that no member of a Raft group loses its
+// files.
 func (p *process) retire(spec *groupSpec, id seglog.ReplicaID, fate reconciler.Fate) error {
 	w := p.node.world
 	if fate == reconciler.Keep {

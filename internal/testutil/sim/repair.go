@@ -107,7 +107,7 @@ func (p *process) patch(spec *groupSpec, id seglog.ReplicaID) (raftlog.Patched, 
 	return patched, err
 }
 
-// checkPatched checks invariant 15 on the content of a corrupt file before and after a patch.
+// checkPatched checks that a patch has changed no intact byte of a corrupt file.
 func (w *world) checkPatched(f *flaw, before, after []byte) {
 	if filepath.Ext(f.file) != ".log" {
 		return // member.checkSnapshots checks a snapshot

@@ -8,7 +8,8 @@ import (
 )
 
 // restorer reads a compacted partition from its start to its end, as an application that restores
-// its state does, and checks invariant 22. It reads in bursts, each from another replica.
+// its state does, and checks that it gets the tombstone of every deleted key whose value it got. It
+// reads in bursts, each from another replica.
 type restorer struct {
 	world    *world
 	spec     *groupSpec

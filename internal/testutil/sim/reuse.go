@@ -9,7 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// This file holds the clients that behave like kafkajs, and checks invariant 40.
+// This file holds the clients that behave like kafkajs, and checks that a retry is never confused
+// with another batch that has its sequences.
 
 // reuse sends new records with the sequences of an acknowledged batch. They can be stored only
 // without a producer ID, so the history has them as the only batch of such a producer.

@@ -167,7 +167,8 @@ func (r *round) reconcile(step reconciler.Step) {
 	})
 }
 
-// check checks invariant 18. committed is the last entry that was committed before the call.
+// check checks that a round commits only in its own term, and that its proof is a new entry.
+// committed is the last entry that was committed before the call.
 func (r *round) check(step reconciler.Step, result raftgroup.Reconciled, committed seglog.Index) {
 	w, spec, index := r.world, r.member.spec, result.Membership.Index
 	switch e := spec.ledger.at(index); {
@@ -188,7 +189,8 @@ func (w *world) longDown() (down []*node) {
 	return down
 }
 
-// checkJoint checks invariant 27 on the membership entry of a round. down is longDown at its start.
+// checkJoint checks that the joint configuration of a round has both majorities without the nodes
+// in down. down is longDown at its start.
 func (r *round) checkJoint(index seglog.Index, down []*node) {
 	w, spec := r.world, r.member.spec
 	up := func(id seglog.ReplicaID) bool {

@@ -68,8 +68,8 @@ func (p *process) countSleep(situation string) {
 	}
 }
 
-// drill checks invariant 10. It lets the healed cluster fall asleep, injects one fault, and requires
-// that the Raft groups respond to the fault and to its end without any client to wake them.
+// drill lets the healed cluster fall asleep, injects one fault, and requires that the Raft groups
+// respond to the fault and to its end without any client to wake them.
 func (w *world) drill() {
 	if slices.ContainsFunc(w.partitions, func(p *groupSpec) bool { return p.corruptNode != 0 || p.newer() || len(p.nodes) < 3 }) {
 		return

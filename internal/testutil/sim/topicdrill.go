@@ -13,8 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// This file checks invariant 32 on the healed cluster. Its producers never retry, because a retry
-// would hide a rejection.
+// This file checks that a healed cluster rejects no batch, and that an outage rejects only the
+// batches that depend on it. Its producers never retry, because a retry would hide a rejection.
 
 const (
 	// lockstepTime exceeds both a leader's pause between two rounds and the time for a reply.

@@ -13,7 +13,9 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// This file relates the key models of a topic's partitions, and checks invariants 28 to 31.
+// This file relates the key models of a topic's partitions, and checks that no partition adds a key
+// that another holds, that replies to queries are true, and that dead letters precede their
+// batches.
 //
 // The logs of two partitions have no common order, so the model orders their entries by the events
 // in which they were first applied. It cannot see when a leader decided a batch, only that this was

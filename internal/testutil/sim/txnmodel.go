@@ -17,7 +17,8 @@ import (
 const txnEpochMax = math.MaxInt16 - 1
 
 // txnModel compares the committed records of the coordinator with the partitions' committed
-// entries, and both with what the clients were told. It checks invariants 33 to 35 and 38.
+// entries, and both with what the clients were told. It checks that markers follow only a committed
+// decision, that the coordinator lists every participant, and that each transaction is atomic.
 type txnModel struct {
 	world    *world
 	ids      map[string]*txnID

@@ -12,7 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 )
 
-// This file reads as a read_committed consumer does, and checks invariant 36.
+// This file reads as a read_committed consumer does, and checks that it gets exactly the committed
+// records.
 
 // readCommitted reads from a random offset of any replica. Some reads use a view of the log that is
 // a while old, as a fetch on a slow disk does.

@@ -40,7 +40,8 @@ type watched struct {
 	call     *keyCall // the latest one with keys
 }
 
-// onLeadershipChange records a replica's view of the leader and checks invariant 4.
+// onLeadershipChange records a replica's view of the leader and checks that a term has at most one
+// leader.
 func (m *member) onLeadershipChange(l raftgroup.Leadership) {
 	w := m.process.node.world
 	w.trace.add(w.now, "node %d g%d: leader %x term %d ready %t ISR size %d", m.process.node.id, m.spec.group, l.Leader, l.Term, l.Ready, len(l.InSync))
