@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/oncemqtest"
@@ -24,7 +25,8 @@ import (
 )
 
 var (
-	faultSeeds     = flag.Uint64("seeds", 4, "number of runs of TestResultsAreTruthfulUnderFaults")
+	faultSeeds = flag.Uint64("seeds", testsize.Pick[uint64](1, 4),
+		"number of runs of TestResultsAreTruthfulUnderFaults")
 	faultFirstSeed = flag.Uint64("first-seed", 0, "seed of the first run")
 	faultsPerRun   = flag.Int("faults", 3, "number of random faults in each run")
 )

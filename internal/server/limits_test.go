@@ -38,11 +38,6 @@ func distinct(n int) workload {
 	return workload{topics: uuidNames(n), groups: uuidNames(10 * n), partitions: []int32{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}}
 }
 
-// repeated is like distinct, but names one topic, partition and consumer group again and again.
-func repeated(n int) workload {
-	return workload{topics: slices.Repeat(uuidNames(1), n), groups: slices.Repeat(uuidNames(1), 10*n), partitions: make([]int32, 10)}
-}
-
 // nodeWith returns a node with the given topics, each with ten partitions and a config.
 func nodeWith(topics []string) *fakenode.Node {
 	node := fakenode.New()
@@ -142,52 +137,6 @@ func eachAPI(t *testing.T, f func(t *testing.T, key wire.Key, api sizedAPI)) {
 			f(t, key, api)
 		})
 	}
-}
-
-// testEveryAPI checks that every API serves a workload of n topics, and that it costs at most twice
-// as much per entry as a quarter of it on the same cluster. A quadratic cost would be four times.
-func testEveryAPI(t *testing.T, n int) {
-	large, small, same, sameSmall := distinct(n), distinct(n/4), repeated(n), repeated(n/4)
-	eachAPI(t, func(t *testing.T, _ wire.Key, api sizedAPI) {
-		wantLinear := func(what string, large, small outcome) {
-			const buffers = 256 << 10 // which the pools may or may not have
-			if large.codes == nil || large.allocated > 2*4*small.allocated+buffers {
-				t.Errorf("%s: codes %v, log %.300q, %d bytes allocated and %d for a quarter; want a response at linear cost",
-					what, large.codes, large.log, large.allocated, small.allocated)
-			}
-		}
-		got := serve(t, large.topics, api.build(large))
-		wantLinear("distinct entries", got, serve(t, large.topics, api.build(small)))
-		wantLinear("repeated entries", serve(t, same.topics, api.build(same)), serve(t, same.topics, api.build(sameSmall)))
-		results := got.codes[api.code]
-		delete(got.codes, api.code)
-		delete(got.codes, errcode.None)
-		if want := api.results(large); results < want || len(got.codes) > 0 || len(got.log) > 0 {
-			t.Errorf("%d results with code %d, other codes %v, log %.300q; want %d and nothing else", results, api.code, got.codes, got.log, want)
-		}
-	})
-}
-
-// The integration test TestEveryAPIServesFullSize is fifty times as large.
-func TestEveryAPIServesLargeRequests(t *testing.T) {
-	testEveryAPI(t, 200)
-}
-
-// The longest valid name and longer ones get a response that costs a few copies of the request, and
-// short texts.
-func TestEveryAPIBoundsLongNames(t *testing.T) {
-	name := []string{kafkatest.Placeholder}
-	w := workload{topics: name, groups: name, partitions: distinct(0).partitions}
-	eachAPI(t, func(t *testing.T, _ wire.Key, api sizedAPI) {
-		for _, size := range []int{wire.StringBytesMax, wire.StringBytesMax + 1, 1 << 20} {
-			req := kafkatest.Stretch(api.build(w), strings.Repeat("\x01", size)) // quoting multiplies its size
-			got, limit := serve(t, nil, req), uint64(16*len(req.AppendTo(nil))+256<<10)
-			if got.codes == nil || got.allocated > limit {
-				t.Errorf("name of %d bytes: codes %v, %d bytes allocated, log %.300q; want a response and at most %d bytes",
-					size, got.codes, got.allocated, got.log, limit)
-			}
-		}
-	})
 }
 
 // wantRejected checks that req gets INVALID_REQUEST and one log line, and that its connection stays

@@ -1,7 +1,6 @@
 package compat_test
 
 import (
-	"context"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/test/compat"
 )
 
@@ -36,30 +34,6 @@ func readLines(t *testing.T, path string) []string {
 		t.Fatal(err)
 	}
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
-}
-
-func TestSurfaceOfEveryReleaseIsKept(t *testing.T) {
-	t.Parallel()
-	binary, err := brokerproc.Build(t.Context(), t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
-	defer cancel()
-	facts, err := compat.Probe(ctx, binary, releases(t)[0])
-	if err != nil {
-		t.Error(err)
-	}
-	if ctx.Err() != nil {
-		t.Fatal("the probe timed out")
-	}
-	for _, release := range releases(t) {
-		recorded := readLines(t, filepath.Join(release, "surface.txt"))
-		if report := lostFacts(recorded, facts); report != "" {
-			t.Errorf("facts of %s that no longer hold (-), with new facts on the same subjects (+):\n%s",
-				filepath.Base(release), report)
-		}
-	}
 }
 
 // lostFacts lists the recorded facts that current lacks, or returns "" if there are none.

@@ -1,4 +1,4 @@
-//go:build integration && linux
+//go:build containers && linux
 
 package containers_test
 

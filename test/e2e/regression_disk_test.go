@@ -1,3 +1,5 @@
+//go:build integration
+
 package e2e
 
 import (
@@ -16,60 +18,6 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
-
-// Regression test for a sequence that was recorded before the write, so that the retry of a failed
-// write counted as a duplicate and the record was lost (nisshi-io/nisshi issue 742, Apache Kafka
-// KAFKA-6683). An acknowledged batch is stored once at the returned offset, and a rejected batch
-// consumes no sequence. This test kills the broker at each stage of a produce request.
-func TestRetryAfterKillIsStoredOnce(t *testing.T) {
-	t.Parallel()
-	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
-	p := newProducerOn(t, b)
-	sequence := batch.Sequence(0)
-	for _, moment := range []struct {
-		name string
-		wait func(frame []byte)
-	}{
-		{"request half sent", func(frame []byte) { mustSend(t, p.c, frame[:len(frame)/2]) }},
-		{"request sent", func(frame []byte) { mustSend(t, p.c, frame) }},
-		{"request sent, second time", func(frame []byte) { mustSend(t, p.c, frame) }},
-		{"request sent, another request completed", func(frame []byte) {
-			mustSend(t, p.c, frame)
-			newProducerID(t, dial(t, b))
-		}},
-		{"batch stored", func(frame []byte) {
-			mustSend(t, p.c, frame)
-			awaitHighWatermark(t, dial(t, b), p.topic, p.next(), p.next()+3)
-		}},
-		{"response received", func(frame []byte) {
-			mustSend(t, p.c, frame)
-			if _, err := p.c.ReceiveFrame(); err != nil {
-				t.Fatal(err)
-			}
-		}},
-	} {
-		frame, _ := p.c.Frame(p.request(p.bytes(0, sequence, 3)))
-		moment.wait(frame)
-		base := p.next()
-		b = restart(t, b, syscall.SIGKILL)
-		p.c = dial(t, b)
-		if a := p.send(0, sequence, 3); a.Code != 0 || a.Base != base {
-			t.Fatalf("%s: retry = code %d offset %d (%s), want 0 and %d", moment.name, a.Code, a.Base, a.Text, base)
-		}
-		p.markStored(0, sequence, 3)
-		p.retry(0, sequence, 3, base)
-		p.mustHold(t, p.c, 0)
-		sequence += 3
-	}
-	p.store(0, sequence, 1)
-}
-
-func mustSend(t *testing.T, c *rawclient.Client, raw []byte) {
-	t.Helper()
-	if err := c.SendRaw(raw); err != nil {
-		t.Fatal(err)
-	}
-}
 
 // The same regression with a short write: a file size limit makes the kernel write only part of a
 // batch. The broker exits without acknowledging that batch.

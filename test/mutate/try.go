@@ -209,7 +209,8 @@ func (m *mutant) try(ctx context.Context, p *goPackage, plan testPlan, dir strin
 }
 
 func compile(ctx context.Context, p *goPackage, binary string, args ...string) ([]byte, error) {
-	args = slices.Concat([]string{"test", "-c", "-vet=off", "-p=1", "-ldflags=-s -w", "-o", binary}, args, []string{p.importPath})
+	compile := []string{"test", "-c", "-tags=integration", "-vet=off", "-p=1", "-ldflags=-s -w", "-o", binary}
+	args = slices.Concat(compile, args, []string{p.importPath})
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = p.dir
 	// garbage collection takes a third of the compiler's time

@@ -10,9 +10,10 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
-var seeds = flag.Int("group.seeds", 60, "number of random runs of TestConsumers")
+var seeds = flag.Int("group.seeds", testsize.Pick(10, 60), "number of random runs of TestConsumers")
 
 // TestConsumers simulates consumers that join, sync, heartbeat, commit, leave, crash, drop
 // connections and return, while coordinators fail over and the log is rewritten. Each coordinator

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // The tests in this file enumerate every script up to a length over a small scope: a few producers,
@@ -60,7 +61,7 @@ func (w scope) depth() int {
 	if testing.Short() {
 		return w.steps - 2
 	}
-	return w.steps + *deeper
+	return testsize.Pick(w.steps-1, w.steps) + *deeper
 }
 
 // TestEveryScriptOfATable enumerates scripts of batches, expire and raise-watermarks entries. After

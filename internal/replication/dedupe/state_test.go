@@ -5,12 +5,13 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // Producers that stay in the table are listed exactly once and unchanged while others come and go
 // and the table resizes.
 func TestAppendProducerStatesListsEachOnce(t *testing.T) {
-	for seed := range uint64(40) {
+	for seed := range testsize.Pick[uint64](8, 40) {
 		rng := rand.New(rand.NewPCG(seed, seed))
 		table, base := New(Rules2, 0), batch.Offset(0)
 		add := func(id batch.ProducerID) {

@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // formatSessionFetch formats a response with topic names and returns its session ID.
@@ -321,7 +322,7 @@ type clientView map[string]struct {
 // Under random changes and requests, a session returns exactly the updates that a full fetch of the
 // same partitions shows.
 func TestFetchSessionMatchesFullFetches(t *testing.T) {
-	for seed := range uint64(40) {
+	for seed := range testsize.Pick[uint64](8, 40) {
 		draw := rand.New(rand.NewPCG(seed, 0))
 		node := fakenode.New()
 		node.AddTopic("a", 3)

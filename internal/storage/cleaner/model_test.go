@@ -11,9 +11,10 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
-var seeds = flag.Int("seeds", 40, "number of random histories")
+var seeds = flag.Int("seeds", testsize.Pick(10, 40), "number of random histories")
 
 var errCanceled = errors.New("canceled")
 

@@ -8,9 +8,10 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
-var seeds = flag.Int("seeds", 40, "number of seeds of the model test")
+var seeds = flag.Int("seeds", testsize.Pick(10, 40), "number of seeds of the model test")
 
 // model drives an index as a partition does, and compares it with a map.
 type model struct {

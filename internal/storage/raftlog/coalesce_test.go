@@ -7,6 +7,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // randomMessage returns a random storage message for a term.
@@ -43,7 +45,7 @@ func randomMessage(rng *rand.Rand, term, next uint64) *pb.Message {
 // responses, the newest term and vote are kept, and a response is dropped only if a kept one
 // subsumes it.
 func TestCoalesceLimitsQueueAndLosesNothing(t *testing.T) {
-	for seed := range uint64(30) {
+	for seed := range testsize.Pick[uint64](5, 30) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		var pending, changing, given []*pb.Message
 		var term, vote, next uint64 = 1, 0, 2

@@ -11,9 +11,11 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
-var mangleSeeds = flag.Int("mangle.seeds", 60, "number of random scripts in TestDiscardRepairsRandomCorruption")
+var mangleSeeds = flag.Int("mangle.seeds", testsize.Pick(15, 60),
+	"number of random scripts in TestDiscardRepairsRandomCorruption")
 
 // mangle corrupts up to three files of a group and describes the changes.
 func mangle(t *testing.T, disk *memfs.FS, dir string, rng *rand.Rand) string {

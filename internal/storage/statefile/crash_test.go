@@ -17,9 +17,11 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
-var stateSeeds = flag.Int("state.seeds", 8, "number of random scripts in the state file crash and fault tests")
+var stateSeeds = flag.Int("state.seeds", testsize.Pick(3, 8),
+	"number of random scripts in the state file crash and fault tests")
 
 // groupRecord is everything that the state file holds for a group.
 type groupRecord struct {

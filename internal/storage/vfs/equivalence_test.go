@@ -14,12 +14,13 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // One random script gives the same results on the OS file system, on memfs, through an errfs that
 // injects nothing, and through LimitOpenFiles with very few handles.
 func TestImplementationsAgreeOnRandomScripts(t *testing.T) {
-	for seed := range uint64(40) {
+	for seed := range testsize.Pick[uint64](8, 40) {
 		mem, wrapped := memfs.New(), memfs.New()
 		scripts := []*script{
 			newScript(t, vfs.OS(), t.TempDir(), seed),

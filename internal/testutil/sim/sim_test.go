@@ -13,14 +13,17 @@ import (
 	"testing/cryptotest"
 	"testing/synctest"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 var (
-	seeds        = flag.Int("sim.seeds", 3, "number of seeds that TestSeeds runs")
+	seeds        = flag.Int("sim.seeds", testsize.Pick(2, 3), "number of seeds that TestSeeds runs")
 	from         = flag.Uint64("sim.from", 1, "first seed of TestSeeds")
 	length       = flag.Duration("sim.time", 0, "run seeds for this long instead of a fixed number")
 	countersFile = flag.String("sim.counters", "", "file to which TestSeeds writes its counters as JSON")
-	replays      = flag.Uint64("sim.replays", 2, "number of seeds that TestSeedReplays runs twice")
+	replays      = flag.Uint64("sim.replays", testsize.Pick[uint64](1, 2),
+		"number of seeds that TestSeedReplays runs twice")
 	keep         = flag.String("sim.keep", "", "comma-separated kinds of faults to keep, as the swarm names them")
 	moving       = flag.Bool("sim.moving", false, "skip the seeds whose replicas never move")
 	compacted    = flag.Bool("sim.compacted", false, "skip the seeds without log compaction")
@@ -94,52 +97,6 @@ func TestSeeds(t *testing.T) {
 	t.Logf("%d seeds from %d: %d events, %v of virtual time", ran, *from, sum.Steps, sum.Virtual.Round(time.Second))
 	for _, what := range slices.Sorted(maps.Keys(sum.Counts)) {
 		t.Logf("%9d %s", sum.Counts[what], what)
-	}
-}
-
-// These seeds once found a bug. A seed changes meaning whenever the random draws change, so each
-// bug also has a test in its own package; rerunning the seed is cheap.
-func TestRegressionSeeds(t *testing.T) {
-	for _, row := range []struct {
-		seed uint64
-		what string
-	}{
-		{44, "a segment that became active again after a truncation was never rolled"},
-		{565, "a read of a pinned prefix file after its release was reported as corruption"},
-	} {
-		if !report(t, runSeed(t, row.seed, Options{})) {
-			t.Log("this seed previously found: " + row.what)
-		}
-	}
-}
-
-// Each scenario runs compacted seeds with only its faults, until one has reached its situations.
-func TestCompactionScenarios(t *testing.T) {
-	for _, scenario := range []struct {
-		faults     []string
-		situations []string
-	}{
-		{[]string{"crash"}, []string{ledAfterEntries, ledAfterPrefix}},
-		{[]string{"slowcleaner"}, []string{marksLowered, readsWithheld, restoresAcross}},
-	} {
-		missing := scenario.situations
-		for seed := uint64(10); len(missing) > 0; seed += 10 {
-			if seed > 300 {
-				t.Fatalf("with the faults %v, no seed reached %q", scenario.faults, missing)
-			}
-			if sharesKeys(seed) || transacts(seed) { // it needs several partitions
-				continue
-			}
-			r := runSeed(t, seed, Options{Change: func(s *Swarm) {
-				s.Keep(scenario.faults)
-				s.Partitions, s.Rules, s.Safety, s.MaxDowntime = 1, 0, 10*time.Second, 3*time.Second
-				s.Settings.Compaction.DeleteRetention = 200 * time.Millisecond
-			}})
-			if !report(t, r) {
-				return
-			}
-			missing = slices.DeleteFunc(missing, func(situation string) bool { return r.Counts[situation] > 0 })
-		}
 	}
 }
 

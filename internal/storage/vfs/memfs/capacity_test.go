@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 func free(t *testing.T, f *memfs.FS) int64 {
@@ -110,7 +111,7 @@ func TestAllocateReservesZeroedPages(t *testing.T) {
 
 // In random scripts, the running page count always equals that of a clone, which recounts.
 func TestUsedPagesMatchRecount(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range testsize.Pick[uint64](3, 20) {
 		rng := rand.New(rand.NewPCG(seed, 6))
 		f := memfs.New()
 		f.SetCapacity(20 * page)

@@ -1,0 +1,51 @@
+//go:build integration
+
+package raftlog
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+)
+
+func TestDiscardRemovesKeysOfLostRecordsThroughEveryCrash(t *testing.T) {
+	plain, compacted := keyedShape{keysEnd: 18}, keyedShape{keysEnd: 18, compacted: true}
+	for _, c := range []struct {
+		shape     keyedShape
+		changes   []string
+		kept      OffsetRange
+		forgotten []OffsetRange
+	}{
+		{plain, []string{"flip record 7."}, OffsetRange{8, 21}, nil},
+		{plain, []string{"flip record 19."}, OffsetRange{4, 19}, nil},
+		{keyedShape{keysEnd: 30}, []string{"flip record 19."}, OffsetRange{4, 19}, nil},
+		{plain, []string{"flip 6.keys"}, OffsetRange{4, 21}, nil},
+		{plain, []string{"remove 0.keys"}, OffsetRange{4, 21}, []OffsetRange{{0, 4}}},
+		{plain, []string{"flip 6.keys", "flip record 7."}, OffsetRange{8, 21}, []OffsetRange{{8, 9}}},
+		{plain, []string{"remove .manifest"}, OffsetRange{4, 21}, []OffsetRange{{0, 4}}},
+		{plain, []string{"remove .base"}, OffsetRange{4, 21}, []OffsetRange{{0, 21}}},
+		{compacted, []string{"remove 8.prefix"}, OffsetRange{4, 21}, nil},
+		{compacted, []string{"flip 12.keys"}, OffsetRange{4, 21}, []OffsetRange{{12, 15}}},
+		// The segments still have the lost records, and the newest snapshot precedes them.
+		{keyedShape{keysEnd: 6, compacted: true}, []string{"remove 8.prefix"}, OffsetRange{4, 21}, nil},
+	} {
+		p, what := c.shape.build(t), fmt.Sprintf("%+v %q", c.shape, c.changes)
+		disk := p.corrupted(t, c.changes...)
+		i := p.inspect(t, disk, boot1)
+		if !i.Salvageable || i.Loss.Kept() != c.kept || !slices.Equal(i.Loss.Keys, c.forgotten) {
+			t.Fatalf("%s: salvageable %t with loss %+v, want to keep %v and forget %v", what, i.Salvageable, i.Loss, c.kept, c.forgotten)
+		}
+		check := func(disk *memfs.FS, boot [16]byte, op errfs.Op) {
+			cfg := p.on(t, disk, boot)
+			if Inspect(cfg).Salvageable {
+				must(t, discardAsPlanned(cfg))
+			}
+			wantKeysAfter(t, cfg, fmt.Sprintf("%s, before %v", what, op), i.Loss)
+		}
+		must(t, discardAsPlanned(p.on(t, errfs.Wrap(disk, p.atEachCrash(disk, check)), boot1)))
+		wantKeysAfter(t, p.on(t, disk.CrashClone(0, nil), boot2), what, i.Loss)
+	}
+}
