@@ -16,7 +16,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/security/certfile"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 	"github.com/oncemq/oncemq/internal/testutil/testissuer"
 )
@@ -44,19 +44,13 @@ func TestSecureConnectionsAndTheirMistakes(t *testing.T) {
 	mutual.ClientCA = ca.Write(dir, "ca")
 	issuer := testissuer.New(t)
 	const loopback = "127.0.0.1:0"
-	b, err := broker.Start(t.Context(), broker.Config{
-		Dir: "/data", FS: memfs.New(), Listen: loopback, OnFatal: func(err error) { t.Error(err) },
-		Settings: map[string]string{"auto.create.topics.enable": "true"},
-		Listeners: []broker.ListenerConfig{
+	b := brokertest.Start(t, 1, brokertest.Settings("auto.create.topics.enable=true"), func(_ int, cfg *broker.Config) {
+		cfg.Listeners = []broker.ListenerConfig{
 			{Name: "login", Listen: loopback, TLS: files, SASL: []string{"SCRAM-SHA-512", "PLAIN"}},
 			{Name: "token", Listen: loopback, TLS: files, SASL: []string{"OAUTHBEARER"}, OAuth: issuer.FileConfig()},
 			{Name: "mutual", Listen: loopback, TLS: mutual},
-		},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = b.Close() })
+		}
+	}).Broker(1)
 	plaintext, err := kadm.NewOptClient(kgo.SeedBrokers(b.Addr()))
 	if err != nil {
 		t.Fatal(err)

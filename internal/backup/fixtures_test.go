@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"hash/crc32"
-	"log/slog"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -21,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
 
 const backupDir, dataDir = "/backup", "/data"
@@ -36,6 +36,7 @@ func noError(t *testing.T, err error) {
 type testNode struct {
 	*broker.Broker
 	t      *testing.T
+	stop   func()
 	fs     *memfs.FS
 	client *kgo.Client
 	admin  *kadm.Client
@@ -43,29 +44,25 @@ type testNode struct {
 	beforeRead func(adminapi.ReadLogArguments) error
 }
 
-func nodeConfig(fsys vfs.FS) broker.Config {
-	return broker.Config{
-		Dir: dataDir, FS: fsys, Listen: "127.0.0.1:0", DiskReserveBytes: 4096, Logger: slog.New(slog.DiscardHandler),
-		OnFatal:  func(err error) { panic(err) },
-		Settings: map[string]string{"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "2", "log.segment.entries": "16", "message.max.bytes": "20000000"},
-	}
-}
-
 func startNode(t *testing.T, fsys *memfs.FS, changes ...func(*broker.Config)) *testNode {
 	t.Helper()
-	cfg := nodeConfig(fsys)
-	for _, change := range changes {
-		change(&cfg)
-	}
-	b, err := broker.Start(t.Context(), cfg)
-	noError(t, err)
-	t.Cleanup(func() { noError(t, b.Close()) })
+	settings := brokertest.Settings(
+		"transaction.state.log.num.partitions=2", "log.segment.entries=16", "message.max.bytes=20000000")
+	cluster := brokertest.Start(t, 1, settings, func(_ int, cfg *broker.Config) {
+		cfg.FS = fsys
+		cfg.Dir = dataDir
+		for _, change := range changes {
+			change(cfg)
+		}
+	})
+	b := cluster.Broker(1)
+
 	client, err := kgo.NewClient(append(adminclient.Options(), kgo.SeedBrokers(b.Addr()), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(20_000_000), kgo.MetadataMinAge(10*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))...)
 	noError(t, err)
 	t.Cleanup(client.Close)
-	return &testNode{Broker: b, t: t, fs: fsys, client: client, admin: kadm.NewClient(client)}
+	return &testNode{Broker: b, t: t, stop: cluster.StopAll, fs: fsys, client: client, admin: kadm.NewClient(client)}
 }
 
 // startFilledNode starts a node with records in several segments, a config and a committed offset.

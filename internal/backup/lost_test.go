@@ -20,7 +20,7 @@ import (
 func (n *testNode) acceptLossIn(suffix string, i int) *testNode {
 	n.t.Helper()
 	topic, _ := n.Node().Topics().ByName("orders")
-	noError(n.t, n.Close())
+	n.stop()
 	dir := fmt.Sprintf("%s/groups/%016x", dataDir, topic.Partitions[0].Group)
 	files := slices.DeleteFunc(names(n.t, n.fs, dir), func(name string) bool { return !strings.HasSuffix(name, suffix) })
 	whole, err := directory{fs: n.fs}.readWhole(dir + "/" + files[i])

@@ -24,7 +24,7 @@ func TestAcceptLossOfManifestKeepsKeysDeleted(t *testing.T) {
 
 	want, _ := n.table()
 	manifest := n.groupDir("orders", 0) + "/" + prefix.ManifestName
-	noError(t, n.Close())
+	n.stop()
 	pin.Release()
 
 	for _, missing := range []bool{false, true} {
@@ -58,7 +58,7 @@ func TestPlansSayWhetherDeletedKeysComeBack(t *testing.T) {
 	n.backUp(backup)
 	newest, _ := n.table()
 	dir := n.groupDir("orders", 0)
-	noError(t, n.Close())
+	n.stop()
 
 	revivals := map[string]int{}
 	check := func(command, file string, announced bool, disk *memfs.FS) {
@@ -105,7 +105,7 @@ func TestLossBeforeFirstCompactionAnnouncesOlderValues(t *testing.T) {
 		n.send("key", []byte("older value"))
 		n.send("key", []byte("newer value"))
 		dir := n.groupDir("orders", 0)
-		noError(t, n.Close())
+		n.stop()
 
 		disk := corruptCopy(t, n.fs, dir, []byte("newer value"), func(b []byte) { clear(b) })
 		if plan, err := acceptLoss(t, disk, "orders", 0); err != nil || plan.Partition.OlderValues != want {

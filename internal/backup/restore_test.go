@@ -221,7 +221,8 @@ func TestRestoreSurvivesEveryCrash(t *testing.T) {
 		if slices.ContainsFunc(names(t, crashed, dataDir), isState) {
 			wantContents(t, startNode(t, crashed), n.contents())
 		} else if len(names(t, crashed, dataDir+"/groups")) > 0 {
-			if _, err := broker.Start(t.Context(), nodeConfig(crashed)); !errors.Is(err, datadir.ErrCorrupt) {
+			cfg := broker.Config{Dir: dataDir, FS: crashed, Listen: "127.0.0.1:0", OnFatal: func(err error) { t.Error(err) }}
+			if _, err := broker.Start(t.Context(), cfg); !errors.Is(err, datadir.ErrCorrupt) {
 				t.Fatalf("start on an incomplete restore: error = %v, want ErrCorrupt", err)
 			}
 		}

@@ -92,7 +92,8 @@ func newHistory(t *testing.T) history {
 	})]
 
 	_, err := l.run(h.backup, false)
-	noError(t, errors.Join(err, l.Close()))
+	noError(t, err)
+	l.stop()
 	return h
 }
 
@@ -313,7 +314,7 @@ func TestDiscardWALNamesOpenTransactions(t *testing.T) {
 func TestLossOfCoordinatorNamesOpenTransactions(t *testing.T) {
 	l := startWithOpenTransaction(t)
 	dirs := []string{l.groupDir(metadata.TransactionsTopic, 0), l.groupDir(metadata.TransactionsTopic, 1)}
-	noError(t, l.Close())
+	l.stop()
 	coordinator := slices.IndexFunc(dirs, func(dir string) bool {
 		return slices.ContainsFunc(names(t, l.fs, dir), func(name string) bool {
 			whole, err := directory{fs: l.fs}.readWhole(dir + "/" + name)

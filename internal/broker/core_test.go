@@ -24,47 +24,6 @@ type bubbleClock struct{}
 
 func (bubbleClock) Now() time.Time { return time.Now() }
 
-// runCores runs a three-node cluster in memory. It returns each node, its Kafka listener and a
-// function that stops the node and waits until it is closed.
-func runCores(t *testing.T, settings map[string]string) (cores []*broker.Core, kafka []*memnet.Listener, stop []func()) {
-	founders := []string{"a:9192", "b:9192", "c:9192"}
-	peers := memnet.New()
-	var opened sync.WaitGroup
-	cores, settings["disk.reserve.bytes"] = make([]*broker.Core, len(founders)), "4096"
-	for i, address := range founders {
-		env := node.Env{
-			FS: memfs.New(), Clock: bubbleClock{}, Random: rand.Reader, Dial: peers.Dialer(address), Boot: [16]byte{1},
-			Logger: slog.New(slog.DiscardHandler), Fatal: func(err error) { t.Error(err) },
-		}
-		cfg := broker.CoreConfig{Settings: settings, Node: node.Config{
-			Dir: "/data", Host: "localhost", Port: 9092,
-			Founders: founders, PeerAddress: address, PeerListener: peers.Listen(address),
-		}}
-		ctx, cancel := context.WithCancel(t.Context())
-		l, done := memnet.NewListener(), make(chan struct{})
-		kafka, stop = append(kafka, l), append(stop, func() { cancel(); <-done })
-		opened.Add(1)
-		go func() {
-			defer close(done)
-			core, err := broker.OpenCore(ctx, env, cfg)
-			cores[i] = core
-			opened.Done()
-			if err != nil {
-				t.Errorf("OpenCore() = %v", err)
-				return
-			}
-			if err := core.Serve(ctx, func() {}, l); err != nil {
-				t.Errorf("Serve() = %v", err)
-			}
-			if err := core.Close(); err != nil {
-				t.Errorf("Close() = %v", err)
-			}
-		}()
-	}
-	opened.Wait()
-	return cores, kafka, stop
-}
-
 // Docker kills a container 10 s after SIGTERM. The pause stands for slow leadership transfers.
 func TestUnreadResponseDoesNotOutlastDockersStopTimeout(t *testing.T) {
 	for pause, want := range map[time.Duration]time.Duration{0: 5 * time.Second, 6 * time.Second: 9 * time.Second} {
@@ -99,10 +58,10 @@ func TestUnreadResponseDoesNotOutlastDockersStopTimeout(t *testing.T) {
 // neither the drain timeout nor the stop timeout.
 func TestStopWithoutQuorumDoesNotWaitForTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, kafka, stop := runCores(t, map[string]string{})
-		stop[1]()
-		stop[2]()
-		client := rawclient.New(kafka[0].Dial(), rawclient.Options{})
+		c := startOnPipes(t, 3)
+		c.Stop(2)
+		c.Stop(3)
+		client := rawclient.New(c.connect(1), rawclient.Options{})
 		defer client.Close()
 		if err := client.Send(&kmsg.CreateTopicsRequest{
 			Version: 5, TimeoutMillis: 60_000,
@@ -114,7 +73,7 @@ func TestStopWithoutQuorumDoesNotWaitForTimeouts(t *testing.T) {
 
 		start := time.Now()
 		var stopped sync.WaitGroup
-		stopped.Go(stop[0])
+		stopped.Go(func() { c.Stop(1) })
 		if response, err := client.Receive(); err != nil {
 			t.Error(err)
 		} else if code := response.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode; code != kerr.RequestTimedOut.Code {

@@ -27,9 +27,9 @@ func FuzzDeadLetterCalls(f *testing.F) {
 			c := startLetterCluster(t)
 			index := deadletter.PartitionOf(c.create("t", "partition"))
 			c.want("produce", c.produce("t", payment(0, "k", "1"), payment(0, "k", "2")), nil)
-			n := c.cores[0].Node
+			n := c.brokers[0].Node()
 			leader := n.Leadership(n.Topics().DeadLetters(), index).Leader
-			sender := c.cores[int(leader)%len(c.cores)].Node
+			sender := c.brokers[int(leader)%len(c.brokers)].Node()
 			_, _ = sender.Call(t.Context(), leader, peercall.DeadLetters, data) // it may be valid
 			_, err := sender.Call(t.Context(), leader, peercall.DeadLetters, chunk(index, len(data), data))
 			if _, fault := batch.CheckProduce(data); len(data) > 0 && fault != batch.FaultNone && err == nil {

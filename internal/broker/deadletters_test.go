@@ -29,6 +29,7 @@ import (
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
 
 const lettersTopic = metadata.DeadLetterTopic
@@ -36,21 +37,18 @@ const lettersTopic = metadata.DeadLetterTopic
 // letterClient is a client of three nodes in virtual time.
 type letterClient struct {
 	*adminclient.Client
-	t     *testing.T
-	cores []*broker.Core
-	stop  []func()
+	t       *testing.T
+	brokers []*broker.Broker // by node ID - 1
+	stop    func(node int)
 }
 
 // startLetterCluster returns a client of a super user. The broker defaults would lose dead letters.
 func startLetterCluster(t *testing.T) letterClient {
-	cores, _, stop := runCores(t, map[string]string{
-		"super.users": "User:admin", "log.cleanup.policy": "compact", "message.max.bytes": "1024", "log.retention.ms": "1",
-		"log.retention.bytes": "1", "log.message.timestamp.before.max.ms": "60000",
-	})
-	for _, f := range stop {
-		t.Cleanup(f)
-	}
-	return letterClient{t: t, cores: cores, stop: stop}.as("User:admin")
+	c := startOnPipes(t, 3, brokertest.Settings(
+		"super.users=User:admin", "log.cleanup.policy=compact", "message.max.bytes=1024", "log.retention.ms=1",
+		"log.retention.bytes=1", "log.message.timestamp.before.max.ms=60000",
+	))
+	return letterClient{t: t, brokers: c.Brokers(), stop: c.Stop}.as("User:admin")
 }
 
 func (c letterClient) as(user security.Principal, options ...kgo.Opt) letterClient {
@@ -59,7 +57,7 @@ func (c letterClient) as(user security.Principal, options ...kgo.Opt) letterClie
 		kgo.ProducerBatchMaxBytes(80 << 20), kgo.MetadataMinAge(10 * time.Millisecond), kgo.DisableClientMetrics(),
 		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) {
 			id, _ := request.ParseNodeAddress(address)
-			nc, err := c.cores[id-1].Dial(ctx, request.NewHTTPSession(user, netip.IPv6Loopback()), address)
+			nc, err := c.brokers[id-1].Dial(ctx, request.NewHTTPSession(user, netip.IPv6Loopback()), address)
 			if err != nil {
 				return nil, &net.OpError{Op: "dial", Err: err}
 			}
@@ -231,7 +229,7 @@ func TestDeadLettersBelongToOneTopicID(t *testing.T) {
 		if got := c.wantLetters("t", "2")[0].Headers; len(got) != 2 || string(got[0].Name) != posing.Key {
 			t.Errorf("headers = %q, want the two that were sent", got)
 		}
-		n := c.cores[0].Node
+		n := c.brokers[0].Node()
 		topic, _ := n.Topics().ByID(old)
 		c.want("delete", c.delete("t"), nil)
 		_, err := c.page(adminapi.ConflictsArguments{Topic: "t"})
@@ -246,7 +244,7 @@ func TestDeadLettersBelongToOneTopicID(t *testing.T) {
 		c.want("produce", c.as("User:admin").produce("t", payment(0, "k", "1"), payment(0, "k", "2")), nil)
 		c.wantLetters("t", "2")
 
-		c.stop[n.Leadership(n.Topics().DeadLetters(), deadletter.PartitionOf(next)).Leader-1]()
+		c.stop(int(n.Leadership(n.Topics().DeadLetters(), deadletter.PartitionOf(next)).Leader))
 		c.wantLetters("t", "2")
 	})
 }
@@ -256,13 +254,13 @@ func (c letterClient) enforce() {
 	rule := func(r acl.Resource, p security.Principal, op acl.Operation, permission acl.Permission) acl.ACL {
 		return acl.ACL{Resource: r, Pattern: acl.Literal, Principal: p, Host: "*", Operation: op, Permission: permission}
 	}
-	c.want("create ACLs", c.cores[0].Node.Execute(c.t.Context(), &metadata.CreateACLs{ACLs: []acl.ACL{
+	c.want("create ACLs", c.brokers[0].Node().Execute(c.t.Context(), &metadata.CreateACLs{ACLs: []acl.ACL{
 		rule(acl.Topic("*"), "User:*", acl.All, acl.Allow), rule(acl.Topic(lettersTopic), "User:*", acl.All, acl.Allow),
 		rule(acl.Cluster, "User:*", acl.All, acl.Allow), rule(acl.Topic("t"), "User:denied", acl.Read, acl.Deny),
 	}}), nil)
-	c.want("enforce ACLs", c.cores[0].Node.Execute(c.t.Context(), &metadata.SetACLMode{Mode: acl.Enforce}), nil)
-	for _, core := range c.cores {
-		c.want("refresh", core.Node.Refresh(c.t.Context()), nil)
+	c.want("enforce ACLs", c.brokers[0].Node().Execute(c.t.Context(), &metadata.SetACLMode{Mode: acl.Enforce}), nil)
+	for _, b := range c.brokers {
+		c.want("refresh", b.Node().Refresh(c.t.Context()), nil)
 	}
 }
 
@@ -333,8 +331,8 @@ func TestChangesOfTheDeadLetterTopic(t *testing.T) {
 		} {
 			c.want("alter retention.ms", c.alter(lettersTopic, "retention.ms", retention), nil)
 			_, err := reset()
-			c.want("reset", errors.Join(err, c.cores[0].Node.Refresh(ctx)), nil)
-			if got, _ := c.cores[0].Node.Topics().ByName(lettersTopic); !maps.Equal(got.Settings, metadata.DeadLetterSettings()) {
+			c.want("reset", errors.Join(err, c.brokers[0].Node().Refresh(ctx)), nil)
+			if got, _ := c.brokers[0].Node().Topics().ByName(lettersTopic); !maps.Equal(got.Settings, metadata.DeadLetterSettings()) {
 				t.Errorf("settings after a reset = %v, want the initial ones", got.Settings)
 			}
 		}

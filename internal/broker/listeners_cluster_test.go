@@ -69,13 +69,14 @@ func (c *pipeCluster) wantAdvertised(address string, want map[int32]string) {
 }
 
 func TestClusterAdvertisesTheClientsListener(t *testing.T) {
-	// A node's number is the last digit of its ports.
+	// A broker probes its advertised address on the real network, so those ports must be the test's.
+	advertised := map[string]string{"1": freeAddr(t), "2": freeAddr(t), "3": freeAddr(t)}
 	addOutside := func(cfg *broker.Config) {
-		node := cfg.Listen[len(cfg.Listen)-1:]
-		cfg.Listeners = []broker.ListenerConfig{{Name: "outside", Listen: "127.0.0.1:929" + node, Advertise: "127.0.0.1:939" + node}}
+		node := cfg.Listen[len(cfg.Listen)-1:] // the last digit of its port
+		cfg.Listeners = []broker.ListenerConfig{{Name: "outside", Listen: "127.0.0.1:929" + node, Advertise: advertised[node]}}
 	}
 	inside := map[int32]string{1: "127.0.0.1:9091", 2: "127.0.0.1:9092", 3: "127.0.0.1:9093"}
-	outside := map[int32]string{1: "127.0.0.1:9391", 2: "127.0.0.1:9392"}
+	outside := map[int32]string{1: advertised["1"], 2: advertised["2"]}
 	withPipeCluster(t, func(cfg *broker.Config) {
 		cfg.Settings["offsets.topic.num.partitions"], cfg.Settings["leader.imbalance.check.interval.seconds"] = "3", "1"
 		if cfg.Listen != inside[3] {
@@ -87,7 +88,8 @@ func TestClusterAdvertisesTheClientsListener(t *testing.T) {
 		c.ask(inside[1], &kmsg.FindCoordinatorRequest{CoordinatorKeys: []string{"a"}})
 		check := func() {
 			pass(time.Minute) // until the preferred replicas lead
-			for _, cfg := range c.configs {
+			for node := 1; node <= 3; node++ {
+				cfg := c.Config(node)
 				c.wantAdvertised(cfg.Listen, inside)
 				for _, l := range cfg.Listeners {
 					c.wantAdvertised(l.Listen, outside)
@@ -96,7 +98,7 @@ func TestClusterAdvertisesTheClientsListener(t *testing.T) {
 		}
 		check()
 		c.roll(addOutside)
-		outside[3] = "127.0.0.1:9393"
+		outside[3] = advertised["3"]
 		check()
 	})
 }

@@ -1,13 +1,9 @@
 package broker_test
 
 import (
-	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,9 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -44,22 +38,30 @@ func (d smallDisk) Space(dir string) (free, total int64, err error) {
 // smallCluster runs brokers on small disks in virtual time. Its topic "t" has one record, and its
 // only consumer group is "g".
 type smallCluster struct {
-	t       *testing.T
+	*pipeCluster
 	disks   []smallDisk
 	clients []*rawclient.Client
-	stop    func()
 	topic   rawclient.Topic
 }
 
 func onSmallDisks(t *testing.T, nodes int, test func(t *testing.T, c *smallCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &smallCluster{t: t}
+		c := &smallCluster{}
 		for range nodes {
 			c.disks = append(c.disks, smallDisk{memfs.New()})
 			c.disks[len(c.disks)-1].SetCapacity(smallDiskBytes)
 		}
-		c.start()
-		defer func() { c.stop() }()
+		c.pipeCluster = startOnPipes(t, nodes, func(node int, cfg *broker.Config) {
+			cfg.FS = c.disks[node-1]
+			cfg.Settings["offsets.topic.num.partitions"] = "2"
+
+			// The tests are about the defaults that a broker derives from the size of its disk.
+			delete(cfg.Settings, "disk.low.water.bytes")
+			delete(cfg.Settings, "wal.bytes")
+		})
+		c.connectClients()
+		defer c.stop()
+
 		var err error
 		if c.topic, err = c.clients[0].CreateReplicatedTopic("t", 1, int16(nodes), map[string]string{"retention.ms": "-1"}); err != nil {
 			t.Fatal(err)
@@ -69,48 +71,25 @@ func onSmallDisks(t *testing.T, nodes int, test func(t *testing.T, c *smallClust
 	})
 }
 
-func (c *smallCluster) start() {
-	founders := []string{"a:9192", "b:9192", "c:9192"}[:len(c.disks)]
-	peers := memnet.New()
-	ctx, cancel := context.WithCancel(c.t.Context())
-	var running sync.WaitGroup
-	var listeners []*memnet.Listener
-	for i, address := range founders {
-		env := node.Env{
-			FS: c.disks[i], Clock: bubbleClock{}, Random: rand.Reader, Boot: [16]byte{1},
-			Dial:   peers.Dialer(address),
-			Logger: slog.New(slog.DiscardHandler), Fatal: func(err error) { c.t.Error(err) },
-		}
-		cfg := broker.CoreConfig{
-			Node:     node.Config{Dir: "/data", Host: "localhost", Port: 9092},
-			Settings: map[string]string{"disk.reserve.bytes": "4096", "offsets.topic.num.partitions": "2", "group.initial.rebalance.delay.ms": "0"},
-		}
-		if len(founders) > 1 {
-			cfg.Node.Founders, cfg.Node.PeerAddress, cfg.Node.PeerListener = founders, address, peers.Listen(address)
-		}
-		l := memnet.NewListener()
-		listeners = append(listeners, l)
-		running.Go(func() {
-			core, err := broker.OpenCore(ctx, env, cfg)
-			if err == nil {
-				err = errors.Join(core.Serve(ctx, func() {}, l), core.Close())
-			}
-			if err != nil {
-				c.t.Error(err)
-			}
-		})
+func (c *smallCluster) connectClients() {
+	for i := range c.disks {
+		c.clients = append(c.clients, rawclient.New(c.connect(i+1), rawclient.Options{}))
+	}
+}
+
+func (c *smallCluster) stop() {
+	for _, client := range c.clients {
+		client.Close()
 	}
 	c.clients = nil
-	c.stop = func() {
-		for _, client := range c.clients {
-			client.Close()
-		}
-		cancel()
-		running.Wait()
+	c.StopAll()
+}
+
+func (c *smallCluster) start() {
+	for i := range c.disks {
+		c.Restart(i + 1)
 	}
-	for _, l := range listeners {
-		c.clients = append(c.clients, rawclient.New(l.Dial(), rawclient.Options{}))
-	}
+	c.connectClients()
 }
 
 func (c *smallCluster) free(node int) int64 {

@@ -21,7 +21,7 @@ func TestAlterConfigsKeepsKeysAndDeadLetters(t *testing.T) {
 		replace := func(topic, name, value string) {
 			r, err := c.Admin.AlterTopicConfigsState(ctx, []kadm.AlterConfig{{Name: name, Value: &value}}, topic)
 			c.want("AlterConfigs", err, nil)
-			c.want("AlterConfigs of "+topic, errors.Join(r[0].Err, c.cores[0].Node.Refresh(ctx)), nil)
+			c.want("AlterConfigs of "+topic, errors.Join(r[0].Err, c.brokers[0].Node().Refresh(ctx)), nil)
 		}
 		const count = 100
 		pay := func() {
@@ -42,7 +42,7 @@ func TestAlterConfigsKeepsKeysAndDeadLetters(t *testing.T) {
 		if end := ends["payments"][0].Offset; end != count {
 			t.Errorf("log end offset = %d after %d payments were sent twice, want %[2]d", end, count)
 		}
-		if got := c.cores[0].Node.Topics().DeadLetters().Settings["retention.ms"]; got != "-1" {
+		if got := c.brokers[0].Node().Topics().DeadLetters().Settings["retention.ms"]; got != "-1" {
 			t.Errorf("retention.ms of the dead letters = %q, want -1", got)
 		}
 	})

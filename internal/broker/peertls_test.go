@@ -3,10 +3,7 @@ package broker_test
 import (
 	"context"
 	"errors"
-	"fmt"
-	"log/slog"
 	"net"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -14,7 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -24,7 +20,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // writeSecrets writes a cluster secret file with a secret for each hex digit.
@@ -39,63 +34,11 @@ func writeSecrets(t *testing.T, path, digits string) string {
 	return path
 }
 
-// pipeCluster is three brokers in virtual time, whose connections are pipes.
-type pipeCluster struct {
-	t       *testing.T
-	configs [3]broker.Config
-	brokers [3]*broker.Broker
-	logs    [3]logLines
-	net     *memnet.Network
-}
-
-// withPipeCluster runs a test on a cluster that is founded after configure has seen each node.
-func withPipeCluster(t *testing.T, configure func(*broker.Config), test func(*pipeCluster)) {
-	synctest.Test(t, func(t *testing.T) {
-		c := &pipeCluster{t: t, net: memnet.New()}
-		founders := []string{"127.0.0.1:9191", "127.0.0.1:9192", "127.0.0.1:9193"}
-		var starting sync.WaitGroup
-		for i := range c.configs {
-			c.configs[i] = broker.Config{
-				Dir: "/data", FS: memfs.New(), DiskReserveBytes: 4096, Listen: fmt.Sprint("127.0.0.1:", 9091+i),
-				Founders: founders, PeerListen: founders[i], Bind: c.bind, Dial: c.dial,
-				Settings: map[string]string{"wal.bytes": "0"},
-				Logger:   slog.New(slog.NewTextHandler(&c.logs[i], nil)), OnFatal: func(err error) { t.Error(err) },
-			}
-			configure(&c.configs[i])
-			starting.Go(func() { c.start(i) })
-		}
-		starting.Wait()
-		test(c)
-	})
-}
-
-func (c *pipeCluster) bind(address netip.AddrPort) (net.Listener, error) {
-	return c.net.Listen(address.String()), nil
-}
-
-func (c *pipeCluster) dial(ctx context.Context, address string) (net.Conn, error) {
-	return c.net.Dialer("")(ctx, address)
-}
-
-func (c *pipeCluster) start(i int) {
-	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
-	defer cancel()
-	b, err := broker.Start(ctx, c.configs[i])
-	if err != nil {
-		c.t.Fatalf("node %d: %v\n%s", i+1, err, &c.logs[i])
-	}
-	c.brokers[i] = b
-	c.t.Cleanup(func() { b.Close() })
-}
-
 // roll restarts one node after another with a changed configuration.
 func (c *pipeCluster) roll(change func(*broker.Config)) {
-	for i, b := range c.brokers {
-		if err := b.Close(); err != nil {
-			c.t.Fatal(err)
-		}
-		change(&c.configs[i])
-		c.start(i)
+	for node := 1; node <= 3; node++ {
+		change(c.Config(node))
+		c.Restart(node)
 		pass(time.Second)
 		c.wantConnected()
 	}
@@ -103,7 +46,7 @@ func (c *pipeCluster) roll(change func(*broker.Config)) {
 
 func (c *pipeCluster) wantConnected() {
 	c.t.Helper()
-	for i, b := range c.brokers {
+	for i, b := range c.Brokers() {
 		if n := b.Node(); b.Ready() != nil || !n.Up(1) || !n.Up(2) || !n.Up(3) {
 			c.t.Fatalf("node %d is not connected to all (%v):\n%s", i+1, b.Ready(), &c.logs[i])
 		}
@@ -113,7 +56,7 @@ func (c *pipeCluster) wantConnected() {
 // load produces numbered records until the returned function is called, which then checks that each
 // was acknowledged and is stored once, in order.
 func (c *pipeCluster) load() (check func()) {
-	client, err := kgo.NewClient(kgo.SeedBrokers(c.configs[0].Listen, c.configs[1].Listen), kgo.AllowAutoTopicCreation(),
+	client, err := kgo.NewClient(kgo.SeedBrokers(c.Addr(1), c.Addr(2)), kgo.AllowAutoTopicCreation(),
 		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) { return c.dial(ctx, address) }),
 		kgo.ConsumeTopics("t"), kgo.MetadataMinAge(50*time.Millisecond))
 	if err != nil {
@@ -166,8 +109,8 @@ func TestMigrationToPeerTLSAndRotationUnderLoad(t *testing.T) {
 		c.roll(func(cfg *broker.Config) { cfg.PeerTLS = "" })
 		downs := strings.Count(c.logs[0].String(), "peer is down")
 		for _, round := range []string{"ab", "", "ba", "b"} { // an empty file changes nothing
-			for _, cfg := range c.configs {
-				writeSecrets(t, cfg.ClusterSecretFile, round)
+			for node := 1; node <= 3; node++ {
+				writeSecrets(t, c.Config(node).ClusterSecretFile, round)
 			}
 			pass(10 * time.Second)
 			c.wantConnected()
@@ -185,12 +128,10 @@ func TestRecoveryRejectsLostNodeThatRequiresTLS(t *testing.T) {
 	key := writeSecrets(t, filepath.Join(t.TempDir(), "key"), "a")
 	withPipeCluster(t, func(cfg *broker.Config) { cfg.ClusterSecretFile = key }, func(c *pipeCluster) {
 		pass(time.Second)
-		if err := c.brokers[0].Close(); err != nil {
-			c.t.Fatal(err)
-		}
-		env := offline.Env{FS: c.configs[0].FS, Dial: c.dial}
-		_, err := offline.RecoverMetadata(c.t.Context(), env, "/data", []int32{2, 3}, func(offline.MetadataRecovery) error { return errors.New("planned") })
-		if !errors.Is(err, metadata.ErrCannotRecover) || !strings.Contains(err.Error(), "requires TLS is running at 127.0.0.1:9192") {
+		c.Stop(1)
+		env := offline.Env{FS: c.Config(1).FS, Dial: c.dial}
+		_, err := offline.RecoverMetadata(c.t.Context(), env, c.Config(1).Dir, []int32{2, 3}, func(offline.MetadataRecovery) error { return errors.New("planned") })
+		if !errors.Is(err, metadata.ErrCannotRecover) || !strings.Contains(err.Error(), "requires TLS is running at "+c.Config(2).PeerListen) {
 			c.t.Errorf("RecoverMetadata = %v, want that node 2 is running", err)
 		}
 	})
@@ -202,11 +143,10 @@ func TestEmptySoleFounderNoticesPeersWithOtherSecret(t *testing.T) {
 	dir := t.TempDir()
 	key := writeSecrets(t, filepath.Join(dir, "key"), "a")
 	withPipeCluster(t, func(cfg *broker.Config) { cfg.ClusterSecretFile = key }, func(c *pipeCluster) {
-		if err := c.brokers[0].Close(); err != nil {
-			c.t.Fatal(err)
-		}
+		c.Stop(1)
 		for _, file := range []string{"", writeSecrets(t, filepath.Join(dir, "new"), "b")} {
-			cfg := c.configs[0]
+			cfg := *c.Config(1)
+			cfg.OnFatal = func(err error) { c.t.Error(err) }
 			cfg.FS, cfg.Founders, cfg.ClusterSecretFile = memfs.New(), cfg.Founders[:1], file
 			b, err := broker.Start(c.t.Context(), cfg)
 			if err == nil {

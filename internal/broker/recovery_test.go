@@ -45,7 +45,7 @@ func TestSecuritySurvivesRecoveryAndRestore(t *testing.T) {
 		cfg.ClusterSecretFile, cfg.FirstAdmin = key, broker.FirstAdmin{Name: "admin", Password: secret.New("admin's password")}
 		cfg.Listeners = []broker.ListenerConfig{{Name: broker.DefaultListener, SASL: []string{"SCRAM-SHA-256"}}}
 	}, func(c *pipeCluster) {
-		t, cfg := c.t, &c.configs[0]
+		t, cfg := c.t, c.Config(1)
 		must := func(err error) {
 			t.Helper()
 			if err != nil {
@@ -53,48 +53,47 @@ func TestSecuritySurvivesRecoveryAndRestore(t *testing.T) {
 			}
 		}
 		check := func(when string) {
-			topics := c.ask(cfg.Listen, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("own")}, {Topic: new("foreign")}}}, app).(*kmsg.MetadataResponse).Topics
+			address := c.Broker(1).Addr()
+			topics := c.ask(address, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("own")}, {Topic: new("foreign")}}}, app).(*kmsg.MetadataResponse).Topics
 			if len(topics) != 2 || topics[0].ErrorCode != kerr.UnknownTopicOrPartition.Code || topics[1].ErrorCode != kerr.TopicAuthorizationFailed.Code {
 				t.Errorf("%s: topics = %+v, want only the second denied", when, topics)
 			}
-			quotas := c.ask(cfg.Listen, &kmsg.DescribeClientQuotasRequest{}, admin).(*kmsg.DescribeClientQuotasResponse)
+			quotas := c.ask(address, &kmsg.DescribeClientQuotasRequest{}, admin).(*kmsg.DescribeClientQuotasResponse)
 			if len(quotas.Entries) != 1 || quotas.Entries[0].Values[0].Value != 1000 {
 				t.Errorf("%s: quotas = %+v, want one of 1000", when, quotas)
 			}
 		}
 		pass(time.Second)
 		c.ask(cfg.Listen, kafkatest.SetPassword("app", "app's password", scram.SHA256), admin)
-		must(c.brokers[0].Node().Execute(t.Context(), &metadata.CreateACLs{ACLs: []acl.ACL{
+		must(c.Broker(1).Node().Execute(t.Context(), &metadata.CreateACLs{ACLs: []acl.ACL{
 			{Resource: acl.Topic("own"), Pattern: acl.Literal, Principal: "User:app", Host: acl.Wildcard, Operation: acl.Write, Permission: acl.Allow},
 		}}))
-		must(c.brokers[0].Node().Execute(t.Context(), &metadata.AlterQuotas{Changes: []quota.Change{
+		must(c.Broker(1).Node().Execute(t.Context(), &metadata.AlterQuotas{Changes: []quota.Change{
 			{Entity: quota.Entity{User: quota.Part{Name: "app"}}, Rates: map[string]float64{"producer_byte_rate": 1000}},
 		}}))
 		check("at first")
 
-		for _, b := range c.brokers {
-			must(b.Close())
-		}
+		c.StopAll()
 		env := offline.Env{FS: cfg.FS, Dial: c.dial}
 		_, err := offline.RecoverMetadata(t.Context(), env, cfg.Dir, []int32{2, 3}, func(offline.MetadataRecovery) error { return nil })
 		must(err)
 		cfg.FirstAdmin = broker.FirstAdmin{}
-		c.start(0)
+		c.Restart(1)
 		check("after the recovery")
 
 		disk := memfs.New()
 		_, err = backup.Run(t.Context(), backup.Options{
-			FS: disk, Dir: "/backup", Source: metadataSource{node: c.brokers[0].Node()}, Timeout: time.Minute,
+			FS: disk, Dir: "/backup", Source: metadataSource{node: c.Broker(1).Node()}, Timeout: time.Minute,
 			Progress: &backup.Progress{}, Now: time.Now, After: time.After,
 		})
 		must(err)
-		must(c.brokers[0].Close())
+		c.Stop(1)
 		cfg.FS, cfg.Founders, cfg.PeerListen = memfs.New(), nil, ""
 		_, err = backup.Restore(t.Context(), backup.RestoreOptions{
 			BackupFS: disk, Dir: "/backup", FS: cfg.FS, Data: cfg.Dir, Random: rand.Reader, Progress: &backup.Progress{},
 		})
 		must(err)
-		c.start(0)
+		c.Restart(1)
 		check("after the restore")
 	})
 }

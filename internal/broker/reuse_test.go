@@ -56,7 +56,7 @@ func (p *sequencedProducer) send(sequence int32, value string) error {
 	request.Topics = []kmsg.ProduceRequestTopic{{Topic: p.topic, TopicID: topics[p.topic].ID, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: data}}}}
 
 	// The metadata of the other nodes may not name the leader yet, so each node is tried.
-	for node := range p.cores {
+	for node := range p.brokers {
 		response, err := request.RequestWith(p.t.Context(), p.Kafka.Broker(node+1))
 		p.want("produce", err, nil)
 		if code := response.Topics[0].Partitions[0].ErrorCode; code != kerr.NotLeaderForPartition.Code {

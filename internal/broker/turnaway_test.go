@@ -17,20 +17,19 @@ import (
 func TestWaitingNodeTurnsClientsAway(t *testing.T) {
 	withPipeCluster(t, func(*broker.Config) {}, func(c *pipeCluster) {
 		t := c.t
-		if err := errors.Join(c.brokers[1].Close(), c.brokers[2].Close()); err != nil {
-			t.Fatal(err)
-		}
-		c.configs[2].FS = memfs.New()
+		c.Stop(2)
+		c.Stop(3)
+		c.Config(3).FS = memfs.New()
 		admitted := make(chan struct{})
 		go func() {
 			defer close(admitted)
-			c.start(2)
+			c.Restart(3)
 		}()
 		pass(time.Second)
 		for range 3 {
 			closed := make(chan error, 1)
 			go func() {
-				conn, err := c.dial(t.Context(), c.configs[2].Listen)
+				conn, err := c.dial(t.Context(), c.Addr(3))
 				if err == nil {
 					defer conn.Close()
 					_, err = conn.Read(make([]byte, 1))
@@ -46,9 +45,9 @@ func TestWaitingNodeTurnsClientsAway(t *testing.T) {
 				t.Error("the waiting node keeps a client waiting")
 			}
 		}
-		c.start(1)
+		c.Restart(2)
 		<-admitted
-		if brokers := c.ask(c.configs[2].Listen, kmsg.NewPtrMetadataRequest()).(*kmsg.MetadataResponse).Brokers; len(brokers) == 0 {
+		if brokers := c.ask(c.Addr(3), kmsg.NewPtrMetadataRequest()).(*kmsg.MetadataResponse).Brokers; len(brokers) == 0 {
 			t.Error("the admitted node names no broker")
 		}
 	})

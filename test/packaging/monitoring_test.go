@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -21,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
 
@@ -115,39 +115,26 @@ func freeAddr(t *testing.T) string {
 
 // monitoredCluster is three brokers with the features whose metrics are optional.
 type monitoredCluster struct {
-	brokers []*broker.Broker
-	client  *kgo.Client
+	*brokertest.Cluster
+	client *kgo.Client
 }
 
 func startMonitoredCluster(t *testing.T) *monitoredCluster {
 	t.Helper()
-	c := &monitoredCluster{brokers: make([]*broker.Broker, 3)}
-	founders, errs := []string{freeAddr(t), freeAddr(t), freeAddr(t)}, make([]error, 3)
-	cert, key := testcert.NewCA().Server().Write(t.TempDir(), "tls")
-	var all sync.WaitGroup
-	for i := range c.brokers {
-		cfg := broker.Config{
-			Dir: t.TempDir(), Listen: "127.0.0.1:0", HTTP: "127.0.0.1:0", Founders: founders, PeerListen: founders[i], NewAddresses: true,
-			Listeners: []broker.ListenerConfig{{Name: "secure", Listen: "127.0.0.1:0", TLS: certfile.Files{Cert: cert, Key: key}}},
-			AuditLog:  filepath.Join(t.TempDir(), "audit"), DiskReserveBytes: 1 << 20, OnFatal: func(err error) { t.Error(err) },
-			Settings: map[string]string{"offsets.topic.num.partitions": "1"},
-		}
-		all.Go(func() { c.brokers[i], errs[i] = broker.Start(t.Context(), cfg) })
-	}
-	all.Wait()
-	for _, b := range c.brokers {
-		if b != nil {
-			t.Cleanup(func() { b.Abort(); _ = b.Close() })
-		}
-	}
-	err := errors.Join(errs...)
-	if err == nil {
-		c.client, err = kgo.NewClient(kgo.SeedBrokers(c.brokers[0].Addr()), kgo.DefaultProduceTopic("payments"), kgo.ProducerLinger(0))
-	}
+	var files certfile.Files
+	files.Cert, files.Key = testcert.NewCA().Server().Write(t.TempDir(), "tls")
+	cluster := brokertest.Start(t, 3, brokertest.OnDisk, brokertest.HTTP, func(_ int, cfg *broker.Config) {
+		cfg.Listeners = []broker.ListenerConfig{{Name: "secure", Listen: "127.0.0.1:0", TLS: files}}
+		cfg.AuditLog = filepath.Join(t.TempDir(), "audit")
+	})
+
+	client, err := kgo.NewClient(kgo.SeedBrokers(cluster.Addr(1)), kgo.DefaultProduceTopic("payments"), kgo.ProducerLinger(0))
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(c.client.Close)
+	t.Cleanup(client.Close)
+
+	c := &monitoredCluster{Cluster: cluster, client: client}
 	configs := map[string]*string{"dedup.by": new("key"), "dedup.missing": new("reject")}
 	if _, err := kadm.NewClient(c.client).CreateTopic(t.Context(), 1, 3, configs, "payments"); err != nil {
 		t.Fatal(err)
@@ -173,7 +160,7 @@ func (c *monitoredCluster) use(t *testing.T) {
 func (c *monitoredCluster) scrape(t *testing.T) promSeries {
 	t.Helper()
 	var all strings.Builder
-	for _, b := range c.brokers {
+	for _, b := range c.Brokers() {
 		text, err := fetch(http.DefaultClient, newGet(t, "http://"+b.HTTPAddr()+"/metrics"))
 		if err != nil {
 			t.Fatal(err)

@@ -28,7 +28,7 @@ func startPrometheus(t *testing.T, c *monitoredCluster) string {
 global: {scrape_interval: 1s, evaluation_interval: 1s}
 rule_files: [%q]
 scrape_configs: [{job_name: oncemq, static_configs: [{targets: [%q, %q, %q]}]}]
-`, alerts, c.brokers[0].HTTPAddr(), c.brokers[1].HTTPAddr(), c.brokers[2].HTTPAddr()))
+`, alerts, c.Broker(1).HTTPAddr(), c.Broker(2).HTTPAddr(), c.Broker(3).HTTPAddr()))
 	cmd := exec.CommandContext(t.Context(), "prometheus", "--config.file", config, "--storage.tsdb.path", dir,
 		"--web.listen-address", address, "--log.level", "warn")
 	cmd.Stderr = t.Output()
@@ -73,9 +73,7 @@ func TestPrometheusEvaluatesDashboardAndAlerts(t *testing.T) {
 		return err
 	})
 	await(t, "a healthy cluster has no critical alert", func() error { return hasValues(`absent(ALERTS{severity="critical"})`) })
-	if err := c.brokers[2].Close(); err != nil {
-		t.Fatal(err)
-	}
+	c.Stop(3)
 	await(t, "alerts after a node has stopped", func() error {
 		return errors.Join(hasValues(`ALERTS{alertname="OnceMQNodeDown"}`), hasValues(`ALERTS{alertname="OnceMQPartitionsUnderReplicated"}`))
 	})

@@ -16,7 +16,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
@@ -200,11 +199,10 @@ func TestCorruptMetadataIsReportedAndNotRepairable(t *testing.T) {
 // On one node of a cluster, check-data never advises restoring a backup, and does not report the
 // other nodes' partitions as missing.
 func TestCheckDataNeverAdvisesRestoringOneClusterNode(t *testing.T) {
-	members := startCluster(t)
+	cluster := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	client, admin := newClient(t, kgo.SeedBrokers(members[0].o.listen))
-	awaitMetadata(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
+	client, admin := newClient(t, kgo.SeedBrokers(cluster.Addr(1)))
 	if _, err := admin.CreateTopic(ctx, 3, 1, nil, "t"); err != nil {
 		t.Fatal(err)
 	}
@@ -217,10 +215,8 @@ func TestCheckDataNeverAdvisesRestoringOneClusterNode(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, m := range members {
-		m.shutdown(t)
-	}
-	dir := members[0].o.data
+	cluster.StopAll()
+	dir := cluster.Config(1).Dir
 	corruptRecord(t, dir, "the first record")
 	var out bytes.Buffer
 	if err := runIn(t.Context(), cmdutil.Env{Out: &out}, "check-data", dir); !errors.Is(err, datadir.ErrCorrupt) || !strings.Contains(out.String(), "never restore only one node of a cluster from a backup") {

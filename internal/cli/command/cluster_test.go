@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,52 +17,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
-// member is one broker of an in-process cluster.
-type member struct {
-	o     serveFlags
-	stop  context.CancelFunc
-	ended chan error
-}
-
-func (m *member) start(t *testing.T) {
-	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
-	m.stop, m.ended = stop, make(chan error, 1)
-	go func() { m.ended <- runServe(ctx, m.o) }()
-}
-
-func (m *member) shutdown(t *testing.T) {
+// startCluster starts three nodes, in the racks r0 to r2.
+func startCluster(t *testing.T) *brokertest.Cluster {
 	t.Helper()
-	m.stop()
-	if err := <-m.ended; err != nil {
-		t.Error(err)
-	}
-}
-
-// startCluster starts three brokers that bootstrap a cluster.
-func startCluster(t *testing.T) []*member {
-	t.Helper()
-	addresses := make([]string, 9)
-	for i := range addresses {
-		var err error
-		if addresses[i], err = brokerproc.FreeAddr(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	var members []*member
-	for i := range 3 {
-		m := &member{o: serveFlags{
-			data: filepath.Join(t.TempDir(), "data"), listen: addresses[i], http: addresses[6+i], rack: fmt.Sprint("r", i),
-			peers: peerFlags(addresses[3+i], addresses[3:6]...), settings: []string{"disk.reserve.bytes=4096", "min.insync.replicas=2"},
-		}}
-		m.start(t)
-		members = append(members, m)
-	}
-	return members
+	return brokertest.Start(t, 3, brokertest.OnDisk, brokertest.HTTP, func(node int, cfg *broker.Config) {
+		cfg.Rack = fmt.Sprint("r", node-1)
+		cfg.Settings["min.insync.replicas"] = "2"
+	})
 }
 
 func newClient(t *testing.T, opts ...kgo.Opt) (*kgo.Client, *kadm.Client) {
@@ -104,15 +73,11 @@ func allPartitionsLed(m kadm.Metadata) bool {
 // Every broker reports the whole cluster and accepts every request. Each record is stored once, and
 // clients keep working while a broker is stopped.
 func TestClusterServesThroughBrokerRestart(t *testing.T) {
-	members := startCluster(t)
-	seeds := []string{members[0].o.listen, members[1].o.listen, members[2].o.listen}
+	cluster := startCluster(t)
+	seeds := []string{cluster.Addr(1), cluster.Addr(2), cluster.Addr(3)}
 	client, admin := newClient(t, kgo.SeedBrokers(seeds...), kgo.DefaultProduceTopic("t"))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	for _, seed := range seeds {
-		_, one := newClient(t, kgo.SeedBrokers(seed))
-		awaitMetadata(ctx, t, one, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
-	}
 	value := "2"
 	created, err := admin.CreateTopics(ctx, 3, -1, map[string]*string{"min.insync.replicas": &value}, "t")
 	if err != nil || created["t"].Err != nil || created["t"].ReplicationFactor != 3 || created["t"].NumPartitions != 3 {
@@ -121,7 +86,7 @@ func TestClusterServesThroughBrokerRestart(t *testing.T) {
 	for i, seed := range seeds {
 		_, one := newClient(t, kgo.SeedBrokers(seed))
 		got := awaitMetadata(ctx, t, one, allPartitionsLed)
-		if rack := got.Brokers[i].Rack; rack == nil || *rack != fmt.Sprint("r", i) {
+		if rack := got.Brokers[i].Rack; len(got.Brokers) != 3 || rack == nil || *rack != fmt.Sprint("r", i) {
 			t.Errorf("broker %d: %+v", i, got.Brokers)
 		}
 		for _, p := range got.Topics["t"].Partitions {
@@ -139,9 +104,9 @@ func TestClusterServesThroughBrokerRestart(t *testing.T) {
 		}
 	}
 	produce(0)
-	members[1].shutdown(t)
+	cluster.Stop(2)
 	produce(30) // two of three are a majority
-	members[1].start(t)
+	cluster.Restart(2)
 	produce(60)
 	set := kadm.TopicsSet{}
 	set.Add("t", 0, 1, 2)
@@ -166,9 +131,6 @@ func TestClusterServesThroughBrokerRestart(t *testing.T) {
 		}
 	}
 	wantConsumed(t, ctx, seeds[1])
-	for _, m := range members {
-		m.shutdown(t)
-	}
 }
 
 // wantConsumed checks that the topic has the values 0 to 119, each once and in order within its
@@ -201,11 +163,10 @@ func wantConsumed(t *testing.T, ctx context.Context, seed string) {
 // The leader stops with five batches in flight, and all five are retried at the next leader. Each
 // is stored once, at the acknowledged offset.
 func TestRetriesAfterLeadershipTransferAreDeduplicated(t *testing.T) {
-	members := startCluster(t)
+	cluster := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	_, admin := newClient(t, kgo.SeedBrokers(members[0].o.listen, members[1].o.listen, members[2].o.listen))
-	awaitMetadata(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
+	_, admin := newClient(t, kgo.SeedBrokers(cluster.Addr(1), cluster.Addr(2), cluster.Addr(3)))
 	if created, err := admin.CreateTopics(ctx, 1, 3, nil, "t"); err != nil || created["t"].Err != nil {
 		t.Fatalf("CreateTopics() = %+v, %v", created, err)
 	}
@@ -216,7 +177,7 @@ func TestRetriesAfterLeadershipTransferAreDeduplicated(t *testing.T) {
 		}
 	}
 	old := awaitMetadata(ctx, t, admin, leads(-1)).Topics["t"].Partitions[0].Leader
-	c := dial(t, members[old-1].o.listen, members[old-1].ended)
+	c := connect(t, cluster.Addr(int(old)))
 	id, _, err := c.InitProducerID()
 	if err != nil {
 		t.Fatal(err)
@@ -233,6 +194,7 @@ func TestRetriesAfterLeadershipTransferAreDeduplicated(t *testing.T) {
 		}
 	}
 	var codes []int16
+	var stopping sync.WaitGroup
 	for i := range batches {
 		response, err := c.ReceiveProduce()
 		if err != nil {
@@ -242,16 +204,16 @@ func TestRetriesAfterLeadershipTransferAreDeduplicated(t *testing.T) {
 			t.Errorf("batch %d: code = %d, offset = %d", i, response.Code, response.Base)
 		}
 		if i == 1 {
-			members[old-1].stop()
+			stopping.Go(func() { cluster.Stop(int(old)) })
 		}
 	}
+	stopping.Wait()
 	if len(codes) < 2 || codes[0] != 0 || codes[1] != 0 {
 		t.Fatalf("codes = %v, want two successes first", codes)
 	}
-	members[old-1].shutdown(t)
-	_, others := newClient(t, kgo.SeedBrokers(members[old%3].o.listen))
+	_, others := newClient(t, kgo.SeedBrokers(cluster.Addr(int(old%3+1))))
 	next := awaitMetadata(ctx, t, others, leads(old)).Topics["t"].Partitions[0].Leader
-	c = dial(t, members[next-1].o.listen, members[next-1].ended)
+	c = connect(t, cluster.Addr(int(next)))
 	for range 2 {
 		for i, b := range batches {
 			if response, err := c.Produce(rawclient.ProduceVersion, topic, 0, b); err != nil || response.Code != 0 || response.Base != batch.Offset(i) {
@@ -263,28 +225,25 @@ func TestRetriesAfterLeadershipTransferAreDeduplicated(t *testing.T) {
 		t.Errorf("end offset = %d, %v, want 5", end, err)
 	}
 	// A node without a quorum still allocates unique producer IDs.
-	for _, m := range members {
-		if m != members[old-1] && m != members[next-1] {
-			m.shutdown(t)
+	for node := 1; node <= 3; node++ {
+		if node != int(next) {
+			cluster.Stop(node)
 		}
 	}
 	if fresh, _, err := c.InitProducerID(); err != nil || fresh == id {
 		t.Errorf("InitProducerID without a quorum = %d, %v, want a new ID", fresh, err)
 	}
-	members[next-1].shutdown(t)
 }
 
 // A node is ready only while it is connected to a majority.
 func TestReadinessFollowsQuorum(t *testing.T) {
-	members := startCluster(t)
+	cluster := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	_, admin := newClient(t, kgo.SeedBrokers(members[0].o.listen))
-	awaitMetadata(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
 	becomes := func(want int) {
 		t.Helper()
 		for {
-			got, _ := get(t, "http://"+members[0].o.http+"/readyz")
+			got, _ := get(t, "http://"+cluster.Broker(1).HTTPAddr()+"/readyz")
 			if got == want {
 				return
 			}
@@ -295,14 +254,12 @@ func TestReadinessFollowsQuorum(t *testing.T) {
 			}
 		}
 	}
-	members[2].shutdown(t)
+	cluster.Stop(3)
 	becomes(http.StatusOK)
-	members[1].shutdown(t)
+	cluster.Stop(2)
 	becomes(http.StatusServiceUnavailable)
-	members[1].start(t)
+	cluster.Restart(2)
 	becomes(http.StatusOK)
-	members[1].shutdown(t)
-	members[0].shutdown(t)
 }
 
 // A founding voter that waits for the others can be stopped. A restart without founders is
@@ -328,7 +285,7 @@ func TestWaitingFounderStopsAndAcceptsCorrectedList(t *testing.T) {
 		t.Errorf("without founders: error = %v, want a usage error", err)
 	}
 	o.peers = peerFlags(address, address)
-	withBrokerOptions(t, o, func(c *rawclient.Client, _ string) {
+	withServe(t, o, func(c *rawclient.Client, _ string) {
 		if _, _, err := c.InitProducerID(); err != nil {
 			t.Errorf("with the corrected list: %v", err)
 		}
@@ -337,14 +294,10 @@ func TestWaitingFounderStopsAndAcceptsCorrectedList(t *testing.T) {
 
 // A node without a quorum fails a pending request with REQUEST_TIMED_OUT when it stops.
 func TestStopWithoutQuorumTimesOutPendingRequest(t *testing.T) {
-	members := startCluster(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	_, admin := newClient(t, kgo.SeedBrokers(members[0].o.listen))
-	awaitMetadata(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
-	members[1].shutdown(t)
-	members[2].shutdown(t)
-	waiting, other := dial(t, members[0].o.listen, members[0].ended), dial(t, members[0].o.listen, members[0].ended)
+	cluster := startCluster(t)
+	cluster.Stop(2)
+	cluster.Stop(3)
+	waiting, other := connect(t, cluster.Addr(1)), connect(t, cluster.Addr(1))
 	create := kmsg.NewPtrCreateTopicsRequest()
 	create.Version, create.TimeoutMillis = 5, 60_000
 	topic := kmsg.NewCreateTopicsRequestTopic()
@@ -358,7 +311,9 @@ func TestStopWithoutQuorumTimesOutPendingRequest(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	members[0].stop()
+	var stopping sync.WaitGroup
+	stopping.Go(func() { cluster.Stop(1) })
+	defer stopping.Wait()
 	response, err := waiting.Receive()
 	if err != nil {
 		t.Fatal(err)
@@ -366,5 +321,4 @@ func TestStopWithoutQuorumTimesOutPendingRequest(t *testing.T) {
 	if code := response.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode; code != kerr.RequestTimedOut.Code {
 		t.Errorf("pending request: code = %d, want REQUEST_TIMED_OUT", code)
 	}
-	members[0].shutdown(t)
 }

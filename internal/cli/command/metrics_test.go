@@ -39,7 +39,7 @@ func TestMetricsReflectTraffic(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	withBrokerOptions(t, serveFlags{data: t.TempDir(), http: httpAddr, pprof: true}, func(c *rawclient.Client, _ string) {
+	withServe(t, serveFlags{data: t.TempDir(), http: httpAddr, pprof: true}, func(c *rawclient.Client, _ string) {
 		produceStoredDuplicateAndGap(t, c)
 		commitOffset(t, c)
 		_, text := get(t, "http://"+httpAddr+"/metrics")
@@ -89,11 +89,10 @@ func TestMetricsReflectTraffic(t *testing.T) {
 // A coordinator reports lag only for partitions of which it has a replica, leader or follower.
 // Deleted records are not lag.
 func TestCoordinatorReportsLagOnlyForLocalReplicas(t *testing.T) {
-	members := startCluster(t)
+	cluster := startCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	client, admin := newClient(t, kgo.SeedBrokers(members[0].o.listen))
-	awaitMetadata(ctx, t, admin, func(m kadm.Metadata) bool { return len(m.Brokers) == 3 })
+	client, admin := newClient(t, kgo.SeedBrokers(cluster.Addr(1)))
 	if _, err := admin.CreateTopic(ctx, 3, 2, nil, "t"); err != nil {
 		t.Fatal(err)
 	}
@@ -107,8 +106,8 @@ func TestCoordinatorReportsLagOnlyForLocalReplicas(t *testing.T) {
 	awaitMetadata(ctx, t, admin, func(kadm.Metadata) bool { return admin.CommitAllOffsets(ctx, "g", offsets) == nil })
 	reported := func(want string) bool {
 		var lags []string
-		for _, m := range members {
-			_, text := get(t, "http://"+m.o.http+"/metrics")
+		for _, b := range cluster.Brokers() {
+			_, text := get(t, "http://"+b.HTTPAddr()+"/metrics")
 			for _, found := range regexp.MustCompile(`\nkafka_consumergroup_lag\S+ (.*)`).FindAllStringSubmatch(text, -1) {
 				lags = append(lags, found[1])
 			}
@@ -123,9 +122,6 @@ func TestCoordinatorReportsLagOnlyForLocalReplicas(t *testing.T) {
 		_, err := admin.DeleteRecords(ctx, offsets)
 		return err == nil && reported("1")
 	})
-	for _, m := range members {
-		m.shutdown(t)
-	}
 }
 
 // produceStoredDuplicateAndGap creates topic "t" with three partitions. It sends partition 1 a

@@ -164,7 +164,7 @@ func scrapeAllMetrics(t *testing.T) (scrape string) {
 	}
 	flags := append(peerFlags(peerAddr, peerAddr), "--cluster-secret-file", secret, "--audit-log", filepath.Join(dir, "audit"),
 		"--listener", "tls.listen=127.0.0.1:0", "--listener", "tls.tls-cert="+cert, "--listener", "tls.tls-key="+key)
-	withBrokerOptions(t, serveFlags{data: t.TempDir(), http: httpAddr, peers: flags}, func(c *rawclient.Client, addr string) {
+	withServe(t, serveFlags{data: t.TempDir(), http: httpAddr, peers: flags}, func(c *rawclient.Client, addr string) {
 		produceStoredDuplicateAndGap(t, c)
 		commitOffset(t, c)
 		run("topic", "create", "keys", "--config", "dedup.by=key", "-b", addr)

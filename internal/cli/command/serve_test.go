@@ -13,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -66,13 +67,28 @@ func runServe(ctx context.Context, o serveFlags) error {
 // withBroker runs a broker on dir while do runs.
 func withBroker(t *testing.T, dir string, do func(c *rawclient.Client, addr string), assignments ...string) {
 	t.Helper()
-	withBrokerOptions(t, serveFlags{data: dir, http: "127.0.0.1:0"}, do, assignments...)
+	cluster := brokertest.Start(t, 1, brokertest.InDir(dir), brokertest.Settings(assignments...))
+	defer cluster.StopAll()
+
+	c := connect(t, cluster.Addr(1))
+	defer c.Close()
+	do(c, cluster.Addr(1))
 }
 
-// withBrokerOptions runs a broker with o, on a free port instead of o.listen, while do runs.
-func withBrokerOptions(t *testing.T, o serveFlags, do func(c *rawclient.Client, addr string), assignments ...string) {
+// connect returns a client of a running broker.
+func connect(t *testing.T, addr string) *rawclient.Client {
 	t.Helper()
-	// small, because tests hash the whole directory
+	c, err := rawclient.Dial(addr, rawclient.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+// withServe runs `oncemq serve` while do runs, for the tests of its flags and its environment. It
+// listens on a free port instead of o.listen.
+func withServe(t *testing.T, o serveFlags, do func(c *rawclient.Client, addr string), assignments ...string) {
+	t.Helper()
 	o.settings = append(assignments, "disk.reserve.bytes=4096")
 	addr, err := brokerproc.FreeAddr()
 	if err != nil {
@@ -105,6 +121,18 @@ func dial(t *testing.T, addr string, ended <-chan error) *rawclient.Client {
 		case <-time.After(time.Millisecond):
 		}
 	}
+}
+
+func TestServeReportsItsRack(t *testing.T) {
+	withServe(t, serveFlags{data: t.TempDir(), http: "127.0.0.1:0", rack: "r1"}, func(c *rawclient.Client, _ string) {
+		m, err := c.Metadata()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if rack := m.Brokers[0].Rack; rack == nil || *rack != "r1" {
+			t.Errorf("brokers = %+v, want rack r1", m.Brokers)
+		}
+	})
 }
 
 func TestPortInUseErrorNamesFlag(t *testing.T) {

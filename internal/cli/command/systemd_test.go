@@ -27,7 +27,7 @@ func TestSystemdIsNotifiedOfReadyAndStopping(t *testing.T) {
 			t.Errorf("notification = %q, %v, want %q", message[:n], err, want)
 		}
 	}
-	withBroker(t, t.TempDir(), func(*rawclient.Client, string) { hear("READY=1") })
+	withServe(t, serveFlags{data: t.TempDir(), http: "127.0.0.1:0"}, func(*rawclient.Client, string) { hear("READY=1") })
 	hear("STOPPING=1")
 }
 

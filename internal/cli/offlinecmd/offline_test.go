@@ -6,10 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -53,18 +52,10 @@ func TestWALPlanNamesEveryKindOfLoss(t *testing.T) {
 func dirWithRecord(t *testing.T, value string) string {
 	t.Helper()
 	dir := t.TempDir()
-	addr, err := brokerproc.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
-	b, err := broker.Start(t.Context(), broker.Config{
-		Dir: dir, Listen: addr, Settings: map[string]string{"disk.reserve.bytes": "4096"},
-		OnFatal: func(err error) { t.Error(err) },
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	c, err := rawclient.Dial(addr, rawclient.Options{})
+	cluster := brokertest.Start(t, 1, brokertest.InDir(dir))
+	defer cluster.StopAll()
+
+	c, err := rawclient.Dial(cluster.Addr(1), rawclient.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +63,7 @@ func dirWithRecord(t *testing.T, value string) string {
 	if err == nil {
 		_, err = c.Produce(rawclient.ProduceVersion, topic, 0, rawclient.Idempotent(77, 0, 0, []byte(value)).Bytes())
 	}
-	if err := errors.Join(err, c.Close(), b.Close()); err != nil {
+	if err := errors.Join(err, c.Close()); err != nil {
 		t.Fatal(err)
 	}
 	return dir

@@ -57,7 +57,7 @@ func TestStoppedNodeLeavesPartialResults(t *testing.T) {
 	}
 	var list groupList
 	c.getWhole(t, "/v1/groups", &list)
-	c.kill(3)
+	c.kill(t, 3)
 
 	waitForStatsWithoutNode3(t, c, "it is down")
 	var s clusterStatus

@@ -50,7 +50,7 @@ func TestConsumeSurvivesAKillBetweenReadAndCommit(t *testing.T) {
 		s.commit(s.want("limit=2", "a d", "0:null>1 1:null>1"))
 		pages = append(pages, s.want("limit=2", "b e", "0:1>2 1:1>2"))
 	}
-	c.kill(int(victim))
+	c.kill(t, int(victim))
 	whole.commit(pages[0])
 	half.commit(pages[1])
 	whole.commit(whole.want("", "c f", "0:2>3 1:2>3"))

@@ -28,6 +28,7 @@ import (
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/tools/localcluster"
 )
 
 // asHeader names the principal of a test request. The default is User:ANONYMOUS, a super user.
@@ -38,21 +39,22 @@ const patience = time.Minute
 
 // cluster is three nodes that enforce ACLs, and the API of node 1.
 type cluster struct {
+	local *localcluster.Cluster
 	nodes []*broker.Broker // by node ID - 1
 	admin *kadm.Client     // on the Kafka ports
 	api   *api.API
 	web   *httptest.Server
 	url   string // of the API
 	http  *http.Client
-	// responsesToDrop is how many of the next successful produce responses the nodes drop.
-	responsesToDrop atomic.Int32
 	// batching, if set, replaces that of the node.
 	batching atomic.Pointer[recordio.Batching]
 }
 
 var (
-	sharedOnce    sync.Once
+	sharedMu      sync.Mutex
 	sharedCluster *cluster
+	// sharedUsers has the tests that have used sharedCluster, by name.
+	sharedUsers = map[string]*testing.T{}
 )
 
 type closingRun struct{ *testing.M }
@@ -70,10 +72,21 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(closingRun{m}) }
 // shared returns the cluster of all tests that stop no node. They must use names of their own.
 func shared(t *testing.T) *cluster {
 	t.Helper()
-	sharedOnce.Do(func() { sharedCluster = startCluster(t) })
-	if sharedCluster == nil {
-		t.Fatal("the shared cluster did not start")
+	sharedMu.Lock()
+	defer sharedMu.Unlock()
+
+	// With -count, a test would meet its own topics and groups again. A round of tests begins only
+	// when the previous one has ended, so its first test can replace the cluster.
+	if earlier, ok := sharedUsers[t.Name()]; ok && earlier != t {
+		sharedCluster.close()
+		sharedCluster = nil
+		clear(sharedUsers)
 	}
+
+	if sharedCluster == nil {
+		sharedCluster = startCluster(t)
+	}
+	sharedUsers[t.Name()] = t
 	return sharedCluster
 }
 
@@ -93,47 +106,27 @@ func startCluster(t *testing.T) *cluster {
 // startNodes starts three nodes, each with a configuration that configure has seen, and no API.
 func startNodes(t *testing.T, configure func(node int, cfg *broker.Config)) *cluster {
 	t.Helper()
-	c := &cluster{nodes: make([]*broker.Broker, 3)}
-	var founders []string
-	peers := make(map[string]net.Listener)
-	for range c.nodes {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		must(t, err)
-		founders, peers[l.Addr().String()] = append(founders, l.Addr().String()), l
-	}
-	var starting sync.WaitGroup
-	errs := make([]error, len(c.nodes))
-	for i := range c.nodes {
-		starting.Go(func() {
-			cfg := broker.Config{
-				Dir: "/data", FS: memfs.New(), Listen: "127.0.0.1:0", Founders: founders, PeerListen: founders[i], NewAddresses: true,
-				Bind: func(address netip.AddrPort) (net.Listener, error) {
-					if l, ok := peers[address.String()]; ok {
-						return l, nil
-					}
-					return net.Listen("tcp", address.String())
-				},
-				Settings: map[string]string{
-					"super.users": string(security.Anonymous), "disk.reserve.bytes": "4096", "wal.bytes": "2097152",
-					"offsets.topic.num.partitions": "3", "transaction.state.log.num.partitions": "3", "group.initial.rebalance.delay.ms": "0",
-				},
-				DropProduceResponse: func() bool { return c.responsesToDrop.Add(-1) >= 0 },
-				OnFatal:             func(err error) { panic(err) },
-			}
-			configure(i+1, &cfg)
-			c.nodes[i], errs[i] = broker.Start(testContext(t), cfg)
-		})
-	}
-	starting.Wait()
-	must(t, cmp.Or(errs...))
-	eventually(t, func() bool {
-		for _, b := range c.nodes {
-			if n := b.Node(); b.Ready() != nil || len(n.Brokers()) < 3 || !n.Available(1) || !n.Available(2) || !n.Available(3) {
-				return false
-			}
-		}
-		return true
+	local, err := localcluster.Start(testContext(t), localcluster.Config{
+		Nodes: 3,
+		Settings: map[string]string{
+			"super.users":                          string(security.Anonymous),
+			"offsets.topic.num.partitions":         "3",
+			"transaction.state.log.num.partitions": "3",
+		},
+		Configure: func(node int, cfg *broker.Config) {
+			cfg.FS = memfs.New()
+			cfg.Files = broker.FileShares{} // files in memory need no descriptors
+			configure(node, cfg)
+		},
+		OnFailure: func(err error) { panic(err) }, // the shared cluster outlives t
 	})
+	must(t, err)
+
+	c := &cluster{local: local, nodes: make([]*broker.Broker, 3)}
+	for i := range c.nodes {
+		c.nodes[i], err = local.Broker(testContext(t), i+1)
+		must(t, err)
+	}
 	return c
 }
 
@@ -163,7 +156,7 @@ func (c *cluster) Batching(topic string) recordio.Batching {
 
 // withDial returns the same nodes behind another API, whose Kafka connections come from dial.
 func (c *cluster) withDial(t *testing.T, dial dialFunc) *cluster {
-	other := &cluster{nodes: c.nodes, admin: c.admin}
+	other := &cluster{local: c.local, nodes: c.nodes, admin: c.admin}
 	other.serve(dial)
 	t.Cleanup(other.closeAPI)
 	return other
@@ -177,15 +170,14 @@ func (c *cluster) closeAPI() {
 func (c *cluster) close() {
 	c.closeAPI()
 	c.admin.Close()
-	for i := range c.nodes {
-		c.kill(i + 1)
-	}
+	_ = c.local.Close() // a node's failure has already caused a panic
 }
 
-// kill stops a node without transferring its leaderships.
-func (c *cluster) kill(node int) {
-	c.nodes[node-1].Abort()
-	_ = c.nodes[node-1].Close() // reports the abort
+// kill crashes a node. Any goroutine may call it.
+func (c *cluster) kill(t *testing.T, node int) {
+	if err := c.local.Kill(node); err != nil {
+		t.Error(err)
+	}
 }
 
 func (c *cluster) clientOptions() []kgo.Opt {

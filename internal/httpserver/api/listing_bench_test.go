@@ -11,8 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
 
 // BenchmarkLists compares the lists that the console polls with one page by name. The node has 2,000
@@ -24,12 +23,8 @@ func BenchmarkLists(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	node, err := broker.Start(b.Context(), broker.Config{
-		Dir: "/data", FS: memfs.New(), Listen: "127.0.0.1:0", HTTP: "127.0.0.1:0", OnFatal: func(err error) { panic(err) },
-		Settings: map[string]string{"disk.reserve.bytes": "4096", "partition.max.per.node": "10000"},
-	})
-	check(err)
-	defer node.Close()
+	settings := brokertest.Settings("partition.max.per.node=10000", "offsets.topic.num.partitions=50")
+	node := brokertest.Start(b, 1, brokertest.HTTP, settings).Broker(1)
 	client, err := kgo.NewClient(kgo.SeedBrokers(node.Addr()))
 	check(err)
 	defer client.Close()

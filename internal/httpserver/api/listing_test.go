@@ -242,7 +242,7 @@ func checkRankingWithoutNode3(t *testing.T, c *cluster) {
 	})
 
 	// Without a majority, any group may be missing from the list.
-	c.kill(2)
+	c.kill(t, 2)
 	eventually(t, func() bool {
 		r = ranking{}
 		c.do(t, "GET", "/v1/topics?search=whole&activity=true", "").want(t, 200, &r)

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
 
 // httpCaller is one connection. Unlike http.Client, it hides no closed connection by a retry.
@@ -49,16 +49,13 @@ type load struct {
 }
 
 // start returns a function that posts records, and fails unless each new one gets its own offset.
-func (l load) start(tb testing.TB, cfg broker.Config) func(records int) {
+func (l load) start(tb testing.TB, options ...brokertest.Option) func(records int) {
 	check := func(err error) {
 		if err != nil {
 			tb.Fatal(err)
 		}
 	}
-	cfg.Listen, cfg.HTTP, cfg.OnFatal = "127.0.0.1:0", "127.0.0.1:0", func(err error) { panic(err) }
-	b, err := broker.Start(tb.Context(), cfg)
-	check(err)
-	tb.Cleanup(func() { check(b.Close()) })
+	b := brokertest.Start(tb, 1, append(options, brokertest.HTTP)...).Broker(1)
 	callers := make([]httpCaller, 1000)
 	for i := range callers {
 		conn, err := net.Dial("tcp", b.HTTPAddr())
@@ -67,7 +64,7 @@ func (l load) start(tb testing.TB, cfg broker.Config) func(records int) {
 		callers[i] = httpCaller{conn, bufio.NewReader(conn)}
 	}
 	by := map[bool]string{false: "none", true: "header"}[l.keys]
-	_, err = callers[0].post("/v1/topics", "", fmt.Sprintf(`{"topic":"load","partition_count":%d,"configs":{"dedup.by":%q}}`, l.partitions, by))
+	_, err := callers[0].post("/v1/topics", "", fmt.Sprintf(`{"topic":"load","partition_count":%d,"configs":{"dedup.by":%q}}`, l.partitions, by))
 	check(err)
 	return func(records int) {
 		var running sync.WaitGroup
@@ -94,8 +91,7 @@ func (l load) start(tb testing.TB, cfg broker.Config) func(records int) {
 }
 
 func TestThousandCallersGetNoError(t *testing.T) {
-	cfg := broker.Config{Dir: "/data", FS: memfs.New(), Settings: map[string]string{"disk.reserve.bytes": "4096", "wal.bytes": "2097152"}}
-	load{partitions: 3, keys: true}.start(t, cfg)(2000)
+	load{partitions: 3, keys: true}.start(t)(2000)
 }
 
 // The target is 10,000 records/s on two cores, which the callers share with the node.
@@ -105,9 +101,10 @@ func BenchmarkThousandCallers(b *testing.B) {
 		_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // the arguments are valid
 		return float64(usage.Utime.Nano()+usage.Stime.Nano()) / 1000
 	}
+	productionDefaults := func(_ int, cfg *broker.Config) { cfg.Settings = nil }
 	for _, l := range []load{{1, false}, {12, false}, {1, true}, {12, true}} {
 		b.Run(fmt.Sprintf("partitions=%d/keys=%v", l.partitions, l.keys), func(b *testing.B) {
-			post := l.start(b, broker.Config{Dir: b.TempDir()})
+			post := l.start(b, brokertest.OnDisk, productionDefaults)
 			before := cpuMicros()
 			b.ResetTimer()
 			post(b.N)

@@ -290,9 +290,12 @@ func TestRetriesStoreEachRecordOnce(t *testing.T) {
 		headers   []string
 		duplicate bool
 	}{{"plain", nil, false}, {"keyed", []string{keyHeader, "a"}, false}, {"keyed", []string{keyHeader, "a"}, true}} {
-		c.responsesToDrop.Store(2)
-		if c.wantStored(t, send.topic, `{"value":"a"}`, 0, send.duplicate, send.headers...); c.responsesToDrop.Load() > 0 {
-			t.Errorf("%s: %d responses were not dropped", send.topic, c.responsesToDrop.Load())
+		before := c.local.DroppedProduceResponses()
+		c.local.DropNextProduceResponse()
+		c.local.DropNextProduceResponse()
+		c.wantStored(t, send.topic, `{"value":"a"}`, 0, send.duplicate, send.headers...)
+		if dropped := c.local.DroppedProduceResponses() - before; dropped != 2 {
+			t.Errorf("%s: %d responses were dropped, want 2", send.topic, dropped)
 		}
 		c.wantValues(t, send.topic, "", "a")
 	}
@@ -323,7 +326,7 @@ func TestRetriesStoreEachRecordOnce(t *testing.T) {
 					t.Errorf("%s %s: %+v", topic, value, o)
 				}
 				if count.Add(1) == clients*each/3 {
-					c.kill(2)
+					c.kill(t, 2)
 				}
 			}
 		})

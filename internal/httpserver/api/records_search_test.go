@@ -243,7 +243,7 @@ func TestSearchIsComplete(t *testing.T) {
 		c.recordTopic(t, "moving", [][]int32{{3, 1, 2}})
 		c.sendBatches(t, "moving", []*kgo.Record{{Value: []byte("a")}, {Value: []byte("b")}, {Value: []byte("c")}})
 		cursor := c.searchUntil(t, "moving", "limit=1", "", untilMatch).Cursor
-		c.kill(3)
+		c.kill(t, 3)
 		c.wantMatches(t, "moving", "limit=1", cursor, "b c")
 	})
 }

@@ -60,23 +60,21 @@ func startSecuredCluster(t *testing.T) *securedCluster {
 	s.cluster = startNodes(t, func(node int, cfg *broker.Config) {
 		cfg.Listeners, cfg.ClusterSecretFile, cfg.AuditLog = []broker.ListenerConfig{listener}, secretFile, s.auditFile(node)
 		cfg.FirstAdmin = broker.FirstAdmin{Name: "admin", Password: secret.New("hunter1")}
-		cfg.HTTP, cfg.HTTPTLS, cfg.HTTPAuth, cfg.Console.Off = "127.0.0.1:1", listener.TLS, true, node != 1
+		cfg.HTTP, cfg.HTTPTLS, cfg.HTTPAuth, cfg.Console.Off = "127.0.0.1:0", listener.TLS, true, node != 1
 		delete(cfg.Settings, "super.users")
 		bind := cfg.Bind
 		cfg.Bind = func(address netip.AddrPort) (net.Listener, error) {
 			if address.String() != cfg.HTTP {
 				return bind(address)
 			}
-			l, err := net.Listen("tcp", "127.0.0.1:0")
+			l, err := bind(address)
 			return remoteListener{l}, err
 		}
 	})
 	s.url, s.http = "https://"+s.nodes[0].HTTPAddr(), &http.Client{Transport: &http.Transport{TLSClientConfig: ca.ClientConfig()}}
 	t.Cleanup(func() {
 		s.http.CloseIdleConnections()
-		for i := range s.nodes {
-			s.kill(i + 1)
-		}
+		must(t, s.local.Close())
 	})
 	s.kafka = s.client(t, kgo.DialTLSConfig(ca.ClientConfig()), kgo.SASL(plain.Auth{User: "admin", Pass: "hunter1"}.AsMechanism()))
 	s.admin = kadm.NewClient(s.kafka)

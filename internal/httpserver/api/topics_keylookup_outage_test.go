@@ -18,7 +18,7 @@ func TestKeysWhileANodeIsDown(t *testing.T) {
 	const body = `{"value":1,"partition":0}`
 	c.wantStored(t, "whole", body, 0, false, keyHeader, "a")
 	c.wantStored(t, "half", body, 0, false, keyHeader, "a")
-	c.kill(3)
+	c.kill(t, 3)
 
 	unknown := make(chan outcome, 1)
 	go func() {

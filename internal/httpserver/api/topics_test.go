@@ -258,7 +258,7 @@ func TestTopicsWithStoppedNode(t *testing.T) {
 	c.postTopic(t, "replicated", `,"partition_count":1`)
 	c.recordTopic(t, "single", oneOnEachNode)
 	c.produceAsNewProducers(t, "single", 1, 1, 1)
-	c.kill(3)
+	c.kill(t, 3)
 	var list topicListing
 	eventually(t, func() bool {
 		list = c.topicListing(t, "")

@@ -1,5 +1,6 @@
 // Package localcluster runs a cluster of real brokers in this process, on loopback ports, and
-// injects faults into it. Package oncemqtest, `oncemq dev` and `oncemq demo` are built on it.
+// injects faults into it. Packages oncemqtest and brokertest, `oncemq dev` and `oncemq demo` are
+// built on it.
 //
 // Each start of a node is a process: a broker with its own view of the disk and the network. A kill
 // cuts the broker off from both and only then closes it, so that nothing of its shutdown reaches a
@@ -18,6 +19,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -125,29 +127,48 @@ func (c *Cluster) enableTransactions(ctx context.Context) error {
 }
 
 func (c *Cluster) startNode(node int) *process {
-	cfg := broker.Config{
-		Dir: filepath.Join(c.dir, fmt.Sprint("node", node)), Listen: c.kafka[node-1].address.String(),
-		Settings: c.cfg.Settings, Memory: c.cfg.Memory, Files: broker.FileShares{Data: openFiles(c.cfg.Nodes)},
-		Logger: c.cfg.Logger.With("broker", node), DropProduceResponse: c.drops.take, Panics: c.cfg.Panics,
-		NewAddresses: true, // all nodes of the cluster are founders
-	}
-	if c.cfg.HTTP {
-		cfg.HTTP, cfg.Version = c.web[node-1].address.String(), c.cfg.Version
-		cfg.Console.Schemas = c.cfg.Schemas
-	}
-	for _, peer := range c.peers {
-		cfg.Founders = append(cfg.Founders, peer.address.String())
-	}
-	if len(cfg.Founders) > 0 {
-		cfg.PeerListen = cfg.Founders[node-1]
-	}
-	return startProcess(cfg, newDisk(c.cfg.fs, c.cfg.NoSync), func(err error) {
+	p := newProcess(newDisk(c.cfg.fs, c.cfg.NoSync))
+	p.start(c.brokerConfig(node, p), func(err error) {
 		err = fmt.Errorf("%w on node %d: %w", ErrNodeFailed, node, err)
 		c.mu.Lock()
 		c.failures[node-1] = err
 		c.mu.Unlock()
 		c.cfg.OnFailure(err)
 	})
+	return p
+}
+
+// brokerConfig returns the configuration with which a node runs as process p.
+func (c *Cluster) brokerConfig(node int, p *process) broker.Config {
+	cfg := broker.Config{
+		Dir:                 filepath.Join(c.dir, fmt.Sprint("node", node)),
+		FS:                  p.disk,
+		Listen:              c.kafka[node-1].address.String(),
+		Bind:                p.network.listen,
+		Dial:                p.network.dial,
+		DropProduceResponse: c.drops.take,
+		NewAddresses:        true, // all nodes of the cluster are founders
+		Settings:            maps.Clone(c.cfg.Settings),
+		Memory:              c.cfg.Memory,
+		Files:               broker.FileShares{Data: openFiles(c.cfg.Nodes)},
+		Logger:              c.cfg.Logger.With("broker", node),
+		Panics:              c.cfg.Panics,
+	}
+
+	if c.cfg.HTTP {
+		cfg.HTTP = c.web[node-1].address.String()
+		cfg.Version = c.cfg.Version
+		cfg.Console.Schemas = c.cfg.Schemas
+	}
+	if len(c.peers) > 0 {
+		cfg.Founders = addressesOf(c.peers)
+		cfg.PeerListen = cfg.Founders[node-1]
+	}
+
+	if c.cfg.Configure != nil {
+		c.cfg.Configure(node, &cfg)
+	}
+	return cfg
 }
 
 // startError waits for a process that is no longer alive, and returns why it did not start.
@@ -224,6 +245,26 @@ func addressesOf(ports []port) []string {
 func (c *Cluster) Serving(node int) bool {
 	p, err := c.process(node)
 	return err == nil && p.serving() != nil
+}
+
+// Broker returns a node's broker, and waits while the node starts. It fails if the node is down. The
+// caller must not close the broker, which is valid until the node stops.
+func (c *Cluster) Broker(ctx context.Context, node int) (*broker.Broker, error) {
+	p, err := c.process(node)
+	if err != nil {
+		return nil, err
+	}
+
+	var b *broker.Broker
+	err = c.await(ctx, fmt.Sprint("wait for node ", node), func([]*process) (bool, error) {
+		if !p.alive() {
+			<-p.done
+			return false, errors.Join(fmt.Errorf("node %d is not running", node), p.err)
+		}
+		b = p.serving()
+		return b != nil, nil
+	})
+	return b, err
 }
 
 // Dir returns the directory that holds the nodes' data directories.

@@ -54,6 +54,10 @@ type Config struct {
 	// not block or call the Cluster. It may be called concurrently, but not after Close has
 	// returned.
 	OnFailure func(error)
+	// Configure, if set, may change a node's configuration, except for OnFatal, before each of its
+	// starts. It must not call the Cluster. Faults reach a node through FS, Bind, Dial and
+	// DropProduceResponse, so they do not affect what replaces those.
+	Configure func(node int, cfg *broker.Config)
 
 	fs           vfs.FS // nil: the operating system's
 	transactions bool   // transactions.enable, which resolve takes out of Settings

@@ -27,12 +27,15 @@ type process struct {
 	err      error         // why it failed to start or to stop; set before done is closed
 }
 
-// startProcess starts a broker in the background. If the broker fails while it runs, the process is
-// killed and onFailure is called, before the process ends.
-func startProcess(cfg broker.Config, disk *disk, onFailure func(error)) *process {
+func newProcess(disk *disk) *process {
 	p := &process{disk: disk, network: newNetwork(), done: make(chan struct{})}
 	p.stopping, p.cancel = context.WithCancel(context.Background())
-	cfg.FS, cfg.Bind, cfg.Dial = disk, p.network.listen, p.network.dial
+	return p
+}
+
+// start starts the broker in the background. If the broker fails while it runs, the process is
+// killed and onFailure is called, before the process ends.
+func (p *process) start(cfg broker.Config, onFailure func(error)) {
 	cfg.Logger = slog.New(mutedAfterKill{cfg.Logger.Handler(), &p.killed})
 	cfg.OnFatal = func(err error) {
 		if p.kill() {
@@ -47,7 +50,6 @@ func startProcess(cfg broker.Config, disk *disk, onFailure func(error)) *process
 			cfg.Logger.Error("node exited", "error", err)
 		}
 	}()
-	return p
 }
 
 func (p *process) run(cfg broker.Config) error {

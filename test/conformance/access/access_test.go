@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	_ "embed"
 	"maps"
 	"slices"
@@ -12,7 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/testissuer"
 )
 
@@ -29,28 +28,16 @@ func mustParse(t *testing.T, text string) table {
 }
 
 func startOnceMQ(t *testing.T) (addr string) {
-	static := make(map[string]string)
-	for _, setting := range settings {
-		name, value, _ := strings.Cut(setting, "=")
-		static[name] = value
-	}
-	b, err := broker.Start(context.Background(), broker.Config{
-		Dir: "/data", FS: memfs.New(), Listen: "127.0.0.1:0", Settings: static, DiskReserveBytes: 1 << 20,
-		FirstAdmin: broker.FirstAdmin{Name: adminUser, Password: secret.New(password)},
-		Listeners: []broker.ListenerConfig{{Name: broker.DefaultListener, OAuth: testissuer.New(t).FileConfig(),
-			SASL: []string{"SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"}}},
-		OnFatal: func(err error) { t.Error(err) },
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := b.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	enableTransactions(t, b.Addr())
-	return b.Addr()
+	addr = brokertest.Start(t, 1, brokertest.Settings(settings...), func(_ int, cfg *broker.Config) {
+		cfg.FirstAdmin = broker.FirstAdmin{Name: adminUser, Password: secret.New(password)}
+		cfg.Listeners = []broker.ListenerConfig{{
+			Name:  broker.DefaultListener,
+			SASL:  []string{"SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"},
+			OAuth: testissuer.New(t).FileConfig(),
+		}}
+	}).Addr(1)
+	enableTransactions(t, addr)
+	return addr
 }
 
 func enableTransactions(t *testing.T, addr string) {

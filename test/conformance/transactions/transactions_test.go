@@ -2,50 +2,19 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"strings"
 	"testing"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/oncemqtest"
 )
 
 func startOnceMQ(t *testing.T) (addr string) {
-	static := make(map[string]string)
+	options := []oncemqtest.Option{oncemqtest.Setting("transactions.enable", "true")}
 	for _, setting := range settings {
 		name, value, _ := strings.Cut(setting, "=")
-		static[name] = value
+		options = append(options, oncemqtest.Setting(name, value))
 	}
-	b, err := broker.Start(context.Background(), broker.Config{
-		Dir: "/data", FS: memfs.New(), Listen: "127.0.0.1:0", Settings: static, DiskReserveBytes: 1 << 20,
-		OnFatal: func(err error) { t.Error(err) },
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := b.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	c, err := rawclient.Dial(b.Addr(), rawclient.Options{Timeout: stepTimeout})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	resp, err := rawclient.Roundtrip[*kmsg.IncrementalAlterConfigsResponse](c, &kmsg.IncrementalAlterConfigsRequest{
-		Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-			ResourceType: kmsg.ConfigResourceTypeBroker,
-			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "transactions.enable", Value: new("true")}},
-		}},
-	})
-	if err != nil || resp.Resources[0].ErrorCode != 0 {
-		t.Fatalf("enable transactions: %+v, %v", resp, err)
-	}
-	return b.Addr()
+	return oncemqtest.Start(t, options...).Addrs()[0]
 }
 
 func ofOnceMQ(st step) string { return cmp.Or(st.different, st.kafka) }
