@@ -20,10 +20,10 @@ var compactionBugs = []replicaBug{
 			"d.next.Floor, d.next.Mark, d.next.Target = mark, mark, max(d.next.Target, mark)"},
 	}, 200},
 	{"compaction: a replica that has not cleaned serves below the mark", compactionFile, []edit{
-		{"p.compaction.Mark > 0 && p.cleaned() < p.compaction.Mark", "false"},
+		{"sm.compaction.Mark > 0 && sm.cleaned() < sm.compaction.Mark", "false"},
 	}, 300},
 	{"compaction: a follower that has not cleaned serves below the mark", compactionFile, []edit{
-		{"p.compaction.Mark > 0 && p.cleaned()", "p.raft.TermStart() > 0 && p.cleaned()"},
+		{"sm.compaction.Mark > 0 && sm.cleaned()", "sm.raft.TermStart() > 0 && sm.cleaned()"},
 	}, 300},
 	{"compaction: a replica drops the tombstones below the mark", partitionDir + "clean.go", []edit{
 		{"Floor: status.Compaction.Floor}", "Floor: status.Compaction.Mark}"},
@@ -32,7 +32,7 @@ var compactionBugs = []replicaBug{
 		{"= max(min(c.Mark, cleaned), c.Floor)", "= min(c.Mark, cleaned)"},
 	}, 300},
 	{"compaction: a snapshot install loses the floor", partitionDir + "statemachine.go", []edit{
-		{"p.installs.Add(1)", "p.installs.Add(1)\np.compaction = sections.Compaction{}"},
+		{"sm.installs.Add(1)", "sm.installs.Add(1)\nsm.compaction = sections.Compaction{}"},
 	}, 300},
 	{"compaction: a restart takes the log start offset from the segments", partitionDir + "statemachine.go", []edit{
 		{"cfg.Log.FirstOffset()", "segments.FirstOffset()"},

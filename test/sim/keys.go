@@ -23,11 +23,11 @@ var keyBugs = []replicaBug{
 		{"k.applied.Clone(), nil, 0, 0", "k.applied.Clone(), k.head, 0, 0"},
 	}, 200},
 	{"keys: a snapshot is written before its keys", keyStateFile, []edit{
-		{"if applied.Held() > 0 {", "if false {"},
+		{"if sm.appliedKeys().Held() > 0 {", "if false {"},
 	}, 50},
 	{"keys: a retry of a batch of duplicates does not wait for its entry", partitionDir + "acks.go", []edit{
-		{"p.flight.findDropped(id)", "nil, false"},
-		{"invariant.Check(d.Base < p.highWatermark,", "invariant.Check(true,"},
+		{"sm.flight.findDropped(id)", "nil, false"},
+		{"invariant.Check(d.Base < sm.highWatermark,", "invariant.Check(true,"},
 	}, 200},
 	{"keys: a batch with reused sequences is taken for a retry", partitionDir + "original.go", []edit{
 		{"case !same:", "case !same && false:"},

@@ -26,7 +26,7 @@ var ownSettingsOnly = []edit{{"range p.settings {", "range p.settings[:1] {"}}
 var nodeBugs = []nodeBug{
 	{"nodes: retention acts on unconfirmed metadata", overlay{
 		"internal/cluster/node/expiry_poll.go": {{"n.client.Confirm(ctx)", "error(nil)"}},
-		partitionDir + "retention.go":          {{"if p.raft.Ready() && !p.host.MetadataStale() {", "if p.raft.Ready() {"}},
+		partitionDir + "retention.go":          {{"if sm.raft.Ready() && !sm.host.MetadataStale() {", "if sm.raft.Ready() {"}},
 	}, "a record was deleted before it expired", 30},
 	{"nodes: a node without a metadata lease acknowledges writes", overlay{
 		"internal/cluster/node/replica_host.go": {{"n.cluster.multiNode() && (!n.client.LeaseValid() ||", "false && (!n.client.LeaseValid() ||"}},

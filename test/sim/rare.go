@@ -4,7 +4,7 @@ package main
 // seeds those are. A named test arranges it instead.
 var rareBugs = []testedBug{
 	{"a stale leader rejects a batch with a fatal error", partitionDir + "rejection.go", []edit{
-		{"p.raft.ReadIndex(", "v.confirmed = true\n\tp.raft.ReadIndex("},
+		{"sm.raft.ReadIndex(", "v.confirmed = true\n\tsm.raft.ReadIndex("},
 	}, "TestPartitionedLeaderReturnsNoFatalError"},
 	{"transactions: a deposed leader acknowledges reused sequences", partitionDir + "produce.go", []edit{
 		{"if s.Header.Transactional() {", "if false {"},

@@ -18,7 +18,7 @@ const (
 )
 
 // resetPending occurs several times in its file, so edits match it together with the next statement.
-const resetPending = "p.resetPending()\n\t"
+const resetPending = "sm.resetPending()\n\t"
 
 var replicaBugs = []replicaBug{
 	{"a retry is acknowledged before its original is committed", partitionDir + "acks.go", []edit{
@@ -34,12 +34,12 @@ var replicaBugs = []replicaBug{
 		{"c.termStart > 0 && c.applied >= c.termStart", "c.termStart > 0"},
 	}, 50},
 	{"a reelected leader keeps its stale pending state", partitionDir + "statemachine.go", []edit{
-		{"invariant.Check(p.flight.empty(),", "invariant.Check(true,"},
-		{resetPending + "p.clockApplied = p.raft.Now()", "p.clockApplied = p.raft.Now()"},
-		{resetPending + "p.releaseReplicated()", "p.releaseReplicated()"},
+		{"invariant.Check(sm.flight.empty(),", "invariant.Check(true,"},
+		{resetPending + "sm.clockApplied = sm.raft.Now()", "sm.clockApplied = sm.raft.Now()"},
+		{resetPending + "sm.releaseReplicated()", "sm.releaseReplicated()"},
 	}, 500},
 	{"only the leader applies producer expiry", partitionDir + "producers.go", []edit{
-		{"p.table.Expire(c.list)", "if p.raft.TermStart() > 0 { p.table.Expire(c.list) }"},
+		{"sm.table.Expire(c.list)", "if sm.raft.TermStart() > 0 { sm.table.Expire(c.list) }"},
 	}, 100},
 	{"acks=all does not wait for min.insync.replicas", raftgroupDir + "followers.go", []edit{
 		{"f.match[max(len(f.match)-f.minInSync, 0)]", "MaxIndex"},
@@ -51,17 +51,17 @@ var replicaBugs = []replicaBug{
 		{"parsed.(*dedupe.Table)", "dedupe.New(dedupe.RulesVersion, 0)"},
 	}, 100},
 	{"truncated batches are acknowledged", partitionDir + "statemachine.go", []edit{
-		{"p.abandon(truncated, raftgroup.ErrLeadershipLost)", "for _, f := range truncated { f.each(p.respond) }"},
+		{"sm.abandonEntries(truncated, raftgroup.ErrLeadershipLost)", "for _, f := range truncated { f.eachResponse(sm.respond) }"},
 	}, 100},
 	{"truncated batches stay in flight after a step-down", partitionDir + "statemachine.go", []edit{
-		{"truncated := p.flight.truncate(from)", "var truncated []inFlight"},
+		{"truncated := sm.flight.truncate(from)", "var truncated []inFlight"},
 	}, 100},
 	{"each replica expires producers by its own clock", partitionDir + "producers.go", []edit{
-		{"p.removeIdle(now, seglog.KindExpire, max(p.settings.ProducerExpiration, p.host.ProducerExpirationMin()), p.pending.Producers())",
-			"if p.flight.empty() { p.table.Expire(p.pending.Idle(p.idleBefore(now, p.settings.ProducerExpiration), 100)) }"},
+		{"sm.removeIdle(now, seglog.KindExpire, max(sm.settings.ProducerExpiration, sm.host.ProducerExpirationMin()), sm.pending.Producers())",
+			"if sm.flight.empty() { sm.table.Expire(sm.pending.Idle(sm.idleBefore(now, sm.settings.ProducerExpiration), 100)) }"},
 	}, 100},
 	{"a leader change is not recorded", partitionDir + "statemachine.go", []edit{
-		{"p.leaderStart = p.highWatermark", ""},
+		{"sm.leaderStart = sm.highWatermark", ""},
 	}, 100},
 	{"sequence numbers wrap one too early", "internal/replication/dedupe/producer.go", []edit{
 		{"batch.AddSequence(p.last[p.n-1], 1)", "batch.AddSequence(p.last[p.n-1], 1) % math.MaxInt32"},

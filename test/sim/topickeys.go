@@ -37,22 +37,22 @@ var topicKeyBugs = []replicaBug{
 		{" || !in.confirmed", ""},
 	}, 500},
 	{"topic keys: a new leader replies before it has applied its log", keyReplyFile, []edit{
-		{"if err := p.raft.CheckReady(); err != nil {", `early := p.raft.TermStart() > 0 && !p.raft.CaughtUp()
-		if err := p.raft.CheckReady(); early { p.resetPendingKeys() } else if err != nil {`},
-		{"!p.host.MetadataStale()", "!early"},
+		{"if err := sm.raft.CheckReady(); err != nil {", `early := sm.raft.TermStart() > 0 && !sm.raft.CaughtUp()
+		if err := sm.raft.CheckReady(); early { sm.resetPendingKeys() } else if err != nil {`},
+		{"!sm.host.MetadataStale()", "!early"},
 		{"in.confirmed = err == nil", "if early { err = nil }\nin.confirmed = err == nil"},
-		{"!p.raft.Ready()", "p.raft.TermStart() == 0"},
+		{"!sm.raft.Ready()", "sm.raft.TermStart() == 0"},
 	}, 500},
 	{"topic keys: a reply is made after the term of its confirmation", keyReplyFile, []edit{
 		{"failInquiries(err error) {", "failInquiries(err error) {\nif err == raftgroup.ErrNotLeader { return }"},
-		{"!p.raft.Ready()", "false"},
+		{"!sm.raft.Ready()", "false"},
 	}, 500},
 	{"topic keys: a round outlives its term", keyStateFile, []edit{
-		{"p.rejectQueued(raftgroup.ErrNotLeader)", "a := p.keys.asking\np.rejectQueued(raftgroup.ErrNotLeader)\np.keys.asking = a"},
+		{"sm.rejectQueued(raftgroup.ErrNotLeader)", "a := sm.keys.asking\nsm.rejectQueued(raftgroup.ErrNotLeader)\nsm.keys.asking = a"},
 	}, 500},
 	{"topic keys: the replies of an earlier round count", keyAskFile, []edit{
 		{"type attempts struct {", "type attempts struct {\nfree []string"},
-		{"a.round.Record(partition, replies[i])", `q, asked := p.keys.queue[0], fmt.Sprint(partition, query)
+		{"a.round.Record(partition, replies[i])", `q, asked := sm.keys.queue[0], fmt.Sprint(partition, query)
 		if !slices.Contains(q.free, asked) { a.round.Record(partition, replies[i]) }
 		if replies[i].OK && replies[i].Findings == nil { q.free = append(q.free, asked) }`},
 	}, 200},
@@ -76,12 +76,12 @@ var topicKeyBugs = []replicaBug{
 		{"case own < other:", "case false:"},
 	}, 200},
 	{"topic keys: a conflict is acknowledged before its dead letter", keyAskFile, []edit{
-		{"return stepWait", "p.keys.asking = new(asking)\nreturn stepContinue"},
+		{"return stepWait", "sm.keys.asking = new(asking)\nreturn stepContinue"},
 	}, 200},
 	{"topic keys: a key counts as stored without min.insync.replicas", keyReplyFile, []edit{
 		{"case row.Offset < k.replying.replicated:", "case true:"},
 	}, 500},
 	{"topic keys: a change of the settings keeps the intents", keyLeadFile, []edit{
-		{"p.keys.asking = new(asking)", ""},
+		{"sm.keys.asking = new(asking)", ""},
 	}, 200},
 }

@@ -36,7 +36,7 @@ var transactionBugs = []replicaBug{
 		{"case slices.Contains(j.ended, ref.Number):", "case false:"},
 	}, 200},
 	{"transactions: a marker succeeds without a confirmed leader", txnMarkerFile, []edit{
-		{"p.rejectFatal(s, Ack{})", "p.reject(s, Ack{})"},
+		{"sm.rejectFatal(s, Ack{})", "sm.reject(s, Ack{})"},
 	}, 200},
 	{"transactions: a decision does not wait for the last markers", txnRulesDir + "end.go", []edit{
 		{"case e.lacksMarkers() || req.Commit", "case req.Commit"},
@@ -53,14 +53,14 @@ var transactionBugs = []replicaBug{
 		{"h.Control()", "h.Control() && false"},
 	}, 50},
 	{"transactions: the sequences of an ended transaction are acknowledged", partitionDir + "produce.go", []edit{
-		{"!p.txns.pending.Includes(id)", "false"},
+		{"!sm.txns.pending.Includes(id)", "false"},
 	}, 300},
 	{"transactions: the compaction target passes the last stable offset", partitionDir + "compaction.go", []edit{
-		{"lastStable: p.lastStable(),", "lastStable: p.highWatermark,"},
+		{"lastStable: sm.lastStable(),", "lastStable: sm.highWatermark,"},
 	}, 200},
 	// 5: the state is a function of the log.
 	{"transactions: a snapshot has no transaction state", partitionDir + "statemachine.go", []edit{
-		{"Transactions: p.txns.applied,", ""},
+		{"Transactions: sm.txns.applied,", ""},
 	}, 50},
 	{"transactions: a producer with an open transaction expires", partitionDir + "producers.go", []edit{
 		{"return open\n", "return open && false\n"},

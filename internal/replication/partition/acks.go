@@ -40,10 +40,10 @@ func responseTo(s *Submission, ack Ack) response {
 
 // responseWithoutEntry is responseTo for a submission that adds no entry and has released its
 // buffer. Only its overhead stays charged.
-func (p *stateMachine) responseWithoutEntry(s *Submission, ack Ack) response {
+func (sm *stateMachine) responseWithoutEntry(s *Submission, ack Ack) response {
 	w := responseTo(s, ack)
 	w.held = takeCharge(s)
-	p.shrink(&w.held, submissionBytes)
+	sm.shrinkCharge(&w.held, submissionBytes)
 	return w
 }
 
@@ -55,84 +55,84 @@ type waitingRetry struct {
 	index    seglog.Index
 }
 
-// wait holds w, a retry with the decision d, until its original satisfies w's acks. d.Base is -1
+// awaitOriginal holds w, a retry with the decision d, until its original satisfies w's acks. d.Base is -1
 // for an applied batch whose offset is not known.
-func (p *stateMachine) wait(id batch.Identity, d dedupe.Decision, w response) {
-	f, onDisk := p.findOriginal(id, d)
+func (sm *stateMachine) awaitOriginal(id batch.Identity, d dedupe.Decision, w response) {
+	f, onDisk := sm.findOriginal(id, d)
 	switch {
 	case f != nil && (w.all || !onDisk):
 		f.retries = append(f.retries, w)
 	case f != nil:
-		p.respond(&w)
+		sm.respond(&w)
 	default:
-		invariant.Check(d.Base < p.highWatermark, "original of a retried batch is neither applied nor in flight")
-		if w.all && p.retryIndex() < p.raft.Applied() {
-			p.waitingRetries = append(p.waitingRetries, waitingRetry{response: w, index: p.raft.Applied()})
+		invariant.Check(d.Base < sm.highWatermark, "original of a retried batch is neither applied nor in flight")
+		if w.all && sm.retryIndex() < sm.raft.Applied() {
+			sm.waitingRetries = append(sm.waitingRetries, waitingRetry{response: w, index: sm.raft.Applied()})
 			return
 		}
-		p.respond(&w)
+		sm.respond(&w)
 	}
 }
 
 // findOriginal returns the original of a retry with the decision d if that is in flight, and whether
 // this leader has fsynced it.
-func (p *stateMachine) findOriginal(id batch.Identity, d dedupe.Decision) (f *inFlight, onDisk bool) {
+func (sm *stateMachine) findOriginal(id batch.Identity, d dedupe.Decision) (f *inFlight, onDisk bool) {
 	if d.Dropped {
-		return p.flight.findDropped(id)
+		return sm.flight.findDropped(id)
 	}
-	return p.flight.find(d.Base)
+	return sm.flight.find(d.Base)
 }
 
 // Replicated implements raftgroup.StateMachine.
-func (p *stateMachine) Replicated() {
-	for f := p.flight.nextFlushed(p.raft.FlushedIndex()); f != nil; f = p.flight.nextFlushed(p.raft.FlushedIndex()) {
-		f.each(func(w *response) {
+func (sm *stateMachine) Replicated() {
+	for f := sm.flight.nextFlushed(sm.raft.FlushedIndex()); f != nil; f = sm.flight.nextFlushed(sm.raft.FlushedIndex()) {
+		f.eachResponse(func(w *response) {
 			if !w.all {
-				p.respond(w)
+				sm.respond(w)
 			}
 		})
 	}
-	p.releaseReplicated()
-	for len(p.waitingRetries) > 0 && p.retryIndex() >= p.waitingRetries[0].index {
-		p.respond(&p.waitingRetries[0].response)
-		p.waitingRetries[0] = waitingRetry{}
-		p.waitingRetries = p.waitingRetries[1:]
+	sm.releaseReplicated()
+	for len(sm.waitingRetries) > 0 && sm.retryIndex() >= sm.waitingRetries[0].index {
+		sm.respond(&sm.waitingRetries[0].response)
+		sm.waitingRetries[0] = waitingRetry{}
+		sm.waitingRetries = sm.waitingRetries[1:]
 	}
 }
 
-func (p *stateMachine) failWaitingRetries(reason error) {
-	for i := range p.waitingRetries {
-		p.respondError(&p.waitingRetries[i].response, reason)
+func (sm *stateMachine) failWaitingRetries(reason error) {
+	for i := range sm.waitingRetries {
+		sm.respondError(&sm.waitingRetries[i].response, reason)
 	}
-	p.waitingRetries = nil
+	sm.waitingRetries = nil
 }
 
 // releaseReplicated responds for the entries that are applied and on enough replicas, and drops
 // those without waiters. A replica that has stepped down cannot tell how many replicas have them.
-func (p *stateMachine) releaseReplicated() {
+func (sm *stateMachine) releaseReplicated() {
 	for {
-		enough := p.raft.MinISRIndex()
-		if !p.raft.CaughtUp() {
+		enough := sm.raft.MinISRIndex()
+		if !sm.raft.CaughtUp() {
 			enough = raftgroup.MaxIndex
 		}
-		f, ok := p.flight.pop(enough)
+		f, ok := sm.flight.pop(enough)
 		if !ok {
 			return
 		}
-		p.shrink(&f.held, 0)
-		sure := p.stillLeads(&f) || p.raft.MajoritySuffices()
-		f.each(func(w *response) {
+		sm.shrinkCharge(&f.held, 0)
+		sure := sm.stillLeads(&f) || sm.raft.MajoritySuffices()
+		f.eachResponse(func(w *response) {
 			if w.all && !sure {
-				p.respondError(w, fmt.Errorf("%w: number of replicas that have the batch is unknown", raftgroup.ErrLeadershipLost))
+				sm.respondError(w, fmt.Errorf("%w: number of replicas that have the batch is unknown", raftgroup.ErrLeadershipLost))
 				return
 			}
-			p.respond(w)
+			sm.respond(w)
 		})
 	}
 }
 
-// each visits the responses that wait for the entry.
-func (f *inFlight) each(visit func(*response)) {
+// eachResponse visits the responses that wait for the entry.
+func (f *inFlight) eachResponse(visit func(*response)) {
 	if !f.isBatch() {
 		return
 	}
@@ -143,65 +143,65 @@ func (f *inFlight) each(visit func(*response)) {
 }
 
 // respond queues w for delivery, unless it was released already.
-func (p *stateMachine) respond(w *response) {
+func (sm *stateMachine) respond(w *response) {
 	if w.done == nil {
 		return
 	}
-	w.ack.LogStart = p.LogStart()
-	p.shrink(&w.held, 0)
-	p.responses = append(p.responses, *w)
+	w.ack.LogStart = sm.LogStart()
+	sm.shrinkCharge(&w.held, 0)
+	sm.responses = append(sm.responses, *w)
 	w.done, w.submission = nil, nil
 }
 
 // respondError queues w with an error, unless it was released already.
-func (p *stateMachine) respondError(w *response, reason error) {
+func (sm *stateMachine) respondError(w *response, reason error) {
 	w.ack = Ack{Base: -1, Err: reason}
-	p.respond(w)
+	sm.respond(w)
 }
 
-// abandon fails the waiters of entries that this replica will not apply.
-func (p *stateMachine) abandon(entries []inFlight, reason error) {
+// abandonEntries fails the waiters of entries that this replica will not apply.
+func (sm *stateMachine) abandonEntries(entries []inFlight, reason error) {
 	for i := range entries {
-		p.shrink(&entries[i].held, 0)
-		entries[i].each(func(w *response) { p.respondError(w, reason) })
+		sm.shrinkCharge(&entries[i].held, 0)
+		entries[i].eachResponse(func(w *response) { sm.respondError(w, reason) })
 	}
 }
 
 // checkMinISR returns ErrNotEnoughReplicas if the ISR is too small for an acks=all batch.
-func (p *stateMachine) checkMinISR(now time.Time, acks int16) error {
+func (sm *stateMachine) checkMinISR(now time.Time, acks int16) error {
 	if acks != -1 {
 		return nil
 	}
-	return p.checkISR(now, p.requiredISR())
+	return sm.checkISR(now, sm.requiredISR())
 }
 
 // checkISR returns ErrNotEnoughReplicas if fewer than minInSync replicas are in sync.
-func (p *stateMachine) checkISR(now time.Time, minInSync int) error {
-	if len(p.raft.ISR()) >= minInSync {
+func (sm *stateMachine) checkISR(now time.Time, minInSync int) error {
+	if len(sm.raft.ISR()) >= minInSync {
 		return nil
 	}
-	p.raft.UpdateISR(now)
-	if len(p.raft.ISR()) >= minInSync {
+	sm.raft.UpdateISR(now)
+	if len(sm.raft.ISR()) >= minInSync {
 		return nil
 	}
-	return fmt.Errorf("%w: %d of %d", ErrNotEnoughReplicas, len(p.raft.ISR()), minInSync)
+	return fmt.Errorf("%w: %d of %d", ErrNotEnoughReplicas, len(sm.raft.ISR()), minInSync)
 }
 
 // requiredISR returns min.insync.replicas, capped at the replication factor. That is the number of
 // voters, except while a restored or recovered partition grows back.
-func (p *stateMachine) requiredISR() int {
-	capped := p.raft.MinISR()
-	if capped >= p.settings.MinInSync {
+func (sm *stateMachine) requiredISR() int {
+	capped := sm.raft.MinISR()
+	if capped >= sm.settings.MinInSync {
 		return capped
 	}
-	return max(capped, min(p.settings.MinInSync, p.host.RecoveringReplicas()))
+	return max(capped, min(sm.settings.MinInSync, sm.host.RecoveringReplicas()))
 }
 
 // retryIndex returns the last entry whose retries succeed with acks=all. There is none while a
 // restored or recovered partition has too few voters.
-func (p *stateMachine) retryIndex() seglog.Index {
-	if p.raft.MinISR() < p.requiredISR() {
+func (sm *stateMachine) retryIndex() seglog.Index {
+	if sm.raft.MinISR() < sm.requiredISR() {
 		return 0
 	}
-	return p.raft.MinISRIndex()
+	return sm.raft.MinISRIndex()
 }

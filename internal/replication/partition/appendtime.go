@@ -38,22 +38,22 @@ func (s *Settings) youngestAge() time.Duration {
 	return s.Retention
 }
 
-// findAppendTimes updates p.appendTimes for the oldest segments, up to the first one that is within
+// findAppendTimes updates sm.appendTimes for the oldest segments, up to the first one that is within
 // youngestAge. It also keeps the log time advancing on an idle partition, so that a restart or
 // failover does not reset the age of segments without timestamps.
-func (p *stateMachine) findAppendTimes(now time.Time, segments []seglog.SegmentInfo) {
-	youngest := p.settings.youngestAge()
+func (sm *stateMachine) findAppendTimes(now time.Time, segments []seglog.SegmentInfo) {
+	youngest := sm.settings.youngestAge()
 	if youngest < 0 || !slices.ContainsFunc(segments, untimed) {
-		p.appendTimes = nil
+		sm.appendTimes = nil
 		return
 	}
-	times, interval := appendTimes{}, p.settings.clockInterval()
+	times, interval := appendTimes{}, sm.settings.clockInterval()
 	for _, s := range segments {
 		age := time.UnixMilli(now.UnixMilli()).Sub(time.UnixMilli(s.MaxTimestamp))
 		if untimed(s) {
-			at, known := p.appendTimes[s.NextOffset]
+			at, known := sm.appendTimes[s.NextOffset]
 			if !known {
-				if at, known = p.findAppendTime(now, s.NextOffset); !known {
+				if at, known = sm.findAppendTime(now, s.NextOffset); !known {
 					break
 				}
 			}
@@ -66,28 +66,28 @@ func (p *stateMachine) findAppendTimes(now time.Time, segments []seglog.SegmentI
 			break
 		}
 	}
-	p.appendTimes = times
-	if p.pending.Clock() == p.table.Clock() && !p.host.MetadataStale() { // on a full disk, at most one entry waits
-		p.stageClock(now, interval)
-		p.proposeStaged()
+	sm.appendTimes = times
+	if sm.pending.Clock() == sm.table.Clock() && !sm.host.MetadataStale() { // on a full disk, at most one entry waits
+		sm.stageClock(now, interval)
+		sm.proposeStaged()
 	}
 }
 
 // findAppendTime returns a time by which the batches below next had been appended: that of the
 // first clock entry after them, or now. It returns false if they are not committed or the log
 // cannot be read, which keeps the segment.
-func (p *stateMachine) findAppendTime(now time.Time, next batch.Offset) (time.Time, bool) {
-	if next > p.highWatermark {
+func (sm *stateMachine) findAppendTime(now time.Time, next batch.Offset) (time.Time, bool) {
+	if next > sm.highWatermark {
 		return time.Time{}, false
 	}
-	e, err := p.raft.Log().Segments().FindFrame(seglog.KindClock, next, p.raft.Applied())
+	e, err := sm.raft.Log().Segments().FindFrame(seglog.KindClock, next, sm.raft.Applied())
 	switch {
 	case errors.Is(err, seglog.ErrNoFrame):
 		return now, true
 	case err != nil:
-		p.logger.Warn("failed to find the append time of a segment; keeping it", "next_offset", int64(next), "error", err)
+		sm.logger.Warn("failed to find the append time of a segment; keeping it", "next_offset", int64(next), "error", err)
 		return time.Time{}, false
 	}
-	age := p.logTime(now) - int64(binary.BigEndian.Uint64(e.Data)) // applied, so well formed
+	age := sm.logTime(now) - int64(binary.BigEndian.Uint64(e.Data)) // applied, so well formed
 	return now.Add(-time.Duration(age) * time.Millisecond), true
 }

@@ -15,97 +15,97 @@ import (
 )
 
 // Apply implements raftgroup.StateMachine.
-func (p *stateMachine) Apply(now time.Time, e *pb.Entry) error {
+func (sm *stateMachine) Apply(now time.Time, e *pb.Entry) error {
 	c, isCommand := raftlog.DecodeCommand(e.GetData())
 	var err error
-	frame, framed := p.takeKeysFrame(e)
+	frame, framed := sm.takeKeysFrame(e)
 	switch {
 	case !isCommand && framed:
-		err = p.applyBatch(now, e, &frame)
+		err = sm.applyBatch(now, e, &frame)
 	case !isCommand:
-		err = p.applyBatch(now, e, nil)
+		err = sm.applyBatch(now, e, nil)
 	case c.Version != 1:
 		err = newerCommand(c, nil)
 	case c.Kind == seglog.KindKeys:
-		err = p.applyKeysFrame(e, c)
+		err = sm.applyKeysFrame(e, c)
 	case c.Kind == seglog.KindDuplicates:
-		err = p.applyDuplicates(now, e, c)
+		err = sm.applyDuplicates(now, e, c)
 	default:
-		err = p.applyCommand(now, c)
+		err = sm.applyCommand(now, c)
 	}
 	if err != nil {
 		return err
 	}
-	if f := p.flight.markApplied(seglog.Index(e.GetIndex()), batch.Term(e.GetTerm())); f != nil {
-		p.onApplied(f)
+	if f := sm.flight.markApplied(seglog.Index(e.GetIndex()), batch.Term(e.GetTerm())); f != nil {
+		sm.onApplied(f)
 		f.late.stored()
-		p.shrink(&f.held, submissionBytes) // Raft no longer holds the batch
-		p.releaseReplicated()
+		sm.shrinkCharge(&f.held, submissionBytes) // Raft no longer holds the batch
+		sm.releaseReplicated()
 	}
 	return nil
 }
 
 // applyBatch repeats the deduplication decision (invariant 4) and advances the high watermark.
 // frame is the keys frame directly before the batch, or nil.
-func (p *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.KeysFrame) error {
+func (sm *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.KeysFrame) error {
 	h, ok := batch.ParseHeader(e.GetData())
 	invariant.Check(ok, "applied entry has no batch header")
-	if h.BaseOffset != p.highWatermark {
-		return &MismatchError{Header: h, Detail: fmt.Sprintf("expected offset %d", p.highWatermark)}
+	if h.BaseOffset != sm.highWatermark {
+		return &MismatchError{Header: h, Detail: fmt.Sprintf("expected offset %d", sm.highWatermark)}
 	}
 	if frame != nil && !frame.Belongs(h) {
 		return &MismatchError{Header: h, Detail: "the keys frame before it is that of another batch"}
 	}
 	id := h.Identity()
-	if d := p.table.Decide(id); d.Outcome != dedupe.Append {
+	if d := sm.table.Decide(id); d.Outcome != dedupe.Append {
 		return &MismatchError{Header: h, Decision: d, Detail: fmt.Sprintf("%v, %v", d.Outcome, d.Reason)}
 	}
 	if h.Transactional() {
-		if err := p.txns.applied.ApplyBatch(h, e.GetData()); err != nil {
+		if err := sm.txns.applied.ApplyBatch(h, e.GetData()); err != nil {
 			return &MismatchError{Header: h, Detail: err.Error()}
 		}
 	}
-	p.savePriorWindow(now, e, id)
-	p.table.RecordWithTime(id, h.BaseOffset, h.AppendTime())
-	p.table.NoteArrival(id.ID, p.logTime(now))
-	p.gaps.Applied(id)
-	p.highWatermark = h.NextOffset()
-	p.next = max(p.next, p.highWatermark)
-	if p.segmentClock < 0 {
-		p.segmentClock = p.table.Clock()
+	sm.savePriorWindow(now, e, id)
+	sm.table.RecordWithTime(id, h.BaseOffset, h.AppendTime())
+	sm.table.NoteArrival(id.ID, sm.logTime(now))
+	sm.gaps.Applied(id)
+	sm.highWatermark = h.NextOffset()
+	sm.next = max(sm.next, sm.highWatermark)
+	if sm.segmentClock < 0 {
+		sm.segmentClock = sm.table.Clock()
 	}
 	if frame != nil {
-		p.addKeys(*frame, h)
+		sm.addKeys(*frame, h)
 	}
 	return nil
 }
 
 // savePriorWindow must be called before e changes the window of the batch's producer.
-func (p *stateMachine) savePriorWindow(now time.Time, e *pb.Entry, id batch.Identity) {
-	if p.raft.IsReplicated() {
-		p.priorWindows.BeginTerm(batch.Term(e.GetTerm()), p.highWatermark, now)
-		p.priorWindows.Save(p.table, id.ID)
+func (sm *stateMachine) savePriorWindow(now time.Time, e *pb.Entry, id batch.Identity) {
+	if sm.raft.IsReplicated() {
+		sm.priorWindows.BeginTerm(batch.Term(e.GetTerm()), sm.highWatermark, now)
+		sm.priorWindows.Save(sm.table, id.ID)
 	}
 }
 
 // onApplied updates the pending state for an applied entry that this replica proposed. If the
 // replica has stepped down since, its pending state no longer includes the entry.
-func (p *stateMachine) onApplied(f *inFlight) {
-	leads := p.stillLeads(f)
+func (sm *stateMachine) onApplied(f *inFlight) {
+	leads := sm.stillLeads(f)
 	if c, ok := f.command.(appliedObserver); ok {
-		c.applied(p, leads)
+		c.applied(sm, leads)
 	}
 	if f.isBatch() && leads {
-		p.pending.Applied(f.id)
+		sm.pending.Applied(f.id)
 		if f.keyed != nil {
-			p.keys.untrack(f)
+			sm.keys.removeFromHead(f)
 		}
 	}
 }
 
 // stillLeads reports whether this replica is still the leader of the term in which it proposed f.
-func (p *stateMachine) stillLeads(f *inFlight) bool {
-	return p.raft.TermStart() > 0 && f.term == p.raft.Term()
+func (sm *stateMachine) stillLeads(f *inFlight) bool {
+	return sm.raft.TermStart() > 0 && f.term == sm.raft.Term()
 }
 
 // MismatchError reports a committed entry that contradicts the partition's state (invariant 4).

@@ -20,9 +20,9 @@ type Comparison struct {
 
 // stageChecksum stages the checksum of the producer, key and transaction state at this log position
 // (invariant 11).
-func (p *stateMachine) stageChecksum() {
-	if p.raft.IsReplicated() {
-		p.stageCommand(checksumCommand{p.pending.Checksum() + p.pendingKeys().Checksum() + p.txns.pending.Checksum()})
+func (sm *stateMachine) stageChecksum() {
+	if sm.raft.IsReplicated() {
+		sm.stageCommand(checksumCommand{sm.pending.Checksum() + sm.pendingKeys().Checksum() + sm.txns.pending.Checksum()})
 	}
 }
 
@@ -44,18 +44,18 @@ func (c checksumCommand) appendTo(dst []byte) []byte {
 	return binary.BigEndian.AppendUint64(dst, c.sum)
 }
 
-func (checksumCommand) track(*stateMachine) {}
+func (checksumCommand) addToPending(*stateMachine) {}
 
-func (c checksumCommand) apply(p *stateMachine, now time.Time) error {
-	if now.Sub(p.compared) < minChecksumInterval && !p.raft.Diverged() {
+func (c checksumCommand) apply(sm *stateMachine, now time.Time) error {
+	if now.Sub(sm.compared) < minChecksumInterval && !sm.raft.Diverged() {
 		return nil
 	}
-	own := p.table.Checksum() + p.appliedKeys().Checksum() + p.txns.applied.Checksum()
-	if own != c.sum && !p.raft.Diverged() {
-		p.logger.Error("producer state checksum mismatch; replica will avoid leadership",
-			"offset", int64(p.highWatermark), "producers", p.table.Producers(), "checksum", own, "leader_checksum", c.sum)
+	own := sm.table.Checksum() + sm.appliedKeys().Checksum() + sm.txns.applied.Checksum()
+	if own != c.sum && !sm.raft.Diverged() {
+		sm.logger.Error("producer state checksum mismatch; replica will avoid leadership",
+			"offset", int64(sm.highWatermark), "producers", sm.table.Producers(), "checksum", own, "leader_checksum", c.sum)
 	}
-	p.compared, p.comparison = now, Comparison{Offset: p.highWatermark, Leader: c.sum, Own: own}
-	p.raft.SetDiverged(own != c.sum)
+	sm.compared, sm.comparison = now, Comparison{Offset: sm.highWatermark, Leader: c.sum, Own: own}
+	sm.raft.SetDiverged(own != c.sum)
 	return nil
 }

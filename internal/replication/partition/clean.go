@@ -63,13 +63,13 @@ func (s *passes) close() {
 
 // Cleaning returns the replica's progress in cleaning, or the zero value if it is offline or
 // closed. It does no I/O.
-func (p *Replica) Cleaning() Cleaning {
-	status := p.Status()
-	if status.Offline != nil || p.passes.closed.Load() {
+func (r *Replica) Cleaning() Cleaning {
+	status := r.Status()
+	if status.Offline != nil || r.passes.closed.Load() {
 		return Cleaning{}
 	}
-	segments, manifest := p.log.Segments(), p.prefix.Manifest()
-	goal := goalOf(&status, p.latestSettings().Compaction.Compact)
+	segments, manifest := r.log.Segments(), r.prefix.Manifest()
+	goal := goalOf(&status, r.latestSettings().Compaction.Compact)
 	target, cleaned := goal.Target, max(manifest.CleanPoint, status.LogStart)
 	return Cleaning{
 		Due: passDue(&status, manifest, goal), ReadersWait: status.Ready && status.Withholding,
@@ -80,12 +80,12 @@ func (p *Replica) Cleaning() Cleaning {
 }
 
 // reportCleaningDue tells the host of a new goal or role, once that is published.
-func (p *Replica) reportCleaningDue() {
-	if !p.sm.compactionChanged {
+func (r *Replica) reportCleaningDue() {
+	if !r.sm.compactionChanged {
 		return
 	}
-	p.sm.compactionChanged = false
-	if observer, ok := p.host.(CleaningObserver); ok && p.sm.compaction.Target > 0 {
+	r.sm.compactionChanged = false
+	if observer, ok := r.host.(CleaningObserver); ok && r.sm.compaction.Target > 0 {
 		observer.CleaningDue()
 	}
 }
@@ -116,11 +116,11 @@ var errFrameMissing = errors.New("the log lacks the list of aborted transactions
 
 // abortedIn returns cleaner.Goal.Aborted for a pass that began with a status, after a number of
 // installed snapshots.
-func (p *Replica) abortedIn(status *Status, installs uint32) func(from, to batch.Offset) (func(batch.Header) bool, error) {
-	stable := StableLog{p, status.LastStable, status.aborted}
+func (r *Replica) abortedIn(status *Status, installs uint32) func(from, to batch.Offset) (func(batch.Header) bool, error) {
+	stable := StableLog{r, status.LastStable, status.aborted}
 	return func(from, to batch.Offset) (func(batch.Header) bool, error) {
 		ranges, err := stable.abortedBetween(from, to)
-		if errors.Is(err, seglog.ErrOutOfRange) && from >= p.obsoleteBefore() && p.sm.installs.Load() == installs {
+		if errors.Is(err, seglog.ErrOutOfRange) && from >= r.obsoleteBefore() && r.sm.installs.Load() == installs {
 			err = errFrameMissing // nothing has overtaken the pass, so the next one would fail too
 		}
 		return ranges.Contain, err
@@ -133,19 +133,19 @@ type passRules struct {
 	minLag, deleteRetention time.Duration
 }
 
-func (p *Replica) passRules() passRules {
-	stale := p.host.MetadataStale() // first, so that the settings are at least as new
-	c := p.latestSettings().Compaction
+func (r *Replica) passRules() passRules {
+	stale := r.host.MetadataStale() // first, so that the settings are at least as new
+	c := r.latestSettings().Compaction
 	return passRules{compact: c.Compact && !stale, minLag: c.MinLag, deleteRetention: c.DeleteRetention}
 }
 
 // allowedGoal is goalOf with the target lowered to the first batch that is younger than the lag,
 // and the tombstone floor to the first that is younger than delete.retention.ms.
-func (p *Replica) allowedGoal(status *Status, manifest prefix.Manifest, rules passRules) (cleaner.Goal, error) {
-	goal, now := goalOf(status, rules.compact), p.clock.Now().UnixMilli()
+func (r *Replica) allowedGoal(status *Status, manifest prefix.Manifest, rules passRules) (cleaner.Goal, error) {
+	goal, now := goalOf(status, rules.compact), r.clock.Now().UnixMilli()
 	var errs error
 	firstYounger := func(age time.Duration, from, limit batch.Offset) batch.Offset {
-		found, err := p.searchTime(from, limit, max(now-age.Milliseconds()+1, 0))
+		found, err := r.searchTime(from, limit, max(now-age.Milliseconds()+1, 0))
 		errs = cmp.Or(errs, err)
 		return min(max(found, from), limit)
 	}
@@ -174,32 +174,32 @@ func passDue(status *Status, manifest prefix.Manifest, goal cleaner.Goal) bool {
 //
 // It returns ErrInterrupted, the error of the context or of options.Pace, ErrCorrupt after it has
 // reported the corruption to the host, or the error of the disk. What the pass has published stays.
-func (p *Replica) Clean(ctx context.Context, options cleaner.Options) (cleaner.Stats, error) {
-	if p.loop == nil {
+func (r *Replica) Clean(ctx context.Context, options cleaner.Options) (cleaner.Stats, error) {
+	if r.loop == nil {
 		return cleaner.Stats{}, nil
 	}
-	p.passes.running.Lock()
-	defer p.passes.running.Unlock()
-	installs, status, manifest := p.sm.installs.Load(), p.Status(), p.prefix.Manifest()
-	if p.passes.closed.Load() {
+	r.passes.running.Lock()
+	defer r.passes.running.Unlock()
+	installs, status, manifest := r.sm.installs.Load(), r.Status(), r.prefix.Manifest()
+	if r.passes.closed.Load() {
 		return cleaner.Stats{}, ErrInterrupted
 	}
-	if !p.Cleaning().Due {
+	if !r.Cleaning().Due {
 		return cleaner.Stats{}, nil
 	}
-	rules := p.passRules()
-	goal, err := p.allowedGoal(&status, manifest, rules)
+	rules := r.passRules()
+	goal, err := r.allowedGoal(&status, manifest, rules)
 	if err != nil {
-		return cleaner.Stats{}, p.passError(err)
+		return cleaner.Stats{}, r.passError(err)
 	}
 	if !passDue(&status, manifest, goal) {
 		return cleaner.Stats{}, ErrPostponed
 	}
 	// announce has the loop delete segments and wake readers as soon as the clean point has risen.
 	announce := func() {
-		if now := p.prefix.Manifest(); now.CleanPoint != manifest.CleanPoint {
+		if now := r.prefix.Manifest(); now.CleanPoint != manifest.CleanPoint {
 			manifest = now
-			p.loop.Post(func(time.Time) { p.sm.raft.RequestSweep() })
+			r.loop.Post(func(time.Time) { r.sm.raft.RequestSweep() })
 		}
 	}
 	pace := options.Pace
@@ -210,29 +210,29 @@ func (p *Replica) Clean(ctx context.Context, options cleaner.Options) (cleaner.S
 				return err
 			}
 		}
-		if p.passes.closed.Load() || p.sm.installs.Load() != installs || p.offline() != nil || p.passRules() != rules {
+		if r.passes.closed.Load() || r.sm.installs.Load() != installs || r.offline() != nil || r.passRules() != rules {
 			return ErrInterrupted
 		}
 		return context.Cause(ctx)
 	}
-	goal.Aborted = p.abortedIn(&status, installs)
-	stats, err := cleaner.Run(p.prefix, p.log, goal, options)
+	goal.Aborted = r.abortedIn(&status, installs)
+	stats, err := cleaner.Run(r.prefix, r.log, goal, options)
 	announce()
-	if err = p.passError(err); !errors.Is(err, ErrInterrupted) && ctx.Err() == nil {
-		p.loop.Post(func(time.Time) { p.sm.passFailed = err != nil })
+	if err = r.passError(err); !errors.Is(err, ErrInterrupted) && ctx.Err() == nil {
+		r.loop.Post(func(time.Time) { r.sm.passFailed = err != nil })
 	}
 	return stats, err
 }
 
 // passError translates the result of a pass.
-func (p *Replica) passError(err error) error {
+func (r *Replica) passError(err error) error {
 	switch {
 	case errors.Is(err, prefix.ErrSuperseded), errors.Is(err, seglog.ErrOutOfRange),
 		errors.Is(err, ErrOutOfRange), errors.Is(err, raftgroup.ErrNotLeader): // as searchTime reports deleted records
 		return fmt.Errorf("%w: %w", ErrInterrupted, err)
 	case errors.Is(err, vfs.ErrSync):
-		p.loop.Post(func(time.Time) { p.loop.FailSync(err) })
+		r.loop.Post(func(time.Time) { r.loop.FailSync(err) })
 		return err
 	}
-	return p.corruptionError(err)
+	return r.corruptionError(err)
 }

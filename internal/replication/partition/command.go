@@ -37,12 +37,12 @@ type command interface {
 	kind() seglog.Kind
 	// appendTo appends the payload to dst and returns the result.
 	appendTo(dst []byte) []byte
-	// track adds the command to the leader's pending state, so that later decisions count on it. It
+	// addToPending adds the command to the leader's pending state, so that later decisions count on it. It
 	// is called again whenever that state is rebuilt after resetPending.
-	track(p *stateMachine)
+	addToPending(sm *stateMachine)
 	// apply changes the committed state, in the same way on every replica. An error takes the
 	// replica offline, and must leave the state unchanged.
-	apply(p *stateMachine, now time.Time) error
+	apply(sm *stateMachine, now time.Time) error
 }
 
 // decoders has a row for each kind of command. A decoder returns an error for any payload that this
@@ -65,12 +65,12 @@ var decoders = map[seglog.Kind]func(payload []byte) (command, error){
 // appliedObserver is a command with more to do on the replica that staged it, after apply. leads is
 // false if that replica has stepped down since, so that its pending state lacks the command.
 type appliedObserver interface {
-	applied(p *stateMachine, leads bool)
+	applied(sm *stateMachine, leads bool)
 }
 
 // withdrawnObserver is a command whose waiters must be told if Raft drops its proposal.
 type withdrawnObserver interface {
-	withdrawn(p *stateMachine, reason error)
+	withdrawn(sm *stateMachine, reason error)
 }
 
 // errPayload is a decoder's error if it has nothing to add to the text of newerCommand.
@@ -85,11 +85,11 @@ func decodeNumber(payload []byte) (int64, error) {
 }
 
 // stageCommand adds c to the next proposal and to the pending state.
-func (p *stateMachine) stageCommand(c command) {
-	p.stage(raftlog.EncodeCommand(c.kind(), c.appendTo(nil)), inFlight{base: p.next, next: p.next, command: c})
+func (sm *stateMachine) stageCommand(c command) {
+	sm.addToProposal(raftlog.EncodeCommand(c.kind(), c.appendTo(nil)), inFlight{base: sm.next, next: sm.next, command: c})
 }
 
-func (p *stateMachine) applyCommand(now time.Time, encoded raftlog.Command) error {
+func (sm *stateMachine) applyCommand(now time.Time, encoded raftlog.Command) error {
 	decode, known := decoders[encoded.Kind]
 	if !known {
 		return newerCommand(encoded, nil)
@@ -98,7 +98,7 @@ func (p *stateMachine) applyCommand(now time.Time, encoded raftlog.Command) erro
 	if err != nil {
 		return newerCommand(encoded, err)
 	}
-	return c.apply(p, now)
+	return c.apply(sm, now)
 }
 
 // newerCommand returns the error for an entry that this release cannot decode. cause may be nil.

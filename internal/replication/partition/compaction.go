@@ -38,32 +38,32 @@ type compactionCheck struct {
 // no other replica.
 //
 // With a finite max.compaction.lag.ms it reads two batch headers. It does not wait for the result.
-func (p *Replica) ApplyCompaction(limit batch.Offset, deleteRetention time.Duration) {
-	status := p.Status()
+func (r *Replica) ApplyCompaction(limit batch.Offset, deleteRetention time.Duration) {
+	status := r.Status()
 	if !status.Ready {
 		return
 	}
 	check := &compactionCheck{limit: limit, deleteRetention: deleteRetention, oldestDirty: math.MaxInt64, oldestActive: math.MaxInt64}
-	if c := p.latestSettings().Compaction; c.Compact && c.MaxLag.Milliseconds() <= p.clock.Now().UnixMilli() {
+	if c := r.latestSettings().Compaction; c.Compact && c.MaxLag.Milliseconds() <= r.clock.Now().UnixMilli() {
 		dirty := max(status.Compaction.Target, status.LogStart)
-		check.oldestDirty = p.timestampAt(dirty, status.HighWatermark)
-		check.oldestActive = p.timestampAt(max(dirty, p.log.ActiveOffset()), status.HighWatermark)
+		check.oldestDirty = r.timestampAt(dirty, status.HighWatermark)
+		check.oldestActive = r.timestampAt(max(dirty, r.log.ActiveOffset()), status.HighWatermark)
 	}
-	p.args.mu.Lock()
-	p.args.compaction = check
-	p.args.mu.Unlock()
-	p.ScheduleMaintenance(taskCompact)
+	r.args.mu.Lock()
+	r.args.compaction = check
+	r.args.mu.Unlock()
+	r.ScheduleMaintenance(taskCompact)
 }
 
 // timestampAt returns the largest timestamp of the log's batch at offset, or math.MaxInt64 if that
 // is not below high or cannot be read.
-func (p *Replica) timestampAt(offset, high batch.Offset) int64 {
+func (r *Replica) timestampAt(offset, high batch.Offset) int64 {
 	if offset >= high {
 		return math.MaxInt64
 	}
-	timestamp, err := p.log.NewestTime(offset, offset+1)
+	timestamp, err := r.log.NewestTime(offset, offset+1)
 	if err != nil {
-		_ = p.readError(offset, err) // reports corruption; the next check reads again
+		_ = r.readError(offset, err) // reports corruption; the next check reads again
 		return math.MaxInt64
 	}
 	return timestamp
@@ -71,57 +71,57 @@ func (p *Replica) timestampAt(offset, high batch.Offset) int64 {
 
 // checkCompaction acts on decideCompaction. One compact entry is in flight at a time, so every
 // decision starts from the applied state.
-func (p *stateMachine) checkCompaction(now time.Time, check compactionCheck) {
-	if !p.raft.Ready() || p.compactionInFlight() {
+func (sm *stateMachine) checkCompaction(now time.Time, check compactionCheck) {
+	if !sm.raft.Ready() || sm.compactionInFlight() {
 		return
 	}
-	runs, manifest := storedRuns(p.raft.Log())
-	p.appendTimes.fill(now, runs)
+	runs, manifest := storedRuns(sm.raft.Log())
+	sm.appendTimes.fill(now, runs)
 	in := compactionInput{
-		settings: p.settings.Compaction, applied: p.compaction, wall: now.UnixMilli(), logTime: p.logTime(now),
-		segments: runs[len(manifest.Files):], logStart: p.LogStart(), lastStable: p.lastStable(),
-		limit: check.limit, needed: p.raft.NeededCleanPoint(), oldestDirty: check.oldestDirty, oldestActive: check.oldestActive,
+		settings: sm.settings.Compaction, applied: sm.compaction, wall: now.UnixMilli(), logTime: sm.logTime(now),
+		segments: runs[len(manifest.Files):], logStart: sm.LogStart(), lastStable: sm.lastStable(),
+		limit: check.limit, needed: sm.raft.NeededCleanPoint(), oldestDirty: check.oldestDirty, oldestActive: check.oldestActive,
 		cleanPoint: manifest.CleanPoint, prefixBytes: manifest.Bytes(),
-		tombstones: manifest.Floor >= p.compaction.Floor &&
+		tombstones: manifest.Floor >= sm.compaction.Floor &&
 			slices.ContainsFunc(manifest.Files, func(f prefix.File) bool { return f.OldestTombstone >= 0 }),
 	}
-	in.settings.Compact = in.settings.Compact && !p.host.MetadataStale()
+	in.settings.Compact = in.settings.Compact && !sm.host.MetadataStale()
 	in.settings.DeleteRetention = max(in.settings.DeleteRetention, check.deleteRetention)
-	if p.raft.IsReplicated() {
-		in.staleness = cmp.Or(p.settings.LagMax, defaultLagMax) + maxRoleDelay
+	if sm.raft.IsReplicated() {
+		in.staleness = cmp.Or(sm.settings.LagMax, defaultLagMax) + maxRoleDelay
 	}
 	d := decideCompaction(in)
-	if active := runs[len(runs)-1]; active.First <= p.raft.Applied() && (d.roll || p.rollDue(now, active)) {
-		p.raft.RequestRoll()
+	if active := runs[len(runs)-1]; active.First <= sm.raft.Applied() && (d.roll || sm.rollDue(now, active)) {
+		sm.raft.RequestRoll()
 	}
 	switch {
 	case d.newMark:
-		p.stageClock(now, 0)
-		d.next.MarkTime = p.pending.Clock()
-	case d.clockInterval > 0 && p.pending.Clock() == p.table.Clock(): // on a full disk, at most one entry waits
-		p.stageClock(now, d.clockInterval)
+		sm.stageClock(now, 0)
+		d.next.MarkTime = sm.pending.Clock()
+	case d.clockInterval > 0 && sm.pending.Clock() == sm.table.Clock(): // on a full disk, at most one entry waits
+		sm.stageClock(now, d.clockInterval)
 	}
-	p.proposeCompaction(d.next)
+	sm.proposeCompaction(d.next)
 }
 
 // proposeLowerCompactionMark lets a new leader serve the offsets that it withholds but whose
 // tombstones still exist.
-func (p *stateMachine) proposeLowerCompactionMark(time.Time) {
-	if p.raft.Ready() && !p.compactionInFlight() {
-		p.proposeCompaction(lowerCompactionMark(p.compaction, p.cleaned()))
+func (sm *stateMachine) proposeLowerCompactionMark(time.Time) {
+	if sm.raft.Ready() && !sm.compactionInFlight() {
+		sm.proposeCompaction(lowerCompactionMark(sm.compaction, sm.cleaned()))
 	}
 }
 
 // proposeCompaction proposes next, unless it is the applied state, after any staged entries.
-func (p *stateMachine) proposeCompaction(next sections.Compaction) {
-	if next != p.compaction {
-		p.stageCommand(compactCommand{next})
+func (sm *stateMachine) proposeCompaction(next sections.Compaction) {
+	if next != sm.compaction {
+		sm.stageCommand(compactCommand{next})
 	}
-	p.proposeStaged()
+	sm.proposeStaged()
 }
 
-func (p *stateMachine) compactionInFlight() (found bool) {
-	p.flight.eachUnapplied(func(f *inFlight) { found = found || f.command != nil && f.command.kind() == seglog.KindCompact })
+func (sm *stateMachine) compactionInFlight() (found bool) {
+	sm.flight.eachUnapplied(func(f *inFlight) { found = found || f.command != nil && f.command.kind() == seglog.KindCompact })
 	return found
 }
 
@@ -140,35 +140,35 @@ func (compactCommand) kind() seglog.Kind { return seglog.KindCompact }
 
 func (c compactCommand) appendTo(dst []byte) []byte { return c.AppendTo(dst) }
 
-func (compactCommand) track(*stateMachine) {}
+func (compactCommand) addToPending(*stateMachine) {}
 
-func (c compactCommand) apply(p *stateMachine, _ time.Time) error {
-	if old := p.compaction; c.Floor < old.Floor || c.Mark < c.Floor || c.Target < max(c.Mark, old.Target) || c.Target > p.highWatermark {
-		return &MismatchError{Detail: fmt.Sprintf("compaction %+v after %+v at the high watermark %d", c.Compaction, old, p.highWatermark)}
+func (c compactCommand) apply(sm *stateMachine, _ time.Time) error {
+	if old := sm.compaction; c.Floor < old.Floor || c.Mark < c.Floor || c.Target < max(c.Mark, old.Target) || c.Target > sm.highWatermark {
+		return &MismatchError{Detail: fmt.Sprintf("compaction %+v after %+v at the high watermark %d", c.Compaction, old, sm.highWatermark)}
 	}
-	p.compaction, p.compactionChanged = c.Compaction, true
+	sm.compaction, sm.compactionChanged = c.Compaction, true
 	// A segment can be deleted only when the clean point has passed its end.
-	if p.raft.Log().Segments().ActiveOffset() < c.Target {
-		p.raft.RequestRoll()
+	if sm.raft.Log().Segments().ActiveOffset() < c.Target {
+		sm.raft.RequestRoll()
 	}
 	return nil
 }
 
 // cleaned returns the offset below which this replica serves no record that a pass would remove.
-func (p *stateMachine) cleaned() batch.Offset {
-	return max(p.raft.Log().Prefix().Manifest().CleanPoint, p.LogStart())
+func (sm *stateMachine) cleaned() batch.Offset {
+	return max(sm.raft.Log().Prefix().Manifest().CleanPoint, sm.LogStart())
 }
 
 // withholding reports whether reads below the compaction mark must return nothing (invariant 15).
-func (p *stateMachine) withholding() bool {
-	return p.compaction.Mark > 0 && p.cleaned() < p.compaction.Mark
+func (sm *stateMachine) withholding() bool {
+	return sm.compaction.Mark > 0 && sm.cleaned() < sm.compaction.Mark
 }
 
 // stuckBelowTombstoneFloor reports whether this replica cannot expect to serve its withheld offsets
 // soon. A leader can lower the compaction mark, but not below the tombstone floor, so it then
 // leaves leadership to another replica.
-func (p *stateMachine) stuckBelowTombstoneFloor() bool {
-	return p.passFailed && p.cleaned() < p.compaction.Floor
+func (sm *stateMachine) stuckBelowTombstoneFloor() bool {
+	return sm.passFailed && sm.cleaned() < sm.compaction.Floor
 }
 
 // storedRuns describes a log's prefix files as segments, followed by the segments that have records

@@ -48,15 +48,15 @@ type comparison struct {
 	awaited seglog.Index
 }
 
-// useComparisons returns p.comparisons, which a partition gets with its first retry.
-func (p *stateMachine) useComparisons() *comparisons {
-	if p.comparisons == nil {
-		p.comparisons = new(comparisons)
-		for i := range p.comparisons.logs {
-			p.comparisons.logs[i].Interval = reportInterval
+// useComparisons returns sm.comparisons, which a partition gets with its first retry.
+func (sm *stateMachine) useComparisons() *comparisons {
+	if sm.comparisons == nil {
+		sm.comparisons = new(comparisons)
+		for i := range sm.comparisons.logs {
+			sm.comparisons.logs[i].Interval = reportInterval
 		}
 	}
-	return p.comparisons
+	return sm.comparisons
 }
 
 // has reports whether a batch of the producer waits. It may be called on nil.
@@ -93,35 +93,35 @@ func (c *comparisons) takeAll() []comparison {
 	return c.take(func(*comparison) bool { return true })
 }
 
-// checkRetry handles a batch that the sequence rules call a duplicate.
-func (p *stateMachine) checkRetry(s *Submission, d dedupe.Decision) {
-	if d.Reason != dedupe.InWindow || p.raft.Offline() != nil { // the original cannot be read
-		p.handleDuplicate(s, d, ReuseUnknown)
+// queueComparison handles a batch that the sequence rules call a duplicate.
+func (sm *stateMachine) queueComparison(s *Submission, d dedupe.Decision) {
+	if d.Reason != dedupe.InWindow || sm.raft.Offline() != nil { // the original cannot be read
+		sm.acknowledgeRetry(s, d, ReuseUnknown)
 		return
 	}
 
-	c := p.useComparisons()
+	c := sm.useComparisons()
 	if c.producers == nil {
 		c.producers = map[batch.ProducerID]int{}
 	}
 	c.producers[s.Header.ProducerID]++
-	w := &comparison{s: s, decision: d, awaited: p.unwrittenOriginal(s.Header.Identity(), d)}
+	w := &comparison{s: s, decision: d, awaited: sm.unwrittenOriginal(s.Header.Identity(), d)}
 	c.waiting = append(c.waiting, w)
 
 	if w.awaited > 0 {
-		p.raft.AwaitFlush()
+		sm.raft.AwaitFlush()
 	}
 }
 
 // unwrittenOriginal returns 0 if this replica's log has the original of a retry. Otherwise it
 // returns the original's index or, if that is staged, the index of the last staged entry.
-func (p *stateMachine) unwrittenOriginal(id batch.Identity, d dedupe.Decision) seglog.Index {
-	switch f, _ := p.findOriginal(id, d); {
+func (sm *stateMachine) unwrittenOriginal(id batch.Identity, d dedupe.Decision) seglog.Index {
+	switch f, _ := sm.findOriginal(id, d); {
 	case f == nil:
 		return 0
 	case f.index == 0:
-		return p.raft.LastIndex() + seglog.Index(len(p.entries))
-	case f.index <= p.writtenIndex():
+		return sm.raft.LastIndex() + seglog.Index(len(sm.entries))
+	case f.index <= sm.writtenIndex():
 		return 0
 	default:
 		return f.index
@@ -129,14 +129,14 @@ func (p *stateMachine) unwrittenOriginal(id batch.Identity, d dedupe.Decision) s
 }
 
 // writtenIndex returns the last entry that a job can read from this leader's log.
-func (p *stateMachine) writtenIndex() seglog.Index {
-	return max(p.raft.Applied(), p.raft.FlushedIndex())
+func (sm *stateMachine) writtenIndex() seglog.Index {
+	return max(sm.raft.Applied(), sm.raft.FlushedIndex())
 }
 
 // startComparisons starts a job for the batches whose originals are written. It runs at the end of
 // each turn.
-func (p *Replica) startComparisons() {
-	sm := p.sm
+func (r *Replica) startComparisons() {
+	sm := r.sm
 	c := sm.comparisons
 	if c == nil || c.running || len(c.waiting) == 0 {
 		return
@@ -162,15 +162,15 @@ func (p *Replica) startComparisons() {
 
 	c.running = true
 	scheme := sm.pendingKeys().Scheme()
-	p.host.RunKeyJob(KeyCompare, func() {
+	r.host.RunKeyJob(KeyCompare, func() {
 		results := make(map[*comparison]likeness, len(started))
 		var failure error
 		for i, w := range started {
-			result, err := p.compareWithOriginal(retries[i], scheme)
+			result, err := r.compareWithOriginal(retries[i], scheme)
 			results[w], failure = result, cmp.Or(failure, err)
 		}
 
-		p.loop.Post(func(now time.Time) {
+		r.loop.Post(func(now time.Time) {
 			sm.logFailedComparison(now, failure)
 			sm.finishComparisons(now, results)
 		})
@@ -178,22 +178,22 @@ func (p *Replica) startComparisons() {
 }
 
 // logFailedComparison logs why a job could not compare a batch, unless err is nil.
-func (p *stateMachine) logFailedComparison(now time.Time, err error) {
+func (sm *stateMachine) logFailedComparison(now time.Time, err error) {
 	if err == nil {
 		return
 	}
-	if suppressed, ok := p.comparisons.logs[ReuseUnknown].Allow(now); ok {
-		p.logger.Warn("failed to compare a batch with its original; taking it for a retry", "error", err, "suppressed", suppressed)
+	if suppressed, ok := sm.comparisons.logs[ReuseUnknown].Allow(now); ok {
+		sm.logger.Warn("failed to compare a batch with its original; taking it for a retry", "error", err, "suppressed", suppressed)
 	}
 }
 
 // finishComparisons decides on the batches of a job that still wait.
-func (p *stateMachine) finishComparisons(now time.Time, results map[*comparison]likeness) {
-	p.raft.SetNow(now)
-	p.comparisons.running = false
+func (sm *stateMachine) finishComparisons(now time.Time, results map[*comparison]likeness) {
+	sm.raft.SetNow(now)
+	sm.comparisons.running = false
 
 	var found []likeness
-	compared := p.comparisons.take(func(w *comparison) bool {
+	compared := sm.comparisons.take(func(w *comparison) bool {
 		result, ok := results[w]
 		if ok {
 			found = append(found, result)
@@ -204,56 +204,56 @@ func (p *stateMachine) finishComparisons(now time.Time, results map[*comparison]
 	for i, w := range compared {
 		switch found[i] {
 		case sameRecords:
-			p.handleDuplicate(w.s, w.decision, NotReused)
+			sm.acknowledgeRetry(w.s, w.decision, NotReused)
 		case unknownRecords:
-			p.handleDuplicate(w.s, w.decision, ReuseUnknown)
+			sm.acknowledgeRetry(w.s, w.decision, ReuseUnknown)
 		case otherRecords:
-			p.decideReused(now, w.s, w.decision)
+			sm.decideReused(now, w.s, w.decision)
 		}
 	}
 
-	if p.keys != nil {
-		p.decideQueued(now)
+	if sm.keys != nil {
+		sm.decideQueued(now)
 	}
 }
 
 // withdrawComparisons rejects the waiting batches whose originals Raft has dropped.
-func (p *stateMachine) withdrawComparisons(reason error) {
-	staged := p.comparisons.take(func(w *comparison) bool { return w.awaited > p.raft.LastIndex() })
+func (sm *stateMachine) withdrawComparisons(reason error) {
+	staged := sm.comparisons.take(func(w *comparison) bool { return w.awaited > sm.raft.LastIndex() })
 	for _, w := range staged {
-		p.reject(w.s, Ack{Err: reason})
+		sm.reject(w.s, Ack{Err: reason})
 	}
 }
 
 // abandonComparisons responds to all waiting batches of a leader that steps down. Their
 // originals may be stored, so the error must leave that open (invariant 6).
-func (p *stateMachine) abandonComparisons() {
-	for _, w := range p.comparisons.takeAll() {
-		p.rejectRetriable(w.s, fmt.Errorf("%w: cannot compare the retry with its original", raftgroup.ErrLeadershipLost))
+func (sm *stateMachine) abandonComparisons() {
+	for _, w := range sm.comparisons.takeAll() {
+		sm.rejectRetriable(w.s, fmt.Errorf("%w: cannot compare the retry with its original", raftgroup.ErrLeadershipLost))
 	}
 }
 
 // failComparisons responds to the waiting batches of a replica that has gone offline, as it does to
 // later ones.
-func (p *stateMachine) failComparisons() {
-	for _, w := range p.comparisons.takeAll() {
-		if errors.Is(p.raft.Offline(), raftgroup.ErrStopped) {
-			p.reject(w.s, Ack{Err: raftgroup.ErrStopped})
+func (sm *stateMachine) failComparisons() {
+	for _, w := range sm.comparisons.takeAll() {
+		if errors.Is(sm.raft.Offline(), raftgroup.ErrStopped) {
+			sm.reject(w.s, Ack{Err: raftgroup.ErrStopped})
 		} else {
-			p.handleDuplicate(w.s, w.decision, ReuseUnknown)
+			sm.acknowledgeRetry(w.s, w.decision, ReuseUnknown)
 		}
 	}
 }
 
 // endCanceledComparisons responds to the waiting batches that are canceled, and drops them.
-func (p *stateMachine) endCanceledComparisons() {
-	canceled := p.comparisons.take(func(w *comparison) bool { return w.s.canceled.Load() })
+func (sm *stateMachine) endCanceledComparisons() {
+	canceled := sm.comparisons.take(func(w *comparison) bool { return w.s.canceled.Load() })
 	for _, w := range canceled {
-		p.reject(w.s, Ack{Err: ErrCanceled})
+		sm.reject(w.s, Ack{Err: ErrCanceled})
 	}
 
 	// The queue may wait for one of them. It goes on later, because decideQueued may be the caller.
-	if len(canceled) > 0 && p.keys != nil {
-		p.raft.Defer(p.decideQueued)
+	if len(canceled) > 0 && sm.keys != nil {
+		sm.raft.Defer(sm.decideQueued)
 	}
 }

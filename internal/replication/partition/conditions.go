@@ -30,53 +30,53 @@ type localError struct {
 func (e *localError) Unwrap() error { return e.error }
 
 // noteRejection starts the condition of err if that is a localError.
-func (p *stateMachine) noteRejection(now time.Time, err error) {
+func (sm *stateMachine) noteRejection(now time.Time, err error) {
 	local, ok := errors.AsType[*localError](err)
 	if !ok {
 		return
 	}
 
-	if p.rejectedAt == nil {
-		p.rejectedAt = make(map[raftgroup.Conditions]time.Time)
+	if sm.rejectedAt == nil {
+		sm.rejectedAt = make(map[raftgroup.Conditions]time.Time)
 	}
-	p.rejectedAt[local.condition] = now
+	sm.rejectedAt[local.condition] = now
 }
 
 // noteReadError is noteRejection for a read on any goroutine. It ignores the errors that do not
 // come from the file system, and those of a file that was closed during the read.
-func (p *Replica) noteReadError(err error) {
+func (r *Replica) noteReadError(err error) {
 	if _, ok := errors.AsType[*fs.PathError](err); !ok || errors.Is(err, fs.ErrClosed) {
 		return
 	}
 
-	if p.sm.readErrorPosted.CompareAndSwap(false, true) {
-		p.loop.Post(func(now time.Time) {
-			p.sm.readErrorPosted.Store(false)
-			p.sm.noteRejection(now, &localError{err, raftgroup.FilesFailing})
+	if r.sm.readErrorPosted.CompareAndSwap(false, true) {
+		r.loop.Post(func(now time.Time) {
+			r.sm.readErrorPosted.Store(false)
+			r.sm.noteRejection(now, &localError{err, raftgroup.FilesFailing})
 		})
 	}
 }
 
 // conditions returns the partition's reasons to leave the leadership to another replica.
-func (p *stateMachine) conditions() raftgroup.Conditions {
-	leads := p.raft.Ready()
-	set := p.host.Conditions(leads) |
-		raftgroup.DiskFull.If(p.host.DiskFull() || p.keysOverflow()) |
-		raftgroup.MetadataStale.If(p.host.MetadataStale()) |
-		raftgroup.Withholding.If(p.stuckBelowTombstoneFloor())
+func (sm *stateMachine) conditions() raftgroup.Conditions {
+	leads := sm.raft.Ready()
+	set := sm.host.Conditions(leads) |
+		raftgroup.DiskFull.If(sm.host.DiskFull() || sm.keysOverflow()) |
+		raftgroup.MetadataStale.If(sm.host.MetadataStale()) |
+		raftgroup.Withholding.If(sm.stuckBelowTombstoneFloor())
 
 	if leads {
-		return set | p.rejectedWithin(offerTime, raftgroup.ProducerLimit) | p.rejectedWithin(offerTime, raftgroup.FilesFailing)
+		return set | sm.rejectedWithin(offerTime, raftgroup.ProducerLimit) | sm.rejectedWithin(offerTime, raftgroup.FilesFailing)
 	}
 
 	// A follower declines at the first sign that it would reject the same work. Otherwise the
 	// leadership would go around while all nodes have the same fault.
-	keysBehind := p.keys != nil && (p.keys.flush.failed || p.keys.merge.failed && p.keys.index.Behind())
-	return set | raftgroup.FilesFailing.If(keysBehind) | p.rejectedWithin(fileProbation, raftgroup.FilesFailing)
+	keysBehind := sm.keys != nil && (sm.keys.flush.failed || sm.keys.merge.failed && sm.keys.index.Behind())
+	return set | raftgroup.FilesFailing.If(keysBehind) | sm.rejectedWithin(fileProbation, raftgroup.FilesFailing)
 }
 
 // rejectedWithin returns condition if its last localError is younger than age.
-func (p *stateMachine) rejectedWithin(age time.Duration, condition raftgroup.Conditions) raftgroup.Conditions {
-	at, ok := p.rejectedAt[condition]
-	return condition.If(ok && p.raft.Now().Sub(at) < age)
+func (sm *stateMachine) rejectedWithin(age time.Duration, condition raftgroup.Conditions) raftgroup.Conditions {
+	at, ok := sm.rejectedAt[condition]
+	return condition.If(ok && sm.raft.Now().Sub(at) < age)
 }

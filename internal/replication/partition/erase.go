@@ -12,31 +12,31 @@ import (
 // follow only applied entries, so no clock or setting can make them remove more.
 
 // obsoleteBefore returns the offset below which the segments have no record that can be read.
-func (p *Replica) obsoleteBefore() batch.Offset {
-	return max(p.Status().LogStart, p.prefix.Manifest().CleanPoint)
+func (r *Replica) obsoleteBefore() batch.Offset {
+	return max(r.Status().LogStart, r.prefix.Manifest().CleanPoint)
 }
 
 // EraseDue reports whether a pass has kept Erase from running. The caller of Clean then calls Erase.
-func (p *Replica) EraseDue() bool { return p.passes.eraseDue.Load() }
+func (r *Replica) EraseDue() bool { return r.passes.eraseDue.Load() }
 
 // Erase removes deleted batches from the sealed files that also hold other batches, on the caller's
 // goroutine. It writes nothing if there are none. pace is called for each entry with the bytes to
 // be written, and may sleep. Erase fails like Clean.
 //
 // A pass of Clean may take hours, so Erase does not wait for one, and returns ErrInterrupted.
-func (p *Replica) Erase(pace func(written int) error) error {
-	if p.loop == nil {
+func (r *Replica) Erase(pace func(written int) error) error {
+	if r.loop == nil {
 		return nil
 	}
-	p.passes.eraseDue.Store(true) // first, so that a pass that is just ending sees it
-	if !p.passes.running.TryLock() {
+	r.passes.eraseDue.Store(true) // first, so that a pass that is just ending sees it
+	if !r.passes.running.TryLock() {
 		return ErrInterrupted
 	}
-	defer p.passes.running.Unlock()
-	p.passes.eraseDue.Store(false)
-	log := p.sm.raft.Log()
+	defer r.passes.running.Unlock()
+	r.passes.eraseDue.Store(false)
+	log := r.sm.raft.Log()
 	interrupted := func() bool {
-		return p.passes.closed.Load() || p.offline() != nil || log.Corrupt() || p.loop.SendsFiles()
+		return r.passes.closed.Load() || r.offline() != nil || log.Corrupt() || r.loop.SendsFiles()
 	}
 	if interrupted() {
 		return ErrInterrupted
@@ -47,9 +47,9 @@ func (p *Replica) Erase(pace func(written int) error) error {
 		}
 		return ErrInterrupted
 	}
-	err := p.prefix.EraseHidden(step)
+	err := r.prefix.EraseHidden(step)
 	if err == nil {
-		err = log.Trim(p.obsoleteBefore(), lossrules.Rules{}, step)
+		err = log.Trim(r.obsoleteBefore(), lossrules.Rules{}, step)
 	}
-	return p.passError(err)
+	return r.passError(err)
 }

@@ -18,18 +18,18 @@ type LogExtent struct {
 }
 
 // Extent returns what the partition stores; ok is false unless this replica leads.
-func (p *Replica) Extent() (e LogExtent, ok bool) {
-	status := p.Status()
+func (r *Replica) Extent() (e LogExtent, ok bool) {
+	status := r.Status()
 	if !status.Ready {
 		return LogExtent{}, false
 	}
-	p.mu.Lock()
-	times := p.appendTimes
-	p.mu.Unlock()
-	runs, manifest := storedRuns(p.sm.raft.Log())
-	times.fill(p.clock.Now(), runs)
+	r.mu.Lock()
+	times := r.appendTimes
+	r.mu.Unlock()
+	runs, manifest := storedRuns(r.sm.raft.Log())
+	times.fill(r.clock.Now(), runs)
 	return LogExtent{
-		replica: p, runs: runs, files: len(manifest.Files),
+		replica: r, runs: runs, files: len(manifest.Files),
 		start: status.LogStart, clean: manifest.CleanPoint, target: status.Compaction.Target, high: status.HighWatermark,
 	}, true
 }
@@ -57,26 +57,26 @@ type segmentVersion struct {
 // repeat. Batches below the clean point count only in the prefix. A segment that cannot be measured
 // counts as empty, which deletes less.
 func (e LogExtent) withRecordBytes() []seglog.SegmentInfo {
-	p, runs := e.replica, slices.Clone(e.runs)
-	p.mu.Lock()
-	known := p.recordBytes
-	p.mu.Unlock()
+	r, runs := e.replica, slices.Clone(e.runs)
+	r.mu.Lock()
+	known := r.recordBytes
+	r.mu.Unlock()
 	measured := make(map[segmentVersion]int64, len(runs))
 	for i := e.files; i < len(runs); i++ {
 		version := segmentVersion{runs[i].First, max(runs[i].FirstOffset, e.clean), runs[i].NextOffset, runs[i].Bytes}
 		bytes, ok := known[version]
 		var err error
 		if !ok {
-			bytes, err = p.log.RecordBytes(runs[i], version.from)
+			bytes, err = r.log.RecordBytes(runs[i], version.from)
 		}
 		runs[i].Bytes = bytes
-		if p.corruptionError(err) == nil {
+		if r.corruptionError(err) == nil {
 			measured[version] = bytes
 		}
 	}
-	p.mu.Lock()
-	p.recordBytes = measured
-	p.mu.Unlock()
+	r.mu.Lock()
+	r.recordBytes = measured
+	r.mu.Unlock()
 	return runs
 }
 

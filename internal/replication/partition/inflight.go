@@ -52,10 +52,10 @@ type inFlight struct {
 	marker *txn.Marker
 }
 
-// stage adds an entry to the next proposal. If the slice is full and more than half consumed, the
+// addStaged adds an entry to the next proposal. If the slice is full and more than half consumed, the
 // rest moves to the front, so that the queue of a partition that is never idle does not grow
 // forever.
-func (f *inFlightQueue) stage(b inFlight) {
+func (f *inFlightQueue) addStaged(b inFlight) {
 	if len(f.queue) == cap(f.queue) && f.first > len(f.queue)/2 {
 		n := copy(f.queue, f.queue[f.first:])
 		clear(f.queue[n:])
@@ -159,7 +159,7 @@ func (f *inFlightQueue) nextFlushed(end seglog.Index) *inFlight {
 // awaited reports whether a response waits for the entry.
 func (f *inFlight) awaited() bool {
 	waits := false
-	f.each(func(w *response) { waits = waits || w.done != nil })
+	f.eachResponse(func(w *response) { waits = waits || w.done != nil })
 	return waits
 }
 

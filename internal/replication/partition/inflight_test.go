@@ -13,7 +13,7 @@ func TestBusyInFlightQueueDoesNotGrow(t *testing.T) {
 	const pending = 10
 	landed := seglog.Index(0)
 	for i := range batch.Offset(10_000) {
-		f.stage(inFlight{base: i, next: i + 1, response: response{held: charge{size: int(i)}}})
+		f.addStaged(inFlight{base: i, next: i + 1, response: response{held: charge{size: int(i)}}})
 		if i%3 == 0 { // proposed together with the next entry
 			continue
 		}
@@ -44,9 +44,9 @@ func TestBusyInFlightQueueDoesNotGrow(t *testing.T) {
 
 func TestWithdrawRemovesOnlyStagedEntries(t *testing.T) {
 	var f inFlightQueue
-	f.stage(inFlight{base: 0, next: 1, response: response{held: charge{size: 1}}})
+	f.addStaged(inFlight{base: 0, next: 1, response: response{held: charge{size: 1}}})
 	f.proposed(7, 1)
-	f.stage(inFlight{base: 1, next: 2, response: response{held: charge{size: 2}}})
+	f.addStaged(inFlight{base: 1, next: 2, response: response{held: charge{size: 2}}})
 	join(t, &f, 1, response{held: charge{size: 3}})
 	if w := f.withdraw(); len(w) != 1 || w[0].response.held.size != 2 || len(w[0].retries) != 1 || w[0].retries[0].held.size != 3 {
 		t.Fatalf("withdrawn %+v", w)

@@ -32,62 +32,62 @@ func (keySettingsCommand) kind() seglog.Kind { return seglog.KindKeySettings }
 
 func (c keySettingsCommand) appendTo(dst []byte) []byte { return c.change.AppendTo(dst) }
 
-func (c keySettingsCommand) track(p *stateMachine) {
-	p.keys.pending = changed(p.keys.pending, c.change)
+func (c keySettingsCommand) addToPending(sm *stateMachine) {
+	sm.keys.pending = withChange(sm.keys.pending, c.change)
 }
 
-func (c keySettingsCommand) apply(p *stateMachine, _ time.Time) error {
-	if c.change.Floor > p.highWatermark {
-		return &MismatchError{Detail: fmt.Sprintf("key floor %d above the high watermark %d", c.change.Floor, p.highWatermark)}
+func (c keySettingsCommand) apply(sm *stateMachine, _ time.Time) error {
+	if c.change.Floor > sm.highWatermark {
+		return &MismatchError{Detail: fmt.Sprintf("key floor %d above the high watermark %d", c.change.Floor, sm.highWatermark)}
 	}
-	p.useKeys()
-	p.keys.applied = changed(p.keys.applied, c.change)
+	sm.useKeys()
+	sm.keys.applied = withChange(sm.keys.applied, c.change)
 	return nil
 }
 
-func (c keySettingsCommand) applied(p *stateMachine, _ bool) {
+func (c keySettingsCommand) applied(sm *stateMachine, _ bool) {
 	if c.evicted != nil {
-		p.host.CountKeys(KeyCounts{EvictedEarly: *c.evicted})
+		sm.host.CountKeys(KeyCounts{EvictedEarly: *c.evicted})
 	}
 }
 
 // applyKeysFrame keeps a keys frame for the batch that follows it.
-func (p *stateMachine) applyKeysFrame(e *pb.Entry, c raftlog.Command) error {
+func (sm *stateMachine) applyKeysFrame(e *pb.Entry, c raftlog.Command) error {
 	frame, err := keyrules.ParseKeys(c.Payload)
 	if err != nil {
 		return newerCommand(c, err)
 	}
-	if p.appliedKeys() != nil { // accept-loss may have discarded the settings
-		p.keys.frame, p.keys.frameIndex = frame, seglog.Index(e.GetIndex())
+	if sm.appliedKeys() != nil { // accept-loss may have discarded the settings
+		sm.keys.frame, sm.keys.frameIndex = frame, seglog.Index(e.GetIndex())
 	}
 	return nil
 }
 
 // applyDuplicates advances the sequence of a batch that had only duplicates (invariant 4).
-func (p *stateMachine) applyDuplicates(now time.Time, e *pb.Entry, c raftlog.Command) error {
+func (sm *stateMachine) applyDuplicates(now time.Time, e *pb.Entry, c raftlog.Command) error {
 	frame, err := keyrules.ParseDuplicates(c.Payload)
 	if err != nil {
 		return newerCommand(c, err)
 	}
 	id := frame.Identity
-	if d := p.table.Decide(id); d.Outcome != dedupe.Append || !frame.Fits(p.highWatermark) {
+	if d := sm.table.Decide(id); d.Outcome != dedupe.Append || !frame.Fits(sm.highWatermark) {
 		return &MismatchError{Decision: d, Detail: fmt.Sprintf(
 			"duplicates of producer %d epoch %d sequence %d with the response %d at the high watermark %d: %v, %v",
-			id.ID, id.Epoch, id.First, frame.Response, p.highWatermark, d.Outcome, d.Reason)}
+			id.ID, id.Epoch, id.First, frame.Response, sm.highWatermark, d.Outcome, d.Reason)}
 	}
-	p.savePriorWindow(now, e, id)
-	p.table.RecordDuplicates(id, p.highWatermark, frame.Response)
-	p.table.NoteArrival(id.ID, p.logTime(now))
-	p.gaps.Applied(id)
-	p.appliedKeys().Count(frame.Counts)
+	sm.savePriorWindow(now, e, id)
+	sm.table.RecordDuplicates(id, sm.highWatermark, frame.Response)
+	sm.table.NoteArrival(id.ID, sm.logTime(now))
+	sm.gaps.Applied(id)
+	sm.appliedKeys().Count(frame.Counts)
 	return nil
 }
 
 // takeKeysFrame must be called for each applied entry. It returns the keys frame directly before e,
 // if there is one. A frame that a crash or an election has parted from its batch is followed by the
 // next leader's empty entry, and is thus void.
-func (p *stateMachine) takeKeysFrame(e *pb.Entry) (_ keyrules.KeysFrame, ok bool) {
-	k := p.keys
+func (sm *stateMachine) takeKeysFrame(e *pb.Entry) (_ keyrules.KeysFrame, ok bool) {
+	k := sm.keys
 	if k == nil || k.frameIndex == 0 {
 		return keyrules.KeysFrame{}, false
 	}
@@ -97,8 +97,8 @@ func (p *stateMachine) takeKeysFrame(e *pb.Entry) (_ keyrules.KeysFrame, ok bool
 }
 
 // addKeys adds the keys and the counts of the batch that was just applied.
-func (p *stateMachine) addKeys(frame keyrules.KeysFrame, h batch.Header) {
-	k := p.keys
+func (sm *stateMachine) addKeys(frame keyrules.KeysFrame, h batch.Header) {
+	k := sm.keys
 	k.applied.Count(frame.Counts)
 	if !k.applied.Enabled() { // accept-loss may have put later settings in force
 		return
@@ -109,5 +109,5 @@ func (p *stateMachine) addKeys(frame keyrules.KeysFrame, h batch.Header) {
 	rows := spareRows.Get().(*[keptRows]keyindex.Row)
 	k.index.Add(frame.AppendRows(rows[:0]))
 	spareRows.Put(rows)
-	k.applied.AddKeys(p.table.Clock(), frame.Len(), h.NextOffset())
+	k.applied.AddKeys(sm.table.Clock(), frame.Len(), h.NextOffset())
 }

@@ -88,27 +88,27 @@ func (t *attempts) begin(now time.Time) {
 	}
 }
 
-// resume runs f on the loop goroutine unless a has been replaced by then, and goes on with the queue.
-func (p *stateMachine) resume(a *asking, f func(now time.Time)) {
-	p.loop.Post(func(now time.Time) {
-		if a == p.keys.asking {
+// resumeQueue runs f on the loop goroutine unless a has been replaced by then, and goes on with the queue.
+func (sm *stateMachine) resumeQueue(a *asking, f func(now time.Time)) {
+	sm.loop.Post(func(now time.Time) {
+		if a == sm.keys.asking {
 			f(now)
-			p.decideQueued(now)
+			sm.decideQueued(now)
 		}
 	})
 }
 
-// after is resume after a delay.
-func (p *stateMachine) after(d time.Duration, f func()) {
-	a := p.keys.asking
-	p.host.After(d, func() { p.resume(a, func(time.Time) { f() }) })
+// resumeQueueAfter is resumeQueue after a delay.
+func (sm *stateMachine) resumeQueueAfter(d time.Duration, f func()) {
+	a := sm.keys.asking
+	sm.host.After(d, func() { sm.resumeQueue(a, func(time.Time) { f() }) })
 }
 
 // checkConsent returns stepContinue if the other partitions allow q to add these keys.
-func (p *stateMachine) checkConsent(now time.Time, q *queued, added []keyrules.Key) keyStep {
-	round := p.keys.asking.round
+func (sm *stateMachine) checkConsent(now time.Time, q *queued, added []keyrules.Key) keyStep {
+	round := sm.keys.asking.round
 	switch {
-	case len(added) == 0 || p.keys.pending.Settings().Partitions < 2:
+	case len(added) == 0 || sm.keys.pending.Settings().Partitions < 2:
 		return stepContinue
 	case round == nil:
 		return stepAsk
@@ -118,43 +118,43 @@ func (p *stateMachine) checkConsent(now time.Time, q *queued, added []keyrules.K
 	case state == keyround.Free:
 		return stepContinue
 	case partition < 0:
-		return p.retryLater(now, q, false, fmt.Errorf("%w: they expire while they are checked", ErrKeysUnchecked))
-	case state == keyround.Busy && !p.keys.asking.failing[partition].exists():
-		return p.retryLater(now, q, false, fmt.Errorf("%w: partition %d is still storing one of them", ErrKeysUnchecked, partition))
+		return sm.retryLater(now, q, false, fmt.Errorf("%w: they expire while they are checked", ErrKeysUnchecked))
+	case state == keyround.Busy && !sm.keys.asking.failing[partition].exists():
+		return sm.retryLater(now, q, false, fmt.Errorf("%w: partition %d is still storing one of them", ErrKeysUnchecked, partition))
 	default:
-		return p.retryLater(now, q, state == keyround.Unavailable,
+		return sm.retryLater(now, q, state == keyround.Unavailable,
 			fmt.Errorf("%w: partition %d may hold them and is unavailable, and the topic has dedup.scope=topic", ErrKeysUnchecked, partition))
 	}
 }
 
 // retryLater ends a failed attempt. It rejects the batch if another is hopeless or its time is up.
 // The time behind a rejected batch counts too, or else the timeouts of a queue would add up.
-func (p *stateMachine) retryLater(now time.Time, q *queued, hopeless bool, reason error) keyStep {
-	if q.arrived.Before(p.keys.asking.gaveUp) {
+func (sm *stateMachine) retryLater(now time.Time, q *queued, hopeless bool, reason error) keyStep {
+	if q.arrived.Before(sm.keys.asking.gaveUp) {
 		q.began = q.arrived
 	}
 	if !hopeless && now.Sub(q.began) < keyround.Timeout {
 		return stepPause
 	}
-	p.keys.asking.gaveUp = now
-	if suppressed, ok := p.keys.askLog.Allow(now); ok {
-		p.logger.Warn("rejecting batches that depend on another partition", "error", reason, "suppressed", suppressed)
+	sm.keys.asking.gaveUp = now
+	if suppressed, ok := sm.keys.askLog.Allow(now); ok {
+		sm.logger.Warn("rejecting batches that depend on another partition", "error", reason, "suppressed", suppressed)
 	}
-	p.rejectRetriable(q.s, reason)
+	sm.rejectRetriable(q.s, reason)
 	return stepDone
 }
 
 // startPause gives up all intents, and delays the next attempt of q.
-func (p *stateMachine) startPause(q *queued) {
-	a := p.keys.asking
+func (sm *stateMachine) startPause(q *queued) {
+	a := sm.keys.asking
 	a.round, a.waiting = nil, true
 	q.backoff = min(max(2*q.backoff, firstBackoff), probeInterval)
-	p.after(q.backoff, func() { a.waiting = false })
+	sm.resumeQueueAfter(q.backoff, func() { a.waiting = false })
 }
 
 // startRound asks about the new keys of the queued batches, up to the first one that needs a job.
-func (p *stateMachine) startRound(now time.Time) {
-	k := p.keys
+func (sm *stateMachine) startRound(now time.Time) {
+	k := sm.keys
 	batches, keys := 0, 0
 	for _, q := range k.queue {
 		if keys >= keyround.QueryKeysMax || q.busy || !q.lookedUp(k.pending.Scheme()) && !k.lookUpInMemory(q) {
@@ -173,17 +173,17 @@ func (p *stateMachine) startRound(now time.Time) {
 		}
 	}
 	k.asking.round = round
-	p.sendQuery(now)
+	sm.sendQuery(now)
 }
 
-func (p *stateMachine) newQuery(keys [][]byte) keyround.Query {
-	return keyround.Query{From: p.host.Partition(), Agreement: p.keys.pending.Settings().Agreement(), Keys: keys}
+func (sm *stateMachine) newQuery(keys [][]byte) keyround.Query {
+	return keyround.Query{From: sm.host.Partition(), Agreement: sm.keys.pending.Settings().Agreement(), Keys: keys}
 }
 
 // sendQuery sends the round's next query. After the last one, it lets the queue go on.
-func (p *stateMachine) sendQuery(sent time.Time) {
-	a := p.keys.asking
-	query := p.newQuery(a.round.Next())
+func (sm *stateMachine) sendQuery(sent time.Time) {
+	a := sm.keys.asking
+	query := sm.newQuery(a.round.Next())
 	a.waiting = len(query.Keys) > 0
 	if !a.waiting {
 		return
@@ -196,48 +196,48 @@ func (p *stateMachine) sendQuery(sent time.Time) {
 			to = append(to, partition)
 		}
 	}
-	p.host.QueryKeys(query, to, func(replies []keyround.Reply) {
-		p.resume(a, func(now time.Time) {
+	sm.host.QueryKeys(query, to, func(replies []keyround.Reply) {
+		sm.resumeQueue(a, func(now time.Time) {
 			probing := len(a.failing) > 0
 			for i, partition := range to {
 				a.round.Record(partition, replies[i])
 				a.recordResult(partition, replies[i].OK, sent)
 			}
 			if !probing && len(a.failing) > 0 {
-				p.probePartitions()
+				sm.probePartitions()
 			}
-			p.sendQuery(now)
+			sm.sendQuery(now)
 		})
 	})
 }
 
 // checkDeadLetters returns stepContinue once the dead letters that q needs are committed.
-func (p *stateMachine) checkDeadLetters(now time.Time, q *queued, v *keyrules.Verdict) keyStep {
-	if v.Conflicts == 0 || p.keys.pending.Settings().Conflict != keyrules.ConflictDeadLetter || slices.Equal(v.Conflicting, q.lettered) {
+func (sm *stateMachine) checkDeadLetters(now time.Time, q *queued, v *keyrules.Verdict) keyStep {
+	if v.Conflicts == 0 || sm.keys.pending.Settings().Conflict != keyrules.ConflictDeadLetter || slices.Equal(v.Conflicting, q.lettered) {
 		return stepContinue
 	}
-	a, err := p.keys.asking, q.letterErr
+	a, err := sm.keys.asking, q.letterErr
 	q.letterErr = nil
 	switch {
 	case err != nil:
-		return p.retryLater(now, q, a.letterWrites.overdue(now), fmt.Errorf("%w: %s", ErrDeadLetters, err.Error()))
+		return sm.retryLater(now, q, a.letterWrites.overdue(now), fmt.Errorf("%w: %s", ErrDeadLetters, err.Error()))
 	case a.letterPartition.overdue(now):
-		return p.retryLater(now, q, true, ErrDeadLetters)
+		return sm.retryLater(now, q, true, ErrDeadLetters)
 	}
-	p.writeDeadLetters(now, q, v)
+	sm.writeDeadLetters(now, q, v)
 	return stepWait
 }
 
-func (p *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.Verdict) {
-	a := p.keys.asking
-	conflicts := Conflicts{Batch: bytes.Clone(q.s.Batch), Header: q.s.Header, Scheme: p.keys.pending.Scheme(), Deltas: v.Conflicting}
+func (sm *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.Verdict) {
+	a := sm.keys.asking
+	conflicts := Conflicts{Batch: bytes.Clone(q.s.Batch), Header: q.s.Header, Scheme: sm.keys.pending.Scheme(), Deltas: v.Conflicting}
 	for _, original := range v.Originals {
 		if !original.Conflict {
 			continue
 		}
 		if original.Partition == wire.SamePartition {
-			original.Partition = p.host.Partition()
-			if original.Offset >= p.highWatermark {
+			original.Partition = sm.host.Partition()
+			if original.Offset >= sm.highWatermark {
 				original.Offset = -1
 			}
 		}
@@ -245,8 +245,8 @@ func (p *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.V
 	}
 	q.begin(sent)
 	a.waiting = true
-	p.host.WriteDeadLetters(conflicts, func(err error) {
-		p.resume(a, func(time.Time) {
+	sm.host.WriteDeadLetters(conflicts, func(err error) {
+		sm.resumeQueue(a, func(time.Time) {
 			a.waiting = false
 			switch {
 			case err == nil:
@@ -257,7 +257,7 @@ func (p *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.V
 				q.letterErr, a.letterWrites = err, a.letterWrites.orFrom(sent)
 				if !a.letterPartition.exists() {
 					a.letterPartition = failure{sent}
-					p.probeDeadLetters()
+					sm.probeDeadLetters()
 				}
 			}
 		})
@@ -266,32 +266,32 @@ func (p *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.V
 
 // probePartitions sends empty queries until no partition is failing. All share one call, or else the
 // calls of a topic would grow with the square of its partitions while a node is down.
-func (p *stateMachine) probePartitions() {
-	a := p.keys.asking
+func (sm *stateMachine) probePartitions() {
+	a := sm.keys.asking
 	to := slices.Sorted(maps.Keys(a.failing))
-	p.host.QueryKeys(p.newQuery(nil), to, func(replies []keyround.Reply) {
-		p.resume(a, func(time.Time) {
+	sm.host.QueryKeys(sm.newQuery(nil), to, func(replies []keyround.Reply) {
+		sm.resumeQueue(a, func(time.Time) {
 			for i, partition := range to {
 				if replies[i].OK {
 					delete(a.failing, partition)
 				}
 			}
 			if len(a.failing) > 0 {
-				p.after(probeInterval, p.probePartitions)
+				sm.resumeQueueAfter(probeInterval, sm.probePartitions)
 			}
 		})
 	})
 }
 
 // probeDeadLetters sends empty writes until one succeeds.
-func (p *stateMachine) probeDeadLetters() {
-	a := p.keys.asking
-	p.host.WriteDeadLetters(Conflicts{}, func(err error) {
-		p.resume(a, func(time.Time) {
+func (sm *stateMachine) probeDeadLetters() {
+	a := sm.keys.asking
+	sm.host.WriteDeadLetters(Conflicts{}, func(err error) {
+		sm.resumeQueue(a, func(time.Time) {
 			if err == nil {
 				a.letterPartition = failure{}
 			} else {
-				p.after(probeInterval, p.probeDeadLetters)
+				sm.resumeQueueAfter(probeInterval, sm.probeDeadLetters)
 			}
 		})
 	})

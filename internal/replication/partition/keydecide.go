@@ -36,52 +36,52 @@ type keyedBatch struct {
 
 // decideKeyed decides on the first batch of the queue, or returns the job that it needs first. It
 // is called again after that job, and starts over: the log may have changed meanwhile.
-func (p *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keyStep {
-	k, s := p.keys, q.s
-	d, isNew := p.screen(now, q.arrived, s, stale)
+func (sm *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keyStep {
+	k, s := sm.keys, q.s
+	d, isNew := sm.respondUnlessNew(now, q.arrived, s, stale)
 	if !isNew {
 		return stepDone
 	}
-	if p.comparisons.has(s.identity().ID) && k.pending.Enabled() { // that batch may have to go first
+	if sm.comparisons.has(s.identity().ID) && k.pending.Enabled() { // that batch may have to go first
 		return stepWait
 	}
 	if q.lookupFailed {
-		p.rejectRetriable(s, errLookupFailed)
+		sm.rejectRetriable(s, errLookupFailed)
 		return stepDone
 	}
-	p.stageKeySettings()
-	if !p.checkKeySource(s, k.pending) {
+	sm.stageKeySettings()
+	if !sm.checkKeySource(s, k.pending) {
 		return stepDone
 	}
 	if s.reused != nil && !q.keysCanDecide(k.pending.Scheme()) {
-		p.refuseReused(now, s, *s.reused)
+		sm.refuseReused(now, s, *s.reused)
 		return stepDone
 	}
 	if !k.pending.Enabled() {
-		if p.ensureProducer(now, s, d) {
-			p.stageBatch(now, s, d)
+		if sm.ensureProducer(now, s, d) {
+			sm.stageBatch(now, s, d)
 		}
 		return stepDone
 	}
 	// No clock entry may raise the key floor between the decision and its entry.
-	interval := p.settings.clockInterval()
-	if k.pending.ClockDue(p.pending.Clock(), p.logTime(now)) {
+	interval := sm.settings.clockInterval()
+	if k.pending.ClockDue(sm.pending.Clock(), sm.logTime(now)) {
 		interval = 0
 	}
-	p.stageClock(now, interval)
+	sm.stageClock(now, interval)
 	if q.invalid != nil {
-		p.rejectInvalid(now, s, d, q.invalid)
+		sm.rejectInvalid(now, s, d, q.invalid)
 		return stepDone
 	}
 	if !q.lookedUp(k.pending.Scheme()) && !k.lookUpInMemory(q) {
 		return stepLookUp
 	}
-	return p.decideLookedUp(now, q, d)
+	return sm.decideLookedUp(now, q, d)
 }
 
 // decideLookedUp is the rest of decideKeyed, for a batch whose keys are looked up.
-func (p *stateMachine) decideLookedUp(now time.Time, q *queued, d dedupe.Decision) keyStep {
-	k, s := p.keys, q.s
+func (sm *stateMachine) decideLookedUp(now time.Time, q *queued, d dedupe.Decision) keyStep {
+	k, s := sm.keys, q.s
 	behind := k.index.Behind()
 	if behind && !k.flush.failed && k.index.FlushDue() { // a fast producer gets here on a healthy disk
 		return stepFlush
@@ -90,9 +90,9 @@ func (p *stateMachine) decideLookedUp(now time.Time, q *queued, d dedupe.Decisio
 		return stepChecksums
 	}
 
-	v, step := p.judge(now, q, d, behind)
+	v, step := sm.reachVerdict(now, q, d, behind)
 	if step == stepContinue {
-		step = p.checkDeadLetters(now, q, &v)
+		step = sm.checkDeadLetters(now, q, &v)
 	}
 	if step != stepContinue {
 		return step
@@ -103,16 +103,16 @@ func (p *stateMachine) decideLookedUp(now time.Time, q *queued, d dedupe.Decisio
 	if v.Outcome == keyrules.Mixed && q.rewritten == nil {
 		return stepRewrite
 	}
-	if p.ensureProducer(now, s, d) {
-		p.countDecided(now, q, &v)
-		p.stageKeyed(now, q, d, &v)
+	if sm.ensureProducer(now, s, d) {
+		sm.countDecided(now, q, &v)
+		sm.stageKeyed(now, q, d, &v)
 	}
 	return stepDone
 }
 
 // checkKeySource rejects a new batch and returns false if its producer relies on idempotency keys
 // that state, which may be nil, would not read.
-func (p *stateMachine) checkKeySource(s *Submission, state *keyrules.State) bool {
+func (sm *stateMachine) checkKeySource(s *Submission, state *keyrules.State) bool {
 	required := s.KeySource
 	if required == nil || required.By == "" {
 		return true
@@ -121,21 +121,21 @@ func (p *stateMachine) checkKeySource(s *Submission, state *keyrules.State) bool
 		(actual.By != keyrules.ByHeader || required.Header == actual.Header && required.IgnoreCase == actual.IgnoreCase) {
 		return true
 	}
-	p.rejectRetriable(s, errKeySource)
+	sm.rejectRetriable(s, errKeySource)
 	return false
 }
 
-// judge returns the verdict on a batch after staging the evictions that its new keys need. The verdict
+// reachVerdict returns the verdict on a batch after staging the evictions that its new keys need. The verdict
 // counts only with stepContinue; stepDone means that judge has rejected the batch. behind allows no
 // new keys.
-func (p *stateMachine) judge(now time.Time, q *queued, d dedupe.Decision, behind bool) (keyrules.Verdict, keyStep) {
-	k := p.keys
+func (sm *stateMachine) reachVerdict(now time.Time, q *queued, d dedupe.Decision, behind bool) (keyrules.Verdict, keyStep) {
+	k := sm.keys
 	here := func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool) { return k.find(q, i, fp) }
 	elsewhere := func(key keyrules.Key) (wire.Original, bool) { return k.asking.round.Holder(key, q.checksums) }
 
 	for {
 		v, err := k.pending.Decide(q.keys, here, elsewhere)
-		if step := p.checkConsent(now, q, v.Added); step != stepContinue {
+		if step := sm.checkConsent(now, q, v.Added); step != stepContinue {
 			return v, step
 		}
 		evicted := false
@@ -144,21 +144,21 @@ func (p *stateMachine) judge(now time.Time, q *queued, d dedupe.Decision, behind
 			err = &RecordsError{v.Dropped, ErrKeysMixed}
 		case err != nil:
 		case len(v.Added) > 0 && behind:
-			p.rejectRetriable(q.s, errRunsBehind)
+			sm.rejectRetriable(q.s, errRunsBehind)
 			return v, stepDone
 		case k.uncharged >= maxUnchargedBytes:
-			p.rejectRetriable(q.s, ErrKeysBehind)
+			sm.rejectRetriable(q.s, ErrKeysBehind)
 			return v, stepDone
 		default:
-			evicted, err = p.stageKeyEviction(now, len(v.Added))
+			evicted, err = sm.stageKeyEviction(now, len(v.Added))
 		}
 		switch {
 		case errors.Is(err, ErrTooManyKeys):
-			p.rejectRetriable(q.s, err)
+			sm.rejectRetriable(q.s, err)
 			return v, stepDone
 		case err != nil:
-			p.countRejected(now, q, &v, err)
-			p.rejectInvalid(now, q.s, d, fatalKeyError(q.s, &v, err))
+			sm.countRejected(now, q, &v, err)
+			sm.rejectInvalid(now, q.s, d, fatalKeyError(q.s, &v, err))
 			return v, stepDone
 		case !evicted: // otherwise a duplicate may have become new
 			return v, stepContinue
@@ -190,36 +190,36 @@ func (k *keyState) find(q *queued, i int, fp keyindex.Fingerprint) (keyindex.Row
 
 // stageKeySettings stages a settings entry if the settings differ from those of the log, and are
 // not older.
-func (p *stateMachine) stageKeySettings() {
-	want := p.settings.Keys
-	want.Hashed = p.host.HashesPayloads()
+func (sm *stateMachine) stageKeySettings() {
+	want := sm.settings.Keys
+	want.Hashed = sm.host.HashesPayloads()
 
-	if c, differs := p.keys.pending.Reconfigure(want, p.settings.KeysRevision, p.next, p.host.NewKeySecret); differs {
-		p.stageCommand(keySettingsCommand{change: c})
-		if p.keys.asking.waiting { // for a response that is void from here on
-			p.raft.Defer(p.decideQueued)
+	if c, differs := sm.keys.pending.Reconfigure(want, sm.settings.KeysRevision, sm.next, sm.host.NewKeySecret); differs {
+		sm.stageCommand(keySettingsCommand{change: c})
+		if sm.keys.asking.waiting { // for a response that is void from here on
+			sm.raft.Defer(sm.decideQueued)
 		}
-		p.keys.asking = new(asking)
+		sm.keys.asking = new(asking)
 	}
 }
 
 // stageKeyEviction raises the key floor if that is needed and allowed for adding this many keys.
-func (p *stateMachine) stageKeyEviction(now time.Time, added int) (evicted bool, err error) {
-	c, must, err := p.keys.pending.Admit(p.logTime(now), added)
+func (sm *stateMachine) stageKeyEviction(now time.Time, added int) (evicted bool, err error) {
+	c, must, err := sm.keys.pending.Admit(sm.logTime(now), added)
 	if !must {
 		return false, err
 	}
-	held := p.keys.pending.Held()
+	held := sm.keys.pending.Held()
 	var removed int64
-	p.stageCommand(keySettingsCommand{change: c, evicted: &removed})
-	removed = held - p.keys.pending.Held()
+	sm.stageCommand(keySettingsCommand{change: c, evicted: &removed})
+	removed = held - sm.keys.pending.Held()
 	return true, nil
 }
 
 // stageKeyed stages the entries of an accepted batch.
-func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v *keyrules.Verdict) {
+func (sm *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v *keyrules.Verdict) {
 	s, id := q.s, q.s.identity()
-	p.stageRules(id)
+	sm.stageRules(id)
 
 	// The stored records alone will not show whether a later batch is a retry of this one.
 	var digest keyrules.Digest
@@ -228,7 +228,7 @@ func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v
 	}
 
 	var counts keyrules.Counts
-	if p.host.ReplicatesKeyCounts() {
+	if sm.host.ReplicatesKeyCounts() {
 		counts = v.Counts(q.keys)
 	}
 	var outcomes wire.Outcomes
@@ -236,14 +236,14 @@ func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v
 		outcomes = wire.NewOutcomes(v.Dropped, v.Conflicting)
 	}
 	if v.Outcome == keyrules.DuplicatesOnly {
-		p.staged = append(p.staged, s)
+		sm.staged = append(sm.staged, s)
 		ack := Ack{Base: v.Response, Decision: d, Duplicates: int32(len(v.Dropped)), Outcomes: outcomes}
 		if s.unmixed() {
 			ack.Originals = v.Originals
 		}
 		frame := keyrules.Duplicates{Identity: id, Response: v.Response, Counts: counts, Digest: digest}
-		p.stage(frame.AppendTo(raftlog.EncodeCommand(seglog.KindDuplicates, nil)), inFlight{
-			base: p.next, next: p.next, id: id, keyed: &keyedBatch{response: v.Response, counts: counts},
+		sm.addToProposal(frame.AppendTo(raftlog.EncodeCommand(seglog.KindDuplicates, nil)), inFlight{
+			base: sm.next, next: sm.next, id: id, keyed: &keyedBatch{response: v.Response, counts: counts},
 			response: responseTo(s, ack), held: takeCharge(s),
 		})
 		return
@@ -253,7 +253,7 @@ func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v
 		data = q.rewritten
 	}
 	extracted := q.keys != s.Keys
-	f := p.place(now, s, data, d)
+	f := sm.assignOffsets(now, s, data, d)
 	f.response.ack.Duplicates = int32(len(v.Dropped))
 	f.response.ack.Outcomes = outcomes
 	if v.NeedsFrame() || counts.Unchecked > 0 {
@@ -263,21 +263,21 @@ func (p *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v
 		}
 		h, _ := batch.ParseHeader(data)
 		frame := keyrules.AppendKeysWithDigest(raftlog.EncodeCommand(seglog.KindKeys, nil), h, v.Added, counts, digest)
-		p.stage(frame, inFlight{base: p.next, next: p.next, keysFrame: true})
+		sm.addToProposal(frame, inFlight{base: sm.next, next: sm.next, keysFrame: true})
 	}
-	p.stage(data, f)
+	sm.addToProposal(data, f)
 }
 
-// trackKeyed is track for a batch with a keyedBatch.
-func (p *stateMachine) trackKeyed(f *inFlight) {
-	p.keys.pending.Count(f.keyed.counts)
+// addKeyedToPending is addToPending for a batch with a keyedBatch.
+func (sm *stateMachine) addKeyedToPending(f *inFlight) {
+	sm.keys.pending.Count(f.keyed.counts)
 	if f.dropped() {
-		p.pending.RecordDuplicates(f.id, f.next, f.keyed.response)
+		sm.pending.RecordDuplicates(f.id, f.next, f.keyed.response)
 		return
 	}
-	p.pending.RecordWithTime(f.id, f.base, f.appendTime)
-	k, added := p.keys, f.keyed.added
-	k.pending.AddKeys(p.pending.Clock(), len(added), f.next)
+	sm.pending.RecordWithTime(f.id, f.base, f.appendTime)
+	k, added := sm.keys, f.keyed.added
+	k.pending.AddKeys(sm.pending.Clock(), len(added), f.next)
 	if k.head == nil {
 		k.head = spareHeads.Get().(map[keyindex.Fingerprint]headRow)
 	}
@@ -288,8 +288,8 @@ func (p *stateMachine) trackKeyed(f *inFlight) {
 	k.uncharged += f.keyed.uncharged
 }
 
-// untrack removes the keys of an applied batch from the head.
-func (k *keyState) untrack(f *inFlight) {
+// removeFromHead removes the keys of an applied batch from the head.
+func (k *keyState) removeFromHead(f *inFlight) {
 	for _, key := range f.keyed.added {
 		if k.head[key.Fingerprint].offset < f.next { // or a later batch has added the key again
 			delete(k.head, key.Fingerprint)
@@ -308,77 +308,77 @@ func (k *keyState) untrack(f *inFlight) {
 // maintainKeys writes the entries that a partition needs while it gets no batches: new settings
 // and evictions, which free keys, and clock entries, which expire keys and let a restart or
 // failover lose little log time.
-func (p *stateMachine) maintainKeys(now time.Time) {
-	k := p.keys
+func (sm *stateMachine) maintainKeys(now time.Time) {
+	k := sm.keys
 	if k == nil || k.pending.Held() == 0 && len(k.asking.failing) == 0 { // probes need current settings
 		return
 	}
 	// On a full disk, the entries of at most one call wait.
-	if !p.raft.Ready() || p.host.MetadataStale() || p.raft.Applied() < p.raft.LastIndex() {
+	if !sm.raft.Ready() || sm.host.MetadataStale() || sm.raft.Applied() < sm.raft.LastIndex() {
 		return
 	}
-	p.raft.SetNow(now)
-	p.stageKeySettings()
-	if k.pending.IdleClockDue(p.pending.Clock(), p.logTime(now)) {
-		p.stageClock(now, 0)
+	sm.raft.SetNow(now)
+	sm.stageKeySettings()
+	if k.pending.IdleClockDue(sm.pending.Clock(), sm.logTime(now)) {
+		sm.stageClock(now, 0)
 	}
 	if k.pending.Enabled() {
-		_, _ = p.stageKeyEviction(now, 0) // keys that are too young go at a later call
+		_, _ = sm.stageKeyEviction(now, 0) // keys that are too young go at a later call
 	}
-	p.proposeStaged()
+	sm.proposeStaged()
 }
 
 // countDecided reports an accepted batch to the host and the log.
-func (p *stateMachine) countDecided(now time.Time, q *queued, v *keyrules.Verdict) {
+func (sm *stateMachine) countDecided(now time.Time, q *queued, v *keyrules.Verdict) {
 	counts := KeyCounts{Duplicates: int64(len(v.Dropped)), Conflicts: int64(v.Conflicts), WithoutRecordKey: int64(q.keys.Keyless)}
 	if counts != (KeyCounts{}) {
-		p.host.CountKeys(counts)
+		sm.host.CountKeys(counts)
 	}
-	p.countMissing(now, q)
-	p.logConflicts(now, q.s, v)
+	sm.countMissing(now, q)
+	sm.logConflicts(now, q.s, v)
 	if q.s.reused != nil {
-		p.logReuse(now, q.s, *q.s.reused, ReuseDecidedByKeys)
+		sm.logReuse(now, q.s, *q.s.reused, ReuseDecidedByKeys)
 	}
 }
 
 // countRejected reports a batch that gets the fatal error err to the host and the log.
-func (p *stateMachine) countRejected(now time.Time, q *queued, v *keyrules.Verdict, err error) {
+func (sm *stateMachine) countRejected(now time.Time, q *queued, v *keyrules.Verdict, err error) {
 	switch {
 	case errors.Is(err, ErrKeyMissing):
-		p.countMissing(now, q)
+		sm.countMissing(now, q)
 	case errors.Is(err, ErrKeyConflict):
-		p.host.CountKeys(KeyCounts{Conflicts: int64(v.Conflicts)})
-		p.logConflicts(now, q.s, v)
+		sm.host.CountKeys(KeyCounts{Conflicts: int64(v.Conflicts)})
+		sm.logConflicts(now, q.s, v)
 	}
 }
 
 // countMissing reports a batch's records without an idempotency key to the host and the log.
-func (p *stateMachine) countMissing(now time.Time, q *queued) {
+func (sm *stateMachine) countMissing(now time.Time, q *queued) {
 	k := q.keys
 	if k.Missing > 0 {
-		p.host.CountKeys(KeyCounts{Missing: int64(k.Missing), OtherCase: int64(k.OtherCase), Spelling: k.Spelling})
+		sm.host.CountKeys(KeyCounts{Missing: int64(k.Missing), OtherCase: int64(k.OtherCase), Spelling: k.Spelling})
 	}
 	if k.OtherCase == 0 {
 		return
 	}
-	if suppressed, ok := p.keys.spellingLog.Allow(now); ok {
-		p.logger.Warn("header differs from dedup.header in case; it is not used as an idempotency key",
-			"header", k.Spelling, "dedup_header", p.keys.pending.Settings().Header, "records", k.OtherCase,
+	if suppressed, ok := sm.keys.spellingLog.Allow(now); ok {
+		sm.logger.Warn("header differs from dedup.header in case; it is not used as an idempotency key",
+			"header", k.Spelling, "dedup_header", sm.keys.pending.Settings().Header, "records", k.OtherCase,
 			"producer_id", int64(q.s.Header.ProducerID), "hint", "set dedup.header.match=ignore-case", "suppressed", suppressed)
 	}
 }
 
-func (p *stateMachine) logConflicts(now time.Time, s *Submission, v *keyrules.Verdict) {
+func (sm *stateMachine) logConflicts(now time.Time, s *Submission, v *keyrules.Verdict) {
 	if v.Conflicts == 0 {
 		return
 	}
-	if suppressed, ok := p.keys.conflictLog.Allow(now); ok {
-		logger := p.logger
+	if suppressed, ok := sm.keys.conflictLog.Allow(now); ok {
+		logger := sm.logger
 		if v.ConflictWith.Partition != wire.SamePartition {
 			logger = logger.With("original_partition", v.ConflictWith.Partition)
 		}
 		logger.Warn("idempotency key reused with another payload", "records", v.Conflicts,
 			"producer_id", int64(s.Header.ProducerID), "record_index", v.FirstConflict, "original_offset", int64(v.ConflictWith.Offset),
-			"action", p.keys.pending.Settings().Conflict.String(), "suppressed", suppressed)
+			"action", sm.keys.pending.Settings().Conflict.String(), "suppressed", suppressed)
 	}
 }

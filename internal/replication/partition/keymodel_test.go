@@ -115,7 +115,7 @@ func (m *keyModel) visit(e seglog.Entry) {
 	case seglog.KindKeySettings:
 		change, err := keyrules.ParseChange(e.Data)
 		must(m.t, err)
-		m.state = changed(m.state, change)
+		m.state = withChange(m.state, change)
 	case seglog.KindDuplicates:
 		frame, err := keyrules.ParseDuplicates(e.Data)
 		must(m.t, err)

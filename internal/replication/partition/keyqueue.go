@@ -98,22 +98,22 @@ func (q *queued) lookedUp(scheme *keyrules.Scheme) bool {
 
 // decideQueued decides on the queued batches up to the first one that has to wait, proposes the
 // result, and starts the job that this batch needs.
-func (p *stateMachine) decideQueued(now time.Time) {
-	k := p.keys
+func (sm *stateMachine) decideQueued(now time.Time) {
+	k := sm.keys
 	if len(k.queue) == 0 || k.asking.waiting {
 		return
 	}
-	p.raft.SetNow(now)
-	stale, step, canceled, decided := p.host.MetadataStale(), stepDone, false, 0
+	sm.raft.SetNow(now)
+	stale, step, canceled, decided := sm.host.MetadataStale(), stepDone, false, 0
 	for _, q := range k.queue {
 		if q.busy {
 			break
 		}
-		if step = p.decideKeyed(now, q, stale); step != stepDone {
+		if step = sm.decideKeyed(now, q, stale); step != stepDone {
 			break
 		}
 		if q.s.Acks != -1 {
-			p.raft.AwaitFlush()
+			sm.raft.AwaitFlush()
 		}
 		canceled = canceled || q.s.canceled.Load()
 		q.closeLookup()
@@ -123,53 +123,53 @@ func (p *stateMachine) decideQueued(now time.Time) {
 		}
 	}
 	k.queue = slices.Delete(k.queue, 0, decided)
-	p.proposeStaged()
+	sm.proposeStaged()
 	if canceled {
-		p.endCanceled()
+		sm.endCanceled()
 	}
 	switch {
 	case len(k.queue) == 0:
 	case step == stepFlush && !k.flush.running:
-		p.startFlush()
+		sm.startFlush()
 	case step == stepAsk:
-		p.startRound(now)
+		sm.startRound(now)
 	case step == stepPause:
-		p.startPause(k.queue[0])
+		sm.startPause(k.queue[0])
 	case k.working:
 	case step == stepLookUp:
-		p.startLookups()
+		sm.startLookups()
 	case step == stepRewrite:
-		p.startRewrite(k.queue[0])
+		sm.startRewrite(k.queue[0])
 	case step == stepChecksums:
-		p.startChecksums(k.queue[0])
+		sm.startChecksums(k.queue[0])
 	}
 }
 
 // failQueued responds to the undecided submissions of a replica that has gone offline as to later
 // ones. ErrOffline would tell the client that a retry of a stored batch is not stored.
-func (p *stateMachine) failQueued() {
-	if errors.Is(p.raft.Offline(), raftgroup.ErrStopped) {
-		p.rejectQueued(raftgroup.ErrStopped)
+func (sm *stateMachine) failQueued() {
+	if errors.Is(sm.raft.Offline(), raftgroup.ErrStopped) {
+		sm.rejectQueued(raftgroup.ErrStopped)
 		return
 	}
-	for _, q := range p.keys.queue {
-		p.screen(p.raft.Now(), q.arrived, q.s, false)
+	for _, q := range sm.keys.queue {
+		sm.respondUnlessNew(sm.raft.Now(), q.arrived, q.s, false)
 		q.closeLookup()
 	}
-	p.keys.queue, p.keys.asking = nil, new(asking)
+	sm.keys.queue, sm.keys.asking = nil, new(asking)
 }
 
 // rejectQueued responds to all undecided submissions with a retriable error, which must leave open
 // whether a copy is stored.
-func (p *stateMachine) rejectQueued(reason error) {
-	if p.keys == nil {
+func (sm *stateMachine) rejectQueued(reason error) {
+	if sm.keys == nil {
 		return
 	}
-	for _, q := range p.keys.queue {
-		p.rejectRetriable(q.s, reason)
+	for _, q := range sm.keys.queue {
+		sm.rejectRetriable(q.s, reason)
 		q.closeLookup()
 	}
-	p.keys.queue, p.keys.asking = nil, new(asking)
+	sm.keys.queue, sm.keys.asking = nil, new(asking)
 }
 
 // lookUpInMemory looks up the keys of q and returns true if that needs no job.
@@ -207,8 +207,8 @@ type lookupItem struct {
 
 // startLookups starts a job that looks up the keys of the queued batches, after extracting those that
 // are absent or of another scheme.
-func (p *stateMachine) startLookups() {
-	k := p.keys
+func (sm *stateMachine) startLookups() {
+	k := sm.keys
 	index, scheme := k.index, k.pending.Scheme()
 	var items []lookupItem
 	keys, copied := 0, 0
@@ -240,12 +240,12 @@ func (p *stateMachine) startLookups() {
 		kind = KeyRewrite
 	}
 	var err error
-	p.runQueueJob(kind, func() { err = runLookups(items, scheme, p.host.KeyCodecs()) }, func(now time.Time) {
+	sm.runQueueJob(kind, func() { err = runLookups(items, scheme, sm.host.KeyCodecs()) }, func(now time.Time) {
 		for _, item := range items {
 			item.deliver()
 		}
 		if index == k.index {
-			p.checkKeyJob(now, err)
+			sm.checkKeyJob(now, err)
 		}
 	})
 }
@@ -282,11 +282,11 @@ func (item lookupItem) deliver() {
 }
 
 // startRewrite starts a job that removes the records in q.dropped from the batch.
-func (p *stateMachine) startRewrite(q *queued) {
+func (sm *stateMachine) startRewrite(q *queued) {
 	data, header, dropped := bytes.Clone(q.s.Batch), q.s.Header, q.dropped
 	var err error
 	q.busy = true
-	p.runQueueJob(KeyRewrite, func() { data, _, err = keyrules.Rewrite(p.host.KeyCodecs(), data, header, dropped, maxRewrittenBytes) }, func(time.Time) {
+	sm.runQueueJob(KeyRewrite, func() { data, _, err = keyrules.Rewrite(sm.host.KeyCodecs(), data, header, dropped, maxRewrittenBytes) }, func(time.Time) {
 		q.busy = false
 		switch {
 		case errors.Is(err, record.ErrNoRoom):
@@ -301,14 +301,14 @@ func (p *stateMachine) startRewrite(q *queued) {
 
 // startChecksums starts a job that computes the checksums by which the batch is compared with the
 // records that other partitions hold for its keys.
-func (p *stateMachine) startChecksums(q *queued) {
+func (sm *stateMachine) startChecksums(q *queued) {
 	data, header := bytes.Clone(q.s.Batch), q.s.Header
-	requests := p.keys.asking.round.MissingChecksums(q.keys.List, nil)
+	requests := sm.keys.asking.round.MissingChecksums(q.keys.List, nil)
 	q.busy = true
 
 	var checksums keyrules.Checksums
 	var err error
-	p.runQueueJob(KeyRewrite, func() { checksums, err = p.host.KeyCodecs().Checksums(data, header, requests) }, func(time.Time) {
+	sm.runQueueJob(KeyRewrite, func() { checksums, err = sm.host.KeyCodecs().Checksums(data, header, requests) }, func(time.Time) {
 		q.busy, q.checksums = false, checksums
 		if err != nil {
 			q.invalid = fmt.Errorf("%w: %w", ErrKeyRecords, err)
@@ -317,15 +317,15 @@ func (p *stateMachine) startChecksums(q *queued) {
 }
 
 // runQueueJob runs job off the loop, then ended on it, and goes on with the queue.
-func (p *stateMachine) runQueueJob(kind KeyJob, job func(), ended func(now time.Time)) {
-	p.keys.working = true
-	p.host.RunKeyJob(kind, func() {
+func (sm *stateMachine) runQueueJob(kind KeyJob, job func(), ended func(now time.Time)) {
+	sm.keys.working = true
+	sm.host.RunKeyJob(kind, func() {
 		job()
-		p.loop.Post(func(now time.Time) {
-			p.keys.working = false
-			p.raft.SetNow(now)
+		sm.loop.Post(func(now time.Time) {
+			sm.keys.working = false
+			sm.raft.SetNow(now)
 			ended(now)
-			p.decideQueued(now)
+			sm.decideQueued(now)
 		})
 	})
 }

@@ -63,26 +63,26 @@ type replying struct {
 // CheckKeys replies to the query of another partition of the topic. It does not block. It calls done
 // once, on the loop goroutine or before it returns, and done must not block either. A slow disk can
 // delay that without limit.
-func (p *Replica) CheckKeys(q keyround.Query, done func(keyround.Reply)) {
-	sm := p.sm
-	p.inquire(&inquiry{keys: q.Keys, fail: func(error) { done(keyround.Reply{}) }, respond: func(in *inquiry) bool {
+func (r *Replica) CheckKeys(q keyround.Query, done func(keyround.Reply)) {
+	sm := r.sm
+	r.inquire(&inquiry{keys: q.Keys, fail: func(error) { done(keyround.Reply{}) }, respond: func(in *inquiry) bool {
 		done(sm.reply(q, in))
 		return true
 	}})
 }
 
-func (p *stateMachine) reply(q keyround.Query, in *inquiry) keyround.Reply {
-	k := p.keys
+func (sm *stateMachine) reply(q keyround.Query, in *inquiry) keyround.Reply {
+	k := sm.keys
 	if q.Agreement != k.applied.Settings().Agreement() || q.Agreement != k.pending.Settings().Agreement() {
 		return keyround.Reply{}
 	}
-	reply, own := keyround.Reply{OK: true}, p.host.Partition()
+	reply, own := keyround.Reply{OK: true}, sm.host.Partition()
 	for i, fp := range in.fingerprints {
-		f := p.findInLog(in, i)
+		f := sm.findInLog(in, i)
 		switch {
 		case f.State == keyround.Free:
 			f.State = k.asking.round.Contest(fp, own, q.From)
-		case f.State == keyround.Busy && k.replying.stall.overdue(p.raft.Now()):
+		case f.State == keyround.Busy && k.replying.stall.overdue(sm.raft.Now()):
 			// Otherwise each retry of a copy would hold up the other partition's queue once more.
 			f.State = keyround.Unavailable
 		}
@@ -97,8 +97,8 @@ func (p *stateMachine) reply(q keyround.Query, in *inquiry) keyround.Reply {
 }
 
 // findInLog returns what the committed and the proposed entries say about key i of an inquiry.
-func (p *stateMachine) findInLog(in *inquiry, i int) keyround.Finding {
-	k, f := p.keys, keyround.Finding{Key: int32(i)}
+func (sm *stateMachine) findInLog(in *inquiry, i int) keyround.Finding {
+	k, f := sm.keys, keyround.Finding{Key: int32(i)}
 	row, committed := in.lookup.Find(i, in.fingerprints[i])
 	_, proposed := k.head[in.fingerprints[i]]
 	switch {
@@ -110,7 +110,7 @@ func (p *stateMachine) findInLog(in *inquiry, i int) keyround.Finding {
 		f.State = keyround.Busy
 	case row.Offset < k.replying.replicated:
 		f.State, f.Offset, f.Checksum = keyround.Stored, row.Offset, row.Checksum
-	case p.checkMinISR(p.raft.Now(), -1) != nil:
+	case sm.checkMinISR(sm.raft.Now(), -1) != nil:
 		f.State = keyround.Unavailable
 	default:
 		f.State = keyround.Busy
@@ -129,10 +129,10 @@ type HeldKey struct {
 // LookUpKey returns where a confirmed leader holds an idempotency key, or nil if it does not, as
 // always with dedup.by=content. It waits while the key's batch is in flight. The errors are
 // ErrNotEnoughReplicas, ErrKeysBehind, the context's error, and those of package raftgroup.
-func (p *Replica) LookUpKey(ctx context.Context, key []byte) (*HeldKey, error) {
+func (r *Replica) LookUpKey(ctx context.Context, key []byte) (*HeldKey, error) {
 	var held *HeldKey
-	sm, ended := p.sm, make(chan error, 1)
-	p.inquire(&inquiry{keys: [][]byte{slices.Clone(key)}, fail: func(err error) { ended <- err }, respond: func(in *inquiry) bool {
+	sm, ended := r.sm, make(chan error, 1)
+	r.inquire(&inquiry{keys: [][]byte{slices.Clone(key)}, fail: func(err error) { ended <- err }, respond: func(in *inquiry) bool {
 		switch f := sm.findInLog(in, 0); f.State {
 		case keyround.Busy:
 			return ctx.Err() != nil
@@ -153,43 +153,43 @@ func (p *Replica) LookUpKey(ctx context.Context, key []byte) (*HeldKey, error) {
 	}
 }
 
-func (p *Replica) inquire(in *inquiry) {
-	if p.loop == nil {
-		in.fail(p.offline())
+func (r *Replica) inquire(in *inquiry) {
+	if r.loop == nil {
+		in.fail(r.offline())
 		return
 	}
 	in.bytes = inquiryBytes
 	for _, key := range in.keys {
 		in.bytes += inquiryKeyBytes + len(key)
 	}
-	if p.postedInquiryBytes.Load() >= maxInquiryBytes {
+	if r.postedInquiryBytes.Load() >= maxInquiryBytes {
 		in.fail(ErrKeysBehind)
 		return
 	}
-	p.postedInquiryBytes.Add(int64(in.bytes))
-	posted := p.loop.Post(func(now time.Time) {
-		p.postedInquiryBytes.Add(-int64(in.bytes))
-		if err := p.sm.admitInquiry(now, in); err != nil {
+	r.postedInquiryBytes.Add(int64(in.bytes))
+	posted := r.loop.Post(func(now time.Time) {
+		r.postedInquiryBytes.Add(-int64(in.bytes))
+		if err := r.sm.admitInquiry(now, in); err != nil {
 			in.fail(err)
 		}
 	})
 	if !posted {
-		p.postedInquiryBytes.Add(-int64(in.bytes))
+		r.postedInquiryBytes.Add(-int64(in.bytes))
 		in.fail(raftgroup.ErrStopped)
 	}
 }
 
-func (p *stateMachine) admitInquiry(now time.Time, in *inquiry) error {
-	p.raft.SetNow(now)
-	if err := p.raft.CheckReady(); err != nil {
+func (sm *stateMachine) admitInquiry(now time.Time, in *inquiry) error {
+	sm.raft.SetNow(now)
+	if err := sm.raft.CheckReady(); err != nil {
 		return err
 	}
-	k := p.keys
-	if k != nil && !p.host.MetadataStale() { // a partition without batches must learn new settings too
-		p.stageKeySettings()
-		p.proposeStaged()
+	k := sm.keys
+	if k != nil && !sm.host.MetadataStale() { // a partition without batches must learn new settings too
+		sm.stageKeySettings()
+		sm.proposeStaged()
 	}
-	if !p.pendingKeys().Enabled() {
+	if !sm.pendingKeys().Enabled() {
 		return errKeySource
 	}
 	if k.replying.bytes >= maxInquiryBytes {
@@ -202,7 +202,7 @@ func (p *stateMachine) admitInquiry(now time.Time, in *inquiry) error {
 		// A probe waits behind a running search, or it would report a hung disk as available.
 		in.searched = (len(in.keys) > 0 || !k.replying.searching) && in.lookup.TryInMemory(in.fingerprints)
 	}
-	p.raft.ReadIndex(func() bool { return !in.ended }, func(err error) {
+	sm.raft.ReadIndex(func() bool { return !in.ended }, func(err error) {
 		in.confirmed = err == nil
 		if err != nil {
 			in.err = err
@@ -213,22 +213,22 @@ func (p *stateMachine) admitInquiry(now time.Time, in *inquiry) error {
 
 // serveInquiries responds to the inquiries that are ready, and starts the search for the others. It
 // runs at the end of each turn.
-func (p *stateMachine) serveInquiries() {
-	if p.keys == nil || !p.raft.Ready() {
+func (sm *stateMachine) serveInquiries() {
+	if sm.keys == nil || !sm.raft.Ready() {
 		return
 	}
-	r := &p.keys.replying
-	r.noteReplicated(p.retryIndex(), p.raft.Applied(), p.highWatermark)
-	r.noteProgress(p.raft.Now(), min(p.retryIndex(), p.raft.Applied()), p.raft.LastIndex())
+	r := &sm.keys.replying
+	r.noteReplicated(sm.retryIndex(), sm.raft.Applied(), sm.highWatermark)
+	r.noteProgress(sm.raft.Now(), min(sm.retryIndex(), sm.raft.Applied()), sm.raft.LastIndex())
 	var unsearched []*inquiry
 	r.inquiries = slices.DeleteFunc(r.inquiries, func(in *inquiry) bool {
 		switch {
 		case in.err != nil:
-			p.noteRejection(p.raft.Now(), in.err)
+			sm.noteRejection(sm.raft.Now(), in.err)
 			in.fail(in.err)
-		case !in.scheme.Equal(p.keys.pending.Scheme()):
+		case !in.scheme.Equal(sm.keys.pending.Scheme()):
 			in.fail(errKeySource)
-		case !in.searched && p.raft.Now().Sub(in.admitted) >= keyround.Timeout:
+		case !in.searched && sm.raft.Now().Sub(in.admitted) >= keyround.Timeout:
 			in.fail(ErrKeysBehind) // its caller has given up, and its lookup keeps all later memtables
 		case !in.searched && !r.searching:
 			unsearched = append(unsearched, in)
@@ -240,7 +240,7 @@ func (p *stateMachine) serveInquiries() {
 		return true
 	})
 	if len(unsearched) > 0 {
-		p.startSearch(unsearched)
+		sm.startSearch(unsearched)
 	}
 }
 
@@ -279,10 +279,10 @@ func (r *replying) failInquiries(err error) {
 }
 
 // startSearch starts a job that searches the runs. It owns the inquiries' fingerprints meanwhile.
-func (p *stateMachine) startSearch(inquiries []*inquiry) {
-	k, index := p.keys, p.keys.index
+func (sm *stateMachine) startSearch(inquiries []*inquiry) {
+	k, index := sm.keys, sm.keys.index
 	k.replying.searching = true
-	p.host.RunKeyJob(KeyInquiry, func() {
+	sm.host.RunKeyJob(KeyInquiry, func() {
 		var err error
 		for _, in := range inquiries {
 			if in.fingerprints == nil {
@@ -292,7 +292,7 @@ func (p *stateMachine) startSearch(inquiries []*inquiry) {
 				break
 			}
 		}
-		p.loop.Post(func(now time.Time) {
+		sm.loop.Post(func(now time.Time) {
 			k.replying.searching = false
 			for _, in := range inquiries {
 				in.searched = true
@@ -301,7 +301,7 @@ func (p *stateMachine) startSearch(inquiries []*inquiry) {
 				}
 			}
 			if index == k.index {
-				p.checkKeyJob(now, err)
+				sm.checkKeyJob(now, err)
 			}
 		})
 	})

@@ -89,10 +89,10 @@ type headRow struct {
 }
 
 // useKeys creates the key state, unless it exists.
-func (p *stateMachine) useKeys() {
-	if p.keys == nil {
-		p.keys = &keyState{
-			index:       p.openKeyIndex(),
+func (sm *stateMachine) useKeys() {
+	if sm.keys == nil {
+		sm.keys = &keyState{
+			index:       sm.openKeyIndex(),
 			asking:      new(asking),
 			askLog:      loglimit.Limiter{Interval: reportInterval},
 			conflictLog: loglimit.Limiter{Interval: reportInterval},
@@ -102,27 +102,27 @@ func (p *stateMachine) useKeys() {
 	}
 }
 
-func (p *stateMachine) openKeyIndex() *keyindex.Index {
-	return keyindex.Open(p.raft.Log().Prefix().Keys(), p.host.KeyBudget(), p.settings.KeyIndex)
+func (sm *stateMachine) openKeyIndex() *keyindex.Index {
+	return keyindex.Open(sm.raft.Log().Prefix().Keys(), sm.host.KeyBudget(), sm.settings.KeyIndex)
 }
 
 // appliedKeys and pendingKeys return nil if the log has never enabled keys.
-func (p *stateMachine) appliedKeys() *keyrules.State {
-	if p.keys == nil {
+func (sm *stateMachine) appliedKeys() *keyrules.State {
+	if sm.keys == nil {
 		return nil
 	}
-	return p.keys.applied
+	return sm.keys.applied
 }
 
-func (p *stateMachine) pendingKeys() *keyrules.State {
-	if p.keys == nil {
+func (sm *stateMachine) pendingKeys() *keyrules.State {
+	if sm.keys == nil {
 		return nil
 	}
-	return p.keys.pending
+	return sm.keys.pending
 }
 
-// changed applies a settings entry to s, which may be nil.
-func changed(s *keyrules.State, c keyrules.Change) *keyrules.State {
+// withChange applies a settings entry to s, which may be nil.
+func withChange(s *keyrules.State, c keyrules.Change) *keyrules.State {
 	if s == nil {
 		s = keyrules.NewState()
 	}
@@ -132,69 +132,69 @@ func changed(s *keyrules.State, c keyrules.Change) *keyrules.State {
 
 // resetPendingKeys forgets all proposals, as a new dedupe.PendingState does. The key of a lost
 // proposal would otherwise suppress its own retry.
-func (p *stateMachine) resetPendingKeys() {
-	if k := p.keys; k != nil {
+func (sm *stateMachine) resetPendingKeys() {
+	if k := sm.keys; k != nil {
 		k.pending, k.head, k.headPeak, k.uncharged = k.applied.Clone(), nil, 0, 0
 	}
 }
 
 // stopServingKeys drops what only a leader needs.
-func (p *stateMachine) stopServingKeys() {
-	if p.keys != nil {
-		p.rejectQueued(raftgroup.ErrNotLeader)
-		p.keys.replying.failInquiries(raftgroup.ErrNotLeader)
-		p.resetPendingKeys()
-		p.keys.index.DropTags()
+func (sm *stateMachine) stopServingKeys() {
+	if sm.keys != nil {
+		sm.rejectQueued(raftgroup.ErrNotLeader)
+		sm.keys.replying.failInquiries(raftgroup.ErrNotLeader)
+		sm.resetPendingKeys()
+		sm.keys.index.DropTags()
 	}
 }
 
 // snapshotKeys counts the key state in the size of s, and has s written only after the keys before
 // it.
-func (p *stateMachine) snapshotKeys(s *raftgroup.Snapshot) {
+func (sm *stateMachine) snapshotKeys(s *raftgroup.Snapshot) {
 	s.Size += len(s.Sections[snapshot.KeyRunsTag])
-	if p.appliedKeys().Held() > 0 {
-		s.KeysNeeded, s.Prepare = p.highWatermark, p.keys.index.Seal(p.highWatermark)
+	if sm.appliedKeys().Held() > 0 {
+		s.KeysNeeded, s.Prepare = sm.highWatermark, sm.keys.index.Seal(sm.highWatermark)
 	}
 }
 
 // restoreKeys starts over from a snapshot's key state, which may be nil, and the manifest's runs.
-func (p *stateMachine) restoreKeys(applied *keyrules.State) {
+func (sm *stateMachine) restoreKeys(applied *keyrules.State) {
 	switch {
-	case p.keys != nil:
-		p.host.Background(p.keys.index.Close())
-		p.keys.index = p.openKeyIndex()
+	case sm.keys != nil:
+		sm.host.Background(sm.keys.index.Close())
+		sm.keys.index = sm.openKeyIndex()
 	case applied == nil:
 		return
 	}
-	p.useKeys()
-	k := p.keys
+	sm.useKeys()
+	k := sm.keys
 	k.applied, k.frame, k.frameIndex, k.overflow = applied, keyrules.KeysFrame{}, 0, 0
-	p.resetPendingKeys()
+	sm.resetPendingKeys()
 }
 
 // closeKeys returns the index's memory to the node. The loop must have ended.
-func (p *stateMachine) closeKeys() {
-	if p.keys != nil {
-		p.keys.index.Close() // the log's Close releases the files
+func (sm *stateMachine) closeKeys() {
+	if sm.keys != nil {
+		sm.keys.index.Close() // the log's Close releases the files
 	}
 }
 
 // keyStatus fills in the fields for idempotency keys.
-func (p *stateMachine) keyStatus(s *Status, now time.Time) {
-	k := p.keys
+func (sm *stateMachine) keyStatus(s *Status, now time.Time) {
+	k := sm.keys
 	s.KeysHeld, s.KeyScheme, s.KeyTotals = k.applied.Held(), k.applied.Scheme(), k.applied.Counts()
 	if s.Ready {
 		s.KeyScheme = k.pending.Scheme()
 	}
-	s.KeyWindow = k.applied.EffectiveWindow(p.logTime(now))
+	s.KeyWindow = k.applied.EffectiveWindow(sm.logTime(now))
 }
 
 // KeyBytes returns the size of the key runs in bytes, or 0 if the log failed to open.
-func (p *Replica) KeyBytes() int64 {
-	if p.prefix == nil {
+func (r *Replica) KeyBytes() int64 {
+	if r.prefix == nil {
 		return 0
 	}
-	return p.prefix.Manifest().KeyBytes()
+	return r.prefix.Manifest().KeyBytes()
 }
 
 const (
@@ -219,9 +219,9 @@ func (j *runJob) mayStart(now time.Time) bool {
 }
 
 // startDueRunJobs starts the jobs that are due. It runs at the end of each turn.
-func (p *stateMachine) startDueRunJobs() {
-	k := p.keys
-	if k == nil || p.raft.Offline() != nil {
+func (sm *stateMachine) startDueRunJobs() {
+	k := sm.keys
+	if k == nil || sm.raft.Offline() != nil {
 		return
 	}
 	index := k.index
@@ -229,49 +229,51 @@ func (p *stateMachine) startDueRunJobs() {
 		k.overflow = 0
 	}
 	index.SetFloor(k.applied.Floor())
-	if k.flush.mayStart(p.raft.Now()) && index.FlushDue() {
-		p.startFlush()
+	if k.flush.mayStart(sm.raft.Now()) && index.FlushDue() {
+		sm.startFlush()
 	}
-	if k.merge.mayStart(p.raft.Now()) && index.MergeDue() {
-		p.startRunJob(KeyMerge, &k.merge, mergeRetryDelay, func() error { return index.Merge(p.host.KeyMergePause()) })
+	if k.merge.mayStart(sm.raft.Now()) && index.MergeDue() {
+		sm.startRunJob(KeyMerge, &k.merge, mergeRetryDelay, func() error { return index.Merge(sm.host.KeyMergePause()) })
 	}
 }
 
-func (p *stateMachine) startFlush() {
-	p.startRunJob(KeyFlush, &p.keys.flush, flushRetryDelay, p.keys.index.Flush)
+func (sm *stateMachine) startFlush() {
+	sm.startRunJob(KeyFlush, &sm.keys.flush, flushRetryDelay, sm.keys.index.Flush)
 }
 
-func (p *stateMachine) startRunJob(kind KeyJob, j *runJob, retryDelay time.Duration, job func() error) {
+func (sm *stateMachine) startRunJob(kind KeyJob, j *runJob, retryDelay time.Duration, job func() error) {
 	j.running = true
-	index := p.keys.index
-	p.host.RunKeyJob(kind, func() {
+	index := sm.keys.index
+	sm.host.RunKeyJob(kind, func() {
 		err := job()
-		p.loop.Post(func(now time.Time) {
-			if index != p.keys.index { // a snapshot has replaced it
+		sm.loop.Post(func(now time.Time) {
+			if index != sm.keys.index { // a snapshot has replaced it
 				err = nil
 			}
 			*j = runJob{failed: err != nil, retryAt: now.Add(retryDelay)}
-			p.checkKeyJob(now, err)
-			p.decideQueued(now) // it may have waited for the flush
+			sm.checkKeyJob(now, err)
+			sm.decideQueued(now) // it may have waited for the flush
 		})
 	})
 }
 
 // checkKeyJob handles the error of a job on key runs. A replica with a corrupt run goes offline:
 // it could only guess which keys are new.
-func (p *stateMachine) checkKeyJob(now time.Time, err error) {
+func (sm *stateMachine) checkKeyJob(now time.Time, err error) {
 	if err == nil || errors.Is(err, fs.ErrClosed) || errors.Is(err, prefix.ErrSuperseded) {
 		return
 	}
 	if _, corrupt := errors.AsType[*seglog.CorruptionError](err); corrupt {
-		p.loop.FailCorrupt(err)
+		sm.loop.FailCorrupt(err)
 		return
 	}
-	p.raft.ReportFileError(err)
-	if suppressed, ok := p.keys.failureLog.Allow(now); ok {
-		p.logger.Warn("failed to read or write key runs; will retry", "error", err, "suppressed", suppressed)
+	sm.raft.ReportFileError(err)
+	if suppressed, ok := sm.keys.failureLog.Allow(now); ok {
+		sm.logger.Warn("failed to read or write key runs; will retry", "error", err, "suppressed", suppressed)
 	}
 }
 
 // keysOverflow reports whether the replica must take no more batches until its flushes catch up.
-func (p *stateMachine) keysOverflow() bool { return p.keys != nil && p.keys.overflow > maxOverflowKeys }
+func (sm *stateMachine) keysOverflow() bool {
+	return sm.keys != nil && sm.keys.overflow > maxOverflowKeys
+}

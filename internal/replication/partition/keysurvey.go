@@ -22,10 +22,10 @@ const surveyReadBytes = 1 << 20
 // EachUnappliedKey calls visit with the offset and the idempotency key of each record from an offset
 // on that the replica has stored but not applied, until visit returns false. The key is valid only
 // during the call.
-func (p *Replica) EachUnappliedKey(ctx context.Context, from batch.Offset, visit func(batch.Offset, []byte) bool) error {
+func (r *Replica) EachUnappliedKey(ctx context.Context, from batch.Offset, visit func(batch.Offset, []byte) bool) error {
 	var scheme *keyrules.Scheme
 	var next seglog.Index
-	err := p.inspect(ctx, func(sm *stateMachine) {
+	err := r.inspect(ctx, func(sm *stateMachine) {
 		// The settings entry may be unapplied too, and reading a key needs no secret.
 		scheme = keyrules.NewScheme(sm.settings.Keys, keyrules.Secret{})
 		next = sm.raft.Applied() + 1
@@ -38,8 +38,8 @@ func (p *Replica) EachUnappliedKey(ctx context.Context, from batch.Offset, visit
 	visitRecord := func(offset batch.Offset, key []byte) {
 		more = more && (offset < from || visit(offset, key))
 	}
-	for end := p.log.LastIndex() + 1; more && next < end; {
-		entries, err := p.log.Entries(next, end, surveyReadBytes)
+	for end := r.log.LastIndex() + 1; more && next < end; {
+		entries, err := r.log.Entries(next, end, surveyReadBytes)
 		if err = cmp.Or(err, context.Cause(ctx)); err != nil {
 			return err
 		}
@@ -50,7 +50,7 @@ func (p *Replica) EachUnappliedKey(ctx context.Context, from batch.Offset, visit
 			if e.Kind != seglog.KindBatch || !ok || h.NextOffset() <= from {
 				continue
 			}
-			if err := scheme.EachStoredKey(p.host.KeyCodecs(), e.Data, h, visitRecord); err != nil {
+			if err := scheme.EachStoredKey(r.host.KeyCodecs(), e.Data, h, visitRecord); err != nil {
 				return err
 			}
 		}
@@ -60,12 +60,12 @@ func (p *Replica) EachUnappliedKey(ctx context.Context, from batch.Offset, visit
 
 // FindAppliedKeys returns the offset at which the replica's applied state holds each idempotency
 // key, or NoOffset.
-func (p *Replica) FindAppliedKeys(ctx context.Context, keys [][]byte) ([]batch.Offset, error) {
+func (r *Replica) FindAppliedKeys(ctx context.Context, keys [][]byte) ([]batch.Offset, error) {
 	offsets := slices.Repeat([]batch.Offset{NoOffset}, len(keys))
 
 	var scheme *keyrules.Scheme
 	var index *keyindex.Index
-	err := p.inspect(ctx, func(sm *stateMachine) {
+	err := r.inspect(ctx, func(sm *stateMachine) {
 		if scheme = sm.appliedKeys().Scheme(); scheme != nil {
 			index = sm.keys.index
 		}
@@ -82,7 +82,7 @@ func (p *Replica) FindAppliedKeys(ctx context.Context, keys [][]byte) ([]batch.O
 	}
 
 	var outdated error
-	err = p.inspect(ctx, func(sm *stateMachine) {
+	err = r.inspect(ctx, func(sm *stateMachine) {
 		if sm.keys.index != index || !scheme.Equal(sm.keys.applied.Scheme()) {
 			outdated = errKeySource
 			return
@@ -101,14 +101,14 @@ func (p *Replica) FindAppliedKeys(ctx context.Context, keys [][]byte) ([]batch.O
 
 // inspect calls read on the loop goroutine, and waits for it. After an error read may still run, so
 // the caller must not use what it writes.
-func (p *Replica) inspect(ctx context.Context, read func(*stateMachine)) error {
-	if p.Segments() == nil {
+func (r *Replica) inspect(ctx context.Context, read func(*stateMachine)) error {
+	if r.Segments() == nil {
 		return raftgroup.ErrStopped
 	}
 
 	done := make(chan struct{})
-	posted := p.loop.Post(func(time.Time) {
-		read(p.sm)
+	posted := r.loop.Post(func(time.Time) {
+		read(r.sm)
 		close(done)
 	})
 	if !posted {

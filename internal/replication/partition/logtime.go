@@ -34,12 +34,12 @@ func (s *Settings) clockInterval() time.Duration {
 // count, because an earlier leader, such as one with a younger process, may have counted less and
 // accepted batches under the same clock entry. Until a clock entry is applied, it returns the
 // proposed one, or -1.
-func (p *stateMachine) logTime(now time.Time) int64 {
-	applied := p.table.Clock()
+func (sm *stateMachine) logTime(now time.Time) int64 {
+	applied := sm.table.Clock()
 	if applied < 0 {
-		return p.pending.Clock()
+		return sm.pending.Clock()
 	}
-	return applied + now.Sub(p.clockApplied).Milliseconds()
+	return applied + now.Sub(sm.clockApplied).Milliseconds()
 }
 
 // stageClock stages a checksum and a clock entry if the latest clock entry is interval old. A
@@ -47,30 +47,30 @@ func (p *stateMachine) logTime(now time.Time) int64 {
 //
 // A clock entry expires idempotency keys by the window in the log, so a change of the key settings
 // goes first. The caller must have current metadata.
-func (p *stateMachine) stageClock(now time.Time, interval time.Duration) {
-	ms := p.logTime(now)
+func (sm *stateMachine) stageClock(now time.Time, interval time.Duration) {
+	ms := sm.logTime(now)
 	if ms < 0 {
 		ms = max(now.UnixMilli(), 0)
-	} else if ms-p.pending.Clock() < interval.Milliseconds() {
+	} else if ms-sm.pending.Clock() < interval.Milliseconds() {
 		return
 	}
-	if p.pendingKeys().Held() > 0 {
-		p.stageKeySettings()
+	if sm.pendingKeys().Held() > 0 {
+		sm.stageKeySettings()
 	}
-	p.stageChecksum()
-	p.stageCommand(clockCommand{ms})
+	sm.stageChecksum()
+	sm.stageCommand(clockCommand{ms})
 }
 
 // idleBefore returns the log time up to which a producer has certainly been idle for idle. A
 // producer's time is that of the clock entry before its last batch, which was up to one clock
 // interval old. For batches of earlier leaders or settings that interval is unknown, so the maximum
 // is assumed.
-func (p *stateMachine) idleBefore(now time.Time, idle time.Duration) int64 {
-	newest := p.logTime(now) - idle.Milliseconds()
-	if old := newest - maxClockInterval.Milliseconds(); old < p.inheritedClock {
+func (sm *stateMachine) idleBefore(now time.Time, idle time.Duration) int64 {
+	newest := sm.logTime(now) - idle.Milliseconds()
+	if old := newest - maxClockInterval.Milliseconds(); old < sm.inheritedClock {
 		return old
 	}
-	return newest - p.settings.clockInterval().Milliseconds()
+	return newest - sm.settings.clockInterval().Milliseconds()
 }
 
 // clockCommand sets the log time, in milliseconds.
@@ -87,22 +87,22 @@ func (c clockCommand) appendTo(dst []byte) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(c.ms))
 }
 
-func (c clockCommand) track(p *stateMachine) {
-	p.pending.SetClock(c.ms)
-	if p.keys != nil {
-		p.keys.pending.Expire(p.pending.Clock())
+func (c clockCommand) addToPending(sm *stateMachine) {
+	sm.pending.SetClock(c.ms)
+	if sm.keys != nil {
+		sm.keys.pending.Expire(sm.pending.Clock())
 	}
 }
 
-func (c clockCommand) apply(p *stateMachine, now time.Time) error {
-	if p.logTime(now)-c.ms > maxClockInterval.Milliseconds() { // a follower has counted through a failover
-		p.table.RewindArrivals()
+func (c clockCommand) apply(sm *stateMachine, now time.Time) error {
+	if sm.logTime(now)-c.ms > maxClockInterval.Milliseconds() { // a follower has counted through a failover
+		sm.table.RewindArrivals()
 	}
-	p.table.SetClock(c.ms)
-	p.appliedKeys().Expire(p.table.Clock())
-	p.clockApplied = now
-	if !p.raft.Ready() {
-		p.inheritedClock = p.table.Clock()
+	sm.table.SetClock(c.ms)
+	sm.appliedKeys().Expire(sm.table.Clock())
+	sm.clockApplied = now
+	if !sm.raft.Ready() {
+		sm.inheritedClock = sm.table.Clock()
 	}
 	return nil
 }

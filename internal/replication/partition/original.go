@@ -36,10 +36,10 @@ type retry struct {
 
 // compareWithOriginal reads the disk, and must not run on the loop goroutine. scheme is the one in
 // force, and may be nil. An error comes with unknownRecords; that the original is gone is none.
-func (p *Replica) compareWithOriginal(r retry, scheme *keyrules.Scheme) (likeness, error) {
-	id, d := r.header.Identity(), r.decision
+func (r *Replica) compareWithOriginal(sent retry, scheme *keyrules.Scheme) (likeness, error) {
+	id, d := sent.header.Identity(), sent.decision
 	if d.Dropped {
-		return p.compareKeys(r, scheme, d.Last+1, func(e seglog.Entry) (keyrules.Digest, bool) {
+		return r.compareKeys(sent, scheme, d.Last+1, func(e seglog.Entry) (keyrules.Digest, bool) {
 			if e.Kind != seglog.KindDuplicates {
 				return keyrules.Digest{}, false
 			}
@@ -49,7 +49,7 @@ func (p *Replica) compareWithOriginal(r retry, scheme *keyrules.Scheme) (likenes
 	}
 
 	// Compaction can shorten a batch, so its last sequence is not checked.
-	stored, err := p.readStored(nil, d.Base, d.Last+1, 1, true)
+	stored, err := r.readStored(nil, d.Base, d.Last+1, 1, true)
 	if err != nil {
 		return unknownRecords, unlessGone(err)
 	}
@@ -58,18 +58,18 @@ func (p *Replica) compareWithOriginal(r retry, scheme *keyrules.Scheme) (likenes
 		return unknownRecords, nil
 	}
 
-	same, err := p.host.KeyCodecs().SameRecords(stored, r.data)
+	same, err := r.host.KeyCodecs().SameRecords(stored, sent.data)
 	switch {
 	case err != nil:
 		return unknownRecords, err
 	case !same:
 		return otherRecords, nil
-	case h.Count == r.header.Count:
+	case h.Count == sent.header.Count:
 		return sameRecords, nil
 	}
 
 	// The original has lost records. If they were duplicates, its keys frame still covers them.
-	return p.compareKeys(r, scheme, d.Base, func(e seglog.Entry) (keyrules.Digest, bool) {
+	return r.compareKeys(sent, scheme, d.Base, func(e seglog.Entry) (keyrules.Digest, bool) {
 		if e.Kind != seglog.KindKeys {
 			return keyrules.Digest{}, false
 		}
@@ -78,21 +78,21 @@ func (p *Replica) compareWithOriginal(r retry, scheme *keyrules.Scheme) (likenes
 	})
 }
 
-// compareKeys compares the idempotency keys of r with the digest in its original's frame, which
+// compareKeys compares the idempotency keys of sent with the digest in its original's frame, which
 // lies at offset. digestOf recognizes that frame.
-func (p *Replica) compareKeys(r retry, scheme *keyrules.Scheme, offset batch.Offset, digestOf func(seglog.Entry) (keyrules.Digest, bool)) (likeness, error) {
+func (r *Replica) compareKeys(sent retry, scheme *keyrules.Scheme, offset batch.Offset, digestOf func(seglog.Entry) (keyrules.Digest, bool)) (likeness, error) {
 	if !scheme.Hashed() {
 		return unknownRecords, nil
 	}
 
-	frame, err := p.log.LastFrameAt(offset, maxSearchedFrames, func(e seglog.Entry) bool {
+	frame, err := r.log.LastFrameAt(offset, maxSearchedFrames, func(e seglog.Entry) bool {
 		_, ok := digestOf(e)
 		return ok
 	})
 	if err != nil {
-		return unknownRecords, unlessGone(p.readError(offset, err))
+		return unknownRecords, unlessGone(r.readError(offset, err))
 	}
-	keys, err := scheme.ExtractBatch(p.host.KeyCodecs(), r.data, r.header)
+	keys, err := scheme.ExtractBatch(r.host.KeyCodecs(), sent.data, sent.header)
 	if err != nil {
 		return unknownRecords, err
 	}

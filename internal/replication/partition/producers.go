@@ -15,42 +15,42 @@ import (
 const evictionDivisor = 64
 
 // expire removes all producers that have been idle for the expiration time.
-func (p *stateMachine) expire(now time.Time) {
-	p.priorWindows.Expire(now)
-	p.removeIdle(now, seglog.KindExpire, max(p.settings.ProducerExpiration, p.host.ProducerExpirationMin()), p.pending.Producers())
+func (sm *stateMachine) expire(now time.Time) {
+	sm.priorWindows.Expire(now)
+	sm.removeIdle(now, seglog.KindExpire, max(sm.settings.ProducerExpiration, sm.host.ProducerExpirationMin()), sm.pending.Producers())
 }
 
 // evict removes up to most producers that have been idle for both idle and the minimum eviction
 // age.
-func (p *stateMachine) evict(now time.Time, idle time.Duration, most int) {
-	p.removeIdle(now, seglog.KindEvict, max(idle, p.settings.ProducerEvictionMinAge), most)
+func (sm *stateMachine) evict(now time.Time, idle time.Duration, most int) {
+	sm.removeIdle(now, seglog.KindEvict, max(idle, sm.settings.ProducerEvictionMinAge), most)
 }
 
 // removeIdle proposes one expire or evict entry at a time. Each scans all producers, and the loop
 // has other work in between.
-func (p *stateMachine) removeIdle(now time.Time, kind seglog.Kind, idle time.Duration, most int) {
-	if p.raft.CheckReady() != nil || p.host.MetadataStale() {
+func (sm *stateMachine) removeIdle(now time.Time, kind seglog.Kind, idle time.Duration, most int) {
+	if sm.raft.CheckReady() != nil || sm.host.MetadataStale() {
 		return
 	}
-	list, more := p.idleProducers(now, idle, most)
+	list, more := sm.idleProducers(now, idle, most)
 	if len(list) == 0 {
 		return
 	}
 	c := removeProducersCommand{reason: kind, list: list}
 	if rest := most - len(list); more && rest > 0 {
-		c.then = func(now time.Time) { p.removeIdle(now, kind, idle, rest) }
+		c.then = func(now time.Time) { sm.removeIdle(now, kind, idle, rest) }
 	}
-	p.stageCommand(c)
-	p.proposeStaged()
+	sm.stageCommand(c)
+	sm.proposeStaged()
 }
 
 // idleProducers returns up to most of the producers that have been idle that long and have no open
 // transaction, least recently used first. more means that one entry may not hold them all.
-func (p *stateMachine) idleProducers(now time.Time, idle time.Duration, most int) (list []dedupe.ExpiredProducer, more bool) {
-	list = p.pending.Idle(p.idleBefore(now, idle), most+p.txns.pending.Len())
+func (sm *stateMachine) idleProducers(now time.Time, idle time.Duration, most int) (list []dedupe.ExpiredProducer, more bool) {
+	list = sm.pending.Idle(sm.idleBefore(now, idle), most+sm.txns.pending.Len())
 	more = len(list) == dedupe.MaxExpiredPerEntry
 	list = slices.DeleteFunc(list, func(e dedupe.ExpiredProducer) bool {
-		_, open := p.txns.pending.Find(e.ID)
+		_, open := sm.txns.pending.Find(e.ID)
 		return open
 	})
 	return list[:min(len(list), max(most, 0))], more
@@ -59,56 +59,56 @@ func (p *stateMachine) idleProducers(now time.Time, idle time.Duration, most int
 // admitProducer makes room for one more producer, or returns ErrTooManyProducers. At the
 // partition's limit it stages an evict entry ahead of the batch in the same proposal. Failing is
 // cheap, because the pending state caches the oldest producer's time.
-func (p *stateMachine) admitProducer(now time.Time) error {
-	if over := p.pending.Producers() - p.settings.ProducersMax; over >= 0 {
-		most := min(over+max(p.settings.ProducersMax/evictionDivisor, 1), dedupe.MaxExpiredPerEntry)
-		list, _ := p.idleProducers(now, p.settings.ProducerEvictionMinAge, most)
+func (sm *stateMachine) admitProducer(now time.Time) error {
+	if over := sm.pending.Producers() - sm.settings.ProducersMax; over >= 0 {
+		most := min(over+max(sm.settings.ProducersMax/evictionDivisor, 1), dedupe.MaxExpiredPerEntry)
+		list, _ := sm.idleProducers(now, sm.settings.ProducerEvictionMinAge, most)
 		if len(list) > 0 {
-			p.stageCommand(removeProducersCommand{reason: seglog.KindEvict, list: list})
-			p.syncProducerCount()
+			sm.stageCommand(removeProducersCommand{reason: seglog.KindEvict, list: list})
+			sm.syncProducerCount()
 		}
 		if len(list) <= over {
-			return p.producerLimitError(now)
+			return sm.producerLimitError(now)
 		}
 	}
-	if !p.host.ReserveProducer() {
+	if !sm.host.ReserveProducer() {
 		err := fmt.Errorf("%w: node is at producer.id.max.per.node; new producers are accepted once the least recently used "+
-			"have been idle for %v (producer.id.eviction.min.age.ms)", ErrTooManyProducers, p.settings.ProducerEvictionMinAge)
+			"have been idle for %v (producer.id.eviction.min.age.ms)", ErrTooManyProducers, sm.settings.ProducerEvictionMinAge)
 		return &localError{err, raftgroup.ProducerLimit}
 	}
-	p.counted++
+	sm.counted++
 	return nil
 }
 
 // producerLimitError describes the partition's limit and when an eviction becomes possible.
-func (p *stateMachine) producerLimitError(now time.Time) error {
-	wait := min(p.pending.OldestClock(), p.logTime(now)) - p.idleBefore(now, p.settings.ProducerEvictionMinAge)
+func (sm *stateMachine) producerLimitError(now time.Time) error {
+	wait := min(sm.pending.OldestClock(), sm.logTime(now)) - sm.idleBefore(now, sm.settings.ProducerEvictionMinAge)
 	return fmt.Errorf("%w: partition is at producer.id.max.per.partition (%d); the least "+
-		"recently used can be evicted in %v at the earliest", ErrTooManyProducers, p.settings.ProducersMax, max(time.Duration(wait)*time.Millisecond, 0))
+		"recently used can be evicted in %v at the earliest", ErrTooManyProducers, sm.settings.ProducersMax, max(time.Duration(wait)*time.Millisecond, 0))
 }
 
 // syncProducerCount updates the node's producer count from the pending state.
-func (p *stateMachine) syncProducerCount() {
-	if n := p.pending.Producers() - p.counted; n != 0 {
-		p.host.CountProducers(n)
-		p.counted += n
+func (sm *stateMachine) syncProducerCount() {
+	if n := sm.pending.Producers() - sm.counted; n != 0 {
+		sm.host.CountProducers(n)
+		sm.counted += n
 	}
 }
 
 // clearProducerCount subtracts the partition's producers from the node's count.
-func (p *stateMachine) clearProducerCount() {
-	p.host.CountProducers(-p.counted)
-	p.counted = 0
+func (sm *stateMachine) clearProducerCount() {
+	sm.host.CountProducers(-sm.counted)
+	sm.counted = 0
 }
 
 // oldestUse returns when the least recently used producer was last used, as of the last scan. It
 // returns the zero time if no producer can be evicted.
-func (p *stateMachine) oldestUse() time.Time {
-	if p.table.Producers() == 0 || p.raft.Offline() != nil {
+func (sm *stateMachine) oldestUse() time.Time {
+	if sm.table.Producers() == 0 || sm.raft.Offline() != nil {
 		return time.Time{}
 	}
-	age := p.table.Clock() - p.pending.OldestClock()
-	return p.clockApplied.Add(-time.Duration(age) * time.Millisecond)
+	age := sm.table.Clock() - sm.pending.OldestClock()
+	return sm.clockApplied.Add(-time.Duration(age) * time.Millisecond)
 }
 
 // removeProducersCommand expires or evicts producers. The two differ only in the metric that counts
@@ -134,21 +134,21 @@ func (c removeProducersCommand) kind() seglog.Kind { return c.reason }
 
 func (c removeProducersCommand) appendTo(dst []byte) []byte { return dedupe.AppendExpired(dst, c.list) }
 
-func (c removeProducersCommand) track(p *stateMachine) { p.pending.Expire(c.list) }
+func (c removeProducersCommand) addToPending(sm *stateMachine) { sm.pending.Expire(c.list) }
 
-func (c removeProducersCommand) apply(p *stateMachine, _ time.Time) error {
-	p.table.Expire(c.list)
-	p.priorWindows.ProducersRemoved(c.list)
+func (c removeProducersCommand) apply(sm *stateMachine, _ time.Time) error {
+	sm.table.Expire(c.list)
+	sm.priorWindows.ProducersRemoved(c.list)
 	return nil
 }
 
-func (c removeProducersCommand) applied(p *stateMachine, leads bool) {
-	p.host.ProducersRemoved(len(c.list), c.reason == seglog.KindEvict)
+func (c removeProducersCommand) applied(sm *stateMachine, leads bool) {
+	sm.host.ProducersRemoved(len(c.list), c.reason == seglog.KindEvict)
 	if leads {
-		p.pending.ExpireApplied(c.list)
+		sm.pending.ExpireApplied(c.list)
 	}
 	if c.then != nil {
-		p.raft.Defer(c.then)
+		sm.raft.Defer(c.then)
 	}
 }
 
@@ -167,12 +167,12 @@ func (raiseWatermarksCommand) kind() seglog.Kind { return seglog.KindRaiseWaterm
 
 func (raiseWatermarksCommand) appendTo(dst []byte) []byte { return dst }
 
-func (raiseWatermarksCommand) track(*stateMachine) {}
+func (raiseWatermarksCommand) addToPending(*stateMachine) {}
 
-func (raiseWatermarksCommand) apply(p *stateMachine, _ time.Time) error {
-	p.table.RaiseAllWatermarks()
+func (raiseWatermarksCommand) apply(sm *stateMachine, _ time.Time) error {
+	sm.table.RaiseAllWatermarks()
 	// The loss may have replaced the state, which the checksums before it then do not describe.
-	p.comparison = Comparison{}
-	p.raft.SetDiverged(false)
+	sm.comparison = Comparison{}
+	sm.raft.SetDiverged(false)
 	return nil
 }

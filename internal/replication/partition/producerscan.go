@@ -39,11 +39,11 @@ type producerScan struct {
 // Producers returns each producer's state as of some time after the call, including all batches
 // that this replica has applied before it. It fails with raftgroup.ErrOffline or ErrStopped, or the
 // context's error.
-func (p *Replica) Producers(ctx context.Context) (Producers, error) {
-	if p.loop == nil {
-		return Producers{}, p.offline()
+func (r *Replica) Producers(ctx context.Context) (Producers, error) {
+	if r.loop == nil {
+		return Producers{}, r.offline()
 	}
-	l := p.scanner.join(p.Status().Producers, func() bool { return p.loop.Post(p.scanProducers) })
+	l := r.scanner.join(r.Status().Producers, func() bool { return r.loop.Post(r.scanProducers) })
 	if l == nil {
 		return Producers{}, raftgroup.ErrStopped
 	}
@@ -80,23 +80,23 @@ func (s *producerScanner) begin() bool {
 }
 
 // scanProducers scans one chunk of producers on the loop goroutine.
-func (p *Replica) scanProducers(now time.Time) {
-	s := &p.scanner
+func (r *Replica) scanProducers(now time.Time) {
+	s := &r.scanner
 	if s.current == nil && !s.begin() {
 		return
 	}
 	l := s.current
-	if p.sm.raft.Offline() != nil {
-		l.err = p.sm.raft.OfflineError()
+	if r.sm.raft.Offline() != nil {
+		l.err = r.sm.raft.OfflineError()
 	} else {
-		l.producers.List, s.from = p.sm.table.AppendProducerStates(l.producers.List, s.from)
+		l.producers.List, s.from = r.sm.table.AppendProducerStates(l.producers.List, s.from)
 	}
 	if l.err != nil || s.from == 0 {
-		l.producers.LogTime = p.sm.logTime(now)
+		l.producers.LogTime = r.sm.logTime(now)
 		s.current, s.from = nil, 0
 		close(l.done)
 	}
-	for !p.loop.Post(p.scanProducers) && (s.current != nil || s.begin()) {
+	for !r.loop.Post(r.scanProducers) && (s.current != nil || s.begin()) {
 		s.current.err = raftgroup.ErrStopped
 		close(s.current.done)
 		s.current = nil

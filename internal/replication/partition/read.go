@@ -27,33 +27,33 @@ var errWithheld = fmt.Errorf("%w: this replica has yet to compact these offsets"
 // It returns dst unchanged with raftgroup.ErrNotLeader if the replica is neither ready nor a
 // follower that has committed up to from and does not withhold it, raftgroup.ErrOffline if it is
 // offline, ErrOutOfRange if from is outside the log, and ErrCorrupt if the stored data is corrupt.
-func (p *Replica) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
-	if p.readOnly != nil {
-		return p.readOnly.read(dst, from, maxBytes, minOne)
+func (r *Replica) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
+	if r.readOnly != nil {
+		return r.readOnly.read(dst, from, maxBytes, minOne)
 	}
-	return p.read(dst, from, math.MaxInt64, maxBytes, minOne)
+	return r.read(dst, from, math.MaxInt64, maxBytes, minOne)
 }
 
 // read is Read for the batches below end.
-func (p *Replica) read(dst []byte, from, end batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
-	high, withheld, err := p.readable(from)
+func (r *Replica) read(dst []byte, from, end batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
+	high, withheld, err := r.readable(from)
 	if err != nil || withheld {
 		return dst, err
 	}
-	return p.readStored(dst, from, min(high, end), maxBytes, minOne)
+	return r.readStored(dst, from, min(high, end), maxBytes, minOne)
 }
 
 // readStored is read without the checks of the status, so the batches need not be committed.
-func (p *Replica) readStored(dst []byte, from, high batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
+func (r *Replica) readStored(dst []byte, from, high batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
 	read := dst
-	err := p.search(from, high, func(limit batch.Offset) (done bool, err error) {
+	err := r.search(from, high, func(limit batch.Offset) (done bool, err error) {
 		var found prefix.Extent
-		read, found, err = p.prefix.Read(dst, from, limit, maxBytes, minOne)
+		read, found, err = r.prefix.Read(dst, from, limit, maxBytes, minOne)
 		return found.Bytes > 0 || found.More, err
 	}, func(from batch.Offset) error {
-		ranges, err := p.log.Locate(from, high, maxBytes, minOne, nil)
+		ranges, err := r.log.Locate(from, high, maxBytes, minOne, nil)
 		if err == nil {
-			read, err = p.log.Read(dst, ranges)
+			read, err = r.log.Read(dst, ranges)
 		}
 		return err
 	})
@@ -78,32 +78,32 @@ type Availability struct {
 }
 
 // Available describes what Read with minOne would append. It fails like Read.
-func (p *Replica) Available(from batch.Offset, maxBytes int) (Availability, error) {
-	return p.available(from, math.MaxInt64, maxBytes)
+func (r *Replica) Available(from batch.Offset, maxBytes int) (Availability, error) {
+	return r.available(from, math.MaxInt64, maxBytes)
 }
 
-func (p *Replica) available(from, end batch.Offset, maxBytes int) (a Availability, err error) {
-	if p.readOnly != nil {
-		return p.readOnly.available(from, maxBytes)
+func (r *Replica) available(from, end batch.Offset, maxBytes int) (a Availability, err error) {
+	if r.readOnly != nil {
+		return r.readOnly.available(from, maxBytes)
 	}
-	high, withheld, err := p.readable(from)
+	high, withheld, err := r.readable(from)
 	if err != nil || withheld {
 		return a, err
 	}
 	high = min(high, end)
-	err = p.search(from, high, func(limit batch.Offset) (done bool, err error) {
-		found, err := p.prefix.Available(from, limit, maxBytes, true)
+	err = r.search(from, high, func(limit batch.Offset) (done bool, err error) {
+		found, err := r.prefix.Available(from, limit, maxBytes, true)
 		if done = found.Bytes > 0; done {
 			a = Availability{Bytes: found.Bytes, More: found.More || limit < high, Sealed: true, Inside: found.Inside}
 		}
 		return done, err
 	}, func(from batch.Offset) error {
-		ranges, err := p.log.Locate(from, high, maxBytes, true, nil)
-		for _, r := range ranges {
-			first, next := r.Offsets()
-			a.Bytes, a.More, a.Inside = a.Bytes+r.Length, next < high, a.Inside || first < from
+		ranges, err := r.log.Locate(from, high, maxBytes, true, nil)
+		for _, part := range ranges {
+			first, next := part.Offsets()
+			a.Bytes, a.More, a.Inside = a.Bytes+part.Length, next < high, a.Inside || first < from
 		}
-		a.Sealed = len(ranges) > 0 && from < p.log.ActiveOffset()
+		a.Sealed = len(ranges) > 0 && from < r.log.ActiveOffset()
 		return err
 	})
 	return a, err
@@ -115,23 +115,23 @@ func (p *Replica) available(from, end batch.Offset, maxBytes int) (a Availabilit
 //
 // Compaction deletes sealed segments within seconds, which would fail the send and the connection.
 // A compacted partition therefore offers only its active segment.
-func (p *Replica) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
-	return p.freshBefore(from, math.MaxInt64, maxBytes)
+func (r *Replica) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
+	return r.freshBefore(from, math.MaxInt64, maxBytes)
 }
 
-func (p *Replica) freshBefore(from, end batch.Offset, maxBytes int) []seglog.Range {
-	p.mu.Lock()
-	fresh, target, compact := p.fresh, p.status.Compaction.Target, p.settings != nil && p.settings.Compaction.Compact
-	p.mu.Unlock()
-	if p.loop == nil || !fresh.Covers(p.clock.Now(), from) || from < target || compact && from < p.log.ActiveOffset() {
+func (r *Replica) freshBefore(from, end batch.Offset, maxBytes int) []seglog.Range {
+	r.mu.Lock()
+	fresh, target, compact := r.fresh, r.status.Compaction.Target, r.settings != nil && r.settings.Compaction.Compact
+	r.mu.Unlock()
+	if r.loop == nil || !fresh.Covers(r.clock.Now(), from) || from < target || compact && from < r.log.ActiveOffset() {
 		return nil
 	}
-	high, withheld, err := p.readable(from)
+	high, withheld, err := r.readable(from)
 	if err != nil || withheld || from >= end {
 		return nil
 	}
-	ranges, err := p.log.Locate(from, min(high, end), maxBytes, false, nil)
-	if err != nil || slices.ContainsFunc(ranges, func(r seglog.Range) bool { return !r.HeaderMatches() }) {
+	ranges, err := r.log.Locate(from, min(high, end), maxBytes, false, nil)
+	if err != nil || slices.ContainsFunc(ranges, func(part seglog.Range) bool { return !part.HeaderMatches() }) {
 		return nil
 	}
 	return ranges
@@ -139,12 +139,12 @@ func (p *Replica) freshBefore(from, end batch.Offset, maxBytes int) []seglog.Ran
 
 // readable returns the high watermark and whether a leader withholds the records at from, or why a
 // read at from must fail.
-func (p *Replica) readable(from batch.Offset) (high batch.Offset, withheld bool, err error) {
-	p.mu.Lock()
-	s := p.status
-	p.mu.Unlock()
+func (r *Replica) readable(from batch.Offset) (high batch.Offset, withheld bool, err error) {
+	r.mu.Lock()
+	s := r.status
+	r.mu.Unlock()
 	if s.Following {
-		p.loop.ReportRead()
+		r.loop.ReportRead()
 	}
 	withheld = s.Withholding && from < s.Compaction.Mark
 	switch {
@@ -174,25 +174,25 @@ func (s *Status) withheldBelow() batch.Offset {
 // search covers the offsets [from, limit). It calls inPrefix with the end of the part below the
 // clean point, and unless that is done, inLog with the start of the rest. If a pass has replaced
 // those segments meanwhile, it starts again.
-func (p *Replica) search(from, limit batch.Offset, inPrefix func(limit batch.Offset) (done bool, err error), inLog func(from batch.Offset) error) error {
+func (r *Replica) search(from, limit batch.Offset, inPrefix func(limit batch.Offset) (done bool, err error), inLog func(from batch.Offset) error) error {
 	for from < limit {
-		cleanPoint := p.prefix.Manifest().CleanPoint
+		cleanPoint := r.prefix.Manifest().CleanPoint
 		if from < cleanPoint {
 			if done, err := inPrefix(min(cleanPoint, limit)); err != nil || done || cleanPoint >= limit {
-				return p.readError(from, err)
+				return r.readError(from, err)
 			}
 		}
 		err := inLog(max(from, cleanPoint))
-		if !errors.Is(err, seglog.ErrOutOfRange) || p.prefix.Manifest().CleanPoint == cleanPoint {
-			return p.readError(from, err)
+		if !errors.Is(err, seglog.ErrOutOfRange) || r.prefix.Manifest().CleanPoint == cleanPoint {
+			return r.readError(from, err)
 		}
 	}
 	return nil
 }
 
 // searchable returns why a lookup by time from an offset must fail, or nil.
-func (p *Replica) searchable(from batch.Offset) error {
-	_, withheld, err := p.readable(from)
+func (r *Replica) searchable(from batch.Offset) error {
+	_, withheld, err := r.readable(from)
 	if withheld {
 		return errWithheld
 	}
@@ -203,37 +203,37 @@ func (p *Replica) searchable(from batch.Offset) error {
 // timestamp, in Unix milliseconds, or limit if there is none. It searches from the first batch that
 // ends at or above from up to limit, which must not exceed the high watermark. It fails like Read,
 // and with raftgroup.ErrNotLeader for withheld records.
-func (p *Replica) FindTime(from, limit batch.Offset, timestamp int64) (found batch.Offset, err error) {
-	if err := p.searchable(from); err != nil {
+func (r *Replica) FindTime(from, limit batch.Offset, timestamp int64) (found batch.Offset, err error) {
+	if err := r.searchable(from); err != nil {
 		return 0, err
 	}
-	return p.searchTime(from, limit, timestamp)
+	return r.searchTime(from, limit, timestamp)
 }
 
 // searchTime is FindTime, also for records that are withheld.
-func (p *Replica) searchTime(from, limit batch.Offset, timestamp int64) (found batch.Offset, err error) {
+func (r *Replica) searchTime(from, limit batch.Offset, timestamp int64) (found batch.Offset, err error) {
 	found = limit
-	err = p.search(from, limit, func(end batch.Offset) (done bool, err error) {
-		found, err = p.prefix.FindTime(from, end, timestamp)
+	err = r.search(from, limit, func(end batch.Offset) (done bool, err error) {
+		found, err = r.prefix.FindTime(from, end, timestamp)
 		return found < end, err
 	}, func(from batch.Offset) (err error) {
-		found, err = p.log.FindTime(from, limit, timestamp)
+		found, err = r.log.FindTime(from, limit, timestamp)
 		return err
 	})
 	return found, err
 }
 
 // NewestTime returns the largest header timestamp of the batches that FindTime searches, or -1.
-func (p *Replica) NewestTime(from, limit batch.Offset) (int64, error) {
-	if err := p.searchable(from); err != nil {
+func (r *Replica) NewestTime(from, limit batch.Offset) (int64, error) {
+	if err := r.searchable(from); err != nil {
 		return 0, err
 	}
 	inPrefix, inLog := int64(-1), int64(-1)
-	err := p.search(from, limit, func(end batch.Offset) (done bool, err error) {
-		inPrefix, err = p.prefix.NewestTime(from, end)
+	err := r.search(from, limit, func(end batch.Offset) (done bool, err error) {
+		inPrefix, err = r.prefix.NewestTime(from, end)
 		return false, err
 	}, func(from batch.Offset) (err error) {
-		inLog, err = p.log.NewestTime(from, limit)
+		inLog, err = r.log.NewestTime(from, limit)
 		return err
 	})
 	return max(inPrefix, inLog), err
@@ -244,8 +244,8 @@ func (p *Replica) NewestTime(from, limit batch.Offset) (int64, error) {
 // Kafka does. If the epoch ended in the compacted prefix, it returns epoch and the first offset of
 // the Raft log, which no position in that epoch exceeds. Both results are -1 for a future epoch. It
 // fails like Read.
-func (p *Replica) EpochEnd(epoch int32) (last int32, end batch.Offset, err error) {
-	s := p.Status()
+func (r *Replica) EpochEnd(epoch int32) (last int32, end batch.Offset, err error) {
+	s := r.Status()
 	switch {
 	case s.ReadOnly: // no leader has ever replaced entries of the only replica
 		return epoch, s.NextOffset, nil
@@ -258,10 +258,10 @@ func (p *Replica) EpochEnd(epoch int32) (last int32, end batch.Offset, err error
 	case int64(epoch) == int64(s.Term):
 		return epoch, s.HighWatermark, nil
 	}
-	end, term, err := p.log.EndOfTerm(batch.Term(epoch))
+	end, term, err := r.log.EndOfTerm(batch.Term(epoch))
 	switch {
 	case err != nil:
-		return -1, -1, p.readError(s.LogStart, err)
+		return -1, -1, r.readError(s.LogStart, err)
 	case end <= s.LogStart || term == 0:
 		return epoch, max(end, s.LogStart), nil
 	}
@@ -270,29 +270,29 @@ func (p *Replica) EpochEnd(epoch int32) (last int32, end batch.Offset, err error
 
 // readError translates the result of a read. A segment may have been deleted since the status was
 // checked.
-func (p *Replica) readError(from batch.Offset, err error) error {
+func (r *Replica) readError(from batch.Offset, err error) error {
 	if errors.Is(err, seglog.ErrOutOfRange) {
-		if from < p.Status().LogStart {
+		if from < r.Status().LogStart {
 			return ErrOutOfRange
 		}
 		return raftgroup.ErrNotLeader // a snapshot replaced the log, so another replica leads
 	}
 
-	err = p.corruptionError(err)
+	err = r.corruptionError(err)
 	if err != nil && !errors.Is(err, ErrCorrupt) { // corruption is a condition until it is repaired
-		p.noteReadError(err)
+		r.noteReadError(err)
 	}
 	return err
 }
 
 // corruptionError reports err to the host and wraps it in ErrCorrupt if it is corruption.
-func (p *Replica) corruptionError(err error) error {
+func (r *Replica) corruptionError(err error) error {
 	if _, corrupt := errors.AsType[*seglog.CorruptionError](err); !corrupt {
 		return err
 	}
 
 	defer invariant.NoPanic("reporting corruption")
-	p.host.ReportCorruption(err)
+	r.host.ReportCorruption(err)
 	return fmt.Errorf("%w: %w", ErrCorrupt, err)
 }
 
@@ -307,23 +307,23 @@ type Committed struct {
 
 // Committed returns a part of the log that includes every batch acknowledged before the call. It
 // fails like ReadIndex, and on a read-only replica.
-func (p *Replica) Committed(ctx context.Context) (Committed, error) {
-	if p.loop == nil {
-		return Committed{}, p.offline()
+func (r *Replica) Committed(ctx context.Context) (Committed, error) {
+	if r.loop == nil {
+		return Committed{}, r.offline()
 	}
-	if err := p.loop.ReadIndex(ctx); err != nil {
+	if err := r.loop.ReadIndex(ctx); err != nil {
 		return Committed{}, err
 	}
-	return raftgroup.Query(ctx, p.loop, func() Committed {
-		return Committed{p.sm.raft.Log(), p.sm.raft.Applied(), p.sm.logStart, p.sm.highWatermark}
+	return raftgroup.Query(ctx, r.loop, func() Committed {
+		return Committed{r.sm.raft.Log(), r.sm.raft.Applied(), r.sm.logStart, r.sm.highWatermark}
 	})
 }
 
 // Segments returns the stored log for reading, including entries that are not committed, or nil if
 // the replica is offline.
-func (p *Replica) Segments() *seglog.Log {
-	if p.loop == nil || p.Status().Offline != nil {
+func (r *Replica) Segments() *seglog.Log {
+	if r.loop == nil || r.Status().Offline != nil {
 		return nil
 	}
-	return p.sm.raft.Log().Segments()
+	return r.sm.raft.Log().Segments()
 }

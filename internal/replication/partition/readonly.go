@@ -34,15 +34,15 @@ type readOnlyLog struct {
 // OpenReadOnly reads the log from its newest snapshot on. Open transactions can never end here, so
 // they do not hold back the last stable offset. A read_committed read fails at their batches.
 func OpenReadOnly(id seglog.ReplicaID, term batch.Term, err error, log *raftlog.ReadOnlyLog, report func(error)) *Replica {
-	p := OpenOffline(term, err)
-	p.readOnly = &readOnlyLog{ReadOnlyLog: log, outcomes: readOutcomes(log, report), report: report}
-	s := &p.status
+	r := OpenOffline(term, err)
+	r.readOnly = &readOnlyLog{ReadOnlyLog: log, outcomes: readOutcomes(log, report), report: report}
+	s := &r.status
 	s.ReadOnly, s.Leader, s.InSync = true, id, []seglog.ReplicaID{id}
 	s.LogStart, s.LastStable, s.HighWatermark, s.NextOffset = log.LogStart, log.End, log.End, log.End
 	if log.CorruptEnd { // a consumer that has read further must not be told to reset its offset
 		s.NextOffset = math.MaxInt64
 	}
-	return p
+	return r
 }
 
 // readOutcomes finds out how the transactions of a log have ended. After an error, which it passes
@@ -80,14 +80,14 @@ func readOutcomes(log *raftlog.ReadOnlyLog, report func(error)) *txnstate.Salvag
 
 // readDecided is StableLog.Read on a read-only replica. It treats an undecided batch like a corrupt
 // one: the read stops before it, or fails with ErrCorrupt if it is the first.
-func (p *Replica) readDecided(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, []txnstate.Listed, error) {
-	l := p.readOnly
+func (r *Replica) readDecided(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, []txnstate.Listed, error) {
+	l := r.readOnly
 	read, err := l.read(dst, from, maxBytes, minOne)
 	if err != nil || nextOffset(read[len(dst):]) <= l.CleanPoint { // the prefix has no aborted batches
 		return read, nil, err
 	}
 
-	size, aborted, err := l.outcomes.Decided(read[len(dst):], p.readFrame)
+	size, aborted, err := l.outcomes.Decided(read[len(dst):], r.readFrame)
 	if size == 0 {
 		l.report(errUndecided)
 		return dst, nil, fmt.Errorf("%w: %w", ErrCorrupt, err)

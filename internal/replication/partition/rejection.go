@@ -30,69 +30,69 @@ type pendingRejection struct {
 
 // rejectFatal responds with ack once the rejection is certain, or with a retriable error if it
 // cannot become certain on this replica.
-func (p *stateMachine) rejectFatal(s *Submission, ack Ack) {
+func (sm *stateMachine) rejectFatal(s *Submission, ack Ack) {
 	s.Done.ReleaseBuffer()
 	ack.Base = -1
-	p.hold(&pendingRejection{response: p.responseWithoutEntry(s, ack), id: s.Header.Identity()})
+	sm.holdUntilCertain(&pendingRejection{response: sm.responseWithoutEntry(s, ack), id: s.Header.Identity()})
 }
 
-// confirmRetry is wait for a transactional batch, which first has this leader confirmed.
+// confirmRetry is awaitOriginal for a transactional batch, which first has this leader confirmed.
 //
 // A deposed leader may have missed the marker of the original's transaction. A batch of the next
 // transaction that reuses the sequences would look like a retry to it, and its success would let
 // the client commit a transaction that lacks these records.
-func (p *stateMachine) confirmRetry(id batch.Identity, w response) {
-	p.hold(&pendingRejection{response: w, id: id, retry: true})
+func (sm *stateMachine) confirmRetry(id batch.Identity, w response) {
+	sm.holdUntilCertain(&pendingRejection{response: w, id: id, retry: true})
 }
 
-func (p *stateMachine) hold(v *pendingRejection) {
-	v.index = p.raft.LastIndex() + seglog.Index(len(p.entries))
-	p.rejections = append(p.rejections, v)
-	p.raft.ReadIndex(func() bool { return v.response.done != nil }, func(err error) {
+func (sm *stateMachine) holdUntilCertain(v *pendingRejection) {
+	v.index = sm.raft.LastIndex() + seglog.Index(len(sm.entries))
+	sm.rejections = append(sm.rejections, v)
+	sm.raft.ReadIndex(func() bool { return v.response.done != nil }, func(err error) {
 		v.confirmed = err == nil
 		if !v.confirmed {
-			p.cancelRejection(v, err)
+			sm.cancelRejection(v, err)
 		}
 	})
 }
 
 // releaseRejections releases the rejections that are certain. They become certain in decision
 // order.
-func (p *stateMachine) releaseRejections() {
-	for len(p.rejections) > 0 {
-		v := p.rejections[0]
-		if v.response.done != nil && (!v.confirmed || v.index > p.raft.Applied()) {
+func (sm *stateMachine) releaseRejections() {
+	for len(sm.rejections) > 0 {
+		v := sm.rejections[0]
+		if v.response.done != nil && (!v.confirmed || v.index > sm.raft.Applied()) {
 			return
 		}
 		if v.retry && v.response.done != nil {
-			p.wait(v.id, v.response.ack.Decision, v.response)
+			sm.awaitOriginal(v.id, v.response.ack.Decision, v.response)
 			v.response = response{}
 		}
-		p.respond(&v.response)
-		p.rejections[0] = nil
-		p.rejections = p.rejections[1:]
+		sm.respond(&v.response)
+		sm.rejections[0] = nil
+		sm.rejections = sm.rejections[1:]
 	}
 }
 
 // cancelRejectionsAfter cancels the rejections that depend on entries after index.
-func (p *stateMachine) cancelRejectionsAfter(index seglog.Index, reason error) {
-	for _, v := range p.rejections {
+func (sm *stateMachine) cancelRejectionsAfter(index seglog.Index, reason error) {
+	for _, v := range sm.rejections {
 		if v.index > index {
-			p.cancelRejection(v, reason)
+			sm.cancelRejection(v, reason)
 		}
 	}
 }
 
 // cancelRejection responds with reason instead, unless the rejection was released already.
-func (p *stateMachine) cancelRejection(v *pendingRejection, reason error) {
+func (sm *stateMachine) cancelRejection(v *pendingRejection, reason error) {
 	if v.response.done == nil {
 		return
 	}
 	if v.retry { // the original may be stored (invariant 6)
 		reason = fmt.Errorf("%w: cannot confirm the retry: %s", raftgroup.ErrLeadershipLost, reason.Error())
 	}
-	p.respondError(&v.response, reason)
-	if p.raft.IsReplicated() {
-		p.expectRetry(v.id)
+	sm.respondError(&v.response, reason)
+	if sm.raft.IsReplicated() {
+		sm.expectRetry(v.id)
 	}
 }

@@ -65,7 +65,7 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settin
 	if err != nil {
 		return nil, err
 	}
-	p := &Replica{
+	r := &Replica{
 		sm: sm, log: cfg.Log.Segments(), prefix: cfg.Log.Prefix(), host: host, clock: cfg.Clock, logger: cfg.Logger,
 		status:     sm.status(),
 		settings:   settings,
@@ -74,20 +74,20 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settin
 	}
 	claim := cfg.ClaimSpace
 	cfg.ClaimSpace = func(bytes int) bool { return !sm.keysOverflow() && (claim == nil || claim(bytes)) }
-	cfg.Watched, cfg.LateCommits = p.watched, true
-	p.loop = raftgroup.NewLoop(cfg, sm.raft, (*handler)(p))
-	sm.loop = p.loop
-	p.loop.Start()
-	return p, nil
+	cfg.Watched, cfg.LateCommits = r.watched, true
+	r.loop = raftgroup.NewLoop(cfg, sm.raft, (*handler)(r))
+	sm.loop = r.loop
+	r.loop.Start()
+	return r, nil
 }
 
 // WaitOpen waits until the replica is ready, or in a replicated group until it runs. It returns
 // why the replica went offline instead, or the context's error.
-func (p *Replica) WaitOpen(ctx context.Context) error {
-	if p.loop == nil {
-		return p.offline()
+func (r *Replica) WaitOpen(ctx context.Context) error {
+	if r.loop == nil {
+		return r.offline()
 	}
-	return p.loop.WaitOpen(ctx)
+	return r.loop.WaitOpen(ctx)
 }
 
 // Submit queues a batch. One caller's submissions are decided in call order. Submit does not wait
@@ -96,14 +96,14 @@ func (p *Replica) WaitOpen(ctx context.Context) error {
 //
 // An error means that the partition is closed: s.Done is not called, and the caller keeps s.Claim.
 // A Replica from OpenOffline calls both methods of s.Done before Submit returns.
-func (p *Replica) Submit(s *Submission) error {
-	if p.loop == nil {
+func (r *Replica) Submit(s *Submission) error {
+	if r.loop == nil {
 		s.Claim.Release()
 		s.Done.ReleaseBuffer()
-		s.Done.Done(Ack{Base: -1, LogStart: -1, Err: p.offline()})
+		s.Done.Done(Ack{Base: -1, LogStart: -1, Err: r.offline()})
 		return nil
 	}
-	if !p.loop.Submit(s, chargeOf(s).size) {
+	if !r.loop.Submit(s, chargeOf(s).size) {
 		return raftgroup.ErrStopped
 	}
 	return nil
@@ -120,10 +120,10 @@ func OpenOffline(term batch.Term, err error) *Replica {
 }
 
 // offline returns the error for requests to an offline partition, or nil.
-func (p *Replica) offline() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.status.offlineError()
+func (r *Replica) offline() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.status.offlineError()
 }
 
 func (s *Status) offlineError() error {
@@ -135,40 +135,40 @@ func (s *Status) offlineError() error {
 
 // Status returns the last published status. It is published before the responses that follow from
 // it.
-func (p *Replica) Status() Status {
-	p.mu.Lock()
-	s, used := p.status, p.oldestUse
-	if p.settings != nil {
-		s.Compression, s.NeedsKeys = p.settings.Compression, p.settings.Compaction.Compact
+func (r *Replica) Status() Status {
+	r.mu.Lock()
+	s, used := r.status, r.oldestUse
+	if r.settings != nil {
+		s.Compression, s.NeedsKeys = r.settings.Compression, r.settings.Compaction.Compact
 	}
-	p.mu.Unlock()
+	r.mu.Unlock()
 	if !used.IsZero() {
-		s.OldestIdle = max(p.clock.Now().Sub(used), 0)
+		s.OldestIdle = max(r.clock.Now().Sub(used), 0)
 	}
 	return s
 }
 
-func (p *Replica) latestSettings() *Settings {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.settings
+func (r *Replica) latestSettings() *Settings {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.settings
 }
 
 // Size returns the size of the segments, prefix files and key runs in bytes, without the segments'
 // indexes, or 0 if the log failed to open.
-func (p *Replica) Size() (bytes int64) {
-	if p.log == nil {
+func (r *Replica) Size() (bytes int64) {
+	if r.log == nil {
 		return 0
 	}
-	for _, s := range p.log.Segments() {
+	for _, s := range r.log.Segments() {
 		bytes += s.Bytes
 	}
-	return bytes + p.prefix.Manifest().Bytes() + p.KeyBytes()
+	return bytes + r.prefix.Manifest().Bytes() + r.KeyBytes()
 }
 
 // BatchesParked reports whether the replica's writes are held up by batches that do not fit on the
 // disk; see raftlog.Log.BatchesParked.
-func (p *Replica) BatchesParked() bool { return p.loop != nil && p.sm.raft.Log().BatchesParked() }
+func (r *Replica) BatchesParked() bool { return r.loop != nil && r.sm.raft.Log().BatchesParked() }
 
 // Watcher is notified of a status change. Changed runs on the loop goroutine and must neither block
 // nor call the Replica.
@@ -176,44 +176,44 @@ type Watcher interface{ Changed() }
 
 // Watch notifies w once, at the next change of the high watermark, log start offset, term, role
 // or withheld offsets. To miss no change, call Watch again and then read Status.
-func (p *Replica) Watch(w Watcher) {
-	p.mu.Lock()
-	p.watchers[w] = struct{}{}
-	following := p.status.Following
-	p.mu.Unlock()
+func (r *Replica) Watch(w Watcher) {
+	r.mu.Lock()
+	r.watchers[w] = struct{}{}
+	following := r.status.Following
+	r.mu.Unlock()
 	if following {
-		p.loop.ReportRead()
+		r.loop.ReportRead()
 	}
 }
 
 // watched is raftgroup.Config.Watched. With dedup.scope=topic, the producers of all other partitions
 // depend on this one.
-func (p *Replica) watched() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return len(p.watchers) > 0 || p.settings.Keys.Partitions > 0
+func (r *Replica) watched() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.watchers) > 0 || r.settings.Keys.Partitions > 0
 }
 
 // Unwatch cancels Watch.
-func (p *Replica) Unwatch(w Watcher) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	delete(p.watchers, w)
+func (r *Replica) Unwatch(w Watcher) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.watchers, w)
 }
 
 // Close stops accepting work, waits until every accepted batch is stored and has a response, and
 // closes the log. It interrupts Clean. It waits neither for disk space, nor for other replicas, nor
 // for key jobs: batches that cannot complete fail with raftgroup.ErrStopped. The flushers must
 // still be running or, for a stepped replica, have finished their work.
-func (p *Replica) Close() error {
-	if p.loop == nil {
+func (r *Replica) Close() error {
+	if r.loop == nil {
 		return nil
 	}
-	p.passes.close()
-	p.loop.Close()
-	p.sm.clearProducerCount()
-	p.sm.closeKeys()
-	return p.sm.raft.Log().Close()
+	r.passes.close()
+	r.loop.Close()
+	r.sm.clearProducerCount()
+	r.sm.closeKeys()
+	return r.sm.raft.Log().Close()
 }
 
 // handler implements raftgroup.Handler without adding its methods to the API of Replica.
@@ -221,143 +221,143 @@ type handler Replica
 
 // Admit implements raftgroup.Handler.
 func (h *handler) Admit(now time.Time, submissions []*Submission) {
-	p := (*Replica)(h)
-	if p.fresh.Due(now) {
-		end := p.log.NextOffset()
-		p.mu.Lock()
-		p.fresh.Record(now, end)
-		p.mu.Unlock()
+	r := (*Replica)(h)
+	if r.fresh.Due(now) {
+		end := r.log.NextOffset()
+		r.mu.Lock()
+		r.fresh.Record(now, end)
+		r.mu.Unlock()
 	}
 	canceled := slices.ContainsFunc(submissions, func(s *Submission) bool { return s.canceled.Load() })
 	if slices.ContainsFunc(submissions, func(s *Submission) bool { return s.Acks != -1 }) {
-		p.sm.raft.AwaitFlush()
+		r.sm.raft.AwaitFlush()
 	}
-	p.sm.produce(now, submissions)
+	r.sm.produce(now, submissions)
 	if canceled {
-		p.sm.endCanceled()
+		r.sm.endCanceled()
 	}
 }
 
 // Publish implements raftgroup.Handler. The status is published before the responses (invariant 5).
 func (h *handler) Publish() {
-	p := (*Replica)(h)
-	p.sm.syncProducerCount()
-	p.sm.startDueRunJobs()
-	p.reportResumed()
-	p.reportDeleted()
-	p.sm.onLogStartMoved()
-	p.sm.releaseRejections()
-	p.setStatus(p.sm.status(), p.sm.oldestUse())
-	p.sm.serveInquiries()
-	p.startComparisons()
-	p.reportCleaningDue()
-	for i := range p.sm.responses {
-		a := &p.sm.responses[i]
+	r := (*Replica)(h)
+	r.sm.syncProducerCount()
+	r.sm.startDueRunJobs()
+	r.reportResumed()
+	r.reportDeleted()
+	r.sm.onLogStartMoved()
+	r.sm.releaseRejections()
+	r.setStatus(r.sm.status(), r.sm.oldestUse())
+	r.sm.serveInquiries()
+	r.startComparisons()
+	r.reportCleaningDue()
+	for i := range r.sm.responses {
+		a := &r.sm.responses[i]
 		a.done.Done(a.ack)
 		*a = response{}
 	}
-	p.sm.responses = p.sm.responses[:0]
-	if p.sm.freed > 0 {
-		p.loop.Release(p.sm.freed)
-		p.sm.freed = 0
+	r.sm.responses = r.sm.responses[:0]
+	if r.sm.freed > 0 {
+		r.loop.Release(r.sm.freed)
+		r.sm.freed = 0
 	}
-	for _, end := range p.sm.afterTurn {
+	for _, end := range r.sm.afterTurn {
 		end()
 	}
-	clear(p.sm.afterTurn)
-	p.sm.afterTurn = p.sm.afterTurn[:0]
+	clear(r.sm.afterTurn)
+	r.sm.afterTurn = r.sm.afterTurn[:0]
 }
 
 // reportInterval is the minimum time between log lines about resumed producers.
 const reportInterval = time.Minute
 
 // reportResumed logs how many producers have started at a nonzero sequence since the last report.
-func (p *Replica) reportResumed() {
-	if p.sm.resumed == 0 {
+func (r *Replica) reportResumed() {
+	if r.sm.resumed == 0 {
 		return
 	}
-	if _, ok := p.resumedLog.Allow(p.clock.Now()); ok {
-		p.logger.Info("possibly expired producers resumed at a nonzero sequence", "producers", p.sm.resumed)
-		p.sm.resumed = 0
+	if _, ok := r.resumedLog.Allow(r.clock.Now()); ok {
+		r.logger.Info("possibly expired producers resumed at a nonzero sequence", "producers", r.sm.resumed)
+		r.sm.resumed = 0
 	}
 }
 
-func (p *Replica) setStatus(now Status, oldestUse time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	before := p.status
+func (r *Replica) setStatus(now Status, oldestUse time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	before := r.status
 	now.LastLeader = cmp.Or(now.Leader, before.LastLeader)
-	p.status, p.oldestUse = now, oldestUse
+	r.status, r.oldestUse = now, oldestUse
 	if before.HighWatermark == now.HighWatermark && before.LogStart == now.LogStart &&
 		before.Term == now.Term && before.Ready == now.Ready && before.Following == now.Following &&
 		before.withheldBelow() == now.withheldBelow() {
 		return
 	}
-	for w := range p.watchers {
+	for w := range r.watchers {
 		w.Changed()
 	}
-	clear(p.watchers)
+	clear(r.watchers)
 }
 
 var _ raftgroup.Member = (*Replica)(nil)
 
 // Tick implements raftgroup.Member.
-func (p *Replica) Tick() { p.loop.Tick() }
+func (r *Replica) Tick() { r.loop.Tick() }
 
 // Receive implements raftgroup.Member.
-func (p *Replica) Receive(m *pb.Message) { p.loop.Receive(m) }
+func (r *Replica) Receive(m *pb.Message) { r.loop.Receive(m) }
 
 // ReportNodeDown implements raftgroup.Member.
-func (p *Replica) ReportNodeDown(node uint32) { p.loop.ReportNodeDown(node) }
+func (r *Replica) ReportNodeDown(node uint32) { r.loop.ReportNodeDown(node) }
 
 // ReportUnreachable implements raftgroup.Member.
-func (p *Replica) ReportUnreachable(node uint32) { p.loop.ReportUnreachable(node) }
+func (r *Replica) ReportUnreachable(node uint32) { r.loop.ReportUnreachable(node) }
 
 // ReportSnapshot implements raftgroup.Member.
-func (p *Replica) ReportSnapshot(to seglog.ReplicaID, ok bool) { p.loop.ReportSnapshot(to, ok) }
+func (r *Replica) ReportSnapshot(to seglog.ReplicaID, ok bool) { r.loop.ReportSnapshot(to, ok) }
 
 // TransferLeadership implements raftgroup.Member.
-func (p *Replica) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
-	return p.loop.TransferLeadership(to)
+func (r *Replica) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
+	return r.loop.TransferLeadership(to)
 }
 
 // ElectLeader implements raftgroup.Member.
-func (p *Replica) ElectLeader(to seglog.ReplicaID) { p.loop.ElectLeader(to) }
+func (r *Replica) ElectLeader(to seglog.ReplicaID) { r.loop.ElectLeader(to) }
 
 // ReadIndex implements raftgroup.Member.
-func (p *Replica) ReadIndex(ctx context.Context) error {
-	if p.readOnly != nil {
+func (r *Replica) ReadIndex(ctx context.Context) error {
+	if r.readOnly != nil {
 		return nil
 	}
-	if p.loop == nil {
-		return p.offline()
+	if r.loop == nil {
+		return r.offline()
 	}
-	return p.loop.ReadIndex(ctx)
+	return r.loop.ReadIndex(ctx)
 }
 
 // Leadership implements raftgroup.Member.
-func (p *Replica) Leadership() raftgroup.Leadership {
-	if p.loop == nil {
-		return raftgroup.Leadership{Term: p.Status().Term}
+func (r *Replica) Leadership() raftgroup.Leadership {
+	if r.loop == nil {
+		return raftgroup.Leadership{Term: r.Status().Term}
 	}
-	return p.loop.Leadership()
+	return r.loop.Leadership()
 }
 
 // Membership implements raftgroup.Member.
-func (p *Replica) Membership() raftgroup.Membership { return p.loop.Membership() }
+func (r *Replica) Membership() raftgroup.Membership { return r.loop.Membership() }
 
 // Reconcile implements raftgroup.Member.
-func (p *Replica) Reconcile(ctx context.Context, term batch.Term, target raftgroup.Target, prove bool) (raftgroup.Reconciled, error) {
-	if p.loop == nil {
-		return raftgroup.Reconciled{}, p.offline()
+func (r *Replica) Reconcile(ctx context.Context, term batch.Term, target raftgroup.Target, prove bool) (raftgroup.Reconciled, error) {
+	if r.loop == nil {
+		return raftgroup.Reconciled{}, r.offline()
 	}
-	return p.loop.Reconcile(ctx, term, target, prove)
+	return r.loop.Reconcile(ctx, term, target, prove)
 }
 
 // Progress implements raftgroup.Member.
-func (p *Replica) Progress(ctx context.Context) ([]raftgroup.ReplicaProgress, error) {
-	if p.loop == nil {
-		return nil, p.offline()
+func (r *Replica) Progress(ctx context.Context) ([]raftgroup.ReplicaProgress, error) {
+	if r.loop == nil {
+		return nil, r.offline()
 	}
-	return p.loop.Progress(ctx)
+	return r.loop.Progress(ctx)
 }

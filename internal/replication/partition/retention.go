@@ -13,8 +13,8 @@ import (
 // LogStart implements raftgroup.StateMachine. It returns the effective log start offset. After a
 // restart the log may begin above the latest applied log start entry, until the newer one is
 // replayed. A compacted prefix may even begin above the high watermark.
-func (p *stateMachine) LogStart() batch.Offset {
-	return max(p.logStart, min(p.firstRetained, p.highWatermark))
+func (sm *stateMachine) LogStart() batch.Offset {
+	return max(sm.logStart, min(sm.firstRetained, sm.highWatermark))
 }
 
 // retentionCheck is the argument of a scheduled raftgroup.TaskRetention.
@@ -28,34 +28,34 @@ type retentionCheck struct {
 
 // checkRetention rolls the active segment if it is due. On a leader it also advances the log start
 // offset past the records that exceed the retention time or size, at most to check.limit.
-func (p *stateMachine) checkRetention(now time.Time, check retentionCheck) {
-	if p.raft.Offline() != nil {
+func (sm *stateMachine) checkRetention(now time.Time, check retentionCheck) {
+	if sm.raft.Offline() != nil {
 		return
 	}
-	segments, _ := storedRuns(p.raft.Log())
-	if p.raft.Ready() {
-		p.findAppendTimes(now, segments)
-		p.appendTimes.fill(now, segments)
+	segments, _ := storedRuns(sm.raft.Log())
+	if sm.raft.Ready() {
+		sm.findAppendTimes(now, segments)
+		sm.appendTimes.fill(now, segments)
 	}
-	if p.raft.Ready() && !p.host.MetadataStale() {
-		to := min(p.settings.expiredBefore(now.UnixMilli(), segments), p.highWatermark, check.limit)
-		reason := p.settings.expiryReason(now.UnixMilli(), segments, to)
-		if expired := min(check.expired, check.limit); expired > to && check.retention == p.settings.Retention {
+	if sm.raft.Ready() && !sm.host.MetadataStale() {
+		to := min(sm.settings.expiredBefore(now.UnixMilli(), segments), sm.highWatermark, check.limit)
+		reason := sm.settings.expiryReason(now.UnixMilli(), segments, to)
+		if expired := min(check.expired, check.limit); expired > to && check.retention == sm.settings.Retention {
 			to, reason = expired, reasonTime
 		}
-		p.proposeLogStart(to, reason)
+		sm.proposeLogStart(to, reason)
 	}
-	if active := segments[len(segments)-1]; active.First <= p.raft.Applied() && p.rollDue(now, active) {
-		p.raft.RequestRoll()
+	if active := segments[len(segments)-1]; active.First <= sm.raft.Applied() && sm.rollDue(now, active) {
+		sm.raft.RequestRoll()
 	}
 }
 
 // rollDue reports whether the active segment is older than segment.ms. On a follower it is also due
 // if the log start offset lies within it: the leader has deleted a segment that ends there, and the
 // follower can do the same only after a roll. The same goes for the compaction target.
-func (p *stateMachine) rollDue(now time.Time, active seglog.SegmentInfo) bool {
-	aged := p.segmentClock >= 0 && p.logTime(now)-p.segmentClock >= p.settings.SegmentAge.Milliseconds()
-	return aged || p.compaction.Target > active.FirstOffset || p.raft.TermStart() == 0 && p.LogStart() > active.FirstOffset
+func (sm *stateMachine) rollDue(now time.Time, active seglog.SegmentInfo) bool {
+	aged := sm.segmentClock >= 0 && sm.logTime(now)-sm.segmentClock >= sm.settings.SegmentAge.Milliseconds()
+	return aged || sm.compaction.Target > active.FirstOffset || sm.raft.TermStart() == 0 && sm.LogStart() > active.FirstOffset
 }
 
 // expiredBefore returns the offset after the oldest segments that exceed the retention time, at
@@ -92,51 +92,51 @@ type deletion struct {
 
 // deleteRecords advances the log start offset to d.before, or to the high watermark for -1. It
 // completes d when that is durable, or immediately on an error.
-func (p *stateMachine) deleteRecords(d deletion) {
+func (sm *stateMachine) deleteRecords(d deletion) {
 	if d.before == -1 {
-		d.before = p.highWatermark
+		d.before = sm.highWatermark
 	}
-	switch err := p.raft.CheckReady(); {
+	switch err := sm.raft.CheckReady(); {
 	case err != nil:
-		p.finishDeletion(d, err)
-	case d.before < 0 || d.before > p.highWatermark:
-		p.finishDeletion(d, fmt.Errorf("%w: %d, the high watermark is %d", ErrOutOfRange, d.before, p.highWatermark))
-	case d.before <= p.LogStart():
-		p.finishDeletion(d, nil)
+		sm.finishDeletion(d, err)
+	case d.before < 0 || d.before > sm.highWatermark:
+		sm.finishDeletion(d, fmt.Errorf("%w: %d, the high watermark is %d", ErrOutOfRange, d.before, sm.highWatermark))
+	case d.before <= sm.LogStart():
+		sm.finishDeletion(d, nil)
 	default:
-		p.deletions = slices.DeleteFunc(p.deletions, func(d deletion) bool { return d.canceled() })
-		p.deletions = append(p.deletions, d)
-		p.proposeLogStart(0, reasonDeleteRecords)
+		sm.deletions = slices.DeleteFunc(sm.deletions, func(d deletion) bool { return d.canceled() })
+		sm.deletions = append(sm.deletions, d)
+		sm.proposeLogStart(0, reasonDeleteRecords)
 	}
 }
 
-func (p *stateMachine) finishDeletion(d deletion, err error) {
-	start := p.LogStart()
-	p.afterTurn = append(p.afterTurn, func() { d.done(start, err) })
+func (sm *stateMachine) finishDeletion(d deletion, err error) {
+	start := sm.LogStart()
+	sm.afterTurn = append(sm.afterTurn, func() { d.done(start, err) })
 }
 
 // failDeletions fails all waiting deletions.
-func (p *stateMachine) failDeletions(err error) {
-	for _, d := range p.deletions {
-		p.finishDeletion(d, err)
+func (sm *stateMachine) failDeletions(err error) {
+	for _, d := range sm.deletions {
+		sm.finishDeletion(d, err)
 	}
-	p.deletions = nil
+	sm.deletions = nil
 }
 
 // proposeLogStart proposes a log start entry for the highest of to and the waiting deletions,
 // unless one is in flight. Requests on a full disk therefore add at most one entry.
-func (p *stateMachine) proposeLogStart(to batch.Offset, reason string) {
-	for _, d := range p.deletions {
+func (sm *stateMachine) proposeLogStart(to batch.Offset, reason string) {
+	for _, d := range sm.deletions {
 		if d.before > to {
 			to, reason = d.before, reasonDeleteRecords
 		}
 	}
-	if p.raft.CheckReady() != nil || p.proposedLogStart > p.logStart || to <= p.LogStart() {
+	if sm.raft.CheckReady() != nil || sm.proposedLogStart > sm.logStart || to <= sm.LogStart() {
 		return
 	}
-	p.advance = p.describeAdvance(to, reason)
-	p.stageCommand(logStartCommand{to})
-	p.proposeStaged()
+	sm.advance = sm.describeAdvance(to, reason)
+	sm.stageCommand(logStartCommand{to})
+	sm.proposeStaged()
 }
 
 // logStartCommand advances the log start offset.
@@ -153,47 +153,47 @@ func (c logStartCommand) appendTo(dst []byte) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(c.offset))
 }
 
-func (c logStartCommand) track(p *stateMachine) {
-	p.proposedLogStart = c.offset
-	p.txns.pending.DropBefore(c.offset)
+func (c logStartCommand) addToPending(sm *stateMachine) {
+	sm.proposedLogStart = c.offset
+	sm.txns.pending.DropBefore(c.offset)
 }
 
-func (c logStartCommand) apply(p *stateMachine, _ time.Time) error {
-	if c.offset > p.highWatermark {
-		return &MismatchError{Detail: fmt.Sprintf("log start %d above the high watermark %d", c.offset, p.highWatermark)}
+func (c logStartCommand) apply(sm *stateMachine, _ time.Time) error {
+	if c.offset > sm.highWatermark {
+		return &MismatchError{Detail: fmt.Sprintf("log start %d above the high watermark %d", c.offset, sm.highWatermark)}
 	}
-	p.logStart = max(p.logStart, c.offset)
-	p.txns.applied.DropBefore(c.offset)
-	p.startMoved = true
+	sm.logStart = max(sm.logStart, c.offset)
+	sm.txns.applied.DropBefore(c.offset)
+	sm.startMoved = true
 	return nil
 }
 
-func (logStartCommand) withdrawn(p *stateMachine, reason error) { p.failDeletions(reason) }
+func (logStartCommand) withdrawn(sm *stateMachine, reason error) { sm.failDeletions(reason) }
 
 // onLogStartMoved completes deletions and requests a segment sweep if the log start offset moved in
 // this turn. The active segment cannot be deleted, so it is rolled if all its records are obsolete.
 // A partition that still grows on a low disk cannot wait for that, and rolls it if any are.
-func (p *stateMachine) onLogStartMoved() {
-	if !p.startMoved {
+func (sm *stateMachine) onLogStartMoved() {
+	if !sm.startMoved {
 		return
 	}
-	p.startMoved = false
-	p.raft.RequestSweep()
-	p.deletions = slices.DeleteFunc(p.deletions, func(d deletion) bool {
-		reached := d.before <= p.LogStart()
+	sm.startMoved = false
+	sm.raft.RequestSweep()
+	sm.deletions = slices.DeleteFunc(sm.deletions, func(d deletion) bool {
+		reached := d.before <= sm.LogStart()
 		if reached {
-			p.finishDeletion(d, nil)
+			sm.finishDeletion(d, nil)
 		}
 		return reached
 	})
-	if len(p.deletions) > 0 {
-		p.raft.Defer(func(time.Time) { p.proposeLogStart(0, reasonDeleteRecords) })
+	if len(sm.deletions) > 0 {
+		sm.raft.Defer(func(time.Time) { sm.proposeLogStart(0, reasonDeleteRecords) })
 	}
-	segments := p.raft.Log().Segments().Segments()
+	segments := sm.raft.Log().Segments().Segments()
 	active := segments[len(segments)-1]
-	reclaim := active.NextOffset <= p.LogStart() || p.host.DiskLow() && !p.host.DiskFull()
-	if min(active.NextOffset, p.LogStart()) > active.FirstOffset && reclaim {
-		p.raft.RequestRoll()
+	reclaim := active.NextOffset <= sm.LogStart() || sm.host.DiskLow() && !sm.host.DiskFull()
+	if min(active.NextOffset, sm.LogStart()) > active.FirstOffset && reclaim {
+		sm.raft.RequestRoll()
 	}
 }
 
@@ -225,11 +225,11 @@ func (s *Settings) expiryReason(wall int64, segments []seglog.SegmentInfo, to ba
 	return reasonSize
 }
 
-func (p *stateMachine) describeAdvance(to batch.Offset, reason string) *logStartAdvance {
-	a := &logStartAdvance{to: to, term: p.raft.Term(), reason: reason}
-	runs, _ := storedRuns(p.raft.Log())
+func (sm *stateMachine) describeAdvance(to batch.Offset, reason string) *logStartAdvance {
+	a := &logStartAdvance{to: to, term: sm.raft.Term(), reason: reason}
+	runs, _ := storedRuns(sm.raft.Log())
 	for _, s := range runs {
-		if s.NextOffset > s.FirstOffset && s.NextOffset > p.LogStart() && s.NextOffset <= to {
+		if s.NextOffset > s.FirstOffset && s.NextOffset > sm.LogStart() && s.NextOffset <= to {
 			a.segments++
 			a.bytes += s.Bytes
 		}
@@ -239,16 +239,16 @@ func (p *stateMachine) describeAdvance(to batch.Offset, reason string) *logStart
 
 // reportDeleted logs a log start offset that this leader has proposed, once it is applied. Each
 // replica removes the files soon afterwards.
-func (p *Replica) reportDeleted() {
-	switch a := p.sm.advance; {
-	case a == nil || a.term != p.sm.raft.Term(): // the entry may have been truncated
-	case a.to > p.sm.logStart:
+func (r *Replica) reportDeleted() {
+	switch a := r.sm.advance; {
+	case a == nil || a.term != r.sm.raft.Term(): // the entry may have been truncated
+	case a.to > r.sm.logStart:
 		return
 	case a.segments == 0:
-		p.logger.Info("log start offset advanced", "reason", a.reason, "log_start_offset", int64(a.to))
+		r.logger.Info("log start offset advanced", "reason", a.reason, "log_start_offset", int64(a.to))
 	default:
-		p.logger.Info("segments deleted", "reason", a.reason, "segments", a.segments, "bytes", a.bytes,
+		r.logger.Info("segments deleted", "reason", a.reason, "segments", a.segments, "bytes", a.bytes,
 			"log_start_offset", int64(a.to))
 	}
-	p.sm.advance = nil
+	r.sm.advance = nil
 }

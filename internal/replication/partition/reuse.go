@@ -43,14 +43,14 @@ const (
 
 // decideReused decides on a batch that differs from the original that d names, or leaves that to
 // its idempotency keys.
-func (p *stateMachine) decideReused(now time.Time, s *Submission, d dedupe.Decision) {
-	if p.keys == nil || s.Header.Transactional() {
-		p.refuseReused(now, s, d)
+func (sm *stateMachine) decideReused(now time.Time, s *Submission, d dedupe.Decision) {
+	if sm.keys == nil || s.Header.Transactional() {
+		sm.refuseReused(now, s, d)
 		return
 	}
 
 	// The producer's later batches have waited in the queue, and must stay behind this one.
-	k := p.keys
+	k := sm.keys
 	at := slices.IndexFunc(k.queue, func(q *queued) bool { return q.s.identity().ID == s.Header.ProducerID })
 	if at < 0 {
 		at = len(k.queue)
@@ -65,17 +65,17 @@ func (p *stateMachine) decideReused(now time.Time, s *Submission, d dedupe.Decis
 
 // refuseReused responds to a batch that differs from the original that d names, and cannot be
 // stored.
-func (p *stateMachine) refuseReused(now time.Time, s *Submission, d dedupe.Decision) {
+func (sm *stateMachine) refuseReused(now time.Time, s *Submission, d dedupe.Decision) {
 	s.reused = nil
-	if !p.settings.RejectReuse {
-		p.logReuse(now, s, d, ReuseAcknowledged)
-		p.handleDuplicate(s, d, ReuseAcknowledged)
+	if !sm.settings.RejectReuse {
+		sm.logReuse(now, s, d, ReuseAcknowledged)
+		sm.acknowledgeRetry(s, d, ReuseAcknowledged)
 		return
 	}
 
-	p.logReuse(now, s, d, NotReused)
+	sm.logReuse(now, s, d, NotReused)
 	id := s.Header.Identity()
-	p.rejectFatal(s, Ack{Err: fmt.Errorf("%w: sequences %d to %d of producer %d, epoch %d: send the records again from a new producer",
+	sm.rejectFatal(s, Ack{Err: fmt.Errorf("%w: sequences %d to %d of producer %d, epoch %d: send the records again from a new producer",
 		ErrSequenceReused, id.First, id.Last, id.ID, id.Epoch)})
 }
 
@@ -87,14 +87,14 @@ var reuseActions = [...]string{
 }
 
 // logReuse has a limit for each outcome, so that a harmless one never hides a loss.
-func (p *stateMachine) logReuse(now time.Time, s *Submission, d dedupe.Decision, outcome Reuse) {
-	limiter := &p.useComparisons().logs[outcome]
+func (sm *stateMachine) logReuse(now time.Time, s *Submission, d dedupe.Decision, outcome Reuse) {
+	limiter := &sm.useComparisons().logs[outcome]
 	suppressed, ok := limiter.Allow(now)
 	if !ok {
 		return
 	}
 
-	logger := p.logger
+	logger := sm.logger
 	if outcome == ReuseAcknowledged {
 		logger = logger.With("hint", "set producer.sequence.reuse=reject, or use idempotency keys")
 	}

@@ -16,24 +16,24 @@ import (
 // a failover writes nothing to idle partitions.
 //
 // A term alone does not show a leader change, because the restart of a single voter starts one too.
-func (p *stateMachine) stageRules(id batch.Identity) {
-	if rules := p.host.Rules(); rules > p.pending.Rules() {
-		p.stageCommand(rulesCommand{rules})
+func (sm *stateMachine) stageRules(id batch.Identity) {
+	if rules := sm.host.Rules(); rules > sm.pending.Rules() {
+		sm.stageCommand(rulesCommand{rules})
 	}
-	if p.leaderStart > p.pending.LeaderStart() && id.ID >= 0 && p.pending.Rules() >= dedupe.Rules2 {
-		p.stageCommand(leaderChangeCommand{p.leaderStart})
+	if sm.leaderStart > sm.pending.LeaderStart() && id.ID >= 0 && sm.pending.Rules() >= dedupe.Rules2 {
+		sm.stageCommand(leaderChangeCommand{sm.leaderStart})
 	}
 }
 
 // logAppendTime reports whether new batches get the leader's time. Under dedupe.Rules1 a retry
 // could not get its original's time, so they do not.
-func (p *stateMachine) logAppendTime() bool {
-	return p.settings.LogAppendTime && max(p.host.Rules(), p.pending.Rules()) >= dedupe.Rules2
+func (sm *stateMachine) logAppendTime() bool {
+	return sm.settings.LogAppendTime && max(sm.host.Rules(), sm.pending.Rules()) >= dedupe.Rules2
 }
 
-// stamp applies message.timestamp.type to a new batch, and returns its log append time or 0.
-func (p *stateMachine) stamp(now time.Time, data []byte) int64 {
-	if !p.logAppendTime() {
+// setAppendTime applies message.timestamp.type to a new batch, and returns its log append time or 0.
+func (sm *stateMachine) setAppendTime(now time.Time, data []byte) int64 {
+	if !sm.logAppendTime() {
 		return 0
 	}
 	return batch.SetAppendTime(data, max(now.UnixMilli(), 1)).AppendTime()
@@ -55,10 +55,10 @@ func (c rulesCommand) appendTo(dst []byte) []byte {
 	return binary.BigEndian.AppendUint16(dst, c.version)
 }
 
-func (c rulesCommand) track(p *stateMachine) { p.pending.SetRules(c.version) }
+func (c rulesCommand) addToPending(sm *stateMachine) { sm.pending.SetRules(c.version) }
 
-func (c rulesCommand) apply(p *stateMachine, _ time.Time) error {
-	if err := p.table.SetRules(c.version); err != nil {
+func (c rulesCommand) apply(sm *stateMachine, _ time.Time) error {
+	if err := sm.table.SetRules(c.version); err != nil {
 		return fmt.Errorf("%w: %w", raftgroup.ErrNewerLog, err)
 	}
 	return nil
@@ -78,12 +78,12 @@ func (c leaderChangeCommand) appendTo(dst []byte) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(c.offset))
 }
 
-func (c leaderChangeCommand) track(p *stateMachine) { p.pending.SetLeaderStart(c.offset) }
+func (c leaderChangeCommand) addToPending(sm *stateMachine) { sm.pending.SetLeaderStart(c.offset) }
 
-func (c leaderChangeCommand) apply(p *stateMachine, _ time.Time) error {
-	if c.offset > p.highWatermark {
-		return &MismatchError{Detail: fmt.Sprintf("leader change at %d above the high watermark %d", c.offset, p.highWatermark)}
+func (c leaderChangeCommand) apply(sm *stateMachine, _ time.Time) error {
+	if c.offset > sm.highWatermark {
+		return &MismatchError{Detail: fmt.Sprintf("leader change at %d above the high watermark %d", c.offset, sm.highWatermark)}
 	}
-	p.table.SetLeaderStart(c.offset)
+	sm.table.SetLeaderStart(c.offset)
 	return nil
 }

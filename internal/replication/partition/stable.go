@@ -19,26 +19,26 @@ type StableLog struct {
 }
 
 // Stable returns the log up to the current last stable offset.
-func (p *Replica) Stable() StableLog {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return StableLog{p, p.status.LastStable, p.status.aborted}
+func (r *Replica) Stable() StableLog {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return StableLog{r, r.status.LastStable, r.status.aborted}
 }
 
 // AvailableStable is Stable().Available. It and the next two methods let an interface describe
 // read_committed reads without an allocation.
-func (p *Replica) AvailableStable(from batch.Offset, maxBytes int) (Availability, error) {
-	return p.Stable().Available(from, maxBytes)
+func (r *Replica) AvailableStable(from batch.Offset, maxBytes int) (Availability, error) {
+	return r.Stable().Available(from, maxBytes)
 }
 
 // FreshStable is Stable().Fresh.
-func (p *Replica) FreshStable(from batch.Offset, maxBytes int) []seglog.Range {
-	return p.Stable().Fresh(from, maxBytes)
+func (r *Replica) FreshStable(from batch.Offset, maxBytes int) []seglog.Range {
+	return r.Stable().Fresh(from, maxBytes)
 }
 
 // ReadStable is Stable().Read without minOne.
-func (p *Replica) ReadStable(dst []byte, from batch.Offset, maxBytes int) ([]byte, []txnstate.Listed, error) {
-	return p.Stable().Read(dst, from, maxBytes, false)
+func (r *Replica) ReadStable(dst []byte, from batch.Offset, maxBytes int) ([]byte, []txnstate.Listed, error) {
+	return r.Stable().Read(dst, from, maxBytes, false)
 }
 
 // Available is Replica.Available up to the last stable offset.
@@ -88,15 +88,15 @@ func (l StableLog) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool
 }
 
 func (l StableLog) readStored(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, []txnstate.Listed, error) {
-	p := l.replica
+	r := l.replica
 	if l.aborted == nil {
-		read, err := p.read(dst, from, l.end, maxBytes, minOne)
+		read, err := r.read(dst, from, l.end, maxBytes, minOne)
 		return read, nil, err
 	}
 	for {
 		// The compacted prefix has no aborted batches, and the frames that describe it may be gone.
-		cleanPoint := p.prefix.Manifest().CleanPoint
-		read, err := p.read(dst, from, l.end, maxBytes, minOne)
+		cleanPoint := r.prefix.Manifest().CleanPoint
+		read, err := r.read(dst, from, l.end, maxBytes, minOne)
 		if err != nil {
 			return dst, nil, err
 		}
@@ -104,8 +104,8 @@ func (l StableLog) readStored(dst []byte, from batch.Offset, maxBytes int, minOn
 		if err == nil {
 			return read, aborted.In(read[len(dst):]), nil
 		}
-		if p.prefix.Manifest().CleanPoint == cleanPoint {
-			return dst, nil, p.readError(from, err)
+		if r.prefix.Manifest().CleanPoint == cleanPoint {
+			return dst, nil, r.readError(from, err)
 		}
 	}
 }
@@ -114,17 +114,17 @@ func (l StableLog) readStored(dst []byte, from batch.Offset, maxBytes int, minOn
 // stable offset. That happens if the prefix ended with aborted records, and an open transaction
 // precedes their marker. Consumers advance only by batches, so they would never reach the end.
 func (l StableLog) inLastGap(from batch.Offset) bool {
-	p := l.replica
-	if from >= l.end || l.end > p.prefix.Manifest().CleanPoint {
+	r := l.replica
+	if from >= l.end || l.end > r.prefix.Manifest().CleanPoint {
 		return false
 	}
 
-	if rest, err := p.prefix.Available(from, l.end, 0, true); err != nil || rest.Bytes > 0 {
+	if rest, err := r.prefix.Available(from, l.end, 0, true); err != nil || rest.Bytes > 0 {
 		return false
 	}
 
 	// This comes last, so that records that were deleted meanwhile do not count as a gap.
-	_, withheld, err := p.readable(from)
+	_, withheld, err := r.readable(from)
 	return err == nil && !withheld
 }
 
@@ -156,14 +156,14 @@ type cachedFrame struct {
 	frame txnstate.Frame
 }
 
-func (p *Replica) readFrame(span txnstate.Span) (txnstate.Frame, error) {
-	cache := &p.abortedFrames
+func (r *Replica) readFrame(span txnstate.Span) (txnstate.Frame, error) {
+	cache := &r.abortedFrames
 	for i := range cache.frames {
 		if c := cache.frames[i].Load(); c != nil && c.span == span {
 			return c.frame, nil
 		}
 	}
-	e, err := p.findAbortedFrame(span.Last + 1)
+	e, err := r.findAbortedFrame(span.Last + 1)
 	if errors.Is(err, seglog.ErrNoFrame) {
 		return nil, seglog.ErrOutOfRange
 	}
@@ -182,9 +182,9 @@ func (p *Replica) readFrame(span txnstate.Span) (txnstate.Frame, error) {
 }
 
 // findAbortedFrame returns the first aborted frame that follows the offsets below next.
-func (p *Replica) findAbortedFrame(next batch.Offset) (seglog.Entry, error) {
-	if p.readOnly != nil {
-		return p.readOnly.Segments.FindFrame(seglog.KindAborted, next)
+func (r *Replica) findAbortedFrame(next batch.Offset) (seglog.Entry, error) {
+	if r.readOnly != nil {
+		return r.readOnly.Segments.FindFrame(seglog.KindAborted, next)
 	}
-	return p.log.FindFrame(seglog.KindAborted, next, raftgroup.MaxIndex)
+	return r.log.FindFrame(seglog.KindAborted, next, raftgroup.MaxIndex)
 }

@@ -106,7 +106,7 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 		return nil, fmt.Errorf("read snapshot at index %d: %w", snapshot.Index, err)
 	}
 	segments := cfg.Log.Segments()
-	p := &stateMachine{
+	sm := &stateMachine{
 		settings:         settings,
 		host:             host,
 		logger:           cfg.Logger,
@@ -125,30 +125,30 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot at index %d: %w", snapshot.Index, err)
 	}
-	if p.raft, err = raftgroup.NewCore(id, cfg, p); err != nil {
+	if sm.raft, err = raftgroup.NewCore(id, cfg, sm); err != nil {
 		return nil, err
 	}
-	p.propose = p.raft.Propose
-	p.restoreSections(state)
-	p.raft.AddConditions(p.conditions)
-	p.applyConfig(settings)
-	if p.raft.IsReplicated() { // unapplied entries may be truncated
-		p.next = p.highWatermark
+	sm.propose = sm.raft.Propose
+	sm.restoreSections(state)
+	sm.raft.AddConditions(sm.conditions)
+	sm.applyConfig(settings)
+	if sm.raft.IsReplicated() { // unapplied entries may be truncated
+		sm.next = sm.highWatermark
 	}
-	return p, nil
+	return sm, nil
 }
 
 // applyConfig replaces the settings.
-func (p *stateMachine) applyConfig(s *Settings) {
-	p.settings, p.inheritedClock = s, p.pending.Clock()
-	p.compactionChanged = true // the policy may allow a pass again
+func (sm *stateMachine) applyConfig(s *Settings) {
+	sm.settings, sm.inheritedClock = s, sm.pending.Clock()
+	sm.compactionChanged = true // the policy may allow a pass again
 	if s.SegmentBytes > 0 {
-		p.raft.Log().Segments().SetSegmentBytes(s.SegmentBytes)
+		sm.raft.Log().Segments().SetSegmentBytes(s.SegmentBytes)
 	}
 	if s.Keys.Enabled() {
-		p.useKeys()
+		sm.useKeys()
 	}
-	p.raft.ConfigureISR(s.MinInSync, s.LagMax)
+	sm.raft.ConfigureISR(s.MinInSync, s.LagMax)
 }
 
 // firstLeaderIndex is the first entry of a Raft group's first leader; the initial snapshot is at
@@ -157,94 +157,94 @@ const firstLeaderIndex seglog.Index = 2
 
 // StartServing implements raftgroup.StateMachine. Every stored entry is applied and none is in
 // flight.
-func (p *stateMachine) StartServing() {
-	invariant.Check(p.flight.empty(), "entries of an earlier term in flight when the leader starts serving")
-	p.resetPendingKeys()
-	p.resetPending()
-	p.clockApplied = p.raft.Now()
-	p.table.RewindArrivals()
-	p.firstRetained = p.raft.Log().FirstOffset() // a full follower deletes ahead of its log
-	p.compactionChanged = true
-	if p.txns.applied.Len() > 0 { // its coordinator may have lost it
-		p.afterTurn = append(p.afterTurn, p.host.CheckTransactions)
+func (sm *stateMachine) StartServing() {
+	invariant.Check(sm.flight.empty(), "entries of an earlier term in flight when the leader starts serving")
+	sm.resetPendingKeys()
+	sm.resetPending()
+	sm.clockApplied = sm.raft.Now()
+	sm.table.RewindArrivals()
+	sm.firstRetained = sm.raft.Log().FirstOffset() // a full follower deletes ahead of its log
+	sm.compactionChanged = true
+	if sm.txns.applied.Len() > 0 { // its coordinator may have lost it
+		sm.afterTurn = append(sm.afterTurn, sm.host.CheckTransactions)
 	}
-	if p.withholding() {
-		p.raft.Defer(p.proposeLowerCompactionMark)
+	if sm.withholding() {
+		sm.raft.Defer(sm.proposeLowerCompactionMark)
 	}
-	if p.raft.IsReplicated() && p.raft.TermStart() > firstLeaderIndex {
-		p.leaderStart = p.highWatermark
-		p.gaps.BeginFailover(p.raft.Now())
-		p.priorWindows.BeginTerm(p.raft.Term(), p.highWatermark, p.raft.Now())
+	if sm.raft.IsReplicated() && sm.raft.TermStart() > firstLeaderIndex {
+		sm.leaderStart = sm.highWatermark
+		sm.gaps.BeginFailover(sm.raft.Now())
+		sm.priorWindows.BeginTerm(sm.raft.Term(), sm.highWatermark, sm.raft.Now())
 	}
 }
 
 // StepDown implements raftgroup.StateMachine. Entries that Raft accepted may still commit, so they
 // stay in flight.
-func (p *stateMachine) StepDown() {
-	p.abandonComparisons()
-	p.stopServingKeys()
-	p.rejectParked(raftgroup.ErrNotLeader)
-	p.resetPending()
-	p.releaseReplicated()
-	p.cancelRejectionsAfter(0, raftgroup.ErrNotLeader)
-	p.failWaitingRetries(fmt.Errorf("%w: number of replicas that have the batch is unknown", raftgroup.ErrLeadershipLost))
-	p.failDeletions(raftgroup.ErrLeadershipLost)
+func (sm *stateMachine) StepDown() {
+	sm.abandonComparisons()
+	sm.stopServingKeys()
+	sm.rejectParked(raftgroup.ErrNotLeader)
+	sm.resetPending()
+	sm.releaseReplicated()
+	sm.cancelRejectionsAfter(0, raftgroup.ErrNotLeader)
+	sm.failWaitingRetries(fmt.Errorf("%w: number of replicas that have the batch is unknown", raftgroup.ErrLeadershipLost))
+	sm.failDeletions(raftgroup.ErrLeadershipLost)
 }
 
 // Truncate implements raftgroup.StateMachine.
-func (p *stateMachine) Truncate(from seglog.Index) {
-	truncated := p.flight.truncate(from)
+func (sm *stateMachine) Truncate(from seglog.Index) {
+	truncated := sm.flight.truncate(from)
 	for i := range truncated {
 		if f := &truncated[i]; f.awaited() || f.late != nil { // the producer will retry it
-			p.expectRetry(f.id)
+			sm.expectRetry(f.id)
 		}
 	}
-	p.abandon(truncated, raftgroup.ErrLeadershipLost)
+	sm.abandonEntries(truncated, raftgroup.ErrLeadershipLost)
 }
 
 // Fail implements raftgroup.StateMachine. Entries that Raft accepted may or may not be stored, so
 // their waiters get ErrStopped, which claims neither.
-func (p *stateMachine) Fail(err error) {
+func (sm *stateMachine) Fail(err error) {
 	reason := fmt.Errorf("%w: %w", raftgroup.ErrStopped, err)
-	p.abandon(p.flight.queue[p.flight.first:], reason)
-	p.flight = inFlightQueue{}
-	p.rejectParked(reason)
-	p.failComparisons()
-	if p.keys != nil {
-		p.failQueued()
-		p.keys.replying.failInquiries(p.raft.OfflineError())
+	sm.abandonEntries(sm.flight.queue[sm.flight.first:], reason)
+	sm.flight = inFlightQueue{}
+	sm.rejectParked(reason)
+	sm.failComparisons()
+	if sm.keys != nil {
+		sm.failQueued()
+		sm.keys.replying.failInquiries(sm.raft.OfflineError())
 	}
-	p.cancelRejectionsAfter(0, p.raft.OfflineError())
-	p.failWaitingRetries(reason)
-	p.failDeletions(reason)
+	sm.cancelRejectionsAfter(0, sm.raft.OfflineError())
+	sm.failWaitingRetries(reason)
+	sm.failDeletions(reason)
 }
 
 // Snapshot implements raftgroup.StateMachine.
-func (p *stateMachine) Snapshot() raftgroup.Snapshot {
-	p.segmentClock = -1
+func (sm *stateMachine) Snapshot() raftgroup.Snapshot {
+	sm.segmentClock = -1
 	s := raftgroup.Snapshot{
-		LogStart: p.logStart, NextOffset: p.highWatermark, Sections: p.appliedSections().Encode(),
-		Body: p.table.Clone(), Size: tableBytes + p.table.Producers()*producerBytes + p.table.TimedProducers()*appendTimesBytes,
+		LogStart: sm.logStart, NextOffset: sm.highWatermark, Sections: sm.appliedSections().Encode(),
+		Body: sm.table.Clone(), Size: tableBytes + sm.table.Producers()*producerBytes + sm.table.TimedProducers()*appendTimesBytes,
 	}
-	p.snapshotKeys(&s)
+	sm.snapshotKeys(&s)
 	return s
 }
 
 // appliedSections returns the applied state that goes into a snapshot's sections.
-func (p *stateMachine) appliedSections() sections.State {
+func (sm *stateMachine) appliedSections() sections.State {
 	return sections.State{
-		Compaction:   p.compaction,
-		Keys:         p.appliedKeys(),
-		Transactions: p.txns.applied,
+		Compaction:   sm.compaction,
+		Keys:         sm.appliedKeys(),
+		Transactions: sm.txns.applied,
 	}
 }
 
 // restoreSections is the reverse of appliedSections, for a start and for an installed snapshot.
-func (p *stateMachine) restoreSections(s sections.State) {
-	p.compaction = s.Compaction
-	p.compactionChanged = true
-	p.txns.applied = s.Transactions
-	p.restoreKeys(s.Keys)
+func (sm *stateMachine) restoreSections(s sections.State) {
+	sm.compaction = s.Compaction
+	sm.compactionChanged = true
+	sm.txns.applied = s.Transactions
+	sm.restoreKeys(s.Keys)
 }
 
 // A cloned table takes about producerBytes per producer, appendTimesBytes more for each with log
@@ -256,7 +256,7 @@ const (
 )
 
 // ParseSnapshot implements raftgroup.StateMachine.
-func (p *stateMachine) ParseSnapshot(b snapshot.Snapshot) (any, error) {
+func (sm *stateMachine) ParseSnapshot(b snapshot.Snapshot) (any, error) {
 	if _, err := sections.Decode(b.Sections); err != nil {
 		return nil, err
 	}
@@ -264,49 +264,49 @@ func (p *stateMachine) ParseSnapshot(b snapshot.Snapshot) (any, error) {
 }
 
 // Restore implements raftgroup.StateMachine.
-func (p *stateMachine) Restore(now time.Time, b snapshot.Snapshot, parsed any) {
-	p.table = parsed.(*dedupe.Table)
+func (sm *stateMachine) Restore(now time.Time, b snapshot.Snapshot, parsed any) {
+	sm.table = parsed.(*dedupe.Table)
 	state, err := sections.Decode(b.Sections)
 	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
-	p.restoreSections(state)
-	p.highWatermark, p.logStart, p.firstRetained = b.NextOffset, b.LogStart, p.raft.Log().FirstOffset()
-	p.resetPending()
-	p.clockApplied, p.inheritedClock, p.segmentClock = now, p.table.Clock(), -1
+	sm.restoreSections(state)
+	sm.highWatermark, sm.logStart, sm.firstRetained = b.NextOffset, b.LogStart, sm.raft.Log().FirstOffset()
+	sm.resetPending()
+	sm.clockApplied, sm.inheritedClock, sm.segmentClock = now, sm.table.Clock(), -1
 	// the entries that would clear them are never applied here
-	p.gaps, p.priorWindows = reorder.Gaps{}, reorder.PriorTermWindows{}
-	p.installs.Add(1)
-	p.startMoved = true
-	p.comparison = Comparison{}
-	p.raft.SetDiverged(false)
+	sm.gaps, sm.priorWindows = reorder.Gaps{}, reorder.PriorTermWindows{}
+	sm.installs.Add(1)
+	sm.startMoved = true
+	sm.comparison = Comparison{}
+	sm.raft.SetDiverged(false)
 }
 
-func (p *stateMachine) lastStable() batch.Offset {
-	return max(p.txns.applied.LastStable(p.highWatermark), p.LogStart())
+func (sm *stateMachine) lastStable() batch.Offset {
+	return max(sm.txns.applied.LastStable(sm.highWatermark), sm.LogStart())
 }
 
-func (p *stateMachine) status() Status {
+func (sm *stateMachine) status() Status {
 	s := Status{
-		Ready: p.raft.Ready(), Term: p.raft.Term(),
-		LogStart: p.LogStart(), HighWatermark: p.highWatermark, NextOffset: p.next,
-		LastStable: p.lastStable(), OpenTransactions: p.txns.applied.Len(), aborted: p.txns.applied.Aborted(),
-		Producers: p.pending.Producers(),
-		Leader:    p.raft.Leader(),
-		Diverged:  p.raft.Diverged(), Comparison: p.comparison, LostEntries: p.raft.LostEntries(),
-		Compaction: p.compaction, Withholding: p.withholding(),
+		Ready: sm.raft.Ready(), Term: sm.raft.Term(),
+		LogStart: sm.LogStart(), HighWatermark: sm.highWatermark, NextOffset: sm.next,
+		LastStable: sm.lastStable(), OpenTransactions: sm.txns.applied.Len(), aborted: sm.txns.applied.Aborted(),
+		Producers: sm.pending.Producers(),
+		Leader:    sm.raft.Leader(),
+		Diverged:  sm.raft.Diverged(), Comparison: sm.comparison, LostEntries: sm.raft.LostEntries(),
+		Compaction: sm.compaction, Withholding: sm.withholding(),
 	}
-	if p.raft.TermStart() > 0 {
-		s.InSync, s.Current = p.raft.ISR(), p.raft.CurrentISR()
+	if sm.raft.TermStart() > 0 {
+		s.InSync, s.Current = sm.raft.ISR(), sm.raft.CurrentISR()
 	} else {
-		s.Following = s.Leader != 0 && p.raft.Offline() == nil
+		s.Following = s.Leader != 0 && sm.raft.Offline() == nil
 		if s.Following {
-			s.LogEnd = p.raft.Log().Segments().NextOffset()
+			s.LogEnd = sm.raft.Log().Segments().NextOffset()
 		}
 	}
-	if p.raft.Offline() != raftgroup.ErrStopped {
-		s.Offline = p.raft.Offline()
+	if sm.raft.Offline() != raftgroup.ErrStopped {
+		s.Offline = sm.raft.Offline()
 	}
-	if p.keys != nil {
-		p.keyStatus(&s, p.raft.Now())
+	if sm.keys != nil {
+		sm.keyStatus(&s, sm.raft.Now())
 	}
 	return s
 }

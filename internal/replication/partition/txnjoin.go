@@ -83,92 +83,92 @@ func joinOf(s *Submission) txn.Join {
 }
 
 // decideTransactional decides on a transactional batch, or parks it.
-func (p *stateMachine) decideTransactional(now time.Time, b parked, stale bool) {
+func (sm *stateMachine) decideTransactional(now time.Time, b parked, stale bool) {
 	invariant.Check(b.s.Transaction != nil, "transactional batch without a transactional ID")
 	b.s.Acks = -1
 	h := &b.s.Header
-	if j := p.txns.joins[h.ProducerID]; j != nil {
+	if j := sm.txns.joins[h.ProducerID]; j != nil {
 		j.parked = append(j.parked, b)
 		return
 	}
-	if open, ok := p.txns.pending.Find(h.ProducerID); ok && open.Epoch == h.ProducerEpoch {
-		p.decideJoined(now, b, open.Ref, stale)
+	if open, ok := sm.txns.pending.Find(h.ProducerID); ok && open.Epoch == h.ProducerEpoch {
+		sm.decideJoined(now, b, open.Ref, stale)
 		return
 	}
-	if err := p.raft.CheckReady(); err != nil {
-		p.rejectRetriable(b.s, err)
+	if err := sm.raft.CheckReady(); err != nil {
+		sm.rejectRetriable(b.s, err)
 		return
 	}
 	j := &joinCall{request: joinOf(b.s), parked: []parked{b}, asked: 1}
-	if p.txns.joins == nil {
-		p.txns.joins = map[batch.ProducerID]*joinCall{}
+	if sm.txns.joins == nil {
+		sm.txns.joins = map[batch.ProducerID]*joinCall{}
 	}
-	p.txns.joins[h.ProducerID] = j
-	p.host.JoinTransaction(j.request, func(ref txn.Ref, err error) {
-		p.loop.Post(func(now time.Time) { p.finishJoin(now, j, ref, err) })
+	sm.txns.joins[h.ProducerID] = j
+	sm.host.JoinTransaction(j.request, func(ref txn.Ref, err error) {
+		sm.loop.Post(func(now time.Time) { sm.finishJoin(now, j, ref, err) })
 	})
 }
 
 // finishJoin decides on the parked batches. The number is used in this turn or never.
-func (p *stateMachine) finishJoin(now time.Time, j *joinCall, ref txn.Ref, err error) {
+func (sm *stateMachine) finishJoin(now time.Time, j *joinCall, ref txn.Ref, err error) {
 	id := j.request.ID
-	if p.txns.joins[id] != j { // its batches were rejected at a step-down
+	if sm.txns.joins[id] != j { // its batches were rejected at a step-down
 		return
 	}
-	delete(p.txns.joins, id)
-	p.raft.SetNow(now)
-	switch _, open := p.txns.pending.Find(id); {
+	delete(sm.txns.joins, id)
+	sm.raft.SetNow(now)
+	switch _, open := sm.txns.pending.Find(id); {
 	case err != nil:
 	case slices.Contains(j.ended, ref.Number):
 		err = errEndedDuringJoin
 	case open: // the coordinator would have waited for its marker, unless it has lost it
-		p.host.CheckTransactions()
+		sm.host.CheckTransactions()
 		err = errEarlierOpen
 	}
-	stale := p.host.MetadataStale()
+	stale := sm.host.MetadataStale()
 	for i, b := range j.parked {
 		switch {
 		case err != nil && !txn.IsFatal(err):
-			p.rejectRetriable(b.s, fmt.Errorf("%w: %v", ErrNotJoined, err)) //nolint:errorlint // the cause must not choose the error code
-		case joinOf(b.s) != j.request, p.txns.joins[id] != nil, err != nil && i >= j.asked:
-			p.decideTransactional(now, b, stale)
+			sm.rejectRetriable(b.s, fmt.Errorf("%w: %v", ErrNotJoined, err)) //nolint:errorlint // the cause must not choose the error code
+		case joinOf(b.s) != j.request, sm.txns.joins[id] != nil, err != nil && i >= j.asked:
+			sm.decideTransactional(now, b, stale)
 		case err != nil:
-			p.rejectFatal(b.s, Ack{Err: err})
+			sm.rejectFatal(b.s, Ack{Err: err})
 		default:
-			p.decideJoined(now, b, ref, stale)
+			sm.decideJoined(now, b, ref, stale)
 		}
 	}
-	if next := p.txns.joins[id]; next != nil {
+	if next := sm.txns.joins[id]; next != nil {
 		next.asked = len(next.parked)
 	}
-	p.proposeStaged()
+	sm.proposeStaged()
 	if slices.ContainsFunc(j.parked, func(b parked) bool { return b.s.canceled.Load() }) {
-		p.endCanceled()
+		sm.endCanceled()
 	}
 }
 
 // decideJoined applies the sequence rules to a batch of the transaction ref. It opens the
 // transaction if this is the first batch that passes them.
-func (p *stateMachine) decideJoined(now time.Time, b parked, ref txn.Ref, stale bool) {
+func (sm *stateMachine) decideJoined(now time.Time, b parked, ref txn.Ref, stale bool) {
 	s := b.s
-	d, isNew := p.screen(now, b.arrived, s, stale)
+	d, isNew := sm.respondUnlessNew(now, b.arrived, s, stale)
 	if !isNew {
 		return
 	}
-	if p.keys != nil {
-		p.stageKeySettings()
-		if p.keys.pending.Enabled() {
-			p.rejectInvalid(now, s, d, ErrKeyedTopic)
+	if sm.keys != nil {
+		sm.stageKeySettings()
+		if sm.keys.pending.Enabled() {
+			sm.rejectInvalid(now, s, d, ErrKeyedTopic)
 			return
 		}
 	}
-	if !p.checkKeySource(s, nil) || !p.ensureProducer(now, s, d) {
+	if !sm.checkKeySource(s, nil) || !sm.ensureProducer(now, s, d) {
 		return
 	}
-	if _, open := p.txns.pending.Find(s.Header.ProducerID); !open {
-		p.stageCommand(beginCommand{txnstate.Begin{Pair: joinOf(s).Pair, Ref: ref, FirstSequence: s.Header.BaseSequence}})
+	if _, open := sm.txns.pending.Find(s.Header.ProducerID); !open {
+		sm.stageCommand(beginCommand{txnstate.Begin{Pair: joinOf(s).Pair, Ref: ref, FirstSequence: s.Header.BaseSequence}})
 	}
-	p.stageBatch(now, s, d)
+	sm.stageBatch(now, s, d)
 }
 
 // eachJoin visits the joins in the order of their producer IDs, so that a simulation repeats.
@@ -179,13 +179,13 @@ func (t *transactions) eachJoin(visit func(*joinCall)) {
 }
 
 // rejectParked responds to all parked batches with a retriable error, and voids their joins.
-func (p *stateMachine) rejectParked(reason error) {
-	p.txns.eachJoin(func(j *joinCall) {
+func (sm *stateMachine) rejectParked(reason error) {
+	sm.txns.eachJoin(func(j *joinCall) {
 		for _, b := range j.parked {
-			p.rejectRetriable(b.s, reason)
+			sm.rejectRetriable(b.s, reason)
 		}
 	})
-	p.txns.joins = nil
+	sm.txns.joins = nil
 }
 
 // beginCommand opens a transaction. It precedes the transaction's first batch, but a crash or an
@@ -201,13 +201,13 @@ func (beginCommand) kind() seglog.Kind { return seglog.KindBegin }
 
 func (c beginCommand) appendTo(dst []byte) []byte { return c.AppendTo(dst) }
 
-func (c beginCommand) track(p *stateMachine) {
-	err := p.txns.pending.Begin(c.Begin, p.next)
+func (c beginCommand) addToPending(sm *stateMachine) {
+	err := sm.txns.pending.Begin(c.Begin, sm.next)
 	invariant.Check(err == nil, "propose a begin frame: %v", err)
 }
 
-func (c beginCommand) apply(p *stateMachine, _ time.Time) error {
-	if err := p.txns.applied.Begin(c.Begin, p.highWatermark); err != nil {
+func (c beginCommand) apply(sm *stateMachine, _ time.Time) error {
+	if err := sm.txns.applied.Begin(c.Begin, sm.highWatermark); err != nil {
 		return &MismatchError{Detail: err.Error()}
 	}
 	return nil

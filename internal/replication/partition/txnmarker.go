@@ -26,44 +26,44 @@ func NewMarkerSubmission(m txn.Marker, done Completion) *Submission {
 // decideMarker stages a marker if its transaction is open. Markers bypass the rules for sequences
 // and idempotency keys. They may use the disk below its low-water mark, since consumers must be
 // able to read the records that are to be deleted.
-func (p *stateMachine) decideMarker(now time.Time, s *Submission) {
+func (sm *stateMachine) decideMarker(now time.Time, s *Submission) {
 	m := s.marker
-	if j := p.txns.joins[m.ProducerID]; j != nil && !slices.Contains(j.ended, m.Number) {
+	if j := sm.txns.joins[m.ProducerID]; j != nil && !slices.Contains(j.ended, m.Number) {
 		j.ended = append(j.ended, m.Number)
 	}
-	if err := p.raft.CheckReady(); err != nil {
-		p.reject(s, Ack{Err: err})
+	if err := sm.raft.CheckReady(); err != nil {
+		sm.reject(s, Ack{Err: err})
 		return
 	}
 
 	// A marker does not wait for a restored or recovered partition to grow back. It is as durable as
 	// the records that it decides, and without it neither their producer nor consumers could go on.
-	open, ok := p.txns.pending.Find(m.ProducerID)
-	switch err := p.checkISR(now, p.raft.MinISR()); {
+	open, ok := sm.txns.pending.Find(m.ProducerID)
+	switch err := sm.checkISR(now, sm.raft.MinISR()); {
 	case !ok || open.Number != m.Number:
 		// Like a fatal error, this success must not depend on a lost proposal or a deposed leader.
-		p.rejectFatal(s, Ack{})
+		sm.rejectFatal(s, Ack{})
 	case err != nil:
-		p.reject(s, Ack{Err: err})
-	case p.claimReserve != nil && !p.claimReserve(s.held()):
-		p.reject(s, Ack{Err: ErrDiskFull})
+		sm.reject(s, Ack{Err: err})
+	case sm.claimReserve != nil && !sm.claimReserve(s.held()):
+		sm.reject(s, Ack{Err: ErrDiskFull})
 	default:
 		s.Batch, s.Header = batch.NewMarker(m.ProducerID, open.Epoch, m.Commit, m.CoordinatorEpoch, now.UnixMilli())
-		p.stageBatch(now, s, dedupe.Decision{Outcome: dedupe.Append})
-		if f := p.txns.pending.NextFrame(cmp.Or(p.settings.RangesPerFrame, txnstate.RangesPerFrame)); f != nil {
-			p.stageCommand(abortedCommand{f})
+		sm.stageBatch(now, s, dedupe.Decision{Outcome: dedupe.Append})
+		if f := sm.txns.pending.NextFrame(cmp.Or(sm.settings.RangesPerFrame, txnstate.RangesPerFrame)); f != nil {
+			sm.stageCommand(abortedCommand{f})
 		}
 	}
 }
 
 // OpenTransactions returns the transactions that are open in the applied state, ascending by
 // producer ID. It fails if the replica is offline or closed, or with the context's error.
-func (p *Replica) OpenTransactions(ctx context.Context) ([]txn.Open, error) {
-	if p.loop == nil {
-		return nil, p.offline()
+func (r *Replica) OpenTransactions(ctx context.Context) ([]txn.Open, error) {
+	if r.loop == nil {
+		return nil, r.offline()
 	}
-	return raftgroup.Query(ctx, p.loop, func() (list []txn.Open) {
-		for _, o := range p.sm.txns.applied.All() {
+	return raftgroup.Query(ctx, r.loop, func() (list []txn.Open) {
+		for _, o := range r.sm.txns.applied.All() {
 			list = append(list, o.Open)
 		}
 		return list
@@ -82,9 +82,9 @@ func (abortedCommand) kind() seglog.Kind { return seglog.KindAborted }
 
 func (c abortedCommand) appendTo(dst []byte) []byte { return c.frame.AppendTo(dst) }
 
-func (c abortedCommand) track(p *stateMachine) { p.txns.pending.ApplyFrame(c.frame) }
+func (c abortedCommand) addToPending(sm *stateMachine) { sm.txns.pending.ApplyFrame(c.frame) }
 
-func (c abortedCommand) apply(p *stateMachine, _ time.Time) error {
-	p.txns.applied.ApplyFrame(c.frame)
+func (c abortedCommand) apply(sm *stateMachine, _ time.Time) error {
+	sm.txns.applied.ApplyFrame(c.frame)
 	return nil
 }

@@ -39,10 +39,10 @@ func takeCharge(s *Submission) charge {
 	return c
 }
 
-// shrink reduces c to at most keep bytes.
-func (p *stateMachine) shrink(c *charge, keep int) {
+// shrinkCharge reduces c to at most keep bytes.
+func (sm *stateMachine) shrinkCharge(c *charge, keep int) {
 	if c.size > keep {
-		p.freed += c.size - keep
+		sm.freed += c.size - keep
 		c.size = keep
 	}
 	c.claim.Shrink(int64(keep))
@@ -53,15 +53,15 @@ func (p *stateMachine) shrink(c *charge, keep int) {
 // has not taken s yet, both methods of s.Done are called before Cancel returns.
 //
 // Cancel does not block, and may be called repeatedly and after Done. s must not be reused.
-func (p *Replica) Cancel(s *Submission) {
-	if p.loop == nil || s.canceled.Swap(true) {
+func (r *Replica) Cancel(s *Submission) {
+	if r.loop == nil || s.canceled.Swap(true) {
 		return
 	}
-	if p.loop.Replace(func(queued *Submission) bool { return queued == s }, (*Submission).Detach) {
+	if r.loop.Replace(func(queued *Submission) bool { return queued == s }, (*Submission).Detach) {
 		s.endDetached()
 		return
 	}
-	p.waiters.Add(taskEndCanceled, func() bool { return p.loop.Post(p.runWaiterTasks) })
+	r.waiters.Add(taskEndCanceled, func() bool { return r.loop.Post(r.runWaiterTasks) })
 }
 
 // Detach returns a canceled submission with its own copy of the batch, which takes over the claim.
@@ -93,16 +93,16 @@ func (detached) Done(Ack) {}
 // ExpectRetry reports a batch that got a retriable error without being submitted. Its producer's
 // later batches then get retriable errors too, instead of a sequence error (invariant 9). That
 // holds for every batch submitted after the call. ExpectRetry does not block.
-func (p *Replica) ExpectRetry(id batch.Identity) {
-	if p.loop == nil || id.ID < 0 {
+func (r *Replica) ExpectRetry(id batch.Identity) {
+	if r.loop == nil || id.ID < 0 {
 		return
 	}
-	p.mu.Lock()
-	if len(p.unsubmitted) < maxUnsubmitted {
-		p.unsubmitted = append(p.unsubmitted, id)
+	r.mu.Lock()
+	if len(r.unsubmitted) < maxUnsubmitted {
+		r.unsubmitted = append(r.unsubmitted, id)
 	}
-	p.mu.Unlock()
-	p.waiters.Add(taskExpectRetries, func() bool { return p.loop.Post(p.runWaiterTasks) })
+	r.mu.Unlock()
+	r.waiters.Add(taskExpectRetries, func() bool { return r.loop.Post(r.runWaiterTasks) })
 }
 
 // maxUnsubmitted limits the calls of ExpectRetry that are kept for one turn. It is above five
@@ -116,24 +116,24 @@ const (
 )
 
 // runWaiterTasks runs the work of Cancel and ExpectRetry on the loop goroutine.
-func (p *Replica) runWaiterTasks(now time.Time) {
-	tasks := p.waiters.Take()
-	p.sm.raft.SetNow(now)
-	p.mu.Lock()
-	unsubmitted := p.unsubmitted
-	p.unsubmitted = nil
-	p.mu.Unlock()
+func (r *Replica) runWaiterTasks(now time.Time) {
+	tasks := r.waiters.Take()
+	r.sm.raft.SetNow(now)
+	r.mu.Lock()
+	unsubmitted := r.unsubmitted
+	r.unsubmitted = nil
+	r.mu.Unlock()
 	for _, id := range unsubmitted {
-		p.sm.expectRetry(id)
+		r.sm.expectRetry(id)
 	}
 	if tasks&taskEndCanceled == 0 {
 		return
 	}
-	held := p.loop.Held()
+	held := r.loop.Held()
 	for i, s := range held {
 		held[i] = detachIfCanceled(s)
 	}
-	p.sm.endCanceled()
+	r.sm.endCanceled()
 }
 
 // detachIfCanceled returns what stays in a queue for an undecided submission, and responds to s if
@@ -151,42 +151,42 @@ func (w *response) canceled() bool { return w.done != nil && w.submission.cancel
 
 // endCanceled responds to the canceled submissions that wait, and drops what refers to them. Their
 // entries stay in flight until they are applied or truncated.
-func (p *stateMachine) endCanceled() {
+func (sm *stateMachine) endCanceled() {
 	end := func(w *response) (ended bool) {
 		if w.canceled() {
-			p.respondError(w, ErrCanceled)
+			sm.respondError(w, ErrCanceled)
 		}
 		return w.done == nil
 	}
-	for i := p.flight.first; i < len(p.flight.queue); i++ {
-		f := &p.flight.queue[i]
+	for i := sm.flight.first; i < len(sm.flight.queue); i++ {
+		f := &sm.flight.queue[i]
 		if f.response.canceled() {
 			s := f.response.submission
 			f.late = &lateBatch{s.Header, s.StoredLate}
 			if f.dropped() {
 				f.late.report = nil
 			}
-			if i < p.flight.applied {
+			if i < sm.flight.applied {
 				f.late.stored()
 			}
 		}
 		end(&f.response)
 		f.retries = slices.DeleteFunc(f.retries, func(w response) bool { return end(&w) })
 	}
-	p.waitingRetries = slices.DeleteFunc(p.waitingRetries, func(w waitingRetry) bool { return end(&w.response) })
-	p.rejections = slices.DeleteFunc(p.rejections, func(v *pendingRejection) bool { return end(&v.response) })
-	p.endCanceledComparisons()
-	if p.keys != nil {
-		for _, q := range p.keys.queue {
+	sm.waitingRetries = slices.DeleteFunc(sm.waitingRetries, func(w waitingRetry) bool { return end(&w.response) })
+	sm.rejections = slices.DeleteFunc(sm.rejections, func(v *pendingRejection) bool { return end(&v.response) })
+	sm.endCanceledComparisons()
+	if sm.keys != nil {
+		for _, q := range sm.keys.queue {
 			q.s = detachIfCanceled(q.s)
 		}
 	}
-	p.txns.eachJoin(func(j *joinCall) {
+	sm.txns.eachJoin(func(j *joinCall) {
 		for i := range j.parked {
 			j.parked[i].s = detachIfCanceled(j.parked[i].s)
 		}
 	})
-	p.releaseReplicated()
+	sm.releaseReplicated()
 }
 
 // lateBatch is a batch in flight whose submission was canceled.
