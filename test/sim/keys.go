@@ -20,7 +20,7 @@ var keyBugs = []replicaBug{
 		{"k.head[fp]; ok", "k.head[fp]; ok && false"},
 	}, 50},
 	{"keys: the keys of a lost proposal suppress its retry", keyStateFile, []edit{
-		{"k.applied.Clone(), nil, 0, 0", "k.applied.Clone(), k.head, 0, 0"},
+		{"k.head = nil", ""},
 	}, 200},
 	{"keys: a snapshot is written before its keys", keyStateFile, []edit{
 		{"if sm.appliedKeys().Held() > 0 {", "if false {"},

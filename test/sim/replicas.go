@@ -17,9 +17,6 @@ const (
 	raftgroupDir = "internal/replication/raftgroup/"
 )
 
-// resetPending occurs several times in its file, so edits match it together with the next statement.
-const resetPending = "sm.resetPending()\n\t"
-
 var replicaBugs = []replicaBug{
 	{"a retry is acknowledged before its original is committed", partitionDir + "acks.go", []edit{
 		{"case f != nil && (w.all || !onDisk):", "case f != nil && !w.all && !onDisk:"},
@@ -35,8 +32,8 @@ var replicaBugs = []replicaBug{
 	}, 50},
 	{"a reelected leader keeps its stale pending state", partitionDir + "statemachine.go", []edit{
 		{"invariant.Check(sm.flight.empty(),", "invariant.Check(true,"},
-		{resetPending + "sm.clockApplied = sm.raft.Now()", "sm.clockApplied = sm.raft.Now()"},
-		{resetPending + "sm.releaseReplicated()", "sm.releaseReplicated()"},
+		{"sm.resetPendingKeys()\n\tsm.resetPending()", "sm.resetPendingKeys()"},
+		{"sm.resetPending()\n\tsm.releaseReplicated()", "sm.releaseReplicated()"},
 	}, 500},
 	{"only the leader applies producer expiry", partitionDir + "producers.go", []edit{
 		{"sm.table.Expire(c.list)", "if sm.raft.TermStart() > 0 { sm.table.Expire(c.list) }"},
@@ -57,7 +54,8 @@ var replicaBugs = []replicaBug{
 		{"truncated := sm.flight.truncate(from)", "var truncated []inFlight"},
 	}, 100},
 	{"each replica expires producers by its own clock", partitionDir + "producers.go", []edit{
-		{"sm.removeIdle(now, seglog.KindExpire, max(sm.settings.ProducerExpiration, sm.host.ProducerExpirationMin()), sm.pending.Producers())",
+		{"idle := max(sm.settings.ProducerExpiration, sm.host.ProducerExpirationMin())", ""},
+		{"sm.removeIdle(now, seglog.KindExpire, idle, sm.pending.Producers())",
 			"if sm.flight.empty() { sm.table.Expire(sm.pending.Idle(sm.idleBefore(now, sm.settings.ProducerExpiration), 100)) }"},
 	}, 100},
 	{"a leader change is not recorded", partitionDir + "statemachine.go", []edit{

@@ -20,6 +20,10 @@ import (
 // entry as a follower, they succeed, provided that a majority is enough for them. If entry 9 of
 // term 4 replaces it, they get raftgroup.ErrLeadershipLost, and the producer asks the new leader.
 
+// errReplicasUnknown ends the wait for min.insync.replicas on a replica that no longer leads.
+var errReplicasUnknown = fmt.Errorf("%w: number of replicas that have the batch is unknown",
+	raftgroup.ErrLeadershipLost)
+
 // response is an Ack that has not been delivered yet.
 type response struct {
 	done       Completion  // nil once the response is released
@@ -55,17 +59,22 @@ type waitingRetry struct {
 	index    seglog.Index
 }
 
-// awaitOriginal holds w, a retry with the decision d, until its original satisfies w's acks. d.Base is -1
-// for an applied batch whose offset is not known.
+// awaitOriginal holds w, a retry with the decision d, until its original satisfies w's acks. d.Base
+// is -1 for an applied batch whose offset is not known.
 func (sm *stateMachine) awaitOriginal(id batch.Identity, d dedupe.Decision, w response) {
 	f, onDisk := sm.findOriginal(id, d)
 	switch {
 	case f != nil && (w.all || !onDisk):
+		// The original is not safe enough yet, so the retry shares its fate.
 		f.retries = append(f.retries, w)
 	case f != nil:
+		// The leader's fsync is all that this retry asks for.
 		sm.respond(&w)
 	default:
 		invariant.Check(d.Base < sm.highWatermark, "original of a retried batch is neither applied nor in flight")
+
+		// The original is committed, but min.insync.replicas may ask for more than a majority. Its
+		// index is no longer known, so the retry waits for the last applied entry.
 		if w.all && sm.retryIndex() < sm.raft.Applied() {
 			sm.waitingRetries = append(sm.waitingRetries, waitingRetry{response: w, index: sm.raft.Applied()})
 			return
@@ -83,15 +92,23 @@ func (sm *stateMachine) findOriginal(id batch.Identity, d dedupe.Decision) (f *i
 	return sm.flight.find(d.Base)
 }
 
-// Replicated implements raftgroup.StateMachine.
+// Replicated implements raftgroup.StateMachine. It responds to the batches and retries that are now
+// on enough disks.
 func (sm *stateMachine) Replicated() {
-	for f := sm.flight.nextFlushed(sm.raft.FlushedIndex()); f != nil; f = sm.flight.nextFlushed(sm.raft.FlushedIndex()) {
+	// acks=1 and acks=0 wait only for this leader's fsync.
+	for {
+		f := sm.flight.nextFlushed(sm.raft.FlushedIndex())
+		if f == nil {
+			break
+		}
 		f.eachResponse(func(w *response) {
 			if !w.all {
 				sm.respond(w)
 			}
 		})
 	}
+
+	// acks=all waits for the commit and for min.insync.replicas.
 	sm.releaseReplicated()
 	for len(sm.waitingRetries) > 0 && sm.retryIndex() >= sm.waitingRetries[0].index {
 		sm.respond(&sm.waitingRetries[0].response)
@@ -107,23 +124,27 @@ func (sm *stateMachine) failWaitingRetries(reason error) {
 	sm.waitingRetries = nil
 }
 
-// releaseReplicated responds for the entries that are applied and on enough replicas, and drops
-// those without waiters. A replica that has stepped down cannot tell how many replicas have them.
+// releaseReplicated responds for the entries that are applied and on enough replicas, and drops the
+// applied ones without waiters.
 func (sm *stateMachine) releaseReplicated() {
 	for {
+		// A replica that has stepped down hears no more from the followers, so it does not wait.
 		enough := sm.raft.MinISRIndex()
 		if !sm.raft.CaughtUp() {
 			enough = raftgroup.MaxIndex
 		}
+
 		f, ok := sm.flight.pop(enough)
 		if !ok {
 			return
 		}
 		sm.shrinkCharge(&f.held, 0)
+
+		// Such a replica knows only that a majority has the entry, which may be too few.
 		sure := sm.stillLeads(&f) || sm.raft.MajoritySuffices()
 		f.eachResponse(func(w *response) {
 			if w.all && !sure {
-				sm.respondError(w, fmt.Errorf("%w: number of replicas that have the batch is unknown", raftgroup.ErrLeadershipLost))
+				sm.respondError(w, errReplicasUnknown)
 				return
 			}
 			sm.respond(w)
@@ -142,15 +163,18 @@ func (f *inFlight) eachResponse(visit func(*response)) {
 	}
 }
 
-// respond queues w for delivery, unless it was released already.
+// respond queues w for delivery by Publish at the end of the turn, unless it was released already.
 func (sm *stateMachine) respond(w *response) {
 	if w.done == nil {
 		return
 	}
+
 	w.ack.LogStart = sm.LogStart()
 	sm.shrinkCharge(&w.held, 0)
 	sm.responses = append(sm.responses, *w)
-	w.done, w.submission = nil, nil
+
+	w.done = nil
+	w.submission = nil
 }
 
 // respondError queues w with an error, unless it was released already.
@@ -180,6 +204,8 @@ func (sm *stateMachine) checkISR(now time.Time, minInSync int) error {
 	if len(sm.raft.ISR()) >= minInSync {
 		return nil
 	}
+
+	// A follower may have caught up since the ISR was last computed.
 	sm.raft.UpdateISR(now)
 	if len(sm.raft.ISR()) >= minInSync {
 		return nil

@@ -38,9 +38,9 @@ func (s *Settings) youngestAge() time.Duration {
 	return s.Retention
 }
 
-// findAppendTimes updates sm.appendTimes for the oldest segments, up to the first one that is within
-// youngestAge. It also keeps the log time advancing on an idle partition, so that a restart or
-// failover does not reset the age of segments without timestamps.
+// findAppendTimes updates sm.appendTimes for the oldest segments, up to the first one that is
+// within youngestAge. It also keeps the log time advancing on an idle partition, so that a restart
+// or failover does not reset the age of segments without timestamps.
 func (sm *stateMachine) findAppendTimes(now time.Time, segments []seglog.SegmentInfo) {
 	youngest := sm.settings.youngestAge()
 	if youngest < 0 || !slices.ContainsFunc(segments, untimed) {
@@ -85,7 +85,8 @@ func (sm *stateMachine) findAppendTime(now time.Time, next batch.Offset) (time.T
 	case errors.Is(err, seglog.ErrNoFrame):
 		return now, true
 	case err != nil:
-		sm.logger.Warn("failed to find the append time of a segment; keeping it", "next_offset", int64(next), "error", err)
+		sm.logger.Warn("failed to find the append time of a segment; keeping it",
+			"next_offset", int64(next), "error", err)
 		return time.Time{}, false
 	}
 	age := sm.logTime(now) - int64(binary.BigEndian.Uint64(e.Data)) // applied, so well formed

@@ -14,48 +14,63 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Apply implements raftgroup.StateMachine.
+// Apply implements raftgroup.StateMachine. It runs on every replica, and again after a restart for
+// the entries that follow the snapshot.
 func (sm *stateMachine) Apply(now time.Time, e *pb.Entry) error {
-	c, isCommand := raftlog.DecodeCommand(e.GetData())
-	var err error
-	frame, framed := sm.takeKeysFrame(e)
-	switch {
-	case !isCommand && framed:
-		err = sm.applyBatch(now, e, &frame)
-	case !isCommand:
-		err = sm.applyBatch(now, e, nil)
-	case c.Version != 1:
-		err = newerCommand(c, nil)
-	case c.Kind == seglog.KindKeys:
-		err = sm.applyKeysFrame(e, c)
-	case c.Kind == seglog.KindDuplicates:
-		err = sm.applyDuplicates(now, e, c)
-	default:
-		err = sm.applyCommand(now, c)
-	}
-	if err != nil {
+	if err := sm.applyEntry(now, e); err != nil {
 		return err
 	}
-	if f := sm.flight.markApplied(seglog.Index(e.GetIndex()), batch.Term(e.GetTerm())); f != nil {
-		sm.onApplied(f)
-		f.late.stored()
-		sm.shrinkCharge(&f.held, submissionBytes) // Raft no longer holds the batch
-		sm.releaseReplicated()
+
+	// Only the replica that proposed the entry has it in flight, with the responses that wait.
+	f := sm.flight.markApplied(seglog.Index(e.GetIndex()), batch.Term(e.GetTerm()))
+	if f == nil {
+		return nil
 	}
+
+	sm.onApplied(f)
+	f.late.stored()
+	sm.shrinkCharge(&f.held, submissionBytes) // Raft no longer holds the batch
+	sm.releaseReplicated()
 	return nil
 }
 
-// applyBatch repeats the deduplication decision (invariant 4) and advances the high watermark.
+// applyEntry changes the committed state, in the same way on every replica.
+func (sm *stateMachine) applyEntry(now time.Time, e *pb.Entry) error {
+	c, isCommand := raftlog.DecodeCommand(e.GetData())
+	frame, hasKeys := sm.takeKeysFrame(e)
+
+	switch {
+	case !isCommand && !hasKeys:
+		return sm.applyBatch(now, e, nil)
+	case !isCommand:
+		return sm.applyBatch(now, e, &frame)
+	case c.Version != 1:
+		return newerCommand(c, nil)
+	case c.Kind == seglog.KindKeys:
+		return sm.applyKeysFrame(e, c)
+	case c.Kind == seglog.KindDuplicates:
+		return sm.applyDuplicates(now, e, c)
+	default:
+		return sm.applyCommand(now, c)
+	}
+}
+
+// applyBatch records a committed batch in the producer state, and advances the high watermark.
 // frame is the keys frame directly before the batch, or nil.
 func (sm *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.KeysFrame) error {
 	h, ok := batch.ParseHeader(e.GetData())
 	invariant.Check(ok, "applied entry has no batch header")
+
+	// All checks come before the first change, so that an error leaves the state as it was.
 	if h.BaseOffset != sm.highWatermark {
 		return &MismatchError{Header: h, Detail: fmt.Sprintf("expected offset %d", sm.highWatermark)}
 	}
 	if frame != nil && !frame.Belongs(h) {
 		return &MismatchError{Header: h, Detail: "the keys frame before it is that of another batch"}
 	}
+
+	// Every replica repeats the leader's decision. With another outcome, its producer state could
+	// not be trusted to recognize retries.
 	id := h.Identity()
 	if d := sm.table.Decide(id); d.Outcome != dedupe.Append {
 		return &MismatchError{Header: h, Decision: d, Detail: fmt.Sprintf("%v, %v", d.Outcome, d.Reason)}
@@ -65,22 +80,27 @@ func (sm *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.K
 			return &MismatchError{Header: h, Detail: err.Error()}
 		}
 	}
+
+	// From here on this replica recognizes a retry of the batch, should it ever lead.
 	sm.savePriorWindow(now, e, id)
 	sm.table.RecordWithTime(id, h.BaseOffset, h.AppendTime())
 	sm.table.NoteArrival(id.ID, sm.logTime(now))
 	sm.gaps.Applied(id)
+
 	sm.highWatermark = h.NextOffset()
-	sm.next = max(sm.next, sm.highWatermark)
+	sm.next = max(sm.next, sm.highWatermark) // a leader's proposals may be further ahead
 	if sm.segmentClock < 0 {
 		sm.segmentClock = sm.table.Clock()
 	}
+
 	if frame != nil {
 		sm.addKeys(*frame, h)
 	}
 	return nil
 }
 
-// savePriorWindow must be called before e changes the window of the batch's producer.
+// savePriorWindow keeps a producer's window from before its first batch under a new leader, for
+// retries that still wait at the old one. It must be called before e changes that window.
 func (sm *stateMachine) savePriorWindow(now time.Time, e *pb.Entry, id batch.Identity) {
 	if sm.raft.IsReplicated() {
 		sm.priorWindows.BeginTerm(batch.Term(e.GetTerm()), sm.highWatermark, now)
@@ -88,13 +108,14 @@ func (sm *stateMachine) savePriorWindow(now time.Time, e *pb.Entry, id batch.Ide
 	}
 }
 
-// onApplied updates the pending state for an applied entry that this replica proposed. If the
-// replica has stepped down since, its pending state no longer includes the entry.
+// onApplied updates the pending state for an applied entry that this replica proposed.
 func (sm *stateMachine) onApplied(f *inFlight) {
+	// If the replica has stepped down since, its pending state no longer includes the entry.
 	leads := sm.stillLeads(f)
 	if c, ok := f.command.(appliedObserver); ok {
 		c.applied(sm, leads)
 	}
+
 	if f.isBatch() && leads {
 		sm.pending.Applied(f.id)
 		if f.keyed != nil {
@@ -108,7 +129,8 @@ func (sm *stateMachine) stillLeads(f *inFlight) bool {
 	return sm.raft.TermStart() > 0 && f.term == sm.raft.Term()
 }
 
-// MismatchError reports a committed entry that contradicts the partition's state (invariant 4).
+// MismatchError reports a committed entry that contradicts the partition's state. It takes the
+// replica offline.
 type MismatchError struct {
 	// Header is the batch's header. Its Size is 0 if the entry is not a batch.
 	Header   batch.Header
@@ -121,6 +143,7 @@ func (e *MismatchError) Error() string {
 	if h.Size == 0 {
 		return "committed entry contradicts the partition state: " + e.Detail
 	}
-	return fmt.Sprintf("committed batch at offset %d (producer %d epoch %d sequence %d, %d records) contradicts the partition state: %s",
+	return fmt.Sprintf("committed batch at offset %d (producer %d epoch %d sequence %d, %d records) "+
+		"contradicts the partition state: %s",
 		h.BaseOffset, h.ProducerID, h.ProducerEpoch, h.BaseSequence, h.Count, e.Detail)
 }

@@ -18,11 +18,12 @@ type Comparison struct {
 	Leader, Own uint64       // checksums of the producer state
 }
 
-// stageChecksum stages the checksum of the producer, key and transaction state at this log position
-// (invariant 11).
+// stageChecksum stages the checksum of the producer, key and transaction state at this log
+// position. A replica whose own differs avoids leadership until a later one matches.
 func (sm *stateMachine) stageChecksum() {
 	if sm.raft.IsReplicated() {
-		sm.stageCommand(checksumCommand{sm.pending.Checksum() + sm.pendingKeys().Checksum() + sm.txns.pending.Checksum()})
+		sum := sm.pending.Checksum() + sm.pendingKeys().Checksum() + sm.txns.pending.Checksum()
+		sm.stageCommand(checksumCommand{sum: sum})
 	}
 }
 
@@ -50,12 +51,16 @@ func (c checksumCommand) apply(sm *stateMachine, now time.Time) error {
 	if now.Sub(sm.compared) < minChecksumInterval && !sm.raft.Diverged() {
 		return nil
 	}
+
 	own := sm.table.Checksum() + sm.appliedKeys().Checksum() + sm.txns.applied.Checksum()
 	if own != c.sum && !sm.raft.Diverged() {
 		sm.logger.Error("producer state checksum mismatch; replica will avoid leadership",
-			"offset", int64(sm.highWatermark), "producers", sm.table.Producers(), "checksum", own, "leader_checksum", c.sum)
+			"offset", int64(sm.highWatermark), "producers", sm.table.Producers(),
+			"checksum", own, "leader_checksum", c.sum)
 	}
-	sm.compared, sm.comparison = now, Comparison{Offset: sm.highWatermark, Leader: c.sum, Own: own}
+
+	sm.compared = now
+	sm.comparison = Comparison{Offset: sm.highWatermark, Leader: c.sum, Own: own}
 	sm.raft.SetDiverged(own != c.sum)
 	return nil
 }

@@ -96,7 +96,7 @@ func (r *Replica) reportCleaningDue() {
 // A compact entry cannot be taken back, and a pass can start long after it. So the entry is only a
 // permission, and a replica removes records only while its current settings agree. The exception is
 // the compaction mark: the leader has already removed those records, and this replica cannot serve
-// the offsets below it until it has done the same (invariant 15).
+// the offsets below it until it has done the same.
 //
 // No leader sets a target above the last stable offset. But the loss of a marker reopens its
 // transaction, whose records must not enter the prefix before it has ended again.
@@ -116,7 +116,9 @@ var errFrameMissing = errors.New("the log lacks the list of aborted transactions
 
 // abortedIn returns cleaner.Goal.Aborted for a pass that began with a status, after a number of
 // installed snapshots.
-func (r *Replica) abortedIn(status *Status, installs uint32) func(from, to batch.Offset) (func(batch.Header) bool, error) {
+func (r *Replica) abortedIn(
+	status *Status, installs uint32,
+) func(from, to batch.Offset) (func(batch.Header) bool, error) {
 	stable := StableLog{r, status.LastStable, status.aborted}
 	return func(from, to batch.Offset) (func(batch.Header) bool, error) {
 		ranges, err := stable.abortedBetween(from, to)
@@ -150,7 +152,8 @@ func (r *Replica) allowedGoal(status *Status, manifest prefix.Manifest, rules pa
 		return min(max(found, from), limit)
 	}
 	if rules.minLag > 0 {
-		goal.Target = firstYounger(rules.minLag, max(manifest.CleanPoint, status.LogStart, status.Compaction.Mark), goal.Target)
+		from := max(manifest.CleanPoint, status.LogStart, status.Compaction.Mark)
+		goal.Target = firstYounger(rules.minLag, from, goal.Target)
 	}
 	// The leader has timed the tombstone floor by log time, so a timestamp in the future must not
 	// hold it up.

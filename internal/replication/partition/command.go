@@ -37,8 +37,8 @@ type command interface {
 	kind() seglog.Kind
 	// appendTo appends the payload to dst and returns the result.
 	appendTo(dst []byte) []byte
-	// addToPending adds the command to the leader's pending state, so that later decisions count on it. It
-	// is called again whenever that state is rebuilt after resetPending.
+	// addToPending adds the command to the leader's pending state, so that later decisions count on
+	// it. It is called again whenever that state is rebuilt after resetPending.
 	addToPending(sm *stateMachine)
 	// apply changes the committed state, in the same way on every replica. An error takes the
 	// replica offline, and must leave the state unchanged.
@@ -86,7 +86,8 @@ func decodeNumber(payload []byte) (int64, error) {
 
 // stageCommand adds c to the next proposal and to the pending state.
 func (sm *stateMachine) stageCommand(c command) {
-	sm.addToProposal(raftlog.EncodeCommand(c.kind(), c.appendTo(nil)), inFlight{base: sm.next, next: sm.next, command: c})
+	data := raftlog.EncodeCommand(c.kind(), c.appendTo(nil))
+	sm.addToProposal(data, inFlight{base: sm.next, next: sm.next, command: c})
 }
 
 func (sm *stateMachine) applyCommand(now time.Time, encoded raftlog.Command) error {
@@ -94,6 +95,7 @@ func (sm *stateMachine) applyCommand(now time.Time, encoded raftlog.Command) err
 	if !known {
 		return newerCommand(encoded, nil)
 	}
+
 	c, err := decode(encoded.Payload)
 	if err != nil {
 		return newerCommand(encoded, err)
@@ -103,7 +105,8 @@ func (sm *stateMachine) applyCommand(now time.Time, encoded raftlog.Command) err
 
 // newerCommand returns the error for an entry that this release cannot decode. cause may be nil.
 func newerCommand(c raftlog.Command, cause error) error {
-	err := fmt.Errorf("%w: kind %d version %d, payload of %d bytes", raftgroup.ErrNewerLog, c.Kind, c.Version, len(c.Payload))
+	err := fmt.Errorf("%w: kind %d version %d, payload of %d bytes",
+		raftgroup.ErrNewerLog, c.Kind, c.Version, len(c.Payload))
 	if cause == nil || errors.Is(cause, errPayload) {
 		return err
 	}

@@ -43,7 +43,12 @@ func (r *Replica) ApplyCompaction(limit batch.Offset, deleteRetention time.Durat
 	if !status.Ready {
 		return
 	}
-	check := &compactionCheck{limit: limit, deleteRetention: deleteRetention, oldestDirty: math.MaxInt64, oldestActive: math.MaxInt64}
+	check := &compactionCheck{
+		limit:           limit,
+		deleteRetention: deleteRetention,
+		oldestDirty:     math.MaxInt64,
+		oldestActive:    math.MaxInt64,
+	}
 	if c := r.latestSettings().Compaction; c.Compact && c.MaxLag.Milliseconds() <= r.clock.Now().UnixMilli() {
 		dirty := max(status.Compaction.Target, status.LogStart)
 		check.oldestDirty = r.timestampAt(dirty, status.HighWatermark)
@@ -80,8 +85,11 @@ func (sm *stateMachine) checkCompaction(now time.Time, check compactionCheck) {
 	in := compactionInput{
 		settings: sm.settings.Compaction, applied: sm.compaction, wall: now.UnixMilli(), logTime: sm.logTime(now),
 		segments: runs[len(manifest.Files):], logStart: sm.LogStart(), lastStable: sm.lastStable(),
-		limit: check.limit, needed: sm.raft.NeededCleanPoint(), oldestDirty: check.oldestDirty, oldestActive: check.oldestActive,
-		cleanPoint: manifest.CleanPoint, prefixBytes: manifest.Bytes(),
+		limit:        check.limit,
+		needed:       sm.raft.NeededCleanPoint(),
+		oldestDirty:  check.oldestDirty,
+		oldestActive: check.oldestActive,
+		cleanPoint:   manifest.CleanPoint, prefixBytes: manifest.Bytes(),
 		tombstones: manifest.Floor >= sm.compaction.Floor &&
 			slices.ContainsFunc(manifest.Files, func(f prefix.File) bool { return f.OldestTombstone >= 0 }),
 	}
@@ -121,7 +129,9 @@ func (sm *stateMachine) proposeCompaction(next sections.Compaction) {
 }
 
 func (sm *stateMachine) compactionInFlight() (found bool) {
-	sm.flight.eachUnapplied(func(f *inFlight) { found = found || f.command != nil && f.command.kind() == seglog.KindCompact })
+	sm.flight.eachUnapplied(func(f *inFlight) {
+		found = found || f.command != nil && f.command.kind() == seglog.KindCompact
+	})
 	return found
 }
 
@@ -143,8 +153,12 @@ func (c compactCommand) appendTo(dst []byte) []byte { return c.AppendTo(dst) }
 func (compactCommand) addToPending(*stateMachine) {}
 
 func (c compactCommand) apply(sm *stateMachine, _ time.Time) error {
-	if old := sm.compaction; c.Floor < old.Floor || c.Mark < c.Floor || c.Target < max(c.Mark, old.Target) || c.Target > sm.highWatermark {
-		return &MismatchError{Detail: fmt.Sprintf("compaction %+v after %+v at the high watermark %d", c.Compaction, old, sm.highWatermark)}
+	if old := sm.compaction; c.Floor < old.Floor || c.Mark < c.Floor || c.Target < max(c.Mark, old.Target) ||
+		c.Target > sm.highWatermark {
+		return &MismatchError{
+			Detail: fmt.Sprintf("compaction %+v after %+v at the high watermark %d",
+				c.Compaction, old, sm.highWatermark),
+		}
 	}
 	sm.compaction, sm.compactionChanged = c.Compaction, true
 	// A segment can be deleted only when the clean point has passed its end.
@@ -159,7 +173,8 @@ func (sm *stateMachine) cleaned() batch.Offset {
 	return max(sm.raft.Log().Prefix().Manifest().CleanPoint, sm.LogStart())
 }
 
-// withholding reports whether reads below the compaction mark must return nothing (invariant 15).
+// withholding reports whether reads below the compaction mark must return nothing, because this
+// replica has not cleaned up to there.
 func (sm *stateMachine) withholding() bool {
 	return sm.compaction.Mark > 0 && sm.cleaned() < sm.compaction.Mark
 }
@@ -184,7 +199,12 @@ func storedRuns(log *raftlog.Log) ([]seglog.SegmentInfo, prefix.Manifest) {
 	}
 	runs := make([]seglog.SegmentInfo, 0, len(manifest.Files)+len(segments))
 	for _, f := range manifest.Files {
-		runs = append(runs, seglog.SegmentInfo{FirstOffset: f.First, NextOffset: f.Next, Bytes: f.Bytes, MaxTimestamp: f.MaxTimestamp})
+		runs = append(runs, seglog.SegmentInfo{
+			FirstOffset:  f.First,
+			NextOffset:   f.Next,
+			Bytes:        f.Bytes,
+			MaxTimestamp: f.MaxTimestamp,
+		})
 	}
 	return append(runs, segments...), manifest
 }

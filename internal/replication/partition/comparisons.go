@@ -30,7 +30,7 @@ const (
 )
 
 // comparisons is a leader's list of batches that wait for a comparison. Their charges bound it
-// (invariant 13).
+// (waiters.go).
 type comparisons struct {
 	waiting []*comparison // in call order
 	// producers counts the waiting batches of each producer.
@@ -93,13 +93,8 @@ func (c *comparisons) takeAll() []comparison {
 	return c.take(func(*comparison) bool { return true })
 }
 
-// queueComparison handles a batch that the sequence rules call a duplicate.
+// queueComparison makes a batch wait until a job has compared it with the original that d names.
 func (sm *stateMachine) queueComparison(s *Submission, d dedupe.Decision) {
-	if d.Reason != dedupe.InWindow || sm.raft.Offline() != nil { // the original cannot be read
-		sm.acknowledgeRetry(s, d, ReuseUnknown)
-		return
-	}
-
 	c := sm.useComparisons()
 	if c.producers == nil {
 		c.producers = map[batch.ProducerID]int{}
@@ -167,7 +162,8 @@ func (r *Replica) startComparisons() {
 		var failure error
 		for i, w := range started {
 			result, err := r.compareWithOriginal(retries[i], scheme)
-			results[w], failure = result, cmp.Or(failure, err)
+			results[w] = result
+			failure = cmp.Or(failure, err)
 		}
 
 		r.loop.Post(func(now time.Time) {
@@ -183,7 +179,8 @@ func (sm *stateMachine) logFailedComparison(now time.Time, err error) {
 		return
 	}
 	if suppressed, ok := sm.comparisons.logs[ReuseUnknown].Allow(now); ok {
-		sm.logger.Warn("failed to compare a batch with its original; taking it for a retry", "error", err, "suppressed", suppressed)
+		sm.logger.Warn("failed to compare a batch with its original; taking it for a retry",
+			"error", err, "suppressed", suppressed)
 	}
 }
 
@@ -212,6 +209,7 @@ func (sm *stateMachine) finishComparisons(now time.Time, results map[*comparison
 		}
 	}
 
+	// The producers' later batches may have waited in the queue for these results.
 	if sm.keys != nil {
 		sm.decideQueued(now)
 	}
@@ -226,10 +224,11 @@ func (sm *stateMachine) withdrawComparisons(reason error) {
 }
 
 // abandonComparisons responds to all waiting batches of a leader that steps down. Their
-// originals may be stored, so the error must leave that open (invariant 6).
+// originals may be stored, so the error must leave that open.
 func (sm *stateMachine) abandonComparisons() {
 	for _, w := range sm.comparisons.takeAll() {
-		sm.rejectRetriable(w.s, fmt.Errorf("%w: cannot compare the retry with its original", raftgroup.ErrLeadershipLost))
+		reason := fmt.Errorf("%w: cannot compare the retry with its original", raftgroup.ErrLeadershipLost)
+		sm.rejectRetriable(w.s, reason)
 	}
 }
 

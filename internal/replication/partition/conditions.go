@@ -52,7 +52,7 @@ func (r *Replica) noteReadError(err error) {
 	if r.sm.readErrorPosted.CompareAndSwap(false, true) {
 		r.loop.Post(func(now time.Time) {
 			r.sm.readErrorPosted.Store(false)
-			r.sm.noteRejection(now, &localError{err, raftgroup.FilesFailing})
+			r.sm.noteRejection(now, &localError{error: err, condition: raftgroup.FilesFailing})
 		})
 	}
 }
@@ -66,7 +66,9 @@ func (sm *stateMachine) conditions() raftgroup.Conditions {
 		raftgroup.Withholding.If(sm.stuckBelowTombstoneFloor())
 
 	if leads {
-		return set | sm.rejectedWithin(offerTime, raftgroup.ProducerLimit) | sm.rejectedWithin(offerTime, raftgroup.FilesFailing)
+		return set |
+			sm.rejectedWithin(offerTime, raftgroup.ProducerLimit) |
+			sm.rejectedWithin(offerTime, raftgroup.FilesFailing)
 	}
 
 	// A follower declines at the first sign that it would reject the same work. Otherwise the

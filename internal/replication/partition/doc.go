@@ -11,10 +11,11 @@
 //
 // # The path of a batch
 //
-// Replica.Submit queues a batch. The loop decides on it, assigns its base offset and term, and
-// proposes all waiting batches together (produce.go). Raft replicates them while a flusher writes
-// and fsyncs them. After the commit the loop applies them (apply.go), advances the high watermark
-// and responds (acks.go).
+// Replica.Submit queues a batch. The loop works in turns, and in each takes all that is queued. It
+// decides on each batch (produce.go), gives the new ones their base offset and term, and proposes
+// them together (propose.go). Raft replicates them while a flusher writes and fsyncs them. After
+// the commit the loop applies them (apply.go), advances the high watermark and responds (acks.go).
+// To follow a batch without idempotency keys or a transaction, start at decidePlain.
 //
 // Producers do not wait for one batch before they send the next, so the leader cannot decide by the
 // committed entries alone. It keeps two states: the table, which every replica derives from the

@@ -30,7 +30,10 @@ func (r *Replica) Extent() (e LogExtent, ok bool) {
 	times.fill(r.clock.Now(), runs)
 	return LogExtent{
 		replica: r, runs: runs, files: len(manifest.Files),
-		start: status.LogStart, clean: manifest.CleanPoint, target: status.Compaction.Target, high: status.HighWatermark,
+		start:  status.LogStart,
+		clean:  manifest.CleanPoint,
+		target: status.Compaction.Target,
+		high:   status.HighWatermark,
 	}, true
 }
 

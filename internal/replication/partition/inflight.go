@@ -19,7 +19,7 @@ import (
 // Indexes and offsets ascend, and all proposed entries have the same term. Applied entries come
 // first, then the other proposed entries (index set), then the staged ones.
 //
-// The queue is bounded: batches and retries by their charges (invariant 13), clock entries and
+// The queue is bounded: batches and retries by their charges (waiters.go), clock entries and
 // the entries for idempotency keys and transactions because each goes with the decision on a batch,
 // expire and evict entries because no two name the same producer, and the other entries because
 // there is at most one of each kind.
@@ -52,63 +52,71 @@ type inFlight struct {
 	marker *txn.Marker
 }
 
-// addStaged adds an entry to the next proposal. If the slice is full and more than half consumed, the
-// rest moves to the front, so that the queue of a partition that is never idle does not grow
-// forever.
-func (f *inFlightQueue) addStaged(b inFlight) {
-	if len(f.queue) == cap(f.queue) && f.first > len(f.queue)/2 {
-		n := copy(f.queue, f.queue[f.first:])
-		clear(f.queue[n:])
-		f.queue = f.queue[:n]
-		f.applied, f.onDisk, f.staged, f.first = f.applied-f.first, f.onDisk-f.first, f.staged-f.first, 0
+// addStaged appends an entry that is not proposed yet.
+func (fq *inFlightQueue) addStaged(b inFlight) {
+	// If the slice is full and more than half consumed, the rest moves to the front. The queue of a
+	// partition that is never idle would otherwise grow forever.
+	if len(fq.queue) == cap(fq.queue) && fq.first > len(fq.queue)/2 {
+		n := copy(fq.queue, fq.queue[fq.first:])
+		clear(fq.queue[n:])
+		fq.queue = fq.queue[:n]
+
+		fq.applied -= fq.first
+		fq.onDisk -= fq.first
+		fq.staged -= fq.first
+		fq.first = 0
 	}
-	f.queue = append(f.queue, b)
+
+	fq.queue = append(fq.queue, b)
 }
 
 // proposed records that Raft accepted all staged entries in term, starting at index first.
-func (f *inFlightQueue) proposed(first seglog.Index, term batch.Term) {
-	for ; f.staged < len(f.queue); f.staged++ {
-		f.queue[f.staged].index, f.queue[f.staged].term = first, term
+func (fq *inFlightQueue) proposed(first seglog.Index, term batch.Term) {
+	for ; fq.staged < len(fq.queue); fq.staged++ {
+		fq.queue[fq.staged].index = first
+		fq.queue[fq.staged].term = term
 		first++
 	}
 }
 
 // withdraw removes and returns the staged entries.
-func (f *inFlightQueue) withdraw() []inFlight { return f.removeFrom(f.staged) }
+func (fq *inFlightQueue) withdraw() []inFlight { return fq.removeFrom(fq.staged) }
 
 // truncate removes and returns the unapplied proposed entries from index from on.
-func (f *inFlightQueue) truncate(from seglog.Index) []inFlight {
-	waiting := f.queue[f.applied:f.staged]
-	at := f.applied + sort.Search(len(waiting), func(i int) bool { return waiting[i].index >= from })
-	if at == f.staged {
+func (fq *inFlightQueue) truncate(from seglog.Index) []inFlight {
+	waiting := fq.queue[fq.applied:fq.staged]
+	at := fq.applied + sort.Search(len(waiting), func(i int) bool { return waiting[i].index >= from })
+	if at == fq.staged {
 		return nil
 	}
-	return f.removeFrom(at)
+	return fq.removeFrom(at)
 }
 
-func (f *inFlightQueue) removeFrom(at int) []inFlight {
-	truncated := slices.Clone(f.queue[at:])
-	clear(f.queue[at:])
-	f.queue = f.queue[:at]
-	f.staged, f.onDisk = min(f.staged, at), min(f.onDisk, at)
+func (fq *inFlightQueue) removeFrom(at int) []inFlight {
+	truncated := slices.Clone(fq.queue[at:])
+	clear(fq.queue[at:])
+	fq.queue = fq.queue[:at]
+
+	fq.staged = min(fq.staged, at)
+	fq.onDisk = min(fq.onDisk, at)
 	return truncated
 }
 
 // find returns the batch at base, or nil, and whether this leader has fsynced it.
-func (f *inFlightQueue) find(base batch.Offset) (b *inFlight, onDisk bool) {
-	waiting := f.queue[f.first:]
+func (fq *inFlightQueue) find(base batch.Offset) (b *inFlight, onDisk bool) {
+	waiting := fq.queue[fq.first:]
 	i := sort.Search(len(waiting), func(i int) bool { return waiting[i].next > base })
 	if i == len(waiting) || waiting[i].base != base {
 		return nil, false
 	}
-	return &waiting[i], f.first+i < f.onDisk
+	return &waiting[i], fq.first+i < fq.onDisk
 }
 
 // findDropped is find for a batch that had only duplicates, and so has no offset.
-func (f *inFlightQueue) findDropped(id batch.Identity) (b *inFlight, onDisk bool) {
-	for i := len(f.queue) - 1; i >= f.first; i-- {
-		if b := &f.queue[i]; b.id == id && b.dropped() {
-			return b, i < f.onDisk
+func (fq *inFlightQueue) findDropped(id batch.Identity) (b *inFlight, onDisk bool) {
+	for i := len(fq.queue) - 1; i >= fq.first; i-- {
+		if b := &fq.queue[i]; b.id == id && b.dropped() {
+			return b, i < fq.onDisk
 		}
 	}
 	return nil, false
@@ -121,39 +129,44 @@ func (f *inFlight) isBatch() bool { return f.command == nil && !f.keysFrame }
 func (f *inFlight) dropped() bool { return f.keyed != nil && f.next == f.base }
 
 // markApplied marks an entry as applied and returns it. It returns nil for another leader's entry.
-func (f *inFlightQueue) markApplied(index seglog.Index, term batch.Term) *inFlight {
-	if f.applied == f.staged || f.queue[f.applied].index != index {
+func (fq *inFlightQueue) markApplied(index seglog.Index, term batch.Term) *inFlight {
+	if fq.applied == fq.staged || fq.queue[fq.applied].index != index {
 		return nil
 	}
-	landed := &f.queue[f.applied]
-	invariant.Check(landed.term == term, "applied entry %d has term %d, but the entry in flight has term %d", index, term, landed.term)
-	f.applied++
+
+	landed := &fq.queue[fq.applied]
+	invariant.Check(landed.term == term, "applied entry %d has term %d, but the entry in flight has term %d",
+		index, term, landed.term)
+	fq.applied++
 	return landed
 }
 
 // pop removes the oldest entry if it is applied and either is at most enough or has no waiters.
-func (f *inFlightQueue) pop(enough seglog.Index) (inFlight, bool) {
-	if f.first == f.applied || f.queue[f.first].index > enough && f.queue[f.first].awaited() {
+func (fq *inFlightQueue) pop(enough seglog.Index) (inFlight, bool) {
+	if fq.first == fq.applied || fq.queue[fq.first].index > enough && fq.queue[fq.first].awaited() {
 		return inFlight{}, false
 	}
-	oldest := f.queue[f.first]
-	f.queue[f.first] = inFlight{}
-	f.first++
-	f.onDisk = max(f.onDisk, f.first)
-	if f.first == len(f.queue) {
-		f.queue, f.first, f.applied, f.onDisk, f.staged = f.queue[:0], 0, 0, 0, 0
+
+	oldest := fq.queue[fq.first]
+	fq.queue[fq.first] = inFlight{}
+	fq.first++
+	fq.onDisk = max(fq.onDisk, fq.first)
+
+	// An empty queue starts again at the front of its slice.
+	if fq.first == len(fq.queue) {
+		*fq = inFlightQueue{queue: fq.queue[:0]}
 	}
 	return oldest, true
 }
 
 // nextFlushed returns each entry up to end, the leader's last fsynced index, once. It returns nil
 // when there are no more.
-func (f *inFlightQueue) nextFlushed(end seglog.Index) *inFlight {
-	if f.onDisk == f.staged || f.queue[f.onDisk].index > end {
+func (fq *inFlightQueue) nextFlushed(end seglog.Index) *inFlight {
+	if fq.onDisk == fq.staged || fq.queue[fq.onDisk].index > end {
 		return nil
 	}
-	f.onDisk++
-	return &f.queue[f.onDisk-1]
+	fq.onDisk++
+	return &fq.queue[fq.onDisk-1]
 }
 
 // awaited reports whether a response waits for the entry.
@@ -164,10 +177,10 @@ func (f *inFlight) awaited() bool {
 }
 
 // eachUnapplied visits the unapplied entries in log order.
-func (f *inFlightQueue) eachUnapplied(visit func(*inFlight)) {
-	for i := range f.queue[f.applied:] {
-		visit(&f.queue[f.applied+i])
+func (fq *inFlightQueue) eachUnapplied(visit func(*inFlight)) {
+	for i := range fq.queue[fq.applied:] {
+		visit(&fq.queue[fq.applied+i])
 	}
 }
 
-func (f *inFlightQueue) empty() bool { return f.first == len(f.queue) }
+func (fq *inFlightQueue) empty() bool { return fq.first == len(fq.queue) }

@@ -38,8 +38,11 @@ func (c keySettingsCommand) addToPending(sm *stateMachine) {
 
 func (c keySettingsCommand) apply(sm *stateMachine, _ time.Time) error {
 	if c.change.Floor > sm.highWatermark {
-		return &MismatchError{Detail: fmt.Sprintf("key floor %d above the high watermark %d", c.change.Floor, sm.highWatermark)}
+		return &MismatchError{
+			Detail: fmt.Sprintf("key floor %d above the high watermark %d", c.change.Floor, sm.highWatermark),
+		}
 	}
+
 	sm.useKeys()
 	sm.keys.applied = withChange(sm.keys.applied, c.change)
 	return nil
@@ -57,24 +60,29 @@ func (sm *stateMachine) applyKeysFrame(e *pb.Entry, c raftlog.Command) error {
 	if err != nil {
 		return newerCommand(c, err)
 	}
+
 	if sm.appliedKeys() != nil { // accept-loss may have discarded the settings
-		sm.keys.frame, sm.keys.frameIndex = frame, seglog.Index(e.GetIndex())
+		sm.keys.frame = frame
+		sm.keys.frameIndex = seglog.Index(e.GetIndex())
 	}
 	return nil
 }
 
-// applyDuplicates advances the sequence of a batch that had only duplicates (invariant 4).
+// applyDuplicates advances the sequence of a batch that had only duplicates.
 func (sm *stateMachine) applyDuplicates(now time.Time, e *pb.Entry, c raftlog.Command) error {
 	frame, err := keyrules.ParseDuplicates(c.Payload)
 	if err != nil {
 		return newerCommand(c, err)
 	}
+
+	// As for a batch, every replica repeats the leader's decision on the sequence.
 	id := frame.Identity
 	if d := sm.table.Decide(id); d.Outcome != dedupe.Append || !frame.Fits(sm.highWatermark) {
 		return &MismatchError{Decision: d, Detail: fmt.Sprintf(
 			"duplicates of producer %d epoch %d sequence %d with the response %d at the high watermark %d: %v, %v",
 			id.ID, id.Epoch, id.First, frame.Response, sm.highWatermark, d.Outcome, d.Reason)}
 	}
+
 	sm.savePriorWindow(now, e, id)
 	sm.table.RecordDuplicates(id, sm.highWatermark, frame.Response)
 	sm.table.NoteArrival(id.ID, sm.logTime(now))
@@ -84,15 +92,21 @@ func (sm *stateMachine) applyDuplicates(now time.Time, e *pb.Entry, c raftlog.Co
 }
 
 // takeKeysFrame must be called for each applied entry. It returns the keys frame directly before e,
-// if there is one. A frame that a crash or an election has parted from its batch is followed by the
-// next leader's empty entry, and is thus void.
+// if there is one.
 func (sm *stateMachine) takeKeysFrame(e *pb.Entry) (_ keyrules.KeysFrame, ok bool) {
 	k := sm.keys
 	if k == nil || k.frameIndex == 0 {
 		return keyrules.KeysFrame{}, false
 	}
-	frame, adjacent := k.frame, k.frameIndex+1 == seglog.Index(e.GetIndex())
-	k.frame, k.frameIndex = keyrules.KeysFrame{}, 0
+
+	// A frame that a crash or an election has parted from its batch is followed by the next
+	// leader's empty entry, and is void. Its keys would otherwise suppress the resend of records
+	// that were never stored.
+	frame := k.frame
+	adjacent := k.frameIndex+1 == seglog.Index(e.GetIndex())
+
+	k.frame = keyrules.KeysFrame{}
+	k.frameIndex = 0
 	return frame, adjacent
 }
 
@@ -103,9 +117,12 @@ func (sm *stateMachine) addKeys(frame keyrules.KeysFrame, h batch.Header) {
 	if !k.applied.Enabled() { // accept-loss may have put later settings in force
 		return
 	}
+
+	// Committed keys must be applied even if the flushes are behind; see maxOverflowKeys.
 	if k.index.Behind() {
 		k.overflow += frame.Len()
 	}
+
 	rows := spareRows.Get().(*[keptRows]keyindex.Row)
 	k.index.Add(frame.AppendRows(rows[:0]))
 	spareRows.Put(rows)

@@ -52,7 +52,7 @@ func (a *asking) recordResult(partition int32, ok bool, sent time.Time) {
 		a.failing[partition] = failure{}
 	case ok:
 	case a.failing == nil:
-		a.failing = map[int32]failure{partition: {sent}}
+		a.failing = map[int32]failure{partition: {since: sent}}
 	default:
 		a.failing[partition] = f.orFrom(sent)
 	}
@@ -88,7 +88,8 @@ func (t *attempts) begin(now time.Time) {
 	}
 }
 
-// resumeQueue runs f on the loop goroutine unless a has been replaced by then, and goes on with the queue.
+// resumeQueue runs f on the loop goroutine unless a has been replaced by then, and goes on with the
+// queue.
 func (sm *stateMachine) resumeQueue(a *asking, f func(now time.Time)) {
 	sm.loop.Post(func(now time.Time) {
 		if a == sm.keys.asking {
@@ -113,29 +114,36 @@ func (sm *stateMachine) checkConsent(now time.Time, q *queued, added []keyrules.
 	case round == nil:
 		return stepAsk
 	}
+
 	state, partition := round.State(added)
 	switch {
 	case state == keyround.Free:
 		return stepContinue
 	case partition < 0:
-		return sm.retryLater(now, q, false, fmt.Errorf("%w: they expire while they are checked", ErrKeysUnchecked))
+		reason := fmt.Errorf("%w: they expire while they are checked", ErrKeysUnchecked)
+		return sm.retryLater(now, q, false, reason)
 	case state == keyround.Busy && !sm.keys.asking.failing[partition].exists():
-		return sm.retryLater(now, q, false, fmt.Errorf("%w: partition %d is still storing one of them", ErrKeysUnchecked, partition))
+		reason := fmt.Errorf("%w: partition %d is still storing one of them", ErrKeysUnchecked, partition)
+		return sm.retryLater(now, q, false, reason)
 	default:
-		return sm.retryLater(now, q, state == keyround.Unavailable,
-			fmt.Errorf("%w: partition %d may hold them and is unavailable, and the topic has dedup.scope=topic", ErrKeysUnchecked, partition))
+		// The partition has not replied, or has said that it cannot tell soon.
+		hopeless := state == keyround.Unavailable
+		reason := fmt.Errorf("%w: partition %d may hold them and is unavailable, and the topic has dedup.scope=topic",
+			ErrKeysUnchecked, partition)
+		return sm.retryLater(now, q, hopeless, reason)
 	}
 }
 
 // retryLater ends a failed attempt. It rejects the batch if another is hopeless or its time is up.
-// The time behind a rejected batch counts too, or else the timeouts of a queue would add up.
 func (sm *stateMachine) retryLater(now time.Time, q *queued, hopeless bool, reason error) keyStep {
+	// The time behind a rejected batch counts too, or else the timeouts of a queue would add up.
 	if q.arrived.Before(sm.keys.asking.gaveUp) {
 		q.began = q.arrived
 	}
 	if !hopeless && now.Sub(q.began) < keyround.Timeout {
 		return stepPause
 	}
+
 	sm.keys.asking.gaveUp = now
 	if suppressed, ok := sm.keys.askLog.Allow(now); ok {
 		sm.logger.Warn("rejecting batches that depend on another partition", "error", reason, "suppressed", suppressed)
@@ -144,24 +152,33 @@ func (sm *stateMachine) retryLater(now time.Time, q *queued, hopeless bool, reas
 	return stepDone
 }
 
-// startPause gives up all intents, and delays the next attempt of q.
+// startPause delays the next attempt of q.
 func (sm *stateMachine) startPause(q *queued) {
+	// All intents are given up, so that no two leaders can wait for each other.
 	a := sm.keys.asking
-	a.round, a.waiting = nil, true
+	a.round = nil
+	a.waiting = true
+
 	q.backoff = min(max(2*q.backoff, firstBackoff), probeInterval)
 	sm.resumeQueueAfter(q.backoff, func() { a.waiting = false })
 }
 
-// startRound asks about the new keys of the queued batches, up to the first one that needs a job.
+// startRound asks the other partitions about the new keys of the queued batches.
 func (sm *stateMachine) startRound(now time.Time) {
 	k := sm.keys
+
+	// The round takes batches until its query is full or one needs a job.
 	batches, keys := 0, 0
 	for _, q := range k.queue {
 		if keys >= keyround.QueryKeysMax || q.busy || !q.lookedUp(k.pending.Scheme()) && !k.lookUpInMemory(q) {
 			break
 		}
-		batches, keys = batches+1, keys+len(q.keys.List)
+		batches++
+		keys += len(q.keys.List)
 	}
+
+	// The intents are recorded before the first query is sent. If two leaders get the same key at
+	// once, at least one query then meets the other's intent.
 	round := keyround.New(keys)
 	for _, q := range k.queue[:batches] {
 		q.begin(now)
@@ -173,6 +190,7 @@ func (sm *stateMachine) startRound(now time.Time) {
 		}
 	}
 	k.asking.round = round
+
 	sm.sendQuery(now)
 }
 
@@ -188,6 +206,9 @@ func (sm *stateMachine) sendQuery(sent time.Time) {
 	if !a.waiting {
 		return
 	}
+
+	// A partition that has been silent for too long is not waited for. Its keys are unknown, so new
+	// keys fail at once, while duplicates can still be found in the others.
 	to := make([]int32, 0, query.Agreement.Partitions)
 	for partition := range query.Agreement.Partitions {
 		if a.failing[partition].overdue(sent) {
@@ -196,6 +217,7 @@ func (sm *stateMachine) sendQuery(sent time.Time) {
 			to = append(to, partition)
 		}
 	}
+
 	sm.host.QueryKeys(query, to, func(replies []keyround.Reply) {
 		sm.resumeQueue(a, func(now time.Time) {
 			probing := len(a.failing) > 0
@@ -206,6 +228,7 @@ func (sm *stateMachine) sendQuery(sent time.Time) {
 			if !probing && len(a.failing) > 0 {
 				sm.probePartitions()
 			}
+
 			sm.sendQuery(now)
 		})
 	})
@@ -213,10 +236,18 @@ func (sm *stateMachine) sendQuery(sent time.Time) {
 
 // checkDeadLetters returns stepContinue once the dead letters that q needs are committed.
 func (sm *stateMachine) checkDeadLetters(now time.Time, q *queued, v *keyrules.Verdict) keyStep {
-	if v.Conflicts == 0 || sm.keys.pending.Settings().Conflict != keyrules.ConflictDeadLetter || slices.Equal(v.Conflicting, q.lettered) {
+	if v.Conflicts == 0 || sm.keys.pending.Settings().Conflict != keyrules.ConflictDeadLetter {
 		return stepContinue
 	}
-	a, err := sm.keys.asking, q.letterErr
+
+	// The verdict may have changed during a write, so the committed letters must be for these
+	// records.
+	if slices.Equal(v.Conflicting, q.lettered) {
+		return stepContinue
+	}
+
+	a := sm.keys.asking
+	err := q.letterErr
 	q.letterErr = nil
 	switch {
 	case err != nil:
@@ -224,25 +255,35 @@ func (sm *stateMachine) checkDeadLetters(now time.Time, q *queued, v *keyrules.V
 	case a.letterPartition.overdue(now):
 		return sm.retryLater(now, q, true, ErrDeadLetters)
 	}
+
 	sm.writeDeadLetters(now, q, v)
 	return stepWait
 }
 
+// writeDeadLetters starts the write of the dead letters for the conflicts in v. The queue waits for
+// its result.
 func (sm *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.Verdict) {
 	a := sm.keys.asking
-	conflicts := Conflicts{Batch: bytes.Clone(q.s.Batch), Header: q.s.Header, Scheme: sm.keys.pending.Scheme(), Deltas: v.Conflicting}
+	conflicts := Conflicts{
+		Batch:  bytes.Clone(q.s.Batch),
+		Header: q.s.Header,
+		Scheme: sm.keys.pending.Scheme(),
+		Deltas: v.Conflicting,
+	}
+
 	for _, original := range v.Originals {
 		if !original.Conflict {
 			continue
 		}
 		if original.Partition == wire.SamePartition {
 			original.Partition = sm.host.Partition()
-			if original.Offset >= sm.highWatermark {
+			if original.Offset >= sm.highWatermark { // an uncommitted record may yet lose its offset
 				original.Offset = -1
 			}
 		}
 		conflicts.Originals = append(conflicts.Originals, original)
 	}
+
 	q.begin(sent)
 	a.waiting = true
 	sm.host.WriteDeadLetters(conflicts, func(err error) {
@@ -250,13 +291,15 @@ func (sm *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.
 			a.waiting = false
 			switch {
 			case err == nil:
-				q.lettered, a.letterWrites = conflicts.Deltas, failure{}
+				q.lettered = conflicts.Deltas
+				a.letterWrites = failure{}
 			case errors.Is(err, ErrTooLarge):
 				q.invalid = err
 			default:
-				q.letterErr, a.letterWrites = err, a.letterWrites.orFrom(sent)
+				q.letterErr = err
+				a.letterWrites = a.letterWrites.orFrom(sent)
 				if !a.letterPartition.exists() {
-					a.letterPartition = failure{sent}
+					a.letterPartition = failure{since: sent}
 					sm.probeDeadLetters()
 				}
 			}
@@ -269,6 +312,7 @@ func (sm *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.
 func (sm *stateMachine) probePartitions() {
 	a := sm.keys.asking
 	to := slices.Sorted(maps.Keys(a.failing))
+
 	sm.host.QueryKeys(sm.newQuery(nil), to, func(replies []keyround.Reply) {
 		sm.resumeQueue(a, func(time.Time) {
 			for i, partition := range to {

@@ -24,7 +24,9 @@ import (
 const maxUnchargedBytes = 32 << 20
 
 // errKeySource rejects a batch whose producer knows other settings than the partition.
-var errKeySource = fmt.Errorf("%w: the partition has another dedup.by, dedup.header or dedup.header.match than the request", raftgroup.ErrNotLeader)
+var errKeySource = fmt.Errorf(
+	"%w: the partition has another dedup.by, dedup.header or dedup.header.match than the request",
+	raftgroup.ErrNotLeader)
 
 // keyedBatch is what a batch in flight does to the idempotency keys.
 type keyedBatch struct {
@@ -37,38 +39,54 @@ type keyedBatch struct {
 // decideKeyed decides on the first batch of the queue, or returns the job that it needs first. It
 // is called again after that job, and starts over: the log may have changed meanwhile.
 func (sm *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keyStep {
-	k, s := sm.keys, q.s
+	k := sm.keys
+	s := q.s
+
+	// Sequences come before keys. A retry must get its original's response, although all its keys
+	// are known by now.
 	d, isNew := sm.respondUnlessNew(now, q.arrived, s, stale)
 	if !isNew {
 		return stepDone
 	}
-	if sm.comparisons.has(s.identity().ID) && k.pending.Enabled() { // that batch may have to go first
+
+	// An earlier batch of this producer is being compared with its original. If it turns out to
+	// have other records, those must be stored first.
+	if sm.comparisons.has(s.identity().ID) && k.pending.Enabled() {
 		return stepWait
 	}
+
 	if q.lookupFailed {
 		sm.rejectRetriable(s, errLookupFailed)
 		return stepDone
 	}
+
+	// Only the settings in the log count, so a change has to be staged before the batch.
 	sm.stageKeySettings()
 	if !sm.checkKeySource(s, k.pending) {
 		return stepDone
 	}
+
+	// A batch that reuses sequences is stored only if its keys would recognize a resend.
 	if s.reused != nil && !q.keysCanDecide(k.pending.Scheme()) {
 		sm.refuseReused(now, s, *s.reused)
 		return stepDone
 	}
+
+	// A partition keeps its queue after idempotency keys are turned off.
 	if !k.pending.Enabled() {
 		if sm.ensureProducer(now, s, d) {
 			sm.stageBatch(now, s, d)
 		}
 		return stepDone
 	}
+
 	// No clock entry may raise the key floor between the decision and its entry.
 	interval := sm.settings.clockInterval()
 	if k.pending.ClockDue(sm.pending.Clock(), sm.logTime(now)) {
 		interval = 0
 	}
 	sm.stageClock(now, interval)
+
 	if q.invalid != nil {
 		sm.rejectInvalid(now, s, d, q.invalid)
 		return stepDone
@@ -81,28 +99,40 @@ func (sm *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keySte
 
 // decideLookedUp is the rest of decideKeyed, for a batch whose keys are looked up.
 func (sm *stateMachine) decideLookedUp(now time.Time, q *queued, d dedupe.Decision) keyStep {
-	k, s := sm.keys, q.s
+	k := sm.keys
+	s := q.s
+
+	// A fast producer can outrun the flushes even on a healthy disk, and then only has to wait.
 	behind := k.index.Behind()
-	if behind && !k.flush.failed && k.index.FlushDue() { // a fast producer gets here on a healthy disk
+	if behind && !k.flush.failed && k.index.FlushDue() {
 		return stepFlush
 	}
+
+	// A key that another partition holds has a checksum under that partition's secret.
 	if len(k.asking.round.MissingChecksums(q.keys.List, q.checksums)) > 0 {
 		return stepChecksums
 	}
 
 	v, step := sm.reachVerdict(now, q, d, behind)
-	if step == stepContinue {
-		step = sm.checkDeadLetters(now, q, &v)
-	}
 	if step != stepContinue {
 		return step
 	}
+
+	// A conflicting record is dropped only after any dead letter for it is committed.
+	if step := sm.checkDeadLetters(now, q, &v); step != stepContinue {
+		return step
+	}
+
+	// A batch with both new records and duplicates is stored without the duplicates. An earlier
+	// rewrite counts only if those are still the same.
 	if v.Outcome == keyrules.Mixed && !slices.Equal(v.Dropped, q.dropped) {
-		q.dropped, q.rewritten = v.Dropped, nil
+		q.dropped = v.Dropped
+		q.rewritten = nil
 	}
 	if v.Outcome == keyrules.Mixed && q.rewritten == nil {
 		return stepRewrite
 	}
+
 	if sm.ensureProducer(now, s, d) {
 		sm.countDecided(now, q, &v)
 		sm.stageKeyed(now, q, d, &v)
@@ -117,32 +147,42 @@ func (sm *stateMachine) checkKeySource(s *Submission, state *keyrules.State) boo
 	if required == nil || required.By == "" {
 		return true
 	}
-	if actual := state.Settings(); required.By == actual.By.String() &&
-		(actual.By != keyrules.ByHeader || required.Header == actual.Header && required.IgnoreCase == actual.IgnoreCase) {
+
+	actual := state.Settings()
+	sameHeader := required.Header == actual.Header && required.IgnoreCase == actual.IgnoreCase
+	if required.By == actual.By.String() && (actual.By != keyrules.ByHeader || sameHeader) {
 		return true
 	}
+
 	sm.rejectRetriable(s, errKeySource)
 	return false
 }
 
-// reachVerdict returns the verdict on a batch after staging the evictions that its new keys need. The verdict
-// counts only with stepContinue; stepDone means that judge has rejected the batch. behind allows no
-// new keys.
-func (sm *stateMachine) reachVerdict(now time.Time, q *queued, d dedupe.Decision, behind bool) (keyrules.Verdict, keyStep) {
+// reachVerdict finds the duplicates of a batch, and stages the evictions that its new keys need.
+// The verdict counts only with stepContinue; stepDone means that the batch is rejected. behind
+// allows no new keys.
+func (sm *stateMachine) reachVerdict(
+	now time.Time, q *queued, d dedupe.Decision, behind bool,
+) (keyrules.Verdict, keyStep) {
 	k := sm.keys
 	here := func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool) { return k.find(q, i, fp) }
 	elsewhere := func(key keyrules.Key) (wire.Original, bool) { return k.asking.round.Holder(key, q.checksums) }
 
 	for {
 		v, err := k.pending.Decide(q.keys, here, elsewhere)
+
+		// With dedup.scope=topic, another partition may hold a key that looks new. That would
+		// change the verdict, so even an error waits for their replies.
 		if step := sm.checkConsent(now, q, v.Added); step != stepContinue {
 			return v, step
 		}
+
+		// Keys are evicted only for a batch that passes the other checks here.
 		evicted := false
 		switch {
 		case v.Outcome == keyrules.Mixed && q.s.unmixed():
-			err = &RecordsError{v.Dropped, ErrKeysMixed}
-		case err != nil:
+			err = &RecordsError{Deltas: v.Dropped, err: ErrKeysMixed}
+		case err != nil: // handled below
 		case len(v.Added) > 0 && behind:
 			sm.rejectRetriable(q.s, errRunsBehind)
 			return v, stepDone
@@ -152,17 +192,20 @@ func (sm *stateMachine) reachVerdict(now time.Time, q *queued, d dedupe.Decision
 		default:
 			evicted, err = sm.stageKeyEviction(now, len(v.Added))
 		}
+
 		switch {
-		case errors.Is(err, ErrTooManyKeys):
+		case errors.Is(err, keyrules.ErrFull): // the partition has room again once its keys have aged
 			sm.rejectRetriable(q.s, err)
 			return v, stepDone
 		case err != nil:
 			sm.countRejected(now, q, &v, err)
 			sm.rejectInvalid(now, q.s, d, fatalKeyError(q.s, &v, err))
 			return v, stepDone
-		case !evicted: // otherwise a duplicate may have become new
+		case !evicted:
 			return v, stepContinue
 		}
+
+		// The eviction may have removed the key of a duplicate, so the batch is decided again.
 	}
 }
 
@@ -172,9 +215,9 @@ func fatalKeyError(s *Submission, v *keyrules.Verdict, err error) error {
 	case errors.Is(err, keyrules.ErrTooManyKeys):
 		return fmt.Errorf("%w: %w", ErrTooLarge, err)
 	case errors.Is(err, ErrKeyConflict) && s.unmixed():
-		return &RecordsError{v.Conflicting, err}
+		return &RecordsError{Deltas: v.Conflicting, err: err}
 	case errors.Is(err, ErrKeyConflict):
-		return &RecordsError{[]int32{v.FirstConflict}, err}
+		return &RecordsError{Deltas: []int32{v.FirstConflict}, err: err}
 	default:
 		return err
 	}
@@ -194,13 +237,18 @@ func (sm *stateMachine) stageKeySettings() {
 	want := sm.settings.Keys
 	want.Hashed = sm.host.HashesPayloads()
 
-	if c, differs := sm.keys.pending.Reconfigure(want, sm.settings.KeysRevision, sm.next, sm.host.NewKeySecret); differs {
-		sm.stageCommand(keySettingsCommand{change: c})
-		if sm.keys.asking.waiting { // for a response that is void from here on
-			sm.raft.Defer(sm.decideQueued)
-		}
-		sm.keys.asking = new(asking)
+	c, differs := sm.keys.pending.Reconfigure(want, sm.settings.KeysRevision, sm.next, sm.host.NewKeySecret)
+	if !differs {
+		return
 	}
+	sm.stageCommand(keySettingsCommand{change: c})
+
+	// What other partitions have said under the old settings is void. So is a response that the
+	// queue waits for, which would then never wake it.
+	if sm.keys.asking.waiting {
+		sm.raft.Defer(sm.decideQueued)
+	}
+	sm.keys.asking = new(asking)
 }
 
 // stageKeyEviction raises the key floor if that is needed and allowed for adding this many keys.
@@ -209,6 +257,8 @@ func (sm *stateMachine) stageKeyEviction(now time.Time, added int) (evicted bool
 	if !must {
 		return false, err
 	}
+
+	// The number of evicted keys is known only once the command has changed the pending state.
 	held := sm.keys.pending.Held()
 	var removed int64
 	sm.stageCommand(keySettingsCommand{change: c, evicted: &removed})
@@ -218,7 +268,8 @@ func (sm *stateMachine) stageKeyEviction(now time.Time, added int) (evicted bool
 
 // stageKeyed stages the entries of an accepted batch.
 func (sm *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, v *keyrules.Verdict) {
-	s, id := q.s, q.s.identity()
+	s := q.s
+	id := s.identity()
 	sm.stageRules(id)
 
 	// The stored records alone will not show whether a later batch is a retry of this one.
@@ -235,36 +286,50 @@ func (sm *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, 
 	if s.KeySource != nil && s.KeySource.Outcomes {
 		outcomes = wire.NewOutcomes(v.Dropped, v.Conflicting)
 	}
+
+	// A batch with only duplicates takes no offsets, but still needs an entry. That advances the
+	// producer's sequence, and makes the response wait behind the originals.
 	if v.Outcome == keyrules.DuplicatesOnly {
 		sm.staged = append(sm.staged, s)
 		ack := Ack{Base: v.Response, Decision: d, Duplicates: int32(len(v.Dropped)), Outcomes: outcomes}
 		if s.unmixed() {
 			ack.Originals = v.Originals
 		}
+
 		frame := keyrules.Duplicates{Identity: id, Response: v.Response, Counts: counts, Digest: digest}
 		sm.addToProposal(frame.AppendTo(raftlog.EncodeCommand(seglog.KindDuplicates, nil)), inFlight{
-			base: sm.next, next: sm.next, id: id, keyed: &keyedBatch{response: v.Response, counts: counts},
-			response: responseTo(s, ack), held: takeCharge(s),
+			base:     sm.next,
+			next:     sm.next,
+			id:       id,
+			keyed:    &keyedBatch{response: v.Response, counts: counts},
+			response: responseTo(s, ack),
+			held:     takeCharge(s),
 		})
 		return
 	}
+
 	data := s.Batch
 	if v.Outcome == keyrules.Mixed {
 		data = q.rewritten
 	}
-	extracted := q.keys != s.Keys
+	extracted := q.keys != s.Keys // before assignOffsets, which clears s.Keys
 	f := sm.assignOffsets(now, s, data, d)
 	f.response.ack.Duplicates = int32(len(v.Dropped))
 	f.response.ack.Outcomes = outcomes
+
+	// The replicas take the keys from a frame directly before the batch. The frame names the
+	// batch's offset and CRC, so it is built after the batch and staged before it.
 	if v.NeedsFrame() || counts.Unchecked > 0 {
 		f.keyed = &keyedBatch{added: v.Added, counts: counts, uncharged: max(len(data)-len(s.Batch), 0)}
 		if extracted {
 			f.keyed.uncharged += len(v.Added) * keyBytes
 		}
+
 		h, _ := batch.ParseHeader(data)
 		frame := keyrules.AppendKeysWithDigest(raftlog.EncodeCommand(seglog.KindKeys, nil), h, v.Added, counts, digest)
 		sm.addToProposal(frame, inFlight{base: sm.next, next: sm.next, keysFrame: true})
 	}
+
 	sm.addToProposal(data, f)
 }
 
@@ -276,13 +341,16 @@ func (sm *stateMachine) addKeyedToPending(f *inFlight) {
 		return
 	}
 	sm.pending.RecordWithTime(f.id, f.base, f.appendTime)
-	k, added := sm.keys, f.keyed.added
+
+	// Until the batch is applied, its keys are only in the head, which is lost with the proposal.
+	k := sm.keys
+	added := f.keyed.added
 	k.pending.AddKeys(sm.pending.Clock(), len(added), f.next)
 	if k.head == nil {
 		k.head = spareHeads.Get().(map[keyindex.Fingerprint]headRow)
 	}
 	for _, key := range added {
-		k.head[key.Fingerprint] = headRow{f.base + batch.Offset(key.Delta), key.Checksum}
+		k.head[key.Fingerprint] = headRow{offset: f.base + batch.Offset(key.Delta), checksum: key.Checksum}
 	}
 	k.headPeak = max(k.headPeak, len(k.head))
 	k.uncharged += f.keyed.uncharged
@@ -295,12 +363,15 @@ func (k *keyState) removeFromHead(f *inFlight) {
 			delete(k.head, key.Fingerprint)
 		}
 	}
+
 	if k.head != nil && len(k.head) == 0 {
 		if k.headPeak <= keptHeadKeys {
 			spareHeads.Put(k.head)
 		}
-		k.head, k.headPeak = nil, 0
+		k.head = nil
+		k.headPeak = 0
 	}
+
 	k.uncharged -= f.keyed.uncharged
 	f.keyed.added = nil // they are no longer charged
 }
@@ -313,10 +384,12 @@ func (sm *stateMachine) maintainKeys(now time.Time) {
 	if k == nil || k.pending.Held() == 0 && len(k.asking.failing) == 0 { // probes need current settings
 		return
 	}
+
 	// On a full disk, the entries of at most one call wait.
 	if !sm.raft.Ready() || sm.host.MetadataStale() || sm.raft.Applied() < sm.raft.LastIndex() {
 		return
 	}
+
 	sm.raft.SetNow(now)
 	sm.stageKeySettings()
 	if k.pending.IdleClockDue(sm.pending.Clock(), sm.logTime(now)) {
@@ -330,10 +403,15 @@ func (sm *stateMachine) maintainKeys(now time.Time) {
 
 // countDecided reports an accepted batch to the host and the log.
 func (sm *stateMachine) countDecided(now time.Time, q *queued, v *keyrules.Verdict) {
-	counts := KeyCounts{Duplicates: int64(len(v.Dropped)), Conflicts: int64(v.Conflicts), WithoutRecordKey: int64(q.keys.Keyless)}
+	counts := KeyCounts{
+		Duplicates:       int64(len(v.Dropped)),
+		Conflicts:        int64(v.Conflicts),
+		WithoutRecordKey: int64(q.keys.Keyless),
+	}
 	if counts != (KeyCounts{}) {
 		sm.host.CountKeys(counts)
 	}
+
 	sm.countMissing(now, q)
 	sm.logConflicts(now, q.s, v)
 	if q.s.reused != nil {
@@ -358,13 +436,15 @@ func (sm *stateMachine) countMissing(now time.Time, q *queued) {
 	if k.Missing > 0 {
 		sm.host.CountKeys(KeyCounts{Missing: int64(k.Missing), OtherCase: int64(k.OtherCase), Spelling: k.Spelling})
 	}
+
 	if k.OtherCase == 0 {
 		return
 	}
 	if suppressed, ok := sm.keys.spellingLog.Allow(now); ok {
 		sm.logger.Warn("header differs from dedup.header in case; it is not used as an idempotency key",
 			"header", k.Spelling, "dedup_header", sm.keys.pending.Settings().Header, "records", k.OtherCase,
-			"producer_id", int64(q.s.Header.ProducerID), "hint", "set dedup.header.match=ignore-case", "suppressed", suppressed)
+			"producer_id", int64(q.s.Header.ProducerID),
+			"hint", "set dedup.header.match=ignore-case", "suppressed", suppressed)
 	}
 }
 
@@ -372,13 +452,15 @@ func (sm *stateMachine) logConflicts(now time.Time, s *Submission, v *keyrules.V
 	if v.Conflicts == 0 {
 		return
 	}
+
 	if suppressed, ok := sm.keys.conflictLog.Allow(now); ok {
 		logger := sm.logger
 		if v.ConflictWith.Partition != wire.SamePartition {
 			logger = logger.With("original_partition", v.ConflictWith.Partition)
 		}
 		logger.Warn("idempotency key reused with another payload", "records", v.Conflicts,
-			"producer_id", int64(s.Header.ProducerID), "record_index", v.FirstConflict, "original_offset", int64(v.ConflictWith.Offset),
+			"producer_id", int64(s.Header.ProducerID), "record_index", v.FirstConflict,
+			"original_offset", int64(v.ConflictWith.Offset),
 			"action", sm.keys.pending.Settings().Conflict.String(), "suppressed", suppressed)
 	}
 }

@@ -34,8 +34,11 @@ const (
 )
 
 var (
-	errLookupFailed = &localError{fmt.Errorf("%w: failed to read the stored keys", ErrKeysBehind), raftgroup.FilesFailing}
-	errRunsBehind   = &localError{ErrKeysBehind, raftgroup.FilesFailing}
+	errLookupFailed = &localError{
+		error:     fmt.Errorf("%w: failed to read the stored keys", ErrKeysBehind),
+		condition: raftgroup.FilesFailing,
+	}
+	errRunsBehind = &localError{error: ErrKeysBehind, condition: raftgroup.FilesFailing}
 )
 
 // keyStep is what the first batch of the queue needs next.
@@ -104,31 +107,51 @@ func (sm *stateMachine) decideQueued(now time.Time) {
 		return
 	}
 	sm.raft.SetNow(now)
-	stale, step, canceled, decided := sm.host.MetadataStale(), stepDone, false, 0
+
+	stale := sm.host.MetadataStale()
+	step := stepDone
+	canceled := false
+	decided := 0
 	for _, q := range k.queue {
 		if q.busy {
 			break
 		}
-		if step = sm.decideKeyed(now, q, stale); step != stepDone {
+		step = sm.decideKeyed(now, q, stale)
+		if step != stepDone {
 			break
 		}
+
 		if q.s.Acks != -1 {
 			sm.raft.AwaitFlush()
 		}
 		canceled = canceled || q.s.canceled.Load()
 		q.closeLookup()
 		decided++
+
+		// A round ends with its last batch. The keys that it has won are staged by now, so other
+		// partitions find them without the intents.
 		if decided == len(k.queue) || k.queue[decided].round != k.asking.round {
 			k.asking.round = nil
 		}
 	}
 	k.queue = slices.Delete(k.queue, 0, decided)
+
 	sm.proposeStaged()
 	if canceled {
 		sm.endCanceled()
 	}
+
+	// The queue is also empty if Raft has dropped the proposal.
+	if len(k.queue) > 0 {
+		sm.startStep(now, step)
+	}
+}
+
+// startStep starts what the first batch of the queue needs. Each step calls decideQueued when it
+// has ended.
+func (sm *stateMachine) startStep(now time.Time, step keyStep) {
+	k := sm.keys
 	switch {
-	case len(k.queue) == 0:
 	case step == stepFlush && !k.flush.running:
 		sm.startFlush()
 	case step == stepAsk:
@@ -136,6 +159,7 @@ func (sm *stateMachine) decideQueued(now time.Time) {
 	case step == stepPause:
 		sm.startPause(k.queue[0])
 	case k.working:
+		// The steps below are jobs for the queue, of which only one runs at a time.
 	case step == stepLookUp:
 		sm.startLookups()
 	case step == stepRewrite:
@@ -145,18 +169,21 @@ func (sm *stateMachine) decideQueued(now time.Time) {
 	}
 }
 
-// failQueued responds to the undecided submissions of a replica that has gone offline as to later
-// ones. ErrOffline would tell the client that a retry of a stored batch is not stored.
+// failQueued responds to the undecided submissions of a replica that has gone offline.
 func (sm *stateMachine) failQueued() {
 	if errors.Is(sm.raft.Offline(), raftgroup.ErrStopped) {
 		sm.rejectQueued(raftgroup.ErrStopped)
 		return
 	}
+
+	// ErrOffline for all would tell a client that the retry of a stored batch is not stored. An
+	// offline replica finds no batch new, so each gets a response here.
 	for _, q := range sm.keys.queue {
 		sm.respondUnlessNew(sm.raft.Now(), q.arrived, q.s, false)
 		q.closeLookup()
 	}
-	sm.keys.queue, sm.keys.asking = nil, new(asking)
+	sm.keys.queue = nil
+	sm.keys.asking = new(asking)
 }
 
 // rejectQueued responds to all undecided submissions with a retriable error, which must leave open
@@ -165,11 +192,13 @@ func (sm *stateMachine) rejectQueued(reason error) {
 	if sm.keys == nil {
 		return
 	}
+
 	for _, q := range sm.keys.queue {
 		sm.rejectRetriable(q.s, reason)
 		q.closeLookup()
 	}
-	sm.keys.queue, sm.keys.asking = nil, new(asking)
+	sm.keys.queue = nil
+	sm.keys.asking = new(asking)
 }
 
 // lookUpInMemory looks up the keys of q and returns true if that needs no job.
@@ -177,6 +206,7 @@ func (k *keyState) lookUpInMemory(q *queued) bool {
 	if !q.hasKeysOf(k.pending.Scheme()) {
 		return false
 	}
+
 	q.closeLookup()
 	q.lookup = k.index.NewLookup()
 	if !q.lookup.TryInMemory(fingerprints(q.keys)) {
@@ -209,7 +239,9 @@ type lookupItem struct {
 // are absent or of another scheme.
 func (sm *stateMachine) startLookups() {
 	k := sm.keys
-	index, scheme := k.index, k.pending.Scheme()
+	index := k.index
+	scheme := k.pending.Scheme()
+
 	var items []lookupItem
 	keys, copied := 0, 0
 	for _, q := range k.queue {
@@ -219,6 +251,7 @@ func (sm *stateMachine) startLookups() {
 		if q.lookedUp(scheme) || q.invalid != nil || q.lookupFailed || q.s.Invalid {
 			continue
 		}
+
 		q.closeLookup()
 		item := lookupItem{q: q, header: q.s.Header, lookup: index.NewLookup()}
 		if q.hasKeysOf(scheme) {
@@ -226,25 +259,32 @@ func (sm *stateMachine) startLookups() {
 			keys += len(q.keys.List)
 		} else {
 			item.data = bytes.Clone(q.s.Batch)
-			keys, copied = keys+int(min(item.header.Count, maxLookupKeys)), copied+len(item.data)
+			keys += int(min(item.header.Count, maxLookupKeys))
+			copied += len(item.data)
 			if scheme.TopicScope() {
 				copied += int(item.header.Count) * keyrules.TopicKeyBytesMax
 			}
 		}
+
 		// The lookup is the submission's already, so that a rejection closes it.
-		q.busy, q.lookup = true, item.lookup
+		q.busy = true
+		q.lookup = item.lookup
 		items = append(items, item)
 	}
+
+	// Extracting keys may mean decompressing, which must not hold up the workers for lookups.
 	kind := KeyLookup
 	if copied > 0 {
 		kind = KeyRewrite
 	}
+
 	var err error
-	sm.runQueueJob(kind, func() { err = runLookups(items, scheme, sm.host.KeyCodecs()) }, func(now time.Time) {
+	job := func() { err = runLookups(items, scheme, sm.host.KeyCodecs()) }
+	sm.runQueueJob(kind, job, func(now time.Time) {
 		for _, item := range items {
 			item.deliver()
 		}
-		if index == k.index {
+		if index == k.index { // or else a snapshot has replaced it, and the error means nothing
 			sm.checkKeyJob(now, err)
 		}
 	})
@@ -263,6 +303,7 @@ func runLookups(items []lookupItem, scheme *keyrules.Scheme, codecs *keyrules.Co
 			}
 			item.keys = &keys
 		}
+
 		if err := item.lookup.Run(fingerprints(item.keys)); err != nil {
 			return err
 		}
@@ -274,7 +315,10 @@ func runLookups(items []lookupItem, scheme *keyrules.Scheme, codecs *keyrules.Co
 // deliver passes the result of the job to the submission.
 func (item lookupItem) deliver() {
 	q := item.q
-	q.busy, q.keys, q.invalid = false, item.keys, item.invalid
+	q.busy = false
+	q.keys = item.keys
+	q.invalid = item.invalid
+
 	if !item.found {
 		q.closeLookup()
 		q.lookupFailed = item.invalid == nil
@@ -283,10 +327,14 @@ func (item lookupItem) deliver() {
 
 // startRewrite starts a job that removes the records in q.dropped from the batch.
 func (sm *stateMachine) startRewrite(q *queued) {
-	data, header, dropped := bytes.Clone(q.s.Batch), q.s.Header, q.dropped
-	var err error
+	data := bytes.Clone(q.s.Batch)
+	header := q.s.Header
+	dropped := q.dropped
 	q.busy = true
-	sm.runQueueJob(KeyRewrite, func() { data, _, err = keyrules.Rewrite(sm.host.KeyCodecs(), data, header, dropped, maxRewrittenBytes) }, func(time.Time) {
+
+	var err error
+	job := func() { data, _, err = keyrules.Rewrite(sm.host.KeyCodecs(), data, header, dropped, maxRewrittenBytes) }
+	sm.runQueueJob(KeyRewrite, job, func(time.Time) {
 		q.busy = false
 		switch {
 		case errors.Is(err, record.ErrNoRoom):
@@ -302,14 +350,17 @@ func (sm *stateMachine) startRewrite(q *queued) {
 // startChecksums starts a job that computes the checksums by which the batch is compared with the
 // records that other partitions hold for its keys.
 func (sm *stateMachine) startChecksums(q *queued) {
-	data, header := bytes.Clone(q.s.Batch), q.s.Header
+	data := bytes.Clone(q.s.Batch)
+	header := q.s.Header
 	requests := sm.keys.asking.round.MissingChecksums(q.keys.List, nil)
 	q.busy = true
 
 	var checksums keyrules.Checksums
 	var err error
-	sm.runQueueJob(KeyRewrite, func() { checksums, err = sm.host.KeyCodecs().Checksums(data, header, requests) }, func(time.Time) {
-		q.busy, q.checksums = false, checksums
+	job := func() { checksums, err = sm.host.KeyCodecs().Checksums(data, header, requests) }
+	sm.runQueueJob(KeyRewrite, job, func(time.Time) {
+		q.busy = false
+		q.checksums = checksums
 		if err != nil {
 			q.invalid = fmt.Errorf("%w: %w", ErrKeyRecords, err)
 		}

@@ -65,27 +65,40 @@ type replying struct {
 // delay that without limit.
 func (r *Replica) CheckKeys(q keyround.Query, done func(keyround.Reply)) {
 	sm := r.sm
-	r.inquire(&inquiry{keys: q.Keys, fail: func(error) { done(keyround.Reply{}) }, respond: func(in *inquiry) bool {
-		done(sm.reply(q, in))
-		return true
-	}})
+	r.inquire(&inquiry{
+		keys: q.Keys,
+		respond: func(in *inquiry) bool {
+			done(sm.reply(q, in))
+			return true
+		},
+		fail: func(error) { done(keyround.Reply{}) },
+	})
 }
 
+// reply returns the state of each key of a query whose inquiry is confirmed and searched.
 func (sm *stateMachine) reply(q keyround.Query, in *inquiry) keyround.Reply {
 	k := sm.keys
+
+	// The settings must be committed here, and not about to change. They include the number of
+	// partitions, so a new partition stores no key before this one durably knows that it must ask
+	// it.
 	if q.Agreement != k.applied.Settings().Agreement() || q.Agreement != k.pending.Settings().Agreement() {
 		return keyround.Reply{}
 	}
-	reply, own := keyround.Reply{OK: true}, sm.host.Partition()
+
+	reply := keyround.Reply{OK: true}
+	own := sm.host.Partition()
 	for i, fp := range in.fingerprints {
 		f := sm.findInLog(in, i)
 		switch {
 		case f.State == keyround.Free:
+			// The log lacks the key, but this leader may intend to store it too.
 			f.State = k.asking.round.Contest(fp, own, q.From)
 		case f.State == keyround.Busy && k.replying.stall.overdue(sm.raft.Now()):
 			// Otherwise each retry of a copy would hold up the other partition's queue once more.
 			f.State = keyround.Unavailable
 		}
+
 		if f.State != keyround.Free {
 			reply.Findings = append(reply.Findings, f)
 		}
@@ -98,9 +111,13 @@ func (sm *stateMachine) reply(q keyround.Query, in *inquiry) keyround.Reply {
 
 // findInLog returns what the committed and the proposed entries say about key i of an inquiry.
 func (sm *stateMachine) findInLog(in *inquiry, i int) keyround.Finding {
-	k, f := sm.keys, keyround.Finding{Key: int32(i)}
+	k := sm.keys
+	f := keyround.Finding{Key: int32(i)}
 	row, committed := in.lookup.Find(i, in.fingerprints[i])
 	_, proposed := k.head[in.fingerprints[i]]
+
+	// The other partition drops its record if the key is Stored, and stores it if the key is Free.
+	// So whatever may still change is Busy.
 	switch {
 	case !committed || row.Offset < k.applied.Floor():
 		if proposed {
@@ -109,8 +126,11 @@ func (sm *stateMachine) findInLog(in *inquiry, i int) keyround.Finding {
 	case row.Offset < k.pending.Floor(): // the entry that removes the key may still be lost
 		f.State = keyround.Busy
 	case row.Offset < k.replying.replicated:
-		f.State, f.Offset, f.Checksum = keyround.Stored, row.Offset, row.Checksum
+		f.State = keyround.Stored
+		f.Offset = row.Offset
+		f.Checksum = row.Checksum
 	case sm.checkMinISR(sm.raft.Now(), -1) != nil:
+		// The record is on too few replicas, and the ISR is too small to change that soon.
 		f.State = keyround.Unavailable
 	default:
 		f.State = keyround.Busy
@@ -131,20 +151,28 @@ type HeldKey struct {
 // ErrNotEnoughReplicas, ErrKeysBehind, the context's error, and those of package raftgroup.
 func (r *Replica) LookUpKey(ctx context.Context, key []byte) (*HeldKey, error) {
 	var held *HeldKey
-	sm, ended := r.sm, make(chan error, 1)
-	r.inquire(&inquiry{keys: [][]byte{slices.Clone(key)}, fail: func(err error) { ended <- err }, respond: func(in *inquiry) bool {
+	sm := r.sm
+	ended := make(chan error, 1)
+
+	respond := func(in *inquiry) bool {
 		switch f := sm.findInLog(in, 0); f.State {
 		case keyround.Busy:
-			return ctx.Err() != nil
+			return ctx.Err() != nil // try again in the next turn, unless the caller has left
 		case keyround.Unavailable:
 			ended <- ErrNotEnoughReplicas
 			return true
 		case keyround.Stored:
-			held = &HeldKey{f.Offset, sm.keys.pending.Remaining(f.Offset, sm.logTime(sm.raft.Now()))}
+			held = &HeldKey{Offset: f.Offset, Remaining: sm.keys.pending.Remaining(f.Offset, sm.logTime(sm.raft.Now()))}
 		}
 		ended <- nil
 		return true
-	}})
+	}
+	r.inquire(&inquiry{
+		keys:    [][]byte{slices.Clone(key)},
+		respond: respond,
+		fail:    func(err error) { ended <- err },
+	})
+
 	select {
 	case err := <-ended:
 		return held, err
@@ -153,11 +181,13 @@ func (r *Replica) LookUpKey(ctx context.Context, key []byte) (*HeldKey, error) {
 	}
 }
 
+// inquire passes an inquiry to the loop goroutine, or fails it.
 func (r *Replica) inquire(in *inquiry) {
 	if r.loop == nil {
 		in.fail(r.offline())
 		return
 	}
+
 	in.bytes = inquiryBytes
 	for _, key := range in.keys {
 		in.bytes += inquiryKeyBytes + len(key)
@@ -166,6 +196,7 @@ func (r *Replica) inquire(in *inquiry) {
 		in.fail(ErrKeysBehind)
 		return
 	}
+
 	r.postedInquiryBytes.Add(int64(in.bytes))
 	posted := r.loop.Post(func(now time.Time) {
 		r.postedInquiryBytes.Add(-int64(in.bytes))
@@ -179,11 +210,14 @@ func (r *Replica) inquire(in *inquiry) {
 	}
 }
 
+// admitInquiry starts the two things that a response waits for: the search for the keys, and the
+// confirmation of this leader. serveInquiries goes on from there.
 func (sm *stateMachine) admitInquiry(now time.Time, in *inquiry) error {
 	sm.raft.SetNow(now)
 	if err := sm.raft.CheckReady(); err != nil {
 		return err
 	}
+
 	k := sm.keys
 	if k != nil && !sm.host.MetadataStale() { // a partition without batches must learn new settings too
 		sm.stageKeySettings()
@@ -192,16 +226,24 @@ func (sm *stateMachine) admitInquiry(now time.Time, in *inquiry) error {
 	if !sm.pendingKeys().Enabled() {
 		return errKeySource
 	}
+
 	if k.replying.bytes >= maxInquiryBytes {
 		return ErrKeysBehind
 	}
-	k.replying.inquiries, k.replying.bytes = append(k.replying.inquiries, in), k.replying.bytes+in.bytes
-	in.admitted, in.scheme, in.lookup = now, k.pending.Scheme(), k.index.NewLookup()
+	k.replying.inquiries = append(k.replying.inquiries, in)
+	k.replying.bytes += in.bytes
+
+	in.admitted = now
+	in.scheme = k.pending.Scheme()
+	in.lookup = k.index.NewLookup()
 	if in.bytes <= maxLoopInquiryBytes {
 		in.fingerprints = in.scheme.Fingerprints(in.keys)
+
 		// A probe waits behind a running search, or it would report a hung disk as available.
 		in.searched = (len(in.keys) > 0 || !k.replying.searching) && in.lookup.TryInMemory(in.fingerprints)
 	}
+
+	// A deposed leader would call a key free that its successor has stored.
 	sm.raft.ReadIndex(func() bool { return !in.ended }, func(err error) {
 		in.confirmed = err == nil
 		if err != nil {
@@ -217,11 +259,14 @@ func (sm *stateMachine) serveInquiries() {
 	if sm.keys == nil || !sm.raft.Ready() {
 		return
 	}
-	r := &sm.keys.replying
-	r.noteReplicated(sm.retryIndex(), sm.raft.Applied(), sm.highWatermark)
-	r.noteProgress(sm.raft.Now(), min(sm.retryIndex(), sm.raft.Applied()), sm.raft.LastIndex())
+
+	rp := &sm.keys.replying
+	rp.noteReplicated(sm.retryIndex(), sm.raft.Applied(), sm.highWatermark)
+	rp.noteProgress(sm.raft.Now(), min(sm.retryIndex(), sm.raft.Applied()), sm.raft.LastIndex())
+
+	// An inquiry stays in the list until it has failed or has its response.
 	var unsearched []*inquiry
-	r.inquiries = slices.DeleteFunc(r.inquiries, func(in *inquiry) bool {
+	rp.inquiries = slices.DeleteFunc(rp.inquiries, func(in *inquiry) bool {
 		switch {
 		case in.err != nil:
 			sm.noteRejection(sm.raft.Now(), in.err)
@@ -230,58 +275,69 @@ func (sm *stateMachine) serveInquiries() {
 			in.fail(errKeySource)
 		case !in.searched && sm.raft.Now().Sub(in.admitted) >= keyround.Timeout:
 			in.fail(ErrKeysBehind) // its caller has given up, and its lookup keeps all later memtables
-		case !in.searched && !r.searching:
+		case !in.searched && !rp.searching:
 			unsearched = append(unsearched, in)
 			return false
 		case !in.searched || !in.confirmed || !in.respond(in):
 			return false
 		}
-		r.end(in)
+		rp.end(in)
 		return true
 	})
+
 	if len(unsearched) > 0 {
 		sm.startSearch(unsearched)
 	}
 }
 
-// noteReplicated advances r.replicated. The entries up to enough are on min.insync.replicas replicas.
-func (r *replying) noteReplicated(enough, applied seglog.Index, highWatermark batch.Offset) {
-	if enough >= r.nextIndex {
-		r.replicated, r.nextOffset, r.nextIndex = r.nextOffset, highWatermark, applied
+// noteReplicated advances rp.replicated. The entries up to enough are on min.insync.replicas
+// replicas.
+func (rp *replying) noteReplicated(enough, applied seglog.Index, highWatermark batch.Offset) {
+	// Under load, enough may never catch up with applied. So rp.replicated follows in steps, each
+	// to an earlier high watermark whose entry is known.
+	if enough >= rp.nextIndex {
+		rp.replicated = rp.nextOffset
+		rp.nextOffset = highWatermark
+		rp.nextIndex = applied
 	}
+
 	if enough >= applied {
-		r.replicated = highWatermark
+		rp.replicated = highWatermark
 	}
 }
 
-// noteProgress updates r.stall for a log that ends at last.
-func (r *replying) noteProgress(now time.Time, done, last seglog.Index) {
-	if done > r.done || done >= last {
-		r.done, r.stall = done, failure{}
+// noteProgress updates rp.stall for a log that ends at last.
+func (rp *replying) noteProgress(now time.Time, done, last seglog.Index) {
+	if done > rp.done || done >= last {
+		rp.done = done
+		rp.stall = failure{}
 	}
 	if done < last {
-		r.stall = r.stall.orFrom(now)
+		rp.stall = rp.stall.orFrom(now)
 	}
 }
 
-func (r *replying) end(in *inquiry) {
+func (rp *replying) end(in *inquiry) {
 	in.lookup.Close()
-	in.ended, r.bytes = true, r.bytes-in.bytes
+	in.ended = true
+	rp.bytes -= in.bytes
 }
 
 // failInquiries ends all inquiries of a replica that has stopped serving.
-func (r *replying) failInquiries(err error) {
-	for _, in := range r.inquiries {
+func (rp *replying) failInquiries(err error) {
+	for _, in := range rp.inquiries {
 		in.fail(err)
-		r.end(in)
+		rp.end(in)
 	}
-	*r = replying{searching: r.searching}
+	*rp = replying{searching: rp.searching}
 }
 
 // startSearch starts a job that searches the runs. It owns the inquiries' fingerprints meanwhile.
 func (sm *stateMachine) startSearch(inquiries []*inquiry) {
-	k, index := sm.keys, sm.keys.index
+	k := sm.keys
+	index := sm.keys.index
 	k.replying.searching = true
+
 	sm.host.RunKeyJob(KeyInquiry, func() {
 		var err error
 		for _, in := range inquiries {
@@ -292,6 +348,7 @@ func (sm *stateMachine) startSearch(inquiries []*inquiry) {
 				break
 			}
 		}
+
 		sm.loop.Post(func(now time.Time) {
 			k.replying.searching = false
 			for _, in := range inquiries {
@@ -300,7 +357,7 @@ func (sm *stateMachine) startSearch(inquiries []*inquiry) {
 					in.err = errLookupFailed
 				}
 			}
-			if index == k.index {
+			if index == k.index { // or else a snapshot has replaced it, and the error means nothing
 				sm.checkKeyJob(now, err)
 			}
 		})

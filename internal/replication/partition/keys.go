@@ -30,7 +30,8 @@ import (
 //   - A batch with A and B is rewritten without A, and proposed behind a keys frame that lists B.
 //     Every replica takes B from that frame, if the batch is the next entry (keyapply.go).
 //   - A batch with only A becomes a duplicates frame, which advances the producer's sequence. It
-//     follows the original in the log, so invariants 3 and 6 cover its response.
+//     follows the original in the log, so its response cannot precede the original's fsync or,
+//     with acks=all, its commit.
 //
 // With dedup.scope=topic, the leader also asks the other partitions about the keys that it lacks
 // (keyask.go), and they ask it (keyreply.go).
@@ -134,7 +135,10 @@ func withChange(s *keyrules.State, c keyrules.Change) *keyrules.State {
 // proposal would otherwise suppress its own retry.
 func (sm *stateMachine) resetPendingKeys() {
 	if k := sm.keys; k != nil {
-		k.pending, k.head, k.headPeak, k.uncharged = k.applied.Clone(), nil, 0, 0
+		k.pending = k.applied.Clone()
+		k.head = nil
+		k.headPeak = 0
+		k.uncharged = 0
 	}
 }
 
@@ -152,8 +156,12 @@ func (sm *stateMachine) stopServingKeys() {
 // it.
 func (sm *stateMachine) snapshotKeys(s *raftgroup.Snapshot) {
 	s.Size += len(s.Sections[snapshot.KeyRunsTag])
+
+	// A restart does not apply the keys frames before the snapshot again, so their keys must be in
+	// durable key runs first.
 	if sm.appliedKeys().Held() > 0 {
-		s.KeysNeeded, s.Prepare = sm.highWatermark, sm.keys.index.Seal(sm.highWatermark)
+		s.KeysNeeded = sm.highWatermark
+		s.Prepare = sm.keys.index.Seal(sm.highWatermark)
 	}
 }
 
@@ -166,9 +174,13 @@ func (sm *stateMachine) restoreKeys(applied *keyrules.State) {
 	case applied == nil:
 		return
 	}
+
 	sm.useKeys()
 	k := sm.keys
-	k.applied, k.frame, k.frameIndex, k.overflow = applied, keyrules.KeysFrame{}, 0, 0
+	k.applied = applied
+	k.frame = keyrules.KeysFrame{}
+	k.frameIndex = 0
+	k.overflow = 0
 	sm.resetPendingKeys()
 }
 
@@ -182,7 +194,9 @@ func (sm *stateMachine) closeKeys() {
 // keyStatus fills in the fields for idempotency keys.
 func (sm *stateMachine) keyStatus(s *Status, now time.Time) {
 	k := sm.keys
-	s.KeysHeld, s.KeyScheme, s.KeyTotals = k.applied.Held(), k.applied.Scheme(), k.applied.Counts()
+	s.KeysHeld = k.applied.Held()
+	s.KeyScheme = k.applied.Scheme()
+	s.KeyTotals = k.applied.Counts()
 	if s.Ready {
 		s.KeyScheme = k.pending.Scheme()
 	}
@@ -224,16 +238,19 @@ func (sm *stateMachine) startDueRunJobs() {
 	if k == nil || sm.raft.Offline() != nil {
 		return
 	}
+
 	index := k.index
 	if k.overflow > 0 && !index.Behind() {
 		k.overflow = 0
 	}
 	index.SetFloor(k.applied.Floor())
+
 	if k.flush.mayStart(sm.raft.Now()) && index.FlushDue() {
 		sm.startFlush()
 	}
 	if k.merge.mayStart(sm.raft.Now()) && index.MergeDue() {
-		sm.startRunJob(KeyMerge, &k.merge, mergeRetryDelay, func() error { return index.Merge(sm.host.KeyMergePause()) })
+		merge := func() error { return index.Merge(sm.host.KeyMergePause()) }
+		sm.startRunJob(KeyMerge, &k.merge, mergeRetryDelay, merge)
 	}
 }
 
@@ -244,6 +261,7 @@ func (sm *stateMachine) startFlush() {
 func (sm *stateMachine) startRunJob(kind KeyJob, j *runJob, retryDelay time.Duration, job func() error) {
 	j.running = true
 	index := sm.keys.index
+
 	sm.host.RunKeyJob(kind, func() {
 		err := job()
 		sm.loop.Post(func(now time.Time) {
@@ -257,16 +275,18 @@ func (sm *stateMachine) startRunJob(kind KeyJob, j *runJob, retryDelay time.Dura
 	})
 }
 
-// checkKeyJob handles the error of a job on key runs. A replica with a corrupt run goes offline:
-// it could only guess which keys are new.
+// checkKeyJob handles the error of a job on key runs.
 func (sm *stateMachine) checkKeyJob(now time.Time, err error) {
 	if err == nil || errors.Is(err, fs.ErrClosed) || errors.Is(err, prefix.ErrSuperseded) {
 		return
 	}
+
+	// A replica with a corrupt run goes offline, because it could only guess which keys are new.
 	if _, corrupt := errors.AsType[*seglog.CorruptionError](err); corrupt {
 		sm.loop.FailCorrupt(err)
 		return
 	}
+
 	sm.raft.ReportFileError(err)
 	if suppressed, ok := sm.keys.failureLog.Allow(now); ok {
 		sm.logger.Warn("failed to read or write key runs; will retry", "error", err, "suppressed", suppressed)

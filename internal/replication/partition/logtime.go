@@ -42,21 +42,22 @@ func (sm *stateMachine) logTime(now time.Time) int64 {
 	return applied + now.Sub(sm.clockApplied).Milliseconds()
 }
 
-// stageClock stages a checksum and a clock entry if the latest clock entry is interval old. A
-// partition's first clock entry is wall time.
-//
-// A clock entry expires idempotency keys by the window in the log, so a change of the key settings
-// goes first. The caller must have current metadata.
+// stageClock stages a checksum and a clock entry if the latest clock entry is interval old. The
+// caller must have current metadata.
 func (sm *stateMachine) stageClock(now time.Time, interval time.Duration) {
 	ms := sm.logTime(now)
 	if ms < 0 {
-		ms = max(now.UnixMilli(), 0)
+		ms = max(now.UnixMilli(), 0) // a partition's first clock entry is wall time
 	} else if ms-sm.pending.Clock() < interval.Milliseconds() {
 		return
 	}
+
+	// A clock entry expires idempotency keys by the window in the log, so a change of the key
+	// settings goes first.
 	if sm.pendingKeys().Held() > 0 {
 		sm.stageKeySettings()
 	}
+
 	sm.stageChecksum()
 	sm.stageCommand(clockCommand{ms})
 }
@@ -98,9 +99,12 @@ func (c clockCommand) apply(sm *stateMachine, now time.Time) error {
 	if sm.logTime(now)-c.ms > maxClockInterval.Milliseconds() { // a follower has counted through a failover
 		sm.table.RewindArrivals()
 	}
+
 	sm.table.SetClock(c.ms)
 	sm.appliedKeys().Expire(sm.table.Clock())
 	sm.clockApplied = now
+
+	// The entry is another leader's, whose clock interval is unknown; see idleBefore.
 	if !sm.raft.Ready() {
 		sm.inheritedClock = sm.table.Clock()
 	}

@@ -37,7 +37,10 @@ type retry struct {
 // compareWithOriginal reads the disk, and must not run on the loop goroutine. scheme is the one in
 // force, and may be nil. An error comes with unknownRecords; that the original is gone is none.
 func (r *Replica) compareWithOriginal(sent retry, scheme *keyrules.Scheme) (likeness, error) {
-	id, d := sent.header.Identity(), sent.decision
+	id := sent.header.Identity()
+	d := sent.decision
+
+	// An original with only duplicates left no records, just a frame with a digest of its keys.
 	if d.Dropped {
 		return r.compareKeys(sent, scheme, d.Last+1, func(e seglog.Entry) (keyrules.Digest, bool) {
 			if e.Kind != seglog.KindDuplicates {
@@ -80,7 +83,9 @@ func (r *Replica) compareWithOriginal(sent retry, scheme *keyrules.Scheme) (like
 
 // compareKeys compares the idempotency keys of sent with the digest in its original's frame, which
 // lies at offset. digestOf recognizes that frame.
-func (r *Replica) compareKeys(sent retry, scheme *keyrules.Scheme, offset batch.Offset, digestOf func(seglog.Entry) (keyrules.Digest, bool)) (likeness, error) {
+func (r *Replica) compareKeys(
+	sent retry, scheme *keyrules.Scheme, offset batch.Offset, digestOf func(seglog.Entry) (keyrules.Digest, bool),
+) (likeness, error) {
 	if !scheme.Hashed() {
 		return unknownRecords, nil
 	}

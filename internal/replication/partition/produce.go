@@ -6,21 +6,27 @@ import (
 	"fmt"
 	"time"
 
-	pb "go.etcd.io/raft/v3/raftpb"
-
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
 )
 
+// This file holds the leader's decision on a batch: whether it is new, a retry, or rejected.
+// propose.go takes a new batch from there to Raft.
+
 // errGapAfterRejection rejects a batch whose predecessor just got a retriable error.
-var errGapAfterRejection = fmt.Errorf("%w: sequence gap after a retriable error: %s", raftgroup.ErrNotLeader, batch.GapAdvice)
+var errGapAfterRejection = fmt.Errorf("%w: sequence gap after a retriable error: %s",
+	raftgroup.ErrNotLeader, batch.GapAdvice)
 
 // errGapAfterFailover rejects a batch whose predecessor may have gone to an earlier leader.
-var errGapAfterFailover = fmt.Errorf("%w: sequence gap after a leader change: %s", raftgroup.ErrNotLeader, batch.GapAdvice)
+var errGapAfterFailover = fmt.Errorf("%w: sequence gap after a leader change: %s",
+	raftgroup.ErrNotLeader, batch.GapAdvice)
 
-var gapErrors = [...]error{reorder.AfterRejection: errGapAfterRejection, reorder.AfterFailover: errGapAfterFailover}
+var gapErrors = [...]error{
+	reorder.AfterRejection: errGapAfterRejection,
+	reorder.AfterFailover:  errGapAfterFailover,
+}
 
 // errMajorityFull rejects a batch that could commit only by filling a follower's disk further.
 var errMajorityFull = fmt.Errorf("%w on so many followers that the others are no majority", ErrDiskFull)
@@ -36,98 +42,203 @@ var errOtherEnd = fmt.Errorf("%w: the log does not end where its writer expects"
 func (sm *stateMachine) produce(now time.Time, subs []*Submission) {
 	stale := sm.host.MetadataStale()
 	sm.raft.SetNow(now)
+
 	for _, s := range subs {
+		inTransaction := s.marker != nil || s.Header.Transactional()
 		switch {
+		case !inTransaction && sm.keys == nil:
+			sm.decidePlain(now, s, stale)
+		case !inTransaction:
+			// Idempotency keys may have to be read from the disk, so the batch waits for its turn.
+			sm.keys.queue = append(sm.keys.queue, &queued{s: s, arrived: now, keys: s.Keys})
 		case s.marker != nil:
 			sm.decideMarker(now, s)
-		case s.Header.Transactional():
-			sm.decideTransactional(now, parked{s, now}, stale)
-		case sm.keys != nil:
-			sm.keys.queue = append(sm.keys.queue, &queued{s: s, arrived: now, keys: s.Keys})
 		default:
-			if d, isNew := sm.respondUnlessNew(now, now, s, stale); isNew && sm.checkKeySource(s, nil) && sm.ensureProducer(now, s, d) {
-				sm.stageBatch(now, s, d)
-			}
+			sm.decideTransactional(now, parked{s: s, arrived: now}, stale)
 		}
 	}
+
+	// The same goroutine decides and proposes, so no other entry can get between the two.
 	sm.proposeStaged()
+
 	if sm.keys != nil {
 		sm.decideQueued(now)
 	}
 }
 
-// respondUnlessNew reports whether a submission is valid and next in its producer's sequence. Any other is
-// rejected or is compared with its original. stale is Host.MetadataStale.
+// decidePlain decides on a batch that involves neither idempotency keys nor a transaction, and
+// stages it if it is to be stored. Each step that returns false has taken care of the response.
+func (sm *stateMachine) decidePlain(now time.Time, s *Submission, stale bool) {
+	d, isNew := sm.respondUnlessNew(now, now, s, stale)
+	if !isNew {
+		return
+	}
+
+	// A producer may insist on idempotency keys, which this partition does not have.
+	if !sm.checkKeySource(s, nil) {
+		return
+	}
+
+	// This comes last, because it may evict other producers to make room.
+	if !sm.ensureProducer(now, s, d) {
+		return
+	}
+
+	sm.stageBatch(now, s, d)
+}
+
+// respondUnlessNew is the decision that every batch of a producer goes through. It returns true for
+// a valid batch that is next in its producer's sequence, which the caller must then stage or
+// reject. For a retry or a rejected batch it arranges the response, which may come in a later turn.
 //
-// Duplicates are detected first, before any check whose result may have changed since the original
-// was stored. A full disk takes precedence over all other rejections: a client that got a disk
-// error for one batch and a sequence gap for the next would assume data loss.
-func (sm *stateMachine) respondUnlessNew(now, arrived time.Time, s *Submission, stale bool) (d dedupe.Decision, isNew bool) {
-	if stale && sm.raft.Ready() {
-		sm.rejectRetriable(s, errStaleMetadata)
+// arrived is before now if the batch has waited for its keys or its transaction. stale is
+// Host.MetadataStale.
+func (sm *stateMachine) respondUnlessNew(
+	now, arrived time.Time, s *Submission, stale bool,
+) (d dedupe.Decision, isNew bool) {
+	// Only a leader that knows the whole log can tell a retry from a new batch.
+	if err := sm.checkCanDecide(stale); err != nil {
+		sm.rejectRetriable(s, err)
 		return d, false
 	}
+	if err := sm.checkTermAndEnd(s); err != nil {
+		sm.reject(s, Ack{Err: err})
+		return d, false
+	}
+
+	// The pending state includes the uncommitted proposals, and so recognizes their retries too.
+	// After a failover, a retry can be older than the five batches that it remembers. The windows
+	// saved from earlier terms then correct the decision.
 	id := s.identity()
-	reason := sm.raft.CheckReady()
-	if reason != nil && !sm.raft.CaughtUp() { // the pending state may be out of date
-		sm.rejectRetriable(s, reason)
-		return d, false
-	}
-	if s.Term != 0 && s.Term != sm.raft.Term() {
-		sm.reject(s, Ack{Err: raftgroup.ErrNotLeader})
-		return d, false
-	}
-	if s.End != 0 && s.End != sm.next+batch.Offset(s.Header.Count) {
-		sm.reject(s, Ack{Err: errOtherEnd})
-		return d, false
-	}
 	d = sm.pending.Decide(id)
 	sm.priorWindows.Check(&d, id, sm.table, sm.next, now)
-	switch {
-	case d.Outcome == dedupe.Duplicate && s.Header.Transactional() && !sm.txns.pending.Includes(id):
-		// kafkajs reuses sequences after an abort. A success would acknowledge records that are not
-		// in its transaction.
-		sm.rejectFatal(s, Ack{Err: ErrEndedTransaction})
-		return d, false
-	case d.Outcome == dedupe.Duplicate:
-		sm.queueComparison(s, d)
-		return d, false
-	case reason != nil: // offline
-	case !sm.host.ClaimSpace(s.held()):
-		reason = ErrDiskFull
-	case sm.raft.MajorityFull():
-		reason = cmp.Or(sm.checkMinISR(now, s.Acks), errMajorityFull)
-	default:
-		reason = sm.checkMinISR(now, s.Acks)
-	}
-	if reason != nil {
-		sm.rejectRetriable(s, reason)
+
+	// A retry must succeed even if the disk has filled or a limit was lowered since its original
+	// was stored, so duplicates come before all the checks below.
+	if d.Outcome == dedupe.Duplicate {
+		sm.decideDuplicate(s, id, d)
 		return d, false
 	}
-	if invalid := sm.validate(now, s); invalid != nil {
-		sm.rejectInvalid(now, s, d, invalid)
+
+	// A full disk comes before a sequence gap. A client that got a disk error for one batch and a
+	// gap for the next would conclude that records were lost.
+	if err := sm.checkCanStore(now, s); err != nil {
+		sm.rejectRetriable(s, err)
+		return d, false
+	}
+
+	// These errors are fatal, because they are the client's: the batch breaks a limit of the topic,
+	// or bypasses its producer's open transaction.
+	if err := sm.validate(now, s); err != nil {
+		sm.rejectInvalid(now, s, d, err)
 		return d, false
 	}
 	if _, open := sm.txns.pending.Find(id.ID); open && !s.Header.Transactional() {
 		sm.rejectFatal(s, Ack{Err: errOutsideOpen})
 		return d, false
 	}
-	if d.Reason == dedupe.EpochNotFromZero && s.Header.Transactional() {
-		d.Reason = dedupe.Gap // each transaction may start an epoch, so a failover can cause this too
-	}
-	switch cause := sm.gaps.Check(&d, id, arrived, now); {
-	case cause != reorder.None:
-		sm.reject(s, Ack{Err: gapErrors[cause]})
+
+	// A gap is no loss if the missing batch is about to be retried. A sequence error would make
+	// some clients renumber their batches, which no broker can deduplicate. rejectRetriable would
+	// prolong the gap, and a producer that has really lost a batch must be told in the end.
+	if err := sm.checkTemporaryGap(now, arrived, s, id, &d); err != nil {
+		sm.reject(s, Ack{Err: err})
 		return d, false
-	case d.Outcome != dedupe.Append:
+	}
+
+	// Nothing excuses a wrong sequence or an old epoch any more.
+	if d.Outcome != dedupe.Append {
 		sm.rejectFatal(s, Ack{Decision: d, Err: ErrRejected})
 		return d, false
 	}
+
 	return d, true
 }
 
-// rejectInvalid rejects a batch that is no retry of a stored one for its content.
+// checkCanDecide returns a retriable error if this replica must not say even whether a batch is a
+// retry.
+func (sm *stateMachine) checkCanDecide(stale bool) error {
+	if stale && sm.raft.Ready() {
+		return errStaleMetadata
+	}
+
+	// A follower, or a leader that has yet to apply the entries of earlier terms, may not know the
+	// original. A leader that has caught up and then gone offline does, so it passes here and fails
+	// only in checkCanStore.
+	if !sm.raft.CaughtUp() {
+		return sm.raft.CheckReady()
+	}
+	return nil
+}
+
+// checkTermAndEnd returns an error if the submission is for another term or place in the log. Only
+// writers inside the broker set these conditions.
+func (sm *stateMachine) checkTermAndEnd(s *Submission) error {
+	if s.Term != 0 && s.Term != sm.raft.Term() {
+		return raftgroup.ErrNotLeader
+	}
+	if s.End != 0 && s.End != sm.next+batch.Offset(s.Header.Count) {
+		return errOtherEnd
+	}
+	return nil
+}
+
+// decideDuplicate handles a batch that has the sequences of a stored or proposed one.
+func (sm *stateMachine) decideDuplicate(s *Submission, id batch.Identity, d dedupe.Decision) {
+	// kafkajs reuses sequences after an abort. A success would acknowledge records that are not in
+	// its transaction.
+	if s.Header.Transactional() && !sm.txns.pending.Includes(id) {
+		sm.rejectFatal(s, Ack{Err: ErrEndedTransaction})
+		return
+	}
+
+	// A batch is a retry unless a difference is proven. Without its offset, or on an offline
+	// replica, the original cannot be read.
+	if d.Reason != dedupe.InWindow || sm.raft.Offline() != nil {
+		sm.acknowledgeRetry(s, d, ReuseUnknown)
+		return
+	}
+
+	// Equal sequences do not prove equal records. A job compares them, and a true retry then goes
+	// on to acknowledgeRetry.
+	sm.queueComparison(s, d)
+}
+
+// checkCanStore claims disk space for a batch, and returns a retriable error if the replicas cannot
+// store it now.
+func (sm *stateMachine) checkCanStore(now time.Time, s *Submission) error {
+	if err := sm.raft.CheckReady(); err != nil { // the replica is offline
+		return err
+	}
+	if !sm.host.ClaimSpace(s.held()) {
+		return ErrDiskFull
+	}
+	if sm.raft.MajorityFull() {
+		return cmp.Or(sm.checkMinISR(now, s.Acks), errMajorityFull)
+	}
+	return sm.checkMinISR(now, s.Acks)
+}
+
+// checkTemporaryGap returns a retriable error if the batch may have overtaken one that its producer
+// will send again. It also changes d from Append to a gap if the batch would take the place of its
+// producer's first one.
+func (sm *stateMachine) checkTemporaryGap(
+	now, arrived time.Time, s *Submission, id batch.Identity, d *dedupe.Decision,
+) error {
+	// Each transaction may start an epoch, so a failover can also delay an epoch's first batch.
+	if d.Reason == dedupe.EpochNotFromZero && s.Header.Transactional() {
+		d.Reason = dedupe.Gap
+	}
+
+	if cause := sm.gaps.Check(d, id, arrived, now); cause != reorder.None {
+		return gapErrors[cause]
+	}
+	return nil
+}
+
+// rejectInvalid rejects a batch for its content. The batch must not be a retry of a stored one.
 func (sm *stateMachine) rejectInvalid(now time.Time, s *Submission, d dedupe.Decision, reason error) {
+	// The producer may split or correct its first batch, so no later one may start its state.
 	if d.AddsProducer() {
 		sm.gaps.HoldFirst(s.Header.Identity(), now)
 	}
@@ -140,6 +251,7 @@ func (sm *stateMachine) ensureProducer(now time.Time, s *Submission, d dedupe.De
 	if !d.AddsProducer() {
 		return true
 	}
+
 	if err := sm.admitProducer(now); err != nil {
 		sm.rejectRetriable(s, err)
 		return false
@@ -160,10 +272,11 @@ func (sm *stateMachine) validate(now time.Time, s *Submission) error {
 }
 
 // validate checks a new batch against the cleanup policy and the size and timestamp limits. A retry
-// fails the same way until the settings change or, for a timestamp, time passes. As in Kafka,
-// timestamps that logAppendTime replaces have no limits.
+// fails the same way until the settings change or, for a timestamp, time passes.
 func (settings *Settings) validate(s *Submission, now time.Time, logAppendTime bool) error {
-	wall, newest := now.UnixMilli(), s.Header.MaxTimestamp
+	wall := now.UnixMilli()
+	newest := s.Header.MaxTimestamp
+
 	switch {
 	case s.Invalid:
 		return ErrInvalid
@@ -172,6 +285,7 @@ func (settings *Settings) validate(s *Submission, now time.Time, logAppendTime b
 	case s.Keyless && settings.Compaction.Compact:
 		return ErrKeyless
 	case logAppendTime:
+		// As in Kafka, timestamps that the leader replaces have no limits.
 		return nil
 	case newest > wall && newest-wall > settings.TimestampAfterMax:
 		return fmt.Errorf("%w: expected at most %d (broker time plus message.timestamp.after.max.ms=%d), got %d",
@@ -184,14 +298,17 @@ func (settings *Settings) validate(s *Submission, now time.Time, logAppendTime b
 	}
 }
 
-// acknowledgeRetry acknowledges a retry or makes it wait for its original. An offline replica can
-// vouch only for an original that is applied.
+// acknowledgeRetry gives a retry the response of its original, once that is safe.
 func (sm *stateMachine) acknowledgeRetry(s *Submission, d dedupe.Decision, reuse Reuse) {
 	id := s.Header.Identity()
+
+	// An offline replica makes no more progress. It can vouch only for an original that is applied,
+	// and only if a commit satisfies min.insync.replicas.
 	if sm.raft.Offline() != nil && (!sm.originalApplied(id, d) || !sm.raft.MajoritySuffices()) {
 		sm.reject(s, Ack{Err: fmt.Errorf("%w: %w", raftgroup.ErrStopped, sm.raft.Offline())})
 		return
 	}
+
 	s.Done.ReleaseBuffer()
 	w := sm.responseWithoutEntry(s, Ack{Base: d.Base, Decision: d, Reuse: reuse})
 	if s.Header.Transactional() {
@@ -217,108 +334,21 @@ func (sm *stateMachine) rejectRetriable(s *Submission, reason error) {
 	sm.reject(s, Ack{Err: reason})
 }
 
-// expectRetry records a batch that was rejected, withdrawn, truncated or left undecided. A late
-// copy of an applied batch leaves no gap, and would block its producer once that has expired.
+// expectRetry records a batch that was rejected, withdrawn, truncated or left undecided, so that
+// its producer's later batches get retriable errors for a while.
 func (sm *stateMachine) expectRetry(id batch.Identity) {
+	// A late copy of an applied batch leaves no gap, and would block its producer once that has
+	// expired.
 	if d := sm.table.Decide(id); d.Outcome != dedupe.Duplicate && d.Reason != dedupe.Stale {
 		sm.gaps.ExpectRetry(id, sm.raft.Now())
 	}
 }
 
+// reject responds with an error at the end of this turn, and records nothing. An error that the
+// client will not retry must go through rejectFatal instead.
 func (sm *stateMachine) reject(s *Submission, ack Ack) {
 	s.Done.ReleaseBuffer()
 	ack.Base = -1
 	w := sm.responseWithoutEntry(s, ack)
 	sm.respond(&w)
-}
-
-// stageBatch adds a batch to the next proposal.
-func (sm *stateMachine) stageBatch(now time.Time, s *Submission, d dedupe.Decision) {
-	sm.stageClock(now, sm.settings.clockInterval())
-	sm.stageRules(s.Header.Identity())
-	sm.addToProposal(s.Batch, sm.assignOffsets(now, s, s.Batch, d))
-}
-
-// assignOffsets writes the next offset, the term and any log append time into data, which is the batch of s
-// as it will be stored. The caller must stage the result.
-func (sm *stateMachine) assignOffsets(now time.Time, s *Submission, data []byte, d dedupe.Decision) inFlight {
-	if s.reused != nil {
-		batch.ClearProducer(data)
-	}
-	d.AppendTime = sm.setAppendTime(now, data)
-	base := sm.next
-	batch.SetOffsetAndTerm(data, base, sm.raft.Term())
-	sm.staged = append(sm.staged, s)
-	return inFlight{
-		base: base, next: base + batch.Offset(s.Header.LastOffsetDelta) + 1, id: s.identity(), appendTime: d.AppendTime,
-		response: responseTo(s, Ack{Base: base, Decision: d}), held: takeCharge(s), marker: s.marker,
-	}
-}
-
-func (sm *stateMachine) addToProposal(data []byte, f inFlight) {
-	sm.entries = append(sm.entries, &pb.Entry{Data: data})
-	sm.flight.addStaged(f)
-	sm.addToPending(&f)
-}
-
-// addToPending adds an in-flight entry to the pending state.
-func (sm *stateMachine) addToPending(f *inFlight) {
-	sm.next = f.next
-	switch {
-	case f.command != nil:
-		f.command.addToPending(sm)
-	case f.keyed != nil:
-		sm.addKeyedToPending(f)
-	case f.marker != nil:
-		sm.txns.pending.End(f.marker.ProducerID, f.marker.Commit, f.base)
-	case f.isBatch():
-		sm.pending.RecordWithTime(f.id, f.base, f.appendTime)
-	}
-}
-
-// resetPending forgets what addToPending has added, apart from the idempotency keys (resetPendingKeys).
-func (sm *stateMachine) resetPending() {
-	sm.pending, sm.next, sm.proposedLogStart = dedupe.NewPendingState(sm.table), sm.highWatermark, sm.logStart
-	sm.txns.pending = sm.txns.applied.Clone()
-}
-
-// proposeStaged proposes all staged entries.
-func (sm *stateMachine) proposeStaged() {
-	if len(sm.entries) == 0 {
-		return
-	}
-	first, err := sm.propose(sm.entries)
-	for _, s := range sm.staged {
-		s.Done.ReleaseBuffer()
-	}
-	if err == nil {
-		sm.flight.proposed(first, sm.raft.Term())
-	} else {
-		sm.withdrawProposal(fmt.Errorf("%w: %w", raftgroup.ErrNotLeader, err))
-	}
-	clear(sm.entries)
-	clear(sm.staged)
-	sm.entries, sm.staged = sm.entries[:0], sm.staged[:0]
-}
-
-// withdrawProposal takes back the staged entries after Raft has dropped the whole proposal. The pending
-// state cannot undo entries, so it is rebuilt from the table and the entries still in flight.
-func (sm *stateMachine) withdrawProposal(reason error) {
-	sm.withdrawComparisons(reason)
-	withdrawn := sm.flight.withdraw()
-	sm.abandonEntries(withdrawn, reason)
-	sm.cancelRejectionsAfter(sm.raft.LastIndex(), reason)
-	for _, f := range withdrawn {
-		if f.isBatch() && sm.raft.IsReplicated() {
-			// dropped during a leadership transfer, which may fail
-			sm.expectRetry(f.id)
-		}
-		if c, ok := f.command.(withdrawnObserver); ok {
-			c.withdrawn(sm, reason)
-		}
-	}
-	sm.rejectQueued(reason) // or each of their jobs could end in another dropped settings entry
-	sm.resetPendingKeys()
-	sm.resetPending()
-	sm.flight.eachUnapplied(sm.addToPending)
 }

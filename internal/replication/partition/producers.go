@@ -17,7 +17,9 @@ const evictionDivisor = 64
 // expire removes all producers that have been idle for the expiration time.
 func (sm *stateMachine) expire(now time.Time) {
 	sm.priorWindows.Expire(now)
-	sm.removeIdle(now, seglog.KindExpire, max(sm.settings.ProducerExpiration, sm.host.ProducerExpirationMin()), sm.pending.Producers())
+
+	idle := max(sm.settings.ProducerExpiration, sm.host.ProducerExpirationMin())
+	sm.removeIdle(now, seglog.KindExpire, idle, sm.pending.Producers())
 }
 
 // evict removes up to most producers that have been idle for both idle and the minimum eviction
@@ -32,10 +34,12 @@ func (sm *stateMachine) removeIdle(now time.Time, kind seglog.Kind, idle time.Du
 	if sm.raft.CheckReady() != nil || sm.host.MetadataStale() {
 		return
 	}
+
 	list, more := sm.idleProducers(now, idle, most)
 	if len(list) == 0 {
 		return
 	}
+
 	c := removeProducersCommand{reason: kind, list: list}
 	if rest := most - len(list); more && rest > 0 {
 		c.then = func(now time.Time) { sm.removeIdle(now, kind, idle, rest) }
@@ -46,9 +50,12 @@ func (sm *stateMachine) removeIdle(now time.Time, kind seglog.Kind, idle time.Du
 
 // idleProducers returns up to most of the producers that have been idle that long and have no open
 // transaction, least recently used first. more means that one entry may not hold them all.
-func (sm *stateMachine) idleProducers(now time.Time, idle time.Duration, most int) (list []dedupe.ExpiredProducer, more bool) {
+func (sm *stateMachine) idleProducers(
+	now time.Time, idle time.Duration, most int,
+) (list []dedupe.ExpiredProducer, more bool) {
 	list = sm.pending.Idle(sm.idleBefore(now, idle), most+sm.txns.pending.Len())
 	more = len(list) == dedupe.MaxExpiredPerEntry
+
 	list = slices.DeleteFunc(list, func(e dedupe.ExpiredProducer) bool {
 		_, open := sm.txns.pending.Find(e.ID)
 		return open
@@ -56,25 +63,27 @@ func (sm *stateMachine) idleProducers(now time.Time, idle time.Duration, most in
 	return list[:min(len(list), max(most, 0))], more
 }
 
-// admitProducer makes room for one more producer, or returns ErrTooManyProducers. At the
-// partition's limit it stages an evict entry ahead of the batch in the same proposal. Failing is
-// cheap, because the pending state caches the oldest producer's time.
+// admitProducer makes room for one more producer, or returns ErrTooManyProducers. Failing is cheap,
+// because the pending state caches the oldest producer's time.
 func (sm *stateMachine) admitProducer(now time.Time) error {
+	// At the partition's limit, an evict entry goes ahead of the batch in the same proposal.
 	if over := sm.pending.Producers() - sm.settings.ProducersMax; over >= 0 {
 		most := min(over+max(sm.settings.ProducersMax/evictionDivisor, 1), dedupe.MaxExpiredPerEntry)
 		list, _ := sm.idleProducers(now, sm.settings.ProducerEvictionMinAge, most)
 		if len(list) > 0 {
 			sm.stageCommand(removeProducersCommand{reason: seglog.KindEvict, list: list})
-			sm.syncProducerCount()
+			sm.syncProducerCount() // so that the node's limit below counts the eviction
 		}
 		if len(list) <= over {
 			return sm.producerLimitError(now)
 		}
 	}
+
 	if !sm.host.ReserveProducer() {
-		err := fmt.Errorf("%w: node is at producer.id.max.per.node; new producers are accepted once the least recently used "+
-			"have been idle for %v (producer.id.eviction.min.age.ms)", ErrTooManyProducers, sm.settings.ProducerEvictionMinAge)
-		return &localError{err, raftgroup.ProducerLimit}
+		err := fmt.Errorf("%w: node is at producer.id.max.per.node; new producers are accepted once the least "+
+			"recently used have been idle for %v (producer.id.eviction.min.age.ms)",
+			ErrTooManyProducers, sm.settings.ProducerEvictionMinAge)
+		return &localError{error: err, condition: raftgroup.ProducerLimit}
 	}
 	sm.counted++
 	return nil
@@ -84,7 +93,8 @@ func (sm *stateMachine) admitProducer(now time.Time) error {
 func (sm *stateMachine) producerLimitError(now time.Time) error {
 	wait := min(sm.pending.OldestClock(), sm.logTime(now)) - sm.idleBefore(now, sm.settings.ProducerEvictionMinAge)
 	return fmt.Errorf("%w: partition is at producer.id.max.per.partition (%d); the least "+
-		"recently used can be evicted in %v at the earliest", ErrTooManyProducers, sm.settings.ProducersMax, max(time.Duration(wait)*time.Millisecond, 0))
+		"recently used can be evicted in %v at the earliest",
+		ErrTooManyProducers, sm.settings.ProducersMax, max(time.Duration(wait)*time.Millisecond, 0))
 }
 
 // syncProducerCount updates the node's producer count from the pending state.

@@ -46,18 +46,20 @@ func (r *Replica) read(dst []byte, from, end batch.Offset, maxBytes int, minOne 
 // readStored is read without the checks of the status, so the batches need not be committed.
 func (r *Replica) readStored(dst []byte, from, high batch.Offset, maxBytes int, minOne bool) ([]byte, error) {
 	read := dst
-	err := r.search(from, high, func(limit batch.Offset) (done bool, err error) {
+	inPrefix := func(limit batch.Offset) (done bool, err error) {
 		var found prefix.Extent
 		read, found, err = r.prefix.Read(dst, from, limit, maxBytes, minOne)
 		return found.Bytes > 0 || found.More, err
-	}, func(from batch.Offset) error {
+	}
+	inLog := func(from batch.Offset) error {
 		ranges, err := r.log.Locate(from, high, maxBytes, minOne, nil)
 		if err == nil {
 			read, err = r.log.Read(dst, ranges)
 		}
 		return err
-	})
-	if err != nil {
+	}
+
+	if err := r.search(from, high, inPrefix, inLog); err != nil {
 		return dst, err
 	}
 	return read, nil
@@ -86,50 +88,67 @@ func (r *Replica) available(from, end batch.Offset, maxBytes int) (a Availabilit
 	if r.readOnly != nil {
 		return r.readOnly.available(from, maxBytes)
 	}
+
 	high, withheld, err := r.readable(from)
 	if err != nil || withheld {
 		return a, err
 	}
 	high = min(high, end)
-	err = r.search(from, high, func(limit batch.Offset) (done bool, err error) {
+
+	inPrefix := func(limit batch.Offset) (done bool, err error) {
 		found, err := r.prefix.Available(from, limit, maxBytes, true)
-		if done = found.Bytes > 0; done {
+		done = found.Bytes > 0
+		if done {
 			a = Availability{Bytes: found.Bytes, More: found.More || limit < high, Sealed: true, Inside: found.Inside}
 		}
 		return done, err
-	}, func(from batch.Offset) error {
+	}
+	inLog := func(from batch.Offset) error {
 		ranges, err := r.log.Locate(from, high, maxBytes, true, nil)
 		for _, part := range ranges {
 			first, next := part.Offsets()
-			a.Bytes, a.More, a.Inside = a.Bytes+part.Length, next < high, a.Inside || first < from
+			a.Bytes += part.Length
+			a.More = next < high
+			a.Inside = a.Inside || first < from
 		}
 		a.Sealed = len(ranges) > 0 && from < r.log.ActiveOffset()
 		return err
-	})
+	}
+
+	err = r.search(from, high, inPrefix, inLog)
 	return a, err
 }
 
 // Fresh returns the file ranges that Read without minOne would copy, for use with sendfile. It
 // returns nil unless this process wrote all of them within the last minute, and on any error. The
 // caller then falls back to Read.
-//
-// Compaction deletes sealed segments within seconds, which would fail the send and the connection.
-// A compacted partition therefore offers only its active segment.
 func (r *Replica) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
 	return r.freshBefore(from, math.MaxInt64, maxBytes)
 }
 
 func (r *Replica) freshBefore(from, end batch.Offset, maxBytes int) []seglog.Range {
 	r.mu.Lock()
-	fresh, target, compact := r.fresh, r.status.Compaction.Target, r.settings != nil && r.settings.Compaction.Compact
+	fresh := r.fresh
+	target := r.status.Compaction.Target
+	compact := r.settings != nil && r.settings.Compaction.Compact
 	r.mu.Unlock()
-	if r.loop == nil || !fresh.Covers(r.clock.Now(), from) || from < target || compact && from < r.log.ActiveOffset() {
+
+	// sendfile verifies no CRC, so older data has to be read.
+	if r.loop == nil || !fresh.Covers(r.clock.Now(), from) {
 		return nil
 	}
+
+	// Compaction deletes sealed segments within seconds, which would fail the send and the
+	// connection. A compacted partition therefore offers only its active segment.
+	if from < target || compact && from < r.log.ActiveOffset() {
+		return nil
+	}
+
 	high, withheld, err := r.readable(from)
 	if err != nil || withheld || from >= end {
 		return nil
 	}
+
 	ranges, err := r.log.Locate(from, min(high, end), maxBytes, false, nil)
 	if err != nil || slices.ContainsFunc(ranges, func(part seglog.Range) bool { return !part.HeaderMatches() }) {
 		return nil
@@ -143,9 +162,12 @@ func (r *Replica) readable(from batch.Offset) (high batch.Offset, withheld bool,
 	r.mu.Lock()
 	s := r.status
 	r.mu.Unlock()
+
+	// A follower that nobody reads from may learn of commits late.
 	if s.Following {
 		r.loop.ReportRead()
 	}
+
 	withheld = s.Withholding && from < s.Compaction.Mark
 	switch {
 	case s.Offline != nil:
@@ -172,9 +194,13 @@ func (s *Status) withheldBelow() batch.Offset {
 }
 
 // search covers the offsets [from, limit). It calls inPrefix with the end of the part below the
-// clean point, and unless that is done, inLog with the start of the rest. If a pass has replaced
-// those segments meanwhile, it starts again.
-func (r *Replica) search(from, limit batch.Offset, inPrefix func(limit batch.Offset) (done bool, err error), inLog func(from batch.Offset) error) error {
+// clean point, and unless that is done, inLog with the start of the rest.
+func (r *Replica) search(
+	from,
+	limit batch.Offset,
+	inPrefix func(limit batch.Offset) (done bool, err error),
+	inLog func(from batch.Offset) error,
+) error {
 	for from < limit {
 		cleanPoint := r.prefix.Manifest().CleanPoint
 		if from < cleanPoint {
@@ -182,6 +208,9 @@ func (r *Replica) search(from, limit batch.Offset, inPrefix func(limit batch.Off
 				return r.readError(from, err)
 			}
 		}
+
+		// If compaction has moved these segments into the prefix meanwhile, the search starts
+		// again.
 		err := inLog(max(from, cleanPoint))
 		if !errors.Is(err, seglog.ErrOutOfRange) || r.prefix.Manifest().CleanPoint == cleanPoint {
 			return r.readError(from, err)
@@ -228,6 +257,7 @@ func (r *Replica) NewestTime(from, limit batch.Offset) (int64, error) {
 	if err := r.searchable(from); err != nil {
 		return 0, err
 	}
+
 	inPrefix, inLog := int64(-1), int64(-1)
 	err := r.search(from, limit, func(end batch.Offset) (done bool, err error) {
 		inPrefix, err = r.prefix.NewestTime(from, end)
@@ -258,6 +288,7 @@ func (r *Replica) EpochEnd(epoch int32) (last int32, end batch.Offset, err error
 	case int64(epoch) == int64(s.Term):
 		return epoch, s.HighWatermark, nil
 	}
+
 	end, term, err := r.log.EndOfTerm(batch.Term(epoch))
 	switch {
 	case err != nil:
@@ -314,8 +345,14 @@ func (r *Replica) Committed(ctx context.Context) (Committed, error) {
 	if err := r.loop.ReadIndex(ctx); err != nil {
 		return Committed{}, err
 	}
+
 	return raftgroup.Query(ctx, r.loop, func() Committed {
-		return Committed{r.sm.raft.Log(), r.sm.raft.Applied(), r.sm.logStart, r.sm.highWatermark}
+		return Committed{
+			Log:           r.sm.raft.Log(),
+			Last:          r.sm.raft.Applied(),
+			LogStart:      r.sm.logStart,
+			HighWatermark: r.sm.highWatermark,
+		}
 	})
 }
 

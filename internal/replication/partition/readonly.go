@@ -13,7 +13,8 @@ import (
 )
 
 // ErrKeysCorrupt is wrapped by the error of a read-only replica whose key runs are corrupt.
-var ErrKeysCorrupt = errors.New("the partition's idempotency keys are corrupt, so it is read-only until an operator runs `oncemq accept-loss`")
+var ErrKeysCorrupt = errors.New("the partition's idempotency keys are corrupt, so it is read-only " +
+	"until an operator runs `oncemq accept-loss`")
 
 // errUndecided names no offset, so that the host logs it only once.
 var errUndecided = errors.New("read_committed consumers stop at transactions without a known outcome; " +
@@ -33,12 +34,21 @@ type readOnlyLog struct {
 //
 // OpenReadOnly reads the log from its newest snapshot on. Open transactions can never end here, so
 // they do not hold back the last stable offset. A read_committed read fails at their batches.
-func OpenReadOnly(id seglog.ReplicaID, term batch.Term, err error, log *raftlog.ReadOnlyLog, report func(error)) *Replica {
+func OpenReadOnly(
+	id seglog.ReplicaID, term batch.Term, err error, log *raftlog.ReadOnlyLog, report func(error),
+) *Replica {
 	r := OpenOffline(term, err)
 	r.readOnly = &readOnlyLog{ReadOnlyLog: log, outcomes: readOutcomes(log, report), report: report}
+
 	s := &r.status
-	s.ReadOnly, s.Leader, s.InSync = true, id, []seglog.ReplicaID{id}
-	s.LogStart, s.LastStable, s.HighWatermark, s.NextOffset = log.LogStart, log.End, log.End, log.End
+	s.ReadOnly = true
+	s.Leader = id
+	s.InSync = []seglog.ReplicaID{id}
+
+	s.LogStart = log.LogStart
+	s.LastStable = log.End
+	s.HighWatermark = log.End
+	s.NextOffset = log.End
 	if log.CorruptEnd { // a consumer that has read further must not be told to reset its offset
 		s.NextOffset = math.MaxInt64
 	}
@@ -80,7 +90,9 @@ func readOutcomes(log *raftlog.ReadOnlyLog, report func(error)) *txnstate.Salvag
 
 // readDecided is StableLog.Read on a read-only replica. It treats an undecided batch like a corrupt
 // one: the read stops before it, or fails with ErrCorrupt if it is the first.
-func (r *Replica) readDecided(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, []txnstate.Listed, error) {
+func (r *Replica) readDecided(
+	dst []byte, from batch.Offset, maxBytes int, minOne bool,
+) ([]byte, []txnstate.Listed, error) {
 	l := r.readOnly
 	read, err := l.read(dst, from, maxBytes, minOne)
 	if err != nil || nextOffset(read[len(dst):]) <= l.CleanPoint { // the prefix has no aborted batches
@@ -102,6 +114,7 @@ func (l *readOnlyLog) read(dst []byte, from batch.Offset, maxBytes int, minOne b
 	case from >= l.End:
 		return dst, nil
 	}
+
 	read, err := l.Read(dst, from, maxBytes, minOne)
 	if _, corrupt := errors.AsType[*seglog.CorruptionError](err); corrupt {
 		l.report(err)
@@ -120,7 +133,9 @@ func (l *readOnlyLog) available(from batch.Offset, maxBytes int) (Availability, 
 func (l *readOnlyLog) describe(read []byte, from batch.Offset) (a Availability) {
 	for a.Bytes < len(read) {
 		h, _ := batch.ParseHeader(read[a.Bytes:])
-		a.Bytes, a.More, a.Inside = a.Bytes+h.Size, h.NextOffset() < l.End, a.Inside || h.BaseOffset < from
+		a.Bytes += h.Size
+		a.More = h.NextOffset() < l.End
+		a.Inside = a.Inside || h.BaseOffset < from
 	}
 	return a
 }

@@ -45,10 +45,14 @@ func (sm *stateMachine) confirmRetry(id batch.Identity, w response) {
 	sm.holdUntilCertain(&pendingRejection{response: w, id: id, retry: true})
 }
 
+// holdUntilCertain keeps a response until the entries so far, staged ones included, are applied,
+// and a majority has confirmed this leader. releaseRejections then sends it.
 func (sm *stateMachine) holdUntilCertain(v *pendingRejection) {
 	v.index = sm.raft.LastIndex() + seglog.Index(len(sm.entries))
 	sm.rejections = append(sm.rejections, v)
-	sm.raft.ReadIndex(func() bool { return v.response.done != nil }, func(err error) {
+
+	stillWaits := func() bool { return v.response.done != nil }
+	sm.raft.ReadIndex(stillWaits, func(err error) {
 		v.confirmed = err == nil
 		if !v.confirmed {
 			sm.cancelRejection(v, err)
@@ -61,14 +65,18 @@ func (sm *stateMachine) holdUntilCertain(v *pendingRejection) {
 func (sm *stateMachine) releaseRejections() {
 	for len(sm.rejections) > 0 {
 		v := sm.rejections[0]
-		if v.response.done != nil && (!v.confirmed || v.index > sm.raft.Applied()) {
+		waits := v.response.done != nil // false once it is canceled
+		if waits && (!v.confirmed || v.index > sm.raft.Applied()) {
 			return
 		}
-		if v.retry && v.response.done != nil {
+
+		// A confirmed retry must still wait for its original, which takes over the response.
+		if v.retry && waits {
 			sm.awaitOriginal(v.id, v.response.ack.Decision, v.response)
 			v.response = response{}
 		}
 		sm.respond(&v.response)
+
 		sm.rejections[0] = nil
 		sm.rejections = sm.rejections[1:]
 	}
@@ -88,10 +96,14 @@ func (sm *stateMachine) cancelRejection(v *pendingRejection, reason error) {
 	if v.response.done == nil {
 		return
 	}
-	if v.retry { // the original may be stored (invariant 6)
+
+	// The original of a retry may be stored, so its error must not mean "not stored".
+	if v.retry {
 		reason = fmt.Errorf("%w: cannot confirm the retry: %s", raftgroup.ErrLeadershipLost, reason.Error())
 	}
 	sm.respondError(&v.response, reason)
+
+	// The error has become a retriable one, so the producer will send the batch again.
 	if sm.raft.IsReplicated() {
 		sm.expectRetry(v.id)
 	}

@@ -61,20 +61,32 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settin
 		cfg.DiskLow = host.DiskLow
 	}
 
+	// The state starts at the latest snapshot. The loop applies the entries that follow it.
 	sm, err := newStateMachine(id, cfg, host, settings)
 	if err != nil {
 		return nil, err
 	}
 	r := &Replica{
-		sm: sm, log: cfg.Log.Segments(), prefix: cfg.Log.Prefix(), host: host, clock: cfg.Clock, logger: cfg.Logger,
+		sm:         sm,
+		log:        cfg.Log.Segments(),
+		prefix:     cfg.Log.Prefix(),
+		host:       host,
+		clock:      cfg.Clock,
+		logger:     cfg.Logger,
 		status:     sm.status(),
 		settings:   settings,
 		watchers:   make(map[Watcher]struct{}),
 		resumedLog: loglimit.Limiter{Interval: reportInterval},
 	}
+
+	// A follower whose idempotency keys have outgrown their memory refuses batches as if its disk
+	// were full.
 	claim := cfg.ClaimSpace
 	cfg.ClaimSpace = func(bytes int) bool { return !sm.keysOverflow() && (claim == nil || claim(bytes)) }
-	cfg.Watched, cfg.LateCommits = r.watched, true
+	cfg.Watched = r.watched
+	cfg.LateCommits = true
+
+	// The state machine posts the results of its jobs to the loop, from the first turn on.
 	r.loop = raftgroup.NewLoop(cfg, sm.raft, (*handler)(r))
 	sm.loop = r.loop
 	r.loop.Start()
@@ -90,9 +102,9 @@ func (r *Replica) WaitOpen(ctx context.Context) error {
 	return r.loop.WaitOpen(ctx)
 }
 
-// Submit queues a batch. One caller's submissions are decided in call order. Submit does not wait
-// for the disk. Without s.Claim it blocks while the partition holds raftgroup.MaxHeldBytes of such
-// submissions.
+// Submit queues a batch for the loop goroutine, which passes it to handler.Admit. One caller's
+// submissions are decided in call order. Submit does not wait for the disk. Without s.Claim it
+// blocks while the partition holds raftgroup.MaxHeldBytes of such submissions.
 //
 // An error means that the partition is closed: s.Done is not called, and the caller keeps s.Claim.
 // A Replica from OpenOffline calls both methods of s.Done before Submit returns.
@@ -103,6 +115,7 @@ func (r *Replica) Submit(s *Submission) error {
 		s.Done.Done(Ack{Base: -1, LogStart: -1, Err: r.offline()})
 		return nil
 	}
+
 	if !r.loop.Submit(s, chargeOf(s).size) {
 		return raftgroup.ErrStopped
 	}
@@ -137,11 +150,14 @@ func (s *Status) offlineError() error {
 // it.
 func (r *Replica) Status() Status {
 	r.mu.Lock()
-	s, used := r.status, r.oldestUse
+	s := r.status
+	used := r.oldestUse
 	if r.settings != nil {
-		s.Compression, s.NeedsKeys = r.settings.Compression, r.settings.Compaction.Compact
+		s.Compression = r.settings.Compression
+		s.NeedsKeys = r.settings.Compaction.Compact
 	}
 	r.mu.Unlock()
+
 	if !used.IsZero() {
 		s.OldestIdle = max(r.clock.Now().Sub(used), 0)
 	}
@@ -181,6 +197,8 @@ func (r *Replica) Watch(w Watcher) {
 	r.watchers[w] = struct{}{}
 	following := r.status.Following
 	r.mu.Unlock()
+
+	// A follower that nobody reads from may learn of commits late.
 	if following {
 		r.loop.ReportRead()
 	}
@@ -209,8 +227,11 @@ func (r *Replica) Close() error {
 	if r.loop == nil {
 		return nil
 	}
+
 	r.passes.close()
 	r.loop.Close()
+
+	// The loop has ended, so this goroutine may use the state machine.
 	r.sm.clearProducerCount()
 	r.sm.closeKeys()
 	return r.sm.raft.Log().Close()
@@ -219,53 +240,68 @@ func (r *Replica) Close() error {
 // handler implements raftgroup.Handler without adding its methods to the API of Replica.
 type handler Replica
 
-// Admit implements raftgroup.Handler.
+// Admit implements raftgroup.Handler. It decides on the submissions of one turn of the loop.
 func (h *handler) Admit(now time.Time, submissions []*Submission) {
 	r := (*Replica)(h)
+
+	// By these samples Replica.Fresh knows which offsets were written recently.
 	if r.fresh.Due(now) {
 		end := r.log.NextOffset()
 		r.mu.Lock()
 		r.fresh.Record(now, end)
 		r.mu.Unlock()
 	}
+
+	// A canceled batch is decided like any other, and only then is its wait ended.
 	canceled := slices.ContainsFunc(submissions, func(s *Submission) bool { return s.canceled.Load() })
+
 	if slices.ContainsFunc(submissions, func(s *Submission) bool { return s.Acks != -1 }) {
 		r.sm.raft.AwaitFlush()
 	}
+
 	r.sm.produce(now, submissions)
 	if canceled {
 		r.sm.endCanceled()
 	}
 }
 
-// Publish implements raftgroup.Handler. The status is published before the responses (invariant 5).
+// Publish implements raftgroup.Handler. It ends each turn of the loop.
 func (h *handler) Publish() {
 	r := (*Replica)(h)
-	r.sm.syncProducerCount()
-	r.sm.startDueRunJobs()
+	sm := r.sm
+
+	sm.syncProducerCount()
+	sm.startDueRunJobs()
 	r.reportResumed()
 	r.reportDeleted()
-	r.sm.onLogStartMoved()
-	r.sm.releaseRejections()
-	r.setStatus(r.sm.status(), r.sm.oldestUse())
-	r.sm.serveInquiries()
+	sm.onLogStartMoved()
+	sm.releaseRejections()
+
+	// The status goes out before any response, so that a read which starts after an acks=all
+	// response finds the record below the high watermark.
+	r.setStatus(sm.status(), sm.oldestUse())
+
+	sm.serveInquiries()
 	r.startComparisons()
 	r.reportCleaningDue()
-	for i := range r.sm.responses {
-		a := &r.sm.responses[i]
-		a.done.Done(a.ack)
-		*a = response{}
+
+	for i := range sm.responses {
+		w := &sm.responses[i]
+		w.done.Done(w.ack)
+		*w = response{}
 	}
-	r.sm.responses = r.sm.responses[:0]
-	if r.sm.freed > 0 {
-		r.loop.Release(r.sm.freed)
-		r.sm.freed = 0
+	sm.responses = sm.responses[:0]
+
+	if sm.freed > 0 {
+		r.loop.Release(sm.freed)
+		sm.freed = 0
 	}
-	for _, end := range r.sm.afterTurn {
-		end()
+
+	for _, task := range sm.afterTurn {
+		task()
 	}
-	clear(r.sm.afterTurn)
-	r.sm.afterTurn = r.sm.afterTurn[:0]
+	clear(sm.afterTurn)
+	sm.afterTurn = sm.afterTurn[:0]
 }
 
 // reportInterval is the minimum time between log lines about resumed producers.
@@ -282,12 +318,16 @@ func (r *Replica) reportResumed() {
 	}
 }
 
+// setStatus publishes a status, and wakes the watchers if it matters to a fetch.
 func (r *Replica) setStatus(now Status, oldestUse time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	before := r.status
 	now.LastLeader = cmp.Or(now.Leader, before.LastLeader)
-	r.status, r.oldestUse = now, oldestUse
+	r.status = now
+	r.oldestUse = oldestUse
+
 	if before.HighWatermark == now.HighWatermark && before.LogStart == now.LogStart &&
 		before.Term == now.Term && before.Ready == now.Ready && before.Following == now.Following &&
 		before.withheldBelow() == now.withheldBelow() {
@@ -347,7 +387,9 @@ func (r *Replica) Leadership() raftgroup.Leadership {
 func (r *Replica) Membership() raftgroup.Membership { return r.loop.Membership() }
 
 // Reconcile implements raftgroup.Member.
-func (r *Replica) Reconcile(ctx context.Context, term batch.Term, target raftgroup.Target, prove bool) (raftgroup.Reconciled, error) {
+func (r *Replica) Reconcile(
+	ctx context.Context, term batch.Term, target raftgroup.Target, prove bool,
+) (raftgroup.Reconciled, error) {
 	if r.loop == nil {
 		return raftgroup.Reconciled{}, r.offline()
 	}

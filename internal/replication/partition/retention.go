@@ -55,7 +55,8 @@ func (sm *stateMachine) checkRetention(now time.Time, check retentionCheck) {
 // follower can do the same only after a roll. The same goes for the compaction target.
 func (sm *stateMachine) rollDue(now time.Time, active seglog.SegmentInfo) bool {
 	aged := sm.segmentClock >= 0 && sm.logTime(now)-sm.segmentClock >= sm.settings.SegmentAge.Milliseconds()
-	return aged || sm.compaction.Target > active.FirstOffset || sm.raft.TermStart() == 0 && sm.LogStart() > active.FirstOffset
+	return aged || sm.compaction.Target > active.FirstOffset ||
+		sm.raft.TermStart() == 0 && sm.LogStart() > active.FirstOffset
 }
 
 // expiredBefore returns the offset after the oldest segments that exceed the retention time, at
@@ -160,7 +161,9 @@ func (c logStartCommand) addToPending(sm *stateMachine) {
 
 func (c logStartCommand) apply(sm *stateMachine, _ time.Time) error {
 	if c.offset > sm.highWatermark {
-		return &MismatchError{Detail: fmt.Sprintf("log start %d above the high watermark %d", c.offset, sm.highWatermark)}
+		return &MismatchError{
+			Detail: fmt.Sprintf("log start %d above the high watermark %d", c.offset, sm.highWatermark),
+		}
 	}
 	sm.logStart = max(sm.logStart, c.offset)
 	sm.txns.applied.DropBefore(c.offset)

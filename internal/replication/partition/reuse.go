@@ -75,8 +75,9 @@ func (sm *stateMachine) refuseReused(now time.Time, s *Submission, d dedupe.Deci
 
 	sm.logReuse(now, s, d, NotReused)
 	id := s.Header.Identity()
-	sm.rejectFatal(s, Ack{Err: fmt.Errorf("%w: sequences %d to %d of producer %d, epoch %d: send the records again from a new producer",
-		ErrSequenceReused, id.First, id.Last, id.ID, id.Epoch)})
+	err := fmt.Errorf("%w: sequences %d to %d of producer %d, epoch %d: send the records again from a new producer",
+		ErrSequenceReused, id.First, id.Last, id.ID, id.Epoch)
+	sm.rejectFatal(s, Ack{Err: err})
 }
 
 // reuseActions has the log's word for each outcome. A rejected batch has no Ack.Reuse.
@@ -100,6 +101,7 @@ func (sm *stateMachine) logReuse(now time.Time, s *Submission, d dedupe.Decision
 	}
 	id := s.Header.Identity()
 	logger.Warn("producer reused a sequence for other records",
-		"producer_id", int64(id.ID), "producer_epoch", int(id.Epoch), "sequence", int64(id.First), "records", s.Header.Count,
+		"producer_id", int64(id.ID), "producer_epoch", int(id.Epoch),
+		"sequence", int64(id.First), "records", s.Header.Count,
 		"original_offset", int64(max(d.Base, -1)), "action", reuseActions[outcome], "suppressed", suppressed)
 }

@@ -31,7 +31,8 @@ func (sm *stateMachine) logAppendTime() bool {
 	return sm.settings.LogAppendTime && max(sm.host.Rules(), sm.pending.Rules()) >= dedupe.Rules2
 }
 
-// setAppendTime applies message.timestamp.type to a new batch, and returns its log append time or 0.
+// setAppendTime applies message.timestamp.type to a new batch, and returns its log append time or
+// 0.
 func (sm *stateMachine) setAppendTime(now time.Time, data []byte) int64 {
 	if !sm.logAppendTime() {
 		return 0
@@ -82,7 +83,9 @@ func (c leaderChangeCommand) addToPending(sm *stateMachine) { sm.pending.SetLead
 
 func (c leaderChangeCommand) apply(sm *stateMachine, _ time.Time) error {
 	if c.offset > sm.highWatermark {
-		return &MismatchError{Detail: fmt.Sprintf("leader change at %d above the high watermark %d", c.offset, sm.highWatermark)}
+		return &MismatchError{
+			Detail: fmt.Sprintf("leader change at %d above the high watermark %d", c.offset, sm.highWatermark),
+		}
 	}
 	sm.table.SetLeaderStart(c.offset)
 	return nil

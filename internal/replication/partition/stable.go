@@ -22,7 +22,7 @@ type StableLog struct {
 func (r *Replica) Stable() StableLog {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return StableLog{r, r.status.LastStable, r.status.aborted}
+	return StableLog{replica: r, end: r.status.LastStable, aborted: r.status.aborted}
 }
 
 // AvailableStable is Stable().Available. It and the next two methods let an interface describe
@@ -65,6 +65,7 @@ func (l StableLog) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
 	if len(ranges) == 0 {
 		return nil
 	}
+
 	_, next := ranges[len(ranges)-1].Offsets()
 	if aborted, err := l.abortedBetween(from, next); err != nil || len(aborted) > 0 {
 		return nil
@@ -87,12 +88,15 @@ func (l StableLog) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool
 	return read, aborted, err
 }
 
-func (l StableLog) readStored(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, []txnstate.Listed, error) {
+func (l StableLog) readStored(
+	dst []byte, from batch.Offset, maxBytes int, minOne bool,
+) ([]byte, []txnstate.Listed, error) {
 	r := l.replica
 	if l.aborted == nil {
 		read, err := r.read(dst, from, l.end, maxBytes, minOne)
 		return read, nil, err
 	}
+
 	for {
 		// The compacted prefix has no aborted batches, and the frames that describe it may be gone.
 		cleanPoint := r.prefix.Manifest().CleanPoint
@@ -100,10 +104,14 @@ func (l StableLog) readStored(dst []byte, from batch.Offset, maxBytes int, minOn
 		if err != nil {
 			return dst, nil, err
 		}
+
 		aborted, err := l.abortedBetween(max(from, cleanPoint), nextOffset(read[len(dst):]))
 		if err == nil {
 			return read, aborted.In(read[len(dst):]), nil
 		}
+
+		// If compaction has advanced during the read, it may have removed a frame. The records are
+		// then read again, from the new prefix.
 		if r.prefix.Manifest().CleanPoint == cleanPoint {
 			return dst, nil, r.readError(from, err)
 		}
@@ -132,7 +140,8 @@ func (l StableLog) inLastGap(from batch.Offset) bool {
 func nextOffset(batches []byte) (next batch.Offset) {
 	for len(batches) > 0 {
 		h, _ := batch.ParseHeader(batches)
-		next, batches = h.NextOffset(), batches[h.Size:]
+		next = h.NextOffset()
+		batches = batches[h.Size:]
 	}
 	return next
 }
@@ -163,6 +172,7 @@ func (r *Replica) readFrame(span txnstate.Span) (txnstate.Frame, error) {
 			return c.frame, nil
 		}
 	}
+
 	e, err := r.findAbortedFrame(span.Last + 1)
 	if errors.Is(err, seglog.ErrNoFrame) {
 		return nil, seglog.ErrOutOfRange
@@ -170,6 +180,7 @@ func (r *Replica) readFrame(span txnstate.Span) (txnstate.Frame, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	frame, err := txnstate.ParseFrame(e.Data)
 	if err != nil {
 		return nil, err
@@ -177,7 +188,8 @@ func (r *Replica) readFrame(span txnstate.Span) (txnstate.Frame, error) {
 	if frame.Span() != span { // a later one
 		return nil, seglog.ErrOutOfRange
 	}
-	cache.frames[cache.next.Add(1)%uint32(len(cache.frames))].Store(&cachedFrame{span, frame})
+
+	cache.frames[cache.next.Add(1)%uint32(len(cache.frames))].Store(&cachedFrame{span: span, frame: frame})
 	return frame, nil
 }
 

@@ -99,12 +99,15 @@ type stateMachine struct {
 	resumed int
 }
 
+// newStateMachine returns the state of the snapshot that the log was opened with. The entries after
+// that snapshot reach Apply once they are known to be committed.
 func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settings) (*stateMachine, error) {
 	snapshot := cfg.Log.LoadedSnapshot()
 	table, err := dedupe.Parse(snapshot.Body)
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot at index %d: %w", snapshot.Index, err)
 	}
+
 	segments := cfg.Log.Segments()
 	sm := &stateMachine{
 		settings:         settings,
@@ -121,10 +124,13 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 		segmentClock:     -1,
 		claimReserve:     cfg.ClaimSpace,
 	}
+
 	state, err := sections.Decode(snapshot.Sections)
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot at index %d: %w", snapshot.Index, err)
 	}
+
+	// The Core comes first, because the key index and the settings reach the log through it.
 	if sm.raft, err = raftgroup.NewCore(id, cfg, sm); err != nil {
 		return nil, err
 	}
@@ -132,7 +138,10 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 	sm.restoreSections(state)
 	sm.raft.AddConditions(sm.conditions)
 	sm.applyConfig(settings)
-	if sm.raft.IsReplicated() { // unapplied entries may be truncated
+
+	// An only replica will commit all that it has stored. In a replicated group, a leader may still
+	// truncate the unapplied entries.
+	if sm.raft.IsReplicated() {
 		sm.next = sm.highWatermark
 	}
 	return sm, nil
@@ -140,8 +149,10 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 
 // applyConfig replaces the settings.
 func (sm *stateMachine) applyConfig(s *Settings) {
-	sm.settings, sm.inheritedClock = s, sm.pending.Clock()
-	sm.compactionChanged = true // the policy may allow a pass again
+	sm.settings = s
+	sm.inheritedClock = sm.pending.Clock() // the clock interval may change; see idleBefore
+	sm.compactionChanged = true            // the policy may allow a pass again
+
 	if s.SegmentBytes > 0 {
 		sm.raft.Log().Segments().SetSegmentBytes(s.SegmentBytes)
 	}
@@ -159,18 +170,31 @@ const firstLeaderIndex seglog.Index = 2
 // flight.
 func (sm *stateMachine) StartServing() {
 	invariant.Check(sm.flight.empty(), "entries of an earlier term in flight when the leader starts serving")
+
+	// The applied state now has all that earlier leaders stored, and decisions start from it.
 	sm.resetPendingKeys()
 	sm.resetPending()
+
+	// Log time continues from the last clock entry. The time since then does not count, which can
+	// only delay an expiry.
 	sm.clockApplied = sm.raft.Now()
 	sm.table.RewindArrivals()
+
 	sm.firstRetained = sm.raft.Log().FirstOffset() // a full follower deletes ahead of its log
 	sm.compactionChanged = true
-	if sm.txns.applied.Len() > 0 { // its coordinator may have lost it
+
+	// A coordinator that has lost an open transaction would never send its marker.
+	if sm.txns.applied.Len() > 0 {
 		sm.afterTurn = append(sm.afterTurn, sm.host.CheckTransactions)
 	}
+
+	// A leader that has not cleaned up to the compaction mark could serve nothing below it.
 	if sm.withholding() {
 		sm.raft.Defer(sm.proposeLowerCompactionMark)
 	}
+
+	// After a failover, producers may still have batches in flight to the old leader. Their later
+	// batches then arrive here with a gap, and their retries arrive late.
 	if sm.raft.IsReplicated() && sm.raft.TermStart() > firstLeaderIndex {
 		sm.leaderStart = sm.highWatermark
 		sm.gaps.BeginFailover(sm.raft.Now())
@@ -181,13 +205,17 @@ func (sm *stateMachine) StartServing() {
 // StepDown implements raftgroup.StateMachine. Entries that Raft accepted may still commit, so they
 // stay in flight.
 func (sm *stateMachine) StepDown() {
+	// The batches that still wait for a decision must go to the next leader.
 	sm.abandonComparisons()
 	sm.stopServingKeys()
 	sm.rejectParked(raftgroup.ErrNotLeader)
+
 	sm.resetPending()
 	sm.releaseReplicated()
+
+	// Only a leader could learn what these wait for.
 	sm.cancelRejectionsAfter(0, raftgroup.ErrNotLeader)
-	sm.failWaitingRetries(fmt.Errorf("%w: number of replicas that have the batch is unknown", raftgroup.ErrLeadershipLost))
+	sm.failWaitingRetries(errReplicasUnknown)
 	sm.failDeletions(raftgroup.ErrLeadershipLost)
 }
 
@@ -199,6 +227,8 @@ func (sm *stateMachine) Truncate(from seglog.Index) {
 			sm.expectRetry(f.id)
 		}
 	}
+
+	// Another replica may still have these entries and commit them, so the outcome is unknown.
 	sm.abandonEntries(truncated, raftgroup.ErrLeadershipLost)
 }
 
@@ -208,12 +238,14 @@ func (sm *stateMachine) Fail(err error) {
 	reason := fmt.Errorf("%w: %w", raftgroup.ErrStopped, err)
 	sm.abandonEntries(sm.flight.queue[sm.flight.first:], reason)
 	sm.flight = inFlightQueue{}
+
 	sm.rejectParked(reason)
 	sm.failComparisons()
 	if sm.keys != nil {
 		sm.failQueued()
 		sm.keys.replying.failInquiries(sm.raft.OfflineError())
 	}
+
 	sm.cancelRejectionsAfter(0, sm.raft.OfflineError())
 	sm.failWaitingRetries(reason)
 	sm.failDeletions(reason)
@@ -221,10 +253,14 @@ func (sm *stateMachine) Fail(err error) {
 
 // Snapshot implements raftgroup.StateMachine.
 func (sm *stateMachine) Snapshot() raftgroup.Snapshot {
-	sm.segmentClock = -1
+	sm.segmentClock = -1 // a snapshot starts a segment
+
 	s := raftgroup.Snapshot{
-		LogStart: sm.logStart, NextOffset: sm.highWatermark, Sections: sm.appliedSections().Encode(),
-		Body: sm.table.Clone(), Size: tableBytes + sm.table.Producers()*producerBytes + sm.table.TimedProducers()*appendTimesBytes,
+		LogStart:   sm.logStart,
+		NextOffset: sm.highWatermark,
+		Sections:   sm.appliedSections().Encode(),
+		Body:       sm.table.Clone(),
+		Size:       tableBytes + sm.table.Producers()*producerBytes + sm.table.TimedProducers()*appendTimesBytes,
 	}
 	sm.snapshotKeys(&s)
 	return s
@@ -263,19 +299,30 @@ func (sm *stateMachine) ParseSnapshot(b snapshot.Snapshot) (any, error) {
 	return dedupe.Parse(b.Body)
 }
 
-// Restore implements raftgroup.StateMachine.
+// Restore implements raftgroup.StateMachine. It replaces the state with a snapshot from the leader.
 func (sm *stateMachine) Restore(now time.Time, b snapshot.Snapshot, parsed any) {
 	sm.table = parsed.(*dedupe.Table)
 	state, err := sections.Decode(b.Sections)
 	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
 	sm.restoreSections(state)
-	sm.highWatermark, sm.logStart, sm.firstRetained = b.NextOffset, b.LogStart, sm.raft.Log().FirstOffset()
+
+	sm.highWatermark = b.NextOffset
+	sm.logStart = b.LogStart
+	sm.firstRetained = sm.raft.Log().FirstOffset()
 	sm.resetPending()
-	sm.clockApplied, sm.inheritedClock, sm.segmentClock = now, sm.table.Clock(), -1
-	// the entries that would clear them are never applied here
-	sm.gaps, sm.priorWindows = reorder.Gaps{}, reorder.PriorTermWindows{}
+
+	sm.clockApplied = now
+	sm.inheritedClock = sm.table.Clock()
+	sm.segmentClock = -1
+
+	// The entries that would clear these are never applied here.
+	sm.gaps = reorder.Gaps{}
+	sm.priorWindows = reorder.PriorTermWindows{}
+
 	sm.installs.Add(1)
 	sm.startMoved = true
+
+	// The state is now the leader's, so an earlier checksum mismatch no longer counts.
 	sm.comparison = Comparison{}
 	sm.raft.SetDiverged(false)
 }
@@ -286,23 +333,34 @@ func (sm *stateMachine) lastStable() batch.Offset {
 
 func (sm *stateMachine) status() Status {
 	s := Status{
-		Ready: sm.raft.Ready(), Term: sm.raft.Term(),
-		LogStart: sm.LogStart(), HighWatermark: sm.highWatermark, NextOffset: sm.next,
-		LastStable: sm.lastStable(), OpenTransactions: sm.txns.applied.Len(), aborted: sm.txns.applied.Aborted(),
-		Producers: sm.pending.Producers(),
-		Leader:    sm.raft.Leader(),
-		Diverged:  sm.raft.Diverged(), Comparison: sm.comparison, LostEntries: sm.raft.LostEntries(),
-		Compaction: sm.compaction, Withholding: sm.withholding(),
+		Ready:            sm.raft.Ready(),
+		Term:             sm.raft.Term(),
+		LogStart:         sm.LogStart(),
+		HighWatermark:    sm.highWatermark,
+		NextOffset:       sm.next,
+		LastStable:       sm.lastStable(),
+		OpenTransactions: sm.txns.applied.Len(),
+		aborted:          sm.txns.applied.Aborted(),
+		Producers:        sm.pending.Producers(),
+		Leader:           sm.raft.Leader(),
+		Diverged:         sm.raft.Diverged(),
+		Comparison:       sm.comparison,
+		LostEntries:      sm.raft.LostEntries(),
+		Compaction:       sm.compaction,
+		Withholding:      sm.withholding(),
 	}
-	if sm.raft.TermStart() > 0 {
-		s.InSync, s.Current = sm.raft.ISR(), sm.raft.CurrentISR()
+
+	if leads := sm.raft.TermStart() > 0; leads {
+		s.InSync = sm.raft.ISR()
+		s.Current = sm.raft.CurrentISR()
 	} else {
 		s.Following = s.Leader != 0 && sm.raft.Offline() == nil
 		if s.Following {
 			s.LogEnd = sm.raft.Log().Segments().NextOffset()
 		}
 	}
-	if sm.raft.Offline() != raftgroup.ErrStopped {
+
+	if sm.raft.Offline() != raftgroup.ErrStopped { // a clean close is no fault
 		s.Offline = sm.raft.Offline()
 	}
 	if sm.keys != nil {

@@ -40,7 +40,8 @@ var (
 var (
 	errEndedDuringJoin = errors.New("it ended in the meantime")
 	errEarlierOpen     = errors.New("the producer's previous transaction is still open on this partition")
-	errOutsideOpen     = fmt.Errorf("%w: a producer with an open transaction sent a batch that is not transactional", txn.ErrInvalidState)
+	errOutsideOpen     = fmt.Errorf("%w: a producer with an open transaction sent a batch that is not transactional",
+		txn.ErrInvalidState)
 )
 
 // TransactionHost connects a partition to the transaction coordinators. No method may block, and
@@ -62,7 +63,7 @@ type transactions struct {
 }
 
 // joinCall is a call to the coordinator, and the batches of one producer ID that wait for it. Their
-// charges limit them (invariant 13).
+// charges limit them (waiters.go).
 type joinCall struct {
 	request txn.Join
 	parked  []parked
@@ -87,29 +88,42 @@ func (sm *stateMachine) decideTransactional(now time.Time, b parked, stale bool)
 	invariant.Check(b.s.Transaction != nil, "transactional batch without a transactional ID")
 	b.s.Acks = -1
 	h := &b.s.Header
+
+	// While a join is in flight, all batches of its producer wait, which keeps their order.
 	if j := sm.txns.joins[h.ProducerID]; j != nil {
 		j.parked = append(j.parked, b)
 		return
 	}
+
+	// The coordinator already lists this partition for a transaction that is open here.
 	if open, ok := sm.txns.pending.Find(h.ProducerID); ok && open.Epoch == h.ProducerEpoch {
 		sm.decideJoined(now, b, open.Ref, stale)
 		return
 	}
+
 	if err := sm.raft.CheckReady(); err != nil {
 		sm.rejectRetriable(b.s, err)
 		return
 	}
+	sm.startJoin(b)
+}
+
+// startJoin parks a batch, and asks the coordinator for its transaction. finishJoin gets the
+// response.
+func (sm *stateMachine) startJoin(b parked) {
 	j := &joinCall{request: joinOf(b.s), parked: []parked{b}, asked: 1}
 	if sm.txns.joins == nil {
 		sm.txns.joins = map[batch.ProducerID]*joinCall{}
 	}
-	sm.txns.joins[h.ProducerID] = j
+	sm.txns.joins[b.s.Header.ProducerID] = j
+
 	sm.host.JoinTransaction(j.request, func(ref txn.Ref, err error) {
 		sm.loop.Post(func(now time.Time) { sm.finishJoin(now, j, ref, err) })
 	})
 }
 
-// finishJoin decides on the parked batches. The number is used in this turn or never.
+// finishJoin decides on the parked batches. The transaction's number is used in this turn or never,
+// because from now on nothing remembers the markers that arrive.
 func (sm *stateMachine) finishJoin(now time.Time, j *joinCall, ref txn.Ref, err error) {
 	id := j.request.ID
 	if sm.txns.joins[id] != j { // its batches were rejected at a step-down
@@ -117,20 +131,27 @@ func (sm *stateMachine) finishJoin(now time.Time, j *joinCall, ref txn.Ref, err 
 	}
 	delete(sm.txns.joins, id)
 	sm.raft.SetNow(now)
+
+	// Even a successful response may be out of date.
 	switch _, open := sm.txns.pending.Find(id); {
 	case err != nil:
 	case slices.Contains(j.ended, ref.Number):
+		// Its only marker has come and gone, so the transaction would stay open forever.
 		err = errEndedDuringJoin
 	case open: // the coordinator would have waited for its marker, unless it has lost it
 		sm.host.CheckTransactions()
 		err = errEarlierOpen
 	}
+
 	stale := sm.host.MetadataStale()
 	for i, b := range j.parked {
 		switch {
 		case err != nil && !txn.IsFatal(err):
-			sm.rejectRetriable(b.s, fmt.Errorf("%w: %v", ErrNotJoined, err)) //nolint:errorlint // the cause must not choose the error code
+			//nolint:errorlint // the cause must not choose the error code
+			sm.rejectRetriable(b.s, fmt.Errorf("%w: %v", ErrNotJoined, err))
 		case joinOf(b.s) != j.request, sm.txns.joins[id] != nil, err != nil && i >= j.asked:
+			// The response is not for this batch, which starts over. The batch needs another join,
+			// or is behind one that does, or arrived after the call that was rejected.
 			sm.decideTransactional(now, b, stale)
 		case err != nil:
 			sm.rejectFatal(b.s, Ack{Err: err})
@@ -138,23 +159,29 @@ func (sm *stateMachine) finishJoin(now time.Time, j *joinCall, ref txn.Ref, err 
 			sm.decideJoined(now, b, ref, stale)
 		}
 	}
+
+	// If one of them has started another join, all its batches had arrived before that call.
 	if next := sm.txns.joins[id]; next != nil {
 		next.asked = len(next.parked)
 	}
+
 	sm.proposeStaged()
 	if slices.ContainsFunc(j.parked, func(b parked) bool { return b.s.canceled.Load() }) {
 		sm.endCanceled()
 	}
 }
 
-// decideJoined applies the sequence rules to a batch of the transaction ref. It opens the
-// transaction if this is the first batch that passes them.
+// decideJoined applies the sequence rules to a batch of the transaction ref, and stages it if it is
+// new.
 func (sm *stateMachine) decideJoined(now time.Time, b parked, ref txn.Ref, stale bool) {
 	s := b.s
 	d, isNew := sm.respondUnlessNew(now, b.arrived, s, stale)
 	if !isNew {
 		return
 	}
+
+	// The idempotency key of an aborted record would suppress its resend, so a topic has either
+	// keys or transactions.
 	if sm.keys != nil {
 		sm.stageKeySettings()
 		if sm.keys.pending.Enabled() {
@@ -165,8 +192,11 @@ func (sm *stateMachine) decideJoined(now time.Time, b parked, ref txn.Ref, stale
 	if !sm.checkKeySource(s, nil) || !sm.ensureProducer(now, s, d) {
 		return
 	}
+
+	// The transaction opens with its first batch that is accepted.
 	if _, open := sm.txns.pending.Find(s.Header.ProducerID); !open {
-		sm.stageCommand(beginCommand{txnstate.Begin{Pair: joinOf(s).Pair, Ref: ref, FirstSequence: s.Header.BaseSequence}})
+		begin := txnstate.Begin{Pair: joinOf(s).Pair, Ref: ref, FirstSequence: s.Header.BaseSequence}
+		sm.stageCommand(beginCommand{Begin: begin})
 	}
 	sm.stageBatch(now, s, d)
 }

@@ -24,35 +24,53 @@ func NewMarkerSubmission(m txn.Marker, done Completion) *Submission {
 }
 
 // decideMarker stages a marker if its transaction is open. Markers bypass the rules for sequences
-// and idempotency keys. They may use the disk below its low-water mark, since consumers must be
-// able to read the records that are to be deleted.
+// and idempotency keys.
 func (sm *stateMachine) decideMarker(now time.Time, s *Submission) {
 	m := s.marker
+
+	// The marker may have overtaken the response to a join, which then must not open the
+	// transaction.
 	if j := sm.txns.joins[m.ProducerID]; j != nil && !slices.Contains(j.ended, m.Number) {
 		j.ended = append(j.ended, m.Number)
 	}
+
 	if err := sm.raft.CheckReady(); err != nil {
 		sm.reject(s, Ack{Err: err})
 		return
 	}
 
-	// A marker does not wait for a restored or recovered partition to grow back. It is as durable as
-	// the records that it decides, and without it neither their producer nor consumers could go on.
+	// A marker does not wait for a restored or recovered partition to grow back. It is as durable
+	// as the records that it decides, and without it neither their producer nor consumers could go
+	// on.
+	isrErr := sm.checkISR(now, sm.raft.MinISR())
+
+	// A marker ends only the transaction with its number. If that is not open, it succeeds without
+	// an entry. The coordinator will not send it again, so this success is held like a fatal error:
+	// it must not depend on a lost proposal or a deposed leader.
 	open, ok := sm.txns.pending.Find(m.ProducerID)
-	switch err := sm.checkISR(now, sm.raft.MinISR()); {
-	case !ok || open.Number != m.Number:
-		// Like a fatal error, this success must not depend on a lost proposal or a deposed leader.
+	if !ok || open.Number != m.Number {
 		sm.rejectFatal(s, Ack{})
-	case err != nil:
-		sm.reject(s, Ack{Err: err})
-	case sm.claimReserve != nil && !sm.claimReserve(s.held()):
+		return
+	}
+
+	if isrErr != nil {
+		sm.reject(s, Ack{Err: isrErr})
+		return
+	}
+
+	// A marker may use the disk below its low-water mark, since consumers must be able to read the
+	// records that are to be deleted.
+	if sm.claimReserve != nil && !sm.claimReserve(s.held()) {
 		sm.reject(s, Ack{Err: ErrDiskFull})
-	default:
-		s.Batch, s.Header = batch.NewMarker(m.ProducerID, open.Epoch, m.Commit, m.CoordinatorEpoch, now.UnixMilli())
-		sm.stageBatch(now, s, dedupe.Decision{Outcome: dedupe.Append})
-		if f := sm.txns.pending.NextFrame(cmp.Or(sm.settings.RangesPerFrame, txnstate.RangesPerFrame)); f != nil {
-			sm.stageCommand(abortedCommand{f})
-		}
+		return
+	}
+
+	s.Batch, s.Header = batch.NewMarker(m.ProducerID, open.Epoch, m.Commit, m.CoordinatorEpoch, now.UnixMilli())
+	sm.stageBatch(now, s, dedupe.Decision{Outcome: dedupe.Append})
+
+	// Each abort leaves a range in memory, until there are enough to move them into the log.
+	if f := sm.txns.pending.NextFrame(cmp.Or(sm.settings.RangesPerFrame, txnstate.RangesPerFrame)); f != nil {
+		sm.stageCommand(abortedCommand{frame: f})
 	}
 }
 

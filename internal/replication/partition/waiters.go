@@ -17,7 +17,7 @@ import (
 // until Raft has settled it, while its retry, which adds no entry, holds 512 bytes once it has been
 // compared with that batch.
 
-// charge is the memory that a response or an entry in flight holds (invariant 13): bytes of the
+// charge is the memory that a response or an entry in flight holds: bytes of the
 // mailbox, or of the submitter's claim.
 type charge struct {
 	size  int
@@ -57,10 +57,14 @@ func (r *Replica) Cancel(s *Submission) {
 	if r.loop == nil || s.canceled.Swap(true) {
 		return
 	}
+
+	// A submission that is still in the mailbox leaves a copy in its place. Its buffer is then free
+	// even if the loop hangs, and its producer's later batches find no gap.
 	if r.loop.Replace(func(queued *Submission) bool { return queued == s }, (*Submission).Detach) {
 		s.endDetached()
 		return
 	}
+
 	r.waiters.Add(taskEndCanceled, func() bool { return r.loop.Post(r.runWaiterTasks) })
 }
 
@@ -68,9 +72,22 @@ func (r *Replica) Cancel(s *Submission) {
 // The caller must own s, and then complete it.
 func (s *Submission) Detach() *Submission {
 	c := &Submission{
-		Batch: bytes.Clone(s.Batch), Header: s.Header, MinTimestamp: s.MinTimestamp, Acks: s.Acks, Term: s.Term, Invalid: s.Invalid,
-		End: s.End, Keyless: s.Keyless, Keys: s.Keys, KeySource: s.KeySource, Transaction: s.Transaction, marker: s.marker, reused: s.reused,
-		Claim: s.Claim, StoredLate: s.StoredLate, Done: detached{},
+		Batch:        bytes.Clone(s.Batch),
+		Header:       s.Header,
+		MinTimestamp: s.MinTimestamp,
+		Acks:         s.Acks,
+		Term:         s.Term,
+		Invalid:      s.Invalid,
+		End:          s.End,
+		Keyless:      s.Keyless,
+		Keys:         s.Keys,
+		KeySource:    s.KeySource,
+		Transaction:  s.Transaction,
+		marker:       s.marker,
+		reused:       s.reused,
+		Claim:        s.Claim,
+		StoredLate:   s.StoredLate,
+		Done:         detached{},
 	}
 	c.canceled.Store(true)
 	return c
@@ -91,17 +108,19 @@ func (detached) ReleaseBuffer() {}
 func (detached) Done(Ack) {}
 
 // ExpectRetry reports a batch that got a retriable error without being submitted. Its producer's
-// later batches then get retriable errors too, instead of a sequence error (invariant 9). That
+// later batches then get retriable errors too, instead of a sequence error. That
 // holds for every batch submitted after the call. ExpectRetry does not block.
 func (r *Replica) ExpectRetry(id batch.Identity) {
 	if r.loop == nil || id.ID < 0 {
 		return
 	}
+
 	r.mu.Lock()
 	if len(r.unsubmitted) < maxUnsubmitted {
 		r.unsubmitted = append(r.unsubmitted, id)
 	}
 	r.mu.Unlock()
+
 	r.waiters.Add(taskExpectRetries, func() bool { return r.loop.Post(r.runWaiterTasks) })
 }
 
@@ -119,6 +138,7 @@ const (
 func (r *Replica) runWaiterTasks(now time.Time) {
 	tasks := r.waiters.Take()
 	r.sm.raft.SetNow(now)
+
 	r.mu.Lock()
 	unsubmitted := r.unsubmitted
 	r.unsubmitted = nil
@@ -126,6 +146,7 @@ func (r *Replica) runWaiterTasks(now time.Time) {
 	for _, id := range unsubmitted {
 		r.sm.expectRetry(id)
 	}
+
 	if tasks&taskEndCanceled == 0 {
 		return
 	}
@@ -158,11 +179,13 @@ func (sm *stateMachine) endCanceled() {
 		}
 		return w.done == nil
 	}
+
+	// A batch in flight may still be stored, and its submitter then hears of it by StoredLate.
 	for i := sm.flight.first; i < len(sm.flight.queue); i++ {
 		f := &sm.flight.queue[i]
 		if f.response.canceled() {
 			s := f.response.submission
-			f.late = &lateBatch{s.Header, s.StoredLate}
+			f.late = &lateBatch{header: s.Header, report: s.StoredLate}
 			if f.dropped() {
 				f.late.report = nil
 			}
@@ -170,12 +193,17 @@ func (sm *stateMachine) endCanceled() {
 				f.late.stored()
 			}
 		}
+
 		end(&f.response)
 		f.retries = slices.DeleteFunc(f.retries, func(w response) bool { return end(&w) })
 	}
+
+	// These are decided and have no entry of their own, so nothing is left of them.
 	sm.waitingRetries = slices.DeleteFunc(sm.waitingRetries, func(w waitingRetry) bool { return end(&w.response) })
 	sm.rejections = slices.DeleteFunc(sm.rejections, func(v *pendingRejection) bool { return end(&v.response) })
 	sm.endCanceledComparisons()
+
+	// Undecided batches keep their places as copies.
 	if sm.keys != nil {
 		for _, q := range sm.keys.queue {
 			q.s = detachIfCanceled(q.s)
@@ -186,6 +214,8 @@ func (sm *stateMachine) endCanceled() {
 			j.parked[i].s = detachIfCanceled(j.parked[i].s)
 		}
 	})
+
+	// An applied entry may have lost its last waiter.
 	sm.releaseReplicated()
 }
 
