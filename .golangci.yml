@@ -2,7 +2,7 @@
 version: "2"
 
 run:
-  build-tags: [integration, soak]
+  build-tags: [integration, soak, containers]
 
 issues:
   max-issues-per-linter: 0

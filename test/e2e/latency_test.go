@@ -11,5 +11,5 @@ const defaultParallelism = 6
 // they fail a test only with the soak tag.
 func tooSlow(t *testing.T, format string, args ...any) {
 	t.Helper()
-	t.Logf("slow (fails with -tags soak): "+format, args...)
+	t.Logf("slow (fails with -tags integration,soak): "+format, args...)
 }

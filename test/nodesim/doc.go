@@ -19,11 +19,11 @@
 // healthy majority must accept writes and transactions, every transaction must end, and no copy may
 // take a node to its low-water mark.
 //
-//	go test ./test/nodesim                                             # scenarios and a few seeds
-//	go test ./test/nodesim -run TestSeeds -seeds 500 -first-seed 1000  # a long run
-//	go test ./test/nodesim -run TestPartialFailure -all-faults         # each partial failure
-//	go test ./test/nodesim -run TestDrill -all-features -drill-seeds 5  # each drill on each feature
-//	go test ./test/nodesim -run TestOutage -all-faults -drill-seeds 3  # each outage on each size
+//	go test -tags integration ./test/nodesim                                             # scenarios and a few seeds
+//	go test -tags integration ./test/nodesim -run TestSeeds -seeds 500 -first-seed 1000  # a long run
+//	go test -tags integration ./test/nodesim -run TestPartialFailure -all-faults         # each partial failure
+//	go test -tags integration ./test/nodesim -run TestDrill -all-features -drill-seeds 5  # each drill on each feature
+//	go test -tags integration ./test/nodesim -run TestOutage -all-faults -drill-seeds 3  # each outage on each size
 //	go run ./test/sim --planted --only nodes:                          # planted bugs must be found
 //
 // A seed fixes the random choices but not the goroutine schedule, so a failure may need several

@@ -111,7 +111,7 @@ func runDrills(t *testing.T, choose func(seed uint64) script) {
 				total[what] += n
 			}
 		}) {
-			t.Logf("to run it again: go test ./test/nodesim -run '%s' -first-seed %d -episodes %d -nodes %d -all-features -count 10 -dump DIR",
+			t.Logf("to run it again: go test -tags integration ./test/nodesim -run '%s' -first-seed %d -episodes %d -nodes %d -all-features -count 10 -dump DIR",
 				t.Name(), seed, *episodes, *clusterSize)
 		}
 	}

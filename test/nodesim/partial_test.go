@@ -67,7 +67,7 @@ func TestPartialSeeds(t *testing.T) {
 			faults = append(faults, pick(d, families[i]...))
 		}
 		if !t.Run(fmt.Sprint(seed), func(t *testing.T) { runTrial(t, fmt.Sprint("partial seed ", seed), seed, faults...) }) {
-			t.Logf("to run it again: go test ./test/nodesim -run TestPartialSeeds -first-seed %d -episodes %d -count 10 -dump DIR", seed, *episodes)
+			t.Logf("to run it again: go test -tags integration ./test/nodesim -run TestPartialSeeds -first-seed %d -episodes %d -count 10 -dump DIR", seed, *episodes)
 			return
 		}
 	}

@@ -53,7 +53,7 @@ func TestSeeds(t *testing.T) {
 			})
 		})
 		if !passed {
-			t.Logf("to run it again: go test ./test/nodesim -run TestSeeds -seeds 1 -first-seed %d -count 10 -dump DIR", seed)
+			t.Logf("to run it again: go test -tags integration ./test/nodesim -run TestSeeds -seeds 1 -first-seed %d -count 10 -dump DIR", seed)
 			return
 		}
 	}
