@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // chaos injects faults into a cluster while its producers send one batch at a time and retry it
@@ -148,7 +149,7 @@ func (c *chaos) checkResponse(q *chaosRequest) {
 // of a gap that does not exist.
 func TestRandomFaultsLoseAndDuplicateNothing(t *testing.T) {
 	setSegmentBytes(t, 4<<10)
-	for seed := range uint64(20) {
+	for seed := range testsize.Pick[uint64](3, 20) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			c := &chaos{stored: map[batch.Offset]string{}, next: make([]batch.Sequence, 4)}
 			c.cluster = newCluster(t, seed, func(c *cluster) {

@@ -23,14 +23,19 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 var (
 	crashSeeds = flag.Int("crash.seeds", 1, "number of scripts in TestCrashAfterEveryOperationLosesNothing")
-	crashTurns = flag.Int("crash.turns", 40, "turns per script in TestCrashAfterEveryOperationLosesNothing")
+	crashTurns = flag.Int("crash.turns", testsize.Pick(8, 40),
+		"turns per script in TestCrashAfterEveryOperationLosesNothing")
 	faultTurns = flag.Int("fault.turns", 10, "turns per script in TestFaultAtEveryOperationLosesNothing")
 	crashSeed  = flag.Uint64("crash.seed", 0, "first seed of the crash and fault scripts; 0 derives it from the time")
 )
+
+// faultStride is the distance between the disk operations that fail in turn.
+var faultStride = testsize.Pick(23, 1)
 
 func firstSeed() uint64 {
 	if *crashSeed != 0 {
@@ -392,7 +397,7 @@ func TestFaultAtEveryOperationLosesNothing(t *testing.T) {
 		operations := 0
 		for next := seed; operations < 100 && next < seed+3; next++ {
 			// a seed may draw a short script
-			for n := int(seed % faultStride); everyFault(t, next, n, fault) && !t.Failed(); n += faultStride {
+			for n := int(seed % uint64(faultStride)); everyFault(t, next, n, fault) && !t.Failed(); n += faultStride {
 				operations += faultStride
 			}
 		}

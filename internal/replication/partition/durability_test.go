@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // disks checks, at each acknowledgment, what the three disks would hold after a simultaneous power
@@ -136,7 +137,7 @@ func (d *disks) turn() {
 // min.insync.replicas is 3. Any two machines must restart with it and give its retry the same
 // offset.
 func TestAcknowledgedBatchSurvivesPowerLoss(t *testing.T) {
-	for seed := range uint64(6) {
+	for seed := range testsize.Pick[uint64](2, 6) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			d := newDisks(t, seed, 1+int(seed%3))
 			next := make([]batch.Sequence, 3)

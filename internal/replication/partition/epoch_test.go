@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // epochCache models Kafka's leader epoch cache (KIP-101): the start offset of each epoch that has
@@ -65,7 +66,7 @@ func (c epochCache) end(epoch int32, logEnd batch.Offset) (last int32, end batch
 // Across failovers, truncations and deletions, EpochEnd agrees with Kafka's leader epoch cache.
 func TestEpochEndMatchesKafka(t *testing.T) {
 	setSegmentBytes(t, 4<<10)
-	for seed := range uint64(4) {
+	for seed := range testsize.Pick[uint64](1, 4) {
 		c := newCluster(t, seed, nil)
 		var cache epochCache
 		l := c.leader()
@@ -91,7 +92,8 @@ func TestEpochEndMatchesKafka(t *testing.T) {
 			case 2:
 				to := batch.Offset(c.Rand.IntN(next + 1))
 				l.p.loop.Post(func(time.Time) { l.p.sm.proposeLogStart(to, reasonDeleteRecords) })
-				c.Advance(replicatest.CatchUpTimeout)
+				c.Advance(time.Second)
+				c.Skip(replicatest.CatchUpTimeout)
 				l = c.leader()
 				maintain(l.p, raftgroup.TaskRetention)
 				c.Run()

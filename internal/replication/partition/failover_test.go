@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // wantGapAfterFailover checks that a batch got a retriable error because its predecessor may have
@@ -26,7 +27,7 @@ func wantGapAfterFailover(t *testing.T, a Ack) {
 // and are stored when retried in order.
 func TestGapAfterFailoverIsRetriable(t *testing.T) {
 	for name, first := range map[string]batch.Identity{"known": {ID: 7, First: 1}, "new": {ID: 100 << 32}, "expired": {ID: 8, First: 50}} {
-		for i := range 8 {
+		for i := range testsize.Pick(3, 8) {
 			missing, later := batch.Sequence(i/2), time.Duration(i%2)*time.Minute
 			t.Run(fmt.Sprintf("%s/%d/%v", name, missing, later), func(t *testing.T) {
 				nth := func(n batch.Sequence) []byte { return next(first.ID, first.First+n) }

@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/reorder"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // openWithExpired opens a partition in which every producer below ID block 100 may have expired.
@@ -228,7 +229,7 @@ func TestOfflinePartitionReportsNoIdleProducer(t *testing.T) {
 // becomes leader and the producer expires, the next batch must not wait for that copy.
 func TestLateRetryOnFollowerDoesNotBlockExpiredProducer(t *testing.T) {
 	const batches = 7
-	for i := range 2 * batches {
+	for i := 0; i < 2*batches; i += testsize.Pick(2*batches-1, 1) {
 		late, applied := batch.Sequence(i/2), i%2 == 0 // the expire entry is applied or in flight
 		c := newCluster(t, 1, nil)
 		first := c.leader()

@@ -20,9 +20,11 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
-var keySeeds = flag.Int("keys.seeds", 4, "number of scripts in TestKeyDecisionsMatchModel; a quarter as many power cut scripts")
+var keySeeds = flag.Int("keys.seeds", testsize.Pick(1, 4),
+	"number of scripts in TestKeyDecisionsMatchModel; a quarter as many power cut scripts")
 
 // keyedSend is a batch that a client has sent, perhaps several times.
 type keyedSend struct {
@@ -305,7 +307,8 @@ func TestPowerCutAfterEveryOperationKeepsKeysExact(t *testing.T) {
 		mu.Lock()
 		all := cuts
 		mu.Unlock()
-		for i, k := range all {
+		for i := 0; i < len(all); i += testsize.Pick(7, 1) {
+			k := all[i]
 			s := openWith(t, k.fs, 2, byKey)
 			a := s.produce(recordsOf(-1, 0, numbered(0, keys)))
 			got, _, err := consume(s.partition, 0)

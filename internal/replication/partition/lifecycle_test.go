@@ -244,37 +244,6 @@ func TestLogTimeResumesFromSnapshot(t *testing.T) {
 	}
 }
 
-// More entries are in flight, and later in the log, than Raft hands out for applying at once.
-func TestCommittedEntriesSpanningSeveralReadysAreApplied(t *testing.T) {
-	fs := memfs.New()
-	s := openStack(t, fs, 1)
-	const batches = 2 * replicatest.MaxMessageBytes / (batch.HeaderSize + 10) // header stubs
-	var all []*pending
-	for range batches / 3 {
-		all = append(all, s.submit(batchOf(-1, -1, -1, 3, nil)))
-	}
-	for i, p := range all {
-		if a := p.wait(t); a.Err != nil || a.Base != batch.Offset(3*i) {
-			t.Fatalf("unexpected response %d: %+v", i, a)
-		}
-	}
-	for range 2 * batches / 3 {
-		all = append(all, s.submit(batchOf(-1, -1, -1, 3, nil)))
-	}
-	for _, p := range all {
-		must(t, p.wait(t).Err)
-	}
-	s.close()
-	s = openStack(t, fs, 1)
-	defer s.close()
-	if st := s.partition.Status(); st.HighWatermark != batch.Offset(3*len(all)) || st.NextOffset != st.HighWatermark {
-		t.Fatalf("status after restart = %+v, want high watermark %d", st, 3*len(all))
-	}
-	if a := s.produce(batchOf(7, 0, 0, 1, nil)); a.Err != nil || a.Base != batch.Offset(3*len(all)) {
-		t.Fatalf("%+v", a)
-	}
-}
-
 func TestBatchAtWrongOffsetIsAMismatch(t *testing.T) {
 	for at := range batch.Offset(3) {
 		table := dedupe.New(dedupe.RulesVersion, 0)

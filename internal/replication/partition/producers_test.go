@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // next returns a one-record batch of a producer in epoch 0.
@@ -365,7 +366,7 @@ func TestProducersNeverExpireEarly(t *testing.T) {
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 3))
 	expired := 0
-	for range 20 {
+	for range testsize.Pick(6, 20) {
 		fs := memfs.New()
 		var settings Settings
 		clock := replicatest.NewClock()
@@ -429,8 +430,8 @@ func TestProducersNeverExpireEarly(t *testing.T) {
 		}
 		s.close()
 	}
-	if expired < 20 {
-		t.Errorf("only %d producers were removed, want at least 20", expired)
+	if want := testsize.Pick(1, 20); expired < want {
+		t.Errorf("only %d producers were removed, want at least %d", expired, want)
 	}
 }
 

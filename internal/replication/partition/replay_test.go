@@ -22,9 +22,11 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
-var replaySeeds = flag.Int("replay.seeds", 12, "number of scripts in TestPendingStateMatchesLogReplay")
+var replaySeeds = flag.Int("replay.seeds", testsize.Pick(2, 12),
+	"number of scripts in TestPendingStateMatchesLogReplay")
 
 // The test calls a state machine between the turns of a stepped loop. The script flushes entries
 // late, and a restart loses the unflushed ones. At every step:

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // prefixEndings are what a segment can end with. Producer 0 aborts and producer 1 commits, if not
@@ -29,7 +30,7 @@ var prefixEndings = []struct {
 
 func TestConsumersReachTheEndBehindAnyPrefix(t *testing.T) {
 	n := len(prefixEndings)
-	for i := range n * n * n * 2 {
+	for i := 0; i < n*n*n*2; i += testsize.Pick(13, 1) {
 		a, b, c, open := prefixEndings[i%n], prefixEndings[i/n%n], prefixEndings[i/n/n%n], i >= n*n*n
 		name := a.name + "," + b.name + "," + c.name
 		if open {
@@ -131,7 +132,7 @@ func TestReadOnlyReplicaServesExactlyTheCommittedRecords(t *testing.T) {
 			size, err := file.Size()
 			must(t, errors.Join(err, file.Close()))
 
-			for at := int64(0); at < size; at += 67 {
+			for at := int64(0); at < size; at += testsize.Pick[int64](701, 67) {
 				for _, length := range []int64{1, min(300, size-at)} {
 					flip := func() {
 						for i := range length {

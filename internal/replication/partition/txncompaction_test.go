@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // txnModel writes transactions to a compacted cluster, and knows what consumers must get.
@@ -193,7 +194,7 @@ func (m *txnModel) restart(n *clusterNode) {
 // and nodes restart. Consumers get exactly the committed records, and the prefixes end up equal.
 func TestCompactionOfTransactionsMatchesTheModel(t *testing.T) {
 	setSegmentBytes(t, 1<<10)
-	for seed := range uint64(4) {
+	for seed := range testsize.Pick[uint64](1, 4) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			m := newTxnModel(t, seed)
 			for range 5 {

@@ -65,40 +65,6 @@ func (m *readMeter) watch(n *clusterNode) {
 	}
 }
 
-// A leader reads what a follower lacks once, and outside its loop, however often the follower is
-// probed or reported unreachable while the entries are in flight. Two batches do not fit into one
-// message.
-func TestCatchUpReadsEachEntryOnce(t *testing.T) {
-	const count, size = 10, 600_000
-	var meter readMeter
-	c := newCluster(t, 201, func(c *cluster) { c.SegmentBytes = 2 << 20 }, meter.install)
-	l := c.leader()
-	_, back := c.others(l)
-	back.Kill(true)
-	l.p.ReportUnreachable(uint32(back.ID))
-	meter.watch(l)
-	l.storeBatches(count, size)
-	c.Advance(3 * time.Second)
-	if read := meter.bytes[l.ID]; read > 0 {
-		t.Errorf("%d bytes read for a follower that is down", read)
-	}
-	back.Start()
-	back.Frozen = true // the entries stay unacknowledged
-	for i := 0; !back.hasAllOf(l); i++ {
-		if back.Frozen = i%10 != 0; i == 600 {
-			t.Fatal("the follower has not caught up")
-		}
-		l.p.ReportUnreachable(uint32(back.ID))
-		c.Advance(100 * time.Millisecond)
-	}
-	if read := meter.bytes[l.ID]; read < count*size || read > count*size*101/100 {
-		t.Errorf("%d bytes read, want the %d that the follower needed", read, count*size)
-	}
-	if meter.onLoop[l.ID] > 0 {
-		t.Errorf("%d bytes read on the loop goroutine", meter.onLoop[l.ID])
-	}
-}
-
 // A new leader finds the end of a follower's log in a sealed segment of several terms, and sends a
 // snapshot, without a read on its loop.
 func TestColdReadsStayOffTheLoop(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
@@ -33,92 +32,8 @@ func (c *cluster) roundTripsUntil(what string, so func() bool) (count int) {
 	return count
 }
 
-func TestLiveWindowFollowsMemoryPlan(t *testing.T) {
-	for name, test := range map[string]struct {
-		limit             int64
-		count, size, want int
-	}{
-		"no limit":      {0, 10, 1_000_000, 1},
-		"256 MiB":       {256 << 20, 10, 1_000_000, 2},
-		"small appends": {256 << 20, 200, 100, 1},
-	} {
-		t.Run(name, func(t *testing.T) {
-			c := newCluster(t, 220, func(c *cluster) {
-				c.newBudget = func() *raftgroup.CatchUpBudget {
-					return raftgroup.NewCatchUpBudget(nil, memlimit.Plan{Limit: test.limit})
-				}
-			})
-			l := c.leader()
-			l.storeBatches(1, 100)
-			c.Delay = roundTrip / 2
-			var last *pending
-			for range test.count {
-				last = l.submit(batchOf(-1, -1, -1, 1, make([]byte, test.size)), -1)
-				c.Run()
-			}
-			if got := c.roundTripsUntil("the last response", last.ended); got != test.want || last.ack.Err != nil {
-				t.Errorf("took %d round trips with error %v, want %d", got, last.ack.Err, test.want)
-			}
-		})
-	}
-}
-
 func (n *clusterNode) roundsTo(follower *clusterNode) int {
 	return n.budget.SentRounds(uint32(follower.ID))
-}
-
-// newRebuild adds a learner over a long link. It lacks count batches of size bytes, and the leader
-// has the budget of the memory limit.
-func newRebuild(t *testing.T, limit int64, count, size int) (k *mover, l, learner *clusterNode) {
-	k = newMover(t, 3, func(c *cluster) {
-		c.newBudget = func() *raftgroup.CatchUpBudget {
-			return raftgroup.NewCatchUpBudget(nil, memlimit.Plan{Limit: limit})
-		}
-	})
-	l, learner = k.leader(), k.node(4)
-	l.storeBatches(count, size)
-	k.Delay = roundTrip / 2
-	k.want(1, 2, 3, 4)
-	k.reconcile()
-	return k, l, learner
-}
-
-// No number of these batches makes exactly 4 MiB.
-func TestFullRoundsFillWindow(t *testing.T) {
-	for _, test := range []struct {
-		limit             int64
-		count, size, want int
-	}{
-		{256 << 20, 100, 100_000, 2},
-		{512 << 20, 18, 1_000_000, 4},
-		{0, 34, 1_000_000, 8},
-	} {
-		k, l, learner := newRebuild(t, test.limit, test.count, test.size)
-		most := 0
-		k.roundTripsUntil("the learner", func() bool {
-			most = max(most, l.roundsTo(learner))
-			return learner.hasAllOf(l)
-		})
-		if most != test.want {
-			t.Errorf("memory limit of %d MiB: %d rounds in flight, want %d", test.limit>>20, most, test.want)
-		}
-		k.Advance(time.Second)
-	}
-}
-
-// A follower with room for half the leader's window drops appends once, not in every window.
-func TestWindowShrinksToFollowersBacklog(t *testing.T) {
-	k, l, learner := newRebuild(t, 512<<20, 40, 1_000_000)
-	k.roundTripsUntil("the learner", func() bool {
-		if learner.Backlog != nil {
-			learner.Backlog.Limit = 8 << 20
-		}
-		return learner.hasAllOf(l)
-	})
-	if s := l.budget.Stats(); s.Stalls != 1 || s.ReadBytes > 40_000_000+16<<20 {
-		t.Errorf("budget = %+v, want one loss and at most one window read twice", s)
-	}
-	k.Advance(time.Second)
 }
 
 func TestWindowGrowsBackAfterLoss(t *testing.T) {

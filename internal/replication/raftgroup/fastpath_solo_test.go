@@ -13,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 const soloSelf, soloLearner seglog.ReplicaID = 1<<32 | 1, 2<<32 | 1
@@ -143,7 +144,7 @@ func (r *soloRig) outcome() []byte {
 // A replica that runs without Raft while it is alone ends exactly like one that always uses Raft,
 // whatever is in flight when it gets another member.
 func TestSoloEndsLikeRaft(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range testsize.Pick[uint64](30, 300) {
 		solo, reference := newSoloRig(t, false), newSoloRig(t, true)
 		if !solo.core.solo.active || reference.core.solo.active {
 			t.Fatal("exactly one of the replicas must use Raft")
@@ -163,7 +164,7 @@ func TestSoloEndsLikeRaft(t *testing.T) {
 func TestPayloadPoolsHaveOneSizeEach(t *testing.T) {
 	data := bytes.Repeat([]byte{1}, 1<<pooledMaxBits+1)
 	sizes := make(map[any]int)
-	for n := 1<<pooledMinBits + 1; n < len(data); n++ {
+	for n := 1<<pooledMinBits + 1; n < len(data); n += testsize.Pick(31, 1) {
 		pool, size := payloadPool(&pb.Entry{Data: data[:n]})
 		if known, ok := sizes[pool]; pool == nil || ok && known != size || size < n || size > n+n/8 {
 			t.Fatalf("%d bytes get a buffer of %d, in a pool of %d", n, size, known)

@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // Followers of the first release send no health report. A leader with a hung disk still fails over.
@@ -64,7 +65,7 @@ func loseBatches(c *cluster, lost func(p steptest.Packet) bool) {
 // A leader whose batches reach no follower is replaced, even if its request to campaign is lost
 // too. Its longer log does not win the election.
 func TestStarvedFollowersReplaceLeader(t *testing.T) {
-	for seed := range uint64(6) {
+	for seed := range testsize.Pick[uint64](2, 6) {
 		c := newCluster(t, 360+seed)
 		old := c.leader()
 		old.stored(sequence(0))

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // stallLeader stalls the disk of an established leader with a batch in flight.
@@ -214,7 +215,7 @@ func TestStalledLeaderIgnoresTransferBackoff(t *testing.T) {
 // After the leader fails, the replica with space wins, even if the one with a full disk is first in
 // the campaign order.
 func TestFullReplicaLetsOthersCampaign(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range testsize.Pick[uint64](2, 10) {
 		c := newCluster(t, 320+seed)
 		l := c.leader()
 		a, b := c.others(l)

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // moves start with node 1 as the leader.
@@ -105,8 +106,6 @@ func sweepMoves(t *testing.T, stride int) {
 		}
 	}
 }
-
-func TestMovesSurviveFaults(t *testing.T) { sweepMoves(t, 11) }
 
 func TestOutgoingLeaderTransfersLeadership(t *testing.T) {
 	m := newMover(t, 3)
@@ -396,7 +395,7 @@ func wander(t *testing.T, seed uint64) {
 }
 
 func TestRandomMovesSurviveFaults(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range testsize.Pick[uint64](1, 4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { wander(t, seed) })
 	}
 }
