@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/httpserver"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -56,22 +57,19 @@ func Start(ctx context.Context, cfg Config) (*Broker, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	b := &Broker{cfg: cfg, done: make(chan struct{})}
 	b.waiting.Store(new(""))
 	if err := b.open(ctx); err != nil {
 		b.closeListeners()
 		return nil, err
 	}
-	n := b.core.Node
-	cfg.Logger.Info("checked the file system", "data", cfg.Dir, "sync_shortcuts", vfs.SyncShortcuts(cfg.FS, cfg.Dir))
-	b.logListeners()
-	b.logConsole()
-	cfg.Logger.Info("ready", "kafka", b.Addr(), "advertised", b.kafka[0].advertisedAddress(), "http", b.httpAddr,
-		"data", cfg.Dir, "node", n.NodeID(), "cluster", n.ClusterID(),
-		"after", time.Since(start).Round(time.Millisecond), "listening", b.kafka[0].sockets.String())
+
+	b.logReady(start)
 	b.started.Store(true)
 	cfg.OnReady(true)
 
+	// From here on only Close stops the broker, and not the caller's context.
 	ctx, b.stopServing = context.WithCancel(context.WithoutCancel(ctx))
 	b.close = sync.OnceValue(b.shutdown)
 	go func() {
@@ -82,10 +80,22 @@ func Start(ctx context.Context, cfg Config) (*Broker, error) {
 			cfg.Logger.Info("stopping")
 		}, b.endpoints()...)
 	}()
+
 	for _, l := range b.kafka {
 		b.checking.Go(func() { b.checkAdvertised(ctx, l) })
 	}
 	return b, nil
+}
+
+func (b *Broker) logReady(start time.Time) {
+	cfg := &b.cfg
+	n := b.core.Node
+	cfg.Logger.Info("checked the file system", "data", cfg.Dir, "sync_shortcuts", vfs.SyncShortcuts(cfg.FS, cfg.Dir))
+	b.logListeners()
+	b.logConsole()
+	cfg.Logger.Info("ready", "kafka", b.Addr(), "advertised", b.kafka[0].advertisedAddress(), "http", b.httpAddr,
+		"data", cfg.Dir, "node", n.NodeID(), "cluster", n.ClusterID(),
+		"after", time.Since(start).Round(time.Millisecond), "listening", b.kafka[0].sockets.String())
 }
 
 // open binds the listeners, starts the HTTP server and opens the core.
@@ -95,15 +105,18 @@ func (b *Broker) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	metrics := httpserver.NewMetrics(cfg.Version, cfg.Revision)
-	metrics.AddGuard(cfg.Panics)
-	b.metrics = metrics
+
+	b.metrics = httpserver.NewMetrics(cfg.Version, cfg.Revision)
+	b.metrics.AddGuard(cfg.Panics)
+
+	// The node registers the advertised addresses, which may depend on the bound ports. So the
+	// Kafka listeners come first, although they serve nobody until the core is open.
 	for _, l := range cfg.Listeners {
 		if err := b.listenForClients(ctx, l); err != nil {
 			return err
 		}
 	}
-	main := b.kafka[0].advertised
+
 	record, err := b.openAuditLog()
 	if err != nil {
 		return err
@@ -112,45 +125,92 @@ func (b *Broker) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// The node may wait for its peers for a long time. Meanwhile /livez must respond, and /readyz
+	// says what it waits for.
 	if err := b.serveHTTP(ctx); err != nil {
 		return err
 	}
+
+	// The node closes the peer listener and closeListeners does not, so it is bound last.
 	peers, err := b.listenForPeers(ctx)
 	if err != nil {
 		return err
 	}
-	env := node.Env{
-		FS: vfs.Timed(cfg.FS, time.Now, metrics.ObserveFsync), Clock: wallClock{},
-		Random: rand.Reader, Logger: cfg.Logger, Boot: boot, Fatal: cfg.OnFatal, Dial: cfg.Dial, Panics: cfg.Panics,
-	}
-	defer b.turnAwayWhileWaiting()()
-	b.core, err = OpenCore(ctx, env, CoreConfig{
-		Node: node.Config{
-			Dir: cfg.Dir, ClusterID: cfg.ClusterID, Host: main.Host, Port: main.Port, Rack: cfg.Rack,
-			Listeners: b.namedListeners(), NeedsVersion2: b.needsVersion2(),
-			Founders: cfg.Founders, Join: cfg.Join, NodeID: cfg.NodeID, Version1: cfg.Version1, NewAddresses: cfg.NewAddresses,
-			PeerAddress: cfg.PeerAdvertise, PeerListener: peers, PeerTLS: peerTLS,
-			OpenFiles: cfg.Files.Data, Memory: cfg.Memory,
-			OnWaiting: func(reason string) { b.waiting.Store(&reason) },
-		},
-		Settings: cfg.Settings, ListenerSettings: b.describeListeners(), ConnectionsMax: cfg.Files.Connections,
-		Audit: record, FirstAdmin: cfg.FirstAdmin, Logins: slices.ContainsFunc(cfg.Listeners, ListenerConfig.hasLogin),
+
+	stopTurningAway := b.turnAwayWhileWaiting()
+	defer stopTurningAway()
+	b.core, err = OpenCore(ctx, b.nodeEnv(boot), CoreConfig{
+		Node:             b.nodeConfig(peers, peerTLS),
+		Settings:         cfg.Settings,
+		ListenerSettings: b.describeListeners(),
+		ConnectionsMax:   cfg.Files.Connections,
+		Audit:            record,
+		FirstAdmin:       cfg.FirstAdmin,
+		Logins:           slices.ContainsFunc(cfg.Listeners, ListenerConfig.hasLogin),
 	})
 	if err != nil {
 		return err
 	}
-	b.openHTTPGate()
+
 	b.core.Server.DropProduceResponse = cfg.DropProduceResponse
-	metrics.AddNode(b.core.Node)
-	metrics.AddMoves(b.core.Admin.MovesWithoutSpace, b.core.Node.CopiesWithoutSpace)
-	metrics.AddGroups(b.core.Groups, b.core.Node)
-	metrics.AddTransactions(b.core.Transactions, b.core.Calls)
-	metrics.Add(b.core.Server)
+	b.connectCore()
+	return nil
+}
+
+func (b *Broker) nodeEnv(boot [16]byte) node.Env {
+	cfg := &b.cfg
+	return node.Env{
+		FS:     vfs.Timed(cfg.FS, time.Now, b.metrics.ObserveFsync),
+		Clock:  wallClock{},
+		Random: rand.Reader,
+		Logger: cfg.Logger,
+		Boot:   boot,
+		Fatal:  cfg.OnFatal,
+		Dial:   cfg.Dial,
+		Panics: cfg.Panics,
+	}
+}
+
+func (b *Broker) nodeConfig(peers net.Listener, peerTLS *transport.TLS) node.Config {
+	cfg := &b.cfg
+	main := b.kafka[0].advertised
+	return node.Config{
+		Dir:           cfg.Dir,
+		ClusterID:     cfg.ClusterID,
+		Host:          main.Host,
+		Port:          main.Port,
+		Rack:          cfg.Rack,
+		Listeners:     b.namedListeners(),
+		NeedsVersion2: b.needsVersion2(),
+		Founders:      cfg.Founders,
+		Join:          cfg.Join,
+		NodeID:        cfg.NodeID,
+		Version1:      cfg.Version1,
+		NewAddresses:  cfg.NewAddresses,
+		PeerAddress:   cfg.PeerAdvertise,
+		PeerListener:  peers,
+		PeerTLS:       peerTLS,
+		OpenFiles:     cfg.Files.Data,
+		Memory:        cfg.Memory,
+		OnWaiting:     func(reason string) { b.waiting.Store(&reason) },
+	}
+}
+
+// connectCore gives the open core to the HTTP server, which has run without one so far.
+func (b *Broker) connectCore() {
+	b.openHTTPGate()
+
+	b.metrics.AddNode(b.core.Node)
+	b.metrics.AddMoves(b.core.Admin.MovesWithoutSpace, b.core.Node.CopiesWithoutSpace)
+	b.metrics.AddGroups(b.core.Groups, b.core.Node)
+	b.metrics.AddTransactions(b.core.Transactions, b.core.Calls)
+	b.metrics.Add(b.core.Server)
+
 	b.openConsole()
 	if b.api != nil {
 		b.core.drainHTTP = b.api.Drain
 	}
-	return nil
 }
 
 // listenForPeers binds the peer listener, which the node closes. It returns nil without
@@ -163,6 +223,7 @@ func (b *Broker) listenForPeers(ctx context.Context) (net.Listener, error) {
 		b.cfg.Logger.Warn("a two-node cluster is unavailable if either node is down; use three nodes",
 			"founders", b.cfg.Founders)
 	}
+
 	l, err := b.listen(ctx, PeerListener, b.cfg.PeerListen)
 	if err != nil {
 		return nil, err

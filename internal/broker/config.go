@@ -141,12 +141,21 @@ func (c Config) resolve() (Config, error) {
 	case c.PeerListen == "" && len(c.Founders)+len(c.Join) > 0:
 		return c, errors.New("broker config: Founders and Join need PeerListen")
 	}
-	if err := errors.Join(CheckListeners(c.Listeners), c.FirstAdmin.Check(), c.PeerTLS.Check(c.ClusterSecretFile), c.CheckHTTPAuth()); err != nil {
+
+	err := errors.Join(
+		CheckListeners(c.Listeners),
+		c.FirstAdmin.Check(),
+		c.PeerTLS.Check(c.ClusterSecretFile),
+		c.CheckHTTPAuth(),
+	)
+	if err != nil {
 		return c, fmt.Errorf("broker config: %w", err)
 	}
 	if key, err := c.Console.Check(c.HTTPAuth); err != nil {
 		return c, fmt.Errorf("broker config: %s: %w", key, err)
 	}
+
+	// A setting that is given by name overrides the field.
 	static := make(map[string]string)
 	if c.DiskReserveBytes != 0 {
 		static["disk.reserve.bytes"] = strconv.FormatInt(c.DiskReserveBytes, 10)
@@ -156,6 +165,7 @@ func (c Config) resolve() (Config, error) {
 		return c, fmt.Errorf("broker config: %w", err)
 	}
 	c.Settings = static
+
 	c.PeerAdvertise = cmp.Or(c.PeerAdvertise, MainAddress(c.PeerListen))
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.FS == nil {

@@ -80,62 +80,53 @@ type Core struct {
 // Clients are not served before Serve. The caller must call Close.
 func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) {
 	env.Logger = loglimit.Bound(env.Logger)
-	cfg.Node.Settings = settings.Defaults().With(cfg.Node.Memory.Settings()).With(cfg.Settings)
-	if err := cfg.Node.Settings.Check(); err != nil {
+	if err := cfg.resolveSettings(); err != nil {
 		return nil, err
 	}
-	if cfg.Node.Settings.Authorizer && cfg.Node.NeedsVersion2 == "" {
-		cfg.Node.NeedsVersion2 = "authorizer.class.name"
-	}
-	if policy := cfg.Node.Settings.CleanupPolicy; policy != settings.PolicyDelete && cfg.Node.NeedsVersion2 == "" {
-		cfg.Node.NeedsVersion2 = "log.cleanup.policy=" + string(policy)
-	}
 	cfg.Node.FindCommits = offline.CommitsBeyond
+
+	// Under a memory limit, the node and the server share their decompressors. Without one,
+	// producers need not wait for other work.
 	var decompressors *request.Decompressors
-	if cfg.Node.Memory.Limit > 0 { // without a limit, producers need not wait for other work
+	if cfg.Node.Memory.Limit > 0 {
 		decompressors = request.NewDecompressors(cfg.Node.Memory)
 		cfg.Node.DecompressLarge = decompressors.DecompressLarge
 	}
+
+	// Partitions ask about their transactions while the node opens, but the coordinators need an
+	// open node. So the calls between them are created now, and started with the coordinators.
 	cfg.Node.Calls = leadercall.NewHub()
 	calls, err := txncalls.New(cfg.Node.Calls, env.Random)
 	if err != nil {
 		return nil, err
 	}
 	cfg.Node.Transactions = calls
+
 	n, err := node.Open(ctx, env, cfg.Node)
 	if err != nil {
 		return nil, err
 	}
 	cfg.Node.Calls.MustHandleAll()
-	if cfg.Node.Settings.LogAppendTime && n.Topics().Version() < metadata.Version2 {
-		err := fmt.Errorf("log.message.timestamp.type=LogAppendTime: %w; start without the setting until then", metadata.ErrNotFinalized)
-		return nil, errors.Join(err, n.Close())
-	}
-	if err := cfg.FirstAdmin.create(ctx, env, n); err != nil {
-		return nil, errors.Join(err, n.Close())
-	}
-	if err := applyAuthorizer(ctx, cfg.Node.Settings, n, env.Logger); err != nil {
+
+	if err := cfg.prepareCluster(ctx, env, n); err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
 	dir, err := filepath.Abs(cfg.Node.Dir)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("resolve the data directory: %w", err), n.Close())
 	}
+
 	c := &Core{Node: n, Calls: calls, drainHTTP: func(context.Context) {}}
 	c.aborted, c.abort = context.WithCancel(context.Background())
-	c.Admin = admin.New(n, admin.Config{
-		PeerAddress: cfg.Node.PeerAddress, Settings: cfg.Node.Settings, Random: env.Random, Logger: env.Logger,
-	})
-	var moving context.Context
-	moving, c.stopMover = context.WithCancel(context.WithoutCancel(ctx))
-	if cfg.Node.PeerListener != nil {
-		c.mover.Go(func() { c.Admin.RunMover(moving) })
-	}
+	c.startAdmin(ctx, env, cfg.Node)
 	c.startCoordinators(env, cfg.Node.Settings, cfg.Node.Memory)
+
+	// The server comes last, because its handlers use all other parts.
 	serverConfig := cfg.serverConfig(n, env.Random)
 	serverConfig.Decompressors = decompressors
 	serverConfig.Panics = env.Panics
-	c.Server, err = server.New(serverConfig, serverNode{Node: n, Admin: c.Admin, Service: c.Calls, dir: dir}, c.Groups, c.Transactions, env.Logger, env.Clock.Now)
+	served := serverNode{Node: n, Admin: c.Admin, Service: c.Calls, dir: dir}
+	c.Server, err = server.New(serverConfig, served, c.Groups, c.Transactions, env.Logger, env.Clock.Now)
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
@@ -143,17 +134,79 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	return c, nil
 }
 
+// resolveSettings sets the node's static settings, and names one that needs cluster version 2.
+func (cfg *CoreConfig) resolveSettings() error {
+	// The operator's settings override those that follow from the memory limit.
+	v := settings.Defaults().With(cfg.Node.Memory.Settings()).With(cfg.Settings)
+	if err := v.Check(); err != nil {
+		return err
+	}
+	cfg.Node.Settings = v
+
+	switch {
+	case cfg.Node.NeedsVersion2 != "":
+	case v.Authorizer:
+		cfg.Node.NeedsVersion2 = "authorizer.class.name"
+	case v.CleanupPolicy != settings.PolicyDelete:
+		cfg.Node.NeedsVersion2 = "log.cleanup.policy=" + string(v.CleanupPolicy)
+	}
+	return nil
+}
+
+// prepareCluster takes the steps that need the metadata and must precede the first client.
+func (cfg *CoreConfig) prepareCluster(ctx context.Context, env node.Env, n *node.Node) error {
+	if cfg.Node.Settings.LogAppendTime && n.Topics().Version() < metadata.Version2 {
+		return fmt.Errorf("log.message.timestamp.type=LogAppendTime: %w; start without the setting until then",
+			metadata.ErrNotFinalized)
+	}
+
+	if err := cfg.FirstAdmin.create(ctx, env, n); err != nil {
+		return err
+	}
+	return applyAuthorizer(ctx, cfg.Node.Settings, n, env.Logger)
+}
+
+// startAdmin creates c.Admin, and runs its mover until Close if the node can have peers.
+func (c *Core) startAdmin(ctx context.Context, env node.Env, cfg node.Config) {
+	c.Admin = admin.New(c.Node, admin.Config{
+		PeerAddress: cfg.PeerAddress,
+		Settings:    cfg.Settings,
+		Random:      env.Random,
+		Logger:      env.Logger,
+	})
+
+	ctx, c.stopMover = context.WithCancel(context.WithoutCancel(ctx))
+	if cfg.PeerListener != nil {
+		c.mover.Go(func() { c.Admin.RunMover(ctx) })
+	}
+}
+
 // startCoordinators starts the group and transaction coordinators, and the calls between them and
 // the partitions.
 func (c *Core) startCoordinators(env node.Env, v settings.Values, memory memlimit.Plan) {
-	n, groups := coordinatorNode{c.Node}, groupsConfig(v)
+	n := coordinatorNode{c.Node}
+
+	groups := groupsConfig(v)
 	groups.Transactions = c.Calls
 	c.Groups = coordinator.New(groups, n, env.Random, env.Logger, env.Clock.Now)
+
 	c.Transactions = txncoord.New(txncoord.Config{
-		Node: n, WriteMarker: c.Calls.WriteMarker, TimeoutMax: v.TransactionTimeoutMax, IDExpiration: v.TransactionalIDExpiration,
-		Memory: memory, Random: env.Random, Log: env.Logger, WallClock: env.Clock.Now,
+		Node:         n,
+		WriteMarker:  c.Calls.WriteMarker,
+		TimeoutMax:   v.TransactionTimeoutMax,
+		IDExpiration: v.TransactionalIDExpiration,
+		Memory:       memory,
+		Random:       env.Random,
+		Log:          env.Logger,
+		WallClock:    env.Clock.Now,
 	})
-	c.Calls.Start(txncalls.Parts{Node: c.Node, Coordinator: c.Transactions, Participants: txncalls.Local{Replicas: c.Node, Groups: c.Groups}})
+
+	// The calls need both coordinators, and a running coordinator makes calls.
+	c.Calls.Start(txncalls.Parts{
+		Node:         c.Node,
+		Coordinator:  c.Transactions,
+		Participants: txncalls.Local{Replicas: c.Node, Groups: c.Groups},
+	})
 	c.Groups.Start()
 	c.Transactions.Start()
 }
@@ -162,8 +215,10 @@ func (c *Core) startCoordinators(env node.Env, v settings.Values, memory memlimi
 // transfers this node's leaderships while clients are still served and can learn the new leaders,
 // and returns once the requests in flight have their responses.
 func (c *Core) Serve(ctx context.Context, stopping func(), listeners ...net.Listener) error {
+	// The server outlasts ctx by the time of the drain.
 	serving, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
+
 	drained := make(chan struct{})
 	cancelDrain := context.AfterFunc(ctx, func() {
 		defer close(drained)
@@ -172,6 +227,7 @@ func (c *Core) Serve(ctx context.Context, stopping func(), listeners ...net.List
 		stopping()
 		c.drain(serving)
 	})
+
 	err := c.Server.Serve(serving, listeners...)
 	if !cancelDrain() {
 		end()
@@ -211,8 +267,11 @@ func (c *Core) Close() error {
 	c.Transactions.Close()
 	c.Groups.Close()
 	c.Calls.Close()
+
 	c.stopMover()
 	c.mover.Wait()
+
+	// All other parts use the node.
 	return c.Node.Close()
 }
 

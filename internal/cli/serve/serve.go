@@ -146,56 +146,84 @@ func Command(process Process) *cobra.Command {
   oncemq serve --set log.retention.hours=720 --set message.max.bytes=4194304`,
 		Args: cmdutil.NoArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := config.Load(cmd.Flags(), os.Environ(), readConfigFile)
-			if err != nil {
-				return err
-			}
-			err = o.applyConfig(cfg)
-			for _, w := range cfg.Warnings() { // they may explain err
-				o.log.logger(cmd.ErrOrStderr()).Warn(w.Message, w.Attrs...)
-			}
-			switch {
-			case err != nil:
-				return err
-			case check && asJSON:
-				return cmdutil.Failed(cmdutil.PrintJSON(cmd.OutOrStdout(), cfg.Values()...))
-			case asJSON:
-				return errors.New("--json requires --check-config; for JSON logs, use --log-format json")
-			case check:
-				_, err := fmt.Fprint(cmd.OutOrStdout(), cfg)
-				return cmdutil.Failed(err)
-			}
-			o.useBothLoopbacks(cfg)
-			return cmdutil.Failed(serve(cmd.Context(), process, o))
+			return o.run(cmd, process, check, asJSON)
 		},
 	}
+
 	flags := cmd.Flags()
 	flags.StringVar(&o.data, "data", "oncemq-data", "data directory; created if it does not exist")
-	flags.StringVar(&o.defaultData, config.DefaultDataFlag, "", "data directory `DIR` if no flag, variable or file sets --data; for service managers")
-	flags.StringVar(&o.clusterID, "cluster-id", "", "`ID` of the cluster that --data must belong to; an empty data directory is then an error, except with --join")
+	flags.StringVar(&o.defaultData, config.DefaultDataFlag, "",
+		"data directory `DIR` if no flag, variable or file sets --data; for service managers")
+	flags.StringVar(&o.clusterID, "cluster-id", "",
+		"`ID` of the cluster that --data must belong to; an empty data directory is then an error, except with --join")
+
 	o.defaultListener = broker.ListenerConfig{Name: broker.DefaultListener, Listen: "127.0.0.1:9092"}
 	config.AddListenerFlags(flags, listenerFlags(&o.defaultListener))
 	o.firstAdmin.addFlags(flags)
-	listenFlag(flags, &o.http, "http", "127.0.0.1:9644", "address to listen on for the console, the HTTP API, /livez, /readyz and /metrics, or a comma-separated list; if not given, also [::1]")
+	listenFlag(flags, &o.http, "http", "127.0.0.1:9644",
+		"address to listen on for the console, the HTTP API, /livez, /readyz and /metrics, "+
+			"or a comma-separated list; if not given, also [::1]")
 	flags.BoolVar(&o.pprof, "pprof", false, "serve pprof profiles on --http, under /debug/pprof/")
-	listenFlag(flags, &o.peers.listen, "peer-listen", "", "address to listen on for the other nodes of the cluster, or a comma-separated list")
-	flags.StringVar(&o.peers.advertise, "peer-advertise", "", "address that the other nodes dial, and a founder's entry in --founders (default: --peer-listen)")
-	flags.StringSliceVar(&o.peers.founders, "founders", nil, "peer addresses of the founding voters, including this node, `HOST:PORT[,...]`; the same on all nodes")
-	flags.StringSliceVar(&o.peers.join, "join", nil, "peer addresses of nodes of an existing cluster, `HOST:PORT[,...]`, which an empty --data joins")
-	flags.Int32Var(&o.peers.nodeID, "node-id", 0, "node `ID` that an empty --data takes or replaces (default: that of the node with this peer address, or the next free one)")
+
+	listenFlag(flags, &o.peers.listen, "peer-listen", "",
+		"address to listen on for the other nodes of the cluster, or a comma-separated list")
+	flags.StringVar(&o.peers.advertise, "peer-advertise", "",
+		"address that the other nodes dial, and a founder's entry in --founders (default: --peer-listen)")
+	flags.StringSliceVar(&o.peers.founders, "founders", nil,
+		"peer addresses of the founding voters, including this node, `HOST:PORT[,...]`; the same on all nodes")
+	flags.StringSliceVar(&o.peers.join, "join", nil,
+		"peer addresses of nodes of an existing cluster, `HOST:PORT[,...]`, which an empty --data joins")
+	flags.Int32Var(&o.peers.nodeID, "node-id", 0,
+		"node `ID` that an empty --data takes or replaces "+
+			"(default: that of the node with this peer address, or the next free one)")
+
 	o.protection.addFlags(cmd)
 	o.registry.AddFlags(flags)
-	flags.StringVar(&o.rack, "rack", "", "`NAME` of this node's rack or zone; a partition's replicas are spread across racks")
+	flags.StringVar(&o.rack, "rack", "",
+		"`NAME` of this node's rack or zone; a partition's replicas are spread across racks")
 	flags.StringVar(&o.log.format, "log-format", "text", "`FORMAT` of the log on stderr: text or json")
 	flags.StringVar(&o.log.level, "log-level", "info", "minimum log `LEVEL`: debug, info, warn or error")
+
 	flags.StringArray(config.SetFlag, nil, "broker setting, `NAME=VALUE`; may be repeated")
-	flags.String(config.FileFlag, "", "configuration `FILE`, in TOML or as Kafka's server.properties; flags and environment variables override it")
+	flags.String(config.FileFlag, "",
+		"configuration `FILE`, in TOML or as Kafka's server.properties; flags and environment variables override it")
 	flags.BoolVar(&check, config.CheckFlag, false, "print the configuration with the source of each value, and exit")
 	cmdutil.JSONFlag(cmd, &asJSON, "with --check-config: "+cmdutil.JSONUsage)
+
 	cmdutil.CompleteSetting(cmd, config.SetFlag, settings.Brokers(), "=")
 	cmdutil.CompleteWord(cmd, "log-format", logFormats...)
 	cmdutil.CompleteWord(cmd, "log-level", logLevels...)
 	return cmd
+}
+
+// run loads and validates the configuration. It then runs a broker, or with check only prints the
+// configuration.
+func (o *serveOptions) run(cmd *cobra.Command, process Process, check, asJSON bool) error {
+	cfg, err := config.Load(cmd.Flags(), os.Environ(), readConfigFile)
+	if err != nil {
+		return err
+	}
+
+	// The warnings come first, because they may explain an error.
+	err = o.applyConfig(cfg)
+	for _, w := range cfg.Warnings() {
+		o.log.logger(cmd.ErrOrStderr()).Warn(w.Message, w.Attrs...)
+	}
+
+	switch {
+	case err != nil:
+		return err
+	case check && asJSON:
+		return cmdutil.Failed(cmdutil.PrintJSON(cmd.OutOrStdout(), cfg.Values()...))
+	case asJSON:
+		return errors.New("--json requires --check-config; for JSON logs, use --log-format json")
+	case check:
+		_, err := fmt.Fprint(cmd.OutOrStdout(), cfg)
+		return cmdutil.Failed(err)
+	}
+
+	o.useBothLoopbacks(cfg)
+	return cmdutil.Failed(serve(cmd.Context(), process, *o))
 }
 
 // configFileBytesMax limits the size of the --config file.
@@ -226,22 +254,27 @@ func (o *serveOptions) applyConfig(cfg *config.Config) (err error) {
 	if err := o.validate(cfg.Source); err != nil {
 		return err
 	}
+
 	if o.data, err = cmdutil.ExpandHome(o.data); err == nil {
 		err = cmp.Or(checkNotKafkaDirectory(o.data), checkNoDataLeftBehind(o.data, o.defaultData))
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", cfg.Source("data"), err)
 	}
+
+	// The rules for the peer flags depend on whether the data directory is empty.
 	if o.peers, err = o.peers.validate(bootstrap.IsEmpty(vfs.OS(), o.data), cfg.Source); err != nil {
 		return err
 	}
 	if err := o.applyProtection(cfg); err != nil {
 		return err
 	}
+
 	o.guard = cmdutil.NewGuard(o.log.logger(os.Stderr))
 	if o.protection.console.Schemas, err = o.registry.Open(processMemory(), o.guard, cfg.Source); err != nil {
 		return err
 	}
+
 	if err := o.log.validate(cfg.Source); err != nil {
 		return err
 	}
@@ -273,23 +306,52 @@ func (o *serveOptions) validate(source func(flag string) string) error {
 func serve(ctx context.Context, process Process, o serveOptions) error {
 	logger := o.log.logger(os.Stderr)
 	defer o.protection.console.Schemas.Close()
+
+	// The limits on memory and open files belong to the process. The broker gets its shares of
+	// them.
 	memory := memoryPlan(logger)
-	defer manageHeap(memory)()
+	stopManagingHeap := manageHeap(memory)
+	defer stopManagingHeap()
 	files, err := fileShares()
 	if err != nil {
 		return err
 	}
 	warnIfConnectionsCapped(settings.Defaults().With(o.settings).Connections, files.Connections, logger)
+
 	b, err := broker.Start(ctx, broker.Config{
-		Dir: o.data, FS: process.FS, ClusterID: o.clusterID, Rack: o.rack, FirstAdmin: o.firstAdmin.FirstAdmin,
-		Listen: o.listen, Advertise: o.advertise, Listeners: o.listeners, HTTP: o.http, Pprof: o.pprof,
-		Founders: o.peers.founders, Join: o.peers.join, NodeID: o.peers.nodeID,
-		PeerListen: o.peers.listen, PeerAdvertise: o.peers.advertise,
-		ClusterSecretFile: o.protection.clusterSecretFile, PeerTLS: o.protection.peerTLS,
-		HTTPTLS: o.protection.httpTLS, HTTPAuth: o.protection.httpAuth, Console: o.protection.console, AuditLog: o.protection.auditLog,
-		Settings: o.settings, Files: files, Memory: memory, Version: process.Version, Revision: process.Revision,
-		Logger: logger, Panics: o.guard, OnReady: systemdNotifier(logger), OnFatal: func(err error) { process.Exit(logger, err) },
+		Dir:               o.data,
+		FS:                process.FS,
+		ClusterID:         o.clusterID,
+		Rack:              o.rack,
+		FirstAdmin:        o.firstAdmin.FirstAdmin,
+		Listen:            o.listen,
+		Advertise:         o.advertise,
+		Listeners:         o.listeners,
+		HTTP:              o.http,
+		Pprof:             o.pprof,
+		Founders:          o.peers.founders,
+		Join:              o.peers.join,
+		NodeID:            o.peers.nodeID,
+		PeerListen:        o.peers.listen,
+		PeerAdvertise:     o.peers.advertise,
+		ClusterSecretFile: o.protection.clusterSecretFile,
+		PeerTLS:           o.protection.peerTLS,
+		HTTPTLS:           o.protection.httpTLS,
+		HTTPAuth:          o.protection.httpAuth,
+		Console:           o.protection.console,
+		AuditLog:          o.protection.auditLog,
+		Settings:          o.settings,
+		Files:             files,
+		Memory:            memory,
+		Version:           process.Version,
+		Revision:          process.Revision,
+		Logger:            logger,
+		Panics:            o.guard,
+		OnReady:           systemdNotifier(logger),
+		OnFatal:           func(err error) { process.Exit(logger, err) },
 	})
+
+	// A signal during the start is an ordinary stop.
 	if errors.Is(err, context.Canceled) {
 		logger.Info("stopped during startup", "reason", err)
 		return nil
@@ -297,6 +359,8 @@ func serve(ctx context.Context, process Process, o serveOptions) error {
 	if err != nil {
 		return nameListenFlag(err)
 	}
+
+	// The broker stops by itself only if a Kafka listener fails, and Close then returns the reason.
 	select {
 	case <-ctx.Done():
 	case <-b.Done():

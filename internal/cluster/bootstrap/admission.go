@@ -74,7 +74,8 @@ func (e *remoteError) Unwrap() error { return e.kind }
 // handleApplication responds with the applicant's new identity, or a rejection.
 func (i *Identity) handleApplication(a *Application) []byte {
 	own := i.read()
-	admission, err := Admission{}, a.check(&own)
+	var admission Admission
+	err := a.check(&own)
 	if err == nil {
 		admission, err = i.cfg.Admit(*a)
 	}
@@ -86,8 +87,12 @@ func (i *Identity) handleApplication(a *Application) []byte {
 		}
 		return reject(err, "")
 	}
+
 	granted := own.public()
-	granted.Node, granted.Disk, granted.Admitted, granted.Peers = admission.Node, a.Disk, admission.Admitted, admission.Peers
+	granted.Node = admission.Node
+	granted.Disk = a.Disk
+	granted.Admitted = admission.Admitted
+	granted.Peers = admission.Peers
 	return mustMarshal(granted)
 }
 
@@ -123,6 +128,7 @@ func (a *applicant) apply(ctx context.Context, results []peerResult) (wait, erro
 	if err != nil {
 		return wait{}, err
 	}
+
 	var reasons []string
 	if len(members) == 0 {
 		for _, t := range results {
@@ -130,16 +136,20 @@ func (a *applicant) apply(ctx context.Context, results []peerResult) (wait, erro
 		}
 		return waitForAdmission("no member found: " + strings.Join(reasons, "; ")), nil
 	}
+
 	cluster := members[0].resp
 	if slices.Contains(cluster.Disks, a.previousDisk) {
 		// An application would overwrite the disk ID with which this founder can still join.
 		return waitForFounders(fmt.Sprintf("founder lists differ: the cluster was created with this data directory and %s",
 			formatFounders(cluster.Founders))), nil
 	}
+
 	application, err := a.prepare(cluster.Cluster)
 	if err != nil {
 		return wait{}, err
 	}
+
+	// The decision is committed under the disk ID, so asking several members admits this node once.
 	for _, member := range members {
 		granted, err := a.ask(ctx, member.address, application)
 		if err == nil {
@@ -190,6 +200,8 @@ func (a *applicant) chooseMembers(results []peerResult) ([]peerResult, error) {
 	if err := a.cfg.refusal(found); err != nil {
 		return nil, err
 	}
+
+	// A cluster at version 1 can admit nobody.
 	members = slices.DeleteFunc(members, func(t peerResult) bool { return t.resp.Version < version2 })
 	old := slices.IndexFunc(results, func(t peerResult) bool { return t.knowsCluster() || t.err == errFirstRelease })
 	if len(members) == 0 && old >= 0 {
@@ -204,25 +216,37 @@ func (a *applicant) chooseMembers(results []peerResult) ([]peerResult, error) {
 func (a *applicant) prepare(cluster metadata.ID) (Application, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	a.found = cluster
 	if a.unsaved || a.failed != nil {
 		if err := a.write(a.record); err != nil {
 			return Application{}, err
 		}
 	}
-	return Application{Cluster: cluster, Disk: a.record.Disk, Address: a.cfg.Self, Node: a.cfg.Node, ReplaceOnly: len(a.cfg.Join) == 0}, nil
+
+	return Application{
+		Cluster:     cluster,
+		Disk:        a.record.Disk,
+		Address:     a.cfg.Self,
+		Node:        a.cfg.Node,
+		ReplaceOnly: len(a.cfg.Join) == 0,
+	}, nil
 }
 
 // ask sends an application to one member, and returns the identity that it grants.
 func (a *applicant) ask(ctx context.Context, address string, application Application) (*identityRecord, error) {
 	ctx, cancel := context.WithTimeout(ctx, AdmitTimeout+time.Second)
 	defer cancel()
-	b, err := a.send(ctx, address, mustMarshal(request{identityRecord{Version: version2, Disk: application.Disk}, &application}))
+
+	own := identityRecord{Version: version2, Disk: application.Disk}
+	b, err := a.send(ctx, address, mustMarshal(request{identityRecord: own, Application: &application}))
 	if err != nil {
 		return nil, stableCause(err)
 	}
+
 	granted, err := parseResponse(b)
-	if err == nil && (granted.Cluster != application.Cluster || granted.Disk != application.Disk || granted.Admitted == 0 || granted.Started) {
+	if err == nil && (granted.Cluster != application.Cluster || granted.Disk != application.Disk ||
+		granted.Admitted == 0 || granted.Started) {
 		return nil, errors.New("invalid response: not an admission of this disk")
 	}
 	return granted, err

@@ -1,7 +1,6 @@
 package bootstrap
 
 import (
-	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
@@ -90,133 +88,6 @@ func (h *firstFounderDisks) only(disk metadata.ID) bool {
 	return !h.other && (h.disk == metadata.ID{} || h.disk == disk)
 }
 
-// HandleRequest responds to a bootstrap request, which may be arbitrary bytes. It blocks while the
-// identity file is being written, and in IdentityConfig.Admit. Requests and responses have at most
-// 64 KiB.
-func (i *Identity) HandleRequest(b []byte) []byte {
-	req, err := decodeRequest(b)
-	if err == nil && req.Application != nil {
-		return i.handleApplication(req.Application)
-	}
-	if nonce := i.probe.Load(); err == nil && nonce != nil && req.Disk == *nonce {
-		return reject(errSelf, "self")
-	}
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if err != nil {
-		i.logRejection(nil, err.Error())
-		return reject(err, "")
-	}
-	own, requester := i.record.public(), &req.identityRecord
-	switch {
-	case own.bootstrapped() && (requester.Node == 0 || min(own.Version, requester.Version) >= version2):
-		return mustMarshal(own) // whatever the requester's list, it may apply for admission
-	case i.found != metadata.ID{}:
-		return reject(fmt.Errorf("this node waits for admission to cluster %s", FormatClusterID(i.found)), "")
-	case !own.bootstrapped() && (requester.Node == 0 || own.Node == 0 || i.cfg.ClusterID != ""):
-		return reject(errors.New("this node has not joined a cluster yet"), "")
-	}
-	return i.respondToFounder(requester)
-}
-
-// respondToFounder responds to the poll of a founder. The caller holds mu.
-func (i *Identity) respondToFounder(requester *identityRecord) []byte {
-	err := i.checkRequester(requester)
-	if err == nil {
-		err = i.ensureDurable(requester)
-	}
-	if err != nil {
-		i.logRejection(requester, err.Error())
-		return reject(err, "")
-	}
-	i.reached = true
-	resp := i.record.public()
-	if !resp.bootstrapped() {
-		if d := i.cfg.mayFound(); d != (standing.Decision{}) {
-			return reject(cmp.Or(d.Refusal, errors.New(d.Wait)), "")
-		}
-		resp.Version = min(i.cfg.version(), requester.Version)
-		if requester.Node == 1 {
-			i.blankReportedTo.add(requester.Disk)
-		}
-	}
-	if resp.bootstrapped() && resp.Disks[requester.Node-1] != requester.Disk {
-		i.logRejection(requester, "data directory is empty or differs from the one used at bootstrap")
-	} else {
-		delete(i.lastRejection, requester.Node)
-	}
-	return mustMarshal(resp)
-}
-
-// rejection is the encoding of a response without an identity.
-type rejection struct {
-	Version  int    `json:"version"`
-	Rejected string `json:"refused"`
-	Code     string `json:"code,omitempty"`
-}
-
-// reject encodes a rejection. Without a code, release 0.1.0 can decode it.
-func reject(reason error, code string) []byte {
-	return mustMarshal(rejection{Version: version1, Rejected: reason.Error(), Code: code})
-}
-
-func decodeRequest(b []byte) (*request, error) {
-	if len(b) > identityBytesMax {
-		return nil, fmt.Errorf("request of %d bytes is too large", len(b))
-	}
-	var requester request
-	if err := decodeVersioned(b, &requester); err != nil {
-		return nil, fmt.Errorf("invalid request: %w", err)
-	}
-	if err := requester.check(); err != nil {
-		return nil, fmt.Errorf("invalid request: %w", err)
-	}
-	if requester.Node > uint32(len(requester.Founders)) {
-		return nil, errors.New("invalid request: the node is no founder")
-	}
-	return &requester, nil
-}
-
-func (i *Identity) checkRequester(requester *identityRecord) error {
-	switch {
-	case requester.Version == version1:
-		return fmt.Errorf("node %d runs %s", requester.Node, transport.FirstReleaseAdvice)
-	case !slices.Equal(requester.Founders, i.record.Founders):
-		return fmt.Errorf("founder lists differ: node %d has %s, node %d has %s",
-			requester.Node, formatFounders(requester.Founders), i.record.Node, formatFounders(i.record.Founders))
-	case requester.Node == i.record.Node:
-		return fmt.Errorf("two nodes were started as founder %d, %s", i.record.Node, i.cfg.Self)
-	}
-	return nil
-}
-
-// ensureDurable writes an unsaved identity before it is reported to the first founder, which alone
-// acts on blank reports. It fails while the file's content is unknown. The caller holds mu.
-func (i *Identity) ensureDurable(requester *identityRecord) error {
-	err := i.failed
-	if i.unsaved && requester.Node == 1 {
-		err = i.write(i.record)
-	}
-	if err != nil {
-		return fmt.Errorf("node %d failed to write its identity: %w", i.record.Node, err)
-	}
-	return nil
-}
-
-// logRejection logs a rejected request, unless that founder's last rejection had the same reason.
-// The caller holds mu.
-func (i *Identity) logRejection(requester *identityRecord, reason string) {
-	node, address := uint32(0), ""
-	if requester != nil {
-		node, address = requester.Node, requester.Founders[requester.Node-1]
-	}
-	if i.lastRejection[node] == reason {
-		return
-	}
-	i.lastRejection[node] = reason
-	i.cfg.Logger.Warn("rejected bootstrap request", "founder", node, "address", address, "reason", reason)
-}
-
 // errFirstRelease means that a peer cannot decode requests of version 2.
 var errFirstRelease = errors.New("it runs " + transport.FirstReleaseAdvice)
 
@@ -278,10 +149,14 @@ func (i *Identity) Bootstrap(ctx context.Context, send RequestFunc) error {
 	if !i.cfg.hasSeeds() && !i.Bootstrapped() {
 		return i.createAlone()
 	}
+
 	a := applicant{Identity: i, send: send}
 	backoff := minBackoff
-	logged, since := wait{}, time.Duration(0)
+	var logged wait
+	var sinceLogged time.Duration
 	for !i.Bootstrapped() {
+		// A founder may create or adopt the cluster from the responses alone. If the cluster exists
+		// without this disk, a member must admit it.
 		results := i.queryPeers(ctx, send)
 		waiting, apply, err := i.decide(results)
 		if apply {
@@ -293,22 +168,26 @@ func (i *Identity) Bootstrap(ctx context.Context, send RequestFunc) error {
 		if waiting == (wait{}) {
 			continue
 		}
+
 		if i.cfg.OnWaiting != nil {
 			i.cfg.OnWaiting(waiting.what + ": " + waiting.detail)
 		}
-		if (waiting != logged || since >= waitLogInterval) && ctx.Err() == nil {
+		if (waiting != logged || sinceLogged >= waitLogInterval) && ctx.Err() == nil {
 			level := slog.LevelInfo // the nodes rarely start at the same moment
 			if waiting == logged {
 				level = slog.LevelWarn
 			}
 			i.cfg.Logger.Log(ctx, level, waiting.what, "node", i.Node(), "waiting", waiting.detail)
-			logged, since = waiting, 0
+			logged = waiting
+			sinceLogged = 0
 		}
+
 		if err := sleep(ctx, backoff); err != nil {
 			return fmt.Errorf("bootstrap cluster: %w", err)
 		}
-		since += backoff
-		if backoff = min(2*backoff, maxBackoff); !apply {
+		sinceLogged += backoff
+		backoff = min(2*backoff, maxBackoff)
+		if !apply {
 			backoff = min(backoff, maxFoundingBackoff)
 		}
 	}
@@ -320,6 +199,7 @@ func (i *Identity) createAlone() (err error) {
 	if i.cfg.Version1 {
 		return nil
 	}
+
 	next := identityRecord{Version: versionMax, Node: 1}
 	if next.Disk, err = i.randomID(); err != nil {
 		return err
@@ -328,6 +208,7 @@ func (i *Identity) createAlone() (err error) {
 		return err
 	}
 	next.Disks = []metadata.ID{next.Disk}
+
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.write(next)
@@ -384,10 +265,12 @@ func stableCause(err error) error {
 
 // queryPeers sends this node's identity to all seeds concurrently.
 func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResult {
+	// Only the reports from now on can make the responses of this round outdated; see adoptCluster.
 	i.mu.Lock()
 	i.blankReportedTo = firstFounderDisks{}
 	own := i.record
 	i.mu.Unlock()
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	results := i.cfg.seeds()
@@ -411,10 +294,14 @@ func (i *Identity) queryPeers(ctx context.Context, send RequestFunc) []peerResul
 func (i *Identity) decide(results []peerResult) (waiting wait, apply bool, err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+
+	// A node that is no founder can only apply.
 	own := &i.record
 	if own.Node == 0 {
 		return wait{}, true, nil
 	}
+
+	// An existing cluster always comes before a new one.
 	var other *identityRecord // the newest of a cluster that was created without this disk
 	for _, t := range results {
 		switch {
@@ -428,14 +315,17 @@ func (i *Identity) decide(results []peerResult) (waiting wait, apply bool, err e
 			other = t.resp
 		}
 	}
+
 	switch {
 	case other != nil && other.Version == version1 && slices.Equal(other.Founders, own.Founders):
-		return wait{}, false, fmt.Errorf("%w: %s is empty, but cluster %s knows node %d with another data directory, and cannot "+
-			"replace a disk at version 1: upgrade the other nodes, run `oncemq cluster finalize --without %[4]d` and start this node again",
+		return wait{}, false, fmt.Errorf("%w: %s is empty, but cluster %s knows node %d with another data directory, "+
+			"and cannot replace a disk at version 1: upgrade the other nodes, "+
+			"run `oncemq cluster finalize --without %[4]d` and start this node again",
 			ErrEmptied, i.cfg.Dir, FormatClusterID(other.Cluster), own.Node)
 	case other != nil || i.found != metadata.ID{} || i.cfg.ClusterID != "":
 		return wait{}, true, nil
 	}
+
 	waiting, err = i.createCluster(results)
 	return waiting, false, err
 }
@@ -443,9 +333,11 @@ func (i *Identity) decide(results []peerResult) (waiting wait, apply bool, err e
 // createCluster creates the cluster if this is the first founder and all others are blank. Other
 // seeds need not respond, since they may not exist yet. The caller holds mu.
 func (i *Identity) createCluster(results []peerResult) (_ wait, err error) {
+	// The cluster gets the disks of all founders, and the highest version that all of them support.
 	var missing []string
 	next := i.record
-	next.Version, next.Disks = i.cfg.version(), make([]metadata.ID, len(next.Founders))
+	next.Version = i.cfg.version()
+	next.Disks = make([]metadata.ID, len(next.Founders))
 	next.Disks[next.Node-1] = next.Disk
 	for _, t := range results {
 		switch {
@@ -453,9 +345,11 @@ func (i *Identity) createCluster(results []peerResult) (_ wait, err error) {
 		case t.err != nil:
 			missing = append(missing, fmt.Sprintf("founder %d (%s): %v", t.node, t.address, t.err))
 		default:
-			next.Version, next.Disks[t.node-1] = min(next.Version, t.resp.Version), t.resp.Disk
+			next.Version = min(next.Version, t.resp.Version)
+			next.Disks[t.node-1] = t.resp.Disk
 		}
 	}
+
 	switch own := i.cfg.mayFound(); {
 	case own.Refusal != nil:
 		return wait{}, own.Refusal
@@ -466,8 +360,11 @@ func (i *Identity) createCluster(results []peerResult) (_ wait, err error) {
 	case next.Node != 1:
 		return waitForFounders(fmt.Sprintf("founder 1 (%s): has not created the cluster yet", next.Founders[0])), nil
 	case len(next.Founders) > 1 && !i.reached:
-		return waitForFounders(fmt.Sprintf("founder 1 (%s): no other founder has reached this node at that address", i.cfg.Self)), nil
+		// The polls have proven every address in the list but this node's own.
+		return waitForFounders(fmt.Sprintf("founder 1 (%s): no other founder has reached this node at that address",
+			i.cfg.Self)), nil
 	}
+
 	if next.Cluster, err = i.randomID(); err != nil {
 		return wait{}, err
 	}
@@ -479,13 +376,20 @@ func (i *Identity) adoptCluster(from *identityRecord) (wait, error) {
 	next := i.record
 	switch {
 	case next.Node == 1:
+		// The first founder records a cluster before it reveals it, so it never has to learn of its
+		// own.
 		return wait{}, fmt.Errorf("%w: %s is out of date: node %d knows cluster %s, which was created from this directory",
 			ErrEmptied, i.cfg.Dir, from.Node, FormatClusterID(from.Cluster))
 	case !i.blankReportedTo.only(from.Disks[0]):
+		// This node has told another first founder that it is blank, and that one may be creating a
+		// second cluster.
 		return waitForFounders("founder 1 restarted with a different disk"), nil
 	}
-	next.Version, next.Upgraded = from.Version, from.Upgraded
-	next.Cluster, next.Disks = from.Cluster, slices.Clone(from.Disks)
+
+	next.Version = from.Version
+	next.Upgraded = from.Upgraded
+	next.Cluster = from.Cluster
+	next.Disks = slices.Clone(from.Disks)
 	return wait{}, i.write(next)
 }
 

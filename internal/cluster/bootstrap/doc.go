@@ -2,8 +2,8 @@
 // node's identity.
 //
 // Identity is the identity file (identity.go, record.go, open.go). Bootstrap and HandleRequest are
-// the two sides of the protocol (bootstrap.go, admission.go). Messages are opaque bytes, and the
-// caller transports them.
+// the two sides of the protocol (bootstrap.go, respond.go, admission.go). Messages are opaque
+// bytes, and the caller transports them.
 //
 // All nodes start with the same list of founding voters ("founders"). A node with an empty data
 // directory generates a disk ID and makes it durable before it sends anything. It is blank until it

@@ -97,37 +97,57 @@ func OpenIdentity(cfg IdentityConfig) (*Identity, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
+
 	used, err := hasState(cfg.FS, cfg.Dir)
 	if err != nil {
 		return nil, err
 	}
-	i := &Identity{cfg: cfg, lastRejection: map[uint32]string{}}
-	record, err := readIdentity(cfg.FS, cfg.Dir)
-	switch {
-	case errors.Is(err, fs.ErrNotExist) && used:
-		i.record = identityRecord{Version: version1, Node: 1}
-		err = cfg.checkFlags(&i.record, true)
-	case errors.Is(err, fs.ErrNotExist):
-		err = i.openBlank(nil)
-	case err != nil:
-	case used && !record.bootstrapped():
-		err = fmt.Errorf("%w: %s has a state file, but its identity has no cluster ID", ErrCorrupt, cfg.Dir)
-	case !record.bootstrapped():
-		err = i.openBlank(record)
-	default:
-		i.setRecord(*record)
-		if err = cfg.checkFlags(&i.record, true); err == nil && !used && record.Started {
-			err = fmt.Errorf("%w: %s has lost its state file, which holds this node's votes; "+
-				"if `oncemq restore` was interrupted, empty the directory and run it again", ErrCorrupt, cfg.Dir)
-		}
-	}
-	if err == nil && (record != nil || cfg.position() > 0) {
-		err = vfs.SyncDirAndParents(cfg.FS, cfg.Dir) // a killed process may not have synced its rename
-	}
-	if err != nil {
+	stored, err := readIdentity(cfg.FS, cfg.Dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
+	i := &Identity{cfg: cfg, lastRejection: map[uint32]string{}}
+	if err := i.load(stored, used); err != nil {
+		return nil, err
+	}
+
+	// Peers rely on what this node reports, and a killed process may not have synced its rename.
+	if stored != nil || cfg.position() > 0 {
+		if err := vfs.SyncDirAndParents(cfg.FS, cfg.Dir); err != nil {
+			return nil, err
+		}
+	}
 	return i, nil
+}
+
+// load sets the identity from the stored one, which is nil without a file. used says whether the
+// directory has a state file.
+func (i *Identity) load(stored *identityRecord, used bool) error {
+	cfg := &i.cfg
+	switch {
+	case used && stored == nil:
+		// Only a single node at cluster version 1 runs without an identity file.
+		i.record = identityRecord{Version: version1, Node: 1}
+		return cfg.checkFlags(&i.record, true)
+	case used && !stored.bootstrapped():
+		// A node records its cluster before it creates its state file.
+		return fmt.Errorf("%w: %s has a state file, but its identity has no cluster ID", ErrCorrupt, cfg.Dir)
+	case stored == nil || !stored.bootstrapped():
+		return i.openBlank(stored)
+	}
+
+	i.setRecord(*stored)
+	if err := cfg.checkFlags(&i.record, true); err != nil {
+		return err
+	}
+
+	// Without Started, the first start was interrupted before this node could vote.
+	if !used && stored.Started {
+		return fmt.Errorf("%w: %s has lost its state file, which holds this node's votes; "+
+			"if `oncemq restore` was interrupted, empty the directory and run it again", ErrCorrupt, cfg.Dir)
+	}
+	return nil
 }
 
 // checkFlags returns the refusal of package standing if cfg does not suit the stored identity, which
@@ -136,8 +156,12 @@ func (cfg *IdentityConfig) checkFlags(r *identityRecord, member bool) error {
 	c := standing.Configured{Node: cfg.Node, Self: cfg.Self, Founders: cfg.Founders, Join: cfg.Join}
 	if r != nil {
 		c.Stored = &standing.Identity{
-			Node: r.Node, Founders: r.Founders, Cluster: FormatClusterID(r.Cluster),
-			Member: member, Finalized: r.Version >= version2, MultiNode: r.multiNode(),
+			Node:      r.Node,
+			Founders:  r.Founders,
+			Cluster:   FormatClusterID(r.Cluster),
+			Member:    member,
+			Finalized: r.Version >= version2,
+			MultiNode: r.multiNode(),
 		}
 	}
 	return cfg.refusal(c)
@@ -154,6 +178,7 @@ func (i *Identity) openBlank(stored *identityRecord) (err error) {
 	if err := cfg.checkFlags(stored, false); err != nil {
 		return err
 	}
+
 	switch {
 	case !cfg.hasSeeds():
 		i.record = identityRecord{Version: version1, Node: 1}
@@ -162,6 +187,7 @@ func (i *Identity) openBlank(stored *identityRecord) (err error) {
 		i.record = *stored
 		return nil
 	}
+
 	// A blank founder stays at version 1, because the cluster that it adopts may have that version.
 	blank := identityRecord{Version: version1, Node: cfg.position(), Founders: slices.Clone(cfg.Founders)}
 	if blank.Node == 0 {
@@ -170,16 +196,25 @@ func (i *Identity) openBlank(stored *identityRecord) (err error) {
 	if blank.Disk, err = i.randomID(); err != nil {
 		return err
 	}
-	i.record, i.unsaved = blank, true
+	i.record = blank
+	i.unsaved = true
+
+	// The old identity stays on disk until the new one is needed, so that a mistyped founder list
+	// destroys nothing.
 	if stored != nil {
 		i.previousDisk = stored.Disk
-		cfg.Logger.Warn("founder list changed before this node joined a cluster", "node", blank.Node,
-			"founders", formatFounders(cfg.Founders), "previous_node", stored.Node, "previous_founders", formatFounders(stored.Founders))
+		cfg.Logger.Warn("founder list changed before this node joined a cluster",
+			"node", blank.Node, "founders", formatFounders(cfg.Founders),
+			"previous_node", stored.Node, "previous_founders", formatFounders(stored.Founders))
 		return nil
 	}
+
 	if err := cfg.FS.MkdirAll(cfg.Dir); err != nil {
 		return fmt.Errorf("create data directory: %w", err)
 	}
+
+	// A founder reports its disk ID as soon as it is polled. Any other node writes it before it
+	// applies for admission.
 	if blank.Node == 0 {
 		return nil
 	}

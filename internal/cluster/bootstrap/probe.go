@@ -19,18 +19,25 @@ func (i *Identity) ProbeSeeds(ctx context.Context, send RequestFunc) (standing.P
 	if !own.bootstrapped() || len(i.cfg.Join) == 0 && slices.Equal(own.Founders, i.cfg.Founders) {
 		return standing.Probed{}, nil
 	}
+
+	// The probe carries a random disk ID. By it this process recognizes a probe that reaches
+	// itself, and does not take itself for a copy.
 	nonce, err := i.randomID()
 	if err != nil {
 		return standing.Probed{}, err
 	}
 	i.probe.Store(&nonce)
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	seeds := i.cfg.seeds()
 	probed := standing.Probed{
-		Cluster: FormatClusterID(own.Cluster), Seeds: make([]standing.Seed, len(seeds)), Alone: !own.multiNode(),
+		Cluster:     FormatClusterID(own.Cluster),
+		Seeds:       make([]standing.Seed, len(seeds)),
+		Alone:       !own.multiNode(),
 		JoinsOthers: len(i.cfg.Join) > 0 && !slices.Contains(i.cfg.Join, i.cfg.Self) && i.cfg.position() == 0,
 	}
+
 	var all sync.WaitGroup
 	for at, t := range seeds {
 		all.Go(func() {

@@ -91,7 +91,8 @@ func (d *Dir) ReadIdentity() (err error) {
 func (d *Dir) ReadState() error {
 	state, report, err := statefile.Read(d.FS, d.Path, d.Boot)
 	if err == nil {
-		d.State, d.SameBoot = state, report.SameBoot
+		d.State = state
+		d.SameBoot = report.SameBoot
 	}
 	return err
 }
@@ -101,7 +102,8 @@ func (d *Dir) ReadState() error {
 func (d *Dir) OpenState() (truncatedBytes int64, _ error) {
 	state, report, err := statefile.Open(d.FS, d.Path, d.Boot)
 	if err == nil {
-		d.State, d.SameBoot = state, report.SameBoot
+		d.State = state
+		d.SameBoot = report.SameBoot
 	}
 	return report.TruncatedBytes, err
 }
@@ -152,11 +154,13 @@ func (d *Dir) ReadClusterID() (id [16]byte, err error) {
 	if err != nil {
 		return id, err
 	}
+
 	state, _, err := statefile.Read(d.FS, d.Path, d.Boot)
 	if err == nil {
 		id, err = bootstrap.ReadClusterID(d.FS, d.Path)
 		id = cmp.Or(id, state.Node().Cluster) // a single node at version 1 has no identity file
 	}
+
 	if d.lock != nil {
 		err = errors.Join(err, d.lock.Close())
 		d.lock = nil

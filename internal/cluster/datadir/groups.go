@@ -49,8 +49,11 @@ func (d *Dir) GroupConfig(group seglog.GroupID, topic [16]byte, partition int32)
 		FS:  d.FS,
 		Dir: d.GroupDir(group),
 		Identity: seglog.Identity{
-			Cluster: d.State.Node().Cluster, Group: group, Replica: recorded.Replica,
-			Topic: topic, Partition: partition,
+			Cluster:   d.State.Node().Cluster,
+			Group:     group,
+			Replica:   recorded.Replica,
+			Topic:     topic,
+			Partition: partition,
 		},
 		State:          d.State,
 		SameBoot:       d.SameBoot,
@@ -100,8 +103,10 @@ func (d *Dir) FoundingPlacement() metadata.Placement {
 // the founding voters.
 func initialSnapshot(id seglog.Identity, voters []uint64, body []byte) *snapshot.Snapshot {
 	return &snapshot.Snapshot{
-		Cluster: id.Cluster, Group: id.Group,
-		Index: 1, Term: 1,
+		Cluster: id.Cluster,
+		Group:   id.Group,
+		Index:   1,
+		Term:    1,
 		Members: snapshot.Members{Voters: voters},
 		Body:    body,
 	}

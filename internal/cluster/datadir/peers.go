@@ -62,7 +62,13 @@ func (p PeerRecord) WasGone(now time.Time) bool {
 func (r PeersRecord) ForTransport() (peers []transport.Peer) {
 	for _, p := range r.Peers {
 		peers = append(peers, transport.Peer{
-			ID: p.ID, Address: p.Address, Disk: p.Disk, Admitted: p.Admitted, Removed: p.Removed, Durable: p.Durable, Process: p.Process,
+			ID:       p.ID,
+			Address:  p.Address,
+			Disk:     p.Disk,
+			Admitted: p.Admitted,
+			Removed:  p.Removed,
+			Durable:  p.Durable,
+			Process:  p.Process,
 		})
 	}
 	return peers

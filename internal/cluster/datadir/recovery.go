@@ -41,25 +41,32 @@ const resetIntentFormat = "recovering-%d-%d"
 
 // ResetMetadata makes this node the only voter of the metadata group, whose log has the given end.
 func (d *Dir) ResetMetadata(end LogEnd, lost []int32) error {
-	fsys, intent := d.FS, filepath.Join(d.Path, fmt.Sprintf(resetIntentFormat, end.Term, end.Index))
+	// The reset takes several writes. While the intent exists, no start uses a half-reset log.
+	intent := filepath.Join(d.Path, fmt.Sprintf(resetIntentFormat, end.Term, end.Index))
 	if err := d.createResetIntent(intent); err != nil {
 		return err
 	}
+
 	cfg := d.MetadataConfig()
 	if err := raftlog.ForceSoleVoter(cfg, end.Term); err != nil {
 		return err
 	}
-	reset := &metadata.ResetMetadata{Forced: metadata.Forced{Replica: cfg.Identity.Replica, Term: end.Term, Index: end.Index}, Lost: lost}
+	reset := &metadata.ResetMetadata{
+		Forced: metadata.Forced{Replica: cfg.Identity.Replica, Term: end.Term, Index: end.Index},
+		Lost:   lost,
+	}
 	if err := raftlog.AppendCommand(cfg, metadata.Encode(reset)); err != nil {
 		return err
 	}
+
+	// The order goes before the intent, or the next start could carry it out a second time.
 	if err := d.RemoveOrder(); err != nil {
 		return err
 	}
-	if err := fsys.Remove(intent); err != nil {
+	if err := d.FS.Remove(intent); err != nil {
 		return err
 	}
-	return fsys.SyncDir(d.Path)
+	return d.FS.SyncDir(d.Path)
 }
 
 func (d *Dir) createResetIntent(path string) error {
