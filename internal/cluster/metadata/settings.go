@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
 // Limits on settings. This package does not interpret settings; the proposer validates them.
@@ -74,6 +76,11 @@ const AllNodes = 0
 
 // Settings returns the dynamic settings of one node or of AllNodes, without inherited values.
 func (v *View) Settings(node int32) Settings { return v.settings[node] }
+
+// EffectiveSettings applies the dynamic broker settings of a node to those it was started with.
+func (v *View) EffectiveSettings(static settings.Values, node int32) settings.Values {
+	return static.With(v.Settings(AllNodes)).With(v.Settings(node))
+}
 
 // AlterTopic changes the settings of the topic with this name and ID. It is rejected with
 // ErrUnknownTopic if there is none.
