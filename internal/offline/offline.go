@@ -8,8 +8,6 @@
 // Giving up records also affects consumers. If a log is cut back from offset 100 to 80, a consumer
 // group that has committed 95 would skip the next 15 records. A stopped node has no coordinator, so
 // this package reads __consumer_offsets itself and moves such commits back.
-//
-// Tests need a node to write a directory and to start on it again, so they are in package node.
 package offline
 
 import (

@@ -87,7 +87,6 @@ var exceptions = []exception{
 	{"sleep", "test/conformance/go/kafkago/main.go:connect", "polls until the client has metadata"},
 	{"sleep", "test/compat/generate/workload.go:fill", "lets a released binary write its recovery points"},
 	{"sleep", "internal/broker/lowdisk_test.go:pass", inBubble},
-	{"sleep", "internal/cluster/node/fixtures_test.go:advance", inBubble},
 	{"sleep", "internal/cluster/node/fulldisk_test.go:sendUntil", inBubble},
 	{"sleep", "internal/cluster/node/workload_test.go:produce", inBubble},
 	{"sleep", "internal/cluster/transport/faults_test.go:breakConnections", inBubble},
@@ -104,6 +103,7 @@ var exceptions = []exception{
 	{"sleep", "internal/server/throttle_test.go:elapse", inBubble},
 	{"sleep", "internal/storage/diskspace/monitor_test.go:advance", inBubble},
 	{"sleep", "internal/testutil/memnet/network.go:Write", inBubble},
+	{"sleep", "internal/testutil/nodetest/wait.go:Advance", inBubble},
 	{"sleep", "internal/transaction/txncoord/fakes_test.go:pass", inBubble},
 	{"sleep", "test/nodesim/clock_test.go:pause", inBubble},
 }

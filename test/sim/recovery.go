@@ -47,13 +47,13 @@ var recoveryBugs = []testedBug{
 	}, "TestForceNeedsCurrentRevision"},
 	{"recovery: the oldest survivor goes on", "internal/cluster/admin/recover_decide.go", []edit{
 		{"slices.MaxFunc(replicas,", "slices.MinFunc(replicas,"},
-	}, nodeDir + "TestRecoverChoosesNewestSurvivor"},
+	}, "TestRecoverChoosesNewestSurvivor"},
 	{"recovery: an offline survivor is ignored", "internal/cluster/admin/recover_decide.go", []edit{
 		{"case offline >= 0:", "case offline >= len(replicas):"},
-	}, nodeDir + "TestRecoverLeavesOfflineSurvivorAlone"},
+	}, "TestRecoverLeavesOfflineSurvivorAlone"},
 	{"recovery: a node with newer metadata rejoins", nodeDir + "replica_forced.go", []edit{
 		{"return err != nil || newer", "return err != nil"},
-	}, "TestRecoveredMetadataAdmitsOnlyOlderSurvivors"},
+	}, "internal/cluster/admin/TestRecoveredMetadataAdmitsOnlyOlderSurvivors"},
 	{"recovery: a node that finalize skipped takes entries", nodeDir + "finalize.go", []edit{
 		{"return n.cluster.transport.PeerRequiresMore(node)", "return false"},
 	}, "TestSkippedNodeTakesNoEntriesUntilFinalized"},

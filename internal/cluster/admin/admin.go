@@ -5,8 +5,6 @@
 // example, ChangeNodeState only records the wish. The mover on the metadata leader then commits new
 // placements, the nodes follow them, and the mover removes node 3 once it is empty. Because all
 // progress is in the metadata, another node can go on after a crash.
-//
-// The tests that need a running cluster are in package node.
 package admin
 
 import (

@@ -1,199 +1,101 @@
-package node
+package node_test
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
-	"os"
-	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/admission"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// starting is a call of Open in the background.
-type starting struct {
-	t       *testing.T
-	cancel  context.CancelFunc
-	waiting atomic.Value // the last reason given to OnWaiting
-	done    chan struct{}
-	node    *Node
-	err     error
-}
-
-// launch opens a node that the testCluster does not manage. Of flags, it uses the cluster's fields.
-// The test must call stop.
-func (c *testCluster) launch(fs vfs.FS, flags Config) *starting {
-	ctx, cancel := context.WithCancel(c.t.Context())
-	s := &starting{t: c.t, cancel: cancel, done: make(chan struct{})}
-	s.waiting.Store("")
-	cfg, e := config, env(c.t, fs, 0)
-	cfg.PeerAddress, cfg.Founders, cfg.Join, cfg.NodeID, cfg.ClusterID = flags.PeerAddress, flags.Founders, flags.Join, flags.NodeID, flags.ClusterID
-	if flags.Settings.Retention != 0 {
-		cfg.Settings.Retention = flags.Settings.Retention
-	}
-	cfg.OnWaiting = func(reason string) { s.waiting.Store(reason) }
-	if cfg.PeerAddress != "" {
-		c.net.Reconnect(cfg.PeerAddress)
-		cfg.PeerListener, e.Dial = c.net.Listen(cfg.PeerAddress), c.net.Dialer(cfg.PeerAddress)
-	}
-	if os.Getenv("NODE_TEST_LOG") != "" {
-		e.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("on", cfg.PeerAddress)
-	}
-	go func() {
-		defer close(s.done)
-		s.node, s.err = openWithMover(ctx, e, cfg)
-	}()
-	return s
-}
-
-// ended waits for Open to return, and reports whether it did within a minute.
-func (s *starting) ended() bool { return s.endsWithin(time.Minute) }
-
-func (s *starting) endsWithin(d time.Duration) bool {
-	select {
-	case <-s.done:
-		return true
-	case <-time.After(d):
-		return false
-	}
-}
-
-func (s *starting) wantNode(id int32) *Node {
-	s.t.Helper()
-	if !s.ended() {
-		s.t.Fatalf("node %d has not started: %s", id, s.waiting.Load())
-	}
-	if s.err != nil {
-		s.t.Fatalf("node %d: %v", id, s.err)
-	}
-	if s.node.NodeID() != id {
-		s.t.Fatalf("node ID = %d, want %d", s.node.NodeID(), id)
-	}
-	return s.node
-}
-
-func (s *starting) wantError(kind error, text string) {
-	s.t.Helper()
-	s.ended()
-	s.stop()
-	if !errors.Is(s.err, kind) || !strings.Contains(s.err.Error(), text) {
-		s.t.Errorf("Open = %v, want %q with %q", s.err, kind, text)
-	}
-}
-
-// wantWaiting checks that Open outlasts every timeout of an admission, and says why.
-func (s *starting) wantWaiting(text string) {
-	s.t.Helper()
-	if s.endsWithin(20 * time.Second) {
-		s.t.Fatalf("Open = %v, want a wait for %q", s.err, text)
-	}
-	if reason := s.waiting.Load().(string); !strings.Contains(reason, text) {
-		s.t.Errorf("reason for the wait = %q, want %q", reason, text)
-	}
-}
-
-func (s *starting) stop() {
-	s.cancel()
-	if <-s.done; s.node != nil {
-		closeNode(s.t, s.node)
-		s.node = nil
-	}
-}
-
 // nodesOf returns the confirmed nodes of n's cluster as text.
-func nodesOf(t *testing.T, n *Node) string {
+func nodesOf(t *testing.T, n *nodetest.Node) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := n.client.ConfirmRetrying(ctx); err != nil {
+	if err := n.Metadata().ConfirmRetrying(ctx); err != nil {
 		t.Fatal(err)
 	}
 	return fmt.Sprint(n.Topics().Nodes())
 }
 
-func inBubble(t *testing.T, test func(*testing.T)) {
-	t.Parallel()
-	synctest.Test(t, test)
-}
-
 // Nodes that join at once get different IDs. A node keeps its ID over a restart without any list.
 func TestJoinAddsNodes(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.create(0, newTopic("payments", 1, 3))
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.Create(0, nodetest.NewTopic("payments", 1, 3))
 		disk := memfs.New()
-		fourth := c.launch(disk, Config{PeerAddress: "node4:9192", Join: []string{"nobody:9192", c.founders[1]}, ClusterID: c.nodes[0].ClusterID()})
-		defer fourth.stop()
-		if _, ok := fourth.wantNode(4).Topics().ByName("payments"); !ok {
+		fourth := c.Launch(disk, node.Config{PeerAddress: "node4:9192", Join: []string{"nobody:9192", c.Founders[1]}, ClusterID: c.Nodes[0].ClusterID()})
+		defer fourth.Stop()
+		if _, ok := fourth.WantNode(4).Topics().ByName("payments"); !ok {
 			t.Error("the new node does not know the topic")
 		}
-		unlisted := c.launch(memfs.New(), Config{PeerAddress: "node5:9192", Founders: c.founders, Join: []string{"node4:9192"}})
-		defer unlisted.stop()
-		other := c.launch(memfs.New(), Config{PeerAddress: "node6:9192", Join: c.founders[2:]})
-		defer other.stop()
-		if !unlisted.ended() || !other.ended() || errors.Join(unlisted.err, other.err) != nil || unlisted.node.NodeID()+other.node.NodeID() != 5+6 {
-			t.Fatalf("nodes = %s, want 1 to 6", nodesOf(t, c.nodes[0]))
+		unlisted := c.Launch(memfs.New(), node.Config{PeerAddress: "node5:9192", Founders: c.Founders, Join: []string{"node4:9192"}})
+		defer unlisted.Stop()
+		other := c.Launch(memfs.New(), node.Config{PeerAddress: "node6:9192", Join: c.Founders[2:]})
+		defer other.Stop()
+		if !unlisted.Ended() || !other.Ended() || errors.Join(unlisted.Err, other.Err) != nil || unlisted.Node.NodeID()+other.Node.NodeID() != 5+6 {
+			t.Fatalf("nodes = %s, want 1 to 6", nodesOf(t, c.Nodes[0]))
 		}
-		named := c.launch(memfs.New(), Config{PeerAddress: "node9:9192", Join: c.founders, NodeID: 9})
-		defer named.stop()
-		named.wantNode(9)
+		named := c.Launch(memfs.New(), node.Config{PeerAddress: "node9:9192", Join: c.Founders, NodeID: 9})
+		defer named.Stop()
+		named.WantNode(9)
 
-		fourth.stop()
-		c.launch(disk, Config{}).wantError(bootstrap.ErrFounders, "must be started with --peer-listen")
-		c.launch(disk, Config{PeerAddress: "node4:9192", NodeID: 5}).wantError(bootstrap.ErrJoin, "belongs to node 4")
-		again := c.launch(disk, Config{PeerAddress: "node4:9192"})
-		defer again.stop()
-		again.wantNode(4)
+		fourth.Stop()
+		c.Launch(disk, node.Config{}).WantError(bootstrap.ErrFounders, "must be started with --peer-listen")
+		c.Launch(disk, node.Config{PeerAddress: "node4:9192", NodeID: 5}).WantError(bootstrap.ErrJoin, "belongs to node 4")
+		again := c.Launch(disk, node.Config{PeerAddress: "node4:9192"})
+		defer again.Stop()
+		again.WantNode(4)
 	})
 }
 
 // A rejected node changes nothing in the cluster, and a used directory stays usable.
 func TestJoinIsRejected(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		before := nodesOf(t, c.nodes[0])
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		before := nodesOf(t, c.Nodes[0])
 		const address = "node4:9192"
 		foreignDisk := memfs.New()
-		foreign := c.launch(foreignDisk, Config{PeerAddress: "foreign:9192", Founders: []string{"foreign:9192"}})
-		defer foreign.stop()
-		foreignID := foreign.wantNode(1).ClusterID()
+		foreign := c.Launch(foreignDisk, node.Config{PeerAddress: "foreign:9192", Founders: []string{"foreign:9192"}})
+		defer foreign.Stop()
+		foreignID := foreign.WantNode(1).ClusterID()
 
 		empty := memfs.New()
-		c.launch(empty, Config{PeerAddress: address}).wantError(bootstrap.ErrFounders, "needs --founders or --join")
-		c.launch(empty, Config{PeerAddress: address, Join: []string{address}}).wantError(bootstrap.ErrJoin, "another node")
-		c.launch(empty, Config{PeerAddress: address, Join: c.founders, ClusterID: foreignID}).wantError(bootstrap.ErrJoin, "--cluster-id is")
-		c.launch(empty, Config{PeerAddress: address, Join: []string{c.founders[0], "foreign:9192"}}).wantError(bootstrap.ErrJoin, "one cluster")
-		if !bootstrap.IsEmpty(empty, config.Dir) {
+		c.Launch(empty, node.Config{PeerAddress: address}).WantError(bootstrap.ErrFounders, "needs --founders or --join")
+		c.Launch(empty, node.Config{PeerAddress: address, Join: []string{address}}).WantError(bootstrap.ErrJoin, "another node")
+		c.Launch(empty, node.Config{PeerAddress: address, Join: c.Founders, ClusterID: foreignID}).WantError(bootstrap.ErrJoin, "--cluster-id is")
+		c.Launch(empty, node.Config{PeerAddress: address, Join: []string{c.Founders[0], "foreign:9192"}}).WantError(bootstrap.ErrJoin, "one cluster")
+		if !bootstrap.IsEmpty(empty, nodetest.Config.Dir) {
 			t.Error("a rejected node has left an identity")
 		}
-		c.launch(empty, Config{PeerAddress: address, Join: c.founders, NodeID: 2}).wantError(bootstrap.ErrJoin, "node 2 (node2:9192) is connected")
-		c.launch(empty, Config{}).wantError(bootstrap.ErrJoin, "was started with --join")
-		c.launch(empty, Config{PeerAddress: address, Founders: []string{address, c.founders[0]}}).wantError(bootstrap.ErrJoin, "add a node with --join")
+		c.Launch(empty, node.Config{PeerAddress: address, Join: c.Founders, NodeID: 2}).WantError(bootstrap.ErrJoin, "node 2 (node2:9192) is connected")
+		c.Launch(empty, node.Config{}).WantError(bootstrap.ErrJoin, "was started with --join")
+		c.Launch(empty, node.Config{PeerAddress: address, Founders: []string{address, c.Founders[0]}}).WantError(bootstrap.ErrJoin, "add a node with --join")
 
-		foreign.stop()
-		c.launch(foreignDisk, Config{PeerAddress: address, Join: c.founders}).wantError(bootstrap.ErrJoin, "join with an empty directory")
-		again := c.launch(foreignDisk, Config{})
-		defer again.stop()
-		again.wantNode(1)
+		foreign.Stop()
+		c.Launch(foreignDisk, node.Config{PeerAddress: address, Join: c.Founders}).WantError(bootstrap.ErrJoin, "join with an empty directory")
+		again := c.Launch(foreignDisk, node.Config{})
+		defer again.Stop()
+		again.WantNode(1)
 
-		c.kill(2)
-		c.launch(memfs.New(), Config{PeerAddress: c.founders[2], Join: c.founders, NodeID: 7}).wantError(bootstrap.ErrJoin, "node 3 has the peer address")
-		if after := nodesOf(t, c.nodes[0]); after != before {
+		c.Kill(2)
+		c.Launch(memfs.New(), node.Config{PeerAddress: c.Founders[2], Join: c.Founders, NodeID: 7}).WantError(bootstrap.ErrJoin, "node 3 has the peer address")
+		if after := nodesOf(t, c.Nodes[0]); after != before {
 			t.Errorf("nodes = %s, want %s", after, before)
 		}
 	})
@@ -201,33 +103,33 @@ func TestJoinIsRejected(t *testing.T) {
 
 // A node that only the asked member cannot reach is not silent.
 func TestNodeConnectedToAnyPeerIsNotReplaced(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		defer c.net.Hold(c.founders[0], c.founders[2])()
-		defer c.net.Hold(c.founders[2], c.founders[0])()
-		eventually(t, "node 1 loses node 3", func() bool { return !c.nodes[0].Up(3) })
-		c.launch(memfs.New(), Config{PeerAddress: "node4:9192", Join: c.founders[:1], NodeID: 3}).wantError(bootstrap.ErrNodeRunning, "node 3")
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		defer c.Net.Hold(c.Founders[0], c.Founders[2])()
+		defer c.Net.Hold(c.Founders[2], c.Founders[0])()
+		nodetest.Eventually(t, "node 1 loses node 3", func() bool { return !c.Nodes[0].Up(3) })
+		c.Launch(memfs.New(), node.Config{PeerAddress: "node4:9192", Join: c.Founders[:1], NodeID: 3}).WantError(bootstrap.ErrNodeRunning, "node 3")
 	})
 }
 
 func TestJoinWithoutMemberWaits(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := &testCluster{t: t, net: memnet.New()}
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := &nodetest.Cluster{T: t, Net: memnet.New()}
 		both := []string{"a:9192", "b:9192", "c:9192"}
-		a, b := c.launch(memfs.New(), Config{PeerAddress: both[0], Join: both}), c.launch(memfs.New(), Config{PeerAddress: both[1], Join: both})
-		defer a.stop()
-		defer b.stop()
-		a.wantWaiting("b:9192: this node has not joined a cluster yet; c:9192: no response")
+		a, b := c.Launch(memfs.New(), node.Config{PeerAddress: both[0], Join: both}), c.Launch(memfs.New(), node.Config{PeerAddress: both[1], Join: both})
+		defer a.Stop()
+		defer b.Stop()
+		a.WantWaiting("b:9192: this node has not joined a cluster yet; c:9192: no response")
 	})
 }
 
 // awaitVoters waits until a topic's first partition and the metadata group have finished moving,
 // and each has the given number of voters.
-func awaitVoters(t *testing.T, n *Node, topic *metadata.Topic, partitionVoters, metadataVoters int) {
+func awaitVoters(t *testing.T, n *nodetest.Node, topic *metadata.Topic, partitionVoters, metadataVoters int) {
 	t.Helper()
 	for id, want := range map[metadata.PartitionID]int{{Topic: topic.ID}: partitionVoters, metadata.MetadataGroup: metadataVoters} {
-		eventually(t, fmt.Sprintf("%d voters of %v", want, id), func() bool {
+		nodetest.Eventually(t, fmt.Sprintf("%d voters of %v", want, id), func() bool {
 			p, _ := n.Topics().Placement(id)
 			return p.Settled() && len(p.Voters) == want
 		})
@@ -237,32 +139,32 @@ func awaitVoters(t *testing.T, n *Node, topic *metadata.Topic, partitionVoters, 
 // Each disk in turn is replaced with the same flags, and the last at another address. The producer
 // state survives, although no original disk is left.
 func TestEmptiedDisksAreReplaced(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		topic := c.create(0, newTopic("payments", 1, 3))
-		id := producerID(t, c.nodes[0])
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
+		id := nodetest.ProducerID(t, c.Nodes[0])
 		for i := range 3 {
-			if a := produceAt(t, c.nodes[c.leader(topic, 0)], topic, 0, id, int32(i)); a.Err != nil {
+			if a := nodetest.ProduceAt(t, c.Nodes[c.Leader(topic, 0)], topic, 0, id, int32(i)); a.Err != nil {
 				t.Fatal(a.Err)
 			}
-			old := c.nodes[i].dir.Identity.Disk()
-			c.kill(i)
-			flags := Config{PeerAddress: c.founders[i], Founders: c.founders}
+			old := c.Nodes[i].Parts().Dir.Identity.Disk()
+			c.Kill(i)
+			flags := node.Config{PeerAddress: c.Founders[i], Founders: c.Founders}
 			if i == 2 {
-				flags = Config{PeerAddress: "moved:9192", Join: c.founders, NodeID: 3}
+				flags = node.Config{PeerAddress: "moved:9192", Join: c.Founders, NodeID: 3}
 			}
-			s := c.launch(memfs.New(), flags)
-			defer s.cancel()
-			n := s.wantNode(int32(i) + 1)
-			c.set(i, n)
+			s := c.Launch(memfs.New(), flags)
+			defer s.Cancel()
+			n := s.WantNode(int32(i) + 1)
+			c.Set(i, n)
 			if !n.Topics().DiskRetired(old) || len(n.Topics().Nodes()) != 3 {
 				t.Fatalf("nodes = %s, want three without disk %x", nodesOf(t, n), old)
 			}
 			awaitVoters(t, n, topic, 3, 3)
 		}
 		for i := range int32(3) {
-			if a := produceAt(t, c.nodes[c.leader(topic, 0)], topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
+			if a := nodetest.ProduceAt(t, c.Nodes[c.Leader(topic, 0)], topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
 				t.Errorf("retry of batch %d: %+v", i, a)
 			}
 		}
@@ -271,65 +173,65 @@ func TestEmptiedDisksAreReplaced(t *testing.T) {
 
 // The only replica of a partition is not given up without an operator.
 func TestDiskWithOnlyReplicaIsNotReplaced(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.create(0, newTopic("scratch", 3, 1))
-		c.kill(2)
-		s := c.launch(memfs.New(), Config{PeerAddress: c.founders[2], Founders: c.founders})
-		defer s.stop()
-		s.wantWaiting("scratch")
-		if err := c.nodes[0].DeleteTopic(t.Context(), c.awaitTopic(0, "scratch")); err != nil {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.Create(0, nodetest.NewTopic("scratch", 3, 1))
+		c.Kill(2)
+		s := c.Launch(memfs.New(), node.Config{PeerAddress: c.Founders[2], Founders: c.Founders})
+		defer s.Stop()
+		s.WantWaiting("scratch")
+		if err := c.Nodes[0].DeleteTopic(t.Context(), c.AwaitTopic(0, "scratch")); err != nil {
 			t.Fatal(err)
 		}
-		s.wantNode(3)
+		s.WantNode(3)
 	})
 }
 
 // Neither of two emptied disks is admitted, and they create no cluster. Putting one back is enough.
 func TestTwoEmptiedDisksWait(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.kill(0)
-		c.kill(1)
-		first := c.launch(memfs.New(), Config{PeerAddress: c.founders[0], Founders: c.founders})
-		defer first.stop()
-		second := c.launch(memfs.New(), Config{PeerAddress: c.founders[1], Founders: c.founders})
-		defer second.stop()
-		first.wantWaiting("put one back or run `oncemq cluster recover`")
-		second.wantWaiting("put one back or run `oncemq cluster recover`")
-		second.stop()
-		if err := c.start(1); err != nil {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.Kill(0)
+		c.Kill(1)
+		first := c.Launch(memfs.New(), node.Config{PeerAddress: c.Founders[0], Founders: c.Founders})
+		defer first.Stop()
+		second := c.Launch(memfs.New(), node.Config{PeerAddress: c.Founders[1], Founders: c.Founders})
+		defer second.Stop()
+		first.WantWaiting("put one back or run `oncemq cluster recover`")
+		second.WantWaiting("put one back or run `oncemq cluster recover`")
+		second.Stop()
+		if err := c.Start(1); err != nil {
 			t.Fatal(err)
 		}
-		if got := first.wantNode(1).ClusterID(); got != c.nodes[2].ClusterID() {
-			t.Errorf("cluster = %s, want %s", got, c.nodes[2].ClusterID())
+		if got := first.WantNode(1).ClusterID(); got != c.Nodes[2].ClusterID() {
+			t.Errorf("cluster = %s, want %s", got, c.Nodes[2].ClusterID())
 		}
 	})
 }
 
 func TestEmptiedSoleFounderCreatesNoSecondCluster(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := &testCluster{t: t, net: memnet.New()}
-		flags := Config{PeerAddress: "a:9192", Founders: []string{"a:9192"}}
-		founder := c.launch(memfs.New(), flags)
-		defer founder.stop()
-		n := founder.wantNode(1)
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := &nodetest.Cluster{T: t, Net: memnet.New()}
+		flags := node.Config{PeerAddress: "a:9192", Founders: []string{"a:9192"}}
+		founder := c.Launch(memfs.New(), flags)
+		defer founder.Stop()
+		n := founder.WantNode(1)
 		for i, address := range []string{"b:9192", "c:9192"} {
-			joiner := c.launch(memfs.New(), Config{PeerAddress: address, Join: flags.Founders})
-			defer joiner.stop()
-			joiner.wantNode(int32(i) + 2)
+			joiner := c.Launch(memfs.New(), node.Config{PeerAddress: address, Join: flags.Founders})
+			defer joiner.Stop()
+			joiner.WantNode(int32(i) + 2)
 		}
-		eventually(t, "three voters", func() bool { return len(n.moves.metadataVoters()) == 3 })
+		nodetest.Eventually(t, "three voters", func() bool { return len(n.MetadataVoters()) == 3 })
 		cluster, disk := n.ClusterID(), memfs.New()
-		founder.stop()
-		advance(time.Minute) // the others dial at their lowest rate
-		c.launch(disk, flags).wantError(bootstrap.ErrJoin, "add --join")
+		founder.Stop()
+		nodetest.Advance(time.Minute) // the others dial at their lowest rate
+		c.Launch(disk, flags).WantError(bootstrap.ErrJoin, "add --join")
 		flags.Join = []string{"b:9192"}
-		replaced := c.launch(disk, flags)
-		defer replaced.stop()
-		if got := replaced.wantNode(1).ClusterID(); got != cluster {
+		replaced := c.Launch(disk, flags)
+		defer replaced.Stop()
+		if got := replaced.WantNode(1).ClusterID(); got != cluster {
 			t.Errorf("cluster ID = %s, want %s", got, cluster)
 		}
 	})
@@ -338,52 +240,52 @@ func TestEmptiedSoleFounderCreatesNoSecondCluster(t *testing.T) {
 // One command line creates a cluster and adds a node. When all founders are emptied, they find that
 // node and create no second cluster, even after it has stopped.
 func TestEmptiedFoundersAskTheJoinAddresses(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := &testCluster{t: t, net: memnet.New()}
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := &nodetest.Cluster{T: t, Net: memnet.New()}
 		all := []string{"a:9192", "b:9192", "c:9192", "d:9192", "e:9192"}
-		launch := func(i int) *starting {
-			return c.launch(memfs.New(), Config{PeerAddress: all[i], Founders: all[:3], Join: all})
+		launch := func(i int) *nodetest.Starting {
+			return c.Launch(memfs.New(), node.Config{PeerAddress: all[i], Founders: all[:3], Join: all})
 		}
-		nodes := []*starting{launch(0), launch(1), launch(2), launch(3)}
+		nodes := []*nodetest.Starting{launch(0), launch(1), launch(2), launch(3)}
 		defer func() {
 			for _, s := range nodes {
-				s.stop()
+				s.Stop()
 			}
 		}()
 		for i, s := range nodes {
-			s.wantNode(int32(i) + 1)
+			s.WantNode(int32(i) + 1)
 		}
 		for _, s := range nodes[:3] {
-			s.stop()
+			s.Stop()
 		}
 		nodes[0], nodes[1], nodes[2] = launch(0), launch(1), launch(2)
-		nodes[0].wantWaiting("oncemq cluster recover")
-		nodes[3].stop()
-		nodes[0].wantWaiting("no member found")
+		nodes[0].WantWaiting("oncemq cluster recover")
+		nodes[3].Stop()
+		nodes[0].WantWaiting("no member found")
 	})
 }
 
 func TestSingleNodeGrowsToThree(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := &testCluster{t: t, net: memnet.New()}
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := &nodetest.Cluster{T: t, Net: memnet.New()}
 		disk := memfs.New()
-		alone := open(t, disk, 0)
-		topic := create(t, alone, "payments", 1)
-		closeNode(t, alone)
+		alone := nodetest.Open(t, disk, 0)
+		topic := nodetest.Create(t, alone, "payments", 1)
+		nodetest.Close(t, alone)
 
-		first := c.launch(disk, Config{PeerAddress: "a:9192"})
-		defer first.stop()
-		first.wantNode(1)
-		second := c.launch(memfs.New(), Config{PeerAddress: "b:9192", Join: []string{"a:9192"}})
-		defer second.stop()
-		second.wantNode(2)
-		third := c.launch(memfs.New(), Config{PeerAddress: "c:9192", Join: []string{"b:9192"}})
-		defer third.stop()
-		awaitVoters(t, third.wantNode(3), topic, 1, 3)
+		first := c.Launch(disk, node.Config{PeerAddress: "a:9192"})
+		defer first.Stop()
+		first.WantNode(1)
+		second := c.Launch(memfs.New(), node.Config{PeerAddress: "b:9192", Join: []string{"a:9192"}})
+		defer second.Stop()
+		second.WantNode(2)
+		third := c.Launch(memfs.New(), node.Config{PeerAddress: "c:9192", Join: []string{"b:9192"}})
+		defer third.Stop()
+		awaitVoters(t, third.WantNode(3), topic, 1, 3)
 
-		first.stop()
-		nodesOf(t, second.node) // the two others are a majority
-		c.launch(disk, Config{}).wantError(bootstrap.ErrFounders, "must be started with --peer-listen")
+		first.Stop()
+		nodesOf(t, second.Node) // the two others are a majority
+		c.Launch(disk, node.Config{}).WantError(bootstrap.ErrFounders, "must be started with --peer-listen")
 	})
 }
 
@@ -405,26 +307,26 @@ func (f *failFrom) String() string { return fmt.Sprint("from ", f.op) }
 // An applicant loses power at each of its disk operations in turn, until it has stored its
 // admission. The cluster admits its directory once.
 func TestAdmissionSurvivesCrashes(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.kill(2)
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.Kill(2)
 		rng := rand.New(rand.NewPCG(1, 2))
-		for i, flags := range []Config{{PeerAddress: c.founders[2], Founders: c.founders}, {PeerAddress: "node4:9192", Join: c.founders}} {
+		for i, flags := range []node.Config{{PeerAddress: c.Founders[2], Founders: c.Founders}, {PeerAddress: "node4:9192", Join: c.Founders}} {
 			disk := memfs.New()
 			for op := int64(0); ; op++ {
-				if identity, err := bootstrap.ReadIdentity(disk, config.Dir); err == nil && identity.Bootstrapped() {
+				if identity, err := bootstrap.ReadIdentity(disk, nodetest.Config.Dir); err == nil && identity.Bootstrapped() {
 					break
 				}
-				s := c.launch(errfs.Wrap(disk, &failFrom{op: op}), flags)
-				s.ended()
-				s.stop()
+				s := c.Launch(errfs.Wrap(disk, &failFrom{op: op}), flags)
+				s.Ended()
+				s.Stop()
 				disk = disk.CrashClone(50, rng)
 			}
-			s := c.launch(disk, flags)
-			defer s.stop()
+			s := c.Launch(disk, flags)
+			defer s.Stop()
 			// Each admission takes one incarnation, since there are no partitions.
-			if got, want := s.wantNode(int32(i)+3).dir.Identity.Admitted(), uint32(i)+2; got != want {
+			if got, want := s.WantNode(int32(i)+3).Parts().Dir.Identity.Admitted(), uint32(i)+2; got != want {
 				t.Errorf("admitted at incarnation %d, want %d", got, want)
 			}
 		}
@@ -436,71 +338,71 @@ func TestAdmissionSurvivesCrashes(t *testing.T) {
 func TestDiskIsNotReplacedBesideFaultyReplica(t *testing.T) {
 	t.Parallel()
 	for _, offline := range []bool{true, false} {
-		runCorruptible(t, func(t *testing.T, c *corruptible) {
-			c.stopAll()
-			disk := c.fs[1]
-			if logs := filesOf(t, disk, 1, ".log"); offline {
-				rewriteFile(t, disk, logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+		nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
+			c.StopAll()
+			disk := c.FS[1]
+			if logs := nodetest.FilesOf(t, disk, 1, ".log"); offline {
+				nodetest.RewriteFile(t, disk, logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
 			} else {
-				c.failPatches(1)
+				c.FailPatches(1)
 			}
-			first := c.launch(c.fs[0], Config{PeerAddress: c.founders[0], Founders: c.founders})
-			defer first.cancel()
-			if err := c.start(1); err != nil {
+			first := c.Launch(c.FS[0], node.Config{PeerAddress: c.Founders[0], Founders: c.Founders})
+			defer first.Cancel()
+			if err := c.Start(1); err != nil {
 				t.Fatal(err)
 			}
-			c.set(0, first.wantNode(1))
+			c.Set(0, first.WantNode(1))
 			if !offline {
-				c.awaitLeader(0)
-				_ = readAt(c.nodes[1], c.topic, flipFirstRecord(t, disk, 0))
-				c.awaitFaults(nil, []int32{2})
+				c.AwaitLeader(0)
+				_ = nodetest.ReadAt(c.Nodes[1], c.Topic, nodetest.FlipFirstRecord(t, disk, 0))
+				c.AwaitFaults(nil, []int32{2})
 			}
-			empty := c.launch(memfs.New(), Config{PeerAddress: c.founders[2], Founders: c.founders})
-			defer empty.stop()
-			empty.wantWaiting("its replica on node 2 is online and intact")
-			empty.stop()
-			if err := c.start(2); err != nil {
+			empty := c.Launch(memfs.New(), node.Config{PeerAddress: c.Founders[2], Founders: c.Founders})
+			defer empty.Stop()
+			empty.WantWaiting("its replica on node 2 is online and intact")
+			empty.Stop()
+			if err := c.Start(2); err != nil {
 				t.Fatalf("start on the old disk: %v", err)
 			}
 			if offline {
-				c.awaitRebuilt(1)
+				awaitRebuilt(c, 1)
 			}
-			c.produce(1)
+			c.Produce(1)
 		})
 	}
 }
 
 // A node has moved to the address of a dead one, so that address names neither.
 func TestSharedAddressNeedsNodeID(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 5)
-		defer c.stopAll()
-		c.kill(3)
-		c.stop(4)
-		flags := Config{PeerAddress: c.founders[3], Join: c.founders[:3]}
-		moved := c.launch(c.fs[4], flags)
-		moved.wantNode(5)
-		moved.stop()
-		c.launch(memfs.New(), flags).wantError(bootstrap.ErrJoin, "nodes 4,5 have the peer address")
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 5)
+		defer c.StopAll()
+		c.Kill(3)
+		c.Stop(4)
+		flags := node.Config{PeerAddress: c.Founders[3], Join: c.Founders[:3]}
+		moved := c.Launch(c.FS[4], flags)
+		moved.WantNode(5)
+		moved.Stop()
+		c.Launch(memfs.New(), flags).WantError(bootstrap.ErrJoin, "nodes 4,5 have the peer address")
 		flags.NodeID = 5
-		replaced := c.launch(memfs.New(), flags)
-		defer replaced.stop()
-		replaced.wantNode(5)
+		replaced := c.Launch(memfs.New(), flags)
+		defer replaced.Stop()
+		replaced.WantNode(5)
 	})
 }
 
 // Two applications overlap. The slower one has judged the old disk when the other's is admitted.
 func TestOvertakenApplicationRetiresNoNewDisk(t *testing.T) {
 	t.Parallel()
-	withMovingPartition(t, []int32{1}, func(t *testing.T, m *movingPartition) {
-		n := m.nodes[0]
-		m.stop(1)
-		m.moveTo(2)
+	nodetest.WithMovingPartition(t, []int32{1}, func(t *testing.T, m *nodetest.MovingPartition) {
+		n := m.Nodes[0]
+		m.Stop(1)
+		m.MoveTo(2)
 		old := n.Topics()
-		m.moveTo()
-		m.returnEmpty(1)
+		m.MoveTo()
+		m.ReturnEmpty(1)
 		admitted, _ := n.Topics().Node(2)
-		slower := n.newAdmitter()
+		slower := n.NewAdmitter()
 		slower.Metadata = &firstView{Metadata: slower.Metadata, first: old}
 		slower.RunningNodes = func(context.Context) (map[int32]bool, error) { return nil, nil }
 		_, err := slower.Admit(t.Context(), bootstrap.Application{Disk: [16]byte{1}, Address: admitted.Address})

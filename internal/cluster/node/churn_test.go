@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // After concurrent topic and settings changes with nodes restarting, every partition has a leader,
@@ -19,8 +21,8 @@ func TestNodesConvergeAfterTopicChurn(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := startCluster(t, []int{1, 3}[seed%2])
-				defer c.stopAll()
+				c := nodetest.StartCluster(t, []int{1, 3}[seed%2])
+				defer c.StopAll()
 				churn(t, c, rand.New(rand.NewPCG(seed, 7)))
 				time.Sleep(2 * time.Minute)
 				checkAgainstMetadata(t, c)
@@ -30,20 +32,20 @@ func TestNodesConvergeAfterTopicChurn(t *testing.T) {
 }
 
 // churn makes random changes while nodes restart. All nodes are running when it returns.
-func churn(t *testing.T, c *testCluster, rng *rand.Rand) {
-	c.configure = func(cfg *Config) { cfg.Settings.SegmentEntries = 16 }
-	count := len(c.nodes)
+func churn(t *testing.T, c *nodetest.Cluster, rng *rand.Rand) {
+	c.Configure = func(cfg *node.Config) { cfg.Settings.SegmentEntries = 16 }
+	count := len(c.Nodes)
 	for range 12 {
 		down := -1
 		if rng.IntN(3) > 0 {
 			down = rng.IntN(count)
 			if rng.IntN(2) == 0 {
-				c.stop(down)
+				c.Stop(down)
 			} else {
-				c.kill(down)
+				c.Kill(down)
 			}
 			if count == 1 {
-				c.startAll()
+				c.StartAll()
 				down = -1
 			}
 		}
@@ -53,7 +55,7 @@ func churn(t *testing.T, c *testCluster, rng *rand.Rand) {
 			if at == down {
 				at = (at + 1) % count
 			}
-			n := c.nodes[at]
+			n := c.Nodes[at]
 			all.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), []time.Duration{time.Millisecond, 30 * time.Millisecond, 20 * time.Second}[long])
 				defer cancel()
@@ -62,7 +64,7 @@ func churn(t *testing.T, c *testCluster, rng *rand.Rand) {
 				case kind == 0:
 					_ = n.AlterNodes(ctx, int32(value%4), set(map[string]string{"message.max.bytes": fmt.Sprint(2000 + value)}))
 				case !ok:
-					_, _ = n.CreateTopic(ctx, newTopic(name, int32(1+value%3), int16(1+value%count)), false)
+					_, _ = n.CreateTopic(ctx, nodetest.NewTopic(name, int32(1+value%3), int16(1+value%count)), false)
 				case kind == 1:
 					_ = n.DeleteTopic(ctx, topic)
 				case kind == 2:
@@ -74,7 +76,7 @@ func churn(t *testing.T, c *testCluster, rng *rand.Rand) {
 		}
 		all.Wait()
 		if down >= 0 {
-			if err := c.start(down); err != nil {
+			if err := c.Start(down); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -82,30 +84,30 @@ func churn(t *testing.T, c *testCluster, rng *rand.Rand) {
 }
 
 // checkAgainstMetadata checks each node's replicas against its own view of the metadata.
-func checkAgainstMetadata(t *testing.T, c *testCluster) {
-	for i, n := range c.nodes {
-		if err := n.client.ConfirmRetrying(t.Context()); err != nil {
+func checkAgainstMetadata(t *testing.T, c *nodetest.Cluster) {
+	for i, n := range c.Nodes {
+		if err := n.Metadata().ConfirmRetrying(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		local, view := 0, n.Topics()
 		for _, topic := range view.All() {
-			want := *partitionSettings(n.cfg.Settings.With(view.Settings(metadata.AllNodes)).With(view.Settings(n.NodeID())).ForTopic(topic.Settings))
+			want := *node.PartitionSettings(n.Config.Settings.With(view.Settings(metadata.AllNodes)).With(view.Settings(n.NodeID())).ForTopic(topic.Settings))
 			want.KeysRevision = topic.SettingsRevision
 			for p := range topic.Partitions {
 				if l := n.Leadership(topic, int32(p)); !l.Ready {
 					t.Errorf("node %d: %s/%d has no leader", i+1, topic.Name, p)
 				}
-				placed, ok := n.placer.Find(topic.ID, int32(p))
+				placed, ok := n.Parts().Placer.Find(topic.ID, int32(p))
 				if !ok || *placed.Settings() != want {
 					t.Errorf("node %d: %s/%d has wrong settings", i+1, topic.Name, p)
 				}
 			}
-			local += n.countLocal(replicasOf(topic))
+			local += n.CountLocal(replicasOf(topic))
 		}
-		if left := n.partitionLimit.Available(); left != n.cfg.PartitionsMax-local {
-			t.Errorf("node %d: capacity = %d with %d local replicas and limit %d", i+1, left, local, n.cfg.PartitionsMax)
+		if left := n.Parts().Limit.Available(); left != n.PartitionsMax(n.NodeID())-local {
+			t.Errorf("node %d: capacity = %d with %d local replicas and limit %d", i+1, left, local, n.PartitionsMax(n.NodeID()))
 		}
-		if files, err := n.env.FS.List(n.dir.GroupsDir()); err != nil || len(files) != local+1 {
+		if files, err := n.Env.FS.List(n.Parts().Dir.GroupsDir()); err != nil || len(files) != local+1 {
 			t.Errorf("node %d: group directories = %d, %v, want %d and the metadata group", i+1, len(files), err, local)
 		}
 	}

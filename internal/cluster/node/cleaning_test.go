@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"fmt"
@@ -11,23 +11,20 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// compactedSoon are topic settings under which every record is compacted after a second.
-func compactedSoon() map[string]string {
-	return map[string]string{"cleanup.policy": "compact", "max.compaction.lag.ms": "1000"}
-}
-
-func openCleaning(t *testing.T, mem *memfs.FS, cfg Config, broker map[string]string) (*Node, *metadata.Topic) {
+func openCleaning(t *testing.T, mem *memfs.FS, cfg node.Config, broker map[string]string) (*nodetest.Node, *metadata.Topic) {
 	cfg.Settings.CleanerBackoff = time.Second
 	cfg.Settings = cfg.Settings.With(broker)
 	n := openWithReserve(t, mem, cfg)
-	topic, err := n.CreateTopic(t.Context(), NewTopic{Name: "state", Partitions: 1, Replication: -1, Settings: compactedSoon()}, false)
+	topic, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "state", Partitions: 1, Replication: -1, Settings: nodetest.CompactedSoon()}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,21 +32,21 @@ func openCleaning(t *testing.T, mem *memfs.FS, cfg Config, broker map[string]str
 }
 
 // putKeys writes one batch with the keys from first to end. A nil value deletes them.
-func putKeys(t *testing.T, n *Node, topic *metadata.Topic, first, end int, value []byte) {
+func putKeys(t *testing.T, n *nodetest.Node, topic *metadata.Topic, first, end int, value []byte) {
 	t.Helper()
 	b := make([]byte, batch.HeaderSize)
 	for key := first; key < end; key++ {
 		b = record.Append(b, int32(key-first), fmt.Append(nil, key), value)
 	}
-	d := make(done, 1)
-	submit(t, n, topic, &partition.Submission{Batch: b, Header: batch.PutHeader(b, int32(end-first), time.Now().UnixMilli()), Done: d, Acks: -1})
+	d := make(nodetest.Acks, 1)
+	nodetest.Submit(t, n, topic, &partition.Submission{Batch: b, Header: batch.PutHeader(b, int32(end-first), time.Now().UnixMilli()), Done: d, Acks: -1})
 	if a := <-d; a.Err != nil {
 		t.Fatal(a.Err)
 	}
 }
 
 // storedOffsets returns the offsets of all records of partition 0 on a node.
-func storedOffsets(t *testing.T, n *Node, topic *metadata.Topic) (offsets []batch.Offset) {
+func storedOffsets(t *testing.T, n *nodetest.Node, topic *metadata.Topic) (offsets []batch.Offset) {
 	t.Helper()
 	p, _ := n.Partition(topic.ID, 0)
 	for from := p.Status().LogStart; from < p.Status().HighWatermark; {
@@ -66,21 +63,21 @@ func storedOffsets(t *testing.T, n *Node, topic *metadata.Topic) (offsets []batc
 	return offsets
 }
 
-func checkStored(t *testing.T, n *Node, topic *metadata.Topic, want ...batch.Offset) {
+func checkStored(t *testing.T, n *nodetest.Node, topic *metadata.Topic, want ...batch.Offset) {
 	t.Helper()
 	if got := storedOffsets(t, n, topic); !slices.Equal(got, want) {
 		t.Fatalf("node %d has offsets %v, want %v", n.NodeID(), got, want)
 	}
 }
 
-func alterBrokers(t *testing.T, n *Node, name, value string) {
+func alterBrokers(t *testing.T, n *nodetest.Node, name, value string) {
 	t.Helper()
 	if err := n.AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Set: metadata.Settings{name: value}}); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func setPolicy(t *testing.T, n *Node, topic *metadata.Topic, policy string) {
+func setPolicy(t *testing.T, n *nodetest.Node, topic *metadata.Topic, policy string) {
 	t.Helper()
 	if err := n.AlterTopic(t.Context(), topic, metadata.Change{Set: metadata.Settings{"cleanup.policy": policy}}); err != nil {
 		t.Fatal(err)
@@ -96,23 +93,23 @@ func cleanerGoroutines() int {
 // The test is not parallel, because it counts goroutines.
 func TestCleanerRunsOnlyWhileATopicIsCompacted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, topic := openCleaning(t, memfs.New(), config, map[string]string{"log.cleaner.backoff.ms": "3600000"})
-		defer closeNode(t, n)
+		n, topic := openCleaning(t, memfs.New(), nodetest.Config, map[string]string{"log.cleaner.backoff.ms": "3600000"})
+		defer nodetest.Close(t, n)
 		for round := range batch.Offset(2) {
 			putKeys(t, n, topic, 0, 2, []byte("old"))
 			putKeys(t, n, topic, 0, 2, []byte("new"))
-			advance(time.Minute)
+			nodetest.Advance(time.Minute)
 			if s := n.Stats().Cleaner; s.Passes != int64(round) || s.DirtyBytes == 0 || cleanerGoroutines() != 1 {
 				t.Fatalf("before the check: %+v, %d goroutines", s, cleanerGoroutines())
 			}
 			alterBrokers(t, n, "log.cleaner.backoff.ms", "1000")
-			advance(5 * time.Second)
+			nodetest.Advance(5 * time.Second)
 			checkStored(t, n, topic, 4*round+2, 4*round+3)
 			if s := n.Stats().Cleaner; s.DirtyBytes != 0 || s.Backlog != 0 || s.Failures != 0 || s.ReadBytes == 0 || s.WrittenBytes == 0 {
 				t.Fatalf("after the pass: %+v", s)
 			}
 			setPolicy(t, n, topic, "delete")
-			if advance(5 * time.Second); cleanerGoroutines() != 0 {
+			if nodetest.Advance(5 * time.Second); cleanerGoroutines() != 0 {
 				t.Fatalf("%d goroutines without a compacted topic", cleanerGoroutines())
 			}
 			alterBrokers(t, n, "log.cleaner.backoff.ms", "3600000")
@@ -125,12 +122,12 @@ func TestSmallKeyMapTakesSeveralPasses(t *testing.T) {
 	t.Parallel()
 	for size, several := range map[string]bool{"1024": true, "1048576": false} {
 		synctest.Test(t, func(t *testing.T) {
-			n, topic := openCleaning(t, memfs.New(), config, map[string]string{"log.cleaner.dedupe.buffer.size": size})
-			defer closeNode(t, n)
+			n, topic := openCleaning(t, memfs.New(), nodetest.Config, map[string]string{"log.cleaner.dedupe.buffer.size": size})
+			defer nodetest.Close(t, n)
 			for i := range 20 {
 				putKeys(t, n, topic, i%10*20, i%10*20+20, []byte("value"))
 			}
-			advance(5 * time.Second)
+			nodetest.Advance(5 * time.Second)
 			if offsets, s := storedOffsets(t, n, topic), n.Stats().Cleaner; len(offsets) != 200 || offsets[0] != 200 || (s.Passes > 1) != several {
 				t.Errorf("map of %s bytes: %d records from offset %d after %+v", size, len(offsets), offsets[0], s)
 			}
@@ -144,26 +141,26 @@ func TestThrottledPassIsInterruptedAndResumed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		mem := memfs.New()
-		n, topic := openCleaning(t, mem, config, map[string]string{"log.cleaner.io.max.bytes.per.second": "1000"})
+		n, topic := openCleaning(t, mem, nodetest.Config, map[string]string{"log.cleaner.io.max.bytes.per.second": "1000"})
 		start := func() {
 			for range 4 {
 				putKeys(t, n, topic, 0, 1, make([]byte, 100_000))
 			}
-			eventually(t, "a pass", func() bool { return n.Stats().Cleaner.Running == 1 })
+			nodetest.Eventually(t, "a pass", func() bool { return n.Stats().Cleaner.Running == 1 })
 		}
 		start()
-		advance(20 * time.Second)
+		nodetest.Advance(20 * time.Second)
 		if s := n.Stats().Cleaner; s.ReadBytes < 19_000 || s.ReadBytes > 21_000 || s.Backlog != 4 {
 			t.Errorf("after 20 s at 1,000 bytes per second: %+v", s)
 		}
 		began := time.Now()
-		if closeNode(t, n); time.Since(began) > time.Second {
+		if nodetest.Close(t, n); time.Since(began) > time.Second {
 			t.Errorf("Close took %v", time.Since(began))
 		}
 
-		n = open(t, mem, 1)
-		defer closeNode(t, n)
-		advance(time.Second)
+		n = nodetest.Open(t, mem, 1)
+		defer nodetest.Close(t, n)
+		nodetest.Advance(time.Second)
 		checkStored(t, n, topic, 3)
 
 		alterBrokers(t, n, "log.cleaner.io.max.bytes.per.second", "1000")
@@ -171,9 +168,9 @@ func TestThrottledPassIsInterruptedAndResumed(t *testing.T) {
 		if err := n.DeleteTopic(t.Context(), topic); err != nil {
 			t.Fatal(err)
 		}
-		advance(time.Second)
-		if s := n.Stats().Cleaner; s.Running != 0 || s.Failures != 0 || !n.cleaning.pool.Idle() {
-			t.Errorf("after the topic's deletion: %+v, pool idle: %t", s, n.cleaning.pool.Idle())
+		nodetest.Advance(time.Second)
+		if s := n.Stats().Cleaner; s.Running != 0 || s.Failures != 0 || !n.Parts().CleanerPool.Idle() {
+			t.Errorf("after the topic's deletion: %+v, pool idle: %t", s, n.Parts().CleanerPool.Idle())
 		}
 	})
 }
@@ -189,35 +186,35 @@ func TestWithdrawnCompactionRemovesNothing(t *testing.T) {
 		"policy and then lag": {{"cleanup.policy": "delete"}, lag, {"cleanup.policy": "compact"}},
 	} {
 		for _, nodes := range []int{1, 3} {
-			t.Run(name+" on "+countNodes(nodes), func(t *testing.T) {
+			t.Run(name+" on "+node.CountNodes(nodes), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c := startClusterWith(t, nodes, func(cfg *Config) {
+					c := nodetest.StartClusterWith(t, nodes, func(cfg *node.Config) {
 						cfg.Settings.CleanerBackoff, cfg.Settings.CleanerRate = time.Second, 1000
 					})
-					defer c.stopAll()
-					topic := c.createOn("state", compactedSoon(), []int{0, 1, 2}[:nodes]...)
+					defer c.StopAll()
+					topic := c.CreateOn("state", nodetest.CompactedSoon(), []int{0, 1, 2}[:nodes]...)
 					alter := func(set metadata.Settings) {
-						if err := c.nodes[0].AlterTopic(t.Context(), topic, metadata.Change{Set: set}); err != nil {
+						if err := c.Nodes[0].AlterTopic(t.Context(), topic, metadata.Change{Set: set}); err != nil {
 							t.Fatal(err)
 						}
 					}
 					checkAll := func(want ...batch.Offset) {
 						t.Helper()
-						advance(20 * time.Second)
-						for _, n := range c.nodes {
+						nodetest.Advance(20 * time.Second)
+						for _, n := range c.Nodes {
 							checkStored(t, n, topic, want...)
 						}
 					}
 					for range 4 {
-						putKeys(t, c.nodes[0], topic, 0, 1, make([]byte, 1000))
+						putKeys(t, c.Nodes[0], topic, 0, 1, make([]byte, 1000))
 					}
-					eventually(t, "a pass", func() bool { return c.nodes[0].Stats().Cleaner.Running == 1 })
+					nodetest.Eventually(t, "a pass", func() bool { return c.Nodes[0].Stats().Cleaner.Running == 1 })
 					for _, set := range changes {
 						alter(set)
 					}
 					checkAll(0, 1, 2, 3)
-					c.stopAll()
-					c.startAll()
+					c.StopAll()
+					c.StartAll()
 					checkAll(0, 1, 2, 3)
 					alter(metadata.Settings{"cleanup.policy": "compact", "min.compaction.lag.ms": "0"})
 					checkAll(3)
@@ -234,20 +231,20 @@ func TestPassOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := smallDisk()
 		n, topic := openCleaning(t, mem, smallDiskConfig(), nil)
-		defer closeNode(t, n)
+		defer nodetest.Close(t, n)
 		for range 10 {
 			putKeys(t, n, topic, 0, 2, make([]byte, 50_000))
 		}
-		filler := diskFiller{mem: mem}
-		filler.fill(t, 100<<10)
-		advance(10 * time.Second)
-		names, err := mem.List(config.Dir)
-		if s := n.Stats().Cleaner; s.Failures < 3 || s.Passes != 0 || n.space.Headroom() <= 0 || !slices.Contains(names, diskspace.ReserveFile) {
-			t.Fatalf("on the full disk: %+v, headroom %d, files %v, %v", s, n.space.Headroom(), names, err)
+		filler := nodetest.DiskFiller{Mem: mem}
+		filler.Fill(t, 100<<10)
+		nodetest.Advance(10 * time.Second)
+		names, err := mem.List(nodetest.Config.Dir)
+		if s := n.Stats().Cleaner; s.Failures < 3 || s.Passes != 0 || n.Parts().Space.Headroom() <= 0 || !slices.Contains(names, diskspace.ReserveFile) {
+			t.Fatalf("on the full disk: %+v, headroom %d, files %v, %v", s, n.Parts().Space.Headroom(), names, err)
 		}
-		filler.clear(t)
-		filler.fill(t, 240<<10)
-		advance(10 * time.Second)
+		filler.Clear(t)
+		filler.Fill(t, 240<<10)
+		nodetest.Advance(10 * time.Second)
 		if checkStored(t, n, topic, 18, 19); n.Stats().DiskFull {
 			t.Error("the disk is still full")
 		}
@@ -264,22 +261,22 @@ func TestPassStaysAboveLowWaterMark(t *testing.T) {
 			mem.SetCapacity(64 << 20)
 			cfg.Settings.DiskLowWaterBytes, cfg.Settings.SegmentEntries = mark, 1000
 			n, topic := openCleaning(t, mem, cfg, map[string]string{"log.cleaner.io.max.bytes.per.second": "1000000"})
-			defer closeNode(t, n)
+			defer nodetest.Close(t, n)
 			for key := range 100 {
 				putKeys(t, n, topic, key, key+1, make([]byte, 10_000))
 			}
-			filler := diskFiller{mem: mem}
-			filler.fill(t, mark+room)
+			filler := nodetest.DiskFiller{Mem: mem}
+			filler.Fill(t, mark+room)
 			for range 200 {
-				if advance(100 * time.Millisecond); n.space.Full() {
+				if nodetest.Advance(100 * time.Millisecond); n.DiskFull() {
 					t.Fatalf("with %d bytes above the mark, a pass has filled the disk: %+v", room, n.Stats().Cleaner)
 				}
 			}
 			if s := n.Stats().Cleaner; s.Failures == 0 {
 				t.Fatalf("no pass has run out of room: %+v", s)
 			}
-			filler.clear(t)
-			if advance(10 * time.Second); n.Stats().Cleaner.Backlog != 0 {
+			filler.Clear(t)
+			if nodetest.Advance(10 * time.Second); n.Stats().Cleaner.Backlog != 0 {
 				t.Errorf("with free space: %+v", n.Stats().Cleaner)
 			}
 		})
@@ -323,7 +320,7 @@ func TestCompactionNeedsAllSettingsAndAMajorityOfClocks(t *testing.T) {
 			}
 			t.Run(fmt.Sprint(name, " on ", i+1), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c := startClusterWith(t, 3, func(cfg *Config) {
+					c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
 						v := &cfg.Settings
 						v.CleanupPolicy, v.CleanerBackoff, v.RetentionInterval, v.CompactionMaxLag = settings.PolicyCompact, time.Second, time.Second, 1
 						if slices.Index(cfg.Founders, cfg.PeerAddress) <= i {
@@ -332,16 +329,16 @@ func TestCompactionNeedsAllSettingsAndAMajorityOfClocks(t *testing.T) {
 							*v = v.With(test.lenient)
 						}
 					})
-					defer c.stopAll()
-					topic := c.createOn("state", nil, 0, 1, 2)
-					putKeys(t, c.nodes[0], topic, 0, 1, []byte("value"))
-					putKeys(t, c.nodes[0], topic, 0, 1, nil)
-					putKeys(t, c.nodes[0], topic, 1, 2, []byte("value"))
+					defer c.StopAll()
+					topic := c.CreateOn("state", nil, 0, 1, 2)
+					putKeys(t, c.Nodes[0], topic, 0, 1, []byte("value"))
+					putKeys(t, c.Nodes[0], topic, 0, 1, nil)
+					putKeys(t, c.Nodes[0], topic, 1, 2, []byte("value"))
 					for node := range i + 1 {
-						c.clocks[node].ahead.Store(int64(test.ahead))
+						c.Clocks[node].Ahead.Store(int64(test.ahead))
 					}
-					advance(10 * time.Second)
-					for _, n := range c.nodes {
+					nodetest.Advance(10 * time.Second)
+					for _, n := range c.Nodes {
 						checkStored(t, n, topic, want...)
 					}
 				})
@@ -356,22 +353,22 @@ func TestPolicyChangeNeedsConfirmedMetadata(t *testing.T) {
 	for from, test := range map[string]struct{ to, retention string }{"compact": {"delete", "-1"}, "delete": {"compact", "500"}} {
 		t.Run(from, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := startClusterWith(t, 3, func(cfg *Config) {
+				c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
 					cfg.Settings.CleanerBackoff, cfg.Settings.RetentionInterval = time.Second, time.Second
 				})
-				defer c.stopAll()
-				leader, follower, _ := c.roles()
-				own := compactedSoon()
+				defer c.StopAll()
+				leader, follower, _ := c.Roles()
+				own := nodetest.CompactedSoon()
 				own["cleanup.policy"], own["retention.ms"] = from, test.retention
-				n, topic := c.nodes[follower], c.createOn("state", own, follower)
-				c.net.Isolate(c.founders[follower])
-				setPolicy(t, c.nodes[leader], topic, test.to)
+				n, topic := c.Nodes[follower], c.CreateOn("state", own, follower)
+				c.Net.Isolate(c.Founders[follower])
+				setPolicy(t, c.Nodes[leader], topic, test.to)
 				putKeys(t, n, topic, 0, 1, []byte("old"))
 				putKeys(t, n, topic, 0, 1, []byte("new"))
-				advance(20 * time.Second)
+				nodetest.Advance(20 * time.Second)
 				checkStored(t, n, topic, 0, 1)
-				c.net.Reconnect(c.founders[follower])
-				advance(20 * time.Second)
+				c.Net.Reconnect(c.Founders[follower])
+				nodetest.Advance(20 * time.Second)
 				if test.to == "compact" {
 					checkStored(t, n, topic, 1)
 				} else {
@@ -391,19 +388,19 @@ func TestRetriedPassesLeaveRoomForOffsetCommits(t *testing.T) {
 		mem.SetCapacity(64 << 20)
 		cfg.Settings.DiskLowWaterBytes, cfg.Settings.SegmentEntries = 4*floor, 1000
 		n, topic := openCleaning(t, mem, cfg, nil)
-		defer closeNode(t, n)
+		defer nodetest.Close(t, n)
 		for key := range 100 {
 			putKeys(t, n, topic, key, key+1, make([]byte, 10_000))
 		}
-		filler := diskFiller{mem: mem}
-		filler.fill(t, floor+800<<10)
-		advance(time.Minute)
+		filler := nodetest.DiskFiller{Mem: mem}
+		filler.Fill(t, floor+800<<10)
+		nodetest.Advance(time.Minute)
 		free, _, err := mem.Space("/")
 		if s := n.Stats().Cleaner; err != nil || s.Failures < 10 || s.Passes != 0 || free < floor+floor/5 {
 			t.Errorf("%d bytes are free above the floor, %v, after %+v", free-floor, err, s)
 		}
-		filler.clear(t)
-		if advance(5 * time.Second); n.Stats().Cleaner.Backlog != 0 {
+		filler.Clear(t)
+		if nodetest.Advance(5 * time.Second); n.Stats().Cleaner.Backlog != 0 {
 			t.Errorf("with free space: %+v", n.Stats().Cleaner)
 		}
 	})
@@ -414,10 +411,10 @@ func TestRetriedPassesLeaveRoomForOffsetCommits(t *testing.T) {
 func TestLoweredCleanerRateLeavesNoDebt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n, _ := openCleaning(t, memfs.New(), config, map[string]string{"log.cleaner.io.max.bytes.per.second": "1000"})
-		defer closeNode(t, n)
+		n, _ := openCleaning(t, memfs.New(), nodetest.Config, map[string]string{"log.cleaner.io.max.bytes.per.second": "1000"})
+		defer nodetest.Close(t, n)
 		began := time.Now()
-		if err := n.cleaning.pacePass(t.Context(), cleanStepBytes, 0); err != nil || time.Since(began) > time.Second {
+		if err := n.PacePass(t.Context(), node.CleanStepBytes, 0); err != nil || time.Since(began) > time.Second {
 			t.Errorf("the step took %v, %v", time.Since(began), err)
 		}
 	})
@@ -428,10 +425,10 @@ func TestLoweredCleanerRateLeavesNoDebt(t *testing.T) {
 func TestWithdrawnTombstoneRemovalWaits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startClusterWith(t, 1, func(cfg *Config) { cfg.Settings.CleanerBackoff = time.Second })
-		defer c.stopAll()
-		topic := c.createOn("state", compactedSoon(), 0)
-		n := c.nodes[0]
+		c := nodetest.StartClusterWith(t, 1, func(cfg *node.Config) { cfg.Settings.CleanerBackoff = time.Second })
+		defer c.StopAll()
+		topic := c.CreateOn("state", nodetest.CompactedSoon(), 0)
+		n := c.Nodes[0]
 		setRetention := func(ms string) {
 			if err := n.AlterTopic(t.Context(), topic, metadata.Change{Set: metadata.Settings{"delete.retention.ms": ms}}); err != nil {
 				t.Fatal(err)
@@ -439,31 +436,31 @@ func TestWithdrawnTombstoneRemovalWaits(t *testing.T) {
 		}
 		putKeys(t, n, topic, 0, 1, nil)
 		putKeys(t, n, topic, 1, 2, make([]byte, 1000))
-		advance(10 * time.Second)
+		nodetest.Advance(10 * time.Second)
 		alterBrokers(t, n, "log.cleaner.io.max.bytes.per.second", "100")
 		setRetention("0")
-		eventually(t, "a pass", func() bool { return n.Stats().Cleaner.Running == 1 })
+		nodetest.Eventually(t, "a pass", func() bool { return n.Stats().Cleaner.Running == 1 })
 		setRetention("200000")
 		for range 2 {
-			advance(time.Minute)
-			checkStored(t, c.nodes[0], topic, 0, 1)
-			c.stopAll()
-			c.mustRestart(0)
+			nodetest.Advance(time.Minute)
+			checkStored(t, c.Nodes[0], topic, 0, 1)
+			c.StopAll()
+			c.MustRestart(0)
 		}
-		advance(3 * time.Minute)
-		checkStored(t, c.nodes[0], topic, 1)
+		nodetest.Advance(3 * time.Minute)
+		checkStored(t, c.Nodes[0], topic, 1)
 	})
 }
 
 // The last batch ends in a duplicate, and the log starts after its last record. A consumer must
 // still get a batch that takes it to the log end.
 func TestCompactedLogThatStartsAtADuplicateCanBeReadToItsEnd(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startClusterWith(t, 1, func(cfg *Config) { cfg.Settings.CleanerBackoff = time.Second })
-		defer c.stopAll()
-		set := compactedSoon()
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartClusterWith(t, 1, func(cfg *node.Config) { cfg.Settings.CleanerBackoff = time.Second })
+		defer c.StopAll()
+		set := nodetest.CompactedSoon()
 		set["cleanup.policy"], set["dedup.by"] = "compact,delete", "header"
-		n, topic := c.nodes[0], c.createOn("state", set, 0)
+		n, topic := c.Nodes[0], c.CreateOn("state", set, 0)
 		sendNumbered(t, n, topic, 0)
 		sendNumbered(t, n, topic, 1, 0)
 		checkStored(t, n, topic, 0, 1)
@@ -472,7 +469,7 @@ func TestCompactedLogThatStartsAtADuplicateCanBeReadToItsEnd(t *testing.T) {
 		if _, err := p.DeleteRecords(t.Context(), start); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "compaction", func() bool { return p.Cleaning().CleanPoint == end })
+		nodetest.Eventually(t, "compaction", func() bool { return p.Cleaning().CleanPoint == end })
 		b, err := p.Read(nil, start, 1, true)
 		if h, ok := batch.ParseHeader(b); err != nil || !ok || h.NextOffset() != end {
 			t.Errorf("read at the log start: %d bytes, %v; want a batch that ends at offset %d", len(b), err, end)

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"testing"
@@ -7,6 +7,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // Node 2 is put back to an older state while node 1, which alone has the later records, is down. It
@@ -14,46 +15,46 @@ import (
 // restarts, and the command that it names brings them back.
 func TestIntactNodeKeepsRecordsThatARestoredOneOutvoted(t *testing.T) {
 	t.Parallel()
-	for name, end := range map[string]func(*testCluster, int){"stopped": (*testCluster).stop, "killed": (*testCluster).kill} {
+	for name, end := range map[string]func(*nodetest.Cluster, int){"stopped": (*nodetest.Cluster).Stop, "killed": (*nodetest.Cluster).Kill} {
 		t.Run(name, func(t *testing.T) {
-			withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
-				advance(time.Second)
-				m.stop(2)
-				advance(5 * time.Second)
-				older := m.copyOf(1)
+			nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
+				nodetest.Advance(time.Second)
+				m.Stop(2)
+				nodetest.Advance(5 * time.Second)
+				older := m.CopyOf(1)
 				for range 5 {
-					m.write()
+					m.Write()
 				}
-				advance(peers.SaveInterval + 3*time.Second)
-				end(m.testCluster, 0)
-				m.stop(1)
+				nodetest.Advance(peers.SaveInterval + 3*time.Second)
+				end(m.Cluster, 0)
+				m.Stop(1)
 
-				m.fs[1] = older
-				behind := m.launchFounder(2)
-				fatal := m.mustStartAt(1, m.founders[1])
-				m.set(2, behind.wantNode(3))
-				m.leader(m.topic(), 0)
-				m.restart(0)
+				m.FS[1] = older
+				behind := m.LaunchFounder(2)
+				fatal := m.MustStartAt(1, m.Founders[1])
+				m.Set(2, behind.WantNode(3))
+				m.Leader(m.Topic(), 0)
+				m.Restart(0)
 				wantRejected(t, awaitFatal(t, fatal), standing.ErrRestored, "empty this one")
-				m.stop(1)
+				m.Stop(1)
 				for range 2 {
 					var offline error
-					eventually(t, "the intact replica goes offline", func() bool {
-						p, _ := m.nodes[0].Partition(m.id.Topic, 0)
+					nodetest.Eventually(t, "the intact replica goes offline", func() bool {
+						p, _ := m.Nodes[0].Partition(m.ID.Topic, 0)
 						offline = p.Status().Offline
 						return offline != nil
 					})
-					wantErrorText(t, offline, raftgroup.ErrContradicted, "oncemq cluster recover")
-					m.kill(0)
-					m.restart(0)
+					nodetest.WantErrorText(t, offline, raftgroup.ErrContradicted, "oncemq cluster recover")
+					m.Kill(0)
+					m.Restart(0)
 				}
 
-				m.stopAll()
-				m.mustRecoverMetadata(0, 2, 3)
-				m.restart(0)
-				m.recoverOn(0, "payments forced on 1 from 6", 2, 3)
-				m.returnEmpty(1, 2)
-				m.write()
+				m.StopAll()
+				m.MustRecoverMetadata(0, 2, 3)
+				m.Restart(0)
+				m.RecoverOn(0, "payments forced on 1 from 6", 2, 3)
+				m.ReturnEmpty(1, 2)
+				m.Write()
 			})
 		})
 	}

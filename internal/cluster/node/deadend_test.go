@@ -1,13 +1,11 @@
-package node
+package node_test
 
 import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -15,8 +13,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
@@ -24,78 +26,16 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // These tests start from a refusal, and run the command that it names until the partition works.
 
-var (
-	namedRecovery   = regexp.MustCompile("`oncemq cluster recover(?: --lost (\\d))?(?: --keep payments/0=(\\d))? --execute`")
-	namedAcceptLoss = regexp.MustCompile("stop node (\\d) and run `oncemq accept-loss DIR payments/0`")
-)
-
-// withPartitionOn creates a partition, and waits until all its replicas have two batches.
-func (c *testCluster) withPartitionOn(nodes ...int32) *movingPartition {
-	c.t.Helper()
-	topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{nodes}})
-	m := &movingPartition{testCluster: c, id: metadata.PartitionID{Topic: topic.ID}, group: 1, producer: producerID(c.t, c.nodes[0])}
-	m.write()
-	m.awaitSettled(nodes...)
-	return m
-}
-
-// follow runs the command that a message names, and then those that the results name. It returns
-// the commands, shortened.
-func (m *movingPartition) follow(message string) (commands string) {
-	m.t.Helper()
-	for steps := 0; message != ""; steps++ {
-		recovery, acceptLoss := namedRecovery.FindStringSubmatch(message), namedAcceptLoss.FindStringSubmatch(message)
-		switch {
-		case steps > 3 || recovery == nil && acceptLoss == nil:
-			m.t.Fatalf("after %q, a message names no command that works: %s", commands, message)
-		case acceptLoss != nil:
-			node, _ := strconv.Atoi(acceptLoss[1])
-			message, commands = m.acceptLoss(node-1), commands+"accept-loss; "
-		default:
-			var arguments adminapi.RecoverArguments
-			if node, err := strconv.Atoi(recovery[1]); err == nil {
-				arguments.Lost = []int32{int32(node)}
-			}
-			if node, err := strconv.Atoi(recovery[2]); err == nil {
-				arguments.Keep = []adminapi.KeptReplica{{Topic: "payments", Node: int32(node)}}
-			}
-			r, err := adminOf(m.current()).Recover(m.t.Context(), arguments)
-			if err != nil || r.Count != 1 {
-				m.t.Fatalf("%s = %+v, %v, want one partition", recovery[0], r, err)
-			}
-			message, commands = r.Partitions[0].Remedy, commands+fmt.Sprintf("%s on %d; ", r.Partitions[0].Outcome, r.Partitions[0].Node)
-		}
-	}
-	return strings.TrimSuffix(commands, "; ")
-}
-
-// acceptLoss stops node i for offline.DiscardCorrupt, and returns the refusal or "".
-func (m *movingPartition) acceptLoss(i int) string {
-	m.t.Helper()
-	m.stop(i)
-	defer m.restart(i)
-	if _, err := offline.DiscardCorrupt(offlineEnv(m.fs[i], m.boots[i]), config.Dir, "payments", 0, confirmed, confirmed); err != nil {
-		return err.Error()
-	}
-	return ""
-}
-
-func (m *movingPartition) wantFollowed(message, commands string) {
-	m.t.Helper()
-	if got := m.follow(message); got != commands {
-		m.t.Fatalf("commands = %q, want %q", got, commands)
-	}
-}
-
 // statusAdvice returns what the partition waits for, once that names a command.
-func (m *movingPartition) statusAdvice() (text string) {
-	m.t.Helper()
-	eventually(m.t, "the status names a command", func() bool {
-		s, err := adminOf(m.current()).Status(m.t.Context(), adminapi.StatusArguments{Listed: 1})
+func statusAdvice(m *nodetest.MovingPartition) (text string) {
+	m.T.Helper()
+	nodetest.Eventually(m.T, "the status names a command", func() bool {
+		s, err := m.Current().Admin.Status(m.T.Context(), adminapi.StatusArguments{Listed: 1})
 		if err == nil && len(s.Partitions) > 0 {
 			text = s.Partitions[0].WaitsFor
 		}
@@ -115,33 +55,33 @@ func TestAcceptLossDuringMoveOfOnlyReplica(t *testing.T) {
 			if test.movedBefore {
 				first = 1
 			}
-			withMovingPartition(t, []int32{first}, func(t *testing.T, m *movingPartition) {
-				m.moveTo(2)
-				m.awaitSettled(2)
-				kept := m.written
-				m.write()
-				m.write()
-				m.stop(1)
+			nodetest.WithMovingPartition(t, []int32{first}, func(t *testing.T, m *nodetest.MovingPartition) {
+				m.MoveTo(2)
+				awaitPlaced(m, 2)
+				kept := m.Written
+				m.Write()
+				m.Write()
+				m.Stop(1)
 				if !test.offline {
-					m.restart(1)
+					m.Restart(1)
 				}
-				corruptBatch(t, m.fs[1], m.topic(), int(kept))
+				nodetest.CorruptBatch(t, m.FS[1], m.Topic(), int(kept))
 				if test.offline {
-					m.restart(1)
+					m.Restart(1)
 				}
-				m.moveTo(3)
-				advance(2 * time.Second)
+				m.MoveTo(3)
+				nodetest.Advance(2 * time.Second)
 				target := int32(3)
 				if test.canceled {
-					m.moveTo()
+					m.MoveTo()
 					target = 2
 				}
-				m.stop(1)
-				m.restart(1)
-				eventually(t, "the intact records are served", func() bool { return readAt(m.nodes[1], m.topic(), 0) == nil })
-				m.wantFollowed(m.statusAdvice(), "accept-loss")
-				m.written = kept
-				m.awaitSettled(target)
+				m.Stop(1)
+				m.Restart(1)
+				nodetest.Eventually(t, "the intact records are served", func() bool { return nodetest.ReadAt(m.Nodes[1], m.Topic(), 0) == nil })
+				m.WantFollowed(statusAdvice(m), "accept-loss")
+				m.Written = kept
+				awaitPlaced(m, target)
 			})
 		})
 	}
@@ -150,37 +90,37 @@ func TestAcceptLossDuringMoveOfOnlyReplica(t *testing.T) {
 // The only voter turns out to be corrupt after it has added the new replica.
 func TestCorruptOnlyVoterWithLearnerIsRecovered(t *testing.T) {
 	t.Parallel()
-	withMovingPartition(t, []int32{2}, func(t *testing.T, m *movingPartition) {
-		m.stop(2)
-		m.moveTo(3)
-		eventually(t, "the learner is added", func() bool { return len(m.placement().Learners) == 1 })
-		m.write()
-		topic := m.topic()
-		m.stop(1)
-		corruptBatch(t, m.fs[1], topic, 1)
-		m.mustRestart(1, 2)
-		m.wantFollowed(m.acceptLoss(1), "corrupt on 2; accept-loss")
-		m.written = 1
-		m.awaitSettled(3)
+	nodetest.WithMovingPartition(t, []int32{2}, func(t *testing.T, m *nodetest.MovingPartition) {
+		m.Stop(2)
+		m.MoveTo(3)
+		nodetest.Eventually(t, "the learner is added", func() bool { return len(m.Placement().Learners) == 1 })
+		m.Write()
+		topic := m.Topic()
+		m.Stop(1)
+		nodetest.CorruptBatch(t, m.FS[1], topic, 1)
+		m.MustRestart(1, 2)
+		m.WantFollowed(m.AcceptLoss(1), "corrupt on 2; accept-loss")
+		m.Written = 1
+		awaitPlaced(m, 3)
 	})
 }
 
 // Each acknowledged record is on both replicas, so the intact one has them all.
 func TestOneOfTwoReplicasWithCorruptEndIsRecovered(t *testing.T) {
 	t.Parallel()
-	for name, refusal := range map[string]func(*movingPartition) string{
-		"accept-loss": func(m *movingPartition) string { return m.acceptLoss(1) },
-		"status":      (*movingPartition).statusAdvice,
-		"no flags":    func(*movingPartition) string { return "`oncemq cluster recover --execute`" },
+	for name, refusal := range map[string]func(*nodetest.MovingPartition) string{
+		"accept-loss": func(m *nodetest.MovingPartition) string { return m.AcceptLoss(1) },
+		"status":      statusAdvice,
+		"no flags":    func(*nodetest.MovingPartition) string { return "`oncemq cluster recover --execute`" },
 	} {
 		t.Run(name, func(t *testing.T) {
-			withMovingPartition(t, []int32{2, 3}, func(t *testing.T, m *movingPartition) {
-				m.awaitSettled(2, 3) // with a second batch, which both replicas have
-				m.stop(1)
-				rewriteFile(t, m.fs[1], filesOf(t, m.fs[1], m.group, ".log")[0], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-				m.restart(1)
-				m.wantFollowed(refusal(m), "forced on 3")
-				m.awaitSettled(2, 3)
+			nodetest.WithMovingPartition(t, []int32{2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
+				awaitPlaced(m, 2, 3) // with a second batch, which both replicas have
+				m.Stop(1)
+				nodetest.RewriteFile(t, m.FS[1], nodetest.FilesOf(t, m.FS[1], m.Group, ".log")[0], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+				m.Restart(1)
+				m.WantFollowed(refusal(m), "forced on 3")
+				awaitPlaced(m, 2, 3)
 			})
 		})
 	}
@@ -201,23 +141,23 @@ func TestBlockedPartitionIsRecovered(t *testing.T) {
 		{[]int32{1, 2, 3}, []int{1}, " --lost 3", "blocked on 2; forced on 1", 2},
 	} {
 		t.Run(fmt.Sprint(test.replicas, test.corrupt), func(t *testing.T) {
-			withMovingPartition(t, test.replicas, func(t *testing.T, m *movingPartition) {
-				m.awaitSettled(test.replicas...) // with a second batch, which every replica has
-				topic := m.topic()
-				m.stopAll()
+			nodetest.WithMovingPartition(t, test.replicas, func(t *testing.T, m *nodetest.MovingPartition) {
+				awaitPlaced(m, test.replicas...) // with a second batch, which every replica has
+				topic := m.Topic()
+				m.StopAll()
 				for _, i := range test.corrupt {
-					corruptBatch(t, m.fs[i], topic, 1)
+					nodetest.CorruptBatch(t, m.FS[i], topic, 1)
 				}
 				running := []int{0, 1, 2}
 				if test.start != "" {
 					running = running[:2]
 				}
-				m.mustRestart(running...)
-				m.wantFollowed("`oncemq cluster recover"+test.start+" --execute`", test.commands)
-				if m.written = test.records; test.start != "" {
-					m.returnEmpty(2)
+				m.MustRestart(running...)
+				m.WantFollowed("`oncemq cluster recover"+test.start+" --execute`", test.commands)
+				if m.Written = test.records; test.start != "" {
+					m.ReturnEmpty(2)
 				}
-				m.awaitSettled(test.replicas...)
+				awaitPlaced(m, test.replicas...)
 			})
 		})
 	}
@@ -226,17 +166,17 @@ func TestBlockedPartitionIsRecovered(t *testing.T) {
 // The last survivor is the only metadata voter, which records no commit index for accept-loss.
 func TestCorruptLastSurvivorIsRecovered(t *testing.T) {
 	t.Parallel()
-	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
-		m.awaitSettled(1, 2, 3) // with a second batch, which every replica has
-		topic := m.topic()
-		m.stopAll()
-		corruptBatch(t, m.fs[0], topic, 1)
-		m.mustRecoverMetadata(0, 2, 3)
-		m.restart(0)
-		m.wantFollowed("`oncemq cluster recover --execute`", "blocked on 1; corrupt on 1; accept-loss")
-		m.written = 1
-		m.returnEmpty(1, 2)
-		m.awaitSettled(1, 2, 3)
+	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
+		awaitPlaced(m, 1, 2, 3) // with a second batch, which every replica has
+		topic := m.Topic()
+		m.StopAll()
+		nodetest.CorruptBatch(t, m.FS[0], topic, 1)
+		m.MustRecoverMetadata(0, 2, 3)
+		m.Restart(0)
+		m.WantFollowed("`oncemq cluster recover --execute`", "blocked on 1; corrupt on 1; accept-loss")
+		m.Written = 1
+		m.ReturnEmpty(1, 2)
+		awaitPlaced(m, 1, 2, 3)
 	})
 }
 
@@ -244,30 +184,30 @@ func TestCorruptLastSurvivorIsRecovered(t *testing.T) {
 // replaced, the same command changes nothing.
 func TestKeepFreesPartitionThatCannotRepairItself(t *testing.T) {
 	t.Parallel()
-	runCorruptible(t, func(t *testing.T, c *corruptible) {
-		c.setFactor(2)
-		c.awaitIntactOn(2)
-		c.stop(1)
-		disk, faults := c.fs[1], new(errfs.Faults)
-		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpWrite}, Path: filesOf(t, disk, 1, ".log")[1], Errno: syscall.EIO})
-		c.fs[1] = errfs.Wrap(disk, faults)
-		c.mustRestart(1)
-		_ = readAt(c.nodes[1], c.topic, flipFirstRecord(t, disk, 1))
-		m := &movingPartition{testCluster: c.testCluster, id: metadata.PartitionID{Topic: c.topic.ID}}
-		advice := m.statusAdvice()
-		advance(10 * time.Second) // the next attempt to patch is seconds away
-		faults.Set()              // the new replica's files have the same names
-		m.wantFollowed(advice, "forced on 1")
-		c.awaitIntactOn(2)
-		c.produce(1)
+	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
+		setFactor(c, 2)
+		awaitIntactOn(c, 2)
+		c.Stop(1)
+		disk, faults := c.FS[1], new(errfs.Faults)
+		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpWrite}, Path: nodetest.FilesOf(t, disk, 1, ".log")[1], Errno: syscall.EIO})
+		c.FS[1] = errfs.Wrap(disk, faults)
+		c.MustRestart(1)
+		_ = nodetest.ReadAt(c.Nodes[1], c.Topic, nodetest.FlipFirstRecord(t, disk, 1))
+		m := &nodetest.MovingPartition{Cluster: c.Cluster, ID: metadata.PartitionID{Topic: c.Topic.ID}}
+		advice := statusAdvice(m)
+		nodetest.Advance(10 * time.Second) // the next attempt to patch is seconds away
+		faults.Set()                       // the new replica's files have the same names
+		m.WantFollowed(advice, "forced on 1")
+		awaitIntactOn(c, 2)
+		c.Produce(1)
 
 		keep := adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 2}}}
-		if r, err := adminOf(c.nodes[0]).Recover(t.Context(), keep); err != nil || r.Count != 0 {
+		if r, err := c.Nodes[0].Admin.Recover(t.Context(), keep); err != nil || r.Count != 0 {
 			t.Errorf("Recover of an intact partition = %+v, %v, want no change", r, err)
 		}
 		keep.Keep[0].Node = 3
-		_, err := adminOf(c.nodes[0]).Recover(t.Context(), keep)
-		wantErrorText(t, err, metadata.ErrCannotRecover, "node 3 has no surviving replica")
+		_, err := c.Nodes[0].Admin.Recover(t.Context(), keep)
+		nodetest.WantErrorText(t, err, metadata.ErrCannotRecover, "node 3 has no surviving replica")
 	})
 }
 
@@ -277,26 +217,26 @@ func TestReplicaThatLostEntriesIsRecovered(t *testing.T) {
 	t.Parallel()
 	for _, othersLost := range []bool{false, true} {
 		t.Run(fmt.Sprint("others lost: ", othersLost), func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
-				c := startClusterWith(t, 3, func(cfg *Config) { cfg.Settings.WALBytes = 0 })
-				defer c.stopAll()
-				m := c.withPartitionOn(2, 3)
-				c.powerOff(2, rand.New(rand.NewPCG(1, 1)))
-				flipRecord(t, c.fs[2], filesOf(t, c.fs[2], 1, ".log")[0], 1)
-				m.restart(2)
-				eventually(t, "node 3 knows of its loss", func() bool {
-					p, ok := c.nodes[2].Partition(m.id.Topic, 0)
+			nodetest.InBubble(t, func(t *testing.T) {
+				c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Settings.WALBytes = 0 })
+				defer c.StopAll()
+				m := c.WithPartitionOn(2, 3)
+				c.PowerOff(2, rand.New(rand.NewPCG(1, 1)))
+				flipRecord(t, c.FS[2], nodetest.FilesOf(t, c.FS[2], 1, ".log")[0], 1)
+				m.Restart(2)
+				nodetest.Eventually(t, "node 3 knows of its loss", func() bool {
+					p, ok := c.Nodes[2].Partition(m.ID.Topic, 0)
 					return ok && p.Status().LostEntries
 				})
 				if othersLost {
-					m.stop(1)
-					m.wantFollowed("`oncemq cluster recover --lost 2 --execute`", "forced on 3")
-					m.written = 1
-					m.returnEmpty(1)
+					m.Stop(1)
+					m.WantFollowed("`oncemq cluster recover --lost 2 --execute`", "forced on 3")
+					m.Written = 1
+					m.ReturnEmpty(1)
 				} else {
-					m.wantFollowed("`oncemq cluster recover --execute`", "forced on 2")
+					m.WantFollowed("`oncemq cluster recover --execute`", "forced on 2")
 				}
-				m.awaitSettled(2, 3)
+				awaitPlaced(m, 2, 3)
 			})
 		})
 	}
@@ -306,21 +246,21 @@ func TestReplicaThatLostEntriesIsRecovered(t *testing.T) {
 // replicas then go on, and must not meet a log that accept-loss has changed.
 func TestAcceptLossIgnoresUncommittedRecovery(t *testing.T) {
 	t.Parallel()
-	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
-		m.awaitSettled(1, 2, 3)
-		topic, cfg := m.topic(), m.nodes[1].dir.MetadataConfig()
-		m.stopAll()
-		corruptBatch(t, m.fs[1], topic, 1)
-		state, _, err := statefile.Open(m.fs[1], config.Dir, env(t, m.fs[1], 0).Boot)
+	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
+		awaitPlaced(m, 1, 2, 3)
+		topic, cfg := m.Topic(), m.Nodes[1].Parts().Dir.MetadataConfig()
+		m.StopAll()
+		nodetest.CorruptBatch(t, m.FS[1], topic, 1)
+		state, _, err := statefile.Open(m.FS[1], nodetest.Config.Dir, nodetest.Env(t, m.FS[1], 0).Boot)
 		if err != nil {
 			t.Fatal(err)
 		}
-		cfg.FS, cfg.State = m.fs[1], state
-		force := &metadata.Force{Survivors: []metadata.Survivor{{PartitionID: m.id, Node: 2, Term: 2}}}
+		cfg.FS, cfg.State = m.FS[1], state
+		force := &metadata.Force{Survivors: []metadata.Survivor{{PartitionID: m.ID, Node: 2, Term: 2}}}
 		if err := errors.Join(raftlog.AppendCommand(cfg, metadata.Encode(force)), state.Close()); err != nil {
 			t.Fatal(err)
 		}
-		_, err = offline.DiscardCorrupt(offlineEnv(m.fs[1], 0), config.Dir, "payments", 0, confirmed, confirmed)
+		_, err = offline.DiscardCorrupt(nodetest.OfflineEnv(m.FS[1], 0), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
 		if err == nil || !strings.Contains(err.Error(), "--keep payments/0=2") {
 			t.Errorf("DiscardCorrupt = %v, want the advice to repeat the recovery", err)
 		}
@@ -330,39 +270,39 @@ func TestAcceptLossIgnoresUncommittedRecovery(t *testing.T) {
 // The disk of node 2 dies before its replicas vote. Its successor takes over the moves.
 func TestDiskThatNeverVotedIsReplaced(t *testing.T) {
 	t.Parallel()
-	withMovingPartition(t, []int32{1}, func(t *testing.T, m *movingPartition) {
-		m.stop(1)
-		m.moveTo(2)
-		m.returnEmpty(1)
-		m.awaitSettled(2)
+	nodetest.WithMovingPartition(t, []int32{1}, func(t *testing.T, m *nodetest.MovingPartition) {
+		m.Stop(1)
+		m.MoveTo(2)
+		m.ReturnEmpty(1)
+		awaitPlaced(m, 2)
 
-		m.stop(1) // now it has the only copy
-		empty := m.launch(memfs.New(), Config{PeerAddress: m.founders[1], Founders: m.founders})
-		defer empty.stop()
-		empty.wantWaiting("needs the old disk of node 2")
-		m.wantFollowed(empty.waiting.Load().(string), "empty on 1")
-		empty.wantNode(2)
+		m.Stop(1) // now it has the only copy
+		empty := m.Launch(memfs.New(), node.Config{PeerAddress: m.Founders[1], Founders: m.Founders})
+		defer empty.Stop()
+		empty.WantWaiting("needs the old disk of node 2")
+		m.WantFollowed(empty.Waiting.Load().(string), "empty on 1")
+		empty.WantNode(2)
 	})
 }
 
 // The metadata group grows from one voter to three, and a disk dies before it has been promoted.
 func TestDiskOfGrowingMetadataGroupIsReplaced(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 1)
-		defer c.stopAll()
-		n, flags := c.nodes[0], Config{PeerAddress: "node2:9192", Join: c.founders}
-		topic := c.create(0, newTopic("payments", 1, 1))
-		second := c.launch(memfs.New(), flags)
-		second.wantNode(2)
-		second.stop()
-		advance(5 * time.Second)
-		third := c.launch(memfs.New(), Config{PeerAddress: "node3:9192", Join: c.founders})
-		defer third.stop()
-		third.wantNode(3)
-		eventually(t, "node 3 votes", func() bool { return slices.Equal(n.moves.metadataVoters(), []int32{1, 3}) })
-		second = c.launch(memfs.New(), flags)
-		defer second.stop()
-		second.wantNode(2)
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 1)
+		defer c.StopAll()
+		n, flags := c.Nodes[0], node.Config{PeerAddress: "node2:9192", Join: c.Founders}
+		topic := c.Create(0, nodetest.NewTopic("payments", 1, 1))
+		second := c.Launch(memfs.New(), flags)
+		second.WantNode(2)
+		second.Stop()
+		nodetest.Advance(5 * time.Second)
+		third := c.Launch(memfs.New(), node.Config{PeerAddress: "node3:9192", Join: c.Founders})
+		defer third.Stop()
+		third.WantNode(3)
+		nodetest.Eventually(t, "node 3 votes", func() bool { return slices.Equal(n.MetadataVoters(), []int32{1, 3}) })
+		second = c.Launch(memfs.New(), flags)
+		defer second.Stop()
+		second.WantNode(2)
 		awaitVoters(t, n, topic, 1, 3)
 	})
 }
@@ -372,42 +312,42 @@ func TestDiskOfGrowingMetadataGroupIsReplaced(t *testing.T) {
 func TestRecoverFromLossInJointConfiguration(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		m := c.withPartitionOn(1, 2, 3)
-		leader := int(m.current().client.Leader()) - 1
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		m := c.WithPartitionOn(1, 2, 3)
+		leader := int(m.Current().Metadata().Leader()) - 1
 		replaced, second := (leader+1)%3, (leader+2)%3
-		n := m.nodes[leader]
+		n := m.Nodes[leader]
 		var cut atomic.Bool
-		m.stop(second)
-		m.fs[second] = errfs.Wrap(m.fs[second], onOp(func(op errfs.Op) {
-			if op.Kind != errfs.OpWrite || !strings.Contains(op.Path, datadir.GroupName(metadataGroup)) {
+		m.Stop(second)
+		m.FS[second] = errfs.Wrap(m.FS[second], nodetest.OnOp(func(op errfs.Op) {
+			if op.Kind != errfs.OpWrite || !strings.Contains(op.Path, datadir.GroupName(datadir.MetadataGroup)) {
 				return
 			}
-			if time.Sleep(time.Millisecond); n.metadata.Membership().Joint() { // after the leader's turn
-				m.net.Isolate(m.founders[second])
+			if time.Sleep(time.Millisecond); n.Parts().Controller.Membership().Joint() { // after the leader's turn
+				m.Net.Isolate(m.Founders[second])
 				cut.Store(true)
 			}
 		}))
-		m.restart(second)
-		m.stop(replaced)
-		m.fs[replaced] = memfs.New()
-		empty := m.launch(m.fs[replaced], Config{PeerAddress: m.founders[replaced], Founders: m.founders})
-		eventually(t, "the joint configuration", cut.Load)
-		advance(5 * time.Second)
-		empty.stop()
-		m.stopAll()
+		m.Restart(second)
+		m.Stop(replaced)
+		m.FS[replaced] = memfs.New()
+		empty := m.Launch(m.FS[replaced], node.Config{PeerAddress: m.Founders[replaced], Founders: m.Founders})
+		nodetest.Eventually(t, "the joint configuration", cut.Load)
+		nodetest.Advance(5 * time.Second)
+		empty.Stop()
+		m.StopAll()
 
-		if _, err := m.recoverMetadata(leader, int32(second+1)); err != nil {
+		if _, err := m.RecoverMetadata(leader, int32(second+1)); err != nil {
 			t.Fatal(err)
 		}
-		m.mustRestart(leader, replaced)
-		if _, err := adminOf(m.nodes[leader]).Recover(t.Context(), lose(int32(second+1))); err != nil {
+		m.MustRestart(leader, replaced)
+		if _, err := m.Nodes[leader].Admin.Recover(t.Context(), nodetest.Lose(int32(second+1))); err != nil {
 			t.Fatal(err)
 		}
-		m.returnEmpty(second)
-		m.awaitSettled(1, 2, 3)
-		if quorum, _ := m.current().Topics().Placement(metadata.MetadataGroup); len(quorum.Voters) != 3 {
+		m.ReturnEmpty(second)
+		awaitPlaced(m, 1, 2, 3)
+		if quorum, _ := m.Current().Topics().Placement(metadata.MetadataGroup); len(quorum.Voters) != 3 {
 			t.Errorf("metadata voters = %x, want three", quorum.Voters)
 		}
 	})
@@ -415,17 +355,81 @@ func TestRecoverFromLossInJointConfiguration(t *testing.T) {
 
 // A stray file keeps a log from opening, but costs no record.
 func TestRefusalNamesStrayFile(t *testing.T) {
-	withMovingPartition(t, []int32{1}, func(t *testing.T, m *movingPartition) {
-		stray := filepath.Join(config.Dir, datadir.RelativeGroupDir(m.group), "copy.log")
-		file, err := m.fs[0].Create(stray)
-		mustSucceed(t, err)
-		mustSucceed(t, file.Close())
-		if refusal := m.acceptLoss(0); !strings.Contains(refusal, `copy.log" is not a file of the log: move it`) {
+	nodetest.WithMovingPartition(t, []int32{1}, func(t *testing.T, m *nodetest.MovingPartition) {
+		stray := filepath.Join(nodetest.Config.Dir, datadir.RelativeGroupDir(m.Group), "copy.log")
+		file, err := m.FS[0].Create(stray)
+		nodetest.MustSucceed(t, err)
+		nodetest.MustSucceed(t, file.Close())
+		if refusal := m.AcceptLoss(0); !strings.Contains(refusal, `copy.log" is not a file of the log: move it`) {
 			t.Errorf("refusal = %q, want the advice to move the file", refusal)
 		}
-		m.stop(0)
-		mustSucceed(t, m.fs[0].Remove(stray))
-		m.restart(0)
-		m.write()
+		m.Stop(0)
+		nodetest.MustSucceed(t, m.FS[0].Remove(stray))
+		m.Restart(0)
+		m.Write()
+	})
+}
+
+// One of two replicas is intact, but cannot be opened for a while. Neither a recovery nor the
+// status gives it up unasked, least of all in favor of a corrupt one.
+func TestRecoverLeavesIntactOfflineReplicaAlone(t *testing.T) {
+	t.Parallel()
+	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
+		setFactor(c, 2)
+		awaitIntactOn(c, 2)
+		faults := restartWithFaults(c.Cluster, 1)
+		c.MustRestart(1)
+		nodetest.Advance(5 * time.Second)
+		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpOpen}, Path: datadir.GroupName(1), Errno: syscall.EMFILE})
+		slot, _ := c.Nodes[1].Parts().Placer.Find(c.Topic.ID, 0)
+		c.Nodes[1].ReopenReplica(slot, slot.Replica()) // as on a full disk
+		nodetest.FlipFirstRecord(t, c.FS[0], 1)
+		log := c.Nodes[0].StoredLog(1).Segments()
+		_ = log.Scrub(log.Segments()[1].First, func(int) error { return nil })
+		c.AwaitFaults([]int32{2}, []int32{1})
+
+		if remedy := advice.ForPartition(c.AwaitTopic(0, "payments"), 0, c.Nodes[0].Leaders(), c.Nodes[0].Up); remedy != "" {
+			t.Errorf("the status advises to %s", remedy)
+		}
+		keep := adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 1}}}
+		if r, err := c.Nodes[0].Admin.PlanRecovery(t.Context(), keep); err != nil || r.Count != 1 || !strings.Contains(r.Partitions[0].Remedy, "is corrupt") {
+			t.Errorf("plan with --keep = %+v, %v, want a warning that the survivor is corrupt", r, err)
+		}
+		if r, err := c.Nodes[0].Admin.Recover(t.Context(), nodetest.Lose()); err != nil || r.Blocked != 1 || r.Partitions[0].Node != 2 {
+			t.Fatalf("Recover = %+v, %v, want the partition blocked by node 2", r, err)
+		}
+		faults.Set()
+		awaitPatched(c, 0)
+		awaitIntactOn(c, 2)
+	})
+}
+
+// Node 1 is dead. Node 2 has lost two committed entries, and node 3 has only the first of them.
+func TestSurvivorThatLostMetadataRefersRecoveryToNewerOne(t *testing.T) {
+	t.Parallel()
+	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
+		m.Net.Isolate(m.Founders[1])
+		m.CreateOn("later", nil, 0)
+		nodetest.Advance(time.Second)
+		end, _ := datadir.EndOfLog(m.Nodes[2].Parts().Controller.Segments())
+		m.Kill(0)
+		m.Nodes[1].Parts().Controller.Receive(&pb.Message{ // as if node 2 had acknowledged both
+			Type: pb.MsgHeartbeat.Enum(), From: new(uint64(replicaOn(1))), To: new(uint64(replicaOn(2))),
+			Term: new(uint64(end.Term)), Commit: new(uint64(end.Index + 1)),
+		})
+		nodetest.Advance(time.Second)
+		m.StopAll()
+		m.Net.Reconnect(m.Founders[1])
+		_, err := m.RecoverMetadata(2, 1)
+		nodetest.WantErrorText(t, err, metadata.ErrCannotRecover, "run this command there first")
+
+		m.MustRecoverMetadata(1, 1)
+		second, third := m.LaunchFounder(1), m.LaunchFounder(2)
+		nodetest.Advance(15 * time.Second)
+		second.Stop()
+		third.Stop()
+		m.MustRecoverMetadata(2, 1)
+		m.MustRestart(1, 2)
+		m.AwaitTopic(1, "later")
 	})
 }

@@ -1,9 +1,8 @@
-package node
+package node_test
 
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -23,6 +23,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // loggedInjector logs injected errors. It skips the disk monitor's operations, whose timing would
@@ -43,9 +44,6 @@ func (c loggedInjector) Inject(op errfs.Op) error {
 	return err
 }
 
-// stride is the distance between the operations that are tested, starting at a random one.
-var stride = flag.Int("node.stride", 4*crashStride, "in the longer tests, crash at or fail only every n-th operation; 1 tests all")
-
 // faults are the errors injected into each operation. Operations other than writes fail completely.
 var faults = []errfs.Injector{errfs.ShortWrite(1, syscall.EIO), errfs.ShortWrite(50, syscall.ENOSPC), errfs.ENOSPC}
 
@@ -55,7 +53,7 @@ var faults = []errfs.Injector{errfs.ShortWrite(1, syscall.EIO), errfs.ShortWrite
 func TestDiskErrorDuringTopicLifecycle(t *testing.T) {
 	t.Parallel()
 	for _, fault := range faults {
-		for at := rand.IntN(*stride); ; at += *stride {
+		for at := rand.IntN(*nodetest.Stride); ; at += *nodetest.Stride {
 			index := errfs.OnIndex(at, fault)
 			synctest.Test(t, func(t *testing.T) { runLifecycleWithFault(t, index) })
 			if t.Failed() {
@@ -80,26 +78,26 @@ func TestDiskErrorDuringStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := memfs.New()
 		removing := make(chan struct{})
-		stuck := errfs.Wrap(mem, onOp(func(op errfs.Op) {
+		stuck := errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
 			if op.Kind == errfs.OpRemove && strings.HasSuffix(op.Path, ".log") {
 				<-removing
 			}
 		}))
-		n := openWith(t, stuck, smallSegments())
+		n := nodetest.OpenWith(t, stuck, nodetest.SmallSegments())
 		if before.run(t, n, new(atomic.Bool)); t.Failed() {
 			t.Fatal("the script failed without a fault")
 		}
 		killed = mem.KillClone()
 		close(removing)
-		closeNode(t, n)
+		nodetest.Close(t, n)
 	})
 	for _, fault := range faults {
-		for at := rand.IntN(*stride); ; at += *stride {
+		for at := rand.IntN(*nodetest.Stride); ; at += *nodetest.Stride {
 			index := errfs.OnIndex(at, fault)
 			synctest.Test(t, func(t *testing.T) {
 				acked := before
 				mem := killed.KillClone()
-				acked.runWithFault(t, mem, index, func(n *Node, ended *atomic.Bool) {
+				acked.runWithFault(t, mem, index, func(n *nodetest.Node, ended *atomic.Bool) {
 					topic, _ := n.Topics().ByName("topic")
 					if acked.produce(t, n, topic, 2*acked.batchesPerTopic, ended) {
 						acked.batches++
@@ -122,25 +120,25 @@ func TestDiskErrorDuringStart(t *testing.T) {
 // runLifecycleWithFault runs the script until it or the node ends, and checks a restart.
 func runLifecycleWithFault(t *testing.T, index *errfs.Index) {
 	acked := topicHistory{batchesPerTopic: 10}
-	acked.runWithFault(t, memfs.New(), index, func(n *Node, ended *atomic.Bool) { acked.run(t, n, ended) })
+	acked.runWithFault(t, memfs.New(), index, func(n *nodetest.Node, ended *atomic.Bool) { acked.run(t, n, ended) })
 }
 
 // runWithFault runs script on a node whose disk fails once, and then checks a restart.
-func (l *topicHistory) runWithFault(t *testing.T, mem *memfs.FS, index *errfs.Index, script func(*Node, *atomic.Bool)) {
+func (l *topicHistory) runWithFault(t *testing.T, mem *memfs.FS, index *errfs.Index, script func(*nodetest.Node, *atomic.Bool)) {
 	var logs logtest.Buffer
 	defer func() {
 		if t.Failed() {
 			t.Log(logs.String())
 		}
 	}()
-	e := env(t, errfs.Wrap(mem, loggedInjector{index, logs.Logger()}), 1)
+	e := nodetest.Env(t, errfs.Wrap(mem, loggedInjector{index, logs.Logger()}), 1)
 	e.Logger = logs.Logger()
 	var ended atomic.Bool
 	e.Fatal = func(err error) {
 		ended.Store(true)
 		e.Logger.Error("fatal", "error", err)
 	}
-	n, err := Open(t.Context(), e, smallSegments())
+	n, err := nodetest.TryOpen(t.Context(), e, nodetest.SmallSegments())
 	if err == nil {
 		script(n, &ended)
 		err = n.Close()
@@ -153,7 +151,7 @@ func (l *topicHistory) runWithFault(t *testing.T, mem *memfs.FS, index *errfs.In
 
 // run creates, fills and deletes a topic, and creates and fills it again. It retries failed steps
 // until the node reports a fatal error.
-func (l *topicHistory) run(t *testing.T, n *Node, ended *atomic.Bool) {
+func (l *topicHistory) run(t *testing.T, n *nodetest.Node, ended *atomic.Bool) {
 	id, err := n.ProducerIDFor(t.Context(), security.Anonymous)
 	if err != nil {
 		t.Fatal(err)
@@ -192,7 +190,7 @@ func retryUntil(t *testing.T, ended *atomic.Bool, step func() error) bool {
 			synctest.Wait() // for background work
 			return true
 		}
-		if advance(time.Second); ended.Load() || errors.Is(err, raftgroup.ErrOffline) && errors.Is(err, syscall.EIO) {
+		if nodetest.Advance(time.Second); ended.Load() || errors.Is(err, raftgroup.ErrOffline) && errors.Is(err, syscall.EIO) {
 			return false
 		}
 	}
@@ -200,11 +198,11 @@ func retryUntil(t *testing.T, ended *atomic.Bool, step func() error) bool {
 	return false
 }
 
-func (l *topicHistory) create(t *testing.T, n *Node, ended *atomic.Bool) (topic *metadata.Topic) {
+func (l *topicHistory) create(t *testing.T, n *nodetest.Node, ended *atomic.Bool) (topic *metadata.Topic) {
 	retryUntil(t, ended, func() (err error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		topic, err = n.CreateTopic(ctx, NewTopic{Name: "topic", Partitions: 2, Replication: -1}, false)
+		topic, err = n.CreateTopic(ctx, node.NewTopic{Name: "topic", Partitions: 2, Replication: -1}, false)
 		if errors.Is(err, metadata.ErrTopicExists) {
 			topic, _ = n.Topics().ByName("topic")
 			return nil
@@ -214,14 +212,14 @@ func (l *topicHistory) create(t *testing.T, n *Node, ended *atomic.Bool) (topic 
 	return topic
 }
 
-func (l *topicHistory) produce(t *testing.T, n *Node, topic *metadata.Topic, i batch.Sequence, ended *atomic.Bool) bool {
+func (l *topicHistory) produce(t *testing.T, n *nodetest.Node, topic *metadata.Topic, i batch.Sequence, ended *atomic.Bool) bool {
 	return retryUntil(t, ended, func() error {
 		p, ok := n.Partition(topic.ID, 0)
 		if !ok {
 			return errors.New("no partition")
 		}
-		d := make(done, 1)
-		if err := p.Submit(submission(t, l.id, i, d)); err != nil {
+		d := make(nodetest.Acks, 1)
+		if err := p.Submit(nodetest.Submission(t, l.id, i, d)); err != nil {
 			return err
 		}
 		select {
@@ -239,7 +237,7 @@ func (l *topicHistory) produce(t *testing.T, n *Node, topic *metadata.Topic, i b
 	})
 }
 
-func (l *topicHistory) delete(t *testing.T, n *Node, topic *metadata.Topic, ended *atomic.Bool) bool {
+func (l *topicHistory) delete(t *testing.T, n *nodetest.Node, topic *metadata.Topic, ended *atomic.Bool) bool {
 	return retryUntil(t, ended, func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"bytes"
@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
@@ -23,6 +24,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // The markers are valid base64, so that a credential's salt can be stored as one.
@@ -31,7 +33,7 @@ const deletedMarker, keptMarker = "DeletedDeletedDeleted000", "KeptKeptKeptKeptK
 // filesWith returns the files at and below path that contain a marker.
 func filesWith(t *testing.T, fs vfs.FS, path, marker string) (found []string) {
 	names, err := fs.List(path)
-	if err != nil && bytes.Contains(content(t, fs, path), []byte(marker)) {
+	if err != nil && bytes.Contains(nodetest.Content(t, fs, path), []byte(marker)) {
 		return []string{path}
 	}
 	for _, name := range names {
@@ -42,33 +44,33 @@ func filesWith(t *testing.T, fs vfs.FS, path, marker string) (found []string) {
 
 func wantErased(t *testing.T, fs vfs.FS) {
 	t.Helper()
-	if files := filesWith(t, fs, config.Dir, deletedMarker); len(files) > 0 {
+	if files := filesWith(t, fs, nodetest.Config.Dir, deletedMarker); len(files) > 0 {
 		t.Fatalf("deleted data is in %q", files)
 	}
 }
 
 // setSalt sets a user's credential, or deletes the user if marker is empty.
-func setSalt(t *testing.T, n *Node, user, marker string) {
+func setSalt(t *testing.T, n *nodetest.Node, user, marker string) {
 	c, err := metadata.NewAlterUser(user, cryptorand.Reader)
-	mustSucceed(t, err)
+	nodetest.MustSucceed(t, err)
 	if salt, _ := base64.StdEncoding.DecodeString(marker); marker == "" {
 		c.Delete = []scram.Mechanism{scram.SHA256}
 	} else {
 		c.Set = []scram.Credential{scram.NewCredential(scram.SHA256, make([]byte, 32), salt, scram.DefaultIterations)}
 	}
-	mustSucceed(t, n.Execute(t.Context(), c))
+	nodetest.MustSucceed(t, n.Execute(t.Context(), c))
 }
 
-func eraseConfig(cfg *Config) {
+func eraseConfig(cfg *node.Config) {
 	cfg.Settings.CleanerBackoff, cfg.Settings.RetentionInterval, cfg.Settings.WALBytes = 2*time.Second, 5*time.Second, 64<<10
 }
 
 // deleteEveryWay writes deletedMarker and keptMarker, and deletes the former in every way. It returns
 // the producer of the topic "trimmed".
-func deleteEveryWay(t *testing.T, n *Node, leader func(*metadata.Topic) *Node) batch.ProducerID {
+func deleteEveryWay(t *testing.T, n *nodetest.Node, leader func(*metadata.Topic) *nodetest.Node) batch.ProducerID {
 	create := func(name string, settings map[string]string) *metadata.Topic {
-		topic, err := n.CreateTopic(t.Context(), NewTopic{Name: name, Partitions: 1, Replication: -1, Settings: settings}, false)
-		mustSucceed(t, err)
+		topic, err := n.CreateTopic(t.Context(), node.NewTopic{Name: name, Partitions: 1, Replication: -1, Settings: settings}, false)
+		nodetest.MustSucceed(t, err)
 		return topic
 	}
 	put := func(topic *metadata.Topic, key int, value string) {
@@ -77,26 +79,26 @@ func deleteEveryWay(t *testing.T, n *Node, leader func(*metadata.Topic) *Node) b
 	deleteBefore := func(topic *metadata.Topic, offset batch.Offset) {
 		p, _ := leader(topic).Partition(topic.ID, 0)
 		_, err := p.DeleteRecords(t.Context(), offset)
-		mustSucceed(t, err)
+		nodetest.MustSucceed(t, err)
 	}
-	deleted, trimmed, compacted := create("deleted", nil), create("trimmed", nil), create("compacted", compactedSoon())
+	deleted, trimmed, compacted := create("deleted", nil), create("trimmed", nil), create("compacted", nodetest.CompactedSoon())
 	for range 8 { // to fill several files of the WAL
 		put(deleted, 0, deletedMarker)
 	}
 	put(create("expired", map[string]string{"retention.ms": "1000"}), 0, deletedMarker)
-	id := producerID(t, n)
+	id := nodetest.ProducerID(t, n)
 	for sequence, text := range []string{deletedMarker, deletedMarker, keptMarker, keptMarker} {
-		d := make(done, 1)
-		submit(t, leader(trimmed), trimmed, submissionOf(t, id, batch.Sequence(sequence), d, text))
-		mustSucceed(t, (<-d).Err)
+		d := make(nodetest.Acks, 1)
+		nodetest.Submit(t, leader(trimmed), trimmed, nodetest.SubmissionOf(t, id, batch.Sequence(sequence), d, text))
+		nodetest.MustSucceed(t, (<-d).Err)
 	}
 	put(compacted, 0, deletedMarker)
 	put(compacted, 1, deletedMarker)
 	put(compacted, 1, keptMarker)
-	advance(10 * time.Second)
+	nodetest.Advance(10 * time.Second)
 	deleteBefore(compacted, 1) // within a prefix file
 	deleteBefore(trimmed, 2)
-	mustSucceed(t, n.DeleteTopic(t.Context(), deleted))
+	nodetest.MustSucceed(t, n.DeleteTopic(t.Context(), deleted))
 	for user, last := range map[string]string{"deleted": "", "changed": keptMarker} {
 		setSalt(t, n, user, deletedMarker)
 		setSalt(t, n, user, last)
@@ -105,7 +107,7 @@ func deleteEveryWay(t *testing.T, n *Node, leader func(*metadata.Topic) *Node) b
 }
 
 // wantKept checks that a node has all that deleteEveryWay has left.
-func wantKept(t *testing.T, n *Node, id batch.ProducerID) {
+func wantKept(t *testing.T, n *nodetest.Node, id batch.ProducerID) {
 	t.Helper()
 	compacted, _ := n.Topics().ByName("compacted")
 	checkStored(t, n, compacted, 2)
@@ -115,7 +117,7 @@ func wantKept(t *testing.T, n *Node, id batch.ProducerID) {
 		t.Fatalf("read %q, %v, with status %+v, want both kept records from offset 2", b, err, p.Status())
 	}
 	if p.Status().Ready {
-		if a := produce(t, n, trimmed, id, 1); a.Err != nil || a.Base != 1 {
+		if a := nodetest.Produce(t, n, trimmed, id, 1); a.Err != nil || a.Base != 1 {
 			t.Fatalf("retry of a deleted batch: %+v, want offset 1", a)
 		}
 	}
@@ -134,37 +136,37 @@ func TestDeletedDataLeavesEveryFile(t *testing.T) {
 	t.Parallel()
 	for _, activity := range []string{"quiet", "busy", "killed"} {
 		t.Run(activity, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			nodetest.InBubble(t, func(t *testing.T) {
 				var changes atomic.Int64
-				mem, cfg := memfs.New(), config
+				mem, cfg := memfs.New(), nodetest.Config
 				eraseConfig(&cfg)
 				cfg.Settings.WALBytes = 8 << 20 // the writes below do not fill one file
-				n := openWith(t, errfs.Wrap(mem, onOp(func(op errfs.Op) {
+				n := nodetest.OpenWith(t, errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
 					if changesDisk(op) {
 						changes.Add(1)
 					}
 				})), cfg)
-				defer func() { closeNode(t, n) }()
-				advance(5 * time.Minute) // past the first round
-				id := deleteEveryWay(t, n, func(*metadata.Topic) *Node { return n })
-				if files := filesWith(t, mem, config.Dir, deletedMarker); len(files) < 4 {
+				defer func() { nodetest.Close(t, n) }()
+				nodetest.Advance(5 * time.Minute) // past the first round
+				id := deleteEveryWay(t, n, func(*metadata.Topic) *nodetest.Node { return n })
+				if files := filesWith(t, mem, nodetest.Config.Dir, deletedMarker); len(files) < 4 {
 					t.Fatalf("the marker is in %q, want the WAL, the metadata log, a segment and a prefix file", files)
 				}
 				trimmed, _ := n.Topics().ByName("trimmed")
 				for step := range 120 {
-					advance(30 * time.Second)
+					nodetest.Advance(30 * time.Second)
 					if activity == "busy" {
 						putKeys(t, n, trimmed, 0, 1, []byte("other"))
 					} else if activity == "killed" && step%20 == 0 {
 						mem = mem.KillClone()
-						closeNode(t, n)
-						n = openWith(t, mem, cfg)
+						nodetest.Close(t, n)
+						n = nodetest.OpenWith(t, mem, cfg)
 					}
 				}
 				wantErased(t, mem)
 				wantErasedAfterRestart(t, mem.CrashClone(0, nil), id, "power loss")
 				if before := changes.Load(); activity == "quiet" {
-					if advance(time.Hour); changes.Load() != before {
+					if nodetest.Advance(time.Hour); changes.Load() != before {
 						t.Errorf("an idle node changed its disk %d times", changes.Load()-before)
 					}
 				}
@@ -176,24 +178,24 @@ func TestDeletedDataLeavesEveryFile(t *testing.T) {
 
 // Followers erase too. One that was down meanwhile catches up from the trimmed logs.
 func TestDeletedDataLeavesEveryNode(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startClusterWith(t, 3, eraseConfig)
-		defer c.stopAll()
-		id := deleteEveryWay(t, c.nodes[0], func(topic *metadata.Topic) *Node { return c.nodes[c.leader(topic, 0)] })
-		late := c.create(0, newTopic("late", 1, 3))
-		putKeys(t, c.nodes[c.leader(late, 0)], late, 0, 1, []byte(deletedMarker))
-		c.kill(2)
-		leader := c.nodes[c.leader(late, 0)]
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartClusterWith(t, 3, eraseConfig)
+		defer c.StopAll()
+		id := deleteEveryWay(t, c.Nodes[0], func(topic *metadata.Topic) *nodetest.Node { return c.Nodes[c.Leader(topic, 0)] })
+		late := c.Create(0, nodetest.NewTopic("late", 1, 3))
+		putKeys(t, c.Nodes[c.Leader(late, 0)], late, 0, 1, []byte(deletedMarker))
+		c.Kill(2)
+		leader := c.Nodes[c.Leader(late, 0)]
 		putKeys(t, leader, late, 0, 1, []byte(deletedMarker))
 		putKeys(t, leader, late, 0, 1, []byte(keptMarker))
 		p, _ := leader.Partition(late.ID, 0)
 		_, err := p.DeleteRecords(t.Context(), 2)
-		mustSucceed(t, err)
-		advance(2 * eraseDelay)
-		mustSucceed(t, c.start(2))
-		advance(3 * eraseDelay)
-		for i, n := range c.nodes {
-			wantErased(t, c.fs[i])
+		nodetest.MustSucceed(t, err)
+		nodetest.Advance(2 * node.EraseDelay)
+		nodetest.MustSucceed(t, c.Start(2))
+		nodetest.Advance(3 * node.EraseDelay)
+		for i, n := range c.Nodes {
+			wantErased(t, c.FS[i])
 			wantKept(t, n, id)
 			checkStored(t, n, late, 2)
 		}
@@ -203,13 +205,13 @@ func TestDeletedDataLeavesEveryNode(t *testing.T) {
 // The power fails before each change that a round makes. The directory
 // is intact, nothing is lost, and the next process finishes the erasing.
 func TestErasingSurvivesEveryCrash(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		var mu sync.Mutex
 		var erasing atomic.Bool
 		crashes := map[string]*memfs.FS{}
-		mem, cfg, rng := memfs.New(), config, rand.New(rand.NewPCG(1, 1))
+		mem, cfg, rng := memfs.New(), nodetest.Config, rand.New(rand.NewPCG(1, 1))
 		eraseConfig(&cfg)
-		n := openWith(t, errfs.Wrap(mem, onOp(func(op errfs.Op) {
+		n := nodetest.OpenWith(t, errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
 			mu.Lock()
 			defer mu.Unlock()
 			if erasing.Load() && changesDisk(op) {
@@ -218,12 +220,12 @@ func TestErasingSurvivesEveryCrash(t *testing.T) {
 				}
 			}
 		})), cfg)
-		id := deleteEveryWay(t, n, func(*metadata.Topic) *Node { return n })
+		id := deleteEveryWay(t, n, func(*metadata.Topic) *nodetest.Node { return n })
 		erasing.Store(true)
-		advance(5 * time.Minute)
+		nodetest.Advance(5 * time.Minute)
 		erasing.Store(false)
 		wantErased(t, mem)
-		closeNode(t, n)
+		nodetest.Close(t, n)
 		for what, fs := range crashes {
 			wantErasedAfterRestart(t, fs, id, what)
 		}
@@ -236,47 +238,47 @@ func wantErasedAfterRestart(t *testing.T, fs *memfs.FS, id batch.ProducerID, wha
 			t.Fatal(what)
 		}
 	}()
-	found, err := offline.Inspect(offlineEnv(fs, 2), config.Dir)
-	mustSucceed(t, err)
+	found, err := offline.Inspect(nodetest.OfflineEnv(fs, 2), nodetest.Config.Dir)
+	nodetest.MustSucceed(t, err)
 	for _, g := range found.Groups {
 		if !g.Opens && !g.Deleted || len(g.Findings) > 0 {
 			t.Fatalf("Inspect = %+v, want an intact Raft group", g)
 		}
 	}
-	cfg := config
+	cfg := nodetest.Config
 	cfg.Settings.EraseInterval = time.Second
-	n, err := Open(t.Context(), env(t, fs, 2), cfg)
-	mustSucceed(t, err)
-	defer closeNode(t, n)
-	advance(2 * time.Second)
+	n, err := nodetest.TryOpen(t.Context(), nodetest.Env(t, fs, 2), cfg)
+	nodetest.MustSucceed(t, err)
+	defer nodetest.Close(t, n)
+	nodetest.Advance(2 * time.Second)
 	wantErased(t, fs)
 	wantKept(t, n, id)
 }
 
 // Each operation of the copying fails once. The next round finishes it, unless the error was fatal.
 func TestErasingSurvivesEveryError(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		sealed, cfg := memfs.New(), config
+	nodetest.InBubble(t, func(t *testing.T) {
+		sealed, cfg := memfs.New(), nodetest.Config
 		eraseConfig(&cfg)
-		n := openWith(t, sealed, cfg)
-		id := deleteEveryWay(t, n, func(*metadata.Topic) *Node { return n })
-		advance(eraseDelay)
-		closeNode(t, n)
+		n := nodetest.OpenWith(t, sealed, cfg)
+		id := deleteEveryWay(t, n, func(*metadata.Topic) *nodetest.Node { return n })
+		nodetest.Advance(node.EraseDelay)
+		nodetest.Close(t, n)
 		for _, failure := range []errfs.Injector{errfs.EIO, errfs.ENOSPC} {
 			for at, reached := 0, true; reached; at++ {
 				var fatal atomic.Bool
 				mem, index := sealed.KillClone(), errfs.OnIndex(at, failure)
 				injector := &armedInjector{Injector: index}
-				e := env(t, errfs.Wrap(mem, injector), 1)
+				e := nodetest.Env(t, errfs.Wrap(mem, injector), 1)
 				e.Fatal = func(error) { fatal.Store(true) }
-				n, err := Open(t.Context(), e, config)
-				mustSucceed(t, err)
-				advance(0)
+				n, err := nodetest.TryOpen(t.Context(), e, nodetest.Config)
+				nodetest.MustSucceed(t, err)
+				nodetest.Advance(0)
 				injector.armed.Store(true)
-				n.erasePartitions()
+				n.ErasePartitions()
 				injector.armed.Store(false)
-				if advance(0); !fatal.Load() {
-					n.erasePartitions()
+				if nodetest.Advance(0); !fatal.Load() {
+					n.ErasePartitions()
 					wantErased(t, mem)
 					wantKept(t, n, id)
 				}
@@ -305,14 +307,14 @@ func (a *armedInjector) Inject(op errfs.Op) error {
 }
 
 func TestTopicDeletionRemovesKeptWALRecords(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		m := crashAndMoveSegment(t)
-		n := open(t, m.fs, 2)
-		defer closeNode(t, n)
-		content(t, m.fs, m.kept)
-		mustSucceed(t, n.DeleteTopic(t.Context(), m.topics["whole"]))
-		advance(time.Minute)
-		if _, err := m.fs.Open(m.kept); err == nil {
+		n := nodetest.Open(t, m.FS, 2)
+		defer nodetest.Close(t, n)
+		nodetest.Content(t, m.FS, m.kept)
+		nodetest.MustSucceed(t, n.DeleteTopic(t.Context(), m.Topics["whole"]))
+		nodetest.Advance(time.Minute)
+		if _, err := m.FS.Open(m.kept); err == nil {
 			t.Errorf("%s still exists", m.kept)
 		}
 	})
@@ -321,40 +323,40 @@ func TestTopicDeletionRemovesKeptWALRecords(t *testing.T) {
 // A cleaner pass can take hours. It delays the erasing of its own partition only, and only until it
 // ends.
 func TestLongCleanerPassDelaysNoOtherErasing(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		var slow atomic.Bool
-		mem, cfg := memfs.New(), config
+		mem, cfg := memfs.New(), nodetest.Config
 		eraseConfig(&cfg)
-		n := openWith(t, errfs.Wrap(mem, onOp(func(op errfs.Op) {
+		n := nodetest.OpenWith(t, errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
 			if op.Kind == errfs.OpWrite && strings.HasSuffix(op.Path, ".prefix.tmp") && slow.Swap(false) {
 				<-time.After(70 * time.Minute)
 			}
 		})), cfg)
-		defer closeNode(t, n)
+		defer nodetest.Close(t, n)
 		write := func(name string, settings map[string]string, first string) *partition.Replica {
-			topic, err := n.CreateTopic(t.Context(), NewTopic{Name: name, Partitions: 1, Replication: -1, Settings: settings}, false)
-			mustSucceed(t, err)
+			topic, err := n.CreateTopic(t.Context(), node.NewTopic{Name: name, Partitions: 1, Replication: -1, Settings: settings}, false)
+			nodetest.MustSucceed(t, err)
 			putKeys(t, n, topic, 0, 1, []byte(first))
 			putKeys(t, n, topic, 1, 2, []byte(keptMarker))
 			p, _ := n.Partition(topic.ID, 0)
 			return p
 		}
-		compacted := write("compacted", compactedSoon(), "DeletedDuringThePass")
-		advance(3 * time.Minute) // past the first round
+		compacted := write("compacted", nodetest.CompactedSoon(), "DeletedDuringThePass")
+		nodetest.Advance(3 * time.Minute) // past the first round
 		slow.Store(true)
 		topic, _ := n.Topics().ByName("compacted")
 		putKeys(t, n, topic, 2, 3, []byte(keptMarker))
-		advance(time.Minute)
+		nodetest.Advance(time.Minute)
 		for _, p := range []*partition.Replica{compacted, write("trimmed", nil, deletedMarker)} {
 			_, err := p.DeleteRecords(t.Context(), 1)
-			mustSucceed(t, err)
+			nodetest.MustSucceed(t, err)
 		}
-		if advance(time.Hour); !compacted.Cleaning().Due {
+		if nodetest.Advance(time.Hour); !compacted.Cleaning().Due {
 			t.Fatal("the pass has ended")
 		}
 		wantErased(t, mem)
-		advance(10 * time.Minute) // past the end of the pass, but not up to the next round
-		if files := filesWith(t, mem, config.Dir, "DeletedDuringThePass"); len(files) > 0 {
+		nodetest.Advance(10 * time.Minute) // past the end of the pass, but not up to the next round
+		if files := filesWith(t, mem, nodetest.Config.Dir, "DeletedDuringThePass"); len(files) > 0 {
 			t.Errorf("deleted data is in %q", files)
 		}
 	})
@@ -363,34 +365,34 @@ func TestLongCleanerPassDelaysNoOtherErasing(t *testing.T) {
 // A crash leaves a trim marker, and the segments with the kept records are then lost. That is
 // reported, and accept-loss repairs it.
 func TestLostSegmentIsReportedDespiteTrimMarker(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		var crashes []*memfs.FS
-		mem, dir := memfs.New(), filepath.Join(config.Dir, "groups", "0000000000000002")
-		cfg := config
+		mem, dir := memfs.New(), filepath.Join(nodetest.Config.Dir, "groups", "0000000000000002")
+		cfg := nodetest.Config
 		eraseConfig(&cfg)
-		n := openWith(t, errfs.Wrap(mem, onOp(func(op errfs.Op) {
-			if op.Kind == errfs.OpSyncDir && op.Path == dir && len(filesOf(t, mem, 2, ".trim")) > 0 {
+		n := nodetest.OpenWith(t, errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
+			if op.Kind == errfs.OpSyncDir && op.Path == dir && len(nodetest.FilesOf(t, mem, 2, ".trim")) > 0 {
 				crashes = append(crashes, mem.KillClone())
 			}
 		})), cfg)
-		deleteEveryWay(t, n, func(*metadata.Topic) *Node { return n })
-		advance(5 * time.Minute)
-		closeNode(t, n)
+		deleteEveryWay(t, n, func(*metadata.Topic) *nodetest.Node { return n })
+		nodetest.Advance(5 * time.Minute)
+		nodetest.Close(t, n)
 		if len(crashes) < 4 {
 			t.Fatalf("only %d crashes leave a marker", len(crashes))
 		}
 		for i, fs := range append(crashes, mem) {
 			for _, name := range filesWith(t, fs, dir, keptMarker) {
-				mustSucceed(t, fs.Remove(name))
+				nodetest.MustSucceed(t, fs.Remove(name))
 			}
-			if _, err := offline.DiscardCorrupt(offlineEnv(fs, 2), config.Dir, "trimmed", 0, confirmed, confirmed); err != nil {
+			if _, err := offline.DiscardCorrupt(nodetest.OfflineEnv(fs, 2), nodetest.Config.Dir, "trimmed", 0, nodetest.Confirmed, nodetest.Confirmed); err != nil {
 				t.Fatalf("crash %d: DiscardCorrupt = %v", i, err)
 			}
-			n := open(t, fs, 2)
+			n := nodetest.Open(t, fs, 2)
 			trimmed, _ := n.Topics().ByName("trimmed")
 			putKeys(t, n, trimmed, 0, 1, []byte("new"))
 			checkStored(t, n, trimmed, 4)
-			closeNode(t, n)
+			nodetest.Close(t, n)
 		}
 	})
 }
@@ -398,32 +400,32 @@ func TestLostSegmentIsReportedDespiteTrimMarker(t *testing.T) {
 // The first run of a backup pins the prefix. Later runs, which read only new entries, must not keep
 // that pin alive.
 func TestFrequentBackupsKeepNoDeletedData(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		mem, cfg := memfs.New(), config
+	nodetest.InBubble(t, func(t *testing.T) {
+		mem, cfg := memfs.New(), nodetest.Config
 		eraseConfig(&cfg)
 		cfg.Settings.EraseInterval = time.Minute
-		n := openWith(t, mem, cfg)
-		defer closeNode(t, n)
-		topic, err := n.CreateTopic(t.Context(), NewTopic{Name: "compacted", Partitions: 1, Replication: -1, Settings: compactedSoon()}, false)
-		mustSucceed(t, err)
+		n := nodetest.OpenWith(t, mem, cfg)
+		defer nodetest.Close(t, n)
+		topic, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "compacted", Partitions: 1, Replication: -1, Settings: nodetest.CompactedSoon()}, false)
+		nodetest.MustSucceed(t, err)
 		putKeys(t, n, topic, 0, 1, []byte(deletedMarker))
-		advance(10 * time.Second)
+		nodetest.Advance(10 * time.Second)
 		p, _ := n.Partition(topic.ID, 0)
-		log := adminapi.LogID{Cluster: n.dir.Cluster(), Topic: topic.ID}
+		log := adminapi.LogID{Cluster: n.Parts().Dir.Cluster(), Topic: topic.ID}
 		// run deletes all records, and then reads the last entry once a minute.
 		run := func(minutes int) {
 			r, err := n.DescribeLog(t.Context(), adminapi.DescribeLogArguments{LogID: log})
-			mustSucceed(t, err)
+			nodetest.MustSucceed(t, err)
 			putKeys(t, n, topic, 1, 2, []byte("other"))
 			_, err = p.DeleteRecords(t.Context(), p.Status().HighWatermark)
-			mustSucceed(t, err)
+			nodetest.MustSucceed(t, err)
 			for range minutes {
 				_, err = n.ReadLog(t.Context(), adminapi.ReadLogArguments{LogID: log, From: r.End, To: r.End})
-				mustSucceed(t, err)
-				advance(time.Minute)
+				nodetest.MustSucceed(t, err)
+				nodetest.Advance(time.Minute)
 			}
 		}
-		if run(5); len(filesWith(t, mem, config.Dir, deletedMarker)) != 1 {
+		if run(5); len(filesWith(t, mem, nodetest.Config.Dir, deletedMarker)) != 1 {
 			t.Fatal("the prefix file is not kept for the run that has pinned it")
 		}
 		for range 5 {

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"errors"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
@@ -18,26 +19,14 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 const day = 24 * time.Hour
 
-// restartWith restarts all nodes with frequent checks, and with other settings on the first few.
-func (c *testCluster) restartWith(odd int, change func(*settings.Values)) {
-	c.t.Helper()
-	c.stopAll()
-	c.configure = func(cfg *Config) {
-		cfg.Settings.RetentionInterval, cfg.Settings.ProducerExpiryInterval = time.Second, time.Second
-		if slices.Index(c.founders, cfg.PeerAddress) < odd {
-			change(&cfg.Settings)
-		}
-	}
-	c.startAll()
-}
-
-func (c *testCluster) logStart(topic *metadata.Topic) batch.Offset {
-	c.t.Helper()
-	p, _ := c.nodes[c.leader(topic, 0)].Partition(topic.ID, 0)
+func logStartOn(c *nodetest.Cluster, topic *metadata.Topic) batch.Offset {
+	c.T.Helper()
+	p, _ := c.Nodes[c.Leader(topic, 0)].Partition(topic.ID, 0)
 	return p.Status().LogStart
 }
 
@@ -55,25 +44,25 @@ func TestRetentionNeedsAllSettingsAndAMajorityOfClocks(t *testing.T) {
 		"clock": {change: func(*settings.Values) {}, topic: map[string]string{"retention.ms": "604800000"}, ahead: 8 * day, needed: 2},
 	} {
 		for odd, want := range map[int]batch.Offset{test.needed - 1: 0, test.needed: 1} {
-			t.Run(name+" on "+countNodes(odd), func(t *testing.T) {
+			t.Run(name+" on "+node.CountNodes(odd), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c := startCluster(t, 3)
-					defer c.stopAll()
-					c.restartWith(odd, test.change)
-					topics := []*metadata.Topic{c.createOn("replicated", test.topic, 0, 1, 2), c.createOn("single", test.topic, 0)}
+					c := nodetest.StartCluster(t, 3)
+					defer c.StopAll()
+					c.RestartWith(odd, test.change)
+					topics := []*metadata.Topic{c.CreateOn("replicated", test.topic, 0, 1, 2), c.CreateOn("single", test.topic, 0)}
 					for _, topic := range topics {
-						if a := produceAt(t, c.nodes[0], topic, 0, producerID(t, c.nodes[0]), 0); a.Err != nil {
+						if a := nodetest.ProduceAt(t, c.Nodes[0], topic, 0, nodetest.ProducerID(t, c.Nodes[0]), 0); a.Err != nil {
 							t.Fatal(a.Err)
 						}
 					}
 					for i := range odd {
-						c.clocks[i].ahead.Store(int64(test.ahead))
+						c.Clocks[i].Ahead.Store(int64(test.ahead))
 					}
-					advance(10 * time.Second)
-					c.kill(2) // its objection stands
-					advance(10 * time.Second)
+					nodetest.Advance(10 * time.Second)
+					c.Kill(2) // its objection stands
+					nodetest.Advance(10 * time.Second)
 					for _, topic := range topics {
-						if got := c.logStart(topic); got != want {
+						if got := logStartOn(c, topic); got != want {
 							t.Errorf("%s: log start = %d, want %d", topic.Name, got, want)
 						}
 					}
@@ -108,33 +97,33 @@ func TestNodeThatIsDownStillObjectsToDeletion(t *testing.T) {
 		for objects, want := range map[bool]remains{true: {3, true, true}, false: test.deleted} {
 			t.Run(fmt.Sprintf("%s differs=%t", name, objects), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c := startClusterWith(t, 3, func(cfg *Config) {
+					c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
 						v := &cfg.Settings
 						v.RetentionInterval, v.ProducerExpiryInterval, v.CleanerBackoff = time.Second, time.Second, time.Second
 						if *v = v.With(test.all); objects && cfg.PeerAddress == "node3:9192" {
 							*v = v.With(map[string]string{name: test.objection})
 						}
 					})
-					defer c.stopAll()
-					topic := c.createOn("payments", nil, 0, 1) // the third node has no replica
-					c.kill(2)
-					if err := c.nodes[0].AlterNodes(t.Context(), 3, metadata.Change{Replace: true}); err != nil {
+					defer c.StopAll()
+					topic := c.CreateOn("payments", nil, 0, 1) // the third node has no replica
+					c.Kill(2)
+					if err := c.Nodes[0].AlterNodes(t.Context(), 3, metadata.Change{Replace: true}); err != nil {
 						t.Fatal(err)
 					}
-					c.stopAll()
-					c.mustRestart(0, 1)
-					n, written := c.nodes[c.leader(topic, 0)], time.Now()
+					c.StopAll()
+					c.MustRestart(0, 1)
+					n, written := c.Nodes[c.Leader(topic, 0)], time.Now()
 					putKeys(t, n, topic, 0, 1, []byte("old"))
 					putKeys(t, n, topic, 0, 1, []byte("new"))
-					acked := make(done, 1)
+					acked := make(nodetest.Acks, 1)
 					const encodedRecord = "\x10\x00\x00\x00\x02k\x02v\x00" // the key k and the value v
-					submit(t, n, topic, submissionOf(t, producerID(t, n), 0, acked, encodedRecord))
+					nodetest.Submit(t, n, topic, nodetest.SubmissionOf(t, nodetest.ProducerID(t, n), 0, acked, encodedRecord))
 					if a := <-acked; a.Err != nil {
 						t.Fatal(a.Err)
 					}
-					advance(70 * time.Second)
+					nodetest.Advance(70 * time.Second)
 
-					n = c.nodes[c.leader(topic, 0)]
+					n = c.Nodes[c.Leader(topic, 0)]
 					_, cutoff, err := n.OffsetExpiryCutoff(t.Context())
 					p, _ := n.Partition(topic.ID, 0)
 					if got := (remains{len(storedOffsets(t, n, topic)), p.Status().Producers > 0, cutoff.Before(written)}); got != want || err != nil {
@@ -147,23 +136,23 @@ func TestNodeThatIsDownStillObjectsToDeletion(t *testing.T) {
 }
 
 // putOldRecord stores a record that the default retention deletes.
-func putOldRecord(t *testing.T, n *Node, topic *metadata.Topic) {
+func putOldRecord(t *testing.T, n *nodetest.Node, topic *metadata.Topic) {
 	t.Helper()
-	b, acked := record.Append(make([]byte, batch.HeaderSize), 0, nil, []byte("v")), make(done, 1)
+	b, acked := record.Append(make([]byte, batch.HeaderSize), 0, nil, []byte("v")), make(nodetest.Acks, 1)
 	header := batch.PutHeader(b, 1, time.Now().Add(-8*day).UnixMilli())
-	submit(t, n, topic, &partition.Submission{Batch: b, Header: header, Done: acked, Acks: -1})
+	nodetest.Submit(t, n, topic, &partition.Submission{Batch: b, Header: header, Done: acked, Acks: -1})
 	if a := <-acked; a.Err != nil {
 		t.Fatal(a.Err)
 	}
 }
 
-func checkAfterRetention(t *testing.T, n *Node, topic *metadata.Topic, want ...batch.Offset) {
+func checkAfterRetention(t *testing.T, n *nodetest.Node, topic *metadata.Topic, want ...batch.Offset) {
 	t.Helper()
 	if p, _ := n.Partition(topic.ID, 0); !p.Status().Ready {
 		t.Fatalf("node %d does not lead", n.NodeID())
 	}
-	n.applyRetention()
-	advance(time.Second)
+	n.ApplyRetention()
+	nodetest.Advance(time.Second)
 	checkStored(t, n, topic, want...)
 }
 
@@ -172,15 +161,15 @@ func checkAfterRetention(t *testing.T, n *Node, topic *metadata.Topic, want ...b
 func TestJoinedNodesDoNotOutvoteAStaticRetention(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startClusterWith(t, 1, func(cfg *Config) { cfg.Settings.Retention = -1 })
-		defer c.stopAll()
-		var n *Node
+		c := nodetest.StartClusterWith(t, 1, func(cfg *node.Config) { cfg.Settings.Retention = -1 })
+		defer c.StopAll()
+		var n *nodetest.Node
 		for id := range int32(2) {
-			joined := c.launch(memfs.New(), Config{PeerAddress: fmt.Sprintf("joined%d:9192", id), Join: c.founders, Settings: settings.Defaults()})
-			defer joined.stop()
-			n = joined.wantNode(id + 2)
+			joined := c.Launch(memfs.New(), node.Config{PeerAddress: fmt.Sprintf("joined%d:9192", id), Join: c.Founders, Settings: settings.Defaults()})
+			defer joined.Stop()
+			n = joined.WantNode(id + 2)
 		}
-		topic, err := n.CreateTopic(t.Context(), NewTopic{Name: "payments", Assignment: [][]int32{{3, 2, 1}}}, false)
+		topic, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "payments", Assignment: [][]int32{{3, 2, 1}}}, false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -195,53 +184,53 @@ func TestJoinedNodesDoNotOutvoteAStaticRetention(t *testing.T) {
 // nothing. The leader logs why, and a retention that is set applies.
 func TestDefaultDoesNotReplaceTheRetentionOfANodeThatIsGone(t *testing.T) {
 	t.Parallel()
-	decommission := func(t *testing.T, c *testCluster) {
-		if err := adminOf(c.nodes[0]).ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); err != nil {
+	decommission := func(t *testing.T, c *nodetest.Cluster) {
+		if err := c.Nodes[0].Admin.ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the removal", func() bool { node, _ := c.nodes[0].Topics().Node(3); return node.State == metadata.NodeRemoved })
+		nodetest.Eventually(t, "the removal", func() bool { node, _ := c.Nodes[0].Topics().Node(3); return node.State == metadata.NodeRemoved })
 	}
 	for name, test := range map[string]struct {
-		leave func(*testing.T, *testCluster)
+		leave func(*testing.T, *nodetest.Cluster)
 		log   string
 	}{
-		"dead":           {func(*testing.T, *testCluster) {}, `settings_of="node 3"`},
+		"dead":           {func(*testing.T, *nodetest.Cluster) {}, `settings_of="node 3"`},
 		"decommissioned": {decommission, `settings_of="former nodes"`},
-		"replaced": {func(_ *testing.T, c *testCluster) {
-			c.fs[2] = memfs.New()
-			c.mustRestart(2)
+		"replaced": {func(_ *testing.T, c *nodetest.Cluster) {
+			c.FS[2] = memfs.New()
+			c.MustRestart(2)
 		}, `settings_of="former nodes"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				byDefault := func(cfg *Config) { cfg.Settings.Retention, cfg.Settings.OffsetsReplication = 7*day, 2 }
-				c := startClusterWith(t, 3, func(cfg *Config) {
+				byDefault := func(cfg *node.Config) { cfg.Settings.Retention, cfg.Settings.OffsetsReplication = 7*day, 2 }
+				c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
 					if byDefault(cfg); cfg.PeerAddress == "node3:9192" {
 						cfg.Settings.Retention = -1
 					}
 				})
-				defer c.stopAll()
-				topic := c.createOn("payments", nil, 0, 1)
-				putOldRecord(t, c.nodes[0], topic)
-				c.kill(2)
-				c.configure = byDefault
+				defer c.StopAll()
+				topic := c.CreateOn("payments", nil, 0, 1)
+				putOldRecord(t, c.Nodes[0], topic)
+				c.Kill(2)
+				c.Configure = byDefault
 				test.leave(t, c)
-				if err := c.nodes[0].AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Replace: true}); err != nil {
+				if err := c.Nodes[0].AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Replace: true}); err != nil {
 					t.Fatal(err)
 				}
-				c.logs = make([]logtest.Buffer, 3)
-				c.stop(0)
-				c.stop(1)
-				c.mustRestart(0, 1)
-				advance(10 * time.Second)
-				leader := c.leader(topic, 0)
-				checkAfterRetention(t, c.nodes[leader], topic, 0)
-				if want := test.log + " retention_ms=-1"; !strings.Contains(c.logs[leader].String(), want) {
-					t.Errorf("the leader has not logged %s:\n%s", want, c.logs[leader].String())
+				c.Logs = make([]logtest.Buffer, 3)
+				c.Stop(0)
+				c.Stop(1)
+				c.MustRestart(0, 1)
+				nodetest.Advance(10 * time.Second)
+				leader := c.Leader(topic, 0)
+				checkAfterRetention(t, c.Nodes[leader], topic, 0)
+				if want := test.log + " retention_ms=-1"; !strings.Contains(c.Logs[leader].String(), want) {
+					t.Errorf("the leader has not logged %s:\n%s", want, c.Logs[leader].String())
 				}
 
-				alterBrokers(t, c.nodes[leader], "log.retention.ms", "604800000")
-				checkAfterRetention(t, c.nodes[leader], topic)
+				alterBrokers(t, c.Nodes[leader], "log.retention.ms", "604800000")
+				checkAfterRetention(t, c.Nodes[leader], topic)
 			})
 		})
 	}
@@ -252,26 +241,26 @@ func TestDefaultDoesNotReplaceTheRetentionOfANodeThatIsGone(t *testing.T) {
 func TestDuplicatesPushNoRecordOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startClusterWith(t, 1, func(cfg *Config) { cfg.Settings.RetentionInterval, cfg.Settings.SegmentBytes = time.Second, 4096 })
-		defer c.stopAll()
-		topic := c.createOn("payments", map[string]string{"dedup.by": "key", "retention.bytes": "8192"}, 0)
+		c := nodetest.StartClusterWith(t, 1, func(cfg *node.Config) { cfg.Settings.RetentionInterval, cfg.Settings.SegmentBytes = time.Second, 4096 })
+		defer c.StopAll()
+		topic := c.CreateOn("payments", map[string]string{"dedup.by": "key", "retention.bytes": "8192"}, 0)
 		for key := range 10 {
 			for range 40 {
-				putKeys(t, c.nodes[0], topic, key, key+1, []byte("v"))
+				putKeys(t, c.Nodes[0], topic, key, key+1, []byte("v"))
 			}
 		}
 		for range 2 {
-			advance(5 * time.Second)
-			checkStored(t, c.nodes[0], topic, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
-			c.stopAll()
-			c.mustRestart(0)
+			nodetest.Advance(5 * time.Second)
+			checkStored(t, c.Nodes[0], topic, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
+			c.StopAll()
+			c.MustRestart(0)
 		}
-		c.leader(topic, 0)
+		c.Leader(topic, 0)
 		for key := 10; key < 14; key++ {
-			putKeys(t, c.nodes[0], topic, key, key+1, make([]byte, 4096))
+			putKeys(t, c.Nodes[0], topic, key, key+1, make([]byte, 4096))
 		}
-		advance(5 * time.Second)
-		checkStored(t, c.nodes[0], topic, 12, 13)
+		nodetest.Advance(5 * time.Second)
+		checkStored(t, c.Nodes[0], topic, 12, 13)
 	})
 }
 
@@ -280,17 +269,17 @@ func TestRevertedRetentionDeletesNothing(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"retention.ms", "retention.bytes"} {
 		synctest.Test(t, func(t *testing.T) {
-			c := startCluster(t, 1)
-			defer c.stopAll()
-			n, topic := c.nodes[0], c.createOn("payments", map[string]string{name: "0"}, 0)
+			c := nodetest.StartCluster(t, 1)
+			defer c.StopAll()
+			n, topic := c.Nodes[0], c.CreateOn("payments", map[string]string{name: "0"}, 0)
 			putKeys(t, n, topic, 0, 1, []byte("v"))
-			advance(time.Second)
+			nodetest.Advance(time.Second)
 			if err := n.AlterTopic(t.Context(), topic, metadata.Change{Unset: []string{name}}); err != nil {
 				t.Fatal(err)
 			}
 			p, _ := n.Partition(topic.ID, 0)
 			p.ApplyRetention(1)
-			advance(time.Second)
+			nodetest.Advance(time.Second)
 			checkStored(t, n, topic, 0)
 		})
 	}
@@ -300,22 +289,22 @@ func TestRevertedRetentionDeletesNothing(t *testing.T) {
 func TestRetentionNeedsConfirmedMetadata(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.restartWith(0, nil)
-		leader, follower, _ := c.roles()
-		n, topic := c.nodes[follower], c.createOn("payments", map[string]string{"retention.ms": "500"}, follower)
-		c.net.Isolate(c.founders[follower])
-		if err := c.nodes[leader].AlterTopic(t.Context(), topic, metadata.Change{Set: metadata.Settings{"retention.ms": "-1"}}); err != nil {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.RestartWith(0, nil)
+		leader, follower, _ := c.Roles()
+		n, topic := c.Nodes[follower], c.CreateOn("payments", map[string]string{"retention.ms": "500"}, follower)
+		c.Net.Isolate(c.Founders[follower])
+		if err := c.Nodes[leader].AlterTopic(t.Context(), topic, metadata.Change{Set: metadata.Settings{"retention.ms": "-1"}}); err != nil {
 			t.Fatal(err)
 		}
-		if a := produceAt(t, n, topic, 0, producerID(t, n), 0); a.Err != nil {
+		if a := nodetest.ProduceAt(t, n, topic, 0, nodetest.ProducerID(t, n), 0); a.Err != nil {
 			t.Fatal(a.Err)
 		}
-		advance(20 * time.Second)
-		c.net.Reconnect(c.founders[follower])
-		advance(20 * time.Second)
-		if got := c.logStart(topic); got != 0 {
+		nodetest.Advance(20 * time.Second)
+		c.Net.Reconnect(c.Founders[follower])
+		nodetest.Advance(20 * time.Second)
+		if got := logStartOn(c, topic); got != 0 {
 			t.Errorf("log start = %d, want 0", got)
 		}
 	})
@@ -326,14 +315,14 @@ func TestProducerExpirationNeedsAllNodes(t *testing.T) {
 	t.Parallel()
 	for odd, expires := range map[int]bool{1: false, 2: false, 3: true} {
 		synctest.Test(t, func(t *testing.T) {
-			c := startCluster(t, 3)
-			defer c.stopAll()
-			c.restartWith(odd, func(v *settings.Values) { v.ProducerExpiration = time.Second })
-			n, topic := c.nodes[0], c.createOn("payments", nil, 0, 1, 2)
-			id := producerID(t, n)
-			produceAt(t, n, topic, 0, id, 0)
-			advance(70 * time.Second)
-			if a := produceAt(t, n, topic, 0, id, 0); a.Err != nil || (a.Base == 1) != expires {
+			c := nodetest.StartCluster(t, 3)
+			defer c.StopAll()
+			c.RestartWith(odd, func(v *settings.Values) { v.ProducerExpiration = time.Second })
+			n, topic := c.Nodes[0], c.CreateOn("payments", nil, 0, 1, 2)
+			id := nodetest.ProducerID(t, n)
+			nodetest.ProduceAt(t, n, topic, 0, id, 0)
+			nodetest.Advance(70 * time.Second)
+			if a := nodetest.ProduceAt(t, n, topic, 0, id, 0); a.Err != nil || (a.Base == 1) != expires {
 				t.Errorf("short expiration on %d nodes: retry = %+v", odd, a)
 			}
 		})
@@ -345,13 +334,13 @@ func TestProducerExpirationNeedsAllNodes(t *testing.T) {
 func TestOneNodeDrifts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		c.logs = make([]logtest.Buffer, 3)
-		c.restartWith(1, func(v *settings.Values) { v.OffsetsRetention = time.Minute })
+		c := nodetest.StartCluster(t, 3)
+		c.Logs = make([]logtest.Buffer, 3)
+		c.RestartWith(1, func(v *settings.Values) { v.OffsetsRetention = time.Minute })
 		for _, ahead := range []time.Duration{8 * day, -8 * day, 0} {
-			c.clocks[0].ahead.Store(int64(ahead))
-			advance(2 * peers.StatusInterval)
-			n := c.nodes[0]
+			c.Clocks[0].Ahead.Store(int64(ahead))
+			nodetest.Advance(2 * peers.StatusInterval)
+			n := c.Nodes[0]
 			now, cutoff, err := n.OffsetExpiryCutoff(t.Context())
 			if off := time.Until(now) - min(ahead, 0); off.Abs() > time.Second {
 				t.Errorf("clock ahead by %v: the agreed time is off by %v", ahead, off)
@@ -362,49 +351,22 @@ func TestOneNodeDrifts(t *testing.T) {
 			if off := time.Since(n.ClusterTime()); off.Abs() > time.Second {
 				t.Errorf("clock ahead by %v: cluster time is off by %v", ahead, off)
 			}
-			drift := c.nodes[1].Stats().Drift[1]
+			drift := c.Nodes[1].Stats().Drift[1]
 			if drift.Node != 1 || (drift.ClockSkew-ahead).Abs() > time.Second || !slices.Equal(drift.DifferingSettings, []string{"offsets.retention.minutes"}) {
 				t.Errorf("clock ahead by %v: %+v", ahead, drift)
 			}
 		}
-		c.net.Isolate(c.founders[0])
-		if _, _, err := c.nodes[0].OffsetExpiryCutoff(t.Context()); err == nil || errors.Is(err, raftgroup.ErrStopped) {
+		c.Net.Isolate(c.Founders[0])
+		if _, _, err := c.Nodes[0].OffsetExpiryCutoff(t.Context()); err == nil || errors.Is(err, raftgroup.ErrStopped) {
 			t.Errorf("isolated node: %v", err)
 		}
-		c.stopAll()
+		c.StopAll()
 		for _, want := range []string{"wall clock differs", "wall clock matches", "setting=offsets.retention.minutes value=10080 peer_value=1"} {
-			if got := strings.Count(c.logs[1].String(), want); got != 1 {
+			if got := strings.Count(c.Logs[1].String(), want); got != 1 {
 				t.Errorf("%q is logged %d times, want once", want, got)
 			}
 		}
 	})
-}
-
-func TestPollAgreesOnTheTime(t *testing.T) {
-	t.Parallel()
-	for name, test := range map[string]struct {
-		votes map[int32]int64
-		nodes []int32
-		want  int64 // -1: no majority
-	}{
-		"the median":          {map[int32]int64{1: 9, 2: 5, 3: 1}, []int32{1, 2, 3}, 5},
-		"not above this node": {map[int32]int64{1: 1, 2: 5, 3: 9}, []int32{1, 2, 3}, 1},
-		"one down":            {map[int32]int64{1: 9, 3: 1}, []int32{1, 2, 3}, 1},
-		"two down":            {map[int32]int64{1: 9}, []int32{1, 2, 3}, -1},
-		"two replicas":        {map[int32]int64{1: 9, 2: 5, 3: 9}, []int32{1, 2}, 5},
-		"one replica":         {map[int32]int64{1: 9, 2: 5, 3: 5}, []int32{1}, 9},
-		"five replicas":       {map[int32]int64{1: 9, 2: 9, 3: 5, 4: 1, 5: 1}, []int32{1, 2, 3, 4, 5}, 5},
-	} {
-		p := &poll{self: 1, voters: map[int32]voter{}}
-		for node, vote := range test.votes {
-			p.voters[node] = voter{now: time.UnixMilli(vote)}
-		}
-		now, ok := p.now(test.nodes)
-		got := now.UnixMilli()
-		if ok != (test.want >= 0) || ok && got != test.want {
-			t.Errorf("%s: %d, %t; want %d", name, got, ok, test.want)
-		}
-	}
 }
 
 // A peer whose clock is ahead does not make a recent deletion look old, even as the only peer: a
@@ -412,18 +374,18 @@ func TestPollAgreesOnTheTime(t *testing.T) {
 func TestRecreationWithAPeersClockAhead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.roles()
-		n, topic := c.nodes[0], c.createOn("payments", nil, 0)
-		id := producerID(t, n)
-		c.kill(2)
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.Roles()
+		n, topic := c.Nodes[0], c.CreateOn("payments", nil, 0)
+		id := nodetest.ProducerID(t, n)
+		c.Kill(2)
 		if err := deleteAndAwait(t.Context(), n, topic); err != nil {
 			t.Fatal(err)
 		}
-		c.clocks[1].ahead.Store(int64(8 * day))
-		advance(2 * peers.StatusAgeMax)
-		if a := produceAt(t, n, c.createOn("payments", nil, 0), 0, id, 5); a.Err != nil {
+		c.Clocks[1].Ahead.Store(int64(8 * day))
+		nodetest.Advance(2 * peers.StatusAgeMax)
+		if a := nodetest.ProduceAt(t, n, c.CreateOn("payments", nil, 0), 0, id, 5); a.Err != nil {
 			t.Errorf("the surviving producer: %+v", a)
 		}
 	})

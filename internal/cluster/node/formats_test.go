@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"bytes"
@@ -14,11 +14,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/security"
-	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -50,7 +51,7 @@ func TestFormatsDocument(t *testing.T) {
 		"groups/0000000000000001/00000000000000000002.log",
 		"groups/0000000000000001/00000000000000000002.idx",
 	} {
-		want = replaceDump(t, want, name, hex.Dump(content(t, fsys, path.Join(config.Dir, name))))
+		want = replaceDump(t, want, name, hex.Dump(nodetest.Content(t, fsys, path.Join(nodetest.Config.Dir, name))))
 	}
 	if bytes.Equal(document, want) {
 		return
@@ -67,9 +68,9 @@ func TestFormatsDocument(t *testing.T) {
 // writeExample bootstraps a cluster at version 1, creates the topic "payments" and stores one batch
 // of two records.
 func writeExample(t *testing.T) *memfs.FS {
-	fsys, cfg := memfs.New(), config
+	fsys, cfg := memfs.New(), nodetest.Config
 	cfg.Version1, cfg.Settings.WALBytes, cfg.Settings.Retention = true, 0, 7*day
-	n, err := Open(t.Context(), Env{
+	n, err := nodetest.TryOpen(t.Context(), node.Env{
 		FS: fsys, Random: mathrand.NewChaCha8([32]byte{1}), Boot: [16]byte{0xb0, 0x07},
 		Clock:  fixedClock(time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)),
 		Logger: slog.New(slog.DiscardHandler),
@@ -78,7 +79,7 @@ func writeExample(t *testing.T) *memfs.FS {
 	if err != nil {
 		t.Fatal(err)
 	}
-	topic := create(t, n, "payments", 1)
+	topic := nodetest.Create(t, n, "payments", 1)
 	id, err := n.ProducerIDFor(t.Context(), security.Anonymous)
 	if err != nil {
 		t.Fatal(err)
@@ -94,35 +95,15 @@ func writeExample(t *testing.T) *memfs.FS {
 	if !ok {
 		t.Fatal("no partition 0")
 	}
-	acks := make(done, 1)
+	acks := make(nodetest.Acks, 1)
 	if err := replica.Submit(&partition.Submission{Batch: raw, Header: header, Done: acks}); err != nil {
 		t.Fatal(err)
 	}
 	if ack := <-acks; ack.Err != nil || ack.Base != 0 {
 		t.Fatalf("ack = %+v, want offset 0 and no error", ack)
 	}
-	closeNode(t, n)
+	nodetest.Close(t, n)
 	return fsys
-}
-
-func content(t testing.TB, fsys vfs.FS, name string) []byte {
-	t.Helper()
-	file, err := fsys.Open(name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	size, err := file.Size()
-	if err != nil || size > 1<<20 {
-		t.Fatalf("%s: %d bytes, %v", name, size, err)
-	}
-	b := make([]byte, size)
-	if _, err := file.ReadAt(b, 0); err != nil {
-		t.Fatal(err)
-	}
-	if err := file.Close(); err != nil {
-		t.Fatal(err)
-	}
-	return b
 }
 
 // replaceDump puts a dump into the document's code block that starts with the file name.

@@ -1,9 +1,8 @@
-package node
+package node_test
 
 import (
 	"context"
 	"errors"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -19,11 +19,12 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // smallDiskConfig suits a disk of a few MiB: a segment holds 64 batches of text16.
-func smallDiskConfig() Config {
-	cfg := config
+func smallDiskConfig() node.Config {
+	cfg := nodetest.Config
 	cfg.Settings.SegmentEntries = 64
 	cfg.Settings.DiskLowWaterBytes, cfg.Settings.DiskReserveBytes = 256<<10, 256<<10
 	return cfg
@@ -37,41 +38,27 @@ func smallDisk() *memfs.FS {
 }
 
 // openWithReserve opens a node and waits until its reserve is allocated.
-func openWithReserve(t testing.TB, mem *memfs.FS, cfg Config) *Node {
+func openWithReserve(t testing.TB, mem *memfs.FS, cfg node.Config) *nodetest.Node {
 	t.Helper()
-	n := openWith(t, mem, cfg)
-	advance(time.Second)
+	n := nodetest.OpenWith(t, mem, cfg)
+	nodetest.Advance(time.Second)
 	return n
 }
 
-var text16 = strings.Repeat("0123456789abcdef", 1<<10)
-
 // send submits a 16 KiB batch and returns the channel for its result.
-func send(t testing.TB, n *Node, topic *metadata.Topic, id batch.ProducerID, sequence batch.Sequence) done {
+func send(t testing.TB, n *nodetest.Node, topic *metadata.Topic, id batch.ProducerID, sequence batch.Sequence) nodetest.Acks {
 	t.Helper()
-	d := make(done, 1)
-	submit(t, n, topic, submissionOf(t, id, sequence, d, text16))
+	d := make(nodetest.Acks, 1)
+	nodetest.Submit(t, n, topic, nodetest.SubmissionOf(t, id, sequence, d, nodetest.Text16KiB))
 	return d
-}
-
-// await waits up to a minute for a result.
-func await(t testing.TB, d done) partition.Ack {
-	t.Helper()
-	select {
-	case a := <-d:
-		return a
-	case <-time.After(time.Minute):
-		t.Error("no response within a minute")
-		return partition.Ack{Err: raftgroup.ErrStopped}
-	}
 }
 
 // sendUntil sends a batch every 10 ms, starting at sequence from, and returns the sequence of the
 // first that fails with want.
-func sendUntil(t testing.TB, n *Node, topic *metadata.Topic, id batch.ProducerID, from batch.Sequence, want error) batch.Sequence {
+func sendUntil(t testing.TB, n *nodetest.Node, topic *metadata.Topic, id batch.ProducerID, from batch.Sequence, want error) batch.Sequence {
 	t.Helper()
 	for i := from; i < from+10_000; i++ {
-		a := await(t, send(t, n, topic, id, i))
+		a := nodetest.Await(t, send(t, n, topic, id, i))
 		if errors.Is(a.Err, want) {
 			return i
 		}
@@ -99,27 +86,27 @@ func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := smallDisk()
 		n := openWithReserve(t, mem, smallDiskConfig())
-		defer closeNode(t, n)
-		id := producerID(t, n)
-		other, topic := create(t, n, "other", 1), create(t, n, "payments", 1)
-		if a := await(t, send(t, n, other, id, 0)); a.Err != nil {
+		defer nodetest.Close(t, n)
+		id := nodetest.ProducerID(t, n)
+		other, topic := nodetest.Create(t, n, "other", 1), nodetest.Create(t, n, "payments", 1)
+		if a := nodetest.Await(t, send(t, n, other, id, 0)); a.Err != nil {
 			t.Fatal(a.Err)
 		}
 		next := sendUntil(t, n, topic, id, 0, partition.ErrDiskFull)
 		for round := range 3 {
 			checkSpace(t, mem, 100<<10)
 			for i := range batch.Sequence(5) {
-				if a := await(t, send(t, n, topic, id, next-1-i)); a.Err != nil || a.Base != batch.Offset(next-1-i) || a.Decision.Outcome != dedupe.Duplicate {
+				if a := nodetest.Await(t, send(t, n, topic, id, next-1-i)); a.Err != nil || a.Base != batch.Offset(next-1-i) || a.Decision.Outcome != dedupe.Duplicate {
 					t.Fatalf("round %d: retry of batch %d: %+v", round, next-1-i, a)
 				}
 			}
-			if a := await(t, send(t, n, other, id, 1)); !errors.Is(a.Err, partition.ErrDiskFull) {
+			if a := nodetest.Await(t, send(t, n, other, id, 1)); !errors.Is(a.Err, partition.ErrDiskFull) {
 				t.Fatalf("round %d: produce to the other partition = %+v, want ErrDiskFull", round, a)
 			}
-			if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "more", Partitions: 1, Replication: -1}, false); !errors.Is(err, partition.ErrDiskFull) {
+			if _, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "more", Partitions: 1, Replication: -1}, false); !errors.Is(err, partition.ErrDiskFull) {
 				t.Fatalf("round %d: CreateTopic = %v, want ErrDiskFull", round, err)
 			}
-			readAll(t, n, topic)
+			nodetest.ReadAll(t, n, topic)
 			if round == 2 {
 				break
 			}
@@ -127,15 +114,15 @@ func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 			if start, err := p.DeleteRecords(t.Context(), -1); err != nil || start != batch.Offset(next) {
 				t.Fatalf("round %d: delete records: %d, %v, want %d", round, start, err, next)
 			}
-			advance(10 * time.Second)
+			nodetest.Advance(10 * time.Second)
 			next = sendUntil(t, n, topic, id, next, partition.ErrDiskFull)
 		}
 		deleteTopic(t, n, "payments")
-		advance(10 * time.Second)
-		if a := await(t, send(t, n, other, id, 1)); a.Err != nil || a.Base != 1 {
+		nodetest.Advance(10 * time.Second)
+		if a := nodetest.Await(t, send(t, n, other, id, 1)); a.Err != nil || a.Base != 1 {
 			t.Fatalf("after the other topic was deleted: %+v", a)
 		}
-		if all, _ := readAll(t, n, other); len(all) < 2*len(text16) {
+		if all, _ := nodetest.ReadAll(t, n, other); len(all) < 2*len(nodetest.Text16KiB) {
 			t.Fatalf("read %d bytes, want two batches", len(all))
 		}
 	})
@@ -151,20 +138,20 @@ func TestAcceptedBatchesSurviveFullDisk(t *testing.T) {
 		cfg := smallDiskConfig()
 		cfg.Settings.DiskLowWaterBytes = 1 // accept batches until a write fails
 		n := openWithReserve(t, mem, cfg)
-		defer closeNode(t, n)
-		w := &diskFiller{mem: mem}
-		id := producerID(t, n)
-		topic := create(t, n, "payments", 1)
-		w.fill(t, 40<<10)
+		defer nodetest.Close(t, n)
+		w := &nodetest.DiskFiller{Mem: mem}
+		id := nodetest.ProducerID(t, n)
+		topic := nodetest.Create(t, n, "payments", 1)
+		w.Fill(t, 40<<10)
 		// Two 16 KiB batches fit on the disk, and a few more in the reserve.
 		next := sendUntil(t, n, topic, id, 0, partition.ErrDiskFull)
 		if next < 2 || next > 4 {
 			t.Fatalf("%d batches were accepted, want 2 to 4", next)
 		}
-		advance(2 * diskspace.MinFullDuration)
-		for w.fill(t, 0); ; next++ { // use up the released reserve too
+		nodetest.Advance(2 * diskspace.MinFullDuration)
+		for w.Fill(t, 0); ; next++ { // use up the released reserve too
 			d := send(t, n, topic, id, next)
-			advance(time.Second)
+			nodetest.Advance(time.Second)
 			select {
 			case a := <-d:
 				if a.Err != nil || a.Base != batch.Offset(next) {
@@ -180,27 +167,27 @@ func TestAcceptedBatchesSurviveFullDisk(t *testing.T) {
 }
 
 // testParked keeps a batch waiting for disk space for a minute, and then frees space.
-func testParked(t *testing.T, n *Node, w *diskFiller, topic *metadata.Topic, id batch.ProducerID, waits batch.Sequence, ack done) {
+func testParked(t *testing.T, n *nodetest.Node, w *nodetest.DiskFiller, topic *metadata.Topic, id batch.ProducerID, waits batch.Sequence, ack nodetest.Acks) {
 	retry := send(t, n, topic, id, waits)
-	if a := await(t, send(t, n, topic, id, waits+1)); !errors.Is(a.Err, partition.ErrDiskFull) {
+	if a := nodetest.Await(t, send(t, n, topic, id, waits+1)); !errors.Is(a.Err, partition.ErrDiskFull) {
 		t.Fatalf("new batch = %+v, want ErrDiskFull", a)
 	}
-	advance(time.Minute)
+	nodetest.Advance(time.Minute)
 	if len(ack) > 0 || len(retry) > 0 {
 		t.Fatal("a batch was acknowledged before it was written")
 	}
-	readAll(t, n, topic)
-	w.clear(t)
-	advance(2 * diskspace.MinFullDuration)
-	for _, d := range []done{ack, retry} {
+	nodetest.ReadAll(t, n, topic)
+	w.Clear(t)
+	nodetest.Advance(2 * diskspace.MinFullDuration)
+	for _, d := range []nodetest.Acks{ack, retry} {
 		if a := <-d; a.Err != nil || a.Base != batch.Offset(waits) {
 			t.Fatalf("parked batch = %+v, want success", a)
 		}
 	}
-	if a := await(t, send(t, n, topic, id, waits+1)); a.Err != nil || a.Base != batch.Offset(waits)+1 {
+	if a := nodetest.Await(t, send(t, n, topic, id, waits+1)); a.Err != nil || a.Base != batch.Offset(waits)+1 {
 		t.Fatalf("the next batch: %+v", a)
 	}
-	if _, offsets := readAll(t, n, topic); len(offsets) != int(waits)+2 {
+	if _, offsets := nodetest.ReadAll(t, n, topic); len(offsets) != int(waits)+2 {
 		t.Fatalf("batches %v", offsets)
 	}
 }
@@ -214,18 +201,18 @@ func TestRestartOnFullDisk(t *testing.T) {
 		cfg := smallDiskConfig()
 		cfg.Settings.DiskLowWaterBytes = 1
 		n := openWithReserve(t, mem, cfg)
-		w := &diskFiller{mem: mem}
-		id := producerID(t, n)
-		topic := create(t, n, "payments", 1)
-		if a := await(t, send(t, n, topic, id, 0)); a.Err != nil {
+		w := &nodetest.DiskFiller{Mem: mem}
+		id := nodetest.ProducerID(t, n)
+		topic := nodetest.Create(t, n, "payments", 1)
+		if a := nodetest.Await(t, send(t, n, topic, id, 0)); a.Err != nil {
 			t.Fatal(a.Err)
 		}
-		if err := mem.Remove(config.Dir + "/" + diskspace.ReserveFile); err != nil {
+		if err := mem.Remove(nodetest.Config.Dir + "/" + diskspace.ReserveFile); err != nil {
 			t.Fatal(err)
 		}
-		w.fill(t, 0)
+		w.Fill(t, 0)
 		d := send(t, n, topic, id, 1)
-		advance(time.Minute)
+		nodetest.Advance(time.Minute)
 		if err := n.Close(); err != nil {
 			t.Errorf("close: %v", err)
 		}
@@ -233,24 +220,24 @@ func TestRestartOnFullDisk(t *testing.T) {
 			t.Errorf("parked batch = %+v, want ErrStopped", a)
 		}
 
-		opened := make(chan *Node)
+		opened := make(chan *nodetest.Node)
 		go func() {
-			n, err := Open(t.Context(), env(t, mem, 1), cfg)
+			n, err := nodetest.TryOpen(t.Context(), nodetest.Env(t, mem, 1), cfg)
 			if err != nil {
 				t.Errorf("start: %v", err)
 			}
 			opened <- n
 		}()
-		advance(time.Minute)
-		w.clear(t)
+		nodetest.Advance(time.Minute)
+		w.Clear(t)
 		n = <-opened
-		advance(2 * diskspace.MinFullDuration)
+		nodetest.Advance(2 * diskspace.MinFullDuration)
 		for i := range batch.Sequence(3) {
-			if a := await(t, send(t, n, topic, id, i)); a.Err != nil || a.Base != batch.Offset(i) {
+			if a := nodetest.Await(t, send(t, n, topic, id, i)); a.Err != nil || a.Base != batch.Offset(i) {
 				t.Errorf("batch %d after the restart: %+v", i, a)
 			}
 		}
-		closeNode(t, n)
+		nodetest.Close(t, n)
 	})
 }
 
@@ -264,15 +251,15 @@ func TestCreateTopicOnFullDisk(t *testing.T) {
 			cfg := smallDiskConfig()
 			cfg.Settings.DiskLowWaterBytes = 1
 			n := openWithReserve(t, mem, cfg)
-			w := &diskFiller{mem: mem}
-			id := producerID(t, n)
-			w.fill(t, 0)
-			if err := mem.Remove(config.Dir + "/" + diskspace.ReserveFile); err != nil {
+			w := &nodetest.DiskFiller{Mem: mem}
+			id := nodetest.ProducerID(t, n)
+			w.Fill(t, 0)
+			if err := mem.Remove(nodetest.Config.Dir + "/" + diskspace.ReserveFile); err != nil {
 				t.Fatal(err)
 			}
-			w.fill(t, 8192) // enough for the metadata, too little for the partitions
+			w.Fill(t, 8192) // enough for the metadata, too little for the partitions
 			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-			_, err := n.CreateTopic(ctx, NewTopic{Name: "payments", Partitions: 3, Replication: -1}, false)
+			_, err := n.CreateTopic(ctx, node.NewTopic{Name: "payments", Partitions: 3, Replication: -1}, false)
 			cancel()
 			// A partition that did fit may be waiting to write its first entry.
 			if !errors.Is(err, partition.ErrDiskFull) && !errors.Is(err, context.DeadlineExceeded) {
@@ -283,22 +270,22 @@ func TestCreateTopicOnFullDisk(t *testing.T) {
 				t.Fatal("the topic does not exist")
 			}
 			if removed {
-				w.clear(t)
+				w.Clear(t)
 				deleteTopic(t, n, "payments")
-				advance(time.Minute)
-				if left := groupDirs(t, mem); len(left) > 0 {
+				nodetest.Advance(time.Minute)
+				if left := nodetest.GroupDirs(t, mem); len(left) > 0 {
 					t.Errorf("unexpected group directories %v", left)
 				}
 			} else {
-				advance(time.Minute)
-				w.clear(t)
-				advance(time.Minute)
-				if a := await(t, send(t, n, topic, id, 0)); a.Err != nil || a.Base != 0 {
+				nodetest.Advance(time.Minute)
+				w.Clear(t)
+				nodetest.Advance(time.Minute)
+				if a := nodetest.Await(t, send(t, n, topic, id, 0)); a.Err != nil || a.Base != 0 {
 					t.Errorf("produce after freeing space = %+v", a)
 				}
 			}
-			closeNode(t, n)
-			closeNode(t, openWith(t, mem, cfg))
+			nodetest.Close(t, n)
+			nodetest.Close(t, nodetest.OpenWith(t, mem, cfg))
 		})
 	}
 }
@@ -323,18 +310,18 @@ func TestRemovalResumesAfterFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := memfs.New()
 		full := &toggledInjector{Injector: errfs.PathSuffix("state-0000000000000001.tmp", errfs.On(errfs.OpWrite, errfs.ENOSPC))}
-		n := openWith(t, errfs.Wrap(mem, full), smallDiskConfig())
-		defer closeNode(t, n)
-		create(t, n, "payments", 3)
+		n := nodetest.OpenWith(t, errfs.Wrap(mem, full), smallDiskConfig())
+		defer nodetest.Close(t, n)
+		nodetest.Create(t, n, "payments", 3)
 		full.on.Store(true)
 		deleteTopic(t, n, "payments")
-		advance(time.Minute)
-		if left := groupDirs(t, mem); len(left) != 3 {
+		nodetest.Advance(time.Minute)
+		if left := nodetest.GroupDirs(t, mem); len(left) != 3 {
 			t.Errorf("unexpected group directories %v", left)
 		}
 		full.on.Store(false)
-		advance(2 * diskspace.MinFullDuration)
-		if left := groupDirs(t, mem); len(left) != 0 {
+		nodetest.Advance(2 * diskspace.MinFullDuration)
+		if left := nodetest.GroupDirs(t, mem); len(left) != 0 {
 			t.Errorf("group directories after freeing space = %v, want none", left)
 		}
 	})
@@ -346,21 +333,21 @@ func TestFailedPartitionCreationIsRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		bad := &toggledInjector{Injector: errfs.On(errfs.OpCreate, errfs.Fail(syscall.EMFILE))}
-		n := openWith(t, errfs.Wrap(memfs.New(), bad), smallDiskConfig())
-		defer closeNode(t, n)
-		id := producerID(t, n)
+		n := nodetest.OpenWith(t, errfs.Wrap(memfs.New(), bad), smallDiskConfig())
+		defer nodetest.Close(t, n)
+		id := nodetest.ProducerID(t, n)
 		bad.on.Store(true)
-		if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "payments", Partitions: 2, Replication: -1}, false); !errors.Is(err, raftgroup.ErrOffline) || !errors.Is(err, syscall.EMFILE) {
+		if _, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "payments", Partitions: 2, Replication: -1}, false); !errors.Is(err, raftgroup.ErrOffline) || !errors.Is(err, syscall.EMFILE) {
 			t.Fatalf("CreateTopic = %v, want the partitions to fail", err)
 		}
 		topic, _ := n.Topics().ByName("payments")
-		if a := produce(t, n, topic, id, 0); !errors.Is(a.Err, raftgroup.ErrOffline) {
+		if a := nodetest.Produce(t, n, topic, id, 0); !errors.Is(a.Err, raftgroup.ErrOffline) {
 			t.Errorf("produce = %+v, want ErrOffline", a)
 		}
-		advance(2 * retryInterval)
+		nodetest.Advance(2 * node.RetryInterval)
 		bad.on.Store(false)
-		advance(retryInterval)
-		if a := produce(t, n, topic, id, 0); a.Err != nil || a.Base != 0 {
+		nodetest.Advance(node.RetryInterval)
+		if a := nodetest.Produce(t, n, topic, id, 0); a.Err != nil || a.Base != 0 {
 			t.Errorf("produce after the retry = %+v", a)
 		}
 	})
@@ -374,19 +361,19 @@ func TestFullDiskTriggersRetention(t *testing.T) {
 		cfg := smallDiskConfig()
 		cfg.Settings.RetentionInterval, cfg.Settings.Retention = 1000*time.Hour, time.Hour
 		n := openWithReserve(t, mem, cfg)
-		defer closeNode(t, n)
-		id, topic := producerID(t, n), create(t, n, "payments", 1)
+		defer nodetest.Close(t, n)
+		id, topic := nodetest.ProducerID(t, n), nodetest.Create(t, n, "payments", 1)
 		for i := range batch.Sequence(200) {
-			if a := await(t, send(t, n, topic, id, i)); a.Err != nil {
+			if a := nodetest.Await(t, send(t, n, topic, id, i)); a.Err != nil {
 				t.Fatal(a.Err)
 			}
 		}
-		advance(2 * time.Hour)
-		w := &diskFiller{mem: mem}
-		w.fill(t, cfg.Settings.DiskLowWaterBytes-4096)
-		advance(10 * time.Second)
+		nodetest.Advance(2 * time.Hour)
+		w := &nodetest.DiskFiller{Mem: mem}
+		w.Fill(t, cfg.Settings.DiskLowWaterBytes-4096)
+		nodetest.Advance(10 * time.Second)
 		checkSpace(t, mem, 3<<20)
-		if a := await(t, send(t, n, topic, id, 200)); a.Err != nil || a.Base != 200 {
+		if a := nodetest.Await(t, send(t, n, topic, id, 200)); a.Err != nil || a.Base != 200 {
 			t.Errorf("produce after retention = %+v", a)
 		}
 	})
@@ -395,27 +382,27 @@ func TestFullDiskTriggersRetention(t *testing.T) {
 // A start that runs out of space in the state file or the metadata log releases the reserve.
 func TestStartOnFullDiskUsesReserve(t *testing.T) {
 	t.Parallel()
-	for _, suffix := range []string{"state-0000000000000001", datadir.GroupName(metadataGroup) + "/00000000000000000002.log"} {
+	for _, suffix := range []string{"state-0000000000000001", datadir.GroupName(datadir.MetadataGroup) + "/00000000000000000002.log"} {
 		synctest.Test(t, func(t *testing.T) {
 			mem := memfs.New()
-			n := open(t, mem, 1)
-			topic, id := create(t, n, "payments", 1), producerID(t, n)
-			if a := produce(t, n, topic, id, 0); a.Err != nil {
+			n := nodetest.Open(t, mem, 1)
+			topic, id := nodetest.Create(t, n, "payments", 1), nodetest.ProducerID(t, n)
+			if a := nodetest.Produce(t, n, topic, id, 0); a.Err != nil {
 				t.Fatal(a.Err)
 			}
-			advance(2 * time.Second) // until the reserve is allocated
+			nodetest.Advance(2 * time.Second) // until the reserve is allocated
 			left := mem.KillClone()
-			closeNode(t, n)
+			nodetest.Close(t, n)
 			full := errfs.OnIndex(0, errfs.ENOSPC)
 			given := false
-			n = open(t, errfs.Wrap(left, injectorPair{
+			n = nodetest.Open(t, errfs.Wrap(left, injectorPair{
 				errfs.PathSuffix(suffix, errfs.On(errfs.OpWrite, full)),
-				errfs.PathSuffix(diskspace.ReserveFile, errfs.On(errfs.OpRemove, onOp(func(errfs.Op) { given = true }))),
+				errfs.PathSuffix(diskspace.ReserveFile, errfs.On(errfs.OpRemove, nodetest.OnOp(func(errfs.Op) { given = true }))),
 			}), 1)
-			if a := produce(t, n, topic, id, 0); a.Err != nil || a.Base != 0 || !full.Reached() || !given {
+			if a := nodetest.Produce(t, n, topic, id, 0); a.Err != nil || a.Base != 0 || !full.Reached() || !given {
 				t.Errorf("%s: %+v, hit the full disk: %v, released the reserve: %v", suffix, a, full.Reached(), given)
 			}
-			closeNode(t, n)
+			nodetest.Close(t, n)
 		})
 	}
 }
@@ -424,4 +411,5 @@ func TestStartOnFullDiskUsesReserve(t *testing.T) {
 type injectorPair [2]errfs.Injector
 
 func (b injectorPair) Inject(op errfs.Op) error { return errors.Join(b[0].Inject(op), b[1].Inject(op)) }
-func (b injectorPair) String() string           { return b[0].String() + ", " + b[1].String() }
+
+func (b injectorPair) String() string { return b[0].String() + ", " + b[1].String() }

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -18,11 +19,12 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // spaceCluster is three nodes with small disks and one topic of about 1 MiB.
 type spaceCluster struct {
-	*testCluster
+	*nodetest.Cluster
 	topic *metadata.Topic
 	id    batch.ProducerID
 	next  batch.Sequence
@@ -30,121 +32,121 @@ type spaceCluster struct {
 	lead, follower int
 }
 
-// startSpaceCluster must run in a synctest bubble. The test must call stopAll.
+// startSpaceCluster must run in a synctest bubble. The test must call StopAll.
 func startSpaceCluster(t *testing.T, segmentEntries int, topicSettings map[string]string) *spaceCluster {
 	t.Helper()
-	c := &spaceCluster{testCluster: &testCluster{
-		t: t, net: memnet.New(), fs: make([]vfs.FS, 3), nodes: make([]*Node, 3), boots: make([]byte, 3),
-		configure: func(cfg *Config) {
+	c := &spaceCluster{Cluster: &nodetest.Cluster{
+		T: t, Net: memnet.New(), FS: make([]vfs.FS, 3), Nodes: make([]*nodetest.Node, 3), Boots: make([]byte, 3),
+		Configure: func(cfg *node.Config) {
 			cfg.Settings = smallDiskConfig().Settings
 			cfg.Settings.SegmentEntries, cfg.Settings.RetentionInterval, cfg.Settings.LeaderBalance = segmentEntries, time.Second, false
 		},
 	}}
-	for i := range c.nodes {
-		c.founders, c.fs[i] = append(c.founders, fmt.Sprintf("node%d:9192", i+1)), smallDisk()
+	for i := range c.Nodes {
+		c.Founders, c.FS[i] = append(c.Founders, fmt.Sprintf("node%d:9192", i+1)), smallDisk()
 	}
-	c.startAll()
-	topic := newTopic("payments", 1, 3)
+	c.StartAll()
+	topic := nodetest.NewTopic("payments", 1, 3)
 	topic.Settings = topicSettings
-	c.topic, c.id = c.create(0, topic), producerID(t, c.nodes[0])
-	c.lead = c.leader(c.topic, 0)
+	c.topic, c.id = c.Create(0, topic), nodetest.ProducerID(t, c.Nodes[0])
+	c.lead = c.Leader(c.topic, 0)
 	c.follower = (c.lead + 1) % 3
 	c.store(600, 2<<10)
-	advance(2 * time.Second)
+	nodetest.Advance(2 * time.Second)
 	return c
 }
 
 // store submits batches to the leader at once and waits until all are acknowledged.
 func (c *spaceCluster) store(batches, bytes int) {
-	c.t.Helper()
-	d := make(done, batches)
+	c.T.Helper()
+	d := make(nodetest.Acks, batches)
 	for range batches {
-		s := submissionOf(c.t, c.id, c.next, d, text16[:bytes])
+		s := nodetest.SubmissionOf(c.T, c.id, c.next, d, nodetest.Text16KiB[:bytes])
 		s.Acks = -1
-		submit(c.t, c.nodes[c.lead], c.topic, s)
+		nodetest.Submit(c.T, c.Nodes[c.lead], c.topic, s)
 		c.next++
 	}
 	for range batches {
-		if a := await(c.t, d); a.Err != nil {
-			c.t.Fatalf("produce: %v", a.Err)
+		if a := nodetest.Await(c.T, d); a.Err != nil {
+			c.T.Fatalf("produce: %v", a.Err)
 		}
 	}
 }
 
-func (c *spaceCluster) disk(i int) *memfs.FS { return c.fs[i].(*memfs.FS) }
+func (c *spaceCluster) disk(i int) *memfs.FS { return c.FS[i].(*memfs.FS) }
 
 func (c *spaceCluster) free(i int) int64 {
-	free, _, err := c.fs[i].Space("/")
+	free, _, err := c.FS[i].Space("/")
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	return free
 }
 
 func (c *spaceCluster) fill(i int, left int64) {
-	(&diskFiller{mem: c.disk(i)}).fill(c.t, left)
+	(&nodetest.DiskFiller{Mem: c.disk(i)}).Fill(c.T, left)
 }
 
 // fillWithReserve leaves neither free space nor a reserve, as release 0.1.0 does.
 func (c *spaceCluster) fillWithReserve(i int) {
-	if err := c.fs[i].Remove(filepath.Join(config.Dir, diskspace.ReserveFile)); err != nil {
-		c.t.Fatal(err)
+	if err := c.FS[i].Remove(filepath.Join(nodetest.Config.Dir, diskspace.ReserveFile)); err != nil {
+		c.T.Fatal(err)
 	}
 	c.fill(i, 0)
 }
 
 // appendPartialEntry leaves the log of a stopped node as a write that hit a full disk does.
 func (c *spaceCluster) appendPartialEntry(i int) {
-	segments := filesOf(c.t, c.fs[i], 1, ".log")
-	file, err := c.fs[i].Open(segments[len(segments)-1])
+	segments := nodetest.FilesOf(c.T, c.FS[i], 1, ".log")
+	file, err := c.FS[i].Open(segments[len(segments)-1])
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	size, err := file.Size()
 	if err == nil {
-		_, err = file.WriteAt(submissionOf(c.t, c.id, c.next, nil, text16).Batch[:100], size)
+		_, err = file.WriteAt(nodetest.SubmissionOf(c.T, c.id, c.next, nil, nodetest.Text16KiB).Batch[:100], size)
 	}
 	if err = errors.Join(err, file.Close()); err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 }
 
 // deleteRecords deletes all records.
 func (c *spaceCluster) deleteRecords() {
-	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), 30*time.Second)
+	c.T.Helper()
+	ctx, cancel := context.WithTimeout(c.T.Context(), 30*time.Second)
 	defer cancel()
-	p, _ := c.nodes[c.lead].Partition(c.topic.ID, 0)
+	p, _ := c.Nodes[c.lead].Partition(c.topic.ID, 0)
 	if start, err := p.DeleteRecords(ctx, -1); err != nil || start != batch.Offset(c.next) {
-		c.t.Fatalf("DeleteRecords = %d, %v, want %d", start, err, c.next)
+		c.T.Fatalf("DeleteRecords = %d, %v, want %d", start, err, c.next)
 	}
 }
 
 // awaitRecovery waits until node i has space and has applied a new batch.
 func (c *spaceCluster) awaitRecovery(i int) {
-	c.t.Helper()
-	eventually(c.t, "free space", func() bool { return !c.nodes[i].Stats().DiskFull })
-	advance(2 * time.Second)
-	c.lead = c.leader(c.topic, 0)
+	c.T.Helper()
+	nodetest.Eventually(c.T, "free space", func() bool { return !c.Nodes[i].Stats().DiskFull })
+	nodetest.Advance(2 * time.Second)
+	c.lead = c.Leader(c.topic, 0)
 	c.store(1, 100)
-	eventually(c.t, "the follower to catch up", func() bool {
-		p, ok := c.nodes[i].Partition(c.topic.ID, 0)
+	nodetest.Eventually(c.T, "the follower to catch up", func() bool {
+		p, ok := c.Nodes[i].Partition(c.topic.ID, 0)
 		return ok && p.Status().HighWatermark == batch.Offset(c.next)
 	})
 }
 
 // checkFiles stops the cluster and checks that all data directories are intact.
 func (c *spaceCluster) checkFiles() {
-	c.t.Helper()
-	c.stopAll()
-	for i, fs := range c.fs {
-		found, err := offline.Inspect(offlineEnv(fs, c.boots[i]), config.Dir)
+	c.T.Helper()
+	c.StopAll()
+	for i, fs := range c.FS {
+		found, err := offline.Inspect(nodetest.OfflineEnv(fs, c.Boots[i]), nodetest.Config.Dir)
 		if err != nil || len(found.Problems) > 0 {
-			c.t.Errorf("node %d: %+v, %v", i+1, found.Problems, err)
+			c.T.Errorf("node %d: %+v, %v", i+1, found.Problems, err)
 		}
 		for _, g := range found.Groups {
 			if !g.Opens && !g.Deleted || len(g.Findings) > 0 {
-				c.t.Errorf("node %d: %+v", i+1, g)
+				c.T.Errorf("node %d: %+v", i+1, g)
 			}
 		}
 	}
@@ -152,7 +154,7 @@ func (c *spaceCluster) checkFiles() {
 
 // fillers are the ways in which a follower's disk fills up before more batches arrive.
 var fillers = map[string]func(*spaceCluster){
-	"below the mark":    func(c *spaceCluster) { c.fill(c.follower, 128<<10); advance(time.Second) },
+	"below the mark":    func(c *spaceCluster) { c.fill(c.follower, 128<<10); nodetest.Advance(time.Second) },
 	"by other program":  func(c *spaceCluster) { c.fill(c.follower, 0) },
 	"including reserve": func(c *spaceCluster) { c.fillWithReserve(c.follower) },
 }
@@ -189,7 +191,7 @@ func TestFullFollowerReopensWithEmptiedIndex(t *testing.T) {
 		c.store(40, 16<<10)
 		c.deleteRecords()
 		for i := range 12 {
-			c.create(c.lead, newTopic(fmt.Sprintf("%0240d", i), 1, 3))
+			c.Create(c.lead, nodetest.NewTopic(fmt.Sprintf("%0240d", i), 1, 3))
 		}
 		c.awaitRecovery(c.follower)
 	})
@@ -202,7 +204,7 @@ func TestRetentionFreesFullFollower(t *testing.T) {
 		defer c.checkFiles()
 		c.fillWithReserve(c.follower)
 		c.store(40, 16<<10)
-		eventually(t, "a full disk", func() bool { return c.nodes[c.follower].Stats().DiskFull })
+		nodetest.Eventually(t, "a full disk", func() bool { return c.Nodes[c.follower].Stats().DiskFull })
 		c.awaitRecovery(c.follower)
 	})
 }
@@ -219,12 +221,12 @@ func TestTopicDeletionFreesFullFollower(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				for i := range 12 { // these fill the last page of the metadata log
-					c.create(c.lead, newTopic(fmt.Sprintf("%0240d", i), 1, 3))
+					c.Create(c.lead, nodetest.NewTopic(fmt.Sprintf("%0240d", i), 1, 3))
 				}
-				if err := c.nodes[c.lead].DeleteTopic(ctx, c.topic); err != nil {
+				if err := c.Nodes[c.lead].DeleteTopic(ctx, c.topic); err != nil {
 					t.Fatal(err)
 				}
-				eventually(t, "free space", func() bool { return c.free(c.follower) > 512<<10 })
+				nodetest.Eventually(t, "free space", func() bool { return c.free(c.follower) > 512<<10 })
 			})
 		})
 	}
@@ -238,13 +240,13 @@ func TestRestartFreesFullFollower(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := startSpaceCluster(t, entries, nil)
 				defer c.checkFiles()
-				c.kill(c.follower)
-				c.boots[c.follower]++
+				c.Kill(c.follower)
+				c.Boots[c.follower]++
 				c.appendPartialEntry(c.follower)
 				c.fillWithReserve(c.follower)
 				c.store(40, 16<<10)
 				c.deleteRecords()
-				if err := c.start(c.follower); err != nil {
+				if err := c.Start(c.follower); err != nil {
 					t.Fatal(err)
 				}
 				c.awaitRecovery(c.follower)
@@ -260,10 +262,10 @@ func TestFullFollowerStopsAtMarkWithinBurst(t *testing.T) {
 		c := startSpaceCluster(t, 1000, nil)
 		defer c.checkFiles()
 		c.fill(c.follower, 512<<10)
-		advance(time.Second)
+		nodetest.Advance(time.Second)
 		c.store(100, 16<<10)
-		advance(5 * time.Second)
-		if s := c.nodes[c.follower].Stats(); s.DiskFree < 200<<10 || !s.DiskFull || s.Reopened != 0 {
+		nodetest.Advance(5 * time.Second)
+		if s := c.Nodes[c.follower].Stats(); s.DiskFree < 200<<10 || !s.DiskFull || s.Reopened != 0 {
 			t.Fatalf("stats = %+v, want a full disk within a few batches of its mark of 256 KiB", s)
 		}
 	})
@@ -275,25 +277,25 @@ func TestFullFollowerKeepsReserveForVotes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startSpaceCluster(t, 1000, nil)
 		defer c.checkFiles()
-		filler, faults := diskFiller{mem: c.disk(c.follower)}, c.restartWithFaults(c.follower)
-		if err := c.start(c.follower); err != nil {
+		filler, faults := nodetest.DiskFiller{Mem: c.disk(c.follower)}, restartWithFaults(c.Cluster, c.follower)
+		if err := c.Start(c.follower); err != nil {
 			t.Fatal(err)
 		}
 		c.awaitRecovery(c.follower)
-		advance(time.Second)
+		nodetest.Advance(time.Second)
 		// The follower takes more than its reserve before a write tells it that the disk is full.
 		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpWrite}, Hang: true})
-		filler.fill(t, 0)
+		filler.Fill(t, 0)
 		c.store(100, 16<<10)
 		synctest.Wait()
 		faults.Set()
-		advance(6 * time.Second)
-		full := c.nodes[c.follower]
+		nodetest.Advance(6 * time.Second)
+		full := c.Nodes[c.follower]
 		if s := full.Stats(); s.DiskFree < 32<<10 || s.Parked != 0 || s.Reopened != 1 || !s.MetadataCurrent {
 			t.Fatalf("stats = %+v, want half the floor free, nothing parked after one reopen, and a lease", s)
 		}
-		c.kill(c.lead)
-		eventually(t, "a leader that the full follower has voted for", func() bool {
+		c.Kill(c.lead)
+		nodetest.Eventually(t, "a leader that the full follower has voted for", func() bool {
 			p, _ := full.Partition(c.topic.ID, 0)
 			return p.Status().Leader.Node() == int32(3-c.lead-c.follower)+1
 		})
@@ -309,25 +311,25 @@ func TestAllNodesBelowMarkCanDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startSpaceCluster(t, 64, nil)
 		defer c.checkFiles()
-		for i := range c.nodes {
+		for i := range c.Nodes {
 			if i != c.lead {
 				c.fill(i, 200<<10)
 			}
 		}
-		advance(2 * time.Second)
-		a := await(t, send(t, c.nodes[c.lead], c.topic, c.id, c.next))
+		nodetest.Advance(2 * time.Second)
+		a := nodetest.Await(t, send(t, c.Nodes[c.lead], c.topic, c.id, c.next))
 		if !errors.Is(a.Err, partition.ErrDiskFull) && !errors.Is(a.Err, partition.ErrNotEnoughReplicas) {
 			t.Fatalf("produce with two full followers: %+v, want a rejection", a)
 		}
 		c.fill(c.lead, 200<<10)
 		old := c.lead
-		c.kill(old)
-		c.lead = c.leader(c.topic, 0)
+		c.Kill(old)
+		c.lead = c.Leader(c.topic, 0)
 		c.deleteRecords()
-		if err := c.start(old); err != nil {
+		if err := c.Start(old); err != nil {
 			t.Fatal(err)
 		}
-		for i := range c.nodes {
+		for i := range c.Nodes {
 			c.awaitRecovery(i)
 		}
 	})

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"errors"
@@ -9,17 +9,19 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // handoverCluster is three nodes with small disks that can fail, and one partition under test.
 type handoverCluster struct {
-	*testCluster
-	disks     [3]diskFiller
+	*nodetest.Cluster
+	disks     [3]nodetest.DiskFiller
 	faults    [3]errfs.Faults
 	topic     *metadata.Topic
 	producers batch.ProducerID
@@ -29,46 +31,47 @@ type handoverCluster struct {
 func runHandoverTest(t *testing.T, topic string, test func(*testing.T, *handoverCluster)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := &handoverCluster{testCluster: &testCluster{
-			t: t, net: memnet.New(), fs: make([]vfs.FS, 3), nodes: make([]*Node, 3), boots: make([]byte, 3),
-			configure: func(cfg *Config) {
+		c := &handoverCluster{Cluster: &nodetest.Cluster{
+			T: t, Net: memnet.New(), FS: make([]vfs.FS, 3), Nodes: make([]*nodetest.Node, 3), Boots: make([]byte, 3),
+			Configure: func(cfg *node.Config) {
 				cfg.Settings = smallDiskConfig().Settings
 				cfg.Settings.OffsetsPartitions = 1
 				cfg.Settings.TransactionsPartitions = 1
 				cfg.Settings.LeaderBalanceInterval = 10 * time.Second
 			},
 		}}
-		for i := range c.nodes {
-			c.founders = append(c.founders, fmt.Sprintf("node%d:9192", i+1))
-			c.disks[i].mem = smallDisk()
-			c.fs[i] = errfs.Wrap(c.disks[i].mem, &c.faults[i])
+		for i := range c.Nodes {
+			c.Founders = append(c.Founders, fmt.Sprintf("node%d:9192", i+1))
+			c.disks[i].Mem = smallDisk()
+			c.FS[i] = errfs.Wrap(c.disks[i].Mem, &c.faults[i])
 		}
-		c.startAll()
-		defer c.stopAll()
+		c.StartAll()
+		defer c.StopAll()
 
 		var err error
 		switch topic {
 		case metadata.TransactionsTopic:
-			c.topic = enableTransactions(t, c.nodes[0])
+			c.topic = nodetest.EnableTransactions(t, c.Nodes[0])
 		case metadata.OffsetsTopic:
-			c.topic, err = c.nodes[0].InternalTopic(t.Context(), metadata.OffsetsTopic)
+			c.topic, err = c.Nodes[0].InternalTopic(t.Context(), metadata.OffsetsTopic)
 		default:
-			c.topic = c.create(0, newTopic(topic, 1, 3))
+			c.topic = c.Create(0, nodetest.NewTopic(topic, 1, 3))
 		}
-		if err != nil || !c.acceptsProducer(c.leader(c.topic, 0)) {
+		if err != nil || !c.acceptsProducer(c.Leader(c.topic, 0)) {
 			t.Fatalf("failed to write to %s: %v", topic, err)
 		}
 
-		advance(5 * time.Second)
+		nodetest.Advance(5 * time.Second)
 		test(t, c)
 	})
 }
 
-func (c *handoverCluster) fillBelowMark(i int)  { c.disks[i].fill(c.t, 200<<10) }
-func (c *handoverCluster) fillBelowFloor(i int) { c.disks[i].fill(c.t, 56<<10) }
+func (c *handoverCluster) fillBelowMark(i int) { c.disks[i].Fill(c.T, 200<<10) }
+
+func (c *handoverCluster) fillBelowFloor(i int) { c.disks[i].Fill(c.T, 56<<10) }
 
 func (c *handoverCluster) reachProducerLimit(i int) {
-	c.nodes[i].producers.Add(int64(c.nodes[i].cfg.Settings.ProducersPerNode))
+	c.Nodes[i].Parts().Producers.Add(int64(c.Nodes[i].Config.Settings.ProducersPerNode))
 }
 
 // failReads makes the partition's reads fail with an error that does not mean corruption.
@@ -80,26 +83,27 @@ func (c *handoverCluster) failReads(i int) {
 
 func (c *handoverCluster) acceptsProducer(i int) bool {
 	c.producers++
-	return produceAt(c.t, c.nodes[i], c.topic, 0, c.producers, 0).Err == nil
+	return nodetest.ProduceAt(c.T, c.Nodes[i], c.topic, 0, c.producers, 0).Err == nil
 }
 
 func (c *handoverCluster) acceptsFetch(i int) bool {
-	p, _ := c.nodes[i].Partition(c.topic.ID, 0)
+	p, _ := c.Nodes[i].Partition(c.topic.ID, 0)
 	_, err := p.Read(nil, 0, 1<<20, true)
 	return err == nil
 }
 
 // The coordinators ask these two questions, and reject requests without calling the partition.
-func (c *handoverCluster) acceptsTransaction(i int) bool { return !c.nodes[i].DiskFull() }
-func (c *handoverCluster) acceptsCommit(i int) bool      { return c.nodes[i].OffsetsHeadroom() > 0 }
+func (c *handoverCluster) acceptsTransaction(i int) bool { return !c.Nodes[i].DiskFull() }
+
+func (c *handoverCluster) acceptsCommit(i int) bool { return c.Nodes[i].OffsetsHeadroom() > 0 }
 
 // retryFor sends work to the current leader once a second. It returns how often the leader changed,
 // and whether the last attempt succeeded.
 func (c *handoverCluster) retryFor(d time.Duration, accepts func(*handoverCluster, int) bool) (changes int, accepted bool) {
-	leader := c.leader(c.topic, 0)
+	leader := c.Leader(c.topic, 0)
 	for range d / time.Second {
-		advance(time.Second)
-		if next := c.leader(c.topic, 0); next != leader {
+		nodetest.Advance(time.Second)
+		if next := c.Leader(c.topic, 0); next != leader {
 			leader = next
 			changes++
 		}
@@ -131,7 +135,7 @@ func TestHandoverFollowsEveryLocalRejection(t *testing.T) {
 	for _, row := range localRejections {
 		t.Run(row.name, func(t *testing.T) {
 			runHandoverTest(t, row.topic, func(t *testing.T, c *handoverCluster) {
-				row.cause(c, c.leader(c.topic, 0))
+				row.cause(c, c.Leader(c.topic, 0))
 				if changes, accepted := c.retryFor(5*time.Second, row.accepts); changes != 1 || !accepted {
 					t.Fatalf("%d leader changes, accepted = %v; want one change to a leader that accepts", changes, accepted)
 				}
@@ -149,7 +153,7 @@ func TestHandoverStopsWhenAllNodesReject(t *testing.T) {
 	for _, row := range localRejections {
 		t.Run(row.name, func(t *testing.T) {
 			runHandoverTest(t, row.topic, func(t *testing.T, c *handoverCluster) {
-				for i := range c.nodes {
+				for i := range c.Nodes {
 					row.cause(c, i)
 				}
 				if changes, accepted := c.retryFor(90*time.Second, row.accepts); changes > row.sharedChanges || accepted {
@@ -166,12 +170,12 @@ func TestHandoverFromBelowTheFloorToBelowTheMark(t *testing.T) {
 	for _, topic := range []string{metadata.OffsetsTopic, metadata.TransactionsTopic} {
 		t.Run(topic, func(t *testing.T) {
 			runHandoverTest(t, topic, func(t *testing.T, c *handoverCluster) {
-				for i := range c.nodes {
+				for i := range c.Nodes {
 					c.fillBelowMark(i)
 				}
-				advance(20 * time.Second)
+				nodetest.Advance(20 * time.Second)
 
-				c.fillBelowFloor(c.leader(c.topic, 0))
+				c.fillBelowFloor(c.Leader(c.topic, 0))
 				if changes, accepted := c.retryFor(3*time.Second, (*handoverCluster).acceptsCommit); changes != 1 || !accepted {
 					t.Errorf("%d leader changes, accepted = %v; want one change to a leader that accepts", changes, accepted)
 				}
@@ -182,16 +186,16 @@ func TestHandoverFromBelowTheFloorToBelowTheMark(t *testing.T) {
 
 func TestHandoverIsNotNeededForAWrongClock(t *testing.T) {
 	runHandoverTest(t, "payments", func(t *testing.T, c *handoverCluster) {
-		leader := c.leader(c.topic, 0)
-		c.clocks[leader].ahead.Store(int64(-3 * time.Hour))
+		leader := c.Leader(c.topic, 0)
+		c.Clocks[leader].Ahead.Store(int64(-3 * time.Hour))
 
 		for ahead, want := range map[time.Duration]error{0: nil, 2 * time.Hour: partition.ErrTimestamp} {
 			c.producers++
-			d := make(done, 1)
-			s := submission(t, c.producers, 0, d)
+			d := make(nodetest.Acks, 1)
+			s := nodetest.Submission(t, c.producers, 0, d)
 			s.Header.MaxTimestamp = time.Now().Add(ahead).UnixMilli()
-			submit(t, c.nodes[leader], c.topic, s)
-			if err := await(t, d).Err; !errors.Is(err, want) {
+			nodetest.Submit(t, c.Nodes[leader], c.topic, s)
+			if err := nodetest.Await(t, d).Err; !errors.Is(err, want) {
 				t.Errorf("timestamp %v ahead of the other clocks: error = %v, want %v", ahead, err, want)
 			}
 		}
@@ -202,17 +206,17 @@ func TestHandoverIsNotNeededForAWrongClock(t *testing.T) {
 func TestHandoverIsNotNeededToCreateTopics(t *testing.T) {
 	runHandoverTest(t, "payments", func(t *testing.T, c *handoverCluster) {
 		c.fillBelowMark(0)
-		advance(15 * time.Second)
+		nodetest.Advance(15 * time.Second)
 		for _, replication := range []int16{1, 3} {
-			c.topic = c.create(0, newTopic(fmt.Sprint("orders", replication), 3, replication))
+			c.topic = c.Create(0, nodetest.NewTopic(fmt.Sprint("orders", replication), 3, replication))
 			if _, accepted := c.retryFor(5*time.Second, (*handoverCluster).acceptsProducer); !accepted {
 				t.Errorf("%s accepts no batch", c.topic.Name)
 			}
 		}
 
 		c.fillBelowMark(1)
-		advance(15 * time.Second)
-		if _, err := c.nodes[0].CreateTopic(t.Context(), newTopic("refunds", 1, 3), false); !errors.Is(err, partition.ErrDiskFull) {
+		nodetest.Advance(15 * time.Second)
+		if _, err := c.Nodes[0].CreateTopic(t.Context(), nodetest.NewTopic("refunds", 1, 3), false); !errors.Is(err, partition.ErrDiskFull) {
 			t.Errorf("CreateTopic with two of three disks full = %v, want ErrDiskFull", err)
 		}
 	})

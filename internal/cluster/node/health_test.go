@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"errors"
@@ -11,15 +11,17 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // restartWithFaults stops node i and returns the faults of its disk from its next start on.
-func (c *testCluster) restartWithFaults(i int) *errfs.Faults {
-	c.stop(i)
+func restartWithFaults(c *nodetest.Cluster, i int) *errfs.Faults {
+	c.Stop(i)
 	faults := &errfs.Faults{}
-	c.fs[i] = errfs.Wrap(c.fs[i], faults)
+	c.FS[i] = errfs.Wrap(c.FS[i], faults)
 	return faults
 }
 
@@ -33,51 +35,51 @@ func hungReads(topic *metadata.Topic) errfs.Fault {
 func TestStartingNodeDoesNotLead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		healthy := c.create(1, NewTopic{Name: "healthy", Assignment: [][]int32{{1, 2, 3}}})
-		large := c.create(1, NewTopic{Name: "large", Assignment: [][]int32{{1}}})
-		faults := c.restartWithFaults(0)
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		healthy := c.Create(1, node.NewTopic{Name: "healthy", Assignment: [][]int32{{1, 2, 3}}})
+		large := c.Create(1, node.NewTopic{Name: "large", Assignment: [][]int32{{1}}})
+		faults := restartWithFaults(c, 0)
 		faults.Set(hungReads(large))
 		started := make(chan error)
-		go func() { started <- c.start(0) }()
-		advance(3 * leadership.RebalanceDelay)
-		second := c.nodes[1]
+		go func() { started <- c.Start(0) }()
+		nodetest.Advance(3 * leadership.RebalanceDelay)
+		second := c.Nodes[1]
 		if l := second.Leadership(healthy, 0); l.Leader < 2 || len(l.InSync) != 3 || second.Available(1) {
 			t.Errorf("leadership = %+v, available = %v; want node 1 in sync, but neither leader nor available", l, second.Available(1))
 		}
-		if err := second.ElectLeader(t.Context(), healthy, 0); !errors.Is(err, ErrPreferredNotAvailable) {
+		if err := second.ElectLeader(t.Context(), healthy, 0); !errors.Is(err, node.ErrPreferredNotAvailable) {
 			t.Errorf("ElectLeader = %v, want ErrPreferredNotAvailable", err)
 		}
-		if placed := c.create(1, newTopic("new", 4, 1)); slices.ContainsFunc(placed.Partitions, func(p metadata.Partition) bool { return p.Replicas[0] == 1 }) {
+		if placed := c.Create(1, nodetest.NewTopic("new", 4, 1)); slices.ContainsFunc(placed.Partitions, func(p metadata.Partition) bool { return p.Replicas[0] == 1 }) {
 			t.Errorf("new partitions = %v, want none on node 1", placed.Partitions)
 		}
 
-		leader := c.leader(healthy, 0)
+		leader := c.Leader(healthy, 0)
 		begin := time.Now()
-		c.nodes[leader].Drain(t.Context())
-		next := c.leader(healthy, 0)
+		c.Nodes[leader].Drain(t.Context())
+		next := c.Leader(healthy, 0)
 		if took := time.Since(begin); next == 0 || next == leader || took >= leadership.TransferTimeout {
 			t.Errorf("Drain moved leadership from node %d to %d in %v, want the other ready node at once", leader+1, next+1, took)
 		}
-		c.stop(leader)
-		if err := c.start(leader); err != nil {
+		c.Stop(leader)
+		if err := c.Start(leader); err != nil {
 			t.Fatal(err)
 		}
-		advance(time.Second)
-		c.kill(next) // node 1 campaigns first
-		advance(2 * time.Second)
-		if got := c.leader(healthy, 0); got != leader {
+		nodetest.Advance(time.Second)
+		c.Kill(next) // node 1 campaigns first
+		nodetest.Advance(2 * time.Second)
+		if got := c.Leader(healthy, 0); got != leader {
 			t.Errorf("node %d leads after the election, want node %d", got+1, leader+1)
 		}
 
-		advance(2 * leadership.RebalanceDelay)
+		nodetest.Advance(2 * leadership.RebalanceDelay)
 		faults.Set()
 		if err := <-started; err != nil {
 			t.Fatal(err)
 		}
-		advance(leadership.RebalanceDelay + time.Second)
-		if got := c.leader(healthy, 0); got != 0 || !c.nodes[leader].Available(1) {
+		nodetest.Advance(leadership.RebalanceDelay + time.Second)
+		if got := c.Leader(healthy, 0); got != 0 || !c.Nodes[leader].Available(1) {
 			t.Errorf("node %d leads, want node 1, which is available", got+1)
 		}
 	})
@@ -87,40 +89,40 @@ func TestStartingNodeDoesNotLead(t *testing.T) {
 func TestHungReadMovesLeadership(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		topic := c.create(1, NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}, {1, 3, 2}}})
-		faults := c.restartWithFaults(0)
-		if err := c.start(0); err != nil {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}, {1, 3, 2}}})
+		faults := restartWithFaults(c, 0)
+		if err := c.Start(0); err != nil {
 			t.Fatal(err)
 		}
-		n := c.nodes[0]
-		eventually(t, "node 1 leads", func() bool { return leading(n, topic) == 2 })
-		if ack := produceAt(t, n, topic, 0, 7, 0); ack.Err != nil {
+		n := c.Nodes[0]
+		nodetest.Eventually(t, "node 1 leads", func() bool { return leading(n, topic) == 2 })
+		if ack := nodetest.ProduceAt(t, n, topic, 0, 7, 0); ack.Err != nil {
 			t.Fatal(ack.Err)
 		}
 		faults.Set(hungReads(topic))
 		p, _ := n.Partition(topic.ID, 0)
 		go p.Read(nil, 0, 1<<20, true)
 
-		advance(readTimeout - 2*readCheckInterval)
+		nodetest.Advance(node.ReadTimeout - 2*node.ReadCheckInterval)
 		if n.ReadsHung() || leading(n, topic) != 2 {
 			t.Error("a read counts as hung before its timeout")
 		}
-		advance(2 * time.Second)
+		nodetest.Advance(2 * time.Second)
 		if led := leading(n, topic); led != 0 || !n.Stats().ReadsHung {
 			t.Errorf("node 1 leads %d partitions, want 0; stats = %+v", led, n.Stats())
 		}
 		faults.Set()
-		advance(readProbation / 2)
-		for _, peer := range c.nodes {
-			peer.balancer.Wake()
+		nodetest.Advance(node.ReadProbation / 2)
+		for _, peer := range c.Nodes {
+			peer.Parts().Balancer.Wake()
 		}
-		advance(2 * leadership.RebalanceDelay)
+		nodetest.Advance(2 * leadership.RebalanceDelay)
 		if err := n.ElectLeader(t.Context(), topic, 0); err != nil || leading(n, topic) != 1 {
 			t.Errorf("ElectLeader during the probation = %v with %d leaderships, want only the requested one", err, leading(n, topic))
 		}
-		advance(readProbation/2 + leadership.RebalanceDelay)
+		nodetest.Advance(node.ReadProbation/2 + leadership.RebalanceDelay)
 		if led := leading(n, topic); led != 2 || n.Stats().ReadsHung {
 			t.Errorf("node 1 leads %d partitions, want 2; stats = %+v", led, n.Stats())
 		}
@@ -131,21 +133,21 @@ func TestHungReadMovesLeadership(t *testing.T) {
 func TestProbationDoesNotSlowFailover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
 		for _, i := range []int{1, 2} {
-			faults := c.restartWithFaults(i)
-			if err := c.start(i); err != nil {
+			faults := restartWithFaults(c, i)
+			if err := c.Start(i); err != nil {
 				t.Fatal(err)
 			}
 			faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpSpace}, Hang: true})
-			eventually(t, "a hung read", c.nodes[i].ReadsHung)
+			nodetest.Eventually(t, "a hung read", c.Nodes[i].ReadsHung)
 			faults.Set()
 		}
-		advance(2 * readRecovery)
-		c.nodes[0].Drain(t.Context())
-		if leading(c.nodes[0], topic) != 0 || !c.nodes[1].Stats().ReadsHung || !c.nodes[2].Stats().ReadsHung {
+		nodetest.Advance(2 * node.ReadRecovery)
+		c.Nodes[0].Drain(t.Context())
+		if leading(c.Nodes[0], topic) != 0 || !c.Nodes[1].Stats().ReadsHung || !c.Nodes[2].Stats().ReadsHung {
 			t.Error("want nodes 2 and 3 in probation, and one of them to take over from a node that drains")
 		}
 	})
@@ -155,16 +157,16 @@ func TestProbationDoesNotSlowFailover(t *testing.T) {
 func TestNodeWithHungReadsDoesNotServeAsFollower(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		faults := c.restartWithFaults(1)
-		if err := c.start(1); err != nil {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		faults := restartWithFaults(c, 1)
+		if err := c.Start(1); err != nil {
 			t.Fatal(err)
 		}
 		await := func(what string, byItself, byPeer bool) {
 			t.Helper()
-			eventually(t, what, func() bool {
-				return c.nodes[1].ServesAsFollower(2) == byItself && c.nodes[0].ServesAsFollower(2) == byPeer
+			nodetest.Eventually(t, what, func() bool {
+				return c.Nodes[1].ServesAsFollower(2) == byItself && c.Nodes[0].ServesAsFollower(2) == byPeer
 			})
 		}
 		await("node 2 serves", true, true)
@@ -172,7 +174,7 @@ func TestNodeWithHungReadsDoesNotServeAsFollower(t *testing.T) {
 		await("node 2 rejects and is avoided", false, false)
 		faults.Set()
 		await("node 2 is avoided during its probation", true, false)
-		advance(readProbation)
+		nodetest.Advance(node.ReadProbation)
 		await("node 2 serves again", true, true)
 	})
 }
@@ -181,40 +183,40 @@ func TestNodeWithHungReadsDoesNotServeAsFollower(t *testing.T) {
 func TestRestartedNodeCatchesUpUntilItIsInTheISR(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startSpaceCluster(t, 100, nil)
-		defer c.stopAll()
-		c.stop(c.follower)
-		filler := &diskFiller{mem: c.disk(c.follower)}
-		filler.fill(t, 256<<10)
+		defer c.StopAll()
+		c.Stop(c.follower)
+		filler := &nodetest.DiskFiller{Mem: c.disk(c.follower)}
+		filler.Fill(t, 256<<10)
 		c.store(300, 2<<10)
-		if err := c.start(c.follower); err != nil {
+		if err := c.Start(c.follower); err != nil {
 			t.Fatal(err)
 		}
-		n := c.nodes[c.follower]
+		n := c.Nodes[c.follower]
 		for range 50 {
 			if got, want := n.CatchingUp(), "not in the ISR of 1 partition yet"; got != want {
 				t.Fatalf("follower: CatchingUp() = %q, want %q", got, want)
 			}
-			advance(100 * time.Millisecond)
+			nodetest.Advance(100 * time.Millisecond)
 		}
-		if got := c.nodes[c.lead].CatchingUp(); got != "" {
+		if got := c.Nodes[c.lead].CatchingUp(); got != "" {
 			t.Errorf("leader: CatchingUp() = %q, want none", got)
 		}
-		filler.clear(t)
-		eventually(t, "the follower has caught up", func() bool { return n.CatchingUp() == "" })
+		filler.Clear(t)
+		nodetest.Eventually(t, "the follower has caught up", func() bool { return n.CatchingUp() == "" })
 	})
 }
 
 // No amount of waiting helps a partition that has lost its majority.
 func TestPartitionWithoutMajorityDoesNotCountAsCatchingUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		topic := c.create(0, newTopic("pairs", 1, 2))
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		topic := c.Create(0, nodetest.NewTopic("pairs", 1, 2))
 		replicas := topic.Partitions[0].Replicas
-		c.leader(topic, 0)
-		c.kill(int(replicas[0]) - 1)
-		n := c.nodes[replicas[1]-1]
-		advance(10 * time.Second)
+		c.Leader(topic, 0)
+		c.Kill(int(replicas[0]) - 1)
+		n := c.Nodes[replicas[1]-1]
+		nodetest.Advance(10 * time.Second)
 		if known, got := n.Leadership(topic, 0), n.CatchingUp(); known.Ready || got != "" {
 			t.Errorf("leadership = %+v and CatchingUp() = %q, want no leader and none", known, got)
 		}
@@ -224,24 +226,24 @@ func TestPartitionWithoutMajorityDoesNotCountAsCatchingUp(t *testing.T) {
 // A leader whose partitions are idle notices that its disk's writes hang or fail.
 func TestProbeMovesIdleLeadership(t *testing.T) {
 	t.Parallel()
-	runCorruptible(t, func(t *testing.T, c *corruptible) {
+	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
 		faults := new(errfs.Faults)
-		c.stop(0)
-		c.fs[0] = errfs.Wrap(c.fs[0], faults)
-		if err := c.start(0); err != nil {
+		c.Stop(0)
+		c.FS[0] = errfs.Wrap(c.FS[0], faults)
+		if err := c.Start(0); err != nil {
 			t.Fatal(err)
 		}
 		for _, fault := range []errfs.Fault{{Hang: true}, {Errno: syscall.EIO}} {
-			c.awaitLeader(0)
-			advance(10 * time.Second)
-			fault.Kinds, fault.Path = []errfs.Kind{errfs.OpSyncData}, probeName
+			c.AwaitLeader(0)
+			nodetest.Advance(10 * time.Second)
+			fault.Kinds, fault.Path = []errfs.Kind{errfs.OpSyncData}, node.ProbeName
 			faults.Set(fault)
-			c.awaitLeader(1, 2)
-			if !c.nodes[0].RepairStats().WritesHung {
+			c.AwaitLeader(1, 2)
+			if !c.Nodes[0].RepairStats().WritesHung {
 				t.Errorf("%v: leadership moved, but not because of the probe", fault)
 			}
 			faults.Set()
 		}
-		c.awaitLeader(0)
+		c.AwaitLeader(0)
 	})
 }

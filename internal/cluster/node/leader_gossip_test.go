@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"testing"
@@ -6,32 +6,34 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // The link between nodes 2 and 3 comes back in one direction first: node 3 connects to node 2 and
 // sends its rows, and node 2 cannot connect to node 3 yet.
 func TestLeadersAreKnownAfterOneWayLinkFault(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		onThree := c.create(0, NewTopic{Name: "on-three", Assignment: [][]int32{{3}}})
-		release := c.net.Hold(c.founders[2], c.founders[1])
-		advance(10 * time.Second)
-		listener := c.net.Route(c.founders[2], nil)
-		advance(10 * time.Second) // the handshakes in progress time out
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		onThree := c.Create(0, node.NewTopic{Name: "on-three", Assignment: [][]int32{{3}}})
+		release := c.Net.Hold(c.Founders[2], c.Founders[1])
+		nodetest.Advance(10 * time.Second)
+		listener := c.Net.Route(c.Founders[2], nil)
+		nodetest.Advance(10 * time.Second) // the handshakes in progress time out
 		release()
-		eventually(t, "node 3 is connected to node 2", func() bool { return c.nodes[2].Up(2) })
+		nodetest.Eventually(t, "node 3 is connected to node 2", func() bool { return c.Nodes[2].Up(2) })
 
-		onTwo := c.create(0, NewTopic{Name: "on-two", Assignment: [][]int32{{2}}})
-		advance(3 * time.Second)
-		if l := c.nodes[2].Leadership(onTwo, 0); l.Leader != 2 {
+		onTwo := c.Create(0, node.NewTopic{Name: "on-two", Assignment: [][]int32{{2}}})
+		nodetest.Advance(3 * time.Second)
+		if l := c.Nodes[2].Leadership(onTwo, 0); l.Leader != 2 {
 			t.Errorf("during the fault, node 3 reports %+v, want leader 2", l)
 		}
-		c.stop(0) // node 2 now has no path to node 3, and drops its rows
-		advance(3 * time.Second)
-		c.net.Route(c.founders[2], listener)
-		eventually(t, "node 2 knows the leader on node 3", func() bool { return c.nodes[1].Leadership(onThree, 0).Leader == 3 })
+		c.Stop(0) // node 2 now has no path to node 3, and drops its rows
+		nodetest.Advance(3 * time.Second)
+		c.Net.Route(c.Founders[2], listener)
+		nodetest.Eventually(t, "node 2 knows the leader on node 3", func() bool { return c.Nodes[1].Leadership(onThree, 0).Leader == 3 })
 	})
 }
 
@@ -40,18 +42,18 @@ func TestLeadersAreKnownAfterOneWayLinkFault(t *testing.T) {
 func TestLeadersAreKnownAcrossBrokenLink(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		before := c.create(1, NewTopic{Name: "before", Assignment: [][]int32{{3, 1, 2}}})
-		defer c.net.Hold(c.founders[2], c.founders[1])()
-		n := c.nodes[1]
-		eventually(t, "the link to close", func() bool { return !n.Up(3) })
-		during := c.create(1, NewTopic{Name: "during", Assignment: [][]int32{{3}}})
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		before := c.Create(1, node.NewTopic{Name: "before", Assignment: [][]int32{{3, 1, 2}}})
+		defer c.Net.Hold(c.Founders[2], c.Founders[1])()
+		n := c.Nodes[1]
+		nodetest.Eventually(t, "the link to close", func() bool { return !n.Up(3) })
+		during := c.Create(1, node.NewTopic{Name: "during", Assignment: [][]int32{{3}}})
 		if a, b := n.Leadership(before, 0), n.Leadership(during, 0); a.Leader != 3 || b.Leader != 3 {
 			t.Errorf("node 2 reports %+v and %+v, want leader 3", a, b)
 		}
-		c.kill(2)
-		advance(peers.StatusInterval + leadership.RelayInterval + time.Second)
+		c.Kill(2)
+		nodetest.Advance(peers.StatusInterval + leadership.RelayInterval + time.Second)
 		if l := n.Leadership(during, 0); l.Leader != -1 {
 			t.Errorf("node 2 reports %+v after node 3 died, want no leader", l)
 		}

@@ -1,356 +1,248 @@
-package node
+package node_test
 
 import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
-	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-const (
-	tightDiskBytes = 8 << 20
-	tightLowWater  = 256 << 10
-	// tightMargin is the copy margin of such a disk.
-	tightMargin = tightDiskBytes / 20
-	tightDead   = 20 * time.Second
-)
-
-// tightCluster has small disks, and fails its test if a write takes one near its low-water mark.
-type tightCluster struct {
-	*corruptible
-	fillers []*diskFiller
-	// crowded has the free bytes that such a write has left, for each node.
-	crowded []atomic.Int64
-}
-
-func runTight(t *testing.T, nodes int, configure func(*Config), test func(c *tightCluster)) {
-	t.Helper()
-	inBubble(t, func(t *testing.T) {
-		cluster := startClusterWith(t, nodes, func(cfg *Config) {
-			cfg.Settings.DiskLowWaterBytes = tightLowWater
-			cfg.Settings.WALBytes = 0
-			cfg.Settings.NodeDead = tightDead
-			cfg.Settings.CleanerBackoff = time.Second
-			if configure != nil {
-				configure(cfg)
-			}
-		})
-		c := &tightCluster{corruptible: &corruptible{testCluster: cluster}, crowded: make([]atomic.Int64, nodes)}
-		c.stopAll()
-		for i := range nodes {
-			c.shrinkDisk(i)
-		}
-		c.startAll()
-		defer c.stopAll()
-
-		test(c)
-
-		for i := range c.crowded {
-			if free := c.crowded[i].Load(); free != 0 {
-				t.Errorf("node %d was left with %d free bytes, and its low-water mark is %d", i+1, free, tightLowWater)
-			}
-		}
-	})
-}
-
-func (c *tightCluster) shrinkDisk(i int) {
-	mem := c.fs[i].(*memfs.FS)
-	mem.SetCapacity(tightDiskBytes)
-	c.fillers = append(c.fillers, &diskFiller{mem: mem})
-	c.fs[i] = errfs.Wrap(mem, onOp(func(errfs.Op) {
-		if free, _, _ := mem.Space("/"); free < tightLowWater+tightMargin/2 {
-			c.crowded[i].Store(max(free, 1))
-		}
-	}))
-}
-
-// leaveRoom lets another program fill the disk of node i, up to room bytes above the copy margin.
-func (c *tightCluster) leaveRoom(i int, room int64) {
-	c.fillers[i].fill(c.t, tightLowWater+tightMargin+room)
-	advance(time.Second)
-}
-
-// load creates a topic with one partition of 1 MiB.
-func (c *tightCluster) load(name string, nodes ...int32) *metadata.Topic {
-	c.t.Helper()
-	topic := c.create(0, NewTopic{Name: name, Assignment: [][]int32{nodes}})
-	c.append(topic, 64)
-	return topic
-}
-
-// append stores batches of 16 KiB with acks=all.
-func (c *tightCluster) append(topic *metadata.Topic, batches int) {
-	c.t.Helper()
-	leader := c.nodes[c.leader(topic, 0)]
-	id := producerID(c.t, leader)
-	for sequence := range batch.Sequence(batches) {
-		d := make(done, 1)
-		s := submissionOf(c.t, id, sequence, d, text16)
-		s.Acks = -1
-		submit(c.t, leader, topic, s)
-		if a := await(c.t, d); a.Err != nil {
-			c.t.Fatalf("produce to %s: %v", topic.Name, a.Err)
-		}
-	}
-}
-
-// compacted creates a topic on nodes 1 to 3 for fillCompacted.
-func (c *tightCluster) compacted() *keyedTopic {
-	k := newKeyedTopic(c.t, c.nodes[0], 1, 2, 3)
-	c.topic = k.topic
-	c.awaitLeader(0)
+// createCompacted creates a topic on nodes 1 to 3 for fillCompacted.
+func createCompacted(c *nodetest.TightCluster) *keyedTopic {
+	k := newKeyedTopic(c.T, c.Nodes[0], 1, 2, 3)
+	c.Topic = k.topic
+	c.AwaitLeader(0)
 	return k
 }
 
 // fillCompacted writes records of which about 1 MiB outlasts compaction.
-func (c *tightCluster) fillCompacted(k *keyedTopic) {
-	leader := c.nodes[c.leader(k.topic, 0)]
+func fillCompacted(c *nodetest.TightCluster, k *keyedTopic) {
+	leader := c.Nodes[c.Leader(k.topic, 0)]
 	for range 100 {
 		k.last = k.model.Next(k.rng, k.id, 400, 8<<10, time.Now())
 		k.send(leader)
 	}
 }
 
-func (c *tightCluster) placementOf(topic *metadata.Topic) metadata.Placement {
-	p, _ := c.nodes[0].Topics().Placement(metadata.PartitionID{Topic: topic.ID})
-	return p
-}
-
-func (c *tightCluster) awaitOn(topic *metadata.Topic, nodes ...int32) {
-	c.t.Helper()
-	eventually(c.t, fmt.Sprint(topic.Name, " to settle on nodes ", nodes), func() bool {
-		p := c.placementOf(topic)
-		return p.Settled() && slices.Equal(metadata.NodesOf(p.Voters), nodes)
-	})
-}
-
 // awaitWaiting waits until the status lists exactly count partitions, which all wait for disk space.
-func (c *tightCluster) awaitWaiting(count int) {
-	c.t.Helper()
-	eventually(c.t, fmt.Sprint(count, " partitions that wait for disk space"), func() bool {
-		advance(500 * time.Millisecond)
-		s, err := adminOf(c.nodes[0]).Status(c.t.Context(), adminapi.StatusArguments{Listed: 100})
+func awaitWaiting(c *nodetest.TightCluster, count int) {
+	c.T.Helper()
+	nodetest.Eventually(c.T, fmt.Sprint(count, " partitions that wait for disk space"), func() bool {
+		nodetest.Advance(500 * time.Millisecond)
+		s, err := c.Nodes[0].Admin.Status(c.T.Context(), adminapi.StatusArguments{Listed: 100})
 		other := func(p adminapi.Partition) bool { return !strings.Contains(p.WaitsFor, "disk space") }
 		return err == nil && len(s.Partitions) == count && !slices.ContainsFunc(s.Partitions, other)
 	})
 }
 
-func (c *tightCluster) hasAside(i int) bool {
-	names, err := c.fs[i].List(c.nodes[i].dir.GroupsDir())
-	mustSucceed(c.t, err)
+func hasAside(c *nodetest.TightCluster, i int) bool {
+	names, err := c.FS[i].List(c.Nodes[i].Parts().Dir.GroupsDir())
+	nodetest.MustSucceed(c.T, err)
 	return slices.ContainsFunc(names, func(name string) bool { return strings.Contains(name, ".aside") })
 }
 
-// slowCopies makes the copy of 1 MiB take half a minute.
-func slowCopies(cfg *Config) { cfg.Settings.CatchUpRate = 32 << 10 }
-
 func TestReassignmentsFinishAsFarAsTheyFit(t *testing.T) {
-	runTight(t, 3, func(cfg *Config) { cfg.Settings.CatchUpRate = 256 << 10 }, func(c *tightCluster) {
-		topics := []*metadata.Topic{c.load("a", 1, 2), c.load("b", 1, 2), c.load("c", 1, 2)}
-		c.leaveRoom(2, 2600<<10)
+	nodetest.RunTight(t, 3, func(cfg *node.Config) { cfg.Settings.CatchUpRate = 256 << 10 }, func(c *nodetest.TightCluster) {
+		topics := []*metadata.Topic{c.Load("a", 1, 2), c.Load("b", 1, 2), c.Load("c", 1, 2)}
+		c.LeaveRoom(2, 2600<<10)
 		for _, topic := range topics {
-			reassign(c.t, c.nodes[0], topic, 1, 2, 3)
+			nodetest.Reassign(c.T, c.Nodes[0], topic, 1, 2, 3)
 		}
-		c.awaitWaiting(1)
+		awaitWaiting(c, 1)
 
-		c.stop(2)
-		c.mustRestart(2)
-		c.awaitWaiting(1)
+		c.Stop(2)
+		c.MustRestart(2)
+		awaitWaiting(c, 1)
 
-		c.fillers[2].clear(c.t)
+		c.Fillers[2].Clear(c.T)
 		for _, topic := range topics {
-			c.awaitOn(topic, 1, 2, 3)
+			c.AwaitOn(topic, 1, 2, 3)
 		}
 	})
 }
 
 func TestCopyStopsWhenItsRoomIsTaken(t *testing.T) {
-	runTight(t, 3, slowCopies, func(c *tightCluster) {
-		topic := c.load("a", 1, 2)
-		reassign(c.t, c.nodes[0], topic, 1, 2, 3)
-		advance(5 * time.Second)
+	nodetest.RunTight(t, 3, nodetest.SlowCopies, func(c *nodetest.TightCluster) {
+		topic := c.Load("a", 1, 2)
+		nodetest.Reassign(c.T, c.Nodes[0], topic, 1, 2, 3)
+		nodetest.Advance(5 * time.Second)
 
-		c.leaveRoom(2, 64<<10)
-		c.awaitWaiting(1)
-		advance(30 * time.Second)
-		c.append(topic, 1)
-		c.append(c.create(0, NewTopic{Name: "local", Assignment: [][]int32{{3}}}), 1)
+		c.LeaveRoom(2, 64<<10)
+		awaitWaiting(c, 1)
+		nodetest.Advance(30 * time.Second)
+		c.Append(topic, 1)
+		c.Append(c.Create(0, node.NewTopic{Name: "local", Assignment: [][]int32{{3}}}), 1)
 	})
 }
 
 func TestRebuildWithoutRoomForTwoCopies(t *testing.T) {
-	runTight(t, 3, scrubOften, func(c *tightCluster) {
-		k := c.compacted()
-		c.fillCompacted(k)
-		k.awaitCompacted(c.nodes...)
-		c.leaveRoom(2, 200<<10)
+	nodetest.RunTight(t, 3, scrubOften, func(c *nodetest.TightCluster) {
+		k := createCompacted(c)
+		fillCompacted(c, k)
+		k.awaitCompacted(c.Nodes...)
+		c.LeaveRoom(2, 200<<10)
 
-		flipPrefix(c.t, c.fs[2])
-		c.awaitRebuilt(2)
-		k.awaitCompacted(c.nodes...)
+		flipPrefix(c.T, c.FS[2])
+		awaitRebuilt(c.Corruptible, 2)
+		k.awaitCompacted(c.Nodes...)
 	})
 }
 
 func TestRebuiltReplicaIsOutOfSyncFromTheStart(t *testing.T) {
-	runTight(t, 3, slowCopies, func(c *tightCluster) {
-		topic := c.load("a", 1, 2, 3)
-		c.nodes[2].moves.rebuilds.request(metadata.PartitionID{Topic: topic.ID}, errLostEntries)
-		c.awaitMove(topic)
+	nodetest.RunTight(t, 3, nodetest.SlowCopies, func(c *nodetest.TightCluster) {
+		topic := c.Load("a", 1, 2, 3)
+		c.Nodes[2].RequestRebuild(metadata.PartitionID{Topic: topic.ID}, node.ErrLostEntries)
+		c.AwaitMove(topic)
 
-		s, err := adminOf(c.nodes[0]).Status(c.t.Context(), adminapi.StatusArguments{Listed: 1})
+		s, err := c.Nodes[0].Admin.Status(c.T.Context(), adminapi.StatusArguments{Listed: 1})
 		if err != nil || s.UnderReplicated != 1 || s.Partitions[0].WaitsFor != "node 3 to catch up" {
-			c.t.Errorf("status = %+v, %v, want a partition that waits for node 3", s, err)
+			c.T.Errorf("status = %+v, %v, want a partition that waits for node 3", s, err)
 		}
 	})
 }
 
 // The old files of node 3 may have the last intact copy of what is corrupt on node 2.
 func TestOldFilesStayUnlessTheOthersAreIntact(t *testing.T) {
-	runTight(t, 3, nil, func(c *tightCluster) {
-		k := c.compacted()
-		c.fillCompacted(k)
-		k.awaitCompacted(c.nodes...)
-		c.leaveRoom(2, 200<<10)
+	nodetest.RunTight(t, 3, nil, func(c *nodetest.TightCluster) {
+		k := createCompacted(c)
+		fillCompacted(c, k)
+		k.awaitCompacted(c.Nodes...)
+		c.LeaveRoom(2, 200<<10)
 
-		flipPrefix(c.t, c.fs[1])
-		c.nodes[2].moves.rebuilds.request(metadata.PartitionID{Topic: k.topic.ID}, errLostEntries)
-		c.awaitWaiting(1)
-		advance(30 * time.Second)
-		if !c.hasAside(2) {
-			c.t.Fatal("the old files were deleted, although another replica is corrupt")
+		flipPrefix(c.T, c.FS[1])
+		c.Nodes[2].RequestRebuild(metadata.PartitionID{Topic: k.topic.ID}, node.ErrLostEntries)
+		awaitWaiting(c, 1)
+		nodetest.Advance(30 * time.Second)
+		if !hasAside(c, 2) {
+			c.T.Fatal("the old files were deleted, although another replica is corrupt")
 		}
 
-		c.fillers[2].clear(c.t)
-		eventually(c.t, "two rebuilds", func() bool { return c.replicaID(1) != replicaOn(2) })
-		c.awaitOn(k.topic, 1, 2, 3)
-		k.awaitCompacted(c.nodes...)
+		c.Fillers[2].Clear(c.T)
+		nodetest.Eventually(c.T, "two rebuilds", func() bool { return replicaID(c.Corruptible, 1) != replicaOn(2) })
+		c.AwaitOn(k.topic, 1, 2, 3)
+		k.awaitCompacted(c.Nodes...)
 	})
 }
 
 // leaveBehind stops node 3 with room bytes on its disk, until it needs a snapshot of 768 KiB.
-func (c *tightCluster) leaveBehind(room int64) *keyedTopic {
-	k := c.compacted()
-	c.fillCompacted(k)
-	k.awaitCompacted(c.nodes...)
-	c.leaveRoom(2, room)
+func leaveBehind(c *nodetest.TightCluster, room int64) *keyedTopic {
+	k := createCompacted(c)
+	fillCompacted(c, k)
+	k.awaitCompacted(c.Nodes...)
+	c.LeaveRoom(2, room)
 
 	// A leader keeps segments for a follower, so node 2 must take over for a snapshot to be needed.
-	c.stop(2)
-	k.write(c.nodes[0], 5)
-	k.awaitCompacted(c.nodes[1])
-	eventually(c.t, "a leadership transfer", func() bool {
-		p, _ := c.nodes[0].Partition(k.topic.ID, 0)
-		p.TransferLeadership(c.replicaID(1))
+	c.Stop(2)
+	k.write(c.Nodes[0], 5)
+	k.awaitCompacted(c.Nodes[1])
+	nodetest.Eventually(c.T, "a leadership transfer", func() bool {
+		p, _ := c.Nodes[0].Partition(k.topic.ID, 0)
+		p.TransferLeadership(replicaID(c.Corruptible, 1))
 		return !p.Status().Ready
 	})
-	advance(30 * time.Second) // node 1 deletes its segments when the partition next wakes
-	k.awaitCompacted(c.nodes[:2]...)
+	nodetest.Advance(30 * time.Second) // node 1 deletes its segments when the partition next wakes
+	k.awaitCompacted(c.Nodes[:2]...)
 
 	return k
 }
 
 func TestSnapshotWithoutRoomBesideTheOldFiles(t *testing.T) {
-	runTight(t, 3, nil, func(c *tightCluster) {
-		k := c.leaveBehind(200 << 10)
-		c.mustRestart(2)
-		c.awaitRebuilt(2)
-		k.awaitCompacted(c.nodes...)
+	nodetest.RunTight(t, 3, nil, func(c *nodetest.TightCluster) {
+		k := leaveBehind(c, 200<<10)
+		c.MustRestart(2)
+		awaitRebuilt(c.Corruptible, 2)
+		k.awaitCompacted(c.Nodes...)
 	})
 }
 
 // Without node 1 there is no majority for a rebuild, and writes need node 3.
 func TestNeededVoterTakesSnapshotWithinTheMargin(t *testing.T) {
-	runTight(t, 3, nil, func(c *tightCluster) {
-		k := c.leaveBehind(480 << 10)
-		c.mustRestart(2)
-		c.awaitWaiting(1)
+	nodetest.RunTight(t, 3, nil, func(c *nodetest.TightCluster) {
+		k := leaveBehind(c, 480<<10)
+		c.MustRestart(2)
+		awaitWaiting(c, 1)
 
-		c.stop(0)
-		k.awaitCompacted(c.nodes[1:]...)
-		advance(5 * time.Second)
-		k.write(c.nodes[c.leader(k.topic, 0)], 1)
+		c.Stop(0)
+		k.awaitCompacted(c.Nodes[1:]...)
+		nodetest.Advance(5 * time.Second)
+		k.write(c.Nodes[c.Leader(k.topic, 0)], 1)
 
-		if free := c.crowded[2].Swap(0); free < tightLowWater {
-			c.t.Errorf("node 3 had %d free bytes during the download, want it between its low-water mark and half of the margin", free)
+		if free := c.Crowded[2].Swap(0); free < nodetest.TightLowWater {
+			c.T.Errorf("node 3 had %d free bytes during the download, want it between its low-water mark and half of the margin", free)
 		}
 	})
 }
 
 func TestDeadNodeIsEvacuatedAsFarAsItFits(t *testing.T) {
-	runTight(t, 4, nil, func(c *tightCluster) {
-		topics := []*metadata.Topic{c.load("a", 1, 2, 4), c.load("b", 1, 2, 4), c.load("c", 1, 2, 4)}
-		c.leaveRoom(2, 1500<<10)
+	nodetest.RunTight(t, 4, nil, func(c *nodetest.TightCluster) {
+		topics := []*metadata.Topic{c.Load("a", 1, 2, 4), c.Load("b", 1, 2, 4), c.Load("c", 1, 2, 4)}
+		c.LeaveRoom(2, 1500<<10)
 
-		c.stop(3)
-		advance(tightDead)
-		c.awaitWaiting(2)
+		c.Stop(3)
+		nodetest.Advance(nodetest.TightDead)
+		awaitWaiting(c, 2)
 		for _, topic := range topics {
-			c.append(topic, 1)
+			c.Append(topic, 1)
 		}
-		if slices.ContainsFunc(c.nodes[0].Topics().All(), isMoving) {
-			c.t.Error("a move was started that does not fit")
+		if slices.ContainsFunc(c.Nodes[0].Topics().All(), nodetest.IsMoving) {
+			c.T.Error("a move was started that does not fit")
 		}
 
-		c.fillers[2].clear(c.t)
+		c.Fillers[2].Clear(c.T)
 		for _, topic := range topics {
-			c.awaitOn(topic, 1, 2, 3)
+			c.AwaitOn(topic, 1, 2, 3)
 		}
 
 		// The node returns with less space, and balancing must not fill it.
-		c.mustRestart(3)
-		eventually(c.t, "the removal of its replicas", func() bool { return c.nodes[3].Stats().ReplicasRemoved == 3 })
-		c.leaveRoom(3, 1500<<10)
-		advance(30 * time.Second)
-		c.awaitWaiting(0)
-		if got := c.nodes[0].Topics().Loads()[4].Replicas; got != 1 {
-			c.t.Errorf("node 4 has %d replicas, want the one that fits", got)
+		c.MustRestart(3)
+		nodetest.Eventually(c.T, "the removal of its replicas", func() bool { return c.Nodes[3].Stats().ReplicasRemoved == 3 })
+		c.LeaveRoom(3, 1500<<10)
+		nodetest.Advance(30 * time.Second)
+		awaitWaiting(c, 0)
+		if got := c.Nodes[0].Topics().Loads()[4].Replicas; got != 1 {
+			c.T.Errorf("node 4 has %d replicas, want the one that fits", got)
 		}
 	})
 }
 
-func (c *tightCluster) awaitMove(topic *metadata.Topic) {
-	c.t.Helper()
-	eventually(c.t, "a move", func() bool { return len(c.placementOf(topic).Learners) > 0 })
-}
-
 func TestMoveEndsWithItsReason(t *testing.T) {
-	setState := func(state metadata.NodeState) func(c *tightCluster) {
-		return func(c *tightCluster) {
-			mustSucceed(c.t, adminOf(c.nodes[0]).ChangeNodeState(c.t.Context(), 4, "", state))
+	setState := func(state metadata.NodeState) func(c *nodetest.TightCluster) {
+		return func(c *nodetest.TightCluster) {
+			nodetest.MustSucceed(c.T, c.Nodes[0].Admin.ChangeNodeState(c.T.Context(), 4, "", state))
 		}
 	}
-	die := func(c *tightCluster) {
-		c.stop(3)
-		advance(tightDead)
+	die := func(c *nodetest.TightCluster) {
+		c.Stop(3)
+		nodetest.Advance(nodetest.TightDead)
 	}
 
-	for name, test := range map[string]struct{ begin, end func(c *tightCluster) }{
-		"the node returns":             {die, func(c *tightCluster) { c.mustRestart(3) }},
-		"the room is taken":            {die, func(c *tightCluster) { c.leaveRoom(2, 64<<10) }},
+	for name, test := range map[string]struct {
+		begin, end func(c *nodetest.TightCluster)
+	}{
+		"the node returns":             {die, func(c *nodetest.TightCluster) { c.MustRestart(3) }},
+		"the room is taken":            {die, func(c *nodetest.TightCluster) { c.LeaveRoom(2, 64<<10) }},
 		"the decommission is canceled": {setState(metadata.NodeDecommissioning), setState(metadata.NodeActive)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runTight(t, 4, slowCopies, func(c *tightCluster) {
-				topic := c.load("a", 1, 2, 4)
+			nodetest.RunTight(t, 4, nodetest.SlowCopies, func(c *nodetest.TightCluster) {
+				topic := c.Load("a", 1, 2, 4)
 				test.begin(c)
-				c.awaitMove(topic)
+				c.AwaitMove(topic)
 
 				test.end(c)
-				c.awaitOn(topic, 1, 2, 4)
-				eventually(c.t, "the removal of the partial copy", func() bool { return c.nodes[2].Stats().ReplicasRemoved == 1 })
+				c.AwaitOn(topic, 1, 2, 4)
+				nodetest.Eventually(c.T, "the removal of the partial copy", func() bool { return c.Nodes[2].Stats().ReplicasRemoved == 1 })
 
-				revision := c.placementOf(topic).Revision
-				advance(15 * time.Second)
-				if p := c.placementOf(topic); p.Revision != revision {
-					c.t.Errorf("the move has started again: %+v", p)
+				revision := c.PlacementOf(topic).Revision
+				nodetest.Advance(15 * time.Second)
+				if p := c.PlacementOf(topic); p.Revision != revision {
+					c.T.Errorf("the move has started again: %+v", p)
 				}
 			})
 		})
@@ -359,24 +251,24 @@ func TestMoveEndsWithItsReason(t *testing.T) {
 
 // A rebuild is tried every second, and a rejected command would still take an entry of the log.
 func TestRebuildThatMustWaitWritesNoMetadata(t *testing.T) {
-	runTight(t, 3, nil, func(c *tightCluster) {
-		topic := c.load("a", 1, 2)
-		c.leaveRoom(2, 200<<10)
-		reassign(c.t, c.nodes[0], topic, 1, 2, 3)
-		n := c.nodes[2]
-		eventually(c.t, "one waiting copy", func() bool { return n.CopiesWithoutSpace() == 1 })
-		advance(10 * time.Second)
+	nodetest.RunTight(t, 3, nil, func(c *nodetest.TightCluster) {
+		topic := c.Load("a", 1, 2)
+		c.LeaveRoom(2, 200<<10)
+		nodetest.Reassign(c.T, c.Nodes[0], topic, 1, 2, 3)
+		n := c.Nodes[2]
+		nodetest.Eventually(c.T, "one waiting copy", func() bool { return n.CopiesWithoutSpace() == 1 })
+		nodetest.Advance(10 * time.Second)
 
 		id := metadata.PartitionID{Topic: topic.ID}
-		before := n.metadata.Applied()
-		n.moves.rebuilds.request(id, errLostEntries)
-		advance(10 * rebuildInterval)
+		before := n.Metadata().Applied()
+		n.RequestRebuild(id, node.ErrLostEntries)
+		nodetest.Advance(10 * node.RebuildInterval)
 
-		if n.moves.rebuilds.reason(id) == nil {
-			c.t.Error("the rebuild is not pending, although the partition has only two voters")
+		if n.RebuildReason(id) == nil {
+			c.T.Error("the rebuild is not pending, although the partition has only two voters")
 		}
-		if after := n.metadata.Applied(); after != before {
-			c.t.Errorf("the metadata log grew from %d to %d", before, after)
+		if after := n.Metadata().Applied(); after != before {
+			c.T.Errorf("the metadata log grew from %d to %d", before, after)
 		}
 	})
 }

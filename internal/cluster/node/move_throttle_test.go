@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"strings"
@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // Two partitions of 200 kB move from nodes 1 and 2 to node 3, each at 20 kB/s or faster.
@@ -26,38 +28,38 @@ func TestThrottleSettingsLimitMoves(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cluster := startCluster(t, 3)
-				defer cluster.stopAll()
-				n := cluster.nodes[0]
+				cluster := nodetest.StartCluster(t, 3)
+				defer cluster.StopAll()
+				n := cluster.Nodes[0]
 				if err := n.Finalize(t.Context(), nil); err != nil {
 					t.Fatal(err)
 				}
-				topic := cluster.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1}, {2}}})
+				topic := cluster.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}, {2}}})
 				if err := n.AlterNodes(t.Context(), c.node, metadata.Change{Set: c.settings}); err != nil {
 					t.Fatal(err)
 				}
 				alterTopic(t, n, topic, c.listed)
 				var moves []metadata.Move
-				producer := producerID(t, n)
+				producer := nodetest.ProducerID(t, n)
 				for i := range int32(2) {
-					p, _ := cluster.nodes[cluster.leader(topic, i)].Partition(topic.ID, i)
+					p, _ := cluster.Nodes[cluster.Leader(topic, i)].Partition(topic.ID, i)
 					for sequence := range batch.Sequence(20) {
-						acks := make(done, 1)
-						if err := p.Submit(submissionOf(t, producer, sequence, acks, strings.Repeat("x", 10_000))); err != nil || (<-acks).Err != nil {
+						acks := make(nodetest.Acks, 1)
+						if err := p.Submit(nodetest.SubmissionOf(t, producer, sequence, acks, strings.Repeat("x", 10_000))); err != nil || (<-acks).Err != nil {
 							t.Fatal("batch was not stored:", err)
 						}
 					}
 					moves = append(moves, metadata.Move{PartitionID: metadata.PartitionID{Topic: topic.ID, Partition: i}, Nodes: []int32{3}})
 				}
-				if result, err := n.client.Propose(t.Context(), &metadata.Reassign{Moves: moves}); err != nil || result.Rejected != nil {
+				if result, err := n.Metadata().Propose(t.Context(), &metadata.Reassign{Moves: moves}); err != nil || result.Rejected != nil {
 					t.Fatal(err, result.Rejected)
 				}
-				advance(want / 2)
-				if s, adding := cluster.nodes[1].Stats(), cluster.nodes[2].Stats().ReplicasAdding; s.Reassigning != 1 || s.ReplicasAdding != 0 || adding == 0 ||
+				nodetest.Advance(want / 2)
+				if s, adding := cluster.Nodes[1].Stats(), cluster.Nodes[2].Stats().ReplicasAdding; s.Reassigning != 1 || s.ReplicasAdding != 0 || adding == 0 ||
 					s.ReassigningBytes < 50_000 || s.ReassigningBytes > 150_000 {
 					t.Errorf("halfway: node 2 has %d bytes left in %d partitions, and node 3 adds %d replicas", s.ReassigningBytes, s.Reassigning, adding)
 				}
-				took := want/2 + eventually(t, "the moves", func() bool {
+				took := want/2 + nodetest.Eventually(t, "the moves", func() bool {
 					moved, _ := n.Topics().ByID(topic.ID)
 					return moved.Partitions[0].Settled() && moved.Partitions[1].Settled()
 				})

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"fmt"
@@ -10,60 +10,62 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // awaitIntactOn waits until the partition has settled on a number of nodes, and checks that each of
 // them can read every record.
-func (c *corruptible) awaitIntactOn(replicas int) {
-	c.t.Helper()
+func awaitIntactOn(c *nodetest.Corruptible, replicas int) {
+	c.T.Helper()
 	var p metadata.Partition
-	eventually(c.t, fmt.Sprint(replicas, " settled replicas"), func() bool {
-		p = c.awaitTopic(0, "payments").Partitions[0]
+	nodetest.Eventually(c.T, fmt.Sprint(replicas, " settled replicas"), func() bool {
+		p = c.AwaitTopic(0, "payments").Partitions[0]
 		return p.Settled() && len(p.Replicas) == replicas
 	})
 	for _, node := range p.Replicas {
-		for offset := range batch.Offset(c.next) {
-			if err := readAt(c.nodes[node-1], c.topic, offset); err != nil {
-				c.t.Fatalf("offset %d on node %d, which stays: %v", offset, node, err)
+		for offset := range batch.Offset(c.Next) {
+			if err := nodetest.ReadAt(c.Nodes[node-1], c.Topic, offset); err != nil {
+				c.T.Fatalf("offset %d on node %d, which stays: %v", offset, node, err)
 			}
 		}
 	}
 }
 
-func (c *corruptible) setFactor(factor int) {
-	c.t.Helper()
-	moves, err := adminOf(c.nodes[0]).PlanReplicationFactor(c.t.Context(), c.awaitTopic(0, "payments"), factor)
+func setFactor(c *nodetest.Corruptible, factor int) {
+	c.T.Helper()
+	moves, err := c.Nodes[0].Admin.PlanReplicationFactor(c.T.Context(), c.AwaitTopic(0, "payments"), factor)
 	if err == nil {
-		err = adminOf(c.nodes[0]).Reassign(c.t.Context(), moves)
+		err = c.Nodes[0].Admin.Reassign(c.T.Context(), moves)
 	}
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 }
 
-func (c *corruptible) moving() *movingPartition {
-	return &movingPartition{testCluster: c.testCluster, id: metadata.PartitionID{Topic: c.topic.ID}}
+func partitionMoves(c *nodetest.Corruptible) *nodetest.MovingPartition {
+	return &nodetest.MovingPartition{Cluster: c.Cluster, ID: metadata.PartitionID{Topic: c.Topic.ID}}
 }
 
 // pinTo starts a move to nodes that an operator has chosen.
-func (c *corruptible) pinTo(nodes ...int32) {
-	c.t.Helper()
-	if err := adminOf(c.nodes[0]).Reassign(c.t.Context(), []metadata.Move{{PartitionID: c.moving().id, Nodes: nodes, Pinned: true}}); err != nil {
-		c.t.Fatal(err)
+func pinTo(c *nodetest.Corruptible, nodes ...int32) {
+	c.T.Helper()
+	if err := c.Nodes[0].Admin.Reassign(c.T.Context(), []metadata.Move{{PartitionID: partitionMoves(c).ID, Nodes: nodes, Pinned: true}}); err != nil {
+		c.T.Fatal(err)
 	}
 }
 
 // restartWithSegmentFault restarts node 2, and then injects a fault into its second segment.
-func (c *corruptible) restartWithSegmentFault(fault errfs.Fault) *errfs.Faults {
-	c.t.Helper()
-	faults := c.restartWithFaults(1)
-	c.mustRestart(1)
-	c.awaitInSync(2)
-	fault.Path = filesOf(c.t, c.fs[1], 1, ".log")[1]
+func restartWithSegmentFault(c *nodetest.Corruptible, fault errfs.Fault) *errfs.Faults {
+	c.T.Helper()
+	faults := restartWithFaults(c.Cluster, 1)
+	c.MustRestart(1)
+	awaitInSync(c.Cluster, 2)
+	fault.Path = nodetest.FilesOf(c.T, c.FS[1], 1, ".log")[1]
 	faults.Set(fault)
 	return faults
 }
@@ -77,14 +79,14 @@ func TestLowerFactorKeepsOnlyVerifiedReplicas(t *testing.T) {
 		patchable       bool
 	}{{1, 0, true}, {1, 0, false}, {2, 1, true}, {2, 1, false}} {
 		t.Run(fmt.Sprintf("%+v", test), func(t *testing.T) {
-			runCorruptible(t, func(t *testing.T, c *corruptible) {
-				disks := c.fs
+			nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
+				disks := c.FS
 				if !test.patchable {
-					disks = c.restartUnpatchable()
+					disks = c.RestartUnpatchable()
 				}
-				flipFirstRecord(t, disks[test.corrupt], 1)
-				c.setFactor(test.factor)
-				c.awaitIntactOn(test.factor)
+				nodetest.FlipFirstRecord(t, disks[test.corrupt], 1)
+				setFactor(c, test.factor)
+				awaitIntactOn(c, test.factor)
 			})
 		})
 	}
@@ -93,16 +95,16 @@ func TestLowerFactorKeepsOnlyVerifiedReplicas(t *testing.T) {
 // The operator has chosen the corrupt replica, so the move waits and no copy is deleted.
 func TestMoveToCorruptReplicaWaitsForItsRepair(t *testing.T) {
 	t.Parallel()
-	runCorruptible(t, func(t *testing.T, c *corruptible) {
-		disks := c.restartUnpatchable()
-		flipFirstRecord(t, disks[1], 1)
-		c.pinTo(2)
-		advance(10 * time.Second)
-		if p := c.awaitTopic(0, "payments").Partitions[0].Placement(); !slices.Equal(metadata.NodesOf(p.Voters), []int32{1, 2, 3}) {
+	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
+		disks := c.RestartUnpatchable()
+		nodetest.FlipFirstRecord(t, disks[1], 1)
+		pinTo(c, 2)
+		nodetest.Advance(10 * time.Second)
+		if p := c.AwaitTopic(0, "payments").Partitions[0].Placement(); !slices.Equal(metadata.NodesOf(p.Voters), []int32{1, 2, 3}) {
 			t.Fatalf("voters = %x, want all three", p.Voters)
 		}
-		flipFirstRecord(t, disks[1], 1)
-		c.awaitIntactOn(1)
+		nodetest.FlipFirstRecord(t, disks[1], 1)
+		awaitIntactOn(c, 1)
 	})
 }
 
@@ -110,36 +112,36 @@ func TestMoveToCorruptReplicaWaitsForItsRepair(t *testing.T) {
 // stay. The status advises to cancel the move, and the replica is then rebuilt.
 func TestCanceledMoveLetsCorruptReplicaBeRebuilt(t *testing.T) {
 	t.Parallel()
-	runCorruptible(t, func(t *testing.T, c *corruptible) {
-		disk := c.fs[1]
-		faults := c.restartWithSegmentFault(errfs.Fault{Kinds: []errfs.Kind{errfs.OpWrite}, Errno: syscall.EIO})
-		flipFirstRecord(t, disk, 1)
-		c.pinTo(2)
-		advance(20 * time.Second) // the next attempt to patch is seconds away
-		s, err := adminOf(c.nodes[0]).Status(t.Context(), adminapi.StatusArguments{Listed: 1})
+	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
+		disk := c.FS[1]
+		faults := restartWithSegmentFault(c, errfs.Fault{Kinds: []errfs.Kind{errfs.OpWrite}, Errno: syscall.EIO})
+		nodetest.FlipFirstRecord(t, disk, 1)
+		pinTo(c, 2)
+		nodetest.Advance(20 * time.Second) // the next attempt to patch is seconds away
+		s, err := c.Nodes[0].Admin.Status(t.Context(), adminapi.StatusArguments{Listed: 1})
 		if err != nil || len(s.Partitions) != 1 || !strings.Contains(s.Partitions[0].WaitsFor, "`oncemq cluster cancel-moves payments`") {
 			t.Fatalf("Status lists %+v, %v, want the advice to cancel the move", s.Partitions, err)
 		}
 		faults.Set() // the new replica's files have the same names
-		c.moving().moveTo()
-		c.awaitRebuilt(1)
-		c.awaitIntactOn(3)
+		partitionMoves(c).MoveTo()
+		awaitRebuilt(c, 1)
+		awaitIntactOn(c, 3)
 	})
 }
 
 // An operator may cancel a move to spare the disks, so that must not start another verification.
 func TestCanceledMoveVerifiesNothingAgain(t *testing.T) {
 	t.Parallel()
-	runCorruptible(t, func(t *testing.T, c *corruptible) {
-		faults := c.restartWithSegmentFault(errfs.Fault{Kinds: []errfs.Kind{errfs.OpRead}, Delay: 5 * time.Second})
-		c.moving().moveTo(1, 2)
-		advance(2 * time.Second)
-		read := c.nodes[0].RepairStats().ScrubbedBytes
-		c.moving().moveTo()
+	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
+		faults := restartWithSegmentFault(c, errfs.Fault{Kinds: []errfs.Kind{errfs.OpRead}, Delay: 5 * time.Second})
+		partitionMoves(c).MoveTo(1, 2)
+		nodetest.Advance(2 * time.Second)
+		read := c.Nodes[0].RepairStats().ScrubbedBytes
+		partitionMoves(c).MoveTo()
 		faults.Set()
-		c.awaitIntactOn(3)
-		advance(5 * time.Second)
-		if now := c.nodes[0].RepairStats().ScrubbedBytes; read == 0 || now != read {
+		awaitIntactOn(c, 3)
+		nodetest.Advance(5 * time.Second)
+		if now := c.Nodes[0].RepairStats().ScrubbedBytes; read == 0 || now != read {
 			t.Errorf("node 1 has read %d bytes before the cancellation and %d in all, want one verification", read, now)
 		}
 	})
@@ -151,21 +153,21 @@ func TestManySimultaneousMovesAreAllVerified(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const partitions = 200
-		c := startCluster(t, 4)
-		defer c.stopAll()
-		topic := c.create(0, NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{{3, 1, 4}}, partitions)})
-		c.leader(topic, partitions-1)
+		c := nodetest.StartCluster(t, 4)
+		defer c.StopAll()
+		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{{3, 1, 4}}, partitions)})
+		c.Leader(topic, partitions-1)
 		slow := memnet.Fault{Latency: 300 * time.Millisecond}
-		c.net.SetFault(slow, memnet.Link{c.founders[2], c.founders[0]}, memnet.Link{c.founders[2], c.founders[1]})
+		c.Net.SetFault(slow, memnet.Link{c.Founders[2], c.Founders[0]}, memnet.Link{c.Founders[2], c.Founders[1]})
 		var moves []metadata.Move
 		for i := range int32(partitions) {
 			moves = append(moves, metadata.Move{PartitionID: metadata.PartitionID{Topic: topic.ID, Partition: i}, Nodes: []int32{3, 1, 2}})
 		}
-		if err := adminOf(c.nodes[0]).Reassign(t.Context(), moves); err != nil {
+		if err := c.Nodes[0].Admin.Reassign(t.Context(), moves); err != nil {
 			t.Fatal(err)
 		}
-		advance(time.Minute)
-		eventually(t, "the end of all moves", func() bool { return !isMoving(c.awaitTopic(0, "payments")) })
+		nodetest.Advance(time.Minute)
+		nodetest.Eventually(t, "the end of all moves", func() bool { return !nodetest.IsMoving(c.AwaitTopic(0, "payments")) })
 	})
 }
 
@@ -173,30 +175,30 @@ func TestManySimultaneousMovesAreAllVerified(t *testing.T) {
 // log and takes a small one that was queued last.
 func TestVerifierDropsCanceledMoveAndTakesSmallestLog(t *testing.T) {
 	t.Parallel()
-	runCorruptible(t, func(t *testing.T, c *corruptible) {
-		canceled, large, small := c.topic, c.createOn("large", nil, 0, 1, 2), c.createOn("small", nil, 0, 1, 2)
-		c.topic, c.next = large, 0
-		c.produce(30)
-		faults := c.restartWithFaults(1)
-		c.mustRestart(1)
-		c.awaitInSync(4)
+	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
+		canceled, large, small := c.Topic, c.CreateOn("large", nil, 0, 1, 2), c.CreateOn("small", nil, 0, 1, 2)
+		c.Topic, c.Next = large, 0
+		c.Produce(30)
+		faults := restartWithFaults(c.Cluster, 1)
+		c.MustRestart(1)
+		awaitInSync(c.Cluster, 4)
 		slow := func(path string) errfs.Fault {
 			return errfs.Fault{Kinds: []errfs.Kind{errfs.OpRead}, Path: path, Delay: 20 * time.Second}
 		}
-		first := filesOf(t, c.fs[1], 1, ".log")
+		first := nodetest.FilesOf(t, c.FS[1], 1, ".log")
 		brief := slow(first[0])
 		brief.Delay = 2 * time.Second
-		faults.Set(brief, slow(first[1]), slow(filesOf(t, c.fs[1], 2, ".log")[0]))
+		faults.Set(brief, slow(first[1]), slow(nodetest.FilesOf(t, c.FS[1], 2, ".log")[0]))
 		defer faults.Set()
 		move := func(topic *metadata.Topic, nodes ...int32) {
-			(&movingPartition{testCluster: c.testCluster, id: metadata.PartitionID{Topic: topic.ID}}).moveTo(nodes...)
-			advance(500 * time.Millisecond)
+			(&nodetest.MovingPartition{Cluster: c.Cluster, ID: metadata.PartitionID{Topic: topic.ID}}).MoveTo(nodes...)
+			nodetest.Advance(500 * time.Millisecond)
 		}
 		move(canceled, 1, 2)
 		move(large, 1, 2)
 		move(small, 1, 2)
 		move(canceled)
-		if took := eventually(t, "the small move", func() bool { return !isMoving(c.awaitTopic(0, "small")) }); took > 15*time.Second {
+		if took := nodetest.Eventually(t, "the small move", func() bool { return !nodetest.IsMoving(c.AwaitTopic(0, "small")) }); took > 15*time.Second {
 			t.Errorf("the small move took %v of virtual time", took)
 		}
 	})

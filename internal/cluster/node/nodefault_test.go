@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -16,14 +16,13 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // randomNode returns a running node.
-func (c *testCluster) randomNode(rng *rand.Rand) *Node {
+func randomNode(c *nodetest.Cluster, rng *rand.Rand) *nodetest.Node {
 	for {
-		c.mu.Lock()
-		n := c.nodes[rng.IntN(len(c.nodes))]
-		c.mu.Unlock()
+		n := c.NodeAt(rng.IntN(len(c.Nodes)))
 		if n != nil {
 			return n
 		}
@@ -32,31 +31,31 @@ func (c *testCluster) randomNode(rng *rand.Rand) *Node {
 
 // injectFaults takes one random node at a time down and up again, by a kill, a network partition, a
 // power loss or a clean shutdown.
-func (c *testCluster) injectFaults(rng *rand.Rand, rounds int) {
+func injectFaults(c *nodetest.Cluster, rng *rand.Rand, rounds int) {
 	pause := func(limit time.Duration) { <-time.After(time.Duration(rng.Int64N(int64(limit)))) }
 	back := func(i int) {
-		if err := c.start(i); err != nil {
-			c.t.Errorf("restart of node %d: %v", i+1, err)
+		if err := c.Start(i); err != nil {
+			c.T.Errorf("restart of node %d: %v", i+1, err)
 		}
 	}
 	for range rounds {
 		pause(4 * time.Second)
-		switch i := rng.IntN(len(c.nodes)); rng.IntN(4) {
+		switch i := rng.IntN(len(c.Nodes)); rng.IntN(4) {
 		case 0:
-			c.kill(i)
+			c.Kill(i)
 			pause(4 * time.Second)
 			back(i)
 		case 1:
-			c.net.Isolate(c.founders[i])
+			c.Net.Isolate(c.Founders[i])
 			pause(6 * time.Second)
-			c.net.Reconnect(c.founders[i])
+			c.Net.Reconnect(c.Founders[i])
 		case 2:
-			c.powerOff(i, rng)
+			c.PowerOff(i, rng)
 			pause(4 * time.Second)
 			back(i)
 		default:
-			c.nodes[i].Drain(c.t.Context())
-			c.stop(i)
+			c.Nodes[i].Drain(c.T.Context())
+			c.Stop(i)
 			pause(2 * time.Second)
 			back(i)
 		}
@@ -65,7 +64,7 @@ func (c *testCluster) injectFaults(rng *rand.Rand, rounds int) {
 
 // sender is a producer that retries each batch on the current leader until it is acknowledged.
 type sender struct {
-	cluster *testCluster
+	cluster *nodetest.Cluster
 	topic   *metadata.Topic
 	id      batch.ProducerID
 	offsets []batch.Offset // of the acknowledged batches
@@ -84,18 +83,16 @@ func (s *sender) run(rng *rand.Rand, stop <-chan struct{}) {
 
 // send sends a batch until it is stored.
 func (s *sender) send(rng *rand.Rand, sequence int32, stop <-chan struct{}) (batch.Offset, bool) {
-	t := s.cluster.t
+	t := s.cluster.T
 	for {
 		select {
 		case <-stop:
 			return 0, false
 		case <-time.After(10 * time.Millisecond):
 		}
-		n := s.cluster.randomNode(rng)
+		n := randomNode(s.cluster, rng)
 		if leader := n.Leadership(s.topic, 0).Leader; leader > 0 && leader != n.NodeID() {
-			s.cluster.mu.Lock()
-			n = s.cluster.nodes[leader-1]
-			s.cluster.mu.Unlock()
+			n = s.cluster.NodeAt(int(leader) - 1)
 		}
 		if n == nil {
 			continue
@@ -104,8 +101,8 @@ func (s *sender) send(rng *rand.Rand, sequence int32, stop <-chan struct{}) (bat
 		if !ok {
 			continue
 		}
-		d := make(done, 1)
-		b := submission(t, s.id, batch.Sequence(sequence), d)
+		d := make(nodetest.Acks, 1)
+		b := nodetest.Submission(t, s.id, batch.Sequence(sequence), d)
 		b.Acks = -1
 		if p.Submit(b) != nil {
 			continue
@@ -125,8 +122,8 @@ func (s *sender) send(rng *rand.Rand, sequence int32, stop <-chan struct{}) (bat
 }
 
 // check verifies that each batch is stored once, in order, at its acknowledged offset.
-func (s *sender) check(n *Node) {
-	all, _ := readAll(s.cluster.t, n, s.topic)
+func (s *sender) check(n *nodetest.Node) {
+	all, _ := nodetest.ReadAll(s.cluster.T, n, s.topic)
 	var next batch.Sequence
 	for left := all; len(left) > 0; left = left[12+binary.BigEndian.Uint32(left[8:]):] {
 		h, ok := batch.ParseHeader(left)
@@ -134,34 +131,34 @@ func (s *sender) check(n *Node) {
 			continue
 		}
 		if h.BaseSequence != next || int(next) < len(s.offsets) && s.offsets[next] != h.BaseOffset {
-			s.cluster.t.Errorf("producer %x: sequence %d at offset %d, want sequence %d at its acknowledged offset", s.id, h.BaseSequence, h.BaseOffset, next)
+			s.cluster.T.Errorf("producer %x: sequence %d at offset %d, want sequence %d at its acknowledged offset", s.id, h.BaseSequence, h.BaseOffset, next)
 		}
 		next = h.BaseSequence + 1
 	}
 	if int(next) < len(s.offsets) {
-		s.cluster.t.Errorf("producer %x: %d batches acknowledged, %d stored", s.id, len(s.offsets), next)
+		s.cluster.T.Errorf("producer %x: %d batches acknowledged, %d stored", s.id, len(s.offsets), next)
 	}
 }
 
 // churnTopics creates and deletes topics on random nodes until stop is closed.
-func (c *testCluster) churnTopics(rng *rand.Rand, stop <-chan struct{}) {
+func churnTopics(c *nodetest.Cluster, rng *rand.Rand, stop <-chan struct{}) {
 	for i := 0; ; i++ {
 		select {
 		case <-stop:
 			return
 		case <-time.After(time.Duration(rng.IntN(500)) * time.Millisecond):
 		}
-		ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Second)
-		n := c.randomNode(rng)
+		ctx, cancel := context.WithTimeout(c.T.Context(), 5*time.Second)
+		n := randomNode(c, rng)
 		if topics := n.Topics().All(); len(topics) > 6 {
 			t := topics[rng.IntN(len(topics))]
 			if t.Name[0] == 'x' {
 				err := n.DeleteTopic(ctx, t)
-				checkAdminError(c.t, "delete", err, metadata.ErrUnknownTopic)
+				checkAdminError(c.T, "delete", err, metadata.ErrUnknownTopic)
 			}
 		} else {
-			_, err := n.CreateTopic(ctx, newTopic(fmt.Sprintf("x%d", rng.IntN(10)), 1+rng.Int32N(3), int16(1+rng.IntN(3))), false)
-			checkAdminError(c.t, "create", err, metadata.ErrTopicExists)
+			_, err := n.CreateTopic(ctx, nodetest.NewTopic(fmt.Sprintf("x%d", rng.IntN(10)), 1+rng.Int32N(3), int16(1+rng.IntN(3))), false)
+			checkAdminError(c.T, "create", err, metadata.ErrTopicExists)
 		}
 		cancel()
 	}
@@ -178,11 +175,11 @@ func checkAdminError(t *testing.T, what string, err, rejection error) {
 
 // awaitConvergence waits until all nodes have the same topics, a leader for each partition, and no
 // other Raft groups.
-func (c *testCluster) awaitConvergence() {
-	c.t.Helper()
-	eventually(c.t, "the nodes agree", func() bool {
-		for i, n := range c.nodes {
-			if !sameTopics(c.nodes[0].Topics(), n.Topics()) {
+func awaitConvergence(c *nodetest.Cluster) {
+	c.T.Helper()
+	nodetest.Eventually(c.T, "the nodes agree", func() bool {
+		for i, n := range c.Nodes {
+			if !sameTopics(c.Nodes[0].Topics(), n.Topics()) {
 				return false
 			}
 			local := 0
@@ -196,7 +193,7 @@ func (c *testCluster) awaitConvergence() {
 					}
 				}
 			}
-			if len(groupDirs(c.t, c.fs[i])) != local {
+			if len(nodetest.GroupDirs(c.T, c.FS[i])) != local {
 				return false
 			}
 		}
@@ -220,33 +217,33 @@ func TestRollingFaultsLoseNothing(t *testing.T) {
 }
 
 func testFaults(t *testing.T, seed uint64) {
-	c := startCluster(t, 3)
+	c := nodetest.StartCluster(t, 3)
 	var all sync.WaitGroup
 	stop := make(chan struct{})
 	var senders []*sender
 	for i := range uint64(3) {
-		topic := c.create(int(i), newTopic(fmt.Sprintf("payments%d", i), 1, 3))
+		topic := c.Create(int(i), nodetest.NewTopic(fmt.Sprintf("payments%d", i), 1, 3))
 		for j := range uint64(2) {
-			s := &sender{cluster: c, topic: topic, id: producerID(t, c.nodes[j])}
+			s := &sender{cluster: c, topic: topic, id: nodetest.ProducerID(t, c.Nodes[j])}
 			senders = append(senders, s)
 			all.Go(func() { s.run(rand.New(rand.NewPCG(seed, 10*i+j)), stop) })
 		}
 	}
-	all.Go(func() { c.churnTopics(rand.New(rand.NewPCG(seed, 100)), stop) })
-	c.injectFaults(rand.New(rand.NewPCG(seed, 200)), 12)
+	all.Go(func() { churnTopics(c, rand.New(rand.NewPCG(seed, 100)), stop) })
+	injectFaults(c, rand.New(rand.NewPCG(seed, 200)), 12)
 	close(stop)
 	all.Wait()
-	c.awaitConvergence()
-	for i := range c.nodes {
-		c.powerOff(i, rand.New(rand.NewPCG(seed, uint64(300+i))))
+	awaitConvergence(c)
+	for i := range c.Nodes {
+		c.PowerOff(i, rand.New(rand.NewPCG(seed, uint64(300+i))))
 	}
-	c.startAll()
-	c.awaitConvergence()
+	c.StartAll()
+	awaitConvergence(c)
 	for _, s := range senders {
 		if len(s.offsets) < 20 {
 			t.Errorf("producer %x: only %d batches are stored", s.id, len(s.offsets))
 		}
-		s.check(c.nodes[c.leader(s.topic, 0)])
+		s.check(c.Nodes[c.Leader(s.topic, 0)])
 	}
-	c.stopAll()
+	c.StopAll()
 }

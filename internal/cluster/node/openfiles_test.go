@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"testing"
@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // A node works and restarts with many more files than the process can open, even if
@@ -17,18 +18,18 @@ func TestMoreFilesThanOpenFileLimit(t *testing.T) {
 	for _, limit := range []int{8, 1000} {
 		mem := memfs.New()
 		scarce := errfs.NewFileLimit(mem, 48)
-		cfg := smallSegments()
+		cfg := nodetest.SmallSegments()
 		cfg.OpenFiles = limit
-		n := openWith(t, scarce, cfg)
-		id := producerID(t, n)
+		n := nodetest.OpenWith(t, scarce, cfg)
+		id := nodetest.ProducerID(t, n)
 		var topics []*metadata.Topic
 		for _, name := range []string{"a", "b", "c", "d"} {
-			topics = append(topics, create(t, n, name, 4))
+			topics = append(topics, nodetest.Create(t, n, name, 4))
 		}
 		const batches = 60
 		for i := range batch.Sequence(batches) {
 			for _, topic := range topics {
-				if a := produce(t, n, topic, id, i); a.Err != nil || a.Base != batch.Offset(i) {
+				if a := nodetest.Produce(t, n, topic, id, i); a.Err != nil || a.Base != batch.Offset(i) {
 					t.Fatalf("batch %d: %+v", i, a)
 				}
 			}
@@ -36,22 +37,22 @@ func TestMoreFilesThanOpenFileLimit(t *testing.T) {
 		for range 2 {
 			files := 0
 			for g := range seglog.GroupID(17) {
-				files += len(filesOf(t, mem, g, ""))
+				files += len(nodetest.FilesOf(t, mem, g, ""))
 			}
 			if files < 100 {
 				t.Fatalf("there are only %d files", files)
 			}
 			for _, topic := range topics {
-				if _, offsets := readAll(t, n, topic); len(offsets) != batches {
+				if _, offsets := nodetest.ReadAll(t, n, topic); len(offsets) != batches {
 					t.Fatalf("read %d batches, want 60", len(offsets))
 				}
 			}
-			closeNode(t, n)
+			nodetest.Close(t, n)
 			if open, _ := scarce.Files(); open != 0 {
 				t.Fatalf("%d files open after Close, want 0", open)
 			}
-			n = openWith(t, scarce, cfg)
+			n = nodetest.OpenWith(t, scarce, cfg)
 		}
-		closeNode(t, n)
+		nodetest.Close(t, n)
 	}
 }

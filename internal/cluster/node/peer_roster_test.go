@@ -1,13 +1,10 @@
-package node
+package node_test
 
 import (
 	"context"
 	"errors"
-	"fmt"
-	"log/slog"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"path"
 	"slices"
 	"strings"
@@ -17,62 +14,14 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
-
-// startAt starts node i, which may be the next new one, at a peer address and with seeds instead of
-// the founder list. It returns what the node passes to Env.Fatal.
-func (c *testCluster) startAt(i int, address string, seeds ...string) (fatal <-chan error, err error) {
-	c.mu.Lock()
-	if i == len(c.nodes) {
-		c.nodes, c.fs, c.boots = append(c.nodes, nil), append(c.fs, memfs.New()), append(c.boots, 0)
-	}
-	e := env(c.t, c.fs[i], c.boots[i])
-	c.mu.Unlock()
-	failed := make(chan error, 1)
-	e.Dial, e.Clock, e.Fatal = c.net.Dialer(address), &c.clocks[i], func(err error) { failed <- err }
-	if os.Getenv("NODE_TEST_LOG") != "" {
-		e.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("on", i+1)
-	}
-	c.net.Reconnect(address)
-	cfg := config
-	cfg.Host, cfg.Join, cfg.PeerAddress, cfg.PeerListener = fmt.Sprintf("kafka%d", i+1), seeds, address, c.net.Listen(address)
-	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
-	defer cancel()
-	n, err := openWithMover(ctx, e, cfg)
-	c.set(i, n)
-	return failed, err
-}
-
-func (c *testCluster) mustStartAt(i int, address string, seeds ...string) (fatal <-chan error) {
-	c.t.Helper()
-	fatal, err := c.startAt(i, address, seeds...)
-	if err != nil {
-		c.t.Fatalf("node %d: %v", i+1, err)
-	}
-	return fatal
-}
-
-func (c *testCluster) mustRestart(nodes ...int) {
-	c.t.Helper()
-	var all sync.WaitGroup
-	for _, i := range nodes {
-		all.Go(func() {
-			if err := c.start(i); err != nil {
-				c.t.Errorf("node %d: %v", i+1, err)
-			}
-		})
-	}
-	if all.Wait(); c.t.Failed() {
-		c.t.FailNow()
-	}
-}
-
-func (c *testCluster) copyOf(i int) vfs.FS { return c.fs[i].(*memfs.FS).KillClone() }
 
 // contentsOf returns the files below a directory.
 func contentsOf(t *testing.T, fsys vfs.FS, dir string) map[string]string {
@@ -102,31 +51,31 @@ func contentsOf(t *testing.T, fsys vfs.FS, dir string) map[string]string {
 
 func awaitFatal(t *testing.T, fatal <-chan error) error {
 	t.Helper()
-	eventually(t, "the node stops", func() bool { return len(fatal) > 0 })
+	nodetest.Eventually(t, "the node stops", func() bool { return len(fatal) > 0 })
 	return <-fatal
 }
 
 func wantRejected(t *testing.T, err, reason error, remedy string) {
 	t.Helper()
-	if !errors.Is(err, ErrRejected) || !errors.Is(err, reason) || !strings.Contains(err.Error(), remedy) {
+	if !errors.Is(err, node.ErrRejected) || !errors.Is(err, reason) || !strings.Contains(err.Error(), remedy) {
 		t.Fatalf("error = %v, want ErrRejected for %q that says %q", err, reason, remedy)
 	}
 }
 
 // wantRejectedStart starts node i, which must fail and change no file but those named.
-func (c *testCluster) wantRejectedStart(i int, address string, reason error, remedy string, changed ...string) {
-	c.t.Helper()
-	before := contentsOf(c.t, c.fs[i], config.Dir)
-	_, err := c.startAt(i, address)
-	wantRejected(c.t, err, reason, remedy)
-	for name, content := range contentsOf(c.t, c.fs[i], config.Dir) {
+func wantRejectedStart(c *nodetest.Cluster, i int, address string, reason error, remedy string, changed ...string) {
+	c.T.Helper()
+	before := contentsOf(c.T, c.FS[i], nodetest.Config.Dir)
+	_, err := c.StartAt(i, address)
+	wantRejected(c.T, err, reason, remedy)
+	for name, content := range contentsOf(c.T, c.FS[i], nodetest.Config.Dir) {
 		if was, existed := before[name]; (!existed || was != content) && !slices.Contains(changed, path.Base(name)) {
-			c.t.Errorf("the rejected start has changed %s", name)
+			c.T.Errorf("the rejected start has changed %s", name)
 		}
 	}
 }
 
-func peerIDs(n *Node) (ids []transport.NodeID) {
+func peerIDs(n *nodetest.Node) (ids []transport.NodeID) {
 	for _, p := range n.Peers() {
 		ids = append(ids, p.ID)
 	}
@@ -137,42 +86,42 @@ func peerIDs(n *Node) (ids []transport.NodeID) {
 // peers have restarted. The current directory still starts.
 func TestRestoredDirectoryIsRejected(t *testing.T) {
 	t.Parallel()
-	for name, age := range map[string]func(c *testCluster, topic *metadata.Topic) (older vfs.FS){
-		"restarted": func(c *testCluster, _ *metadata.Topic) vfs.FS {
-			c.stop(2)
-			older := c.copyOf(2)
-			c.mustRestart(2)
+	for name, age := range map[string]func(c *nodetest.Cluster, topic *metadata.Topic) (older vfs.FS){
+		"restarted": func(c *nodetest.Cluster, _ *metadata.Topic) vfs.FS {
+			c.Stop(2)
+			older := c.CopyOf(2)
+			c.MustRestart(2)
 			synctest.Wait()
-			c.kill(0) // the peers have saved the start already
-			c.kill(1)
+			c.Kill(0) // the peers have saved the start already
+			c.Kill(1)
 			return older
 		},
-		"appended": func(c *testCluster, topic *metadata.Topic) vfs.FS {
-			older, leader := c.copyOf(2), c.nodes[c.leader(topic, 0)]
-			if a := produceAt(c.t, leader, topic, 0, producerID(c.t, leader), 0); a.Err != nil {
-				c.t.Fatal(a.Err)
+		"appended": func(c *nodetest.Cluster, topic *metadata.Topic) vfs.FS {
+			older, leader := c.CopyOf(2), c.Nodes[c.Leader(topic, 0)]
+			if a := nodetest.ProduceAt(c.T, leader, topic, 0, nodetest.ProducerID(c.T, leader), 0); a.Err != nil {
+				c.T.Fatal(a.Err)
 			}
-			advance(3 * time.Second)
+			nodetest.Advance(3 * time.Second)
 			return older
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := startCluster(t, 3)
-				defer c.stopAll()
-				topic := c.create(0, newTopic("payments", 1, 3))
+				c := nodetest.StartCluster(t, 3)
+				defer c.StopAll()
+				topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
 				time.Sleep(15 * time.Second) // leadership has settled
 				older := age(c, topic)
-				c.stopAll()
-				current := c.fs[2]
-				c.fs[2] = older
-				c.mustRestart(0, 1)
-				c.wantRejectedStart(2, c.founders[2], standing.ErrRestored, "empty this one", peersName, "synced")
+				c.StopAll()
+				current := c.FS[2]
+				c.FS[2] = older
+				c.MustRestart(0, 1)
+				wantRejectedStart(c, 2, c.Founders[2], standing.ErrRestored, "empty this one", nodetest.PeersName, "synced")
 
-				c.stopAll() // the directory remembers the verdict
-				c.wantRejectedStart(2, c.founders[2], standing.ErrRestored, "empty this one")
-				c.fs[2] = current
-				c.startAll()
+				c.StopAll() // the directory remembers the verdict
+				wantRejectedStart(c, 2, c.Founders[2], standing.ErrRestored, "empty this one")
+				c.FS[2] = current
+				c.StartAll()
 			})
 		})
 	}
@@ -180,28 +129,28 @@ func TestRestoredDirectoryIsRejected(t *testing.T) {
 
 // Every start raises the state sequence, even one that finds no peer.
 func TestFailedStartsDoNotHideRestoredDirectory(t *testing.T) {
-	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
-		older := m.copyOf(2)
-		m.write()
-		advance(3 * time.Second)
-		m.stopAll()
+	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
+		older := m.CopyOf(2)
+		m.Write()
+		nodetest.Advance(3 * time.Second)
+		m.StopAll()
 		startAlone := func(fs vfs.FS) {
-			m.fs[2] = fs
+			m.FS[2] = fs
 			for range 10 {
-				alone := m.launchFounder(2)
-				advance(5 * time.Second)
-				alone.stop()
+				alone := m.LaunchFounder(2)
+				nodetest.Advance(5 * time.Second)
+				alone.Stop()
 			}
 		}
-		current := m.fs[2]
+		current := m.FS[2]
 		startAlone(current)
 		startAlone(older)
-		m.mustRestart(0, 1)
-		_, err := m.startAt(2, m.founders[2])
+		m.MustRestart(0, 1)
+		_, err := m.StartAt(2, m.Founders[2])
 		wantRejected(t, err, standing.ErrRestored, "empty this one")
-		m.fs[2] = current
-		m.mustRestart(2)
-		m.write()
+		m.FS[2] = current
+		m.MustRestart(2)
+		m.Write()
 	})
 }
 
@@ -210,30 +159,30 @@ func TestFailedStartsDoNotHideRestoredDirectory(t *testing.T) {
 func TestRestoredNodeStopsWhenAWitnessReturns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.stop(1)
-		c.stop(2)
-		older := c.copyOf(2)
-		c.mustRestart(2)
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.Stop(1)
+		c.Stop(2)
+		older := c.CopyOf(2)
+		c.MustRestart(2)
 		synctest.Wait()
-		c.stopAll()
-		c.fs[2] = older
+		c.StopAll()
+		c.FS[2] = older
 		var second sync.WaitGroup
-		second.Go(func() { c.mustRestart(1) })
-		fatal := c.mustStartAt(2, c.founders[2])
+		second.Go(func() { c.MustRestart(1) })
+		fatal := c.MustStartAt(2, c.Founders[2])
 		second.Wait()
-		witness := c.launchFounder(0)
-		defer witness.stop()
+		witness := c.LaunchFounder(0)
+		defer witness.Stop()
 		wantRejected(t, awaitFatal(t, fatal), standing.ErrRestored, "empty this one")
-		c.stop(2)
-		witness.wantWaiting(raftgroup.ErrContradicted.Error())
-		witness.wantWaiting("`oncemq cluster recover --data`")
+		c.Stop(2)
+		witness.WantWaiting(raftgroup.ErrContradicted.Error())
+		witness.WantWaiting("`oncemq cluster recover --data`")
 
-		witness.stop()
-		c.stop(1)
-		c.mustRecoverMetadata(0, 2, 3)
-		c.mustRestart(0)
+		witness.Stop()
+		c.Stop(1)
+		c.MustRecoverMetadata(0, 2, 3)
+		c.MustRestart(0)
 	})
 }
 
@@ -241,18 +190,18 @@ func TestRestoredNodeStopsWhenAWitnessReturns(t *testing.T) {
 func TestPowerLossIsNotARestore(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, rng := startCluster(t, 3), rand.New(rand.NewPCG(3, 4))
-		defer c.stopAll()
-		topic := c.create(0, newTopic("payments", 1, 3))
+		c, rng := nodetest.StartCluster(t, 3), rand.New(rand.NewPCG(3, 4))
+		defer c.StopAll()
+		topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
 		for range 12 {
-			leader := c.nodes[c.leader(topic, 0)]
-			if a := produceAt(t, leader, topic, 0, producerID(t, leader), 0); a.Err != nil {
+			leader := c.Nodes[c.Leader(topic, 0)]
+			if a := nodetest.ProduceAt(t, leader, topic, 0, nodetest.ProducerID(t, leader), 0); a.Err != nil {
 				t.Fatal(a.Err)
 			}
 			time.Sleep(time.Duration(rng.IntN(2500)) * time.Millisecond)
 			victim := rng.IntN(3)
-			c.powerOff(victim, rng)
-			c.mustRestart(victim)
+			c.PowerOff(victim, rng)
+			c.MustRestart(victim)
 		}
 	})
 }
@@ -261,16 +210,16 @@ func TestPowerLossIsNotARestore(t *testing.T) {
 func TestAllAddressesChange(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		topic := c.create(0, newTopic("payments", 1, 3))
-		addresses := []string{"new1:9192", c.founders[0], "new3:9192"}
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
+		addresses := []string{"new1:9192", c.Founders[0], "new3:9192"}
 		for _, seeds := range [][]string{addresses[2:], nil} { // the second start needs no seed
-			c.stopAll()
+			c.StopAll()
 			var all sync.WaitGroup
 			for i, address := range addresses {
 				all.Go(func() {
-					if _, err := c.startAt(i, address, seeds...); err != nil {
+					if _, err := c.StartAt(i, address, seeds...); err != nil {
 						t.Errorf("node %d: %v", i+1, err)
 					}
 				})
@@ -278,19 +227,19 @@ func TestAllAddressesChange(t *testing.T) {
 			if all.Wait(); t.Failed() {
 				return
 			}
-			eventually(t, "all are connected and have recorded their addresses", func() bool {
-				return !slices.ContainsFunc(c.nodes, func(n *Node) bool {
+			nodetest.Eventually(t, "all are connected and have recorded their addresses", func() bool {
+				return !slices.ContainsFunc(c.Nodes, func(n *nodetest.Node) bool {
 					same := func(node metadata.Node, address string) bool { return node.Address == address && n.Up(node.ID) }
 					return !slices.EqualFunc(n.Topics().Nodes(), addresses, same)
 				})
 			})
-			leader := c.nodes[c.leader(topic, 0)]
-			if a := produceAt(t, leader, topic, 0, producerID(t, leader), 0); a.Err != nil {
+			leader := c.Nodes[c.Leader(topic, 0)]
+			if a := nodetest.ProduceAt(t, leader, topic, 0, nodetest.ProducerID(t, leader), 0); a.Err != nil {
 				t.Error(a.Err)
 			}
 		}
-		c.stop(0)
-		if _, err := c.recoverMetadata(0, 2, 3); err == nil || !strings.Contains(err.Error(), "node 2 is running at "+addresses[1]) {
+		c.Stop(0)
+		if _, err := c.RecoverMetadata(0, 2, 3); err == nil || !strings.Contains(err.Error(), "node 2 is running at "+addresses[1]) {
 			t.Errorf("recovery without the running nodes = %v, want it to find them at their new addresses", err)
 		}
 	})
@@ -301,31 +250,31 @@ func TestAllAddressesChange(t *testing.T) {
 func TestRetiredDiskIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 5)
-		defer c.stopAll()
-		c.stop(3)
-		c.stop(4)
-		retired := c.fs[4]
-		c.fs[4] = memfs.New()
-		c.mustStartAt(4, c.founders[4], c.founders[0])
-		c.mustRestart(3)
-		eventually(t, "node 4 meets the new disk", func() bool { return c.nodes[3].Up(5) })
-		c.stopAll()
+		c := nodetest.StartCluster(t, 5)
+		defer c.StopAll()
+		c.Stop(3)
+		c.Stop(4)
+		retired := c.FS[4]
+		c.FS[4] = memfs.New()
+		c.MustStartAt(4, c.Founders[4], c.Founders[0])
+		c.MustRestart(3)
+		nodetest.Eventually(t, "node 4 meets the new disk", func() bool { return c.Nodes[3].Up(5) })
+		c.StopAll()
 
-		c.fs[4] = retired
+		c.FS[4] = retired
 		ctx, stop := context.WithCancel(t.Context())
 		var alone sync.WaitGroup
 		alone.Go(func() { // without a majority, it does not get beyond replaying its metadata
-			e, cfg := env(t, c.fs[3], 0), config
-			e.Dial, cfg.PeerAddress, cfg.PeerListener = c.net.Dialer(c.founders[3]), c.founders[3], c.net.Listen(c.founders[3])
-			if _, err := openWithMover(ctx, e, cfg); !errors.Is(err, context.Canceled) {
+			e, cfg := nodetest.Env(t, c.FS[3], 0), nodetest.Config
+			e.Dial, cfg.PeerAddress, cfg.PeerListener = c.Net.Dialer(c.Founders[3]), c.Founders[3], c.Net.Listen(c.Founders[3])
+			if _, err := nodetest.OpenWithMover(ctx, e, cfg); !errors.Is(err, context.Canceled) {
 				t.Errorf("node 4 without a majority: %v", err)
 			}
 		})
 		defer alone.Wait()
 		defer stop()
 		time.Sleep(5 * time.Second)
-		c.wantRejectedStart(4, c.founders[4], standing.ErrRetired, "stop using this directory", "synced")
+		wantRejectedStart(c, 4, c.Founders[4], standing.ErrRetired, "stop using this directory", "synced")
 	})
 }
 
@@ -334,33 +283,33 @@ func TestRetiredDiskIsRejected(t *testing.T) {
 func TestNonVotingNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.stop(2)
-		c.mustStartAt(3, "node4:9192", c.founders[0])
-		c.mustRestart(2)
-		if got := peerIDs(c.nodes[2]); !slices.Equal(got, []transport.NodeID{1, 2, 4}) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.Stop(2)
+		c.MustStartAt(3, "node4:9192", c.Founders[0])
+		c.MustRestart(2)
+		if got := peerIDs(c.Nodes[2]); !slices.Equal(got, []transport.NodeID{1, 2, 4}) {
 			t.Errorf("peers of node 3 = %v, want 1, 2, 4", got)
 		}
-		topic := c.create(3, newTopic("payments", 4, 1))
+		topic := c.Create(3, nodetest.NewTopic("payments", 4, 1))
 		for partition := range int32(4) {
-			c.leader(topic, partition) // gossip reaches all
+			c.Leader(topic, partition) // gossip reaches all
 		}
 
-		c.stop(2)
-		c.stop(3)
-		eventually(t, "two of three voters can expire offsets", func() bool {
-			_, _, err := c.nodes[0].OffsetExpiryCutoff(t.Context())
+		c.Stop(2)
+		c.Stop(3)
+		nodetest.Eventually(t, "two of three voters can expire offsets", func() bool {
+			_, _, err := c.Nodes[0].OffsetExpiryCutoff(t.Context())
 			return err == nil
 		})
-		if missing := c.nodes[0].MissingMajority(); missing != "" {
+		if missing := c.Nodes[0].MissingMajority(); missing != "" {
 			t.Errorf("with two of three voters: %s", missing)
 		}
-		c.mustStartAt(3, "node4:9192")
-		c.stop(1)
+		c.MustStartAt(3, "node4:9192")
+		c.Stop(1)
 		synctest.Wait()
-		for _, n := range []*Node{c.nodes[0], c.nodes[3]} {
-			if got, want := n.MissingMajority(), waitingForFounders+"; not connected: node2:9192, node3:9192"; got != want {
+		for _, n := range []*nodetest.Node{c.Nodes[0], c.Nodes[3]} {
+			if got, want := n.MissingMajority(), node.WaitingForFounders+"; not connected: node2:9192, node3:9192"; got != want {
 				t.Errorf("node %d with one of three voters: %q, want %q", n.NodeID(), got, want)
 			}
 		}
@@ -370,22 +319,22 @@ func TestNonVotingNode(t *testing.T) {
 func TestRemovedNodeStops(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		fatal := c.mustStartAt(3, "node4:9192", c.founders[0])
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		fatal := c.MustStartAt(3, "node4:9192", c.Founders[0])
 		for _, state := range []metadata.NodeState{metadata.NodeDecommissioning, metadata.NodeRemoved} {
-			eventually(t, "node 4 is "+string(state), func() bool {
-				result, err := c.nodes[0].client.Propose(t.Context(), &metadata.SetNodeState{Node: 4, State: state})
+			nodetest.Eventually(t, "node 4 is "+string(state), func() bool {
+				result, err := c.Nodes[0].Metadata().Propose(t.Context(), &metadata.SetNodeState{Node: 4, State: state})
 				return err == nil && result.Rejected == nil
 			})
 		}
 		wantRejected(t, awaitFatal(t, fatal), standing.ErrRemoved, "shut down for good")
-		if got := peerIDs(c.nodes[0]); !slices.Equal(got, []transport.NodeID{2, 3}) {
+		if got := peerIDs(c.Nodes[0]); !slices.Equal(got, []transport.NodeID{2, 3}) {
 			t.Errorf("peers of node 1 = %v, want 2, 3", got)
 		}
-		c.stopAll()
-		c.mustRestart(0, 1, 2)
-		c.wantRejectedStart(3, "node4:9192", standing.ErrRemoved, "shut down for good", "synced")
+		c.StopAll()
+		c.MustRestart(0, 1, 2)
+		wantRejectedStart(c, 3, "node4:9192", standing.ErrRemoved, "shut down for good", "synced")
 	})
 }
 
@@ -393,26 +342,26 @@ func TestRemovedNodeStops(t *testing.T) {
 func TestLaggingNodeMeetsOnlyNewNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.stop(2)
-		c.mustStartAt(3, "node4:9192", c.founders[0])
-		c.mustStartAt(4, "node5:9192", c.founders[0])
-		eventually(t, "all five nodes vote", func() bool {
-			return !slices.ContainsFunc(c.nodes[3:], func(n *Node) bool {
-				members := n.metadata.Membership()
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.Stop(2)
+		c.MustStartAt(3, "node4:9192", c.Founders[0])
+		c.MustStartAt(4, "node5:9192", c.Founders[0])
+		nodetest.Eventually(t, "all five nodes vote", func() bool {
+			return !slices.ContainsFunc(c.Nodes[3:], func(n *nodetest.Node) bool {
+				members := n.Parts().Controller.Membership()
 				return len(members.Voters) != 5 || members.Joint()
 			})
 		})
-		c.stop(0)
-		c.stop(1)
+		c.Stop(0)
+		c.Stop(1)
 		synctest.Wait()
-		want := waitingForVoters + "; not connected: node1:9192, node2:9192, node3:9192"
-		if got := c.nodes[3].MissingMajority(); got != want {
+		want := node.WaitingForVoters + "; not connected: node1:9192, node2:9192, node3:9192"
+		if got := c.Nodes[3].MissingMajority(); got != want {
 			t.Errorf("with two of five voters: %q, want %q", got, want)
 		}
-		c.mustRestart(2)
-		if got := peerIDs(c.nodes[2]); !slices.Equal(got, []transport.NodeID{1, 2, 4, 5}) {
+		c.MustRestart(2)
+		if got := peerIDs(c.Nodes[2]); !slices.Equal(got, []transport.NodeID{1, 2, 4, 5}) {
 			t.Errorf("peers of node 3 = %v, want 1, 2, 4, 5", got)
 		}
 	})
@@ -422,21 +371,21 @@ func TestLaggingNodeMeetsOnlyNewNodes(t *testing.T) {
 func TestUnusablePeersFileIsIgnored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 2)
-		defer c.stopAll()
-		c.stopAll()
-		name := path.Join(config.Dir, peersName)
-		dir := dirOn(c.fs[1], c.boots[1])
-		mustSucceed(t, errors.Join(dir.ReadIdentity(), dir.ReadState()))
+		c := nodetest.StartCluster(t, 2)
+		defer c.StopAll()
+		c.StopAll()
+		name := path.Join(nodetest.Config.Dir, nodetest.PeersName)
+		dir := nodetest.DirOn(c.FS[1], c.Boots[1])
+		nodetest.MustSucceed(t, errors.Join(dir.ReadIdentity(), dir.ReadState()))
 		foreign, err := dir.ReadPeers()
 		foreign.Restored = true
-		file, openErr := c.fs[1].Open(name)
-		if err = errors.Join(err, openErr, dirOn(c.fs[0], c.boots[0]).WritePeers(foreign)); err != nil {
+		file, openErr := c.FS[1].Open(name)
+		if err = errors.Join(err, openErr, nodetest.DirOn(c.FS[0], c.Boots[0]).WritePeers(foreign)); err != nil {
 			t.Fatal(err)
 		}
 		if err := errors.Join(file.Truncate(20), file.Close()); err != nil {
 			t.Fatal(err)
 		}
-		c.startAll()
+		c.StartAll()
 	})
 }

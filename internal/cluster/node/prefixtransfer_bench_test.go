@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"crypto/rand"
@@ -11,29 +11,31 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // openOnLoopback opens a node on the real disk and network, without a catch-up throttle.
-func openOnLoopback(b *testing.B, join ...string) *Node {
+func openOnLoopback(b *testing.B, join ...string) *nodetest.Node {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		b.Fatal(err)
 	}
-	cfg := config
+	cfg := nodetest.Config
 	cfg.Dir, cfg.PeerListener, cfg.PeerAddress, cfg.Join = b.TempDir(), listener, listener.Addr().String(), join
 	if len(join) == 0 {
 		cfg.Founders = []string{cfg.PeerAddress}
 	}
 	cfg.Settings.CatchUpRate, cfg.Settings.CleanerBackoff = math.MaxInt64, 100*time.Millisecond
-	n, err := Open(b.Context(), env(b, vfs.OS(), 1), cfg)
+	n, err := nodetest.TryOpen(b.Context(), nodetest.Env(b, vfs.OS(), 1), cfg)
 	if err != nil {
 		b.Fatal(err)
 	}
-	b.Cleanup(func() { closeNode(b, n) })
+	b.Cleanup(func() { nodetest.Close(b, n) })
 	return n
 }
 
@@ -44,34 +46,34 @@ func BenchmarkPrefixTransfer(b *testing.B) {
 	defer debug.SetGCPercent(debug.SetGCPercent(100)) // TestMain raises it, which would inflate heap-MiB
 	const batches, perBatch, valueBytes = 512, 512, 1 << 10
 	leader := openOnLoopback(b)
-	follower := openOnLoopback(b, leader.cfg.PeerAddress)
-	topic, err := leader.CreateTopic(b.Context(), NewTopic{
+	follower := openOnLoopback(b, leader.Config.PeerAddress)
+	topic, err := leader.CreateTopic(b.Context(), node.NewTopic{
 		Name: "state", Partitions: -1, Replication: -1, Assignment: [][]int32{{1}},
 		Settings: map[string]string{"cleanup.policy": "compact", "max.compaction.lag.ms": "1000"},
 	}, false)
 	if err != nil {
 		b.Fatal(err)
 	}
-	value, acks := make([]byte, valueBytes), make(done, 1)
+	value, acks := make([]byte, valueBytes), make(nodetest.Acks, 1)
 	rand.Read(value)
 	for i := range batches {
 		data := make([]byte, batch.HeaderSize)
 		for k := range int32(perBatch) {
 			data = record.Append(data, k, fmt.Append(nil, i, k), value)
 		}
-		submit(b, leader, topic, &partition.Submission{Batch: data, Header: batch.PutHeader(data, perBatch, time.Now().UnixMilli()), Done: acks})
+		nodetest.Submit(b, leader, topic, &partition.Submission{Batch: data, Header: batch.PutHeader(data, perBatch, time.Now().UnixMilli()), Done: acks})
 		if a := <-acks; a.Err != nil {
 			b.Fatal(a.Err)
 		}
 	}
-	compacted := func(n *Node) bool {
+	compacted := func(n *nodetest.Node) bool {
 		p, open := n.Partition(topic.ID, 0)
 		return open && p.Segments().FirstOffset() == batches*perBatch && p.Cleaning().CleanPoint == batches*perBatch
 	}
-	eventually(b, "the compaction", func() bool { return compacted(leader) })
+	nodetest.Eventually(b, "the compaction", func() bool { return compacted(leader) })
 	moveTo := func(nodes ...int32) {
-		reassign(b, leader, topic, nodes...)
-		eventually(b, "the replicas", func() bool {
+		nodetest.Reassign(b, leader, topic, nodes...)
+		nodetest.Eventually(b, "the replicas", func() bool {
 			_, open := follower.Partition(topic.ID, 0)
 			return open == (len(nodes) == 2)
 		})
@@ -88,7 +90,7 @@ func BenchmarkPrefixTransfer(b *testing.B) {
 		runtime.GC() // and the pools' victim caches
 		before := heap()
 		moveTo(1, 2)
-		took += eventually(b, "the transfer", func() bool {
+		took += nodetest.Eventually(b, "the transfer", func() bool {
 			growth = max(growth, heap()-before)
 			return compacted(follower)
 		})

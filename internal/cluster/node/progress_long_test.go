@@ -1,6 +1,6 @@
 //go:build integration
 
-package node
+package node_test
 
 import (
 	"testing"
@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 var allLinks = [][2]int{{0, 1}, {0, 2}, {1, 0}, {1, 2}, {2, 0}, {2, 1}}
@@ -19,9 +20,9 @@ func TestElectionWaitsForSlowVoter(t *testing.T) {
 	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
 		w.disks[2].Set(errfs.Fault{Kinds: syncs, Delay: 4 * time.Second})
 		w.produce(10, 100*time.Millisecond)
-		advance(5 * time.Second)
-		w.net.Isolate(w.founders[0])
-		advance(metaclient.LeaseDuration + time.Second)
+		nodetest.Advance(5 * time.Second)
+		w.Net.Isolate(w.Founders[0])
+		nodetest.Advance(metaclient.LeaseDuration + time.Second)
 		w.awaitProgress(90 * time.Second)
 	})
 }
@@ -67,7 +68,7 @@ func TestLinkFaultsCauseNoElectionStorm(t *testing.T) {
 				}
 				w.heal()
 				w.awaitProgress(30 * time.Second)
-				w.awaitInSync(2)
+				awaitInSync(w.Cluster, 2)
 			})
 		})
 	}

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"math/rand/v2"
@@ -8,9 +8,12 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 var (
@@ -22,7 +25,7 @@ const largeBatch = 2000 // above blackHole.mtu
 
 // dir returns a text that the paths of a partition's files contain.
 func (w *workload) dir(partition int) string {
-	return groupsName + "/" + datadir.GroupName(seglog.GroupID(w.topic.Partitions[partition].Group))
+	return nodetest.GroupsName + "/" + datadir.GroupName(seglog.GroupID(w.topic.Partitions[partition].Group))
 }
 
 func (w *workload) slowAllDisks(delays ...time.Duration) {
@@ -35,7 +38,7 @@ func (w *workload) slowAllDisks(delays ...time.Duration) {
 // changes, and the flushers stay busy.
 func TestQueueingForFlushersMovesNoLeader(t *testing.T) {
 	t.Parallel()
-	const partitions, fsync, duration = 3 * flusherCount, 500 * time.Millisecond, 6 * time.Second
+	const partitions, fsync, duration = 3 * node.FlusherCount, 500 * time.Millisecond, 6 * time.Second
 	runWorkload(t, partitions, nil, func(t *testing.T, w *workload) {
 		w.slowAllDisks(fsync)
 		w.produce(10, time.Millisecond)
@@ -43,7 +46,7 @@ func TestQueueingForFlushersMovesNoLeader(t *testing.T) {
 		for i := range w.acked {
 			acked += w.acked[i].Load()
 		}
-		if want := int64(flusherCount*duration/fsync) * 8 / 10; elections != 0 || acked < want {
+		if want := int64(node.FlusherCount*duration/fsync) * 8 / 10; elections != 0 || acked < want {
 			t.Errorf("%d elections and %d batches, want none and at least %d", elections, acked, want)
 		}
 	})
@@ -65,8 +68,8 @@ func TestVerySlowDisksKeepAndElectLeaders(t *testing.T) {
 			w.slowAllDisks(delays...)
 		}
 		w.slowAllDisks(3 * time.Second)
-		w.net.Isolate(w.founders[w.nodes[0].client.Leader()-1])
-		advance(metaclient.LeaseDuration + time.Second)
+		w.Net.Isolate(w.Founders[w.Nodes[0].Metadata().Leader()-1])
+		nodetest.Advance(metaclient.LeaseDuration + time.Second)
 		w.awaitProgress(40 * time.Second)
 	})
 }
@@ -78,11 +81,11 @@ func TestSlowDisksPostponeLeaderBalancing(t *testing.T) {
 		runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
 			w.slowAllDisks(400 * time.Millisecond)
 			w.produce(10, 100*time.Millisecond)
-			advance(2 * time.Second)
-			if err := w.nodes[0].transfer(seglog.GroupID(w.topic.Partitions[0].Group), 2); err != nil {
-				advance(2 * time.Second) // the votes can outlast the transfer's timeout
+			nodetest.Advance(2 * time.Second)
+			if err := w.Nodes[0].Transfer(seglog.GroupID(w.topic.Partitions[0].Group), 2); err != nil {
+				nodetest.Advance(2 * time.Second) // the votes can outlast the transfer's timeout
 			}
-			if advance(3 * leadership.RebalanceDelay); w.leaderOf(0) != 1 {
+			if nodetest.Advance(3 * leadership.RebalanceDelay); w.leaderOf(0) != 1 {
 				t.Fatalf("leader = node %d while the disks are slow, want 2", w.leaderOf(0)+1)
 			}
 			wait := (leadership.PostponementsMax + 1) * leadership.RebalanceDelay
@@ -90,7 +93,7 @@ func TestSlowDisksPostponeLeaderBalancing(t *testing.T) {
 				w.heal()
 				wait = 2 * leadership.RebalanceDelay
 			}
-			if advance(wait); w.leaderOf(0) != 0 {
+			if nodetest.Advance(wait); w.leaderOf(0) != 0 {
 				t.Errorf("disks recover: %v; leader = node %d after %v, want 1", recovers, w.leaderOf(0)+1, wait)
 			}
 		})
@@ -107,11 +110,11 @@ func TestBadDiskLosesLeadershipUntilHealed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runWorkload(t, 6, nil, func(t *testing.T, w *workload) {
-				bad, good, _ := w.roles()
+				bad, good, _ := w.Roles()
 				w.produce(10, 500*time.Millisecond)
 				w.disks[bad].Set(fault)
-				advance(3 * time.Second)
-				if n := leading(w.nodes[bad], w.topic); n != 0 {
+				nodetest.Advance(3 * time.Second)
+				if n := leading(w.Nodes[bad], w.topic); n != 0 {
 					t.Fatalf("the node still leads %d partitions after 3 s", n)
 				}
 				w.changeMetadata(good, 8*time.Second)
@@ -119,12 +122,12 @@ func TestBadDiskLosesLeadershipUntilHealed(t *testing.T) {
 					t.Errorf("%d more elections, want none", n)
 				}
 				w.awaitProgress(time.Second)
-				stats := w.nodes[bad].Stats()
+				stats := w.Nodes[bad].Stats()
 				if stats.DiskResignations != 3 || stats.LinkResignations != 0 || stats.FlushDelay < 2*time.Second {
 					t.Errorf("stats = %+v, want 3 resignations because of the disk and a delay of 2 s or more", stats)
 				}
-				if w.logs[bad].Lines("giving up leadership") == 0 {
-					t.Errorf("nothing logged:\n%s", w.logs[bad].String())
+				if w.Logs[bad].Lines("giving up leadership") == 0 {
+					t.Errorf("nothing logged:\n%s", w.Logs[bad].String())
 				}
 				w.heal()
 				w.awaitBalance()
@@ -136,14 +139,14 @@ func TestBadDiskLosesLeadershipUntilHealed(t *testing.T) {
 // When hung files hold all flushers, the partitions that queue behind them move too.
 func TestStuckFlushersMoveAllLeadership(t *testing.T) {
 	t.Parallel()
-	runWorkload(t, flusherCount+3, nil, func(t *testing.T, w *workload) {
+	runWorkload(t, node.FlusherCount+3, nil, func(t *testing.T, w *workload) {
 		var faults []errfs.Fault
 		for i := 3; i < len(w.acked); i++ {
 			faults = append(faults, errfs.Fault{Kinds: syncs, Path: w.dir(i), Hang: true})
 		}
 		w.disks[0].Set(faults...)
 		w.produce(10, 500*time.Millisecond)
-		advance(time.Second)
+		nodetest.Advance(time.Second)
 		w.awaitProgress(4 * time.Second)
 	})
 }
@@ -158,21 +161,21 @@ func TestHungStateFileStopsOnlyVotes(t *testing.T) {
 }
 
 func testHungStateFile(t *testing.T, kind errfs.Kind) {
-	runWorkload(t, 2*flusherCount, nil, func(t *testing.T, w *workload) {
+	runWorkload(t, 2*node.FlusherCount, nil, func(t *testing.T, w *workload) {
 		w.produce(10, 500*time.Millisecond)
 		w.disks[0].Set(errfs.Fault{Kinds: []errfs.Kind{kind}, Path: "state-", Hang: true})
-		led := leading(w.nodes[0], w.topic)
+		led := leading(w.Nodes[0], w.topic)
 		for i := range w.acked {
 			if from := i % 3; from != 0 {
-				p, _ := w.nodes[from].Partition(w.topic.ID, int32(i))
+				p, _ := w.Nodes[from].Partition(w.topic.ID, int32(i))
 				<-p.TransferLeadership(replicaOn(int32(3-from) + 1))
 			}
 		}
-		advance(2 * time.Second)
-		p, _ := w.nodes[w.leaderOf(1)].Partition(w.topic.ID, 1)
+		nodetest.Advance(2 * time.Second)
+		p, _ := w.Nodes[w.leaderOf(1)].Partition(w.topic.ID, 1)
 		p.TransferLeadership(replicaOn(1))
 		w.awaitProgress(2 * time.Second)
-		if now := leading(w.nodes[0], w.topic); now != led {
+		if now := leading(w.Nodes[0], w.topic); now != led {
 			t.Errorf("the node leads %d partitions, want %d as before", now, led)
 		}
 	})
@@ -192,12 +195,12 @@ func TestBlackHoleMovesLeadershipAndBacksOff(t *testing.T) {
 		if n := w.electionsDuring(60 * time.Second); n != 2 || w.leaderOf(0) == 0 {
 			t.Errorf("%d elections in the next minute and node %d leads, want one return and one resignation", n, w.leaderOf(0)+1)
 		}
-		if stats := w.nodes[0].Stats(); stats.LinkResignations != 2 || stats.DiskResignations != 0 || stats.StalledConnections < 2 {
+		if stats := w.Nodes[0].Stats(); stats.LinkResignations != 2 || stats.DiskResignations != 0 || stats.StalledConnections < 2 {
 			t.Errorf("stats = %+v, want 2 resignations because of the link and its stalled connections", stats)
 		}
 		w.heal()
 		w.awaitBalance()
-		w.awaitInSync(2)
+		awaitInSync(w.Cluster, 2)
 		w.awaitProgress(time.Second)
 	})
 }
@@ -205,10 +208,10 @@ func TestBlackHoleMovesLeadershipAndBacksOff(t *testing.T) {
 func TestBlackHoleMovesMetadataLeadership(t *testing.T) {
 	t.Parallel()
 	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
-		leader, follower, third := w.roles()
+		leader, follower, third := w.Roles()
 		w.setPaths(blackHole, [2]int{leader, follower}, [2]int{leader, third})
 		w.changeMetadata(follower, 10*time.Second)
-		if n := w.nodes[leader].Stats().LinkResignations; n != 1 {
+		if n := w.Nodes[leader].Stats().LinkResignations; n != 1 {
 			t.Errorf("%d resignations, want 1", n)
 		}
 	})
@@ -220,17 +223,51 @@ func TestDrainOverridesBackoff(t *testing.T) {
 	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
 		w.produce(10, 100*time.Millisecond)
 		w.disks[0].Set(errfs.Fault{Path: w.dir(0), Hang: true})
-		advance(2 * time.Second)
+		nodetest.Advance(2 * time.Second)
 		w.heal()
-		advance(2 * time.Second)
+		nodetest.Advance(2 * time.Second)
 		successor := w.leaderOf(0)
-		leader := w.nodes[successor]
-		w.net.Isolate(w.founders[3-successor]) // only node 0 is left to take over
-		advance(3 * time.Second)
+		leader := w.Nodes[successor]
+		w.Net.Isolate(w.Founders[3-successor]) // only node 0 is left to take over
+		nodetest.Advance(3 * time.Second)
 		began := time.Now()
 		leader.Drain(t.Context())
 		if took := time.Since(began); took > 2*time.Second || leading(leader, w.topic) != 0 {
 			t.Errorf("Drain took %v and left %d leaderships, want at most 2 s and none", took, leading(leader, w.topic))
+		}
+	})
+}
+
+// Disks and links take no virtual time, so a write that is late has waited for a timer. Each such
+// wait would add to the produce latency of a real move.
+func TestMovesMakeNoWriteWaitForTimer(t *testing.T) {
+	t.Parallel()
+	const pause = 10 * time.Millisecond
+	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
+		w.produce(100, pause)
+		id := metadata.PartitionID{Topic: w.topic.ID}
+		placement := func() metadata.Placement {
+			p, _ := w.Nodes[0].Topics().Placement(id)
+			return p
+		}
+		// The leader leaves, is exchanged, stays while a follower is exchanged, and stays alone.
+		for _, nodes := range [][]int32{{2, 3}, {1}, {2, 3}, {2, 1}, {2}, {1, 2, 3}} {
+			move := metadata.Move{PartitionID: id, Revision: placement().Revision, Nodes: nodes}
+			if err := w.Nodes[0].Admin.Reassign(t.Context(), []metadata.Move{move}); err != nil {
+				t.Fatal(err)
+			}
+			acked, ackedAt := w.acked[0].Load(), time.Now()
+			var longest time.Duration
+			nodetest.Eventually(t, "the end of the move", func() bool {
+				if now := w.acked[0].Load(); now != acked {
+					acked, ackedAt = now, time.Now()
+				}
+				longest = max(longest, time.Since(ackedAt))
+				return placement().Settled()
+			})
+			if longest > 5*pause {
+				t.Errorf("the move to nodes %v acknowledged nothing for %v, with a write every %v", nodes, longest, pause)
+			}
 		}
 	})
 }

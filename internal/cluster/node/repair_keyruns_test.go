@@ -1,7 +1,6 @@
-package node
+package node_test
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -13,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -21,15 +21,12 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
-
-func dedupByHeader() map[string]string { return map[string]string{"dedup.by": "header"} }
-
-func shortSegments(cfg *Config) { cfg.Settings.SegmentEntries = 16 }
 
 // sendNumbered submits one batch without a producer ID. Each number is a record's idempotency key,
 // and modulo 5 its record key. A negative number gives a record without an idempotency key.
-func sendNumbered(t *testing.T, n *Node, topic *metadata.Topic, numbers ...int) partition.Ack {
+func sendNumbered(t *testing.T, n *nodetest.Node, topic *metadata.Topic, numbers ...int) partition.Ack {
 	t.Helper()
 	b := make([]byte, batch.HeaderSize)
 	for i, number := range numbers {
@@ -43,20 +40,13 @@ func sendNumbered(t *testing.T, n *Node, topic *metadata.Topic, numbers ...int) 
 		body := r.AppendTo(nil)[1:] // without the length 0
 		b = append(binary.AppendVarint(b, int64(len(body))), body...)
 	}
-	d := make(done, 1)
-	submit(t, n, topic, &partition.Submission{Batch: b, Header: batch.PutHeader(b, int32(len(numbers)), time.Now().UnixMilli()), Done: d, Acks: -1})
+	d := make(nodetest.Acks, 1)
+	nodetest.Submit(t, n, topic, &partition.Submission{Batch: b, Header: batch.PutHeader(b, int32(len(numbers)), time.Now().UnixMilli()), Done: d, Acks: -1})
 	return <-d
 }
 
-func numbers(first, next int) (all []int) {
-	for number := first; number < next; number++ {
-		all = append(all, number)
-	}
-	return all
-}
-
 // wantStored sends the numbers below next one by one, and checks which of them are stored.
-func wantStored(t *testing.T, n *Node, topic *metadata.Topic, next int, want []int) {
+func wantStored(t *testing.T, n *nodetest.Node, topic *metadata.Topic, next int, want []int) {
 	t.Helper()
 	p, _ := n.Partition(topic.ID, 0)
 	var stored []int
@@ -73,55 +63,29 @@ func wantStored(t *testing.T, n *Node, topic *metadata.Topic, next int, want []i
 	}
 }
 
-func flipRuns(t *testing.T, fs vfs.FS) {
-	t.Helper()
-	runs := filesOf(t, fs, 1, ".keys")
-	if len(runs) == 0 {
-		t.Fatal("the partition has no key run")
-	}
-	for _, name := range runs {
-		rewriteFile(t, fs, name, func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
-	}
-}
-
-// flipInLog flips a bit at a distance from some text, in the segment that has it.
-func flipInLog(t *testing.T, fs vfs.FS, text string, distance int) {
-	t.Helper()
-	for _, name := range filesOf(t, fs, 1, ".log") {
-		if at := bytes.Index(content(t, fs, name), []byte(text)); at >= 0 {
-			rewriteFile(t, fs, name, func(b []byte) []byte { b[at+distance] ^= 1; return b })
-			return
-		}
-	}
-	t.Fatalf("no segment has %q", text)
-}
-
-// inKeysFrame is the distance from the value of a batch's first record to the keys frame before it.
-const inKeysFrame = -batch.HeaderSize - 15
-
 // runDeduplicated runs test on three nodes with the keys 0 to 29 in a partition that node 1 leads.
-func runDeduplicated(t *testing.T, settings map[string]string, configure func(*Config), test func(c *corruptible)) {
+func runDeduplicated(t *testing.T, settings map[string]string, configure func(*node.Config), test func(c *nodetest.Corruptible)) {
 	t.Helper()
-	inBubble(t, func(t *testing.T) {
-		c := &corruptible{testCluster: startClusterWith(t, 3, func(cfg *Config) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := &nodetest.Corruptible{Cluster: nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
 			cfg.Settings.CleanerBackoff, cfg.Settings.LeaderBalanceInterval = time.Second, 2*time.Second
-			shortSegments(cfg)
+			nodetest.ShortSegments(cfg)
 			configure(cfg)
 		})}
-		defer c.stopAll()
-		c.topic = c.createOn("payments", settings, 0, 1, 2)
-		c.awaitLeader(0)
-		wantStored(t, c.nodes[0], c.topic, 30, numbers(0, 30))
-		advance(3 * time.Second)
+		defer c.StopAll()
+		c.Topic = c.CreateOn("payments", settings, 0, 1, 2)
+		c.AwaitLeader(0)
+		wantStored(t, c.Nodes[0], c.Topic, 30, nodetest.Numbers(0, 30))
+		nodetest.Advance(3 * time.Second)
 		test(c)
 	})
 }
 
-func (c *corruptible) whileDown(i int, change func(fs vfs.FS)) {
-	c.t.Helper()
-	c.stop(i)
-	if change(c.fs[i]); c.start(i) != nil {
-		c.t.Fatalf("node %d does not start", i+1)
+func whileDown(c *nodetest.Corruptible, i int, change func(fs vfs.FS)) {
+	c.T.Helper()
+	c.Stop(i)
+	if change(c.FS[i]); c.Start(i) != nil {
+		c.T.Fatalf("node %d does not start", i+1)
 	}
 }
 
@@ -129,37 +93,37 @@ func TestReplicaWithCorruptKeyRunIsRebuilt(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		scrubbed bool
-		corrupt  func(c *corruptible)
+		corrupt  func(c *nodetest.Corruptible)
 	}{
-		"bad run, found by a lookup": {corrupt: func(c *corruptible) {
-			flipRuns(c.t, c.fs[0])
-			if a := sendNumbered(c.t, c.nodes[0], c.topic, 3); a.Err == nil {
-				c.t.Fatalf("a key of the corrupt run got the response %+v", a)
+		"bad run, found by a lookup": {corrupt: func(c *nodetest.Corruptible) {
+			nodetest.FlipRuns(c.T, c.FS[0])
+			if a := sendNumbered(c.T, c.Nodes[0], c.Topic, 3); a.Err == nil {
+				c.T.Fatalf("a key of the corrupt run got the response %+v", a)
 			}
 		}},
-		"bad run, found by the scrubber": {scrubbed: true, corrupt: func(c *corruptible) { flipRuns(c.t, c.fs[0]) }},
-		"missing run, found at the start": {corrupt: func(c *corruptible) {
-			c.whileDown(0, func(fs vfs.FS) { removeFirst(c.t, fs, ".keys") })
+		"bad run, found by the scrubber": {scrubbed: true, corrupt: func(c *nodetest.Corruptible) { nodetest.FlipRuns(c.T, c.FS[0]) }},
+		"missing run, found at the start": {corrupt: func(c *nodetest.Corruptible) {
+			whileDown(c, 0, func(fs vfs.FS) { nodetest.RemoveFirst(c.T, fs, ".keys") })
 		}},
-		"missing manifest, found at the start": {corrupt: func(c *corruptible) {
-			c.whileDown(0, func(fs vfs.FS) { removeFirst(c.t, fs, prefix.ManifestName) })
+		"missing manifest, found at the start": {corrupt: func(c *nodetest.Corruptible) {
+			whileDown(c, 0, func(fs vfs.FS) { nodetest.RemoveFirst(c.T, fs, prefix.ManifestName) })
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runDeduplicated(t, dedupByHeader(), func(cfg *Config) {
+			runDeduplicated(t, nodetest.DedupByHeader(), func(cfg *node.Config) {
 				if test.scrubbed {
 					scrubOften(cfg)
 				}
-			}, func(c *corruptible) {
-				p, _ := c.nodes[0].Partition(c.topic.ID, 0)
-				if _, err := p.DeleteRecords(c.t.Context(), 25); err != nil { // so that only runs have the old keys
-					c.t.Fatal(err)
+			}, func(c *nodetest.Corruptible) {
+				p, _ := c.Nodes[0].Partition(c.Topic.ID, 0)
+				if _, err := p.DeleteRecords(c.T.Context(), 25); err != nil { // so that only runs have the old keys
+					c.T.Fatal(err)
 				}
-				advance(5 * time.Second)
+				nodetest.Advance(5 * time.Second)
 				test.corrupt(c)
-				c.awaitRebuilt(0)
-				c.awaitLeader(0)
-				wantStored(c.t, c.nodes[0], c.topic, 32, numbers(30, 32))
+				awaitRebuilt(c, 0)
+				c.AwaitLeader(0)
+				wantStored(c.T, c.Nodes[0], c.Topic, 32, nodetest.Numbers(30, 32))
 			})
 		})
 	}
@@ -167,25 +131,25 @@ func TestReplicaWithCorruptKeyRunIsRebuilt(t *testing.T) {
 
 // One of two replicas cannot be rebuilt, and need not be while its log has the keys.
 func TestKeyRunIsPatchedFromOwnLog(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := &corruptible{testCluster: startClusterWith(t, 3, func(cfg *Config) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := &nodetest.Corruptible{Cluster: nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
 			cfg.Settings.LeaderBalanceInterval = 2 * time.Second
-			shortSegments(cfg)
+			nodetest.ShortSegments(cfg)
 		})}
-		defer c.stopAll()
-		c.topic = c.createOn("payments", dedupByHeader(), 0, 1)
-		c.awaitLeader(0)
-		wantStored(t, c.nodes[0], c.topic, 30, numbers(0, 30))
+		defer c.StopAll()
+		c.Topic = c.CreateOn("payments", nodetest.DedupByHeader(), 0, 1)
+		c.AwaitLeader(0)
+		wantStored(t, c.Nodes[0], c.Topic, 30, nodetest.Numbers(0, 30))
 		for round, corrupt := range []func(){
-			func() { c.whileDown(0, func(fs vfs.FS) { removeFirst(t, fs, ".keys") }) },
-			func() { flipRuns(t, c.fs[0]); sendNumbered(t, c.nodes[0], c.topic, 3) },
+			func() { whileDown(c, 0, func(fs vfs.FS) { nodetest.RemoveFirst(t, fs, ".keys") }) },
+			func() { nodetest.FlipRuns(t, c.FS[0]); sendNumbered(t, c.Nodes[0], c.Topic, 3) },
 		} {
-			advance(3 * time.Second)
+			nodetest.Advance(3 * time.Second)
 			corrupt()
-			advance(20 * time.Second)
-			c.awaitFaults(nil, nil)
-			c.awaitLeader(0)
-			wantStored(t, c.nodes[0], c.topic, 31+round, []int{30 + round})
+			nodetest.Advance(20 * time.Second)
+			c.AwaitFaults(nil, nil)
+			c.AwaitLeader(0)
+			wantStored(t, c.Nodes[0], c.Topic, 31+round, []int{30 + round})
 		}
 	})
 }
@@ -193,122 +157,122 @@ func TestKeyRunIsPatchedFromOwnLog(t *testing.T) {
 // A keys frame and a batch with gaps are patched like any entry, in a sealed segment and in one
 // that keeps the replica from opening.
 func TestKeysFramesArePatched(t *testing.T) {
-	runDeduplicated(t, dedupByHeader(), scrubOften, func(c *corruptible) {
+	runDeduplicated(t, nodetest.DedupByHeader(), scrubOften, func(c *nodetest.Corruptible) {
 		for _, keys := range [][]int{{30, 1, 31, 2}, {32, 3, 33, 4}} {
-			if a := sendNumbered(c.t, c.nodes[0], c.topic, keys...); a.Err != nil {
-				c.t.Fatal(a.Err)
+			if a := sendNumbered(c.T, c.Nodes[0], c.Topic, keys...); a.Err != nil {
+				c.T.Fatal(a.Err)
 			}
 		}
-		advance(time.Second)
-		logs := contents(c.t, c.fs[0], 1, ".log")
-		c.whileDown(0, func(fs vfs.FS) {
-			flipInLog(c.t, fs, "<2>", inKeysFrame)
-			flipInLog(c.t, fs, "<30>", inKeysFrame)
-			flipInLog(c.t, fs, "<31>", 0)
+		nodetest.Advance(time.Second)
+		logs := contents(c.T, c.FS[0], 1, ".log")
+		whileDown(c, 0, func(fs vfs.FS) {
+			nodetest.FlipInLog(c.T, fs, "<2>", nodetest.InKeysFrame)
+			nodetest.FlipInLog(c.T, fs, "<30>", nodetest.InKeysFrame)
+			nodetest.FlipInLog(c.T, fs, "<31>", 0)
 		})
-		eventually(c.t, "three patched entries", func() bool { return c.nodes[0].RepairStats().PatchedEntries == 3 })
-		c.awaitPatched(0)
-		wantPrefixes(c.t, logs, contents(c.t, c.fs[0], 1, ".log"))
-		c.awaitLeader(0)
-		wantStored(c.t, c.nodes[0], c.topic, 35, []int{34})
+		nodetest.Eventually(c.T, "three patched entries", func() bool { return c.Nodes[0].RepairStats().PatchedEntries == 3 })
+		awaitPatched(c, 0)
+		wantPrefixes(c.T, logs, contents(c.T, c.FS[0], 1, ".log"))
+		c.AwaitLeader(0)
+		wantStored(c.T, c.Nodes[0], c.Topic, 35, []int{34})
 	})
 }
 
 // openDeduplicated returns a node whose only partition has the keys 0 to 29.
-func openDeduplicated(t *testing.T, e Env) (*Node, *metadata.Topic) {
+func openDeduplicated(t *testing.T, e node.Env) (*nodetest.Node, *metadata.Topic) {
 	t.Helper()
-	cfg := config
-	shortSegments(&cfg)
-	n, err := Open(t.Context(), e, cfg)
+	cfg := nodetest.Config
+	nodetest.ShortSegments(&cfg)
+	n, err := nodetest.TryOpen(t.Context(), e, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	topic, err := n.CreateTopic(t.Context(), NewTopic{Name: "payments", Partitions: 1, Replication: -1, Settings: dedupByHeader()}, false)
+	topic, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "payments", Partitions: 1, Replication: -1, Settings: nodetest.DedupByHeader()}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantStored(t, n, topic, 30, numbers(0, 30))
-	advance(time.Second)
+	wantStored(t, n, topic, 30, nodetest.Numbers(0, 30))
+	nodetest.Advance(time.Second)
 	return n, topic
 }
 
 func TestOnlyReplicaWithCorruptKeyRunIsReadOnly(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		mem, logs := memfs.New(), &logtest.Buffer{}
-		e := env(t, mem, 1)
+		e := nodetest.Env(t, mem, 1)
 		e.Logger = logs.Logger()
 		n, topic := openDeduplicated(t, e)
 		p, _ := n.Partition(topic.ID, 0)
 		if _, err := p.DeleteRecords(t.Context(), 10); err != nil {
 			t.Fatal(err)
 		}
-		advance(time.Second)
-		flipRuns(t, mem)
+		nodetest.Advance(time.Second)
+		nodetest.FlipRuns(t, mem)
 		if a := sendNumbered(t, n, topic, 3); a.Err == nil {
 			t.Fatalf("a key of the corrupt run got the response %+v", a)
 		}
 		for range 2 {
-			advance(10 * time.Second)
+			nodetest.Advance(10 * time.Second)
 			if a := sendNumbered(t, n, topic, 99); !errors.Is(a.Err, partition.ErrKeysCorrupt) {
 				t.Fatalf("write = %+v, want ErrKeysCorrupt", a)
 			}
-			if _, offsets := readAll(t, n, topic); len(offsets) == 0 || offsets[0] != 10 || readAt(n, topic, 29) != nil {
+			if _, offsets := nodetest.ReadAll(t, n, topic); len(offsets) == 0 || offsets[0] != 10 || nodetest.ReadAt(n, topic, 29) != nil {
 				t.Fatalf("the partition serves the offsets %v", offsets)
 			}
 		}
 		if logs.Count("oncemq accept-loss var/data payments/0") != 1 {
 			t.Errorf("the log does not say once what to do:\n%s", logs)
 		}
-		closeNode(t, n)
+		nodetest.Close(t, n)
 
-		plan, err := offline.DiscardCorrupt(offlineEnv(mem, 1), config.Dir, "payments", 0, confirmed, confirmed)
+		plan, err := offline.DiscardCorrupt(nodetest.OfflineEnv(mem, 1), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
 		if loss := plan.Partition.Loss; err != nil || loss.Records() > 0 || loss.Truncates || !slices.Equal(loss.Keys, []raftlog.OffsetRange{{Next: 10}}) {
 			t.Fatalf("DiscardCorrupt = %+v, %v, want to lose only the keys below offset 10", loss, err)
 		}
-		n = open(t, mem, 1)
-		defer closeNode(t, n)
-		wantStored(t, n, topic, 30, numbers(0, 10))
+		n = nodetest.Open(t, mem, 1)
+		defer nodetest.Close(t, n)
+		wantStored(t, n, topic, 30, nodetest.Numbers(0, 10))
 	})
 }
 
 func TestResendOfDiscardedRecordIsStored(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		mem := memfs.New()
-		n, topic := openDeduplicated(t, env(t, mem, 1))
+		n, topic := openDeduplicated(t, nodetest.Env(t, mem, 1))
 		for _, keys := range [][]int{{30, 1}, {31}} {
 			if a := sendNumbered(t, n, topic, keys...); a.Err != nil {
 				t.Fatal(a.Err)
 			}
 		}
-		closeNode(t, n)
+		nodetest.Close(t, n)
 		for name, test := range map[string]struct {
 			corrupt func(fs vfs.FS)
 			stored  []int
 			held    int64 // the keys of a lost head count until they would have expired
 		}{
-			"old batch":      {func(fs vfs.FS) { flipInLog(t, fs, "<9>", 0) }, numbers(0, 10), 42},
-			"old keys frame": {func(fs vfs.FS) { flipInLog(t, fs, "<9>", inKeysFrame) }, numbers(0, 9), 41},
-			"new batch":      {func(fs vfs.FS) { flipInLog(t, fs, "<30>", 0) }, numbers(30, 32), 32},
-			"new keys frame": {func(fs vfs.FS) { flipInLog(t, fs, "<30>", inKeysFrame) }, numbers(30, 32), 32},
+			"old batch":      {func(fs vfs.FS) { nodetest.FlipInLog(t, fs, "<9>", 0) }, nodetest.Numbers(0, 10), 42},
+			"old keys frame": {func(fs vfs.FS) { nodetest.FlipInLog(t, fs, "<9>", nodetest.InKeysFrame) }, nodetest.Numbers(0, 9), 41},
+			"new batch":      {func(fs vfs.FS) { nodetest.FlipInLog(t, fs, "<30>", 0) }, nodetest.Numbers(30, 32), 32},
+			"new keys frame": {func(fs vfs.FS) { nodetest.FlipInLog(t, fs, "<30>", nodetest.InKeysFrame) }, nodetest.Numbers(30, 32), 32},
 			"first segment and all snapshots": {func(fs vfs.FS) {
-				for removeFirst(t, fs, ".log"); len(filesOf(t, fs, 1, ".base")) > 0; {
-					removeFirst(t, fs, ".base")
+				for nodetest.RemoveFirst(t, fs, ".log"); len(nodetest.FilesOf(t, fs, 1, ".base")) > 0; {
+					nodetest.RemoveFirst(t, fs, ".base")
 				}
-			}, numbers(0, 32), 32},
+			}, nodetest.Numbers(0, 32), 32},
 		} {
 			fs := mem.KillClone()
 			test.corrupt(fs)
-			if _, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "payments", 0, confirmed, confirmed); err != nil {
+			if _, err := offline.DiscardCorrupt(nodetest.OfflineEnv(fs, 1), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
 			t.Log(name)
 			for _, want := range [][]int{test.stored, nil} {
-				n := open(t, fs, 1)
+				n := nodetest.Open(t, fs, 1)
 				wantStored(t, n, topic, 32, want)
 				if p, _ := n.Partition(topic.ID, 0); p.Status().KeysHeld != test.held {
 					t.Errorf("%s: %d keys are held, want %d", name, p.Status().KeysHeld, test.held)
 				}
-				closeNode(t, n)
+				nodetest.Close(t, n)
 			}
 		}
 	})
@@ -316,35 +280,35 @@ func TestResendOfDiscardedRecordIsStored(t *testing.T) {
 
 // The last batches fill the memtable, so a run has their keys while only the WAL has their records.
 func TestDiscardWALRemovesKeysOfLostRecords(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		mem, cfg := memfs.New(), config
-		withSmallWAL(&cfg)
-		n, own := openWith(t, mem, cfg), map[string]string{"dedup.by": "header", "max.message.bytes": "2000000"}
-		topic, err := n.CreateTopic(t.Context(), NewTopic{Name: "payments", Partitions: 1, Replication: -1, Settings: own}, false)
+	nodetest.InBubble(t, func(t *testing.T) {
+		mem, cfg := memfs.New(), nodetest.Config
+		nodetest.WithSmallWAL(&cfg)
+		n, own := nodetest.OpenWith(t, mem, cfg), map[string]string{"dedup.by": "header", "max.message.bytes": "2000000"}
+		topic, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "payments", Partitions: 1, Replication: -1, Settings: own}, false)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, keys := range [][]int{numbers(3, 1<<15), numbers(1<<15, 1<<16), {0}, {1}, {2}} {
+		for _, keys := range [][]int{nodetest.Numbers(3, 1<<15), nodetest.Numbers(1<<15, 1<<16), {0}, {1}, {2}} {
 			if a := sendNumbered(t, n, topic, keys...); a.Err != nil {
 				t.Fatal(a.Err)
 			}
 		}
-		eventually(t, "a key run", func() bool { return n.repair.logs.get(1).log.Prefix().Manifest().KeysEnd == 1<<16 })
+		nodetest.Eventually(t, "a key run", func() bool { return n.StoredLog(1).Prefix().Manifest().KeysEnd == 1<<16 })
 		crashed := mem.CrashClone(0, nil)
-		closeNode(t, n)
-		corruptFrame(t, crashed, "<1>")
+		nodetest.Close(t, n)
+		nodetest.CorruptFrame(t, crashed, "<1>")
 		for _, missingRun := range []bool{false, true} {
 			fs := crashed.KillClone()
 			if missingRun {
-				removeFirst(t, fs, ".keys")
+				nodetest.RemoveFirst(t, fs, ".keys")
 			}
-			if plan, err := offline.DiscardWAL(offlineEnv(fs, 2), config.Dir, confirmedWAL); err != nil || len(plan.Corrupt) > 0 {
+			if plan, err := offline.DiscardWAL(nodetest.OfflineEnv(fs, 2), nodetest.Config.Dir, nodetest.ConfirmedWAL); err != nil || len(plan.Corrupt) > 0 {
 				t.Fatalf("with a missing run %t: DiscardWAL = %+v, %v", missingRun, plan, err)
 			}
-			n := open(t, fs, 2)
+			n := nodetest.Open(t, fs, 2)
 			wantStored(t, n, topic, 5, []int{1, 2})
 			wantStored(t, n, topic, 5, nil)
-			closeNode(t, n)
+			nodetest.Close(t, n)
 		}
 	})
 }
@@ -353,120 +317,120 @@ func TestDiscardWALRemovesKeysOfLostRecords(t *testing.T) {
 // lost records. That also holds for a copy of that replica.
 func TestNewReplicaHasTheKeysThatAcceptLossKeeps(t *testing.T) {
 	t.Parallel()
-	for entry, distance := range map[string]int{"batch": 0, "keys frame": inKeysFrame} {
+	for entry, distance := range map[string]int{"batch": 0, "keys frame": nodetest.InKeysFrame} {
 		for number := range 16 {
 			t.Run(fmt.Sprint(entry, " ", number), func(t *testing.T) {
-				inBubble(t, func(t *testing.T) { replicateAfterLoss(t, fmt.Sprintf("<%d>", number), distance) })
+				nodetest.InBubble(t, func(t *testing.T) { replicateAfterLoss(t, fmt.Sprintf("<%d>", number), distance) })
 			})
 		}
 	}
 }
 
 func replicateAfterLoss(t *testing.T, text string, distance int) {
-	c := &corruptible{testCluster: startClusterWith(t, 3, shortSegments)}
-	defer c.stopAll()
-	c.topic = c.createOn("payments", dedupByHeader(), 0)
-	c.awaitLeader(0)
-	wantStored(t, c.nodes[0], c.topic, 30, numbers(0, 30))
-	advance(time.Second)
+	c := &nodetest.Corruptible{Cluster: nodetest.StartClusterWith(t, 3, nodetest.ShortSegments)}
+	defer c.StopAll()
+	c.Topic = c.CreateOn("payments", nodetest.DedupByHeader(), 0)
+	c.AwaitLeader(0)
+	wantStored(t, c.Nodes[0], c.Topic, 30, nodetest.Numbers(0, 30))
+	nodetest.Advance(time.Second)
 
 	var lost []int
-	c.whileDown(0, func(fs vfs.FS) {
-		flipInLog(t, fs, text, distance)
-		plan, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "payments", 0, confirmed, confirmed)
-		mustSucceed(t, err)
-		lost = numbers(0, int(plan.Partition.Loss.Head.Next))
+	whileDown(c, 0, func(fs vfs.FS) {
+		nodetest.FlipInLog(t, fs, text, distance)
+		plan, err := offline.DiscardCorrupt(nodetest.OfflineEnv(fs, 1), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
+		nodetest.MustSucceed(t, err)
+		lost = nodetest.Numbers(0, int(plan.Partition.Loss.Head.Next))
 	})
 
-	c.moveTo(2)
-	c.moveTo(3)
-	wantStored(t, c.nodes[2], c.topic, 30, lost)
+	moveTo(c, 2)
+	moveTo(c, 3)
+	wantStored(t, c.Nodes[2], c.Topic, 30, lost)
 }
 
-// moveTo reassigns the partition, and waits until the move has ended.
-func (c *corruptible) moveTo(nodes ...int32) {
-	n := c.nodes[nodes[0]-1]
-	reassign(c.t, n, c.topic, nodes...)
-	eventually(c.t, "the move to end", func() bool {
-		c.topic, _ = n.Topics().ByID(c.topic.ID)
-		p := c.topic.Partitions[0]
+// MoveTo reassigns the partition, and waits until the move has ended.
+func moveTo(c *nodetest.Corruptible, nodes ...int32) {
+	n := c.Nodes[nodes[0]-1]
+	nodetest.Reassign(c.T, n, c.Topic, nodes...)
+	nodetest.Eventually(c.T, "the move to end", func() bool {
+		c.Topic, _ = n.Topics().ByID(c.Topic.ID)
+		p := c.Topic.Partitions[0]
 		return p.Settled() && slices.Equal(p.Replicas, nodes)
 	})
-	c.awaitLeader(int(nodes[0] - 1))
+	c.AwaitLeader(int(nodes[0] - 1))
 }
 
 // runWithoutFirstFrame runs test on an only replica with the keys 0 to 29. Its first batch has a
 // record without a key and then the keys 0 and 1, and accept-loss has removed its keys frame.
-func runWithoutFirstFrame(t *testing.T, test func(c *corruptible)) {
-	inBubble(t, func(t *testing.T) {
-		c := &corruptible{testCluster: startClusterWith(t, 3, shortSegments)}
-		defer c.stopAll()
-		c.topic = c.createOn("payments", dedupByHeader(), 0)
-		c.awaitLeader(0)
-		mustSucceed(t, sendNumbered(t, c.nodes[0], c.topic, -1, 0, 1).Err)
-		wantStored(t, c.nodes[0], c.topic, 30, numbers(2, 30))
-		advance(time.Second)
+func runWithoutFirstFrame(t *testing.T, test func(c *nodetest.Corruptible)) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := &nodetest.Corruptible{Cluster: nodetest.StartClusterWith(t, 3, nodetest.ShortSegments)}
+		defer c.StopAll()
+		c.Topic = c.CreateOn("payments", nodetest.DedupByHeader(), 0)
+		c.AwaitLeader(0)
+		nodetest.MustSucceed(t, sendNumbered(t, c.Nodes[0], c.Topic, -1, 0, 1).Err)
+		wantStored(t, c.Nodes[0], c.Topic, 30, nodetest.Numbers(2, 30))
+		nodetest.Advance(time.Second)
 
-		c.whileDown(0, func(fs vfs.FS) {
-			flipInLog(t, fs, "<-1>", inKeysFrame)
-			_, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "payments", 0, confirmed, confirmed)
-			mustSucceed(t, err)
+		whileDown(c, 0, func(fs vfs.FS) {
+			nodetest.FlipInLog(t, fs, "<-1>", nodetest.InKeysFrame)
+			_, err := offline.DiscardCorrupt(nodetest.OfflineEnv(fs, 1), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
+			nodetest.MustSucceed(t, err)
 		})
 		test(c)
 	})
 }
 
 func TestNewReplicaHasAllKeysOfABatchWithoutItsFrame(t *testing.T) {
-	runWithoutFirstFrame(t, func(c *corruptible) {
-		c.moveTo(2)
-		c.moveTo(3)
-		wantStored(c.t, c.nodes[2], c.topic, 30, nil)
+	runWithoutFirstFrame(t, func(c *nodetest.Corruptible) {
+		moveTo(c, 2)
+		moveTo(c, 3)
+		wantStored(c.T, c.Nodes[2], c.Topic, 30, nil)
 	})
 }
 
 func TestKeyRunOfABatchWithoutItsFrameIsNotPatchedFromTheLog(t *testing.T) {
-	runWithoutFirstFrame(t, func(c *corruptible) {
-		c.moveTo(1, 2, 3)
-		flipRuns(c.t, c.fs[0])
-		if a := sendNumbered(c.t, c.nodes[0], c.topic, 0); a.Err == nil {
-			c.t.Fatalf("a key of the corrupt run got the response %+v", a)
+	runWithoutFirstFrame(t, func(c *nodetest.Corruptible) {
+		moveTo(c, 1, 2, 3)
+		nodetest.FlipRuns(c.T, c.FS[0])
+		if a := sendNumbered(c.T, c.Nodes[0], c.Topic, 0); a.Err == nil {
+			c.T.Fatalf("a key of the corrupt run got the response %+v", a)
 		}
 
-		advance(30 * time.Second)
-		c.moveTo(1)
-		wantStored(c.t, c.nodes[0], c.topic, 30, nil)
+		nodetest.Advance(30 * time.Second)
+		moveTo(c, 1)
+		wantStored(c.T, c.Nodes[0], c.Topic, 30, nil)
 	})
 }
 
 func TestAcceptLossNamesTheCorruptKeysOfABatchWithoutItsFrame(t *testing.T) {
-	runWithoutFirstFrame(t, func(c *corruptible) {
-		t := c.t
-		c.whileDown(0, func(fs vfs.FS) {
-			flipRuns(t, fs)
-			plan, err := offline.DiscardCorrupt(offlineEnv(fs, 1), config.Dir, "payments", 0, confirmed, confirmed)
+	runWithoutFirstFrame(t, func(c *nodetest.Corruptible) {
+		t := c.T
+		whileDown(c, 0, func(fs vfs.FS) {
+			nodetest.FlipRuns(t, fs)
+			plan, err := offline.DiscardCorrupt(nodetest.OfflineEnv(fs, 1), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
 			if keys := plan.Partition.Loss.Keys; err != nil || !slices.Equal(keys, []raftlog.OffsetRange{{First: 1, Next: 3}}) {
 				t.Fatalf("forgotten keys = %v, %v, want those of offsets 1 and 2", keys, err)
 			}
 		})
-		c.awaitLeader(0)
-		wantStored(t, c.nodes[0], c.topic, 30, []int{0, 1})
+		c.AwaitLeader(0)
+		wantStored(t, c.Nodes[0], c.Topic, 30, []int{0, 1})
 	})
 }
 
 // Compaction has removed the keys frames from which the survivor could write its runs again.
 func TestRecoveryWarnsOfForgottenKeys(t *testing.T) {
-	settings := dedupByHeader()
-	maps.Copy(settings, compactedSoon())
-	runDeduplicated(t, settings, func(*Config) {}, func(c *corruptible) {
-		c.stopAll()
-		flipRuns(c.t, c.fs[2])
-		_, err := c.recoverMetadata(2, 1, 2)
-		mustSucceed(c.t, err)
-		mustSucceed(c.t, c.start(2))
+	settings := nodetest.DedupByHeader()
+	maps.Copy(settings, nodetest.CompactedSoon())
+	runDeduplicated(t, settings, func(*node.Config) {}, func(c *nodetest.Corruptible) {
+		c.StopAll()
+		nodetest.FlipRuns(c.T, c.FS[2])
+		_, err := c.RecoverMetadata(2, 1, 2)
+		nodetest.MustSucceed(c.T, err)
+		nodetest.MustSucceed(c.T, c.Start(2))
 
-		plan, err := adminOf(c.nodes[2]).PlanRecovery(c.t.Context(), lose(1, 2))
+		plan, err := c.Nodes[2].Admin.PlanRecovery(c.T.Context(), nodetest.Lose(1, 2))
 		if err != nil || !plan.MayForgetKeys {
-			c.t.Errorf("plan = %+v, %v, want a warning about the keys", plan, err)
+			c.T.Errorf("plan = %+v, %v, want a warning about the keys", plan, err)
 		}
 	})
 }
@@ -477,38 +441,38 @@ func TestRecoveredPartitionKeepsTheKeysOfItsRecords(t *testing.T) {
 	t.Parallel()
 	for name, compacted := range map[string]bool{"plain, with corrupt runs": false, "compacted": true} {
 		t.Run(name, func(t *testing.T) {
-			settings := dedupByHeader()
+			settings := nodetest.DedupByHeader()
 			if compacted {
-				maps.Copy(settings, compactedSoon())
+				maps.Copy(settings, nodetest.CompactedSoon())
 			}
-			runDeduplicated(t, settings, func(*Config) {}, func(c *corruptible) {
-				t := c.t
-				c.stop(2)
-				wantStored(t, c.nodes[0], c.topic, 40, numbers(30, 40))
-				c.stopAll()
+			runDeduplicated(t, settings, func(*node.Config) {}, func(c *nodetest.Corruptible) {
+				t := c.T
+				c.Stop(2)
+				wantStored(t, c.Nodes[0], c.Topic, 40, nodetest.Numbers(30, 40))
+				c.StopAll()
 				if !compacted {
-					flipRuns(t, c.fs[2])
-				} else if len(filesOf(t, c.fs[2], 1, ".prefix")) == 0 {
+					nodetest.FlipRuns(t, c.FS[2])
+				} else if len(nodetest.FilesOf(t, c.FS[2], 1, ".prefix")) == 0 {
 					t.Fatal("the survivor has not compacted")
 				}
-				if _, err := c.recoverMetadata(2, 1, 2); err != nil || c.start(2) != nil {
+				if _, err := c.RecoverMetadata(2, 1, 2); err != nil || c.Start(2) != nil {
 					t.Fatal(err)
 				}
-				c.recoverOn(2, "payments forced on 3 from 30", 1, 2)
-				n := c.nodes[2]
-				if err := n.AlterTopic(t.Context(), c.topic, metadata.Change{Set: metadata.Settings{"min.insync.replicas": "1"}}); err != nil {
+				c.RecoverOn(2, "payments forced on 3 from 30", 1, 2)
+				n := c.Nodes[2]
+				if err := n.AlterTopic(t.Context(), c.Topic, metadata.Change{Set: metadata.Settings{"min.insync.replicas": "1"}}); err != nil {
 					t.Fatal(err)
 				}
-				c.awaitLeader(2)
-				wantStored(t, n, c.topic, 40, numbers(30, 40))
+				c.AwaitLeader(2)
+				wantStored(t, n, c.Topic, 40, nodetest.Numbers(30, 40))
 
 				for i := range 2 {
-					if c.fs[i] = memfs.New(); c.start(i) != nil {
+					if c.FS[i] = memfs.New(); c.Start(i) != nil {
 						t.Fatalf("node %d does not start", i+1)
 					}
 				}
-				c.awaitLeader(0)
-				wantStored(t, c.nodes[0], c.topic, 41, []int{40})
+				c.AwaitLeader(0)
+				wantStored(t, c.Nodes[0], c.Topic, 41, []int{40})
 			})
 		})
 	}

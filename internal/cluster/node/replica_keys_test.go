@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"errors"
@@ -6,43 +6,28 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
-
-// Neither hung jobs of other kinds nor the slow reads of many other partitions delay a lookup.
-func TestKeyLookupsWaitForNoOtherJob(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		h, hung := &host{node: new(Node)}, make(chan struct{})
-		h.node.keys.init(1<<20, h.node.cfg.Memory, nil)
-		for _, kind := range []partition.KeyJob{partition.KeyMerge, partition.KeyFlush, partition.KeyRewrite, partition.KeyLookup} {
-			for range 100 {
-				h.RunKeyJob(kind, func() { <-hung })
-			}
-		}
-		h.RunKeyJob(partition.KeyLookup, func() { close(hung) }) // or else the test deadlocks
-		h.node.keys.close()
-	})
-}
 
 // A merge rests as long as it has worked, and ends before it takes the disk below its low-water
 // mark.
 func TestKeyMergeIsPaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 1)
-		defer c.stopAll()
-		n := c.nodes[0]
-		pause := (&host{node: n}).KeyMergePause()
-		advance(50 * time.Millisecond)
+		c := nodetest.StartCluster(t, 1)
+		defer c.StopAll()
+		n := c.Nodes[0]
+		pause := n.HostOf(0).KeyMergePause()
+		nodetest.Advance(50 * time.Millisecond)
 		began := time.Now()
 		if err := pause(); err != nil || time.Since(began) != 50*time.Millisecond {
 			t.Errorf("after 50 ms of work: rested for %v, %v", time.Since(began), err)
 		}
-		n.space.Spend(n.space.Room() - keyMergeStepBytes)
-		if err := pause(); err == nil || errors.Is(err, vfs.ErrDiskFull) || n.space.Full() {
-			t.Errorf("near the low-water mark: %v, and full = %t; want an error that leaves the disk usable", err, n.space.Full())
+		n.Parts().Space.Spend(n.Parts().Space.Room() - node.KeyMergeStepBytes)
+		if err := pause(); err == nil || errors.Is(err, vfs.ErrDiskFull) || n.DiskFull() {
+			t.Errorf("near the low-water mark: %v, and full = %t; want an error that leaves the disk usable", err, n.DiskFull())
 		}
 	})
 }
@@ -51,29 +36,29 @@ func TestKeyMergeIsPaced(t *testing.T) {
 func TestIdlePartitionExpiresItsKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startClusterWith(t, 3, func(cfg *Config) {
+		c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
 			cfg.Settings.RetentionInterval, cfg.Settings.ProducerExpiryInterval = time.Hour, time.Hour
 		})
-		defer c.stopAll()
-		topic := c.createOn("payments", map[string]string{"dedup.by": "content", "dedup.window.ms": "60000"}, 0, 1, 2)
-		leader := c.nodes[c.leader(topic, 0)]
+		defer c.StopAll()
+		topic := c.CreateOn("payments", map[string]string{"dedup.by": "content", "dedup.window.ms": "60000"}, 0, 1, 2)
+		leader := c.Nodes[c.Leader(topic, 0)]
 		const encodedRecord = "\x0e\x00\x00\x00\x01\x02v\x00" // a null key and the value v
-		acked := make(done, 1)
-		submit(t, leader, topic, submissionOf(t, producerID(t, leader), 0, acked, encodedRecord))
+		acked := make(nodetest.Acks, 1)
+		nodetest.Submit(t, leader, topic, nodetest.SubmissionOf(t, nodetest.ProducerID(t, leader), 0, acked, encodedRecord))
 		if a := <-acked; a.Err != nil {
 			t.Fatal(a.Err)
 		}
 		for _, want := range []int64{3, 0} {
-			advance(time.Second)
+			nodetest.Advance(time.Second)
 			var held int64
-			for _, n := range c.nodes {
+			for _, n := range c.Nodes {
 				r, _ := n.Partition(topic.ID, 0)
 				held += r.Status().KeysHeld
 			}
 			if held != want {
 				t.Fatalf("the replicas hold %d keys, want %d", held, want)
 			}
-			advance(time.Duration(want) * time.Minute)
+			nodetest.Advance(time.Duration(want) * time.Minute)
 		}
 	})
 }

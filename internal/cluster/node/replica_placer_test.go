@@ -1,8 +1,7 @@
-package node
+package node_test
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -11,159 +10,38 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/placer"
-	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
-	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
-
-// movingPartition is a partition with one idempotent producer, in a cluster at version 2.
-type movingPartition struct {
-	*testCluster
-	id       metadata.PartitionID
-	group    seglog.GroupID
-	producer batch.ProducerID
-	written  batch.Sequence
-}
-
-// withMovingPartition runs a test on a cluster of three with a partition on the given nodes.
-func withMovingPartition(t *testing.T, nodes []int32, test func(*testing.T, *movingPartition)) {
-	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{nodes}})
-		m := &movingPartition{
-			testCluster: c, id: metadata.PartitionID{Topic: topic.ID}, group: seglog.GroupID(topic.Partitions[0].Group),
-			producer: producerID(t, c.nodes[0]),
-		}
-		m.write()
-		test(t, m)
-	})
-}
-
-// current returns a running node with confirmed metadata.
-func (m *movingPartition) current() *Node {
-	m.t.Helper()
-	n := m.nodes[slices.IndexFunc(m.nodes, func(n *Node) bool { return n != nil })]
-	if err := n.client.ConfirmRetrying(m.t.Context()); err != nil {
-		m.t.Fatal(err)
-	}
-	return n
-}
-
-func (m *movingPartition) topic() *metadata.Topic {
-	topic, _ := m.current().Topics().ByID(m.id.Topic)
-	return topic
-}
-
-func (m *movingPartition) placement() metadata.Placement { return m.topic().Partitions[0].Placement() }
-
-// write retries the latest batch and writes the next one. Both must get their own offsets.
-func (m *movingPartition) write() {
-	m.t.Helper()
-	topic := m.topic()
-	for sequence := max(m.written-1, 0); sequence <= m.written; sequence++ {
-		eventually(m.t, "an acknowledgment", func() bool {
-			p, ok := m.nodes[m.leader(topic, 0)].Partition(topic.ID, 0)
-			acks := make(done, 1)
-			s := submission(m.t, m.producer, sequence, acks)
-			if s.Acks = -1; !ok || p.Submit(s) != nil {
-				return false
-			}
-			ack := <-acks
-			if ack.Err == nil && ack.Base != batch.Offset(sequence) {
-				m.t.Fatalf("sequence %d is stored at offset %d", sequence, ack.Base)
-			}
-			if ack.Err == nil && sequence < m.written && ack.Decision.Outcome != dedupe.Duplicate {
-				m.t.Fatalf("sequence %d was acknowledged before, but its retry is no duplicate", sequence)
-			}
-			return ack.Err == nil
-		})
-	}
-	m.written++
-}
-
-// moveTo starts a reassignment. Without nodes it cancels one.
-func (m *movingPartition) moveTo(nodes ...int32) {
-	m.t.Helper()
-	move := metadata.Move{PartitionID: m.id, Revision: m.placement().Revision, Nodes: nodes}
-	result, err := m.current().client.Propose(m.t.Context(), &metadata.Reassign{Moves: []metadata.Move{move}})
-	if err = cmp.Or(err, result.Rejected); err != nil {
-		m.t.Fatal(err)
-	}
-}
-
-// dirs returns the names of the partition's directories on node i, set aside or not.
-func (m *movingPartition) dirs(i int) []string {
-	return slices.DeleteFunc(groupDirs(m.t, m.fs[i]), func(name string) bool { return !strings.Contains(name, datadir.GroupName(m.group)) })
-}
-
-// awaitSettled waits until the partition is on exactly these nodes, and checks that each running
-// node has the files, counts and ISR that follow from that.
-func (m *movingPartition) awaitSettled(nodes ...int32) {
-	m.t.Helper()
-	eventually(m.t, fmt.Sprint("the partition is on nodes ", nodes), func() bool {
-		p := m.topic().Partitions[0]
-		return p.Settled() && slices.Equal(p.Replicas, nodes)
-	})
-	m.write()
-	topic := m.topic()
-	for i, n := range m.nodes {
-		if n == nil {
-			continue
-		}
-		id, _ := topic.Partitions[0].Placement().On(n.NodeID())
-		replicas := min(int(id), 1)
-		eventually(m.t, fmt.Sprintf("node %d has %d replicas", i+1, replicas), func() bool {
-			p, open := n.Partition(topic.ID, 0)
-			return open == (id != 0) && (!open || p.Status().HighWatermark == batch.Offset(m.written)) &&
-				n.placer.ReplicaID(m.id) == id && len(m.dirs(i)) == replicas &&
-				n.partitionLimit.Available() == n.cfg.PartitionsMax-replicas && n.producers.Load() == int64(replicas)
-		})
-		eventually(m.t, fmt.Sprintf("node %d sees the ISR", i+1), func() bool {
-			l := n.Leadership(topic, 0)
-			return l.Ready && len(l.Offline)+len(l.Corrupt) == 0 && slices.Equal(l.InSync, slices.DeleteFunc(slices.Sorted(slices.Values(nodes)),
-				func(node int32) bool { return m.nodes[node-1] == nil }))
-		})
-	}
-}
-
-func (m *movingPartition) restart(i int) {
-	m.t.Helper()
-	if err := m.start(i); err != nil {
-		m.t.Fatal(err)
-	}
-}
 
 // A partition keeps its records and producer state through every kind of move. A replica that
 // returns to a node has a higher ID, also after a restart.
 func TestPartitionFollowsItsPlacement(t *testing.T) {
 	t.Parallel()
-	withMovingPartition(t, []int32{1}, func(t *testing.T, m *movingPartition) {
-		first := m.placement().Wanted[0]
-		want, _ := readAll(t, m.nodes[0], m.topic())
+	nodetest.WithMovingPartition(t, []int32{1}, func(t *testing.T, m *nodetest.MovingPartition) {
+		first := m.Placement().Wanted[0]
+		want, _ := nodetest.ReadAll(t, m.Nodes[0], m.Topic())
 		for _, nodes := range [][]int32{{2}, {2, 3, 1}, {3, 1}, {2, 3}, {1}} {
-			m.moveTo(nodes...)
-			m.write()
-			m.awaitSettled(nodes...)
+			m.MoveTo(nodes...)
+			m.Write()
+			awaitPlaced(m, nodes...)
 		}
-		m.stopAll()
-		m.startAll()
-		m.awaitSettled(1)
-		if last := m.placement().Wanted[0]; last <= first {
+		m.StopAll()
+		m.StartAll()
+		awaitPlaced(m, 1)
+		if last := m.Placement().Wanted[0]; last <= first {
 			t.Errorf("replica ID after the return = %x, want more than %x", last, first)
 		}
-		if got, offsets := readAll(t, m.nodes[0], m.topic()); !bytes.HasPrefix(got, want) || len(offsets) != int(m.written) {
-			t.Errorf("%d batches after the moves, want %d that start with the first one", len(offsets), m.written)
+		if got, offsets := nodetest.ReadAll(t, m.Nodes[0], m.Topic()); !bytes.HasPrefix(got, want) || len(offsets) != int(m.Written) {
+			t.Errorf("%d batches after the moves, want %d that start with the first one", len(offsets), m.Written)
 		}
 	})
 }
@@ -171,13 +49,13 @@ func TestPartitionFollowsItsPlacement(t *testing.T) {
 // Leader balancing and a shutdown both cover a replica that has moved in.
 func TestMovedReplicaGetsAndGivesUpLeadership(t *testing.T) {
 	t.Parallel()
-	withMovingPartition(t, []int32{1}, func(t *testing.T, m *movingPartition) {
-		m.moveTo(2, 1, 3)
-		m.awaitSettled(2, 1, 3)
-		topic := m.topic()
-		eventually(t, "the preferred replica leads", func() bool { return m.leader(topic, 0) == 1 })
-		m.awaitSettled(2, 1, 3)
-		if m.nodes[1].Drain(t.Context()); leading(m.nodes[1], topic) > 0 {
+	nodetest.WithMovingPartition(t, []int32{1}, func(t *testing.T, m *nodetest.MovingPartition) {
+		m.MoveTo(2, 1, 3)
+		awaitPlaced(m, 2, 1, 3)
+		topic := m.Topic()
+		nodetest.Eventually(t, "the preferred replica leads", func() bool { return m.Leader(topic, 0) == 1 })
+		awaitPlaced(m, 2, 1, 3)
+		if m.Nodes[1].Drain(t.Context()); leading(m.Nodes[1], topic) > 0 {
 			t.Error("the drained node still leads")
 		}
 	})
@@ -186,22 +64,22 @@ func TestMovedReplicaGetsAndGivesUpLeadership(t *testing.T) {
 // Files stay while their replica is unwanted but still a member.
 func TestReplicaIsKeptUntilItsTombstone(t *testing.T) {
 	t.Parallel()
-	withMovingPartition(t, []int32{1}, func(t *testing.T, m *movingPartition) {
-		first := m.placement().Wanted[0]
-		m.stop(2)
-		m.moveTo(3)
-		advance(10 * time.Second)
-		m.stop(0)
-		m.restart(0)
-		m.write()
-		if moving := m.nodes[0].Stats().Reassigning; moving != 1 {
+	nodetest.WithMovingPartition(t, []int32{1}, func(t *testing.T, m *nodetest.MovingPartition) {
+		first := m.Placement().Wanted[0]
+		m.Stop(2)
+		m.MoveTo(3)
+		nodetest.Advance(10 * time.Second)
+		m.Stop(0)
+		m.Restart(0)
+		m.Write()
+		if moving := m.Nodes[0].Stats().Reassigning; moving != 1 {
 			t.Errorf("reassigning partitions = %d, want 1", moving)
 		}
-		m.moveTo()
-		m.awaitSettled(1)
-		m.restart(2)
-		m.awaitSettled(1)
-		if id := m.placement().Wanted[0]; id != first {
+		m.MoveTo()
+		awaitPlaced(m, 1)
+		m.Restart(2)
+		awaitPlaced(m, 1)
+		if id := m.Placement().Wanted[0]; id != first {
 			t.Errorf("replica ID after the cancellation = %x, want %x", id, first)
 		}
 	})
@@ -213,25 +91,25 @@ func TestReturningNodeFollowsMissedMoves(t *testing.T) {
 	t.Parallel()
 	for _, last := range [][]int32{{1, 2}, {1, 2, 3}} {
 		t.Run(fmt.Sprint(last), func(t *testing.T) {
-			withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
-				m.awaitSettled(1, 2, 3)
-				m.stop(2)
-				m.moveTo(1, 2)
-				m.awaitSettled(1, 2)
-				m.moveTo(1, 2, 3)
-				padMetadata(t, m.nodes[0])
-				m.moveTo(1, 2)
-				m.awaitSettled(1, 2)
-				m.moveTo(last...)
+			nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
+				awaitPlaced(m, 1, 2, 3)
+				m.Stop(2)
+				m.MoveTo(1, 2)
+				awaitPlaced(m, 1, 2)
+				m.MoveTo(1, 2, 3)
+				padMetadata(t, m.Nodes[0])
+				m.MoveTo(1, 2)
+				awaitPlaced(m, 1, 2)
+				m.MoveTo(last...)
 				created := 0
-				m.fs[2] = errfs.Wrap(m.fs[2], onOp(func(op errfs.Op) {
-					if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, datadir.GroupName(m.group)) {
+				m.FS[2] = errfs.Wrap(m.FS[2], nodetest.OnOp(func(op errfs.Op) {
+					if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, datadir.GroupName(m.Group)) {
 						created++
 					}
 				}))
-				m.restart(2)
-				m.awaitSettled(last...)
-				if m.stop(2); created != len(last)-2 {
+				m.Restart(2)
+				awaitPlaced(m, last...)
+				if m.Stop(2); created != len(last)-2 {
 					t.Errorf("%d directories were created, want %d", created, len(last)-2)
 				}
 			})
@@ -243,33 +121,33 @@ func TestReturningNodeFollowsMissedMoves(t *testing.T) {
 // votes.
 func TestRebuildSetsReplicaAside(t *testing.T) {
 	t.Parallel()
-	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
-		m.stop(2)
+	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
+		m.Stop(2)
 		var setAside atomic.Bool
 		creating := make(chan struct{})
-		m.fs[2] = errfs.Wrap(m.fs[2], onOp(func(op errfs.Op) {
+		m.FS[2] = errfs.Wrap(m.FS[2], nodetest.OnOp(func(op errfs.Op) {
 			if strings.Contains(op.Path, ".aside") {
 				setAside.Store(true)
-			} else if op.Kind == errfs.OpCreate && strings.Contains(op.Path, datadir.GroupName(m.group)) && setAside.Load() {
+			} else if op.Kind == errfs.OpCreate && strings.Contains(op.Path, datadir.GroupName(m.Group)) && setAside.Load() {
 				<-creating
 			}
 		}))
-		m.restart(2)
-		m.awaitSettled(1, 2, 3)
-		n, old := m.nodes[2], m.nodes[2].placer.ReplicaID(m.id)
-		m.stop(1)
-		advance(time.Second)
-		n.moves.rebuilds.request(m.id, errors.New("test"))
-		if advance(10 * time.Second); !m.placement().Settled() || n.placer.ReplicaID(m.id) != old {
+		m.Restart(2)
+		awaitPlaced(m, 1, 2, 3)
+		n, old := m.Nodes[2], m.Nodes[2].Parts().Placer.ReplicaID(m.ID)
+		m.Stop(1)
+		nodetest.Advance(time.Second)
+		n.RequestRebuild(m.ID, errors.New("test"))
+		if nodetest.Advance(10 * time.Second); !m.Placement().Settled() || n.Parts().Placer.ReplicaID(m.ID) != old {
 			t.Fatal("the replica was given up while another one was down")
 		}
-		m.restart(1)
-		eventually(t, "the directory is set aside", func() bool { return len(m.dirs(2)) == 2 && n.Stats().ReplicasRebuilt == 1 })
-		if advance(10 * time.Second); len(m.dirs(2)) != 2 || m.placement().Settled() {
-			t.Errorf("directories %v while the new replica cannot vote, want the old one too", m.dirs(2))
+		m.Restart(1)
+		nodetest.Eventually(t, "the directory is set aside", func() bool { return len(m.Dirs(2)) == 2 && n.Stats().ReplicasRebuilt == 1 })
+		if nodetest.Advance(10 * time.Second); len(m.Dirs(2)) != 2 || m.Placement().Settled() {
+			t.Errorf("directories %v while the new replica cannot vote, want the old one too", m.Dirs(2))
 		}
 		close(creating)
-		m.awaitSettled(1, 2, 3)
+		awaitPlaced(m, 1, 2, 3)
 		if stats := n.Stats(); stats.ReplicasRebuilt != 1 || n.MissingRedundancy() != "" {
 			t.Errorf("rebuilt = %d, missing redundancy %q, want 1 and none", stats.ReplicasRebuilt, n.MissingRedundancy())
 		}
@@ -280,32 +158,32 @@ func TestRebuildSetsReplicaAside(t *testing.T) {
 // gone.
 func TestTombstoneArrivesInMetadataSnapshot(t *testing.T) {
 	t.Parallel()
-	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
-		m.configure = func(cfg *Config) { cfg.Settings.SegmentEntries = 16 }
-		m.stopAll()
-		m.startAll()
-		m.stop(2)
-		m.moveTo(1, 2)
-		m.awaitSettled(1, 2)
-		for topic, i := m.topic(), 0; i < 60; i++ {
-			if err := m.nodes[0].AlterTopic(t.Context(), topic, set(map[string]string{"retention.ms": fmt.Sprint(1<<30 + i)})); err != nil {
+	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
+		m.Configure = func(cfg *node.Config) { cfg.Settings.SegmentEntries = 16 }
+		m.StopAll()
+		m.StartAll()
+		m.Stop(2)
+		m.MoveTo(1, 2)
+		awaitPlaced(m, 1, 2)
+		for topic, i := m.Topic(), 0; i < 60; i++ {
+			if err := m.Nodes[0].AlterTopic(t.Context(), topic, set(map[string]string{"retention.ms": fmt.Sprint(1<<30 + i)})); err != nil {
 				t.Fatal(err)
 			}
 		}
-		m.stopAll() // the leader would keep the log for node 3
-		m.mustRestart(0, 1)
+		m.StopAll() // the leader would keep the log for node 3
+		m.MustRestart(0, 1)
 		var installed atomic.Bool
-		m.fs[2] = errfs.Wrap(m.fs[2], onOp(func(op errfs.Op) {
+		m.FS[2] = errfs.Wrap(m.FS[2], nodetest.OnOp(func(op errfs.Op) {
 			if strings.Contains(op.Path, ".arrived") {
 				installed.Store(true)
 			}
 		}))
-		m.restart(2)
-		if m.awaitSettled(1, 2); !installed.Load() {
+		m.Restart(2)
+		if awaitPlaced(m, 1, 2); !installed.Load() {
 			t.Error("the node caught up without a snapshot")
 		}
-		m.stop(2)
-		if found, err := offline.Inspect(offlineEnv(m.fs[2], 0), config.Dir); err != nil || len(found.Groups) != 1 || len(found.Warnings) > 0 {
+		m.Stop(2)
+		if found, err := offline.Inspect(nodetest.OfflineEnv(m.FS[2], 0), nodetest.Config.Dir); err != nil || len(found.Groups) != 1 || len(found.Warnings) > 0 {
 			t.Errorf("inspection = %+v, %v, want only the metadata group", found, err)
 		}
 	})
@@ -315,28 +193,28 @@ func TestTombstoneArrivesInMetadataSnapshot(t *testing.T) {
 // while its new one cannot vote.
 func TestReplacedDiskGetsNewReplicas(t *testing.T) {
 	t.Parallel()
-	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
-		old, _ := m.placement().On(3)
-		m.stop(2)
-		advance(10 * time.Second)
+	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
+		old, _ := m.Placement().On(3)
+		m.Stop(2)
+		nodetest.Advance(10 * time.Second)
 		creating := make(chan struct{})
-		m.fs[2] = errfs.Wrap(memfs.New(), onOp(func(op errfs.Op) {
-			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, datadir.GroupName(m.group)) {
+		m.FS[2] = errfs.Wrap(memfs.New(), nodetest.OnOp(func(op errfs.Op) {
+			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, datadir.GroupName(m.Group)) {
 				<-creating
 			}
 		}))
-		m.restart(2)
-		advance(3 * time.Second)
-		n := m.nodes[2]
+		m.Restart(2)
+		nodetest.Advance(3 * time.Second)
+		n := m.Nodes[2]
 		if reason := n.MissingRedundancy(); !strings.HasSuffix(reason, "in 1 partition") {
 			t.Errorf("missing redundancy = %q, want 1 partition", reason)
 		}
-		m.write()
+		m.Write()
 		close(creating)
-		m.awaitSettled(1, 2, 3)
-		eventually(t, "redundancy", func() bool { return n.MissingRedundancy() == "" })
-		if id := n.placer.ReplicaID(m.id); id <= old || n.dir.MetadataReplica() <= old {
-			t.Errorf("replica IDs %x and %x, want more than %x", id, n.dir.MetadataReplica(), old)
+		awaitPlaced(m, 1, 2, 3)
+		nodetest.Eventually(t, "redundancy", func() bool { return n.MissingRedundancy() == "" })
+		if id := n.Parts().Placer.ReplicaID(m.ID); id <= old || n.Parts().Dir.MetadataReplica() <= old {
+			t.Errorf("replica IDs %x and %x, want more than %x", id, n.Parts().Dir.MetadataReplica(), old)
 		}
 	})
 }
@@ -346,30 +224,30 @@ func TestReplacedDiskGetsNewReplicas(t *testing.T) {
 func TestManyPartitionsMoveAtOnce(t *testing.T) {
 	t.Parallel()
 	const count = 40
-	withMovingPartition(t, []int32{1, 3}, func(t *testing.T, m *movingPartition) {
-		m.mustStartAt(3, "node4:9192", m.founders[0])
-		topic := m.create(0, NewTopic{Name: "many", Assignment: slices.Repeat([][]int32{{1}}, count)})
-		defer m.net.Hold(m.founders[2], m.founders[0])()
-		m.moveTo(1, 2)
-		for _, node := range []int32{4, 2} {
-			n, command := m.current(), &metadata.Reassign{}
+	nodetest.WithMovingPartition(t, []int32{1, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
+		m.MustStartAt(3, "node4:9192", m.Founders[0])
+		topic := m.Create(0, node.NewTopic{Name: "many", Assignment: slices.Repeat([][]int32{{1}}, count)})
+		defer m.Net.Hold(m.Founders[2], m.Founders[0])()
+		m.MoveTo(1, 2)
+		for _, target := range []int32{4, 2} {
+			n, command := m.Current(), &metadata.Reassign{}
 			topic, _ = n.Topics().ByID(topic.ID)
 			for i, p := range topic.Partitions {
 				id := metadata.PartitionID{Topic: topic.ID, Partition: int32(i)}
-				command.Moves = append(command.Moves, metadata.Move{PartitionID: id, Revision: p.Placement().Revision, Nodes: []int32{node}})
+				command.Moves = append(command.Moves, metadata.Move{PartitionID: id, Revision: p.Placement().Revision, Nodes: []int32{target}})
 			}
-			before := n.metadata.Applied()
-			if result, err := n.client.Propose(t.Context(), command); err != nil || result.Rejected != nil {
+			before := n.Metadata().Applied()
+			if result, err := n.Metadata().Propose(t.Context(), command); err != nil || result.Rejected != nil {
 				t.Fatal(err, result.Rejected)
 			}
-			took := eventually(t, "all have moved", func() bool {
+			took := nodetest.Eventually(t, "all have moved", func() bool {
 				topic, _ = n.Topics().ByID(topic.ID)
 				return !slices.ContainsFunc(topic.Partitions, func(p metadata.Partition) bool { return !p.Settled() })
 			})
-			if entries := n.metadata.Applied() - before; took >= reconcileTimeout || entries >= count {
-				t.Errorf("the moves to node %d took %v and %d metadata entries", node, took, entries)
+			if entries := n.Metadata().Applied() - before; took >= node.ReconcileTimeout || entries >= count {
+				t.Errorf("the moves to node %d took %v and %d metadata entries", target, took, entries)
 			}
-			eventually(t, "the new node leads", func() bool { return leading(m.nodes[node-1], topic) == count })
+			nodetest.Eventually(t, "the new node leads", func() bool { return leading(m.Nodes[target-1], topic) == count })
 		}
 	})
 }
@@ -377,68 +255,87 @@ func TestManyPartitionsMoveAtOnce(t *testing.T) {
 // Metadata that has lost changes may want a replica whose votes this disk no longer has.
 func TestOldReplicaIDsAreNeverOpened(t *testing.T) {
 	t.Parallel()
-	withMovingPartition(t, []int32{1}, func(t *testing.T, m *movingPartition) {
-		n, topic, old := m.nodes[0], m.topic(), m.placement().Wanted[0]
+	nodetest.WithMovingPartition(t, []int32{1}, func(t *testing.T, m *nodetest.MovingPartition) {
+		n, topic, old := m.Nodes[0], m.Topic(), m.Placement().Wanted[0]
 		replaced := placer.New(1, metadata.IncarnationOf(old)+1, placer.NewLimit(1), nil)
 		replaced.Add(topic, nil)
 		for slot := range replaced.Slots() {
 			t.Errorf("a disk that was admitted later is to run a replica of partition %d", slot.Index())
 		}
 		for _, node := range []int32{2, 1} {
-			m.moveTo(node)
-			m.awaitSettled(node)
-			cfg := n.dir.PartitionConfig(topic, 0)
+			m.MoveTo(node)
+			awaitPlaced(m, node)
+			cfg := n.Parts().Dir.PartitionConfig(topic, 0)
 			cfg.Identity.Replica = old
-			if _, err := n.openGroup(cfg, n.env.Logger); !errors.Is(err, datadir.ErrCorrupt) {
+			if _, err := n.OpenGroup(cfg, n.Env.Logger); !errors.Is(err, datadir.ErrCorrupt) {
 				t.Errorf("opening the first replica after a move to node %d: %v, want ErrCorrupt", node, err)
 			}
 		}
 	})
 }
 
+// awaitPlaced is AwaitSettled, and also checks each node's replica ID and its count of replicas.
+func awaitPlaced(m *nodetest.MovingPartition, nodes ...int32) {
+	m.T.Helper()
+	m.AwaitSettled(nodes...)
+
+	placement := m.Placement()
+	for _, n := range m.Nodes {
+		if n == nil {
+			continue
+		}
+
+		id, _ := placement.On(n.NodeID())
+		available := n.PartitionsMax(n.NodeID()) - min(int(id), 1)
+		nodetest.Eventually(m.T, fmt.Sprintf("node %d has placed replica %x", n.NodeID(), id), func() bool {
+			return n.Parts().Placer.ReplicaID(m.ID) == id && n.Parts().Limit.Available() == available
+		})
+	}
+}
+
 // crashDuring cuts the power of node 3 before each change that it makes to the partition's
 // directories, each time in a new cluster. After the restart the partition must settle on nodes.
-func crashDuring(t *testing.T, change func(*movingPartition), nodes ...int32) {
+func crashDuring(t *testing.T, change func(*nodetest.MovingPartition), nodes ...int32) {
 	t.Parallel()
-	for at, crashed := 1, true; crashed; at += crashStride {
-		withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
-			m.stop(2)
+	for at, crashed := 1, true; crashed; at += nodetest.CrashStride {
+		nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
+			m.Stop(2)
 			var mu sync.Mutex
 			var image *memfs.FS
-			mem, left := m.fs[2].(*memfs.FS), -1
-			m.fs[2] = errfs.Wrap(mem, onOp(func(op errfs.Op) {
+			mem, left := m.FS[2].(*memfs.FS), -1
+			m.FS[2] = errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
 				changes := slices.Contains([]errfs.Kind{errfs.OpMkdirAll, errfs.OpRename, errfs.OpRemove, errfs.OpSyncDir}, op.Kind)
 				mu.Lock()
 				defer mu.Unlock()
-				if !changes || !strings.Contains(op.Path, groupsName) {
+				if !changes || !strings.Contains(op.Path, nodetest.GroupsName) {
 					return
 				}
 				if left--; left == 0 {
-					m.net.Isolate(m.founders[2])
+					m.Net.Isolate(m.Founders[2])
 					image = mem.CrashClone(50, rand.New(rand.NewPCG(1, uint64(at))))
 				}
 			}))
-			m.restart(2)
-			m.awaitSettled(1, 2, 3)
-			old := m.nodes[2].placer.ReplicaID(m.id)
+			m.Restart(2)
+			awaitPlaced(m, 1, 2, 3)
+			old := m.Nodes[2].Parts().Placer.ReplicaID(m.ID)
 			mu.Lock()
 			left = at
 			mu.Unlock()
 			change(m)
-			advance(3 * time.Second)
+			nodetest.Advance(3 * time.Second)
 			mu.Lock()
 			crashed, left = image != nil, -1
 			mu.Unlock()
 			if crashed {
-				m.stop(2)
-				m.fs[2] = image
-				m.boots[2]++
-				m.restart(2)
+				m.Stop(2)
+				m.FS[2] = image
+				m.Boots[2]++
+				m.Restart(2)
 			} else if at < 5 {
 				t.Errorf("only %d operations", at-1)
 			}
-			m.awaitSettled(nodes...)
-			if recorded, _ := m.nodes[2].dir.State.Group(m.group); recorded.Live && recorded.Replica <= old || recorded.Replica < old {
+			awaitPlaced(m, nodes...)
+			if recorded, _ := m.Nodes[2].Parts().Dir.State.Group(m.Group); recorded.Live && recorded.Replica <= old || recorded.Replica < old {
 				t.Errorf("crash at operation %d: the state file has %+v after replica %x", at, recorded, old)
 			}
 		})
@@ -446,9 +343,9 @@ func crashDuring(t *testing.T, change func(*movingPartition), nodes ...int32) {
 }
 
 func TestCrashWhileReplicaIsRemoved(t *testing.T) {
-	crashDuring(t, func(m *movingPartition) { m.moveTo(1, 2) }, 1, 2)
+	crashDuring(t, func(m *nodetest.MovingPartition) { m.MoveTo(1, 2) }, 1, 2)
 }
 
 func TestCrashWhileReplicaIsRebuilt(t *testing.T) {
-	crashDuring(t, func(m *movingPartition) { m.nodes[2].moves.rebuilds.request(m.id, errors.New("test")) }, 1, 2, 3)
+	crashDuring(t, func(m *nodetest.MovingPartition) { m.Nodes[2].RequestRebuild(m.ID, errors.New("test")) }, 1, 2, 3)
 }

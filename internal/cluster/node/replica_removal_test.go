@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"errors"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
@@ -18,27 +19,28 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // restartWatched starts node 1 on disk and fails if the start logs an error, creates a replica of
 // the deleted topic, or leaves its files behind.
-func restartWatched(t *testing.T, c *testCluster, disk *memfs.FS, deleted *metadata.Topic) {
+func restartWatched(t *testing.T, c *nodetest.Cluster, disk *memfs.FS, deleted *metadata.Topic) {
 	t.Helper()
-	c.logs = make([]logtest.Buffer, len(c.nodes))
-	c.fs[0] = errfs.Wrap(disk, onOp(func(op errfs.Op) {
+	c.Logs = make([]logtest.Buffer, len(c.Nodes))
+	c.FS[0] = errfs.Wrap(disk, nodetest.OnOp(func(op errfs.Op) {
 		for _, p := range deleted.Partitions {
 			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, datadir.GroupName(seglog.GroupID(p.Group))) {
 				t.Errorf("deleted replica %s is created", op.Path)
 			}
 		}
 	}))
-	if err := c.start(0); err != nil {
+	if err := c.Start(0); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "only the live partition has files", func() bool { return len(groupDirs(t, disk)) == 1 })
-	c.leader(c.awaitTopic(0, "stays"), 0)
-	c.stop(0)
-	if log := c.logs[0].String(); strings.Contains(log, "level=ERROR") {
+	nodetest.Eventually(t, "only the live partition has files", func() bool { return len(nodetest.GroupDirs(t, disk)) == 1 })
+	c.Leader(c.AwaitTopic(0, "stays"), 0)
+	c.Stop(0)
+	if log := c.Logs[0].String(); strings.Contains(log, "level=ERROR") {
 		t.Errorf("the start logged an error:\n%s", log)
 	}
 }
@@ -47,7 +49,7 @@ func restartWatched(t *testing.T, c *testCluster, disk *memfs.FS, deleted *metad
 // commit index, as older versions do.
 func deleteOffline(t *testing.T, disk vfs.FS, topic *metadata.Topic) {
 	t.Helper()
-	dir := dirOn(disk, 0)
+	dir := nodetest.DirOn(disk, 0)
 	_, err := dir.OpenState()
 	if err = errors.Join(err, dir.ReadIdentity()); err != nil {
 		t.Fatal(err)
@@ -63,7 +65,7 @@ func deleteOffline(t *testing.T, disk vfs.FS, topic *metadata.Topic) {
 
 // padMetadata appends more than one Raft message of commands to the metadata log, so that a node
 // which catches up applies the entries before and after them in separate steps.
-func padMetadata(t *testing.T, n *Node) {
+func padMetadata(t *testing.T, n *nodetest.Node) {
 	t.Helper()
 	change := set(map[string]string{"padding": strings.Repeat("x", 600<<10)})
 	for range 3 {
@@ -79,24 +81,24 @@ func TestReplayDoesNotReviveDeletedReplicas(t *testing.T) {
 	for _, history := range []string{"intact", "removed without a commit index", "never created"} {
 		t.Run(history, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := startCluster(t, 3)
-				defer c.stopAll()
-				c.create(0, newTopic("stays", 1, 3))
+				c := nodetest.StartCluster(t, 3)
+				defer c.StopAll()
+				c.Create(0, nodetest.NewTopic("stays", 1, 3))
 				if history == "never created" {
-					c.stop(0)
+					c.Stop(0)
 				}
-				gone := c.create(1, newTopic("gone", 3, 3))
+				gone := c.Create(1, nodetest.NewTopic("gone", 3, 3))
 				if history != "never created" {
-					eventually(t, "node 1 has the replicas", func() bool { return len(groupDirs(t, c.fs[0])) == 4 })
+					nodetest.Eventually(t, "node 1 has the replicas", func() bool { return len(nodetest.GroupDirs(t, c.FS[0])) == 4 })
 					synctest.Wait()
-					c.stop(0)
+					c.Stop(0)
 				}
-				padMetadata(t, c.nodes[1])
-				deleteTopic(t, c.nodes[1], "gone")
+				padMetadata(t, c.Nodes[1])
+				deleteTopic(t, c.Nodes[1], "gone")
 				if history == "removed without a commit index" {
-					deleteOffline(t, c.fs[0], gone)
+					deleteOffline(t, c.FS[0], gone)
 				}
-				restartWatched(t, c, c.fs[0].(*memfs.FS), gone)
+				restartWatched(t, c, c.FS[0].(*memfs.FS), gone)
 			})
 		})
 	}
@@ -115,38 +117,38 @@ func TestCrashDuringRemoval(t *testing.T) {
 }
 
 func crashDuringRemoval(t *testing.T, count int) {
-	c := startCluster(t, count)
-	defer c.stopAll()
-	c.create(0, newTopic("stays", 1, int16(count)))
-	gone := c.create(0, newTopic("gone", 2, int16(count)))
-	c.stop(0)
+	c := nodetest.StartCluster(t, count)
+	defer c.StopAll()
+	c.Create(0, nodetest.NewTopic("stays", 1, int16(count)))
+	gone := c.Create(0, nodetest.NewTopic("gone", 2, int16(count)))
+	c.Stop(0)
 
-	mem, rng := c.fs[0].(*memfs.FS), rand.New(rand.NewPCG(1, 2))
+	mem, rng := c.FS[0].(*memfs.FS), rand.New(rand.NewPCG(1, 2))
 	var mu sync.Mutex
 	var crashes []*memfs.FS
 	armed := false
 	arm := func(on bool) { mu.Lock(); defer mu.Unlock(); armed = on }
-	c.fs[0] = errfs.Wrap(mem, onOp(func(op errfs.Op) {
+	c.FS[0] = errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
 		mu.Lock()
 		defer mu.Unlock()
 		if armed && op.Kind != errfs.OpSpace {
 			crashes = append(crashes, mem.CrashClone([]int{0, 50, 100}[len(crashes)%3], rng))
 		}
 	}))
-	if err := c.start(0); err != nil {
+	if err := c.Start(0); err != nil {
 		t.Fatal(err)
 	}
 	arm(true)
-	deleteTopic(t, c.nodes[0], "gone")
-	deletedAt := c.nodes[0].metadata.Applied()
-	awaitRemoval(t, c.nodes[0])
+	deleteTopic(t, c.Nodes[0], "gone")
+	deletedAt := c.Nodes[0].Metadata().Applied()
+	c.Nodes[0].AwaitRemoval()
 	arm(false)
 	crashes = append(crashes, mem.CrashClone(0, rng))
-	c.stop(0)
+	c.Stop(0)
 
 	begun := 0
 	for i, disk := range crashes {
-		state, _, err := statefile.Read(disk, config.Dir, [16]byte{1})
+		state, _, err := statefile.Read(disk, nodetest.Config.Dir, [16]byte{1})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -154,12 +156,12 @@ func crashDuringRemoval(t *testing.T, count int) {
 			continue
 		}
 		begun++
-		if metadata, _ := state.Group(metadataGroup); metadata.Commit < deletedAt {
+		if metadata, _ := state.Group(datadir.MetadataGroup); metadata.Commit < deletedAt {
 			t.Fatalf("crash %d: commit index %d, want at least %d", i, metadata.Commit, deletedAt)
 		}
 		if count == 1 {
 			// in a cluster, going back to an earlier disk would lose acknowledged entries
-			c.boots[0] = 1
+			c.Boots[0] = 1
 			restartWatched(t, c, disk, gone)
 		}
 	}
@@ -175,29 +177,29 @@ func TestTombstonesAreDropped(t *testing.T) {
 	t.Parallel()
 	for _, restart := range []bool{false, true} {
 		fs := memfs.New()
-		n := open(t, fs, 1)
-		stays := seglog.GroupID(create(t, n, "stays", 1).Partitions[0].Group)
-		create(t, n, "gone", removalBatch+1)
+		n := nodetest.Open(t, fs, 1)
+		stays := seglog.GroupID(nodetest.Create(t, n, "stays", 1).Partitions[0].Group)
+		nodetest.Create(t, n, "gone", node.RemovalBatch+1)
 		deleteTopic(t, n, "gone")
-		awaitRemoval(t, n)
+		n.AwaitRemoval()
 		if restart {
-			closeNode(t, n)
-			n = open(t, fs, 1)
-			awaitRemoval(t, n)
+			nodetest.Close(t, n)
+			n = nodetest.Open(t, fs, 1)
+			n.AwaitRemoval()
 		}
 		for term := range uint64(20_000) { // more than 1 MiB of records forces a rewrite
-			if _, err := n.dir.State.SetVote(stays, 100+term, 0); err != nil {
+			if _, err := n.Parts().Dir.State.SetVote(stays, 100+term, 0); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if groups := n.dir.State.Groups(); len(groups) != 2 {
+		if groups := n.Parts().Dir.State.Groups(); len(groups) != 2 {
 			t.Errorf("restart %t: the state file has %d groups, want 2", restart, len(groups))
 		}
-		closeNode(t, n)
-		n = open(t, fs, 1)
-		if left := groupDirs(t, fs); len(left) != 1 {
+		nodetest.Close(t, n)
+		n = nodetest.Open(t, fs, 1)
+		if left := nodetest.GroupDirs(t, fs); len(left) != 1 {
 			t.Errorf("restart %t: %d directories, want 1", restart, len(left))
 		}
-		closeNode(t, n)
+		nodetest.Close(t, n)
 	}
 }

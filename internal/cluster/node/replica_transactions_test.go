@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"errors"
@@ -9,37 +9,26 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-func enableTransactions(t *testing.T, n *Node) *metadata.Topic {
-	t.Helper()
-	err := n.AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Set: metadata.Settings{settings.TransactionsSetting: "true"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	topic, err := n.InternalTopic(t.Context(), metadata.TransactionsTopic)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return topic
-}
-
 func TestTransactionsTopicFollowsSettings(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startClusterWith(t, 3, func(cfg *Config) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
 			cfg.Settings = cfg.Settings.With(map[string]string{
 				"transaction.state.log.num.partitions": "4", "transaction.state.log.replication.factor": "2",
 				"transaction.state.log.min.isr": "3", "transaction.state.log.segment.bytes": "100000",
 			})
 		})
-		defer c.stopAll()
-		n := c.nodes[0]
+		defer c.StopAll()
+		n := c.Nodes[0]
 		if _, err := n.InternalTopic(t.Context(), metadata.TransactionsTopic); !errors.Is(err, txn.ErrDisabled) || n.Topics().HasTransactions() {
 			t.Errorf("TransactionsTopic = %v, want %v", err, txn.ErrDisabled)
 		}
-		topic := enableTransactions(t, n)
+		topic := nodetest.EnableTransactions(t, n)
 		want := metadata.Settings{
 			"retention.ms": "-1", "retention.bytes": "-1", "segment.bytes": "100000", "max.message.bytes": "33554432", "min.insync.replicas": "2",
 		}
@@ -57,46 +46,46 @@ func TestTransactionsTopicFollowsSettings(t *testing.T) {
 }
 
 func TestTransactionalIDsExpireByTheLongestSetting(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startClusterWith(t, 3, func(cfg *Config) { cfg.Settings.TransactionalIDExpiration = time.Hour })
-		defer c.stopAll()
-		c.stop(2)
-		c.configure = func(cfg *Config) { cfg.Settings.TransactionalIDExpiration = 3 * time.Hour }
-		if err := c.start(2); err != nil {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Settings.TransactionalIDExpiration = time.Hour })
+		defer c.StopAll()
+		c.Stop(2)
+		c.Configure = func(cfg *node.Config) { cfg.Settings.TransactionalIDExpiration = 3 * time.Hour }
+		if err := c.Start(2); err != nil {
 			t.Fatal(err)
 		}
-		c.stop(2)
-		advance(5 * time.Second)
-		if cutoff, err := c.nodes[0].TransactionExpiryCutoff(t.Context()); err != nil || time.Since(cutoff).Round(time.Minute) != 3*time.Hour {
+		c.Stop(2)
+		nodetest.Advance(5 * time.Second)
+		if cutoff, err := c.Nodes[0].TransactionExpiryCutoff(t.Context()); err != nil || time.Since(cutoff).Round(time.Minute) != 3*time.Hour {
 			t.Errorf("cutoff = %v ago, %v, want 3 hours", time.Since(cutoff), err)
 		}
 	})
 }
 
 func TestRecoveryWarnsOfTornTransactions(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startClusterWith(t, 3, func(cfg *Config) { cfg.Settings.TransactionsPartitions = 1 })
-		defer c.stopAll()
-		m := c.withPartitionOn(2, 3)
-		m.stop(2)
-		advance(5 * time.Second)
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Settings.TransactionsPartitions = 1 })
+		defer c.StopAll()
+		m := c.WithPartitionOn(2, 3)
+		m.Stop(2)
+		nodetest.Advance(5 * time.Second)
 		for _, want := range []bool{false, true} {
-			if r, err := adminOf(c.nodes[0]).PlanRecovery(t.Context(), lose(3)); err != nil || r.TearsTransactions != want {
+			if r, err := c.Nodes[0].Admin.PlanRecovery(t.Context(), nodetest.Lose(3)); err != nil || r.TearsTransactions != want {
 				t.Errorf("PlanRecovery = %+v, %v, want TearsTransactions = %t", r, err, want)
 			}
-			enableTransactions(t, c.nodes[0])
+			nodetest.EnableTransactions(t, c.Nodes[0])
 		}
 	})
 }
 
 func TestLeaderCallMessagesAreRelayed(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		const kind = leadercall.Transactions
 		received := make(chan leadercall.Route, 10)
 		hubs := make(chan *leadercall.Hub, 3)
 
 		// A message is only its route, and node 3 sends one back.
-		c := startClusterWith(t, 3, func(cfg *Config) {
+		c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
 			hub := leadercall.NewHub()
 			hub.Handle(kind, func(from int32, message []byte) error {
 				route := leadercall.Route{Sender: int32(message[0]), Target: int32(message[1])}
@@ -114,7 +103,7 @@ func TestLeaderCallMessagesAreRelayed(t *testing.T) {
 			cfg.Calls = hub
 			hubs <- hub
 		})
-		defer c.stopAll()
+		defer c.StopAll()
 
 		sender := <-hubs
 		for sender.Self() != 2 {
@@ -122,14 +111,14 @@ func TestLeaderCallMessagesAreRelayed(t *testing.T) {
 		}
 
 		for _, link := range []string{"up", "down"} {
-			advance(5*time.Second + 2*peers.StatusInterval)
+			nodetest.Advance(5*time.Second + 2*peers.StatusInterval)
 			sent := sender.Send(3, kind, []byte{2, 3})
-			advance(time.Second)
+			nodetest.Advance(time.Second)
 			if !sent || len(received) != 2 || (<-received).Sender != 2 || (<-received).Sender != 3 {
 				t.Fatalf("with the link %s: sent = %t, want a message from node 2 and one from node 3", link, sent)
 			}
 			if link == "up" {
-				linkFaults["both ways"](c, c.founders[1], c.founders[2])
+				linkFaults["both ways"](c, c.Founders[1], c.Founders[2])
 			}
 		}
 	})

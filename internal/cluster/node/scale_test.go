@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -12,15 +12,17 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// follower returns a node that does not lead the metadata group, once all nodes have registered.
-func (c *testCluster) follower() *Node {
-	c.t.Helper()
-	eventually(c.t, "a metadata leader", func() bool { return c.nodes[0].client.Leader() != 0 })
-	n := c.nodes[int(c.nodes[0].client.Leader())%len(c.nodes)]
-	eventually(c.t, "all registrations", func() bool { return len(n.Brokers()) == len(c.nodes) })
+// metadataFollower returns a node that does not lead the metadata group, once all nodes have registered.
+func metadataFollower(c *nodetest.Cluster) *nodetest.Node {
+	c.T.Helper()
+	nodetest.Eventually(c.T, "a metadata leader", func() bool { return c.Nodes[0].Metadata().Leader() != 0 })
+	n := c.Nodes[int(c.Nodes[0].Metadata().Leader())%len(c.Nodes)]
+	nodetest.Eventually(c.T, "all registrations", func() bool { return len(n.Brokers()) == len(c.Nodes) })
 	return n
 }
 
@@ -42,20 +44,20 @@ func concurrently(t *testing.T, n int, f func(i int) error) {
 func TestConcurrentTopicsAreBalanced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		n := c.follower()
-		if _, err := n.CreateTopic(t.Context(), newTopic("validated", 1, 1), true); err != nil {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		n := metadataFollower(c)
+		if _, err := n.CreateTopic(t.Context(), nodetest.NewTopic("validated", 1, 1), true); err != nil {
 			t.Fatal(err)
 		}
 		commands := make([]*metadata.CreateTopic, 12)
 		concurrently(t, len(commands), func(i int) (err error) {
-			commands[i], err = n.planTopic(newTopic(fmt.Sprint("topic", i), 1, 1))
+			commands[i], err = n.PlanTopic(nodetest.NewTopic(fmt.Sprint("topic", i), 1, 1))
 			return err
 		})
 		concurrently(t, len(commands), func(i int) error {
-			defer n.pending.remove(commands[i].Name, 0)
-			return n.proposePartitions(t.Context(), commands[i].ID, commands[i].Partitions, commands[i])
+			defer n.RemovePending(commands[i].Name, 0)
+			return n.ProposePartitions(t.Context(), commands[i].ID, commands[i].Partitions, commands[i])
 		})
 		got := map[int32]int{}
 		for _, topic := range n.Topics().All() {
@@ -64,8 +66,8 @@ func TestConcurrentTopicsAreBalanced(t *testing.T) {
 		if want := map[int32]int{1: 4, 2: 4, 3: 4}; !maps.Equal(got, want) {
 			t.Errorf("partitions by node = %v, want %v", got, want)
 		}
-		if len(n.pending.assigned) > 0 {
-			t.Errorf("pending partitions = %v, want none", n.pending.assigned)
+		if n.PendingRanges() > 0 {
+			t.Errorf("pending partitions = %v, want none", n.PendingRanges())
 		}
 	})
 }
@@ -75,16 +77,16 @@ func TestConcurrentTopicsAreBalanced(t *testing.T) {
 func TestConcurrentChangesShareMetadataRounds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		n := c.follower()
-		topic := c.create(int(n.NodeID())-1, newTopic("payments", 1, 1))
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		n := metadataFollower(c)
+		topic := c.Create(int(n.NodeID())-1, nodetest.NewTopic("payments", 1, 1))
 		began := time.Now()
 		concurrently(t, 1000, func(i int) error {
 			if i%2 == 0 {
 				return n.AddPartitions(t.Context(), topic, 2, nil, true)
 			}
-			_, err := n.CreateTopic(t.Context(), newTopic("orders", 1, 1), true)
+			_, err := n.CreateTopic(t.Context(), nodetest.NewTopic("orders", 1, 1), true)
 			return err
 		})
 		if took := time.Since(began); took >= 50*time.Millisecond {
@@ -97,21 +99,21 @@ func TestConcurrentChangesShareMetadataRounds(t *testing.T) {
 func TestElectLeaderAfterTimeoutTransfersNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		topic := c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
-		advance(2 * leadership.RebalanceDelay)
-		if err := c.nodes[0].transfer(1, 2); err != nil {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
+		nodetest.Advance(2 * leadership.RebalanceDelay)
+		if err := c.Nodes[0].Transfer(1, 2); err != nil {
 			t.Fatal(err)
 		}
-		advance(leadership.TransferTimeout)
+		nodetest.Advance(leadership.TransferTimeout)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if err := c.nodes[1].ElectLeader(ctx, topic, 0); !errors.Is(err, context.Canceled) {
+		if err := c.Nodes[1].ElectLeader(ctx, topic, 0); !errors.Is(err, context.Canceled) {
 			t.Errorf("ElectLeader = %v, want context.Canceled", err)
 		}
-		advance(leadership.TransferTimeout)
-		if leader := c.leader(topic, 0) + 1; leader != 2 {
+		nodetest.Advance(leadership.TransferTimeout)
+		if leader := c.Leader(topic, 0) + 1; leader != 2 {
 			t.Errorf("leader = %d, want 2", leader)
 		}
 	})
@@ -121,10 +123,10 @@ func TestElectLeaderAfterTimeoutTransfersNothing(t *testing.T) {
 func TestTimeoutWithoutAMajorityHasAMessageForClients(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		n := c.follower()
-		defer c.net.Freeze(c.founders[n.NodeID()-1])()
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		n := metadataFollower(c)
+		defer c.Net.Freeze(c.Founders[n.NodeID()-1])()
 		for _, x := range []struct {
 			timeout time.Duration
 			want    string
@@ -133,7 +135,7 @@ func TestTimeoutWithoutAMajorityHasAMessageForClients(t *testing.T) {
 			{10 * time.Second, "timed out: no metadata leader: a majority of the nodes must be available"},
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), x.timeout)
-			_, err := n.CreateTopic(ctx, newTopic("payments", 1, 1), false)
+			_, err := n.CreateTopic(ctx, nodetest.NewTopic("payments", 1, 1), false)
 			cancel()
 			if got, _ := errcode.Message(errcode.OfChange(err), err); got != x.want {
 				t.Errorf("message = %q, want %q", got, x.want)
@@ -145,29 +147,29 @@ func TestTimeoutWithoutAMajorityHasAMessageForClients(t *testing.T) {
 func TestConcurrentlyAddedPartitionsAreBalanced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		n := c.follower()
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		n := metadataFollower(c)
 		topics := make([]*metadata.Topic, 6)
 		for i := range topics {
-			topics[i] = c.create(int(n.NodeID())-1, newTopic(fmt.Sprint("topic", i), 1, 1))
+			topics[i] = c.Create(int(n.NodeID())-1, nodetest.NewTopic(fmt.Sprint("topic", i), 1, 1))
 		}
 		commands := make([]*metadata.AddPartitions, len(topics))
 		concurrently(t, len(topics), func(i int) (err error) {
-			commands[i], err = n.planPartitions(topics[i], 2, nil)
+			commands[i], err = n.PlanPartitions(topics[i], 2, nil)
 			return err
 		})
 		got := map[int32]int{}
 		for _, command := range commands {
 			got[command.Partitions[0][0]]++
-			n.pending.remove(command.Name, command.From)
+			n.RemovePending(command.Name, command.From)
 		}
 		if want := map[int32]int{1: 2, 2: 2, 3: 2}; !maps.Equal(got, want) {
 			t.Errorf("new partitions by node = %v, want %v", got, want)
 		}
 		concurrently(t, len(topics), func(i int) error { return n.AddPartitions(t.Context(), topics[i], 2, nil, i%2 == 0) })
-		if len(n.pending.assigned) > 0 {
-			t.Errorf("pending partitions = %v, want none", n.pending.assigned)
+		if n.PendingRanges() > 0 {
+			t.Errorf("pending partitions = %v, want none", n.PendingRanges())
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -9,17 +9,18 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // effectiveSettingsOf returns the settings of a topic's partition 0 on a node, or nil if the node
 // does not know it.
-func effectiveSettingsOf(n *Node, topic *metadata.Topic) *partition.Settings {
-	t, ok := n.placer.Find(topic.ID, 0)
+func effectiveSettingsOf(n *nodetest.Node, topic *metadata.Topic) *partition.Settings {
+	t, ok := n.Parts().Placer.Find(topic.ID, 0)
 	if !ok {
 		return nil
 	}
@@ -33,16 +34,16 @@ func set(assignments map[string]string) metadata.Change { return metadata.Change
 func TestDynamicSettingsReachAllReplicas(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.configure = func(cfg *Config) { cfg.Settings.SegmentEntries, cfg.Settings.MessageBytes = 16, 5000 }
-		c.stopAll()
-		c.startAll()
-		topic := c.create(0, newTopic("payments", 2, 3))
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.Configure = func(cfg *node.Config) { cfg.Settings.SegmentEntries, cfg.Settings.MessageBytes = 16, 5000 }
+		c.StopAll()
+		c.StartAll()
+		topic := c.Create(0, nodetest.NewTopic("payments", 2, 3))
 		sizes := func(want ...int) {
 			t.Helper()
-			for i, n := range c.nodes {
-				eventually(t, fmt.Sprintf("%d on node %d", want[i], i+1), func() bool {
+			for i, n := range c.Nodes {
+				nodetest.Eventually(t, fmt.Sprintf("%d on node %d", want[i], i+1), func() bool {
 					s := effectiveSettingsOf(n, topic)
 					return s != nil && s.MaxMessageBytes == want[i]
 				})
@@ -55,29 +56,29 @@ func TestDynamicSettingsReachAllReplicas(t *testing.T) {
 			}
 		}
 		sizes(5000, 5000, 5000)
-		alter(c.nodes[1].AlterNodes(t.Context(), metadata.AllNodes, set(map[string]string{"message.max.bytes": "4000"})))
+		alter(c.Nodes[1].AlterNodes(t.Context(), metadata.AllNodes, set(map[string]string{"message.max.bytes": "4000"})))
 		sizes(4000, 4000, 4000)
-		alter(c.nodes[0].AlterNodes(t.Context(), 3, set(map[string]string{"message.max.bytes": "3000"})))
+		alter(c.Nodes[0].AlterNodes(t.Context(), 3, set(map[string]string{"message.max.bytes": "3000"})))
 		sizes(4000, 4000, 3000)
-		c.stop(2)
+		c.Stop(2)
 		for i := range 100 {
-			alter(c.nodes[i%2].AlterTopic(t.Context(), topic, set(map[string]string{"max.message.bytes": fmt.Sprint(2000 - i)})))
+			alter(c.Nodes[i%2].AlterTopic(t.Context(), topic, set(map[string]string{"max.message.bytes": fmt.Sprint(2000 - i)})))
 		}
-		alter(c.start(2))
+		alter(c.Start(2))
 		sizes(1901, 1901, 1901)
-		leader := c.nodes[c.leader(topic, 0)]
-		ack := make(done, 1)
-		submit(t, leader, topic, submissionOf(t, 1<<40, 0, ack, string(make([]byte, 1900))))
+		leader := c.Nodes[c.Leader(topic, 0)]
+		ack := make(nodetest.Acks, 1)
+		nodetest.Submit(t, leader, topic, nodetest.SubmissionOf(t, 1<<40, 0, ack, string(make([]byte, 1900))))
 		if a := <-ack; !errors.Is(a.Err, partition.ErrTooLarge) {
 			t.Errorf("a batch above the topic's max.message.bytes: %+v", a)
 		}
-		c.stopAll()
-		c.startAll()
+		c.StopAll()
+		c.StartAll()
 		sizes(1901, 1901, 1901)
-		alter(c.nodes[2].AlterTopic(t.Context(), topic, metadata.Change{Replace: true}))
+		alter(c.Nodes[2].AlterTopic(t.Context(), topic, metadata.Change{Replace: true}))
 		sizes(4000, 4000, 3000)
-		alter(c.nodes[2].AlterNodes(t.Context(), 3, metadata.Change{Unset: []string{"message.max.bytes"}}))
-		alter(c.nodes[2].AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Replace: true}))
+		alter(c.Nodes[2].AlterNodes(t.Context(), 3, metadata.Change{Unset: []string{"message.max.bytes"}}))
+		alter(c.Nodes[2].AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Replace: true}))
 		sizes(5000, 5000, 5000)
 	})
 }
@@ -87,44 +88,44 @@ func TestDynamicSettingsReachAllReplicas(t *testing.T) {
 func TestAddPartitions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		topic := c.create(0, newTopic("payments", 2, 3))
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		topic := c.Create(0, nodetest.NewTopic("payments", 2, 3))
 		var all sync.WaitGroup
 		for i := range 9 {
 			all.Go(func() {
-				err := c.nodes[i%3].AddPartitions(t.Context(), topic, 5, nil, false)
+				err := c.Nodes[i%3].AddPartitions(t.Context(), topic, 5, nil, false)
 				if err != nil && !errors.Is(err, metadata.ErrInvalidPartitions) {
 					t.Error(err)
 				}
 			})
 		}
 		all.Wait()
-		if err := c.nodes[2].AddPartitions(t.Context(), topic, 6, [][]int32{{2, 3, 1}}, false); err != nil {
+		if err := c.Nodes[2].AddPartitions(t.Context(), topic, 6, [][]int32{{2, 3, 1}}, false); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 2 {
 			if i == 1 {
-				c.stopAll()
-				c.startAll()
+				c.StopAll()
+				c.StartAll()
 			}
-			grown := c.awaitTopic(1, "payments")
+			grown := c.AwaitTopic(1, "payments")
 			if len(grown.Partitions) != 6 || grown.Partitions[5].Replicas[0] != 2 {
 				t.Fatalf("%+v", grown)
 			}
 			for p := range grown.Partitions {
-				leader := c.nodes[c.leader(grown, int32(p))]
-				if a := produceAt(t, leader, grown, int32(p), 1<<40, int32(i)); a.Err != nil || int(a.Base) != i {
+				leader := c.Nodes[c.Leader(grown, int32(p))]
+				if a := nodetest.ProduceAt(t, leader, grown, int32(p), 1<<40, int32(i)); a.Err != nil || int(a.Base) != i {
 					t.Errorf("partition %d: %+v", p, a)
 				}
 			}
 		}
-		if err := c.nodes[1].DeleteTopic(t.Context(), c.awaitTopic(1, "payments")); err != nil {
+		if err := c.Nodes[1].DeleteTopic(t.Context(), c.AwaitTopic(1, "payments")); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(30 * time.Second)
-		for i, n := range c.nodes {
-			if left, err := n.env.FS.List(n.dir.GroupsDir()); err != nil || len(left) != 1 {
+		for i, n := range c.Nodes {
+			if left, err := n.Env.FS.List(n.Parts().Dir.GroupsDir()); err != nil || len(left) != 1 {
 				t.Errorf("node %d still has group directories %v, %v", i+1, left, err)
 			}
 		}
@@ -133,11 +134,11 @@ func TestAddPartitions(t *testing.T) {
 
 func TestAddPartitionsRejectsInvalidRequests(t *testing.T) {
 	t.Parallel()
-	limited := config
+	limited := nodetest.Config
 	limited.PartitionsMax = 6
-	n := openWith(t, memfs.New(), limited)
-	defer closeNode(t, n)
-	topic, other := create(t, n, "payments", 3), create(t, n, "other", 1)
+	n := nodetest.OpenWith(t, memfs.New(), limited)
+	defer nodetest.Close(t, n)
+	topic, other := nodetest.Create(t, n, "payments", 3), nodetest.Create(t, n, "other", 1)
 	for _, c := range []struct {
 		topic      *metadata.Topic
 		count      int32
@@ -177,21 +178,21 @@ func TestAddPartitionsRejectsInvalidRequests(t *testing.T) {
 // added to the new topic later. A new producer must start at 0 there.
 func TestAddedPartitionAcceptsSurvivingProducer(t *testing.T) {
 	t.Parallel()
-	n := open(t, memfs.New(), 1)
-	defer closeNode(t, n)
-	old := create(t, n, "payments", 2)
+	n := nodetest.Open(t, memfs.New(), 1)
+	defer nodetest.Close(t, n)
+	old := nodetest.Create(t, n, "payments", 2)
 	alive, err := n.ProducerIDFor(t.Context(), security.Anonymous)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if a := produceAt(t, n, old, 1, alive, 0); a.Err != nil {
+	if a := nodetest.ProduceAt(t, n, old, 1, alive, 0); a.Err != nil {
 		t.Fatal(a.Err)
 	}
 	if err := n.DeleteTopic(t.Context(), old); err != nil {
 		t.Fatal(err)
 	}
-	topic := create(t, n, "payments", 1)
-	if err := n.producerIDs.Renew(t.Context()); err != nil { // as after a restart
+	topic := nodetest.Create(t, n, "payments", 1)
+	if err := n.Parts().ProducerIDs.Renew(t.Context()); err != nil { // as after a restart
 		t.Fatal(err)
 	}
 	late, err := n.ProducerIDFor(t.Context(), security.Anonymous)
@@ -201,10 +202,10 @@ func TestAddedPartitionAcceptsSurvivingProducer(t *testing.T) {
 	if err := n.AddPartitions(t.Context(), topic, 2, nil, false); err != nil {
 		t.Fatal(err)
 	}
-	if a := produceAt(t, n, topic, 1, alive, 1); a.Err != nil || a.Base != 0 {
+	if a := nodetest.ProduceAt(t, n, topic, 1, alive, 1); a.Err != nil || a.Base != 0 {
 		t.Errorf("surviving producer = %+v, want offset 0", a)
 	}
-	if a := produceAt(t, n, topic, 1, late, 1); !errors.Is(a.Err, partition.ErrRejected) {
+	if a := nodetest.ProduceAt(t, n, topic, 1, late, 1); !errors.Is(a.Err, partition.ErrRejected) {
 		t.Errorf("new producer at sequence 1 = %+v, want a rejection", a)
 	}
 }
@@ -214,19 +215,19 @@ func TestAddedPartitionAcceptsSurvivingProducer(t *testing.T) {
 func TestReplayAddsPartitionsAfterBrokerSettings(t *testing.T) {
 	t.Parallel()
 	files := memfs.New()
-	n := open(t, files, 1)
+	n := nodetest.Open(t, files, 1)
 	if err := n.AlterNodes(t.Context(), metadata.AllNodes, set(map[string]string{"message.max.bytes": "4000"})); err != nil {
 		t.Fatal(err)
 	}
-	topic := create(t, n, "payments", 1)
+	topic := nodetest.Create(t, n, "payments", 1)
 	if err := n.AddPartitions(t.Context(), topic, 3, nil, false); err != nil {
 		t.Fatal(err)
 	}
-	closeNode(t, n)
-	n = open(t, files, 1)
-	defer closeNode(t, n)
+	nodetest.Close(t, n)
+	n = nodetest.Open(t, files, 1)
+	defer nodetest.Close(t, n)
 	grown, _ := n.Topics().ByName("payments")
-	if a := produceAt(t, n, grown, 2, 1<<40, 0); a.Err != nil {
+	if a := nodetest.ProduceAt(t, n, grown, 2, 1<<40, 0); a.Err != nil {
 		t.Error(a.Err)
 	}
 }
@@ -235,48 +236,24 @@ func TestReplayAddsPartitionsAfterBrokerSettings(t *testing.T) {
 // capacity.
 func TestSamePartitionsAddedTwice(t *testing.T) {
 	t.Parallel()
-	n := open(t, memfs.New(), 1)
-	defer closeNode(t, n)
-	topic := create(t, n, "payments", 1)
-	second, err := n.planPartitions(topic, 2, nil)
+	n := nodetest.Open(t, memfs.New(), 1)
+	defer nodetest.Close(t, n)
+	topic := nodetest.Create(t, n, "payments", 1)
+	second, err := n.PlanPartitions(topic, 2, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := n.AddPartitions(t.Context(), topic, 2, nil, false); err != nil {
 		t.Fatal(err)
 	}
-	free := n.partitionLimit.Available()
-	if err := n.proposePartitions(t.Context(), second.ID, second.Partitions, second); err != nil {
+	free := n.Parts().Limit.Available()
+	if err := n.ProposePartitions(t.Context(), second.ID, second.Partitions, second); err != nil {
 		t.Fatal(err)
 	}
-	if now := n.partitionLimit.Available(); now != free {
+	if now := n.Parts().Limit.Available(); now != free {
 		t.Errorf("capacity = %d, want %d", now, free)
 	}
 	if err := n.AddPartitions(t.Context(), topic, 3, nil, false); err != nil {
 		t.Errorf("later AddPartitions: %v", err)
-	}
-}
-
-func TestUnknownOutcomeIsRetriedUpToALimit(t *testing.T) {
-	t.Parallel()
-	for _, test := range []struct {
-		unknown, attempts int
-		then, want        error
-	}{
-		{0, 1, nil, nil},
-		{1, 2, context.Canceled, context.Canceled},
-		{unknownOutcomesMax - 1, unknownOutcomesMax, nil, nil},
-		{unknownOutcomesMax, unknownOutcomesMax, nil, controller.ErrOutcomeUnknown},
-	} {
-		attempts := 0
-		err := repeatWhileUnknown(t.Context(), func(context.Context) error {
-			if attempts++; attempts <= test.unknown {
-				return fmt.Errorf("record static settings: %w", controller.ErrOutcomeUnknown)
-			}
-			return test.then
-		})
-		if !errors.Is(err, test.want) || attempts != test.attempts {
-			t.Errorf("%d unknown outcomes: %v after %d attempts, want %v after %d", test.unknown, err, attempts, test.want, test.attempts)
-		}
 	}
 }

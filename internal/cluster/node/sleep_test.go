@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"errors"
@@ -10,15 +10,17 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// awake returns the number of replicas that are awake on the running nodes.
-func (c *testCluster) awake() (count int) {
+// awakeReplicas returns the number of replicas that are awake on the running nodes.
+func awakeReplicas(c *nodetest.Cluster) (count int) {
 	synctest.Wait()
-	for _, n := range c.nodes {
+	for _, n := range c.Nodes {
 		if n != nil {
-			awake, _ := n.members.Scheduler.Counts()
+			awake, _ := n.Parts().Members.Scheduler.Counts()
 			count += awake
 		}
 	}
@@ -26,34 +28,34 @@ func (c *testCluster) awake() (count int) {
 }
 
 // startSleeping starts three nodes with a topic, and waits until its partitions sleep.
-func startSleeping(t *testing.T, partitions int32, configure func(*Config)) (*testCluster, *metadata.Topic) {
+func startSleeping(t *testing.T, partitions int32, configure func(*node.Config)) (*nodetest.Cluster, *metadata.Topic) {
 	t.Helper()
-	c := startClusterWith(t, 3, configure)
-	topic := c.create(0, newTopic("idle", partitions, 3))
-	c.awaitSleep(topic, 1, 2, 3)
+	c := nodetest.StartClusterWith(t, 3, configure)
+	topic := c.Create(0, nodetest.NewTopic("idle", partitions, 3))
+	awaitSleep(c, topic, 1, 2, 3)
 	return c, topic
 }
 
 // awaitSleep waits until all replicas sleep, and the first node sees each partition with a leader
 // among isr and that ISR.
-func (c *testCluster) awaitSleep(topic *metadata.Topic, isr ...int32) time.Duration {
-	c.t.Helper()
-	return eventually(c.t, "all partitions asleep", func() bool { return c.awake() == 0 && c.ledBy(topic, isr) })
+func awaitSleep(c *nodetest.Cluster, topic *metadata.Topic, isr ...int32) time.Duration {
+	c.T.Helper()
+	return nodetest.Eventually(c.T, "all partitions asleep", func() bool { return awakeReplicas(c) == 0 && ledBy(c, topic, isr) })
 }
 
-func (c *testCluster) ledBy(topic *metadata.Topic, isr []int32) bool {
+func ledBy(c *nodetest.Cluster, topic *metadata.Topic, isr []int32) bool {
 	for i := range int32(len(topic.Partitions)) {
-		if l := c.nodes[0].Leadership(topic, i); !slices.Contains(isr, l.Leader) || !slices.Equal(l.InSync, isr) {
+		if l := c.Nodes[0].Leadership(topic, i); !slices.Contains(isr, l.Leader) || !slices.Equal(l.InSync, isr) {
 			return false
 		}
 	}
 	return true
 }
 
-func (c *testCluster) electionsWon() (count int64) {
-	for _, n := range c.nodes {
+func electionsWon(c *nodetest.Cluster) (count int64) {
+	for _, n := range c.Nodes {
 		if n != nil {
-			count += n.leaders.ElectionsWon()
+			count += n.Leaders().ElectionsWon()
 		}
 	}
 	return count
@@ -63,29 +65,29 @@ func (c *testCluster) electionsWon() (count int64) {
 func TestIdlePartitionsSleepUntilWritten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, topic := startSleeping(t, 120, atVersion1)
-		defer c.stopAll()
-		elections := c.electionsWon()
+		c, topic := startSleeping(t, 120, nodetest.AtVersion1)
+		defer c.StopAll()
+		elections := electionsWon(c)
 		for range 200 { // past the heartbeats, and past replica.lag.time.max.ms
 			time.Sleep(time.Second)
-			if awake := c.awake(); awake > 30 || !c.ledBy(topic, []int32{1, 2, 3}) {
+			if awake := awakeReplicas(c); awake > 30 || !ledBy(c, topic, []int32{1, 2, 3}) {
 				t.Fatalf("%d of 360 replicas are awake, or a partition is not in sync", awake)
 			}
 		}
-		if now := c.electionsWon(); now != elections {
+		if now := electionsWon(c); now != elections {
 			t.Errorf("%d elections in an idle cluster", now-elections)
 		}
 
-		c.awaitSleep(topic, 1, 2, 3)
-		leader := c.nodes[c.leader(topic, 0)]
+		awaitSleep(c, topic, 1, 2, 3)
+		leader := c.Nodes[c.Leader(topic, 0)]
 		p, _ := leader.Partition(topic.ID, 0)
-		if err := p.ReadIndex(t.Context()); err != nil || c.awake() != 0 {
-			t.Errorf("ReadIndex() = %v with %d replicas awake, want nil and none", err, c.awake())
+		if err := p.ReadIndex(t.Context()); err != nil || awakeReplicas(c) != 0 {
+			t.Errorf("ReadIndex() = %v with %d replicas awake, want nil and none", err, awakeReplicas(c))
 		}
-		if ack := produceAt(t, leader, topic, 0, producerID(t, leader), 0); ack.Err != nil || c.awake() != 3 {
-			t.Errorf("produce: %v with %d replicas awake, want nil and 3", ack.Err, c.awake())
+		if ack := nodetest.ProduceAt(t, leader, topic, 0, nodetest.ProducerID(t, leader), 0); ack.Err != nil || awakeReplicas(c) != 3 {
+			t.Errorf("produce: %v with %d replicas awake, want nil and 3", ack.Err, awakeReplicas(c))
 		}
-		if took := c.awaitSleep(topic, 1, 2, 3); took > 3*time.Second {
+		if took := awaitSleep(c, topic, 1, 2, 3); took > 3*time.Second {
 			t.Errorf("asleep again after %v, want about 2s", took)
 		}
 	})
@@ -96,15 +98,15 @@ func TestIdlePartitionsSleepUntilWritten(t *testing.T) {
 func TestNewPartitionsSleepOnceElected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		topic := c.create(0, newTopic("new", 300, 3))
-		if awake := c.awake(); awake > 600 {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		topic := c.Create(0, nodetest.NewTopic("new", 300, 3))
+		if awake := awakeReplicas(c); awake > 600 {
 			t.Errorf("%d of 900 replicas are awake after the creation", awake)
 		}
-		c.awaitSleep(topic, 1, 2, 3)
+		awaitSleep(c, topic, 1, 2, 3)
 		for i, p := range topic.Partitions {
-			if leader := c.nodes[0].Leadership(topic, int32(i)).Leader; leader != p.Replicas[0] {
+			if leader := c.Nodes[0].Leadership(topic, int32(i)).Leader; leader != p.Replicas[0] {
 				t.Errorf("partition %d has leader %d, want %d", i, leader, p.Replicas[0])
 			}
 		}
@@ -113,45 +115,45 @@ func TestNewPartitionsSleepOnceElected(t *testing.T) {
 
 func TestSleepingPartitionsFailOverAndSleepWithoutNode(t *testing.T) {
 	t.Parallel()
-	for name, fault := range map[string]func(*testCluster) (end func()){
-		"killed": func(c *testCluster) func() {
-			c.kill(2)
+	for name, fault := range map[string]func(*nodetest.Cluster) (end func()){
+		"killed": func(c *nodetest.Cluster) func() {
+			c.Kill(2)
 			return func() {
-				if err := c.start(2); err != nil {
-					c.t.Fatal(err)
+				if err := c.Start(2); err != nil {
+					c.T.Fatal(err)
 				}
 			}
 		},
-		"frozen": func(c *testCluster) func() {
-			thaw, n := c.net.Freeze(c.founders[2]), c.set(2, nil)
+		"frozen": func(c *nodetest.Cluster) func() {
+			thaw, n := c.Net.Freeze(c.Founders[2]), c.Set(2, nil)
 			return func() {
-				c.set(2, n)
+				c.Set(2, n)
 				thaw()
 			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c, topic := startSleeping(t, 12, func(cfg *Config) { cfg.Settings.LeaderBalance = false })
-				defer c.stopAll()
+				c, topic := startSleeping(t, 12, func(cfg *node.Config) { cfg.Settings.LeaderBalance = false })
+				defer c.StopAll()
 				end := fault(c)
-				if took := c.awaitSleep(topic, 1, 2); took > 5*time.Second {
+				if took := awaitSleep(c, topic, 1, 2); took > 5*time.Second {
 					t.Errorf("led and asleep without node 3 after %v, want at most 5s", took)
 				}
-				if ack := produceAt(t, c.nodes[c.leader(topic, 0)], topic, 0, producerID(t, c.nodes[0]), 0); ack.Err != nil {
+				if ack := nodetest.ProduceAt(t, c.Nodes[c.Leader(topic, 0)], topic, 0, nodetest.ProducerID(t, c.Nodes[0]), 0); ack.Err != nil {
 					t.Error(ack.Err)
 				}
-				c.awaitSleep(topic, 1, 2)
+				awaitSleep(c, topic, 1, 2)
 
-				elections := c.nodes[0].leaders.ElectionsWon() + c.nodes[1].leaders.ElectionsWon()
+				elections := c.Nodes[0].Leaders().ElectionsWon() + c.Nodes[1].Leaders().ElectionsWon()
 				end()
-				if took := c.awaitSleep(topic, 1, 2, 3); took > 5*time.Second {
+				if took := awaitSleep(c, topic, 1, 2, 3); took > 5*time.Second {
 					t.Errorf("in sync and asleep with node 3 after %v, want at most 5s", took)
 				}
-				if p, _ := c.nodes[2].Partition(topic.ID, 0); p.Status().HighWatermark != 1 {
+				if p, _ := c.Nodes[2].Partition(topic.ID, 0); p.Status().HighWatermark != 1 {
 					t.Errorf("status on node 3 = %+v, want the record that it missed", p.Status())
 				}
-				if now := c.nodes[0].leaders.ElectionsWon() + c.nodes[1].leaders.ElectionsWon(); now != elections {
+				if now := c.Nodes[0].Leaders().ElectionsWon() + c.Nodes[1].Leaders().ElectionsWon(); now != elections {
 					t.Errorf("the return of node 3 caused %d elections", now-elections)
 				}
 			})
@@ -163,11 +165,11 @@ func TestSleepingLeadersTransferLeadershipUnderCondition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, topic := startSleeping(t, 6, nil)
-		defer c.stopAll()
-		c.nodes[2].draining.Store(true)
-		took := eventually(t, "node 3 leads nothing", func() bool {
+		defer c.StopAll()
+		c.Nodes[2].Parts().Draining.Store(true)
+		took := nodetest.Eventually(t, "node 3 leads nothing", func() bool {
 			for i := range int32(len(topic.Partitions)) {
-				if leader := c.nodes[0].Leadership(topic, i).Leader; leader != 1 && leader != 2 {
+				if leader := c.Nodes[0].Leadership(topic, i).Leader; leader != 1 && leader != 2 {
 					return false
 				}
 			}
@@ -182,37 +184,37 @@ func TestSleepingLeadersTransferLeadershipUnderCondition(t *testing.T) {
 // A leader can take a follower for down that sleeps, and so does not speak up by itself.
 func TestSleepingLeaderFindsFollowerThatIsNotDown(t *testing.T) {
 	t.Parallel()
-	for name, mistake := range map[string]func(*testing.T, *testCluster, *metadata.Topic, *partition.Replica){
-		"node is back before the leader learns that it was down": func(_ *testing.T, c *testCluster, topic *metadata.Topic, p *partition.Replica) {
-			set, _ := c.nodes[0].placer.Find(topic.ID, 0)
+	for name, mistake := range map[string]func(*testing.T, *nodetest.Cluster, *metadata.Topic, *partition.Replica){
+		"node is back before the leader learns that it was down": func(_ *testing.T, c *nodetest.Cluster, topic *metadata.Topic, p *partition.Replica) {
+			set, _ := c.Nodes[0].Parts().Placer.Find(topic.ID, 0)
 			var calls atomic.Int32
 			p.ApplyConfig(func() *partition.Settings {
 				if calls.Add(1) == 2 { // on the loop goroutine
-					<-time.After(3 * tickInterval) // virtual time
+					<-time.After(3 * node.TickInterval) // virtual time
 				}
 				return set.Settings()
 			})
 			synctest.Wait()
-			c.nodes[0].members.Scheduler.NodeDown(3)
+			c.Nodes[0].Parts().Members.Scheduler.NodeDown(3)
 		},
-		"produce is rejected": func(t *testing.T, c *testCluster, topic *metadata.Topic, p *partition.Replica) {
+		"produce is rejected": func(t *testing.T, c *nodetest.Cluster, topic *metadata.Topic, p *partition.Replica) {
 			p.ReportNodeDown(3)
 			synctest.Wait()
-			if ack := produceAt(t, c.nodes[0], topic, 0, producerID(t, c.nodes[0]), 0); !errors.Is(ack.Err, partition.ErrNotEnoughReplicas) {
+			if ack := nodetest.ProduceAt(t, c.Nodes[0], topic, 0, nodetest.ProducerID(t, c.Nodes[0]), 0); !errors.Is(ack.Err, partition.ErrNotEnoughReplicas) {
 				t.Fatalf("produce = %+v, want ErrNotEnoughReplicas", ack)
 			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := startCluster(t, 3)
-				defer c.stopAll()
-				topic := c.createOn("idle", map[string]string{"min.insync.replicas": "3"}, 0, 1, 2)
-				c.awaitSleep(topic, 1, 2, 3)
-				p, _ := c.nodes[0].Partition(topic.ID, 0)
+				c := nodetest.StartCluster(t, 3)
+				defer c.StopAll()
+				topic := c.CreateOn("idle", map[string]string{"min.insync.replicas": "3"}, 0, 1, 2)
+				awaitSleep(c, topic, 1, 2, 3)
+				p, _ := c.Nodes[0].Partition(topic.ID, 0)
 				mistake(t, c, topic, p)
-				if advance(2 * time.Second); len(p.Status().InSync) != 3 || c.awake() != 0 {
-					t.Errorf("status = %+v with %d replicas awake, want three in sync and asleep", p.Status(), c.awake())
+				if nodetest.Advance(2 * time.Second); len(p.Status().InSync) != 3 || awakeReplicas(c) != 0 {
+					t.Errorf("status = %+v with %d replicas awake, want three in sync and asleep", p.Status(), awakeReplicas(c))
 				}
 			})
 		})
@@ -223,27 +225,27 @@ func TestSleepingLeaderFindsFollowerThatIsNotDown(t *testing.T) {
 func TestSleepingPartitionExpiresDataAndIsDeleted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.restartWith(3, func(v *settings.Values) { v.ProducerExpiration = 10 * time.Second })
-		topic := c.createOn("idle", map[string]string{"retention.ms": "20000", "segment.ms": "10000"}, 0, 1, 2)
-		if ack := produceAt(t, c.nodes[c.leader(topic, 0)], topic, 0, producerID(t, c.nodes[0]), 0); ack.Err != nil {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.RestartWith(3, func(v *settings.Values) { v.ProducerExpiration = 10 * time.Second })
+		topic := c.CreateOn("idle", map[string]string{"retention.ms": "20000", "segment.ms": "10000"}, 0, 1, 2)
+		if ack := nodetest.ProduceAt(t, c.Nodes[c.Leader(topic, 0)], topic, 0, nodetest.ProducerID(t, c.Nodes[0]), 0); ack.Err != nil {
 			t.Fatal(ack.Err)
 		}
-		c.awaitSleep(topic, 1, 2, 3)
-		eventually(t, "all replicas sleep without the record and its producer", func() bool {
-			return c.awake() == 0 && !slices.ContainsFunc(c.nodes, func(n *Node) bool {
+		awaitSleep(c, topic, 1, 2, 3)
+		nodetest.Eventually(t, "all replicas sleep without the record and its producer", func() bool {
+			return awakeReplicas(c) == 0 && !slices.ContainsFunc(c.Nodes, func(n *nodetest.Node) bool {
 				p, _ := n.Partition(topic.ID, 0)
-				return p.Status().Producers > 0 || n.repair.logs.get(1).log.Segments().FirstOffset() != 1
+				return p.Status().Producers > 0 || n.StoredLog(1).Segments().FirstOffset() != 1
 			})
 		})
-		if err := c.nodes[0].DeleteTopic(t.Context(), topic); err != nil {
+		if err := c.Nodes[0].DeleteTopic(t.Context(), topic); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the replicas are gone", func() bool {
-			return !slices.ContainsFunc(c.nodes, func(n *Node) bool {
-				awake, asleep := n.members.Scheduler.Counts()
-				return awake+asleep > 0 || n.dir.State.HasReplica(1)
+		nodetest.Eventually(t, "the replicas are gone", func() bool {
+			return !slices.ContainsFunc(c.Nodes, func(n *nodetest.Node) bool {
+				awake, asleep := n.Parts().Members.Scheduler.Counts()
+				return awake+asleep > 0 || n.Parts().Dir.State.HasReplica(1)
 			})
 		})
 	})

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // Links slow down in steps that cause no election. A majority with fast links keeps its leases, and
@@ -33,21 +34,21 @@ func TestSlowLinksStopNoMajority(t *testing.T) {
 			t.Run(fmt.Sprint(c.name, " ", lag), func(t *testing.T) {
 				runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
 					var at [3]int
-					at[leader], at[follower], at[third] = w.roles()
-					before := w.nodes[at[third]].client.Leader()
+					at[leader], at[follower], at[third] = w.Roles()
+					before := w.Nodes[at[third]].Metadata().Leader()
 					var links [][2]int
 					for _, link := range c.slow {
 						links = append(links, [2]int{at[link[0]], at[link[1]]})
 					}
 					w.slowDown(lag, links...)
-					advance(2 * metaclient.LeaseDuration)
-					w.createOn("payments", nil, at[c.current[0]])
+					nodetest.Advance(2 * metaclient.LeaseDuration)
+					w.CreateOn("payments", nil, at[c.current[0]])
 					var current []int
 					for _, role := range c.current {
 						current = append(current, at[role])
 					}
 					w.wantLeasesWithoutElection(current...)
-					if after := w.nodes[at[third]].client.Leader(); (after != before) != c.replaced {
+					if after := w.Nodes[at[third]].Metadata().Leader(); (after != before) != c.replaced {
 						t.Errorf("metadata leader = %d after %d, want replaced = %t", after, before, c.replaced)
 					}
 				})
@@ -61,16 +62,16 @@ func TestNodeOnSlowLinksGivesUpQuietPartitions(t *testing.T) {
 	t.Parallel()
 	for _, lag := range []time.Duration{700 * time.Millisecond, 1500 * time.Millisecond} {
 		runWorkload(t, 3, nil, func(t *testing.T, w *workload) {
-			leader, slow, third := w.roles()
-			pair := w.createOn("pair", nil, slow, third)
-			advance(metaclient.LeaseDuration)
+			leader, slow, third := w.Roles()
+			pair := w.CreateOn("pair", nil, slow, third)
+			nodetest.Advance(metaclient.LeaseDuration)
 			w.slowDown(lag, [2]int{slow, leader}, [2]int{slow, third})
-			advance(metaclient.LeaseDuration)
+			nodetest.Advance(metaclient.LeaseDuration)
 			for range 20 { // the balancer must not bring it back
-				if advance(time.Second); w.leaderOf(slow) != leader && w.leaderOf(slow) != third {
+				if nodetest.Advance(time.Second); w.leaderOf(slow) != leader && w.leaderOf(slow) != third {
 					t.Fatalf("%v: leader = %d, want %d or %d", lag, w.leaderOf(slow)+1, leader+1, third+1)
 				}
-				if l := w.nodes[slow].Leadership(pair, 0); !l.Ready || int(l.Leader) != slow+1 {
+				if l := w.Nodes[slow].Leadership(pair, 0); !l.Ready || int(l.Leader) != slow+1 {
 					t.Fatalf("%v: leadership of two replicas = %+v, want leader %d", lag, l, slow+1)
 				}
 			}
@@ -85,11 +86,11 @@ func TestDrainOverSlowLinks(t *testing.T) {
 	t.Parallel()
 	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
 		w.slowDown(700*time.Millisecond, [2]int{0, 1}, [2]int{0, 2}, [2]int{1, 2})
-		if advance(metaclient.LeaseDuration); w.leaderOf(0) != 0 {
+		if nodetest.Advance(metaclient.LeaseDuration); w.leaderOf(0) != 0 {
 			t.Fatalf("leader = %d although no node is faster, want 1", w.leaderOf(0)+1)
 		}
-		w.nodes[0].Drain(t.Context())
-		if advance(metaclient.LeaseDuration); w.leaderOf(0) < 1 {
+		w.Nodes[0].Drain(t.Context())
+		if nodetest.Advance(metaclient.LeaseDuration); w.leaderOf(0) < 1 {
 			t.Errorf("leader = %d after the drain, want 2 or 3", w.leaderOf(0)+1)
 		}
 	})
@@ -99,17 +100,17 @@ func TestDrainOverSlowLinks(t *testing.T) {
 func TestSlowLinkSurvivesThirdNode(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(w *workload, third int) (heal func()){
-		"frozen": func(w *workload, third int) func() { return w.net.Freeze(w.founders[third]) },
+		"frozen": func(w *workload, third int) func() { return w.Net.Freeze(w.Founders[third]) },
 		"stopped": func(w *workload, third int) func() {
-			w.stop(third)
+			w.Stop(third)
 			return func() {}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runWorkload(t, 1, nil, func(_ *testing.T, w *workload) {
-				leader, follower, third := w.roles()
+				leader, follower, third := w.Roles()
 				w.slowDown(700*time.Millisecond, [2]int{leader, follower})
-				advance(metaclient.LeaseDuration)
+				nodetest.Advance(metaclient.LeaseDuration)
 				defer fail(w, third)()
 				w.wantLeasesWithoutElection(leader, follower)
 			})
@@ -122,19 +123,19 @@ const lagStep = 100 * time.Millisecond
 func (w *workload) slowDown(lag time.Duration, links ...[2]int) {
 	for latency := lagStep; latency <= lag; latency += lagStep {
 		w.setPaths(memnet.Fault{Latency: latency}, links...)
-		advance(lagStep)
+		nodetest.Advance(lagStep)
 	}
 }
 
 // wantLeasesWithoutElection watches the nodes with these indexes for 15 s.
 func (w *workload) wantLeasesWithoutElection(places ...int) {
-	w.t.Helper()
-	before := w.nodes[places[0]].metadata.Leadership().Term
+	w.T.Helper()
+	before := w.Nodes[places[0]].Parts().Controller.Leadership().Term
 	for range 15 * time.Second / lagStep {
-		advance(lagStep)
+		nodetest.Advance(lagStep)
 		for _, i := range places {
-			if n := w.nodes[i]; !n.client.LeaseValid() || n.metadata.Leadership().Term != before {
-				w.t.Fatalf("node %d: lease = %t in term %d, want a lease in term %d", i+1, n.client.LeaseValid(), n.metadata.Leadership().Term, before)
+			if n := w.Nodes[i]; !n.Metadata().LeaseValid() || n.Parts().Controller.Leadership().Term != before {
+				w.T.Fatalf("node %d: lease = %t in term %d, want a lease in term %d", i+1, n.Metadata().LeaseValid(), n.Parts().Controller.Leadership().Term, before)
 			}
 		}
 	}

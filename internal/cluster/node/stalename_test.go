@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"net"
@@ -8,8 +8,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // sourceListener gives all its connections one remote address.
@@ -34,36 +36,36 @@ func TestNodeWithOutdatedDNSRecordRejoins(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cluster := startClusterWith(t, 3, func(cfg *Config) { cfg.PeerListener = sourceListener{cfg.PeerListener} })
-				defer cluster.stopAll()
-				topic := cluster.create(0, newTopic("payments", 1, 3))
+				cluster := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.PeerListener = sourceListener{cfg.PeerListener} })
+				defer cluster.StopAll()
+				topic := cluster.Create(0, nodetest.NewTopic("payments", 1, 3))
 				moved := int(topic.Partitions[0].Replicas[0]) - 1
-				cluster.stop(moved)
-				cluster.leader(topic, 0) // without a failover, the node could win an election on its return
-				cluster.logs = make([]logtest.Buffer, 3)
-				cluster.configure = func(cfg *Config) {
+				cluster.Stop(moved)
+				cluster.Leader(topic, 0) // without a failover, the node could win an election on its return
+				cluster.Logs = make([]logtest.Buffer, 3)
+				cluster.Configure = func(cfg *node.Config) {
 					var old *memnet.Listener
 					if c.dropsPackets {
 						old = memnet.NewListener()
 					}
-					l := cluster.net.Route(cfg.PeerAddress, old)
+					l := cluster.Net.Route(cfg.PeerAddress, old)
 					if c.behindNAT {
-						time.AfterFunc(30*time.Second, func() { cluster.net.Route(cfg.PeerAddress, l) })
+						time.AfterFunc(30*time.Second, func() { cluster.Net.Route(cfg.PeerAddress, l) })
 					} else {
-						cluster.net.Route("192.0.2.7:9192", l)
+						cluster.Net.Route("192.0.2.7:9192", l)
 					}
 				}
 				start := time.Now()
-				if err := cluster.start(moved); err != nil {
+				if err := cluster.Start(moved); err != nil {
 					t.Fatal(err)
 				}
-				if log := cluster.logs[moved].String(); strings.Contains(log, "outdated DNS record") != c.behindNAT {
+				if log := cluster.Logs[moved].String(); strings.Contains(log, "outdated DNS record") != c.behindNAT {
 					t.Errorf("want a line about DNS only if the peers cannot connect:\n%s", log)
 				}
 				if took := time.Since(start); !c.behindNAT && took > 8*time.Second {
 					t.Errorf("the node was ready after %v, want at most one dial timeout", took)
 				}
-				eventually(t, "the node leads again", func() bool { return cluster.leader(topic, 0) == moved })
+				nodetest.Eventually(t, "the node leads again", func() bool { return cluster.Leader(topic, 0) == moved })
 				if took := time.Since(start); took < 30*time.Second {
 					t.Errorf("the node led after %v, before clients could resolve its name", took)
 				}

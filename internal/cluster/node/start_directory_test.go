@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"errors"
@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
@@ -18,42 +19,43 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 func TestFoundersLogAndPinTheClusterID(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		otherID := c.nodes[0].ClusterID()
-		c.stopAll()
-		for i := range c.fs {
-			c.fs[i] = memfs.New()
+		c := nodetest.StartCluster(t, 3)
+		otherID := c.Nodes[0].ClusterID()
+		c.StopAll()
+		for i := range c.FS {
+			c.FS[i] = memfs.New()
 		}
-		c.logs = make([]logtest.Buffer, 3)
-		c.startAll()
-		id := c.nodes[0].ClusterID()
-		c.stopAll()
-		for i := range c.logs {
-			if log := c.logs[i].String(); !strings.Contains(log, `new cluster in an empty data directory" cluster=`+id) {
+		c.Logs = make([]logtest.Buffer, 3)
+		c.StartAll()
+		id := c.Nodes[0].ClusterID()
+		c.StopAll()
+		for i := range c.Logs {
+			if log := c.Logs[i].String(); !strings.Contains(log, `new cluster in an empty data directory" cluster=`+id) {
 				t.Errorf("node %d did not log the new cluster:\n%s", i+1, log)
 			}
 		}
 
-		c.configure = func(cfg *Config) { cfg.ClusterID = otherID }
-		if err := c.start(0); !errors.Is(err, ErrWrongCluster) {
+		c.Configure = func(cfg *node.Config) { cfg.ClusterID = otherID }
+		if err := c.Start(0); !errors.Is(err, node.ErrWrongCluster) {
 			t.Errorf("start with another cluster's id: %v, want ErrWrongCluster", err)
 		}
-		c.configure = func(cfg *Config) { cfg.ClusterID = id }
-		c.startAll()
-		c.stopAll()
+		c.Configure = func(cfg *node.Config) { cfg.ClusterID = id }
+		c.StartAll()
+		c.StopAll()
 
 		// All volumes are unmounted, so no other founder could reject the empty directories.
-		for i := range c.fs {
-			c.fs[i] = memfs.New()
-			if err := c.start(i); !errors.Is(err, ErrNoCluster) {
+		for i := range c.FS {
+			c.FS[i] = memfs.New()
+			if err := c.Start(i); !errors.Is(err, node.ErrNoCluster) {
 				t.Errorf("node %d on an empty disk: %v, want ErrNoCluster", i+1, err)
 			}
-			if names, err := c.fs[i].List("."); err != nil || len(names) > 0 {
+			if names, err := c.FS[i].List("."); err != nil || len(names) > 0 {
 				t.Errorf("node %d left %v on the empty disk (%v)", i+1, names, err)
 			}
 		}
@@ -65,12 +67,12 @@ func TestFoundersLogAndPinTheClusterID(t *testing.T) {
 func TestClusterIDOfFounderWithoutStateFile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 1)
-		c.stopAll()
-		c.fs[0] = memfs.New()
-		e := env(t, c.fs[0], 0)
+		c := nodetest.StartCluster(t, 1)
+		c.StopAll()
+		c.FS[0] = memfs.New()
+		e := nodetest.Env(t, c.FS[0], 0)
 		identity, err := bootstrap.OpenIdentity(bootstrap.IdentityConfig{
-			FS: e.FS, Dir: config.Dir, Random: e.Random, Self: c.founders[0], Founders: c.founders, Logger: e.Logger,
+			FS: e.FS, Dir: nodetest.Config.Dir, Random: e.Random, Self: c.Founders[0], Founders: c.Founders, Logger: e.Logger,
 		})
 		if err == nil {
 			err = identity.Bootstrap(t.Context(), nil)
@@ -78,29 +80,29 @@ func TestClusterIDOfFounderWithoutStateFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.configure = func(cfg *Config) { cfg.ClusterID = bootstrap.FormatClusterID(identity.Cluster()) }
-		c.startAll()
-		c.stopAll()
+		c.Configure = func(cfg *node.Config) { cfg.ClusterID = bootstrap.FormatClusterID(identity.Cluster()) }
+		c.StartAll()
+		c.StopAll()
 	})
 }
 
 // A node that has lost its identity file is corrupt with any flags, and not a single node with the
 // wrong ones.
 func TestClusterNodeWithoutIdentityFileIsCorrupt(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		c.stopAll()
-		for i, address := range c.founders {
-			disk := c.fs[i].(*memfs.FS)
-			if err := disk.Remove(config.Dir + "/identity"); err != nil {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		c.StopAll()
+		for i, address := range c.Founders {
+			disk := c.FS[i].(*memfs.FS)
+			if err := disk.Remove(nodetest.Config.Dir + "/identity"); err != nil {
 				t.Fatal(err)
 			}
-			for _, flags := range []Config{
-				{PeerAddress: address, Founders: c.founders},
-				{PeerAddress: address, Join: c.founders},
-				{PeerAddress: address, Join: c.founders, NodeID: int32(i) + 1},
+			for _, flags := range []node.Config{
+				{PeerAddress: address, Founders: c.Founders},
+				{PeerAddress: address, Join: c.Founders},
+				{PeerAddress: address, Join: c.Founders, NodeID: int32(i) + 1},
 			} {
-				c.launch(disk.KillClone(), flags).wantError(datadir.ErrCorrupt, "lost its identity file")
+				c.Launch(disk.KillClone(), flags).WantError(datadir.ErrCorrupt, "lost its identity file")
 			}
 		}
 	})
@@ -121,18 +123,18 @@ func TestNewerSnapshotFailsWithNewerFormat(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			fs := memfs.New()
-			n := open(t, fs, 1)
-			create(t, n, "payments", 1)
-			closeNode(t, n)
-			rewriteSnapshot(t, fs, filepath.Join(config.Dir, "groups", c.group), c.newer)
-			reserve := filepath.Join(config.Dir, diskspace.ReserveFile)
+			n := nodetest.Open(t, fs, 1)
+			nodetest.Create(t, n, "payments", 1)
+			nodetest.Close(t, n)
+			rewriteSnapshot(t, fs, filepath.Join(nodetest.Config.Dir, "groups", c.group), c.newer)
+			reserve := filepath.Join(nodetest.Config.Dir, diskspace.ReserveFile)
 			if err := fs.Remove(reserve); err != nil && !errors.Is(err, iofs.ErrNotExist) {
 				t.Fatal(err)
 			}
-			if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, datadir.ErrNewerFormat) {
+			if _, err := nodetest.TryOpen(t.Context(), nodetest.Env(t, fs, 1), nodetest.Config); !errors.Is(err, datadir.ErrNewerFormat) {
 				t.Errorf("Open = %v, want ErrNewerFormat", err)
 			}
-			if _, err := fs.Open(reserve); c.group == datadir.GroupName(metadataGroup) && !errors.Is(err, iofs.ErrNotExist) {
+			if _, err := fs.Open(reserve); c.group == datadir.GroupName(datadir.MetadataGroup) && !errors.Is(err, iofs.ErrNotExist) {
 				t.Errorf("reserve was created in a newer version's directory: %v", err)
 			}
 		})
@@ -156,22 +158,22 @@ func rewriteSnapshot(t *testing.T, fs vfs.FS, dir string, change func([]byte) []
 func TestTopicWithNewerRulesFailsWithNewerFormat(t *testing.T) {
 	t.Parallel()
 	fs := memfs.New()
-	e := env(t, fs, 1)
+	e := nodetest.Env(t, fs, 1)
 	fatal := make(chan error, 1)
 	e.Fatal = func(err error) { fatal <- err }
-	n, err := Open(t.Context(), e, config)
+	n, err := nodetest.TryOpen(t.Context(), e, nodetest.Config)
 	if err != nil {
 		t.Fatal(err)
 	}
 	newer := &metadata.CreateTopic{Name: "payments", ID: metadata.ID{1}, Partitions: [][]int32{{1}}, Rules: dedupe.Rules2 + 1}
-	if result, err := n.metadata.Propose(t.Context(), newer); err != nil || result.Rejected != nil {
+	if result, err := n.Parts().Controller.Propose(t.Context(), newer); err != nil || result.Rejected != nil {
 		t.Fatal(err, result.Rejected)
 	}
 	if err := <-fatal; !errors.Is(err, dedupe.ErrUnknownRules) {
 		t.Errorf("fatal: %v, want ErrUnknownRules", err)
 	}
-	closeNode(t, n)
-	if _, err := Open(t.Context(), env(t, fs, 1), config); !errors.Is(err, datadir.ErrNewerFormat) {
+	nodetest.Close(t, n)
+	if _, err := nodetest.TryOpen(t.Context(), nodetest.Env(t, fs, 1), nodetest.Config); !errors.Is(err, datadir.ErrNewerFormat) {
 		t.Errorf("Open = %v, want ErrNewerFormat", err)
 	}
 }

@@ -1,30 +1,21 @@
-package node
+package node_test
 
 import (
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
-
-// copyTo returns a stopped cluster on copies of c's directories, at other addresses of c's network.
-func (c *testCluster) copyTo(prefix string) *testCluster {
-	copies := &testCluster{t: c.t, net: c.net, nodes: make([]*Node, len(c.nodes)), boots: slices.Clone(c.boots)}
-	for i := range c.nodes {
-		copies.founders, copies.fs = append(copies.founders, fmt.Sprintf("%s%d:9192", prefix, i+1)), append(copies.fs, c.copyOf(i))
-	}
-	return copies
-}
 
 // Copies of all directories run at new addresses and get ahead of the originals. When one restarts,
 // it finds the originals older than it remembers. That stops none of them, not even while its own
@@ -33,32 +24,32 @@ func TestCopiesCannotStopTheOriginals(t *testing.T) {
 	t.Parallel()
 	for _, originalDown := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			c := startCluster(t, 3)
-			defer c.stopAll()
-			topic := c.create(0, newTopic("payments", 1, 3))
-			c.stopAll()
-			drill := c.copyTo("drill")
-			defer drill.stopAll()
+			c := nodetest.StartCluster(t, 3)
+			defer c.StopAll()
+			topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
+			c.StopAll()
+			drill := c.CopyTo("drill")
+			defer drill.StopAll()
 			for range 4 {
-				drill.startAll()
-				advance(2 * time.Second)
-				drill.stopAll()
+				drill.StartAll()
+				nodetest.Advance(2 * time.Second)
+				drill.StopAll()
 			}
-			c.startAll()
+			c.StartAll()
 			if originalDown {
-				c.stop(1)
+				c.Stop(1)
 			}
 			// Its seeds make the copy dial the originals, whatever addresses it remembers.
-			restarted := c.launch(drill.fs[1], Config{PeerAddress: drill.founders[1], Join: []string{c.founders[0], c.founders[2]}})
-			defer restarted.stop()
-			advance(20 * time.Second)
-			leader := c.nodes[c.leader(topic, 0)]
-			if a := produceAt(t, leader, topic, 0, producerID(t, leader), 0); a.Err != nil {
+			restarted := c.Launch(drill.FS[1], node.Config{PeerAddress: drill.Founders[1], Join: []string{c.Founders[0], c.Founders[2]}})
+			defer restarted.Stop()
+			nodetest.Advance(20 * time.Second)
+			leader := c.Nodes[c.Leader(topic, 0)]
+			if a := nodetest.ProduceAt(t, leader, topic, 0, nodetest.ProducerID(t, leader), 0); a.Err != nil {
 				t.Fatal(a.Err)
 			}
-			restarted.stop()
-			c.stopAll()
-			c.startAll()
+			restarted.Stop()
+			c.StopAll()
+			c.StartAll()
 		})
 	}
 }
@@ -67,25 +58,25 @@ func TestCopiesCannotStopTheOriginals(t *testing.T) {
 // elect node 3 while node 1, which has it all, is paused.
 func TestRestoredNodeWaitsForPausedPeer(t *testing.T) {
 	t.Parallel()
-	withMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *movingPartition) {
-		m.stop(2)
-		older := m.copyOf(1)
+	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
+		m.Stop(2)
+		older := m.CopyOf(1)
 		for range 5 {
-			m.write()
+			m.Write()
 		}
-		advance(3 * time.Second)
-		m.stop(1)
-		thaw := m.net.Freeze(m.founders[0])
-		m.fs[1] = older
-		restored, behind := m.launchFounder(1), m.launchFounder(2)
-		defer restored.stop()
-		if restored.endsWithin(20 * time.Second) {
-			t.Errorf("the restored node has started without node 1: %v", restored.err)
+		nodetest.Advance(3 * time.Second)
+		m.Stop(1)
+		thaw := m.Net.Freeze(m.Founders[0])
+		m.FS[1] = older
+		restored, behind := m.LaunchFounder(1), m.LaunchFounder(2)
+		defer restored.Stop()
+		if restored.EndsWithin(20 * time.Second) {
+			t.Errorf("the restored node has started without node 1: %v", restored.Err)
 		}
 		thaw()
-		restored.wantError(standing.ErrRestored, "empty this one")
-		m.set(2, behind.wantNode(3))
-		m.write()
+		restored.WantError(standing.ErrRestored, "empty this one")
+		m.Set(2, behind.WantNode(3))
+		m.Write()
 	})
 }
 
@@ -95,13 +86,13 @@ func TestSilentPeerDelaysStartWithinLimits(t *testing.T) {
 	t.Parallel()
 	for count, limit := range map[int]time.Duration{3: 40 * time.Second, 5: 10 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			c := startCluster(t, count)
-			defer c.stopAll()
-			c.stop(1)
-			c.stop(2)
-			defer c.net.Freeze(c.founders[0])()
+			c := nodetest.StartCluster(t, count)
+			defer c.StopAll()
+			c.Stop(1)
+			c.Stop(2)
+			defer c.Net.Freeze(c.Founders[0])()
 			began := time.Now()
-			if c.mustRestart(1, 2); time.Since(began) > limit {
+			if c.MustRestart(1, 2); time.Since(began) > limit {
 				t.Errorf("the start of %d nodes took %v, want at most %v", count, time.Since(began), limit)
 			}
 		})
@@ -114,59 +105,59 @@ func TestRestartDoesNotWaitForPeerThatWasGone(t *testing.T) {
 	t.Parallel()
 	const outage = standing.PeerWait + 3*peers.SaveInterval
 	for name, test := range map[string]struct {
-		before func(c *testCluster) // ends with node 2 stopped and node 1 frozen
+		before func(c *nodetest.Cluster) // ends with node 2 stopped and node 1 frozen
 		waits  bool
 	}{
-		"gone": {before: func(c *testCluster) {
-			c.net.Freeze(c.founders[0])
-			advance(outage)
-			c.stop(1)
+		"gone": {before: func(c *nodetest.Cluster) {
+			c.Net.Freeze(c.Founders[0])
+			nodetest.Advance(outage)
+			c.Stop(1)
 		}},
-		"gone for a moment": {waits: true, before: func(c *testCluster) {
-			c.net.Freeze(c.founders[0])
-			advance(standing.PeerWait / 2)
-			c.stop(1)
+		"gone for a moment": {waits: true, before: func(c *nodetest.Cluster) {
+			c.Net.Freeze(c.Founders[0])
+			nodetest.Advance(standing.PeerWait / 2)
+			c.Stop(1)
 		}},
-		"gone when an old copy was made": {waits: true, before: func(c *testCluster) {
-			c.net.Freeze(c.founders[0])
-			advance(outage)
-			c.stop(1)
-			advance(standing.GoneMemory)
+		"gone when an old copy was made": {waits: true, before: func(c *nodetest.Cluster) {
+			c.Net.Freeze(c.Founders[0])
+			nodetest.Advance(outage)
+			c.Stop(1)
+			nodetest.Advance(standing.GoneMemory)
 		}},
-		"returned": {waits: true, before: func(c *testCluster) {
-			thaw := c.net.Freeze(c.founders[0])
-			advance(outage)
+		"returned": {waits: true, before: func(c *nodetest.Cluster) {
+			thaw := c.Net.Freeze(c.Founders[0])
+			nodetest.Advance(outage)
 			thaw()
-			advance(5 * time.Second)
-			c.kill(1)
-			c.net.Freeze(c.founders[0])
+			nodetest.Advance(5 * time.Second)
+			c.Kill(1)
+			c.Net.Freeze(c.Founders[0])
 		}},
-		"cut off from node 2 only": {waits: true, before: func(c *testCluster) {
-			defer c.net.Hold(c.founders[0], c.founders[1])()
-			advance(outage)
-			c.stop(1)
-			c.net.Freeze(c.founders[0])
+		"cut off from node 2 only": {waits: true, before: func(c *nodetest.Cluster) {
+			defer c.Net.Hold(c.Founders[0], c.Founders[1])()
+			nodetest.Advance(outage)
+			c.Stop(1)
+			c.Net.Freeze(c.Founders[0])
 		}},
-		"node 2 was cut off": {waits: true, before: func(c *testCluster) {
-			c.net.Isolate(c.founders[1])
-			advance(outage)
-			c.stop(1)
-			c.net.Freeze(c.founders[0])
+		"node 2 was cut off": {waits: true, before: func(c *nodetest.Cluster) {
+			c.Net.Isolate(c.Founders[1])
+			nodetest.Advance(outage)
+			c.Stop(1)
+			c.Net.Freeze(c.Founders[0])
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
-				c := startCluster(t, 3)
-				defer c.stopAll()
-				defer c.net.Freeze()()
+			nodetest.InBubble(t, func(t *testing.T) {
+				c := nodetest.StartCluster(t, 3)
+				defer c.StopAll()
+				defer c.Net.Freeze()()
 				test.before(c)
 				for restart := range 2 {
 					began := time.Now()
-					c.mustRestart(1)
+					c.MustRestart(1)
 					if took := time.Since(began); took >= standing.PeerWait != test.waits {
 						t.Errorf("restart %d took %v", restart+1, took)
 					}
-					c.stop(1)
+					c.Stop(1)
 				}
 			})
 		})
@@ -175,13 +166,13 @@ func TestRestartDoesNotWaitForPeerThatWasGone(t *testing.T) {
 
 // A node that waits for admission remembers nothing, so nobody waits for its verdict.
 func TestBlankPeerDoesNotDelayStart(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.stopAll()
-		c.fs[2] = memfs.New()
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.StopAll()
+		c.FS[2] = memfs.New()
 		began := time.Now()
-		if c.startAll(); time.Since(began) > 10*time.Second {
+		if c.StartAll(); time.Since(began) > 10*time.Second {
 			t.Errorf("the start took %v", time.Since(began))
 		}
 	})
@@ -190,38 +181,38 @@ func TestBlankPeerDoesNotDelayStart(t *testing.T) {
 // A copy of a single node does not serve in place of joining, whether the original runs, is down or
 // has grown. The original may name itself under another address.
 func TestCopiedSingleNodeDoesNotIgnoreJoin(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := &testCluster{t: t, net: memnet.New()}
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := &nodetest.Cluster{T: t, Net: memnet.New()}
 		disk := memfs.New()
-		closeNode(t, open(t, disk, 0))
+		nodetest.Close(t, nodetest.Open(t, disk, 0))
 		copied := disk.KillClone()
-		join := func(seed string) *starting {
-			return c.launch(copied, Config{PeerAddress: "copy:9192", Join: []string{seed}})
+		join := func(seed string) *nodetest.Starting {
+			return c.Launch(copied, node.Config{PeerAddress: "copy:9192", Join: []string{seed}})
 		}
 
 		early := join("a:9192")
-		defer early.stop()
-		early.wantWaiting("start it without --join")
-		original := c.launch(disk, Config{PeerAddress: "a:9192", Join: []string{"a:9192", "alias:9192"}})
-		defer original.stop()
-		original.wantNode(1)
-		early.wantError(bootstrap.ErrJoin, "runs on this data directory or a copy")
+		defer early.Stop()
+		early.WantWaiting("start it without --join")
+		original := c.Launch(disk, node.Config{PeerAddress: "a:9192", Join: []string{"a:9192", "alias:9192"}})
+		defer original.Stop()
+		original.WantNode(1)
+		early.WantError(bootstrap.ErrJoin, "runs on this data directory or a copy")
 
-		original.stop()
-		cfg, e := config, env(t, disk, 0)
-		cfg.PeerAddress, cfg.Join, cfg.PeerListener, e.Dial = "a:9192", []string{"alias:9192"}, c.net.Listen("a:9192"), c.net.Dialer("a:9192")
-		c.net.Route("alias:9192", cfg.PeerListener.(*memnet.Listener))
+		original.Stop()
+		cfg, e := nodetest.Config, nodetest.Env(t, disk, 0)
+		cfg.PeerAddress, cfg.Join, cfg.PeerListener, e.Dial = "a:9192", []string{"alias:9192"}, c.Net.Listen("a:9192"), c.Net.Dialer("a:9192")
+		c.Net.Route("alias:9192", cfg.PeerListener.(*memnet.Listener))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		n, err := openWithMover(ctx, e, cfg)
+		n, err := nodetest.OpenWithMover(ctx, e, cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer closeNode(t, n)
-		second := c.launch(memfs.New(), Config{PeerAddress: "b:9192", Join: []string{"a:9192"}})
-		defer second.stop()
-		second.wantNode(2)
-		join("b:9192").wantError(bootstrap.ErrJoin, "from before the cluster grew")
+		defer nodetest.Close(t, n)
+		second := c.Launch(memfs.New(), node.Config{PeerAddress: "b:9192", Join: []string{"a:9192"}})
+		defer second.Stop()
+		second.WantNode(2)
+		join("b:9192").WantError(bootstrap.ErrJoin, "from before the cluster grew")
 	})
 }
 
@@ -231,25 +222,25 @@ func TestEmptiedFoundersCreateNoSecondCluster(t *testing.T) {
 	t.Parallel()
 	for _, firstUndialed := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			c := startCluster(t, 3)
-			defer c.stopAll()
-			c.mustStartAt(3, "node4:9192", c.founders[0])
+			c := nodetest.StartCluster(t, 3)
+			defer c.StopAll()
+			c.MustStartAt(3, "node4:9192", c.Founders[0])
 			for i := range 3 {
-				c.stop(i)
-				c.fs[i] = memfs.New()
+				c.Stop(i)
+				c.FS[i] = memfs.New()
 			}
-			advance(time.Minute) // node 4 dials at its lowest rate
+			nodetest.Advance(time.Minute) // node 4 dials at its lowest rate
 			if firstUndialed {
-				defer c.net.Hold("node4:9192", c.founders[0])()
+				defer c.Net.Hold("node4:9192", c.Founders[0])()
 			}
-			var founders []*starting
+			var founders []*nodetest.Starting
 			for i := range 3 {
-				founders = append(founders, c.launchFounder(i))
-				defer founders[i].stop()
+				founders = append(founders, c.LaunchFounder(i))
+				defer founders[i].Stop()
 			}
-			founders[0].wantWaiting("add --join node4:9192")
-			c.stop(3)
-			founders[0].wantWaiting("add --join node4:9192")
+			founders[0].WantWaiting("add --join node4:9192")
+			c.Stop(3)
+			founders[0].WantWaiting("add --join node4:9192")
 		})
 	}
 }
@@ -259,31 +250,31 @@ func TestEmptiedFoundersCreateNoSecondCluster(t *testing.T) {
 func TestCopiedDirectoryIsSuperseded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		topic := c.create(0, newTopic("payments", 3, 3))
-		leader := c.leader(topic, 0)
-		id := producerID(t, c.nodes[leader])
-		e := env(t, c.fs[leader].(*memfs.FS).KillClone(), 0)
-		e.Dial = c.net.Dialer("elsewhere")
-		cfg := config
-		cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.founders, c.founders[leader], c.net.Listen("elsewhere")
+		c := nodetest.StartCluster(t, 3)
+		topic := c.Create(0, nodetest.NewTopic("payments", 3, 3))
+		leader := c.Leader(topic, 0)
+		id := nodetest.ProducerID(t, c.Nodes[leader])
+		e := nodetest.Env(t, c.FS[leader].(*memfs.FS).KillClone(), 0)
+		e.Dial = c.Net.Dialer("elsewhere")
+		cfg := nodetest.Config
+		cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.Founders, c.Founders[leader], c.Net.Listen("elsewhere")
 		opened := make(chan error, 1)
 		go func() {
-			_, err := Open(t.Context(), e, cfg)
+			_, err := nodetest.TryOpen(t.Context(), e, cfg)
 			opened <- err
 		}()
 		for i := range int32(20) {
-			if a := produceAt(t, c.nodes[leader], topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
+			if a := nodetest.ProduceAt(t, c.Nodes[leader], topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
 				t.Errorf("batch %d: %+v", i, a)
 			}
 			time.Sleep(500 * time.Millisecond)
 		}
-		if err := <-opened; !errors.Is(err, ErrSuperseded) || !strings.Contains(err.Error(), "copied") {
+		if err := <-opened; !errors.Is(err, node.ErrSuperseded) || !strings.Contains(err.Error(), "copied") {
 			t.Errorf("second process: Open = %v, want ErrSuperseded", err)
 		}
-		if now := c.leader(topic, 0); now != leader {
+		if now := c.Leader(topic, 0); now != leader {
 			t.Errorf("the leader has changed from %d to %d", leader+1, now+1)
 		}
-		c.stopAll()
+		c.StopAll()
 	})
 }

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -13,21 +13,23 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // startLimitedCluster starts three nodes, of which the third can hold limit replicas.
-func startLimitedCluster(t *testing.T, limit int) *testCluster {
-	c := startCluster(t, 3)
-	c.stopAll()
-	c.configure = func(cfg *Config) {
-		if cfg.PeerAddress == c.founders[2] {
+func startLimitedCluster(t *testing.T, limit int) *nodetest.Cluster {
+	c := nodetest.StartCluster(t, 3)
+	c.StopAll()
+	c.Configure = func(cfg *node.Config) {
+		if cfg.PeerAddress == c.Founders[2] {
 			cfg.PartitionsMax = limit
 		}
 	}
-	c.startAll()
+	c.StartAll()
 	synctest.Wait()
 	return c
 }
@@ -37,9 +39,9 @@ func TestPartitionLimitOfPeerIsEnforced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startLimitedCluster(t, 4)
-		defer c.stopAll()
-		n := c.nodes[0]
-		topic := c.create(1, newTopic("fits", 3, 3))
+		defer c.StopAll()
+		n := c.Nodes[0]
+		topic := c.Create(1, nodetest.NewTopic("fits", 3, 3))
 		wantRejected := func(what string, err error) {
 			t.Helper()
 			if !errors.Is(err, metadata.ErrInvalidPartitions) || !strings.Contains(err.Error(), "2, but node 3 can open only 1 more") {
@@ -48,16 +50,16 @@ func TestPartitionLimitOfPeerIsEnforced(t *testing.T) {
 		}
 		for range 2 {
 			for _, validateOnly := range []bool{true, false} {
-				_, err := n.CreateTopic(t.Context(), newTopic("more", 2, 3), validateOnly)
+				_, err := n.CreateTopic(t.Context(), nodetest.NewTopic("more", 2, 3), validateOnly)
 				wantRejected("three replicas", err)
-				_, err = n.CreateTopic(t.Context(), NewTopic{Name: "more", Assignment: [][]int32{{3}, {3}}}, validateOnly)
+				_, err = n.CreateTopic(t.Context(), node.NewTopic{Name: "more", Assignment: [][]int32{{3}, {3}}}, validateOnly)
 				wantRejected("manual assignment", err)
 				wantRejected("added partitions", n.AddPartitions(t.Context(), topic, 5, nil, validateOnly))
 			}
-			if c.nodes[2] != nil {
-				c.create(0, newTopic("elsewhere", 9, 2))
-				c.stop(2)
-				advance(2 * peers.StatusAgeMax)
+			if c.Nodes[2] != nil {
+				c.Create(0, nodetest.NewTopic("elsewhere", 9, 2))
+				c.Stop(2)
+				nodetest.Advance(2 * peers.StatusAgeMax)
 			}
 		}
 		if got := n.Topics().Loads()[3].Replicas; got != 3 {
@@ -71,12 +73,12 @@ func TestConcurrentCreationsFillPeerToItsLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startLimitedCluster(t, 8)
-		defer c.stopAll()
+		defer c.StopAll()
 		var created atomic.Int32
 		var all sync.WaitGroup
 		for i := range 12 {
 			all.Go(func() {
-				if _, err := c.nodes[0].CreateTopic(t.Context(), newTopic(fmt.Sprint("topic", i), 1, 3), false); err == nil {
+				if _, err := c.Nodes[0].CreateTopic(t.Context(), nodetest.NewTopic(fmt.Sprint("topic", i), 1, 3), false); err == nil {
 					created.Add(1)
 				} else if !errors.Is(err, metadata.ErrInvalidPartitions) {
 					t.Error(err)
@@ -94,21 +96,21 @@ func TestConcurrentCreationsFillPeerToItsLimit(t *testing.T) {
 func TestPartitionLimitIsEnforced(t *testing.T) {
 	t.Parallel()
 	fs := memfs.New()
-	limited := config
+	limited := nodetest.Config
 	limited.PartitionsMax = 8
-	wantRejected := func(n *Node, partitions int32) {
+	wantRejected := func(n *nodetest.Node, partitions int32) {
 		t.Helper()
 		for _, validateOnly := range []bool{true, false} {
-			if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "more", Partitions: partitions, Replication: -1}, validateOnly); !errors.Is(err, metadata.ErrInvalidPartitions) {
+			if _, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "more", Partitions: partitions, Replication: -1}, validateOnly); !errors.Is(err, metadata.ErrInvalidPartitions) {
 				t.Errorf("create %d more partitions: %v, want ErrInvalidPartitions", partitions, err)
 			}
 		}
 	}
-	n := openWith(t, fs, limited)
+	n := nodetest.OpenWith(t, fs, limited)
 	var all sync.WaitGroup
 	for range 32 {
 		all.Go(func() {
-			_, err := n.CreateTopic(t.Context(), NewTopic{Name: "one", Partitions: 3, Replication: -1}, false)
+			_, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "one", Partitions: 3, Replication: -1}, false)
 			if err != nil && !errors.Is(err, metadata.ErrTopicExists) && !errors.Is(err, metadata.ErrInvalidPartitions) {
 				t.Error(err)
 			}
@@ -116,16 +118,16 @@ func TestPartitionLimitIsEnforced(t *testing.T) {
 	}
 	all.Wait()
 	wantRejected(n, 6)
-	if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "dry", Partitions: 5, Replication: -1}, true); err != nil {
+	if _, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "dry", Partitions: 5, Replication: -1}, true); err != nil {
 		t.Error(err)
 	}
-	create(t, n, "two", 4)
+	nodetest.Create(t, n, "two", 4)
 	wantRejected(n, 2)
-	closeNode(t, n)
-	n = openWith(t, fs, limited)
-	defer closeNode(t, n)
+	nodetest.Close(t, n)
+	n = nodetest.OpenWith(t, fs, limited)
+	defer nodetest.Close(t, n)
 	wantRejected(n, 2)
-	create(t, n, "three", 1)
+	nodetest.Create(t, n, "three", 1)
 	wantRejected(n, 1)
 	if topics := n.Topics().All(); len(topics) != 3 {
 		t.Errorf("topics = %d, want 3", len(topics))
@@ -136,14 +138,14 @@ func TestPartitionLimitIsEnforced(t *testing.T) {
 // creating them after it has timed out.
 func TestCreateTopicWithCanceledContext(t *testing.T) {
 	t.Parallel()
-	n := open(t, memfs.New(), 1)
-	defer closeNode(t, n)
+	n := nodetest.Open(t, memfs.New(), 1)
+	defer nodetest.Close(t, n)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := n.CreateTopic(ctx, NewTopic{Name: "late", Partitions: 1, Replication: -1}, false); !errors.Is(err, context.Canceled) {
+	if _, err := n.CreateTopic(ctx, node.NewTopic{Name: "late", Partitions: 1, Replication: -1}, false); !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
-	create(t, n, "after", 1)
+	nodetest.Create(t, n, "after", 1)
 	if _, ok := n.Topics().ByName("late"); ok {
 		t.Error("topic was created despite the canceled context")
 	}
@@ -156,7 +158,8 @@ type syncGate struct {
 }
 
 func (g *syncGate) Create(name string) (vfs.File, error) { return g.wrap(g.FS.Create(name)) }
-func (g *syncGate) Open(name string) (vfs.File, error)   { return g.wrap(g.FS.Open(name)) }
+
+func (g *syncGate) Open(name string) (vfs.File, error) { return g.wrap(g.FS.Open(name)) }
 
 func (g *syncGate) wrap(f vfs.File, err error) (vfs.File, error) {
 	if err != nil {
@@ -181,14 +184,14 @@ func (f *gatedFile) SyncData() error {
 func TestRejectedTopicReleasesReservation(t *testing.T) {
 	t.Parallel()
 	fs := &syncGate{FS: memfs.New()}
-	n := openWith(t, fs, config)
-	defer closeNode(t, n)
-	before := n.partitionLimit.Available()
+	n := nodetest.OpenWith(t, fs, nodetest.Config)
+	defer nodetest.Close(t, n)
+	before := n.Parts().Limit.Available()
 	taken := func(topics int) {
 		t.Helper()
-		for deadline := time.Now().Add(30 * time.Second); n.partitionLimit.Available() != before-3*topics; runtime.Gosched() {
+		for deadline := time.Now().Add(30 * time.Second); n.Parts().Limit.Available() != before-3*topics; runtime.Gosched() {
 			if time.Now().After(deadline) {
-				t.Fatalf("capacity was %d and is %d, want a reservation for %d topics", before, n.partitionLimit.Available(), topics)
+				t.Fatalf("capacity was %d and is %d, want a reservation for %d topics", before, n.Parts().Limit.Available(), topics)
 			}
 		}
 	}
@@ -196,12 +199,12 @@ func TestRejectedTopicReleasesReservation(t *testing.T) {
 	first, second := make(chan error, 1), make(chan error, 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
-		_, err := n.CreateTopic(t.Context(), NewTopic{Name: "x", Partitions: 3, Replication: -1}, false)
+		_, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "x", Partitions: 3, Replication: -1}, false)
 		first <- err
 	}()
 	taken(1)
 	go func() {
-		_, err := n.CreateTopic(ctx, NewTopic{Name: "x", Partitions: 3, Replication: -1}, false)
+		_, err := n.CreateTopic(ctx, node.NewTopic{Name: "x", Partitions: 3, Replication: -1}, false)
 		second <- err
 	}()
 	taken(2)
@@ -223,16 +226,16 @@ func TestRejectedTopicReleasesReservation(t *testing.T) {
 func TestDeleteTopicHonorsDeadline(t *testing.T) {
 	t.Parallel()
 	fs := &syncGate{FS: memfs.New()}
-	n := openWith(t, fs, config)
-	defer closeNode(t, n)
-	topic, before := create(t, n, "x", 1), n.partitionLimit.Available()
+	n := nodetest.OpenWith(t, fs, nodetest.Config)
+	defer nodetest.Close(t, n)
+	topic, before := nodetest.Create(t, n, "x", 1), n.Parts().Limit.Available()
 	fs.gate.Lock()
 	created, deleted := make(chan error, 1), make(chan error, 1)
 	go func() {
-		_, err := n.CreateTopic(t.Context(), NewTopic{Name: "y", Partitions: 1, Replication: -1}, false)
+		_, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "y", Partitions: 1, Replication: -1}, false)
 		created <- err
 	}()
-	for n.partitionLimit.Available() == before {
+	for n.Parts().Limit.Available() == before {
 		runtime.Gosched()
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"encoding/binary"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -20,23 +21,24 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // letterCluster has a partition whose only replica is on the node sender, and which holds the key a.
 // The node receiver leads its dead-letter partition.
 type letterCluster struct {
-	*testCluster
+	*nodetest.Cluster
 	topic                   *metadata.Topic
 	sender, receiver, third int
 }
 
 func withLetterCluster(t *testing.T, replication int16, test func(*testing.T, *letterCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &letterCluster{testCluster: startClusterWith(t, 3, func(cfg *Config) { cfg.Settings.OffsetsReplication = replication })}
-		defer c.stopAll()
-		c.topic = c.create(0, NewTopic{Name: "payments", Assignment: [][]int32{{1}, {2}, {3}},
+		c := &letterCluster{Cluster: nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Settings.OffsetsReplication = replication })}
+		defer c.StopAll()
+		c.topic = c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}, {2}, {3}},
 			Settings: map[string]string{"dedup.by": "key", "dedup.conflict": "dead-letter", "max.message.bytes": "8000000"}})
-		c.receiver = c.leader(c.nodes[0].Topics().DeadLetters(), deadletter.PartitionOf(c.topic.ID))
+		c.receiver = c.Leader(c.Nodes[0].Topics().DeadLetters(), deadletter.PartitionOf(c.topic.ID))
 		c.sender, c.third = (c.receiver+1)%3, (c.receiver+2)%3
 		c.want(nil, "a=1")
 		test(t, c)
@@ -45,11 +47,12 @@ func withLetterCluster(t *testing.T, replication int16, test func(*testing.T, *l
 
 type ackError chan error
 
-func (ackError) ReleaseBuffer()           {}
+func (ackError) ReleaseBuffer() {}
+
 func (c ackError) Done(ack partition.Ack) { c <- ack.Err }
 
 func (c *letterCluster) source() *partition.Replica {
-	p, _ := c.nodes[c.sender].Partition(c.topic.ID, int32(c.sender))
+	p, _ := c.Nodes[c.sender].Partition(c.topic.ID, int32(c.sender))
 	return p
 }
 
@@ -68,40 +71,40 @@ func (c *letterCluster) submit(records ...string) ackError {
 }
 
 func (c *letterCluster) want(want error, records ...string) {
-	c.t.Helper()
+	c.T.Helper()
 	if err := <-c.submit(records...); !errors.Is(err, want) {
-		c.t.Fatalf("batch %.20q: error = %v, want %v", records, err, want)
+		c.T.Fatalf("batch %.20q: error = %v, want %v", records, err, want)
 	}
 }
 
 func (c *letterCluster) retry(records ...string) {
-	c.t.Helper()
-	eventually(c.t, "the batch is accepted", func() bool { return <-c.submit(records...) == nil })
+	c.T.Helper()
+	nodetest.Eventually(c.T, "the batch is accepted", func() bool { return <-c.submit(records...) == nil })
 }
 
 // letters returns the high watermark of the dead-letter partition.
 func (c *letterCluster) letters() batch.Offset {
-	topic, index := c.nodes[c.sender].Topics().DeadLetters(), deadletter.PartitionOf(c.topic.ID)
-	p, _ := c.nodes[c.receiver].Partition(topic.ID, index)
+	topic, index := c.Nodes[c.sender].Topics().DeadLetters(), deadletter.PartitionOf(c.topic.ID)
+	p, _ := c.Nodes[c.receiver].Partition(topic.ID, index)
 	return p.Status().HighWatermark
 }
 
 func (c *letterCluster) wantLetters(want batch.Offset) {
-	c.t.Helper()
+	c.T.Helper()
 	if got := c.letters(); got != want {
-		c.t.Fatalf("dead letters = %d, want %d", got, want)
+		c.T.Fatalf("dead letters = %d, want %d", got, want)
 	}
 }
 
 func (c *letterCluster) restart(i int) {
-	c.t.Helper()
-	if err := c.start(i); err != nil {
-		c.t.Fatal(err)
+	c.T.Helper()
+	if err := c.Start(i); err != nil {
+		c.T.Fatal(err)
 	}
 }
 
 func (c *letterCluster) link(from, to int) memnet.Link {
-	return memnet.Link{c.founders[from], c.founders[to]}
+	return memnet.Link{c.Founders[from], c.Founders[to]}
 }
 
 // A probe that succeeded during the fault would make each conflict delay its partition again.
@@ -111,21 +114,21 @@ func TestUnavailableDeadLettersHoldUpOnlyConflicts(t *testing.T) {
 		fault       func(*letterCluster) (repair func())
 	}{
 		"no leader": {1, func(c *letterCluster) func() {
-			c.kill(c.receiver)
+			c.Kill(c.receiver)
 			return func() { c.restart(c.receiver) }
 		}},
 		"small ISR": {3, func(c *letterCluster) func() {
-			n, change := c.nodes[c.receiver], metadata.Change{Set: metadata.Settings{"min.insync.replicas": "3"}}
-			if err := n.AlterTopic(c.t.Context(), n.Topics().DeadLetters(), change); err != nil {
-				c.t.Fatal(err)
+			n, change := c.Nodes[c.receiver], metadata.Change{Set: metadata.Settings{"min.insync.replicas": "3"}}
+			if err := n.AlterTopic(c.T.Context(), n.Topics().DeadLetters(), change); err != nil {
+				c.T.Fatal(err)
 			}
-			c.kill(c.third)
+			c.Kill(c.third)
 			return func() { c.restart(c.third) }
 		}},
 		"full disk": {1, func(c *letterCluster) func() {
-			disk := c.fs[c.receiver].(*memfs.FS)
+			disk := c.FS[c.receiver].(*memfs.FS)
 			disk.SetCapacity(1)
-			eventually(c.t, "the disk is full", c.nodes[c.receiver].space.Full)
+			nodetest.Eventually(c.T, "the disk is full", c.Nodes[c.receiver].DiskFull)
 			return func() { disk.SetCapacity(1 << 40) }
 		}},
 	} {
@@ -133,7 +136,7 @@ func TestUnavailableDeadLettersHoldUpOnlyConflicts(t *testing.T) {
 			withLetterCluster(t, tc.replication, func(t *testing.T, c *letterCluster) {
 				repair := tc.fault(c)
 				c.want(partition.ErrDeadLetters, "a=2", "b=1")
-				advance(time.Second)
+				nodetest.Advance(time.Second)
 				start := time.Now()
 				c.want(partition.ErrDeadLetters, "a=2", "b=1")
 				c.want(nil, "a=1", "c=1")
@@ -150,10 +153,10 @@ func TestUnavailableDeadLettersHoldUpOnlyConflicts(t *testing.T) {
 
 func TestCrashBetweenDeadLetterAndBatch(t *testing.T) {
 	withLetterCluster(t, 3, func(t *testing.T, c *letterCluster) {
-		c.net.SetFault(memnet.Fault{Latency: 50 * time.Millisecond}, c.link(c.receiver, c.sender))
+		c.Net.SetFault(memnet.Fault{Latency: 50 * time.Millisecond}, c.link(c.receiver, c.sender))
 		done := c.submit("a=2", "b=1")
-		eventually(t, "the dead letter is committed", func() bool { return c.letters() == 1 })
-		c.kill(c.sender)
+		nodetest.Eventually(t, "the dead letter is committed", func() bool { return c.letters() == 1 })
+		c.Kill(c.sender)
 		c.restart(c.sender)
 		if err, held := <-done, c.source().Status().KeysHeld; err == nil || held != 1 {
 			t.Fatalf("after the crash: error %v and %d keys, want an error and 1 key", err, held)
@@ -169,7 +172,7 @@ func TestCrashBetweenDeadLetterAndBatch(t *testing.T) {
 // The letters take several batches, and one of them exceeds the size of a call.
 func TestLargeDeadLettersCrossASlowLink(t *testing.T) {
 	withLetterCluster(t, 1, func(t *testing.T, c *letterCluster) {
-		c.net.SetFault(memnet.Fault{Rate: 1 << 20}, c.link(c.sender, c.receiver))
+		c.Net.SetFault(memnet.Fault{Rate: 1 << 20}, c.link(c.sender, c.receiver))
 		start := time.Now()
 		c.want(nil, "a=2", "a="+strings.Repeat("x", 5<<20), "a=3")
 		c.wantLetters(3)
@@ -181,10 +184,10 @@ func TestLargeDeadLettersCrossASlowLink(t *testing.T) {
 
 func TestDeadLettersPassThroughAThirdNode(t *testing.T) {
 	withLetterCluster(t, 1, func(t *testing.T, c *letterCluster) {
-		c.net.SetFault(memnet.Fault{MTU: 1}, c.link(c.sender, c.receiver), c.link(c.receiver, c.sender))
-		eventually(t, "the link is down", func() bool { return !c.nodes[c.sender].cluster.transport.Connected(transport.NodeID(c.receiver + 1)) })
+		c.Net.SetFault(memnet.Fault{MTU: 1}, c.link(c.sender, c.receiver), c.link(c.receiver, c.sender))
+		nodetest.Eventually(t, "the link is down", func() bool { return !c.Nodes[c.sender].Parts().Transport.Connected(transport.NodeID(c.receiver + 1)) })
 		for i := range 3 {
-			advance(2 * time.Second)
+			nodetest.Advance(2 * time.Second)
 			c.retry(fmt.Sprint("a=", i, strings.Repeat("x", 200<<10)))
 		}
 		c.wantLetters(3)
@@ -195,7 +198,7 @@ func TestAbandonedDeadLettersReleaseTheirMemory(t *testing.T) {
 	withLetterCluster(t, 1, func(t *testing.T, c *letterCluster) {
 		send := func(size, offset uint32) error {
 			request, _ := binary.Append(nil, binary.BigEndian, []uint32{9, 1, uint32(deadletter.PartitionOf(c.topic.ID)), size, offset})
-			_, err := c.nodes[c.sender].Call(t.Context(), int32(c.receiver+1), peercall.DeadLetters, append(request, 0))
+			_, err := c.Nodes[c.sender].Call(t.Context(), int32(c.receiver+1), peercall.DeadLetters, append(request, 0))
 			return err
 		}
 		if errs := []error{send(0, 0), send(1, 0), send(3, 1), send(metadata.DeadLetterBytesMax+1, 0)}; slices.Contains(errs, nil) {
@@ -212,10 +215,10 @@ func TestAbandonedDeadLettersReleaseTheirMemory(t *testing.T) {
 func TestDeadLettersFollowTheSuccessorOfASilentLeader(t *testing.T) {
 	withLetterCluster(t, 3, func(t *testing.T, c *letterCluster) {
 		c.want(nil, "a=2")
-		silent, n := c.receiver, c.nodes[c.sender]
-		c.net.SetFault(memnet.Fault{MTU: 1}, c.link(c.sender, silent), c.link(silent, c.sender), c.link(c.third, silent), c.link(silent, c.third))
+		silent, n := c.receiver, c.Nodes[c.sender]
+		c.Net.SetFault(memnet.Fault{MTU: 1}, c.link(c.sender, silent), c.link(silent, c.sender), c.link(c.third, silent), c.link(silent, c.third))
 		done := c.submit("a=3", "b=1")
-		eventually(t, "another node leads", func() bool {
+		nodetest.Eventually(t, "another node leads", func() bool {
 			c.receiver = int(n.Leadership(n.Topics().DeadLetters(), deadletter.PartitionOf(c.topic.ID)).Leader) - 1
 			return c.receiver >= 0 && c.receiver != silent
 		})
@@ -230,13 +233,13 @@ func TestDeadLettersFollowTheSuccessorOfASilentLeader(t *testing.T) {
 func TestConflictGetsANewDeadLetterAfterAShortRetention(t *testing.T) {
 	withLetterCluster(t, 1, func(t *testing.T, c *letterCluster) {
 		c.want(nil, "a=2")
-		n, change := c.nodes[c.receiver], metadata.Change{Set: metadata.Settings{"retention.ms": "240000"}}
+		n, change := c.Nodes[c.receiver], metadata.Change{Set: metadata.Settings{"retention.ms": "240000"}}
 		if err := n.AlterTopic(t.Context(), n.Topics().DeadLetters(), change); err != nil {
 			t.Fatal(err)
 		}
 		c.want(nil, "a=2")
 		c.wantLetters(1)
-		advance(4 * time.Minute) // the dead letter may be deleted from here on
+		nodetest.Advance(4 * time.Minute) // the dead letter may be deleted from here on
 		c.want(nil, "a=2")
 		c.wantLetters(2)
 	})

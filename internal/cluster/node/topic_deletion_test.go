@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -6,18 +6,17 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -25,9 +24,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-func deleteTopic(t testing.TB, n *Node, name string) *metadata.Topic {
+func deleteTopic(t testing.TB, n *nodetest.Node, name string) *metadata.Topic {
 	t.Helper()
 	topic, ok := n.Topics().ByName(name)
 	if !ok {
@@ -39,55 +39,20 @@ func deleteTopic(t testing.TB, n *Node, name string) *metadata.Topic {
 	return topic
 }
 
-// groupDirs returns the directories of all Raft groups except the metadata group.
-func groupDirs(t testing.TB, fs vfs.FS) []string {
-	t.Helper()
-	names, err := fs.List(filepath.Join(config.Dir, "groups"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return names[1:]
-}
-
-// awaitRemoval waits until no removal is queued or running.
-func awaitRemoval(t testing.TB, n *Node) {
-	t.Helper()
-	for {
-		n.removal.mu.Lock()
-		running := n.removal.running
-		n.removal.mu.Unlock()
-		if !running {
-			return
-		}
-		done := make(chan struct{})
-		n.jobs.Add(func() { close(done) })
-		<-done
-	}
-}
-
-func producerID(t testing.TB, n *Node) batch.ProducerID {
-	t.Helper()
-	id, err := n.ProducerIDFor(t.Context(), security.Anonymous)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return id
-}
-
 // After DeleteTopic the topic is unusable even through a retained replica, and its files are soon
 // removed. Other topics are unaffected, and the partition capacity is freed.
 func TestDeleteTopic(t *testing.T) {
 	t.Parallel()
 	fs := memfs.New()
-	limited := config
+	limited := nodetest.Config
 	limited.PartitionsMax = 4
-	n := openWith(t, fs, limited)
-	id := producerID(t, n)
-	stays := create(t, n, "stays", 1)
+	n := nodetest.OpenWith(t, fs, limited)
+	id := nodetest.ProducerID(t, n)
+	stays := nodetest.Create(t, n, "stays", 1)
 	for range 3 { // exceeds the limit unless capacity is freed
-		gone := create(t, n, "gone", 3)
+		gone := nodetest.Create(t, n, "gone", 3)
 		for _, topic := range []*metadata.Topic{stays, gone} {
-			if a := produce(t, n, topic, id, 0); a.Err != nil {
+			if a := nodetest.Produce(t, n, topic, id, 0); a.Err != nil {
 				t.Fatal(a.Err)
 			}
 		}
@@ -99,28 +64,28 @@ func TestDeleteTopic(t *testing.T) {
 		if _, ok := n.Partition(gone.ID, 0); ok {
 			t.Fatal("partition of the deleted topic still exists")
 		}
-		if err := held.Submit(&partition.Submission{Done: make(done, 1)}); !errors.Is(err, raftgroup.ErrStopped) {
+		if err := held.Submit(&partition.Submission{Done: make(nodetest.Acks, 1)}); !errors.Is(err, raftgroup.ErrStopped) {
 			t.Fatalf("Submit to a deleted partition = %v, want ErrStopped", err)
 		}
 		if err := n.DeleteTopic(t.Context(), gone); !errors.Is(err, metadata.ErrUnknownTopic) {
 			t.Fatalf("second DeleteTopic = %v, want ErrUnknownTopic", err)
 		}
-		awaitRemoval(t, n)
-		if left := groupDirs(t, fs); len(left) != 1 {
+		n.AwaitRemoval()
+		if left := nodetest.GroupDirs(t, fs); len(left) != 1 {
 			t.Fatalf("unexpected group directories %v", left)
 		}
 	}
-	closeNode(t, n)
-	n = openWith(t, fs, limited)
-	defer closeNode(t, n)
-	if _, err := n.CreateTopic(t.Context(), NewTopic{Name: "more", Partitions: 4, Replication: -1}, false); !errors.Is(err, metadata.ErrInvalidPartitions) {
+	nodetest.Close(t, n)
+	n = nodetest.OpenWith(t, fs, limited)
+	defer nodetest.Close(t, n)
+	if _, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "more", Partitions: 4, Replication: -1}, false); !errors.Is(err, metadata.ErrInvalidPartitions) {
 		t.Fatalf("CreateTopic above the limit = %v, want ErrInvalidPartitions", err)
 	}
-	if a := produce(t, n, stays, id, 0); a.Err != nil || a.Base != 0 || a.Decision.Outcome != dedupe.Duplicate {
+	if a := nodetest.Produce(t, n, stays, id, 0); a.Err != nil || a.Base != 0 || a.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("retry on the remaining topic = %+v, want a duplicate", a)
 	}
-	if all := n.Topics().All(); len(all) != 1 || len(groupDirs(t, fs)) != 1 {
-		t.Fatalf("topics = %v, group directories = %v, want one each", all, groupDirs(t, fs))
+	if all := n.Topics().All(); len(all) != 1 || len(nodetest.GroupDirs(t, fs)) != 1 {
+		t.Fatalf("topics = %v, group directories = %v, want one each", all, nodetest.GroupDirs(t, fs))
 	}
 }
 
@@ -131,38 +96,38 @@ func TestRecreatedTopicAcceptsSurvivingProducers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := memfs.New()
 		const expiration = 3 * time.Minute
-		short := config
+		short := nodetest.Config
 		short.Settings.ProducerExpiration, short.Settings.ProducerEvictionMinAge = expiration, expiration
-		n := openWith(t, fs, short)
+		n := nodetest.OpenWith(t, fs, short)
 		for round, wait := range []time.Duration{0, expiration - time.Second, expiration} {
-			id := producerID(t, n)
-			old := create(t, n, "payments", 1)
+			id := nodetest.ProducerID(t, n)
+			old := nodetest.Create(t, n, "payments", 1)
 			for i := range batch.Sequence(3) {
-				if a := produce(t, n, old, id, i); a.Err != nil || a.Base != batch.Offset(i) {
+				if a := nodetest.Produce(t, n, old, id, i); a.Err != nil || a.Base != batch.Offset(i) {
 					t.Fatalf("round %d: %+v", round, a)
 				}
 			}
 			deleteTopic(t, n, "payments")
 			time.Sleep(wait)
 			if round == 1 { // the deletion time survives a restart
-				closeNode(t, n)
-				n = openWith(t, fs, short)
+				nodetest.Close(t, n)
+				n = nodetest.OpenWith(t, fs, short)
 			}
-			created := create(t, n, "payments", 1)
+			created := nodetest.Create(t, n, "payments", 1)
 			if created.ID == old.ID {
 				t.Fatal("the new topic has the id of the old one")
 			}
-			a := produce(t, n, created, id, 3)
+			a := nodetest.Produce(t, n, created, id, 3)
 			if lived := wait < expiration; lived != (a.Err == nil) || lived && a.Base != 0 {
 				t.Fatalf("after %v: surviving producer got %+v", wait, a)
 			}
-			if a := produce(t, n, created, producerID(t, n)+1<<32, 1); !errors.Is(a.Err, partition.ErrRejected) {
+			if a := nodetest.Produce(t, n, created, nodetest.ProducerID(t, n)+1<<32, 1); !errors.Is(a.Err, partition.ErrRejected) {
 				t.Fatalf("after %v: producer of a later block at sequence 1 got %+v, want a rejection", wait, a)
 			}
 			deleteTopic(t, n, "payments")
 			time.Sleep(2 * expiration)
 		}
-		closeNode(t, n)
+		nodetest.Close(t, n)
 	})
 }
 
@@ -170,22 +135,22 @@ func TestRecreatedTopicAcceptsSurvivingProducers(t *testing.T) {
 func TestFutureDeletionCountsAsRecent(t *testing.T) {
 	t.Parallel()
 	fs := memfs.New()
-	e := env(t, fs, 1)
+	e := nodetest.Env(t, fs, 1)
 	now := time.Now()
 	e.Clock = fixedClock(now)
-	n, err := Open(t.Context(), e, config)
+	n, err := nodetest.TryOpen(t.Context(), e, nodetest.Config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	create(t, n, "payments", 1)
+	nodetest.Create(t, n, "payments", 1)
 	deleteTopic(t, n, "payments")
-	closeNode(t, n)
+	nodetest.Close(t, n)
 	e.Clock = fixedClock(now.Add(-100 * 24 * time.Hour))
-	if n, err = Open(t.Context(), e, config); err != nil {
+	if n, err = nodetest.TryOpen(t.Context(), e, nodetest.Config); err != nil {
 		t.Fatal(err)
 	}
-	defer closeNode(t, n)
-	if topic := create(t, n, "payments", 1); topic.ProducerIDFloor == 0 {
+	defer nodetest.Close(t, n)
+	if topic := nodetest.Create(t, n, "payments", 1); topic.ProducerIDFloor == 0 {
 		t.Error("ProducerIDFloor = 0, want it raised")
 	}
 }
@@ -195,20 +160,20 @@ func TestFutureDeletionCountsAsRecent(t *testing.T) {
 func TestConcurrentCreateAndDelete(t *testing.T) {
 	t.Parallel()
 	fs := memfs.New()
-	n := open(t, fs, 1)
-	id := producerID(t, n)
+	n := nodetest.Open(t, fs, 1)
+	id := nodetest.ProducerID(t, n)
 	var all sync.WaitGroup
 	for worker := range 8 {
 		all.Go(func() {
 			rng := rand.New(rand.NewPCG(uint64(worker), 1))
 			for range 40 {
 				name := fmt.Sprint("topic-", rng.IntN(3))
-				topic, err := n.CreateTopic(t.Context(), NewTopic{Name: name, Partitions: 1 + rng.Int32N(4), Replication: -1}, false)
+				topic, err := n.CreateTopic(t.Context(), node.NewTopic{Name: name, Partitions: 1 + rng.Int32N(4), Replication: -1}, false)
 				switch {
 				case err == nil:
 					if p, ok := n.Partition(topic.ID, 0); ok {
-						d := make(done, 1)
-						if p.Submit(submission(t, id+batch.ProducerID(rng.IntN(1000)), 0, d)) == nil {
+						d := make(nodetest.Acks, 1)
+						if p.Submit(nodetest.Submission(t, id+batch.ProducerID(rng.IntN(1000)), 0, d)) == nil {
 							<-d
 						}
 					}
@@ -224,17 +189,17 @@ func TestConcurrentCreateAndDelete(t *testing.T) {
 		})
 	}
 	all.Wait()
-	create(t, n, "last", 2)
-	closeNode(t, n)
+	nodetest.Create(t, n, "last", 2)
+	nodetest.Close(t, n)
 	checkAfterDeletion(t, fs)
-	n = open(t, fs, 1)
-	defer closeNode(t, n)
-	awaitRemoval(t, n)
+	n = nodetest.Open(t, fs, 1)
+	defer nodetest.Close(t, n)
+	n.AwaitRemoval()
 	partitions := 0
 	for _, topic := range n.Topics().All() {
 		partitions += len(topic.Partitions)
 	}
-	if left := groupDirs(t, fs); len(left) != partitions {
+	if left := nodetest.GroupDirs(t, fs); len(left) != partitions {
 		t.Errorf("%d group directories, want %d: %v", len(left), partitions, left)
 	}
 }
@@ -242,7 +207,7 @@ func TestConcurrentCreateAndDelete(t *testing.T) {
 // checkAfterDeletion checks that exactly the recreated topics have a ProducerIDFloor.
 func checkAfterDeletion(t *testing.T, fs vfs.FS) {
 	t.Helper()
-	dir := dirOn(fs, 1)
+	dir := nodetest.DirOn(fs, 1)
 	if err := errors.Join(dir.ReadState(), dir.ReadIdentity()); err != nil {
 		t.Fatal(err)
 	}
@@ -276,32 +241,32 @@ func checkAfterDeletion(t *testing.T, fs vfs.FS) {
 func TestOrphanedGroupIsNotRemoved(t *testing.T) {
 	t.Parallel()
 	fs := memfs.New()
-	n := open(t, fs, 1)
-	create(t, n, "payments", 1)
-	cfg := n.dir.GroupConfig(77, [16]byte{1}, 0)
+	n := nodetest.Open(t, fs, 1)
+	nodetest.Create(t, n, "payments", 1)
+	cfg := n.Parts().Dir.GroupConfig(77, [16]byte{1}, 0)
 	cfg.Identity.Replica = replicaOn(1)
 	cfg.InitialSnapshot = &snapshot.Snapshot{
 		Cluster: cfg.Identity.Cluster, Group: cfg.Identity.Group, Index: 1, Term: 1,
 		Body: dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil),
 	}
 	cfg.InitialSnapshot.Members.Voters = []uint64{uint64(cfg.Identity.Replica)}
-	created, err := n.openGroup(cfg, n.env.Logger)
+	created, err := n.OpenGroup(cfg, n.Env.Logger)
 	if err = errors.Join(err, created.Close()); err != nil {
 		t.Fatal(err)
 	}
-	closeNode(t, n)
-	if err := fs.MkdirAll(filepath.Join(config.Dir, "groups", fmt.Sprintf("%016x", 78))); err != nil {
+	nodetest.Close(t, n)
+	if err := fs.MkdirAll(filepath.Join(nodetest.Config.Dir, "groups", fmt.Sprintf("%016x", 78))); err != nil {
 		t.Fatal(err)
 	}
 	var log logtest.Buffer
-	e := env(t, fs, 1)
+	e := nodetest.Env(t, fs, 1)
 	e.Logger = log.Logger()
-	if n, err = Open(t.Context(), e, config); err != nil {
+	if n, err = nodetest.TryOpen(t.Context(), e, nodetest.Config); err != nil {
 		t.Fatal(err)
 	}
-	defer closeNode(t, n)
-	awaitRemoval(t, n)
-	if left := groupDirs(t, fs); len(left) != 3 {
+	defer nodetest.Close(t, n)
+	n.AwaitRemoval()
+	if left := nodetest.GroupDirs(t, fs); len(left) != 3 {
 		t.Errorf("unexpected group directories %v", left)
 	}
 	if got := log.Count("orphaned partition directory"); got != 2 {
@@ -313,33 +278,33 @@ func TestFailedRemovalIsRetriedAtNextStart(t *testing.T) {
 	t.Parallel()
 	mem := memfs.New()
 	var log logtest.Buffer
-	e := env(t, errfs.Wrap(mem, errfs.PathSuffix(".base", errfs.On(errfs.OpRemove, errfs.EIO))), 1)
+	e := nodetest.Env(t, errfs.Wrap(mem, errfs.PathSuffix(".base", errfs.On(errfs.OpRemove, errfs.EIO))), 1)
 	e.Logger = log.Logger()
-	n, err := Open(t.Context(), e, config)
+	n, err := nodetest.TryOpen(t.Context(), e, nodetest.Config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	create(t, n, "gone", 2)
-	create(t, n, "stays", 1)
+	nodetest.Create(t, n, "gone", 2)
+	nodetest.Create(t, n, "stays", 1)
 	deleteTopic(t, n, "gone")
-	awaitRemoval(t, n)
-	if got := log.Count("failed to remove files"); got != 2 || len(groupDirs(t, mem)) != 3 {
-		t.Errorf("%d failures logged with directories %v, want 2 and 3:\n%s", got, groupDirs(t, mem), &log)
+	n.AwaitRemoval()
+	if got := log.Count("failed to remove files"); got != 2 || len(nodetest.GroupDirs(t, mem)) != 3 {
+		t.Errorf("%d failures logged with directories %v, want 2 and 3:\n%s", got, nodetest.GroupDirs(t, mem), &log)
 	}
-	closeNode(t, n)
-	n = open(t, mem, 1)
-	defer closeNode(t, n)
-	awaitRemoval(t, n)
-	if left := groupDirs(t, mem); len(left) != 1 {
+	nodetest.Close(t, n)
+	n = nodetest.Open(t, mem, 1)
+	defer nodetest.Close(t, n)
+	n.AwaitRemoval()
+	if left := nodetest.GroupDirs(t, mem); len(left) != 1 {
 		t.Errorf("unexpected group directories %v", left)
 	}
 }
 
 func TestDeleteTopicWithCanceledContext(t *testing.T) {
 	t.Parallel()
-	n := open(t, memfs.New(), 1)
-	defer closeNode(t, n)
-	topic := create(t, n, "payments", 1)
+	n := nodetest.Open(t, memfs.New(), 1)
+	defer nodetest.Close(t, n)
+	topic := nodetest.Create(t, n, "payments", 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := n.DeleteTopic(ctx, topic); !errors.Is(err, context.Canceled) {
@@ -357,7 +322,7 @@ func TestCrashDuringTopicLifecycle(t *testing.T) {
 	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
-	for at := rand.IntN(*stride); ; at += *stride {
+	for at := rand.IntN(*nodetest.Stride); ; at += *nodetest.Stride {
 		rng := rand.New(rand.NewPCG(seed, uint64(at)))
 		if !crashInLifecycle(t, at, []int{0, 50}[rng.IntN(2)], rng) {
 			if at < 100 {
@@ -384,7 +349,7 @@ func crashInLifecycle(t *testing.T, at, percent int, rng *rand.Rand) bool {
 	var atCrash topicHistory
 	var left *memfs.FS
 	count := 0
-	fs := errfs.Wrap(mem, onOp(func(op errfs.Op) {
+	fs := errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
 		mu.Lock()
 		defer mu.Unlock()
 		if op.Kind == errfs.OpSpace {
@@ -397,17 +362,17 @@ func crashInLifecycle(t *testing.T, at, percent int, rng *rand.Rand) bool {
 	}))
 	note := func(f func()) { mu.Lock(); defer mu.Unlock(); f() }
 
-	cfg := config
+	cfg := nodetest.Config
 	cfg.Settings.SegmentEntries = 4
-	n := openWith(t, fs, cfg)
-	id := producerID(t, n)
+	n := nodetest.OpenWith(t, fs, cfg)
+	id := nodetest.ProducerID(t, n)
 	note(func() { acked.id = id })
 	var topic *metadata.Topic
 	for round := range batch.Sequence(2) {
-		topic = create(t, n, "topic", 2)
+		topic = nodetest.Create(t, n, "topic", 2)
 		note(func() { acked.created++ })
 		for i := range acked.batchesPerTopic {
-			if a := produce(t, n, topic, id, acked.batchesPerTopic*round+i); a.Err != nil {
+			if a := nodetest.Produce(t, n, topic, id, acked.batchesPerTopic*round+i); a.Err != nil {
 				t.Fatal(a.Err)
 			}
 			note(func() { acked.batches++ })
@@ -416,7 +381,7 @@ func crashInLifecycle(t *testing.T, at, percent int, rng *rand.Rand) bool {
 			note(func() { acked.deletionsStarted++ })
 			deleteTopic(t, n, "topic")
 			note(func() { acked.deletions++; acked.batches = 0 })
-			awaitRemoval(t, n)
+			n.AwaitRemoval()
 		}
 	}
 	p, _ := n.Partition(topic.ID, 0)
@@ -428,7 +393,7 @@ func crashInLifecycle(t *testing.T, at, percent int, rng *rand.Rand) bool {
 		note(func() { acked.logStart = start })
 		p.ScheduleMaintenance(raftgroup.TaskRetention)
 	}
-	closeNode(t, n)
+	nodetest.Close(t, n)
 	if left == nil {
 		return false
 	}
@@ -438,27 +403,27 @@ func crashInLifecycle(t *testing.T, at, percent int, rng *rand.Rand) bool {
 
 func (l topicHistory) check(t *testing.T, fs *memfs.FS, when string) {
 	t.Helper()
-	n, err := Open(t.Context(), env(t, fs, 2), config)
+	n, err := nodetest.TryOpen(t.Context(), nodetest.Env(t, fs, 2), nodetest.Config)
 	if err != nil {
 		t.Fatalf("%s: %v", when, err)
 	}
-	defer closeNode(t, n)
+	defer nodetest.Close(t, n)
 	topic, there := n.Topics().ByName("topic")
 	must := l.created > l.deletionsStarted
 	may := must || l.created == l.deletions || l.deletionsStarted > l.deletions
 	if must && !there || there && !may {
 		t.Fatalf("%s: topic exists = %v, acknowledged: %+v", when, there, l)
 	}
-	awaitRemoval(t, n)
+	n.AwaitRemoval()
 	want := 0
 	if there {
 		want = 2
 	}
-	if left := groupDirs(t, fs); len(left) != want {
+	if left := nodetest.GroupDirs(t, fs); len(left) != want {
 		t.Fatalf("%s: group directories = %v, topic exists = %v", when, left, there)
 	}
 	if !there {
-		topic = create(t, n, "topic", 2)
+		topic = nodetest.Create(t, n, "topic", 2)
 	}
 	if !must {
 		return
@@ -469,25 +434,8 @@ func (l topicHistory) check(t *testing.T, fs *memfs.FS, when string) {
 		t.Fatalf("%s: status = %+v, acknowledged: %+v", when, p.Status(), l)
 	}
 	for i := max(0, l.batches-4); i < l.batches; i++ {
-		if a := produce(t, n, topic, l.id, l.batchesPerTopic*batch.Sequence(l.deletions)+i); a.Err != nil || a.Base != batch.Offset(i) || a.Decision.Outcome != dedupe.Duplicate {
+		if a := nodetest.Produce(t, n, topic, l.id, l.batchesPerTopic*batch.Sequence(l.deletions)+i); a.Err != nil || a.Base != batch.Offset(i) || a.Decision.Outcome != dedupe.Duplicate {
 			t.Fatalf("%s: retry of batch %d of %+v: %+v", when, i, l, a)
 		}
 	}
-}
-
-// filesOf returns the paths of a Raft group's files that end in suffix.
-func filesOf(t testing.TB, fs vfs.FS, group seglog.GroupID, suffix string) []string {
-	t.Helper()
-	dir := filepath.Join(config.Dir, "groups", fmt.Sprintf("%016x", uint64(group)))
-	names, err := fs.List(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var found []string
-	for _, name := range names {
-		if strings.HasSuffix(name, suffix) {
-			found = append(found, filepath.Join(dir, name))
-		}
-	}
-	return found
 }

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -10,16 +10,18 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // alterTopic sets NAME=VALUE overrides in their stored form.
-func alterTopic(t *testing.T, n *Node, topic *metadata.Topic, assignments ...string) {
+func alterTopic(t *testing.T, n *nodetest.Node, topic *metadata.Topic, assignments ...string) {
 	t.Helper()
 	change := metadata.Change{Set: metadata.Settings{}}
 	for _, a := range assignments {
@@ -33,9 +35,9 @@ func alterTopic(t *testing.T, n *Node, topic *metadata.Topic, assignments ...str
 
 func TestCompressionSettingsReachPartitionStatus(t *testing.T) {
 	t.Parallel()
-	n := open(t, memfs.New(), 1)
-	defer closeNode(t, n)
-	topic := create(t, n, "payments", 1)
+	n := nodetest.Open(t, memfs.New(), 1)
+	defer nodetest.Close(t, n)
+	topic := nodetest.Create(t, n, "payments", 1)
 	replica, _ := n.Partition(topic.ID, 0)
 	alterTopic(t, n, topic, "compression.gzip.level=2", "compression.lz4.level=17", "compression.zstd.level=-7")
 	for name, want := range map[string]partition.Compression{
@@ -55,10 +57,10 @@ func TestCompressionSettingsReachPartitionStatus(t *testing.T) {
 func TestExtremeRetentionHasItsEffect(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		brief := config
+		brief := nodetest.Config
 		brief.Settings.Retention = time.Hour
-		n := openWith(t, memfs.New(), brief)
-		defer closeNode(t, n)
+		n := nodetest.OpenWith(t, memfs.New(), brief)
+		defer nodetest.Close(t, n)
 		for i, c := range []struct {
 			set     []string
 			after   time.Duration
@@ -68,12 +70,12 @@ func TestExtremeRetentionHasItsEffect(t *testing.T) {
 			{[]string{"retention.ms=0"}, 10 * time.Minute, true},
 			{[]string{"retention.ms=-1", "retention.bytes=0"}, 10 * time.Minute, true},
 		} {
-			topic := create(t, n, string(rune('a'+i)), 1)
+			topic := nodetest.Create(t, n, string(rune('a'+i)), 1)
 			alterTopic(t, n, topic, c.set...)
-			if a := produceAt(t, n, topic, 0, 1<<40, 0); a.Err != nil {
+			if a := nodetest.ProduceAt(t, n, topic, 0, 1<<40, 0); a.Err != nil {
 				t.Fatal(a.Err)
 			}
-			advance(c.after)
+			nodetest.Advance(c.after)
 			if replica, _ := n.Partition(topic.ID, 0); (replica.Status().LogStart == 1) != c.deleted {
 				t.Errorf("%v: log start offset = %d, want deleted = %v", c.set, replica.Status().LogStart, c.deleted)
 			}
@@ -83,14 +85,14 @@ func TestExtremeRetentionHasItsEffect(t *testing.T) {
 
 func TestLimitsForClientsDoNotApplyToOffsetsTopic(t *testing.T) {
 	t.Parallel()
-	strict := config
+	strict := nodetest.Config
 	strict.Settings = strict.Settings.With(map[string]string{
 		"message.max.bytes": "0", "log.retention.ms": "1", "log.retention.bytes": "0", "offsets.topic.num.partitions": "1",
 		"log.message.timestamp.before.max.ms": "0", "log.message.timestamp.after.max.ms": "0",
 	})
-	n := openWith(t, memfs.New(), strict)
-	defer closeNode(t, n)
-	if a := produceAt(t, n, create(t, n, "payments", 1), 0, 1<<40, 0); !errors.Is(a.Err, partition.ErrTooLarge) {
+	n := nodetest.OpenWith(t, memfs.New(), strict)
+	defer nodetest.Close(t, n)
+	if a := nodetest.ProduceAt(t, n, nodetest.Create(t, n, "payments", 1), 0, 1<<40, 0); !errors.Is(a.Err, partition.ErrTooLarge) {
 		t.Errorf("batch for an ordinary topic = %+v, want ErrTooLarge", a)
 	}
 	offsets, err := n.InternalTopic(t.Context(), metadata.OffsetsTopic)
@@ -100,7 +102,7 @@ func TestLimitsForClientsDoNotApplyToOffsetsTopic(t *testing.T) {
 	if err := n.AlterTopic(t.Context(), offsets, metadata.Change{Unset: []string{"max.message.bytes"}}); err != nil {
 		t.Fatal(err)
 	}
-	if a := produceAt(t, n, offsets, 0, 1<<40, 0); a.Err != nil {
+	if a := nodetest.ProduceAt(t, n, offsets, 0, 1<<40, 0); a.Err != nil {
 		t.Errorf("batch for %s: %v", offsets.Name, a.Err)
 	}
 	if got := n.OffsetsBatchLimit(); got != 1048588 {
@@ -117,37 +119,21 @@ func TestMinISRAboveReplicationFactorIsCappedWithWarning(t *testing.T) {
 		const warning = `acks=all waits for all replicas" topic=payments min_insync_replicas=2147483647 replication_factor=1`
 		var logs logtest.Buffer
 		fs := memfs.New()
-		n := openWithLog(t, fs, config, &logs)
-		topic, repaired := create(t, n, "payments", 1), create(t, n, "repaired", 1)
+		n := nodetest.OpenWithLog(t, fs, nodetest.Config, &logs)
+		topic, repaired := nodetest.Create(t, n, "payments", 1), nodetest.Create(t, n, "repaired", 1)
 		alterTopic(t, n, repaired, "min.insync.replicas=2")
 		alterTopic(t, n, repaired, "min.insync.replicas=1")
 		logs.Take()
 		alterTopic(t, n, topic, "min.insync.replicas=2147483647")
 		logtest.WantOnly(t, logs.Take(), "config=min.insync.replicas value=2147483647 previous=(default)", warning)
-		if a := produceAt(t, n, topic, 0, 1<<40, 0); a.Err != nil {
+		if a := nodetest.ProduceAt(t, n, topic, 0, 1<<40, 0); a.Err != nil {
 			t.Errorf("acks=all: %v", a.Err)
 		}
-		closeNode(t, n)
-		n = openWithLog(t, fs, config, &logs)
-		defer closeNode(t, n)
+		nodetest.Close(t, n)
+		n = nodetest.OpenWithLog(t, fs, nodetest.Config, &logs)
+		defer nodetest.Close(t, n)
 		logtest.WantOnly(t, logs.Take(), warning)
 	})
-}
-
-// A node's default cleanup policy changes nothing about the keys of a topic.
-func TestKeysOverrideAnInheritedCompaction(t *testing.T) {
-	for policy, deletes := range map[string]bool{"compact": false, "compact,delete": true} {
-		broker := settings.Defaults().With(map[string]string{"log.cleanup.policy": policy})
-		for by, compacts := range map[string]bool{"header": true, "key": false, "content": false} {
-			v := topicSettings(broker, &metadata.Topic{Name: "t", Settings: metadata.Settings{"dedup.by": by}})
-			if c := compaction(v); v.Keys.By == settings.KeyByNone || c.Compact != compacts || c.NoDelete == deletes {
-				t.Errorf("dedup.by=%s under log.cleanup.policy=%s: %+v and %+v", by, policy, v.Keys, c)
-			}
-		}
-	}
-	if v := topicSettings(settings.Defaults(), &metadata.Topic{Name: metadata.OffsetsTopic, Settings: metadata.Settings{"dedup.by": "key"}}); v.Keys.By != settings.KeyByNone {
-		t.Errorf("%s has idempotency keys: %+v", metadata.OffsetsTopic, v.Keys)
-	}
 }
 
 // Once a change of dedup.by has succeeded, no node writes under the old settings. That takes no
@@ -155,32 +141,32 @@ func TestKeysOverrideAnInheritedCompaction(t *testing.T) {
 func TestChangeOfKeysWaitsForAnIsolatedNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		leader, follower, _ := c.roles()
-		n, topic := c.nodes[follower], c.createOn("payments", nil, follower)
-		id, began := producerID(t, n), time.Now()
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		leader, follower, _ := c.Roles()
+		n, topic := c.Nodes[follower], c.CreateOn("payments", nil, follower)
+		id, began := nodetest.ProducerID(t, n), time.Now()
 		set := func(ctx context.Context, by string) error {
-			return c.nodes[leader].AlterTopic(ctx, topic, metadata.Change{Set: metadata.Settings{"dedup.by": by}})
+			return c.Nodes[leader].AlterTopic(ctx, topic, metadata.Change{Set: metadata.Settings{"dedup.by": by}})
 		}
 		err := set(t.Context(), "content")
 		if seen, _ := n.Topics().ByID(topic.ID); err != nil || seen.Settings["dedup.by"] != "content" || time.Since(began) >= peers.StatusInterval {
 			t.Fatalf("with all nodes up: %v after %v, and the leader has %v", err, time.Since(began), seen.Settings)
 		}
 
-		c.net.Isolate(c.founders[follower])
+		c.Net.Isolate(c.Founders[follower])
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := set(short, "none"); !errors.Is(err, errKeySettingsPending) {
+		if err := set(short, "none"); !errors.Is(err, node.ErrKeySettingsPending) {
 			t.Fatalf("within the isolated node's lease: %v, want a timeout", err)
 		}
 		if err := set(t.Context(), "none"); err != nil {
 			t.Fatal(err)
 		}
-		if a := produceAt(t, n, topic, 0, id, 0); !errors.Is(a.Err, raftgroup.ErrNotLeader) {
+		if a := nodetest.ProduceAt(t, n, topic, 0, id, 0); !errors.Is(a.Err, raftgroup.ErrNotLeader) {
 			t.Errorf("write under the old settings: %+v", a)
 		}
-		c.net.Reconnect(c.founders[follower])
+		c.Net.Reconnect(c.Founders[follower])
 	})
 }
 
@@ -207,12 +193,12 @@ func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := startCluster(t, 3)
-				defer c.stopAll()
-				topic := c.createOn("payments", on.Set, 0, 1, 2)
-				putKeys(t, c.nodes[0], topic, 0, 2, []byte("wrong"))
+				c := nodetest.StartCluster(t, 3)
+				defer c.StopAll()
+				topic := c.CreateOn("payments", on.Set, 0, 1, 2)
+				putKeys(t, c.Nodes[0], topic, 0, 2, []byte("wrong"))
 				for _, change := range test.changes {
-					if err := c.nodes[1].AlterTopic(t.Context(), topic, change); err != nil {
+					if err := c.Nodes[1].AlterTopic(t.Context(), topic, change); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -221,9 +207,9 @@ func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
 					want = append(want, 2, 3)
 				}
 				for range 2 { // the keys are forgotten only once
-					c.stopAll()
-					c.startAll()
-					leader := c.nodes[c.leader(topic, 0)]
+					c.StopAll()
+					c.StartAll()
+					leader := c.Nodes[c.Leader(topic, 0)]
 					putKeys(t, leader, topic, 0, 2, []byte("corrected"))
 					checkStored(t, leader, topic, want...)
 				}
@@ -236,46 +222,12 @@ func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
 func TestTopicScopeWithContentFallsBackToPartitionScope(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		topic := c.createOn("payments", map[string]string{"dedup.by": "content", "dedup.scope": "topic"}, 0)
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		topic := c.CreateOn("payments", map[string]string{"dedup.by": "content", "dedup.scope": "topic"}, 0)
 		for range 2 {
-			putKeys(t, c.nodes[0], topic, 0, 1, []byte("same"))
+			putKeys(t, c.Nodes[0], topic, 0, 1, []byte("same"))
 		}
-		checkStored(t, c.nodes[0], topic, 0)
+		checkStored(t, c.Nodes[0], topic, 0)
 	})
-}
-
-func TestCompactionSettingsReachPartitions(t *testing.T) {
-	broker := settings.Defaults().With(map[string]string{
-		"log.cleanup.policy": "compact", "log.retention.ms": "7", "log.retention.bytes": "8",
-		"log.cleaner.delete.retention.ms": "1000", "log.cleaner.min.compaction.lag.ms": "2000",
-		"log.cleaner.max.compaction.lag.ms": "3000", "log.cleaner.min.cleanable.ratio": "0.25",
-	})
-	of := func(name string, own metadata.Settings) *partition.Settings {
-		return partitionSettings(topicSettings(broker, &metadata.Topic{Name: name, Settings: own}))
-	}
-	want := partition.Compaction{
-		Compact: true, NoDelete: true, DeleteRetention: time.Second, MinLag: 2 * time.Second, MaxLag: 3 * time.Second, MinDirtyRatio: 0.25,
-	}
-	if got := of("t", nil).Compaction; got != want {
-		t.Errorf("broker settings: got %+v, want %+v", got, want)
-	}
-	want.DeleteRetention, want.MinLag, want.MaxLag, want.MinDirtyRatio = 0, time.Minute, time.Minute, 1
-	own := metadata.Settings{"delete.retention.ms": "0", "min.compaction.lag.ms": "60000", "min.cleanable.dirty.ratio": "1.0"}
-	if got := of("t", own).Compaction; got != want {
-		t.Errorf("topic settings: got %+v, want %+v", got, want)
-	}
-	for policy, want := range map[string]struct{ compact, deletes bool }{
-		"": {}, "compact": {true, false}, "delete": {false, true}, "compact,delete": {true, true}, "delete,compact": {true, true},
-	} {
-		s := of("t", metadata.Settings{"cleanup.policy": policy})
-		if s.Compaction.Compact != want.compact || s.Compaction.NoDelete == want.deletes ||
-			(s.Retention >= 0) != want.deletes || (s.RetentionBytes >= 0) != want.deletes {
-			t.Errorf("cleanup.policy=%s: got %+v, want %+v", policy, s, want)
-		}
-	}
-	if got := of(metadata.OffsetsTopic, nil).Compaction; got.Compact || got.NoDelete {
-		t.Errorf("%s inherits the broker's policy: %+v", metadata.OffsetsTopic, got)
-	}
 }

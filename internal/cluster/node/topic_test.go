@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -9,9 +9,11 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // A founder that crashed between bootstrap and registration must not cause a fatal error about the
@@ -19,48 +21,48 @@ import (
 func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := &testCluster{t: t, net: memnet.New(), nodes: make([]*Node, 3), boots: make([]byte, 3)}
+		c := &nodetest.Cluster{T: t, Net: memnet.New(), Nodes: make([]*nodetest.Node, 3), Boots: make([]byte, 3)}
 		for _, a := range []string{"node1:9192", "node2:9192", "node3:9192"} {
-			c.founders = append(c.founders, a)
-			c.fs = append(c.fs, memfs.New())
+			c.Founders = append(c.Founders, a)
+			c.FS = append(c.FS, memfs.New())
 		}
-		e := env(t, c.fs[2], 0)
+		e := nodetest.Env(t, c.FS[2], 0)
 		identity, err := bootstrap.OpenIdentity(bootstrap.IdentityConfig{
-			FS: c.fs[2], Dir: config.Dir, Random: e.Random, Self: c.founders[2], Founders: c.founders, Logger: e.Logger,
+			FS: c.FS[2], Dir: nodetest.Config.Dir, Random: e.Random, Self: c.Founders[2], Founders: c.Founders, Logger: e.Logger,
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		third := transport.Listen(c.net.Listen(c.founders[2]), nil, e.Logger, nil, identity.HandleRequest)
+		third := transport.Listen(c.Net.Listen(c.Founders[2]), nil, e.Logger, nil, identity.HandleRequest)
 		defer third.Close()
 		done := make(chan error, 2)
 		for i := range 2 {
-			go func() { done <- c.start(i) }()
+			go func() { done <- c.Start(i) }()
 		}
 		for range 2 {
 			if err := <-done; err != nil {
 				t.Fatal(err)
 			}
 		}
-		defer c.stopAll()
+		defer c.StopAll()
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		_, err = c.nodes[0].CreateTopic(ctx, newTopic("early", 1, -1), false)
+		_, err = c.Nodes[0].CreateTopic(ctx, nodetest.NewTopic("early", 1, -1), false)
 		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, metadata.ErrInvalidReplication) {
 			t.Errorf("CreateTopic = %v, want a timeout and no ErrInvalidReplication", err)
 		}
-		for _, wrong := range []NewTopic{
-			{Name: "wrong", Assignment: [][]int32{{1, 3}, {2, 4}}}, {Name: "wrong", Assignment: [][]int32{{3}, {3, 3}}}, newTopic("wrong", 1, 4),
+		for _, wrong := range []node.NewTopic{
+			{Name: "wrong", Assignment: [][]int32{{1, 3}, {2, 4}}}, {Name: "wrong", Assignment: [][]int32{{3}, {3, 3}}}, nodetest.NewTopic("wrong", 1, 4),
 		} {
 			began := time.Now()
-			_, err := c.nodes[0].CreateTopic(t.Context(), wrong, true)
+			_, err := c.Nodes[0].CreateTopic(t.Context(), wrong, true)
 			if took := time.Since(began); err == nil || took > time.Second {
 				t.Errorf("%+v: %v after %s", wrong, err, took)
 			}
 		}
 		created := make(chan error, 1)
 		go func() {
-			_, err := c.nodes[0].CreateTopic(t.Context(), NewTopic{Name: "early", Assignment: [][]int32{{1, 3}, {3, 2}}}, true)
+			_, err := c.Nodes[0].CreateTopic(t.Context(), node.NewTopic{Name: "early", Assignment: [][]int32{{1, 3}, {3, 2}}}, true)
 			created <- err
 		}()
 		time.Sleep(5 * time.Second)
@@ -68,7 +70,7 @@ func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 			t.Errorf("CreateTopic returned %v before the node had registered", <-created)
 		}
 		third.Close()
-		if err := c.start(2); err != nil {
+		if err := c.Start(2); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-created; err != nil {
@@ -80,27 +82,27 @@ func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 func TestTopicDeletedWhileOpeningLeavesNoReplicas(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		n := c.nodes[0]
-		if err := n.awaitFounders(t.Context(), newTopic("brief", 8, 3)); err != nil {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		n := c.Nodes[0]
+		if err := n.AwaitFounders(t.Context(), nodetest.NewTopic("brief", 8, 3)); err != nil {
 			t.Fatal(err)
 		}
 		for range 30 {
-			command, err := n.planTopic(newTopic("brief", 8, 3))
+			command, err := n.PlanTopic(nodetest.NewTopic("brief", 8, 3))
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := n.client.Propose(t.Context(), command); err != nil {
+			if _, err := n.Metadata().Propose(t.Context(), command); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := n.client.Propose(t.Context(), &metadata.DeleteTopic{Name: "brief", ID: command.ID, Time: 1}); err != nil {
+			if _, err := n.Metadata().Propose(t.Context(), &metadata.DeleteTopic{Name: "brief", ID: command.ID, Time: 1}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		time.Sleep(30 * time.Second)
-		for i, n := range c.nodes {
-			if left := len(n.members.All()); left != 1 {
+		for i, n := range c.Nodes {
+			if left := len(n.Parts().Members.All()); left != 1 {
 				t.Errorf("node %d: %d members, want only the metadata group", i+1, left)
 			}
 		}

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"bytes"
@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // copiedPartition is a node that has lost power, and the files that an operator has taken out of the
@@ -31,20 +32,20 @@ type copiedPartition struct {
 }
 
 func crashAndTakeFiles(t *testing.T) copiedPartition {
-	mem, cfg := memfs.New(), config
-	withSmallWAL(&cfg)
-	n := openWith(t, mem, cfg)
-	defer closeNode(t, n)
-	copied, other, id := create(t, n, "copied", 1), create(t, n, "other", 1), producerID(t, n)
+	mem, cfg := memfs.New(), nodetest.Config
+	nodetest.WithSmallWAL(&cfg)
+	n := nodetest.OpenWith(t, mem, cfg)
+	defer nodetest.Close(t, n)
+	copied, other, id := nodetest.Create(t, n, "copied", 1), nodetest.Create(t, n, "other", 1), nodetest.ProducerID(t, n)
 
 	send := func(topic *metadata.Topic, sequence int, value string) {
 		synctest.Wait()
-		d := make(done, 1)
-		submit(t, n, topic, submissionOf(t, id, batch.Sequence(sequence), d, value))
-		mustSucceed(t, (<-d).Err)
+		d := make(nodetest.Acks, 1)
+		nodetest.Submit(t, n, topic, nodetest.SubmissionOf(t, id, batch.Sequence(sequence), d, value))
+		nodetest.MustSucceed(t, (<-d).Err)
 	}
 	send(copied, 0, "copied 0")
-	n.flushers.CheckpointWAL()
+	n.Parts().Flushers.CheckpointWAL()
 	for i, value := range []string{strings.Repeat("x", 100_000), "copied 2", "copied 3"} {
 		send(copied, i+1, value)
 	}
@@ -54,21 +55,21 @@ func crashAndTakeFiles(t *testing.T) copiedPartition {
 
 	c := copiedPartition{t: t, fs: mem.CrashClone(0, nil), topic: copied, files: map[string][]byte{}}
 	group := seglog.GroupID(copied.Partitions[0].Group)
-	c.segment = filesOf(t, c.fs, group, ".log")[0]
-	for _, name := range filesOf(t, c.fs, group, "") {
-		c.files[name] = bytes.Clone(content(t, c.fs, name))
-		mustSucceed(t, c.fs.Remove(name))
+	c.segment = nodetest.FilesOf(t, c.fs, group, ".log")[0]
+	for _, name := range nodetest.FilesOf(t, c.fs, group, "") {
+		c.files[name] = bytes.Clone(nodetest.Content(t, c.fs, name))
+		nodetest.MustSucceed(t, c.fs.Remove(name))
 	}
-	mustSucceed(t, c.fs.Remove(filepath.Dir(c.segment)))
+	nodetest.MustSucceed(t, c.fs.Remove(filepath.Dir(c.segment)))
 	return c
 }
 
 // copyBack writes the files to a disk. part returns what arrives of each one, or nil.
 func (c copiedPartition) copyBack(fs vfs.FS, part func(name string, whole []byte) []byte) {
-	mustSucceed(c.t, fs.MkdirAll(filepath.Dir(c.segment)))
+	nodetest.MustSucceed(c.t, fs.MkdirAll(filepath.Dir(c.segment)))
 	for name, whole := range c.files {
 		if b := part(name, whole); b != nil {
-			mustSucceed(c.t, vfs.ReplaceFile(fs, name, b))
+			nodetest.MustSucceed(c.t, vfs.ReplaceFile(fs, name, b))
 		}
 	}
 }
@@ -77,16 +78,16 @@ func wholeFile(_ string, whole []byte) []byte { return whole }
 
 func (c copiedPartition) wantRecords(fs vfs.FS, want int) {
 	c.t.Helper()
-	n := open(c.t, fs, 3)
-	defer closeNode(c.t, n)
-	if _, offsets := readAll(c.t, n, c.topic); len(offsets) != want {
+	n := nodetest.Open(c.t, fs, 3)
+	defer nodetest.Close(c.t, n)
+	if _, offsets := nodetest.ReadAll(c.t, n, c.topic); len(offsets) != want {
 		c.t.Errorf("the partition serves %v, want %d records", offsets, want)
 	}
 }
 
 func (c copiedPartition) inspect(fs vfs.FS) offline.GroupInspection {
-	found, err := offline.Inspect(offlineEnv(fs, 2), config.Dir)
-	mustSucceed(c.t, err)
+	found, err := offline.Inspect(nodetest.OfflineEnv(fs, 2), nodetest.Config.Dir)
+	nodetest.MustSucceed(c.t, err)
 	return found.Groups[1]
 }
 
@@ -114,20 +115,20 @@ var incompleteCopies = map[string]func(name string, whole []byte) []byte{
 
 // acceptLossOfOther corrupts the topic "other", and accepts the loss.
 func acceptLossOfOther(t *testing.T, fs vfs.FS) {
-	found, err := offline.Inspect(offlineEnv(fs, 2), config.Dir)
-	mustSucceed(t, err)
-	rewriteFile(t, fs, filesOf(t, fs, found.Groups[2].Group, ".log")[0], func(b []byte) []byte {
+	found, err := offline.Inspect(nodetest.OfflineEnv(fs, 2), nodetest.Config.Dir)
+	nodetest.MustSucceed(t, err)
+	nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, found.Groups[2].Group, ".log")[0], func(b []byte) []byte {
 		b[30] ^= 1 // in the header, which the WAL does not have
 		return b
 	})
 
-	_, err = offline.DiscardCorrupt(offlineEnv(fs, 2), config.Dir, "other", 0, confirmed, confirmed)
-	mustSucceed(t, err)
+	_, err = offline.DiscardCorrupt(nodetest.OfflineEnv(fs, 2), nodetest.Config.Dir, "other", 0, nodetest.Confirmed, nodetest.Confirmed)
+	nodetest.MustSucceed(t, err)
 }
 
 // The WAL has all that the copy lacks, so the partition looks whole after the replay.
 func TestCommandKeepsRecordsOfPartitionsThatItLeavesClosed(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := crashAndTakeFiles(t)
 		c.copyBack(c.fs, wholeFile)
 		acceptLossOfOther(t, c.fs)
@@ -143,23 +144,23 @@ func TestDiscardWALWithIncompleteCopySurvivesEveryCrash(t *testing.T) {
 	parts["nothing"] = func(string, []byte) []byte { return nil }
 	for name, part := range parts {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			nodetest.InBubble(t, func(t *testing.T) {
 				c := crashAndTakeFiles(t)
-				corruptFrame(t, c.fs, "copied 2")
+				nodetest.CorruptFrame(t, c.fs, "copied 2")
 				c.copyBack(c.fs, part)
 
 				for i, fs := range c.crashesOf(func(fs vfs.FS) error {
-					_, err := offline.DiscardWAL(offlineEnv(fs, 2), config.Dir, confirmedWAL)
+					_, err := offline.DiscardWAL(nodetest.OfflineEnv(fs, 2), nodetest.Config.Dir, nodetest.ConfirmedWAL)
 					return err
 				}) {
-					found, err := offline.Inspect(offlineEnv(fs, 2), config.Dir)
+					found, err := offline.Inspect(nodetest.OfflineEnv(fs, 2), nodetest.Config.Dir)
 					if err == nil && found.WALAdvice != "" {
-						_, err = offline.DiscardWAL(offlineEnv(fs, 2), config.Dir, confirmedWAL)
+						_, err = offline.DiscardWAL(nodetest.OfflineEnv(fs, 2), nodetest.Config.Dir, nodetest.ConfirmedWAL)
 					}
 					if err != nil {
 						t.Fatalf("crash %d: %v", i, err)
 					}
-					closeNode(t, open(t, fs, 2))
+					nodetest.Close(t, nodetest.Open(t, fs, 2))
 				}
 			})
 		})
@@ -168,7 +169,7 @@ func TestDiscardWALWithIncompleteCopySurvivesEveryCrash(t *testing.T) {
 
 func TestReplayIntoIncompleteCopyLosesNothing(t *testing.T) {
 	replays := map[string]func(*testing.T, vfs.FS){
-		"start":                            func(t *testing.T, fs vfs.FS) { closeNode(t, open(t, fs, 2)) },
+		"start":                            func(t *testing.T, fs vfs.FS) { nodetest.Close(t, nodetest.Open(t, fs, 2)) },
 		"accept-loss of another partition": acceptLossOfOther,
 	}
 	for copyName, part := range incompleteCopies {
@@ -177,11 +178,11 @@ func TestReplayIntoIncompleteCopyLosesNothing(t *testing.T) {
 				continue // a start restores the initial snapshot, and the partition is then whole
 			}
 			t.Run(copyName+", "+replayName, func(t *testing.T) {
-				inBubble(t, func(t *testing.T) {
+				nodetest.InBubble(t, func(t *testing.T) {
 					c := crashAndTakeFiles(t)
 					c.copyBack(c.fs, part)
 					replay(t, c.fs)
-					mustSucceed(t, replayedDir(t, c.fs, 2).Close())
+					nodetest.MustSucceed(t, nodetest.ReplayedDir(t, c.fs, 2).Close())
 
 					c.copyBack(c.fs, wholeFile)
 					c.wantRecords(c.fs, 4)
@@ -203,29 +204,29 @@ func TestDiscardWALReportsPartitionWhoseFilesAreAway(t *testing.T) {
 		{name: "half of the segment", lostFrame: "copied 3", part: incompleteCopies["half of the segment"], kept: 3},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			nodetest.InBubble(t, func(t *testing.T) {
 				c := crashAndTakeFiles(t)
-				corruptFrame(t, c.fs, test.lostFrame)
+				nodetest.CorruptFrame(t, c.fs, test.lostFrame)
 				if test.part != nil {
 					c.copyBack(c.fs, test.part)
 				}
-				plan, err := offline.DiscardWAL(offlineEnv(c.fs, 2), config.Dir, confirmedWAL)
+				plan, err := offline.DiscardWAL(nodetest.OfflineEnv(c.fs, 2), nodetest.Config.Dir, nodetest.ConfirmedWAL)
 				if err != nil || len(plan.Unchecked) != 1 || plan.Unchecked[0].Topic != "copied" {
 					t.Fatalf("unchecked = %+v, %v, want the topic copied", plan.Unchecked, err)
 				}
 
 				c.copyBack(c.fs, wholeFile)
-				closeNode(t, open(t, c.fs, 2))
+				nodetest.Close(t, nodetest.Open(t, c.fs, 2))
 				if g := c.inspect(c.fs); g.Opens || !g.Loss.Truncates || int(g.Loss.Tail.First) != test.kept {
 					t.Fatalf("Inspect = %+v, want an offline partition with a loss from offset %d", g, test.kept)
 				}
 
 				for _, fs := range c.crashesOf(func(fs vfs.FS) error {
-					_, err := offline.DiscardCorrupt(offlineEnv(fs, 2), config.Dir, "copied", 0, confirmed, confirmed)
+					_, err := offline.DiscardCorrupt(nodetest.OfflineEnv(fs, 2), nodetest.Config.Dir, "copied", 0, nodetest.Confirmed, nodetest.Confirmed)
 					return err
 				}) {
 					if !c.inspect(fs).Opens {
-						again, err := offline.DiscardCorrupt(offlineEnv(fs, 2), config.Dir, "copied", 0, confirmed, confirmed)
+						again, err := offline.DiscardCorrupt(nodetest.OfflineEnv(fs, 2), nodetest.Config.Dir, "copied", 0, nodetest.Confirmed, nodetest.Confirmed)
 						if err != nil || !again.Partition.Loss.Truncates {
 							t.Fatalf("repeated DiscardCorrupt = %+v, %v, want a lost end", again.Partition.Loss, err)
 						}
@@ -240,23 +241,23 @@ func TestDiscardWALReportsPartitionWhoseFilesAreAway(t *testing.T) {
 // crashesOf runs a command, and returns the disk after a power loss at each sync, and at the end.
 func (c copiedPartition) crashesOf(command func(vfs.FS) error) (disks []*memfs.FS) {
 	c.fs = c.fs.CrashClone(100, rand.New(rand.NewPCG(1, 1))) // makes the copied files durable
-	fs := errfs.Wrap(c.fs, onOp(func(op errfs.Op) {
+	fs := errfs.Wrap(c.fs, nodetest.OnOp(func(op errfs.Op) {
 		if op.Kind == errfs.OpSyncDir || op.Kind == errfs.OpSyncData {
 			disks = append(disks, c.fs.CrashClone(0, nil))
 		}
 	}))
-	mustSucceed(c.t, command(fs))
+	nodetest.MustSucceed(c.t, command(fs))
 	return append(disks, c.fs)
 }
 
 // The gap of an incomplete copy looks like that of the lost frame, so the plan names the records
 // after it as lost. The whole copy must not pass for the repaired log afterward.
 func TestCopyThatReplacesSegmentAfterDiscardWALIsReported(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		c := crashAndTakeFiles(t)
-		corruptFrame(t, c.fs, "copied 2")
+		nodetest.CorruptFrame(t, c.fs, "copied 2")
 		c.copyBack(c.fs, incompleteCopies["half of the segment"])
-		plan, err := offline.DiscardWAL(offlineEnv(c.fs, 2), config.Dir, confirmedWAL)
+		plan, err := offline.DiscardWAL(nodetest.OfflineEnv(c.fs, 2), nodetest.Config.Dir, nodetest.ConfirmedWAL)
 		if err != nil || plan.Partitions[0].Partition.Loss.First() != 1 {
 			t.Fatalf("DiscardWAL = %+v, %v, want a loss from offset 1", plan, err)
 		}

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"bytes"
@@ -14,26 +14,27 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// movedSegment is a walCrash after which the segment of topic whole was renamed.
+// movedSegment is a WalCrash after which the segment of topic whole was renamed.
 type movedSegment struct {
-	walCrash
+	nodetest.WalCrash
 	t             *testing.T
 	segment, kept string
 }
 
 func crashAndMoveSegment(t *testing.T) movedSegment {
-	c := crashWithWAL(t)
-	group := seglog.GroupID(c.topics["whole"].Partitions[0].Group)
-	m := movedSegment{c, t, filesOf(t, c.fs, group, ".log")[0], filepath.Join(config.Dir, "unreplayed-"+datadir.GroupName(group))}
-	m.rename(c.fs, m.segment, m.segment+".bak")
+	c := nodetest.CrashWithWAL(t)
+	group := seglog.GroupID(c.Topics["whole"].Partitions[0].Group)
+	m := movedSegment{c, t, nodetest.FilesOf(t, c.FS, group, ".log")[0], filepath.Join(nodetest.Config.Dir, "unreplayed-"+datadir.GroupName(group))}
+	m.rename(c.FS, m.segment, m.segment+".bak")
 	return m
 }
 
 func (m movedSegment) rename(fs vfs.FS, from, to string) {
-	mustSucceed(m.t, fs.Rename(from, to))
-	mustSucceed(m.t, fs.SyncDir(filepath.Dir(to)))
+	nodetest.MustSucceed(m.t, fs.Rename(from, to))
+	nodetest.MustSucceed(m.t, fs.SyncDir(filepath.Dir(to)))
 }
 
 func (m movedSegment) putBack(fs vfs.FS) { m.rename(fs, m.segment+".bak", m.segment) }
@@ -42,28 +43,28 @@ func (m movedSegment) putBack(fs vfs.FS) { m.rename(fs, m.segment+".bak", m.segm
 // at each step of the replay.
 func (m movedSegment) crashesOfReplay() (disks []*memfs.FS) {
 	rng := rand.New(rand.NewPCG(1, 1))
-	fs := errfs.Wrap(m.fs, onOp(func(op errfs.Op) {
+	fs := errfs.Wrap(m.FS, nodetest.OnOp(func(op errfs.Op) {
 		if !slices.Contains([]errfs.Kind{errfs.OpRead, errfs.OpList, errfs.OpSize, errfs.OpOpen, errfs.OpClose}, op.Kind) {
-			disks = append(disks, m.fs.KillClone(), m.fs.CrashClone(50, rng))
+			disks = append(disks, m.FS.KillClone(), m.FS.CrashClone(50, rng))
 		}
 	}))
-	mustSucceed(m.t, replayedDir(m.t, fs, 2).Close())
-	closeNode(m.t, open(m.t, m.fs, 2))
-	return append(disks, m.fs.CrashClone(0, nil))
+	nodetest.MustSucceed(m.t, nodetest.ReplayedDir(m.t, fs, 2).Close())
+	nodetest.Close(m.t, nodetest.Open(m.t, m.FS, 2))
+	return append(disks, m.FS.CrashClone(0, nil))
 }
 
 // wantRecords checks that Inspect and a start find that many records, and that the kept file goes.
 func (m movedSegment) wantRecords(fs vfs.FS, want int) {
 	t := m.t
 	t.Helper()
-	found, err := offline.Inspect(offlineEnv(fs, 3), config.Dir)
-	mustSucceed(t, err)
+	found, err := offline.Inspect(nodetest.OfflineEnv(fs, 3), nodetest.Config.Dir)
+	nodetest.MustSucceed(t, err)
 	if g := found.Groups[4]; !g.Opens || int(g.Next) != want {
 		t.Fatalf("Inspect = %+v, want %d records", g, want)
 	}
-	n := open(t, fs, 3)
-	defer closeNode(t, n)
-	if _, offsets := readAll(t, n, m.topics["whole"]); len(offsets) != want {
+	n := nodetest.Open(t, fs, 3)
+	defer nodetest.Close(t, n)
+	if _, offsets := nodetest.ReadAll(t, n, m.Topics["whole"]); len(offsets) != want {
 		t.Errorf("the partition serves %v, want %d records", offsets, want)
 	}
 	for _, name := range []string{m.kept, m.kept + ".tmp"} {
@@ -74,17 +75,17 @@ func (m movedSegment) wantRecords(fs vfs.FS, want int) {
 }
 
 func TestMovedSegmentGetsItsWALRecordsAfterEveryCrash(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		m := crashAndMoveSegment(t)
 		for _, fs := range m.crashesOfReplay() {
 			restarted := fs.KillClone()
-			closeNode(t, open(t, restarted, 3))
+			nodetest.Close(t, nodetest.Open(t, restarted, 3))
 			for _, fs := range []vfs.FS{fs, restarted} {
 				m.putBack(fs)
 				m.wantRecords(fs, 6)
 			}
 		}
-		m.putBack(m.fs)
+		m.putBack(m.FS)
 		for _, fs := range m.crashesOfReplay() {
 			m.wantRecords(fs, 6)
 		}
@@ -95,16 +96,16 @@ func TestMovedSegmentGetsItsWALRecordsAfterEveryCrash(t *testing.T) {
 // of the index namedAs, and checks that a start leaves it alone. It returns the segment's path.
 func (m movedSegment) putOther(first, namedAs seglog.Index, change func(*seglog.Identity)) string {
 	t := m.t
-	header, _, err := seglog.ReadHeader(m.fs, m.segment+".bak")
-	mustSucceed(t, err)
+	header, _, err := seglog.ReadHeader(m.FS, m.segment+".bak")
+	nodetest.MustSucceed(t, err)
 	change(&header.Identity)
 	elsewhere := memfs.New()
 	log, err := seglog.Create(seglog.Config{FS: elsewhere, Dir: "/", Identity: header.Identity}, first, 0, 0)
-	mustSucceed(t, err)
-	mustSucceed(t, log.Close())
-	other, path := content(t, elsewhere, seglog.SegmentPath("/", first)), seglog.SegmentPath(filepath.Dir(m.segment), namedAs)
-	mustSucceed(t, vfs.ReplaceFile(m.fs, path, other))
-	if closeNode(t, open(t, m.fs, 2)); !bytes.Equal(content(t, m.fs, path), other) {
+	nodetest.MustSucceed(t, err)
+	nodetest.MustSucceed(t, log.Close())
+	other, path := nodetest.Content(t, elsewhere, seglog.SegmentPath("/", first)), seglog.SegmentPath(filepath.Dir(m.segment), namedAs)
+	nodetest.MustSucceed(t, vfs.ReplaceFile(m.FS, path, other))
+	if nodetest.Close(t, nodetest.Open(t, m.FS, 2)); !bytes.Equal(nodetest.Content(t, m.FS, path), other) {
 		t.Error("the replay has changed the segment")
 	}
 	return path
@@ -113,7 +114,7 @@ func (m movedSegment) putOther(first, namedAs seglog.Index, change func(*seglog.
 func TestKeptRecordsOutlastOtherRepairs(t *testing.T) {
 	copyOf := func(size int) func(*testing.T, movedSegment) {
 		return func(t *testing.T, m movedSegment) {
-			mustSucceed(t, vfs.ReplaceFile(m.fs, m.segment, content(t, m.fs, m.segment+".bak")[:size]))
+			nodetest.MustSucceed(t, vfs.ReplaceFile(m.FS, m.segment, nodetest.Content(t, m.FS, m.segment+".bak")[:size]))
 		}
 	}
 	segmentOf := func(change func(*seglog.Identity)) func(*testing.T, movedSegment) {
@@ -127,72 +128,72 @@ func TestKeptRecordsOutlastOtherRepairs(t *testing.T) {
 		"empty copy":      copyOf(0),
 		"incomplete copy": copyOf(seglog.HeaderBytes + 1),
 		"incomplete copy after a start": func(t *testing.T, m movedSegment) {
-			closeNode(t, open(t, m.fs, 2))
+			nodetest.Close(t, nodetest.Open(t, m.FS, 2))
 			copyOf(seglog.HeaderBytes+1)(t, m)
 		},
 		"copy with holes": func(t *testing.T, m movedSegment) {
-			whole := content(t, m.fs, m.segment+".bak")
-			mustSucceed(t, vfs.ReplaceFile(m.fs, m.segment, append(whole[:seglog.HeaderBytes:seglog.HeaderBytes], make([]byte, len(whole))...)))
+			whole := nodetest.Content(t, m.FS, m.segment+".bak")
+			nodetest.MustSucceed(t, vfs.ReplaceFile(m.FS, m.segment, append(whole[:seglog.HeaderBytes:seglog.HeaderBytes], make([]byte, len(whole))...)))
 		},
 		"segment of another partition": segmentOf(func(id *seglog.Identity) { id.Group++ }),
 		"segment of another replica":   segmentOf(func(id *seglog.Identity) { id.Replica++ }),
 		"segment of another cluster":   segmentOf(func(id *seglog.Identity) { id.Cluster[0]++ }),
 		"later segment of another partition": func(t *testing.T, m movedSegment) {
-			mustSucceed(t, m.fs.Remove(m.putOther(100, 100, func(id *seglog.Identity) { id.Group++ })))
+			nodetest.MustSucceed(t, m.FS.Remove(m.putOther(100, 100, func(id *seglog.Identity) { id.Group++ })))
 		},
 		"earlier segment under its name": func(_ *testing.T, m movedSegment) {
 			m.putOther(1, 2, func(*seglog.Identity) {})
 		},
 		"segment under a later name": func(t *testing.T, m movedSegment) {
-			mustSucceed(t, m.fs.Remove(m.putOther(2, 100, func(*seglog.Identity) {})))
+			nodetest.MustSucceed(t, m.FS.Remove(m.putOther(2, 100, func(*seglog.Identity) {})))
 		},
 		"accept-loss --wal": func(t *testing.T, m movedSegment) {
-			corruptFrame(t, m.fs, "gap 3")
-			_, err := offline.DiscardWAL(offlineEnv(m.fs, 2), config.Dir, confirmedWAL)
-			mustSucceed(t, err)
+			nodetest.CorruptFrame(t, m.FS, "gap 3")
+			_, err := offline.DiscardWAL(nodetest.OfflineEnv(m.FS, 2), nodetest.Config.Dir, nodetest.ConfirmedWAL)
+			nodetest.MustSucceed(t, err)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			nodetest.InBubble(t, func(t *testing.T) {
 				m := crashAndMoveSegment(t)
 				attempt(t, m)
-				closeNode(t, open(t, m.fs, 2))
-				m.putBack(m.fs)
-				m.wantRecords(m.fs, 6)
+				nodetest.Close(t, nodetest.Open(t, m.FS, 2))
+				m.putBack(m.FS)
+				m.wantRecords(m.FS, 6)
 			})
 		})
 	}
 }
 
 func TestRecordsBeforeLostFrameAreKept(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		m := crashAndMoveSegment(t)
-		corruptFrame(t, m.fs, "whole 4")
-		_, err := offline.DiscardWAL(offlineEnv(m.fs, 2), config.Dir, confirmedWAL)
-		mustSucceed(t, err)
-		m.putBack(m.fs)
-		_, err = offline.DiscardCorrupt(offlineEnv(m.fs, 2), config.Dir, "whole", 0, confirmed, confirmed)
-		mustSucceed(t, err)
-		m.wantRecords(m.fs, 4)
+		nodetest.CorruptFrame(t, m.FS, "whole 4")
+		_, err := offline.DiscardWAL(nodetest.OfflineEnv(m.FS, 2), nodetest.Config.Dir, nodetest.ConfirmedWAL)
+		nodetest.MustSucceed(t, err)
+		m.putBack(m.FS)
+		_, err = offline.DiscardCorrupt(nodetest.OfflineEnv(m.FS, 2), nodetest.Config.Dir, "whole", 0, nodetest.Confirmed, nodetest.Confirmed)
+		nodetest.MustSucceed(t, err)
+		m.wantRecords(m.FS, 4)
 	})
 }
 
 // A corrupt file is a loss like any other. Once that is accepted, even an intact copy changes
 // nothing.
 func TestCorruptOrOutdatedKeptRecordsAreNotReplayed(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		m := crashAndMoveSegment(t)
-		closeNode(t, open(t, m.fs, 2))
-		m.putBack(m.fs)
-		intact := bytes.Clone(content(t, m.fs, m.kept))
+		nodetest.Close(t, nodetest.Open(t, m.FS, 2))
+		m.putBack(m.FS)
+		intact := bytes.Clone(nodetest.Content(t, m.FS, m.kept))
 		for _, corrupt := range [][]byte{nil, intact[:50], bytes.Replace(intact, []byte("whole 5"), []byte("WHOLE 5"), 1), bytes.Repeat(intact, 3)} {
-			fs := m.fs.KillClone()
-			mustSucceed(t, vfs.ReplaceFile(fs, m.kept, corrupt))
-			plan, err := offline.DiscardCorrupt(offlineEnv(fs, 2), config.Dir, "whole", 0, confirmed, confirmed)
+			fs := m.FS.KillClone()
+			nodetest.MustSucceed(t, vfs.ReplaceFile(fs, m.kept, corrupt))
+			plan, err := offline.DiscardCorrupt(nodetest.OfflineEnv(fs, 2), nodetest.Config.Dir, "whole", 0, nodetest.Confirmed, nodetest.Confirmed)
 			if err != nil || plan.Partition.Loss.First() != 2 {
 				t.Fatalf("DiscardCorrupt = %+v, %v, want a loss from offset 2", plan, err)
 			}
-			mustSucceed(t, vfs.ReplaceFile(fs, m.kept, intact))
+			nodetest.MustSucceed(t, vfs.ReplaceFile(fs, m.kept, intact))
 			m.wantRecords(fs, 2)
 		}
 	})
@@ -201,19 +202,19 @@ func TestCorruptOrOutdatedKeptRecordsAreNotReplayed(t *testing.T) {
 // A log that opens without another replay may be truncated, and later reach the same recovery
 // point.
 func TestOpenLogHasNoKeptRecords(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		m := crashAndMoveSegment(t)
-		replayed := m.fs.KillClone()
+		replayed := m.FS.KillClone()
 		m.putBack(replayed)
-		mustSucceed(t, replayedDir(m.t, replayed, 2).Close())
-		dir := replayedDir(m.t, m.fs, 2)
+		nodetest.MustSucceed(t, nodetest.ReplayedDir(m.t, replayed, 2).Close())
+		dir := nodetest.ReplayedDir(m.t, m.FS, 2)
 		defer dir.Close()
-		mustSucceed(t, vfs.ReplaceFile(m.fs, m.segment, content(t, replayed, m.segment)))
-		topic := m.topics["whole"]
+		nodetest.MustSucceed(t, vfs.ReplaceFile(m.FS, m.segment, nodetest.Content(t, replayed, m.segment)))
+		topic := m.Topics["whole"]
 		log, _, err := raftlog.OpenGroup(dir.GroupConfig(seglog.GroupID(topic.Partitions[0].Group), topic.ID, 0))
-		mustSucceed(t, err)
-		mustSucceed(t, log.Close())
-		if _, err := m.fs.CrashClone(0, nil).Open(m.kept); err == nil {
+		nodetest.MustSucceed(t, err)
+		nodetest.MustSucceed(t, log.Close())
+		if _, err := m.FS.CrashClone(0, nil).Open(m.kept); err == nil {
 			t.Errorf("%s still exists", m.kept)
 		}
 	})

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"context"
@@ -12,16 +12,18 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // workload is a cluster of three nodes with faulty disks and links, and one topic.
 type workload struct {
-	*testCluster
+	*nodetest.Cluster
 	disks [3]errfs.Faults
 	topic *metadata.Topic
 	// acked counts the acknowledged batches of each partition.
@@ -36,25 +38,25 @@ func runWorkload(t *testing.T, partitions int, settings map[string]string, test 
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := &workload{acked: make([]atomic.Int64, partitions)}
-		w.testCluster = &testCluster{t: t, net: memnet.New(), nodes: make([]*Node, 3), boots: make([]byte, 3), logs: make([]logtest.Buffer, 3)}
-		w.configure = func(cfg *Config) { cfg.Settings.LeaderBalanceInterval = 5 * time.Second }
-		for i := range w.nodes {
-			w.founders = append(w.founders, fmt.Sprintf("node%d:9192", i+1))
-			w.fs = append(w.fs, errfs.Wrap(memfs.New(), &w.disks[i]))
+		w.Cluster = &nodetest.Cluster{T: t, Net: memnet.New(), Nodes: make([]*nodetest.Node, 3), Boots: make([]byte, 3), Logs: make([]logtest.Buffer, 3)}
+		w.Configure = func(cfg *node.Config) { cfg.Settings.LeaderBalanceInterval = 5 * time.Second }
+		for i := range w.Nodes {
+			w.Founders = append(w.Founders, fmt.Sprintf("node%d:9192", i+1))
+			w.FS = append(w.FS, errfs.Wrap(memfs.New(), &w.disks[i]))
 		}
-		w.startAll()
+		w.StartAll()
 		defer func() {
 			w.stopped.Store(true)
 			w.heal()
 			w.producers.Wait()
-			w.stopAll()
+			w.StopAll()
 		}()
-		topic := NewTopic{Name: "load", Settings: settings}
+		topic := node.NewTopic{Name: "load", Settings: settings}
 		for i := range int32(partitions) {
 			topic.Assignment = append(topic.Assignment, []int32{i%3 + 1, (i+1)%3 + 1, (i+2)%3 + 1})
 		}
-		w.topic = w.create(0, topic)
-		w.awaitInSync(partitions + 1)
+		w.topic = w.Create(0, topic)
+		awaitInSync(w.Cluster, partitions+1)
 		w.awaitBalance()
 		test(t, w)
 	})
@@ -62,8 +64,8 @@ func runWorkload(t *testing.T, partitions int, settings map[string]string, test 
 
 // awaitBalance waits until every partition is led by its preferred replica.
 func (w *workload) awaitBalance() {
-	w.t.Helper()
-	eventually(w.t, "the preferred leaders", func() bool {
+	w.T.Helper()
+	nodetest.Eventually(w.T, "the preferred leaders", func() bool {
 		for i := range w.acked {
 			if w.leaderOf(i) != i%3 {
 				return false
@@ -76,9 +78,8 @@ func (w *workload) awaitBalance() {
 // leaderOf returns the index of the node that serves a partition in the highest term, or -1.
 func (w *workload) leaderOf(partition int) int {
 	leader, term := -1, int64(0)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for i, n := range w.nodes {
+	for i := range w.Nodes {
+		n := w.NodeAt(i)
 		if n == nil {
 			continue
 		}
@@ -92,7 +93,7 @@ func (w *workload) leaderOf(partition int) int {
 // produce sends batches of size bytes to every partition, one at a time with a pause between them,
 // until the test ends. A batch without a response is retried when another node leads.
 func (w *workload) produce(size int, pause time.Duration) {
-	id, text := producerID(w.t, w.nodes[0]), strings.Repeat("x", size)
+	id, text := nodetest.ProducerID(w.T, w.Nodes[0]), strings.Repeat("x", size)
 	for i := range w.acked {
 		w.producers.Go(func() {
 			for ; !w.stopped.Load(); time.Sleep(pause) {
@@ -109,10 +110,10 @@ func (w *workload) produceOne(partition int, id batch.ProducerID, text string) (
 	if leader < 0 {
 		return false
 	}
-	p, _ := w.nodes[leader].Partition(w.topic.ID, int32(partition))
-	d := make(done, 1)
+	p, _ := w.Nodes[leader].Partition(w.topic.ID, int32(partition))
+	d := make(nodetest.Acks, 1)
 	next := w.acked[partition].Load()
-	s := submissionOf(w.t, id, batch.Sequence(next), d, text)
+	s := nodetest.SubmissionOf(w.T, id, batch.Sequence(next), d, text)
 	if s.Acks = -1; p.Submit(s) != nil {
 		return false
 	}
@@ -120,7 +121,7 @@ func (w *workload) produceOne(partition int, id batch.ProducerID, text string) (
 		select {
 		case a := <-d:
 			if a.Err == nil && a.Base != batch.Offset(next) {
-				w.t.Errorf("partition %d: batch %d acknowledged at offset %d", partition, next, a.Base)
+				w.T.Errorf("partition %d: batch %d acknowledged at offset %d", partition, next, a.Base)
 			}
 			return a.Err == nil
 		case <-time.After(500 * time.Millisecond):
@@ -131,17 +132,17 @@ func (w *workload) produceOne(partition int, id batch.ProducerID, text string) (
 
 // awaitProgress fails the test unless every partition acknowledges a new batch within limit.
 func (w *workload) awaitProgress(limit time.Duration) {
-	w.t.Helper()
-	advance(time.Millisecond)
+	w.T.Helper()
+	nodetest.Advance(time.Millisecond)
 	var before []int64
 	for i := range w.acked {
 		before = append(before, w.acked[i].Load())
 	}
 	deadline := time.Now().Add(limit)
 	for i := range w.acked {
-		for ; w.acked[i].Load() == before[i]; advance(100 * time.Millisecond) {
+		for ; w.acked[i].Load() == before[i]; nodetest.Advance(100 * time.Millisecond) {
 			if time.Now().After(deadline) {
-				w.t.Fatalf("partition %d acknowledged nothing for %v; its leader is node %d", i, limit, w.leaderOf(i)+1)
+				w.T.Fatalf("partition %d acknowledged nothing for %v; its leader is node %d", i, limit, w.leaderOf(i)+1)
 			}
 		}
 	}
@@ -150,25 +151,25 @@ func (w *workload) awaitProgress(limit time.Duration) {
 // electionsDuring lets d pass and returns how many elections of partitions were won meanwhile.
 func (w *workload) electionsDuring(d time.Duration) int64 {
 	before := w.elections()
-	advance(d)
+	nodetest.Advance(d)
 	return w.elections() - before
 }
 
 func (w *workload) elections() (sum int64) {
-	for _, n := range w.nodes {
-		sum += n.leaders.ElectionsWon()
+	for _, n := range w.Nodes {
+		sum += n.Leaders().ElectionsWon()
 	}
 	return sum
 }
 
 // changeMetadata fails the test unless node i creates a topic with a large command within limit.
 func (w *workload) changeMetadata(i int, limit time.Duration) {
-	w.t.Helper()
-	ctx, cancel := context.WithTimeout(w.t.Context(), limit)
+	w.T.Helper()
+	ctx, cancel := context.WithTimeout(w.T.Context(), limit)
 	defer cancel()
-	topic := NewTopic{Name: strings.Repeat("n", 240), Assignment: slices.Repeat([][]int32{{int32(i) + 1}}, 70)}
-	if _, err := w.nodes[i].CreateTopic(ctx, topic, false); err != nil {
-		w.t.Fatalf("create a topic on node %d: %v", i+1, err)
+	topic := node.NewTopic{Name: strings.Repeat("n", 240), Assignment: slices.Repeat([][]int32{{int32(i) + 1}}, 70)}
+	if _, err := w.Nodes[i].CreateTopic(ctx, topic, false); err != nil {
+		w.T.Fatalf("create a topic on node %d: %v", i+1, err)
 	}
 }
 
@@ -176,9 +177,9 @@ func (w *workload) changeMetadata(i int, limit time.Duration) {
 func (w *workload) setPaths(path memnet.Fault, links ...[2]int) {
 	var named []memnet.Link
 	for _, link := range links {
-		named = append(named, memnet.Link{w.founders[link[0]], w.founders[link[1]]})
+		named = append(named, memnet.Link{w.Founders[link[0]], w.Founders[link[1]]})
 	}
-	w.net.SetFault(path, named...)
+	w.Net.SetFault(path, named...)
 }
 
 // heal removes all faults. Stalled connections stay stalled.

@@ -1,4 +1,4 @@
-package node
+package producerids_test
 
 import (
 	"strconv"
@@ -11,10 +11,11 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // idOf returns a producer ID, and checks that the metadata shows whether the principal owns it.
-func idOf(t *testing.T, n *Node, p security.Principal, wantOwned bool) batch.ProducerID {
+func idOf(t *testing.T, n *nodetest.Node, p security.Principal, wantOwned bool) batch.ProducerID {
 	t.Helper()
 	id, err := n.ProducerIDFor(t.Context(), p)
 	if owner, owned := n.Topics().BlockOwner(uint32(id >> 32)); err != nil || owned != wantOwned || owned && owner != metadata.OwnerID(p) {
@@ -26,15 +27,15 @@ func idOf(t *testing.T, n *Node, p security.Principal, wantOwned bool) batch.Pro
 func TestPrincipalGetsOneBlockPerRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := memfs.New()
-		n := open(t, fs, 1)
+		n := nodetest.Open(t, fs, 1)
 		idOf(t, n, security.Anonymous, false)
 		first, other := idOf(t, n, "User:a", true), idOf(t, n, "User:b", true)
 		if next := idOf(t, n, "User:a", true); next != first+1 || other>>32 == first>>32 {
 			t.Errorf("IDs of a: %#x and %#x, of b: %#x", first, next, other)
 		}
-		crashed := open(t, fs.CrashClone(0, nil), 2)
-		closeNode(t, n)
-		defer closeNode(t, crashed)
+		crashed := nodetest.Open(t, fs.CrashClone(0, nil), 2)
+		nodetest.Close(t, n)
+		defer nodetest.Close(t, crashed)
 		if owner, _ := crashed.Topics().BlockOwner(uint32(other >> 32)); owner != metadata.OwnerID("User:b") {
 			t.Error("a crash lost the owner of an issued ID")
 		}
@@ -46,10 +47,10 @@ func TestPrincipalGetsOneBlockPerRun(t *testing.T) {
 
 func TestProducerIDsHaveNoOwnerAtVersion1(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cfg := config
+		cfg := nodetest.Config
 		cfg.Version1 = true
-		n := openWith(t, memfs.New(), cfg)
-		defer closeNode(t, n)
+		n := nodetest.OpenWith(t, memfs.New(), cfg)
+		defer nodetest.Close(t, n)
 		idOf(t, n, "User:a", false)
 	})
 }
@@ -57,8 +58,8 @@ func TestProducerIDsHaveNoOwnerAtVersion1(t *testing.T) {
 // Many principals get one block each, and the blocks that they leave far behind are replaced.
 func TestManyPrincipalsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := open(t, memfs.New(), 1)
-		defer closeNode(t, n)
+		n := nodetest.Open(t, memfs.New(), 1)
+		defer nodetest.Close(t, n)
 		anonymous, early := idOf(t, n, security.Anonymous, false), idOf(t, n, "User:early", true)
 		const principals = metadata.AllocationMax + 100
 		var clients sync.WaitGroup
@@ -78,7 +79,7 @@ func TestManyPrincipalsAtOnce(t *testing.T) {
 			t.Errorf("ID from a young block = %#x, want %#x", id, early+1)
 		}
 		idOf(t, n, security.Anonymous, false) // starts the renewal
-		advance(time.Hour)                    // for which a principal keeps its block
+		nodetest.Advance(time.Hour)           // for which a principal keeps its block
 		for _, id := range []batch.ProducerID{idOf(t, n, security.Anonymous, false), idOf(t, n, "User:early", true)} {
 			if id>>32 < anonymous>>32+principals {
 				t.Errorf("ID %#x is from a block that lags", id)

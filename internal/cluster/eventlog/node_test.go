@@ -1,4 +1,4 @@
-package node
+package eventlog_test
 
 import (
 	"fmt"
@@ -8,8 +8,10 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 func TestMetadataChangesAreLoggedButNotReplayed(t *testing.T) {
@@ -17,7 +19,7 @@ func TestMetadataChangesAreLoggedButNotReplayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var logs logtest.Buffer
 		fs := memfs.New()
-		n := openWithLog(t, fs, config, &logs)
+		n := nodetest.OpenWithLog(t, fs, nodetest.Config, &logs)
 		logs.Take()
 		check := func(err error) {
 			t.Helper()
@@ -26,7 +28,7 @@ func TestMetadataChangesAreLoggedButNotReplayed(t *testing.T) {
 			}
 		}
 		set := func(name, value string) metadata.Change { return metadata.Change{Set: metadata.Settings{name: value}} }
-		topic, gone := create(t, n, "payments", 2), create(t, n, "gone", 1)
+		topic, gone := nodetest.Create(t, n, "payments", 2), nodetest.Create(t, n, "gone", 1)
 		check(n.AddPartitions(t.Context(), topic, 3, nil, false))
 		check(n.AlterTopic(t.Context(), topic, set("retention.ms", "1000")))
 		check(n.AlterTopic(t.Context(), topic, set("retention.ms", "1000"))) // no change
@@ -42,10 +44,10 @@ func TestMetadataChangesAreLoggedButNotReplayed(t *testing.T) {
 			`"broker config changed" node=1 config=message.max.bytes value=6000 previous=(default)`,
 			`"topic deleted" topic=gone topic_id=`)
 
-		closeNode(t, n)
-		n = openWithLog(t, fs, config, &logs)
-		defer closeNode(t, n)
-		advance(time.Minute)
+		nodetest.Close(t, n)
+		n = nodetest.OpenWithLog(t, fs, nodetest.Config, &logs)
+		defer nodetest.Close(t, n)
+		nodetest.Advance(time.Minute)
 		logtest.WantOnly(t, logs.Take())
 		check(n.AlterTopic(t.Context(), topic, metadata.Change{Unset: []string{"retention.ms"}}))
 		check(n.AlterNodes(t.Context(), 1, set("message.max.bytes", "7000")))
@@ -56,40 +58,40 @@ func TestMetadataChangesAreLoggedButNotReplayed(t *testing.T) {
 func TestFailoverAndQuorumLossAreLogged(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.stopAll()
-		c.logs = make([]logtest.Buffer, 3)
-		c.configure = func(cfg *Config) { cfg.Settings.LeaderBalance = false }
-		c.startAll()
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.StopAll()
+		c.Logs = make([]logtest.Buffer, 3)
+		c.Configure = func(cfg *node.Config) { cfg.Settings.LeaderBalance = false }
+		c.StartAll()
 		// logged returns the new lines of some nodes after things have settled.
 		logged := func(nodes ...int) (log string) {
-			advance(2 * loglimit.Interval)
+			nodetest.Advance(2 * loglimit.Interval)
 			for _, i := range nodes {
-				log += c.logs[i].Take()
+				log += c.Logs[i].Take()
 			}
 			return log
 		}
 		start := func(i int) {
-			if err := c.start(i); err != nil {
+			if err := c.Start(i); err != nil {
 				t.Fatal(err)
 			}
 		}
 		logtest.WantCounts(t, logged(0, 1, 2), map[string]int{"metadata leader changed": 3, "quorum": 0})
-		topic := c.create(0, NewTopic{Name: "payments", Partitions: -1, Replication: -1, Assignment: [][]int32{{1, 2, 3}}})
+		topic := c.Create(0, node.NewTopic{Name: "payments", Partitions: -1, Replication: -1, Assignment: [][]int32{{1, 2, 3}}})
 		logtest.WantOnly(t, logged(0, 1, 2), "topic created", "topic created", "topic created")
 
-		c.kill(0)
-		leader := c.leader(topic, 0)
+		c.Kill(0)
+		leader := c.Leader(topic, 0)
 		follower := 3 - leader
-		epoch := c.nodes[leader].Leadership(topic, 0).Epoch
+		epoch := c.Nodes[leader].Leadership(topic, 0).Epoch
 		logtest.WantCounts(t, logged(1, 2), map[string]int{
 			fmt.Sprintf(`"partition leader changed" topic=payments partition=0 leader=%d leader_epoch=%d previous_leader=1`, leader+1, epoch): 2,
 			`WARN msg="ISR shrank" topic=payments partition=0 isr=2,3 removed=1`:                                                              1,
 			"ISR": 1, "peer is down": 2, "peer connection lost": 2, "quorum": 0,
 		})
 
-		c.kill(follower)
+		c.Kill(follower)
 		unreachable := fmt.Sprintf("replicas=1,2,3 unreachable=1,%d", follower+1)
 		logtest.WantCounts(t, logged(leader), map[string]int{
 			`WARN msg="metadata quorum lost" ` + unreachable:                             1,
@@ -103,7 +105,7 @@ func TestFailoverAndQuorumLossAreLogged(t *testing.T) {
 		logtest.WantCounts(t, logged(1, 2), map[string]int{`"ISR expanded" topic=payments partition=0 isr=1,2,3 added=1`: 1, "WARN": 0})
 		logtest.WantCounts(t, logged(0), map[string]int{"topic": 0, "WARN": 0})
 
-		if err := c.nodes[0].DeleteTopic(t.Context(), topic); err != nil {
+		if err := c.Nodes[0].DeleteTopic(t.Context(), topic); err != nil {
 			t.Fatal(err)
 		}
 		logtest.WantOnly(t, logged(0, 1, 2), "topic deleted", "topic deleted", "topic deleted")

@@ -1,4 +1,4 @@
-package node
+package offline_test
 
 import (
 	"bytes"
@@ -10,6 +10,7 @@ import (
 	"hash/crc32"
 	"maps"
 	mathrand "math/rand/v2"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -20,6 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/backup"
 	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
@@ -38,6 +40,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // These tests apply one check, wantOrdinary, after each command that gives up records.
@@ -55,13 +58,13 @@ type ledgerKind struct{ keyed, compacted bool }
 func forEachLedgerKind(t *testing.T, test func(*testing.T, ledgerKind)) {
 	t.Parallel()
 	for _, kind := range []ledgerKind{{}, {keyed: true}, {compacted: true}, {keyed: true, compacted: true}} {
-		t.Run(fmt.Sprintf("%+v", kind), func(t *testing.T) { inBubble(t, func(t *testing.T) { test(t, kind) }) })
+		t.Run(fmt.Sprintf("%+v", kind), func(t *testing.T) { nodetest.InBubble(t, func(t *testing.T) { test(t, kind) }) })
 	}
 }
 
 // ledger is a partition with a known history, in a cluster of three nodes.
 type ledger struct {
-	*testCluster
+	*nodetest.Cluster
 	ledgerKind
 	topic *metadata.Topic
 	// producers has the producer of each offset. One has written the offsets in ledgerSpread,
@@ -89,43 +92,43 @@ var ledgerGroups = []batch.Offset{0, ledgerStart, 11, 25, 50, ledgerEnd}
 
 func groupAt(offset batch.Offset) string { return fmt.Sprintf("at-%02d", offset) }
 
-func ledgerConfig(cfg *Config) {
-	shortSegments(cfg)
+func ledgerConfig(cfg *node.Config) {
+	nodetest.ShortSegments(cfg)
 	cfg.Settings.CleanerBackoff, cfg.Settings.OffsetsPartitions = time.Second, 1
 }
 
 // newLedger writes a ledger on the given nodes. before, if set, runs before each record.
 func newLedger(t *testing.T, kind ledgerKind, before func(*ledger, batch.Offset), places ...int) *ledger {
 	t.Helper()
-	l := &ledger{testCluster: startClusterWith(t, 3, ledgerConfig), ledgerKind: kind}
+	l := &ledger{Cluster: nodetest.StartClusterWith(t, 3, ledgerConfig), ledgerKind: kind}
 	settings := map[string]string{"min.insync.replicas": "1"}
 	if kind.keyed {
-		maps.Copy(settings, dedupByHeader())
+		maps.Copy(settings, nodetest.DedupByHeader())
 	}
 	if kind.compacted {
-		maps.Copy(settings, compactedSoon())
+		maps.Copy(settings, nodetest.CompactedSoon())
 	}
-	l.topic = l.createOn("payments", settings, places...)
-	n := l.nodes[places[0]]
-	eventually(t, "a leader", func() bool { return l.leads(places[0]) })
+	l.topic = l.CreateOn("payments", settings, places...)
+	n := l.Nodes[places[0]]
+	nodetest.Eventually(t, "a leader", func() bool { return l.leads(places[0]) })
 	p, _ := n.Partition(l.topic.ID, 0)
 	for offset := range batch.Offset(ledgerEnd) {
 		switch {
 		case offset == ledgerClean && kind.compacted:
-			eventually(t, "compaction", func() bool { return p.Cleaning().CleanPoint == ledgerClean })
+			nodetest.Eventually(t, "compaction", func() bool { return p.Cleaning().CleanPoint == ledgerClean })
 			lags := metadata.Settings{"min.compaction.lag.ms": "86400000", "max.compaction.lag.ms": "86400000"}
-			mustSucceed(t, n.AlterTopic(t.Context(), l.topic, metadata.Change{Set: lags}))
-			advance(time.Second)
+			nodetest.MustSucceed(t, n.AlterTopic(t.Context(), l.topic, metadata.Change{Set: lags}))
+			nodetest.Advance(time.Second)
 		case offset == ledgerEnd-4:
 			_, err := p.DeleteRecords(t.Context(), ledgerStart)
-			mustSucceed(t, err)
+			nodetest.MustSucceed(t, err)
 			l.commitGroups()
-			advance(3 * time.Second)
+			nodetest.Advance(3 * time.Second)
 		}
 		if before != nil {
 			before(l, offset)
 		}
-		if l.producers = append(l.producers, producerID(t, n)); slices.Contains(ledgerSpread, offset) {
+		if l.producers = append(l.producers, nodetest.ProducerID(t, n)); slices.Contains(ledgerSpread, offset) {
 			l.producers[offset] = l.producers[ledgerSpread[0]]
 		} else if offset%2 == 0 {
 			l.producers[offset] = l.producers[0]
@@ -134,29 +137,22 @@ func newLedger(t *testing.T, kind ledgerKind, before func(*ledger, batch.Offset)
 			t.Fatalf("record %d: %+v", offset, a)
 		}
 	}
-	advance(time.Second)
+	nodetest.Advance(time.Second)
 	l.served = l.read(n)
 	return l
 }
 
-func mustSucceed(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func (l *ledger) commitGroups() {
-	offsets, err := l.nodes[0].InternalTopic(l.t.Context(), metadata.OffsetsTopic)
-	mustSucceed(l.t, err)
+	offsets, err := l.Nodes[0].InternalTopic(l.T.Context(), metadata.OffsetsTopic)
+	nodetest.MustSucceed(l.T, err)
 	for _, offset := range ledgerGroups {
-		commitOffset(l.t, l.nodes[l.leader(offsets, 0)], groupAt(offset), l.topic, 0, int64(offset))
+		nodetest.CommitOffset(l.T, l.Nodes[l.Leader(offsets, 0)], groupAt(offset), l.topic, 0, int64(offset))
 	}
 }
 
 // send submits the record of an offset. It has its own record key, except that the tombstone at
 // offset 16 deletes the key of offset 6.
-func (l *ledger) send(n *Node, offset batch.Offset, producer batch.ProducerID) partition.Ack {
+func (l *ledger) send(n *nodetest.Node, offset batch.Offset, producer batch.ProducerID) partition.Ack {
 	r := kmsg.Record{
 		Key: fmt.Appendf(nil, "key %d", offset), Value: fmt.Appendf(nil, "<%d>", offset),
 		Headers: []kmsg.Header{{Key: "idempotency-key", Value: fmt.Append(nil, offset)}},
@@ -174,26 +170,26 @@ func (l *ledger) send(n *Node, offset batch.Offset, producer batch.ProducerID) p
 		binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
 		h, _ = batch.CheckProduce(b)
 	}
-	d := make(done, 1)
-	submit(l.t, n, l.topic, &partition.Submission{Batch: b, Header: h, Done: d, Acks: -1})
+	d := make(nodetest.Acks, 1)
+	nodetest.Submit(l.T, n, l.topic, &partition.Submission{Batch: b, Header: h, Done: d, Acks: -1})
 	return <-d
 }
 
 // read returns the offsets that a consumer gets, after checking their values.
-func (l *ledger) read(n *Node) (offsets []batch.Offset) {
+func (l *ledger) read(n *nodetest.Node) (offsets []batch.Offset) {
 	p, _ := n.Partition(l.topic.ID, 0)
 	for at := p.Status().LogStart; at < p.Status().HighWatermark; {
 		b, err := p.Read(nil, at, 1, true)
 		h, ok := batch.ParseHeader(b)
 		if err != nil || !ok {
-			l.t.Fatalf("read at offset %d: %d bytes, %v", at, len(b), err)
+			l.T.Fatalf("read at offset %d: %d bytes, %v", at, len(b), err)
 		}
 		for r, err := range record.All(b[batch.HeaderSize:h.Size], h) {
 			if string(r.Value) == fmt.Sprintf("<%d>", ledgerProbe) {
 				continue
 			}
 			if err != nil || r.Offset != 16 && string(r.Value) != fmt.Sprintf("<%d>", r.Offset) {
-				l.t.Fatalf("offset %d has the value %q, %v", r.Offset, r.Value, err)
+				l.T.Fatalf("offset %d has the value %q, %v", r.Offset, r.Value, err)
 			}
 			offsets = append(offsets, r.Offset)
 		}
@@ -205,11 +201,11 @@ func (l *ledger) read(n *Node) (offsets []batch.Offset) {
 // fork returns a copy of a stopped ledger.
 func (l *ledger) fork() *ledger {
 	other := *l
-	other.testCluster = &testCluster{
-		t: l.t, net: memnet.New(), founders: l.founders, nodes: make([]*Node, 3), boots: make([]byte, 3), configure: l.configure,
+	other.Cluster = &nodetest.Cluster{
+		T: l.T, Net: memnet.New(), Founders: l.Founders, Nodes: make([]*nodetest.Node, 3), Boots: make([]byte, 3), Configure: l.Configure,
 	}
-	for _, fs := range l.fs {
-		other.fs = append(other.fs, fs.(*memfs.FS).KillClone())
+	for _, fs := range l.FS {
+		other.FS = append(other.FS, fs.(*memfs.FS).KillClone())
 	}
 	return &other
 }
@@ -233,16 +229,16 @@ func within(ranges []raftlog.OffsetRange, offset batch.Offset) bool {
 // was named, can be backed up and moved to the node to, and both replicas deduplicate exactly the
 // records that remain. It stops the cluster.
 func (l *ledger) wantOrdinary(loss namedLoss, from, to int) {
-	t := l.t
+	t := l.T
 	t.Helper()
-	defer l.stopAll()
+	defer l.StopAll()
 	t.Log(loss.what)
-	eventually(t, loss.what+": a leader", func() bool { return l.leads(from) })
+	nodetest.Eventually(t, loss.what+": a leader", func() bool { return l.leads(from) })
 	want := slices.DeleteFunc(slices.Clone(l.served), func(o batch.Offset) bool { return within(loss.records, o) })
-	if got := l.read(l.nodes[from]); !slices.Equal(got, want) {
+	if got := l.read(l.Nodes[from]); !slices.Equal(got, want) {
 		t.Fatalf("%s: the partition serves %v, want %v", loss.what, got, want)
 	}
-	p, _ := l.nodes[from].Partition(l.topic.ID, 0)
+	p, _ := l.Nodes[from].Partition(l.topic.ID, 0)
 	status, groups := p.Status(), map[string]batch.Offset{}
 	// Only a lost end takes its counts with it, unless no snapshot is left.
 	if want := (keyrules.Counts{Stored: int64(status.HighWatermark)}); l.keyed && !loss.noProducers && status.KeyTotals != want {
@@ -264,18 +260,18 @@ func (l *ledger) wantOrdinary(loss namedLoss, from, to int) {
 	l.moveReplicas(loss.what, from, to)
 	l.wantSameState(loss.what, from, to)
 	l.moveReplicas(loss.what, to)
-	if got := l.read(l.nodes[to]); !slices.Equal(got, want) {
+	if got := l.read(l.Nodes[to]); !slices.Equal(got, want) {
 		t.Fatalf("%s: the new replica serves %v, want %v", loss.what, got, want)
 	}
-	l.wantResendsStored(loss, l.nodes[to])
-	l.wantTruthfulRetries(loss, l.nodes[to], status.HighWatermark)
+	l.wantResendsStored(loss, l.Nodes[to])
+	l.wantTruthfulRetries(loss, l.Nodes[to], status.HighWatermark)
 }
 
 // wantTruthfulRetries retries a window of which a part may be lost. No retry is acknowledged with a
 // lost record, and one of a remaining batch gets its offset, unless a later batch is lost. end is
 // where the log ended after the loss.
-func (l *ledger) wantTruthfulRetries(loss namedLoss, n *Node, end batch.Offset) {
-	l.t.Helper()
+func (l *ledger) wantTruthfulRetries(loss namedLoss, n *nodetest.Node, end batch.Offset) {
+	l.T.Helper()
 	lost := func(offset batch.Offset) bool { return within(loss.records, offset) }
 	for i, offset := range ledgerSpread {
 		a := l.send(n, offset, l.producers[offset])
@@ -284,59 +280,59 @@ func (l *ledger) wantTruthfulRetries(loss namedLoss, n *Node, end batch.Offset) 
 		storedAgain := a.Err == nil && a.Decision.Outcome == dedupe.Append && a.Base >= end
 		truthful := mayFail || recognized && !lost(offset) || storedAgain && lost(offset)
 		if !truthful && !loss.noProducers {
-			l.t.Errorf("%s: the retry of record %d (lost: %t) gets %+v", loss.what, offset, lost(offset), a)
+			l.T.Errorf("%s: the retry of record %d (lost: %t) gets %+v", loss.what, offset, lost(offset), a)
 		}
 	}
 }
 
 func (l *ledger) moveReplicas(what string, places ...int) {
-	l.t.Helper()
+	l.T.Helper()
 	var nodes []int32
 	for _, i := range places {
-		nodes = append(nodes, l.nodes[i].NodeID())
+		nodes = append(nodes, l.Nodes[i].NodeID())
 	}
-	n, id := l.nodes[places[0]], metadata.PartitionID{Topic: l.topic.ID}
-	eventually(l.t, fmt.Sprint(what, ": a move to ", nodes), func() bool {
+	n, id := l.Nodes[places[0]], metadata.PartitionID{Topic: l.topic.ID}
+	nodetest.Eventually(l.T, fmt.Sprint(what, ": a move to ", nodes), func() bool {
 		p, _ := n.Topics().Placement(id)
 		move := metadata.Move{PartitionID: id, Nodes: nodes, Revision: p.Revision, Pinned: true}
-		return adminOf(n).Reassign(l.t.Context(), []metadata.Move{move}) == nil
+		return n.Admin.Reassign(l.T.Context(), []metadata.Move{move}) == nil
 	})
-	eventually(l.t, fmt.Sprint(what, ": the replicas are on ", nodes), func() bool {
+	nodetest.Eventually(l.T, fmt.Sprint(what, ": the replicas are on ", nodes), func() bool {
 		p, _ := n.Topics().Placement(id)
 		return p.Settled() && slices.ContainsFunc(places, l.leads)
 	})
 }
 
 func (l *ledger) leads(i int) bool {
-	p, open := l.nodes[i].Partition(l.topic.ID, 0)
+	p, open := l.Nodes[i].Partition(l.topic.ID, 0)
 	return open && p.Status().Ready
 }
 
 // wantSameState writes a record after a pause, which makes the replicas compare their state.
 func (l *ledger) wantSameState(what string, places ...int) {
-	l.t.Helper()
-	advance(time.Minute)
-	mustSucceed(l.t, l.send(l.nodes[places[slices.IndexFunc(places, l.leads)]], ledgerProbe, -1).Err)
-	advance(time.Second)
+	l.T.Helper()
+	nodetest.Advance(time.Minute)
+	nodetest.MustSucceed(l.T, l.send(l.Nodes[places[slices.IndexFunc(places, l.leads)]], ledgerProbe, -1).Err)
+	nodetest.Advance(time.Second)
 	var states []string
 	for _, i := range places {
-		p, _ := l.nodes[i].Partition(l.topic.ID, 0)
+		p, _ := l.Nodes[i].Partition(l.topic.ID, 0)
 		s := p.Status()
 		if s.Diverged || s.Comparison.Offset != s.HighWatermark-1 {
-			l.t.Errorf("%s: the last comparison on node %d is %+v", what, i+1, s.Comparison)
+			l.T.Errorf("%s: the last comparison on node %d is %+v", what, i+1, s.Comparison)
 		}
 		states = append(states, fmt.Sprintf("%d producers, %d keys, %+v", s.Producers, s.KeysHeld, s.Compaction))
 	}
 	if len(slices.Compact(states)) > 1 {
-		l.t.Errorf("%s: the replicas have the states %q", what, states)
+		l.T.Errorf("%s: the replicas have the states %q", what, states)
 	}
 }
 
 // wantResendsStored checks that a record is stored again if and only if it is lost, or may be if
 // its key or its producer was named as forgotten. It retries the batches at odd offsets, and
 // resends the other records of a keyed topic without a producer.
-func (l *ledger) wantResendsStored(loss namedLoss, n *Node) {
-	l.t.Helper()
+func (l *ledger) wantResendsStored(loss namedLoss, n *nodetest.Node) {
+	l.T.Helper()
 	p, _ := n.Partition(l.topic.ID, 0)
 	var stored, want []batch.Offset
 	for offset := range batch.Offset(ledgerEnd) {
@@ -349,7 +345,7 @@ func (l *ledger) wantResendsStored(loss namedLoss, n *Node) {
 		end := p.Status().HighWatermark
 		a := l.send(n, offset, producer)
 		if a.Err != nil {
-			l.t.Fatalf("%s: resend of record %d: %+v", loss.what, offset, a)
+			l.T.Fatalf("%s: resend of record %d: %+v", loss.what, offset, a)
 		}
 		if a.Base == end {
 			stored = append(stored, offset)
@@ -363,18 +359,18 @@ func (l *ledger) wantResendsStored(loss namedLoss, n *Node) {
 		}
 	}
 	if !slices.Equal(stored, want) {
-		l.t.Errorf("%s: the resends of %v are stored, want %v", loss.what, stored, want)
+		l.T.Errorf("%s: the resends of %v are stored, want %v", loss.what, stored, want)
 	}
 }
 
 // ledgerSource reads a cluster for a backup.
 type ledgerSource struct {
-	*testCluster
+	*nodetest.Cluster
 	backup.Source // for transactions, which these clusters do not have
 }
 
-func (s ledgerSource) node(id int32) *Node {
-	return s.nodes[slices.IndexFunc(s.nodes, func(n *Node) bool { return n != nil && (id == backup.AnyNode || n.NodeID() == id) })]
+func (s ledgerSource) node(id int32) *nodetest.Node {
+	return s.Nodes[slices.IndexFunc(s.Nodes, func(n *nodetest.Node) bool { return n != nil && (id == backup.AnyNode || n.NodeID() == id) })]
 }
 
 func (s ledgerSource) ReadMetadata(ctx context.Context, a adminapi.ReadMetadataArguments) (adminapi.Chunk, error) {
@@ -390,8 +386,8 @@ func (s ledgerSource) ReadLog(ctx context.Context, node int32, a adminapi.ReadLo
 }
 
 func (l *ledger) backUp(to vfs.FS) error {
-	_, err := backup.Run(l.t.Context(), backup.Options{
-		FS: to, Dir: "backup", Source: ledgerSource{testCluster: l.testCluster}, Timeout: 10 * time.Second,
+	_, err := backup.Run(l.T.Context(), backup.Options{
+		FS: to, Dir: "backup", Source: ledgerSource{Cluster: l.Cluster}, Timeout: 10 * time.Second,
 		Now: time.Now, After: time.After, Progress: &backup.Progress{},
 	})
 	return err
@@ -399,12 +395,12 @@ func (l *ledger) backUp(to vfs.FS) error {
 
 // wantSound checks a stopped node as check-data does.
 func (l *ledger) wantSound(what string, i int) {
-	l.t.Helper()
-	found, err := offline.Inspect(offlineEnv(l.fs[i], l.boots[i]), config.Dir)
-	mustSucceed(l.t, err)
+	l.T.Helper()
+	found, err := offline.Inspect(nodetest.OfflineEnv(l.FS[i], l.Boots[i]), nodetest.Config.Dir)
+	nodetest.MustSucceed(l.T, err)
 	for _, g := range found.Groups {
 		if !g.Opens || g.Salvageable || len(g.Findings)+len(g.Unfinished) > 0 {
-			l.t.Fatalf("%s: Inspect = %+v, want a sound partition", what, g)
+			l.T.Fatalf("%s: Inspect = %+v, want a sound partition", what, g)
 		}
 	}
 }
@@ -424,32 +420,34 @@ func (k ledgerKind) has(needs ledgerKind) bool {
 func inRecords(offsets ...int) func(*testing.T, vfs.FS) {
 	return func(t *testing.T, fs vfs.FS) {
 		for _, offset := range offsets {
-			flipInLog(t, fs, fmt.Sprintf("<%d>", offset), 0)
+			nodetest.FlipInLog(t, fs, fmt.Sprintf("<%d>", offset), 0)
 		}
 	}
 }
 
 func withoutFiles(suffix string) func(*testing.T, vfs.FS) {
 	return func(t *testing.T, fs vfs.FS) {
-		for _, name := range filesOf(t, fs, 1, suffix) {
-			mustSucceed(t, fs.Remove(name))
+		for _, name := range nodetest.FilesOf(t, fs, 1, suffix) {
+			nodetest.MustSucceed(t, fs.Remove(name))
 		}
 	}
 }
 
 // withoutStart removes the snapshot of the first segment, which accept-loss of release 0.2.0 did
 // not write.
-func withoutStart(t *testing.T, fs vfs.FS) { removeFirst(t, fs, ".base") }
+func withoutStart(t *testing.T, fs vfs.FS) { nodetest.RemoveFirst(t, fs, ".base") }
 
 var ledgerFaults = []ledgerFault{
 	{name: "a sealed segment", corrupt: inRecords(31)},
 	{name: "the last record", corrupt: inRecords(ledgerEnd - 1)},
 	{name: "both ends", corrupt: inRecords(24, ledgerEnd-1)},
-	{name: "a missing segment", corrupt: func(t *testing.T, fs vfs.FS) { mustSucceed(t, fs.Remove(filesOf(t, fs, 1, ".log")[1])) }},
+	{name: "a missing segment", corrupt: func(t *testing.T, fs vfs.FS) {
+		nodetest.MustSucceed(t, fs.Remove(nodetest.FilesOf(t, fs, 1, ".log")[1]))
+	}},
 	{name: "the first snapshot", corrupt: withoutStart, needs: ledgerKind{compacted: true}},
 	{name: "all snapshots", corrupt: withoutFiles(".base"), needs: ledgerKind{compacted: true}, noProducers: true},
-	{name: "a keys frame", needs: ledgerKind{keyed: true}, corrupt: func(t *testing.T, fs vfs.FS) { flipInLog(t, fs, "<30>", inKeysFrame-4) }},
-	{name: "the key runs", corrupt: flipRuns, needs: ledgerKind{keyed: true}},
+	{name: "a keys frame", needs: ledgerKind{keyed: true}, corrupt: func(t *testing.T, fs vfs.FS) { nodetest.FlipInLog(t, fs, "<30>", nodetest.InKeysFrame-4) }},
+	{name: "the key runs", corrupt: nodetest.FlipRuns, needs: ledgerKind{keyed: true}},
 	{name: "the prefix", corrupt: withoutFiles(".prefix"), needs: ledgerKind{compacted: true}},
 	{name: "the manifest", corrupt: withoutFiles(prefix.ManifestName), needs: ledgerKind{compacted: true}},
 }
@@ -467,7 +465,7 @@ func (f ledgerFault) named(plan offline.DiscardPlan) namedLoss {
 }
 
 func (l *ledger) acceptLoss(fs vfs.FS, boot byte) (offline.DiscardPlan, error) {
-	return offline.DiscardCorrupt(offlineEnv(fs, boot), config.Dir, "payments", 0, confirmed, confirmed)
+	return offline.DiscardCorrupt(nodetest.OfflineEnv(fs, boot), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
 }
 
 func TestAcceptLossLeavesOrdinaryPartition(t *testing.T) {
@@ -477,23 +475,23 @@ func TestAcceptLossLeavesOrdinaryPartition(t *testing.T) {
 			if replicas := map[batch.Offset][]int{30: {0, 1}, 33: {0}}[offset]; replicas != nil && kind.keyed != kind.compacted {
 				l.moveReplicas("history", replicas...)
 			} else if offset == 32 {
-				advance(time.Minute)
+				nodetest.Advance(time.Minute)
 			}
 		}, 0)
-		intact.stopAll()
+		intact.StopAll()
 		for _, fault := range ledgerFaults {
 			if !kind.has(fault.needs) {
 				continue
 			}
 			l := intact.fork()
-			fault.corrupt(t, l.fs[0])
-			plan, err := l.acceptLoss(l.fs[0], 0)
+			fault.corrupt(t, l.FS[0])
+			plan, err := l.acceptLoss(l.FS[0], 0)
 			if err != nil {
 				t.Errorf("%s: %v", fault.name, err)
 				continue
 			}
 			l.wantSound(fault.name, 0)
-			l.startAll()
+			l.StartAll()
 			l.wantOrdinary(fault.named(plan), 0, 1)
 		}
 	})
@@ -501,38 +499,38 @@ func TestAcceptLossLeavesOrdinaryPartition(t *testing.T) {
 
 // A log without a snapshot at its start is reported, served, and repaired without a loss.
 func TestMissingFirstSnapshotIsReportedAndRepaired(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		l := newLedger(t, ledgerKind{keyed: true}, nil, 0)
-		defer l.stopAll()
-		p, _ := l.nodes[0].Partition(l.topic.ID, 0)
+		defer l.StopAll()
+		p, _ := l.Nodes[0].Partition(l.topic.ID, 0)
 		_, err := p.DeleteRecords(t.Context(), ledgerClean)
-		mustSucceed(t, err)
-		advance(time.Second)
-		l.served = l.read(l.nodes[0])
-		l.stop(0)
-		withoutStart(t, l.fs[0])
-		found, err := offline.Inspect(offlineEnv(l.fs[0], 0), config.Dir)
-		mustSucceed(t, err)
+		nodetest.MustSucceed(t, err)
+		nodetest.Advance(time.Second)
+		l.served = l.read(l.Nodes[0])
+		l.Stop(0)
+		withoutStart(t, l.FS[0])
+		found, err := offline.Inspect(nodetest.OfflineEnv(l.FS[0], 0), nodetest.Config.Dir)
+		nodetest.MustSucceed(t, err)
 		if !slices.ContainsFunc(found.Groups, func(g offline.GroupInspection) bool { return g.Opens && g.Salvageable && len(g.Findings) == 1 }) {
 			t.Errorf("Inspect = %+v, want one finding in a partition that opens", found.Groups)
 		}
-		l.logs = make([]logtest.Buffer, 3)
-		mustSucceed(t, l.start(0))
-		if eventually(t, "a leader", func() bool { return l.leads(0) }); l.logs[0].Count("oncemq accept-loss") != 1 {
-			t.Errorf("the log does not say once what to do:\n%s", &l.logs[0])
+		l.Logs = make([]logtest.Buffer, 3)
+		nodetest.MustSucceed(t, l.Start(0))
+		if nodetest.Eventually(t, "a leader", func() bool { return l.leads(0) }); l.Logs[0].Count("oncemq accept-loss") != 1 {
+			t.Errorf("the log does not say once what to do:\n%s", &l.Logs[0])
 		}
-		if got := l.read(l.nodes[0]); !slices.Equal(got, l.served) {
+		if got := l.read(l.Nodes[0]); !slices.Equal(got, l.served) {
 			t.Errorf("the partition serves %v, want %v", got, l.served)
 		}
-		eventually(t, "the status names accept-loss", func() bool {
-			return advice.ForPartition(l.topic, 0, l.nodes[0].leaders, l.nodes[0].Up) == advice.AcceptLoss(l.topic.Name, 0, 1)
+		nodetest.Eventually(t, "the status names accept-loss", func() bool {
+			return advice.ForPartition(l.topic, 0, l.Nodes[0].Leaders(), l.Nodes[0].Up) == advice.AcceptLoss(l.topic.Name, 0, 1)
 		})
-		l.stop(0)
-		plan, err := l.acceptLoss(l.fs[0], 0)
+		l.Stop(0)
+		plan, err := l.acceptLoss(l.FS[0], 0)
 		if loss := plan.Partition.Loss; err != nil || loss.Records() > 0 || loss.Truncates || len(loss.Keys) > 0 {
 			t.Fatalf("DiscardCorrupt = %+v, %v, want no loss", loss, err)
 		}
-		mustSucceed(t, l.start(0))
+		nodetest.MustSucceed(t, l.Start(0))
 		l.wantOrdinary(namedLoss{what: "repaired"}, 0, 1)
 	})
 }
@@ -540,26 +538,26 @@ func TestMissingFirstSnapshotIsReportedAndRepaired(t *testing.T) {
 // The process or the machine stops before an operation. The repeated command names the same loss
 // and the same groups, and leaves the same files.
 func TestInterruptedAcceptLossNamesTheSameLoss(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		intact, rng := newLedger(t, ledgerKind{keyed: true, compacted: true}, nil, 0), mathrand.New(mathrand.NewPCG(1, 1))
-		intact.stopAll()
+		intact.StopAll()
 		for n, fault := range ledgerFaults {
 			l := intact.fork()
-			fault.corrupt(t, l.fs[0])
-			mem := l.fs[0].(*memfs.FS).CrashClone(100, rng) // makes all of it durable
-			l.fs[0] = mem
+			fault.corrupt(t, l.FS[0])
+			mem := l.FS[0].(*memfs.FS).CrashClone(100, rng) // makes all of it durable
+			l.FS[0] = mem
 			var crashed [][2]*memfs.FS // by boot
-			plan, err := l.acceptLoss(errfs.Wrap(mem, onOp(func(op errfs.Op) {
+			plan, err := l.acceptLoss(errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
 				if !slices.Contains([]errfs.Kind{errfs.OpRead, errfs.OpList, errfs.OpSize, errfs.OpOpen, errfs.OpClose}, op.Kind) {
 					crashed = append(crashed, [2]*memfs.FS{mem.KillClone(), mem.CrashClone(50, rng)})
 				}
 			})), 0)
-			mustSucceed(t, err)
+			nodetest.MustSucceed(t, err)
 			want, files := fmt.Sprint(fault.named(plan)), l.derivedFiles()
-			for i := n % *stride; i < len(crashed); i += *stride {
+			for i := n % *nodetest.Stride; i < len(crashed); i += *nodetest.Stride {
 				for boot, fs := range crashed[i] {
 					what := fmt.Sprintf("%s, crash %d of %d, boot %d", fault.name, i, len(crashed), boot)
-					l.fs[0], l.boots[0] = fs, byte(boot)
+					l.FS[0], l.Boots[0] = fs, byte(boot)
 					again, err := l.acceptLoss(fs, byte(boot))
 					// Only the last step, which follows the report, leaves nothing to repeat.
 					finished := err != nil && strings.Contains(err.Error(), "not corrupt") && i >= len(crashed)-3
@@ -578,11 +576,11 @@ func TestInterruptedAcceptLossNamesTheSameLoss(t *testing.T) {
 // derivedFiles describes the snapshots, the prefix and the key runs of the replica on node 1.
 func (l *ledger) derivedFiles() string {
 	var text strings.Builder
-	for _, name := range filesOf(l.t, l.fs[0], 1, ".base") {
-		fmt.Fprintf(&text, "%s %08x\n", name, crc32.ChecksumIEEE(content(l.t, l.fs[0], name)))
+	for _, name := range nodetest.FilesOf(l.T, l.FS[0], 1, ".base") {
+		fmt.Fprintf(&text, "%s %08x\n", name, crc32.ChecksumIEEE(nodetest.Content(l.T, l.FS[0], name)))
 	}
-	found, err := offline.Inspect(offlineEnv(l.fs[0], l.boots[0]), config.Dir)
-	mustSucceed(l.t, err)
+	found, err := offline.Inspect(nodetest.OfflineEnv(l.FS[0], l.Boots[0]), nodetest.Config.Dir)
+	nodetest.MustSucceed(l.T, err)
 	p := found.Groups[slices.IndexFunc(found.Groups, func(g offline.GroupInspection) bool { return g.Group == 1 })]
 	fmt.Fprintf(&text, "offsets %d to %d, prefix %x, keys below %d:", p.LogStart, p.Next, p.PrefixDigest, p.Prefix.KeysEnd)
 	for _, run := range p.Prefix.Runs {
@@ -594,8 +592,8 @@ func (l *ledger) derivedFiles() string {
 func TestSkipCorruptLeavesOrdinaryPartition(t *testing.T) {
 	forEachLedgerKind(t, func(t *testing.T, kind ledgerKind) {
 		original, intact := newLedger(t, kind, nil, 0), memfs.New()
-		mustSucceed(t, original.backUp(intact))
-		original.stopAll()
+		nodetest.MustSucceed(t, original.backUp(intact))
+		original.StopAll()
 		for _, fault := range []struct {
 			needs ledgerKind
 			// The files that end with one of these, or contain it, are corrupt.
@@ -613,9 +611,9 @@ func TestSkipCorruptLeavesOrdinaryPartition(t *testing.T) {
 			}
 			l, copied := original.fork(), intact.KillClone()
 			names, err := copied.List("backup/files")
-			mustSucceed(t, err)
+			nodetest.MustSucceed(t, err)
 			for _, name := range names {
-				rewriteFile(t, copied, "backup/files/"+name, func(b []byte) []byte {
+				nodetest.RewriteFile(t, copied, "backup/files/"+name, func(b []byte) []byte {
 					if slices.ContainsFunc(fault.texts, func(s string) bool { return strings.HasSuffix(name, s) || bytes.Contains(b, []byte(s)) }) {
 						b[len(b)/2] ^= 1
 					}
@@ -629,12 +627,12 @@ func TestSkipCorruptLeavesOrdinaryPartition(t *testing.T) {
 
 // restore replaces the cluster with a restored node and one that joins it.
 func (l *ledger) restore(from vfs.FS, what string) namedLoss {
-	l.t.Helper()
-	l.fs, l.nodes = []vfs.FS{memfs.New(), memfs.New()}, l.nodes[:2]
-	r, err := backup.Restore(l.t.Context(), backup.RestoreOptions{
-		BackupFS: from, Dir: "backup", FS: l.fs[0], Data: config.Dir, SkipCorrupt: true, Random: rand.Reader, Progress: &backup.Progress{},
+	l.T.Helper()
+	l.FS, l.Nodes = []vfs.FS{memfs.New(), memfs.New()}, l.Nodes[:2]
+	r, err := backup.Restore(l.T.Context(), backup.RestoreOptions{
+		BackupFS: from, Dir: "backup", FS: l.FS[0], Data: nodetest.Config.Dir, SkipCorrupt: true, Random: rand.Reader, Progress: &backup.Progress{},
 	})
-	mustSucceed(l.t, err)
+	nodetest.MustSucceed(l.T, err)
 	ranges := func(skipped []backup.SkippedRecords) (ranges []raftlog.OffsetRange) {
 		for _, s := range skipped {
 			ranges = append(ranges, raftlog.OffsetRange{First: batch.Offset(s.From), Next: batch.Offset(s.To)})
@@ -642,20 +640,20 @@ func (l *ledger) restore(from vfs.FS, what string) namedLoss {
 		return ranges
 	}
 	l.wantSound(what, 0)
-	l.configure = func(cfg *Config) {
+	l.Configure = func(cfg *node.Config) {
 		ledgerConfig(cfg)
-		if cfg.Founders = nil; cfg.PeerAddress != l.founders[0] {
-			cfg.Join = l.founders[:1]
+		if cfg.Founders = nil; cfg.PeerAddress != l.Founders[0] {
+			cfg.Join = l.Founders[:1]
 		}
 	}
-	mustSucceed(l.t, l.start(0))
+	nodetest.MustSucceed(l.T, l.Start(0))
 	loss := namedLoss{what: what, records: ranges(r.Skipped), keys: ranges(r.ForgottenKeys), groups: map[string]batch.Offset{}}
 	for _, offset := range ledgerGroups {
-		if now := batch.Offset(committedOffsets(l.t, l.nodes[0], "payments", groupAt(offset))[0]); now != offset {
+		if now := batch.Offset(committedOffsets(l.T, l.Nodes[0], "payments", groupAt(offset))[0]); now != offset {
 			loss.groups[groupAt(offset)] = now
 		}
 	}
-	mustSucceed(l.t, l.start(1))
+	nodetest.MustSucceed(l.T, l.Start(1))
 	return loss
 }
 
@@ -664,25 +662,25 @@ func TestRecoverLeavesOrdinaryPartition(t *testing.T) {
 	forEachLedgerKind(t, func(t *testing.T, kind ledgerKind) {
 		intact := newLedger(t, kind, func(l *ledger, offset batch.Offset) {
 			if offset == ledgerEnd-4 {
-				l.stop(2)
+				l.Stop(2)
 			}
 		}, 0, 1, 2)
-		intact.stopAll()
+		intact.StopAll()
 		for _, fault := range []ledgerFault{
 			{name: "no corruption", corrupt: func(*testing.T, vfs.FS) {}},
 			{name: "the first snapshot", corrupt: withoutStart},
-			{name: "the key runs", corrupt: flipRuns, needs: ledgerKind{keyed: true}},
+			{name: "the key runs", corrupt: nodetest.FlipRuns, needs: ledgerKind{keyed: true}},
 		} {
 			if !kind.has(fault.needs) {
 				continue
 			}
 			l := intact.fork()
-			fault.corrupt(t, l.fs[2])
-			_, err := l.recoverMetadata(2, 1, 2)
-			mustSucceed(t, err)
-			mustSucceed(t, l.start(2))
-			r, err := adminOf(l.nodes[2]).Recover(t.Context(), lose(1, 2))
-			mustSucceed(t, err)
+			fault.corrupt(t, l.FS[2])
+			_, err := l.RecoverMetadata(2, 1, 2)
+			nodetest.MustSucceed(t, err)
+			nodetest.MustSucceed(t, l.Start(2))
+			r, err := l.Nodes[2].Admin.Recover(t.Context(), nodetest.Lose(1, 2))
+			nodetest.MustSucceed(t, err)
 			row := r.Partitions[slices.IndexFunc(r.Partitions, func(p adminapi.RecoveredPartition) bool { return p.Topic == "payments" })]
 			loss := namedLoss{what: fault.name, groups: map[string]batch.Offset{}}
 			loss.records = []raftlog.OffsetRange{{First: batch.Offset(*row.NextOffset), Next: ledgerEnd}}
@@ -695,9 +693,9 @@ func TestRecoverLeavesOrdinaryPartition(t *testing.T) {
 			for _, g := range r.Groups {
 				loss.groups[g.Group] = batch.Offset(g.NextOffset)
 			}
-			l.leader(l.topic, 0)
-			l.fs[0] = memfs.New()
-			mustSucceed(t, l.start(0))
+			l.Leader(l.topic, 0)
+			l.FS[0] = memfs.New()
+			nodetest.MustSucceed(t, l.Start(0))
 			l.wantOrdinary(loss, 2, 0)
 		}
 	})
@@ -708,43 +706,44 @@ func TestRecoverLeavesOrdinaryPartition(t *testing.T) {
 // second.
 func TestInterruptedAcceptLossOnKeptSurvivor(t *testing.T) {
 	t.Parallel()
-	withMovingPartition(t, []int32{2, 3}, func(t *testing.T, m *movingPartition) {
+	nodetest.WithMovingPartition(t, []int32{2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
 		for round := range 2 {
-			m.awaitSettled(2, 3)
-			topic := m.topic()
-			m.stopAll()
-			corruptBatch(t, m.fs[1], topic, 1)
-			corruptBatch(t, m.fs[2], topic, 1)
-			m.mustRestart(0, 1, 2)
-			r, err := adminOf(m.nodes[0]).Recover(t.Context(), adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 2}}})
+			m.AwaitSettled(2, 3)
+			topic := m.Topic()
+			m.StopAll()
+			nodetest.CorruptBatch(t, m.FS[1], topic, 1)
+			nodetest.CorruptBatch(t, m.FS[2], topic, 1)
+			m.MustRestart(0, 1, 2)
+			r, err := m.Nodes[0].Admin.Recover(t.Context(), adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 2}}})
 			if err != nil || r.Count != 1 {
 				t.Fatalf("round %d: Recover = %+v, %v, want one partition", round, r, err)
 			}
-			m.stop(1)
+			m.Stop(1)
 			errBroken := errors.New("broken pipe")
-			_, err = offline.DiscardCorrupt(offlineEnv(m.fs[1], m.boots[1]), config.Dir, "payments", 0, confirmed, func(offline.DiscardPlan) error { return errBroken })
+			_, err = offline.DiscardCorrupt(nodetest.OfflineEnv(m.FS[1], m.Boots[1]), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, func(offline.DiscardPlan) error { return errBroken })
 			if !errors.Is(err, errBroken) {
 				t.Fatalf("round %d: DiscardCorrupt = %v, want the error of the report", round, err)
 			}
-			m.restart(1)
-			m.wantFollowed(r.Partitions[0].Remedy, "accept-loss")
-			m.written = 1
+			m.Restart(1)
+			m.WantFollowed(r.Partitions[0].Remedy, "accept-loss")
+			m.Written = 1
 		}
-		m.awaitSettled(2, 3)
+		m.AwaitSettled(2, 3)
 	})
 }
 
 // A backup must be able to tell that any partition may have lost records with the write-ahead log.
 func TestDiscardWALMakesTermsJump(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := crashWithWAL(t)
-		corruptFrame(t, c.fs, "gap 3")
-		_, err := offline.DiscardWAL(offlineEnv(c.fs, 2), config.Dir, confirmedWAL)
-		mustSucceed(t, err)
-		n := open(t, c.fs, 2)
-		defer closeNode(t, n)
-		for name, topic := range c.topics {
-			if recorded, _ := n.dir.State.Group(seglog.GroupID(topic.Partitions[0].Group)); recorded.Term <= raftlog.ForcedTermJump {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.CrashWithWAL(t)
+		nodetest.CorruptFrame(t, c.FS, "gap 3")
+		_, err := offline.DiscardWAL(nodetest.OfflineEnv(c.FS, 2), nodetest.Config.Dir, nodetest.ConfirmedWAL)
+		nodetest.MustSucceed(t, err)
+		nodetest.Close(t, nodetest.Open(t, c.FS, 2))
+		dir := nodetest.ReplayedDir(t, c.FS, 2)
+		defer dir.Close()
+		for name, topic := range c.Topics {
+			if recorded, _ := dir.State.Group(seglog.GroupID(topic.Partitions[0].Group)); recorded.Term <= raftlog.ForcedTermJump {
 				t.Errorf("%s is in term %d, want a jump", name, recorded.Term)
 			}
 		}
@@ -753,38 +752,41 @@ func TestDiscardWALMakesTermsJump(t *testing.T) {
 
 // The replay that replaces snapshots offline gives the bytes that the replicas write.
 func TestOfflineReplayMatchesTheReplicas(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
 		l := newLedger(t, ledgerKind{keyed: true}, nil, 0)
-		defer l.stopAll()
+		defer l.StopAll()
 		set := metadata.Settings{"message.timestamp.type": "LogAppendTime", "dedup.window.ms": "60000", "dedup.window.min.ms": "60000"}
-		mustSucceed(t, l.nodes[0].AlterTopic(t.Context(), l.topic, metadata.Change{Set: set}))
+		nodetest.MustSucceed(t, l.Nodes[0].AlterTopic(t.Context(), l.topic, metadata.Change{Set: set}))
 		l.moveReplicas("two replicas", 0, 1)
-		l.stop(0)
-		mustSucceed(t, l.start(0))
-		eventually(t, "a leader", func() bool { return l.leads(0) || l.leads(1) })
-		n := l.nodes[slices.IndexFunc([]int{0, 1}, l.leads)]
+		l.Stop(0)
+		nodetest.MustSucceed(t, l.Start(0))
+		nodetest.Eventually(t, "a leader", func() bool { return l.leads(0) || l.leads(1) })
+		n := l.Nodes[slices.IndexFunc([]int{0, 1}, l.leads)]
 		for i := range batch.Offset(100) { // duplicates at first, and then more producers than a partition keeps
-			if mustSucceed(t, l.send(n, 2*i+1, producerID(t, n)).Err); i == 40 {
-				advance(16 * time.Minute)
+			if nodetest.MustSucceed(t, l.send(n, 2*i+1, nodetest.ProducerID(t, n)).Err); i == 40 {
+				nodetest.Advance(16 * time.Minute)
 			}
 		}
-		advance(time.Second)
-		cfg := l.nodes[0].repair.logs.get(1).cfg
-		l.stopAll()
+		nodetest.Advance(time.Second)
+		l.StopAll()
+		segment := nodetest.FilesOf(t, l.FS[0], 1, ".log")[0]
+		header, _, err := seglog.ReadHeader(l.FS[0], segment)
+		nodetest.MustSucceed(t, err)
+		cfg := seglog.Config{FS: l.FS[0], Dir: filepath.Dir(segment), Identity: header.Identity}
 
 		snapshots := map[seglog.Index]snapshot.Snapshot{}
-		for _, name := range filesOf(t, cfg.FS, 1, ".base") {
+		for _, name := range nodetest.FilesOf(t, cfg.FS, 1, ".base") {
 			snap, err := snapshot.Read(cfg.FS, name, sections.Schema)
-			mustSucceed(t, err)
+			nodetest.MustSucceed(t, err)
 			snapshots[snap.Index] = snap
 		}
 		state, err := lossrules.Rules{}.Load(snapshots[slices.Min(slices.Collect(maps.Keys(snapshots)))])
-		mustSucceed(t, err)
+		nodetest.MustSucceed(t, err)
 		seen, compared := map[seglog.Kind]bool{}, map[seglog.Kind]bool{}
-		_, err = seglog.Inspect(seglog.Config{FS: l.fs[0], Dir: cfg.Dir, Identity: cfg.Identity}, seglog.OpenOptions{
+		_, err = seglog.Inspect(cfg, seglog.OpenOptions{
 			Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
 				seen[e.Kind] = true
-				mustSucceed(t, state.Apply(e, h))
+				nodetest.MustSucceed(t, state.Apply(e, h))
 				if snap, ok := snapshots[index]; ok {
 					var replayed snapshot.Snapshot
 					state.Encode(&replayed)
@@ -796,7 +798,7 @@ func TestOfflineReplayMatchesTheReplicas(t *testing.T) {
 				return nil
 			},
 		})
-		mustSucceed(t, err)
+		nodetest.MustSucceed(t, err)
 		for _, kind := range []seglog.Kind{seglog.KindClock, seglog.KindEvict, seglog.KindLeaderChange, seglog.KindKeySettings, seglog.KindDuplicates} {
 			if !compared[kind] {
 				t.Errorf("no entry of kind %d precedes a snapshot", kind)

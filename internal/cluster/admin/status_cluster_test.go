@@ -1,4 +1,4 @@
-package node
+package admin_test
 
 import (
 	"errors"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 func summarizeStatus(s adminapi.Status) string {
@@ -23,15 +24,15 @@ func summarizeStatus(s adminapi.Status) string {
 func TestStatusWithFrozenNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 3)
-		defer c.stopAll()
-		c.create(0, newTopic("payments", 1, 3))
-		c.create(0, newTopic("other", 2, 1))
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.Create(0, nodetest.NewTopic("payments", 1, 3))
+		c.Create(0, nodetest.NewTopic("other", 2, 1))
 		await := func(want string, up int, current bool) (s adminapi.Status) {
 			t.Helper()
-			eventually(t, want, func() bool {
+			nodetest.Eventually(t, want, func() bool {
 				start := time.Now()
-				s, _ = adminOf(c.nodes[0]).Status(t.Context(), adminapi.StatusArguments{Topic: "payments", Listed: 10})
+				s, _ = c.Nodes[0].Admin.Status(t.Context(), adminapi.StatusArguments{Topic: "payments", Listed: 10})
 				if took := time.Since(start); took > time.Second {
 					t.Fatalf("Status took %v", took)
 				}
@@ -43,12 +44,12 @@ func TestStatusWithFrozenNodes(t *testing.T) {
 		if q := s.Quorum; q.Leader == nil || len(q.Members) != 3 || s.Nodes[2].Replicas != 1 || *s.Nodes[2].VersionMax != int16(metadata.VersionMax) {
 			t.Errorf("healthy cluster: %+v", s)
 		}
-		if _, err := adminOf(c.nodes[0]).Status(t.Context(), adminapi.StatusArguments{Topic: "missing"}); !errors.Is(err, metadata.ErrUnknownTopic) {
+		if _, err := c.Nodes[0].Admin.Status(t.Context(), adminapi.StatusArguments{Topic: "missing"}); !errors.Is(err, metadata.ErrUnknownTopic) {
 			t.Errorf("missing topic: error = %v", err)
 		}
-		defer c.net.Freeze(c.nodes[2].cfg.PeerAddress)()
+		defer c.Net.Freeze(c.Nodes[2].Config.PeerAddress)()
 		await("1 partitions, 0 leaderless, 1 under-replicated, 0 moving\npayments/0 +[] -[] waits for node 3 to come up", 2, true)
-		c.net.Freeze(c.nodes[1].cfg.PeerAddress)
+		c.Net.Freeze(c.Nodes[1].Config.PeerAddress)
 		await("1 partitions, 1 leaderless, 0 under-replicated, 0 moving\npayments/0 +[] -[] waits for nodes 2,3 to come up", 1, false)
 	})
 }

@@ -1,0 +1,119 @@
+package metaclient_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
+)
+
+// Release 0.1.0 stops at a command that it does not know, even one that would be rejected.
+func TestVersion2CommandStaysOutOfVersion1Log(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
+		defer c.StopAll()
+		for _, n := range c.Nodes {
+			if err := n.Metadata().ConfirmRetrying(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			before := n.Metadata().Applied()
+			err := n.Metadata().Execute(t.Context(), &metadata.SetNodeState{Node: 1, State: metadata.NodeDrained})
+			if !errors.Is(err, metadata.ErrNotFinalized) || n.Metadata().Applied() != before {
+				t.Errorf("node %d: %v; the log grew from %d to %d", n.NodeID(), err, before, n.Metadata().Applied())
+			}
+		}
+	})
+}
+
+// Losing the metadata leader, by a crash or a freeze, never interrupts the others' leases.
+func TestLeaseOutlastsMetadataFailover(t *testing.T) {
+	t.Parallel()
+	for name, lose := range map[string]func(c *nodetest.Cluster, leader int) (undo func()){
+		"killed": func(c *nodetest.Cluster, leader int) func() { c.Kill(leader); return func() {} },
+		"frozen": func(c *nodetest.Cluster, leader int) func() { return c.Net.Freeze(c.Founders[leader]) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := nodetest.StartCluster(t, 3)
+				defer c.StopAll()
+				leader, follower, third := c.Roles()
+				defer lose(c, leader)()
+				for range 2000 {
+					if nodetest.Advance(10 * time.Millisecond); !c.Nodes[follower].Metadata().LeaseValid() || !c.Nodes[third].Metadata().LeaseValid() {
+						t.Fatal("a lease expired")
+					}
+				}
+			})
+		})
+	}
+}
+
+// After Refresh, every one of many concurrent callers sees a topic created earlier through another
+// node.
+func TestRefreshShowsWhatIsCommitted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		for i := range 4 {
+			name := fmt.Sprintf("topic%d", i)
+			c.Create(i%3, nodetest.NewTopic(name, 1, 3))
+			var all sync.WaitGroup
+			for _, n := range c.Nodes {
+				for range 50 {
+					all.Go(func() {
+						if err := n.Refresh(t.Context()); err != nil {
+							t.Errorf("node %d: %v", n.NodeID(), err)
+						}
+						if _, there := n.Topics().ByName(name); !there {
+							t.Errorf("node %d does not show %s", n.NodeID(), name)
+						}
+					})
+				}
+			}
+			all.Wait()
+		}
+		c.StopAll()
+	})
+}
+
+// No caller waits longer than 2 s, however many there are.
+func TestRefreshFailsInTime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		n := c.Nodes[0]
+		c.Net.Isolate(c.Founders[0])
+		start := time.Now()
+		var all sync.WaitGroup
+		for range 1000 {
+			all.Go(func() {
+				if err := n.Refresh(t.Context()); err == nil {
+					t.Error("Refresh succeeded on an isolated node")
+				}
+			})
+		}
+		all.Wait()
+		if took := time.Since(start); took > metaclient.ConfirmTimeout {
+			t.Errorf("Refresh took %v, want at most ConfirmTimeout", took)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err := n.Refresh(ctx); !errors.Is(err, context.Canceled) {
+			t.Errorf("Refresh = %v, want context.Canceled", err)
+		}
+		c.Net.Reconnect(c.Founders[0])
+		nodetest.Eventually(t, "a successful Refresh", func() bool { return n.Refresh(t.Context()) == nil })
+		c.StopAll()
+		if err := n.Refresh(t.Context()); !errors.Is(err, raftgroup.ErrStopped) {
+			t.Errorf("Refresh after Close = %v, want ErrStopped", err)
+		}
+	})
+}

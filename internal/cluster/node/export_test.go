@@ -1,0 +1,176 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/cluster/admission"
+	"github.com/oncemq/oncemq/internal/cluster/cleanerpool"
+	"github.com/oncemq/oncemq/internal/cluster/controller"
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/leadership"
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/placer"
+	"github.com/oncemq/oncemq/internal/cluster/producerids"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// Package nodetest imports this package, so the tests that use it are in package node_test. This
+// file has the internals that they need.
+
+const (
+	BarrierDelay       = barrierDelay
+	CleanStepBytes     = cleanStepBytes
+	ComparisonInterval = comparisonInterval
+	ElectAttempts      = electAttempts
+	EraseDelay         = eraseDelay
+	FlusherCount       = flusherCount
+	KeyMergeStepBytes  = keyMergeStepBytes
+	ProbeName          = probeName
+	ReadCheckInterval  = readCheckInterval
+	ReadProbation      = readProbation
+	ReadRecovery       = readRecovery
+	ReadTimeout        = readTimeout
+	RebuildInterval    = rebuildInterval
+	ReconcileTimeout   = reconcileTimeout
+	RemovalBatch       = removalBatch
+	RetryInterval      = retryInterval
+	ScrubCheckInterval = scrubCheckInterval
+	ScrubSegmentCost   = scrubSegmentCost
+	SlowLoan           = slowLoan
+	TickInterval       = tickInterval
+	VerifyInterval     = verifyInterval
+	WaitingForFounders = waitingForFounders
+	WaitingForSpace    = waitingForSpace
+	WaitingForVoters   = waitingForVoters
+)
+
+var (
+	CountNodes            = countNodes
+	ErrDiverged           = errDiverged
+	ErrKeySettingsPending = errKeySettingsPending
+	ErrLostEntries        = errLostEntries
+	PartitionSettings     = partitionSettings
+	Planned               = planned
+)
+
+// Parts are the fields of a Node that tests inspect or disturb.
+type Parts struct {
+	Dir         *datadir.Dir
+	Flushers    *raftlog.Flushers
+	Space       *diskspace.Monitor
+	Transport   *transport.Transport
+	Controller  *controller.Controller
+	ProducerIDs *producerids.Issuer
+	Placer      *placer.Placer
+	Members     *placer.Members
+	Limit       *placer.Limit
+	CleanerPool *cleanerpool.Pool
+	Balancer    *leadership.Balancer
+	Producers   *atomic.Int64
+	Ready       *atomic.Bool
+	Draining    *atomic.Bool
+}
+
+func (n *Node) Parts() Parts {
+	return Parts{
+		Dir:         n.dir,
+		Flushers:    n.flushers,
+		Space:       n.space,
+		Transport:   n.cluster.transport,
+		Controller:  n.metadata,
+		ProducerIDs: n.producerIDs,
+		Placer:      n.placer,
+		Members:     n.members,
+		Limit:       n.partitionLimit,
+		CleanerPool: &n.cleaning.pool,
+		Balancer:    &n.balancer,
+		Producers:   &n.producers,
+		Ready:       &n.ready,
+		Draining:    &n.draining,
+	}
+}
+
+// Peers and leadership.
+
+func (n *Node) PeerCalled(ctx context.Context, from transport.NodeID, method uint8, body []byte) ([]byte, error) {
+	return n.peerCalled(ctx, from, method, body)
+}
+
+func (n *Node) NewClient(t metaclient.Transport) *metaclient.Client { return n.newClient(t) }
+
+func (n *Node) FinalizeIdentity(version metadata.Version) error { return n.finalizeIdentity(version) }
+
+func (n *Node) Transfer(group seglog.GroupID, to int32) error { return n.transfer(group, to) }
+
+func (n *Node) NewAdmitter() *admission.Admitter { return n.newAdmitter() }
+
+// The steps of creating topics and partitions.
+
+func (n *Node) Rules() uint16 { return n.rules() }
+
+func (n *Node) AwaitFounders(ctx context.Context, t NewTopic) error { return n.awaitFounders(ctx, t) }
+
+func (n *Node) PlanTopic(t NewTopic) (*metadata.CreateTopic, error) { return n.planTopic(t) }
+
+func (n *Node) PlanPartitions(t *metadata.Topic, count int32, assignment [][]int32) (*metadata.AddPartitions, error) {
+	return n.planPartitions(t, count, assignment)
+}
+
+func (n *Node) ProposePartitions(ctx context.Context, id metadata.ID, partitions [][]int32, c metadata.Command) error {
+	return n.proposePartitions(ctx, id, partitions, c)
+}
+
+func (n *Node) CountLocal(partitions [][]int32) int { return n.countLocal(partitions) }
+
+func (n *Node) PendingRanges() int { return len(n.pending.assigned) }
+
+func (n *Node) RemovePending(topic string, first int) { n.pending.remove(topic, first) }
+
+// The local replicas, and the background work on them.
+
+func (n *Node) HostOf(group seglog.GroupID) *host { return &host{node: n, group: group} }
+
+func (n *Node) OpenGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
+	return n.openGroup(cfg, logger)
+}
+
+func (n *Node) ReopenReplica(slot placer.Slot, p *partition.Replica) { n.reopenReplica(slot, p) }
+
+func (n *Node) StoredLog(group seglog.GroupID) *raftlog.Log { return n.repair.logs.get(group).log }
+
+func (n *Node) RequestRebuild(id metadata.PartitionID, why error) { n.moves.rebuilds.request(id, why) }
+
+func (n *Node) RebuildReason(id metadata.PartitionID) error { return n.moves.rebuilds.reason(id) }
+
+func (n *Node) PacePass(ctx context.Context, read, written int) error {
+	return n.cleaning.pacePass(ctx, read, written)
+}
+
+func (n *Node) ErasePartitions() { n.erasePartitions() }
+
+func (n *Node) ApplyRetention() { n.applyRetention() }
+
+func (n *Node) EvictionCandidates() []evictionCandidate { return n.evictionCandidates() }
+
+// AwaitRemoval waits until no removal is queued or running.
+func (n *Node) AwaitRemoval() {
+	for {
+		n.removal.mu.Lock()
+		running := n.removal.running
+		n.removal.mu.Unlock()
+		if !running {
+			return
+		}
+
+		done := make(chan struct{})
+		n.jobs.Add(func() { close(done) })
+		<-done
+	}
+}

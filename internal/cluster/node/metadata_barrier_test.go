@@ -1,0 +1,205 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/cluster/peers"
+	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
+)
+
+func deleteAndAwait(ctx context.Context, n *nodetest.Node, topic *metadata.Topic) error {
+	return errors.Join(n.DeleteTopic(ctx, topic), n.AwaitDeletions(ctx))
+}
+
+// When the deletion of a topic, or the creation of its successor, has been acknowledged, an
+// isolated node accepts no more writes to it, not even in the moment when it rejoins.
+func TestDeletionWaitsForAnIsolatedNode(t *testing.T) {
+	t.Parallel()
+	for name, replace := range map[string]func(c *nodetest.Cluster, i int, topic *metadata.Topic){
+		"deletion": func(c *nodetest.Cluster, i int, topic *metadata.Topic) {
+			if err := deleteAndAwait(c.T.Context(), c.Nodes[i], topic); err != nil {
+				c.T.Fatal(err)
+			}
+		},
+		"creation after a deletion that timed out": func(c *nodetest.Cluster, i int, topic *metadata.Topic) {
+			ctx, cancel := context.WithTimeout(c.T.Context(), time.Second)
+			defer cancel()
+			if err := deleteAndAwait(ctx, c.Nodes[i], topic); !errors.Is(err, context.DeadlineExceeded) {
+				c.T.Fatalf("deletion: %v, want a timeout", err)
+			}
+			c.CreateOn(topic.Name, nil, i)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := nodetest.StartCluster(t, 3)
+				defer c.StopAll()
+				leader, follower, _ := c.Roles()
+				n, topic := c.Nodes[follower], c.CreateOn("payments", nil, follower)
+				id := nodetest.ProducerID(t, n)
+				c.Net.Isolate(c.Founders[follower])
+				if a := nodetest.ProduceAt(t, n, topic, 0, id, 0); a.Err != nil {
+					t.Fatalf("within the lease: %v", a.Err)
+				}
+				replace(c, leader, topic)
+				if a := nodetest.ProduceAt(t, n, topic, 0, id, 1); !errors.Is(a.Err, raftgroup.ErrNotLeader) || n.Stats().MetadataCurrent {
+					t.Errorf("write to the deleted topic: %+v", a)
+				}
+				if n.Leased() {
+					t.Error("the node that has missed the deletion would commit offsets without a confirmation")
+				}
+				c.Net.Reconnect(c.Founders[follower])
+				nodetest.Eventually(t, "a new lease", n.Leased)
+				if !n.HostOf(1).MetadataStale() {
+					t.Error("a replica of the deleted topic that is still open would accept writes")
+				}
+			})
+		})
+	}
+}
+
+// A creation must not follow a deletion that its barrier has not covered, because a node with a
+// lease could then take the deleted topic for the new one.
+func TestCreationDoesNotOvertakeTheBarrier(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		leader, follower, third := c.Roles()
+		n, spec := c.Nodes[leader], node.NewTopic{Name: "payments", Assignment: [][]int32{{int32(leader) + 1}}}
+		first := c.Create(leader, spec)
+		c.Net.Isolate(c.Founders[third])
+		if err := n.DeleteTopic(t.Context(), first); err != nil {
+			t.Fatal(err)
+		}
+		delayed := make(chan error, 1)
+		go func() {
+			_, err := c.Nodes[follower].CreateTopic(t.Context(), spec, false)
+			delayed <- err
+		}()
+		nodetest.Advance(time.Second) // the creation now waits at the barrier
+		second := &metadata.CreateTopic{Name: spec.Name, ID: metadata.ID{2}, Partitions: spec.Assignment, Rules: n.Rules()}
+		if err := errors.Join(n.Execute(t.Context(), second), n.DeleteTopic(t.Context(), node.Planned(second))); err != nil {
+			t.Fatal(err)
+		}
+		if err := <-delayed; !errors.Is(err, metadata.ErrTopicExists) {
+			t.Fatalf("delayed creation: %v, want ErrTopicExists", err)
+		}
+		c.Create(follower, spec)
+	})
+}
+
+func TestLeaseDoesNotCoverReusedNamesBelowVersion3(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
+		defer c.StopAll()
+		leader, _, _ := c.Roles()
+		c.CreateOn("payments", nil, leader)
+		if n := c.Nodes[leader]; !n.Metadata().LeaseValid() || n.Leased() {
+			t.Errorf("LeaseValid = %v, Leased = %v; want true and false", n.Metadata().LeaseValid(), n.Leased())
+		}
+	})
+}
+
+// Deleting and creating a topic again waits for no lease while all nodes respond.
+func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		c.Roles()
+		for i := range 6 {
+			start := time.Now()
+			if err := deleteAndAwait(t.Context(), c.Nodes[i%3], c.CreateOn("payments", nil, i%3)); err != nil {
+				t.Fatal(err)
+			}
+			for _, n := range c.Nodes {
+				if _, exists := n.Topics().ByName("payments"); exists {
+					t.Errorf("node %d still has the topic", n.NodeID())
+				}
+			}
+			if took := time.Since(start); took >= peers.StatusInterval {
+				t.Errorf("round %d took %v of virtual time", i, took)
+			}
+		}
+	})
+}
+
+// A node of an older release does not name itself when it asks for a lease. Its relayed request
+// must not count for the relaying node alone.
+func TestDeletionWaitsForARelayedLeaseOfAnOlderRelease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		leader, follower, third := c.Roles()
+		topic := c.CreateOn("payments", nil, follower)
+		c.Stop(follower)
+		nodetest.Advance(2 * node.BarrierDelay)
+		asked, request := time.Now(), peercall.RelayRequest(peercall.ToLeader, peercall.ReadIndex, nil)
+		if _, err := c.Nodes[third].PeerCalled(t.Context(), transport.NodeID(follower+1), peercall.Relay, request); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Advance(2 * time.Second)
+		if err := deleteAndAwait(t.Context(), c.Nodes[leader], topic); err != nil || time.Since(asked) < node.BarrierDelay {
+			t.Errorf("deletion returned %v, %v after the lease began; want at least %v", err, time.Since(asked), node.BarrierDelay)
+		}
+	})
+}
+
+// A deletion does not wait for the fsync of a batch on another node. That batch precedes the deletion
+// even if it is acknowledged later, and nothing that is sent after the deletion shares its result.
+func TestBatchStalledAcrossDeletionStaysInItsTopic(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		leader, follower, _ := c.Roles()
+		var stall atomic.Bool
+		c.Stop(follower)
+		c.FS[follower] = errfs.Wrap(c.FS[follower], nodetest.OnOp(func(op errfs.Op) {
+			if op.Kind == errfs.OpSyncData && stall.Swap(false) {
+				<-time.After(8 * time.Second)
+			}
+		}))
+		nodetest.MustSucceed(t, c.Start(follower))
+		n, old := c.Nodes[follower], c.CreateOn("payments", nil, follower)
+		id := nodetest.ProducerID(t, n)
+		nodetest.MustSucceed(t, nodetest.ProduceAt(t, n, old, 0, id, 0).Err)
+		replica, _ := n.Partition(old.ID, 0)
+		stall.Store(true)
+		stalled := make(nodetest.Acks, 1)
+		nodetest.Submit(t, n, old, nodetest.Submission(t, id, 1, stalled))
+		synctest.Wait()
+		nodetest.MustSucceed(t, deleteAndAwait(t.Context(), c.Nodes[leader], old))
+		created := c.CreateOn("payments", nil, leader)
+		if len(stalled) > 0 {
+			t.Fatalf("the batch did not stall: %+v", <-stalled)
+		}
+		for _, sequence := range []batch.Sequence{1, 2} { // a retry and a new batch
+			late := make(nodetest.Acks, 1)
+			if replica.Submit(nodetest.Submission(t, id, sequence, late)) == nil && (<-late).Err == nil {
+				t.Errorf("the deleted topic accepted sequence %d", sequence)
+			}
+		}
+		if a := <-stalled; a.Err != nil || a.Base != 1 {
+			t.Errorf("stalled batch = %+v, want offset 1 of the deleted topic", a)
+		}
+		if a := nodetest.ProduceAt(t, c.Nodes[leader], created, 0, id, 2); a.Err != nil || a.Base != 0 {
+			t.Errorf("next batch = %+v, want offset 0 of the new topic", a)
+		}
+	})
+}

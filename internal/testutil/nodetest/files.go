@@ -1,0 +1,186 @@
+package nodetest
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
+	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+// Names in the data directory.
+const (
+	LockName   = "LOCK"
+	GroupsName = "groups"
+	PeersName  = "peers"
+	OrderName  = "recovery"
+)
+
+func DirOn(fs vfs.FS, boot byte) *datadir.Dir {
+	return &datadir.Dir{
+		FS: fs, Path: Config.Dir, Boot: [16]byte{boot},
+		SegmentBytes: Config.Settings.SegmentBytes, SegmentEntries: Config.Settings.SegmentEntries,
+	}
+}
+
+// ReplayedDir opens the directory of a stopped node for writing. The caller must close it.
+func ReplayedDir(t *testing.T, fs vfs.FS, boot byte) *datadir.Dir {
+	t.Helper()
+	d := DirOn(fs, boot)
+	_, err := d.OpenState()
+	MustSucceed(t, err)
+	d.State.Claim()
+	_, err = raftlog.ReplayWAL(d.State, d.GroupDir)
+	MustSucceed(t, err)
+	return d
+}
+
+// GroupDirs returns the directories of all Raft groups except the metadata group.
+func GroupDirs(t testing.TB, fs vfs.FS) []string {
+	t.Helper()
+	names, err := fs.List(filepath.Join(Config.Dir, "groups"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return names[1:]
+}
+
+// FilesOf returns the paths of a Raft group's files that end in suffix.
+func FilesOf(t testing.TB, fs vfs.FS, group seglog.GroupID, suffix string) []string {
+	t.Helper()
+	dir := filepath.Join(Config.Dir, "groups", fmt.Sprintf("%016x", uint64(group)))
+	names, err := fs.List(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var found []string
+	for _, name := range names {
+		if strings.HasSuffix(name, suffix) {
+			found = append(found, filepath.Join(dir, name))
+		}
+	}
+	return found
+}
+
+func Content(t testing.TB, fsys vfs.FS, name string) []byte {
+	t.Helper()
+	file, err := fsys.Open(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	size, err := file.Size()
+	if err != nil || size > 1<<20 {
+		t.Fatalf("%s: %d bytes, %v", name, size, err)
+	}
+	b := make([]byte, size)
+	if _, err := file.ReadAt(b, 0); err != nil {
+		t.Fatal(err)
+	}
+	if err := file.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// Listing returns the name, size and checksum of each file below dir.
+func Listing(t testing.TB, fs vfs.FS, dir string) string {
+	t.Helper()
+	names, err := fs.List(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all strings.Builder
+	for _, name := range names {
+		path := filepath.Join(dir, name)
+		if _, err := fs.List(path); err == nil {
+			all.WriteString(Listing(t, fs, path))
+		} else if name != diskspace.ReserveFile {
+			b := Content(t, fs, path)
+			fmt.Fprintf(&all, "%s %d %x\n", path, len(b), crc32.ChecksumIEEE(b))
+		}
+	}
+	return all.String()
+}
+
+// RewriteFile durably replaces a file's content with the result of f.
+func RewriteFile(t testing.TB, fs vfs.FS, name string, f func([]byte) []byte) {
+	t.Helper()
+	b := f(bytes.Clone(Content(t, fs, name)))
+	file, err := fs.Open(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = file.WriteAt(b, 0)
+	if err = errors.Join(err, file.Truncate(int64(len(b))), file.SyncData(), file.Close()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func RemoveFirst(t *testing.T, fs vfs.FS, suffix string) {
+	t.Helper()
+	if err := fs.Remove(FilesOf(t, fs, 1, suffix)[0]); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// CorruptBatch flips a bit in the nth batch of the first segment of a topic's partition 0.
+func CorruptBatch(t *testing.T, fs vfs.FS, topic *metadata.Topic, nth int) {
+	t.Helper()
+	RewriteFile(t, fs, FilesOf(t, fs, seglog.GroupID(topic.Partitions[0].Group), ".log")[0], func(b []byte) []byte {
+		at := 0
+		for range nth + 1 {
+			at += bytes.Index(b[at:], []byte("record")) + 1
+		}
+		b[at] ^= 1
+		return b
+	})
+}
+
+// FlipFirstRecord corrupts or restores the first batch of segment k of Raft group 1, and returns
+// its offset.
+func FlipFirstRecord(t *testing.T, fs vfs.FS, k int) (offset batch.Offset) {
+	t.Helper()
+	RewriteFile(t, fs, FilesOf(t, fs, 1, ".log")[k], func(b []byte) []byte {
+		at := bytes.Index(b, []byte("ecord")) - 1
+		h, _ := batch.ParseHeader(b[at-batch.HeaderSize:])
+		b[at], offset = b[at]^1, h.BaseOffset
+		return b
+	})
+	return offset
+}
+
+// FlipInLog flips a bit at a distance from some text, in the segment that has it.
+func FlipInLog(t *testing.T, fs vfs.FS, text string, distance int) {
+	t.Helper()
+	for _, name := range FilesOf(t, fs, 1, ".log") {
+		if at := bytes.Index(Content(t, fs, name), []byte(text)); at >= 0 {
+			RewriteFile(t, fs, name, func(b []byte) []byte { b[at+distance] ^= 1; return b })
+			return
+		}
+	}
+	t.Fatalf("no segment has %q", text)
+}
+
+// InKeysFrame is the distance from the value of a batch's first record to the keys frame before it.
+const InKeysFrame = -batch.HeaderSize - 15
+
+func FlipRuns(t *testing.T, fs vfs.FS) {
+	t.Helper()
+	runs := FilesOf(t, fs, 1, ".keys")
+	if len(runs) == 0 {
+		t.Fatal("the partition has no key run")
+	}
+	for _, name := range runs {
+		RewriteFile(t, fs, name, func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
+	}
+}

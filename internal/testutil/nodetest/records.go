@@ -1,0 +1,201 @@
+package nodetest
+
+import (
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/security"
+)
+
+type Acks chan partition.Ack
+
+func (Acks) ReleaseBuffer() {}
+
+func (d Acks) Done(a partition.Ack) { d <- a }
+
+// Await waits up to a minute for a result.
+func Await(t testing.TB, d Acks) partition.Ack {
+	t.Helper()
+	select {
+	case a := <-d:
+		return a
+	case <-time.After(time.Minute):
+		t.Error("no response within a minute")
+		return partition.Ack{Err: raftgroup.ErrStopped}
+	}
+}
+
+func ProducerID(t testing.TB, n *Node) batch.ProducerID {
+	t.Helper()
+	id, err := n.ProducerIDFor(t.Context(), security.Anonymous)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return id
+}
+
+var Text16KiB = strings.Repeat("0123456789abcdef", 1<<10)
+
+// Submission returns a single-record batch with the current time. d receives its result.
+func Submission(t testing.TB, id batch.ProducerID, sequence batch.Sequence, d Acks) *partition.Submission {
+	t.Helper()
+	return SubmissionOf(t, id, sequence, d, "record")
+}
+
+func SubmissionOf(t testing.TB, id batch.ProducerID, sequence batch.Sequence, d Acks, text string) *partition.Submission {
+	t.Helper()
+	b := append(make([]byte, batch.HeaderSize), text...)
+	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))
+	b[16] = 2
+	binary.BigEndian.PutUint64(b[27:], uint64(time.Now().UnixMilli()))
+	binary.BigEndian.PutUint64(b[35:], uint64(time.Now().UnixMilli()))
+	binary.BigEndian.PutUint64(b[43:], uint64(id))
+	binary.BigEndian.PutUint32(b[53:], uint32(sequence))
+	binary.BigEndian.PutUint32(b[57:], 1)
+	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
+	h, fault := batch.CheckProduce(b)
+	if fault != batch.FaultNone {
+		t.Fatal(fault)
+	}
+	return &partition.Submission{Batch: b, Header: h, Done: d}
+}
+
+// KeyedBatch returns a batch with one record for each number, which is its record key.
+func KeyedBatch(numbers ...int) []byte {
+	b := make([]byte, batch.HeaderSize)
+	for i, number := range numbers {
+		r := kmsg.Record{OffsetDelta: int32(i), Key: fmt.Append(nil, number)}
+		body := r.AppendTo(nil)[1:] // without the length 0
+		b = append(binary.AppendVarint(b, int64(len(body))), body...)
+	}
+	batch.PutHeader(b, int32(len(numbers)), time.Now().UnixMilli())
+	return b
+}
+
+func Numbers(first, next int) (all []int) {
+	for number := first; number < next; number++ {
+		all = append(all, number)
+	}
+	return all
+}
+
+func Submit(t testing.TB, n *Node, topic *metadata.Topic, s *partition.Submission) {
+	t.Helper()
+	p, ok := n.Partition(topic.ID, 0)
+	if !ok {
+		t.Fatalf("topic %s has no partition 0 here", topic.Name)
+	}
+	if err := p.Submit(s); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// SubmitTo submits a batch to a partition's replica on node i, and returns where its result arrives.
+func (c *Cluster) SubmitTo(i int, topic *metadata.Topic, index int32, b []byte, writer *txn.Writer) Acks {
+	c.T.Helper()
+	p, open := c.Nodes[i].Partition(topic.ID, index)
+	header, valid := batch.ParseHeader(b)
+	if !open || !valid {
+		c.T.Fatalf("replica is open: %t, batch is valid: %t", open, valid)
+	}
+
+	result := make(Acks, 1)
+	MustSucceed(c.T, p.Submit(&partition.Submission{Batch: b, Header: header, Transaction: writer, Done: result, Acks: -1}))
+	return result
+}
+
+// Produce submits a single-record batch to partition 0 and returns the result.
+func Produce(t testing.TB, n *Node, topic *metadata.Topic, id batch.ProducerID, sequence batch.Sequence) partition.Ack {
+	t.Helper()
+	d := make(Acks, 1)
+	Submit(t, n, topic, Submission(t, id, sequence, d))
+	return <-d
+}
+
+// ProduceAt produces a single-record batch with acks=all and returns the result.
+func ProduceAt(t testing.TB, n *Node, topic *metadata.Topic, partition int32, id batch.ProducerID, sequence int32) partition.Ack {
+	t.Helper()
+	p, ok := n.Partition(topic.ID, partition)
+	if !ok {
+		t.Fatalf("node %d has no replica of %s/%d", n.NodeID(), topic.Name, partition)
+	}
+	d := make(Acks, 1)
+	s := Submission(t, id, batch.Sequence(sequence), d)
+	s.Acks = -1
+	if err := p.Submit(s); err != nil {
+		t.Fatal(err)
+	}
+	return <-d
+}
+
+// FillAndTrim writes count single-record batches of one producer and moves the log start.
+func FillAndTrim(t *testing.T, n *Node, topic *metadata.Topic, count batch.Sequence, start batch.Offset) batch.ProducerID {
+	t.Helper()
+	id := ProducerID(t, n)
+	for i := range count {
+		if a := Produce(t, n, topic, id, i); a.Err != nil {
+			t.Fatal(a.Err)
+		}
+	}
+	p, _ := n.Partition(topic.ID, 0)
+	Eventually(t, "all batches committed", func() bool { return p.Status().HighWatermark == batch.Offset(count) })
+	if _, err := p.DeleteRecords(t.Context(), start); err != nil {
+		t.Fatal(err)
+	}
+	return id
+}
+
+// CommitOffset appends a commit to partition 0 of __consumer_offsets. Offset -1 deletes it.
+func CommitOffset(t *testing.T, n *Node, name string, topic *metadata.Topic, index int32, offset int64) {
+	t.Helper()
+	offsets, err := n.InternalTopic(t.Context(), metadata.OffsetsTopic)
+	if err != nil {
+		t.Fatal(err)
+	}
+	key := kmsg.OffsetCommitKey{Version: 1, Group: name, Topic: topic.Name, Partition: index}
+	var value []byte
+	if offset >= 0 {
+		value = (&kmsg.OffsetCommitValue{Version: 4, Offset: offset, TopicID: topic.ID, Metadata: "record"}).AppendTo(nil)
+	}
+	b := record.Append(make([]byte, batch.HeaderSize), 0, key.AppendTo(nil), value)
+	d := make(Acks, 1)
+	Submit(t, n, offsets, &partition.Submission{Batch: b, Header: batch.PutHeader(b, 1, 1000), Done: d})
+	if a := <-d; a.Err != nil {
+		t.Fatal(a.Err)
+	}
+}
+
+func ReadAt(n *Node, topic *metadata.Topic, offset batch.Offset) error {
+	p, _ := n.Partition(topic.ID, 0)
+	_, err := p.Read(nil, offset, 1, true)
+	return err
+}
+
+// ReadAll returns the bytes and base offsets of all batches in partition 0 of a topic.
+func ReadAll(t testing.TB, n *Node, topic *metadata.Topic) (all []byte, offsets []batch.Offset) {
+	t.Helper()
+	p, ok := n.Partition(topic.ID, 0)
+	if !ok {
+		t.Fatalf("topic %s has no partition 0 here", topic.Name)
+	}
+	all, err := p.Read(nil, p.Status().LogStart, 1<<30, true)
+	if err != nil {
+		t.Fatalf("read %s: %v", topic.Name, err)
+	}
+	for left := all; len(left) > 0; left = left[12+binary.BigEndian.Uint32(left[8:]):] {
+		offsets = append(offsets, batch.Offset(binary.BigEndian.Uint64(left)))
+	}
+	return all, offsets
+}

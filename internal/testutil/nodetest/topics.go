@@ -1,0 +1,113 @@
+package nodetest
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+)
+
+func NewTopic(name string, partitions int32, replication int16) node.NewTopic {
+	return node.NewTopic{Name: name, Partitions: partitions, Replication: replication}
+}
+
+// CompactedSoon are topic settings under which every record is compacted after a second.
+func CompactedSoon() map[string]string {
+	return map[string]string{"cleanup.policy": "compact", "max.compaction.lag.ms": "1000"}
+}
+
+func DedupByHeader() map[string]string { return map[string]string{"dedup.by": "header"} }
+
+func Create(t testing.TB, n *Node, name string, partitions int32) *metadata.Topic {
+	t.Helper()
+	topic, err := n.CreateTopic(t.Context(), node.NewTopic{Name: name, Partitions: partitions, Replication: -1}, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return topic
+}
+
+func (c *Cluster) Create(i int, topic node.NewTopic) *metadata.Topic {
+	c.T.Helper()
+	ctx, cancel := context.WithTimeout(c.T.Context(), 30*time.Second)
+	defer cancel()
+	created, err := c.Nodes[i].CreateTopic(ctx, topic, false)
+	if err != nil {
+		c.T.Fatalf("create %s on node %d: %v", topic.Name, i+1, err)
+	}
+	return created
+}
+
+// CreateOn creates a topic with one partition on the nodes with these indexes, leader first.
+func (c *Cluster) CreateOn(name string, settings map[string]string, places ...int) *metadata.Topic {
+	c.T.Helper()
+	var replicas []int32
+	for _, i := range places {
+		replicas = append(replicas, int32(i)+1)
+	}
+	return c.Create(places[0], node.NewTopic{Name: name, Assignment: [][]int32{replicas}, Settings: settings})
+}
+
+// AwaitTopic waits until node i has a topic.
+func (c *Cluster) AwaitTopic(i int, name string) *metadata.Topic {
+	c.T.Helper()
+	var topic *metadata.Topic
+	Eventually(c.T, fmt.Sprintf("node %d sees %s", i+1, name), func() (ok bool) {
+		topic, ok = c.Nodes[i].Topics().ByName(name)
+		return ok
+	})
+	return topic
+}
+
+// Leader waits until all running nodes agree on a partition's leader, and returns its index.
+func (c *Cluster) Leader(topic *metadata.Topic, partition int32) int {
+	c.T.Helper()
+	var leader int32
+	Eventually(c.T, fmt.Sprintf("one leader of %s/%d", topic.Name, partition), func() bool {
+		leader = -1
+		for _, n := range c.Nodes {
+			if n == nil {
+				continue
+			}
+			l := n.Leadership(topic, partition)
+			if !l.Ready || leader != -1 && leader != l.Leader {
+				return false
+			}
+			leader = l.Leader
+		}
+		return c.Nodes[leader-1] != nil
+	})
+	return int(leader) - 1
+}
+
+func EnableTransactions(t *testing.T, n *Node) *metadata.Topic {
+	t.Helper()
+	err := n.AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Set: metadata.Settings{settings.TransactionsSetting: "true"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	topic, err := n.InternalTopic(t.Context(), metadata.TransactionsTopic)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return topic
+}
+
+// Reassign starts to move partition 0 of a topic, once any earlier move has ended.
+func Reassign(t testing.TB, n *Node, topic *metadata.Topic, nodes ...int32) {
+	t.Helper()
+	id := metadata.PartitionID{Topic: topic.ID}
+	Eventually(t, "a reassignment", func() bool {
+		p, _ := n.Topics().Placement(id)
+		return p.Settled() && n.Admin.Reassign(t.Context(), []metadata.Move{{PartitionID: id, Nodes: nodes, Revision: p.Revision, Pinned: true}}) == nil
+	})
+}
+
+func IsMoving(t *metadata.Topic) bool {
+	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return !p.Settled() })
+}
