@@ -49,10 +49,11 @@ func TestSettingsReachTheirOwners(t *testing.T) {
 
 func TestConsumerProtocolSettingsReachTheCoordinator(t *testing.T) {
 	parse := func(assignments string) coordinator.Config {
-		v, err := settings.Parse(strings.Fields(assignments))
+		given, err := settings.ParseMap(strings.Fields(assignments))
 		if err != nil {
 			t.Fatal(err)
 		}
+		v := settings.Defaults().With(given)
 		return groupsConfig(v)
 	}
 	for assignment, change := range map[string]func(*consumer.Settings){

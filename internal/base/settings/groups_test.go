@@ -8,7 +8,7 @@ import (
 
 func parseFields(t *testing.T, assignments string) Values {
 	t.Helper()
-	v, err := Parse(strings.Fields(assignments))
+	v, err := parseValues(strings.Fields(assignments))
 	if err != nil {
 		t.Fatal(err)
 	}

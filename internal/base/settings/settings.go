@@ -12,7 +12,7 @@
 //  3. No duration in Values exceeds 100 years, so adding one to a time in any unit cannot overflow.
 //  4. Store writes only values that release 0.1.0 applies safely.
 //
-// Parse turns an operator's NAME=VALUE into a field of Values. Dynamic changes are stored in the
+// An operator's NAME=VALUE becomes a field of Values. Dynamic changes are stored in the
 // cluster metadata, and each node applies them with Values.With and, per topic, Values.ForTopic.
 package settings
 
@@ -151,15 +151,8 @@ func mustSet(s Setting, v *Values) {
 	}
 }
 
-// Parse parses NAME=VALUE assignments and applies them to the defaults. Its errors are usage errors
-// that state the valid input.
-func Parse(assignments []string) (Values, error) {
-	given, err := ParseMap(assignments)
-	return Defaults().With(given), err
-}
-
-// ParseMap validates assignments like Parse and returns the values as text, by name. Durations and
-// sizes with units become plain numbers.
+// ParseMap validates NAME=VALUE assignments and returns the values as text, by name. Durations and
+// sizes with units become plain numbers. Its errors are usage errors that state the valid input.
 func ParseMap(assignments []string) (map[string]string, error) {
 	given := make(map[string]string)
 	for _, a := range assignments {

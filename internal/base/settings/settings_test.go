@@ -38,7 +38,7 @@ func TestDefaults(t *testing.T) {
 		TransactionTimeoutMax: time.Hour, TransactionalIDExpiration: 7 * day, TransactionsMinInSync: 2, TransactionsPartitions: 50,
 		TransactionsReplication: -1, TransactionsSegmentBytes: 100 << 20,
 	}
-	if got, err := Parse(nil); err != nil || got != want {
+	if got, err := parseValues(nil); err != nil || got != want {
 		t.Errorf("Parse(nil) = %+v, %v,\nwant %+v", got, err, want)
 	}
 }
@@ -61,7 +61,7 @@ func TestEachSettingChangesOnlyItsField(t *testing.T) {
 		} else if s.Type == text {
 			value = choices[s.Name][len(choices[s.Name])-1]
 		}
-		got, err := Parse([]string{s.Name + "=" + value})
+		got, err := parseValues([]string{s.Name + "=" + value})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -128,7 +128,7 @@ func TestFinestTimeUnitWins(t *testing.T) {
 		{"log.roll.ms=5 log.roll.hours=6", 168 * time.Hour, 5 * time.Millisecond},
 		{"log.roll.hours=6", 168 * time.Hour, 6 * time.Hour},
 	} {
-		if v, err := Parse(strings.Fields(c.given)); err != nil || v.Retention != c.retention || v.SegmentAge != c.roll {
+		if v, err := parseValues(strings.Fields(c.given)); err != nil || v.Retention != c.retention || v.SegmentAge != c.roll {
 			t.Errorf("%s: retention %v, roll %v, %v", c.given, v.Retention, v.SegmentAge, err)
 		}
 	}
@@ -168,12 +168,12 @@ func TestParseRejectsInvalidSettings(t *testing.T) {
 		if given == "" {
 			list = []string{""}
 		}
-		if v, err := Parse(list); err == nil || !strings.Contains(err.Error(), want) {
+		if v, err := parseValues(list); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Parse(%q) = %+v, %v, want an error containing %q", given, v, err, want)
 		}
 	}
-	if v, err := Parse([]string{" num.partitions = 7 ", "auto.create.topics.enable=FALSE", "unclean.leader.election.enable=false"}); err != nil || v.NumPartitions != 7 || v.AutoCreateTopics {
-		t.Errorf("with spaces and upper case: Parse() = %+v, %v", v, err)
+	if v, err := parseValues([]string{" num.partitions = 7 ", "auto.create.topics.enable=FALSE", "unclean.leader.election.enable=false"}); err != nil || v.NumPartitions != 7 || v.AutoCreateTopics {
+		t.Errorf("with spaces and upper case: parseValues() = %+v, %v", v, err)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestParseEnforcesLimits(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := rapid.SampledFrom(table).Draw(t, "setting")
 		n := rapid.OneOf(rapid.Int64(), rapid.Int64Range(-3, 3), rapid.Int64Range(s.Max-2, s.Max), rapid.Just(s.Min)).Draw(t, "value")
-		v, err := Parse([]string{fmt.Sprintf("%s=%d", s.Name, n)})
+		v, err := parseValues([]string{fmt.Sprintf("%s=%d", s.Name, n)})
 		within := s.Type != boolean && s.Type != text && s.Type != list && n >= s.Min && n <= s.Max && (n != 0 || !slices.Contains(nonzero, s.Name))
 		if (err == nil) != within {
 			t.Fatalf("%s=%d, allowed %s: %v", s.Name, n, s.Allowed(), err)
@@ -289,4 +289,10 @@ func TestSuggestOffersOnlyCloseNames(t *testing.T) {
 			t.Errorf("Suggest(%q) = %q, want %q", name, got, want)
 		}
 	}
+}
+
+// parseValues applies assignments to the defaults.
+func parseValues(assignments []string) (Values, error) {
+	given, err := ParseMap(assignments)
+	return Defaults().With(given), err
 }

@@ -117,8 +117,8 @@ func TestExtremeValuesHaveTheirEffect(t *testing.T) {
 	} {
 		expected := Defaults()
 		want(&expected)
-		if got, err := Parse([]string{given}); err != nil || got != expected {
-			t.Errorf("%s: Parse() = %+v, %v,\nwant %+v", given, got, err, expected)
+		if got, err := parseValues([]string{given}); err != nil || got != expected {
+			t.Errorf("%s: parseValues() = %+v, %v,\nwant %+v", given, got, err, expected)
 		}
 	}
 }

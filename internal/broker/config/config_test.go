@@ -121,10 +121,11 @@ func TestKeysSharingAFieldDifferOnlyInUnit(t *testing.T) {
 		if s.Name == "compression.type" {
 			value = "gzip"
 		}
-		v, err := settings.Parse([]string{s.Name + "=" + value})
+		given, err := settings.ParseMap([]string{s.Name + "=" + value})
 		if err != nil {
 			t.Fatal(err)
 		}
+		v := settings.Defaults().With(given)
 		changed := ""
 		for i := range reflect.TypeFor[settings.Values]().NumField() {
 			if !reflect.ValueOf(v).Field(i).Equal(reflect.ValueOf(settings.Defaults()).Field(i)) {

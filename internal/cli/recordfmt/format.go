@@ -85,10 +85,7 @@ func ParseFormat(text string) (*Format, error) {
 	return f, nil
 }
 
-// Append appends the formatted record to dst.
-func (f *Format) Append(dst []byte, r *kgo.Record) []byte { return f.AppendDecoded(dst, r, nil, nil) }
-
-// AppendDecoded is Append for a record with a decoded key or value, each of which may be nil. JSON
+// AppendDecoded appends the formatted record to dst. Its decoded key and value may each be nil. JSON
 // has them beside the stored bytes. Other formats print them instead, unless decoding has failed.
 func (f *Format) AppendDecoded(dst []byte, r *kgo.Record, key, value *recordjson.Decoded) []byte {
 	if f.json {

@@ -35,7 +35,7 @@ func TestVectors(t *testing.T) {
 						fmt.Fprintf(&out, "error: %v\n", err)
 						continue
 					}
-					fmt.Fprintf(&out, "%q\n", f.Append(nil, r))
+					fmt.Fprintf(&out, "%q\n", f.AppendDecoded(nil, r, nil, nil))
 				}
 			case "parse":
 				text := d.Input
@@ -50,7 +50,7 @@ func TestVectors(t *testing.T) {
 				if r.Timestamp.IsZero() {
 					r.Timestamp = time.UnixMilli(0)
 				}
-				out.Write(JSON().Append(nil, r))
+				out.Write(JSON().AppendDecoded(nil, r, nil, nil))
 			}
 			return out.String()
 		})
@@ -85,7 +85,7 @@ func TestJSONIsLossless(t *testing.T) {
 		for range rapid.IntRange(0, 3).Draw(t, "headers") {
 			want.Headers = append(want.Headers, kgo.RecordHeader{Key: string(anyBytes("name", t)), Value: anyBytes("header", t)})
 		}
-		line := JSON().Append(nil, want)
+		line := JSON().AppendDecoded(nil, want, nil, nil)
 		if strings.IndexByte(string(line), '\n') != len(line)-1 {
 			t.Fatalf("JSON = %q, want one line", line)
 		}
@@ -96,7 +96,7 @@ func TestJSONIsLossless(t *testing.T) {
 		same := func(a, b []byte) bool { return (a == nil) == (b == nil) && string(a) == string(b) }
 		if !same(got.Key, want.Key) || !same(got.Value, want.Value) || !got.Timestamp.Equal(want.Timestamp) ||
 			!slices.EqualFunc(got.Headers, want.Headers, func(a, b kgo.RecordHeader) bool { return a.Key == b.Key && same(a.Value, b.Value) }) {
-			t.Fatalf("round trip of %s = %s", line, JSON().Append(nil, got))
+			t.Fatalf("round trip of %s = %s", line, JSON().AppendDecoded(nil, got, nil, nil))
 		}
 	})
 }
@@ -111,8 +111,8 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		again := new(kgo.Record)
-		text := JSON().Append(nil, r)
-		if err := (&Input{JSON: true}).Parse(text, again); err != nil || string(JSON().Append(nil, again)) != string(text) {
+		text := JSON().AppendDecoded(nil, r, nil, nil)
+		if err := (&Input{JSON: true}).Parse(text, again); err != nil || string(JSON().AppendDecoded(nil, again, nil, nil)) != string(text) {
 			t.Errorf("%q encodes to %s, which does not round-trip: %v", line, text, err)
 		}
 	})

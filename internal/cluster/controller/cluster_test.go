@@ -137,7 +137,7 @@ func (c *metadataCluster) leader() (leader *metadataNode) {
 // apply applies a command through the leader.
 func (c *metadataCluster) apply(command metadata.Command) {
 	c.t.Helper()
-	p, err := c.leader().m.ProposeAsync(command)
+	p, err := c.leader().m.submit(command, 0)
 	must(c.t, err)
 	c.until("the outcome", func() bool { return len(p.done) > 0 })
 	if o := <-p.done; o.err != nil || o.result.Rejected != nil {
@@ -154,7 +154,7 @@ func TestDeposedLeaderCatchesUpBySnapshot(t *testing.T) {
 	c.apply(topicCommand(0))
 	old := c.leader()
 	c.off = old.n
-	lost, err := old.m.ProposeAsync(topicCommand(1))
+	lost, err := old.m.submit(topicCommand(1), 0)
 	must(t, err)
 	next := c.leader()
 	c.apply(&metadata.DeleteTopic{Name: "topic-0", ID: topicCommand(0).ID})

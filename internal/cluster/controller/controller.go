@@ -145,7 +145,7 @@ func (m *Controller) WaitApplied(ctx context.Context, index seglog.Index) error 
 	}
 }
 
-// Propose applies a command and returns its result. It is ProposeAsync followed by Wait.
+// Propose applies a command and returns its result. It fails like Proposal.Wait.
 func (m *Controller) Propose(ctx context.Context, c metadata.Command) (metadata.Result, error) {
 	return m.ProposeOnce(ctx, c, 0)
 }
@@ -166,10 +166,8 @@ func (m *Controller) ProposeOnce(ctx context.Context, c metadata.Command, after 
 	return p.Wait(ctx)
 }
 
-// ProposeAsync submits a command. Commands are applied in submission order. If the replica is
-// closed it returns raftgroup.ErrStopped, and the command was not accepted.
-func (m *Controller) ProposeAsync(c metadata.Command) (*Proposal, error) { return m.submit(c, 0) }
-
+// submit queues a command. Commands are applied in submission order. If the replica is closed it
+// returns raftgroup.ErrStopped, and the command was not accepted.
 func (m *Controller) submit(c metadata.Command, after seglog.Index) (*Proposal, error) {
 	command := raftlog.EncodeCommand(seglog.KindCommand, metadata.Encode(c))
 	p := &Proposal{command: command, digest: sha256.Sum256(command), version: metadata.MinVersion(c), after: after, done: make(chan outcome, 1)}

@@ -1,7 +1,7 @@
 // Package controller is this node's replica of the metadata group: the raftgroup.StateMachine that
 // applies the commands of package metadata and publishes the result as a metadata.View.
 //
-// The path of a command: ProposeAsync queues it in call order. The loop proposes it, Raft commits
+// The path of a command: Propose queues it in call order. The loop proposes it, Raft commits
 // it, and the loop applies it, calls the Listener, publishes the View and completes the Proposal.
 //
 // A node that forwards a command to the leader and gets no response must retry, but the first

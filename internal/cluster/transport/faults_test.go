@@ -152,6 +152,7 @@ func TestHeartbeatsShareAFrame(t *testing.T) {
 	in := newFrameReader(there, kib)
 	in.expect = controlIn
 	f, err := in.next()
+	const heartbeatBytes = 8 + 1 + 8 + 8 + 8 + 8 + 1 // excluding its context
 	if err != nil || f.kind != kindHeartbeats || len(f.head) != 1000*heartbeatBytes {
 		t.Errorf("the first frame is of kind %d with %d bytes, %v", f.kind, len(f.head), err)
 	}

@@ -13,10 +13,9 @@ import (
 
 // Encoded sizes, in bytes, of the parts of a message's head.
 const (
-	messageBytes   = 8 + 1 + 1 + 8*8 + 4 + 4   // excluding context, entries and snapshot
-	entryBytes     = 1 + 8 + 8 + 4             // excluding its data
-	metaBytes      = 8 + 8 + 8 + 1 + 4*4       // snapshot metadata, excluding members
-	heartbeatBytes = 8 + 1 + 8 + 8 + 8 + 8 + 1 // excluding its context
+	messageBytes = 8 + 1 + 1 + 8*8 + 4 + 4 // excluding context, entries and snapshot
+	entryBytes   = 1 + 8 + 8 + 4           // excluding its data
+	metaBytes    = 8 + 8 + 8 + 1 + 4*4     // snapshot metadata, excluding members
 )
 
 // Message flags.

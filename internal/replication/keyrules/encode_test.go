@@ -27,7 +27,7 @@ var reencoders = []func(b []byte) ([]byte, error){
 		if f.gaps {
 			h.LastOffsetDelta = h.Count
 		}
-		return AppendKeysWithDigest(nil, h, keys, f.Counts, f.Digest), err
+		return AppendKeys(nil, h, keys, f.Counts, f.Digest), err
 	},
 }
 
@@ -86,15 +86,15 @@ func samples() [][]byte {
 		s.last.AppendTo(nil),
 		s.AppendTo(nil),
 		Duplicates{batch.Identity{ID: 7, Epoch: 1, First: 2, Last: 3}, NoOffset, Counts{}, Digest{}}.AppendTo(nil),
-		AppendKeys(nil, sampleHeader, []Key{{keyindex.Fingerprint{1}, 8, 0, 8}, {keyindex.Fingerprint{2}, 9, 2, 9}}, Counts{}),
+		AppendKeys(nil, sampleHeader, []Key{{keyindex.Fingerprint{1}, 8, 0, 8}, {keyindex.Fingerprint{2}, 9, 2, 9}}, Counts{}, Digest{}),
 		fullState(false).last.AppendTo(nil),
 		fullState(false).AppendTo(nil),
 		Duplicates{batch.Identity{ID: 7}, 5, sampleCounts, Digest{}}.AppendTo(nil),
-		AppendKeys(nil, sampleHeader, []Key{{Checksum: 8}}, sampleCounts),
+		AppendKeys(nil, sampleHeader, []Key{{Checksum: 8}}, sampleCounts, Digest{}),
 		fullState(true).last.AppendTo(nil),
 		fullState(true).AppendTo(nil),
 		Duplicates{batch.Identity{ID: 7}, 5, sampleCounts, sampleDigest}.AppendTo(nil),
-		AppendKeysWithDigest(nil, sampleHeader, []Key{{Checksum: 8}}, sampleCounts, sampleDigest),
+		AppendKeys(nil, sampleHeader, []Key{{Checksum: 8}}, sampleCounts, sampleDigest),
 	}
 }
 

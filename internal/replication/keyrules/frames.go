@@ -134,16 +134,11 @@ const (
 
 // AppendKeys appends the payload of the keys frame for the batch with header h to dst, and returns
 // the result. The batch must be as it will be stored, with its offset and timestamps. added is
-// Verdict.Added. counts must be zero below cluster version 3.
+// Verdict.Added. counts must be zero below cluster version 3. A zero digest is left out.
 //
 //	flags u8, the batch's base offset i64 and CRC u32, with flagCounts: four counts i64,
 //	with flagDigest: digest [16], keys by offset {fingerprint [16], checksum u32, offset delta i32}
-func AppendKeys(dst []byte, h batch.Header, added []Key, counts Counts) []byte {
-	return AppendKeysWithDigest(dst, h, added, counts, Digest{})
-}
-
-// AppendKeysWithDigest is AppendKeys for a frame with a digest, unless that is zero.
-func AppendKeysWithDigest(dst []byte, h batch.Header, added []Key, counts Counts, digest Digest) []byte {
+func AppendKeys(dst []byte, h batch.Header, added []Key, counts Counts, digest Digest) []byte {
 	if len(added) > min(MaxKeysPerBatch, int(h.Count)) {
 		invariant.Bug("keys frame with %d keys for %d records", len(added), h.Count)
 	}

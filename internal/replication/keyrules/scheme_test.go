@@ -132,7 +132,7 @@ func TestKeysPerBatchAreLimited(t *testing.T) {
 	}
 	h := batch.PutHeader(b, MaxKeysPerBatch, 0)
 	k, err := s.Scheme().ExtractBatch(&testCodecs, b, h)
-	if err != nil || k.TooMany || k.Bytes() != KeysBytesMax(h.Count) || len(AppendKeys(nil, h, k.List, Counts{Stored: 1})) != keysHeaderBytes+countsBytes+MaxKeysPerBatch*keyBytes {
+	if err != nil || k.TooMany || k.Bytes() != KeysBytesMax(h.Count) || len(AppendKeys(nil, h, k.List, Counts{Stored: 1}, Digest{})) != keysHeaderBytes+countsBytes+MaxKeysPerBatch*keyBytes {
 		t.Fatalf("at the limit: %d keys in %d bytes, error %v", len(k.List), k.Bytes(), err)
 	}
 	for i, first := range k.firsts {

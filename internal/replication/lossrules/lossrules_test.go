@@ -122,7 +122,7 @@ func TestRewindAndReplayKeepTheCounts(t *testing.T) {
 	}
 	change := keyrules.Change{Settings: keyrules.Settings{By: keyrules.ByKey, Partitions: 2, Window: time.Hour, KeysMax: 10}}
 	h := batch.Header{ProducerID: -1, Count: 1}
-	keys := seglog.Entry{Kind: seglog.KindKeys, Data: keyrules.AppendKeys(nil, h, nil, keyrules.Counts{Unchecked: 1})}
+	keys := seglog.Entry{Kind: seglog.KindKeys, Data: keyrules.AppendKeys(nil, h, nil, keyrules.Counts{Unchecked: 1}, keyrules.Digest{})}
 	duplicates := func(sequence batch.Sequence) seglog.Entry {
 		id := batch.Identity{ID: 7, First: sequence, Last: sequence}
 		frame := keyrules.Duplicates{Identity: id, Response: keyrules.NoOffset, Counts: keyrules.Counts{Duplicate: 1}}

@@ -36,7 +36,7 @@ func FuzzApply(f *testing.F) {
 	enable, _ := keyrules.NewState().Reconfigure(keyrules.Settings{By: keyrules.ByKey, Window: time.Hour, KeysMax: 1}, 1, 0, new(testHost).NewKeySecret)
 	keyed := recordsOf(7, 0, "a=1")
 	h, _ := batch.ParseHeader(keyed)
-	f.Add(keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, make([]keyrules.Key, 1), keyrules.Counts{Stored: 1}), keyed)
+	f.Add(keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, make([]keyrules.Key, 1), keyrules.Counts{Stored: 1}, keyrules.Digest{}), keyed)
 	f.Add(keyed, keyrules.Duplicates{Identity: batch.Identity{ID: 8}}.AppendTo(raftlog.EncodeCommand(seglog.KindDuplicates, nil)))
 	f.Add(keyed, raftlog.EncodeCommand(seglog.KindKeySettings, enable.AppendTo(nil)))
 	copies := keyrules.Duplicates{Identity: batch.Identity{ID: 8}, Response: NoOffset, Counts: keyrules.Counts{Duplicate: 1}}

@@ -326,7 +326,7 @@ func (sm *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, 
 		}
 
 		h, _ := batch.ParseHeader(data)
-		frame := keyrules.AppendKeysWithDigest(raftlog.EncodeCommand(seglog.KindKeys, nil), h, v.Added, counts, digest)
+		frame := keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, v.Added, counts, digest)
 		sm.addToProposal(frame, inFlight{base: sm.next, next: sm.next, keysFrame: true})
 	}
 

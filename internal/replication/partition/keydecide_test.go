@@ -360,7 +360,7 @@ func TestKeysFrameOfAnotherBatchTakesTheReplicaOffline(t *testing.T) {
 		batch.SetOffsetAndTerm(other, 1, sm.raft.Term())
 		batch.SetOffsetAndTerm(stored, 1, sm.raft.Term())
 		h, _ := batch.ParseHeader(other)
-		frame := keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, make([]keyrules.Key, 1), keyrules.Counts{Stored: 1})
+		frame := keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, make([]keyrules.Key, 1), keyrules.Counts{Stored: 1}, keyrules.Digest{})
 		if _, err := sm.raft.Propose([]*pb.Entry{{Data: frame}, {Data: stored}}); err != nil {
 			t.Error(err)
 		}
