@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"math/rand/v2"
 	"os"
@@ -26,22 +25,37 @@ import (
 
 // Cluster is several nodes, each with its own file system. It must run in a synctest bubble.
 type Cluster struct {
-	T         *testing.T
-	Net       *memnet.Network
-	Founders  []string
+	T   *testing.T
+	Net *memnet.Network
+
+	// Start reads these, so a test may change them for a stopped node.
+	Founders  []string // peer addresses
 	FS        []vfs.FS
-	mu        sync.Mutex
-	Nodes     []*Node // nil if stopped; written with mu held
-	Boots     []byte  // boot ID of each machine
+	Boots     []byte // boot ID of each machine
 	Configure func(*node.Config)
-	Clocks    [7]SkewedClock
 	Logs      []logtest.Buffer // if not nil, collects each node's log
+
+	Clocks [7]SkewedClock
+
+	mu    sync.Mutex
+	Nodes []*Node // nil if stopped; written with mu held
 }
 
 // SkewedClock is a wall clock that a test can step.
 type SkewedClock struct{ Ahead atomic.Int64 }
 
+// Now implements raftgroup.Clock.
 func (c *SkewedClock) Now() time.Time { return time.Now().Add(time.Duration(c.Ahead.Load())) }
+
+// NewCluster returns a stopped cluster of count founders with empty disks.
+func NewCluster(t *testing.T, count int) *Cluster {
+	c := &Cluster{T: t, Net: memnet.New(), Nodes: make([]*Node, count), Boots: make([]byte, count)}
+	for i := range count {
+		c.Founders = append(c.Founders, fmt.Sprintf("node%d:9192", i+1))
+		c.FS = append(c.FS, memfs.New())
+	}
+	return c
+}
 
 // StartCluster bootstraps a cluster. The test must call StopAll.
 func StartCluster(t *testing.T, count int) *Cluster {
@@ -49,58 +63,58 @@ func StartCluster(t *testing.T, count int) *Cluster {
 	return StartClusterWith(t, count, nil)
 }
 
-// StartClusterWith is StartCluster with Cluster.configure set from the first start.
+// StartClusterWith is StartCluster with Cluster.Configure set from the first start.
 func StartClusterWith(t *testing.T, count int, configure func(*node.Config)) *Cluster {
 	t.Helper()
-	c := &Cluster{T: t, Net: memnet.New(), FS: make([]vfs.FS, count), Nodes: make([]*Node, count), Boots: make([]byte, count)}
+	c := NewCluster(t, count)
 	c.Configure = configure
-	for i := range count {
-		c.Founders = append(c.Founders, fmt.Sprintf("node%d:9192", i+1))
-		c.FS[i] = memfs.New()
-	}
 	c.StartAll()
 	return c
 }
 
+// StartAll starts all nodes at once.
 func (c *Cluster) StartAll() {
 	c.T.Helper()
-	var all sync.WaitGroup
-	for i := range c.Nodes {
-		all.Go(func() {
-			if err := c.Start(i); err != nil {
-				c.T.Errorf("node %d: %v", i+1, err)
-			}
-		})
-	}
-	all.Wait()
-	if c.T.Failed() {
-		c.T.FailNow()
-	}
+	c.MustRestart(Numbers(0, len(c.Nodes))...)
 }
 
-// Start starts a node; i counts from 0.
+// Start starts node i as a founder, and gives up after a minute.
 func (c *Cluster) Start(i int) error {
 	address := c.Founders[i]
 	c.Net.Reconnect(address)
 	cfg := Config
-	cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.Founders, address, c.Net.Listen(address)
-	cfg.Host, cfg.Port = fmt.Sprintf("kafka%d", i+1), 9092
+	cfg.Founders = c.Founders
+	cfg.PeerAddress = address
+	cfg.PeerListener = c.Net.Listen(address)
+	cfg.Host = fmt.Sprintf("kafka%d", i+1)
+	cfg.Port = 9092
 	if c.Configure != nil {
 		c.Configure(&cfg)
 	}
+
 	e := Env(c.T, c.FS[i], c.Boots[i])
-	e.Dial, e.Clock = c.Net.Dialer(address), &c.Clocks[i]
+	e.Dial = c.Net.Dialer(address)
+	e.Clock = &c.Clocks[i]
 	if c.Logs != nil {
 		e.Logger = slog.New(slog.NewTextHandler(&c.Logs[i], nil))
 	}
-	if out, ok := os.LookupEnv("NODE_TEST_LOG"); ok && out != "" {
-		e.Logger = slog.New(slog.NewTextHandler(io.Writer(os.Stderr), nil)).With("on", i+1)
-	}
+	return c.open(i, e, cfg)
+}
+
+func (c *Cluster) open(i int, e node.Env, cfg node.Config) error {
+	showLogIfAsked(&e, i+1)
 	ctx, cancel := context.WithTimeout(c.T.Context(), time.Minute)
 	defer cancel()
+
 	n, err := OpenWithMover(ctx, e, cfg)
 	c.Set(i, n)
 	return err
+}
+
+func showLogIfAsked(e *node.Env, name any) {
+	if os.Getenv("NODE_TEST_LOG") != "" {
+		e.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("on", name)
+	}
 }
 
 // NodeAt returns node i, or nil, while other goroutines may start and stop it.
@@ -118,11 +132,13 @@ func (c *Cluster) Set(i int, n *Node) (before *Node) {
 	return before
 }
 
+// Stop closes node i without draining it.
 func (c *Cluster) Stop(i int) {
 	c.T.Helper()
 	Close(c.T, c.Set(i, nil))
 }
 
+// StopAll stops all running nodes at once.
 func (c *Cluster) StopAll() {
 	c.T.Helper()
 	var all sync.WaitGroup
@@ -163,7 +179,8 @@ func (c *Cluster) RestartWith(odd int, change func(*settings.Values)) {
 	c.T.Helper()
 	c.StopAll()
 	c.Configure = func(cfg *node.Config) {
-		cfg.Settings.RetentionInterval, cfg.Settings.ProducerExpiryInterval = time.Second, time.Second
+		cfg.Settings.RetentionInterval = time.Second
+		cfg.Settings.ProducerExpiryInterval = time.Second
 		if slices.Index(c.Founders, cfg.PeerAddress) < odd {
 			change(&cfg.Settings)
 		}
@@ -176,6 +193,7 @@ func (c *Cluster) CrashAll(powerLoss bool) {
 	for _, address := range c.Founders {
 		c.Net.Isolate(address)
 	}
+
 	for i := range c.Nodes {
 		disk := c.FS[i].(*memfs.FS).CrashClone(0, nil)
 		if c.Kill(i); powerLoss {
@@ -212,25 +230,29 @@ func (c *Cluster) Roles() (leader, follower, third int) {
 func (c *Cluster) StartAt(i int, address string, seeds ...string) (fatal <-chan error, err error) {
 	c.mu.Lock()
 	if i == len(c.Nodes) {
-		c.Nodes, c.FS, c.Boots = append(c.Nodes, nil), append(c.FS, memfs.New()), append(c.Boots, 0)
+		c.Nodes = append(c.Nodes, nil)
+		c.FS = append(c.FS, memfs.New())
+		c.Boots = append(c.Boots, 0)
 	}
+
 	e := Env(c.T, c.FS[i], c.Boots[i])
 	c.mu.Unlock()
+
 	failed := make(chan error, 1)
-	e.Dial, e.Clock, e.Fatal = c.Net.Dialer(address), &c.Clocks[i], func(err error) { failed <- err }
-	if os.Getenv("NODE_TEST_LOG") != "" {
-		e.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("on", i+1)
-	}
+	e.Dial = c.Net.Dialer(address)
+	e.Clock = &c.Clocks[i]
+	e.Fatal = func(err error) { failed <- err }
+
 	c.Net.Reconnect(address)
 	cfg := Config
-	cfg.Host, cfg.Join, cfg.PeerAddress, cfg.PeerListener = fmt.Sprintf("kafka%d", i+1), seeds, address, c.Net.Listen(address)
-	ctx, cancel := context.WithTimeout(c.T.Context(), time.Minute)
-	defer cancel()
-	n, err := OpenWithMover(ctx, e, cfg)
-	c.Set(i, n)
-	return failed, err
+	cfg.Host = fmt.Sprintf("kafka%d", i+1)
+	cfg.Join = seeds
+	cfg.PeerAddress = address
+	cfg.PeerListener = c.Net.Listen(address)
+	return failed, c.open(i, e, cfg)
 }
 
+// MustStartAt is StartAt for a start that must succeed.
 func (c *Cluster) MustStartAt(i int, address string, seeds ...string) (fatal <-chan error) {
 	c.T.Helper()
 	fatal, err := c.StartAt(i, address, seeds...)
@@ -240,6 +262,7 @@ func (c *Cluster) MustStartAt(i int, address string, seeds ...string) (fatal <-c
 	return fatal
 }
 
+// MustRestart starts stopped nodes at once, since each may wait for the others.
 func (c *Cluster) MustRestart(nodes ...int) {
 	c.T.Helper()
 	var all sync.WaitGroup
@@ -255,13 +278,15 @@ func (c *Cluster) MustRestart(nodes ...int) {
 	}
 }
 
+// CopyOf returns a copy of node i's disk, with its unsynced data.
 func (c *Cluster) CopyOf(i int) vfs.FS { return c.FS[i].(*memfs.FS).KillClone() }
 
 // CopyTo returns a stopped cluster on copies of c's directories, at other addresses of c's network.
 func (c *Cluster) CopyTo(prefix string) *Cluster {
 	copies := &Cluster{T: c.T, Net: c.Net, Nodes: make([]*Node, len(c.Nodes)), Boots: slices.Clone(c.Boots)}
 	for i := range c.Nodes {
-		copies.Founders, copies.FS = append(copies.Founders, fmt.Sprintf("%s%d:9192", prefix, i+1)), append(copies.FS, c.CopyOf(i))
+		copies.Founders = append(copies.Founders, fmt.Sprintf("%s%d:9192", prefix, i+1))
+		copies.FS = append(copies.FS, c.CopyOf(i))
 	}
 	return copies
 }

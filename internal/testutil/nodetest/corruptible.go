@@ -40,12 +40,16 @@ func RunCorruptibleWith(t *testing.T, configure func(*node.Config), test func(t 
 		c.StopAll()
 		c.Logs = make([]logtest.Buffer, 3)
 		c.Configure = func(cfg *node.Config) {
-			cfg.Settings.SegmentEntries, cfg.Settings.LeaderBalanceInterval = 8, 2*time.Second
+			cfg.Settings.SegmentEntries = 8
+			cfg.Settings.LeaderBalanceInterval = 2 * time.Second
 			configure(cfg)
 		}
 		c.StartAll()
 		defer c.StopAll()
-		c.Topic = c.Create(0, node.NewTopic{Name: "payments", Partitions: -1, Replication: -1, Assignment: [][]int32{{1, 2, 3}}})
+
+		c.Topic = c.Create(0, node.NewTopic{
+			Name: "payments", Partitions: -1, Replication: -1, Assignment: [][]int32{{1, 2, 3}},
+		})
 		c.ID = ProducerID(t, c.Nodes[0])
 		c.AwaitLeader(0)
 		c.Produce(30)
@@ -54,15 +58,20 @@ func RunCorruptibleWith(t *testing.T, configure func(*node.Config), test func(t 
 	})
 }
 
+// AwaitLeader waits until one of these nodes leads the partition.
 func (c *Corruptible) AwaitLeader(nodes ...int) {
 	c.T.Helper()
-	Eventually(c.T, fmt.Sprint("a leader among ", nodes), func() bool { return slices.Contains(nodes, c.Leader(c.Topic, 0)) })
+	Eventually(c.T, fmt.Sprint("a leader among ", nodes), func() bool {
+		return slices.Contains(nodes, c.Leader(c.Topic, 0))
+	})
 }
 
+// Produce stores count batches with acks=all, and checks their offsets.
 func (c *Corruptible) Produce(count int) {
 	c.T.Helper()
 	for range count {
-		if a := ProduceAt(c.T, c.Nodes[c.Leader(c.Topic, 0)], c.Topic, 0, c.ID, c.Next); a.Err != nil || int32(a.Base) != c.Next {
+		a := ProduceAt(c.T, c.Nodes[c.Leader(c.Topic, 0)], c.Topic, 0, c.ID, c.Next)
+		if a.Err != nil || int32(a.Base) != c.Next {
 			c.T.Fatalf("batch %d: %+v", c.Next, a)
 		}
 		c.Next++
@@ -73,7 +82,8 @@ func (c *Corruptible) Produce(count int) {
 func (c *Corruptible) CorruptLeader(disks []vfs.FS, k int) {
 	c.T.Helper()
 	leader := c.Leader(c.Topic, 0)
-	if err := ReadAt(c.Nodes[leader], c.Topic, FlipFirstRecord(c.T, disks[leader], k)); !errors.Is(err, partition.ErrCorrupt) {
+	err := ReadAt(c.Nodes[leader], c.Topic, FlipFirstRecord(c.T, disks[leader], k))
+	if !errors.Is(err, partition.ErrCorrupt) {
 		c.T.Fatalf("read of the corrupt batch = %v, want ErrCorrupt", err)
 	}
 }
@@ -87,6 +97,7 @@ func (c *Corruptible) FailPatches(i int) {
 	for _, name := range logs[:len(logs)-1] {
 		sealed = append(sealed, errfs.Fault{Kinds: []errfs.Kind{errfs.OpWrite}, Path: name, Errno: syscall.EIO})
 	}
+
 	faults.Set(sealed...)
 	c.FS[i] = errfs.Wrap(c.FS[i], faults)
 }
@@ -115,6 +126,7 @@ func (c *Corruptible) AwaitFaults(offline, corrupt []int32) {
 			if n == nil {
 				return false
 			}
+
 			l := n.Leadership(c.Topic, 0)
 			return !slices.Equal(l.Offline, offline) || !slices.Equal(l.Corrupt, corrupt) ||
 				(n.Stats().CorruptReplicas == 1) != slices.Contains(corrupt, n.NodeID())

@@ -15,11 +15,13 @@ import (
 )
 
 // Stride is the distance between the operations that are tested, starting at a random one.
-var Stride = flag.Int("node.stride", 4*CrashStride, "in the longer tests, crash at or fail only every n-th operation; 1 tests all")
+var Stride = flag.Int("node.stride", 4*CrashStride,
+	"in the longer tests, crash at or fail only every n-th operation; 1 tests all")
 
 // OnOp calls a function before each operation and injects nothing.
 type OnOp func(errfs.Op)
 
+// Inject implements errfs.Injector.
 func (f OnOp) Inject(op errfs.Op) error { f(op); return nil }
 
 func (f OnOp) String() string { return "watch" }
@@ -34,28 +36,24 @@ type DiskFiller struct {
 func (w *DiskFiller) Fill(t *testing.T, left int64) {
 	t.Helper()
 	free, _, err := w.Mem.Space("/")
-	if err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, err)
+
 	name := fmt.Sprint("foreign-", len(w.foreign))
 	w.foreign = append(w.foreign, name)
 	file, err := w.Mem.Create(name)
 	if err == nil {
 		err = errors.Join(file.Allocate(free-left), file.Close())
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, err)
 }
 
-// Clear removes the files of fill.
+// Clear removes the files of Fill.
 func (w *DiskFiller) Clear(t *testing.T) {
 	t.Helper()
 	for _, name := range w.foreign {
-		if err := w.Mem.Remove(name); err != nil {
-			t.Fatal(err)
-		}
+		MustSucceed(t, w.Mem.Remove(name))
 	}
+
 	w.foreign = nil
 }
 
@@ -66,6 +64,7 @@ type FillsUp struct {
 	Until   time.Time
 }
 
+// Inject implements errfs.Injector.
 func (f *FillsUp) Inject(op errfs.Op) error {
 	needsSpace := slices.Contains([]errfs.Kind{errfs.OpCreate, errfs.OpWrite, errfs.OpAllocate}, op.Kind)
 	if needsSpace && time.Now().Before(f.Until) && f.allowed.Add(-1) < 0 {
@@ -76,8 +75,10 @@ func (f *FillsUp) Inject(op errfs.Op) error {
 
 func (*FillsUp) String() string { return "fills up" }
 
+// WasFull reports whether an operation has failed.
 func (f *FillsUp) WasFull() bool { return f.allowed.Load() < 0 }
 
+// FillsUpAfter returns a disk that is full after some operations, until 5 s from now.
 func FillsUpAfter(operations int64) *FillsUp {
 	f := &FillsUp{Until: time.Now().Add(5 * time.Second)}
 	f.allowed.Store(operations)

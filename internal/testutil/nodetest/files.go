@@ -26,6 +26,7 @@ const (
 	OrderName  = "recovery"
 )
 
+// DirOn returns the data directory on a disk, without opening it.
 func DirOn(fs vfs.FS, boot byte) *datadir.Dir {
 	return &datadir.Dir{
 		FS: fs, Path: Config.Dir, Boot: [16]byte{boot},
@@ -39,6 +40,7 @@ func ReplayedDir(t *testing.T, fs vfs.FS, boot byte) *datadir.Dir {
 	d := DirOn(fs, boot)
 	_, err := d.OpenState()
 	MustSucceed(t, err)
+
 	d.State.Claim()
 	_, err = raftlog.ReplayWAL(d.State, d.GroupDir)
 	MustSucceed(t, err)
@@ -48,21 +50,18 @@ func ReplayedDir(t *testing.T, fs vfs.FS, boot byte) *datadir.Dir {
 // GroupDirs returns the directories of all Raft groups except the metadata group.
 func GroupDirs(t testing.TB, fs vfs.FS) []string {
 	t.Helper()
-	names, err := fs.List(filepath.Join(Config.Dir, "groups"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	names, err := fs.List(filepath.Join(Config.Dir, GroupsName))
+	MustSucceed(t, err)
 	return names[1:]
 }
 
 // FilesOf returns the paths of a Raft group's files that end in suffix.
 func FilesOf(t testing.TB, fs vfs.FS, group seglog.GroupID, suffix string) []string {
 	t.Helper()
-	dir := filepath.Join(Config.Dir, "groups", fmt.Sprintf("%016x", uint64(group)))
+	dir := filepath.Join(Config.Dir, GroupsName, fmt.Sprintf("%016x", uint64(group)))
 	names, err := fs.List(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, err)
+
 	var found []string
 	for _, name := range names {
 		if strings.HasSuffix(name, suffix) {
@@ -72,23 +71,22 @@ func FilesOf(t testing.TB, fs vfs.FS, group seglog.GroupID, suffix string) []str
 	return found
 }
 
+// Content returns the bytes of a file of at most 1 MiB.
 func Content(t testing.TB, fsys vfs.FS, name string) []byte {
 	t.Helper()
 	file, err := fsys.Open(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, err)
+
 	size, err := file.Size()
 	if err != nil || size > 1<<20 {
 		t.Fatalf("%s: %d bytes, %v", name, size, err)
 	}
+
 	b := make([]byte, size)
 	if _, err := file.ReadAt(b, 0); err != nil {
 		t.Fatal(err)
 	}
-	if err := file.Close(); err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, file.Close())
 	return b
 }
 
@@ -96,9 +94,8 @@ func Content(t testing.TB, fsys vfs.FS, name string) []byte {
 func Listing(t testing.TB, fs vfs.FS, dir string) string {
 	t.Helper()
 	names, err := fs.List(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, err)
+
 	var all strings.Builder
 	for _, name := range names {
 		path := filepath.Join(dir, name)
@@ -117,20 +114,16 @@ func RewriteFile(t testing.TB, fs vfs.FS, name string, f func([]byte) []byte) {
 	t.Helper()
 	b := f(bytes.Clone(Content(t, fs, name)))
 	file, err := fs.Open(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, err)
+
 	_, err = file.WriteAt(b, 0)
-	if err = errors.Join(err, file.Truncate(int64(len(b))), file.SyncData(), file.Close()); err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, errors.Join(err, file.Truncate(int64(len(b))), file.SyncData(), file.Close()))
 }
 
+// RemoveFirst removes the first file of Raft group 1 that ends in suffix.
 func RemoveFirst(t *testing.T, fs vfs.FS, suffix string) {
 	t.Helper()
-	if err := fs.Remove(FilesOf(t, fs, 1, suffix)[0]); err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, fs.Remove(FilesOf(t, fs, 1, suffix)[0]))
 }
 
 // CorruptBatch flips a bit in the nth batch of the first segment of a topic's partition 0.
@@ -141,6 +134,7 @@ func CorruptBatch(t *testing.T, fs vfs.FS, topic *metadata.Topic, nth int) {
 		for range nth + 1 {
 			at += bytes.Index(b[at:], []byte("record")) + 1
 		}
+
 		b[at] ^= 1
 		return b
 	})
@@ -153,7 +147,8 @@ func FlipFirstRecord(t *testing.T, fs vfs.FS, k int) (offset batch.Offset) {
 	RewriteFile(t, fs, FilesOf(t, fs, 1, ".log")[k], func(b []byte) []byte {
 		at := bytes.Index(b, []byte("ecord")) - 1
 		h, _ := batch.ParseHeader(b[at-batch.HeaderSize:])
-		b[at], offset = b[at]^1, h.BaseOffset
+		b[at] = b[at] ^ 1
+		offset = h.BaseOffset
 		return b
 	})
 	return offset
@@ -174,12 +169,14 @@ func FlipInLog(t *testing.T, fs vfs.FS, text string, distance int) {
 // InKeysFrame is the distance from the value of a batch's first record to the keys frame before it.
 const InKeysFrame = -batch.HeaderSize - 15
 
+// FlipRuns flips a bit in each key run of Raft group 1.
 func FlipRuns(t *testing.T, fs vfs.FS) {
 	t.Helper()
 	runs := FilesOf(t, fs, 1, ".keys")
 	if len(runs) == 0 {
 		t.Fatal("the partition has no key run")
 	}
+
 	for _, name := range runs {
 		RewriteFile(t, fs, name, func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
 	}

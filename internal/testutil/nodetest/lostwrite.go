@@ -13,11 +13,13 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
+// NewestRecord is the text that ProduceNewest stores.
 const NewestRecord = "the newest record"
 
 // DiskCorruption changes a file that has NewestRecord at a position.
 type DiskCorruption func(b []byte, at int, inWAL bool) []byte
 
+// DiskCorruptions are the ways in which a disk loses its newest write, by name.
 var DiskCorruptions = map[string]DiskCorruption{
 	"flipped bit": func(b []byte, at int, _ bool) []byte { b[at] ^= 1; return b },
 	"lost write": func(b []byte, at int, inWAL bool) []byte {
@@ -37,17 +39,21 @@ func CorruptNewest(t *testing.T, fs vfs.FS, corrupt DiskCorruption, segments boo
 	if segments {
 		files = FilesOf(t, fs, 1, ".log")
 	}
-	dir, found := filepath.Join(Config.Dir, wal.DirName), false
+
+	dir := filepath.Join(Config.Dir, wal.DirName)
+	found := false
 	names, _ := fs.List(dir)
 	for _, name := range names {
 		files = append(files, filepath.Join(dir, name))
 	}
+
 	for _, name := range files {
 		RewriteFile(t, fs, name, func(b []byte) []byte {
 			at := bytes.Index(b, []byte(NewestRecord))
 			if at < 0 {
 				return b
 			}
+
 			found = true
 			return corrupt(b, at, filepath.Dir(name) == dir)
 		})
@@ -80,13 +86,17 @@ func RunWithFollowerThatLostEntry(t *testing.T, test func(*testing.T, *Corruptib
 		// Node 3 stays in the metadata group, but its replica gets nothing from node 1.
 		release := c.Net.Hold(c.Founders[0], c.Founders[2])
 		c.ProduceNewest()
+
 		disk := c.FS[1].(*memfs.FS).CrashClone(0, nil)
 		c.Kill(1)
 		c.FS[1] = disk
 		c.Boots[1]++
 		CorruptNewest(t, c.FS[1], DiskCorruptions["lost write"], true)
+
 		started := c.StartUnlessCorrupt(1)
-		Eventually(t, "node 2 finds its loss", func() bool { return c.Logs[1].Count("commit index is past the end of the log") > 0 })
+		Eventually(t, "node 2 finds its loss", func() bool {
+			return c.Logs[1].Count("commit index is past the end of the log") > 0
+		})
 		c.Kill(0)
 		release()
 		started()

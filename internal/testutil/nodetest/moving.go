@@ -17,7 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// MovingPartition is a partition with one idempotent producer, in a cluster at version 2.
+// MovingPartition is a partition with one idempotent producer.
 type MovingPartition struct {
 	*Cluster
 	ID       metadata.PartitionID
@@ -32,13 +32,7 @@ func WithMovingPartition(t *testing.T, nodes []int32, test func(*testing.T, *Mov
 	synctest.Test(t, func(t *testing.T) {
 		c := StartCluster(t, 3)
 		defer c.StopAll()
-		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{nodes}})
-		m := &MovingPartition{
-			Cluster: c, ID: metadata.PartitionID{Topic: topic.ID}, Group: seglog.GroupID(topic.Partitions[0].Group),
-			Producer: ProducerID(t, c.Nodes[0]),
-		}
-		m.Write()
-		test(t, m)
+		test(t, c.newPartitionOn(nodes))
 	})
 }
 
@@ -48,21 +42,29 @@ func WithFiveNodes(t *testing.T, nodes []int32, test func(*MovingPartition)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := StartCluster(t, 5)
 		defer c.StopAll()
-		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{nodes}})
-		m := &MovingPartition{Cluster: c, ID: metadata.PartitionID{Topic: topic.ID}, Producer: ProducerID(t, c.Nodes[0])}
-		m.Group = seglog.GroupID(topic.Partitions[0].Group)
-		m.Write()
-		test(m)
+		test(c.newPartitionOn(nodes))
 	})
 }
 
 // WithPartitionOn creates a partition, and waits until all its replicas have two batches.
 func (c *Cluster) WithPartitionOn(nodes ...int32) *MovingPartition {
 	c.T.Helper()
-	topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{nodes}})
-	m := &MovingPartition{Cluster: c, ID: metadata.PartitionID{Topic: topic.ID}, Group: 1, Producer: ProducerID(c.T, c.Nodes[0])}
-	m.Write()
+	m := c.newPartitionOn(nodes)
 	m.AwaitSettled(nodes...)
+	return m
+}
+
+// newPartitionOn creates the topic payments and writes its first batch.
+func (c *Cluster) newPartitionOn(nodes []int32) *MovingPartition {
+	c.T.Helper()
+	topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{nodes}})
+	m := &MovingPartition{
+		Cluster:  c,
+		ID:       metadata.PartitionID{Topic: topic.ID},
+		Group:    seglog.GroupID(topic.Partitions[0].Group),
+		Producer: ProducerID(c.T, c.Nodes[0]),
+	}
+	m.Write()
 	return m
 }
 
@@ -70,17 +72,17 @@ func (c *Cluster) WithPartitionOn(nodes ...int32) *MovingPartition {
 func (m *MovingPartition) Current() *Node {
 	m.T.Helper()
 	n := m.Nodes[slices.IndexFunc(m.Nodes, func(n *Node) bool { return n != nil })]
-	if err := n.Metadata().ConfirmRetrying(m.T.Context()); err != nil {
-		m.T.Fatal(err)
-	}
+	MustSucceed(m.T, n.Metadata().ConfirmRetrying(m.T.Context()))
 	return n
 }
 
+// Topic returns the partition's topic from confirmed metadata.
 func (m *MovingPartition) Topic() *metadata.Topic {
 	topic, _ := m.Current().Topics().ByID(m.ID.Topic)
 	return topic
 }
 
+// Placement returns the partition's placement from confirmed metadata.
 func (m *MovingPartition) Placement() metadata.Placement { return m.Topic().Partitions[0].Placement() }
 
 // Write retries the latest batch and writes the next one. Both must get their own offsets.
@@ -95,6 +97,7 @@ func (m *MovingPartition) Write() {
 			if s.Acks = -1; !ok || p.Submit(s) != nil {
 				return false
 			}
+
 			ack := <-acks
 			if ack.Err == nil && ack.Base != batch.Offset(sequence) {
 				m.T.Fatalf("sequence %d is stored at offset %d", sequence, ack.Base)
@@ -113,14 +116,14 @@ func (m *MovingPartition) MoveTo(nodes ...int32) {
 	m.T.Helper()
 	move := metadata.Move{PartitionID: m.ID, Revision: m.Placement().Revision, Nodes: nodes}
 	result, err := m.Current().Metadata().Propose(m.T.Context(), &metadata.Reassign{Moves: []metadata.Move{move}})
-	if err = cmp.Or(err, result.Rejected); err != nil {
-		m.T.Fatal(err)
-	}
+	MustSucceed(m.T, cmp.Or(err, result.Rejected))
 }
 
 // Dirs returns the names of the partition's directories on node i, set aside or not.
 func (m *MovingPartition) Dirs(i int) []string {
-	return slices.DeleteFunc(GroupDirs(m.T, m.FS[i]), func(name string) bool { return !strings.Contains(name, datadir.GroupName(m.Group)) })
+	return slices.DeleteFunc(GroupDirs(m.T, m.FS[i]), func(name string) bool {
+		return !strings.Contains(name, datadir.GroupName(m.Group))
+	})
 }
 
 // AwaitSettled waits until the partition is on exactly these nodes, and checks that each running
@@ -131,12 +134,17 @@ func (m *MovingPartition) AwaitSettled(nodes ...int32) {
 		p := m.Topic().Partitions[0]
 		return p.Settled() && slices.Equal(p.Replicas, nodes)
 	})
+
 	m.Write()
 	topic := m.Topic()
+	running := slices.DeleteFunc(slices.Sorted(slices.Values(nodes)), func(id int32) bool {
+		return m.Nodes[id-1] == nil
+	})
 	for i, n := range m.Nodes {
 		if n == nil {
 			continue
 		}
+
 		id, _ := topic.Partitions[0].Placement().On(n.NodeID())
 		replicas := min(int(id), 1)
 		Eventually(m.T, fmt.Sprintf("node %d has %d replicas", i+1, replicas), func() bool {
@@ -144,19 +152,18 @@ func (m *MovingPartition) AwaitSettled(nodes ...int32) {
 			return open == (id != 0) && (!open || p.Status().HighWatermark == batch.Offset(m.Written)) &&
 				len(m.Dirs(i)) == replicas && n.Stats().Producers == int64(replicas)
 		})
+
 		Eventually(m.T, fmt.Sprintf("node %d sees the ISR", i+1), func() bool {
 			l := n.Leadership(topic, 0)
-			return l.Ready && len(l.Offline)+len(l.Corrupt) == 0 && slices.Equal(l.InSync, slices.DeleteFunc(slices.Sorted(slices.Values(nodes)),
-				func(node int32) bool { return m.Nodes[node-1] == nil }))
+			return l.Ready && len(l.Offline)+len(l.Corrupt) == 0 && slices.Equal(l.InSync, running)
 		})
 	}
 }
 
+// Restart starts the stopped node i.
 func (m *MovingPartition) Restart(i int) {
 	m.T.Helper()
-	if err := m.Start(i); err != nil {
-		m.T.Fatal(err)
-	}
+	MustSucceed(m.T, m.Start(i))
 }
 
 // ReturnEmpty starts nodes on empty disks, and waits until all Raft groups have grown back.
@@ -166,6 +173,7 @@ func (m *MovingPartition) ReturnEmpty(nodes ...int) {
 		m.FS[i] = memfs.New()
 		m.Restart(i)
 	}
+
 	Eventually(m.T, "all Raft groups are settled", func() bool {
 		view := m.Current().Topics()
 		quorum, _ := view.Placement(metadata.MetadataGroup)

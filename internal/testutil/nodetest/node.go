@@ -84,25 +84,40 @@ type clock struct{}
 
 func (clock) Now() time.Time { return time.Now() }
 
+// Env returns an environment that discards the log and fails the test on a fatal error. Another
+// boot than at the previous start means that the machine has restarted.
 func Env(t testing.TB, fs vfs.FS, boot byte) node.Env {
 	return node.Env{
-		FS: fs, Clock: clock{}, Random: rand.Reader, Boot: [16]byte{boot},
+		FS:     fs,
+		Clock:  clock{},
+		Random: rand.Reader,
+		Boot:   [16]byte{boot},
 		Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
 		Fatal:  func(err error) { t.Errorf("fatal: %v", err) },
 	}
 }
 
-var Config = node.Config{Dir: "var/data", Host: "127.0.0.1", Port: 9092, Settings: testSettings(), FindCommits: offline.CommitsBeyond}
+// Config is the default configuration of a node, with small limits. Change only copies of it.
+var Config = node.Config{
+	Dir:         "var/data",
+	Host:        "127.0.0.1",
+	Port:        9092,
+	Settings:    testSettings(),
+	FindCommits: offline.CommitsBeyond,
+}
 
 func testSettings() settings.Values {
 	v := settings.Defaults()
-	v.ProducersPerNode, v.ProducersPerPartition = 1000, 100
+	v.ProducersPerNode = 1000
+	v.ProducersPerPartition = 100
 	v.Retention = -1
-	v.DiskLowWaterBytes, v.DiskReserveBytes = 1<<20, 64<<10
+	v.DiskLowWaterBytes = 1 << 20
+	v.DiskReserveBytes = 64 << 10
 	v.WALBytes = 256 << 10
 	return v
 }
 
+// AtVersion1 makes a new cluster start at cluster version 1.
 func AtVersion1(cfg *node.Config) { cfg.Version1 = true }
 
 // SmallSegments makes a short test produce several segments and snapshots.
@@ -112,42 +127,43 @@ func SmallSegments() node.Config {
 	return cfg
 }
 
+// ShortSegments limits a segment to 16 entries.
 func ShortSegments(cfg *node.Config) { cfg.Settings.SegmentEntries = 16 }
 
-func WithSmallWAL(cfg *node.Config) { cfg.Settings.WALBytes, cfg.Settings.OffsetsPartitions = 2<<20, 1 }
+// WithSmallWAL sets a WAL of 2 MiB, and one partition for the committed offsets.
+func WithSmallWAL(cfg *node.Config) {
+	cfg.Settings.WALBytes = 2 << 20
+	cfg.Settings.OffsetsPartitions = 1
+}
 
+// Open starts a single node with Config. The test must close it.
 func Open(t testing.TB, fs vfs.FS, boot byte) *Node {
 	t.Helper()
 	n, err := TryOpen(t.Context(), Env(t, fs, boot), Config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, err)
 	return n
 }
 
+// OpenWith is Open with another configuration, at boot 1.
 func OpenWith(t testing.TB, fs vfs.FS, cfg node.Config) *Node {
 	t.Helper()
 	n, err := TryOpen(t.Context(), Env(t, fs, 1), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, err)
 	return n
 }
 
+// OpenWithLog is OpenWith for a node that writes its log to logs.
 func OpenWithLog(t testing.TB, fs vfs.FS, cfg node.Config, logs *logtest.Buffer) *Node {
 	t.Helper()
 	e := Env(t, fs, 1)
 	e.Logger = logs.Logger()
 	n, err := TryOpen(t.Context(), e, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, err)
 	return n
 }
 
+// Close closes a node, which must succeed.
 func Close(t testing.TB, n *Node) {
 	t.Helper()
-	if err := n.Close(); err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, n.Close())
 }

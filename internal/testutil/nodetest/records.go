@@ -19,10 +19,13 @@ import (
 	"github.com/oncemq/oncemq/internal/security"
 )
 
+// Acks receives the results of submissions. It needs a buffer for each of them.
 type Acks chan partition.Ack
 
+// ReleaseBuffer does nothing, because tests do not reuse their batches.
 func (Acks) ReleaseBuffer() {}
 
+// Done delivers a result.
 func (d Acks) Done(a partition.Ack) { d <- a }
 
 // Await waits up to a minute for a result.
@@ -37,15 +40,15 @@ func Await(t testing.TB, d Acks) partition.Ack {
 	}
 }
 
+// ProducerID returns a new producer ID for an anonymous client.
 func ProducerID(t testing.TB, n *Node) batch.ProducerID {
 	t.Helper()
 	id, err := n.ProducerIDFor(t.Context(), security.Anonymous)
-	if err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, err)
 	return id
 }
 
+// Text16KiB is the text of a large batch.
 var Text16KiB = strings.Repeat("0123456789abcdef", 1<<10)
 
 // Submission returns a single-record batch with the current time. d receives its result.
@@ -54,7 +57,10 @@ func Submission(t testing.TB, id batch.ProducerID, sequence batch.Sequence, d Ac
 	return SubmissionOf(t, id, sequence, d, "record")
 }
 
-func SubmissionOf(t testing.TB, id batch.ProducerID, sequence batch.Sequence, d Acks, text string) *partition.Submission {
+// SubmissionOf is Submission with text in place of the record's bytes.
+func SubmissionOf(
+	t testing.TB, id batch.ProducerID, sequence batch.Sequence, d Acks, text string,
+) *partition.Submission {
 	t.Helper()
 	b := append(make([]byte, batch.HeaderSize), text...)
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))
@@ -80,10 +86,12 @@ func KeyedBatch(numbers ...int) []byte {
 		body := r.AppendTo(nil)[1:] // without the length 0
 		b = append(binary.AppendVarint(b, int64(len(body))), body...)
 	}
+
 	batch.PutHeader(b, int32(len(numbers)), time.Now().UnixMilli())
 	return b
 }
 
+// Numbers returns the numbers from first to next-1.
 func Numbers(first, next int) (all []int) {
 	for number := first; number < next; number++ {
 		all = append(all, number)
@@ -91,15 +99,14 @@ func Numbers(first, next int) (all []int) {
 	return all
 }
 
+// Submit submits a batch to n's replica of partition 0, without waiting for the result.
 func Submit(t testing.TB, n *Node, topic *metadata.Topic, s *partition.Submission) {
 	t.Helper()
 	p, ok := n.Partition(topic.ID, 0)
 	if !ok {
 		t.Fatalf("topic %s has no partition 0 here", topic.Name)
 	}
-	if err := p.Submit(s); err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, p.Submit(s))
 }
 
 // SubmitTo submits a batch to a partition's replica on node i, and returns where its result arrives.
@@ -112,7 +119,8 @@ func (c *Cluster) SubmitTo(i int, topic *metadata.Topic, index int32, b []byte, 
 	}
 
 	result := make(Acks, 1)
-	MustSucceed(c.T, p.Submit(&partition.Submission{Batch: b, Header: header, Transaction: writer, Done: result, Acks: -1}))
+	s := &partition.Submission{Batch: b, Header: header, Transaction: writer, Done: result, Acks: -1}
+	MustSucceed(c.T, p.Submit(s))
 	return result
 }
 
@@ -125,23 +133,26 @@ func Produce(t testing.TB, n *Node, topic *metadata.Topic, id batch.ProducerID, 
 }
 
 // ProduceAt produces a single-record batch with acks=all and returns the result.
-func ProduceAt(t testing.TB, n *Node, topic *metadata.Topic, partition int32, id batch.ProducerID, sequence int32) partition.Ack {
+func ProduceAt(
+	t testing.TB, n *Node, topic *metadata.Topic, partition int32, id batch.ProducerID, sequence int32,
+) partition.Ack {
 	t.Helper()
 	p, ok := n.Partition(topic.ID, partition)
 	if !ok {
 		t.Fatalf("node %d has no replica of %s/%d", n.NodeID(), topic.Name, partition)
 	}
+
 	d := make(Acks, 1)
 	s := Submission(t, id, batch.Sequence(sequence), d)
 	s.Acks = -1
-	if err := p.Submit(s); err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, p.Submit(s))
 	return <-d
 }
 
 // FillAndTrim writes count single-record batches of one producer and moves the log start.
-func FillAndTrim(t *testing.T, n *Node, topic *metadata.Topic, count batch.Sequence, start batch.Offset) batch.ProducerID {
+func FillAndTrim(
+	t *testing.T, n *Node, topic *metadata.Topic, count batch.Sequence, start batch.Offset,
+) batch.ProducerID {
 	t.Helper()
 	id := ProducerID(t, n)
 	for i := range count {
@@ -149,6 +160,7 @@ func FillAndTrim(t *testing.T, n *Node, topic *metadata.Topic, count batch.Seque
 			t.Fatal(a.Err)
 		}
 	}
+
 	p, _ := n.Partition(topic.ID, 0)
 	Eventually(t, "all batches committed", func() bool { return p.Status().HighWatermark == batch.Offset(count) })
 	if _, err := p.DeleteRecords(t.Context(), start); err != nil {
@@ -161,14 +173,15 @@ func FillAndTrim(t *testing.T, n *Node, topic *metadata.Topic, count batch.Seque
 func CommitOffset(t *testing.T, n *Node, name string, topic *metadata.Topic, index int32, offset int64) {
 	t.Helper()
 	offsets, err := n.InternalTopic(t.Context(), metadata.OffsetsTopic)
-	if err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, err)
+
 	key := kmsg.OffsetCommitKey{Version: 1, Group: name, Topic: topic.Name, Partition: index}
 	var value []byte
 	if offset >= 0 {
-		value = (&kmsg.OffsetCommitValue{Version: 4, Offset: offset, TopicID: topic.ID, Metadata: "record"}).AppendTo(nil)
+		commit := kmsg.OffsetCommitValue{Version: 4, Offset: offset, TopicID: topic.ID, Metadata: "record"}
+		value = commit.AppendTo(nil)
 	}
+
 	b := record.Append(make([]byte, batch.HeaderSize), 0, key.AppendTo(nil), value)
 	d := make(Acks, 1)
 	Submit(t, n, offsets, &partition.Submission{Batch: b, Header: batch.PutHeader(b, 1, 1000), Done: d})
@@ -177,6 +190,7 @@ func CommitOffset(t *testing.T, n *Node, name string, topic *metadata.Topic, ind
 	}
 }
 
+// ReadAt reads one batch from n's replica of partition 0, and returns only the error.
 func ReadAt(n *Node, topic *metadata.Topic, offset batch.Offset) error {
 	p, _ := n.Partition(topic.ID, 0)
 	_, err := p.Read(nil, offset, 1, true)
@@ -190,10 +204,12 @@ func ReadAll(t testing.TB, n *Node, topic *metadata.Topic) (all []byte, offsets 
 	if !ok {
 		t.Fatalf("topic %s has no partition 0 here", topic.Name)
 	}
+
 	all, err := p.Read(nil, p.Status().LogStart, 1<<30, true)
 	if err != nil {
 		t.Fatalf("read %s: %v", topic.Name, err)
 	}
+
 	for left := all; len(left) > 0; left = left[12+binary.BigEndian.Uint32(left[8:]):] {
 		offsets = append(offsets, batch.Offset(binary.BigEndian.Uint64(left)))
 	}

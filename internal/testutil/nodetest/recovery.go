@@ -13,20 +13,28 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
+// OfflineEnv is Env for the commands that work on a stopped node.
 func OfflineEnv(fs vfs.FS, boot byte) offline.Env { return offline.Env{FS: fs, Boot: [16]byte{boot}} }
 
+// Confirmed accepts any plan of offline.DiscardCorrupt.
 func Confirmed(offline.DiscardPlan) error { return nil }
 
+// ConfirmedWAL accepts any plan of offline.DiscardWAL.
 func ConfirmedWAL(offline.WALDiscardPlan) error { return nil }
 
+// Lose returns the arguments of a recovery that gives up these nodes.
 func Lose(nodes ...int32) adminapi.RecoverArguments { return adminapi.RecoverArguments{Lost: nodes} }
 
+// RecoverMetadata runs offline.RecoverMetadata on the stopped node i, and accepts its plan.
 func (c *Cluster) RecoverMetadata(i int, lost ...int32) (offline.MetadataRecovery, error) {
 	e := OfflineEnv(c.FS[i], c.Boots[i])
 	e.Dial = c.Net.Dialer(c.Founders[i])
-	return offline.RecoverMetadata(c.T.Context(), e, Config.Dir, lost, func(offline.MetadataRecovery) error { return nil })
+	return offline.RecoverMetadata(c.T.Context(), e, Config.Dir, lost, func(offline.MetadataRecovery) error {
+		return nil
+	})
 }
 
+// MustRecoverMetadata is RecoverMetadata for a recovery that must succeed.
 func (c *Cluster) MustRecoverMetadata(i int, lost ...int32) {
 	c.T.Helper()
 	if _, err := c.RecoverMetadata(i, lost...); err != nil {
@@ -54,6 +62,7 @@ func (c *Cluster) RecoverOn(i int, want string, lost ...int32) {
 		if execute {
 			run = c.Nodes[i].Admin.Recover
 		}
+
 		r, err := run(c.T.Context(), Lose(lost...))
 		var rows []string
 		for _, p := range r.Partitions {
@@ -66,10 +75,12 @@ func (c *Cluster) RecoverOn(i int, want string, lost ...int32) {
 }
 
 var (
-	namedRecovery   = regexp.MustCompile("`oncemq cluster recover(?: --lost (\\d))?(?: --keep payments/0=(\\d))? --execute`")
+	namedRecovery = regexp.MustCompile(
+		"`oncemq cluster recover(?: --lost (\\d))?(?: --keep payments/0=(\\d))? --execute`")
 	namedAcceptLoss = regexp.MustCompile("stop node (\\d) and run `oncemq accept-loss DIR payments/0`")
 )
 
+// WantFollowed follows the advice in a message, and checks which commands that takes.
 func (m *MovingPartition) WantFollowed(message, commands string) {
 	m.T.Helper()
 	if got := m.follow(message); got != commands {
@@ -82,13 +93,15 @@ func (m *MovingPartition) WantFollowed(message, commands string) {
 func (m *MovingPartition) follow(message string) (commands string) {
 	m.T.Helper()
 	for steps := 0; message != ""; steps++ {
-		recovery, acceptLoss := namedRecovery.FindStringSubmatch(message), namedAcceptLoss.FindStringSubmatch(message)
+		recovery := namedRecovery.FindStringSubmatch(message)
+		acceptLoss := namedAcceptLoss.FindStringSubmatch(message)
 		switch {
 		case steps > 3 || recovery == nil && acceptLoss == nil:
 			m.T.Fatalf("after %q, a message names no command that works: %s", commands, message)
 		case acceptLoss != nil:
 			node, _ := strconv.Atoi(acceptLoss[1])
-			message, commands = m.AcceptLoss(node-1), commands+"accept-loss; "
+			message = m.AcceptLoss(node - 1)
+			commands += "accept-loss; "
 		default:
 			var arguments adminapi.RecoverArguments
 			if node, err := strconv.Atoi(recovery[1]); err == nil {
@@ -97,11 +110,14 @@ func (m *MovingPartition) follow(message string) (commands string) {
 			if node, err := strconv.Atoi(recovery[2]); err == nil {
 				arguments.Keep = []adminapi.KeptReplica{{Topic: "payments", Node: int32(node)}}
 			}
+
 			r, err := m.Current().Admin.Recover(m.T.Context(), arguments)
 			if err != nil || r.Count != 1 {
 				m.T.Fatalf("%s = %+v, %v, want one partition", recovery[0], r, err)
 			}
-			message, commands = r.Partitions[0].Remedy, commands+fmt.Sprintf("%s on %d; ", r.Partitions[0].Outcome, r.Partitions[0].Node)
+
+			message = r.Partitions[0].Remedy
+			commands += fmt.Sprintf("%s on %d; ", r.Partitions[0].Outcome, r.Partitions[0].Node)
 		}
 	}
 	return strings.TrimSuffix(commands, "; ")
@@ -112,7 +128,8 @@ func (m *MovingPartition) AcceptLoss(i int) string {
 	m.T.Helper()
 	m.Stop(i)
 	defer m.Restart(i)
-	if _, err := offline.DiscardCorrupt(OfflineEnv(m.FS[i], m.Boots[i]), Config.Dir, "payments", 0, Confirmed, Confirmed); err != nil {
+	_, err := offline.DiscardCorrupt(OfflineEnv(m.FS[i], m.Boots[i]), Config.Dir, "payments", 0, Confirmed, Confirmed)
+	if err != nil {
 		return err.Error()
 	}
 	return ""

@@ -3,8 +3,6 @@ package nodetest
 import (
 	"context"
 	"errors"
-	"log/slog"
-	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -24,25 +22,33 @@ type Starting struct {
 	Err     error
 }
 
-// Launch opens a node that the Cluster does not manage. Of flags, it uses the cluster's fields.
-// The test must call stop.
+// Launch opens a node that the Cluster does not manage. Of flags, it uses only PeerAddress,
+// Founders, Join, NodeID, ClusterID and Settings.Retention. The test must call Stop.
 func (c *Cluster) Launch(fs vfs.FS, flags node.Config) *Starting {
 	ctx, cancel := context.WithCancel(c.T.Context())
 	s := &Starting{t: c.T, Cancel: cancel, done: make(chan struct{})}
 	s.Waiting.Store("")
-	cfg, e := Config, Env(c.T, fs, 0)
-	cfg.PeerAddress, cfg.Founders, cfg.Join, cfg.NodeID, cfg.ClusterID = flags.PeerAddress, flags.Founders, flags.Join, flags.NodeID, flags.ClusterID
+
+	cfg := Config
+	e := Env(c.T, fs, 0)
+	cfg.PeerAddress = flags.PeerAddress
+	cfg.Founders = flags.Founders
+	cfg.Join = flags.Join
+	cfg.NodeID = flags.NodeID
+	cfg.ClusterID = flags.ClusterID
 	if flags.Settings.Retention != 0 {
 		cfg.Settings.Retention = flags.Settings.Retention
 	}
+
 	cfg.OnWaiting = func(reason string) { s.Waiting.Store(reason) }
 	if cfg.PeerAddress != "" {
 		c.Net.Reconnect(cfg.PeerAddress)
-		cfg.PeerListener, e.Dial = c.Net.Listen(cfg.PeerAddress), c.Net.Dialer(cfg.PeerAddress)
+		cfg.PeerListener = c.Net.Listen(cfg.PeerAddress)
+		e.Dial = c.Net.Dialer(cfg.PeerAddress)
 	}
-	if os.Getenv("NODE_TEST_LOG") != "" {
-		e.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("on", cfg.PeerAddress)
-	}
+
+	showLogIfAsked(&e, cfg.PeerAddress)
+
 	go func() {
 		defer close(s.done)
 		s.Node, s.Err = OpenWithMover(ctx, e, cfg)
@@ -50,7 +56,7 @@ func (c *Cluster) Launch(fs vfs.FS, flags node.Config) *Starting {
 	return s
 }
 
-// LaunchFounder starts node i in the background. The test must call stop, or pass the node to set.
+// LaunchFounder starts node i in the background. The test must call Stop, or pass the node to Set.
 func (c *Cluster) LaunchFounder(i int) *Starting {
 	return c.Launch(c.FS[i], node.Config{PeerAddress: c.Founders[i], Founders: c.Founders})
 }
@@ -58,6 +64,7 @@ func (c *Cluster) LaunchFounder(i int) *Starting {
 // Ended waits for Open to return, and reports whether it did within a minute.
 func (s *Starting) Ended() bool { return s.EndsWithin(time.Minute) }
 
+// EndsWithin is Ended with another time limit.
 func (s *Starting) EndsWithin(d time.Duration) bool {
 	select {
 	case <-s.done:
@@ -67,6 +74,7 @@ func (s *Starting) EndsWithin(d time.Duration) bool {
 	}
 }
 
+// WantNode waits for the node to start, and checks its ID.
 func (s *Starting) WantNode(id int32) *Node {
 	s.t.Helper()
 	if !s.Ended() {
@@ -81,6 +89,7 @@ func (s *Starting) WantNode(id int32) *Node {
 	return s.Node
 }
 
+// WantError checks that Open fails with an error of a kind that contains text. It calls Stop.
 func (s *Starting) WantError(kind error, text string) {
 	s.t.Helper()
 	s.Ended()
@@ -101,6 +110,7 @@ func (s *Starting) WantWaiting(text string) {
 	}
 }
 
+// Stop cancels the start, or closes the node if it has started. It may be called repeatedly.
 func (s *Starting) Stop() {
 	s.Cancel()
 	if <-s.done; s.Node != nil {

@@ -15,11 +15,14 @@ import (
 )
 
 const (
+	// TightLowWater is the low-water mark of a TightCluster's disks, in bytes.
+	TightLowWater = 256 << 10
+	// TightDead is a TightCluster's node.dead.ms.
+	TightDead = 20 * time.Second
+
 	tightDiskBytes = 8 << 20
-	TightLowWater  = 256 << 10
 	// tightMargin is the copy margin of such a disk.
 	tightMargin = tightDiskBytes / 20
-	TightDead   = 20 * time.Second
 )
 
 // TightCluster has small disks, and fails its test if a write takes one near its low-water mark.
@@ -30,6 +33,7 @@ type TightCluster struct {
 	Crowded []atomic.Int64
 }
 
+// RunTight runs a parallel test on a TightCluster. configure may be nil.
 func RunTight(t *testing.T, nodes int, configure func(*node.Config), test func(c *TightCluster)) {
 	t.Helper()
 	InBubble(t, func(t *testing.T) {
@@ -42,6 +46,7 @@ func RunTight(t *testing.T, nodes int, configure func(*node.Config), test func(c
 				configure(cfg)
 			}
 		})
+
 		c := &TightCluster{Corruptible: &Corruptible{Cluster: cluster}, Crowded: make([]atomic.Int64, nodes)}
 		c.StopAll()
 		for i := range nodes {
@@ -104,11 +109,13 @@ func (c *TightCluster) Append(topic *metadata.Topic, batches int) {
 	}
 }
 
+// PlacementOf returns the placement of a topic's partition 0, as node 1 knows it.
 func (c *TightCluster) PlacementOf(topic *metadata.Topic) metadata.Placement {
 	p, _ := c.Nodes[0].Topics().Placement(metadata.PartitionID{Topic: topic.ID})
 	return p
 }
 
+// AwaitOn waits until a topic's partition 0 has settled on exactly these nodes.
 func (c *TightCluster) AwaitOn(topic *metadata.Topic, nodes ...int32) {
 	c.T.Helper()
 	Eventually(c.T, fmt.Sprint(topic.Name, " to settle on nodes ", nodes), func() bool {
@@ -117,6 +124,7 @@ func (c *TightCluster) AwaitOn(topic *metadata.Topic, nodes ...int32) {
 	})
 }
 
+// AwaitMove waits until a topic's partition 0 has a learner.
 func (c *TightCluster) AwaitMove(topic *metadata.Topic) {
 	c.T.Helper()
 	Eventually(c.T, "a move", func() bool { return len(c.PlacementOf(topic).Learners) > 0 })

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 )
 
+// NewTopic describes a topic whose replicas the cluster assigns.
 func NewTopic(name string, partitions int32, replication int16) node.NewTopic {
 	return node.NewTopic{Name: name, Partitions: partitions, Replication: replication}
 }
@@ -21,17 +22,18 @@ func CompactedSoon() map[string]string {
 	return map[string]string{"cleanup.policy": "compact", "max.compaction.lag.ms": "1000"}
 }
 
+// DedupByHeader are topic settings that take idempotency keys from a header.
 func DedupByHeader() map[string]string { return map[string]string{"dedup.by": "header"} }
 
+// Create creates a topic with the default replication factor.
 func Create(t testing.TB, n *Node, name string, partitions int32) *metadata.Topic {
 	t.Helper()
 	topic, err := n.CreateTopic(t.Context(), node.NewTopic{Name: name, Partitions: partitions, Replication: -1}, false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, err)
 	return topic
 }
 
+// Create creates a topic through node i, within 30 s.
 func (c *Cluster) Create(i int, topic node.NewTopic) *metadata.Topic {
 	c.T.Helper()
 	ctx, cancel := context.WithTimeout(c.T.Context(), 30*time.Second)
@@ -74,10 +76,12 @@ func (c *Cluster) Leader(topic *metadata.Topic, partition int32) int {
 			if n == nil {
 				continue
 			}
+
 			l := n.Leadership(topic, partition)
 			if !l.Ready || leader != -1 && leader != l.Leader {
 				return false
 			}
+
 			leader = l.Leader
 		}
 		return c.Nodes[leader-1] != nil
@@ -85,16 +89,15 @@ func (c *Cluster) Leader(topic *metadata.Topic, partition int32) int {
 	return int(leader) - 1
 }
 
+// EnableTransactions turns transactions on for the cluster, and returns their internal topic.
 func EnableTransactions(t *testing.T, n *Node) *metadata.Topic {
 	t.Helper()
-	err := n.AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Set: metadata.Settings{settings.TransactionsSetting: "true"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	enable := metadata.Change{Set: metadata.Settings{settings.TransactionsSetting: "true"}}
+	err := n.AlterNodes(t.Context(), metadata.AllNodes, enable)
+	MustSucceed(t, err)
+
 	topic, err := n.InternalTopic(t.Context(), metadata.TransactionsTopic)
-	if err != nil {
-		t.Fatal(err)
-	}
+	MustSucceed(t, err)
 	return topic
 }
 
@@ -104,10 +107,12 @@ func Reassign(t testing.TB, n *Node, topic *metadata.Topic, nodes ...int32) {
 	id := metadata.PartitionID{Topic: topic.ID}
 	Eventually(t, "a reassignment", func() bool {
 		p, _ := n.Topics().Placement(id)
-		return p.Settled() && n.Admin.Reassign(t.Context(), []metadata.Move{{PartitionID: id, Nodes: nodes, Revision: p.Revision, Pinned: true}}) == nil
+		move := metadata.Move{PartitionID: id, Nodes: nodes, Revision: p.Revision, Pinned: true}
+		return p.Settled() && n.Admin.Reassign(t.Context(), []metadata.Move{move}) == nil
 	})
 }
 
+// IsMoving reports whether any partition of a topic has not settled.
 func IsMoving(t *metadata.Topic) bool {
 	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return !p.Settled() })
 }

@@ -17,6 +17,7 @@ func Main(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
+// InBubble runs a test in virtual time, in parallel with other tests.
 func InBubble(t *testing.T, test func(*testing.T)) {
 	t.Parallel()
 	synctest.Test(t, test)
@@ -42,13 +43,15 @@ func Eventually(t testing.TB, what string, condition func() bool) time.Duration 
 	return time.Since(start)
 }
 
-func MustSucceed(t *testing.T, err error) {
+// MustSucceed ends the test if err is not nil.
+func MustSucceed(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
+// WantErrorText ends the test unless err is of a kind and contains text.
 func WantErrorText(t *testing.T, err, kind error, text string) {
 	t.Helper()
 	if !errors.Is(err, kind) || !strings.Contains(err.Error(), text) {

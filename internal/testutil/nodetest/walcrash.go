@@ -15,20 +15,24 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
+// FirstWALFile is the path of the WAL's first file.
 var FirstWALFile = filepath.Join(Config.Dir, wal.DirName, "00000000")
 
 // WalCrash is a node that has lost power. Topics gap, tail and whole each have offsets 0 and 1 in
 // their segment, and 2 to 5 only in the WAL, as is group billing's commit of offset 6 for each.
-// Offset 5 of tail is the only batch of producer once.
+// Offset 5 of tail is the only batch of producer Once.
 type WalCrash struct {
 	FS         *memfs.FS
 	Topics     map[string]*metadata.Topic
 	Main, Once batch.ProducerID
 }
 
+// CrashWithWAL builds a WALCrash. It must run in a synctest bubble.
 func CrashWithWAL(t *testing.T) WalCrash {
 	t.Helper()
-	mem, cfg, names := memfs.New(), Config, []string{"gap", "tail", "whole"}
+	mem := memfs.New()
+	cfg := Config
+	names := []string{"gap", "tail", "whole"}
 	WithSmallWAL(&cfg)
 	n := OpenWith(t, mem, cfg)
 	c := WalCrash{Topics: map[string]*metadata.Topic{}, Main: ProducerID(t, n), Once: ProducerID(t, n)}
@@ -36,25 +40,33 @@ func CrashWithWAL(t *testing.T) WalCrash {
 		c.Topics[name] = Create(t, n, name, 1)
 		CommitOffset(t, n, "billing", c.Topics[name], 0, 0)
 	}
+
 	for offset := range batch.Sequence(6) {
 		if offset == 2 {
 			awaitCheckpoint(t, n)
 		}
+
 		for _, name := range names {
 			synctest.Wait()
-			id, sequence, d := c.Main, offset, make(Acks, 1)
+			id := c.Main
+			sequence := offset
+			d := make(Acks, 1)
 			if name == "tail" && offset == 5 {
-				id, sequence = c.Once, 0
+				id = c.Once
+				sequence = 0
 			}
+
 			Submit(t, n, c.Topics[name], SubmissionOf(t, id, sequence, d, fmt.Sprintf("record %s %d", name, offset)))
 			if a := <-d; a.Err != nil {
 				t.Fatal(a.Err)
 			}
 		}
 	}
+
 	for _, name := range names {
 		CommitOffset(t, n, "billing", c.Topics[name], 0, 6)
 	}
+
 	c.FS = mem.CrashClone(0, nil)
 	Close(t, n)
 	return c
