@@ -18,7 +18,7 @@ var drillBugs = []drillBug{
 		"internal/replication/raftgroup/election_doubt.go": {{"case len(absent) == 0:", "case true:"}},
 	}, "an acknowledged record is lost", 40}},
 	{"nodes join with other defaults", "plain", nodeBug{"nodes: drill: retention follows a default that another node contradicts", overlay{
-		nodeDir + "expiry_poll.go": ownSettingsOnly,
+		"internal/cluster/expiry/poll.go": ownSettingsOnly,
 	}, "a record was deleted before it expired", 10}},
 	{"copy of the cluster", "plain", nodeBug{"nodes: drill: a node obeys the verdict of a copy", overlay{
 		"internal/cluster/transport/listener.go": {{"return nil, parseRejection(f.head).asOpinion()",

@@ -25,8 +25,8 @@ var ownSettingsOnly = []edit{{"range p.settings {", "range p.settings[:1] {"}}
 
 var nodeBugs = []nodeBug{
 	{"nodes: retention acts on unconfirmed metadata", overlay{
-		"internal/cluster/node/expiry_poll.go": {{"n.client.Confirm(ctx)", "error(nil)"}},
-		partitionDir + "retention.go":          {{"if sm.raft.Ready() && !sm.host.MetadataStale() {", "if sm.raft.Ready() {"}},
+		"internal/cluster/expiry/poll.go": {{"pl.Confirm(ctx)", "error(nil)"}},
+		partitionDir + "retention.go":     {{"if sm.raft.Ready() && !sm.host.MetadataStale() {", "if sm.raft.Ready() {"}},
 	}, "a record was deleted before it expired", 30},
 	{"nodes: a node without a metadata lease acknowledges writes", overlay{
 		"internal/cluster/node/replica_host.go": {{"n.cluster.multiNode() && (!n.client.LeaseValid() ||", "false && (!n.client.LeaseValid() ||"}},
@@ -46,19 +46,19 @@ var nodeBugs = []nodeBug{
 		"internal/cluster/controller/statemachine.go": {{"if p.after == 0 {", "if true {"}},
 	}, "the config history is not linearizable", 30},
 	{"nodes: retention follows the leader's clock and settings", overlay{
-		"internal/cluster/node/expiry_retention.go": {{"voters := n.deciders(p, topic, l.index)", "voters := []int32{p.self}"}},
-		"internal/cluster/node/expiry_poll.go":      ownSettingsOnly,
+		"internal/cluster/expiry/records.go": {
+			{"voters := r.Poller.deciders(p, &topic.Partitions[l.id.Partition])", "voters := []int32{p.self}"},
+		},
+		"internal/cluster/expiry/poll.go": ownSettingsOnly,
 	}, "a record was deleted before it expired", 30},
 	{"nodes: retention of an unreplicated partition follows its node alone", overlay{
-		"internal/cluster/node/expiry_retention.go": {{"if len(voters) == 1 {", "if false {"}},
-		"internal/cluster/node/expiry_poll.go":      ownSettingsOnly,
+		"internal/cluster/expiry/poll.go": append([]edit{{"if len(voters) == 1 {", "if false {"}}, ownSettingsOnly...),
 	}, "a record was deleted before it expired", 30},
 	{"nodes: retention ignores the settings of a node that is down", overlay{
-		"internal/cluster/node/expiry_poll.go": {{"v.static = settings.NotedExpiry(p.view.Settings(node))", "continue"}},
+		"internal/cluster/expiry/poll.go": {{"vote.Static = settings.NotedExpiry(p.view.Settings(node))", "continue"}},
 	}, "a record was deleted before it expired", 30},
 	{"nodes: offsets expire by the coordinator's clock and settings", overlay{
-		"internal/cluster/node/expiry_retention.go": {{"p.now(n.electorate(p))", "p.now([]int32{p.self})"}},
-		"internal/cluster/node/expiry_poll.go":      ownSettingsOnly,
+		"internal/cluster/expiry/poll.go": append([]edit{{"p.now(pl.electorate(p))", "p.now([]int32{p.self})"}}, ownSettingsOnly...),
 	}, "a committed offset is lost", 30},
 }
 

@@ -23,7 +23,7 @@ var outageBugs = []drillBug{
 		copyGate: unheldCopies,
 	}, diskFilled, 10}},
 	{"rebuild on a disk over half full", "plain", nodeBug{"nodes: outage: a rebuild keeps old files that leave it no room", overlay{
-		nodeDir + "replica_retire.go": {{"&& n.mayDropEarly(", "&& false && n.mayDropEarly("}},
+		"internal/cluster/moves/retirer.go": {{"&& r.mayDropEarly(", "&& false && r.mayDropEarly("}},
 	}, "the operator is at a dead end", 10}},
 	{"coordinator below its low-water mark", "plain", nodeBug{"nodes: outage: a transaction coordinator with a full disk keeps leading", overlay{
 		nodeDir + "topic_offsets.go": {{"raftgroup.DiskLow.If(ok && ", "raftgroup.DiskLow.If(false && ok && "}},

@@ -51,8 +51,8 @@ var recoveryBugs = []testedBug{
 	{"recovery: an offline survivor is ignored", "internal/cluster/admin/recover_decide.go", []edit{
 		{"case offline >= 0:", "case offline >= len(replicas):"},
 	}, "TestRecoverLeavesOfflineSurvivorAlone"},
-	{"recovery: a node with newer metadata rejoins", nodeDir + "replica_forced.go", []edit{
-		{"return err != nil || newer", "return err != nil"},
+	{"recovery: a node with newer metadata rejoins", "internal/cluster/moves/rejoin.go", []edit{
+		{"return newer", "return false"},
 	}, "internal/cluster/admin/TestRecoveredMetadataAdmitsOnlyOlderSurvivors"},
 	{"recovery: a node that finalize skipped takes entries", nodeDir + "finalize.go", []edit{
 		{"return n.cluster.transport.PeerRequiresMore(node)", "return false"},

@@ -169,8 +169,8 @@ func TestThrottledPassIsInterruptedAndResumed(t *testing.T) {
 			t.Fatal(err)
 		}
 		nodetest.Advance(time.Second)
-		if s := n.Stats().Cleaner; s.Running != 0 || s.Failures != 0 || !n.Parts().CleanerPool.Idle() {
-			t.Errorf("after the topic's deletion: %+v, pool idle: %t", s, n.Parts().CleanerPool.Idle())
+		if s := n.Stats().Cleaner; s.Running != 0 || s.Failures != 0 || !n.Parts().Cleaner.Idle() {
+			t.Errorf("after the topic's deletion: %+v, pool idle: %t", s, n.Parts().Cleaner.Idle())
 		}
 	})
 }
@@ -402,20 +402,6 @@ func TestRetriedPassesLeaveRoomForOffsetCommits(t *testing.T) {
 		filler.Clear(t)
 		if nodetest.Advance(5 * time.Second); n.Stats().Cleaner.Backlog != 0 {
 			t.Errorf("with free space: %+v", n.Stats().Cleaner)
-		}
-	})
-}
-
-// A step that was sized for a higher rate must not stop all passes, and the closing of its replica,
-// for as long as it would take at the new rate.
-func TestLoweredCleanerRateLeavesNoDebt(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		n, _ := openCleaning(t, memfs.New(), nodetest.Config, map[string]string{"log.cleaner.io.max.bytes.per.second": "1000"})
-		defer nodetest.Close(t, n)
-		began := time.Now()
-		if err := n.PacePass(t.Context(), node.CleanStepBytes, 0); err != nil || time.Since(began) > time.Second {
-			t.Errorf("the step took %v, %v", time.Since(began), err)
 		}
 	})
 }

@@ -6,14 +6,17 @@ import (
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/cluster/admission"
-	"github.com/oncemq/oncemq/internal/cluster/cleanerpool"
+	"github.com/oncemq/oncemq/internal/cluster/cleaning"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/moves"
 	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/producerids"
+	"github.com/oncemq/oncemq/internal/cluster/reclaim"
+	"github.com/oncemq/oncemq/internal/cluster/repair"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
@@ -26,26 +29,25 @@ import (
 
 const (
 	BarrierDelay       = barrierDelay
-	CleanStepBytes     = cleanStepBytes
-	ComparisonInterval = comparisonInterval
+	ComparisonInterval = repair.ComparisonInterval
 	ElectAttempts      = electAttempts
-	EraseDelay         = eraseDelay
+	EraseDelay         = cleaning.EraseDelay
 	FlusherCount       = flusherCount
 	KeyMergeStepBytes  = keyMergeStepBytes
-	ProbeName          = probeName
+	ProbeName          = repair.ProbeName
 	ReadCheckInterval  = readCheckInterval
 	ReadProbation      = readProbation
 	ReadRecovery       = readRecovery
 	ReadTimeout        = readTimeout
-	RebuildInterval    = rebuildInterval
-	ReconcileTimeout   = reconcileTimeout
-	RemovalBatch       = removalBatch
+	RebuildInterval    = repair.RebuildInterval
+	ReconcileTimeout   = moves.StepTimeout
+	RemovalBatch       = reclaim.RemovalBatch
 	RetryInterval      = retryInterval
-	ScrubCheckInterval = scrubCheckInterval
-	ScrubSegmentCost   = scrubSegmentCost
-	SlowLoan           = slowLoan
+	ScrubCheckInterval = repair.ScrubCheckInterval
+	ScrubSegmentCost   = repair.ScrubFileCost
+	SlowLoan           = repair.SlowLoan
 	TickInterval       = tickInterval
-	VerifyInterval     = verifyInterval
+	VerifyInterval     = repair.RereadInterval
 	WaitingForFounders = waitingForFounders
 	WaitingForSpace    = waitingForSpace
 	WaitingForVoters   = waitingForVoters
@@ -53,9 +55,9 @@ const (
 
 var (
 	CountNodes            = countNodes
-	ErrDiverged           = errDiverged
+	ErrDiverged           = repair.ErrDiverged
 	ErrKeySettingsPending = errKeySettingsPending
-	ErrLostEntries        = errLostEntries
+	ErrLostEntries        = repair.ErrLostEntries
 	PartitionSettings     = partitionSettings
 	Planned               = planned
 )
@@ -71,7 +73,7 @@ type Parts struct {
 	Placer      *placer.Placer
 	Members     *placer.Members
 	Limit       *placer.Limit
-	CleanerPool *cleanerpool.Pool
+	Cleaner     *cleaning.Cleaner
 	Balancer    *leadership.Balancer
 	Producers   *atomic.Int64
 	Ready       *atomic.Bool
@@ -89,7 +91,7 @@ func (n *Node) Parts() Parts {
 		Placer:      n.placer,
 		Members:     n.members,
 		Limit:       n.partitionLimit,
-		CleanerPool: &n.cleaning.pool,
+		Cleaner:     n.cleaning,
 		Balancer:    &n.balancer,
 		Producers:   &n.producers,
 		Ready:       &n.ready,
@@ -141,19 +143,15 @@ func (n *Node) OpenGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	return n.openGroup(cfg, logger)
 }
 
-func (n *Node) ReopenReplica(slot placer.Slot, p *partition.Replica) { n.reopenReplica(slot, p) }
+func (n *Node) ReopenReplica(slot placer.Slot, p *partition.Replica) { n.rescuer.Reopen(slot, p) }
 
-func (n *Node) StoredLog(group seglog.GroupID) *raftlog.Log { return n.repair.logs.get(group).log }
+func (n *Node) StoredLog(group seglog.GroupID) *raftlog.Log { return n.repair.logs.Log(group) }
 
-func (n *Node) RequestRebuild(id metadata.PartitionID, why error) { n.moves.rebuilds.request(id, why) }
+func (n *Node) RequestRebuild(id metadata.PartitionID, why error) { n.repair.rebuilds.Request(id, why) }
 
-func (n *Node) RebuildReason(id metadata.PartitionID) error { return n.moves.rebuilds.reason(id) }
+func (n *Node) RebuildReason(id metadata.PartitionID) error { return n.repair.rebuilds.Reason(id) }
 
-func (n *Node) PacePass(ctx context.Context, read, written int) error {
-	return n.cleaning.pacePass(ctx, read, written)
-}
-
-func (n *Node) ErasePartitions() { n.erasePartitions() }
+func (n *Node) ErasePartitions() { n.eraser().ErasePartitions(n.running) }
 
 func (n *Node) ApplyRetention() { n.applyRetention() }
 
@@ -162,10 +160,7 @@ func (n *Node) EvictionCandidates() []evictionCandidate { return n.evictionCandi
 // AwaitRemoval waits until no removal is queued or running.
 func (n *Node) AwaitRemoval() {
 	for {
-		n.removal.mu.Lock()
-		running := n.removal.running
-		n.removal.mu.Unlock()
-		if !running {
+		if !n.removal.Busy() {
 			return
 		}
 

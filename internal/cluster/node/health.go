@@ -46,7 +46,7 @@ type readHealth struct {
 func (n *Node) conditions() raftgroup.Conditions {
 	return raftgroup.NotReady.If(!n.ready.Load()) | raftgroup.NotReady.If(n.draining.Load() || n.drained.Load()) |
 		raftgroup.ReadsHung.If(n.reads.failing.Load()) | raftgroup.Probation.If(n.reads.probation.Load()) |
-		raftgroup.WritesHung.If(n.repair.probe.failing.Load()) |
+		raftgroup.WritesHung.If(n.repair.probe.Failing()) |
 		raftgroup.SlowLinks.If(n.cluster.multiNode() && n.cluster.transport.SlowLinks())
 }
 

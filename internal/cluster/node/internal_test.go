@@ -31,33 +31,6 @@ func TestCorruptionIsLoggedOncePerLocation(t *testing.T) {
 	}
 }
 
-func TestPollAgreesOnTheTime(t *testing.T) {
-	t.Parallel()
-	for name, test := range map[string]struct {
-		votes map[int32]int64
-		nodes []int32
-		want  int64 // -1: no majority
-	}{
-		"the median":          {map[int32]int64{1: 9, 2: 5, 3: 1}, []int32{1, 2, 3}, 5},
-		"not above this node": {map[int32]int64{1: 1, 2: 5, 3: 9}, []int32{1, 2, 3}, 1},
-		"one down":            {map[int32]int64{1: 9, 3: 1}, []int32{1, 2, 3}, 1},
-		"two down":            {map[int32]int64{1: 9}, []int32{1, 2, 3}, -1},
-		"two replicas":        {map[int32]int64{1: 9, 2: 5, 3: 9}, []int32{1, 2}, 5},
-		"one replica":         {map[int32]int64{1: 9, 2: 5, 3: 5}, []int32{1}, 9},
-		"five replicas":       {map[int32]int64{1: 9, 2: 9, 3: 5, 4: 1, 5: 1}, []int32{1, 2, 3, 4, 5}, 5},
-	} {
-		p := &poll{self: 1, voters: map[int32]voter{}}
-		for node, vote := range test.votes {
-			p.voters[node] = voter{now: time.UnixMilli(vote)}
-		}
-		now, ok := p.now(test.nodes)
-		got := now.UnixMilli()
-		if ok != (test.want >= 0) || ok && got != test.want {
-			t.Errorf("%s: %d, %t; want %d", name, got, ok, test.want)
-		}
-	}
-}
-
 // idlest selects only partitions that have producers old enough to evict.
 func TestIdlest(t *testing.T) {
 	t.Parallel()

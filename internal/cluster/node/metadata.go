@@ -26,7 +26,8 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	logger := n.env.Logger.With("raft_group", "raft0")
 	var log *raftlog.Log
 	err := n.retryWithSpace(ctx, func() (err error) {
-		log, err = n.repair.openMetadataLog(ctx, cfg, logger)
+		open := func() (*raftlog.Log, error) { return n.openGroup(cfg, logger) }
+		log, err = n.repair.patcher.OpenMetadata(ctx, open, n.reportWaiting)
 		return err
 	})
 	if err != nil {
@@ -78,7 +79,7 @@ func (n *Node) metadataListener(log *raftlog.Log) controller.Listener {
 		},
 		Deleted: func(t *metadata.Topic) {
 			n.events.Metadata.TopicDeleted(t)
-			n.removal.recordDeletion(log.AppliedIndex())
+			n.removal.RecordDeletion(log.AppliedIndex())
 			n.moves.announce(log.AppliedIndex())
 			n.topicDeleted(t)
 		},

@@ -147,7 +147,7 @@ func TestCanceledMoveVerifiesNothingAgain(t *testing.T) {
 	})
 }
 
-// The leader cannot ask for all these verifications within reconcileTimeout. The slow link stands
+// The leader cannot ask for all these verifications within moves.StepTimeout. The slow link stands
 // in for thousands of partitions on a fast one.
 func TestManySimultaneousMovesAreAllVerified(t *testing.T) {
 	t.Parallel()

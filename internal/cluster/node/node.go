@@ -11,6 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/backupsource"
+	"github.com/oncemq/oncemq/internal/cluster/cleaning"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/eventlog"
@@ -21,7 +23,9 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/producerids"
+	"github.com/oncemq/oncemq/internal/cluster/reclaim"
 	"github.com/oncemq/oncemq/internal/cluster/relay"
+	"github.com/oncemq/oncemq/internal/cluster/repair"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
@@ -73,16 +77,17 @@ type Node struct {
 	partitionLimit *placer.Limit
 
 	// The local replicas, and the background work on them.
-	placer     *placer.Placer
-	members    *placer.Members
-	removal    removal
-	moves      moves
-	faults     faultTracker
-	repair     repairer
-	jobs       workqueue.Queue
-	cleaning   cleaning
-	keys       keyWork
-	backupPins backupPins
+	placer   *placer.Placer
+	members  *placer.Members
+	removal  *reclaim.Remover
+	rescuer  *reclaim.Rescuer
+	moves    moveParts
+	faults   *repair.Faults
+	repair   repairParts
+	jobs     workqueue.Queue
+	cleaning *cleaning.Cleaner
+	keys     keyWork
+	backups  *backupsource.Source
 
 	// Leadership.
 	leaders  *leaders.Table
@@ -99,8 +104,8 @@ type Node struct {
 	producers atomic.Int64
 
 	// Counters for Stats.
-	expired, evicted, reopened atomic.Int64
-	resignations               [raftgroup.Stalls]atomic.Int64
+	expired, evicted atomic.Int64
+	resignations     [raftgroup.Stalls]atomic.Int64
 
 	ready atomic.Bool // set between Open and Close
 	// running is canceled by Close, which then waits for tasks.
@@ -137,9 +142,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n.cluster.started = monotonic.Now()
 	n.expulsion.machine.Dir = cfg.Dir
 	n.events = eventlog.New(env.Logger)
-	n.connectParts()
 	n.effective.Store(&cfg.Settings)
-	n.cleaning.init(n.settings)
 	n.keys.init(cfg.Settings.KeyMemoryBytes, cfg.Memory, cfg.DecompressLarge)
 	n.keys.letters = n.newDeadLetters()
 	if err := n.expulsion.during(ctx, n.startParts); err != nil {
@@ -148,12 +151,6 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n.ready.Store(true)
 	n.announceStatus()
 	return n, nil
-}
-
-// connectParts gives the parts that call each other their way back to the node.
-func (n *Node) connectParts() {
-	n.faults.node, n.repair.node, n.moves.rebuilds.node, n.moves.verifier.node = n, n, n, n
-	n.removal.node, n.cleaning.node = n, n
 }
 
 func (n *Node) startParts(ctx context.Context) error {
@@ -169,6 +166,7 @@ func (n *Node) startParts(ctx context.Context) error {
 	n.running, n.stop = context.WithCancel(context.WithoutCancel(ctx))
 	n.jobs.Limit = backgroundWorkers
 	n.initPartitions()
+	n.initUpkeep()
 	if err := n.findStoredGroups(); err != nil {
 		return err
 	}
@@ -196,8 +194,9 @@ func (n *Node) startParts(ctx context.Context) error {
 		return err
 	}
 	n.space.EnableReserve()
-	n.tasks.Go(n.runRescue)
-	n.faults.start()
+	n.run(n.rescuer.Run)
+	n.run(n.faults.RunReports)
+	n.run(n.faults.RunSaves)
 	if err := n.openPartitions(ctx); err != nil {
 		return err
 	}
@@ -205,9 +204,9 @@ func (n *Node) startParts(ctx context.Context) error {
 		return err
 	}
 	n.startMoveTasks()
-	n.repair.start()
+	n.startRepair()
 	n.tasks.Go(n.runMaintenance)
-	n.tasks.Go(n.runErasing)
+	n.run(n.eraser().Run)
 	n.tasks.Go(n.watchReads)
 	if n.cluster.multiNode() {
 		n.tasks.Go(func() { workqueue.Repeat(n.running, eventlog.CheckInterval, nil, n.events.Leaders.Check) })
@@ -226,7 +225,7 @@ func (n *Node) startParts(ctx context.Context) error {
 func (n *Node) openPartitions(ctx context.Context) error {
 	n.placer.Start()
 	if !n.cluster.multiNode() {
-		if err := n.removal.resumeDeletions(); err != nil {
+		if err := n.resumeDeletions(); err != nil {
 			return err
 		}
 	}
@@ -242,7 +241,7 @@ func (n *Node) openPartitions(ctx context.Context) error {
 	if err := n.announceStart(ctx); err != nil {
 		return err
 	}
-	return n.removal.resumeDeletions()
+	return n.resumeDeletions()
 }
 
 func (n *Node) initPartitions() {
@@ -250,11 +249,23 @@ func (n *Node) initPartitions() {
 	n.members = placer.NewMembers(n.cfg.Memory.Backlog())
 	n.leaders = leaders.New(n.dir.State.Node().Node)
 	n.events.Leaders.Init(n.NodeID(), n.Up, n.members.Scheduler.Starting)
-	n.faults.init()
-	n.moves.init(n.dir.FoundingPlacement())
 	n.placer = placer.New(n.NodeID(), n.dir.Identity.Admitted(), n.partitionLimit, n.members)
 	n.dir.Creator.After = afterFunc
 }
+
+// initUpkeep creates the parts that work on the local replicas in the background. The metadata group
+// and the connections do not exist yet, so the parts reach them through methods of the node.
+func (n *Node) initUpkeep() {
+	n.initRepair()
+	n.initMoves()
+	n.cleaning = n.newCleaner()
+	n.removal = n.newRemover()
+	n.rescuer = n.newRescuer()
+	n.backups = n.newBackupSource()
+}
+
+// run starts a task that ends with its context, and for which Close waits.
+func (n *Node) run(task func(context.Context)) { n.tasks.Go(func() { task(n.running) }) }
 
 // finishRecovery records that all logs were read back since the machine booted, so that later
 // starts treat an invalid log tail as after a process crash and not a power loss. It does nothing
@@ -279,7 +290,7 @@ func (n *Node) resume() {
 		return // still starting
 	}
 	n.placer.Resume()
-	n.removal.resume()
+	n.removal.Resume()
 	n.mustFinishRecovery()
 }
 
@@ -297,7 +308,7 @@ func (n *Node) Close() error {
 	var errs []error
 	if n.stop != nil {
 		n.stop()
-		n.cleaning.pool.Close()
+		n.cleaning.Close()
 		n.keys.letters.Close()
 		n.tasks.Wait()
 		errs = append(errs, n.placer.CloseAll())

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
+	"github.com/oncemq/oncemq/internal/cluster/reclaim"
 	"github.com/oncemq/oncemq/internal/cluster/relay"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -148,13 +149,13 @@ func (n *Node) serve(ctx context.Context, from transport.NodeID, method uint8, b
 	case peercall.NodeReport:
 		return json.Marshal(n.localReport(ctx))
 	case peercall.DeletedGroups:
-		return n.serveDeletedGroups(body)
+		return reclaim.ServeDeletedGroups(n.Topics(), body)
 	case peercall.CanFinalize:
 		return peercall.EncodeVersion(metadata.VersionMax), nil
 	case peercall.Finalize:
 		return nil, n.finalizeIdentity(peercall.DecodeVersion(body))
 	case peercall.CompareProducers:
-		return n.repair.serveCompareProducers(body)
+		return n.repair.comparer.Serve(body)
 	case peercall.Survey, peercall.CommitsBeyond, peercall.MetadataEnd, peercall.FaultyReplicas,
 		peercall.UnappliedKeys, peercall.AppliedKeys:
 		return n.serveSurvey(ctx, method, body)

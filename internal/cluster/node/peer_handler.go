@@ -43,8 +43,8 @@ func (h *peerHandler) Call(ctx context.Context, from transport.NodeID, method ui
 // peerUp tells the parts that a peer has connected.
 func (n *Node) peerUp(node transport.NodeID, process uint64) {
 	n.leaders.RequestFullSync(uint32(node))
-	n.faults.peerUp(node)
-	n.repair.connects.Add(1)
+	n.faults.PeerUp(node)
+	n.repair.repairer.PeerUp()
 	n.balancer.Connected(node, process)
 	n.peers.Wake(node)
 	n.peerFile.Wake() // it may have a new address or disk
@@ -77,7 +77,7 @@ func (n *Node) peerNotified(from transport.NodeID, kind uint8, body []byte) {
 		n.peerFile.Wake() // if it has just started, it has advanced its state sequence
 		n.balancer.Wake()
 	case peercall.NotifyFaults:
-		n.faults.receiveFaults(uint32(from), body)
+		n.faults.Receive(uint32(from), body)
 	case peercall.NotifyRaftMessage:
 		if !n.mustFinalizeFor(from) {
 			n.relay.Receive(body)
@@ -93,7 +93,7 @@ func (n *Node) peerNotified(from transport.NodeID, kind uint8, body []byte) {
 // peerCalled responds to a peer's call, also while this node starts.
 func (n *Node) peerCalled(ctx context.Context, from transport.NodeID, method uint8, body []byte) ([]byte, error) {
 	if method == peercall.LendEntries || method == peercall.LendSnapshot {
-		return n.repair.serveLend(method, body)
+		return n.lender().Serve(method, body)
 	}
 	if !n.metadataOpen.Load() { // starting or shutting down
 		if method == peercall.MetadataEnd {

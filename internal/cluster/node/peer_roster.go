@@ -43,7 +43,7 @@ func (n *Node) rosterChanged(change peers.Change) {
 	n.peers.SetPeers(change.Current)
 	for _, node := range change.Joined { // it may have connected while nothing was sent to it
 		n.leaders.RequestFullSync(uint32(node))
-		n.faults.peerUp(node)
+		n.faults.PeerUp(node)
 	}
 	for _, node := range change.Left {
 		n.relay.Forget(node)

@@ -65,8 +65,8 @@ func (n *Node) surveyReplicas(ctx context.Context, request survey.Request) ([]su
 			continue
 		}
 		group, log := seglog.GroupID(t.Partitions[id.Partition].Group), r.Segments()
-		unverified := request.Verify > 0 && !n.moves.verifier.verify(group, request.Verify) // before the verdict, which it may change
-		rows[i].Fault, rows[i].Term = n.faults.faultOf(group, id), r.Status().Term
+		unverified := request.Verify > 0 && !n.repair.verifier.Verify(group, request.Verify) // before the verdict, which it may change
+		rows[i].Fault, rows[i].Term = n.faults.Of(group, id), r.Status().Term
 		rows[i].Offline = log == nil
 		if log == nil {
 			continue
@@ -119,13 +119,13 @@ func (n *Node) faultyReplicas(ctx context.Context, applied seglog.Index) (groups
 	if err := n.metadata.WaitApplied(ctx, applied); err != nil {
 		return nil, err
 	}
-	if !n.faults.faultOf(metadataGroup, metadata.MetadataGroup).Intact() {
+	if !n.faults.Of(metadataGroup, metadata.MetadataGroup).Intact() {
 		groups = append(groups, metadataGroup)
 	}
 	for _, t := range n.Topics().All() {
 		for i, p := range t.Partitions {
 			id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
-			if slices.Contains(p.Replicas, n.NodeID()) && !n.faults.faultOf(seglog.GroupID(p.Group), id).Intact() {
+			if slices.Contains(p.Replicas, n.NodeID()) && !n.faults.Of(seglog.GroupID(p.Group), id).Intact() {
 				groups = append(groups, p.Group)
 			}
 		}

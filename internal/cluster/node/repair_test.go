@@ -439,7 +439,7 @@ func TestRebuildOfDivergedReplicaIsWithdrawnAfterSnapshot(t *testing.T) {
 		diverge(c, 2)
 		n, id := c.Nodes[2], metadata.PartitionID{Topic: c.Topic.ID}
 		if reason := n.RebuildReason(id); !errors.Is(reason, node.ErrDiverged) {
-			t.Fatalf("reason of the pending rebuild = %v, want errDiverged", reason)
+			t.Fatalf("reason of the pending rebuild = %v, want repair.ErrDiverged", reason)
 		}
 		c.Net.Isolate(c.Founders[2])
 		c.Set(2, nil)

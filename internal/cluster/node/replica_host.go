@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/placer"
+	"github.com/oncemq/oncemq/internal/cluster/repair"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -21,7 +22,7 @@ type host struct {
 	group     seglog.GroupID
 	logger    *slog.Logger         // has the topic and partition as attributes
 	leaderLog *eventlog.Replica    // nil in an unreplicated group
-	replica   *suspect             // for Node.faults; nil in the metadata group
+	replica   *repair.Suspect      // for Node.faults; nil in the metadata group
 	slot      placer.Slot          // zero in the metadata group
 	id        metadata.PartitionID // zero in the metadata group
 	// placement returns the partition's newest placement. It is nil in the metadata group.
@@ -109,9 +110,8 @@ func (h *host) ProducersRemoved(n int, evicted bool) {
 
 // ReportCorruption logs each distinct error once, however often clients fetch the corrupt records.
 func (h *host) ReportCorruption(err error) {
-	if h.replica != nil && !h.node.faults.has(h.group) { // it may be going offline
-		h.node.faults.add(*h.replica)
-		h.node.members.Scheduler.Wake(h.group) // a corrupt leader transfers leadership
+	if h.replica != nil && !h.node.faults.Has(h.group) { // it may be going offline
+		h.node.faults.AddCorrupt(*h.replica)
 	}
 	text := err.Error()
 	h.mu.Lock()
@@ -137,3 +137,18 @@ func (h *host) LeadershipChanged(l raftgroup.Leadership) {
 
 // Rules implements partition.Host.
 func (h *host) Rules() uint16 { return h.node.rules() }
+
+// CleaningDue implements partition.CleaningObserver.
+func (h *host) CleaningDue() {
+	if r := h.partition.Load(); r != nil { // or else setPartition follows
+		h.node.cleaning.Add(r, h.events)
+	}
+}
+
+// setPartition gives the host its opened replica, which may have called CleaningDue already.
+func (h *host) setPartition(r *partition.Replica) {
+	h.partition.Store(r)
+	if r.Cleaning().Due {
+		h.CleaningDue()
+	}
+}

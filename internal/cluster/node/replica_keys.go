@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/cleaning"
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/keycalls"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -88,13 +89,13 @@ func (h *host) NewKeySecret() (s keyrules.Secret) {
 // KeyMergePause implements partition.KeyHost. A merge rests and claims disk space like a cleaner
 // pass, but ignores the cleaner's settings: lookups get slower while runs pile up.
 func (h *host) KeyMergePause() func() error {
-	pace := h.node.cleaning.newPassPace()
+	pace := cleaning.NewPace(h.node.space)
 	return func() error {
 		if h.node.running.Err() != nil {
 			return fs.ErrClosed
 		}
 		runtime.Gosched()
-		if pace.step(h.node.running, keyMergeStepBytes) != nil {
+		if pace.Step(h.node.running, keyMergeStepBytes) != nil {
 			return errNoRoomToMerge
 		}
 		return nil

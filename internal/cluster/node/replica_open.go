@@ -9,11 +9,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/moves"
 	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/reconciler"
+	"github.com/oncemq/oncemq/internal/cluster/repair"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -29,9 +30,9 @@ func (n *Node) runPlacer() {
 		Open:       n.openPartition,
 		HandOver:   n.leading.transfers.HandOver,
 		Retire:     n.retireFiles,
-		Remove:     n.removal.add,
+		Remove:     n.removal.Add,
 		OnOffline:  n.reportUnopened,
-		OnLeft:     func() { workqueue.Signal(n.faults.report) },
+		OnLeft:     n.faults.Recheck,
 		OnRetried:  n.mustFinishRecovery,
 		OnDiskFull: n.space.ReportFull,
 		Ready:      n.ready.Load,
@@ -48,7 +49,7 @@ func (n *Node) reportUnopened(o placer.Opening, err error) {
 
 	identity := n.dir.GroupConfig(o.Slot.Group(), o.Slot.Topic().ID, o.Slot.Index()).Identity
 	identity.Replica = o.Replica
-	n.faults.add(suspect{id: identity, logger: o.Logger})
+	n.faults.Add(repair.NewSuspect(identity, nil, o.Logger))
 }
 
 func (n *Node) openPartition(o placer.Opening) (*partition.Replica, error) {
@@ -72,16 +73,17 @@ func (n *Node) openPartition(o placer.Opening) (*partition.Replica, error) {
 		return ok && p.Status().Offline == nil
 	})
 	base := n.newHost(cfg.Identity.Group, logger, leaderLog)
-	base.replica, base.placement = new(newSuspect(cfg.Identity, log, logger)), placement
+	base.replica, base.placement = new(repair.NewSuspect(cfg.Identity, log, logger)), placement
 	base.events, base.slot, base.id = events, o.Slot, o.Slot.ID()
 	var host partition.Host = base
 	if metadata.IsCoordinatorTopic(t.Name) {
 		host = offsetsHost{base}
 	}
 	replica := n.replicaConfig(log, id, placement(), events)
-	base.guardCopies(&replica, id)
+	guard := &moves.CopyGuard{Space: n.space, Gate: n.moves.copies, Slot: o.Slot, ID: id, Replica: base.partition.Load}
+	guard.Install(&replica)
 	replica.Scheduler = &n.members.Scheduler
-	replica.Throttle = n.learnerThrottle(metadata.PartitionID{Topic: t.ID, Partition: o.Slot.Index()})
+	replica.Throttle = n.moves.throttle.For(metadata.PartitionID{Topic: t.ID, Partition: o.Slot.Index()})
 	p, err := partition.Open(cfg.Identity.Replica, replica, host, o.Settings)
 	if err != nil {
 		return nil, errors.Join(err, log.Close())
@@ -102,17 +104,17 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 		return nil, fmt.Errorf("%w: the state file records the replica in %s as removed", datadir.ErrCorrupt, cfg.Dir)
 	default:
 		log, err := n.createGroup(cfg)
-		n.repair.logs.opened(cfg, logger, log, err)
+		n.repair.logs.Opened(cfg, logger, log, err)
 		if err == nil {
-			n.faults.watch(newSuspect(cfg.Identity, log, logger))
+			n.faults.Watch(repair.NewSuspect(cfg.Identity, log, logger))
 		}
 		return log, err
 	}
-	log, report, err := n.repair.openVerified(cfg)
+	log, report, err := n.repair.logs.OpenVerified(n.running, cfg)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w: replica is in the state file but its files are missing: %w", datadir.ErrCorrupt, err)
 	}
-	n.repair.logs.opened(cfg, logger, log, err)
+	n.repair.logs.Opened(cfg, logger, log, err)
 	if err != nil {
 		return nil, err
 	}
@@ -120,12 +122,12 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 		n.events.Info("added missing entries to index", "file", report.CompletedIndex)
 	}
 	logRecovery(cfg, log, report, logger)
-	n.faults.watch(newSuspect(cfg.Identity, log, logger))
+	n.faults.Watch(repair.NewSuspect(cfg.Identity, log, logger))
 	if log.LacksStart(false) {
 		logger.Error("first segment has no snapshot, so the replica can be neither backed up nor copied; " +
 			"if it is the only one, stop the broker and run `oncemq accept-loss`, which then loses no records")
-		n.repair.logs.setBadSnapshot(n.repair.logs.get(cfg.Identity.Group), log.Segments().FirstIndex(), true)
-		n.faults.add(newSuspect(cfg.Identity, log, logger))
+		n.repair.logs.MarkBadSnapshot(cfg.Identity.Group, log.Segments().FirstIndex())
+		n.faults.Add(repair.NewSuspect(cfg.Identity, log, logger))
 	}
 	return log, nil
 }

@@ -20,19 +20,14 @@ func (n *Node) settings() *settings.Values { return n.effective.Load() }
 // applyBrokerSettings recomputes the effective settings and passes a change on to all partitions.
 // The metadata group's loop calls it.
 func (n *Node) applyBrokerSettings(view *metadata.View) {
-	now := effectiveSettings(n.cfg.Settings, view, n.NodeID())
+	now := view.EffectiveSettings(n.cfg.Settings, n.NodeID())
 	if now == *n.effective.Swap(&now) {
 		return
 	}
-	n.cleaning.settingsChanged()
+	n.cleaning.SettingsChanged()
 	for _, t := range view.All() {
 		n.topicChanged(t)
 	}
-}
-
-// effectiveSettings applies the dynamic broker settings of a node to those it was started with.
-func effectiveSettings(static settings.Values, view *metadata.View, node int32) settings.Values {
-	return static.With(view.Settings(metadata.AllNodes)).With(view.Settings(node))
 }
 
 // topicChanged handles a created or changed topic. The metadata group's loop calls it.
@@ -45,7 +40,7 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 	}
 	n.placer.Add(t, s)
 	if s.Compaction.Compact {
-		n.cleaning.startCompactionChecks()
+		n.cleaning.StartChecks()
 	}
 	n.leaders.WakeWatchers() // a leader counts only once the metadata lists its node
 	if n.events.Metadata.Live.Load() {

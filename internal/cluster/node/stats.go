@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/cleaning"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -42,7 +43,7 @@ type Stats struct {
 	// WAL describes the write-ahead log.
 	WAL raftlog.WALStats
 	// Cleaner describes log compaction.
-	Cleaner CleanerStats
+	Cleaner cleaning.Stats
 	// Keys describes idempotency keys.
 	Keys KeyStats
 	// ReadsHung is set from a hung read until the node accepts leadership again.
@@ -72,9 +73,9 @@ func (n *Node) Stats() Stats {
 	v := Stats{
 		Producers: n.producers.Load(), ProducersMax: int64(n.cfg.Settings.ProducersPerNode),
 		Expired: n.expired.Load(), Evicted: n.evicted.Load(), ElectionsWon: n.leaders.ElectionsWon(),
-		DiskFull: n.space.Full(), Parked: n.flushers.Parked(), Reopened: n.reopened.Load(),
+		DiskFull: n.space.Full(), Parked: n.flushers.Parked(), Reopened: n.rescuer.Reopened(),
 		MetadataCurrent: n.client.LeaseValid(), Drift: n.peers.Drift(), ReadsHung: n.reads.failing.Load() || n.reads.probation.Load(),
-		CatchUp: n.cluster.catchUp.Stats(), Cleaner: n.cleaning.stats(), Keys: n.keyStats(),
+		CatchUp: n.cluster.catchUp.Stats(), Cleaner: n.cleaning.Stats(), Keys: n.keyStats(),
 		DiskResignations: n.resignations[raftgroup.DiskStall].Load(), LinkResignations: n.resignations[raftgroup.LinkStall].Load(),
 		FlushDelay: time.Duration(n.flushers.ExpectedDelay()) * tickInterval, WAL: n.flushers.WALStats(),
 	}
@@ -83,8 +84,8 @@ func (n *Node) Stats() Stats {
 		v.StalledConnections = n.cluster.transport.StalledConnections()
 	}
 	n.addMoveStats(&v)
-	v.ReplicasRebuilt, v.ReplicasRemoved = n.moves.rebuilt.Load(), n.moves.removed.Load()
-	v.CorruptReplicas = n.faults.corrupt()
+	v.ReplicasRebuilt, v.ReplicasRemoved = n.moves.retirer.Rebuilt(), n.moves.retirer.Removed()
+	v.CorruptReplicas = n.faults.Corrupt()
 	if free, size, err := n.Space(); err == nil {
 		v.DiskFree, v.DiskSize = free, size
 	}
@@ -94,8 +95,11 @@ func (n *Node) Stats() Stats {
 // Repairs returns the counters of the repairs of local replicas. Unlike Stats, it visits no
 // partition.
 func (n *Node) Repairs() adminapi.Repairs {
+	patched := n.repair.patcher.Stats()
 	return adminapi.Repairs{
-		PatchedRanges: n.repair.ranges.Load(), PatchedSnapshots: n.repair.snapshots.Load(), RebuiltReplicas: n.moves.rebuilt.Load(),
+		PatchedRanges:    patched.PatchedRanges,
+		PatchedSnapshots: patched.PatchedSnapshots,
+		RebuiltReplicas:  n.moves.retirer.Rebuilt(),
 	}
 }
 

@@ -42,6 +42,14 @@ func (p *Placer) ReplicaID(id metadata.PartitionID) seglog.ReplicaID {
 	return 0
 }
 
+// Status returns the status of the result of Replica.
+func (p *Placer) Status(id metadata.PartitionID) (_ partition.Status, ok bool) {
+	if r, open := p.Replica(id.Topic, id.Partition); open {
+		return r.Status(), true
+	}
+	return partition.Status{}, false
+}
+
 // Sets returns the sets of all topics that are not deleted.
 func (p *Placer) Sets() []*Set {
 	p.mu.Lock()

@@ -1,0 +1,84 @@
+package cleaning
+
+import (
+	"context"
+	"iter"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/cleanerpool"
+	"github.com/oncemq/oncemq/internal/cluster/placer"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// EraseDelay is the time from the start of a node to its first round of erasing, so that restarts
+// postpone nothing. It is also the time from sealing a segment to replacing it, in which its
+// snapshot is written and fetches stop using sendfile on it.
+const EraseDelay = seglog.FreshFor
+
+const eraseFailed = "failed to erase deleted records; will retry"
+
+// Eraser removes deleted data from the files that are still in use. All fields are required.
+type Eraser struct {
+	Disk  Disk
+	Slots func() iter.Seq[placer.Slot]
+	// Interval is log.erase.interval.ms.
+	Interval time.Duration
+	// BeginRound erases the WAL and the metadata log, and has the partitions seal the segments that
+	// hold deleted data.
+	BeginRound func()
+	Logger     *slog.Logger
+}
+
+// Run erases at each interval until ctx ends.
+func (e Eraser) Run(ctx context.Context) {
+	delay := min(EraseDelay, e.Interval/2)
+	first := make(chan struct{}, 1)
+	defer time.AfterFunc(delay, func() { workqueue.Signal(first) }).Stop()
+
+	// The copying has its own goroutine, so that it delays neither the WAL nor the metadata log.
+	sealed := make(chan struct{}, 1)
+	var copier sync.WaitGroup
+	copier.Go(func() {
+		for range sealed {
+			pause(ctx, delay)
+			e.ErasePartitions(ctx)
+		}
+	})
+
+	workqueue.Repeat(ctx, e.Interval, first, func() {
+		e.BeginRound()
+		workqueue.Signal(sealed)
+	})
+	close(sealed)
+	copier.Wait()
+}
+
+// ErasePartitions is the second half of a round: it replaces the partitions' files with copies that
+// lack the deleted data.
+func (e Eraser) ErasePartitions(ctx context.Context) {
+	for slot := range e.Slots() {
+		r := slot.Replica()
+		if r == nil || ctx.Err() != nil {
+			continue
+		}
+
+		if err := erase(ctx, e.Disk, r); cleanerpool.IsFailure(err) {
+			e.Logger.Warn(eraseFailed, "topic", slot.Topic().Name, "partition", slot.Index(), "error", err)
+		}
+	}
+}
+
+// erase shares the disk with producers as a cleaner pass does.
+func erase(ctx context.Context, disk Disk, r *partition.Replica) error {
+	pace := NewPace(disk)
+	return r.Erase(func(written int) error {
+		if err := pace.Step(ctx, int64(written)); err != nil {
+			return err
+		}
+		return ctx.Err()
+	})
+}

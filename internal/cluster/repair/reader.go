@@ -1,0 +1,204 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
+)
+
+const (
+	// ScrubFileCost is the bytes that a file counts for besides its size, so that the rate also
+	// limits how many small files are read. Opening them takes CPU time, which an idle node with
+	// thousands of partitions would notice.
+	ScrubFileCost = 1 << 20
+	// minPause is the shortest sleep between reads.
+	minPause = 20 * time.Millisecond
+	// filesPause is how much of ScrubFileCost is paid in one sleep. Waking an idle process takes
+	// more CPU time than reading a small file.
+	filesPause = 2 * time.Second
+)
+
+// A position within a log is the index at or after which the next segment starts. After the
+// segments it is prefixBase plus an offset, and the prefix files that end above that offset are
+// next. runsBase is the same for the key runs, which come last.
+const (
+	prefixBase = seglog.Index(1 << 63)
+	runsBase   = seglog.Index(3 << 62)
+)
+
+// Reader reads the files of logs back from the disk for the Scrubber and the Verifier, and reports
+// the corrupt ones to Faults.
+type Reader struct {
+	logs   *Logs
+	faults *Faults
+	fatal  func(error)
+
+	bytes, findings atomic.Int64
+}
+
+// NewReader returns a Reader that calls fatal after a failed fsync.
+func NewReader(logs *Logs, faults *Faults, fatal func(error)) *Reader {
+	return &Reader{logs: logs, faults: faults, fatal: fatal}
+}
+
+// reading is one goroutine's use of a Reader. It ends with ctx.
+type reading struct {
+	*Reader
+	ctx      context.Context
+	rate     int64 // in bytes per second
+	fileCost int   // ScrubFileCost, or 0
+	// obsolete, if set, is asked before each segment whether to give up.
+	obsolete func() bool
+	// advanced, if set, gets the position within the log after each file.
+	advanced func(position seglog.Index)
+
+	debt  time.Duration // the time that the reads since the last pause take at the rate
+	files time.Duration // the same for fileCost, until it is added to debt
+	// incomplete is set once a file was not read for another reason than corruption.
+	incomplete bool
+}
+
+// readLog verifies the files of an open log from a position on.
+func (r *reading) readLog(s *storedLog, position seglog.Index) {
+	for _, segment := range s.log.Segments().Segments() {
+		if segment.First < position {
+			continue
+		}
+		if r.obsolete != nil && r.obsolete() {
+			r.incomplete = true
+			return
+		}
+
+		r.readSegment(s, segment.First)
+		if r.ctx.Err() != nil {
+			return
+		}
+		position = segment.First + 1
+		r.advanceTo(position)
+	}
+
+	r.readManifest(s)
+	r.readPrefix(s, position)
+}
+
+func (r *reading) advanceTo(position seglog.Index) {
+	if r.advanced != nil {
+		r.advanced(position)
+	}
+}
+
+// readSegment verifies a segment and its snapshot.
+func (r *reading) readSegment(s *storedLog, first seglog.Index) {
+	r.chargeFile()
+
+	// The Repairer rereads the segments that are known to be corrupt.
+	var segmentErr error
+	marked := func(c seglog.CorruptSegment) bool { return c.First == first }
+	if log := s.log.Segments(); !slices.ContainsFunc(log.CorruptSegments(), marked) {
+		segmentErr = log.Scrub(first, r.pace)
+	}
+	snapshotErr := s.log.ScrubSnapshot(first, r.pace)
+	if r.ctx.Err() != nil || r.logs.get(s.group()) != s {
+		return // the log was closed meanwhile
+	}
+
+	// A corrupt segment reaches Faults through Faults.Watch, but a snapshot does not.
+	r.report(s, segmentErr, snapshotErr)
+	if datadir.IsCorruption(snapshotErr) {
+		r.logs.setBadSnapshot(s, first, true)
+		r.faults.Add(s.suspect())
+	}
+}
+
+// readManifest verifies a log's manifest, and rewrites a corrupt one.
+func (r *reading) readManifest(s *storedLog) {
+	found, err := s.log.Prefix().ScrubManifest()
+	if errors.Is(err, vfs.ErrSync) {
+		r.fatal(err)
+	}
+
+	r.report(s, found, err)
+	if found != nil && err == nil {
+		s.logger.Warn("rewrote corrupt manifest; check this disk")
+	}
+}
+
+// readPrefix verifies a log's prefix files and key runs from a position on.
+func (r *reading) readPrefix(s *storedLog, position seglog.Index) {
+	store := s.log.Prefix()
+	for _, f := range store.Manifest().AllFiles() {
+		end := prefixBase + seglog.Index(f.Next)
+		if f.IsKeyRun() {
+			end = runsBase + seglog.Index(f.Next)
+		}
+		if end <= position {
+			continue
+		}
+
+		r.chargeFile()
+		err := store.VerifyFile(f, r.pace)
+		if r.ctx.Err() != nil || errors.Is(err, fs.ErrClosed) {
+			return
+		}
+
+		r.report(s, err)
+		if datadir.IsCorruption(err) {
+			r.faults.AddCorrupt(s.suspect())
+		}
+		position = end
+		r.advanceTo(position)
+	}
+}
+
+// report logs and counts the results of reading a log's files.
+func (r *reading) report(s *storedLog, results ...error) {
+	for _, err := range results {
+		switch {
+		case err == nil:
+		case datadir.IsCorruption(err):
+			r.findings.Add(1)
+			s.logger.Error("scrubber found corruption", "error", err)
+		case errors.Is(err, seglog.ErrOutOfRange), errors.Is(err, fs.ErrClosed):
+			// The file was deleted or closed meanwhile.
+		default:
+			r.incomplete = true
+			s.logger.Warn("failed to scrub a file", "error", err)
+		}
+	}
+}
+
+// duration returns how long a read may take at the rate.
+func (r *reading) duration(bytes int) time.Duration {
+	return time.Duration(bytes) * time.Second / time.Duration(r.rate)
+}
+
+// chargeFile counts fileCost against the rate.
+func (r *reading) chargeFile() {
+	r.files += r.duration(r.fileCost)
+	if r.files >= filesPause {
+		r.debt += r.files
+		r.files = 0
+	}
+}
+
+// pace waits until a read is within the rate. It fails once ctx has ended.
+func (r *reading) pace(bytes int) error {
+	r.debt += r.duration(bytes)
+	if r.debt >= minPause {
+		select {
+		case <-r.ctx.Done():
+		case <-time.After(r.debt):
+		}
+		r.debt = 0
+	}
+
+	r.bytes.Add(int64(bytes))
+	return r.ctx.Err()
+}
