@@ -74,20 +74,39 @@ type Config = request.Config
 // New returns a server for node and its coordinators, with now as its clock. transactions may be
 // nil if the cluster never has any. New fails if a setting is out of range. The server accepts no
 // connection until Serve.
-func New(config Config, node request.Node, coord *coordinator.Coordinator, transactions txns.Coordinator, log *slog.Logger, now func() time.Time) (*Server, error) {
+func New(
+	config Config,
+	node request.Node,
+	coord *coordinator.Coordinator,
+	transactions txns.Coordinator,
+	log *slog.Logger,
+	now func() time.Time,
+) (*Server, error) {
 	env, err := request.NewEnv(config, node, log, now)
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{Env: env, Fetch: fetch.New(env), groups: groups.New(env, coord), txns: txns.New(env, transactions), admin: admin.New(env)}
-	s.started, s.aborted = make(chan struct{}), make(chan struct{})
+
+	s := &Server{
+		Env:    env,
+		Fetch:  fetch.New(env),
+		groups: groups.New(env, coord),
+		txns:   txns.New(env, transactions),
+		admin:  admin.New(env),
+	}
+	s.started = make(chan struct{})
+	s.aborted = make(chan struct{})
 	s.throttling.limiter = quota.NewLimiter(func() *quota.Set { return node.Topics().Quotas() }, now)
-	s.Logins, s.loginMetrics = sasl.New(node, env.Config.Random), newLoginMetrics()
-	s.closeLog.Lines, s.acceptErrorLog.Lines = 100, 10
+	s.Logins = sasl.New(node, env.Config.Random)
+	s.loginMetrics = newLoginMetrics()
+	s.closeLog.Lines = 100
+	s.acceptErrorLog.Lines = 10
+
 	s.apis = append(s.dispatchTable(), readRoute(s.admin.Admin, rule{Custom: true}).keepingBytes())
 	if err := checkRules(s.apis); err != nil {
 		return nil, err
 	}
+
 	keys := make([]wire.Key, len(s.apis))
 	for i, a := range s.apis {
 		keys[i] = a.key
@@ -124,14 +143,18 @@ const (
 func (s *Server) Serve(ctx context.Context, listeners ...net.Listener) error {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
+
 	// Handlers keep running after ctx ends, until StopTimeout.
 	handlerCtx, abortHandlers := context.WithCancel(context.WithoutCancel(ctx))
 	defer abortHandlers()
+
 	group := newConnections()
-	group.handlerCtx, group.stopping = handlerCtx, ctx.Done()
+	group.handlerCtx = handlerCtx
+	group.stopping = ctx.Done()
 	if s.serving.Swap(group) == nil {
 		close(s.started)
 	}
+
 	var watching sync.WaitGroup
 	watching.Go(func() { (&connReaper{server: s, connections: group}).run(ctx) })
 	err := s.acceptAll(ctx, listeners, func(nc net.Conn, l *request.Listener) {
@@ -139,6 +162,8 @@ func (s *Server) Serve(ctx context.Context, listeners ...net.Listener) error {
 			nc.Close()
 		}
 	})
+
+	// If a listener has failed, ctx has not ended yet.
 	end()
 	watching.Wait()
 	if aborted, waiting := group.stop(s.Config.StopTimeout, s.aborted, abortHandlers); aborted > 0 {
@@ -200,7 +225,9 @@ func configOf(l net.Listener) *request.Listener {
 
 // acceptAll passes the connections of all listeners to serve, concurrently, until ctx ends or one
 // listener fails permanently. It begins the server's stop before it closes the listeners.
-func (s *Server) acceptAll(ctx context.Context, listeners []net.Listener, serve func(net.Conn, *request.Listener)) error {
+func (s *Server) acceptAll(
+	ctx context.Context, listeners []net.Listener, serve func(net.Conn, *request.Listener),
+) error {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
 	errs := make([]error, len(listeners))
@@ -232,22 +259,27 @@ func (s *Server) ServeConn(ctx context.Context, nc net.Conn, session *request.Se
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+
 	g := s.serving.Load()
 	remote := net.TCPAddrFromAddrPort(netip.AddrPortFrom(session.Address, 0))
 	c := newConnection(s, g, givenConn{nc, remote}, session.Listener, g.handlerCtx, g.stopping)
 	*c.session = *session
+
 	id, loggedIn := sasl.UserIdentity(session.Principal, session.Login)
 	if loggedIn {
 		if err := s.confirmUser(ctx, &id); err != nil {
 			return err
 		}
-		c.session.Revoked, c.sasl.mechanism = id.Revoked, session.Listener.Name
+		c.session.Revoked = id.Revoked
+		c.sasl.mechanism = session.Listener.Name
 		c.identity.Store(&id)
 		g.watchUsers()
 	}
+
 	if err := g.start(c); err != nil {
 		return err
 	}
+
 	// closeRevoked may have seen a deletion before the connection was listed.
 	if id.Revoked(s.Node.Topics().Users()) {
 		c.abort(quiet(errUserDeleted))

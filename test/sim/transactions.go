@@ -56,7 +56,7 @@ var transactionBugs = []replicaBug{
 		{"!sm.txns.pending.Includes(id)", "false"},
 	}, 300},
 	{"transactions: the compaction target passes the last stable offset", partitionDir + "compaction.go", []edit{
-		{"lastStable: sm.lastStable(),", "lastStable: sm.highWatermark,"},
+		{"sm.lastStable(),", "sm.highWatermark,"},
 	}, 200},
 	// 5: the state is a function of the log.
 	{"transactions: a snapshot has no transaction state", partitionDir + "statemachine.go", []edit{

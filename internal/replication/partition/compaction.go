@@ -82,14 +82,21 @@ func (sm *stateMachine) checkCompaction(now time.Time, check compactionCheck) {
 	}
 	runs, manifest := storedRuns(sm.raft.Log())
 	sm.appendTimes.fill(now, runs)
+
 	in := compactionInput{
-		settings: sm.settings.Compaction, applied: sm.compaction, wall: now.UnixMilli(), logTime: sm.logTime(now),
-		segments: runs[len(manifest.Files):], logStart: sm.LogStart(), lastStable: sm.lastStable(),
+		settings:     sm.settings.Compaction,
+		applied:      sm.compaction,
+		wall:         now.UnixMilli(),
+		logTime:      sm.logTime(now),
+		segments:     runs[len(manifest.Files):],
+		logStart:     sm.LogStart(),
+		lastStable:   sm.lastStable(),
 		limit:        check.limit,
 		needed:       sm.raft.NeededCleanPoint(),
 		oldestDirty:  check.oldestDirty,
 		oldestActive: check.oldestActive,
-		cleanPoint:   manifest.CleanPoint, prefixBytes: manifest.Bytes(),
+		cleanPoint:   manifest.CleanPoint,
+		prefixBytes:  manifest.Bytes(),
 		tombstones: manifest.Floor >= sm.compaction.Floor &&
 			slices.ContainsFunc(manifest.Files, func(f prefix.File) bool { return f.OldestTombstone >= 0 }),
 	}

@@ -49,7 +49,7 @@ func (sm *stateMachine) produce(now time.Time, subs []*Submission) {
 		case !inTransaction && sm.keys == nil:
 			sm.decidePlain(now, s, stale)
 		case !inTransaction:
-			// Idempotency keys may have to be read from the disk, so the batch waits for its turn.
+			// Idempotency keys may have to be read from the disk, so the batch is queued.
 			sm.keys.queue = append(sm.keys.queue, &queued{s: s, arrived: now, keys: s.Keys})
 		case s.marker != nil:
 			sm.decideMarker(now, s)
@@ -88,8 +88,8 @@ func (sm *stateMachine) decidePlain(now time.Time, s *Submission, stale bool) {
 }
 
 // respondUnlessNew is the decision that every batch of a producer goes through. It returns true for
-// a valid batch that is next in its producer's sequence, which the caller must then stage or
-// reject. For a retry or a rejected batch it arranges the response, which may come in a later turn.
+// a valid batch that is next in its producer's sequence, which is then left to the caller.
+// For a retry or a rejected batch it arranges the response, which may come in a later turn.
 //
 // arrived is before now if the batch has waited for its keys or its transaction. stale is
 // Host.MetadataStale.
@@ -139,14 +139,15 @@ func (sm *stateMachine) respondUnlessNew(
 	}
 
 	// A gap is no loss if the missing batch is about to be retried. A sequence error would make
-	// some clients renumber their batches, which no broker can deduplicate. rejectRetriable would
-	// prolong the gap, and a producer that has really lost a batch must be told in the end.
+	// some clients renumber their batches, which no broker can deduplicate.
 	if err := sm.checkTemporaryGap(now, arrived, s, id, &d); err != nil {
+		// The error is retriable, but rejectRetriable would renew the gap's deadline. A producer
+		// that has really lost a batch must get the sequence error in the end.
 		sm.reject(s, Ack{Err: err})
 		return d, false
 	}
 
-	// Nothing excuses a wrong sequence or an old epoch any more.
+	// Any other wrong sequence is fatal, and so is an old epoch.
 	if d.Outcome != dedupe.Append {
 		sm.rejectFatal(s, Ack{Decision: d, Err: ErrRejected})
 		return d, false
@@ -158,6 +159,7 @@ func (sm *stateMachine) respondUnlessNew(
 // checkCanDecide returns a retriable error if this replica must not say even whether a batch is a
 // retry.
 func (sm *stateMachine) checkCanDecide(stale bool) error {
+	// The topic may have been deleted or reconfigured without this node knowing.
 	if stale && sm.raft.Ready() {
 		return errStaleMetadata
 	}

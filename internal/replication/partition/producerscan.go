@@ -65,7 +65,8 @@ func (s *producerScanner) join(producers int, post func() bool) *producerScan {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.next == nil && (s.busy || post()) {
-		s.busy, s.next = true, &producerScan{
+		s.busy = true
+		s.next = &producerScan{
 			done:      make(chan struct{}),
 			producers: Producers{List: make([]dedupe.ProducerState, 0, producers)},
 		}

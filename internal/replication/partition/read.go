@@ -196,8 +196,7 @@ func (s *Status) withheldBelow() batch.Offset {
 // search covers the offsets [from, limit). It calls inPrefix with the end of the part below the
 // clean point, and unless that is done, inLog with the start of the rest.
 func (r *Replica) search(
-	from,
-	limit batch.Offset,
+	from, limit batch.Offset,
 	inPrefix func(limit batch.Offset) (done bool, err error),
 	inLog func(from batch.Offset) error,
 ) error {

@@ -57,6 +57,8 @@ func (h *PriorTermWindows) Save(table *dedupe.Table, id batch.ProducerID) {
 	if !ok {
 		return
 	}
+
+	// A window that ends with a dropped batch is saved only once in a term; see savedDropped.
 	if _, _, base := w.Batch(w.Batches() - 1); base < 0 {
 		if _, again := h.savedDropped[id]; again || len(h.savedDropped) == maxWindows {
 			return
@@ -66,6 +68,7 @@ func (h *PriorTermWindows) Save(table *dedupe.Table, id batch.ProducerID) {
 		}
 		h.savedDropped[id] = struct{}{}
 	}
+
 	if len(h.windows) == maxWindows {
 		h.windows = h.windows[1:]
 	}
@@ -91,18 +94,25 @@ func (h *PriorTermWindows) ProducersRemoved(list []dedupe.ExpiredProducer) {
 //
 // Producers retry in order. One that has retried its latest batch on this leader has caught up: it
 // has nothing in flight elsewhere, so a stale batch stays stale.
-func (h *PriorTermWindows) Check(d *dedupe.Decision, s batch.Identity, table *dedupe.Table, next batch.Offset, now time.Time) {
+func (h *PriorTermWindows) Check(
+	d *dedupe.Decision, s batch.Identity, table *dedupe.Table, next batch.Offset, now time.Time,
+) {
 	if d.Outcome == dedupe.Append || !now.Before(h.until) {
 		return
 	}
+
 	switch _, caughtUp := h.caughtUp[s.ID]; {
 	case d.Reason == dedupe.BeforeLeaderChange, d.Reason == dedupe.Stale && !caughtUp:
 		// After 2^31 records the sequence may have wrapped and name another batch.
 		if old, ok := h.find(s, table); ok && next-position(old) <= math.MaxInt32 {
-			d.Outcome, d.Reason, d.Dropped = old.Outcome, old.Reason, old.Dropped
-			d.Base, d.Last, d.AppendTime = old.Base, old.Last, old.AppendTime
+			d.Outcome, d.Reason = old.Outcome, old.Reason
+			d.Dropped = old.Dropped
+			d.Base = old.Base
+			d.Last = old.Last
+			d.AppendTime = old.AppendTime
 		}
 	case d.Reason == dedupe.InWindow && d.Expected == batch.AddSequence(s.Last, 1) && len(h.caughtUp) < maxWindows:
+		// The producer has retried its latest batch.
 		if h.caughtUp == nil {
 			h.caughtUp = make(map[batch.ProducerID]struct{})
 		}
@@ -124,6 +134,7 @@ func (h *PriorTermWindows) find(s batch.Identity, table *dedupe.Table) (dedupe.D
 	if d := table.Decide(s); d.Reason == dedupe.InWindow && position(d) < h.from {
 		return d, true
 	}
+
 	for i := range slices.Backward(h.windows) {
 		if w := &h.windows[i]; w.ID == s.ID {
 			if d := w.Decide(s); d.Reason == dedupe.InWindow {

@@ -56,8 +56,11 @@ func firstVersion(timestamp int64) int16 {
 func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) error {
 	ctx, cancel := context.WithTimeout(c.Ctx, request.ConfirmTimeout)
 	defer cancel()
+
 	const response, topic, partition = 16, 16, 32 // upper bounds on the fixed parts
-	size, partitions, wantsKeys := response, 0, wire.RequestsKeyStats(req)
+	size := response
+	partitions := 0
+	wantsKeys := wire.RequestsKeyStats(req)
 	for i := range req.Topics {
 		size += topic + len(req.Topics[i].Topic) + len(req.Topics[i].Partitions)*partition
 		partitions += len(req.Topics[i].Partitions)
@@ -65,6 +68,7 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 	if wantsKeys {
 		size += partitions * wire.KeyStatsBytes
 	}
+
 	find := c.Resolver(ctx)
 	key, byKey := wire.RequestsKeyLookup(req)
 	if byKey {
@@ -72,6 +76,7 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 		c.Rule.Topics = acl.Read     // a key is a part of its record
 		find = c.LeasedResolver(ctx) // the keys of a deleted topic or of an earlier dedup.by do not count
 	}
+
 	lookups := make([]lookup, 0, partitions)
 	for i := range req.Topics {
 		found := find.ByName(req.Topics[i].Topic)
@@ -84,11 +89,14 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 		}
 		for j := range req.Topics[i].Partitions {
 			lookups = append(lookups, lookup{
-				topic: found, hidden: find.Failure(found, errcode.NotLeaderOrFollower), requested: &req.Topics[i].Partitions[j],
+				topic:     found,
+				hidden:    find.Failure(found, errcode.NotLeaderOrFollower),
+				requested: &req.Topics[i].Partitions[j],
 				committed: req.IsolationLevel != readUncommitted,
 			})
 		}
 	}
+
 	h.runLookups(ctx, c, lookups, key, byKey)
 	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrListOffsetsResponse()
@@ -134,11 +142,13 @@ type offsetResult struct {
 	epoch     int32
 }
 
-var noOffset = offsetResult{-1, -1, -1}
+var noOffset = offsetResult{offset: -1, timestamp: -1, epoch: -1}
 
 // runLookups executes lookups in parallel. Only partitions that this node believes it leads have to
 // wait.
-func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []lookup, idempotencyKey []byte, byKey bool) {
+func (h *Handler) runLookups(
+	ctx context.Context, c *request.Call, lookups []lookup, idempotencyKey []byte, byKey bool,
+) {
 	waiting := make([]int32, 0, len(lookups))
 	searched := make(map[lookupKey]bool)
 	for i := range lookups {
@@ -148,13 +158,15 @@ func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []loo
 		if l.code != errcode.None {
 			continue
 		}
+
 		l.leader, _, l.code = h.LeaderPartition(l.topic, l.requested.Partition, l.requested.CurrentLeaderEpoch)
 		if l.code != errcode.None {
 			continue
 		}
+
+		// A search reads a batch, so it is allowed once per partition and request.
 		if t := l.requested.Timestamp; byKey || t >= 0 || t == timestampNewest {
-			// reads a batch, so allowed once per partition and request
-			key := lookupKey{l.topic.ID, l.requested.Partition}
+			key := lookupKey{topic: l.topic.ID, index: l.requested.Partition}
 			if searched[key] {
 				l.code = errcode.InvalidRequest
 				continue
@@ -163,6 +175,7 @@ func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []loo
 		}
 		waiting = append(waiting, int32(i))
 	}
+
 	// Searches come second, so that a slow disk does not use up the time for the confirmations.
 	if byKey {
 		request.ParallelReads(len(waiting), func(i int) { lookups[waiting[i]].findKey(ctx, idempotencyKey) })
@@ -171,6 +184,7 @@ func (h *Handler) runLookups(ctx context.Context, c *request.Call, lookups []loo
 		request.ParallelReads(len(waiting), func(i int) { lookups[waiting[i]].confirm(ctx, h, c.Version()) })
 		request.ParallelReads(len(waiting), func(i int) { lookups[waiting[i]].execute(h, c) })
 	}
+
 	for i := range lookups {
 		if l := &lookups[i]; l.code == errcode.NotLeaderOrFollower && l.hidden == errcode.None {
 			l.code = h.notLeaderCode(c.Version(), l.topic, l.requested.Partition)
@@ -183,9 +197,12 @@ func (l *lookup) confirm(ctx context.Context, h *Handler, version int16) {
 		l.code = errcode.UnsupportedVersion
 		return
 	}
+
 	var status partition.Status
 	status, l.code = h.ConfirmLeader(ctx, l.leader, l.topic, l.requested.Partition, l.requested.CurrentLeaderEpoch)
-	l.logStart, l.end, l.term = status.LogStart, status.HighWatermark, status.Term
+	l.logStart = status.LogStart
+	l.end = status.HighWatermark
+	l.term = status.Term
 	if l.committed {
 		l.end = status.LastStable
 	}
@@ -195,12 +212,13 @@ func (l *lookup) execute(h *Handler, c *request.Call) {
 	if l.code != errcode.None {
 		return
 	}
+
 	requested := l.requested.Timestamp
 	switch requested {
 	case timestampLatest:
-		l.found = offsetResult{l.end, -1, int32(l.term)}
+		l.found = offsetResult{offset: l.end, timestamp: -1, epoch: int32(l.term)}
 	case timestampEarliest, timestampEarliestLocal:
-		l.found = offsetResult{l.logStart, -1, int32(l.term)}
+		l.found = offsetResult{offset: l.logStart, timestamp: -1, epoch: int32(l.term)}
 	case timestampLatestTiered, timestampEarliestPending:
 	default:
 		search := timeSearch{handler: h, call: c, log: l.leader, from: l.logStart, end: l.end}
@@ -230,8 +248,12 @@ func (h *Handler) notLeaderCode(version int16, topic *metadata.Topic, index int3
 
 func (l *lookup) row() kmsg.ListOffsetsResponseTopicPartition {
 	p := kmsg.NewListOffsetsResponseTopicPartition()
-	p.Partition, p.ErrorCode = l.requested.Partition, int16(l.code)
-	p.Timestamp, p.Offset, p.LeaderEpoch = l.found.timestamp, int64(l.found.offset), l.found.epoch
+	p.Partition = l.requested.Partition
+	p.ErrorCode = int16(l.code)
+	p.Timestamp = l.found.timestamp
+	p.Offset = int64(l.found.offset)
+	p.LeaderEpoch = l.found.epoch
+
 	// v0 has a list of offsets instead of these fields.
 	if l.code == errcode.None && l.requested.MaxNumOffsets > 0 {
 		p.OldStyleOffsets = []int64{int64(l.found.offset)}
@@ -248,11 +270,19 @@ func (h *Handler) addKeyStats(row *kmsg.ListOffsetsResponseTopicPartition, l *lo
 	if configured.By == settings.KeyByNone {
 		return
 	}
-	status, counts := l.leader.Status(), h.Node.KeyCounts(l.topic.ID, l.requested.Partition)
+
+	status := l.leader.Status()
+	counts := h.Node.KeyCounts(l.topic.ID, l.requested.Partition)
 	if status.ReadOnly { // the replica has not loaded its keys, which is not the same as holding none
 		return
 	}
-	stats := wire.KeyStats{Held: status.KeysHeld, Window: status.KeyWindow, Duplicates: counts.Duplicates, Conflicts: counts.Conflicts}
+
+	stats := wire.KeyStats{
+		Held:       status.KeysHeld,
+		Window:     status.KeyWindow,
+		Duplicates: counts.Duplicates,
+		Conflicts:  counts.Conflicts,
+	}
 	if stats.Held == 0 { // the log may get the settings only with the next batch
 		stats.Window = configured.Window
 	}

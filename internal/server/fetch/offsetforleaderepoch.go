@@ -18,6 +18,7 @@ func (h *Handler) OffsetForLeaderEpoch(c *request.Call, req *kmsg.OffsetForLeade
 	ctx, cancel := context.WithTimeout(c.Ctx, request.ConfirmTimeout)
 	defer cancel()
 	find := c.Resolver(ctx)
+
 	const response, topic, partition = 16, 16, 24 // upper bounds on the fixed parts
 	size := response
 	var ends []epochEnd
@@ -25,9 +26,14 @@ func (h *Handler) OffsetForLeaderEpoch(c *request.Call, req *kmsg.OffsetForLeade
 		found := find.ByName(req.Topics[i].Topic)
 		size += topic + len(req.Topics[i].Topic) + len(req.Topics[i].Partitions)*partition
 		for j := range req.Topics[i].Partitions {
-			ends = append(ends, epochEnd{topic: found, code: find.Failure(found, errcode.NotLeaderOrFollower), requested: &req.Topics[i].Partitions[j]})
+			ends = append(ends, epochEnd{
+				topic:     found,
+				code:      find.Failure(found, errcode.NotLeaderOrFollower),
+				requested: &req.Topics[i].Partitions[j],
+			})
 		}
 	}
+
 	request.ParallelReads(len(ends), func(i int) { ends[i].find(ctx, h) })
 	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrOffsetForLeaderEpochResponse()
@@ -58,6 +64,7 @@ func (e *epochEnd) find(ctx context.Context, h *Handler) {
 	if e.code != errcode.None {
 		return
 	}
+
 	leader, _, code := h.LeaderPartition(e.topic, e.requested.Partition, e.requested.CurrentLeaderEpoch)
 	if code == errcode.None {
 		_, code = h.ConfirmLeader(ctx, leader, e.topic, e.requested.Partition, e.requested.CurrentLeaderEpoch)
@@ -66,6 +73,7 @@ func (e *epochEnd) find(ctx context.Context, h *Handler) {
 	if code != errcode.None {
 		return
 	}
+
 	var err error
 	if e.epoch, e.offset, err = leader.EpochEnd(e.requested.LeaderEpoch); err != nil {
 		h.LogStorageError("leader epoch lookup failed", e.topic, e.requested.Partition, -1, err)
@@ -75,9 +83,13 @@ func (e *epochEnd) find(ctx context.Context, h *Handler) {
 
 func (e *epochEnd) row() kmsg.OffsetForLeaderEpochResponseTopicPartition {
 	row := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
-	row.Partition, row.ErrorCode, row.LeaderEpoch, row.EndOffset = e.requested.Partition, int16(e.code), -1, -1
+	row.Partition = e.requested.Partition
+	row.ErrorCode = int16(e.code)
+	row.LeaderEpoch = -1
+	row.EndOffset = -1
 	if e.code == errcode.None {
-		row.LeaderEpoch, row.EndOffset = e.epoch, int64(e.offset)
+		row.LeaderEpoch = e.epoch
+		row.EndOffset = int64(e.offset)
 	}
 	return row
 }

@@ -47,30 +47,38 @@ func (s *timeSearch) run(timestamp int64) (offsetResult, error) {
 			}
 			least = newest
 		}
+
 		work := s.call.Meter.StartWork()
 		start, err := s.log.FindTime(at, s.end, least)
 		work.End()
 		if err != nil || start >= s.end {
 			return best, err
 		}
+
 		h, err := s.scanBatch(start, func(r record.Record, epoch int32) (enough bool) {
 			if r.Timestamp > best.timestamp && (timestamp == timestampNewest || r.Timestamp >= timestamp) {
-				best = offsetResult{r.Offset, r.Timestamp, epoch}
+				best = offsetResult{offset: r.Offset, timestamp: r.Timestamp, epoch: epoch}
 			}
 			return best.timestamp >= least
 		})
 		if err != nil || best.timestamp >= least {
 			return best, err
 		}
+
+		// The header promised a timestamp that no readable record has, so the search goes on.
 		at = h.NextOffset()
 	}
 }
 
 // scanBatch calls see for each record of the batch at an offset until see returns true. It returns
 // the batch header.
-func (s *timeSearch) scanBatch(at batch.Offset, see func(r record.Record, epoch int32) (enough bool)) (batch.Header, error) {
+func (s *timeSearch) scanBatch(
+	at batch.Offset, see func(r record.Record, epoch int32) (enough bool),
+) (batch.Header, error) {
 	at = max(at, s.from) // the log start offset may be inside the batch
 	return s.handler.withBatch(s.call, s.log, at, func(b []byte, h batch.Header) error {
-		return s.handler.eachRecord(s.call, b, h, func(r record.Record) bool { return r.Offset >= s.from && see(r, int32(h.Term)) })
+		return s.handler.eachRecord(s.call, b, h, func(r record.Record) bool {
+			return r.Offset >= s.from && see(r, int32(h.Term))
+		})
 	})
 }

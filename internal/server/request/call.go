@@ -140,6 +140,9 @@ func (c *Call) Decode(req kmsg.Request) (bool, error) {
 			c.ClientID = nil
 		}
 	}()
+
+	// A decoded request can be far larger than its frame, so it is measured before anything is
+	// allocated for it.
 	size, err := c.Prefix.Measure(c.Body)
 	if errors.Is(err, wire.ErrTooLarge) {
 		return false, c.RejectTooLarge(err)
@@ -151,6 +154,7 @@ func (c *Call) Decode(req kmsg.Request) (bool, error) {
 		size, _ := c.Prefix.RejectionSize(c.Body)
 		return false, c.reject(size, code)
 	}
+
 	memory := size.Bytes + entryBytes*int64(size.Entries) + detailBytes*int64(size.Details) - UnmeteredBytes
 	copied := c.KeepsBytes || size.Tags > 0
 	if copied {
@@ -161,14 +165,17 @@ func (c *Call) Decode(req kmsg.Request) (bool, error) {
 	if c.DecodedMem, ok = bySize(memory, &budgets.Decoded, &budgets.DecodedLarge).Reserve(memory, c.Closed, nil); !ok {
 		return false, ErrAborted
 	}
+
 	defer c.Meter.StartWork().End()
 	c.Holdings.Add(c.DecodedMem)
 	if copied {
-		c.ClientID, c.Body = bytes.Clone(c.ClientID), bytes.Clone(c.Body)
+		c.ClientID = bytes.Clone(c.ClientID)
+		c.Body = bytes.Clone(c.Body)
 	}
 	if err := c.Prefix.Decode(req, c.Body); err != nil {
 		return false, err
 	}
+
 	c.beginAudit(req)
 	return true, nil
 }
@@ -182,7 +189,8 @@ func (c *Call) RejectTooLarge(tooLarge error) error {
 		return tooLarge
 	}
 	if suppressed, ok := c.Env.tooLargeLog.Allow(c.Env.Now()); ok {
-		c.Env.Log.Warn("request rejected", "remote", c.RemoteAddr.String(), "reason", tooLarge, "suppressed", suppressed)
+		c.Env.Log.Warn("request rejected",
+			"remote", c.RemoteAddr.String(), "reason", tooLarge, "suppressed", suppressed)
 	}
 	return c.reject(size, errcode.InvalidRequest)
 }
@@ -236,7 +244,8 @@ func ReplyRows[Row any](c *Call, size int, response kmsg.Response, rows *[]Row, 
 // that is more. It then appends the response header to Out.
 func (c *Call) beginReply(size int, memory int64) error {
 	if size > ResponseBytesMax {
-		return fmt.Errorf("response too large: %s v%d needs up to %d bytes, above the limit of %d", c.Prefix.Key, c.Version(), size, ResponseBytesMax)
+		return fmt.Errorf("response too large: %s v%d needs up to %d bytes, above the limit of %d",
+			c.Prefix.Key, c.Version(), size, ResponseBytesMax)
 	}
 	pooled := size <= smallMemoryBytesMax // larger buffer classes would waste much of the budget
 	if memory = max(memory, int64(size)); pooled {
@@ -244,7 +253,8 @@ func (c *Call) beginReply(size int, memory int64) error {
 	}
 	var ok bool
 	budgets := &c.Env.Budgets
-	if c.OutMem, ok = bySize(memory, &budgets.Responses, &budgets.ResponsesLarge).Reserve(memory-UnmeteredBytes, c.Closed, nil); !ok {
+	budget := bySize(memory, &budgets.Responses, &budgets.ResponsesLarge)
+	if c.OutMem, ok = budget.Reserve(memory-UnmeteredBytes, c.Closed, nil); !ok {
 		return ErrAborted
 	}
 	if pooled {
@@ -260,7 +270,8 @@ func (c *Call) beginReply(size int, memory int64) error {
 // endEncodedReply is endReply for a frame that kmsg has encoded, or has left nil.
 func (c *Call) endEncodedReply(frame []byte) error {
 	if frame == nil {
-		return fmt.Errorf("response too large: %s v%d has a string above the limit of %d bytes", c.Prefix.Key, c.Version(), wire.StringBytesMax)
+		return fmt.Errorf("response too large: %s v%d has a string above the limit of %d bytes",
+			c.Prefix.Key, c.Version(), wire.StringBytesMax)
 	}
 	c.Out = frame
 	c.endReply()

@@ -59,7 +59,9 @@ func (f *Decompressors) Decompress(meter *quota.Meter, b []byte, h batch.Header,
 // decodeFunc is a method of record.Decompressor.
 type decodeFunc func(*record.Decompressor, batch.Header, []byte) ([]byte, error)
 
-func (f *Decompressors) run(meter *quota.Meter, decode decodeFunc, b []byte, h batch.Header, use func(plain []byte) error) error {
+func (f *Decompressors) run(
+	meter *quota.Meter, decode decodeFunc, b []byte, h batch.Header, use func(plain []byte) error,
+) error {
 	if h.Codec() == 0 {
 		defer meter.StartWork().End()
 		return use(b[batch.HeaderSize:])
@@ -79,7 +81,9 @@ func (f *Decompressors) run(meter *quota.Meter, decode decodeFunc, b []byte, h b
 }
 
 // runUsual is run for a batch of up to DecompressedBytesUsual.
-func (f *Decompressors) runUsual(meter *quota.Meter, decode decodeFunc, b []byte, h batch.Header, use func(plain []byte) error) error {
+func (f *Decompressors) runUsual(
+	meter *quota.Meter, decode decodeFunc, b []byte, h batch.Header, use func(plain []byte) error,
+) error {
 	usual := <-f.usual
 	intact := false
 	defer func() {
@@ -105,7 +109,9 @@ func (f *Decompressors) DecompressLarge(b []byte, h batch.Header) (plain []byte,
 
 // DecompressLargeContext is like DecompressLarge, but fails with ctx.Err() if ctx ends before the
 // caller's turn.
-func (f *Decompressors) DecompressLargeContext(ctx context.Context, b []byte, h batch.Header) (plain []byte, release func(), err error) {
+func (f *Decompressors) DecompressLargeContext(
+	ctx context.Context, b []byte, h batch.Header,
+) (plain []byte, release func(), err error) {
 	turn, ok := f.large.Reserve(1, ctx.Done(), nil)
 	if !ok {
 		return nil, turn.Release, ctx.Err()
@@ -153,15 +159,12 @@ type Validated struct {
 	Keys *keyrules.Keys
 }
 
-// ValidateRecords checks the records of a produced batch for a partition with the given status. An
-// error is meant for the client and is not retriable. Config.NoCompressedCheck leaves only
-// record.CheckFormat of a compressed batch, unless the batch must be recompressed, or the partition
-// needs record keys or idempotency keys. The latter are extracted if scheme is not nil.
-//
-// Like Kafka, it corrects a wrong max timestamp in b instead of rejecting it, since some clients
-// always send -1. Retention and timestamp lookups rely on that field: a wrong value would keep data
-// forever or hide it.
-func (e *Env) ValidateRecords(meter *quota.Meter, b []byte, h batch.Header, status *partition.Status, scheme *keyrules.Scheme) (Validated, error) {
+// ValidateRecords checks the records of a produced batch for a partition with the given status, and
+// extracts their idempotency keys if scheme is not nil. It may correct the header in b. An error is
+// meant for the client and is not retriable.
+func (e *Env) ValidateRecords(
+	meter *quota.Meter, b []byte, h batch.Header, status *partition.Status, scheme *keyrules.Scheme,
+) (Validated, error) {
 	v := Validated{Header: h, MinTimestamp: h.BaseTimestamp}
 	work := meter.StartWork()
 	err := record.CheckFormat(h, b[batch.HeaderSize:])
@@ -169,21 +172,32 @@ func (e *Env) ValidateRecords(meter *quota.Meter, b []byte, h batch.Header, stat
 	if err != nil {
 		return v, err
 	}
-	if h.Codec() != 0 && e.Config.NoCompressedCheck && !status.NeedsKeys && status.KeyScheme == nil && !MustRecompress(h, status.Compression) {
+
+	// Config.NoCompressedCheck saves the decompression, unless the partition needs the records for
+	// their keys, for their idempotency keys or to recompress them.
+	needsRecords := status.NeedsKeys || status.KeyScheme != nil || MustRecompress(h, status.Compression)
+	if h.Codec() != 0 && e.Config.NoCompressedCheck && !needsRecords {
 		if v.MinTimestamp == -1 { // the first record has no timestamp
 			v.MinTimestamp = math.MaxInt64
 		}
 		return v, nil
 	}
+
 	var summary record.Summary
 	err = e.Decompressors.run(meter, (*record.Decompressor).DecompressProduced, b, h, func(plain []byte) (err error) {
 		v.PlainBytes = len(plain)
-		if summary, err = record.Check(plain, h); err == nil && scheme != nil {
+		summary, err = record.Check(plain, h)
+		if err == nil && scheme != nil {
 			v.Keys, err = ExtractKeys(scheme, plain, h)
 		}
 		return err
 	})
-	v.MinTimestamp, v.Keyless = summary.Oldest, summary.Keyless
+	v.MinTimestamp = summary.Oldest
+	v.Keyless = summary.Keyless
+
+	// As in Kafka, a wrong max timestamp is corrected instead of rejected, since some clients
+	// always send -1. Retention and timestamp lookups rely on that field: a wrong value would keep
+	// data forever or hide it.
 	if err == nil && summary.Newest != h.MaxTimestamp {
 		v.Header = batch.SetMaxTimestamp(b, summary.Newest)
 	}
@@ -238,15 +252,20 @@ func RecompressedBytesMax(plainBytes int, to partition.Compression) int {
 // Recompress waits for Budgets.Recompressed. The wait cannot be canceled, and depends on no disk or
 // replica: a partition copies a batch as soon as it gets it. A batch that waits for the check of its
 // idempotency keys is the exception, and its connection cancels it if others need the memory.
-func (e *Env) Recompress(meter *quota.Meter, b []byte, h batch.Header, plainBytes int, to partition.Compression) (Recompressed, error) {
+func (e *Env) Recompress(
+	meter *quota.Meter, b []byte, h batch.Header, plainBytes int, to partition.Compression,
+) (Recompressed, error) {
 	const advice = "send smaller batches or raise max.message.bytes"
 	if len(b) > to.MaxBatchBytes {
-		return Recompressed{}, fmt.Errorf("%w: expected at most %d bytes, got %d: %s", partition.ErrTooLarge, to.MaxBatchBytes, len(b), advice)
+		return Recompressed{}, fmt.Errorf("%w: expected at most %d bytes, got %d: %s",
+			partition.ErrTooLarge, to.MaxBatchBytes, len(b), advice)
 	}
+
 	encoding := record.Encoding{Codec: to.Codec, Level: to.Level}
 	room := RecompressedBytesMax(plainBytes, to)
 	mem, _ := e.Budgets.Recompressed.Reserve(int64(BufferSize(room)+encoding.WorkingBytes()), nil, nil)
 	f := e.Frames.Get(room)
+
 	var n int
 	err := e.Decompressors.Decompress(meter, b, h, func(plain []byte) (err error) {
 		n, err = e.compressors.compress(encoding, f.Buf[batch.HeaderSize:room], plain)
@@ -256,12 +275,15 @@ func (e *Env) Recompress(meter *quota.Meter, b []byte, h batch.Header, plainByte
 		invariant.Check(errors.Is(err, record.ErrNoRoom), "recompress a valid batch to %v: %v", encoding, err)
 		f.Release()
 		mem.Release()
-		return Recompressed{}, fmt.Errorf("%w: expected at most %d bytes after conversion to the topic's compression.type=%v: %s",
+		return Recompressed{}, fmt.Errorf(
+			"%w: expected at most %d bytes after conversion to the topic's compression.type=%v: %s",
 			partition.ErrTooLarge, to.MaxBatchBytes, encoding, advice)
 	}
-	mem.Shrink(int64(len(f.Buf)))
+
+	mem.Shrink(int64(len(f.Buf))) // the encoder is done
 	copy(f.Buf, b[:batch.HeaderSize])
-	return Recompressed{f, batch.SetCodec(f.Buf[:batch.HeaderSize+n], int8(to.Codec)), mem}, nil
+	header := batch.SetCodec(f.Buf[:batch.HeaderSize+n], int8(to.Codec))
+	return Recompressed{Frame: f, Header: header, Mem: mem}, nil
 }
 
 // compressors reuses compressors, which take up to tens of MiB. The garbage collector frees idle
@@ -276,6 +298,7 @@ func (c *compressors) compress(encoding record.Encoding, dst, plain []byte) (n i
 		found, _ = c.pools.LoadOrStore(encoding, new(sync.Pool))
 	}
 	pool := found.(*sync.Pool)
+
 	compressor, _ := pool.Get().(*record.Compressor)
 	if compressor == nil {
 		if compressor, err = record.NewCompressor(encoding); err != nil {
