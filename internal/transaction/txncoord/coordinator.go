@@ -79,10 +79,17 @@ type Coordinator struct {
 // New returns a coordinator that is idle until Start.
 func New(config Config) *Coordinator {
 	c := &Coordinator{config: config}
-	c.timeoutLines.Lines, c.fenceLines.Lines = 10, 10
+	c.timeoutLines.Lines = 10
+	c.fenceLines.Lines = 10
+
 	c.runtime = coordination.New(coordination.Config{
-		Node: config.Node, Topic: metadata.TransactionsTopic, Subject: "transaction", Headroom: config.Node.OffsetsHeadroom,
-		RewriteBytesMin: config.RewriteBytesMin, Log: config.Log, WallClock: config.WallClock,
+		Node:            config.Node,
+		Topic:           metadata.TransactionsTopic,
+		Subject:         "transaction",
+		Headroom:        config.Node.OffsetsHeadroom,
+		RewriteBytesMin: config.RewriteBytesMin,
+		Log:             config.Log,
+		WallClock:       config.WallClock,
 	}, c.newShard)
 	return c
 }

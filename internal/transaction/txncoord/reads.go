@@ -19,6 +19,7 @@ func (c *Coordinator) Outcomes(ctx context.Context, partition int32, numbers []t
 	if err != nil {
 		return nil, err
 	}
+
 	return coordination.Execute(ctx, s.Shard, always, func(_ coordination.Time, respond func([]txn.Outcome)) {
 		outcomes := make([]txn.Outcome, len(numbers))
 		for i, n := range numbers {
@@ -34,13 +35,14 @@ func (c *Coordinator) Describe(ctx context.Context, id string) (txn.Description,
 	if err != nil {
 		return txn.Description{}, err
 	}
+
 	type result struct {
 		description txn.Description
 		err         error
 	}
 	r, err := coordination.Execute(ctx, s.Shard, always, func(_ coordination.Time, respond func(result)) {
 		d, err := s.rules.Describe(id)
-		respond(result{d, err})
+		respond(result{description: d, err: err})
 	})
 	if err != nil {
 		return txn.Description{}, err
@@ -53,23 +55,29 @@ func (c *Coordinator) Describe(ctx context.Context, id string) (txn.Description,
 // repeat a listing. keep runs on the caller's goroutine, so it may be slow.
 func (c *Coordinator) List(ctx context.Context, keep func(txn.Description) bool) ([]txn.Description, error) {
 	var kept []txn.Description
-	var rounds []coordination.Pending[struct{}] // the ReadIndex rounds of all shards overlap
+	var rounds []coordination.Pending[struct{}]
 	for i := range int32(c.runtime.Partitions()) {
 		s, err := c.runtime.FindPartition(i)
 		if errors.Is(err, coordination.ErrNotCoordinator) {
 			continue
-		} else if err != nil {
-			return nil, err
-		}
-		var all []txn.Description
-		round, err := coordination.Start(s.Shard, coordination.Cancel{ctx.Done()}, always, func(_ coordination.Time, respond func(struct{})) {
-			all = s.rules.List()
-			respond(struct{}{})
-		})
-		if err == nil {
-			err = round.Taken()
 		}
 		if err != nil {
+			return nil, err
+		}
+
+		var all []txn.Description
+		read := func(_ coordination.Time, respond func(struct{})) {
+			all = s.rules.List()
+			respond(struct{}{})
+		}
+		round, err := coordination.Start(s.Shard, coordination.Cancel{ctx.Done()}, always, read)
+		if err != nil {
+			return nil, coordination.ErrLoading
+		}
+		rounds = append(rounds, round)
+
+		// This waits only for the read, so that the ReadIndex rounds of all shards overlap.
+		if err := round.Taken(); err != nil {
 			return nil, coordination.ErrLoading
 		}
 		for _, d := range all {
@@ -77,13 +85,17 @@ func (c *Coordinator) List(ctx context.Context, keep func(txn.Description) bool)
 				kept = append(kept, d)
 			}
 		}
-		rounds = append(rounds, round)
 	}
+
+	// What was read counts only once each shard has confirmed that it still leads.
 	for _, round := range rounds {
 		if _, err := round.Await(); err != nil {
 			return nil, coordination.ErrLoading
 		}
 	}
-	slices.SortFunc(kept, func(a, b txn.Description) int { return strings.Compare(a.TransactionalID, b.TransactionalID) })
+
+	slices.SortFunc(kept, func(a, b txn.Description) int {
+		return strings.Compare(a.TransactionalID, b.TransactionalID)
+	})
 	return kept, nil
 }

@@ -14,34 +14,40 @@ import (
 
 // InitProducerID handles InitProducerId with a transactional ID. The pair is txn.NoPair after an
 // error.
-func (c *Coordinator) InitProducerID(ctx context.Context, req txn.Init, principal security.Principal) (txn.Pair, error) {
-	reply := c.write(ctx, req.TransactionalID, func(m *txnrules.Machine, now txnrules.Time, fresh batch.ProducerID, respond func(txnrules.Reply)) {
+func (c *Coordinator) InitProducerID(
+	ctx context.Context, req txn.Init, principal security.Principal,
+) (txn.Pair, error) {
+	handle := func(m *txnrules.Machine, now txnrules.Time, fresh batch.ProducerID, respond func(txnrules.Reply)) {
 		m.Init(now, req, principal, fresh, respond)
-	})
+	}
+	reply := c.write(ctx, req.TransactionalID, handle)
 	return reply.Pair, reply.Err
 }
 
 // AddParticipants handles AddPartitionsToTxn and AddOffsetsToTxn. It adds all participants or none.
 func (c *Coordinator) AddParticipants(ctx context.Context, req txn.Add) error {
-	return c.write(ctx, req.TransactionalID, func(m *txnrules.Machine, now txnrules.Time, _ batch.ProducerID, respond func(txnrules.Reply)) {
+	handle := func(m *txnrules.Machine, now txnrules.Time, _ batch.ProducerID, respond func(txnrules.Reply)) {
 		m.Add(now, req, respond)
-	}).Err
+	}
+	return c.write(ctx, req.TransactionalID, handle).Err
 }
 
 // End handles EndTxn. It returns once the decision is committed, without waiting for its markers.
 // The pair is the producer's next one if req.RaiseEpoch is set, and txn.NoPair after an error.
 func (c *Coordinator) End(ctx context.Context, req txn.End) (txn.Pair, error) {
-	reply := c.write(ctx, req.TransactionalID, func(m *txnrules.Machine, now txnrules.Time, fresh batch.ProducerID, respond func(txnrules.Reply)) {
+	handle := func(m *txnrules.Machine, now txnrules.Time, fresh batch.ProducerID, respond func(txnrules.Reply)) {
 		m.End(now, req, fresh, respond)
-	})
+	}
+	reply := c.write(ctx, req.TransactionalID, handle)
 	return reply.Pair, reply.Err
 }
 
 // Join returns a producer's ongoing transaction to the leader of a participant.
 func (c *Coordinator) Join(ctx context.Context, req txn.Join) (txn.Ref, error) {
-	reply := c.write(ctx, req.TransactionalID, func(m *txnrules.Machine, now txnrules.Time, _ batch.ProducerID, respond func(txnrules.Reply)) {
+	handle := func(m *txnrules.Machine, now txnrules.Time, _ batch.ProducerID, respond func(txnrules.Reply)) {
 		m.Join(now, req, respond)
-	})
+	}
+	reply := c.write(ctx, req.TransactionalID, handle)
 	return reply.Ref, reply.Err
 }
 
@@ -53,6 +59,7 @@ func (c *Coordinator) PauseCommits(ctx context.Context, partition int32) (txnrul
 	if err != nil {
 		return 0, err
 	}
+
 	reply := s.execute(ctx, s.rules.Pause)
 	return reply.Pause, reply.Err
 }
@@ -65,6 +72,8 @@ func (c *Coordinator) ResumeCommits(ctx context.Context, partition int32, token 
 	if err != nil {
 		return err
 	}
+
+	// The reply needs a confirmation, because a newer coordinator would not know of the pause.
 	return s.execute(ctx, func(now txnrules.Time, respond func(txnrules.Reply)) {
 		respond(txnrules.Reply{Err: s.rules.Resume(now, token), Confirm: true})
 	}).Err
@@ -80,19 +89,29 @@ func (c *Coordinator) write(ctx context.Context, id string, handle handler) txnr
 	if err != nil {
 		return failure(err)
 	}
+
+	// A rejection keeps the shard loaded, which a failed append would not.
 	if c.runtime.DiskFull() {
 		return failure(coordination.ErrDiskFull)
 	}
-	fresh, refreshed := txnrules.NoProducerID, false
+
+	fresh := txnrules.NoProducerID
+	refreshed := false
 	for {
 		issued := fresh // the handler may still run after a canceled wait
-		reply := s.execute(ctx, func(now txnrules.Time, respond func(txnrules.Reply)) { handle(s.rules, now, issued, respond) })
+		reply := s.execute(ctx, func(now txnrules.Time, respond func(txnrules.Reply)) {
+			handle(s.rules, now, issued, respond)
+		})
+
 		need, needsID := errors.AsType[txnrules.NeedProducerID](reply.Err)
 		switch {
 		case needsID:
 			fresh, err = c.config.Node.ProducerIDFor(ctx, need.Owner)
 		case errors.Is(reply.Err, txn.ErrDisabled) && !refreshed:
-			refreshed, err = true, c.config.Node.Refresh(ctx)
+			// The error is fatal, and this node may not have heard yet that transactions are
+			// enabled.
+			refreshed = true
+			err = c.config.Node.Refresh(ctx)
 		case errors.Is(reply.Err, txnrules.ErrDiskFull):
 			return failure(coordination.ErrDiskFull)
 		case errors.Is(reply.Err, txn.ErrFull):
@@ -101,6 +120,7 @@ func (c *Coordinator) write(ctx context.Context, id string, handle handler) txnr
 		default:
 			return reply
 		}
+
 		if err != nil {
 			// The cause is only text, because its own error code could be fatal for a producer.
 			return failure(fmt.Errorf("%w: the metadata is unavailable: %s", coordination.ErrLoading, err.Error()))
@@ -109,8 +129,10 @@ func (c *Coordinator) write(ctx context.Context, id string, handle handler) txnr
 }
 
 func (s *shard) execute(ctx context.Context, handle func(txnrules.Time, func(txnrules.Reply))) txnrules.Reply {
-	reply, err := coordination.Execute(ctx, s.Shard, func(r txnrules.Reply) bool { return r.Confirm },
-		func(now coordination.Time, respond func(txnrules.Reply)) { handle(txnrules.Time(now), respond) })
+	needsReadIndex := func(r txnrules.Reply) bool { return r.Confirm }
+	run := func(now coordination.Time, respond func(txnrules.Reply)) { handle(txnrules.Time(now), respond) }
+
+	reply, err := coordination.Execute(ctx, s.Shard, needsReadIndex, run)
 	if err != nil {
 		return failure(err)
 	}

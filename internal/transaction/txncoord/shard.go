@@ -30,11 +30,15 @@ type shard struct {
 }
 
 func (c *Coordinator) newShard(s *coordination.Shard) *shard {
-	return &shard{Shard: s, c: c, rules: txnrules.New(txnrules.Env{
-		Partition: s.Index(), Term: s.Term(), Settings: c.settings, Random: c.random,
+	rules := txnrules.New(txnrules.Env{
+		Partition: s.Index(),
+		Term:      s.Term(),
+		Settings:  c.settings,
+		Random:    c.random,
 		WallClock: func() txnrules.Timestamp { return txnrules.Timestamp(c.config.Node.ClusterTime().UnixMilli()) },
 		Accepted:  func() txn.Connection { return txn.Connection(c.accepted.Load()) },
-	})}
+	})
+	return &shard{Shard: s, c: c, rules: rules}
 }
 
 // Replay implements coordination.Machine.
@@ -44,9 +48,12 @@ func (s *shard) Replay(r coordination.Record) error { return s.rules.Replay(txnr
 func (s *shard) FinishReplay(now coordination.Time) {
 	s.rules.FinishReplay(txnrules.Time(now))
 	s.scheduleExpiry(now)
+
+	// Coordinator.Stats reads the stats as soon as the shard counts as loaded.
 	s.AfterFlush()
 	s.logMove("coordinator loaded transactional IDs")
 
+	// The recorded ages of transactions lack the time for which they had no coordinator.
 	if s.rules.Stats().Ongoing > 0 {
 		s.Go(s.countDowntime)
 	}
@@ -91,20 +98,26 @@ func (s *shard) TakeRecords() []coordination.Record {
 	for _, r := range s.rules.TakeRecords() {
 		records = append(records, coordination.Record(r))
 	}
-	if effects := s.rules.TakeEffects(); len(effects.Markers)+len(effects.Decisions)+effects.Evictions > 0 {
-		s.AfterCommit(func() {
-			for _, d := range effects.Markers {
-				s.writeMarker(d)
-			}
-			for _, d := range effects.Decisions {
-				s.c.count(d)
-			}
-			if effects.Evictions > 0 {
-				s.noteEvictions(effects.Evictions)
-			}
-		})
+
+	// No marker may leave before its decision is committed, or the next coordinator could decide
+	// otherwise.
+	effects := s.rules.TakeEffects()
+	if len(effects.Markers) > 0 || len(effects.Decisions) > 0 || effects.Evictions > 0 {
+		s.AfterCommit(func() { s.carryOut(effects) })
 	}
 	return records
+}
+
+func (s *shard) carryOut(effects txnrules.Effects) {
+	for _, d := range effects.Markers {
+		s.writeMarker(d)
+	}
+	for _, d := range effects.Decisions {
+		s.c.count(d)
+	}
+	if effects.Evictions > 0 {
+		s.noteEvictions(effects.Evictions)
+	}
 }
 
 // LiveRecords implements coordination.Machine.
@@ -118,7 +131,9 @@ func (s *shard) Bytes() int64 { return s.rules.Bytes() }
 // Deadline implements coordination.Machine.
 func (s *shard) Deadline() coordination.Time {
 	due := coordination.Time(s.rules.Deadline())
-	if s.expiryDue != 0 && s.rules.Stats().IDs > 0 && (due == 0 || s.expiryDue < due) {
+
+	mayExpire := s.expiryDue != 0 && s.rules.Stats().IDs > 0
+	if mayExpire && (due == 0 || s.expiryDue < due) {
 		return s.expiryDue
 	}
 	return due
@@ -154,17 +169,22 @@ func (s *shard) writeMarker(d txnrules.Delivery) {
 
 // noteFailure logs markers that keep failing, because consumers and the producer wait for them.
 func (s *shard) noteFailure(d txnrules.Delivery, err error) {
+	// Markers fail for a moment in every failover of a participant.
 	if s.rules.Stats().Stalled == 0 {
 		return
 	}
-	if suppressed, ok := s.c.markerLines.Allow(coordination.MonotonicNow()); ok {
-		name := hex.EncodeToString(d.Participant.Topic[:])
-		if topic, known := s.c.config.Node.Topics().ByID(d.Participant.Topic); known {
-			name = topic.Name
-		}
-		s.c.config.Log.Warn("failed to write transaction marker; retrying", "topic", name, "partition", d.Participant.Partition,
-			"producer_id", int64(d.Marker.ProducerID), "commit", d.Marker.Commit, "error", err, "suppressed", suppressed)
+	suppressed, ok := s.c.markerLines.Allow(coordination.MonotonicNow())
+	if !ok {
+		return
 	}
+
+	name := hex.EncodeToString(d.Participant.Topic[:])
+	if topic, known := s.c.config.Node.Topics().ByID(d.Participant.Topic); known {
+		name = topic.Name
+	}
+	s.c.config.Log.Warn("failed to write transaction marker; retrying",
+		"topic", name, "partition", d.Participant.Partition, "producer_id", int64(d.Marker.ProducerID),
+		"commit", d.Marker.Commit, "error", err, "suppressed", suppressed)
 }
 
 func (s *shard) noteEvictions(ids int) {
@@ -189,26 +209,31 @@ func (c *Coordinator) count(d txnrules.Decision) {
 	switch d.Verdict {
 	case txnrules.Committed:
 		c.commits.Add(1)
+
 	case txnrules.Aborted:
 		c.aborts.Add(1)
 		if !d.Fenced {
 			return
 		}
 		if suppressed, ok := c.fenceLines.Allow(coordination.MonotonicNow()); ok {
-			c.config.Log.Info("transaction aborted by a new producer or an operator", "transactional_id", d.TransactionalID,
-				"producer_id", int64(d.Pair.ID), "epoch", int(d.Pair.Epoch), "suppressed", suppressed)
+			c.config.Log.Info("transaction aborted by a new producer or an operator",
+				"transactional_id", d.TransactionalID, "producer_id", int64(d.Pair.ID),
+				"epoch", int(d.Pair.Epoch), "suppressed", suppressed)
 		}
+
 	case txnrules.TimedOut:
 		c.timeouts.Add(1)
 		if suppressed, ok := c.timeoutLines.Allow(coordination.MonotonicNow()); ok {
-			c.config.Log.Warn("transaction timed out and was aborted", "transactional_id", d.TransactionalID,
-				"producer_id", int64(d.Pair.ID), "epoch", int(d.Pair.Epoch), "timeout", d.Timeout, "suppressed", suppressed)
+			c.config.Log.Warn("transaction timed out and was aborted",
+				"transactional_id", d.TransactionalID, "producer_id", int64(d.Pair.ID),
+				"epoch", int(d.Pair.Epoch), "timeout", d.Timeout, "suppressed", suppressed)
 		}
 	}
 }
 
 func (s *shard) scheduleExpiry(now coordination.Time) {
-	s.expiryDue = now + coordination.Time(min(max(s.c.config.IDExpiration, expiryIntervalMin), expiryIntervalMax).Milliseconds())
+	interval := min(max(s.c.config.IDExpiration, expiryIntervalMin), expiryIntervalMax)
+	s.expiryDue = now + coordination.Time(interval.Milliseconds())
 }
 
 // expire asks the node for a cutoff, unless nothing could expire or there is no space for
@@ -219,6 +244,9 @@ func (s *shard) expire(now coordination.Time) {
 		s.scheduleExpiry(now)
 		return
 	}
+
+	// This node's clock and settings may be wrong, so the cutoff comes from the other nodes too.
+	// The shard serves requests while they are asked.
 	s.expiryDue = 0
 	s.Go(func() {
 		cutoff, err := s.c.config.Node.TransactionExpiryCutoff(s.Context())

@@ -11,21 +11,22 @@ import (
 
 var errNotAdded = fmt.Errorf("%w: the partition was not added to the transaction", txn.ErrInvalidState)
 
-// Add handles AddPartitionsToTxn and AddOffsetsToTxn. It adds all participants or none. A
-// transaction begins only once the last one has all its markers, and one record says both.
+// Add handles AddPartitionsToTxn and AddOffsetsToTxn. It adds all participants or none.
 func (m *Machine) Add(now Time, req txn.Add, respond func(Reply)) {
 	m.start(now, req.TransactionalID, respond, func(now Time, r *request) (Reply, bool) {
 		e, err := m.current(req.TransactionalID, req.Pair)
-		if err == nil {
-			err = e.hearOn(req.Connection)
-		}
 		if err != nil {
 			return reject(err)
 		}
+		if err := e.hearOn(req.Connection); err != nil {
+			return reject(err)
+		}
 
+		// A partition must not get a batch of this transaction before the last one's marker.
 		if e.lacksMarkers() {
 			return wait()
 		}
+
 		if err := m.add(now, r, e, req); err != nil {
 			return reject(err)
 		}
@@ -36,9 +37,16 @@ func (m *Machine) Add(now Time, req txn.Add, respond func(Reply)) {
 // Join returns the ongoing transaction to the leader of a participant. With req.Add it is like Add.
 func (m *Machine) Join(now Time, req txn.Join, respond func(Reply)) {
 	if req.Add {
-		m.Add(now, txn.Add{TransactionalID: req.TransactionalID, Pair: req.Pair, Participants: []txn.Participant{req.Participant}}, respond)
+		add := txn.Add{
+			TransactionalID: req.TransactionalID,
+			Pair:            req.Pair,
+			Participants:    []txn.Participant{req.Participant},
+		}
+		m.Add(now, add, respond)
 		return
 	}
+
+	// An old client adds its participants itself, so its join only verifies that it has.
 	m.start(now, req.TransactionalID, respond, func(Time, *request) (Reply, bool) {
 		e, err := m.current(req.TransactionalID, req.Pair)
 		switch {
@@ -68,12 +76,17 @@ func (m *Machine) add(now Time, r *request, e *entry, req txn.Add) error {
 			added = append(added, p)
 		}
 	}
+
+	// A retry changes nothing, so no limit applies to it.
 	if e.ongoing != nil && len(added) == 0 {
 		return nil
 	}
+
 	slices.SortFunc(added, compareParticipants)
 	added = slices.Compact(added)
 
+	// Disabled transactions and a full disk stop only new transactions, so that the ongoing ones
+	// can finish.
 	settings := m.env.Settings()
 	switch {
 	case e.ongoing == nil && !settings.Enabled:
@@ -83,20 +96,25 @@ func (m *Machine) add(now Time, r *request, e *entry, req txn.Add) error {
 	case e.ongoing == nil && settings.DiskFull:
 		return ErrDiskFull
 	}
+
+	// This check is the last, so that no ID is evicted for a request that fails another one.
 	if err := m.makeRoom(now, settings.bytesMax()-participantBytes*int64(len(added)), e); err != nil {
 		return err
 	}
 
 	if e.ongoing == nil {
+		// The producer has used its current pair, so it will not retry with the previous one.
 		e.previous = txn.NoPair
 		e.ongoing = &ongoing{transaction: transaction{number: m.newNumber(), started: m.env.WallClock()}}
 		m.begin(now, e, 0)
 	}
+
 	for _, p := range added {
 		i, _ := slices.BinarySearchFunc(have, p, compareParticipants)
 		have = slices.Insert(have, i, p)
 	}
 	e.ongoing.participants = have
+
 	m.change(now, e)
 	r.wrote = true
 	return nil

@@ -77,7 +77,7 @@ func (m *Machine) requeue(e *entry) {
 		m.finished.Remove(e.queued)
 		e.queued = nil
 	}
-	if e.ongoing == nil && !e.lacksMarkers() {
+	if e.isFinished() {
 		e.queued = m.finished.PushBack(e)
 	}
 }

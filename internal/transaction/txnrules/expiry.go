@@ -10,7 +10,7 @@ import (
 func (m *Machine) Idle(now Time, expiration time.Duration) []string {
 	var ids []string
 	for id, e := range m.entries {
-		if e.ongoing == nil && !e.lacksMarkers() && int64(now-e.idleSince) >= expiration.Milliseconds() {
+		if e.isFinished() && int64(now-e.idleSince) >= expiration.Milliseconds() {
 			ids = append(ids, id)
 		}
 	}
@@ -33,7 +33,8 @@ func (m *Machine) Expire(now Time, expiration time.Duration, cutoff Timestamp) (
 		}
 	}
 
-	if k := m.mark; k.exists() && int64(now-k.since) >= expiration.Milliseconds() && beforeCutoff(k.at, k.since) {
+	markIsIdle := m.mark.exists() && int64(now-m.mark.since) >= expiration.Milliseconds()
+	if markIsIdle && beforeCutoff(m.mark.at, m.mark.since) {
 		m.setMark(evictionMark{})
 	}
 	return expired
@@ -46,6 +47,8 @@ func (m *Machine) forget(e *entry) {
 	}
 	m.finished.Remove(e.queued)
 	m.remove(e.id)
+
+	// TakeRecords writes a tombstone for an entry that is no longer in the state.
 	m.markDirty(e)
 }
 

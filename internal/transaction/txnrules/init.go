@@ -17,12 +17,12 @@ const epochMax batch.Epoch = math.MaxInt16 - 1
 
 // Init handles InitProducerId from a principal. fresh is NoProducerID, or after a NeedProducerID an
 // unused producer ID that the principal owns.
-//
-// While transactions are disabled, Init rejects new producers, except one that ends a transaction:
-// that is how an operator aborts it.
-func (m *Machine) Init(now Time, req txn.Init, principal security.Principal, fresh batch.ProducerID, respond func(Reply)) {
+func (m *Machine) Init(
+	now Time, req txn.Init, principal security.Principal, fresh batch.ProducerID, respond func(Reply),
+) {
 	issued := txn.NoPair
 	m.start(now, req.TransactionalID, respond, func(now Time, r *request) (Reply, bool) {
+		// This function runs again after each wait, but must raise the epoch only once.
 		if issued == txn.NoPair {
 			reply, done := m.issue(now, r, req, principal, fresh)
 			if !done || reply.Err != nil {
@@ -30,42 +30,65 @@ func (m *Machine) Init(now Time, req txn.Init, principal security.Principal, fre
 			}
 			issued = reply.Pair
 		}
-		// A later Init may fence the pair during the wait. Its pair must not be returned here.
-		return Reply{Pair: issued}, !m.entries[req.TransactionalID].lacksMarkers()
+
+		if m.entries[req.TransactionalID].lacksMarkers() {
+			return wait()
+		}
+
+		// A later Init may have fenced the pair during the wait. Its pair must not be returned here.
+		return Reply{Pair: issued}, true
 	})
 }
 
 // issue decides which pair an Init gets.
-func (m *Machine) issue(now Time, r *request, req txn.Init, principal security.Principal, fresh batch.ProducerID) (Reply, bool) {
-	settings, e := m.env.Settings(), m.entries[req.TransactionalID]
+func (m *Machine) issue(
+	now Time, r *request, req txn.Init, principal security.Principal, fresh batch.ProducerID,
+) (Reply, bool) {
+	settings := m.env.Settings()
+	e := m.entries[req.TransactionalID]
 	if err := m.checkInit(settings, e, req); err != nil {
 		return reject(err)
 	}
+
 	// After a recovery the epoch may have gone back, so raising it would not fence every producer.
 	// `cluster recover` and `accept-loss` both make the term of a log jump when it loses records.
 	usable := e != nil && e.owner == principal && m.env.Term-e.issuedIn < raftlog.ForcedTermJump
+
+	// The client has not learned its current pair, because of a lost response or a timeout.
 	if usable && e.isPrevious(req.Pair) && e.pair.Epoch <= epochMax {
 		return Reply{Pair: e.pair}, true
 	}
+
+	// The caller repeats the request with a producer ID, so nothing may have changed yet.
 	renew := !usable || e.pair.Epoch >= epochMax
+	if renew && fresh == NoProducerID {
+		return reject(NeedProducerID{Owner: principal})
+	}
+
 	switch {
-	case renew && fresh == NoProducerID:
-		return reject(NeedProducerID{principal})
 	case e == nil:
 		if err := m.makeRoom(now, settings.NewIDBytesMax(), nil); err != nil {
 			return reject(err)
 		}
 		e = &entry{id: req.TransactionalID, stored: stored{pair: txn.NoPair}}
 		m.entries[e.id] = e
+
+	// A delayed request must not abort what the producer has begun on a newer connection.
 	case e.ongoing != nil && req.Connection < e.connectionMin:
 		return reject(txn.ErrAbandonedConnection)
+
+	// The abort replaces the last decision, which is needed until all its markers are written.
 	case e.ongoing != nil && e.lacksMarkers():
 		return wait()
+
 	case e.ongoing != nil:
 		m.decide(e, Aborted)
 		m.effects.Decisions[len(m.effects.Decisions)-1].Fenced = true
 	}
-	e.previous, e.timeout, e.initialized = req.Pair, req.Timeout.Truncate(time.Millisecond), true
+
+	e.previous = req.Pair
+	e.timeout = req.Timeout.Truncate(time.Millisecond)
+	e.initialized = true
 	if renew {
 		m.renew(e, fresh, principal)
 	} else {
@@ -83,19 +106,33 @@ func (m *Machine) issue(now Time, r *request, req txn.Init, principal security.P
 
 // checkInit returns the rejection of an Init. e is nil for an unknown ID.
 func (m *Machine) checkInit(settings Settings, e *entry, req txn.Init) error {
-	switch {
-	case req.TransactionalID == "" || len(req.TransactionalID) > txn.IDBytesMax:
+	if req.TransactionalID == "" || len(req.TransactionalID) > txn.IDBytesMax {
 		return txn.ErrInvalidID
-	case !settings.Enabled && (e == nil || req.Pair == txn.NoPair && e.ongoing == nil && !e.lacksMarkers()):
+	}
+
+	// While transactions are disabled, a new producer is accepted only if it ends a transaction:
+	// that is how an operator aborts one.
+	newProducer := req.Pair == txn.NoPair
+	if !settings.Enabled && (e == nil || newProducer && e.isFinished()) {
 		return txn.ErrDisabled
-	case req.Timeout < time.Millisecond || req.Timeout > settings.TimeoutMax:
+	}
+
+	if req.Timeout < time.Millisecond || req.Timeout > settings.TimeoutMax {
 		return fmt.Errorf("%w: %d ms is not between 1 and transaction.max.timeout.ms (%d)",
 			txn.ErrTimeout, req.Timeout.Milliseconds(), settings.TimeoutMax.Milliseconds())
-	case e == nil && settings.DiskFull:
+	}
+	if e == nil && settings.DiskFull {
 		return ErrDiskFull
-	case e == nil && req.Pair != txn.NoPair && m.mark.exists():
+	}
+
+	// A new producer fences all others. One that has a pair goes on only if it is not fenced itself,
+	// which nobody can tell once its ID may have been evicted.
+	switch {
+	case newProducer:
+		return nil
+	case e == nil && m.mark.exists():
 		return errEvicted
-	case e != nil && req.Pair != txn.NoPair && !e.isCurrent(req.Pair) && !e.isPrevious(req.Pair):
+	case e != nil && !e.isCurrent(req.Pair) && !e.isPrevious(req.Pair):
 		return txn.ErrFenced
 	}
 	return nil
@@ -108,5 +145,8 @@ func (m *Machine) renew(e *entry, fresh batch.ProducerID, owner security.Princip
 	if e.pair.Epoch < epochMax {
 		next.Epoch = e.pair.Epoch + 1
 	}
-	e.pair, e.owner, e.issuedIn = next, owner, m.env.Term
+
+	e.pair = next
+	e.owner = owner
+	e.issuedIn = m.env.Term
 }

@@ -21,6 +21,7 @@ func (m *Machine) TakeRecords() []Record {
 		if m.entries[e.id] == e {
 			records = append(records, e.record())
 		} else {
+			// The ID has expired or was evicted.
 			records = append(records, Record{Key: idKey(e.id)})
 		}
 	}
@@ -42,6 +43,7 @@ func (m *Machine) LiveRecords(from string, record func(Record) bool) (next strin
 			record(m.mark.record()) // shares a chunk with the first ID
 		}
 	}
+
 	first, _ := slices.BinarySearch(m.rewriting, from)
 	more := true
 	for _, id := range m.rewriting[first:] {
@@ -52,6 +54,7 @@ func (m *Machine) LiveRecords(from string, record func(Record) bool) (next strin
 			more = record(e.record())
 		}
 	}
+
 	m.rewriting = nil
 	return ""
 }
@@ -67,6 +70,8 @@ func (m *Machine) Replay(r Record) error {
 	if err != nil {
 		return err
 	}
+
+	// A record has the whole state of its ID, so it replaces all earlier ones.
 	m.remove(id)
 	if state != nil {
 		e := &entry{id: id, stored: *state}
@@ -79,6 +84,7 @@ func (m *Machine) Replay(r Record) error {
 // FinishReplay ends the replay. It sends the markers whose completion was not recorded, and
 // continues each timeout from the recorded age.
 func (m *Machine) FinishReplay(now Time) {
+	// Records have wall clock times, which are converted here. One in the future counts as now.
 	wall := m.env.WallClock()
 	m.mark.since = now - Time(max(wall-m.mark.at, 0))
 
@@ -87,10 +93,12 @@ func (m *Machine) FinishReplay(now Time) {
 		e := m.entries[id]
 		e.idleSince = now - Time(max(wall-e.changed, 0))
 		m.distrustOpenConnections(e)
+
 		if e.last != nil && e.last.number != 0 {
 			m.byNumber[e.last.number] = e
 			m.startMarkers(e)
 		}
+
 		if e.ongoing != nil {
 			open = append(open, e)
 		} else {
@@ -98,6 +106,7 @@ func (m *Machine) FinishReplay(now Time) {
 		}
 	}
 
+	// A rewritten log is in the order of the IDs, so the order of eviction comes from the times.
 	slices.SortStableFunc(others, func(a, b *entry) int { return cmp.Compare(a.changed, b.changed) })
 	for _, e := range others {
 		m.requeue(e)

@@ -166,6 +166,9 @@ func New(env Env) *Machine {
 // lacksMarkers reports whether a participant of the last transaction may lack its marker.
 func (e *entry) lacksMarkers() bool { return e.last != nil && len(e.last.participants) > 0 }
 
+// isFinished reports whether e has neither a transaction nor missing markers.
+func (e *entry) isFinished() bool { return e.ongoing == nil && !e.lacksMarkers() }
+
 // change notes that the stored state of e has changed.
 func (m *Machine) change(now Time, e *entry) {
 	e.idleSince = now

@@ -49,15 +49,21 @@ func (m *Machine) countEnding(t *ended, n int) {
 }
 
 func (m *Machine) send(t *ended, to []txn.Participant) {
-	marker := txn.Marker{ProducerID: t.pair.ID, Number: t.number, Commit: t.verdict == Committed, CoordinatorEpoch: m.env.Term}
+	marker := txn.Marker{
+		ProducerID:       t.pair.ID,
+		Number:           t.number,
+		Commit:           t.verdict == Committed,
+		CoordinatorEpoch: m.env.Term,
+	}
 	for _, p := range to {
-		m.effects.Markers = append(m.effects.Markers, Delivery{p, marker})
+		m.effects.Markers = append(m.effects.Markers, Delivery{Participant: p, Marker: marker})
 	}
 }
 
 // MarkerDone takes the result of a Delivery of this Machine. After an error the marker is sent
 // again.
 func (m *Machine) MarkerDone(now Time, d Delivery, err error) {
+	// The transaction may have got all its markers since this attempt began.
 	e := m.byNumber[d.Marker.Number]
 	if e == nil || !e.lacksMarkers() || e.last.number != d.Marker.Number {
 		return
@@ -66,11 +72,12 @@ func (m *Machine) MarkerDone(now Time, d Delivery, err error) {
 	progress := e.last.delivery
 	i, lacks := slices.BinarySearchFunc(progress.unconfirmed, d.Participant, compareParticipants)
 	switch {
-	case !lacks:
+	case !lacks: // already confirmed
 	case err != nil:
 		m.noteFailure(now, progress, d.Participant)
 		m.schedule(e)
 	case len(progress.unconfirmed) > 1:
+		// This progress is recorded only with the last marker, or before a retry.
 		progress.unconfirmed = slices.Delete(progress.unconfirmed, i, i+1)
 	default:
 		m.complete(now, e)
@@ -78,6 +85,7 @@ func (m *Machine) MarkerDone(now Time, d Delivery, err error) {
 }
 
 func (m *Machine) noteFailure(now Time, d *delivery, p txn.Participant) {
+	// All markers that fail before the next retry share it, and raise the backoff only once.
 	d.failed = append(d.failed, p)
 	if d.retryDue == 0 {
 		d.backoff = min(max(2*d.backoff, backoffMin), backoffMax)
@@ -107,15 +115,16 @@ func (m *Machine) retryMarkers(e *entry) {
 }
 
 // complete records that the last transaction has all its markers, and resumes what waits for that.
-//
-// The record must not be delayed. The next coordinator would repeat the markers, and if one of their
-// partitions had failed too, it could not end a transaction that this one has allowed to begin.
 func (m *Machine) complete(now Time, e *entry) {
 	if e.last.delivery.stalled {
 		m.stalled--
 	}
 	m.countEnding(e.last, -1)
 	e.last.delivery = nil
+
+	// The record must not be delayed. The next coordinator would repeat the markers, and if one of
+	// their partitions had failed too, it could not end a transaction that this one has allowed to
+	// begin.
 	m.recordMissing(e, nil)
 	m.requeue(e)
 

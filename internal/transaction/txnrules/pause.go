@@ -29,11 +29,16 @@ type pause struct {
 // committed transaction has all its markers. From then on no transaction is committed in only some
 // of its partitions, so a backup can note where their logs end. Aborts go on.
 //
-// Pause first ends an earlier pause, so that overlapping ones cannot starve the commits. If the
-// markers take too long, it responds with txn.ErrMarkersPending.
+// Pause ends an earlier pause. If the markers take too long, it responds with txn.ErrMarkersPending.
 func (m *Machine) Pause(now Time, respond func(Reply)) {
+	// The waiting commits run between two pauses, so that overlapping ones cannot starve them.
 	m.endPause(now)
-	m.pause = pause{token: PauseToken(m.newNumber()), deadline: now + PauseMax, request: &request{respond: respond}}
+
+	m.pause = pause{
+		token:    PauseToken(m.newNumber()),
+		deadline: now + PauseMax,
+		request:  &request{respond: respond},
+	}
 	m.reportPause()
 }
 
@@ -58,11 +63,13 @@ func (m *Machine) endPause(now Time) {
 	if m.pause.token == 0 {
 		return
 	}
+
 	if r := m.pause.request; r != nil {
 		r.fail()
 	}
 	m.pause = pause{}
-	// An ID with a waiting request always has a timer.
+
+	// An ID with a waiting request always has a timer. Waking it reorders the heap, hence the copy.
 	for _, e := range slices.Clone(m.timers) {
 		m.wake(now, e)
 	}

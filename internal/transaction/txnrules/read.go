@@ -26,6 +26,7 @@ func (m *Machine) Describe(id string) (txn.Description, error) {
 	if e == nil {
 		return txn.Description{}, txn.ErrNotFound
 	}
+
 	d, participants := e.describe()
 	d.Participants = slices.Clone(participants)
 	return d, nil
@@ -44,7 +45,14 @@ func (m *Machine) List() []txn.Description {
 
 func (e *entry) describe() (txn.Description, []txn.Participant) {
 	state, t := e.state()
-	return txn.Description{TransactionalID: e.id, Pair: e.pair, State: state, Timeout: e.timeout, Started: int64(t.started)}, t.participants
+	d := txn.Description{
+		TransactionalID: e.id,
+		Pair:            e.pair,
+		State:           state,
+		Timeout:         e.timeout,
+		Started:         int64(t.started),
+	}
+	return d, t.participants
 }
 
 // state returns Kafka's name for the state of e, and the transaction that it refers to. Missing
@@ -78,7 +86,13 @@ type Stats struct {
 
 // Stats takes constant time.
 func (m *Machine) Stats() Stats {
-	s := Stats{IDs: len(m.entries), Ongoing: m.open.Len(), Ending: m.ending, Stalled: m.stalled, Bytes: m.stateBytes()}
+	s := Stats{
+		IDs:     len(m.entries),
+		Ongoing: m.open.Len(),
+		Ending:  m.ending,
+		Stalled: m.stalled,
+		Bytes:   m.stateBytes(),
+	}
 	if oldest := m.open.Front(); oldest != nil {
 		s.OldestStarted = oldest.Value.(*ongoing).started
 	}

@@ -69,7 +69,7 @@ func (e *entry) recordBytes() int64 {
 }
 
 func (e *entry) record() Record {
-	return Record{idKey(e.id), e.appendTo(make([]byte, 0, e.recordBytes()))}
+	return Record{Key: idKey(e.id), Value: e.appendTo(make([]byte, 0, e.recordBytes()))}
 }
 
 func (s *stored) appendTo(b []byte) []byte {
@@ -83,29 +83,40 @@ func (s *stored) appendTo(b []byte) []byte {
 	if s.last != nil {
 		flags |= flagLast
 	}
-	b = kbin.AppendInt8(kbin.AppendInt16(b, valueVersion), flags)
-	b = appendPair(appendPair(b, s.pair), s.previous)
+
+	b = kbin.AppendInt16(b, valueVersion)
+	b = kbin.AppendInt8(b, flags)
+	b = appendPair(b, s.pair)
+	b = appendPair(b, s.previous)
 	b = kbin.AppendInt32(b, int32(min(s.timeout.Milliseconds(), math.MaxInt32)))
 	b = kbin.AppendCompactString(b, string(s.owner))
-	b = kbin.AppendInt64(kbin.AppendUint32(b, uint32(s.issuedIn)), int64(s.changed))
+	b = kbin.AppendUint32(b, uint32(s.issuedIn))
+	b = kbin.AppendInt64(b, int64(s.changed))
+
 	if s.ongoing != nil {
 		b = s.ongoing.appendTo(b)
 	}
 	if s.last != nil {
-		b = kbin.AppendInt8(appendPair(s.last.appendTo(b), s.last.pair), int8(s.last.verdict))
+		b = s.last.appendTo(b)
+		b = appendPair(b, s.last.pair)
+		b = kbin.AppendInt8(b, int8(s.last.verdict))
 	}
 	return b
 }
 
 func appendPair(b []byte, p txn.Pair) []byte {
-	return kbin.AppendInt16(kbin.AppendInt64(b, int64(p.ID)), int16(p.Epoch))
+	b = kbin.AppendInt64(b, int64(p.ID))
+	return kbin.AppendInt16(b, int16(p.Epoch))
 }
 
 func (t *transaction) appendTo(b []byte) []byte {
-	b = kbin.AppendInt64(kbin.AppendInt64(b, int64(t.number)), int64(t.started))
+	b = kbin.AppendInt64(b, int64(t.number))
+	b = kbin.AppendInt64(b, int64(t.started))
+
 	b = kbin.AppendCompactArrayLen(b, len(t.participants))
 	for _, p := range t.participants {
-		b = kbin.AppendInt32(kbin.AppendUuid(b, p.Topic), p.Partition)
+		b = kbin.AppendUuid(b, p.Topic)
+		b = kbin.AppendInt32(b, p.Partition)
 	}
 	return b
 }
@@ -117,21 +128,28 @@ func decode(r Record) (id string, _ *stored, _ error) {
 	if kind := key.Int16(); kind != idType {
 		return "", nil, fmt.Errorf("unsupported record type %d", kind)
 	}
-	if id = key.String(); !key.Ok() || len(key.Src) > 0 || id == "" {
+	id = key.String()
+	if !key.Ok() || len(key.Src) > 0 || id == "" {
 		return "", nil, errors.New("malformed key of a transactional ID")
 	}
 	if r.Value == nil {
 		return id, nil, nil
 	}
+
 	b := kbin.Reader{Src: r.Value}
 	if version := b.Int16(); version != valueVersion {
 		return "", nil, fmt.Errorf("transactional ID %.100q: unsupported record value version %d", id, version)
 	}
+
 	flags := b.Int8()
 	s := &stored{
-		initialized: flags&flagInitialized != 0, pair: readPair(&b), previous: readPair(&b),
-		timeout: time.Duration(b.Int32()) * time.Millisecond, owner: security.Principal(b.CompactString()),
-		issuedIn: batch.Term(b.Uint32()), changed: Timestamp(b.Int64()),
+		initialized: flags&flagInitialized != 0,
+		pair:        readPair(&b),
+		previous:    readPair(&b),
+		timeout:     time.Duration(b.Int32()) * time.Millisecond,
+		owner:       security.Principal(b.CompactString()),
+		issuedIn:    batch.Term(b.Uint32()),
+		changed:     Timestamp(b.Int64()),
 	}
 	if flags&flagOngoing != 0 {
 		s.ongoing = &ongoing{transaction: readTransaction(&b)}
@@ -139,6 +157,7 @@ func decode(r Record) (id string, _ *stored, _ error) {
 	if flags&flagLast != 0 {
 		s.last = &ended{transaction: readTransaction(&b), pair: readPair(&b), verdict: Verdict(b.Int8())}
 	}
+
 	// Encoding it again reveals missing and trailing bytes, unknown flags and null values.
 	if !s.valid() || !bytes.Equal(s.appendTo(make([]byte, 0, len(r.Value))), r.Value) {
 		return "", nil, fmt.Errorf("transactional ID %.100q: malformed record value", id)
@@ -162,12 +181,28 @@ func (s *stored) valid() bool {
 	if s.pair.ID < 0 || s.pair.Epoch < 0 || s.timeout <= 0 {
 		return false
 	}
-	if t := s.ongoing; t != nil && (!t.valid() || t.number == 0 || s.pair.Epoch > epochMax || s.previous != txn.NoPair) {
-		return false
+
+	if t := s.ongoing; t != nil {
+		if !t.valid() || t.number == 0 {
+			return false
+		}
+		// A transaction begins only with an epoch that a client has, and clears the previous pair.
+		if s.pair.Epoch > epochMax || s.previous != txn.NoPair {
+			return false
+		}
 	}
-	t := s.last
-	return t == nil || t.valid() && t.verdict >= Committed && t.verdict <= TimedOut &&
-		(t.number != 0 || len(t.participants) == 0) && (s.ongoing == nil || s.ongoing.number != t.number)
+
+	if t := s.last; t != nil {
+		if !t.valid() || t.verdict < Committed || t.verdict > TimedOut {
+			return false
+		}
+		// Only an empty transaction has no number.
+		if t.number == 0 && len(t.participants) > 0 {
+			return false
+		}
+	}
+
+	return s.ongoing == nil || s.last == nil || s.ongoing.number != s.last.number
 }
 
 func (t *transaction) valid() bool {

@@ -55,6 +55,7 @@ func reject(err error) (Reply, bool) { return Reply{Pair: txn.NoPair, Err: err},
 func wait() (Reply, bool) { return Reply{}, false }
 
 func (r *request) finish(reply Reply) {
+	// No client sees a NeedProducerID, so it needs no confirmation.
 	_, repeated := errors.AsType[NeedProducerID](reply.Err)
 	reply.Confirm = !repeated && (reply.Err != nil || !r.wrote)
 	r.respond(reply)
@@ -67,6 +68,8 @@ func (r *request) fail() { r.finish(Reply{Pair: txn.NoPair, Err: txn.ErrMarkersP
 func (m *Machine) start(now Time, id string, respond func(Reply), try func(Time, *request) (Reply, bool)) {
 	r := &request{try: try, respond: respond, deadline: now + WaitMax}
 	reply, done := try(now, r)
+
+	// The entry is looked up only now, because an Init may just have created it.
 	e := m.entries[id]
 	switch {
 	case done:
@@ -77,6 +80,7 @@ func (m *Machine) start(now Time, id string, respond func(Reply), try func(Time,
 		m.waiting++
 		e.waiting = append(e.waiting, r)
 	}
+
 	if e != nil {
 		m.schedule(e)
 	}
@@ -86,6 +90,7 @@ func (m *Machine) start(now Time, id string, respond func(Reply), try func(Time,
 func (m *Machine) wake(now Time, e *entry) {
 	waiting := e.waiting
 	e.waiting = nil
+
 	for _, r := range waiting {
 		if reply, done := r.try(now, r); done {
 			m.waiting--
@@ -94,6 +99,7 @@ func (m *Machine) wake(now Time, e *entry) {
 			e.waiting = append(e.waiting, r)
 		}
 	}
+
 	m.schedule(e)
 }
 

@@ -17,29 +17,40 @@ func (m *Machine) Advance(now Time) {
 	if isDue(m.pause.deadline) {
 		m.endPause(now)
 	}
+
 	for len(m.timers) > 0 && isDue(m.timers[0].due) {
 		e := m.timers[0]
+
+		// All requests wait equally long, so the oldest one is due first.
 		for len(e.waiting) > 0 && isDue(e.waiting[0].deadline) {
 			e.waiting[0].fail()
-			e.waiting[0], e.waiting = nil, e.waiting[1:]
+			e.waiting[0] = nil
+			e.waiting = e.waiting[1:]
 			m.waiting--
 		}
+
 		if e.lacksMarkers() && isDue(e.last.delivery.retryDue) {
 			m.retryMarkers(e)
 		}
+
+		// A commit may be waiting for a pause, and must learn of the timeout.
 		if e.canTimeOut() && isDue(e.ongoing.deadline) {
 			m.timeOut(now, e)
 			m.wake(now, e)
 		}
+
 		if e.canTimeOut() && isDue(e.ongoing.ageDue) {
 			m.recordAge(now, e)
 		}
+
 		m.schedule(e)
 	}
 }
 
 // schedule sets the one timer of e to the earliest of its deadlines.
 func (m *Machine) schedule(e *entry) {
+	// No transaction times out while markers are missing, so the first two cases exclude each
+	// other.
 	e.due = 0
 	if e.canTimeOut() {
 		e.due = min(e.ongoing.deadline, e.ongoing.ageDue)
@@ -50,6 +61,7 @@ func (m *Machine) schedule(e *entry) {
 	if len(e.waiting) > 0 {
 		e.due = earlier(e.due, e.waiting[0].deadline)
 	}
+
 	switch {
 	case e.due != 0 && e.heapIndex == 0:
 		heap.Push(&m.timers, e)
@@ -88,7 +100,8 @@ func (t *timers) Push(x any) {
 func (t *timers) Pop() any {
 	last := len(*t) - 1
 	e := (*t)[last]
-	(*t)[last], e.heapIndex = nil, 0
+	(*t)[last] = nil
+	e.heapIndex = 0
 	*t = (*t)[:last]
 	return e
 }
