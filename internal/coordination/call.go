@@ -34,13 +34,19 @@ type Pending[A any] struct {
 
 // Start is the first half of Execute. It blocks only while the shard's queue is full.
 func Start[A any](s *Shard, cancel Cancel, needsReadIndex func(A) bool, handle Handler[A]) (Pending[A], error) {
-	p := Pending[A]{s, cancel, make(chan struct{}), make(chan A, 1)}
-	q := func(now Time) {
-		handle(now, func(a A) { s.hold(response{send: func() { p.reply <- a }, needsReadIndex: needsReadIndex(a)}) })
+	// The reply has a buffer, so the shard does not wait for a caller that has given up.
+	p := Pending[A]{shard: s, cancel: cancel, taken: make(chan struct{}), reply: make(chan A, 1)}
+
+	request := func(now Time) {
+		respond := func(a A) {
+			s.hold(response{send: func() { p.reply <- a }, needsReadIndex: needsReadIndex(a)})
+		}
+		handle(now, respond)
 		close(p.taken)
 	}
+
 	select {
-	case s.queue <- q:
+	case s.queue <- request:
 		return p, nil
 	case <-s.ctx.Done():
 	case <-cancel[0]:
@@ -68,6 +74,7 @@ func Receive[A any](s *Shard, cancel Cancel, from <-chan A) (A, error) {
 	case <-cancel[0]:
 	case <-cancel[1]:
 	}
+
 	select {
 	case a := <-from: // the value raced with the cancellation
 		return a, nil

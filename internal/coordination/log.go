@@ -14,45 +14,59 @@ var errUnreadable = errors.New("read log")
 // loadBytes is the size of each log read during replay.
 const loadBytes = 1 << 20
 
-// load replays the log from the log start offset to the high watermark. Once the partition is
-// ready, that includes all records of earlier terms, and only this shard writes in the current
-// term.
+// load replays the log from the log start offset to the high watermark.
 func (s *Shard) load() error {
+	// Once the partition is ready, the high watermark covers all records of earlier terms. Only this
+	// shard writes in the current one, so the log does not grow during the replay.
 	status := s.partition.Status()
 	if !status.Ready || status.Term != s.term {
 		return ErrNotCoordinator
 	}
+
 	var unread unreadable
-	var buffer []byte
-	for at := status.LogStart; at < status.HighWatermark; {
-		var err error
-		if buffer, err = s.partition.Read(buffer[:0], at, loadBytes, true); err != nil {
-			return fmt.Errorf("%w: offset %d: %w", errUnreadable, at, err)
-		}
-		if len(buffer) == 0 {
-			return fmt.Errorf("%w: no data at offset %d", errUnreadable, at)
-		}
-		s.rewriting.grow(len(buffer))
-		for rest := buffer; len(rest) > 0; {
-			h, ok := batch.ParseHeader(rest)
-			if !ok || h.Size < batch.HeaderSize || h.Size > len(rest) {
-				return fmt.Errorf("%w: no batch at offset %d", errUnreadable, at)
-			}
-			s.replay(rest[:h.Size], h, &unread)
-			rest, at = rest[h.Size:], h.NextOffset()
-		}
-		if s.ctx.Err() != nil {
-			return errStopping
-		}
+	if err := s.replayRange(status.LogStart, status.HighWatermark, &unread); err != nil {
+		return err
 	}
 	if unread.records > 0 {
 		s.c.skipped.Add(unread.records)
 		s.c.config.Log.Error("skipped corrupt or unknown "+s.c.config.Subject+" records", "topic", s.c.config.Topic,
 			"partition", s.id.index, "records", unread.records, "first", int64(unread.first), "error", unread.err)
 	}
+
 	s.end = status.HighWatermark
 	s.c.loads.Add(1)
 	s.machine.FinishReplay(s.Now())
+	return nil
+}
+
+// replayRange applies the batches from at to end. It skips invalid records, but fails if it cannot
+// read a batch.
+func (s *Shard) replayRange(at, end batch.Offset, unread *unreadable) (err error) {
+	var buffer []byte
+	for at < end {
+		buffer, err = s.partition.Read(buffer[:0], at, loadBytes, true)
+		if err != nil {
+			return fmt.Errorf("%w: offset %d: %w", errUnreadable, at, err)
+		}
+		if len(buffer) == 0 {
+			return fmt.Errorf("%w: no data at offset %d", errUnreadable, at)
+		}
+		s.rewriting.grow(len(buffer))
+
+		for rest := buffer; len(rest) > 0; {
+			h, ok := batch.ParseHeader(rest)
+			if !ok || h.Size < batch.HeaderSize || h.Size > len(rest) {
+				return fmt.Errorf("%w: no batch at offset %d", errUnreadable, at)
+			}
+			s.replay(rest[:h.Size], h, unread)
+			rest = rest[h.Size:]
+			at = h.NextOffset()
+		}
+
+		if s.ctx.Err() != nil {
+			return errStopping
+		}
+	}
 	return nil
 }
 
@@ -66,18 +80,23 @@ type unreadable struct {
 func (u *unreadable) note(at batch.Offset, err error) {
 	u.records++
 	if u.records == 1 {
-		u.first, u.err = at, err
+		u.first = at
+		u.err = err
 	}
 }
 
-// replay applies the records of a batch. It copies them, because the read buffer is reused.
+// replay applies the records of a batch.
 func (s *Shard) replay(b []byte, h batch.Header, unread *unreadable) {
 	if h.Codec() != 0 {
 		unread.note(h.BaseOffset, fmt.Errorf("compressed with codec %d", h.Codec()))
 		return
 	}
+
+	// The machine may retain the records, and the read buffer is reused.
+	records := append([]byte(nil), b[batch.HeaderSize:]...)
+
 	at := h.BaseOffset
-	for r, err := range record.All(append([]byte(nil), b[batch.HeaderSize:]...), h) {
+	for r, err := range record.All(records, h) {
 		if err == nil {
 			at = r.Offset
 			err = s.machine.Replay(Record{Key: r.Key, Value: r.Value})
@@ -91,11 +110,17 @@ func (s *Shard) replay(b []byte, h batch.Header, unread *unreadable) {
 // encode builds a batch of about BatchBytes from the first n records.
 func encode(records []Record, milliseconds int64) (b []byte, h batch.Header, n int) {
 	b = make([]byte, batch.HeaderSize, batch.HeaderSize+1024)
-	for n < len(records) && (n == 0 || len(b)+len(records[n].Key)+len(records[n].Value) <= BatchBytes) {
-		b = record.Append(b, int32(n), records[n].Key, records[n].Value)
+	for _, r := range records {
+		// A batch takes its first record, however large that is.
+		if n > 0 && len(b)+len(r.Key)+len(r.Value) > BatchBytes {
+			break
+		}
+		b = record.Append(b, int32(n), r.Key, r.Value)
 		n++
 	}
-	return b, batch.PutHeader(b, int32(n), milliseconds), n
+
+	h = batch.PutHeader(b, int32(n), milliseconds)
+	return b, h, n
 }
 
 // rewriteFactor is the ratio of log size to live state at which the log is rewritten.
@@ -134,17 +159,24 @@ func (r *rewriting) grow(bytes int) {
 	r.newBytes += int64(bytes)
 }
 
-// rewrite returns the next chunk of live state, if one is due. Only one chunk is in flight at a
-// time, and a rewrite starts only if the disk has space for it.
+// rewrite returns the next chunk of live state, if one is due.
 func (s *Shard) rewrite() []Record {
 	r := &s.rewriting
+
+	// Nothing is deleted until the new copy is complete, so the disk must have space for all of it.
 	due := r.logBytes >= s.c.config.RewriteBytesMin && r.logBytes > rewriteFactor*s.machine.Bytes()
 	if r.stage == notRewriting && due && s.c.config.Headroom() > s.machine.Bytes() {
-		r.stage, r.newBytes, r.next, r.from = writing, 0, "", s.partition.Status().HighWatermark
+		r.stage = writing
+		r.newBytes = 0
+		r.next = ""
+		r.from = s.partition.Status().HighWatermark
 	}
+
+	// With one chunk in flight at a time, a request waits behind at most one.
 	if r.stage != writing || r.chunks > 0 || s.c.DiskFull() {
 		return nil
 	}
+
 	var chunk []Record
 	size := 0
 	r.next = s.machine.LiveRecords(r.next, func(one Record) bool {
@@ -167,6 +199,7 @@ func (s *Shard) trim() {
 	if r.stage != written || r.chunks > 0 {
 		return
 	}
+
 	r.stage = trimming
 	from := r.from
 	s.c.tasks.Go(func() {
@@ -183,4 +216,7 @@ func (s *Shard) trim() {
 }
 
 // end finishes the rewrite after the log start offset has advanced.
-func (r *rewriting) end() { r.stage, r.logBytes = notRewriting, r.newBytes }
+func (r *rewriting) end() {
+	r.stage = notRewriting
+	r.logBytes = r.newBytes
+}

@@ -107,8 +107,10 @@ type partitionID struct {
 func New[M Machine](config Config, newMachine func(*Shard) M) *Runtime[M] {
 	config.RewriteBytesMin = cmp.Or(config.RewriteBytesMin, 1<<20)
 	r := &Runtime[M]{
-		common: common{config: config, began: MonotonicNow()}, newMachine: newMachine,
-		rescan: make(chan struct{}, 1), shards: make(map[partitionID]*Shard),
+		common:     common{config: config, began: MonotonicNow()},
+		newMachine: newMachine,
+		rescan:     make(chan struct{}, 1),
+		shards:     make(map[partitionID]*Shard),
 	}
 	r.running, r.stop = context.WithCancel(context.Background())
 	return r
@@ -149,7 +151,7 @@ func (r *Runtime[M]) Find(key string) (M, error) {
 	if !ok {
 		return *new(M), ErrNotCoordinator
 	}
-	return r.find(partitionID{topic.ID, PartitionOf(key, len(topic.Partitions))})
+	return r.find(partitionID{topic: topic.ID, index: PartitionOf(key, len(topic.Partitions))})
 }
 
 // FindPartition is Find for a partition of the topic.
@@ -158,7 +160,7 @@ func (r *Runtime[M]) FindPartition(index int32) (M, error) {
 	if !ok || index < 0 || int(index) >= len(topic.Partitions) {
 		return *new(M), ErrNotCoordinator
 	}
-	return r.find(partitionID{topic.ID, index})
+	return r.find(partitionID{topic: topic.ID, index: index})
 }
 
 func (r *Runtime[M]) find(at partitionID) (m M, err error) {
@@ -168,6 +170,8 @@ func (r *Runtime[M]) find(at partitionID) (m M, err error) {
 		}
 		return s.machine.(M), nil
 	}
+
+	// This node leads the partition, but run has not noticed that yet.
 	if p, here := r.config.Node.Partition(at.topic, at.index); here && p.Status().Ready {
 		signal(r.rescan).Changed()
 		return m, ErrLoading
@@ -180,8 +184,10 @@ func (r *Runtime[M]) find(at partitionID) (m M, err error) {
 func (r *Runtime[M]) Loaded() []M {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
+	byIndex := func(a, b *Shard) int { return cmp.Compare(a.id.index, b.id.index) }
 	var loaded []M
-	for _, s := range slices.SortedFunc(maps.Values(r.shards), func(a, b *Shard) int { return cmp.Compare(a.id.index, b.id.index) }) {
+	for _, s := range slices.SortedFunc(maps.Values(r.shards), byIndex) {
 		if s.serving.Load() {
 			loaded = append(loaded, s.machine.(M))
 		}
@@ -209,16 +215,23 @@ func (r *Runtime[M]) startShards() {
 	if !ok {
 		return
 	}
+
 	for i := range topic.Partitions {
-		at := partitionID{topic.ID, int32(i)}
+		at := partitionID{topic: topic.ID, index: int32(i)}
 		partition, here := r.config.Node.Partition(at.topic, at.index)
 		if !here {
 			continue
 		}
 		status := partition.Status()
-		if before := r.shard(at); !status.Ready || before != nil && before.term == status.Term && before.partition == partition {
+		if !status.Ready {
 			continue
 		}
+
+		// A shard of an earlier term or replica ends by itself, and is only replaced here.
+		if before := r.shard(at); before != nil && before.term == status.Term && before.partition == partition {
+			continue
+		}
+
 		s := r.newShard(at, partition, status.Term)
 		r.register(s)
 		r.tasks.Go(func() { r.lead(s) })
@@ -242,6 +255,7 @@ func (r *Runtime[M]) register(s *Shard) {
 func (r *Runtime[M]) replace(s, next *Shard) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	switch {
 	case r.shards[s.id] != s:
 	case next == nil:
@@ -263,7 +277,9 @@ func (r *Runtime[M]) lead(s *Shard) {
 	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
 		loaded := MonotonicNow()
 		err := s.run(func() Machine { return r.newMachine(s) })
-		stopping, deposed := r.running.Err() != nil, !s.leads()
+
+		stopping := r.running.Err() != nil
+		deposed := !s.leads()
 		if s.serving.Load() {
 			s.machine.Unload(deposed && !stopping)
 		}
@@ -271,10 +287,16 @@ func (r *Runtime[M]) lead(s *Shard) {
 			r.replace(s, nil)
 			return
 		}
+
+		// The shard has failed although this node still leads. If it had served for long, the
+		// failure is a new one.
 		if MonotonicNow().Sub(loaded) > time.Minute {
 			backoff = backoffMin
 		}
-		r.config.Log.Warn("reloading "+r.config.Subject+" state from the log", "topic", r.config.Topic, "partition", s.id.index, "reason", err)
+		r.config.Log.Warn("reloading "+r.config.Subject+" state from the log",
+			"topic", r.config.Topic, "partition", s.id.index, "reason", err)
+
+		// The successor is registered before the wait, so that requests get ErrLoading meanwhile.
 		next := r.newShard(s.id, s.partition, s.term)
 		r.replace(s, next)
 		if !s.drain(backoff) {

@@ -87,9 +87,14 @@ type appendResult struct {
 
 func (c *common) newShard(at partitionID, p Partition, term batch.Term) *Shard {
 	return &Shard{
-		c: c, id: at, partition: p, term: term,
-		queue: make(chan func(Time), queueMax), wasPosted: make(signal, 1),
-		appendResults: make(chan appendResult, maxInFlight), readIndexDone: make(chan error, 1),
+		c:             c,
+		id:            at,
+		partition:     p,
+		term:          term,
+		queue:         make(chan func(Time), queueMax),
+		wasPosted:     make(signal, 1),
+		appendResults: make(chan appendResult, maxInFlight),
+		readIndexDone: make(chan error, 1),
 	}
 }
 
@@ -152,10 +157,13 @@ func (s *Shard) run(newMachine func() Machine) error {
 	ctx, cancel := context.WithCancel(s.c.running)
 	defer cancel()
 	s.ctx = ctx
+
 	s.machine = newMachine()
 	if err := s.load(); err != nil {
 		return err
 	}
+
+	// This publishes ctx and machine to the goroutines of requests.
 	s.serving.Store(true)
 	return s.serve()
 }
@@ -164,17 +172,24 @@ func (s *Shard) serve() error {
 	wake := make(signal, 1)
 	s.partition.Watch(wake)
 	defer s.partition.Unwatch(wake)
+
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for s.leads() {
+		// The load or the last event may have produced records and responses.
 		if err := s.flush(); err != nil {
 			return err
 		}
 		s.arm(timer)
+
+		// While the log is behind, requests stay in the queue, which blocks their callers once it
+		// is full.
 		queue := s.queue
 		if len(s.inFlight) >= maxInFlight {
 			queue = nil
 		}
+
 		var err error
 		select {
 		case q := <-queue:
@@ -231,6 +246,7 @@ func (s *Shard) runPosted() {
 	posted := s.posted
 	s.posted = nil
 	s.mu.Unlock()
+
 	for _, f := range posted {
 		f(s.Now())
 	}
@@ -238,12 +254,15 @@ func (s *Shard) runPosted() {
 
 // arm sets the timer to the machine's deadline.
 func (s *Shard) arm(timer *time.Timer) {
-	const waitMax = Time(time.Hour / time.Millisecond) // keeps the Duration from overflowing
-	if due := s.machine.Deadline(); due != 0 {
-		timer.Reset(time.Duration(min(max(due-s.Now(), 0), waitMax)) * time.Millisecond)
-	} else {
+	due := s.machine.Deadline()
+	if due == 0 {
 		timer.Stop()
+		return
 	}
+
+	const waitMax = Time(time.Hour / time.Millisecond) // keeps the Duration from overflowing
+	wait := min(max(due-s.Now(), 0), waitMax)
+	timer.Reset(time.Duration(wait) * time.Millisecond)
 }
 
 // hold defers a response until the records produced so far are committed.
@@ -252,37 +271,47 @@ func (s *Shard) hold(a response) { s.held = append(s.held, a) }
 // flush batches and submits new records, and attaches the held responses to the last batch.
 func (s *Shard) flush() error {
 	for len(s.inFlight) < maxInFlight {
+		// A chunk of a rewrite shows the current state, so it must follow the records that led
+		// there.
 		s.enqueue(s.machine.TakeRecords(), false)
 		s.enqueue(s.rewrite(), true)
+
+		// A response may reflect any record so far, so it waits for the newest batch.
 		held := s.held
 		s.held = nil
 		if n := len(s.inFlight); n > 0 {
 			s.inFlight[n-1].responses = append(s.inFlight[n-1].responses, held...)
 			break
 		}
+
+		// With no batch in flight, the whole state is committed.
 		if len(held) == 0 {
 			break
 		}
 		s.release(held) // which may produce more records and responses
 	}
+
 	s.trim()
 	s.machine.AfterFlush()
 	s.startReadIndex()
 	return s.submit()
 }
 
-// enqueue makes batches of records. Batch timestamps come from this node's own clock, because the
-// partition validates them against it; expiry does not use them.
+// enqueue makes batches of records.
 func (s *Shard) enqueue(records []Record, rewrite bool) {
 	for len(records) > 0 {
+		// The timestamp comes from this node's own clock, because the partition validates it
+		// against that. Expiry does not use it.
 		b, header, n := encode(records, s.c.config.WallClock().UnixMilli())
+		records = records[n:]
+
 		s.batches++
 		s.inFlight = append(s.inFlight, pendingBatch{batch: b, header: header, number: s.batches, rewrite: rewrite})
+
 		s.rewriting.grow(len(b))
 		if rewrite {
 			s.rewriting.chunks++
 		}
-		records = records[n:]
 	}
 }
 
@@ -293,14 +322,23 @@ func (s *Shard) submit() error {
 		if s.submitted > 0 && s.submittedBytes+b.header.Size > maxSubmittedBytes {
 			return nil
 		}
+
+		// With Term, the partition rejects the batch if another coordinator may have written since
+		// the load. With End, it does so if an earlier batch was rejected, so the log has no gaps.
 		s.end += batch.Offset(b.header.Count)
 		err := s.partition.Submit(&partition.Submission{
-			Batch: b.batch, Header: b.header, MinTimestamp: b.header.BaseTimestamp, Acks: -1, Term: s.term, End: s.end,
-			Done: appendWaiter{s.appendResults, b.number},
+			Batch:        b.batch,
+			Header:       b.header,
+			MinTimestamp: b.header.BaseTimestamp,
+			Acks:         -1,
+			Term:         s.term,
+			End:          s.end,
+			Done:         appendWaiter{to: s.appendResults, number: b.number},
 		})
 		if err != nil {
 			return err
 		}
+
 		s.submitted++
 		s.submittedBytes += b.header.Size
 	}
@@ -318,26 +356,32 @@ type appendWaiter struct {
 func (appendWaiter) ReleaseBuffer() {}
 
 // Done implements partition.Completion.
-func (l appendWaiter) Done(ack partition.Ack) { l.to <- appendResult{ack, l.number} }
+func (l appendWaiter) Done(ack partition.Ack) { l.to <- appendResult{Ack: ack, number: l.number} }
 
-// handleAppend processes a batch's result. Any failure discards the shard, and may precede the
-// results of earlier batches. Submission.End keeps a success from doing so.
-func (s *Shard) handleAppend(l appendResult) error {
+// handleAppend processes a batch's result. An error discards the shard.
+func (s *Shard) handleAppend(result appendResult) error {
 	s.submitted--
-	if l.Err != nil {
-		return fmt.Errorf("append to log: %w", l.Err)
+
+	// The state is ahead of the log and cannot be undone, so after a failure it must be reloaded.
+	if result.Err != nil {
+		return fmt.Errorf("append to log: %w", result.Err)
 	}
+
+	// A failure may precede the results of earlier batches. Submission.End keeps a success from
+	// doing so.
 	invariant.Check(len(s.inFlight) > 0, "append result without a batch in flight")
 	first := s.inFlight[0]
-	if l.number != first.number {
+	if result.number != first.number {
 		return errOutOfOrder
 	}
+
 	s.submittedBytes -= first.header.Size
 	s.inFlight[0] = pendingBatch{}
 	s.inFlight = s.inFlight[1:]
 	if first.rewrite {
 		s.rewriting.chunks--
 	}
+
 	s.release(first.responses)
 	return nil
 }
@@ -357,10 +401,13 @@ func (s *Shard) release(responses []response) {
 
 // startReadIndex starts a ReadIndex round if responses wait for one and none is in progress.
 func (s *Shard) startReadIndex() {
+	// A response cannot join a round in progress, which may have begun before its state was read.
 	if len(s.currentRound) > 0 || len(s.nextRound) == 0 {
 		return
 	}
-	s.currentRound, s.nextRound = s.nextRound, nil
+
+	s.currentRound = s.nextRound
+	s.nextRound = nil
 	s.c.tasks.Go(func() { s.readIndexDone <- s.partition.ReadIndex(s.ctx) })
 }
 
@@ -369,6 +416,7 @@ func (s *Shard) finishReadIndex(err error) {
 	if err != nil {
 		return
 	}
+
 	for _, a := range s.currentRound {
 		a.send()
 	}
@@ -380,13 +428,17 @@ func (s *Shard) finishReadIndex(err error) {
 func (s *Shard) drain(backoff time.Duration) bool {
 	timer := time.NewTimer(backoff)
 	defer timer.Stop()
+
 	wake := make(signal, 1)
 	s.partition.Watch(wake)
 	defer s.partition.Unwatch(wake)
-	for backoffDone := false; s.leads(); {
+
+	backoffDone := false
+	for s.leads() {
 		if backoffDone && s.submitted == 0 {
 			return true
 		}
+
 		select {
 		case <-s.appendResults:
 			s.submitted--
