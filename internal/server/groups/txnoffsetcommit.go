@@ -28,36 +28,45 @@ func (h *Handler) TxnOffsetCommit(c *request.Call, req *kmsg.TxnOffsetCommitRequ
 	if !find.AuthorizeGroup(req.Group) {
 		denied = find.DenialCode(errcode.GroupAuthorizationFailed, errcode.NotCoordinator)
 	}
+
 	size := commitResponseBytes
 	resp := kmsg.NewPtrTxnOffsetCommitResponse()
 	resp.Topics = make([]kmsg.TxnOffsetCommitResponseTopic, len(req.Topics))
+
+	// Each partition gets its row now. The codes of the valid ones are set after the commit.
 	var offsets []store.Commit
 	var codes []*int16 // parallel to offsets
 	for i := range req.Topics {
-		requested, out := &req.Topics[i], &resp.Topics[i]
+		requested := &req.Topics[i]
 		target := commitTarget{missing: denied}
 		if denied == errcode.None {
-			target = resolveCommitTarget(&find, c.Version() >= txnCommitTopicIDMin, requested.Topic, requested.TopicID, func(partitions int) bool {
-				return slices.ContainsFunc(requested.Partitions, func(p kmsg.TxnOffsetCommitRequestTopicPartition) bool { return int(p.Partition) >= partitions })
-			})
+			target = resolveTxnTarget(&find, c.Version(), requested)
 		}
-		out.Topic, out.TopicID = requested.Topic, requested.TopicID
+
+		out := &resp.Topics[i]
+		out.Topic = requested.Topic
+		out.TopicID = requested.TopicID
 		out.Partitions = make([]kmsg.TxnOffsetCommitResponseTopicPartition, len(requested.Partitions))
 		size += commitTopicBytes + len(requested.Topic) + commitPartitionBytes*len(requested.Partitions)
+
 		for j, p := range requested.Partitions {
 			row := &out.Partitions[j]
-			row.Partition, row.ErrorCode = p.Partition, int16(target.code(&find, p.Partition))
+			row.Partition = p.Partition
+			row.ErrorCode = int16(target.code(&find, p.Partition))
 			if row.ErrorCode == int16(errcode.None) {
 				codes = append(codes, &row.ErrorCode)
 				offsets = append(offsets, target.commit(p.Partition, p.Offset, p.LeaderEpoch, p.Metadata))
 			}
 		}
 	}
+
 	if len(offsets) > 0 {
 		errs, err := h.commitTransactional(c, req, offsets)
 		if errors.Is(err, txn.ErrAbandonedConnection) {
 			return err
 		}
+
+		// An error of the whole request has no field of its own, so every row repeats it.
 		for i, code := range codes {
 			*code = txnCommitCode(c.Version(), err)
 			if err == nil {
@@ -65,12 +74,24 @@ func (h *Handler) TxnOffsetCommit(c *request.Call, req *kmsg.TxnOffsetCommitRequ
 			}
 		}
 	}
+
 	return c.Reply(size, func() kmsg.Response { return resp })
+}
+
+func resolveTxnTarget(find *request.TopicResolver, version int16, t *kmsg.TxnOffsetCommitRequestTopic) commitTarget {
+	namesMoreThan := func(partitions int) bool {
+		return slices.ContainsFunc(t.Partitions, func(p kmsg.TxnOffsetCommitRequestTopicPartition) bool {
+			return int(p.Partition) >= partitions
+		})
+	}
+	return resolveCommitTarget(find, version >= txnCommitTopicIDMin, t.Topic, t.TopicID, namesMoreThan)
 }
 
 // commitTransactional passes the valid offsets of a request to the coordinator, unless the request
 // may be meant for an earlier transaction.
-func (h *Handler) commitTransactional(c *request.Call, req *kmsg.TxnOffsetCommitRequest, offsets []store.Commit) ([]error, error) {
+func (h *Handler) commitTransactional(
+	c *request.Call, req *kmsg.TxnOffsetCommitRequest, offsets []store.Commit,
+) ([]error, error) {
 	join := txn.Join{
 		Writer: txn.Writer{TransactionalID: req.TransactionalID, Add: c.Version() >= txnCommitAddsMin},
 		Pair:   txn.Pair{ID: batch.ProducerID(req.ProducerID), Epoch: batch.Epoch(req.ProducerEpoch)},
@@ -79,13 +100,19 @@ func (h *Handler) commitTransactional(c *request.Call, req *kmsg.TxnOffsetCommit
 		return nil, err
 	}
 
-	member := store.Membership{Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation}
+	member := store.Membership{
+		Group:      req.Group,
+		Member:     req.MemberID,
+		Instance:   req.InstanceID,
+		Generation: req.Generation,
+	}
 	return h.coordinator.CommitTransactional(callerOf(c), join, member, offsets)
 }
 
 // txnCommitCode returns the code for a result of the coordinator, which may be nil.
 func txnCommitCode(version int16, err error) int16 {
-	if version < txnCommitTopicIDMin && (errors.Is(err, store.ErrGroupNotFound) || errors.Is(err, consumer.ErrStaleEpoch)) {
+	hasNewCode := errors.Is(err, store.ErrGroupNotFound) || errors.Is(err, consumer.ErrStaleEpoch)
+	if hasNewCode && version < txnCommitTopicIDMin {
 		return int16(errcode.IllegalGeneration)
 	}
 	return errcode.OfGroup(err)

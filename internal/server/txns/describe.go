@@ -38,45 +38,64 @@ func (h *Handler) DescribeTransactions(c *request.Call, req *kmsg.DescribeTransa
 	ctx, cancel := h.ChangeContext(c, waitMillisMax)
 	defer cancel()
 	guard := c.Guard(ctx)
+
 	const row, topicRow = 48, 8 // upper bounds on the fixed parts
-	size, state, large := shortResponseBytes, 0, false
+	size := shortResponseBytes
+	state := 0 // the bytes that the coordinator has added
+	large := false
+
 	rows := make([]describedID, len(req.TransactionalIDs))
 	for i, id := range req.TransactionalIDs {
+		// A short ID can have thousands of participants, so only one request at a time may go on
+		// from here.
 		if state > smallStateBytes && !large {
 			held, ok := h.awaitLargeRead(c)
 			defer held.Release()
-			if large = true; !ok {
-				cancel()
+			large = true
+			if !ok {
+				cancel() // the remaining IDs get a retriable error
 			}
 		}
+
 		code := errcode.CoordinatorLoadInProgress
 		if state < stateBytesMax && ctx.Err() == nil {
 			rows[i], code = h.describe(ctx, c, &guard, id)
 		}
-		rows[i].TransactionalID, rows[i].ErrorCode = id, int16(code)
+		rows[i].TransactionalID = id
+		rows[i].ErrorCode = int16(code)
+
 		size += row + len(id)
 		for _, t := range rows[i].Topics {
 			state += topicRow + len(t.Topic) + 4*len(t.Partitions)
 		}
 	}
+
 	resp := kmsg.NewPtrDescribeTransactionsResponse()
-	return request.ReplyRows(c, size+state, resp, &resp.TransactionStates, len(rows), func(i int) describedID { return rows[i] })
+	rowAt := func(i int) describedID { return rows[i] }
+	return request.ReplyRows(c, size+state, resp, &resp.TransactionStates, len(rows), rowAt)
 }
 
-func (h *Handler) describe(ctx context.Context, c *request.Call, guard *request.Guard, id string) (describedID, errcode.Code) {
+func (h *Handler) describe(
+	ctx context.Context, c *request.Call, guard *request.Guard, id string,
+) (describedID, errcode.Code) {
 	if code := guard.TransactionalIDCode(acl.Describe, id); code != errcode.None {
 		return describedID{}, code
 	}
 	if id == "" {
 		return describedID{}, errcode.InvalidRequest
 	}
+
 	d, err := h.coordinator.Describe(ctx, id)
 	if err != nil {
 		return describedID{}, codeOf(c, guard, err)
 	}
 	return describedID{
-		State: string(d.State), TimeoutMillis: int32(d.Timeout.Milliseconds()), StartTimestamp: d.Started,
-		ProducerID: int64(d.Pair.ID), ProducerEpoch: int16(d.Pair.Epoch), Topics: topicsOf(guard, d.Participants),
+		State:          string(d.State),
+		TimeoutMillis:  int32(d.Timeout.Milliseconds()),
+		StartTimestamp: d.Started,
+		ProducerID:     int64(d.Pair.ID),
+		ProducerEpoch:  int16(d.Pair.Epoch),
+		Topics:         topicsOf(guard, d.Participants),
 	}, errcode.None
 }
 
@@ -89,6 +108,7 @@ func topicsOf(guard *request.Guard, participants []txn.Participant) []describedT
 	for _, p := range participants {
 		partitions[p.Topic] = append(partitions[p.Topic], p.Partition)
 	}
+
 	var topics []describedTopic
 	for id, indexes := range partitions {
 		topic, ok := guard.View.ByID(id)
@@ -101,6 +121,7 @@ func topicsOf(guard *request.Guard, participants []txn.Participant) []describedT
 			topics = append(topics, describedTopic{Topic: topic.Name, Partitions: indexes})
 		}
 	}
+
 	slices.SortFunc(topics, func(a, b describedTopic) int { return cmp.Compare(a.Topic, b.Topic) })
 	return topics
 }

@@ -22,18 +22,24 @@ var kafkaStates = []txn.State{
 	txn.StateCompleteCommit, txn.StateCompleteAbort, "Dead", "PrepareEpochFence",
 }
 
+type listedID = kmsg.ListTransactionsResponseTransactionState
+
 // ListTransactions handles ListTransactions v0-2 (KIP-664, KIP-994, KIP-1152) for the transactional
 // IDs that this node coordinates and the client may describe.
 func (h *Handler) ListTransactions(c *request.Call, req *kmsg.ListTransactionsRequest) error {
 	ctx, cancel := h.ChangeContext(c, waitMillisMax)
 	defer cancel()
+
 	held, ok := h.awaitLargeRead(c)
 	defer held.Release()
-	listed, code := []txn.Description(nil), errcode.CoordinatorLoadInProgress
+
 	// No node would list the IDs of a partition without a leader.
+	var listed []txn.Description
+	code := errcode.CoordinatorLoadInProgress
 	if ok && !h.HasLeaderlessPartition(metadata.TransactionsTopic) {
 		listed, code = h.list(ctx, c, req)
 	}
+
 	const row, filterRow = 32, 4 // upper bounds on the fixed parts
 	size := shortResponseBytes
 	for i := range listed {
@@ -42,18 +48,24 @@ func (h *Handler) ListTransactions(c *request.Call, req *kmsg.ListTransactionsRe
 	if size > stateBytesMax {
 		code = errcode.InvalidRequest // only a narrower filter helps
 	}
+
 	resp := kmsg.NewPtrListTransactionsResponse()
 	if code != errcode.None {
 		resp.ErrorCode = int16(code)
 		return c.Reply(shortResponseBytes, func() kmsg.Response { return resp })
 	}
+
 	resp.UnknownStateFilters = unknownStates(req.StateFilters)
 	for _, state := range resp.UnknownStateFilters {
 		size += filterRow + len(state)
 	}
-	return request.ReplyRows(c, size, resp, &resp.TransactionStates, len(listed), func(i int) kmsg.ListTransactionsResponseTransactionState {
+	return request.ReplyRows(c, size, resp, &resp.TransactionStates, len(listed), func(i int) listedID {
 		d := &listed[i]
-		return kmsg.ListTransactionsResponseTransactionState{TransactionalID: d.TransactionalID, ProducerID: int64(d.Pair.ID), TransactionState: string(d.State)}
+		return listedID{
+			TransactionalID:  d.TransactionalID,
+			ProducerID:       int64(d.Pair.ID),
+			TransactionState: string(d.State),
+		}
 	})
 }
 
@@ -63,7 +75,8 @@ func unknownStates(filters []string) (unknown []string) {
 	const countMax, bytesMax = 10, 64
 	for _, filter := range filters {
 		filter = loglimit.Shorten(filter, bytesMax)
-		if len(unknown) < countMax && !slices.Contains(kafkaStates, txn.State(filter)) && !slices.Contains(unknown, filter) {
+		known := slices.Contains(kafkaStates, txn.State(filter))
+		if !known && len(unknown) < countMax && !slices.Contains(unknown, filter) {
 			unknown = append(unknown, filter)
 		}
 	}
@@ -71,19 +84,27 @@ func unknownStates(filters []string) (unknown []string) {
 }
 
 // list returns the transactional IDs that pass the request's filters and the ACLs.
-func (h *Handler) list(ctx context.Context, c *request.Call, req *kmsg.ListTransactionsRequest) ([]txn.Description, errcode.Code) {
+func (h *Handler) list(
+	ctx context.Context, c *request.Call, req *kmsg.ListTransactionsRequest,
+) ([]txn.Description, errcode.Code) {
 	matches, ok := compilePattern(req.TransactionalIDPattern)
 	if !ok {
 		return nil, errcode.InvalidRegularExpression
 	}
+
 	guard := c.Guard(ctx)
 	all, err := h.coordinator.List(ctx, filterOf(req, h.Now().UnixMilli()))
 	if err != nil {
 		return nil, codeOf(c, &guard, err)
 	}
+
+	// The client's pattern may be slow. So it runs outside the coordinator, counts toward the
+	// client's quota, and is skipped once the request has timed out.
 	defer c.Meter.StartWork().End()
 	listed := slices.DeleteFunc(all, func(d txn.Description) bool {
-		return ctx.Err() != nil || !guard.Allows(acl.Describe, acl.TransactionalID(d.TransactionalID)) || !matches(d.TransactionalID)
+		return ctx.Err() != nil ||
+			!guard.Allows(acl.Describe, acl.TransactionalID(d.TransactionalID)) ||
+			!matches(d.TransactionalID)
 	})
 	if ctx.Err() != nil {
 		return nil, errcode.CoordinatorLoadInProgress
@@ -97,11 +118,15 @@ func filterOf(req *kmsg.ListTransactionsRequest, nowMillis int64) func(txn.Descr
 	states := slices.DeleteFunc(slices.Clone(kafkaStates), func(s txn.State) bool {
 		return len(req.StateFilters) > 0 && !slices.Contains(req.StateFilters, string(s))
 	})
-	ids, duration := req.ProducerIDFilters, req.DurationFilterMillis
+	ids := req.ProducerIDFilters
+	duration := req.DurationFilterMillis
 	slices.Sort(ids)
+
 	return func(d txn.Description) bool {
 		_, named := slices.BinarySearch(ids, int64(d.Pair.ID))
-		return (named || len(ids) == 0) && slices.Contains(states, d.State) && (duration < 0 || nowMillis-d.Started > duration)
+		return (named || len(ids) == 0) &&
+			slices.Contains(states, d.State) &&
+			(duration < 0 || nowMillis-d.Started > duration)
 	}
 }
 
@@ -118,12 +143,14 @@ func compilePattern(pattern *string) (matches func(id string) bool, ok bool) {
 	if pattern == nil || *pattern == "" {
 		return func(string) bool { return true }, true
 	}
+
 	if len(*pattern) > patternBytesMax {
 		return nil, false
 	}
 	if tree, err := syntax.Parse(*pattern, syntax.Perl); err != nil || sizeOf(tree) > patternSizeMax {
 		return nil, false
 	}
+
 	// Anchors cannot be added to the text, which may end in an open \Q.
 	re, err := regexp.Compile(*pattern)
 	if err != nil {

@@ -1,6 +1,7 @@
 package txns
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -27,26 +28,37 @@ func (h *Handler) InitProducerID(c *request.Call, req *kmsg.InitProducerIDReques
 	ctx, cancel := h.ChangeContext(c, waitMillisMax)
 	defer cancel()
 	guard := c.Guard(ctx)
+
 	init := txn.Init{
-		TransactionalID: *req.TransactionalID, Pair: pairOf(req.ProducerID, req.ProducerEpoch),
-		Timeout: time.Duration(req.TransactionTimeoutMillis) * time.Millisecond, Connection: c.Connection,
+		TransactionalID: *req.TransactionalID,
+		Pair:            pairOf(req.ProducerID, req.ProducerEpoch),
+		Timeout:         time.Duration(req.TransactionTimeoutMillis) * time.Millisecond,
+		Connection:      c.Connection,
 	}
+	if code := checkInit(&guard, init); code != errcode.None {
+		return replyInit(c, code, txn.NoPair)
+	}
+
+	// A returned error closes the connection. The client then retries on a new one.
+	if c.Session.MissedTransactions {
+		return ErrOutdatedVersions
+	}
+	pair, err := h.coordinator.InitProducerID(ctx, init, c.Session.Principal)
+	if errors.Is(err, txn.ErrAbandonedConnection) {
+		return err
+	}
+
+	if code := codeOf(c, &guard, err); code != errcode.None {
+		return replyInit(c, code, txn.NoPair)
+	}
+	return replyInit(c, errcode.None, pair)
+}
+
+func replyInit(c *request.Call, code errcode.Code, pair txn.Pair) error {
 	resp := kmsg.NewPtrInitProducerIDResponse()
-	resp.ProducerID, resp.ProducerEpoch = -1, -1
-	code := checkInit(&guard, init)
-	if code == errcode.None {
-		if c.Session.MissedTransactions {
-			return ErrOutdatedVersions
-		}
-		pair, err := h.coordinator.InitProducerID(ctx, init, c.Session.Principal)
-		if errors.Is(err, txn.ErrAbandonedConnection) {
-			return err
-		}
-		if code = codeOf(c, &guard, err); code == errcode.None {
-			resp.ProducerID, resp.ProducerEpoch = int64(pair.ID), int16(pair.Epoch)
-		}
-	}
 	resp.ErrorCode = int16(code)
+	resp.ProducerID = int64(pair.ID)
+	resp.ProducerEpoch = int16(pair.Epoch)
 	return c.Reply(shortResponseBytes, func() kmsg.Response { return resp })
 }
 
@@ -58,11 +70,15 @@ func checkInit(guard *request.Guard, init txn.Init) errcode.Code {
 	if !guard.HasTransactions() {
 		return guard.DenialCode(errcode.TransactionalIDNotAllowed, errcode.CoordinatorNotAvailable)
 	}
-	code := guard.TransactionalIDCode(acl.Write, init.TransactionalID)
-	if code == errcode.None && (init.Pair.ID == -1) != (init.Pair.Epoch == -1) { // both are -1 before v3
+	if code := guard.TransactionalIDCode(acl.Write, init.TransactionalID); code != errcode.None {
+		return code
+	}
+
+	// A request has a whole pair or none. Before v3 it has none, which is -1 for both.
+	if (init.Pair.ID == -1) != (init.Pair.Epoch == -1) {
 		return errcode.InvalidRequest
 	}
-	return code
+	return errcode.None
 }
 
 // AddPartitionsToTxn handles AddPartitionsToTxn v0-3 (KIP-98). If a partition is unknown or denied,
@@ -70,42 +86,60 @@ func checkInit(guard *request.Guard, init txn.Init) errcode.Code {
 func (h *Handler) AddPartitionsToTxn(c *request.Call, req *kmsg.AddPartitionsToTxnRequest) error {
 	ctx, cancel := h.ChangeContext(c, waitMillisMax)
 	defer cancel()
+
 	// Adding the ID of a deleted topic would get the records for its successor a fatal error.
 	resolver := c.LeasedResolver(ctx)
+
 	add := txn.Add{TransactionalID: req.TransactionalID, Pair: pairOf(req.ProducerID, req.ProducerEpoch)}
-	const row, partitionRow = 16, 8 // upper bounds on the fixed parts
-	size, failed := shortResponseBytes, false
 	topics := make([]addedTopic, len(req.Topics))
+	failed := false
 	for i, t := range req.Topics {
-		size += row + len(t.Topic) + partitionRow*len(t.Partitions)
 		topics[i] = lookUp(&resolver, t)
 		for _, p := range t.Partitions {
 			failed = failed || topics[i].codeOf(p) != errcode.None
 			add.Participants = append(add.Participants, txn.Participant{Topic: topics[i].id, Partition: p})
 		}
 	}
-	rest, certain := errcode.OperationNotAttempted, !resolver.Unconfirmed
+
+	// The request adds all of its partitions or none.
 	switch {
-	case failed && !certain:
-		rest = errcode.CoordinatorLoadInProgress
-	case !failed && len(add.Participants) > 0:
-		var err error
-		if rest, err = h.add(ctx, c, &resolver.Guard, add); err != nil {
-			return err
-		}
+	case failed && resolver.Unconfirmed:
+		// Stale metadata may be the cause, so no partition gets an error that could be fatal.
+		return replyAdded(c, req, func(int, int32) errcode.Code { return errcode.CoordinatorLoadInProgress })
+	case failed || len(add.Participants) == 0:
+		return replyAdded(c, req, func(topic int, partition int32) errcode.Code {
+			return cmp.Or(topics[topic].codeOf(partition), errcode.OperationNotAttempted)
+		})
 	}
-	resp := kmsg.NewPtrAddPartitionsToTxnResponse()
-	return request.ReplyRows(c, size, resp, &resp.Topics, len(topics), func(i int) kmsg.AddPartitionsToTxnResponseTopic {
+
+	code, err := h.add(ctx, c, &resolver.Guard, add)
+	if err != nil {
+		return err
+	}
+	return replyAdded(c, req, func(int, int32) errcode.Code { return code })
+}
+
+// replyAdded responds with a code for each partition. codeFor gets the topic's position in the
+// request, and the partition.
+func replyAdded(c *request.Call, req *kmsg.AddPartitionsToTxnRequest, codeFor func(int, int32) errcode.Code) error {
+	const row, partitionRow = 16, 8 // upper bounds on the fixed parts
+	size := shortResponseBytes
+	for _, t := range req.Topics {
+		size += row + len(t.Topic) + partitionRow*len(t.Partitions)
+	}
+
+	topicRow := func(i int) kmsg.AddPartitionsToTxnResponseTopic {
 		t := &req.Topics[i]
 		rows := make([]kmsg.AddPartitionsToTxnResponseTopicPartition, len(t.Partitions))
 		for j, p := range t.Partitions {
-			rows[j].Partition, rows[j].ErrorCode = p, int16(rest)
-			if code := topics[i].codeOf(p); code != errcode.None && certain {
-				rows[j].ErrorCode = int16(code)
-			}
+			rows[j].Partition = p
+			rows[j].ErrorCode = int16(codeFor(i, p))
 		}
 		return kmsg.AddPartitionsToTxnResponseTopic{Topic: t.Topic, Partitions: rows}
-	})
+	}
+
+	resp := kmsg.NewPtrAddPartitionsToTxnResponse()
+	return request.ReplyRows(c, size, resp, &resp.Topics, len(req.Topics), topicRow)
 }
 
 // addedTopic is a topic of an AddPartitionsToTxn request. It has no partitions if it is unknown.
@@ -117,13 +151,15 @@ type addedTopic struct {
 
 func lookUp(resolver *request.TopicResolver, t kmsg.AddPartitionsToTxnRequestTopic) addedTopic {
 	topic := resolver.ByName(t.Topic)
-	if topic != nil && slices.ContainsFunc(t.Partitions, func(p int32) bool { return int(p) >= len(topic.Partitions) }) {
+	unknown := func(p int32) bool { return int(p) >= len(topic.Partitions) }
+	if topic != nil && slices.ContainsFunc(t.Partitions, unknown) {
 		resolver.Confirm() // the partition may just have been created
 		topic = resolver.ByName(t.Topic)
 	}
 	if topic == nil {
 		return addedTopic{denied: resolver.Denied}
 	}
+
 	// As in Kafka, an internal topic is denied to everyone.
 	return addedTopic{id: topic.ID, partitions: len(topic.Partitions), denied: topic.Internal()}
 }
@@ -145,25 +181,34 @@ func (t *addedTopic) codeOf(partition int32) errcode.Code {
 func (h *Handler) AddOffsetsToTxn(c *request.Call, req *kmsg.AddOffsetsToTxnRequest) error {
 	ctx, cancel := h.ChangeContext(c, waitMillisMax)
 	defer cancel()
+
 	code, err := h.addOffsets(ctx, c, req)
 	if err != nil {
 		return err
 	}
-	return c.Reply(shortResponseBytes, func() kmsg.Response { return &kmsg.AddOffsetsToTxnResponse{ErrorCode: int16(code)} })
+	return c.Reply(shortResponseBytes, func() kmsg.Response {
+		return &kmsg.AddOffsetsToTxnResponse{ErrorCode: int16(code)}
+	})
 }
 
-func (h *Handler) addOffsets(ctx context.Context, c *request.Call, req *kmsg.AddOffsetsToTxnRequest) (errcode.Code, error) {
+func (h *Handler) addOffsets(
+	ctx context.Context, c *request.Call, req *kmsg.AddOffsetsToTxnRequest,
+) (errcode.Code, error) {
 	resolver := c.LeasedResolver(ctx)
 	if resolver.Unconfirmed || !resolver.AuthorizeGroup(req.Group) {
 		return resolver.DenialCode(errcode.GroupAuthorizationFailed, errcode.CoordinatorLoadInProgress), nil
 	}
+
 	topic, err := h.Node.InternalTopic(ctx, metadata.OffsetsTopic)
 	if err != nil {
 		return errcode.CoordinatorNotAvailable, nil // FindCoordinator logs why the topic cannot be created
 	}
+
+	partition := coordination.PartitionOf(req.Group, len(topic.Partitions))
 	return h.add(ctx, c, &resolver.Guard, txn.Add{
-		TransactionalID: req.TransactionalID, Pair: pairOf(req.ProducerID, req.ProducerEpoch),
-		Participants: []txn.Participant{{Topic: topic.ID, Partition: coordination.PartitionOf(req.Group, len(topic.Partitions))}},
+		TransactionalID: req.TransactionalID,
+		Pair:            pairOf(req.ProducerID, req.ProducerEpoch),
+		Participants:    []txn.Participant{{Topic: topic.ID, Partition: partition}},
 	})
 }
 
@@ -188,22 +233,31 @@ const raiseEpochVersionMin = 5
 // EndTxn handles EndTxn v0-5 (KIP-98, KIP-890). It may fail with txn.ErrAbandonedConnection.
 func (h *Handler) EndTxn(c *request.Call, req *kmsg.EndTxnRequest) error {
 	resp := kmsg.NewPtrEndTxnResponse()
-	resp.ErrorCode = int16(errcode.InvalidRequest)
-	if req.TransactionalID != "" {
-		ctx, cancel := h.ChangeContext(c, waitMillisMax)
-		defer cancel()
-		pair, err := h.coordinator.End(ctx, txn.End{
-			TransactionalID: req.TransactionalID, Pair: pairOf(req.ProducerID, req.ProducerEpoch), Commit: req.Commit,
-			RaiseEpoch: c.Version() >= raiseEpochVersionMin, Connection: c.Connection,
-		})
-		if errors.Is(err, txn.ErrAbandonedConnection) {
-			return err
-		}
-		guard := c.Guard(ctx)
-		resp.ErrorCode = int16(codeOf(c, &guard, err))
-		if err == nil {
-			resp.ProducerID, resp.ProducerEpoch = int64(pair.ID), int16(pair.Epoch)
-		}
+	if req.TransactionalID == "" {
+		resp.ErrorCode = int16(errcode.InvalidRequest)
+		return c.Reply(shortResponseBytes, func() kmsg.Response { return resp })
+	}
+
+	ctx, cancel := h.ChangeContext(c, waitMillisMax)
+	defer cancel()
+
+	// The coordinator responds once its decision is committed, and writes the markers afterward.
+	pair, err := h.coordinator.End(ctx, txn.End{
+		TransactionalID: req.TransactionalID,
+		Pair:            pairOf(req.ProducerID, req.ProducerEpoch),
+		Commit:          req.Commit,
+		RaiseEpoch:      c.Version() >= raiseEpochVersionMin,
+		Connection:      c.Connection,
+	})
+	if errors.Is(err, txn.ErrAbandonedConnection) {
+		return err // closes the connection, and a live client retries on a new one
+	}
+
+	guard := c.Guard(ctx)
+	resp.ErrorCode = int16(codeOf(c, &guard, err))
+	if err == nil {
+		resp.ProducerID = int64(pair.ID)
+		resp.ProducerEpoch = int16(pair.Epoch)
 	}
 	return c.Reply(shortResponseBytes, func() kmsg.Response { return resp })
 }
