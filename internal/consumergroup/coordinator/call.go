@@ -68,16 +68,24 @@ func executeRows(s *shard, caller Caller, n int, next func(first int) int, needs
 	handle func(first, end int, respond func(rowResults)),
 ) ([]error, error) {
 	rows := make([]error, 0, n)
-	for needed := false; ; {
-		first, earlier := len(rows), needed
+	needed := false
+	for {
+		// The step has its own variables, because it may still run after a canceled wait.
+		first := len(rows)
 		end := next(first)
-		a, err := executeOn(s, caller,
-			func(a rowResults) bool { return a.err != nil || end == n && (earlier || needsReadIndex(a)) },
-			func(_ *consumer.Groups, _ store.Time, respond func(rowResults)) { handle(first, end, respond) })
+		neededEarlier := needed
+
+		confirm := func(a rowResults) bool {
+			return a.err != nil || end == n && (neededEarlier || needsReadIndex(a))
+		}
+		step := func(_ *consumer.Groups, _ store.Time, respond func(rowResults)) { handle(first, end, respond) }
+		a, err := executeOn(s, caller, confirm, step)
 		if err = cmp.Or(err, a.err); err != nil {
 			return nil, err
 		}
-		rows, needed = append(rows, a.rows...), needed || needsReadIndex(a)
+
+		rows = append(rows, a.rows...)
+		needed = needed || needsReadIndex(a)
 		if end == n {
 			return rows, nil
 		}

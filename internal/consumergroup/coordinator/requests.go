@@ -279,6 +279,8 @@ func (c *Coordinator) commitInSteps(caller Caller, groupID string, offsets []sto
 	if err := store.CheckCommit(groupID, len(offsets)); err != nil {
 		return nil, err
 	}
+
+	// The shard serves other groups between the steps of a large commit.
 	next := func(first int) int {
 		end := first
 		for size := 0; end < min(len(offsets), first+stepItems) && size < coordination.BatchBytes; end++ {
@@ -286,9 +288,8 @@ func (c *Coordinator) commitInSteps(caller Caller, groupID string, offsets []sto
 		}
 		return end
 	}
-	return executeRows(s, caller, len(offsets), next, rowResults.failed, func(first, end int, respond func(rowResults)) {
-		commit(s, offsets[first:end], respond)
-	})
+	step := func(first, end int, respond func(rowResults)) { commit(s, offsets[first:end], respond) }
+	return executeRows(s, caller, len(offsets), next, rowResults.failed, step)
 }
 
 // orderByTopicID stops a late commit for a deleted topic from replacing a committed or pending
@@ -303,6 +304,7 @@ func (s *shard) orderByTopicID(groupID string, offsets []store.Commit) ([]store.
 		if !s.groups.HasOtherTopic(groupID, c) {
 			continue
 		}
+
 		if _, exists := s.c.node.Topics().ByID(c.TopicID); !exists {
 			ordered[i].Obsolete = true
 		} else if !s.sweeping.refreshed {

@@ -53,13 +53,17 @@ type join struct {
 // CommitTransactional handles TxnOffsetCommit. It is like Commit, but the offsets stay pending
 // until the transaction's marker. j.Participant is ignored. err may be one for which txn.IsFatal
 // holds, and wraps ErrLoading after any other failure to join.
-func (c *Coordinator) CommitTransactional(caller Caller, j txn.Join, m store.Membership, offsets []store.Commit) (partitions []error, err error) {
+func (c *Coordinator) CommitTransactional(
+	caller Caller, j txn.Join, m store.Membership, offsets []store.Commit,
+) (partitions []error, err error) {
 	switch {
 	case c.config.Transactions == nil:
 		return nil, txn.ErrDisabled
 	case m.Group == "":
 		return nil, store.ErrInvalidGroupID
 	}
+
+	// A marker can arrive between two steps, so each step checks the transaction again.
 	return c.commitInSteps(caller, m.Group, offsets, func(s *shard, step []store.Commit, respond func(rowResults)) {
 		s.inTransaction(j, func(t store.TxnCommit, err error) {
 			if err == nil {
@@ -78,13 +82,19 @@ func (c *Coordinator) CommitTransactional(caller Caller, j txn.Join, m store.Mem
 // transaction may store offsets, or with an error. It joins unless the transaction is open here.
 func (s *shard) inTransaction(j txn.Join, then func(store.TxnCommit, error)) {
 	joins := &s.joining
+
+	// An earlier request that still waits for its join would overwrite the offsets of this one.
 	for _, earlier := range joins.byProducer[j.ID] {
-		earlier.superseded = earlier.superseded || earlier.transactionalID == j.TransactionalID
+		if earlier.transactionalID == j.TransactionalID {
+			earlier.superseded = true
+		}
 	}
+
 	if t, ok := s.groups.Joined(j.TransactionalID, j.Pair); ok {
 		then(t, nil)
 		return
 	}
+
 	if joins.count >= joinsMax {
 		then(store.TxnCommit{}, errNotJoined)
 		return
@@ -92,6 +102,8 @@ func (s *shard) inTransaction(j txn.Join, then func(store.TxnCommit, error)) {
 	call := &join{transactionalID: j.TransactionalID}
 	joins.byProducer[j.ID] = append(joins.byProducer[j.ID], call)
 	joins.count++
+
+	// The shard serves other requests and markers until the reply arrives.
 	j.Participant = s.participant()
 	s.c.config.Transactions.Join(j, func(ref txn.Ref, err error) {
 		s.Post(func(coordination.Time) {
@@ -109,14 +121,22 @@ func (s *shard) finishJoin(call *join, t store.TxnCommit, err error) error {
 	if len(joins.byProducer[t.ID]) == 0 {
 		delete(joins.byProducer, t.ID)
 	}
+
 	switch {
 	case txn.IsFatal(err):
 		return err
+
 	case err != nil:
-		s.c.log.Debug("failed to join a transaction", "partition", s.Index(), "producer_id", int64(t.ID), "error", err)
+		s.c.log.Debug("failed to join a transaction",
+			"partition", s.Index(), "producer_id", int64(t.ID), "error", err)
 		return errNotJoined
+
+	// The reply is void if a later request or the transaction's own marker has overtaken it.
 	case call.superseded || slices.Contains(call.ended, t.Number):
 		return errNotJoined
+
+	// A join succeeds only once the last transaction has all its markers. So the one that is still
+	// open here will get none, unless a check ends it.
 	case s.groups.HasOtherTransaction(t):
 		s.checkTransactions(s.now())
 		return errNotJoined
@@ -145,24 +165,32 @@ func (c *Coordinator) WriteMarker(ctx context.Context, partition int32, m txn.Ma
 	if err != nil {
 		return err
 	}
+
 	type result struct {
 		written bool
 		err     error
 	}
-	r, err := coordination.Execute(ctx, s.Shard, func(r result) bool { return !r.written }, func(now coordination.Time, respond func(result)) {
+	end := func(now coordination.Time, respond func(result)) {
 		open := s.groups.IsOpen(m)
 		if open && c.shards.DiskFull() {
 			respond(result{err: ErrDiskFull})
 			return
 		}
+
+		// Even if the transaction is not open, a join in flight must not open it after its marker.
 		for _, call := range s.joining.byProducer[m.ProducerID] {
 			if !slices.Contains(call.ended, m.Number) {
 				call.ended = append(call.ended, m.Number)
 			}
 		}
+
 		s.groups.EndTransaction(store.Time(now), m)
 		respond(result{written: open})
-	})
+	}
+
+	// A deposed coordinator would not know of offsets that its successor has stored.
+	needsReadIndex := func(r result) bool { return !r.written }
+	r, err := coordination.Execute(ctx, s.Shard, needsReadIndex, end)
 	return cmp.Or(err, r.err)
 }
 
@@ -173,6 +201,7 @@ func (c *Coordinator) OpenTransactions(ctx context.Context, partition int32) ([]
 	if err != nil {
 		return nil, err
 	}
+
 	return coordination.Execute(ctx, s.Shard, always, func(_ coordination.Time, respond func([]txn.Open)) {
 		respond(s.groups.OpenTransactions())
 	})

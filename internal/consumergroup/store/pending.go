@@ -52,7 +52,7 @@ type TxnCommit struct {
 func (s *Store) Joined(transactionalID string, producer txn.Pair) (TxnCommit, bool) {
 	for _, t := range s.transactions[producer.ID] {
 		if t.id != "" && t.id == transactionalID && t.Pair == producer {
-			return TxnCommit{t.id, t.Pair, t.Ref}, true
+			return TxnCommit{TransactionalID: t.id, Pair: t.Pair, Ref: t.Ref}, true
 		}
 	}
 	return TxnCommit{}, false
@@ -71,10 +71,14 @@ func (s *Store) CommitPending(now Time, m Membership, t TxnCommit, offsets []Com
 		if !s.canStorePending(m.Group, c.Partition) {
 			return ErrStateLimit
 		}
+
 		s.counter++
 		p := s.putPending(m.Group, txn.Open{Pair: t.Pair, Ref: t.Ref}, c, s.counter)
+
+		// With the transactional ID, the transaction's further commits need no join.
 		s.memberBytes += int64(len(t.TransactionalID) - len(p.owner.id))
 		p.owner.id = t.TransactionalID
+
 		s.Write(p.record())
 		return nil
 	})
@@ -102,23 +106,27 @@ func (s *Store) IsOpen(m txn.Marker) bool {
 
 // EndTransaction applies a marker, and does nothing unless its transaction is open. The limits do
 // not apply, since the state only shrinks.
-//
-// The transaction's own tombstones come last. If a crash cuts the records short, the transaction is
-// therefore still open, or has had its whole effect, and the repeated marker does the rest.
 func (s *Store) EndTransaction(now Time, m txn.Marker) {
 	t := s.transaction(m.ProducerID, m.Number)
 	if t == nil {
 		return
 	}
+
+	// Sorting makes the records the same in every run.
 	offsets := slices.SortedFunc(maps.Keys(t.offsets), func(a, b *pendingOffset) int {
 		return cmp.Or(cmp.Compare(a.group.name, b.group.name), a.Partition.compare(b.Partition))
 	})
+
 	if m.Commit {
 		committed := s.clock.read(now)
 		for _, p := range offsets {
-			s.commitOffset(p.group, p.Partition, timedOffset{p.Offset, committed}, p.counter)
+			s.commitOffset(p.group, p.Partition, timedOffset{Offset: p.Offset, committed: committed}, p.counter)
 		}
 	}
+
+	// The transaction's own tombstones come last. If a crash cuts the records short, the
+	// transaction is therefore still open, or has had its whole effect, and the repeated marker
+	// does the rest.
 	for _, p := range offsets {
 		s.deletePending(p)
 		s.dropUnused(p.group)
@@ -155,13 +163,18 @@ func (s *Store) Stable(group string, partitions []Partition) []Committed {
 	if gr == nil || len(gr.pending) == 0 {
 		return s.Committed(group, partitions)
 	}
+
 	if partitions == nil {
-		partitions = slices.Compact(slices.SortedFunc(slices.Values(append(gr.partitions(), gr.pendingPartitions()...)), Partition.compare))
+		partitions = slices.Concat(gr.partitions(), gr.pendingPartitions())
+		slices.SortFunc(partitions, Partition.compare)
+		partitions = slices.Compact(partitions)
 	}
+
 	all := s.Committed(group, partitions)
 	for i, p := range partitions {
 		if pending := gr.pending[p]; len(pending) > 0 {
-			all[i].Offset, all[i].Unstable = &Offset{TopicID: pending[len(pending)-1].TopicID, Offset: -1, LeaderEpoch: -1}, true
+			all[i].Offset = &Offset{TopicID: pending[len(pending)-1].TopicID, Offset: -1, LeaderEpoch: -1}
+			all[i].Unstable = true
 		}
 	}
 	return all
@@ -198,18 +211,26 @@ func (s *Store) putPending(group string, open txn.Open, c Commit, counter int64)
 	if old := gr.pendingOf(c.Partition, open.Number); old != nil {
 		s.removePending(old)
 	}
+
+	// The lookup follows the removal, which closes a transaction that had no other offset.
 	t := s.transaction(open.ID, open.Number)
 	if t == nil {
 		t = &transaction{Open: open, offsets: map[*pendingOffset]struct{}{}}
 		s.transactions[open.ID] = append(s.transactions[open.ID], t)
 		s.memberBytes += transactionMemory
 	}
+
 	if gr.pending == nil {
 		gr.pending = map[Partition][]*pendingOffset{}
 	}
-	p := &pendingOffset{c, gr, t, counter}
-	i, _ := slices.BinarySearchFunc(gr.pending[c.Partition], p, func(a, b *pendingOffset) int { return cmp.Compare(a.counter, b.counter) })
-	gr.pending[c.Partition], t.offsets[p] = slices.Insert(gr.pending[c.Partition], i, p), struct{}{}
+	p := &pendingOffset{Commit: c, group: gr, owner: t, counter: counter}
+
+	// A replay can bring the offsets in another order than they were sent in.
+	byCounter := func(a, b *pendingOffset) int { return cmp.Compare(a.counter, b.counter) }
+	i, _ := slices.BinarySearchFunc(gr.pending[c.Partition], p, byCounter)
+	gr.pending[c.Partition] = slices.Insert(gr.pending[c.Partition], i, p)
+
+	t.offsets[p] = struct{}{}
 	s.Account(p.recordBytes(), pendingMemory)
 	return p
 }
@@ -218,6 +239,7 @@ func (s *Store) putPending(group string, open txn.Open, c Commit, counter int64)
 func (s *Store) removePending(p *pendingOffset) {
 	s.Account(-p.recordBytes(), -pendingMemory)
 	removeFrom(p.group.pending, p.Partition, p)
+
 	t := p.owner
 	delete(t.offsets, p)
 	if len(t.offsets) == 0 {

@@ -18,18 +18,28 @@ const (
 )
 
 func (p *pendingOffset) key() []byte {
-	b := kbin.AppendInt16(make([]byte, 0, 18+len(p.group.name)+len(p.Topic)), pendingKeyVersion)
-	b = kbin.AppendString(kbin.AppendString(b, p.group.name), p.Topic)
-	return kbin.AppendInt64(kbin.AppendInt32(b, p.Index), int64(p.owner.Number))
+	b := make([]byte, 0, 18+len(p.group.name)+len(p.Topic))
+	b = kbin.AppendInt16(b, pendingKeyVersion)
+	b = kbin.AppendString(b, p.group.name)
+	b = kbin.AppendString(b, p.Topic)
+	b = kbin.AppendInt32(b, p.Index)
+	return kbin.AppendInt64(b, int64(p.owner.Number))
 }
 
 func (p *pendingOffset) record() Record {
-	t := p.owner
-	b := kbin.AppendInt16(make([]byte, 0, 56+len(p.Metadata)), pendingValueVersion)
-	b = kbin.AppendInt32(kbin.AppendInt16(kbin.AppendInt64(b, int64(t.ID)), int16(t.Epoch)), t.Coordinator)
-	b = kbin.AppendUuid(kbin.AppendInt64(b, p.counter), p.TopicID)
-	b = kbin.AppendInt32(kbin.AppendInt64(b, p.Offset.Offset), p.LeaderEpoch)
-	return Record{p.key(), kbin.AppendCompactString(b, p.Metadata)}
+	b := make([]byte, 0, 56+len(p.Metadata))
+	b = kbin.AppendInt16(b, pendingValueVersion)
+
+	b = kbin.AppendInt64(b, int64(p.owner.ID))
+	b = kbin.AppendInt16(b, int16(p.owner.Epoch))
+	b = kbin.AppendInt32(b, p.owner.Coordinator)
+	b = kbin.AppendInt64(b, p.counter)
+
+	b = kbin.AppendUuid(b, p.TopicID)
+	b = kbin.AppendInt64(b, p.Offset.Offset)
+	b = kbin.AppendInt32(b, p.LeaderEpoch)
+	b = kbin.AppendCompactString(b, p.Metadata)
+	return Record{Key: p.key(), Value: b}
 }
 
 // recordBytes returns the approximate size of the record.
@@ -40,22 +50,32 @@ func (p *pendingOffset) recordBytes() int {
 // decodePending decodes the record of a pending offset. The result has a group and an owner of its
 // own. For a tombstone it has only the fields of the key.
 func decodePending(r Record) (*pendingOffset, error) {
-	key, p := kbin.Reader{Src: r.Key[2:]}, &pendingOffset{owner: &transaction{}}
+	key := kbin.Reader{Src: r.Key[2:]}
+	p := &pendingOffset{owner: &transaction{}}
 	p.group = &group{name: key.String()}
-	p.Partition, p.owner.Number = Partition{key.String(), key.Int32()}, txn.Number(key.Int64())
+	p.Partition = Partition{Topic: key.String(), Index: key.Int32()}
+	p.owner.Number = txn.Number(key.Int64())
 	if !key.Ok() || len(key.Src) > 0 {
 		return nil, errors.New("decode pending offset key: wrong length")
 	}
 	if r.Value == nil {
 		return p, nil
 	}
+
 	value := kbin.Reader{Src: r.Value}
 	version := value.Int16()
 	p.owner.Pair = txn.Pair{ID: batch.ProducerID(value.Int64()), Epoch: batch.Epoch(value.Int16())}
-	p.owner.Coordinator, p.counter = value.Int32(), value.Int64()
-	p.Offset = Offset{TopicID: value.Uuid(), Offset: value.Int64(), LeaderEpoch: value.Int32(), Metadata: value.CompactString()}
+	p.owner.Coordinator = value.Int32()
+	p.counter = value.Int64()
+	p.Offset = Offset{
+		TopicID:     value.Uuid(),
+		Offset:      value.Int64(),
+		LeaderEpoch: value.Int32(),
+		Metadata:    value.CompactString(),
+	}
 	if version != pendingValueVersion || !value.Ok() || len(value.Src) > 0 {
-		return nil, fmt.Errorf("decode pending offset of group %.100q: wrong length or unsupported version %d", p.group.name, version)
+		return nil, fmt.Errorf("decode pending offset of group %.100q: wrong length or unsupported version %d",
+			p.group.name, version)
 	}
 	return p, nil
 }
@@ -66,11 +86,20 @@ func (s *Store) replayPending(r Record) error {
 	if err != nil {
 		return err
 	}
+
 	if r.Value != nil {
 		s.counter = max(s.counter, p.counter)
 		s.putPending(p.group.name, p.owner.Open, p.Commit, p.counter)
-	} else if gr := s.groups[p.group.name]; gr != nil && gr.pendingOf(p.Partition, p.owner.Number) != nil {
-		s.removePending(gr.pendingOf(p.Partition, p.owner.Number))
+		return nil
+	}
+
+	// A rewritten log can have a tombstone without the record that it deletes.
+	gr := s.groups[p.group.name]
+	if gr == nil {
+		return nil
+	}
+	if deleted := gr.pendingOf(p.Partition, p.owner.Number); deleted != nil {
+		s.removePending(deleted)
 		s.dropUnused(gr)
 	}
 	return nil
