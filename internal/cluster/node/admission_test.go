@@ -365,7 +365,7 @@ func TestDiskIsNotReplacedBesideFaultyReplica(t *testing.T) {
 				t.Fatalf("start on the old disk: %v", err)
 			}
 			if offline {
-				awaitRebuilt(c, 1)
+				c.AwaitRebuilt(1)
 			}
 			c.Produce(1)
 		})

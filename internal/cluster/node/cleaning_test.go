@@ -13,8 +13,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/record"
-	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
@@ -29,45 +27,6 @@ func openCleaning(t *testing.T, mem *memfs.FS, cfg node.Config, broker map[strin
 		t.Fatal(err)
 	}
 	return n, topic
-}
-
-// putKeys writes one batch with the keys from first to end. A nil value deletes them.
-func putKeys(t *testing.T, n *nodetest.Node, topic *metadata.Topic, first, end int, value []byte) {
-	t.Helper()
-	b := make([]byte, batch.HeaderSize)
-	for key := first; key < end; key++ {
-		b = record.Append(b, int32(key-first), fmt.Append(nil, key), value)
-	}
-	d := make(nodetest.Acks, 1)
-	nodetest.Submit(t, n, topic, &partition.Submission{Batch: b, Header: batch.PutHeader(b, int32(end-first), time.Now().UnixMilli()), Done: d, Acks: -1})
-	if a := <-d; a.Err != nil {
-		t.Fatal(a.Err)
-	}
-}
-
-// storedOffsets returns the offsets of all records of partition 0 on a node.
-func storedOffsets(t *testing.T, n *nodetest.Node, topic *metadata.Topic) (offsets []batch.Offset) {
-	t.Helper()
-	p, _ := n.Partition(topic.ID, 0)
-	for from := p.Status().LogStart; from < p.Status().HighWatermark; {
-		b, err := p.Read(nil, from, 1, true)
-		h, ok := batch.ParseHeader(b)
-		if err != nil || !ok {
-			t.Fatalf("read offset %d: %d bytes, %v", from, len(b), err)
-		}
-		for r := range record.All(b[batch.HeaderSize:h.Size], h) {
-			offsets = append(offsets, r.Offset)
-		}
-		from = h.NextOffset()
-	}
-	return offsets
-}
-
-func checkStored(t *testing.T, n *nodetest.Node, topic *metadata.Topic, want ...batch.Offset) {
-	t.Helper()
-	if got := storedOffsets(t, n, topic); !slices.Equal(got, want) {
-		t.Fatalf("node %d has offsets %v, want %v", n.NodeID(), got, want)
-	}
 }
 
 func alterBrokers(t *testing.T, n *nodetest.Node, name, value string) {
@@ -96,15 +55,15 @@ func TestCleanerRunsOnlyWhileATopicIsCompacted(t *testing.T) {
 		n, topic := openCleaning(t, memfs.New(), nodetest.Config, map[string]string{"log.cleaner.backoff.ms": "3600000"})
 		defer nodetest.Close(t, n)
 		for round := range batch.Offset(2) {
-			putKeys(t, n, topic, 0, 2, []byte("old"))
-			putKeys(t, n, topic, 0, 2, []byte("new"))
+			nodetest.PutKeys(t, n, topic, 0, 2, []byte("old"))
+			nodetest.PutKeys(t, n, topic, 0, 2, []byte("new"))
 			nodetest.Advance(time.Minute)
 			if s := n.Stats().Cleaner; s.Passes != int64(round) || s.DirtyBytes == 0 || cleanerGoroutines() != 1 {
 				t.Fatalf("before the check: %+v, %d goroutines", s, cleanerGoroutines())
 			}
 			alterBrokers(t, n, "log.cleaner.backoff.ms", "1000")
 			nodetest.Advance(5 * time.Second)
-			checkStored(t, n, topic, 4*round+2, 4*round+3)
+			nodetest.CheckStored(t, n, topic, 4*round+2, 4*round+3)
 			if s := n.Stats().Cleaner; s.DirtyBytes != 0 || s.Backlog != 0 || s.Failures != 0 || s.ReadBytes == 0 || s.WrittenBytes == 0 {
 				t.Fatalf("after the pass: %+v", s)
 			}
@@ -125,10 +84,10 @@ func TestSmallKeyMapTakesSeveralPasses(t *testing.T) {
 			n, topic := openCleaning(t, memfs.New(), nodetest.Config, map[string]string{"log.cleaner.dedupe.buffer.size": size})
 			defer nodetest.Close(t, n)
 			for i := range 20 {
-				putKeys(t, n, topic, i%10*20, i%10*20+20, []byte("value"))
+				nodetest.PutKeys(t, n, topic, i%10*20, i%10*20+20, []byte("value"))
 			}
 			nodetest.Advance(5 * time.Second)
-			if offsets, s := storedOffsets(t, n, topic), n.Stats().Cleaner; len(offsets) != 200 || offsets[0] != 200 || (s.Passes > 1) != several {
+			if offsets, s := nodetest.StoredOffsets(t, n, topic), n.Stats().Cleaner; len(offsets) != 200 || offsets[0] != 200 || (s.Passes > 1) != several {
 				t.Errorf("map of %s bytes: %d records from offset %d after %+v", size, len(offsets), offsets[0], s)
 			}
 		})
@@ -144,7 +103,7 @@ func TestThrottledPassIsInterruptedAndResumed(t *testing.T) {
 		n, topic := openCleaning(t, mem, nodetest.Config, map[string]string{"log.cleaner.io.max.bytes.per.second": "1000"})
 		start := func() {
 			for range 4 {
-				putKeys(t, n, topic, 0, 1, make([]byte, 100_000))
+				nodetest.PutKeys(t, n, topic, 0, 1, make([]byte, 100_000))
 			}
 			nodetest.Eventually(t, "a pass", func() bool { return n.Stats().Cleaner.Running == 1 })
 		}
@@ -161,7 +120,7 @@ func TestThrottledPassIsInterruptedAndResumed(t *testing.T) {
 		n = nodetest.Open(t, mem, 1)
 		defer nodetest.Close(t, n)
 		nodetest.Advance(time.Second)
-		checkStored(t, n, topic, 3)
+		nodetest.CheckStored(t, n, topic, 3)
 
 		alterBrokers(t, n, "log.cleaner.io.max.bytes.per.second", "1000")
 		start()
@@ -202,11 +161,11 @@ func TestWithdrawnCompactionRemovesNothing(t *testing.T) {
 						t.Helper()
 						nodetest.Advance(20 * time.Second)
 						for _, n := range c.Nodes {
-							checkStored(t, n, topic, want...)
+							nodetest.CheckStored(t, n, topic, want...)
 						}
 					}
 					for range 4 {
-						putKeys(t, c.Nodes[0], topic, 0, 1, make([]byte, 1000))
+						nodetest.PutKeys(t, c.Nodes[0], topic, 0, 1, make([]byte, 1000))
 					}
 					nodetest.Eventually(t, "a pass", func() bool { return c.Nodes[0].Stats().Cleaner.Running == 1 })
 					for _, set := range changes {
@@ -233,7 +192,7 @@ func TestPassOnAFullDisk(t *testing.T) {
 		n, topic := openCleaning(t, mem, smallDiskConfig(), nil)
 		defer nodetest.Close(t, n)
 		for range 10 {
-			putKeys(t, n, topic, 0, 2, make([]byte, 50_000))
+			nodetest.PutKeys(t, n, topic, 0, 2, make([]byte, 50_000))
 		}
 		filler := nodetest.DiskFiller{Mem: mem}
 		filler.Fill(t, 100<<10)
@@ -245,7 +204,7 @@ func TestPassOnAFullDisk(t *testing.T) {
 		filler.Clear(t)
 		filler.Fill(t, 240<<10)
 		nodetest.Advance(10 * time.Second)
-		if checkStored(t, n, topic, 18, 19); n.Stats().DiskFull {
+		if nodetest.CheckStored(t, n, topic, 18, 19); n.Stats().DiskFull {
 			t.Error("the disk is still full")
 		}
 	})
@@ -263,7 +222,7 @@ func TestPassStaysAboveLowWaterMark(t *testing.T) {
 			n, topic := openCleaning(t, mem, cfg, map[string]string{"log.cleaner.io.max.bytes.per.second": "1000000"})
 			defer nodetest.Close(t, n)
 			for key := range 100 {
-				putKeys(t, n, topic, key, key+1, make([]byte, 10_000))
+				nodetest.PutKeys(t, n, topic, key, key+1, make([]byte, 10_000))
 			}
 			filler := nodetest.DiskFiller{Mem: mem}
 			filler.Fill(t, mark+room)
@@ -331,15 +290,15 @@ func TestCompactionNeedsAllSettingsAndAMajorityOfClocks(t *testing.T) {
 					})
 					defer c.StopAll()
 					topic := c.CreateOn("state", nil, 0, 1, 2)
-					putKeys(t, c.Nodes[0], topic, 0, 1, []byte("value"))
-					putKeys(t, c.Nodes[0], topic, 0, 1, nil)
-					putKeys(t, c.Nodes[0], topic, 1, 2, []byte("value"))
+					nodetest.PutKeys(t, c.Nodes[0], topic, 0, 1, []byte("value"))
+					nodetest.PutKeys(t, c.Nodes[0], topic, 0, 1, nil)
+					nodetest.PutKeys(t, c.Nodes[0], topic, 1, 2, []byte("value"))
 					for node := range i + 1 {
 						c.Clocks[node].Ahead.Store(int64(test.ahead))
 					}
 					nodetest.Advance(10 * time.Second)
 					for _, n := range c.Nodes {
-						checkStored(t, n, topic, want...)
+						nodetest.CheckStored(t, n, topic, want...)
 					}
 				})
 			})
@@ -363,16 +322,16 @@ func TestPolicyChangeNeedsConfirmedMetadata(t *testing.T) {
 				n, topic := c.Nodes[follower], c.CreateOn("state", own, follower)
 				c.Net.Isolate(c.Founders[follower])
 				setPolicy(t, c.Nodes[leader], topic, test.to)
-				putKeys(t, n, topic, 0, 1, []byte("old"))
-				putKeys(t, n, topic, 0, 1, []byte("new"))
+				nodetest.PutKeys(t, n, topic, 0, 1, []byte("old"))
+				nodetest.PutKeys(t, n, topic, 0, 1, []byte("new"))
 				nodetest.Advance(20 * time.Second)
-				checkStored(t, n, topic, 0, 1)
+				nodetest.CheckStored(t, n, topic, 0, 1)
 				c.Net.Reconnect(c.Founders[follower])
 				nodetest.Advance(20 * time.Second)
 				if test.to == "compact" {
-					checkStored(t, n, topic, 1)
+					nodetest.CheckStored(t, n, topic, 1)
 				} else {
-					checkStored(t, n, topic, 0, 1)
+					nodetest.CheckStored(t, n, topic, 0, 1)
 				}
 			})
 		})
@@ -390,7 +349,7 @@ func TestRetriedPassesLeaveRoomForOffsetCommits(t *testing.T) {
 		n, topic := openCleaning(t, mem, cfg, nil)
 		defer nodetest.Close(t, n)
 		for key := range 100 {
-			putKeys(t, n, topic, key, key+1, make([]byte, 10_000))
+			nodetest.PutKeys(t, n, topic, key, key+1, make([]byte, 10_000))
 		}
 		filler := nodetest.DiskFiller{Mem: mem}
 		filler.Fill(t, floor+800<<10)
@@ -420,8 +379,8 @@ func TestWithdrawnTombstoneRemovalWaits(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		putKeys(t, n, topic, 0, 1, nil)
-		putKeys(t, n, topic, 1, 2, make([]byte, 1000))
+		nodetest.PutKeys(t, n, topic, 0, 1, nil)
+		nodetest.PutKeys(t, n, topic, 1, 2, make([]byte, 1000))
 		nodetest.Advance(10 * time.Second)
 		alterBrokers(t, n, "log.cleaner.io.max.bytes.per.second", "100")
 		setRetention("0")
@@ -429,12 +388,12 @@ func TestWithdrawnTombstoneRemovalWaits(t *testing.T) {
 		setRetention("200000")
 		for range 2 {
 			nodetest.Advance(time.Minute)
-			checkStored(t, c.Nodes[0], topic, 0, 1)
+			nodetest.CheckStored(t, c.Nodes[0], topic, 0, 1)
 			c.StopAll()
 			c.MustRestart(0)
 		}
 		nodetest.Advance(3 * time.Minute)
-		checkStored(t, c.Nodes[0], topic, 1)
+		nodetest.CheckStored(t, c.Nodes[0], topic, 1)
 	})
 }
 
@@ -447,9 +406,9 @@ func TestCompactedLogThatStartsAtADuplicateCanBeReadToItsEnd(t *testing.T) {
 		set := nodetest.CompactedSoon()
 		set["cleanup.policy"], set["dedup.by"] = "compact,delete", "header"
 		n, topic := c.Nodes[0], c.CreateOn("state", set, 0)
-		sendNumbered(t, n, topic, 0)
-		sendNumbered(t, n, topic, 1, 0)
-		checkStored(t, n, topic, 0, 1)
+		nodetest.SendNumbered(t, n, topic, 0)
+		nodetest.SendNumbered(t, n, topic, 1, 0)
+		nodetest.CheckStored(t, n, topic, 0, 1)
 		const start, end = 2, 3
 		p, _ := n.Partition(topic.ID, 0)
 		if _, err := p.DeleteRecords(t.Context(), start); err != nil {

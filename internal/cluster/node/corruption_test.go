@@ -5,14 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -29,31 +27,13 @@ import (
 // lastBatch returns the position of the last batch that produce wrote to a segment.
 func lastBatch(b []byte) int { return bytes.LastIndex(b, []byte("record")) - batch.HeaderSize }
 
-// createFilledTopics leaves a closed node with the topics "corrupt" and "intact", each with five
-// batches of the returned producer.
-func createFilledTopics(t testing.TB, fs vfs.FS, cfg node.Config) (id batch.ProducerID) {
-	t.Helper()
-	n := nodetest.OpenWith(t, fs, cfg)
-	id = nodetest.ProducerID(t, n)
-	for _, name := range []string{"corrupt", "intact"} {
-		topic := nodetest.Create(t, n, name, 1)
-		for i := range batch.Sequence(5) {
-			if a := nodetest.Produce(t, n, topic, id, i); a.Err != nil {
-				t.Fatal(a.Err)
-			}
-		}
-	}
-	nodetest.Close(t, n)
-	return id
-}
-
 // A corrupt partition rejects writes and reports the location, while the node and its other
 // partition serve. After offline.DiscardCorrupt it serves again and accepts an unknown producer at
 // any sequence.
 func TestCorruptPartitionIsOfflineUntilDiscarded(t *testing.T) {
 	t.Parallel()
 	fs := memfs.New()
-	id := createFilledTopics(t, fs, nodetest.Config)
+	id := nodetest.CreateFilledTopics(t, fs, nodetest.Config)
 	log := nodetest.FilesOf(t, fs, 1, ".log")[0]
 	var position int
 	nodetest.RewriteFile(t, fs, log, func(b []byte) []byte {
@@ -193,7 +173,7 @@ func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			mem := memfs.New()
-			id := createFilledTopics(t, mem, nodetest.Config)
+			id := nodetest.CreateFilledTopics(t, mem, nodetest.Config)
 			fs := c.do(t, mem)
 			var logs logtest.Buffer
 			n := nodetest.OpenWithLog(t, fs, nodetest.Config, &logs)
@@ -206,24 +186,13 @@ func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
 			if got := logs.Count("level=ERROR"); got != 1 || logs.Count("is corrupt and stays offline") != 1 || logs.Count(datadir.GroupName(corruptGroup)) == 0 {
 				t.Errorf("%d errors logged, want one naming the partition:\n%s", got, &logs)
 			}
-			deleteTopic(t, n, "corrupt") // the way out if nothing can be saved
+			nodetest.DeleteTopic(t, n, "corrupt") // the way out if nothing can be saved
 			n.AwaitRemoval()
 			nodetest.Create(t, n, "corrupt", 1)
 			nodetest.Close(t, n)
 			nodetest.Close(t, nodetest.Open(t, mem, 1))
 		})
 	}
-}
-
-// stateFileOf returns the path of a stopped node's state file.
-func stateFileOf(t *testing.T, fs vfs.FS) string {
-	t.Helper()
-	names, err := fs.List(nodetest.Config.Dir)
-	at := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(name, "state-") })
-	if at < 0 {
-		t.Fatalf("no state file in %v: %v", names, err)
-	}
-	return filepath.Join(nodetest.Config.Dir, names[at])
 }
 
 // A corrupt metadata group or state file fails the start and changes nothing. In particular,
@@ -254,12 +223,12 @@ func TestCorruptMetadataFailsStart(t *testing.T) {
 			nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, datadir.MetadataGroup, ".log")[0], func(b []byte) []byte { return b[:96] })
 		}},
 		{"flipped bit in the state file", func(t *testing.T, fs *memfs.FS) {
-			nodetest.RewriteFile(t, fs, stateFileOf(t, fs), func(b []byte) []byte { b[100] ^= 1; return b })
+			nodetest.RewriteFile(t, fs, nodetest.StateFileOf(t, fs), func(b []byte) []byte { b[100] ^= 1; return b })
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			fs := memfs.New()
-			createFilledTopics(t, fs, nodetest.Config)
+			nodetest.CreateFilledTopics(t, fs, nodetest.Config)
 			c.do(t, fs)
 			before := nodetest.Listing(t, fs, nodetest.Config.Dir)
 			if _, err := nodetest.TryOpen(t.Context(), nodetest.Env(t, fs, 1), nodetest.Config); !errors.Is(err, datadir.ErrCorrupt) {
@@ -372,7 +341,7 @@ func testDerived(t *testing.T, fs *memfs.FS, name string, wantLines int, topic *
 func TestRecoveryFinishesOnlyIfAllLogsWereRead(t *testing.T) {
 	t.Parallel()
 	mem := memfs.New()
-	createFilledTopics(t, mem, nodetest.Config)
+	nodetest.CreateFilledTopics(t, mem, nodetest.Config)
 	log := nodetest.FilesOf(t, mem, 1, ".log")[0]
 	unreadable := errfs.Wrap(mem, errfs.PathSuffix(log, errfs.On(errfs.OpRead, errfs.EIO)))
 	for i, start := range []struct {
@@ -398,7 +367,7 @@ func TestRecoveryFinishesOnlyIfAllLogsWereRead(t *testing.T) {
 func TestInspectLeavesCopyUnchanged(t *testing.T) {
 	t.Parallel()
 	fs := memfs.New()
-	createFilledTopics(t, fs, nodetest.Config)
+	nodetest.CreateFilledTopics(t, fs, nodetest.Config)
 	if err := fs.Remove(filepath.Join(nodetest.Config.Dir, nodetest.LockName)); err != nil {
 		t.Fatal(err)
 	}

@@ -185,8 +185,8 @@ func TestCorruptLastSurvivorIsRecovered(t *testing.T) {
 func TestKeepFreesPartitionThatCannotRepairItself(t *testing.T) {
 	t.Parallel()
 	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
-		setFactor(c, 2)
-		awaitIntactOn(c, 2)
+		c.SetFactor(2)
+		c.AwaitIntactOn(2)
 		c.Stop(1)
 		disk, faults := c.FS[1], new(errfs.Faults)
 		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpWrite}, Path: nodetest.FilesOf(t, disk, 1, ".log")[1], Errno: syscall.EIO})
@@ -198,7 +198,7 @@ func TestKeepFreesPartitionThatCannotRepairItself(t *testing.T) {
 		nodetest.Advance(10 * time.Second) // the next attempt to patch is seconds away
 		faults.Set()                       // the new replica's files have the same names
 		m.WantFollowed(advice, "forced on 1")
-		awaitIntactOn(c, 2)
+		c.AwaitIntactOn(2)
 		c.Produce(1)
 
 		keep := adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 2}}}
@@ -222,7 +222,7 @@ func TestReplicaThatLostEntriesIsRecovered(t *testing.T) {
 				defer c.StopAll()
 				m := c.WithPartitionOn(2, 3)
 				c.PowerOff(2, rand.New(rand.NewPCG(1, 1)))
-				flipRecord(t, c.FS[2], nodetest.FilesOf(t, c.FS[2], 1, ".log")[0], 1)
+				nodetest.FlipRecord(t, c.FS[2], nodetest.FilesOf(t, c.FS[2], 1, ".log")[0], 1)
 				m.Restart(2)
 				nodetest.Eventually(t, "node 3 knows of its loss", func() bool {
 					p, ok := c.Nodes[2].Partition(m.ID.Topic, 0)
@@ -375,8 +375,8 @@ func TestRefusalNamesStrayFile(t *testing.T) {
 func TestRecoverLeavesIntactOfflineReplicaAlone(t *testing.T) {
 	t.Parallel()
 	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
-		setFactor(c, 2)
-		awaitIntactOn(c, 2)
+		c.SetFactor(2)
+		c.AwaitIntactOn(2)
 		faults := restartWithFaults(c.Cluster, 1)
 		c.MustRestart(1)
 		nodetest.Advance(5 * time.Second)
@@ -399,8 +399,8 @@ func TestRecoverLeavesIntactOfflineReplicaAlone(t *testing.T) {
 			t.Fatalf("Recover = %+v, %v, want the partition blocked by node 2", r, err)
 		}
 		faults.Set()
-		awaitPatched(c, 0)
-		awaitIntactOn(c, 2)
+		c.AwaitPatched(0)
+		c.AwaitIntactOn(2)
 	})
 }
 

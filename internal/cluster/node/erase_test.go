@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/cleaning"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -74,7 +75,7 @@ func deleteEveryWay(t *testing.T, n *nodetest.Node, leader func(*metadata.Topic)
 		return topic
 	}
 	put := func(topic *metadata.Topic, key int, value string) {
-		putKeys(t, leader(topic), topic, key, key+1, []byte(value))
+		nodetest.PutKeys(t, leader(topic), topic, key, key+1, []byte(value))
 	}
 	deleteBefore := func(topic *metadata.Topic, offset batch.Offset) {
 		p, _ := leader(topic).Partition(topic.ID, 0)
@@ -110,7 +111,7 @@ func deleteEveryWay(t *testing.T, n *nodetest.Node, leader func(*metadata.Topic)
 func wantKept(t *testing.T, n *nodetest.Node, id batch.ProducerID) {
 	t.Helper()
 	compacted, _ := n.Topics().ByName("compacted")
-	checkStored(t, n, compacted, 2)
+	nodetest.CheckStored(t, n, compacted, 2)
 	trimmed, _ := n.Topics().ByName("trimmed")
 	p, _ := n.Partition(trimmed.ID, 0)
 	if b, err := p.Read(nil, 2, 1<<20, true); bytes.Count(b, []byte(keptMarker)) != 2 || p.Status().LogStart != 2 {
@@ -156,7 +157,7 @@ func TestDeletedDataLeavesEveryFile(t *testing.T) {
 				for step := range 120 {
 					nodetest.Advance(30 * time.Second)
 					if activity == "busy" {
-						putKeys(t, n, trimmed, 0, 1, []byte("other"))
+						nodetest.PutKeys(t, n, trimmed, 0, 1, []byte("other"))
 					} else if activity == "killed" && step%20 == 0 {
 						mem = mem.KillClone()
 						nodetest.Close(t, n)
@@ -183,21 +184,21 @@ func TestDeletedDataLeavesEveryNode(t *testing.T) {
 		defer c.StopAll()
 		id := deleteEveryWay(t, c.Nodes[0], func(topic *metadata.Topic) *nodetest.Node { return c.Nodes[c.Leader(topic, 0)] })
 		late := c.Create(0, nodetest.NewTopic("late", 1, 3))
-		putKeys(t, c.Nodes[c.Leader(late, 0)], late, 0, 1, []byte(deletedMarker))
+		nodetest.PutKeys(t, c.Nodes[c.Leader(late, 0)], late, 0, 1, []byte(deletedMarker))
 		c.Kill(2)
 		leader := c.Nodes[c.Leader(late, 0)]
-		putKeys(t, leader, late, 0, 1, []byte(deletedMarker))
-		putKeys(t, leader, late, 0, 1, []byte(keptMarker))
+		nodetest.PutKeys(t, leader, late, 0, 1, []byte(deletedMarker))
+		nodetest.PutKeys(t, leader, late, 0, 1, []byte(keptMarker))
 		p, _ := leader.Partition(late.ID, 0)
 		_, err := p.DeleteRecords(t.Context(), 2)
 		nodetest.MustSucceed(t, err)
-		nodetest.Advance(2 * node.EraseDelay)
+		nodetest.Advance(2 * cleaning.EraseDelay)
 		nodetest.MustSucceed(t, c.Start(2))
-		nodetest.Advance(3 * node.EraseDelay)
+		nodetest.Advance(3 * cleaning.EraseDelay)
 		for i, n := range c.Nodes {
 			wantErased(t, c.FS[i])
 			wantKept(t, n, id)
-			checkStored(t, n, late, 2)
+			nodetest.CheckStored(t, n, late, 2)
 		}
 	})
 }
@@ -262,7 +263,7 @@ func TestErasingSurvivesEveryError(t *testing.T) {
 		eraseConfig(&cfg)
 		n := nodetest.OpenWith(t, sealed, cfg)
 		id := deleteEveryWay(t, n, func(*metadata.Topic) *nodetest.Node { return n })
-		nodetest.Advance(node.EraseDelay)
+		nodetest.Advance(cleaning.EraseDelay)
 		nodetest.Close(t, n)
 		for _, failure := range []errfs.Injector{errfs.EIO, errfs.ENOSPC} {
 			for at, reached := 0, true; reached; at++ {
@@ -336,8 +337,8 @@ func TestLongCleanerPassDelaysNoOtherErasing(t *testing.T) {
 		write := func(name string, settings map[string]string, first string) *partition.Replica {
 			topic, err := n.CreateTopic(t.Context(), node.NewTopic{Name: name, Partitions: 1, Replication: -1, Settings: settings}, false)
 			nodetest.MustSucceed(t, err)
-			putKeys(t, n, topic, 0, 1, []byte(first))
-			putKeys(t, n, topic, 1, 2, []byte(keptMarker))
+			nodetest.PutKeys(t, n, topic, 0, 1, []byte(first))
+			nodetest.PutKeys(t, n, topic, 1, 2, []byte(keptMarker))
 			p, _ := n.Partition(topic.ID, 0)
 			return p
 		}
@@ -345,7 +346,7 @@ func TestLongCleanerPassDelaysNoOtherErasing(t *testing.T) {
 		nodetest.Advance(3 * time.Minute) // past the first round
 		slow.Store(true)
 		topic, _ := n.Topics().ByName("compacted")
-		putKeys(t, n, topic, 2, 3, []byte(keptMarker))
+		nodetest.PutKeys(t, n, topic, 2, 3, []byte(keptMarker))
 		nodetest.Advance(time.Minute)
 		for _, p := range []*partition.Replica{compacted, write("trimmed", nil, deletedMarker)} {
 			_, err := p.DeleteRecords(t.Context(), 1)
@@ -390,8 +391,8 @@ func TestLostSegmentIsReportedDespiteTrimMarker(t *testing.T) {
 			}
 			n := nodetest.Open(t, fs, 2)
 			trimmed, _ := n.Topics().ByName("trimmed")
-			putKeys(t, n, trimmed, 0, 1, []byte("new"))
-			checkStored(t, n, trimmed, 4)
+			nodetest.PutKeys(t, n, trimmed, 0, 1, []byte("new"))
+			nodetest.CheckStored(t, n, trimmed, 4)
 			nodetest.Close(t, n)
 		}
 	})
@@ -408,7 +409,7 @@ func TestFrequentBackupsKeepNoDeletedData(t *testing.T) {
 		defer nodetest.Close(t, n)
 		topic, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "compacted", Partitions: 1, Replication: -1, Settings: nodetest.CompactedSoon()}, false)
 		nodetest.MustSucceed(t, err)
-		putKeys(t, n, topic, 0, 1, []byte(deletedMarker))
+		nodetest.PutKeys(t, n, topic, 0, 1, []byte(deletedMarker))
 		nodetest.Advance(10 * time.Second)
 		p, _ := n.Partition(topic.ID, 0)
 		log := adminapi.LogID{Cluster: n.Parts().Dir.Cluster(), Topic: topic.ID}
@@ -416,7 +417,7 @@ func TestFrequentBackupsKeepNoDeletedData(t *testing.T) {
 		run := func(minutes int) {
 			r, err := n.DescribeLog(t.Context(), adminapi.DescribeLogArguments{LogID: log})
 			nodetest.MustSucceed(t, err)
-			putKeys(t, n, topic, 1, 2, []byte("other"))
+			nodetest.PutKeys(t, n, topic, 1, 2, []byte("other"))
 			_, err = p.DeleteRecords(t.Context(), p.Status().HighWatermark)
 			nodetest.MustSucceed(t, err)
 			for range minutes {

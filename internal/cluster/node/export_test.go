@@ -15,8 +15,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/moves"
 	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/producerids"
-	"github.com/oncemq/oncemq/internal/cluster/reclaim"
-	"github.com/oncemq/oncemq/internal/cluster/repair"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
@@ -29,25 +27,16 @@ import (
 
 const (
 	BarrierDelay       = barrierDelay
-	ComparisonInterval = repair.ComparisonInterval
 	ElectAttempts      = electAttempts
-	EraseDelay         = cleaning.EraseDelay
 	FlusherCount       = flusherCount
 	KeyMergeStepBytes  = keyMergeStepBytes
-	ProbeName          = repair.ProbeName
 	ReadCheckInterval  = readCheckInterval
 	ReadProbation      = readProbation
 	ReadRecovery       = readRecovery
 	ReadTimeout        = readTimeout
-	RebuildInterval    = repair.RebuildInterval
 	ReconcileTimeout   = moves.StepTimeout
-	RemovalBatch       = reclaim.RemovalBatch
 	RetryInterval      = retryInterval
-	ScrubCheckInterval = repair.ScrubCheckInterval
-	ScrubSegmentCost   = repair.ScrubFileCost
-	SlowLoan           = repair.SlowLoan
 	TickInterval       = tickInterval
-	VerifyInterval     = repair.RereadInterval
 	WaitingForFounders = waitingForFounders
 	WaitingForSpace    = waitingForSpace
 	WaitingForVoters   = waitingForVoters
@@ -55,9 +44,7 @@ const (
 
 var (
 	CountNodes            = countNodes
-	ErrDiverged           = repair.ErrDiverged
 	ErrKeySettingsPending = errKeySettingsPending
-	ErrLostEntries        = repair.ErrLostEntries
 	PartitionSettings     = partitionSettings
 	Planned               = planned
 )

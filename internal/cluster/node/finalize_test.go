@@ -147,11 +147,11 @@ func TestSkippedNodeTakesNoEntriesUntilFinalized(t *testing.T) {
 			t.Fatal(err)
 		}
 		disk, flags := c.FS[2], node.Config{PeerAddress: c.Founders[2], Founders: c.Founders}
-		before := contents(t, disk, datadir.MetadataGroup, ".log")
+		before := nodetest.Contents(t, disk, datadir.MetadataGroup, ".log")
 		failing := c.Launch(errfs.Wrap(disk, errfs.PathSuffix("identity.tmp", errfs.EIO)), flags)
 		started := failing.EndsWithin(10 * time.Second)
 		failing.Stop()
-		if started || !slices.EqualFunc(before, contents(t, disk, datadir.MetadataGroup, ".log"), bytes.Equal) {
+		if started || !slices.EqualFunc(before, nodetest.Contents(t, disk, datadir.MetadataGroup, ".log"), bytes.Equal) {
 			t.Fatalf("the metadata log has changed under the old identity; Open = %v", failing.Err)
 		}
 		if err := c.Start(2); err != nil {

@@ -117,7 +117,7 @@ func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 			nodetest.Advance(10 * time.Second)
 			next = sendUntil(t, n, topic, id, next, partition.ErrDiskFull)
 		}
-		deleteTopic(t, n, "payments")
+		nodetest.DeleteTopic(t, n, "payments")
 		nodetest.Advance(10 * time.Second)
 		if a := nodetest.Await(t, send(t, n, other, id, 1)); a.Err != nil || a.Base != 1 {
 			t.Fatalf("after the other topic was deleted: %+v", a)
@@ -271,7 +271,7 @@ func TestCreateTopicOnFullDisk(t *testing.T) {
 			}
 			if removed {
 				w.Clear(t)
-				deleteTopic(t, n, "payments")
+				nodetest.DeleteTopic(t, n, "payments")
 				nodetest.Advance(time.Minute)
 				if left := nodetest.GroupDirs(t, mem); len(left) > 0 {
 					t.Errorf("unexpected group directories %v", left)
@@ -314,7 +314,7 @@ func TestRemovalResumesAfterFullDisk(t *testing.T) {
 		defer nodetest.Close(t, n)
 		nodetest.Create(t, n, "payments", 3)
 		full.on.Store(true)
-		deleteTopic(t, n, "payments")
+		nodetest.DeleteTopic(t, n, "payments")
 		nodetest.Advance(time.Minute)
 		if left := nodetest.GroupDirs(t, mem); len(left) != 3 {
 			t.Errorf("unexpected group directories %v", left)

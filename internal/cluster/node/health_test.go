@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/cluster/repair"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
@@ -236,7 +237,7 @@ func TestProbeMovesIdleLeadership(t *testing.T) {
 		for _, fault := range []errfs.Fault{{Hang: true}, {Errno: syscall.EIO}} {
 			c.AwaitLeader(0)
 			nodetest.Advance(10 * time.Second)
-			fault.Kinds, fault.Path = []errfs.Kind{errfs.OpSyncData}, node.ProbeName
+			fault.Kinds, fault.Path = []errfs.Kind{errfs.OpSyncData}, repair.ProbeName
 			faults.Set(fault)
 			c.AwaitLeader(1, 2)
 			if !c.Nodes[0].RepairStats().WritesHung {

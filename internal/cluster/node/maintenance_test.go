@@ -53,7 +53,7 @@ func TestNodeEvictsIdlestProducersAtLimit(t *testing.T) {
 		}
 		testProducerLimit(t, n, topics, first+200)
 		held := n.Parts().Producers.Load()
-		deleteTopic(t, n, "b")
+		nodetest.DeleteTopic(t, n, "b")
 		if left := n.Parts().Producers.Load(); left >= held || left < 2 {
 			t.Errorf("%d producers before the deletion of a topic, %d after", held, left)
 		}

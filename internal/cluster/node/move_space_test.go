@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/cluster/repair"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
@@ -82,14 +83,14 @@ func TestCopyStopsWhenItsRoomIsTaken(t *testing.T) {
 }
 
 func TestRebuildWithoutRoomForTwoCopies(t *testing.T) {
-	nodetest.RunTight(t, 3, scrubOften, func(c *nodetest.TightCluster) {
+	nodetest.RunTight(t, 3, nodetest.ScrubOften, func(c *nodetest.TightCluster) {
 		k := createCompacted(c)
 		fillCompacted(c, k)
 		k.awaitCompacted(c.Nodes...)
 		c.LeaveRoom(2, 200<<10)
 
 		flipPrefix(c.T, c.FS[2])
-		awaitRebuilt(c.Corruptible, 2)
+		c.AwaitRebuilt(2)
 		k.awaitCompacted(c.Nodes...)
 	})
 }
@@ -97,7 +98,7 @@ func TestRebuildWithoutRoomForTwoCopies(t *testing.T) {
 func TestRebuiltReplicaIsOutOfSyncFromTheStart(t *testing.T) {
 	nodetest.RunTight(t, 3, nodetest.SlowCopies, func(c *nodetest.TightCluster) {
 		topic := c.Load("a", 1, 2, 3)
-		c.Nodes[2].RequestRebuild(metadata.PartitionID{Topic: topic.ID}, node.ErrLostEntries)
+		c.Nodes[2].RequestRebuild(metadata.PartitionID{Topic: topic.ID}, repair.ErrLostEntries)
 		c.AwaitMove(topic)
 
 		s, err := c.Nodes[0].Admin.Status(c.T.Context(), adminapi.StatusArguments{Listed: 1})
@@ -116,7 +117,7 @@ func TestOldFilesStayUnlessTheOthersAreIntact(t *testing.T) {
 		c.LeaveRoom(2, 200<<10)
 
 		flipPrefix(c.T, c.FS[1])
-		c.Nodes[2].RequestRebuild(metadata.PartitionID{Topic: k.topic.ID}, node.ErrLostEntries)
+		c.Nodes[2].RequestRebuild(metadata.PartitionID{Topic: k.topic.ID}, repair.ErrLostEntries)
 		awaitWaiting(c, 1)
 		nodetest.Advance(30 * time.Second)
 		if !hasAside(c, 2) {
@@ -156,7 +157,7 @@ func TestSnapshotWithoutRoomBesideTheOldFiles(t *testing.T) {
 	nodetest.RunTight(t, 3, nil, func(c *nodetest.TightCluster) {
 		k := leaveBehind(c, 200<<10)
 		c.MustRestart(2)
-		awaitRebuilt(c.Corruptible, 2)
+		c.AwaitRebuilt(2)
 		k.awaitCompacted(c.Nodes...)
 	})
 }
@@ -261,8 +262,8 @@ func TestRebuildThatMustWaitWritesNoMetadata(t *testing.T) {
 
 		id := metadata.PartitionID{Topic: topic.ID}
 		before := n.Metadata().Applied()
-		n.RequestRebuild(id, node.ErrLostEntries)
-		nodetest.Advance(10 * node.RebuildInterval)
+		n.RequestRebuild(id, repair.ErrLostEntries)
+		nodetest.Advance(10 * repair.RebuildInterval)
 
 		if n.RebuildReason(id) == nil {
 			c.T.Error("the rebuild is not pending, although the partition has only two voters")

@@ -2,30 +2,12 @@ package node_test
 
 import (
 	"errors"
-	"path/filepath"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
-	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/offline"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
-
-// wantStableFor checks that the leader does not change for a while.
-func wantStableFor(c *nodetest.Corruptible, d time.Duration) {
-	c.T.Helper()
-	n := c.Nodes[c.Leader(c.Topic, 0)]
-	before := n.Leadership(c.Topic, 0)
-	nodetest.Advance(d)
-	if after := n.Leadership(c.Topic, 0); after.Leader != before.Leader || after.Epoch != before.Epoch {
-		c.T.Fatalf("leadership changed from %+v to %+v", before, after)
-	}
-}
 
 // A corrupt leader that can be neither patched nor rebuilt transfers leadership and does not get it
 // back, even after a restart, until its file is restored. Meanwhile it follows and votes.
@@ -46,7 +28,7 @@ func TestCorruptReplicaAvoidsLeadership(t *testing.T) {
 			}
 			// A leader that does not know of the fault yet may ask.
 			_ = c.Nodes[c.Leader(c.Topic, 0)].Transfer(1, 1)
-			wantStableFor(c, 5*time.Second)
+			c.WantStableFor(5 * time.Second)
 			c.Stop(0)
 			if err := c.Start(0); err != nil {
 				t.Fatal(err)
@@ -68,26 +50,6 @@ func TestCorruptReplicaAvoidsLeadership(t *testing.T) {
 	})
 }
 
-// With all copies corrupt and beyond patching, the last replica to find out keeps leading.
-func TestLeadershipSettlesWhenAllReplicasAreCorrupt(t *testing.T) {
-	t.Parallel()
-	nodetest.RunCorruptibleWith(t, nodetest.AtVersion1, func(t *testing.T, c *nodetest.Corruptible) {
-		disks := c.RestartUnpatchable()
-		for k := range 2 {
-			leader := c.Leader(c.Topic, 0)
-			c.CorruptLeader(disks, k)
-			c.AwaitLeader((leader+1)%3, (leader+2)%3)
-		}
-		c.CorruptLeader(disks, 2)
-		c.AwaitFaults(nil, []int32{1, 2, 3})
-		wantStableFor(c, 20*time.Second)
-		c.Produce(1)
-		c.Stop(c.Leader(c.Topic, 0))
-		c.Produce(1)
-		wantStableFor(c, 10*time.Second)
-	})
-}
-
 // A leader that cannot read what a follower lacks stays online, and is patched.
 func TestCorruptionFoundByCatchUp(t *testing.T) {
 	t.Parallel()
@@ -99,88 +61,9 @@ func TestCorruptionFoundByCatchUp(t *testing.T) {
 		if err := c.Start(2); err != nil {
 			t.Fatal(err)
 		}
-		awaitPatched(c, 0)
+		c.AwaitPatched(0)
 		awaitInSync(c.Cluster, 2)
 		c.Stop(1)
 		c.Produce(1)
 	})
-}
-
-// Every node knows of a replica that startup found corrupt, also after its own restart.
-func TestOfflineReplicaIsKnownToAllNodes(t *testing.T) {
-	t.Parallel()
-	nodetest.RunCorruptibleWith(t, nodetest.AtVersion1, func(t *testing.T, c *nodetest.Corruptible) {
-		c.Stop(1)
-		logs := nodetest.FilesOf(t, c.FS[1], 1, ".log")
-		nodetest.RewriteFile(t, c.FS[1], logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-		for _, i := range []int{1, 2} {
-			if c.Nodes[i] != nil {
-				c.Stop(i)
-			}
-			if err := c.Start(i); err != nil {
-				t.Fatal(err)
-			}
-			c.AwaitFaults([]int32{2}, []int32{2})
-		}
-		nodetest.Eventually(t, "the advice to finalize", func() bool { return c.Logs[1].Count("oncemq cluster finalize") > 0 })
-		deleteTopic(t, c.Nodes[0], "payments")
-		c.AwaitFaults(nil, nil)
-	})
-}
-
-// The only replica serves the records around the corruption, and remembers it until the segment is
-// restored, deleted or discarded.
-func TestUnreplicatedCorruptionIsRememberedUntilGone(t *testing.T) {
-	t.Parallel()
-	for name, end := range map[string]func(t *testing.T, fs *memfs.FS, n *nodetest.Node, topic *metadata.Topic) *nodetest.Node{
-		"restored": func(t *testing.T, fs *memfs.FS, n *nodetest.Node, _ *metadata.Topic) *nodetest.Node {
-			nodetest.FlipFirstRecord(t, fs, 1)
-			nodetest.Advance(node.VerifyInterval)
-			return n
-		},
-		"deleted": func(t *testing.T, _ *memfs.FS, n *nodetest.Node, topic *metadata.Topic) *nodetest.Node {
-			p, _ := n.Partition(topic.ID, 0)
-			if _, err := p.DeleteRecords(t.Context(), 25); err != nil {
-				t.Fatal(err)
-			}
-			return n
-		},
-		"discarded": func(t *testing.T, fs *memfs.FS, n *nodetest.Node, _ *metadata.Topic) *nodetest.Node {
-			nodetest.Close(t, n)
-			if _, err := offline.DiscardCorrupt(nodetest.OfflineEnv(fs, 1), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed); err != nil {
-				t.Fatal(err)
-			}
-			return nodetest.OpenWith(t, fs, nodetest.SmallSegments())
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				fs, logs := memfs.New(), new(logtest.Buffer)
-				n := nodetest.OpenWith(t, fs, nodetest.SmallSegments())
-				id, topic := nodetest.ProducerID(t, n), nodetest.Create(t, n, "payments", 1)
-				for i := range batch.Sequence(30) {
-					nodetest.Produce(t, n, topic, id, i)
-					synctest.Wait()
-				}
-				bad := nodetest.FlipFirstRecord(t, fs, 1)
-				for offset := range batch.Offset(30) {
-					if err := nodetest.ReadAt(n, topic, offset); (err != nil) != (offset == bad) {
-						t.Errorf("read at %d = %v; only %d is corrupt", offset, err, bad)
-					}
-				}
-				nodetest.Close(t, n)
-				n = nodetest.OpenWithLog(t, fs, nodetest.SmallSegments(), logs)
-				nodetest.Advance(3 * node.VerifyInterval)
-				if got := n.Stats().CorruptReplicas; got != 1 || logs.Lines(filepath.Base(nodetest.FilesOf(t, fs, 1, ".log")[1])) != 1 {
-					t.Errorf("%d corrupt replicas after a restart, want 1 and one log line:\n%s", got, logs)
-				}
-				n = end(t, fs, n, topic)
-				defer nodetest.Close(t, n)
-				nodetest.Advance(time.Second)
-				if got, marker := n.Stats().CorruptReplicas, nodetest.FilesOf(t, fs, 1, "corrupt"); got != 0 || len(marker) != 0 {
-					t.Errorf("%d corrupt replicas and marker %v, want none", got, marker)
-				}
-			})
-		})
-	}
 }

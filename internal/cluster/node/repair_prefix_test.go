@@ -87,7 +87,7 @@ func runCompacted(t *testing.T, test func(c *nodetest.Corruptible, k *keyedTopic
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := &nodetest.Corruptible{Cluster: nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
 			cfg.Settings.CleanerBackoff, cfg.Settings.LeaderBalanceInterval = time.Second, 2*time.Second
-			scrubOften(cfg)
+			nodetest.ScrubOften(cfg)
 		})}
 		defer c.StopAll()
 		k := newKeyedTopic(t, c.Nodes[0], 1, 2, 3)
@@ -122,7 +122,7 @@ func TestReplicaWithCorruptPrefixIsRebuilt(t *testing.T) {
 		},
 		"missing file, found by the scrubber": func(c *nodetest.Corruptible, _ *keyedTopic) { nodetest.RemoveFirst(c.T, c.FS[0], ".prefix") },
 		"stale manifest, found at the start": func(c *nodetest.Corruptible, k *keyedTopic) {
-			old := contents(c.T, c.FS[0], 1, prefix.ManifestName)[0]
+			old := nodetest.Contents(c.T, c.FS[0], 1, prefix.ManifestName)[0]
 			k.write(c.Nodes[0], 5)
 			k.awaitCompacted(c.Nodes...)
 			whileDown(c, func() {
@@ -148,7 +148,7 @@ func TestReplicaWithCorruptPrefixIsRebuilt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runCompacted(t, func(c *nodetest.Corruptible, k *keyedTopic) {
 				corrupt(c, k)
-				awaitRebuilt(c, 0)
+				c.AwaitRebuilt(0)
 				k.awaitCompacted(c.Nodes...)
 				c.AwaitLeader(0)
 				k.send(c.Nodes[0]) // a retry, whose original is in the prefix

@@ -11,7 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/cluster/reclaim"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
@@ -94,7 +94,7 @@ func TestReplayDoesNotReviveDeletedReplicas(t *testing.T) {
 					c.Stop(0)
 				}
 				padMetadata(t, c.Nodes[1])
-				deleteTopic(t, c.Nodes[1], "gone")
+				nodetest.DeleteTopic(t, c.Nodes[1], "gone")
 				if history == "removed without a commit index" {
 					deleteOffline(t, c.FS[0], gone)
 				}
@@ -139,7 +139,7 @@ func crashDuringRemoval(t *testing.T, count int) {
 		t.Fatal(err)
 	}
 	arm(true)
-	deleteTopic(t, c.Nodes[0], "gone")
+	nodetest.DeleteTopic(t, c.Nodes[0], "gone")
 	deletedAt := c.Nodes[0].Metadata().Applied()
 	c.Nodes[0].AwaitRemoval()
 	arm(false)
@@ -179,8 +179,8 @@ func TestTombstonesAreDropped(t *testing.T) {
 		fs := memfs.New()
 		n := nodetest.Open(t, fs, 1)
 		stays := seglog.GroupID(nodetest.Create(t, n, "stays", 1).Partitions[0].Group)
-		nodetest.Create(t, n, "gone", node.RemovalBatch+1)
-		deleteTopic(t, n, "gone")
+		nodetest.Create(t, n, "gone", reclaim.RemovalBatch+1)
+		nodetest.DeleteTopic(t, n, "gone")
 		n.AwaitRemoval()
 		if restart {
 			nodetest.Close(t, n)

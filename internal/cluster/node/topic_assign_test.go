@@ -218,7 +218,7 @@ func TestRejectedTopicReleasesReservation(t *testing.T) {
 		t.Fatal(err)
 	}
 	taken(1)
-	deleteTopic(t, n, "x")
+	nodetest.DeleteTopic(t, n, "x")
 	taken(0)
 }
 

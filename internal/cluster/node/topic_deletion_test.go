@@ -27,18 +27,6 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-func deleteTopic(t testing.TB, n *nodetest.Node, name string) *metadata.Topic {
-	t.Helper()
-	topic, ok := n.Topics().ByName(name)
-	if !ok {
-		t.Fatalf("topic %s does not exist", name)
-	}
-	if err := n.DeleteTopic(t.Context(), topic); err != nil {
-		t.Fatalf("delete %s: %v", name, err)
-	}
-	return topic
-}
-
 // After DeleteTopic the topic is unusable even through a retained replica, and its files are soon
 // removed. Other topics are unaffected, and the partition capacity is freed.
 func TestDeleteTopic(t *testing.T) {
@@ -57,7 +45,7 @@ func TestDeleteTopic(t *testing.T) {
 			}
 		}
 		held, _ := n.Partition(gone.ID, 0)
-		deleteTopic(t, n, "gone")
+		nodetest.DeleteTopic(t, n, "gone")
 		if _, ok := n.Topics().ByName("gone"); ok {
 			t.Fatal("deleted topic still exists")
 		}
@@ -107,7 +95,7 @@ func TestRecreatedTopicAcceptsSurvivingProducers(t *testing.T) {
 					t.Fatalf("round %d: %+v", round, a)
 				}
 			}
-			deleteTopic(t, n, "payments")
+			nodetest.DeleteTopic(t, n, "payments")
 			time.Sleep(wait)
 			if round == 1 { // the deletion time survives a restart
 				nodetest.Close(t, n)
@@ -124,7 +112,7 @@ func TestRecreatedTopicAcceptsSurvivingProducers(t *testing.T) {
 			if a := nodetest.Produce(t, n, created, nodetest.ProducerID(t, n)+1<<32, 1); !errors.Is(a.Err, partition.ErrRejected) {
 				t.Fatalf("after %v: producer of a later block at sequence 1 got %+v, want a rejection", wait, a)
 			}
-			deleteTopic(t, n, "payments")
+			nodetest.DeleteTopic(t, n, "payments")
 			time.Sleep(2 * expiration)
 		}
 		nodetest.Close(t, n)
@@ -143,7 +131,7 @@ func TestFutureDeletionCountsAsRecent(t *testing.T) {
 		t.Fatal(err)
 	}
 	nodetest.Create(t, n, "payments", 1)
-	deleteTopic(t, n, "payments")
+	nodetest.DeleteTopic(t, n, "payments")
 	nodetest.Close(t, n)
 	e.Clock = fixedClock(now.Add(-100 * 24 * time.Hour))
 	if n, err = nodetest.TryOpen(t.Context(), e, nodetest.Config); err != nil {
@@ -286,7 +274,7 @@ func TestFailedRemovalIsRetriedAtNextStart(t *testing.T) {
 	}
 	nodetest.Create(t, n, "gone", 2)
 	nodetest.Create(t, n, "stays", 1)
-	deleteTopic(t, n, "gone")
+	nodetest.DeleteTopic(t, n, "gone")
 	n.AwaitRemoval()
 	if got := log.Count("failed to remove files"); got != 2 || len(nodetest.GroupDirs(t, mem)) != 3 {
 		t.Errorf("%d failures logged with directories %v, want 2 and 3:\n%s", got, nodetest.GroupDirs(t, mem), &log)
@@ -379,7 +367,7 @@ func crashInLifecycle(t *testing.T, at, percent int, rng *rand.Rand) bool {
 		}
 		if round == 0 {
 			note(func() { acked.deletionsStarted++ })
-			deleteTopic(t, n, "topic")
+			nodetest.DeleteTopic(t, n, "topic")
 			note(func() { acked.deletions++; acked.batches = 0 })
 			n.AwaitRemoval()
 		}

@@ -3,12 +3,10 @@ package node_test
 import (
 	"context"
 	"errors"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
@@ -20,31 +18,18 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// alterTopic sets NAME=VALUE overrides in their stored form.
-func alterTopic(t *testing.T, n *nodetest.Node, topic *metadata.Topic, assignments ...string) {
-	t.Helper()
-	change := metadata.Change{Set: metadata.Settings{}}
-	for _, a := range assignments {
-		name, value, _ := strings.Cut(a, "=")
-		settings.Store(change.Set, name, value)
-	}
-	if err := n.AlterTopic(t.Context(), topic, change); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func TestCompressionSettingsReachPartitionStatus(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Open(t, memfs.New(), 1)
 	defer nodetest.Close(t, n)
 	topic := nodetest.Create(t, n, "payments", 1)
 	replica, _ := n.Partition(topic.ID, 0)
-	alterTopic(t, n, topic, "compression.gzip.level=2", "compression.lz4.level=17", "compression.zstd.level=-7")
+	nodetest.AlterTopic(t, n, topic, "compression.gzip.level=2", "compression.lz4.level=17", "compression.zstd.level=-7")
 	for name, want := range map[string]partition.Compression{
 		"producer": {}, "uncompressed": {Enforced: true}, "gzip": {Enforced: true, Codec: 1, Level: 2},
 		"snappy": {Enforced: true, Codec: 2}, "lz4": {Enforced: true, Codec: 3, Level: 17}, "zstd": {Enforced: true, Codec: 4, Level: -7},
 	} {
-		alterTopic(t, n, topic, "compression.type="+name)
+		nodetest.AlterTopic(t, n, topic, "compression.type="+name)
 		if want.Enforced {
 			want.MaxBatchBytes = 1048588
 		}
@@ -71,7 +56,7 @@ func TestExtremeRetentionHasItsEffect(t *testing.T) {
 			{[]string{"retention.ms=-1", "retention.bytes=0"}, 10 * time.Minute, true},
 		} {
 			topic := nodetest.Create(t, n, string(rune('a'+i)), 1)
-			alterTopic(t, n, topic, c.set...)
+			nodetest.AlterTopic(t, n, topic, c.set...)
 			if a := nodetest.ProduceAt(t, n, topic, 0, 1<<40, 0); a.Err != nil {
 				t.Fatal(a.Err)
 			}
@@ -121,10 +106,10 @@ func TestMinISRAboveReplicationFactorIsCappedWithWarning(t *testing.T) {
 		fs := memfs.New()
 		n := nodetest.OpenWithLog(t, fs, nodetest.Config, &logs)
 		topic, repaired := nodetest.Create(t, n, "payments", 1), nodetest.Create(t, n, "repaired", 1)
-		alterTopic(t, n, repaired, "min.insync.replicas=2")
-		alterTopic(t, n, repaired, "min.insync.replicas=1")
+		nodetest.AlterTopic(t, n, repaired, "min.insync.replicas=2")
+		nodetest.AlterTopic(t, n, repaired, "min.insync.replicas=1")
 		logs.Take()
-		alterTopic(t, n, topic, "min.insync.replicas=2147483647")
+		nodetest.AlterTopic(t, n, topic, "min.insync.replicas=2147483647")
 		logtest.WantOnly(t, logs.Take(), "config=min.insync.replicas value=2147483647 previous=(default)", warning)
 		if a := nodetest.ProduceAt(t, n, topic, 0, 1<<40, 0); a.Err != nil {
 			t.Errorf("acks=all: %v", a.Err)
@@ -196,7 +181,7 @@ func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
 				c := nodetest.StartCluster(t, 3)
 				defer c.StopAll()
 				topic := c.CreateOn("payments", on.Set, 0, 1, 2)
-				putKeys(t, c.Nodes[0], topic, 0, 2, []byte("wrong"))
+				nodetest.PutKeys(t, c.Nodes[0], topic, 0, 2, []byte("wrong"))
 				for _, change := range test.changes {
 					if err := c.Nodes[1].AlterTopic(t.Context(), topic, change); err != nil {
 						t.Fatal(err)
@@ -210,8 +195,8 @@ func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
 					c.StopAll()
 					c.StartAll()
 					leader := c.Nodes[c.Leader(topic, 0)]
-					putKeys(t, leader, topic, 0, 2, []byte("corrected"))
-					checkStored(t, leader, topic, want...)
+					nodetest.PutKeys(t, leader, topic, 0, 2, []byte("corrected"))
+					nodetest.CheckStored(t, leader, topic, want...)
 				}
 			})
 		})
@@ -226,8 +211,8 @@ func TestTopicScopeWithContentFallsBackToPartitionScope(t *testing.T) {
 		defer c.StopAll()
 		topic := c.CreateOn("payments", map[string]string{"dedup.by": "content", "dedup.scope": "topic"}, 0)
 		for range 2 {
-			putKeys(t, c.Nodes[0], topic, 0, 1, []byte("same"))
+			nodetest.PutKeys(t, c.Nodes[0], topic, 0, 1, []byte("same"))
 		}
-		checkStored(t, c.Nodes[0], topic, 0)
+		nodetest.CheckStored(t, c.Nodes[0], topic, 0)
 	})
 }

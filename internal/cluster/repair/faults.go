@@ -22,9 +22,9 @@ import (
 )
 
 const (
-	// FaultInterval is how often suspect replicas are looked at, and failed notifications and saves
+	// faultInterval is how often suspect replicas are looked at, and failed notifications and saves
 	// are repeated.
-	FaultInterval = time.Second
+	faultInterval = time.Second
 	// faultResendInterval is how often peers get unchanged faults. A peer drops them when it takes
 	// this node for down, which this node may not notice.
 	faultResendInterval = 10 * time.Second
@@ -229,13 +229,13 @@ func (f *Faults) RunSaves(ctx context.Context) {
 	f.saveMarks()
 }
 
-// repeatWhileSuspect runs a task whenever trigger is signaled, and every FaultInterval while there
+// repeatWhileSuspect runs a task whenever trigger is signaled, and every faultInterval while there
 // are suspects, until ctx ends.
 func (f *Faults) repeatWhileSuspect(ctx context.Context, trigger <-chan struct{}, task func()) {
 	for {
 		var due <-chan time.Time
 		if len(f.all()) > 0 {
-			due = time.After(FaultInterval)
+			due = time.After(faultInterval)
 		}
 
 		select {

@@ -41,16 +41,16 @@ func TestPeersKnowAFaultUntilItsReplicaLeaves(t *testing.T) {
 		peer.down.Store(true)
 		n.status.LostEntries = true
 		n.faults.Add(n.stored().suspect())
-		wantAfter(FaultInterval, 0)
+		wantAfter(faultInterval, 0)
 
 		peer.down.Store(false)
-		wantAfter(FaultInterval, leaders.Incomplete)
+		wantAfter(faultInterval, leaders.Incomplete)
 
 		// The peer takes node 1 for down, and node 1 does not notice.
 		peer.leaders.NodeDown(1)
 		wantAfter(faultResendInterval, leaders.Incomplete)
 
 		n.replica = 0
-		wantAfter(FaultInterval, 0)
+		wantAfter(faultInterval, 0)
 	})
 }

@@ -145,7 +145,7 @@ func (p *Patcher) OpenMetadata(
 		select {
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
-		case <-time.After(FaultInterval):
+		case <-time.After(faultInterval):
 		}
 
 		lenders, silent := p.lenders(ctx, datadir.MetadataGroup, p.peerNodes())

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// ScrubFileCost is the bytes that a file counts for besides its size, so that the rate also
+	// scrubFileCost is the bytes that a file counts for besides its size, so that the rate also
 	// limits how many small files are read. Opening them takes CPU time, which an idle node with
 	// thousands of partitions would notice.
-	ScrubFileCost = 1 << 20
+	scrubFileCost = 1 << 20
 	// minPause is the shortest sleep between reads.
 	minPause = 20 * time.Millisecond
-	// filesPause is how much of ScrubFileCost is paid in one sleep. Waking an idle process takes
+	// filesPause is how much of scrubFileCost is paid in one sleep. Waking an idle process takes
 	// more CPU time than reading a small file.
 	filesPause = 2 * time.Second
 )
@@ -53,7 +53,7 @@ type reading struct {
 	*Reader
 	ctx      context.Context
 	rate     int64 // in bytes per second
-	fileCost int   // ScrubFileCost, or 0
+	fileCost int   // scrubFileCost, or 0
 	// obsolete, if set, is asked before each segment whether to give up.
 	obsolete func() bool
 	// advanced, if set, gets the position within the log after each file.

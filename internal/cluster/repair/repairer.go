@@ -21,7 +21,7 @@ import (
 
 const (
 	// patchBackoffMax limits the time between attempts to patch a replica, which starts at
-	// FaultInterval and doubles. An attempt reads the corrupt segments.
+	// faultInterval and doubles. An attempt reads the corrupt segments.
 	patchBackoffMax = time.Hour
 	// patchAttempts is how often patching fails before a replica is rebuilt. Each further rebuild
 	// of the same partition takes that many more, so that a failing disk does not copy it without
@@ -30,8 +30,8 @@ const (
 	// maxRepairSteps is how many replicas are patched or verified at once, so that one with a slow
 	// lender or much corruption does not delay the others.
 	maxRepairSteps = 4
-	// RereadInterval is how often corrupt segments are read again, besides after each patch.
-	RereadInterval = time.Minute
+	// rereadInterval is how often corrupt segments are read again, besides after each patch.
+	rereadInterval = time.Minute
 )
 
 // RepairerConfig is what a Repairer needs. All fields are required.
@@ -197,7 +197,7 @@ func (r *Repairer) step(ctx context.Context, s *storedLog, c *repairCase) {
 	c.unopened = s.log == nil
 
 	// The error may have been transient.
-	if s.log != nil && monotonic.Since(c.reread) >= RereadInterval {
+	if s.log != nil && monotonic.Since(c.reread) >= rereadInterval {
 		c.reread = monotonic.Now()
 		s.log.Segments().VerifyCorrupt(ctx)
 	}
@@ -257,7 +257,7 @@ func (r *Repairer) attemptPatch(ctx context.Context, s *storedLog, c *repairCase
 	r.cfg.Patcher.report(s, patched, err)
 
 	// Every attempt is recorded as a failure, since the case ends if no finding is left.
-	c.backoff = min(max(2*c.backoff, FaultInterval), patchBackoffMax)
+	c.backoff = min(max(2*c.backoff, faultInterval), patchBackoffMax)
 	c.due = monotonic.Now().Add(c.backoff)
 	c.silent = silent
 	c.reason = cmp.Or(err, s.openErr, errNoIntactEntryFollows)

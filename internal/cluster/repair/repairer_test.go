@@ -26,12 +26,12 @@ func TestTwoCorruptReplicasPatchEachOther(t *testing.T) {
 		pair := []*fakeNode{c.nodes[1], c.nodes[2]}
 		for i, n := range pair {
 			n.corrupt(2 * i) // a lender must also have the entry after the corrupt one
-			n.scrubFor(ScrubCheckInterval)
+			n.scrubFor(scrubCheckInterval)
 		}
 
 		for _, n := range pair {
 			r := n.newRepairer()
-			runFor(t, FaultInterval, r.Run)
+			runFor(t, faultInterval, r.Run)
 			if stats := r.cfg.Patcher.Stats(); stats.PatchedRanges != 1 || n.faults.Of(group, c.id) != 0 {
 				t.Errorf("node %d: %+v, want an intact log after one patch:\n%s", n.self, stats, &n.lines)
 			}
@@ -44,7 +44,7 @@ func TestUnpatchableReplicaIsRebuiltOnlyFromAnIntactLeader(t *testing.T) {
 		c := newFakeCluster(t)
 		n := c.nodes[1]
 		n.corrupt(1)
-		n.scrubFor(ScrubCheckInterval)
+		n.scrubFor(scrubCheckInterval)
 		n.disk.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpWrite}, Path: ".log", Errno: syscall.EIO})
 
 		r := n.newRepairer()

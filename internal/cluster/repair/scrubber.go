@@ -21,9 +21,9 @@ import (
 const (
 	// scrubName is the file in the data directory that holds a scrubPosition.
 	scrubName = "scrub"
-	// ScrubCheckInterval is how long after the start the Scrubber begins, and how often it looks
+	// scrubCheckInterval is how long after the start the Scrubber begins, and how often it looks
 	// whether a pass is due, unless log.scrub.interval.ms is shorter.
-	ScrubCheckInterval = time.Minute
+	scrubCheckInterval = time.Minute
 	// scrubSaveInterval is the minimum time between writes of the position during a pass.
 	scrubSaveInterval = 10 * time.Second
 )
@@ -77,8 +77,8 @@ func (s *Scrubber) Run(ctx context.Context) {
 	s.at = s.load()
 	s.completed.Store(s.at.completed)
 
-	r := &reading{Reader: s.cfg.Reader, ctx: ctx, rate: s.cfg.Rate, fileCost: ScrubFileCost, advanced: s.advanceTo}
-	workqueue.Repeat(ctx, min(ScrubCheckInterval, s.cfg.Interval), nil, func() {
+	r := &reading{Reader: s.cfg.Reader, ctx: ctx, rate: s.cfg.Rate, fileCost: scrubFileCost, advanced: s.advanceTo}
+	workqueue.Repeat(ctx, min(scrubCheckInterval, s.cfg.Interval), nil, func() {
 		s.beginPassIfDue()
 		if s.at.inPass() {
 			s.continuePass(r)

@@ -22,7 +22,7 @@ func TestScrubberKeepsItsIntervalAcrossRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t)
 		n := c.nodes[1]
-		first := n.scrubFor(ScrubCheckInterval)
+		first := n.scrubFor(scrubCheckInterval)
 		if first.ScrubCompleted == 0 || first.ScrubbedBytes == 0 || first.ScrubFindings != 0 {
 			t.Fatalf("first run: %+v, want a pass without findings", first)
 		}

@@ -133,3 +133,95 @@ func (c *Corruptible) AwaitFaults(offline, corrupt []int32) {
 		})
 	})
 }
+
+// AwaitIntactOn waits until the partition has settled on a number of nodes, and checks that each of
+// them can read every record.
+func (c *Corruptible) AwaitIntactOn(replicas int) {
+	c.T.Helper()
+	var p metadata.Partition
+	Eventually(c.T, fmt.Sprint(replicas, " settled replicas"), func() bool {
+		p = c.AwaitTopic(0, "payments").Partitions[0]
+		return p.Settled() && len(p.Replicas) == replicas
+	})
+	for _, node := range p.Replicas {
+		for offset := range batch.Offset(c.Next) {
+			if err := ReadAt(c.Nodes[node-1], c.Topic, offset); err != nil {
+				c.T.Fatalf("offset %d on node %d, which stays: %v", offset, node, err)
+			}
+		}
+	}
+}
+
+// SetFactor starts to change the topic's replication factor.
+func (c *Corruptible) SetFactor(factor int) {
+	c.T.Helper()
+	moves, err := c.Nodes[0].Admin.PlanReplicationFactor(c.T.Context(), c.AwaitTopic(0, "payments"), factor)
+	if err == nil {
+		err = c.Nodes[0].Admin.Reassign(c.T.Context(), moves)
+	}
+	if err != nil {
+		c.T.Fatal(err)
+	}
+}
+
+// PartitionMoves returns the partition for a test that moves it.
+func (c *Corruptible) PartitionMoves() *MovingPartition {
+	return &MovingPartition{Cluster: c.Cluster, ID: metadata.PartitionID{Topic: c.Topic.ID}}
+}
+
+// PinTo starts a move to nodes that an operator has chosen.
+func (c *Corruptible) PinTo(nodes ...int32) {
+	c.T.Helper()
+	if err := c.Nodes[0].Admin.Reassign(c.T.Context(), []metadata.Move{{PartitionID: c.PartitionMoves().ID, Nodes: nodes, Pinned: true}}); err != nil {
+		c.T.Fatal(err)
+	}
+}
+
+// WantStableFor checks that the leader does not change for a while.
+func (c *Corruptible) WantStableFor(d time.Duration) {
+	c.T.Helper()
+	n := c.Nodes[c.Leader(c.Topic, 0)]
+	before := n.Leadership(c.Topic, 0)
+	Advance(d)
+	if after := n.Leadership(c.Topic, 0); after.Leader != before.Leader || after.Epoch != before.Epoch {
+		c.T.Fatalf("leadership changed from %+v to %+v", before, after)
+	}
+}
+
+// AwaitPatched waits until these nodes have patched something, and no node knows of a fault.
+func (c *Corruptible) AwaitPatched(nodes ...int) {
+	c.T.Helper()
+	Eventually(c.T, fmt.Sprint("patches on nodes ", nodes), func() bool {
+		return !slices.ContainsFunc(nodes, func(i int) bool {
+			stats := c.Nodes[i].RepairStats()
+			return stats.PatchedRanges+stats.PatchedSnapshots == 0
+		})
+	})
+	Advance(time.Second) // the nodes look for faults and report them
+	c.AwaitFaults(nil, nil)
+}
+
+// AwaitRebuilt waits until node i, and no other, has a new replica that votes.
+func (c *Corruptible) AwaitRebuilt(i int) {
+	c.T.Helper()
+	Eventually(c.T, "the rebuild", func() bool {
+		return !c.HasFirstReplica(i) && !IsMoving(c.AwaitTopic(i, c.Topic.Name))
+	})
+	c.AwaitFaults(nil, nil)
+
+	for other := range c.Nodes {
+		if other != i && !c.HasFirstReplica(other) {
+			c.T.Errorf("node %d was rebuilt too", other+1)
+		}
+	}
+}
+
+// HasFirstReplica reports whether node i knows of no rebuild of its replica.
+func (c *Corruptible) HasFirstReplica(i int) bool {
+	placement, _ := c.Nodes[i].Topics().Placement(metadata.PartitionID{Topic: c.Topic.ID})
+	replica, _ := placement.On(int32(i + 1))
+	return metadata.IncarnationOf(replica) == metadata.FirstIncarnation
+}
+
+// ScrubOften makes the scrubber start a pass every 5 s.
+func ScrubOften(cfg *node.Config) { cfg.Settings.ScrubInterval = 5 * time.Second }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -180,4 +181,47 @@ func FlipRuns(t *testing.T, fs vfs.FS) {
 	for _, name := range runs {
 		RewriteFile(t, fs, name, func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
 	}
+}
+
+// StateFileOf returns the path of a stopped node's state file.
+func StateFileOf(t *testing.T, fs vfs.FS) string {
+	t.Helper()
+	names, err := fs.List(Config.Dir)
+	at := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(name, "state-") })
+	if at < 0 {
+		t.Fatalf("no state file in %v: %v", names, err)
+	}
+	return filepath.Join(Config.Dir, names[at])
+}
+
+// Contents returns the content of each of a Raft group's files with a suffix.
+func Contents(t *testing.T, fs vfs.FS, group seglog.GroupID, suffix string) (all [][]byte) {
+	t.Helper()
+	for _, name := range FilesOf(t, fs, group, suffix) {
+		all = append(all, bytes.Clone(Content(t, fs, name)))
+	}
+	return all
+}
+
+// WantPrefixes checks that the files start with their earlier contents.
+func WantPrefixes(t *testing.T, before, now [][]byte) {
+	t.Helper()
+	for k := range before {
+		if k >= len(now) || !bytes.HasPrefix(now[k], before[k]) {
+			t.Errorf("file %d differs from what was written", k)
+		}
+	}
+}
+
+// FlipRecord corrupts the nth batch of a segment.
+func FlipRecord(t *testing.T, fs vfs.FS, name string, n int) {
+	t.Helper()
+	RewriteFile(t, fs, name, func(b []byte) []byte {
+		at := 0
+		for range n + 1 {
+			at += bytes.Index(b[at:], []byte("record")) + 1
+		}
+		b[at] ^= 1
+		return b
+	})
 }

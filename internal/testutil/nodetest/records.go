@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -214,4 +215,83 @@ func ReadAll(t testing.TB, n *Node, topic *metadata.Topic) (all []byte, offsets 
 		offsets = append(offsets, batch.Offset(binary.BigEndian.Uint64(left)))
 	}
 	return all, offsets
+}
+
+// PutKeys writes one batch with the keys from first to end. A nil value deletes them.
+func PutKeys(t *testing.T, n *Node, topic *metadata.Topic, first, end int, value []byte) {
+	t.Helper()
+	b := make([]byte, batch.HeaderSize)
+	for key := first; key < end; key++ {
+		b = record.Append(b, int32(key-first), fmt.Append(nil, key), value)
+	}
+	d := make(Acks, 1)
+	Submit(t, n, topic, &partition.Submission{Batch: b, Header: batch.PutHeader(b, int32(end-first), time.Now().UnixMilli()), Done: d, Acks: -1})
+	if a := <-d; a.Err != nil {
+		t.Fatal(a.Err)
+	}
+}
+
+// StoredOffsets returns the offsets of all records of partition 0 on a node.
+func StoredOffsets(t *testing.T, n *Node, topic *metadata.Topic) (offsets []batch.Offset) {
+	t.Helper()
+	p, _ := n.Partition(topic.ID, 0)
+	for from := p.Status().LogStart; from < p.Status().HighWatermark; {
+		b, err := p.Read(nil, from, 1, true)
+		h, ok := batch.ParseHeader(b)
+		if err != nil || !ok {
+			t.Fatalf("read offset %d: %d bytes, %v", from, len(b), err)
+		}
+		for r := range record.All(b[batch.HeaderSize:h.Size], h) {
+			offsets = append(offsets, r.Offset)
+		}
+		from = h.NextOffset()
+	}
+	return offsets
+}
+
+// CheckStored checks the result of StoredOffsets.
+func CheckStored(t *testing.T, n *Node, topic *metadata.Topic, want ...batch.Offset) {
+	t.Helper()
+	if got := StoredOffsets(t, n, topic); !slices.Equal(got, want) {
+		t.Fatalf("node %d has offsets %v, want %v", n.NodeID(), got, want)
+	}
+}
+
+// SendNumbered submits one batch without a producer ID. Each number is a record's idempotency key,
+// and modulo 5 its record key. A negative number gives a record without an idempotency key.
+func SendNumbered(t *testing.T, n *Node, topic *metadata.Topic, numbers ...int) partition.Ack {
+	t.Helper()
+	b := make([]byte, batch.HeaderSize)
+	for i, number := range numbers {
+		r := kmsg.Record{
+			OffsetDelta: int32(i), Key: fmt.Append(nil, number%5), Value: fmt.Appendf(nil, "<%d>", number),
+			Headers: []kmsg.Header{{Key: "idempotency-key", Value: fmt.Append(nil, number)}},
+		}
+		if number < 0 {
+			r.Headers = nil
+		}
+		body := r.AppendTo(nil)[1:] // without the length 0
+		b = append(binary.AppendVarint(b, int64(len(body))), body...)
+	}
+	d := make(Acks, 1)
+	Submit(t, n, topic, &partition.Submission{Batch: b, Header: batch.PutHeader(b, int32(len(numbers)), time.Now().UnixMilli()), Done: d, Acks: -1})
+	return <-d
+}
+
+// WantStored sends the numbers below next one by one, and checks which of them are stored.
+func WantStored(t *testing.T, n *Node, topic *metadata.Topic, next int, want []int) {
+	t.Helper()
+	p, _ := n.Partition(topic.ID, 0)
+	var stored []int
+	for number := range next {
+		end := p.Status().HighWatermark
+		if a := SendNumbered(t, n, topic, number); a.Err != nil {
+			t.Fatalf("key %d: %v", number, a.Err)
+		} else if a.Base == end {
+			stored = append(stored, number)
+		}
+	}
+	if !slices.Equal(stored, want) {
+		t.Fatalf("of the keys below %d, node %d has stored %v, want %v", next, n.NodeID(), stored, want)
+	}
 }

@@ -4,12 +4,15 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // NewTopic describes a topic whose replicas the cluster assigns.
@@ -115,4 +118,48 @@ func Reassign(t testing.TB, n *Node, topic *metadata.Topic, nodes ...int32) {
 // IsMoving reports whether any partition of a topic has not settled.
 func IsMoving(t *metadata.Topic) bool {
 	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return !p.Settled() })
+}
+
+// CreateFilledTopics leaves a closed node with the topics "corrupt" and "intact", each with five
+// batches of the returned producer.
+func CreateFilledTopics(t testing.TB, fs vfs.FS, cfg node.Config) (id batch.ProducerID) {
+	t.Helper()
+	n := OpenWith(t, fs, cfg)
+	id = ProducerID(t, n)
+	for _, name := range []string{"corrupt", "intact"} {
+		topic := Create(t, n, name, 1)
+		for i := range batch.Sequence(5) {
+			if a := Produce(t, n, topic, id, i); a.Err != nil {
+				t.Fatal(a.Err)
+			}
+		}
+	}
+	Close(t, n)
+	return id
+}
+
+// DeleteTopic deletes a topic and returns it.
+func DeleteTopic(t testing.TB, n *Node, name string) *metadata.Topic {
+	t.Helper()
+	topic, ok := n.Topics().ByName(name)
+	if !ok {
+		t.Fatalf("topic %s does not exist", name)
+	}
+	if err := n.DeleteTopic(t.Context(), topic); err != nil {
+		t.Fatalf("delete %s: %v", name, err)
+	}
+	return topic
+}
+
+// AlterTopic sets NAME=VALUE overrides in their stored form.
+func AlterTopic(t *testing.T, n *Node, topic *metadata.Topic, assignments ...string) {
+	t.Helper()
+	change := metadata.Change{Set: metadata.Settings{}}
+	for _, a := range assignments {
+		name, value, _ := strings.Cut(a, "=")
+		settings.Store(change.Set, name, value)
+	}
+	if err := n.AlterTopic(t.Context(), topic, change); err != nil {
+		t.Fatal(err)
+	}
 }

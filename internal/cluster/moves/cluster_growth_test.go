@@ -1,4 +1,6 @@
-package node_test
+//go:build integration
+
+package moves_test
 
 import (
 	"strings"

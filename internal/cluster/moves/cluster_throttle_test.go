@@ -1,4 +1,6 @@
-package node_test
+//go:build integration
+
+package moves_test
 
 import (
 	"strings"
@@ -38,7 +40,7 @@ func TestThrottleSettingsLimitMoves(t *testing.T) {
 				if err := n.AlterNodes(t.Context(), c.node, metadata.Change{Set: c.settings}); err != nil {
 					t.Fatal(err)
 				}
-				alterTopic(t, n, topic, c.listed)
+				nodetest.AlterTopic(t, n, topic, c.listed)
 				var moves []metadata.Move
 				producer := nodetest.ProducerID(t, n)
 				for i := range int32(2) {
