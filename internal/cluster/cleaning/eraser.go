@@ -27,8 +27,7 @@ type Eraser struct {
 	Slots func() iter.Seq[placer.Slot]
 	// Interval is log.erase.interval.ms.
 	Interval time.Duration
-	// BeginRound erases the WAL and the metadata log, and has the partitions seal the segments that
-	// hold deleted data.
+	// BeginRound erases the WAL, and has all replicas seal the segments that hold deleted data.
 	BeginRound func()
 	Logger     *slog.Logger
 }

@@ -19,8 +19,8 @@ type Records struct {
 	Poller *Poller
 	// Replica returns the local replica of a partition, if it is open.
 	Replica func(topic [16]byte, index int32) (*partition.Replica, bool)
-	// TopicSettings applies a topic's overrides to broker settings, and ReplicaSettings converts the
-	// result to the settings of its replicas.
+	// TopicSettings applies a topic's overrides to broker settings, and ReplicaSettings converts
+	// the result to the settings of its replicas.
 	TopicSettings   func(settings.Values, *metadata.Topic) settings.Values
 	ReplicaSettings func(settings.Values) *partition.Settings
 	// Events is Logger behind the summarizer.

@@ -22,7 +22,8 @@ const (
 	// copyReviewInterval is how often a node checks that its copies still fit on its disk.
 	copyReviewInterval = time.Second
 	// reviewsBeforeRebuild is for how many reviews a voter's download waits before the voter is
-	// rebuilt. In that time it deletes its segments below the log start offset, which may be enough.
+	// rebuilt. In that time it deletes its segments below the log start offset, which may be
+	// enough.
 	reviewsBeforeRebuild = 10
 )
 
@@ -190,8 +191,8 @@ func (r *CopyReviewer) makeRoom(local []localCopy) {
 		// A voter must not forget its log, so it can give up its files only through a rebuild.
 		fitsInPlace := c.total > 0 && c.total <= r.cfg.CopyRoom()+c.stored
 
-		// The same goes for a new replica that has installed a snapshot, and needs another before it
-		// votes.
+		// The same goes for a new replica that has installed a snapshot, and needs another before
+		// it votes.
 		blockedByOwnFiles := c.Download || r.cfg.Download(c.Group).Missing > r.cfg.CopyRoom()
 		if blockedByOwnFiles && fitsInPlace && waited[c.Group] >= reviewsBeforeRebuild {
 			replaced = append(replaced, c.id)

@@ -115,7 +115,8 @@ func (d *Driver) Run(ctx context.Context) {
 		d.scan(view)
 		d.startRounds(ctx)
 
-		// During moves only the timer counts, so that many changes share one scan of all partitions.
+		// During moves only the timer counts, so that many changes share one scan of all
+		// partitions.
 		var due <-chan time.Time
 		changed := d.changed
 		if len(d.groups) > 0 {

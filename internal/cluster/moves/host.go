@@ -11,8 +11,8 @@ import (
 type Metadata struct {
 	// View returns the local metadata.
 	View func() *metadata.View
-	// LatestView waits for a View with every change for which the node has woken a part or changed a
-	// slot. It fails only if the node is closed.
+	// LatestView waits for a View with every change for which the node has woken a part or changed
+	// a slot. It fails only if the node is closed.
 	LatestView func() (*metadata.View, error)
 	// Confirm waits until View has all that was committed before the call.
 	Confirm func(context.Context) error

@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	// asideFormat names the directory of a replica that is set aside, by Raft group and incarnation.
+	// asideFormat names the directory of a replica that is set aside, by Raft group and
+	// incarnation.
 	asideFormat = "%016x.aside-%d"
 	// sweepInterval is how often the removal of those directories is retried.
 	sweepInterval = time.Minute
@@ -258,8 +259,8 @@ func (r *Retirer) mayDropEarly(ctx context.Context, id metadata.PartitionID, los
 		return false
 	}
 
-	// After a recovery, the majority is a single replica. The files then stay unless the new copy can
-	// take their place.
+	// After a recovery, the majority is a single replica. The files then stay unless the new copy
+	// can take their place.
 	if len(others) == 1 && r.cfg.CopyRoom() < 0 {
 		return false
 	}

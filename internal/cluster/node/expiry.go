@@ -71,12 +71,13 @@ func (n *Node) OffsetExpiryCutoff(ctx context.Context) (now, cutoff time.Time, e
 
 // TransactionExpiryCutoff is like OffsetExpiryCutoff for transactional.id.expiration.ms.
 func (n *Node) TransactionExpiryCutoff(ctx context.Context) (time.Time, error) {
-	_, cutoff, err := n.poller().Cutoff(ctx, func(v settings.Values) time.Duration { return v.TransactionalIDExpiration })
+	age := func(v settings.Values) time.Duration { return v.TransactionalIDExpiration }
+	_, cutoff, err := n.poller().Cutoff(ctx, age)
 	return cutoff, err
 }
 
-// ReachedTime returns a time that the ClusterTime of every node has passed, even if a minority of the
-// clocks is wrong. It asks the peers as OffsetExpiryCutoff does.
+// ReachedTime returns a time that the ClusterTime of every node has passed, even if a minority of
+// the clocks is wrong. It asks the peers as OffsetExpiryCutoff does.
 func (n *Node) ReachedTime(ctx context.Context) (time.Time, error) {
 	_, reached, err := n.poller().Cutoff(ctx, func(settings.Values) time.Duration { return peers.ClockSkewMax })
 	return reached, err
