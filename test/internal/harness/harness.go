@@ -81,7 +81,7 @@ type Harness struct {
 	Partitions []*Partition
 
 	responseTimeout, retryBackoff time.Duration
-	addr, http                    string // unchanged across restarts
+	addr, http, advertise         string // unchanged across restarts
 
 	violated   chan struct{} // closed at the first violation
 	mu         sync.Mutex
@@ -158,14 +158,23 @@ func (s *Harness) Finish(err error, keepIn string) error {
 	return err
 }
 
+// BehindProxy makes the broker listen on addr and advertise proxy. Call it before the first Start.
+// Dial still connects directly.
+func (s *Harness) BehindProxy(addr, proxy string) {
+	s.addr = addr
+	s.advertise = proxy
+}
+
 // Start starts the broker with the given settings. It does not wait until the broker is ready.
 func (s *Harness) Start(settings []string) error {
-	b, err := brokerproc.Start(brokerproc.Config{Binary: s.Binary, Data: s.Data, Kafka: s.addr, HTTP: s.http, Set: settings})
+	b, err := brokerproc.Start(brokerproc.Config{
+		Binary: s.Binary, Data: s.Data, Kafka: s.addr, Advertise: s.advertise, HTTP: s.http, Set: settings,
+	})
 	if err != nil {
 		return err
 	}
 	s.Broker = b
-	if s.addr == "" { // first start: no other goroutine uses the harness yet
+	if s.http == "" { // first start: no other goroutine uses the harness yet
 		s.addr, s.http = b.Addr(), b.Config().HTTP
 	}
 	return nil

@@ -18,25 +18,23 @@ import (
 const (
 	// requestTimeout is how long a client waits for a response before it reconnects.
 	requestTimeout = 500 * time.Millisecond
-	// backoff is the clients' retry backoff.
-	backoff = 10 * time.Millisecond
 	// batchRecords and batchBytes keep batches small, so that there are many for the proxy to lose.
-	batchRecords  = 20
-	batchBytes    = 2048
-	franzBuffered = 10_000 // records
+	batchRecords    = 20
+	batchBytes      = 2048
+	bufferedRecords = 10_000
 )
 
 // client produces the records of p.all and reports each outcome to p. It returns after the last
 // one.
-type client func(ctx context.Context, c *chaosTest, p *producer) error
+type client func(ctx context.Context, n *networkFault, p *clientProducer) error
 
 // clients maps the names in --clients to their implementations.
 var clients = map[string]client{"franz-go": runFranz, "sarama": runProgram, "java": runProgram, "kcat": runKcat}
 
 // runFranz produces with franz-go in this process.
-func runFranz(ctx context.Context, c *chaosTest, p *producer) error {
+func runFranz(ctx context.Context, n *networkFault, p *clientProducer) error {
 	client, err := verify.NewClient(verify.ClientOptions{
-		Brokers: []string{c.proxy.Addr()}, ID: p.String(), BatchBytes: batchBytes, Buffered: franzBuffered,
+		Brokers: []string{n.proxy.Addr()}, ID: p.String(), BatchBytes: batchBytes, Buffered: bufferedRecords,
 		RequestTimeout: requestTimeout, TimeoutOverhead: requestTimeout, Backoff: backoff,
 	})
 	if err != nil {
@@ -44,7 +42,7 @@ func runFranz(ctx context.Context, c *chaosTest, p *producer) error {
 	}
 	defer client.Close()
 	for r := range p.all() {
-		record := &kgo.Record{Topic: p.round.topic.Name, Value: r.line, Partition: r.partition}
+		record := &kgo.Record{Topic: networkTopic, Value: r.line, Partition: r.partition}
 		client.Produce(ctx, record, func(record *kgo.Record, err error) {
 			if err != nil {
 				p.failed(r.number, err.Error())
@@ -63,9 +61,9 @@ func runFranz(ctx context.Context, c *chaosTest, p *producer) error {
 var programs = map[string]func(ctx context.Context, dir string) (extproducer.Command, error){"sarama": extproducer.Sarama, "java": extproducer.Java}
 
 // runProgram runs an external client.
-func runProgram(ctx context.Context, c *chaosTest, p *producer) error {
-	args := c.programs[p.client](extproducer.Options{
-		Brokers: c.proxy.Addr(), Topic: p.round.topic.Name, ClientID: p.String(),
+func runProgram(ctx context.Context, n *networkFault, p *clientProducer) error {
+	args := n.programs[p.client](extproducer.Options{
+		Brokers: n.proxy.Addr(), Topic: networkTopic, ClientID: p.String(),
 		RequestTimeout: requestTimeout, BatchRecords: batchRecords, BatchBytes: batchBytes,
 	})
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
@@ -85,7 +83,7 @@ func runProgram(ctx context.Context, c *chaosTest, p *producer) error {
 }
 
 // readProgram handles one line of an external client's output.
-func readProgram(p *producer, line string) error {
+func readProgram(p *clientProducer, line string) error {
 	number, offset, failure, ok := extproducer.ParseReport(line)
 	switch {
 	case !ok:
@@ -99,7 +97,9 @@ func readProgram(p *producer, line string) error {
 }
 
 // runChild runs cmd, writes the records of p to its stdin and passes each line of reports to read.
-func runChild(cmd *exec.Cmd, p *producer, reports io.Reader, read func(string) error, write func(record) []byte) error {
+func runChild(
+	cmd *exec.Cmd, p *clientProducer, reports io.Reader, read func(string) error, write func(record) []byte,
+) error {
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		return fmt.Errorf("open pipe: %w", err)

@@ -3,7 +3,9 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,28 +15,24 @@ import (
 )
 
 const (
-	// retryBackoff is the wait after a rejection or a failed connection.
-	retryBackoff = 10 * time.Millisecond
 	// produceTimeout is how long the broker may wait before it responds with REQUEST_TIMED_OUT.
 	produceTimeout = 3 * time.Second
-	// responseTimeout limits the wait for any response.
-	responseTimeout = 15 * time.Second
 	// maxInFlight leaves room in the deduplication window for an acknowledged batch to verify.
-	maxInFlight = rawproducer.Window - 1
-	maxPayload  = 8 << 10 // bytes
+	maxInFlight     = rawproducer.Window - 1
+	maxPacedPayload = 8 << 10 // bytes
 )
 
-var producerConfig = rawproducer.Config{
-	MaxPayload:     maxPayload,
+var pacedConfig = rawproducer.Config{
+	MaxPayload:     maxPacedPayload,
 	ProduceTimeout: produceTimeout,
 	Rejected:       []int16{harness.CodeStorage, harness.CodeNotLeader},
 	Indeterminate:  []int16{harness.CodeTimedOut},
 	StrictPipeline: true,
 }
 
-// producer is a raw producer for one partition that is paced by a quota. It creates new batches
+// pacedProducer is a raw producer for one partition that has a quota. It creates new batches
 // only when all earlier ones are acknowledged.
-type producer struct {
+type pacedProducer struct {
 	raw       *rawproducer.Producer
 	c         *chaosTest
 	name      int32
@@ -42,14 +40,13 @@ type producer struct {
 	rng       *rand.Rand
 	quota     quota
 
-	stored     atomic.Int64 // batches
-	rejections atomic.Int64
+	stored atomic.Int64 // batches
 	// consecutive counts the rejections since the last success. A timeout counts as fullAfter.
 	consecutive atomic.Int64
 }
 
-func newProducer(c *chaosTest, name int32) *producer {
-	p := &producer{
+func newPacedProducer(c *chaosTest, name int32) *pacedProducer {
+	p := &pacedProducer{
 		c: c, name: name, partition: c.Partitions[int(name)%len(c.Partitions)],
 		rng: rand.New(rand.NewPCG(c.cfg.seed, 1+uint64(name))),
 	}
@@ -58,25 +55,23 @@ func newProducer(c *chaosTest, name int32) *producer {
 	return p
 }
 
-func (p *producer) count(_ rawproducer.Attempt, code int16) {
+func (p *pacedProducer) count(_ rawproducer.Attempt, code int16) {
 	switch code {
 	case 0:
 		p.stored.Add(1)
 		p.consecutive.Store(0)
 	case harness.CodeTimedOut:
-		p.rejections.Add(1)
 		p.consecutive.Add(fullAfter)
 	default:
-		p.rejections.Add(1)
 		p.consecutive.Add(1)
 	}
 }
 
 // run produces until ctx is done.
-func (p *producer) run(ctx context.Context) { p.c.Reconnect(ctx, p.connection) }
+func (p *pacedProducer) run(ctx context.Context) { p.c.Reconnect(ctx, p.connection) }
 
 // connection produces until conn fails.
-func (p *producer) connection(ctx context.Context, conn *rawclient.Client) error {
+func (p *pacedProducer) connection(ctx context.Context, conn *rawclient.Client) error {
 	if !p.raw.HasID() {
 		id, epoch, err := p.c.pool.InitProducerID(conn)
 		if err != nil {
@@ -97,7 +92,7 @@ func (p *producer) connection(ctx context.Context, conn *rawclient.Client) error
 }
 
 // fill creates new batches if none is unacknowledged. It reports whether there is any to send.
-func (p *producer) fill() bool {
+func (p *pacedProducer) fill() bool {
 	if len(p.raw.Unacked()) > 0 {
 		return true
 	}
@@ -108,12 +103,37 @@ func (p *producer) fill() bool {
 	return n > 0
 }
 
-// confirm verifies on a separate connection that acknowledged batches are still deduplicated.
-func (p *producer) confirm(ctx context.Context) error {
-	conn, closeConn, err := p.c.Dial(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
-	return p.raw.VerifyAcked(conn)
+// quota limits the batches or records that a producer creates.
+type quota struct {
+	mu            sync.Mutex
+	created, upTo int64
+}
+
+// allow sets the remaining quota to n.
+func (q *quota) allow(n int64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.upTo = q.created + n
+}
+
+// take consumes up to n of the quota and returns the amount taken.
+func (q *quota) take(n int64) int64 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	n = max(min(n, q.upTo-q.created), 0)
+	q.created += n
+	return n
+}
+
+// used reports whether the quota is exhausted and everything created is stored.
+func (q *quota) used(stored int64) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.created == q.upTo && stored == q.created
+}
+
+func (q *quota) String() string {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return fmt.Sprintf("%d created, %d allowed", q.created, q.upTo)
 }

@@ -10,6 +10,9 @@ import (
 	"github.com/oncemq/oncemq/test/internal/kcat"
 )
 
+// maxKcatLines limits the lines of kcat's log that are kept for an error message.
+const maxKcatLines = 10
+
 func kcatOptions(broker, topic, clientID string) kcat.Options {
 	return kcat.Options{
 		Brokers: broker, Topic: topic, ClientID: clientID,
@@ -20,7 +23,7 @@ func kcatOptions(broker, topic, clientID string) kcat.Options {
 // kcatReports parses kcat's delivery reports. They give partition and offset but not the record, so
 // it relies on a partition's reports being in record order.
 type kcatReports struct {
-	p      *producer
+	p      *clientProducer
 	seen   [partitions]int64
 	stderr []string // the last lines that are not reports
 }
@@ -31,7 +34,7 @@ func (k *kcatReports) read(line string) error {
 		k.p.failed(-1, line)
 		return nil
 	case !strings.HasPrefix(line, "% Message delivered"):
-		if k.stderr = append(k.stderr, line); len(k.stderr) > maxProblems {
+		if k.stderr = append(k.stderr, line); len(k.stderr) > maxKcatLines {
 			k.stderr = slices.Delete(k.stderr, 0, 1)
 		}
 		return nil
@@ -53,8 +56,8 @@ func (k *kcatReports) read(line string) error {
 }
 
 // runKcat runs kcat, which picks the partition by the record's key.
-func runKcat(ctx context.Context, c *chaosTest, p *producer) error {
-	cmd := exec.CommandContext(ctx, c.kcat, kcat.Args(kcatOptions(c.proxy.Addr(), p.round.topic.Name, p.String()))...)
+func runKcat(ctx context.Context, n *networkFault, p *clientProducer) error {
+	cmd := exec.CommandContext(ctx, n.kcat, kcat.Args(kcatOptions(n.proxy.Addr(), networkTopic, p.String()))...)
 	output, err := cmd.StderrPipe()
 	if err != nil {
 		return fmt.Errorf("open pipe: %w", err)

@@ -24,7 +24,7 @@ const (
 // producers expire. Sometimes an earlier producer continues its sequence, whether or not it has
 // expired.
 type flood struct {
-	c       *chaosTest
+	k       *killFault
 	p       *harness.Partition
 	name    int32 // in the history
 	rng     *rand.Rand
@@ -42,8 +42,8 @@ type oneShot struct {
 	first time.Time // just before the first attempt that may have been appended
 }
 
-func newFlood(c *chaosTest, name int32) *flood {
-	return &flood{c: c, p: c.Partitions[len(c.Partitions)-1], name: name, rng: rand.New(rand.NewPCG(c.cfg.seed, 3))}
+func newFlood(k *killFault, name int32) *flood {
+	return &flood{k: k, p: k.Partitions[len(k.Partitions)-1], name: name, rng: rand.New(rand.NewPCG(k.cfg.seed, 3))}
 }
 
 // connection sends one batch at a time until stop is closed and the last batch is acknowledged.
@@ -60,7 +60,7 @@ func (f *flood) connection(ctx context.Context, conn *rawclient.Client, stop <-c
 		select {
 		case <-stop:
 			return nil
-		case <-f.c.Violated():
+		case <-f.k.Violated():
 			return nil
 		default:
 		}
@@ -83,7 +83,7 @@ func (f *flood) nextBatch(conn *rawclient.Client) error {
 		if err != nil {
 			return err
 		}
-		f.c.pool.CheckID(id, epoch)
+		f.k.pool.CheckID(id, epoch)
 		s.id = id
 	}
 	payload := history.AppendPayload(nil, history.Value{Producer: f.name, Number: f.number}, history.MinPayloadSize+f.rng.IntN(maxPayload))
@@ -112,7 +112,7 @@ func (f *flood) send(conn *rawclient.Client) (stored bool, err error) {
 		return false, err
 	case a.Code == 0:
 		f.p.History.Stored(s.send, a.Base)
-		f.c.stats.oneShots.Add(1)
+		f.k.stats.oneShots.Add(1)
 		f.unacked = nil
 		if f.earlier = append(f.earlier, *s); len(f.earlier) > maxReusable {
 			f.earlier = f.earlier[1:]
@@ -124,6 +124,6 @@ func (f *flood) send(conn *rawclient.Client) (stored bool, err error) {
 	case retriable(a.Code):
 		return false, rawproducer.ErrRetry
 	}
-	f.c.Violate("flood (ID %d), %v: error code %d %s for a valid batch", s.id, f.p, a.Code, a.Text)
+	f.k.Violate("flood (ID %d), %v: error code %d %s for a valid batch", s.id, f.p, a.Code, a.Text)
 	return false, fmt.Errorf("error code %d", a.Code)
 }

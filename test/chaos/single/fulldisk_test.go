@@ -4,7 +4,6 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -17,10 +16,10 @@ import (
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
-func newTestProducer() *producer {
-	c := newChaosTest(config{producers: 1, seed: 1}, io.Discard)
+func newPacedFixture() *pacedProducer {
+	c := newChaosTest(config{fault: "full-disk", producers: 1, seed: 1}, io.Discard)
 	c.Partitions = []*harness.Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
-	p := newProducer(c, 0)
+	p := newPacedProducer(c, 0)
 	p.raw.Begin(9, 0)
 	return p
 }
@@ -31,9 +30,9 @@ type response struct {
 	base int64
 }
 
-// fakeClient returns a client that gets these produce responses in order. requests receives the
+// produceClient returns a client that gets these produce responses in order. requests receives the
 // number of requests once the client is closed.
-func fakeClient(t *testing.T, responses ...response) (c *rawclient.Client, requests <-chan int) {
+func produceClient(t *testing.T, responses ...response) (c *rawclient.Client, requests <-chan int) {
 	var all []kmsg.Response
 	for _, r := range responses {
 		all = append(all, fakebroker.Produced(r.code, r.base))
@@ -66,7 +65,7 @@ func TestPipelinedResponsesAreChecked(t *testing.T) {
 		{"fenced", []response{{47, -1}}, []int{0, 1}, 0, "error code 47"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := newTestProducer()
+			p := newPacedFixture()
 			batches := []*rawproducer.Batch{p.raw.Next(0), p.raw.Next(0)}
 			var wantErr error
 			if c.violation != "" {
@@ -74,7 +73,7 @@ func TestPipelinedResponsesAreChecked(t *testing.T) {
 			} else if len(c.pending) > 0 {
 				wantErr = rawproducer.ErrRetry
 			}
-			conn, _ := fakeClient(t, c.responses...)
+			conn, _ := produceClient(t, c.responses...)
 			if err := p.raw.SendUnacked(conn); !errors.Is(err, wantErr) {
 				t.Errorf("SendUnacked = %v, want %v", err, wantErr)
 			}
@@ -88,15 +87,8 @@ func TestPipelinedResponsesAreChecked(t *testing.T) {
 			if got := p.consecutive.Load(); got != c.consecutive {
 				t.Errorf("consecutive rejections = %d, want %d", got, c.consecutive)
 			}
-			wantViolation(t, p.c, c.violation)
+			wantViolation(t, p.c.Err(), c.violation)
 		})
-	}
-}
-
-func wantViolation(t *testing.T, c *chaosTest, want string) {
-	t.Helper()
-	if err := c.Err(); (err != nil) != (want != "") || err != nil && !strings.Contains(err.Error(), want) {
-		t.Errorf("violations = %v, want %q", err, want)
 	}
 }
 
@@ -115,7 +107,7 @@ func TestAckedBatchesAreVerified(t *testing.T) {
 		{"producer state lost", 4, []response{{harness.CodeOutOfOrder, -1}}, "error code 45"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := newTestProducer()
+			p := newPacedFixture()
 			for i := range rawproducer.Window {
 				if err := p.raw.Ack(p.raw.Next(0), batch.Offset(i)); err != nil {
 					t.Fatal(err)
@@ -124,7 +116,7 @@ func TestAckedBatchesAreVerified(t *testing.T) {
 			for range c.pending {
 				p.raw.Next(0)
 			}
-			conn, requests := fakeClient(t, c.responses...)
+			conn, requests := produceClient(t, c.responses...)
 			if err := p.raw.VerifyAcked(conn); err != nil {
 				t.Fatal(err)
 			}
@@ -132,18 +124,7 @@ func TestAckedBatchesAreVerified(t *testing.T) {
 			if n := <-requests; n != len(c.responses) {
 				t.Errorf("resent %d batches, want %d", n, len(c.responses))
 			}
-			wantViolation(t, p.c, c.violation)
+			wantViolation(t, p.c.Err(), c.violation)
 		})
-	}
-}
-
-func TestFlags(t *testing.T) {
-	for args, ok := range map[string]bool{
-		"": true, "--size 32 --rounds 1 --producers 1 --hold 0s": true, "--dir x": true,
-		"--size 31": false, "--size 4097": false, "--rounds 0": false, "--producers 0": false, "--producers 65": false, "--hold -1s": false, "x": false,
-	} {
-		if _, err := parseFlags(strings.Fields(args)); (err == nil) != ok {
-			t.Errorf("%q: %v", args, err)
-		}
 	}
 }

@@ -2,8 +2,10 @@ package main
 
 import (
 	"errors"
+	"io"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -12,7 +14,65 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/fakebroker"
 	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
+
+func newKillFixture() *killFault {
+	c := newChaosTest(config{fault: "kill", producers: 1, seed: 1}, io.Discard).fault.(*killFault)
+	c.Partitions = []*harness.Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
+	c.producers = []*rawproducer.Producer{newBurstProducer(c, 0)}
+	return c
+}
+
+// fakeClient returns a client that gets these responses in order.
+func fakeClient(t *testing.T, responses ...kmsg.Response) *rawclient.Client {
+	c, _ := fakebroker.Client(t, responses...)
+	return c
+}
+
+func producerID(id int64) kmsg.Response {
+	a := kmsg.NewPtrInitProducerIDResponse()
+	a.ProducerID = id
+	return a
+}
+
+// The window holds two batches: the first acknowledged at offset 0, the second unacknowledged.
+func TestConfirmChecksRetryResponses(t *testing.T) {
+	produced := fakebroker.Produced
+	for _, test := range []struct {
+		name      string
+		responses []kmsg.Response
+		violation string
+		err       error
+	}{
+		{"same offsets twice", []kmsg.Response{produced(0, 0), produced(0, 7), produced(0, 0), produced(0, 7)}, "", nil},
+		{"different offset", []kmsg.Response{produced(0, 8)}, "retry got offset 8", rawproducer.ErrInvalidResponse},
+		{"different offset in the second pass", []kmsg.Response{produced(0, 0), produced(0, 7), produced(0, 0), produced(0, 9)},
+			"retry got offset 9", rawproducer.ErrInvalidResponse},
+		{"out of order", []kmsg.Response{produced(45, -1)}, "error code 45", rawproducer.ErrInvalidResponse},
+		{"second out of order", []kmsg.Response{produced(0, 0), produced(45, -1)}, "error code 45", rawproducer.ErrInvalidResponse},
+		{"fenced", []kmsg.Response{produced(47, -1)}, "error code 47", rawproducer.ErrInvalidResponse},
+		{"unknown topic", []kmsg.Response{produced(3, -1)}, "error code 3", rawproducer.ErrInvalidResponse},
+		{"not ready", []kmsg.Response{produced(6, -1), produced(45, -1)}, "", rawproducer.ErrRetry},
+		{"timed out", []kmsg.Response{produced(0, 0), produced(7, -1)}, "", rawproducer.ErrRetry},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { // in virtual time the producer cannot expire
+				c := newKillFixture()
+				p := c.producers[0]
+				p.Begin(4, 0)
+				if err := p.Ack(p.Next(0), 0); err != nil {
+					t.Fatal(err)
+				}
+				p.Next(0)
+				if err := p.Confirm(fakeClient(t, test.responses...)); !errors.Is(err, test.err) {
+					t.Errorf("Confirm = %v, want %v", err, test.err)
+				}
+				wantViolation(t, c.Err(), test.violation)
+			})
+		})
+	}
+}
 
 func recordsDeleted(code int16, logStart int64) kmsg.Response {
 	a := kmsg.NewPtrDeleteRecordsResponse()
@@ -33,9 +93,8 @@ func described(code int16, id byte) kmsg.Response {
 }
 
 // wantViolation requires a violation that contains the text, or none if the text is empty.
-func wantViolation(t *testing.T, c *chaosTest, violation string) {
+func wantViolation(t *testing.T, violations error, violation string) {
 	t.Helper()
-	violations := c.Err()
 	if violation == "" && violations != nil {
 		t.Errorf("unexpected violation: %v", violations)
 	}
@@ -60,17 +119,17 @@ func TestTrimChecksLogStartOffset(t *testing.T) {
 		{"rejected", 7, recordsDeleted(harness.CodeOffsetOutOfRange, -1), 0, "error code 1"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := newFixture()
+			c := newKillFixture()
 			p := c.Partitions[0]
 			p.RequestedStart.Store(5)
 			_ = newTrimmer(c).delete(fakeClient(t, test.resp), p, test.before)
 			if p.ConfirmedStart.Load() != test.kept {
 				t.Errorf("ConfirmedStart = %d, want %d", p.ConfirmedStart.Load(), test.kept)
 			}
-			wantViolation(t, c, test.violation)
+			wantViolation(t, c.Err(), test.violation)
 		})
 	}
-	c := newFixture()
+	c := newKillFixture()
 	if err := newTrimmer(c).trim(fakeClient(t, fakebroker.Listed(3), fakebroker.Listed(3)), c.Partitions[0]); err != nil || c.Partitions[0].RequestedStart.Load() != 0 {
 		t.Errorf("trim of an empty partition = %v with RequestedStart %d, want nil and 0", err, c.Partitions[0].RequestedStart.Load())
 	}
@@ -93,12 +152,12 @@ func TestChurnDetectsViolations(t *testing.T) {
 		{"empty", alive, []kmsg.Response{described(0, 1), fakebroker.Listed(0), fakebroker.Listed(0)}, "holds 0 records"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := newFixture()
+			c := newKillFixture()
 			churn := newChurn(c, 0)
 			churn.state, churn.topic.ID, churn.stored = test.life, [16]byte{1}, 1
 			churn.ids[churn.topic.ID] = struct{}{}
 			_ = churn.check(fakeClient(t, test.responses...))
-			wantViolation(t, c, test.violation)
+			wantViolation(t, c.Err(), test.violation)
 		})
 	}
 }
@@ -116,7 +175,7 @@ func TestFloodKeepsBatchUntilAcked(t *testing.T) {
 		{"out of order", fakebroker.Produced(45, -1), true, "error code 45"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := newFixture()
+			c := newKillFixture()
 			f := newFlood(c, 1)
 			conn := fakeClient(t, producerID(9), test.resp)
 			if err := f.nextBatch(conn); err != nil {
@@ -126,7 +185,7 @@ func TestFloodKeepsBatchUntilAcked(t *testing.T) {
 			if (f.unacked != nil) != test.unacked {
 				t.Errorf("batch unacknowledged = %v, want %v", f.unacked != nil, test.unacked)
 			}
-			wantViolation(t, c, test.violation)
+			wantViolation(t, c.Err(), test.violation)
 		})
 	}
 }

@@ -26,7 +26,7 @@ func newFranz(c *chaosTest, name int32) (f *franz, err error) {
 	f = &franz{c: c, rng: rand.New(rand.NewPCG(c.cfg.seed, 1+uint64(name)))}
 	f.producer, err = verify.NewProducer(name, verify.ClientOptions{
 		Brokers: []string{c.Addr()}, BatchBytes: franzBatch, Buffered: franzBuffered,
-		RequestTimeout: produceTimeout, TimeoutOverhead: responseTimeout - produceTimeout, Backoff: retryBackoff,
+		RequestTimeout: produceTimeout, TimeoutOverhead: responseTimeout - produceTimeout, Backoff: backoff,
 	}, func(t verify.Target, err error) {
 		if err != nil {
 			c.Violate("franz-go failed a record for %v: %v", t, err)
@@ -46,6 +46,6 @@ func (f *franz) run(ctx context.Context) {
 			continue
 		}
 		p := f.c.Partitions[f.rng.IntN(len(f.c.Partitions))]
-		f.producer.Send(ctx, p.Target(), f.rng.IntN(maxPayload))
+		f.producer.Send(ctx, p.Target(), f.rng.IntN(maxPacedPayload))
 	}
 }

@@ -19,17 +19,17 @@ func TestRunWithoutFaultsIsInconclusive(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	var out strings.Builder
-	err := run(ctx, config{seed: 1, records: 500, clients: []string{"franz-go"}}, &out)
-	if !errors.Is(err, errViolated) {
-		t.Fatalf("run = %v, want %v\n%s", err, errViolated, out.String())
+	err := run(ctx, config{fault: "network", seed: 1, records: 500, clients: []string{"franz-go"}}, &out)
+	if !errors.Is(err, errInconclusive) {
+		t.Fatalf("run = %v, want %v\n%s", err, errInconclusive, out.String())
 	}
 	for _, f := range faultproxy.Faults() {
-		if want := fmt.Sprintf("inconclusive: %v 0", f); !strings.Contains(err.Error(), want) {
+		if want := fmt.Sprintf("\n  %v 0", f); !strings.Contains(err.Error(), want) {
 			t.Errorf("run = %v, want it to contain %q", err, want)
 		}
 	}
 	if !strings.Contains(err.Error(), "franz-go resent no stored batch") || strings.Count(err.Error(), "\n") != 9 {
-		t.Errorf("run = %v, want one violation per fault and one for the client", err)
+		t.Errorf("run = %v, want one line per fault and one for the client", err)
 	}
 	if !strings.Contains(out.String(), "500 records read: 0 lost, 0 duplicate, 0 phantom, 0 reordered, 0 at a wrong offset") {
 		t.Errorf("printed:\n%s", out.String())

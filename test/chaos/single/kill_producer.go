@@ -11,21 +11,22 @@ import (
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
-const (
-	// retryBackoff is the wait after a retriable error or a failed connection.
-	retryBackoff = 2 * time.Millisecond
-	// responseTimeout is the time after which a response counts as lost.
-	responseTimeout = 20 * time.Second
-	maxPayload      = 600 // bytes
-)
+// maxPayload limits the random part of a record, in bytes.
+const maxPayload = 600
 
 // retriableCodes are the error codes that a valid request may get. NOT_ENOUGH_REPLICAS means that
 // the broker is at its producer limit.
-var retriableCodes = []int16{harness.CodeNotLeader, harness.CodeTimedOut, harness.CodeNotEnoughReplicas, harness.CodeStorage}
+var retriableCodes = []int16{
+	harness.CodeNotLeader,
+	harness.CodeTimedOut,
+	harness.CodeNotEnoughReplicas,
+	harness.CodeStorage,
+}
 
 func retriable(code int16) bool { return slices.Contains(retriableCodes, code) }
 
-func newPool(c *chaosTest) *rawproducer.Pool {
+// newBurstPool returns a pool whose producers send bursts, with duplicates and dropped connections.
+func newBurstPool(c *chaosTest) *rawproducer.Pool {
 	load := rawproducer.Load{
 		Nodes: 1, Burst: 50, CatchUp: true, DropOneIn: 400, DuplicateOneIn: 4,
 		Dial: func(ctx context.Context, _ int) (*rawclient.Client, func(), error) { return c.Dial(ctx) },
@@ -39,17 +40,17 @@ func newPool(c *chaosTest) *rawproducer.Pool {
 	})
 }
 
-// newProducer returns a producer for all partitions that exist so far.
-func newProducer(c *chaosTest, name int32) *rawproducer.Producer {
-	p := c.pool.New(name, rand.New(rand.NewPCG(c.cfg.seed, 1+uint64(name))), c.Partitions...)
+// newBurstProducer returns a producer for all partitions that exist so far.
+func newBurstProducer(k *killFault, name int32) *rawproducer.Producer {
+	p := k.pool.New(name, rand.New(rand.NewPCG(k.cfg.seed, 1+uint64(name))), k.Partitions...)
 	p.OnResponse = func(kind rawproducer.Attempt, code int16) {
 		switch {
 		case code == harness.CodeStorage:
-			c.stats.outOfSpace.Add(1)
+			k.stats.outOfSpace.Add(1)
 		case code == 0 && kind == rawproducer.First:
-			notify(c.acked)
+			notify(k.acked)
 		case code == 0 && kind == rawproducer.Duplicate:
-			notify(c.duplicateAcked)
+			notify(k.duplicateAcked)
 		}
 	}
 	return p

@@ -36,7 +36,7 @@ const (
 // churn repeatedly creates a topic, writes a few batches and deletes it, always under the same
 // name. It is the only writer, so record n must have value n.
 type churn struct {
-	c         *chaosTest
+	k         *killFault
 	rng       *rand.Rand
 	topic     rawclient.Topic
 	state     topicState
@@ -51,10 +51,13 @@ type churn struct {
 	firstSent time.Time // just before the first attempt of unacked
 }
 
-func newChurn(c *chaosTest, i int) *churn {
+func newChurn(k *killFault, i int) *churn {
 	return &churn{
-		c: c, rng: rand.New(rand.NewPCG(c.cfg.seed, 4+uint64(i)<<32)), topic: rawclient.Topic{Name: fmt.Sprintf("churn-%d", i)},
-		ids: make(map[[16]byte]struct{}), producer: -1,
+		k:        k,
+		rng:      rand.New(rand.NewPCG(k.cfg.seed, 4+uint64(i)<<32)),
+		topic:    rawclient.Topic{Name: fmt.Sprintf("churn-%d", i)},
+		ids:      make(map[[16]byte]struct{}),
+		producer: -1,
 	}
 }
 
@@ -68,7 +71,7 @@ func (t *churn) connection(ctx context.Context, conn *rawclient.Client, stop <-c
 			return ctx.Err()
 		}
 		select {
-		case <-t.c.Violated():
+		case <-t.k.Violated():
 			return nil
 		default:
 		}
@@ -94,7 +97,7 @@ func (t *churn) connection(ctx context.Context, conn *rawclient.Client, stop <-c
 // unexpected reports a violation if err is a non-retriable error code, and returns err.
 func (t *churn) unexpected(err error) error {
 	if code := (*rawclient.CodeError)(nil); errors.As(err, &code) && !retriable(code.Code) {
-		t.c.Violate("%v", err)
+		t.k.Violate("%v", err)
 	}
 	return err
 }
@@ -119,14 +122,14 @@ func (t *churn) create(conn *rawclient.Client) error {
 		return t.unexpected(err)
 	}
 	if _, known := t.ids[topic.ID]; known {
-		t.c.Violate("topic %s reuses an earlier topic ID", topic.Name)
+		t.k.Violate("topic %s reuses an earlier topic ID", topic.Name)
 	}
 	if t.producer == -1 || t.rng.IntN(2) == 0 || time.Since(t.deletedAt) >= producerExpiry {
 		id, epoch, err := conn.InitProducerID()
 		if err != nil {
 			return err // the next attempt finds the topic again
 		}
-		t.c.pool.CheckID(id, epoch)
+		t.k.pool.CheckID(id, epoch)
 		t.producer, t.next = id, 0
 	}
 	t.ids[topic.ID] = struct{}{}
@@ -151,7 +154,7 @@ func (t *churn) write(conn *rawclient.Client) error {
 	case retriable(a.Code):
 		return rawproducer.ErrRetry
 	case a.Code != 0 || a.Base != batch.Offset(t.stored):
-		t.c.Violate("topic %s, producer %d: error code %d %s and offset %d for a valid batch, want offset %d",
+		t.k.Violate("topic %s, producer %d: error code %d %s and offset %d for a valid batch, want offset %d",
 			t.topic.Name, t.producer, a.Code, a.Text, a.Base, t.stored)
 	}
 	t.unacked = nil
@@ -164,7 +167,7 @@ func (t *churn) write(conn *rawclient.Client) error {
 // abandon moves on to deleting the topic after a retry came so late that the producer may have
 // expired and the batch may be stored twice.
 func (t *churn) abandon() {
-	t.c.pool.Late.Add(1)
+	t.k.pool.Late.Add(1)
 	t.unacked, t.producer = nil, -1
 	t.state, t.deletedAt = deleting, time.Now()
 }
@@ -178,8 +181,8 @@ func (t *churn) delete(conn *rawclient.Client) error {
 		return t.unexpected(err)
 	}
 	t.state = absent
-	t.c.stats.topics.Add(1)
-	notify(t.c.deleted)
+	t.k.stats.topics.Add(1)
+	notify(t.k.deleted)
 	return t.check(conn)
 }
 
@@ -198,7 +201,7 @@ func (t *churn) check(conn *rawclient.Client) error {
 func (t *churn) checkAbsent(conn *rawclient.Client) error {
 	if _, err := conn.FindTopic(t.topic.Name); codeOf(err) != codeUnknownTopic {
 		if err == nil {
-			t.c.Violate("deleted topic %s still exists", t.topic.Name)
+			t.k.Violate("deleted topic %s still exists", t.topic.Name)
 		}
 		return t.unexpected(err)
 	}
@@ -208,7 +211,7 @@ func (t *churn) checkAbsent(conn *rawclient.Client) error {
 	raw := rawclient.Plain([]byte("too late")).Bytes()
 	a, err := conn.Produce(topicIDVersion, t.topic, 0, raw)
 	if err == nil && a.Code != codeUnknownTopicID && !retriable(a.Code) {
-		t.c.Violate("deleted topic %s: produce by topic ID got code %d", t.topic.Name, a.Code)
+		t.k.Violate("deleted topic %s: produce by topic ID got code %d", t.topic.Name, a.Code)
 	}
 	return err
 }
@@ -231,7 +234,7 @@ func (t *churn) checkAlive(conn *rawclient.Client) error {
 		return t.unexpected(err)
 	}
 	if found.ID != t.topic.ID {
-		t.c.Violate("topic %s changed its topic ID", t.topic.Name)
+		t.k.Violate("topic %s changed its topic ID", t.topic.Name)
 	}
 	return t.read(conn)
 }
@@ -246,13 +249,13 @@ func (t *churn) read(conn *rawclient.Client) error {
 	for _, b := range log {
 		for _, payload := range b.Records {
 			if v, err := history.ParsePayload(payload); err != nil || v.Number != n {
-				t.c.Violate("topic %s offset %d holds %v, %v", t.topic.Name, n, v, err)
+				t.k.Violate("topic %s offset %d holds %v, %v", t.topic.Name, n, v, err)
 			}
 			n++
 		}
 	}
 	if n != t.stored || int64(end) != t.stored {
-		t.c.Violate("topic %s holds %d records and ends at %d, want %d", t.topic.Name, n, end, t.stored)
+		t.k.Violate("topic %s holds %d records and ends at %d, want %d", t.topic.Name, n, end, t.stored)
 	}
 	return nil
 }

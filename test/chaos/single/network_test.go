@@ -2,19 +2,19 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"os/exec"
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
-// newTestProducer returns a producer whose records have all been sent.
-func newTestProducer(count int64) *producer {
-	p := &producer{c: &chaosTest{cfg: config{seed: 1}}, round: &round{}, client: "test", count: count}
-	for i := range p.round.histories {
-		p.round.histories[i] = history.New()
-	}
+// newClientFixture returns a producer whose records have all been sent.
+func newClientFixture(count int64) *clientProducer {
+	n := newChaosTest(config{fault: "network", seed: 1}, io.Discard).fault.(*networkFault)
+	n.AddTopic(rawclient.Topic{Name: networkTopic}, partitions)
+	p := &clientProducer{n: n, client: "test", count: count}
 	for r := range p.all() {
 		_ = r
 	}
@@ -22,9 +22,9 @@ func newTestProducer(count int64) *producer {
 }
 
 func TestReports(t *testing.T) {
-	report := func(format string) func(*producer) []string {
+	report := func(format string) func(*clientProducer) []string {
 		// one line for each record, with its partition and offset
-		return func(p *producer) (lines []string) {
+		return func(p *clientProducer) (lines []string) {
 			for number, s := range p.sends {
 				lines = append(lines, strings.NewReplacer(
 					"N", fmt.Sprint(number), "P", fmt.Sprint(s.partition), "O", fmt.Sprint(10*number)).Replace(format))
@@ -32,18 +32,18 @@ func TestReports(t *testing.T) {
 			return lines
 		}
 	}
-	kcat := func(p *producer) func(string) error { return (&kcatReports{p: p}).read }
-	sarama := func(p *producer) func(string) error {
+	kcat := func(p *clientProducer) func(string) error { return (&kcatReports{p: p}).read }
+	sarama := func(p *clientProducer) func(string) error {
 		return func(line string) error { return readProgram(p, line) }
 	}
 	const kcatLine = "% Message delivered to partition P (offset O) on broker 1"
-	lines := func(lines ...string) func(*producer) []string {
-		return func(*producer) []string { return lines }
+	lines := func(lines ...string) func(*clientProducer) []string {
+		return func(*clientProducer) []string { return lines }
 	}
 	tests := []struct {
 		name         string
-		reader       func(*producer) func(string) error
-		lines        func(*producer) []string
+		reader       func(*clientProducer) func(string) error
+		lines        func(*clientProducer) []string
 		acknowledged int64
 		withOffset   bool
 		problem      string // part of the error or violation
@@ -53,7 +53,7 @@ func TestReports(t *testing.T) {
 		{"kcat log lines", kcat, lines("% ERROR: connection to broker lost", "%3|FAIL"), 0, false, ""},
 		{"kcat fails a record", kcat, lines("% Delivery failed for message: Local: Timed out"), 0, false, "Local: Timed out"},
 		{"kcat reports an unknown partition", kcat, lines("% Message delivered to partition 3 (offset 1) on broker 1"), 0, false, "no such partition"},
-		{"kcat reports more than was sent", kcat, func(p *producer) []string {
+		{"kcat reports more than was sent", kcat, func(p *clientProducer) []string {
 			return append(report(kcatLine)(p), "% Message delivered to partition 0 (offset 999) on broker 1")
 		}, 20, true, "was not sent"},
 		{"kcat report in an unknown format", kcat, lines("% Message delivered to partition x"), 0, false, "expected integer"},
@@ -66,7 +66,7 @@ func TestReports(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			p := newTestProducer(20)
+			p := newClientFixture(20)
 			read := test.reader(p)
 			var problem []string
 			for _, line := range test.lines(p) {
@@ -74,7 +74,10 @@ func TestReports(t *testing.T) {
 					problem = append(problem, err.Error())
 				}
 			}
-			got := strings.Join(append(problem, p.c.violations...), "\n")
+			if err := p.n.Err(); err != nil {
+				problem = append(problem, err.Error())
+			}
+			got := strings.Join(problem, "\n")
 			if (test.problem == "") != (got == "") || !strings.Contains(got, test.problem) {
 				t.Errorf("errors = %q, want %q", got, test.problem)
 			}
@@ -82,8 +85,8 @@ func TestReports(t *testing.T) {
 				t.Errorf("%d acknowledged, want %d", p.acknowledged, test.acknowledged)
 			}
 			var known int64 // acknowledged in the history, and lost because nothing was read
-			for _, h := range p.round.histories {
-				v := h.Check()
+			for _, partition := range p.n.Partitions {
+				v := partition.History.Check()
 				known += int64(v.Lost)
 			}
 			if known != test.acknowledged {
@@ -112,7 +115,7 @@ func TestRunChildNeverHangs(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			p := newTestProducer(0)
+			p := newClientFixture(0)
 			p.count = 10_000 // more than a pipe holds
 			got := 0
 			err = runChild(cmd, p, output, func(line string) error {
@@ -128,17 +131,5 @@ func TestRunChildNeverHangs(t *testing.T) {
 				t.Error("read nothing")
 			}
 		})
-	}
-}
-
-func TestParseFlags(t *testing.T) {
-	for _, args := range []string{"x", "--records 0", "--duration -1s", "--clients nobody", "--clients kcat,", "--faults 6", "--faults -1", "--faults NaN"} {
-		if _, err := parseFlags(strings.Fields(args)); err == nil {
-			t.Errorf("parseFlags(%q) succeeded, want an error", args)
-		}
-	}
-	cfg, err := parseFlags([]string{"--clients", "kcat,kcat"})
-	if err != nil || cfg.seed == 0 || len(cfg.clients) != 2 || cfg.faults != 1 {
-		t.Errorf("%+v, %v", cfg, err)
 	}
 }
