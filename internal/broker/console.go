@@ -14,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/httpserver"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/httpserver/webui"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -96,13 +96,13 @@ func (b *Broker) Authorize(ctx context.Context, caller *request.Session, action 
 }
 
 // Batching implements api.Node.
-func (b *Broker) Batching(topic string) recordio.Batching {
+func (b *Broker) Batching(topic string) produce.Batching {
 	view := b.core.Node.Topics()
 	t, ok := view.ByName(topic)
 	if !ok {
-		return recordio.Batching{}
+		return produce.Batching{}
 	}
-	return recordio.Batching{
+	return produce.Batching{
 		BytesMax: b.core.Node.BatchBytesMax(t), Unmixed: view.Version() >= metadata.Version3,
 		TopicScope: settings.TopicKeys(t.Settings).AcrossPartitions(),
 	}

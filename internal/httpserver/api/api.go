@@ -28,7 +28,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/search"
 	"github.com/oncemq/oncemq/internal/httpserver/turns"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -47,7 +49,7 @@ type Node interface {
 	// Authorize returns request.ErrDenied or request.ErrUnconfirmed unless the ACLs allow op. action
 	// names the request in the audit log.
 	Authorize(ctx context.Context, caller *request.Session, action string, op acl.Operation, r acl.Resource) error
-	Batching(topic string) recordio.Batching
+	Batching(topic string) produce.Batching
 }
 
 // Config configures an API.
@@ -83,7 +85,9 @@ type API struct {
 	cfg       Config
 	mux       func() *http.ServeMux
 	clients   *pool
-	records   *recordio.Store
+	source    *scan.Source
+	searches  *search.Runner
+	writer    *produce.Writer
 	produce   *producePools
 	downloads *turns.Queue[Owner]
 	// largeRecords counts the bytes of consumed records that exceed a page.
@@ -96,14 +100,24 @@ type API struct {
 
 // New returns an API. It starts nothing. The caller must call Close.
 func New(cfg Config) *API {
-	// The records get nine sixteenths of the memory, and the five queues of bytes the other seven.
+	// Fetched batches get eight sixteenths of the memory, large matches of searches one, and the five
+	// queues of bytes the other seven.
 	part := cmp.Or(cfg.MemoryBytes, MemoryBytesDefault) / 16
+	source := scan.NewSource(cfg.NodeID, 8*part, cfg.Decompressors, cfg.Now)
+
 	a := &API{
-		cfg: cfg, clients: newPool(cfg), produce: &producePools{cfg: cfg, byNode: make(map[int32]*pool)},
-		records: recordio.New(cfg.NodeID, 9*part, cfg.Decompressors, cfg.Node.Batching, cfg.Now), downloads: turns.New[Owner](downloadsMax),
+		cfg:          cfg,
+		clients:      newPool(cfg),
+		produce:      &producePools{cfg: cfg, byNode: make(map[int32]*pool)},
+		source:       source,
+		searches:     search.NewRunner(source, part),
+		writer:       produce.NewWriter(cfg.Node.Batching, cfg.Now),
+		downloads:    turns.New[Owner](downloadsMax),
 		largeRecords: turns.New[Owner](part),
-		smallBodies:  turns.New[Owner](part), largeBodies: turns.New[Owner](2 * part),
-		batches: turns.New[Owner](2 * part), decoding: turns.New[Owner](part),
+		smallBodies:  turns.New[Owner](part),
+		largeBodies:  turns.New[Owner](2 * part),
+		batches:      turns.New[Owner](2 * part),
+		decoding:     turns.New[Owner](part),
 	}
 	a.mux = sync.OnceValue(a.newMux)
 	a.drainer = newDrainer()

@@ -15,6 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/read"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -80,14 +82,14 @@ func consumeRecords(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	from, end := recordio.Resume{Reset: reset, Reserve: c.reserveLargeRecord}, c.api.cfg.Now().Add(q.Wait)
+	from, end := read.Resume{Reset: reset, Reserve: c.reserveLargeRecord}, c.api.cfg.Now().Add(q.Wait)
 	if err := c.withCoordinator(func(admin *adminclient.Client) error { return c.fetchPosition(admin, group, q, &from) }); err != nil {
 		return nil, consumeError(err)
 	}
-	var page *recordio.Consumed
+	var page *read.Consumed
 	q.Wait = end.Sub(c.api.cfg.Now())
-	err = c.poll(&q, func(caller *recordio.Caller) (done bool, err error) {
-		page, err = c.api.records.Consume(c.ctx, caller, q, from)
+	err = c.poll(&q, func(caller *scan.Caller) (done bool, err error) {
+		page, err = read.Consume(c.ctx, c.api.source, caller, q, from)
 		return err == nil && (len(page.Records) > 0 || page.More || page.Incomplete != nil), err
 	})
 	if err != nil {
@@ -107,9 +109,9 @@ func consumeRecords(c *call) (any, error) {
 }
 
 // offsetReset parses the parameter auto_offset_reset.
-func (c *call) offsetReset() (recordio.OffsetReset, error) {
+func (c *call) offsetReset() (read.OffsetReset, error) {
 	text := c.query.Get("auto_offset_reset")
-	reset, ok := map[string]recordio.OffsetReset{"earliest": recordio.ResetEarliest, "latest": recordio.ResetLatest, "none": recordio.ResetNone}[text]
+	reset, ok := map[string]read.OffsetReset{"earliest": read.ResetEarliest, "latest": read.ResetLatest, "none": read.ResetNone}[text]
 	if !ok && c.query.Has("auto_offset_reset") {
 		return reset, badRequest("invalid value %.100q for auto_offset_reset: must be earliest, latest or none", text)
 	}
@@ -118,14 +120,14 @@ func (c *call) offsetReset() (recordio.OffsetReset, error) {
 
 // fetchPosition sets the topic ID and the committed offsets of from. It gets the ID first, so that
 // no offset of a deleted topic is applied to a new one.
-func (c *call) fetchPosition(admin *adminclient.Client, group string, q recordio.Query, from *recordio.Resume) error {
+func (c *call) fetchPosition(admin *adminclient.Client, group string, q read.Query, from *read.Resume) error {
 	topic, err := c.consumedTopic(kmsg.Fetch, q.Topic)
 	if err != nil {
 		return err
 	}
 	var partitions []int32
 	for _, p := range topic.Partitions {
-		if q.Partition == recordio.AllPartitions || q.Partition == p.Partition {
+		if q.Partition == scan.AllPartitions || q.Partition == p.Partition {
 			partitions = append(partitions, p.Partition)
 		}
 	}
@@ -160,7 +162,7 @@ func (c *call) reserveLargeRecord(bytes int64) error {
 
 // writeConsumed streams a page. The commit follows the records, so a response that was cut off has
 // none. It fails only before it has written anything.
-func writeConsumed(w http.ResponseWriter, page *recordio.Consumed, commit offsetCommit) error {
+func writeConsumed(w http.ResponseWriter, page *read.Consumed, commit offsetCommit) error {
 	rest, err := json.Marshal(struct {
 		Commit   offsetCommit `json:"commit"`
 		More     bool         `json:"more"`
@@ -190,9 +192,9 @@ func consumeError(err error) error {
 		return newError(http.StatusConflict, kerr.NonEmptyGroup.Message, "%v", err)
 	case errors.Is(err, adminclient.ErrPendingOffset):
 		return newError(http.StatusServiceUnavailable, kerr.UnstableOffsetCommit.Message, "%v", err)
-	case errors.Is(err, recordio.ErrNoOffset):
+	case errors.Is(err, read.ErrNoOffset):
 		return newError(http.StatusConflict, "NO_OFFSET_FOR_PARTITION", "%v", err)
-	case errors.Is(err, recordio.ErrOutOfRange):
+	case errors.Is(err, read.ErrOutOfRange):
 		return newError(http.StatusConflict, kerr.OffsetOutOfRange.Message, "%v; reset the group, or pass auto_offset_reset=earliest", err)
 	case errors.Is(err, kerr.UnknownTopicID):
 		err = recordio.ErrRecreated

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 )
 
 type consumedPage struct {
@@ -314,7 +314,7 @@ func TestConsumeReturnsWholeRecordsOfAnySize(t *testing.T) {
 		{Value: []byte("last"), Headers: slices.Repeat([]kgo.RecordHeader{{Key: "h", Value: []byte{}}}, 100)},
 	}
 	s.c.sendBatches(t, s.topic, sent)
-	var got []recordio.Preview
+	var got []render.Preview
 	var sizes []int
 	for _, page := range s.drain("") {
 		got, sizes = append(got, page.Records...), append(sizes, len(page.Records))
@@ -325,7 +325,7 @@ func TestConsumeReturnsWholeRecordsOfAnySize(t *testing.T) {
 	same := func(a, b []byte) bool { return bytes.Equal(a, b) && (a == nil) == (b == nil) }
 	for i, r := range got {
 		if !same(r.Key, sent[i].Key) || !same(r.Value, sent[i].Value) || r.Offset != int64(i) || r.Timestamp != sent[i].Timestamp.UnixMilli() ||
-			!slices.EqualFunc(r.Headers, sent[i].Headers, func(a recordio.Header, b kgo.RecordHeader) bool {
+			!slices.EqualFunc(r.Headers, sent[i].Headers, func(a render.Header, b kgo.RecordHeader) bool {
 				return string(a.Name) == b.Key && same(a.Value, b.Value)
 			}) {
 			t.Errorf("record %d differs: %.300s", i, asJSON(t, r))

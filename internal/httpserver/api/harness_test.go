@@ -22,7 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -47,7 +47,7 @@ type cluster struct {
 	url   string // of the API
 	http  *http.Client
 	// batching, if set, replaces that of the node.
-	batching atomic.Pointer[recordio.Batching]
+	batching atomic.Pointer[produce.Batching]
 }
 
 var (
@@ -150,7 +150,7 @@ func (c *cluster) Authorize(ctx context.Context, s *request.Session, action stri
 	return c.nodes[0].Authorize(ctx, s, action, op, r)
 }
 
-func (c *cluster) Batching(topic string) recordio.Batching {
+func (c *cluster) Batching(topic string) produce.Batching {
 	return *cmp.Or(c.batching.Load(), new(c.nodes[0].Batching(topic)))
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/httpserver/turns"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/security"
@@ -32,8 +32,8 @@ const (
 	dialTimeout = time.Second
 )
 
-func identityOf(s *request.Session) recordio.Identity {
-	return recordio.Identity{Principal: string(s.Principal), Address: s.Address, Login: s.Login}
+func identityOf(s *request.Session) produce.Identity {
+	return produce.Identity{Principal: string(s.Principal), Address: s.Address, Login: s.Login}
 }
 
 // Owner identifies the callers that have one share of each limit.
@@ -66,7 +66,7 @@ type pool struct {
 
 type pooledClient struct {
 	*kgo.Client
-	caller recordio.Identity
+	caller produce.Identity
 	idle   *time.Timer // nil while a request has the client
 }
 
@@ -178,7 +178,7 @@ func (p *pool) close() {
 	}
 }
 
-// producePools has a pool for each argument of recordio.Caller.Borrow, so that records wait neither
+// producePools has a pool for each argument of produce.Caller.Borrow, so that records wait neither
 // for other requests nor for a frozen node that does not lead their partition.
 type producePools struct {
 	cfg Config
@@ -187,7 +187,7 @@ type producePools struct {
 	byNode map[int32]*pool // nil once closed
 }
 
-// borrow is recordio.Caller.Borrow.
+// borrow is produce.Caller.Borrow.
 func (ps *producePools) borrow(ctx context.Context, caller *request.Session, node int32) (kmsg.Requestor, func(), error) {
 	p := ps.of(node)
 	if p == nil {
@@ -205,7 +205,7 @@ func (ps *producePools) of(node int32) *pool {
 	defer ps.mu.Unlock()
 	if ps.byNode != nil && ps.byNode[node] == nil {
 		cfg := ps.cfg
-		if node != recordio.ForMetadata {
+		if node != produce.ForMetadata {
 			cfg.Seed = request.NodeAddress(node)
 		}
 		ps.byNode[node] = newPool(cfg)

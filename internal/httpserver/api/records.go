@@ -10,6 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -26,12 +28,17 @@ func recordRoutes() []route {
 	}
 }
 
-func (c *call) recordCaller() *recordio.Caller {
-	return &recordio.Caller{
+func (c *call) produceCaller() *produce.Caller {
+	return &produce.Caller{
 		Identity: identityOf(c.caller),
 		Borrow: func(ctx context.Context, node int32) (kmsg.Requestor, func(), error) {
 			return c.api.produce.borrow(ctx, c.caller, node)
 		},
+	}
+}
+
+func (c *call) scanCaller() *scan.Caller {
+	return &scan.Caller{
 		Dial: func(ctx context.Context, node int32) (net.Conn, error) {
 			conn, err := c.api.cfg.Dial(ctx, c.caller, request.NodeAddress(node))
 			if err != nil {
@@ -50,24 +57,24 @@ func nameReadRight(topic string, err error) error {
 	return err
 }
 
-// recordError gives the errors of package recordio their status. A status that curl --retry retries
-// is used only where a retry can succeed.
+// recordError gives the errors of reading and writing records their status. A status that
+// curl --retry retries is used only where a retry can succeed.
 func recordError(err error) error {
 	for _, e := range []struct {
 		err    error
 		status int
 		code   string
 	}{
-		{recordio.ErrOutcomeUnknown, http.StatusGatewayTimeout, codeOutcomeUnknown}, // it may wrap any other
-		{recordio.ErrNotStored, http.StatusServiceUnavailable, "NOT_STORED"},
-		{recordio.ErrKeyIgnored, http.StatusUnprocessableEntity, "IDEMPOTENCY_KEY_IGNORED"},
-		{recordio.ErrKeyConflict, http.StatusUnprocessableEntity, "IDEMPOTENCY_KEY_CONFLICT"},
+		{produce.ErrOutcomeUnknown, http.StatusGatewayTimeout, codeOutcomeUnknown}, // it may wrap any other
+		{produce.ErrNotStored, http.StatusServiceUnavailable, "NOT_STORED"},
+		{produce.ErrKeyIgnored, http.StatusUnprocessableEntity, "IDEMPOTENCY_KEY_IGNORED"},
+		{produce.ErrKeyConflict, http.StatusUnprocessableEntity, "IDEMPOTENCY_KEY_CONFLICT"},
 		{recordio.ErrNoTopic, http.StatusNotFound, kerr.UnknownTopicOrPartition.Message},
 		{recordio.ErrNoPartition, http.StatusNotFound, kerr.UnknownTopicOrPartition.Message},
 		{recordio.ErrRecreated, http.StatusConflict, kerr.UnknownTopicID.Message},
-		{recordio.ErrNoRecord, http.StatusNotFound, "RECORD_NOT_FOUND"},
-		{recordio.ErrUnreadable, http.StatusUnprocessableEntity, kerr.CorruptMessage.Message},
-		{recordio.ErrUnavailable, http.StatusServiceUnavailable, kerr.LeaderNotAvailable.Message},
+		{scan.ErrNoRecord, http.StatusNotFound, "RECORD_NOT_FOUND"},
+		{scan.ErrUnreadable, http.StatusUnprocessableEntity, kerr.CorruptMessage.Message},
+		{scan.ErrUnavailable, http.StatusServiceUnavailable, kerr.LeaderNotAvailable.Message},
 	} {
 		if errors.Is(err, e.err) {
 			return newError(e.status, e.code, "%v", err)

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -43,7 +43,7 @@ func produceBatch(c *call) (any, error) {
 		return nil, err
 	}
 	began := c.api.cfg.Now()
-	results, err := c.api.records.Produce(c.ctx, c.recordCaller(), topic, records)
+	results, err := c.api.writer.Produce(c.ctx, c.produceCaller(), topic, records)
 	if err != nil {
 		return nil, recordError(err)
 	}
@@ -62,7 +62,7 @@ func produceBatch(c *call) (any, error) {
 }
 
 // tooSlowAdvice returns summary.tooSlow.
-func tooSlowAdvice(batching recordio.Batching) string {
+func tooSlowAdvice(batching produce.Batching) string {
 	advice := fmt.Sprintf("the batch did not finish within %v, and all of it would take as long again: "+
 		"send only the failed records, or smaller batches", requestTimeout)
 	if !batching.Unmixed {
@@ -72,7 +72,7 @@ func tooSlowAdvice(batching recordio.Batching) string {
 }
 
 // readBatch returns the records in the body, and reserves their memory until the call ends.
-func (c *call) readBatch() ([]recordio.Record, error) {
+func (c *call) readBatch() ([]produce.Record, error) {
 	kind, err := c.mediaType(jsonType, linesType, "application/jsonl")
 	if err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func (c *call) readBatch() ([]recordio.Record, error) {
 	if body, err = toUTF8(body); err != nil {
 		return nil, err
 	}
-	d := batchDecoder{records: make([]recordio.Record, 0, records)}
+	d := batchDecoder{records: make([]produce.Record, 0, records)}
 	if kind == jsonType {
 		err = d.object(body)
 	} else {
@@ -122,7 +122,7 @@ type summary struct {
 	tooSlow string
 }
 
-func summarize(results []recordio.Result) (s summary) {
+func summarize(results []produce.Result) (s summary) {
 	for i := range results {
 		switch r := &results[i]; {
 		case r.Err != nil:
@@ -131,11 +131,11 @@ func summarize(results []recordio.Result) (s summary) {
 				s.firstFailure = i
 			}
 			switch {
-			case errors.Is(r.Err, recordio.ErrOutcomeUnknown):
+			case errors.Is(r.Err, produce.ErrOutcomeUnknown):
 				s.unknown = true
 				s.unprotected = s.unprotected || !r.Deduplicated
 				s.unfinished++
-			case errors.Is(r.Err, recordio.ErrNotStored):
+			case errors.Is(r.Err, produce.ErrNotStored):
 				s.notStored = true
 				s.unfinished++
 			}
@@ -186,7 +186,7 @@ func (s summary) appendCounts(dst []byte) []byte {
 }
 
 // writeResults sends the response to a batch.
-func writeResults(w http.ResponseWriter, topic string, s summary, results []recordio.Result) {
+func writeResults(w http.ResponseWriter, topic string, s summary, results []produce.Result) {
 	out := []byte("{")
 	if s.failed > 0 {
 		message := fmt.Sprintf("%d of %d records failed, the first at index %d: %v", s.failed, len(results), s.firstFailure, results[s.firstFailure].Err)
@@ -223,7 +223,7 @@ func writeResults(w http.ResponseWriter, topic string, s summary, results []reco
 }
 
 // appendStored is a fast path for appendJSON of r.Stored.
-func appendStored(dst, quotedTopic []byte, r *recordio.Result) []byte {
+func appendStored(dst, quotedTopic []byte, r *produce.Result) []byte {
 	dst = append(append(dst, `{"topic":`...), quotedTopic...)
 	dst = strconv.AppendInt(append(dst, `,"partition":`...), int64(r.Partition), 10)
 	if dst = append(dst, `,"offset":`...); r.Offset >= 0 {

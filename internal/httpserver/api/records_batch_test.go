@@ -17,7 +17,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -64,7 +64,7 @@ func (c *lossyConn) Read(b []byte) (int, error) {
 
 // checkMixedRequests posts all kinds of records at once. With lossy, the first response to each
 // batch is lost.
-func checkMixedRequests(t *testing.T, topic string, batching *recordio.Batching, lossy bool) {
+func checkMixedRequests(t *testing.T, topic string, batching *produce.Batching, lossy bool) {
 	base := shared(t)
 	base.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.conflict=reject", "max.message.bytes=4000")
 	for i := range 5 {
@@ -111,7 +111,7 @@ func checkMixedRequests(t *testing.T, topic string, batching *recordio.Batching,
 
 func TestConcurrentRequestsHaveTheirOwnOutcomes(t *testing.T) {
 	t.Parallel()
-	for name, batching := range map[string]*recordio.Batching{
+	for name, batching := range map[string]*produce.Batching{
 		"shared": nil, "lossy": nil, "version-2": {BytesMax: 4000}, "stale-limit": {BytesMax: 1 << 20, Unmixed: true},
 	} {
 		t.Run(name, func(t *testing.T) { checkMixedRequests(t, "outcomes-"+name, batching, name == "lossy") })

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/base/textfile"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 )
 
@@ -20,7 +20,7 @@ var errNotAnObject = errors.New("a record must be a JSON object")
 
 // decodeRecord sets r from a JSON object that has passed recordjson.CheckText. It defines what a
 // record is, and explains why a text is none.
-func decodeRecord(text []byte, r *recordio.Record) error {
+func decodeRecord(text []byte, r *produce.Record) error {
 	if !bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
 		return errNotAnObject
 	}
@@ -33,7 +33,7 @@ func decodeRecord(text []byte, r *recordio.Record) error {
 		IdempotencyKey *string         `json:"idempotency_key"`
 	}{Key: []byte("null")}
 	err := unmarshalStrict(text, &fields)
-	*r = recordio.Record{Partition: fields.Partition}
+	*r = produce.Record{Partition: fields.Partition}
 	switch {
 	case err != nil && strings.HasPrefix(err.Error(), "unknown field"): // package json has no type for it
 		return fmt.Errorf(`%.200w: put your data in "value"; the other fields are "key", "headers", "partition" and, in a batch, "idempotency_key"`, err)
@@ -77,12 +77,12 @@ func invalidRecord(place string, err error) error {
 
 // batchDecoder collects the records of a batch, which may alias its text.
 type batchDecoder struct {
-	records []recordio.Record
+	records []produce.Record
 	headers int
 }
 
 // add appends a record within the limits.
-func (d *batchDecoder) add(r *recordio.Record) error {
+func (d *batchDecoder) add(r *produce.Record) error {
 	d.headers += len(r.Headers)
 	switch {
 	case len(d.records) == batchRecordsMax:
@@ -95,7 +95,7 @@ func (d *batchDecoder) add(r *recordio.Record) error {
 }
 
 // decodeChecked is decodeRecord for a text that has not been checked.
-func decodeChecked(text []byte, r *recordio.Record) error {
+func decodeChecked(text []byte, r *produce.Record) error {
 	if err := recordjson.CheckText(text); err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func decodeChecked(text []byte, r *recordio.Record) error {
 }
 
 // decodeFirst decodes the record at the start of text, and returns its length.
-func decodeFirst(text []byte, r *recordio.Record) (int, error) {
+func decodeFirst(text []byte, r *produce.Record) (int, error) {
 	if size := scanRecord(text, r); size > 0 {
 		return size, nil
 	}
@@ -120,7 +120,7 @@ func (d *batchDecoder) lines(text []byte) error {
 	if !bytes.Contains(text, end) {
 		end = []byte("\r")
 	}
-	var r recordio.Record
+	var r produce.Record
 	number := 0
 	for line := range bytes.SplitSeq(text, end) {
 		// Files that were joined have a byte order mark at the start of each.
@@ -168,7 +168,7 @@ func (d *batchDecoder) object(text []byte) error {
 		line := 1 + bytes.Count(text[:len(text)-len(at)], []byte("\n"))
 		return invalidRecord(fmt.Sprintf("records[%d] on line %d: ", len(d.records), line), err)
 	}
-	var r recordio.Record
+	var r produce.Record
 	for {
 		if after, ended := cutTokens(rest, "]"); ended {
 			if after, ok = cutTokens(after, "}"); !ok || len(after) > 0 {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -27,7 +27,7 @@ func produceRecord(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	topic, records := c.r.PathValue("topic"), make([]recordio.Record, 1)
+	topic, records := c.r.PathValue("topic"), make([]produce.Record, 1)
 	if err := c.authorize(kmsg.Produce, acl.Write, acl.Topic(topic)); err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func produceRecord(c *call) (any, error) {
 	if key != "" {
 		records[0].IdempotencyKey = []byte(key)
 	}
-	results, err := c.api.records.Produce(c.ctx, c.recordCaller(), topic, records)
+	results, err := c.api.writer.Produce(c.ctx, c.produceCaller(), topic, records)
 	if err == nil {
 		err = results[0].Err
 	}

@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/read"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 )
 
 const (
@@ -24,9 +26,9 @@ func readRecords(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	var page *recordio.Page
-	err = c.poll(&q, func(caller *recordio.Caller) (done bool, err error) {
-		if page, err = c.api.records.Read(c.ctx, caller, q); err != nil {
+	var page *read.Page
+	err = c.poll(&q, func(caller *scan.Caller) (done bool, err error) {
+		if page, err = read.Previews(c.ctx, c.api.source, caller, q); err != nil {
 			return false, err
 		}
 		q.Cursor = page.Cursor
@@ -36,24 +38,24 @@ func readRecords(c *call) (any, error) {
 		return nil, recordError(nameReadRight(q.Topic, err))
 	}
 	return struct {
-		Records  []*recordio.Preview `json:"records"`
-		Cursor   string              `json:"cursor"`
-		More     bool                `json:"more"`
-		Warnings []string            `json:"warnings,omitempty"`
+		Records  []*render.Preview `json:"records"`
+		Cursor   string            `json:"cursor"`
+		More     bool              `json:"more"`
+		Warnings []string          `json:"warnings,omitempty"`
 	}{page.Records, page.Cursor.String(), page.More, warnings(page.Incomplete)}, nil
 }
 
 // poll calls read until that is done or q.Wait has passed, and keeps q.Wait at what is left. While
 // other requests wait for a Kafka client, it waits without one. A stopping node ends the wait.
-func (c *call) poll(q *recordio.Query, read func(*recordio.Caller) (done bool, err error)) error {
-	caller, end := c.recordCaller(), c.api.cfg.Now().Add(q.Wait)
+func (c *call) poll(q *read.Query, attempt func(*scan.Caller) (done bool, err error)) error {
+	caller, end := c.scanCaller(), c.api.cfg.Now().Add(q.Wait)
 	yield := func() bool { return c.api.drainer.stopping() || c.api.clients.turns.Contended() }
 	for {
 		if err := c.awaitClient(); err != nil {
 			return err
 		}
 		caller.Client, q.Wait, q.Yield = c.admin(), end.Sub(c.api.cfg.Now()), yield
-		done, err := read(caller)
+		done, err := attempt(caller)
 		left := end.Sub(c.api.cfg.Now())
 		if err != nil || done || left <= 0 || c.api.drainer.stopping() {
 			return err
@@ -67,15 +69,15 @@ func (c *call) poll(q *recordio.Query, read func(*recordio.Caller) (done bool, e
 	}
 }
 
-func (c *call) recordQuery() (q recordio.Query, err error) {
-	partition, partitionErr := c.intParam("partition", recordio.AllPartitions, 0, math.MaxInt32)
-	limit, limitErr := c.intParam("limit", limitDefault, 1, recordio.RecordsMax)
+func (c *call) recordQuery() (q read.Query, err error) {
+	partition, partitionErr := c.intParam("partition", scan.AllPartitions, 0, math.MaxInt32)
+	limit, limitErr := c.intParam("limit", limitDefault, 1, scan.RecordsMax)
 	wait, waitErr := c.intParam("wait_ms", 0, 0, waitMillisMax)
 	uncommitted, isolationErr := c.readsUncommitted()
 	if err := cmp.Or(partitionErr, limitErr, waitErr, isolationErr); err != nil {
 		return q, err
 	}
-	q = recordio.Query{Topic: c.r.PathValue("topic"), Partition: int32(partition), Limit: int(limit), Wait: time.Duration(wait) * time.Millisecond}
+	q = read.Query{Topic: c.r.PathValue("topic"), Partition: int32(partition), Limit: int(limit), Wait: time.Duration(wait) * time.Millisecond}
 	q.Uncommitted, q.Schemas = uncommitted, c.api.cfg.Schemas
 	switch {
 	case c.query.Has("cursor") && c.query.Has("from"):
@@ -83,7 +85,7 @@ func (c *call) recordQuery() (q recordio.Query, err error) {
 	case c.query.Has("from"):
 		q.Start, err = recordStart(c.query.Get("from"), c.api.cfg.Now())
 	case c.query.Has("cursor"):
-		if q.Cursor, err = recordio.ParseCursor(c.query.Get("cursor")); err == nil && c.query.Has("partition") && q.Cursor.Partition() != q.Partition {
+		if q.Cursor, err = read.ParseCursor(c.query.Get("cursor")); err == nil && c.query.Has("partition") && q.Cursor.Partition() != q.Partition {
 			err = errors.New("the cursor belongs to another selection of partitions")
 		}
 	}
@@ -103,24 +105,24 @@ func (c *call) readsUncommitted() (bool, error) {
 }
 
 // recordStart parses the parameter from.
-func recordStart(text string, now time.Time) (recordio.Start, error) {
+func recordStart(text string, now time.Time) (scan.Start, error) {
 	if text == "start" {
-		return recordio.Start{Kind: recordio.StartFirst}, nil
+		return scan.Start{Kind: scan.StartFirst}, nil
 	}
 	// The plus sign of a zone arrives as a space unless the client has escaped it.
 	r, err := offsetspec.ParseStart(strings.ReplaceAll(text, " ", "+"), now)
 	offset, named := r.Offset()
 	last, fromEnd := r.Last()
 	switch {
-	case err != nil || last > recordio.RecordsMax:
-		return recordio.Start{}, fmt.Errorf("invalid value %.100q for from: must be start, end, an offset, -N for the last N records (at most %d), "+
-			"or s@TIME with Unix milliseconds, RFC 3339 or a duration such as -15m or -1d", text, recordio.RecordsMax)
+	case err != nil || last > scan.RecordsMax:
+		return scan.Start{}, fmt.Errorf("invalid value %.100q for from: must be start, end, an offset, -N for the last N records (at most %d), "+
+			"or s@TIME with Unix milliseconds, RFC 3339 or a duration such as -15m or -1d", text, scan.RecordsMax)
 	case named:
-		return recordio.Start{Kind: recordio.StartOffset, N: offset}, nil
+		return scan.Start{Kind: scan.StartOffset, N: offset}, nil
 	case fromEnd:
-		return recordio.Start{Kind: recordio.StartLast, N: last}, nil
+		return scan.Start{Kind: scan.StartLast, N: last}, nil
 	case !r.From.IsZero():
-		return recordio.Start{Kind: recordio.StartTime, N: max(r.From.UnixMilli(), 0)}, nil
+		return scan.Start{Kind: scan.StartTime, N: max(r.From.UnixMilli(), 0)}, nil
 	}
-	return recordio.Start{Kind: recordio.StartFirst}, nil
+	return scan.Start{Kind: scan.StartFirst}, nil
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 )
 
 // expiringContext reaches its deadline when it is canceled.
@@ -47,7 +47,7 @@ func TestBatchThatRunsOutOfTimeSaysHowToContinue(t *testing.T) {
 			}
 			return nil
 		})
-		c.batching.Store(&recordio.Batching{BytesMax: 4000})
+		c.batching.Store(&produce.Batching{BytesMax: 4000})
 		status, b := c.callBatch(expiringContext{ctx}, t, topic, lines...)
 		expire()
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 )
 
@@ -25,8 +25,8 @@ const scanDepthMax = 64
 
 // scanRecord sets r from the JSON object at the start of text, and returns the object's length. It
 // returns 0 to leave the record to decodeRecord. r may alias text.
-func scanRecord(text []byte, r *recordio.Record) int {
-	*r = recordio.Record{}
+func scanRecord(text []byte, r *produce.Record) int {
+	*r = produce.Record{}
 	var hasValue bool
 	end := skipObject(text, 0, 0, func(name, value []byte) (ok bool) {
 		switch string(name) {

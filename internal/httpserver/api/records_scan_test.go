@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 )
 
 // ordinaryRecords must take the fast path.
@@ -23,7 +23,7 @@ var ordinaryRecords = []string{
 
 // checkScan fails if the fast path accepts a record that decodeRecord rejects or reads differently.
 func checkScan(t *testing.T, text []byte) (accepted bool) {
-	var fast, plain recordio.Record
+	var fast, plain produce.Record
 	size := scanRecord(text, &fast)
 	if size > 0 {
 		if err := decodeChecked(text[:size], &plain); err != nil || !reflect.DeepEqual(fast, plain) {
@@ -62,7 +62,7 @@ func TestScanAgreesWithDecodeAfterAnyChangeOfOneByte(t *testing.T) {
 }
 
 func TestAppendStoredAgreesWithMarshal(t *testing.T) {
-	for _, r := range []recordio.Result{{}, {Offset: -1, Partition: 7, Duplicate: true}, {Offset: 1 << 62, Duplicate: true, Conflict: true}} {
+	for _, r := range []produce.Result{{}, {Offset: -1, Partition: 7, Duplicate: true}, {Offset: 1 << 62, Duplicate: true, Conflict: true}} {
 		if got, want := appendStored(nil, []byte(`"t"`), &r), appendJSON(nil, r.Stored("t")); !bytes.Equal(got, want) {
 			t.Errorf("got %s, want %s", got, want)
 		}
@@ -71,9 +71,9 @@ func TestAppendStoredAgreesWithMarshal(t *testing.T) {
 
 // Each case is run on the fast path and the plain one.
 func BenchmarkRecordJSON(b *testing.B) {
-	var r recordio.Record
+	var r produce.Record
 	var out []byte
-	result, topic := &recordio.Result{Offset: 1234567}, []byte(`"payments"`)
+	result, topic := &produce.Result{Offset: 1234567}, []byte(`"payments"`)
 	run := func(name string, f func()) {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/testutil/fakeregistry"
 )
@@ -26,7 +26,7 @@ func withRegistry(t *testing.T) (*cluster, *fakeregistry.Registry) {
 	return newSearchAPI(t, schemas).cluster, registry
 }
 
-func describeDecoded(d *recordio.Decoded) string {
+func describeDecoded(d *render.Decoded) string {
 	switch {
 	case d == nil:
 		return "absent"
@@ -47,7 +47,7 @@ func TestRecordsAreDecodedInPreviewsDownloadsAndGroups(t *testing.T) {
 	})
 	text := payment.Decoded()
 	want := []string{"3 json " + text + ", 1 avro " + text, "absent, 2 protobuf " + text, "absent, absent", "absent, absent", "absent, 1 error", "absent, 999999 error"}
-	for route, records := range map[string][]recordio.Preview{"topic": c.readAll(t, s.topic, 100), "group": s.read("decode=true").Records} {
+	for route, records := range map[string][]render.Preview{"topic": c.readAll(t, s.topic, 100), "group": s.read("decode=true").Records} {
 		var got []string
 		for _, r := range records {
 			got = append(got, describeDecoded(r.DecodedKey)+", "+describeDecoded(r.DecodedValue))
@@ -94,12 +94,12 @@ func TestDecodedTextCountsTowardAPage(t *testing.T) {
 		t.Errorf("%d previews of 8 KiB, more = %v, the first: %.200s", len(page.Records), page.More, asJSON(t, page.Records[0]))
 	}
 	previews := c.readAll(t, s.topic, 1000)
-	var consumed []recordio.Preview
+	var consumed []render.Preview
 	pages := s.drain("limit=1000&decode=true")
 	for _, page := range pages {
 		consumed = append(consumed, page.Records...)
 	}
-	for _, records := range [][]recordio.Preview{previews, consumed} {
+	for _, records := range [][]render.Preview{previews, consumed} {
 		if len(records) != 142 || records[141].Offset != 141 {
 			t.Fatalf("%d records, want each of 142 once", len(records))
 		}

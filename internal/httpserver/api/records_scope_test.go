@@ -12,7 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -73,7 +73,7 @@ func TestDuplicateOnANodeThatNamesNoOriginals(t *testing.T) {
 	t.Parallel()
 	const topic, unmixedTag = "originals-old", 20306
 	c := shared(t).withOldNode2(t, kmsg.Produce, unmixedTag)
-	c.batching.Store(&recordio.Batching{BytesMax: 4000})
+	c.batching.Store(&produce.Batching{BytesMax: 4000})
 	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header")
 	c.wantOriginal(t, topic, `{"value":1}`, "a", "new")
 	const want = `{"topic":"originals-old","partition":0,"offset":0,"duplicate":true,"conflict_unknown":true}`
@@ -153,7 +153,7 @@ func TestHeaderMatchThatChangesDuringARequestIsFollowed(t *testing.T) {
 		}
 		return nil
 	})
-	c.batching.Store(&recordio.Batching{BytesMax: 4000}) // so that no second batch asks for the original
+	c.batching.Store(&produce.Batching{BytesMax: 4000}) // so that no second batch asks for the original
 	if got := c.post(t.Context(), topic, `{"value":2,"headers":{"Idempotency-Key":"a"}}`, "").describe(); got != "0@0 conflict" {
 		t.Errorf("outcome = %s, want 0@0 conflict", got)
 	}

@@ -19,6 +19,9 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/search"
 	"github.com/oncemq/oncemq/internal/kafka/recordfilter"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -26,7 +29,7 @@ import (
 
 // searchDownloadShare is how many of downloadsMax the download of a search counts for. It holds more
 // memory than that of a value.
-const searchDownloadShare = downloadsMax / recordio.MatchDownloadsMax
+const searchDownloadShare = downloadsMax / search.MatchDownloadsMax
 
 func searchRoutes() []route {
 	params := []string{"key", "header", "text", "field", "partition", "from", "to", "isolation_level"}
@@ -37,7 +40,7 @@ func searchRoutes() []route {
 }
 
 func searchRecords(c *call) (any, error) {
-	limit, err := c.intParam("limit", limitDefault, 1, recordio.RecordsMax)
+	limit, err := c.intParam("limit", limitDefault, 1, scan.RecordsMax)
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +51,7 @@ func searchRecords(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	page, err := c.api.records.Search(c.ctx, c.recordCaller(), q, c.query.Get("cursor"), int(limit))
+	page, err := c.api.searches.Search(c.ctx, c.scanCaller(), q, c.query.Get("cursor"), int(limit))
 	if err != nil {
 		return nil, searchError(err)
 	}
@@ -57,13 +60,13 @@ func searchRecords(c *call) (any, error) {
 		cursor = &page.Cursor
 	}
 	return struct {
-		Records      []*recordio.Preview `json:"records"`
-		Cursor       *string             `json:"cursor"`
-		Progress     recordio.Progress   `json:"progress"`
-		ScannedBytes int64               `json:"scanned_bytes"`
-		Unexamined   int64               `json:"unexamined"`
-		Warnings     []string            `json:"warnings,omitempty"`
-		Delays       []string            `json:"delays,omitempty"`
+		Records      []*render.Preview `json:"records"`
+		Cursor       *string           `json:"cursor"`
+		Progress     search.Progress   `json:"progress"`
+		ScannedBytes int64             `json:"scanned_bytes"`
+		Unexamined   int64             `json:"unexamined"`
+		Warnings     []string          `json:"warnings,omitempty"`
+		Delays       []string          `json:"delays,omitempty"`
 	}{page.Records, cursor, page.Progress, page.ScannedBytes, page.Unexamined, warnings(page.Skipped), warnings(page.Delayed)}, nil
 }
 
@@ -80,7 +83,7 @@ func downloadMatches(c *call) (any, error) {
 	defer cancel()
 	defer context.AfterFunc(c.api.drainer.waiting, cancel)()
 	w, begun := flushingWriter{downloadWriter{c, ctx}}, false
-	found, err := c.api.records.CopyMatches(ctx, c.recordCaller(), q, func() io.Writer {
+	found, err := c.api.searches.CopyMatches(ctx, c.scanCaller(), q, func() io.Writer {
 		begun = true
 		c.w.Header().Set("Content-Type", "application/x-ndjson")
 		c.w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="%s-matches.jsonl"`, q.Topic))
@@ -121,22 +124,22 @@ func (f flushingWriter) Write(b []byte) (int, error) {
 
 // search parses the parameters that both routes have, and checks the caller's right. Without that
 // check, an empty range would be searched without a fetch, and so without READ.
-func (c *call) search() (q recordio.Search, err error) {
-	partition, partitionErr := c.intParam("partition", recordio.AllPartitions, 0, math.MaxInt32)
+func (c *call) search() (q search.Query, err error) {
+	partition, partitionErr := c.intParam("partition", scan.AllPartitions, 0, math.MaxInt32)
 	uncommitted, isolationErr := c.readsUncommitted()
-	from, fromErr := c.position("from", recordio.Start{Kind: recordio.StartFirst})
-	to, toErr := c.position("to", recordio.ToEnd)
+	from, fromErr := c.position("from", scan.Start{Kind: scan.StartFirst})
+	to, toErr := c.position("to", search.ToEnd)
 	if err := cmp.Or(partitionErr, isolationErr, fromErr, toErr); err != nil {
 		return q, err
 	}
-	if from.Kind == to.Kind && from.Kind != recordio.StartLast && from.N > to.N {
+	if from.Kind == to.Kind && from.Kind != scan.StartLast && from.N > to.N {
 		return q, badRequest("from is after to")
 	}
 	spec := recordfilter.Spec{Headers: c.query["header"], Fields: c.query["field"], Text: c.query.Get("text")}
 	if c.query.Has("key") {
 		spec.Key = new(c.query.Get("key"))
 	}
-	q = recordio.Search{Topic: c.r.PathValue("topic"), Partition: int32(partition), From: from, To: to, Uncommitted: uncommitted, Owner: OwnerOf(c.caller)}
+	q = search.Query{Topic: c.r.PathValue("topic"), Partition: int32(partition), From: from, To: to, Uncommitted: uncommitted, Owner: OwnerOf(c.caller)}
 	q.Schemas = c.api.cfg.Schemas
 	if q.Filter, err = recordfilter.New(spec, q.Schemas); err != nil {
 		return q, badRequest("%v", err)
@@ -157,7 +160,7 @@ func (c *call) search() (q recordio.Search, err error) {
 }
 
 // position returns a parameter that is a Position, or fallback if it is absent.
-func (c *call) position(name string, fallback recordio.Start) (recordio.Start, error) {
+func (c *call) position(name string, fallback scan.Start) (scan.Start, error) {
 	if !c.query.Has(name) {
 		return fallback, nil
 	}
@@ -171,18 +174,18 @@ func (c *call) position(name string, fallback recordio.Start) (recordio.Start, e
 	at, err := recordStart(text, c.api.cfg.Now())
 	if err != nil {
 		return at, badRequest("invalid value %.100q for %s: must be start, end, an offset, -N for the last N records (at most %d), "+
-			"or s@TIME with Unix milliseconds, RFC 3339 or a duration such as -15m or -1d", c.query.Get(name), name, recordio.RecordsMax)
+			"or s@TIME with Unix milliseconds, RFC 3339 or a duration such as -15m or -1d", c.query.Get(name), name, scan.RecordsMax)
 	}
 	return at, nil
 }
 
 func searchError(err error) error {
 	switch {
-	case errors.Is(err, recordio.ErrInvalidCursor), errors.Is(err, recordio.ErrOtherSearch):
+	case errors.Is(err, recordio.ErrInvalidCursor), errors.Is(err, search.ErrOtherSearch):
 		return badRequest("%v", err)
-	case errors.Is(err, recordio.ErrStalled):
+	case errors.Is(err, search.ErrStalled):
 		return newError(http.StatusServiceUnavailable, "SEARCH_STALLED", "%v", err)
-	case errors.Is(err, recordio.ErrSearchesBusy):
+	case errors.Is(err, search.ErrSearchesBusy):
 		return newError(http.StatusServiceUnavailable, "TOO_MANY_REQUESTS", "%v", err)
 	}
 	return recordError(err)

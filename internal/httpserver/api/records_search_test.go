@@ -23,7 +23,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/httpserver/api"
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/search"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/security"
@@ -33,7 +34,7 @@ import (
 
 type searchPage struct {
 	recordPage // Cursor is empty for null
-	Progress   recordio.Progress
+	Progress   search.Progress
 	Scanned    int64 `json:"scanned_bytes"`
 	Unexamined int64
 	Delays     []string
@@ -233,7 +234,7 @@ func TestSearchIsComplete(t *testing.T) {
 	c := startCluster(t)
 	t.Cleanup(c.close)
 	t.Run("in more partitions than a cursor holds", func(t *testing.T) {
-		const partitions = recordio.PartitionsMax + 2
+		const partitions = scan.PartitionsMax + 2
 		c.createOn(t, "wide", slices.Repeat(oneOnEachNode, partitions/3)...)
 		c.sendBatches(t, "wide", []*kgo.Record{{Value: []byte("a")}, {Partition: partitions - 3, Value: []byte("b")}, {Partition: partitions - 1, Value: []byte("c")}})
 		c.wantMatches(t, "wide", "limit=1", "", "a b c")

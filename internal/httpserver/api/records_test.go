@@ -17,12 +17,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 type recordPage struct {
-	Records  []recordio.Preview
+	Records  []render.Preview
 	Cursor   string
 	More     bool
 	Warnings []string
@@ -93,7 +93,7 @@ func (c *cluster) wantValues(t *testing.T, topic, query, want string) recordPage
 }
 
 // readAll follows the cursor to the end.
-func (c *cluster) readAll(t *testing.T, topic string, limit int) (all []recordio.Preview) {
+func (c *cluster) readAll(t *testing.T, topic string, limit int) (all []render.Preview) {
 	t.Helper()
 	for query := ""; ; {
 		page := c.readPage(t, topic, fmt.Sprint("limit=", limit, query))

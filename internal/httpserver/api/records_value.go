@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/download"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
@@ -47,15 +47,18 @@ func downloadValue(c *call) (any, error) {
 		c.w.Header().Set("Content-Length", strconv.Itoa(size))
 		c.w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="%s-%d-%d.%s"`, topic, partition, offset, extension))
 	}
+
+	at := download.Location{Topic: topic, Partition: int32(partition), Offset: int64(offset), Uncommitted: uncommitted}
 	var err error
 	if schemas == nil {
-		err = c.api.records.CopyValue(ctx, c.recordCaller(), topic, int32(partition), int64(offset), uncommitted, func(size int) io.Writer {
+		err = download.CopyValue(ctx, c.api.source, c.scanCaller(), at, func(size int) io.Writer {
 			begin("application/octet-stream", "bin", size)
 			return downloadWriter{c, ctx}
 		})
 	} else {
 		var text string
-		if text, err = c.api.records.DecodeValue(c.ctx, c.recordCaller(), topic, int32(partition), int64(offset), uncommitted, schemas, c.reserveLargeRecord); err == nil {
+		text, err = download.DecodeValue(c.ctx, c.api.source, c.scanCaller(), at, schemas, c.reserveLargeRecord)
+		if err == nil {
 			begin("application/json", "json", len(text))
 			_, _ = io.WriteString(c.w, text) // the client has gone
 		}
@@ -63,7 +66,7 @@ func downloadValue(c *call) (any, error) {
 	switch {
 	case begun: // after an error the body is shorter than announced, which closes the connection
 		return nil, nil
-	case errors.Is(err, recordio.ErrNullValue):
+	case errors.Is(err, download.ErrNullValue):
 		c.w.WriteHeader(http.StatusNoContent)
 		return nil, nil
 	}
@@ -86,7 +89,7 @@ func decodeError(err error) error {
 	switch {
 	case errors.Is(err, schemaregistry.ErrUnavailable):
 		return newError(http.StatusServiceUnavailable, "SCHEMA_REGISTRY_UNAVAILABLE", "%v", err)
-	case errors.Is(err, recordio.ErrNotDecodable):
+	case errors.Is(err, download.ErrNotDecodable):
 		return newError(http.StatusUnprocessableEntity, "NOT_DECODABLE", "%v", err)
 	}
 	return recordError(err)

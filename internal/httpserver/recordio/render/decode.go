@@ -1,0 +1,95 @@
+package render
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+)
+
+const (
+	// RegistryWait is how long a page or a download waits for the schema registry in all.
+	RegistryWait = 3 * time.Second
+	// decodeErrorCharsMax limits Decoded.Error, which may quote a schema.
+	decodeErrorCharsMax = 500
+)
+
+// Decoded is a key or a value in the wire format of a schema registry. It has either JSON or Error.
+type Decoded struct {
+	SchemaID int32   `json:"schema_id"`
+	Format   *string `json:"format"`
+	// JSON is sent as a string, because it may be cut, and so that no parser rounds its numbers.
+	JSON      recordjson.Bytes `json:"json"`
+	Truncated bool             `json:"truncated"`
+	Error     *string          `json:"error"`
+
+	err error
+}
+
+// Err returns the error whose text is in Error, or nil.
+func (d *Decoded) Err() error { return d.err }
+
+// ErrNoSchemaYet means that the wait for the registry has ended before its response.
+var ErrNoSchemaYet = fmt.Errorf("%w: it has not responded yet", schemaregistry.ErrUnavailable)
+
+// Decode returns data with at most limit bytes of JSON, or nil if there is no registry or data is
+// not in the wire format. ctx limits only the wait for a schema, so known schemas work after its
+// end.
+func Decode(ctx context.Context, schemas *schemaregistry.Decoder, data []byte, limit int) *Decoded {
+	id, ok := schemaregistry.SchemaID(data)
+	if schemas == nil || !ok {
+		return nil
+	}
+	result, err := schemas.Decode(ctx, data)
+	if err != nil {
+		if errors.Is(err, ctx.Err()) {
+			err = ErrNoSchemaYet
+		}
+		return undecoded(id, err)
+	}
+	d := &Decoded{SchemaID: id, Format: new(result.Format), JSON: result.JSON, Truncated: len(result.JSON) > limit}
+	if d.Truncated {
+		d.JSON = bytes.Clone(prefix(d.JSON, limit))
+	}
+	return d
+}
+
+func undecoded(id int32, err error) *Decoded {
+	return &Decoded{SchemaID: id, Error: new(fmt.Sprintf("%.*s", decodeErrorCharsMax, err)), err: err}
+}
+
+// Unavailable returns the error of d, which may be nil, if a later attempt may succeed.
+func (d *Decoded) Unavailable() error {
+	if d != nil && errors.Is(d.err, schemaregistry.ErrUnavailable) {
+		return d.err
+	}
+	return nil
+}
+
+// size estimates the memory of d, which may be nil, in bytes.
+func (d *Decoded) size() int {
+	switch {
+	case d == nil:
+		return 0
+	case d.Error != nil:
+		return len(*d.Error)
+	}
+	return len(d.JSON)
+}
+
+// WriteEscaped writes compact JSON with the escapes of escape.JSON, and returns its new length. That
+// can be six times the old one, so it escapes a part at a time. Errors of w are ignored.
+func WriteEscaped(w io.Writer, text []byte) (size int) {
+	for len(text) > 0 {
+		part := prefix(text, 32<<10)
+		n, _ := io.WriteString(w, escape.JSON(string(part)))
+		size, text = size+n, text[len(part):]
+	}
+	return size
+}

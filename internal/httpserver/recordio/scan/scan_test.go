@@ -1,0 +1,96 @@
+package scan
+
+import (
+	"context"
+	"errors"
+	"math"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/base/panics"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakeleader"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+)
+
+// entries collects what a scan visits.
+type entries []Entry
+
+func (all *entries) add(_ *Span, e *Entry) bool {
+	*all = append(*all, *e)
+	return true
+}
+
+// A broker stores such a batch if its check of compressed batches is off.
+func TestUndecodableBatchNeitherVanishesNorBlocks(t *testing.T) {
+	var n Node
+	d := decompressor{memory: &NewSource(1, 160<<20, nil, nil).memory}
+	sp := &Span{Next: 1, Until: math.MaxInt64}
+	var got entries
+	if err := n.visitBatches(t.Context(), &d, sp, append(fakeleader.TwoRecords(0, 1), fakeleader.TwoRecords(2, 0)...), nil, got.add); err != nil {
+		t.Fatal(err)
+	}
+	if len(got) != 3 || got[0].Offset != 1 || !got[0].Unreadable || got[0].Value != nil || string(got[2].Value) != "b" || sp.Next != 4 || sp.Unreadable == nil {
+		t.Errorf("%d entries, the first is %+v, and the span %+v", len(got), got[0], sp)
+	}
+	if d.release(); d.memory.usual.Reserved() != 0 {
+		t.Error("the decompressor is still reserved")
+	}
+}
+
+func TestScanWithoutMemoryKeepsItsPosition(t *testing.T) {
+	var n Node
+	d := decompressor{memory: &NewSource(1, 160<<20, nil, nil).memory}
+	d.memory.usual.Reserve(d.memory.usual.Limit(), nil, nil)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	sp := &Span{Until: math.MaxInt64}
+	var got entries
+	err := n.visitBatches(ctx, &d, sp, append(fakeleader.TwoRecords(0, 0), fakeleader.TwoRecords(2, 1)...), nil, got.add)
+	if !errors.Is(err, errBusy) || sp.Next != 2 || len(got) != 2 {
+		t.Errorf("error %v, next offset %d and %d entries, want errBusy, 2 and 2", err, sp.Next, len(got))
+	}
+}
+
+// The log cleaner or a producer holds the turn for large batches for a minute.
+func TestReadStopsWaitingForALargeTurnAtItsDeadline(t *testing.T) {
+	b := kafkatest.Zeros(rawclient.Codecs[1], record.UsualBytesMax)
+	h, _ := batch.ParseHeader(b)
+	synctest.Test(t, func(t *testing.T) {
+		shared := request.NewDecompressors(memlimit.Plan{})
+		_, release, _ := shared.DecompressLarge(b, h)
+		defer time.AfterFunc(time.Minute, release).Stop()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		d := decompressor{memory: &NewSource(1, 160<<20, shared, nil).memory}
+		began := time.Now()
+		_, err := d.records(ctx, b, h)
+		d.release()
+		if waited := time.Since(began); !errors.Is(err, errBusy) || waited != time.Second {
+			t.Errorf("error = %v after %v, want errBusy after 1s", err, waited)
+		}
+	})
+}
+
+func TestPanicOfVisitorReachesItsRequestAndReleasesMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source := NewSource(1, 160<<20, nil, time.Now)
+		s := source.NewScanner(&Caller{Dial: fakeleader.Dial(t, kafkatest.Zeros(kafkatest.Codec("gzip"), 100))}, false)
+		defer s.Close()
+
+		p := panics.Catch(func() { _ = s.Find(t.Context(), "t", 0, 0, func(*Span, *Entry) bool { panic("planted") }) })
+		if p == nil || !strings.HasPrefix(p.String(), "planted") {
+			t.Fatalf("the request got the panic %v, want the planted one", p)
+		}
+
+		if m := &source.memory; m.smallFrames.Reserved() != 0 || m.usual.Reserved() != 0 {
+			t.Errorf("%d bytes and %d decompressors are still reserved", m.smallFrames.Reserved(), m.usual.Reserved())
+		}
+	})
+}

@@ -1,0 +1,99 @@
+package search
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
+)
+
+const (
+	// MatchDownloadsMax is the most calls of CopyMatches that may run at once.
+	MatchDownloadsMax   = 16
+	downloadBufferBytes = 64 << 10
+	// downloadStallMax replaces stallMax once a download has begun, since its client cannot resume.
+	downloadStallMax = 30 * time.Second
+)
+
+// CopyMatches runs a whole search, and writes each match as a recordjson.Line to the writer that open
+// returns. open is called once, after the first step has succeeded. The errors are those of Search
+// and of the writer, and mean that matches are missing.
+//
+// A write may block for as long as its client likes. It holds no batch and no turn, except that the
+// records that exceed a download's share of the memory take turns with each other.
+func (r *Runner) CopyMatches(
+	ctx context.Context, caller *scan.Caller, q Query, open func() io.Writer,
+) (Findings, error) {
+	d := matchDownload{searcher: searcher{Query: q, runner: r, caller: caller}, open: open}
+	for d.at == nil || !d.at.finished() {
+		d.awaitQuota(ctx, d.throttledUntil.Sub(d.now()))
+		if err := d.copyStep(ctx); err != nil {
+			return d.findings(), err
+		}
+	}
+	return d.findings(), nil
+}
+
+// matchDownload is one call of CopyMatches.
+type matchDownload struct {
+	searcher
+	open func() io.Writer
+	out  *bufio.Writer // nil during the first step
+	// matches are kept as records, because a line can be many times as large.
+	matches []*render.Whole
+	// room is what further matches may take. large is the size of a record that alone exceeded it, or 0.
+	room, large int
+}
+
+// copyStep collects the matches of one step, and then writes them.
+func (d *matchDownload) copyStep(ctx context.Context) error {
+	d.matches, d.room, d.large = nil, max(d.large, d.runner.matchesBytes), 0
+	if d.room > d.runner.matchesBytes {
+		waiting, cancel := context.WithTimeout(ctx, downloadStallMax)
+		defer cancel()
+		release, err := d.runner.largeMatches.Take(waiting, d.Owner, int64(d.room))
+		if err != nil {
+			return ErrSearchesBusy
+		}
+		defer release()
+		defer func() { d.matches = nil }()
+	}
+	patience := downloadStallMax
+	if d.out == nil {
+		patience = stallMax
+	}
+	if err := d.advance(ctx, patience, d.collect); err != nil {
+		return err
+	}
+	if d.out == nil {
+		d.out = bufio.NewWriterSize(d.open(), downloadBufferBytes)
+	}
+	for _, w := range d.matches {
+		w.WriteLine(d.out, d.Topic)
+	}
+	return d.out.Flush()
+}
+
+// collect is a collector. It copies a record only if that fits.
+func (d *matchDownload) collect(ctx context.Context, _ *recordio.Topic, partition int32, e *scan.Entry) (keep, error) {
+	w := render.NewWhole(partition, e, 0)
+	w.Decode(ctx, d.Schemas, e.Key, e.Value)
+	if err := w.Unavailable(); err != nil { // any other error is part of the line
+		return nil, err
+	}
+	return func() (kept, full bool) {
+		if w.Size() <= d.room {
+			w.Source = new(e.Clone())
+			d.matches, d.room = append(d.matches, w), d.room-w.Size()
+			return true, false
+		}
+		if len(d.matches) == 0 {
+			d.large = w.Size()
+		}
+		return false, true
+	}, nil
+}
