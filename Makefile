@@ -106,9 +106,9 @@ test-monitoring:
 	$(SOAK_TEST) -run TestPrometheus ./test/packaging
 
 chaos: tools
-	go run ./test/chaos/crash --kills 10
-	go run ./test/chaos/diskfull --hold 300ms
-	go run ./test/chaos/network --records 10000
+	go run ./test/chaos/single --fault kill --kills 10
+	go run ./test/chaos/single --fault full-disk --hold 300ms
+	go run ./test/chaos/single --fault network --records 10000
 	go run ./test/chaos/groups --kills 6 --nodes 3 --groups 200
 	go run ./test/chaos/cluster --duration 45s --faults $(CI_FAULTS)
 	go run ./test/chaos/transactions --duration 10s
@@ -201,9 +201,9 @@ soak-producer:
 	$(SOAK_TEST) -timeout 30m ./producer -run Truthful -seeds 500 -faults 8 -parallel 8
 
 soak-chaos: tools
-	go run ./test/chaos/crash --kills 200
-	go run ./test/chaos/diskfull
-	go run ./test/chaos/network
+	go run ./test/chaos/single --fault kill --kills 200
+	go run ./test/chaos/single --fault full-disk
+	go run ./test/chaos/single --fault network
 	go run ./test/chaos/groups
 	go run ./test/chaos/groups --nodes 3
 	go run ./test/chaos/groups --protocol consumer --nodes 3 --groups 20

@@ -23,7 +23,7 @@ const noDelay = "group.initial.rebalance.delay.ms=0"
 
 // rates are the fault probabilities per request or response while clients produce. There are no
 // hung connections, which cost 30 s with default client settings. There are no truncated responses
-// either: kafkajs prepends the fragment to the next response and crashes. test/chaos/network tests
+// either: kafkajs prepends the fragment to the next response and crashes. test/chaos/single tests
 // both with clients that tolerate them.
 var rates = faultproxy.Rates{
 	faultproxy.DropAndClose: 0.15, faultproxy.TruncateRequest: 0.05,

@@ -184,8 +184,8 @@ func derivedFiles(t *testing.T, data string) map[string][]string {
 // left clients hanging (redpanda-data/redpanda issues 24492, 2166, 4465 and 13611). Below the
 // low-water mark, a new batch gets the retriable KAFKA_STORAGE_ERROR before anything is written.
 // Everything else keeps working, including deduplication, and the rejected batch is stored once
-// when space is available. `go run ./test/chaos/diskfull` covers a disk that is really full, and
-// `go run ./test/chaos/crash --disk 64` adds kills.
+// when space is available. `go run ./test/chaos/single --fault full-disk` covers a disk that is
+// really full, and `--fault kill --disk 64` adds kills.
 func TestLowDiskSpaceRejectsOnlyNewBatches(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir() + "/data"
