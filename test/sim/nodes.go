@@ -29,7 +29,7 @@ var nodeBugs = []nodeBug{
 		partitionDir + "retention.go":     {{"if sm.raft.Ready() && !sm.host.MetadataStale() {", "if sm.raft.Ready() {"}},
 	}, "a record was deleted before it expired", 30},
 	{"nodes: a node without a metadata lease acknowledges writes", overlay{
-		"internal/cluster/node/replica_host.go": {{"n.cluster.multiNode() && (!n.client.LeaseValid() ||", "false && (!n.client.LeaseValid() ||"}},
+		"internal/cluster/node/replica_host.go": {{"h.multiNode && (!h.client.LeaseValid() ||", "false && (!h.client.LeaseValid() ||"}},
 	}, "a write to a deleted topic was acknowledged", 30},
 	{"nodes: a topic deletion does not wait for the other nodes", overlay{
 		"internal/cluster/node/metadata_barrier.go": noDeletionWait,

@@ -57,7 +57,7 @@ func (n *Node) applyCompaction(compacted []*placer.Set) {
 // producer.id.expiration.ms of every node.
 func (n *Node) expireProducers() {
 	expiration := n.poller().ProducerExpiration(n.running)
-	n.producerExpirationMin.Store(int64(expiration))
+	n.producers.SetExpirationMin(expiration)
 	n.scheduleOnAll(raftgroup.TaskExpireProducers)
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/moves"
 	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/producerids"
+	"github.com/oncemq/oncemq/internal/cluster/producerlimit"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
@@ -62,7 +63,7 @@ type Parts struct {
 	Limit       *placer.Limit
 	Cleaner     *cleaning.Cleaner
 	Balancer    *leadership.Balancer
-	Producers   *atomic.Int64
+	Producers   *producerlimit.Counter
 	Ready       *atomic.Bool
 	Draining    *atomic.Bool
 }
@@ -102,7 +103,7 @@ func (n *Node) NewAdmitter() *admission.Admitter { return n.newAdmitter() }
 
 // The steps of creating topics and partitions.
 
-func (n *Node) Rules() uint16 { return n.rules() }
+func (n *Node) Rules() uint16 { return newestRules(n.Topics()) }
 
 func (n *Node) AwaitFounders(ctx context.Context, t NewTopic) error { return n.awaitFounders(ctx, t) }
 
@@ -124,7 +125,14 @@ func (n *Node) RemovePending(topic string, first int) { n.pending.remove(topic, 
 
 // The local replicas, and the background work on them.
 
-func (n *Node) HostOf(group seglog.GroupID) *host { return &host{node: n, group: group} }
+func (n *Node) MetadataStale(group seglog.GroupID) bool {
+	h := metadataHost{group: group, metadata: n.metadata, client: n.client, multiNode: n.cluster.multiNode()}
+	return h.MetadataStale()
+}
+
+func (n *Node) KeyMergePause() func() error {
+	return (&keyHost{space: n.space, running: n.running}).KeyMergePause()
+}
 
 func (n *Node) OpenGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
 	return n.openGroup(cfg, logger)
@@ -141,8 +149,6 @@ func (n *Node) RebuildReason(id metadata.PartitionID) error { return n.repair.re
 func (n *Node) ErasePartitions() { n.eraser().ErasePartitions(n.running) }
 
 func (n *Node) ApplyRetention() { n.applyRetention() }
-
-func (n *Node) EvictionCandidates() []evictionCandidate { return n.evictionCandidates() }
 
 // AwaitRemoval waits until no removal is queued or running.
 func (n *Node) AwaitRemoval() {

@@ -199,9 +199,9 @@ func (n *Node) checkStartVersion(ctx context.Context) error {
 	return fmt.Errorf("%s: %w", n.cfg.NeedsVersion2, ErrNeedsVersion2)
 }
 
-// rules returns the newest version of the deduplication rules that the cluster version allows.
-func (n *Node) rules() uint16 {
-	if n.Topics().Version() < metadata.Version2 {
+// newestRules returns the newest version of the deduplication rules that the cluster version allows.
+func newestRules(view *metadata.View) uint16 {
+	if view.Version() < metadata.Version2 {
 		return dedupe.Rules1
 	}
 	return dedupe.Rules2

@@ -71,7 +71,7 @@ func (c *handoverCluster) fillBelowMark(i int) { c.disks[i].Fill(c.T, 200<<10) }
 func (c *handoverCluster) fillBelowFloor(i int) { c.disks[i].Fill(c.T, 56<<10) }
 
 func (c *handoverCluster) reachProducerLimit(i int) {
-	c.Nodes[i].Parts().Producers.Add(int64(c.Nodes[i].Config.Settings.ProducersPerNode))
+	c.Nodes[i].Parts().Producers.CountProducers(c.Nodes[i].Config.Settings.ProducersPerNode)
 }
 
 // failReads makes the partition's reads fail with an error that does not mean corruption.

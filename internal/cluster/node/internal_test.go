@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -20,10 +20,10 @@ import (
 func TestCorruptionIsLoggedOncePerLocation(t *testing.T) {
 	t.Parallel()
 	var logs logtest.Buffer
-	h := host{logger: logs.Logger()}
+	h := corruptionLog{logger: logs.Logger()}
 	for range 3 {
 		for place := range maxCorruptionLogs + 5 {
-			h.ReportCorruption(fmt.Errorf("byte %d", place))
+			h.report(fmt.Errorf("byte %d", place))
 		}
 	}
 	if got := logs.Count("level=ERROR"); got != maxCorruptionLogs {
@@ -31,32 +31,19 @@ func TestCorruptionIsLoggedOncePerLocation(t *testing.T) {
 	}
 }
 
-// idlest selects only partitions that have producers old enough to evict.
-func TestIdlest(t *testing.T) {
-	t.Parallel()
-	c := []evictionCandidate{{nil, 10 * time.Hour, 5}, {nil, 9 * time.Hour, 1}, {nil, 8 * time.Hour, 1}, {nil, 0, 7}, {nil, 10 * time.Hour, 0}}
-	got, idle := idlest(slices.Clone(c), time.Hour)
-	if want := 10 * time.Hour / 8 * 7; idle != want || !slices.Equal(got, c[:2]) {
-		t.Errorf("idlest = %v, %v", got, idle)
-	}
-	if got, _ := idlest(slices.Clone(c), 11*time.Hour); len(got) > 0 {
-		t.Errorf("idlest = %v, want none below the minimum age", got)
-	}
-}
-
 // Neither hung jobs of other kinds nor the slow reads of many other partitions delay a lookup.
 func TestKeyLookupsWaitForNoOtherJob(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		h, hung := &host{node: new(Node)}, make(chan struct{})
-		h.node.keys.init(1<<20, h.node.cfg.Memory, nil)
+		h, hung := &keyHost{keys: new(keyWork)}, make(chan struct{})
+		h.keys.init(1<<20, memlimit.Plan{}, nil)
 		for _, kind := range []partition.KeyJob{partition.KeyMerge, partition.KeyFlush, partition.KeyRewrite, partition.KeyLookup} {
 			for range 100 {
 				h.RunKeyJob(kind, func() { <-hung })
 			}
 		}
 		h.RunKeyJob(partition.KeyLookup, func() { close(hung) }) // or else the test deadlocks
-		h.node.keys.close()
+		h.keys.close()
 	})
 }
 

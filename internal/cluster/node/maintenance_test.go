@@ -38,7 +38,7 @@ func TestNodeEvictsIdlestProducersAtLimit(t *testing.T) {
 				t.Fatalf("the steady producer, batch %d: %v", i, a.Err)
 			}
 			nodetest.Advance(time.Minute)
-			if have := n.Parts().Producers.Load(); have > limit*95/100 || i > limit && have < limit*80/100 {
+			if have := n.Parts().Producers.Count(); have > limit*95/100 || i > limit && have < limit*80/100 {
 				t.Fatalf("producers = %d after %d minutes, want 80 to 95 percent of the limit", have, i)
 			}
 		}
@@ -52,18 +52,18 @@ func TestNodeEvictsIdlestProducersAtLimit(t *testing.T) {
 			t.Fatalf("oldest producer was not evicted: %+v", a)
 		}
 		testProducerLimit(t, n, topics, first+200)
-		held := n.Parts().Producers.Load()
+		held := n.Parts().Producers.Count()
 		nodetest.DeleteTopic(t, n, "b")
-		if left := n.Parts().Producers.Load(); left >= held || left < 2 {
+		if left := n.Parts().Producers.Count(); left >= held || left < 2 {
 			t.Errorf("%d producers before the deletion of a topic, %d after", held, left)
 		}
-		left := n.Parts().Producers.Load()
+		left := n.Parts().Producers.Count()
 		nodetest.Close(t, n)
-		if n.Parts().Producers.Load() != 0 {
-			t.Errorf("producers after Close = %d, want 0", n.Parts().Producers.Load())
+		if n.Parts().Producers.Count() != 0 {
+			t.Errorf("producers after Close = %d, want 0", n.Parts().Producers.Count())
 		}
 		n = nodetest.OpenWith(t, fs, cfg)
-		if again := n.Parts().Producers.Load(); again != left {
+		if again := n.Parts().Producers.Count(); again != left {
 			t.Errorf("%d producers before the restart, %d after", left, again)
 		}
 		nodetest.Close(t, n)
@@ -81,7 +81,7 @@ func testProducerLimit(t *testing.T, n *nodetest.Node, topics []*metadata.Topic,
 			t.Fatal(a.Err)
 		}
 		nodetest.Advance(time.Second)
-		if have := n.Parts().Producers.Load(); have > int64(n.Config.Settings.ProducersPerNode) {
+		if have := n.Parts().Producers.Count(); have > int64(n.Config.Settings.ProducersPerNode) {
 			t.Fatalf("producers = %d, above the limit", have)
 		}
 	}
@@ -127,22 +127,4 @@ func TestExpiryAndRetentionRunWhileIdle(t *testing.T) {
 		}
 		nodetest.Close(t, n)
 	})
-}
-
-// An offline partition cannot evict, so it must not set the idle threshold for the others.
-func TestOfflinePartitionIsNoEvictionCandidate(t *testing.T) {
-	t.Parallel()
-	n := nodetest.Open(t, memfs.New(), 1)
-	defer nodetest.Close(t, n)
-	nodetest.Create(t, n, "a", 2)
-	topic := nodetest.Create(t, n, "b", 1)
-	if got := len(n.EvictionCandidates()); got != 3 {
-		t.Errorf("candidates = %d, want 3", got)
-	}
-	b, _ := n.Parts().Placer.Find(topic.ID, 0)
-	defer b.Replace(b.Replica())
-	b.Replace(partition.OpenOffline(1, errors.New("input/output error")))
-	if got := len(n.EvictionCandidates()); got != 2 {
-		t.Errorf("candidates with one partition offline = %d, want 2", got)
-	}
 }

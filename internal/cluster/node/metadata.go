@@ -40,7 +40,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	replicaConfig := n.replicaConfig(log, cfg.Identity.Replica, n.dir.FoundingPlacement(), n.events.With("raft_group", "raft0"))
 	leaderLog := n.events.Leaders.Track(metadataGroup, func() metadata.Placement { return *n.moves.quorum.Load() },
 		n.events.Logger, n.metadataOpen.Load)
-	replicaConfig.Host = n.newHost(metadataGroup, logger, leaderLog)
+	replicaConfig.Host = n.newGroupHost(metadataGroup, logger, leaderLog)
 	if n.cluster.multiNode() {
 		replicaConfig.Peers = &n.relay
 		replicaConfig.CatchUp, replicaConfig.Backlog, replicaConfig.DiskLow = nil, nil, n.space.Full // it never waits for partitions

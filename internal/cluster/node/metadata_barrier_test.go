@@ -62,7 +62,7 @@ func TestDeletionWaitsForAnIsolatedNode(t *testing.T) {
 				}
 				c.Net.Reconnect(c.Founders[follower])
 				nodetest.Eventually(t, "a new lease", n.Leased)
-				if !n.HostOf(1).MetadataStale() {
+				if !n.MetadataStale(1) {
 					t.Error("a replica of the deleted topic that is still open would accept writes")
 				}
 			})

@@ -23,6 +23,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/producerids"
+	"github.com/oncemq/oncemq/internal/cluster/producerlimit"
 	"github.com/oncemq/oncemq/internal/cluster/reclaim"
 	"github.com/oncemq/oncemq/internal/cluster/relay"
 	"github.com/oncemq/oncemq/internal/cluster/repair"
@@ -98,14 +99,10 @@ type Node struct {
 
 	// retentionRequested triggers a retention check before the next regular one. Its capacity is 1.
 	retentionRequested chan struct{}
-	// producerExpirationMin is the time.Duration that all nodes last agreed on.
-	producerExpirationMin atomic.Int64
-	// producers is the number of producers in the state of all local partitions; see host.
-	producers atomic.Int64
-
-	// Counters for Stats.
-	expired, evicted atomic.Int64
-	resignations     [raftgroup.Stalls]atomic.Int64
+	// producers counts the producers in the state of all local partitions.
+	producers producerlimit.Counter
+	// resignations counts by cause how often a local leader has resigned.
+	resignations [raftgroup.Stalls]atomic.Int64
 
 	ready atomic.Bool // set between Open and Close
 	// running is canceled by Close, which then waits for tasks.
@@ -142,6 +139,7 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n.cluster.started = monotonic.Now()
 	n.expulsion.machine.Dir = cfg.Dir
 	n.events = eventlog.New(env.Logger)
+	n.producers.Limit = int64(cfg.Settings.ProducersPerNode)
 	n.effective.Store(&cfg.Settings)
 	n.keys.init(cfg.Settings.KeyMemoryBytes, cfg.Memory, cfg.DecompressLarge)
 	n.keys.letters = n.newDeadLetters()

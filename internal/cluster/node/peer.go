@@ -51,7 +51,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 		Dial: n.cfg.PeerTLS.Dialer(n.env.Dial), Logger: n.events.Logger, GroupAttrs: n.groupAttrs, Handler: n.newPeerHandler(), Expelled: n.expel,
 		Streams: n.serveStream, Memory: n.cfg.Memory,
 	}
-	n.producerExpirationMin.Store(math.MaxInt64) // until the first poll
+	n.producers.SetExpirationMin(math.MaxInt64) // until the first poll
 	n.cluster.transport = n.cluster.listener.NewTransport(cfg)
 	n.client = n.newClient(n.cluster.transport)
 	n.initPeerParts()

@@ -10,7 +10,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/repair"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // repairParts are the parts of package repair, besides Node.faults.
@@ -62,8 +61,8 @@ func (n *Node) initRepair() {
 		Placer:   n.placer,
 		Leaders:  n.leaders,
 		View:     n.Topics,
-		CorruptionLog: func(g seglog.GroupID, logger *slog.Logger) func(error) {
-			return n.newHost(g, logger, nil).ReportCorruption
+		CorruptionLog: func(logger *slog.Logger) func(error) {
+			return (&corruptionLog{logger: logger}).report
 		},
 	})
 

@@ -2,151 +2,135 @@ package node
 
 import (
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/eventlog"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/cleaning"
+	"github.com/oncemq/oncemq/internal/cluster/controller"
+	"github.com/oncemq/oncemq/internal/cluster/metaclient"
+	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/placer"
-	"github.com/oncemq/oncemq/internal/cluster/repair"
+	"github.com/oncemq/oncemq/internal/cluster/producerlimit"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// host is the node as one replica sees it.
-type host struct {
-	node      *Node
-	group     seglog.GroupID
-	logger    *slog.Logger         // has the topic and partition as attributes
-	leaderLog *eventlog.Replica    // nil in an unreplicated group
-	replica   *repair.Suspect      // for Node.faults; nil in the metadata group
-	slot      placer.Slot          // zero in the metadata group
-	id        metadata.PartitionID // zero in the metadata group
-	// placement returns the partition's newest placement. It is nil in the metadata group.
-	placement func() metadata.Placement
-	// partition is set once the replica is open. events is logger behind the summarizer.
-	partition atomic.Pointer[partition.Replica]
-	events    *slog.Logger
-
-	mu     sync.Mutex
-	logged map[string]bool // corruption errors already logged; at most maxCorruptionLogs
+// partitionHost implements partition.Host. Each of its parts covers one subject, and holds only
+// what that needs.
+type partitionHost struct {
+	*groupHost
+	*producerlimit.Counter
+	spaceHost
+	metadataHost
+	clockHost
+	cleaningHost
+	keyHost
+	topicHost
+	transactionHost
 }
 
-// maxCorruptionLogs is the number of distinct corruption errors that are logged for one partition.
-const maxCorruptionLogs = 100
+// A replica looks for this interface at run time.
+var _ partition.CleaningObserver = (*partitionHost)(nil)
 
-func (n *Node) newHost(group seglog.GroupID, logger *slog.Logger, leaderLog *eventlog.Replica) *host {
-	return &host{node: n, group: group, logger: logger, leaderLog: leaderLog}
+// newPartitionHost returns the host of a slot's replica. The metadata group must be open.
+func (n *Node) newPartitionHost(slot placer.Slot, group *groupHost, events *slog.Logger) *partitionHost {
+	id := slot.ID()
+	return &partitionHost{
+		groupHost: group,
+		Counter:   &n.producers,
+		spaceHost: spaceHost{space: n.space},
+		metadataHost: metadataHost{
+			slot:      slot,
+			group:     slot.Group(),
+			metadata:  n.metadata,
+			client:    n.client,
+			multiNode: n.cluster.multiNode(),
+		},
+		clockHost:    clockHost{clock: n.env.Clock, peers: &n.peers},
+		cleaningHost: cleaningHost{cleaner: n.cleaning, events: events},
+		keyHost: keyHost{
+			slot:     slot,
+			keys:     &n.keys,
+			metadata: n.metadata,
+			space:    n.space,
+			random:   n.env.Random,
+			fatal:    n.env.Fatal,
+			running:  n.running,
+		},
+		topicHost: topicHost{id: id, calls: n.keys.calls, letters: n.keys.letters, running: n.running},
+		transactionHost: transactionHost{
+			participant:  txn.Participant{Topic: id.Topic, Partition: id.Partition},
+			coordinators: n.cfg.Transactions,
+		},
+	}
 }
+
+// spaceHost tells a partition whether the disk has room.
+type spaceHost struct{ space *diskspace.Monitor }
 
 // DiskFull reports whether new batches must be rejected for lack of disk space.
-func (h *host) DiskFull() bool { return h.node.space.Full() }
+func (h *spaceHost) DiskFull() bool { return h.space.Full() }
 
 // DiskLow reports whether the disk is below its low-water mark.
-func (h *host) DiskLow() bool { return h.node.space.Full() }
+func (h *spaceHost) DiskLow() bool { return h.space.Full() }
 
 // ClaimSpace admits batches of any size above the low-water mark.
-func (h *host) ClaimSpace(int) bool { return !h.node.space.Full() }
+func (h *spaceHost) ClaimSpace(int) bool { return !h.space.Full() }
+
+// metadataHost tells a partition what the metadata says about it.
+type metadataHost struct {
+	slot      placer.Slot
+	group     seglog.GroupID
+	metadata  *controller.Controller
+	client    *metaclient.Client
+	multiNode bool
+}
 
 // MetadataStale reports whether the replica must reject writes. The lease is read first: a lease
 // that was renewed after the topic's deletion implies a View that shows the deletion, while the
 // replica may still be open.
-func (h *host) MetadataStale() bool {
-	n := h.node
-	return n.cluster.multiNode() && (!n.client.LeaseValid() || n.Topics().GroupDeleted(uint64(h.group)))
+func (h *metadataHost) MetadataStale() bool {
+	return h.multiNode && (!h.client.LeaseValid() || h.metadata.View().GroupDeleted(uint64(h.group)))
 }
 
 // RecoveringReplicas implements partition.Host.
-func (h *host) RecoveringReplicas() int {
-	return h.node.Topics().MinISRCap(h.id.Topic, h.placement())
-}
-
-// ProducerExpirationMin returns the producer expiration that all nodes last agreed on.
-func (h *host) ProducerExpirationMin() time.Duration {
-	return time.Duration(h.node.producerExpirationMin.Load())
-}
-
-// Background runs a job in the node's worker pool.
-func (h *host) Background(job func()) { h.node.jobs.Add(job) }
-
-// ReserveProducer counts one more producer, unless the node is at its limit.
-func (h *host) ReserveProducer() bool {
-	for {
-		have := h.node.producers.Load()
-		if have >= int64(h.node.cfg.Settings.ProducersPerNode) {
-			return false
-		}
-		if h.node.producers.CompareAndSwap(have, have+1) {
-			return true
-		}
-	}
-}
-
-// Conditions implements partition.Host. A leader stays until it has rejected a producer, because
-// only leaders evict. A follower declines earlier, since its count lags behind the leader's.
-func (h *host) Conditions(leads bool) raftgroup.Conditions {
-	return raftgroup.ProducerLimit.If(!leads && h.node.nearProducerLimit())
-}
-
-// ClockCorrection implements partition.Host.
-func (h *host) ClockCorrection() time.Duration {
-	return h.node.ClusterTime().Sub(h.node.env.Clock.Now())
-}
-
-// CountProducers adds n to the node's producer count.
-func (h *host) CountProducers(n int) { h.node.producers.Add(int64(n)) }
-
-// ProducersRemoved counts expired or evicted producers for Stats.
-func (h *host) ProducersRemoved(n int, evicted bool) {
-	if evicted {
-		h.node.evicted.Add(int64(n))
-	} else {
-		h.node.expired.Add(int64(n))
-	}
-}
-
-// ReportCorruption logs each distinct error once, however often clients fetch the corrupt records.
-func (h *host) ReportCorruption(err error) {
-	if h.replica != nil && !h.node.faults.Has(h.group) { // it may be going offline
-		h.node.faults.AddCorrupt(*h.replica)
-	}
-	text := err.Error()
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.logged[text] || len(h.logged) == maxCorruptionLogs {
-		return
-	}
-	if h.logged == nil {
-		h.logged = make(map[string]bool)
-	}
-	h.logged[text] = true
-	h.logger.Error("log corruption detected", "error", err)
-}
-
-// Resigned implements raftgroup.StallObserver.
-func (h *host) Resigned(s raftgroup.Stall) { h.node.resignations[s].Add(1) }
-
-// LeadershipChanged updates the leader table and logs the change.
-func (h *host) LeadershipChanged(l raftgroup.Leadership) {
-	h.node.leaders.ApplyLocal(h.group, leaders.Row{Leader: l.Leader, Term: l.Term, Ready: l.Ready, InSync: l.InSync})
-	h.leaderLog.Observe(l)
+func (h *metadataHost) RecoveringReplicas() int {
+	return h.metadata.View().MinISRCap(h.slot.ID().Topic, h.slot.Placement())
 }
 
 // Rules implements partition.Host.
-func (h *host) Rules() uint16 { return h.node.rules() }
+func (h *metadataHost) Rules() uint16 { return newestRules(h.metadata.View()) }
+
+// clockHost tells a partition how far the node's clock is from the cluster's.
+type clockHost struct {
+	clock raftgroup.Clock
+	peers *peers.Statuses
+}
+
+// ClockCorrection implements partition.Host.
+func (h *clockHost) ClockCorrection() time.Duration {
+	return h.peers.ClusterTime().Sub(h.clock.Now())
+}
+
+// cleaningHost queues a partition for the log cleaner.
+type cleaningHost struct {
+	cleaner   *cleaning.Cleaner
+	events    *slog.Logger
+	partition atomic.Pointer[partition.Replica] // set once the replica is open
+}
 
 // CleaningDue implements partition.CleaningObserver.
-func (h *host) CleaningDue() {
+func (h *cleaningHost) CleaningDue() {
 	if r := h.partition.Load(); r != nil { // or else setPartition follows
-		h.node.cleaning.Add(r, h.events)
+		h.cleaner.Add(r, h.events)
 	}
 }
 
 // setPartition gives the host its opened replica, which may have called CleaningDue already.
-func (h *host) setPartition(r *partition.Replica) {
+func (h *cleaningHost) setPartition(r *partition.Replica) {
 	h.partition.Store(r)
 	if r.Cleaning().Due {
 		h.CleaningDue()

@@ -1,22 +1,38 @@
 package node
 
 import (
+	"context"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/keycalls"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
+// topicHost implements partition.TopicHost.
+type topicHost struct {
+	id      metadata.PartitionID
+	calls   *keycalls.Router
+	letters *deadletter.Service
+	running context.Context
+}
+
 // Partition implements partition.TopicHost.
-func (h *host) Partition() int32 { return h.id.Partition }
+func (h *topicHost) Partition() int32 { return h.id.Partition }
 
 // After implements partition.TopicHost.
-func (h *host) After(d time.Duration, f func()) { afterFunc(d, f) }
+func (h *topicHost) After(d time.Duration, f func()) { afterFunc(d, f) }
 
 // QueryKeys implements partition.TopicHost.
-func (h *host) QueryKeys(q keyround.Query, to []int32, done func([]keyround.Reply)) {
-	h.node.keys.calls.Query(h.id.Topic, q, to, done)
+func (h *topicHost) QueryKeys(q keyround.Query, to []int32, done func([]keyround.Reply)) {
+	h.calls.Query(h.id.Topic, q, to, done)
+}
+
+// WriteDeadLetters implements partition.TopicHost.
+func (h *topicHost) WriteDeadLetters(c partition.Conflicts, done func(error)) {
+	h.letters.Write(h.running, h.id, c, done)
 }
 
 // keyChecker passes each query to the local replica that find returns.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/cleaning"
+	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/keycalls"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -20,6 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
@@ -69,33 +72,44 @@ func (w *keyWork) close() {
 	}
 }
 
+// keyHost implements partition.KeyHost.
+type keyHost struct {
+	slot     placer.Slot
+	keys     *keyWork
+	metadata *controller.Controller
+	space    *diskspace.Monitor
+	random   io.Reader
+	fatal    func(error)
+	running  context.Context
+}
+
 // RunKeyJob implements partition.KeyHost.
-func (h *host) RunKeyJob(kind partition.KeyJob, job func()) { h.node.keys.queues[kind].Add(job) }
+func (h *keyHost) RunKeyJob(kind partition.KeyJob, job func()) { h.keys.queues[kind].Add(job) }
 
 // KeyBudget implements partition.KeyHost.
-func (h *host) KeyBudget() *keyindex.Budget { return h.node.keys.budget }
+func (h *keyHost) KeyBudget() *keyindex.Budget { return h.keys.budget }
 
 // KeyCodecs implements partition.KeyHost.
-func (h *host) KeyCodecs() *keyrules.Codecs { return &h.node.keys.codecs }
+func (h *keyHost) KeyCodecs() *keyrules.Codecs { return &h.keys.codecs }
 
 // NewKeySecret implements partition.KeyHost. Without randomness the node cannot go on.
-func (h *host) NewKeySecret() (s keyrules.Secret) {
-	if _, err := io.ReadFull(h.node.env.Random, s[:]); err != nil {
-		h.node.env.Fatal(fmt.Errorf("generate the secret of idempotency keys: %w", err))
+func (h *keyHost) NewKeySecret() (s keyrules.Secret) {
+	if _, err := io.ReadFull(h.random, s[:]); err != nil {
+		h.fatal(fmt.Errorf("generate the secret of idempotency keys: %w", err))
 	}
 	return s
 }
 
 // KeyMergePause implements partition.KeyHost. A merge rests and claims disk space like a cleaner
 // pass, but ignores the cleaner's settings: lookups get slower while runs pile up.
-func (h *host) KeyMergePause() func() error {
-	pace := cleaning.NewPace(h.node.space)
+func (h *keyHost) KeyMergePause() func() error {
+	pace := cleaning.NewPace(h.space)
 	return func() error {
-		if h.node.running.Err() != nil {
+		if h.running.Err() != nil {
 			return fs.ErrClosed
 		}
 		runtime.Gosched()
-		if pace.Step(h.node.running, keyMergeStepBytes) != nil {
+		if pace.Step(h.running, keyMergeStepBytes) != nil {
 			return errNoRoomToMerge
 		}
 		return nil
@@ -113,15 +127,15 @@ func (n *Node) maintainKeys() {
 }
 
 // ReplicatesKeyCounts implements partition.KeyHost.
-func (h *host) ReplicatesKeyCounts() bool { return h.node.Topics().Version() >= metadata.Version3 }
+func (h *keyHost) ReplicatesKeyCounts() bool { return h.metadata.View().Version() >= metadata.Version3 }
 
 // HashesPayloads implements partition.KeyHost.
-func (h *host) HashesPayloads() bool { return h.node.Topics().Version() >= metadata.Version4 }
+func (h *keyHost) HashesPayloads() bool { return h.metadata.View().Version() >= metadata.Version4 }
 
 // CountKeys implements partition.KeyHost.
-func (h *host) CountKeys(counts partition.KeyCounts) {
+func (h *keyHost) CountKeys(counts partition.KeyCounts) {
 	h.slot.CountKeys(counts)
-	if t, ok := h.node.Topics().ByID(h.id.Topic); ok {
+	if t, ok := h.metadata.View().ByID(h.slot.ID().Topic); ok {
 		if t.Internal() { // dead letters are counted as conflicts of their own topics
 			return
 		}
@@ -130,7 +144,7 @@ func (h *host) CountKeys(counts partition.KeyCounts) {
 			counts.Conflicts = 0
 		}
 	}
-	h.node.keys.counts.Add(counts)
+	h.keys.counts.Add(counts)
 }
 
 // KeyCounts returns what this node has counted as the leader of a partition since it started.

@@ -19,7 +19,7 @@ func TestKeyMergeIsPaced(t *testing.T) {
 		c := nodetest.StartCluster(t, 1)
 		defer c.StopAll()
 		n := c.Nodes[0]
-		pause := n.HostOf(0).KeyMergePause()
+		pause := n.KeyMergePause()
 		nodetest.Advance(50 * time.Millisecond)
 		began := time.Now()
 		if err := pause(); err != nil || time.Since(began) != 50*time.Millisecond {

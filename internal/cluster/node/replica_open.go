@@ -52,47 +52,74 @@ func (n *Node) reportUnopened(o placer.Opening, err error) {
 	n.faults.Add(repair.NewSuspect(identity, nil, o.Logger))
 }
 
+// openPartition opens a partition's log and starts its replica.
 func (n *Node) openPartition(o placer.Opening) (*partition.Replica, error) {
-	t, id, logger := o.Topic, o.Replica, o.Logger
-	if !dedupe.SupportsRules(t.Rules) { // a newer version created the topic
-		return nil, fmt.Errorf("create partition with rules version %d: %w", t.Rules, dedupe.ErrUnknownRules)
+	topic := o.Topic
+	if !dedupe.SupportsRules(topic.Rules) { // a newer version created the topic
+		return nil, fmt.Errorf("create partition with rules version %d: %w", topic.Rules, dedupe.ErrUnknownRules)
 	}
-	cfg := n.dir.PartitionConfig(t, o.Slot.Index())
-	cfg.Identity.Replica = id
+
+	logConfig := n.dir.PartitionConfig(topic, o.Slot.Index())
+	logConfig.Identity.Replica = o.Replica
 	if n.cluster.multiNode() { // a standalone node has no votes to keep its reserve for
-		cfg.Gate = n.space
+		logConfig.Gate = n.space
 	}
-	log, err := n.openForced(o.Slot, cfg, logger)
+	log, err := n.openForced(o.Slot, logConfig, o.Logger)
 	if err != nil {
 		return nil, err
 	}
-	placement := o.Slot.Placement
-	events := n.events.With("topic", t.Name, "partition", o.Slot.Index())
-	leaderLog := n.events.Leaders.Track(cfg.Identity.Group, placement, events, func() bool {
-		p, ok := n.Partition(t.ID, o.Slot.Index())
-		return ok && p.Status().Offline == nil
-	})
-	base := n.newHost(cfg.Identity.Group, logger, leaderLog)
-	base.replica, base.placement = new(repair.NewSuspect(cfg.Identity, log, logger)), placement
-	base.events, base.slot, base.id = events, o.Slot, o.Slot.ID()
-	var host partition.Host = base
-	if metadata.IsCoordinatorTopic(t.Name) {
-		host = offsetsHost{base}
-	}
-	replica := n.replicaConfig(log, id, placement(), events)
-	guard := &moves.CopyGuard{Space: n.space, Gate: n.moves.copies, Slot: o.Slot, ID: id, Replica: base.partition.Load}
-	guard.Install(&replica)
-	replica.Scheduler = &n.members.Scheduler
-	replica.Throttle = n.moves.throttle.For(metadata.PartitionID{Topic: t.ID, Partition: o.Slot.Index()})
-	p, err := partition.Open(cfg.Identity.Replica, replica, host, o.Settings)
+
+	r, err := n.startReplica(o, logConfig.Identity, log)
 	if err != nil {
 		return nil, errors.Join(err, log.Close())
 	}
-	base.setPartition(p)
+
+	// From here on the replica gets the messages of its Raft group.
 	if n.cluster.multiNode() {
-		n.members.Add(cfg.Identity.Group, cfg.Identity.Replica, p)
+		n.members.Add(o.Slot.Group(), o.Replica, r)
 	}
-	return p, nil
+	return r, nil
+}
+
+// startReplica connects an open log to the node. The replica owns the log unless this fails.
+func (n *Node) startReplica(o placer.Opening, identity seglog.Identity, log *raftlog.Log) (*partition.Replica, error) {
+	id := o.Slot.ID()
+
+	// The replica's goroutine must not wait for the logger, so it logs through n.events.
+	events := n.events.With("topic", o.Topic.Name, "partition", id.Partition)
+	leaderLog := n.events.Leaders.Track(identity.Group, o.Slot.Placement, events, func() bool {
+		r, ok := n.Partition(id.Topic, id.Partition)
+		return ok && r.Status().Offline == nil
+	})
+
+	group := n.newGroupHost(identity.Group, o.Logger, leaderLog)
+	group.suspect = new(repair.NewSuspect(identity, log, o.Logger))
+	base := n.newPartitionHost(o.Slot, group, events)
+
+	// The coordinators' topics go on below the disk's low-water mark.
+	var host partition.Host = base
+	if metadata.IsCoordinatorTopic(o.Topic.Name) {
+		host = offsetsHost{base}
+	}
+
+	cfg := n.replicaConfig(log, o.Replica, o.Slot.Placement(), events)
+	cfg.Scheduler = &n.members.Scheduler
+	cfg.Throttle = n.moves.throttle.For(id)
+	guard := &moves.CopyGuard{
+		Space:   n.space,
+		Gate:    n.moves.copies,
+		Slot:    o.Slot,
+		ID:      o.Replica,
+		Replica: base.partition.Load,
+	}
+	guard.Install(&cfg)
+
+	r, err := partition.Open(o.Replica, cfg, host, o.Settings)
+	if err != nil {
+		return nil, err
+	}
+	base.setPartition(r)
+	return r, nil
 }
 
 // openGroup opens a Raft group's log, creating it if necessary. It never opens or creates a replica

@@ -10,15 +10,17 @@ type Transactions interface {
 	Check(txn.Participant)
 }
 
-func (h *host) participant() txn.Participant {
-	return txn.Participant{Topic: h.id.Topic, Partition: h.id.Partition}
+// transactionHost implements partition.TransactionHost.
+type transactionHost struct {
+	participant  txn.Participant
+	coordinators Transactions
 }
 
 // JoinTransaction implements partition.TransactionHost.
-func (h *host) JoinTransaction(j txn.Join, done func(txn.Ref, error)) {
-	j.Participant = h.participant()
-	h.node.cfg.Transactions.Join(j, done)
+func (h *transactionHost) JoinTransaction(j txn.Join, done func(txn.Ref, error)) {
+	j.Participant = h.participant
+	h.coordinators.Join(j, done)
 }
 
 // CheckTransactions implements partition.TransactionHost.
-func (h *host) CheckTransactions() { h.node.cfg.Transactions.Check(h.participant()) }
+func (h *transactionHost) CheckTransactions() { h.coordinators.Check(h.participant) }

@@ -71,14 +71,24 @@ type Stats struct {
 // leaders of moving partitions.
 func (n *Node) Stats() Stats {
 	v := Stats{
-		Producers: n.producers.Load(), ProducersMax: int64(n.cfg.Settings.ProducersPerNode),
-		Expired: n.expired.Load(), Evicted: n.evicted.Load(), ElectionsWon: n.leaders.ElectionsWon(),
-		DiskFull: n.space.Full(), Parked: n.flushers.Parked(), Reopened: n.rescuer.Reopened(),
-		MetadataCurrent: n.client.LeaseValid(), Drift: n.peers.Drift(), ReadsHung: n.reads.failing.Load() || n.reads.probation.Load(),
-		CatchUp: n.cluster.catchUp.Stats(), Cleaner: n.cleaning.Stats(), Keys: n.keyStats(),
-		DiskResignations: n.resignations[raftgroup.DiskStall].Load(), LinkResignations: n.resignations[raftgroup.LinkStall].Load(),
-		FlushDelay: time.Duration(n.flushers.ExpectedDelay()) * tickInterval, WAL: n.flushers.WALStats(),
+		Producers:        n.producers.Count(),
+		ProducersMax:     int64(n.cfg.Settings.ProducersPerNode),
+		ElectionsWon:     n.leaders.ElectionsWon(),
+		DiskFull:         n.space.Full(),
+		Parked:           n.flushers.Parked(),
+		Reopened:         n.rescuer.Reopened(),
+		MetadataCurrent:  n.client.LeaseValid(),
+		Drift:            n.peers.Drift(),
+		ReadsHung:        n.reads.failing.Load() || n.reads.probation.Load(),
+		CatchUp:          n.cluster.catchUp.Stats(),
+		Cleaner:          n.cleaning.Stats(),
+		Keys:             n.keyStats(),
+		DiskResignations: n.resignations[raftgroup.DiskStall].Load(),
+		LinkResignations: n.resignations[raftgroup.LinkStall].Load(),
+		FlushDelay:       time.Duration(n.flushers.ExpectedDelay()) * tickInterval,
+		WAL:              n.flushers.WALStats(),
 	}
+	v.Expired, v.Evicted = n.producers.Removed()
 	if n.cluster.multiNode() {
 		v.AwakeReplicas, v.SleepingReplicas = n.members.Scheduler.Counts()
 		v.StalledConnections = n.cluster.transport.StalledConnections()

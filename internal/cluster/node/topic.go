@@ -130,7 +130,7 @@ func (n *Node) planTopic(t NewTopic) (command *metadata.CreateTopic, err error) 
 	if err := n.Topics().CheckNewTopic(t.Name); err != nil {
 		return nil, err
 	}
-	command = &metadata.CreateTopic{Name: t.Name, Rules: n.rules(), Settings: t.Settings, DeletedSince: n.deletedSince()}
+	command = &metadata.CreateTopic{Name: t.Name, Rules: newestRules(n.Topics()), Settings: t.Settings, DeletedSince: n.deletedSince()}
 	if _, err := io.ReadFull(n.env.Random, command.ID[:]); err != nil {
 		return nil, fmt.Errorf("generate topic ID: %w", err)
 	}

@@ -20,11 +20,6 @@ func (n *Node) newDeadLetters() *deadletter.Service {
 	})
 }
 
-// WriteDeadLetters implements partition.TopicHost.
-func (h *host) WriteDeadLetters(c partition.Conflicts, done func(error)) {
-	h.node.keys.letters.Write(h.node.running, h.id, c, done)
-}
-
 // DeadLetterTopic returns __dedup_conflicts, creating it if necessary. It fails like CreateTopic, or
 // with metadata.ErrInvalidSetting if an ordinary topic has the name.
 func (n *Node) DeadLetterTopic(ctx context.Context) (*metadata.Topic, error) {

@@ -33,23 +33,23 @@ func (n *Node) OffsetsBatchLimit() int {
 }
 
 // offsetsHost is the host of a replica of a coordinator's topic.
-type offsetsHost struct{ *host }
+type offsetsHost struct{ *partitionHost }
 
 // DiskFull implements partition.Host.
-func (h offsetsHost) DiskFull() bool { return h.node.OffsetsHeadroom() <= 0 }
+func (h offsetsHost) DiskFull() bool { return h.spaceHost.space.Headroom() <= 0 }
 
 // Conditions implements partition.Host.
 func (h offsetsHost) Conditions(bool) raftgroup.Conditions {
-	if !h.node.DiskFull() {
+	if !h.DiskLow() {
 		return 0
 	}
 
-	topic, ok := h.node.Topics().ByID(h.id.Topic)
+	topic, ok := h.metadataHost.metadata.View().ByID(h.id.Topic)
 	return raftgroup.DiskLow.If(ok && topic.Traits().LeaderNeedsSpace)
 }
 
 // ClaimSpace implements partition.Host.
-func (h offsetsHost) ClaimSpace(bytes int) bool { return h.node.space.Claim(int64(bytes)) }
+func (h offsetsHost) ClaimSpace(bytes int) bool { return h.spaceHost.space.Claim(int64(bytes)) }
 
 // Changed returns a channel that is closed when this node next learns of a leadership change or a
 // topic deletion.

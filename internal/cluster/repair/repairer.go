@@ -46,7 +46,7 @@ type RepairerConfig struct {
 	Leaders  *leaders.Table
 	View     func() *metadata.View
 	// CorruptionLog returns the function to which a read-only replica reports its failed reads.
-	CorruptionLog func(seglog.GroupID, *slog.Logger) func(error)
+	CorruptionLog func(*slog.Logger) func(error)
 }
 
 // Repairer patches the corrupt local replicas from their peers, and has those rebuilt that it

@@ -124,7 +124,7 @@ func (r *Repairer) openReadOnly(s *storedLog, p *partition.Replica, topic string
 	}
 
 	term := max(status.Term, 1)
-	readOnly := partition.OpenReadOnly(id.Replica, term, status.Offline, log, r.cfg.CorruptionLog(id.Group, s.logger))
+	readOnly := partition.OpenReadOnly(id.Replica, term, status.Offline, log, r.cfg.CorruptionLog(s.logger))
 
 	_ = r.hold(s, p, func(slot placer.Slot) error {
 		slot.Replace(readOnly)

@@ -1,0 +1,70 @@
+// Package producerlimit keeps the producer state of all partitions of a node within one limit.
+//
+// The partitions report their producers to a Counter, which refuses a new one at the limit. The
+// Evictor begins to make room before that, and takes the producers that have been idle longest.
+package producerlimit
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+)
+
+// Counter counts the producers in the state of all local partitions. It implements the methods of
+// partition.Host about producers, and is safe for concurrent use.
+type Counter struct {
+	// Limit must not change after the first call.
+	Limit int64
+
+	count, expired, evicted atomic.Int64
+	expirationMin           atomic.Int64 // a time.Duration
+}
+
+// Count returns the number of producers.
+func (c *Counter) Count() int64 { return c.count.Load() }
+
+// Removed returns the sums of ProducersRemoved.
+func (c *Counter) Removed() (expired, evicted int64) { return c.expired.Load(), c.evicted.Load() }
+
+// nearLimit reports whether the node has enough producers to start evicting them.
+func (c *Counter) nearLimit() bool { return c.Count() > c.Limit*95/100 }
+
+// ReserveProducer counts one more producer, unless the node is at its limit.
+func (c *Counter) ReserveProducer() bool {
+	for {
+		have := c.count.Load()
+		if have >= c.Limit {
+			return false
+		}
+		if c.count.CompareAndSwap(have, have+1) {
+			return true
+		}
+	}
+}
+
+// CountProducers adds n to the node's producer count.
+func (c *Counter) CountProducers(n int) { c.count.Add(int64(n)) }
+
+// ProducersRemoved counts expired or evicted producers.
+func (c *Counter) ProducersRemoved(n int, evicted bool) {
+	if evicted {
+		c.evicted.Add(int64(n))
+	} else {
+		c.expired.Add(int64(n))
+	}
+}
+
+// Conditions implements partition.Host. A leader stays until it has rejected a producer, because
+// only leaders evict. A follower declines earlier, since its count lags behind the leader's.
+func (c *Counter) Conditions(leads bool) raftgroup.Conditions {
+	return raftgroup.ProducerLimit.If(!leads && c.nearLimit())
+}
+
+// ProducerExpirationMin returns the producer expiration that all nodes last agreed on.
+func (c *Counter) ProducerExpirationMin() time.Duration {
+	return time.Duration(c.expirationMin.Load())
+}
+
+// SetExpirationMin sets the result of ProducerExpirationMin.
+func (c *Counter) SetExpirationMin(d time.Duration) { c.expirationMin.Store(int64(d)) }
