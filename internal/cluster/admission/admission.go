@@ -144,8 +144,8 @@ func (ad *Admitter) command(
 	case exists:
 		return ad.replacement(ctx, view, claimed, a)
 	case a.ReplaceOnly:
-		return nil, fmt.Errorf("%w: cluster %s exists and has no node with the peer address %s; add a node with --join, "+
-			"or replace one with --node-id", bootstrap.ErrJoin, ad.ClusterID, a.Address)
+		return nil, fmt.Errorf("%w: cluster %s exists and has no node with the peer address %s; "+
+			"add a node with --join, or replace one with --node-id", bootstrap.ErrJoin, ad.ClusterID, a.Address)
 	}
 	return &metadata.JoinNode{Disk: a.Disk, Address: a.Address, Node: wanted}, ad.BeforeJoin()
 }
@@ -223,7 +223,8 @@ func (ad *Admitter) findFaults(
 	for i, node := range nodes {
 		if ad.Up(node.ID) {
 			calls.Go(func() {
-				found, err := peercall.Ask[[]uint64](ctx, ad.Nodes, node.ID, peercall.FaultyReplicas, ad.Metadata.Applied())
+				applied := ad.Metadata.Applied()
+				found, err := peercall.Ask[[]uint64](ctx, ad.Nodes, node.ID, peercall.FaultyReplicas, applied)
 				groups[i] = found
 				responded[i] = err == nil
 			})

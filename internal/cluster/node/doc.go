@@ -12,14 +12,14 @@
 // A client asks node 1 for a topic with three replicas. CreateTopic chooses the nodes and sends a
 // command to the metadata leader through package metaclient. Each node applies the command and
 // queues the new partitions in its placer, whose workers create and open the local replicas. The
-// replicas elect a leader, with messages that peerHandler takes from the transport. The winner
+// replicas elect a leader, with messages that raftInbox takes from the transport. The winner
 // calls back into its node, and that node tells the others, which direct clients by their
 // leaders.Table. CreateTopic returns once the table of node 1 has a ready leader for every
 // partition. From then on the server gets a replica from Partition and hands batches to it
 // directly.
 //
 // A move changes the partition's placement in the metadata. The placer on the new node creates an
-// empty replica, and the reconcileDriver on the leader's node changes the Raft members and reports
+// empty replica, and the moves.Driver on the leader's node changes the Raft members and reports
 // them. Only then does the old replica get a tombstone, which lets its node delete the files.
 // DeleteTopic likewise only commits a command. Each placer closes its replicas, and their files are
 // removed in the background.
@@ -33,21 +33,23 @@
 //
 // # Where to look
 //
-// node.go opens and closes the parts. Most other files begin with their subject:
+// The parts of a node are packages that do not know it. Each gets the few things that it needs
+// from this package, which creates the parts and passes the events of the transport and of the
+// metadata group to them. start.go has the steps of Open with the reasons for their order, and
+// node.go has Close. Most other files begin with their subject:
 //
-//   - start: the data directory, and whether the cluster accepts it
-//   - metadata: the local replica of the metadata group, and the wait for leases
-//   - peer: connections, calls, and what is known about the other nodes
+//   - start: the data directory, and whether the cluster accepts it (datadir, bootstrap, standing)
+//   - metadata: the local replica of the metadata group, and the wait for leases (controller,
+//     metaclient)
+//   - peer, admission: connections, calls and the other nodes (transport, peers, relay, admission)
 //   - topic, settings: the requests that change topics and configs
-//   - replica: opening, hosting and removing the local replicas
-//   - leader: announcing, transferring and balancing leadership
-//   - move: changing the members of a Raft group
-//   - repair: finding and mending corruption
-//   - expiry: deciding which records, producers and offsets are too old
+//   - replica: opening and hosting the local replicas (placer, producerlimit)
+//   - leader: announcing, transferring and balancing leadership (leaders, leadership)
+//   - move, repair, expiry, cleaning, space, backup: background work on the replicas (moves, repair,
+//     expiry, cleaning, reclaim, backupsource)
 //
-// Package datadir knows the files, package admin plans moves and recoveries, and package offline
-// works on a stopped node. A new feature belongs in a package like those, not in a new field of
-// Node.
+// Package admin plans moves and recoveries, and package offline works on a stopped node. A new
+// feature belongs in a package like these, not in a new field of Node.
 //
 // # Invariants
 //
@@ -67,7 +69,7 @@
 //  6. A Raft group's files are removed only on the replica's tombstone in the metadata, or after
 //     the topic's deletion is applied and the metadata commit index is recorded. A group or replica
 //     that the metadata does not know is logged and kept. The files of a replica that the metadata
-//     records as lost can go earlier, to make room for its successor (mayDropEarly).
+//     records as lost can go earlier, to make room for its successor (moves.Retirer).
 //  7. An accepted batch is eventually written, however long the disk is full. Batches that would
 //     not fit are rejected beforehand.
 //  8. A node is a member only with the data directory that was last admitted for it (package
@@ -80,7 +82,7 @@
 //  11. A partition accepts writes only while the node holds its metadata lease (package
 //     metaclient). A topic deletion completes only when no lease predates it (metadata_barrier.go).
 //  12. Records, producers and committed offsets expire only under confirmed metadata, and only by a
-//     majority's clocks and every node's settings (expiry_poll.go, expiry_retention.go).
+//     majority's clocks and every node's settings (package expiry).
 //  13. A forwarded command takes effect at most once (package metaclient).
 //  14. A disk never opens a replica ID from before its admission, or below the one in its state
 //     file.

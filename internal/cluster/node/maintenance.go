@@ -3,7 +3,6 @@ package node
 import (
 	"time"
 
-	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/producerlimit"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -21,7 +20,8 @@ const (
 
 // runMaintenance does the node's periodic work until the node is closed.
 func (n *Node) runMaintenance() {
-	n.tasks.Go(func() { workqueue.Repeat(n.running, idleFileInterval, nil, func() { vfs.CloseIdle(n.env.FS) }) })
+	n.repeat(idleFileInterval, nil, func() { vfs.CloseIdle(n.env.FS) })
+
 	retry, eviction := time.NewTicker(retryInterval), time.NewTicker(evictionInterval)
 	defer retry.Stop()
 	defer eviction.Stop()

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/controller"
@@ -15,15 +16,21 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/producerids"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const metadataGroup = datadir.MetadataGroup
 
+// openMetadata starts the local replica of the metadata group. In a cluster its View may be old
+// until the node has registered.
 func (n *Node) openMetadata(ctx context.Context) error {
 	cfg := n.dir.MetadataConfig()
 	logger := n.env.Logger.With("raft_group", "raft0")
+
+	// The node cannot run without this log, so the peers patch any corruption before it goes on.
 	var log *raftlog.Log
 	err := n.retryWithSpace(ctx, func() (err error) {
 		open := func() (*raftlog.Log, error) { return n.openGroup(cfg, logger) }
@@ -33,29 +40,31 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Only now, so that a start that finds the metadata corrupt changes nothing.
+
+	// After a power loss this puts the replicas in doubt, so it must precede the first that runs.
+	// It comes no earlier, so that a start that finds the metadata corrupt changes nothing.
 	if err := n.dir.State.BeginRun(n.cluster.multiNode()); err != nil {
 		return errors.Join(err, log.Close())
 	}
-	replicaConfig := n.replicaConfig(log, cfg.Identity.Replica, n.dir.FoundingPlacement(), n.events.With("raft_group", "raft0"))
-	leaderLog := n.events.Leaders.Track(metadataGroup, func() metadata.Placement { return *n.moves.quorum.Load() },
-		n.events.Logger, n.metadataOpen.Load)
-	replicaConfig.Host = n.newGroupHost(metadataGroup, logger, leaderLog)
-	if n.cluster.multiNode() {
-		replicaConfig.Peers = &n.relay
-		replicaConfig.CatchUp, replicaConfig.Backlog, replicaConfig.DiskLow = nil, nil, n.space.Full // it never waits for partitions
-	}
-	n.metadata, err = controller.Open(cfg.Identity.Replica, replicaConfig, n.metadataListener(log))
+
+	id := cfg.Identity.Replica
+	n.metadata, err = controller.Open(id, n.metadataReplicaConfig(log, id, logger), n.metadataListener(log))
 	if err != nil {
 		return errors.Join(err, log.Close())
 	}
 	n.client.SetReplica(n.metadata)
 	n.producerIDs = producerids.New(producerids.Config{
-		Metadata: n.client, Register: n.registerProcess, Random: n.env.Random, Logger: n.env.Logger,
-		Running: n.running, Tasks: &n.tasks,
+		Metadata: n.client,
+		Register: n.registerProcess,
+		Random:   n.env.Random,
+		Logger:   n.env.Logger,
+		Running:  n.running,
+		Tasks:    &n.tasks,
 	})
+
+	// The transport's goroutines read the fields above only once they see metadataOpen.
 	if n.cluster.multiNode() {
-		n.members.Add(metadataGroup, cfg.Identity.Replica, n.metadata)
+		n.members.Add(metadataGroup, id, n.metadata)
 		n.metadataOpen.Store(true)
 		n.announceStatus()
 		n.tasks.Go(func() { n.client.RenewLease(n.env.Logger, n.ready.Load) })
@@ -63,9 +72,31 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	return n.metadata.WaitOpen(ctx)
 }
 
+func (n *Node) metadataReplicaConfig(log *raftlog.Log, id seglog.ReplicaID, logger *slog.Logger) raftgroup.Config {
+	cfg := n.replicaConfig(log, id, n.dir.FoundingPlacement(), n.events.With("raft_group", "raft0"))
+
+	placement := func() metadata.Placement { return *n.moves.quorum.Load() }
+	leaderLog := n.events.Leaders.Track(metadataGroup, placement, n.events.Logger, n.metadataOpen.Load)
+	cfg.Host = n.newGroupHost(metadataGroup, logger, leaderLog)
+
+	if n.cluster.multiNode() {
+		cfg.Peers = &n.relay
+		cfg.DiskLow = n.space.Full
+
+		// The metadata group never waits for the partitions, so it shares no budget with them.
+		cfg.CatchUp = nil
+		cfg.Backlog = nil
+	}
+	return cfg
+}
+
 func (n *Node) newClient(t metaclient.Transport) *metaclient.Client {
 	return metaclient.New(metaclient.Config{
-		Self: transport.NodeID(n.NodeID()), Transport: t, Peers: n.Peers, Running: n.running, Tasks: &n.tasks,
+		Self:      transport.NodeID(n.NodeID()),
+		Transport: t,
+		Peers:     n.Peers,
+		Running:   n.running,
+		Tasks:     &n.tasks,
 	})
 }
 
@@ -96,37 +127,58 @@ func (n *Node) metadataListener(log *raftlog.Log) controller.Listener {
 	}
 }
 
-// register registers this process and acquires its producer ID block, first creating the cluster in
-// the metadata if necessary. If several nodes race to create it, one wins and all continue. It
-// waits for a majority.
+// register registers this process and acquires its producer ID block. It waits for a majority.
 func (n *Node) register(ctx context.Context) error {
-	defer n.logWhileWaiting()()
+	stopLogging := n.logWhileWaiting()
+	defer stopLogging()
+
+	// The metadata of a new cluster rejects every command until some node has created the cluster
+	// in it.
 	for {
-		err := n.settleVersion(ctx)
-		if err == nil {
-			err = n.checkStartVersion(ctx)
-		}
-		if err == nil {
-			err = n.producerIDs.Renew(ctx)
-		}
-		if err == nil {
-			err = repeatWhileUnknown(ctx, n.noteStaticSettings)
-		}
-		if !errors.Is(err, metadata.ErrNoCluster) {
+		if err := n.tryRegister(ctx); !errors.Is(err, metadata.ErrNoCluster) {
 			return err
 		}
-		first, err := n.randomFirstBlock()
-		if err != nil {
+		if err := n.createCluster(ctx); err != nil {
 			return err
-		}
-		result, err := n.client.Propose(ctx, &metadata.CreateCluster{ID: n.dir.State.Node().Cluster, FirstProducerIDBlock: first})
-		if err == nil && !errors.Is(result.Rejected, metadata.ErrClusterExists) {
-			err = result.Rejected
-		}
-		if err != nil {
-			return fmt.Errorf("bootstrap cluster: %w", err)
 		}
 	}
+}
+
+func (n *Node) tryRegister(ctx context.Context) error {
+	// The cluster version comes first, because it decides what a registration may contain.
+	if err := n.settleVersion(ctx); err != nil {
+		return err
+	}
+	if err := n.checkStartVersion(ctx); err != nil {
+		return err
+	}
+
+	// Renew calls registerProcess. One command registers the node and allocates its block.
+	if err := n.producerIDs.Renew(ctx); err != nil {
+		return err
+	}
+
+	// The peers must respect this node's retention settings even while it is down.
+	return repeatWhileUnknown(ctx, n.noteStaticSettings)
+}
+
+// createCluster commits the first command of the metadata. If several nodes race to do that, one
+// wins and all continue.
+func (n *Node) createCluster(ctx context.Context) error {
+	first, err := n.randomFirstBlock()
+	if err != nil {
+		return err
+	}
+
+	command := &metadata.CreateCluster{ID: n.dir.State.Node().Cluster, FirstProducerIDBlock: first}
+	result, err := n.client.Propose(ctx, command)
+	if err == nil && !errors.Is(result.Rejected, metadata.ErrClusterExists) {
+		err = result.Rejected
+	}
+	if err != nil {
+		return fmt.Errorf("bootstrap cluster: %w", err)
+	}
+	return nil
 }
 
 // randomFirstBlock returns a uniformly random block from 1 to FirstProducerIDBlockMax, so that a
@@ -145,11 +197,18 @@ func (n *Node) randomFirstBlock() (uint32, error) {
 
 // registerProcess is producerids.Config.Register.
 func (n *Node) registerProcess(ctx context.Context) (block uint32, _ error) {
-	start := metadata.RegisterNode{Node: n.NodeID(), Host: n.cfg.Host, Port: n.cfg.Port, Rack: n.cfg.Rack, Listeners: n.cfg.Listeners}
+	start := metadata.RegisterNode{
+		Node:      n.NodeID(),
+		Host:      n.cfg.Host,
+		Port:      n.cfg.Port,
+		Rack:      n.cfg.Rack,
+		Listeners: n.cfg.Listeners,
+	}
 	if _, err := io.ReadFull(n.env.Random, start.Nonce[:]); err != nil {
 		return 0, fmt.Errorf("generate nonce: %w", err)
 	}
 	copy(start.Nonce[:], n.dir.ForkNoncePrefix())
+
 	result, err := n.client.Propose(ctx, &start)
 	if err = errors.Join(err, result.Rejected); err != nil {
 		return 0, fmt.Errorf("acquire producer ID block: %w", err)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
@@ -37,41 +38,77 @@ func (c *cluster) multiNode() bool { return c.listener != nil }
 // joinPeers starts the transport, and lets the peers reject this data directory before
 // any replica is opened. From then on messages can arrive, even for replicas that are not open yet.
 func (n *Node) joinPeers(ctx context.Context) error {
+	if !n.cluster.multiNode() {
+		n.client = n.newClient(nil)
+		n.initPeerParts()
+		return nil
+	}
+
+	// The peer that has recognized this directory as an old copy may be down now.
 	saved := n.openPeerFile()
 	if saved.Restored {
-		return n.decide(standing.Rejected{Verdict: fmt.Errorf("%w, as an earlier start found", standing.ErrRestored)}).Refusal
+		verdict := fmt.Errorf("%w, as an earlier start found", standing.ErrRestored)
+		return n.decide(standing.Rejected{Verdict: verdict}).Refusal
 	}
-	// The identity has the addresses of its time. If this node and its peers are copies that have
-	// moved, the originals run there.
-	others := slices.DeleteFunc(slices.Clone(n.cluster.peers), func(p transport.Peer) bool { return saved.Peer(p.ID).ID == p.ID })
-	cfg := transport.Config{
-		Cluster: n.dir.Cluster(), Self: transport.NodeID(n.NodeID()), Disk: n.dir.Identity.Disk(),
-		Address: n.cfg.PeerAddress, Admitted: n.dir.Identity.Admitted(), Sequence: transport.Sequence(n.dir.State.Claim()),
-		Peers: slices.Concat(saved.ForTransport(), others), Seeds: n.seeds(), RequireProtocol: uint16(n.dir.Identity.Version()),
-		Dial: n.cfg.PeerTLS.Dialer(n.env.Dial), Logger: n.events.Logger, GroupAttrs: n.groupAttrs, Handler: n.newPeerHandler(), Expelled: n.expel,
-		Streams: n.serveStream, Memory: n.cfg.Memory,
-	}
-	n.producers.SetExpirationMin(math.MaxInt64) // until the first poll
-	n.cluster.transport = n.cluster.listener.NewTransport(cfg)
-	n.client = n.newClient(n.cluster.transport)
+
+	// No producer expires until the first poll has shown the settings of the other nodes.
+	n.producers.SetExpirationMin(math.MaxInt64)
+
+	// The parts need the transport, and the transport calls them as soon as it runs. So it is
+	// created before them and started after them.
+	cfg := n.transportConfig(saved)
+	t := n.cluster.listener.NewTransport(cfg)
+	n.cluster.transport = t
+	n.client = n.newClient(t)
 	n.initPeerParts()
-	n.connectLeaderCalls()
-	n.cluster.catchUp = raftgroup.NewCatchUpBudget(n.cluster.transport, n.cfg.Memory)
-	n.cluster.listener.Start(n.cluster.transport)
+	n.cluster.catchUp = raftgroup.NewCatchUpBudget(t, n.cfg.Memory)
+	n.cluster.listener.Start(t)
+
+	// Each peer gives its verdict in the handshake.
 	n.roster.Start(cfg.Peers)
 	if err := n.awaitPeers(ctx, saved); err != nil {
 		return err
 	}
+
+	// The ticker is no task, because the replicas need it after Close has ended the tasks.
 	n.stopTicks = make(chan struct{})
 	n.ticking.Go(func() { n.tick(n.stopTicks) })
-	n.tasks.Go(func() { n.leading.gossip.Run(n.running) })
-	n.tasks.Go(func() { n.leading.gossip.RunRelayed(n.running) })
-	n.tasks.Go(func() { n.peers.Run(n.running) })
-	n.tasks.Go(func() { n.peerFile.Run(n.running) })
+
+	n.run(n.leading.gossip.Run)
+	n.run(n.leading.gossip.RunRelayed)
+	n.run(n.peers.Run)
+	n.run(n.peerFile.Run)
 	if n.cfg.Settings.LeaderBalance {
-		n.tasks.Go(func() { n.balancer.Run(n.running) })
+		n.run(n.balancer.Run)
 	}
 	return nil
+}
+
+// transportConfig claims the state file's sequence, so it must precede any write to that file.
+func (n *Node) transportConfig(saved datadir.PeersRecord) transport.Config {
+	// The peers file takes precedence, because the identity has the addresses of its time. If this
+	// node and its peers are copies that have moved, the originals run there.
+	isSaved := func(p transport.Peer) bool { return saved.Peer(p.ID).ID == p.ID }
+	others := slices.DeleteFunc(slices.Clone(n.cluster.peers), isSaved)
+
+	return transport.Config{
+		Cluster:         n.dir.Cluster(),
+		Self:            transport.NodeID(n.NodeID()),
+		Disk:            n.dir.Identity.Disk(),
+		Address:         n.cfg.PeerAddress,
+		Admitted:        n.dir.Identity.Admitted(),
+		Sequence:        transport.Sequence(n.dir.State.Claim()),
+		Peers:           slices.Concat(saved.ForTransport(), others),
+		Seeds:           n.seeds(),
+		RequireProtocol: uint16(n.dir.Identity.Version()),
+		Dial:            n.cfg.PeerTLS.Dialer(n.env.Dial),
+		Logger:          n.events.Logger,
+		GroupAttrs:      n.groupAttrs,
+		Handler:         n.newPeerHandler(),
+		Expelled:        n.expel,
+		Streams:         n.serveStream,
+		Memory:          n.cfg.Memory,
+	}
 }
 
 // initPeerParts prepares the parts that talk to other nodes. A node without a transport has no
@@ -79,6 +116,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 func (n *Node) initPeerParts() {
 	t := n.cluster.transport
 	n.roster.Init(t, n.rosterChanged)
+
 	n.peers.Init(peers.StatusConfig{
 		Self:       n.NodeID(),
 		Logger:     n.env.Logger,
@@ -88,6 +126,7 @@ func (n *Node) initPeerParts() {
 		Call:       t.Call,
 		BeforePoll: n.followFinalizedPeer,
 	})
+
 	n.relay.Init(relay.Config{
 		Self:         transport.NodeID(n.NodeID()),
 		Transport:    t,
@@ -100,10 +139,13 @@ func (n *Node) initPeerParts() {
 		Running:      n.running,
 		Tasks:        &n.ticking, // unlike n.tasks, these outlive the metadata replica
 	})
+
 	n.initLeadership(t)
+	n.connectLeaderCalls()
 }
 
-// announceStart follows the registration of a node with a peer listener.
+// announceStart takes the steps that need current metadata, or a majority that has accepted this
+// node. Its registration proves both.
 func (n *Node) announceStart(ctx context.Context) error {
 	n.roster.Confirm()
 	if err := n.advanceSequence(); err != nil {
@@ -119,10 +161,13 @@ func (n *Node) leavePeers() error {
 		n.ticking.Wait()
 		n.stopTicks = nil
 	}
+
 	var errs []error
 	if n.cluster.transport != nil {
 		errs = append(errs, n.cluster.transport.Close())
 	}
+
+	// The node owns the peer listener even if the start has failed before using it.
 	switch {
 	case n.cluster.listener != nil:
 		errs = append(errs, n.cluster.listener.Close())

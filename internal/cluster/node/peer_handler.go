@@ -60,8 +60,8 @@ func (n *Node) peerDown(node transport.NodeID) {
 	}
 }
 
-// peerNotified passes a one-way message to its part. Unknown kinds come from newer versions and
-// are ignored.
+// peerNotified passes a one-way message to its part. Kinds that no part knows come from newer
+// versions, and are ignored.
 func (n *Node) peerNotified(from transport.NodeID, kind uint8, body []byte) {
 	var err error
 	switch kind {

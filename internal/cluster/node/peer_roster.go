@@ -73,7 +73,9 @@ func (n *Node) recordAddress(ctx context.Context) error {
 	if !listed || self.Address == n.cfg.PeerAddress {
 		return nil
 	}
-	if err := n.client.Execute(ctx, &metadata.SetAddress{Node: self.ID, Disk: n.dir.Identity.Disk(), Address: n.cfg.PeerAddress}); err != nil {
+
+	command := &metadata.SetAddress{Node: self.ID, Disk: n.dir.Identity.Disk(), Address: n.cfg.PeerAddress}
+	if err := n.client.Execute(ctx, command); err != nil {
 		return fmt.Errorf("record peer address %s: %w", n.cfg.PeerAddress, err)
 	}
 	n.env.Logger.Info("peer address changed", "address", n.cfg.PeerAddress, "previous", self.Address)

@@ -10,13 +10,16 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
-// openForced is openGroup, and forces the log if that is due.
+// openForced is openGroup, and makes the replica the only voter if a recovery asks for that.
 func (n *Node) openForced(slot placer.Slot, cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
 	log, err := n.openGroup(cfg, logger)
 	forced, due := placer.ForcingDue(n.dir.State, slot, cfg.Identity.Replica)
 	if !due {
 		return log, err
 	}
+
+	// Only a closed log can be forced. Opening it has shown whether something must be settled
+	// first.
 	unsettled := errors.Is(err, raftlog.ErrLossUnfinished)
 	if err == nil {
 		unsettled = len(log.Prefix().Manifest().Runs) > 0 || log.LacksStart(true)
@@ -25,6 +28,7 @@ func (n *Node) openForced(slot placer.Slot, cfg raftlog.Config, logger *slog.Log
 	if unsettled && (err == nil || log == nil) {
 		err = settleBeforeForcing(cfg, slot.Topic(), logger)
 	}
+
 	if err == nil {
 		err = raftlog.ForceSoleVoter(cfg, forced.Term)
 	}
@@ -34,7 +38,9 @@ func (n *Node) openForced(slot placer.Slot, cfg raftlog.Config, logger *slog.Log
 	if err != nil {
 		return nil, err
 	}
-	logger.Warn("replica is now the only voter; acknowledged records may be lost", "from_offset", log.Segments().NextOffset())
+
+	logger.Warn("replica is now the only voter; acknowledged records may be lost",
+		"from_offset", log.Segments().NextOffset())
 	return log, nil
 }
 
@@ -42,9 +48,11 @@ func (n *Node) openForced(slot placer.Slot, cfg raftlog.Config, logger *slog.Log
 // that is to be forced. As the only voter it could no longer be rebuilt, and no other replica could
 // be built from it.
 func settleBeforeForcing(cfg raftlog.Config, t *metadata.Topic, logger *slog.Logger) error {
-	return raftlog.Settle(cfg, lossrules.Rules{Version: t.Rules}, raftlog.Loss{}, nil, func(forgotten []raftlog.OffsetRange) {
+	rules := lossrules.Rules{Version: t.Rules}
+	return raftlog.Settle(cfg, rules, raftlog.Loss{}, nil, func(forgotten []raftlog.OffsetRange) {
 		for _, r := range forgotten {
-			logger.Warn("dropped corrupt key run; resends of its records are stored again", "first_offset", r.First, "last_offset", r.Next-1)
+			logger.Warn("dropped corrupt key run; resends of its records are stored again",
+				"first_offset", r.First, "last_offset", r.Next-1)
 		}
 	})
 }

@@ -125,30 +125,41 @@ func (n *Node) startReplica(o placer.Opening, identity seglog.Identity, log *raf
 // openGroup opens a Raft group's log, creating it if necessary. It never opens or creates a replica
 // that is older than the one in the state file.
 func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
-	switch known, _ := n.dir.State.Group(cfg.Identity.Group); {
-	case known.Live && known.Replica == cfg.Identity.Replica:
-	case !reconciler.MayCreate(cfg.Identity.Replica, known.Replica, known.Live):
-		return nil, fmt.Errorf("%w: the state file records the replica in %s as removed", datadir.ErrCorrupt, cfg.Dir)
-	default:
-		log, err := n.createGroup(cfg)
-		n.repair.logs.Opened(cfg, logger, log, err)
-		if err == nil {
-			n.faults.Watch(repair.NewSuspect(cfg.Identity, log, logger))
-		}
-		return log, err
+	// The state file decides whether the replica exists, and not its directory. A replica that has
+	// lost its files may have acknowledged entries, so it must not begin again with an empty log.
+	known, _ := n.dir.State.Group(cfg.Identity.Group)
+	if known.Live && known.Replica == cfg.Identity.Replica {
+		return n.openExistingGroup(cfg, logger)
 	}
+	if !reconciler.MayCreate(cfg.Identity.Replica, known.Replica, known.Live) {
+		return nil, fmt.Errorf("%w: the state file records the replica in %s as removed", datadir.ErrCorrupt, cfg.Dir)
+	}
+
+	log, err := n.createGroup(cfg)
+	n.repair.logs.Opened(cfg, logger, log, err)
+	if err == nil {
+		n.faults.Watch(repair.NewSuspect(cfg.Identity, log, logger))
+	}
+	return log, err
+}
+
+func (n *Node) openExistingGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
 	log, report, err := n.repair.logs.OpenVerified(n.running, cfg)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w: replica is in the state file but its files are missing: %w", datadir.ErrCorrupt, err)
 	}
+
+	// The repair also needs to know of a log that has failed to open.
 	n.repair.logs.Opened(cfg, logger, log, err)
 	if err != nil {
 		return nil, err
 	}
+
 	if report.CompletedIndex != "" { // as for every partition after a crash, so it is summarized
 		n.events.Info("added missing entries to index", "file", report.CompletedIndex)
 	}
 	logRecovery(cfg, log, report, logger)
+
 	n.faults.Watch(repair.NewSuspect(cfg.Identity, log, logger))
 	if log.LacksStart(false) {
 		logger.Error("first segment has no snapshot, so the replica can be neither backed up nor copied; " +
@@ -167,6 +178,7 @@ func logRecovery(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logger 
 	for _, name := range r.RebuiltIndexes {
 		logger.Warn("rebuilding missing or invalid index", "file", name)
 	}
+
 	file := func(first seglog.Index) string { return filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", first)) }
 	bad := map[string]bool{}
 	for _, corruption := range r.CorruptSnapshots {
@@ -185,17 +197,25 @@ func logRecovery(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logger 
 }
 
 // replicaConfig returns the configuration of the local replica of a Raft group.
-func (n *Node) replicaConfig(log *raftlog.Log, id seglog.ReplicaID, p metadata.Placement, logger *slog.Logger) raftgroup.Config {
+func (n *Node) replicaConfig(
+	log *raftlog.Log, id seglog.ReplicaID, p metadata.Placement, logger *slog.Logger,
+) raftgroup.Config {
 	cfg := raftgroup.Config{
-		Log: log, Flushers: n.flushers, Clock: n.env.Clock, Logger: logger,
+		Log:        log,
+		Flushers:   n.flushers,
+		Clock:      n.env.Clock,
+		Logger:     logger,
 		Conditions: n.conditions,
 		ClaimSpace: func(bytes int) bool { return n.space.Claim(int64(bytes)) },
 		SpendSpace: func(bytes int) bool { return n.space.Spend(int64(bytes)) },
 	}
+
 	if n.cluster.multiNode() {
-		cfg.Peers, cfg.After = n.cluster.transport, afterFunc
+		cfg.Peers = n.cluster.transport
+		cfg.After = afterFunc
 		cfg.Preferred = p.Wanted[0] == id && slices.Contains(p.Voters, id)
-		cfg.CatchUp, cfg.Go = n.cluster.catchUp, func(read func()) { go read() }
+		cfg.CatchUp = n.cluster.catchUp
+		cfg.Go = func(read func()) { go read() }
 		cfg.Backlog = &n.members.Backlog
 	}
 	return cfg

@@ -28,6 +28,7 @@ func (n *Node) storedGroups() (groups []seglog.GroupID, names []string, err erro
 	if names, err = n.env.FS.List(n.dir.GroupsDir()); err != nil {
 		return nil, nil, fmt.Errorf("list Raft group directories: %w", err)
 	}
+
 	groups = n.dir.State.Groups()
 	for _, name := range names {
 		if g, err := strconv.ParseUint(name, 16, 64); err == nil {
@@ -47,18 +48,20 @@ func (n *Node) findStoredGroups() error {
 		_, hasDirectory := slices.BinarySearch(names, datadir.GroupName(g))
 		recorded, _ := n.dir.State.Group(g)
 		if g == metadataGroup && recorded.Live && !hasDirectory {
-			return fmt.Errorf("%w: %s is missing; if it is on another volume, mount that", datadir.ErrCorrupt, n.dir.GroupDir(g))
+			return fmt.Errorf("%w: %s is missing; if it is on another volume, mount that",
+				datadir.ErrCorrupt, n.dir.GroupDir(g))
 		}
 		stored[g] = hasDirectory || recorded.Live
 	}
+
 	n.placer.SetStored(stored)
 	n.moves.retirer.SetStored(names)
 	return err
 }
 
-// resumeDeletions finishes the deletions of earlier runs and lets the placer create replicas. The
-// View must include everything that was committed before this run started.
-func (n *Node) resumeDeletions() error {
+// endReplay finishes the deletions of earlier runs and lets the placer create replicas. The View
+// must include everything that was committed before this run started.
+func (n *Node) endReplay() error {
 	groups, _, err := n.storedGroups()
 	if err != nil {
 		return err

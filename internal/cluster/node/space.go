@@ -31,14 +31,17 @@ func (n *Node) retryWithSpace(ctx context.Context, step func() error) error {
 			}
 			return err
 		}
+
 		if n.space.ReleaseReserve() {
 			continue
 		}
+
 		if !waiting {
 			waiting = true
 			n.env.Logger.Error(waitingForSpace, "dir", n.cfg.Dir, "error", err)
 		}
 		n.reportWaiting(waitingForSpace)
+
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -79,8 +82,12 @@ func (n *Node) createGroup(cfg raftlog.Config) (*raftlog.Log, error) {
 
 func (n *Node) initSpace() {
 	n.space = diskspace.New(diskspace.Config{
-		FS: n.env.FS, Dir: n.cfg.Dir, Now: n.env.Clock.Now, Logger: n.env.Logger,
-		LowWaterBytes: n.cfg.Settings.DiskLowWaterBytes, ReserveBytes: n.cfg.Settings.DiskReserveBytes,
+		FS:            n.env.FS,
+		Dir:           n.cfg.Dir,
+		Now:           n.env.Clock.Now,
+		Logger:        n.env.Logger,
+		LowWaterBytes: n.cfg.Settings.DiskLowWaterBytes,
+		ReserveBytes:  n.cfg.Settings.DiskReserveBytes,
 		Parked: func() int {
 			if n.flushers == nil {
 				return 0 // still starting

@@ -35,11 +35,18 @@ func (n *Node) checkClusterID() error {
 	if n.cfg.ClusterID == "" {
 		return nil
 	}
+
 	stored, err := n.dir.ReadClusterID()
 	if err != nil {
 		return fmt.Errorf("read the cluster id in %s: %w", n.cfg.Dir, err)
 	}
-	pinned := standing.Pinned{Want: n.cfg.ClusterID, Path: n.absoluteDir(), Joins: len(n.cfg.Join) > 0, Founds: len(n.cfg.Founders) > 0}
+
+	pinned := standing.Pinned{
+		Want:   n.cfg.ClusterID,
+		Path:   n.absoluteDir(),
+		Joins:  len(n.cfg.Join) > 0,
+		Founds: len(n.cfg.Founders) > 0,
+	}
 	if stored != [16]byte{} {
 		pinned.Stored = bootstrap.FormatClusterID(stored)
 	}
@@ -49,7 +56,8 @@ func (n *Node) checkClusterID() error {
 // logFirstStart logs a warning, because an unmounted volume looks exactly like a first start.
 func (n *Node) logFirstStart() {
 	if n.dir.Identity.Admitted() > metadata.FirstIncarnation {
-		n.env.Logger.Warn("joined a cluster with an empty data directory", "cluster", n.ClusterID(), "data", n.absoluteDir(), "node", n.NodeID())
+		n.env.Logger.Warn("joined a cluster with an empty data directory",
+			"cluster", n.ClusterID(), "data", n.absoluteDir(), "node", n.NodeID())
 		return
 	}
 	n.env.Logger.Warn("created a new cluster in an empty data directory",
@@ -67,24 +75,30 @@ func (n *Node) absoluteDir() string {
 }
 
 func (n *Node) openDirectory() error {
+	// The check comes before anything is created, because the path may be an unmounted volume.
 	if err := n.checkClusterID(); err != nil {
 		return err
 	}
+
 	if err := n.env.FS.MkdirAll(n.cfg.Dir); err != nil {
 		return fmt.Errorf("create data directory: %w", err)
 	}
 	if err := n.dir.Lock(); err != nil {
 		return fmt.Errorf("lock data directory %s: %w", n.cfg.Dir, err)
 	}
+
+	// An interrupted recovery may have left the metadata log half changed.
 	return n.dir.CheckResetFinished()
 }
 
-// openState opens the state file, or creates it at the first start. Raft group directories without
-// a state file mean that the file and its votes were lost, which is corruption.
+// openState opens the state file, or creates it at the first start.
 func (n *Node) openState(ctx context.Context) error {
+	// The identity comes first. It gives a new state file its node and cluster, and an existing one
+	// is checked against it.
 	if err := n.openIdentity(ctx); err != nil {
 		return err
 	}
+
 	truncated, err := n.dir.OpenState()
 	if err == nil {
 		if truncated > 0 {
@@ -95,29 +109,36 @@ func (n *Node) openState(ctx context.Context) error {
 	if !errors.Is(err, statefile.ErrNotExist) {
 		return err
 	}
+
+	// Raft groups without a state file mean that the file was lost, and their votes with it. This
+	// node must not vote again as if it were new.
 	groups, err := n.env.FS.List(n.dir.GroupsDir())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("list Raft group directories: %w", err)
 	}
 	if len(groups) > 0 {
-		return fmt.Errorf("%w: %s contains Raft groups, but %s has no state file", datadir.ErrCorrupt, n.dir.GroupsDir(), n.cfg.Dir)
+		return fmt.Errorf("%w: %s contains Raft groups, but %s has no state file",
+			datadir.ErrCorrupt, n.dir.GroupsDir(), n.cfg.Dir)
 	}
 	return n.createState(ctx)
 }
 
-// createState bootstraps a new node and creates its state file, after making the parent directories
-// durable.
+// createState bootstraps a new node and creates its state file.
 func (n *Node) createState(ctx context.Context) error {
+	// A power loss must not remove the directory of a node that its cluster has accepted.
 	if err := n.env.FS.MkdirAll(n.dir.GroupsDir()); err != nil {
 		return fmt.Errorf("create Raft groups directory: %w", err)
 	}
 	if err := vfs.SyncDirAndParents(n.env.FS, n.cfg.Dir); err != nil {
 		return err
 	}
+
+	// This waits for the other founders, or for admission.
 	identity, err := n.newIdentity(ctx)
 	if err != nil {
 		return err
 	}
+
 	if err := n.dir.CreateState(identity); err != nil {
 		return err
 	}
@@ -130,22 +151,42 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	if n.dir.Identity != nil {
 		return nil // this is a retry after a full disk
 	}
+
 	cfg := bootstrap.IdentityConfig{
-		FS: n.env.FS, Dir: n.cfg.Dir, Random: n.env.Random, Founders: n.cfg.Founders, Join: n.cfg.Join, Node: uint32(n.cfg.NodeID),
-		ClusterID: n.cfg.ClusterID, Version1: n.cfg.Version1, Admit: n.admit, Logger: n.env.Logger, OnWaiting: n.reportWaiting,
+		FS:        n.env.FS,
+		Dir:       n.cfg.Dir,
+		Random:    n.env.Random,
+		Founders:  n.cfg.Founders,
+		Join:      n.cfg.Join,
+		Node:      uint32(n.cfg.NodeID),
+		ClusterID: n.cfg.ClusterID,
+		Version1:  n.cfg.Version1,
+		Admit:     n.admit,
+		Logger:    n.env.Logger,
+		OnWaiting: n.reportWaiting,
 	}
-	listening := make(chan struct{}) // a request can arrive before Listen has returned
+
+	// Empty founders may be nodes of an existing cluster whose volumes are not mounted. Before they
+	// found a second one, they listen for a node of the first that dials them.
+	listening := make(chan struct{})
 	if began := monotonic.Now(); !n.cfg.NewAddresses {
 		cfg.MayFound = func() standing.Decision {
-			<-listening
-			return n.decide(standing.Listened{For: monotonic.Since(began), Dialers: n.cluster.listener.Dialers(), Founders: n.cfg.Founders})
+			<-listening // a request can arrive before Listen has returned
+			return n.decide(standing.Listened{
+				For:      monotonic.Since(began),
+				Dialers:  n.cluster.listener.Dialers(),
+				Founders: n.cfg.Founders,
+			})
 		}
 	}
+
 	if n.cfg.PeerListener != nil {
 		cfg.Self = n.cfg.PeerAddress
 	} else if len(cfg.Founders)+len(cfg.Join) > 0 {
 		return fmt.Errorf("%w: no peer listener", bootstrap.ErrFounders)
 	}
+
+	// OpenIdentity would take such a directory for that of a single node at version 1.
 	if n.dir.HasLostIdentity() {
 		return n.errIdentityLost()
 	}
@@ -157,11 +198,17 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	if n.cfg.PeerListener == nil {
 		return nil
 	}
-	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.cfg.PeerTLS, n.env.Logger, n.env.Panics, identity.HandleRequest)
+
+	// The founders poll each other before any has a state file, so the listener opens now. Until
+	// joinPeers it passes on only bootstrap requests.
+	n.cluster.listener = transport.Listen(n.cfg.PeerListener, n.cfg.PeerTLS, n.env.Logger, n.env.Panics,
+		identity.HandleRequest)
 	close(listening)
-	_, err = n.awaitStanding(ctx, "waiting for the nodes to join", nil, func(time.Duration) (standing.Evidence, error) {
-		return identity.ProbeSeeds(ctx, n.sendBootstrapQuery)
-	})
+
+	// A directory with data must not start among the nodes of another cluster, or beside its own
+	// copy.
+	probe := func(time.Duration) (standing.Evidence, error) { return identity.ProbeSeeds(ctx, n.sendBootstrapQuery) }
+	_, err = n.awaitStanding(ctx, "waiting for the nodes to join", nil, probe)
 	return err
 }
 
@@ -173,13 +220,17 @@ func (n *Node) sendBootstrapQuery(ctx context.Context, address string, request [
 // an existing one.
 func (n *Node) newIdentity(ctx context.Context) (statefile.NodeIdentity, error) {
 	defer n.reportWaiting("")
+
+	// An empty node cannot judge the directory of a starting peer, which need not wait for it.
 	if l := n.cluster.listener; l != nil {
 		l.SetBlank(true)
 		defer l.SetBlank(false)
 	}
+
 	identity := n.dir.Identity
 	err := identity.Bootstrap(ctx, n.sendBootstrapQuery)
 	n.cluster.started = monotonic.Now() // the wait for the cluster is no slowStart
+
 	result := statefile.NodeIdentity{Cluster: identity.Origin(), Node: identity.Node()}
 	if err == nil && !identity.Bootstrapped() { // a single node at version 1
 		if _, err := io.ReadFull(n.env.Random, result.Cluster[:]); err != nil {
@@ -209,14 +260,23 @@ func (n *Node) adoptIdentity(identity *bootstrap.Identity) error {
 	case !identity.Bootstrapped():
 		return n.errIdentityLost()
 	case stored.Cluster != identity.Origin() || stored.Node != identity.Node():
-		return fmt.Errorf("%w: the state file in %s belongs to node %d of cluster %s, but the identity file to node %d of cluster %s",
-			datadir.ErrCorrupt,
-			n.cfg.Dir, stored.Node, bootstrap.FormatClusterID(stored.Cluster), identity.Node(), bootstrap.FormatClusterID(identity.Origin()))
+		return fmt.Errorf("%w: the state file in %s belongs to node %d of cluster %s, "+
+			"but the identity file to node %d of cluster %s",
+			datadir.ErrCorrupt, n.cfg.Dir, stored.Node, bootstrap.FormatClusterID(stored.Cluster),
+			identity.Node(), bootstrap.FormatClusterID(identity.Origin()))
 	}
+
 	n.cluster.peers = nil
 	for _, p := range identity.Peers() {
-		n.cluster.peers = append(n.cluster.peers, transport.Peer{ID: transport.NodeID(p.Node), Address: p.Address, Disk: p.Disk, Admitted: p.Admitted})
+		n.cluster.peers = append(n.cluster.peers, transport.Peer{
+			ID:       transport.NodeID(p.Node),
+			Address:  p.Address,
+			Disk:     p.Disk,
+			Admitted: p.Admitted,
+		})
 	}
+
+	// From now on this node may vote, so a missing state file is a loss and no first start.
 	return identity.MarkStarted()
 }
 
@@ -251,7 +311,10 @@ func (n *Node) replayWAL() error {
 // enableWAL gives the flushers a WAL, unless wal.bytes is 0.
 func (n *Node) enableWAL() error {
 	cfg := raftlog.WALConfig{
-		Bytes: n.cfg.Settings.WALBytes, MayGrow: n.space.Spare, Memory: n.cfg.Memory, Now: monotonic.Now,
+		Bytes:   n.cfg.Settings.WALBytes,
+		MayGrow: n.space.Spare,
+		Memory:  n.cfg.Memory,
+		Now:     monotonic.Now,
 		Warn: func(err error) {
 			n.env.Logger.Warn("write-ahead log is degraded; partitions sync their own segments", "error", err)
 		},
@@ -259,12 +322,14 @@ func (n *Node) enableWAL() error {
 	if cfg.Bytes == 0 {
 		return nil
 	}
+
 	if _, size, err := n.Space(); err == nil {
 		cfg.Bytes = min(cfg.Bytes, size/walDiskDivisor)
 	}
 	if _, err := io.ReadFull(n.env.Random, cfg.Salt[:]); err != nil {
 		return fmt.Errorf("generate WAL salt: %w", err)
 	}
+
 	n.flushers.EnableWAL(cfg)
 	return nil
 }

@@ -41,6 +41,7 @@ type expulsion struct {
 func (e *expulsion) during(ctx context.Context, open func(context.Context) error) error {
 	ctx, e.abortOpen = context.WithCancelCause(ctx)
 	err := open(ctx)
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.abortOpen(nil)
@@ -58,13 +59,16 @@ func (e *expulsion) cause() error {
 func (n *Node) decide(evidence standing.Evidence) standing.Decision {
 	e := &n.expulsion
 	e.mu.Lock()
-	refused, end := e.machine.Refusal() != nil, e.abortOpen
+	refusedBefore := e.machine.Refusal() != nil
+	end := e.abortOpen
 	d := e.machine.Step(evidence)
 	e.mu.Unlock()
+
+	// A refusal cancels Open, or ends the process if Open has returned.
 	if end == nil {
 		end = n.env.Fatal
 	}
-	if d.Refusal != nil && !refused {
+	if d.Refusal != nil && !refusedBefore {
 		end(d.Refusal)
 	}
 	return d
@@ -78,7 +82,10 @@ func (n *Node) awaitStanding(ctx context.Context, waiting string, changed <-chan
 	defer n.reportWaiting("")
 	ticker := time.NewTicker(waitCheckInterval)
 	defer ticker.Stop()
-	for began, logAt := monotonic.Now(), 2*waitCheckInterval; ; {
+
+	began := monotonic.Now()
+	logAt := 2 * waitCheckInterval
+	for {
 		evidence, err := gather(monotonic.Since(began))
 		if err != nil {
 			return standing.Decision{}, err
@@ -87,11 +94,13 @@ func (n *Node) awaitStanding(ctx context.Context, waiting string, changed <-chan
 		if d.Wait == "" {
 			return d, d.Refusal
 		}
+
 		n.reportWaiting(waiting + ": " + d.Wait)
 		if monotonic.Since(began) >= logAt {
 			n.env.Logger.Warn(waiting, "waiting", d.Wait)
 			logAt += waitLogInterval
 		}
+
 		select {
 		case <-ctx.Done():
 			return d, context.Cause(ctx)
@@ -104,9 +113,10 @@ func (n *Node) awaitStanding(ctx context.Context, waiting string, changed <-chan
 // awaitPeers gives the peers time to reject this data directory.
 func (n *Node) awaitPeers(ctx context.Context, saved datadir.PeersRecord) error {
 	t := n.cluster.transport
-	_, err := n.awaitStanding(ctx, "waiting for the peers", t.Answered(), func(waited time.Duration) (standing.Evidence, error) {
+	poll := func(waited time.Duration) (standing.Evidence, error) {
 		polled := standing.Polled{For: waited, Unused: !n.dir.State.HasReplica(metadataGroup)}
 		for _, p := range n.Peers() {
+			// A peer that was already gone in the last run is not waited for again.
 			answer := t.Answer(p.ID)
 			if answer == standing.Silent && saved.Peer(p.ID).WasGone(n.env.Clock.Now()) {
 				answer = standing.Gone
@@ -114,7 +124,9 @@ func (n *Node) awaitPeers(ctx context.Context, saved datadir.PeersRecord) error 
 			polled.Peers = append(polled.Peers, standing.Peer{Address: p.Address, Answer: answer})
 		}
 		return polled, nil
-	})
+	}
+
+	_, err := n.awaitStanding(ctx, "waiting for the peers", t.Answered(), poll)
 	return err
 }
 
@@ -133,6 +145,8 @@ func (n *Node) advanceSequence() error {
 	if err := n.reportSequence(true); err != nil {
 		return err
 	}
+
+	// The peers must also recognize a copy that is taken during this run.
 	n.tasks.Go(func() {
 		var err error
 		var frames int64
@@ -158,6 +172,9 @@ func (n *Node) reportSequence(advance bool) error {
 			return err
 		}
 	}
+
+	// Only a durable sequence is reported, or a power loss would make this directory look like an
+	// old copy.
 	durable, err := n.dir.State.Confirm()
 	if datadir.IsDiskFull(err) {
 		return nil
@@ -178,19 +195,21 @@ type survivorEnd struct {
 	Ordered bool `json:"ordered,omitempty"`
 }
 
-// settleOrder carries out or cancels the order, if there is one. It waits for the other survivors.
-// The metadata group must not be open.
+// settleOrder carries out or cancels the order to recover the metadata, if `oncemq cluster recover`
+// has left one. It waits for the other survivors. The metadata group must not be open.
 func (n *Node) settleOrder(ctx context.Context) error {
 	o, err := n.dir.ReadOrder()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
-		return fmt.Errorf("%w: read %s: %w; run `oncemq cluster recover --data %s` again", datadir.ErrCorrupt, n.dir.OrderPath(), err, n.cfg.Dir)
+		return fmt.Errorf("%w: read %s: %w; run `oncemq cluster recover --data %s` again",
+			datadir.ErrCorrupt, n.dir.OrderPath(), err, n.cfg.Dir)
 	}
-	d, err := n.awaitStanding(ctx, "waiting for the other survivors of the recovery", nil, func(time.Duration) (standing.Evidence, error) {
-		return n.askSurvivors(ctx, o), nil
-	})
+
+	// Two survivors that each became the only voter would issue the same producer IDs.
+	ask := func(time.Duration) (standing.Evidence, error) { return n.askSurvivors(ctx, o), nil }
+	d, err := n.awaitStanding(ctx, "waiting for the other survivors of the recovery", nil, ask)
 	switch {
 	case err != nil:
 		return err
@@ -198,7 +217,9 @@ func (n *Node) settleOrder(ctx context.Context) error {
 		n.env.Logger.Warn("canceled the recovery of the metadata", "reason", d.Cancel)
 		return n.retryWithSpace(ctx, n.dir.RemoveOrder)
 	}
-	n.env.Logger.Warn("this node is now the only metadata voter", "term", o.End.Term, "index", o.End.Index, "lost", o.Lost)
+
+	n.env.Logger.Warn("this node is now the only metadata voter",
+		"term", o.End.Term, "index", o.End.Index, "lost", o.Lost)
 	// A retry does not ask again, because a reset that has begun cannot be canceled.
 	return n.retryWithSpace(ctx, func() error { return n.dir.ResetMetadata(o.End, o.Lost) })
 }
@@ -208,8 +229,14 @@ func (n *Node) askSurvivors(ctx context.Context, o datadir.RecoveryOrder) standi
 	ordered := standing.Ordered{Node: n.NodeID(), Lost: o.Lost}
 	for _, node := range o.Others {
 		end, err := peercall.Ask[survivorEnd](ctx, n, node, peercall.MetadataEnd, n.dir.Referrer(o.End))
-		ordered.Others = append(ordered.Others, standing.Survivor{Node: node, Responded: err == nil, Ordered: end.Ordered, Newer: end.Compare(o.End)})
+		ordered.Others = append(ordered.Others, standing.Survivor{
+			Node:      node,
+			Responded: err == nil,
+			Ordered:   end.Ordered,
+			Newer:     end.Compare(o.End),
+		})
 	}
+
 	if at := slices.IndexFunc(o.Lost, n.Up); at >= 0 {
 		ordered.Returned = o.Lost[at]
 	}

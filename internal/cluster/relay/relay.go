@@ -108,7 +108,8 @@ func (r *Relay) NextHop(node int32) transport.NodeID {
 // Call calls another node, through a third one if the link to it is down.
 func (r *Relay) Call(ctx context.Context, node int32, method uint8, request []byte) ([]byte, error) {
 	if via, relayed := r.Via(transport.NodeID(node)); relayed {
-		return r.cfg.Call(ctx, int32(via), peercall.Relay, peercall.RelayRequest(transport.NodeID(node), method, request))
+		wrapped := peercall.RelayRequest(transport.NodeID(node), method, request)
+		return r.cfg.Call(ctx, int32(via), peercall.Relay, wrapped)
 	}
 	return r.cfg.Call(ctx, node, method, request)
 }
