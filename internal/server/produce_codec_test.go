@@ -111,7 +111,7 @@ func TestRecompressionKeepsIdentityAndRecords(t *testing.T) {
 	servertest.Run(t, server.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		for to := range 5 {
 			enforceCodec(p, to, 1<<20)
-			for _, from := range rawclient.Codecs {
+			for _, from := range codectest.Codecs {
 				sent := from.Compress(raw)
 				if code, message := produceBatch(c, sent); code != 0 {
 					t.Fatalf("%s to codec %d: got %d %q, want success", from.Name, to, code, message)

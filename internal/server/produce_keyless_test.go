@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/server"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
@@ -38,7 +39,7 @@ func TestKeylessRecordsAreNamed(t *testing.T) {
 	b := rawclient.Plain(make([][]byte, 4)...)
 	b.Keys = [][]byte{[]byte("a"), nil, {}}
 	servertest.Run(t, server.Config{NoCompressedCheck: true}, compactedNode(1), func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		for _, codec := range rawclient.Codecs {
+		for _, codec := range codectest.Codecs {
 			for version, want := range map[int16][]int32{7: nil, 8: {1, 3}, 12: {1, 3}} {
 				resp := kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.ProduceOne(version, -1, codec.Compress(b.Bytes())))
 				if p := resp.Topics[0].Partitions[0]; p.ErrorCode != 87 || !slices.Equal(recordErrorIndexes(p), want) {

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -31,7 +32,7 @@ func throttleTime(c *kafkatest.Client, req kmsg.Request) (millis int32) {
 // Work takes no virtual time, so each reading advances the quotas' clock by a millisecond. The burst
 // is half a millisecond less than the measured steps of the request take together.
 func TestRequestPercentageChargesEachStepOfProduce(t *testing.T) {
-	gzip := rawclient.Codecs[1]
+	gzip := codectest.Codecs[1]
 	for name, test := range map[string]struct {
 		batch      []byte
 		recompress bool
@@ -62,7 +63,7 @@ func TestRequestPercentageChargesEachStepOfProduce(t *testing.T) {
 
 func TestRequestPercentageIgnoresWaitsForOthers(t *testing.T) {
 	const wait = 2 * time.Second
-	large := kafkatest.Zeros(rawclient.Codecs[1], record.UsualBytesMax)
+	large := kafkatest.Zeros(codectest.Codecs[1], record.UsualBytesMax)
 	header, _ := batch.ParseHeader(large)
 	holdTurn := func(s quotaServer) {
 		_, release, _ := s.Server.Decompressors.DecompressLarge(large, header)

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -68,7 +69,7 @@ type badBatch struct {
 
 // bomb returns a batch that decompresses to 130 MiB. Callers must not modify it.
 var bomb = sync.OnceValue(func() []byte {
-	return rawclient.Codecs[1].Compress(rawclient.Plain(make([]byte, 130<<20)).Bytes())
+	return codectest.Codecs[1].Compress(rawclient.Plain(make([]byte, 130<<20)).Bytes())
 })
 
 var badBatches = []badBatch{
@@ -113,8 +114,8 @@ var badBatches = []badBatch{
 	{"a record longer than the batch", put8(rawclient.BatchHeaderSize, 0x7e), codeInvalidRecord},
 	{"a value longer than its record", put8(rawclient.BatchHeaderSize+5, 0x7e), codeInvalidRecord},
 	{"codec set on uncompressed records", put16(rawclient.FieldAttributes, 1), codeInvalidRecord},
-	{"invalid record, compressed", edits(put8(rawclient.BatchHeaderSize+3, 2), rawclient.Codecs[1].Compress), codeInvalidRecord},
-	{"missing record, compressed", edits(put32(rawclient.FieldCount, 4), put32(rawclient.FieldLastOffsetDelta, 3), rawclient.Codecs[5].Compress), codeInvalidRecord},
+	{"invalid record, compressed", edits(put8(rawclient.BatchHeaderSize+3, 2), codectest.Codecs[1].Compress), codeInvalidRecord},
+	{"missing record, compressed", edits(put32(rawclient.FieldCount, 4), put32(rawclient.FieldLastOffsetDelta, 3), codectest.Codecs[5].Compress), codeInvalidRecord},
 	{"decompression bomb", func([]byte) []byte { return bomb() }, codeInvalidRecord},
 }
 

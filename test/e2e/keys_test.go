@@ -20,6 +20,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -167,7 +168,7 @@ func TestKeysDropDuplicatesInEveryCodec(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{"log.message.compressed.check.enable=false"}})
 	c := dial(t, b)
-	for i, codec := range rawclient.Codecs {
+	for i, codec := range codectest.Codecs {
 		for _, stored := range []string{"producer", []string{"zstd", "uncompressed", "lz4", "gzip", "snappy", "gzip"}[i]} {
 			topic := newKeyedTopic(t, c, "compression.type="+stored)
 			one, two := newProducerID(t, c), newProducerID(t, c)
@@ -258,13 +259,13 @@ func TestMissingEmptyAndHugeKeys(t *testing.T) {
 	mustStore(t, c, topic, stored, 9)
 	mustAlter(t, c, topic, "dedup.missing", "reject")
 	mustStore(t, c, topic, stored, 9) // a retry is not judged again
-	for _, codec := range rawclient.Codecs[:2] {
+	for _, codec := range codectest.Codecs[:2] {
 		if named := mustReject(t, c, topic, codec.Compress(keyedFrom(id, 1, "a -x b =y")), 87, "dedup.missing=reject"); !slices.Equal(named, []int32{1, 3}) {
 			t.Errorf("the response names records %v, want 1 and 3", named)
 		}
 	}
 	// The fingerprints of this batch are larger than its request, so they wait for its memory claim.
-	dense := rawclient.Codecs[1].Compress(keyed(strings.Repeat("a ", 5000) + "-x"))
+	dense := codectest.Codecs[1].Compress(keyed(strings.Repeat("a ", 5000) + "-x"))
 	if named := mustReject(t, c, topic, dense, 87, "dedup.missing=reject"); !slices.Equal(named, []int32{5000}) {
 		t.Errorf("the response names records %v, want 5000", named)
 	}
@@ -387,7 +388,7 @@ func TestKeySettingsChangeUnderLoad(t *testing.T) {
 				return
 			default:
 			}
-			raw := rawclient.Codecs[2].Compress(keyedFrom(id, batch.Sequence(n), numberedKeys(n, n+10)))
+			raw := codectest.Codecs[2].Compress(keyedFrom(id, batch.Sequence(n), numberedKeys(n, n+10)))
 			if a, err := load.Produce(rawclient.ProduceVersion, topic, 0, raw); err != nil || a.Code != 0 {
 				t.Errorf("batch at sequence %d: %+v, %v", n, a, err)
 				return

@@ -17,6 +17,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -115,7 +116,7 @@ func TestTimedOutBatchIsStoredOnce(t *testing.T) {
 		retries = append(retries, dial(t, b))
 	}
 	// Validating this batch for another topic uses up the timeout before the real one is submitted.
-	gzip := rawclient.Codecs[1]
+	gzip := codectest.Codecs[1]
 	slow := rawclient.ProduceRequest(rawclient.ProduceVersion, newTopic(t, p.c, 1), 0, gzip.Compress(rawclient.Plain(make([]byte, 7<<20)).Bytes()))
 	timedOut := 0
 	var mu sync.Mutex

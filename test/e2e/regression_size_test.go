@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -40,7 +41,7 @@ func TestOversizedBatchCanBeSplitAndRetried(t *testing.T) {
 	p.records = append(halves, halves...)
 
 	// The limit applies to the compressed size; this batch decompresses to 1 MB.
-	packed := rawclient.Codecs[1].Compress(raw(10, slices.Repeat([][]byte{bytes.Repeat(fill, 100)}, 10)...))
+	packed := codectest.Codecs[1].Compress(raw(10, slices.Repeat([][]byte{bytes.Repeat(fill, 100)}, 10)...))
 	if len(packed) > 10_000 {
 		t.Fatalf("the compressed batch has %d bytes", len(packed))
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -22,11 +23,11 @@ import (
 type layout struct {
 	name    string
 	batches [][]int64 // record timestamps of each batch
-	codec   rawclient.Codec
+	codec   codectest.Codec
 }
 
 func layouts() (all []layout) {
-	for _, codec := range rawclient.Codecs {
+	for _, codec := range codectest.Codecs {
 		all = append(all,
 			layout{"four batches, " + codec.Name, [][]int64{{2}, {4}, {6}, {8}}, codec},
 			layout{"two batches, " + codec.Name, [][]int64{{2, 4, 6}, {8}}, codec},
@@ -153,7 +154,7 @@ func TestTimestampLimits(t *testing.T) {
 	raw := func(sequence batch.Sequence, times ...int64) []byte {
 		b := rawclient.Idempotent(p.id, 0, sequence, make([][]byte, len(times))...)
 		b.Times = times
-		return rawclient.Codecs[int(sequence)%len(rawclient.Codecs)].Compress(b.Bytes())
+		return codectest.Codecs[int(sequence)%len(codectest.Codecs)].Compress(b.Bytes())
 	}
 	send := func(raw []byte, code int16, base batch.Offset) {
 		t.Helper()

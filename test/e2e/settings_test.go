@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -91,7 +92,7 @@ var settingCases = map[string]settingCase{
 	"log.message.compressed.check.enable": {"false", nil, func(s *settingEnv) {
 		raw := rawclient.Plain([]byte("x")).Bytes()
 		raw[rawclient.BatchHeaderSize] = 0x7f // a negative record length
-		raw = rawclient.Codecs[1].Compress(raw)
+		raw = codectest.Codecs[1].Compress(raw)
 		mustStore(s.t, s.c, s.topic, raw, 0)
 	}},
 	"log.message.timestamp.after.max.ms":  {"60000", nil, func(s *settingEnv) { s.rejectsTimestamp(time.Now().Add(2 * time.Minute)) }},

@@ -15,8 +15,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // startConsumeCluster starts a cluster that stores compressed batches unchecked.
@@ -107,7 +107,7 @@ func checkUnreadableBatch(t *testing.T, c *cluster) {
 	s.produce(0, "before")
 	b := append(make([]byte, batch.HeaderSize), "not a record"...)
 	batch.PutHeader(b, 1, 1)
-	req := kafkatest.Produce(9, -1, map[string][][]byte{s.topic: {rawclient.Codecs[1].Compress(b)}})
+	req := kafkatest.Produce(9, -1, map[string][][]byte{s.topic: {codectest.Codecs[1].Compress(b)}})
 	resp, err := req.RequestWith(testContext(t), c.client(t, kgo.MaxVersions(produceByName())).Broker(1))
 	if must(t, err); resp.Topics[0].Partitions[0].ErrorCode != 0 {
 		t.Fatalf("produce: %+v", resp.Topics[0].Partitions[0])

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -39,7 +40,7 @@ func BenchmarkDecompress(b *testing.B) {
 			1000+i, i*7919%1000, i*31%500, i%100, i*i*i*7919*104729))
 	}
 	raw := rawclient.Plain(values...).Bytes()
-	for _, codec := range rawclient.Codecs[1:] {
+	for _, codec := range codectest.Codecs[1:] {
 		compressed := codec.Compress(raw)
 		h, _ := batch.ParseHeader(compressed)
 		b.Run(codec.Name+"-format", func(b *testing.B) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 )
 
 // encodings has each codec at its lowest, default and highest level.
@@ -94,7 +94,7 @@ func FuzzCompress(f *testing.F) {
 		plain := bytes.Repeat(append(data[:len(data):len(data)], 0), int(size)/(len(data)+1)+1)[:size+1]
 		i := int(which) % len(encodings)
 		roundTrip(t, compressors[i], d, encodings[i], plain)
-		codec := rawclient.Codecs[int(which)%len(rawclient.Codecs)]
+		codec := codectest.Codecs[int(which)%len(codectest.Codecs)]
 		if _, err := decodeProduced(d, batch.Header{Attributes: int16(codec.Attributes)}, codec.Pack(plain)); err != nil {
 			t.Fatalf("%s: %v", codec.Name, err)
 		}

@@ -11,10 +11,10 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 )
 
-func decompressWith(f *Decompressor, codec rawclient.Codec, compressed []byte) ([]byte, error) {
+func decompressWith(f *Decompressor, codec codectest.Codec, compressed []byte) ([]byte, error) {
 	return f.Decompress(batch.Header{Attributes: int16(codec.Attributes)}, compressed)
 }
 
@@ -29,7 +29,7 @@ func TestDecompressRoundTrip(t *testing.T) {
 	f := NewDecompressor(limit)
 	for range 2 {
 		for _, plain := range [][]byte{nil, []byte("a"), noise, make([]byte, limit), noise[:70_000], bytes.Repeat([]byte(`{"id":17,"state":"paid"}`), 20_000)} {
-			for _, codec := range rawclient.Codecs {
+			for _, codec := range codectest.Codecs {
 				got, err := decompressWith(f, codec, codec.Pack(plain))
 				if err != nil || !bytes.Equal(got, plain) {
 					t.Errorf("%s of %d bytes: %d bytes, %v", codec.Name, len(plain), len(got), err)
@@ -43,7 +43,7 @@ func TestDecompressRoundTrip(t *testing.T) {
 func TestDecompressRejectsBombs(t *testing.T) {
 	const limit = 8 << 20
 	zeros := make([]byte, 64<<20)
-	for _, codec := range rawclient.Codecs[1:] {
+	for _, codec := range codectest.Codecs[1:] {
 		t.Run(codec.Name, func(t *testing.T) {
 			f := NewDecompressor(limit)
 			for _, size := range []int{limit + 1, limit + 1000, 2 * limit, 3*limit + 77, len(zeros)} {
@@ -90,7 +90,7 @@ func TestZstdWithLargeWindow(t *testing.T) {
 func TestDecompressRejectsInvalidInput(t *testing.T) {
 	f := NewDecompressor(8 << 20)
 	plain := bytes.Repeat([]byte("some text, "), 10_000)
-	for _, codec := range rawclient.Codecs[1:] {
+	for _, codec := range codectest.Codecs[1:] {
 		compressed := codec.Pack(plain)
 		for name, b := range map[string][]byte{
 			"cut": compressed[:len(compressed)/2], "another codec": []byte("plain text, and no codec at all"), "trailing junk": slices.Concat(compressed, []byte("\x05junk")),
@@ -108,7 +108,7 @@ func TestDecompressRejectsInvalidInput(t *testing.T) {
 // FuzzDecompress checks that no input panics, exceeds the limit or affects the next batch.
 func FuzzDecompress(f *testing.F) {
 	var next [][]byte // by codec
-	for i, codec := range rawclient.Codecs {
+	for i, codec := range codectest.Codecs {
 		next = append(next, codec.Pack([]byte("next")))
 		f.Add(uint8(i), codec.Pack([]byte("some text")))
 		f.Add(uint8(i), codec.Pack(make([]byte, 1<<18)))
@@ -117,7 +117,7 @@ func FuzzDecompress(f *testing.F) {
 	decompressor := NewDecompressor(limit)
 	f.Fuzz(func(t *testing.T, which uint8, compressed []byte) {
 		i := int(which) % len(next)
-		codec := rawclient.Codecs[i]
+		codec := codectest.Codecs[i]
 		if got, err := decompressWith(decompressor, codec, compressed); err == nil && codec.Attributes != 0 && len(got) > limit {
 			t.Fatalf("output of %d bytes exceeds the limit", len(got))
 		}
@@ -130,7 +130,7 @@ func FuzzDecompress(f *testing.F) {
 // The error becomes the message of INVALID_RECORD, where "EOF" would suggest a broken connection.
 func TestTruncatedInputIsNotReportedAsEOF(t *testing.T) {
 	d := NewDecompressor(1 << 20)
-	for _, codec := range rawclient.Codecs {
+	for _, codec := range codectest.Codecs {
 		h, compressed := batch.Header{Attributes: int16(codec.Attributes)}, codec.Pack(text(200))
 		for size := range compressed {
 			if _, err := decodeProduced(d, h, compressed[:size]); err != nil && strings.Contains(err.Error(), "EOF") {

@@ -14,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 )
 
 var testCodecs Codecs
@@ -146,7 +146,7 @@ func TestRewriteLeavesGapsAnywhereInEveryCodec(t *testing.T) {
 	records[0].TimestampDelta64, records[1].TimestampDelta64, records[3].TimestampDelta64 = -5, 900, 30
 	plain, _ := encode(t, records...)
 	batches := [][]byte{plain}
-	for _, codec := range rawclient.Codecs {
+	for _, codec := range codectest.Codecs {
 		batches = append(batches, codec.Compress(plain))
 	}
 	for _, b := range batches {

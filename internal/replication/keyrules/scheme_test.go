@@ -17,7 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 )
 
 // Fingerprints are stored, so their input may never change. The lengths cross the hasher's buffer.
@@ -165,7 +165,7 @@ func TestSecretIsNeverPrinted(t *testing.T) {
 func FuzzExtractAndRewrite(f *testing.F) {
 	b, _ := encode(f, payment("a", "1"), payment("", "2"), payment("a", "3"))
 	f.Add(b)
-	for _, codec := range rawclient.Codecs {
+	for _, codec := range codectest.Codecs {
 		f.Add(codec.Compress(b))
 	}
 	s := stateWith(testSettings())
@@ -214,7 +214,7 @@ func BenchmarkExtract(b *testing.B) {
 
 func TestLargeBatchUsesTheSharedDecompressor(t *testing.T) {
 	b, _ := encode(t, payment("a", string(make([]byte, record.UsualBytesMax))), payment("b", "1"))
-	b = rawclient.Codecs[1].Compress(b)
+	b = codectest.Codecs[1].Compress(b)
 	h, _ := batch.ParseHeader(b)
 	releases := 0
 	codecs := &Codecs{DecompressLarge: func(b []byte, h batch.Header) ([]byte, func(), error) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
@@ -18,7 +19,7 @@ import (
 )
 
 // gappedBatch returns a batch of five offsets with records at deltas 0 and 2.
-func gappedBatch(codec rawclient.Codec) []byte {
+func gappedBatch(codec codectest.Codec) []byte {
 	b := rawclient.Plain([]byte("a"), []byte("b"), []byte("c")).Bytes()
 	size := (len(b) - batch.HeaderSize) / 3
 	b = slices.Delete(b, batch.HeaderSize+size, batch.HeaderSize+2*size)
@@ -32,7 +33,7 @@ func gappedBatch(codec rawclient.Codec) []byte {
 // only after the wait, which a new batch ends.
 func TestFetchFromTrailingGap(t *testing.T) {
 	const maxWait = 5 * time.Second
-	for _, codec := range rawclient.Codecs {
+	for _, codec := range codectest.Codecs {
 		node := fakenode.New()
 		node.AddTopic("t", 1)
 		p := node.At("t", 0)

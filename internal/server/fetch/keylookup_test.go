@@ -16,10 +16,10 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // The fake partition holds each numeric key at that offset.
@@ -27,7 +27,7 @@ func TestKeyLookup(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 1)
 	p := node.At("t", 0)
-	p.Append(gappedBatch(rawclient.Codecs[1]))
+	p.Append(gappedBatch(codectest.Codecs[1]))
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
 		// Each request names the partition once for each result.
 		expect := func(key string, results ...string) {

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/server/fetch"
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
@@ -65,7 +66,7 @@ func TestTimestampLookupMatchesLinearScan(t *testing.T) {
 			}
 			log = append(log, b.Times...)
 			ends = append(ends, len(log))
-			p.Append(rawclient.Codecs[rng.IntN(len(rawclient.Codecs))].Compress(b.Bytes()))
+			p.Append(codectest.Codecs[rng.IntN(len(codectest.Codecs))].Compress(b.Bytes()))
 		}
 		end := ends[rng.IntN(len(ends))]
 		start := rng.IntN(end + 1)

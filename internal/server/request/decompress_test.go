@@ -8,8 +8,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // Concurrent callers get correct results and none blocks forever.
@@ -18,7 +18,7 @@ func TestConcurrentDecompression(t *testing.T) {
 	var group sync.WaitGroup
 	for i := range 16 {
 		group.Go(func() {
-			codec := rawclient.Codecs[1+i%5]
+			codec := codectest.Codecs[1+i%5]
 			for size := range 20 {
 				raw := kafkatest.Zeros(codec, size*i*1000)
 				h, _ := batch.ParseHeader(raw)
@@ -52,7 +52,7 @@ func TestValidateRecordsAllocatesNothing(t *testing.T) {
 // A memory limit changes how a large batch is decompressed, but not whether it is accepted.
 func TestHugeBatchIsDecompressedIntoOneBuffer(t *testing.T) {
 	f := NewDecompressors(memlimit.Plan{Limit: 64 << 20})
-	raw := kafkatest.Zeros(rawclient.Codecs[1], 9<<20)
+	raw := kafkatest.Zeros(codectest.Codecs[1], 9<<20)
 	h, _ := batch.ParseHeader(raw)
 	var size, room int
 	err := f.Decompress(nil, raw, h, func(plain []byte) error { size, room = len(plain), cap(plain); return nil })
@@ -63,7 +63,7 @@ func TestHugeBatchIsDecompressedIntoOneBuffer(t *testing.T) {
 
 // At its highest level zstd declares a window of 128 MiB, however small the batch.
 func TestSmallBatchWithLargeWindowGetsSmallBuffer(t *testing.T) {
-	raw := kafkatest.Zeros(rawclient.Codec{Attributes: 4, Pack: func(plain []byte) []byte {
+	raw := kafkatest.Zeros(codectest.Codec{Attributes: 4, Pack: func(plain []byte) []byte {
 		const magic, window = "\x28\xb5\x2f\xfd", (27 - 10) << 3
 		lastRawBlock := []byte{byte(len(plain)<<3 | 1), 0, 0}
 		return slices.Concat([]byte(magic), []byte{0, window}, lastRawBlock, plain)

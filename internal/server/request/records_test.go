@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
@@ -26,7 +27,7 @@ func TestMalformedRecordsAreRejected(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 1)
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		for _, codec := range rawclient.Codecs {
+		for _, codec := range codectest.Codecs {
 			p := node.At("t", 0)
 			next := p.Status().NextOffset
 			resp := kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.ProduceOne(9, -1, codec.Compress(wrong)))
@@ -64,7 +65,7 @@ func TestMaxTimestampIsCorrected(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("t", 1)
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		for i, codec := range rawclient.Codecs {
+		for i, codec := range codectest.Codecs {
 			b := rawclient.Plain([]byte("a"), []byte("b"), []byte("c"))
 			b.Times = []int64{1000, 3000, 2000}
 			raw := codec.Compress(b.Bytes())

@@ -13,7 +13,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/codectest"
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // checkFilter removes the records whose position has a bit in mask, and reports whether the batch
@@ -76,7 +75,7 @@ func TestFilterInEveryCodec(t *testing.T) {
 	batch.SetAppendTime(stamped, 42)
 	for _, plain := range [][]byte{mixedBatch(), stamped} {
 		batches := [][]byte{plain}
-		for _, codec := range rawclient.Codecs {
+		for _, codec := range codectest.Codecs {
 			batches = append(batches, codec.Compress(plain))
 		}
 		for _, b := range batches {
@@ -123,7 +122,7 @@ func TestSurvivorsMayCompressWorse(t *testing.T) {
 	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(2<<20), zstd.WithEncoderLevel(zstd.SpeedBetterCompression))
 	must(t, err)
-	codec := rawclient.Codec{Attributes: 4, Pack: func(plain []byte) []byte { return encoder.EncodeAll(plain, nil) }}
+	codec := codectest.Codec{Attributes: 4, Pack: func(plain []byte) []byte { return encoder.EncodeAll(plain, nil) }}
 	f, b := record.NewFilter(record.WindowMax), codec.Compress(encode(0, keyed(0, 4, value)...))
 	h, _ := batch.ParseHeader(b)
 	if n := len(f.Compact(b, h, func(r *record.Record) bool { return r.Offset > 0 })); !checkFilter(t, f, b, 1) || n <= 2*len(b) {
@@ -133,7 +132,7 @@ func TestSurvivorsMayCompressWorse(t *testing.T) {
 
 func FuzzFilter(f *testing.F) {
 	f.Add(mixedBatch(), uint64(0b0101))
-	for _, codec := range rawclient.Codecs {
+	for _, codec := range codectest.Codecs {
 		f.Add(codec.Compress(mixedBatch()), uint64(0b1001))
 	}
 	filter := record.NewFilter(1 << 20)

@@ -27,7 +27,7 @@ const (
 
 // Variant is one way to compress the records of a batch.
 type Variant struct {
-	rawclient.Codec
+	Codec
 	Verdict Verdict
 	// Values are the record values for which the codec's Pack is written.
 	Values [][]byte
@@ -47,7 +47,7 @@ func Variants() []Variant {
 	var all []Variant
 	add := func(codec string, number uint16, variants []variant, values [][]byte) {
 		for _, v := range variants {
-			c := rawclient.Codec{Name: codec + ": " + v.name, Attributes: number, Pack: v.pack}
+			c := Codec{Name: codec + ": " + v.name, Attributes: number, Pack: v.pack}
 			all = append(all, Variant{c, v.verdict, values})
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -42,11 +43,11 @@ func Seal(b []byte) []byte {
 }
 
 // Codec returns the compression codec of the given name. It panics if there is none.
-func Codec(name string) rawclient.Codec {
-	return rawclient.Codecs[slices.IndexFunc(rawclient.Codecs, func(c rawclient.Codec) bool { return c.Name == name })]
+func Codec(name string) codectest.Codec {
+	return codectest.Codecs[slices.IndexFunc(codectest.Codecs, func(c codectest.Codec) bool { return c.Name == name })]
 }
 
 // Zeros builds a compressed batch of one record with size zero bytes.
-func Zeros(c rawclient.Codec, size int) []byte {
+func Zeros(c codectest.Codec, size int) []byte {
 	return c.Compress(rawclient.Plain(make([]byte, size)).Bytes())
 }

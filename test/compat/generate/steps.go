@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/test/compat"
 )
@@ -27,7 +28,7 @@ type producer struct {
 	id        batch.ProducerID
 	epoch     batch.Epoch
 	sequence  batch.Sequence
-	codec     *rawclient.Codec // nil: no compression
+	codec     *codectest.Codec // nil: no compression
 	keys      keys
 	last      int // the index of its last batch with sameKeys, or 0
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/test/compat"
 )
 
@@ -109,7 +109,7 @@ func (w *workload) fill() {
 	w.send(steady, 14)
 
 	w.createTopic("codecs", 1, -1, nil)
-	for _, codec := range rawclient.Codecs {
+	for _, codec := range codectest.Codecs {
 		p := w.newProducer("codecs", 0)
 		p.codec = &codec
 		w.send(p, 1)

@@ -13,8 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/testutil/fakeleader"
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // A download shares the memory for a large batch with producers, and gives way to them.
@@ -22,7 +22,7 @@ func TestStalledDownloadYieldsToProducer(t *testing.T) {
 	b := make([]byte, batch.HeaderSize)
 	b = record.Append(b, 0, nil, make([]byte, record.UsualBytesMax))
 	batch.PutHeader(b, 1, 1)
-	b = rawclient.Codecs[1].Compress(b)
+	b = codectest.Codecs[1].Compress(b)
 	h, _ := batch.ParseHeader(b)
 	synctest.Test(t, func(t *testing.T) {
 		shared := request.NewDecompressors(memlimit.Plan{})

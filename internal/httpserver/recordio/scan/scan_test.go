@@ -14,9 +14,9 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/testutil/fakeleader"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // entries collects what a scan visits.
@@ -60,7 +60,7 @@ func TestScanWithoutMemoryKeepsItsPosition(t *testing.T) {
 
 // The log cleaner or a producer holds the turn for large batches for a minute.
 func TestReadStopsWaitingForALargeTurnAtItsDeadline(t *testing.T) {
-	b := kafkatest.Zeros(rawclient.Codecs[1], record.UsualBytesMax)
+	b := kafkatest.Zeros(codectest.Codecs[1], record.UsualBytesMax)
 	h, _ := batch.ParseHeader(b)
 	synctest.Test(t, func(t *testing.T) {
 		shared := request.NewDecompressors(memlimit.Plan{})

@@ -1,4 +1,4 @@
-package rawclient
+package codectest
 
 import (
 	"bytes"
@@ -9,6 +9,8 @@ import (
 	"github.com/klauspost/compress/snappy"
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
+
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // Codec is a compression codec for record batches.
@@ -23,15 +25,15 @@ type Codec struct {
 var Codecs = []Codec{
 	{"none", 0, func(plain []byte) []byte { return plain }},
 	{"gzip", 1, func(plain []byte) []byte {
-		return compressWith(plain, func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) })
+		return written(plain, func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) })
 	}},
 	{"snappy", 2, func(plain []byte) []byte { return snappy.Encode(nil, plain) }},
 	{"snappy-xerial", 2, xerial},
 	{"lz4", 3, func(plain []byte) []byte {
-		return compressWith(plain, func(w io.Writer) io.WriteCloser { return lz4.NewWriter(w) })
+		return written(plain, func(w io.Writer) io.WriteCloser { return lz4.NewWriter(w) })
 	}},
 	{"zstd", 4, func(plain []byte) []byte {
-		return compressWith(plain, func(w io.Writer) io.WriteCloser {
+		return written(plain, func(w io.Writer) io.WriteCloser {
 			encoder, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1))
 			if err != nil {
 				panic(err) // invalid option
@@ -43,24 +45,11 @@ var Codecs = []Codec{
 
 // Compress returns a copy of the batch with compressed records.
 func (c Codec) Compress(raw []byte) []byte {
-	packed := append(bytes.Clone(raw[:BatchHeaderSize]), c.Pack(raw[BatchHeaderSize:])...)
-	binary.BigEndian.PutUint16(packed[FieldAttributes:], c.Attributes)
-	binary.BigEndian.PutUint32(packed[FieldBatchLength:], uint32(len(packed)-FieldLeaderEpoch))
-	Seal(packed)
+	packed := append(bytes.Clone(raw[:rawclient.BatchHeaderSize]), c.Pack(raw[rawclient.BatchHeaderSize:])...)
+	binary.BigEndian.PutUint16(packed[rawclient.FieldAttributes:], c.Attributes)
+	binary.BigEndian.PutUint32(packed[rawclient.FieldBatchLength:], uint32(len(packed)-rawclient.FieldLeaderEpoch))
+	rawclient.Seal(packed)
 	return packed
-}
-
-func compressWith(plain []byte, to func(io.Writer) io.WriteCloser) []byte {
-	var b bytes.Buffer
-	w := to(&b)
-	_, err := w.Write(plain)
-	if err == nil {
-		err = w.Close()
-	}
-	if err != nil {
-		panic(err) // writes to a buffer cannot fail
-	}
-	return b.Bytes()
 }
 
 // xerial encodes with snappy-java's framing, in blocks of 32 KiB.
