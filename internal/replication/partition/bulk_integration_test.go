@@ -3,10 +3,16 @@
 package partition
 
 import (
+	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyround"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
@@ -60,5 +66,125 @@ func TestCommittedEntriesSpanningSeveralReadysAreApplied(t *testing.T) {
 	}
 	if a := s.produce(batchOf(7, 0, 0, 1, nil)); a.Err != nil || a.Base != batch.Offset(3*len(all)) {
 		t.Fatalf("%+v", a)
+	}
+}
+
+func TestHungLoopHoldsLimitedInquiries(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	large, ended := keyround.Query{Keys: [][]byte{make([]byte, keyround.QueryBytesMax)}}, 0
+	for range maxInquiryBytes/keyround.QueryBytesMax + 1 { // the loop runs only in c.run
+		l.p.CheckKeys(large, func(keyround.Reply) { ended++ })
+	}
+	if ended == 0 {
+		t.Error("no inquiry was rejected")
+	}
+	c.Run()
+	wantReply(t, l.check(0, "b"), "ok")
+}
+
+func TestHungSearchHoldsProbesAndLimitedMemory(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	l.send(numbered(0, 40)) // so that a is in a run
+	l.keyJobsHeld[KeyInquiry] = true
+	reply, probe := l.check(0, "a"), l.check(0, "")
+	wantReply(t, probe, "waiting")
+	wantAck(t, l.send("a=1"), 0, 1)
+	large := keyround.Query{Keys: [][]byte{make([]byte, keyround.QueryBytesMax)}}
+	for range maxInquiryBytes / keyround.QueryBytesMax {
+		l.p.CheckKeys(large, func(keyround.Reply) {})
+	}
+	wantReply(t, l.check(0, "b"), "failed")
+	l.keyJobsHeld[KeyInquiry] = false
+	c.Run()
+	wantReply(t, reply, "ok a:0")
+	wantReply(t, probe, "ok")
+}
+
+// While nothing commits, Raft's copies stay charged, whether their waiters were canceled or
+// acknowledged with acks=1. Retries and held rejections add nothing.
+func TestUncommittedBatchesStayCharged(t *testing.T) {
+	for _, truncated := range []bool{false, true} {
+		c, l := fullISR(t, 2)
+		l.Isolate(true)
+		client := newClaimer(l)
+		other := batchOf(8, 0, 0, 1, []byte("acks=1"))
+		client.submit(other, 1)
+		for range 20 {
+			client.timeOut(sequence(1))
+			client.timeOut(batchOf(9, 0, 0, 1, make([]byte, testMaxMessageBytes)))
+		}
+		client.want(ClaimBytes(len(other))+ClaimBytes(len(sequence(1))), 0)
+		last := l.p.sm.flight.queue[len(l.p.sm.flight.queue)-1]
+		if len(last.retries)+len(l.p.sm.rejections) > 0 {
+			t.Fatalf("%d retries and %d rejections still wait", len(last.retries), len(l.p.sm.rejections))
+		}
+		late := 1
+		if truncated {
+			c.leader(l.ID).stored(batchOf(10, 0, 0, 1, []byte("x")))
+			late = 0
+		}
+		l.Isolate(false)
+		c.Until("the entries to end", l.p.sm.flight.empty)
+		client.want(0, late)
+	}
+}
+
+// At the limit, only the first rejection scans the producers.
+func TestRejectionsAtProducerLimitDoNotRescan(t *testing.T) {
+	const many, clock = 50_000, 10_000_000
+	lastUsedAt := func(ms int64) *dedupe.Table {
+		table := dedupe.New(dedupe.Rules2, 0)
+		table.SetClock(ms)
+		for id := range batch.ProducerID(many) {
+			table.Record(batch.Identity{ID: id}, batch.Offset(id))
+		}
+		table.SetClock(clock)
+		return table
+	}
+	table := lastUsedAt(clock)
+	p := &stateMachine{
+		raft: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: testSettings(), host: &testHost{}, counted: many,
+	}
+	p.settings.ProducersMax = many
+	now := time.Now()
+	p.clockApplied = now.Add(-time.Minute)
+	for i := range 1000 {
+		if err := p.admitProducer(now); !errors.Is(err, ErrTooManyProducers) {
+			t.Fatalf("attempt %d: admitProducer = %v, want ErrTooManyProducers", i, err)
+		}
+		if i == 0 {
+			// Age the producers without telling the pending state. Another scan would evict them.
+			*table = *lastUsedAt(0)
+		}
+	}
+	if got := p.pending.OldestClock(); got != clock {
+		t.Errorf("OldestClock = %d, want %d from the first scan", got, clock)
+	}
+	// Once eviction is possible, one new producer makes room for many.
+	now = now.Add(time.Hour)
+	must(t, p.admitProducer(now))
+	if got, want := p.pending.Producers(), many-many/evictionDivisor; got != want || len(p.entries) != 1 {
+		t.Fatalf("%d producers, want %d; %d entries, want 1", got, want, len(p.entries))
+	}
+	for range many / evictionDivisor {
+		must(t, p.admitProducer(now))
+		p.pending.Record(batch.Identity{ID: batch.ProducerID(p.pending.Producers() + 1<<40)}, batch.Offset(p.pending.Producers()))
+	}
+	if len(p.entries) != 1 {
+		t.Fatalf("%d evict entries after filling the freed slots, want 1", len(p.entries))
+	}
+}
+
+func TestLargeBatchTakesSeveralQueries(t *testing.T) {
+	var long strings.Builder
+	for i := range keyround.QueryBytesMax / keyrules.TopicKeyBytesMax {
+		fmt.Fprintf(&long, "%0*d=v ", keyrules.TopicKeyBytesMax, i)
+	}
+	for _, records := range []string{numbered(0, keyround.QueryKeysMax), long.String()} {
+		_, l := topicCluster(t, func(s *Settings) { s.MaxMessageBytes, s.KeyIndex.MemtableRows = 1<<20, 0 })
+		wantAck(t, l.send(records+"x=1"), 1, 1)
+		l.asked = l.asked[1:]
+		l.wantAsked("[x]")
+		wantAckError(t, l.begin("b=1 0"+long.String()), keyrules.ErrKeyTooLong)
 	}
 }

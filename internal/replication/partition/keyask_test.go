@@ -139,20 +139,6 @@ func TestOneRoundAsksForTheNewKeysOfAllQueuedBatches(t *testing.T) {
 	wantAck(t, l.send("x=1"), NoOffset, 1)
 }
 
-func TestLargeBatchTakesSeveralQueries(t *testing.T) {
-	var long strings.Builder
-	for i := range keyround.QueryBytesMax / keyrules.TopicKeyBytesMax {
-		fmt.Fprintf(&long, "%0*d=v ", keyrules.TopicKeyBytesMax, i)
-	}
-	for _, records := range []string{numbered(0, keyround.QueryKeysMax), long.String()} {
-		_, l := topicCluster(t, func(s *Settings) { s.MaxMessageBytes, s.KeyIndex.MemtableRows = 1<<20, 0 })
-		wantAck(t, l.send(records+"x=1"), 1, 1)
-		l.asked = l.asked[1:]
-		l.wantAsked("[x]")
-		wantAckError(t, l.begin("b=1 0"+long.String()), keyrules.ErrKeyTooLong)
-	}
-}
-
 func TestConflictNeedsEveryHolderToDiffer(t *testing.T) {
 	_, l := topicCluster(t, func(s *Settings) { s.Keys.Conflict = keyrules.ConflictReject })
 	l.findings[2]["x"] = l.storedAt7("x=2")

@@ -107,37 +107,6 @@ func TestKeyIsStoredOnlyOnMinInSyncReplicas(t *testing.T) {
 	wantReply(t, l.check(0, "a b c"), "ok a:0 b:unavailable")
 }
 
-func TestHungSearchHoldsProbesAndLimitedMemory(t *testing.T) {
-	c, l := topicCluster(t, nil)
-	l.send(numbered(0, 40)) // so that a is in a run
-	l.keyJobsHeld[KeyInquiry] = true
-	reply, probe := l.check(0, "a"), l.check(0, "")
-	wantReply(t, probe, "waiting")
-	wantAck(t, l.send("a=1"), 0, 1)
-	large := keyround.Query{Keys: [][]byte{make([]byte, keyround.QueryBytesMax)}}
-	for range maxInquiryBytes / keyround.QueryBytesMax {
-		l.p.CheckKeys(large, func(keyround.Reply) {})
-	}
-	wantReply(t, l.check(0, "b"), "failed")
-	l.keyJobsHeld[KeyInquiry] = false
-	c.Run()
-	wantReply(t, reply, "ok a:0")
-	wantReply(t, probe, "ok")
-}
-
-func TestHungLoopHoldsLimitedInquiries(t *testing.T) {
-	c, l := topicCluster(t, nil)
-	large, ended := keyround.Query{Keys: [][]byte{make([]byte, keyround.QueryBytesMax)}}, 0
-	for range maxInquiryBytes/keyround.QueryBytesMax + 1 { // the loop runs only in c.run
-		l.p.CheckKeys(large, func(keyround.Reply) { ended++ })
-	}
-	if ended == 0 {
-		t.Error("no inquiry was rejected")
-	}
-	c.Run()
-	wantReply(t, l.check(0, "b"), "ok")
-}
-
 func TestHungSearchReleasesFlushedMemtables(t *testing.T) {
 	c, l := topicCluster(t, nil)
 	l.send(numbered(0, 40))

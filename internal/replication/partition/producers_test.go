@@ -207,52 +207,6 @@ func TestProducerLimitEvictsLeastRecentlyUsed(t *testing.T) {
 	}
 }
 
-// At the limit, only the first rejection scans the producers.
-func TestRejectionsAtProducerLimitDoNotRescan(t *testing.T) {
-	const many, clock = 50_000, 10_000_000
-	lastUsedAt := func(ms int64) *dedupe.Table {
-		table := dedupe.New(dedupe.Rules2, 0)
-		table.SetClock(ms)
-		for id := range batch.ProducerID(many) {
-			table.Record(batch.Identity{ID: id}, batch.Offset(id))
-		}
-		table.SetClock(clock)
-		return table
-	}
-	table := lastUsedAt(clock)
-	p := &stateMachine{
-		raft: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: testSettings(), host: &testHost{}, counted: many,
-	}
-	p.settings.ProducersMax = many
-	now := time.Now()
-	p.clockApplied = now.Add(-time.Minute)
-	for i := range 1000 {
-		if err := p.admitProducer(now); !errors.Is(err, ErrTooManyProducers) {
-			t.Fatalf("attempt %d: admitProducer = %v, want ErrTooManyProducers", i, err)
-		}
-		if i == 0 {
-			// Age the producers without telling the pending state. Another scan would evict them.
-			*table = *lastUsedAt(0)
-		}
-	}
-	if got := p.pending.OldestClock(); got != clock {
-		t.Errorf("OldestClock = %d, want %d from the first scan", got, clock)
-	}
-	// Once eviction is possible, one new producer makes room for many.
-	now = now.Add(time.Hour)
-	must(t, p.admitProducer(now))
-	if got, want := p.pending.Producers(), many-many/evictionDivisor; got != want || len(p.entries) != 1 {
-		t.Fatalf("%d producers, want %d; %d entries, want 1", got, want, len(p.entries))
-	}
-	for range many / evictionDivisor {
-		must(t, p.admitProducer(now))
-		p.pending.Record(batch.Identity{ID: batch.ProducerID(p.pending.Producers() + 1<<40)}, batch.Offset(p.pending.Producers()))
-	}
-	if len(p.entries) != 1 {
-		t.Fatalf("%d evict entries after filling the freed slots, want 1", len(p.entries))
-	}
-}
-
 // After the limit is lowered far below the producer count, one entry's worth is evicted at a time
 // until there is room.
 func TestLoweredProducerLimitEvictsExcess(t *testing.T) {

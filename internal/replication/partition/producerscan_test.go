@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // Concurrent scans during writes each list all producers, at least as of the call.
@@ -23,9 +24,9 @@ func TestConcurrentProducerScansAreComplete(t *testing.T) {
 	}
 	s.clock.Advance(time.Second)
 	var asking sync.WaitGroup
-	for range 20 {
+	for range testsize.Pick(4, 20) {
 		asking.Go(func() {
-			for range 5 {
+			for range testsize.Pick(2, 5) {
 				known, err := s.partition.Producers(t.Context())
 				if err != nil || len(known.List) != producers {
 					t.Errorf("%d producers, %v", len(known.List), err)

@@ -95,35 +95,6 @@ func TestCanceledWaitersForMinISRHoldNothing(t *testing.T) {
 	client.want(0, 1)
 }
 
-// While nothing commits, Raft's copies stay charged, whether their waiters were canceled or
-// acknowledged with acks=1. Retries and held rejections add nothing.
-func TestUncommittedBatchesStayCharged(t *testing.T) {
-	for _, truncated := range []bool{false, true} {
-		c, l := fullISR(t, 2)
-		l.Isolate(true)
-		client := newClaimer(l)
-		other := batchOf(8, 0, 0, 1, []byte("acks=1"))
-		client.submit(other, 1)
-		for range 20 {
-			client.timeOut(sequence(1))
-			client.timeOut(batchOf(9, 0, 0, 1, make([]byte, testMaxMessageBytes)))
-		}
-		client.want(ClaimBytes(len(other))+ClaimBytes(len(sequence(1))), 0)
-		last := l.p.sm.flight.queue[len(l.p.sm.flight.queue)-1]
-		if len(last.retries)+len(l.p.sm.rejections) > 0 {
-			t.Fatalf("%d retries and %d rejections still wait", len(last.retries), len(l.p.sm.rejections))
-		}
-		late := 1
-		if truncated {
-			c.leader(l.ID).stored(batchOf(10, 0, 0, 1, []byte("x")))
-			late = 0
-		}
-		l.Isolate(false)
-		c.Until("the entries to end", l.p.sm.flight.empty)
-		client.want(0, late)
-	}
-}
-
 // A submission that the loop has not decided yet gives its buffer back, and is stored from a copy.
 func TestCancelBeforeDecisionKeepsBatch(t *testing.T) {
 	for _, transfer := range []bool{false, true} {
