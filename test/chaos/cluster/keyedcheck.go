@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 const (
@@ -112,7 +113,7 @@ func (c *chaosTest) checkKeyed() (sum history.Result) {
 	long := c.cfg.duration >= longKeyedRun
 	for _, k := range c.keyed {
 		result := k.history.CheckOrdered()
-		sum = sum.Plus(result)
+		sum = harness.Plus(sum, result)
 		duplicates, gaps, transfers := k.acks.Load()-int64(result.Records), int(k.tail.End)-result.Records, k.transfers()
 		fmt.Fprintf(c.Out, "%s: %d keys stored, %d duplicates acknowledged, %d with a negative offset, %d offsets in gaps; "+
 			"%d producers killed, %d replicas moved, %d transfers of runs\n",

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/stats"
 )
 
@@ -101,10 +102,10 @@ func (c *chaosTest) verify(ctx context.Context) error {
 	}
 	sum := c.Check()
 	if c.cfg.keys {
-		sum = sum.Plus(c.checkKeyed())
+		sum = harness.Plus(sum, c.checkKeyed())
 	}
 	if c.spread != nil {
-		sum = sum.Plus(c.spread.check())
+		sum = harness.Plus(sum, c.spread.check())
 	}
 	fmt.Fprintln(c.Out, sum)
 	if !sum.OK() {

@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 const (
@@ -139,5 +140,5 @@ func (s *spreadTopic) check() history.Result {
 	if !slices.ContainsFunc(s.content.Logs[spreadPartitionsFirst:], func(r history.Read) bool { return len(r.Records) > 0 }) {
 		s.c.fail("inconclusive: no added partition of %s has stored a record", s.name)
 	}
-	return result.WithPrefix(s.name)
+	return harness.WithPrefix(result, s.name)
 }

@@ -217,7 +217,7 @@ func (n *networkFault) report() (missing []string) {
 	const advice = "raise --records or --fault-rate"
 	counts := n.proxy.Counts()
 	fmt.Fprintf(n.Out, "rounds %d, connections %d, faults: %v\n", n.rounds, n.proxy.Connections(), counts)
-	for _, f := range faultproxy.Faults() {
+	for f := range proxyFaults {
 		if counts[f] == 0 {
 			missing = append(missing, fmt.Sprintf("%v 0 (%s)", f, advice))
 		}
@@ -226,7 +226,7 @@ func (n *networkFault) report() (missing []string) {
 	traffic := make(map[string]wiretap.Traffic)
 	withoutOffset := make(map[string]int64)
 	for _, p := range n.producers {
-		traffic[p.client] = traffic[p.client].Plus(n.tap.Traffic(p.String()))
+		traffic[p.client] = addTraffic(traffic[p.client], n.tap.Traffic(p.String()))
 		withoutOffset[p.client] += p.withoutOffset
 	}
 
@@ -241,3 +241,18 @@ func (n *networkFault) report() (missing []string) {
 	}
 	return missing
 }
+
+func addTraffic(t, u wiretap.Traffic) wiretap.Traffic {
+	t.Batches += u.Batches
+	t.Resent += u.Resent
+	t.ResentStored += u.ResentStored
+	t.Deduplicated += u.Deduplicated
+	t.Early += u.Early
+	t.Retriable += u.Retriable
+	t.Contradicted += u.Contradicted
+	t.WithoutOffset += u.WithoutOffset
+	return t
+}
+
+// proxyFaults is the number of kinds of fault.
+const proxyFaults = faultproxy.Fault(len(faultproxy.Counts{}))

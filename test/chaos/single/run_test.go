@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
 )
 
 // A run over a perfect network has no violations but must still fail, because it tests nothing.
@@ -23,7 +21,7 @@ func TestRunWithoutFaultsIsInconclusive(t *testing.T) {
 	if !errors.Is(err, errInconclusive) {
 		t.Fatalf("run = %v, want %v\n%s", err, errInconclusive, out.String())
 	}
-	for _, f := range faultproxy.Faults() {
+	for f := range proxyFaults {
 		if want := fmt.Sprintf("\n  %v 0", f); !strings.Contains(err.Error(), want) {
 			t.Errorf("run = %v, want it to contain %q", err, want)
 		}

@@ -176,7 +176,7 @@ func (s *Harness) records(p *Partition, dst []history.Record, from batch.Offset,
 func (s *Harness) Check() history.Result {
 	var sum history.Result
 	for _, p := range s.Partitions {
-		sum = sum.Plus(p.History.CheckRealTime().WithPrefix(p.String()))
+		sum = Plus(sum, WithPrefix(p.History.CheckRealTime(), p.String()))
 	}
 	return sum
 }

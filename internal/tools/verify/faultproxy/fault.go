@@ -36,15 +36,6 @@ func (f Fault) String() string {
 	return faultNames[f]
 }
 
-// Faults returns every kind of fault.
-func Faults() []Fault {
-	all := make([]Fault, numFaults)
-	for i := range all {
-		all[i] = Fault(i)
-	}
-	return all
-}
-
 // Rates holds the probability of each Fault per request or response, 0 to 1. DropAndClose,
 // DropAndHang and TruncateResponse are mutually exclusive, so their sum is at most 1. Any other
 // frame can be both delayed and fragmented.

@@ -32,35 +32,6 @@ func (v Result) OK() bool {
 	return v.Lost+v.Duplicate+v.Phantom+v.WrongOffset+v.Reordered+v.Divergent+v.Gap+v.Torn+v.Contradicted+v.Stale == 0
 }
 
-// Plus returns the sum of the results of two partitions.
-func (v Result) Plus(w Result) Result {
-	v.Sends += w.Sends
-	v.Records += w.Records
-	v.Unknown += w.Unknown
-	v.Repeats += w.Repeats
-	v.Lost += w.Lost
-	v.Duplicate += w.Duplicate
-	v.Phantom += w.Phantom
-	v.WrongOffset += w.WrongOffset
-	v.Reordered += w.Reordered
-	v.Divergent += w.Divergent
-	v.Gap += w.Gap
-	v.Torn += w.Torn
-	v.Contradicted += w.Contradicted
-	v.Stale += w.Stale
-	v.Examples = append(slices.Clone(v.Examples), w.Examples...)
-	return v
-}
-
-// WithPrefix returns a copy with place, such as a partition name, before each example.
-func (v Result) WithPrefix(place string) Result {
-	v.Examples = slices.Clone(v.Examples)
-	for i, example := range v.Examples {
-		v.Examples[i].Place = place + ": " + example.Place
-	}
-	return v
-}
-
 // String returns the counts on one line, followed by one line per example.
 func (v Result) String() string {
 	var b strings.Builder

@@ -89,19 +89,6 @@ type Traffic struct {
 	WithoutOffset int // responses with neither an error code nor an offset
 }
 
-// Plus returns the sum.
-func (t Traffic) Plus(u Traffic) Traffic {
-	t.Batches += u.Batches
-	t.Resent += u.Resent
-	t.ResentStored += u.ResentStored
-	t.Deduplicated += u.Deduplicated
-	t.Early += u.Early
-	t.Retriable += u.Retriable
-	t.Contradicted += u.Contradicted
-	t.WithoutOffset += u.WithoutOffset
-	return t
-}
-
 // Contradiction is a batch that was acknowledged at two offsets.
 type Contradiction struct {
 	Partition       int32
