@@ -46,7 +46,8 @@ func setPolicy(t *testing.T, n *nodetest.Node, topic *metadata.Topic, policy str
 func cleanerGoroutines() int {
 	buf := make([]byte, 4<<20)
 	stacks := string(buf[:runtime.Stack(buf, true)])
-	return strings.Count(stacks, "cleanerpool.(*Pool).dispatch(") + strings.Count(stacks, "node.(*cleaning).runCompactionChecks(")
+	return strings.Count(stacks, "cleanerpool.(*Pool).dispatch(") +
+		strings.Count(stacks, "cleaning.(*Cleaner).runChecks(")
 }
 
 // The test is not parallel, because it counts goroutines.
