@@ -127,6 +127,6 @@ linters:
       - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/clientsecurity|testutil|tools/(verify|bench|localcluster)|broker))/|^internal/cli/cmdutil/env\.go'
         linters: [forbidigo]
         text: comes in through the constructor
-      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/(clientsecurity|keylookup|schemaregistry)|testutil|tools|broker|cli|server|httpserver|adminclient|security/(audit|oauth)|coordination|consumergroup/coordinator|transaction/txncalls|cluster/(admin|admission|bootstrap|cleanerpool|deadletter|keycalls|leadercall|leadership|metaclient|node|peers|producerids|transport)))/'
+      - path: '_test\.go|^(test|cmd|oncemqtest|producer|internal/(kafka/(clientsecurity|keylookup|schemaregistry)|testutil|tools|broker|cli|server|httpserver|adminclient|security/(audit|oauth)|coordination|consumergroup/coordinator|transaction/txncalls|cluster/(admin|admission|backupsource|bootstrap|cleanerpool|cleaning|deadletter|keycalls|leadercall|leadership|metaclient|moves|node|peers|producerids|reclaim|repair|transport)))/'
         linters: [forbidigo]
         text: the core has no timers
