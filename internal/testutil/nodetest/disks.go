@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -32,9 +33,13 @@ type DiskFiller struct {
 	foreign []string // the files that it has created
 }
 
-// Fill allocates all free space except left bytes, as another program would.
+// Fill allocates all free space except left bytes, as another program would. It must run in a
+// synctest bubble.
 func (w *DiskFiller) Fill(t *testing.T, left int64) {
 	t.Helper()
+
+	// The node may still be allocating files in the background.
+	synctest.Wait()
 	free, _, err := w.Mem.Space("/")
 	MustSucceed(t, err)
 
