@@ -39,7 +39,10 @@ func TestDiscardRejectsReplicatedPartition(t *testing.T) {
 		for _, suffixes := range [][]string{{".base"}, {".log"}, {".base", ".log"}} {
 			fs := c.FS[leader].(*memfs.FS).KillClone()
 			for _, suffix := range suffixes {
-				nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, 1, suffix)[0], func(b []byte) []byte { b[30] ^= 1; return b })
+				nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, 1, suffix)[0], func(b []byte) []byte {
+					b[30] ^= 1
+					return b
+				})
 			}
 			before := nodetest.Listing(t, fs, nodetest.Config.Dir)
 			found, err := offline.Inspect(nodetest.OfflineEnv(fs, 0), nodetest.Config.Dir)

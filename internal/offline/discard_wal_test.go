@@ -335,6 +335,9 @@ func TestDiscardWALAfterClusterHasShrunk(t *testing.T) {
 		}
 		c.MustRestart(0)
 		c.Leader(topic, 0)
-		nodetest.Eventually(t, "all records are served", func() bool { _, offsets := nodetest.ReadAll(t, c.Nodes[0], topic); return len(offsets) == 5 })
+		nodetest.Eventually(t, "all records are served", func() bool {
+			_, offsets := nodetest.ReadAll(t, c.Nodes[0], topic)
+			return len(offsets) == 5
+		})
 	})
 }

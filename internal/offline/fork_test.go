@@ -19,7 +19,9 @@ import (
 )
 
 func forkNode(c *nodetest.Cluster, i int, name string) (offline.ForkPlan, error) {
-	return offline.Fork(nodetest.OfflineEnv(c.FS[i], c.Boots[i]), nodetest.Config.Dir, name, func(offline.ForkPlan) error { return nil })
+	return offline.Fork(nodetest.OfflineEnv(c.FS[i], c.Boots[i]), nodetest.Config.Dir, name, func(offline.ForkPlan) error {
+		return nil
+	})
 }
 
 // Forked copies are a cluster of their own beside the original. They have its records, admit new
@@ -91,7 +93,9 @@ func TestForkOfOneDirectoryIsRecovered(t *testing.T) {
 		recoverBesideTLS := func() error {
 			e := nodetest.OfflineEnv(drill.CopyOf(0), drill.Boots[0])
 			e.Dial = func(context.Context, string) (net.Conn, error) { return nil, transport.ErrTLSRequired }
-			_, err := offline.RecoverMetadata(t.Context(), e, nodetest.Config.Dir, []int32{2, 3}, func(offline.MetadataRecovery) error { return nil })
+			_, err := offline.RecoverMetadata(t.Context(), e, nodetest.Config.Dir, []int32{2, 3}, func(offline.MetadataRecovery) error {
+				return nil
+			})
 			return err
 		}
 		if err := recoverBesideTLS(); !errors.Is(err, metadata.ErrCannotRecover) {

@@ -39,7 +39,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
-	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -58,7 +57,9 @@ type ledgerKind struct{ keyed, compacted bool }
 func forEachLedgerKind(t *testing.T, test func(*testing.T, ledgerKind)) {
 	t.Parallel()
 	for _, kind := range []ledgerKind{{}, {keyed: true}, {compacted: true}, {keyed: true, compacted: true}} {
-		t.Run(fmt.Sprintf("%+v", kind), func(t *testing.T) { nodetest.InBubble(t, func(t *testing.T) { test(t, kind) }) })
+		t.Run(fmt.Sprintf("%+v", kind), func(t *testing.T) {
+			nodetest.InBubble(t, func(t *testing.T) { test(t, kind) })
+		})
 	}
 }
 
@@ -201,11 +202,10 @@ func (l *ledger) read(n *nodetest.Node) (offsets []batch.Offset) {
 // fork returns a copy of a stopped ledger.
 func (l *ledger) fork() *ledger {
 	other := *l
-	other.Cluster = &nodetest.Cluster{
-		T: l.T, Net: memnet.New(), Founders: l.Founders, Nodes: make([]*nodetest.Node, 3), Boots: make([]byte, 3), Configure: l.Configure,
-	}
-	for _, fs := range l.FS {
-		other.FS = append(other.FS, fs.(*memfs.FS).KillClone())
+	other.Cluster = nodetest.NewCluster(l.T, 3)
+	other.Configure = l.Configure
+	for i := range l.FS {
+		other.FS[i] = l.CopyOf(i)
 	}
 	return &other
 }
@@ -720,7 +720,9 @@ func TestInterruptedAcceptLossOnKeptSurvivor(t *testing.T) {
 			}
 			m.Stop(1)
 			errBroken := errors.New("broken pipe")
-			_, err = offline.DiscardCorrupt(nodetest.OfflineEnv(m.FS[1], m.Boots[1]), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, func(offline.DiscardPlan) error { return errBroken })
+			_, err = offline.DiscardCorrupt(nodetest.OfflineEnv(m.FS[1], m.Boots[1]), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, func(offline.DiscardPlan) error {
+				return errBroken
+			})
 			if !errors.Is(err, errBroken) {
 				t.Fatalf("round %d: DiscardCorrupt = %v, want the error of the report", round, err)
 			}

@@ -12,7 +12,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-func cancelMoves(c *nodetest.TightCluster, arguments adminapi.CancelArguments, canceled, required int) adminapi.Cancellation {
+func cancelMoves(
+	c *nodetest.TightCluster, arguments adminapi.CancelArguments, canceled, required int,
+) adminapi.Cancellation {
 	c.T.Helper()
 	result, err := c.Nodes[1].Admin.CancelMoves(c.T.Context(), arguments)
 	if err != nil || result.Count != canceled || result.Required != required {

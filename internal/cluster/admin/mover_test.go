@@ -98,7 +98,9 @@ func TestJoinMovesNoCorruptPartition(t *testing.T) {
 
 func TestBalanceOffLeavesNewNodeEmpty(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 1, func(cfg *node.Config) { cfg.Settings.ReplicaBalance = settings.BalanceOff })
+		c := nodetest.StartClusterWith(t, 1, func(cfg *node.Config) {
+			cfg.Settings.ReplicaBalance = settings.BalanceOff
+		})
 		defer c.StopAll()
 		n := c.Nodes[0]
 		c.Create(0, nodetest.NewTopic("payments", 2, 1))
@@ -151,7 +153,9 @@ func TestLowerFactorRemovesCorruptReplica(t *testing.T) {
 
 func TestBalanceAlwaysNeedsNoJoin(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 2, func(cfg *node.Config) { cfg.Settings.ReplicaBalance = settings.BalanceAlways })
+		c := nodetest.StartClusterWith(t, 2, func(cfg *node.Config) {
+			cfg.Settings.ReplicaBalance = settings.BalanceAlways
+		})
 		defer c.StopAll()
 		c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}, {1}}})
 		nodetest.Advance(5 * time.Minute) // the interval of replica.balance=always
@@ -213,7 +217,9 @@ func TestDecommissionPassesOverSuccessorThatIsDown(t *testing.T) {
 		fifth := c.Launch(memfs.New(), node.Config{PeerAddress: "node5:9192", Join: c.Founders})
 		defer fifth.Stop()
 		fifth.WantNode(5)
-		nodetest.Eventually(t, "node 3 has left the quorum", func() bool { return slices.Equal(n.MetadataVoters(), []int32{1, 2, 5}) })
+		nodetest.Eventually(t, "node 3 has left the quorum", func() bool {
+			return slices.Equal(n.MetadataVoters(), []int32{1, 2, 5})
+		})
 	})
 }
 
@@ -247,7 +253,9 @@ func TestDrainedNodeLeadsNothing(t *testing.T) {
 			}
 		}
 		setState(metadata.NodeDrained)
-		nodetest.Eventually(t, "node 2 leads nothing", func() bool { return c.Leader(topic, 0) != 1 && c.Nodes[0].Metadata().Leader() != 2 })
+		nodetest.Eventually(t, "node 2 leads nothing", func() bool {
+			return c.Leader(topic, 0) != 1 && c.Nodes[0].Metadata().Leader() != 2
+		})
 		nodetest.Advance(time.Second)
 		for _, n := range c.Nodes {
 			if err := n.ElectLeader(t.Context(), topic, 0); !errors.Is(err, node.ErrPreferredNotAvailable) {
@@ -299,7 +307,9 @@ func TestReelectedLeaderForgetsItsOldISR(t *testing.T) {
 				if err := c.Nodes[0].Admin.ChangeNodeState(t.Context(), 1, "", state); err != nil {
 					t.Fatal(err)
 				}
-				nodetest.Eventually(t, "leadership follows the state", func() bool { return (c.Leader(topic, 0) == 0) == (state == metadata.NodeActive) })
+				nodetest.Eventually(t, "leadership follows the state", func() bool {
+					return (c.Leader(topic, 0) == 0) == (state == metadata.NodeActive)
+				})
 			}
 		}
 		for i := range c.Logs {

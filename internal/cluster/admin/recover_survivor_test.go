@@ -23,7 +23,9 @@ import (
 func TestReplicaThatLostEntriesCountsTowardNoMajority(t *testing.T) {
 	t.Parallel()
 	nodetest.RunWithFollowerThatLostEntry(t, func(t *testing.T, c *nodetest.Corruptible) {
-		nodetest.Eventually(t, "the survivors are connected", func() bool { return c.Nodes[1].Up(3) && c.Nodes[1].Metadata().LeaseValid() })
+		nodetest.Eventually(t, "the survivors are connected", func() bool {
+			return c.Nodes[1].Up(3) && c.Nodes[1].Metadata().LeaseValid()
+		})
 		c.RecoverOn(1, "payments forced on 3 from 30", 1)
 		c.AwaitLeader(2)
 	})

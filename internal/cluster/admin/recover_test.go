@@ -292,7 +292,10 @@ func TestRecoverLeavesOfflineSurvivorAlone(t *testing.T) {
 	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
 		m.StopAll()
 		flip := func() { // in the last entry, since a replica patches a segment header without peers
-			nodetest.RewriteFile(t, m.FS[0], nodetest.FilesOf(t, m.FS[0], m.Group, ".log")[0], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+			nodetest.RewriteFile(t, m.FS[0], nodetest.FilesOf(t, m.FS[0], m.Group, ".log")[0], func(b []byte) []byte {
+				b[len(b)-1] ^= 1
+				return b
+			})
 		}
 		flip()
 		if _, err := m.RecoverMetadata(0, 2, 3); err != nil {
@@ -325,7 +328,10 @@ func TestRecoveryPlanCountsNoOfflineReplicaTowardsMajority(t *testing.T) {
 	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
 		m.AwaitSettled(1, 2, 3)
 		m.StopAll()
-		nodetest.RewriteFile(t, m.FS[1], nodetest.FilesOf(t, m.FS[1], m.Group, ".log")[0], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+		nodetest.RewriteFile(t, m.FS[1], nodetest.FilesOf(t, m.FS[1], m.Group, ".log")[0], func(b []byte) []byte {
+			b[len(b)-1] ^= 1
+			return b
+		})
 		early := m.Launch(m.FS[0], node.Config{PeerAddress: m.Founders[0], Founders: m.Founders})
 		m.Restart(1)
 		m.Set(0, early.WantNode(1))

@@ -16,7 +16,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -115,7 +114,7 @@ func TestNodeConnectedToAnyPeerIsNotReplaced(t *testing.T) {
 
 func TestJoinWithoutMemberWaits(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		c := &nodetest.Cluster{T: t, Net: memnet.New()}
+		c := nodetest.NewCluster(t, 0)
 		both := []string{"a:9192", "b:9192", "c:9192"}
 		a, b := c.Launch(memfs.New(), node.Config{PeerAddress: both[0], Join: both}), c.Launch(memfs.New(), node.Config{PeerAddress: both[1], Join: both})
 		defer a.Stop()
@@ -213,7 +212,7 @@ func TestTwoEmptiedDisksWait(t *testing.T) {
 
 func TestEmptiedSoleFounderCreatesNoSecondCluster(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		c := &nodetest.Cluster{T: t, Net: memnet.New()}
+		c := nodetest.NewCluster(t, 0)
 		flags := node.Config{PeerAddress: "a:9192", Founders: []string{"a:9192"}}
 		founder := c.Launch(memfs.New(), flags)
 		defer founder.Stop()
@@ -241,7 +240,7 @@ func TestEmptiedSoleFounderCreatesNoSecondCluster(t *testing.T) {
 // node and create no second cluster, even after it has stopped.
 func TestEmptiedFoundersAskTheJoinAddresses(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		c := &nodetest.Cluster{T: t, Net: memnet.New()}
+		c := nodetest.NewCluster(t, 0)
 		all := []string{"a:9192", "b:9192", "c:9192", "d:9192", "e:9192"}
 		launch := func(i int) *nodetest.Starting {
 			return c.Launch(memfs.New(), node.Config{PeerAddress: all[i], Founders: all[:3], Join: all})
@@ -267,7 +266,7 @@ func TestEmptiedFoundersAskTheJoinAddresses(t *testing.T) {
 
 func TestSingleNodeGrowsToThree(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		c := &nodetest.Cluster{T: t, Net: memnet.New()}
+		c := nodetest.NewCluster(t, 0)
 		disk := memfs.New()
 		alone := nodetest.Open(t, disk, 0)
 		topic := nodetest.Create(t, alone, "payments", 1)

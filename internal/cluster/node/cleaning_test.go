@@ -18,7 +18,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-func openCleaning(t *testing.T, mem *memfs.FS, cfg node.Config, broker map[string]string) (*nodetest.Node, *metadata.Topic) {
+func openCleaning(
+	t *testing.T, mem *memfs.FS, cfg node.Config, broker map[string]string,
+) (*nodetest.Node, *metadata.Topic) {
 	cfg.Settings.CleanerBackoff = time.Second
 	cfg.Settings = cfg.Settings.With(broker)
 	n := openWithReserve(t, mem, cfg)

@@ -74,7 +74,10 @@ func TestTopicChangesReachAllNodes(t *testing.T) {
 				t.Error(err)
 			}
 			for _, other := range c.Nodes {
-				nodetest.Eventually(t, "deletion", func() bool { _, there := other.Topics().ByName(topic.Name); return !there })
+				nodetest.Eventually(t, "deletion", func() bool {
+					_, there := other.Topics().ByName(topic.Name)
+					return !there
+				})
 			}
 		}
 		c.StopAll()

@@ -160,11 +160,15 @@ func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
 		{"no segments", func(t *testing.T, fs *memfs.FS) vfs.FS { removeAll(t, fs, ".log"); return fs }},
 		{"files of another group", func(t *testing.T, fs *memfs.FS) vfs.FS {
 			foreign := nodetest.Content(t, fs, nodetest.FilesOf(t, fs, 2, ".log")[0])
-			nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, corruptGroup, ".log")[0], func([]byte) []byte { return foreign })
+			nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, corruptGroup, ".log")[0], func([]byte) []byte {
+				return foreign
+			})
 			return fs
 		}},
 		{"truncated below the recovery point", func(t *testing.T, fs *memfs.FS) vfs.FS {
-			nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, corruptGroup, ".log")[0], func(b []byte) []byte { return b[:lastBatch(b)] })
+			nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, corruptGroup, ".log")[0], func(b []byte) []byte {
+				return b[:lastBatch(b)]
+			})
 			return fs
 		}},
 		{"read error", func(t *testing.T, fs *memfs.FS) vfs.FS {
@@ -199,7 +203,9 @@ func TestUnreadablePartitionGoesOfflineAlone(t *testing.T) {
 // partitions that the metadata has lost are not mistaken for deleted ones.
 func TestCorruptMetadataFailsStart(t *testing.T) {
 	t.Parallel()
-	metadataFiles := func(t *testing.T, fs *memfs.FS) []string { return nodetest.FilesOf(t, fs, datadir.MetadataGroup, "") }
+	metadataFiles := func(t *testing.T, fs *memfs.FS) []string {
+		return nodetest.FilesOf(t, fs, datadir.MetadataGroup, "")
+	}
 	for _, c := range []struct {
 		name string
 		do   func(t *testing.T, fs *memfs.FS)
@@ -217,10 +223,15 @@ func TestCorruptMetadataFailsStart(t *testing.T) {
 			}
 		}},
 		{"flipped bit in the metadata log", func(t *testing.T, fs *memfs.FS) {
-			nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, datadir.MetadataGroup, ".log")[0], func(b []byte) []byte { b[200] ^= 1; return b })
+			nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, datadir.MetadataGroup, ".log")[0], func(b []byte) []byte {
+				b[200] ^= 1
+				return b
+			})
 		}},
 		{"metadata log without entries", func(t *testing.T, fs *memfs.FS) {
-			nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, datadir.MetadataGroup, ".log")[0], func(b []byte) []byte { return b[:96] })
+			nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, datadir.MetadataGroup, ".log")[0], func(b []byte) []byte {
+				return b[:96]
+			})
 		}},
 		{"flipped bit in the state file", func(t *testing.T, fs *memfs.FS) {
 			nodetest.RewriteFile(t, fs, nodetest.StateFileOf(t, fs), func(b []byte) []byte { b[100] ^= 1; return b })

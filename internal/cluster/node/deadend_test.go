@@ -35,6 +35,7 @@ import (
 func statusAdvice(m *nodetest.MovingPartition) (text string) {
 	m.T.Helper()
 	nodetest.Eventually(m.T, "the status names a command", func() bool {
+		nodetest.Advance(100 * time.Millisecond) // a status is too costly to poll more often
 		s, err := m.Current().Admin.Status(m.T.Context(), adminapi.StatusArguments{Listed: 1})
 		if err == nil && len(s.Partitions) > 0 {
 			text = s.Partitions[0].WaitsFor
@@ -78,7 +79,9 @@ func TestAcceptLossDuringMoveOfOnlyReplica(t *testing.T) {
 				}
 				m.Stop(1)
 				m.Restart(1)
-				nodetest.Eventually(t, "the intact records are served", func() bool { return nodetest.ReadAt(m.Nodes[1], m.Topic(), 0) == nil })
+				nodetest.Eventually(t, "the intact records are served", func() bool {
+					return nodetest.ReadAt(m.Nodes[1], m.Topic(), 0) == nil
+				})
 				m.WantFollowed(statusAdvice(m), "accept-loss")
 				m.Written = kept
 				awaitPlaced(m, target)
@@ -117,7 +120,10 @@ func TestOneOfTwoReplicasWithCorruptEndIsRecovered(t *testing.T) {
 			nodetest.WithMovingPartition(t, []int32{2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
 				awaitPlaced(m, 2, 3) // with a second batch, which both replicas have
 				m.Stop(1)
-				nodetest.RewriteFile(t, m.FS[1], nodetest.FilesOf(t, m.FS[1], m.Group, ".log")[0], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+				nodetest.RewriteFile(t, m.FS[1], nodetest.FilesOf(t, m.FS[1], m.Group, ".log")[0], func(b []byte) []byte {
+					b[len(b)-1] ^= 1
+					return b
+				})
 				m.Restart(1)
 				m.WantFollowed(refusal(m), "forced on 3")
 				awaitPlaced(m, 2, 3)

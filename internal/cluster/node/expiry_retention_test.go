@@ -74,7 +74,10 @@ func TestDefaultDoesNotReplaceTheRetentionOfANodeThatIsGone(t *testing.T) {
 		if err := c.Nodes[0].Admin.ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); err != nil {
 			t.Fatal(err)
 		}
-		nodetest.Eventually(t, "the removal", func() bool { node, _ := c.Nodes[0].Topics().Node(3); return node.State == metadata.NodeRemoved })
+		nodetest.Eventually(t, "the removal", func() bool {
+			node, _ := c.Nodes[0].Topics().Node(3)
+			return node.State == metadata.NodeRemoved
+		})
 	}
 	for name, test := range map[string]struct {
 		leave func(*testing.T, *nodetest.Cluster)

@@ -12,7 +12,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/moves"
 	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/producerids"
 	"github.com/oncemq/oncemq/internal/cluster/producerlimit"
@@ -35,7 +34,6 @@ const (
 	ReadProbation      = readProbation
 	ReadRecovery       = readRecovery
 	ReadTimeout        = readTimeout
-	ReconcileTimeout   = moves.StepTimeout
 	RetryInterval      = retryInterval
 	TickInterval       = tickInterval
 	WaitingForFounders = waitingForFounders

@@ -18,7 +18,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -115,7 +114,7 @@ func TestInterruptedFinalizeIsRepeated(t *testing.T) {
 // A single node at version 1 has no identity file, and gets a peer listener only once finalized.
 func TestFinalizeSingleNode(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		c := &nodetest.Cluster{T: t, Net: memnet.New()}
+		c := nodetest.NewCluster(t, 0)
 		disk, cfg := memfs.New(), nodetest.Config
 		cfg.Version1 = true
 		nodetest.Close(t, nodetest.OpenWith(t, disk, cfg))

@@ -22,7 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// smallDiskConfig suits a disk of a few MiB: a segment holds 64 batches of text16.
+// smallDiskConfig suits a disk of a few MiB: a segment holds 64 batches of 16 KiB.
 func smallDiskConfig() node.Config {
 	cfg := nodetest.Config
 	cfg.Settings.SegmentEntries = 64
@@ -46,7 +46,9 @@ func openWithReserve(t testing.TB, mem *memfs.FS, cfg node.Config) *nodetest.Nod
 }
 
 // send submits a 16 KiB batch and returns the channel for its result.
-func send(t testing.TB, n *nodetest.Node, topic *metadata.Topic, id batch.ProducerID, sequence batch.Sequence) nodetest.Acks {
+func send(
+	t testing.TB, n *nodetest.Node, topic *metadata.Topic, id batch.ProducerID, sequence batch.Sequence,
+) nodetest.Acks {
 	t.Helper()
 	d := make(nodetest.Acks, 1)
 	nodetest.Submit(t, n, topic, nodetest.SubmissionOf(t, id, sequence, d, nodetest.Text16KiB))
@@ -55,7 +57,9 @@ func send(t testing.TB, n *nodetest.Node, topic *metadata.Topic, id batch.Produc
 
 // sendUntil sends a batch every 10 ms, starting at sequence from, and returns the sequence of the
 // first that fails with want.
-func sendUntil(t testing.TB, n *nodetest.Node, topic *metadata.Topic, id batch.ProducerID, from batch.Sequence, want error) batch.Sequence {
+func sendUntil(
+	t testing.TB, n *nodetest.Node, topic *metadata.Topic, id batch.ProducerID, from batch.Sequence, want error,
+) batch.Sequence {
 	t.Helper()
 	for i := from; i < from+10_000; i++ {
 		a := nodetest.Await(t, send(t, n, topic, id, i))
@@ -167,7 +171,9 @@ func TestAcceptedBatchesSurviveFullDisk(t *testing.T) {
 }
 
 // testParked keeps a batch waiting for disk space for a minute, and then frees space.
-func testParked(t *testing.T, n *nodetest.Node, w *nodetest.DiskFiller, topic *metadata.Topic, id batch.ProducerID, waits batch.Sequence, ack nodetest.Acks) {
+func testParked(
+	t *testing.T, n *nodetest.Node, w *nodetest.DiskFiller, topic *metadata.Topic, id batch.ProducerID, waits batch.Sequence, ack nodetest.Acks,
+) {
 	retry := send(t, n, topic, id, waits)
 	if a := nodetest.Await(t, send(t, n, topic, id, waits+1)); !errors.Is(a.Err, partition.ErrDiskFull) {
 		t.Fatalf("new batch = %+v, want ErrDiskFull", a)
@@ -397,7 +403,9 @@ func TestStartOnFullDiskUsesReserve(t *testing.T) {
 			given := false
 			n = nodetest.Open(t, errfs.Wrap(left, injectorPair{
 				errfs.PathSuffix(suffix, errfs.On(errfs.OpWrite, full)),
-				errfs.PathSuffix(diskspace.ReserveFile, errfs.On(errfs.OpRemove, nodetest.OnOp(func(errfs.Op) { given = true }))),
+				errfs.PathSuffix(diskspace.ReserveFile, errfs.On(errfs.OpRemove, nodetest.OnOp(func(errfs.Op) {
+					given = true
+				}))),
 			}), 1)
 			if a := nodetest.Produce(t, n, topic, id, 0); a.Err != nil || a.Base != 0 || !full.Reached() || !given {
 				t.Errorf("%s: %+v, hit the full disk: %v, released the reserve: %v", suffix, a, full.Reached(), given)

@@ -15,10 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
-	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -35,15 +33,13 @@ type spaceCluster struct {
 // startSpaceCluster must run in a synctest bubble. The test must call StopAll.
 func startSpaceCluster(t *testing.T, segmentEntries int, topicSettings map[string]string) *spaceCluster {
 	t.Helper()
-	c := &spaceCluster{Cluster: &nodetest.Cluster{
-		T: t, Net: memnet.New(), FS: make([]vfs.FS, 3), Nodes: make([]*nodetest.Node, 3), Boots: make([]byte, 3),
-		Configure: func(cfg *node.Config) {
-			cfg.Settings = smallDiskConfig().Settings
-			cfg.Settings.SegmentEntries, cfg.Settings.RetentionInterval, cfg.Settings.LeaderBalance = segmentEntries, time.Second, false
-		},
-	}}
+	c := &spaceCluster{Cluster: nodetest.NewCluster(t, 3)}
+	c.Configure = func(cfg *node.Config) {
+		cfg.Settings = smallDiskConfig().Settings
+		cfg.Settings.SegmentEntries, cfg.Settings.RetentionInterval, cfg.Settings.LeaderBalance = segmentEntries, time.Second, false
+	}
 	for i := range c.Nodes {
-		c.Founders, c.FS[i] = append(c.Founders, fmt.Sprintf("node%d:9192", i+1)), smallDisk()
+		c.FS[i] = smallDisk()
 	}
 	c.StartAll()
 	topic := nodetest.NewTopic("payments", 1, 3)

@@ -12,9 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
-	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -31,17 +29,14 @@ type handoverCluster struct {
 func runHandoverTest(t *testing.T, topic string, test func(*testing.T, *handoverCluster)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := &handoverCluster{Cluster: &nodetest.Cluster{
-			T: t, Net: memnet.New(), FS: make([]vfs.FS, 3), Nodes: make([]*nodetest.Node, 3), Boots: make([]byte, 3),
-			Configure: func(cfg *node.Config) {
-				cfg.Settings = smallDiskConfig().Settings
-				cfg.Settings.OffsetsPartitions = 1
-				cfg.Settings.TransactionsPartitions = 1
-				cfg.Settings.LeaderBalanceInterval = 10 * time.Second
-			},
-		}}
+		c := &handoverCluster{Cluster: nodetest.NewCluster(t, 3)}
+		c.Configure = func(cfg *node.Config) {
+			cfg.Settings = smallDiskConfig().Settings
+			cfg.Settings.OffsetsPartitions = 1
+			cfg.Settings.TransactionsPartitions = 1
+			cfg.Settings.LeaderBalanceInterval = 10 * time.Second
+		}
 		for i := range c.Nodes {
-			c.Founders = append(c.Founders, fmt.Sprintf("node%d:9192", i+1))
 			c.disks[i].Mem = smallDisk()
 			c.FS[i] = errfs.Wrap(c.disks[i].Mem, &c.faults[i])
 		}

@@ -33,7 +33,9 @@ func TestLeadersAreKnownAfterOneWayLinkFault(t *testing.T) {
 		c.Stop(0) // node 2 now has no path to node 3, and drops its rows
 		nodetest.Advance(3 * time.Second)
 		c.Net.Route(c.Founders[2], listener)
-		nodetest.Eventually(t, "node 2 knows the leader on node 3", func() bool { return c.Nodes[1].Leadership(onThree, 0).Leader == 3 })
+		nodetest.Eventually(t, "node 2 knows the leader on node 3", func() bool {
+			return c.Nodes[1].Leadership(onThree, 0).Leader == 3
+		})
 	})
 }
 

@@ -202,7 +202,9 @@ func TestDeadNodeIsEvacuatedAsFarAsItFits(t *testing.T) {
 
 		// The node returns with less space, and balancing must not fill it.
 		c.MustRestart(3)
-		nodetest.Eventually(c.T, "the removal of its replicas", func() bool { return c.Nodes[3].Stats().ReplicasRemoved == 3 })
+		nodetest.Eventually(c.T, "the removal of its replicas", func() bool {
+			return c.Nodes[3].Stats().ReplicasRemoved == 3
+		})
 		c.LeaveRoom(3, 1500<<10)
 		nodetest.Advance(30 * time.Second)
 		awaitWaiting(c, 0)
@@ -238,7 +240,9 @@ func TestMoveEndsWithItsReason(t *testing.T) {
 
 				test.end(c)
 				c.AwaitOn(topic, 1, 2, 4)
-				nodetest.Eventually(c.T, "the removal of the partial copy", func() bool { return c.Nodes[2].Stats().ReplicasRemoved == 1 })
+				nodetest.Eventually(c.T, "the removal of the partial copy", func() bool {
+					return c.Nodes[2].Stats().ReplicasRemoved == 1
+				})
 
 				revision := c.PlacementOf(topic).Revision
 				nodetest.Advance(15 * time.Second)

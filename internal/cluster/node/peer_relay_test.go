@@ -146,7 +146,9 @@ func TestForwardedChangeIsAppliedOnce(t *testing.T) {
 				client := n.NewClient(lossyTransport{n.Parts().Transport, failOnce, retry})
 				client.SetReplica(n.Parts().Controller)
 				go func() { result <- client.Execute(t.Context(), command) }()
-				nodetest.Eventually(t, "the first change", func() bool { return c.AwaitTopic(leader, topic.Name).Settings["retention.ms"] == "1000" })
+				nodetest.Eventually(t, "the first change", func() bool {
+					return c.AwaitTopic(leader, topic.Name).Settings["retention.ms"] == "1000"
+				})
 				if err := c.Nodes[leader].AlterTopic(t.Context(), topic, set("-1")); err != nil {
 					t.Fatal(err)
 				}

@@ -101,7 +101,10 @@ func runCompacted(t *testing.T, test func(c *nodetest.Corruptible, k *keyedTopic
 
 func flipPrefix(t *testing.T, fs vfs.FS) {
 	t.Helper()
-	nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, 1, ".prefix")[0], func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
+	nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, 1, ".prefix")[0], func(b []byte) []byte {
+		b[len(b)/2] ^= 1
+		return b
+	})
 }
 
 func TestReplicaWithCorruptPrefixIsRebuilt(t *testing.T) {
@@ -120,20 +123,27 @@ func TestReplicaWithCorruptPrefixIsRebuilt(t *testing.T) {
 			c.AwaitFaults(nil, []int32{1})
 			c.AwaitLeader(1, 2)
 		},
-		"missing file, found by the scrubber": func(c *nodetest.Corruptible, _ *keyedTopic) { nodetest.RemoveFirst(c.T, c.FS[0], ".prefix") },
+		"missing file, found by the scrubber": func(c *nodetest.Corruptible, _ *keyedTopic) {
+			nodetest.RemoveFirst(c.T, c.FS[0], ".prefix")
+		},
 		"stale manifest, found at the start": func(c *nodetest.Corruptible, k *keyedTopic) {
 			old := nodetest.Contents(c.T, c.FS[0], 1, prefix.ManifestName)[0]
 			k.write(c.Nodes[0], 5)
 			k.awaitCompacted(c.Nodes...)
 			whileDown(c, func() {
-				nodetest.RewriteFile(c.T, c.FS[0], nodetest.FilesOf(c.T, c.FS[0], 1, prefix.ManifestName)[0], func([]byte) []byte { return old })
+				nodetest.RewriteFile(c.T, c.FS[0], nodetest.FilesOf(c.T, c.FS[0], 1, prefix.ManifestName)[0], func([]byte) []byte {
+					return old
+				})
 			})
 		},
 		"bad entry that the others have compacted": func(c *nodetest.Corruptible, k *keyedTopic) {
 			k.write(c.Nodes[0], 5)
 			whileDown(c, func() {
 				logs := nodetest.FilesOf(c.T, c.FS[0], 1, ".log")
-				nodetest.RewriteFile(c.T, c.FS[0], logs[len(logs)-1], func(b []byte) []byte { b[bytes.Index(b, []byte("    "))] ^= 1; return b })
+				nodetest.RewriteFile(c.T, c.FS[0], logs[len(logs)-1], func(b []byte) []byte {
+					b[bytes.Index(b, []byte("    "))] ^= 1
+					return b
+				})
 				leader := c.Leader(c.Topic, 0)
 				k.awaitCompacted(c.Nodes[3-leader])
 				nodetest.Eventually(c.T, "a leadership transfer", func() bool { // a leader keeps segments for node 1
@@ -171,7 +181,9 @@ func TestCorruptPrefixIsRebuiltOnlyFromIntactOne(t *testing.T) {
 			}
 		}
 		flipPrefix(c.T, c.FS[2]) // its read error was transient
-		nodetest.Eventually(c.T, "two rebuilds", func() bool { return replicaID(c, 0) != replicaOn(1) && replicaID(c, 1) != replicaOn(2) })
+		nodetest.Eventually(c.T, "two rebuilds", func() bool {
+			return replicaID(c, 0) != replicaOn(1) && replicaID(c, 1) != replicaOn(2)
+		})
 		awaitVoters(c.T, c.Nodes[0], c.Topic, 3, 3)
 		if k.awaitCompacted(c.Nodes...); replicaID(c, 2) != replicaOn(3) {
 			c.T.Error("the intact replica was rebuilt")

@@ -38,7 +38,10 @@ func TestOfflineReplicasPatchEachOther(t *testing.T) {
 		for i, fs := range c.FS {
 			logs[i], metadata[i] = nodetest.Contents(t, fs, 1, ".log"), nodetest.Contents(t, fs, datadir.MetadataGroup, ".log")
 			nodetest.FlipRecord(t, fs, nodetest.FilesOf(t, fs, 1, ".log")[0], i)
-			nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, datadir.MetadataGroup, ".log")[0], func(b []byte) []byte { b[100+150*i] ^= 1; return b })
+			nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, datadir.MetadataGroup, ".log")[0], func(b []byte) []byte {
+				b[100+150*i] ^= 1
+				return b
+			})
 		}
 		c.StartAll()
 		awaitInSync(c.Cluster, 2)

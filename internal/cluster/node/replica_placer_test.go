@@ -14,6 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/moves"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/offline"
@@ -142,7 +143,9 @@ func TestRebuildSetsReplicaAside(t *testing.T) {
 			t.Fatal("the replica was given up while another one was down")
 		}
 		m.Restart(1)
-		nodetest.Eventually(t, "the directory is set aside", func() bool { return len(m.Dirs(2)) == 2 && n.Stats().ReplicasRebuilt == 1 })
+		nodetest.Eventually(t, "the directory is set aside", func() bool {
+			return len(m.Dirs(2)) == 2 && n.Stats().ReplicasRebuilt == 1
+		})
 		if nodetest.Advance(10 * time.Second); len(m.Dirs(2)) != 2 || m.Placement().Settled() {
 			t.Errorf("directories %v while the new replica cannot vote, want the old one too", m.Dirs(2))
 		}
@@ -244,10 +247,12 @@ func TestManyPartitionsMoveAtOnce(t *testing.T) {
 				topic, _ = n.Topics().ByID(topic.ID)
 				return !slices.ContainsFunc(topic.Partitions, func(p metadata.Partition) bool { return !p.Settled() })
 			})
-			if entries := n.Metadata().Applied() - before; took >= node.ReconcileTimeout || entries >= count {
+			if entries := n.Metadata().Applied() - before; took >= moves.StepTimeout || entries >= count {
 				t.Errorf("the moves to node %d took %v and %d metadata entries", target, took, entries)
 			}
-			nodetest.Eventually(t, "the new node leads", func() bool { return leading(m.Nodes[target-1], topic) == count })
+			nodetest.Eventually(t, "the new node leads", func() bool {
+				return leading(m.Nodes[target-1], topic) == count
+			})
 		}
 	})
 }

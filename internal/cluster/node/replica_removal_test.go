@@ -37,7 +37,9 @@ func restartWatched(t *testing.T, c *nodetest.Cluster, disk *memfs.FS, deleted *
 	if err := c.Start(0); err != nil {
 		t.Fatal(err)
 	}
-	nodetest.Eventually(t, "only the live partition has files", func() bool { return len(nodetest.GroupDirs(t, disk)) == 1 })
+	nodetest.Eventually(t, "only the live partition has files", func() bool {
+		return len(nodetest.GroupDirs(t, disk)) == 1
+	})
 	c.Leader(c.AwaitTopic(0, "stays"), 0)
 	c.Stop(0)
 	if log := c.Logs[0].String(); strings.Contains(log, "level=ERROR") {
@@ -89,7 +91,9 @@ func TestReplayDoesNotReviveDeletedReplicas(t *testing.T) {
 				}
 				gone := c.Create(1, nodetest.NewTopic("gone", 3, 3))
 				if history != "never created" {
-					nodetest.Eventually(t, "node 1 has the replicas", func() bool { return len(nodetest.GroupDirs(t, c.FS[0])) == 4 })
+					nodetest.Eventually(t, "node 1 has the replicas", func() bool {
+						return len(nodetest.GroupDirs(t, c.FS[0])) == 4
+					})
 					synctest.Wait()
 					c.Stop(0)
 				}

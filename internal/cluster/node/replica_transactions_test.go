@@ -47,7 +47,9 @@ func TestTransactionsTopicFollowsSettings(t *testing.T) {
 
 func TestTransactionalIDsExpireByTheLongestSetting(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Settings.TransactionalIDExpiration = time.Hour })
+		c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
+			cfg.Settings.TransactionalIDExpiration = time.Hour
+		})
 		defer c.StopAll()
 		c.Stop(2)
 		c.Configure = func(cfg *node.Config) { cfg.Settings.TransactionalIDExpiration = 3 * time.Hour }

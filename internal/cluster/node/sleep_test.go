@@ -40,7 +40,9 @@ func startSleeping(t *testing.T, partitions int32, configure func(*node.Config))
 // among isr and that ISR.
 func awaitSleep(c *nodetest.Cluster, topic *metadata.Topic, isr ...int32) time.Duration {
 	c.T.Helper()
-	return nodetest.Eventually(c.T, "all partitions asleep", func() bool { return awakeReplicas(c) == 0 && ledBy(c, topic, isr) })
+	return nodetest.Eventually(c.T, "all partitions asleep", func() bool {
+		return awakeReplicas(c) == 0 && ledBy(c, topic, isr)
+	})
 }
 
 func ledBy(c *nodetest.Cluster, topic *metadata.Topic, isr []int32) bool {

@@ -36,7 +36,9 @@ func TestNodeWithOutdatedDNSRecordRejoins(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cluster := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.PeerListener = sourceListener{cfg.PeerListener} })
+				cluster := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
+					cfg.PeerListener = sourceListener{cfg.PeerListener}
+				})
 				defer cluster.StopAll()
 				topic := cluster.Create(0, nodetest.NewTopic("payments", 1, 3))
 				moved := int(topic.Partitions[0].Replicas[0]) - 1

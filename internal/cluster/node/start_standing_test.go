@@ -182,7 +182,7 @@ func TestBlankPeerDoesNotDelayStart(t *testing.T) {
 // has grown. The original may name itself under another address.
 func TestCopiedSingleNodeDoesNotIgnoreJoin(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		c := &nodetest.Cluster{T: t, Net: memnet.New()}
+		c := nodetest.NewCluster(t, 0)
 		disk := memfs.New()
 		nodetest.Close(t, nodetest.Open(t, disk, 0))
 		copied := disk.KillClone()

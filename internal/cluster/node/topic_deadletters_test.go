@@ -185,7 +185,9 @@ func TestLargeDeadLettersCrossASlowLink(t *testing.T) {
 func TestDeadLettersPassThroughAThirdNode(t *testing.T) {
 	withLetterCluster(t, 1, func(t *testing.T, c *letterCluster) {
 		c.Net.SetFault(memnet.Fault{MTU: 1}, c.link(c.sender, c.receiver), c.link(c.receiver, c.sender))
-		nodetest.Eventually(t, "the link is down", func() bool { return !c.Nodes[c.sender].Parts().Transport.Connected(transport.NodeID(c.receiver + 1)) })
+		nodetest.Eventually(t, "the link is down", func() bool {
+			return !c.Nodes[c.sender].Parts().Transport.Connected(transport.NodeID(c.receiver + 1))
+		})
 		for i := range 3 {
 			nodetest.Advance(2 * time.Second)
 			c.retry(fmt.Sprint("a=", i, strings.Repeat("x", 200<<10)))

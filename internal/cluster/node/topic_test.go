@@ -11,8 +11,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -21,11 +19,7 @@ import (
 func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := &nodetest.Cluster{T: t, Net: memnet.New(), Nodes: make([]*nodetest.Node, 3), Boots: make([]byte, 3)}
-		for _, a := range []string{"node1:9192", "node2:9192", "node3:9192"} {
-			c.Founders = append(c.Founders, a)
-			c.FS = append(c.FS, memfs.New())
-		}
+		c := nodetest.NewCluster(t, 3)
 		e := nodetest.Env(t, c.FS[2], 0)
 		identity, err := bootstrap.OpenIdentity(bootstrap.IdentityConfig{
 			FS: c.FS[2], Dir: nodetest.Config.Dir, Random: e.Random, Self: c.Founders[2], Founders: c.Founders, Logger: e.Logger,

@@ -169,7 +169,9 @@ func TestDiscardWALWithIncompleteCopySurvivesEveryCrash(t *testing.T) {
 
 func TestReplayIntoIncompleteCopyLosesNothing(t *testing.T) {
 	replays := map[string]func(*testing.T, vfs.FS){
-		"start":                            func(t *testing.T, fs vfs.FS) { nodetest.Close(t, nodetest.Open(t, fs, 2)) },
+		"start": func(t *testing.T, fs vfs.FS) {
+			nodetest.Close(t, nodetest.Open(t, fs, 2))
+		},
 		"accept-loss of another partition": acceptLossOfOther,
 	}
 	for copyName, part := range incompleteCopies {

@@ -17,9 +17,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// movedSegment is a WalCrash after which the segment of topic whole was renamed.
+// movedSegment is a WALCrash after which the segment of topic whole was renamed.
 type movedSegment struct {
-	nodetest.WalCrash
+	nodetest.WALCrash
 	t             *testing.T
 	segment, kept string
 }

@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -15,7 +14,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
-	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
@@ -38,11 +36,11 @@ func runWorkload(t *testing.T, partitions int, settings map[string]string, test 
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := &workload{acked: make([]atomic.Int64, partitions)}
-		w.Cluster = &nodetest.Cluster{T: t, Net: memnet.New(), Nodes: make([]*nodetest.Node, 3), Boots: make([]byte, 3), Logs: make([]logtest.Buffer, 3)}
+		w.Cluster = nodetest.NewCluster(t, 3)
+		w.Logs = make([]logtest.Buffer, 3)
 		w.Configure = func(cfg *node.Config) { cfg.Settings.LeaderBalanceInterval = 5 * time.Second }
 		for i := range w.Nodes {
-			w.Founders = append(w.Founders, fmt.Sprintf("node%d:9192", i+1))
-			w.FS = append(w.FS, errfs.Wrap(memfs.New(), &w.disks[i]))
+			w.FS[i] = errfs.Wrap(w.FS[i], &w.disks[i])
 		}
 		w.StartAll()
 		defer func() {

@@ -18,24 +18,24 @@ import (
 // FirstWALFile is the path of the WAL's first file.
 var FirstWALFile = filepath.Join(Config.Dir, wal.DirName, "00000000")
 
-// WalCrash is a node that has lost power. Topics gap, tail and whole each have offsets 0 and 1 in
+// WALCrash is a node that has lost power. Topics gap, tail and whole each have offsets 0 and 1 in
 // their segment, and 2 to 5 only in the WAL, as is group billing's commit of offset 6 for each.
 // Offset 5 of tail is the only batch of producer Once.
-type WalCrash struct {
+type WALCrash struct {
 	FS         *memfs.FS
 	Topics     map[string]*metadata.Topic
 	Main, Once batch.ProducerID
 }
 
 // CrashWithWAL builds a WALCrash. It must run in a synctest bubble.
-func CrashWithWAL(t *testing.T) WalCrash {
+func CrashWithWAL(t *testing.T) WALCrash {
 	t.Helper()
 	mem := memfs.New()
 	cfg := Config
 	names := []string{"gap", "tail", "whole"}
 	WithSmallWAL(&cfg)
 	n := OpenWith(t, mem, cfg)
-	c := WalCrash{Topics: map[string]*metadata.Topic{}, Main: ProducerID(t, n), Once: ProducerID(t, n)}
+	c := WALCrash{Topics: map[string]*metadata.Topic{}, Main: ProducerID(t, n), Once: ProducerID(t, n)}
 	for _, name := range names {
 		c.Topics[name] = Create(t, n, name, 1)
 		CommitOffset(t, n, "billing", c.Topics[name], 0, 0)
