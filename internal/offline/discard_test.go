@@ -1,3 +1,5 @@
+//go:build integration
+
 package offline_test
 
 import (
@@ -13,9 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -85,30 +85,6 @@ func TestDiscardBelowLogStartKeepsLiveRecords(t *testing.T) {
 		}
 		nodetest.Close(t, n)
 	}
-}
-
-// committedOffsets replays __consumer_offsets like a coordinator, for partition 0 of a topic.
-func committedOffsets(t *testing.T, n *nodetest.Node, topic string, names ...string) (offsets []int64) {
-	t.Helper()
-	log, _ := n.Topics().ByName(metadata.OffsetsTopic)
-	all, _ := nodetest.ReadAll(t, n, log)
-	groups := store.New(store.Settings{}, func() store.Timestamp { return 0 })
-	for len(all) > 0 {
-		h, _ := batch.ParseHeader(all)
-		for r, err := range record.All(all[batch.HeaderSize:h.Size], h) {
-			if err = errors.Join(err, groups.Replay(store.Record{Key: r.Key, Value: r.Value})); err != nil {
-				t.Fatal(err)
-			}
-		}
-		all = all[h.Size:]
-	}
-	for _, name := range names {
-		c := groups.Committed(name, []store.Partition{{Topic: topic}})
-		if offsets = append(offsets, -1); c[0].Offset != nil {
-			offsets[len(offsets)-1] = c[0].Offset.Offset
-		}
-	}
-	return offsets
 }
 
 // withGroups returns a stopped node with offsets 2 to 9 in payments/0, and groups at every offset.
@@ -248,8 +224,8 @@ func TestDiscardHoldsLockDuringConfirmation(t *testing.T) {
 	}
 }
 
-// These tests accept a loss in a sealed segment of a partition that is not compacted, which raises
-// its log start.
+// The next two tests accept a loss in a sealed segment of a partition that is not compacted, which
+// raises its log start.
 
 // A consumer group below the new log start may skip to the end unless the operator resets it. So a
 // command that is killed and repeated must still name the group.

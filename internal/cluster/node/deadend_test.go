@@ -1,3 +1,5 @@
+//go:build integration
+
 package node_test
 
 import (
@@ -29,7 +31,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// These tests start from a refusal, and run the command that it names until the partition works.
+// Most of these tests start from a refusal, and run the command that it names until the partition
+// works.
 
 // statusAdvice returns what the partition waits for, once that names a command.
 func statusAdvice(m *nodetest.MovingPartition) (text string) {

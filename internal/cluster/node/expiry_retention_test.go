@@ -1,3 +1,5 @@
+//go:build integration
+
 package node_test
 
 import (
@@ -18,8 +20,6 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
-
-const day = 24 * time.Hour
 
 // putOldRecord stores a record that the default retention deletes.
 func putOldRecord(t *testing.T, n *nodetest.Node, topic *metadata.Topic) {

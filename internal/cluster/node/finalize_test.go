@@ -1,8 +1,9 @@
+//go:build integration
+
 package node_test
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -20,12 +21,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
-
-func finalize(t *testing.T, n *nodetest.Node, without ...int32) error {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	return n.Finalize(ctx, without)
-}
 
 // wantVersion checks the confirmed cluster version, and that of the node's identity.
 func wantVersion(t *testing.T, n *nodetest.Node, want, finalized metadata.Version) {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package node_test
 
 import (
@@ -10,41 +12,12 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
-
-// leading counts the partitions of a topic whose replica on n considers itself the leader.
-func leading(n *nodetest.Node, topic *metadata.Topic) int {
-	count := 0
-	for i := range topic.Partitions {
-		if p, ok := n.Partition(topic.ID, int32(i)); ok && p.Leadership().Leader.Node() == n.NodeID() {
-			count++
-		}
-	}
-	return count
-}
-
-// awaitInSync waits until the given number of Raft groups have a leader with all nodes in its ISR.
-// The leader table cannot tell, since it lists all replicas while the leader is unknown.
-func awaitInSync(c *nodetest.Cluster, groups int) {
-	c.T.Helper()
-	nodetest.Eventually(c.T, "all replicas in sync", func() bool {
-		inSync := 0
-		for _, n := range c.Nodes {
-			for _, r := range n.Parts().Members.All() {
-				if l := r.Leadership(); l.Ready && len(l.InSync) == len(c.Nodes) {
-					inSync++
-				}
-			}
-		}
-		return inSync == groups
-	})
-}
 
 // Drain transfers all leadership, including the metadata group's, so the shutdown causes no
 // election.

@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // randomNode returns a running node.
@@ -209,7 +210,7 @@ func sameTopics(a, b *metadata.View) bool {
 // order, at its offset, and all nodes have the same topics.
 func TestRollingFaultsLoseNothing(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(2) {
+	for seed := range testsize.Pick[uint64](1, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { testFaults(t, seed) })
 		})

@@ -1,3 +1,5 @@
+//go:build integration
+
 package node_test
 
 import (
@@ -62,18 +64,6 @@ func deleteOffline(t *testing.T, disk vfs.FS, topic *metadata.Topic) {
 	}
 	if err := errors.Join(errors.Join(raftlog.DeleteGroups(t.Context(), configs)...), dir.Close()); err != nil {
 		t.Fatal(err)
-	}
-}
-
-// padMetadata appends more than one Raft message of commands to the metadata log, so that a node
-// which catches up applies the entries before and after them in separate steps.
-func padMetadata(t *testing.T, n *nodetest.Node) {
-	t.Helper()
-	change := set(map[string]string{"padding": strings.Repeat("x", 600<<10)})
-	for range 3 {
-		if err := n.AlterTopic(t.Context(), &metadata.Topic{Name: "absent"}, change); !errors.Is(err, metadata.ErrUnknownTopic) {
-			t.Fatal(err)
-		}
 	}
 }
 
