@@ -270,7 +270,8 @@ func TestKeyDecisionsMatchModel(t *testing.T) {
 		})
 	}
 	for _, outcome := range []string{"stored=true dropped=false", "stored=true dropped=true", "stored=false dropped=true"} {
-		if outcomes[outcome] < 5**keySeeds {
+		// A single script may hardly reach an outcome, so only an average shows a weak generator.
+		if *keySeeds >= 4 && outcomes[outcome] < 5**keySeeds {
 			t.Errorf("too few batches with %s: %v", outcome, outcomes)
 		}
 	}

@@ -252,7 +252,7 @@ const (
 
 // Example is the evidence of one violation.
 type Example struct {
-	Place   string // set by Result.WithPrefix
+	Place   string // such as a partition name, if the caller sets one
 	Kind    Kind
 	Value   *Value         // nil if the violation concerns only offsets
 	Detail  string         // a sentence about Value without its subject, or a whole one
