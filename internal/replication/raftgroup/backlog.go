@@ -65,6 +65,8 @@ func (b *backlog) add(bytes int64) {
 // beginTurn takes over the charge of a turn's appends, and releases the writes that have ended.
 func (b *backlog) beginTurn(charged int64, responses []*pb.Message) {
 	b.stepped = charged
+
+	// Responses arrive in the order of the writes.
 	done := 0
 	for _, r := range responses {
 		if done < len(b.writes) && b.writes[done].response == r {
@@ -81,21 +83,26 @@ func (b *backlog) store(m *pb.Message) {
 	if b.stepped == 0 || len(m.GetEntries()) == 0 {
 		return
 	}
+
 	for _, r := range m.GetResponses() {
 		if r.GetType() == pb.MsgStorageAppendResp {
-			b.writes, b.stepped = append(b.writes, backlogWrite{r, b.stepped}), 0
+			b.writes = append(b.writes, backlogWrite{response: r, bytes: b.stepped})
+			b.stepped = 0
 		}
 	}
 }
 
 // endTurn releases the appends that Raft did not store, apart from the bytes of file parts that are
-// not written yet. An offline replica releases everything, because its writes may never end.
+// not written yet.
 func (b *backlog) endTurn(offline bool, parts int64) {
 	if offline || b.budget == nil {
 		parts = 0
 	}
 	b.add(parts - b.parts - b.stepped)
-	b.stepped, b.parts = 0, parts
+	b.stepped = 0
+	b.parts = parts
+
+	// The writes of an offline replica may never end.
 	if offline {
 		for _, w := range b.writes {
 			b.add(-w.bytes)

@@ -27,7 +27,8 @@ const (
 	maxUrgentLossBackoff = time.Second
 )
 
-// catchUp sends stored entries and snapshots to the followers that are behind (invariant 11).
+// catchUp sends stored entries and snapshots to the followers that are behind. It sends only what
+// Raft could have sent, in the term in which it has read it.
 //
 // Raft would read for them on the loop goroutine, whenever it probes and whether or not the message
 // can be sent. So storage gives it nothing for such a follower, and the Core sends the same

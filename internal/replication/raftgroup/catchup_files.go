@@ -9,10 +9,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
-// A snapshot with a compacted prefix or key runs is installed only after a file transfer (invariant
-// 17). Its messages are Raft's types with a fileNote as their context, so they share the catch-up
-// queue, budget and throttle with entries. They are sent only at cluster version 2, as the files
-// need it.
+// A snapshot with a compacted prefix or key runs is installed only after all its files are verified
+// and durable on the follower. Its messages are Raft's types with a fileNote as their context, so
+// they share the catch-up queue, budget and throttle with entries. They are sent only at cluster
+// version 2, as the files need it.
 //
 //	leader (catchup_files_leader.go)             follower (catchup_files_follower.go)
 //	MsgSnap with the manifest               holds it back from Raft

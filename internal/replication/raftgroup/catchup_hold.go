@@ -15,9 +15,9 @@ const (
 	holdCheckInterval = time.Second
 )
 
-// holds tracks the obsolete segments that a leader keeps for its followers (invariant 4). Without
-// them, a follower that lags by a few seconds when a segment is compacted would need a snapshot and
-// the compacted prefix. A leader keeps a segment for at most catchUpTimeout, and not on a low disk.
+// holds tracks the obsolete segments that a leader keeps for its followers. Without them, a
+// follower that lags by a few seconds when a segment is compacted would need a snapshot and the
+// compacted prefix. A leader keeps a segment for at most catchUpTimeout, and not on a low disk.
 //
 // The time limit belongs to the segment, so neither a follower's progress nor its snapshot renews
 // it. Nor does a leader change: followers delete at once, and a leader that is elected again

@@ -100,12 +100,16 @@ const (
 // NewCore starts Raft on cfg.Log, with m at the state of the log's newest snapshot. The caller
 // must have decoded that snapshot already: NewCore releases its body.
 func NewCore(id seglog.ReplicaID, cfg Config, m StateMachine) (*Core, error) {
-	log, logger, window := cfg.Log, cfg.Logger, defaultWindow
+	log := cfg.Log
+	logger := cfg.Logger
+	window := defaultWindow
 	if cfg.CatchUp != nil {
 		window = cfg.CatchUp.window
 	}
+
 	snapshot := log.LoadedSnapshot()
 	defer log.ReleaseSnapshotBody()
+
 	var node *raft.RawNode
 	storage := &storage{Log: log}
 	err := storage.guard(func() (err error) {
@@ -115,8 +119,14 @@ func NewCore(id seglog.ReplicaID, cfg Config, m StateMachine) (*Core, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start Raft for replica %x: %w", uint64(id), err)
 	}
+
 	storage.core = &Core{
-		id: id, logger: logger, node: node, storage: storage, log: log, sm: m,
+		id:               id,
+		logger:           logger,
+		node:             node,
+		storage:          storage,
+		log:              log,
+		sm:               m,
 		followers:        followers{window: window, maxLag: defaultMaxLag, isr: []seglog.ReplicaID{id}},
 		term:             batch.Term(node.BasicStatus().GetTerm()),
 		applied:          snapshot.Index,
@@ -128,9 +138,13 @@ func NewCore(id seglog.ReplicaID, cfg Config, m StateMachine) (*Core, error) {
 		stored:           storedState{membership: log.LastMembershipEntry()},
 		droppedLog:       loglimit.Limiter{Interval: warnInterval},
 	}
+
 	c := storage.core
 	c.doubt.recorded = log.Doubt()
 	c.doubt.Doubt = c.doubt.recorded
+
+	// A membership entry after the snapshot may add other members. If it does not, finishOpen makes
+	// the Raft group unreplicated again.
 	c.setMembers(snapshot.Members, snapshot.Index)
 	c.replicated.Store(!c.members.alone(id) || log.LastMembershipEntry() > 0)
 	return c, nil
@@ -170,8 +184,12 @@ func (c *Core) step(now time.Time, responses []*pb.Message) error {
 	if c.solo.active {
 		return c.commitSolo(now, responses)
 	}
+
 	for _, m := range responses {
 		c.election.recordStored(m)
+
+		// Raft attaches votes and acknowledgments to the write that they depend on, so only now may
+		// they leave the node.
 		if m.GetTo() != uint64(c.id) {
 			if !c.outdatedGrant(m) {
 				c.markUnprovenVote(m)
@@ -180,10 +198,12 @@ func (c *Core) step(now time.Time, responses []*pb.Message) error {
 			}
 			continue
 		}
+
 		c.election.candidacy.recordResponse(m)
 		if m.GetSnapshot() != nil {
 			c.finishInstall(now, m.GetSnapshot())
 		}
+
 		// Raft rejects a replica's own acknowledgment or vote if it was removed meanwhile.
 		err := c.storage.guard(func() error { return c.node.Step(m) })
 		if err != nil && !errors.Is(err, raft.ErrStepPeerNotFound) {
@@ -201,9 +221,12 @@ func (c *Core) Propose(entries []*pb.Entry) (seglog.Index, error) {
 	} else if err := c.proposeToRaft(entries); err != nil {
 		return 0, err
 	}
+
 	for _, e := range entries {
 		c.catchUp.proposedBytes += int64(len(e.GetData()))
 	}
+
+	// Raft does not return the indexes, but a leader appends each proposal to the end of its log.
 	first := c.lastIndex + 1
 	c.lastIndex += seglog.Index(len(entries))
 	return first, nil
@@ -221,7 +244,11 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 	if c.solo.active {
 		return c.takeSoloStore(), nil
 	}
+
+	// If solo mode has ended in this turn, its writes come before those of Raft.
 	store = slices.Clip(c.takeSoloStore())
+
+	// Handling one Ready can produce the next, so this goes on until Raft has nothing left.
 	for {
 		if err := c.startReadRound(); err != nil {
 			return store, err
@@ -230,6 +257,7 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 		if err != nil {
 			return store, err
 		}
+
 		if !more {
 			acted, err := c.actWhenIdle(now)
 			if err != nil {
@@ -238,41 +266,60 @@ func (c *Core) advance(now time.Time) (store []*pb.Message, err error) {
 			if acted {
 				continue
 			}
+
 			c.goSolo()
 			c.endProbes()
 			c.updateMatch()
 			return store, c.advanceCatchUp(now)
 		}
+
+		// A new term or role must be known before any entry of the same Ready is applied.
 		c.observe(ready)
 		c.recordReadStates(ready.ReadStates)
-		c.stage(ready)
-		for _, m := range ready.Messages {
-			switch m.GetTo() {
-			case raft.LocalAppendThread:
-				c.awaitVote(m)
-				c.concedePreVote(m)
-				if c.stored.needs(m) {
-					store = append(store, m)
-				}
-			case raft.LocalApplyThread:
-				if err := c.apply(now, m.GetEntries()); err != nil {
-					return store, err
-				}
-				if err := c.step(now, m.GetResponses()); err != nil {
-					return store, err
-				}
-			default:
-				invariant.Check(c.IsReplicated(), "%s to %x in an unreplicated group", m.GetType(), m.GetTo())
-				c.election.candidacy.recordSent(m)
-				if !c.shouldDrop(m) && !c.isDuplicateAppend(now, m) && !c.isLateCommit(m) {
-					c.attachReport(m)
-					c.attachCommitHint(m)
-					c.out = append(c.out, m)
-				}
-			}
+		c.stageWrites(ready)
+
+		if store, err = c.dispatch(now, ready.Messages, store); err != nil {
+			return store, err
 		}
 		c.finishReadRound()
 	}
+}
+
+// dispatch passes each message of a Ready to the state machine, to a peer or to the log writer. It
+// appends those for the log writer to store, which it returns even after an error.
+func (c *Core) dispatch(now time.Time, messages, store []*pb.Message) ([]*pb.Message, error) {
+	for _, m := range messages {
+		switch m.GetTo() {
+		case raft.LocalAppendThread:
+			c.awaitVote(m)
+			c.concedePreVote(m)
+			if c.stored.needs(m) {
+				store = append(store, m)
+			}
+
+		case raft.LocalApplyThread:
+			// Entries are applied on this goroutine, so Raft gets its response at once.
+			if err := c.apply(now, m.GetEntries()); err != nil {
+				return store, err
+			}
+			if err := c.step(now, m.GetResponses()); err != nil {
+				return store, err
+			}
+
+		default:
+			invariant.Check(c.IsReplicated(), "%s to %x in an unreplicated group", m.GetType(), m.GetTo())
+			c.election.candidacy.recordSent(m)
+
+			// Dropping a message is safe, because the network could have lost it too.
+			if c.shouldDrop(m) || c.isDuplicateAppend(now, m) || c.isLateCommit(m) {
+				continue
+			}
+			c.attachReport(m)
+			c.attachCommitHint(m)
+			c.out = append(c.out, m)
+		}
+	}
+	return store, nil
 }
 
 // actWhenIdle takes the steps that need all committed entries to be applied. It reports whether
@@ -281,35 +328,44 @@ func (c *Core) actWhenIdle(now time.Time) (acted bool, err error) {
 	if c.election.opening {
 		return true, c.finishOpen()
 	}
+
+	// Raft ignores a MsgTimeoutNow while a membership entry is unapplied, so receive has kept it.
 	if m := c.timeoutNow; m != nil {
 		c.timeoutNow = nil
 		return true, c.storage.guard(func() error { return c.node.Step(m) })
 	}
+
 	if c.download != nil {
 		if acted, err := c.advanceDownload(now); acted {
 			return true, err
 		}
 	}
+
 	return c.finishJoint(now)
 }
 
-// stage records the entries and the snapshot that are about to be written. Entries at or below the
-// end of the log replace the existing ones.
-func (c *Core) stage(ready raft.Ready) {
+// stageWrites records the entries and the snapshot that are about to be written.
+func (c *Core) stageWrites(ready raft.Ready) {
 	if !raft.IsEmptySnap(ready.Snapshot) {
 		c.beginInstall(ready.Snapshot)
 	}
 	if len(ready.Entries) == 0 {
 		return
 	}
+
+	// Entries that overlap the log come from a new leader, and replace the end of the log.
 	if first := seglog.Index(ready.Entries[0].GetIndex()); first <= c.stagedLast {
 		invariant.Check(first > c.applied, "entries from %d overwrite applied index %d", first, c.applied)
 		c.sm.Truncate(first)
 		c.rolling = 0 // the truncation may remove the segment after it
 	}
+
 	c.stagedLast = seglog.Index(ready.Entries[len(ready.Entries)-1].GetIndex())
 	c.lastIndex = c.stagedLast
 	c.late.stage(ready.Entries)
+
+	// The log keeps in memory what is needed to apply the entries. During an install, finishInstall
+	// hands them over.
 	if c.incoming != nil {
 		c.incoming.following = append(c.incoming.following, ready.Entries)
 		return
@@ -320,7 +376,9 @@ func (c *Core) stage(ready raft.Ready) {
 // takeReady returns Raft's next Ready, if there is one.
 func (c *Core) takeReady() (ready raft.Ready, some bool, err error) {
 	err = c.storage.guard(func() error {
-		if some = c.node.HasReady(); some {
+		some = c.node.HasReady()
+		if some {
+			// In between, Raft gets the committed entries from memory and without their records.
 			c.storage.beginReady()
 			ready = c.node.Ready()
 			c.storage.endReady()
@@ -337,9 +395,15 @@ func (c *Core) apply(now time.Time, entries []*pb.Entry) error {
 		if err := c.applyEntry(now, e); err != nil {
 			return fmt.Errorf("apply entry %d of term %d: %w", index, e.GetTerm(), err)
 		}
-		c.applied, c.appliedTerm = index, batch.Term(e.GetTerm())
+		c.applied = index
+		c.appliedTerm = batch.Term(e.GetTerm())
+
+		// The state must be copied before the next entry changes it.
 		c.snapshotAtBoundary()
 		c.finishReconcileCalls()
+
+		// With the first entry of its own term, a leader has applied all that earlier leaders left
+		// in the log. Only then may it serve.
 		if index == c.termStart {
 			if err := c.log.CheckKeysWithinLog(); err != nil {
 				return err
@@ -348,6 +412,7 @@ func (c *Core) apply(now time.Time, entries []*pb.Entry) error {
 			c.UpdateISR(now)
 		}
 	}
+
 	c.log.Applied(c.applied)
 	return nil
 }
@@ -359,6 +424,8 @@ func (c *Core) applyEntry(now time.Time, e *pb.Entry) error {
 	if e.GetType() != pb.EntryNormal {
 		return fmt.Errorf("%w: entry of type %s", ErrNewerLog, e.GetType())
 	}
+
+	// An empty entry, such as the first of a term, changes no state.
 	if len(e.GetData()) == 0 {
 		return nil
 	}
@@ -373,6 +440,8 @@ func (c *Core) segmentsRolled(firsts []seglog.Index) {
 		c.boundaries = slices.DeleteFunc(c.boundaries, func(known seglog.Index) bool { return known >= first })
 		c.boundaries = append(c.boundaries, first)
 	}
+
+	// The last entry of the previous segment may be applied already.
 	c.snapshotAtBoundary()
 }
 
@@ -383,6 +452,7 @@ func (c *Core) rollDue() bool {
 		return false
 	}
 	c.rollRequested = false
+
 	segments := c.log.Segments().Segments()
 	active := segments[len(segments)-1]
 	if active.Entries == 0 || active.First == c.rolling {
@@ -392,15 +462,17 @@ func (c *Core) rollDue() bool {
 	return true
 }
 
-// snapshotAtBoundary takes a snapshot if a segment starts right after the last applied entry. A
-// segment that truncation has removed needs none.
+// snapshotAtBoundary takes a snapshot if a segment starts right after the last applied entry.
 func (c *Core) snapshotAtBoundary() {
 	if len(c.boundaries) == 0 || c.boundaries[0] != c.applied+1 {
 		return
 	}
 	first := c.boundaries[0]
 	c.boundaries = c.boundaries[1:]
-	if c.IsReplicated() && !slices.ContainsFunc(c.log.Segments().Segments(), func(s seglog.SegmentInfo) bool { return s.First == first }) {
+
+	// In a replicated group, a truncation may have removed the segment since it was reported.
+	startsHere := func(s seglog.SegmentInfo) bool { return s.First == first }
+	if c.IsReplicated() && !slices.ContainsFunc(c.log.Segments().Segments(), startsHere) {
 		return
 	}
 	c.pendingSnapshots.add(c.applied, c.appliedTerm, c.sm.Snapshot())
@@ -409,9 +481,12 @@ func (c *Core) snapshotAtBoundary() {
 // takeOffline stops the Core permanently.
 func (c *Core) takeOffline(err error) {
 	c.offline = err
+
+	// A leader that has failed spares its followers the election timeout.
 	if c.termStart > 0 && c.IsReplicated() && err != ErrStopped {
 		c.sendTimeoutNow(0)
 	}
+
 	c.stopCatchUp()
 	c.sm.Fail(err)
 	c.failReads(c.OfflineError())
@@ -444,12 +519,19 @@ func (s *storedState) needs(m *pb.Message) bool {
 	if m.GetTerm() == 0 { // no hard state
 		return true
 	}
+
 	// Within a term, a MsgStorageAppendResp without new entries repeats the previous one.
-	responds := slices.ContainsFunc(m.GetResponses(), func(r *pb.Message) bool { return r.GetType() != pb.MsgStorageAppendResp })
-	if len(m.GetEntries()) == 0 && m.GetSnapshot() == nil && !responds &&
-		m.GetTerm() == s.term && m.GetVote() == s.vote && s.commit >= s.membership {
+	responds := slices.ContainsFunc(m.GetResponses(), func(r *pb.Message) bool {
+		return r.GetType() != pb.MsgStorageAppendResp
+	})
+	changesLog := len(m.GetEntries()) > 0 || m.GetSnapshot() != nil
+	changesVote := m.GetTerm() != s.term || m.GetVote() != s.vote
+	if !changesLog && !changesVote && !responds && s.commit >= s.membership {
 		return false
 	}
-	s.term, s.vote, s.commit = m.GetTerm(), m.GetVote(), seglog.Index(m.GetCommit())
+
+	s.term = m.GetTerm()
+	s.vote = m.GetVote()
+	s.commit = seglog.Index(m.GetCommit())
 	return true
 }

@@ -190,9 +190,12 @@ func (c *Core) finishOpen() error {
 	if !c.members.soleVoter(c.id) {
 		return nil
 	}
-	if c.members.alone(c.id) && c.log.LastMembershipEntry() <= c.applied { // it has shrunk to one
+
+	// A Raft group that has shrunk to one member needs no more ticks or messages.
+	if c.members.alone(c.id) && c.log.LastMembershipEntry() <= c.applied {
 		c.replicated.Store(false)
 	}
+
 	c.election.campaignAt = noTime
 	return c.campaign()
 }
@@ -334,18 +337,21 @@ func (c *Core) tick(now time.Time) error {
 	if !c.IsReplicated() {
 		return nil
 	}
+
 	err := c.storage.guard(func() error {
 		if !c.waitForVotes() {
 			c.node.Tick()
 		}
 		return nil
 	})
+
 	c.probeVoters()
 	c.UpdateISR(now)
 	c.followers.lastIndexAtTick = c.lastIndex
 	if err != nil {
 		return err
 	}
+
 	return c.checkHealth(now)
 }
 
@@ -362,21 +368,25 @@ func (c *Core) observe(ready raft.Ready) {
 			c.deferCampaignAfterVote(ready.HardState.GetVote())
 		}
 	}
+
+	// Raft reports a SoftState only if the leader or this replica's role has changed.
 	soft := ready.SoftState
 	if soft == nil {
 		return
 	}
-	c.leader, c.health.leaderFor = seglog.ReplicaID(soft.Lead), 0
+	c.leader = seglog.ReplicaID(soft.Lead)
+	c.health.leaderFor = 0
 	if c.leader != 0 {
 		c.election.reset()
 	}
+
 	leads := soft.RaftState == raft.StateLeader
 	if c.termStart > 0 {
 		invariant.Check(c.IsReplicated() && !leads, "leader entered a new term without stepping down")
 		c.stepDown()
 		if c.leader == 0 && c.term == before {
-			// lost its quorum, but the followers may still get its heartbeats and would start
-			// timing out only now
+			// This leader has lost its quorum. The followers may still get its heartbeats, and
+			// would start timing out only now.
 			c.sendTimeoutNow(0)
 		}
 	}
@@ -424,5 +434,6 @@ func (c *Core) leadership() Leadership {
 }
 
 func (l Leadership) equal(other Leadership) bool {
-	return l.Leader == other.Leader && l.Term == other.Term && l.Ready == other.Ready && slices.Equal(l.InSync, other.InSync)
+	return l.Leader == other.Leader && l.Term == other.Term && l.Ready == other.Ready &&
+		slices.Equal(l.InSync, other.InSync)
 }

@@ -41,12 +41,16 @@ type sentCommits struct {
 // ReportRead reports that a client reads this replica as a follower, or waits for its entries. The
 // replica then learns of commits without delay. It does nothing on a nil Loop.
 func (l *Loop[S]) ReportRead() {
+	// Each tick clears the flag, so any number of fetches post one task per tick.
 	if l == nil || !l.core.IsReplicated() || l.read.Swap(true) {
 		return
 	}
+
 	l.postIfOnline(func(time.Time) error {
 		c := l.core
 		c.late.readFor = readTicks
+
+		// The leader goes on dropping commits until it gets a new report.
 		if c.reportsUnread() {
 			c.updateReport(c.conditions())
 			c.wakeLeader()
@@ -82,10 +86,12 @@ func (c *Core) recordHeartbeatResponse(from uint64, r report) {
 	if v == nil {
 		return
 	}
+
 	n := &v.commits
 	n.probing = true
 	if r&reportUnread == 0 && n.dropped != nil && !c.shouldDrop(n.dropped) {
-		c.out, n.dropped = append(c.out, n.dropped), nil
+		c.out = append(c.out, n.dropped)
+		n.dropped = nil
 	}
 }
 
@@ -103,15 +109,19 @@ func (c *Core) isLateCommit(m *pb.Message) (late bool) {
 	if m.GetType() != pb.MsgApp || v == nil {
 		return false
 	}
+
 	if len(m.GetEntries()) == 0 && !v.commits.probing {
 		c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 			late = late || id == v.id && c.takesLateCommits(v, p)
 		})
 	}
+
+	// The dropped message is kept, and sent after all if a client starts to read the follower.
 	if late {
 		v.commits.dropped = m
 	} else {
-		v.commits.sent, v.commits.dropped = seglog.Index(m.GetCommit()), nil
+		v.commits.sent = seglog.Index(m.GetCommit())
+		v.commits.dropped = nil
 	}
 	return late
 }
@@ -120,7 +130,8 @@ func (c *Core) isLateCommit(m *pb.Message) (late bool) {
 // commits that must not be late.
 func (c *Core) takesLateCommits(v *peerProgress, p tracker.Progress) bool {
 	f := c.resignation.follower(v.id)
-	return f != nil && f.report&reportUnread != 0 && !v.behind && !v.down && !v.inRound() &&
-		p.State == tracker.StateReplicate && seglog.Index(p.Next) == c.lastIndex+1 &&
-		v.commits.sent >= max(c.termStart, c.late.urgent)
+	unread := f != nil && f.report&reportUnread != 0
+	live := !v.behind && !v.down && !v.inRound()
+	sentAll := p.State == tracker.StateReplicate && seglog.Index(p.Next) == c.lastIndex+1
+	return unread && live && sentAll && v.commits.sent >= max(c.termStart, c.late.urgent)
 }

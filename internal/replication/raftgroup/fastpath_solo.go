@@ -55,26 +55,43 @@ type soloEntry struct {
 	index uint64
 }
 
-// proposeSolo copies entries to the end of the log. Their storage message has the acknowledgment
-// that Raft would attach.
+// proposeSolo copies entries to the end of the log.
 func (c *Core) proposeSolo(entries []*pb.Entry) {
 	a := &soloAppend{
-		storeType: pb.MsgStorageAppend, ackType: pb.MsgAppResp, self: uint64(c.id), term: uint64(c.term), last: uint64(c.lastIndex),
+		storeType: pb.MsgStorageAppend,
+		ackType:   pb.MsgAppResp,
+		self:      uint64(c.id),
+		term:      uint64(c.term),
+		last:      uint64(c.lastIndex),
 	}
+
 	a.store.Entries = make([]*pb.Entry, len(entries))
 	for i, proposed := range entries {
 		invariant.Check(proposed.GetType() == pb.EntryNormal, "membership entry proposed without Raft")
 		a.last++
 		e := &soloEntry{index: a.last}
-		e.Index, e.Term, e.Data = &e.index, &a.term, copyPayload(proposed)
+		e.Index = &e.index
+		e.Term = &a.term
+		e.Data = copyPayload(proposed)
 		a.store.Entries[i] = &e.Entry
 	}
-	a.ack.Type, a.ack.From, a.ack.To, a.ack.Term, a.ack.Index = &a.ackType, &a.self, &a.self, &a.term, &a.last
+
+	// This is the acknowledgment that Raft would attach. The log writer returns it once the entries
+	// are durable, and commitSolo then commits up to its index.
+	a.ack.Type = &a.ackType
+	a.ack.From = &a.self
+	a.ack.To = &a.self
+	a.ack.Term = &a.term
+	a.ack.Index = &a.last
 	a.responses[0] = &a.ack
-	a.store.Type, a.store.Responses = &a.storeType, a.responses[:]
+
+	a.store.Type = &a.storeType
+	a.store.Responses = a.responses[:]
+
 	c.log.Staged(a.store.Entries)
 	c.stagedLast = seglog.Index(a.last)
-	c.solo.entries, c.solo.store = append(c.solo.entries, a.store.Entries...), append(c.solo.store, &a.store)
+	c.solo.entries = append(c.solo.entries, a.store.Entries...)
+	c.solo.store = append(c.solo.store, &a.store)
 }
 
 // commitSolo applies the entries that the log writer's responses report as durable.
@@ -88,10 +105,13 @@ func (c *Core) commitSolo(now time.Time, responses []*pb.Message) error {
 	if durable == 0 {
 		return nil
 	}
+
 	c.now = now
 	if err := c.apply(now, c.solo.entries[:durable]); err != nil {
 		return err
 	}
+
+	// The batches are written and applied, and no peer has them, so their buffers are free.
 	for _, e := range c.solo.entries[:durable] {
 		recyclePayload(e)
 	}
@@ -117,6 +137,7 @@ func (c *Core) endSolo() {
 	if !c.solo.active {
 		return
 	}
+
 	// Until Raft knows the entries in flight, it must not see that some of them are written.
 	log := &switchedStorage{}
 	node, err := c.replayElection(log)
@@ -128,25 +149,38 @@ func (c *Core) endSolo() {
 		}
 	}
 	invariant.Check(err == nil, "restart Raft: %v", err)
+
 	log.Storage = c.storage
-	c.node, c.solo.active, c.solo.entries = node, false, nil
+	c.node = node
+	c.solo.active = false
+	c.solo.entries = nil
 }
 
 // replayElection returns a Raft node on log that leads in the current term and has applied what
 // this replica has. The election is held again, in memory and from just before the last applied
 // entry: the new leader's first entry has that entry's index and term.
 func (c *Core) replayElection(log *switchedStorage) (*raft.RawNode, error) {
-	before, earlier := uint64(c.applied-1), uint64(c.term-1)
+	before := uint64(c.applied - 1)
+	earlier := uint64(c.term - 1)
+	hard := &pb.HardState{Term: &earlier, Commit: &before}
+	start := &pb.SnapshotMetadata{
+		Index:     &before,
+		Term:      &earlier,
+		ConfState: &pb.ConfState{Voters: []uint64{uint64(c.id)}},
+	}
 	memory := raft.NewMemoryStorage()
-	err := errors.Join(memory.SetHardState(&pb.HardState{Term: &earlier, Commit: &before}), memory.ApplySnapshot(&pb.Snapshot{
-		Metadata: &pb.SnapshotMetadata{Index: &before, Term: &earlier, ConfState: &pb.ConfState{Voters: []uint64{uint64(c.id)}}},
-	}))
+	err := errors.Join(memory.SetHardState(hard), memory.ApplySnapshot(&pb.Snapshot{Metadata: start}))
+
 	config := raftConfig(c.id, c.storage, c.logger, c.followers.window)
-	log.Storage, config.Storage, config.Applied = memory, log, before
+	log.Storage = memory
+	config.Storage = log
+	config.Applied = before
 	node, failed := raft.NewRawNode(config)
 	if err = cmp.Or(err, failed); err != nil {
 		return nil, err
 	}
+
+	// The real log has the vote and the entry already, so each write counts as durable at once.
 	for err = node.Campaign(); err == nil && node.HasReady(); {
 		for _, m := range node.Ready().Messages {
 			if m.GetType() == pb.MsgStorageAppend {
@@ -157,8 +191,10 @@ func (c *Core) replayElection(log *switchedStorage) (*raft.RawNode, error) {
 			}
 		}
 	}
+
 	s := node.BasicStatus()
-	if err == nil && (s.RaftState != raft.StateLeader || s.GetTerm() != uint64(c.term) || s.Applied != uint64(c.applied)) {
+	leads := s.RaftState == raft.StateLeader && s.GetTerm() == uint64(c.term)
+	if err == nil && (!leads || s.Applied != uint64(c.applied)) {
 		err = fmt.Errorf("election ends as %s of term %d at index %d", s.RaftState, s.GetTerm(), s.Applied)
 	}
 	return node, err
@@ -179,6 +215,9 @@ func payloadPool(e *pb.Entry) (_ *sync.Pool, size int) {
 	if n <= 1<<pooledMinBits || n > 1<<pooledMaxBits || raftlog.KindOf(e) != seglog.KindBatch {
 		return nil, 0
 	}
+
+	// For example, 1,100 bytes are above 1<<10, where the sizes rise in steps of 128. They get the
+	// first of those, 1,152.
 	power := bits.Len(uint(n-1)) - 1
 	shift := power - pooledStepBits
 	step := (n - 1 - 1<<power) >> shift
@@ -191,6 +230,7 @@ func copyPayload(e *pb.Entry) []byte {
 	if pool == nil {
 		return bytes.Clone(e.GetData())
 	}
+
 	if first, ok := pool.Get().(*byte); ok {
 		return append(unsafe.Slice(first, size)[:0], e.GetData()...)
 	}

@@ -45,6 +45,7 @@ func (f wakeFilter) coversMessage(m *pb.Message) bool {
 	case f.term == 0 || m.GetTerm() != f.term:
 		return false
 	case m.GetType() == pb.MsgHeartbeatResp:
+		// A response with a context may confirm a read, for which a caller waits.
 		return f.heartbeats && len(m.GetContext()) == 0 && report(m.GetCommit())&reportUnread != 0
 	default:
 		return isAck(m) && seglog.Index(m.GetIndex()) <= f.applied
@@ -74,18 +75,38 @@ func (c *Core) wakeFilter(received []*pb.Message) wakeFilter {
 	case !c.late.allowed || c.offline != nil || c.leader == 0 || !c.IsReplicated():
 		return wakeFilter{}
 	case c.termStart == 0:
-		steady := c.reportsUnread() && c.incoming == nil && c.commit == c.applied
-		heard := len(received) > 0 && received[0].GetFrom() == uint64(c.leader)
-		return wakeFilter{flushes: steady, tick: steady && heard}
+		return c.followerWakeFilter(received)
+	default:
+		return c.leaderWakeFilter()
 	}
+}
+
+func (c *Core) followerWakeFilter(received []*pb.Message) wakeFilter {
+	// A committed entry that is not applied waits for its flush, which must then wake the loop.
+	steady := c.reportsUnread() && c.incoming == nil && c.commit == c.applied
+	heard := len(received) > 0 && received[0].GetFrom() == uint64(c.leader)
+	return wakeFilter{flushes: steady, tick: steady && heard}
+}
+
+func (c *Core) leaderWakeFilter() wakeFilter {
 	c.flushAwaited = c.flushAwaited && c.followers.flushed < c.lastIndex
-	steady := len(c.voters) > 1 && c.Ready() && c.MajoritySuffices() && c.membershipIdle() && len(c.space.peers) == 0 &&
-		!c.transferring(c.now)
-	f := wakeFilter{term: uint64(c.term), applied: c.applied, flushes: !c.flushAwaited, heartbeats: c.applied == c.lastIndex}
+
+	// Acknowledgments of applied entries can wait only if nothing but the commit depends on them.
+	steady := len(c.voters) > 1 && c.Ready() && c.MajoritySuffices() && c.membershipIdle() &&
+		len(c.space.peers) == 0 && !c.transferring(c.now)
+	f := wakeFilter{
+		term:       uint64(c.term),
+		applied:    c.applied,
+		flushes:    !c.flushAwaited,
+		heartbeats: c.applied == c.lastIndex,
+	}
+
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, progress tracker.Progress) {
 		if id != uint64(c.id) {
 			v := c.followers.peer(id)
 			steady = steady && v != nil && c.takesLateCommits(v, progress)
+
+			// If a follower has an unapplied entry, the leader's flush may complete its majority.
 			f.flushes = f.flushes && seglog.Index(progress.Match) <= c.applied
 		}
 	})

@@ -91,7 +91,8 @@ func (s sentAppend) covers(now time.Time, m *pb.Message) bool {
 
 // configure sets the ISR requirements. updateMatch must then recompute minISRIndex.
 func (f *followers) configure(minInSync int, lagMax time.Duration) {
-	f.minInSync, f.minISRIndex = minInSync, 0
+	f.minInSync = minInSync
+	f.minISRIndex = 0
 	if lagMax > 0 {
 		f.maxLag = lagMax
 	}
@@ -102,8 +103,10 @@ func (f *followers) configure(minInSync int, lagMax time.Duration) {
 
 // updatePeers adapts the followers to a new membership. Those that remain keep their progress.
 func (c *Core) updatePeers() {
-	f, m := &c.followers, c.members
+	f := &c.followers
+	m := c.members
 	ids := slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.Voters, m.Outgoing, m.Learners))))
+
 	peers := make([]peerProgress, len(ids))
 	for i, id := range ids {
 		v := &peers[i]
@@ -113,22 +116,32 @@ func (c *Core) updatePeers() {
 			v.id = uint64(id)
 			c.fallBehind(v)
 		}
+
 		v.role = role{learner: !m.Votes(id), staying: slices.Contains(m.Voters, id)}
-		v.replaced = !v.staying && slices.ContainsFunc(m.Voters, func(other seglog.ReplicaID) bool { return sameNode(id, other) })
+		sharesNode := func(other seglog.ReplicaID) bool { return sameNode(id, other) }
+		v.replaced = !v.staying && slices.ContainsFunc(m.Voters, sharesNode)
 	}
+
 	for i := range f.peers {
 		if v := &f.peers[i]; !m.Contains(seglog.ReplicaID(v.id)) {
 			c.endStream(v)
 		}
 	}
-	f.peers, f.voters, f.outgoing = peers, len(m.Voters), len(m.Outgoing)
+
+	f.peers = peers
+	f.voters = len(m.Voters)
+	f.outgoing = len(m.Outgoing)
 	f.configure(f.minInSync, f.maxLag)
 }
 
 // reset discards the progress recorded in an earlier term.
 func (f *followers) reset() {
-	f.flushed, f.lastIndexAtTick, f.terms, f.isr = 0, 0, storedTerms{}, nil
+	f.flushed = 0
+	f.lastIndexAtTick = 0
+	f.terms = storedTerms{}
+	f.isr = nil
 	f.configure(f.minInSync, f.maxLag)
+
 	for i := range f.peers {
 		f.peers[i] = peerProgress{id: f.peers[i].id, role: f.peers[i].role}
 	}
@@ -150,27 +163,34 @@ func (f *followers) peer(id uint64) *peerProgress {
 	return &f.peers[at]
 }
 
-// recordMessage notes that a voter's process is running. An append sent while it was down is no
-// longer in flight, since its node may have been up before the replica. Neither is an append to a
-// voter in StateReplicate that rejects one.
+// recordMessage updates what is known about the member that has sent m.
 func (c *Core) recordMessage(now time.Time, m *pb.Message) {
 	v := c.followers.peer(m.GetFrom())
 	if v == nil {
 		return
 	}
+
+	// A member that returns after a silence may lack many entries, which catch-up has to read.
 	if !v.responsive(now) && (v.down || now.Sub(c.followers.electedAt) > maxSilence) {
 		c.fallBehind(v)
 	}
+
+	// An append that was sent while the member was down is not in flight, since its node may have
+	// been up before the replica.
 	if v.down {
-		v.down, v.sent = false, sentAppend{}
+		v.down = false
+		v.sent = sentAppend{}
 	}
 	v.heardAt = now
+
 	if m.GetType() != pb.MsgAppResp {
 		return
 	}
 	if c.termStart > 0 && m.GetTerm() == uint64(c.term) {
 		c.recordAppendResponse(now, v, m)
 	}
+
+	// After a rejection in StateReplicate, Raft's next append must not pass for a duplicate.
 	if !m.GetReject() {
 		return
 	}
@@ -184,7 +204,8 @@ func (c *Core) recordMessage(now time.Time, m *pb.Message) {
 // unreachable records that messages to a voter were dropped.
 func (c *Core) unreachable(voter uint64) {
 	if v := c.followers.peer(voter); v != nil {
-		v.sent, v.losses = sentAppend{}, 0
+		v.sent = sentAppend{}
+		v.losses = 0
 		c.fallBehind(v)
 	}
 	c.node.ReportUnreachable(voter)
@@ -195,10 +216,13 @@ func (c *Core) unreachable(voter uint64) {
 // replica.lag.time.max.ms. Those entries were written recently.
 func (c *Core) mayReadOnLoop(from seglog.Index) (allowed bool) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+		// Raft does not say for whom it reads, so this looks at each follower whose next entry is
+		// from.
 		v := c.followers.peer(id)
 		if v == nil || id == uint64(c.id) || seglog.Index(p.Next) != from || v.behind || v.down {
 			return
 		}
+
 		lag := min(c.now.Sub(v.caughtUpAt), c.now.Sub(v.liveAt), c.now.Sub(c.followers.electedAt))
 		if from < c.termStart || lag > c.followers.maxLag {
 			c.fallBehind(v)
@@ -210,12 +234,8 @@ func (c *Core) mayReadOnLoop(from seglog.Index) (allowed bool) {
 }
 
 // isDuplicateAppend reports whether m repeats an append that is still in flight and must be
-// dropped.
-//
-// While Raft probes a follower, it resends the same entries after every heartbeat response, and
-// every ReadIndex round triggers a heartbeat. A follower that is behind would also get an empty
-// append for every proposal. Dropping a message is always safe, and a silently lost append is
-// resent later.
+// dropped. Otherwise it records m as in flight for a limited time, so that a silently lost append
+// is resent.
 func (c *Core) isDuplicateAppend(now time.Time, m *pb.Message) bool {
 	if m.GetType() != pb.MsgApp {
 		return false
@@ -224,22 +244,29 @@ func (c *Core) isDuplicateAppend(now time.Time, m *pb.Message) bool {
 	if v == nil {
 		return false
 	}
+
+	// A follower that is behind would get an empty append for every proposal.
 	if len(m.GetEntries()) == 0 {
 		if v.behind && v.probe.covers(now, m) {
 			return true
 		}
-		v.probe = sentAppend{m.GetTerm(), m.GetIndex(), now.Add(resendDelay)}
+		v.probe = sentAppend{term: m.GetTerm(), index: m.GetIndex(), until: now.Add(resendDelay)}
 		return false
 	}
+
+	// While Raft probes a follower, it resends the same entries after every heartbeat response, and
+	// every ReadIndex round triggers a heartbeat.
 	if v.sent.covers(now, m) {
 		return true
 	}
+
 	v.recordSent(m)
 	bytes := 0
 	for _, e := range m.GetEntries() {
 		bytes += len(e.GetData())
 	}
-	v.sent = sentAppend{m.GetTerm(), m.GetIndex(), now.Add(resendDelay + time.Duration(bytes)*time.Second/minLinkRate)}
+	transit := time.Duration(bytes) * time.Second / minLinkRate
+	v.sent = sentAppend{term: m.GetTerm(), index: m.GetIndex(), until: now.Add(resendDelay + transit)}
 	return false
 }
 
@@ -248,6 +275,7 @@ func (c *Core) updateMatch() {
 	if !c.IsReplicated() || c.termStart == 0 {
 		return
 	}
+
 	f := &c.followers
 	f.match = f.match[:0]
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
@@ -262,6 +290,8 @@ func (c *Core) updateMatch() {
 			f.match = append(f.match, match)
 		}
 	})
+
+	// The nth highest match is the last entry that n replicas have.
 	if !f.majoritySuffices() {
 		slices.Sort(f.match)
 		f.minISRIndex = f.match[max(len(f.match)-f.minInSync, 0)]
@@ -276,26 +306,34 @@ func (c *Core) UpdateISR(now time.Time) {
 		return
 	}
 	f := &c.followers
+
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		v := f.peer(id)
 		if v == nil {
 			return
 		}
-		own := id == uint64(c.id)
-		if p.RecentActive && !v.down {
+
+		active := p.RecentActive && !v.down
+		if active {
 			v.seenAt = now
 		}
-		if own || p.RecentActive && !v.down && p.State == tracker.StateReplicate && seglog.Index(p.Match) >= max(f.lastIndexAtTick, c.termStart) {
+
+		// Under load a follower rarely has the newest entry, so the end at the last tick counts.
+		hasLog := seglog.Index(p.Match) >= max(f.lastIndexAtTick, c.termStart)
+		if id == uint64(c.id) || active && p.State == tracker.StateReplicate && hasLog {
 			v.caughtUpAt = now
 		}
+
 		v.match = seglog.Index(p.Match)
 		if c.solo.active { // Raft's progress is out of date
 			v.match = c.applied
 		}
 	})
+
 	var inSync []seglog.ReplicaID
 	for _, v := range f.peers {
-		if !v.learner && !v.replaced && !v.caughtUpAt.IsZero() && now.Sub(v.caughtUpAt) <= f.maxLag && c.fullPeer(v.id) == nil {
+		keepsUp := !v.caughtUpAt.IsZero() && now.Sub(v.caughtUpAt) <= f.maxLag
+		if !v.learner && !v.replaced && keepsUp && c.fullPeer(v.id) == nil {
 			inSync = append(inSync, seglog.ReplicaID(v.id))
 		}
 	}
@@ -310,7 +348,13 @@ func (c *Core) UpdateISR(now time.Time) {
 func (c *Core) eachFollowerNeed(retained seglog.Index, visit func(v *peerProgress, next seglog.Index)) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		v := c.followers.peer(id)
-		if v != nil && id != uint64(c.id) && c.fullPeer(id) == nil && (seglog.Index(p.Next) >= retained || (v.inRound() || v.fileTransfer != nil) && v.last+1 >= retained) {
+		if v == nil || id == uint64(c.id) || c.fullPeer(id) != nil {
+			return
+		}
+
+		// Catch-up may have sent more than Raft knows.
+		catchingUp := v.inRound() || v.fileTransfer != nil
+		if seglog.Index(p.Next) >= retained || catchingUp && v.last+1 >= retained {
 			visit(v, max(seglog.Index(p.Match)+1, retained))
 		}
 	})
@@ -346,9 +390,11 @@ const currentLagMax = time.Second
 // leader's last check it had caught up within a second. A consumer that is sent there will not
 // wait.
 func (c *Core) CurrentISR() (set uint64) {
+	// The leader's own caughtUpAt is the time of its last check.
 	own := c.followers.peer(uint64(c.id))
 	for i, id := range c.followers.isr {
-		if v := c.followers.peer(uint64(id)); own != nil && v != nil && !v.down && own.caughtUpAt.Sub(v.caughtUpAt) <= currentLagMax {
+		v := c.followers.peer(uint64(id))
+		if own != nil && v != nil && !v.down && own.caughtUpAt.Sub(v.caughtUpAt) <= currentLagMax {
 			set |= 1 << i
 		}
 	}
@@ -382,15 +428,22 @@ func (c *Core) progress(now time.Time) (all []ReplicaProgress, _ error) {
 	if !c.CaughtUp() {
 		return nil, ErrNotLeader
 	}
+
 	c.UpdateISR(now)
 	segments := c.log.Segments().Segments()
 	for _, v := range c.followers.peers {
 		p := ReplicaProgress{
-			ID: seglog.ReplicaID(v.id), Leader: v.id == uint64(c.id), Learner: v.learner, Match: v.match,
-			BytesBehind: bytesAfter(segments, v.match) + c.prefixBytesBehind(&v), LastContact: v.heardAt, LastCaughtUp: v.caughtUpAt,
+			ID:           seglog.ReplicaID(v.id),
+			Leader:       v.id == uint64(c.id),
+			Learner:      v.learner,
+			Match:        v.match,
+			BytesBehind:  bytesAfter(segments, v.match) + c.prefixBytesBehind(&v),
+			LastContact:  v.heardAt,
+			LastCaughtUp: v.caughtUpAt,
 		}
 		if p.Leader {
-			p.BytesBehind, p.LastContact = 0, now
+			p.BytesBehind = 0
+			p.LastContact = now
 		}
 		all = append(all, p)
 	}

@@ -61,8 +61,8 @@ func slowerThan(delay, other raftlog.Ticks) bool {
 	return delay >= stallTicks+slowFactor*max(other-1, 0)
 }
 
-// resignation is a leader's evidence for invariant 8, and the progress of giving up leadership.
-// It is empty on other replicas.
+// resignation is a leader's evidence that it commits nothing while a majority without it could, and
+// the progress of giving up leadership. It is empty on other replicas.
 type resignation struct {
 	followers []followerHealth
 	// started is when the leader resigned, and transferee the target of its transfer, or 0.

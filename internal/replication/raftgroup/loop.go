@@ -11,79 +11,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Clock tells the time. Its readings must include a monotonic part, like those of time.Now.
-type Clock interface{ Now() time.Time }
-
-// Host is the node that runs a replica. No method may block.
-type Host interface {
-	// Background runs job later on one of a limited number of goroutines. A dropped job is not
-	// repeated until the replica is reopened. A job that runs after Close does nothing.
-	Background(job func())
-	// ReportCorruption is called each time a read finds corruption, and when corruption takes the
-	// replica offline.
-	ReportCorruption(err error)
-	// LeadershipChanged is called when the replica's view of its Raft group's leadership changes.
-	LeadershipChanged(Leadership)
-}
-
-// Config holds what a replica needs from its node.
-type Config struct {
-	// Log is the replica's log. The owner of the Loop closes it after Loop.Close.
-	Log *raftlog.Log
-	// Flushers must keep running until the last replica is closed.
-	Flushers *raftlog.Flushers
-	Clock    Clock
-	// Logger names the Raft group in its attributes. The loop logs through it, so it should not
-	// block on lines below the error level.
-	Logger *slog.Logger
-	Host   Host
-	// Peers may be nil if the Raft group never has another member.
-	Peers Peers
-	// Conditions, if set, is passed to Core.AddConditions.
-	Conditions func() Conditions
-	// CatchUp is the node's budget for lagging followers. Its size is also the window of live
-	// appends. If it is nil, the replica has a small one of its own and never waits for other Raft
-	// groups.
-	CatchUp *CatchUpBudget
-	// Backlog is the node's budget for received appends. If it is nil, only Raft limits them.
-	Backlog *BacklogBudget
-	// Throttle returns the limits for a learner on a node. It must not block. If it is nil,
-	// learners catch up like voters.
-	Throttle func(node uint32) Throttle
-	// Go runs a read for a lagging follower on a new goroutine, so that a hung read delays nothing
-	// else. If it is nil, Host.Background is used.
-	Go func(read func())
-	// DiskLow, if not nil, reports that the disk is near its low-water mark. A leader then keeps
-	// no obsolete segments for its followers. It must not block.
-	DiskLow func() bool
-	// ClaimSpace reports whether a follower under the condition DiskFull may write this many bytes
-	// that its leader cannot commit otherwise. It must not block. nil allows everything.
-	ClaimSpace func(bytes int) bool
-	// SpendSpace, if not nil, is told of each other batch that a follower takes, and reports
-	// whether DiskFull may hold after it. It must not block.
-	SpendSpace func(bytes int) (low bool)
-	// AdmitPart reports whether a follower without DiskFull may write a part of a snapshot's files, and
-	// counts its bytes if so. It must not block. nil allows everything.
-	AdmitPart func(bytes int) bool
-	// Preferred makes this replica of a replicated group campaign first when it is opened.
-	Preferred bool
-	// After calls f once on any goroutine after d, like time.AfterFunc. If it is nil, scheduled
-	// campaigns start at the next Tick.
-	After func(d time.Duration, f func())
-	// Scheduler, if set, ticks the replica and lets it sleep while its Raft group is idle.
-	// Otherwise the node must call Member.Tick, ReportNodeDown and ReportUnreachable itself.
-	Scheduler *Scheduler
-	// Watched, if not nil, reports whether clients wait for new entries. It must not block.
-	Watched func() bool
-	// LateCommits lets this replica, as a follower, learn of a commit up to 200 ms late while
-	// nothing calls Loop.ReportRead. The state machine must call Core.AwaitFlush where that
-	// applies.
-	LateCommits bool
-	// Stepped is for simulations. If it is set, the Loop starts no goroutine and passes it a
-	// function that runs one turn and reports whether there was any work.
-	Stepped func(step func() bool)
-}
-
 // Handler connects a Loop to the owner of its StateMachine. S is the type of a submission. Both
 // methods run on the loop goroutine.
 type Handler[S any] interface {
@@ -133,30 +60,50 @@ type Loop[S any] struct {
 }
 
 // NewLoop returns the loop that drives c and h. It does nothing until Start is called.
-func NewLoop[S any](cfg Config, c *Core, s Handler[S]) *Loop[S] {
+func NewLoop[S any](cfg Config, c *Core, h Handler[S]) *Loop[S] {
 	l := &Loop[S]{
-		core: c, handler: s, box: newMailbox[S](),
-		host: cfg.Host, clock: cfg.Clock, logger: cfg.Logger,
-		peers: cfg.Peers, after: cfg.After, preferred: cfg.Preferred, stepped: cfg.Stepped,
-		sleep:  sleep{scheduler: cfg.Scheduler, watched: cfg.Watched},
-		opened: make(chan struct{}), done: make(chan struct{}),
+		core:      c,
+		handler:   h,
+		box:       newMailbox[S](),
+		host:      cfg.Host,
+		clock:     cfg.Clock,
+		logger:    cfg.Logger,
+		peers:     cfg.Peers,
+		after:     cfg.After,
+		preferred: cfg.Preferred,
+		stepped:   cfg.Stepped,
+		sleep:     sleep{scheduler: cfg.Scheduler, watched: cfg.Watched},
+		opened:    make(chan struct{}),
+		done:      make(chan struct{}),
 	}
+
 	if cfg.Conditions != nil {
 		c.AddConditions(cfg.Conditions)
 	}
-	c.space.claim, c.space.spend = cfg.ClaimSpace, cfg.SpendSpace
+	c.space.claim = cfg.ClaimSpace
+	c.space.spend = cfg.SpendSpace
 	c.space.admitPart = cfg.AdmitPart
 	c.late.allowed = cfg.LateCommits && cfg.Peers != nil
-	l.box.peers, l.box.group, l.box.backlog.budget = cfg.Peers, c.group(), cfg.Backlog
+
+	l.box.peers = cfg.Peers
+	l.box.group = c.group()
+	l.box.backlog.budget = cfg.Backlog
 	l.box.maxReceivedBytes = 2 * c.followers.window
+
+	// The writer delivers its results as mail, and the mailbox announces appends to the writer.
 	l.writer = cfg.Flushers.NewWriter(cfg.Log, l.box)
 	l.box.expect = l.writer.Expect
+
 	c.health.measure = l.writer.Delay
 	c.health.observer, _ = cfg.Host.(StallObserver)
 	c.health.link, _ = cfg.Peers.(LinkMonitor)
+
 	l.snapshots = newSnapshotWriter(cfg, c.pendingSnapshots, l.box.post, l.writer.Roll)
-	c.catchUp, c.holds.diskLow = l.newCatchUp(cfg.CatchUp, cfg.Go), cfg.DiskLow
+	c.catchUp = l.newCatchUp(cfg.CatchUp, cfg.Go)
+	c.holds.diskLow = cfg.DiskLow
 	c.catchUp.throttle = cfg.Throttle
+
+	// Other goroutines may ask for the leadership and the membership before the first turn.
 	l.published = c.leadership()
 	first := l.published
 	l.leadership.Store(&first)
@@ -171,6 +118,7 @@ func (l *Loop[S]) Start() {
 		go l.run()
 		return
 	}
+
 	step := l.steps()
 	l.drain = func() {
 		for step() {
@@ -215,20 +163,24 @@ func (l *Loop[S]) Done() <-chan struct{} { return l.done }
 // run opens the Core and runs its turns.
 func (l *Loop[S]) run() {
 	l.core.open(l.clock.Now(), l.preferred)
+
+	// The first turn needs no mail. It applies what is known to be committed.
 	l.work(&l.spare)
 	l.runTurns()
 }
 
 // runTurns runs turns until the mailbox is closed and the Core has settled. The replica is then
-// offline. A sleeping replica gives up its goroutine, whose stack is a third of its memory.
+// offline.
 func (l *Loop[S]) runTurns() {
 	for {
+		// A sleeping replica gives up its goroutine, whose stack is a third of its memory.
 		if l.sleep.asleep && l.core.IsReplicated() {
 			l.spare = mail[S]{}
 			if l.box.park(l.runTurns) {
 				return
 			}
 		}
+
 		var more bool
 		l.spare, more = l.box.take(l.spare, l.core.settled())
 		if !more {
@@ -249,6 +201,7 @@ func (l *Loop[S]) steps() func() bool {
 			l.work(&l.spare)
 			return true
 		}
+
 		l.spare, some = l.box.poll(l.spare)
 		if some {
 			l.work(&l.spare)
@@ -257,13 +210,20 @@ func (l *Loop[S]) steps() func() bool {
 	}
 }
 
+// work runs one turn, publishes its result and starts what the turn has requested.
 func (l *Loop[S]) work(in *mail[S]) {
 	l.box.backlog.beginTurn(in.backlogBytes, in.responses)
 	l.turn(in)
 	l.box.backlog.endTurn(l.core.offline != nil, l.core.download.queuedBytes())
+
+	// All writes of this turn are submitted, so the next WAL frame need not wait for this loop.
 	l.writer.EndExpect()
+
+	// A segment may be deleted only after the log start offset that allows it is published.
 	l.publish()
 	l.startDeferred()
+
+	// Filtered mail waits for a tick at the latest, and a sleeping replica gets no ticks.
 	if !l.sleep.asleep && !l.box.backlog.urgent() {
 		l.box.setWakeFilter(l.core.wakeFilter(in.received))
 	}
@@ -276,37 +236,50 @@ func (l *Loop[S]) finish() {
 		l.unschedule()
 	}
 	l.recordCommit()
+
+	// The handler rejects the held submissions now that the replica is offline.
 	l.resume(l.clock.Now())
 	l.publish()
+
 	l.box.backlog.endTurn(true, 0)
 	close(l.done)
 }
 
-// turn processes one batch of mail and then Raft's output. New segments come before the storage
-// responses that let their entries be applied. Peer messages come before proposals, because they
-// may depose this leader.
+// turn processes one batch of mail and then Raft's output. Any step can take the replica offline,
+// after which Raft is not called again.
 func (l *Loop[S]) turn(in *mail[S]) {
 	l.goOffline(in.failure)
 	if raftlog.IsCorruption(in.failure) {
 		l.host.ReportCorruption(in.failure)
 	}
+
 	now := l.clock.Now()
 	l.screenMail(now, in)
+
+	// New segments come before the responses that let their entries be applied. Otherwise the state
+	// would pass the start of a segment without a snapshot.
 	if l.core.offline == nil {
 		l.core.segmentsRolled(in.rolled)
 		l.check(l.core.step(now, in.responses))
 	}
+
+	// Peer messages come before proposals, because they may depose this leader.
 	if l.core.offline == nil && l.core.IsReplicated() {
 		l.check(l.stepPeers(now, in))
 	}
+
+	// Tasks and submissions run on an offline replica too, because their callers need a response.
 	for _, t := range in.tasks {
 		t(now)
 	}
 	l.admit(now, in.submissions)
+
 	if l.core.offline == nil {
 		l.check(l.advance(now))
 	}
-	if len(l.waiting) > 0 && !l.core.transferring(now) { // the leadership transfer has ended
+
+	// Raft's output may have ended a leadership transfer, for which submissions were held.
+	if len(l.waiting) > 0 && !l.core.transferring(now) {
 		l.resume(now)
 		if l.core.offline == nil {
 			l.check(l.advance(now))
@@ -316,15 +289,18 @@ func (l *Loop[S]) turn(in *mail[S]) {
 
 // stepPeers processes peer messages, ticks and scheduled campaigns.
 func (l *Loop[S]) stepPeers(now time.Time, in *mail[S]) error {
+	// A tick that the wake filter has held back is older than the messages.
 	if in.lateTick {
 		if err := l.tick(now); err != nil {
 			return err
 		}
 	}
+
 	in.received = l.core.declineTransfers(in.received)
 	if err := l.core.receive(now, in.received); err != nil {
 		return err
 	}
+
 	if in.ticked {
 		if err := l.tick(now); err != nil {
 			return err
@@ -340,13 +316,15 @@ func (l *Loop[S]) tick(now time.Time) error {
 	return l.core.tick(now)
 }
 
-// admit passes submissions to the handler. During a leadership transfer it holds them briefly, so
-// that clients retry when the new leader is in place.
+// admit passes submissions to the handler, in the order of their arrival.
 func (l *Loop[S]) admit(now time.Time, submissions []S) {
+	// A leadership transfer holds them briefly, so that clients retry when the new leader is in
+	// place.
 	if l.core.transferring(now) {
 		l.waiting = append(l.waiting, submissions...)
 		return
 	}
+
 	l.resume(now)
 	if len(submissions) > 0 {
 		l.handler.Admit(now, submissions)
@@ -371,46 +349,57 @@ func (l *Loop[S]) publish() {
 		l.leadership.Store(&now)
 	}
 	l.publishMembership()
+
+	// The handler's state becomes visible before the host or a waiting caller can act on the turn.
 	l.handler.Publish()
 	if changed {
 		l.host.LeadershipChanged(now)
 	}
+
 	for _, f := range l.core.afterPublish {
 		f()
 	}
 	clear(l.core.afterPublish)
 	l.core.afterPublish = l.core.afterPublish[:0]
 	l.finishTransfers()
+
+	// A replica with other voters may never lead, so WaitOpen does not wait for it to be ready.
 	if !l.openDone && (l.core.Ready() || l.core.offline != nil || !l.core.members.soleVoter(l.core.id)) {
-		l.openDone, l.openErr = true, l.core.offline
+		l.openDone = true
+		l.openErr = l.core.offline
 		close(l.opened)
 	}
 }
 
-// startDeferred starts the work that the turn requested. It runs after publish, because a segment
-// may be deleted only after the log start offset that allows it is published.
+// startDeferred starts the work that the turn requested. The turn must be published.
 func (l *Loop[S]) startDeferred() {
 	if l.core.offline != nil {
 		return
 	}
+
 	for _, t := range l.core.deferred {
 		l.box.post(t)
 	}
 	clear(l.core.deferred)
 	l.core.deferred = l.core.deferred[:0]
+
 	l.startReclaim()
 	if l.core.rollDue() {
 		l.writer.Roll()
 	}
+
 	l.snapshots.sweep = l.snapshots.sweep || l.core.sweepRequested
 	l.core.sweepRequested = false
 	if !l.core.IsReplicated() {
 		l.snapshots.startNext(l.core.sm.LogStart(), MaxIndex)
 		return
 	}
+
 	if sends := l.core.catchUp.active && l.core.hasFileTransfers(); sends != l.sendsFiles.Load() {
 		l.sendsFiles.Store(sends)
 	}
+
+	// A leader keeps obsolete segments for a while if a follower still needs them.
 	needed := MaxIndex
 	if l.core.holdCheckDue(l.core.now) {
 		l.snapshots.sweep = true
@@ -419,6 +408,7 @@ func (l *Loop[S]) startDeferred() {
 		needed = l.core.firstNeededIndex(l.core.now)
 	}
 	l.snapshots.startNext(l.core.sm.LogStart(), needed)
+
 	l.arm()
 }
 
@@ -428,6 +418,7 @@ func (l *Loop[S]) arm() {
 	if l.after == nil || at.IsZero() || at.Equal(l.armed) {
 		return
 	}
+
 	l.armed = at
 	l.after(at.Sub(l.clock.Now()), l.box.wake)
 }
@@ -450,6 +441,9 @@ func (l *Loop[S]) advance(now time.Time) error {
 		l.writer.SetDoubt(l.core.doubt.Doubt)
 	}
 	l.updateSleep(now)
+
+	// A leader sends its entries before it has written them, so all replicas write in parallel.
+	// Messages that must wait for a write are among the responses in store.
 	l.send()
 	for _, m := range store {
 		l.box.backlog.store(m)
@@ -465,6 +459,8 @@ func (l *Loop[S]) send() {
 		l.peers.Send(l.core.group(), l.core.out)
 	}
 	l.core.out = nil
+
+	// Catch-up traffic is sent separately, so that live appends can overtake it.
 	if k := &l.core.catchUp; len(k.out) > 0 {
 		k.budget.bulk.SendBulk(l.core.group(), k.out)
 		k.out = nil
@@ -477,6 +473,7 @@ func (l *Loop[S]) check(err error) {
 	if err == nil || l.core.offline != nil {
 		return
 	}
+
 	l.goOffline(err)
 	if !errors.Is(err, ErrNewerLog) && !errors.Is(err, ErrContradicted) {
 		l.host.ReportCorruption(err)
@@ -489,10 +486,13 @@ func (l *Loop[S]) goOffline(err error) {
 	if err == nil || l.core.offline != nil {
 		return
 	}
+
 	l.logger.Error("taking replica offline", "error", err)
 	l.recordCommit()
 	l.core.takeOffline(err)
 	l.unschedule()
+
+	// A leader has just asked a follower to take over, and no later turn sends anything.
 	l.send()
 }
 
@@ -500,8 +500,10 @@ func (l *Loop[S]) goOffline(err error) {
 // pending. It waits neither for disk space nor for other replicas: what cannot complete fails with
 // ErrStopped. It does not close the log.
 func (l *Loop[S]) Close() {
+	// The loop may wait for its writes, so the writer must first stop waiting for disk space.
 	l.box.close()
 	l.writer.BeginClose()
+
 	if l.drain != nil {
 		l.drain()
 	}
@@ -536,12 +538,15 @@ func Query[S, R any](ctx context.Context, l *Loop[S], read func() R) (R, error) 
 
 // callLoop runs start on the loop goroutine, unless ctx has ended by then. It returns what is
 // passed to done, once that turn is published.
-func callLoop[S, R any](ctx context.Context, l *Loop[S], start func(now time.Time, done func(R, error))) (none R, _ error) {
+func callLoop[S, R any](
+	ctx context.Context, l *Loop[S], start func(now time.Time, done func(R, error)),
+) (none R, _ error) {
 	type outcome struct {
 		result R
 		err    error
 	}
-	ended := make(chan outcome, 1)
+	ended := make(chan outcome, 1) // the loop must not block if the caller has given up
+
 	posted := l.box.post(func(now time.Time) {
 		if ctx.Err() != nil {
 			return
@@ -553,6 +558,7 @@ func callLoop[S, R any](ctx context.Context, l *Loop[S], start func(now time.Tim
 	if !posted {
 		return none, ErrStopped
 	}
+
 	select {
 	case o := <-ended:
 		return o.result, o.err

@@ -66,7 +66,8 @@ type mail[S any] struct {
 type task = func(now time.Time)
 
 func (m *mail[S]) empty() bool {
-	return len(m.submissions) == 0 && len(m.responses) == 0 && len(m.rolled) == 0 && len(m.tasks) == 0 && m.failure == nil &&
+	return len(m.submissions) == 0 && len(m.tasks) == 0 &&
+		len(m.responses) == 0 && len(m.rolled) == 0 && m.failure == nil &&
 		len(m.received) == 0 && !m.ticked && !m.lateTick && !m.woken
 }
 
@@ -81,17 +82,22 @@ func newMailbox[S any]() *mailbox[S] {
 func (m *mailbox[S]) put(s S, size int) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
+	// Even a submission that fits waits behind those that are blocked.
 	if size > 0 && (len(m.blocked) > 0 || !m.fits(size)) {
 		m.wait(size)
 	}
 	if m.closed {
 		return false
 	}
+
 	m.held += size
 	m.waiting.submissions = append(m.waiting.submissions, s)
 	m.expect()
 	m.signal()
-	m.wakeNext() // one release may free enough for several
+
+	// One release may have freed enough for several blocked callers.
+	m.wakeNext()
 	return true
 }
 
@@ -105,6 +111,7 @@ func (m *mailbox[S]) wait(size int) {
 	for !m.closed && (m.blocked[0] != turn || !m.fits(size)) {
 		turn.Wait()
 	}
+
 	if !m.closed {
 		m.blocked[0] = nil
 		m.blocked = m.blocked[1:]
@@ -121,6 +128,7 @@ func (m *mailbox[S]) wakeNext() {
 func (m *mailbox[S]) replace(match func(S) bool, with func(S) S) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	i := slices.IndexFunc(m.waiting.submissions, match)
 	if i >= 0 {
 		m.waiting.submissions[i] = with(m.waiting.submissions[i])
@@ -132,6 +140,7 @@ func (m *mailbox[S]) replace(match func(S) bool, with func(S) S) bool {
 func (m *mailbox[S]) release(size int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.held -= size
 	invariant.Check(m.held >= 0, "released more bytes than were held")
 	m.wakeNext()
@@ -152,12 +161,16 @@ func (m *mailbox[S]) Flushed(responses []*pb.Message, rolled []seglog.Index) {
 func (m *mailbox[S]) addFlushed(responses []*pb.Message, rolled []seglog.Index) (acks []*pb.Message) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if len(rolled) > 0 || !m.wakeFilter.coversFlush(responses) {
 		m.waiting.responses = append(m.waiting.responses, responses...)
 		m.waiting.rolled = append(m.waiting.rolled, rolled...)
 		m.signal()
 		return nil
 	}
+
+	// The flush commits nothing here, so the loop is not woken. But a follower's acknowledgments
+	// cannot wait, because its leader needs them to commit.
 	for _, r := range responses {
 		if acksLeader(r) {
 			acks = append(acks, r)
@@ -174,6 +187,8 @@ func (m *mailbox[S]) setWakeFilter(filter wakeFilter) {
 	if filter == (wakeFilter{}) {
 		return
 	}
+
+	// Mail that arrived during the turn has not passed the filter, which would hide it.
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.closed && m.waiting.empty() {
@@ -196,6 +211,7 @@ func (m *mailbox[S]) Failed(err error) {
 func (m *mailbox[S]) post(t task) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.closed {
 		return false
 	}
@@ -204,18 +220,24 @@ func (m *mailbox[S]) post(t task) bool {
 	return true
 }
 
-// receive adds a peer message, or drops it if the mailbox is closed or full; Raft resends what is
-// lost. The limit exceeds what Raft keeps in flight to one replica, so that resent messages fit. A
-// message larger than half the limit, even one above it, is admitted while at most half is used.
+// receive adds a peer message, or drops it if the mailbox is closed or full. Raft resends what is
+// lost.
 func (m *mailbox[S]) receive(message *pb.Message) {
 	size := messageBytes(message)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	taken, limit := m.waiting.receivedBytes, m.maxReceivedBytes
+
+	// The limit exceeds what Raft keeps in flight to one replica, so that resent messages fit. A
+	// message larger than half the limit, even one above it, is admitted while at most half is
+	// used.
+	taken := m.waiting.receivedBytes
+	limit := m.maxReceivedBytes
 	full := taken+size > limit && (size <= limit/2 || taken > limit/2)
 	if m.closed || full || len(m.waiting.received) == maxReceived {
 		return
 	}
+
+	// The node's budget comes last, because it charges for what it admits.
 	charged, ok := m.backlog.admit(message, int64(size))
 	if !ok {
 		return
@@ -223,6 +245,7 @@ func (m *mailbox[S]) receive(message *pb.Message) {
 	m.waiting.backlogBytes += charged
 	m.waiting.received = append(m.waiting.received, message)
 	m.waiting.receivedBytes += size
+
 	if !m.wakeFilter.coversMessage(message) || len(m.waiting.received) > maxFilteredMessages {
 		if len(message.GetEntries()) > 0 {
 			m.expect()
@@ -247,8 +270,11 @@ func messageBytes(m *pb.Message) int {
 func (m *mailbox[S]) tick() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
+	// The filter holds back only one tick, so the next one wakes the loop.
 	if m.wakeFilter.tick {
-		m.wakeFilter.tick, m.waiting.lateTick = false, true
+		m.wakeFilter.tick = false
+		m.waiting.lateTick = true
 	} else if !m.closed {
 		m.waiting.ticked = true
 		m.signal()
@@ -268,6 +294,8 @@ func (m *mailbox[S]) wake() {
 // signal tells the loop of new mail or of close. The caller must hold mu.
 func (m *mailbox[S]) signal() {
 	m.wakeFilter = wakeFilter{}
+
+	// A parked loop has no goroutine that could be woken.
 	if resume := m.resume; resume != nil {
 		m.resume = nil
 		go resume()
@@ -281,10 +309,12 @@ func (m *mailbox[S]) signal() {
 func (m *mailbox[S]) park(resume func()) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.closed || !m.waiting.empty() {
 		return false
 	}
-	m.waiting, m.resume = mail[S]{}, resume
+	m.waiting = mail[S]{}
+	m.resume = resume
 	return true
 }
 
@@ -294,7 +324,9 @@ func (m *mailbox[S]) take(used mail[S], settled bool) (_ mail[S], more bool) {
 	used.reset()
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	for m.quiet() {
+		// After close, a loop that has not settled still waits for the results of its writes.
 		if m.closed && settled {
 			return mail[S]{}, false
 		}
@@ -308,6 +340,7 @@ func (m *mailbox[S]) poll(used mail[S]) (_ mail[S], some bool) {
 	used.reset()
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.quiet() {
 		return used, false
 	}
@@ -322,12 +355,18 @@ func (m *mailbox[S]) swap(used mail[S]) mail[S] {
 
 // reset empties the mail and keeps its slices.
 func (m *mail[S]) reset() {
+	// The reused arrays must not keep batches and messages in memory.
 	clear(m.submissions)
 	clear(m.responses)
 	clear(m.received)
 	clear(m.tasks)
+
 	*m = mail[S]{
-		submissions: m.submissions[:0], responses: m.responses[:0], received: m.received[:0], rolled: m.rolled[:0], tasks: m.tasks[:0],
+		submissions: m.submissions[:0],
+		responses:   m.responses[:0],
+		received:    m.received[:0],
+		rolled:      m.rolled[:0],
+		tasks:       m.tasks[:0],
 	}
 }
 
@@ -335,6 +374,7 @@ func (m *mail[S]) reset() {
 func (m *mailbox[S]) close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.closed = true
 	m.signal()
 	for _, turn := range m.blocked {

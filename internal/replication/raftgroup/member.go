@@ -174,12 +174,14 @@ func (l *Loop[S]) ReadIndex(ctx context.Context) error {
 	confirmed := make(chan error, 1)
 	posted := l.box.post(func(time.Time) {
 		l.core.ReadIndex(func() bool { return ctx.Err() == nil }, func(err error) {
+			// The caller goes on to read the published state, which must include this turn.
 			l.core.afterPublish = append(l.core.afterPublish, func() { confirmed <- err })
 		})
 	})
 	if !posted {
 		return ErrStopped
 	}
+
 	select {
 	case err := <-confirmed:
 		return err

@@ -43,9 +43,10 @@ func (c *Core) ReadIndex(wanted func() bool, done func(error)) {
 	case !c.CaughtUp():
 		done(ErrNotLeader)
 	case c.members.soleVoter(c.id):
+		// No other replica can have been elected.
 		done(nil)
 	default:
-		c.reads.add(read{wanted, done})
+		c.reads.add(read{wanted: wanted, done: done})
 	}
 }
 
@@ -69,10 +70,14 @@ func (c *Core) startReadRound() error {
 		// the Ready with the step-down fails the requests
 		return nil
 	}
-	r.current, r.waiting = r.waiting, nil
+
+	r.current = r.waiting
+	r.waiting = nil
 	r.confirmed = false
 	r.counter++
 	r.rounds++
+
+	// Raft returns the number with its confirmation, which tells this round from earlier ones.
 	number := binary.BigEndian.AppendUint64(nil, r.counter)
 	return c.storage.guard(func() error {
 		c.node.ReadIndex(number)
@@ -82,9 +87,12 @@ func (c *Core) startReadRound() error {
 
 // recordReadStates marks the running round as confirmed if states includes it.
 func (c *Core) recordReadStates(states []raft.ReadState) {
+	r := &c.reads
 	for _, s := range states {
-		if len(s.RequestCtx) == 8 && binary.BigEndian.Uint64(s.RequestCtx) == c.reads.counter && len(c.reads.current) > 0 {
-			c.reads.confirmed, c.reads.index = true, seglog.Index(s.Index)
+		isLatest := len(s.RequestCtx) == 8 && binary.BigEndian.Uint64(s.RequestCtx) == r.counter
+		if isLatest && len(r.current) > 0 {
+			r.confirmed = true
+			r.index = seglog.Index(s.Index)
 		}
 	}
 }
@@ -95,8 +103,10 @@ func (c *Core) finishReadRound() {
 	if !r.confirmed || c.applied < r.index || !c.CaughtUp() {
 		return
 	}
+
 	current := r.current
-	r.current, r.confirmed = nil, false
+	r.current = nil
+	r.confirmed = false
 	for _, w := range current {
 		w.done(nil)
 	}
@@ -107,14 +117,18 @@ func (c *Core) finishReadRound() {
 func (c *Core) confirmReadsAlone() {
 	r := &c.reads
 	if c.members.soleVoter(c.id) && len(r.current)+len(r.waiting) > 0 {
-		r.current, r.waiting = append(r.current, r.waiting...), nil
-		r.confirmed, r.index = true, seglog.Index(c.node.BasicStatus().GetCommit())
+		r.current = append(r.current, r.waiting...)
+		r.waiting = nil
+		r.confirmed = true
+		r.index = seglog.Index(c.node.BasicStatus().GetCommit())
 	}
 }
 
 // failReads fails all running and waiting requests.
 func (c *Core) failReads(err error) {
 	ending := append(c.reads.current, c.reads.waiting...)
+
+	// The counter stays, so that a late confirmation matches no later round.
 	c.reads = readRounds{counter: c.reads.counter}
 	for _, w := range ending {
 		w.done(err)

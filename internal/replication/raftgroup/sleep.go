@@ -115,22 +115,26 @@ func (l *Loop[S]) schedule() {
 // screenMail runs before a turn. It wakes a sleeping replica if the mail calls for that, and takes
 // the sleep notes out of the responses, which Raft would take for confirmations of a read.
 func (l *Loop[S]) screenMail(now time.Time, in *mail[S]) {
-	c, s := l.core, &l.sleep
+	c := l.core
+	s := &l.sleep
 	if s.scheduler == nil {
 		return
 	}
 	if s.unstarted {
 		c.election.campaignAt = noTime
 	}
+
 	if s.asleep {
 		in.ticked = false
 		c.countSleepersAsLive(now, s.accepted)
+
 		// A submission that is rejected for a small ISR adds no entry, and the missing follower may
 		// only need a heartbeat.
 		s.wakeUp = s.wakeUp || c.termStart > 0 && len(in.submissions) > 0
 	} else if in.ticked {
 		s.idleFor++
 	}
+
 	in.received = slices.DeleteFunc(in.received, func(m *pb.Message) bool { return !l.screenMessage(now, m) })
 }
 

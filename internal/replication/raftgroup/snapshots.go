@@ -137,7 +137,14 @@ type snapshotWriter struct {
 
 func newSnapshotWriter(cfg Config, s *pendingSnapshots, post func(task) bool, flush func()) *snapshotWriter {
 	return &snapshotWriter{
-		log: cfg.Log, pending: s, host: cfg.Host, logger: cfg.Logger, post: post, flush: flush, flushers: cfg.Flushers, sweep: true,
+		log:      cfg.Log,
+		pending:  s,
+		host:     cfg.Host,
+		logger:   cfg.Logger,
+		post:     post,
+		flush:    flush,
+		flushers: cfg.Flushers,
+		sweep:    true,
 	}
 }
 
@@ -151,6 +158,8 @@ func (k *snapshotWriter) startNext(start batch.Offset, needed seglog.Index) {
 		k.shed()
 		return
 	}
+
+	// Snapshots come before the sweep, which can delete segments only up to a durable one.
 	if k.pending.newest() > k.failed {
 		k.write(k.pending.take())
 		return
@@ -159,19 +168,24 @@ func (k *snapshotWriter) startNext(start batch.Offset, needed seglog.Index) {
 		return
 	}
 	k.sweep = false
+
 	m := k.log.Prefix().Manifest()
 	if to := max(start, min(k.leaderStart, m.CleanPoint)); len(m.Files) > 0 && to > m.Start && to > k.untrimmed {
 		k.trim(to)
 		return
 	}
+
 	first, ok := dropBoundary(k.log, max(start, m.CleanPoint), needed)
 	if !ok {
 		first = k.undeletedBefore
 	}
+
+	// A follower with a full disk may delete up to its leader's log start offset.
 	drop := k.log.DropBefore
 	if k.leaderStart > start {
 		if further, ok := dropBoundary(k.log, k.leaderStart, needed); ok && further > first {
-			first, drop = further, k.log.Reclaim
+			first = further
+			drop = k.log.Reclaim
 		}
 	}
 	if first > 0 {
@@ -218,6 +232,7 @@ func (k *snapshotWriter) write(u pendingSnapshot) {
 		if raftlog.IsCorruption(err) {
 			k.host.ReportCorruption(err)
 		}
+
 		// A snapshot of a replaced log may never succeed, and would block the newer ones.
 		if err != nil && !errors.Is(err, prefix.ErrSuperseded) && u.index >= k.pending.template.Index {
 			k.logger.Warn("failed to write snapshot; will retry", "index", u.index, "error", err)
@@ -263,7 +278,8 @@ func (k *snapshotWriter) drop(first seglog.Index, drop func(seglog.Index) error)
 		if err != nil {
 			// Segments that a failed Reclaim has left in the log must not go to DropBefore.
 			k.undeletedBefore = min(first, k.log.Segments().FirstIndex())
-			k.logger.Warn("failed to delete segments below the log start offset; will retry", "before", first, "error", err)
+			k.logger.Warn("failed to delete segments below the log start offset; will retry",
+				"before", first, "error", err)
 		}
 	})
 }
@@ -277,6 +293,7 @@ func (k *snapshotWriter) run(job func() error, ended func(error)) {
 		if errors.Is(err, vfs.ErrDiskFull) {
 			k.flushers.ReportFull(err)
 		}
+
 		k.post(func(time.Time) {
 			k.busy = false
 			if err != nil {
@@ -318,9 +335,11 @@ func (c *Core) beginInstall(s *pb.Snapshot) {
 	parsed, err := c.sm.ParseSnapshot(b)
 	invariant.Check(err == nil, "validated snapshot is invalid: %v", err)
 	invariant.Check(b.Index > c.applied, "snapshot at index %d is not after applied index %d", b.Index, c.applied)
+
 	c.sm.Truncate(0)
 	c.incoming = &incomingSnapshot{snapshot: b, parsed: parsed}
-	c.lastIndex, c.stagedLast = b.Index, b.Index
+	c.lastIndex = b.Index
+	c.stagedLast = b.Index
 }
 
 // finishInstall restores the state machine once the writer has replaced the log with s. It ignores
@@ -331,19 +350,25 @@ func (c *Core) finishInstall(now time.Time, s *pb.Snapshot) {
 		return
 	}
 	c.incoming = nil
+
 	b := incoming.snapshot
 	c.log.Restored(b)
 	c.log.ReleaseSnapshotBody()
 	for _, entries := range incoming.following {
 		c.log.Staged(entries)
 	}
-	c.applied, c.appliedTerm = b.Index, b.Term
+
+	c.applied = b.Index
+	c.appliedTerm = b.Term
 	c.setMembers(b.Members, b.Index)
+
+	// The segments and the unwritten snapshots of the replaced log no longer matter.
 	for len(c.boundaries) > 0 && c.boundaries[0] <= b.Index+1 {
 		c.boundaries = c.boundaries[1:]
 	}
 	c.pendingSnapshots.reset(b)
 	c.rolling = 0
 	c.sweepRequested = true
+
 	c.sm.Restore(now, b, incoming.parsed)
 }

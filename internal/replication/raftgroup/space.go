@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// space is the state of a replica's exchange about full disks (invariant 12).
+// space is the state of a replica's exchange about full disks.
 //
 // Records are deleted by a log entry. A follower with a full disk cannot store the batches before
 // that entry, so through Raft alone it would never learn that it may free space. It therefore
@@ -89,6 +89,8 @@ func parseSpaceNote(m *pb.Message) (_ spaceNote, ok bool) {
 // Raft is to see it. It may remove entries from the end of a MsgApp.
 func (c *Core) filterForSpace(now time.Time, m *pb.Message) bool {
 	c.syncSpaceTerm()
+
+	// A note only has the form of a Raft message, so Raft never sees it.
 	if note, ok := parseSpaceNote(m); ok {
 		switch {
 		case m.GetTerm() != uint64(c.term):
@@ -99,6 +101,7 @@ func (c *Core) filterForSpace(now time.Time, m *pb.Message) bool {
 		}
 		return false
 	}
+
 	writes := m.GetType() == pb.MsgApp || m.GetType() == pb.MsgSnap
 	if !writes || m.GetTerm() < uint64(c.term) {
 		return true
@@ -125,6 +128,9 @@ func (c *Core) tickSpace(now time.Time) {
 // syncSpaceTerm forgets the notes of earlier terms.
 func (c *Core) syncSpaceTerm() {
 	if s := &c.space; s.term != c.term {
-		s.term, s.follower, s.peers, s.majorityFull = c.term, fullFollower{}, nil, false
+		s.term = c.term
+		s.follower = fullFollower{}
+		s.peers = nil
+		s.majorityFull = false
 	}
 }

@@ -190,5 +190,6 @@ func (c *Core) ReportFileError(err error) { c.catchUp.jobFailed(c.log.PrefixErro
 // RequestRoll rolls the active segment after this turn, unless the segment is empty.
 func (c *Core) RequestRoll() { c.rollRequested = true }
 
-// RequestSweep deletes the segments below StateMachine.LogStart after this turn (invariant 4).
+// RequestSweep deletes the segments below StateMachine.LogStart after this turn, as far as a
+// durable snapshot replaces them and they are not kept for a follower.
 func (c *Core) RequestSweep() { c.sweepRequested = true }

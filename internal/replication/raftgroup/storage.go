@@ -50,9 +50,12 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 		entries, err := s.Log.Entries(lo, hi, maxSize)
 		return entries, s.record(err)
 	}
+
+	// Old entries may have to come from the disk, which would delay the producers.
 	if !s.core.mayReadOnLoop(seglog.Index(lo)) {
 		return nil, nil
 	}
+
 	entries, err := s.ReadEntries(seglog.Index(lo), seglog.Index(hi), int(min(maxSize, maxMessageBytes)))
 	if s.core.othersHave(seglog.Index(lo), err) {
 		s.core.leaveToCatchUp(seglog.Index(lo))
@@ -68,6 +71,8 @@ func (s *storage) Term(i uint64) (uint64, error) {
 		term, err := s.Log.Term(i)
 		return term, s.record(err)
 	}
+
+	// A leader's loop reads no term from the disk. loadTerm does that in the background.
 	if term, ok := s.core.knownTerm(seglog.Index(i)); ok {
 		return term, nil
 	}
@@ -94,6 +99,7 @@ func (s *storage) guard(call func() error) (err error) {
 	if s.failed != nil {
 		return s.failed
 	}
+
 	defer func() {
 		if s.failed == nil {
 			return // any other panic propagates
@@ -157,12 +163,14 @@ func (c *Core) knownTerm(i seglog.Index) (term uint64, ok bool) {
 	if i >= c.termStart {
 		return uint64(c.term), true
 	}
+
 	t := &c.followers.terms
 	for _, run := range t.runs {
 		if run.First <= i && i <= run.Last {
 			return uint64(run.Term), true
 		}
 	}
+
 	run, ok := c.log.KnownTermRun(i)
 	if ok && run.First < run.Last && i <= c.stableIndex() {
 		t.add(run, c.stableIndex())
@@ -174,18 +182,23 @@ func (c *Core) knownTerm(i seglog.Index) (term uint64, ok bool) {
 // there after the next heartbeat. It leaves an entry above stableIndex to a later call. It returns
 // the error of an earlier load.
 func (c *Core) loadTerm(i seglog.Index) error {
-	t, stable := &c.followers.terms, c.stableIndex()
+	t := &c.followers.terms
+	stable := c.stableIndex()
 	if _, known := c.knownTerm(i); known || i > stable || t.loading || t.err != nil || c.now.Before(t.retryAt) {
 		return t.err
 	}
+
 	t.loading = true
-	log, term := c.log, c.term
+	log := c.log
+	term := c.term
 	c.catchUp.background(func() task {
 		run, err := log.ReadTermRun(i)
 		return func(now time.Time) {
+			// The log may have been truncated in a later term.
 			if c.term != term {
 				return
 			}
+
 			t.loading = false
 			switch {
 			case err == nil:

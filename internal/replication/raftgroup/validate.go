@@ -16,14 +16,15 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
-// receive steps messages from other replicas. Raft trusts its peers and panics on impossible
-// messages, so those are dropped first. A replica that has lost the end of its log therefore stays
-// behind instead of crashing the process.
+// receive steps messages from other replicas. An error takes the replica offline.
 func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 	for _, m := range messages {
 		if c.outdatedByMove(m) {
 			continue
 		}
+
+		// Raft trusts its peers and panics on impossible messages, so those are dropped first. A
+		// replica that has lost the end of its log stays behind instead of crashing the process.
 		if err := c.validate(m); err != nil {
 			c.warnDropped(now, m, err)
 			if errors.Is(err, errCommitPastEnd) {
@@ -34,19 +35,26 @@ func (c *Core) receive(now time.Time, messages []*pb.Message) error {
 		if err := c.checkCommitted(m); err != nil {
 			return err
 		}
+
 		c.election.candidacy.recordResponse(m)
 		if !c.filterForFileTransfer(now, m) || !c.filterForSpace(now, m) || c.election.ignores(m) {
 			continue
 		}
+
+		// Raft would ignore this message if an unapplied entry changes the membership, so it waits
+		// for actWhenIdle.
 		if m.GetType() == pb.MsgTimeoutNow && c.node.BasicStatus().GetCommit() > uint64(c.applied) {
-			c.timeoutNow = m // Raft would ignore it if one of those entries changes the membership
+			c.timeoutNow = m
 			continue
 		}
+
 		c.includeSelf(m)
 		c.recordMessage(now, m)
 		c.recordReport(m)
 		c.recordForDoubt(m)
 		c.retrySplitVote(now, m)
+
+		// The vote of a replica that may have lost entries does not always count at once.
 		steps := []*pb.Message{m}
 		if grants(m) {
 			steps = c.countGrant(now, m)
@@ -107,6 +115,7 @@ func (c *Core) validate(m *pb.Message) error {
 	case m.GetTerm() == 0 || m.GetTerm() >= math.MaxInt32:
 		return fmt.Errorf("term out of range")
 	}
+
 	switch m.GetType() {
 	case pb.MsgVote, pb.MsgPreVote:
 		return c.checkCandidate(m)
@@ -141,8 +150,11 @@ func (c *Core) validate(m *pb.Message) error {
 
 // validateEntries checks that the entries of a MsgApp are consecutive and can be written to a log.
 func validateEntries(m *pb.Message) error {
-	index, term, next := m.GetIndex(), m.GetLogTerm(), batch.Offset(-1)
-	mayHaveGaps := true // the entry before the message is unknown here
+	index := m.GetIndex()
+	term := m.GetLogTerm()
+	next := batch.Offset(-1) // unknown until the first batch
+	mayHaveGaps := true      // the entry before the message is unknown here
+
 	for _, e := range m.GetEntries() {
 		if e == nil || e.GetIndex() != index+1 || e.GetTerm() < term || e.GetTerm() > m.GetTerm() {
 			return fmt.Errorf("entry %d of term %d follows entry %d of term %d", e.GetIndex(), e.GetTerm(), index, term)
@@ -150,18 +162,25 @@ func validateEntries(m *pb.Message) error {
 		if err := raftlog.CheckEntry(e, term); err != nil {
 			return err
 		}
-		index, term = e.GetIndex(), e.GetTerm()
-		data, kind, behindKeys := e.GetData(), raftlog.KindOf(e), mayHaveGaps
+		index = e.GetIndex()
+		term = e.GetTerm()
+
+		// Only a batch behind a keys frame may have fewer records than offsets.
+		data := e.GetData()
+		kind := raftlog.KindOf(e)
+		behindKeys := mayHaveGaps
 		mayHaveGaps = kind == seglog.KindKeys
 		if kind != seglog.KindBatch {
 			continue
 		}
+
 		h, ok := batch.ParseHeader(data)
 		switch {
 		case !ok || h.Size != len(data) || h.BaseOffset < 0 || h.LastOffsetDelta < 0 || uint64(h.Term) != term:
 			return fmt.Errorf("entry %d is neither a command nor a batch of its term", index)
 		case h.Count < 1 || h.Count-1 > h.LastOffsetDelta || h.HasGaps() && !behindKeys:
-			return fmt.Errorf("entry %d has %d records for the offsets %d to %d", index, h.Count, h.BaseOffset, h.LastOffset())
+			return fmt.Errorf("entry %d has %d records for the offsets %d to %d",
+				index, h.Count, h.BaseOffset, h.LastOffset())
 		case next >= 0 && h.BaseOffset != next:
 			return fmt.Errorf("entry %d has offset %d, but the previous batch ends at %d", index, h.BaseOffset, next)
 		}
@@ -193,12 +212,15 @@ func (c *Core) decodeSnapshot(s *pb.Snapshot) (snapshot.Snapshot, error) {
 	if err != nil {
 		return b, err
 	}
-	template, meta := c.pendingSnapshots.template, s.GetMetadata()
+
+	template := c.pendingSnapshots.template
+	meta := s.GetMetadata()
 	if b.Cluster != template.Cluster || b.Group != template.Group {
 		return b, fmt.Errorf("snapshot belongs to group %d of cluster %x", b.Group, b.Cluster)
 	}
 	if b.Index != seglog.Index(meta.GetIndex()) || uint64(b.Term) != meta.GetTerm() {
-		return b, fmt.Errorf("snapshot metadata (index %d, term %d) does not match its content (index %d, term %d)", meta.GetIndex(), meta.GetTerm(), b.Index, b.Term)
+		return b, fmt.Errorf("snapshot metadata (index %d, term %d) does not match its content (index %d, term %d)",
+			meta.GetIndex(), meta.GetTerm(), b.Index, b.Term)
 	}
 	return b, nil
 }
@@ -216,18 +238,26 @@ func (c *Core) checkCommitted(m *pb.Message) error {
 	if m.GetType() != pb.MsgApp || m.GetIndex() > committed || m.GetTerm() < uint64(c.term) || IsFilePart(m) {
 		return nil
 	}
-	index, term := m.GetIndex(), m.GetLogTerm()
+
+	// Logs that agree on an entry agree on all before it, so it is enough to compare the last
+	// committed entry that the message covers.
+	index := m.GetIndex()
+	term := m.GetLogTerm()
 	if overlap := min(uint64(len(m.GetEntries())), committed-index); overlap > 0 {
-		index, term = index+overlap, m.GetEntries()[overlap-1].GetTerm()
+		index = index + overlap
+		term = m.GetEntries()[overlap-1].GetTerm()
 	}
 	own := uint64(c.appliedTerm)
 	if index != uint64(c.applied) {
 		own, _ = c.log.Term(index) // 0 if the entry is deleted or unreadable
 	}
+
 	if own != term && own != 0 && term != 0 {
-		return fmt.Errorf("%w: entry %d has term %d here and %d on node %d; was a node restored from a copy? To keep the records here, "+
-			"stop that node and node %[5]d, restart this one, and give those two as --lost to `oncemq cluster recover`; "+
-			"to keep the leader's, give that node and this one", ErrContradicted, index, own, term, nodeOf(m.GetFrom()))
+		return fmt.Errorf("%w: entry %d has term %d here and %d on node %d; was a node restored from a copy? "+
+			"To keep the records here, stop that node and node %[5]d, restart this one, "+
+			"and give those two as --lost to `oncemq cluster recover`; "+
+			"to keep the leader's, give that node and this one",
+			ErrContradicted, index, own, term, nodeOf(m.GetFrom()))
 	}
 	return nil
 }
