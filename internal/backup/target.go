@@ -118,7 +118,8 @@ func (t *target) begin(ctx context.Context, random io.Reader, boot [16]byte) (di
 	return identity.Disk(), err
 }
 
-// commit moves the state file into place, after which a broker can start (invariant 4).
+// commit moves the state file into place, after which a broker can start. All data must be verified
+// and durable by then.
 func (t *target) commit() error {
 	_, err := t.state.SyncAll()
 	err, t.state = errors.Join(err, t.state.Close()), nil

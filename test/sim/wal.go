@@ -27,7 +27,7 @@ var walBugs = []replicaBug{
 		{"err = (&segment{file: file}).sync()", ""},
 	}, 100},
 	{"wal: frames follow one that found the disk full", raftlogDir + "wal_frame.go", []edit{
-		{"a.resumeAt, a.paused = a.ring.Next(), true", "a.paused = true"},
+		{"a.resumeAt = a.ring.Next()", ""},
 	}, 200},
 	{"wal: a frame is acknowledged before an earlier one is durable", raftlogDir + "wal_frame.go", acknowledgedOutOfOrder, 400},
 	{"wal: a frame hides that it overlaps", walDir + "frame.go", []edit{

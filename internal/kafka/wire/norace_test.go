@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// Invariant 3 holds with the current kmsg version.
+// With the current kmsg version, decoding allocates at most what Measure has returned.
 func TestDecodingStaysWithinMeasuredSize(t *testing.T) {
 	eachVersion(func(p Prefix) {
 		if p.Version%3 != 0 && p.Version != p.Key.api().flexible {

@@ -17,8 +17,9 @@ import (
 
 var errUnknownEntry = errors.New("unknown entry")
 
-// state follows a log without a replica (invariant 3). A replica could do the same at its next start, but
-// holds all the entries that it has yet to apply in memory, and these may be those of a whole partition.
+// state follows a log without a replica, and must reach exactly the state that a replica does. A
+// replica could do the same at its next start, but holds all the entries that it has yet to apply
+// in memory, and these may be those of a whole partition.
 type state struct {
 	sections.State
 	table *dedupe.Table

@@ -378,7 +378,7 @@ func (c *Core) takeReady() (ready raft.Ready, some bool, err error) {
 	err = c.storage.guard(func() error {
 		some = c.node.HasReady()
 		if some {
-			// In between, Raft gets the committed entries from memory and without their records.
+			// During Ready, Raft gets the committed entries from memory, without their records.
 			c.storage.beginReady()
 			ready = c.node.Ready()
 			c.storage.endReady()

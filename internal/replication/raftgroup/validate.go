@@ -244,7 +244,7 @@ func (c *Core) checkCommitted(m *pb.Message) error {
 	index := m.GetIndex()
 	term := m.GetLogTerm()
 	if overlap := min(uint64(len(m.GetEntries())), committed-index); overlap > 0 {
-		index = index + overlap
+		index += overlap
 		term = m.GetEntries()[overlap-1].GetTerm()
 	}
 	own := uint64(c.appliedTerm)

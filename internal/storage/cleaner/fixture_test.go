@@ -273,7 +273,8 @@ func (r *replica) read(start batch.Offset) (all []row) {
 	return slices.DeleteFunc(all, func(r row) bool { return r.offset < start })
 }
 
-// checkReached checks invariant 5.
+// checkReached checks that the records depend only on the log and the goal, however the passes were
+// cut.
 func (r *replica) checkReached(g Goal) {
 	r.t.Helper()
 	if got, want := r.read(g.Start), r.compacted(g); !slices.Equal(got, want) {
@@ -281,7 +282,8 @@ func (r *replica) checkReached(g Goal) {
 	}
 }
 
-// checkSafe checks invariants 1 to 4, which hold at any moment on the way to a goal.
+// checkSafe checks that only obsolete records below the target are gone, and no tombstone before
+// the older records of its key. That holds at any moment on the way to a goal.
 func (r *replica) checkSafe(g Goal) {
 	r.t.Helper()
 	cleanPoint := r.store.Manifest().CleanPoint

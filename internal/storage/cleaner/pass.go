@@ -65,8 +65,9 @@ func Due(m prefix.Manifest, goal Goal) bool {
 		slices.ContainsFunc(m.Files, func(f prefix.File) bool { return isExpired(f.OldestTombstone, goal.Floor, newest) })
 }
 
-// newestOffset returns the position of the record that invariant 3 protects. The prefix may be
-// ahead of the target, after a restart or a snapshot.
+// newestOffset returns the position of the newest record below the target, which stays so that
+// consumers reach the end of the log. The prefix may be ahead of the target, after a restart or a
+// snapshot.
 func newestOffset(m prefix.Manifest, goal Goal) batch.Offset {
 	return max(m.CleanPoint, goal.Target) - 1
 }

@@ -80,17 +80,22 @@ func (r *run) open() (*runFile, error) {
 // caller must call Close.
 func Open(keys *prefix.Keys, budget *Budget, o Options) *Index {
 	x := &Index{
-		keys: keys, budget: budget,
+		keys:         keys,
+		budget:       budget,
 		memtableRows: cmp.Or(o.MemtableRows, 1<<16),
 		runRows:      int64(cmp.Or(o.RunRows, 16<<20)),
 		tagMask:      fullTagMask << (16 - cmp.Or(o.TagBits, 16)),
 	}
 	invariant.Check(x.memtableRows <= memtableRowsMax, "memtable of %d rows", x.memtableRows)
+
 	held, end := keys.Hold()
 	for _, r := range held {
 		x.runs = append(x.runs, &run{Run: r})
 	}
-	x.added, x.end, x.sealedEnd = end, end, end
+	x.added = end
+	x.end = end
+	x.sealedEnd = end
+
 	x.sealed.Store(new([]*memtable))
 	x.planMerge()
 	return x
@@ -102,6 +107,7 @@ func (x *Index) Add(rows []Row) {
 	if x.closed.Load() {
 		return
 	}
+
 	rows = rows[sort.Search(len(rows), func(i int) bool { return rows[i].Offset >= x.added }):]
 	for len(rows) > 0 {
 		if x.active == nil {
@@ -109,17 +115,21 @@ func (x *Index) Add(rows []Row) {
 			x.budget.memtables.Add(1)
 		}
 		m := x.active
+
 		n := min(len(rows), x.memtableRows-len(m.rows))
 		if need := len(m.rows) + n; need > cap(m.rows) {
 			if x.lastFull {
+				// This memtable will probably fill too, so it is not grown in steps.
 				need = x.memtableRows
 			}
 			before := m.bytes()
 			m.grow(need)
 			x.budget.memtableBytes.Add(m.bytes() - before)
 		}
+
 		m.add(rows[:n])
-		rows, x.added = rows[n:], m.end()
+		rows = rows[n:]
+		x.added = m.end()
 		if len(m.rows) == x.memtableRows {
 			x.seal()
 		}
@@ -130,8 +140,10 @@ func (x *Index) Add(rows []Row) {
 func (x *Index) seal() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	x.sealedEnd = x.added
 	if x.active != nil {
+		// Find reads the list without the lock, so it is replaced and not changed.
 		sealed := append(slices.Clone(*x.sealed.Load()), x.active)
 		x.sealed.Store(&sealed)
 		x.lastFull = len(x.active.rows) == x.memtableRows
@@ -163,6 +175,7 @@ func (x *Index) FlushDue() bool {
 	x.mu.Lock()
 	due := x.sealedEnd > x.end
 	x.mu.Unlock()
+
 	if !due && x.overBudget() {
 		x.seal()
 		due = true
@@ -177,6 +190,7 @@ func (x *Index) overBudget() bool { return x.active != nil && x.budget.exceededB
 func (x *Index) Behind() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	rows := 0
 	for _, m := range x.unflushed() {
 		rows += len(m.rows)
@@ -197,8 +211,10 @@ func countBelow(tables []*memtable, end batch.Offset) (n int) {
 	return n
 }
 
-// dropFlushed drops the memtables that no lookup needs (invariant 2). The caller holds mu.
+// dropFlushed drops the memtables that no lookup needs. The caller holds mu.
 func (x *Index) dropFlushed() {
+	// A lookup that began before a flush may not have searched the new run, and needs the memtables
+	// instead.
 	end := x.end
 	if len(x.lookups) > 0 {
 		end = x.lookups[0].end
@@ -211,11 +227,13 @@ func (x *Index) dropSealed(n int) {
 	if n == 0 {
 		return
 	}
+
 	sealed := *x.sealed.Load()
 	for _, m := range sealed[:n] {
 		x.budget.memtableBytes.Add(-m.bytes())
 		x.budget.memtables.Add(-1)
 	}
+
 	rest := slices.Clone(sealed[n:])
 	x.sealed.Store(&rest)
 }

@@ -31,6 +31,8 @@ type hit struct {
 func (x *Index) NewLookup() *Lookup {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
+	// While the lookup is listed, the memtables above its end stay, even after their flush.
 	l := &Lookup{index: x, end: x.end}
 	x.lookups = append(x.lookups, l)
 	x.wantTags = true
@@ -42,6 +44,7 @@ func (l *Lookup) Close() {
 	x := l.index
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	if i := slices.Index(x.lookups, l); i >= 0 {
 		x.lookups = slices.Delete(x.lookups, i, i+1)
 		x.dropFlushed()
@@ -52,16 +55,21 @@ func (l *Lookup) Close() {
 // for which TryInMemory or Run has succeeded.
 func (l *Lookup) Find(i int, fp Fingerprint) (Row, bool) {
 	x := l.index
+
+	// The newest row counts, so the search goes from the active memtable back to the runs.
 	var row *Row
 	if x.active != nil {
 		row = x.active.find(&fp)
 	}
-	for sealed := *x.sealed.Load(); row == nil && len(sealed) > 0; sealed = sealed[:len(sealed)-1] {
-		row = sealed[len(sealed)-1].find(&fp)
+	sealed := *x.sealed.Load()
+	for n := len(sealed) - 1; row == nil && n >= 0; n-- {
+		row = sealed[n].find(&fp)
 	}
 	if row == nil && l.has(int32(i)) {
 		row = &Row{Fingerprint: fp, Offset: l.found[i].offset, Checksum: l.found[i].checksum}
 	}
+
+	// An expired row stays until a merge drops it.
 	if row == nil || row.Offset < x.floor {
 		return Row{}, false
 	}
@@ -74,7 +82,8 @@ func (l *Lookup) has(key int32) bool { return l.found != nil && l.found[key].ok 
 // for many fingerprints, the caller must use Run.
 func (l *Lookup) TryInMemory(fps []Fingerprint) bool {
 	x := l.index
-	var space [32]*tags
+	var space [32]*tags // saves an allocation for up to this many runs
+
 	x.mu.Lock()
 	runs := x.runs[countExpired(x.runs, x.floor):]
 	if x.closed.Load() || len(runs) > 0 && len(fps) > inMemoryKeysMax {
@@ -84,6 +93,8 @@ func (l *Lookup) TryInMemory(fps []Fingerprint) bool {
 	all := x.budget.use(space[:0], runs)
 	x.mu.Unlock()
 	defer releaseTags(all)
+
+	// Tags that are not in memory need the disk. So does a match, which only the row can confirm.
 	if slices.Contains(all, nil) {
 		return false
 	}
@@ -92,6 +103,7 @@ func (l *Lookup) TryInMemory(fps []Fingerprint) bool {
 			return false
 		}
 	}
+
 	x.budget.newKeys.Add(int64(len(fps)))
 	return true
 }
@@ -99,6 +111,8 @@ func (l *Lookup) TryInMemory(fps []Fingerprint) bool {
 // Run searches the runs for fps, which it does not retain. After an error Find must not be called.
 func (l *Lookup) Run(fps []Fingerprint) error {
 	x := l.index
+
+	// A merge may replace the runs meanwhile, but their files stay while they have readers.
 	x.mu.Lock()
 	runs := x.runs[countExpired(x.runs, x.floor):]
 	for _, r := range runs {
@@ -109,12 +123,14 @@ func (l *Lookup) Run(fps []Fingerprint) error {
 	defer x.stopReading(runs)
 	defer releaseTags(all)
 
+	// The newest run comes first, and a key keeps the first row that is found.
 	l.found = nil
 	s := search{Lookup: l, fps: fps}
 	var err error
 	for i := len(runs) - 1; i >= 0 && err == nil; i-- {
 		err = s.searchRun(runs[i], all[i])
 	}
+
 	switch {
 	case x.closed.Load():
 		return fs.ErrClosed
@@ -145,6 +161,7 @@ func (x *Index) stopReading(runs []*run) {
 	}
 	closed := x.closed.Load()
 	x.mu.Unlock()
+
 	if closed {
 		x.releaseRetired() // no merge will
 	}
@@ -163,17 +180,20 @@ type search struct {
 
 // searchRun looks for the keys that no newer run has. t is the run's tags, or nil.
 func (s *search) searchRun(r *run, t *tags) (err error) {
+	// Most keys are new and match no tag, so the file is usually not opened.
 	if t != nil {
 		s.candidates = t.match(s.candidates[:0], r.layout.Load(), s.fps)
 		if len(s.candidates) == 0 {
 			return nil
 		}
 	}
+
 	f, err := r.open()
 	if err != nil {
 		return err
 	}
 	defer f.close()
+
 	if t == nil {
 		if err := s.matchUncached(r, f); err != nil {
 			return err
@@ -182,7 +202,9 @@ func (s *search) searchRun(r *run, t *tags) (err error) {
 	return s.confirm(f)
 }
 
+// matchUncached finds the candidates in a run whose tags are not in memory.
 func (s *search) matchUncached(r *run, f *runFile) (err error) {
+	// If the budget admits them, all tags are loaded and stay for later lookups.
 	if budget := s.index.budget; budget.admit(&r.cache, int64(f.tagBytes()), len(s.fps)) {
 		defer budget.loaded(&r.cache)
 		t, err := loadTags(f, budget)
@@ -190,10 +212,13 @@ func (s *search) matchUncached(r *run, f *runFile) (err error) {
 			return err
 		}
 		defer t.release()
+
 		budget.cache(&r.cache, t)
 		s.candidates = t.match(s.candidates[:0], f.layout, s.fps)
 		return nil
 	}
+
+	// Otherwise only the keys' buckets are read. In sorted order, neighbors share their blocks.
 	if s.order == nil {
 		s.order = make([]int32, len(s.fps))
 		for i := range s.order {
@@ -207,12 +232,16 @@ func (s *search) matchUncached(r *run, f *runFile) (err error) {
 
 // confirm reads the rows of the candidates.
 func (s *search) confirm(f *runFile) error {
+	// In the order of the file, each block is read once.
 	slices.SortFunc(s.candidates, func(a, b candidate) int { return cmp.Compare(a.row, b.row) })
 	s.rows = window{file: f, data: s.rows.data[:0]}
+
 	for _, c := range s.candidates {
 		if s.has(c.key) {
 			continue
 		}
+
+		// A tag is only a part of the fingerprint, so it can match by chance.
 		row, err := s.rows.row(int(c.row))
 		if err != nil {
 			return err
@@ -221,6 +250,7 @@ func (s *search) confirm(f *runFile) error {
 			s.missed = append(s.missed, c.key)
 			continue
 		}
+
 		if s.found == nil {
 			s.found = make([]hit, len(s.fps))
 		}
@@ -231,13 +261,17 @@ func (s *search) confirm(f *runFile) error {
 	return nil
 }
 
+// count adds the new keys to the statistics, and those of them that cost a read.
 func (s *search) count() {
 	fresh := len(s.fps) - s.hits
+
+	// If tags were matched on disk, every key cost a read. Otherwise only the chance matches did.
 	read := fresh
 	if s.order == nil {
 		slices.Sort(s.missed)
 		read = len(slices.DeleteFunc(slices.Compact(s.missed), s.has))
 	}
+
 	s.index.budget.newKeys.Add(int64(fresh))
 	s.index.budget.newKeysRead.Add(int64(read))
 }

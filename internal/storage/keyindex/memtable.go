@@ -33,7 +33,8 @@ func (m *memtable) end() batch.Offset { return m.rows[len(m.rows)-1].Offset + 1 
 func (m *memtable) grow(n int) {
 	n = 1 << bits.Len(uint(max(n, memtableRowsMin)-1))
 	old := m.rows
-	m.rows, m.slots = make([]Row, 0, n), make([]uint32, 2*n)
+	m.rows = make([]Row, 0, n)
+	m.slots = make([]uint32, 2*n)
 	m.add(old)
 }
 
@@ -59,6 +60,8 @@ func (m *memtable) find(fp *Fingerprint) *Row {
 func (m *memtable) slot(fp *Fingerprint) (slot *uint32, check uint32) {
 	hash := fp.high() ^ fp.low()
 	check = uint32(hash>>32) &^ slotRowMask
+
+	// At least half of the slots are free, so the probing ends.
 	for i := uint32(hash); ; i++ {
 		slot = &m.slots[i&uint32(len(m.slots)-1)]
 		if *slot == 0 || *slot&^slotRowMask == check && m.rows[*slot&slotRowMask-1].Fingerprint == *fp {

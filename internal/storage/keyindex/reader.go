@@ -19,6 +19,7 @@ func openRun(run *prefix.Run, known *layout) (*runFile, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if known == nil {
 		header := make([]byte, headerSize)
 		if err = reader.ReadAt(header, 0); err == nil {
@@ -57,22 +58,28 @@ func (w *window) read(at int64, n int) ([]byte, error) {
 	return w.data[at-w.at:][:n], nil
 }
 
+// fill reads and verifies the blocks that hold n bytes of the body from position at on.
 func (w *window) fill(at int64, n int) error {
 	f := w.file
-	block, end := at/blockSize, (at+int64(n)+blockSize-1)/blockSize
+	block := at / blockSize
+	end := (at + int64(n) + blockSize - 1) / blockSize
 	position := headerSize + block*storedBlockSize
 	size := int(min(headerSize+end*storedBlockSize, f.fileBytes()) - position)
+
 	buf := slices.Grow(w.data[:0], size)[:size]
-	w.at, w.data = block*blockSize, buf[:0]
+	w.at = block * blockSize
+	w.data = buf[:0]
 	if err := f.reader.ReadAt(buf, position); err != nil {
 		return err
 	}
+
+	// In the file a CRC follows each block. The blocks are moved together in place.
 	for stored := range slices.Chunk(buf, storedBlockSize) {
 		content := stored[:len(stored)-4]
 		if f.blockCRC(block, content) != be.Uint32(stored[len(content):]) {
 			return f.corruptf(block*blockSize, "block checksum mismatch")
 		}
-		w.data = append(w.data, content...) // moves the block over the CRCs before it
+		w.data = append(w.data, content...)
 		block++
 	}
 	return nil
@@ -84,6 +91,7 @@ func (w *window) row(number int) (*encodedRow, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	row := (*encodedRow)(b)
 	if offset := row.offset(); offset < w.file.first || offset >= w.file.next {
 		return nil, w.file.corruptf(int64(number)*rowSize, "offset %d is outside the run", offset)
@@ -98,7 +106,10 @@ func (w *window) bucket(number int) (start, end int, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
-	if start, end = int(be.Uint32(b)), int(be.Uint32(b[4:])); start > end || end > w.file.rows {
+
+	start = int(be.Uint32(b))
+	end = int(be.Uint32(b[4:]))
+	if start > end || end > w.file.rows {
 		return 0, 0, w.file.corruptf(at, "invalid directory entry")
 	}
 	return start, end, nil

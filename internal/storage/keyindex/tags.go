@@ -25,8 +25,17 @@ func newTags(l *layout, budget *Budget) (*tags, error) {
 	if err != nil {
 		return nil, err
 	}
-	b, high := memory.Bytes, 4*(l.buckets+1)
-	t := &tags{memory: memory, directory: b[:high], high: b[high:][:l.rows], low: b[high+l.rows:], bytes: int64(len(b)), budget: budget}
+
+	b := memory.Bytes
+	high := 4 * (l.buckets + 1)
+	t := &tags{
+		memory:    memory,
+		directory: b[:high],
+		high:      b[high:][:l.rows],
+		low:       b[high+l.rows:],
+		bytes:     int64(len(b)),
+		budget:    budget,
+	}
 	t.references.Store(1)
 	if budget != nil {
 		budget.tagBytes.Add(t.bytes)
@@ -55,7 +64,10 @@ func (t *tags) release() {
 	if t == nil || t.references.Add(-1) > 0 {
 		return
 	}
-	t.directory, t.high, t.low = nil, nil, nil
+
+	t.directory = nil
+	t.high = nil
+	t.low = nil
 	t.memory.Free()
 	if t.budget != nil {
 		t.budget.tagBytes.Add(-t.bytes)
@@ -88,8 +100,11 @@ func (t *tags) read(f *runFile) error {
 		if err != nil {
 			return err
 		}
-		at, rest = at+int64(len(b)), rest[copy(rest, b):]
+		at += int64(len(b))
+		rest = rest[copy(rest, b):]
 	}
+
+	// match uses the directory's entries as bounds without checking them.
 	previous := uint32(0)
 	for at := 0; at < len(t.directory); at += 4 {
 		start := be.Uint32(t.directory[at:])
@@ -114,24 +129,32 @@ func (t *tags) match(dst []candidate, l *layout, fps []Fingerprint) []candidate 
 		for i := range chunk {
 			entries[i] = 4 * uint64(chunk[i].bucket(l.buckets))
 		}
+
+		// Eight bytes of the directory hold the first row of a bucket and that of the next one.
 		directory := t.directory
 		for i, at := range entries[:len(chunk)] {
 			entries[i] = be.Uint64(directory[at : at+8])
 		}
-		touched, highs := byte(0), t.high
+
+		// This pass only brings the start of each bucket into the CPU's cache.
+		touched := byte(0)
+		highs := t.high
 		for _, entry := range entries[:len(chunk)] {
 			touched += highs[min(int(entry>>32), len(highs)-1)]
 		}
 		runtime.KeepAlive(touched)
+
 		for i := range chunk {
 			high, low := l.tag(&chunk[i])
-			for row, end := int(entries[i]>>32), int(uint32(entries[i])); ; row++ {
+			end := int(uint32(entries[i]))
+			for row := int(entries[i] >> 32); ; row++ {
 				skip := bytes.IndexByte(highs[row:end], high)
 				if skip < 0 {
 					break
 				}
-				if row += skip; t.low[row] == low {
-					dst = append(dst, candidate{int32(base + i), int32(row)})
+				row += skip
+				if t.low[row] == low {
+					dst = append(dst, candidate{key: int32(base + i), row: int32(row)})
 				}
 			}
 		}
@@ -142,22 +165,32 @@ func (t *tags) match(dst []candidate, l *layout, fps []Fingerprint) []candidate 
 // matchOnDisk is like tags.match for the fingerprints that order names. In ascending order,
 // neighbors share the blocks that they read.
 func matchOnDisk(dst []candidate, f *runFile, fps []Fingerprint, order []int32) ([]candidate, error) {
-	directory, highs, lows := window{file: f}, window{file: f}, window{file: f}
+	directory := window{file: f}
+	highs := window{file: f}
+	lows := window{file: f}
+
 	for _, key := range order {
 		start, end, err := directory.bucket(fps[key].bucket(f.buckets))
 		if err != nil {
 			return nil, err
 		}
+
 		high, low := f.tag(&fps[key])
 		for row := start; row < end; row++ {
 			b, err := highs.read(f.highAt()+int64(row), 1)
-			if err == nil && b[0] == high {
-				if b, err = lows.read(f.lowAt()+int64(row), 1); err == nil && b[0] == low {
-					dst = append(dst, candidate{key, int32(row)})
-				}
-			}
 			if err != nil {
 				return nil, err
+			}
+			if b[0] != high {
+				continue
+			}
+
+			b, err = lows.read(f.lowAt()+int64(row), 1)
+			if err != nil {
+				return nil, err
+			}
+			if b[0] == low {
+				dst = append(dst, candidate{key: key, row: int32(row)})
 			}
 		}
 	}

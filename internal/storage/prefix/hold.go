@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 )
 
-// hold keeps files on disk until they are released (invariant 5). Each must be held already, or the
-// caller must have created it under changeMu.
+// hold keeps files on disk until they are released. Each must be held already, or the caller must
+// have created it under changeMu.
 func (s *Store) hold(files []File) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -18,8 +18,8 @@ func KeyRunFile(first, next batch.Offset, rows, bytes int64, sum [sha256.Size]by
 	return File{First: first, Next: next, Records: rows, Bytes: bytes, SHA256: sum, MaxTimestamp: -1, OldestTombstone: -1, keyRun: true}
 }
 
-// Keys changes the key runs of a store until the next install or cut (invariant 7). It is safe for
-// concurrent use, also beside a Pass.
+// Keys changes the key runs of a store until the next install or cut. It is safe for concurrent
+// use, also beside a Pass.
 type Keys struct {
 	store *Store
 	epoch int

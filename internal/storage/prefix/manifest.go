@@ -153,7 +153,8 @@ func (m Manifest) trimmed(start batch.Offset) Manifest {
 	return m
 }
 
-// validate checks invariant 1.
+// validate checks that the files and the key runs are each in offset order, do not overlap, and end
+// within the bounds of the manifest.
 func (m Manifest) validate() error {
 	if m.Start < 0 || m.CleanPoint < m.Start || m.Floor < 0 || m.KeysEnd < 0 {
 		return fmt.Errorf("invalid start %d, clean point %d, floor %d or end of keys %d", m.Start, m.CleanPoint, m.Floor, m.KeysEnd)

@@ -136,7 +136,7 @@ func (s *Store) currentEpoch() int {
 	return s.epoch
 }
 
-// supersede prevents each current Pass and Keys from publishing (invariant 7).
+// supersede prevents each current Pass and Keys from publishing.
 func (s *Store) supersede() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -247,8 +247,9 @@ func (s *Store) change(do func() error) error {
 	return err
 }
 
-// commit makes m the current manifest under the next generation (invariant 2). The caller holds
-// changeMu, and has held the new files since they became durable.
+// commit makes m the current manifest under the next generation. Readers see it only once it is
+// durable and that generation is recorded. The caller holds changeMu, and has held the new files
+// since they became durable.
 func (s *Store) commit(m Manifest) error {
 	m.Generation = s.written + 1
 	if err := s.writeManifest(ManifestName, m); err != nil {

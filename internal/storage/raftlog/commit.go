@@ -8,9 +8,11 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// This file keeps invariant 12. Raft takes its configuration from the entries that it knows to be
-// committed, and a restart forgets the commit index. Without these two rules a replica would return
-// to the membership of its snapshot: one that has grown from a single voter would elect itself.
+// The commit of a membership entry is recorded before any response, and at a start all membership
+// entries but the last count as committed. Raft takes its configuration from the entries that it
+// knows to be committed, and a restart forgets the commit index. Without these two rules a replica
+// would return to the membership of its snapshot: one that has grown from a single voter would
+// elect itself.
 
 // LastMembershipEntry returns the index of the last membership entry that followed LoadedSnapshot
 // when the log was opened, or 0.
@@ -45,7 +47,8 @@ func newCommitTracker(l *Log) commitTracker {
 	r := commitTracker{commit: l.CommitAtOpen()}
 	if len(l.membershipEntries) > 0 {
 		recorded, _ := l.cfg.State.Group(l.group)
-		r.unrecorded = slices.DeleteFunc(slices.Clone(l.membershipEntries), func(i seglog.Index) bool { return i <= recorded.Commit })
+		isRecorded := func(i seglog.Index) bool { return i <= recorded.Commit }
+		r.unrecorded = slices.DeleteFunc(slices.Clone(l.membershipEntries), isRecorded)
 	}
 	return r
 }
@@ -56,6 +59,7 @@ func (r *commitTracker) observe(m *pb.Message) {
 	if m.GetSnapshot() != nil {
 		r.unrecorded = nil
 	}
+
 	for i, e := range m.GetEntries() {
 		index := seglog.Index(e.GetIndex())
 		if i == 0 { // it may truncate the log
@@ -81,6 +85,7 @@ func (w *Writer) recordCommit() error {
 	if committed == 0 {
 		return nil
 	}
+
 	position, err := w.flushers.state.SetCommit(w.log.group, r.unrecorded[committed-1])
 	if err == nil {
 		err = w.flushers.state.Sync(position)

@@ -65,16 +65,23 @@ func toLog(e *pb.Entry) seglog.Entry {
 		entry.Kind = seglog.KindConfChangeV2
 		return entry
 	}
+
+	// To Raft, all other kinds are normal entries. Only their data tells them apart.
 	if len(entry.Data) == 0 {
 		entry.Kind = seglog.KindEmpty
 		return entry
 	}
 	if c, ok := DecodeCommand(entry.Data); ok {
-		entry.Kind, entry.Version, entry.Data = c.Kind, c.Version, c.Payload
+		entry.Kind = c.Kind
+		entry.Version = c.Version
+		entry.Data = c.Payload
 		return entry
 	}
-	invariant.Check(len(entry.Data) >= batch.HeaderSize && entry.Data[0] < 0x80, "entry is neither a command nor a batch")
-	entry.Kind, entry.Version = seglog.KindBatch, 0
+
+	isBatch := len(entry.Data) >= batch.HeaderSize && entry.Data[0] < 0x80
+	invariant.Check(isBatch, "entry is neither a command nor a batch")
+	entry.Kind = seglog.KindBatch
+	entry.Version = 0
 	return entry
 }
 
@@ -98,6 +105,7 @@ func CheckEntry(e *pb.Entry, previous uint64) error {
 	case !isCommand && len(data) > 0 && (len(data) < batch.HeaderSize || data[0] >= 0x80):
 		return errors.New("entry is neither a command nor a batch")
 	}
+
 	logged := toLog(e)
 	return logged.Check(batch.Term(previous))
 }
@@ -109,12 +117,15 @@ func fromLog(index seglog.Index, entry seglog.Entry) *pb.Entry {
 		Index: new(uint64(index)),
 		Term:  new(uint64(entry.Term)),
 	}
+
 	switch entry.Kind {
 	case seglog.KindEmpty:
 	case seglog.KindConfChange:
-		e.Type, e.Data = pb.EntryConfChange.Enum(), entry.Data
+		e.Type = pb.EntryConfChange.Enum()
+		e.Data = entry.Data
 	case seglog.KindConfChangeV2:
-		e.Type, e.Data = pb.EntryConfChangeV2.Enum(), entry.Data
+		e.Type = pb.EntryConfChangeV2.Enum()
+		e.Data = entry.Data
 	case seglog.KindBatch:
 		e.Data = entry.Data
 	default:
@@ -132,14 +143,20 @@ func stub(e *pb.Entry) *pb.Entry {
 	if e.GetType() != pb.EntryNormal || len(data) <= batch.HeaderSize || data[0] == commandTag {
 		return e
 	}
-	if h, _ := batch.ParseHeader(data); h.Control() { // only its record tells a commit from an abort
+
+	// Only a marker's record tells a commit from an abort.
+	if h, _ := batch.ParseHeader(data); h.Control() {
 		return &pb.Entry{Index: new(e.GetIndex()), Term: new(e.GetTerm()), Data: bytes.Clone(data)}
 	}
+
+	// One allocation holds the entry and all that it points to.
 	s := &struct {
 		pb.Entry
 		index, term uint64
 		header      [batch.HeaderSize]byte
 	}{index: e.GetIndex(), term: e.GetTerm(), header: [batch.HeaderSize]byte(data)}
-	s.Index, s.Term, s.Data = &s.index, &s.term, s.header[:]
+	s.Index = &s.index
+	s.Term = &s.term
+	s.Data = s.header[:]
 	return &s.Entry
 }

@@ -17,33 +17,46 @@ import (
 
 // execute implements job.
 func (w *Writer) execute(f *Flushers) {
+	// A new vote is synced together with those of other groups. The writer then returns to the
+	// queue for the rest of its flush.
 	if _, _, changed := w.newVote(); changed && !f.stepped {
 		w.skipFrame()
 		f.shareVoteSync(w)
-	} else if handedOff, err := w.flush(); !handedOff {
+		return
+	}
+
+	handedOff, err := w.flush()
+	if !handedOff {
 		f.finishFlush(w, err)
 	}
 }
 
-// flush executes w.flushing: the vote, then changes and entries in order, the sync, the commit of a
-// membership entry, and the responses (invariant 1). A message with none of these causes no sync,
-// since it is queued after the writes that it depends on.
+// flush executes w.flushing: it makes the vote and the entries durable, and only then delivers the
+// responses, after those of all earlier flushes.
 //
 // If handedOff is true, the caller no longer owns the writer. Either a WAL frame takes the place of
 // the sync and delivers the responses, or the flush waits for the frames of earlier ones. After
 // that wait, and after vfs.ErrDiskFull, flush resumes where it stopped.
 func (w *Writer) flush() (handedOff bool, err error) {
+	// The vote is durable before the entries are written. A log whose last term is above the
+	// recorded one has lost a vote, and does not open.
 	if _, _, changed := w.newVote(); changed {
 		if err := recordVotes(w.flushers.state, w); err != nil {
 			return false, err
 		}
 	}
-	w.gather()
+	w.unpackMessages()
+
+	// Earlier flushes may still be in WAL frames, and only a plain append may overlap them. A roll,
+	// truncation or install syncs the segment and may void their records, so it waits before it
+	// writes. So does a flush that is known to bypass the WAL. One that resumes after such a wait
+	// passes here too, and gets any error that was kept for it.
 	if len(w.changes) > 0 || w.wal.bypass {
 		if waits, err := w.awaitFrames(nil); waits || err != nil {
 			return waits, err
 		}
 	}
+
 	if err := w.renewBuffer(); err != nil {
 		return false, err
 	}
@@ -51,26 +64,41 @@ func (w *Writer) flush() (handedOff bool, err error) {
 	if err := w.write(); err != nil {
 		return false, vfs.WrapDiskFull(err)
 	}
+
+	// A small append ends here: its frame makes it durable and delivers the responses.
 	if w.joinFrame(before, true) {
 		return true, nil
 	}
+
+	// A plain append has skipped the wait above, and may only now have turned out not to join a
+	// frame. It waits here, because it must neither respond before the earlier flushes nor release
+	// the WAL while they are in it.
 	w.skipFrame()
 	if waits, err := w.awaitFrames(nil); waits || err != nil {
 		return waits, err
 	}
+
+	// The sync also covers the earlier flushes that no frame has made durable. A flush without
+	// entries otherwise needs none, since it was queued after the writes that it depends on.
 	switch {
 	case len(w.entries) > 0 || len(w.wal.logged) > 0:
 		err = w.syncSegment()
 	case w.wal.bypass:
+		// A checkpoint may be waiting for this segment.
 		err = w.leaveWAL()
 	}
-	if err == nil {
-		err = w.recordCommit()
+	if err != nil {
+		return false, err
 	}
-	if err == nil {
-		w.respond()
+
+	// The commit of a membership entry is recorded after the entry and before any response, so
+	// that a restart cannot return to an earlier membership.
+	if err := w.recordCommit(); err != nil {
+		return false, err
 	}
-	return false, err
+
+	w.respond()
+	return false, nil
 }
 
 // syncSegment syncs the segment and advances the recovery point. That much is done even after
@@ -80,6 +108,9 @@ func (w *Writer) syncSegment() error {
 	if err != nil && !errors.Is(err, vfs.ErrDiskFull) {
 		return err
 	}
+
+	// The recovery point is scheduled first, because a checkpoint writes the scheduled ones before
+	// it gives up the released records.
 	if err := w.advanceRecoveryPoint(); err != nil {
 		return err
 	}
@@ -105,7 +136,8 @@ func (w *Writer) endFlush() {
 	clear(w.responses)
 	w.flushing = w.flushing[:0]
 	w.flushingSince.Store(0)
-	w.gathered, w.wal.bypass = false, false
+	w.unpacked = false
+	w.wal.bypass = false
 }
 
 // rolled returns the first indexes of the existing segments that were started since the last call.
@@ -114,6 +146,7 @@ func (w *Writer) rolled() []seglog.Index {
 	if newest == w.segment {
 		return nil
 	}
+
 	var started []seglog.Index
 	for _, s := range w.log.segments.Segments() {
 		if s.First > w.segment {
@@ -128,6 +161,9 @@ func (w *Writer) rolled() []seglog.Index {
 // On a full disk the older one stays.
 func (w *Writer) advanceRecoveryPoint() error {
 	end := w.log.segments.End()
+
+	// A restart rewrites all that follows the recovery point, so a fast writer does not wait for
+	// the recorder.
 	if w.uncoveredBytes >= recoveryPointBytes {
 		_, err := w.flushers.state.SetRecoveryPoint(w.log.group, end)
 		if err == nil {
@@ -138,6 +174,7 @@ func (w *Writer) advanceRecoveryPoint() error {
 			return err
 		}
 	}
+
 	w.flushers.recorder.schedule(w.log.group, end)
 	return nil
 }
@@ -150,41 +187,52 @@ type change struct {
 	snap         *snapshot.Snapshot // snapshot that replaces the whole log, or nil
 }
 
-// gather collects the entries, changes and responses of w.flushing.
-func (w *Writer) gather() {
-	if w.gathered {
+// unpackMessages collects the entries, changes and responses of w.flushing.
+func (w *Writer) unpackMessages() {
+	// A flush that resumes keeps its progress.
+	if w.unpacked {
 		return
 	}
-	w.gathered = true
-	w.entries, w.changes, w.responses = w.entries[:0], w.changes[:0], w.responses[:0]
-	w.appended, w.size = 0, 0
+	w.unpacked = true
+
+	w.entries = w.entries[:0]
+	w.changes = w.changes[:0]
+	w.responses = w.responses[:0]
+	w.appended = 0
+	w.size = 0
+
 	next := w.log.segments.LastIndex() + 1
 	for _, m := range w.flushing {
-		if m == nil {
+		if m == nil { // Roll
 			w.changes = append(w.changes, change{after: len(w.entries)})
 			continue
 		}
+
 		if s := m.GetSnapshot(); s != nil {
 			snap := w.decodeSnapshot(s)
 			w.changes = append(w.changes, change{after: len(w.entries), snap: &snap})
 			next = snap.Index + 1
 		}
+
 		w.commits.observe(m)
-		next = w.gatherEntries(m.GetEntries(), next)
+		next = w.unpackEntries(m.GetEntries(), next)
 		w.responses = append(w.responses, m.GetResponses()...)
 	}
 	w.uncoveredBytes += w.size
 }
 
-// gatherEntries collects the entries of one message. next is the log's next index before them, and
+// unpackEntries collects the entries of one message. next is the log's next index before them, and
 // the result is the next index after them.
-func (w *Writer) gatherEntries(entries []*pb.Entry, next seglog.Index) seglog.Index {
+func (w *Writer) unpackEntries(entries []*pb.Entry, next seglog.Index) seglog.Index {
 	for i, e := range entries {
 		index := seglog.Index(e.GetIndex())
+
+		// Raft has no message for a truncation. It sends entries that overlap the log.
 		if i == 0 && index < next {
 			w.changes = append(w.changes, change{after: len(w.entries), truncateFrom: index})
 			next = index
 		}
+
 		invariant.Check(index == next, "group %d stores entry %d, expected %d", w.log.group, index, next)
 		next++
 		w.entries = append(w.entries, toLog(e))
@@ -196,7 +244,8 @@ func (w *Writer) gatherEntries(entries []*pb.Entry, next seglog.Index) seglog.In
 // decodeSnapshot decodes a Raft snapshot that the receiver has already verified.
 func (w *Writer) decodeSnapshot(s *pb.Snapshot) snapshot.Snapshot {
 	snap, err := snapshot.Decode("received snapshot", s.GetData(), w.log.Schema())
-	meta, identity := s.GetMetadata(), w.log.cfg.Identity
+	meta := s.GetMetadata()
+	identity := w.log.cfg.Identity
 	invariant.Check(err == nil, "snapshot of group %d was not verified: %v", w.log.group, err)
 	invariant.Check(snap.Cluster == identity.Cluster && snap.Group == identity.Group &&
 		uint64(snap.Index) == meta.GetIndex() && uint64(snap.Term) == meta.GetTerm(),
@@ -213,12 +262,15 @@ func (w *Writer) write() error {
 		if len(w.changes) > 0 {
 			end = w.changes[0].after
 		}
+
+		// A full disk may take only some of the entries, and the next attempt starts after those.
 		last := segments.LastIndex()
 		err := w.log.appendGated(w.entries[w.appended:end])
 		w.appended += int(segments.LastIndex() - last)
 		if err != nil || len(w.changes) == 0 {
 			return err
 		}
+
 		if err := w.apply(w.changes[0]); err != nil {
 			return err
 		}
@@ -228,14 +280,18 @@ func (w *Writer) write() error {
 
 // apply executes one change. After vfs.ErrDiskFull it resumes where it stopped.
 func (w *Writer) apply(c change) error {
+	// A WAL record can describe only an append, so this flush has to sync its segment.
 	w.wal.bypass = true
 	if c.snap == nil && c.truncateFrom == 0 {
 		return w.log.segments.Roll()
 	}
+
+	// A replay of the WAL would write the removed entries over those that replace them.
 	err := w.syncAndVoidWALRecords()
 	if err != nil {
 		return err
 	}
+
 	// Cancel before the intent: a recovery point written after it would name removed data.
 	w.flushers.recorder.cancel(w.log.group)
 	if c.snap != nil {
@@ -246,6 +302,7 @@ func (w *Writer) apply(c change) error {
 	if err != nil {
 		return fmt.Errorf("truncate log or install snapshot: %w", err)
 	}
+
 	// The sink may know segments that were removed, and an installed snapshot's segment needs no
 	// report.
 	w.segment = min(w.segment, w.log.segments.End().Segment)
@@ -266,6 +323,8 @@ func (l *Log) appendGated(entries []seglog.Entry) error {
 			bytes += int64(len(entries[i].Data))
 		}
 	}
+
+	// Only produced entries are gated: elections and deletions must work on a nearly full disk.
 	gate := l.cfg.Gate
 	if gate == nil || bytes == 0 {
 		err := l.segments.Append(entries)
@@ -274,11 +333,13 @@ func (l *Log) appendGated(entries []seglog.Entry) error {
 		}
 		return err
 	}
+
 	if !gate.BeginWrite(bytes) {
 		l.batchesParked.Store(true)
 		return cmp.Or(l.segments.DiscardFailedWrite(), errGateClosed)
 	}
 	defer gate.EndWrite(bytes)
+
 	err := vfs.WrapDiskFull(l.segments.Append(entries))
 	l.batchesParked.Store(errors.Is(err, vfs.ErrDiskFull))
 	return err
@@ -292,10 +353,12 @@ func (l *Log) BatchesParked() bool { return l.batchesParked.Load() }
 // The commit index needs a record only at membership entries (commit.go): a single voter commits
 // its whole log again, and otherwise the leader resends it.
 func (w *Writer) newVote() (term, vote uint64, changed bool) {
-	term, vote = w.term, w.vote
+	term = w.term
+	vote = w.vote
 	for _, m := range w.flushing {
 		if m.GetTerm() != 0 {
-			term, vote = m.GetTerm(), m.GetVote()
+			term = m.GetTerm()
+			vote = m.GetVote()
 		}
 	}
 	return term, vote, term != w.term || vote != w.vote
@@ -319,15 +382,19 @@ func (w *Writer) onlyVotes() bool {
 func (f *Flushers) shareVoteSync(w *Writer) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
+	// If another flusher is recording votes, its next round includes this one.
 	f.voting = append(f.voting, w)
 	m := &f.meter
 	if m.votingSince.Load() != 0 {
 		return
 	}
+
 	for len(f.voting) > 0 {
 		writers := f.voting
 		f.voting = nil
 		m.votingSince.Store(m.now.Load())
+
 		f.mu.Unlock()
 		err := recordVotes(f.state, writers...)
 		if err != nil {
@@ -336,6 +403,8 @@ func (f *Flushers) shareVoteSync(w *Writer) {
 			}
 		}
 		f.mu.Lock()
+
+		// The writers have had their turn in the queue, so they continue at its front.
 		if err == nil {
 			m.record(m.since(&m.votingSince))
 			voted := make([]job, len(writers))
@@ -363,9 +432,11 @@ func recordVotes(state *statefile.File, writers ...*Writer) error {
 		}
 		end = position
 	}
+
 	if err := state.Sync(end); err != nil {
 		return err
 	}
+
 	for _, w := range writers {
 		w.term, w.vote, _ = w.newVote()
 	}

@@ -81,8 +81,9 @@ type job interface{ execute(*Flushers) }
 func NewFlushers(n int, state *statefile.File, events Events) *Flushers {
 	f := &Flushers{state: state, events: events, stepped: n == 0}
 	f.work.L = &f.mu
-	f.meter.now.Store(1)
+	f.meter.now.Store(1) // a time of 0 means none
 	f.recorder.init(state, events.Fatal)
+
 	if !f.stepped {
 		f.recorder.done.Go(f.recorder.run)
 	}
@@ -146,6 +147,7 @@ func (f *Flushers) Close() {
 	f.requestAllSyncs()
 	f.work.Broadcast()
 	f.mu.Unlock()
+
 	if f.stepped {
 		for f.Step() {
 		}
@@ -154,6 +156,8 @@ func (f *Flushers) Close() {
 		f.done.Wait()
 		f.recorder.stop()
 	}
+
+	// The WAL can end only now that the segments are synced and their recovery points written.
 	f.closeWAL()
 	f.state.EndRun()
 }
@@ -195,6 +199,7 @@ func (f *Flushers) run() {
 func (f *Flushers) next() job {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	for len(f.urgent)+len(f.waiting) == 0 {
 		if f.closed {
 			return nil
@@ -213,12 +218,17 @@ func (f *Flushers) take() job {
 	if len(*queue) == 0 {
 		return nil
 	}
+
 	j := (*queue)[0]
 	(*queue)[0] = nil
 	*queue = (*queue)[1:]
+
 	if w, ok := j.(*Writer); ok {
-		if len(w.flushing) == 0 { // otherwise it resumes a flush that was parked, has voted or has waited for frames
-			w.flushing, w.pending, w.gathered = w.pending, w.flushing, false
+		// A flush that was parked, has voted or has waited for frames resumes with its own
+		// messages. A new flush takes all that are pending.
+		if len(w.flushing) == 0 {
+			w.flushing, w.pending = w.pending, w.flushing
+			w.unpacked = false
 		}
 		w.flushingSince.CompareAndSwap(0, f.meter.now.Load())
 		w.wal.bypass = w.wal.bypass || w.wal.syncDue
@@ -231,8 +241,10 @@ func (f *Flushers) schedule(w *Writer) {
 	if w.closing || f.closed {
 		f.requestSync(w)
 	}
+
 	switch u := &w.wal; {
 	case u.inFrames > 0 && !w.mayOverlap():
+		// leaveFrame schedules the writer again.
 		w.setState(writerLogged)
 	case len(w.pending)+len(w.flushing)+len(u.logged) > 0 || u.syncDue:
 		f.enqueue(w)
@@ -246,28 +258,39 @@ func (f *Flushers) schedule(w *Writer) {
 func (f *Flushers) finishFlush(w *Writer, err error) {
 	if err != nil {
 		w.skipFrame()
-		cause, waits := err, false
+
+		// Earlier flushes must leave their frames before the writer parks or fails. If they have
+		// not, the flush resumes later and meets its error again.
+		cause := err
+		var waits bool
 		if waits, err = w.awaitFrames(cause); waits {
 			if isFatal(cause) { // the frames may hang
 				f.events.Fatal(fmt.Errorf("flush group %d: %w", w.log.group, cause))
 			}
 			return
 		}
+
+		// No checkpoint may have to wait for a writer that is parked or has failed.
 		w.wal.bypass = true
 		err = fmt.Errorf("flush group %d: %w", w.log.group, cmp.Or(w.leaveWAL(), err))
 	}
+
+	// The callbacks are deferred, so that they run without the lock.
 	f.mu.Lock()
 	switch full := errors.Is(err, vfs.ErrDiskFull); {
 	case err == nil:
-		f.measureFlush(w, f.meter.since(&w.flushingSince), len(w.wal.logged) > 0 || slices.ContainsFunc(w.flushing, changesLog))
+		synced := len(w.wal.logged) > 0 || slices.ContainsFunc(w.flushing, changesLog)
+		f.measureFlush(w, f.meter.since(&w.flushingSince), synced)
 		w.wal.logged = nil
 		w.endFlush()
 		f.schedule(w)
+
 	case full && !w.closing && !f.closed:
+		// The writer is parked first, so that a Retry from the callback finds it.
 		f.parked = append(f.parked, w)
 		w.setState(writerParked)
-		// after parking, so that a Retry from the callback finds the writer
 		defer f.events.Full(err)
+
 	default:
 		w.setState(writerFailed)
 		if isFatal(err) {
@@ -283,6 +306,7 @@ func (f *Flushers) enqueue(w *Writer) {
 	w.setState(writerQueued)
 	w.waitingSince.CompareAndSwap(0, f.meter.now.Load())
 	f.expectFlush(w)
+
 	if w.onlyVotes() {
 		f.urgent = append(f.urgent, w)
 	} else {

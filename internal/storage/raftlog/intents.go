@@ -43,7 +43,9 @@ func (l *Log) truncateWithIntent(from seglog.Index) error {
 	state, _ := l.cfg.State.Group(l.group)
 	newest := l.snapshots.newest()
 	invariant.Check(from > newest && from > state.Commit,
-		"truncation of group %d from entry %d conflicts with snapshot index %d or recorded commit index %d", l.group, from, newest, state.Commit)
+		"truncation of group %d from entry %d conflicts with snapshot index %d or recorded commit index %d",
+		l.group, from, newest, state.Commit)
+
 	err := l.cfg.State.Begin(statefile.Intent{Kind: statefile.IntentTruncate, Index: from}, l.group)
 	if err != nil {
 		return err
@@ -73,6 +75,7 @@ func (l *Log) finishTruncate() error {
 	if err := l.executeTruncate(l.truncateFrom); err != nil {
 		return err
 	}
+
 	l.truncateRing(max(l.truncateFrom, l.ringBase+1))
 	l.truncateFrom = 0
 	return nil
@@ -88,22 +91,22 @@ func receivedPath(dir string, index seglog.Index) string {
 
 // install durably replaces the log with an empty one after snapshot b, and the prefix with that of
 // b, whose files must be here. The caller owns the log's writes and has canceled any scheduled
-// recovery point.
-//
-// It first writes b and its manifest under names that startup ignores, leaving the old log intact.
-// Once the intent is durable b is authoritative, and OpenGroup finishes the work after a crash.
-// After vfs.ErrDiskFull, repeat the call before any other write: it reuses the stored b, or writes
-// it again if it is missing or corrupt.
+// recovery point. After vfs.ErrDiskFull, repeat the call before any other write.
 func (l *Log) install(b snapshot.Snapshot) error {
+	// AddSnapshot and DropBefore wait, and then find nothing to change.
 	if err := l.snapshots.lockFiles(); err != nil {
-		// AddSnapshot and DropBefore wait, and then find nothing to change
 		return err
 	}
 	defer l.snapshots.filesMu.Unlock()
+
+	// The manifest and the snapshot first get names that a start ignores, which leaves the old log
+	// intact.
 	if err := l.stagePrefix(b); err != nil {
 		return err
 	}
 	b.Manifest = nil
+
+	// A repeated call reuses the stored snapshot, unless that is missing or corrupt.
 	intent := statefile.Intent{Kind: statefile.IntentInstall, Index: b.Index, Term: uint64(b.Term)}
 	active, pending := l.cfg.State.Pending(l.group)
 	resuming := pending && active == intent
@@ -117,6 +120,9 @@ func (l *Log) install(b snapshot.Snapshot) error {
 			return fmt.Errorf("write received snapshot: %w", err)
 		}
 	}
+
+	// Once the intent is durable, b is the group's state, and OpenGroup finishes the work after a
+	// crash.
 	if err := l.cfg.State.Begin(intent, l.group); err != nil {
 		return err
 	}
@@ -127,7 +133,8 @@ func (l *Log) install(b snapshot.Snapshot) error {
 	if err := l.segments.Reset(b.Index+1, b.Term, b.NextOffset); err != nil {
 		return err
 	}
-	// Last, so that no pass that has read the old log can publish.
+
+	// The prefix comes last, so that no pass that has read the old log can publish.
 	if err := l.installing.Promote(); err != nil {
 		return err
 	}
@@ -145,12 +152,14 @@ func executeInstall(cfg Config, index seglog.Index) error {
 	if err != nil {
 		return err
 	}
+
 	if err := promoteReceived(cfg, index); err != nil {
 		return err
 	}
 	if err := prefix.PromoteReceived(cfg.prefix()); err != nil {
 		return err
 	}
+
 	if err := seglog.Erase(cfg.segments()); err != nil {
 		return err
 	}
@@ -161,6 +170,7 @@ func executeInstall(cfg Config, index seglog.Index) error {
 	if err := segments.Close(); err != nil {
 		return err
 	}
+
 	return cfg.State.Finish(cfg.Identity.Group, seglog.RecoveryPoint{})
 }
 
@@ -171,7 +181,8 @@ func readReceived(cfg Config, index seglog.Index) (snapshot.Snapshot, error) {
 		snap, err = readGroupSnapshot(cfg, index)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		err = &snapshot.CorruptionError{Path: snapshot.Path(cfg.Dir, index), Detail: "missing while its install is pending"}
+		path := snapshot.Path(cfg.Dir, index)
+		err = &snapshot.CorruptionError{Path: path, Detail: "missing while its install is pending"}
 	}
 	return snap, err
 }
@@ -203,6 +214,7 @@ func promoteReceived(cfg Config, index seglog.Index) error {
 	if err := syncDir(cfg); err != nil {
 		return err
 	}
+
 	others, err := snapshot.List(cfg.FS, cfg.Dir)
 	if err != nil {
 		return err

@@ -52,7 +52,11 @@ type Config struct {
 
 func (c Config) segments() seglog.Config {
 	return seglog.Config{
-		FS: c.segmentFS(), Dir: c.Dir, Identity: c.Identity, SegmentBytes: c.SegmentBytes, SegmentEntries: c.SegmentEntries,
+		FS:             c.segmentFS(),
+		Dir:            c.Dir,
+		Identity:       c.Identity,
+		SegmentBytes:   c.SegmentBytes,
+		SegmentEntries: c.SegmentEntries,
 	}
 }
 
@@ -111,8 +115,8 @@ func (l *Log) InitialState() (*pb.HardState, *pb.ConfState, error) {
 	return l.hard, l.snap.Members.ConfState(), nil
 }
 
-// BeginReady and EndReady bracket a call of RawNode.Ready. In between, Entries returns stubs
-// (invariant 4).
+// BeginReady and EndReady bracket a call of RawNode.Ready. In between, Entries returns stubs from
+// memory, so that applying entries never reads the disk.
 func (l *Log) BeginReady() { l.inReady = true }
 
 // EndReady ends the section that BeginReady started.
@@ -127,6 +131,7 @@ func (l *Log) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	if hi > uint64(l.segments.LastIndex())+1 {
 		return nil, raft.ErrUnavailable
 	}
+
 	if l.inReady {
 		return l.stubs(lo, hi, maxSize), nil
 	}
@@ -143,9 +148,11 @@ func (l *Log) entriesUpToSize(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 		if err != nil {
 			return nil, l.readError("read entry", lo, err)
 		}
+
 		for _, entry := range run {
 			e := fromLog(seglog.Index(lo), entry)
-			if size += uint64(proto.Size(e)); len(entries) > 0 && size > maxSize {
+			size += uint64(proto.Size(e))
+			if len(entries) > 0 && size > maxSize {
 				return entries, nil
 			}
 			entries = append(entries, e)
@@ -159,6 +166,7 @@ func (l *Log) stubs(lo, hi, maxSize uint64) []*pb.Entry {
 	first := uint64(l.ringBase) + 1
 	invariant.Check(lo >= first && hi-first <= uint64(len(l.ring)), "entries outside the ring requested during Ready")
 	in := l.ring[lo-first : hi-first]
+
 	var size uint64
 	for n, e := range in {
 		size += uint64(proto.Size(e))
@@ -167,6 +175,8 @@ func (l *Log) stubs(lo, hi, maxSize uint64) []*pb.Entry {
 			break
 		}
 	}
+
+	// Applied and truncateRing clear the ring's elements, so Raft gets a copy.
 	return slices.Clone(in)
 }
 
@@ -194,25 +204,35 @@ func (l *Log) LastIndex() (uint64, error) { return uint64(l.segments.LastIndex()
 func (l *Log) FirstIndex() (uint64, error) { return uint64(l.snapshots.oldest()) + 1, nil }
 
 // Staged adds the entries of a MsgStorageAppend to the ring, from which they are applied. Call it
-// before Writer.Submit. Entries that overlap the ring truncate it, and must not replace applied
-// ones. Entries that start beyond its end follow the snapshot in their message.
+// before Writer.Submit. They must not replace applied entries.
 func (l *Log) Staged(entries []*pb.Entry) {
 	if len(entries) == 0 {
 		return
 	}
-	switch first, next := seglog.Index(entries[0].GetIndex()), l.ringBase+seglog.Index(len(l.ring))+1; {
+
+	first := seglog.Index(entries[0].GetIndex())
+	switch next := l.ringNext(); {
 	case first < next:
-		invariant.Check(first > l.ringBase, "group %d would overwrite entry %d, but %d is applied", l.group, first, l.ringBase)
+		// A new leader's entries replace the end of the log.
+		invariant.Check(first > l.ringBase,
+			"group %d would overwrite entry %d, but %d is applied", l.group, first, l.ringBase)
 		l.truncateRing(first)
 	case first > next:
-		l.ring, l.ringBase = nil, first-1
+		// The entries follow the snapshot in their message.
+		l.ring = nil
+		l.ringBase = first - 1
 	}
+
 	for _, e := range entries {
-		next := l.ringBase + seglog.Index(len(l.ring)) + 1
-		invariant.Check(seglog.Index(e.GetIndex()) == next, "group %d stages entry %d, expected %d", l.group, e.GetIndex(), next)
+		next := l.ringNext()
+		invariant.Check(seglog.Index(e.GetIndex()) == next,
+			"group %d stages entry %d, expected %d", l.group, e.GetIndex(), next)
 		l.ring = append(l.ring, stub(e))
 	}
 }
+
+// ringNext returns the index after the last entry in the ring.
+func (l *Log) ringNext() seglog.Index { return l.ringBase + seglog.Index(len(l.ring)) + 1 }
 
 // truncateRing removes the entries from index from on, which must be above ringBase.
 func (l *Log) truncateRing(from seglog.Index) {
@@ -225,31 +245,36 @@ func (l *Log) truncateRing(from seglog.Index) {
 // beginRestore empties the ring for a snapshot at index, and stages the entries that follow it in
 // the same message.
 func (l *Log) beginRestore(index seglog.Index, entries []*pb.Entry) {
-	invariant.Check(index > l.applied, "group %d received a snapshot at entry %d, but %d is applied", l.group, index, l.applied)
-	l.ring, l.ringBase = nil, index
+	invariant.Check(index > l.applied,
+		"group %d received a snapshot at entry %d, but %d is applied", l.group, index, l.applied)
+	l.ring = nil
+	l.ringBase = index
 	l.Staged(entries)
 }
 
 // Restored records that the writer has durably installed snapshot b, which is now the group's state
 // and its LoadedSnapshot. Entries staged after it stay in the ring.
 func (l *Log) Restored(b snapshot.Snapshot) {
-	invariant.Check(b.Index > l.applied && b.Index <= l.ringBase, "group %d restored at entry %d, but %d is applied and %d is being installed",
+	invariant.Check(b.Index > l.applied && b.Index <= l.ringBase,
+		"group %d restored at entry %d, but %d is applied and %d is being installed",
 		l.group, b.Index, l.applied, l.ringBase)
-	l.snap, l.applied = b, b.Index
+	l.snap = b
+	l.applied = b.Index
 }
 
 // Applied removes the entries up to and including index from the ring.
 func (l *Log) Applied(index seglog.Index) {
-	invariant.Check(index >= l.applied && index <= l.ringBase+seglog.Index(len(l.ring)), "applied index is outside the ring")
+	invariant.Check(index >= l.applied && index < l.ringNext(), "applied index is outside the ring")
 	l.applied = index
 	if index <= l.ringBase { // a later snapshot is being installed
 		return
 	}
+
 	n := int(index - l.ringBase)
 	clear(l.ring[:n])
 	l.ring = l.ring[n:]
 	if len(l.ring) == 0 {
-		l.ring = nil
+		l.ring = nil // an idle group keeps no array
 	}
 	l.ringBase = index
 }
@@ -287,6 +312,7 @@ func (l *Log) ReadEntries(lo, hi seglog.Index, maxBytes int) ([]*pb.Entry, error
 	if err != nil {
 		return nil, l.readError("read entry", uint64(lo), err)
 	}
+
 	entries := make([]*pb.Entry, len(run))
 	for i, entry := range run {
 		entries[i] = fromLog(lo+seglog.Index(i), entry)
@@ -309,6 +335,9 @@ func (l *Log) KnownTermRun(i seglog.Index) (_ TermRun, ok bool) {
 		term, err := l.segments.Term(i)
 		return TermRun{i, i, term}, err == nil
 	}
+
+	// A segment's header has the term of the entry before it. Terms never decrease, so two headers
+	// with the same term prove it for all entries in between.
 	end := segments[k]
 	run := TermRun{end.First - 1, end.First - 1, end.PreviousTerm}
 	if k > 0 && segments[k-1].PreviousTerm == run.Term {
@@ -324,15 +353,19 @@ func (l *Log) ReadTermRun(i seglog.Index) (TermRun, error) {
 	if err != nil {
 		return TermRun{}, err
 	}
+
 	differs := func(other seglog.Index) bool {
 		t, err := l.Term(uint64(other))
 		return err != nil || t != term
 	}
+
 	run := TermRun{i, i, batch.Term(term)}
 	for _, s := range l.segments.Segments() {
 		if end := s.First + seglog.Index(s.Entries); s.First <= i && i < end {
-			run.First -= seglog.Index(sort.Search(int(i-s.First), func(n int) bool { return differs(i - 1 - seglog.Index(n)) }))
-			run.Last += seglog.Index(sort.Search(int(end-1-i), func(n int) bool { return differs(i + 1 + seglog.Index(n)) }))
+			before := sort.Search(int(i-s.First), func(n int) bool { return differs(i - 1 - seglog.Index(n)) })
+			after := sort.Search(int(end-1-i), func(n int) bool { return differs(i + 1 + seglog.Index(n)) })
+			run.First -= seglog.Index(before)
+			run.Last += seglog.Index(after)
 		}
 	}
 	return run, nil

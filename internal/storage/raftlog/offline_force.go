@@ -116,7 +116,8 @@ func soleVoterEntries(cfg Config, term batch.Term) ([]seglog.Entry, error) {
 			enter.Changes = append(enter.Changes, single(pb.ConfChangeRemoveNode, id))
 		}
 	}
-	// The last entry changes nothing, but makes the others count as committed (invariant 12).
+	// The last entry changes nothing. It is there because a start takes all membership entries but
+	// the last for committed.
 	changes := []*pb.ConfChangeV2{enter, {}, {Changes: promote}}
 	if len(members.Outgoing) > 0 {
 		changes = slices.Insert(changes, 0, &pb.ConfChangeV2{})

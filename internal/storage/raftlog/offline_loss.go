@@ -14,8 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// This file is the one procedure by which a partition gives up records (invariant 19).
-// DiscardCorrupt plans it for a corrupt log, and Settle for one whose entries stay.
+// This file is the one procedure by which a partition gives up records. DiscardCorrupt plans it for
+// a corrupt log, and Settle for one whose entries stay.
 
 // Loss describes the records that a partition gives up. Records below the log start were already
 // deleted and do not count.

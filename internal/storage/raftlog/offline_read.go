@@ -142,7 +142,7 @@ func ReadCommitted(cfg Config, visit func(seglog.Entry) error) (snapshot.Snapsho
 }
 
 // ReadCommittedMembers returns the membership after the entries of ReadCommitted, which is the one
-// with which the replica starts (invariant 12).
+// with which the replica starts.
 func ReadCommittedMembers(cfg Config) (snapshot.Members, error) {
 	var changes memberChanges
 	snap, err := ReadCommitted(cfg, changes.add)

@@ -20,7 +20,7 @@ import (
 // them.
 func PreviewWAL(s *statefile.File) (ReplayReport, error) {
 	r := newReplay(s, nil)
-	corruption, err := r.gatherValid()
+	corruption, err := r.addValidRecords()
 	if err != nil {
 		return ReplayReport{}, err
 	}
@@ -53,14 +53,14 @@ func (c Config) segmentFS() vfs.FS {
 	return seglog.Overlay(c.FS, c.State.Previewed(c.Identity.Group))
 }
 
-// gatherValid gathers the records of all valid frames, also of those after a lost one.
-func (r *replay) gatherValid() (*wal.CorruptionError, error) {
+// addValidRecords gathers the records of all valid frames, also of those after a lost one.
+func (r *replay) addValidRecords() (*wal.CorruptionError, error) {
 	contents, err := r.scan()
 	if err != nil {
 		return nil, err
 	}
 	err = contents.Visit(func(frame wal.Sequence, record *wal.Record) error {
-		r.gather(frame, record)
+		r.addRecord(frame, record)
 		return nil
 	})
 	if corruption, ok := errors.AsType[*wal.CorruptionError](err); ok {
@@ -114,7 +114,7 @@ func checkEndKnown(cfg Config) error {
 func DiscardWAL(s *statefile.File, groupDir func(seglog.GroupID) string, opens func(seglog.GroupID) bool, repair func() error) error {
 	invariant.Check(s.WALLayout().Valid(), "data directory %s has no WAL to discard", s.Dir())
 	r := newReplay(s, groupDir)
-	_, err := r.gatherValid()
+	_, err := r.addValidRecords()
 	if err == nil {
 		err = r.restore()
 	}
@@ -128,7 +128,8 @@ func DiscardWAL(s *statefile.File, groupDir func(seglog.GroupID) string, opens f
 				points[g] = end
 			}
 		}
-		err = s.BeginWALDiscard(points) // the logs are about to change (invariant 14)
+		// The logs are about to change, and no replay may write old records over them.
+		err = s.BeginWALDiscard(points)
 	}
 	if err == nil {
 		err = repair()

@@ -55,15 +55,21 @@ func (l *Log) open() (Report, error) {
 	recorded, exists := l.cfg.State.Group(l.group)
 	invariant.Check(exists && recorded.Live, "group %d is opened but has no replica on this node", l.group)
 	l.cfg.State.CheckReplayed()
+
+	// The log must not act on a vote or an intent that a crash would undo.
 	if err := l.cfg.State.SyncInterrupted(l.group); err != nil {
 		return Report{}, err
 	}
+
+	// Only an operator may give up records, so a start does not finish or accept a loss.
 	if unfinished, err := readLossFile(l.cfg); unfinished != nil || err != nil {
 		return Report{}, cmp.Or(err, errLossUnfinished(l.cfg))
 	}
 	if err := checkEndKnown(l.cfg); err != nil {
 		return Report{}, err
 	}
+
+	// The files need not agree with each other until an interrupted change is complete.
 	if err := l.resumeIntent(); err != nil {
 		return Report{}, err
 	}
@@ -76,6 +82,7 @@ func (l *Log) load() (Report, error) {
 		return Report{}, err
 	}
 	recorded, _ := l.cfg.State.Group(l.group)
+
 	found, err := findSnapshots(l.cfg)
 	report := Report{CorruptSnapshots: found.bad}
 	if err != nil {
@@ -84,8 +91,14 @@ func (l *Log) load() (Report, error) {
 	if l.prefix, err = prefix.Open(l.cfg.prefix(), found.names); err != nil {
 		return report, err
 	}
-	l.snap, l.snapshots.indexes = found.newest, found.indexes
-	l.applied, l.ringBase, l.logStart = l.snap.Index, l.snap.Index, l.snap.LogStart
+
+	// The state machine starts at the snapshot. The scan verifies the entries after it, and puts
+	// them into the ring, from which they are applied.
+	l.snap = found.newest
+	l.snapshots.indexes = found.indexes
+	l.applied = l.snap.Index
+	l.ringBase = l.snap.Index
+	l.logStart = l.snap.LogStart
 	l.segments, report.Report, err = seglog.Open(l.cfg.segments(), seglog.OpenOptions{
 		RecoveryPoint: recorded.RecoveryPoint,
 		SameBoot:      l.cfg.SameBoot,
@@ -98,6 +111,8 @@ func (l *Log) load() (Report, error) {
 		}
 		return report, err
 	}
+
+	// Unlike the other intents, a truncation needs the open segments.
 	if err := l.finishTruncate(); err != nil {
 		return report, err
 	}
@@ -107,11 +122,20 @@ func (l *Log) load() (Report, error) {
 	if err := l.restoreInitialSnapshot(found); err != nil {
 		return report, err
 	}
+
+	// The log is valid, so what a crash has left behind is no longer needed.
 	first := l.segments.FirstIndex()
 	l.snapshots.remove(func(index seglog.Index) bool { return index < first-1 })
-	if err := errors.Join(removeOldSnapshots(l.cfg, first), removeReceived(l.cfg), l.prefix.Recover(), l.cfg.State.RemoveKept(l.group)); err != nil {
+	err = errors.Join(
+		removeOldSnapshots(l.cfg, first),
+		removeReceived(l.cfg),
+		l.prefix.Recover(),
+		l.cfg.State.RemoveKept(l.group),
+	)
+	if err != nil {
 		return report, err
 	}
+
 	l.hard = &pb.HardState{
 		Term:   new(recorded.Term),
 		Vote:   new(recorded.Vote),
@@ -124,12 +148,16 @@ func (l *Log) load() (Report, error) {
 // corrupt or missing. Unlike a later one, no replay would rebuild it.
 func (l *Log) restoreInitialSnapshot(found foundSnapshots) error {
 	initial := l.cfg.InitialSnapshot
-	if initial == nil || !initial.MatchesSegment(l.segments.Segments()[0]) || l.snap.Index == initial.Index && !found.fromInitial {
+	if initial == nil || !initial.MatchesSegment(l.segments.Segments()[0]) {
+		return nil
+	}
+	if l.snap.Index == initial.Index && !found.fromInitial { // it has just been read
 		return nil
 	}
 	if _, err := readGroupSnapshot(l.cfg, initial.Index); !IsCorruption(err) && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	if err := snapshot.Write(l.cfg.FS, l.cfg.Dir, *initial); err != nil {
 		return err
 	}
@@ -143,10 +171,12 @@ func (l *Log) visitRecovered(index seglog.Index, entry seglog.Entry, _ batch.Hea
 	if index <= l.applied {
 		return nil
 	}
+
 	l.logStart = max(l.logStart, logStartOf(entry))
 	if entry.Kind == seglog.KindConfChangeV2 {
 		l.membershipEntries = append(l.membershipEntries, index)
 	}
+
 	if entry.Kind <= seglog.KindConfChangeV2 { // fromLog copies the others
 		entry.Data = bytes.Clone(entry.Data)
 	}
@@ -170,9 +200,14 @@ func (l *Log) checkOpened(recorded statefile.GroupState) error {
 	if err != nil {
 		return err
 	}
+
 	return validateGroup(l.cfg.Dir, l.snap, recorded, logSummary{
-		segments: l.segments.Segments(), last: last, term: term, logStart: l.logStart,
-		cleanPoint: l.prefix.Manifest().CleanPoint, keysEnd: l.prefix.Manifest().KeysEnd,
+		segments:   l.segments.Segments(),
+		last:       last,
+		term:       term,
+		logStart:   l.logStart,
+		cleanPoint: l.prefix.Manifest().CleanPoint,
+		keysEnd:    l.prefix.Manifest().KeysEnd,
 	})
 }
 
@@ -194,6 +229,7 @@ func validateGroup(dir string, snap snapshot.Snapshot, recorded statefile.GroupS
 	corruptf := func(format string, args ...any) error {
 		return &seglog.CorruptionError{File: dir, Detail: fmt.Sprintf(format, args...)}
 	}
+
 	switch missingKeys := snap.CheckKeys(f.keysEnd); {
 	case !slices.ContainsFunc(f.segments, snap.MatchesSegment):
 		return &snapshot.CorruptionError{Path: snapshot.Path(dir, snap.Index), Detail: fmt.Sprintf(
@@ -209,9 +245,11 @@ func validateGroup(dir string, snap snapshot.Snapshot, recorded statefile.GroupS
 	case recorded.Commit > f.last:
 		return corruptf("log ends at index %d, but %d is recorded as committed", f.last, recorded.Commit)
 	case recorded.Term >= math.MaxInt32:
-		return corruptf("state file records term %d, which leaves no room for an election: terms have 31 bits", recorded.Term)
+		return corruptf("state file records term %d, which leaves no room for an election: terms have 31 bits",
+			recorded.Term)
 	case uint64(f.term) > recorded.Term:
-		return corruptf("log ends in term %d, but the state file records term %d: a vote was lost", f.term, recorded.Term)
+		return corruptf("log ends in term %d, but the state file records term %d: a vote was lost",
+			f.term, recorded.Term)
 	}
 	return nil
 }
@@ -233,6 +271,9 @@ func findSnapshots(cfg Config) (foundSnapshots, error) {
 	if found.names, err = cfg.FS.List(cfg.Dir); err != nil {
 		return found, fmt.Errorf("list snapshots: %w", err)
 	}
+
+	// A corrupt snapshot is skipped, because an older one and the entries after it give the same
+	// state. Any other error, such as a newer format, ends the search.
 	indexes := snapshot.Indexes(found.names)
 	for n := len(indexes); n > 0; n-- {
 		found.newest, err = readGroupSnapshot(cfg, indexes[n-1])
@@ -249,13 +290,16 @@ func findSnapshots(cfg Config) (foundSnapshots, error) {
 	if len(indexes) == 0 {
 		found.bad = append(found.bad, &snapshot.CorruptionError{Path: cfg.Dir, Detail: "group has no snapshot"})
 	}
+
 	if cfg.InitialSnapshot != nil {
 		segments, err := segmentNames(cfg)
 		if err != nil {
 			return found, err
 		}
 		if len(segments) == 0 || segments[0] == cfg.InitialSnapshot.Index+1 {
-			found.newest, found.indexes, found.fromInitial = *cfg.InitialSnapshot, []seglog.Index{cfg.InitialSnapshot.Index}, true
+			found.newest = *cfg.InitialSnapshot
+			found.indexes = []seglog.Index{cfg.InitialSnapshot.Index}
+			found.fromInitial = true
 			return found, nil
 		}
 	}

@@ -103,8 +103,8 @@ func borrowNewestSnapshot(cfg Config, lenders []Lender, guard func(func() error)
 	return cmp.Or(err, errors.New("no valid snapshot and no valid segment header"))
 }
 
-// raiseLogStart adapts a borrowed snapshot to a replica whose records start at first (invariant
-// 11).
+// raiseLogStart adapts a borrowed snapshot to a replica whose records start at first. With a lower
+// log start offset, the next start would find segments missing.
 func raiseLogStart(b *snapshot.Snapshot, first batch.Offset) {
 	b.LogStart = max(b.LogStart, min(first, b.NextOffset))
 }
@@ -183,7 +183,7 @@ func (l *Log) ScrubSnapshot(first seglog.Index, pace func(bytes int) error) erro
 
 // PatchSnapshot replaces the corrupt snapshot of the segment that starts at first. If no lender has
 // it, it is removed instead, unless it is the oldest: an older snapshot and the entries after it
-// give the same state (invariant 7). It is safe for concurrent use.
+// give the same state. It is safe for concurrent use.
 func (l *Log) PatchSnapshot(first seglog.Index, lenders []Lender) error {
 	segments := l.segments.Segments()
 	k := slices.IndexFunc(segments, func(s seglog.SegmentInfo) bool { return s.First == first })

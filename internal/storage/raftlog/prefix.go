@@ -68,8 +68,7 @@ func decodeManifest(b snapshot.Snapshot) (prefix.Manifest, error) {
 }
 
 // CheckManifest returns an error if a received snapshot has an invalid manifest, one that would
-// leave a gap between the log start offset and the log (invariant 17), or lacks keys (invariant
-// 18).
+// leave a gap between the log start offset and the log, or lacks keys.
 func CheckManifest(b snapshot.Snapshot) error {
 	m, err := decodeManifest(b)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 
 // Reclaim is DropBefore for a log start offset that is committed but that this log has no entry
 // for. A log whose first segment starts above its recorded log start offset is corrupt, so Reclaim
-// first records the new one in the remaining snapshots (invariant 11). It needs space for one more
-// snapshot, and fails with vfs.ErrDiskFull otherwise. It is safe for concurrent use.
+// first records the new one in the remaining snapshots. It needs space for one more snapshot, and
+// fails with vfs.ErrDiskFull otherwise. It is safe for concurrent use.
 func (l *Log) Reclaim(first seglog.Index) error {
 	if err := l.recordLogStart(first); err != nil {
 		return fmt.Errorf("record log start at entry %d of group %d: %w", first, l.group, err)

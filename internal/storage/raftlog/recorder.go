@@ -38,9 +38,12 @@ type recorder struct {
 }
 
 func (r *recorder) init(state *statefile.File, fatal func(error)) {
-	r.state, r.fatal = state, fatal
-	r.pending, r.commits = make(map[seglog.GroupID]seglog.RecoveryPoint), make(map[seglog.GroupID]seglog.Index)
-	r.nonEmpty, r.quit = make(chan struct{}, 1), make(chan struct{})
+	r.state = state
+	r.fatal = fatal
+	r.pending = make(map[seglog.GroupID]seglog.RecoveryPoint)
+	r.commits = make(map[seglog.GroupID]seglog.Index)
+	r.nonEmpty = make(chan struct{}, 1)
+	r.quit = make(chan struct{})
 }
 
 // stop writes the scheduled recovery points and stops the goroutine.
@@ -59,6 +62,7 @@ func (r *recorder) schedule(group seglog.GroupID, end seglog.RecoveryPoint) {
 
 func (r *recorder) run() {
 	for round, stopped := 1, false; !stopped; round++ {
+		// The first change starts an interval, and all changes within it share one round.
 		select {
 		case <-r.nonEmpty:
 			select {
@@ -69,6 +73,9 @@ func (r *recorder) run() {
 		case <-r.quit:
 			stopped = true
 		}
+
+		// Frequent syncs would delay the flushes. So a round syncs only if the writes have paused,
+		// or once in each proofSyncInterval.
 		write := r.write
 		if stopped || len(r.nonEmpty) == 0 || round%int(proofSyncInterval/recorderInterval) == 0 {
 			write = r.writeAndSync
@@ -97,9 +104,11 @@ func (r *recorder) write() error {
 	if err := r.writeRecords(); err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	groups := slices.Sorted(maps.Keys(r.pending))
 	r.mu.Unlock()
+
 	for _, group := range groups {
 		err := r.writeOne(group)
 		if errors.Is(err, vfs.ErrDiskFull) {
@@ -116,10 +125,14 @@ func (r *recorder) write() error {
 func (r *recorder) writeRecords() error {
 	r.writing.Lock()
 	defer r.writing.Unlock()
+
 	r.mu.Lock()
-	doubts, commits := r.doubts, r.commits
-	r.doubts, r.commits = nil, make(map[seglog.GroupID]seglog.Index)
+	doubts := r.doubts
+	commits := r.commits
+	r.doubts = nil
+	r.commits = make(map[seglog.GroupID]seglog.Index)
 	r.mu.Unlock()
+
 	if len(doubts)+len(commits) == 0 {
 		return nil
 	}
@@ -129,6 +142,7 @@ func (r *recorder) writeRecords() error {
 func (r *recorder) writeOne(group seglog.GroupID) error {
 	r.writing.Lock()
 	defer r.writing.Unlock()
+
 	r.mu.Lock()
 	end, waits := r.pending[group]
 	delete(r.pending, group)
@@ -136,8 +150,10 @@ func (r *recorder) writeOne(group seglog.GroupID) error {
 	if !waits {
 		return nil
 	}
+
 	_, err := r.state.SetRecoveryPoint(group, end)
 	if errors.Is(err, vfs.ErrDiskFull) {
+		// The next round tries again.
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if _, newer := r.pending[group]; !newer {
@@ -198,6 +214,7 @@ func (w *Writer) SetCommit(applied seglog.Index) bool {
 	if !r.withCommits.Load() {
 		return false
 	}
+
 	r.mu.Lock()
 	r.commits[w.log.group] = applied
 	r.mu.Unlock()

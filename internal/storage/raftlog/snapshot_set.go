@@ -122,8 +122,12 @@ func (l *Log) LacksStart(verify bool) bool {
 	if verify {
 		_, _ = l.oldestSnapshot() // which drops the corrupt ones from the set
 	}
-	oldest, needed := l.snapshots.oldest(), max(l.logStart, l.prefix.Manifest().CleanPoint)
-	return slices.ContainsFunc(l.segments.Segments(), func(s seglog.SegmentInfo) bool { return s.First == oldest+1 && s.FirstOffset > needed })
+
+	oldest := l.snapshots.oldest()
+	needed := max(l.logStart, l.prefix.Manifest().CleanPoint)
+	return slices.ContainsFunc(l.segments.Segments(), func(s seglog.SegmentInfo) bool {
+		return s.First == oldest+1 && s.FirstOffset > needed
+	})
 }
 
 // HasSnapshot reports whether the segment that starts at first has a snapshot. It is safe for
@@ -140,16 +144,22 @@ func (l *Log) AddSnapshot(b snapshot.Snapshot) error {
 		return fmt.Errorf("add snapshot at index %d of group %d: %w", b.Index, l.group, err)
 	}
 	defer l.snapshots.filesMu.Unlock()
+
 	segments := l.segments.Segments()
 	at := slices.IndexFunc(segments, func(s seglog.SegmentInfo) bool { return s.First == b.Index+1 })
 	if at < 0 {
 		return nil
 	}
-	invariant.Check(b.MatchesSegment(segments[at]), "snapshot of group %d at index %d, term %d, next offset %d does not match segment %+v",
+	invariant.Check(b.MatchesSegment(segments[at]),
+		"snapshot of group %d at index %d, term %d, next offset %d does not match segment %+v",
 		l.group, b.Index, b.Term, b.NextOffset, segments[at])
+
+	// A start from this snapshot replays no earlier entry, so the key runs must have their keys.
 	if err := b.CheckKeys(l.prefix.Manifest().KeysEnd); err != nil {
 		return fmt.Errorf("add snapshot of group %d: %w", l.group, err)
 	}
+
+	// Reclaim may have removed segments for a log start offset that this replica has not applied.
 	b.LogStart = max(b.LogStart, min(l.snapshots.minLogStart, b.NextOffset))
 	if err := l.writeSnapshot(b); err != nil {
 		return err
@@ -247,7 +257,8 @@ func readGroupSnapshot(cfg Config, index seglog.Index) (snapshot.Snapshot, error
 	path := snapshot.Path(cfg.Dir, index)
 	snap, err := snapshot.Read(cfg.FS, path, cfg.Sections)
 	if err == nil && (snap.Cluster != cfg.Identity.Cluster || snap.Group != cfg.Identity.Group) {
-		err = &snapshot.CorruptionError{Path: path, Detail: fmt.Sprintf("belongs to cluster %x group %d", snap.Cluster, snap.Group)}
+		err = &snapshot.CorruptionError{Path: path, Detail: fmt.Sprintf("belongs to cluster %x group %d",
+			snap.Cluster, snap.Group)}
 	}
 	return snap, err
 }

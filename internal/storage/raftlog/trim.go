@@ -81,7 +81,8 @@ func (l *Log) replayTo(first, last seglog.Index, offset batch.Offset, rules Loss
 	}
 	state.Encode(&snap)
 	if len(snap.Sections[snapshot.KeyRunsTag]) > 0 {
-		// The later snapshot shows that any key that the runs lack has expired since (invariant 18).
+		// The runs must hold all keys below KeysNeeded. The later snapshot shows that any key that
+		// they lack has expired since.
 		snap.KeysNeeded = min(offset, l.prefix.Manifest().KeysEnd)
 	}
 	return snap, nil
@@ -132,7 +133,9 @@ func (l *Log) commitTrim(trim *seglog.Trim, snap snapshot.Snapshot) error {
 	}
 	invariant.Check(snap.MatchesSegment(trim.Segment()), "replay of group %d to index %d does not match segment %+v", l.group, snap.Index, trim.Segment())
 	snap.LogStart = max(snap.LogStart, min(l.snapshots.minLogStart, snap.NextOffset))
-	if err := l.writeSnapshot(snap); err != nil { // (invariant 7)
+
+	// The snapshot is durable before the entries that it replaces are removed.
+	if err := l.writeSnapshot(snap); err != nil {
 		return err
 	}
 	return trim.Commit(func() {

@@ -120,14 +120,17 @@ type walUser struct {
 // in the background once they are needed. Call it at most once, before NewWriter.
 func (f *Flushers) EnableWAL(cfg WALConfig) {
 	f.state.CheckReplayed()
+
 	// The state file's position differs for each process that has had a WAL, even if Salt does not.
 	binary.BigEndian.PutUint64(cfg.Salt[:], binary.BigEndian.Uint64(cfg.Salt[:])^uint64(f.state.Written()))
+
 	if cfg.LargeFlushBytes == 0 {
 		cfg.LargeFlushBytes = defaultLargeFlushBytes
 	}
 	if cfg.BufferAfter == 0 {
 		cfg.BufferAfter = defaultBufferAfter
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if ring := wal.NewRing(cfg.Salt, cfg.Bytes); ring != nil {

@@ -25,28 +25,48 @@ const (
 // renewBuffer gives a busy writer a new buffer if its flush suits the WAL and does not fit into the
 // present one. An error is vfs.ErrSync.
 func (w *Writer) renewBuffer() error {
-	f, a, u, segments := w.flushers, w.flushers.wal, &w.wal, w.log.segments
+	a := w.flushers.wal
+	u := &w.wal
+	segments := w.log.segments
 	if !w.suitsWAL() || len(w.changes) > 0 || u.joined < a.cfg.BufferAfter || segments.Buffers(w.entries) {
 		return nil
 	}
-	budget := a.cfg.Memory.WALBuffers()
-	f.mu.Lock()
-	// The disk space for the buffer may never be used, so it is at most a quarter of the segment.
-	size := min(budget/int64(a.unsynced.Len()+1), int64(segments.End().Position)/4, maxBufferBytes)
-	size = 1 << (bits.Len64(uint64(max(size, minBufferBytes))) - 1)
-	if size < 2*w.size || a.buffered-u.buffer+size > budget {
-		size = 0
-	}
-	a.buffered, u.buffer = a.buffered-u.buffer+size, size
-	f.mu.Unlock()
+
+	size := w.claimBuffer()
 	if size == 0 || a.cfg.MayGrow != nil && !a.cfg.MayGrow(size) {
 		return nil
 	}
+
 	ok, err := segments.Buffer(int(size))
 	if !ok {
 		u.joined = 0 // the file system may never support it
 	}
 	return err
+}
+
+// claimBuffer replaces the writer's share of the buffers' budget, and returns the new share. That
+// is a power of two, or 0 if the writer gets no buffer.
+func (w *Writer) claimBuffer() int64 {
+	f := w.flushers
+	a := f.wal
+	budget := a.cfg.Memory.WALBuffers()
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	// The disk space for the buffer may never be used, so it is at most a quarter of the segment.
+	size := min(budget/int64(a.unsynced.Len()+1), int64(w.log.segments.End().Position)/4, maxBufferBytes)
+	size = 1 << (bits.Len64(uint64(max(size, minBufferBytes))) - 1)
+
+	// A buffer that holds only one flush would save no write.
+	others := a.buffered - w.wal.buffer
+	if size < 2*w.size || others+size > budget {
+		size = 0
+	}
+
+	a.buffered = others + size
+	w.wal.buffer = size
+	return size
 }
 
 // mayFlushInMemory reports whether flushInMemory is worth trying for a flush that ends with m. The
@@ -58,18 +78,23 @@ func (w *Writer) mayFlushInMemory(m *pb.Message) bool {
 // flushInMemory does as much of w.flushing as needs no I/O, and reports whether the flush has
 // joined a frame. Otherwise a flusher must resume it.
 func (w *Writer) flushInMemory() bool {
-	w.gather()
+	w.unpackMessages()
 	segments := w.log.segments
 	before := segments.End()
+
+	// Each of these cases needs the disk, for which the loop must not wait.
 	_, _, votes := w.newVote()
 	if votes || len(w.changes) > 0 || !w.suitsWAL() || !segments.Buffers(w.entries) {
 		return false
 	}
-	err := segments.Append(w.entries) // the flusher meets an error again, and reports it
+
+	// An error is not reported here, because the flusher meets it again.
+	err := segments.Append(w.entries)
 	w.appended = int(segments.LastIndex() - before.Index)
 	if err == nil && w.joinFrame(before, false) {
 		return true
 	}
+
 	w.wal.bypass = true
 	return false
 }

@@ -32,8 +32,11 @@ const (
 func (f *Flushers) AgeWAL() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if a := f.wal; a != nil {
-		a.target, a.aged, a.paused = max(a.aged, a.resumeAt), a.ring.Next(), false
+		a.target = max(a.aged, a.resumeAt)
+		a.aged = a.ring.Next()
+		a.paused = false
 		f.advanceWAL()
 	}
 }
@@ -58,10 +61,13 @@ func (f *Flushers) advanceWAL() {
 	if a.failed || f.closed {
 		return
 	}
+
 	if file, ok := a.ring.BeginErase(); ok {
 		f.waiting = append(f.waiting, walEraseJob{file, int64(a.ring.Layout().FileBytes)})
 		f.work.Signal()
 	}
+
+	// The segments with the oldest records come first, because those hold back the start.
 	for e := a.unsynced.Front(); e != nil && a.syncing < maxSyncs; e = e.Next() {
 		if w := e.Value.(*Writer); !w.wal.syncDue {
 			if !a.claimSync(w.wal.first) {
@@ -70,7 +76,11 @@ func (f *Flushers) advanceWAL() {
 			f.requestSync(w)
 		}
 	}
-	if !a.changingLayout && !a.paused && (a.nextStart() > a.ring.Layout().Start || a.demanded && a.ring.WantsFile()) {
+
+	if a.changingLayout || a.paused {
+		return
+	}
+	if a.nextStart() > a.ring.Layout().Start || a.demanded && a.ring.WantsFile() {
 		a.changingLayout = true
 		f.waiting = append(f.waiting, walLayoutJob{})
 		f.work.Signal()
@@ -81,14 +91,17 @@ func (f *Flushers) advanceWAL() {
 func (a *writeAhead) claimSync(first wal.Sequence) bool {
 	limit := a.ring.Limit()
 	cost := min(bytesPerSync, limit/8*5/int64(a.unsynced.Len()))
+
 	switch {
 	case first < a.target && a.syncing == 0:
+		// Old records need no credit, so that checkpoints also finish without new frames.
 	case a.ring.FullBytes(first) == 0: // the sync would free no file
 		a.credit = min(a.credit, cost)
 		return false
 	case a.credit >= cost:
 		a.credit -= cost
 	default:
+		// Without credit, a sync is due only if the WAL is about to run out of files.
 		return a.ring.FullBytes(a.oldest()) >= min(limit/4*3, limit-2*int64(a.ring.Layout().FileBytes))
 	}
 	return true
@@ -127,17 +140,23 @@ func (f *Flushers) requestAllSyncs() {
 
 // releaseWAL records that w's segment is synced and its recovery point scheduled.
 func (w *Writer) releaseWAL() {
-	f, u := w.flushers, &w.wal
+	f := w.flushers
+	u := &w.wal
 	u.bytes = 0
 	if u.element == nil && u.buffer == 0 {
 		return
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.wal.buffered, u.buffer = f.wal.buffered-u.buffer, 0
+
+	// The sync has written and freed the segment's buffer.
+	f.wal.buffered -= u.buffer
+	u.buffer = 0
 	if u.element == nil {
 		return
 	}
+
 	f.wal.unsynced.Remove(u.element)
 	u.element = nil
 	if u.syncDue {
@@ -153,11 +172,13 @@ func (w *Writer) leaveWAL() error {
 	if w.wal.element == nil && w.wal.buffer == 0 {
 		return nil
 	}
+
 	err := w.syncSegment()
 	if errors.Is(err, vfs.ErrDiskFull) {
 		return nil
 	}
 	if err != nil {
+		// The WAL now has the only durable copy of acknowledged entries.
 		w.flushers.state.FailAndKeepWAL(w.log.group, err)
 		w.flushers.failWAL()
 	}
@@ -165,7 +186,7 @@ func (w *Writer) leaveWAL() error {
 }
 
 // syncAndVoidWALRecords makes the segment independent of the WAL, before the log changes other than
-// by an append (invariant 14). statefile.File.VoidWALRecords explains why.
+// by an append. statefile.File.VoidWALRecords explains why.
 func (w *Writer) syncAndVoidWALRecords() error {
 	err := w.leaveWAL()
 	w.voidWALRecords()
@@ -194,15 +215,20 @@ type walLayoutJob struct{}
 func (walLayoutJob) execute(f *Flushers) {
 	a := f.wal
 	f.mu.Lock()
-	layout, start := a.ring.Layout(), a.nextStart()
+	layout := a.ring.Layout()
+	start := a.nextStart()
 	f.mu.Unlock()
+
 	var err error
 	switch {
 	case a.unrecorded.Valid():
+		// The state file may still write this layout, so no other may come before it.
 		layout = a.unrecorded
 	case start > layout.Start:
+		// The recovery points take over the proof that the records were durable, so they are
+		// written before the start passes those records.
 		layout.Start = start
-		err = f.recorder.write() // (invariant 15)
+		err = f.recorder.write()
 	default:
 		err = f.prepareWALFile(layout)
 		layout.Files++
@@ -211,6 +237,8 @@ func (walLayoutJob) execute(f *Flushers) {
 		a.unrecorded = layout
 		err = f.state.RecordWALLayout(layout)
 	}
+
+	// The ring uses a layout only once it is durable. The callbacks run after the unlock.
 	fatal := errors.Is(err, vfs.ErrSync)
 	f.mu.Lock()
 	a.changingLayout = false
@@ -249,14 +277,17 @@ func (f *Flushers) closeWAL() {
 	if a == nil {
 		return
 	}
+
 	a.end.Close()
 	var err error
 	for _, fr := range a.spare {
 		err = errors.Join(err, fr.writer.Close())
 	}
+
 	if !a.failed && a.unsynced.Len() == 0 && a.demanded {
 		err = errors.Join(err, f.state.EndWAL(nil))
 	}
+
 	switch {
 	case errors.Is(err, vfs.ErrSync):
 		f.events.Fatal(err)

@@ -44,28 +44,39 @@ func (l *loggedFlush) recycle() {
 // stranded reports whether a flush has joined the WAL, and no frame will make it durable.
 func (u *walUser) stranded() bool { return len(u.logged) > u.inFrames }
 
-// suitsWAL reports whether the gathered flush may go through the WAL. The metadata group must not
-// depend on it, and a commit record would delay other groups.
+// suitsWAL reports whether the unpacked flush may go through the WAL.
 func (w *Writer) suitsWAL() bool {
-	a, u := w.flushers.wal, &w.wal
-	return a != nil && !u.bypass && len(w.entries) > 0 && w.log.group != 0 &&
-		w.size < a.cfg.LargeFlushBytes && u.bytes+w.size <= maxUnsyncedBytes && w.commits.due() == 0
+	a := w.flushers.wal
+	u := &w.wal
+	if a == nil || u.bypass || len(w.entries) == 0 {
+		return false
+	}
+
+	// The metadata group must not depend on the WAL, and a commit record would delay other groups.
+	if w.log.group == 0 || w.commits.due() > 0 {
+		return false
+	}
+	return w.size < a.cfg.LargeFlushBytes && u.bytes+w.size <= maxUnsyncedBytes
 }
 
 // mayOverlap reports whether the pending messages are worth a flush while earlier ones wait for
-// their frames. Together they must stay below a large flush, so that a group under heavy load still
-// gathers one. The caller must hold flushers.mu.
+// their frames. The caller must hold flushers.mu.
 func (w *Writer) mayOverlap() bool {
 	u := &w.wal
 	if len(w.flushing) > 0 || u.syncDue || u.stranded() {
 		return false
 	}
-	room, size := w.flushers.wal.cfg.LargeFlushBytes, int64(0)
+
+	// Together they must stay below a large flush, so that a group under heavy load still gets one.
+	room := w.flushers.wal.cfg.LargeFlushBytes
 	for _, l := range u.logged {
 		room -= l.size
 	}
+
+	var size int64
 	for _, m := range w.pending {
-		if size += entryBytes(m); m == nil || m.GetSnapshot() != nil || size >= room {
+		size += entryBytes(m)
+		if m == nil || m.GetSnapshot() != nil || size >= room {
 			return false
 		}
 	}
@@ -76,19 +87,33 @@ func (w *Writer) mayOverlap() bool {
 // whether it did. The caller then no longer owns the writer. before is the end of the log without
 // the entries.
 func (w *Writer) joinFrame(before seglog.RecoveryPoint, byFlusher bool) bool {
-	f, a, u, end := w.flushers, w.flushers.wal, &w.wal, w.log.segments.End()
+	f := w.flushers
+	a := w.flushers.wal
+	u := &w.wal
+
+	// A record has the bytes of one segment, so it cannot hold an append that has rolled.
+	end := w.log.segments.End()
 	if !w.suitsWAL() || end.Segment != before.Segment {
 		return false
 	}
 	l := loggedFlushes.Get().(*loggedFlush)
 	l.record = wal.Record{
-		Group: w.log.group, Replica: w.log.cfg.Identity.Replica, End: end, Data: w.log.segments.Stored(l.record.Data, w.entries),
+		Group:   w.log.group,
+		Replica: w.log.cfg.Identity.Replica,
+		End:     end,
+		Data:    w.log.segments.Stored(l.record.Data, w.entries),
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
+	// In these cases the segment has to be synced. In particular, a frame would acknowledge these
+	// entries without making those of a stranded flush durable.
 	if u.syncDue || u.stranded() || w.closing || f.closed {
 		return false
 	}
+
+	// The WAL gets its files on demand. No flush waits for them, or for space in them.
 	if !a.demanded {
 		a.demanded = true
 		f.advanceWAL()
@@ -97,14 +122,25 @@ func (w *Writer) joinFrame(before seglog.RecoveryPoint, byFlusher bool) bool {
 		a.stats.Bypassed++
 		return false
 	}
-	l.writer, l.size, l.took = w, w.size, f.meter.since(&w.flushingSince)
+
+	l.writer = w
+	l.size = w.size
+	l.took = f.meter.since(&w.flushingSince)
 	l.responses = append(l.responses, w.responses...)
-	u.bytes, u.joined = u.bytes+w.size, min(u.joined+1, a.cfg.BufferAfter)
-	u.logged, u.inFrames, a.logging = append(u.logged, l), u.inFrames+1, append(a.logging, l)
+
+	u.bytes += w.size
+	u.joined = min(u.joined+1, a.cfg.BufferAfter)
+	u.logged = append(u.logged, l)
+	u.inFrames++
+	a.logging = append(a.logging, l)
+
+	// l has all that the frame needs, so the writer is free for its next flush.
 	w.unblockFrame()
 	w.endFlush()
 	f.schedule(w)
-	if byFlusher || !u.expected.Load() { // otherwise EndExpect follows
+
+	// A loop that has announced its appends queues the frame in EndExpect.
+	if byFlusher || !u.expected.Load() {
 		f.queueFrame(byFlusher)
 	}
 	return true
@@ -114,22 +150,31 @@ func (w *Writer) joinFrame(before seglog.RecoveryPoint, byFlusher bool) bool {
 // longer owns the writer, and the flush resumes later without the WAL. Otherwise it returns the
 // error that fails the flush: that of a frame, or a cause that was passed now or earlier.
 func (w *Writer) awaitFrames(cause error) (waits bool, err error) {
-	f, u := w.flushers, &w.wal
+	f := w.flushers
+	u := &w.wal
 	if f.wal == nil {
 		return false, cause
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	err, u.err = cmp.Or(u.err, cause), nil
+
+	// The earlier error counts, unless it would hide one that must end the process.
+	err = cmp.Or(u.err, cause)
+	u.err = nil
 	if cause != nil && isFatal(cause) {
 		err = cause
 	}
 	if u.inFrames == 0 {
 		return false, err
 	}
-	u.err, u.bypass = err, true
+
+	// leaveFrame queues the writer again when its last frame has ended.
+	u.err = err
+	u.bypass = true
 	w.flushingSince.Store(0)
 	w.setState(writerLogged)
+
+	// That frame may not have begun, and must not wait for this writer in turn.
 	w.unblockFrame()
 	f.queueFrame(false)
 	return true, nil
@@ -138,12 +183,15 @@ func (w *Writer) awaitFrames(cause error) (waits bool, err error) {
 // leaveFrame records that no frame will do more for a flush. If it is complete, its responses have
 // been delivered. Otherwise it is stranded. The caller must hold f.mu.
 func (f *Flushers) leaveFrame(l *loggedFlush, complete bool) {
-	w, u := l.writer, &l.writer.wal
+	w := l.writer
+	u := &l.writer.wal
 	u.inFrames--
 	if complete {
+		// Frames complete in order, so l is the writer's oldest flush.
 		u.logged = slices.Delete(u.logged, 0, 1)
 		l.recycle()
 	}
+
 	if w.state == writerLogged {
 		f.schedule(w)
 	}

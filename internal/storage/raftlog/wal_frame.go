@@ -67,7 +67,8 @@ func (a *writeAhead) room(l *loggedFlush) int64 {
 func (f *Flushers) beginFrame() *frame {
 	a := f.wal
 	a.starting = false
-	room, size := a.room(a.logging[0]), int64(0)
+
+	room := a.room(a.logging[0])
 	if room == 0 {
 		a.stats.Bypassed += int64(len(a.logging))
 		for _, l := range a.logging {
@@ -76,31 +77,41 @@ func (f *Flushers) beginFrame() *frame {
 		a.logging = nil
 		return nil
 	}
+
 	fr := f.newFrame()
+	var size int64
 	for _, l := range a.logging {
 		if wal.FrameBytes(size+l.record.Size()) > room {
 			break
 		}
 		size += l.record.Size()
-		fr.flushes, fr.records = append(fr.flushes, l), append(fr.records, &l.record)
+		fr.flushes = append(fr.flushes, l)
+		fr.records = append(fr.records, &l.record)
 	}
 	a.logging = slices.Delete(a.logging, 0, len(fr.flushes))
+
+	// The overlap tells a replay which earlier frames a crash may have torn.
 	fr.slot = a.ring.Take(wal.FrameBytes(size))
 	fr.slot.Overlap = len(a.frames)
 	a.frames = append(a.frames, fr)
+
 	f.meter.framingSince.Store(a.frames[0].beganTick)
 	a.stats.Frames++
 	a.stats.Overlapped += int64(min(fr.slot.Overlap, 1))
 	a.credit += wal.FrameBytes(size)
+
+	// The WAL must keep this frame until each of these writers has synced its segment.
 	for _, l := range fr.flushes {
 		u := &l.writer.wal
 		u.last = fr.slot.Sequence
 		if u.element == nil {
-			u.element, u.first = a.unsynced.PushBack(l.writer), fr.slot.Sequence
+			u.element = a.unsynced.PushBack(l.writer)
+			u.first = fr.slot.Sequence
 		}
 	}
+
 	f.scheduleIdleJob()
-	f.queueFrame(false)
+	f.queueFrame(false) // for the flushes that did not fit
 	return fr
 }
 
@@ -112,6 +123,7 @@ func (f *Flushers) newFrame() *frame {
 	}
 	fr := a.spare[len(a.spare)-1]
 	a.spare = a.spare[:len(a.spare)-1]
+
 	fr.beganTick = f.meter.now.Load()
 	if a.cfg.Now != nil {
 		fr.began = a.cfg.Now()
@@ -119,8 +131,7 @@ func (f *Flushers) newFrame() *frame {
 	return fr
 }
 
-// execute writes the frame, and completes the oldest frames as far as they have ended. One flusher
-// does that at a time, so the responses stay in order.
+// execute writes the frame, and completes the oldest frames as far as they have ended.
 func (fr *frame) execute(f *Flushers) {
 	a := f.wal
 	err := fr.writer.Write(fr.slot, fr.records)
@@ -130,18 +141,32 @@ func (fr *frame) execute(f *Flushers) {
 		err = fmt.Errorf("%w: %w", vfs.ErrSync, err)
 		defer f.events.Fatal(err) // an earlier frame may hang
 	}
+
 	f.mu.Lock()
 	fr.took = Ticks(f.meter.now.Load() - fr.beganTick)
 	a.endFrame(fr, err)
-	if a.completing {
-		f.mu.Unlock()
-		return
+
+	// One flusher at a time completes frames, so the responses stay in order. If another is doing
+	// that, it will find this frame.
+	if !a.completing {
+		f.completeFrames()
 	}
+	f.mu.Unlock()
+}
+
+// completeFrames delivers the responses of the oldest frames and retires them. The caller must be a
+// flusher and hold f.mu, which is released during the deliveries.
+func (f *Flushers) completeFrames() {
+	a := f.wal
 	a.completing = true
+
+	// A replay stops at the first torn frame, so a durable frame must wait for all before it.
 	for len(a.frames) > 0 && a.frames[0].ended {
 		oldest := a.frames[0]
 		if oldest.err == nil {
 			f.mu.Unlock()
+			// The end mark comes first. Without it, corruption of an acknowledged last frame would
+			// pass for a torn write.
 			a.end.Set(oldest.slot.Sequence)
 			for _, l := range oldest.flushes {
 				l.respond()
@@ -150,15 +175,13 @@ func (fr *frame) execute(f *Flushers) {
 		}
 		f.retireFrame(oldest)
 	}
+
 	a.completing = false
 	f.queueFrame(true)
 	f.advanceWAL()
-	f.mu.Unlock()
 }
 
-// endFrame records the result of a frame's write. An error also fails the later frames in flight,
-// which a replay would not reach. A copy-on-write file system can run out of space in a prepared
-// file: the WAL then pauses until a checkpoint has passed these frames. Any other error is fatal.
+// endFrame records the result of a frame's write.
 func (a *writeAhead) endFrame(fr *frame, err error) {
 	fr.ended = true
 	if err == nil {
@@ -170,12 +193,18 @@ func (a *writeAhead) endFrame(fr *frame, err error) {
 		}
 		return
 	}
+
+	// A copy-on-write file system can run out of space in a prepared file. The WAL then pauses
+	// until a checkpoint has passed the frames in flight. Any other error is fatal.
 	full := vfs.IsDiskFull(err)
 	if full {
-		a.resumeAt, a.paused = a.ring.Next(), true
+		a.resumeAt = a.ring.Next()
+		a.paused = true
 	} else {
 		a.failed = true
 	}
+
+	// A replay would not reach the later frames, so they fail too.
 	for _, later := range a.frames[slices.Index(a.frames, fr):] {
 		if later.err == nil || !full {
 			later.err = err
@@ -185,7 +214,10 @@ func (a *writeAhead) endFrame(fr *frame, err error) {
 
 // retireFrame lets the writers of the oldest frame go on. The caller must hold f.mu.
 func (f *Flushers) retireFrame(fr *frame) {
-	a, m := f.wal, &f.meter
+	a := f.wal
+	m := &f.meter
+
+	// A full disk fails no writer. Its flush is stranded, and it syncs its segment instead.
 	for _, l := range fr.flushes {
 		if fr.err == nil {
 			a.stats.Records++
@@ -195,10 +227,13 @@ func (f *Flushers) retireFrame(fr *frame) {
 		}
 		f.leaveFrame(l, fr.err == nil)
 	}
+
 	clear(fr.flushes)
 	clear(fr.records)
 	*fr = frame{writer: fr.writer, flushes: fr.flushes[:0], records: fr.records[:0]}
-	a.frames, a.spare = slices.Delete(a.frames, 0, 1), append(a.spare, fr)
+	a.frames = slices.Delete(a.frames, 0, 1)
+	a.spare = append(a.spare, fr)
+
 	m.framingSince.Store(0)
 	if len(a.frames) > 0 {
 		m.framingSince.Store(a.frames[0].beganTick)

@@ -43,6 +43,7 @@ func (f *Flushers) expectFlush(w *Writer) {
 	if f.wal == nil || f.stepped || u.awaited || u.bypass || u.syncDue || w.log.group == 0 {
 		return
 	}
+
 	size := entryBytes(w.flushing...) + entryBytes(w.pending...)
 	u.awaited = size > 0 && size < f.wal.cfg.LargeFlushBytes
 	if u.awaited {
@@ -86,10 +87,12 @@ func (f *Flushers) queueFrame(byFlusher bool) {
 	if !a.mayStartFrame() {
 		return
 	}
+
 	wait := min(a.untilSpaced(), gatherTimeout)
 	if a.expected.Load() > 0 && len(a.logging) < gatherRecords {
 		wait = gatherTimeout
 	}
+
 	switch {
 	case wait <= 0 || f.closed || f.stepped:
 		f.startFrame(byFlusher)
@@ -111,6 +114,7 @@ func (f *Flushers) startFrame(byFlusher bool) {
 func (f *Flushers) endGathering() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	a := f.wal
 	a.gathering = false
 	if a.untilSpaced() > 0 {

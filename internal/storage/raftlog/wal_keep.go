@@ -33,7 +33,7 @@ func (r *replay) keepIncomplete(opens func(last segmentID) bool) error {
 	if len(r.incomplete) > 0 {
 		err := r.contents.Visit(func(frame wal.Sequence, record *wal.Record) error {
 			if _, found := slices.BinarySearch(r.incomplete, record.Group); found {
-				again.gather(frame, record)
+				again.addRecord(frame, record)
 			}
 			return nil
 		})
@@ -57,7 +57,12 @@ func (r *replay) lastRecords(g seglog.GroupID) (records []*wal.Record) {
 	end := r.ends[g]
 	for _, run := range r.runs[segmentID{g, end.Segment}] {
 		end.Position = uint32(run.Position) + uint32(len(run.Bytes))
-		records = append(records, &wal.Record{Group: g, Replica: r.state.Recorded(g).Replica, End: end, Data: [][]byte{run.Bytes}})
+		records = append(records, &wal.Record{
+			Group:   g,
+			Replica: r.state.Recorded(g).Replica,
+			End:     end,
+			Data:    [][]byte{run.Bytes},
+		})
 	}
 	return records
 }

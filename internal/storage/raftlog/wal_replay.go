@@ -89,9 +89,12 @@ type segmentID struct {
 
 func newReplay(s *statefile.File, groupDir func(seglog.GroupID) string) *replay {
 	return &replay{
-		state: s, groupDir: groupDir,
-		proven: map[seglog.GroupID]seglog.RecoveryPoint{}, kept: map[seglog.GroupID]seglog.RecoveryPoint{},
-		runs: map[segmentID][]seglog.StoredRun{}, ends: map[seglog.GroupID]seglog.RecoveryPoint{},
+		state:    s,
+		groupDir: groupDir,
+		proven:   map[seglog.GroupID]seglog.RecoveryPoint{},
+		kept:     map[seglog.GroupID]seglog.RecoveryPoint{},
+		runs:     map[segmentID][]seglog.StoredRun{},
+		ends:     map[seglog.GroupID]seglog.RecoveryPoint{},
 	}
 }
 
@@ -110,12 +113,15 @@ func (r *replay) scan() (*wal.Contents, error) {
 
 func (r *replay) run(opens func(last segmentID) bool) error {
 	err := r.contents.Visit(func(frame wal.Sequence, record *wal.Record) error {
-		r.gather(frame, record)
+		r.addRecord(frame, record)
 		if r.buffered < replayBufferBytes {
 			return nil
 		}
 		return r.restoreAndForget()
 	})
+
+	// The WAL may have the only copy of its records. It ends only after they are durable in their
+	// segments, and in a file of their own for each group that would not open.
 	if err == nil {
 		err = r.restore()
 	}
@@ -128,13 +134,15 @@ func (r *replay) run(opens func(last segmentID) bool) error {
 	return r.state.EndWAL(r.ends)
 }
 
-// gather adds a record to runs, unless it is void or known to be durable in its segment.
-func (r *replay) gather(frame wal.Sequence, record *wal.Record) {
+// addRecord adds a record to runs, unless it is void or known to be durable in its segment.
+func (r *replay) addRecord(frame wal.Sequence, record *wal.Record) {
 	group := r.state.Recorded(record.Group)
 	if !group.Live || group.Replica != record.Replica || r.state.Voids(record.Group, frame) ||
 		record.End.Index <= group.RecoveryPoint.Index {
 		return
 	}
+
+	// Consecutive records of a segment form one run, which takes one write.
 	id := segmentID{record.Group, record.End.Segment}
 	runs := r.runs[id]
 	if n := len(runs); n == 0 || runs[n-1].Position+int64(len(runs[n-1].Bytes)) != record.Position() {
@@ -143,6 +151,7 @@ func (r *replay) gather(frame wal.Sequence, record *wal.Record) {
 	}
 	last := &runs[len(runs)-1]
 	last.Bytes = append(last.Bytes, record.Data[0]...)
+
 	r.ends[record.Group] = record.End
 	if frame < r.contents.FirstLost {
 		r.proven[record.Group] = record.End
@@ -177,6 +186,7 @@ func (r *replay) restoreAndForget() error {
 // restoreSegment writes the runs of one segment, unless its file is absent or holds another
 // segment.
 func (r *replay) restoreSegment(id segmentID) error {
+	// The header is zero if it is corrupt, which does not show that the file is another segment.
 	header, _, err := seglog.ReadHeader(r.state.FS(), r.path(id))
 	if err == nil && (r.isOwn(header, id) || header == seglog.Header{}) {
 		err = seglog.Restore(r.state.FS(), r.path(id), r.runs[id])

@@ -195,7 +195,7 @@ func TestIncompleteSegmentKeepsRecordsOfEveryRound(t *testing.T) {
 	contents, err := r.scan()
 	must(t, err)
 	must(t, contents.Visit(func(frame wal.Sequence, record *wal.Record) error {
-		r.gather(frame, record)
+		r.addRecord(frame, record)
 		return r.restoreAndForget()
 	}))
 	must(t, errors.Join(r.keepIncomplete(r.wouldOpen), state.EndWAL(r.ends)))

@@ -59,7 +59,7 @@ type Writer struct {
 
 	// Owned by the flusher that is flushing this writer.
 	flushing       []*pb.Message // messages of the current flush; empty if there is none
-	gathered       bool          // the fields from here to responses reflect flushing
+	unpacked       bool          // the fields from here to responses reflect flushing
 	entries        []seglog.Entry
 	appended       int      // number of entries already in the log
 	changes        []change // remaining changes, in order
@@ -76,12 +76,17 @@ type Writer struct {
 // NewWriter returns a Writer for a Raft group's log.
 func (f *Flushers) NewWriter(log *Log, sink Sink) *Writer {
 	w := &Writer{
-		flushers: f, log: log, sink: sink,
-		term: log.hard.GetTerm(), vote: log.hard.GetVote(),
-		segment: log.segments.End().Segment, commits: newCommitTracker(log),
+		flushers: f,
+		log:      log,
+		sink:     sink,
+		term:     log.hard.GetTerm(),
+		vote:     log.hard.GetVote(),
+		segment:  log.segments.End().Segment,
+		commits:  newCommitTracker(log),
 	}
 	w.stateChanged.L = &f.mu
 	log.segments.OnRollStep(w.restartMeasurement)
+
 	if w.term > 1 {
 		// An earlier process may have cut off a torn write without a successful sync. The first append
 		// syncs the segment's size, or that tail could reappear behind entries from the WAL.
@@ -98,6 +103,7 @@ func (w *Writer) setState(state writerState) {
 	if state.unfinished() {
 		w.flushers.meter.unfinished++
 	}
+
 	w.state = state
 	w.stateChanged.Broadcast()
 }
@@ -116,6 +122,7 @@ func (w *Writer) BeginClose() {
 	f := w.flushers
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	w.closing = true
 	f.requestSync(w)
 	f.unpark(func(parked *Writer) bool { return parked == w })
@@ -135,6 +142,7 @@ func (w *Writer) drain() {
 	for w.flushers.stepped && w.Flushing() {
 		w.flushers.Step()
 	}
+
 	w.flushers.mu.Lock()
 	defer w.flushers.mu.Unlock()
 	for w.state.unfinished() {
@@ -161,11 +169,14 @@ func (w *Writer) Submit(m *pb.Message) {
 // Behind a keys frame, the segment starts one entry later.
 func (w *Writer) Roll() { w.queue(nil) }
 
+// queue adds m, or a roll if m is nil, to the next flush, and starts that flush if it can.
 func (w *Writer) queue(m *pb.Message) {
 	f := w.flushers
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	invariant.Check(!f.closed, "storage message after close")
+
+	// A busy writer is scheduled again when its flush or its frame ends.
 	w.pending = coalesce(w.pending, m)
 	if w.state != writerIdle && (w.state != writerLogged || !w.mayOverlap()) {
 		return
@@ -174,13 +185,19 @@ func (w *Writer) queue(m *pb.Message) {
 		f.enqueue(w)
 		return
 	}
+
+	// An append to the segment's buffer does no I/O, so the loop takes the place of a flusher and
+	// saves waking one.
 	w.setState(writerQueued)
 	w.flushing, w.pending = w.pending, w.flushing
 	w.waitingSince.CompareAndSwap(0, f.meter.now.Load())
 	w.flushingSince.Store(f.meter.now.Load())
+
 	f.mu.Unlock()
 	joined := w.flushInMemory()
 	f.mu.Lock()
+
+	// A flusher resumes the flush where it has stopped.
 	if !joined {
 		w.flushingSince.Store(0)
 		f.enqueue(w)
@@ -196,6 +213,7 @@ func coalesce(pending []*pb.Message, m *pb.Message) []*pb.Message {
 	if changesLog(m) {
 		return append(pending, m)
 	}
+
 	for _, p := range slices.Backward(pending) {
 		switch {
 		case changesLog(p):
@@ -216,7 +234,9 @@ func changesLog(m *pb.Message) bool { return m.GetSnapshot() != nil || len(m.Get
 // mergeInto merges m into an earlier message. Neither may change the log.
 func mergeInto(earlier, m *pb.Message) {
 	if m.GetTerm() != 0 { // the newest wins, as in newVote
-		earlier.Term, earlier.Vote, earlier.Commit = m.Term, m.Vote, m.Commit
+		earlier.Term = m.Term
+		earlier.Vote = m.Vote
+		earlier.Commit = m.Commit
 	}
 	for _, r := range m.GetResponses() {
 		earlier.Responses = addResponse(earlier.Responses, r)
@@ -237,6 +257,7 @@ func addResponse(responses []*pb.Message, r *pb.Message) []*pb.Message {
 	if at < 0 {
 		return append(responses, r)
 	}
+
 	// A response to a late message or a probe may acknowledge less than the one already queued.
 	old := responses[at]
 	if r.GetType() == pb.MsgAppResp && !r.GetReject() && old.GetTerm() == r.GetTerm() && old.GetIndex() > r.GetIndex() {

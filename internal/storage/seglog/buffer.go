@@ -10,16 +10,19 @@ import (
 )
 
 // Buffer makes appends of up to size bytes in total stay in memory, where readers find them, until
-// the next Sync or Buffer call or the first append that does not fit (L13). It writes what the
-// previous buffer holds. Only the appender may call it.
+// the next Sync or Buffer call or the first append that does not fit. It writes what the previous
+// buffer holds. Only the appender may call it.
 //
 // It reserves the disk space first, so that a full disk cannot reject bytes that were acknowledged
 // meanwhile. If that fails, it returns false and appends go to the file. An error is vfs.ErrSync.
 func (l *Log) Buffer(size int) (bool, error) {
 	s := l.active()
+
+	// After a failed write or roll, the next append needs the disk anyway.
 	if l.appender.dirtyTail || l.appender.next != nil {
 		return false, nil
 	}
+
 	ok, err := s.buffered.renew(s.tail.position, size)
 	if err != nil {
 		return false, fmt.Errorf("log %s: %w", l.cfg.Dir, l.failSync(err))
@@ -30,17 +33,27 @@ func (l *Log) Buffer(size int) (bool, error) {
 // Buffers reports whether Append would keep entries in memory, and do no I/O. Only the appender may
 // call it.
 func (l *Log) Buffers(entries []Entry) bool {
-	s, size, keyBytes := l.active(), int64(0), int64(0)
+	s := l.active()
+	var size, keyBytes int64
 	for i := range entries {
-		if size += int64(len(entries[i].Data)); entries[i].Kind != KindBatch {
+		size += int64(len(entries[i].Data))
+		if entries[i].Kind != KindBatch {
 			size += frameHeaderSize
 		}
 		if entries[i].Kind == KindKeys {
 			keyBytes += int64(frameHeaderSize + len(entries[i].Data))
 		}
 	}
-	return !l.appender.dirtyTail && l.appender.next == nil && !l.appender.rollPutOff && s.buffered.takes(s.tail.position, size) &&
-		s.tail.entries+len(entries) <= l.cfg.SegmentEntries && s.tail.position+size <= l.maxSegmentBytes() &&
+
+	// Append would first have to truncate a failed write or to finish a roll.
+	if a := &l.appender; a.dirtyTail || a.next != nil || a.rollPutOff {
+		return false
+	}
+
+	// The entries must fit into the buffer, and into the segment without a roll.
+	return s.buffered.takes(s.tail.position, size) &&
+		s.tail.entries+len(entries) <= l.cfg.SegmentEntries &&
+		s.tail.position+size <= l.maxSegmentBytes() &&
 		(keyBytes == 0 || l.keysFit(keyBytes))
 }
 
@@ -93,6 +106,8 @@ func (f *bufferedFile) renew(end int64, size int) (ok bool, err error) {
 	if err := f.flush(); err != nil {
 		return false, err
 	}
+
+	// Buffered bytes are acknowledged before they are written, so their space must be certain.
 	limit := end + int64(size)
 	if from := max(end, f.reserved); from < limit {
 		if f.Reserve(from, limit-from) != nil {
@@ -100,12 +115,15 @@ func (f *bufferedFile) renew(end int64, size int) (ok bool, err error) {
 		}
 		f.reserved = limit
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if cap(f.buf) != size {
 		f.buf = make([]byte, 0, size)
 	}
-	f.start, f.next, f.limit = end, end, limit
+	f.start = end
+	f.next = end
+	f.limit = limit
 	return true, nil
 }
 
@@ -114,11 +132,13 @@ func (f *bufferedFile) release() error {
 	if f.limit == 0 {
 		return nil
 	}
+
 	err := f.flush()
 	if err == nil {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.buf, f.limit = nil, 0
+		f.buf = nil
+		f.limit = 0
 	}
 	return err
 }
@@ -128,19 +148,26 @@ func (f *bufferedFile) release() error {
 func (f *bufferedFile) flush() error {
 	f.writing.Lock()
 	defer f.writing.Unlock()
+
 	f.mu.Lock()
-	b, start := f.buf, f.start
+	b := f.buf
+	start := f.start
 	f.mu.Unlock()
 	if f.failed != nil || len(b) == 0 {
 		return f.failed
 	}
+
+	// mu is not held, so appends and reads go on during the write.
 	if err := f.File.WriteVAt([][]byte{b}, start); err != nil {
 		f.failed = fmt.Errorf("write buffered entries: %w: %w", vfs.ErrSync, err)
 		return f.failed
 	}
+
+	// What was appended meanwhile moves to the front.
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.start, f.buf = start+int64(len(b)), f.buf[:copy(f.buf, f.buf[len(b):])]
+	f.start = start + int64(len(b))
+	f.buf = f.buf[:copy(f.buf, f.buf[len(b):])]
 	return nil
 }
 
@@ -151,12 +178,15 @@ func (f *bufferedFile) WriteVAt(bufs [][]byte, off int64) error {
 	for _, b := range bufs {
 		size += int64(len(b))
 	}
+
+	// The buffer is written first, so that the file has no hole.
 	if !f.takes(off, size) {
 		if err := f.release(); err != nil {
 			return err
 		}
 		return f.File.WriteVAt(bufs, off)
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, b := range bufs {
@@ -201,9 +231,13 @@ func (f *bufferedFile) ReadAt(p []byte, off int64) (int, error) {
 		f.mu.Unlock()
 		return f.File.ReadAt(p, off)
 	}
+
+	// The read may begin in the file and end in the buffer. The buffer's part is copied first,
+	// because a flush can move it once the lock is released.
 	written := int(max(f.start-off, 0))
 	buffered := copy(p[written:], f.buf[min(max(off-f.start, 0), int64(len(f.buf))):])
 	f.mu.Unlock()
+
 	if written > 0 {
 		if n, err := f.File.ReadAt(p[:written], off); n < written {
 			return n, err
@@ -217,10 +251,11 @@ func (f *bufferedFile) ReadAt(p []byte, off int64) (int, error) {
 
 func (f *bufferedFile) SendAt(socket uintptr, off int64, n int) (int, error) {
 	switch start, end := f.bounds(); {
-	case start == end:
+	case start == end: // nothing is buffered
 	case off >= start:
 		return vfs.SendCopy(f, socket, off, n)
 	default:
+		// Only the part in the file is sent, and the caller asks again for the rest.
 		n = int(min(int64(n), start-off))
 	}
 	return f.File.SendAt(socket, off, n)
@@ -230,8 +265,10 @@ func (f *bufferedFile) SendAt(socket uintptr, off int64, n int) (int, error) {
 func (f *bufferedFile) Close() error {
 	f.writing.Lock()
 	defer f.writing.Unlock()
+
 	f.mu.Lock()
-	f.buf, f.limit = nil, 0
+	f.buf = nil
+	f.limit = 0
 	f.mu.Unlock()
 	return f.File.Close()
 }

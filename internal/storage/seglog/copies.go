@@ -15,7 +15,7 @@ import (
 func (l *Log) Stored(dst [][]byte, entries []Entry) [][]byte {
 	s := l.active()
 	first := len(s.records) - len(entries)
-	bufs := l.gather(entries, s.records[first:], s.first+Index(first))
+	bufs := l.buffersOf(entries, s.records[first:], s.first+Index(first))
 	defer clear(bufs)        // the batches belong to the caller
 	l.appender.headers = nil // the next Append must not overwrite these frame headers
 	return append(dst, bufs...)
@@ -37,11 +37,13 @@ func ReadHeader(fsys vfs.FS, name string) (_ Header, size int64, _ error) {
 	if err != nil {
 		return Header{}, 0, err
 	}
+
 	header := make([]byte, headerSize)
 	n, _ := file.ReadAt(header, 0)
 	id, start, _ := parseHeader(header[:n])
+
 	size, err = file.Size()
-	return Header{id, start.index}, size, errors.Join(err, file.Close())
+	return Header{Identity: id, First: start.index}, size, errors.Join(err, file.Close())
 }
 
 // Restore writes bytes that Stored has returned back to their position in the segment file name,
@@ -51,6 +53,7 @@ func Restore(fsys vfs.FS, name string, runs []StoredRun) error {
 	if err != nil {
 		return fmt.Errorf("restore segment: %w", err)
 	}
+
 	for _, run := range runs {
 		if _, err = file.WriteAt(run.Bytes, run.Position); err != nil {
 			break
@@ -59,6 +62,7 @@ func Restore(fsys vfs.FS, name string, runs []StoredRun) error {
 	if err == nil {
 		err = (&segment{file: file}).sync()
 	}
+
 	if err = errors.Join(err, file.Close()); err != nil {
 		return fmt.Errorf("restore segment: %w", err)
 	}

@@ -115,7 +115,7 @@ func DiscardCorruptBefore(cfg Config, first Index) error {
 	return nil
 }
 
-// quarantineSegment durably renames a segment to a quarantine file (L9) and removes its index.
+// quarantineSegment durably renames a segment to a quarantine file and removes its index.
 func quarantineSegment(cfg Config, first Index) error {
 	name, err := quarantineName(cfg, first, 0)
 	if err != nil {

@@ -49,6 +49,7 @@ func (l *Log) findFrame(kind Kind, from batch.Offset, last Index) (found Index, 
 	if k == len(v.segments) {
 		return 0, nil
 	}
+
 	n, err := v.firstRecord(k, func(r record) bool { return r.offset >= from })
 	for ; err == nil && found == 0 && k < len(v.segments); k, n = k+1, 0 {
 		i := v.segments[k].first + Index(n)
@@ -69,6 +70,7 @@ func (l *Log) findFrame(kind Kind, from batch.Offset, last Index) (found Index, 
 // returns ErrOutOfRange unless the log has the whole range.
 func (l *Log) Entries(from, to Index, maxBytes int64) ([]Entry, error) {
 	invariant.Check(from < to, "read of empty entry range [%d, %d) in log %s", from, to, l.cfg.Dir)
+
 	var entries []Entry
 	err := l.retryRead(func() (err error) {
 		entries, err = l.entries(from, to, min(maxBytes, maxEntriesReadBytes))
@@ -85,12 +87,16 @@ func (l *Log) entries(from, to Index, maxBytes int64) ([]Entry, error) {
 	if from < v.firstIndex() || to-1 > v.lastIndex() {
 		return nil, ErrOutOfRange
 	}
+
+	// The read ends with the segment at the latest.
 	k := v.segmentOf(from)
 	s := v.segments[k]
-	n, end := int(from-s.first), v.tailOf(k).entries
+	n := int(from - s.first)
+	end := v.tailOf(k).entries
 	if want := s.first + Index(end); to < want {
 		end = int(to - s.first)
 	}
+
 	run, err := v.run(k, n, end, maxBytes)
 	if err != nil {
 		return nil, l.checkRemoved(err, s)
@@ -106,10 +112,12 @@ func (v view) run(k, n, end int, maxBytes int64) ([]record, error) {
 	if k == len(v.segments)-1 {
 		return limitBytes(v.records[n:end], maxBytes), nil
 	}
+
 	first, err := s.readRecord(n)
 	if err != nil || int64(first.length) >= maxBytes || n+1 == end {
 		return []record{first}, err
 	}
+
 	// A batch does not store its Raft index, so only the positions of its neighbors show that a
 	// record does not describe another batch.
 	records := make([]record, min(end+1, n+recordsPerRead+1, s.tail.entries)-n)
@@ -117,7 +125,7 @@ func (v view) run(k, n, end int, maxBytes int64) ([]record, error) {
 		return nil, err
 	}
 	if n+len(records) == s.tail.entries {
-		// no record follows; readRecord checks that the last one ends with the segment
+		// No record follows, so readRecord checks that the last one ends with the segment.
 		last, err := s.readRecord(s.tail.entries - 1)
 		if err != nil {
 			return nil, err
@@ -125,12 +133,14 @@ func (v view) run(k, n, end int, maxBytes int64) ([]record, error) {
 		records[len(records)-1] = last
 	}
 	records[0] = first
+
 	for i := 1; i < len(records); i++ {
 		if r := records[i]; int64(r.position) != records[i-1].end() {
 			return nil, s.corruptionAt(records[i-1].end(), fmt.Sprintf(
 				"index has entry %d at byte %d, but the previous entry ends here", s.first+Index(n+i), r.position))
 		}
 	}
+
 	usable := len(records)
 	if n+usable < s.tail.entries {
 		usable-- // the end of the last one is unverified
@@ -143,7 +153,8 @@ func (v view) run(k, n, end int, maxBytes int64) ([]record, error) {
 func limitBytes(records []record, maxBytes int64) []record {
 	size := int64(0)
 	for i, r := range records {
-		if size += int64(r.length); size > maxBytes && i > 0 {
+		size += int64(r.length)
+		if size > maxBytes && i > 0 {
 			return records[:i]
 		}
 	}
@@ -156,16 +167,20 @@ func (s *segment) entriesAt(records []record, from Index) ([]Entry, error) {
 	start := int64(records[0].position)
 	b := make([]byte, records[len(records)-1].end()-start)
 	n, unreadable := s.readPrefix(b, start)
+
 	entries := make([]Entry, 0, len(records))
 	for i, r := range records {
 		at := int64(r.position) - start
-		e, err := Entry{}, unreadable
+		var e Entry
+		err := unreadable
 		if end := at + int64(r.length); end <= int64(n) {
 			e, err = s.parseAt(b[at:end:end], r, from+Index(i))
 		}
+
 		if err != nil && i > 0 {
 			break // the next read starts at the corruption
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, err
 		}
 		entries = append(entries, e)

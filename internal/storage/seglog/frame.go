@@ -114,6 +114,7 @@ func parseFrame(b []byte) (frame, error) {
 	if binary.BigEndian.Uint32(b[atCRC:]) != frameCRC(b, b[frameHeaderSize:]) {
 		return frame{}, invalidEntryError("frame checksum mismatch")
 	}
+
 	f := frame{
 		kind:    Kind(b[atKind]),
 		version: binary.BigEndian.Uint16(b[atVersion:]),
@@ -135,15 +136,18 @@ type logPosition struct {
 	term   batch.Term // of the previous entry
 }
 
-// parseEntry decodes b, which must be exactly one entry, and verifies its checksum and, against at,
-// (L1) and (L2). The header is set only for a batch. Data aliases b. The error is an
-// invalidEntryError, or a *FormatError without a file if b is valid but its kind is unknown.
+// parseEntry decodes b, which must be exactly one entry. It verifies the checksum, that the index
+// and offset are those of at, and that the term rises only at an empty entry. The header is set
+// only for a batch. Data aliases b. The error is an invalidEntryError, or a *FormatError without a
+// file if b is valid but its kind is unknown.
 func parseEntry(b []byte, at logPosition) (Entry, batch.Header, error) {
 	if len(b) >= prefixSize && isFrame(b) {
 		e, err := parseFrameEntry(b, at)
 		return e, batch.Header{}, err
 	}
-	h, err := batch.CheckCompacted(b) // (L14)
+
+	// A batch behind a keys frame may have fewer records than offsets, like a compacted one.
+	h, err := batch.CheckCompacted(b)
 	switch {
 	case err != nil:
 		return Entry{}, h, invalidEntryError(err.Error())
@@ -167,9 +171,11 @@ func parseFrameEntry(b []byte, at logPosition) (Entry, error) {
 	case f.offset != at.offset:
 		return Entry{}, invalidEntryError(fmt.Sprintf("frame has next offset %d, expected %d", f.offset, at.offset))
 	case f.term != at.term && (f.term < at.term || f.kind != KindEmpty):
-		return Entry{}, invalidEntryError(fmt.Sprintf("frame of term %d and kind %d cannot follow term %d", f.term, f.kind, at.term))
+		return Entry{}, invalidEntryError(fmt.Sprintf("frame of term %d and kind %d cannot follow term %d",
+			f.term, f.kind, at.term))
 	case f.kind == kindHeader || f.kind == KindBatch || f.version == 0:
-		return Entry{}, invalidEntryError(fmt.Sprintf("frame of kind %d, version %d is not an entry", f.kind, f.version))
+		return Entry{}, invalidEntryError(fmt.Sprintf("frame of kind %d, version %d is not an entry",
+			f.kind, f.version))
 	case !f.kind.isEntry():
 		return Entry{}, &FormatError{Detail: fmt.Sprintf("entry %d has unknown kind %d", f.index, f.kind)}
 	}
@@ -186,7 +192,15 @@ func appendHeader(dst []byte, id Identity, at logPosition) []byte {
 	payload = binary.BigEndian.AppendUint64(payload, uint64(id.Replica))
 	payload = append(payload, id.Topic[:]...)
 	payload = binary.BigEndian.AppendUint32(payload, uint32(id.Partition))
-	f := frame{kind: kindHeader, version: frameVersion, term: at.term, index: at.index, offset: at.offset, payload: payload}
+
+	f := frame{
+		kind:    kindHeader,
+		version: frameVersion,
+		term:    at.term,
+		index:   at.index,
+		offset:  at.offset,
+		payload: payload,
+	}
 	n := len(dst)
 	dst = append(dst, make([]byte, frameHeaderSize)...)
 	f.putHeader(dst[n:])
@@ -203,6 +217,7 @@ func parseHeader(b []byte) (Identity, logPosition, error) {
 	if err != nil || length > int64(len(b)) {
 		return Identity{}, logPosition{}, invalidEntryError("truncated header frame")
 	}
+
 	f, err := parseFrame(b[:length])
 	switch {
 	case err != nil:
@@ -210,14 +225,19 @@ func parseHeader(b []byte) (Identity, logPosition, error) {
 	case f.kind != kindHeader || len(f.payload) < 4:
 		return Identity{}, logPosition{}, invalidEntryError("first frame is not a header")
 	}
-	format, oldest := binary.BigEndian.Uint16(f.payload), binary.BigEndian.Uint16(f.payload[2:])
+
+	// The format comes before the size, because a newer header may have another size.
+	format := binary.BigEndian.Uint16(f.payload)
+	oldest := binary.BigEndian.Uint16(f.payload[2:])
 	switch {
 	case oldest > formatVersion:
 		return Identity{}, logPosition{}, &FormatError{Detail: fmt.Sprintf(
-			"format %d needs a reader of format %d or later, this version reads up to %d", format, oldest, formatVersion)}
+			"format %d needs a reader of format %d or later, this version reads up to %d",
+			format, oldest, formatVersion)}
 	case oldest < 1 || format < oldest || len(f.payload) != headerPayloadSize:
 		return Identity{}, logPosition{}, invalidEntryError("invalid header frame")
 	}
+
 	p := f.payload[4:]
 	var id Identity
 	copy(id.Cluster[:], p)

@@ -6,7 +6,7 @@ import (
 )
 
 // After a process crash, one bit of a synced entry is flipped and the index file is missing. The
-// valid entries after it were acknowledged, so Open must fail or quarantine them (L10).
+// valid entries after it were acknowledged, so Open must fail or quarantine them.
 func TestEntriesAfterCorruptionSurviveMissingIndex(t *testing.T) {
 	s := newStoredLog(t)
 	name := s.last + logSuffix

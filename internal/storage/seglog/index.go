@@ -90,9 +90,12 @@ func readRecords(idx vfs.File, n int, dst []record) error {
 		if err := readFull(idx, part, int64(n)*recordSize); err != nil {
 			return fmt.Errorf("read index record %d: %w", n, err)
 		}
+
 		for len(part) > 0 {
 			dst[0] = parseRecord(part)
-			dst, part, n = dst[1:], part[recordSize:], n+1
+			dst = dst[1:]
+			part = part[recordSize:]
+			n++
 		}
 	}
 	return nil

@@ -30,7 +30,8 @@ func (m *entryGen) keyedEntries() []Entry {
 		one(KindKeys, 24), one(KindEmpty, 0), m.keyed(200, 5), []Entry{m.batch(2, 20)}, m.keyed(24, 10), one(KindKeys, 24))
 }
 
-// segmentStarts returns the positions in entries at which the later segments start, and checks (L14).
+// segmentStarts returns the positions in entries at which the later segments start, and checks that
+// none starts directly behind a keys frame.
 func segmentStarts(t *testing.T, l *Log, entries []Entry) (starts []int) {
 	t.Helper()
 	for _, s := range l.Segments()[1:] {

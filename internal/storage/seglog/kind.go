@@ -20,7 +20,7 @@ const (
 	KindLeaderChange    Kind = 23
 	KindCompact         Kind = 24
 	KindKeySettings     Kind = 25
-	KindKeys            Kind = 26 // the idempotency keys of the batch that follows; see (L14)
+	KindKeys            Kind = 26 // the idempotency keys of the batch that follows in the same segment
 	KindDuplicates      Kind = 27
 	KindBegin           Kind = 28 // opens a transaction
 	KindAborted         Kind = 29 // lists aborted transactions

@@ -23,10 +23,10 @@ type Log struct {
 	mu sync.RWMutex // guards the fields below, and tail and records of the active segment
 	// oldest first, the last is active; only appended to or replaced, since readers share it
 	segments []*segment
-	failed   error // an vfs.ErrSync that blocks all further writes (L8)
+	failed   error // an vfs.ErrSync that blocks all further writes
 	closed   bool
 
-	marks        map[Index]corruptionMark // the corrupt segments, by first index (L11)
+	marks        map[Index]corruptionMark // the corrupt segments, by first index
 	marksUnsaved bool                     // the corruption marker differs from marks
 	marksChanged func()                   // see OnCorruptionChange
 	corrupt      atomic.Bool              // marks is not empty; read without mu
@@ -42,7 +42,7 @@ type Log struct {
 type appender struct {
 	next       *segment // the segment that a failed roll was creating
 	dirtyTail  bool     // a failed write may have left bytes after the tail
-	rollPutOff bool     // Roll was called directly behind a keys frame (L14)
+	rollPutOff bool     // Roll was called directly behind a keys frame
 	onRollStep func()   // see OnRollStep; may be nil
 	keys       keyCounter
 
@@ -78,6 +78,7 @@ func Create(cfg Config, first Index, previous batch.Term, firstOffset batch.Offs
 	if err := checkEmpty(cfg); err != nil {
 		return nil, fmt.Errorf("create log %s: %w", cfg.Dir, err)
 	}
+
 	s := newSegment(cfg.Dir, logPosition{index: first, offset: firstOffset, term: previous})
 	if err := s.create(cfg); err != nil {
 		return nil, fmt.Errorf("create log %s: %w", cfg.Dir, errors.Join(err, s.close()))
@@ -86,7 +87,7 @@ func Create(cfg Config, first Index, previous batch.Term, firstOffset batch.Offs
 }
 
 // CreateUnsynced is like Create, but syncs nothing, and cfg.Dir must hold no segment. The caller
-// must make the files and their names durable before it appends to the log (L3).
+// must make the files and their names durable before it appends to the log.
 func CreateUnsynced(cfg Config, first Index, previous batch.Term, firstOffset batch.Offset) (*Log, error) {
 	cfg, err := cfg.withDefaults()
 	s := newSegment(cfg.Dir, logPosition{index: first, offset: firstOffset, term: previous})
@@ -113,24 +114,32 @@ func (l *Log) Append(entries []Entry) error {
 	if err := l.failure(); err != nil {
 		return fmt.Errorf("append to log %s: %w", l.cfg.Dir, err)
 	}
-	staged := l.stage(entries)
+
+	staged := l.indexRecords(entries)
 	defer func() { clear(a.bufs[:cap(a.bufs)]) }() // the batches belong to the caller
+
+	// Each round fills the active segment or starts the next one. A Roll that had to wait for the
+	// entry behind a keys frame takes place even if no entry is left.
 	for len(entries) > 0 || a.rollPutOff && l.active().mayEnd() {
+		var err error
 		n := l.entriesThatFit(staged[:len(entries)])
-		err := error(nil)
 		if n == 0 {
 			err = l.roll()
-		} else if err = l.write(entries[:n], staged[:n], staged[n].offset); err == nil {
-			entries, staged = entries[n:], staged[n:]
+		} else {
+			err = l.write(entries[:n], staged[:n], staged[n].offset)
 		}
 		if err != nil {
 			return fmt.Errorf("append to log %s at index %d: %w", l.cfg.Dir, l.active().next().index, l.failSync(err))
 		}
+
+		entries = entries[n:]
+		staged = staged[n:]
 	}
 	return nil
 }
 
-// failSync makes an vfs.ErrSync permanent (L8) and returns err.
+// failSync makes a vfs.ErrSync permanent, because another fsync would succeed without the lost
+// pages. It returns err.
 func (l *Log) failSync(err error) error {
 	if errors.Is(err, vfs.ErrSync) {
 		l.mu.Lock()
@@ -162,24 +171,25 @@ func (l *Log) active() *segment {
 	return l.segments[len(l.segments)-1]
 }
 
-// stage checks that entries continue the log and returns their index records, without the fields
-// that depend on the segment. An extra last record holds the next offset.
-func (l *Log) stage(entries []Entry) []record {
+// indexRecords checks that entries continue the log and returns their index records, without the
+// fields that depend on the segment. An extra last record holds the next offset.
+func (l *Log) indexRecords(entries []Entry) []record {
 	staged := l.appender.staged[:0]
 	at := l.active().next()
 	for i := range entries {
-		r, next := stageEntry(&entries[i], at)
+		r, next := indexRecord(&entries[i], at)
 		staged = append(staged, r)
 		at = logPosition{index: at.index + 1, offset: next, term: r.term}
 	}
+
 	staged = append(staged, record{offset: at.offset})
 	l.appender.staged = staged
 	return staged
 }
 
-// stageEntry returns the record of one entry, with the batch's own maxTimestamp, and the next
+// indexRecord returns the record of one entry, with the batch's own maxTimestamp, and the next
 // offset.
-func stageEntry(e *Entry, at logPosition) (record, batch.Offset) {
+func indexRecord(e *Entry, at logPosition) (record, batch.Offset) {
 	h, err := e.check(at.term)
 	if err == nil && e.Kind == KindBatch && h.BaseOffset != at.offset {
 		err = invalidEntryError(fmt.Sprintf("batch has offset %d", h.BaseOffset))
@@ -187,11 +197,15 @@ func stageEntry(e *Entry, at logPosition) (record, batch.Offset) {
 	if err != nil {
 		invariant.Bug("append at index %d, offset %d, after term %d: %v", at.index, at.offset, at.term, err)
 	}
+
 	r := record{offset: at.offset, maxTimestamp: -1, term: e.Term, kind: e.Kind}
 	if e.Kind == KindBatch {
-		r.length, r.maxTimestamp = uint32(h.Size), h.MaxTimestamp
+		r.length = uint32(h.Size)
+		r.maxTimestamp = h.MaxTimestamp
 		return r, h.NextOffset()
 	}
+
+	// A frame takes a Raft index, but no offset.
 	r.length = uint32(frameHeaderSize + len(e.Data))
 	return r, at.offset
 }
@@ -203,21 +217,29 @@ func (l *Log) write(entries []Entry, staged []record, next batch.Offset) error {
 	if err := l.truncateDirtyTail(s); err != nil {
 		return err
 	}
+
+	// The new tail is a copy until the write has succeeded. Each record gets the largest timestamp
+	// so far, which lets a lookup by time use binary search.
 	t := s.tail
 	for i := range staged {
 		r := &staged[i]
 		r.position = uint32(t.position)
 		t.maxTimestamp = max(t.maxTimestamp, r.maxTimestamp)
 		r.maxTimestamp = t.maxTimestamp
-		t.position, t.term = r.end(), r.term
+		t.position = r.end()
+		t.term = r.term
 	}
 	t.entries += len(staged)
 	t.offset = next
+
+	// A write that fails may still leave some of its bytes in the file.
 	l.appender.dirtyTail = true
-	if err := s.file.WriteVAt(l.gather(entries, staged, s.next().index), s.tail.position); err != nil {
+	if err := s.file.WriteVAt(l.buffersOf(entries, staged, s.next().index), s.tail.position); err != nil {
 		return fmt.Errorf("write segment: %w", err)
 	}
 	l.appender.dirtyTail = false
+
+	// Readers find the entries from here on. The index file gets them only after their sync.
 	s.unindexed += len(staged)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -241,10 +263,12 @@ func (l *Log) truncateDirtyTail(s *segment) error {
 	return nil
 }
 
-// gather returns the buffers to write for entries, which start at index first. It encodes only
+// buffersOf returns the buffers to write for entries, which start at index first. It encodes only
 // frame headers and copies no data.
-func (l *Log) gather(entries []Entry, staged []record, first Index) [][]byte {
+func (l *Log) buffersOf(entries []Entry, staged []record, first Index) [][]byte {
 	a := &l.appender
+
+	// All frame headers share one array, which must not move while the buffers point into it.
 	frames := 0
 	for i := range entries {
 		if entries[i].Kind != KindBatch {
@@ -255,6 +279,7 @@ func (l *Log) gather(entries []Entry, staged []record, first Index) [][]byte {
 		a.headers = make([]byte, 0, need)
 	}
 	headers := a.headers[:0]
+
 	bufs := a.bufs[:0]
 	for i := range entries {
 		e := &entries[i]
@@ -262,8 +287,12 @@ func (l *Log) gather(entries []Entry, staged []record, first Index) [][]byte {
 			headers = headers[:len(headers)+frameHeaderSize]
 			header := headers[len(headers)-frameHeaderSize:]
 			f := frame{
-				kind: e.Kind, version: e.Version, term: e.Term,
-				index: first + Index(i), offset: staged[i].offset, payload: e.Data,
+				kind:    e.Kind,
+				version: e.Version,
+				term:    e.Term,
+				index:   first + Index(i),
+				offset:  staged[i].offset,
+				payload: e.Data,
 			}
 			f.putHeader(header)
 			bufs = append(bufs, header)
@@ -277,7 +306,7 @@ func (l *Log) gather(entries []Entry, staged []record, first Index) [][]byte {
 }
 
 // syncAndIndex makes the active segment s durable, and then writes the index records that its file
-// lacks (L5).
+// lacks. In this order, an index record proves to Open that its entry was durable.
 func (l *Log) syncAndIndex(s *segment) (err error) {
 	if err := s.sync(); err != nil {
 		return err
@@ -310,6 +339,7 @@ func (l *Log) End() RecoveryPoint {
 func (l *Log) Close() error {
 	l.removal.Lock()
 	defer l.removal.Unlock()
+
 	l.mu.Lock()
 	l.closed = true
 	segments := l.segments
@@ -317,6 +347,7 @@ func (l *Log) Close() error {
 	if l.appender.next != nil {
 		segments = append(segments[:len(segments):len(segments)], l.appender.next)
 	}
+
 	var errs []error
 	for _, s := range segments {
 		errs = append(errs, s.close())

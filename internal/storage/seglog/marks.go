@@ -31,7 +31,7 @@ type corruptionMark struct {
 	failedAt tail
 }
 
-// Corrupt reports whether the log has a corrupt segment (L11). It takes no lock.
+// Corrupt reports whether the log has a corrupt segment. It takes no lock.
 func (l *Log) Corrupt() bool { return l.corrupt.Load() }
 
 // CorruptSegments returns the corrupt segments, oldest first.
@@ -257,7 +257,7 @@ func (l *Log) SaveCorrupt() error {
 	if !unsaved {
 		return nil
 	}
-	if err == nil { // (L8)
+	if err == nil { // nothing is written after a failed fsync
 		err = l.failSync(writeMarker(l.cfg, marks))
 	}
 	if err == nil {

@@ -18,7 +18,7 @@ type OpenOptions struct {
 	// entry, means unknown.
 	RecoveryPoint RecoveryPoint
 	// From is the first index of the first segment to scan, verify and visit, or 0 for all
-	// segments. Older segments were durable when that one was started (L4) and are only opened.
+	// segments. Older segments were durable when that one was started and are only opened.
 	From Index
 	// SameBoot reports that the machine has not restarted since the last write. The last segment's
 	// index file is then current, and shows which entries after the recovery point were synced.
@@ -50,13 +50,13 @@ type Report struct {
 
 // Open opens a log and verifies it, including checksums, from OpenOptions.From on. It returns a
 // *CorruptionError for corruption, a *FormatError for a newer format and an *IdentityError for
-// another replica's file, all before it changes anything (L7).
+// another replica's file, all before it changes anything.
 //
 //   - Everything up to the recovery point, and every segment but the last, must be intact.
 //   - The last segment may have a torn tail. After a machine crash or a failed fsync, any page that
 //     was not synced may be missing: the log ends at the first bad entry, and the rest goes to a
 //     quarantine file. In the same boot, an indexed entry and all before it are known to have been
-//     synced (L5), so a bad or missing one is corruption.
+//     synced, so a bad or missing one is corruption.
 //   - The newest segment is removed if its header is incomplete and nothing follows: the process
 //     crashed while creating it.
 //   - Trailing zeros in a file are a clean end.
@@ -69,10 +69,21 @@ type Report struct {
 func Open(cfg Config, opt OpenOptions) (*Log, Report, error) {
 	cfg, err := cfg.withDefaults()
 	r := &recovery{cfg: cfg, opt: opt}
-	for _, step := range []func() error{
-		r.list, r.readHeaders, r.scan, r.validateEnd, // read-only
-		r.removeLeftovers, r.truncateTornTail, r.rewrite, r.repairIndexes,
-	} {
+
+	steps := []func() error{
+		// These steps only read, so a log that they reject stays as it is.
+		r.list,
+		r.readHeaders,
+		r.scan,
+		r.validateEnd,
+
+		// The indexes come last, because an index record claims that its entry is durable.
+		r.removeLeftovers,
+		r.truncateTornTail,
+		r.rewrite,
+		r.repairIndexes,
+	}
+	for _, step := range steps {
 		if err == nil {
 			err = step()
 		}
@@ -80,8 +91,10 @@ func Open(cfg Config, opt OpenOptions) (*Log, Report, error) {
 	if err != nil {
 		return nil, r.report, fmt.Errorf("open log %s: %w", cfg.Dir, errors.Join(err, r.close()))
 	}
+
 	l := &Log{cfg: cfg, segments: r.segments, marks: map[Index]corruptionMark{}}
 	if r.hasMarker {
+		// The scanned segments have just been verified, so only older ones keep a corruption mark.
 		l.loadMarks(r.segments[:r.firstScanned])
 	}
 	return l, r.report, nil
@@ -141,14 +154,17 @@ func (r *recovery) list() error {
 	if err != nil {
 		return fmt.Errorf("list directory: %w", err)
 	}
-	r.invalidIndex, r.badHeaders = map[Index]bool{}, map[Index]*CorruptionError{}
+	r.invalidIndex = map[Index]bool{}
+	r.badHeaders = map[Index]*CorruptionError{}
 	r.hasMarker = slices.Contains(names, markerName)
+
 	exists := map[Index]bool{}
 	for _, name := range names {
 		isLog := strings.HasSuffix(name, logSuffix)
 		if !isLog && !strings.HasSuffix(name, indexSuffix) {
 			continue
 		}
+
 		first, ok := parseName(name, name[len(name)-len(logSuffix):])
 		switch {
 		case !ok:
@@ -162,6 +178,8 @@ func (r *recovery) list() error {
 			r.segments = append(r.segments, newSegment(r.cfg.Dir, logPosition{index: first}))
 		}
 	}
+
+	// A crash can leave an index without its segment, or an unfinished quarantine file.
 	for _, name := range names {
 		first, ok := parseName(name, indexSuffix)
 		if ok && !exists[first] || strings.HasSuffix(name, quarantineSuffix+vfs.TemporarySuffix) {
@@ -179,11 +197,13 @@ func (r *recovery) findFirst() error {
 	if r.opt.From == 0 {
 		return nil
 	}
+
 	k := slices.IndexFunc(r.segments, func(s *segment) bool { return s.first == r.opt.From })
 	r.firstScanned = max(k, 0)
 	if k < 0 {
 		return r.reportCorruption(Finding{
-			File: segmentName(r.cfg.Dir, r.opt.From, logSuffix), Offset: -1,
+			File:   segmentName(r.cfg.Dir, r.opt.From, logSuffix),
+			Offset: -1,
 			Detail: "the segment at which recovery starts is missing",
 		})
 	}
@@ -196,15 +216,21 @@ func (r *recovery) readHeaders() error {
 		if err := r.openFiles(s); err != nil {
 			return err
 		}
+
+		// A crash during a roll can leave the newest segment without a valid header.
 		err := r.readHeader(s)
 		if isInvalidEntry(err) && k > r.firstScanned && k == len(r.segments)-1 {
 			if err = r.checkIncomplete(s, err); err == nil {
-				r.segments, r.incomplete = r.segments[:k], s
+				r.segments = r.segments[:k]
+				r.incomplete = s
 			}
 		}
+
+		// Inspect goes on after corruption, and reports it during the scan.
 		err = s.withPosition(0, err)
 		if corruption, ok := errors.AsType[*CorruptionError](err); ok && r.inspector != nil {
-			r.badHeaders[s.first], err = corruption, nil
+			r.badHeaders[s.first] = corruption
+			err = nil
 		}
 		if err != nil {
 			return err
@@ -220,6 +246,8 @@ func (r *recovery) openFiles(s *segment) error {
 		return fmt.Errorf("open segment: %w", err)
 	}
 	s.setFile(file)
+
+	// A missing index is rebuilt later.
 	idx, err := r.cfg.FS.Open(segmentName(r.cfg.Dir, s.first, indexSuffix))
 	switch {
 	case err == nil:
@@ -228,6 +256,7 @@ func (r *recovery) openFiles(s *segment) error {
 	case !errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("open index: %w", err)
 	}
+
 	if err := r.head.open(file, headBytes); err != nil {
 		return fmt.Errorf("stat segment: %w", err)
 	}
@@ -245,6 +274,7 @@ func (r *recovery) readHeader(s *segment) error {
 	if err != nil {
 		return err
 	}
+
 	id, at, err := parseHeader(b)
 	switch {
 	case err != nil:
@@ -260,15 +290,17 @@ func (r *recovery) readHeader(s *segment) error {
 
 // checkIncomplete returns nil if the newest segment, in r.head, has only zeros after the header's
 // space and an empty index. Otherwise its bad header is corruption, because a header is durable
-// before the first entry is written (L3).
+// before the first entry is written.
 func (r *recovery) checkIncomplete(s *segment, bad error) error {
 	zeros, err := r.head.zerosFrom(headerSize)
 	indexed := int64(0)
 	if err == nil && s.idx != nil {
 		indexed, err = s.idx.Size()
 	}
+
 	if err == nil && (!zeros || indexed > 0) {
-		err = s.corruptionAt(0, fmt.Sprintf("%v, but it was completely written before the entries after it or its index", bad))
+		detail := fmt.Sprintf("%v, but it was completely written before the entries after it or its index", bad)
+		err = s.corruptionAt(0, detail)
 	}
 	return err
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// Patching replaces corrupt entries in place with those of other replicas (L12).
+// Patching replaces corrupt entries in place with those of other replicas. It writes only bytes
+// that the log once had in the same place.
 //
 // From the last intact entry before a corrupt range, the patcher lays the lent entries over the
 // file until it reaches an anchor. An anchor is a lent entry whose bytes the file has at that very

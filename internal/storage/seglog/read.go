@@ -58,11 +58,14 @@ func (l *Log) locate(q request, dst []Range) ([]Range, error) {
 	if q.from >= q.limit {
 		return dst, nil
 	}
+
+	// The read starts at record n of segment k, and takes later segments from their start.
 	k := sort.Search(len(v.segments), func(k int) bool { return v.segments[k].firstOffset > q.from }) - 1
 	n, err := v.search(k, q.from)
 	c := collector{request: q, ranges: dst}
-	for ; err == nil && k < len(v.segments) && !c.full; k, n = k+1, 0 {
+	for ; err == nil && k < len(v.segments) && !c.full; k++ {
 		err = c.addSegment(v, k, n)
+		n = 0
 	}
 	return c.ranges, l.checkRemoved(err, v.segments[0], v.segments[len(v.segments)-1])
 }
@@ -78,7 +81,9 @@ func (v view) search(k int, from batch.Offset) (int, error) {
 // firstRecord returns the number of the first record in segment k that satisfies the monotonic
 // predicate is, or the number of records if none does.
 func (v view) firstRecord(k int, is func(record) bool) (int, error) {
-	records, first := v.records, 0
+	// Only the active segment has its records in memory.
+	records := v.records
+	first := 0
 	if k < len(v.segments)-1 {
 		var err error
 		if records, first, err = v.segments[k].searchChunk(is); err != nil {
@@ -104,6 +109,7 @@ func (s *segment) searchChunk(is func(record) bool) ([]record, int, error) {
 			low = middle + 1
 		}
 	}
+
 	chunk := make([]record, high-low)
 	return chunk, low, s.readRecords(low, chunk)
 }
@@ -117,10 +123,13 @@ type collector struct {
 	keyed  bool // a frame of idempotency keys has followed the last batch
 }
 
-// addSegment adds the batches of segment k, starting at record n. Each record is added once the
-// next one, which holds its end offset, is known.
+// addSegment adds the batches of segment k, starting at record n.
 func (c *collector) addSegment(v view, k, n int) error {
-	s, end := v.segments[k], v.tailOf(k).offset
+	s := v.segments[k]
+	end := v.tailOf(k).offset
+
+	// A record has only the offset at which its entry starts, so it waits for the next record to
+	// supply the end.
 	var waiting record
 	var bad error
 	isWaiting := false
@@ -133,11 +142,15 @@ func (c *collector) addSegment(v view, k, n int) error {
 		}
 		return bad == nil && !c.full
 	}
+
 	err := v.each(k, n, func(r record) bool {
 		more := add(r.offset)
-		waiting, isWaiting = r, more
+		waiting = r
+		isWaiting = more
 		return more
 	})
+
+	// The last entry ends where the segment does.
 	if err == nil && bad == nil && !c.full {
 		add(end)
 	}
@@ -146,7 +159,11 @@ func (c *collector) addSegment(v view, k, n int) error {
 
 // add adds the batch of r, or sets c.full if it exceeds a limit. It skips frames.
 func (c *collector) add(s *segment, r record, next batch.Offset) error {
-	isBatch, isFirst := r.kind == KindBatch, c.bytes == 0
+	isBatch := r.kind == KindBatch
+	isFirst := c.bytes == 0
+
+	// The index has no checksum, so its offsets must prove consistent: only batches take offsets,
+	// the first batch holds the wanted one, and each other continues the previous batch.
 	follows := r.offset <= c.from && next > c.from
 	if !isFirst {
 		follows = r.offset == c.ranges[len(c.ranges)-1].next
@@ -160,19 +177,28 @@ func (c *collector) add(s *segment, r record, next batch.Offset) error {
 		c.keyed = c.keyed || r.kind == KindKeys || r.kind == KindDuplicates
 		return nil
 	}
-	if next > c.limit || c.bytes+int(r.length) > c.maxBytes && (!isFirst || !c.minOne) {
+
+	tooLarge := c.bytes+int(r.length) > c.maxBytes && (!isFirst || !c.minOne)
+	if next > c.limit || tooLarge {
 		c.full = true
 		return nil
 	}
 	c.bytes += int(r.length)
+
+	// Each range costs a read, so the batch joins the previous range if it can.
 	keyed := c.keyed
 	c.keyed = false
 	if !isFirst && c.ranges[len(c.ranges)-1].extend(s, r, next, keyed) {
 		return nil
 	}
 	c.ranges = append(c.ranges, Range{
-		segment: s, Position: int64(r.position), Length: int(r.length), first: r.offset, next: next, term: r.term,
-		request: c.request,
+		segment:  s,
+		Position: int64(r.position),
+		Length:   int(r.length),
+		first:    r.offset,
+		next:     next,
+		term:     r.term,
+		request:  c.request,
 	})
 	return nil
 }
@@ -185,7 +211,10 @@ func (r *Range) extend(s *segment, b record, next batch.Offset, keyed bool) bool
 	if r.segment != s || !plain && !r.maySkipTo(b, gap, keyed) {
 		return false
 	}
-	r.Length, r.skipped, r.next = r.Length+int(b.length), r.skipped+int(gap), next
+
+	r.Length += int(b.length)
+	r.skipped += int(gap)
+	r.next = next
 	return true
 }
 
@@ -200,8 +229,12 @@ func (l *Log) Read(dst []byte, ranges []Range) ([]byte, error) {
 	if len(ranges) == 0 {
 		return dst, nil
 	}
-	out, again, asked := dst, false, ranges[0].request
+
+	out := dst
+	again := false
+	asked := ranges[0].request
 	err := l.retryRead(func() (err error) {
+		// A retry follows a rebuilt index or a removed segment, so the ranges are out of date.
 		if again {
 			ranges, err = l.locate(asked, nil)
 			if err == nil && len(ranges) == 0 {
@@ -224,10 +257,12 @@ func (l *Log) read(dst []byte, ranges []Range) ([]byte, error) {
 		b := out[len(out) : len(out)+r.Length]
 		complete, err := r.readInto(b)
 		out = out[:len(out)+complete]
+
 		err = l.checkRemoved(err, r.segment)
 		if _, corrupt := errors.AsType[*CorruptionError](err); corrupt && len(out) > len(dst) {
 			break // the next read starts at the corruption
-		} else if err != nil {
+		}
+		if err != nil {
 			return dst, fmt.Errorf("read offset %d: %w", r.first, err)
 		}
 	}
@@ -240,6 +275,8 @@ func (r Range) readInto(b []byte) (complete int, err error) {
 	if r.skipped > 0 {
 		return r.readAroundFrames(b)
 	}
+
+	// The batches before an unreadable page can still be served.
 	n, err := r.segment.readPrefix(b, r.Position)
 	complete, bad := r.check(b[:n])
 	return complete, cmp.Or(err, bad)
@@ -257,6 +294,7 @@ func (r Range) check(b []byte) (complete int, err error) {
 		at += h.Size
 		offset = h.NextOffset()
 	}
+
 	if offset != r.next {
 		return 0, r.wrongEnd(offset)
 	}
@@ -265,7 +303,8 @@ func (r Range) check(b []byte) (complete int, err error) {
 
 // checkBatch verifies the batch at byte at of the range's stored bytes, which must have an offset.
 func (r Range) checkBatch(stored []byte, at int, offset batch.Offset) (batch.Header, error) {
-	h, err := batch.CheckCompacted(stored[at:]) // (L14)
+	// A batch behind a keys frame may have fewer records than offsets, like a compacted one.
+	h, err := batch.CheckCompacted(stored[at:])
 	if err == nil && (h.BaseOffset != offset || h.Term != r.term) {
 		err = invalidEntryError(fmt.Sprintf("batch has offset %d, term %d", h.BaseOffset, h.Term))
 	}
@@ -304,18 +343,23 @@ func (r Range) readAroundFrames(b []byte) (complete int, _ error) {
 	buffer := framedBuffers.Get().(*[maxFramedBytes]byte)
 	defer framedBuffers.Put(buffer)
 	n, unreadable := r.segment.readPrefix(buffer[:r.Length+r.skipped], r.Position)
-	stored, offset := buffer[:n], r.first
+	stored := buffer[:n]
+	offset := r.first
+
 	for at := 0; complete < len(b); at += framesLength(stored[at:]) {
 		h, err := r.checkBatch(stored, at, offset)
 		if err != nil {
 			return complete, cmp.Or(unreadable, err)
 		}
-		offset, at = h.NextOffset(), at+h.Size
+
+		offset = h.NextOffset()
+		at += h.Size
 		if h.Size > len(b)-complete || offset > r.next {
 			return 0, r.wrongEnd(offset)
 		}
 		complete += copy(b[complete:], stored[at-h.Size:at])
 	}
+
 	if offset != r.next {
 		return 0, r.wrongEnd(offset)
 	}
@@ -356,7 +400,8 @@ func (f *Freshness) Due(now time.Time) bool { return now.Sub(f[1].at) >= FreshFo
 // Record adds a sample. end is Log.NextOffset, read no earlier than now.
 func (f *Freshness) Record(now time.Time, end batch.Offset) {
 	f[0] = f[1]
-	f[1].at, f[1].end = now, end
+	f[1].at = now
+	f[1].end = end
 }
 
 // Covers reports whether everything from offset from on was written within FreshFor.
@@ -379,6 +424,7 @@ func (r Range) HeaderMatches() bool {
 	if r.skipped > 0 || readFull(r.segment.file, header[:], r.Position) != nil {
 		return false
 	}
+
 	h, ok := batch.ParseHeader(header[:])
 	return ok && h.BaseOffset == r.first && h.Term == r.term && h.Size <= r.Length
 }

@@ -18,7 +18,8 @@ func (r *recovery) removeLeftovers() error {
 			return fmt.Errorf("close incomplete segment: %w", err)
 		}
 		hadIndex := s.idx != nil
-		s.file, s.idx = nil, nil
+		s.file = nil
+		s.idx = nil
 		if err := r.cfg.FS.Remove(s.name); err != nil {
 			return fmt.Errorf("remove incomplete segment: %w", err)
 		}
@@ -26,11 +27,13 @@ func (r *recovery) removeLeftovers() error {
 			r.leftover = append(r.leftover, filepath.Base(segmentName(r.cfg.Dir, s.first, indexSuffix)))
 		}
 	}
+
 	for _, name := range r.leftover {
 		if err := r.cfg.FS.Remove(filepath.Join(r.cfg.Dir, name)); err != nil {
 			return fmt.Errorf("remove leftover file: %w", err)
 		}
 	}
+
 	if r.incomplete == nil && len(r.leftover) == 0 {
 		return nil
 	}
@@ -42,7 +45,9 @@ func (r *recovery) truncateTornTail() error {
 	if r.bad == nil {
 		return nil
 	}
-	s, size := r.segments[len(r.segments)-1], r.window.size
+	s := r.segments[len(r.segments)-1]
+	size := r.window.size
+
 	// An interrupted write leaves one partial entry and an index that ends with the last valid
 	// entry. In any other case the tail may hold more, so it is quarantined.
 	partial, err := r.endsInside(s.tail.position)
@@ -56,6 +61,7 @@ func (r *recovery) truncateTornTail() error {
 			return err
 		}
 	}
+
 	r.report.TruncatedBytes = size - s.tail.position
 	return s.truncateToTail()
 }
@@ -78,12 +84,13 @@ func (r *recovery) endsInside(at int64) (bool, error) {
 	if err != nil || left < prefixSize {
 		return true, err
 	}
+
 	length, bad := entryLength(b)
 	return bad == nil && length > left, nil
 }
 
-// repairIndexes rebuilds the index files that disagree with their segments, which must be durable
-// (L5).
+// repairIndexes rebuilds the index files that disagree with their segments, which must be durable,
+// because Open takes an index record as proof of that.
 func (r *recovery) repairIndexes() error {
 	for k, s := range r.segments {
 		if !r.invalidIndex[s.first] {
@@ -91,16 +98,22 @@ func (r *recovery) repairIndexes() error {
 		}
 		name := segmentName(r.cfg.Dir, s.first, indexSuffix)
 		sealed := k < len(r.segments)-1
+
+		// An index that only lacks its last records needs no second scan.
 		var err error
 		if r.indexLags && !sealed {
 			r.report.CompletedIndex = name
 			if _, err = s.completeIndex(nil); isOutOfSpace(err) {
-				r.report.CompletedIndex, err = "", nil // the next Sync completes it
+				// The next Sync completes it.
+				r.report.CompletedIndex = ""
+				err = nil
 			}
 		} else {
 			r.report.RebuiltIndexes = append(r.report.RebuiltIndexes, name)
 			err = r.repairIndex(s, name)
 		}
+
+		// The next Open may use a sealed segment's index without a scan.
 		if err == nil && sealed {
 			err = s.syncIndex()
 		}
@@ -123,6 +136,7 @@ func (r *recovery) repairIndex(s *segment, name string) error {
 		}
 		s.idx = idx
 	}
+
 	_, err := s.writeIndex(&r.window)
 	if emptied && isOutOfSpace(err) {
 		return s.idx.Truncate(0)
@@ -143,6 +157,7 @@ func (s *segment) writeIndex(w *window) (tail, error) {
 	if err := s.idx.Truncate(int64(s.tail.entries) * recordSize); err != nil {
 		return tail{}, err
 	}
+
 	encoded := make([]byte, 0, recordsPerRead*recordSize)
 	written := int64(0)
 	flush := func() error {
@@ -151,8 +166,10 @@ func (s *segment) writeIndex(w *window) (tail, error) {
 		encoded = encoded[:0]
 		return err
 	}
+
 	t, err := s.scanTo(w, s.tail.entries, func(rec record) error {
-		if encoded = rec.appendTo(encoded); len(encoded) < cap(encoded) {
+		encoded = rec.appendTo(encoded)
+		if len(encoded) < cap(encoded) {
 			return nil
 		}
 		return flush()
@@ -160,15 +177,20 @@ func (s *segment) writeIndex(w *window) (tail, error) {
 	return t, errors.Join(err, flush())
 }
 
-// rewrite rewrites in place the bytes after the recovery point, and the last segment's index, which
-// is synced only on sealing. It syncs the segments and the directory. After a clean shutdown
-// nothing follows the recovery point, but the directory is still synced: a process may have crashed
-// between a removal or rename and the directory sync.
+// rewrite makes everything after the recovery point durable, and syncs the directory.
 func (r *recovery) rewrite() error {
-	point, last := r.opt.RecoveryPoint, r.segments[len(r.segments)-1]
-	if point == (RecoveryPoint{Index: last.next().index - 1, Segment: last.first, Position: uint32(last.tail.position)}) {
+	point := r.opt.RecoveryPoint
+	last := r.segments[len(r.segments)-1]
+
+	// After a clean shutdown nothing follows the recovery point. But a process may have crashed
+	// between a removal or rename and the sync of the directory.
+	end := RecoveryPoint{Index: last.next().index - 1, Segment: last.first, Position: uint32(last.tail.position)}
+	if point == end {
 		return r.cfg.syncDir()
 	}
+
+	// A sync alone is not enough. After a failed fsync the unwritten pages count as clean, so the
+	// bytes are first written again in place.
 	for _, s := range r.segments[r.firstScanned:] {
 		start := int64(0)
 		switch {
@@ -177,6 +199,7 @@ func (r *recovery) rewrite() error {
 		case s.first == point.Segment:
 			start = int64(point.Position)
 		}
+
 		if err := copyRange(s.file, start, s.tail.position, s.file, start); err != nil {
 			return fmt.Errorf("rewrite segment %s: %w", s.name, err)
 		}
@@ -188,6 +211,8 @@ func (r *recovery) rewrite() error {
 	if err := r.verifyRewritten(last); err != nil {
 		return fmt.Errorf("rewrite segment %s: %w", last.name, err)
 	}
+
+	// The last segment's index is synced only on sealing, so it may have such pages too.
 	if r.indexLags || !r.invalidIndex[last.first] {
 		if err := copyRange(last.idx, 0, int64(last.indexed())*recordSize, last.idx, 0); err != nil {
 			return fmt.Errorf("rewrite index of %s: %w", last.name, err)
@@ -208,7 +233,9 @@ func (r *recovery) verifyRewritten(s *segment) error {
 	if err := s.verifyHeader(r.cfg.Identity); err != nil {
 		return err
 	}
-	for c := (scanner{s: s, w: &r.window, tail: r.durable}); c.tail.entries < s.tail.entries; {
+
+	c := scanner{s: s, w: &r.window, tail: r.durable}
+	for c.tail.entries < s.tail.entries {
 		if more, err := c.next(); !more {
 			return cmp.Or(err, errTailChanged)
 		}
@@ -234,6 +261,7 @@ func (c *indexReader) next() []byte {
 	if c.file == nil || c.mismatch {
 		return nil
 	}
+
 	if len(c.chunk) < recordSize {
 		size, err := c.file.Size()
 		n := min(size-c.at, indexReadBytes) / recordSize * recordSize
@@ -249,8 +277,10 @@ func (c *indexReader) next() []byte {
 			return nil
 		}
 	}
+
 	b := c.chunk[:recordSize]
-	c.chunk, c.at = c.chunk[recordSize:], c.at+recordSize
+	c.chunk = c.chunk[recordSize:]
+	c.at += recordSize
 	return b
 }
 
@@ -259,6 +289,7 @@ func (c *indexReader) compare(r record) {
 	if c.mismatch {
 		return
 	}
+
 	b := c.next()
 	c.endsEarly = b == nil && c.file != nil && !c.mismatch
 	c.want = r.appendTo(c.want[:0])

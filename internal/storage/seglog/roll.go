@@ -16,24 +16,36 @@ func (l *Log) SetSegmentBytes(bytes int64) { l.segmentBytes.Store(bytes) }
 func (l *Log) maxSegmentBytes() int64 { return cmp.Or(l.segmentBytes.Load(), l.cfg.SegmentBytes) }
 
 // entriesThatFit returns how many of the entries fit into the active segment. Any one entry fits
-// into an empty segment or behind a keys frame, and a keys frame goes to the segment of the entry
-// after it if that is known (L14). None fits after a failed roll, because the new segment is
-// already named after the next index, even if the caller retries with a smaller entry.
+// into an empty segment or behind a keys frame.
 func (l *Log) entriesThatFit(staged []record) int {
+	// After a failed roll, the new segment is already named after the next index. So nothing fits,
+	// even if the caller retries with a smaller entry.
 	if l.appender.next != nil {
 		return 0
 	}
-	s, maxBytes := l.active(), l.maxSegmentBytes()
-	t, mayEnd, end, full, keyBytes := s.tail, s.mayEnd(), -1, l.appender.rollPutOff, int64(0)
+
+	s := l.active()
+	maxBytes := l.maxSegmentBytes()
+	t := s.tail
+	full := l.appender.rollPutOff
+	var keyBytes int64
+
+	// A segment never ends with a keys frame, or a snapshot would separate the frame from its
+	// batch. end is the last of the entries so far that may begin a new segment.
+	mayEnd := s.mayEnd()
+	end := -1
 	for i, r := range staged {
 		if mayEnd {
 			end = i
 		}
+
 		t.position += int64(r.length)
-		if mayEnd = r.kind != KindKeys; !mayEnd {
+		mayEnd = r.kind != KindKeys
+		if r.kind == KindKeys {
 			keyBytes += int64(r.length)
 			full = full || !l.keysFit(keyBytes)
 		}
+
 		if end >= 0 && (full || t.entries+i >= l.cfg.SegmentEntries || t.position > maxBytes) {
 			return end
 		}
@@ -56,10 +68,12 @@ type keyCounter struct {
 
 // keysFit reports whether the active segment takes further keys frames of a total size.
 func (l *Log) keysFit(bytes int64) bool {
-	s, c := l.active(), &l.appender.keys
+	s := l.active()
+	c := &l.appender.keys
 	if c.segment != s {
 		*c = keyCounter{segment: s}
 	}
+
 	for _, r := range s.records[c.records:] {
 		if r.kind == KindKeys {
 			c.bytes += int64(r.length)
@@ -74,7 +88,7 @@ func (l *Log) keysFit(bytes int64) bool {
 // than vfs.ErrSync it may be retried; the log stays usable, and the next Append rolls first.
 //
 // If the last entry is a keys frame, Roll makes nothing durable, and Append rolls once it has
-// written the next entry (L14).
+// written the next entry.
 func (l *Log) Roll() error {
 	err := l.failure()
 	switch s := l.active(); {
@@ -92,29 +106,41 @@ func (l *Log) Roll() error {
 
 // roll seals the active segment and activates a new one.
 func (l *Log) roll() error {
-	old, a := l.active(), &l.appender
-	a.dirtyTail = a.dirtyTail || old.buffered.reserved > old.tail.position // the truncation frees it
+	old := l.active()
+	a := &l.appender
+
+	// The truncation also frees the space that a buffer has reserved and not used.
+	a.dirtyTail = a.dirtyTail || old.buffered.reserved > old.tail.position
 	if err := l.truncateDirtyTail(old); err != nil {
 		return err
 	}
-	if err := l.syncAndIndex(old); err != nil { // (L4)
+
+	// A segment is durable before the next one exists, so only the last can have a torn tail.
+	if err := l.syncAndIndex(old); err != nil {
 		return err
 	}
 	a.finishRollStep()
-	if err := old.syncIndex(); err != nil { // Open may use it without a scan
+
+	// Open may use a sealed segment's index without a scan.
+	if err := old.syncIndex(); err != nil {
 		return err
 	}
 	a.finishRollStep()
+
+	// A roll that has failed continues with the files that it has created.
 	if a.next == nil {
 		a.next = newSegment(l.cfg.Dir, old.next())
 	}
 	if err := a.next.create(l.cfg); err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.segments = append(l.segments, a.next)
-	old.records, a.next, a.rollPutOff = nil, nil, false
+	old.records = nil
+	a.next = nil
+	a.rollPutOff = false
 	return nil
 }
 

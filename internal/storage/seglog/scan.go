@@ -32,15 +32,20 @@ type window struct {
 // the largest n.
 func (w *window) at(pos, n int64) ([]byte, error) {
 	if pos < w.pos || pos > w.pos+int64(len(w.part)) {
-		w.pos, w.part = pos, w.part[:0]
+		w.pos = pos
+		w.part = w.part[:0]
 	}
+
+	// The bytes from pos on move to the front of the buffer, and one read fills the rest.
 	if have := w.part[pos-w.pos:]; int64(len(have)) < n {
 		buf := w.part[:cap(w.part)]
 		if int64(len(buf)) < n {
 			buf = make([]byte, n)
 		}
 		old := copy(buf, have)
-		w.pos, w.part = pos, buf[:old]
+		w.pos = pos
+		w.part = buf[:old]
+
 		w.part = w.part[:min(int64(cap(w.part)), w.size-pos)]
 		if err := readFull(w.file, w.part[old:], pos+int64(old)); err != nil {
 			w.part = w.part[:old]
@@ -69,7 +74,10 @@ func (w *window) entry(pos, length int64) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		want, crc := binary.BigEndian.Uint32(b[atCRC:]), uint32(0)
+
+		// A frame's checksum also covers the bytes before it, and a batch's does not.
+		want := binary.BigEndian.Uint32(b[atCRC:])
+		crc := uint32(0)
 		if isFrame(b) {
 			crc = crc32.Update(0, castagnoli, b[:atCRC])
 		}
@@ -128,6 +136,8 @@ func (c *scanner) next() (bool, error) {
 		place := logPosition{index: c.s.first + Index(c.tail.entries), offset: c.tail.offset, term: c.tail.term}
 		c.entry, c.header, err = parseEntry(b, place)
 	}
+
+	// Zeros up to the end of the file are a clean end.
 	if bad, ok := err.(invalidEntryError); ok {
 		zeros, err := c.w.zerosFrom(at)
 		if err == nil && !zeros {
@@ -141,6 +151,7 @@ func (c *scanner) next() (bool, error) {
 	if b == nil {
 		return false, nil
 	}
+
 	c.advance(int64(len(b)))
 	return true, nil
 }
@@ -151,6 +162,7 @@ func (s *segment) scanTo(w *window, n int, yield func(record) error) (tail, erro
 	if err := w.open(s.file, windowBytes); err != nil {
 		return tail{}, fmt.Errorf("stat segment: %w", err)
 	}
+
 	c := scanner{s: s, w: w, tail: s.start()}
 	err := c.scanTo(n, yield)
 	return c.tail, err
@@ -166,7 +178,8 @@ func (c *scanner) scanTo(n int, yield func(record) error) error {
 		case err == nil && c.bad != nil:
 			err = s.withPosition(c.tail.position, c.bad)
 		case err == nil:
-			err = s.corruptionAt(c.tail.position, fmt.Sprintf("segment ends before entry %d", s.first+Index(c.tail.entries)))
+			err = s.corruptionAt(c.tail.position, fmt.Sprintf("segment ends before entry %d",
+				s.first+Index(c.tail.entries)))
 		default:
 			err = fmt.Errorf("read segment %s: %w", s.name, err)
 		}
@@ -189,6 +202,7 @@ func readCandidate(w *window, at int64) ([]byte, error) {
 	case at > math.MaxUint32:
 		return nil, invalidEntryError("entry starts beyond 4 GiB")
 	}
+
 	b, err := w.at(at, prefixSize)
 	if err != nil {
 		return nil, err
@@ -207,13 +221,19 @@ func readCandidate(w *window, at int64) ([]byte, error) {
 func (c *scanner) advance(length int64) {
 	t := &c.tail
 	c.record = record{
-		offset: t.offset, position: uint32(t.position), length: uint32(length), term: c.entry.Term, kind: c.entry.Kind,
+		offset:   t.offset,
+		position: uint32(t.position),
+		length:   uint32(length),
+		term:     c.entry.Term,
+		kind:     c.entry.Kind,
 	}
+
 	if c.entry.Kind == KindBatch {
 		t.offset = c.header.NextOffset()
 		t.maxTimestamp = max(t.maxTimestamp, c.header.MaxTimestamp)
 	}
 	c.record.maxTimestamp = t.maxTimestamp
+
 	t.entries++
 	t.position += length
 	t.term = c.entry.Term

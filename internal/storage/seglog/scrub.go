@@ -24,7 +24,7 @@ func (f pacedFile) ReadAt(b []byte, off int64) (int, error) {
 }
 
 // Scrub verifies the segment that starts at first, up to its current end, through handles of its
-// own. It marks a corrupt segment (L11) and returns the *CorruptionError, and it rebuilds a sealed
+// own. It marks a corrupt segment and returns the *CorruptionError, and it rebuilds a sealed
 // segment's index that is wrong. pace is called before each read, and its error ends the call. A
 // segment that is not in the log, or is truncated, removed or closed meanwhile, is ErrOutOfRange.
 func (l *Log) Scrub(first Index, pace func(bytes int) error) error {

@@ -71,7 +71,9 @@ func (s *segment) setFile(file vfs.File) {
 
 // begin sets the segment's start position, as stored in its header.
 func (s *segment) begin(at logPosition) {
-	s.first, s.firstOffset, s.previousTerm = at.index, at.offset, at.term
+	s.first = at.index
+	s.firstOffset = at.offset
+	s.previousTerm = at.term
 	s.tail = s.start()
 }
 
@@ -100,8 +102,8 @@ func (s *segment) next() logPosition {
 	return logPosition{index: s.first + Index(s.tail.entries), offset: s.tail.offset, term: s.tail.term}
 }
 
-// create creates the files of a new segment and makes its header and name durable (L3). After an
-// error, another call resumes where it stopped.
+// create creates the files of a new segment and makes its header and name durable. After an error,
+// another call resumes where it stopped.
 func (s *segment) create(cfg Config) error {
 	if err := s.writeHeader(cfg); err != nil {
 		return err
@@ -112,6 +114,8 @@ func (s *segment) create(cfg Config) error {
 	if err := cfg.syncDir(); err != nil {
 		return err
 	}
+
+	// Open rebuilds a missing index, so this file needs no sync.
 	return s.createIndex(cfg)
 }
 
@@ -123,6 +127,7 @@ func (s *segment) writeHeader(cfg Config) error {
 		}
 		s.setFile(file)
 	}
+
 	header := appendHeader(nil, cfg.Identity, logPosition{index: s.first, offset: s.firstOffset, term: s.previousTerm})
 	if _, err := s.file.WriteAt(header, 0); err != nil {
 		return fmt.Errorf("write segment header: %w", err)
@@ -149,12 +154,14 @@ func (s *segment) sync() error {
 	return nil
 }
 
-// completeIndex writes the records that the index file lacks. Their entries must be durable (L5).
-// It encodes them in buf, which it returns for reuse.
+// completeIndex writes the records that the index file lacks. Their entries must be durable,
+// because Open takes an index record as proof of that. It encodes them in buf, which it returns for
+// reuse.
 func (s *segment) completeIndex(buf []byte) ([]byte, error) {
 	if s.unindexed == 0 {
 		return buf, nil
 	}
+
 	buf = buf[:0]
 	for _, r := range s.records[s.indexed():] {
 		buf = r.appendTo(buf)
@@ -177,7 +184,7 @@ func (s *segment) syncIndex() error {
 }
 
 // truncateToTail durably removes the bytes after the tail. It truncates the index first, so that a
-// process crash in between leaves no record without its entry (L5).
+// process crash in between leaves no record without its entry.
 func (s *segment) truncateToTail() error {
 	if s.idx != nil {
 		if err := s.idx.Truncate(int64(s.indexed()) * recordSize); err != nil {
@@ -210,11 +217,14 @@ func (s *segment) readPrefix(b []byte, position int64) (int, error) {
 	if readFull(s.file, b, position) == nil {
 		return len(b), nil
 	}
+
+	// Reading one page at a time finds the first bad one.
 	for n := 0; n < len(b); {
 		at := position + int64(n)
 		page := b[n:min(len(b), n+int(pageBytes-at%pageBytes))]
 		read, err := s.file.ReadAt(page, at)
-		if n += read; read < len(page) {
+		n += read
+		if read < len(page) {
 			if err == io.EOF {
 				err = io.ErrUnexpectedEOF
 			}
@@ -248,8 +258,8 @@ type Config struct {
 	FS       vfs.FS
 	Dir      string // must exist
 	Identity Identity
-	// SegmentBytes is the maximum segment size, exceeded only by a single larger entry or by the one
-	// behind a keys frame (L14). 0 means 1 GiB. Positions are 32-bit, so the limit is 4 GiB - 1.
+	// SegmentBytes is the maximum segment size, exceeded only by a single larger entry or by the
+	// one behind a keys frame. 0 means 1 GiB. Positions are 32-bit, so the limit is 4 GiB - 1.
 	SegmentBytes int64
 	// SegmentEntries is the maximum number of entries per segment. It limits the active segment's
 	// in-memory index (32 bytes per entry) and the scan at startup. 0 means 262,144.

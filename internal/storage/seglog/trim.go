@@ -188,7 +188,7 @@ func SettleTrims(cfg Config, ownSuffix string) error {
 
 // SettleTrims is the function SettleTrims for an open log, in which no trim is running.
 func (l *Log) SettleTrims(ownSuffix string) error {
-	// This removes the replaced segments, and fails if only a restart can tell what is on disk (L8).
+	// This removes the replaced segments, and fails if only a restart can tell what is on disk.
 	if err := l.DropBefore(0); err != nil {
 		return err
 	}

@@ -64,7 +64,7 @@ func (l *Log) detachAndUnlock(n int, replacement ...*segment) (err error) {
 	return err
 }
 
-// removeSegment durably removes those files of a segment that exist (L9). The index goes last: Open
+// removeSegment durably removes those files of a segment that exist. The index goes last: Open
 // simply removes an orphaned index, but must scan a segment without one.
 func removeSegment(cfg Config, first Index) error {
 	for _, suffix := range []string{logSuffix, indexSuffix} {

@@ -10,8 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// view is an immutable snapshot of the log for readers (L6). It needs no lock, because the appender
-// only adds data after its ends.
+// view is an immutable snapshot of the log for readers. It needs no lock, because the appender only
+// adds data after its ends.
 type view struct {
 	segments []*segment
 	tail     tail     // of the last segment
@@ -49,6 +49,8 @@ func (v view) each(k, n int, yield func(record) bool) error {
 		}
 		return nil
 	}
+
+	// A sealed segment's records are read from its index file, a chunk at a time.
 	s := v.segments[k]
 	chunk := make([]record, min(recordsPerRead, s.tail.entries-n))
 	for n < s.tail.entries {
@@ -69,10 +71,12 @@ func (v view) each(k, n int, yield func(record) bool) error {
 // readRecords reads index records of a sealed segment. The file has no checksum and may have been
 // corrupted since Open or Append, so records that point outside the segment are rejected.
 func (s *segment) readRecords(n int, dst []record) error {
+	// A rebuilt index is in memory if the disk had no space for it.
 	if records := s.unwritten.Load(); records != nil && n+len(dst) <= len(*records) {
 		copy(dst, (*records)[n:])
 		return nil
 	}
+
 	if err := readRecords(s.idx, n, dst); err != nil {
 		return s.readFailure(0, err)
 	}
@@ -94,12 +98,16 @@ func (v view) segmentOf(i Index) int {
 // only the positions of its neighbors show that the record does not describe another batch.
 func (s *segment) readRecord(n int) (record, error) {
 	var around [3]record
-	low, high := max(n-1, 0), min(n+2, s.tail.entries)
+	low := max(n-1, 0)
+	high := min(n+2, s.tail.entries)
 	records := around[:high-low]
 	if err := s.readRecords(low, records); err != nil {
 		return record{}, err
 	}
-	r, start, end := records[n-low], int64(headerSize), s.tail.position
+
+	r := records[n-low]
+	start := int64(headerSize)
+	end := s.tail.position
 	if n > 0 {
 		start = records[0].end()
 	}
@@ -121,6 +129,7 @@ func (v view) find(i Index) (*segment, record, error) {
 	if k == len(v.segments)-1 {
 		return s, v.records[i-s.first], nil
 	}
+
 	r, err := s.readRecord(int(i - s.first))
 	return s, r, err
 }
@@ -132,6 +141,7 @@ func (l *Log) checkRemoved(err error, segments ...*segment) error {
 	if err == nil {
 		return nil
 	}
+
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	for _, s := range segments {
@@ -155,8 +165,13 @@ func (l *Log) Segments() []SegmentInfo {
 // info describes the segment, given its tail.
 func (s *segment) info(t tail) SegmentInfo {
 	return SegmentInfo{
-		First: s.first, FirstOffset: s.firstOffset, PreviousTerm: s.previousTerm, NextOffset: t.offset,
-		Entries: t.entries, Bytes: t.position, MaxTimestamp: t.maxTimestamp,
+		First:        s.first,
+		FirstOffset:  s.firstOffset,
+		PreviousTerm: s.previousTerm,
+		NextOffset:   t.offset,
+		Entries:      t.entries,
+		Bytes:        t.position,
+		MaxTimestamp: t.maxTimestamp,
 	}
 }
 
@@ -202,6 +217,7 @@ func (l *Log) term(i Index) (batch.Term, error) {
 	case i == v.segments[len(v.segments)-1].first-1: // after a roll; needs no index file
 		return v.segments[len(v.segments)-1].previousTerm, nil
 	}
+
 	s, r, err := v.findVerified(i)
 	return r.term, l.checkRemoved(err, s)
 }
@@ -251,7 +267,9 @@ func (v view) endOfTerm(t batch.Term) (end batch.Offset, err error) {
 	if k == len(v.segments) {
 		return v.tail.offset, nil
 	}
-	end = v.tailOf(k).offset // for an empty segment
+
+	// The last probe above t is the result of the search. An empty segment has no probes.
+	end = v.tailOf(k).offset
 	sort.Search(v.tailOf(k).entries, func(n int) bool {
 		if err != nil {
 			return true
@@ -273,6 +291,7 @@ func (v view) termAt(offset batch.Offset) (batch.Term, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	_, r, err := v.findVerified(v.segments[k].first + Index(n))
 	return r.term, err
 }
@@ -305,14 +324,16 @@ func (l *Log) RecordBytes(of SegmentInfo, from batch.Offset) (bytes int64, err e
 // maxReadRestarts limits how often one read restarts because its segments were removed.
 const maxReadRestarts = 8
 
-// retryRead calls read, and retries once for each segment whose index is rebuilt because of
-// corruption that read hit. It also retries if a segment was removed or truncated meanwhile: the
-// data may be in the part that remains, and otherwise the retry finds it out of range. Every
-// read goes through it, so it is where corruption that remains marks its segment (L11).
+// retryRead calls read, and repeats it while its error may have a remedy. Every read goes through
+// it.
 func (l *Log) retryRead(read func() error) error {
-	err := read()
+	var tried []*segment
 	removals := 0
-	for tried := []*segment(nil); ; err = read() {
+	for {
+		err := read()
+
+		// A segment was removed or truncated meanwhile. The data may be in the part that remains,
+		// and otherwise the retry finds it out of range.
 		if errors.Is(err, errSegmentRemoved) {
 			removals++
 			if removals == maxReadRestarts {
@@ -324,6 +345,9 @@ func (l *Log) retryRead(read func() error) error {
 		if !ok {
 			return err
 		}
+
+		// Only the index may be wrong, so each segment gets one retry with a rebuilt index.
+		// Corruption that remains marks its segment.
 		s, failed := l.rebuildIndex(corruption)
 		if s == nil || slices.Contains(tried, s) {
 			l.markCorrupt(corruption)
@@ -342,9 +366,11 @@ func (l *Log) rebuildIndex(corruption *CorruptionError) (*segment, error) {
 
 	l.removal.Lock() // keeps the segment in the log; other readers wait for the rebuild
 	defer l.removal.Unlock()
+
+	// The active segment's records come from memory. After a failed fsync nothing may be written.
 	v := l.view()
 	k := slices.IndexFunc(v.segments, func(s *segment) bool { return s.name == corruption.File })
-	if k < 0 || k == len(v.segments)-1 || l.failure() != nil { // (L8)
+	if k < 0 || k == len(v.segments)-1 || l.failure() != nil {
 		return nil, nil
 	}
 	s := v.segments[k]
@@ -352,6 +378,7 @@ func (l *Log) rebuildIndex(corruption *CorruptionError) (*segment, error) {
 		return s, s.rebuildErr
 	}
 	s.rescanned = true
+
 	_, err := s.writeIndex(&window{})
 	var unwritten []record
 	if isOutOfSpace(err) { // the next scrub writes the file
@@ -362,6 +389,8 @@ func (l *Log) rebuildIndex(corruption *CorruptionError) (*segment, error) {
 		})
 	}
 	s.unwritten.Store(&unwritten)
+
+	// Corruption of the segment itself is left to the retry, which may not reach it.
 	if _, bad := errors.AsType[*CorruptionError](err); err != nil && !bad {
 		s.rebuildErr = fmt.Errorf("rebuild index of %s: %w", s.name, err)
 	}

@@ -121,6 +121,7 @@ func (f *File) Sync(pos Position) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	invariant.Check(uint64(pos) <= f.written, "sync of the state file beyond its end")
+
 	for f.err == nil && f.durable < uint64(pos) {
 		if f.syncing {
 			f.syncDone.Wait()
@@ -134,17 +135,25 @@ func (f *File) Sync(pos Position) error {
 // syncWritten makes all written records durable. The caller must hold mu, which is released during
 // the fdatasync.
 func (f *File) syncWritten() {
+	// A rewrite makes everything durable too.
 	if f.mustRewrite() {
 		f.rewrite()
 		return
 	}
-	file, written := f.file, f.written
+
+	// Others append during the sync, which may not cover their records.
+	file := f.file
+	written := f.written
 	f.syncing = true
 	f.mu.Unlock()
+
+	// The sync mark is written before any caller learns of the sync. Corruption of the last records
+	// could otherwise pass for a torn tail.
 	err := file.SyncData()
 	if err == nil {
 		writeSyncMark(f.fs, f.dir, written)
 	}
+
 	f.mu.Lock()
 	f.syncing = false
 	if err != nil {
@@ -160,9 +169,12 @@ func (f *File) syncWritten() {
 func (f *File) append(records ...stateRecord) (Position, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
+	// Records that a full disk has held back come first. No new ones pile up behind them.
 	if err := f.writeBuffered(); err != nil {
 		return 0, err
 	}
+
 	for _, r := range records {
 		if !f.table.isRedundant(r) {
 			f.accept(r)
@@ -172,6 +184,8 @@ func (f *File) append(records ...stateRecord) (Position, error) {
 		f.noteInterrupted(records)
 		return 0, err
 	}
+
+	// The file must not be replaced while another goroutine syncs it.
 	if f.mustRewrite() && !f.syncing {
 		f.rewrite()
 	}
@@ -180,6 +194,7 @@ func (f *File) append(records ...stateRecord) (Position, error) {
 
 // accept adds a record to the table and to buf. The caller must hold mu.
 func (f *File) accept(r stateRecord) {
+	// A claim must be in the file before any record raises the sequence; see Claim.
 	if f.claimUnwritten {
 		f.claimUnwritten = false
 		f.accept(stateRecord{recordType: recordBoot, boot: f.table.boot})
@@ -187,6 +202,7 @@ func (f *File) accept(r stateRecord) {
 	if len(f.buf) == 0 {
 		f.nextLink = link{sequence: f.written, previous: f.sum}
 	}
+
 	switch r.recordType {
 	case recordBoot:
 		r = f.table.withClaim(r)
@@ -195,7 +211,10 @@ func (f *File) accept(r stateRecord) {
 	case recordDone: // a rewrite of the file changes the sequence
 		r.intentSequence = f.table.intents[r.group].sequence
 	}
-	f.nextLink.sequence, f.nextLink.durable = f.nextLink.sequence+1, f.durable
+
+	f.nextLink.sequence++
+	f.nextLink.durable = f.durable
+
 	// Apply before writing, so that an invalid record never reaches the file.
 	if err := f.table.apply(r, f.nextLink.sequence); err != nil {
 		invariant.Bug("state file %s: %v", f.name, err)
@@ -228,9 +247,11 @@ func (f *File) SyncInterrupted(g seglog.GroupID) error {
 	if !interrupted {
 		return nil
 	}
+
 	if err := f.appendAndSync(); err != nil {
 		return err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.interrupted, g)
@@ -242,6 +263,9 @@ func (f *File) writeBuffered() error {
 	if f.err != nil || len(f.buf) == 0 {
 		return f.err
 	}
+
+	// On a full disk buf and end stay, so the next call repeats the same bytes at the same
+	// position.
 	err := f.file.WriteVAt([][]byte{f.buf}, f.end)
 	if vfs.IsDiskFull(err) {
 		return fmt.Errorf("append to state file %s: %w", f.name, vfs.WrapDiskFull(err))
@@ -249,8 +273,10 @@ func (f *File) writeBuffered() error {
 	if err != nil {
 		return f.fail("append to", err)
 	}
+
 	f.end += int64(len(f.buf))
-	f.written, f.sum = f.nextLink.sequence, f.nextLink.previous
+	f.written = f.nextLink.sequence
+	f.sum = f.nextLink.previous
 	f.buf = f.buf[:0]
 	return nil
 }
@@ -271,6 +297,7 @@ func (f *File) Close() error {
 	if errors.Is(f.err, errStateReadOnly) {
 		return nil
 	}
+
 	_ = f.writeBuffered() // a permanent error is in f.err
 	for f.syncing || f.err == nil && f.durable < f.written {
 		if f.syncing {
@@ -279,10 +306,12 @@ func (f *File) Close() error {
 		}
 		f.syncWritten()
 	}
+
 	if f.err == nil && f.table.newerRecords && !f.table.wal.inUse() {
 		f.rewrite() // so that earlier releases can read the file
 		writeSyncMark(f.fs, f.dir, f.durable)
 	}
+
 	if errors.Is(f.err, errStateClosed) {
 		return f.err
 	}
@@ -306,7 +335,8 @@ func (f *File) mustRewrite() bool {
 // permanent and leaves all written records in the old file. On a full disk the old file stays in
 // use, and the next attempt waits until it has grown.
 func (f *File) rewrite() {
-	old, oldName := f.file, f.name
+	old := f.file
+	oldName := f.name
 	err := f.writeGeneration(f.generation + 1)
 	if errors.Is(err, vfs.ErrDiskFull) {
 		f.nextRewriteSize = f.end + minStateRewriteBytes
@@ -316,6 +346,7 @@ func (f *File) rewrite() {
 		f.fail("rewrite", err)
 		return
 	}
+
 	if err := errors.Join(old.Close(), f.fs.Remove(oldName)); err != nil {
 		f.fail("rewrite", fmt.Errorf("remove %s: %w", oldName, err))
 	}
@@ -336,15 +367,23 @@ func (f *File) writeGeneration(generation uint64) error {
 		}
 		buf, next.previous = appendRecord(buf, next, r)
 	}
+
 	name := filepath.Join(f.dir, stateName(generation))
 	file, err := vfs.CreateDurable(f.fs, f.dir, name, buf)
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
-	f.file, f.name, f.generation = file, name, generation
-	f.table, f.end, f.sum = table, int64(len(buf)), next.previous
-	f.written, f.durable = next.sequence, next.sequence
-	f.buf, f.nextRewriteSize = f.buf[:0], 0
+
+	f.file = file
+	f.name = name
+	f.generation = generation
+	f.table = table
+	f.end = int64(len(buf))
+	f.sum = next.previous
+	f.written = next.sequence
+	f.durable = next.sequence
+	f.buf = f.buf[:0]
+	f.nextRewriteSize = 0
 	return nil
 }
 
@@ -367,6 +406,7 @@ func (f *File) Written() Position {
 func (f *File) acceptAll(records []stateRecord) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	for _, r := range records {
 		if f.err == nil && !f.table.isRedundant(r) {
 			f.accept(r)

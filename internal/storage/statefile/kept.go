@@ -36,6 +36,7 @@ func (f *File) VisitKept(visit func(seglog.GroupID, *wal.Record)) error {
 	names, err := f.fs.List(f.dir)
 	f.kept = map[seglog.GroupID]bool{}
 	f.unchecked = groupsNamed(names, uncheckedPrefix)
+
 	for _, g := range groupsNamed(names, keptPrefix) {
 		f.kept[g] = true
 		records, err := f.readKept(g)
@@ -68,6 +69,7 @@ func (f *File) readKept(g seglog.GroupID) (_ []*wal.Record, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
+
 	group := f.table.groups[g]
 	size, err := file.Size()
 	if err != nil || size > wal.FrameBytes(int64(group.RecoveryPoint.Position)) {
@@ -77,10 +79,14 @@ func (f *File) readKept(g seglog.GroupID) (_ []*wal.Record, err error) {
 	if n, err := file.ReadAt(frame, 0); n < len(frame) {
 		return nil, err
 	}
+
+	// The file counts only while it ends at the recovery point, so it never overwrites newer
+	// entries.
 	records := wal.DecodeRecords(frame, f.owner.Cluster)
-	if !slices.ContainsFunc(records, func(r *wal.Record) bool {
+	endsLog := func(r *wal.Record) bool {
 		return r.Group == g && r.Replica == group.Replica && r.End == group.RecoveryPoint
-	}) {
+	}
+	if !slices.ContainsFunc(records, endsLog) {
 		return nil, nil
 	}
 	return records, nil

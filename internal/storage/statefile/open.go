@@ -45,11 +45,13 @@ func Create(fsys vfs.FS, dir string, id NodeIdentity, boot [16]byte) (*File, err
 	if len(found.generations) > 0 {
 		return nil, fmt.Errorf("create state file in %s: %w", dir, fs.ErrExist)
 	}
+
 	if err := removeAll(fsys, dir, found.temporary); err != nil {
 		return nil, err
 	}
 	// A sync mark of an earlier state file would claim records that this one never had.
 	_ = fsys.Remove(filepath.Join(dir, syncMarkName))
+
 	f := &File{fs: fsys, dir: dir, boot: boot, owner: id, table: newStateTable()}
 	f.syncDone = sync.NewCond(&f.mu)
 	node := stateRecord{recordType: recordNode, format: stateFormat, oldestReader: stateFormat, identity: id}
@@ -57,6 +59,7 @@ func Create(fsys vfs.FS, dir string, id NodeIdentity, boot [16]byte) (*File, err
 		invariant.Bug("new state file: %v", err)
 	}
 	f.table.boot = boot
+
 	if err := f.writeGeneration(1); err != nil {
 		return nil, err
 	}
@@ -80,12 +83,15 @@ func Open(fsys vfs.FS, dir string, boot [16]byte) (*File, Report, error) {
 	if err != nil {
 		return nil, Report{}, err
 	}
+
+	// The file is valid, so from here on the directory may change.
 	err = f.repairTail(read)
 	if err == nil {
 		// Sync before removing older generations: the newest may have been renamed just before a
 		// crash.
 		err = fsys.SyncDir(dir)
 	}
+
 	for _, generation := range found.generations[:len(found.generations)-1] {
 		found.temporary = append(found.temporary, stateName(generation))
 	}
@@ -95,6 +101,7 @@ func Open(fsys vfs.FS, dir string, boot [16]byte) (*File, Report, error) {
 	if err != nil {
 		return nil, Report{}, errors.Join(err, f.file.Close())
 	}
+
 	writeSyncMark(fsys, dir, f.durable)
 	return f, read.report, nil
 }
@@ -110,6 +117,7 @@ func Read(fsys vfs.FS, dir string, boot [16]byte) (*File, Report, error) {
 	if err != nil {
 		return nil, Report{}, err
 	}
+
 	f.err = errStateReadOnly
 	if err := f.file.Close(); err != nil {
 		return nil, Report{}, fmt.Errorf("close state file: %w", err)
@@ -130,14 +138,17 @@ func readNewest(fsys vfs.FS, dir string, boot [16]byte, found stateFiles) (*File
 	if len(found.generations) == 0 {
 		return nil, stateContent{}, fmt.Errorf("%s: %w", dir, ErrNotExist)
 	}
+
 	f := &File{fs: fsys, dir: dir, boot: boot, generation: found.generations[len(found.generations)-1]}
 	f.syncDone = sync.NewCond(&f.mu)
 	f.name = filepath.Join(dir, stateName(f.generation))
+
 	file, err := fsys.Open(f.name)
 	if err != nil {
 		return nil, stateContent{}, fmt.Errorf("open state file: %w", err)
 	}
 	f.file = file
+
 	read, err := f.read()
 	if err != nil {
 		return nil, stateContent{}, errors.Join(err, file.Close())
@@ -157,23 +168,31 @@ func (f *File) read() (read stateContent, err error) {
 	if n, err := f.file.ReadAt(read.bytes[:read.size], 0); n < int(read.size) {
 		return read, fmt.Errorf("read state file: %w", err)
 	}
+
+	// The previous boot ID is in the records, so it is known only once they are read.
 	sameBoot := func(t *stateTable) bool { return t.boot == f.boot }
 	synced, marked := readSyncMark(f.fs, f.dir)
 	unmarked := func(t *stateTable) bool { return !marked && sameBoot(t) }
 	if read.recovery, err = recoverState(f.name, read.bytes, synced, unmarked); err != nil {
 		return read, err
 	}
-	f.table, f.owner, f.end, f.sum = read.table, read.table.identity, read.end, read.sum
-	f.written, f.durable = read.last.sequence, read.last.sequence
+
+	f.table = read.table
+	f.owner = read.table.identity
+	f.end = read.end
+	f.sum = read.sum
+
+	// Open makes all of these records durable before the file is used.
+	f.written = read.last.sequence
+	f.durable = read.last.sequence
+
 	f.unreplayed.Store(f.table.wal.inUse())
 	f.lostPower = !sameBoot(f.table) && !f.table.stopped
 	read.report = Report{SameBoot: sameBoot(read.table), TruncatedBytes: read.tornBytes}
 	return read, nil
 }
 
-// repairTail truncates the torn tail and rewrites the records that the file does not prove durable.
-// After a failed sync the page cache marks unwritten bytes as clean, and no later sync would write
-// them.
+// repairTail truncates the torn tail and makes the remaining records durable.
 func (f *File) repairTail(r stateContent) error {
 	if r.end < r.size {
 		// Sync the truncation first, or part of the old tail could reappear after new records.
@@ -181,6 +200,9 @@ func (f *File) repairTail(r stateContent) error {
 			return fmt.Errorf("truncate state file at byte %d: %w", r.end, err)
 		}
 	}
+
+	// The records that the file does not prove durable are written again. After a failed sync the
+	// page cache marks unwritten bytes as clean, and no later sync would write them.
 	if r.unprovenFrom == r.end {
 		return nil
 	}
@@ -207,11 +229,14 @@ func listState(fsys vfs.FS, dir string) (stateFiles, error) {
 	if err != nil {
 		return stateFiles{}, fmt.Errorf("list state files: %w", err)
 	}
+
 	var found stateFiles
 	for _, name := range names { // names have equal length, so they are sorted by generation
-		if (strings.HasPrefix(name, keptPrefix) || strings.HasPrefix(name, uncheckedPrefix)) && strings.HasSuffix(name, vfs.TemporarySuffix) {
+		ofReplay := strings.HasPrefix(name, keptPrefix) || strings.HasPrefix(name, uncheckedPrefix)
+		if ofReplay && strings.HasSuffix(name, vfs.TemporarySuffix) {
 			found.temporary = append(found.temporary, name)
 		}
+
 		hex, ok := strings.CutPrefix(name, statePrefix)
 		if !ok {
 			continue
@@ -221,6 +246,7 @@ func listState(fsys vfs.FS, dir string) (stateFiles, error) {
 		if err != nil || generation == 0 || strings.TrimPrefix(stateName(generation), statePrefix) != hex {
 			continue
 		}
+
 		if temporary {
 			found.temporary = append(found.temporary, name)
 		} else {

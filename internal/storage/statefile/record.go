@@ -94,10 +94,12 @@ func appendRecord(dst []byte, at link, r stateRecord) ([]byte, uint32) {
 	dst = binary.BigEndian.AppendUint32(dst, at.previous)
 	dst = binary.BigEndian.AppendUint32(dst, 0) // CRC, set below
 	dst = appendPayload(dst, r)
+
 	record := dst[start:]
 	binary.BigEndian.PutUint32(record[4:], uint32(len(record)-stateHeaderSize))
 	sum := recordCRC(record)
 	binary.BigEndian.PutUint32(record[28:], sum)
+
 	for len(dst)%stateAlign != start%stateAlign {
 		dst = append(dst, 0)
 	}
@@ -113,6 +115,7 @@ func appendPayload(dst []byte, r stateRecord) []byte {
 	be := binary.BigEndian
 	dst = append(dst, byte(r.recordType), stateVersion)
 	dst = be.AppendUint64(dst, uint64(r.group))
+
 	switch r.recordType {
 	case recordNode:
 		dst = be.AppendUint16(dst, r.format)
@@ -153,7 +156,8 @@ func appendPayload(dst []byte, r stateRecord) []byte {
 		dst = be.AppendUint64(dst, uint64(r.replica))
 		dst = be.AppendUint64(dst, uint64(r.doubt.Missing))
 		dst = be.AppendUint32(dst, uint32(r.doubt.Term))
-		if dst = append(dst, 0); r.doubt.Unproven {
+		dst = append(dst, 0)
+		if r.doubt.Unproven {
 			dst[len(dst)-1] = 1
 		}
 	}
@@ -179,11 +183,13 @@ func readRecord(b []byte) (at link, payload []byte, sum uint32, size int, ok boo
 	if length < statePrefixSize || length > maxStatePayload || int(length) > len(b)-stateHeaderSize {
 		return link{}, nil, 0, 0, false
 	}
+
 	end := stateHeaderSize + int(length)
 	sum = binary.BigEndian.Uint32(b[28:])
 	if recordCRC(b[:end]) != sum {
 		return link{}, nil, 0, 0, false
 	}
+
 	at = link{
 		sequence: binary.BigEndian.Uint64(b[8:]),
 		durable:  binary.BigEndian.Uint64(b[16:]),
@@ -207,43 +213,59 @@ func parsePayload(p []byte) (stateRecord, error) {
 		return r, &newerError{fmt.Sprintf("unknown record type %d", r.recordType)}
 	}
 	if p[1] != stateVersion {
-		return r, &newerError{fmt.Sprintf("record type %d has version %d, this version reads %d", r.recordType, p[1], stateVersion)}
+		return r, &newerError{fmt.Sprintf("record type %d has version %d, this version reads %d",
+			r.recordType, p[1], stateVersion)}
 	}
 	b := p[statePrefixSize:]
 	if len(b) != size {
 		return r, fmt.Errorf("record type %d has a body of %d bytes, expected %d", r.recordType, len(b), size)
 	}
+
 	switch r.recordType {
 	case recordNode:
-		r.format, r.oldestReader = be.Uint16(b), be.Uint16(b[2:])
+		r.format = be.Uint16(b)
+		r.oldestReader = be.Uint16(b[2:])
 		copy(r.identity.Cluster[:], b[4:])
 		r.identity.Node = be.Uint32(b[20:])
 	case recordBoot:
 		copy(r.boot[:], b)
 	case recordReplica:
-		r.replica, r.life = seglog.ReplicaID(be.Uint64(b)), b[8]
+		r.replica = seglog.ReplicaID(be.Uint64(b))
+		r.life = b[8]
 	case recordVote:
-		r.term, r.vote = be.Uint64(b), be.Uint64(b[8:])
+		r.term = be.Uint64(b)
+		r.vote = be.Uint64(b[8:])
 	case recordCommit:
 		r.index = seglog.Index(be.Uint64(b))
 	case recordRecoveryPoint:
-		r.index, r.segment = seglog.Index(be.Uint64(b)), seglog.Index(be.Uint64(b[8:]))
+		r.index = seglog.Index(be.Uint64(b))
+		r.segment = seglog.Index(be.Uint64(b[8:]))
 		r.position = be.Uint32(b[16:])
 	case recordIntent:
-		r.intent, r.index, r.term = IntentKind(b[0]), seglog.Index(be.Uint64(b[1:])), be.Uint64(b[9:])
+		r.intent = IntentKind(b[0])
+		r.index = seglog.Index(be.Uint64(b[1:]))
+		r.term = be.Uint64(b[9:])
 	case recordDone:
 		r.intentSequence = be.Uint64(b)
 	case recordManifest:
-		r.replica, r.generation = seglog.ReplicaID(be.Uint64(b)), be.Uint64(b[8:])
+		r.replica = seglog.ReplicaID(be.Uint64(b))
+		r.generation = be.Uint64(b[8:])
 	case recordWAL:
 		r.wal = wal.Layout{
-			Salt: wal.Salt(b), Start: wal.Sequence(be.Uint64(b[16:])), Files: be.Uint32(b[24:]), FileBytes: be.Uint32(b[28:]),
+			Salt:      wal.Salt(b),
+			Start:     wal.Sequence(be.Uint64(b[16:])),
+			Files:     be.Uint32(b[24:]),
+			FileBytes: be.Uint32(b[28:]),
 		}
 	case recordVoid:
 		r.voidUpTo = wal.Sequence(be.Uint64(b))
 	case recordDoubt:
 		r.replica = seglog.ReplicaID(be.Uint64(b))
-		r.doubt = Doubt{Missing: seglog.Index(be.Uint64(b[8:])), Term: batch.Term(be.Uint32(b[16:])), Unproven: b[20] != 0}
+		r.doubt = Doubt{
+			Missing:  seglog.Index(be.Uint64(b[8:])),
+			Term:     batch.Term(be.Uint32(b[16:])),
+			Unproven: b[20] != 0,
+		}
 	}
 	return r, nil
 }

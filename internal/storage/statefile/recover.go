@@ -41,19 +41,17 @@ type recovery struct {
 // recoverState recovers the state from the content b of a state file, whose length is a multiple of
 // 8. synced is the sequence in the sync mark, and unmarked reports whether a process that writes no
 // sync mark has used the file in this boot.
-//
-// The state is the prefix of valid records, chained by sequence and CRC. A machine crash or a
-// failed sync loses unsynced pages in any order, so a later write may survive alone; that is not
-// corruption, since neither write was acknowledged. But each record stores the sequence that was
-// durable when it was written, so the file is corrupt if any record, before or after the bad one,
-// says that the missing one was durable. The sync mark says the same of the last sync, which no
-// record may have followed.
 func recoverState(file string, b []byte, synced uint64, unmarked func(*stateTable) bool) (recovery, error) {
+	// The state is the prefix of valid records, chained by sequence and CRC.
 	r := recovery{table: newStateTable()}
 	starts, err := r.readChain(file, b)
 	if err != nil {
 		return r, err
 	}
+
+	// Each record stores the sequence that was durable when it was written. So the file is corrupt
+	// if any record, before or after the bad one, says that the missing one was durable. The sync
+	// mark says the same of the last sync, which no record may have followed.
 	missing := r.last.sequence + 1
 	validAfter, durable := searchRecords(b[r.end:], missing)
 	r.last.durable = max(r.last.durable, durable)
@@ -61,10 +59,16 @@ func recoverState(file string, b []byte, synced uint64, unmarked func(*stateTabl
 		detail := fmt.Sprintf("record %d was durable and is now invalid", missing)
 		return r, &CorruptionError{File: file, Position: r.end, Detail: detail}
 	}
+
+	// A machine crash or a failed sync loses unsynced pages in any order, so a later write may
+	// survive alone, and neither was acknowledged. It counts as proof only if the machine has not
+	// restarted and there is no sync mark to go by.
 	if validAfter && unmarked(r.table) {
-		detail := fmt.Sprintf("record %d is invalid, but a later one is valid and the machine has not restarted", missing)
+		detail := fmt.Sprintf("record %d is invalid, but a later one is valid and the machine has not restarted",
+			missing)
 		return r, &CorruptionError{File: file, Position: r.end, Detail: detail}
 	}
+
 	r.unprovenFrom = r.end
 	if unproven := r.last.sequence - r.last.durable; unproven <= uint64(len(starts)) && unproven > 0 {
 		r.unprovenFrom = starts[len(starts)-int(unproven)]
@@ -78,9 +82,12 @@ func (r *recovery) readChain(file string, b []byte) (starts []int64, err error) 
 	for r.end < int64(len(b)) {
 		at, payload, sum, size, ok := readRecord(b[r.end:])
 		first := r.end == 0
-		if !ok || first && at.previous != 0 || !first && (at.sequence != r.last.sequence+1 || at.previous != r.sum) {
+		linked := at.previous == r.sum && (first || at.sequence == r.last.sequence+1)
+		if !ok || !linked {
 			break
 		}
+
+		// The record was written whole, so no error from here on is a torn write.
 		record, err := parsePayload(payload)
 		if err == nil && first != (record.recordType == recordNode) {
 			err = errors.New("the first record, and no other, must be a node record")
@@ -97,9 +104,14 @@ func (r *recovery) readChain(file string, b []byte) (starts []int64, err error) 
 		if err != nil {
 			return nil, &CorruptionError{File: file, Position: r.end, Detail: err.Error()}
 		}
+
 		starts = append(starts, r.end)
-		r.last, r.sum, r.end = at, sum, r.end+int64(size)
+		r.last = at
+		r.sum = sum
+		r.end += int64(size)
 	}
+
+	// A generation gets its name only when it is durable, so its start cannot be torn.
 	if len(starts) == 0 {
 		return nil, &CorruptionError{File: file, Detail: "first record is invalid"}
 	}
@@ -115,8 +127,10 @@ func searchRecords(b []byte, from uint64) (found bool, durable uint64) {
 			pos += stateAlign
 			continue
 		}
+
 		if at.sequence >= from {
-			found, durable = true, max(durable, at.durable)
+			found = true
+			durable = max(durable, at.durable)
 		}
 		pos += size
 	}
@@ -169,7 +183,8 @@ func writeSyncMark(fsys vfs.FS, dir string, sequence uint64) {
 // PersistSyncMark makes the sync mark durable. It ignores errors, since an older one is still true.
 func (f *File) PersistSyncMark() {
 	if file, err := f.fs.Open(filepath.Join(f.dir, syncMarkName)); err == nil {
-		_, _ = file.SyncData(), file.Close()
+		_ = file.SyncData()
+		_ = file.Close()
 	}
 }
 

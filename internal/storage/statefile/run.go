@@ -28,8 +28,10 @@ func (f *File) Advance() error {
 func (f *File) Claim() Position {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if f.table.claim == 0 {
-		f.table.claim, f.claimUnwritten = Position(f.durable), true
+		f.table.claim = Position(f.durable)
+		f.claimUnwritten = true
 	}
 	return f.table.claim
 }
@@ -40,11 +42,13 @@ func (f *File) Claim() Position {
 func (f *File) Confirm() (Position, error) {
 	f.mu.Lock()
 	if f.err == nil && f.table.claim != 0 {
-		f.table.claim, f.claimUnwritten = 0, false
+		f.table.claim = 0
+		f.claimUnwritten = false
 		f.accept(stateRecord{recordType: recordBoot, boot: f.table.boot})
 	}
 	writeErr := f.writeBuffered()
 	f.mu.Unlock()
+
 	durable, err := f.SyncAll()
 	return durable, cmp.Or(err, writeErr)
 }
@@ -68,10 +72,12 @@ func (f *File) BeginRun(hasPeers bool) (err error) {
 	case f.lostPower && hasPeers:
 		err = f.doubtAll()
 	case f.table.stopped:
+		// The record of a clean stop counts only while it is the last one.
 		if err = f.Advance(); err == nil {
 			_, err = f.SyncAll()
 		}
 	}
+
 	f.running.Store(true)
 	return ignoreFull(err)
 }

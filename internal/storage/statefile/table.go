@@ -47,8 +47,10 @@ type activeIntent struct {
 
 func newStateTable() *stateTable {
 	return &stateTable{
-		groups: map[seglog.GroupID]GroupState{}, intents: map[seglog.GroupID]activeIntent{},
-		released: map[seglog.GroupID]bool{}, wal: walState{voided: map[seglog.GroupID]wal.Sequence{}},
+		groups:   map[seglog.GroupID]GroupState{},
+		intents:  map[seglog.GroupID]activeIntent{},
+		released: map[seglog.GroupID]bool{},
+		wal:      walState{voided: map[seglog.GroupID]wal.Sequence{}},
 	}
 }
 
@@ -87,11 +89,13 @@ func (t *stateTable) isRedundant(r stateRecord) bool {
 func (t *stateTable) apply(r stateRecord, sequence uint64) error {
 	t.stopped = r.recordType == recordBoot && r.group&stoppedCleanly != 0
 	t.newerRecords = t.newerRecords || r.recordType == recordWAL || r.recordType == recordDoubt
+
 	switch r.recordType {
 	case recordNode:
 		return t.applyNode(r)
 	case recordBoot:
-		t.boot, t.claim = r.boot, Position(r.group>>1)
+		t.boot = r.boot
+		t.claim = Position(r.group >> 1) // see withClaim
 		return nil
 	case recordWAL:
 		return t.wal.applyLayout(r.wal)
@@ -109,12 +113,15 @@ func (t *stateTable) apply(r stateRecord, sequence uint64) error {
 		t.endIntent(r.group)
 		return nil
 	}
+
+	// All other records change the state of one group.
 	old, known := t.groups[r.group]
 	state, err := old.after(r, known)
 	if err != nil {
 		return fmt.Errorf("group %d: %w", r.group, err)
 	}
 	t.set(r.group, state)
+
 	if !state.Live {
 		t.endIntent(r.group)
 		delete(t.wal.voided, r.group)
@@ -153,11 +160,14 @@ func (t *stateTable) applyNode(r stateRecord) error {
 		return fmt.Errorf("node record is not the first record")
 	}
 	if r.oldestReader > stateFormat {
-		return &newerError{fmt.Sprintf("format %d needs a reader of format %d or later, this version reads up to %d", r.format, r.oldestReader, stateFormat)}
+		return &newerError{fmt.Sprintf("format %d needs a reader of format %d or later, this version reads up to %d",
+			r.format, r.oldestReader, stateFormat)}
 	}
 	if r.oldestReader == 0 || r.oldestReader > r.format || r.identity.Node == 0 {
-		return fmt.Errorf("invalid node record: format %d, oldest reader %d, node %d", r.format, r.oldestReader, r.identity.Node)
+		return fmt.Errorf("invalid node record: format %d, oldest reader %d, node %d",
+			r.format, r.oldestReader, r.identity.Node)
 	}
+
 	t.identity = r.identity
 	t.live = recordSize(recordNode) + recordSize(recordBoot)
 	return nil
@@ -174,11 +184,13 @@ func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 	if pending && !r.intent.EndsReplica() {
 		return fmt.Errorf("group %d: intent %d while intent %d is pending", r.group, sequence, active.sequence)
 	}
+
 	switch r.intent {
 	case IntentTruncate, IntentDiscard:
 		if r.index < 2 {
 			return fmt.Errorf("group %d: intent to truncate at invalid index %d", r.group, r.index)
 		}
+
 		// The end position of the last kept entry is unknown, and an empty recovery point is always
 		// valid. A point taken just after a roll names a kept entry but a segment that may be
 		// removed.
@@ -187,17 +199,21 @@ func (t *stateTable) applyIntent(r stateRecord, sequence uint64) error {
 		}
 		state.Commit = min(state.Commit, r.index-1)
 		t.set(r.group, state)
+
 	case IntentInstall:
 		if r.index < 1 || r.index+1 == 0 {
 			return fmt.Errorf("group %d: intent to install a snapshot at invalid index %d", r.group, r.index)
 		}
+
 		// By the time the intent is done, the log is one segment with only its header.
 		state.RecoveryPoint = seglog.RecoveryPoint{Index: r.index, Segment: r.index + 1, Position: seglog.HeaderBytes}
 		t.set(r.group, state)
+
 	case IntentDelete, IntentForce, IntentSetAside:
 	default:
 		return &newerError{fmt.Sprintf("group %d: unknown intent %d", r.group, r.intent)}
 	}
+
 	t.endIntent(r.group)
 	t.intents[r.group] = activeIntent{record: r, sequence: sequence}
 	t.live += recordSize(recordIntent)
@@ -212,6 +228,7 @@ func (s GroupState) after(r stateRecord, known bool) (GroupState, error) {
 	if !s.Live {
 		return s, fmt.Errorf("record type %d for a replica that is not live", r.recordType)
 	}
+
 	switch r.recordType {
 	case recordVote:
 		if r.term < s.Term || r.term == 0 {
@@ -220,7 +237,8 @@ func (s GroupState) after(r stateRecord, known bool) (GroupState, error) {
 		if r.term == s.Term && s.Vote != 0 && r.vote != s.Vote {
 			return s, fmt.Errorf("vote in term %d changes from %d to %d", s.Term, s.Vote, r.vote)
 		}
-		s.Term, s.Vote = r.term, r.vote
+		s.Term = r.term
+		s.Vote = r.vote
 	case recordCommit:
 		if r.index <= s.Commit {
 			return s, fmt.Errorf("commit index decreases from %d to %d", s.Commit, r.index)
@@ -233,7 +251,8 @@ func (s GroupState) after(r stateRecord, known bool) (GroupState, error) {
 		s.RecoveryPoint = seglog.RecoveryPoint{Index: r.index, Segment: r.segment, Position: r.position}
 	case recordManifest:
 		if r.replica != s.Replica || r.generation <= s.Manifest {
-			return s, fmt.Errorf("manifest generation %d of replica %d follows %d of replica %d", r.generation, r.replica, s.Manifest, s.Replica)
+			return s, fmt.Errorf("manifest generation %d of replica %d follows %d of replica %d",
+				r.generation, r.replica, s.Manifest, s.Replica)
 		}
 		s.Manifest = r.generation
 	case recordDoubt:
@@ -252,13 +271,16 @@ func (s GroupState) afterReplica(r stateRecord, known bool) (GroupState, error) 
 	case r.life == replicaLive && !known:
 		return GroupState{Replica: r.replica, Live: true}, nil
 	case r.life == replicaLive && !s.created() && r.replica >= s.Replica:
+		// A crash has interrupted the creation, so the replica has never voted.
 		return GroupState{Replica: r.replica, Live: true}, nil
 	case r.life == replicaLive && !s.Live && r.replica > s.Replica:
+		// A deleted replica has lost its vote and its log, so its ID is never used again.
 		return GroupState{Replica: r.replica, Live: true}, nil
 	case r.life == replicaDeleted && (!known || s.Live && r.replica == s.Replica):
 		return GroupState{Replica: r.replica}, nil
 	}
-	return s, fmt.Errorf("replica %d cannot enter state %d while replica %d (live: %t) is recorded", r.replica, r.life, s.Replica, s.Live)
+	return s, fmt.Errorf("replica %d cannot enter state %d while replica %d (live: %t) is recorded",
+		r.replica, r.life, s.Replica, s.Live)
 }
 
 // size returns the size in bytes of the records that encode s.
@@ -298,16 +320,19 @@ func (t *stateTable) records() []stateRecord {
 		{recordType: recordNode, format: stateFormat, oldestReader: stateFormat, identity: t.identity},
 		t.withClaim(stateRecord{recordType: recordBoot, boot: t.boot}),
 	}
+
 	for _, g := range t.groupIDs() {
 		if t.released[g] {
 			continue
 		}
+
 		s := t.groups[g]
 		life := replicaDeleted
 		if s.Live {
 			life = replicaLive
 		}
 		list = append(list, stateRecord{recordType: recordReplica, group: g, replica: s.Replica, life: life})
+
 		if s.Term != 0 {
 			list = append(list, stateRecord{recordType: recordVote, group: g, term: s.Term, vote: s.Vote})
 		}
@@ -318,7 +343,8 @@ func (t *stateTable) records() []stateRecord {
 			list = append(list, recoveryPointRecord(g, m))
 		}
 		if s.Manifest != 0 {
-			list = append(list, stateRecord{recordType: recordManifest, group: g, replica: s.Replica, generation: s.Manifest})
+			manifest := stateRecord{recordType: recordManifest, group: g, replica: s.Replica, generation: s.Manifest}
+			list = append(list, manifest)
 		}
 		if s.Doubt != (Doubt{}) {
 			list = append(list, doubtRecord(g, s.Replica, s.Doubt))
@@ -327,7 +353,10 @@ func (t *stateTable) records() []stateRecord {
 			list = append(list, active.record)
 		}
 	}
-	if list = append(list, t.wal.records()...); t.stopped {
+	list = append(list, t.wal.records()...)
+
+	// The record of a clean stop counts only as the last one.
+	if t.stopped {
 		list = append(list, t.withClaim(stateRecord{recordType: recordBoot, group: stoppedCleanly, boot: t.boot}))
 	}
 	return list

@@ -28,14 +28,18 @@ func (w *walState) voids(g seglog.GroupID, frame wal.Sequence) bool {
 
 func (w *walState) applyLayout(next wal.Layout) error {
 	old := w.layout
+	continues := next.Salt == old.Salt && next.FileBytes == old.FileBytes &&
+		next.Files >= old.Files && next.Start >= old.Start
 	switch {
-	case next == wal.Layout{}:
+	case next == wal.Layout{}: // the WAL has ended
 	case !next.Valid():
 		return fmt.Errorf("invalid WAL record: %d files of %d bytes, start %d", next.Files, next.FileBytes, next.Start)
-	case w.inUse() && (next.Salt != old.Salt || next.FileBytes != old.FileBytes || next.Files < old.Files || next.Start < old.Start):
+	case w.inUse() && !continues:
 		return errors.New("WAL record does not continue the previous one")
 	}
 	w.layout = next
+
+	// Frames before the start are never replayed, so they need no void record.
 	maps.DeleteFunc(w.voided, func(_ seglog.GroupID, upTo wal.Sequence) bool { return !w.inUse() || upTo < next.Start })
 	return nil
 }
@@ -85,6 +89,7 @@ func (f *File) VoidWALRecords(g seglog.GroupID, frame wal.Sequence) (recorded bo
 	if f.err != nil || !f.table.groups[g].Live || f.table.wal.voids(g, frame) {
 		return false
 	}
+
 	void := stateRecord{recordType: recordVoid, group: g, voidUpTo: frame}
 	f.accept(void)
 	f.noteInterrupted([]stateRecord{void})
@@ -144,6 +149,8 @@ func (f *File) endReplay(points map[seglog.GroupID]seglog.RecoveryPoint, l wal.L
 	for _, g := range slices.Sorted(maps.Keys(points)) {
 		records = append(records, recoveryPointRecord(g, points[g]))
 	}
+
+	// A crash leaves a prefix of the records, so the WAL cannot end without its recovery points.
 	if err := f.appendAndSync(append(records, stateRecord{recordType: recordWAL, wal: l})...); err != nil {
 		return err
 	}

@@ -47,6 +47,8 @@ func readEndMark(fsys vfs.FS, dataDir string, salt Salt) Sequence {
 	b := make([]byte, endMarkBytes)
 	_, _ = file.ReadAt(b, 0) // a short read fails the comparison
 	_ = file.Close()
+
+	// Encoding the mark again checks its magic, salt and CRC at once.
 	last := Sequence(binary.BigEndian.Uint64(b[20:]))
 	if string(b) != string(appendEndMark(nil, salt, last)) {
 		return 0

@@ -40,6 +40,8 @@ func prepare(fsys vfs.FS, dataDir, name string, size int64) error {
 	if err := fsys.MkdirAll(filepath.Dir(name)); err != nil {
 		return err
 	}
+
+	// An earlier attempt or process may have left the file behind.
 	if err := fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -50,6 +52,8 @@ func prepare(fsys vfs.FS, dataDir, name string, size int64) error {
 	if err := fillAndClose(file, size); err != nil {
 		return errors.Join(err, fsys.Remove(name))
 	}
+
+	// The WAL's directory may be new too, so both names are synced.
 	if err := errors.Join(fsys.SyncDir(filepath.Dir(name)), fsys.SyncDir(dataDir)); err != nil {
 		return fmt.Errorf("%w: %w", vfs.ErrSync, err)
 	}
@@ -67,7 +71,7 @@ func fillAndClose(file vfs.File, size int64) (err error) {
 	return errors.Join(err, file.Close())
 }
 
-// Erase durably overwrites a prepared file with zeros. All its frames must be obsolete (invariant 3).
+// Erase durably overwrites a prepared file with zeros. All its frames must be obsolete.
 func Erase(fsys vfs.FS, dataDir string, number int, size int64) error {
 	file, err := fsys.Open(fileName(dataDir, number))
 	if err == nil {
@@ -91,6 +95,7 @@ func Remove(fsys vfs.FS, dataDir string) error {
 	if err != nil {
 		return fmt.Errorf("remove WAL: %w", err)
 	}
+
 	_ = fsys.Remove(dir) // it may be missing or a mount point
 	return nil
 }
@@ -131,15 +136,19 @@ func (w *Writer) write(slot Slot, records []*Record) error {
 			return err
 		}
 		file.BypassCache()
-		w.file, w.number = file, slot.File
+		w.file = file
+		w.number = slot.File
 	}
+
 	var size int64
 	for _, r := range records {
 		size += r.Size()
 	}
-	if size = FrameBytes(size); size > int64(len(w.buf)) {
+	size = FrameBytes(size)
+	if size > int64(len(w.buf)) {
 		w.buf = vfs.AlignedBuffer(int(min(2*size, MaxFrameBytes)))
 	}
+
 	return vfs.WriteSynced(w.file, appendFrame(w.buf[:0], w.salt, slot, records), slot.Position)
 }
 

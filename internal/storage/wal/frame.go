@@ -87,16 +87,22 @@ func appendFrame(b []byte, salt Salt, slot Slot, records []*Record) []byte {
 	b = be.AppendUint32(append(b, frameMagic...), 0) // CRC, set below
 	b = be.AppendUint64(append(b, salt[:]...), uint64(slot.Sequence))
 	b = be.AppendUint32(b, 0) // length, set below
+
 	if slot.Overlap > 0 {
+		// parseRecord accepts no position within a segment's header.
 		end := seglog.RecoveryPoint{Index: seglog.Index(slot.Overlap), Position: seglog.HeaderBytes}
 		b = appendRecord(b, &Record{Group: overlapGroup, End: end})
 	}
 	for _, r := range records {
 		b = appendRecord(b, r)
 	}
+
 	length := len(b) - frameHeaderBytes
 	be.PutUint32(b[32:], uint32(length))
 	be.PutUint32(b[4:], crc32.Checksum(b[8:], castagnoli))
+
+	// The padding makes the next frame start on a new block, so that its write cannot tear this
+	// one.
 	return append(b, make([]byte, int(paddedBytes(int64(length)))-len(b))...)
 }
 
@@ -130,6 +136,7 @@ func parseFrame(b []byte, salt Salt) (sequence Sequence, records []byte, ok bool
 	if len(b) < frameHeaderBytes || string(b[:4]) != frameMagic || Salt(b[8:24]) != salt {
 		return 0, nil, false
 	}
+
 	end := frameHeaderBytes + int64(be.Uint32(b[32:]))
 	if end > int64(len(b)) || crc32.Checksum(b[8:end], castagnoli) != be.Uint32(b[4:]) {
 		return 0, nil, false
@@ -144,11 +151,18 @@ func parseRecord(b []byte, r *Record) (rest []byte, ok bool) {
 	if len(b) < recordHeaderBytes {
 		return nil, false
 	}
-	r.Group, r.Replica = seglog.GroupID(be.Uint64(b)), seglog.ReplicaID(be.Uint64(b[8:]))
+
+	r.Group = seglog.GroupID(be.Uint64(b))
+	r.Replica = seglog.ReplicaID(be.Uint64(b[8:]))
 	r.End = seglog.RecoveryPoint{
-		Segment: seglog.Index(be.Uint64(b[16:])), Index: seglog.Index(be.Uint64(b[24:])), Position: be.Uint32(b[32:]),
+		Segment:  seglog.Index(be.Uint64(b[16:])),
+		Index:    seglog.Index(be.Uint64(b[24:])),
+		Position: be.Uint32(b[32:]),
 	}
-	length, b := int64(be.Uint32(b[36:])), b[recordHeaderBytes:]
+
+	// The data must fit between the segment's header and the record's end.
+	length := int64(be.Uint32(b[36:]))
+	b = b[recordHeaderBytes:]
 	if length > int64(len(b)) || length > int64(r.End.Position)-seglog.HeaderBytes {
 		return nil, false
 	}

@@ -46,15 +46,25 @@ type Contents struct {
 // Scan reads all files of the WAL in dataDir. It changes nothing. A file that is missing or
 // unreadable counts as corruption, not as an error.
 func Scan(fsys vfs.FS, dataDir string, layout Layout) (*Contents, error) {
-	c := &Contents{fs: fsys, dataDir: dataDir, layout: layout, LastLost: math.MaxUint64, buf: make([]byte, layout.FileBytes)}
+	c := &Contents{
+		fs:       fsys,
+		dataDir:  dataDir,
+		layout:   layout,
+		LastLost: math.MaxUint64,
+		buf:      make([]byte, layout.FileBytes),
+	}
 	if layout.Start == Discarding {
 		c.Corruption = &CorruptionError{File: filepath.Join(dataDir, DirName), Detail: "accept-loss was interrupted"}
 		return c, nil
 	}
+
 	for file := range int(layout.Files) {
 		if err := c.load(file); err != nil {
 			return nil, err
 		}
+
+		// After an invalid frame the search goes on with the next block, because a later frame may
+		// prove that the invalid one was durable.
 		for at := int64(0); at < int64(len(c.buf)); {
 			sequence, records, ok := parseFrame(c.buf[at:], layout.Salt)
 			if ok && sequence >= layout.Start {
@@ -64,13 +74,15 @@ func Scan(fsys vfs.FS, dataDir string, layout Layout) (*Contents, error) {
 			at += paddedBytes(int64(len(records)))
 		}
 	}
+
+	// Files are reused in any order.
 	slices.SortFunc(c.frames, func(a, b Slot) int { return cmp.Compare(a.Sequence, b.Sequence) })
 	c.findEnd()
 	return c, nil
 }
 
-// findEnd judges the first invalid frame (invariant 2). Unless it was durable, the frames after it
-// were never acknowledged and are dropped: their records would leave a gap in a log.
+// findEnd finds the first invalid frame, which ends the WAL unless it is proved to have been
+// durable.
 func (c *Contents) findEnd() {
 	whole := 0
 	for whole < len(c.frames) && c.frames[whole].Sequence == c.layout.Start+Sequence(whole) {
@@ -81,16 +93,25 @@ func (c *Contents) findEnd() {
 	if c.Corruption == nil { // or else a file is lost, which may have had the newest frames
 		c.findLastLost()
 	}
+
+	// One proof is a frame that began after the invalid one was durable.
 	for _, frame := range c.frames[whole:] {
 		if frame.durable() >= invalid || frame.Sequence < invalid { // a frame is never written twice
-			c.corrupt(frame.File, "frame %d is invalid, but frame %d at byte %d shows that it was durable", invalid, frame.Sequence, frame.Position)
+			c.corrupt(frame.File, "frame %d is invalid, but frame %d at byte %d shows that it was durable",
+				invalid, frame.Sequence, frame.Position)
 		}
 	}
+
+	// The last frames have no such successor, so the end mark takes its place.
 	if c.Corruption == nil && c.layout.Files > 0 && invalid <= readEndMark(c.fs, c.dataDir, c.layout.Salt) {
 		c.Corruption = &CorruptionError{
-			File: filepath.Join(c.dataDir, DirName), Detail: fmt.Sprintf("frame %d is invalid, but the end mark shows that it was durable", invalid),
+			File:   filepath.Join(c.dataDir, DirName),
+			Detail: fmt.Sprintf("frame %d is invalid, but the end mark shows that it was durable", invalid),
 		}
 	}
+
+	// Without proof, the frames after the invalid one were never acknowledged. They are dropped,
+	// because their records would leave a gap in a log.
 	if c.Corruption == nil {
 		c.frames = c.frames[:whole]
 	}
@@ -99,9 +120,13 @@ func (c *Contents) findEnd() {
 // findLastLost sets LastLost if the newest durable frame is valid, and a frame before it is not.
 func (c *Contents) findLastLost() {
 	n := len(c.frames) - 1
-	if n < 0 || c.frames[n].Sequence < c.FirstLost || c.frames[n].Sequence < readEndMark(c.fs, c.dataDir, c.layout.Salt) {
+	if n < 0 || c.frames[n].Sequence < c.FirstLost {
 		return
 	}
+	if c.frames[n].Sequence < readEndMark(c.fs, c.dataDir, c.layout.Salt) {
+		return
+	}
+
 	for n > 0 && c.frames[n-1].Sequence+1 == c.frames[n].Sequence {
 		n--
 	}
@@ -123,6 +148,7 @@ func (c *Contents) load(number int) error {
 		_ = file.Close() // it was only read
 	}
 	clear(c.buf[n:])
+
 	switch {
 	case n == len(c.buf):
 	case errors.Is(err, fs.ErrNotExist):
@@ -147,14 +173,18 @@ func (c *Contents) Visit(visit func(Sequence, *Record) error) error {
 				return err
 			}
 		}
+
 		sequence, records, ok := parseFrame(c.buf[frame.Position:], c.layout.Salt)
 		if !ok || sequence != frame.Sequence {
 			// After a failed sync the frame may have been only in the page cache.
 			return fmt.Errorf("read WAL: frame %d changed during recovery; retry", frame.Sequence)
 		}
-		for _, records = cutOverlap(records); len(records) > 0; {
+
+		_, records = cutOverlap(records)
+		for len(records) > 0 {
 			if records, ok = parseRecord(records, &r); !ok {
-				return &CorruptionError{File: fileName(c.dataDir, frame.File), Detail: fmt.Sprintf("frame %d has an invalid record", sequence)}
+				detail := fmt.Sprintf("frame %d has an invalid record", sequence)
+				return &CorruptionError{File: fileName(c.dataDir, frame.File), Detail: detail}
 			}
 			if err := visit(sequence, &r); err != nil {
 				return err

@@ -18,7 +18,8 @@ type Layout struct {
 
 // Valid reports whether a Ring with files can have the layout.
 func (l Layout) Valid() bool {
-	return l.Files > 0 && l.Start > 0 && l.FileBytes >= minFileBytes && l.FileBytes <= maxFileBytes && l.FileBytes%BlockBytes == 0
+	validSize := l.FileBytes >= minFileBytes && l.FileBytes <= maxFileBytes && l.FileBytes%BlockBytes == 0
+	return l.Files > 0 && l.Start > 0 && validSize
 }
 
 // Slot is the place of one frame.
@@ -50,6 +51,8 @@ func NewRing(salt Salt, limit int64) *Ring {
 	if limit < 2*fileBytes {
 		return nil
 	}
+
+	// The position is that of a full file, so the first frame looks for a free one.
 	return &Ring{
 		layout:   Layout{Salt: salt, Start: 1, FileBytes: uint32(fileBytes)},
 		maxFiles: int(limit / fileBytes),
@@ -76,6 +79,7 @@ func (r *Ring) Limit() int64 { return int64(r.maxFiles) * r.fileBytes() }
 // Room returns the most bytes that the next frame may have if it needs at least atLeast, or 0 if no
 // file has space for that.
 func (r *Ring) Room(atLeast int64) int64 {
+	// A frame never spans files. It takes the rest of the current one, or starts a free one.
 	room := min(r.fileBytes()-r.next.Position, MaxFrameBytes)
 	if room < atLeast && r.freeFile() >= 0 {
 		room = min(r.fileBytes(), MaxFrameBytes)
@@ -89,8 +93,10 @@ func (r *Ring) Room(atLeast int64) int64 {
 // Take returns the slot for a frame whose size Room has allowed.
 func (r *Ring) Take(frameBytes int64) Slot {
 	if r.next.Position+frameBytes > r.fileBytes() {
-		r.next.File, r.next.Position = r.freeFile(), 0
+		r.next.File = r.freeFile()
+		r.next.Position = 0
 	}
+
 	slot := r.next
 	r.newest[slot.File] = slot.Sequence
 	r.next.Sequence++
@@ -114,15 +120,16 @@ func (r *Ring) WantsFile() bool {
 	return len(r.newest) < r.maxFiles && r.FullBytes(r.layout.Start) >= int64(len(r.newest)-1)*r.fileBytes()
 }
 
-// freeFile returns a file that has only obsolete frames (invariant 3), or -1. It prefers one that
-// does not wait to be erased.
+// freeFile returns a file that has only obsolete frames, or -1. It prefers one that does not wait
+// to be erased.
 func (r *Ring) freeFile() int {
 	found := -1
 	for file := range r.newest {
 		if !r.isFree(file) {
 			continue
 		}
-		if found = file; !slices.Contains(r.unerased, file) {
+		found = file
+		if !slices.Contains(r.unerased, file) {
 			break
 		}
 	}
@@ -146,13 +153,17 @@ func (r *Ring) BeginErase() (file int, ok bool) {
 	if len(r.unerased) == 0 || r.erasing >= 0 {
 		return 0, false
 	}
+
 	// Occasional frames would keep the file being written from ever becoming obsolete. So it is left
 	// once an erased file can follow it, or if there is no other.
 	if current := r.next.File; slices.Contains(r.unerased, current) {
-		if free := r.freeFile(); r.isFree(current) || len(r.newest) == 1 || free >= 0 && !slices.Contains(r.unerased, free) {
-			r.next.File, r.next.Position = -1, r.fileBytes()
+		free := r.freeFile()
+		if r.isFree(current) || len(r.newest) == 1 || free >= 0 && !slices.Contains(r.unerased, free) {
+			r.next.File = -1
+			r.next.Position = r.fileBytes()
 		}
 	}
+
 	at := slices.IndexFunc(r.unerased, r.isFree)
 	if at < 0 {
 		return 0, false

@@ -42,22 +42,34 @@ func (w *Window) Spacing(inFlight int) time.Duration {
 
 // Observe records how long the frame in a slot took. next is the first frame that has not begun.
 func (w *Window) Observe(slot Slot, took time.Duration, next Sequence) {
-	if slot.Overlap == 0 { // a pause of the machine counts little
+	// The sample is capped, so that a pause of the machine counts little.
+	if slot.Overlap == 0 {
 		w.alone += (min(took, 2*w.alone+slowSync) - w.alone) / 8
 	}
+
 	switch {
 	case w.alone < slowSync:
-		w.extra, w.score = 0, 0
+		// The disk is too fast for overlapping to pay.
+		w.extra = 0
+		w.score = 0
+
 	case slot.Sequence < w.shrunkAt:
+		// The frame began in a larger window.
+
 	case slot.Overlap > 0 && took > w.alone*3/2:
 		w.score += slowScore
 		if w.score <= shrinkScore {
-			w.extra, w.score, w.shrunkAt = max(w.extra-1, 0), 0, next
+			w.extra = max(w.extra-1, 0)
+			w.score = 0
+			w.shrunkAt = next
 		}
+
 	case slot.Overlap > 0 || w.extra == 0:
+		// The window grows only if this frame has filled it.
 		w.score = min(w.score+1, growScore)
 		if w.score == growScore && slot.Overlap >= w.extra && w.Size() < MaxFramesInFlight {
-			w.extra, w.score = w.extra+1, 0
+			w.extra++
+			w.score = 0
 		}
 	}
 }
