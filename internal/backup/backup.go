@@ -173,7 +173,7 @@ func (r *run) stageUncut(m manifest, body []byte) error {
 	return r.dir.stage(&r.next, body)
 }
 
-// copyLogs brings all copies up to date in the order of invariant 2, and returns the metadata.
+// copyLogs brings all copies up to date in the phases of copyOrder, and returns the metadata.
 func (r *run) copyLogs(ctx context.Context) ([]byte, error) {
 	visited := map[seglog.GroupID]bool{}
 	for round := 0; ; round++ {

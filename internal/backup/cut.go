@@ -57,7 +57,7 @@ func (r *run) cut(ctx context.Context) ([]byte, error) {
 	})
 }
 
-// noteEnds returns the ends of the logs that have a leader, in the order of copyPhase, while no
+// noteEnds returns the ends of the logs that have a leader, in the phases of copyOrder, while no
 // transaction is being committed.
 func (r *run) noteEnds(ctx context.Context) (ends, error) {
 	pause, err := r.Source.PauseCommits(ctx)

@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -296,7 +297,7 @@ const walDiskDivisor = 20
 // replayWAL writes back what a crash has left only in the WAL. It does so whatever wal.bytes is
 // now.
 func (n *Node) replayWAL() error {
-	report, err := raftlog.ReplayWAL(n.dir.State, n.dir.GroupDir)
+	report, err := raftlog.ReplayWAL(n.dir.State, n.dir.GroupDir, sections.Schema)
 	if report.Groups > 0 {
 		n.env.Logger.Info("replayed write-ahead log", "partitions", report.Groups, "bytes", report.Bytes)
 	}

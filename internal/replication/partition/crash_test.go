@@ -18,6 +18,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -353,7 +354,7 @@ func checkRecording(t *testing.T, fs *hookFS, s *stack) {
 	}
 	snapshots := map[seglog.Index]snapshot.Snapshot{}
 	for name, content := range fs.snapshots {
-		b, err := snapshot.Decode(name, content)
+		b, err := snapshot.Decode(name, content, sections.Schema)
 		must(t, err)
 		snapshots[b.Index] = b
 	}

@@ -248,7 +248,7 @@ func openLog(fs vfs.FS, boot byte, base snapshot.Snapshot) (_ *statefile.File, _
 		return nil, nil, err
 	}
 	cfg := stackConfig(fs, state, report.SameBoot)
-	if _, err := raftlog.ReplayWAL(state, func(seglog.GroupID) string { return cfg.Dir }); err != nil {
+	if _, err := raftlog.ReplayWAL(state, func(seglog.GroupID) string { return cfg.Dir }, cfg.Sections); err != nil {
 		return nil, nil, errors.Join(err, state.Close())
 	}
 	if _, exists := state.Group(testGroup); !exists {

@@ -44,7 +44,7 @@ type section struct {
 var table = []section{
 	{
 		tag:    1, // from cluster version 2
-		encode: func(s *State) []byte { return compactionSection(s.Compaction) },
+		encode: func(s *State) []byte { return s.Compaction.section() },
 		decode: func(s *State, data []byte) (err error) {
 			s.Compaction, err = ParseCompaction(data)
 			return err

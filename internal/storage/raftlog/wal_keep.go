@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
@@ -104,12 +105,18 @@ func (r *replay) isSealed(id segmentID) bool {
 
 // wouldOpen reports whether the group with a given last segment has all its files, and an intact
 // log up to its last record. Any error counts as no, which only keeps records for longer.
-func (r *replay) wouldOpen(last segmentID) bool {
+func (r *replay) wouldOpen(last segmentID, schema snapshot.Schema) bool {
 	header, _, err := seglog.ReadHeader(r.state.FS(), r.path(last))
 	if err != nil || !r.isOwn(header, last) {
 		return false
 	}
-	cfg := Config{FS: r.state.FS(), Dir: r.groupDir(last.group), Identity: header.Identity, State: r.state}
+	cfg := Config{
+		FS:       r.state.FS(),
+		Dir:      r.groupDir(last.group),
+		Identity: header.Identity,
+		State:    r.state,
+		Sections: schema,
+	}
 
 	found, err := findSnapshots(cfg)
 	if err != nil {

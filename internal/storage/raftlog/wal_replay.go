@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
@@ -33,13 +34,14 @@ type ReplayReport struct {
 
 // ReplayWAL makes the appends that only the WAL has kept durable in their segments, raises the
 // recovery points over them, and removes the WAL. It must succeed after statefile.Open before a
-// Raft group is opened or changed. groupDir returns a group's directory.
+// Raft group is opened or changed. groupDir returns a group's directory, and schema is the groups'
+// Config.Sections.
 //
 // A *wal.CorruptionError changes nothing, and means that the node must not start. After any other
 // error or a crash the WAL stays, and the call may be repeated, except after vfs.ErrSync.
-func ReplayWAL(s *statefile.File, groupDir func(seglog.GroupID) string) (ReplayReport, error) {
+func ReplayWAL(s *statefile.File, groupDir func(seglog.GroupID) string, schema snapshot.Schema) (ReplayReport, error) {
 	r := newReplay(s, groupDir)
-	return r.replayAll(r.wouldOpen)
+	return r.replayAll(func(last segmentID) bool { return r.wouldOpen(last, schema) })
 }
 
 // ReplayWALAndKeep is ReplayWAL for a command that does not open the groups. It keeps the records of

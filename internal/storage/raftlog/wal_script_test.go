@@ -35,7 +35,7 @@ func openReplayed(fsys vfs.FS, boot [16]byte) (*statefile.File, statefile.Report
 	if err != nil {
 		return nil, report, err
 	}
-	if _, err := ReplayWAL(state, groupDir); err != nil {
+	if _, err := ReplayWAL(state, groupDir, testSchema); err != nil {
 		return nil, report, errors.Join(err, state.Close())
 	}
 	return state, report, nil
@@ -249,7 +249,7 @@ func (n *walNode) start(flushers int, cfg WALConfig) error {
 	}
 	n.state, n.sameBoot, n.replaying = state, report.SameBoot, state.WALLayout().Valid()
 	err = n.retry(func() error {
-		_, err := ReplayWAL(state, groupDir)
+		_, err := ReplayWAL(state, groupDir, testSchema)
 		return err
 	})
 	if n.replaying = false; err != nil {

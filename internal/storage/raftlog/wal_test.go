@@ -165,7 +165,7 @@ func TestReplayedAndCheckpointedEntriesAreNeverTruncated(t *testing.T) {
 		}
 		end, disk := g.log.Segments().End(), n.mem.CrashClone(0, nil)
 		state, _ := openState(t, disk, boot2)
-		report, err := ReplayWAL(state, groupDir)
+		report, err := ReplayWAL(state, groupDir, testSchema)
 		if must(t, err); (report.Groups == 0) != checkpoint {
 			t.Fatalf("checkpoint %t: replayed %+v", checkpoint, report)
 		}
@@ -198,7 +198,8 @@ func TestIncompleteSegmentKeepsRecordsOfEveryRound(t *testing.T) {
 		r.addRecord(frame, record)
 		return r.restoreAndForget()
 	}))
-	must(t, errors.Join(r.keepIncomplete(r.wouldOpen), state.EndWAL(r.ends)))
+	opens := func(last segmentID) bool { return r.wouldOpen(last, testSchema) }
+	must(t, errors.Join(r.keepIncomplete(opens), state.EndWAL(r.ends)))
 
 	next := newReplay(state, groupDir)
 	_, err = next.scan()
@@ -216,7 +217,7 @@ func TestReplayOfCorruptWALChangesNothing(t *testing.T) {
 	flipByte(t, disk, walDir+"/00000000", 100)
 	state, _ := openState(t, disk, boot2)
 	frames, segments := filesOf(t, disk, walDir), filesOf(t, disk, groupDir(1))
-	_, err := ReplayWAL(state, groupDir)
+	_, err := ReplayWAL(state, groupDir, testSchema)
 	if _, corrupt := errors.AsType[*wal.CorruptionError](err); !corrupt {
 		t.Fatalf("ReplayWAL = %v, want corruption", err)
 	}

@@ -32,12 +32,12 @@ func Write(fsys vfs.FS, dir string, snap Snapshot) error {
 
 // Read reads a snapshot and checks that its index matches the file name. The errors are
 // *CorruptionError, *seglog.NewerFormatError and those of the file system.
-func Read(fsys vfs.FS, path string, schema ...Schema) (Snapshot, error) {
+func Read(fsys vfs.FS, path string, schema Schema) (Snapshot, error) {
 	file, err := fsys.Open(path)
 	if err != nil {
 		return Snapshot{}, fmt.Errorf("read snapshot: %w", err)
 	}
-	snap, err := ReadAndClose(file, path, schemaOrDefault(schema))
+	snap, err := ReadAndClose(file, path, schema)
 	if err != nil {
 		return Snapshot{}, err
 	}

@@ -164,7 +164,7 @@ func snapshotCRC(b []byte) uint32 {
 // Decode decodes the output of AppendTo. The byte slices alias b. path is used only
 // in the errors, which are *CorruptionError and *seglog.NewerFormatError. A section that is not in
 // schema counts as a newer format.
-func Decode(path string, b []byte, schema ...Schema) (Snapshot, error) {
+func Decode(path string, b []byte, schema Schema) (Snapshot, error) {
 	be := binary.BigEndian
 	corruptf := func(format string, args ...any) (Snapshot, error) {
 		return Snapshot{}, &CorruptionError{Path: path, Detail: fmt.Sprintf(format, args...)}
@@ -209,7 +209,7 @@ func Decode(path string, b []byte, schema ...Schema) (Snapshot, error) {
 	var err error
 	snap.Body = rest[16:]
 	if format == sectionsFormat {
-		snap.Body, err = snap.readSections(snap.Body, schemaOrDefault(schema))
+		snap.Body, err = snap.readSections(snap.Body, schema)
 	}
 	if newer, ok := errors.AsType[unknownSectionError](err); ok {
 		return Snapshot{}, &seglog.NewerFormatError{File: path, Position: int64(len(b) - len(rest) + 16), Detail: newer.Error()}

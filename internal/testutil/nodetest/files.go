@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -43,7 +44,7 @@ func ReplayedDir(t *testing.T, fs vfs.FS, boot byte) *datadir.Dir {
 	MustSucceed(t, err)
 
 	d.State.Claim()
-	_, err = raftlog.ReplayWAL(d.State, d.GroupDir)
+	_, err = raftlog.ReplayWAL(d.State, d.GroupDir, sections.Schema)
 	MustSucceed(t, err)
 	return d
 }

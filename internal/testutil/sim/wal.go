@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -68,7 +69,7 @@ func (p *process) replayWAL() error {
 	if names, _ := p.node.disk.List(dataDir + "/" + wal.DirName); len(names) > 0 && w.fault(10*w.swarm.WALFaults) {
 		p.wal.replayFault, p.wal.replayOps = []error{errSync, errSync, syscall.ENOSPC}[w.rng.IntN(3)], w.rng.IntN(8)
 	}
-	report, err := raftlog.ReplayWAL(p.state, groupDir)
+	report, err := raftlog.ReplayWAL(p.state, groupDir, sections.Schema)
 	p.wal.replayFault = nil
 	switch {
 	case errors.Is(err, errSync):
