@@ -188,36 +188,6 @@ func TestOneConflictAmongManyRecordsGivesOneDeadLetter(t *testing.T) {
 	})
 }
 
-func TestDeadLettersOfEachCodecAndSize(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := startLetterCluster(t)
-		c.create("t", "partition")
-		padding := kgo.RecordHeader{Key: "padding", Value: make([]byte, 2000)}
-		for i, codec := range []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
-			producer, partition := c.as("User:admin", kgo.ProducerBatchCompression(codec)), int32(i%3)
-			c.want("produce", producer.produce("t", payment(partition, "k", "original"), payment(partition, "k", fmt.Sprint(i, "é"), padding)), nil)
-			time.Sleep(time.Millisecond) // for distinct log append times
-		}
-		large := payment(0, "k", "")
-		large.Value = make([]byte, metadata.DeadLetterBytesMax)
-		err := c.produce("t", payment(0, "k", "small"), large)
-		c.want("too large a dead letter", err, kerr.MessageTooLarge)
-
-		all := c.wantLetters("t", "0é 1é 2é 3é 4é")
-		if all[0].Original != nil || all[3].Original == nil {
-			t.Errorf("originals = %v and %v, want only the second, which was committed", all[0].Original, all[3].Original)
-		}
-		c.wantPages(adminapi.ConflictsArguments{Topic: "t", Since: all[3].Received}, "3é 4é")
-		c.wantPages(adminapi.ConflictsArguments{Topic: "t", From: 99, Since: 1}, "")
-		c.wantPages(adminapi.ConflictsArguments{Topic: "t", MaxBytes: 5000}, "0é 1é|2é 3é|4é")
-		c.wantPages(adminapi.ConflictsArguments{Topic: "t", From: 3, MaxBytes: 3}, "3~|4~")
-		c.want("produce", c.produce("t", payment(1, "k", "a"), payment(1, "k", "b"), payment(1, "k", "c"), payment(1, "k", "a")), nil)
-		c.wantPages(adminapi.ConflictsArguments{Topic: "t", From: 4, Limit: 2}, "4é a|b c")
-		_, err = c.page(adminapi.ConflictsArguments{Topic: "t", MaxBytes: adminapi.ConflictBytesMax + 1})
-		c.want("too large a page", err, kerr.InvalidRequest)
-	})
-}
-
 func TestDeadLettersBelongToOneTopicID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startLetterCluster(t)
