@@ -47,6 +47,7 @@ type Broker struct {
 
 // Start starts a broker and returns once it serves clients. A node of a cluster waits for a
 // majority, and at cluster bootstrap for all founding voters. The caller must call Close.
+// Partitions with several replicas may still lack a leader; see node.Open.
 //
 // ctx limits only the startup: if it ends first, the error wraps the context's error. Other errors
 // are a *ListenError or come from node.Open, such as datadir.ErrInUse. A failed Start leaves nothing
@@ -138,6 +139,8 @@ func (b *Broker) open(ctx context.Context) error {
 		return err
 	}
 
+	// Clients can already connect, and queue until the core serves. If the node keeps waiting for
+	// its peers, they are disconnected so that they try another broker.
 	stopTurningAway := b.turnAwayWhileWaiting()
 	defer stopTurningAway()
 	b.core, err = OpenCore(ctx, b.nodeEnv(boot), CoreConfig{

@@ -130,6 +130,8 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
+
+	// The HTTP APIs of other nodes reach this server through streams on the peer port.
 	n.ServeStreams(c.serveStream)
 	return c, nil
 }

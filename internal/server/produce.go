@@ -261,7 +261,8 @@ const producedBytes = 1024
 func (c *connection) produce(size int) error {
 	c.awaitProduceSlot(size)
 
-	// Memory is reserved before the request is read, so at a limit the client has to wait.
+	// Memory is reserved before the request is read, so at a limit the client has to wait. A large
+	// request first gets only a part, so one that is announced and never sent takes little.
 	budget := &c.server.Budgets.Produce
 	if size > firstStep {
 		budget = &c.server.Budgets.ProduceLargeStart

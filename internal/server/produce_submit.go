@@ -29,6 +29,9 @@ const (
 // submit hands the batches of a call to their partitions. Each first needs a claim on its
 // partition's share of the memory, and is skipped if it gets none. The error, if acks is 0 and a
 // batch was skipped, must close the connection, since there is no other way to tell the client.
+//
+// The frame's reservation ends when Raft has copied the batches, and a claim covers such a copy.
+// Claims are limited for each partition, so one that cannot commit stops only its own producers.
 func (c *connection) submit(call *produceCall) (err error) {
 	defer call.closeOne()
 

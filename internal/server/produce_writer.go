@@ -229,6 +229,8 @@ func (w *produceWriter) respond(call *produceCall) {
 		for j := range partitions[:topic.partitions] {
 			p := &partitions[j]
 			result, err := p.result()
+
+			// A sequence error becomes retriable if a quota's delay may have caused it.
 			w.gaps.excuse(p, &result)
 
 			// Only a closed connection can tell the client that the outcome is unknown, or that a

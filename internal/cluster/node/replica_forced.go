@@ -10,8 +10,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
-// openForced is openGroup, and makes the replica the only voter if a recovery asks for that.
-func (n *Node) openForced(slot placer.Slot, cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
+// openPartitionLog is normally just openGroup. If the recovery of a lost majority asks for it, it
+// also forces the replica, which makes that the only voter.
+func (n *Node) openPartitionLog(slot placer.Slot, cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
 	log, err := n.openGroup(cfg, logger)
 	forced, due := placer.ForcingDue(n.dir.State, slot, cfg.Identity.Replica)
 	if !due {

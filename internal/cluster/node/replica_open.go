@@ -64,7 +64,7 @@ func (n *Node) openPartition(o placer.Opening) (*partition.Replica, error) {
 	if n.cluster.multiNode() { // a standalone node has no votes to keep its reserve for
 		logConfig.Gate = n.space
 	}
-	log, err := n.openForced(o.Slot, logConfig, o.Logger)
+	log, err := n.openPartitionLog(o.Slot, logConfig, o.Logger)
 	if err != nil {
 		return nil, err
 	}

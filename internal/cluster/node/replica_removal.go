@@ -59,9 +59,9 @@ func (n *Node) findStoredGroups() error {
 	return err
 }
 
-// endReplay finishes the deletions of earlier runs and lets the placer create replicas. The View
-// must include everything that was committed before this run started.
-func (n *Node) endReplay() error {
+// endMetadataReplay finishes the deletions of earlier runs and lets the placer create replicas.
+// The View must include everything that was committed before this run started.
+func (n *Node) endMetadataReplay() error {
 	groups, _, err := n.storedGroups()
 	if err != nil {
 		return err

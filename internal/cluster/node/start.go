@@ -22,6 +22,10 @@ import (
 // partition whose only replica is local is ready, or offline because it is corrupt; the log and the
 // replica's Status then give the reason. In a multi-node cluster, the first start waits for all
 // founding voters and later starts wait for a majority.
+//
+// A replica with other voters is only running by then. Its partition accepts batches once some
+// replica has won an election and applied the first entry of its term, at which point raftgroup
+// calls StateMachine.StartServing.
 func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 	n := newNode(env, cfg)
 
@@ -186,13 +190,13 @@ func (n *Node) prepareLogs(ctx context.Context) error {
 // openPartitions registers the node, and returns once each local replica is open or offline.
 //
 // Existing replicas open at once. Creating replicas and finishing deletions must wait until the
-// View shows everything that was committed before this start; see endReplay.
+// View shows everything that was committed before this start; see endMetadataReplay.
 func (n *Node) openPartitions(ctx context.Context) error {
 	n.placer.Start()
 
 	// A single node has that View already, because no other node can have committed anything.
 	if !n.cluster.multiNode() {
-		if err := n.endReplay(); err != nil {
+		if err := n.endMetadataReplay(); err != nil {
 			return err
 		}
 	}
@@ -212,7 +216,7 @@ func (n *Node) openPartitions(ctx context.Context) error {
 		if err := n.announceStart(ctx); err != nil {
 			return err
 		}
-		if err := n.endReplay(); err != nil {
+		if err := n.endMetadataReplay(); err != nil {
 			return err
 		}
 	}

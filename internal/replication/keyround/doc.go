@@ -7,10 +7,11 @@
 // each. It sends them in a [Query] to the leaders of all other partitions. Each of those confirms
 // that it still leads, and then replies for every key with the first of these that applies:
 //
-//	the key is committed                          Stored
-//	the key is proposed                           Busy
-//	it has an intent, and the lower index         Busy
-//	it has an intent, and the higher index        Free, and it cancels its intent
+//	the key is committed on min.insync.replicas   Stored
+//	it is on fewer, and the ISR is too small      Unavailable
+//	it is otherwise committed, or proposed        Busy, or Unavailable if the log has stalled
+//	the leader has an intent, and a lower index   Busy
+//	the leader has an intent, and a higher index  Free, and it cancels its intent
 //	otherwise                                     Free
 //
 // Suppose that partitions 0 and 1 get the same key at once. Each records its intent before it asks,

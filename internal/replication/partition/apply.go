@@ -28,7 +28,8 @@ func (sm *stateMachine) Apply(now time.Time, e *pb.Entry) error {
 	}
 
 	sm.onApplied(f)
-	f.late.stored()
+	f.late.stored() // reports a batch whose producer has stopped waiting
+
 	sm.shrinkCharge(&f.held, submissionBytes) // Raft no longer holds the batch
 	sm.releaseReplicated()
 	return nil

@@ -103,6 +103,7 @@ func (sm *stateMachine) queueComparison(s *Submission, d dedupe.Decision) {
 	w := &comparison{s: s, decision: d, awaited: sm.unwrittenOriginal(s.Header.Identity(), d)}
 	c.waiting = append(c.waiting, w)
 
+	// The job reads the original from the log, so the end of its write must wake the loop.
 	if w.awaited > 0 {
 		sm.raft.AwaitFlush()
 	}

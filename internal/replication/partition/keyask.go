@@ -17,7 +17,12 @@ import (
 // This file holds what the first batch of the queue needs from other partitions: their consent to
 // its new keys (package keyround), and the commit of its dead letters.
 //
-// The batches behind it wait too, so a partition that fails must not cost each batch a timeout. It
+// The batch that starts a round passes through decideKeyed at least twice. Without a round,
+// checkConsent returns stepAsk and startRound sends the queries. After the last reply the decision
+// starts over, and now finds the results in the round. The asking leader needs no confirmation,
+// because a deposed one cannot commit the batch.
+//
+// The later batches wait too, so a partition that fails must not cost each batch a timeout. It
 // is probed from its first failure until it replies. After keyround.Timeout it is unavailable, and
 // the batches that need it are rejected at once.
 
@@ -105,11 +110,12 @@ func (sm *stateMachine) resumeQueueAfter(d time.Duration, f func()) {
 	sm.host.After(d, func() { sm.resumeQueue(a, func(time.Time) { f() }) })
 }
 
-// checkConsent returns stepContinue if the other partitions allow q to add these keys.
+// checkConsent returns stepContinue if the other partitions allow q to add these keys. None of
+// them is keyround.Stored, because the verdict has counted those as duplicates.
 func (sm *stateMachine) checkConsent(now time.Time, q *queued, added []keyrules.Key) keyStep {
 	round := sm.keys.asking.round
 	switch {
-	case len(added) == 0 || sm.keys.pending.Settings().Partitions < 2:
+	case len(added) == 0 || sm.keys.pending.Settings().Partitions < 2: // 0 without dedup.scope=topic
 		return stepContinue
 	case round == nil:
 		return stepAsk
@@ -120,6 +126,7 @@ func (sm *stateMachine) checkConsent(now time.Time, q *queued, added []keyrules.
 	case state == keyround.Free:
 		return stepContinue
 	case partition < 0:
+		// The round has not asked about a key, because this partition still held it then.
 		reason := fmt.Errorf("%w: they expire while they are checked", ErrKeysUnchecked)
 		return sm.retryLater(now, q, false, reason)
 	case state == keyround.Busy && !sm.keys.asking.failing[partition].exists():
@@ -183,6 +190,8 @@ func (sm *stateMachine) startRound(now time.Time) {
 	for _, q := range k.queue[:batches] {
 		q.begin(now)
 		q.round = round
+
+		// Only new keys need consent. One below the key floor is forgotten, and so is new again.
 		for i, key := range q.keys.List {
 			if row, held := k.find(q, i, key.Fingerprint); !held || row.Offset < k.pending.Floor() {
 				round.Add(key.Fingerprint, q.keys.Raw(i))
@@ -198,7 +207,8 @@ func (sm *stateMachine) newQuery(keys [][]byte) keyround.Query {
 	return keyround.Query{From: sm.host.Partition(), Agreement: sm.keys.pending.Settings().Agreement(), Keys: keys}
 }
 
-// sendQuery sends the round's next query. After the last one, it lets the queue go on.
+// sendQuery sends the round's next query. If none is left, it clears asking.waiting, so that the
+// resumeQueue that has delivered the last replies decides on the batches.
 func (sm *stateMachine) sendQuery(sent time.Time) {
 	a := sm.keys.asking
 	query := sm.newQuery(a.round.Next())

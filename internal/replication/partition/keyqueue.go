@@ -122,7 +122,7 @@ func (sm *stateMachine) decideQueued(now time.Time) {
 		}
 
 		if q.s.Acks != -1 {
-			sm.raft.AwaitFlush()
+			sm.raft.AwaitFlush() // the response is due at the fsync, which must wake the loop
 		}
 		canceled = canceled || q.s.canceled.Load()
 		q.closeLookup()

@@ -195,7 +195,8 @@ func (sm *stateMachine) decideDuplicate(s *Submission, id batch.Identity, d dedu
 	}
 
 	// A batch is a retry unless a difference is proven. Without its offset, or on an offline
-	// replica, the original cannot be read.
+	// replica, the original cannot be read. The server turns a success without an offset into
+	// DUPLICATE_SEQUENCE_NUMBER.
 	if d.Reason != dedupe.InWindow || sm.raft.Offline() != nil {
 		sm.acknowledgeRetry(s, d, ReuseUnknown)
 		return

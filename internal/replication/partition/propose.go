@@ -15,11 +15,15 @@ import (
 // joins the next proposal, the queue in which its responses wait, and the pending state. Later in
 // the same turn, proposeStaged hands all staged entries to Raft at once. If Raft drops them, they
 // are withdrawn from all three places.
+//
+// Proposing does no I/O. Before the turn ends, raftgroup's Loop.advance sends the entries to the
+// followers and passes them to raftlog.Writer. Later turns call back: Apply (apply.go) for each
+// committed entry and, with several replicas, Replicated (acks.go) as their fsyncs become known.
 
 // stageBatch adds a batch to the next proposal.
 func (sm *stateMachine) stageBatch(now time.Time, s *Submission, d dedupe.Decision) {
-	// The batch is recorded with the log time and the rules of the entries before it, so any that
-	// are due go first.
+	// The batch is recorded with the log time and the version of the deduplication rules that the
+	// entries before it have set, so any such entries that are due go first.
 	sm.stageClock(now, sm.settings.clockInterval())
 	sm.stageRules(s.Header.Identity())
 

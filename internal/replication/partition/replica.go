@@ -252,9 +252,11 @@ func (h *handler) Admit(now time.Time, submissions []*Submission) {
 		r.mu.Unlock()
 	}
 
-	// A canceled batch is decided like any other, and only then is its wait ended.
+	// A canceled batch is decided like any other, so that its producer's later batches find no gap.
+	// Only then is its wait ended.
 	canceled := slices.ContainsFunc(submissions, func(s *Submission) bool { return s.canceled.Load() })
 
+	// Without acks=all, the response is due at this leader's fsync, which must then wake the loop.
 	if slices.ContainsFunc(submissions, func(s *Submission) bool { return s.Acks != -1 }) {
 		r.sm.raft.AwaitFlush()
 	}
@@ -275,6 +277,8 @@ func (h *handler) Publish() {
 	r.reportResumed()
 	r.reportDeleted()
 	sm.onLogStartMoved()
+
+	// This adds to sm.responses, which are delivered below.
 	sm.releaseRejections()
 
 	// The status goes out before any response, so that a read which starts after an acks=all
@@ -328,6 +332,8 @@ func (r *Replica) setStatus(now Status, oldestUse time.Time) {
 	r.status = now
 	r.oldestUse = oldestUse
 
+	// The last stable offset needs no comparison, because the marker that advances it also advances
+	// the high watermark.
 	if before.HighWatermark == now.HighWatermark && before.LogStart == now.LogStart &&
 		before.Term == now.Term && before.Ready == now.Ready && before.Following == now.Following &&
 		before.withheldBelow() == now.withheldBelow() {

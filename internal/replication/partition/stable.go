@@ -51,7 +51,7 @@ func (l StableLog) Available(from batch.Offset, maxBytes int) (Availability, err
 	}
 
 	a, err := l.replica.available(from, l.end, maxBytes)
-	if err == nil && a.Bytes == 0 && l.inLastGap(from) {
+	if err == nil && a.Bytes == 0 && l.compactedToEnd(from) {
 		a.Bytes = batch.MarkerSize
 	}
 	a.MayListAborted = l.aborted.Reaches(from)
@@ -82,7 +82,7 @@ func (l StableLog) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool
 	}
 
 	read, aborted, err := l.readStored(dst, from, maxBytes, minOne)
-	if err == nil && len(read) == len(dst) && (minOne || maxBytes >= batch.MarkerSize) && l.inLastGap(from) {
+	if err == nil && len(read) == len(dst) && (minOne || maxBytes >= batch.MarkerSize) && l.compactedToEnd(from) {
 		read = append(read, batch.NewGapMarker(l.end-1)...)
 	}
 	return read, aborted, err
@@ -107,6 +107,8 @@ func (l StableLog) readStored(
 
 		aborted, err := l.abortedBetween(max(from, cleanPoint), nextOffset(read[len(dst):]))
 		if err == nil {
+			// A transaction can span these offsets without a batch among them. kafkajs relies on
+			// its absence from the list.
 			return read, aborted.In(read[len(dst):]), nil
 		}
 
@@ -118,10 +120,10 @@ func (l StableLog) readStored(
 	}
 }
 
-// inLastGap reports whether compaction has removed every batch between an offset and the last
+// compactedToEnd reports whether compaction has removed every batch between an offset and the last
 // stable offset. That happens if the prefix ended with aborted records, and an open transaction
 // precedes their marker. Consumers advance only by batches, so they would never reach the end.
-func (l StableLog) inLastGap(from batch.Offset) bool {
+func (l StableLog) compactedToEnd(from batch.Offset) bool {
 	r := l.replica
 	if from >= l.end || l.end > r.prefix.Manifest().CleanPoint {
 		return false

@@ -86,10 +86,12 @@ func joinOf(s *Submission) txn.Join {
 // decideTransactional decides on a transactional batch, or parks it.
 func (sm *stateMachine) decideTransactional(now time.Time, b parked, stale bool) {
 	invariant.Check(b.s.Transaction != nil, "transactional batch without a transactional ID")
+
+	// With less than acks=all, the producer could commit after a failover has lost this batch.
 	b.s.Acks = -1
-	h := &b.s.Header
 
 	// While a join is in flight, all batches of its producer wait, which keeps their order.
+	h := &b.s.Header
 	if j := sm.txns.joins[h.ProducerID]; j != nil {
 		j.parked = append(j.parked, b)
 		return

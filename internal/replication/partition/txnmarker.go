@@ -49,7 +49,7 @@ func (sm *stateMachine) decideMarker(now time.Time, s *Submission) {
 	// it must not depend on a lost proposal or a deposed leader.
 	open, ok := sm.txns.pending.Find(m.ProducerID)
 	if !ok || open.Number != m.Number {
-		sm.rejectFatal(s, Ack{})
+		sm.rejectFatal(s, Ack{}) // without Err, this is a success
 		return
 	}
 

@@ -66,7 +66,8 @@ func isAck(m *pb.Message) bool { return m.GetType() == pb.MsgAppResp && !m.GetRe
 func acksLeader(m *pb.Message) bool { return isAck(m) && m.GetTo() != m.GetFrom() }
 
 // AwaitFlush tells a leader that a response waits for Core.FlushedIndex, and not for the commit. It
-// holds for the entries proposed up to the end of this turn.
+// holds for the entries proposed up to the end of this turn. It does not block, but only keeps the
+// wakeFilter from holding back their flushes.
 func (c *Core) AwaitFlush() { c.flushAwaited = true }
 
 // wakeFilter returns the filter for what can wait after a turn with the given peer messages.

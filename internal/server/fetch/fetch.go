@@ -19,7 +19,11 @@ const fetchWaitMax = 5 * time.Minute
 
 // Fetch handles Fetch v4-17. It returns records below the high watermark, or with read_committed
 // below the last stable offset, for the partitions named in the request or its session
-// (sessions.go).
+// (sessions.go). As in Kafka, a read_committed response includes aborted records, with a list of
+// their transactions by which the client drops them.
+//
+// A fetch reads the replica's published status and its files, without a turn of its loop. Serving
+// records needs no confirmed leader, because those of a deposed one are committed too.
 func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 	f := fetchCall{
 		handler:  h,
@@ -69,16 +73,16 @@ func (h *Handler) Fetch(c *request.Call, req *kmsg.FetchRequest) error {
 
 // fetchCall is one Fetch request.
 type fetchCall struct {
-	handler   *Handler
-	call      *request.Call // nil once response memory is reserved, so that no plan waits for more
-	ctx       context.Context
-	access    request.Access
-	policy    request.Policy // under which the partitions were admitted
-	version   int16
-	follower  bool // the client claims to be a follower
-	committed bool // the isolation level is read_committed
-	rack      consumerRack
-	maxBytes  int
+	handler       *Handler
+	call          *request.Call // nil once response memory is reserved, so that no plan waits for more
+	ctx           context.Context
+	access        request.Access
+	policy        request.Policy // under which the partitions were admitted
+	version       int16
+	fromBroker    bool // the client claims to be a replicating broker
+	readCommitted bool
+	rack          consumerRack
+	maxBytes      int
 	// partitions are those that may have an update, in planning order. Without a session, they are
 	// all partitions of the request.
 	partitions []*fetchedPartition
@@ -140,8 +144,8 @@ func (f *fetchCall) resolve(req *kmsg.FetchRequest) {
 
 // admit resets a partition's plan and resolves its topic.
 func (f *fetchCall) admit(find *request.TopicResolver, p *fetchedPartition) {
-	p.fetchPlan = fetchPlan{committed: f.committed}
-	if f.follower {
+	p.fetchPlan = fetchPlan{readCommitted: f.readCommitted}
+	if f.fromBroker {
 		// brokers replicate through Raft; consumers send replica ID -1
 		p.code = errcode.InvalidRequest
 		if !find.Allows(acl.ClusterAction, acl.Cluster) {
@@ -265,8 +269,9 @@ func (f *fetchCall) plan(minBytes int) bool {
 		urgent = urgent || p.lagging // as in Kafka
 	}
 
-	// These batches offer no record, so they get only the room that is left, and do not count
-	// toward minBytes.
+	// These consumers are at the unused offsets that dropped duplicates have left at the end of the
+	// last batch (findGap). That batch offers them no record, so it gets only the room that is
+	// left, and does not count toward minBytes.
 	for _, p := range inLastGap {
 		f.planPartition(p)
 		f.planned += p.size
@@ -326,9 +331,13 @@ func (f *fetchCall) reserveResponse(c *request.Call) error {
 		room := request.BufferWithin(int(c.OutMem.Bytes()) + request.UnmeteredBytes)
 		fixedParts := size - f.planned - lists
 		f.maxBytes = max(room-fixedParts, 0)
-		if lists > 0 { // they shrink with the records
+
+		// The lists of aborted transactions share that room with the records. At worst, every batch
+		// is a bare header and adds one element.
+		if lists > 0 {
 			f.maxBytes = f.maxBytes / (batch.HeaderSize + wire.AbortedTransactionBytes) * batch.HeaderSize
 		}
+
 		f.plan(0)
 		size = f.responseSize()
 	}
@@ -371,7 +380,7 @@ func (f *fetchCall) responseSize() int {
 
 // abortedBytes returns an upper bound on the encoded size of the aborted transactions.
 func (f *fetchCall) abortedBytes() (size int) {
-	if f.committed {
+	if f.readCommitted {
 		for _, p := range f.partitions {
 			size += p.abortedMax() * wire.AbortedTransactionBytes
 		}

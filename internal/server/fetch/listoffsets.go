@@ -89,10 +89,10 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 		}
 		for j := range req.Topics[i].Partitions {
 			lookups = append(lookups, lookup{
-				topic:     found,
-				hidden:    find.Failure(found, errcode.NotLeaderOrFollower),
-				requested: &req.Topics[i].Partitions[j],
-				committed: req.IsolationLevel != readUncommitted,
+				topic:         found,
+				hidden:        find.Failure(found, errcode.NotLeaderOrFollower),
+				requested:     &req.Topics[i].Partitions[j],
+				readCommitted: req.IsolationLevel != readUncommitted,
 			})
 		}
 	}
@@ -122,14 +122,14 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 
 // lookup is the ListOffsets request for one partition.
 type lookup struct {
-	topic     *metadata.Topic // nil if not found
-	hidden    errcode.Code    // set if the topic was not found but may exist
-	committed bool            // the isolation level is read_committed
-	requested *kmsg.ListOffsetsRequestTopicPartition
-	leader    request.Partition
-	code      errcode.Code
-	found     offsetResult
-	keyWindow time.Duration // the remaining window of the idempotency key that was found
+	topic         *metadata.Topic // nil if not found
+	hidden        errcode.Code    // set if the topic was not found but may exist
+	readCommitted bool
+	requested     *kmsg.ListOffsetsRequestTopicPartition
+	leader        request.Partition
+	code          errcode.Code
+	found         offsetResult
+	keyWindow     time.Duration // the remaining window of the idempotency key that was found
 	// From the confirmed status. end is the first offset that the client may not read yet.
 	logStart, end batch.Offset
 	term          batch.Term
@@ -203,7 +203,7 @@ func (l *lookup) confirm(ctx context.Context, h *Handler, version int16) {
 	l.logStart = status.LogStart
 	l.end = status.HighWatermark
 	l.term = status.Term
-	if l.committed {
+	if l.readCommitted {
 		l.end = status.LastStable
 	}
 }

@@ -68,9 +68,9 @@ type fetchedPartition struct {
 
 // fetchPlan is the per-request state of a partition.
 type fetchPlan struct {
-	code      errcode.Code
-	committed bool // the isolation level is read_committed
-	loaded    bool // the fields below reflect the replica's status at the last load
+	code          errcode.Code
+	readCommitted bool
+	loaded        bool // the fields below reflect the replica's status at the last load
 	// sized means that size is the number of bytes to read, computed for limit and first. first
 	// means that no records are planned before this partition.
 	sized, first bool
@@ -131,7 +131,7 @@ func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining i
 	}
 
 	available := request.Partition.Available
-	if p.committed {
+	if p.readCommitted {
 		available = request.Partition.AvailableStable
 	}
 	a, err := available(p.partition, p.start(), limit)
@@ -153,7 +153,7 @@ func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining i
 
 // end returns the first offset that the consumer may not read yet.
 func (p *fetchedPartition) end() batch.Offset {
-	if p.committed {
+	if p.readCommitted {
 		return p.lastStable
 	}
 	return p.highWatermark
@@ -317,7 +317,7 @@ func (p *fetchedPartition) read(h *Handler, dst []byte) ([]byte, wire.FetchResul
 }
 
 func (p *fetchedPartition) readPlanned(dst []byte) ([]byte, []txnstate.Listed, error) {
-	if p.committed {
+	if p.readCommitted {
 		return p.partition.ReadStable(dst, p.start(), p.size)
 	}
 	read, err := p.partition.Read(dst, p.start(), p.size, false)
@@ -332,7 +332,7 @@ func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.F
 	}
 
 	fresh := request.Partition.Fresh
-	if p.committed {
+	if p.readCommitted {
 		fresh = request.Partition.FreshStable
 	}
 	ranges := fresh(p.partition, p.start(), p.size)

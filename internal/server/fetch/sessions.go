@@ -27,12 +27,12 @@ type fetchSession = session.Session[*sessionPartitions]
 // the session.
 type sessionPartitions struct {
 	// owner is immutable. To any other client the session does not exist.
-	owner      acl.Client
-	policy     request.Policy // under which the idle partitions were admitted
-	committed  bool           // they are idle for a read_committed consumer
-	topics     map[fetchedName]*fetchedTopic
-	partitions map[sessionKey]*fetchedPartition
-	nameBytes  int
+	owner         acl.Client
+	policy        request.Policy // under which the idle partitions were admitted
+	readCommitted bool           // they are idle for a read_committed consumer
+	topics        map[fetchedName]*fetchedTopic
+	partitions    map[sessionKey]*fetchedPartition
+	nameBytes     int
 	// queue holds the partitions that may have an update, in planning order. A partition that
 	// returned records moves to the end, so that size limits starve none.
 	queue   []*fetchedPartition
@@ -229,15 +229,15 @@ func (s *fetchSessions) withCache(f func(*session.Cache[*sessionPartitions]) (en
 
 // begin determines the request's partitions and acquires its session, if any.
 func (f *fetchCall) begin(req *kmsg.FetchRequest) errcode.Code {
-	f.follower = req.ReplicaID >= 0 || req.ReplicaState.ID >= 0
-	f.committed = req.IsolationLevel != readUncommitted
+	f.fromBroker = req.ReplicaID >= 0 || req.ReplicaState.ID >= 0
+	f.readCommitted = req.IsolationLevel != readUncommitted
 	now := f.handler.Now()
 	byID := f.version >= request.TopicIDVersionMin
 	guard := f.handler.Guard(f.ctx, f.access)
 	id := req.SessionID
 
 	// A client that can read nothing must not evict the sessions of others.
-	open := req.SessionEpoch == 0 && !f.follower && guard.AllowsAnyTopic(acl.Read)
+	open := req.SessionEpoch == 0 && !f.fromBroker && guard.AllowsAnyTopic(acl.Read)
 
 	var err error
 	f.handler.sessions.withCache(func(c *session.Cache[*sessionPartitions]) (ended []*sessionPartitions) {
@@ -305,8 +305,8 @@ func (f *fetchCall) continueSession(req *kmsg.FetchRequest) (code errcode.Code) 
 	}
 	find := f.resolver()
 	f.policy = find.Policy()
-	if f.policy != s.policy || f.committed != s.committed {
-		s.committed = f.committed
+	if f.policy != s.policy || f.readCommitted != s.readCommitted {
+		s.readCommitted = f.readCommitted
 		s.enqueueAll(f.policy)
 	}
 

@@ -18,6 +18,18 @@
 // the Machine if an append fails. A read, and a Reply with Confirm, also waits for a ReadIndex
 // round.
 //
+// A transaction takes these steps. Package txncoord runs the Machine, and package txncalls carries
+// the joins and markers between it and the partitions.
+//
+//  1. Init gives the producer its pair of producer ID and epoch, which fences all earlier pairs.
+//  2. Add or Join begins the transaction, and lists a partition as its participant. That
+//     partition's leader stores the first batch only after its Join (partition/txnjoin.go).
+//  3. End decides, and responds without waiting for the markers.
+//  4. Each participant gets a marker (partition/txnmarker.go), until MarkerDone reports a success.
+//
+// A new client is one that implements KIP-890: its joins add the participants, and each End raises
+// its epoch. An old client adds them itself, and keeps its epoch from one transaction to the next.
+//
 // A transactional ID remembers two transactions, the ongoing one and the last one. The next
 // transaction begins only once the last one has all its markers. Release 0.3.0 did not wait for that,
 // so a record can have both an ongoing transaction and missing markers. That transaction cannot end

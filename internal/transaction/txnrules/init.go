@@ -31,6 +31,8 @@ func (m *Machine) Init(
 			issued = reply.Pair
 		}
 
+		// The producer starts only once the last transaction, which issue may just have aborted,
+		// has ended in all its participants.
 		if m.entries[req.TransactionalID].lacksMarkers() {
 			return wait()
 		}
@@ -50,17 +52,19 @@ func (m *Machine) issue(
 		return reject(err)
 	}
 
+	// A producer ID belongs to one principal, so another one needs a fresh ID.
+	//
 	// After a recovery the epoch may have gone back, so raising it would not fence every producer.
 	// `cluster recover` and `accept-loss` both make the term of a log jump when it loses records.
-	usable := e != nil && e.owner == principal && m.env.Term-e.issuedIn < raftlog.ForcedTermJump
+	mayKeepID := e != nil && e.owner == principal && m.env.Term-e.issuedIn < raftlog.ForcedTermJump
 
 	// The client has not learned its current pair, because of a lost response or a timeout.
-	if usable && e.isPrevious(req.Pair) && e.pair.Epoch <= epochMax {
+	if mayKeepID && e.isPrevious(req.Pair) && e.pair.Epoch <= epochMax {
 		return Reply{Pair: e.pair}, true
 	}
 
 	// The caller repeats the request with a producer ID, so nothing may have changed yet.
-	renew := !usable || e.pair.Epoch >= epochMax
+	renew := !mayKeepID || e.pair.Epoch >= epochMax
 	if renew && fresh == NoProducerID {
 		return reject(NeedProducerID{Owner: principal})
 	}
