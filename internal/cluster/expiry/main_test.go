@@ -1,0 +1,9 @@
+package expiry_test
+
+import (
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
+)
+
+func TestMain(m *testing.M) { nodetest.Main(m) }
