@@ -395,9 +395,9 @@ func TestFaultAtEveryOperationLosesNothing(t *testing.T) {
 	for _, fault := range []errfs.Injector{
 		errfs.EIO, errfs.ENOSPC, errfs.ShortWrite(int(seed%700), syscall.ENOSPC), errfs.ShortWrite(int(seed%700), syscall.EIO),
 	} {
+		// A seed may draw a short script, so further scripts follow until enough is covered.
 		operations := 0
-		for next := seed; operations < 100 && next < seed+3; next++ {
-			// a seed may draw a short script
+		for next := seed; operations < 100 && next < seed+20 && !t.Failed(); next++ {
 			for n := int(seed % uint64(faultStride)); everyFault(t, next, n, fault) && !t.Failed(); n += faultStride {
 				operations += faultStride
 			}

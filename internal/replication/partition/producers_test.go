@@ -319,8 +319,11 @@ func TestProducersNeverExpireEarly(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 3))
+
+	// A run may draw settings that remove few producers, so further runs make up for it.
+	const wantExpired, runsMax = 20, 100
 	expired := 0
-	for range testsize.Pick(6, 20) {
+	for run := 0; run < testsize.Pick(6, 20) || expired < wantExpired && run < runsMax; run++ {
 		fs := memfs.New()
 		var settings Settings
 		clock := replicatest.NewClock()
@@ -384,8 +387,8 @@ func TestProducersNeverExpireEarly(t *testing.T) {
 		}
 		s.close()
 	}
-	if want := testsize.Pick(1, 20); expired < want {
-		t.Errorf("only %d producers were removed, want at least %d", expired, want)
+	if expired < wantExpired {
+		t.Errorf("only %d producers were removed, want at least %d", expired, wantExpired)
 	}
 }
 
