@@ -55,7 +55,7 @@ func checkRules(apis []api) error {
 //
 //	make docs
 //	go run ./test/conformance/access --write
-//	go test ./internal/kafka/wire ./internal/server ./test/conformance/access
+//	go test -tags integration ./internal/kafka/wire ./internal/server ./test/conformance/access
 func (s *Server) dispatchTable() []api {
 	return []api{
 		newAPI(wire.KeyProduce, nil, produceRule),
