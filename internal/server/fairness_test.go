@@ -3,6 +3,7 @@ package server_test
 import (
 	"encoding/binary"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -119,4 +120,20 @@ func TestUnreadLargeResponseIsDroppedForAnother(t *testing.T) {
 		synctest.Wait()
 		h.WantLog("closed stalled connections", "reading a response")
 	})
+}
+
+// flood opens connections that all send the same bytes and never read.
+func flood(h *servertest.Harness, clients int, bytes []byte) (close func()) {
+	var conns []net.Conn
+	for range clients {
+		nc := h.Listener.Dial()
+		conns = append(conns, nc)
+		go nc.Write(bytes)
+	}
+	synctest.Wait()
+	return func() {
+		for _, nc := range conns {
+			nc.Close()
+		}
+	}
 }
