@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -28,7 +29,7 @@ func TestCleanupPolicyGovernsProduceAndDeleteRecords(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	topic, err := c.CreateTopic("t", 1)
+	topic, err := rawtest.CreateTopic(c, "t", 1)
 	id, _, idErr := c.InitProducerID()
 	if err := errors.Join(err, idErr); err != nil {
 		t.Fatal(err)

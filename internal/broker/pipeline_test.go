@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -52,7 +53,7 @@ func newPipeliner(t *testing.T, addr, topic string) *pipeliner {
 	conn := &withholdingConn{Conn: socket}
 	c := rawclient.New(conn, rawclient.Options{Timeout: time.Minute})
 	p := &pipeliner{Client: c, conn: conn}
-	if p.topic, err = c.CreateTopic(topic, 1); err != nil {
+	if p.topic, err = rawtest.CreateTopic(c, topic, 1); err != nil {
 		t.Fatal(err)
 	}
 	if p.id, _, err = c.InitProducerID(); err != nil {
@@ -77,7 +78,7 @@ func (p *pipeliner) request(i int) *kmsg.ProduceRequest {
 // wantStored receives the response for record i.
 func (p *pipeliner) wantStored(t *testing.T, i int) {
 	t.Helper()
-	if r, err := p.ReceiveProduce(); err != nil || r.Code != 0 || r.Base != batch.Offset(i) {
+	if r, err := rawtest.ReceiveProduce(p.Client); err != nil || r.Code != 0 || r.Base != batch.Offset(i) {
 		t.Errorf("%s, record %d: %+v, %v", p.topic.Name, i, r, err)
 	}
 }

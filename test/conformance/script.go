@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -110,7 +111,7 @@ func (s *session) create() error {
 		return err
 	}
 	defer conn.Close()
-	_, err = conn.CreateTopic(s.topic, int32(len(codecs)))
+	_, err = rawtest.CreateTopic(conn, s.topic, int32(len(codecs)))
 	return err
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -55,7 +56,7 @@ func TestPipelineRetriedAfterFailoverIsStoredOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 2 {
-			a, err := conn.ReceiveProduce()
+			a, err := rawtest.ReceiveProduce(conn)
 			if err != nil || a.Code != 0 || a.Base != batch.Offset(5*round+i) {
 				t.Fatalf("batch %d = code %d offset %d, %v", 5*round+i, a.Code, a.Base, err)
 			}

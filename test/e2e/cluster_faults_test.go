@@ -14,6 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -208,7 +209,7 @@ func TestStaleNodeReturnsRetriableErrors(t *testing.T) {
 			t.Errorf("%s: got %v, want code %d", what, err, code)
 		}
 	}
-	_, err = conn.FindTopic(topic.Name)
+	_, err = rawtest.FindTopic(conn, topic.Name)
 	wants("metadata", err, codeLeaderNotAvailable)
 	wants("delete", conn.DeleteTopic(topic.Name), codeTimedOut)
 	p := newClusterProducer(t, c, topic)
@@ -218,7 +219,7 @@ func TestStaleNodeReturnsRetriableErrors(t *testing.T) {
 	}
 	c.Links.Heal(stale)
 	awaitFullISR(t, c, topic)
-	if found, err := conn.FindTopic(topic.Name); err != nil || found != topic {
+	if found, err := rawtest.FindTopic(conn, topic.Name); err != nil || found != topic {
 		t.Errorf("FindTopic after healing = %v, %v", found, err)
 	}
 }
@@ -260,7 +261,7 @@ func TestResumedNodeServesNoStaleMetadata(t *testing.T) {
 				t.Errorf("resumed node: metadata of %s = %+v", topic.Name, found)
 			}
 		}
-		if a, err := conn.ReceiveProduce(); err != nil || a.Code != codeNotLeader && (a.Code != codeNone || a.Base != 0) {
+		if a, err := rawtest.ReceiveProduce(conn); err != nil || a.Code != codeNotLeader && (a.Code != codeNone || a.Base != 0) {
 			t.Errorf("resumed node: retry of the batch at offset 0 = %+v, %v", a, err)
 		}
 		resp, err := conn.Receive()

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -98,7 +99,7 @@ func (k *loadClient) attempt(raw [][]byte) (responses []rawclient.ProduceResult)
 		return nil
 	}
 	for range raw {
-		a, err := conn.ReceiveProduce()
+		a, err := rawtest.ReceiveProduce(conn)
 		if err != nil {
 			break
 		}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -259,7 +260,7 @@ func TestPipelineToDeposedLeaderIsRetriable(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 5 {
-			a, err := conn.ReceiveProduce()
+			a, err := rawtest.ReceiveProduce(conn)
 			if err != nil || a.Code != codeNotLeader && a.Code != codeNotEnoughReplicasAfterAppend {
 				t.Errorf("batch %d on the deposed leader: code = %d (%s), %v", i, a.Code, a.Text, err)
 			}
@@ -322,7 +323,7 @@ func TestResumedLeaderServesNoStaleResponses(t *testing.T) {
 	if err := c.Node(old).Resume(); err != nil {
 		t.Fatal(err)
 	}
-	if a, err := conn.ReceiveProduce(); err != nil || a.Code != 0 && !slices.Contains(retriableCodes, a.Code) || a.Code == 0 && a.Base != end-1 {
+	if a, err := rawtest.ReceiveProduce(conn); err != nil || a.Code != 0 && !slices.Contains(retriableCodes, a.Code) || a.Code == 0 && a.Base != end-1 {
 		t.Errorf("retry of a batch stored by the new leader = %+v, %v", a, err)
 	}
 	resp, err := conn.Receive()
@@ -361,7 +362,7 @@ func TestUncommittedTailIsTruncated(t *testing.T) {
 	}
 	c.Links.Heal(old)
 	for i := range 2 {
-		if a, err := alone.ReceiveProduce(); err != nil || a.Code != codeNotEnoughReplicasAfterAppend && a.Code != codeNotLeader {
+		if a, err := rawtest.ReceiveProduce(alone); err != nil || a.Code != codeNotEnoughReplicasAfterAppend && a.Code != codeNotLeader {
 			t.Errorf("truncated batch %d: code = %d (%s), %v", i, a.Code, a.Text, err)
 		}
 	}

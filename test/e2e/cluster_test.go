@@ -17,6 +17,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
@@ -261,7 +262,7 @@ func (p *clusterProducer) retry(t *testing.T, n int, down ...int) {
 		}
 		failed := false
 		for i := range n {
-			a, err := conn.ReceiveProduce()
+			a, err := rawtest.ReceiveProduce(conn)
 			if err != nil {
 				return false, err.Error()
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -99,7 +100,7 @@ func TestPipelinedBatchesAreStoredInOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 10 {
-			a, err := c.ReceiveProduce()
+			a, err := rawtest.ReceiveProduce(c)
 			if err != nil {
 				t.Fatal(err)
 			}

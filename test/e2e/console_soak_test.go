@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/browser"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -88,7 +89,7 @@ func TestConsoleUnderLoad(t *testing.T) {
 // sendTraffic sends ten rounds of records a second. It returns how many records it has sent again
 // in the same batch, and in a new batch with the same idempotency key.
 func (c *console) sendTraffic(rounds int) (retried, resent int) {
-	ledger, err := dialNode(c.t, c.cluster, 0).FindTopic("ledger")
+	ledger, err := rawtest.FindTopic(dialNode(c.t, c.cluster, 0), "ledger")
 	noError(c.t, err)
 	awaitFullISR(c.t, c.cluster, ledger)
 	leader := dialNode(c.t, c.cluster, leaderOf(c.t, c.cluster, ledger))

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokershim"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -24,7 +25,7 @@ func TestConsumeNamesAStorageError(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if _, err := c.CreateTopic("unreadable", 1); err != nil {
+	if _, err := rawtest.CreateTopic(c, "unreadable", 1); err != nil {
 		t.Fatal(err)
 	}
 	produce := exec.CommandContext(t.Context(), oncemq(t), "produce", "unreadable", "-b", addr)

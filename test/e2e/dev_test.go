@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -154,7 +155,7 @@ func TestDevSurvivesInvalidCommandsAndEndOfStdin(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	if _, err := client.CreateTopic("payments", -1); err != nil {
+	if _, err := rawtest.CreateTopic(client, "payments", -1); err != nil {
 		t.Fatal(err)
 	}
 	if resp, err := client.Metadata("payments"); err != nil || len(resp.Topics[0].Partitions) != 2 {

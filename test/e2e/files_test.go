@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -18,12 +19,12 @@ func TestBrokerSurvivesLowFileLimit(t *testing.T) {
 	const files = 100
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Wrapper: afterShell(fmt.Sprint("ulimit -n ", files))})
 	c := dial(t, b)
-	if _, err := c.CreateTopic(freshName(), 2*files); err != nil {
+	if _, err := rawtest.CreateTopic(c, freshName(), 2*files); err != nil {
 		t.Fatalf("create a topic of %d partitions: %v", 2*files, err)
 	}
 	var topics []rawclient.Topic
 	for range files / 2 {
-		topic, err := c.CreateTopic(freshName(), 1)
+		topic, err := rawtest.CreateTopic(c, freshName(), 1)
 		if err != nil {
 			t.Fatal(err)
 		}

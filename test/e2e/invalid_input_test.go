@@ -13,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/codectest"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -254,7 +255,7 @@ func TestAcksZeroClosesConnectionOnError(t *testing.T) {
 		t.Helper()
 		req := rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, raw)
 		req.Acks = 0
-		if err := c.SendOneWay(req); err != nil {
+		if err := rawtest.SendOneWay(c, req); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
@@ -200,7 +201,7 @@ func freshName() string { return fmt.Sprintf("topic-%d", topics.Add(1)) }
 
 func newTopic(t *testing.T, c *rawclient.Client, partitions int32) rawclient.Topic {
 	t.Helper()
-	topic, err := c.CreateTopic(freshName(), partitions)
+	topic, err := rawtest.CreateTopic(c, freshName(), partitions)
 	if err != nil {
 		t.Fatal(err)
 	}

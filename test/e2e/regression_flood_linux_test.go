@@ -18,6 +18,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
@@ -185,7 +186,7 @@ func (f *floodCase) oneShots(c *rawclient.Client, topic rawclient.Topic, partiti
 		}
 		var again []kmsg.Request
 		for _, req := range reqs {
-			a, err := c.ReceiveProduce()
+			a, err := rawtest.ReceiveProduce(c)
 			if err != nil || a.Code != 0 && a.Code != codeNotEnoughReplicas || a.Code != 0 && time.Since(began) > waitTimeout {
 				return fmt.Errorf("one-shot batch: code %d (%s), %w", a.Code, a.Text, err)
 			}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -58,7 +59,7 @@ func TestPipelineDuringTopicCreationKeepsOrder(t *testing.T) {
 		p := &producer{t: t, c: dial(t, b), id: newProducerID(t, c), expectedLog: &expectedLog{topic: rawclient.Topic{Name: freshName()}}}
 		created := make(chan error, 1)
 		go func() {
-			_, err := c.CreateTopic(p.topic.Name, 1)
+			_, err := rawtest.CreateTopic(c, p.topic.Name, 1)
 			created <- err
 		}()
 		pipeline := []kmsg.Request{p.request(p.bytes(0, 0, 17)), p.request(p.bytes(0, 17, 5))}

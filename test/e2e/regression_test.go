@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -138,7 +139,7 @@ func (p *producer) rejected(epoch batch.Epoch, sequence batch.Sequence, n int, c
 func (p *producer) responses(n int) (all []rawclient.ProduceResult) {
 	p.t.Helper()
 	for range n {
-		a, err := p.c.ReceiveProduce()
+		a, err := rawtest.ReceiveProduce(p.c)
 		if err != nil {
 			p.t.Fatal(err)
 		}

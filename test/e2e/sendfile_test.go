@@ -22,6 +22,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -55,7 +56,7 @@ func storeNoise(t testing.TB, c *rawclient.Client, topic rawclient.Topic, partit
 		_, _ = noise.Read(value)
 		raw := rawclient.Plain(value).Bytes()
 		noError(t, c.Send(rawclient.ProduceRequest(rawclient.ProduceVersion, topic, partition, raw)))
-		noError(t, c.ReceiveStored())
+		noError(t, rawtest.ReceiveStored(c))
 		stored += len(raw)
 	}
 	return stored
@@ -218,7 +219,7 @@ func benchmarkFetch(b *testing.B, restart bool, batches int) {
 	}
 	const all = 4096
 	broker, c := start(brokerproc.Config{Data: b.TempDir()})
-	topic, err := c.CreateTopic("fetched", 1)
+	topic, err := rawtest.CreateTopic(c, "fetched", 1)
 	noError(b, err)
 	size := storeNoise(b, c, topic, 0, all, 64<<10) / all * batches
 	if restart {

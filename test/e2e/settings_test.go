@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/codectest"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -58,7 +59,7 @@ var settingCases = map[string]settingCase{
 		s.must(codeOf(err) == 38, "%v", err)
 	}},
 	"disk.low.water.bytes": {fmt.Sprint(int64(1) << 50), nil, func(s *settingEnv) {
-		_, err := s.c.CreateTopic(freshName(), 1)
+		_, err := rawtest.CreateTopic(s.c, freshName(), 1)
 		s.must(codeOf(err) == 56, "%v", err)
 	}},
 	"disk.reserve.bytes": {"12345", nil, func(s *settingEnv) {
@@ -134,7 +135,7 @@ var settingCases = map[string]settingCase{
 		})
 	}},
 	"num.partitions": {"3", nil, func(s *settingEnv) {
-		topic, err := s.c.CreateTopic(freshName(), -1)
+		topic, err := rawtest.CreateTopic(s.c, freshName(), -1)
 		a, err2 := s.c.Metadata(topic.Name)
 		s.must(errors.Join(err, err2) == nil && len(a.Topics[0].Partitions) == 3, "%+v, %v", a, err)
 	}},
@@ -153,7 +154,7 @@ var settingCases = map[string]settingCase{
 		s.must(value == "65536", "segment.bytes is %s", value)
 	}},
 	"partition.max.per.node": {"3", nil, func(s *settingEnv) {
-		_, err := s.c.CreateTopic(freshName(), 4)
+		_, err := rawtest.CreateTopic(s.c, freshName(), 4)
 		s.must(codeOf(err) == 37, "create a topic above the limit: %v, want INVALID_PARTITIONS", err)
 	}},
 	"producer.id.eviction.min.age.ms": {"1", []string{"producer.id.max.per.partition=1"}, func(s *settingEnv) {
@@ -441,7 +442,7 @@ func (p settingCase) run(t *testing.T, name string, static []string, set func(*s
 		b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: assignments})
 		s := &settingEnv{t: t, b: b, c: dial(t, b)}
 		var err error
-		if s.topic, err = s.c.CreateTopic(freshName(), 1); codeOf(err) == 56 {
+		if s.topic, err = rawtest.CreateTopic(s.c, freshName(), 1); codeOf(err) == 56 {
 			err = nil // expected with disk.low.water.bytes
 		}
 		s.must(err == nil, "%v", err)

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 )
 
 // A cluster of release 0.3.0 is upgraded, rolled back, upgraded again and finalized. In every mix, a
@@ -23,7 +24,7 @@ func TestRollbackAndUpgradeFromThirdReleaseWithConflicts(t *testing.T) {
 		"log.segment.entries=16", "leader.imbalance.check.interval.seconds=1",
 	}})
 	mustRun(t, c.Node(0), "", "topic", "create", "invoices", "-p", "3", "--idempotency-keys")
-	topic, err := dial(t, c.Node(0)).FindTopic("invoices")
+	topic, err := rawtest.FindTopic(dial(t, c.Node(0)), "invoices")
 	noError(t, err)
 	client := newFranz(t, c.Node(0), kgo.ProducerLinger(0), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 

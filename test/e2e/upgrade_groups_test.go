@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -24,7 +25,7 @@ func TestRollbackAndUpgradeKeepGroupRecords(t *testing.T) {
 	topic := replicatedTopic(t, c, nil)
 	m := &rawMember{t: t, c: dial(t, c.Node(0)), group: "large", topic: topic}
 	roundtripAs[*kmsg.FindCoordinatorResponse](m, &kmsg.FindCoordinatorRequest{CoordinatorKey: m.group})
-	offsets, err := m.c.FindTopic("__consumer_offsets")
+	offsets, err := rawtest.FindTopic(m.c, "__consumer_offsets")
 	noError(t, err)
 	findCoordinator := func() {
 		eventually(t, func() (bool, string) {

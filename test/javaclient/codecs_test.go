@@ -24,6 +24,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/testutil/codectest"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -166,7 +167,7 @@ func TestAcknowledgedBatchesAreReadable(t *testing.T) {
 	b := startBroker(t)
 	c := dial(t, b)
 	variants := codectest.Variants()
-	topic, err := c.CreateTopic("t", int32(len(variants)))
+	topic, err := rawtest.CreateTopic(c, "t", int32(len(variants)))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -14,7 +15,7 @@ import (
 func TestLaggingConsumerDoesNotWaitForMinBytes(t *testing.T) {
 	b := startBroker(t)
 	c := dial(t, b)
-	topic, err := c.CreateTopic("lagging", 1)
+	topic, err := rawtest.CreateTopic(c, "lagging", 1)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -38,7 +39,7 @@ func newDataDir(t *testing.T) (dir string, topic rawclient.Topic) {
 	dir = filepath.Join(t.TempDir(), "data")
 	withBroker(t, dir, func(c *rawclient.Client, _ string) {
 		var err error
-		if topic, err = c.CreateTopic("payments", 2); err != nil {
+		if topic, err = rawtest.CreateTopic(c, "payments", 2); err != nil {
 			t.Fatal(err)
 		}
 		for i := range batch.Sequence(4) {
@@ -165,7 +166,7 @@ func TestCheckDataRejectsMissingOrLockedDirectory(t *testing.T) {
 	}
 	dir := filepath.Join(t.TempDir(), "data")
 	withBroker(t, dir, func(c *rawclient.Client, _ string) {
-		if _, err := c.CreateTopic("payments", 1); err != nil { // waits until the broker is ready
+		if _, err := rawtest.CreateTopic(c, "payments", 1); err != nil { // waits until the broker is ready
 			t.Fatal(err)
 		}
 		if err := runIn(t.Context(), cmdutil.Env{Out: io.Discard}, "check-data", dir); exitCode(err) != exitInUse {
@@ -267,7 +268,7 @@ func TestAcceptLossInOldSegmentKeepsNewerRecords(t *testing.T) {
 	const records, segmentBytes = 20, "log.segment.bytes=65536"
 	withBroker(t, dir, func(c *rawclient.Client, _ string) {
 		var err error
-		if topic, err = c.CreateTopic("payments", 1); err != nil {
+		if topic, err = rawtest.CreateTopic(c, "payments", 1); err != nil {
 			t.Fatal(err)
 		}
 		for i := range batch.Sequence(records) {

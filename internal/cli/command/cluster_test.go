@@ -23,6 +23,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -157,7 +158,7 @@ func TestRetriesAfterLeadershipTransferAreDeduplicated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	topic, err := c.FindTopic("t")
+	topic, err := rawtest.FindTopic(c, "t")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -171,7 +172,7 @@ func TestRetriesAfterLeadershipTransferAreDeduplicated(t *testing.T) {
 	var codes []int16
 	var stopping sync.WaitGroup
 	for i := range batches {
-		response, err := c.ReceiveProduce()
+		response, err := rawtest.ReceiveProduce(c)
 		if err != nil {
 			break // connection closed: the outcome is unknown
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -84,11 +85,11 @@ func TestMetricsReflectTraffic(t *testing.T) {
 // batch, a retry and a batch after a sequence gap, then fetches the log.
 func produceStoredDuplicateAndGap(t *testing.T, c *rawclient.Client) {
 	t.Helper()
-	topic, err := c.CreateTopic("t", 3)
+	topic, err := rawtest.CreateTopic(c, "t", 3)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.CreateTopic("t", 3); err == nil {
+	if _, err := rawtest.CreateTopic(c, "t", 3); err == nil {
 		t.Fatal("creating the topic twice succeeded")
 	}
 	id, epoch, err := c.InitProducerID()

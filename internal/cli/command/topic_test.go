@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cli/topic"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -46,7 +47,7 @@ func runAt(t *testing.T, addr, line string) result {
 func TestTopicDelete(t *testing.T) {
 	withBroker(t, filepath.Join(t.TempDir(), "data"), func(c *rawclient.Client, addr string) {
 		for _, name := range []string{"a", "b", "c", "d"} {
-			if _, err := c.CreateTopic(name, 2); err != nil {
+			if _, err := rawtest.CreateTopic(c, name, 2); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -60,7 +61,7 @@ func TestTopicDelete(t *testing.T) {
 		if s := runAt(t, addr, "topic delete __consumer_offsets"); !strings.Contains(s.out, "all their committed offsets") {
 			t.Errorf("deleting __consumer_offsets: result = %+v, want a warning", s)
 		}
-		if _, err := c.CreateTopic("a", 1); err != nil {
+		if _, err := rawtest.CreateTopic(c, "a", 1); err != nil {
 			t.Errorf("create again: %v", err)
 		}
 	})
@@ -70,7 +71,7 @@ func TestTopicDelete(t *testing.T) {
 // nothing was typed.
 func TestTopicDeleteAtTerminalNeedsConfirmation(t *testing.T) {
 	withBroker(t, filepath.Join(t.TempDir(), "data"), func(c *rawclient.Client, addr string) {
-		if _, err := c.CreateTopic("a", 1); err != nil {
+		if _, err := rawtest.CreateTopic(c, "a", 1); err != nil {
 			t.Fatal(err)
 		}
 		asked := func(ctx context.Context, in io.Reader, yes bool) (result, string) {
@@ -94,7 +95,7 @@ func TestTopicDeleteAtTerminalNeedsConfirmation(t *testing.T) {
 		s.check(t, "Ctrl-C", result{err: "interrupted", code: exitInterrupted})
 		s, _ = asked(t.Context(), strings.NewReader("Y\n"), false)
 		s.check(t, "yes", result{out: "deleted topic a\n"})
-		if _, err := c.CreateTopic("a", 1); err != nil {
+		if _, err := rawtest.CreateTopic(c, "a", 1); err != nil {
 			t.Fatal(err)
 		}
 		s, question := asked(t.Context(), silent, true)
@@ -120,7 +121,7 @@ func TestTopicCreate(t *testing.T) {
 
 func TestTopicTrim(t *testing.T) {
 	withBroker(t, filepath.Join(t.TempDir(), "data"), func(c *rawclient.Client, addr string) {
-		topic, err := c.CreateTopic("a", 3)
+		topic, err := rawtest.CreateTopic(c, "a", 3)
 		if err != nil {
 			t.Fatal(err)
 		}

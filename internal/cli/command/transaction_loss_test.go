@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -26,7 +27,7 @@ func interleaveTransactions(t *testing.T) (dir string) {
 	withBroker(t, dir, func(c *rawclient.Client, addr string) {
 		x := transactionTest{t, addr}
 		x.want("transaction enable", 0, "enabled")
-		topic, err := c.CreateTopic("t", 1)
+		topic, err := rawtest.CreateTopic(c, "t", 1)
 		x.must(err)
 		produceOne(t, c, topic, producerID, 0, "plain")
 		names, producers := []string{"committed", "aborted", "open"}, []*kgo.Client{}
@@ -82,7 +83,7 @@ func TestPlansNameCommittedRecordsThatAreAborted(t *testing.T) {
 	withBroker(t, dir, func(c *rawclient.Client, addr string) {
 		x := transactionTest{t, addr}
 		x.want("transaction enable", 0, "enabled")
-		_, err := c.CreateTopic("t", 1)
+		_, err := rawtest.CreateTopic(c, "t", 1)
 		x.must(err)
 
 		producer := x.producer("billing")

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -59,7 +60,7 @@ func dirWithRecord(t *testing.T, value string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	topic, err := c.CreateTopic("payments", 1)
+	topic, err := rawtest.CreateTopic(c, "payments", 1)
 	if err == nil {
 		_, err = c.Produce(rawclient.ProduceVersion, topic, 0, rawclient.Idempotent(77, 0, 0, []byte(value)).Bytes())
 	}

@@ -145,7 +145,8 @@ func TestSingleNodeRecordsNoDoubt(t *testing.T) {
 		n := nodetest.Open(t, mem, 1)
 		topic := nodetest.Create(t, n, "payments", 1)
 		nodetest.FillAndTrim(t, n, topic, 3, 0)
-		n.Parts().Flushers.CheckpointWAL()
+		n.Parts().Flushers.AgeWAL()
+		n.Parts().Flushers.AgeWAL() // the second call starts a checkpoint of all records so far
 		nodetest.Advance(2 * time.Second)
 		disk := mem.CrashClone(0, nil)
 		nodetest.Close(t, n)

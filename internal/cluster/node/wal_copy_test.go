@@ -47,7 +47,8 @@ func crashAndTakeFiles(t *testing.T) copiedPartition {
 		nodetest.MustSucceed(t, (<-d).Err)
 	}
 	send(copied, 0, "copied 0")
-	n.Parts().Flushers.CheckpointWAL()
+	n.Parts().Flushers.AgeWAL()
+	n.Parts().Flushers.AgeWAL() // the second call starts a checkpoint of all records so far
 	for i, value := range []string{strings.Repeat("x", 100_000), "copied 2", "copied 3"} {
 		send(copied, i+1, value)
 	}

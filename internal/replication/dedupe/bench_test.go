@@ -21,7 +21,7 @@ func filled(n int) (*Table, []batch.ProducerID) {
 	base := batch.Offset(0)
 	for k := range batch.Sequence(windowMax) {
 		for _, id := range ids {
-			t.Record(batch.Identity{ID: id, First: 10 * k, Last: 10*k + 9}, base)
+			t.Record(batch.Identity{ID: id, First: 10 * k, Last: 10*k + 9}, base, 0)
 			base += 10
 		}
 	}
@@ -77,7 +77,7 @@ func BenchmarkDecideWithPendingExpiry(b *testing.B) {
 	table, ids := filled(1000)
 	pendingState := NewPendingState(table)
 	for i := range batch.ProducerID(100) {
-		table.Record(batch.Identity{ID: 1<<40 + i}, 1<<40)
+		table.Record(batch.Identity{ID: 1<<40 + i}, 1<<40, 0)
 		pendingState.Expire([]ExpiredProducer{{ID: 1<<40 + i, NextSequence: 1}})
 	}
 	identities := identitiesFor(ids, 50)
@@ -106,8 +106,8 @@ func BenchmarkRecord(b *testing.B) {
 		if pendingState.Decide(*s).Outcome != Append {
 			b.Fatal("outcome is not Append")
 		}
-		pendingState.Record(*s, base)
-		table.Record(*s, base)
+		pendingState.Record(*s, base, 0)
+		table.Record(*s, base, 0)
 		pendingState.Applied(*s)
 		base += 10
 		s.First = batch.AddSequence(s.First, 10)

@@ -12,7 +12,7 @@ import (
 // withDropped returns a table of Rules1 after a batch at offsets 0 to 2 and a dropped one.
 func withDropped(response batch.Offset) *Table {
 	t := New(Rules1, 0)
-	t.Record(batch.Identity{ID: 7, Last: 2}, 0)
+	t.Record(batch.Identity{ID: 7, Last: 2}, 0, 0)
 	t.RecordDuplicates(batch.Identity{ID: 7, First: 3, Last: 4}, 3, response)
 	return t
 }
@@ -52,7 +52,7 @@ func TestRetryGetsItsOwnAppendTimeAfterWrap(t *testing.T) {
 	table := New(RulesVersion, 0)
 	window := []batch.Identity{{ID: 7, Last: 4}, {ID: 7, First: 5, Last: math.MaxInt32}, {ID: 7, Last: 1}, {ID: 7, First: 2, Last: 4}}
 	for i, id := range window {
-		table.RecordWithTime(id, batch.Offset(i)<<32, int64(1000+i))
+		table.Record(id, batch.Offset(i)<<32, int64(1000+i))
 	}
 	for i, id := range window {
 		if d := table.Decide(id); d.Outcome != Duplicate || d.AppendTime != int64(1000+i) {

@@ -16,12 +16,12 @@ import (
 func sample() *Table {
 	t := New(Rules1, 2)
 	t.SetClock(1000)
-	t.Record(batch.Identity{ID: 3<<32 | 9, Epoch: 1, First: 0, Last: 4}, 10)
+	t.Record(batch.Identity{ID: 3<<32 | 9, Epoch: 1, First: 0, Last: 4}, 10, 0)
 	t.Expire([]ExpiredProducer{{ID: 3<<32 | 9, Epoch: 1, NextSequence: 5}})
-	t.Record(batch.Identity{ID: 7, Epoch: 258, First: maxSequence, Last: 1}, 15)
+	t.Record(batch.Identity{ID: 7, Epoch: 258, First: maxSequence, Last: 1}, 15, 0)
 	t.SetClock(2000)
-	t.Record(batch.Identity{ID: 3<<32 | 8, Epoch: 2, First: 0, Last: 0}, 20)
-	t.Record(batch.Identity{ID: 7, Epoch: 258, First: 2, Last: 2}, 21)
+	t.Record(batch.Identity{ID: 3<<32 | 8, Epoch: 2, First: 0, Last: 0}, 20, 0)
+	t.Record(batch.Identity{ID: 7, Epoch: 258, First: 2, Last: 2}, 21, 0)
 	return t
 }
 
@@ -130,7 +130,7 @@ func TestParseRejectsWrongLength(t *testing.T) {
 func TestParseErrorNamesConflictingValues(t *testing.T) {
 	table := New(Rules1, 0)
 	for i := range batch.Sequence(windowMax) {
-		table.Record(batch.Identity{ID: 7, First: 10 * i, Last: 10*i + 9}, batch.Offset(10*i))
+		table.Record(batch.Identity{ID: 7, First: 10 * i, Last: 10*i + 9}, batch.Offset(10*i), 0)
 	}
 	data := table.AppendTo(nil)
 	atProducer := len(data) - producerBytes - windowMax*batchBytes

@@ -114,11 +114,8 @@ func (ps *PendingState) find(s batch.Identity) *producer {
 
 // Record adds a batch that Raft has accepted as a proposal, to be stored at offset base. Its
 // outcome must be Append, and base must be above the producer's earlier offsets. A batch without a
-// producer ID is ignored.
-func (ps *PendingState) Record(s batch.Identity, base batch.Offset) { ps.RecordWithTime(s, base, 0) }
-
-// RecordWithTime is Record with a log append time; see Table.RecordWithTime.
-func (ps *PendingState) RecordWithTime(s batch.Identity, base batch.Offset, appendTime int64) {
+// producer ID is ignored. See Table.Record for appendTime.
+func (ps *PendingState) Record(s batch.Identity, base batch.Offset, appendTime int64) {
 	ps.record(s, placement{base: base, extra: appendTime})
 }
 

@@ -48,7 +48,7 @@ func (l *leader) note(e modelEvent) {
 	case e.response != nil:
 		l.pendingState.RecordDuplicates(e.identity, e.base, *e.response)
 	default:
-		l.pendingState.RecordWithTime(e.identity, e.base, e.appendTime)
+		l.pendingState.Record(e.identity, e.base, e.appendTime)
 	}
 }
 
@@ -278,7 +278,7 @@ func TestIdleAtTheExtremes(t *testing.T) {
 	for _, clock := range []int64{-1, 0, math.MaxInt64} {
 		table := New(Rules2, 0)
 		table.SetClock(clock)
-		table.Record(batch.Identity{ID: 0}, 0)
+		table.Record(batch.Identity{ID: 0}, 0, 0)
 		pendingState := NewPendingState(table)
 		if got := pendingState.OldestClock(); got != clock {
 			t.Errorf("OldestClock() = %d, want %d", got, clock)
@@ -338,7 +338,7 @@ func TestPendingStateReleasesMemory(t *testing.T) {
 		for i, id := range ids[:10_000] {
 			s := identity(id)
 			s.First, s.Last = s.First+batch.Sequence(10*round), s.Last+batch.Sequence(10*round)
-			pendingState.Record(s, 1<<40+(round*10_000+batch.Offset(i))*10)
+			pendingState.Record(s, 1<<40+(round*10_000+batch.Offset(i))*10, 0)
 		}
 	}
 	list := pendingState.Idle(math.MaxInt64, MaxExpiredPerEntry)
@@ -350,7 +350,7 @@ func TestPendingStateReleasesMemory(t *testing.T) {
 		for i, id := range ids[:10_000] {
 			s := identity(id)
 			s.First, s.Last = s.First+batch.Sequence(10*round), s.Last+batch.Sequence(10*round)
-			table.Record(s, 1<<40+(round*10_000+batch.Offset(i))*10)
+			table.Record(s, 1<<40+(round*10_000+batch.Offset(i))*10, 0)
 			pendingState.Applied(s)
 		}
 	}
@@ -388,7 +388,7 @@ func BenchmarkChecksum(b *testing.B) {
 	table := New(Rules2, 0)
 	for i := range windowMax * producers {
 		sequence := batch.Sequence(i / producers)
-		table.Record(batch.Identity{ID: batch.ProducerID(i % producers), First: sequence, Last: sequence}, batch.Offset(i))
+		table.Record(batch.Identity{ID: batch.ProducerID(i % producers), First: sequence, Last: sequence}, batch.Offset(i), 0)
 	}
 	for b.Loop() {
 		table.Checksum()

@@ -19,7 +19,7 @@ func TestRunCoversOnlySequencesFromBeforeLeaderChange(t *testing.T) {
 		}
 		write := func(epoch batch.Epoch, from, to int32) {
 			for ; from < to; from += 2 {
-				table.Record(of(epoch, from, from+1), next)
+				table.Record(of(epoch, from, from+1), next, 0)
 				next += 2
 			}
 		}
@@ -146,12 +146,12 @@ func TestRunsAndAppendTimesAgainstModel(t *testing.T) {
 // has written under a new leader, with an append time.
 func sampleRules2() *Table {
 	t := New(Rules1, 0)
-	t.Record(batch.Identity{ID: 7, Last: 2}, 0)
-	t.Record(batch.Identity{ID: 8}, 3)
+	t.Record(batch.Identity{ID: 7, Last: 2}, 0, 0)
+	t.Record(batch.Identity{ID: 8}, 3, 0)
 	t.SetLeaderStart(9) // ignored
 	modelEvent{upgrade: true}.apply(t)
 	t.SetLeaderStart(4)
-	t.RecordWithTime(batch.Identity{ID: 7, First: 3, Last: 4}, 4, 1000)
+	t.Record(batch.Identity{ID: 7, First: 3, Last: 4}, 4, 1000)
 	return t
 }
 

@@ -103,7 +103,7 @@ func (e modelEvent) apply(t *Table) {
 	case e.response != nil:
 		t.RecordDuplicates(e.identity, e.base, *e.response)
 	default:
-		t.RecordWithTime(e.identity, e.base, e.appendTime)
+		t.Record(e.identity, e.base, e.appendTime)
 	}
 }
 

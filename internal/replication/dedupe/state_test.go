@@ -15,7 +15,7 @@ func TestAppendProducerStatesListsEachOnce(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, seed))
 		table, base := New(Rules2, 0), batch.Offset(0)
 		add := func(id batch.ProducerID) {
-			table.Record(batch.Identity{ID: id, First: 0, Last: 4}, base)
+			table.Record(batch.Identity{ID: id, First: 0, Last: 4}, base, 0)
 			base += 5
 		}
 		stay, others := rng.IntN(3*statesPerCall), rng.IntN(5*statesPerCall)
@@ -67,7 +67,7 @@ func TestAppendProducerStatesListsEachOnce(t *testing.T) {
 func TestAppendProducerStatesReturnsChunks(t *testing.T) {
 	table := New(Rules2, 0)
 	for i := range 3 * statesPerCall {
-		table.Record(batch.Identity{ID: batch.ProducerID(i)}, batch.Offset(i))
+		table.Record(batch.Identity{ID: batch.ProducerID(i)}, batch.Offset(i), 0)
 	}
 	if list, next := table.AppendProducerStates(nil, 0); len(list) > statesPerCall || next == 0 {
 		t.Errorf("first chunk has %d producers and next = %d, want a partial result", len(list), next)
@@ -77,8 +77,8 @@ func TestAppendProducerStatesReturnsChunks(t *testing.T) {
 // A ProducerState decides as the table did, whatever the table records later.
 func TestProducerStateBelow(t *testing.T) {
 	table, first := New(Rules2, 0), batch.Identity{ID: 7}
-	table.Record(first, 10)
-	table.Record(batch.Identity{ID: 7, First: 1, Last: 1}, 20)
+	table.Record(first, 10, 0)
+	table.Record(batch.Identity{ID: 7, First: 1, Last: 1}, 20, 0)
 	for id, offset := range map[batch.ProducerID]batch.Offset{7: 20, 8: 21, -1: 21} {
 		if r, ok := table.ProducerStateBelow(id, offset); ok {
 			t.Errorf("ProducerStateBelow(%d, %d) = %+v, want none", id, offset, r)
@@ -86,7 +86,7 @@ func TestProducerStateBelow(t *testing.T) {
 	}
 	r, ok := table.ProducerStateBelow(7, 21)
 	want := table.Decide(first)
-	table.Record(batch.Identity{ID: 7, Epoch: 1}, 30)
+	table.Record(batch.Identity{ID: 7, Epoch: 1}, 30, 0)
 	if !ok || r.ID != 7 || r.Decide(first) != want {
 		t.Errorf("state = %+v, %v; want one that decides %+v", r, ok, want)
 	}

@@ -140,11 +140,9 @@ func (m *expiryWatermarks) decideUnknown(s batch.Identity, d *Decision) {
 
 // Record adds a batch stored at offset base. Its outcome must be Append, and base must be above the
 // producer's earlier offsets. A batch without a producer ID is ignored.
-func (t *Table) Record(s batch.Identity, base batch.Offset) { t.RecordWithTime(s, base, 0) }
-
-// RecordWithTime is Record for a batch with a log append time in Unix milliseconds, or 0 for none.
-// Rules1 does not keep the time.
-func (t *Table) RecordWithTime(s batch.Identity, base batch.Offset, appendTime int64) {
+//
+// appendTime is the log append time in Unix milliseconds, or 0 for none. Rules1 does not keep it.
+func (t *Table) Record(s batch.Identity, base batch.Offset, appendTime int64) {
 	t.record(s, placement{base: base, extra: appendTime})
 }
 

@@ -14,12 +14,12 @@ import (
 func TestDecideAllocatesNothing(t *testing.T) {
 	table := New(Rules2, 3)
 	identity := batch.Identity{ID: 7 << 32, Epoch: 1, First: 0, Last: 4}
-	table.Record(identity, 0)
+	table.Record(identity, 0, 0)
 	pendingState := NewPendingState(table)
 	proposed := batch.Identity{ID: 8 << 32, Epoch: 1, First: 0, Last: 4}
-	pendingState.Record(proposed, 5)
+	pendingState.Record(proposed, 5, 0)
 	expired := batch.Identity{ID: 8<<32 | 1, Epoch: 1, First: 0, Last: 4}
-	table.Record(expired, 10)
+	table.Record(expired, 10, 0)
 	pendingState.Expire([]ExpiredProducer{{ID: expired.ID, Epoch: 1, NextSequence: 5}})
 	for _, base := range []batch.Identity{identity, proposed, expired, {ID: 8<<32 | 2}, {ID: 1}, {ID: 9 << 32}, {ID: -1, Epoch: -1, First: -1, Last: -1}} {
 		for _, s := range []batch.Identity{
@@ -79,10 +79,10 @@ func TestExcessWatermarksMergeIntoFloor(t *testing.T) {
 func TestCloneIsIndependent(t *testing.T) {
 	change := func(table *Table) {
 		table.SetClock(3000)
-		table.Record(batch.Identity{ID: 7, Epoch: 258, First: 3, Last: 3}, 30) // known
-		table.Record(batch.Identity{ID: 3<<32 | 10}, 31)                       // new
-		table.Expire([]ExpiredProducer{{ID: 3<<32 | 10, NextSequence: 1}})     // raises a watermark
-		table.Record(batch.Identity{ID: 4 << 32}, 32)
+		table.Record(batch.Identity{ID: 7, Epoch: 258, First: 3, Last: 3}, 30, 0) // known
+		table.Record(batch.Identity{ID: 3<<32 | 10}, 31, 0)                       // new
+		table.Expire([]ExpiredProducer{{ID: 3<<32 | 10, NextSequence: 1}})        // raises a watermark
+		table.Record(batch.Identity{ID: 4 << 32}, 32, 0)
 		// adds a watermark
 		table.Expire([]ExpiredProducer{{ID: 4 << 32, NextSequence: 1}, {ID: 3<<32 | 8, Epoch: 2, NextSequence: 1}})
 	}
@@ -108,14 +108,14 @@ func TestCloneIsIndependent(t *testing.T) {
 // A producer enters the overlay once, and its state in the table is unchanged.
 func TestProposalsDoNotTouchTheTable(t *testing.T) {
 	table := New(Rules2, 0)
-	table.Record(batch.Identity{ID: 7, Last: 4}, 0)
+	table.Record(batch.Identity{ID: 7, Last: 4}, 0, 0)
 	before := table.AppendTo(nil)
 	pendingState := NewPendingState(table)
 	pendingState.SetClock(5)
-	pendingState.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 5)
-	pendingState.Record(batch.Identity{ID: 7, Epoch: 1}, 6)
-	pendingState.Record(batch.Identity{ID: 8}, 7)
-	pendingState.Record(batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, 8)
+	pendingState.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 5, 0)
+	pendingState.Record(batch.Identity{ID: 7, Epoch: 1}, 6, 0)
+	pendingState.Record(batch.Identity{ID: 8}, 7, 0)
+	pendingState.Record(batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1}, 8, 0)
 	pendingState.Applied(batch.Identity{ID: -1, Epoch: -1, First: -1, Last: -1})
 	if pendingState.overlay.n != 2 {
 		t.Errorf("%d producers in the overlay, want 2", pendingState.overlay.n)
@@ -142,15 +142,15 @@ func TestContractViolationsPanic(t *testing.T) {
 		do   func(*Table, *PendingState)
 	}{
 		{"unknown rules", func(*Table, *PendingState) { New(Rules2+1, 0) }},
-		{"record a duplicate", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, Last: 4}, 20) }},
-		{"record a gap", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, First: 6, Last: 6}, 20) }},
-		{"record a gap of an unknown producer", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8, First: 1, Last: 1}, 20) }},
-		{"record at a used offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 14) }},
-		{"record a new epoch at a used offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, Epoch: 1}, 14) }},
-		{"record at a negative offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8}, -1) }},
-		{"record at too high an offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8}, batch.MaxBaseOffset+1) }},
-		{"propose a duplicate", func(_ *Table, h *PendingState) { h.Record(batch.Identity{ID: 7, Last: 4}, 20) }},
-		{"propose at a used offset", func(_ *Table, h *PendingState) { h.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 14) }},
+		{"record a duplicate", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, Last: 4}, 20, 0) }},
+		{"record a gap", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, First: 6, Last: 6}, 20, 0) }},
+		{"record a gap of an unknown producer", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8, First: 1, Last: 1}, 20, 0) }},
+		{"record at a used offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 14, 0) }},
+		{"record a new epoch at a used offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, Epoch: 1}, 14, 0) }},
+		{"record at a negative offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8}, -1, 0) }},
+		{"record at too high an offset", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8}, batch.MaxBaseOffset+1, 0) }},
+		{"propose a duplicate", func(_ *Table, h *PendingState) { h.Record(batch.Identity{ID: 7, Last: 4}, 20, 0) }},
+		{"propose at a used offset", func(_ *Table, h *PendingState) { h.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 14, 0) }},
 		{"negative epoch", func(t *Table, _ *PendingState) { t.Decide(batch.Identity{ID: 7, Epoch: -1}) }},
 		{"negative first sequence", func(t *Table, _ *PendingState) { t.Decide(batch.Identity{ID: 7, First: -1}) }},
 		{"negative last sequence", func(_ *Table, h *PendingState) { h.Decide(batch.Identity{ID: 8, Last: -1}) }},
@@ -165,7 +165,7 @@ func TestContractViolationsPanic(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			table := New(Rules2, 0)
-			table.Record(batch.Identity{ID: 7, Last: 4}, 10)
+			table.Record(batch.Identity{ID: 7, Last: 4}, 10, 0)
 			pendingState, before := NewPendingState(table), table.AppendTo(nil)
 			defer func() {
 				if text, _ := recover().(string); !strings.HasPrefix(text, "BUG: ") {
@@ -185,13 +185,13 @@ func TestInvalidExpiryPanics(t *testing.T) {
 	f := ExpiredProducer{ID: 7, NextSequence: 5}
 	for name, do := range map[string]func(*Table, *PendingState){
 		"pending batch": func(_ *Table, h *PendingState) {
-			h.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 15)
+			h.Record(batch.Identity{ID: 7, First: 5, Last: 5}, 15, 0)
 			h.Expire([]ExpiredProducer{f})
 		},
 		"pending expiry": func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{f}); h.Expire([]ExpiredProducer{f}) },
 		"listed twice":   func(_ *Table, h *PendingState) { h.Expire([]ExpiredProducer{f, f}) },
 		"pending first batch": func(_ *Table, h *PendingState) {
-			h.Record(batch.Identity{ID: 8}, 15)
+			h.Record(batch.Identity{ID: 8}, 15, 0)
 			h.Expire([]ExpiredProducer{{ID: 8, NextSequence: 1}})
 		},
 		"expiry applied twice": func(t *Table, h *PendingState) {
@@ -212,7 +212,7 @@ func TestInvalidExpiryPanics(t *testing.T) {
 				}
 			}()
 			table := New(Rules2, 0)
-			table.Record(batch.Identity{ID: 7, Last: 4}, 10)
+			table.Record(batch.Identity{ID: 7, Last: 4}, 10, 0)
 			do(table, NewPendingState(table))
 		})
 	}
@@ -221,7 +221,7 @@ func TestInvalidExpiryPanics(t *testing.T) {
 // AddsProducer is true exactly when recording the batch increases the producer count.
 func TestAddsProducer(t *testing.T) {
 	table := New(Rules2, 3)
-	table.Record(batch.Identity{ID: 5 << 32, Epoch: 1, Last: 4}, 0)
+	table.Record(batch.Identity{ID: 5 << 32, Epoch: 1, Last: 4}, 0, 0)
 	seen := map[Reason]bool{}
 	for _, s := range []batch.Identity{
 		{ID: -1, Epoch: -1, First: -1, Last: -1},
@@ -233,7 +233,7 @@ func TestAddsProducer(t *testing.T) {
 		d := table.Decide(s)
 		after := table.Clone()
 		if d.Outcome == Append {
-			after.Record(s, 5)
+			after.Record(s, 5, 0)
 		}
 		if got, want := d.AddsProducer(), after.Producers() > table.Producers(); got != want {
 			t.Errorf("%+v, %v: %v, want %v", s, d.Reason, got, want)
@@ -277,8 +277,8 @@ func TestCheck(t *testing.T) {
 			table := New(Rules2, 3)
 			table.watermarks.list = []watermark{{block: 5}, {block: 6}}
 			table.SetClock(10)
-			table.Record(batch.Identity{ID: 7 << 32, Last: 4}, 0)
-			table.Record(batch.Identity{ID: 7 << 32, First: 5, Last: 9}, 5)
+			table.Record(batch.Identity{ID: 7 << 32, Last: 4}, 0, 0)
+			table.Record(batch.Identity{ID: 7 << 32, First: 5, Last: 9}, 5, 0)
 			if err := table.Check(); err != nil {
 				t.Fatal(err)
 			}
@@ -295,7 +295,7 @@ func TestCheck(t *testing.T) {
 // The largest batch can be stored at batch.MaxBaseOffset.
 func TestHighestOffset(t *testing.T) {
 	table := New(Rules2, 0)
-	table.Record(batch.Identity{ID: 7, Last: maxSequence - 1}, batch.MaxBaseOffset)
+	table.Record(batch.Identity{ID: 7, Last: maxSequence - 1}, batch.MaxBaseOffset, 0)
 	if _, err := Parse(table.AppendTo(nil)); err != nil {
 		t.Error(err)
 	}

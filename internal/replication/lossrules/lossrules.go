@@ -104,7 +104,7 @@ func (s *state) shortenWindow(p *dedupe.ProducerState, n int, loss raftlog.Loss)
 		if d := p.Decide(frame.Identity); d.Dropped {
 			s.table.RecordDuplicates(frame.Identity, d.Last+1, d.Base)
 		} else {
-			s.table.RecordWithTime(frame.Identity, d.Base, d.AppendTime)
+			s.table.Record(frame.Identity, d.Base, d.AppendTime)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func TestRewindForgetsProducersOfLostBatches(t *testing.T) {
 		"compacted": {raftlog.Loss{Gaps: []raftlog.OffsetRange{{First: 6, Next: 10}}}, dedupe.Duplicate},
 	} {
 		table := dedupe.New(dedupe.RulesVersion, 0)
-		table.Record(first, 5)
+		table.Record(first, 5, 0)
 		noEntries := func(func(seglog.Entry, batch.Header) error) error { return nil }
 		rewound, err := Rules{}.Rewind(snapshot.Snapshot{Body: table.AppendTo(nil), NextOffset: 10}, 10, c.loss, noEntries)
 		if err == nil {
@@ -57,7 +57,7 @@ func TestRewindForgetsProducersOfLostBatches(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		table.Record(second, 20)
+		table.Record(second, 20, 0)
 		if retry, kept := table.Decide(first), table.Decide(second); retry.Outcome != c.want || kept.Outcome != dedupe.Duplicate {
 			t.Errorf("%s: the retries are %v and %v, want %v and Duplicate", name, retry.Outcome, kept.Outcome, c.want)
 		}
@@ -75,7 +75,7 @@ func TestRewindAndReplayKeepRemainingWindow(t *testing.T) {
 		for lost := range uint(1) << split {
 			table, loss := dedupe.New(dedupe.RulesVersion, 0), raftlog.Loss{}
 			for i := range window {
-				if table.Record(idOf(i), batch.Offset(i)); lost>>i&1 == 1 {
+				if table.Record(idOf(i), batch.Offset(i), 0); lost>>i&1 == 1 {
 					loss.Gaps = append(loss.Gaps, raftlog.OffsetRange{First: batch.Offset(i), Next: batch.Offset(i + 1)})
 				}
 			}
@@ -96,7 +96,7 @@ func TestRewindAndReplayKeepRemainingWindow(t *testing.T) {
 				if d := table.Decide(idOf(i)); d.Outcome != dedupe.Append {
 					t.Fatalf("split %d, lost %04b: the replay of batch %d gets %+v", split, lost, i, d)
 				}
-				table.Record(idOf(i), batch.Offset(i))
+				table.Record(idOf(i), batch.Offset(i), 0)
 			}
 			for i := range window {
 				want, base := dedupe.Duplicate, batch.Offset(i)

@@ -56,7 +56,7 @@ func (s *state) Apply(e seglog.Entry, h batch.Header) error {
 		if err := s.checkAppends(h.Identity()); err != nil {
 			return err
 		}
-		s.table.RecordWithTime(h.Identity(), h.BaseOffset, h.AppendTime())
+		s.table.Record(h.Identity(), h.BaseOffset, h.AppendTime())
 		s.next = h.NextOffset()
 		s.Keys.AddKeys(s.table.Clock(), added, s.next)
 		s.Keys.Count(counts)

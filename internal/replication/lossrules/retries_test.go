@@ -68,7 +68,7 @@ func TestNoRetryIsAcknowledgedWithLostOffset(t *testing.T) {
 			base := batch.Offset(10 * (i + 1))
 			switch kind {
 			case 's', 'S':
-				table.Record(idOf(i), base)
+				table.Record(idOf(i), base, 0)
 			case 'd', 'D':
 				table.RecordDuplicates(idOf(i), base+5, base)
 			default:
@@ -110,8 +110,8 @@ func TestPartOfBatchInLoss(t *testing.T) {
 func TestWindowStaysIfFramesCannotExpressIt(t *testing.T) {
 	for rules, last := range map[uint16]batch.Sequence{dedupe.Rules1: 1, dedupe.Rules2: keyrules.MaxKeysPerBatch + 1} {
 		table := dedupe.New(rules, 0)
-		table.Record(batch.Identity{ID: 7}, 0)
-		table.Record(batch.Identity{ID: 7, First: 1, Last: last}, 1)
+		table.Record(batch.Identity{ID: 7}, 0, 0)
+		table.Record(batch.Identity{ID: 7, First: 1, Last: last}, 1, 0)
 		if afterLoss(t, table, raftlog.Loss{Head: raftlog.OffsetRange{Next: 1}}).Checksum() != table.Checksum() {
 			t.Errorf("rules %d: the producer state has changed", rules)
 		}

@@ -84,7 +84,7 @@ func (sm *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.K
 
 	// From here on this replica recognizes a retry of the batch, should it ever lead.
 	sm.savePriorWindow(now, e, id)
-	sm.table.RecordWithTime(id, h.BaseOffset, h.AppendTime())
+	sm.table.Record(id, h.BaseOffset, h.AppendTime())
 	sm.table.NoteArrival(id.ID, sm.logTime(now))
 	sm.gaps.Applied(id)
 

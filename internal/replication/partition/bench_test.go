@@ -61,7 +61,7 @@ func populatedStateMachine(n int) *stateMachine {
 	offset := batch.Offset(0)
 	for k := range batch.Sequence(5) {
 		for id := range batch.ProducerID(n) {
-			table.Record(batch.Identity{ID: id, First: k, Last: k}, offset)
+			table.Record(batch.Identity{ID: id, First: k, Last: k}, offset, 0)
 			offset++
 		}
 	}

@@ -136,7 +136,7 @@ func TestRejectionsAtProducerLimitDoNotRescan(t *testing.T) {
 		table := dedupe.New(dedupe.Rules2, 0)
 		table.SetClock(ms)
 		for id := range batch.ProducerID(many) {
-			table.Record(batch.Identity{ID: id}, batch.Offset(id))
+			table.Record(batch.Identity{ID: id}, batch.Offset(id), 0)
 		}
 		table.SetClock(clock)
 		return table
@@ -168,7 +168,7 @@ func TestRejectionsAtProducerLimitDoNotRescan(t *testing.T) {
 	}
 	for range many / evictionDivisor {
 		must(t, p.admitProducer(now))
-		p.pending.Record(batch.Identity{ID: batch.ProducerID(p.pending.Producers() + 1<<40)}, batch.Offset(p.pending.Producers()))
+		p.pending.Record(batch.Identity{ID: batch.ProducerID(p.pending.Producers() + 1<<40)}, batch.Offset(p.pending.Producers()), 0)
 	}
 	if len(p.entries) != 1 {
 		t.Fatalf("%d evict entries after filling the freed slots, want 1", len(p.entries))

@@ -13,7 +13,7 @@ import (
 func (c *cluster) diverge(leader, wrong *clusterNode) {
 	leader.stored(batchOf(7, 0, 0, 1, []byte("x")))
 	c.wantDiverged()
-	wrong.p.sm.table.Record(batch.Identity{ID: 666}, 0)
+	wrong.p.sm.table.Record(batch.Identity{ID: 666}, 0, 0)
 	c.Advance(maxClockInterval)
 	leader.stored(batchOf(7, 0, 1, 1, []byte("x")))
 }

@@ -340,7 +340,7 @@ func (sm *stateMachine) addKeyedToPending(f *inFlight) {
 		sm.pending.RecordDuplicates(f.id, f.next, f.keyed.response)
 		return
 	}
-	sm.pending.RecordWithTime(f.id, f.base, f.appendTime)
+	sm.pending.Record(f.id, f.base, f.appendTime)
 
 	// Until the batch is applied, its keys are only in the head, which is lost with the proposal.
 	k := sm.keys

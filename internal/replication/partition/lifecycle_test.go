@@ -121,7 +121,7 @@ func closeWhileFlushing(t *testing.T) {
 	// Make the next applied entry contradict the table. The loop reads the table only after the
 	// fsync.
 	h, _ := batch.ParseHeader(batchOf(7, 0, 0, 1, nil))
-	s.do(func(time.Time) { s.partition.sm.table.Record(h.Identity(), 0) })
+	s.do(func(time.Time) { s.partition.sm.table.Record(h.Identity(), 0, 0) })
 	second := gate.Block()
 	first()
 	for _, p := range []*pending{a, b} {

@@ -126,7 +126,7 @@ func TestMassExpiryUsesSeveralEntries(t *testing.T) {
 	table.SetClock(1000)
 	const many = 2*dedupe.MaxExpiredPerEntry + 17
 	for id := range batch.ProducerID(many) {
-		table.Record(batch.Identity{ID: id}, batch.Offset(id))
+		table.Record(batch.Identity{ID: id}, batch.Offset(id), 0)
 	}
 	s := openFilesWith(t, memfs.New(), 1, snapshot.Snapshot{LogStart: many, NextOffset: many, Body: table.AppendTo(nil)}).opened()
 	defer s.close()
@@ -421,7 +421,7 @@ func TestApplyAcceptsOnlyValidCommands(t *testing.T) {
 		{99, nil, raftgroup.ErrNewerLog},
 	} {
 		table := dedupe.New(dedupe.Rules2, 0)
-		table.Record(batch.Identity{ID: 7}, 0)
+		table.Record(batch.Identity{ID: 7}, 0, 0)
 		p := &stateMachine{raft: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
 		before := table.AppendTo(nil)
 		data := raftlog.EncodeCommand(c.kind, c.payload)
@@ -456,7 +456,7 @@ func TestLogStartDoesNotGoBack(t *testing.T) {
 // raises all of them.
 func TestExpiryEntriesRaiseWatermarks(t *testing.T) {
 	table := dedupe.New(dedupe.Rules2, 0)
-	table.Record(batch.Identity{ID: 7}, 0)
+	table.Record(batch.Identity{ID: 7}, 0, 0)
 	p := &stateMachine{raft: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), highWatermark: 1, settings: testSettings()}
 	stranger := batch.Identity{ID: 1 << 40, First: 9, Last: 9}
 	removed := dedupe.AppendExpired(nil, []dedupe.ExpiredProducer{{ID: 7, NextSequence: 1}})

@@ -68,7 +68,7 @@ func (sm *stateMachine) addToPending(f *inFlight) {
 
 	switch {
 	case f.isBatch() && f.keyed == nil && f.marker == nil:
-		sm.pending.RecordWithTime(f.id, f.base, f.appendTime)
+		sm.pending.Record(f.id, f.base, f.appendTime)
 	case f.command != nil:
 		f.command.addToPending(sm)
 	case f.keyed != nil:

@@ -48,7 +48,7 @@ func (r *rebuilt) visit(index seglog.Index, e seglog.Entry, h batch.Header) erro
 		if d := r.table.Decide(h.Identity()); d.Outcome != dedupe.Append {
 			return fmt.Errorf("batch at offset %d: %v, %v", h.BaseOffset, d.Outcome, d.Reason)
 		}
-		r.table.Record(h.Identity(), h.BaseOffset)
+		r.table.Record(h.Identity(), h.BaseOffset, 0)
 		r.next = h.NextOffset()
 	case seglog.KindClock:
 		r.table.SetClock(int64(number))

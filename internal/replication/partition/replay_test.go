@@ -97,7 +97,7 @@ type acceptedEntry struct {
 func (a acceptedEntry) replay(t *dedupe.Table) {
 	switch {
 	case a.batch:
-		t.Record(a.identity, a.base)
+		t.Record(a.identity, a.base, 0)
 	case a.clock >= 0:
 		t.SetClock(a.clock)
 	case a.removed != nil:
@@ -276,7 +276,7 @@ func (r *replay) produce() {
 		switch s.want.Outcome {
 		case dedupe.Append:
 			s.base, s.next, s.dropped = at, h.NextOffset()+at, r.drops
-			second.Record(identity, at)
+			second.Record(identity, at, 0)
 			at = s.next
 			r.recent = append(r.recent, identity)
 		case dedupe.Duplicate:

@@ -166,7 +166,8 @@ func (c *script) turn() bool {
 		c.produce()
 	case k < 66:
 		c.noteExpirable()
-		c.s.flushers.CheckpointWAL()
+		c.s.flushers.AgeWAL()
+		c.s.flushers.AgeWAL() // the second call starts a checkpoint of all records so far
 		c.s.partition.ScheduleMaintenance(raftgroup.TaskExpireProducers)
 		c.s.do(func(time.Time) {}) // before the clock advances
 	case k < 72:

@@ -51,7 +51,7 @@ func (l *leader) wantFatal(n int32)                { l.t.Helper(); l.want(n, Non
 func (l *leader) wantStored(n int32) {
 	l.t.Helper()
 	l.want(n, None, dedupe.Append)
-	l.table.Record(l.batch(n), l.offset)
+	l.table.Record(l.batch(n), l.offset, 0)
 	l.Applied(l.batch(n))
 	l.offset++
 }

@@ -29,7 +29,7 @@ func nth(id batch.ProducerID, n int) batch.Identity {
 func (h *testPartition) apply(term batch.Term, s batch.Identity) {
 	h.BeginTerm(term, h.next, h.now)
 	h.Save(h.table, s.ID)
-	h.table.Record(s, h.next)
+	h.table.Record(s, h.next, 0)
 	h.next += 2
 }
 

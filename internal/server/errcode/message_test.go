@@ -11,8 +11,8 @@ import (
 // The messages for real dedupe decisions say what was expected and how much is missing.
 func TestDecisionMessages(t *testing.T) {
 	table := dedupe.New(dedupe.RulesVersion, 0)
-	table.Record(batch.Identity{ID: 1, Epoch: 2, First: 0, Last: 41}, 0)
-	table.Record(batch.Identity{ID: 2, First: 0, Last: math.MaxInt32 - 1}, 100)
+	table.Record(batch.Identity{ID: 1, Epoch: 2, First: 0, Last: 41}, 0, 0)
+	table.Record(batch.Identity{ID: 2, First: 0, Last: math.MaxInt32 - 1}, 100, 0)
 	for _, x := range []struct {
 		id   batch.Identity
 		want string

@@ -152,7 +152,7 @@ func (c *followerScript) step(boot [16]byte) error {
 		return c.drop()
 	case 8:
 		c.flush.WriteRecoveryPoints()
-		c.flush.CheckpointWAL() // the next write runs it
+		c.flush.checkpointWAL() // the next write runs it
 		return c.failed
 	case 9:
 		if err := c.close(); err != nil {

@@ -183,7 +183,7 @@ func (c *groupScript) step(boot [16]byte) error {
 	case 9:
 		return c.drop()
 	case 10:
-		c.flush.CheckpointWAL() // the next flush runs it
+		c.flush.checkpointWAL() // the next flush runs it
 		return c.flush.recorder.write()
 	case 11:
 		if err := c.close(); err != nil {

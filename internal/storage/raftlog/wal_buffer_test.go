@@ -53,7 +53,7 @@ func TestBufferedAppendNeedsOnlyItsFrame(t *testing.T) {
 
 func TestCheckpointWritesBuffers(t *testing.T) {
 	n := bufferingWALNode(t, 2)
-	n.flushers.CheckpointWAL()
+	n.flushers.checkpointWAL()
 	n.settle()
 	n.checkCrashes()
 	if a := n.flushers.wal; a.stats.Checkpoints == 0 || a.buffered != 0 {
@@ -105,7 +105,7 @@ func TestFailedBufferWriteKeepsWAL(t *testing.T) {
 	n := bufferingWALNode(t, 1)
 	n.inject = on(errfs.OpWrite, groupDir(1), func() error { n.inject = healthy; return syscall.EIO })
 	for range 2 {
-		n.flushers.CheckpointWAL()
+		n.flushers.checkpointWAL()
 		n.settle()
 	}
 	if err := n.stop(); !errors.Is(n.fatal, vfs.ErrSync) || !errors.Is(err, syscall.EIO) {

@@ -41,12 +41,6 @@ func (f *Flushers) AgeWAL() {
 	}
 }
 
-// CheckpointWAL starts a checkpoint of all records so far. It does not block.
-func (f *Flushers) CheckpointWAL() {
-	f.AgeWAL()
-	f.AgeWAL()
-}
-
 // oldest returns the first frame that is still needed, or the next frame if there is none.
 func (a *writeAhead) oldest() wal.Sequence {
 	if e := a.unsynced.Front(); e != nil {

@@ -560,7 +560,7 @@ func (c *walScript) step() error {
 		if kind > 51 {
 			c.flushers.EraseWAL()
 		}
-		c.flushers.CheckpointWAL()
+		c.flushers.checkpointWAL()
 		c.count(seenErased, c.flushers.WALStats().Erased > 0)
 	case kind > 90 && kind < 95:
 		c.flushers.QueueIdleWork()
@@ -630,7 +630,7 @@ func (c *walScript) finish() {
 	c.onOp, c.crashAt = func(errfs.Op) error { return nil }, nil
 	c.flushers.Retry()
 	c.settle()
-	c.flushers.CheckpointWAL()
+	c.flushers.checkpointWAL()
 	c.settle()
 	must(c.t, c.fatal)
 	for _, g := range c.groups {

@@ -160,7 +160,7 @@ func TestReplayedAndCheckpointedEntriesAreNeverTruncated(t *testing.T) {
 		g := n.groups[0]
 		n.addToAll(100)
 		if checkpoint {
-			n.flushers.CheckpointWAL()
+			n.flushers.checkpointWAL()
 			n.settle()
 		}
 		end, disk := g.log.Segments().End(), n.mem.CrashClone(0, nil)
@@ -182,7 +182,7 @@ func TestReplayedAndCheckpointedEntriesAreNeverTruncated(t *testing.T) {
 func TestIncompleteSegmentKeepsRecordsOfEveryRound(t *testing.T) {
 	n := startedWALNode(t, 1, 1<<20)
 	n.addToAll(100)
-	n.flushers.CheckpointWAL()
+	n.flushers.checkpointWAL()
 	n.settle()
 	n.addToAll(100)
 	n.addToAll(100)
@@ -235,7 +235,7 @@ func TestFailedCheckpointSyncKeepsWAL(t *testing.T) {
 	n.addToAll(100)
 	n.mem.FailSync(syscall.EIO)
 	for range 2 {
-		n.flushers.CheckpointWAL()
+		n.flushers.checkpointWAL()
 		n.settle()
 	}
 	if !errors.Is(n.fatal, vfs.ErrSync) {
@@ -278,7 +278,7 @@ func TestNoFrameFollowsAbandonedFrame(t *testing.T) {
 		t.Fatalf("fatal error %v, %d warnings, %+v; want one warning and flushes without the WAL", n.fatal, n.warnings, stats)
 	}
 	n.checkCrashes()
-	n.flushers.CheckpointWAL()
+	n.flushers.checkpointWAL()
 	n.settle()
 	n.addToAll(100)
 	if stats := n.flushers.WALStats(); stats.Records != 4 {
@@ -298,7 +298,7 @@ func TestLayoutIsRepeatedAfterFullDisk(t *testing.T) {
 	n.settle()
 	n.inject = func(errfs.Op) error { n.checkCrashes(); return nil }
 	must(t, n.state.Begin(statefile.Intent{})) // without groups it only writes and syncs what is buffered
-	n.flushers.CheckpointWAL()
+	n.flushers.checkpointWAL()
 	n.settle()
 	if n.addToAll(10); n.warnings != 1 || n.flushers.WALStats().Records != 1 {
 		t.Fatalf("%d warnings, %+v; want one warning and one record", n.warnings, n.flushers.WALStats())
@@ -311,7 +311,7 @@ func TestParkedAndClosedWritersDoNotBlockCheckpoint(t *testing.T) {
 	n.inject = on(errfs.OpWrite, groupDir(1), func() error { return syscall.ENOSPC })
 	n.addToAll(100)
 	must(t, n.groups[1].close())
-	n.flushers.CheckpointWAL()
+	n.flushers.checkpointWAL()
 	n.settle()
 	if start := n.state.WALLayout().Start; n.flushers.Parked() != 1 || start != 3 {
 		t.Fatalf("%d parked writers, the WAL starts at frame %d; want 1 and 3", n.flushers.Parked(), start)
@@ -342,7 +342,7 @@ func TestHungSegmentSyncDoesNotStopOtherGroups(t *testing.T) {
 		add(n.groups[0])
 		add(n.groups[0])
 		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpSyncData}, Path: groupDir(1), Hang: true})
-		n.flushers.CheckpointWAL()
+		n.flushers.checkpointWAL()
 		for i := range 40 {
 			add(n.groups[1+i%2])
 		}
@@ -411,7 +411,7 @@ func driveGroup(t *testing.T, g *walGroup, rng *rand.Rand) {
 				return
 			}
 			g.w.sink = responses
-			g.node.flushers.CheckpointWAL()
+			g.node.flushers.checkpointWAL()
 		}
 		g.submit(max(len(g.newest().entries)-rng.IntN(16)/15*3, 0), rng.IntN(600))
 		g.add(rng.IntN(600))
@@ -433,4 +433,10 @@ func TestGroupsCannotBeUsedBeforeReplay(t *testing.T) {
 	wantPanic(t, "OpenGroup", func() { _, _, _ = OpenGroup(n.groups[0].config(disk, state, true)) })
 	wantPanic(t, "EnableWAL", func() { NewFlushers(0, state, fatalIn(t)).EnableWAL(WALConfig{Bytes: 64 << 10}) })
 	wantPanic(t, "an intent", func() { _ = state.Begin(statefile.Intent{Kind: statefile.IntentDelete}, 1) })
+}
+
+// checkpointWAL starts a checkpoint of all records so far. It does not block.
+func (f *Flushers) checkpointWAL() {
+	f.AgeWAL()
+	f.AgeWAL()
 }

@@ -436,7 +436,7 @@ func (p *Partition) SetProducers(n int) {
 	table.SetClock(1_700_000_000_000)
 	for id := range batch.ProducerID(n) {
 		for k := range batch.Sequence(7) {
-			table.Record(batch.Identity{ID: id, Epoch: 2, First: 10 * k, Last: 10*k + 9}, base)
+			table.Record(batch.Identity{ID: id, Epoch: 2, First: 10 * k, Last: 10*k + 9}, base, 0)
 			base += 10
 		}
 	}

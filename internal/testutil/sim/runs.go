@@ -27,7 +27,7 @@ func newTable(s *Swarm) *table {
 
 // record applies a committed batch.
 func (t *table) record(h batch.Header) {
-	t.RecordWithTime(h.Identity(), h.BaseOffset, h.AppendTime())
+	t.Record(h.Identity(), h.BaseOffset, h.AppendTime())
 	if ms := h.AppendTime(); ms != 0 {
 		t.appendTimes[h.BaseOffset] = ms
 	}

@@ -32,7 +32,7 @@ func TestEveryModeWorksWithApacheKafka(t *testing.T) {
 	for mode, load := range map[Mode]Load{Produce: {Records: 10_000}, EndToEnd: {Rate: 1000, Records: 500}, Consume: {Duration: 5 * time.Second}} {
 		cfg := testConfig(kafka.Addrs()...)
 		cfg.Mode, cfg.Load, cfg.Partitions, cfg.Producers, cfg.Consumers, cfg.FillBytes = mode, load, 6, 2, 2, 1<<20
-		r, err := Run(ctx, cfg)
+		r, err := measureOnce(ctx, cfg)
 		if err != nil {
 			t.Fatalf("%s: %v", mode, err)
 		}

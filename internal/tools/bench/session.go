@@ -1,8 +1,8 @@
 // Package bench is the engine of `oncemq bench`. It measures produce, consume and end-to-end
 // performance of any Kafka-compatible cluster through franz-go, with acks=all.
 //
-// Run makes one measurement. A program that needs several on the same topic and connections calls
-// Open, Session.Measure and Session.Close.
+// A program calls Open, then Session.Measure for each measurement on the same topic and
+// connections, and then Session.Close.
 //
 // Invariants:
 //
@@ -58,17 +58,6 @@ type Session struct {
 	current      atomic.Pointer[measurement]
 	acknowledged atomic.Int64
 	connectError atomic.Pointer[error] // the latest; the clients retry without reporting it
-}
-
-// Run opens a session, measures cfg.Load and closes the session, also if ctx has ended. As with
-// Measure, there may be both a result and an error.
-func Run(ctx context.Context, cfg Config) (*Result, error) {
-	s, err := Open(ctx, cfg)
-	if err != nil {
-		return nil, err
-	}
-	result, err := s.Measure(ctx, cfg.Load)
-	return result, errors.Join(err, s.Close(context.WithoutCancel(ctx)))
 }
 
 // Open creates or looks up the topic and calls Prime, or fills the topic for Consume mode. The

@@ -154,7 +154,7 @@ func TestBatchesOnTheWire(t *testing.T) {
 			return forward(req)
 		})))
 		cfg.Idempotence, cfg.Compression, cfg.RecordBytes, cfg.BatchBytes, cfg.Records = c.idempotence, c.compression, 1000, 4096, 20
-		if _, err := Run(t.Context(), cfg); err != nil || requests.Load() < 5 {
+		if _, err := measureOnce(t.Context(), cfg); err != nil || requests.Load() < 5 {
 			t.Errorf("%+v: %d requests, %v", c, requests.Load(), err)
 		}
 	}
@@ -257,8 +257,8 @@ func TestOnlyItsOwnTopicIsDeleted(t *testing.T) {
 	} {
 		cfg := testConfig(cluster.Addrs()...)
 		c.change(&cfg)
-		if _, err := Run(t.Context(), cfg); (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
-			t.Errorf("%+v: Run = %v, want %q", cfg, err, c.err)
+		if _, err := measureOnce(t.Context(), cfg); (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+			t.Errorf("%+v: measureOnce = %v, want %q", cfg, err, c.err)
 		}
 		if names := topicNames(t, cfg.Brokers); len(names) != c.topics || !slices.Contains(names, "payments") {
 			t.Fatalf("%+v: topics = %v, want %d including payments", cfg, names, c.topics)
@@ -277,8 +277,8 @@ func TestCancellationDeletesTheTopic(t *testing.T) {
 			}
 			return forward(req)
 		}))
-		if _, err := Run(ctx, cfg); !errors.Is(err, context.Canceled) {
-			t.Errorf("canceled during %s: Run = %v", during.Name(), err)
+		if _, err := measureOnce(ctx, cfg); !errors.Is(err, context.Canceled) {
+			t.Errorf("canceled during %s: measureOnce = %v", during.Name(), err)
 		}
 		if names := topicNames(t, cluster.Addrs()); len(names) > 0 {
 			t.Errorf("canceled during %s: topics = %v", during.Name(), names)
@@ -293,8 +293,18 @@ func TestFailedDeletionNamesTheTopic(t *testing.T) {
 		resp.Topics = []kmsg.DeleteTopicsResponseTopic{{Topic: req.Topics[0].Topic, ErrorCode: kerr.TopicDeletionDisabled.Code}}
 		return resp
 	})))
-	r, err := Run(t.Context(), cfg)
+	r, err := measureOnce(t.Context(), cfg)
 	if leftover, ok := errors.AsType[*LeftoverError](err); !ok || r == nil || leftover.Topic != r.Topic {
-		t.Errorf("Run = %+v, %v; want a result and a LeftoverError", r, err)
+		t.Errorf("measureOnce = %+v, %v; want a result and a LeftoverError", r, err)
 	}
+}
+
+// measureOnce measures cfg.Load in a session of its own. There may be both a result and an error.
+func measureOnce(ctx context.Context, cfg Config) (*Result, error) {
+	s, err := Open(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	result, err := s.Measure(ctx, cfg.Load)
+	return result, errors.Join(err, s.Close(context.WithoutCancel(ctx)))
 }

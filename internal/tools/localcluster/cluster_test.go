@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 )
 
 func openDescriptors(t *testing.T) int {
@@ -101,7 +102,7 @@ func TestDiskErrorKillsNodeAndIsReported(t *testing.T) {
 	c := startWithTopic(t, Config{NoSync: true, fs: errfs.Wrap(vfs.OS(), &failing), OnFailure: func(err error) { failures <- err }})
 	client, topic := dial(t, c, 1)
 	failing.Store(true)
-	if client.Send(produceRequest(topic, 0, "lost")) == nil && client.ReceiveStored() == nil {
+	if client.Send(produceRequest(topic, 0, "lost")) == nil && rawtest.ReceiveStored(client) == nil {
 		t.Fatal("a batch was acknowledged although its write failed")
 	}
 	for _, err := range []error{<-failures, c.Close()} {
@@ -120,5 +121,5 @@ func TestNearlyFullDiskAcceptsWrites(t *testing.T) {
 	t.Parallel()
 	client, topic := dial(t, startWithTopic(t, Config{NoSync: true, fs: nearlyFull{vfs.OS()}}), 1)
 	must(t, client.Send(produceRequest(topic, 0, "stored")))
-	must(t, client.ReceiveStored())
+	must(t, rawtest.ReceiveStored(client))
 }

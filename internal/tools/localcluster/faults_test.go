@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -32,7 +33,7 @@ func TestStopCompletesStalledRequest(t *testing.T) {
 	t.Parallel()
 	c, client := stallProduce(t)
 	must(t, c.Stop(1))
-	must(t, client.ReceiveStored())
+	must(t, rawtest.ReceiveStored(client))
 	must(t, c.Restart(testContext(t), 1))
 	if got := values(t, c); got != "stalled" {
 		t.Errorf("values = %q, want the acknowledged one", got)
@@ -46,7 +47,7 @@ func TestKillAndCloseNeverRespondToStalledRequest(t *testing.T) {
 	} {
 		c, client := stallProduce(t)
 		must(t, end(c))
-		if result, err := client.ReceiveProduce(); err == nil {
+		if result, err := rawtest.ReceiveProduce(client); err == nil {
 			t.Errorf("after %s: response %+v, want a broken connection", name, result)
 		}
 		must(t, c.Close()) // the failed fsync is no failure of the node
@@ -88,17 +89,17 @@ func TestDropSkipsResponsesThatAcknowledgeNothing(t *testing.T) {
 	client, topic := dial(t, c, 1)
 	unacknowledged := produceRequest(topic, 0, "acks=0")
 	unacknowledged.Acks = 0
-	must(t, client.SendOneWay(unacknowledged))
+	must(t, rawtest.SendOneWay(client, unacknowledged))
 	must(t, client.SendAll(produceRequest(topic, 7, "rejected"), produceRequest(topic, 0, "dropped")))
-	if result, err := client.ReceiveProduce(); err != nil || result.Code != kerr.UnknownTopicOrPartition.Code {
+	if result, err := rawtest.ReceiveProduce(client); err != nil || result.Code != kerr.UnknownTopicOrPartition.Code {
 		t.Fatalf("first pipelined response = %+v, %v; want %v", result, err, kerr.UnknownTopicOrPartition)
 	}
-	if result, err := client.ReceiveProduce(); err == nil {
+	if result, err := rawtest.ReceiveProduce(client); err == nil {
 		t.Fatalf("second pipelined response = %+v, want a closed connection", result)
 	}
 	client, _ = dial(t, c, 1)
 	must(t, client.Send(produceRequest(topic, 0, "later")))
-	must(t, client.ReceiveStored())
+	must(t, rawtest.ReceiveStored(client))
 	if got, want := values(t, c), "acks=0 dropped later"; got != want || c.DroppedProduceResponses() != 1 {
 		t.Errorf("values = %q with %d drops, want %q with 1", got, c.DroppedProduceResponses(), want)
 	}

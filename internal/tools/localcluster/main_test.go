@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/goleak"
 
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -47,7 +48,7 @@ func dial(t *testing.T, c *Cluster, node int) (*rawclient.Client, rawclient.Topi
 	client, err := rawclient.Dial(c.Addrs()[node-1], rawclient.Options{Timeout: time.Minute})
 	must(t, err)
 	t.Cleanup(func() { _ = client.Close() })
-	topic, err := client.FindTopic(topicName)
+	topic, err := rawtest.FindTopic(client, topicName)
 	must(t, err)
 	return client, topic
 }

@@ -154,7 +154,7 @@ func (s *session) cpuSideBySide(ctx context.Context, a, b brokerproc.ClusterConf
 					cfg := bench.Defaults()
 					cfg.Brokers, cfg.Mode, cfg.KeepTopic = c.Addrs(), bench.EndToEnd, true
 					cfg.Load = bench.Load{Rate: 10_000, Burst: 10, Warmup: s.cfg.duration / 4, Duration: s.cfg.duration, PIDs: []int{c.Node(0).PID()}}
-					result, err := bench.Run(ctx, cfg)
+					result, err := measureOnce(ctx, cfg)
 					if errs[i] = err; err == nil {
 						cpu[i] = result.Brokers.CPUMicrosPerRecord
 					}

@@ -63,7 +63,7 @@ func (s *session) readFrom(ctx context.Context, e endpoint, node int, trip time.
 	cfg := load{rate: 200, producers: 1, batchBytes: 16 << 10}.config(e, topicName, s.cfg.duration/4, s.cfg.duration)
 	var source lastSource
 	cfg.Mode, cfg.ClientOptions = bench.EndToEnd, []kgo.Opt{kgo.Rack(brokerproc.Rack(node)), kgo.WithHooks(&source)}
-	r, err := bench.Run(ctx, cfg)
+	r, err := measureOnce(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -100,7 +100,7 @@ func (s *session) produceWithSlowSyncs(ctx context.Context, n *nodes, delay time
 	var syncs int64
 	var held time.Duration
 	run := func() (err error) {
-		result, err = bench.Run(ctx, cfg)
+		result, err = measureOnce(ctx, cfg)
 		return err
 	}
 	for _, disk := range n.Disks {

@@ -13,7 +13,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/tools/bench"
 )
 
 // The subjects of the rows that compare rates on three nodes.
@@ -58,7 +57,7 @@ func (s *session) flatOutOnNewNodes(ctx context.Context, cfg brokerproc.ClusterC
 		if cfg.Links {
 			setRoundTrip(n.Links, replicas, trip)
 		}
-		r, err := bench.Run(ctx, l.config(n.endpoint(), topicName, s.cfg.duration/4, s.cfg.duration))
+		r, err := measureOnce(ctx, l.config(n.endpoint(), topicName, s.cfg.duration/4, s.cfg.duration))
 		if err != nil {
 			return err
 		}
@@ -75,7 +74,7 @@ func (s *session) linkRebuild(ctx context.Context, v values) error {
 		cfg := load{producers: 1, batchBytes: 512 << 10}.config(n.endpoint(), "", 0, 0)
 		cfg.Partitions, cfg.ReplicationFactor, cfg.KeepTopic = 1, 1, true
 		cfg.Records = int64(s.cfg.duration.Seconds() * rebuildBytesPerSecond / recordBytes)
-		filled, err := bench.Run(ctx, cfg)
+		filled, err := measureOnce(ctx, cfg)
 		if err != nil {
 			return fmt.Errorf("fill the partition: %w", err)
 		}
@@ -94,7 +93,7 @@ func (s *session) linkRebuild(ctx context.Context, v values) error {
 func (n *nodes) checkRoundTrip(ctx context.Context, trip time.Duration) error {
 	cfg := load{rate: 100, producers: 1, batchBytes: 16 << 10}.config(n.endpoint(), "", 0, 200*time.Millisecond)
 	cfg.Partitions = 1
-	r, err := bench.Run(ctx, cfg)
+	r, err := measureOnce(ctx, cfg)
 	if err == nil {
 		_, err = delayedSample(r.Produce.Latency, trip)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -68,7 +69,7 @@ func (n *keyedNode) fill(ctx context.Context, keys int) (retries int, err error)
 			continue
 		}
 		var result rawclient.ProduceResult
-		if result, err = conn.ReceiveProduce(); err != nil || ctx.Err() != nil {
+		if result, err = rawtest.ReceiveProduce(conn); err != nil || ctx.Err() != nil {
 			return retries, cmp.Or(err, ctx.Err())
 		}
 		batch := inFlight[0]

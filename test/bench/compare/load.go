@@ -37,7 +37,7 @@ func (l load) config(e endpoint, topic string, warmup, duration time.Duration) b
 
 // produce sends the load to an existing topic.
 func (l load) produce(ctx context.Context, e endpoint, topic string, warmup, duration time.Duration) (sample, error) {
-	r, err := bench.Run(ctx, l.config(e, topic, warmup, duration))
+	r, err := measureOnce(ctx, l.config(e, topic, warmup, duration))
 	if err != nil {
 		return nil, err
 	}
@@ -65,4 +65,14 @@ func cpuTime(pids []int) (total time.Duration, err error) {
 		total += s.CPU
 	}
 	return total, nil
+}
+
+// measureOnce measures cfg.Load in a session of its own. There may be both a result and an error.
+func measureOnce(ctx context.Context, cfg bench.Config) (*bench.Result, error) {
+	s, err := bench.Open(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	result, err := s.Measure(ctx, cfg.Load)
+	return result, errors.Join(err, s.Close(context.WithoutCancel(ctx)))
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -64,7 +65,7 @@ func (s *sender) send(ctx context.Context, count, burst int) error {
 		}
 		for c, reqs := range requests {
 			for range reqs {
-				if err := c.ReceiveStored(); err != nil {
+				if err := rawtest.ReceiveStored(c); err != nil {
 					return err
 				}
 			}

@@ -42,7 +42,7 @@ func (s *session) tls(ctx context.Context, v values, mode bench.Mode) error {
 				cfg := bench.Defaults()
 				cfg.Brokers, cfg.Mode, cfg.ClientOptions = []string{addr}, mode, options
 				cfg.Load = bench.Load{Warmup: s.cfg.duration / 4, Duration: s.cfg.duration, PIDs: n.endpoint().pids}
-				r, err := bench.Run(ctx, cfg)
+				r, err := measureOnce(ctx, cfg)
 				if err != nil {
 					return nil, err
 				}

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/harness"
@@ -112,5 +113,5 @@ func (s *storm) attempt(ctx context.Context, req *kmsg.ProduceRequest) (rawclien
 	if err := conn.Send(req); err != nil {
 		return rawclient.ProduceResult{}, err
 	}
-	return conn.ReceiveProduce()
+	return rawtest.ReceiveProduce(conn)
 }

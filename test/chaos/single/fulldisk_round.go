@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -131,7 +132,7 @@ func (d *diskFault) prepareRound(ctx context.Context, mode fillMode) error {
 	if mode != byTopic {
 		return nil
 	}
-	topic, err := conn.CreateTopic(filler, 1)
+	topic, err := rawtest.CreateTopic(conn, filler, 1)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
@@ -114,9 +115,9 @@ func codeOf(err error) int16 {
 func (t *churn) create(conn *rawclient.Client) error {
 	retrying := t.state == creating
 	t.state = creating
-	topic, err := conn.CreateTopic(t.topic.Name, 1)
+	topic, err := rawtest.CreateTopic(conn, t.topic.Name, 1)
 	if retrying && codeOf(err) == codeTopicExists {
-		topic, err = conn.FindTopic(t.topic.Name)
+		topic, err = rawtest.FindTopic(conn, t.topic.Name)
 	}
 	if err != nil {
 		return t.unexpected(err)
@@ -199,7 +200,7 @@ func (t *churn) check(conn *rawclient.Client) error {
 }
 
 func (t *churn) checkAbsent(conn *rawclient.Client) error {
-	if _, err := conn.FindTopic(t.topic.Name); codeOf(err) != codeUnknownTopic {
+	if _, err := rawtest.FindTopic(conn, t.topic.Name); codeOf(err) != codeUnknownTopic {
 		if err == nil {
 			t.k.Violate("deleted topic %s still exists", t.topic.Name)
 		}
@@ -229,7 +230,7 @@ func (t *churn) checkAlive(conn *rawclient.Client) error {
 			return err
 		}
 	}
-	found, err := conn.FindTopic(t.topic.Name)
+	found, err := rawtest.FindTopic(conn, t.topic.Name)
 	if err != nil {
 		return t.unexpected(err)
 	}

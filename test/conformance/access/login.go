@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -57,7 +58,7 @@ func login(addr, user string) (conn, error) {
 // exchange sends a request. The response is nil if the broker closed the connection instead.
 func (c conn) exchange(req kmsg.Request) (kmsg.Response, error) {
 	if p, ok := req.(*kmsg.ProduceRequest); ok && p.Acks == 0 {
-		if err := c.SendOneWay(req); err != nil {
+		if err := rawtest.SendOneWay(c.Client, req); err != nil {
 			return nil, err
 		}
 		req = apiVersionsRequest() // shows whether the connection stays open

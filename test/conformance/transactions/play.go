@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -86,7 +87,7 @@ func (p *player) prepare() (err error) {
 	if err := p.connect(""); err != nil {
 		return err
 	}
-	if p.topic, err = p.conn.CreateTopic(p.name, 2); err != nil {
+	if p.topic, err = rawtest.CreateTopic(p.conn, p.name, 2); err != nil {
 		return err
 	}
 	return p.await(func() bool {

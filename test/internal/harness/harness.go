@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -230,7 +231,7 @@ func CloseWith(ctx context.Context, conn *rawclient.Client) (closeConn func()) {
 
 // CreateTopic creates a topic and adds its partitions.
 func (s *Harness) CreateTopic(admin *rawclient.Client, name string, partitions int) error {
-	topic, err := admin.CreateTopic(name, int32(partitions))
+	topic, err := rawtest.CreateTopic(admin, name, int32(partitions))
 	if err == nil {
 		s.AddTopic(topic, partitions)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/harness"
@@ -194,7 +195,7 @@ func (p *Producer) VerifyAcked(conn *rawclient.Client) error {
 		return err
 	}
 	for _, b := range acked {
-		result, err := conn.ReceiveProduce()
+		result, err := rawtest.ReceiveProduce(conn)
 		if err != nil {
 			return fmt.Errorf("%v: retry of the batch at offset %d: %w", b, b.base, err)
 		}

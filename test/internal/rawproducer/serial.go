@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -56,7 +57,7 @@ func (s *Serial) Last(count int) (reqs []kmsg.Request) {
 // Receive reads the response to batch n. An error code is returned as a wrapped *kerr.Error, and
 // an offset other than the known one as ErrInvalidResponse.
 func (s *Serial) Receive(conn *rawclient.Client, n int) error {
-	result, err := conn.ReceiveProduce()
+	result, err := rawtest.ReceiveProduce(conn)
 	switch {
 	case err != nil:
 		return err

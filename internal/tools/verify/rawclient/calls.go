@@ -48,11 +48,6 @@ func text(s *string) string {
 	return *s
 }
 
-// CreateTopic creates a topic with one replica per partition.
-func (c *Client) CreateTopic(name string, partitions int32) (Topic, error) {
-	return c.CreateReplicatedTopic(name, partitions, 1, nil)
-}
-
 // CreateReplicatedTopic creates a topic with the given replication factor (-1: the broker's
 // default) and configs.
 func (c *Client) CreateReplicatedTopic(name string, partitions int32, replication int16, settings map[string]string) (Topic, error) {
@@ -122,22 +117,6 @@ func (c *Client) ElectPreferredLeader(topic Topic, partition int32) error {
 		return &CodeError{Call: call, Code: p.ErrorCode, Text: text(p.ErrorMessage)}
 	}
 	return nil
-}
-
-// FindTopic looks up a topic's ID by name.
-func (c *Client) FindTopic(name string) (Topic, error) {
-	call := "find topic " + name
-	resp, err := c.Metadata(name)
-	if err != nil {
-		return Topic{}, fmt.Errorf("%s: %w", call, err)
-	}
-	if len(resp.Topics) != 1 || text(resp.Topics[0].Topic) != name {
-		return Topic{}, fmt.Errorf("%s: response has %d topics, want only this one", call, len(resp.Topics))
-	}
-	if code := resp.Topics[0].ErrorCode; code != 0 {
-		return Topic{}, &CodeError{Call: call, Code: code}
-	}
-	return Topic{Name: name, ID: resp.Topics[0].TopicID}, nil
 }
 
 // DeleteTopic deletes a topic by name.
@@ -235,25 +214,6 @@ func ProduceResultOf(resp kmsg.Response) (ProduceResult, error) {
 		AppendTime: p.LogAppendTime,
 		Text:       text(p.ErrorMessage),
 	}, nil
-}
-
-// ReceiveProduce reads the response to the oldest request, which must be a produce request for one
-// partition. An error code is returned in the result, not as an error.
-func (c *Client) ReceiveProduce() (ProduceResult, error) {
-	resp, err := c.Receive()
-	if err != nil {
-		return ProduceResult{}, err
-	}
-	return ProduceResultOf(resp)
-}
-
-// ReceiveStored is like ReceiveProduce, but returns an error code as a CodeError.
-func (c *Client) ReceiveStored() error {
-	a, err := c.ReceiveProduce()
-	if err == nil && a.Code != 0 {
-		err = &CodeError{Call: "produce", Code: a.Code, Text: a.Text}
-	}
-	return err
 }
 
 // Produce sends records to one partition with acks=all and waits for the response. An error code is

@@ -114,12 +114,6 @@ func (c *Client) SendAll(reqs ...kmsg.Request) error {
 	return c.SendRaw(frames)
 }
 
-// SendOneWay writes a request that gets no response (produce with acks=0).
-func (c *Client) SendOneWay(req kmsg.Request) error {
-	frame, _ := c.Frame(req)
-	return c.SendRaw(frame)
-}
-
 // Frame encodes a request with its length field and the next correlation ID.
 func (c *Client) Frame(req kmsg.Request) (frame []byte, correlation int32) {
 	c.correlation++
