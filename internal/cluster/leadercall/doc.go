@@ -12,7 +12,7 @@
 // Two features have calls of another shape, and use the Hub without an Endpoint. Package keycalls
 // asks many partitions with one message, and package deadletter uploads a batch in chunks.
 //
-// Invariants:
+// Invariants, of which a feature without an Endpoint must keep the first three itself:
 //
 //  1. Each call ends exactly once: within its timeout, and as soon as its leader is replaced.
 //  2. A reply counts only for the call that caused it, even across restarts of the calling node.

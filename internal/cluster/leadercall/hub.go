@@ -98,8 +98,12 @@ func (h *Hub) Forward(from int32, route Route, kind Kind, message []byte) bool {
 	return true
 }
 
-// HandleMethod registers what serves a method.
-func (h *Hub) HandleMethod(method uint8, m Method) { h.methods[method] = m }
+// HandleMethod registers what serves a method that the node does not serve itself. A third node
+// forwards the method only if relay.Relay.ServeCall lists it.
+func (h *Hub) HandleMethod(method uint8, m Method) {
+	invariant.Check(h.methods[method] == nil, "a method has two handlers")
+	h.methods[method] = m
+}
 
 // Method returns what serves a method, or nil.
 func (h *Hub) Method(method uint8) Method { return h.methods[method] }

@@ -43,7 +43,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 
 	// After a power loss this puts the replicas in doubt: they may have lost entries, and vote by
 	// stricter rules (raftgroup/election_doubt.go). So it must precede the first replica that runs.
-	// It comes no earlier, so that a start that finds the metadata corrupt changes nothing.
+	// It comes no earlier, so that a start that finds the metadata corrupt records no new run.
 	if err := n.dir.State.BeginRun(n.cluster.multiNode()); err != nil {
 		return errors.Join(err, log.Close())
 	}

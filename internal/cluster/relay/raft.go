@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -32,6 +33,8 @@ func (r *Relay) Send(group seglog.GroupID, messages []*pb.Message) {
 		}
 	}
 }
+
+var _ raftgroup.LinkMonitor = (*Relay)(nil)
 
 // Receiving implements raftgroup.LinkMonitor. Relayed messages do not count.
 func (r *Relay) Receiving(node uint32) bool { return r.cfg.Transport.Receiving(node) }

@@ -110,8 +110,7 @@ func CheckProduce(records []byte) (Header, Fault) {
 		return Header{}, FaultEmpty
 	}
 
-	// The CRC comes before the fields. A batch that was damaged in transit then gets a retriable
-	// error, whatever the damage makes them say.
+	// The CRC comes before the fields that it covers, so damage to them gets a retriable error.
 	h, fault := checkFraming(records)
 	if fault == FaultNone {
 		fault = h.checkProduced(len(records))

@@ -41,7 +41,7 @@ func (sm *stateMachine) decideMarker(now time.Time, s *Submission) {
 
 	// A marker does not wait for a restored or recovered partition to grow back. It is as durable
 	// as the records that it decides, and without it neither their producer nor consumers could go
-	// on.
+	// on. The check may refresh the ISR, and its error counts only if the marker is to be written.
 	isrErr := sm.checkISR(now, sm.raft.MinISR())
 
 	// A marker ends only the transaction with its number. If that is not open, it succeeds without

@@ -134,7 +134,8 @@ func (i *Inspection) readAll(cfg Config) error {
 			i.hasKeys = true
 		}
 
-		// A log can have many snapshots, so the large parts that no plan needs are not kept.
+		// A log can have many snapshots, so the large parts that no plan needs are not kept. The
+		// sections were just decoded, so nothing else shares them.
 		snap.Body = nil
 		delete(snap.Sections, snapshot.KeyRunsTag)
 		i.Snapshots = append(i.Snapshots, SnapshotInspection{Index: index, Err: err, snap: snap})

@@ -324,8 +324,7 @@ func (l *Log) RecordBytes(of SegmentInfo, from batch.Offset) (bytes int64, err e
 // maxReadRestarts limits how often one read restarts because its segments were removed.
 const maxReadRestarts = 8
 
-// retryRead calls read, and repeats it while its error may have a remedy. Every read goes through
-// it.
+// retryRead calls read, and repeats it while its error may have a remedy.
 func (l *Log) retryRead(read func() error) error {
 	var tried []*segment
 	removals := 0
