@@ -8,7 +8,7 @@ GOLANGCI_LINT ?= go run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v
 MODULES := . test/conformance/go
 
 # The packages whose goroutines share state. soak-race covers all packages.
-CONCURRENT := ./producer $(addprefix ./internal/,base/loglimit base/memlimit base/workqueue broker \
+CONCURRENT := ./producer $(addprefix ./internal/,base/loglimit base/memlimit base/workqueue \
 	cluster/... consumergroup/coordinator coordination httpserver/... replication/partition \
 	replication/raftgroup security/audit security/oauth server/... storage/raftlog \
 	tools/localcluster transaction/txncalls transaction/txncoord)
@@ -64,8 +64,10 @@ lint:
 	$(GO_TEST) ./test/lint
 
 # By default the race detector sleeps for a second at the exit of each test binary.
+race: export GORACE := atexit_sleep_ms=50
 race:
-	GORACE=atexit_sleep_ms=50 $(GO_TEST) -race $(CONCURRENT)
+	$(GO_TEST) -race $(CONCURRENT)
+	$(FULL_TEST) -race ./internal/broker
 
 # soak-sim and soak-nodesim run more seeds.
 sim:
@@ -75,14 +77,13 @@ sim:
 
 tools:
 	@test/install-tools
+	@test/install-tools helm node prometheus
 
 # Runs all tests at their full size, except the node simulation, which belongs to `make sim`.
 integration: tools
-	@test/install-tools helm
 	$(FULL_TEST) -timeout 30m $$(go list -tags integration ./... | grep -v /test/nodesim)
 
 conformance: tools
-	@test/install-tools node
 	go run ./test/conformance
 	go run ./test/conformance --tools
 	go run ./test/conformance --cluster-tools
@@ -93,14 +94,9 @@ conformance: tools
 	go run ./test/conformance --consumers
 	go run ./test/conformance --transactions --clients franz-go,sarama
 	go run ./test/conformance/groups
-	go run ./test/chaos/groups --protocol consumer --kills 10 --nodes 3 --groups 20
-	go run ./test/conformance/access
-	go run ./test/conformance/transactions
-	test/install-tools mariadb
-	go run ./test/conformance/apps
+	go run ./test/conformance/apps --only streams-eos-short
 
-# Needs prometheus and promtool. It does not install them, because Debian's package starts a service.
-test-monitoring:
+test-monitoring: tools
 	promtool check rules packaging/monitoring/alerts.yaml
 	promtool test rules test/packaging/testdata/alerts_test.yaml
 	$(SOAK_TEST) -run TestPrometheus ./test/packaging
@@ -110,6 +106,7 @@ chaos: tools
 	go run ./test/chaos/single --fault full-disk --hold 300ms
 	go run ./test/chaos/single --fault network --records 10000
 	go run ./test/chaos/groups --kills 6 --nodes 3 --groups 200
+	go run ./test/chaos/groups --protocol consumer --kills 10 --nodes 3 --groups 20
 	go run ./test/chaos/cluster --duration 45s --faults $(CI_FAULTS)
 	go run ./test/chaos/transactions --duration 10s
 
@@ -129,7 +126,7 @@ soak-build:
 
 # Needs root on Debian or Ubuntu, and starts its own Docker daemon.
 soak-containers: tools
-	@test/install-tools helm docker kubernetes
+	@test/install-tools docker kubernetes
 	$(GO_TEST) -tags containers -count 1 -timeout 30m ./test/containers
 
 # Needs Debian or Ubuntu, the git history, and root for buildah.
@@ -147,7 +144,6 @@ soak-backup:
 	$(SOAK_TEST) -run TestBackupRestoresAndGrows ./test/e2e
 
 soak-race: tools
-	@test/install-tools helm
 	$(FULL_TEST) -race -timeout 60m ./...
 
 # The tag soak turns on the latency limits of the end-to-end tests. Needs an idle machine.
@@ -220,7 +216,11 @@ TRANSACTIONS_DURATION ?= 30m
 soak-transactions:
 	go run ./test/chaos/transactions --duration $(TRANSACTIONS_DURATION)
 
-# Needs cargo and a C++ compiler, with which it builds librdkafka's tests.
+# Needs cargo and a C++ compiler, with which it builds librdkafka's tests. The last two commands
+# check that Apache Kafka still gives the responses with which the tests compare OnceMQ.
 soak-suites: tools
-	test/install-tools rapidjson
+	test/install-tools rapidjson mariadb
 	go run ./test/conformance --transactions
+	go run ./test/conformance/apps
+	go run ./test/conformance/access
+	go run ./test/conformance/transactions

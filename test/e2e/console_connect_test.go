@@ -139,7 +139,7 @@ func (s snippetCase) start(t *testing.T) (page string, admin func(args ...string
 }
 
 // TestConsoleSnippets runs what the first page offers, with the client libraries that its commands
-// download. That takes minutes, so only `make integration` runs it.
+// download.
 func TestConsoleSnippets(t *testing.T) {
 	ca, dir := testcert.NewCA(), t.TempDir()
 	cert, key := ca.Server("127.0.0.1").Write(dir, "tls")
