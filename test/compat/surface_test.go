@@ -1,6 +1,9 @@
+//go:build integration
+
 package compat_test
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,6 +12,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/test/compat"
 )
 
@@ -91,6 +95,30 @@ func TestSettingLimitsOfEveryReleaseAreAccepted(t *testing.T) {
 			if err != nil {
 				t.Errorf("%s accepted %s, now: %v", filepath.Base(release), limit, err)
 			}
+		}
+	}
+}
+
+func TestSurfaceOfEveryReleaseIsKept(t *testing.T) {
+	t.Parallel()
+	binary, err := brokerproc.Build(t.Context(), t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
+	defer cancel()
+	facts, err := compat.Probe(ctx, binary, releases(t)[0])
+	if err != nil {
+		t.Error(err)
+	}
+	if ctx.Err() != nil {
+		t.Fatal("the probe timed out")
+	}
+	for _, release := range releases(t) {
+		recorded := readLines(t, filepath.Join(release, "surface.txt"))
+		if report := lostFacts(recorded, facts); report != "" {
+			t.Errorf("facts of %s that no longer hold (-), with new facts on the same subjects (+):\n%s",
+				filepath.Base(release), report)
 		}
 	}
 }

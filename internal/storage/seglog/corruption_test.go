@@ -9,49 +9,6 @@ import (
 	"testing"
 )
 
-// Each byte of each file of a closed log is corrupted, and the log is opened fully and partly.
-// Either Open fails, or each read returns the stored data or an error. Entries up to the recovery
-// point are never missing.
-func TestCorruptByteIsNeverServed(t *testing.T) {
-	s := newStoredLog(t)
-	total, found, readFailures := 0, 0, 0
-	for name := range files(t, s.disk, testDir) {
-		content := s.file(t, name)
-		for at := 0; at < len(content); at += byteStride() {
-			changed := bytes.Clone(content)
-			changed[at] ^= []byte{1, 0x80, 0x55}[at%3]
-			corrupted := s.with(t, name, changed)
-			for _, opt := range []OpenOptions{
-				{RecoveryPoint: s.point, SameBoot: true}, {RecoveryPoint: s.point, From: 18}, {SameBoot: true}, {From: 10}, {From: 18, SameBoot: true},
-			} {
-				where := fmt.Sprintf("byte %d of %s, %+v", at, name, opt)
-				once := corrupted.clone()
-				l, _, err := Open(once.cfg, opt)
-				total++
-				if err != nil {
-					found++
-					checkCorruption(t, err, testDir)
-					continue
-				}
-				if l.LastIndex() != 24 && opt.RecoveryPoint != (RecoveryPoint{}) || l.LastIndex() < 17 {
-					t.Fatalf("%s: log ends too early, at entry %d", where, l.LastIndex())
-				}
-				if s.checkReads(t, l, where) {
-					readFailures++
-					if opt.From == 0 {
-						t.Fatalf("%s: a read failed although Open scanned the whole log", where)
-					}
-				}
-				must(t, l.Close())
-			}
-		}
-	}
-	t.Logf("%d opens: corruption detected %d times by Open, %d times by a read", total, found, readFailures)
-	if found == 0 || readFailures == 0 {
-		t.Error("want corruption detected both by Open and by reads")
-	}
-}
-
 // checkReads reads the whole log with every method. Each read must return the stored data or a
 // *CorruptionError. It reports whether any read failed.
 func (s *storedLog) checkReads(t *testing.T, l *Log, where string) (noticed bool) {

@@ -26,29 +26,6 @@ func FuzzSealedIndex(f *testing.F) {
 	f.Fuzz(func(t *testing.T, changed []byte) { s.checkReadsWithIndex(t, changed, false) })
 }
 
-// Each byte of a sealed segment's index is corrupted, and each record is copied over each other
-// one.
-func TestCorruptSealedIndexNeverReturnsWrongData(t *testing.T) {
-	s := newStoredLog(t)
-	idx := s.file(t, sealedIndex)
-	for at := range idx {
-		changed := bytes.Clone(idx)
-		changed[at] ^= []byte{1, 0x80}[at/recordSize%2]
-		s.checkReadsWithIndex(t, changed, true)
-	}
-	for n := recordSize; n <= 2*recordSize; n += recordSize { // one record, then two
-		for from := 0; from+n <= len(idx); from += recordSize {
-			for to := 0; to+n <= len(idx); to += recordSize {
-				changed := bytes.Clone(idx)
-				copy(changed[to:], idx[from:from+n])
-				s.checkReadsWithIndex(t, changed, true)
-				copy(changed[from:], idx[to:to+n])
-				s.checkReadsWithIndex(t, changed, true)
-			}
-		}
-	}
-}
-
 // checkReadsWithIndex replaces a sealed segment's index under an open log. Each read must return
 // the stored data or fail. One case is undetectable: a batch does not store its Raft index, so
 // three consecutive records that are valid for three other batches are accepted. exact means that

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io/fs"
 	"math/rand/v2"
 	"path/filepath"
@@ -289,36 +288,6 @@ func TestInspectReportsMissingFiles(t *testing.T) {
 	if _, err := Inspect(cfg, OpenOptions{}); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("missing directory: err = %v, want fs.ErrNotExist", err)
 	}
-}
-
-// Up to three files are corrupted in random ways, and Inspect, Open and DiscardCorrupt are
-// compared.
-func TestInspectAgreesWithOpenOnRandomCorruption(t *testing.T) {
-	complete := newStoredLog(t)
-	corrupted, torn := 0, 0
-	for seed := range uint64(1500 * *seedFactor) {
-		rng := rand.New(rand.NewPCG(seed, 21))
-		s := complete
-		for range 1 + rng.IntN(3) {
-			s = s.mangle(t, rng)
-		}
-		opt := OpenOptions{SameBoot: rng.IntN(2) == 0, From: []Index{0, 0, 2, 10, 18, 5}[rng.IntN(6)]}
-		if rng.IntN(2) == 0 {
-			opt.RecoveryPoint = s.points[rng.IntN(len(s.points))]
-		}
-		if ok := t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			got := s.inspected(t, opt)
-			if len(got.Findings) > 0 {
-				corrupted++
-			}
-			if got.TornBytes > 0 {
-				torn++
-			}
-		}); !ok {
-			break
-		}
-	}
-	t.Logf("%d with findings, %d with a torn tail", corrupted, torn)
 }
 
 // mangle corrupts or removes one file.

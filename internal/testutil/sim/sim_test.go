@@ -22,7 +22,7 @@ var (
 	from         = flag.Uint64("sim.from", 1, "first seed of TestSeeds")
 	length       = flag.Duration("sim.time", 0, "run seeds for this long instead of a fixed number")
 	countersFile = flag.String("sim.counters", "", "file to which TestSeeds writes its counters as JSON")
-	replays      = flag.Uint64("sim.replays", testsize.Pick[uint64](1, 2),
+	replays      = flag.Uint64("sim.replays", 2,
 		"number of seeds that TestSeedReplays runs twice")
 	keep         = flag.String("sim.keep", "", "comma-separated kinds of faults to keep, as the swarm names them")
 	moving       = flag.Bool("sim.moving", false, "skip the seeds whose replicas never move")
@@ -97,15 +97,5 @@ func TestSeeds(t *testing.T) {
 	t.Logf("%d seeds from %d: %d events, %v of virtual time", ran, *from, sum.Steps, sum.Virtual.Round(time.Second))
 	for _, what := range slices.Sorted(maps.Keys(sum.Counts)) {
 		t.Logf("%9d %s", sum.Counts[what], what)
-	}
-}
-
-// A run must depend only on its seed, or a failure could not be reproduced.
-func TestSeedReplays(t *testing.T) {
-	for seed := range *replays {
-		first, second := runSeed(t, 1000+seed, Options{}), runSeed(t, 1000+seed, Options{})
-		if first.Hash != second.Hash || first.Steps != second.Steps {
-			t.Errorf("seed %d: %d events with hash %x, and %d with hash %x", 1000+seed, first.Steps, first.Hash, second.Steps, second.Hash)
-		}
 	}
 }

@@ -1,8 +1,11 @@
 // Command access checks that OnceMQ authenticates and authorizes requests as Apache Kafka does.
 //
-//	go test ./test/conformance/access         # OnceMQ, against the outcomes in kafka.txt
-//	go run ./test/conformance/access          # Apache Kafka 4.4, which it starts, against the same
-//	go run ./test/conformance/access --write  # record Kafka's outcomes in kafka.txt
+//	# OnceMQ, against the outcomes in kafka.txt
+//	go test -tags integration ./test/conformance/access
+//	# Apache Kafka 4.4, which it starts, against the same
+//	go run ./test/conformance/access
+//	# record Kafka's outcomes in kafka.txt
+//	go run ./test/conformance/access --write
 //
 // Every API that OnceMQ advertises needs a case in cases.go. Its request is sent at every version
 // by these callers: without a login, without rights, with DESCRIBE only, with exactly the rights

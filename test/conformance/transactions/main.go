@@ -1,9 +1,12 @@
 // Command transactions checks that OnceMQ responds to the edge cases of transactions as Apache
 // Kafka does.
 //
-//	go test ./test/conformance/transactions         # OnceMQ, against the outcomes in scenarios.txt
-//	go run ./test/conformance/transactions          # Apache Kafka 4.4, which it starts, against the same
-//	go run ./test/conformance/transactions --write  # record Kafka's outcomes in scenarios.txt
+//	# OnceMQ, against the outcomes in scenarios.txt
+//	go test -tags integration ./test/conformance/transactions
+//	# Apache Kafka 4.4, which it starts, against the same
+//	go run ./test/conformance/transactions
+//	# record Kafka's outcomes in scenarios.txt
+//	go run ./test/conformance/transactions --write
 //
 // scenarios.txt describes its own format, and gives the reason for each deliberate difference.
 package main
