@@ -32,6 +32,11 @@ func TestEveryAPIRejectsTooManyEntries(t *testing.T) {
 			wantRejected(t, beat)
 			beat.SubscribedTopicNames = nil
 		}
+		if list, ok := req.(*kmsg.ListTransactionsRequest); ok { // both of its arrays count as details
+			list.StateFilters = make([]string, wire.DetailsMax+1)
+			wantRejected(t, list)
+			return
+		}
 		if withTooManyEntries(req) {
 			wantRejected(t, req)
 		}
@@ -49,7 +54,9 @@ func TestEveryAPIHoldsOnlyReservedMemory(t *testing.T) {
 			return
 		}
 		frame := kafkatest.Frame(api.build(w), 1)
-		servertest.RunWithCoordinator(t, server.Config{}, nodeWith(w.topics), func(t *testing.T, h *servertest.Harness, _ *kafkatest.Client) {
+		node := nodeWith(w.topics)
+		node.SetTransactions(server.IsTransactional(key))
+		servertest.RunWithCoordinator(t, server.Config{}, node, func(t *testing.T, h *servertest.Harness, _ *kafkatest.Client) {
 			for _, b := range []*memlimit.Budget{&h.Server.Budgets.Responses, &h.Server.Budgets.ResponsesLarge} {
 				all, _ := b.Reserve(b.Limit(), nil, nil)
 				defer all.Release()
@@ -95,7 +102,7 @@ func testEveryAPI(t *testing.T, n int) {
 	})
 }
 
-// The integration test TestEveryAPIServesFullSize is fifty times as large.
+// TestEveryAPIServesFullSize is fifty times as large.
 func TestEveryAPIServesLargeRequests(t *testing.T) {
 	testEveryAPI(t, 200)
 }

@@ -61,6 +61,9 @@ func mustSet(t *testing.T, c *kafkatest.Client, r configResource, assignments ..
 // changeOrders changes the topic's overrides without a request, as another node does.
 func changeOrders(node *fakenode.Node, set metadata.Settings) {
 	topic, _ := node.Topics().ByName(ordersTopic.name)
+
+	node.Mu.Lock()
+	defer node.Mu.Unlock()
 	node.Apply(&metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: metadata.Change{Set: set}})
 }
 
@@ -172,7 +175,10 @@ func TestOmissionComparesWithWhatEachNodeInherits(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runOnOrders(t, nil, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+				h.Node.Mu.Lock()
 				test.prepare(h.Node)
+				h.Node.Mu.Unlock()
+
 				wantKept(t, h, c, test.on, test.setting+"="+day)
 			})
 		})

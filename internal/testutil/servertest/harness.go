@@ -105,6 +105,9 @@ func Run(t *testing.T, config server.Config, node *fakenode.Node, f func(*testin
 		defer h.Stop()
 		c := h.Client()
 		defer c.Close()
+
+		// The server reads the node while it accepts the client, and f may begin by changing the node.
+		synctest.Wait()
 		f(t, h, c)
 		h.WantNoLog()
 	})
