@@ -19,6 +19,12 @@ GO_TEST = go test -vet=off $(TEST_FLAGS)
 FULL_TEST = $(GO_TEST) -tags integration
 SOAK_TEST = $(GO_TEST) -tags integration,soak -count 1
 
+# tests_with returns the packages that have a test file which matches the regular expression $(1).
+tests_with = $(sort $(dir $(shell grep -rlE --include='*_test.go' '$(1)' .)))
+
+# Maven only copies dependencies, and ends before the optimizing compiler would pay off.
+export MAVEN_OPTS += -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
+
 # The faults of the short cluster chaos test. soak-chaos has all.
 CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer,large-packets,failed-fsync
 
@@ -51,8 +57,7 @@ test:
 
 # Rewrites the generated parts of docs/reference. CI fails while they are out of date.
 docs:
-	UPDATE_DOCS=1 $(FULL_TEST) -count 1 -run '^TestReference' \
-		$(sort $(dir $(shell grep -rl --include='*_test.go' 'docgen\.Check' ./internal ./test)))
+	UPDATE_DOCS=1 $(FULL_TEST) -count 1 -run '^TestReference' $(call tests_with,docgen\.Check)
 
 # Each checkout has its own cache, because cached findings keep their paths, and the exclusions do
 # not match the paths of another checkout.
@@ -79,9 +84,10 @@ tools:
 	@test/install-tools
 	@test/install-tools helm node prometheus
 
-# Runs all tests at their full size, except the node simulation, which belongs to `make sim`.
+# Tests the packages in which the tag adds something to `make test`. The node simulation belongs to
+# `make sim`.
 integration: tools
-	$(FULL_TEST) -timeout 30m $$(go list -tags integration ./... | grep -v /test/nodesim)
+	$(FULL_TEST) -timeout 30m $(filter-out ./test/nodesim/,$(call tests_with,^//go:build.*integration|testsize))
 
 conformance: tools
 	go run ./test/conformance

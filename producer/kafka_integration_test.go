@@ -39,7 +39,7 @@ func TestBehaviorOnApacheKafka(t *testing.T) {
 	lib := downloadKafka(t)
 	runSuite(t, func(t *testing.T, settings ...string) string {
 		ctx := javaContext(t)
-		kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Set: settings})
+		kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Brief: true, Set: settings})
 		if err != nil {
 			t.Fatal(err)
 		}

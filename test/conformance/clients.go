@@ -98,7 +98,7 @@ func javaProgram(version string) builder {
 		path := filepath.Join(lib, "*")
 		// Each consumer group member is its own JVM, and these options speed up its start.
 		command := []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", path + ":" + lib, "Client"}
-		return command, do(ctx, source, "javac", "-cp", path, "-d", lib, "Client.java")
+		return command, do(ctx, source, "javac", "-J-XX:TieredStopAtLevel=1", "-cp", path, "-d", lib, "Client.java")
 	}
 }
 

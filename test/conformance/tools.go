@@ -99,7 +99,8 @@ var standaloneTools = []string{"kafka-console-producer", "kafka-verifiable-consu
 // runTools runs every command of a script in the format of tools.txt.
 func runTools(ctx context.Context, t *target, script, root, dir, lib string, out io.Writer) error {
 	b := toolbox{broker: t.bootstrap, input: filepath.Join(dir, "input"), actions: t.actions, captured: map[string]string{},
-		java: []string{"java", "-Dorg.apache.logging.log4j.level=OFF", "-cp", filepath.Join(lib, "*")}}
+		java: []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
+			"-Dorg.apache.logging.log4j.level=OFF", "-cp", filepath.Join(lib, "*")}}
 	var err error
 	if b.program, err = startProgram(ctx, append(b.java, filepath.Join(root, "test", "conformance", "java", "Tools.java")), ""); err != nil {
 		return err

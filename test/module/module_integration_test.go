@@ -3,6 +3,7 @@
 package module
 
 import (
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -37,6 +38,14 @@ func TestManualAndUserCodeRunInAnotherModule(t *testing.T) {
 	}
 	writeFile(t, exampleHeader+block[1], dir, "manual_test.go")
 	tests := block[1] + readFile(t, dir, "shop_test.go")
+
+	// With -trimpath, a replaced module is compiled all over again, but one in a workspace is not.
+	source, err := filepath.Abs(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	runGo(t, dir, "work", "init", ".", source)
+
 	output := runGo(t, dir, "test", "-count=1", "-v", "-vet=off", "-timeout=5m", ".")
 	for _, match := range testFunc.FindAllStringSubmatch(tests, -1) {
 		if !strings.Contains(output, "--- PASS: "+match[1]+" ") {

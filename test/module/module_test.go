@@ -60,7 +60,7 @@ func runGo(t *testing.T, dir string, args ...string) string {
 	cmd := exec.CommandContext(t.Context(), "go", args...)
 	var stderr bytes.Buffer
 	cmd.Dir, cmd.Stderr = dir, &stderr
-	cmd.Env = append(cmd.Environ(), "GOPROXY=off", "GOWORK=off")
+	cmd.Env = append(cmd.Environ(), "GOPROXY=off", "GOWORK=auto")
 	stdout, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("go %s: %v\n%s%s", strings.Join(args, " "), err, stdout, &stderr)

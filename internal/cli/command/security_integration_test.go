@@ -19,7 +19,7 @@ func TestUserAndACLCommandsWorkWithApacheKafka(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Set: []string{
+	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Brief: true, Set: []string{
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS",
 	}})
 	if err != nil {

@@ -69,6 +69,10 @@ type Config struct {
 	Links bool     // put proxies between the nodes; Linux only
 	Set   []string // broker settings, NAME=VALUE
 	Heap  string   // per node, in java's syntax; "" means 512m
+
+	// Brief turns off the JVM's optimizing compiler, which a short test pays for and does not profit
+	// from. Never set it to measure Kafka's speed.
+	Brief bool
 }
 
 // node holds a node's directory and addresses.
@@ -216,7 +220,7 @@ func (c *Cluster) format(ctx context.Context, i int) error {
 	if err := os.WriteFile(n.propertiesFile(), c.properties(i), 0o644); err != nil {
 		return fmt.Errorf("write properties of node %d: %w", i+1, err)
 	}
-	cmd := exec.CommandContext(ctx, "java", "-cp", filepath.Join(c.cfg.Lib, "*"),
+	cmd := exec.CommandContext(ctx, "java", "-XX:TieredStopAtLevel=1", "-cp", filepath.Join(c.cfg.Lib, "*"),
 		"kafka.tools.StorageTool", "format", "-t", clusterID, "-c", n.propertiesFile())
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("format directory of node %d: %w\n%s", i+1, err, out)
@@ -227,9 +231,13 @@ func (c *Cluster) format(ctx context.Context, i int) error {
 // arguments returns the JVM arguments of Kafka's start script, restricted to IPv4, which the links
 // need to identify the node that opened a connection.
 func (c *Cluster) arguments(i int) []string {
-	return []string{"-Xmx" + c.cfg.Heap, "-Xms" + c.cfg.Heap, "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
+	var args []string
+	if c.cfg.Brief {
+		args = append(args, "-XX:TieredStopAtLevel=1")
+	}
+	return append(args, "-Xmx"+c.cfg.Heap, "-Xms"+c.cfg.Heap, "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
 		"-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true",
-		"-Djava.net.preferIPv4Stack=true", "-cp", filepath.Join(c.cfg.Lib, "*"), "kafka.Kafka", c.nodes[i].propertiesFile()}
+		"-Djava.net.preferIPv4Stack=true", "-cp", filepath.Join(c.cfg.Lib, "*"), "kafka.Kafka", c.nodes[i].propertiesFile())
 }
 
 // Start starts a stopped node. It does not wait until the node is ready.

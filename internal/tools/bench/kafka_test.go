@@ -17,7 +17,7 @@ func TestEveryModeWorksWithApacheKafka(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1})
+	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Brief: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,7 +20,7 @@ func startKafka(t *testing.T) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Set: []string{
+	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Brief: true, Set: []string{
 		"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
 		"transaction.state.log.num.partitions=3", "offsets.topic.num.partitions=3",
 	}})
