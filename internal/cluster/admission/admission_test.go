@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
@@ -91,7 +92,10 @@ func TestReplacementNeedsAMajorityWithoutTheOldDisk(t *testing.T) {
 	admitter.Up = func(node int32) bool { return node == 1 }
 
 	_, err := admitter.Admit(t.Context(), bootstrap.Application{Disk: metadata.ID{9}, Address: "c:1"})
-	if err == nil || admitter.Metadata.View().DiskRetired(metadata.ID{3}) {
-		t.Errorf("Admit = %v, want a refusal that keeps the old disk", err)
+	if err == nil || !strings.Contains(err.Error(), "majority") {
+		t.Errorf("Admit = %v, want a rejection for lack of a majority", err)
+	}
+	if admitter.Metadata.View().DiskRetired(metadata.ID{3}) {
+		t.Error("the old disk was retired")
 	}
 }
