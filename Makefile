@@ -32,7 +32,7 @@ SOAK := soak-build soak-containers soak-packages soak-backup soak-upgrade soak-r
 	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle \
 	soak-transactions soak-suites soak-fuzz
 
-.PHONY: build docs packages check test lint race sim tools integration conformance chaos \
+.PHONY: build docs packages check test lint race sim tools all-tools integration conformance chaos \
 	test-monitoring bench bench-scope soak $(SOAK)
 
 build:
@@ -82,14 +82,16 @@ sim:
 
 tools:
 	@test/install-tools
-	@test/install-tools helm node prometheus
+
+all-tools: tools
+	@test/install-tools helm node prometheus python
 
 # Tests the packages in which the tag adds something to `make test`. The node simulation belongs to
 # `make sim`.
-integration: tools
+integration: all-tools
 	$(FULL_TEST) -timeout 30m $(filter-out ./test/nodesim/,$(call tests_with,^//go:build.*integration|testsize))
 
-conformance: tools
+conformance: all-tools
 	go run ./test/conformance
 	go run ./test/conformance --tools
 	go run ./test/conformance --cluster-tools
@@ -102,7 +104,7 @@ conformance: tools
 	go run ./test/conformance/groups
 	go run ./test/conformance/apps --only streams-eos-short
 
-test-monitoring: tools
+test-monitoring: all-tools
 	promtool check rules packaging/monitoring/alerts.yaml
 	promtool test rules test/packaging/testdata/alerts_test.yaml
 	$(SOAK_TEST) -run TestPrometheus ./test/packaging
@@ -128,10 +130,10 @@ bench-scope:
 soak: $(SOAK)
 
 soak-build:
-	GOOS=darwin GOARCH=arm64 go vet ./...
+	GOOS=darwin GOARCH=arm64 go vet -tags integration ./...
 
 # Needs root on Debian or Ubuntu, and starts its own Docker daemon.
-soak-containers: tools
+soak-containers: all-tools
 	@test/install-tools docker kubernetes
 	$(GO_TEST) -tags containers -count 1 -timeout 30m ./test/containers
 
@@ -149,11 +151,11 @@ soak-upgrade: tools
 soak-backup:
 	$(SOAK_TEST) -run TestBackupRestoresAndGrows ./test/e2e
 
-soak-race: tools
+soak-race: all-tools
 	$(FULL_TEST) -race -timeout 60m ./...
 
 # The tag soak turns on the latency limits of the end-to-end tests. Needs an idle machine.
-soak-timing: tools
+soak-timing: all-tools
 	$(SOAK_TEST) -timeout 20m -skip TestRollbackAndUpgrade ./test/e2e
 	go run ./test/conformance --check-timing
 
@@ -224,7 +226,7 @@ soak-transactions:
 
 # Needs cargo and a C++ compiler, with which it builds librdkafka's tests. The last two commands
 # check that Apache Kafka still gives the responses with which the tests compare OnceMQ.
-soak-suites: tools
+soak-suites: all-tools
 	test/install-tools rapidjson mariadb
 	go run ./test/conformance --transactions
 	go run ./test/conformance/apps

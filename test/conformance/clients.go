@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+
+	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 )
 
 // client is a client library under test, and a row of the compatibility table.
@@ -91,7 +93,7 @@ func goProgram(name string) builder {
 func javaProgram(version string) builder {
 	return func(ctx context.Context, root, dir string) ([]string, error) {
 		source, lib := filepath.Join(root, "java"), filepath.Join(dir, "java-"+version)
-		err := do(ctx, source, "mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory="+lib, "-Dkafka.version="+version)
+		err := apachekafka.DownloadJars(ctx, filepath.Join(source, "pom.xml"), lib, "-Dkafka.version="+version)
 		if err != nil {
 			return nil, err
 		}

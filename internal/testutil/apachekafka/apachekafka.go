@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -47,14 +48,26 @@ func Download(ctx context.Context, dir string) (lib string, err error) {
 }
 
 // DownloadJars fetches the dependencies of a pom.xml into lib. It fails unless both mvn and java
-// are installed.
-func DownloadJars(ctx context.Context, pom, lib string) error {
+// are installed. args are further arguments of mvn.
+func DownloadJars(ctx context.Context, pom, lib string, args ...string) error {
 	for _, name := range []string{"java", "mvn"} {
 		if _, err := exec.LookPath(name); err != nil {
 			return fmt.Errorf("java (17 or later) and mvn are needed for Apache Kafka: %w", err)
 		}
 	}
+
+	// Tests run in several processes, and Maven 3.8 does not lock its repository while it fills it.
+	lock, err := os.Create(filepath.Join(os.TempDir(), fmt.Sprintf("oncemq-maven-%d.lock", os.Getuid())))
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		return fmt.Errorf("wait for other runs of Maven: %w", err)
+	}
+
 	cmd := exec.CommandContext(ctx, "mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", "-DoutputDirectory="+lib)
+	cmd.Args = append(cmd.Args, args...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("download Apache Kafka jars: %w\n%s", err, out)
 	}
