@@ -55,7 +55,9 @@ func TestEveryAPIHoldsOnlyReservedMemory(t *testing.T) {
 		}
 		frame := kafkatest.Frame(api.build(w), 1)
 		node := nodeWith(w.topics)
-		node.SetTransactions(server.IsTransactional(key))
+		if server.IsTransactional(key) {
+			node.SetTransactions(true)
+		}
 		servertest.RunWithCoordinator(t, server.Config{}, node, func(t *testing.T, h *servertest.Harness, _ *kafkatest.Client) {
 			for _, b := range []*memlimit.Budget{&h.Server.Budgets.Responses, &h.Server.Budgets.ResponsesLarge} {
 				all, _ := b.Reserve(b.Limit(), nil, nil)
