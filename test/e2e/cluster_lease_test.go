@@ -5,6 +5,7 @@ package e2e
 import (
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -37,6 +38,17 @@ func awaitReadiness(t *testing.T, b *brokerproc.Broker, want int) {
 	})
 }
 
+// awaitConnected waits until a node has logged a connection to a peer, and no later loss of it.
+func awaitConnected(t *testing.T, c *brokerproc.Cluster, node, peer int) {
+	t.Helper()
+	eventually(t, func() (bool, string) {
+		log := c.Node(node).Output()
+		connected := strings.LastIndex(log, fmt.Sprintf(`"connected to peer" peer=%d `, peer+1))
+		lost := strings.LastIndex(log, fmt.Sprintf(`all connections lost" peer=%d `, peer+1))
+		return connected > lost, fmt.Sprintf("node %d is not connected to node %d", node+1, peer+1)
+	})
+}
+
 // Two nodes without a link between them both follow the metadata, whichever node leads it. A node
 // without any link stops accepting writes before the deletion of its topic is acknowledged.
 func TestMetadataAcrossBrokenLinks(t *testing.T) {
@@ -62,7 +74,11 @@ func TestMetadataAcrossBrokenLinks(t *testing.T) {
 			}
 			awaitReadiness(t, c.Node(node), http.StatusOK)
 		}
+
+		// Until these nodes have reconnected, the next cut would leave one of them without any link.
 		c.Links.Heal(link[0])
+		awaitConnected(t, c, link[0], link[1])
+		awaitConnected(t, c, link[1], link[0])
 	}
 
 	old := topicOn(t, c, 0, freshName())
