@@ -24,7 +24,7 @@ type repairParts struct {
 	probe    *repair.Probe
 }
 
-// initRepair creates the parts that track and mend faults. They serve the peers before the metadata
+// initRepair creates the parts that track and fix faults. They serve the peers before the metadata
 // group is open.
 func (n *Node) initRepair() {
 	r := &n.repair

@@ -157,7 +157,7 @@ func (w *worker) openSlot(ctx context.Context, j job) error {
 }
 
 // fillSlot opens the wanted replica in place of any other, stores it in the slot and returns it. It
-// returns nil if none is wanted, or if the slot has got an offline placeholder.
+// returns nil if none is needed, or if the slot now has an offline placeholder.
 func (w *worker) fillSlot(ctx context.Context, j job, logger *slog.Logger) (*partition.Replica, error) {
 	s := j.state()
 	s.busy.Lock()

@@ -1,4 +1,4 @@
-// Package repair finds corruption in a node's replicas, and mends it from the other replicas.
+// Package repair finds corruption in a node's replicas, and repairs it from the other replicas.
 //
 // A disk may corrupt data that nothing reads for weeks, so the Scrubber reads everything back.
 // Whatever finds corruption tells Faults, which tells all nodes, so that the replica leads only if

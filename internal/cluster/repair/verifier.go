@@ -125,7 +125,7 @@ func (v *Verifier) read(ctx context.Context, s *storedLog, revision uint64) {
 		s.verification.done = revision
 	}
 
-	// If the read has failed or a later revision is wanted, the next Verify queues the log again.
+	// If the read has failed or a later revision is needed, the next Verify queues the log again.
 	s.verification.requested = s.verification.done
 }
 

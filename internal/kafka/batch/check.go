@@ -110,7 +110,7 @@ func CheckProduce(records []byte) (Header, Fault) {
 		return Header{}, FaultEmpty
 	}
 
-	// The CRC comes before the fields that it covers, so damage to them gets a retriable error.
+	// The CRC comes before the fields that it covers, so their corruption gets a retriable error.
 	h, fault := checkFraming(records)
 	if fault == FaultNone {
 		fault = h.checkProduced(len(records))
