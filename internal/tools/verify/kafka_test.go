@@ -67,7 +67,10 @@ func TestDelayedEndTxnTearsTransactionsInApacheKafka(t *testing.T) {
 	}
 	for _, e := range report.Evidence {
 		t.Log(e)
-		if strings.Contains(e.Detail, "new protocol") {
+
+		// A read cycle also names transactions that only read what another one exposed too early.
+		// That other one has a violation of its own, which shows its protocol.
+		if e.Kind != txnhistory.ReadCycle && strings.Contains(e.Detail, "new protocol") {
 			t.Errorf("violation of a producer with the new protocol: %v", e)
 		}
 	}
