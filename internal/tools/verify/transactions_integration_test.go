@@ -17,6 +17,10 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/txnhistory"
 )
 
+// shortTimeout is for runs that wait out their timeout. It also limits the retries of their other
+// requests, so it must leave a busy machine the time to write a transaction's markers.
+const shortTimeout = 5 * time.Second
+
 // throughShim makes a run on one node use a shim, also as its coordinator.
 func throughShim(t *testing.T, o *Options, handle brokershim.Handler) {
 	ports := make(chan int32, 1)
@@ -83,7 +87,7 @@ func TestFaultyTransactionsAreFound(t *testing.T) {
 			o := transactionalRun(t, 1)
 			if test.want == txnhistory.Stuck {
 				mustRun(t, o) // creates the coordinators, which the short timeout does not allow for
-				o.Topic.Name, o.Timeout = "second", 300*time.Millisecond
+				o.Topic.Name, o.Timeout = "second", shortTimeout
 			}
 			throughShim(t, &o, test.broker)
 			if report := mustRun(t, o); report.Violations[test.want] == 0 || len(report.Evidence) == 0 {
@@ -97,7 +101,7 @@ func TestRunWithoutCommitsIsInconclusive(t *testing.T) {
 	t.Parallel()
 	o := transactionalRun(t, 1)
 	mustRun(t, o) // creates the coordinators, which the short timeout does not allow for
-	o.Topic.Name, o.Chaos, o.Timeout = "second", true, 300*time.Millisecond
+	o.Topic.Name, o.Chaos, o.Timeout = "second", true, shortTimeout
 	throughShim(t, &o, brokershim.On(func(req *kmsg.EndTxnRequest, _ brokershim.Forward) kmsg.Response {
 		resp := req.ResponseKind().(*kmsg.EndTxnResponse)
 		resp.ErrorCode = kerr.InvalidTxnState.Code
