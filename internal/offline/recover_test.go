@@ -165,7 +165,7 @@ func TestRecoveryReusesNoReplicaID(t *testing.T) {
 			p := m.Placement()
 			for _, id := range p.Wanted[1:] {
 				if slices.Contains(p.Initial, id) {
-					t.Errorf("replica %x is wanted again after the partition went on without it", id)
+					t.Errorf("replica %x is assigned again after the partition went on without it", id)
 				}
 			}
 			m.FS[1], m.FS[2] = memfs.New(), memfs.New()

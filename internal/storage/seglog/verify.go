@@ -299,7 +299,7 @@ func (r *recovery) evidenceOfCompleteWrite(s *segment) (string, error) {
 		return fmt.Sprintf(", but the index shows that entry %d was completely written", s.next().index), nil
 	}
 
-	// The bad entry's own record may be damaged too, but a later one proves as much.
+	// The bad entry's own record may be corrupt too, but a later one proves as much.
 	if r.bad == nil {
 		return "", nil
 	}
