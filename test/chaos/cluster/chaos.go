@@ -309,12 +309,9 @@ func (c *chaosTest) runFault(ctx context.Context, round int) (err error) {
 	}
 	over := time.Now()
 	if !injected {
-		if f.kind == transfer { // nothing was changed
-			return nil
-		}
 		fmt.Fprintf(c.Out, "%d %s %v: no effect\n", round, start.Format(clockFormat), f)
 		if c.injected[f.kind] == 0 { // the run would otherwise need another whole round
-			c.faults.repeat(f.kind)
+			c.repeat(f.kind)
 		}
 		return c.settle(ctx, over)
 	}
@@ -329,6 +326,22 @@ func (c *chaosTest) runFault(ctx context.Context, round int) (err error) {
 	fmt.Fprintf(c.Out, "%d %s %v: recovered %v later, longest outage %s; %d leader changes, %d batches acknowledged, %d resent\n",
 		round, start.Format(clockFormat), f, rounded(time.Since(over)), worst, changes, c.pool.Batches.Load(), c.pool.Resent.Load())
 	return nil
+}
+
+// repeat schedules another fault of a kind that had no effect. A transfer needs a partition whose
+// preferred replica does not lead, so a selected fault that moves leaders comes before it.
+func (c *chaosTest) repeat(k kind) {
+	c.faults.repeat(k)
+	if k != transfer {
+		return
+	}
+
+	for _, before := range []kind{restart, kill} {
+		if slices.Contains(c.cfg.faults, before) {
+			c.faults.repeat(before)
+			return
+		}
+	}
 }
 
 // pickNode picks the target of a fault: the leader of a random partition, or the controller.
