@@ -39,7 +39,7 @@ func TestAcknowledgmentFollowsQuorumFsync(t *testing.T) {
 	traces := t.TempDir()
 	path := func(node int) string { return filepath.Join(traces, fmt.Sprintf("node-%d", node+1)) }
 	tracer := strace(t)
-	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Wrapper: func(node int) []string {
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{noLeaderRebalance}, Wrapper: func(node int) []string {
 		return []string{tracer, "-D", "-f", "--seccomp-bpf", "-ttt", "-T", "-yy", "-s", "8192", "-o", path(node),
 			"-e", "trace=pwrite64,pwritev,pwritev2,io_submit,io_getevents,fdatasync,fsync,write,writev,sendto,sendmsg", "-e", "signal=none"}
 	}})
@@ -220,7 +220,7 @@ func TestSlowFollowerDiskDoesNotDelayProduce(t *testing.T) {
 		batches    = 100
 	)
 	tracer := strace(t)
-	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Wrapper: func(node int) []string {
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{noLeaderRebalance}, Wrapper: func(node int) []string {
 		if node != slow {
 			return nil
 		}

@@ -91,7 +91,7 @@ func (g *consumers) join(instance string) *consumer {
 	opts := []kgo.Opt{
 		kgo.AlwaysRetryEOF(),
 		kgo.SeedBrokers(g.brokers.Addrs()...), kgo.MetadataMinAge(metadataAge), kgo.ConsumerGroup(g.group), kgo.ConsumeTopics(g.topic), kgo.DisableAutoCommit(),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(g.session), kgo.HeartbeatInterval(g.session / 10),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(g.session), kgo.HeartbeatInterval(100 * time.Millisecond),
 		kgo.OnPartitionsAssigned(change(true)), kgo.OnPartitionsRevoked(change(false)), kgo.OnPartitionsLost(change(false)),
 	}
 	if instance != "" {
@@ -260,7 +260,7 @@ func (g *consumers) watch() (stop func()) {
 // once as long as members leave cleanly, and a new run resumes at the committed offsets.
 func TestConsumerGroupRebalances(t *testing.T) {
 	t.Parallel()
-	g := newConsumers(t, startClusterWith(t, brokerproc.ClusterConfig{Nodes: 1, Set: quickGroups}), time.Second)
+	g := newConsumers(t, startClusterWith(t, brokerproc.ClusterConfig{Nodes: 1, Set: quickGroups}), time.Minute)
 	stop := g.watch()
 	defer stop()
 	a, b, c := g.join(""), g.join(""), g.join("instance-c")
@@ -274,6 +274,14 @@ func TestConsumerGroupRebalances(t *testing.T) {
 	if n := g.redelivered(); n > 0 {
 		t.Errorf("%d records were redelivered, want 0", n)
 	}
+
+	// Only the member that dies gets a short session, because a busy machine can expire it early.
+	c.leave()
+	g.session = time.Second
+	c = g.join("instance-c")
+	g.session = time.Minute
+	g.awaitAssignment([]*consumer{a, c}, 3, 3)
+
 	c.leave() // without LeaveGroup
 	g.awaitAssignment([]*consumer{a}, 6)
 	g.send(600)
@@ -319,7 +327,8 @@ func TestConsumerGroupSurvivesBrokerKills(t *testing.T) {
 // no committed offset moves backward.
 func TestConsumerGroupSurvivesCoordinatorFailover(t *testing.T) {
 	t.Parallel()
-	brokers := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: quickGroups})
+	set := append([]string{noLeaderRebalance}, quickGroups...) // joinBare needs a coordinator that stays
+	brokers := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: set})
 	g := newConsumers(t, brokers, 10*time.Second)
 	members := []*consumer{g.join(""), g.join(""), g.join("")}
 	g.awaitAssignment(members, 2, 2, 2)
