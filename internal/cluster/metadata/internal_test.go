@@ -21,6 +21,18 @@ func TestEachInternalTopicHasARow(t *testing.T) {
 	}
 }
 
+func TestInternalTopicsLeaveOlderClustersAlone(t *testing.T) {
+	for _, traits := range internalTopics {
+		// Every release has the offsets topic, and only settings of version 3 lead to dead letters.
+		if traits.CheckCreate == nil && traits.Name != OffsetsTopic && traits.Name != DeadLetterTopic {
+			t.Errorf("%s has no CheckCreate, so it can be created before its cluster version", traits.Name)
+		}
+		if traits.Coordinated && traits.note != "" {
+			t.Errorf("%s has a note, so IsCoordinatorTopic would take a client's topic for it", traits.Name)
+		}
+	}
+}
+
 func TestInternalTopicsBehaveAsDocumented(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/design/metadata.md")
 	must(t, err)
