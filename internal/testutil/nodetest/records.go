@@ -125,7 +125,8 @@ func (c *Cluster) SubmitTo(i int, topic *metadata.Topic, index int32, b []byte, 
 	return result
 }
 
-// Produce submits a single-record batch to partition 0 and returns the result.
+// Produce submits a single-record batch to partition 0 and returns the result. Unlike ProduceAt, it
+// does not wait for replication.
 func Produce(t testing.TB, n *Node, topic *metadata.Topic, id batch.ProducerID, sequence batch.Sequence) partition.Ack {
 	t.Helper()
 	d := make(Acks, 1)

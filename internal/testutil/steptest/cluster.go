@@ -2,7 +2,8 @@
 // virtual clock. The test steps them all from its own goroutine.
 //
 // The package imports no state machine, so that a state machine's internal tests can use it. They
-// open their replicas in the function that they pass to Cluster.AddNode.
+// open their replicas in the function that they pass to Cluster.AddNode. Before that, they set
+// Cluster.InitialState if their state machine cannot start from an empty snapshot.
 package steptest
 
 import (

@@ -56,7 +56,7 @@ func (cfg *config) flagSet() *flag.FlagSet {
 	f.DurationVar(&cfg.duration, "duration", 0, "kill, network: spread the kills, or repeat rounds, over this time")
 	f.IntVar(&cfg.producers, "producers", 4, "kill, full-disk: raw producers, 1 to 64")
 	f.IntVar(&cfg.diskMiB, "disk", 0, "kill, full-disk: fill a tmpfs of 32 to 4096 MiB (default for full-disk: 64)")
-	f.StringVar(&cfg.dir, "dir", "", "kill, full-disk: instead, fill the small file system of this directory")
+	f.StringVar(&cfg.dir, "dir", "", "kill, full-disk: fill the small file system of this directory instead of a tmpfs")
 
 	f.IntVar(&cfg.kills, "kills", 20, "kill: number of kills")
 	f.IntVar(&cfg.topics, "topics", 2, "kill: topics, 1 to 64")
