@@ -94,7 +94,7 @@ func run(ctx context.Context, kafka bool, bootstrap, binary string, write bool) 
 		}
 		defer func() { err = errors.Join(err, stop()) }()
 	}
-	actual, err := play(ctx, bootstrap, scenarios)
+	actual, err := play(ctx, bootstrap, scenarios, write)
 	switch {
 	case err != nil:
 		return err

@@ -17,7 +17,10 @@ import (
 )
 
 const (
-	// A command's responses are complete after quietPeriod without another one.
+	// expectedTimeout limits the wait for each expected response of a command. It is well below the
+	// members' default session of 30 s, so a response that needs an expiry counts as missing.
+	expectedTimeout = 15 * time.Second
+	// After the expected ones, a command's responses are complete after quietPeriod without another.
 	quietPeriod = 400 * time.Millisecond
 	// responseTimeout limits how long a member may wait for the others.
 	responseTimeout = 2 * time.Minute
@@ -48,13 +51,15 @@ type response struct {
 	err  error
 }
 
-// play runs all commands against a broker and returns the scenarios with the actual responses.
-func play(ctx context.Context, broker, scenarios string) (string, error) {
+// play runs all commands against a broker and returns the scenarios with the actual responses. If
+// recording is set, it does not wait for the responses that the scenarios list.
+func play(ctx context.Context, broker, scenarios string, recording bool) (string, error) {
 	p := &player{broker: broker, run: strconv.FormatInt(time.Now().UnixNano(), 36), responses: make(chan response, 100)}
 	if err := p.prepare(ctx); err != nil {
 		return "", err
 	}
 	var out strings.Builder
+	remaining := commands(scenarios)
 	for line := range strings.Lines(scenarios) {
 		if line[0] == '\t' {
 			continue
@@ -66,7 +71,14 @@ func play(ctx context.Context, broker, scenarios string) (string, error) {
 		if err := p.command(ctx, parse(line)); err != nil {
 			return "", fmt.Errorf("%s: %w", strings.TrimSpace(line), err)
 		}
-		actual, err := p.collect(ctx)
+
+		expected := 0
+		if !recording {
+			expected = strings.Count(remaining[0], "\n\t")
+		}
+		remaining = remaining[1:]
+
+		actual, err := p.collect(ctx, expected)
 		if err != nil {
 			return "", fmt.Errorf("%s: %w", strings.TrimSpace(line), err)
 		}
@@ -148,16 +160,22 @@ func (p *player) send(to string, r kmsg.Request, read func(kmsg.Response) string
 	}
 }
 
-// collect gathers responses until quietPeriod passes without one, and sorts them by member name.
-func (p *player) collect(ctx context.Context) (actual []string, err error) {
+// collect waits for the expected number of responses, and gathers more until quietPeriod passes
+// without one. It returns those that have arrived, sorted by member name.
+func (p *player) collect(ctx context.Context, expected int) (actual []string, err error) {
 	for {
+		wait := quietPeriod
+		if len(actual) < expected {
+			wait = expectedTimeout
+		}
+
 		select {
 		case a := <-p.responses:
 			if a.err != nil {
 				return nil, a.err
 			}
 			actual = append(actual, a.to+": "+a.read())
-		case <-time.After(quietPeriod):
+		case <-time.After(wait):
 			slices.Sort(actual)
 			return actual, nil
 		case <-ctx.Done():
