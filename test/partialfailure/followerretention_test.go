@@ -55,8 +55,10 @@ func TestLowDiskEndsRetentionForSlowFollower(t *testing.T) {
 	}
 	for _, node := range []int{1, leader} { // so that leadership stays
 		c.Must(c.Disks[node].Fill(8 << 20))
-		c.AwaitMetric(node, 1, "oncemq_disk_full")
+		// The leader frees space at once, so a poll of oncemq_disk_full could miss the low disk.
+		c.AwaitLog(node, "disk space low; rejecting new batches")
 	}
+	c.AwaitMetric(1, 1, "oncemq_disk_full")
 	c.Await("the leader to delete", shrunk(leader))
 	c.AwaitLog(leader, "deleting segments that a follower still needs")
 	c.AwaitMetric(leader, 1, "oncemq_catchup_cutoffs_total")
