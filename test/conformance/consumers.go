@@ -20,9 +20,11 @@ const (
 	protocolPartitions = 6
 )
 
-// protocolSettings shorten the wait for a killed member and for each step of a rebalance.
+// protocolSettings shorten the wait for a killed member and for each step of a rebalance. They
+// allow a consumer group to have sessions of up to settleTimeout.
 var protocolSettings = []string{noDelay,
 	"group.consumer.min.session.timeout.ms=12000", "group.consumer.session.timeout.ms=12000",
+	fmt.Sprint("group.consumer.max.session.timeout.ms=", settleTimeout.Milliseconds()),
 	"group.consumer.min.heartbeat.interval.ms=500", "group.consumer.heartbeat.interval.ms=500",
 }
 
@@ -118,6 +120,11 @@ func survivesKills(g *protocolGroup) error {
 }
 
 func keepsStaticAssignments(g *protocolGroup) error {
+	// A static member keeps its assignment for one session, which must cover the start of a JVM.
+	if err := g.setSessionTimeout(settleTimeout); err != nil {
+		return err
+	}
+
 	join := func(name, instance string) error {
 		return g.join(name, g.name+"-one,"+g.name+"-two", consumerProtocol, "group.remote.assignor=range", "group.instance.id="+instance)
 	}

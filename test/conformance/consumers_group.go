@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
@@ -221,6 +223,27 @@ func (g *protocolGroup) restartNode(node int) error {
 	defer cancel()
 	_, err := g.cluster.AwaitReady(ctx)
 	return err
+}
+
+// setSessionTimeout overrides the broker's session timeout for this consumer group.
+func (g *protocolGroup) setSessionTimeout(timeout time.Duration) error {
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+		ResourceName: g.name,
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+			{Name: "consumer.session.timeout.ms", Value: kmsg.StringPtr(fmt.Sprint(timeout.Milliseconds()))},
+		},
+	}}
+
+	resp, err := req.RequestWith(g.ctx, g.kafka)
+	if err == nil {
+		err = kerr.ErrorForCode(resp.Resources[0].ErrorCode)
+	}
+	if err != nil {
+		return fmt.Errorf("set the session timeout: %w", err)
+	}
+	return nil
 }
 
 // addTopic creates a topic, and produces to it until the scenario ends.
