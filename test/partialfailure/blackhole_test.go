@@ -21,7 +21,13 @@ func TestLeaderWhoseLargePacketsAreLostIsReplaced(t *testing.T) {
 	stop := p.Run(20 * time.Millisecond)
 	c.AwaitLeader(payments, 0, others(leader)...)
 	before := c.Epochs(payments)
-	p.AwaitProgress(150) // at least three rounds of the balancer
+
+	// The new leader commits throughout three rounds of the balancer. The wait must not grow
+	// with the machine's load, since the old leader accepts leadership again after 15 s.
+	p.AwaitProgress(5)
+	for begin := time.Now(); time.Since(begin) < 3*time.Second; {
+		p.AwaitProgress(5)
+	}
 	if elections := c.Epochs(payments) - before; elections != 0 {
 		t.Errorf("%d more elections, want none", elections)
 	}
