@@ -28,7 +28,7 @@ func TestMajorityCommitsWithoutBadFollower(t *testing.T) {
 	p.Produce(10)
 	hung.AwaitHit()
 	hung.End()
-	c.AwaitInSync(payments)
+	p.AwaitReplicated()
 
 	c.LoseLargePackets(leader, follower)
 	p.Produce(10)
@@ -39,14 +39,14 @@ func TestMajorityCommitsWithoutBadFollower(t *testing.T) {
 		return nil
 	})
 	c.Links.Heal(follower)
-	c.AwaitInSync(payments)
+	p.AwaitReplicated()
 
 	c.Must(c.Disks[follower].Fill(0))
 	c.AwaitMetric(follower, 1, "oncemq_disk_full")
 	p.Produce(10)
 	c.Must(c.Disks[follower].Free())
 	c.AwaitMetric(follower, 0, "oncemq_disk_full")
-	c.AwaitInSync(payments)
+	p.AwaitReplicated()
 
 	fail := syncs
 	fail.Err = syscall.EIO
@@ -59,7 +59,7 @@ func TestMajorityCommitsWithoutBadFollower(t *testing.T) {
 	failed.End()
 	c.Must(c.Start(follower))
 	c.AwaitNodeReady(follower)
-	c.AwaitInSync(payments)
+	p.AwaitReplicated()
 
 	// Only the former bad follower can complete a majority.
 	c.Must(c.Node(1).Kill())

@@ -119,7 +119,7 @@ func TestCorruptLeaderIsPatched(t *testing.T) {
 func TestSameCorruptionOnAllCopiesWaitsForOneRestoredFile(t *testing.T) {
 	c := startCluster(t, "log.segment.entries=16", "log.scrub.interval.ms=200")
 	payments, p := c.fillSegments()
-	c.AwaitInSync(payments)
+	p.AwaitReplicated()
 	for node := range nodeCount {
 		c.Stop(node)
 	}

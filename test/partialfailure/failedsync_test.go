@@ -38,7 +38,7 @@ func failFsync(c *cluster, prepare func(*producer), recordBytes int, recovered s
 	payments := c.CreateTopic("payments", 1, 0)
 	p := c.NewProducer(payments, 0)
 	prepare(p)
-	c.AwaitInSync(payments)
+	p.AwaitReplicated()
 	failed := c.Inject(follower, faultdisk.Rule{
 		Ops: []faultdisk.Op{faultdisk.Sync}, Path: payments.Dirs[0], Err: syscall.EIO, LoseWrites: true,
 	})

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -150,6 +151,40 @@ func (p *producer) AwaitProgress(n int) {
 		}
 		return nil
 	})
+}
+
+// AwaitReplicated waits until every node has applied all acknowledged records, of which there must
+// be at least one, and the topic's ISRs are full.
+func (p *producer) AwaitReplicated() {
+	p.c.t.Helper()
+	for node := range nodeCount {
+		conn := p.c.Dial(node)
+		what := fmt.Sprintf("node %d to catch up in %s/%d", node, p.topic.Name, p.Partition)
+		p.c.Await(what, func() error { return p.checkApplied(conn) })
+	}
+	p.c.AwaitInSync(p.topic)
+}
+
+// checkApplied checks that a node's producer state has the last acknowledged record.
+func (p *producer) checkApplied(conn *rawclient.Client) error {
+	req := kmsg.NewPtrDescribeProducersRequest()
+	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: p.topic.Name, Partitions: []int32{p.Partition}}}
+	resp, err := rawclient.Roundtrip[*kmsg.DescribeProducersResponse](conn, req)
+	if err != nil {
+		return err
+	}
+	described := resp.Topics[0].Partitions[0]
+	if err := kerr.ErrorForCode(described.ErrorCode); err != nil {
+		return err
+	}
+
+	want := int32(p.Acked() - 1)
+	for _, state := range described.ActiveProducers {
+		if state.ProducerID == int64(p.ID) && state.LastSequence >= want {
+			return nil
+		}
+	}
+	return fmt.Errorf("producers are %+v, want %d at sequence %d", described.ActiveProducers, p.ID, want)
 }
 
 // Verify reads the partition from its leader. Above the log start offset, each acknowledged record

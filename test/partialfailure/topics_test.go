@@ -170,7 +170,8 @@ func (c *cluster) AwaitLeader(t topic, partition int, nodes ...int) (leader int)
 	return leader
 }
 
-// AwaitInSync waits until all nodes agree on the leaders of a topic and report full ISRs.
+// AwaitInSync waits until all nodes agree on the leaders of a topic and report full ISRs. A live
+// follower stays in the ISR while it lags for up to 30 s; AwaitReplicated waits for its records.
 func (c *cluster) AwaitInSync(t topic) {
 	c.t.Helper()
 	c.Await("full ISRs of "+t.Name, func() error {
