@@ -127,6 +127,7 @@ func (l *Loop[S]) screenMail(now time.Time, in *mail[S]) {
 	if s.asleep {
 		in.ticked = false
 		c.countSleepersAsLive(now, s.accepted)
+		c.refreshHealth()
 
 		// A submission that is rejected for a small ISR adds no entry, and the missing follower may
 		// only need a heartbeat.
@@ -178,6 +179,24 @@ func (c *Core) countSleepersAsLive(now time.Time, sleepers []uint64) {
 		if v := c.followers.peer(id); v != nil && !v.down {
 			v.heardAt, v.seenAt, v.caughtUpAt = now, now, now
 		}
+	}
+}
+
+// refreshHealth replaces what a sleeping replica has measured at its last tick, which may be long
+// ago. Otherwise a follower that was slow just before the sleep could not be given the leadership.
+// One that is still slow declines the transfer itself.
+func (c *Core) refreshHealth() {
+	if !c.IsReplicated() || c.health.report == nil {
+		return
+	}
+
+	c.health.disk = c.health.measure()
+	c.updateReport(c.conditions())
+
+	for i := range c.resignation.followers {
+		f := &c.resignation.followers[i]
+		f.starvedFor = 0
+		f.report &^= reportDelayMask
 	}
 }
 
