@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/test/internal/smalldisk"
 )
 
@@ -59,6 +60,20 @@ func (c *cluster) awaitSpace(node int) {
 		return err
 	})
 	c.AwaitMetric(node, 0, "oncemq_disk_full")
+}
+
+// makeRoomInStateFile allocates a block after the end of a node's state file. A start appends a few
+// hundred bytes to that file, and waits for an operator if they do not fit. How much of the last
+// block is left depends on timing.
+func (c *cluster) makeRoomInStateFile(node int) {
+	c.t.Helper()
+	file, err := vfs.OS().Open(filepath.Join(c.Config(node).Data, "state-0000000000000001"))
+	c.Must(err)
+	defer file.Close()
+
+	size, err := file.Size()
+	c.Must(err)
+	c.Must(file.Reserve(size, 4096))
 }
 
 // A follower with a smaller disk stops at its low-water mark, and DeleteRecords frees it.
@@ -111,6 +126,7 @@ func TestFollowerWithoutAnySpaceFreesIt(t *testing.T) {
 		p.Produce(640)
 		c.AwaitInSync(payments)
 		c.Must(os.Remove(filepath.Join(dir, "reserve")))
+		c.makeRoomInStateFile(follower)
 		c.Must(smalldisk.Fill(filepath.Join(dir, "ballast"), 0))
 		p.Produce(20)
 		c.AwaitMetric(follower, 1, "oncemq_disk_full")
