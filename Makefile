@@ -66,7 +66,7 @@ lint:
 	@! gofmt -l . | sed 's/$$/: not formatted/' | grep .
 	set -e; for module in $(MODULES); do (cd $$module && \
 		go mod tidy -diff && go vet -tags integration,soak,containers ./... && $(GOLANGCI_LINT) run ./...); done
-	$(GO_TEST) ./test/lint
+	$(FULL_TEST) ./test/lint
 
 # By default the race detector sleeps for a second at the exit of each test binary.
 race: export GORACE := atexit_sleep_ms=50
@@ -87,9 +87,9 @@ all-tools: tools
 	@test/install-tools helm node prometheus python
 
 # Tests the packages in which the tag adds something to `make test`. The node simulation belongs to
-# `make sim`.
+# `make sim`, and test/lint to `make lint`.
 integration: all-tools
-	$(FULL_TEST) -timeout 30m $(filter-out ./test/nodesim/,$(call tests_with,^//go:build.*integration|testsize))
+	$(FULL_TEST) -timeout 30m $(filter-out ./test/nodesim/ ./test/lint/,$(call tests_with,^//go:build.*integration|testsize))
 
 conformance: all-tools
 	go run ./test/conformance

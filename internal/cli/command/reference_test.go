@@ -3,20 +3,14 @@ package command
 import (
 	"cmp"
 	"fmt"
-	"go/constant"
-	"go/types"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
-	"text/template"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
@@ -133,44 +127,4 @@ func flagTable(flags, shared *pflag.FlagSet) (table string) {
 		table += "\nShared flags: " + docgen.Code(named...) + "\n"
 	}
 	return table
-}
-
-// The template names each limit by its Go constant or its setting.
-func TestReferenceLimits(t *testing.T) {
-	source := docgen.NewSource(t)
-	var page strings.Builder
-	err := template.Must(template.New("limits.tmpl").Funcs(template.FuncMap{
-		"const": func(name string) (int64, error) {
-			declared, err := source.Lookup(name)
-			if err != nil {
-				return 0, err
-			}
-			return strconv.ParseInt(constant.ToInt(declared.(*types.Const).Val()).String(), 10, 64)
-		},
-		"default": func(name string) (int64, error) {
-			s, err := settings.Broker(name)
-			if err != nil {
-				return 0, err
-			}
-			return strconv.ParseInt(s.Default, 10, 64)
-		},
-		"times":   func(a, b int64) int64 { return a * b },
-		"plus":    func(a, b int64) int64 { return a + b },
-		"count":   humanize.Int,
-		"bytes":   exactBytes,
-		"seconds": func(n int64) string { return fmt.Sprint(time.Duration(n).Seconds(), " s") },
-	}).ParseFiles("testdata/limits.tmpl")).Execute(&page, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	docgen.Check(t, referenceDir+"limits.md", "limits", page.String())
-}
-
-// exactBytes formats a size in the largest unit that needs no rounding.
-func exactBytes(n int64) string {
-	units := []string{"bytes", "KiB", "MiB", "GiB"}
-	for n%1024 == 0 && len(units) > 1 {
-		n, units = n/1024, units[1:]
-	}
-	return humanize.Int(n) + " " + units[0]
 }

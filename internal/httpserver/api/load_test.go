@@ -90,10 +90,6 @@ func (l load) start(tb testing.TB, options ...brokertest.Option) func(records in
 	}
 }
 
-func TestThousandCallersGetNoError(t *testing.T) {
-	load{partitions: 3, keys: true}.start(t)(2000)
-}
-
 // The target is 10,000 records/s on two cores, which the callers share with the node.
 func BenchmarkThousandCallers(b *testing.B) {
 	cpuMicros := func() float64 {

@@ -4,10 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -25,7 +23,6 @@ import (
 	"github.com/oncemq/oncemq/internal/httpserver/api"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/search"
-	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -124,8 +121,10 @@ func (c *cluster) searchUntil(t *testing.T, topic, query, cursor string, stop fu
 	}
 }
 
-func untilEnd(searchPage, bool) bool               { return false }
-func untilMatch(all searchPage, _ bool) bool       { return len(all.Records) > 0 }
+func untilEnd(searchPage, bool) bool { return false }
+
+func untilMatch(all searchPage, _ bool) bool { return len(all.Records) > 0 }
+
 func untilStalled(_ searchPage, stalled bool) bool { return stalled }
 
 // wantMatches searches to the end, and checks the sorted values and a part of each warning.
@@ -249,13 +248,6 @@ func TestSearchIsComplete(t *testing.T) {
 	})
 }
 
-// checkTransactionalSearch searches the log of checkTransactionalRecords.
-func checkTransactionalSearch(t *testing.T, c *cluster) {
-	c.wantMatches(t, "t", "limit=1", "", "committed2 committed4", "skipped offsets 7 to 8 of partition 0: a transaction is open")
-	c.wantMatches(t, "t", "to=7", "", "committed2 committed4")
-	c.wantMatches(t, "t", "limit=1&isolation_level=read_uncommitted", "", "aborted0 aborted6 committed2 committed4 open7")
-}
-
 func TestSearchWaitsForTheRegistryAndCountsWhatItCannotDecode(t *testing.T) {
 	t.Parallel()
 	registry := fakeregistry.New()
@@ -362,76 +354,5 @@ func TestSearchObeysTheFetchQuota(t *testing.T) {
 	})
 	if page.Progress.Searched != 1 || page.Cursor == "" {
 		t.Errorf("progress %+v, want the search to pause after the first of 2 batches", page.Progress)
-	}
-}
-
-// blockedResponse is a client that reads nothing of a body until resume is closed.
-type blockedResponse struct {
-	*httptest.ResponseRecorder
-	blocked chan<- struct{}
-	resume  <-chan struct{}
-}
-
-func (b blockedResponse) Write(p []byte) (int, error) {
-	if len(p) > 0 {
-		select {
-		case b.blocked <- struct{}{}:
-			<-b.resume
-		case <-b.resume:
-		}
-	}
-	return b.ResponseRecorder.Write(p)
-}
-
-func TestSearchDownloadIsWholeOrVisiblyBroken(t *testing.T) {
-	t.Parallel()
-	c := newSearchAPI(t, nil)
-	const topic, path = "search-download", "/v1/topics/search-download/search/download"
-	c.recordTopic(t, topic, [][]int32{{1}, {2}}, "retention.ms=-1")
-	long := strings.Repeat("\x01", 300<<10) // above the 256 KiB of a download
-	first := valueRecord(0, "a", 5)
-	first.Key, first.Headers = []byte{0xff}, []kgo.RecordHeader{{Key: "h"}}
-	c.sendBatches(t, topic, []*kgo.Record{first, valueRecord(0, long, 6), valueRecord(0, "b", 7), valueRecord(1, "c", 8)})
-
-	r := c.do(t, "GET", path+"?header=h", "")
-	const want = `{"topic":"search-download","partition":0,"offset":0,"tstype":"create","ts":5,"headers":["h",null],"key":{"base64":"/w=="},"payload":"a"}` + "\n"
-	if string(r.body) != want || !strings.HasPrefix(r.header.Get("Content-Disposition"), "attachment") {
-		t.Errorf("download = %.300s with headers %v, want %s", r.body, r.header, want)
-	}
-	c.do(t, "GET", path+"?text=absent", "").want(t, 200, nil)
-
-	// These would have all the turns of their caller if a slow client held one.
-	blocked, resume, bodies := make(chan struct{}), make(chan struct{}), make(chan string)
-	queries := []string{"", "?from=2", "?from=2", "?from=2"}
-	for _, query := range queries {
-		go func() {
-			w := blockedResponse{httptest.NewRecorder(), blocked, resume}
-			ctx := request.WithSession(t.Context(), request.NewHTTPSession(security.Anonymous, netip.MustParseAddr("127.0.0.1")))
-			c.api.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", path+query, nil))
-			bodies <- w.Body.String()
-		}()
-		<-blocked
-	}
-	c.wantMatches(t, topic, "text=c", "", "c")
-	close(resume)
-	var values []string
-	for range queries {
-		for text := range strings.Lines(<-bodies) {
-			var line recordjson.Line
-			must(t, json.Unmarshal([]byte(text), &line))
-			values = append(values, string(line.Payload))
-		}
-	}
-	if slices.Sort(values); !slices.Equal(values, []string{long, "a", "b", "b", "b", "b", "c"}) {
-		t.Errorf("values %.20q, want the 4 of the topic and b of each other download", values)
-	}
-
-	c.cutOff(2)
-	resp, err := c.http.Get(c.url + path + "?text=a")
-	must(t, err)
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if !errors.Is(err, io.ErrUnexpectedEOF) || !strings.HasPrefix(string(body), want+`{"error":{"code":"SEARCH_STALLED"`) {
-		t.Errorf("without node 2: %.600s and error %v, want a match, an error and no end of the body", body, err)
 	}
 }

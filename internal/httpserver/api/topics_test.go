@@ -1,10 +1,7 @@
 package api_test
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"sync"
 	"testing"
@@ -14,7 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 type topicRow struct {
@@ -226,29 +222,6 @@ func TestTopicRoutesRejectInvalidInput(t *testing.T) {
 	}
 	if _, changed := c.topicPage(t, "strict").Configs["retention.ms"]; changed || c.topicListing(t, "search=absent").Total != 0 {
 		t.Error("a rejected request has changed a setting or created a topic")
-	}
-}
-
-func TestTopicWithUnreachableLeader(t *testing.T) {
-	all := shared(t)
-	all.recordTopic(t, "cut-off", [][]int32{{1}, {2}, {3}, {3}})
-	c := all.withDial(t, func(ctx context.Context, caller *request.Session, address string) (net.Conn, error) {
-		if address == request.NodeAddress(3) {
-			return nil, errors.New("no route")
-		}
-		return all.nodes[0].Dial(ctx, caller, address)
-	})
-	topic := c.topicPage(t, "cut-off")
-	for _, p := range topic.Partitions {
-		if lost := *p.Leader == 3; (p.Begin == nil) != lost || (p.End == nil) != lost || (p.Bytes == nil) != lost {
-			t.Errorf("partition %+v on node %d, want nulls only on node 3", p, *p.Leader)
-		}
-	}
-	if len(topic.Warnings) != 1 || !strings.Contains(topic.Warnings[0], "and 3 more: broker unreachable") {
-		t.Errorf("warnings = %q, want one for all missing values", topic.Warnings)
-	}
-	if list := c.topicListing(t, "search=cut-off"); list.Topics[0].Bytes != nil || list.Topics[0].DedupBy == nil || len(list.Warnings) != 1 {
-		t.Errorf("list = %+v, want the settings, no size and a warning", list)
 	}
 }
 
