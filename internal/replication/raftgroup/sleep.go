@@ -127,7 +127,7 @@ func (l *Loop[S]) screenMail(now time.Time, in *mail[S]) {
 	if s.asleep {
 		in.ticked = false
 		c.countSleepersAsLive(now, s.accepted)
-		c.refreshHealth()
+		c.forgetOldDelays()
 
 		// A submission that is rejected for a small ISR adds no entry, and the missing follower may
 		// only need a heartbeat.
@@ -182,16 +182,13 @@ func (c *Core) countSleepersAsLive(now time.Time, sleepers []uint64) {
 	}
 }
 
-// refreshHealth replaces what a sleeping replica has measured at its last tick, which may be long
-// ago. Otherwise a follower that was slow just before the sleep could not be given the leadership.
-// One that is still slow declines the transfer itself.
-func (c *Core) refreshHealth() {
-	if !c.IsReplicated() || c.health.report == nil {
-		return
+// forgetOldDelays drops the signs of slowness that a sleeping replica saw at its last tick, which may
+// be long ago. Otherwise a follower that was slow just before the sleep could not be given the
+// leadership. One whose disk is still slow declines the transfer itself.
+func (c *Core) forgetOldDelays() {
+	if h := &c.health; h.disk.Expected > 0 {
+		h.disk.Expected = min(h.disk.Expected, h.measure().Expected)
 	}
-
-	c.health.disk = c.health.measure()
-	c.updateReport(c.conditions())
 
 	for i := range c.resignation.followers {
 		f := &c.resignation.followers[i]

@@ -60,3 +60,20 @@ func TestSleepingGroupTransfersToRecoveredFollower(t *testing.T) {
 		})
 	}
 }
+
+// A sleeping follower still declines the leadership while its node's latest flushes were slow.
+func TestSleepingFollowerWithSlowDiskDeclinesTransfer(t *testing.T) {
+	c := newCluster(t, 1, func(c *cluster) { c.sleeps = true })
+	slow := c.nodes[2]
+	slow.Frozen = true
+	leader := c.leader()
+	c.Advance(1500 * time.Millisecond)
+	slow.Frozen = false
+	c.Until("sleep", c.asleep)
+
+	leader.p.ElectLeader(slow.ReplicaID())
+	c.Advance(time.Second)
+	if status := leader.p.Status(); !status.Ready {
+		t.Errorf("leader = %x, want %x to keep leading", status.Leader, leader.ReplicaID())
+	}
+}
