@@ -25,9 +25,7 @@ func TestLeaderWhoseLargePacketsAreLostIsReplaced(t *testing.T) {
 	// The new leader commits throughout three rounds of the balancer. The wait must not grow
 	// with the machine's load, since the old leader accepts leadership again after 15 s.
 	p.AwaitProgress(5)
-	for begin := time.Now(); time.Since(begin) < 3*time.Second; {
-		p.AwaitProgress(5)
-	}
+	p.AwaitProgressFor(3 * time.Second)
 	if elections := c.Epochs(payments) - before; elections != 0 {
 		t.Errorf("%d more elections, want none", elections)
 	}

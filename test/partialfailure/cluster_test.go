@@ -85,6 +85,11 @@ func newCluster(t *testing.T, settings ...string) *cluster {
 			t.Logf("end of the log of node %d:\n%s", node, strings.Join(lines[max(len(lines)-failureLogLines, 0):], ""))
 		}
 	})
+
+	// A leader rightly resigns if its real disk stalls, but the tests expect only their own faults.
+	for _, disk := range c.Disks {
+		c.Must(disk.KeepInPageCache())
+	}
 	return c
 }
 

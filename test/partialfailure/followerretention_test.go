@@ -38,7 +38,14 @@ func TestLowDiskEndsRetentionForSlowFollower(t *testing.T) {
 	c.Must(c.Node(follower).Kill())
 	producers, stored := c.fill(payments, 50)
 	c.Links.Set(leader, follower, brokerproc.Condition{BytesPerSecond: 256 << 10})
+	before := c.Links.Traffic(leader, follower).Bytes
 	c.Must(c.Start(follower))
+	c.Await("the catch-up to begin", func() error {
+		if sent := c.Links.Traffic(leader, follower).Bytes - before; sent < 128<<10 {
+			return fmt.Errorf("%d bytes were sent", sent)
+		}
+		return nil
+	})
 	_, err := c.Dial(leader).DeleteRecords(payments.Topic, 0, 48)
 	c.Must(err)
 	shrunk := func(node int) func() error {

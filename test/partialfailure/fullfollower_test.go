@@ -110,8 +110,8 @@ func TestFollowerStopsAtLowWaterMark(t *testing.T) {
 	p.Verify()
 }
 
-// A follower has neither a free byte nor a reserve, as release 0.1.0 leaves it. It is restarted
-// after DeleteRecords, and later its topic is deleted.
+// A follower has neither a free block nor a reserve, as release 0.1.0 leaves it. Only its state file
+// has some room. It is restarted after DeleteRecords, and later its topic is deleted.
 func TestFollowerWithoutAnySpaceFreesIt(t *testing.T) {
 	if reexecInNamespace(t) {
 		return
@@ -124,7 +124,7 @@ func TestFollowerWithoutAnySpaceFreesIt(t *testing.T) {
 	dir := c.Config(follower).Data
 	exhaust := func() {
 		p.Produce(640)
-		c.AwaitInSync(payments)
+		p.AwaitReplicated()
 		c.Must(os.Remove(filepath.Join(dir, "reserve")))
 		c.makeRoomInStateFile(follower)
 		c.Must(smalldisk.Fill(filepath.Join(dir, "ballast"), 0))

@@ -153,6 +153,15 @@ func (p *producer) AwaitProgress(n int) {
 	})
 }
 
+// AwaitProgressFor waits while a running producer stores records for at least d. Unlike a number of
+// records, that takes hardly longer on a busy machine.
+func (p *producer) AwaitProgressFor(d time.Duration) {
+	p.c.t.Helper()
+	for begin := time.Now(); time.Since(begin) < d; {
+		p.AwaitProgress(5)
+	}
+}
+
 // AwaitReplicated waits until every node has applied all acknowledged records, of which there must
 // be at least one, and the topic's ISRs are full.
 func (p *producer) AwaitReplicated() {

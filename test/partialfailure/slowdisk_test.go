@@ -88,7 +88,7 @@ func TestBadDiskLosesLeadershipUntilHealed(t *testing.T) {
 				c.AwaitLeader(payments, partition, others(bad)...)
 			}
 			before := c.Epochs(payments)
-			producers[0].AwaitProgress(200) // at least four rounds of the balancer
+			producers[0].AwaitProgressFor(4 * time.Second) // four rounds of the balancer
 			if elections := c.Epochs(payments) - before; elections != 0 {
 				t.Errorf("%d elections while the disk is bad, want none", elections)
 			}

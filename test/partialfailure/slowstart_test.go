@@ -34,7 +34,7 @@ func TestStartingNodeGetsNoLeadership(t *testing.T) {
 	if err := c.Dial(0).ElectPreferredLeader(payments.Topic, 0); err == nil {
 		t.Error("ElectLeaders moved leadership to a node that is not ready")
 	}
-	p.AwaitProgress(600) // at least 6 s, so the balancer has run too
+	p.AwaitProgressFor(6 * time.Second) // so that the balancer has run too
 	if after := c.Partitions(payments, others(starting)...)[0]; after.Epoch != before.Epoch {
 		t.Errorf("partition changed from %+v to %+v", before, after)
 	}

@@ -95,6 +95,7 @@ func TestTopicThatCannotCommitTakesOnlyItsShare(t *testing.T) {
 	stalled, healthy := c.CreateTopic("stalled", 2, leader), c.CreateTopic("healthy", 1, leader)
 	small := c.NewProducer(healthy, 0)
 	small.Timeout = 10 * time.Second
+	small.Produce(1) // connects before the load begins
 	all, start, stop := runLargeProducers(c, stalled, 24)
 	var faults []diskFault
 	for _, node := range others(leader) {

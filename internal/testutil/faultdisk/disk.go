@@ -73,6 +73,7 @@ func (d *disk) set(f faults) error {
 	}
 	d.rules = rules
 	d.meter.limit(f.Capacity, f.Occupied)
+	d.meter.cacheOnly.Store(f.CacheOnly)
 	return nil
 }
 

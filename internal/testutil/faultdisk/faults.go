@@ -68,6 +68,8 @@ type faults struct {
 	Rules    map[RuleID]Rule
 	Capacity int64 // bytes; 0 means the real disk
 	Occupied int64 // bytes of Capacity that another program uses
+	// CacheOnly is set by Remote.KeepInPageCache.
+	CacheOnly bool
 }
 
 // Stats describes the disk since its process started.

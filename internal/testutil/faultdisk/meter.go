@@ -22,6 +22,7 @@ func wholePages(bytes int64) int64 { return (bytes + pageBytes - 1) / pageBytes 
 type meter struct {
 	vfs.FS
 	read, written atomic.Int64 // bytes
+	cacheOnly     atomic.Bool  // see Remote.KeepInPageCache
 
 	mu                       sync.Mutex
 	inodes                   map[string]*inode // by clean path
@@ -142,6 +143,13 @@ func (m *meter) Rename(oldName, newName string) error {
 	return nil
 }
 
+func (m *meter) SyncDir(dir string) error {
+	if m.cacheOnly.Load() {
+		return nil
+	}
+	return m.FS.SyncDir(dir)
+}
+
 // unlink records that a name is gone. m.mu must be held.
 func (m *meter) unlink(name string) {
 	if n, ok := m.inodes[name]; ok {
@@ -254,10 +262,19 @@ func (f *meteredFile) Truncate(size int64) error {
 	return nil
 }
 
-func (f *meteredFile) SyncData() error {
-	if err := f.File.SyncData(); err != nil {
-		return err
+func (f *meteredFile) BypassCache() {
+	if !f.m.cacheOnly.Load() {
+		f.File.BypassCache()
 	}
+}
+
+func (f *meteredFile) SyncData() error {
+	if !f.m.cacheOnly.Load() {
+		if err := f.File.SyncData(); err != nil {
+			return err
+		}
+	}
+
 	f.m.mu.Lock()
 	defer f.m.mu.Unlock()
 	f.inode.synced = f.inode.end

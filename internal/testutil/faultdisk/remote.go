@@ -73,6 +73,13 @@ func (r *Remote) Remove(id RuleID) error {
 	return r.change(func(f *faults) { delete(f.Rules, id) })
 }
 
+// KeepInPageCache makes writes and syncs succeed without waiting for the real disk, which other
+// programs may stall for seconds. Rules still apply, and the data survives the end of a process.
+// Call it before the process starts.
+func (r *Remote) KeepInPageCache() error {
+	return r.change(func(f *faults) { f.CacheOnly = true })
+}
+
 // SetCapacity sets the size of the disk in bytes; 0 removes the limit. A write that does not fit
 // writes what fits and fails with ENOSPC.
 func (r *Remote) SetCapacity(bytes int64) error {
