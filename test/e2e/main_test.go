@@ -80,7 +80,11 @@ func oncemq(t *testing.T) string {
 
 // shared starts the broker that most tests use, on first use.
 var shared = sync.OnceValues(func() (*brokerproc.Broker, error) {
-	return launch(brokerproc.Config{Data: filepath.Join(workDir, "shared")})
+	return launch(brokerproc.Config{
+		Data: filepath.Join(workDir, "shared"),
+		// Many tests write timestamps from 1970, and this broker outlives the default interval.
+		Set: []string{"log.retention.check.interval.ms=86400000"},
+	})
 })
 
 var sharedStarted atomic.Bool
