@@ -212,9 +212,9 @@ func (n *keyedNode) lookups(ctx context.Context) (l lookups, err error) {
 	return l, nil
 }
 
-// saveProfile writes one of the first node's pprof profiles to a file.
-func (n *nodes) saveProfile(ctx context.Context, name, path string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.Node(0).Config().HTTP+"/debug/pprof/"+name, nil)
+// saveProfile writes one of a node's pprof profiles to a file.
+func (n *nodes) saveProfile(ctx context.Context, node int, name, path string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.Node(node).Config().HTTP+"/debug/pprof/"+name, nil)
 	if err != nil {
 		return err
 	}

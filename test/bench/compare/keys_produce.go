@@ -160,8 +160,8 @@ func (b *keysSuite) profile(ctx context.Context, n *keyedNode, publish publisher
 	saved := make(chan error, 1)
 	go func() {
 		saved <- errors.Join(
-			n.saveProfile(ctx, fmt.Sprint("profile?seconds=", seconds), filepath.Join(b.profiles, "cpu.pprof")),
-			n.saveProfile(ctx, "heap", filepath.Join(b.profiles, "heap.pprof")))
+			n.saveProfile(ctx, 0, fmt.Sprint("profile?seconds=", seconds), filepath.Join(b.profiles, "cpu.pprof")),
+			n.saveProfile(ctx, 0, "heap", filepath.Join(b.profiles, "heap.pprof")))
 	}()
 	_, err := publish(ctx, time.Now().Add(time.Duration(seconds)*time.Second))
 	return errors.Join(err, <-saved)

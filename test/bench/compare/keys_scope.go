@@ -12,216 +12,247 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/tools/bench"
+	"github.com/oncemq/oncemq/internal/tools/bench/finetimer"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
-const (
-	// beforeTopicScope is a commit from just before dedup.scope.
-	beforeTopicScope = "e31fe24a"
+// beforeTopicScope is a commit from just before dedup.scope.
+const beforeTopicScope = "e31fe24a"
 
-	topicScope, partitionScope = "topic", "partition"
-	afterElection              = "new key after the last election, ms"
-)
+// The subjects of the section scopes.
+const noKeys, partitionScope, topicScope, spreadScope = "no keys", "partition scope", "topic scope", "topic scope, spread"
+
+var scopeSubjects = []string{noKeys, partitionScope, topicScope, spreadScope}
+
+// The measures that only the section scopes has.
+const roundTrips, ofPartitionScope = "round trips", "× partition scope"
+
+// scopeConfigs returns the topic configs of a subject.
+func scopeConfigs(subject string) map[string]string {
+	configs := settings.RecommendedKeys()
+	switch subject {
+	case noKeys:
+		return nil
+	case partitionScope:
+		return map[string]string{settings.KeyBySetting: configs[settings.KeyBySetting]}
+	case spreadScope:
+		configs["dedup.placement"] = "spread"
+	}
+	return configs
+}
 
 // scopeSuite holds the flags of the suite scope.
 type scopeSuite struct {
-	batchBytes, rate int
-	profiles         string
+	batchBytes int
+	profiles   string
 }
 
-// scopeRows compares the two values of dedup.scope on three nodes. Each run has a new cluster, and
-// keeps all partitions busy, so that each makes its own rounds.
+// publishedScopes is what the pages show, and the default of the suite.
+var publishedScopes = scopeSuite{batchBytes: 64 << 10}
+
+// scopeRows returns the rows of the pages with flags that vary them, and one more.
 func scopeRows(flags *flag.FlagSet) []row {
-	b := new(scopeSuite)
-	intFlag(flags, &b.batchBytes, "batch-bytes", 64<<10, 2*recordBytes, mib, "size limit of the client's batches")
-	intFlag(flags, &b.rate, "rate", 1000, 10, 100_000, "records per second whose latency is measured")
+	b := publishedScopes
+	intFlag(flags, &b.batchBytes, "batch-bytes", b.batchBytes, 2*recordBytes, mib, "size limit of the client's batches")
 	flags.StringVar(&b.profiles, "profiles", "", "directory for CPU profiles of one node, which slow it down a little")
-	throughputRow := func(partitions int, least float64) row {
-		return b.compare(fmt.Sprint("throughput", partitions), partitions, (*scopeRun).flatOut,
-			atLeast("throughput", pairedRatio(recordRate, topicScope, partitionScope), least, "× partition scope"))
+	return append(b.rows(), othersRow("keys", beforeTopicScope))
+}
+
+// rows compares topics with and without idempotency keys on three nodes. Each run has a new
+// cluster, so that no merge of an earlier run's keys disturbs it, and keeps all partitions busy.
+func (b *scopeSuite) rows() []row {
+	relative := medianOf(topicScope, ofPartitionScope)
+	flatOut := func(partitions int, targets ...target) row {
+		return b.compare(fmt.Sprint("scope-", partitions), fmt.Sprintf("flat out, %d partitions", partitions),
+			scopeLoad{partitions: partitions, measure: throughput, send: (*scopeRun).flatOut}, targets...)
 	}
-	added := func(v values) float64 { return v.median(topicScope, p50) - v.median(partitionScope, p50) }
 	return []row{
-		throughputRow(6, 0.7), throughputRow(32, 0.35),
-		b.compare("latency", 6, (*scopeRun).latency, atMost("added median latency", added, 1.5, "ms")),
-		{name: "failover", title: "topic scope with 6 partitions, while a node fails", measure: b.failovers, targets: []target{
-			atMost("new key after a kill", medianOf(afterKill, afterElection), 100, "ms after the last election"),
-			atMost("new key after a freeze", medianOf(whileFrozen, afterElection), 100, "ms after the last election"),
-		}},
-		othersRow("keys", beforeTopicScope),
+		b.compare("scope-latency", "1,000 records/s, 6 partitions",
+			scopeLoad{partitions: 6, measure: p50, send: (*scopeRun).latency},
+			atMost(p50, relative, 1.2, ofPartitionScope)),
+		b.compare("scope-links", "200 records/s, 6 partitions, 10 ms round trip",
+			scopeLoad{partitions: 6, links: true, measure: roundTrips, send: (*scopeRun).overLinks}, atMost(roundTrips, relative, 1.25, ofPartitionScope)),
+		flatOut(6, atLeast(throughput, relative, 0.85, ofPartitionScope)),
+		flatOut(32, atLeast(throughput, relative, 0.75, ofPartitionScope)),
+		flatOut(100),
+		b.failoverRow(),
 	}
 }
 
-// scopeRun is a cluster with a topic, and a client that has written to all its partitions.
+// scopeLoad is what a row does with each subject.
+type scopeLoad struct {
+	partitions int
+	links      bool   // the nodes have proxies between them
+	measure    string // the one that is compared
+	send       func(*scopeRun, context.Context) (sample, error)
+}
+
+// scopeRun is a cluster with a topic, and a client of it.
 type scopeRun struct {
 	*scopeSuite
 	cluster  replicated
+	topic    rawclient.Topic
 	client   *kgo.Client
-	publish  publisher
 	duration time.Duration
+	sent     uint64 // records of atRate, which numbers their keys
+	name     string // of the profile
 }
 
-func (b *scopeSuite) run(ctx context.Context, s *session, scope string, partitions int, measure func(*scopeRun) (sample, error)) (got sample, err error) {
-	err = s.withNodes(ctx, brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: replicas, Args: []string{"--pprof"}}, func(n *nodes) error {
-		if _, err := n.endpoint().createTopic(ctx, topicName, partitions, map[string]string{"dedup.by": "header", "dedup.scope": scope}); err != nil {
+func (b *scopeSuite) run(ctx context.Context, s *session, row, subject string, l scopeLoad) (got sample, err error) {
+	cfg := brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: replicas, Links: l.links, Args: []string{"--pprof"}}
+	err = s.withNodes(ctx, cfg, func(n *nodes) error {
+		topic, err := n.endpoint().createTopic(ctx, topicName, l.partitions, scopeConfigs(subject))
+		if err != nil {
 			return err
 		}
-		client, err := b.connect(n, kgo.RoundRobinPartitioner())
+		client, err := kgo.NewClient(kgo.SeedBrokers(n.Addrs()...), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()),
+			kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(int32(b.batchBytes)),
+			kgo.MetadataMinAge(pollInterval), kgo.RecordDeliveryTimeout(waitTimeout))
 		if err != nil {
 			return err
 		}
 		defer client.Close()
-		r := &scopeRun{b, replicated{nodes: n, partitions: partitions}, client, kafkaPublisher(client, topicName), s.cfg.duration}
-		if _, err := r.publish(ctx, time.Now().Add(r.duration/5)); err != nil {
-			return err
-		}
-		s.syncDisk()
-		got, err = measure(r)
+
+		got, err = l.send(&scopeRun{
+			scopeSuite: b, cluster: replicated{nodes: n, partitions: l.partitions}, topic: topic, client: client,
+			duration: s.cfg.duration, name: row + " " + subject,
+		}, ctx)
 		return err
 	})
 	return got, err
 }
 
-func (b *scopeSuite) connect(n *nodes, partitioner kgo.Partitioner) (*kgo.Client, error) {
-	return kgo.NewClient(kgo.SeedBrokers(n.Addrs()...), kgo.RecordPartitioner(partitioner), kgo.ProducerLinger(0),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(int32(b.batchBytes)), kgo.RecordDeliveryTimeout(waitTimeout))
-}
-
-// compare returns a row that measures a load in both scopes.
-func (b *scopeSuite) compare(name string, partitions int, load func(*scopeRun, context.Context) (sample, error), t target) row {
+// compare returns a row that measures a load on all subjects, and relates each to partition scope.
+func (b *scopeSuite) compare(name, title string, l scopeLoad, targets ...target) row {
 	measure := func(s *session, ctx context.Context, v values) error {
-		in := func(scope string) contender {
-			return contender{scope, func() (sample, error) {
-				return b.run(ctx, s, scope, partitions, func(r *scopeRun) (sample, error) {
-					profiled := make(chan error, 1)
-					go func() { profiled <- r.profile(ctx, name+"-"+scope) }()
-					got, err := load(r, ctx)
-					return got, errors.Join(err, <-profiled)
-				})
-			}}
+		var contenders []contender
+		for _, subject := range scopeSubjects {
+			contenders = append(contenders, contender{subject, func() (sample, error) { return b.run(ctx, s, name, subject, l) }})
 		}
-		return s.alternate(ctx, v, in(topicScope), in(partitionScope))
+		err := s.alternate(ctx, v, contenders...)
+
+		for _, subject := range []string{noKeys, topicScope, spreadScope} {
+			v.add(subject, sample{ofPartitionScope: pairedRatio(l.measure, subject, partitionScope)(v)})
+		}
+		return err
 	}
-	return row{name: name, title: fmt.Sprintf("each dedup.scope with %d partitions", partitions), measure: measure, targets: []target{t}}
+	return row{name: name, title: title, section: scopes, measure: measure, targets: targets, published: []string{l.measure, ofPartitionScope}}
 }
 
-// profile replaces the profile of the previous round, if --profiles is set.
-func (r *scopeRun) profile(ctx context.Context, name string) error {
+// cpuDuring returns the CPU time that the nodes use while f runs, and profiles one of them.
+func (r *scopeRun) cpuDuring(ctx context.Context, f func() error) (time.Duration, error) {
+	profiled := make(chan error, 1)
+	go func() { profiled <- r.profile(ctx) }()
+	used, err := r.cluster.nodes.endpoint().cpuDuring(f)
+	return used, errors.Join(err, <-profiled)
+}
+
+// profile replaces the profile of the previous round, if --profiles is set. It is that of the
+// leader of partition 0, which has the most work if one node leads all partitions.
+func (r *scopeRun) profile(ctx context.Context) error {
 	if r.profiles == "" {
 		return nil
 	}
-	if err := os.MkdirAll(r.profiles, 0o700); err != nil {
+	first, err := r.cluster.nodes.endpoint().firstPartition(topicName)
+	if err := errors.Join(err, os.MkdirAll(r.profiles, 0o700)); err != nil {
 		return err
 	}
-	return r.cluster.nodes.saveProfile(ctx, fmt.Sprint("profile?seconds=", math.Ceil(r.duration.Seconds())), filepath.Join(r.profiles, name+".pprof"))
+	file := filepath.Join(r.profiles, strings.NewReplacer(", ", "-", " ", "-").Replace(r.name)+".pprof")
+	return r.cluster.nodes.saveProfile(ctx, int(first.Leader)-1, fmt.Sprint("profile?seconds=", math.Ceil(r.duration.Seconds())), file)
 }
 
 func (r *scopeRun) flatOut(ctx context.Context) (sample, error) {
-	records, start := 0, time.Now()
-	used, err := r.cluster.nodes.endpoint().cpuDuring(func() (err error) {
-		records, err = r.publish(ctx, start.Add(r.duration))
+	publish := kafkaPublisher(r.client, topicName)
+	if _, err := publish(ctx, time.Now().Add(r.duration/5)); err != nil {
+		return nil, err
+	}
+
+	var records int
+	var took time.Duration
+	used, err := r.cpuDuring(ctx, func() (err error) {
+		start := time.Now()
+		records, err = publish(ctx, start.Add(r.duration))
+		took = time.Since(start)
 		return err
 	})
-	return sample{recordRate: float64(records) / time.Since(start).Seconds(), cpuPerRecord: micros(used) / float64(records)}, err
+	return sample{throughput: mebibytes(int64(records)*recordBytes) / took.Seconds(), cpuPerRecord: micros(used) / float64(records)}, err
 }
 
-// keyedRecord returns a record for partition 0, with a key that no publisher sends.
-func keyedRecord(n int, payload []byte) *kgo.Record {
-	return &kgo.Record{Topic: topicName, Value: payload, Headers: []kgo.RecordHeader{{Key: keyHeader, Value: appendKey(nil, ^uint64(n))}}}
+func (r *scopeRun) latency(ctx context.Context) (sample, error) { return r.measureAtRate(ctx, 1000, 0) }
+
+// overLinks measures the latency in units of the round trip between the nodes.
+func (r *scopeRun) overLinks(ctx context.Context) (sample, error) {
+	trip, err := measureRoundTrip(shortTrip)
+	if err != nil {
+		return nil, err
+	}
+	setRoundTrip(r.cluster.nodes.Links, replicas, shortTrip)
+	got, err := r.measureAtRate(ctx, 200, shortTrip)
+	if err != nil {
+		return nil, err
+	}
+	got[roundTrips] = got[p50] / trip
+	return got, nil
 }
 
-// latency sends at a fixed rate, and counts from the time at which each record was due.
-func (r *scopeRun) latency(ctx context.Context) (sample, error) {
-	interval, payload := time.Second/time.Duration(r.rate), newPayload()
-	latencies := make([]float64, r.duration/interval)
-	used, err := r.cluster.nodes.endpoint().cpuDuring(func() error {
-		var failed error // promises run one at a time, and before Flush returns
-		start := time.Now()
-		for i := range latencies {
-			due := start.Add(time.Duration(i) * interval)
-			if err := pause(ctx, time.Until(due)); err != nil {
-				return err
-			}
-			r.client.Produce(ctx, keyedRecord(i, payload), func(_ *kgo.Record, err error) {
-				latencies[i], failed = millis(time.Since(due)), cmp.Or(failed, err)
-			})
-		}
-		if err := r.client.Flush(ctx); err != nil {
-			return err
-		}
-		return failed
+// measureAtRate measures the median latency, for which half of the usual time is enough. It fails
+// if a record takes less than the delay of the links.
+func (r *scopeRun) measureAtRate(ctx context.Context, rate int, delay time.Duration) (sample, error) {
+	if _, err := r.atRate(ctx, rate, r.duration/5); err != nil {
+		return nil, err
+	}
+
+	var latencies []float64
+	used, err := r.cpuDuring(ctx, func() (err error) {
+		latencies, err = r.atRate(ctx, rate, r.duration/2)
+		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return sample{p50: median(latencies), cpuPerRecord: micros(used) / float64(len(latencies))}, nil
-}
-
-func (b *scopeSuite) failovers(s *session, ctx context.Context, v values) error {
-	after := func(subject string, fail func(*brokerproc.Broker) error) contender {
-		return contender{subject, func() (sample, error) {
-			return b.run(ctx, s, topicScope, 6, func(r *scopeRun) (sample, error) { return r.failover(ctx, fail) })
-		}}
-	}
-	return s.alternate(ctx, v, after(afterKill, (*brokerproc.Broker).Kill), after(whileFrozen, (*brokerproc.Broker).Pause))
-}
-
-// failover fails a node, and at once sends a new key to a partition that keeps its leader.
-func (r *scopeRun) failover(ctx context.Context, fail func(*brokerproc.Broker) error) (sample, error) {
-	client, err := r.connect(r.cluster.nodes, kgo.ManualPartitioner())
+	got, err := delayedSample(bench.Latency{Count: int64(len(latencies)), MinMs: slices.Min(latencies), P50Ms: median(latencies)}, delay)
 	if err != nil {
 		return nil, err
 	}
-	defer client.Close()
-	partitions, err := r.cluster.describe(ctx, 0)
-	if err = errors.Join(err, client.ProduceSync(ctx, keyedRecord(0, newPayload())).FirstErr()); err != nil {
-		return nil, err
-	}
-	other := slices.IndexFunc(partitions, func(p kmsg.MetadataResponseTopicPartition) bool {
-		return p.Leader > 0 && p.Leader != partitions[0].Leader
-	})
-	if other < 0 {
-		return nil, errors.New("one node leads all partitions")
-	}
-	victim, start := int(partitions[other].Leader-1), time.Now()
-	if err := fail(r.cluster.nodes.Node(victim)); err != nil {
-		return nil, err
-	}
-	var stored time.Time
-	acknowledged := make(chan error, 1)
-	client.Produce(ctx, keyedRecord(1, newPayload()), func(_ *kgo.Record, err error) {
-		stored = time.Now()
-		acknowledged <- err
-	})
-	elected, err := r.awaitElections(ctx, victim)
-	if err = errors.Join(err, <-acknowledged); err != nil {
-		return nil, err
-	}
-	return sample{electionTime: millis(elected.Sub(start)), afterElection: millis(stored.Sub(elected))}, nil
+	got[cpuPerRecord] = micros(used) / float64(len(latencies))
+	return got, nil
 }
 
-// awaitElections waits until the other nodes lead all partitions, each by its own account. It returns
-// the last time at which they did not, which errs against the target.
-func (r *scopeRun) awaitElections(ctx context.Context, down int) (time.Time, error) {
-	incomplete := time.Now()
-	err := await(ctx, "the elections", 2*time.Millisecond, func() (bool, error) {
-		led, asked := 0, time.Now()
-		for _, node := range []int{(down + 1) % replicas, (down + 2) % replicas} {
-			partitions, err := r.cluster.describe(ctx, node)
-			if err != nil {
-				return false, err
-			}
-			led += len(slices.DeleteFunc(partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return int(p.Leader) != node+1 }))
+// atRate sends new keys at a fixed rate, and at least one to each partition. It returns their
+// latencies in milliseconds, which count from the time at which each record was due.
+func (r *scopeRun) atRate(ctx context.Context, rate int, duration time.Duration) ([]float64, error) {
+	// Go's timers are up to 1 ms late, which would bring all ratios closer to 1.
+	timer, err := finetimer.New(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer timer.Close()
+
+	interval, payload := time.Second/time.Duration(rate), newPayload()
+	latencies := make([]float64, max(int(duration/interval), r.cluster.partitions))
+	var failed error // promises run one at a time, and before Flush returns
+	start := time.Now()
+	for i := range latencies {
+		due := start.Add(time.Duration(i) * interval)
+		if err := timer.SleepUntil(due); err != nil {
+			return nil, err
 		}
-		if led < r.cluster.partitions {
-			incomplete = asked
-		}
-		return led >= r.cluster.partitions, nil
-	})
-	return incomplete, err
+		r.sent++
+		record := &kgo.Record{Topic: topicName, Value: payload, Headers: []kgo.RecordHeader{{Key: keyHeader, Value: appendKey(nil, r.sent)}}}
+		r.client.Produce(ctx, record, func(_ *kgo.Record, err error) {
+			latencies[i], failed = millis(time.Since(due)), cmp.Or(failed, err)
+		})
+	}
+	if err := r.client.Flush(ctx); err != nil {
+		return nil, err
+	}
+	return latencies, failed
 }

@@ -67,7 +67,7 @@ var suites = map[string]suite{
 	"startup":      {startupRows, 5, time.Second},
 	"tls":          {tlsRows, 3, 2 * time.Second},
 	"keys":         {keysRows, 5, 3 * time.Second},
-	"scope":        {scopeRows, 3, 3 * time.Second},
+	"scope":        {scopeRows, 3, 4 * time.Second},
 	"compaction":   {compactionRows, 5, 3 * time.Second},
 	"transactions": {transactionsRows, 5, 400 * time.Millisecond},
 	"search":       {searchRows, 3, 5 * time.Second},

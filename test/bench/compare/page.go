@@ -17,8 +17,11 @@ const evidencePage, designPage = "evidence.md", "design/benchmarks.md"
 
 // pages holds the generated parts of each page, by the names in their markers.
 var pages = map[string]map[string]func(results) string{
-	evidencePage: {"produce": produceTable, "delays": delayTable, "losses": lossTable, "resources": resourceTable, "hardware": hardware},
-	designPage:   {"costs": costTable, "references": referenceTable, "paths": pathTable, "scaling": scalingTable},
+	evidencePage: {
+		"produce": produceTable, "delays": delayTable, "losses": lossTable, "resources": resourceTable, "scopes": scopeTable,
+		"hardware": hardware,
+	},
+	designPage: {"costs": costTable, "references": referenceTable, "paths": pathTable, "scaling": scalingTable},
 }
 
 // markers returns the lines around a generated part.
@@ -150,12 +153,8 @@ func delayTable(saved results) string {
 		}
 		title := res.label(r.title)
 		for _, t := range r.targets {
-			measured, verdict := t.judge(res)
-			bound := strings.TrimSuffix(t.bound(), " "+t.unit)
-			if verdict == missed {
-				bound += ", missed"
-			}
-			lines, title = append(lines, []string{title, t.name, measured, bound}), ""
+			measured, _ := t.judge(res)
+			lines, title = append(lines, []string{title, t.name, measured, targetCell(res, t.unit, t)}), ""
 		}
 		for _, measure := range r.published {
 			for _, subject := range slices.Sorted(maps.Keys(res.Values)) {
@@ -164,6 +163,39 @@ func delayTable(saved results) string {
 		}
 	}
 	return table([]string{"Delay", "Load", "Result", "Target"}, lines)
+}
+
+// targetCell has the bound of the targets with the given unit, which they must share, and says
+// whether any of them is missed.
+func targetCell(res result, unit string, targets ...target) string {
+	bound := "–"
+	for _, t := range targets {
+		if t.unit != unit {
+			continue
+		}
+		bound = strings.TrimSuffix(t.bound(), " "+unit)
+		if _, verdict := t.judge(res); verdict == missed {
+			return bound + ", missed"
+		}
+	}
+	return bound
+}
+
+// scopeTable has a line for each published measure, also before it is measured.
+func scopeTable(saved results) string {
+	var lines [][]string
+	for _, r := range rowsOf(scopes) {
+		res := saved[r.name]
+		title := res.label(r.title)
+		for _, measure := range r.published {
+			cells := []string{title, measure}
+			for _, subject := range scopeSubjects {
+				cells = append(cells, cell(res.Values, subject, measure))
+			}
+			lines, title = append(lines, append(cells, targetCell(res, measure, r.targets...))), ""
+		}
+	}
+	return table([]string{"Load", "Measure", "No keys", "Partition scope", "`--idempotency-keys`", "The same, spread", "Target"}, lines)
 }
 
 // lossTable has the worst ratio of each measure in which either configuration of Kafka is better.

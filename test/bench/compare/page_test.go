@@ -117,6 +117,21 @@ func TestDelayTableCountsInMeasuredDelays(t *testing.T) {
 		"(RUN FAILED) | 200 records/s, 6 partitions | 1.50 syncs | ≤ 1.35 |")
 }
 
+func TestScopeTableJudgesOnlyWhatHasATarget(t *testing.T) {
+	wantLines(t, scopeTable(results{
+		"scope-6": {Values: values{
+			partitionScope: {throughput: {50}}, topicScope: {throughput: {45}, ofPartitionScope: {0.9}},
+			spreadScope: {throughput: {25}, ofPartitionScope: {0.5}},
+		}},
+		"scope-32":       {Values: values{topicScope: {ofPartitionScope: {0.7}}}},
+		"scope-failover": {Values: values{topicScope: {"ms after a kill": {10}}, spreadScope: {"ms after a kill": {101}}}},
+	}),
+		"| flat out, 6 partitions | MiB/s | – | 50.0 | 45.0 | 25.0 | – |\n|  | × partition scope | – | – | 0.900 | 0.500 | ≥ 0.85 |",
+		"| 0.700 | – | ≥ 0.75, missed |",
+		"| flat out, 100 partitions | MiB/s | – | – | – | – | – |",
+		"| ms after a kill | – | – | 10.0 | 101 | ≤ 100, missed |")
+}
+
 func TestOneRecordFasterThanTheDelayFailsTheRun(t *testing.T) {
 	for least, valid := range map[float64]bool{4.9: false, 5.1: true} {
 		if _, err := delayedSample(bench.Latency{Count: 100, MinMs: least, P50Ms: 7}, syncDelay); (err == nil) != valid {
@@ -136,6 +151,7 @@ func TestVerdictsArePrintedButNotPublished(t *testing.T) {
 			}
 		}
 	}, "--only", "many-partitions,cluster-partitions,start", "--binary", "true")
+	page = strings.Replace(page, scopeTable(nil), "", 1) // it shows its own targets, also without results
 	if err != nil || strings.Contains(page, "≤") || strings.Contains(page, baseline) {
 		t.Errorf("error %v; want pages without targets and the baseline:\n%s", err, page)
 	}

@@ -18,7 +18,8 @@ type row struct {
 	measure func(*session, context.Context, values) error
 	targets []target
 	points  []int // of a row of the section scaling
-	// published lists the measures that the page shows for a row of the section paths or delays.
+	// published lists the measures that the page shows for a row of the sections paths, delays
+	// and scopes.
 	published []string
 }
 
@@ -40,6 +41,7 @@ const (
 	againstKafka
 	threeNodes
 	delays
+	scopes
 	resources
 	paths
 	scaling
@@ -58,7 +60,7 @@ var (
 // adjacent, because they share its warm-up.
 func rows() []row {
 	const kafkas, baselines, undelayeds = "× Kafka", "× baseline", "× the rate without delay"
-	return []row{
+	return append([]row{
 		{name: "many-partitions", title: "10,000 records/s, 1,000 partitions", section: againstKafka,
 			measure: manyPartitions.onOneNode, targets: []target{
 				atMost("p50", ratio(p50, kafka), 1, kafkas),
@@ -124,7 +126,7 @@ func rows() []row {
 		partitionsAxis.row("partitions", "1 to 10,000 partitions"),
 		producersAxis.row("producers", "1 to 1,000,000 producers"),
 		connectionsAxis.row("connections", "1 to 5,000 connections"),
-	}
+	}, publishedScopes.rows()...)
 }
 
 // figure computes a number from a row's values. It returns NaN if they lack a measure.

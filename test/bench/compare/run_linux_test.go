@@ -13,7 +13,7 @@ import (
 func TestSuitesRun(t *testing.T) {
 	for args, targets := range map[string]int{
 		"cluster --partitions 3 --producers 1":                                           6,
-		"scope --only throughput6,latency,failover":                                      4,
+		"scope --only scope-6,scope-latency,scope-links,scope-failover":                  7,
 		"startup --producers 500 --producer-partitions 3 --log-mib 8 --log-partitions 2": 3,
 		"transactions --only one":                                                        5,
 	} {
