@@ -80,7 +80,7 @@ func (c letterClient) want(what string, got, want error) {
 func letterConfigs(scope string) map[string]*string {
 	return map[string]*string{
 		"dedup.by": new("header"), "dedup.conflict": new("dead-letter"), "dedup.scope": &scope,
-		"cleanup.policy": new("delete"), "max.message.bytes": new("50000000"),
+		"dedup.placement": new("spread"), "cleanup.policy": new("delete"), "max.message.bytes": new("50000000"),
 	}
 }
 

@@ -172,7 +172,7 @@ func (r *failoverRun) follow(ctx context.Context) (result tally, err error) {
 func (r *failoverRun) createTopic(ctx context.Context) error {
 	create := "topic create " + failoverTopic + " --partitions 6"
 	if r.keys {
-		create += " --idempotency-keys"
+		create += " --idempotency-keys --config dedup.placement=spread" // so that each crash hits a leader
 	}
 	if r.config != "" {
 		create += " --config " + r.config

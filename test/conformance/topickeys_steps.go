@@ -33,10 +33,14 @@ var outageStep = paymentStep{"NOT_ENOUGH_REPLICAS while a partition is down", (*
 
 const paymentsTopic = "payments"
 
+// keysAcrossNodes are the flags of a topic whose leaders check keys over the network, and fail one
+// by one.
+const keysAcrossNodes = "--idempotency-keys --config dedup.placement=spread"
+
 // duplicatesFirst starts a partition and a producer with whole batches of duplicates. The same
 // producer must then be able to store new keys.
 func (r *paymentRun) duplicatesFirst(ctx context.Context) error {
-	if _, err := r.oncemq(ctx, "topic create -p 6 --idempotency-keys "+paymentsTopic); err != nil {
+	if _, err := r.oncemq(ctx, "topic create -p 6 "+keysAcrossNodes+" "+paymentsTopic); err != nil {
 		return err
 	}
 	if err := r.pay(r.client, invoices(paymentsTopic, 0, 100).to(0), invoices(paymentsTopic, 0, 200).to(1)); err != nil {
@@ -168,7 +172,7 @@ func (r *paymentRun) killLeader(ctx context.Context, topic string) (node int, er
 // retry by itself until that is back, and report no error.
 func (r *paymentRun) outlastOutage(ctx context.Context) error {
 	const topic, retries = "fragile", 3
-	for _, line := range []string{"cluster status --wait", "topic create -p 3 --replication-factor 1 --idempotency-keys " + topic} {
+	for _, line := range []string{"cluster status --wait", "topic create -p 3 --replication-factor 1 " + keysAcrossNodes + " " + topic} {
 		if _, err := r.oncemq(ctx, line); err != nil {
 			return err
 		}

@@ -16,7 +16,7 @@ import (
 func TestKeyTotalsSurviveFailoverAndRestore(t *testing.T) {
 	t.Parallel()
 	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{"log.segment.entries=16"}})
-	topic, err := dialNode(t, c, 0).CreateReplicatedTopic(freshName(), 2, 3, keyConfigs("dedup.scope=topic"))
+	topic, err := dialNode(t, c, 0).CreateReplicatedTopic(freshName(), 2, 3, keyConfigs("dedup.scope=topic", "dedup.placement=spread"))
 	noError(t, err)
 	mustRun(t, c.Node(0), "k:a\n", "produce", topic.Name, "-p", "1", "-K", ":", "-H", "idempotency-key=a")
 	mustRun(t, c.Node(0), "b\nc\n", "produce", topic.Name, "-p", "1")

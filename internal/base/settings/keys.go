@@ -66,6 +66,7 @@ type Keys struct {
 	Header        string        // dedup.header
 	IgnoreCase    bool          // dedup.header.match
 	TopicScope    bool          // dedup.scope; see AcrossPartitions
+	Placement     Placement     // dedup.placement; see TopicPlacement
 	RejectMissing bool          // dedup.missing
 	Conflict      int           // dedup.conflict
 	Window        time.Duration // dedup.window.ms
@@ -87,6 +88,8 @@ var keySettings = []Setting{
 		putNumber(func(v *Values) *int64 { return &v.Keys.Max })},
 	{"dedup.missing", text, "store", 0, 0, dynamic, "", "What happens to a record whose idempotency key is absent or empty. store: it is stored unchecked. reject: its batch fails with INVALID_RECORD (87).",
 		func(v *Values, n int64) { v.Keys.RejectMissing = n == 1 }},
+	{PlacementSetting, text, "auto", 0, 0, dynamic, "", "Where the partitions are placed. together: all have the same replicas and preferred leader, so that dedup.scope=topic checks keys within one node. spread: they are spread over the nodes. auto: together if the topic was created with dedup.scope=topic at cluster version 4 or later, and otherwise as for any topic. The next rebalance applies a change. together and spread need cluster version 4.",
+		func(v *Values, n int64) { v.Keys.Placement = Placement(n) }},
 	{KeyScopeSetting, text, "partition", 0, 0, dynamic, "", "Where an idempotency key holds. partition: a copy that is sent to another partition is stored. topic: a key holds in all partitions, and no new key is accepted while one of them is unavailable. topic needs cluster version 3, excludes dedup.by=content and limits keys to 1,024 bytes.",
 		func(v *Values, n int64) { v.Keys.TopicScope = n == 1 }},
 	{KeyWindowMinSetting, long, "900000", 0, keyWindowMaxMillis, dynamic, "", "Minimum age of a key that dedup.keys.max may evict. While all keys are younger, new ones get NOT_ENOUGH_REPLICAS (19). It cannot exceed dedup.window.ms.",
@@ -169,8 +172,10 @@ func (v Values) CheckKeys(own map[string]string) error {
 	return nil
 }
 
-// IsKeySetting reports whether a name belongs to the settings of idempotency keys.
-func IsKeySetting(name string) bool { return strings.HasPrefix(name, KeyPrefix) }
+// IsKeySetting reports whether a setting affects a topic's idempotency keys.
+func IsKeySetting(name string) bool {
+	return strings.HasPrefix(name, KeyPrefix) && name != PlacementSetting
+}
 
 const keyHeaderAllowed = "1 to 255 printable ASCII characters"
 

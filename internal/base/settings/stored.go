@@ -115,7 +115,7 @@ func (s Setting) MinVersion(value string) int {
 // KnownSince returns the cluster version from which every node accepts the name of a topic setting.
 func (s Setting) KnownSince() int {
 	switch s.Name {
-	case SequenceReuseSetting:
+	case SequenceReuseSetting, PlacementSetting:
 		return 4
 	case KeyScopeSetting, KeyHeaderMatchSetting:
 		return 3

@@ -37,7 +37,7 @@ var ignoredSafely = []string{
 	"compression.gzip.level", "compression.lz4.level", "compression.type", "compression.zstd.level",
 	"follower.replication.throttled.rate", "leader.replication.throttled.rate", "replica.catchup.rate",
 	FollowerThrottledReplicas, LeaderThrottledReplicas, "log.message.timestamp.type", "log.cleanup.policy",
-	TransactionsSetting, SequenceReuseSetting,
+	TransactionsSetting, SequenceReuseSetting, PlacementSetting,
 }
 
 // Release 0.1.0 applies the stored form of every valid value, and retains no less than was asked

@@ -24,6 +24,7 @@ var choices = map[string][]string{
 	KeyConflictSetting:           {KeyConflictDrop: "drop", KeyConflictReject: "reject", KeyConflictDeadLetter: DeadLetter},
 	KeyHeaderMatchSetting:        {"exact", IgnoreCase},
 	KeyScopeSetting:              {"partition", TopicScope},
+	PlacementSetting:             placements,
 	"dedup.missing":              {"store", "reject"},
 	"log.message.timestamp.type": timestampTypes,
 	"message.timestamp.type":     timestampTypes,

@@ -33,7 +33,7 @@ func TestReferenceSettings(t *testing.T) {
 	topics := docgen.Header("Topic setting", "Overrides", "Valid values")
 	keys := docgen.Header("Topic setting", "Default", "Valid values", "Description")
 	for _, s := range settings.Topics() {
-		if settings.IsKeySetting(s.Name) {
+		if strings.HasPrefix(s.Name, settings.KeyPrefix) {
 			keys += docgen.Row(docgen.Code(s.Name), docgen.Code(s.Default), s.Allowed(), s.Help)
 		} else if s.Effective() && s.Fallback == "" {
 			topics += docgen.Row(docgen.Code(s.Name), "", s.Help)

@@ -130,6 +130,7 @@ func (n *Node) planTopic(t NewTopic) (command *metadata.CreateTopic, err error) 
 	if err := n.Topics().CheckNewTopic(t.Name); err != nil {
 		return nil, err
 	}
+	t.Settings = withDefaultPlacement(t, n.Topics().Version())
 	command = &metadata.CreateTopic{Name: t.Name, Rules: newestRules(n.Topics()), Settings: t.Settings, DeletedSince: n.deletedSince()}
 	if _, err := io.ReadFull(n.env.Random, command.ID[:]); err != nil {
 		return nil, fmt.Errorf("generate topic ID: %w", err)
@@ -341,8 +342,8 @@ func (n *Node) topicDeleted(t *metadata.Topic) {
 
 // AddPartitions extends a topic from a View to count partitions, and returns when each new one has
 // a ready leader. assignment lists the nodes of each new partition, preferred leader first; if it
-// is nil, they are assigned as for a new topic. With validateOnly nothing is changed. Errors are
-// those of CreateTopic and metadata.ErrUnknownTopic.
+// is nil, they are assigned as for a new topic, or join the others if those are kept together. With
+// validateOnly nothing is changed. Errors are those of CreateTopic and metadata.ErrUnknownTopic.
 func (n *Node) AddPartitions(ctx context.Context, topic *metadata.Topic, count int32, assignment [][]int32, validateOnly bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -390,7 +391,12 @@ func (n *Node) planPartitions(topic *metadata.Topic, count int32, assignment [][
 		return nil, fmt.Errorf("%w: topic %q has replication factor %d, but the assignment has %d",
 			metadata.ErrInvalidAssignment, topic.Name, replication, len(assignment[0]))
 	}
-	partitions, err := n.assignPending(NewTopic{Name: topic.Name, Partitions: int32(more), Replication: int16(replication), Assignment: assignment}, have)
+	if assignment == nil {
+		assignment = joinOthers(topic, more, n.Topics().StayingBrokers())
+	}
+	partitions, err := n.assignPending(NewTopic{
+		Name: topic.Name, Partitions: int32(more), Replication: int16(replication), Assignment: assignment, Settings: topic.Settings,
+	}, have)
 	if err != nil {
 		return nil, err
 	}

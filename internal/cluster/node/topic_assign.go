@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
@@ -124,7 +125,40 @@ func (n *Node) assign(t NewTopic, candidates []metadata.Broker, loads metadata.L
 	if len(withSpace) >= int(replication) {
 		candidates = withSpace
 	}
-	return metadata.Assign(candidates, loads, t.Partitions, replication)
+	if settings.TopicPlacement(t.Settings) != settings.PlaceTogether {
+		return metadata.Assign(candidates, loads, t.Partitions, replication)
+	}
+	first, err := metadata.Assign(candidates, loads, 1, replication)
+	return slices.Repeat(first, int(t.Partitions)), err
+}
+
+// withDefaultPlacement returns the settings of a new topic, which keep its partitions together if
+// it has dedup.scope=topic and its creator has not spread them. Below Version4 nothing changes,
+// because an operator could not choose otherwise, and older nodes would move the partitions apart.
+func withDefaultPlacement(t NewTopic, version metadata.Version) map[string]string {
+	keys := settings.TopicKeys(t.Settings)
+	apart := slices.ContainsFunc(t.Assignment, func(nodes []int32) bool { return !slices.Equal(nodes, t.Assignment[0]) })
+	if version < metadata.Version4 || !keys.AcrossPartitions() || keys.Placement == settings.PlaceSpread || apart {
+		return t.Settings
+	}
+	return settings.WithTogetherAsDefault(t.Settings)
+}
+
+// joinOthers returns the assignment that puts more partitions on the wanted nodes of a topic that is
+// kept together. It returns nil for other topics, and if one of those nodes is leaving the cluster.
+func joinOthers(topic *metadata.Topic, more int, staying []metadata.Broker) [][]int32 {
+	if settings.TopicPlacement(topic.Settings) != settings.PlaceTogether {
+		return nil
+	}
+
+	// An operator may have pinned some partitions away from the rest.
+	unpinned := slices.IndexFunc(topic.Partitions, func(p metadata.Partition) bool { return !p.Placement().Pinned })
+	nodes := metadata.NodesOf(topic.Partitions[max(unpinned, 0)].Placement().Wanted)
+	assignment := slices.Repeat([][]int32{nodes}, more)
+	if metadata.CheckAssignment(assignment, staying) != nil {
+		return nil
+	}
+	return assignment
 }
 
 // CheckPartitionLimits returns the first node whose partition limit the added replicas would

@@ -25,7 +25,9 @@ func TestResentBatchesAreStoredOnceAcrossKills(t *testing.T) {
 	defer func() { must(t, c.Close()) }()
 	scopes := []string{"partition", "topic"}
 	for _, scope := range scopes {
-		must(t, c.CreateTopic(t.Context(), scope, 3, map[string]string{"dedup.by": "header", "dedup.scope": scope, "max.message.bytes": "1000"}))
+		must(t, c.CreateTopic(t.Context(), scope, 3, map[string]string{
+			"dedup.by": "header", "dedup.scope": scope, "dedup.placement": "spread", "max.message.bytes": "1000",
+		}))
 	}
 	var reported sync.Map // value to PARTITION@OFFSET
 	var acknowledged [clients]atomic.Int32

@@ -76,6 +76,7 @@ var omissions = []struct{ topic, broker, kept, reset string }{
 	{"dedup.header.match", "", "ignore-case", "exact"},
 	{"dedup.keys.max", "", "200000000", "100000000"},
 	{"dedup.missing", "", "reject", "store"},
+	{"dedup.placement", "", "spread", "auto"},
 	{"dedup.scope", "", "topic", "partition"},
 	{"dedup.window.min.ms", "", "3600000", "900000"},
 	{"dedup.window.ms", "", "604800000", "86400000"},

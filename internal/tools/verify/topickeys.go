@@ -73,7 +73,7 @@ type keyTopic struct {
 // begin creates the topic, sends the originals and the racing copies, and adds a partition. Only
 // the creation outlasts stop.
 func (k *keyTopic) begin(ctx, stop context.Context) (err error) {
-	k.ours, err = k.r.cluster.createTopic(ctx, k.topic, topicScopeConfigs())
+	k.ours, err = k.create(ctx)
 	if _, rejected := errors.AsType[finalError](err); rejected && !k.ours {
 		return unsupportedError{err}
 	} else if err != nil {
@@ -96,6 +96,17 @@ func (k *keyTopic) begin(ctx, stop context.Context) (err error) {
 	}
 	k.growErr = k.addPartition(stop)
 	return nil
+}
+
+// create creates the topic with leaders on several nodes, so that keys are checked over the network.
+// A cluster below version 4 rejects that setting, and spreads every topic without it.
+func (k *keyTopic) create(ctx context.Context) (ours bool, err error) {
+	spread := kmsg.CreateTopicsRequestTopicConfig{Name: settings.PlacementSetting, Value: new(settings.PlaceSpread.String())}
+	ours, err = k.r.cluster.createTopic(ctx, k.topic, append(topicScopeConfigs(), spread))
+	if _, rejected := errors.AsType[finalError](err); rejected && !ours {
+		return k.r.cluster.createTopic(ctx, k.topic, topicScopeConfigs())
+	}
+	return ours, err
 }
 
 func caseOf(key int64) keyCase { return keyCase(key / keysPerCase) }

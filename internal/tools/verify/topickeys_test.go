@@ -49,6 +49,7 @@ func TestKeyChecksFindEachMissingFeature(t *testing.T) {
 		"dropped conflicts":  {broker: replacing("dedup.conflict", "drop"), failed: "conflict"},
 		"rejected conflicts": {broker: replacing("dedup.conflict", "reject"), notChecked: all, inconclusive: true},
 		"rejected setting":   {broker: replacing("dedup.scope", "unknown"), notChecked: all},
+		"no placement":       {broker: replacing("dedup.placement", "unknown")},
 		"late counters": {broker: brokershim.On(func(req *kmsg.ListOffsetsRequest, forward brokershim.Forward) kmsg.Response {
 			if wire.RequestsKeyStats(req) && !stripped.Swap(true) {
 				req.UnknownTags = kmsg.Tags{}

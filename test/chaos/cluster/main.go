@@ -72,7 +72,8 @@
 // while the topic grows from 2 to 10 partitions. Each acknowledged key must be read exactly once,
 // each acknowledged conflict must have one dead letter, no reported offset may be another key's, and
 // each partition must have counted as many stored records as it has. With --spread-keys partition
-// the topic has that dedup.scope, so the run must fail with duplicates.
+// the topic has that dedup.scope, so the run must fail with duplicates. Its partitions have leaders
+// on several nodes, unless --placement together gives them the same preferred one.
 //
 // With --secure the clients connect with TLS and log in, ACLs are enforced, sessions expire after
 // 10 s, and the nodes use mutual TLS. Their certificate is replaced every 11 s and the cluster secret
@@ -123,6 +124,7 @@ type config struct {
 	secure      bool
 	keys        bool
 	spreadKeys  string // a dedup.scope, or ""
+	placement   string // the dedup.placement of that topic
 	clients     []string
 }
 
@@ -151,6 +153,7 @@ func parseFlags(args []string) (config, error) {
 	flags.BoolVar(&cfg.secure, "secure", false, "use TLS, SASL, ACLs and peer TLS, and rotate the certificate and the cluster secret")
 	flags.BoolVar(&cfg.keys, "keys", false, "add two topics with idempotency keys, and racing producers that are killed and resend")
 	flags.StringVar(&cfg.spreadKeys, "spread-keys", "", "add a growing topic with this dedup.scope, whose keys go to random partitions: topic, or partition to see the check fail")
+	flags.StringVar(&cfg.placement, "placement", "spread", "with --spread-keys: that topic's dedup.placement, together or spread")
 	names := flags.String("clients", strings.Join(clients, ","), "comma-separated clients to run besides the raw producers and franz-go, or none")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run; for disk faults, a build of faultbroker (default: build it)")
 	if err := runner.Parse(flags, args); err != nil {
@@ -174,6 +177,12 @@ func parseFlags(args []string) (config, error) {
 	}
 	if cfg.kafka && (cfg.binary != "" || cfg.secure || cfg.keys || cfg.spreadKeys != "") {
 		return cfg, errors.New("--kafka cannot be combined with --binary, --secure, --keys or --spread-keys")
+	}
+	if cfg.placement != "together" && cfg.placement != "spread" {
+		return cfg, fmt.Errorf("--placement: %q is not together or spread", cfg.placement)
+	}
+	if cfg.placement == "together" && cfg.spreadKeys == "" {
+		return cfg, errors.New("--placement needs --spread-keys")
 	}
 	if cfg.rate < 0 || cfg.duration < 0 || cfg.p99 < 0 || cfg.worst < 0 {
 		return cfg, fmt.Errorf("--rate, --duration, --p99 and --worst must be at least 0")

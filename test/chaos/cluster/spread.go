@@ -54,6 +54,7 @@ func (c *chaosTest) createSpread(ctx context.Context) error {
 	}
 	_, err = conn.CreateReplicatedTopic(c.spread.name, spreadPartitionsFirst, int16(min(3, c.cfg.nodes)), map[string]string{
 		"dedup.by": "header", "dedup.scope": c.cfg.spreadKeys, "dedup.conflict": "dead-letter", "dedup.header.match": "ignore-case",
+		"dedup.placement": c.cfg.placement,
 	})
 	return err
 }

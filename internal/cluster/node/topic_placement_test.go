@@ -1,0 +1,105 @@
+package node_test
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
+)
+
+// keysIn returns the overrides of a topic with idempotency keys. placement may be empty.
+func keysIn(scope, placement string) map[string]string {
+	own := map[string]string{"dedup.by": "header", "dedup.scope": scope}
+	if placement != "" {
+		own["dedup.placement"] = placement
+	}
+	return own
+}
+
+// countReplicaLists returns the number of different replica lists among a topic's partitions.
+func countReplicaLists(topic *metadata.Topic) int {
+	lists := map[string]bool{}
+	for _, p := range topic.Partitions {
+		lists[fmt.Sprint(p.Replicas)] = true
+	}
+	return len(lists)
+}
+
+func TestNewAndAddedPartitionsFollowThePlacement(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 4)
+		defer c.StopAll()
+		n := c.Nodes[0]
+		for name, test := range map[string]struct {
+			own        map[string]string
+			assignment [][]int32
+			together   bool
+		}{
+			"default":         {own: keysIn("topic", ""), together: true},
+			"auto":            {own: keysIn("topic", "auto"), together: true},
+			"spread":          {own: keysIn("topic", "spread")},
+			"partition-scope": {own: keysIn("partition", "")},
+			"no-keys":         {own: map[string]string{"dedup.scope": "topic"}},
+			"chosen":          {own: keysIn("partition", "together"), together: true},
+			"manual-together": {own: keysIn("topic", ""), assignment: [][]int32{{4, 2, 1}, {4, 2, 1}}, together: true},
+			"manual-apart":    {own: keysIn("topic", ""), assignment: [][]int32{{4, 2, 1}, {2, 4, 1}}},
+		} {
+			sent := maps.Clone(test.own)
+			topic := c.Create(0, node.NewTopic{Name: name, Partitions: 4, Replication: 3, Assignment: test.assignment, Settings: test.own})
+			if got := settings.Load(topic.Settings); !maps.Equal(got, sent) || !maps.Equal(test.own, sent) {
+				t.Errorf("%s: overrides = %v and request = %v, want %v", name, got, test.own, sent)
+			}
+			for i, want := range test.assignment {
+				if got := topic.Partitions[i].Replicas; !slices.Equal(got, want) {
+					t.Errorf("%s/%d: replicas = %v, want %v", name, i, got, want)
+				}
+			}
+			created := countReplicaLists(topic)
+
+			nodetest.MustSucceed(t, n.AddPartitions(t.Context(), topic, 8, nil, false))
+			topic, _ = n.Topics().ByName(name)
+			kept := settings.TopicPlacement(topic.Settings) == settings.PlaceTogether
+			if grown := countReplicaLists(topic); (created == 1) != test.together || (grown == 1) != test.together || kept != test.together {
+				t.Errorf("%s: %d replica lists, then %d, kept together: %v; want together: %v", name, created, grown, kept, test.together)
+			}
+		}
+	})
+}
+
+func TestTopicsThatAreKeptTogetherGetDifferentLeaders(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 3)
+		defer c.StopAll()
+		for _, name := range []string{"a", "b", "c"} {
+			c.Create(0, node.NewTopic{Name: name, Partitions: 4, Replication: 3, Settings: keysIn("topic", "")})
+		}
+		for id, load := range c.Nodes[0].Topics().Loads() {
+			if load.Leaders != 4 {
+				t.Errorf("node %d is the preferred leader of %d partitions, want 4", id, load.Leaders)
+			}
+		}
+	})
+}
+
+func TestChangeOfScopeKeepsThePlacement(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 1)
+		defer c.StopAll()
+		for _, test := range []struct {
+			from, to string
+			want     settings.Placement
+		}{{"partition", "topic", settings.PlaceAuto}, {"topic", "partition", settings.PlaceTogether}} {
+			topic := c.Create(0, node.NewTopic{Name: test.from, Partitions: 2, Replication: 1, Settings: keysIn(test.from, "")})
+			nodetest.AlterTopic(t, c.Nodes[0], topic, "dedup.scope="+test.to)
+			topic, _ = c.Nodes[0].Topics().ByID(topic.ID)
+			if got := settings.TopicPlacement(topic.Settings); got != test.want {
+				t.Errorf("placement after a change from %s to %s scope = %v, want %v", test.from, test.to, got, test.want)
+			}
+		}
+	})
+}
