@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
@@ -16,19 +17,50 @@ const (
 	bytesToleranceMin = 1 << 30
 )
 
-// Balance spreads each partition over racks, and then evens out the nodes' replica counts, bytes
-// and preferred leaders, as far as the copies fit. The moves record reason.
+// Balance brings each topic to its dedup.placement and spreads each partition over racks. It then
+// evens out the nodes' replica counts, bytes and preferred leaders, as far as the copies fit. The
+// moves record reason.
 func Balance(c Cluster, reason metadata.Reason) []metadata.Move {
 	l := newLayout(c)
-	movable := slices.DeleteFunc(slices.Clone(l.partitions), func(p *partition) bool {
-		return p.placement.Pinned && !c.IncludePinned || !p.placement.Settled() || len(p.faulty) > 0 ||
-			slices.ContainsFunc(p.nodes, func(n *plannedNode) bool { return !n.Up || !n.staying })
-	})
-	l.spreadRacks(movable)
-	l.evenOut(func(n *plannedNode) int64 { return int64(n.replicas) }, 1, func(from, to *plannedNode) bool { return l.shiftReplicas(movable, from, to) })
-	l.evenOut(func(n *plannedNode) int64 { return n.bytes }, bytesToleranceMin, func(from, to *plannedNode) bool { return swapReplicas(movable, from, to) })
-	balanceLeaders(movable)
+	movable := l.movable(c.IncludePinned)
+
+	// A later step can make way for an earlier one, which the next plan must not be left to find.
+	// The repetition ends, because each step improves its own goal and harms no earlier one.
+	for changed := true; changed; {
+		before := make([][]*plannedNode, len(movable))
+		for i, p := range movable {
+			before[i] = p.nodes
+		}
+
+		gather(movable)
+		units := unitsOf(movable)
+		l.spreadRacks(units)
+		l.scatter(units)
+		l.evenOut(func(n *plannedNode) int64 { return int64(n.replicas) }, 1, func(from, to *plannedNode) bool { return l.shiftReplicas(units, from, to) })
+		l.evenOut(func(n *plannedNode) int64 { return n.bytes }, bytesToleranceMin, func(from, to *plannedNode) bool { return swapReplicas(units, from, to) })
+		balanceLeaders(units)
+
+		changed = !slices.EqualFunc(movable, before, func(p *partition, nodes []*plannedNode) bool { return slices.Equal(p.nodes, nodes) })
+	}
 	return l.moves(reason)
+}
+
+// movable returns the partitions that Balance may move. A topic that is kept together waits for all
+// its partitions but the pinned ones.
+func (l *layout) movable(includePinned bool) []*partition {
+	unpinned := slices.DeleteFunc(slices.Clone(l.partitions), func(p *partition) bool { return p.placement.Pinned && !includePinned })
+	busy := func(p *partition) bool {
+		return !p.placement.Settled() || len(p.faulty) > 0 ||
+			slices.ContainsFunc(p.nodes, func(n *plannedNode) bool { return !n.Up || !n.staying })
+	}
+
+	waiting := map[metadata.ID]bool{}
+	for _, p := range unpinned {
+		if p.policy == settings.PlaceTogether && busy(p) {
+			waiting[p.id.Topic] = true
+		}
+	}
+	return slices.DeleteFunc(unpinned, func(p *partition) bool { return waiting[p.id.Topic] || busy(p) })
 }
 
 // CountWithoutSpace returns how many more partitions than planned Balance would move if all disks had
@@ -38,11 +70,11 @@ func CountWithoutSpace(c Cluster, planned []metadata.Move) int {
 	return max(len(Balance(c, metadata.ForBalance))-len(planned), 0)
 }
 
-func (l *layout) spreadRacks(partitions []*partition) {
-	for _, p := range partitions {
-		for _, from := range slices.Backward(p.nodes) {
-			if to := l.spare(p, from, optional); to != nil && p.neighbors(to, from) < p.neighbors(from, nil) {
-				p.move(from, to)
+func (l *layout) spreadRacks(units []unit) {
+	for _, u := range units {
+		for _, from := range slices.Backward(u.nodes()) {
+			if to := l.spare(u, from, optional); to != nil && u.neighbors(to, from) < u.neighbors(from, nil) {
+				u.move(from, to)
 			}
 		}
 	}
@@ -65,71 +97,113 @@ func (l *layout) evenOut(load func(*plannedNode) int64, least int64, reduce func
 	}
 }
 
-// canMove reports whether a replica fits on another node, and can go there without using fewer racks.
-func (p *partition) canMove(from, to *plannedNode) bool {
-	return p.isOn(from) && !p.isOn(to) && p.neighbors(to, from) <= p.neighbors(from, nil) && p.fits(to, optional)
+// canMove reports whether a unit's replicas fit on another node, and can go there without using
+// fewer racks or undoing scatter.
+func (u unit) canMove(from, to *plannedNode) bool {
+	return u.isOn(from) && !u.isOn(to) && u.neighbors(to, from) <= u.neighbors(from, nil) && u.fits(to, optional) &&
+		u.staysSpread(from, to)
 }
 
 // shiftReplicas moves replicas until one of two nodes has the mean count, and at least one. Each
-// topic gives its share first, so that a new node does not get whole topics.
-func (l *layout) shiftReplicas(partitions []*partition, from, to *plannedNode) (moved bool) {
+// topic gives its share first, so that a new node does not get whole topics. The topics that can
+// only move whole have one share between them.
+func (l *layout) shiftReplicas(units []unit, from, to *plannedNode) (moved bool) {
 	total := 0
 	for _, n := range l.targets {
 		total += n.replicas
 	}
-	mean, before := total/len(l.targets), from.replicas
+	mean := total / len(l.targets)
 	left := max(min(from.replicas-mean, mean-to.replicas, (from.replicas-to.replicas)/2), 1)
+
 	share, quota := left, map[metadata.ID]int{}
-	for topic, replicas := range from.byTopic {
-		quota[topic] = replicas * share / before
+	for _, p := range l.partitions {
+		if p.isOn(from) {
+			quota[p.quotaKey()]++
+		}
 	}
+	for key, replicas := range quota {
+		quota[key] = replicas * share / from.replicas
+	}
+
 	for _, anyTopic := range []bool{false, true} {
-		for _, p := range partitions {
-			if left > 0 && to.belowLimit() && p.canMove(from, to) && (anyTopic || quota[p.id.Topic] > 0) {
-				p.move(from, to)
-				quota[p.id.Topic]--
-				left--
+		for _, u := range units {
+			// A unit that is larger than half the difference would only reverse it.
+			closer := 2*len(u) <= from.replicas-to.replicas
+			due := anyTopic || 2*quota[u[0].quotaKey()] >= len(u)
+			if left > 0 && closer && due && u.withinLimit(to) && u.canMove(from, to) {
+				u.move(from, to)
+				quota[u[0].quotaKey()] -= len(u)
+				left -= len(u)
 			}
 		}
 	}
 	return left < share
 }
 
-// swapReplicas exchanges large replicas of one node for small ones of another, which keeps their
-// counts, as long as that brings their bytes closer.
-func swapReplicas(partitions []*partition, from, to *plannedNode) (swapped bool) {
-	bySize := func(from, to *plannedNode) []*partition {
-		list := slices.DeleteFunc(slices.Clone(partitions), func(p *partition) bool { return !p.canMove(from, to) })
-		slices.SortStableFunc(list, func(a, b *partition) int { return cmp.Compare(a.bytes, b.bytes) })
+// quotaKey names the share of shiftReplicas to which a partition belongs.
+func (p *partition) quotaKey() metadata.ID {
+	if p.policy == settings.PlaceTogether {
+		return metadata.ID{} // which no topic has
+	}
+	return p.id.Topic
+}
+
+// swapReplicas exchanges large units of one node for small ones of another, as long as that brings
+// their bytes closer. The two have the same number of partitions, which keeps the nodes' counts.
+func swapReplicas(units []unit, from, to *plannedNode) (swapped bool) {
+	bySize := func(from, to *plannedNode) []unit {
+		list := slices.DeleteFunc(slices.Clone(units), func(u unit) bool { return !u.canMove(from, to) })
+		slices.SortStableFunc(list, compareBytes)
 		return list
 	}
-	small := bySize(to, from)
+	byCount := map[int][]unit{}
+	for _, u := range bySize(to, from) {
+		byCount[len(u)] = append(byCount[len(u)], u)
+	}
+
 	for _, large := range slices.Backward(bySize(from, to)) {
-		if len(small) == 0 || large.bytes <= small[0].bytes {
-			break
+		if len(byCount[len(large)]) == 0 {
+			continue
 		}
+		small := byCount[len(large)][0]
+		gain := large.bytes() - small.bytes()
+
 		// The earlier swaps have taken some of the room.
-		fit := large.fits(to, optional) && small[0].fits(from, optional)
-		if fit && large.bytes-small[0].bytes <= (from.bytes-to.bytes)/2 {
+		if gain > 0 && gain <= (from.bytes-to.bytes)/2 && large.canMove(from, to) && small.canMove(to, from) {
 			large.move(from, to)
-			small[0].move(to, from)
-			small, swapped = small[1:], true
+			small.move(to, from)
+			byCount[len(large)], swapped = byCount[len(large)][1:], true
 		}
 	}
 	return swapped
 }
 
-// balanceLeaders reorders replicas, which copies nothing, until no partition has a follower on a
-// node with two preferred leaders fewer than its own.
-func balanceLeaders(partitions []*partition) {
+// balanceLeaders reorders replicas, which copies nothing, until no unit has a follower that would
+// lead fewer partitions with it than its preferred leader does now. For a topic with
+// dedup.placement=spread, its own partitions count before all others.
+func balanceLeaders(units []unit) {
+	// Large units go first. Small ones could otherwise make up for two large ones on one node.
+	units = slices.Clone(units)
+	slices.SortStableFunc(units, func(a, b unit) int { return cmp.Compare(len(b), len(a)) })
+
 	for changed := true; changed; {
 		changed = false
-		for _, p := range partitions {
-			best := slices.MinFunc(p.nodes, func(a, b *plannedNode) int { return cmp.Compare(a.leaders, b.leaders) })
-			if best.Up && p.nodes[0].leaders-best.leaders >= 2 {
-				nodes := slices.Clone(p.nodes)
+		for _, u := range units {
+			// compare compares the load of a, with more partitions, to that of b.
+			compare := func(a *plannedNode, more int, b *plannedNode) int {
+				byTotal := cmp.Compare(a.leaders+more, b.leaders)
+				if u[0].policy != settings.PlaceSpread {
+					return byTotal
+				}
+				topic := u[0].id.Topic
+				return cmp.Or(cmp.Compare(a.byTopic[topic].Leaders+more, b.byTopic[topic].Leaders), byTotal)
+			}
+
+			best := slices.MinFunc(u.nodes(), func(a, b *plannedNode) int { return compare(a, 0, b) })
+			if best.Up && compare(best, len(u), u.nodes()[0]) < 0 {
+				nodes := slices.Clone(u.nodes())
 				nodes[slices.Index(nodes, best)], nodes[0] = nodes[0], best
-				p.set(nodes)
+				u.set(nodes)
 				changed = true
 			}
 		}

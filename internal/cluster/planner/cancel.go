@@ -11,15 +11,33 @@ import (
 func Withdraw(c Cluster) []metadata.Move {
 	l := newLayout(c)
 	var moves []metadata.Move
-	for _, p := range l.partitions {
-		if l.isObsolete(p) && c.View.CheckMove(p.cancellation()) == nil {
-			moves = append(moves, p.cancellation())
+	for _, u := range unitsOf(l.partitions) {
+		var canceled []metadata.Move
+		for _, p := range u {
+			if l.isObsolete(p, u) && c.View.CheckMove(p.cancellation()) == nil {
+				canceled = append(canceled, p.cancellation())
+			}
+		}
+		if len(canceled) > 0 && !l.mustGoOn(u, len(canceled)) {
+			moves = append(moves, canceled...)
 		}
 	}
 	return moves
 }
 
-func (l *layout) isObsolete(p *partition) bool {
+// mustGoOn reports whether a unit continues its move although some of its partitions could go back.
+// That would part them from the others, which have usually arrived. It is still better than a copy
+// that is stuck for good, because Redirect finds no node for the unit.
+func (l *layout) mustGoOn(u unit, returning int) bool {
+	parts := returning < len(u) ||
+		slices.ContainsFunc(u, func(p *partition) bool { return !slices.Equal(p.placement.Previous, u[0].placement.Previous) })
+
+	return parts && !slices.ContainsFunc(u.nodes(), func(n *plannedNode) bool {
+		return u.isStuckOn(n) && l.spare(u, n, optional) == nil
+	})
+}
+
+func (l *layout) isObsolete(p *partition, u unit) bool {
 	reason := p.placement.Reason
 	if reason != metadata.ForEvacuation && reason != metadata.ForBalance {
 		return false
@@ -34,25 +52,29 @@ func (l *layout) isObsolete(p *partition) bool {
 		back = back && n.Steady && n.disk.Room >= 0 && !slices.Contains(p.faulty, n.id)
 	}
 
-	return reason == metadata.ForEvacuation && back || slices.ContainsFunc(p.nodes, p.isStuckOn)
+	return reason == metadata.ForEvacuation && back || slices.ContainsFunc(p.nodes, u.isStuckOn)
 }
 
-// isStuckOn reports whether a node that the move adds holds back its copy.
-func (p *partition) isStuckOn(n *plannedNode) bool {
-	return !slices.Contains(p.placement.Previous, n.id) && p.isHeldOn(n)
+// isStuckOn reports whether a node that an automatic move adds holds back one of the unit's copies.
+func (u unit) isStuckOn(n *plannedNode) bool {
+	return slices.ContainsFunc(u, func(p *partition) bool {
+		return p.placement.Reason != metadata.ByOperator && !slices.Contains(p.placement.Previous, n.id) && p.isHeldOn(n)
+	})
 }
 
 // Redirect gives another node to the automatic moves whose copy no longer fits. That node needs room
 // to spare, so that a copy does not go back and forth.
 func Redirect(c Cluster) []metadata.Move {
 	l := newLayout(c)
-	for _, p := range l.partitions {
-		for _, from := range p.nodes {
-			if p.placement.Reason == metadata.ByOperator || !p.isStuckOn(from) {
-				continue
-			}
-			if to := l.spare(p, from, optional); to != nil {
-				p.move(from, to)
+	for _, whole := range unitsOf(l.partitions) {
+		for _, u := range l.splitIfTooLarge(whole, whole.countNodes(whole.isStuckOn), optional) {
+			for _, from := range u.nodes() {
+				if !u.isStuckOn(from) {
+					continue
+				}
+				if to := l.spare(u, from, optional); to != nil {
+					u.move(from, to)
+				}
 			}
 		}
 	}

@@ -1,7 +1,6 @@
 package planner
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -21,35 +20,35 @@ func Evacuate(c Cluster) []metadata.Move {
 
 func (l *layout) evacuate(c Cluster) {
 	// If room is short, it goes to as many partitions as possible.
-	smallestFirst := slices.Clone(l.partitions)
-	slices.SortStableFunc(smallestFirst, func(a, b *partition) int { return cmp.Compare(a.bytes, b.bytes) })
+	smallestFirst := unitsOf(l.partitions)
+	slices.SortStableFunc(smallestFirst, compareBytes)
 
-	for _, p := range smallestFirst {
-		up := 0
-		for _, replica := range p.placement.Voters {
-			if c.Nodes[replica.Node()].Up {
-				up++
+	decommissioning := func(n *plannedNode) bool { return !n.staying }
+	dead := func(n *plannedNode) bool { return n.Dead && !n.awaited }
+	for _, whole := range smallestFirst {
+		for _, u := range l.splitIfTooLarge(whole, whole.countNodes(decommissioning), required) {
+			before := u.nodes()
+			if !l.leave(u, required, decommissioning) {
+				u.set(before)
+			} else if u.hasMajority(c) {
+				for _, part := range l.splitIfTooLarge(u, u.countNodes(dead), optional) {
+					l.leave(part, optional, dead)
+				}
 			}
-		}
-		before := p.nodes
-		if !l.leave(p, required, func(n *plannedNode) bool { return !n.staying }) {
-			p.set(before)
-		} else if up > len(p.placement.Voters)/2 {
-			l.leave(p, optional, func(n *plannedNode) bool { return n.Dead && !n.awaited })
 		}
 	}
 }
 
-// leave moves a partition's replicas from the selected nodes to spare ones, and reports whether
-// there were enough.
-func (l *layout) leave(p *partition, u urgency, selected func(*plannedNode) bool) bool {
-	for _, from := range p.nodes {
+// leave moves a unit's replicas from the selected nodes to spare ones, and reports whether there
+// were enough.
+func (l *layout) leave(u unit, urgent urgency, selected func(*plannedNode) bool) bool {
+	for _, from := range u.nodes() {
 		if selected(from) {
-			to := l.spare(p, from, u)
+			to := l.spare(u, from, urgent)
 			if to == nil {
 				return false
 			}
-			p.move(from, to)
+			u.move(from, to)
 		}
 	}
 	return true
@@ -91,7 +90,7 @@ func Reroute(c Cluster) []metadata.Move {
 			n := l.nodes[voter.Node()]
 			intact := slices.Contains(l.targets, n) && !slices.Contains(p.faulty, n.id) && !slices.Contains(p.placement.Lost, voter)
 			if len(faulty) > 0 && intact && !p.isOn(n) {
-				p.move(faulty[0], n)
+				unit{p}.move(faulty[0], n)
 				faulty = faulty[1:]
 			}
 		}

@@ -29,7 +29,7 @@ func Grow(c Cluster) []metadata.Move {
 			grown = append(grown, p)
 		}
 	}
-	balanceLeaders(grown)
+	balanceLeaders(unitsOf(grown))
 
 	return l.moves(metadata.ForGrowth)
 }
@@ -37,49 +37,49 @@ func Grow(c Cluster) []metadata.Move {
 func (l *layout) grow(c Cluster) {
 	// Internal topics come first, because they accept writes with one copy until they get a second.
 	var internal, others []*partition
-	for _, p := range l.partitions {
+	for _, p := range belowGoal(l.partitions) {
 		if t, _ := c.View.ByID(p.id.Topic); t.Internal() {
 			internal = append(internal, p)
 		} else {
 			others = append(others, p)
 		}
 	}
-	ordered := slices.Concat(internal, others)
+	ordered := slices.DeleteFunc(unitsOf(slices.Concat(internal, others)), func(u unit) bool { return !u.canGrow(c) })
 
 	// Each pass adds one replica to a partition. If room is short, second copies then come before
 	// third ones.
-	for added := true; added; {
-		added = false
-		for _, p := range ordered {
-			if len(p.nodes) >= p.placement.Goal || !p.canGrow(c) {
-				continue
-			}
-			if to := l.spare(p, nil, required); to != nil {
-				p.set(append(slices.Clone(p.nodes), to))
-				added = true
+	for len(ordered) > 0 {
+		var unfinished []unit
+		for _, whole := range ordered {
+			for _, u := range l.splitIfTooLarge(whole, 1, required) {
+				to := l.spare(u, nil, required)
+				if to == nil {
+					continue
+				}
+				u.set(append(slices.Clone(u.nodes()), to))
+				unfinished = append(unfinished, unitsOf(belowGoal(u))...)
 			}
 		}
+		ordered = unfinished
 	}
 }
 
-// canGrow reports whether a replica can be added to the partition now.
-func (p *partition) canGrow(c Cluster) bool {
+// belowGoal returns the partitions that lack replicas.
+func belowGoal(partitions []*partition) []*partition {
+	return slices.DeleteFunc(slices.Clone(partitions), func(p *partition) bool { return len(p.nodes) >= p.placement.Goal })
+}
+
+// canGrow reports whether replicas can be added to the unit now.
+func (u unit) canGrow(c Cluster) bool {
 	// An operator's move ends first.
-	if p.placement.Pinned && !p.placement.Settled() {
+	if slices.ContainsFunc(u, func(p *partition) bool { return p.placement.Pinned && !p.placement.Settled() }) {
 		return false
 	}
 
 	// The metadata rejects a move that names a decommissioning node.
-	if slices.ContainsFunc(p.nodes, func(n *plannedNode) bool { return !n.staying }) {
+	if slices.ContainsFunc(u.nodes(), func(n *plannedNode) bool { return !n.staying }) {
 		return false
 	}
 
-	// Nothing can be copied without a majority.
-	up := 0
-	for _, voter := range p.placement.Voters {
-		if c.Nodes[voter.Node()].Up {
-			up++
-		}
-	}
-	return up > len(p.placement.Voters)/2
+	return u.hasMajority(c)
 }

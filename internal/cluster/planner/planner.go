@@ -9,15 +9,18 @@
 //  1. A replica moves only to a node that is up, stays in the cluster, is below its partition
 //     limit and has room for it.
 //  2. Only ChangeFactor and Grow change the number of a partition's replicas.
-//  3. Balance never puts a partition on fewer racks, and leaves alone those that are pinned, are
-//     moving, or have a replica that is faulty or on a node that is down.
+//  3. Balance leaves alone the partitions that are pinned, are moving, or have a replica that is
+//     faulty or on a node that is down. It puts one on fewer racks only to gather its topic on the
+//     best nodes that have room.
+//  4. Partitions that have the same nodes keep having the same if their topic is kept together
+//     (settings.PlaceTogether). They part only for lack of room, for faulty replicas, or because an
+//     operator pins some or cancels a move. Balance then gathers them again.
 package planner
 
 import (
-	"cmp"
-	"math"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
@@ -66,13 +69,14 @@ type plannedNode struct {
 	// The totals of its wanted replicas.
 	replicas, leaders int
 	bytes             int64
-	byTopic           map[metadata.ID]int
+	byTopic           map[metadata.ID]metadata.Load
 }
 
 type partition struct {
 	id        metadata.PartitionID
 	group     uint64
 	placement metadata.Placement
+	policy    settings.Placement // of its topic
 	bytes     int64
 	faulty    []int32
 	nodes     []*plannedNode // preferred leader first
@@ -93,7 +97,7 @@ func newLayout(c Cluster) *layout {
 			staying: member.State.Staying(),
 			awaited: member.Awaited,
 			space:   spaceOf(c, b.ID),
-			byTopic: map[metadata.ID]int{},
+			byTopic: map[metadata.ID]metadata.Load{},
 		}
 		l.nodes[b.ID] = n
 		if n.Up && n.staying {
@@ -101,11 +105,13 @@ func newLayout(c Cluster) *layout {
 		}
 	}
 	for _, t := range c.View.All() {
+		policy := settings.TopicPlacement(t.Settings)
 		for i, stored := range t.Partitions {
 			p := &partition{
 				id:        metadata.PartitionID{Topic: t.ID, Partition: int32(i)},
 				group:     stored.Group,
 				placement: stored.Placement(),
+				policy:    policy,
 				bytes:     c.Bytes[stored.Group],
 				faulty:    c.Faulty[stored.Group],
 			}
@@ -132,77 +138,30 @@ func (p *partition) count(times int) {
 		n.replicas += times
 		n.bytes += int64(times) * p.bytes
 		n.incoming += int64(times) * p.bytesReserved(n)
-		n.byTopic[p.id.Topic] += times
+		own := n.byTopic[p.id.Topic]
+		own.Replicas += times
 		if i == 0 {
 			n.leaders += times
+			own.Leaders += times
 		}
+		n.byTopic[p.id.Topic] = own
 	}
 }
 
-// move puts the replica on from on another node, in the same position.
-func (p *partition) move(from, to *plannedNode) {
-	nodes := slices.Clone(p.nodes)
-	nodes[slices.Index(nodes, from)] = to
-	p.set(nodes)
+func (p *partition) nodeIDs() []int32 {
+	ids := make([]int32, len(p.nodes))
+	for i, n := range p.nodes {
+		ids[i] = n.id
+	}
+	return ids
 }
 
 func (p *partition) isOn(n *plannedNode) bool { return slices.Contains(p.nodes, n) }
-
-// neighbors counts the replicas in the rack of n, other than on n and except. A node without a rack
-// counts as its own rack.
-func (p *partition) neighbors(n, except *plannedNode) int {
-	count := 0
-	for _, other := range p.nodes {
-		if other != n && other != except && n.rack != "" && other.rack == n.rack {
-			count++
-		}
-	}
-	return count
-}
-
-func (n *plannedNode) belowLimit() bool { return n.replicas < cmp.Or(n.PartitionsMax, math.MaxInt) }
 
 // votesOn reports whether a node has a complete replica, wanted or not.
 func (p *partition) votesOn(n *plannedNode) bool {
 	replica, ok := p.placement.On(n.id)
 	return ok && slices.Contains(p.placement.Voters, replica)
-}
-
-// copiesTo returns how many copies it takes to have a replica on a node: 0 or 1.
-func (p *partition) copiesTo(n *plannedNode) int {
-	if p.votesOn(n) {
-		return 0
-	}
-	return 1
-}
-
-// spare returns the best node for a replica that is added, or that leaves from, or nil if there is
-// none.
-func (l *layout) spare(p *partition, from *plannedNode, u urgency) *plannedNode {
-	var best *plannedNode
-	candidates := 0
-	for _, n := range l.targets {
-		if p.isOn(n) || !n.belowLimit() {
-			continue
-		}
-
-		candidates++
-		if !p.fits(n, u) {
-			continue
-		}
-
-		if best == nil || cmp.Or(
-			cmp.Compare(p.neighbors(n, from), p.neighbors(best, from)),
-			cmp.Compare(p.copiesTo(n), p.copiesTo(best)),
-			cmp.Compare(n.replicas, best.replicas),
-			cmp.Compare(n.bytes, best.bytes),
-		) < 0 {
-			best = n
-		}
-	}
-
-	p.lacksSpace = best == nil && candidates > 0
-	return best
 }
 
 // moves returns a move for each partition whose nodes differ from the metadata.
@@ -213,10 +172,7 @@ func (l *layout) moves(reason metadata.Reason) []metadata.Move {
 
 	var moves []metadata.Move
 	for _, p := range l.partitions {
-		nodes := make([]int32, len(p.nodes))
-		for i, n := range p.nodes {
-			nodes[i] = n.id
-		}
+		nodes := p.nodeIDs()
 		if p.lowersGoal || !slices.Equal(nodes, metadata.NodesOf(p.placement.Wanted)) {
 			moves = append(moves, metadata.Move{
 				PartitionID: p.id, Revision: p.placement.Revision, Nodes: nodes, Pinned: p.placement.Pinned, LowersGoal: p.lowersGoal,

@@ -69,17 +69,20 @@ func (p *partition) bytesReserved(n *plannedNode) int64 {
 	return p.bytesToCopy(n)
 }
 
-// fits reports whether a node that is not among the partition's wanted ones has room for a replica.
-func (p *partition) fits(n *plannedNode, u urgency) bool {
-	if !n.measured || p.votesOn(n) {
+// fits reports whether a node that is not among the unit's wanted ones has room for its replicas.
+func (u unit) fits(n *plannedNode, urgent urgency) bool {
+	if !n.measured || u.copiesTo(n) == 0 {
 		return true
 	}
 
 	room := n.disk.Room - n.incoming
-	if u == optional {
+	if urgent == optional {
 		room -= n.capacity / optionalReserveDivisor
 	}
-	return p.bytesToCopy(n) <= room
+	for _, p := range u {
+		room -= p.bytesToCopy(n)
+	}
+	return room >= 0
 }
 
 // Backlog is the automatic moves that cannot start.
