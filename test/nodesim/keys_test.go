@@ -61,9 +61,14 @@ func (r *raced) race(d rng, partition int32, interval time.Duration, active func
 	}
 }
 
-// startRaces creates racedTopic and starts its producers. The topic grows during the run.
-func (w *workload) startRaces(d rng) *raced {
-	r := w.createRaced(racedTopic, topicScope, spread(2)...)
+// startRaces creates racedTopic and starts its producers. The topic grows during the run. Its added
+// partitions join the others if it begins together.
+func (w *workload) startRaces(d rng, together bool) *raced {
+	replicas := spread(2)
+	if together {
+		replicas[1] = replicas[0]
+	}
+	r := w.createRaced(racedTopic, topicScope, replicas...)
 	for partition := range int32(racedPartitionsMax) {
 		w.spawn(d, func(d rng) { r.race(d, partition, 700*time.Millisecond, w.active) })
 	}

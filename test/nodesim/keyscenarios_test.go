@@ -191,6 +191,21 @@ func TestKeysHoldWhileALeaderLeavesAHungDisk(t *testing.T) {
 	})
 }
 
+func TestKeysHoldWhileLeadersThatAreTogetherFailOver(t *testing.T) {
+	runKeyScenario(t, topicScope, slices.Repeat([][]nodeID{ledBy(2)}, 4), func(s *keyScenario) {
+		s.whileRacing(4, func() {
+			pause(time.Second)
+			s.net.set(linkFault{cut: true}, linksOf(2)...)
+			s.eventually("one other node leads all partitions", func() bool { return max(s.led(1), s.led(3)) == 4 })
+			s.raced.store(0, 0)
+
+			s.net.set(linkFault{}, linksOf(2)...)
+			s.eventually("node 2 leads again", func() bool { return s.led(2) == 4 && s.led(1)+s.led(3) == 0 })
+			s.raced.store(0, 0)
+		})
+	})
+}
+
 func TestUnavailablePartitionStopsOnlyNewKeys(t *testing.T) {
 	for name, fail := range map[string]func(*keyScenario){
 		"stopped": func(s *keyScenario) { s.stop(3) },

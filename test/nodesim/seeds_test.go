@@ -82,7 +82,7 @@ func runSeed(t *testing.T, seed uint64) map[string]int {
 		c.eventually(name+" is created", func() bool { return w.create(d, d.node(), name).ok() })
 	}
 	k := w.startCompaction(newRNG(^seed))
-	r := w.startRaces(newRNG(^seed).fork())
+	r := w.startRaces(newRNG(^seed).fork(), seed%2 == 0)
 	w.start(d)
 	n.start(d)
 	w.clients.Wait()

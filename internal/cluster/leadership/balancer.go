@@ -87,8 +87,8 @@ func (c peerConnection) settled() bool {
 	return monotonic.Since(c.at) >= min(RebalanceDelay<<doublings, settleMax)
 }
 
-// Wake reports that a node has connected or recovered. It may be the preferred leader of
-// partitions led here.
+// Wake reports that a node has connected or recovered, and may be the preferred leader of partitions
+// led here, or that its failure may have split the leaders of a topic that is kept together.
 func (b *Balancer) Wake() { workqueue.Signal(b.woken) }
 
 // Run transfers leadership to the preferred replicas, periodically and after a node returns,

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/placer"
@@ -121,18 +122,29 @@ func (t *Transfers) planDrain(round int) []transfer {
 	return list
 }
 
-// planBalance returns the partitions led here whose preferred replica could take over.
+// planBalance returns the partitions led here whose preferred replica could take over. If it cannot,
+// a topic that is kept together follows the leader of its partition 0, because the elections after a
+// failure can have different winners.
 func (t *Transfers) planBalance() []transfer {
 	var list []transfer
 	for slot := range t.Placer.Slots() {
 		preferred := slot.Partition().Replicas[0]
-		if preferred == t.Self || t.Leaders.Fault(uint32(preferred), slot.Group()) != 0 {
+		if preferred == t.Self {
+			continue
+		}
+		r, open := t.Members.Get(slot.Group())
+		if !open {
 			continue
 		}
 
-		r, open := t.Members.Get(slot.Group())
-		if open && slices.Contains(t.transferees(r.Leadership()), preferred) {
-			list = append(list, transfer{member: r, to: preferred})
+		faulty := func(node int32) bool { return t.Leaders.Fault(uint32(node), slot.Group()) != 0 }
+		candidates := slices.DeleteFunc(t.transferees(r.Leadership()), faulty)
+		to, topic := preferred, slot.Topic()
+		if !slices.Contains(candidates, to) && settings.TopicPlacement(topic.Settings) == settings.PlaceTogether {
+			to = t.Leaders.Leadership(&topic.Partitions[0]).Leader
+		}
+		if slices.Contains(candidates, to) {
+			list = append(list, transfer{member: r, to: to})
 		}
 	}
 	return list

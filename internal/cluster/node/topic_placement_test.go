@@ -7,8 +7,10 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -84,6 +86,43 @@ func TestTopicsThatAreKeptTogetherGetDifferentLeaders(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Which of the other nodes wins each election is left to chance, so the test parts the leaders itself.
+func TestLeadersReuniteWhileThePreferredOneIsDown(t *testing.T) {
+	for name, fail := range map[string]func(*nodetest.Cluster){
+		"stopped":  func(c *nodetest.Cluster) { c.Stop(0) },
+		"killed":   func(c *nodetest.Cluster) { c.Kill(0) },
+		"isolated": func(c *nodetest.Cluster) { c.Net.Isolate(c.Founders[0]) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.InBubble(t, func(t *testing.T) {
+				c := nodetest.StartCluster(t, 3)
+				defer c.StopAll()
+				topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{{1, 3, 2}}, 6), Settings: keysIn("topic", "")})
+				nodetest.Advance(2 * leadership.RebalanceDelay) // past the balancing that the start causes
+				leaders := func() (nodes []int32) {
+					for partition := range int32(6) {
+						nodes = append(nodes, c.Nodes[1].Leadership(topic, partition).Leader)
+					}
+					return nodes
+				}
+
+				fail(c)
+				nodetest.Eventually(t, "new leaders", func() bool { return slices.Min(leaders()) > 1 })
+				if before := leaders(); slices.Min(before) == slices.Max(before) {
+					other := 5 - before[5]
+					nodetest.MustSucceed(t, c.Nodes[before[5]-1].Transfer(seglog.GroupID(topic.Partitions[5].Group), other))
+					nodetest.Eventually(t, "split leaders", func() bool { return leaders()[5] == other })
+				}
+
+				nodetest.Advance(2 * leadership.RebalanceDelay)
+				if got := leaders(); slices.Min(got) <= 1 || slices.Min(got) != slices.Max(got) {
+					t.Errorf("leaders = %v, want node 2 or node 3 for all", got)
+				}
+			})
+		})
+	}
 }
 
 func TestChangeOfScopeKeepsThePlacement(t *testing.T) {
