@@ -19,6 +19,10 @@
 // logs are read back and checked with internal/tools/verify/history, and each data directory must pass
 // check-data.
 //
+// In an upgrade from 0.3.0, three more producers race with the same idempotency keys to different
+// partitions of a topic with dedup.scope=topic, and send earlier keys again. Each key must be
+// stored exactly once.
+//
 // The report has franz-go's produce latency for each step, for a baseline without any operation,
 // and for the records that were sent while a node reported a moving partition. --preload and
 // --catchup-rate set how long the moves take. With --check-timing, their p99 must be at most twice

@@ -43,12 +43,16 @@ func parseValue(record []byte) (history.Value, error) {
 // seeds returns what clients know of the cluster when they start: only the founders.
 func (c *lifecycle) seeds() []string { return c.nodes.Addrs()[:founders] }
 
-// newFranz returns a producer that calls acknowledged in the order of each partition's records.
-func (c *lifecycle) newFranz(name int32, buffered int, acknowledged func(partition int32)) (*verify.Producer, error) {
-	return verify.NewProducer(name, verify.ClientOptions{
+func (c *lifecycle) clientOptions(buffered int) verify.ClientOptions {
+	return verify.ClientOptions{
 		Brokers: c.seeds(), BatchBytes: batchBytes, Buffered: buffered,
 		RequestTimeout: requestTimeout, TimeoutOverhead: time.Second, Backoff: retryBackoff, MaxBackoff: 10 * retryBackoff,
-	}, func(t verify.Target, err error) {
+	}
+}
+
+// newFranz returns a producer that calls acknowledged in the order of each partition's records.
+func (c *lifecycle) newFranz(name int32, buffered int, acknowledged func(partition int32)) (*verify.Producer, error) {
+	return verify.NewProducer(name, c.clientOptions(buffered), func(t verify.Target, err error) {
 		if err != nil {
 			c.Violate("franz-go failed a record for %v: %v", t, err)
 			return

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/runner"
@@ -34,6 +35,7 @@ type lifecycle struct {
 	nodes     *brokerproc.Cluster
 	members   []int // the nodes that must be running
 	groups    []*group
+	keys      *keyRace // nil unless config.racesKeys
 	latencies latencies
 }
 
@@ -122,6 +124,12 @@ func (c *lifecycle) prepare(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if c.cfg.racesKeys() {
+		c.keys = &keyRace{c: c}
+		if _, err := conn.CreateReplicatedTopic(keyTopic, keyPartitions, founders, settings.RecommendedKeys()); err != nil {
+			return "", err
+		}
+	}
 	c.AddTopic(created, partitions)
 	for _, p := range c.Partitions {
 		p.Parse = parseValue
@@ -149,6 +157,9 @@ func (c *lifecycle) underLoad(ctx context.Context) error {
 	producers.Go(func() { c.produceWithFranz(ctx, stop) })
 	if c.cfg.kcat {
 		producers.Go(func() { c.produceWithKcat(ctx, stop) })
+	}
+	if c.keys != nil {
+		producers.Go(func() { c.keys.run(ctx, stop) })
 	}
 	watcher.Go(func() { c.watchMoves(ctx) })
 	if err := c.takeSteps(ctx); err != nil {

@@ -39,6 +39,13 @@ func (c *lifecycle) verify(ctx context.Context) (string, error) {
 	if !result.OK() || result.Unknown > 0 {
 		c.Violate("%d records without an outcome; %v", result.Unknown, result)
 	}
+	if c.keys != nil {
+		summary, err := c.keys.check(ctx)
+		if err != nil {
+			return "", err
+		}
+		fmt.Fprintf(c.Out, "%s: %s\n", keyTopic, summary)
+	}
 	if err := c.checkReplicas(ctx, ends); err != nil {
 		return "", err
 	}

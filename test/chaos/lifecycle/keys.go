@@ -1,0 +1,116 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/tools/verify"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
+)
+
+const (
+	keyTopic = "invoices"
+	// keyPartitions is also the number of producers. The release spreads the leaders over the founders.
+	keyPartitions = founders
+	keyInterval   = 20 * time.Millisecond
+)
+
+// keyRace is the load on a topic with dedup.scope=topic that the old release has created.
+type keyRace struct {
+	c *lifecycle
+
+	mu           sync.Mutex
+	acknowledged []history.Copy
+}
+
+// racesKeys reports whether the run starts with a release that has dedup.scope=topic.
+func (cfg config) racesKeys() bool { return cfg.has("upgrade") && cfg.from.clusterVersion >= 3 }
+
+func (k *keyRace) newClient(more ...kgo.Opt) (*kgo.Client, error) {
+	return verify.NewClient(k.c.clientOptions(3*int(stepTimeout/keyInterval)), more...)
+}
+
+// run has one producer for each partition send each key at the same time, until stop is closed. It
+// then sends every key once more, so that the final cluster must know those of each earlier stage.
+func (k *keyRace) run(ctx context.Context, stop <-chan struct{}) {
+	var producers [keyPartitions]*kgo.Client
+	for i := range producers {
+		client, err := k.newClient()
+		if err != nil {
+			k.c.Violate("%s: %v", keyTopic, err)
+			return
+		}
+		defer client.Close()
+		producers[i] = client
+	}
+	sendTo := func(partition int32, key int64) { k.send(ctx, producers[partition], partition, key) }
+
+	ticker := time.NewTicker(keyInterval)
+	defer ticker.Stop()
+	keys := int64(0)
+	for racing := true; racing; keys++ {
+		for partition := range int32(keyPartitions) {
+			sendTo(partition, keys)
+		}
+		// An earlier key meets leaders with another release or cluster version than its original.
+		sendTo(rand.Int32N(keyPartitions), rand.Int64N(keys+1))
+
+		select {
+		case <-ticker.C:
+		case <-stop:
+			racing = false
+		case <-ctx.Done():
+			return
+		}
+	}
+
+	for key := range keys {
+		sendTo(int32(key%keyPartitions), key)
+	}
+	for _, producer := range producers {
+		_ = producer.Flush(ctx) // the caller checks ctx
+	}
+}
+
+func (k *keyRace) send(ctx context.Context, producer *kgo.Client, partition int32, key int64) {
+	value := history.Value{Number: key}
+	producer.Produce(ctx, verify.CopyRecord(keyTopic, partition, verify.KeyHeader, value), func(r *kgo.Record, err error) {
+		if err != nil {
+			if ctx.Err() == nil {
+				k.c.Violate("franz-go failed key %d for %s/%d: %v", key, keyTopic, partition, err)
+			}
+			return
+		}
+
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		k.acknowledged = append(k.acknowledged, history.Copy{Value: value, Partition: partition, Offset: batch.Offset(r.Offset)})
+	})
+}
+
+// check reads the topic, in which each acknowledged key must be stored once. run must have returned.
+func (k *keyRace) check(ctx context.Context) (string, error) {
+	client, err := k.newClient(adminclient.Options()...)
+	if err != nil {
+		return "", err
+	}
+	defer client.Close()
+	content, err := verify.NewTopicReader(client, keyTopic, stepTimeout).Content(ctx, k.acknowledged)
+	if err != nil {
+		return "", err
+	}
+
+	result := content.Check(k.acknowledged)
+	if !result.OK() || result.Repeats == 0 {
+		k.c.Violate("%s has acknowledged %d copies: %v", keyTopic, result.Repeats, result)
+	}
+	return fmt.Sprintf("%d keys and %d further copies: %d lost, %d duplicated",
+		result.Records, result.Repeats, result.Lost, result.Duplicate), nil
+}
