@@ -1,0 +1,69 @@
+//go:build integration
+
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+)
+
+func TestOperatorSpreadsAndGathersATopicWithKeys(t *testing.T) {
+	t.Parallel()
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3})
+	topic := freshName()
+	run := func(line string) string {
+		t.Helper()
+		return mustRun(t, c.Node(0), "", strings.Fields(line)...)
+	}
+	// Every stage sends the same key to another partition.
+	stage := 0
+	wantLeaders := func(want int) {
+		t.Helper()
+		run("cluster status --wait")
+		eventually(t, func() (bool, string) {
+			var described struct {
+				Partitions []struct {
+					Leader   int
+					Replicas []int
+				}
+			}
+			out := run("topic describe --json " + topic)
+			noError(t, json.Unmarshal([]byte(out), &described))
+			leaders, lists := map[int]bool{}, map[string]bool{}
+			for _, p := range described.Partitions {
+				if p.Leader != p.Replicas[0] {
+					return false, out
+				}
+				leaders[p.Leader], lists[fmt.Sprint(p.Replicas)] = true, true
+			}
+			return len(leaders) == want && len(lists) == want, out
+		})
+		mustRun(t, c.Node(0), "paid\n", "produce", topic, "-p", fmt.Sprint(stage), "-H", "idempotency-key=a")
+		stage++
+	}
+
+	run("topic create -p 2 --replication-factor 1 --idempotency-keys " + topic)
+	run("topic alter --partitions 6 " + topic)
+	wantLeaders(1)
+	if out := run("topic describe " + topic); strings.Contains(out, "dedup.placement") {
+		t.Errorf("the topic has an override that nobody has set:\n%s", out)
+	}
+
+	run("topic alter --config dedup.placement=spread " + topic)
+	run("cluster rebalance")
+	wantLeaders(3)
+
+	run("topic alter --config dedup.placement=together " + topic)
+	run("cluster rebalance")
+	wantLeaders(1)
+
+	run("topic alter --replication-factor 3 " + topic)
+	wantLeaders(1)
+	if got := run("consume -e -o beginning " + topic); got != "paid\n" {
+		t.Errorf("records = %q, want one", got)
+	}
+}
