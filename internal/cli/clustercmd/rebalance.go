@@ -29,7 +29,8 @@ func rebalanceCommand() *cobra.Command {
 		Long: `Move replicas so that each partition spans as many racks as possible and the nodes have about the
 same load. Partitions that are moving, have a replica on a node that is down, or were placed with
 kafka-reassign-partitions stay where they are. Clients keep working meanwhile, and
-replica.catchup.rate limits the copying.
+replica.catchup.rate limits the copying. This also gathers or spreads each topic as its
+dedup.placement says.
 
 ` + cmdutil.WaitHelp + "\n\n" + cmdutil.ClientHelp,
 		Example: `  # only print the moves
