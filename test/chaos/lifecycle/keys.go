@@ -95,6 +95,23 @@ func (k *keyRace) send(ctx context.Context, producer *kgo.Client, partition int3
 	})
 }
 
+// awaitMore waits until a few seconds' worth of further copies are acknowledged.
+func (k *keyRace) awaitMore(ctx context.Context) error {
+	count := func() int {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		return len(k.acknowledged)
+	}
+
+	want := count() + keyPartitions*int(3*time.Second/keyInterval)
+	return k.c.await(ctx, func() error {
+		if got := count(); got < want {
+			return fmt.Errorf("%s has acknowledged %d copies, want %d", keyTopic, got, want)
+		}
+		return nil
+	})
+}
+
 // check reads the topic, in which each acknowledged key must be stored once. run must have returned.
 func (k *keyRace) check(ctx context.Context) (string, error) {
 	client, err := k.newClient(adminclient.Options()...)

@@ -67,6 +67,11 @@ func (c *lifecycle) finalize(ctx context.Context) (string, error) {
 	if err := c.admin(ctx, nil, "cluster", "finalize", "--yes"); err != nil {
 		return "", err
 	}
+	if c.keys != nil { // they must also race under the new version
+		if err := c.keys.awaitMore(ctx); err != nil {
+			return "", err
+		}
+	}
 	return fmt.Sprint("cluster version ", metadata.VersionMax), c.checkVersion(ctx, int16(metadata.VersionMax))
 }
 
