@@ -21,7 +21,8 @@ var errFrameFull = errors.New("too many bytes are waiting for the disk")
 
 // writeAheadLog writes frames in the way of the broker's WAL. It is safe for concurrent use.
 type writeAheadLog struct {
-	file vfs.File
+	file      vfs.File
+	followers *followers
 
 	mu       sync.Mutex
 	next     []byte // the next frame
@@ -35,13 +36,13 @@ type writeAheadLog struct {
 }
 
 // createLog creates the file and writes all of it, since overwriting needs no metadata update.
-func createLog(name string) (*writeAheadLog, error) {
+func createLog(name string, f *followers) (*writeAheadLog, error) {
 	file, err := vfs.OS().Create(name)
 	if err != nil {
 		return nil, err
 	}
 	file.BypassCache()
-	l := &writeAheadLog{file: file, next: vfs.AlignedBuffer(frameBytes)[:0], frame: vfs.AlignedBuffer(frameBytes)}
+	l := &writeAheadLog{file: file, followers: f, next: vfs.AlignedBuffer(frameBytes)[:0], frame: vfs.AlignedBuffer(frameBytes)}
 	rand.Read(l.frame) // a virtual disk may skip zeros
 	for at := int64(0); at < logBytes; at += frameBytes {
 		if err := vfs.WriteSynced(file, l.frame, at); err != nil {
@@ -63,8 +64,16 @@ func (l *writeAheadLog) add(batch []byte) (int64, error) {
 	return l.appended, nil
 }
 
-// commit returns when the batches up to the given number are durable. A failed write is final.
+// commit returns when the batches up to the given number are durable on a majority.
 func (l *writeAheadLog) commit(number int64) error {
+	if err := l.write(number); err != nil {
+		return err
+	}
+	return l.followers.await(number)
+}
+
+// write sends and writes a frame, unless an earlier one had the given batch. A failure is final.
+func (l *writeAheadLog) write(number int64) error {
 	l.writing.Lock()
 	defer l.writing.Unlock()
 	if l.err != nil || number <= l.durable {
@@ -73,6 +82,10 @@ func (l *writeAheadLog) commit(number int64) error {
 	l.mu.Lock()
 	l.frame, l.next, l.durable = l.next, l.frame[:0], l.appended
 	l.mu.Unlock()
+	if l.err = l.followers.send(l.frame, l.durable); l.err != nil {
+		return l.err
+	}
+
 	const block = vfs.DirectAlignment
 	size := (len(l.frame) + block - 1) / block * block
 	if l.at+int64(size) > logBytes {

@@ -5,6 +5,9 @@
 // deduplication, segments or checkpoints, and cannot be read from. `make bench` uses it to show what
 // latency the machine permits.
 //
+// With --followers, it also sends the batches to up to two processes that run with --follow, and
+// responds when it and one of them have written them. That is the least that a cluster must do.
+//
 // It prints its address on loopback, and reports that every topic exists.
 package main
 
@@ -16,6 +19,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"strings"
 
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
@@ -23,12 +27,21 @@ import (
 type config struct {
 	file       string
 	partitions int
+	follow     bool
+	followers  []string
 }
 
 func parseFlags(args []string) (cfg config, err error) {
 	flags := flag.NewFlagSet("bench/barewal", flag.ContinueOnError)
 	flags.StringVar(&cfg.file, "file", "", "log file to create (required)")
 	flags.IntVar(&cfg.partitions, "partitions", 1, "partitions of every topic, 1 to 100000")
+	flags.BoolVar(&cfg.follow, "follow", false, "serve a leader instead of Kafka clients")
+	flags.Func("followers", "addresses of one or two followers, separated by a comma", func(list string) error {
+		if cfg.followers = strings.Split(list, ","); len(cfg.followers) > 2 {
+			return errors.New("must be at most two")
+		}
+		return nil
+	})
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
@@ -41,7 +54,12 @@ func parseFlags(args []string) (cfg config, err error) {
 func main() { runner.Main("bench/barewal", parseFlags, run) }
 
 func run(ctx context.Context, cfg config, out io.Writer) error {
-	log, err := createLog(cfg.file)
+	followers, err := dialFollowers(cfg.followers)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = followers.close() }() // no response depends on them any more
+	log, err := createLog(cfg.file, followers)
 	if err != nil {
 		return err
 	}
@@ -51,6 +69,10 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 	}
 	context.AfterFunc(ctx, func() { _ = listener.Close() })
 	s := &server{log: log, addr: listener.Addr().(*net.TCPAddr), partitions: cfg.partitions}
+	serve := s.serve
+	if cfg.follow {
+		serve = s.follow
+	}
 	fmt.Fprintln(out, s.addr)
 	for {
 		conn, err := listener.Accept()
@@ -60,7 +82,7 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 			return err
 		}
 		go func() {
-			if err := errors.Join(s.serve(conn), conn.Close()); err != nil {
+			if err := errors.Join(serve(conn), conn.Close()); err != nil {
 				fmt.Fprintln(os.Stderr, "bench/barewal:", err)
 			}
 		}()

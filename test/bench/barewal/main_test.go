@@ -5,19 +5,22 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// A server that acknowledged without writing would make the broker look slow.
-func TestAcknowledgedRecordsAreInTheFile(t *testing.T) {
-	cfg := config{file: filepath.Join(t.TempDir(), "wal"), partitions: 3}
+// start runs a server until the test ends, and returns its address and its file.
+func start(t *testing.T, cfg config) (addr, file string) {
+	cfg.file = filepath.Join(t.TempDir(), "wal")
 	printed, out := io.Pipe()
 	ended := make(chan error, 1)
 	go func() {
@@ -33,7 +36,27 @@ func TestAcknowledgedRecordsAreInTheFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	client, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimSpace(addr)), kgo.DefaultProduceTopic("t"),
+	return strings.TrimSpace(addr), cfg.file
+}
+
+// A server that acknowledged without writing would make the broker look slow.
+func TestAcknowledgedRecordsAreInAMajorityOfTheFiles(t *testing.T) {
+	for _, followers := range []int{0, 2} {
+		t.Run(fmt.Sprint(followers, " followers"), func(t *testing.T) { testMajority(t, followers) })
+	}
+}
+
+func testMajority(t *testing.T, followers int) {
+	cfg := config{partitions: 3}
+	var files []string
+	for range followers {
+		addr, file := start(t, config{follow: true})
+		cfg.followers, files = append(cfg.followers, addr), append(files, file)
+	}
+	addr, file := start(t, cfg)
+	files = append(files, file)
+
+	client, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.DefaultProduceTopic("t"),
 		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	if err != nil {
 		t.Fatal(err)
@@ -47,14 +70,53 @@ func TestAcknowledgedRecordsAreInTheFile(t *testing.T) {
 		if err := client.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
-		stored, err := os.ReadFile(cfg.file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, r := range records {
-			if !bytes.Contains(stored, r.Value) {
-				t.Errorf("%s is acknowledged, but not in the file", r.Value)
+		copies := make([]int, len(records))
+		for _, file := range files {
+			stored, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for i, r := range records {
+				if bytes.Contains(stored, r.Value) {
+					copies[i]++
+				}
 			}
 		}
+		if slices.Min(copies) <= len(files)/2 {
+			t.Errorf("round %d: the acknowledged records are in %v of %d files", round, copies, len(files))
+		}
+	}
+}
+
+// The test above could pass because the followers are fast. This follower never responds.
+func TestCommitFailsWithoutAFollowersResponse(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	go func() {
+		if conn, err := listener.Accept(); err == nil {
+			_, _ = readFrame(conn, nil) // the leader reports a failure
+			_ = conn.Close()
+		}
+	}()
+	f, err := dialFollowers([]string{listener.Addr().String()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.close()
+	log, err := createLog(filepath.Join(t.TempDir(), "wal"), f)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.file.Close()
+
+	number, err := log.add([]byte("batch"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := log.commit(number); !errors.Is(err, io.EOF) {
+		t.Errorf("commit = %v, want the end of the follower's connection", err)
 	}
 }

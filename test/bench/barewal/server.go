@@ -41,7 +41,7 @@ func (s *server) serve(conn net.Conn) error {
 	var last int64 // the number of the connection's latest batch
 	for {
 		var err error
-		if frame, err = readFrame(in, frame); errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
+		if frame, err = readFrame(in, frame); disconnected(err) {
 			return nil
 		} else if err != nil {
 			return err
@@ -65,6 +65,10 @@ func (s *server) serve(conn net.Conn) error {
 		}
 		responses = responses[:0]
 	}
+}
+
+func disconnected(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 // readFrame reads a frame without its length field, into buf if it fits.
