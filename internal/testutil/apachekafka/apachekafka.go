@@ -244,7 +244,8 @@ func (c *Cluster) format(ctx context.Context, i int) error {
 // arguments returns the JVM arguments of Kafka's start script, restricted to IPv4, which the links
 // need to identify the node that opened a connection.
 func (c *Cluster) arguments(i int) []string {
-	var args []string
+	// CompilerTime cannot count a compiler thread that has ended.
+	args := []string{"-XX:-UseDynamicNumberOfCompilerThreads"}
 	if c.cfg.Brief {
 		args = append(args, "-XX:TieredStopAtLevel=1")
 	}

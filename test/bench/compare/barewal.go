@@ -13,12 +13,11 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 )
 
-// onBareWAL measures a load on a new process of test/bench/barewal.
-func (l load) onBareWAL(ctx context.Context, s *session, warmup time.Duration) (_ sample, err error) {
-	binary, file := filepath.Join(s.dir, "barewal"), filepath.Join(s.dir, "bare.wal")
+// withBareWAL calls measure with count new processes of test/bench/barewal, of which one leads.
+func (s *session) withBareWAL(ctx context.Context, count, partitions int, measure func(endpoint) (sample, error)) (_ sample, err error) {
+	binary := filepath.Join(s.dir, "barewal")
 	if _, err := os.Stat(binary); err != nil {
 		build := exec.CommandContext(ctx, "go", "build", "-o", binary, "github.com/oncemq/oncemq/test/bench/barewal")
 		if out, err := build.CombinedOutput(); err != nil {
@@ -26,20 +25,38 @@ func (l load) onBareWAL(ctx context.Context, s *session, warmup time.Duration) (
 		}
 		s.syncDisk()
 	}
-	cmd := exec.CommandContext(ctx, binary, "--file", file, "--partitions", strconv.Itoa(l.partitions))
+
+	var all endpoint
+	for i := range count {
+		file := filepath.Join(s.dir, fmt.Sprintf("bare-%d.wal", i))
+		cmd := exec.CommandContext(ctx, binary, "--file", file, "--partitions", strconv.Itoa(partitions))
+		if i < count-1 {
+			cmd.Args = append(cmd.Args, "--follow")
+		} else if i > 0 {
+			cmd.Args = append(cmd.Args, "--followers", strings.Join(all.addrs, ","))
+		}
+		addr, startErr := startAndReadLine(cmd)
+		if cmd.Process != nil {
+			defer func() { err = errors.Join(err, cmd.Process.Signal(syscall.SIGTERM), cmd.Wait(), os.RemoveAll(file)) }()
+		}
+		if startErr != nil {
+			return nil, fmt.Errorf("start barewal: %w", startErr)
+		}
+		all.addrs, all.pids = append(all.addrs, addr), append(all.pids, cmd.Process.Pid)
+	}
+	return measure(endpoint{addrs: all.addrs[count-1:], pids: all.pids})
+}
+
+// startAndReadLine starts a process that ends with this one, and returns the first line it prints.
+func startAndReadLine(cmd *exec.Cmd) (string, error) {
 	cmd.Stderr, cmd.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	printed, err := cmd.StdoutPipe()
 	if err != nil {
-		return nil, err
+		return "", err
 	}
 	if err := cmd.Start(); err != nil {
-		return nil, err
+		return "", err
 	}
-	defer func() { err = errors.Join(err, cmd.Process.Signal(syscall.SIGTERM), cmd.Wait(), os.RemoveAll(file)) }()
-	addr, err := bufio.NewReader(printed).ReadString('\n')
-	if err != nil {
-		return nil, fmt.Errorf("read the address of barewal: %w", err)
-	}
-	e := endpoint{addrs: []string{strings.TrimSpace(addr)}, pids: []int{cmd.Process.Pid}}
-	return l.produce(ctx, e, "bench", warmup, s.cfg.duration)
+	line, err := bufio.NewReader(printed).ReadString('\n')
+	return strings.TrimSpace(line), err
 }

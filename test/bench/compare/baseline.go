@@ -24,27 +24,6 @@ func (s *session) buildBaseline(ctx context.Context, commit string) (err error) 
 	return err
 }
 
-// onThreeNodes measures a load on three nodes of this build and of the baseline. Each run has a
-// new cluster, because an idle cluster of the first release takes CPU time from the other.
-func (l load) onThreeNodes(s *session, ctx context.Context, v values) error {
-	if err := s.buildBaseline(ctx, brokerproc.FirstRelease); err != nil {
-		return err
-	}
-	of := func(binary string) func() (sample, error) {
-		return func() (got sample, err error) {
-			err = s.withNodes(ctx, brokerproc.ClusterConfig{Binary: binary, Nodes: 3}, func(n *nodes) error {
-				topic, err := n.endpoint().createTopic(ctx, "bench", l.partitions, nil)
-				if err == nil {
-					got, err = l.produce(ctx, n.endpoint(), topic.Name, s.cfg.duration/2, s.cfg.duration)
-				}
-				return err
-			})
-			return got, err
-		}
-	}
-	return s.alternate(ctx, v, contender{oncemq, of(s.cfg.binary)}, contender{baseline, of(s.cfg.baseline)})
-}
-
 // othersRow compares a topic without a feature on this build and on the last commit before it.
 func othersRow(feature, commit string) row {
 	same := func(measure, unit string) target {

@@ -11,12 +11,13 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // flushEachAppend is the topic config with which Kafka fsyncs before it acknowledges.
 var flushEachAppend = map[string]string{"flush.messages": "1"}
 
-// pair is one node of OnceMQ and one of Apache Kafka, both warmed up.
+// pair is a cluster of OnceMQ and one of Apache Kafka, with the same number of nodes.
 type pair struct {
 	oncemq   *nodes
 	kafka    *apachekafka.Cluster
@@ -24,23 +25,29 @@ type pair struct {
 	topics   int // the number of topics so far, which makes their names unique
 }
 
-// startPair returns the session's pair, which it starts and warms up if none is running.
-func (s *session) startPair(ctx context.Context) (_ *pair, err error) {
-	if s.pair != nil {
+// startPair returns the session's pair. Unless that has count nodes, it starts and warms up another.
+func (s *session) startPair(ctx context.Context, count int, warmUp func(*pair, context.Context, time.Duration) error) (_ *pair, err error) {
+	if s.pair != nil && s.pair.kafka.Nodes() == count {
 		return s.pair, nil
+	}
+	if err := s.stopPair(); err != nil {
+		return nil, err
 	}
 	p := &pair{kafkaDir: filepath.Join(s.dir, "kafka")}
 	s.pair = p // measure stops it after an error
 	// Without the settings, the data of deleted topics would stay for a minute, and be written to
 	// disk during later runs.
-	if p.kafka, err = s.startKafka(ctx, p.kafkaDir, 1, "log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100"); err != nil {
+	if p.kafka, err = s.startKafka(ctx, p.kafkaDir, count, "log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100"); err != nil {
 		return nil, err
 	}
-	if p.oncemq, err = s.startNodes(ctx, s.oneNode()); err != nil {
+	if p.oncemq, err = s.startNodes(ctx, brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: count}); err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(s.out, "  warming up Apache Kafka for %v\n", s.cfg.warmup)
-	return p, p.warmUp(ctx, s.cfg.warmup)
+	fmt.Fprintln(s.out, "  warming up Apache Kafka")
+	if err := warmUp(p, ctx, s.cfg.warmup); err != nil {
+		return nil, fmt.Errorf("warm up: %w", err)
+	}
+	return p, nil
 }
 
 // startKafka starts nodes with the heap of Kafka's start script, and waits until they are ready.
@@ -61,9 +68,9 @@ func (s *session) startKafka(ctx context.Context, dir string, count int, set ...
 	return c, nil
 }
 
-// warmUp runs each kind of load on Kafka, for total in all, and one on OnceMQ, which prepares its
-// WAL files when it first needs them.
-func (p *pair) warmUp(ctx context.Context, total time.Duration) error {
+// warmUpOne runs each kind of load on Kafka, for total in all, and one on OnceMQ, which prepares
+// its WAL files when it first needs them.
+func (p *pair) warmUpOne(ctx context.Context, total time.Duration) error {
 	fewerPartitions := manyPartitions
 	fewerPartitions.partitions = 100 // the same code, without the time to create and delete 1,000
 	for _, step := range []struct {
@@ -81,13 +88,18 @@ func (p *pair) warmUp(ctx context.Context, total time.Duration) error {
 		{p.kafkaEndpoint(), lightLoad, nil, 1},
 		{p.oncemq.endpoint(), smallBatches, nil, 1},
 	} {
-		t := &pairTopic{pair: p, endpoint: step.endpoint, configs: step.configs}
-		_, err := t.run(ctx, step.load, 0, total*step.tenths/10)
-		if err = errors.Join(err, t.delete(ctx)); err != nil {
-			return fmt.Errorf("warm up: %w", err)
+		if err := p.warmUpWith(ctx, step.endpoint, step.load, step.configs, total*step.tenths/10); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// warmUpWith sends a load to a topic of its own.
+func (p *pair) warmUpWith(ctx context.Context, e endpoint, l load, configs map[string]string, duration time.Duration) error {
+	t := &pairTopic{pair: p, endpoint: e, configs: configs, warming: true}
+	_, err := t.run(ctx, l, 0, duration)
+	return errors.Join(err, t.delete(ctx))
 }
 
 func (s *session) stopPair() error {
@@ -116,25 +128,40 @@ func endpointOf(c *apachekafka.Cluster) endpoint {
 	return e
 }
 
-// pairTopic is a topic on one broker of the pair. It is created on first use.
+// pairTopic is a topic on one cluster of the pair. It is created on first use.
 type pairTopic struct {
 	pair *pair
 	endpoint
 	configs map[string]string
 	name    string // "" while the topic does not exist
+	warming bool   // it is only for a warm-up
+}
+
+// settle waits for nothing during a warm-up, when a JVM is compiling and would never be idle.
+func (t *pairTopic) settle(ctx context.Context) error {
+	if t.warming {
+		return nil
+	}
+	return t.endpoint.settle(ctx)
+}
+
+// create creates the topic unless it exists, and waits until the brokers are done with that.
+func (t *pairTopic) create(ctx context.Context, partitions int) error {
+	if t.name != "" {
+		return nil
+	}
+	t.pair.topics++
+	t.name = fmt.Sprint("bench-", t.pair.topics)
+	if _, err := t.createTopic(ctx, t.name, partitions, t.configs); err != nil {
+		return err
+	}
+	return t.settle(ctx)
 }
 
 // run sends a load to the topic.
 func (t *pairTopic) run(ctx context.Context, l load, warmup, duration time.Duration) (sample, error) {
-	if t.name == "" {
-		t.pair.topics++
-		t.name = fmt.Sprint("bench-", t.pair.topics)
-		if _, err := t.createTopic(ctx, t.name, l.partitions, t.configs); err != nil {
-			return nil, err
-		}
-		if err := t.settle(ctx); err != nil {
-			return nil, err
-		}
+	if err := t.create(ctx, l.partitions); err != nil {
+		return nil, err
 	}
 	got, err := l.produce(ctx, t.endpoint, t.name, warmup, duration)
 	if l.rate == 0 { // gigabytes per run
@@ -143,7 +170,7 @@ func (t *pairTopic) run(ctx context.Context, l load, warmup, duration time.Durat
 	return got, err
 }
 
-// delete deletes the topic if it exists, and waits until the broker has removed its files.
+// delete deletes the topic if it exists, and waits until the brokers have removed its files.
 func (t *pairTopic) delete(ctx context.Context) error {
 	name := t.name
 	if t.name = ""; name == "" {
@@ -153,7 +180,7 @@ func (t *pairTopic) delete(ctx context.Context) error {
 		return err
 	}
 	err := await(ctx, "the deletion of "+name, scrapeInterval, func() (bool, error) {
-		left, err := filepath.Glob(filepath.Join(t.pair.kafka.Data(0), "data", name+"-*"))
+		left, err := filepath.Glob(filepath.Join(t.pair.kafkaDir, "*", "data", name+"-*"))
 		return len(left) == 0, err
 	})
 	return errors.Join(err, t.settle(ctx))
@@ -162,7 +189,7 @@ func (t *pairTopic) delete(ctx context.Context) error {
 // onOneNode measures a load on OnceMQ, on Kafka with its defaults, and on Kafka with an fsync for
 // each append. A fixed rate also goes to a bare WAL.
 func (l load) onOneNode(s *session, ctx context.Context, v values) error {
-	p, err := s.startPair(ctx)
+	p, err := s.startPair(ctx, 1, (*pair).warmUpOne)
 	if err != nil {
 		return err
 	}
@@ -179,7 +206,11 @@ func (l load) onOneNode(s *session, ctx context.Context, v values) error {
 		}})
 	}
 	if l.rate > 0 {
-		contenders = append(contenders, contender{bareWAL, func() (sample, error) { return l.onBareWAL(ctx, s, warmup) }})
+		contenders = append(contenders, contender{bareWAL, func() (sample, error) {
+			return s.withBareWAL(ctx, 1, l.partitions, func(e endpoint) (sample, error) {
+				return l.produce(ctx, e, topicName, warmup, s.cfg.duration)
+			})
+		}})
 	}
 	if l.withRawDisk {
 		contenders = append(contenders, contender{rawDisk, func() (sample, error) {

@@ -21,7 +21,15 @@ type load struct {
 	rate                              int // records per second; 0: flat out
 	partitions, producers, batchBytes int
 	oneAtATime                        bool // each producer waits for its acknowledgment
+	fullBatches                       bool // at a fixed rate, the records of a whole batch are due together
 	withRawDisk                       bool // also measure the disk's durable rate in each round
+}
+
+// at returns the load with a fixed rate. A load that was flat out keeps its full batches.
+func (l load) at(rate int) load {
+	l.fullBatches = l.rate == 0
+	l.rate = rate
+	return l
 }
 
 func (l load) config(e endpoint, topic string, warmup, duration time.Duration) bench.Config {
@@ -31,6 +39,11 @@ func (l load) config(e endpoint, topic string, warmup, duration time.Duration) b
 	cfg.Load = bench.Load{Rate: l.rate, Warmup: warmup, Duration: duration, PIDs: e.pids}
 	if l.oneAtATime {
 		cfg.InFlight, cfg.Burst = 1, 1
+	}
+	if l.fullBatches {
+		// One record less leaves space for the headers. Without a linger, the client would send
+		// the first records of a burst alone.
+		cfg.Burst, cfg.Linger = l.batchBytes/recordBytes-1, time.Millisecond
 	}
 	return cfg
 }

@@ -1,8 +1,8 @@
 //go:build linux
 
-// Command compare measures OnceMQ against Apache Kafka, its own first release, a bare WAL and the
-// bare disk. It prints whether the performance targets hold, and writes the generated tables of
-// docs/evidence.md and docs/design/benchmarks.md. `make bench` runs it.
+// Command compare measures OnceMQ against Apache Kafka, a bare WAL and the bare disk. It prints
+// whether the performance targets hold, and writes the generated tables of docs/evidence.md and
+// docs/design/benchmarks.md. `make bench` runs it.
 //
 //	go run ./test/bench/compare
 //	go run ./test/bench/compare --only latency,fetch --rounds 5
@@ -12,8 +12,8 @@
 // generated from that file. So a run of some rows keeps the others. The exit status is 1 if a
 // row could not be measured; a missed target is only reported, unless --check is set.
 //
-// A full run takes about 20 minutes. It needs Linux, an idle machine, a JDK, Maven, the git
-// history, an open file limit of 20,000 and 10 GiB of disk.
+// A full run takes about 40 minutes. It needs Linux, an idle machine, a JDK, Maven, an open file
+// limit of 20,000 and 10 GiB of disk.
 //
 // A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys,
 // scope, compaction, transactions or search. A suite prints its results and saves nothing. It has
@@ -88,11 +88,11 @@ func parseFlags(args []string) (cfg config, err error) {
 	only := flags.String("only", "", "rows to measure, or none to only generate the pages (default: all): "+rowNames(all))
 	intFlag(flags, &cfg.rounds, "rounds", suite.rounds, 1, 100, "runs of each subject per row")
 	flags.DurationVar(&cfg.duration, "duration", suite.duration, "measured time of each run, at least 100ms; without a suite at most 30s")
-	flags.DurationVar(&cfg.warmup, "warmup", time.Minute, "load on Apache Kafka before its first run, 1s to 5m")
+	flags.DurationVar(&cfg.warmup, "warmup", time.Minute, "load on Apache Kafka before its first run; three nodes get five times as much; 1s to 5m")
 	flags.BoolVar(&cfg.check, "check", false, "fail unless all targets of the measured rows hold")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
 	flags.StringVar(&cfg.faultBinary, "fault-binary", "", "replaces --binary in runs with disk faults (default: build ./internal/testutil/brokerproc/faultbroker)")
-	flags.StringVar(&cfg.baseline, "baseline", "", "binary to compare with (default: build the first release, or the commit before a suite's feature)")
+	flags.StringVar(&cfg.baseline, "baseline", "", "binary that a suite compares with (default: build the commit before its feature)")
 	flags.StringVar(&cfg.dir, "dir", "", "parent of the working directory, on the disk to measure (default: the temporary directory)")
 	flags.StringVar(&cfg.docs, "docs", "docs", "directory of benchmarks.json, evidence.md and design/benchmarks.md")
 	if err := runner.Parse(flags, args); err != nil {
@@ -192,7 +192,6 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		if !cfg.publish {
 			continue
 		}
-		delete(res.Values, baseline) // only the verdicts need it
 		saved[r.name] = res
 		if err := errors.Join(saved.save(cfg.docs), writePages(cfg.docs, saved)); err != nil {
 			return err

@@ -18,8 +18,8 @@ const evidencePage, designPage = "evidence.md", "design/benchmarks.md"
 // pages holds the generated parts of each page, by the names in their markers.
 var pages = map[string]map[string]func(results) string{
 	evidencePage: {
-		"produce": produceTable, "delays": delayTable, "losses": lossTable, "resources": resourceTable, "scopes": scopeTable,
-		"hardware": hardware,
+		"produce": produceTable, "delays": delayTable, "losses": lossTable, "resources": resourceTable,
+		"three-nodes": threeNodeTable, "scopes": scopeTable, "hardware": hardware,
 	},
 	designPage: {"costs": costTable, "references": referenceTable, "paths": pathTable, "scaling": scalingTable},
 }
@@ -118,8 +118,22 @@ func produceTable(saved results) string {
 	return comparison(saved, rowsOf(againstKafka, threeNodes), brokers, throughput, p50, p99)
 }
 
+// threeNodeTable has a line for each load, also before it is measured.
+func threeNodeTable(saved results) string {
+	var lines [][]string
+	for _, r := range rowsOf(threeNodes) {
+		res, t := saved[r.name], r.targets[0]
+		cells := []string{res.label(strings.TrimPrefix(r.title, "three nodes, "))}
+		for _, subject := range []string{oncemq, kafka, bareWAL} {
+			cells = append(cells, cell(res.Values, subject, cpuPerRecord))
+		}
+		lines = append(lines, append(cells, number(t.figure(res.Values)), targetCell(res, t.unit, t)))
+	}
+	return table([]string{"Load", oncemq, kafka, "Bare WAL", "OnceMQ ÷ Kafka", "Target"}, lines)
+}
+
 func costTable(saved results) string {
-	return comparison(saved, rowsOf(againstKafka, threeNodes), brokers, p999, cpuPerGiB)
+	return comparison(saved, rowsOf(againstKafka), brokers, p999, cpuPerGiB)
 }
 
 func referenceTable(saved results) string {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/tools/bench"
 )
@@ -132,6 +133,18 @@ func TestScopeTableJudgesOnlyWhatHasATarget(t *testing.T) {
 		"| ms after a kill | – | – | 10.0 | 101 | ≤ 100, missed |")
 }
 
+func TestThreeNodeTableCountsNeitherCompilersNorSlowRuns(t *testing.T) {
+	run := func(rate float64, used, compilers time.Duration) sample {
+		return lightLoad.costOf(&bench.Stream{RecordsPerSecond: rate, Latency: bench.Latency{Count: 1000}}, used, compilers)
+	}
+	v := values{}
+	v.add(oncemq, run(1000, 300*time.Millisecond, 0))
+	v.add(oncemq, run(940, 100*time.Millisecond, 0))
+	v.add(kafka, run(990, 900*time.Millisecond, 400*time.Millisecond))
+	v.add(bareWAL, run(500, 100*time.Millisecond, 0))
+	wantLines(t, threeNodeTable(results{"three-latency": {Values: v}}), "| 1,000 records/s, 6 partitions | 300 | 500 | – | 0.600 | ≤ 0.5, missed |")
+}
+
 func TestOneRecordFasterThanTheDelayFailsTheRun(t *testing.T) {
 	for least, valid := range map[float64]bool{4.9: false, 5.1: true} {
 		if _, err := delayedSample(bench.Latency{Count: 100, MinMs: least, P50Ms: 7}, syncDelay); (err == nil) != valid {
@@ -146,20 +159,19 @@ func TestVerdictsArePrintedButNotPublished(t *testing.T) {
 			cfg.rows[i].measure = func(_ *session, _ context.Context, v values) error {
 				v.add(oncemq, sample{p50: 2, p99: 8, cpuPerGiB: 6})
 				v.add(kafka, sample{p50: 1, p99: 10, cpuPerGiB: 10})
-				v.add(baseline, sample{p50: 100})
 				return nil
 			}
 		}
-	}, "--only", "many-partitions,cluster-partitions,start", "--binary", "true")
-	page = strings.Replace(page, scopeTable(nil), "", 1) // it shows its own targets, also without results
-	if err != nil || strings.Contains(page, "≤") || strings.Contains(page, baseline) {
-		t.Errorf("error %v; want pages without targets and the baseline:\n%s", err, page)
+	}, "--only", "many-partitions,start", "--binary", "true")
+	// These two tables show their own targets, also without results.
+	page = strings.NewReplacer(scopeTable(nil), "", threeNodeTable(nil), "").Replace(page)
+	if err != nil || strings.Contains(page, "≤") {
+		t.Errorf("error %v; want pages without targets:\n%s", err, page)
 	}
 	wantLines(t, printed,
 		"p50 ≤ 1 × Kafka: 2.00 × Kafka, MISSED",
 		"p99 ≤ 5 ms or ≤ 1 × Kafka: 8.00 ms, 0.800 × Kafka, holds",
 		"CPU ≤ 0.7 × Kafka: 0.600 × Kafka, holds",
-		"0.0200 × baseline, holds",
 		"start ≤ 30 ms: –, not measured")
 }
 

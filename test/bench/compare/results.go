@@ -50,6 +50,9 @@ const (
 	diskSize     = "on disk, MiB"
 	fileCount    = "files"
 	elapsedTime  = "time, s"
+	compilerCPU  = "compiler CPU, µs/record"
+	batchSize    = "mean batch, KiB"
+	tooSlow      = "not counted, records/s"
 	clientCPU    = "client CPU, s/GiB"
 )
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -59,8 +60,13 @@ var (
 // rows returns the rows of the pages in the order in which they run. Those against Kafka are
 // adjacent, because they share its warm-up.
 func rows() []row {
-	const kafkas, baselines, undelayeds = "× Kafka", "× baseline", "× the rate without delay"
-	return append([]row{
+	return slices.Concat(oneNodeRows(), threeNodeRows(), ownRows(), publishedScopes.rows())
+}
+
+// oneNodeRows compares one node with one of Kafka.
+func oneNodeRows() []row {
+	const kafkas = "× Kafka"
+	return []row{
 		{name: "many-partitions", title: "10,000 records/s, 1,000 partitions", section: againstKafka,
 			measure: manyPartitions.onOneNode, targets: []target{
 				atMost("p50", ratio(p50, kafka), 1, kafkas),
@@ -83,12 +89,13 @@ func rows() []row {
 			measure: largeBatches.onOneNode, targets: []target{
 				atLeast("throughput", ratio(throughput, rawDisk), 0.9, "× raw disk"),
 				atMost("CPU per GiB", ratio(cpuPerGiB, kafka), 1.2, kafkas)}},
-		{name: "cluster-cpu", title: "three nodes, 1,000 records/s, 6 partitions", section: threeNodes,
-			measure: lightLoad.onThreeNodes, targets: []target{
-				atMost("CPU", ratio(cpuPerRecord, baseline), 0.5, baselines)}},
-		{name: "cluster-partitions", title: "three nodes, 5,000 records/s, 300 partitions", section: threeNodes,
-			measure: load{rate: 5000, partitions: 300, producers: 1, batchBytes: 16 << 10}.onThreeNodes, targets: []target{
-				atMost("p50", ratio(p50, baseline), 1.0/30, baselines)}},
+	}
+}
+
+// ownRows returns the rows of the pages that need no Kafka.
+func ownRows() []row {
+	const undelayeds = "× the rate without delay"
+	return []row{
 		{name: "link-latency", title: "10 ms round trip", section: delays,
 			measure: (*session).linkLatency, targets: []target{
 				inRoundTrips("produce", leaderRead, p50, 1.25),
@@ -126,7 +133,7 @@ func rows() []row {
 		partitionsAxis.row("partitions", "1 to 10,000 partitions"),
 		producersAxis.row("producers", "1 to 1,000,000 producers"),
 		connectionsAxis.row("connections", "1 to 5,000 connections"),
-	}, publishedScopes.rows()...)
+	}
 }
 
 // figure computes a number from a row's values. It returns NaN if they lack a measure.

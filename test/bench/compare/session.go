@@ -62,7 +62,7 @@ func newSession(ctx context.Context, cfg config, out io.Writer) (*session, error
 
 // measure runs a row. Only the brokers that the row needs are running meanwhile.
 func (s *session) measure(ctx context.Context, r row, v values) error {
-	if r.section != againstKafka {
+	if r.section != againstKafka && r.section != threeNodes {
 		if err := s.stopPair(); err != nil {
 			return err
 		}
