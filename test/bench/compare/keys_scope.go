@@ -44,7 +44,7 @@ func scopeConfigs(subject string) map[string]string {
 	case partitionScope:
 		return map[string]string{settings.KeyBySetting: configs[settings.KeyBySetting]}
 	case spreadScope:
-		configs["dedup.placement"] = "spread"
+		configs[settings.PlacementSetting] = "spread"
 	}
 	return configs
 }
