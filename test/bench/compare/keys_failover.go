@@ -44,7 +44,13 @@ func (b *scopeSuite) failoverRow() row {
 				return sample{fault.measure: millis(took)}, err
 			}}
 			for _, subject := range subjects {
-				contenders = append(contenders, contender{subject, func() (sample, error) { return b.run(ctx, s, r.name, subject, l) }})
+				contenders = append(contenders, contender{subject, func() (got sample, err error) {
+					err = s.withNodes(ctx, l.nodes(s), func(n *nodes) (err error) {
+						got, err = b.run(ctx, s, n, r.name, subject, l)
+						return err
+					})
+					return got, err
+				}})
 			}
 		}
 		return s.alternate(ctx, v, contenders...)

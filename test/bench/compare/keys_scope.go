@@ -67,7 +67,7 @@ func scopeRows(flags *flag.FlagSet) []row {
 }
 
 // rows compares topics with and without idempotency keys on three nodes. Each run has a new
-// cluster, so that no merge of an earlier run's keys disturbs it, and keeps all partitions busy.
+// topic, so that no merge of an earlier run's keys disturbs it, and keeps all partitions busy.
 func (b *scopeSuite) rows() []row {
 	relative := medianOf(topicScope, ofPartitionScope)
 	flatOut := func(partitions int, targets ...target) row {
@@ -106,38 +106,44 @@ type scopeRun struct {
 	name     string // of the profile
 }
 
-func (b *scopeSuite) run(ctx context.Context, s *session, row, subject string, l scopeLoad) (got sample, err error) {
-	cfg := brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: replicas, Links: l.links, Args: []string{"--pprof"}}
-	err = s.withNodes(ctx, cfg, func(n *nodes) error {
-		topic, err := n.endpoint().createTopic(ctx, topicName, l.partitions, scopeConfigs(subject))
-		if err != nil {
-			return err
-		}
-		client, err := kgo.NewClient(kgo.SeedBrokers(n.Addrs()...), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()),
-			kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(int32(b.batchBytes)),
-			kgo.MetadataMinAge(pollInterval), kgo.RecordDeliveryTimeout(waitTimeout))
-		if err != nil {
-			return err
-		}
-		defer client.Close()
+// nodes returns the configuration of a cluster for the load.
+func (l scopeLoad) nodes(s *session) brokerproc.ClusterConfig {
+	return brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: replicas, Links: l.links, Args: []string{"--pprof"}}
+}
 
-		got, err = l.send(&scopeRun{
-			scopeSuite: b, cluster: replicated{nodes: n, partitions: l.partitions}, topic: topic, client: client,
-			duration: s.cfg.duration, name: row + " " + subject,
-		}, ctx)
-		return err
-	})
-	return got, err
+// run creates a subject's topic, and sends the load to it.
+func (b *scopeSuite) run(ctx context.Context, s *session, n *nodes, row, subject string, l scopeLoad) (sample, error) {
+	topic, err := n.endpoint().createTopic(ctx, topicName, l.partitions, scopeConfigs(subject))
+	if err != nil {
+		return nil, err
+	}
+	client, err := kgo.NewClient(kgo.SeedBrokers(n.Addrs()...), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()),
+		kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(int32(b.batchBytes)),
+		kgo.MetadataMinAge(pollInterval), kgo.RecordDeliveryTimeout(waitTimeout))
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+
+	return l.send(&scopeRun{
+		scopeSuite: b, cluster: replicated{nodes: n, partitions: l.partitions}, topic: topic, client: client,
+		duration: s.cfg.duration, name: row + " " + subject,
+	}, ctx)
 }
 
 // compare returns a row that measures a load on all subjects, and relates each to partition scope.
 func (b *scopeSuite) compare(name, title string, l scopeLoad, targets ...target) row {
 	measure := func(s *session, ctx context.Context, v values) error {
-		var contenders []contender
-		for _, subject := range scopeSubjects {
-			contenders = append(contenders, contender{subject, func() (sample, error) { return b.run(ctx, s, name, subject, l) }})
-		}
-		err := s.alternate(ctx, v, contenders...)
+		err := s.withNodes(ctx, l.nodes(s), func(n *nodes) error {
+			var contenders []contender
+			for _, subject := range scopeSubjects {
+				contenders = append(contenders, contender{subject, func() (sample, error) {
+					got, err := b.run(ctx, s, n, name, subject, l)
+					return got, errors.Join(err, n.endpoint().deleteTopic(topicName), n.endpoint().settle(ctx))
+				}})
+			}
+			return s.alternate(ctx, v, contenders...)
+		})
 
 		for _, subject := range []string{noKeys, topicScope, spreadScope} {
 			v.add(subject, sample{ofPartitionScope: pairedRatio(l.measure, subject, partitionScope)(v)})
