@@ -25,7 +25,8 @@ type pair struct {
 	topics   int // the number of topics so far, which makes their names unique
 }
 
-// startPair returns the session's pair. Unless that has count nodes, it starts and warms up another.
+// startPair returns the session's pair. Unless that has count nodes, it starts and warms up
+// another.
 func (s *session) startPair(ctx context.Context, count int, warmUp func(*pair, context.Context, time.Duration) error) (_ *pair, err error) {
 	if s.pair != nil && s.pair.kafka.Nodes() == count {
 		return s.pair, nil

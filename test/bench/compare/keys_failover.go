@@ -113,8 +113,8 @@ func (r *scopeRun) storeNewKey(ctx context.Context, down int) error {
 	})
 }
 
-// awaitElections waits until the other nodes lead all partitions, each by its own account. It returns
-// the last time at which they did not, which errs against the target.
+// awaitElections waits until the other nodes lead all partitions, each by its own account. It
+// returns the last time at which they did not, which errs against the target.
 func (r *scopeRun) awaitElections(ctx context.Context, down int) (time.Time, error) {
 	incomplete := time.Now()
 	err := await(ctx, "the elections", failoverPoll, func() (bool, error) {
